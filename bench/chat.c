@@ -8,7 +8,7 @@
 #define CONVERSATIONS 50000
 #define MEMBERS 5
 #define MEAN_LEN 165
-#define FIRST_US 1735689600000000 /* 2025-01-01 */
+#define FIRST_US 1735689600000000 /* send time of the first message: 2025-01-01 */
 
 static const char *const words[] = {"the", "to", "I", "you", "and", "a", "it", "is", "of", "that", "in", "for", "we",
     "on", "have", "be", "not", "this", "with", "are", "but", "me", "was", "do", "can", "at", "so", "just", "my", "if",
@@ -62,7 +62,7 @@ static const char *const syllables[] = {"ka", "lo", "mi", "ren", "sta", "ber", "
     "yo", "zer", "an", "ble", "cho", "der", "ek", "fro", "ging", "hu", "ing"};
 static const char *const ends[] = {". ", ". ", ". ", "? ", "! ", ", ", ", ", ", "};
 
-static uint64_t next(uint64_t *state) { /* splitmix64 */
+static uint64_t next(uint64_t *state) { /* Returns the next number of the splitmix64 random generator. */
     uint64_t z = *state += 0x9E3779B97F4A7C15ULL;
     z = (z ^ (z >> 30)) * 0xBF58476D1CE4E5B9ULL;
     z = (z ^ (z >> 27)) * 0x94D049BB133111EBULL;

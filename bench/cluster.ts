@@ -1,7 +1,9 @@
 // Compares a three-node cluster with a standalone server in the same run. All servers share this machine's cores and
 // disk, and the cluster performs each write three times. Prints "MEASUREMENT name=value ..." lines for run.sh.
 //
-//   cluster.ts SECONDS ROUNDS KILLS CUTS    a count of 0 skips that part
+//  cluster.ts SECONDS ROUNDS KILLS CUTS
+//
+// KILLS is the number of leader kills, and CUTS the number of network partitions. A count of 0 skips that part.
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -13,7 +15,7 @@ import { eventually } from '../tests/it/lib/random.js';
 import { Server, build, makeTempDir } from '../tests/it/lib/server.js';
 
 const [seconds, rounds, kills, cuts] = process.argv.slice(2).map(Number) as [number, number, number, number];
-const CLIENTS = 20; // clients connected to the partitioned server, each with one live query
+const CLIENTS = 20; // clients of the server that is cut off from the network, each with one live query
 const table = "CREATE TABLE default.w (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')";
 const dir = makeTempDir();
 const run = async (program: string, ...args: string[]) =>

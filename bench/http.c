@@ -13,7 +13,8 @@
 
 #define RESPONSE_MAX (64 * 1024 * 1024)
 #define SMALL_RESPONSE_MAX 8192
-#define CONNECTIONS_PER_ADDRESS 8000 /* with more, the kernel takes a long time to find a free port */
+/* With more connections per source address, the kernel takes a long time to find a free port. */
+#define CONNECTIONS_PER_ADDRESS 8000
 
 int kl_bench_connect_nth(int port, unsigned n) {
     int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);

@@ -32,7 +32,8 @@
 struct level {
     uint64_t n;
     double bytes_each, subscribe_us;
-    struct kl_bench_samples inserts, means, cpu; /* latency per insert; mean latency and CPU time per block */
+    /* latency per insert; mean latency and CPU time per block of consecutive inserts */
+    struct kl_bench_samples inserts, means, cpu;
 };
 
 struct config {
@@ -94,7 +95,8 @@ static bool subscribe_more(struct kl_bench_sub *s, unsigned level) {
     return count > 0;
 }
 
-/* Creates all subscriptions of a level, on ACTIVE connections at a time, and waits for their acknowledgments. */
+/* Creates all subscriptions on one table of --levels, on ACTIVE connections at a time, and waits for their
+ * acknowledgments. */
 static void subscribe_level(unsigned level) {
     struct kl_bench_sub *active[ACTIVE] = {0};
     unsigned next = 0, busy;
@@ -122,7 +124,8 @@ static void subscribe_level(unsigned level) {
     } while (busy > 0);
 }
 
-/* Creates a level's table and subscriptions, and records the time and the server memory per subscription. */
+/* Creates the table and subscriptions for one entry of --levels, and records the time and the server memory per
+ * subscription. */
 static void create_level(unsigned level) {
     struct level *l = &levels[level];
     char sql[TEXT_MAX];
@@ -190,7 +193,8 @@ static void insert_all(void) {
     }
 }
 
-/* Inserts matching rows for random subscriptions of a level, and checks that each row produces exactly one event. */
+/* Inserts matching rows for random subscriptions on one table of --levels, and checks that each row produces exactly
+ * one event. */
 static void check(unsigned level) {
     for (unsigned i = 0; i < CHECKS && levels[level].n > 0; i++) {
         uint64_t k = random_subscription(level), before = received, start = kl_bench_now_ns();
@@ -219,8 +223,8 @@ static double median_us(struct kl_bench_samples *s) {
     return kl_bench_samples_us(s, 0.5);
 }
 
-/* Reports one value per level as name0, name1, ..., and the difference between the largest and the smallest as
- * name_apart. */
+/* Reports one value per entry of --levels as name0, name1, ..., and the difference between the largest and the smallest
+ * as name_apart. */
 static void report_each(struct kl_bench_results *r, const char *name, const double *values) {
     double least = values[0], most = values[0];
     char *text;
@@ -251,7 +255,8 @@ static void report_inserts(struct kl_bench_results *r) {
     kl_bench_result(r, "inserts_each", (double)levels[0].inserts.count);
 }
 
-/* Creates all levels, measures the inserts, checks that events are delivered, and adds the results to `r`. */
+/* Creates the tables and subscriptions for all --levels, measures the inserts, checks that events are delivered, and
+ * adds the results to `r`. */
 static void measure(struct kl_bench_results *r) {
     live.port = cfg.port;
     live.on_message = on_message;

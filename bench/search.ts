@@ -34,7 +34,7 @@ async function exact(server: Server): Promise<void> {
     const values = Array.from({ length: 125 }, (_, k) => `(${i + k}, ${k % 10}, '[${vector(dim)}]')`);
     await root.ok(`INSERT INTO v.notes VALUES ${values}`);
   }
-  // The placeholder makes the query vector differ between requests.
+  // kl_load replaces the {r:...} placeholder with a random number, so that the query vector differs between requests.
   const query = `[{r:7:1000000:9999999}e-7, -${vector(dim - 1).map((x) => x.replace('-', ''))}]`;
   const medianLatency = async (where: string) => {
     const { p50_us } = await run('kl_load', '--mode', 'sql', '--port', String(server.port), '--tokens', token,

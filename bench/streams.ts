@@ -33,7 +33,10 @@ async function send(...args: Parameters<typeof open>): Promise<IncomingMessage> 
   return reply;
 }
 
-/** Returns the total append rate. Each writer has its own stream, and waits for each append before sending the next. */
+/**
+ * Returns the total append rate. Each writing client has its own stream, and waits for each append before sending the
+ * next.
+ */
 async function appendsPerSecond(peer: Peer, writers: number): Promise<number> {
   const paths = Array.from({ length: writers }, (_, i) => `appends-${writers}-${i}`);
   await Promise.all(paths.map((path) => send(peer, 'PUT', path)));

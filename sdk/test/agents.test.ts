@@ -107,7 +107,8 @@ test('an administrator can manage the agents of another user, but an ordinary us
   const stop = watch.subscribe(() => undefined);
   await eventually(() => assert.equal(watch.getSnapshot().pending.length, 1));
   await agents.undoAll({ token: 'helper' });
-  await eventually(() => assert.deepEqual(watch.getSnapshot().pending, [])); // long before the next poll
+  // the undo triggers a refresh, long before the next poll
+  await eventually(() => assert.deepEqual(watch.getSnapshot().pending, []));
   stop();
   assert.deepEqual(await bodies(client), []);
 });

@@ -70,7 +70,8 @@ test('a transaction callback commits, rolls back on an error, and is retried aft
     if (others++ === 0) {
       await add();
     }
-    await tx.update('sdk.stock', 1, { n: row!.n!.asInt()! + 1 }).catch(() => undefined); // a caught error still retries
+    // the transaction is retried even if the callback catches the conflict
+    await tx.update('sdk.stock', 1, { n: row!.n!.asInt()! + 1 }).catch(() => undefined);
     return others;
   });
   assert.equal(slow, 2);

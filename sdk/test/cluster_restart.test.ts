@@ -190,5 +190,6 @@ test('no error reaches an application while all servers are restarted', { timeou
     site.stop();
     await browser.close();
   }
-  await Promise.all(nodes.map((node) => node.kill())); // a graceful stop has no node to move clients to
+  // kill, because a graceful stop would find no node to move clients to
+  await Promise.all(nodes.map((node) => node.kill()));
 });

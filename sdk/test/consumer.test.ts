@@ -281,7 +281,8 @@ test('a running worker renews its leases, however long messages wait or take to 
     topic: 'work.slow',
     async onChange(_, { data }) {
       calls.push(data.id);
-      await new Promise((done) => setTimeout(done, data.id === '401' ? 1500 : 200)); // longer than the lease
+      // message 401 takes longer than its lease
+      await new Promise((done) => setTimeout(done, data.id === '401' ? 1500 : 200));
     },
   });
   assert.deepEqual(calls, Array.from({ length: 8 }, (_, i) => `${400 + i}`));

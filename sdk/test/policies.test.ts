@@ -53,8 +53,9 @@ async function follow(...query: [string, object?]): Promise<Watch<Post>> {
 }
 
 test('rows appear and disappear with a membership, even while the client is disconnected', async () => {
+  // The three live queries identify rows by primary key, are re-evaluated, and identify rows by _seq, respectively.
   const watches = await Promise.all([follow('p.posts', { orderBy: '_seq' }), follow('p.posts', { last: 3 }),
-    follow('SELECT body FROM p.posts ORDER BY body')]); // keyed by primary key, re-evaluated, and keyed by _seq
+    follow('SELECT body FROM p.posts ORDER BY body')]);
   const show = (all: string) => eventually(() => assert.deepEqual(watches.map(bodies), [all, all.slice(-3), all]));
   await join(2);
   await show('bd');

@@ -112,7 +112,7 @@ test('parseJson keeps every double a number, and returns a string for a number t
     assert.equal(parseJson(wide), wide);
     assert.deepEqual(parseJson(`{"a\\"":${wide}}`), { 'a"': wide });
   }
-  const huge = `1${'0'.repeat(2_000_000)}1`; // a quadratic step would take hours
+  const huge = `1${'0'.repeat(2_000_000)}1`; // parsing this number in quadratic time would take hours
   assert.ok(parseJson(huge) === huge);
 });
 

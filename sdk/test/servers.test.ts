@@ -133,7 +133,8 @@ test('writes and transactions are applied once when their responses are lost', a
   assert.deepEqual(await client.sql`SELECT n FROM sdk.t WHERE id = -3`, [{ n: 4 }]);
   const [{ text }] = await client.sql`UPDATE sdk.t SET n = 9 WHERE id = -3 RETURNING repeat('x', 100000) AS text`;
   assert.equal(String(text).length, 100_000, 'a response that is too large to store is still returned');
-  await client.query('INSERT INTO sdk.t SELECT -4, count(*) FROM system.users'); // non-transactional, so it has no key
+  // non-transactional, so it is sent without an idempotency key
+  await client.query('INSERT INTO sdk.t SELECT -4, count(*) FROM system.users');
 });
 
 test('a transaction restarts after a conflict, without retrying its COMMIT', async () => {
@@ -221,7 +222,7 @@ test('a client that has seen a recovered cluster ignores two nodes from before t
     const leader = await findLeader(nodes);
     await leader.root().all("CREATE NAMESPACE sdk; CREATE TABLE sdk.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
     const { token } = await leader.createUser('ann', 'dba');
-    await ids(survivor); // wait until the survivor has applied these changes
+    await ids(survivor); // wait until the node that will be recovered has applied the new table and user
     await Promise.all(nodes.map((node) => node.kill()));
     assert.equal(recover(survivor).status, 0);
     links.isolate(3);

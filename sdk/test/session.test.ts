@@ -38,7 +38,8 @@ async function follow(provide: () => AuthCredentials) {
   const client = createClient({
     url: server.url,
     authProvider: async () => (seen.calls++, provide()),
-    pingIntervalMs: 400, // the client disconnects after six unanswered pings, which must outlast a pause
+    // the client disconnects after six unanswered pings, which must take longer than a process stall
+    pingIntervalMs: 400,
     onDisconnect: () => seen.disconnected++,
     logLevel: 5,
   });
@@ -50,7 +51,7 @@ async function follow(provide: () => AuthCredentials) {
 test('a token is renewed on the open connection before it expires', async () => {
   const { client, seen, ids } = await follow(() => Auth.jwt(token('ann', 4)));
   const begin = Date.now();
-  await eventually(() => assert.ok(Date.now() - begin > 4000), 6000); // outlast the first token
+  await eventually(() => assert.ok(Date.now() - begin > 4000), 6000); // wait until the first token has expired
   await eventually(() => assert.ok(seen.calls >= 3, `the provider was called ${seen.calls} times`));
   await client.query('INSERT INTO s.t VALUES (1)');
   await eventually(() => assert.equal(ids(), '1'));

@@ -76,7 +76,7 @@ async function runScenario(random: Random, { hasKey = true, rejections, breaks, 
   };
   let count = 0;
   const failed = (error: Error & { code?: string }) => {
-    // if the insert was rejected
+    // A write may fail with NOT_FOUND if the insert of its row was rejected.
     const isExpected = error.code === 'REFUSED' || (rejections && error.code === 'NOT_FOUND');
     viewer.failure ??= isExpected ? undefined : error;
   };

@@ -71,7 +71,7 @@ test('optimistic rows get column defaults, and respect the filter, order and lim
   const id = (await inserting).id;
 
   const ticking = open.update('2', { done: true });
-  assert.match(shown()[0]!, /^(a,)?c,new$/); // `a` may already have entered the last three rows
+  assert.match(shown()[0]!, /^(a,)?c,new$/); // row `a` may already be among the last three rows, which the watch shows
   assert.ok(first.getSnapshot().rows[1]!.done, 'other watches of the table see it too');
   const unticking = open.update('2', { done: false });
   assert.equal(shown()[0], 'b,c,new');

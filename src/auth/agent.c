@@ -19,8 +19,8 @@
 #define BY_ID 1
 #define BY_USER 2
 #define PREFIX_BYTES (sizeof(KL_AGENT_PREFIX) - 1)
-#define EXPIRED_RETENTION_US                                                                                           \
-    (7 * KL_US_PER_DAY) /* an expired token is retained for as long as its changes can be undone */
+/* an expired token is retained for as long as the writes made with it can be undone */
+#define EXPIRED_RETENTION_US (7 * KL_US_PER_DAY)
 
 struct key {
     char data[2 + KL_USER_ID_MAX + 1 + KL_AGENT_ID_BYTES];

@@ -17,11 +17,12 @@
 #define KL_AGENT_TOKENS_MAX 100 /* maximum number of tokens per user */
 
 struct kl_agent_token {
-    struct kl_agent agent; /* user_role and acts_for_all are not stored; kl_agent_verify sets them */
+    /* the token's scopes and limits; its user_role and acts_for_all are not stored, but set by kl_agent_verify */
+    struct kl_agent agent;
     struct kl_slice user, ns, created_by;
     uint32_t epoch; /* the user's token_epoch when the token was created */
-    /* times of creation and last use, and the time up to which the user has accepted the token's changes with KEEP
-     * CHANGES; 0 means never */
+    /* times of creation and last use, and the time up to which the user has accepted the writes made with this token
+     * (KEEP CHANGES); 0 means never */
     int64_t created_us, used_us, kept_us;
     uint8_t hash[32]; /* SHA-256 of the secret */
 };

@@ -57,8 +57,10 @@ struct kl_agent {
     unsigned scopes;                /* bit mask of enum kl_agent_scope */
     uint64_t max_reads, max_writes; /* limits in rows per hour; 0 means no limit */
     int64_t expires_us;             /* expiration time; 0 means that the token never expires */
-    enum kl_role user_role;         /* role of the token's user; used only for KL_AGENT_DEFINE and KL_AGENT_TOPIC */
-    bool acts_for_all; /* result of kl_user_acts_for_all for the token's user; used together with user_role */
+    /* role of the token's user; used only to check the scopes KL_AGENT_DEFINE and KL_AGENT_TOPIC */
+    enum kl_role user_role;
+    /* true if the token's user is a service account that may act for every user; used together with user_role */
+    bool acts_for_all;
 };
 #define KL_REASON_MAX 500 /* maximum length of kl_session.reason in bytes */
 
@@ -75,9 +77,10 @@ struct kl_session {
     bool acts_for_all; /* true for a service account that is known not to be restricted to certain users */
     const struct kl_connection *connection; /* the PostgreSQL connection, or NULL for HTTP and WebSocket requests */
     bool in_view; /* true while resolving names in a view's definition, which never refer to temporary tables */
-    /* sequence calls of the request that contains the statement; NULL outside a request */
+    /* callback with which the current request runs sequence functions, such as nextval(); NULL outside a request */
     struct kl_sequence_calls *sequences;
-    /* the agent token, or NULL if the user calls directly; with an agent, both roles are KL_ROLE_USER */
+    /* the agent token, or NULL if the user calls directly; with an agent, the effective and the authenticated user both
+     * have the role KL_ROLE_USER */
     const struct kl_agent *agent;
     struct kl_slice reason;         /* the caller's stated reason for writing, shown in system.changes; may be empty */
     struct kl_allowance *allowance; /* counts the rows that an agent's call writes; NULL if they are not counted */
@@ -104,11 +107,13 @@ struct kl_user {
     struct kl_slice storage_id;
     /* pattern of the user ids that a service account may act as, where % matches any string; empty means all users */
     struct kl_slice acts_for;
-    int64_t last_login_us, created_us, updated_us, deleted_us; /* times of these events; 0 means never */
-    uint32_t token_epoch;                                      /* incremented to invalidate all of the user's tokens */
+    /* times of the last login and of the account's creation, last change and deletion; 0 means never */
+    int64_t last_login_us, created_us, updated_us, deleted_us;
+    uint32_t token_epoch; /* incremented to invalidate all of the user's tokens */
     /* CREATEROLE: the service account may create and drop users that match acts_for and have the role user */
     bool create_role;
-    /* created by a sign-up or as an anonymous user, in format 4 or later; such accounts have a default quota */
+    /* true if the account was created by a sign-up or as an anonymous user, with format version 4 or later; such
+     * accounts have a default storage quota */
     bool signed_up;
     bool has_storage_limit; /* an administrator has set storage_limit, which replaces the default */
     uint64_t storage_limit; /* storage quota in bytes; 0 means no limit */
@@ -167,20 +172,22 @@ enum kl_mail_purpose { KL_MAIL_CONFIRM = 1, KL_MAIL_RESET = 2 }; /* the values a
 struct kl_mail_token {
     enum kl_mail_purpose purpose;
     struct kl_slice email;
-    struct kl_slice user;          /* the account's id; if empty, no email was sent and the token is never accepted */
-    struct kl_slice password_hash; /* CONFIRM: hash of the password given at sign-up; empty if there was none */
-    /* CONFIRM: true if `user` is an existing anonymous account; otherwise the confirmation creates the account */
+    struct kl_slice user; /* the account's id; if empty, no email was sent and the token is never accepted */
+    /* for KL_MAIL_CONFIRM: hash of the password given at sign-up; empty if there was none */
+    struct kl_slice password_hash;
+    /* for KL_MAIL_CONFIRM: true if `user` is an existing anonymous account; otherwise the confirmation creates the
+     * account */
     bool user_exists;
-    uint32_t token_epoch; /* RESET: the user's token_epoch when the token was created */
+    uint32_t token_epoch; /* for KL_MAIL_RESET: the user's token_epoch when the token was created */
     int64_t sent_us, expires_us;
     /* SHA-256 of the token's secret; set by kl_mail_token_check for use by kl_mail_token_remove */
     unsigned char secret_hash[32];
     bool is_old_format; /* true if the record uses the key layout from before format 4; set by kl_mail_token_check */
 };
-/* Adds a new token to the batch and appends the token string to `out`. Earlier tokens stay valid. Returns
- * KL_E_RATE_LIMIT if no email may be sent, either because an equivalent token was stored less than KL_MAIL_PAUSE_S ago,
- * or because too many anonymous users have signed up with the address in that period. In the second case,
- * kl_mail_token_requested still finds the request. */
+/* Adds a new email token to the batch and appends the token string to `out`. Earlier tokens stay valid. Returns
+ * KL_E_RATE_LIMIT if no email may be sent, either because a token with the same address, purpose and account was stored
+ * less than KL_MAIL_PAUSE_S ago, or because too many anonymous users have signed up with the address in that period. In
+ * the second case, kl_mail_token_requested still finds the request. */
 enum kl_rc kl_mail_token_put(
     struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err);
 /* Verifies a token for the purpose that the caller has set in `t`, and sets the other fields of `t`, with strings in
@@ -192,7 +199,8 @@ enum kl_rc kl_mail_token_requested(
     struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_err *err);
 /* Removes a token that kl_mail_token_check has returned. */
 void kl_mail_token_remove(struct kl_batch *b, const struct kl_mail_token *t);
-/* Removes expired tokens, and those for the account or the address of `erased`, which may be NULL. */
+/* Removes the email tokens that have expired, and those for the account or address of the user `erased`, which may be
+ * NULL. */
 enum kl_rc kl_mail_tokens_sweep(
     struct kl_store *s, struct kl_batch *b, const struct kl_user *erased, struct kl_err *err);
 
@@ -258,7 +266,7 @@ bool kl_scram_verify(
  * `address` is the client address to which the limits apply, or empty for a caller who is already logged in. `account`
  * is the account name as the client sent it. */
 struct kl_throttle;
-/* Creates an empty throttle. The caller frees it with kl_throttle_free. */
+/* Creates an empty rate limiter for failed logins. The caller frees it with kl_throttle_free. */
 struct kl_throttle *kl_throttle_new(void);
 /* Frees the throttle. Accepts NULL. */
 void kl_throttle_free(struct kl_throttle *g);
@@ -268,7 +276,8 @@ unsigned kl_throttle_delay(struct kl_throttle *g, struct kl_slice address, struc
 /* Records a wrong password, both for the account at this address and for the address as a whole. */
 void kl_throttle_record_failure(
     struct kl_throttle *g, struct kl_slice address, struct kl_slice account, int64_t now_ns);
-/* Records a successful login, which clears the account's failures at this address and marks the pair as known. */
+/* Records a successful login. Clears the account's failures at this address, and makes kl_throttle_is_known return true
+ * for this account and address. */
 void kl_throttle_record_success(struct kl_throttle *g, struct kl_slice address, struct kl_slice account);
 /* Returns a nonzero hash of the address, which is stable until the process exits. */
 uint64_t kl_throttle_address_key(const struct kl_throttle *g, struct kl_slice address);
@@ -277,14 +286,15 @@ uint64_t kl_throttle_address_key(const struct kl_throttle *g, struct kl_slice ad
 bool kl_throttle_is_known(struct kl_throttle *g, struct kl_slice address, struct kl_slice account);
 
 /* ---- single-use login codes, valid for one minute (login_code.c; any thread) ---- */
-#define KL_LOGIN_CODE_BYTES 32 /* length of a code in hex digits */
+#define KL_LOGIN_CODE_BYTES 32 /* length of a single-use login code in hex digits */
 #define KL_LOGIN_CODE_S 60
 struct kl_login_codes;
 /* Creates an empty set of login codes. The caller frees it with kl_login_codes_free. */
 struct kl_login_codes *kl_login_codes_new(void);
 /* Wipes and frees the set of login codes. Accepts NULL. */
 void kl_login_codes_free(struct kl_login_codes *c);
-/* Generates a code and writes it to `ret` as a C string. If the set is full, the new code replaces the oldest one. */
+/* Generates a single-use login code and writes it to `ret` as a C string. If the maximum number of codes is
+ * outstanding, the new code replaces the oldest one. */
 void kl_login_code_create(struct kl_login_codes *c, int64_t now_ns, char ret[KL_LOGIN_CODE_BYTES + 1]);
 /* Consumes a login code. Returns false if the code is unknown, expired or already used. */
 bool kl_login_code_use(struct kl_login_codes *c, struct kl_slice code, int64_t now_ns);
@@ -365,17 +375,19 @@ enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_store *s, struct kl_slic
 struct kl_grant {
     uint8_t session[16];
     uint32_t epoch;
-    uint8_t role;      /* an enum kl_role value */
-    bool acts_for_all; /* see kl_session.acts_for_all; set by the caller that has read the account */
+    uint8_t role; /* an enum kl_role value */
+    /* true for a service account that may act for every user; set by the caller after it has read the account */
+    bool acts_for_all;
 };
-/* Returns the grant for a token's claims, with acts_for_all set to false. */
+/* Returns the kl_grant (session id, epoch and role) for a token's claims, with acts_for_all set to false. */
 struct kl_grant kl_grant_of(const struct kl_token_claims *claims);
 enum kl_grant_state {
     KL_GRANT_VALID,
     KL_GRANT_STALE, /* the user's role or password has changed, so a new token is needed */
     KL_GRANT_ENDED, /* the token was revoked, or the user was dropped or cannot be read */
 };
-/* Returns whether the grant is still valid, according to the revocation list and the user's record in the store. */
+/* Returns whether the token that `g` was taken from is still valid, according to the revocation list and the user's
+ * record in the store. */
 enum kl_grant_state kl_grant_check(
     struct kl_tokens *t, struct kl_store *s, struct kl_slice user, const struct kl_grant *g);
 
@@ -392,11 +404,11 @@ enum kl_rc kl_login_put(struct kl_tokens *t, struct kl_batch *b, const struct kl
 /* Records in memory that a request has used the session. May be called from any thread; one call per minute is
  * enough. */
 void kl_login_used(struct kl_tokens *t, const struct kl_grant *g);
-/* Appends the ids of the sessions used since the previous call to `out`, and drops old entries from memory. Called on
- * followers, which do not run the sweep themselves. */
+/* Appends the ids of the sessions used since the previous call to `out`, and forgets the sessions that have long been
+ * unused. Called on followers, because only the leader stores times of last use (kl_logins_sweep). */
 void kl_logins_encode_used(struct kl_tokens *t, struct kl_buf *out);
-/* Marks the sessions listed by a follower's kl_logins_encode_used as used. Called on the leader, which runs the
- * sweep. */
+/* Marks the sessions listed by a follower's kl_logins_encode_used as used. Called on the leader, whose kl_logins_sweep
+ * then stores their times of last use. */
 void kl_logins_merge_used(struct kl_tokens *t, struct kl_slice used);
 /* Calls `visit` for each active session of `user`, or of all users if `user` is empty. The strings are valid only
  * during the callback. Stops at the first result other than KL_OK and returns it. */
@@ -486,10 +498,11 @@ bool kl_user_acts_for_all(const struct kl_user *u);
 /* Returns true if policies may read the settings of this session's connection. This depends on the role that logged in,
  * not on SET ROLE. */
 bool kl_auth_trusts_settings(const struct kl_session *s);
-/* Returns true for a service account that FOR restricts to some users. Inside EXECUTE AS USER it returns false. */
+/* Returns true for a service account that may act only as the users that match its FOR pattern (kl_user.acts_for).
+ * Inside EXECUTE AS USER it returns false. */
 bool kl_auth_is_bound(const struct kl_session *s);
-/* Returns KL_E_PERMISSION_DENIED if the caller is a service account that FOR restricts to some users. `action` names an
- * operation that concerns all users. */
+/* Returns KL_E_PERMISSION_DENIED if the caller is a service account that may act only as the users that match its FOR
+ * pattern. `action` names the rejected operation, which concerns all users. */
 enum kl_rc kl_auth_reject_bound(const struct kl_session *s, const char *action, struct kl_err *err);
 /* Returns true if the caller may query the table, either all of its rows or those that its policies allow. */
 bool kl_auth_may_query(const struct kl_session *s, const struct kl_table *t);

@@ -45,8 +45,8 @@ enum kl_rc kl_session_claims(const struct kl_user *u, const struct kl_token_clai
     struct kl_buf json;
     struct kl_json_walk w;
     struct kl_slice name, value;
-    bool accepts_email =
-        kl_claims_email_is_verified(issuer_claims); /* policies treat an email address as proof of identity */
+    /* ignore the issuer's email claim unless it is verified, because policies treat it as proof of identity */
+    bool accepts_email = kl_claims_email_is_verified(issuer_claims);
     kl_buf_init(&json, KL_CLAIMS_MAX);
     kl_buf_putc(&json, '{');
     for (bool is_object = kl_json_walk(&w, issuer_claims, true); is_object && kl_json_next(&w, &name, &value);) {
@@ -55,7 +55,7 @@ enum kl_rc kl_session_claims(const struct kl_user *u, const struct kl_token_clai
         }
     }
     for (bool is_object = kl_json_walk(&w, *ret, true); is_object && kl_json_next(&w, &name, &value);) {
-        /* the names of the account's claims contain no escape sequences */
+        /* stripping the quotes is enough, because the names of the account's claims contain no escape sequences */
         struct kl_slice plain = kl_slice(name.ptr + 1, name.len - 2);
         if (kl_json_member(issuer_claims, plain).ptr == NULL || (!accepts_email && kl_slice_eq_str(plain, "email"))) {
             put_claim(&json, name, value);

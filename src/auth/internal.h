@@ -13,8 +13,8 @@
 struct kl_tokens {
     struct kl_store *store;     /* constant after creation */
     _Atomic(EVP_MAC_CTX *) mac; /* HMAC context keyed with the signing secret; each use works on a copy */
-    /* pointers to replaced contexts, kept because another thread may still be copying one; used only by the metadata
-     * writer thread */
+    /* pointers to the HMAC contexts that `mac` held earlier, kept because another thread may still be copying one; used
+     * only by the metadata writer thread */
     struct kl_buf old_macs;
     bool configured;             /* true if the secret comes from the configuration rather than the store; constant */
     EVP_MAC_CTX *previous_mac;   /* HMAC context for the previous secret, or NULL; constant */
@@ -25,11 +25,12 @@ struct kl_tokens {
     pthread_mutex_t lock;     /* leaf lock: no other lock is acquired while it is held */
     struct kl_map revoked; /* maps the id of a revoked session to its expiration time in seconds; protected by lock */
     struct kl_map used; /* maps the id of a used refresh token to its expiration time in seconds; protected by lock */
-    /* maps each session or agent token used since the last sweep to its time of last use in seconds; protected by
-     * lock */
+    /* maps each session or agent token used since the last kl_logins_sweep to its time of last use in seconds;
+     * protected by lock */
     struct kl_map in_use;
     int64_t reported_used_s; /* time of the last call of kl_logins_encode_used; protected by lock */
-    int64_t next_purge_s;    /* earliest time of the next purge of expired entries; protected by lock */
+    /* earliest time at which expired entries are next purged from `revoked` and `used`; protected by lock */
+    int64_t next_purge_s;
 };
 
 struct kl_auth__key {
@@ -67,12 +68,12 @@ enum kl_rc kl_auth__get(
 void kl_auth__login_remove(struct kl_batch *b, struct kl_slice user, const char session[33]);
 
 /* ---- agent.c: the part of kl_logins_sweep that handles agent tokens ---- */
-/* Determines how the sweep changes a KL_META_AGENT_TOKEN record. Sets *ret_used_us to the time of last use to store, or
- * to 0 if the token should be deleted. Returns KL_E_UNCHANGED if the record needs no change. */
+/* Determines how kl_logins_sweep must update an agent token's record. Sets *ret_used_us to the time of last use to
+ * store, or to 0 if the token should be deleted. Returns KL_E_UNCHANGED if the record needs no change. */
 enum kl_rc kl_auth__agent_sweep_record(struct kl_store *s, const struct kl_map *in_use, struct kl_slice key,
     struct kl_slice record, int64_t *ret_used_us, struct kl_err *err);
-/* Applies a change from the sweep to an agent token: deletes the token if used_us is 0, and otherwise advances its time
- * of last use. Ignores a corrupt record. */
+/* Applies an update from kl_logins_sweep to an agent token: deletes the token if used_us is 0, and otherwise advances
+ * its time of last use. Ignores a corrupt record. */
 void kl_auth__agent_apply_change(struct kl_batch *b, struct kl_slice key, struct kl_slice record, int64_t used_us);
 
 /* ---- revoked.c ---- */

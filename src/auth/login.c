@@ -15,7 +15,8 @@
 
 #define FORMAT 1
 #define SESSION_BYTES 16
-#define KEEP_USED_S 3600       /* after this time, the leader's sweep has stored the time of use */
+/* a follower forgets a session's last use after this long, because the leader has stored it by then */
+#define KEEP_USED_S 3600
 #define CHANGES_PER_BATCH 1000 /* maximum changes per batch, so that the sweep does not hold up the writer thread */
 
 _Static_assert(KL_AGENT_ID_BYTES == SESSION_BYTES, "agent token ids and session ids are both keys of in_use");
@@ -174,8 +175,8 @@ enum kl_rc kl_login_each(struct kl_tokens *t, struct kl_slice user,
 
 /* ---- sweep ---- */
 
-/* Each change is encoded as: i64 time of last use, or 0 to delete the record | s key. The key belongs to a session or
- * to an agent token. */
+/* Applies the updates from kl_logins_sweep. Each is encoded as an i64 time of last use (0 deletes the record), followed
+ * by the length-prefixed key of a session or agent token. */
 void kl_logins_apply_changes(struct kl_batch *b, struct kl_slice changes) {
     struct kl_reader r;
     struct kl_buf bytes = {0};
@@ -185,7 +186,7 @@ void kl_logins_apply_changes(struct kl_batch *b, struct kl_slice changes) {
         struct kl_slice key = kl_read_lstr(&r);
         KL_ASSERT(!r.failed);
         if (kl_batch_get(b, KL_CF_META, key, &bytes, NULL) != KL_OK) {
-            /* the record has been deleted since the sweep read it */
+            /* the record has been deleted since kl_logins_sweep read it */
             continue;
         }
         if (key.ptr[0] == KL_META_AGENT_TOKEN) {
@@ -200,8 +201,9 @@ void kl_logins_apply_changes(struct kl_batch *b, struct kl_slice changes) {
     kl_buf_deinit(&bytes);
 }
 
-/* Determines how the sweep changes the record at the iterator. Sets *ret_used_us to the time of last use to store, or
- * to 0 if the record should be deleted. Returns KL_E_UNCHANGED if the record needs no change. */
+/* Determines how kl_logins_sweep must update the session or agent token at the iterator. Sets *ret_used_us to the time
+ * of last use to store, or to 0 if the record should be deleted. Returns KL_E_UNCHANGED if the record needs no
+ * change. */
 static enum kl_rc sweep_record(
     struct kl_tokens *t, const struct kl_map *in_use, struct kl_iter *it, int64_t *ret_used_us, struct kl_err *err) {
     /* sessions that expired before this time can no longer be refreshed */
@@ -216,8 +218,8 @@ static enum kl_rc sweep_record(
     return *ret_used_us != l.used_us ? KL_OK : KL_E_UNCHANGED;
 }
 
-/* Sweeps all records of one kind (sessions or agent tokens), and passes the changes to `commit` in chunks of
- * CHANGES_PER_BATCH. */
+/* Finds the records of one kind (sessions or agent tokens) that must be deleted or have a new time of last use, and
+ * passes these changes to `commit` in chunks of CHANGES_PER_BATCH. */
 static enum kl_rc sweep_kind(struct kl_tokens *t, char kind, const struct kl_map *in_use, kl_logins_commit *commit,
     void *ctx, struct kl_err *err) {
     struct kl_iter *it =
@@ -249,7 +251,8 @@ static enum kl_rc sweep_kind(struct kl_tokens *t, char kind, const struct kl_map
 
 enum kl_rc kl_logins_sweep(struct kl_tokens *t, kl_logins_commit *commit, void *ctx, struct kl_err *err) {
     pthread_mutex_lock(&t->lock);
-    struct kl_map in_use = t->in_use; /* entries that have no record are discarded */
+    /* times of last use are discarded for sessions and tokens that have no stored record */
+    struct kl_map in_use = t->in_use;
     kl_map_init(&t->in_use);
     pthread_mutex_unlock(&t->lock);
     enum kl_rc rc = sweep_kind(t, KL_META_LOGIN, &in_use, commit, ctx, err);

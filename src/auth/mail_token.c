@@ -30,7 +30,8 @@
 #define SUFFIX_HASH_BYTES 16
 #define ANONYMOUS_MAILS 5 /* maximum sign-up emails for anonymous users to one address within KL_MAIL_PAUSE_S */
 
-/* Builds the key used by format 3, which is also the prefix of the newer keys. */
+/* Builds a token's key for format version 3, which ends after the address digest. It is also the prefix of the keys of
+ * later versions. */
 static void address_key(enum kl_mail_purpose purpose, const char digest[KL_AUTH_EMAIL_DIGEST], struct kl_auth__key *k) {
     char rest[1 + KL_AUTH_EMAIL_DIGEST] = {(char)purpose};
     memcpy(rest + 1, digest, KL_AUTH_EMAIL_DIGEST);
@@ -52,7 +53,7 @@ static struct kl_auth__key with_suffix(struct kl_auth__key k, char tag, const un
     return k;
 }
 
-/* Returns the key of the latest request for a token with the purpose, address and account of `t`. */
+/* Returns the key of the record that holds the latest email request with the purpose, address and account of `t`. */
 static struct kl_auth__key request_key(const struct kl_mail_token *t) {
     char buffer[KL_USER_ID_MAX + 8];
     unsigned char hash[SHA256_DIGEST_LENGTH];
@@ -113,8 +114,8 @@ static enum kl_rc check_pause(
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-/* Stores the record of an anonymous user's sign-up in a free slot of its address. Returns KL_E_RATE_LIMIT if all slots
- * were used within the pause. */
+/* Stores the record of an anonymous user's sign-up under one of the ANONYMOUS_MAILS keys that limit such emails per
+ * address. Returns KL_E_RATE_LIMIT if all of these keys were used within the last KL_MAIL_PAUSE_S. */
 static enum kl_rc claim_slot(struct kl_batch *b, const struct kl_mail_token *t, struct kl_slice record,
     struct kl_arena *arena, struct kl_err *err) {
     enum kl_rc rc = KL_E_RATE_LIMIT;
@@ -226,7 +227,7 @@ enum kl_rc kl_mail_tokens_sweep(
         rc = decode_token(kl_iter_value(it), &t, &hash, err);
         bool should_delete = rc == KL_OK && (now_us >= t.expires_us || belongs_to_user(&t, erased));
         if (should_delete && !kl_batch_has(b, KL_CF_META, kl_iter_key(it))) {
-            /* a key that is already in the batch is being replaced */
+            /* keys that the batch already contains are skipped, because their records are being replaced */
             kl_batch_del(b, KL_CF_META, kl_iter_key(it));
         }
     }

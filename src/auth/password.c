@@ -51,7 +51,7 @@ enum kl_rc kl_password_check(const struct kl_password_policy *p, struct kl_slice
         return kl_fail(err, KL_E_INVALID_INPUT, "password is too short (minimum %u characters)", p->min_len);
     }
     if (kl_slice_starts_with(password, KL_S("SCRAM-SHA-256$"))) {
-        /* psql's \password command sends a verifier in this form */
+        /* psql's \password command sends a SCRAM verifier in place of the password */
         kl_fail(err, KL_E_INVALID_INPUT, "password is already hashed");
         kl_err_hint(err, "Specify the password in plain text: ALTER USER alice WITH PASSWORD '...'.");
         return KL_E_INVALID_INPUT;
@@ -111,7 +111,8 @@ enum kl_rc kl_password_hash(int cost, struct kl_slice password, char ret[KL_PASS
     if (!gensalt(cost, setting) || !bcrypt(setting, password, ret)) {
         return kl_fail(err, KL_E_INTERNAL, "could not hash the password");
     }
-    if (!kl_fault("auth.no_verifier")) { /* the fault point simulates older releases, which stored no SCRAM verifier */
+    if (!kl_fault("auth.no_verifier")) {
+        /* the injected test fault simulates older releases, which stored no SCRAM verifier */
         kl_scram_add(password, ret);
     }
     return KL_OK;

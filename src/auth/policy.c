@@ -52,7 +52,8 @@ bool kl_auth_policy_applies(const struct kl_session *s, const struct kl_policy *
     unsigned role = KL_POLICY_TO_USER;
     if (s->role == KL_ROLE_ANONYMOUS) {
         role = KL_POLICY_TO_ANONYMOUS;
-    } else if (kl_auth_bypasses_policies(s)) { /* such a caller is subject to policies only on a table with FORCE */
+    } else if (kl_auth_bypasses_policies(s)) {
+        /* a caller who normally bypasses policies is subject to them only with FORCE ROW LEVEL SECURITY */
         role = KL_POLICY_TO_SERVICE;
     }
     return p->commands & command && p->roles & role;

@@ -26,8 +26,8 @@ static int64_t now_s(void) { return kl_clock_wall_us() / 1000000; }
 
 static bool is_expired(int64_t expires_s, int64_t now) { return expires_s < now - KL_AUTH_LEEWAY_S; }
 
-/* Adds an id to the in-memory list for its format. The map stores the expiration time in place of a pointer; the time
- * is positive, so the value is never NULL. */
+/* Adds an id to the in-memory map of revoked sessions or of used refresh tokens, depending on `format`. The map stores
+ * the expiration time in place of a pointer; the time is positive, so the value is never NULL. */
 static void remember(struct kl_tokens *t, uint8_t format, struct kl_slice id, int64_t expires_s) {
     kl_map_put(format == FORMAT_USED ? &t->used : &t->revoked, id, (void *)(intptr_t)KL_MAX(expires_s, 1));
     atomic_store_explicit(&t->n_revoked, t->revoked.count, memory_order_release);
@@ -145,7 +145,7 @@ static void purge_map(struct kl_map *m, struct kl_batch *b, int64_t now) {
 
 static void add(struct kl_tokens *t, struct kl_batch *b, struct kl_slice id, const struct record *rec) {
     int64_t now = now_s();
-    KL_ASSERT(is_token_id(id)); /* kl_tokens_verify and kl_tokens_issue give every token such an id */
+    KL_ASSERT(is_token_id(id)); /* kl_tokens_verify and kl_tokens_issue give every token an id of 32 hex digits */
     pthread_mutex_lock(&t->lock);
     if (now >= t->next_purge_s) {
         t->next_purge_s = now + PURGE_EVERY_S;

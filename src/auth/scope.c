@@ -23,7 +23,9 @@ enum kl_rc kl_agent_scopes_parse(struct kl_slice text, unsigned *ret, struct kl_
         }
         scopes |= word.len > 0 ? 1u << i : 0;
     }
-    if (!(scopes & KL_AGENT_READ)) { /* a write can also reveal rows, through its conditions, RETURNING or errors */
+    if (!(scopes & KL_AGENT_READ)) {
+        /* every token needs the read scope, because a write can also reveal rows through its conditions, RETURNING or
+         * errors */
         return kl_fail(err, KL_E_INVALID_INPUT, "the scopes must include \"read\", because every token can read");
     }
     *ret = scopes | (scopes & KL_AGENT_WRITE_SHARED ? KL_AGENT_WRITE : 0);

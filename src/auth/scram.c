@@ -39,7 +39,7 @@ static struct kl_slice prepare_password(struct kl_slice password, char buffer[PR
     return kl_slice_str(buffer);
 }
 
-/* Computes both keys of the verifier from its salt and the password. */
+/* Computes the verifier's StoredKey and ServerKey from its salt and the password. */
 static void derive_keys(struct kl_scram *v, struct kl_slice password) {
     char buffer[PREPARED_MAX];
     uint8_t salted[32], client_key[32];
@@ -67,7 +67,8 @@ bool kl_scram_is_outdated(struct kl_slice hash, struct kl_slice password) {
 void kl_scram_add(struct kl_slice password, char hash[KL_PASSWORD_HASH_MAX]) {
     struct kl_scram v;
     if (kl_format() < KL_FORMAT_POSTGRES) {
-        /* an older server cannot parse the verifier and would reject the correct password */
+        /* store no verifier yet, because an older server in the cluster cannot parse it and would reject the correct
+         * password */
         return;
     }
     kl_random_bytes(v.salt, sizeof v.salt);

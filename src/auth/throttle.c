@@ -19,9 +19,9 @@
 #define SECOND_NS 1000000000LL
 
 struct slot {
-    uint64_t key;        /* hash of the address and account; 0 marks a free slot */
-    int64_t empty_at_ns; /* time at which the bucket will be empty */
-    bool known;          /* true after a successful login */
+    uint64_t key;        /* hash of the address and account; 0 marks a free entry of the table */
+    int64_t empty_at_ns; /* time at which this entry's leaky bucket of failed logins will have drained */
+    bool known;          /* true if a login to this account from this address has succeeded */
 };
 
 /* A rate limit: a burst of failures is allowed, and after that one failure per interval. */
@@ -32,7 +32,7 @@ static const struct rate account_rate = {5, 20 * SECOND_NS}, address_rate = {100
 
 struct kl_throttle {
     uint64_t seed;
-    pthread_mutex_t lock; /* protects the slots */
+    pthread_mutex_t lock; /* protects the table of failure counters */
     struct slot slots[SETS * SET_SIZE];
 };
 

@@ -39,7 +39,7 @@ static enum kl_rc invalid(struct kl_err *err) { return kl_fail(err, KL_E_INVALID
 static EVP_MAC_CTX *keyed_mac(struct kl_slice secret) {
     EVP_MAC *mac = EVP_MAC_fetch(NULL, "HMAC", NULL);
     EVP_MAC_CTX *ctx = mac ? EVP_MAC_CTX_new(mac) : NULL;
-    EVP_MAC_free(mac); /* the context keeps its own reference */
+    EVP_MAC_free(mac); /* the HMAC context keeps its own reference to the algorithm object */
     OSSL_PARAM params[] = {
         OSSL_PARAM_construct_utf8_string(OSSL_MAC_PARAM_DIGEST, (char *)"SHA256", 0), OSSL_PARAM_construct_end()};
     if (ctx && EVP_MAC_init(ctx, (const unsigned char *)secret.ptr, secret.len, params) != 1) {
@@ -250,7 +250,9 @@ enum kl_rc kl_tokens_issue(struct kl_tokens *t, struct kl_token_claims *claims, 
 enum kl_rc kl_tokens_exchange(struct kl_tokens *t, const struct kl_token_claims *used, int64_t used_s,
     struct kl_token_claims *claims, struct kl_buf *out) {
     unsigned char mac[MAC_BYTES];
-    char text[48]; /* cannot collide with the signed text of a token, which starts with the encoded header */
+    /* input of the HMAC that yields the new token's id; it never equals the signed text of a token, which starts with
+     * the encoded header */
+    char text[48];
     int len =
         snprintf(text, sizeof(text), "%s after %s", claims->kind == KL_TOKEN_ACCESS ? "access" : "refresh", used->id);
     if (!compute_mac(t->mac, kl_slice(text, (size_t)len), mac)) {
@@ -262,7 +264,8 @@ enum kl_rc kl_tokens_exchange(struct kl_tokens *t, const struct kl_token_claims 
     return write_token(t, claims, out);
 }
 
-/* `use` never equals the signed text of a token, so a derived key is never a valid token signature. */
+/* Derives a key as the HMAC of the purpose string `use`. That string never equals the signed text of a token, so a
+ * derived key is never a valid token signature. */
 void kl_tokens_derive(struct kl_tokens *t, const char *use, uint8_t ret[32], uint8_t ret_previous[32]) {
     KL_ASSERT(compute_mac(t->mac, kl_slice_str(use), ret));
     KL_ASSERT(compute_mac(t->previous_mac ? t->previous_mac : t->mac, kl_slice_str(use), ret_previous));

@@ -43,9 +43,10 @@ struct big_block {
 
 struct kl_arena_chunk {
     struct kl_arena_chunk *older;
-    struct big_block *bigs; /* big blocks linked to this chunk, newest first */
-    size_t size;            /* size in bytes, including this header */
-    size_t unused_;         /* keeps the payload 16-byte aligned */
+    /* large allocations that got their own block while this chunk was the newest; newest first */
+    struct big_block *bigs;
+    size_t size;    /* size in bytes, including this header */
+    size_t unused_; /* keeps the payload 16-byte aligned */
 };
 
 _Static_assert(sizeof(struct big_block) % 16 == 0, "payload alignment");
@@ -56,7 +57,8 @@ static size_t budget_left(const struct kl_arena *a) {
     return limit > a->used ? limit - a->used : 0;
 }
 
-/* Allocates memory and adds it to the arena's charge. Returns NULL if the budget or malloc rejects the request. */
+/* Allocates memory and counts it against the arena's memory budget. Returns NULL if the budget is exceeded or malloc
+ * fails. */
 static void *alloc_charged(struct kl_arena *a, size_t size) {
     if (a->charge && !kl_charge_add(a->charge, size)) {
         return NULL;
@@ -131,7 +133,7 @@ static void *alloc_big(struct kl_arena *a, size_t size) {
     return big + 1;
 }
 
-/* Frees the big blocks of a chunk that were allocated at or after the position `since`. */
+/* Frees the separately allocated large blocks of a chunk that date from the arena position `since` or later. */
 static void free_bigs(struct kl_arena *a, struct kl_arena_chunk *c, const char *since) {
     while (c->bigs && c->bigs->allocated_at >= since) {
         struct big_block *big = c->bigs;

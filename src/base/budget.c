@@ -13,17 +13,20 @@
 #define FREE_BYTES ((int64_t)64 << 10)
 #define STEP_BYTES ((size_t)256 << 10)
 #define MINIMUM_PARTS 32 /* a user's guaranteed minimum is the budget divided by this */
-#define RESERVE_PARTS 8  /* the reserve for requests within the minimum is the budget divided by this */
-#define HELD_MS 1000     /* memory that has been held for less than this is never evicted */
-/* How long a rejection can trigger evictions. Also the length of the periods in which idle charges are summed. */
+/* 1/RESERVE_PARTS of the budget is reserved for users who hold no more than their guaranteed minimum */
+#define RESERVE_PARTS 8
+#define HELD_MS 1000 /* memory that has been held for less than this is never evicted */
+/* For this long after an allocation is rejected, other users' idle memory can be evicted to make space for it. Also the
+ * length of the intervals in which each user's idle memory is summed. */
 #define RECENT_MS 2000
-#define SEARCH_MS 100 /* minimum time between two searches for the largest idle holder */
+#define SEARCH_MS 100 /* minimum time between two searches for the user with the most idle memory */
 
 struct kl_holder {
     size_t bytes;
     unsigned charges;
-    int64_t period;           /* last period in which one of this user's charges was idle */
-    size_t idle, idle_before; /* bytes of the charges that were idle in that period and in the one before */
+    /* last interval of RECENT_MS in which this user held idle memory, that is, memory kept between requests */
+    int64_t period;
+    size_t idle, idle_before; /* this user's idle bytes in the interval `period` and in the one before it */
     size_t name_len;
     char name[];
 };
@@ -32,11 +35,12 @@ struct kl_budget {
     size_t limit, user_limit; /* total and per-user limits in bytes; constant */
     pthread_mutex_t lock;     /* protects the following fields */
     size_t bytes;
-    size_t evicted_bytes; /* bytes of evicted charges, which are about to be released */
+    size_t evicted_bytes; /* bytes that their owners have been ordered to release, but have not released yet */
     size_t wanted;        /* total bytes needed by the user who was last rejected because of other users */
     int64_t wanted_until_ms;
-    size_t largest_idle, all_idle; /* idle bytes of the largest holder, and of all holders together */
-    int64_t search_ms;             /* time at which largest_idle and all_idle are next recomputed */
+    /* idle bytes (kept between requests) of the user who has the most, and of all users together */
+    size_t largest_idle, all_idle;
+    int64_t search_ms; /* time at which largest_idle and all_idle are next recomputed */
     uint64_t refused;
     struct kl_map holders; /* maps user names to struct kl_holder */
 };
@@ -68,7 +72,7 @@ void kl_charge_begin(struct kl_charge *c, struct kl_budget *b, struct kl_slice u
     *c = (struct kl_charge){.budget = b, .user = user};
 }
 
-/* Returns the holder for a user, creating it if necessary. The caller holds the lock. */
+/* Returns the struct that counts a user's memory, creating it if necessary. The caller holds the lock. */
 static struct kl_holder *get_holder(struct kl_budget *b, struct kl_slice user) {
     struct kl_holder *h = kl_map_get(&b->holders, user);
     if (!h) {
@@ -82,7 +86,7 @@ static struct kl_holder *get_holder(struct kl_budget *b, struct kl_slice user) {
     return h;
 }
 
-/* Removes and frees a holder if it has no charges. The caller holds the lock. */
+/* Removes and frees a user's memory counters if the user holds no memory. The caller holds the lock. */
 static void free_if_unused(struct kl_budget *b, struct kl_holder *h) {
     if (h->charges == 0) {
         kl_map_del(&b->holders, kl_slice(h->name, h->name_len));

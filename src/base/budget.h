@@ -25,19 +25,24 @@ void kl_budget_free(struct kl_budget *b); /* Frees the budget. Its charges must 
 
 struct kl_charge { /* a zeroed charge has no budget and never rejects an allocation */
     struct kl_budget *budget;
-    struct kl_slice user;     /* the user who is charged; borrowed until the charge ends */
-    struct kl_holder *holder; /* the user's totals, or NULL if nothing is taken from the budget */
-    int64_t bytes;            /* number of bytes in use */
-    size_t taken;             /* bytes taken from the budget, rounded up to large steps */
+    struct kl_slice user; /* the user who is charged; borrowed until the charge ends */
+    /* counters of all memory that this user holds, or NULL if the charge has taken nothing from the budget */
+    struct kl_holder *holder;
+    int64_t bytes; /* number of bytes in use */
+    size_t taken;  /* bytes taken from the budget, rounded up to large steps */
     /* If set, memory is counted but never rejected. Used to report the result of work that is already done. */
     bool forced;
-    size_t refused; /* size that the charge would have reached when an allocation was last rejected, or 0 if none was */
-    bool by_others; /* the last rejection was caused by the memory of other users */
-    int64_t taken_ms;    /* monotonic time at which `taken` last became nonzero */
-    int64_t idle_period; /* number of the period in which this charge was last counted as idle */
-    bool is_evicted;     /* the charge was evicted, and its owner is releasing the memory */
+    /* size that the charge would have reached when an allocation was last rejected, or 0 if none was rejected */
+    size_t refused;
+    bool by_others;   /* the last rejection was caused by the memory of other users */
+    int64_t taken_ms; /* monotonic time at which `taken` last became nonzero */
+    /* number of the time interval (of RECENT_MS, see budget.c) in which this charge was last counted as idle memory */
+    int64_t idle_period;
+    /* true if the owner must release this memory because the server is short of it; see kl_charge_is_evicted */
+    bool is_evicted;
 };
-/* Starts a charge for `user` against the budget `b`. The charge must be zeroed or ended. */
+/* Starts tracking the memory of one owner, such as a request, in `c`. The memory counts toward the share of `user` in
+ * the budget `b`. `c` must be zeroed or ended. */
 void kl_charge_begin(struct kl_charge *c, struct kl_budget *b, struct kl_slice user);
 void kl_charge_end(struct kl_charge *c); /* Returns all memory of the charge to the budget, and zeroes the charge. */
 /* Adds `bytes` to the charge. Returns false and adds nothing if that would exceed the user's share. */

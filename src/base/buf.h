@@ -12,7 +12,8 @@ struct kl_buf {
     size_t len, cap;
     size_t limit;
     bool failed;
-    /* Charge that accounts for the buffer's memory, or NULL. Set it while the buffer holds little or no memory. */
+    /* Account in the memory budget (budget.h) that the buffer's memory counts against, or NULL. Set it while the buffer
+     * holds little or no memory. */
     struct kl_charge *charge;
 };
 

@@ -41,7 +41,7 @@ static inline void kl_histogram_ns(struct kl_histogram *h, int64_t ns) {
 }
 /* Records a duration in a histogram that several threads write. It is slow, so use it only for rare events. */
 void kl_histogram_ns_shared(struct kl_histogram *h, int64_t ns);
-/* Records a size. */
+/* Records a size in a histogram whose bucket bounds are 1, 2, 4, and so on. */
 static inline void kl_histogram_size(struct kl_histogram *h, uint64_t n) { kl_histogram_put_(h, n > 0 ? n - 1 : 0, n); }
 
 /* The totals of one or more histograms of the same kind. */

@@ -46,7 +46,8 @@ static const struct {
 };
 
 const char *kl_err_sqlstate(const struct kl_err *err, enum kl_rc rc) {
-    /* Match against the format string, unless it only forwards a message from elsewhere. */
+    /* Look up the SQLSTATE by the message's format string, or by the message itself if the format starts with a "%s"
+     * that forwards another message. */
     bool has_own_format = err->cause && strncmp(err->cause, "%s", 2) != 0 && strncmp(err->cause, "%.*s", 4) != 0;
     const char *wording = has_own_format ? err->cause : err->msg;
     for (size_t i = 0; i < KL_LEN(causes) && kl_rc_http_status(rc) == 400; i++) {

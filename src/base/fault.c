@@ -1,4 +1,5 @@
-/* Fault points: parses the list of armed points, and counts the passes through each under one lock. Any thread. */
+/* Fault injection for tests: parses the list of enabled fault points, and counts the executions of each under one lock.
+ * Any thread. */
 #include "base/fault.h"
 
 #include "base/slice.h"
@@ -14,7 +15,7 @@
 
 struct point {
     char name[64];
-    uint64_t failing_pass; /* number of the pass that fails, counted from 1 */
+    uint64_t failing_pass; /* which execution of the fault point fails, counted from 1 */
     uint64_t passed;
     bool and_later, kills;
 };
@@ -53,7 +54,7 @@ void kl_fault_set(const char *spec) {
     pthread_mutex_unlock(&lock);
 }
 
-/* Counts a pass, and returns true if it must fail. The caller holds the lock. */
+/* Counts one execution of a fault point, and returns true if it must fail. The caller holds the lock. */
 static bool pass(struct point *p) {
     p->passed++;
     if (p->passed == p->failing_pass) {

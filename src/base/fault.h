@@ -18,7 +18,8 @@ void kl_fault_set(const char *spec);
 
 extern _Atomic bool kl_fault__armed;
 
-/* Counts one pass through the named point, and returns true if that pass must fail. Use kl_fault() instead. */
+/* Counts one execution of the named fault point, and returns true if this execution must fail. Use kl_fault()
+ * instead. */
 bool kl_fault__pass(const char *name);
 
 /* Returns true if the operation at the named point must fail. Costs one load if no point is armed. Any thread. */

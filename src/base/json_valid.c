@@ -95,7 +95,8 @@ static bool push(struct scan *s, bool object) {
         return false;
     }
     uint64_t bit = UINT64_C(1) << (s->depth % 64), *slot = &s->is_object[s->depth / 64];
-    uint64_t below = bit > 1 ? *slot & (bit - 1) : 0; /* the higher bits are stale or uninitialized */
+    /* keep only the bits of the enclosing brackets; the higher bits are stale or uninitialized */
+    uint64_t below = bit > 1 ? *slot & (bit - 1) : 0;
     *slot = object ? below | bit : below;
     s->depth++;
     return true;
@@ -198,7 +199,8 @@ bool kl_json_valid_prefix(struct kl_slice text) {
 
 /* ---- shortening a prefix ---- */
 
-/* Writes the string that starts at s->p without its characters. An unfinished escape sequence is kept. */
+/* Copies the JSON string that starts at s->p to `out`, omitting its contents except for an unfinished escape
+ * sequence. */
 static void shorten_string(struct scan *s, struct kl_buf *out) {
     kl_buf_putc(out, (char)*s->p++);
     while (s->p < s->end && *s->p != '"') {
@@ -235,7 +237,9 @@ void kl_json_shorten_prefix(struct kl_slice text, struct kl_buf *out) {
         } else if (consume(&s, '}') || consume(&s, ']')) {
             drop_container(out);
             kl_buf_puts(out, "\"\"");
-        } else if (is_digit(*s.p)) { /* only the first digit matters: none may follow a leading zero */
+        } else if (is_digit(*s.p)) {
+            /* keep only the first digit of a run, which determines whether more may follow (none may follow a leading
+             * zero) */
             kl_buf_putc(out, (char)*s.p);
             digits(&s);
         } else if (*s.p <= ' ') {

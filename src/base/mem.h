@@ -38,7 +38,8 @@ struct kl_arena {
     char *cur, *end;
     size_t used;  /* total size of all chunks in bytes */
     size_t limit; /* maximum total size in bytes; 0 means 64 MiB */
-    /* Charge that accounts for the arena's memory, or NULL. Change it only while the arena is new or was just reset. */
+    /* Account in the memory budget (budget.h) that the arena's memory counts against, or NULL. Change it only while the
+     * arena is new or was just reset. */
     struct kl_charge *charge;
 };
 

@@ -11,7 +11,8 @@
 #define COUNTER_BITS 12
 #define COUNTER_MASK ((1ULL << COUNTER_BITS) - 1)
 #define STATE_BITS 53 /* 41 bits of milliseconds and 12 bits of counter */
-#define IDS_PER_MS 64 /* assumed maximum of IDs issued per millisecond while a proposed block is unclaimed */
+/* assumed maximum of IDs issued per millisecond between kl_snowflake_propose and kl_snowflake_claim */
+#define IDS_PER_MS 64
 
 void kl_snowflake_init(struct kl_snowflake *g, unsigned node) {
     KL_ASSERT(node <= KL_SNOWFLAKE_MAX_NODE);
@@ -28,7 +29,8 @@ static int64_t id_of(uint64_t state, uint64_t node) {
     return (int64_t)(state >> COUNTER_BITS << 22 | node | (state & COUNTER_MASK));
 }
 
-/* Allocates n consecutive states, none of them less than `now`, and returns the first. */
+/* Allocates n consecutive generator states (milliseconds << 12 | counter), none less than `now`, and returns the
+ * first. */
 static uint64_t take_states(struct kl_snowflake *g, uint64_t now, uint32_t n) {
     uint64_t old = atomic_load_explicit(&g->state, memory_order_relaxed);
     uint64_t first;
@@ -51,8 +53,8 @@ struct kl_snowflake_block kl_snowflake_block(struct kl_snowflake *g, uint32_t n)
 struct kl_snowflake_block kl_snowflake_propose(const struct kl_snowflake *g, uint32_t n, int64_t ms) {
     KL_ASSERT(n > 0);
     uint64_t last = atomic_load_explicit(&g->state, memory_order_relaxed);
-    /* A generator that is ahead of the clock issues consecutive IDs regardless of the time, so also leave a gap after
-     * the last ID. */
+    /* A generator that is ahead of the clock issues consecutive IDs regardless of the time, so the proposed block must
+     * also start well after the last issued ID. */
     uint64_t first = KL_MAX(clock_state() + ((uint64_t)ms << COUNTER_BITS), last + (uint64_t)ms * IDS_PER_MS);
     return (struct kl_snowflake_block){.first = first, .node = g->node, .n = n};
 }

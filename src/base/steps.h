@@ -15,7 +15,7 @@ struct kl_steps {
     struct kl_deadline until;
 };
 #define KL_BRIEF_STEPS 1000000
-/* Returns a brief budget of about one millisecond, which is not renewed. */
+/* Returns a CPU budget of about one millisecond, which is not renewed. */
 static inline struct kl_steps kl_steps_brief(void) { return (struct kl_steps){.left = KL_BRIEF_STEPS, .brief = true}; }
 /* Returns a budget that is renewed until the deadline passes or the computation is canceled. */
 static inline struct kl_steps kl_steps_with_deadline(struct kl_deadline until) {
@@ -23,8 +23,8 @@ static inline struct kl_steps kl_steps_with_deadline(struct kl_deadline until) {
 }
 /* Handles an exhausted budget for kl_steps_charge: renews it, or returns the error that stops the computation. */
 enum kl_rc kl_steps_renew(struct kl_steps *s, struct kl_err *err);
-/* Charges n steps. Returns KL_E_COSTLY, KL_E_CANCELLED or KL_E_TIMEOUT if the computation must stop. If s is NULL,
- * nothing is counted. */
+/* Subtracts n steps, of about one nanosecond each, from the CPU budget. Returns KL_E_COSTLY, KL_E_CANCELLED or
+ * KL_E_TIMEOUT if the computation must stop. If s is NULL, nothing is counted. */
 static inline enum kl_rc kl_steps_charge(struct kl_steps *s, uint64_t n, struct kl_err *err) {
     return s == NULL || (s->left -= (int64_t)n) >= 0 ? KL_OK : kl_steps_renew(s, err);
 }

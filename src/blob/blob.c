@@ -228,7 +228,7 @@ enum kl_rc kl_blob_get_file(struct kl_blob *b, const char *path, const struct kl
         return kl_fail(err, errno == EEXIST ? KL_E_EXISTS : KL_E_IO, "cannot create \"%s\": %s", file, strerror(errno));
     }
     enum kl_rc rc = get(b, path, range, &to, until, err);
-    /* A failed attempt may have written more bytes than the successful one. */
+    /* Truncate the file, because a failed download attempt may have written more bytes than the successful one. */
     if (rc == KL_OK && ftruncate(to.fd, (off_t)to.bytes) != 0) {
         rc = kl_fail(err, KL_E_IO, "cannot write \"%s\": %s", file, strerror(errno));
     }

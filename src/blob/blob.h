@@ -44,9 +44,9 @@ struct kl_blob_config {
     const char *key;       /* s3: secret key; azure: account key in base64; gcs: private key in PEM format */
     const char *token;     /* s3: session token; azure: shared access signature, used instead of a key */
     const char *token_url; /* gcs: URL of the token endpoint, or NULL for Google's */
-    /* Limits; 0 selects the default. */
+    /* The remaining fields are timeouts and limits, for which 0 selects the default. */
     int64_t connect_timeout_ms; /* timeout for establishing a connection; default 10,000 */
-    /* a request that transfers no data for this long is aborted and retried; default 60,000 */
+    /* a request that transfers no data for this many milliseconds is aborted and retried; default 60,000 */
     int64_t stall_timeout_ms;
     /* Larger objects are uploaded in parts of this size, or in larger parts if the store limits their number. The
      * default is 16 MiB. */

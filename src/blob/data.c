@@ -1,5 +1,6 @@
-/* Sources that can be reread from any offset, sinks that can be rewound, digests, and the minimal XML parsing that
- * listings and error responses need. The functions can be called from any thread, and block on file I/O. */
+/* Upload data (sources) that can be reread from any offset, download destinations (sinks) that can be rewound, digests,
+ * and the minimal XML parsing that listings and error responses need. The functions can be called from any thread, and
+ * block on file I/O. */
 #include "blob/internal.h"
 
 #include <errno.h>
@@ -36,7 +37,7 @@ ssize_t kl_blob__pread(const struct kl_blob__source *s, void *to, size_t n, uint
     return got;
 }
 
-/* Feeds all bytes of a source into a digest. */
+/* Feeds all bytes of the data to upload into a digest. */
 static enum kl_rc feed(EVP_MD_CTX *md, const struct kl_blob__source *s, struct kl_err *err) {
     if (s->fd < 0) {
         EVP_DigestUpdate(md, s->memory.ptr, s->memory.len);
@@ -83,7 +84,8 @@ void kl_blob__rewind(struct kl_blob__sink *s) {
     if (s->buf) {
         s->buf->len = s->start;
     }
-    s->bytes = 0; /* a file is overwritten by offset, and truncated when the download ends */
+    /* a file needs no truncation here, because the retry overwrites it and it is truncated when the download ends */
+    s->bytes = 0;
 }
 
 enum kl_rc kl_blob__sink_write(struct kl_blob__sink *s, struct kl_slice bytes, struct kl_err *err) {

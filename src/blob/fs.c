@@ -102,7 +102,7 @@ enum kl_rc kl_blob_create_marker(struct kl_blob *b, const char *mark, struct kl_
     KL_TRY(open_base_unchecked(b, &base, err));
     marker_name(mark, name);
     int fd = openat(base, name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
-    /* any existing entry counts, even a link or a pipe; nothing is written to it */
+    /* any existing entry of this name counts as the marker file, even a link or a pipe; nothing is written to it */
     bool exists = fd < 0 && errno == EEXIST;
     bool done = exists || (fd >= 0 && write(fd, text, strlen(text)) == (ssize_t)strlen(text) && sync_fd(fd) == 0 &&
                               sync_fd(base) == 0);
@@ -117,7 +117,7 @@ enum kl_rc kl_blob_create_marker(struct kl_blob *b, const char *mark, struct kl_
 enum purpose { TO_READ, TO_REMOVE, TO_WRITE };
 
 /* Opens the parent directory of `path` and sets *ret_name to the last component. TO_WRITE creates missing directories.
- * Only TO_READ works without the marker file. */
+ * Unless `purpose` is TO_READ, fails if the marker file that shows that the disk is mounted is missing. */
 static enum kl_rc open_parent(const struct kl_blob *b, const char *path, enum purpose purpose, int *ret,
     const char **ret_name, struct kl_err *err) {
     int fd;
@@ -211,7 +211,7 @@ static enum kl_rc write_all(int fd, struct kl_slice bytes, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Copies a source into the file `fd` and syncs it, checking `until` between chunks. */
+/* Copies the object's data into the file `fd` and syncs it, checking the deadline `until` between chunks. */
 static enum kl_rc copy_in(
     int fd, const struct kl_blob__source *s, const struct kl_deadline *until, struct kl_err *err) {
     kl_autofree char *step = s->fd >= 0 ? kl_xmalloc(STEP_BYTES) : NULL;
@@ -245,7 +245,8 @@ static enum kl_rc rename_into_place(int from_dir, const char *from, int parent, 
     return sync_fd(parent) == 0 ? KL_OK : fail_errno(err, "cannot sync the directory");
 }
 
-/* Writes a source to a locked temporary file, and then renames that file to `name` in the directory `parent`. */
+/* Writes the object's data to a locked temporary file, and then renames that file to `name` in the directory
+ * `parent`. */
 static enum kl_rc write_in(const struct kl_blob *b, int parent, const char *name, const struct kl_blob__source *s,
     const struct kl_deadline *until, struct kl_err *err) {
     char temp[TEMP_BYTES];
@@ -324,8 +325,8 @@ static enum kl_rc find_object(
     return KL_OK;
 }
 
-/* Works like find_object, but if the object is missing and the base directory cannot be verified, returns that error
- * instead. */
+/* Opens an object like find_object. If the object is missing and the base directory or its marker file cannot be opened
+ * either, returns that error instead of KL_E_NOT_FOUND. */
 static enum kl_rc open_object(
     const struct kl_blob *b, const char *path, int *ret, uint64_t *ret_bytes, struct kl_err *err) {
     struct kl_err base_err;
@@ -493,7 +494,8 @@ static enum kl_rc walk_dir(struct walk *w, int fd, struct kl_err *err) {
 
 static enum kl_rc walk_prefix(struct walk *w, const char *prefix, struct kl_err *err) {
     int fd;
-    const char *name; /* always empty, because a prefix is empty or ends in '/' */
+    /* the prefix's last path component, which is always empty because a prefix is empty or ends in '/' */
+    const char *name;
     enum kl_rc rc = open_parent(w->b, prefix, TO_REMOVE, &fd, &name, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;

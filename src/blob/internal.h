@@ -24,13 +24,14 @@ struct kl_blob__source {
     uint64_t offset, size;
     const char *move; /* path of the file if the backend may rename it instead of copying it; otherwise NULL */
 };
-/* Returns a source for `size` bytes of `s`, starting at `offset`. The range must be within `s`. */
+/* Returns the `size` bytes of the upload data `s` that start at `offset`, without copying them. The range must be
+ * within `s`. */
 struct kl_blob__source kl_blob__part(struct kl_blob__source s, uint64_t offset, uint64_t size);
 /* Reads at most n bytes at offset `at`. Returns the number of bytes read, 0 at the end, or -1 with errno set. */
 ssize_t kl_blob__pread(const struct kl_blob__source *s, void *to, size_t n, uint64_t at);
 enum kl_blob__digest { KL_BLOB__MD5, KL_BLOB__SHA256 };
-/* Computes the digest of a source as a string in the form that the protocols require: hexadecimal for SHA-256, base64
- * for MD5. */
+/* Computes the digest of the data to upload, as a string in the form that the protocols require: hexadecimal for
+ * SHA-256, base64 for MD5. */
 enum kl_rc kl_blob__digest(
     const struct kl_blob__source *s, enum kl_blob__digest kind, char out[80], struct kl_err *err);
 
@@ -128,11 +129,12 @@ struct kl_blob {
     struct kl_blob_config c; /* immutable copy of the configuration; its strings are in `arena` */
     struct kl_arena arena;
     const char *bucket,
-        *key_prefix;           /* key_prefix is the path within the bucket: either "" or a string that ends in '/' */
-    atomic_bool swept;         /* filesystem: the cleanup of temporary files from a crash has been started */
-    bool is_local;             /* the endpoint is on this machine, so no proxy is used */
-    const char *origin, *host; /* in the forms "https://host:port" and "host:port" */
-    const char *root;          /* percent-encoded URL path of the bucket; ends in '/' */
+        *key_prefix;   /* key_prefix is the path within the bucket: either "" or a string that ends in '/' */
+    atomic_bool swept; /* filesystem: the cleanup of temporary files from a crash has been started */
+    bool is_local;     /* the endpoint is on this machine, so no proxy is used */
+    /* address of the store, as "https://host:port" in `origin` and as "host:port" in `host` */
+    const char *origin, *host;
+    const char *root; /* percent-encoded URL path of the bucket; ends in '/' */
     struct kl_web *web;
     pthread_mutex_t lock;
     char *access_token; /* gcs: cached access token; protected by lock */

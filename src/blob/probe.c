@@ -50,7 +50,8 @@ static bool try_list(
     return s.found;
 }
 
-/* Runs the four steps and records their results. The remaining steps are skipped only if the write fails. */
+/* Writes, reads, lists and deletes a test object, and records the result of each step. The remaining steps are skipped
+ * only if the write fails. */
 static void try_steps(struct kl_blob *b, const struct kl_deadline *until, struct kl_blob_probe *p) {
     static const char content[] = "written, read, listed and deleted";
     struct kl_err err;

@@ -201,8 +201,8 @@ enum kl_rc kl_blob__send(struct kl_blob *b, struct kl_blob__request *r, struct k
     for (unsigned attempt = 0;; attempt++) {
         rc = attempt_once(b, r, a, until, err);
         if (rc == KL_E_PERMISSION_DENIED && a->status == 401 && attempt < 2 && b->ops->forget_token && !r->url) {
-            /* The token was revoked early. Allow two retries, because another thread may cache an old token in
-             * between. */
+            /* The store rejected the cached access token before its expiry, so fetch a new one. Allow two retries,
+             * because another thread may cache an old token in between. */
             b->ops->forget_token(b);
             rc = KL_E_AGAIN;
         }

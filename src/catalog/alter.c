@@ -245,12 +245,14 @@ static enum kl_rc make_nullable(struct next_version *n, struct kl_column *c, boo
     return KL_OK;
 }
 
-/* Changes a column's base type, and casts its default and its `missing` value to the new type. */
+/* Changes a column's base type. Casts its default to the new type, and also `missing`, the value for rows that predate
+ * the column. */
 static enum kl_rc cast_column(struct next_version *n, struct kl_column *c, struct kl_type type, struct kl_err *err) {
     if (c->pk_pos) {
         return kl_fail(err, KL_E_EXEC, "column \"%s\" is a PRIMARY KEY and its type cannot change", c->name);
     }
-    if (c->type.id == KL_T_FILE || type.id == KL_T_FILE) { /* the lifetime of a file is tied to its FILE column */
+    if (c->type.id == KL_T_FILE || type.id == KL_T_FILE) {
+        /* a column cannot change to or from FILE, because a stored file's lifetime is tied to its FILE column */
         kl_fail(err, KL_E_EXEC, "column \"%s\" cannot change its type %s FILE", c->name,
             type.id == KL_T_FILE ? "to" : "from");
         kl_err_hint(err, "Add another column, and fill it with an UPDATE.");
@@ -507,8 +509,8 @@ static enum kl_rc set_owner(struct next_version *n, const struct kl_alter *alter
     return KL_OK;
 }
 
-/* Applies one operation to the new version. Returns KL_E_STALE_PLAN if an enum type that the operation uses has changed
- * since the statement was planned. */
+/* Applies one ALTER TABLE operation to the schema version under construction. Returns KL_E_STALE_PLAN if an enum type
+ * that the operation uses has changed since the statement was planned. */
 static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     const struct kl_enum *e = alter->op == KL_ALTER_ADD ? alter->add.declared.enum_type : alter->declared.enum_type;
     if (!kl_catalog__enum_is_current(kl_catalog__base(n->catalog), e)) {

@@ -47,7 +47,8 @@ void kl_backup_schedule_encode(const struct kl_backup_schedule *s, struct kl_buf
 
 static enum kl_rc read_backups(
     struct kl_reader *r, struct kl_arena *arena, struct kl_backup_schedule *s, struct kl_err *err) {
-    size_t max_backups = (size_t)(r->end - r->ptr) / sizeof(int64_t); /* upper bound: each entry starts with an i64 */
+    /* upper bound on the number of retained backups in the record: each takes at least an i64 */
+    size_t max_backups = (size_t)(r->end - r->ptr) / sizeof(int64_t);
     s->backups = KL_ARENA_ARRAY(arena, struct kl_scheduled_backup, max_backups + 1);
     if (s->backups == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");

@@ -19,8 +19,8 @@ static void put_record(struct kl_batch *b, enum kl_meta_kind kind, struct kl_sli
     kl_buf_clear(rec);
 }
 
-/* Returns KL_E_CORRUPT unless the meta column family is empty. A store that has metadata but no identity record must
- * not be initialized as a new one. */
+/* Returns KL_E_CORRUPT unless the meta column family is empty. A store that has metadata but lacks the record that
+ * identifies the data directory must not be initialized as a new one. */
 static enum kl_rc check_empty(struct kl_batch *b, struct kl_err *err) {
     struct kl_iter *it = kl_batch_iter(b, &(struct kl_iter_options){.cf = KL_CF_META});
     kl_iter_seek_first(it);
@@ -321,8 +321,8 @@ static uint32_t id_of(struct kl_slice key) {
     return kl_read_be32(&r);
 }
 
-/* Removes the table or topic with this key from the draft. Names can move between objects, so all changed objects must
- * be removed before any is reloaded. */
+/* Removes the table or topic with this key from the unpublished snapshot. Names can move between objects, so all
+ * changed objects must be removed before any is reloaded. */
 static void unload_record(struct kl_cat *cat, struct kl_slice key) {
     struct kl_table *table = key.ptr[0] == KL_META_TABLE ? kl_cat_table_by_id(cat, id_of(key)) : NULL;
     struct kl_topic *topic = key.ptr[0] == KL_META_TOPIC ? kl_cat_topic_by_id(cat, id_of(key)) : NULL;
@@ -337,7 +337,8 @@ static void unload_record(struct kl_cat *cat, struct kl_slice key) {
 static void drop_record(struct kl_cat *cat, enum kl_meta_kind kind, struct kl_slice id) {
     const struct kl_namespace *ns = kind == KL_META_NAMESPACE ? kl_cat_namespace(cat, id) : NULL;
     if (ns != NULL && kl_slice_eq_str(id, ns->name)) {
-        /* If only the case of the name differs, the same commit has recreated the namespace, and it must stay. */
+        /* Drop the namespace only if its name matches exactly. If the case differs, the same commit has recreated it
+         * under that spelling, and it must stay. */
         kl_catalog__cat_del_ns(cat, id);
     } else if (kind == KL_META_STORAGE && kl_cat_storage(cat, id)) {
         kl_catalog__cat_del_storage(cat, id);

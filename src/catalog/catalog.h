@@ -33,13 +33,14 @@ enum kl_sys_table {
 };
 /* Pseudo table ID in the keys of the stored responses to requests with an Idempotency-Key (request/idempotency.c). */
 #define KL_IDEMPOTENCY_ID 0xE0000000u
-/* Pseudo table IDs of the other records that belong to a user and are erased with that user. */
+/* Pseudo table IDs in the keys of internal records that belong to a user and are erased with that user. */
 #define KL_HISTORY_ID 0xE0000001u /* earlier versions of rows (engine/history/) */
-#define KL_CHANGES_ID 0xE0000002u /* commits that replaced earlier row versions */
+#define KL_CHANGES_ID 0xE0000002u /* records that describe each commit in the row history */
 #define KL_CALLS_ID 0xE0000003u   /* log of the calls that agents have made */
 #define KL_STREAMS_ID 0xE0000004u /* durable streams (engine/durable/) */
 #define KL_QUERIES_ID 0xE0000005u /* standing queries (engine/standing/) */
-/* Pseudo table IDs that occur only in the shared scope (engine/history/history.h). */
+/* Pseudo table IDs of row history records that belong to no user: the index of commits by user, and the list of rows
+ * that an erasure has changed (engine/history/history.h). */
 #define KL_CHANGES_BY_USER_ID 0xE0000010u
 #define KL_ERASED_ROWS_ID 0xE0000011u
 /* Pseudo table ID of the record that tracks the storage used by a user who has a quota (engine/quota/). */
@@ -88,7 +89,8 @@ struct kl_sequence {
     int64_t start, step, min;
     int64_t max;   /* upper bound; INT64_MAX means the maximum of the column's type */
     int64_t first; /* initial value of each counter: `start`, or the value set by RESTART WITH */
-    /* Time of the definition or the last RESTART. A counter that has a different timestamp is reset. */
+    /* Time at which the sequence was defined or last restarted. A partition's counter is reset if its stored timestamp
+     * differs from this one. */
     int64_t since_us;
 };
 /* Returns the highest value that the sequence can produce in a column of type `t`. */
@@ -97,8 +99,8 @@ int64_t kl_sequence_max(const struct kl_sequence *s, struct kl_type t);
 bool kl_default_fits(enum kl_default_kind kind, struct kl_type t);
 struct kl_default {
     enum kl_default_kind kind;
-    /* LITERAL: a value of the column's type, possibly NULL. EXPR: the expression as TEXT, evaluated for each row.
-     * SEQUENCE: the generated sequence name as TEXT, such as "table_column_seq". */
+    /* Depends on the kind of default. LITERAL: a value of the column's type, possibly NULL. EXPR: the expression as
+     * TEXT, evaluated for each row. SEQUENCE: the generated sequence name as TEXT, such as "table_column_seq". */
     struct kl_val value;
     struct kl_sequence sequence; /* used only by KL_DEFAULT_SEQUENCE */
 };
@@ -198,7 +200,7 @@ const char *kl_policy_command_name(unsigned commands);
 enum kl_policy_role {
     KL_POLICY_TO_ANONYMOUS = 1,
     KL_POLICY_TO_USER = 2,
-    KL_POLICY_TO_SERVICE = 4, /* has an effect only with FORCE ROW LEVEL SECURITY */
+    KL_POLICY_TO_SERVICE = 4, /* a policy for service accounts has an effect only with FORCE ROW LEVEL SECURITY */
     KL_POLICY_TO_PUBLIC = 7
 };
 #define KL_POLICIES_MAX 64 /* maximum number of policies per table */
@@ -232,9 +234,11 @@ struct kl_table_options {
     bool shared_scope;                 /* STREAM: all users share one partition */
     uint32_t ttl_seconds;              /* STREAM: lifetime of a row */
     uint32_t max_buffer;               /* STREAM: maximum number of rows per user, or 0 for the server's default */
-    uint32_t flush_rows, flush_interval_s; /* flush policy; 0 means that the value was not specified */
-    uint32_t deleted_retention_hours;      /* retention period of tombstones; the default is 168 */
-    /* Retention period of earlier row versions. If it is 0, history is recorded only for agents. */
+    /* row count and time interval that trigger archiving; 0 means that the value was not specified */
+    uint32_t flush_rows, flush_interval_s;
+    uint32_t deleted_retention_hours; /* retention period of tombstones; the default is 168 */
+    /* Retention period of earlier row versions. If it is 0, history is recorded only for writes made with an agent
+     * token. */
     uint32_t history_seconds;
     const char *storage_id; /* storage for the archived rows, such as "local" */
     bool use_user_storage;
@@ -262,7 +266,7 @@ struct kl_table {
     struct kl_table_options options;
     struct kl_table_version *versions; /* all schema versions in ascending order; the last one is current */
     size_t n_versions;
-    /* The following fields are shortcuts to the current version. */
+    /* The following fields duplicate those of the current schema version, for convenience. */
     uint32_t version;
     struct kl_column *cols;
     size_t n_cols;
@@ -359,8 +363,8 @@ bool kl_table_recast(const struct kl_table *t, const struct kl_table_version *v,
 #define KL_SHARD_USER0 2
 /* Returns the shard of a user, chosen by the XXH3 hash of the user ID. `user_shards` is the number of user shards. */
 uint16_t kl_shard_of_user(struct kl_slice user, unsigned user_shards);
-/* Returns the scope that holds the user's rows of the table, which is the shared scope for a shared table. The result
- * borrows `user`. The table must not be a view or a SYSTEM table. */
+/* Returns the location (shard and owner) of the partition that holds the user's rows of the table. A shared table has
+ * one partition without an owner. The result borrows `user`. The table must not be a view or a SYSTEM table. */
 struct kl_scope kl_table_scope(const struct kl_table *t, struct kl_slice user, unsigned user_shards);
 
 /* Values that stand for `_seq` and `_deleted` in lists of column indexes. */
@@ -380,7 +384,8 @@ enum kl_change_op { /* all values except the last are stored on disk */
     KL_CHANGE_INSERT,
     KL_CHANGE_UPDATE,
     KL_CHANGE_DELETE,
-    /* Summarizes the changes to a partition from prev_seq to seq, whose rows are not reported individually. */
+    /* Stands for all changes to a partition between the _seq values prev_seq and seq, whose rows are not reported
+     * individually. */
     KL_CHANGE_MANY,
 };
 /* Returns the operation's name, such as "insert". `op` must not be KL_CHANGE_MANY. */
@@ -389,12 +394,14 @@ struct kl_change {
     enum kl_change_op op;
     struct kl_table *table; /* table definition that the row was written with; borrowed during the call */
     uint16_t shard;
-    struct kl_slice user;    /* owner of the partition; empty for a shared table */
-    int64_t seq;             /* _seq of the new version or tombstone; newly assigned for an expired STREAM row */
+    struct kl_slice user; /* owner of the partition; empty for a shared table */
+    /* _seq (row version number) of the new version or tombstone; newly assigned for an expired STREAM row */
+    int64_t seq;
     int64_t prev_seq;        /* _seq of the replaced or deleted version; 0 for an insert */
     struct kl_slice new_row; /* encoded new row, or the tombstone for a DELETE; borrowed during the call */
     struct kl_slice old_row; /* encoded row at prev_seq; empty for an insert */
-    /* Results of the topic source filters (see kl_publisher_test), or NULL. Borrowed. */
+    /* Cached results of the conditions that decide which topics publish this change (see kl_publisher_test), or NULL.
+     * Borrowed. */
     const struct kl_verdicts *verdicts;
 };
 
@@ -407,15 +414,15 @@ enum kl_rc kl_catalog_init_store(struct kl_batch *b, unsigned user_shards, struc
 /* Loads the catalog from the store, which must outlive it. Returns KL_E_CORRUPT for an invalid record, and
  * KL_E_UNSUPPORTED if the data directory has a newer format. */
 enum kl_rc kl_catalog_open(struct kl_store *s, struct kl_catalog **ret, struct kl_err *err);
-/* Frees a catalog or a fork. No other thread may be using it. Accepts NULL. */
+/* Frees the main catalog or a transaction's private catalog (see kl_catalog_fork). No other thread may be using it.
+ * Accepts NULL. */
 void kl_catalog_close(struct kl_catalog *c);
 /* Returns the number of user shards, which is fixed when the data directory is created. */
 unsigned kl_catalog_user_shards(struct kl_catalog *c);
-/* Returns a reference to the current snapshot, which the caller releases with kl_cat_release. Blocks while a change is
- * announced (see kl_catalog_announce). */
+/* Returns a reference to the current snapshot, which the caller releases with kl_cat_release. Blocks from a call of
+ * kl_catalog_announce until that change is published or aborted. */
 struct kl_cat *kl_catalog_acquire(struct kl_catalog *c);
-/* Acquires the current snapshot like kl_catalog_acquire, but returns NULL instead of waiting for an announced
- * change. */
+/* Acquires the current snapshot like kl_catalog_acquire, but returns NULL if that function would block. */
 struct kl_cat *kl_catalog_try_acquire(struct kl_catalog *c);
 /* Returns a new reference to the latest definition of the table, or NULL if the table has been dropped. */
 struct kl_table *kl_catalog_table(struct kl_catalog *c, uint32_t id);
@@ -518,55 +525,59 @@ enum kl_alter_op {
     KL_ALTER_DROP,
     KL_ALTER_RENAME,
     KL_ALTER_ACCESS,
-    /* Uses `column` and `type`. The caller has verified that every value can be cast. For key and index columns, only
-     * `declared` can change. */
+    /* Changes the type of `column` to `type`. The caller has verified that every value can be cast. For key and index
+     * columns, only `declared` (length, precision or enum type) can change. */
     KL_ALTER_TYPE,
-    KL_ALTER_SET_NOT_NULL,  /* uses `column`; the caller has verified that it contains no NULLs */
-    KL_ALTER_DROP_NOT_NULL, /* uses `column` */
-    KL_ALTER_SET_DEFAULT,   /* uses `column` and `def` */
-    KL_ALTER_DROP_DEFAULT,  /* uses `column` */
-    KL_ALTER_RENAME_TABLE,  /* uses `new_name` */
-    /* Uses `check` and `new_name`, which is generated if empty. The caller has verified that no row violates the
-     * check. */
+    KL_ALTER_SET_NOT_NULL,  /* makes `column` NOT NULL; the caller has verified that it contains no NULLs */
+    KL_ALTER_DROP_NOT_NULL, /* makes `column` nullable */
+    KL_ALTER_SET_DEFAULT,   /* sets the default of `column` to `def` */
+    KL_ALTER_DROP_DEFAULT,  /* removes the default of `column` */
+    KL_ALTER_RENAME_TABLE,  /* renames the table to `new_name` */
+    /* Adds the CHECK constraint `check` under the name `new_name`, which is generated if empty. The caller has verified
+     * that no row violates the constraint. */
     KL_ALTER_ADD_CHECK,
-    KL_ALTER_DROP_CHECK,      /* `column` is the name of a CHECK constraint or a foreign key */
-    KL_ALTER_ADD_FOREIGN_KEY, /* uses `foreign_key`; the caller has verified the rows, unless it is NOT VALID */
-    KL_ALTER_VALIDATE,        /* `column` is the name of a foreign key; the caller has verified the rows */
+    KL_ALTER_DROP_CHECK,      /* drops the CHECK constraint or foreign key whose name is `column` */
+    KL_ALTER_ADD_FOREIGN_KEY, /* adds `foreign_key`; the caller has verified the rows, unless it is NOT VALID */
+    KL_ALTER_VALIDATE, /* marks the foreign key whose name is `column` as valid; the caller has verified the rows */
     /* Sets `comment` on the table or view, or on `column`. An empty comment removes it. Creates no schema version. */
     KL_ALTER_COMMENT,
     /* Removes `old_policy` and adds `policy`; either may be NULL. The caller has validated the policy's conditions. */
     KL_ALTER_POLICY,
-    KL_ALTER_ROW_SECURITY,       /* uses `row_security` */
-    KL_ALTER_FORCE_ROW_SECURITY, /* uses `force` */
+    KL_ALTER_ROW_SECURITY,       /* sets the table's row-level security mode to `row_security` */
+    KL_ALTER_FORCE_ROW_SECURITY, /* turns FORCE ROW LEVEL SECURITY on or off according to `force` */
     KL_ALTER_ENUM,               /* changes columns of type `old_enum` to `declared.enum_type`; used only by enum.c */
-    KL_ALTER_OWNER,              /* uses `column` (empty to remove the owner column) and `on_erase` */
-    /* Adds a primary key from `key` and the optional `new_name`. The caller writes the key entries in the same
-     * commit. */
+    /* Makes `column` the column that names each row's owner, with the erasure action `on_erase`. If `column` is empty,
+     * the table no longer has an owner column. */
+    KL_ALTER_OWNER,
+    /* Adds a primary key on the columns `key`, with the optional name `new_name`. The caller writes the primary key
+     * entries of the existing rows in the same commit. */
     KL_ALTER_ADD_KEY,
-    KL_ALTER_DROP_KEY,          /* drops the primary key whose name is `column`; the caller deletes the key entries */
+    /* drops the primary key whose name is `column`; the caller deletes the rows' primary key entries */
+    KL_ALTER_DROP_KEY,
     KL_ALTER_RENAME_CONSTRAINT, /* renames the constraint or index `column` to `new_name` */
-    KL_ALTER_HISTORY,           /* uses `history_seconds` */
+    KL_ALTER_HISTORY,           /* sets the retention period of earlier row versions to `history_seconds` */
 };
 struct kl_alter {
     enum kl_alter_op op;
-    /* ADD: the new column. If it is NOT NULL without a default, the caller has verified that the table is empty. */
+    /* KL_ALTER_ADD: the new column. If it is NOT NULL without a default, the caller has verified that the table is
+     * empty. */
     struct kl_column_def add;
-    struct kl_val missing;       /* ADD: value for existing rows, which is the default evaluated once */
+    struct kl_val missing;       /* KL_ALTER_ADD: value for existing rows, which is the default evaluated once */
     struct kl_slice column;      /* name of the column or constraint that the operation applies to */
     struct kl_slice new_name;    /* new name of the renamed or added object */
-    enum kl_access access;       /* ACCESS: the new access level */
-    struct kl_type type;         /* TYPE: the new base type */
-    struct kl_declared declared; /* TYPE: the new length, precision or enum type */
-    const struct kl_slice *key;  /* ADD_KEY: names of the key columns */
+    enum kl_access access;       /* KL_ALTER_ACCESS: the new access level */
+    struct kl_type type;         /* KL_ALTER_TYPE: the new base type */
+    struct kl_declared declared; /* KL_ALTER_TYPE: the new length, precision or enum type */
+    const struct kl_slice *key;  /* KL_ALTER_ADD_KEY: names of the key columns */
     size_t n_key;
     enum kl_alter_null {
         KL_ALTER_NULL_KEEP,
         KL_ALTER_NULL_YES,
         KL_ALTER_NULL_NO
-    } null;                  /* TYPE: change of nullability by MODIFY ... NULL or MODIFY ... NOT NULL */
-    struct kl_default def;   /* SET_DEFAULT: the new default */
-    struct kl_slice check;   /* ADD_CHECK: SQL text of the condition */
-    struct kl_slice comment; /* COMMENT: the new comment */
+    } null;                  /* KL_ALTER_TYPE: change of nullability by MODIFY ... NULL or MODIFY ... NOT NULL */
+    struct kl_default def;   /* KL_ALTER_SET_DEFAULT: the new default */
+    struct kl_slice check;   /* KL_ALTER_ADD_CHECK: SQL text of the condition */
+    struct kl_slice comment; /* KL_ALTER_COMMENT: the new comment */
     const struct kl_foreign_key_def *foreign_key;
     const struct kl_enum *old_enum;
     const char *old_policy;
@@ -594,9 +605,10 @@ struct kl_cat *kl_catalog_draft(struct kl_catalog *c);
 /* Starts a change, whose operations add their records to `batch`. The batch is borrowed until publish or abort. Returns
  * KL_E_IO if the store has failed. */
 enum kl_rc kl_catalog_begin(struct kl_catalog *c, struct kl_batch *batch, struct kl_err *err);
-/* Ends the change and makes its draft the current snapshot. Call it after the batch has been committed. */
+/* Ends the catalog change and makes the snapshot that it has built the current one. Call it after the batch has been
+ * committed. */
 void kl_catalog_publish(struct kl_catalog *c);
-/* Ends the change and discards its draft. Does not roll back the batch. */
+/* Ends the catalog change and discards the snapshot that it has built. Does not roll back the batch. */
 void kl_catalog_abort(struct kl_catalog *c);
 /* Makes kl_catalog_acquire block until the change is published or aborted. Call it before a commit that also contains
  * rows of the new definitions. A catalog snapshot that is acquired after a store snapshot can then decode all rows of
@@ -712,16 +724,18 @@ size_t kl_cat_n_topics(const struct kl_cat *cat);
 /* Returns the i-th topic in name order, borrowed from the snapshot. */
 struct kl_topic *kl_cat_topic_at(const struct kl_cat *cat, size_t i);
 /* Creates a topic and sets *ret_id. Returns KL_E_EXISTS for a duplicate name, KL_E_NOT_FOUND for a missing namespace,
- * and KL_E_INVALID_SQL for an invalid name or option. This and the following modifications must be part of a change. */
+ * and KL_E_INVALID_SQL for an invalid name or option. Call this and the other functions that modify topics after
+ * kl_catalog_begin. */
 enum kl_rc kl_cat_create_topic(struct kl_catalog *c, struct kl_slice ns, struct kl_slice name,
     const struct kl_topic_options *options, int64_t now_us, uint32_t *ret_id, struct kl_err *err);
-/* Adds a source to the topic. Returns KL_E_EXISTS if the topic already has a source for that table and operation. */
+/* Adds a source, that is, one kind of change to one table that the topic publishes. Returns KL_E_EXISTS if the topic
+ * already has a source for that table and operation. */
 enum kl_rc kl_cat_add_source(
     struct kl_catalog *c, struct kl_topic *t, const struct kl_topic_source *source, int64_t now_us, struct kl_err *err);
 /* Removes the topic's source for a table and operation. Returns KL_E_NOT_FOUND if there is none. */
 enum kl_rc kl_cat_drop_source(struct kl_catalog *c, struct kl_topic *t, uint32_t table_id, enum kl_change_op op,
     int64_t now_us, struct kl_err *err);
-/* Redirects all topic sources from table `from` to table `to`, which replaces it. */
+/* Makes all topics that publish changes of table `from` publish those of table `to`, which replaces it. */
 enum kl_rc kl_cat_move_sources(struct kl_catalog *c, uint32_t from, uint32_t to, int64_t now_us, struct kl_err *err);
 /* Validates `options` and replaces the topic's options with them. */
 enum kl_rc kl_cat_set_topic(struct kl_catalog *c, struct kl_topic *t, const struct kl_topic_options *options,
@@ -792,21 +806,26 @@ enum kl_rc kl_backup_schedules_each(struct kl_store *store, struct kl_snapshot *
  * kl_catalog_publish. Its changes are invisible to other transactions, and the IDs that it allocates are globally
  * unique. Only one thread at a time may use a fork. Free it with kl_catalog_close. */
 struct kl_catalog *kl_catalog_fork(struct kl_catalog *parent);
-/* Returns the snapshot of the main catalog that the fork is based on. The result is borrowed. */
+/* Returns the snapshot of the main catalog that `fork`, a transaction's private catalog, is based on. The result is
+ * borrowed. */
 const struct kl_cat *kl_catalog_base(const struct kl_catalog *fork);
-/* Reapplies the fork's changes to the latest snapshot of the main catalog. Returns KL_E_CONFLICT and leaves the fork
- * unchanged if another transaction has changed one of the same definitions or taken one of the names. */
+/* Reapplies the changes in `fork`, a transaction's private catalog, to the latest snapshot of the main catalog. Returns
+ * KL_E_CONFLICT and leaves the fork unchanged if another transaction has changed one of the same definitions or taken
+ * one of the names. */
 enum kl_rc kl_catalog_rebase(struct kl_catalog *fork, struct kl_err *err);
-/* Applies the fork's changes to the main catalog `c`, as an operation of its current change. The records that the fork
- * added to a batch must be part of the same commit. After KL_E_CONFLICT, the caller must abort the change. */
+/* Applies the changes in `fork`, a transaction's private catalog, to the main catalog `c`, as an operation of its
+ * current change. The records that the fork added to a batch must be part of the same commit. After KL_E_CONFLICT, the
+ * caller must abort the change. */
 enum kl_rc kl_catalog_merge(struct kl_catalog *c, const struct kl_catalog *fork, struct kl_err *err);
-/* State of a fork at a savepoint. Pass it to kl_catalog_restore or kl_catalog_state_release when done. */
+/* State of a transaction's private catalog at a savepoint. Pass it to kl_catalog_restore or kl_catalog_state_release
+ * when done. */
 struct kl_catalog_state {
     struct kl_cat *base, *own;
 };
-/* Returns the fork's current state, which holds a reference to each of its two snapshots. */
+/* Returns the current state of a transaction's private catalog. The state holds references to the snapshot that the
+ * private catalog is based on and to its own snapshot. */
 struct kl_catalog_state kl_catalog_save(struct kl_catalog *fork);
-/* Rolls the fork back to a saved state. Consumes the state's references and zeroes *s. */
+/* Rolls a transaction's private catalog back to a saved state. Consumes the state's references and zeroes *s. */
 void kl_catalog_restore(struct kl_catalog *fork, struct kl_catalog_state *s);
 void kl_catalog_state_release(
     struct kl_catalog_state *s); /* Releases a saved state and zeroes *s. Accepts a zeroed state. */
@@ -832,8 +851,8 @@ enum kl_rc kl_topic_export(struct kl_slice record, const struct kl_map *names, s
 /* Decodes a table's record. The caller owns the only reference to *ret. Returns KL_E_CORRUPT for an invalid record, and
  * KL_E_TOO_LARGE if the definition needs too much memory. */
 enum kl_rc kl_table_decode(uint32_t id, struct kl_slice record, struct kl_table **ret, struct kl_err *err);
-/* Allocates `n` consecutive unused IDs, and sets *ret_first to the first. This and the following functions must be part
- * of a change. */
+/* Allocates `n` consecutive unused object IDs, and sets *ret_first to the first. Call this and the kl_cat_copy_*
+ * functions after kl_catalog_begin. */
 enum kl_rc kl_cat_allocate_ids(struct kl_catalog *c, uint32_t n, uint32_t *ret_first, struct kl_err *err);
 /* Adds the ID counter to the batch if its stored value lags behind the IDs that have been allocated or are in use. */
 enum kl_rc kl_cat_store_counter(struct kl_catalog *c, struct kl_err *err);

@@ -174,7 +174,7 @@ struct kl_table kl_catalog__spec(const struct kl_table *t) {
         .next_column_id = t->next_column_id};
 }
 
-/* Rejects table features that a record in KL_FORMAT_FIRST cannot represent. */
+/* Rejects table features that a record of format version 1 (KL_FORMAT_FIRST) cannot represent. */
 static enum kl_rc check_first_format(const struct kl_table *t, struct kl_err *err) {
     if (t->n_foreign_keys > 0 || t->n_children > 0) {
         return kl_format_require(KL_FORMAT_POSTGRES, "a foreign key", err);
@@ -217,7 +217,8 @@ enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *s
         struct kl_catalog__key key;
         kl_catalog__key_table(&key, t->id);
         kl_batch_put(c->batch, KL_CF_META, kl_catalog__key_view(&key), kl_buf_view(&rec));
-        kl_catalog__cat_put_table(kl_catalog__draft(c), t); /* the draft takes ownership of the reference */
+        /* the unpublished snapshot takes ownership of the table's reference */
+        kl_catalog__cat_put_table(kl_catalog__draft(c), t);
     } else {
         kl_table_unref(t);
     }

@@ -54,7 +54,8 @@ static bool has_truncated_name_clash(const struct kl_cat *cat, struct kl_slice n
     return false;
 }
 
-/* `spec`, unless NULL, is a table being created or altered, whose new indexes are not in a snapshot yet. */
+/* Checks the names of the snapshot and, unless it is NULL, of `spec`: a table being created or altered, whose new
+ * indexes are not in a snapshot yet. */
 bool kl_catalog__name_taken(
     const struct kl_cat *cat, const struct kl_table *spec, struct kl_slice ns, struct kl_slice name) {
     struct kl_table *t;
@@ -165,7 +166,8 @@ static enum kl_rc resolve_columns(struct kl_index *x, const struct kl_column *co
     return KL_OK;
 }
 
-/* Validates and sets the index's name, or generates one from `joined` if the definition has none. */
+/* Validates and sets the index's name. If the definition has none, generates one from `joined`, the column names
+ * separated by underscores. */
 static enum kl_rc name_index(struct kl_catalog *c, const struct kl_table *spec, struct kl_index *x,
     const struct kl_index_def *def, struct kl_slice joined, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_cat *cat = kl_catalog__base(c);

@@ -251,8 +251,8 @@ static enum kl_rc change_enum(
     if (!found) {
         return kl_fail(err, KL_E_NOT_FOUND, "type \"%.*s\" does not exist", KL_FMT(kl_slice_head(x->name, 64)));
     }
-    const struct kl_enum *old_type =
-        kl_enum_dup(found, arena); /* copied, because replacing the list can free `found` */
+    /* copy the type, because replacing the namespace's list of enum types can free `found` */
+    const struct kl_enum *old_type = kl_enum_dup(found, arena);
     if (!old_type) {
         return kl_catalog__too_large(err);
     }

@@ -32,8 +32,8 @@ bool kl_catalog__same_enum(const struct kl_enum *a, const struct kl_enum *b) {
     return same || a == b;
 }
 
-/* Consecutive versions differ by at most one ALTER TYPE, and only RENAME VALUE changes a label without changing the
- * number of labels. */
+/* Finds the label that was renamed between two consecutive versions of an enum type. They differ by at most one ALTER
+ * TYPE, and only RENAME VALUE changes a label without changing the number of labels. */
 int kl_catalog__renamed_label(const struct kl_enum *before, const struct kl_enum *after) {
     bool comparable = before && after && before != after && before->created_us == after->created_us &&
                       before->n_labels == after->n_labels;
@@ -117,7 +117,8 @@ void kl_catalog__enums_encode(struct kl_buf *out, const struct kl_enum *all, siz
     }
 }
 
-/* Decodes list->record into list->all. Returns KL_E_CORRUPT or KL_E_TOO_LARGE on failure. */
+/* Decodes the encoded enum types in list->record into the array list->all. Returns KL_E_CORRUPT or KL_E_TOO_LARGE on
+ * failure. */
 static enum kl_rc decode_list(struct kl_enums *list) {
     struct kl_reader r;
     kl_reader_init(&r, list->record);

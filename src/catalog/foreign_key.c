@@ -118,8 +118,8 @@ static enum kl_rc check_types(const struct kl_reference *r, struct kl_err *err) 
 
 /* ---- adding a foreign key ---- */
 
-/* Checks that both tables are USER tables or both are SHARED tables, and that their lifetimes match. A partition's
- * writer enforces foreign keys, and it can only check rows within that partition. */
+/* Checks that a foreign key links two USER tables or two SHARED tables, and not a temporary table with a permanent one.
+ * A partition's writer thread enforces foreign keys, and it can only check rows within that partition. */
 static enum kl_rc check_table_types(const struct kl_table *child, const struct kl_table *parent, struct kl_err *err) {
     if (kl_temporary_number(kl_slice_str(child->ns)) != kl_temporary_number(kl_slice_str(parent->ns))) {
         return kl_fail(err, KL_E_INVALID_SQL, "a foreign key cannot link a temporary table and a permanent table");
@@ -275,7 +275,7 @@ enum kl_rc kl_catalog__check_foreign_keys(const struct kl_cat *cat, struct kl_ta
     for (size_t i = 0; i < t->n_foreign_keys; i++) {
         const struct kl_foreign_key *key = &t->foreign_keys[i];
         struct kl_table *parent = is_named(t, key->parent) ? t : find_table(cat, key->parent);
-        if (parent) { /* the parent is missing while it is being renamed or dropped */
+        if (parent) { /* the referenced table is missing while it is being renamed or dropped */
             KL_TRY(check_link(t, parent, key, err));
         }
     }
@@ -368,7 +368,9 @@ enum kl_rc kl_catalog__relink(struct kl_catalog *c, const struct kl_table *befor
     struct kl_table *after = kl_cat_table_by_id(kl_catalog__base(c), before->id);
     struct kl_arena arena;
     if (after) {
-        kl_table_ref(after); /* keep it alive, because relinking replaces a self-referencing table in the draft */
+        /* keep `after` alive, because updating the foreign keys of a self-referencing table replaces it in the
+         * unpublished snapshot */
+        kl_table_ref(after);
     }
     kl_arena_init(&arena, KL_CATALOG_RECORD_MAX);
     enum kl_rc rc = relink(c, before, after, &arena, err);

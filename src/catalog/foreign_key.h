@@ -37,7 +37,7 @@ struct kl_key_rules {
     bool not_valid; /* NOT VALID: rows that predate the constraint have not been checked */
 };
 struct kl_foreign_key {
-    const char *name; /* constraint name, unique among the constraints of the child */
+    const char *name; /* constraint name, unique among the constraints of the referencing table */
     struct kl_qualified parent;
     struct kl_key_rules rules;
     size_t n_cols;
@@ -64,7 +64,8 @@ struct kl_reference {
 };
 /* Returns the table's foreign key with this name, or NULL. */
 const struct kl_foreign_key *kl_table_foreign_key(const struct kl_table *t, struct kl_slice name);
-/* Resolves a foreign key of `child` against the snapshot. Returns KL_E_CORRUPT if there is no matching parent. */
+/* Resolves a foreign key of the table `child` against the snapshot. Returns KL_E_CORRUPT if there is no matching
+ * referenced table. */
 enum kl_rc kl_cat_reference(const struct kl_cat *cat, struct kl_table *child, const struct kl_foreign_key *key,
     struct kl_reference *ret, struct kl_err *err);
 /* Iterator over the foreign keys that reference a table:
@@ -81,8 +82,8 @@ bool kl_cat_next_referencing(const struct kl_cat *cat, const struct kl_table *pa
 enum kl_rc kl_cat_resolve_foreign_key(const struct kl_cat *cat, struct kl_table *child,
     const struct kl_foreign_key_def *def, struct kl_arena *arena, struct kl_foreign_key *ret, struct kl_err *err);
 /* Restores the foreign keys of `t`, which kl_cat_copy_table omits, on the table with the same name. If `only` is not
- * empty, restores only the keys whose parent is in that namespace. The parents must have been restored from the same
- * backup. Must be part of a change. */
+ * empty, restores only the keys that reference a table in that namespace. The referenced tables must have been restored
+ * from the same backup. Call it after kl_catalog_begin. */
 enum kl_rc kl_cat_copy_foreign_keys(
     struct kl_catalog *c, const struct kl_table *t, struct kl_slice only, struct kl_err *err);
 

@@ -13,7 +13,8 @@
 
 struct merge {
     const struct kl_cat *base, *own;
-    struct kl_cat *onto; /* draft that receives the changes; must be discarded after an error */
+    /* unpublished snapshot that receives the transaction's changes; must be discarded after an error */
+    struct kl_cat *onto;
     struct kl_err *err;
 };
 
@@ -115,8 +116,8 @@ static enum kl_rc add_new_topics(const struct merge *m) {
 
 /* ---- tables ---- */
 
-/* Returns true if a concurrently created or changed topic has a source on the table. Such a source may reference a
- * column that the transaction has dropped. */
+/* Returns true if a topic that another transaction has created or changed publishes changes of this table. Such a topic
+ * may reference a column that this transaction has dropped. */
 static bool has_new_source(const struct merge *m, uint32_t table_id) {
     for (size_t i = 0; i < m->onto->n_topics; i++) {
         const struct kl_topic *t = m->onto->topics[i];
@@ -168,7 +169,8 @@ static enum kl_rc add_new_tables(const struct merge *m) {
     return KL_OK;
 }
 
-/* Applies the fork's changes since its base to `onto`, a draft that contains the concurrent changes. */
+/* Applies the transaction's catalog changes to `onto`, an unpublished snapshot that already contains the changes of
+ * concurrent transactions. */
 static enum kl_rc merge(const struct kl_catalog *fork, struct kl_cat *onto, struct kl_err *err) {
     const struct merge m = {fork->base, fork->current, onto, err};
     KL_TRY(remove_old_tables(&m));
@@ -201,7 +203,8 @@ struct kl_catalog *kl_catalog_fork(struct kl_catalog *parent) {
 
 const struct kl_cat *kl_catalog_base(const struct kl_catalog *fork) { return fork->base; }
 
-/* Replaces the fork's two snapshots, and takes ownership of the caller's references. */
+/* Replaces the base snapshot and the current snapshot of a transaction's private catalog, and takes ownership of the
+ * caller's references. */
 static void set_snapshots(struct kl_catalog *fork, struct kl_cat *base, struct kl_cat *current) {
     kl_cat_release(fork->base);
     kl_cat_release(fork->current);

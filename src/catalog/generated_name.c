@@ -3,7 +3,8 @@
 
 #include <stdio.h>
 
-/* Shortens the longer of `table` and `middle` until the name fits, so that both remain recognizable. */
+/* Builds the name "<table>_<middle>_<label>". Shortens the longer of `table` and `middle` until the name fits, so that
+ * both remain recognizable. */
 const char *kl_catalog__compose_name(
     const char *table, struct kl_slice middle, const char *label, unsigned number, struct kl_arena *arena) {
     char tail[32];

@@ -54,17 +54,19 @@ struct kl_catalog {
     unsigned user_shards;   /* constant after creation */
     pthread_mutex_t lock;   /* leaf lock: no other lock is acquired while it is held */
     struct kl_cat *current; /* latest published snapshot; holds a reference; protected by lock */
-    bool announced;         /* while set, kl_catalog_acquire waits on `published`; protected by lock */
+    /* set by kl_catalog_announce; while set, kl_catalog_acquire waits on `published`; protected by lock */
+    bool announced;
     pthread_cond_t published;
-    _Atomic uint64_t version; /* version of `current`, or of the draft while a change is announced */
+    /* version of `current` or, after kl_catalog_announce, of the snapshot that is about to be published */
+    _Atomic uint64_t version;
     /* State of the change in progress. Only the metadata shard's writer thread accesses it. */
     bool changing;
     struct kl_batch *batch; /* receives the records of the change; borrowed */
     struct kl_cat *draft;   /* next snapshot, or NULL until the first modification */
     uint32_t next_id;       /* lowest unallocated ID; used only in the main catalog; protected by lock */
-    /* The following fields are set only in a fork (fork.c). */
+    /* The following fields are set only in a transaction's private catalog (fork.c). */
     struct kl_catalog *parent; /* the main catalog, or NULL if this is the main catalog */
-    struct kl_cat *base;       /* snapshot of the main catalog that the fork is based on; holds a reference */
+    struct kl_cat *base; /* snapshot of the main catalog that this private catalog is based on; holds a reference */
 };
 
 /* ---- record.c ---- */
@@ -73,9 +75,11 @@ struct kl_catalog__identity {
     uint16_t node, user_shards;
     int64_t created_us;
 };
-/* Appends the identity record of a data directory. */
+/* Appends the record that identifies a data directory: its format version, node, number of user shards and creation
+ * time. */
 void kl_catalog__identity_encode(struct kl_buf *out, const struct kl_catalog__identity *id);
-/* Decodes the identity record. Returns KL_E_UNSUPPORTED for a newer format, and KL_E_CORRUPT for an invalid record. */
+/* Decodes the record that identifies a data directory. Returns KL_E_UNSUPPORTED for a newer format, and KL_E_CORRUPT
+ * for an invalid record. */
 enum kl_rc kl_catalog__identity_decode(struct kl_slice rec, struct kl_catalog__identity *ret, struct kl_err *err);
 /* Appends a namespace's record, including its enum types. */
 void kl_catalog__ns_encode(struct kl_buf *out, const struct kl_namespace *ns);
@@ -94,14 +98,14 @@ enum kl_rc kl_catalog__storage_decode(
 bool kl_catalog__is_recast(const struct kl_column *before, const struct kl_column *after);
 
 /* ---- table_record.c ---- */
-/* Appends a table's record. Does not read the shortcuts to the current version, the layouts or from_current. Sets
- * `out->failed` if the record is too large. */
+/* Appends a table's record. Does not read the derived fields: the copies of the current schema version's fields, the
+ * row layouts and from_current. Sets `out->failed` if the record is too large. */
 void kl_catalog__table_encode(struct kl_buf *out, const struct kl_table *t);
 /* Decodes a table's record. The caller owns the only reference to *ret. Returns KL_E_CORRUPT for an invalid record, and
  * KL_E_TOO_LARGE if the definition exceeds the memory limit of a table. */
 enum kl_rc kl_catalog__table_decode(uint32_t id, struct kl_slice rec, struct kl_table **ret, struct kl_err *err);
-/* Builds an immutable table by encoding `spec` and decoding the result, which guarantees that memory and disk agree. On
- * success, the caller owns *ret and the encoded record in *rec. */
+/* Builds an immutable table by encoding the modifiable definition `spec` and decoding the result, which guarantees that
+ * memory and disk agree. On success, the caller owns *ret and the encoded record in *rec. */
 enum kl_rc kl_catalog__table_build(
     const struct kl_table *spec, struct kl_buf *rec, struct kl_table **ret, struct kl_err *err);
 
@@ -149,7 +153,8 @@ enum kl_rc kl_catalog__detach_enums(struct kl_catalog *c, uint32_t table_id, str
 /* ---- foreign_key_record.c ---- */
 /* Appends the table's foreign keys and the list of tables that reference it. */
 void kl_catalog__foreign_keys_encode(struct kl_buf *out, const struct kl_table *t);
-/* Decodes the foreign keys and children of `t` into its arena. Returns KL_E_CORRUPT or KL_E_TOO_LARGE on failure. */
+/* Decodes the foreign keys of `t` and the list of tables that reference it, into its arena. Returns KL_E_CORRUPT or
+ * KL_E_TOO_LARGE on failure. */
 enum kl_rc kl_catalog__foreign_keys_decode(struct kl_reader *r, struct kl_table *t);
 /* Decodes a name of 1 to 64 bytes into `arena`. Returns KL_E_CORRUPT or KL_E_TOO_LARGE on failure. */
 enum kl_rc kl_catalog__name_decode(struct kl_reader *r, struct kl_arena *arena, const char **ret);
@@ -164,30 +169,31 @@ struct kl_catalog__ns *kl_catalog__ns_with_enums(struct kl_catalog__ns *ns, cons
 void kl_catalog__ns_unref(struct kl_catalog__ns *ns);
 /* Creates an empty snapshot with version 1. The caller owns its only reference. */
 struct kl_cat *kl_catalog__cat_new(void);
-/* Creates a draft that shares all objects of `from` and has the next version number. The caller owns it. */
+/* Creates a draft, that is, a modifiable snapshot, which shares all objects of `from` and has the next version number.
+ * The caller owns it. */
 struct kl_cat *kl_catalog__cat_clone(const struct kl_cat *from);
 /* Returns a unique version number for a private snapshot, such as that of a transaction. */
 uint64_t kl_catalog__private_version(void);
 void kl_catalog__storage_unref(struct kl_catalog__storage *s); /* Releases a reference to the storage. Accepts NULL. */
 /* Inserts a namespace, or replaces the one with the same name. Takes ownership of the caller's reference. This and the
- * following functions may be called only on drafts. */
+ * other put and del functions may be called only on an unpublished snapshot (a draft). */
 void kl_catalog__cat_put_ns(struct kl_cat *cat, struct kl_catalog__ns *ns);
-/* Removes a namespace, which must exist, from the draft. */
+/* Removes a namespace, which must exist, from an unpublished snapshot. */
 void kl_catalog__cat_del_ns(struct kl_cat *cat, struct kl_slice name);
 /* Inserts a table, or replaces the one with the same ID. Takes ownership of the caller's reference. */
 void kl_catalog__cat_put_table(struct kl_cat *cat, struct kl_table *t);
-/* Removes a table from the draft and releases the draft's reference, which may free the table. */
+/* Removes a table from an unpublished snapshot and releases that snapshot's reference, which may free the table. */
 void kl_catalog__cat_del_table(struct kl_cat *cat, struct kl_table *t);
 /* Inserts a storage, or replaces the one with the same ID. Takes ownership of the caller's reference. */
 void kl_catalog__cat_put_storage(struct kl_cat *cat, struct kl_catalog__storage *s);
-/* Removes a storage, which must exist, from the draft. */
+/* Removes a storage, which must exist, from an unpublished snapshot. */
 void kl_catalog__cat_del_storage(struct kl_cat *cat, struct kl_slice id);
 
 /* ---- change.c ---- */
-/* Returns the snapshot that the next operation starts from: the draft if there is one, otherwise the current
- * snapshot. */
+/* Returns the snapshot that the next operation starts from: the unpublished one of the change in progress if it exists,
+ * and otherwise the current one. */
 const struct kl_cat *kl_catalog__base(struct kl_catalog *c);
-/* Returns the modifiable draft of the change in progress, and creates it on first use. */
+/* Returns the unpublished, modifiable snapshot of the change in progress, and creates it on first use. */
 struct kl_cat *kl_catalog__draft(struct kl_catalog *c);
 /* Looks up a table that is about to be modified; *ret is borrowed. Returns KL_E_NOT_FOUND if it does not exist, and
  * KL_E_EXEC for a system table. `verb`, such as "alter", is used in the error message. */
@@ -203,19 +209,20 @@ enum kl_rc kl_catalog__drop_table(struct kl_catalog *c, struct kl_table *t, stru
  * KL_E_EXEC for a system namespace. */
 enum kl_rc kl_catalog__check_namespace(
     struct kl_catalog *c, struct kl_slice ns, struct kl_slice name, struct kl_err *err);
-/* Adds the namespace's record to the batch and the namespace to the draft. Takes ownership of the caller's
- * reference. */
+/* Adds the namespace's record to the batch, and the namespace to the unpublished snapshot. Takes ownership of the
+ * caller's reference. */
 void kl_catalog__store_namespace(struct kl_catalog *c, struct kl_catalog__ns *ns);
 /* Copies a column's default into *ret, and casts a literal default to the column's type. */
 enum kl_rc kl_catalog__default_fit(
     const struct kl_column_def *def, struct kl_arena *arena, struct kl_default *ret, struct kl_err *err);
-/* Rejects a name with uppercase letters while the cluster uses KL_FORMAT_FIRST, because servers of that format look up
- * only lowercase names. */
+/* Rejects a name with uppercase letters while the cluster uses format version 1 (KL_FORMAT_FIRST), because servers of
+ * that version look up only lowercase names. */
 enum kl_rc kl_catalog__check_name_case(struct kl_slice name, struct kl_err *err);
 
 /* Returns a spec: a shallow copy of the table that the caller can modify and store. The copy borrows from `t`. */
 struct kl_table kl_catalog__spec(const struct kl_table *t);
-/* Builds a table from `spec`, validates its foreign keys, and adds it to the batch and the draft. */
+/* Builds a table from the definition `spec`, validates its foreign keys, and adds it to the batch and the unpublished
+ * snapshot. */
 enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *spec, struct kl_err *err);
 /* Returns a NUL-terminated copy of `s` in the arena, or NULL if the arena is exhausted. */
 const char *kl_catalog__text(struct kl_arena *arena, struct kl_slice s);
@@ -257,8 +264,8 @@ enum kl_rc kl_catalog__add_index(struct kl_catalog *c, struct kl_table *spec, co
 /* Adds a CHECK constraint to `spec`. The caller must have reserved space with kl_catalog__reserve. */
 enum kl_rc kl_catalog__add_check(struct kl_catalog *c, struct kl_table *spec, const struct kl_check_def *def,
     struct kl_arena *arena, struct kl_err *err);
-/* Returns KL_E_EXEC if the filter of a topic source references the column. `action`, such as "be dropped", completes
- * the error message. */
+/* Returns KL_E_EXEC if a condition that selects the table's rows for a topic references the column. `action`, such as
+ * "be dropped", completes the error message. */
 enum kl_rc kl_catalog__reject_if_in_topic_filter(
     struct kl_catalog *c, const struct kl_table *t, struct kl_slice column, const char *action, struct kl_err *err);
 /* Returns true if the SQL expression references the column. */
@@ -275,7 +282,8 @@ enum kl_rc kl_catalog__check_constraint_name(const struct kl_table *t, struct kl
 /* ---- foreign_key.c ---- */
 /* Replaces spec->foreign_keys with a modifiable copy in the arena that has space for one more key. */
 enum kl_rc kl_catalog__unshare_foreign_keys(struct kl_table *spec, struct kl_arena *arena, struct kl_err *err);
-/* Validates a foreign key and adds it to `spec`. The table must already exist in the draft. */
+/* Validates a foreign key and adds it to the table definition `spec`. The table must already exist in the unpublished
+ * snapshot. */
 enum kl_rc kl_catalog__add_foreign_key(struct kl_catalog *c, struct kl_table *spec,
     const struct kl_foreign_key_def *def, struct kl_arena *arena, struct kl_err *err);
 /* Removes the foreign keys that use the column from `spec`. */
@@ -287,10 +295,10 @@ enum kl_rc kl_catalog__reject_if_in_foreign_key(
 /* Checks, before a table is stored, that the columns and unique indexes that its incoming and outgoing foreign keys
  * depend on still exist. */
 enum kl_rc kl_catalog__check_foreign_keys(const struct kl_cat *cat, struct kl_table *t, struct kl_err *err);
-/* Updates the parents and children of a table that was dropped or renamed, or whose foreign keys changed. `before` is
- * its previous definition. After an error, the caller must abort the change. */
+/* Updates the tables that are linked by foreign keys to a table that was dropped or renamed, or whose foreign keys
+ * changed. `before` is its previous definition. After an error, the caller must abort the change. */
 enum kl_rc kl_catalog__relink(struct kl_catalog *c, const struct kl_table *before, struct kl_err *err);
-/* Stores a new definition of an existing table with kl_catalog__store_spec, and then calls kl_catalog__relink. */
+/* Stores a new definition of an existing table, and then updates the tables that are linked to it by foreign keys. */
 enum kl_rc kl_catalog__store_linked(struct kl_catalog *c, const struct kl_table *spec, struct kl_err *err);
 
 /* ---- policy.c ---- */
@@ -303,15 +311,16 @@ enum kl_rc kl_catalog__change_policy(
 void kl_catalog__add_local_storage(struct kl_cat *cat, int64_t created_us);
 
 /* ---- topic_record.c ---- */
-/* Adds the topic to the batch and the draft, replacing any earlier definition. */
+/* Adds the topic to the batch and the unpublished snapshot, replacing any earlier definition. */
 enum kl_rc kl_catalog__store_topic(struct kl_catalog *c, const struct kl_topic *spec, struct kl_err *err);
 /* Appends a topic's record. */
 void kl_catalog__topic_encode(struct kl_buf *out, const struct kl_topic *t);
 /* Decodes a topic's record, or returns KL_E_CORRUPT. The caller owns the only reference to *ret. */
 enum kl_rc kl_catalog__topic_decode(uint32_t id, struct kl_slice rec, struct kl_topic **ret, struct kl_err *err);
-/* Inserts a topic into a draft, or replaces the one with the same name. Takes ownership of the caller's reference. */
+/* Inserts a topic into an unpublished snapshot, or replaces the one with the same name. Takes ownership of the caller's
+ * reference. */
 void kl_catalog__cat_put_topic(struct kl_cat *cat, struct kl_topic *t);
-/* Removes the topic with the name of `t` from a draft. The topic must exist. */
+/* Removes the topic with the name of `t` from an unpublished snapshot. The topic must exist. */
 void kl_catalog__cat_del_topic(struct kl_cat *cat, struct kl_topic *t);
 
 /* ---- system.c ---- */

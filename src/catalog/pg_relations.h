@@ -26,7 +26,8 @@ struct kl_table *kl_pg_relation_of_function(struct kl_slice name);
 static inline bool kl_table_is_pg_relation(const struct kl_table *t) {
     return t->id >= KL_PG_TABLE_BASE && t->id < KL_ROWS_TABLE_BASE;
 }
-/* Parses a type name as written in the two .def files, such as "int4" or "name[]". The type must exist. */
+/* Parses a type name as written in pg_catalog.def and pg_information_schema.def, such as "int4" or "name[]". The type
+ * must exist. */
 struct kl_type kl_pg_relation_type(struct kl_slice spelling);
 
 #endif

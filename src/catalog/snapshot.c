@@ -8,8 +8,8 @@
 #include "catalog/internal.h"
 #include <stdlib.h>
 
-#define PRIVATE_VERSION_BASE                                                                                           \
-    (UINT64_C(1) << 63) /* private snapshots, such as a transaction's, have versions above this */
+/* private snapshots, such as a transaction's, have versions above this */
+#define PRIVATE_VERSION_BASE (UINT64_C(1) << 63)
 
 /* ---- namespaces ---- */
 
@@ -365,7 +365,8 @@ void kl_catalog__cat_put_table(struct kl_cat *cat, struct kl_table *t) {
     bool found, found_id;
     size_t j = find_id(cat, t->id, &found_id);
     if (found_id && cmp_table(cat->by_id[j], kl_slice_str(t->ns), kl_slice_str(t->name)) != 0) {
-        kl_catalog__cat_del_table(cat, cat->by_id[j]); /* renamed */
+        /* the table was renamed, so remove the entry under its old name */
+        kl_catalog__cat_del_table(cat, cat->by_id[j]);
         j = find_id(cat, t->id, &found_id);
     }
     size_t i = find_table(cat, kl_slice_str(t->ns), kl_slice_str(t->name), &found);

@@ -57,8 +57,8 @@ static enum kl_rc check_path(const char *title, const char *path, struct kl_err 
     return KL_OK;
 }
 
-/* Validates a template, and writes it to `out` with each placeholder in its canonical spelling. `required` and
- * `allowed` are masks of placeholder bits. */
+/* Validates a storage's path template, and writes it to `out` with each placeholder in its canonical spelling.
+ * `required` and `allowed` are masks of placeholder bits. */
 static enum kl_rc normalize_template(
     const char *title, const char *input, int required, int allowed, struct kl_buf *out, struct kl_err *err) {
     int seen = 0;
@@ -166,7 +166,7 @@ static void inherit_fields(struct kl_storage *s, const struct kl_storage *old) {
     s->user_template = s->user_template ? s->user_template : old->user_template;
 }
 
-/* Adds the storage's record to the batch, and its decoded copy to the draft. */
+/* Adds the storage's record to the batch, and its decoded copy to the unpublished snapshot. */
 static enum kl_rc store(struct kl_catalog *c, const struct kl_storage *s, struct kl_err *err) {
     struct kl_buf rec;
     struct kl_catalog__key key;

@@ -189,7 +189,8 @@ enum kl_rc kl_table_get(
     kl_row_get(v, (unsigned)index, ret);
     enum kl_rc rc = version->recast ? cast_through(t, version, col, arena, ret) : KL_OK;
     if (v->head.tombstone && (rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT)) {
-        *ret = kl_val_null(t->cols[col].type.id); /* MODIFY validates only live rows, not deleted ones */
+        /* a change of column type validates only live rows, so the cast of a deleted row's value may fail */
+        *ret = kl_val_null(t->cols[col].type.id);
         return KL_OK;
     }
     return rc;

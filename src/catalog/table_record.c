@@ -411,7 +411,8 @@ static bool decode_column(
     }
     struct kl_column *c = column_slot(d, v, i);
     if (c && same) {
-        memcpy(c, old, sizeof(*c)); /* assignment might skip the padding, which the encoder also compares */
+        /* use memcpy, because assignment might skip the struct's padding, which same_column also compares */
+        memcpy(c, old, sizeof(*c));
         return true;
     }
     if (!c || (flags & ~(COLUMN_NULLABLE | COLUMN_COMMENT | COLUMN_DECLARED | COLUMN_ENUM))) {
@@ -469,7 +470,8 @@ static bool decode_version(struct decoder *d, struct kl_table_version *v, const 
     return build_layout(d, v);
 }
 
-/* Builds v->from_current. Column IDs ascend in both `v` and the current version, so a single pass suffices. */
+/* Builds v->from_current, which maps each current column to its index in the schema version `v`. Column IDs ascend in
+ * both versions, so a single pass suffices. */
 static bool map_from_current(struct decoder *d, struct kl_table_version *v) {
     const struct kl_table *t = d->t;
     v->from_current = kl_arena_alloc(d->arena, t->n_cols * sizeof(*v->from_current));
@@ -486,8 +488,8 @@ static bool map_from_current(struct decoder *d, struct kl_table_version *v) {
     return true;
 }
 
-/* Sets the `recast` flag of each version. Works from newest to oldest, because a type change also affects all earlier
- * versions. */
+/* Sets `recast` on each schema version whose values may need a cast to the current column types. Works from newest to
+ * oldest, because a type change also affects all earlier versions. */
 static void mark_recast(struct kl_table *t) {
     for (size_t i = t->n_versions - 1; i-- > 0;) {
         struct kl_table_version *v = &t->versions[i];

@@ -5,10 +5,11 @@
 #include "base/format.h"
 #include "catalog/internal.h"
 
-#define FILTER_MAX (16u << 10) /* maximum size of a source's filter, in bytes */
+#define FILTER_MAX (16u << 10) /* maximum size of the SQL condition that selects a table's rows for a topic, in bytes */
 #define TOPICS_MAX 10000
 
-/* The draft receives a decoded copy of the record, which guarantees that memory and disk agree. */
+/* Stores the topic's record, and adds a decoded copy of it to the unpublished snapshot, which guarantees that memory
+ * and disk agree. */
 enum kl_rc kl_catalog__store_topic(struct kl_catalog *c, const struct kl_topic *spec, struct kl_err *err) {
     struct kl_buf rec;
     struct kl_topic *decoded;

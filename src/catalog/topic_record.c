@@ -69,7 +69,7 @@ static const char *read_text(struct kl_reader *r, struct kl_arena *arena) {
     return copy;
 }
 
-/* Decodes the topic's sources. Sets r->failed if they are invalid. */
+/* Decodes the topic's sources, that is, the table changes that it publishes. Sets r->failed if they are invalid. */
 static void read_sources(struct kl_reader *r, struct kl_topic *t) {
     size_t n = kl_read_varint(r);
     if (r->failed || n > KL_TOPIC_SOURCES_MAX) {

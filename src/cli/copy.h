@@ -111,8 +111,8 @@ struct kl_load_options {
     struct kl_cli *cli;
     const char *sql; /* COPY ... FROM STDIN statement, with a REJECT_LIMIT so that invalid rows are skipped */
     const struct kl_copy_file *file; /* source of the rows, used to report progress */
-    /* Idempotency key. The server skips rows that it has already processed under this key. If NULL, a request whose
-     * response was lost is not retried. */
+    /* Idempotency key of the import, under which the server skips rows that it has already processed. If the key is
+     * NULL, a request whose response was lost is not retried. */
     const char *id;
     /* Callback for each rejected row. It may run on any thread, but calls never overlap. */
     void (*on_reject)(void *ctx, uint64_t line, struct kl_slice raw, const char *reason);
@@ -122,8 +122,8 @@ struct kl_load_options {
 /* Creates a loader and starts its sender thread. The strings and the file in `options` must outlive the loader, which
  * the caller frees with kl_load_end. */
 struct kl_load *kl_load_start(const struct kl_load_options *options);
-/* Queues one raw row, without its line ending. Blocks if the current batch is full and the previous one is still being
- * sent. An error means that the import has failed. */
+/* Queues one unparsed row of the input, without its line ending. Blocks if the current batch is full and the previous
+ * one is still being sent. An error means that the import has failed. */
 enum kl_rc kl_load_row(struct kl_load *l, struct kl_slice raw, uint64_t line, struct kl_err *err);
 /* Passes the queued rows to the sender thread without waiting for a full batch. Used when the input stalls. */
 enum kl_rc kl_load_flush(struct kl_load *l, struct kl_err *err);

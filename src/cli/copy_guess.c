@@ -6,7 +6,8 @@
 #include <ctype.h>
 
 #define DOUBLE_DIGITS 15
-#define WIDE 19 /* precision that marks a BIGINT column with a value that a DOUBLE would round */
+/* marker stored in the type's precision if an inferred BIGINT column has a value that a DOUBLE would round */
+#define WIDE 19
 
 /* Returns true for a Boolean literal, including the t and f that PostgreSQL writes. */
 static bool is_boolean(struct kl_slice text) {

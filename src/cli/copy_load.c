@@ -43,13 +43,14 @@ struct kl_load {
     uint64_t done, n_rejected;
     enum kl_rc rc; /* first error, which aborts the import; KL_OK if there is none */
     struct kl_err err;
-    pthread_mutex_t main_lock; /* serializes use of the session's own client */
+    /* serializes use of the CLI session's connection, as opposed to the sender thread's own */
+    pthread_mutex_t main_lock;
 };
 
 /* ---- sender thread ---- */
 
-/* Renews the token of the sender's client. Runs a trivial query on the session's client, which can obtain a new token,
- * and then copies that token. Returns true on success. */
+/* Renews the access token of the sender thread's connection. Runs a trivial query on the CLI session's connection,
+ * which can obtain a new token, and then copies that token. Returns true on success. */
 static bool renew(struct kl_client *client, void *ctx) {
     struct kl_load *l = ctx;
     struct kl_reply reply = {0};

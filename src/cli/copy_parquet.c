@@ -108,7 +108,8 @@ enum kl_rc kl_copy__parquet_read(const char *path, const struct kl_copy_parquet 
         kl_buf_puts(&sql, "SELECT * FROM read_parquet(");
         kl_text_to_sql(kl_slice_str(f.path), &sql);
         kl_buf_puts(&sql, to->row == NULL ? ") LIMIT 0" : ")");
-        struct kl_duck_query q = {.plan_id = 1, .sql = kl_buf_view(&sql)}; /* a plan id makes DuckDB stream the rows */
+        /* with a nonzero plan_id, DuckDB streams the rows instead of materializing them */
+        struct kl_duck_query q = {.plan_id = 1, .sql = kl_buf_view(&sql)};
         rc = kl_duck_run(f.duck, &q, &r.base, err);
     }
     kl_buf_deinit(&sql);

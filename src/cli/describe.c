@@ -196,7 +196,7 @@ static bool show_rows(struct kl_cli *cli, struct kl_buf *sql) {
 static bool show_columns(struct kl_cli *cli, struct kl_slice space, struct kl_slice table) {
     struct kl_buf sql = {0};
     kl_buf_puts(&sql, "SELECT ");
-    /* only the table format has a title that shows the namespace */
+    /* add a namespace column, except in the output format `table`, whose title shows the namespace */
     kl_buf_puts(&sql, cli->format == KL_CLI_TABLE ? "" : "table_schema AS namespace, ");
     kl_buf_puts(&sql, "column_name AS \"column\", data_type AS type, is_nullable AS nullable, "
                       "COALESCE(column_default, '') AS \"default\" FROM information_schema.columns");

@@ -62,8 +62,9 @@ static bool has_quotas(const struct kl_dump *d) {
     return false;
 }
 
-/* Writes the storage limits, unless the server is too old to have any. A default limit is written too, because CREATE
- * USER would give the account none. The limits follow the rows, because a user may be above the limit. */
+/* Writes the users' storage quotas, unless the server is too old to have any. A default quota is written too, because
+ * CREATE USER would give the account none. The quotas are written after the rows, because a user may already exceed the
+ * quota. */
 static enum kl_rc put_storage_limits(struct kl_dump *d, struct kl_err *err) {
     struct kl_reply reply = {0};
     size_t i;
@@ -330,8 +331,8 @@ static void put_topics(struct kl_dump *d) {
 }
 
 /* Writes the statement that adds a standing query. Switches to the namespace in which the query was added, because its
- * table name is resolved there; *space tracks the current namespace. A broken query is skipped, because adding it would
- * fail. */
+ * table name is resolved there; *space tracks the current namespace. A query that no longer matches its table is
+ * skipped, because adding it would fail. */
 static void put_query(struct kl_dump *d, const struct kl_reply *reply, const json_t *row, const char **space) {
     const char *topic = kl_dump__text(reply, row, "topic"), *user = kl_dump__text(reply, row, "user_id");
     if (strcmp(kl_dump__text(reply, row, "state"), "broken") == 0) {

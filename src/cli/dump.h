@@ -13,7 +13,7 @@ struct kl_dump {
     struct kl_buf deferred; /* statements that must be written after all tables and rows, such as foreign keys */
     struct kl_reply users, tables, topics;
     size_t n_tables; /* number of tables and views written */
-    /* The remaining fields are used only by dump.c. */
+    /* The remaining fields are used only for the KalamDB output format (dump.c). */
     bool overrides;          /* true if the current table has a GENERATED ALWAYS identity column */
     struct kl_reply serials; /* columns of the current table whose default comes from a sequence */
 };

@@ -9,7 +9,8 @@ static bool is_punct(struct kl_slice token, char c) { return token.len == 1 && t
 
 static bool is_quoted(struct kl_slice t) { return t.len >= 2 && (t.ptr[0] == '\'' || t.ptr[0] == '"'); }
 
-/* Returns true if a table name follows this token. That table may be named "file". */
+/* Returns true if a table name follows this token, in which case a following "file" is a table and not a FILE()
+ * call. */
 static bool precedes_table(struct kl_slice t) {
     return kl_slice_ieq_str(t, "into") || kl_slice_ieq_str(t, "table") || kl_slice_ieq_str(t, "update") ||
            is_punct(t, '.');

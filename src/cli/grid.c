@@ -127,7 +127,7 @@ static bool shrink(struct grid *g) {
         return true;
     }
     int low = MIN_COLUMN - 1, high = g->style->width;
-    while (low + 1 < high) { /* the largest cap that fits is in [low, high) */
+    while (low + 1 < high) { /* the largest column width limit at which the table fits is in [low, high) */
         int cap = low + (high - low) / 2;
         long total = 1;
         for (size_t c = 0; c < g->columns; c++) {
@@ -173,7 +173,7 @@ static void put_text(struct grid *g, struct kl_slice text, int columns, const ch
     kl_buf_puts(g->out, on ? "\x1b[0m" : "");
 }
 
-/* Appends one row in the wide layout, or the header if `row` is NULL. */
+/* Appends one row as a single line of the table, or the header if `row` is NULL. */
 static void wide_row(struct grid *g, const struct cell *row) {
     for (size_t c = 0; c < g->columns; c++) {
         const struct column *column = &g->column[c];
@@ -240,7 +240,7 @@ static void tall_cell(struct grid *g, struct kl_slice text, int names, int max_w
     }
 }
 
-/* Appends all rows in the tall layout, with one line per column and long values wrapped. */
+/* Appends all rows in the expanded layout, with one line per column and long values wrapped. */
 static void tall(struct grid *g) {
     int names = 0;
     for (size_t c = 0; c < g->columns; c++) {

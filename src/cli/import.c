@@ -329,7 +329,8 @@ static void reject(void *ctx, uint64_t line, struct kl_slice raw, const char *re
     }
 }
 
-/* Returns true if --create has chosen the types from a sample, and one of them could round a later value. */
+/* Returns true if --create has inferred the column types from a sample of rows, and one of these types could round a
+ * value outside the sample. */
 static bool checks_digits(const struct import *m) {
     for (size_t i = 0; m->o->create != NULL && m->o->format != KL_COPY_PARQUET && i < m->columns.n; i++) {
         uint8_t type = m->columns.all[i].type.id;

@@ -52,21 +52,22 @@ enum kl_token_verb { KL_TOKEN_NO_VERB, KL_TOKEN_CREATE, KL_TOKEN_LIST, KL_TOKEN_
 struct kl_token_options {
     bool wanted;
     enum kl_token_verb verb;
-    const char *name, *user, *scope, *expires; /* NULL if not specified */
-    int64_t max_reads, max_writes;             /* rows per hour; 0 if not specified */
+    /* the token's name, user, scopes and expiration; each is NULL if not specified */
+    const char *name, *user, *scope, *expires;
+    int64_t max_reads, max_writes; /* the token's limits in rows per hour; 0 if not specified */
 };
 
 /* Options of `kalam show-users`, `kalam show-storage` and `kalam delete-user`. */
 enum kl_users_command { KL_USERS_NOTHING, KL_USERS_SHOW, KL_USERS_STORAGE, KL_USERS_DELETE };
 struct kl_users_options {
     enum kl_users_command command;
-    const char *user; /* NULL if not specified */
+    const char *user; /* the user that the command applies to; NULL if not specified */
     bool immediately;
 };
 
 struct kl_cli_options {
     const char *url, *host;
-    int port; /* 0 for the default port */
+    int port; /* server port; 0 for the default */
     const char *user, *password, *token, *provider;
     int callback_port; /* local port for the --provider redirect; 0 for the default */
     struct {
@@ -83,8 +84,8 @@ struct kl_cli_options {
     bool ui, mcp;           /* true if the command is `kalam ui` or `kalam mcp`, respectively */
     const char *cluster[8]; /* the word "cluster" and the arguments after it */
     size_t n_cluster;
-    int timeout_ms;              /* 0 for no timeout */
-    int subscription_timeout_ms; /* 0 for no timeout */
+    int timeout_ms;              /* value of --timeout; 0 for no timeout */
+    int subscription_timeout_ms; /* time after which a live query is ended; 0 for no timeout */
     struct kl_types_options types;
     struct kl_copy_options copy;
     struct kl_token_options agent;
@@ -104,12 +105,14 @@ extern const char kl_cli__usage[];
 
 /* ---- files.c: FILE('path') ---- */
 struct kl_cli_files {
-    struct kl_buf sql; /* the statement to send, with keys instead of paths; empty if there are no files */
+    /* the statement to send, in which each FILE('path') has become FILE('1'), FILE('2'), and so on; empty if there are
+     * no files */
+    struct kl_buf sql;
     struct kl_client_file *list;
     size_t n;
 };
-/* Collects the FILE('path') references in a statement, and rewrites the statement to refer to them by key. The caller
- * frees *ret with kl_cli__files_deinit. */
+/* Collects the FILE('path') references in a statement, and rewrites the statement to refer to the files by number. The
+ * caller frees *ret with kl_cli__files_deinit. */
 void kl_cli__find_files(struct kl_slice sql, struct kl_cli_files *ret);
 /* Frees the file list and the rewritten statement. */
 void kl_cli__files_deinit(struct kl_cli_files *f);
@@ -227,18 +230,19 @@ struct kl_cli {
     bool csv_printed; /* true after the first CSV result; later ones are preceded by a blank line */
     enum kl_cli_format format;
     enum kl_cli_expanded expanded;
-    char *namespace_id;          /* current namespace; NULL for the server's default */
-    char *transaction;           /* id of the open transaction, or NULL */
-    bool transaction_failed;     /* true if the open transaction has failed and must be rolled back */
-    char *user, *role, *version; /* NULL until fetched from the server */
-    char *email;                 /* email address of the session's own account, or NULL */
-    json_t *emails;              /* cache that maps a user id to its email address or null; see users.c */
+    char *namespace_id;      /* current namespace; NULL for the server's default */
+    char *transaction;       /* id of the open transaction, or NULL */
+    bool transaction_failed; /* true if the open transaction has failed and must be rolled back */
+    /* the session's user and role, and the server's version; NULL until fetched from the server */
+    char *user, *role, *version;
+    char *email;    /* email address of the session's own account, or NULL */
+    json_t *emails; /* cache that maps a user id to its email address or null; see users.c */
     struct kl_words *words;
     int include_depth;
     char *local_secret; /* the local root token in use, or NULL */
 };
 
-/* session.c */
+/* ---- session.c: connection and requests ---- */
 /* Creates cli->client, connects, and sets up authentication with a token, a password, an identity provider or the local
  * root token. Also installs the signal handlers. */
 enum kl_rc kl_cli__connect(struct kl_cli *cli, struct kl_err *err);
@@ -263,7 +267,7 @@ bool kl_cli__sleep(int ms);
  * and one for the system service. A path that cannot be determined is empty. */
 void kl_cli__token_paths(int port, char ret[3][4096]);
 
-/* result.c */
+/* ---- result.c: printing of results ---- */
 /* Prints every result of a reply. Returns false if standard output has failed. */
 bool kl_cli__show(struct kl_cli *cli, const struct kl_reply *reply, double elapsed_ms);
 /* Prints one result in the current output format, through the pager if it is long. */
@@ -290,7 +294,7 @@ void kl_cli__show_server_error(
 void kl_cli__show_request_error(struct kl_cli *cli, enum kl_rc rc, struct kl_err *err, struct kl_slice sql,
     const struct kl_cli_source *source, size_t offset);
 
-/* run.c. These functions return false after reporting an error. */
+/* ---- run.c: statements and scripts; these functions return false after reporting an error ---- */
 /* Runs one statement or one whole transaction, and prints the results. `offset` is its byte offset in `source`. */
 bool kl_cli__run_sql(struct kl_cli *cli, struct kl_slice sql, const struct kl_cli_source *source, size_t offset);
 /* Runs the statements and backslash commands of a script, and stops at the first error. `name` identifies the script in
@@ -299,7 +303,7 @@ bool kl_cli__run_text(struct kl_cli *cli, struct kl_slice text, const char *name
 /* Runs a script file, or standard input if `path` is "-". */
 bool kl_cli__run_file(struct kl_cli *cli, const char *path);
 
-/* output.c */
+/* ---- output.c: terminal output ---- */
 /* Prints an error and its hint to standard error. */
 void kl_cli__report_error(struct kl_cli *cli, const struct kl_err *err);
 /* Sets the color and width in `failure` for the terminal, and prints the error to standard error. */
@@ -313,7 +317,7 @@ int kl_cli__terminal_width(struct kl_cli *cli);
 /* Prompts for confirmation and returns true for yes. An empty line selects `default_yes`. */
 bool kl_cli__confirm(const char *prompt, bool default_yes);
 
-/* command.c */
+/* ---- command.c: backslash commands ---- */
 /* Runs a backslash command. Returns false after reporting an error. */
 bool kl_cli__run_command(struct kl_cli *cli, struct kl_slice line);
 /* Returns the backslash command that corresponds to "exit", "quit" or "help", with or without a trailing ';'. Returns
@@ -321,17 +325,17 @@ bool kl_cli__run_command(struct kl_cli *cli, struct kl_slice line);
 const char *kl_cli__command_for(struct kl_slice statement);
 extern const char *const kl_cli__command_names[];
 
-/* cluster.c */
+/* ---- cluster.c: cluster administration ---- */
 /* Runs \cluster or `kalam cluster` with the arguments in `rest`. Returns false on failure. */
 bool kl_cli__cluster(struct kl_cli *cli, struct kl_slice rest);
 
-/* describe.c */
+/* ---- describe.c: listing and describing tables ---- */
 /* Runs \dt, which lists the tables that match `rest`. Returns false after reporting an error. */
 bool kl_cli__tables(struct kl_cli *cli, struct kl_slice rest);
 /* Runs \d, which describes the tables that match `name`. Returns false after reporting an error. */
 bool kl_cli__describe_table(struct kl_cli *cli, struct kl_slice name);
 
-/* jobs.c */
+/* ---- jobs.c: background jobs ---- */
 /* Runs \jobs, which lists up to 20 unfinished or recent jobs. Returns false after reporting an error. */
 bool kl_cli__jobs(struct kl_cli *cli, struct kl_slice rest);
 /* Runs \flush, which starts flush jobs and shows their progress. Returns false on failure. */
@@ -347,25 +351,25 @@ struct kl_slice kl_cli__progress(struct kl_slice message, int *ret_percent);
 /* Appends a progress bar, followed by the percentage. */
 void kl_cli__bar(struct kl_buf *out, int percent);
 
-/* watch.c */
+/* ---- watch.c: live queries ---- */
 /* Runs a live query and prints its rows and changes until Ctrl+C or the subscription timeout. `id` and `options` may be
  * NULL. Returns false on failure. */
 bool kl_cli__watch(struct kl_cli *cli, const char *sql, const char *id, json_t *options);
 
-/* topic.c */
+/* ---- topic.c: reading topics ---- */
 /* Runs \tail, which prints the latest messages of a topic and then follows it. Returns false on failure. */
 bool kl_cli__tail(struct kl_cli *cli, struct kl_slice topic);
 bool kl_cli__consume(struct kl_cli *cli); /* Runs --consume with the options in cli->o. Returns false on failure. */
 
-/* types.c */
+/* ---- types.c: generation of type definitions ---- */
 /* Runs `kalam types`. Returns false after reporting an error. */
 bool kl_cli__types(struct kl_cli *cli);
 
-/* import.c */
+/* ---- import.c: importing files ---- */
 /* Imports a file into a table. Returns false if the import failed or any row was rejected. */
 bool kl_cli__import(struct kl_cli *cli, const struct kl_copy_options *o);
 
-/* copy_command.c */
+/* ---- copy_command.c: \copy and COPY ---- */
 /* Runs \copy with the arguments in `rest`. Returns false on failure. */
 bool kl_cli__copy(struct kl_cli *cli, struct kl_slice rest);
 /* Runs `sql` if it is COPY ... FROM STDIN or COPY ... TO STDOUT, and stores whether it succeeded in *ret_ok. The rows
@@ -374,39 +378,39 @@ bool kl_cli__copy(struct kl_cli *cli, struct kl_slice rest);
 bool kl_cli__copy_statement(
     struct kl_cli *cli, struct kl_slice sql, const struct kl_cli_source *source, size_t *pos, bool *ret_ok);
 
-/* dump.c */
+/* ---- dump.c: SQL dumps ---- */
 /* Dumps a namespace, or all namespaces if `space` is NULL, to `path`, or to standard output if `path` is NULL. Returns
  * false after reporting an error. */
 bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path);
 
-/* export.c */
+/* ---- export.c: exporting rows ---- */
 /* Exports a table or a query result to a file. Returns false after reporting an error. */
 bool kl_cli__export(struct kl_cli *cli, const struct kl_copy_options *o);
 
-/* browser.c */
+/* ---- browser.c: opening URLs in a browser ---- */
 /* Returns a socket that listens on 127.0.0.1, or -1 with errno set. Port 0 selects any free port. */
 int kl_cli__listen(int port);
 /* Opens `address` in a browser if the user has a local desktop. Returns when the browser has fetched the address or
  * failed to start, when `done_fd` becomes readable (pass -1 for none), on Ctrl+C, or after a minute. */
 void kl_cli__open_browser(const char *address, int done_fd);
 
-/* provider.c */
+/* ---- provider.c: login through an identity provider ---- */
 /* default redirect port; it is fixed because most providers require the exact redirect URI to be registered */
 #define KL_CLI_CALLBACK_PORT 8787
 /* Logs in through the identity provider named by --provider, using a browser. Waits up to five minutes for the
  * redirect. */
 enum kl_rc kl_cli__provider_login(struct kl_cli *cli, struct kl_err *err);
 
-/* ui.c */
+/* ---- ui.c: opening the web console ---- */
 /* Runs `kalam ui`, which prints a one-time login URL for the console and opens it in a browser. Returns false after
  * reporting an error. */
 bool kl_cli__ui(struct kl_cli *cli);
 
-/* token.c */
+/* ---- token.c: agent tokens ---- */
 /* Runs `kalam token create`, `list` or `drop`. Returns false after reporting an error. */
 bool kl_cli__token(struct kl_cli *cli);
 
-/* users.c */
+/* ---- users.c: user accounts ---- */
 /* Runs kalam show-users, show-storage or delete-user. Returns false after reporting an error. */
 bool kl_cli__users(struct kl_cli *cli);
 /* Returns the id of the account that has this id or email address. The caller frees the result. An unknown name is
@@ -415,19 +419,20 @@ char *kl_cli__user_id(struct kl_cli *cli, const char *id_or_email);
 /* Returns the email address of an account with a generated id. Otherwise returns `id`, which may be NULL. The result is
  * valid until the next call. */
 const char *kl_cli__user_name(struct kl_cli *cli, const char *id);
-/* Replaces the ids in the column user_id of the first result with kl_cli__user_name, in the table format only. */
+/* Replaces generated user ids in the column user_id of the first result with the accounts' email addresses. Applies
+ * only if the output format is `table`. */
 void kl_cli__name_users(struct kl_cli *cli, const struct kl_reply *reply);
 
-/* mcp.c */
+/* ---- mcp.c: MCP bridge ---- */
 /* Runs `kalam mcp`, which forwards JSON-RPC messages between standard input and output and the server, until the end of
  * the input or Ctrl+C. Always returns true. */
 bool kl_cli__mcp(struct kl_cli *cli);
 
-/* prompt.c */
+/* ---- prompt.c: the interactive prompt ---- */
 /* Runs the interactive prompt until the user quits, and returns the exit code. */
 int kl_cli__prompt(struct kl_cli *cli);
 
-/* complete.c */
+/* ---- complete.c: tab completion ---- */
 /* Frees a list of completion words. Accepts NULL. */
 void kl_words_free(struct kl_words *words);
 /* Discards the cached completion words, so that the next completion fetches them from the server again. */
@@ -443,7 +448,7 @@ void kl_words__add_table(struct kl_words **words, const char *space, const char 
 /* Finds completions like kl_cli__complete, but without contacting the server. `words` may be NULL. */
 size_t kl_words__match(const struct kl_words *words, struct kl_slice word, char ***ret);
 
-/* signal.c */
+/* ---- signal.c: Ctrl+C handling ---- */
 /* Installs the Ctrl+C handler and ignores SIGPIPE. Returns kl_cli__interrupt_fd, or -1 on failure. */
 int kl_cli__signals_init(void);
 int kl_cli__interrupt_fd(void); /* Returns a descriptor that becomes readable when Ctrl+C is pressed. */

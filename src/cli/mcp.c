@@ -28,14 +28,16 @@ struct call {
     int cancel_fd;
     pthread_t thread;
     struct kl_buf message, headers;
-    struct kl_slice id;   /* request id as JSON, pointing into `message`; ptr is NULL for a notification */
-    bool responded;       /* true if the response has already been written as an event */
+    struct kl_slice id; /* request id as JSON, pointing into `message`; ptr is NULL for a notification */
+    /* true if the response has already arrived as a server-sent event and been written to standard output */
+    bool responded;
     bool busy, cancelled; /* protected by the bridge's lock */
 };
 
 struct bridge {
     struct kl_cli *cli;
-    pthread_mutex_t lock; /* also serializes writes to standard output */
+    /* protects the state that the calls' threads share, and serializes writes to standard output */
+    pthread_mutex_t lock;
     pthread_cond_t ended;
     struct call calls[CALLS_MAX];
     /* Protocol version negotiated by `initialize`, as a JSON string; empty until then. Protected by lock. */

@@ -109,7 +109,8 @@ static void run_pager(const char *command, const int ends[2]) {
     dup2(ends[0], STDIN_FILENO);
     close(ends[0]);
     close(ends[1]);
-    setenv("LESS", "FRSX", 0); /* quit if it fits; allow colors; do not wrap; do not clear the screen */
+    /* options of less: quit if the text fits on one screen, allow colors, do not wrap, do not clear the screen */
+    setenv("LESS", "FRSX", 0);
     if (command != NULL) {
         execl("/bin/sh", "sh", "-c", command, (char *)NULL);
     } else {

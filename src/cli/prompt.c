@@ -24,7 +24,9 @@ struct prompt {
     EditLine *el;
     History *history;
     struct kl_buf text; /* input lines that have not been run yet */
-    char open;          /* unterminated construct in `text`, as in kl_split_part; 0 if none */
+    /* identifies the quote, comment or other construct that is still open at the end of `text` (see kl_split_part); 0
+     * if none */
+    char open;
     char line[80];
 };
 
@@ -192,7 +194,7 @@ static unsigned char on_tab(EditLine *el, int key) {
 /* ---- line input ---- */
 
 /* Returns the prompt for libedit. It shows the namespace and the transaction state, or on a continuation line the
- * construct that is still open. */
+ * quote, comment or other construct that is still open. */
 static char *prompt_line(EditLine *el) {
     struct prompt *p = NULL;
     el_get(el, EL_CLIENTDATA, &p);

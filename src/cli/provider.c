@@ -118,8 +118,8 @@ static struct kl_slice read_query(int fd, char request[REQUEST_MAX]) {
     return strncmp(request, begin, strlen(begin)) == 0 ? kl_slice(query, strcspn(query, " \r\n")) : KL_SLICE_NONE;
 }
 
-/* Accepts one connection and responds to it. If the request has the expected state, stores its parameters in `l` and
- * returns true. */
+/* Accepts one HTTP connection and responds to it. If the request has the expected OAuth `state`, stores its query
+ * parameters in `l` and returns true. */
 static bool handle_callback(int listener, struct login *l) {
     char request[REQUEST_MAX];
     struct kl_buf state = {0};
@@ -147,7 +147,8 @@ static bool handle_callback(int listener, struct login *l) {
     return state_matches;
 }
 
-/* Waits for the provider's redirect. Fails if the provider returns no code, on Ctrl+C, or after five minutes. */
+/* Waits for the identity provider to redirect the browser. Fails if the provider returns no authorization code, on
+ * Ctrl+C, or after five minutes. */
 static enum kl_rc await_code(int listener, struct login *l, struct kl_err *err) {
     struct pollfd wait[] = {{.fd = listener, .events = POLLIN}, {.fd = kl_cli__interrupt_fd(), .events = POLLIN}};
     for (int64_t end = kl_clock_mono_ms() + LOGIN_TIMEOUT_MS, left = LOGIN_TIMEOUT_MS; left > 0;

@@ -83,7 +83,7 @@ static void table_result(struct kl_cli *cli, const json_t *result, double elapse
 }
 
 /* Appends a result as JSON. Every statement produces one array, which holds the message and row count if the statement
- * returns no rows. With `lines`, only rows are printed. */
+ * returns no rows. With `lines` (the JSON Lines format), only rows are printed. */
 static void json_result(const json_t *result, bool lines, struct kl_buf *out) {
     const json_t *schema = json_object_get(result, "schema"), *message = json_object_get(result, "message");
     if (schema != NULL) {

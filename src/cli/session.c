@@ -30,7 +30,7 @@ void kl_cli__token_paths(int port, char ret[3][4096]) {
     const char *runtime = getenv("XDG_RUNTIME_DIR");
     char home[4000];
     ret[0][0] = ret[1][0] = '\0';
-    snprintf(ret[2], 4096, "/run/kalamdb/%d.token", port); /* for a server that runs as a system service */
+    snprintf(ret[2], 4096, "/run/kalamdb/%d.token", port); /* token file of a server that runs as a system service */
     if (runtime && runtime[0] == '/' && snprintf(ret[0], 4096, "%s/kalamdb/%d.token", runtime, port) >= 4096) {
         ret[0][0] = '\0';
     }

@@ -8,7 +8,8 @@
 
 #include <ctype.h>
 
-/* A cursor over the text. `open` identifies the construct that is unterminated at the end of the text, or is 0. */
+/* A cursor over SQL text. `open` identifies the quote, comment or other construct that is unterminated at the end of
+ * the text, or is 0. */
 struct scan {
     const char *p, *end;
     char open;
@@ -278,7 +279,8 @@ static enum kl_rc parse_option(struct scan *s, json_t *options, struct kl_err *e
         return kl_fail(
             err, KL_E_INVALID_SQL, "option %s requires a nonnegative integer, not \"%.*s\"", key, KL_FMT(value));
     }
-    bool seq = strcmp(key, "from") == 0; /* sent as a string, because a JSON number this large may be rounded */
+    /* the `from` option is a _seq; send it as a string, because a JSON number this large may be rounded */
+    bool seq = strcmp(key, "from") == 0;
     json_object_set_new(options, key, seq ? json_sprintf("%lld", (long long)number) : json_integer(number));
     return KL_OK;
 }

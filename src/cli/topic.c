@@ -280,7 +280,8 @@ static enum kl_rc follow(struct feed *f, struct kl_err *err) {
     return rc;
 }
 
-/* Initializes the feed and prints its messages until it ends. Returns false on failure. */
+/* Initializes the state for reading a topic, and prints its messages until a limit, an error or Ctrl+C. Returns false
+ * on failure. */
 static bool run_feed(struct feed *f) {
     struct kl_err err = {0};
     char *name = NULL;

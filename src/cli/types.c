@@ -69,14 +69,14 @@ static char *append_underscore(char *name) {
     return longer;
 }
 
-/* Returns the name of a table's insert type, which the caller frees. Underscores are appended if it collides with a row
- * type: ChatMessagesNew may already be the row type of chat.messages_new. */
+/* Returns the name of the generated type for inserting into a table, which the caller frees. Underscores are appended
+ * if it collides with a row type: ChatMessagesNew may already be the row type of chat.messages_new. */
 static char *name_new_type(const struct kl_types *t, const char *type) {
     char *name = kl_xprintf("%sNew", type);
     for (size_t i = 0; i < t->n_tables; i++) {
         if (strcmp(t->tables[i].type, name) == 0) {
             name = append_underscore(name);
-            i = (size_t)-1; /* restart the search */
+            i = (size_t)-1; /* check the changed name against all tables again */
         }
     }
     return name;
@@ -90,7 +90,7 @@ static void name_tables(struct kl_types *t) {
         for (size_t k = 0; k < i; k++) {
             if (strcmp(t->tables[k].variable, name) == 0) {
                 name = append_underscore(name);
-                k = (size_t)-1; /* restart the search */
+                k = (size_t)-1; /* check the changed name for collisions again */
             }
         }
         t->tables[i].variable = name;
@@ -178,8 +178,8 @@ static enum kl_rc read_file(void *ctx, const char *path, struct kl_err *err) {
     return rc;
 }
 
-/* Sets q->schema by running the query's probe on the server. All parameters are NULL, except that a LIMIT parameter is
- * 0. */
+/* Sets q->schema to the query's result columns, by running a variant of the query that returns no rows and changes
+ * nothing (types_query.c). All parameters are NULL, except that a LIMIT parameter is 0. */
 static enum kl_rc fetch_schema(struct kl_cli *cli, struct kl_types_query *q, struct kl_err *err) {
     struct kl_types_probe probe;
     struct kl_reply reply = {0};
@@ -360,7 +360,8 @@ static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err
     return rc;
 }
 
-/* Generates the type definitions once. *seen is the hash from the previous run, or 0 if there was none. */
+/* Generates the type definitions once. *seen is the hash of the tables and query texts from the previous run, or 0 if
+ * there was none. */
 static enum kl_rc write_once(struct kl_cli *cli, uint64_t *seen, struct kl_err *err) {
     const char *bigint = cli->o.types.bigint;
     struct work w = {.cli = cli, .types.bigint = bigint != NULL ? bigint : "string"};

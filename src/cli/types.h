@@ -74,7 +74,8 @@ struct kl_types_probe {
     unsigned params, zero;
     bool unknown;
 };
-/* Builds the probe for a query, without I/O. The caller frees ret->sql. */
+/* Builds a statement that has the same result columns as the query, but reads no rows. Performs no I/O. The caller
+ * frees ret->sql. */
 void kl_types__probe(struct kl_slice sql, struct kl_types_probe *ret);
 
 #endif

@@ -171,7 +171,8 @@ bool kl_types__matches(const char *pattern, const char *path) {
     for (; *pattern; pattern++, path++) {
         if (pattern[0] == '*' && pattern[1] == '*') {
             pattern += pattern[2] == '/' ? 3 : 2;
-            for (; *path; path++) { /* try the rest of the pattern at this level and in each subdirectory */
+            for (; *path; path++) {
+                /* for "**", try the rest of the glob pattern in this directory and in each subdirectory */
                 if (kl_types__matches(pattern, path)) {
                     return true;
                 }

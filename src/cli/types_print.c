@@ -74,7 +74,8 @@ void kl_types__comment(struct kl_buf *out, const char *indent, const char *text)
         if (!isspace((unsigned char)*text)) {
             kl_buf_puts(out, space ? " " : "");
             kl_buf_putc(out, *text);
-            kl_buf_puts(out, text[0] == '*' && text[1] == '/' ? " " : ""); /* break up a comment terminator */
+            /* insert a space between '*' and '/', which would otherwise end the generated comment */
+            kl_buf_puts(out, text[0] == '*' && text[1] == '/' ? " " : "");
         }
         space = isspace((unsigned char)*text);
     }
@@ -112,7 +113,7 @@ static const char *type_of(const json_t *column, const char *bigint) {
     case KL_T_JSON:
         return "unknown";
     case KL_T_NULL:
-        return "unknown"; /* a type that only a newer server has */
+        return "unknown"; /* the column type is unknown to this client, because the server is newer */
     default:
         return "string";
     }

@@ -128,8 +128,8 @@ static void probe_select(struct kl_slice sql, struct kl_types_probe *ret) {
     kl_buf_puts(&ret->sql, limited ? "" : "\nLIMIT 0"); /* on a new line, in case the query ends with a comment */
 }
 
-/* Builds the probe for an INSERT, UPDATE or DELETE with RETURNING. The FROM clause is the text from the table name to
- * the next keyword or parenthesis, so it includes any alias. */
+/* Builds a SELECT that has the same result columns as an INSERT, UPDATE or DELETE with RETURNING. The FROM clause is
+ * the text from the table name to the next keyword or parenthesis, so it includes any alias. */
 static void probe_write(struct kl_slice sql, struct kl_types_probe *ret) {
     static const char *const before[] = {"insert", "into", "update", "delete", "from", "only", NULL};
     static const char *const after[] = {

@@ -5,7 +5,7 @@
 
 #include <stdlib.h>
 
-#define EMAILS_MAX 10000 /* maximum number of cached addresses */
+#define EMAILS_MAX 10000 /* maximum number of cached email addresses */
 #define LOOKUP_MAX 500   /* maximum number of ids in one query */
 
 /* Fetches the session's own account if necessary, and returns true if it can read system.users. */
@@ -24,8 +24,8 @@ static const char *text_at(const json_t *row, size_t i) { return json_string_val
 
 /* ---- from an address to an id ---- */
 
-/* Chooses among the accounts whose id or address is `id_or_email`. An id takes precedence. Addresses are not unique,
- * and guessing could delete the wrong account, so several matches are an error. */
+/* Chooses among the accounts whose id or email address is `id_or_email`. An id takes precedence. Email addresses are
+ * not unique, and guessing could delete the wrong account, so several matches are an error. */
 static enum kl_rc choose_account(const json_t *rows, const char *id_or_email, const char **ret, struct kl_err *err) {
     const json_t *row;
     size_t i;
@@ -83,7 +83,7 @@ static bool is_generated(const char *id) {
     return (strlen(id) == 36 && strspn(id, "0123456789abcdef-") == 36) || strpbrk(id, ":~") != NULL;
 }
 
-/* Adds the addresses for an array of ids to cli->emails, with one query. A failed query only leaves the ids
+/* Adds the email addresses for an array of user ids to cli->emails, with one query. A failed query only leaves the ids
  * untranslated, so it is not reported. */
 static void load_emails(struct kl_cli *cli, const json_t *ids) {
     struct kl_reply reply = {0};

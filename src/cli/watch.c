@@ -24,8 +24,8 @@
 struct watch {
     struct kl_cli *cli;
     const char *sql;
-    json_t *schema; /* visible columns from the latest acknowledgment */
-    json_t *all;    /* all columns from the latest acknowledgment, including hidden ones */
+    json_t *schema; /* visible columns, from the server's latest subscription acknowledgment */
+    json_t *all;    /* all columns, including hidden ones, from the latest subscription acknowledgment */
     json_t *order;  /* sort keys of the query; NULL to show rows in arrival order */
     json_t *first;  /* initial rows, buffered until all have arrived and can be sorted */
     bool csv_header, was_live;
@@ -390,7 +390,8 @@ static void table_event(struct watch *w, const struct kl_live_event *e) {
     }
 }
 
-/* Prints an event in the current output format. An acknowledgment also replaces the stored schema and sort order. */
+/* Prints a live query event in the current output format. A subscription acknowledgment also replaces the stored schema
+ * and sort order. */
 static void show_event(struct watch *w, const struct kl_live_event *e) {
     if (e->kind == KL_LIVE_ACK) {
         json_decref(w->schema);

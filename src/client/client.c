@@ -337,7 +337,7 @@ static enum kl_rc post_once(struct kl_client *client, const char *path, const st
     if (!(expired && client->refresh_token != NULL) && client->options.renew == NULL) {
         return KL_OK;
     }
-    /* Resend even if renewal fails, because the renewal may have overwritten the response that *ret points to. */
+    /* Resend even if token renewal fails, because its request may have overwritten the response in *ret. */
     kl_client__renew(client, expired);
     return send_request(client, "POST", path, client->token, p, ret, err);
 }

@@ -141,8 +141,8 @@ enum kl_rc kl_client_query_files(struct kl_client *client, const struct kl_query
 /* A COPY ... FROM STDIN statement with a batch of rows. */
 struct kl_copy_request {
     struct kl_slice sql;
-    const char *namespace_id, *key; /* same meaning as in kl_query */
-    uint64_t rows_before;           /* number of rows sent in earlier requests with the same key */
+    const char *namespace_id, *key; /* default namespace and Idempotency-Key, as in kl_query */
+    uint64_t rows_before;           /* number of rows sent in earlier requests with the same Idempotency-Key */
     int percent;                    /* progress of the import after this batch, for monitoring; -1 if unknown */
     struct kl_slice rows;
 };
@@ -187,12 +187,13 @@ enum kl_rc kl_ws_recv(struct kl_ws *ws, int timeout_ms, struct kl_slice *ret, st
 struct kl_live_options {
     const char *id; /* subscription id; NULL to generate one */
     const char *sql;
-    json_t *options; /* borrowed object with batch_size, last_rows or from; NULL to load all rows first */
+    json_t *options; /* borrowed subscription options (batch_size, last_rows, from); NULL to load all rows first */
 };
 
 enum kl_live_kind {
-    KL_LIVE_ACK,    /* subscribed; sets `schema`, and `resync` if all earlier rows must be discarded */
-    KL_LIVE_ROWS,   /* initial rows, or rows changed since `from`; `ready` is set on the last batch */
+    KL_LIVE_ACK, /* subscribed; sets `schema`, and `resync` if all earlier rows must be discarded */
+    /* initial rows, or rows changed since the _seq in the `from` option; `ready` is set on the last batch */
+    KL_LIVE_ROWS,
     KL_LIVE_INSERT, /* `rows` holds the inserted rows */
     KL_LIVE_UPDATE, /* `rows` holds the new values, and `old_values` the previous ones */
     KL_LIVE_DELETE, /* `old_values` holds the deleted rows */

@@ -156,7 +156,9 @@ static enum kl_rc handle_ack(struct kl_live *live, struct kl_live_event *ret, st
     ret->resync = json_is_true(json_object_get(live->message, "resync"));
     ret->ready = is_ready(json_object_get(live->message, "batch_control"));
     if (ret->resync) {
-        live->seen = -1; /* if the connection is lost during the reload, it must restart from the beginning */
+        /* if the connection is lost while the rows are being reloaded, the next subscription must load them all
+         * again */
+        live->seen = -1;
     }
     return KL_OK;
 }
@@ -172,7 +174,8 @@ static enum kl_rc handle_batch(struct kl_live *live, struct kl_live_event *ret, 
     ret->ready = is_ready(control);
     advance_seen(live, ret->rows);
     if (ret->ready) {
-        /* Use last_seq_id only from the last batch. In an earlier batch it may already refer to the end of the load. */
+        /* Use last_seq_id as the resume position only in the last batch of initial rows. In an earlier batch it may
+         * already be past rows that have not arrived. */
         live->seen = KL_MAX(live->seen, as_seq(json_object_get(control, "last_seq_id")));
         return KL_OK;
     }
@@ -185,7 +188,7 @@ static enum kl_rc handle_batch(struct kl_live *live, struct kl_live_event *ret, 
     return KL_OK;
 }
 
-/* Converts a change message to an insert, update or delete event, and advances `seen`. */
+/* Converts a change message to an insert, update or delete event, and advances `seen`, the _seq to resume after. */
 static enum kl_rc handle_change(struct kl_live *live, struct kl_live_event *ret, struct kl_err *err) {
     const char *type = json_string_value(json_object_get(live->message, "change_type"));
     ret->rows = json_object_get(live->message, "rows");

@@ -50,7 +50,8 @@ static bool results_ok(const json_t *results) {
 }
 
 /* Fills in the error fields and returns true if the response contains an error. Accepts both the error object of SQL
- * responses and the flat form {"error": "CODE", "message": "text"} of the layers in front of SQL. */
+ * responses and the flat form {"error": "CODE", "message": "text"} of requests that fail before they reach SQL
+ * execution. */
 static bool parse_error(struct kl_reply *reply) {
     const json_t *error = json_object_get(reply->root, "error");
     if (error == NULL || json_is_null(error)) {

@@ -28,8 +28,9 @@ static enum kl_rc write_first(
     return kl__raft_log_vote(c->log, at.term, 0) ? KL_OK : kl_fail(err, KL_E_IO, "cannot write the Raft log");
 }
 
-/* Initializes the log, saves the incarnation and starts the core. `members` is the payload of entry 1. With neither
- * that entry nor a base, the log starts empty and the leader sends everything. */
+/* Initializes the log, saves the cluster's incarnation and starts the Raft core. `members` is the encoded initial
+ * membership (entry 1). With neither that entry nor snapshot metadata in log->base, the log starts empty and the leader
+ * sends everything. */
 static enum kl_rc begin_log(struct kl_cluster *c, struct kl__incarnation incarnation,
     const struct kl__raft_log_state *log, struct kl_slice members, struct kl_err *err) {
     if (members.len) {
@@ -181,7 +182,9 @@ void kl__node_connected(void *ctx, const struct kl__hello *peer) {
             c->seen_data[i] = peer->has_data;
         }
     }
-    c->compacted_ms = 0; /* send the next retain frame immediately, so that the peer learns which node is the leader */
+    /* send the next KL__FRAME_RETAIN immediately, because only the leader sends it and the peer thus learns which node
+     * that is */
+    c->compacted_ms = 0;
     kl__peers_connected(c, peer);
     c->reported_ms = 0;
     if (!c->core && !c->halted) {
@@ -207,7 +210,7 @@ static void describe_member(struct kl_cluster *c, const struct kl_cluster_peer *
     } else {
         struct kl__link_state s;
         kl__links_state(c->links, p->node, &s);
-        /* use the membership if the peer has not connected since startup */
+        /* take the Raft id from the membership if the peer has not connected since startup */
         ret->id = s.id ? s.id : kl__peers_member(c, p->node);
         ret->reachable = s.connected;
         ret->newest_format = s.newest_format;
@@ -253,7 +256,8 @@ void kl__node_publish_state(struct kl_cluster *c) {
     s.vote = core.vote & KL__NODE_MAX;
     s.first_index = c->log_first;
     s.last_index = core.last_index;
-    s.commit_index = KL_MAX(core.commit_index, c->leader_commit); /* includes entries that this node still lacks */
+    /* the leader's commit index may cover entries that this node still lacks */
+    s.commit_index = KL_MAX(core.commit_index, c->leader_commit);
     for (size_t i = 0; i <= c->n_peers; i++) {
         if (i == 0 || kl__peers_is_listed(c, i - 1)) {
             struct kl_cluster_member *m = &s.members[s.n_members++];

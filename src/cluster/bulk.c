@@ -26,8 +26,8 @@
 #define HEAD_MAX (KL_PEER_NAME_MAX + 64) /* maximum size of a request or response without its body */
 #define TIMEOUT_MS 10000
 #define STALL_TIMEOUT_MS 10000 /* time without progress after which a download is aborted */
-#define DISCONNECTED_TIMEOUT_MS                                                                                        \
-    1000 /* shorter limit if the Raft link is down too, since another node may have the file */
+/* replaces STALL_TIMEOUT_MS if the Raft connection is down too, since another node may have the file */
+#define DISCONNECTED_TIMEOUT_MS 1000
 #define RETRY_MS 200
 #define PAUSE_MAX_MS 2000
 #define SOURCES_MAX 32
@@ -91,7 +91,7 @@ void kl_peer_serve(struct kl_cluster *c, const struct kl_peer_source *s) {
     pthread_mutex_unlock(&b->lock);
 }
 
-/* Finds the source for the kind at the start of `name`, and points *ret_rest at the remainder of the name. */
+/* Finds the callbacks registered for the KIND of a name KIND/REST, and points *ret_rest at REST. */
 static enum kl_rc find_source(
     struct kl__bulk *b, const char *name, struct kl_peer_source *ret, const char **ret_rest, struct kl_err *err) {
     const char *slash = strchr(name, '/');
@@ -119,7 +119,7 @@ struct call {
     int file;                        /* descriptor of the open file, or -1 */
 };
 
-/* Opens the named file through its source, unless it is already open for this connection. */
+/* Opens the named file through the callback registered for its kind, unless it is already open for this connection. */
 static enum kl_rc open_file(struct call *x, const char *name, struct kl_err *err) {
     struct kl_peer_source s;
     const char *rest;
@@ -267,11 +267,11 @@ static enum kl_rc rc_named(struct kl_slice name) {
             return (enum kl_rc)i;
         }
     }
-    return KL_E_IO; /* unknown code from a different version */
+    return KL_E_IO; /* an error code that this version does not know */
 }
 
 /* Sends a request, receives the response into `in`, and points *ret at its body. Sets *ret_final if an error came from
- * the remote source instead of the connection. */
+ * the other node's handler instead of the connection. */
 static enum kl_rc call(struct kl__channel *ch, struct kl_slice request, struct kl_buf *in, struct kl_slice *ret,
     bool *ret_final, struct kl_err *err) {
     struct kl_reader r;
@@ -295,7 +295,7 @@ static void put_request(struct kl_buf *b, enum request_kind kind, const char *na
 }
 
 /* Prefixes a connection error with the node id. Maps KL_E_END to KL_E_IO, so that a closed connection is not mistaken
- * for a result of the remote source. */
+ * for a result of the other node's handler. */
 static enum kl_rc add_node_to_error(enum kl_rc rc, bool is_final, uint16_t node, struct kl_err *err) {
     if (rc != KL_OK && !is_final) {
         kl_err_prefix(err, "node %u", node);

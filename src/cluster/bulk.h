@@ -14,8 +14,9 @@
 #define KL_PEER_NAME_MAX 2048
 #define KL_PEER_BODY_MAX ((size_t)64 << 20) /* maximum size of a request or response body */
 
-/* Callbacks that serve one kind of name to other nodes. They run concurrently on threads that may block, until
- * kl_cluster_stop. Either may be NULL. If a callback fails, the requesting node receives the error code and message. */
+/* Callbacks that serve other nodes' downloads and requests for all names KIND/REST with one KIND. They run concurrently
+ * on threads that may block, until kl_cluster_stop. Either may be NULL. If a callback fails, the requesting node
+ * receives the error code and message. */
 struct kl_peer_source {
     const char *kind; /* first component of the names that this source serves; contains no '/' */
     /* Opens the file for `rest`, the part of the name after the kind. `rest` comes from another node, so validate it
@@ -25,8 +26,8 @@ struct kl_peer_source {
         struct kl_err *err);
     void *ctx;
 };
-/* Registers a source. Call this once for each kind, soon after kl_cluster_open; until then, requests for that kind fail
- * with KL_E_NOT_FOUND. Makes a shallow copy of `s`. */
+/* Registers the callbacks that serve the names KIND/REST with one KIND. Call this once for each kind, soon after
+ * kl_cluster_open; until then, requests for that kind fail with KL_E_NOT_FOUND. Makes a shallow copy of `s`. */
 void kl_peer_serve(struct kl_cluster *c, const struct kl_peer_source *s);
 
 /* Arguments for downloading a file from another node. */
@@ -39,10 +40,10 @@ struct kl_peer_fetch {
 };
 /* Downloads a file from another node. Returns KL_E_NOT_FOUND if that node has no such file, KL_E_IO if it is
  * unreachable or stays disconnected for more than a second, KL_E_DISK_FULL if the local disk is full, or the error of
- * the remote source. */
+ * that node's kl_peer_source callback. */
 enum kl_rc kl_peer_fetch(struct kl_cluster *c, const struct kl_peer_fetch *f, struct kl_err *err);
 
-/* A request to the `handle` callback of a source on another node. */
+/* A request to the `handle` callback that another node has registered with kl_peer_serve. */
 struct kl_peer_request {
     uint16_t node;
     const char *name;

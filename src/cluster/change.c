@@ -17,7 +17,7 @@
 struct change {
     struct kl_task task;
     struct kl_cluster *c;
-    /* returns KL_E_AGAIN, with the reason in `err`, to be retried */
+    /* runs one step on the cluster thread; to be called again, it returns KL_E_AGAIN with the reason in `err` */
     enum kl_rc (*step)(struct change *x, int64_t now_ms);
     uint16_t node;
     const struct kl_cluster_peer *peer; /* the node to add */
@@ -81,8 +81,8 @@ static enum kl_rc fail_unknown(uint16_t node, struct kl_err *err) {
 
 /* ---- leadership transfer ---- */
 
-/* Selects the target of a leadership transfer, which must be active. If `node` is 0, picks the fittest node, and among
- * equals the one with the longest log. */
+/* Selects the target of a leadership transfer, which must be a responsive, caught-up voter. If `node` is 0, picks the
+ * node with the lowest kl__unfitness (full disk, clock skew), and among equals the one with the longest log. */
 static enum kl_rc choose_leader(
     const struct kl_cluster_state *s, uint16_t node, const struct kl_cluster_member **ret, struct kl_err *err) {
     const struct kl_cluster_member *m = kl_cluster_find(s, node);
@@ -122,7 +122,7 @@ static enum kl_rc step_transfer_leadership(struct change *x, int64_t now_ms) {
     KL_TRY(choose_leader(s, x->node, &to, x->err));
     if (!c->proposed || now_ms - x->since_ms > QUIET_MS) {
         x->begun = kl__core_transfer_leadership(c->core, now_ms, to->id) ||
-                   x->begun; /* fails while a transfer is in progress */
+                   x->begun; /* the call fails while an earlier transfer is in progress, so keep the flag */
     }
     kl_fail(x->err, KL_E_AGAIN, "node %u did not take over leadership", to->node);
     kl_err_hint(x->err, "Check the server log of that node.");
@@ -178,8 +178,8 @@ static enum kl_rc check_address_unused(const struct change *x) {
     return KL_OK;
 }
 
-/* Dials the new node and accepts its hello for as long as steps are repeated; join.c then makes it a member. Returns
- * KL_E_AGAIN, with a description of the current state, unless a check fails. */
+/* Dials the node that CLUSTER JOIN adds, and allows it to connect for as long as this function keeps being called;
+ * join.c then makes it a member. Returns KL_E_AGAIN, with a description of the current state, unless a check fails. */
 static enum kl_rc invite(struct change *x, int64_t now_ms) {
     struct kl_cluster *c = x->c;
     struct kl__link_state link;
@@ -303,7 +303,8 @@ static enum kl_rc step_remove(struct change *x, int64_t now_ms) {
         if (m->is_leader) {
             return KL_E_DECLINED;
         }
-        /* A peer that was never a member has no Raft id, so its tombstone uses the node id. */
+        /* A peer that was never a member has no Raft id, so its removal is recorded in the membership under its node
+         * id. */
         x->begun = kl__core_set_role(c->core, now_ms, id ? id : x->node, KL__REMOVED, x->err) == KL_OK;
     }
     if (x->begun) {

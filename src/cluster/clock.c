@@ -14,7 +14,7 @@
 
 #include <stdlib.h>
 
-#define STEP_US 1000 /* smaller changes of the base are treated as noise */
+#define STEP_US 1000 /* smaller changes of the computed wall-clock boot time are treated as noise */
 
 /* ---- the process clock ---- */
 
@@ -51,9 +51,10 @@ static int by_value(const void *a, const void *b) {
     return (x > y) - (x < y);
 }
 
-/* Computes how far the quorum's time is ahead of the system clock. Returns false if too few clocks have been measured.
- * Until this node has a validated time, a peer's validated clock decides between the two middle values. If there is
- * none, the earlier value is used, which cannot harm ids. */
+/* Computes how far the median of the voters' clocks is ahead of the system clock. Returns false if too few clocks have
+ * been measured. If there are two middle values and this node has not yet checked its own time against a quorum, a peer
+ * whose clock has passed that check decides between them. If there is no such peer, the earlier value is used, which
+ * cannot produce ids from the future. */
 static bool find_quorum_offset(const struct kl_cluster *c, int64_t own_base_us, int64_t *ret_offset_us) {
     const struct kl_cluster_state *s = &c->state;
     int64_t offsets[KL_LEN(s->members)], reference_us = INT64_MIN;
@@ -109,7 +110,7 @@ void kl__node_check_clocks(struct kl_cluster *c) {
     int64_t own_base_us = kl__boot_time_us(), offset_us;
     kl__node_publish_state(c);
     if (llabs(kl__boot_time_us() - own_base_us) >= STEP_US) {
-        /* the system clock was just set, so the offsets may be outdated */
+        /* the system clock was just set, so the measured offsets of the peers' clocks may be outdated */
         return;
     }
     if (find_quorum_offset(c, own_base_us, &offset_us)) {

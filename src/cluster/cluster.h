@@ -18,7 +18,8 @@ struct kl_position {
 /* A committed log entry. It is reference counted, and its bytes stay valid until the last reference is released. */
 struct kl_log_entry {
     struct kl_position at;
-    struct kl_slice bytes; /* empty for a barrier or membership change, which only needs to be marked as applied */
+    /* empty for a no-op (barrier) entry or a membership change, which only needs to be marked as applied */
+    struct kl_slice bytes;
 };
 void kl_log_entry_unref(struct kl_log_entry *e); /* Releases one reference. Accepts NULL. Any thread. */
 
@@ -119,10 +120,12 @@ void kl_cluster_read_barrier(
 /* Returns an upper bound on the age of this node's state: it has applied everything that was committed that many
  * milliseconds ago. Returns INT64_MAX if that is unknown. Lock-free; any thread. */
 int64_t kl_cluster_staleness_ms(const struct kl_cluster *c);
-/* Sets the sequence number of the data that the leader replicates outside the log (engine/shard/relay.h). Followers
- * receive it with each response to a read barrier, before the barrier's task is posted. Lock-free; any thread. */
+/* Sets the current sequence number of the relay, through which the leader replicates STREAM rows outside the log
+ * (engine/shard/relay.h). Followers receive it with each response to a read barrier, before the barrier's task is
+ * posted. Lock-free; any thread. */
 void kl_cluster_set_relay_seq(struct kl_cluster *c, uint64_t number);
-/* Returns the relay sequence number from the leader's latest read barrier response. Lock-free; any thread. */
+/* Returns the value of kl_cluster_set_relay_seq that the leader sent in its latest read barrier response. Lock-free;
+ * any thread. */
 uint64_t kl_cluster_leader_relay_seq(const struct kl_cluster *c);
 /* Records that the writer thread has applied all entries up to `p`. */
 void kl_cluster_applied(struct kl_cluster *c, struct kl_position p);
@@ -173,8 +176,8 @@ struct kl_cluster_report {
     char hostname[64], version[32], os[32], arch[32];
 };
 extern const struct kl_cluster_report kl_cluster_no_report; /* a report in which every metric is unknown */
-/* Sets this node's report, which the other nodes receive within half a second. The library fills in the indexes, the
- * lag and transfer_percent itself. Any thread. */
+/* Sets this node's status metrics, which the other nodes receive within half a second. The cluster code fills in the
+ * log indexes, the lag and transfer_percent itself. Any thread. */
 void kl_cluster_set_report(struct kl_cluster *c, const struct kl_cluster_report *r);
 
 /* Cluster state for monitoring and for forwarding requests. Any thread may read it with kl_cluster_state. */
@@ -191,7 +194,7 @@ struct kl_cluster_member {
     int64_t silent_ms;   /* time since data was last received from the node; -1 if never */
     /* round-trip time (0 if never measured), and how far the node's system clock is ahead of the local one */
     int64_t round_trip_us, clock_offset_us;
-    struct kl_cluster_report report; /* latest report received from the node */
+    struct kl_cluster_report report; /* latest status metrics received from the node */
     uint32_t differing_settings;     /* one bit for each setting that differs from the local value */
 };
 struct kl_cluster_state {

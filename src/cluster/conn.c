@@ -187,8 +187,8 @@ void kl__conn_frame(struct kl__conn *c, uint8_t type, struct kl_slice body) {
     }
 }
 
-/* While other messages are queued, an empty message is redundant, and one that does not start at a later index is a
- * retransmission. Both are dropped. */
+/* While other AppendEntries messages are queued, one without entries is redundant, and one that does not start at a
+ * later index than the last queued message is a retransmission. Both are dropped. */
 void kl__conn_append(struct kl__conn *c, const struct kl__message *m) {
     const struct raft_append_entries *ae = &m->raft.append_entries;
     size_t bytes = 0;

@@ -18,7 +18,8 @@ struct kl__conn {
     int64_t deadline_ms;   /* time by which the connection must reach the OPEN state */
     int64_t ping_ms;
     struct kl__arrival arrival; /* partially received AppendEntries message */
-    uint16_t channel_node; /* node that requested this connection as a blocking channel; 0 for a normal connection */
+    /* id of the node that opened this connection for blocking calls (channel.h); 0 for a normal connection */
+    uint16_t channel_node;
 
     /* Fields set by conn.c and read by link.c. After the TLS handshake, link.c sets `state`. */
     enum kl__conn_state state;

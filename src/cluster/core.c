@@ -14,7 +14,7 @@
 /* Limits the uncommitted tail of the log. After a conflict libraft backs up one entry per round trip, so a long tail
  * would take a follower a long time to repair. */
 #define UNCOMMITTED_ENTRIES 64
-/* election timeouts to wait when holding back; the other members have tried twice by then */
+/* election timeouts by which kl__core_hold_back delays a candidacy; the other members have tried twice by then */
 #define HOLD_BACK_ELECTIONS 5
 
 /* ---- entries ---- */
@@ -74,8 +74,8 @@ static void save_vote(struct kl__core *c) {
     c->vote = vote;
 }
 
-/* Caches the new entries of a step and queues them for the log. `event_entries` holds the event's entries, starting at
- * index `first`. */
+/* Caches the entries that a raft_step() call added, and queues them for writing to the log. `event_entries` holds the
+ * event's entries, starting at index `first`. */
 static void save_entries(
     struct kl__core *c, const struct raft_update *u, struct kl__entry *const *event_entries, uint64_t first) {
     struct kl__entry *barrier = NULL, *const *entries = &barrier;
@@ -173,11 +173,13 @@ static void send_entries(struct kl__core *c, struct kl__message *m) {
     unref_entries(entries, n);
 }
 
-/* Sends a message from libraft, after adding the entries, clock and capacity that it needs. */
+/* Sends a message from libraft, after adding the entries, the leader's clock or the disk capacity, depending on its
+ * type. */
 static void send(struct kl__core *c, const struct raft_message *raft) {
     struct kl__message m = {.raft = *raft};
     struct raft_request_vote_result *vote = &m.raft.request_vote_result;
-    if (raft->server_id == 0) { /* a response to a leader whose id on_request_vote has cleared */
+    if (raft->server_id == 0) {
+        /* a response to the leader has no recipient if on_request_vote has cleared the leader's id; drop it */
         return;
     }
     switch (raft->type) {
@@ -378,8 +380,8 @@ static enum kl_rc check_committed(const struct kl__core *c, const struct raft_ap
     return KL_OK;
 }
 
-/* Rule: entries that this member knows to be committed are stripped from a message. Otherwise a delayed message from
- * before the log's base would be appended again. Every leader has all committed entries, so the rest of the message
+/* Rule: entries that this member knows to be committed are stripped from a message. Otherwise a delayed message could
+ * append entries that were already compacted. Every leader has all committed entries, so the rest of the message
  * follows on from them. */
 static void strip_committed(struct kl__core *c, struct raft_append_entries *a, struct kl__entry *const **entries) {
     uint64_t commit = c->raft.commit_index;
@@ -469,7 +471,7 @@ static bool has_lost_entries(struct kl__core *c, const struct kl__message *m, ui
     return describes_log && r->last_log_index < match && a && m->clock_ms > a->match_ms;
 }
 
-/* Passes a response to libraft, unless it is a rejection that libraft must not see. */
+/* Passes an AppendEntries response to libraft, unless it is a rejection that contradicts the follower's match index. */
 static enum kl_rc on_append_result(struct kl__core *c, const struct kl__message *m, struct kl_err *err) {
     const struct raft_append_entries_result *r = &m->raft.append_entries_result;
     uint64_t match = kl__core_match(c, m->raft.server_id);
@@ -610,7 +612,8 @@ void kl__core_send_heartbeats(struct kl__core *c, int64_t now_ms) {
         struct raft_message m = {.type = RAFT_APPEND_ENTRIES, .server_id = c->raft.configuration.servers[i].id};
         uint64_t match = kl__core_match(c, m.server_id), term = kl__core_term_of(c, match);
         m.append_entries.term = c->term;
-        if (term) { /* otherwise use index 0 as the previous entry, which matches every log */
+        if (term) {
+            /* if the term at the match index is unknown, use index 0 as the previous entry, which matches every log */
             m.append_entries.prev_log_index = match;
             m.append_entries.prev_log_term = term;
             m.append_entries.leader_commit = KL_MIN(match, c->raft.commit_index);

@@ -29,8 +29,8 @@ struct kl__message {
     /* In RAFT_APPEND_ENTRIES, the leader's clock. In RAFT_APPEND_ENTRIES_RESULT, the latest leader clock that the
      * follower has received in that term. It is transmitted for both, and is 0 in other messages. */
     int64_t clock_ms;
-    /* The leader's actual commit index. Set in a heartbeat that stands in for a partially received message, because
-     * leader_commit is capped there. */
+    /* The leader's actual commit index. Set only in the empty AppendEntries message that the transport delivers as a
+     * heartbeat while a large one is still arriving, because leader_commit is capped at the previous index there. */
     uint64_t commit_index;
 };
 
@@ -68,7 +68,7 @@ struct kl__core_options {
     uint64_t members_index;  /* index of the entry that established that membership */
     uint64_t applied;        /* last entry that the writer has applied; kl__core_committed continues after it */
 };
-/* Creates a core. Pass it the log with kl__core_recovered, then call kl__core_start. */
+/* Creates a Raft state machine. Pass it the entries on disk with kl__core_recovered, then call kl__core_start. */
 struct kl__core *kl__core_new(const struct kl__core_options *o);
 void kl__core_free(struct kl__core *c); /* Frees the core and releases its entries. Accepts NULL. */
 /* Adds an entry from the log on disk. Call this between kl__core_new and kl__core_start, in the order in which the
@@ -88,7 +88,8 @@ enum kl_rc kl__core_start(struct kl__core *c, int64_t now_ms, struct kl_err *err
  * the member must then stop and never restart with this data. Returns KL_E_INVALID_INPUT, without changing any state,
  * if the message is malformed. */
 enum kl_rc kl__core_receive(struct kl__core *c, int64_t now_ms, const struct kl__message *m, struct kl_err *err);
-/* Records that all appends up to `number` are on disk. */
+/* Records that the log writes requested by the `append` callback are on disk, up to the call with sequence number
+ * `number`. */
 void kl__core_persisted(struct kl__core *c, int64_t now_ms, uint64_t number);
 /* Runs the election or heartbeat timeout. Call this at kl__core_deadline_ms(). */
 void kl__core_timeout(struct kl__core *c, int64_t now_ms);
@@ -150,7 +151,7 @@ uint64_t kl__core_match(const struct kl__core *c, uint64_t member);
 struct kl__member {
     uint64_t id;
     bool is_voter;
-    bool removed; /* tombstone of a former member; kept until the list needs the slot */
+    bool removed; /* tombstone of a former member; kept until the member list is full */
 };
 /* Appends the payload of a KL__ENTRY_MEMBERS entry to `out`. The first entry of a log is such an entry, with term 1.
  * All founding members write it identically, because a member cannot vote until it knows the membership. */
@@ -179,13 +180,13 @@ bool kl__core_next_step(
 
 /* Returns true if the log contains the committed entry `at`, or contained it before compaction. */
 bool kl__core_has(const struct kl__core *c, struct kl_position at);
-/* Builds the base that a restart needs once the entries up to `index` are compacted. The caller deinitializes
- * ret->members. Returns false if the entry has not been committed and delivered yet, or if the membership has changed
- * since; retry with a later index. */
+/* Builds the log base (Raft's snapshot metadata: last included entry and membership) that a restart needs once the
+ * entries up to `index` are compacted. The caller deinitializes ret->members. Returns false if the entry has not been
+ * committed and delivered yet, or if the membership has changed since; retry with a later index. */
 bool kl__core_base(const struct kl__core *c, uint64_t index, struct kl__raft_log_base *ret);
-/* Compacts the log so that it starts at `first`, which is at most one past the base. The store must have everything up
- * to the base on disk. Members that lack earlier entries will need a snapshot. Returns false if the core already has
- * this base or a later one. */
+/* Compacts the log so that it starts at `first`, which is at most one past base->at, the last entry of the snapshot
+ * metadata. The store must have everything up to that entry on disk. Members that lack earlier entries will need a
+ * snapshot. Returns false if the core already has this base or a later one. */
 bool kl__core_compact(struct kl__core *c, int64_t now_ms, const struct kl__raft_log_base *base, uint64_t first);
 
 #endif

@@ -6,7 +6,9 @@
 #include "cluster/window.h"
 
 struct kl__unsynced {
-    uint64_t number, last; /* append number, and the highest index of that append that no later append has replaced */
+    /* sequence number of a call to the `append` callback, and the last entry that it wrote and no later call has
+     * replaced */
+    uint64_t number, last;
 };
 
 /* The leader's view of one follower, based on its responses in the current term. */
@@ -25,7 +27,9 @@ struct kl__core {
     void *ctx;
     int64_t election_ms, now_ms, started_ms;
     uint64_t term, vote; /* term and vote as persisted on disk */
-    bool may_vote;       /* no leader lease can predate this start, so the member may vote immediately */
+    /* the member cannot have acknowledged a leader before this startup, so it need not wait for a lease to expire
+     * before voting */
+    bool may_vote;
 
     bool is_full;    /* the local disk is full */
     bool holds_back; /* the member delays its candidacy in elections */
@@ -35,15 +39,15 @@ struct kl__core {
     struct kl__entry *read[64];
     unsigned read_next, read_end; /* range of `read` that kl__core_committed() has prefetched but not returned */
 
-    uint64_t appends; /* number of the latest append */
+    uint64_t appends; /* sequence number of the latest call to the `append` callback */
     struct kl__unsynced *unsynced;
     size_t n_unsynced, unsynced_cap;
 
     uint64_t contact_term; /* term of the latest AppendEntries message received */
     int64_t leader_clock_ms, contact_ms;
 
-    /* On the leader: its term, and the index that must be delivered before it serves. That is its barrier entry, or the
-     * last entry committed before its election. */
+    /* On the leader: its term, and the index that kl__core_committed() must return before the leader serves requests.
+     * That is the no-op entry of its term, or the last entry committed before its election. */
     uint64_t leader_term, leader_ready_index;
     uint64_t transfer_term;
     struct kl__follower followers[KL__MAX_MEMBERS];
@@ -52,7 +56,9 @@ struct kl__core {
     struct raft_entry *raft_entries; /* scratch array passed to libraft, which copies what it needs */
     size_t n_recovered, raft_entries_cap;
     uint64_t recovered_first;
-    uint64_t recovered_commit; /* may exceed libraft's commit index, which restarts at the store's last entry */
+    /* highest commit index found in the log at startup; may exceed libraft's, which restarts at the store's last
+     * entry */
+    uint64_t recovered_commit;
     struct raft_snapshot_metadata base;
 };
 

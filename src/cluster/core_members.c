@@ -22,7 +22,7 @@ size_t kl__core_committed_members(const struct kl__core *c, struct kl__member re
 
 /* Rule: the membership may change only after the leader has committed an entry in its own term. Otherwise two leaders
  * could each change one member and end up with disjoint quorums. libraft appends such an entry only if there are
- * uncommitted entries, so this function submits a barrier when needed. */
+ * uncommitted entries, so this function submits a no-op (barrier) entry when needed. */
 static enum kl_rc may_change(struct kl__core *c, int64_t now_ms, struct kl_err *err) {
     uint64_t commit = c->raft.commit_index;
     if (c->raft.configuration_uncommitted_index) {
@@ -57,8 +57,8 @@ static enum kl__role role_of(const struct kl__member *m) {
     return m->is_voter ? KL__VOTER : KL__STANDBY;
 }
 
-/* Applies a role change to the member list, evicting the oldest tombstone if the list overflows. Returns false if the
- * transition is not allowed. */
+/* Applies a role change to the member list. If the list overflows, evicts the oldest record of a removed member.
+ * Returns false if the transition is not allowed. */
 static bool change_list(struct kl__member *members, size_t *n, uint64_t id, enum kl__role role) {
     size_t at = 0;
     while (at < *n && members[at].id != id) {
@@ -145,7 +145,7 @@ bool kl__core_base(const struct kl__core *c, uint64_t index, struct kl__raft_log
     const struct raft *r = &c->raft;
     struct kl__member members[KL__MAX_MEMBERS];
     uint64_t term = kl__core_term_of(c, index);
-    /* libraft assumes that a log with base 1 still contains entry 1, so the base must be at least 2. */
+    /* libraft assumes that a log whose snapshot index is 1 still contains entry 1, so that index must be at least 2. */
     if (index < 2 || term == 0 || index > c->delivered || index < r->configuration_committed_index) {
         return false;
     }

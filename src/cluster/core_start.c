@@ -17,7 +17,7 @@ struct kl__core *kl__core_new(const struct kl__core_options *o) {
     raft_set_pre_vote(&c->raft, true);
     raft_set_heartbeat_timeout(&c->raft, (unsigned)o->heartbeat_ms);
     raft_set_election_timeout(&c->raft, (unsigned)o->election_ms);
-    /* after this timeout, the leader probes the follower's log again */
+    /* after sending InstallSnapshot, the leader waits this long before it probes the follower's log again */
     raft_set_install_snapshot_timeout(&c->raft, (unsigned)o->election_ms);
     raft_set_max_inflight_entries(&c->raft, KL__MESSAGE_ENTRIES);
     c->ops = o->ops;
@@ -87,8 +87,8 @@ static enum kl_rc check_recovered(struct kl__core *c, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Advances the base to the last applied entry. Everything in the store is committed, and libraft learns this from the
- * snapshot metadata. The log may still contain the same entries. */
+/* Advances the snapshot metadata that libraft starts from (the base) to the last applied entry, so that libraft knows
+ * that everything in the store is committed. The log may still contain the same entries. */
 static void raise_base(struct kl__core *c) {
     for (uint64_t i = 0; i < c->n_recovered && c->recovered_first + i <= c->delivered; i++) {
         const struct raft_entry *e = &c->raft_entries[i];

@@ -15,7 +15,7 @@
 /* Returns the best free space level that a quorum of responsive voters has. If there is no responsive quorum, returns
  * KL_SPACE_AMPLE, because disk space is not the cause. */
 static enum kl_disk_space quorum_space(const struct kl_cluster_state *s) {
-    /* with[r] counts the responsive voters with level r or better */
+    /* with[r] counts the responsive voters whose free space level is r or better */
     size_t voters = 0, responsive = 0, with[KL_SPACE_NONE] = {0};
     for (size_t i = 0; i < s->n_members; i++) {
         const struct kl_cluster_member *m = &s->members[i];

@@ -9,9 +9,10 @@
 #include "cluster/members.h"
 #include "cluster/node.h"
 
-/* election timeouts between two transfers; a failed transfer blocks writes for one timeout */
+/* minimum number of election timeouts between two leadership transfers; a failed one blocks writes for one timeout */
 #define RETRY_ELECTIONS 10
-#define WAIT_ELECTIONS 3     /* election timeouts that a new leader waits for a fitter node or for the quorum's time */
+/* election timeouts that a new leader waits for a better suited node, or for a quorum's clocks to be measured */
+#define WAIT_ELECTIONS 3
 #define SUCCESSOR_MAX_LAG 64 /* maximum number of entries that a successor may lag behind the leader */
 
 int kl__unfitness(const struct kl_cluster_member *m) {
@@ -32,8 +33,8 @@ static bool has_fitter_peer(const struct kl_cluster_state *s) {
     return false;
 }
 
-/* On the leader, returns the fittest node that could take over immediately, preferring the longest log among equals.
- * Returns NULL if there is none. */
+/* On the leader, returns the node with the lowest kl__unfitness (full disk, clock skew) that could take over
+ * immediately, preferring the longest log among equals. Returns NULL if there is none. */
 static const struct kl_cluster_member *find_fittest(const struct kl_cluster_state *s) {
     const struct kl_cluster_member *best = NULL;
     for (size_t i = 1; i < s->n_members; i++) {

@@ -303,7 +303,7 @@ struct kl__message kl__arrival_heartbeat(const struct kl__arrival *a) {
     struct raft_append_entries *h = &m.raft.append_entries;
     m.commit_index = h->leader_commit;
     h->n_entries = 0;
-    /* later local entries may be from another leader, and must not be committed */
+    /* cap the commit index: local entries after prev_log_index may be from another leader, and must not be committed */
     h->leader_commit = KL_MIN(h->leader_commit, h->prev_log_index);
     m.entries = NULL;
     return m;

@@ -35,7 +35,7 @@ enum greeting_status {
     OTHER_SECRET,
     OTHER_CLUSTER,
     NOT_KALAMDB
-}; /* NOT_KALAMDB is never sent */
+}; /* NOT_KALAMDB is only used locally, and is never sent in a reply */
 
 /* ---- keys ---- */
 

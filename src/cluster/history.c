@@ -9,13 +9,14 @@ int64_t kl_cluster_log_id(struct kl_cluster *c) {
     pthread_mutex_lock(&c->lock);
     const struct kl__incarnation i = c->published_hello.incarnation;
     pthread_mutex_unlock(&c->lock);
-    /* 52 bits, so that a JSON number represents it exactly */
+    /* the log id is cut to 52 bits, so that a JSON number represents it exactly */
     return (int64_t)(XXH3_64bits_withSeed(&i.random, sizeof i.random, i.number) >> 12) + 1;
 }
 
 void kl_cluster_retain_log(struct kl_cluster *c, uint64_t index) { atomic_store(&c->first_wanted, index); }
 
-/* This is safe without involving the core, because an applied entry is on the local disk and is never replaced. */
+/* Reading the log without involving the Raft core is safe, because an applied entry is on the local disk and is never
+ * replaced. */
 enum kl_rc kl_cluster_read(struct kl_cluster *c, uint64_t index, struct kl_log_entry *ret[KL_CLUSTER_READ_MAX],
     size_t *ret_n, struct kl_err *err) {
     struct kl__entry *entries[KL_CLUSTER_READ_MAX];

@@ -9,8 +9,8 @@
 int64_t kl_cluster_log_id(struct kl_cluster *c);
 
 /* Makes all nodes retain the entries from `index` on while this node is the leader, limited to the newest
- * log_keep_bytes. An index of 0 retains that whole amount. UINT64_MAX, the initial value, means that there is no
- * reader. Any thread. */
+ * log_keep_bytes. An index of 0 retains that whole amount. UINT64_MAX, the initial value, means that no backup needs
+ * the log. Any thread. */
 void kl_cluster_retain_log(struct kl_cluster *c, uint64_t index);
 
 #define KL_CLUSTER_READ_MAX 64

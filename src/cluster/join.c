@@ -18,7 +18,7 @@ static void set_role(struct kl_cluster *c, int64_t now_ms, uint64_t id, enum kl_
     struct kl_err err;
     if (kl__core_set_role(c->core, now_ms, id, role, &err) == KL_OK) {
         kl_log_info("cluster", "node %u %s", (unsigned)(id & KL__NODE_MAX), became[role]);
-    } /* otherwise the next call retries */
+    } /* a rejected membership change is retried at the next tick */
 }
 
 /* Returns true if a voter may be added. Up to three voters, each additional one helps. Beyond that, all existing voters

@@ -22,9 +22,10 @@
 #define HANDSHAKE_TIMEOUT_MS 5000 /* time limit for completing the handshake */
 #define PING_MS 1000
 #define SILENT_MS 5000
-#define DUPLICATE_IDLE_MS                                                                                              \
-    1500               /* idle time after which a hello from a new address counts as a move, not a duplicate node */
-#define REFUSE_MS 1000 /* time for a rejected peer to read the reason */
+/* If a peer's connection has been silent this long, a hello from a new address means that the peer has moved and is
+ * not a duplicate. */
+#define DUPLICATE_IDLE_MS 1500
+#define REFUSE_MS 1000         /* time for a rejected peer to read the reason */
 #define UNAUTHENTICATED_MAX 32 /* maximum number of connections that have not identified their node yet */
 #define ADDRESSES_MAX 8
 
@@ -158,7 +159,8 @@ void kl__link_drop(struct kl__conn *c, enum kl_rc rc, const char *reason) {
     if (p && p->dialing == c) {
         p->dialing = NULL;
         p->pause_ms = rc == KL_E_PERMISSION_DENIED ? RETRY_MAX_MS : p->pause_ms;
-        if (p->next_address == p->n_addresses) { /* otherwise the next address is tried without delay */
+        if (p->next_address == p->n_addresses) {
+            /* back off only after the last resolved address; the others are tried without delay */
             retry_later(p);
         }
     }
@@ -208,8 +210,8 @@ static void refuse(struct kl__conn *c, const struct kl_err *err) {
     kl__conn_frame(c, KL__FRAME_REFUSED, kl_slice_str(err->msg));
 }
 
-/* Handles the first frame of a connection. Depending on the hello, the connection is rejected, handed off as a channel,
- * or becomes the peer's open connection. */
+/* Handles the hello, the first frame of a connection. The connection is rejected, handed to another thread for blocking
+ * calls (channel.h), or becomes the peer's open connection. */
 static enum kl_rc on_hello(struct kl__conn *c, const struct kl__frame *f, struct kl_err *err) {
     struct kl__hello h;
     struct kl__peer *p = NULL;
@@ -562,7 +564,7 @@ static enum kl_rc start_listening(struct kl__links *l, const char *address, stru
     return KL_OK;
 }
 
-/* Validates the configured peers and adds them to the links. */
+/* Validates the configured peers and adds them to the peer table. */
 static enum kl_rc add_peers(struct kl__links *l, struct kl_err *err) {
     char host[KL__ADDRESS_MAX + 1], port[8];
     for (size_t i = 0; i < l->o.n_peers; i++) {
@@ -641,7 +643,7 @@ void kl__links_stop(struct kl__links *l) {
     kl_loop_cancel(l->o.loop, &l->tick);
     uv_close((uv_handle_t *)&l->listen, NULL);
     while (l->conns) {
-        l->conns->state = REFUSING; /* suppresses the log message */
+        l->conns->state = REFUSING; /* this state keeps kl__link_drop from logging the disconnection */
         kl__link_drop(l->conns, KL_E_END, "");
     }
 }

@@ -63,7 +63,7 @@ struct kl__hello {
     bool has_data;          /* the node has a standalone server's data and is not in a cluster yet */
     uint16_t newest_format; /* newest data format that the node's binary supports */
 };
-/* Appends the body of a hello frame to `b`. */
+/* Appends the body of a hello frame, with which a node identifies itself after the TLS handshake, to `b`. */
 void kl__hello_encode(struct kl_buf *b, const struct kl__hello *h);
 /* Parses and validates the body of a hello frame. The addresses in `ret` point into `body`. */
 enum kl_rc kl__hello_decode(struct kl_slice body, struct kl__hello *ret, struct kl_err *err);
@@ -75,12 +75,13 @@ enum kl__frame_type {
     KL__FRAME_REFUSED = 2, /* body: the reason why the connection is rejected */
     KL__FRAME_PING = 3,
     KL__FRAME_PONG = 4,
-    KL__FRAME_PART = 5,           /* body: further bytes of the preceding AppendEntries message */
-    KL__FRAME_CHANNEL = 6,        /* body: a hello to request a blocking channel, or empty to accept one */
+    KL__FRAME_PART = 5, /* body: further bytes of the preceding AppendEntries message */
+    /* body: a hello to request a connection for blocking calls (channel.h), or empty to accept the request */
+    KL__FRAME_CHANNEL = 6,
     KL__FRAME_DUPLICATE_NODE = 7, /* body: a warning that another server uses the receiver's node id */
     /* A Raft message has the frame type 16 + raft_message_type. */
     KL__FRAME_RAFT = 16,
-    /* Types in this range are defined by node.h. */
+    /* Frame types from this value on are defined in node.h. */
     KL__FRAME_NODE = 32,
     KL__FRAME_NODE_END = 64,
 };
@@ -119,8 +120,8 @@ struct kl__arrival {
 enum kl_rc kl__arrival_begin(struct kl__arrival *a, const struct kl__frame *f, struct kl_err *err);
 /* Adds the body of a KL__FRAME_PART frame to the message in progress. */
 enum kl_rc kl__arrival_part(struct kl__arrival *a, struct kl_slice body, struct kl_err *err);
-/* Returns an empty AppendEntries message that stands in for a partially received one, so that large entries do not
- * delay heartbeats. */
+/* Returns an empty AppendEntries message to process as a heartbeat while the full message is still arriving, so that
+ * large entries do not cause an election timeout. */
 struct kl__message kl__arrival_heartbeat(const struct kl__arrival *a);
 void kl__arrival_end(struct kl__arrival *a); /* Releases the message's entries and resets the state. */
 
@@ -130,15 +131,15 @@ struct kl__links;
 
 /* Callbacks. They are called from the event loop, never from inside one of the functions below. */
 struct kl__links_ops {
-    /* Validates a peer's hello. Any result other than KL_OK rejects the peer, which receives the message in `err`. May
-     * call kl__links_add. */
+    /* Validates the identity that a peer sent in its hello frame. Any result other than KL_OK rejects the peer, which
+     * receives the message in `err`. May call kl__links_add. */
     enum kl_rc (*hello)(void *ctx, const struct kl__hello *peer, struct kl_err *err);
     /* the peer was accepted, and frames can be sent to it */
     void (*connected)(void *ctx, const struct kl__hello *peer);
     void (*message)(void *ctx, const struct kl__message *m); /* a Raft message has arrived from m->raft.server_id */
     /* a frame of type KL__FRAME_NODE or higher has arrived */
     void (*frame)(void *ctx, uint64_t from, const struct kl__frame *f);
-    /* passes ownership of an accepted channel; see channel.h */
+    /* passes ownership of an accepted connection for blocking calls; see channel.h */
     void (*channel)(void *ctx, uint16_t from, int fd, SSL *ssl);
 };
 
@@ -148,26 +149,27 @@ struct kl__link_peer {
 };
 struct kl__links_options {
     struct kl_loop *loop;
-    const struct kl__keys *keys;       /* borrowed for the lifetime of the links */
+    const struct kl__keys *keys;       /* pre-shared TLS keys; borrowed until kl__links_free */
     const struct kl__hello *self;      /* local identity; borrowed, and read again for each connection */
     const struct kl__link_peer *peers; /* initial peers; copied by kl__links_new */
     size_t n_peers;
     const struct kl__links_ops *ops;
     void *ctx;
 };
-/* Creates the links and binds the listening socket to self->rpc_addr. No peer is dialed until kl__links_start. */
+/* Creates the connection manager and binds the listening socket to self->rpc_addr. No peer is dialed until
+ * kl__links_start. */
 enum kl_rc kl__links_new(const struct kl__links_options *o, struct kl__links **ret, struct kl_err *err);
 /* Starts accepting connections and dialing peers. */
 void kl__links_start(struct kl__links *l);
 /* Closes all connections. Call this on the event loop's thread, or before the loop runs. */
 void kl__links_stop(struct kl__links *l);
-/* Frees the links. Call this after the event loop has been freed. Accepts NULL. */
+/* Frees the connection manager. Call this after the event loop has been freed. Accepts NULL. */
 void kl__links_free(struct kl__links *l);
 
 /* Adds a peer without an address, so it is not dialed yet. There must be fewer than KL__PEERS_MAX peers. */
 void kl__links_add(struct kl__links *l, uint16_t node);
-/* Reuses the slot of peer `old` for `node`, which is not dialed yet. Returns false if `old` has ever connected or is
- * being dialed. */
+/* Replaces the peer `old` in the peer table with `node`, which is not dialed yet. Returns false if `old` has ever
+ * connected or is being dialed. */
 bool kl__links_replace(struct kl__links *l, uint16_t old, uint16_t node);
 /* Sets the host:port at which a peer is dialed, or "" to stop dialing it. An open connection is not affected. */
 void kl__links_dial(struct kl__links *l, uint16_t node, const char *rpc_addr);

@@ -36,13 +36,14 @@ const char *kl_cluster_checkpoints_dir(const struct kl_cluster *c);
 /* ---- recovery from permanent loss of quorum ---- */
 
 struct kl_recovered {
-    uint32_t incarnation;    /* number of the new incarnation */
+    uint32_t incarnation;    /* number of the cluster's new incarnation (generation) */
     struct kl_position last; /* last entry of the log before the recovery */
     /* payload of the newest non-empty entry, if any; the caller zeroes and deinitializes it */
     struct kl_buf last_write;
 };
-/* Starts the next incarnation with this node as its only member, keeping the node's entire log. Call this instead of
- * kl_cluster_open, in a process that has locked the data directory. Fails if any peer is still running. */
+/* Recovers from a lost quorum by starting the cluster's next incarnation (generation) with this node as its only
+ * member, keeping the node's entire log. Call this instead of kl_cluster_open, in a process that has locked the data
+ * directory. Fails if any peer is still running. */
 enum kl_rc kl_cluster_recover(const struct kl_cluster_options *o, struct kl_recovered *ret, struct kl_err *err);
 
 /* ---- non-blocking functions; any thread ---- */
@@ -66,7 +67,8 @@ struct kl_incarnation {
     uint32_t cluster; /* cluster identifier, chosen at bootstrap and preserved by a recovery */
     uint32_t number;  /* starts at 1 and increases with each recovery; 0 if this node is not in a cluster yet */
 };
-/* Returns the incarnation of the cluster that this node belongs to. */
+/* Returns the incarnation of this node's cluster: the cluster's identifier, and a generation number that each recovery
+ * increments. */
 struct kl_incarnation kl_cluster_incarnation(struct kl_cluster *c);
 /* Starts a period of a few minutes during which clients are redistributed among the nodes. Such a period also starts
  * whenever a node becomes active. */

@@ -11,11 +11,13 @@
 /* ---- member.c: the node's identity, stored in the file `member` in the log directory ---- */
 
 struct kl__identity {
-    uint64_t id;                        /* Raft id of this member */
-    struct kl__incarnation incarnation; /* number is 0 if the node is not in a cluster yet */
+    uint64_t id; /* Raft id of this member */
+    /* the cluster's identity and generation; its number is 0 if the node is not in a cluster yet */
+    struct kl__incarnation incarnation;
 };
-/* Loads the identity, or creates a new one if the file does not exist. Returns KL_E_CORRUPT if the file is corrupt, or
- * KL_E_INVALID_INPUT if it belongs to another cluster or node. */
+/* Loads this node's Raft id and cluster incarnation from the file `member`, or creates a new identity if the file does
+ * not exist. Returns KL_E_CORRUPT if the file is corrupt, or KL_E_INVALID_INPUT if it belongs to another cluster or
+ * node. */
 enum kl_rc kl__identity_load(
     const char *dir, const char *cluster_id, uint16_t node, struct kl__identity *ret, struct kl_err *err);
 /* Writes the identity file atomically. */
@@ -49,7 +51,8 @@ struct kl__reads_view {
 struct kl__read;
 struct kl__reads {
     struct kl__read *first, **end;
-    /* latest ticket sent, highest ticket with a response, and the latest request's recipient */
+    /* ids (tickets) of the latest read index request and of the highest one with a response, and the latest request's
+     * recipient */
     uint64_t ticket, acked_ticket, leader;
     int64_t requested_ms, round_ms;
     int64_t timeout_ms; /* time after which a waiting read fails */
@@ -64,11 +67,13 @@ void kl__reads_init(struct kl__reads *r, int64_t timeout_ms, const struct kl__re
  * `loop`. */
 void kl__reads_add(
     struct kl__reads *r, struct kl_loop *loop, struct kl_task *then, bool for_leader, bool *ret_ok, int64_t now_ms);
-/* Queues an internal read if needed to keep caught_up_ms recent while there are no readers. Call periodically. */
+/* Queues an internal read barrier if no client has requested one recently, so that caught_up_ms, which bounds this
+ * node's staleness, stays recent. Call periodically. */
 void kl__reads_refresh(struct kl__reads *r, int64_t now_ms);
 /* Queues a read index request from the member `from`. */
 void kl__reads_on_request(struct kl__reads *r, uint64_t from, uint64_t ticket, int64_t now_ms);
-/* Assigns the read index from the leader's response to the waiting reads that `ticket` covers. */
+/* Handles the leader's response to the read index request with id `ticket`, by assigning the index to the waiting reads
+ * that the request covers. */
 void kl__reads_on_response(struct kl__reads *r, uint64_t ticket, uint64_t index);
 /* Completes the reads that are ready or have timed out. Call this after each event and periodically. Returns true if it
  * must be called again in a millisecond. */
@@ -112,19 +117,20 @@ struct kl_cluster {
     struct kl__raft_log *log;
     struct kl_task start, stop;
     struct kl__bulk *bulk;
-    struct kl__checkpoints *checkpoints; /* see snapshot_transfer.h */
+    /* checkpoints of the store that were created for other nodes; see snapshot_transfer.h */
+    struct kl__checkpoints *checkpoints;
     struct kl__transfer *transfer;
     bool has_data;
 
     struct kl__identity identity;
     struct kl__hello hello;
     struct kl__identity seen[KL__PEERS_MAX]; /* identity from each peer's latest hello */
-    bool seen_data[KL__PEERS_MAX];           /* has_data flag from each peer's latest hello */
-    struct kl__core *core;                   /* NULL while the node is not a member of a cluster */
-    bool halted;                             /* the node has stopped participating in the cluster */
-    bool is_unreadable;                      /* the last read from the log failed */
-    int64_t stop_ms;                         /* deadline for shutting down; 0 if the node is not stopping */
-    struct kl_delayed timer;                 /* fires at the core's next deadline */
+    bool seen_data[KL__PEERS_MAX]; /* whether each peer has a standalone server's data, according to its latest hello */
+    struct kl__core *core;         /* NULL while the node is not a member of a cluster */
+    bool halted;                   /* the node has stopped participating in the cluster */
+    bool is_unreadable;            /* the last read from the log failed */
+    int64_t stop_ms;               /* deadline for shutting down; 0 if the node is not stopping */
+    struct kl_delayed timer;       /* fires at the core's next deadline */
     struct kl_delayed tick;
     int64_t timer_ms;
     uint64_t core_synced;
@@ -150,15 +156,15 @@ struct kl_cluster {
         uint16_t node;
         uint64_t term;
         int64_t at_ms;
-    } retain_sender; /* the leader that sent the latest KL__FRAME_RETAIN */
+    } retain_sender; /* the leader that sent the latest KL__FRAME_RETAIN, which announces the first log entry to keep */
     int64_t compacted_ms;
 
     /* State of join.c. */
     int64_t present_ms[KL__PEERS_MAX]; /* on the leader, when the member with each peer's node id was last connected */
 
     /* State of report.c. */
-    struct kl_cluster_report reports[KL__PEERS_MAX]; /* latest report from each peer */
-    int64_t reported_ms;                             /* when the last report was sent; 0 forces the next one */
+    struct kl_cluster_report reports[KL__PEERS_MAX]; /* latest status metrics from each peer */
+    int64_t reported_ms; /* when this node last sent its status metrics; 0 sends them at the next tick */
     struct kl_cluster_setting settings[KL_CLUSTER_SETTINGS_MAX]; /* settings to compare with peers; constant */
     size_t n_settings;
     uint32_t differing_settings[KL__PEERS_MAX];
@@ -167,12 +173,14 @@ struct kl_cluster {
     enum kl_disk_space space; /* free space level of this node */
     bool vote_waits;          /* a vote is waiting for space in the log, so no Raft message may be sent */
     _Atomic enum kl_disk_space quorum_space; /* free space level of the quorum; any thread may read it */
-    _Atomic bool falls_behind;               /* see kl_cluster_falls_behind; any thread may read it */
+    /* this node's disk is full while the other nodes continue to commit; any thread may read it */
+    _Atomic bool falls_behind;
 
     /* State of clock.c. */
-    int64_t time_base_us;    /* cluster wall-clock time at which this machine booted */
-    int64_t clock_error_ms;  /* skew of the system clock from the quorum's time; -1 until a quorum has been measured */
-    int64_t warned_clock_ms; /* skew threshold of the current warning, or 0 */
+    int64_t time_base_us;   /* cluster wall-clock time at which this machine booted */
+    int64_t clock_error_ms; /* skew of the system clock from the quorum's time; -1 until a quorum has been measured */
+    /* clock skew threshold that the current warning reported as exceeded; 0 if there is no warning */
+    int64_t warned_clock_ms;
 
     /* State of fitness.c. */
     uint64_t successor;  /* on the leader, a member that is better suited to be leader; 0 if none */
@@ -209,7 +217,7 @@ struct kl_cluster {
     struct kl_task wakeup; /* posted when `synced` or `applied` has changed */
     _Atomic bool wakeup_posted, wants_applied, log_failed;
     _Atomic uint64_t synced, applied, durable;
-    _Atomic uint64_t first_wanted;               /* see kl_cluster_retain_log */
+    _Atomic uint64_t first_wanted; /* first log entry that backups still need; see kl_cluster_retain_log */
     _Atomic uint64_t elections, unknown_commits; /* statistics; written only by the cluster thread */
     struct kl_histogram commit_ns;               /* commit latency; written only by the cluster thread */
     _Atomic int64_t lease_ms;                    /* time until which this node may serve reads without a read barrier */
@@ -221,7 +229,7 @@ struct kl_cluster {
     struct kl_cluster_state state;    /* copy of the state for other threads; protected by lock */
     struct kl__hello published_hello; /* copy of `hello` for other threads; protected by lock */
     struct kl_err log_error;          /* error from the log thread; protected by lock */
-    struct kl_cluster_report own;     /* report set by kl_cluster_set_report; protected by lock */
+    struct kl_cluster_report own;     /* status metrics set by kl_cluster_set_report; protected by lock */
 };
 
 /* ---- state.c: any thread ---- */
@@ -250,13 +258,14 @@ void kl__node_init(struct kl_cluster *c);
 enum kl_rc kl__node_open_log(struct kl_cluster *c, struct kl_err *err);
 /* Delivers committed entries and updates the role, reads, lease and timer. Call this after each event. */
 void kl__node_after_event(struct kl_cluster *c);
-/* Creates and starts the core for a newly initialized log. `members` is the payload of entry 1, or empty. */
+/* Creates and starts the Raft core for a newly initialized log. `members` is the encoded initial membership (entry 1),
+ * or empty. */
 enum kl_rc kl__node_begin(
     struct kl_cluster *c, const struct kl__raft_log_state *log, struct kl_slice members, struct kl_err *err);
 
 /* ---- compaction.c: log compaction ---- */
 
-/* Handles a KL__FRAME_RETAIN frame from the leader. */
+/* Handles a KL__FRAME_RETAIN frame, in which the leader announces the first log entry that must be kept. */
 void kl__node_on_retain(struct kl_cluster *c, uint64_t from, struct kl_slice body);
 /* Compacts the log as far as possible; the leader also announces what to retain. Call periodically. */
 void kl__node_compact(struct kl_cluster *c, int64_t now_ms);
@@ -266,11 +275,11 @@ bool kl__node_awaits_snapshot(const struct kl_cluster *c);
 
 /* ---- report.c: status reports between nodes ---- */
 
-/* Returns this node's current report, with the lag computed against `commit_index`. */
+/* Returns this node's current status metrics, with the lag computed against `commit_index`. */
 struct kl_cluster_report kl__node_own_report(struct kl_cluster *c, uint64_t commit_index);
-/* Sends this node's report to all peers if one is due. Call periodically. */
+/* Sends this node's status metrics to all peers if they are due. Call periodically. */
 void kl__node_report(struct kl_cluster *c, int64_t now_ms);
-/* Handles a KL__FRAME_REPORT frame from a peer. */
+/* Handles a KL__FRAME_REPORT frame, which holds a peer's status metrics. */
 void kl__node_on_report(struct kl_cluster *c, uint64_t from, struct kl_slice body);
 
 /* ---- disk_space.c, clock.c, fitness.c: full disks, clock skew and leader preference, based on `state` ---- */
@@ -279,9 +288,11 @@ void kl__node_on_report(struct kl_cluster *c, uint64_t from, struct kl_slice bod
 void kl__node_check_disk_space(struct kl_cluster *c);
 /* Initializes the node's wall clock. Call this before the cluster thread starts. */
 void kl__node_start_clock(struct kl_cluster *c);
-/* Compares the system clock with the quorum's time, and adjusts the process clock. Call periodically. */
+/* Compares the system clock with the median of the voters' clocks, and adjusts the process's wall clock. Call
+ * periodically. */
 void kl__node_check_clocks(struct kl_cluster *c);
-/* Yields leadership, or delays candidacy, if another node is better suited. Call periodically. */
+/* Yields leadership, or delays candidacy, if this node has a full disk or a skewed clock and another node is better
+ * suited. Call periodically. */
 void kl__node_check_fitness(struct kl_cluster *c, int64_t now_ms);
 /* Returns a penalty for a full disk or a skewed clock. Nodes with a lower penalty are preferred as leader; 0 is
  * best. */
@@ -297,7 +308,8 @@ bool kl__node_may_assume_leadership(const struct kl_cluster *c, int64_t now_ms);
 
 /* Returns the Raft id of `node` in the latest membership, or 0 if it is not a member. */
 uint64_t kl__peers_member(const struct kl_cluster *c, uint16_t node);
-/* Returns the Raft id of `node` in the committed membership, or 0. With `removed`, finds its tombstone instead. */
+/* Returns the Raft id of `node` in the committed membership, or 0. If `removed` is set, looks for a removed member with
+ * that node id instead. */
 uint64_t kl__peers_committed(const struct kl_cluster *c, uint16_t node, bool removed);
 /* Returns true if `node` is a member or is allowed to become one. */
 bool kl__peers_may_join(const struct kl_cluster *c, uint16_t node);
@@ -320,7 +332,8 @@ enum kl_rc kl__peers_admit(struct kl_cluster *c, const struct kl__hello *peer, s
 void kl__peers_connected(struct kl_cluster *c, const struct kl__hello *peer);
 /* Handles a KL__FRAME_PEERS frame by recording the addresses of unconfigured, disconnected peers. */
 void kl__peers_on_list(struct kl_cluster *c, struct kl_slice body);
-/* Handles a KL__FRAME_REMOVED frame by retiring this node. */
+/* Handles a KL__FRAME_REMOVED frame, which reports that this node is no longer a member, by permanently retiring its
+ * data directory. */
 void kl__peers_on_removed(struct kl_cluster *c, uint64_t from);
 /* Synchronizes the peers and their dial addresses with the membership, and sends the peer list when due. Call
  * periodically. */
@@ -330,7 +343,8 @@ void kl__peers_tick(struct kl_cluster *c, int64_t now_ms);
 
 /* Detects and logs a loss of quorum, for kl_cluster_check_majority. Call periodically. */
 void kl__node_note_majority(struct kl_cluster *c, int64_t now_ms);
-/* Rejects a peer from a different incarnation. If the local incarnation is the older one, also retires this node. */
+/* Rejects a peer from a different incarnation (generation) of the cluster. If the local incarnation is the older one,
+ * also permanently retires this node's data directory. */
 enum kl_rc kl__node_check_incarnation(struct kl_cluster *c, const struct kl__hello *peer, struct kl_err *err);
 /* Retires this member because its log conflicts with that of `leader`. `conflict` is the core's error. */
 void kl__node_retire_conflict(struct kl_cluster *c, uint64_t leader, const struct kl_err *conflict);
@@ -341,17 +355,21 @@ void kl__node_retire_stale(struct kl_cluster *c, uint64_t leader);
 
 /* On the leader, advances each joining node by one membership change. Call periodically. */
 void kl__node_join(struct kl_cluster *c, int64_t now_ms);
-/* Sends the incarnation, and the initial membership if it is still current, to the new member `to`. */
+/* Sends the cluster's incarnation (identity and generation), and the initial membership if it is still current, to the
+ * new member `to`. */
 void kl__node_send_bootstrap(struct kl_cluster *c, uint64_t to);
 
 /* ---- bulk.c: file transfers and requests between nodes ---- */
 
-/* Creates the state for bulk calls, including the pool that serves incoming ones. */
+/* Creates the state for file transfers and long requests between nodes (bulk.h), including the thread pool that serves
+ * incoming ones. */
 struct kl__bulk *kl__bulk_new(struct kl_cluster *c);
-void kl__bulk_stop(struct kl__bulk *b); /* Stops serving incoming calls. Outgoing calls fail shortly afterward. */
+/* Stops serving other nodes' file transfers and requests. Outgoing ones fail shortly afterward. */
+void kl__bulk_stop(struct kl__bulk *b);
 /* Closes the idle connections and frees the state. */
 void kl__bulk_free(struct kl__bulk *b);
-/* Takes ownership of an accepted channel and serves it on the pool. Implements kl__links_ops.channel. */
+/* Takes ownership of an accepted connection for blocking calls, and serves it on the thread pool. Implements
+ * kl__links_ops.channel. */
 void kl__bulk_accept(void *ctx, uint16_t from, int fd, SSL *ssl);
 
 /* ---- bootstrap.c: bootstrapping the cluster and admitting peers ---- */
@@ -361,7 +379,8 @@ enum kl_rc kl__node_hello(void *ctx, const struct kl__hello *peer, struct kl_err
 /* Records a new connection, and continues the bootstrap if it was waiting for this peer. Implements
  * kl__links_ops.connected. */
 void kl__node_connected(void *ctx, const struct kl__hello *peer);
-/* Bootstraps the cluster if all peers are connected, none is in a cluster, and this node is the designated founder. */
+/* Bootstraps the cluster if all peers are connected, none is in a cluster, and this node is the founder: the node that
+ * has a standalone server's data, or else the one with the lowest id. */
 void kl__node_try_bootstrap(struct kl_cluster *c);
 /* Handles a KL__FRAME_BOOTSTRAP frame by initializing the log and starting the core. */
 void kl__node_on_bootstrap(struct kl_cluster *c, struct kl_slice body);

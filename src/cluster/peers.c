@@ -16,7 +16,8 @@
 #include <stdlib.h>
 
 #define SEND_MS 250
-#define BALANCE_MS (180 * 1000) /* long enough to move a third of all clients twice, at 1% of the clients per second */
+/* duration of client rebalancing; enough to move a third of all clients twice, at 1% of the clients per second */
+#define BALANCE_MS (180 * 1000)
 
 /* ---- membership ---- */
 
@@ -90,8 +91,8 @@ static void set_text(const char **text, struct kl_slice to) {
     }
 }
 
-/* Reuses for `node` the slot of a server that was invited but never connected. Returns false if there is no such
- * slot. */
+/* Reuses for `node` the element of c->peers that belongs to a server that CLUSTER JOIN named but that never connected.
+ * Returns false if there is no such element. */
 static bool reuse_slot(struct kl_cluster *c, uint16_t node) {
     for (size_t i = c->n_configured; i < c->n_peers; i++) {
         struct kl_cluster_peer *p = &c->peers[i];
@@ -138,7 +139,8 @@ bool kl__peers_set_addresses(struct kl_cluster *c, uint16_t node, struct kl_slic
 static bool is_learned(const struct kl_cluster *c, uint16_t node) { return slot_of(c, node) >= c->n_configured; }
 
 enum kl_rc kl__peers_admit(struct kl_cluster *c, const struct kl__hello *peer, struct kl_err *err) {
-    /* A peer with an incarnation is either a member, or must be connected in order to learn that it was removed. */
+    /* A peer with a nonzero incarnation number has been in a cluster. It is either a member, or must be allowed to
+     * connect in order to learn that it was removed. */
     if (peer->incarnation.number || kl__peers_may_join(c, peer->node)) {
         return kl__peers_add(c, peer->node, err);
     }
@@ -181,8 +183,8 @@ void kl__peers_on_removed(struct kl_cluster *c, uint64_t from) {
     kl__node_retire(c, &err);
 }
 
-/* Returns true if the peer is known to have been removed. Without a tombstone, only a leader with a valid lease can be
- * sure that the peer is not a member. */
+/* Returns true if the peer is known to have been removed. If the membership does not record the removal, only a leader
+ * with a valid lease can be sure that the peer is not a member. */
 static bool is_removed(const struct kl_cluster *c, size_t i) {
     uint16_t node = c->peers[i].node;
     return c->seen[i].id == kl__peers_committed(c, node, true) ||
@@ -233,7 +235,7 @@ void kl__peers_tick(struct kl_cluster *c, int64_t now_ms) {
     for (size_t i = c->core ? kl__core_members(c->core, list) : 0; i-- > 0;) {
         uint16_t node = list[i].id & KL__NODE_MAX;
         if (node != c->self.node && kl__peers_add(c, node, &err) != KL_OK) {
-            break; /* the node receives the same error when its hello is rejected */
+            break; /* the peer table is full; the node receives this error when it tries to connect */
         }
     }
     for (size_t i = 0; i < c->n_peers; i++) {

@@ -23,11 +23,12 @@ enum job_kind { JOB_APPEND, JOB_VOTE, JOB_COMPACT, JOB_SEAL };
 struct job {
     struct kl_task task;
     enum job_kind kind;
-    uint64_t number, commit; /* append number and commit index, for JOB_APPEND */
-    uint64_t term, vote;     /* values to persist, for JOB_VOTE */
-    int *result; /* changes from 0 to 1 when the vote is on disk, or to -1 if it is not; protected by lock */
-    struct kl__raft_log_base base; /* new base, for JOB_COMPACT */
-    uint64_t first;                /* first index to keep for JOB_COMPACT, or the index to seal for JOB_SEAL */
+    /* for JOB_APPEND: the sequence number to report to the `synced` callback, and the commit index */
+    uint64_t number, commit;
+    uint64_t term, vote; /* values to persist, for JOB_VOTE */
+    int *result;         /* changes from 0 to 1 when the vote is on disk, or to -1 if it is not; protected by lock */
+    struct kl__raft_log_base base; /* new snapshot metadata, for JOB_COMPACT */
+    uint64_t first; /* first index to keep for JOB_COMPACT, or the argument of kl__raft_log_seal for JOB_SEAL */
     unsigned n;
     struct kl__entry *entries[];
 };
@@ -53,7 +54,7 @@ static void write_out(struct kl__raft_log *l) {
                         ? (errno = EIO, -1)
                         : pwrite(l->fd, l->out.data + done, l->out.len - done, (off_t)(offset + done));
         if (n < 0 && is_disk_full() && !kl_mailbox_closed(&l->jobs)) {
-            /* possible on file systems without preallocation */
+            /* a write can hit a full disk if the file system does not support preallocation */
             l->space = KL_SPACE_NONE;
             usleep(FULL_DISK_MS * 1000);
         } else if (n < 0 && errno != EINTR) {
@@ -136,7 +137,7 @@ static void recycle_segment(struct kl__raft_log *l, uint32_t segment) {
     }
 }
 
-/* Buffers one record for the current segment, and adds it to the extent index if it is an entry. */
+/* Buffers one record for the current segment. For an entry, also records its file position in l->extents. */
 static void put(struct kl__raft_log *l, struct kl__record r) {
     size_t bytes = KL__RECORD_BYTES + r.bytes.len;
     if (l->err.rc != KL_OK) {
@@ -170,14 +171,15 @@ static bool allocate(const struct kl__raft_log *l, int fd, size_t *allocated, si
     return true;
 }
 
-/* Preallocates `bytes` plus the reserve, in steps of a quarter of the reserve. Sets lacks_reserve if that fails. */
+/* Preallocates `bytes` plus the reserve for a full disk (1/16 of a segment), in steps of a quarter of the reserve. Sets
+ * lacks_reserve if that fails. */
 static void keep_reserve(struct kl__raft_log *l, int fd, size_t *allocated, size_t bytes) {
     size_t reserve = l->segment_bytes / RESERVE_PART;
     l->lacks_reserve = *allocated < bytes + reserve && !allocate(l, fd, allocated, bytes + reserve + reserve / 4);
 }
 
-/* Preallocates the next segment, and returns true if it can be started. The first segment after startup needs only an
- * eighth of the reserve. */
+/* Preallocates the next segment file, and returns true if it can be started. The first segment after startup needs only
+ * an eighth of the usual reserve for a full disk. */
 static bool allocate_next(struct kl__raft_log *l, size_t bytes) {
     l->lacks_reserve = true;
     l->next_allocated = KL_MAX(l->next_allocated, l->next_bytes);
@@ -207,7 +209,8 @@ static void begin_segment(struct kl__raft_log *l) {
         return;
     }
     if (l->fd >= 0) {
-        (void)!(fstat(l->fd, &st) == 0 && ftruncate(l->fd, st.st_size) == 0); /* releases the preallocated reserve */
+        /* truncating to the current size frees the space that was preallocated beyond it */
+        (void)!(fstat(l->fd, &st) == 0 && ftruncate(l->fd, st.st_size) == 0);
         close(l->fd);
     }
     l->segment++;
@@ -221,8 +224,8 @@ static void begin_segment(struct kl__raft_log *l) {
     put(l, (struct kl__record){.kind = KL__RECORD_VOTE, .term = l->term, .index = l->vote});
 }
 
-/* Ensures space for `bytes` of records, starting a new segment if needed. Returns false if less than `spare` would
- * remain. If there is no space for a new segment, the current one keeps growing. */
+/* Ensures space for `bytes` of records, starting a new segment if needed. Returns false if fewer than `spare`
+ * preallocated bytes would remain. If there is no space for a new segment, the current one keeps growing. */
 static bool reserve_space(struct kl__raft_log *l, size_t bytes, size_t spare) {
     if (l->fd >= 0 && (l->at + bytes <= l->segment_bytes || l->at <= KL__RECORD_BYTES)) {
         keep_reserve(l, l->fd, &l->allocated, l->at + bytes);
@@ -248,9 +251,9 @@ static void put_entries(struct kl__raft_log *l, const struct job *j) {
     }
 }
 
-/* Persists the new base, then removes the segments before j->first. The base must be written first, because a restart
- * would otherwise miss those entries. If it cannot be written, for example on a full disk, nothing is removed until the
- * next attempt. */
+/* Persists the new snapshot metadata (the base), then removes the segments before j->first. The base must be written
+ * first, because a restart would otherwise miss those entries. If it cannot be written, for example on a full disk,
+ * nothing is removed until the next attempt. */
 static void compact(struct kl__raft_log *l, struct job *j) {
     struct kl_buf bytes = {0};
     kl_autofree char *path = kl_xprintf("%s/base", l->dir);
@@ -282,8 +285,8 @@ static void compact(struct kl__raft_log *l, struct job *j) {
     }
 }
 
-/* Starts a new segment for an erasure. The prepared file is discarded, because it may be a recycled segment with old
- * data. Does nothing if there is no space for a new file. */
+/* Starts a new segment for an erasure. The file that was prepared as the next segment is discarded, because it may be a
+ * recycled one with old data. Does nothing if there is no space for a new file. */
 static void seal(struct kl__raft_log *l, uint64_t index) {
     uint32_t before = l->segment;
     if (index <= l->sealed_index || l->err.rc != KL_OK) {
@@ -349,7 +352,8 @@ static void process_job(struct kl__raft_log *l, struct job *j, struct kl_task **
     *done = &j->task;
 }
 
-/* Wakes the threads that wait for these jobs, and frees the jobs. Returns the highest append number among them. */
+/* Wakes the threads that wait for these jobs, and frees the jobs. Returns the highest sequence number of the appends
+ * among them, for the `synced` callback. */
 static uint64_t end_jobs(struct kl__raft_log *l, struct kl_task *first) {
     uint64_t number = 0;
     while (first) {

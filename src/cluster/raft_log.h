@@ -13,7 +13,7 @@ struct kl__raft_log;
 struct kl__raft_log_options {
     const char *dir;      /* log directory; created if it does not exist */
     size_t segment_bytes; /* size of each segment file; 0 means 64 MB */
-    /* Called on the log thread when all appends up to `number` are on disk. */
+    /* Called on the log thread when all kl__raft_log_append calls up to sequence number `number` are on disk. */
     void (*synced)(void *ctx, uint64_t number);
     /* Called once on the log thread after a fatal write error; nothing more will be written. A full disk is not fatal:
      * the log waits for free space. */
@@ -26,9 +26,9 @@ struct kl__raft_log_state {
     uint64_t term, vote;           /* persisted term and vote; 0 if none was ever written */
 };
 
-/* Opens the log and returns its base, term and vote. Replay is a separate step, because a core needs these values
- * before it receives entries. Returns KL_E_CORRUPT if the log is corrupt before its end; the node must not continue
- * with it. */
+/* Opens the log and returns its base (Raft's snapshot metadata), term and vote. Replay is a separate step, because the
+ * Raft core needs these values before it receives entries. Returns KL_E_CORRUPT if the log is corrupt before its end;
+ * the node must not continue with it. */
 enum kl_rc kl__raft_log_open(const struct kl__raft_log_options *o, struct kl__raft_log_state *ret_state,
     struct kl__raft_log **ret, struct kl_err *err);
 /* Receives one replayed entry. A `type` of 0 means that the log was truncated from at.index on. */
@@ -48,8 +48,8 @@ void kl__raft_log_append(
  * disk. Returns false if the log has failed, or if there is no space for the vote. In the latter case the vote is on
  * disk once kl__raft_log_disk_space() no longer returns KL_SPACE_NONE. */
 bool kl__raft_log_vote(struct kl__raft_log *l, uint64_t term, uint64_t vote);
-/* Returns KL_SPACE_LOW if the log is writing into its reserve, and KL_SPACE_NONE if records are waiting for free space.
- * Any thread. */
+/* Returns KL_SPACE_LOW if the log is using the space that it preallocated for a full disk, and KL_SPACE_NONE if records
+ * are waiting for free space. Any thread. */
 enum kl_disk_space kl__raft_log_disk_space(const struct kl__raft_log *l);
 /* Reads entries from disk; see `read` in core.h. Each call returns about 64 KB, but at least one entry. Any thread. */
 unsigned kl__raft_log_read(struct kl__raft_log *l, uint64_t index, struct kl__entry **ret_entries, unsigned n);
@@ -57,11 +57,12 @@ unsigned kl__raft_log_read(struct kl__raft_log *l, uint64_t index, struct kl__en
 uint64_t kl__raft_log_before(struct kl__raft_log *l, uint64_t bytes);
 /* Adds the log's size and sync latency to `ret`. Any thread. */
 void kl__raft_log_stats(struct kl__raft_log *l, struct kl_cluster_stats *ret);
-/* Persists the base, then deletes or recycles the segments that contain only entries before `first`, which is at most
- * base->at.index + 1. Takes over base->members. Asynchronous. */
+/* Persists `base`, Raft's snapshot metadata, then deletes or recycles the segment files that contain only entries
+ * before `first`, which is at most base->at.index + 1. Takes over base->members. Asynchronous. */
 void kl__raft_log_compact(struct kl__raft_log *l, struct kl__raft_log_base *base, uint64_t first);
-/* Starts a new segment, at most once for each `index`, which must be an entry in the log. When the older segments are
- * compacted, they are deleted instead of recycled. Asynchronous; any thread. */
+/* Starts a new segment file so that the entries up to `index`, which must be in the log, can be physically erased: when
+ * the older segments are compacted, they are deleted instead of recycled. Acts at most once for each `index`.
+ * Asynchronous; any thread. */
 void kl__raft_log_seal(struct kl__raft_log *l, uint64_t index);
 /* Returns the last index passed to kl__raft_log_seal whose older segments have been deleted. Any thread. */
 uint64_t kl__raft_log_scrubbed(const struct kl__raft_log *l);

@@ -19,7 +19,7 @@ struct kl__raft_log {
     struct kl_mailbox jobs;
     pthread_t thread;
     bool runs;
-    uint64_t replayed_commit; /* see kl__raft_log_commit */
+    uint64_t replayed_commit; /* highest commit index in the records that were replayed at startup */
 
     /* Owned by the log thread, or by the log's owner until that thread starts. */
     uint32_t first_segment, segment; /* numbers of the oldest and the current segment; `segment` is 0 if none exists */
@@ -35,7 +35,7 @@ struct kl__raft_log {
     uint64_t last, term, vote, synced_to;
     uint32_t sealed_segment; /* first segment that contains no byte of the entries up to sealed_index */
     uint64_t sealed_index;
-    bool compaction_failed; /* the last compaction could not write the base */
+    bool compaction_failed; /* the last compaction could not write the file `base`, which holds the snapshot metadata */
     struct kl_err err;      /* first fatal error; once it is set, nothing more is written */
 
     _Atomic enum kl_disk_space space;

@@ -148,7 +148,8 @@ static enum kl_rc find_vote(struct kl__raft_log *l, struct kl__raft_log_state *s
     return rc;
 }
 
-/* Reads and verifies the file `base`. Leaves *base unchanged if the file does not exist. */
+/* Reads and verifies the file `base`, which holds Raft's snapshot metadata. Leaves *base unchanged if the file does not
+ * exist. */
 static enum kl_rc find_base(const struct kl__raft_log *l, struct kl__raft_log_base *base, struct kl_err *err) {
     kl_autofree char *path = kl_xprintf("%s/base", l->dir);
     struct kl_buf file = {0};

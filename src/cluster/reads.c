@@ -16,7 +16,7 @@
 struct kl__read {
     struct kl__read *next;
     int64_t arrived_ms, arrived_ns;
-    uint64_t ticket; /* ticket of the read index request that covers this read; 0 if none was sent yet */
+    uint64_t ticket; /* id of the read index request that covers this read; 0 if none was sent yet */
     uint64_t index;  /* read index; 0 while unknown */
     uint64_t from;   /* Raft id of the requesting follower; 0 for a local read */
     struct kl_loop *loop;
@@ -61,7 +61,8 @@ void kl__reads_on_request(struct kl__reads *r, uint64_t from, uint64_t ticket, i
 }
 
 void kl__reads_on_response(struct kl__reads *r, uint64_t ticket, uint64_t index) {
-    if (ticket > r->ticket) { /* a response to a request from before the machine rebooted */
+    if (ticket > r->ticket) {
+        /* a request id higher than any sent so far belongs to a request from before the machine rebooted */
         return;
     }
     r->acked_ticket = KL_MAX(r->acked_ticket, ticket);
@@ -116,7 +117,7 @@ static void request_read_index(struct kl__reads *r, const struct kl__reads_view 
     if (in_flight || v->leader == 0) {
         return;
     }
-    /* exceeds the tickets from before a process restart */
+    /* derive the request id from the time since boot, so that it exceeds the ids used before a process restart */
     r->ticket = KL_MAX(r->ticket + 1, (uint64_t)v->now_ms << 16);
     r->leader = v->leader;
     r->requested_ms = v->now_ms;

@@ -15,7 +15,7 @@
 #define OFFLINE_MS 3000 /* time until a voter is reported as offline; longer than an election and most restarts */
 #define LOG_INTERVAL_MS 60000
 #define PROBE_TIMEOUT_MS 3000
-#define LAST_WRITE_SEARCH 64 /* number of entries to search backward for the last write */
+#define LAST_WRITE_SEARCH 64 /* maximum number of entries to search backward for the newest nonempty one */
 
 /* ---- detecting loss of quorum ---- */
 
@@ -170,7 +170,8 @@ static void note_entry(void *ctx, enum kl__entry_type type, struct kl_position a
 static void ignore_synced(void *ctx, uint64_t number) {}
 static void note_failure(void *ctx, const struct kl_err *err) { ((struct recovery *)ctx)->log_error = *err; }
 
-/* Opens and replays the log, and returns its last position and last write in `ret`. Fails if the log has no data. */
+/* Opens and replays the log, and returns its last position and the payload of its newest nonempty entry in `ret`. Fails
+ * if the log has no data. */
 static enum kl_rc read_log(struct recovery *r, struct kl_recovered *ret, struct kl_err *err) {
     const struct kl__raft_log_options o = {.dir = r->o->dir, .synced = ignore_synced, .failed = note_failure, .ctx = r};
     struct kl__entry *e;
@@ -205,7 +206,8 @@ static void encode_alone(const struct recovery *r, struct kl_buf *out) {
     kl__members_encode(list, n, out);
 }
 
-/* Saves the next incarnation, then appends the single-node membership at `index` in a new term and syncs it. */
+/* Saves the cluster's next incarnation (generation), then appends the single-node membership at `index` in a new term
+ * and syncs it. */
 static enum kl_rc begin_incarnation(struct recovery *r, uint64_t index, struct kl_err *err) {
     struct kl__incarnation *i = &r->identity.incarnation;
     const struct kl_position at = {index, r->state.term + 1};

@@ -147,7 +147,8 @@ bool kl_cluster_is_responsive(const struct kl_cluster_member *m) {
 
 int64_t kl_cluster_lag(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
     if (kl_cluster_is_responsive(m) && m->report.lag_entries >= 0) {
-        return m->report.lag_entries; /* computed from an applied index and a commit index that were read together */
+        /* prefer the node's own value, which it computed from an applied index and a commit index read together */
+        return m->report.lag_entries;
     }
     int64_t has = KL_MAX(m->report.applied_index, (int64_t)m->last_index);
     return has > 0 ? KL_MAX((int64_t)s->commit_index - has, 0) : -1;

@@ -25,7 +25,7 @@ static bool has_checkpoint(const struct kl_cluster *c) {
 }
 
 enum kl_rc kl_cluster_scrub(struct kl_cluster *c, uint64_t index, const struct kl_deadline *until, struct kl_err *err) {
-    kl_cluster_scrub_begin(c, index); /* repeat the call, since the server may have restarted in the meantime */
+    kl_cluster_scrub_begin(c, index); /* the caller has already called this, but the server may have restarted since */
     kl__checkpoints_clear(c->checkpoints);
     while (kl__raft_log_scrubbed(c->log) < index || has_checkpoint(c)) {
         enum kl_rc rc = kl_deadline_status(until);

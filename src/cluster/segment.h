@@ -41,7 +41,7 @@ char *kl__segment_path(const char *dir, uint32_t segment);
 struct kl__extent {
     uint64_t first, last, from, to; /* inclusive range of entry indexes, and start and end position */
 };
-/* A list of extents, sorted by both index and position. Not thread-safe. */
+/* A list of extents (runs of contiguously stored entries), sorted by both index and file position. Not thread-safe. */
 struct kl__extents {
     struct kl__extent *items;
     size_t n, cap;

@@ -46,7 +46,8 @@ struct attempt {
 
 struct kl__transfer {
     struct kl_cluster *cluster;
-    char *in, *source, *old; /* paths of the download directory, the file with its source id, and the replaced store */
+    /* paths of the download directory, of the file that identifies the sending process, and of the replaced store */
+    char *in, *source, *old;
     struct kl_pool *pool;
     struct kl_task work, done;
     struct attempt attempt; /* current job; if its sender is 0, the job only removes obsolete files */
@@ -107,8 +108,8 @@ static enum kl_rc request_checkpoint(struct kl__transfer *f, struct kl_err *err)
     return rc;
 }
 
-/* Prepares the download directory and records the checkpoint's source id. Files from a different source are deleted,
- * because the same names would have different contents. */
+/* Prepares the download directory and records the source id, which identifies the sending process. Files from a
+ * different source are deleted, because the same names would have different contents. */
 static enum kl_rc prepare_download_dir(struct kl__transfer *f, struct kl_err *err) {
     struct kl_slice source = kl_slice(&f->attempt.source, sizeof f->attempt.source);
     struct kl_buf had = {0};
@@ -214,7 +215,7 @@ static void run_work(struct kl_task *t) {
     kl__checkpoints_sweep(f->cluster->checkpoints);
     if (f->attempt.sender) {
         struct kl_buf nothing = {0};
-        struct kl_err ignored; /* if the release fails, the sender removes the checkpoint after a timeout */
+        struct kl_err ignored; /* if "checkpoint/end" fails, the sender removes the checkpoint after a timeout */
         f->attempt.rc = fetch_checkpoint(f, &f->attempt.err);
         atomic_store(&f->cancelled, false);
         (void)call_sender(f, "checkpoint/end", RELEASE_TIMEOUT_MS, &nothing, &ignored);
@@ -286,7 +287,8 @@ static void on_done(struct kl_task *t) {
         if (f->attempt.rc != KL_OK) {
             note_failure(f);
         } else if (kl__core_has(c->core, f->attempt.base.at)) {
-            /* discard the snapshot: a quorum may depend on the entries after it */
+            /* the log already has the snapshot's last entry, so discard the snapshot: a quorum may depend on the later
+             * entries */
             kl__transfer_cancel(f);
         } else {
             commit_snapshot(f);
@@ -299,7 +301,7 @@ void kl__transfer_begin(struct kl__transfer *f, uint16_t leader) {
     if (!f->wanted) {
         kl_log_warn(
             "cluster", "node %u has compacted log entries that this node needs; starting a snapshot transfer", leader);
-        f->cluster->reported_ms = 0; /* send a report to the other nodes immediately */
+        f->cluster->reported_ms = 0; /* send this node's status metrics to the other nodes immediately */
         f->wanted = true;
         f->in_is_stale = false;
         f->retry_ms = 0;

@@ -21,7 +21,8 @@
 
 /* ---- checkpoint.c ---- */
 
-/* Creates the sender's state and registers the "checkpoint" source with the cluster. */
+/* Creates the sender's state, and registers the callbacks that serve "checkpoint/..." requests and files to other
+ * nodes. */
 struct kl__checkpoints *kl__checkpoints_new(struct kl_cluster *c);
 /* Frees the sender's state. Checkpoints on disk are left in place. */
 void kl__checkpoints_free(struct kl__checkpoints *g);
@@ -53,12 +54,13 @@ int kl__transfer_percent(const struct kl__transfer *f);
 
 /* ---- install.c ---- */
 
-/* Appends the wire encoding of a log base to `b`. */
+/* Appends the wire encoding of a log base (Raft's snapshot metadata) to `b`. */
 void kl__base_encode(struct kl_buf *b, const struct kl__raft_log_base *base);
-/* Decodes a log base, and returns false if it is malformed. The caller must deinitialize ret->members in either
- * case. */
+/* Decodes a log base (Raft's snapshot metadata), and returns false if it is malformed. The caller must deinitialize
+ * ret->members in either case. */
 bool kl__base_decode(struct kl_reader *r, struct kl__raft_log_base *ret);
-/* Writes the marker file `filled`. From then on the node's log is invalid, except for its term and vote. */
+/* Writes the marker file `filled`, which makes the next startup install the downloaded checkpoint. From then on the
+ * node's log is invalid, except for its term and vote. */
 enum kl_rc kl__install_mark(const char *dir, const struct kl__raft_log_state *log, struct kl_err *err);
 /* Initializes an empty log so that it starts after log->base, with the given term and vote. The change is on disk when
  * the function returns. */

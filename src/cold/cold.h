@@ -30,8 +30,8 @@ struct kl_segment_col {
      * order. */
     struct kl_val min, max;
 };
-/* The sizes of the two pieces needed to read one row group: its pages and its footer entry. A segment's last part
- * instead holds the sizes of the footer before and after the entries, and has no checksum. */
+/* The sizes of the two byte ranges needed to read one row group: its pages and its footer entry. The last element of
+ * kl_segment.parts instead holds the sizes of the footer before and after the entries, and has no checksum. */
 struct kl_segment_part {
     uint64_t bytes, footer_bytes;
     uint64_t checksum; /* 64-bit XXH3 of the pages followed by the footer entry */
@@ -46,7 +46,7 @@ struct kl_segment {
     const char *storage_id, *path; /* location of the file; the path is relative to the storage */
     const int64_t *group_ends;     /* highest _seq of each row group */
     size_t n_groups;
-    const struct kl_segment_part *parts; /* has n_groups + 1 elements */
+    const struct kl_segment_part *parts; /* one element per row group, plus one for the rest of the footer */
     const struct kl_segment_col *cols;
     size_t n_cols;
 };
@@ -68,11 +68,13 @@ struct kl_cold_options {
     const char *const *directories; /* absolute paths of the only directories under which files may be accessed */
     size_t n_directories;
     size_t memory_bytes; /* memory limit of one DuckDB instance; 0 means 256 MiB */
-    size_t cache_bytes;  /* size of the block cache; with 0, a block is freed as soon as its last user releases it */
+    /* size of the cache of decoded row groups (blocks); with 0, a block is freed as soon as its last user releases
+     * it */
+    size_t cache_bytes;
 };
 /* Creates the segment reader and writer, without starting DuckDB yet. The caller frees it with kl_cold_free. */
 struct kl_cold *kl_cold_new(const struct kl_cold_options *o);
-/* Frees the object and its cache. All blocks must have been released. Accepts NULL. */
+/* Frees the segment reader and writer and its cache. All blocks must have been released. Accepts NULL. */
 void kl_cold_free(struct kl_cold *c);
 
 struct kl_cold_write {
@@ -104,7 +106,8 @@ size_t kl_block_find(const struct kl_block *b, int64_t seq);
 /* Returns the memory used by the block, in bytes. */
 size_t kl_block_bytes(const struct kl_block *b);
 
-/* Returns the cached block of a row group, which the caller releases, or NULL if it is not cached. It does no I/O. */
+/* Returns the cached, decoded rows of a row group, which the caller releases, or NULL if they are not cached. It does
+ * no I/O. */
 struct kl_block *kl_cold_cached(struct kl_cold *c, const struct kl_segment *s, size_t group);
 /* Gets the block of a row group from the cache, or reads it from `file`. The caller releases *ret. `table` may have the
  * segment's schema version or any later one. Concurrent callers may both read the same block, with the same result.

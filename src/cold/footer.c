@@ -29,8 +29,8 @@ static void read_entry(struct kl_reader *r, int64_t *ret_page, int64_t *ret_last
     }
 }
 
-/* Reads all n footer entries and computes the sizes of their parts. A row group's pages extend to the first page of the
- * next group. Returns false if an entry is malformed or out of order. */
+/* Reads the footer entries of all n row groups, and computes the size of each group's pages and entry. A row group's
+ * pages extend to the first page of the next group. Returns false if an entry is malformed or out of order. */
 static bool read_entries(
     struct kl_reader *r, uint64_t data_end, int64_t *ends, struct kl_segment_part *parts, size_t n) {
     int64_t before = KL_COLD__MAGIC;

@@ -10,7 +10,7 @@
 
 struct kl_cold__cache {
     pthread_mutex_t lock;
-    struct kl_map blocks;             /* blocks by key; this and the following fields are protected by lock */
+    struct kl_map blocks; /* decoded row groups by cache key; this and the following fields are protected by lock */
     struct kl_block *newest, *oldest; /* ends of the LRU list */
     size_t bytes, max_bytes;
     uint64_t hits, misses;
@@ -38,7 +38,7 @@ const struct kl_table_version *kl_cold__version(const struct kl_table *t, uint32
 /* ---- stats.c: incremental null count and bounds of one column ---- */
 struct kl_cold__stats {
     struct kl_type type;
-    bool ordered; /* the type has an order, so bounds are computed */
+    bool ordered; /* the type has an order, so a minimum and a maximum are computed */
     bool any;     /* min and max have been set */
     uint64_t nulls;
     struct kl_val min, max; /* text and bytes bounds point into the arrays below, and may be truncated */
@@ -56,9 +56,9 @@ bool kl_cold__stats_end(
 
 /* ---- footer.c, file.c: the layout of a segment file ---- */
 #define KL_COLD__MAGIC 4 /* size of the magic number that precedes the first row group */
-/* Parses a Parquet footer into s->group_ends, s->n_groups and s->parts, which are allocated in `arena`. The checksums
- * are not computed; *ret_parts is a writable pointer to the parts for adding them. `data_end` is the file offset of the
- * footer. */
+/* Parses a Parquet footer into s->group_ends, s->n_groups and s->parts (the sizes of each row group), which are
+ * allocated in `arena`. The checksums are not computed; *ret_parts is a writable pointer to s->parts for adding them.
+ * `data_end` is the file offset of the footer. */
 enum kl_rc kl_cold__read_footer(struct kl_slice footer, uint64_t data_end, struct kl_arena *arena, struct kl_segment *s,
     struct kl_segment_part **ret_parts, struct kl_err *err);
 /* Syncs a newly written file, and fills in the fields of *s that derive from its contents: bytes, checksum, group_ends,
@@ -86,7 +86,7 @@ struct kl_cold__column {
 bool kl_cold__read_column(const struct kl_cold__column *c, struct kl_slice pages, struct kl_arena *arena);
 
 /* ---- block.c ---- */
-/* The cache key of a block. */
+/* The cache key of a block, which holds the decoded rows of one row group. */
 struct kl_cold__key {
     uint64_t path[2], checksum, group;
 };

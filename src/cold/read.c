@@ -6,8 +6,8 @@
 
 #include <stdlib.h>
 
-/* Memory limit for a block. `duck/` ends a chunk with the row that exceeds 8 MiB, and 2,048 rows of 1,024 small columns
- * add 32 MiB. */
+/* Memory limit for one decoded row group. When a file is written, `duck/` ends a row group with the row that exceeds 8
+ * MiB of long values, and 2,048 rows of 1,024 small columns add 32 MiB. */
 #define BLOCK_BYTES_MAX ((size_t)128 << 20)
 #define ZSTD_CODEC 6
 

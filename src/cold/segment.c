@@ -120,7 +120,7 @@ static enum kl_rc decode_cols(struct kl_reader *r, struct kl_arena *arena, struc
     return KL_OK;
 }
 
-/* Decodes and validates the row groups and parts, allocating them in the arena. */
+/* Decodes and validates the highest _seq, sizes and checksum of each row group, allocating them in the arena. */
 static enum kl_rc decode_parts(struct kl_reader *r, struct kl_arena *arena, struct kl_segment *s) {
     s->n_groups = kl_read_varint(r);
     /* Each row group takes at least 11 bytes of the record, which bounds the allocation. */
@@ -133,7 +133,8 @@ static enum kl_rc decode_parts(struct kl_reader *r, struct kl_arena *arena, stru
         return KL_E_TOO_LARGE;
     }
     int64_t at = s->first_seq;
-    uint64_t remaining = s->bytes; /* parts do not overlap, so their total size cannot exceed the file size */
+    /* the row groups and the footer do not overlap, so their total size cannot exceed the file size */
+    uint64_t remaining = s->bytes;
     for (size_t i = 0; i <= s->n_groups; i++) {
         if (i < s->n_groups) {
             uint64_t delta = kl_read_varint(r);

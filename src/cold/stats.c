@@ -138,8 +138,8 @@ bool kl_cold__stats_end(
 
 /* ---- reading statistics ---- */
 
-/* If a column was added after the segment was written, all of the segment's rows have its `missing` value, which is
- * then both bounds. */
+/* If a column was added after the segment was written, all of the segment's rows have the column's default for existing
+ * rows (`missing`), which is then both the minimum and the maximum. */
 bool kl_segment_column(
     const struct kl_table *table, const struct kl_segment *s, size_t col, struct kl_segment_col *ret) {
     const struct kl_table_version *v = kl_cold__version(table, s->schema_version);

@@ -21,8 +21,10 @@ struct collector {
 
 /* ---- input rows ---- */
 
-/* Replaces default lineage values with NULL, which takes no space in Parquet. An origin of 0 is kept in a tombstone,
- * where it has a meaning (store.h). Returns false if the lineage is inconsistent with the row's _seq. */
+/* Replaces a row's origin _seq (its first version) and previous _seq (the version that it replaced) with NULL if they
+ * have their default values, because NULL takes no space in Parquet. An origin of 0 is kept in a tombstone, where it
+ * means that the deleted row was not read (store.h). Returns false if either value is inconsistent with the row's
+ * _seq. */
 static bool normalize_lineage(struct kl_val *row) {
     int64_t seq = row[KL_COLD__SEQ].i;
     struct kl_val *origin = &row[KL_COLD__ORIGIN], *prev = &row[KL_COLD__PREV];
@@ -31,7 +33,8 @@ static bool normalize_lineage(struct kl_val *row) {
     return (origin->null || (origin->i >= 0 && origin->i < seq)) && (prev->null || (prev->i > 0 && prev->i <= seq));
 }
 
-/* Reads the next input row, validates its order and lineage, and adds it to the statistics. */
+/* Reads the next input row, validates its _seq order and its origin and previous _seq, and adds it to the
+ * statistics. */
 static enum kl_rc next(struct kl_source *base, struct kl_val *row, struct kl_err *err) {
     struct collector *n = (struct collector *)base;
     KL_TRY(n->w->rows->next(n->w->rows, row, err));

@@ -20,10 +20,10 @@ struct kl_copy_input {
     const char *name; /* name of the input, for error messages */
     char *data;       /* the buffer; unconsumed input starts at offset `at` */
     size_t at, len, cap;
-    bool keep, ended;                /* keep: retain consumed input, so that reading can restart */
-    uint64_t line;                   /* 1-based line number at `at` */
-    uint64_t passed;                 /* number of bytes of the file that precede `data` */
-    char line_end;                   /* LF, or CR if lines end with CR alone; 0 until it is detected */
+    bool keep, ended; /* keep: retain consumed input, so that reading can restart; ended: no more input will arrive */
+    uint64_t line;    /* 1-based line number at `at` */
+    uint64_t passed;  /* number of bytes of the file that precede `data` */
+    char line_end;    /* LF, or CR if lines end with CR alone; 0 until it is detected */
     struct kl_copy_decoder *decoder; /* converts the input of kl_copy_add to UTF-8; NULL if it already is */
     /* Appends more data after `len`, or sets `ended`. NULL if data arrives through kl_copy_add. */
     enum kl_rc (*read)(struct kl_copy_input *in, struct kl_err *err);
@@ -102,7 +102,7 @@ struct kl_copy_row {
 struct kl_copy_reader {
     struct kl_copy_input *in;
     enum kl_copy_format format;
-    char delimiter;                /* 0 means use the most frequent candidate in the first line */
+    char delimiter;                /* 0 means use the delimiter character that occurs most often in the first line */
     char quote;                    /* quote character for CSV */
     const char *null_text;         /* the unquoted text that represents NULL */
     struct kl_copy_columns *names; /* the columns, with their types once these are known */

@@ -139,7 +139,7 @@ static enum kl_rc read_record(struct kl_copy_reader *r, struct kl_copy_row *ret,
     return KL_OK;
 }
 
-/* Unless the delimiter is set, chooses the candidate that occurs most often in the first line. */
+/* Unless the delimiter is set, chooses the supported delimiter character that occurs most often in the first line. */
 enum kl_rc kl_copy_csv_delimiter(struct kl_copy_reader *r, struct kl_err *err) {
     static const char all[] = ",;\t|";
     size_t end, max_count = 0;

@@ -8,7 +8,7 @@ void kl_copy_open_text(struct kl_slice text, const char *name, uint64_t line, st
 }
 
 void kl_copy_input_deinit(struct kl_copy_input *in) {
-    if (in->cap > 0) { /* otherwise the data is borrowed */
+    if (in->cap > 0) { /* a capacity of 0 means that the data is borrowed */
         free(in->data);
     }
     kl_copy__decoder_free(in->decoder);

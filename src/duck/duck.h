@@ -23,7 +23,7 @@ struct kl_duck_query;
  * unless takes_null is set. Its `ret` is preset to NULL, and the result may borrow from the arena and the arguments.
  * Its `query` is the running query, or NULL while a statement is only being prepared. */
 #define KL_DUCK_NATIVE_ARGS 64
-#define KL_DUCK_NATIVE_BYTES ((size_t)64 << 20) /* memory limit for the values of one call */
+#define KL_DUCK_NATIVE_BYTES ((size_t)64 << 20) /* memory limit for the values of one call of a native function */
 struct kl_duck_native {
     const char *name;
     struct kl_type args[8];
@@ -97,8 +97,8 @@ struct kl_duck_query {
     const struct kl_val *params;
     size_t n_params;
     struct kl_deadline until;
-    /* Is charged for memory beyond the instance's limit, which DuckDB itself enforces only for operators that can
-     * spill. If NULL, the query may use up to twice the limit. */
+    /* The user's memory account, which is charged for memory beyond the instance's limit. DuckDB itself enforces that
+     * limit only for operators that can spill. If NULL, the query may use up to twice the limit. */
     struct kl_charge *charge;
     /* Values for kl_current_user(), kl_current_role(), kl_now() and the id functions. They must not appear in the SQL
      * text, because plans are shared between callers. */
@@ -116,7 +116,8 @@ struct kl_duck_query {
     size_t n_known;
     bool known_in_order;
     bool no_columns; /* the sink receives no columns, only rows to count */
-    /* Only describe the result, which the sink's `begin` then rejects. No rows are computed unless plan_id is 0. */
+    /* Only pass the result columns to the sink's `begin`, which then stops the query. No rows are computed unless
+     * plan_id is 0. */
     bool columns_only;
 };
 /* Runs a query to completion, and passes its rows to the sink with the types of types.h. DuckDB's errors are
@@ -137,8 +138,8 @@ void kl_duck_type_name(struct kl_type t, struct kl_buf *out);
  * kl_inet. */
 bool kl_duck_lacks_type(uint8_t type);
 /* Appends the SELECT that a COPY statement uses to read these columns from kl_scan_0(). Embeddings are cast to lists,
- * because DuckDB writes a NULL array with levels that other Parquet readers reject. If `portable` is set, types that
- * DuckDB lacks are cast to text. */
+ * because DuckDB writes a NULL array with definition levels that other Parquet readers reject. If `portable` is set,
+ * types that DuckDB lacks are cast to text. */
 void kl_duck_copy_select(const struct kl_sink_col *cols, size_t n, bool portable, struct kl_buf *out);
 
 #endif

@@ -354,8 +354,8 @@ struct variant {
     duckdb_scalar_function_t run;
 };
 
-/* Registers a function with one overload per variant. Each overload has n_args arguments and a result of the variant's
- * type. */
+/* Registers a function with one overload per element of `variants`. In each overload, the n_args arguments and the
+ * result have that element's type. */
 static duckdb_state register_set(
     struct kl_duck *d, const char *name, size_t n_args, const struct variant *variants, size_t n_variants) {
     duckdb_scalar_function_set set = kl_dk.create_scalar_function_set(name);

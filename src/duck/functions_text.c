@@ -26,8 +26,8 @@ static bool both_valid(const struct side *a, const struct side *b, size_t row) {
     return kl_duck__valid(a->validity, row) && kl_duck__valid(b->validity, row);
 }
 
-/* Checks that the concatenated strings of `n` rows fit the limit for one vector and that the query may continue. Sets
- * *ret_longest to the length of the longest result. */
+/* Checks that the concatenated strings of `n` rows fit the size limit for one vector, and that the query has not timed
+ * out or been canceled. Sets *ret_longest to the length of the longest result. */
 static enum kl_rc check_size(
     struct kl_duck *d, const struct side *a, const struct side *b, size_t n, size_t *ret_longest, struct kl_err *err) {
     size_t total = 0;

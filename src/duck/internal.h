@@ -71,7 +71,8 @@ extern struct kl_dk kl_dk;
 enum kl_rc kl_duck__load(struct kl_err *err);
 
 /* ---- memory.c: limits on memory that DuckDB allocates without accounting for it ---- */
-/* Installs the hooks in DuckDB's jemalloc. `library` is the handle from dlopen. Called once. */
+/* Installs the allocation hooks that limit a query's memory in DuckDB's jemalloc. `library` is the handle from dlopen.
+ * Called once. */
 enum kl_rc kl_duck__memory_init(void *library, struct kl_err *err);
 /* Initializes jemalloc's state for this thread. Call it before the thread frees memory that other threads allocated:
  * jemalloc creates that state in a thread's first call, and deadlocks if that call frees a large block. */
@@ -88,14 +89,16 @@ uint64_t kl_duck__memory_held(void);
 void kl_duck__memory_trim(void);
 
 /* ---- planning.c: limits for DuckDB's planner ---- */
-/* Finds the functions of the library that planning.c must recognize. Called once, when the library is loaded. */
+/* Looks up the DuckDB functions that planning.c searches for on the call stack to decide whether an allocation may
+ * fail. Called once, when the library is loaded. */
 enum kl_rc kl_duck__planning_init(void *library, struct kl_err *err);
-/* Starts enforcing limits on this thread, before a call that plans d->query. */
+/* Starts enforcing the deadline, cancellation and memory limit in this thread's C++ allocations, before a call that
+ * plans d->query. */
 void kl_duck__planning_begin(struct kl_duck *d);
 /* Stops enforcing limits after the planning call. Returns false if the planner was stopped; d->failure then has the
  * reason. */
 bool kl_duck__planning_end(struct kl_duck *d);
-/* Stops charging the user for the plan, at the end of d->query. */
+/* Releases the planner's memory from the user's memory account, at the end of d->query. */
 void kl_duck__planning_release(struct kl_duck *d);
 
 /* A prepared statement, cached by plan id. The entries form a list from most to least recently used. */
@@ -126,13 +129,14 @@ struct kl_duck {
     duckdb_database db;
     duckdb_connection con;
     const struct kl_duck_query *query; /* the running query, or NULL */
-    /* first error from a source, a sink or a limit; reported in place of DuckDB's less precise message */
+    /* first error from a row source, the result sink or a resource limit; reported in place of DuckDB's less precise
+     * message */
     struct kl_err failure;
     struct kl_duck_scan_state *open_scans;
     bool broken; /* the instance is unusable after an internal error, and is recreated before the next query */
     struct kl_duck_slot slots[KL_DUCK_MAX_SCANS];
     size_t n_slots; /* number of registered scan functions, which is the most that any statement has needed */
-    struct kl_duck_native_slot *natives; /* owned */
+    struct kl_duck_native_slot *natives; /* one element per registered native function; owned */
     /* Arena for the values of a native function call. It is stored here because a DuckDB exception may skip the end of
      * the call. */
     struct kl_arena native_arena;
@@ -147,9 +151,9 @@ struct kl_duck {
     bool memory_low;       /* the process is low on memory, so further allocations fail */
     struct {               /* state of planning.c for the running query */
         int64_t bytes;     /* bytes that the planner currently holds */
-        int64_t unchecked; /* bytes allocated since the last check */
+        int64_t unchecked; /* bytes allocated since the last check of the query's deadline and memory limit */
         size_t charged;
-        bool stopped; /* an allocation was made to fail */
+        bool stopped; /* an allocation was made to throw in order to stop the planner */
     } planner;
     /* The following fields are protected by the watchdog's lock. */
     struct kl_duck *watchdog_next;
@@ -240,7 +244,7 @@ struct kl_duck_reader {
     uint8_t width, scale;        /* precision and scale of a DECIMAL */
     duckdb_type internal;        /* storage type of a DECIMAL or an ENUM */
     struct kl_type type;         /* type of the values that the reader produces */
-    duckdb_logical_type logical; /* owned */
+    duckdb_logical_type logical; /* DuckDB's type of the values; the reader owns it */
 };
 /* Initializes a reader for a logical type, and takes ownership of that type. */
 void kl_duck__reader_init(struct kl_duck_reader *r, duckdb_logical_type owned);

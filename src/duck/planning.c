@@ -15,15 +15,16 @@
 #include <stdlib.h>
 #include <unwind.h>
 
-#define CHECK_BYTES ((int64_t)4 << 20) /* bytes allocated between two checks */
-/* minimum size that an allocation counts as, so that slow loops are checked too */
+/* bytes that the planner allocates between two checks of the query's deadline and memory limit */
+#define CHECK_BYTES ((int64_t)4 << 20)
+/* smaller allocations count as this size toward CHECK_BYTES, so that loops that allocate little are checked too */
 #define LEAST_BYTES ((size_t)1 << 10)
-/* Bytes until the next check if an allocation was not allowed to fail. The factor is prime, to avoid matching the
- * period of a loop. */
+/* Bytes until the next check if the planner had to be stopped, but DuckDB could not have recovered from an exception in
+ * that allocation. The factor is prime, to avoid matching the period of a loop. */
 #define RETRY_BYTES ((int64_t)61 << 10)
 #define GRACE_BYTES (4 * CHECK_BYTES)  /* bytes that DuckDB may allocate unchecked while it reports a failure */
-#define CHARGE_BYTES ((size_t)1 << 20) /* a plan is charged in steps of at least this size */
-#define LARGE_BYTES ((size_t)8 << 20)  /* plans up to this size may use the process's memory reserve */
+#define CHARGE_BYTES ((size_t)1 << 20) /* the planner's memory is charged to the user in steps of at least this size */
+#define LARGE_BYTES ((size_t)8 << 20)  /* plans up to this size are allowed even if the process is low on memory */
 
 /* CMakeLists.txt exports these operators. The definitions are weak, because a fuzzer's runtime provides its own. */
 #define OPERATOR(symbol) __asm__(symbol) __attribute__((weak, used, visibility("default")))
@@ -140,7 +141,8 @@ static enum kl_rc check(struct kl_duck *d, size_t size, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Returns whether an allocation by the code at `caller` must fail. The reason is then in d->failure. */
+/* Returns true if an allocation by the code at `caller` must throw in order to stop the planner. The reason is then in
+ * d->failure. */
 static bool must_fail(struct kl_duck *d, size_t size, const void *caller) {
     d->planner.unchecked += (int64_t)KL_MAX(size, LEAST_BYTES);
     bool is_fault = kl_fault("duck.allocate");
@@ -156,7 +158,7 @@ static bool must_fail(struct kl_duck *d, size_t size, const void *caller) {
     d->failure = err;
     d->planner.unchecked = -GRACE_BYTES;
     d->planner.stopped = true;
-    d->broken = true; /* DuckDB does not promise a consistent state after such a failure */
+    d->broken = true; /* DuckDB does not promise a consistent state after std::bad_alloc, so recreate the instance */
     return true;
 }
 

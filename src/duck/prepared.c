@@ -121,8 +121,8 @@ static void renumber(struct kl_duck_plan *p, struct kl_slice sql, size_t n_value
     kl_buf_putc(out, 0);
 }
 
-/* Prepares the query's SQL in DuckDB under the planner's limits, and records the plan's size and the resolved parameter
- * types in `p`. */
+/* Prepares the query's SQL in DuckDB, subject to the query's deadline and memory limit, and records the plan's size and
+ * the resolved parameter types in `p`. */
 static enum kl_rc prepare_text(
     struct kl_duck *d, const struct kl_duck_query *q, struct kl_duck_plan *p, struct kl_err *err) {
     struct kl_buf sql;

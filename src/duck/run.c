@@ -52,7 +52,8 @@ static struct kl_sink_col result_column(
         c.type.pg = kl_pg_type_id(known); /* DuckDB widens integers, and treats an untyped NULL as INTEGER */
     }
     if (q->columns_only && q->known_in_order && q->n_known == n) {
-        /* use the original name, because the LIMIT 0 wrapper makes duplicate names unique */
+        /* use the caller's column name, because DuckDB renames duplicates when the query is wrapped in a SELECT with
+         * LIMIT 0 */
         c.name = q->known[i].name;
     }
     return c;

@@ -8,7 +8,7 @@ static const struct {
     const char *name;
     duckdb_type id;
 } known[KL_T_LIMIT] = {
-    [KL_T_NULL] = {"VARCHAR", DUCKDB_TYPE_INVALID}, /* the type is not resolved yet */
+    [KL_T_NULL] = {"VARCHAR", DUCKDB_TYPE_INVALID}, /* KL_T_NULL stands for a type that is not resolved yet */
     [KL_T_BOOLEAN] = {"BOOLEAN", DUCKDB_TYPE_BOOLEAN},
     [KL_T_SMALLINT] = {"SMALLINT", DUCKDB_TYPE_SMALLINT},
     [KL_T_INT] = {"INTEGER", DUCKDB_TYPE_INTEGER},

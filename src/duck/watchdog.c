@@ -33,7 +33,8 @@ static void interrupt_expired(void) {
             continue;
         }
         d->watchdog_rc = rc;
-        /* Interrupt in every round, because DuckDB may reset the flag just after it was set. */
+        /* Interrupt the query again at every check, because DuckDB may reset its interrupt flag just after it was
+         * set. */
         kl_dk.interrupt(d->con);
     }
 }
@@ -45,7 +46,7 @@ static void *watchdog_main(void *arg) {
     pthread_mutex_lock(&watchdog.lock);
     while (!watchdog.stop) {
         if (!watchdog.running && ++idle == IDLE_ROUNDS) {
-            /* Release the lock while trimming, so that queries can start meanwhile. */
+            /* Release the lock while returning memory to the operating system, so that queries can start meanwhile. */
             pthread_mutex_unlock(&watchdog.lock);
             kl_duck__memory_trim();
             pthread_mutex_lock(&watchdog.lock);

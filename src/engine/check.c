@@ -27,7 +27,7 @@
 struct check {
     struct kl_engine engine; /* partially initialized, with only the parts that reads need */
     struct kl_check_report *report;
-    struct kl_map files;  /* paths in the storage `local` that are accounted for */
+    struct kl_map files;  /* paths in the storage `local` that a record in the store references */
     struct kl_map erased; /* users whose erasure is in progress */
     struct kl_table *table;
     const struct kl_scope *scope;
@@ -306,7 +306,7 @@ static enum kl_rc check_uploads(void *ctx, const struct kl_scope *scope, struct 
         if (rc == KL_OK) {
             const char *storage_id = kl_arena_printf(&c->arena, "%.*s", KL_FMT(f.storage_id));
             const char *path = kl_arena_printf(&c->arena, "%.*s", KL_FMT(f.path));
-            /* an earlier record shares this file, because the content is identical */
+            /* true if an earlier upload record references the same file, because the content is identical */
             bool known = kl_map_get(&c->files, f.path) != NULL;
             c->report->files += !known;
             bytes += f.size;

@@ -18,8 +18,9 @@
 #include <stdlib.h>
 
 #define TARGET "dba"
-#define PRUNE_STEP_MS (10 * 60 * 1000) /* time span that one DELETE covers, which is 20 samples */
-#define PRUNE_STEPS 50                 /* maximum number of DELETE statements after each sample */
+/* time span that one DELETE of expired rows covers, which is 20 metrics samples */
+#define PRUNE_STEP_MS (10 * 60 * 1000)
+#define PRUNE_STEPS 50 /* maximum number of DELETE statements after each sample */
 #define TIME_DIGITS 13
 
 static const char *const tables[] = {
@@ -67,7 +68,8 @@ static struct kl_slice mark_key(char key[16]) {
     return kl_slice(key, 11);
 }
 
-/* Creates both tables and adds the marker record to the same batch. Runs as a catalog change on the metadata writer. */
+/* Creates dba.stats and dba.notifications, and adds the record that marks them as created to the same batch. Runs on
+ * the writer thread that commits catalog changes. */
 static enum kl_rc create_tables(struct kl__ddl_change *c, struct kl_err *err) {
     struct creation *x = c->ctx;
     struct kl_session session = server_session();

@@ -33,7 +33,8 @@ enum kl_rc kl_engine_init_store(struct kl_store *s, unsigned user_shards, bool f
     struct kl_batch *batch = kl_batch_new(s);
     struct kl_commit first = {.shard = KL_SHARD_META, .batch = batch};
     enum kl_rc rc = kl_catalog_init_store(batch, user_shards, err);
-    /* only a new store gets a log position; an existing standalone store must not resemble a follower's */
+    /* only a new store gets an applied Raft log position; an existing standalone store must not resemble a
+     * follower's */
     bool is_new = kl_batch_count(batch) > 0;
     rc = rc == KL_OK ? kl_auth_init_store(batch, err) : rc;
     rc = rc == KL_OK ? kl_commit_log_recover(log, KL_SHARD_META, &first.last_seq, err) : rc;
@@ -170,8 +171,9 @@ void kl_engine_stop(struct kl_engine *e) {
         kl__peer_pools_stop(e->peer_pools);
         kl__relay_in_stop(e->relay_in);
         kl__relay_drain(e);
-        kl__log_readers_final_flush(
-            e); /* while the other nodes are still reachable; the next leader archives later commits */
+        /* back up the remaining commits while the other nodes are still reachable; the next leader backs up later
+         * ones */
+        kl__log_readers_final_flush(e);
         kl_cluster_stop(e->cluster);
     }
     kl__writers_stop(e);

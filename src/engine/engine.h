@@ -32,8 +32,9 @@
 /* Commits the initial records of a data directory, if any are missing. Call it before the catalog is opened. `follows`
  * means that the store will apply a replicated log, of which it has no entries yet. */
 enum kl_rc kl_engine_init_store(struct kl_store *s, unsigned user_shards, bool follows, struct kl_err *err);
-/* Starts an engine and its threads. Recovers the highest _seq of each shard, and resumes interrupted cleanups unless
- * the engine is a follower. The caller must stop and free *ret. */
+/* Starts an engine and its threads. Recovers the highest _seq of each shard and, unless the engine is a follower,
+ * resumes the interrupted cleanup jobs that delete the data of dropped tables and indexes. The caller must stop and
+ * free *ret. */
 enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine **ret, struct kl_err *err);
 /* Stops accepting requests, completes the accepted ones, and joins the engine's threads. The event loops must still be
  * running. */
@@ -61,7 +62,8 @@ struct kl_cluster *kl_engine_cluster(const struct kl_engine *e);
 /* Returns true if this server has the STREAM rows that were written before the last kl_cluster_read_barrier began. They
  * are replicated outside the log. */
 bool kl_engine_has_streams(const struct kl_engine *e);
-/* Waits up to a second for those rows, and returns false on timeout. Call it in the query pool. */
+/* Waits up to a second until kl_engine_has_streams returns true, that is, until this node has received the recent
+ * STREAM rows. Returns false on timeout. Call it in the query pool. */
 bool kl_engine_wait_for_streams(struct kl_engine *e);
 /* Waits up to a few seconds for the followers to receive this node's STREAM rows, and logs a warning if they do not.
  * Call it before transferring leadership. */

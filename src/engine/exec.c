@@ -233,7 +233,8 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
 /* ---- running statements in sequence ---- */
 
 /* Finishes statement r->i and advances to the next one. Returns false if the caller must stop: either the statement
- * failed, which ends the request, or it was the last piece of a split statement and their commit has started. */
+ * failed, which ends the request, or it was the last part of a split statement (such as DROP TABLE a, b) and the commit
+ * of all parts has started. */
 static bool end_statement(struct kl__run *r) {
     kl__slow_check(r, &r->stmts[r->i], r->rc);
     if (r->rc != KL_OK) {
@@ -290,16 +291,18 @@ static void start_binding_ahead(struct kl__run *r) {
     }
 }
 
-/* Starts collecting the results of a statement that runs in pieces or needs its own transaction, and opens that
- * transaction if none is open. If the whole request is one transaction, that transaction must begin first. */
+/* Starts collecting the results of a statement that is split into several (such as a multi-action ALTER TABLE) or needs
+ * its own transaction, and opens that transaction if none is open. If the whole request is one transaction, that
+ * transaction must begin first. */
 static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
     bool begins = r->piece_results == NULL &&
                   (s->n_pieces > 0 || kl__ddl_alters_each_row(s->bound.plan) || s->bound.plan->drop_on_commit);
     return begins && (r->open != NULL || !r->x->transaction || r->i > 0) ? kl__pieces_begin(r) : KL_OK;
 }
 
-/* Starts a transaction for work that must be atomic: all statements of a transactional request, the steps of one
- * statement, UNDO or SHOW CHANGE. Returns false, without starting anything, in every other case. */
+/* Starts a transaction for work that must be atomic: all statements of a transactional request, the parts of a
+ * statement with data-modifying CTEs, UNDO or SHOW CHANGE. Returns false, without starting anything, in every other
+ * case. */
 static bool start_atomic(struct kl__run *r, const struct kl__stmt *s) {
     bool whole = r->x->transaction && r->i == 0 && r->open == NULL && s->bound.plan->kind != KL_PLAN_BEGIN;
     enum kl_plan_kind kind = s->bound.plan->kind;
@@ -456,7 +459,8 @@ static enum kl_rc prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     return r->x->describe != NULL ? kl__describe_prepare(r, cache) : kl__run_prepare(r, cache);
 }
 
-/* Prepares the request on the loop. Returns false, with nothing changed, if that exceeds the loop's budget. */
+/* Parses and binds the request on the event loop. Returns false, with nothing changed, if that takes more work than an
+ * event loop may spend on it. */
 static bool prepare_on_loop(struct kl__run *r) {
     struct kl_description original = {0};
     if (r->x->describe != NULL) {
@@ -524,7 +528,8 @@ enum kl_rc kl_engine_read_barrier_error(struct kl_engine *e, bool forwarded, str
     return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader; try again");
 }
 
-/* Called when the read barrier completes or fails. Checks the caller again and then begins the request. */
+/* Called when the read barrier completes or fails. Checks that the client's session is still valid, and then begins the
+ * request. */
 static void after_read_barrier(struct kl__run *r) {
     struct kl_exec *x = r->x;
     enum kl_rc rc = r->is_caught_up ? KL_OK : kl_engine_read_barrier_error(r->e, x->forwarded, r->err);

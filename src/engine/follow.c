@@ -39,18 +39,21 @@ struct follow {
     struct kl__writer *writer;
     struct kl_engine *engine;
     struct kl_entry entry;    /* the entry that is being read */
-    const struct kl_cat *cat; /* the catalog including this entry's changes; used in the second pass */
+    const struct kl_cat *cat; /* the catalog including this entry's changes; used when the entry's rows are read */
     struct kl_batch *batch;
     int64_t last_seq;
-    unsigned format;          /* the cluster's new data format, or 0 if the entry does not change it */
-    bool drafting;            /* true while a catalog draft is open */
-    bool keys_deleted;        /* true if a range of primary keys was deleted, so any cached row may be stale */
-    bool claims_changed;      /* true if the token claims or quota changed for a user whose sessions remain valid */
-    bool admins_changed;      /* true if the set of usable administrators changed (see kl__admins_changed) */
-    struct kl_map catalog;    /* keys of the changed catalog records */
-    struct kl_map users;      /* users whose sessions must end */
-    struct kl_map erased;     /* users whose data this entry erases */
-    struct kl_map flushes;    /* flushes to report: table u32 | user -> struct kl_flushed */
+    unsigned format;     /* the cluster's new data format, or 0 if the entry does not change it */
+    bool drafting;       /* true while this entry's catalog changes are in a draft that is not published yet */
+    bool keys_deleted;   /* true if a range of primary keys was deleted, so any cached row may be stale */
+    bool claims_changed; /* true if the token claims or quota changed for a user whose sessions remain valid */
+    /* true if an account became or ceased to be a usable administrator, which determines whether the server needs
+     * setup */
+    bool admins_changed;
+    struct kl_map catalog; /* keys of the changed catalog records */
+    struct kl_map users;   /* users whose sessions must end */
+    struct kl_map erased;  /* users whose data this entry erases */
+    /* flushes of rows to segments, to report to clients: table u32 | user -> struct kl_flushed */
+    struct kl_map flushes;
     struct kl_map topics;     /* changed topic partitions, as topic u32 | partition u16, both big-endian */
     struct kl_map streams;    /* hashes of the durable streams that changed */
     struct kl_map queries;    /* keys of the changed standing query definitions */
@@ -135,8 +138,8 @@ static enum kl_rc follow_erasure(struct follow *f, const struct kl_op *op, struc
     return op->value.ptr != NULL ? kl__erasure_apply_replicated(f->engine, op->key, op->value, err) : KL_OK;
 }
 
-/* Takes the snapshot for system.digests. This can happen before the commit, because the marker entry changes no
- * data. */
+/* Takes the store snapshot from which system.digests is computed. This can happen before the commit, because the log
+ * entry that requests the digest changes no data. */
 static enum kl_rc follow_digest(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     (void)err;
     kl__digest_mark(f->engine, op->key);
@@ -190,7 +193,8 @@ static struct kl_slice flush_key(
 }
 
 /* Sets *ret to a description of the flush that created a segment, or to NULL if there is nothing to report. Only a
- * segment that ends after the partition's watermark comes from a flush; the others come from compaction. */
+ * segment that ends after the partition's newest existing segment comes from a flush; the others come from
+ * compaction. */
 static enum kl_rc read_flush(struct follow *f, const struct kl_op *op, struct kl_flushed **ret, struct kl_err *err) {
     const struct kl_entry *e = &f->entry;
     struct kl_table *t = kl_cat_table_by_id(f->writer->cat, e->id);
@@ -392,7 +396,8 @@ static void publish_catalog(struct follow *f, int64_t seq) {
     f->drafting = false;
     for (struct kl_cat_diff d = {0}; kl_cat_diff(f->writer->cat, f->cat, &d);) {
         if (d.old_table != NULL && d.new_table != NULL && d.new_table->type == KL_TABLE_STREAM) {
-            /* STREAM rows that are in transit may not match the new definition */
+            /* STREAM rows that are in transit from the leader, outside the log, may not match the new table
+             * definition */
             kl__relay_restart(e);
         }
     }
@@ -448,9 +453,9 @@ static enum kl_rc read_topics(struct follow *f, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Ensures that the store has disk space before a catalog change is announced. Threads that need the catalog, including
- * event loops, block from the announcement until publication, so the commit must not wait for space in between. The
- * test is a small commit that only rewrites the last applied position. */
+/* Ensures that the store has disk space before a catalog change is announced to other threads as pending. Threads that
+ * need the catalog, including event loops, block from then until the new catalog is published, so the commit must not
+ * wait for space in between. The test is a small commit that only rewrites the last applied position. */
 static enum kl_rc wait_for_disk_space(const struct follow *f, struct kl_err *err) {
     struct kl_engine *e = f->engine;
     if (kl_store_is_writable(e->o.store)) {
@@ -471,7 +476,8 @@ static enum kl_rc commit_entry(struct follow *f, const struct kl_position *at, s
         KL_TRY(wait_for_disk_space(f, err));
     }
     f->engine->applied = *at;
-    if (f->drafting) { /* announce first, because the commit may contain rows that use the new definitions */
+    if (f->drafting) {
+        /* mark the catalog change as pending first, because the commit may contain rows that use the new definitions */
         kl_catalog_announce(f->engine->o.catalog);
     }
     KL_TRY(kl__apply_commits(f->engine, &commit, 1, err));
@@ -486,8 +492,8 @@ static enum kl_rc commit_entry(struct follow *f, const struct kl_position *at, s
     return KL_OK;
 }
 
-/* Runs the second pass. First loads the entry's catalog records into a catalog draft, because the entry's rows may
- * depend on them. */
+/* Reads the log entry a second time to process its rows. First loads the entry's catalog records into a catalog draft,
+ * because the rows may depend on them. */
 static enum kl_rc read_rows(struct follow *f, struct kl_slice bytes, struct kl_err *err) {
     struct kl_catalog *c = f->engine->o.catalog;
     f->cat = f->writer->cat;
@@ -501,7 +507,8 @@ static enum kl_rc read_rows(struct follow *f, struct kl_slice bytes, struct kl_e
     return read_entry(f, bytes, record_row, err);
 }
 
-/* Reads an entry in both passes, commits it, and then updates the in-memory state that depends on the commit. */
+/* Reads a log entry twice (the second time for its rows), commits it, and then updates the in-memory state that depends
+ * on the commit. */
 static enum kl_rc apply_entry(
     struct follow *f, struct kl_slice bytes, const struct kl_position *at, struct kl_err *err) {
     struct kl__writer *w = f->writer;

@@ -9,8 +9,8 @@
 enum kl_rc kl__follow(
     struct kl__writer *w, struct kl_slice entry, const struct kl_position *at, struct kl_err *err) KL_MUST_CHECK;
 
-/* Resumes the jobs, cleanups, erasures and index builds that a previous leader or process left unfinished
- * (leadership.c). Called when this server starts to accept writes. Blocks on the writer thread. */
+/* Resumes the jobs, cleanups of dropped tables, erasures and index builds that a previous leader or process left
+ * unfinished (leadership.c). Called when this server starts to accept writes. Blocks on the writer thread. */
 enum kl_rc kl__resume_leader_work(struct kl_engine *e, struct kl_err *err);
 
 /* Retries a new leader's first commit if it was rejected, for example because disks were full. Runs on the background

@@ -25,8 +25,10 @@
 #define TEMPORARY_MS 2000
 #define SWEEP_MS (600 * 1000)
 #define LOGINS_MS 2000
-#define TOPICS_MS (60 * 1000)   /* topics are swept more often than other data because they grow quickly */
-#define STORAGES_MS (60 * 1000) /* repeated because a storage's disk may be mounted after startup */
+/* interval for deleting expired topic messages; shorter than for other data because topics grow quickly */
+#define TOPICS_MS (60 * 1000)
+/* interval of the storage check, which repeats because a storage's disk may be mounted after startup */
+#define STORAGES_MS (60 * 1000)
 #define INDEXES_MS (30 * 1000)
 #define STANDING_MS 500
 #define DEAD_LETTER_MS (5 * 1000)
@@ -38,7 +40,8 @@
 #define DIGESTS_MS (10 * 1000)
 #define REPORT_MS 1000
 #define STORAGE_HEALTH_MS (5 * 1000)
-#define FIRST_SAMPLE_MS 1000 /* long enough for the rest of the server to have started */
+/* delay before the first metrics sample; long enough for the rest of the server to have started */
+#define FIRST_SAMPLE_MS 1000
 #define SAMPLE_MS (30 * 1000)
 
 /* Polls the free disk space, and logs when the disk becomes full or has space again. Each rejected write reports the
@@ -72,7 +75,8 @@ void kl__housekeeping_start(struct kl_engine *e) {
     kl__timer_add(e, kl__exports_sweep, SWEEP_MS, SWEEP_MS, true);
     kl__timer_add(e, kl__temporary_sweep, TEMPORARY_MS, TEMPORARY_MS, false);
     kl__timer_add(e, kl__erasures_retry_waiting, MEMBERS_MS, MEMBERS_MS, false);
-    /* runs before the file sweep, because expired history releases files */
+    /* expire the change history before unreferenced files are deleted, because expired changes no longer hold their
+     * files */
     kl__timer_add(e, kl__history_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
     kl__timer_add(e, kl__files_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
     kl__timer_add(e, kl__calls_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
@@ -96,7 +100,7 @@ void kl__housekeeping_start(struct kl_engine *e) {
         kl__timer_add(e, kl__logins_report_used, LOGINS_MS, LOGINS_MS, true);
     }
     if (e->o.dba_stats) {
-        /* starts just after the first metrics sample, which it stores */
+        /* the dba.stats task first runs just after the first metrics sample, which it stores */
         kl__timer_add(e, kl__dba_sample, FIRST_SAMPLE_MS + 1, SAMPLE_MS, false);
     }
     if (e->o.flush_check_ms > 0) {

@@ -44,8 +44,9 @@ enum kl_rc kl__resume_leader_work(struct kl_engine *e, struct kl_err *err) {
         kl_engine_set_root_password(e, e->o.root_password);
     }
     kl__storages_mark(e);
-    /* Read the cleanup records from an earlier snapshot. A resumed restore writes cleanup records for the data that it
-     * loads, and those must not be executed. */
+    /* Read the cleanup records, which schedule the deletion of a table's or an index's data, from a snapshot taken
+     * before jobs resume. A resumed restore writes such records for the data that it loads, and those must not be
+     * executed. */
     struct kl_snapshot *before = kl_snapshot_take(e->o.store);
     enum kl_rc rc = kl__jobs_start(e->jobs, true, err);
     rc = rc == KL_OK ? kl__cleanup_resume(e, before, err) : rc;
@@ -77,8 +78,8 @@ static void post_event(struct kl_engine *e, struct cluster_event *x, void (*run)
 
 static void on_failed(void *ctx, const struct kl_err *err) { kl__leave_cluster(ctx, err); }
 
-/* Applies a committed entry unless it has already been applied, and leaves the cluster if that fails. A barrier entry
- * is empty, and may arrive after a later entry that this node committed itself. */
+/* Applies a committed entry unless it has already been applied, and leaves the cluster if that fails. A no-op (barrier)
+ * entry is empty, and may arrive after a later entry that this node committed itself. */
 static void apply_entry(struct kl_engine *e, const struct kl_log_entry *x) {
     struct kl_err err;
     if (e->broken || x->at.index <= e->applied.index) {
@@ -90,7 +91,7 @@ static void apply_entry(struct kl_engine *e, const struct kl_log_entry *x) {
         kl__leave_cluster(e, &err);
         return;
     }
-    e->applied = x->at; /* empty entries advance the position too */
+    e->applied = x->at; /* empty entries advance the applied position too */
     kl_cluster_applied(e->cluster, x->at);
 }
 
@@ -120,7 +121,7 @@ static enum kl_rc bootstrap_cluster(struct kl_engine *e, struct kl_err *err) {
     struct kl_position stored;
     enum kl_rc rc = kl_commit_log_applied(e->o.store, &stored, err);
     if (rc != KL_OK || stored.index > 0) {
-        /* no stored position means that the data comes from a standalone server */
+        /* a store without an applied log position holds the data of a former standalone server */
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
     struct kl_iter *it = kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_META});
@@ -197,7 +198,7 @@ void kl__retry_leadership(struct kl_engine *e) {
 static void become_follower(struct kl_engine *e) {
     struct kl_err err;
     e->follows = true;
-    /* if this node is elected again, retain the log until it knows which entries the backup logs still need */
+    /* if this node is elected again, retain the Raft log until it knows which entries backups have yet to archive */
     kl_cluster_retain_log(e->cluster, 0);
     kl_topics_wake_all(e->topics); /* waiting consumers retry at the new leader */
     kl__open_end_all(e);

@@ -45,8 +45,9 @@ struct kl__repair {
     bool should_wake;      /* true if the thread should wake up; protected by lock */
     /* The remaining fields are used only by the repair thread. */
     struct kl_arena arena;
-    uint64_t present;            /* bit set of the nodes that were reachable at the last check */
-    int64_t scan_ns, exports_ns; /* monotonic times of the next full scan and the next fetch of exports */
+    uint64_t present; /* bit set of the nodes that were reachable at the last check */
+    /* monotonic times of the next full scan of the store, and of the next fetch of missing user export files */
+    int64_t scan_ns, exports_ns;
     int64_t warned_ns;
 };
 
@@ -231,8 +232,8 @@ static const char *base_name(const char *path) {
     return slash != NULL ? slash + 1 : path;
 }
 
-/* Returns true if the path has the form that flushes and uploads use. Both commit a record before they create the
- * file. */
+/* Returns true if the path has the form of a segment file or an uploaded file. For both, a record is committed before
+ * the file is created. */
 static bool is_managed_path(const char *path) {
     static const char digits[] = "0123456789";
     const char *name = base_name(path), *dir = name > path ? memrchr(path, '/', (size_t)(name - 1 - path)) : NULL;
@@ -306,14 +307,14 @@ static enum kl_rc scan_files(
             if (!is_table(s->repair->engine, id)) {
                 break;
             }
-            /* the error prevents its file from being deleted as an orphan */
+            /* fail the scan, so that the unreadable record's file is not deleted as an orphan */
             rc = kl_fail(err, KL_E_CORRUPT, "a file record is corrupt");
         }
     }
     return rc;
 }
 
-/* Scans the upload records of all partitions, seeking from each table or index of a scope to the next. */
+/* Scans the upload records of all partitions, seeking from the key prefix of each table or index to the next. */
 static enum kl_rc scan_uploads(struct full_scan *s, struct kl_err *err) {
     struct kl_engine *e = s->repair->engine;
     struct kl_iter *it = kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .snap = s->snap});
@@ -405,8 +406,8 @@ static void run_full_scan(struct kl__repair *r) {
 
 /* ---- the thread ---- */
 
-/* Checks whether a node has become reachable. If so, makes all queued records due, and triggers the fetch of exports
- * and the deletion of garbage files. */
+/* Checks whether a node has become reachable. If so, makes all queued records due for a retry, and triggers the fetch
+ * of missing user export files and the removal of files that are scheduled for deletion. */
 static void check_members(struct kl__repair *r) {
     struct kl_engine *e = r->engine;
     const struct kl_map_entry *en;

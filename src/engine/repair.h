@@ -15,8 +15,9 @@ void kl__repair_free(struct kl__repair *r); /* Frees the repair state after the 
 /* Adds the key of an operation in a replicated log entry to `records`, if the operation writes a record that may
  * reference a file. */
 void kl__repair_collect(struct kl_map *records, const struct kl_entry *entry, const struct kl_op *op);
-/* Queues `records` so that the repair thread fetches any of their files that are missing. Call it after their log entry
- * is committed. Does not wait for the files. r may be NULL. */
+/* Queues the store keys in `records` (from kl__repair_collect), so that the repair thread fetches any missing files
+ * that those records reference. Call it after their log entry is committed. Does not wait for the files. r may be
+ * NULL. */
 void kl__repair_enqueue(struct kl__repair *r, const struct kl_map *records);
 
 #endif

@@ -50,8 +50,8 @@ struct kl_file {
     uint64_t checksum; /* 64-bit XXH3 of the content */
     uint8_t sha256[KL_FILE_SHA_BYTES];
     struct kl_slice storage_id, path; /* location of the content */
-    /* user subject to the table's policies who uploaded the file; if empty, the file counts only toward its
-     * partition */
+    /* user who uploaded the file, if the table's policies apply to that user; if empty, the file's size counts only
+     * toward its partition */
     struct kl_slice uploader;
     bool is_new; /* no row has referenced the file yet */
 };
@@ -156,6 +156,7 @@ void kl_file_key_uploaded(struct kl_key *k, const struct kl_scope *scope, uint32
 static inline bool kl_file_is_record(struct kl_slice rest) { return rest.len == 1 + 8 && rest.ptr[0] == 'f'; }
 /* Returns the file id or _seq in the last eight bytes of a key. */
 int64_t kl_file_key_last(struct kl_slice key);
-#define KL_FILE_DUE_AT_START 0 /* due time of a 'd' entry that is processed only after the next startup */
+/* due time that postpones the check for references to a file ('d' key) until after the next startup */
+#define KL_FILE_DUE_AT_START 0
 
 #endif

@@ -56,8 +56,8 @@ static void begin_key(struct kl_key *k, const struct kl_scope *scope, uint32_t t
     put_bytes(k, &kind, 1);
 }
 
-/* Appends v in big-endian order and returns true. If v is negative, appends nothing and returns false, which ends the
- * key. */
+/* Appends v to the key in big-endian order and returns true. If v is negative, appends nothing and returns false, so
+ * that the key remains a prefix. */
 static bool put_number(struct kl_key *k, int64_t v) {
     uint64_t be = __builtin_bswap64((uint64_t)v);
     if (v >= 0) {

@@ -43,8 +43,8 @@ static const struct mark signatures[] = {
     {"video/webm", 0, KL_S("\x1a\x45\xdf\xa3"), "video/"},
 };
 
-/* Additional bytes that are required for signatures that ordinary text could match; for example, "BMW .." is not an
- * image. `mark` holds the bytes of the signature. */
+/* Additional bytes that a file must contain if ordinary text could match its signature; for example, "BMW .." is not a
+ * BMP image. `mark` holds the bytes of the signature. */
 static const struct {
     const char *mark;
     size_t at;

@@ -25,7 +25,7 @@ static bool host_ok(struct kl_slice host) {
 }
 
 /* Validates the host and port, and stores them in `ret`. Port 0 selects the default: 443 for TLS, which a proxy usually
- * serves, and the server's own port for plain HTTP. */
+ * serves, and KalamDB's default port for plain HTTP. */
 static enum kl_rc set_host_and_port(struct kl_slice host, int port, struct kl_url *ret, struct kl_err *err) {
     if (port == 0) {
         port = ret->tls ? 443 : KL_URL_DEFAULT_PORT;

@@ -26,8 +26,8 @@ static void on_synced(struct kl_live__sync_point *p);
 
 /* ---- advancing a subscription ---- */
 
-/* Returns true if the subscription needs a load, because the client requested the initial rows or has already
- * started. */
+/* Returns true if rows must be read from storage for the subscription, because the client requested the initial rows or
+ * the subscription has already started. */
 static bool needs_load(const struct kl_live__sub *s) { return s->snapshot || s->flags & KL_LIVE__SUB_STARTED; }
 
 static void on_slot(struct kl_live__sub *s) {
@@ -125,7 +125,7 @@ static bool is_same_result(const struct kl_plan *a, const struct kl_plan *b) {
         same = kl_slice_eq(p->desc[i].name, q->desc[i].name) && p->desc[i].flags == q->desc[i].flags;
     }
     for (size_t i = 0; same && i < p->n_slots; i++) {
-        /* the slots are the columns that the filter reads or that the rows contain */
+        /* the plan's slots are the columns that the filter reads or that the result contains */
         same = is_same_column(a->table, p->slots[i], b->table, q->slots[i]);
     }
     return same;
@@ -144,8 +144,8 @@ static enum kl_rc bind_again(const struct kl_live__sub *s, struct kl_live__query
     return rc;
 }
 
-/* Binds the query to the altered table and gives the subscription a new group. If that is not possible, ends the
- * subscription and returns false. */
+/* Binds the query to the altered table and moves the subscription to a new group for that query. If that is not
+ * possible, ends the subscription and returns false. */
 static bool rebind_query(struct kl_live__sub *s) {
     struct kl_live_client *c = s->client;
     const struct kl_live__query *old = s->group->query;
@@ -208,7 +208,7 @@ void kl_live__update_claims(struct kl_live_client *c, struct kl_slice as, struct
     for (size_t i = 0; i < n; i++) {
         struct kl_live__sub *s = stale[i];
         if (!(s->flags & KL_LIVE__SUB_MEMBER)) {
-            /* the writer thread is about to add it to a group with the old claims */
+            /* the writer thread is about to register the subscription with the old claims */
             kl_live__sub_end(s, "SUBSCRIPTION_FAILED",
                 KL_S("Subscription registration failed: the user's claims changed concurrently; try again"));
             continue;
@@ -229,8 +229,8 @@ static void replace_sets(struct kl_sets **at, struct kl_sets *sets) {
     *at = sets;
 }
 
-/* Completes a load by sending the changes that were buffered during it. The subscription becomes LIVE, unless changes
- * were dropped and must be read from storage. */
+/* Completes the reading of a subscription's rows by sending the changes that were buffered meanwhile. The subscription
+ * becomes LIVE, unless changes were dropped and must be read from storage. */
 static void finish_load(struct kl_live__sub *s, struct kl_live__load *ld) {
     for (size_t i = 0; i < ld->buffered.n; i++) {
         kl_live__sub_send(s, ld->buffered.at[i].frame);
@@ -245,11 +245,12 @@ static void finish_load(struct kl_live__sub *s, struct kl_live__load *ld) {
     }
 }
 
-/* Saves the position of a load whose snapshot has expired, so that a new load can continue there. Snapshots must be
- * short-lived because they prevent the removal of files and erased rows. */
+/* Saves the position of a storage read whose snapshot has expired, so that a new read can continue there. Snapshots
+ * must be short-lived because they prevent the removal of files and erased rows. */
 static void interrupt_load(struct kl_live__sub *s, const struct kl_live__load *ld) {
     kl_count(&ld->hub->to_catch_up, 1);
-    /* If so, the client's rows match neither the old nor the new policy sets, so it must get all rows again. */
+    /* If the load stops while it sends visibility changes, the client's rows match neither the old nor the new policy
+     * subquery results, so it must get all rows again. */
     bool between_sets = kl_live__load_in_sets_phase(ld);
     if (ld->mode != KL_LIVE__LOAD_CATCH_UP || between_sets) {
         s->remainder = kl_xmalloc(sizeof(*s->remainder));
@@ -259,7 +260,8 @@ static void interrupt_load(struct kl_live__sub *s, const struct kl_live__load *l
     s->cursor = between_sets ? ld->from : ld->cursor; /* the cursor may move backward, because a resync restarts at 0 */
 }
 
-/* Handles the end of a load. Fails the subscription, makes it LIVE or starts another catch-up, and frees the load. */
+/* Handles the end of a subscription's read from storage. Fails the subscription, makes it LIVE or starts another
+ * catch-up, and frees `ld`. */
 static void on_loaded(struct kl_live__load *ld) {
     struct kl_live__sub *s = ld->sub;
     s->load = NULL;
@@ -287,8 +289,8 @@ static void on_loaded(struct kl_live__load *ld) {
 
 /* ---- at a sync point ---- */
 
-/* Starts the subscription's output after a sync point. A new subscription that wants only changes is acknowledged and
- * becomes LIVE; any other starts a full load, a resume or a catch-up. */
+/* Starts the subscription's output after the writer thread has registered it. A new subscription that wants only
+ * changes is acknowledged and becomes LIVE; any other starts to read all rows, to resume or to catch up. */
 static void start_sending(struct kl_live__sub *s, struct kl_live__sync_point *p) {
     int64_t from = s->options != NULL ? s->options->from : -1;
     bool started = s->flags & KL_LIVE__SUB_STARTED;
@@ -315,9 +317,9 @@ static void start_sending(struct kl_live__sub *s, struct kl_live__sync_point *p)
     }
 }
 
-/* Loads with policy sets that the writer thread has not validated, because the previous ones were already stale at
- * their second sync point. The writer thread sends no changes meanwhile, so the subscription catches up again
- * afterwards. */
+/* Reads rows with policy subquery results that the writer thread has not validated, because the previous results were
+ * already stale when it checked them. The writer thread sends no changes meanwhile, so the subscription catches up
+ * again afterwards. */
 static void load_unvalidated(struct kl_live__sub *s, struct kl_live__sync_point *p) {
     if (!kl_table_is_stored(p->group->query->plan->table)) {
         kl_snapshot_release(p->hub->live->store, p->snap);
@@ -327,8 +329,8 @@ static void load_unvalidated(struct kl_live__sub *s, struct kl_live__sync_point 
     kl_live__sub_fall_behind(s, p->upto);
 }
 
-/* Continues after the policy sets have been read. Requests a second sync point to validate them; on every second
- * attempt, loads with them directly so that the client makes progress. */
+/* Continues after the policy subqueries have been evaluated. Calls the writer thread again to check that their results
+ * are still current; on every second attempt, reads the rows without that check so that the client makes progress. */
 static void on_sets_read(struct kl_live__sync_point *p, const struct kl_err *err) {
     struct kl_live__sub *s = p->sub;
     struct kl_live__policy_sets *x = p->group->policy_sets;
@@ -356,10 +358,10 @@ static void on_sets_read(struct kl_live__sync_point *p, const struct kl_err *err
     }
 }
 
-/* Handles the reply to a sync point: reads the policy sets if they are missing, or starts sending. If the plan is
- * stale, binds the query again and retries. */
+/* Handles the writer thread's reply to a request to join or catch up: evaluates the policy subqueries if their results
+ * are missing, or starts sending. If the plan is stale, binds the query again and retries. */
 static void handle_sync_point(struct kl_live__sub *s, struct kl_live__sync_point *p) {
-    bool altered = p->group != s->group; /* the query was bound again while the sync point was pending */
+    bool altered = p->group != s->group; /* the query was bound again while the writer thread call was pending */
     s->flags &= (uint8_t)~KL_LIVE__SUB_SYNCING;
     if (p->joined != NULL && p->joined != s->group) {
         kl_live__sub_set_group(s, p->joined);

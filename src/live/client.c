@@ -52,7 +52,7 @@ void kl_live_client_close(struct kl_live_client *c) {
     kl_count(&h->n_stalled, (uint64_t) - (int)c->stalled);
     kl_live__output_clear(c);
     free(c->claims);
-    if (!c->to_wake) { /* otherwise the hub frees the client when it processes hub->to_wake */
+    if (!c->to_wake) { /* a client listed in hub->to_wake is freed when the hub processes that list */
         free(c);
     }
 }

@@ -54,7 +54,7 @@ void kl_live__group_unhold(struct kl_live__group *g) {
 void kl_live__group_enter(struct kl_live__group *g, struct kl_live__sub *s) {
     KL_ASSERT(!(s->flags & KL_LIVE__SUB_MEMBER));
     if (g->n_subs > 0 && (g->n_subs & (g->n_subs - 1)) == 0) {
-        /* the capacity is a power of two, so the array is full */
+        /* the capacity is a power of two, so the array is full whenever n_subs is one too */
         struct kl_live__sub *one = g->subs.one;
         struct kl_live__sub **many = g->n_subs == 1 ? NULL : g->subs.many;
         many = kl_xrealloc(many, 2 * g->n_subs * sizeof(*many));

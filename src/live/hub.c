@@ -27,8 +27,8 @@ static void post_wake(struct kl_live__hub *h) {
     }
 }
 
-/* Notifies up to WAKES_AT_ONCE connections of their output, and posts a task if more remain. Also completes their sync
- * requests and frees closed clients. */
+/* Notifies up to WAKES_AT_ONCE connections of their output, and posts a task if more remain. Also sends the `synced`
+ * messages that are due, and frees closed clients. */
 static void wake_connections(struct kl_live__hub *h) {
     for (unsigned n = 0; h->first_to_wake < h->n_to_wake && n < WAKES_AT_ONCE; n++) {
         /* the `ready` callback may add more clients */
@@ -78,7 +78,7 @@ void kl_live__hub_wake(struct kl_live__hub *h, struct kl_live_client *c) {
         return;
     }
     c->to_wake = true;
-    /* Compact the queue once over half of it is processed, so that it stays bounded even if it never empties. */
+    /* Compact hub->to_wake once over half of it is processed, so that it stays bounded even if it never empties. */
     if (h->first_to_wake > h->n_to_wake / 2) {
         h->n_to_wake -= h->first_to_wake;
         memmove(h->to_wake, h->to_wake + h->first_to_wake, h->n_to_wake * sizeof(*h->to_wake));

@@ -46,7 +46,8 @@
 #include <stdlib.h>
 
 #define KL_LIVE__SUB_ID_MAX 256
-/* Number of lanes. Users are hashed into lanes so that resources are shared fairly; see kl_live__sub.lane. */
+/* Number of lanes, the hash buckets of users among which writer thread time and concurrent initial reads are shared
+ * fairly; see kl_live__sub.lane. */
 #define KL_LIVE__LANES 256
 /* Maximum size of a subscription's SQL in bytes. The limit is low because the event loop parses the SQL. */
 #define KL_LIVE__QUERY_MAX 65536
@@ -110,8 +111,8 @@ enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *
 enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_live__query *q,
     const struct kl_session *session, struct kl_live__query **ret, struct kl_err *err);
 void kl_live__query_free(struct kl_live__query *q); /* Frees a query. Accepts NULL. */
-/* Returns an estimate of the memory that a subscription holds for the query, or 0 for a small query, which the limit on
- * the number of subscriptions covers. */
+/* Returns an estimate of the memory that a subscription holds for the query. Returns 0 for a small query, because the
+ * limit on the number of subscriptions already bounds that memory. */
 size_t kl_live__query_bytes(const struct kl_live__query *q);
 /* Returns a session in the default namespace with the given identity. The session borrows `user` and `claims`. */
 struct kl_session kl_live__session_of(
@@ -126,8 +127,8 @@ struct kl_slice kl_live__query_user(const struct kl_live__query *q);
 struct kl_slice kl_live__query_owner(const struct kl_live__query *q);
 /* Returns the shard of the partition that the query reads. Must not be called for a re-run query. */
 uint16_t kl_live__query_shard(const struct kl_live *l, const struct kl_live__query *q);
-/* Returns true if both queries have the same plan, values, user, claims and agent flag, so that they can share a
- * group. */
+/* Returns true if both queries have the same plan, parameter values, user, claims and agent flag, so that their
+ * subscriptions can share one query. */
 bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__query *b);
 /* Returns a hash that is consistent with kl_live__query_equal. */
 uint32_t kl_live__query_hash(const struct kl_live__query *q);
@@ -142,9 +143,9 @@ struct kl_live__predicate_range {
     const struct kl_val *in;
     uint64_t lo, hi;
 };
-/* Computes the constraint under which the writer thread indexes a group. If `subquery` is NULL, the constraint comes
- * from the query's filter and its policy filter, evaluated with `sets`. Otherwise it describes the rows that can belong
- * to that subquery's set. */
+/* Computes the column constraint under which the writer thread indexes a query. If `subquery` is NULL, the constraint
+ * comes from the query's filter and its policy filter, evaluated with the cached policy subquery results in `sets`.
+ * Otherwise it describes the rows that can contribute to that subquery's result. */
 void kl_live__query_range(const struct kl_live__query *q, const struct kl_subquery *subquery, struct kl_sets *sets,
     struct kl_arena *arena, struct kl_live__predicate_range *ret);
 /* Computes the values to which the query's filter restricts one column, so that a scan can skip other rows. ret->col is
@@ -161,16 +162,16 @@ struct kl_live__row {
 enum kl_rc kl_live__query_test(const struct kl_live__query *q, const struct kl_live__row *row, struct kl_arena *arena,
     bool *ret, struct kl_err *err);
 /* Sets *ret to whether a row passes the policy filter, which must be tested before the query's own filter. `vals` is
- * indexed by column. The writer thread passes NULL for `until`, and gets KL_E_COSTLY if the test exceeds its step
+ * indexed by column. The writer thread passes NULL for `until`, and gets KL_E_COSTLY if the test exceeds its CPU
  * budget. */
 enum kl_rc kl_live__policy_test(const struct kl_live__query *q, struct kl_sets *sets, const struct kl_val *vals,
     const struct kl_deadline *until, struct kl_arena *arena, bool *ret, struct kl_err *err);
-/* Sets *ret to whether a row of the subquery's table belongs to the subquery's set. Returns KL_E_AGAIN if that depends
- * on other sets that have not been read. */
+/* Sets *ret to whether a row of a policy subquery's table contributes to the subquery's result. Returns KL_E_AGAIN if
+ * that depends on the results of other subqueries that have not been read. */
 enum kl_rc kl_live__subquery_test(const struct kl_live__query *q, const struct kl_subquery *subquery,
     struct kl_sets *sets, const struct kl_live__row *row, struct kl_arena *arena, bool *ret);
-/* An evaluation context together with the objects that it points to. The step budget is small by default, because the
- * writer thread tests every change. */
+/* An expression evaluation context together with the objects that it points to. The CPU budget is small by default,
+ * because the writer thread tests every change. */
 struct kl_live__evaluation {
     struct kl_eval ev;
     struct kl_session session;
@@ -190,7 +191,7 @@ struct kl_live__versions {
     const struct kl_change *change;
     const struct kl_table *table; /* table whose columns the values correspond to; NULL until the rows are decoded */
     uint32_t version;
-    bool broken;                      /* a version could not be decoded */
+    bool broken;                      /* the old or new row version could not be decoded */
     struct kl_live__row new_row, old; /* `vals` is NULL if that version does not exist */
 };
 /* Decodes the old and new versions of v->change for table `t` into `arena`, unless they are already decoded for that
@@ -201,9 +202,9 @@ void kl_live__decode_versions(struct kl_arena *arena, struct kl_live__versions *
 struct kl_live__ack {
     const struct kl_sink_col *cols;
     size_t n_cols;
-    const struct kl_plan *plan; /* provides the sort order and the column defaults */
+    const struct kl_plan *plan; /* query plan that provides the sort order and the column defaults */
     bool loading, resync;
-    int64_t last_seq; /* 0 is encoded as null */
+    int64_t last_seq; /* a last_seq of 0 is encoded as JSON null */
 };
 /* Appends a subscription_ack message for subscription `id`. */
 void kl_live__encode_ack(struct kl_buf *out, struct kl_slice id, const struct kl_live__ack *ack);
@@ -214,12 +215,12 @@ void kl_live__encode_row(struct kl_buf *out, const struct kl_plan *p, const stru
 struct kl_live__batch {
     uint32_t num;
     bool has_more;
-    int64_t last_seq; /* 0 is encoded as null */
+    int64_t last_seq; /* a last_seq of 0 is encoded as JSON null */
 };
 /* Appends an initial_data_batch message. `rows` contains JSON objects separated by commas. */
 void kl_live__encode_batch(
     struct kl_buf *out, struct kl_slice id, struct kl_slice rows, const struct kl_live__batch *b);
-/* Appends an insert event. An event is the part of a change message that is the same for all subscriptions of a group;
+/* Appends an insert event. An event is the part of a change message that is the same for all subscriptions to a query;
  * kl_live__encode_change adds the subscription id. */
 void kl_live__encode_insert(struct kl_buf *out, const struct kl_plan *p, const struct kl_live__row *row);
 /* Appends an update event. old->vals may be NULL if only the _seq of the old version is known. */
@@ -286,7 +287,7 @@ struct kl_live_client {
     uint64_t id;
     struct kl_live__map subs; /* subscriptions by id; modified under hub->lock */
     struct kl_live__queued *head, *tail;
-    struct kl_live__sync *syncs; /* pending sync requests, oldest first; owned */
+    struct kl_live__sync *syncs; /* pending client requests for a `synced` message, oldest first; owned */
     /* bytes that are queued, or taken by the connection but not sent yet; written by the event loop */
     _Atomic uint64_t bytes;
     uint32_t response_bytes;    /* number of unsent bytes that belong to responses to requests */
@@ -297,7 +298,7 @@ struct kl_live_client {
     uint8_t role;
     bool acts_for_all, by_agent;
     bool to_wake; /* the client is listed in hub->to_wake */
-    bool stalled; /* a subscription or a load is waiting for space in the output queue */
+    bool stalled; /* a subscription or its storage read is waiting for space in the output queue */
     bool overrun; /* a message was dropped, so the connection must be closed */
     bool closed;
     char user[];
@@ -320,15 +321,15 @@ void kl_live__output_append(struct kl_live_client *c, struct kl_frame *f, bool i
 bool kl_live__output_is_full(const struct kl_live_client *c, size_t more);
 /* Returns true if the queue has drained to half of its limit, so that waiting subscriptions may continue. */
 bool kl_live__output_has_space(const struct kl_live_client *c);
-/* Records that a subscription or a load is waiting for space in the output queue. */
+/* Records that a subscription or its storage read is waiting for space in the output queue. */
 void kl_live__output_stall(struct kl_live_client *c);
 /* Discards all queued frames of a client that is closing. */
 void kl_live__output_clear(struct kl_live_client *c);
 
 /* ---- subscriptions (subscription.c); used on their event loop ---- */
 enum kl_live__state {
-    KL_LIVE__JOINING, /* waiting for a sync point, or for the first run of its re-run query */
-    KL_LIVE__LOADING, /* a load is reading the rows; changes that arrive meanwhile are buffered */
+    KL_LIVE__JOINING, /* waiting to be registered at the writer thread, or for the first run of its re-run query */
+    KL_LIVE__LOADING, /* rows are being read from storage; changes that arrive meanwhile are buffered */
     KL_LIVE__LIVE,    /* changes are sent as they arrive */
     /* changes were missed; the client has everything up to `cursor`, and the rest must be read from storage */
     KL_LIVE__BEHIND,
@@ -338,48 +339,54 @@ struct kl_live__sub_options {
     int64_t from, last_rows, batch_size; /* each is -1 if the client did not specify it */
     int64_t from_error;                  /* maximum rounding error of `from`, in either direction */
 };
-/* The state of an interrupted load. The next load continues with it at sub->cursor. */
+/* The state of a load (a read of a subscription's rows from storage) whose snapshot has expired. The next load
+ * continues with it at sub->cursor. */
 struct kl_live__load_remainder {
-    int64_t upto; /* highest _seq that the interrupted full load covers; 0 if the load was a resume */
+    int64_t upto; /* highest _seq that the interrupted read of all rows covers; 0 if it was a resume */
     uint32_t batch_num;
 };
 struct kl_live__sub {
-    /* entry in client->subs; the tag is the subscription's index among the members of its group */
+    /* entry in client->subs; link.tag is the subscription's index in its group's member array */
     struct kl_live__map_link link;
     struct kl_live_client *client;
-    struct kl_live__group *group; /* the subscription has a hold on this group */
-    struct kl_live__load *load;   /* load in progress, or NULL */
-    struct kl_live__load_remainder
-        *remainder;                       /* state of an interrupted load until the next load ends, or NULL; owned */
+    struct kl_live__group *group; /* group of subscriptions to the same query; counted in group->holds */
+    struct kl_live__load *load;   /* read of rows from storage that is in progress, or NULL */
+    /* state of an interrupted storage read until the next one ends, or NULL; owned */
+    struct kl_live__load_remainder *remainder;
     struct kl_live__sub_options *options; /* NULL if the client specified no options; owned */
-    /* The client has every change up to this _seq, unless `remainder` is set. In state LIVE, the cursor advances only
-     * for re-run queries. */
+    /* The client has every change up to this _seq, unless an interrupted read is recorded in `remainder`. In state
+     * LIVE, the cursor advances only for re-run queries. */
     int64_t cursor;
     _Atomic uint64_t changes; /* number of change messages sent */
     _Atomic uint64_t rows;    /* number of rows sent in batches, at the start and at every resync */
-    _Atomic uint64_t run_us; /* query pool time used by the subscription's loads and by its share of the query's runs */
-    uint32_t created_cs;     /* timestamps are in hundredths of a second since live->started_us */
+    /* query pool time used to read the subscription's rows, plus its share of the query's re-runs */
+    _Atomic uint64_t run_us;
+    uint32_t created_cs; /* timestamps are in hundredths of a second since live->started_us */
     _Atomic uint32_t updated_cs;
     _Atomic uint32_t runs; /* number of runs of the re-run query since the subscription joined */
     uint32_t held_kb;      /* memory in KiB that counts against the user's limit */
     _Atomic uint8_t state; /* an enum kl_live__state; modified only by kl_live__sub_set_state */
     uint8_t flags;         /* KL_LIVE__SUB_* flags */
-    uint8_t tasks; /* number of tasks that refer to the subscription: sync points, loads and waits for a load slot */
+    /* number of pending tasks that refer to the subscription: writer thread calls, storage reads and waits to start
+     * one */
+    uint8_t tasks;
     uint8_t tries;
     uint16_t id_len, as_len;
-    /* Hash of the user; constant. Subscriptions in one lane share a quota of writer time and of load slots. */
+    /* Hash of the user; constant. Subscriptions with the same value share a quota of writer thread time and of
+     * concurrent storage reads. */
     uint8_t lane;
     bool snapshot; /* the client requested the initial rows; constant */
     char id[];     /* the subscription id, followed by the user named in EXECUTE AS USER */
 };
 enum {
-    KL_LIVE__SUB_MEMBER = 1,  /* the subscription is a member of its group */
-    KL_LIVE__SUB_SYNCING = 2, /* a sync point is in progress or is waiting for a load slot */
+    KL_LIVE__SUB_MEMBER = 1, /* the subscription is in the member array of sub->group */
+    /* a call to the writer thread to join or catch up is in progress, or is waiting for a load slot */
+    KL_LIVE__SUB_SYNCING = 2,
     /* joined while its re-run query was running, and must wait for a run that starts later */
     KL_LIVE__SUB_NEXT_RUN = 4,
     KL_LIVE__SUB_NEW_COLUMNS = 8, /* the result's columns have changed, and the client has not been notified yet */
     KL_LIVE__SUB_COUNTED = 16,    /* counted against the user's subscription limit */
-    KL_LIVE__SUB_STARTED = 32,    /* the acknowledgement has been sent, or a load is about to send it */
+    KL_LIVE__SUB_STARTED = 32,    /* the acknowledgement has been sent, or is about to be sent with the initial rows */
     KL_LIVE__SUB_FLUSHES = 64,    /* listed in hub->flush_subs */
 };
 /* Returns the subscription's id, borrowed from `s`. */
@@ -401,12 +408,12 @@ struct kl_live__sub *kl_live__sub_find(const struct kl_live_client *c, struct kl
 void kl_live__sub_send(struct kl_live__sub *s, struct kl_frame *f);
 /* Encodes an acknowledgement and queues it for the client. */
 void kl_live__sub_send_ack(struct kl_live__sub *s, const struct kl_live__ack *ack);
-/* Makes `g` the subscription's group, and moves the subscription's hold from the previous group to `g`. */
+/* Makes `g` the subscription's group, and moves the subscription's counted reference from the previous group to `g`. */
 void kl_live__sub_set_group(struct kl_live__sub *s, struct kl_live__group *g);
 /* Counts the subscription against its user's limit. Returns false if the user has reached the limit. */
 bool kl_live__sub_count(struct kl_live__sub *s);
-/* Records the size of the subscription's query and sets. Returns KL_E_TOO_LARGE if the user's subscriptions would hold
- * too much together. */
+/* Records the memory used by the subscription's query and cached policy subquery results. Returns KL_E_TOO_LARGE if the
+ * user's subscriptions would use too much together. */
 enum kl_rc kl_live__sub_count_bytes(struct kl_live__sub *s, size_t bytes, struct kl_err *err);
 /* Registers the subscription for an event whenever rows are flushed to a storage (flush_events.c). */
 void kl_live__sub_watch_flushes(struct kl_live__sub *s);
@@ -422,8 +429,9 @@ void kl_live__sub_release(struct kl_live__sub *s);
 void kl_live__sub_free(struct kl_live__sub *s);
 
 /* ---- joining, falling behind and catching up (catch_up.c); on the event loop ---- */
-/* Advances the subscription if possible: joins its group, continues its load, or starts to catch up from its cursor.
- * Called when the subscription starts, and whenever something that it waits for may have become available. */
+/* Advances the subscription if possible: joins the group for its query, continues to read its rows, or starts to catch
+ * up from its cursor. Called when the subscription starts, and whenever something that it waits for may have become
+ * available. */
 void kl_live__sub_continue(struct kl_live__sub *s);
 /* Sends or buffers one change, depending on the subscription's state. `seq` is the _seq of the change. The caller keeps
  * its reference to `f`. */
@@ -456,8 +464,8 @@ void kl_live__act_as_check(struct kl_live__hub *h, struct kl_slice user);
 
 /* ---- subscription groups (group.c) ---- */
 struct kl_live__group {
-    /* Entry in the writer thread's registry; the tag is the number of the last change for which the group was found.
-     * For a re-run query, this is the entry in hub->reruns instead. */
+    /* Entry in the writer thread's registry; link.tag is the number of the last row change whose lookup returned this
+     * group. For a re-run query, this is the entry in hub->reruns instead. */
     struct kl_live__map_link link;
     struct kl_live__query *query;    /* constant; owned */
     struct kl_live__hub *hub;        /* constant */
@@ -468,41 +476,47 @@ struct kl_live__group {
         struct kl_live__sub *one, **many;
     } subs;          /* event loop: the member subscriptions */
     uint32_t n_subs; /* event loop: number of members */
-    uint32_t holds;  /* event loop: number of subscriptions, sync points and loads that refer to the group */
-    uint32_t left;   /* event loop: number of members that have left since the writer thread was last notified */
-    bool leaving;    /* event loop: a request to unregister the group is pending at the writer thread */
+    /* event loop: reference count; subscriptions, writer thread calls and storage reads each hold one */
+    uint32_t holds;
+    uint32_t left; /* event loop: number of members that have left since the writer thread was last notified */
+    bool leaving;  /* event loop: a request to unregister the group is pending at the writer thread */
     /* The compiler may read the next four fields with a single load, so the event loop must not write to any part of
      * their word. */
     /* writer thread: number of members that have joined, minus those reported to have left */
     _Alignas(8) uint32_t joins;
-    bool lost;    /* writer thread: changes were dropped, so none are sent until the next sync point */
-    uint8_t lane; /* constant: lane of the subscription for which the group was created */
-    /* constant: 0 for an ordinary group; for a watcher, the 1-based index of its subquery in the plan */
+    bool lost;    /* writer thread: changes were dropped, so none are sent until a subscription starts to catch up */
+    uint8_t lane; /* constant: user hash (kl_live__sub.lane) of the subscription for which the group was created */
+    /* constant: 0 for an ordinary group; for a watcher, which detects changes to a policy subquery's result, the
+     * 1-based index of that subquery in the plan */
     uint16_t subquery;
     struct kl_live__policy_sets *policy_sets; /* constant and owned; NULL if the plan has no policy subqueries */
-    /* event loop: called when the last hold is released; if NULL, the group is freed instead */
+    /* event loop: called when `holds` drops to 0; if NULL, the group is freed instead */
     void (*on_unused)(struct kl_live__group *g);
 };
-/* The policy sets of a group, which has exactly one subscription. Each pointer to sets is a counted reference or
- * NULL. */
+/* The cached results of the policy subqueries ("policy sets") of a subscription group. Such a group has exactly one
+ * subscription. Each kl_sets pointer is a counted reference or NULL. */
 struct kl_live__policy_sets {
     struct kl_live__group *group;
-    struct kl_sets *active; /* writer thread: sets used to match changes; NULL while the group receives no changes */
-    bool is_stale;          /* writer thread: a commit since the last sync point has changed the sets */
-    struct kl_sets *read;   /* event loop: sets read from the snapshot of the last sync point */
-    /* event loop: sets under which the client's rows are correct at its cursor; NULL if unknown */
+    /* writer thread: policy subquery results used to match changes; NULL while the group receives no changes */
+    struct kl_sets *active;
+    /* writer thread: a commit has changed the policy subquery results since the subscription last synchronized */
+    bool is_stale;
+    struct kl_sets *read; /* event loop: policy subquery results read from the subscription's latest snapshot */
+    /* event loop: policy subquery results under which the client's rows are correct at its cursor; NULL if unknown */
     struct kl_sets *sent;
-    bool is_rereading;                /* event loop: the pending sync point directly follows a read of the sets */
-    struct kl_live__group watchers[]; /* one watcher for each policy subquery */
+    /* event loop: the pending writer thread call validates policy subquery results that were just read */
+    bool is_rereading;
+    struct kl_live__group watchers[]; /* one for each policy subquery, to detect changes to its result */
 };
-/* Creates a group for subscription `s`, with no holds and no members. The group takes ownership of `q`. */
+/* Creates a subscription group for `s`, with a reference count of 0 and no members. The group takes ownership of
+ * `q`. */
 struct kl_live__group *kl_live__group_new(const struct kl_live__sub *s, struct kl_live__query *q);
 /* Frees a group and its query. The group must have no members and no re-run state. */
 void kl_live__group_free(struct kl_live__group *g);
-/* Adds a hold, which keeps the group alive. */
+/* Increments the group's reference count, which keeps the group alive. */
 void kl_live__group_hold(struct kl_live__group *g);
-/* Releases a hold. Releasing the last one calls g->on_unused or frees the group, unless a request to unregister it is
- * pending. */
+/* Decrements the group's reference count. At 0, calls g->on_unused or frees the group, unless a request to unregister
+ * it is pending. */
 void kl_live__group_unhold(struct kl_live__group *g);
 /* Adds a subscription to the members of the group. */
 void kl_live__group_enter(struct kl_live__group *g, struct kl_live__sub *s);
@@ -513,8 +527,8 @@ static inline struct kl_live__sub *kl_live__group_sub(const struct kl_live__grou
     return g->n_subs == 1 ? g->subs.one : g->subs.many[i];
 }
 
-/* Returns true if `a` can be used in place of `b`: both are on the same event loop, their queries are equal, and `a`
- * has no policy sets. */
+/* Returns true if group `a` can be used in place of `b`: both are on the same event loop, their queries are equal, and
+ * `a` has no policy subqueries. */
 static inline bool kl_live__group_same(const struct kl_live__group *a, const struct kl_live__group *b) {
     return a->hub == b->hub && a->policy_sets == NULL && kl_live__query_equal(a->query, b->query);
 }
@@ -525,31 +539,35 @@ struct kl_live__sync_point {
     struct kl_task reply;      /* reply to the event loop */
     struct kl_live__hub *hub;
     struct kl_live__sub *sub;
-    struct kl_live__group *group;  /* group to join, or already joined; the sync point has a hold on it */
+    struct kl_live__group *group;  /* subscription group to join, or already joined; counted reference */
     struct kl_live__group *joined; /* output: the group that `sub` has joined, which is `group` or an equal one */
     bool join, snapshot;           /* input: whether to join the group, and whether to take a snapshot */
     enum kl_rc rc;                 /* output: KL_E_STALE_PLAN if the query was bound to another version of the table */
-    /* output: every change up to this _seq was committed before the sync point, and later changes get a higher _seq */
+    /* output: every change up to this _seq was committed before the writer thread handled the call, and later changes
+     * get a higher _seq */
     int64_t upto;
-    /* output, if requested; code that takes ownership of the snapshot sets this field to NULL */
+    /* output: snapshot, if requested; code that takes ownership of it sets this field to NULL */
     struct kl_snapshot *snap;
-    /* Counted reference to the policy sets, if the query has any. On input, these are the sets read at the previous
-     * sync point. The writer thread resets the field to NULL unless they are still valid. */
+    /* Counted reference to the cached results of the policy subqueries, if the query has any. On input, these are the
+     * results read from the previous snapshot. The writer thread resets the field to NULL unless they are still
+     * valid. */
     struct kl_sets *sets;
     /* output: _seq of the last UPDATE that may have changed a column read by the policy filter, or by a policy
      * subquery */
     int64_t rows_changed_seq, sets_changed_seq;
     void (*done)(struct kl_live__sync_point *p);
 };
-/* Requests a sync point from the writer thread. `done` runs on the event loop and must call kl_live__sub_release. */
+/* Requests a sync point: between two commits, the writer thread adds `s` to its group and optionally takes a snapshot.
+ * `done` runs on the event loop and must call kl_live__sub_release. */
 void kl_live__sync_point_post(struct kl_live__sub *s, bool snapshot, void (*done)(struct kl_live__sync_point *p));
 /* Posts a call to a writer thread, even if its mailbox is full. Returns false if the engine has stopped, in which case
  * the call never runs. */
 bool kl_live__post(struct kl_live *l, struct kl_shard_call *call);
 
 /* ---- policy sets (sets.c) ---- */
-/* Reads the policy sets from the snapshot of `p` in the query pool. `done` runs on the event loop and receives a copy
- * of `p` with `sets` and `rc` filled in. The subscription keeps its load slot meanwhile. */
+/* Evaluates the policy subqueries on the snapshot of `p` in the query pool. `done` runs on the event loop and receives
+ * a copy of `p` with `sets` and `rc` filled in. The subscription keeps its slot among the loop's concurrent storage
+ * reads meanwhile. */
 void kl_live__sets_read(
     struct kl_live__sync_point *p, void (*done)(struct kl_live__sync_point *p, const struct kl_err *err));
 
@@ -573,15 +591,15 @@ struct kl_live__turn {
     struct kl_live__run_queue *queue; /* queue of the user for whom the run is waiting or running; NULL otherwise */
     struct kl_live__turn *next;
 };
-/* Returns the number of waiting and active runs of a user. */
+/* Returns the number of a user's re-run queries that are queued or running. */
 size_t kl_live__turns_count(const struct kl_live__hub *h, struct kl_slice user);
-/* Appends a run to the queue of a user. */
+/* Appends a run of a re-run query to the queue of a user. */
 void kl_live__turn_wait(struct kl_live__hub *h, struct kl_live__turn *t, struct kl_slice user);
-/* Returns the next run that may start, which counts as running from now on, or NULL. */
+/* Returns the next queued query run that may start and counts it as running, or returns NULL. */
 struct kl_live__turn *kl_live__turn_next(struct kl_live__hub *h);
-/* Returns the user for whom a run is waiting or running. The name is valid until the turn ends. */
+/* Returns the user in whose queue a query run is waiting or running. The name is valid until kl_live__turn_end. */
 struct kl_slice kl_live__turn_user(const struct kl_live__turn *t);
-/* Ends a turn that kl_live__turn_next has returned. */
+/* Records the end of a query run that kl_live__turn_next has returned. */
 void kl_live__turn_end(struct kl_live__hub *h, struct kl_live__turn *t);
 /* Frees the per-user queues. Called at shutdown, after all threads have stopped. */
 void kl_live__turns_free(struct kl_live__hub *h);
@@ -593,7 +611,7 @@ struct kl_live__slot_waiter {
     void (*ready)(struct kl_live__sub *s);
 };
 struct kl_live__lane {
-    /* queue of subscriptions waiting for a load slot; the entries are owned */
+    /* queue of subscriptions waiting to start a storage read; the entries are owned */
     struct kl_live__slot_waiter *first, *last;
     unsigned n_loads;
 };
@@ -606,7 +624,8 @@ struct kl_live__hub {
     struct kl_plan_cache *plans;
     struct kl_live_client **to_wake; /* clients with new output whose connections have not been notified yet */
     size_t first_to_wake, n_to_wake, cap_to_wake;
-    int64_t committed_ns; /* time of the oldest commit for which these notifications are pending, or 0 */
+    /* time of the oldest commit whose output the clients in `to_wake` have not been notified of, or 0 */
+    int64_t committed_ns;
     struct kl_task wake;
     bool waking;  /* the `wake` task has been posted */
     bool working; /* true between kl_live__hub_begin and kl_live__hub_end */
@@ -615,13 +634,15 @@ struct kl_live__hub {
     struct kl_live__lane lanes[KL_LIVE__LANES];
     size_t n_slot_waiters;
     unsigned n_loads, last_lane;
-    struct kl_live__load *waiting_loads; /* loads that hold a snapshot while they wait for their clients to read */
-    struct kl_delayed sweep;             /* timer that interrupts waiting loads whose snapshots have expired */
-    bool sweeping;                       /* the `sweep` timer is set */
-    struct kl_live__map reruns;          /* groups of re-run queries */
-    struct kl_delayed evict;             /* timer that ends re-run subscriptions whose memory the budget reclaims */
-    bool evicting;                       /* the `evict` timer is set */
-    struct kl_map run_queues;            /* user -> struct kl_live__run_queue, owned */
+    /* storage reads that hold a snapshot while they wait for their clients to consume output */
+    struct kl_live__load *waiting_loads;
+    struct kl_delayed sweep;    /* timer that interrupts the `waiting_loads` whose snapshots have expired */
+    bool sweeping;              /* the `sweep` timer is set */
+    struct kl_live__map reruns; /* subscription groups whose query is executed again after changes */
+    /* timer that ends re-run subscriptions whose user must release memory; see kl_charge_is_evicted */
+    struct kl_delayed evict;
+    bool evicting;                                       /* the `evict` timer is set */
+    struct kl_map run_queues;                            /* user -> struct kl_live__run_queue, owned */
     struct kl_live__run_queue *first_queue, *last_queue; /* queues with waiting runs, in round-robin order */
     unsigned n_runs;
     struct kl_live__sub **flush_subs; /* subscriptions that requested flush events */
@@ -648,17 +669,21 @@ void kl_live__hub_begin(struct kl_live__hub *h);
 void kl_live__hub_end(struct kl_live__hub *h);
 /* Schedules a notification that client `c` has output. */
 void kl_live__hub_wake(struct kl_live__hub *h, struct kl_live_client *c);
-/* Acquires a load slot for `s`, and returns true if one is free. Otherwise queues `s` and returns false; `ready` is
- * then called when a slot is free, and must call kl_live__sub_release. */
+/* Acquires a load slot for `s`, one of the event loop's limited number of concurrent storage reads, and returns true if
+ * one is free. Otherwise queues `s` and returns false; `ready` is then called when a slot is free, and must call
+ * kl_live__sub_release. */
 bool kl_live__hub_take_slot(struct kl_live__hub *h, struct kl_live__sub *s, void (*ready)(struct kl_live__sub *s));
-/* Releases the load slot of `s`, and resumes waiting subscriptions in round-robin order of their lanes. */
+/* Releases the slot that `s` held for reading from storage, and resumes waiting subscriptions in round-robin order of
+ * their user hashes. */
 void kl_live__hub_free_slot(struct kl_live__hub *h, const struct kl_live__sub *s);
 
 /* ---- change batches, sent from a writer thread (change_batch.c) to an event loop (deliver.c) ---- */
 enum kl_live__event_kind {
     KL_LIVE__CHANGED, /* a row has changed; `text` is the encoded event for each subscription (encode.c) */
-    KL_LIVE__LOST,    /* changes from `seq` on were dropped, and no more are sent until the next sync point */
-    /* like KL_LIVE__LOST, because the commit that starts at `seq` changes the group's policy sets */
+    /* changes from `seq` on were dropped, and no more are sent until a subscription starts to catch up */
+    KL_LIVE__LOST,
+    /* changes are dropped as for KL_LIVE__LOST, because the commit that starts at `seq` changes a policy subquery's
+     * result */
     KL_LIVE__SETS_CHANGED,
     KL_LIVE__INVALIDATED, /* a row that the re-run query read has changed */
     KL_LIVE__ALTERED,     /* the table was altered, and the writer thread has unregistered the group */
@@ -683,7 +708,8 @@ struct kl_live__change_batch {
 void kl_live__batch_change(struct kl_live__registry *r, struct kl_live__group *g, struct kl_frame *event, int64_t seq);
 /* Stops sending changes to the group. Its subscriptions read the changes from `seq` onward from storage. */
 void kl_live__batch_mark_lost(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq);
-/* Stops sending changes to the group, because the commit that starts at `seq` changes its policy sets. */
+/* Stops sending changes to the subscription group, because the commit that starts at `seq` changes the result of one of
+ * its policy subqueries. */
 void kl_live__batch_sets_changed(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq);
 /* Removes the group from the registry, and adds an event that makes its subscriptions bind their query again. */
 void kl_live__batch_table_altered(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq);
@@ -704,7 +730,8 @@ struct kl_live {
     struct kl_live_options o;
     struct kl_engine *engine;
     struct kl_store *store;
-    struct kl_live__registry *_Atomic registries; /* one for each writer thread; set by kl_live_attach */
+    /* indexes of subscribed queries, one for each writer thread; set by kl_live_attach */
+    struct kl_live__registry *_Atomic registries;
     unsigned n_registries;
     void (*deliver)(struct kl_task *t); /* handles a change batch on its event loop */
     void (*respond_to_syncs)(struct kl_live_client *c);
@@ -712,9 +739,11 @@ struct kl_live {
     bool stopped;                   /* the engine and the event loops have stopped */
     _Atomic uint64_t next_client, n_subs, n_subs_peak, n_flush_subs;
     pthread_mutex_t lock;
-    struct kl_live__hub *_Atomic hubs; /* list of hubs, newest first; hubs are added under `lock` and never removed */
-    struct kl_map per_user;            /* user -> number of subscriptions; protected by `lock` */
-    struct kl_map held_kb; /* user -> size of the user's queries and policy sets in KiB; protected by `lock` */
+    /* list of per-loop states, newest first; entries are added under `lock` and never removed */
+    struct kl_live__hub *_Atomic hubs;
+    struct kl_map per_user; /* user -> number of subscriptions; protected by `lock` */
+    /* user -> KiB used by the user's queries and cached policy subquery results; protected by `lock` */
+    struct kl_map held_kb;
 };
 /* Returns the time since startup in hundredths of a second. */
 static inline uint32_t kl_live__now_cs(const struct kl_live *l) {
@@ -728,13 +757,13 @@ static inline int64_t kl_live__sub_batch_size(const struct kl_live__sub *s) {
 }
 
 /* ---- callbacks for the engine (struct kl_engine_listener) ---- */
-/* Matches the changes of a commit against the registered groups, on the writer thread (match_changes.c). */
+/* Matches the changes of a commit against the registered live queries, on the writer thread (match_changes.c). */
 void kl_live__committed(void *ctx, unsigned writer, const struct kl_change *changes, size_t n);
 /* Returns true if live queries need the old versions of rows that change in this partition. Runs on the writer thread
  * (match_changes.c). */
 bool kl_live__listens(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user);
-/* Returns true if the partition has so many listeners that even a very large commit must report each row. Runs on the
- * writer thread (registry.c). */
+/* Returns true if the partition has so many live queries that even a very large commit must report each row. Runs on
+ * the writer thread (registry.c). */
 bool kl_live__wants_each(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user);
 /* Handles an altered table, or a dropped one if `table` is NULL. Runs on every writer thread (table_changed.c). */
 void kl_live__table_changed(void *ctx, unsigned writer, uint32_t table_id, struct kl_table *table, int64_t seq);

@@ -52,7 +52,8 @@ void kl_live_attach(struct kl_live *l, struct kl_engine *e) {
     atomic_store_explicit(&l->registries, r, memory_order_release);
 }
 
-/* Frees a hub with its clients and re-run queries. Its event loop and all pending tasks must have ended. */
+/* Frees an event loop's live query state, with its clients and re-run queries. The loop and all pending tasks must have
+ * ended. */
 static void free_hub(struct kl_live__hub *h) {
     for (size_t i = h->first_to_wake; i < h->n_to_wake; i++) {
         h->to_wake[i]->to_wake = false;
@@ -79,7 +80,8 @@ void kl_live_free(struct kl_live *l) {
         return;
     }
     l->stopped = true;
-    /* The subscriptions release their groups first. Groups that are still registered are freed with their registry. */
+    /* The subscriptions release their query groups first. Groups that are still registered at a writer thread are freed
+     * with its registry. */
     for (struct kl_live__hub *h = l->hubs, *next; h != NULL; h = next) {
         next = h->next;
         free_hub(h);

@@ -47,8 +47,9 @@ struct kl_live_options {
     uint32_t max_per_user;       /* maximum number of subscriptions per user; 0 means no limit */
     uint32_t max_per_connection; /* maximum number of subscriptions per connection; 0 means no limit */
     uint32_t default_batch_size; /* rows per batch if the client specifies no size; 0 means 1000 */
-    int64_t reevaluate_min_interval_ms; /* minimum time between two runs of a re-run query; 0 means 50 */
-    size_t max_result_bytes;            /* maximum size of a re-run query's result; 0 means 4 MiB */
+    /* minimum time between two runs of a query that is executed again after changes; 0 means 50 */
+    int64_t reevaluate_min_interval_ms;
+    size_t max_result_bytes;  /* maximum size of a re-run query's result; 0 means 4 MiB */
     struct kl_budget *budget; /* memory budget to which the results of re-run queries are charged; may be NULL */
 };
 /* Creates the live query service. At startup, call kl_live_new, then kl_engine_start with kl_live_listener in its
@@ -56,7 +57,7 @@ struct kl_live_options {
 struct kl_live *kl_live_new(const struct kl_live_options *o);
 /* Returns the callbacks through which the engine reports commits, schema changes and user changes to `l`. */
 struct kl_engine_listener kl_live_listener(struct kl_live *l);
-/* Connects `l` to the started engine, and creates a registry for each writer thread. */
+/* Connects `l` to the started engine, and creates an index of subscribed queries for each writer thread. */
 void kl_live_attach(struct kl_live *l, struct kl_engine *e);
 /* Frees the service and its remaining clients. Call it after the engine has stopped. Accepts NULL. */
 void kl_live_free(struct kl_live *l);

@@ -184,8 +184,8 @@ void kl_live__load_cancel(struct kl_live__load *ld) {
 
 /* ---- lifecycle ---- */
 
-/* Sets up `ld` to continue an interrupted load. A full load keeps its original _seq boundary, so that its batches
- * contain only rows; the subscription catches up from that boundary afterwards. */
+/* Sets up `ld` to continue a load whose snapshot expired. A load of all rows keeps its original upper _seq bound, so
+ * that its batches contain only rows; the subscription catches up from that bound afterwards. */
 static void continue_interrupted(struct kl_live__load *ld, const struct kl_live__load_remainder *saved) {
     ld->continues = true;
     ld->batch_num = saved->batch_num;

@@ -7,7 +7,7 @@
 
 enum kl_live__load_mode {
     KL_LIVE__LOAD_FULL, /* sends the acknowledgement, then every matching row in batches */
-    /* like a full load for the rows since `from`; deleted and non-matching rows are sent as changes */
+    /* sends matching rows changed since `from` in batches, and deleted and non-matching rows as changes */
     KL_LIVE__LOAD_RESUME,
     KL_LIVE__LOAD_CATCH_UP /* sends everything since the cursor as changes in _seq order, without an acknowledgement */
 };
@@ -15,7 +15,8 @@ enum kl_live__load_phase {
     KL_LIVE__PREPARE,
     KL_LIVE__ROWS,
     KL_LIVE__MIXED,
-    KL_LIVE__LEFT_CHANGED, /* this phase and the next two are implemented in load_sets.c */
+    /* this phase and the next two send rows that the policies have hidden or revealed (load_sets.c) */
+    KL_LIVE__LEFT_CHANGED,
     KL_LIVE__LEFT,
     KL_LIVE__ENTERED,
     KL_LIVE__CHANGES,
@@ -24,7 +25,7 @@ enum kl_live__load_phase {
 /* The cached _seq values of the rows that the query's index access path selects (reader.c). */
 struct kl_live__index_lookup {
     bool is_known;
-    const struct kl_sets *sets; /* policy sets with which the rows were looked up */
+    const struct kl_sets *sets; /* cached policy subquery results with which the rows were looked up */
     enum kl_rc rc;
     int64_t *seqs;
     size_t n;
@@ -37,7 +38,7 @@ struct kl_live__load {
     struct kl_live *live;
     struct kl_live__hub *hub;
     struct kl_live__sub *sub;     /* the query pool reads only the constant fields, such as the id and the options */
-    struct kl_live__group *group; /* the load has a hold on this group */
+    struct kl_live__group *group; /* the subscription's group; counted in group->holds */
     struct kl_snapshot *snap;
     _Atomic bool cancelled;
     /* called once on the event loop; must free the load and release the subscription */
@@ -57,10 +58,11 @@ struct kl_live__load {
     bool continues; /* this load continues an interrupted one, with a new snapshot */
     bool acked;     /* the acknowledgement has been produced, or none is needed */
     int64_t first_due_ms;
-    /* Counted references to the policy sets at the snapshot, and at `from` (NULL if unknown). Equal sets are the same
-     * pointer. */
+    /* Counted references to the results of the policy subqueries at the snapshot, and at `from` (NULL if unknown).
+     * Equal results are the same pointer. */
     struct kl_sets *sets, *old_sets;
-    int64_t rows_changed_seq, sets_changed_seq; /* copied from the sync point; see struct kl_live__sync_point */
+    /* _seq of the last UPDATE that may have changed a column read by the policy filter, or by a policy subquery */
+    int64_t rows_changed_seq, sets_changed_seq;
     struct kl_live__index_lookup index_lookup;
     struct kl_live__frames page; /* messages that have been read but not yet queued for the client */
     size_t page_bytes;
@@ -71,16 +73,17 @@ struct kl_live__load {
     struct kl_arena arena;
     /* buffers for the rows of the current batch, the current message, and the event in that message */
     struct kl_buf rows, text, event;
-    struct kl_live__frames pending; /* in phase MIXED, the changes that must wait for the batch that precedes them */
+    /* in a resume, the changes that must wait for the batch of rows that precedes them */
+    struct kl_live__frames pending;
     /* The following fields belong to the event loop. */
     struct kl_live__frames buffered; /* changes that have arrived during the load */
     bool lost;                       /* changes were dropped, so the subscription must catch up after the load */
     bool waits;    /* the load is waiting for its client to read, and is listed in hub->waiting_loads */
-    bool has_slot; /* the load occupies one of its event loop's load slots */
+    bool has_slot; /* the load counts against its event loop's limit on concurrent loads */
     struct kl_live__load *prev, *next; /* links in hub->waiting_loads */
 };
-/* Starts a load for p->sub in the query pool. The load takes over the snapshot of `p` and the subscription's load
- * slot. */
+/* Starts reading the rows of p->sub in the query pool. The load takes over the snapshot of `p` and the subscription's
+ * slot among the loop's concurrent loads. */
 void kl_live__load_start(
     struct kl_live__sync_point *p, enum kl_live__load_mode mode, int64_t from, void (*done)(struct kl_live__load *ld));
 /* Buffers a change that arrives during the load, or drops all buffered changes if they exceed the limit. The caller
@@ -91,16 +94,17 @@ void kl_live__load_drop_buffered(struct kl_live__load *ld);
 void kl_live__load_continue(struct kl_live__load *ld); /* Resumes the load if it is waiting for its client. */
 /* Cancels a load whose subscription has ended. The `done` callback still runs. */
 void kl_live__load_cancel(struct kl_live__load *ld);
-/* Frees the load, and releases its snapshot and its hold on the group. */
+/* Frees the load, and releases its snapshot and its reference to the subscription's group. */
 void kl_live__load_free(struct kl_live__load *ld);
-/* Performs one step of the load in the query pool. The step ends when the page is full, the snapshot has expired or the
- * phase is complete. */
+/* Performs one step of the load in the query pool. The step ends when the message buffer ld->page is full, the snapshot
+ * has expired or the phase is complete. */
 enum kl_rc kl_live__load_read(struct kl_live__load *ld);
-/* Returns true if the load is in one of the phases that send the effects of changed policy sets. */
+/* Returns true if the load is in one of the phases that send rows which changed policy subquery results have hidden or
+ * revealed. */
 static inline bool kl_live__load_in_sets_phase(const struct kl_live__load *ld) {
     return ld->phase >= KL_LIVE__LEFT_CHANGED && ld->phase <= KL_LIVE__ENTERED;
 }
-/* Returns true if the policy sets are known to have changed since `from`. */
+/* Returns true if the results of the policy subqueries are known to have changed since ld->from. */
 static inline bool kl_live__load_sets_differ(const struct kl_live__load *ld) {
     return ld->old_sets != NULL && ld->old_sets != ld->sets;
 }
@@ -112,8 +116,8 @@ static inline bool kl_live__load_is_expired(const struct kl_live__load *ld) {
     return kl_clock_mono_ms() >= ld->snap_due_ms;
 }
 
-/* Returns true if the current step should end, because the page is full, the snapshot has expired or the load was
- * canceled. */
+/* Returns true if the load should return to its event loop, because the message buffer ld->page is full, the snapshot
+ * has expired or the load was canceled. */
 static inline bool kl_live__load_page_full(const struct kl_live__load *ld) {
     return ld->page.bytes >= ld->page_bytes || kl_live__load_is_expired(ld) ||
            atomic_load_explicit(&ld->cancelled, memory_order_relaxed);

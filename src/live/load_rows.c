@@ -51,8 +51,8 @@ static enum kl_rc add_ack(struct kl_live__load *ld, bool has_more, int64_t last_
     return kl_live__load_add_message(ld, &ld->page, true);
 }
 
-/* Adds the collected rows to the page as a batch, preceded by the acknowledgement if that is still due. The
- * acknowledgement has the same status as the first batch. If the batch has rows, the acknowledgement's last_seq_id
+/* Adds the collected rows to the outgoing messages as a batch, preceded by the acknowledgement if that is still due.
+ * The acknowledgement has the same status as the first batch. If the batch has rows, the acknowledgement's last_seq_id
  * stays at `from`, because a client may resume from it before it has received those rows. */
 static enum kl_rc add_batch(struct kl_live__load *ld, bool has_more, int64_t last_seq) {
     if (!ld->acked) {
@@ -87,8 +87,8 @@ static bool is_due(const struct kl_live__load *ld, int64_t began) {
 static enum kl_rc has_unknown_client_version(struct kl_live__load *ld, bool *ret) {
     struct kl_live__reader r;
     struct kl_live__read read = rows_after_cursor(ld, true);
-    read.bypass_policies =
-        kl_live__load_sets_differ(ld); /* either the old or the new policy sets may make the row visible */
+    /* a row may be visible under either the old or the new policy subquery results */
+    read.bypass_policies = kl_live__load_sets_differ(ld);
     *ret = false;
     enum kl_rc rc = kl_live__reader_open(ld, &r, read);
     while (rc == KL_OK && !*ret) {
@@ -105,8 +105,9 @@ static enum kl_rc needs_resync(struct kl_live__load *ld, bool *ret) {
     struct kl_table *t = ld->group->query->plan->table;
     struct kl_slice user = kl_live__query_user(ld->group->query);
     *ret = true;
-    /* A cursor above the boundary comes from a different history of the data, for example from before a restore. A
-     * resume also cannot know the claims under which the client received its rows on an earlier connection. */
+    /* A cursor above the snapshot's highest _seq comes from a different history of the data, for example from before a
+     * restore. A resume also cannot know the claims under which the client received its rows on an earlier
+     * connection. */
     if (t->type == KL_TABLE_STREAM || ld->from > ld->upto ||
         (ld->mode == KL_LIVE__LOAD_RESUME && ld->group->query->plan->uses & KL_USES_CLAIMS) ||
         (ld->mode == KL_LIVE__LOAD_RESUME && kl_live__altered_since(t, ld->from)) ||
@@ -139,7 +140,7 @@ static enum kl_rc prepare_load(struct kl_live__load *ld) {
     if (catch_up && ld->new_columns) {
         KL_TRY(add_ack(ld, false, ld->from));
     }
-    /* otherwise the acknowledgement is sent with the first batch */
+    /* unless `acked` is set here, the acknowledgement is sent with the first batch */
     ld->acked = catch_up || (ld->continues && !ld->resync);
     ld->first_due_ms = kl_clock_mono_ms() + FIRST_BATCH_MS;
     ld->snap_due_ms = ld->snap != NULL ? kl_clock_mono_ms() + ld->live->o.max_snapshot_ms : INT64_MAX;
@@ -153,7 +154,8 @@ static enum kl_rc prepare_load(struct kl_live__load *ld) {
 
 /* ---- ROWS ---- */
 
-/* Performs one step of a full load: adds matching rows in batches until the page is full or the scan ends. */
+/* Performs one step of sending all rows: adds matching rows in batches until the message buffer is full or the scan
+ * ends. */
 static enum kl_rc read_rows(struct kl_live__load *ld, struct kl_live__reader *r) {
     int64_t max_rows = KL_MIN(ld->batch_size, BATCH_ROWS_MAX), n = 0, last = ld->cursor, began = last;
     kl_buf_clear(&ld->rows);
@@ -189,8 +191,8 @@ static enum kl_rc read_rows(struct kl_live__load *ld, struct kl_live__reader *r)
 /* ---- CHANGES ---- */
 
 /* Returns whether a deletion is sent with the whole row or only with its key. Only the key remains if the row was
- * deleted while there were no listeners and compaction has since dropped it. A user who is subject to policies always
- * gets only the key, because a forged cursor could otherwise reveal rows that others have deleted. */
+ * deleted while there were no live queries and compaction has since dropped it. A user who is subject to policies
+ * always gets only the key, because a forged cursor could otherwise reveal rows that others have deleted. */
 static enum kl_live__change deletion_kind(const struct kl_live__load *ld, const struct kl_live__reader *r) {
     return r->origin > 0 && ld->group->query->plan->policy_filter == NULL ? KL_LIVE__DELETE_ROW : KL_LIVE__DELETE_KEY;
 }
@@ -220,8 +222,8 @@ static enum kl_live__change caught_up_change(
     return known ? KL_LIVE__DELETE_KEY : KL_LIVE__NOTHING;
 }
 
-/* Performs one step of a catch-up: adds a change message for each relevant row version until the page is full or the
- * scan ends. */
+/* Performs one step of a catch-up: adds a change message for each relevant row version until the message buffer is full
+ * or the scan ends. */
 static enum kl_rc read_changes(struct kl_live__load *ld, struct kl_live__reader *r) {
     for (;;) {
         bool match = false;
@@ -254,8 +256,8 @@ static bool replaces_known(const struct kl_live__load *ld, const struct kl_live_
     return !ld->group->query->plan->live->keyed && r->origin <= ld->maybe_from;
 }
 
-/* Adds the messages collected so far to the page: first the batch, if it has rows or the acknowledgement is due, and
- * then the newer changes. */
+/* Adds the messages that a resume has collected to ld->page: first the batch of rows, if it is not empty or the
+ * acknowledgement is due, and then the newer changes. */
 static enum kl_rc add_mixed(struct kl_live__load *ld, size_t n_rows, int64_t last_row) {
     if (n_rows > 0 || !ld->acked) {
         KL_TRY(add_batch(ld, true, last_row));
@@ -275,7 +277,7 @@ static enum kl_rc finish_mixed(struct kl_live__load *ld, int64_t last_row) {
 }
 
 /* Performs one step of a resume: adds matching rows in batches and other differences as changes, in _seq order, until
- * the page is full or the scan ends. */
+ * the message buffer is full or the scan ends. */
 static enum kl_rc read_mixed(struct kl_live__load *ld, struct kl_live__reader *r) {
     size_t max_rows = (size_t)KL_MIN(ld->batch_size, BATCH_ROWS_MAX), n = 0;
     int64_t last_row = ld->cursor, began = last_row;

@@ -19,7 +19,8 @@ static enum kl_rc is_visible(struct kl_live__load *ld, struct kl_sets *sets, con
 /* ---- deciding whether a resync is needed ---- */
 
 /* Sets *ret if a row has changed since `from` and the client may have an earlier version whose visibility is unknown.
- * That is the case if the policy's columns may have changed, and either the row is hidden now or the sets differ. */
+ * That is the case if the policy's columns may have changed, and either the row is hidden now or the results of the
+ * policy subqueries have changed. */
 static enum kl_rc has_vanished_row(struct kl_live__load *ld, bool *ret) {
     struct kl_live__reader r;
     bool columns_changed = ld->rows_changed_seq > ld->from;
@@ -37,7 +38,8 @@ static enum kl_rc has_vanished_row(struct kl_live__load *ld, bool *ret) {
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* Sets *ret to true if a change to the subquery's table since `from` may have added a row to its set or removed one. */
+/* Sets *ret to true if a change to a policy subquery's table since `from` may have added a row to the subquery's result
+ * or removed one. */
 static enum kl_rc find_set_change(
     struct kl_live__load *ld, const struct kl_subquery *q, struct kl_source *source, bool *ret) {
     struct kl_val *slots = KL_ARENA_ARRAY(&ld->arena, struct kl_val, q->n_slots + 2);
@@ -54,7 +56,7 @@ static enum kl_rc find_set_change(
         if (origin == 0 || (had_version && ld->sets_changed_seq > ld->from)) {
             *ret = true;
         } else if (deleted || !had_version || origin > ld->from) {
-            /* otherwise the update affected only columns that the subquery does not read */
+            /* a plain update is skipped, because it affected only columns that the subquery does not read */
             const struct kl_live__row row = {.vals = vals};
             *ret = kl_live__subquery_test(ld->group->query, q, ld->sets, &row, &ld->arena, ret) != KL_OK || *ret;
         }
@@ -62,7 +64,7 @@ static enum kl_rc find_set_change(
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* Sets *ret to true if the set of subquery `q` may have changed since `from`, or if that can no longer be
+/* Sets *ret to true if the result of policy subquery `q` may have changed since `from`, or if that can no longer be
  * determined. */
 static enum kl_rc has_set_changed(struct kl_live__load *ld, const struct kl_subquery *q, bool *ret) {
     struct kl_source *source;
@@ -108,9 +110,9 @@ enum kl_rc kl_live__load_was_visible(struct kl_live__load *ld, const struct kl_l
     return kl_live__load_sets_differ(ld) ? is_visible(ld, ld->old_sets, row->vals, ret) : KL_OK;
 }
 
-/* Sets *ret to whether the changed policy sets can affect the result. They cannot if the filter restricts the only
- * column that the policies read to a list of values, and the visibility of each value is unchanged. For example, a
- * subscription to one chat room reads nothing when its user joins another. */
+/* Sets *ret to whether the changed results of the policy subqueries can affect the query's result. They cannot if the
+ * filter restricts the only column that the policies read to a list of values, and the visibility of each value is
+ * unchanged. For example, a subscription to one chat room reads nothing when its user joins another. */
 static enum kl_rc may_differ(struct kl_live__load *ld, bool *ret) {
     const struct kl_plan *plan = ld->group->query->plan;
     struct kl_range_values range;
@@ -130,7 +132,7 @@ static enum kl_rc may_differ(struct kl_live__load *ld, bool *ret) {
 }
 
 /* Adds an insert or a delete for the current row if its visibility has changed. The row is known to be visible under
- * the policy sets that the reader uses. */
+ * the policy subquery results that the reader uses. */
 static enum kl_rc add_visibility_change(struct kl_live__load *ld, const struct kl_live__reader *r) {
     struct kl_live__row row = r->row;
     bool entered = ld->phase == KL_LIVE__ENTERED, visible_in_both, match = true;

@@ -22,7 +22,7 @@
 #define TIME_SHARE 5
 #define BURST_NS (25 * 1000000)
 #define TEST_NS_MAX 1000000 /* maximum time charged for one row; a longer time means that the thread was descheduled */
-/* value of a partition's `steps` once all its listeners have stopped receiving this commit */
+/* value of a partition's `steps` once all its live queries have stopped receiving this commit */
 #define ALL_LOST INT64_MIN
 
 enum kind { KIND_INSERT = 1, KIND_UPDATE, KIND_DELETE };
@@ -114,12 +114,13 @@ static enum kl_rc test_versions(struct kl_live__registry *r, const struct kl_liv
     return rc;
 }
 
-/* Tests both versions of a changed row against one group, and adds the resulting event to the change batch. Ends the
- * group if the test or the encoding fails. */
+/* Tests both versions of a changed row against one subscription group's query, and adds the resulting event to the
+ * change batch. Ends the group's subscriptions if the test or the encoding fails. */
 static void match_group(struct kl_live__registry *r, struct kl_live__versions *v, struct kl_live__group *g) {
     struct kl_err err;
     bool old_matches = false, new_matches = false;
-    if (g->subquery > 0 || g->lost) { /* skip watchers, and groups that are catching up from storage */
+    if (g->subquery > 0 || g->lost) {
+        /* skip watchers of policy subqueries, and groups that are catching up from storage */
         return;
     }
     kl_live__decode_versions(&r->arena, v, g->query->plan->table);
@@ -130,7 +131,8 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
     kl_err_clear(&err);
     enum kl_rc rc = test_versions(r, g, v, &old_matches, &new_matches, &err);
     if (rc == KL_E_DECLINED) {
-        /* The row may be hidden from this user, so it must not end the subscription. A load tests the row instead. */
+        /* The row may be hidden from this user, so it must not end the subscription. The subscription catches up from
+         * storage and tests the row there instead. */
         kl_live__batch_mark_lost(r, g, v->change->seq);
         return;
     }
@@ -163,8 +165,8 @@ static void mark_groups_lost(struct kl_live__registry *r, const struct kl_live__
     }
 }
 
-/* Matches one change against the watches and groups of its partition. If the commit's step budget is spent, or the
- * change stands for many rows, makes all groups catch up from storage instead. */
+/* Matches one change against the live queries of its partition. If the commit's CPU budget is spent, or the change
+ * stands for many rows, makes all subscription groups catch up from storage instead. */
 static void match_change(struct kl_live__registry *r, const struct kl_change *c) {
     struct kl_slice owner = kl_table_is_shared(c->table) ? KL_SLICE_NONE : c->user;
     struct kl_live__partition *p = kl_live__registry_partition(r, c->table->id, owner);

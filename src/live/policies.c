@@ -16,9 +16,10 @@ struct history {
     uint32_t version; /* schema version of the table */
     bool has_watchers;
     uint64_t commit_no; /* latest commit that changed the table; the next three fields refer to that commit */
-    int64_t steps;      /* remaining step budget; once it is spent, further changes are treated as unknown */
+    int64_t steps; /* remaining CPU budget for the commit; once it is spent, further changes are treated as unknown */
     size_t n_changes;
-    bool all_stale;    /* all watchers are already stale, so further changes need not be matched */
+    /* all cached subquery results on this table are already stale, so further changes need not be matched */
+    bool all_stale;
     int64_t since;     /* changes up to this _seq are unknown */
     int64_t changed[]; /* for each column, the _seq of the last UPDATE that changed its value */
 };
@@ -37,8 +38,8 @@ void kl_live__forget_history(struct kl_live__registry *r, uint32_t table) {
     free(kl_map_del(&r->histories, table_key(&table)));
 }
 
-/* Returns the latest _seq at which one of the given columns may have changed in any row, and starts the table's history
- * if necessary. Primary key columns never change. */
+/* Returns the latest _seq at which one of the given columns may have changed in any row, and starts to track the
+ * table's column changes if necessary. Primary key columns never change. */
 static int64_t last_change(struct kl_live__registry *r, const struct kl_table *t, const int16_t *cols, size_t n) {
     struct history *h = find_history(r, t->id);
     int64_t last = 0;
@@ -83,8 +84,8 @@ void kl_live__policies_sync(struct kl_live__registry *r, struct kl_live__group *
 
 /* ---- after a commit ---- */
 
-/* Returns true if the row belongs to the watcher's set. Also returns true if that cannot be decided, for example
- * because a nested set has not been read yet. */
+/* Returns true if the row contributes to the result of the watched policy subquery. Also returns true if that cannot be
+ * decided, for example because a nested subquery has not been evaluated yet. */
 static bool belongs_to_set(
     struct kl_live__registry *r, const struct kl_live__group *w, const struct kl_live__row *row) {
     const struct kl_subquery *q = w->query->plan->subqueries[w->subquery - 1];
@@ -103,8 +104,8 @@ static bool alters_set(struct kl_live__registry *r, const struct kl_live__group 
     return differs && (belongs_to_set(r, w, &v->old) || belongs_to_set(r, w, &v->new_row));
 }
 
-/* Records one change in the table's history, and stops the groups whose policy sets it changes. `first_seq` is the
- * first _seq of the commit. */
+/* Records which columns one change modifies, and stops sending changes to the subscriptions whose policy subquery
+ * results it affects. `first_seq` is the first _seq of the commit. */
 static void track_change(struct kl_live__registry *r, struct history *h, const struct kl_change *c, int64_t first_seq) {
     struct kl_live__partition *p = h->has_watchers ? kl_live__registry_partition(r, c->table->id, KL_SLICE_NONE) : NULL;
     struct kl_live__versions v = {.change = c};

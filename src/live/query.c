@@ -9,10 +9,10 @@
 #include <stdlib.h>
 
 #define BIND_BYTES ((size_t)4 << 20)
-#define RANGE_VALUES_MAX 4096     /* maximum number of values under which the writer thread indexes a group */
+#define RANGE_VALUES_MAX 4096     /* maximum number of column values under which the writer thread indexes a query */
 #define INDEX_BYTES ((size_t)128) /* estimated size of one value's entry in the writer thread's index */
 #define SMALL_BYTES ((size_t)32 << 10)
-#define FILTER_STEPS 200000 /* step budget for filtering one row */
+#define FILTER_STEPS 200000 /* CPU budget for filtering one row; see base/steps.h */
 
 /* ---- lifecycle ---- */
 
@@ -250,7 +250,7 @@ void kl_live__query_range(const struct kl_live__query *q, const struct kl_subque
     ret->hi = v.hi.null ? UINT64_MAX : kl_value_order(&v.hi);
 }
 
-/* Evaluates a condition on a row. `cols` gives the column for each of the condition's `n` slots. */
+/* Evaluates a condition on a row. `cols` gives the table column for each of the condition's `n` inputs. */
 static enum kl_rc test_slots(const struct kl_expr *condition, const int16_t *cols, size_t n,
     const struct kl_live__row *row, struct kl_eval *ev, bool *ret, struct kl_err *err) {
     struct kl_val few[16], *slots = n <= KL_LEN(few) ? few : KL_ARENA_ARRAY(ev->arena, struct kl_val, n);

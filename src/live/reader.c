@@ -21,7 +21,7 @@ static void choose_columns(struct kl_live__load *ld, struct kl_live__reader *r) 
         .slots = KL_ARENA_ARRAY(&ld->arena, struct kl_val, t->n_cols + 4),
         .vals = KL_ARENA_ARRAY(&ld->arena, struct kl_val, t->n_cols + 1)};
     bool *added = KL_ARENA_ARRAY(&ld->arena, bool, t->n_cols + 1);
-    /* these need only a few KB of the arena's 256 MB */
+    /* the allocations cannot fail, because they need only a few KB of the arena's 256 MB */
     KL_ASSERT(r->cols != NULL && r->slots != NULL && r->vals != NULL && added != NULL);
     r->cols[0] = KL_COL_SEQ;
     r->cols[1] = KL_COL_DELETED;
@@ -109,7 +109,8 @@ enum kl_rc kl_live__reader_next(struct kl_live__load *ld, struct kl_live__reader
     }
     r->row = (struct kl_live__row){
         .vals = r->vals, .seq = r->slots[0].i, .deleted = r->slots[1].b, .prev_seq = r->slots[3].i};
-    /* A row that UNDO has restored may keep its old origin, but it is still new to every client. */
+    /* A row that UNDO has restored may keep the _seq of its original insert as its origin, but it is still new to every
+     * client. */
     r->origin = r->row.prev_seq == 0 && !r->row.deleted ? r->row.seq : r->slots[2].i;
     KL_ASSERT(r->row.seq <= ld->upto);
     return KL_OK;

@@ -13,7 +13,7 @@ struct kl_live__read {
     bool tombstones;
     bool newest_first;
     bool bypass_policies; /* also return the rows that the policies hide */
-    struct kl_sets *sets; /* policy sets with which the policy filter is evaluated */
+    struct kl_sets *sets; /* cached policy subquery results with which the policy filter is evaluated */
 };
 /* A scan that decodes only the columns that the query needs, into an array with one value for each column of the
  * table. */
@@ -23,7 +23,7 @@ struct kl_live__reader {
     /* The remaining fields are private to reader.c. */
     struct kl_source *source;
     struct kl_val *slots, *vals;
-    int16_t *cols; /* column of each slot; the first four are system columns */
+    int16_t *cols; /* table column of each element of `slots`; the first four are system columns */
     size_t n;
     struct kl_arena_mark mark;
     struct kl_range_values range;
@@ -51,7 +51,8 @@ enum kl_rc kl_live__load_add_change(
 /* Sets *ret to true if policies prevent a resume or a catch-up from determining the changes, so that all rows must be
  * sent again. */
 enum kl_rc kl_live__policies_need_resync(struct kl_live__load *ld, bool *ret);
-/* Performs one step of the phase LEFT_CHANGED, LEFT or ENTERED. */
+/* Performs one step of sending the rows that changed policy subquery results have hidden or revealed (phases
+ * LEFT_CHANGED, LEFT and ENTERED). */
 enum kl_rc kl_live__load_sets(struct kl_live__load *ld);
 /* Sets *ret to the _seq after which the last ld->last_rows matching rows start. Leaves *ret unchanged if fewer rows
  * match. */

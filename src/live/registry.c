@@ -14,8 +14,8 @@
 #include "live/registry.h"
 
 #define SCRATCH_BYTES ((size_t)256 << 20)
-/* Up to this many listeners read the changes of a large commit from storage. If there are more, each change is
- * reported, which delays the writer thread. */
+/* If a partition has at most this many registered queries, they read the changes of a large commit from storage. If it
+ * has more, each change is reported, which delays the writer thread. */
 #define FEW_LISTENERS 8
 
 struct in_value { /* index entry for one value of an IN list */
@@ -30,7 +30,8 @@ static struct in_value *in_value_of(struct kl_live__map_link *at) { return KL_CO
 
 static void find_begin(struct kl_live__registry *r) {
     r->n_matches = 0;
-    if (++r->change_no == 0) { /* the counter has wrapped, so clear the old tags before their values are reused */
+    if (++r->change_no == 0) {
+        /* change_no has wrapped, so clear the numbers stored in the entries before they are reused */
         for (struct kl_live__map_link *at = kl_live__map_next(&r->eq, NULL); at != NULL;
              at = kl_live__map_next(&r->eq, at)) {
             at->tag = 0;
@@ -75,7 +76,7 @@ static void free_partition(struct kl_live__partition *p) {
 void kl_live__registry_deinit(struct kl_live__registry *r) {
     find_begin(r);
     for (struct kl_live__map_link *at = NULL; (at = kl_live__map_next(&r->eq, at)) != NULL;) {
-        if (group_of(at)->subquery == 0) { /* watchers are freed with their group */
+        if (group_of(at)->subquery == 0) { /* watchers of policy subqueries are freed with their subscription's group */
             add_match(r, group_of(at));
         }
     }
@@ -131,7 +132,7 @@ bool kl_live__wants_each(void *ctx, uint32_t table_id, uint16_t shard, struct kl
     return p != NULL && p->n_listeners > FEW_LISTENERS;
 }
 
-/* Counts one more listener for a partition and returns the partition, which is created if necessary. */
+/* Counts one more registered query for a partition and returns the partition, which is created if necessary. */
 static struct kl_live__partition *add_listener(struct kl_live__registry *r, uint32_t table, struct kl_slice user) {
     struct kl_live__partition *p = kl_live__registry_partition(r, table, user);
     if (p == NULL) {
@@ -237,8 +238,8 @@ static struct kl_live__group *find_same(
     return NULL;
 }
 
-/* Computes the constraint under which a group is indexed. The result stays the same for as long as the group is in the
- * index. A watcher's constraint does not depend on policy sets. */
+/* Computes the column constraint under which a subscription group is indexed. The result stays the same for as long as
+ * the group is in the index. For the watcher of a policy subquery, it does not depend on cached subquery results. */
 static void range_of(
     struct kl_live__registry *r, const struct kl_live__group *g, struct kl_live__predicate_range *ret) {
     const struct kl_subquery *subquery = g->subquery > 0 ? g->query->plan->subqueries[g->subquery - 1] : NULL;

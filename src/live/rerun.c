@@ -28,10 +28,11 @@
 
 #include "live/result.h"
 
-#define EVICT_MS 500 /* interval between checks for results whose memory the budget reclaims */
+/* interval between checks for results that must be freed because their user is evicted from the memory budget */
+#define EVICT_MS 500
 #define CLOCK_MS 1000
-/* Maximum delay of the clock timer. Predicted times are inexact because months differ in length, and an unused group is
- * not freed until its timer fires. */
+/* Maximum delay of the timer that reruns a time-dependent query. Predicted times are inexact because months differ in
+ * length, and a query without subscribers is not freed until its timer fires. */
 #define CLOCK_MAX_MS (60 * 1000)
 
 enum run_state { IDLE, DELAYED, QUEUED, RUNNING };
@@ -53,7 +54,7 @@ struct kl_live__rerun {
     struct kl_delayed clock;   /* timer that fires when time may have changed the result */
     bool ticking;              /* the `clock` timer is set */
     struct kl_live__turn turn; /* entry in the fair queue, while the state is QUEUED or RUNNING */
-    /* the query bound to a newer catalog, which runs in place of the group's query; may be NULL */
+    /* the query bound to a newer catalog, which runs in place of group->query; may be NULL */
     struct kl_live__query *rebound;
     struct kl_charge charge; /* the memory of the result is charged to one of the subscribers */
     char *payer;             /* name of the user who is charged */
@@ -163,7 +164,7 @@ void kl_live__rerun_catch_up(struct kl_live__sub *s) {
     struct kl_live__rerun *r = s->group->rerun;
     if (!kl_live__output_has_space(s->client)) {
         kl_live__output_stall(s->client);
-    } else if (r->state != RUNNING) { /* otherwise the result is sent when the run ends */
+    } else if (r->state != RUNNING) { /* while the query is running, the result is sent when the run ends */
         send_result(r, s);
     }
 }
@@ -198,7 +199,7 @@ static void run_query(struct kl_task *t) {
         .reads = &reads};
     int64_t seq = kl_engine_cursor(e, KL_TABLE_USER);
     r->began_ns = kl_clock_mono_ns();
-    /* the values are equal on a follower if the leader has written nothing since the last run */
+    /* seq equals r->seq on a follower if the leader has written nothing since the last run */
     KL_ASSERT(seq >= r->seq);
     r->seq = seq;
     r->until_change_us = INT64_MAX;
@@ -222,7 +223,7 @@ static void run_query(struct kl_task *t) {
 
 /* ---- memory ---- */
 
-/* Releases the result's memory charge, and makes `user` the payer of future charges. */
+/* Releases the result's memory charge, and makes `user` the one who is charged from now on. */
 static void set_payer(struct kl_live__rerun *r, struct kl_slice user) {
     kl_charge_end(&r->charge);
     free(r->payer);
@@ -244,7 +245,8 @@ static bool payer_is_subscribed(const struct kl_live__rerun *r) {
     return false;
 }
 
-/* Charges the memory of the result and its reads to the payer. Returns false if the budget rejects it. */
+/* Charges the memory of the result and its read set to the user r->payer. Returns false if the memory budget rejects
+ * it. */
 static bool charge_payer(struct kl_live__rerun *r) {
     size_t bytes = kl_live__result_bytes(r->result) + kl_live__watches_bytes(&r->watches);
     if (bytes > r->paid && !kl_charge_add(&r->charge, bytes - r->paid)) {
@@ -257,8 +259,9 @@ static bool charge_payer(struct kl_live__rerun *r) {
     return true;
 }
 
-/* Charges the result to its payer, or to another subscriber if the payer has left or has no memory available. A
- * subscription ends only if the budget rejects its own user, so that one user cannot end those of others. */
+/* Charges the result's memory to the user r->payer, or to another subscriber if that user has left or has no memory
+ * available. A subscription ends only if the memory budget rejects its own user, so that one user cannot end those of
+ * others. */
 static void charge_result(struct kl_live__rerun *r) {
     struct kl_live__group *g = r->group;
     if (payer_is_subscribed(r) && charge_payer(r)) {
@@ -276,7 +279,8 @@ static void charge_result(struct kl_live__rerun *r) {
     }
 }
 
-/* Ends the subscriptions of a payer whom the budget evicts, and charges the result to a remaining subscriber. */
+/* Ends the subscriptions of the user who is charged for the result and must release memory (kl_charge_is_evicted).
+ * Charges the result to a remaining subscriber. */
 static void evict_payer(struct kl_live__rerun *r) {
     struct kl_live__group *g = r->group;
     kl_live__group_hold(g);
@@ -390,7 +394,8 @@ static void rebind_query(struct kl_live__rerun *r) {
 
 /* ---- scheduling ---- */
 
-/* Starts the queued runs that may run now. A run keeps the hold on its group that it acquired when it was queued. */
+/* Starts the queued runs that may run now. A run keeps the reference to its subscription group that it acquired when it
+ * was queued. */
 static void start_queued(struct kl_live__hub *h) {
     for (struct kl_live__turn *t; (t = kl_live__turn_next(h)) != NULL;) {
         struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, turn);
@@ -410,9 +415,9 @@ static void start_queued(struct kl_live__hub *h) {
 
 static void schedule_eviction(struct kl_live__hub *h);
 
-/* Evicts the payer of one group if the memory budget requires it, and returns true. The caller repeats the call,
- * because an eviction may free groups and invalidate the iteration. If there is nothing to evict, returns false and
- * sets *ret_any to whether any result is charged. */
+/* Finds one result whose charged user must release memory, ends that user's subscriptions to it, and returns true. The
+ * caller repeats the call, because an eviction may free groups and invalidate the iteration. If there is nothing to
+ * evict, returns false and sets *ret_any to whether any result is charged. */
 static bool evict_one(struct kl_live__hub *h, bool *ret_any) {
     *ret_any = false;
     for (struct kl_live__map_link *at = kl_live__map_next(&h->reruns, NULL); at != NULL;
@@ -598,8 +603,8 @@ static void free_rerun(struct kl_live__group *g) {
     kl_live__group_free(g);
 }
 
-/* Handles the release of the group's last hold: removes the watches from the writer threads, and frees the group once
- * they have replied. */
+/* Handles the release of the last reference to the subscription group: unregisters the query from the writer threads,
+ * and frees the group once they have replied. */
 static void stop_watching(struct kl_live__group *g) {
     g->rerun->closed = true;
     g->on_unused = free_rerun;

@@ -5,8 +5,9 @@
  * so that slow queries of other users do not stall it. */
 #include "live/internal.h"
 
-#define RUNS_MAX 4        /* maximum number of concurrent runs per event loop */
-#define FIRST_RUNS_MAX 32 /* higher limit, which applies to users who have no active run */
+#define RUNS_MAX 4 /* maximum number of concurrent runs per event loop */
+/* maximum number of concurrent runs per event loop when starting one for a user who has no active run */
+#define FIRST_RUNS_MAX 32
 
 struct kl_live__run_queue {
     struct kl_live__run_queue *next; /* next queue in the hub's list of queues with waiting runs */

@@ -1,8 +1,8 @@
-/* Manages the watches of one re-run query: determines which reads the writer threads must watch, and sends the
- * requests. watch.c implements the writer thread's side. */
+/* Manages the watches of one re-run query, which detect commits to the rows that it has read. Determines which key
+ * ranges the writer threads must watch, and sends the requests. watch.c implements the writer thread's side. */
 #include "live/registry.h"
 
-#define READ_BYTES 256 /* estimated memory for one watched read, including its bucket and its interval */
+#define READ_BYTES 256 /* estimated memory for one watched key range, including its index entries in watch.c */
 
 static bool are_watched(const struct kl_live__watch *w, const struct kl_read *reads, size_t n) {
     bool same = n == w->reads.n;

@@ -16,13 +16,13 @@ struct kl_live__result {
     size_t max_bytes;
     struct kl_sink_col *cols; /* a single allocation that also contains the column names */
     size_t n_cols;
-    bool renewed;             /* the columns have changed since rows were adopted */
+    bool renewed;             /* the columns have changed since the rows in `last` were stored */
     struct kl_buf labels;     /* the string "name": for each column, separated by KL_LIVE__CELL_END */
     struct kl_buf text, rows; /* text and row descriptors of the current or latest run */
     bool has_seq;             /* each run has an additional last column with the row's _seq */
     struct kl_buf seqs;       /* _seq values (int64_t) of the current or latest run */
     bool ended;
-    struct kl_live__text_rows last; /* the adopted rows; owned */
+    struct kl_live__text_rows last; /* rows of the current result, with which the next run is compared; owned */
     size_t n_row_key;
     uint16_t row_key[];
 };
@@ -94,8 +94,8 @@ static bool same_cols(const struct kl_live__result *r, const struct kl_sink_col 
     return same;
 }
 
-/* Sets the columns for a new run. If they differ from the previous ones, discards the adopted rows and marks the result
- * as renewed. */
+/* Sets the columns for a new run. If they differ from the previous ones, discards the previous rows and sets `renewed`,
+ * so that all rows are sent again. */
 static enum kl_rc set_cols(struct kl_live__result *r, const struct kl_sink_col *source, size_t n, struct kl_err *err) {
     struct kl_sink_col *cols = copy_cols(source, n);
     if (!cols) {

@@ -25,9 +25,10 @@ void kl_live__result_free(struct kl_live__result *r); /* Frees a result. Accepts
  * unfinished one. The sink returns KL_E_TOO_LARGE if the rows exceed the limit. */
 struct kl_sink *kl_live__result_sink(struct kl_live__result *r);
 
-/* Declares whether the next run has the _seq of each row as a last column, which is not part of the result. */
+/* Declares whether the query's next run returns the _seq of each row as an extra last column, which is not part of the
+ * result. */
 void kl_live__result_expect_seq(struct kl_live__result *r, bool has_seq);
-/* Returns the _seq of row i after a successful run, or 0 if the run had no such column. */
+/* Returns the _seq of row i after a successful run, or 0 if the run returned no _seq column. */
 int64_t kl_live__result_seq(const struct kl_live__result *r, size_t i);
 /* Returns a threshold such that exactly the newest `n` rows have a _seq at or above it. Returns 0 if all rows qualify
  * or the rows have no _seq. */
@@ -36,16 +37,17 @@ int64_t kl_live__result_newest_from(const struct kl_live__result *r, size_t n);
 /* Returns the columns, which are known once a run has started. Duplicate names get a suffix ("id", "id_2"), because
  * they are used as keys in JSON rows. */
 const struct kl_sink_col *kl_live__result_cols(const struct kl_live__result *r, size_t *ret_n);
-/* Returns true if no rows have been adopted yet, or if the columns have changed since then. */
+/* Returns true if all rows must be sent instead of differences: no run has become the current result yet, or the
+ * columns have changed since then. */
 bool kl_live__result_renewed(const struct kl_live__result *r);
 
 /* Makes the rows of the latest run the current result. */
 void kl_live__result_adopt(struct kl_live__result *r);
 /* Receives one difference as an encoded event (see encode.c), which is valid only during the call. */
 typedef void kl_live__result_change_fn(void *ctx, struct kl_slice event);
-/* Passes the differences between the current result and the latest run to `on_change`, and then adopts that run.
- * Deletes come first, then updates, then inserts. Must not be called for a renewed result. After KL_E_NOMEM, some
- * changes may be missing, so clients need all rows again. */
+/* Passes the differences between the current result and the latest run to `on_change`, and then makes that run the
+ * current result. Deletes come first, then updates, then inserts. Must not be called if kl_live__result_renewed is
+ * true. After KL_E_NOMEM, some changes may be missing, so clients need all rows again. */
 enum kl_rc kl_live__result_diff(
     struct kl_live__result *r, kl_live__result_change_fn *on_change, void *ctx, struct kl_err *err);
 

@@ -20,7 +20,8 @@ struct reading {
         struct kl_task task;           /* posted to the event loop */
         struct kl_fair_task pool_task; /* posted to the query pool; its first member overlays `task` */
     };
-    struct kl_live__sync_point point; /* copy of the sync point, which owns the snapshot and has a hold on the group */
+    /* copy of the writer thread's reply, which owns the snapshot and a reference to the subscription group */
+    struct kl_live__sync_point point;
     struct kl_err err;
     void (*done)(struct kl_live__sync_point *p, const struct kl_err *err);
 };
@@ -41,8 +42,8 @@ static void on_read_done(struct kl_task *t) {
     free(r);
 }
 
-/* Evaluates the policy subqueries on the sync point's snapshot in the query pool, and posts the sets to the event
- * loop. */
+/* Evaluates the policy subqueries on the subscription's snapshot in the query pool, and posts their results to the
+ * event loop. */
 static void run_read(struct kl_task *t) {
     struct reading *r = KL_CONTAINER_OF(t, struct reading, task);
     struct kl_live__sync_point *p = &r->point;

@@ -28,7 +28,8 @@ struct kl_live__sync {
     struct kl_live *live;
     unsigned n_calls;
     int64_t id, seq;
-    int64_t stream_seq; /* in a cluster, STREAM rows have a separate cursor */
+    /* _seq that subscriptions to STREAM tables must reach; in a cluster, their rows have a separate cursor */
+    int64_t stream_seq;
     int64_t replied_ns; /* time at which `replied` was set; every earlier change is visible from then on */
     bool replied;       /* all writer threads have replied */
     /* number of writer threads that have not replied, plus one until all calls have been posted */

@@ -15,7 +15,7 @@
 bool kl_live__post(struct kl_live *l, struct kl_shard_call *call) {
     enum kl_rc rc = l->stopped ? KL_E_SHUTTING_DOWN : kl_engine_call(l->engine, call);
     if (rc == KL_E_OVERLOADED) {
-        /* bypassing the limit is safe, because there is at most one call per subscription or group */
+        /* exceeding the mailbox limit is safe, because there is at most one call per subscription or group */
         kl_engine_call_always(l->engine, call);
     }
     return rc != KL_E_SHUTTING_DOWN;
@@ -58,7 +58,8 @@ static void on_leave_reply(struct kl_task *t) {
 /* Reports to the writer thread how many members have left an unused group, so that the writer can unregister it. */
 static void leave_writer(struct kl_live__group *g) {
     if (g->left == 0) {
-        return; /* a member has joined at the writer thread, and will hold the group when its reply arrives */
+        /* a subscription has joined at the writer thread, and will reference the group when its reply arrives */
+        return;
     }
     struct leave_call *c = kl_xcalloc(1, sizeof(*c));
     c->call.shard = kl_live__query_shard(g->hub->live, g->query);

@@ -40,7 +40,9 @@ void kl_live__table_changed(void *ctx, unsigned writer, uint32_t table_id, struc
         const struct kl_plan *plan = g->query->plan;
         const struct kl_table *bound_table = g->subquery > 0 ? plan->subqueries[g->subquery - 1]->table : plan->table;
         if (g->part == NULL || (table != NULL && bound_table->version == table->version)) {
-            continue; /* the entry is up to date, or is a watcher that was removed with its group */
+            /* the query is bound to the current version, or is a policy subquery watcher that was removed with its
+             * group */
+            continue;
         }
         if (table == NULL && bound_table->id == plan->table->id) {
             snprintf(text, sizeof(text), "table \"%.*s\" was dropped", KL_FMT(bound_table->qualified));

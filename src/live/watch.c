@@ -17,7 +17,7 @@
 struct kl_live__column_set {
     struct kl_read_columns columns;
     size_t n_buckets;
-    struct kl_live__column_set *next; /* next column set of the same partition */
+    struct kl_live__column_set *next; /* next combination of filtered columns in the same partition */
 };
 struct bucket {
     struct kl_live__map_link link; /* entry in registry->buckets */
@@ -88,7 +88,7 @@ static void remove_read(struct kl_live__registry *r, struct kl_live__watch *w, c
     }
 }
 
-/* Calls `change` for each read that is in `a` but not in `b`. Both lists must be sorted. */
+/* Calls `change` for each key range that is in read set `a` but not in `b`. Both lists must be sorted. */
 static void for_each_difference(struct kl_live__registry *r, struct kl_live__watch *w, struct kl_live__reads a,
     struct kl_live__reads b,
     void (*change)(struct kl_live__registry *r, struct kl_live__watch *w, const struct kl_read *x)) {
@@ -152,8 +152,8 @@ static void notify_bucket(
     }
 }
 
-/* Notifies the watches of one column set whose reads cover either version of the row. Returns false if the change
- * cannot be compared with this column set. */
+/* Notifies the re-run queries that filter on one combination of columns and whose read sets cover either version of the
+ * row. Returns false if the change cannot be compared on these columns. */
 static bool match_column_set(
     struct kl_live__registry *r, const struct kl_live__column_set *s, struct kl_live__versions *v) {
     if (s->columns.n_cols == 0 && s->columns.range_col == KL_READ_NO_RANGE) {

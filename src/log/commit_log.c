@@ -109,8 +109,8 @@ enum kl_rc kl_commit_log_entry(const struct kl_commit *commits, size_t n, struct
             kl_batch_op(commits[i].batch, k, &op);
             KL_TRY(kl_entry_add(&w, &op, err));
             if (w.prefix_len > 0 && ((uint8_t)w.prefix[0] << 8 | (uint8_t)w.prefix[1]) != commits[i].shard) {
-                /* Entries store key prefixes without the shard, so the other nodes would reconstruct a different
-                 * key. */
+                /* Log entries store key prefixes without the shard, so the other nodes would reconstruct a key of
+                 * another shard incorrectly. */
                 return kl_fail(
                     err, KL_E_INTERNAL, "a commit of shard %u contains a key of another shard", commits[i].shard);
             }

@@ -53,8 +53,9 @@ enum kl_rc kl__entry_end_section(struct kl_entry_writer *w, const struct kl__sta
     return KL_OK;
 }
 
-/* Parses the prefix of an operation's key and gets its length. The prefix is the scope and id, or only the scope for a
- * range deletion that starts at a scope. Returns KL_E_CORRUPT if the key is malformed. */
+/* Parses the prefix of an operation's key and gets its length. The prefix is the scope (shard, kind and user) and the
+ * table or index id, or only the scope for a range deletion that starts at a scope. Returns KL_E_CORRUPT if the key is
+ * malformed. */
 static enum kl_rc split_key(
     const struct kl_op *op, size_t *ret_prefix_len, struct kl_scope *ret_scope, uint32_t *ret_id) {
     struct kl_slice rest;

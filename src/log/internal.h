@@ -11,8 +11,8 @@ struct kl__state {
     uint64_t number; /* number of commits of the shard so far */
     int64_t time_us; /* commit time in microseconds since 1970, or 0 if an older version wrote the record */
 };
-/* Finishes the current section of an entry by writing the shard's state into its header. Returns KL_E_TOO_LARGE if the
- * section does not fit. */
+/* Finishes the current shard's section of a log entry by writing the shard's state into the section header. Returns
+ * KL_E_TOO_LARGE if the section does not fit. */
 enum kl_rc kl__entry_end_section(struct kl_entry_writer *w, const struct kl__state *s, struct kl_err *err);
 /* Decodes the key and value of a shard's state record. Returns KL_E_CORRUPT if they are malformed. */
 enum kl_rc kl__state_decode(struct kl_slice key, struct kl_slice value, struct kl__state *ret, struct kl_err *err);

@@ -77,20 +77,20 @@ enum kl_rc kl_log_digest(struct kl_store *s, struct kl_snapshot *snap, const str
 /* Builds an entry from the operations of a commit, which are added in order. */
 struct kl_entry_writer {
     struct kl_buf *out;
-    size_t section; /* offset of the current section in `out`, or 0 if no section is open */
+    size_t section; /* offset in `out` of the current shard's section, or 0 if no section is open */
     char prefix[KL_KEY_PREFIX_MAX];
     size_t prefix_len;
 };
 void kl_entry_begin(struct kl_entry_writer *w, struct kl_buf *out); /* Starts an entry at the end of `out`. */
-/* Adds an operation to the entry. A write of a shard's state record ends the current section instead. Returns
- * KL_E_CORRUPT if the key is malformed. */
+/* Adds an operation to the log entry. A write of a shard's state record is not added, but ends that shard's section of
+ * the entry. Returns KL_E_CORRUPT if the key is malformed. */
 enum kl_rc kl_entry_add(struct kl_entry_writer *w, const struct kl_op *op, struct kl_err *err);
 /* Finishes the entry. Returns KL_E_TOO_LARGE if it does not fit, and KL_E_CORRUPT if the operations did not end with a
  * shard's state record. */
 enum kl_rc kl_entry_end(struct kl_entry_writer *w, struct kl_err *err);
 
-/* A cursor over the sections and operations of an entry. All results borrow the entry's bytes. The functions below
- * return KL_E_CORRUPT if the entry is malformed. */
+/* A cursor over the per-shard sections of a log entry and their operations. All results borrow the entry's bytes. The
+ * functions below return KL_E_CORRUPT if the entry is malformed. */
 struct kl_entry {
     /* Header of the current section. */
     uint16_t shard;
@@ -99,12 +99,12 @@ struct kl_entry {
     int64_t time_us; /* commit time in microseconds since 1970 */
     /* Key prefix of the current operation, unless its column family is meta or log. */
     struct kl_scope scope;
-    uint32_t id; /* table or index id, or 0 for a range deletion that covers the whole scope */
+    uint32_t id; /* table or index id, or 0 for a range deletion that covers all keys with the prefix `scope` */
     struct kl_reader sections, ops;
 };
 /* Starts reading an entry. Returns KL_E_UNSUPPORTED if a newer version wrote it. */
 enum kl_rc kl_entry_open(struct kl_slice entry, struct kl_entry *ret, struct kl_err *err);
-/* Advances to the next section. Returns KL_E_END after the last one. */
+/* Advances to the next shard's section of the entry. Returns KL_E_END after the last one. */
 enum kl_rc kl_entry_section(struct kl_entry *e, struct kl_err *err);
 /* Reads the next operation of the section, or returns KL_E_END. ret->key excludes the prefix given by e->scope and
  * e->id. A range deletion with an empty `value` extends to the end of that prefix. */

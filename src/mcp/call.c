@@ -141,9 +141,9 @@ void kl_mcp_undelivered(struct kl_mcp_request *r) { kl_engine_exec_undelivered(r
 
 /* ---- the call log ---- */
 
-/* Runs after the call's outcome has been logged. If logging failed or the read budget is exceeded, the call fails, so
- * that its rows are not returned. A successful write without rows is always reported as a success, because the agent
- * would otherwise repeat it. */
+/* Runs after the call's outcome has been logged. If logging failed or the token's limit on rows read is exceeded, the
+ * call fails, so that its rows are not returned. A successful write without rows is always reported as a success,
+ * because the agent would otherwise repeat it. */
 static void on_call_ended(struct kl_agent_call *logged) {
     struct kl_mcp__call *c = logged->ctx;
     if (logged->rc != KL_OK && c->rc == KL_OK && (!logged->writes || logged->rows_read > 0)) {

@@ -52,8 +52,8 @@ struct kl_mcp__result {
     struct kl_buf note;    /* the server's own summary of the result, as opposed to stored data */
     struct kl_buf members; /* JSON members of structuredContent, each preceded by a comma */
     struct kl_buf lines;   /* the data lines of the text form */
-    size_t bytes;          /* combined size of the data in both forms */
-    size_t n_cols, n_rows; /* columns of the current table; rows of all tables together */
+    size_t bytes;          /* combined size of the data as structuredContent and as text */
+    size_t n_cols, n_rows; /* columns of the current result table; rows of all result tables together */
     size_t cell_max;       /* maximum size of one value in bytes; if 0, only the response size limits it */
     bool in_table, is_first;
     bool has_more, is_truncated; /* whether a row was omitted, and whether a value was truncated */
@@ -76,10 +76,11 @@ struct kl_mcp__call {
     struct kl_slice id, params; /* the request's id and params, as JSON text */
     bool is_modern;             /* the request uses protocol revision 2026-07-28 */
     void (*start)(struct kl_mcp__call *c);
-    void (*run_method)(struct kl_mcp__call *c); /* handler of a logged method that is not a tool call; otherwise NULL */
-    struct kl_slice name;                       /* the tool name, the resource URI, or the name of the logged method */
-    const struct kl_mcp__tool *tool;            /* the requested tool; NULL if no tool has that name */
-    const struct kl_mcp__tool *tools;           /* all tools, so that an error can suggest the right one */
+    /* handler of a method that is logged in system.calls but is not a tool call; otherwise NULL */
+    void (*run_method)(struct kl_mcp__call *c);
+    struct kl_slice name;             /* the tool name, the resource URI, or the name of the logged method */
+    const struct kl_mcp__tool *tool;  /* the requested tool; NULL if no tool has that name */
+    const struct kl_mcp__tool *tools; /* all tools, so that an error can suggest the right one */
     size_t n_tools;
     bool is_resource;
     bool is_metadata; /* the result rows describe tables, and are not counted as rows read */
@@ -135,7 +136,7 @@ void kl_mcp__put_error(
 void kl_mcp__result_deinit(struct kl_mcp__result *a);
 /* Frees the buffers of a result, and resets it to empty. */
 void kl_mcp__result_clear(struct kl_mcp__result *a);
-/* Appends a sentence to the result's note. */
+/* Appends a sentence to the result's note, the summary that precedes the data. */
 void kl_mcp__note(struct kl_mcp__result *a, const char *fmt, ...) KL_PRINTF(2, 3);
 /* Starts a table by writing `before`, the "columns" member and the start of the "rows" member. Returns KL_E_TOO_LARGE,
  * and writes nothing, if the column names do not fit. */

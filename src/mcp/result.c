@@ -16,7 +16,8 @@
 
 #include "base/text.h"
 
-#define TABLES_MAX_BYTES (KL_MCP_RESPONSE_MAX - 2000) /* leaves 2000 bytes for the envelope and the note */
+/* leaves 2000 bytes for the JSON-RPC envelope and the result's summary note */
+#define TABLES_MAX_BYTES (KL_MCP_RESPONSE_MAX - 2000)
 #define HEADER_MAX_BYTES (TABLES_MAX_BYTES / 2)
 #define LINE_MAX_BYTES ((size_t)32 << 10)
 #define SAFE_INTEGER ((INT64_C(1) << 53) - 1) /* JavaScript rounds larger integers */

@@ -23,8 +23,8 @@ enum kind {
 struct kl_mcp__parameter {
     const char *name; /* the argument name; NULL terminates a parameter list */
     enum kind kind;
-    size_t
-        offset; /* offset of the target field in struct kl_mcp__arguments, or in struct kl_exec_part for STATEMENTS */
+    /* offset of the target field in struct kl_mcp__arguments, or in struct kl_exec_part for STATEMENTS */
+    size_t offset;
     bool is_required;
     size_t max; /* maximum length in bytes (TEXT, STATEMENT) or maximum value (WHOLE); 0 for no limit */
     const char *description;

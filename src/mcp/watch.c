@@ -22,14 +22,14 @@
 #define DEFAULT_WAIT_S 25 /* shorter than the 30-second timeout that many proxies use */
 #define LOAD_MAX_MS 55000
 #define QUERY_MAX 32768 /* maximum bytes of SQL and parameters, because the query is bound on the event loop */
-/* maximum size of a message of a row-by-row query, because it is parsed on the event loop */
+/* maximum size of a live query message with row-level changes, because it is parsed on the event loop */
 #define MESSAGE_MAX ((size_t)4 << 20)
 
 struct watch {
     struct kl_mcp__call *c;
     struct kl_exec_part query;
     bool by_row;    /* the query is tracked row by row; if false, it is rerun as a whole after a change */
-    bool is_stream; /* a row-by-row query of a STREAM table, which resends all rows on every resume */
+    bool is_stream; /* an incrementally tracked query of a STREAM table, which resends all rows on every resume */
     struct kl_sink_col cols[KL_MCP__COLUMNS_MAX]; /* the result columns: _change, followed by the query's columns */
     size_t n_cols;
     bool has_key;
@@ -314,7 +314,8 @@ static void process_change(struct watch *w, struct kl_slice message) {
     process_rows(
         w, kl_mcp__member(message, "old_values"), -1, deletes || (!w->by_row && !w->has_key) ? "delete" : NULL);
     process_rows(w, kl_mcp__member(message, "rows"), 1, "put");
-    w->has_digest = !w->by_row; /* for a row-by-row query, old_values does not contain complete rows */
+    /* if the query is tracked row by row, old_values lacks complete rows, so the digest cannot be updated */
+    w->has_digest = !w->by_row;
 }
 
 static bool has_changes(const struct watch *w) {
@@ -403,7 +404,7 @@ static void request_sync(struct watch *w) {
 }
 
 /* Processes all queued live query messages. Ends the call if it is complete or has failed, and otherwise requests a
- * sync if there are changes to report. */
+ * `synced` message if there are changes to report. */
 static void on_ready(void *ctx) {
     struct watch *w = ctx;
     struct kl_live_client *client = w->c->client;
@@ -423,8 +424,8 @@ static void on_ready(void *ctx) {
     }
 }
 
-/* Checks periodically for cancellation, an invalid token and the load timeout. Requests the final sync once the wait
- * time has elapsed. */
+/* Checks periodically for cancellation, an invalid token and a timeout of the initial rows. Requests the final `synced`
+ * message once the wait time has elapsed. */
 static void on_tick(struct kl_task *t) {
     struct kl_mcp__call *c = KL_CONTAINER_OF(t, struct kl_mcp__call, tick.task);
     struct watch *w = c->waiter;

@@ -25,10 +25,11 @@ enum kind { NONE, CLOSED, ALIAS, TEXT, BOOL, WHOLE, PARAMS, OBJECT, LIST, JSON }
 struct field {
     struct kl_slice name;
     uint8_t kind, presence;
-    uint16_t offset;                           /* offset of the field in the message struct */
-    uint16_t count_offset;                     /* for LIST, offset of the element count in the message struct */
-    uint32_t max;                              /* for TEXT, maximum length in bytes; 0 for no limit */
-    const struct kl_msg_shape *(*shape)(void); /* for OBJECT and LIST, returns the shape of the nested type */
+    uint16_t offset;       /* offset of the field in the message struct */
+    uint16_t count_offset; /* for LIST, offset of the element count in the message struct */
+    uint32_t max;          /* for TEXT, maximum length in bytes; 0 for no limit */
+    /* for OBJECT and LIST, returns the field descriptions of the nested type */
+    const struct kl_msg_shape *(*shape)(void);
     const char *alias_of;
 };
 struct kl_msg_shape {

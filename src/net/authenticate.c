@@ -98,7 +98,7 @@ enum kl_rc kl_net__check_token(struct kl_net__loop *l, struct kl_slice token, bo
             (struct kl_net__identity){.user = KL_S("root"), .grant = {.role = KL_ROLE_SYSTEM}, .expires_s = INT64_MAX};
         return kl_user_claims(&(struct kl_user){.id = ret->user, .role = KL_ROLE_SYSTEM}, arena, &ret->claims, err);
     }
-    /* read before verifying, so that a concurrent revocation invalidates the cache entry */
+    /* read the generation before verifying, so that a concurrent revocation invalidates the cache entry */
     uint64_t generation = kl_tokens_generation(l->net->o.tokens);
     if (kl_session_cache_get(l->sessions, token, generation, now_s(), &cached)) {
         if (cached.first_in_minute) {
@@ -234,7 +234,8 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
 }
 
 /* Authenticates the request with r->token. A rejected token may belong to a user that this node does not know yet, so
- * the request is retried after OIDC resolution, at the leader, or after a read barrier. */
+ * the request is retried after fetching the OIDC provider's keys and creating the account, at the leader, or after a
+ * read barrier. */
 static void authenticate_token(struct kl_net__request *r) {
     struct kl_net__identity identity = {0};
     struct kl_err *err = &r->exec.err;

@@ -87,7 +87,7 @@ static bool is_sql(struct kl_slice in) {
     static const char *const paths[] = {"POST /v1/api/sql", "POST /api/sql", "POST /api/v1/query"};
     bool found = false;
     for (size_t i = 0; i < KL_LEN(paths); i++) {
-        size_t n = strlen(paths[i]); /* the input is longer than this, so in.ptr[n] is valid */
+        size_t n = strlen(paths[i]); /* the input is longer than each path, so in.ptr[n] is valid */
         found = found || (kl_slice_starts_with(in, kl_slice_str(paths[i])) && (in.ptr[n] == ' ' || in.ptr[n] == '?'));
     }
     return found;
@@ -171,8 +171,8 @@ void kl_net__body_watch(struct kl_net__conn *c) {
     c->sock->_cb.read = on_read;
 }
 
-/* Reinstalls the read callback on connections that have sent a response. If h2o has already read bytes of the next
- * request, it handles that request without interception. */
+/* Reinstalls this file's read callback on connections that have sent a response. If h2o has already read bytes of the
+ * next request, that request is not checked for a long body. */
 static void on_prepare(uv_prepare_t *prepare) {
     struct kl_net__loop *l = prepare->data;
     while (l->responded.next != &l->responded) {

@@ -15,7 +15,7 @@
 #include <stdio.h>
 
 #define CHUNK_BYTES ((size_t)512 << 10)
-#define SMALL_CHUNK_BYTES ((size_t)32 << 10) /* chunk size for a user whose memory share is used up */
+#define SMALL_CHUNK_BYTES ((size_t)32 << 10) /* chunk size for a user whose share of the memory budget is used up */
 
 static void close_source(struct kl_net__download *d) {
     if (d->open) {

@@ -70,8 +70,8 @@ static bool uses_root_token(const struct kl_net__request *r) {
            kl_net__is_root_token(r->loop->net, kl_auth_scheme(r->headers.authorization, "Bearer"));
 }
 
-/* Computes the signature of a forwarded request. It covers the claim, which expires after a minute, and the method,
- * path and credentials. */
+/* Computes the signature of a forwarded request. It covers the method, path and credentials, and `claim`: the
+ * timestamp, flags and client address in X-Kalam-Forwarded, which expire after a minute. */
 static void sign(const struct kl_net__request *r, const uint8_t key[32], struct kl_slice claim, uint8_t ret[32]) {
     struct kl_slice credentials = uses_root_token(r) ? KL_SLICE_NONE : r->headers.authorization;
     struct kl_buf text = {0};
@@ -252,8 +252,8 @@ static bool is_gone(const struct kl_cluster_state *s, uint16_t node) {
     return !m || (!m->is_leader && m->silent_ms >= KL_CLUSTER_SILENT_MS);
 }
 
-/* Periodically abandons the attempts whose target is gone. They complete through the f->again timer, because the list
- * of held requests must not change during the iteration. */
+/* Periodically abandons the forwarding attempts whose target node is gone (see is_gone). They complete through the
+ * f->again timer, because the list of held requests must not change during the iteration. */
 static void watch(struct kl_task *t) {
     struct kl_net__loop *l = H2O_STRUCT_FROM_MEMBER(struct kl_net__loop, forward_watch.task, t);
     struct kl_cluster_state s;
@@ -475,7 +475,7 @@ static void on_cancel(struct kl_net__request *r) {
         f->cancelled = true;
         kl_net__call_cancel(&f->call);
         kl_loop_cancel(r->loop->loop, &f->again);
-        /* complete it later, because the caller is iterating over the held requests */
+        /* complete the attempt from a timer, because the caller is iterating over the loop's busy requests */
         kl_loop_post_later(r->loop->loop, &f->again, 0);
     }
 }

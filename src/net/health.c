@@ -59,7 +59,7 @@ void kl_net__health_ready(struct kl_net__request *r) {
         failure = "disk_full";
     }
     int percent = s.n_members > 0 && !is_full ? kl_cluster_progress(&s, &s.members[0]) : -1;
-    /* also true until a follower has caught up for the first time */
+    /* a follower also counts as lagging until it has caught up for the first time */
     bool lags = s.role != KL_ROLE_LEADER && kl_cluster_staleness_ms(c) > LAG_MS;
     if (!failure && s.leader == 0) {
         failure = "no_leader";

@@ -53,7 +53,7 @@ struct kl_net__body {
     bool chunked, expects_continue;
     uint64_t left; /* bytes still to be read; not used for chunked bodies */
     size_t head_len;
-    size_t piece_start; /* length of the reader's buffer before the current piece */
+    size_t piece_start; /* length of the destination buffer before the current piece of the body was appended */
     struct kl_chunked chunks;
     h2o_buffer_t *head; /* h2o's buffer with the request headers, while the socket reads into another buffer; or NULL */
     struct kl_net__request *reader; /* request that is waiting for body bytes, or NULL */
@@ -119,7 +119,7 @@ struct kl_net__loop {
     bool watching;
     int64_t stopping_ns;             /* monotonic time at which the shutdown began */
     size_t n_websockets, n_requests; /* n_requests counts operations in progress, including those of WebSockets */
-    bool drained;                    /* this loop has been counted in net->n_stopped */
+    bool drained; /* this stopping loop has no operations left and has been counted in net->n_stopped */
     struct kl_session_cache *sessions;
     struct kl_schema_cache *schemas;
     struct kl_net__request *idle; /* free list of request objects */
@@ -130,9 +130,10 @@ struct kl_net__loop {
     bool finish_ready;
     int64_t finish_at_ms;
     struct kl_task stop_task, finish_task, move_task;
-    struct kl_net__move move; /* parameters of the current round of move requests (ws.c) */
-    int64_t move_skip;        /* number of clients to skip before the next one is asked to move */
-    /* earliest time at which all clients are asked to move again, and of the next rebalancing round (move.c) */
+    struct kl_net__move move; /* parameters of the current round of asking clients to move to another server (ws.c) */
+    int64_t move_skip;        /* number of clients to skip before the next one is asked to move to another server */
+    /* earliest times for asking all clients again to move to another server, and for the next rebalancing round
+     * (move.c) */
     int64_t move_again_ms, rebalance_ms;
     struct kl_delayed forward_watch; /* periodic check for unresponsive targets of forwarded requests (forward.c) */
     bool watches_forwards;
@@ -182,13 +183,13 @@ struct kl_net {
     SSL_CTX *tls;               /* client context for nodes that are reached over HTTPS; NULL without a cluster */
     uint8_t member_keys[2][32]; /* keys for forwarded requests: the first one signs, and both are accepted */
     int64_t started_ns;
-    int64_t move_ms;   /* time that clients get to move; written before the move tasks are posted */
+    int64_t move_ms;   /* time that clients get to move to another server; written before move_task is posted */
     int64_t finish_ms; /* timeout of kl_net_finish; written before the finish tasks are posted */
     pthread_mutex_t lock;
     pthread_cond_t stopped;
     unsigned n_stopped; /* number of loops that have stopped and completed all accepted requests; protected by lock */
     _Atomic uint64_t connections, n_websockets, n_postgres;
-    /* deadline for clients to leave this server before it stops; 0 if no such move has begun */
+    /* deadline for clients to leave this server before it stops; 0 if they have not been asked to leave */
     _Atomic int64_t moved_by_ms;
     _Atomic uint64_t n_moving; /* number of WebSockets whose clients can move to another server */
     _Atomic uint64_t connections_peak, websockets_peak;
@@ -288,7 +289,8 @@ struct kl_net__request {
     void (*on_cancel)(struct kl_net__request *r);
     struct kl_net__mcp *mcp;       /* state of an MCP request (mcp_route.c); undefined for other paths */
     struct kl_net__stream *stream; /* state of a durable stream request (stream.h); NULL for other paths */
-    /* Called four times per second while the request is held, unless NULL. It must not release the request. */
+    /* Called four times per second while an asynchronous operation holds the request, unless NULL. It must not release
+     * the request. */
     void (*on_watch)(struct kl_net__request *r, int64_t now_ns);
     struct kl_slice forward_body; /* unmodified copy of the body for forwarding to another node; may be absent */
     uint64_t term;    /* Raft term seen by kl_net__may_forward; 0 if this node is the leader or there is no cluster */
@@ -343,10 +345,10 @@ void kl_net__set_anonymous(struct kl_net__request *r);
 /* ==== waiting.c: requests that complete asynchronously ==== */
 /* Marks the request as busy, which keeps it alive until kl_net__request_release even if the client disconnects. */
 void kl_net__request_hold(struct kl_net__request *r);
-/* Cancels a held request. The operation that holds it stops soon and still runs its callback. */
+/* Cancels the asynchronous operation that holds the request. The operation stops soon and still runs its callback. */
 void kl_net__cancel(struct kl_net__request *r);
-/* Ends the hold on a request. Returns false if the client has disconnected; the request has then been recycled and must
- * not be used. */
+/* Clears the busy mark that kl_net__request_hold set. Returns false if the client has disconnected; the request has
+ * then been recycled and must not be used. */
 bool kl_net__request_release(struct kl_net__request *r);
 /* Registers an asynchronous operation that is not an HTTP request, such as one of a WebSocket. A stopping loop waits
  * for it. */
@@ -363,9 +365,10 @@ void kl_net__mark_drained(struct kl_net__loop *l);
 /* ==== body.c: request bodies that are read incrementally ==== */
 /* Initializes the loop's state for incremental bodies. */
 void kl_net__body_init(struct kl_net__loop *l);
-/* Starts inspecting the requests of a new connection. Call it after h2o has begun to read from the socket. */
+/* Starts inspecting the requests of a new connection for long bodies, which must not be buffered by h2o. Call it after
+ * h2o has begun to read from the socket. */
 void kl_net__body_watch(struct kl_net__conn *c);
-/* Schedules the inspection of the connection's next request. Called when a response is complete. */
+/* Schedules the check of the connection's next request for a long body. Called when a response is complete. */
 void kl_net__body_rearm(struct kl_net__conn *c);
 /* Returns the request's connection. r->req must not be NULL. */
 struct kl_net__conn *kl_net__conn_of(const struct kl_net__request *r);
@@ -483,7 +486,7 @@ struct kl_net__oidc_task *kl_net__oidc_task_new(
 void kl_net__oidc_resolve(
     struct kl_net__loop *l, struct kl_slice token, void (*done)(struct kl_net__oidc_task *in), void *ctx);
 /* Runs kl_net__oidc_resolve for a request, then calls `next` or responds with the error. Returns false and does nothing
- * if the token is not from an identity provider, or if this request has already been resolved. */
+ * if the token is not from an identity provider, or if that function has already run for this request. */
 bool kl_net__oidc_resolve_request(
     struct kl_net__request *r, struct kl_slice token, void (*next)(struct kl_net__request *r));
 
@@ -514,15 +517,17 @@ enum kl_rc kl_net__check_token(struct kl_net__loop *l, struct kl_slice token, bo
 
 /* ==== login.c: the authenticated user of a long-lived connection ==== */
 struct kl_net__login {
-    int64_t expires_s;          /* expiry in seconds since 1970; INT64_MAX (never) marks the local root token */
-    uint64_t generation;        /* token generation at which the login was last found valid */
-    uint64_t claims_generation; /* token generation at which a WebSocket last refreshed the claims */
+    int64_t expires_s; /* expiry in seconds since 1970; INT64_MAX (never) marks the local root token */
+    /* value of kl_tokens_generation, which counts user changes and revocations, when the login was last found valid */
+    uint64_t generation;
+    uint64_t claims_generation; /* value of kl_tokens_generation when a WebSocket last refreshed the claims */
     struct kl_grant grant;
     uint16_t claims_len;
     uint8_t user_len;
     char user[]; /* the user id, followed by the claims */
 };
-/* Creates a login for an identity that was valid at the given token generation. The caller frees it with free(). */
+/* Creates a login for an identity that was valid when kl_tokens_generation had the value `generation`. The caller frees
+ * it with free(). */
 struct kl_net__login *kl_net__login_of(const struct kl_net__identity *identity, uint64_t generation);
 /* Verifies a token and creates a login for it. The caller frees *ret with free(). */
 enum kl_rc kl_net__login_new(
@@ -531,8 +536,8 @@ enum kl_rc kl_net__login_new(
 struct kl_slice kl_net__login_user(const struct kl_net__login *login);
 /* Returns the claims, borrowed from the login. */
 struct kl_slice kl_net__login_claims(const struct kl_net__login *login);
-/* Returns whether the login is still valid, stale or revoked. Reads the store only if users or revocations have changed
- * since the last check. Does not check the expiry time. */
+/* Returns whether the login is still valid, is stale because the user's role or password has changed, or was revoked.
+ * Reads the store only if users or revocations have changed since the last check. Does not check the expiry time. */
 enum kl_grant_state kl_net__login_check(struct kl_net__loop *l, struct kl_net__login *login);
 
 /* ==== download.c: responses that may be larger than memory ==== */
@@ -567,7 +572,8 @@ void kl_net__download(struct kl_net__request *r, struct kl_net__download *d, con
 
 /* ==== upstream.c: HTTP requests to other nodes of the cluster ==== */
 struct kl_net__call {
-    struct kl_net__link link; /* entry in loop->calls while the call waits for a connection */
+    /* entry in loop->calls while this outgoing request waits for a connection to another node */
+    struct kl_net__link link;
     struct kl_net__loop *loop;
     struct kl_url url;
     struct kl_slice head, body; /* bytes of the request; must stay valid until `done` runs */
@@ -613,7 +619,8 @@ bool kl_net__verify_forwarded(struct kl_net__request *r);
 /* Returns true if this node's store is empty or outdated, so that it cannot serve reads until a snapshot transfer
  * completes. */
 bool kl_net__awaits_snapshot(const struct kl_net *n);
-/* Returns which clients should be asked to move now. Called periodically while the loop has WebSockets. */
+/* Returns which WebSocket clients should be asked to move to another server now. Called periodically while the loop has
+ * WebSockets. */
 struct kl_net__move kl_net__due_move(struct kl_net__loop *l);
 
 /* ==== incarnation.c: cluster information for clients ==== */
@@ -625,13 +632,14 @@ struct kl_net__cluster {
 };
 /* Fills in the cluster description that auth_success carries. Must be called only in a cluster. */
 void kl_net__describe_cluster(const struct kl_net *n, struct kl_net__cluster *ret);
-/* Responds with an error and returns true if the client has seen a later incarnation of the cluster than this node
- * has. */
+/* Responds with an error and returns true if the client has seen a later incarnation of the cluster, that is, a
+ * disaster recovery that this node has missed. */
 bool kl_net__reject_if_outdated(struct kl_net__request *r);
 
 /* ==== transport.c: byte transport for connections that no longer use HTTP ==== */
 struct kl_net__transport;
-/* Callbacks of the protocol that runs on a transport. Each callback may close the transport. */
+/* Callbacks of the protocol that runs on a long-lived connection (struct kl_net__transport). Each callback may close
+ * the transport. */
 struct kl_net__transport_ops {
     /* bytes have arrived; they are valid only during the call */
     void (*input)(struct kl_net__transport *w, const char *bytes, size_t n);
@@ -676,12 +684,13 @@ bool kl_net__transport_end(struct kl_net__transport *w);
 /* ==== ws_send.c: WebSocket output ==== */
 struct kl_net__ws {
     struct kl_net__transport transport;
-    struct kl_net__link link;       /* entry in loop->wheel */
-    struct kl_live_client *client;  /* live query client; NULL unless the connection is currently authenticated */
-    struct kl_net__login *login;    /* NULL until authenticated */
-    struct kl_ws_parser *parser;    /* parser of a partly received message; NULL between messages */
-    struct kl_net__ws_out *out;     /* unsent output, or NULL */
-    struct kl_net__ws_queue *queue; /* messages that wait for a read barrier or for OIDC resolution, or NULL */
+    struct kl_net__link link;      /* entry in loop->wheel */
+    struct kl_live_client *client; /* live query client; NULL unless the connection is currently authenticated */
+    struct kl_net__login *login;   /* NULL until authenticated */
+    struct kl_ws_parser *parser;   /* parser of a partly received message; NULL between messages */
+    struct kl_net__ws_out *out;    /* unsent output, or NULL */
+    /* messages that wait for a read barrier or for an OIDC provider's keys or account creation, or NULL */
+    struct kl_net__ws_queue *queue;
     struct kl_ip ip;
     uint32_t since_s; /* start of the wait for authentication or for the peer's close frame */
     /* times of the last input and the last ping; like since_s, in seconds since the server started */
@@ -698,7 +707,7 @@ struct kl_net__ws {
     bool consumes : 1; /* the connection has an entry in loop->consumers */
     bool moves : 1;    /* the client moves to another server on request; counted in net->n_moving */
 };
-/* Queues a frame ahead of those in the live client's queue. It is sent by the next flush. */
+/* Queues a WebSocket frame ahead of the queued live query messages. It is sent by the next flush. */
 void kl_net__ws_put(struct kl_net__ws *ws, enum kl_ws_opcode opcode, struct kl_slice payload);
 /* Queues a close frame with the given code and reason. */
 void kl_net__ws_put_close(struct kl_net__ws *ws, uint16_t code, const char *reason);
@@ -708,7 +717,7 @@ void kl_net__ws_flush(struct kl_net__ws *ws);
 void kl_net__ws_resume_send(struct kl_net__ws *ws);
 /* Discards and frees all unsent output. */
 void kl_net__ws_drop_output(struct kl_net__ws *ws);
-/* Closes the connection's live client, which ends its subscriptions, and ends its topic consumers. */
+/* Closes the connection's live query client, which ends its subscriptions, and ends its topic consumers. */
 void kl_net__ws_drop_client(struct kl_net__ws *ws);
 
 /* ==== topic_json.c: JSON encoding of topic messages, for HTTP and WebSocket ==== */
@@ -720,8 +729,8 @@ enum kl_rc kl_net__put_topic_message(
 enum kl_rc kl_net__read_topic_start(struct kl_slice json, struct kl_topic_request *x, struct kl_err *err);
 
 /* ==== ws_consume.c: topic consumers on a WebSocket ==== */
-/* Starts a consumer, replacing any consumer with the same id. `request` supplies topic, group, partition, start and
- * max_held, and is copied. The connection must have a live client. */
+/* Starts a topic consumer, replacing any consumer with the same id. `request` supplies topic, group, partition, start
+ * and max_held, and is copied. The connection must have a live query client. */
 void kl_net__ws_consume(struct kl_net__ws *ws, struct kl_slice id, const struct kl_topic_request *request);
 /* Submits an ACK or NACK for the consumer `id`. `request` supplies partition, offset, upto and delay_ms, and is
  * copied. */
@@ -737,7 +746,8 @@ void kl_net__ws_feed_consumers(struct kl_net__ws *ws);
 struct kl_net__wheel *kl_net__wheel_new(void); /* Creates an empty timer wheel. The caller frees it with free(). */
 /* Starts the loop's WebSocket timer unless it is already running. */
 void kl_net__ws_start_timer(struct kl_net__loop *l);
-/* Schedules the connection's next check. Call it after every change that brings a deadline forward. */
+/* Schedules the connection's next timeout check in the timer wheel. Call it after every change that brings a deadline
+ * forward. */
 void kl_net__ws_schedule(struct kl_net__ws *ws);
 /* Calls `visit` for every WebSocket of the loop. `visit` may destroy the connection. */
 void kl_net__ws_each(struct kl_net__loop *l, void (*visit)(struct kl_net__ws *ws));
@@ -763,7 +773,8 @@ void kl_net__ws_recheck(struct kl_net__ws *ws);
 extern const struct kl_live_client_ops kl_net__ws_ops;
 /* Returns whether a message that has not arrived completely is charged to the memory budget. */
 bool kl_net__ws_holds_memory(const struct kl_net__ws *ws);
-/* Returns whether the budget evicts that message: see kl_charge_is_evicted. */
+/* Returns whether the connection must be closed to free the memory of a partly received message; see
+ * kl_charge_is_evicted. */
 bool kl_net__ws_is_evicted(struct kl_net__ws *ws);
 /* Sends the queued output, and destroys the connection if it is dead. Must be called at the end of every callback; `ws`
  * must not be used afterward. */

@@ -28,7 +28,7 @@ enum kl_rc kl_net__login_new(
     struct kl_net__loop *l, struct kl_slice token, bool local, struct kl_net__login **ret, struct kl_err *err) {
     struct kl_net__identity identity;
     struct kl_arena arena;
-    /* read before verifying, so that a concurrent revocation triggers another check */
+    /* read the generation before verifying, so that a concurrent revocation triggers another check */
     uint64_t generation = kl_tokens_generation(l->net->o.tokens);
     if (!token.len || token.len > TOKEN_MAX) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
@@ -44,7 +44,8 @@ enum kl_rc kl_net__login_new(
         *ret = kl_net__login_of(&identity, generation);
     }
     if (rc == KL_OK && identity.has_new_email && l->phase == KL_NET_SERVING) {
-        kl_net__oidc_resolve(l, token, NULL, NULL); /* the connection does not wait for the update */
+        /* the connection does not wait for the email address to be updated */
+        kl_net__oidc_resolve(l, token, NULL, NULL);
     }
     kl_arena_deinit(&arena);
     return rc;

@@ -21,7 +21,7 @@ static bool must_evacuate(const struct kl_net *n) {
     if (c) {
         kl_cluster_state(c, &s);
     }
-    size_t voters = 0, responding = 0; /* both counts include this node */
+    size_t voters = 0, responding = 0; /* both the voter count and the responding count include this node */
     for (const struct kl_cluster_member *m = s.members; m < s.members + s.n_members; m++) {
         voters += m->is_voter;
         responding += m->is_voter && m->silent_ms >= 0 && m->silent_ms < KL_CLUSTER_SILENT_MS;
@@ -70,8 +70,8 @@ struct kl_net__move kl_net__due_move(struct kl_net__loop *l) {
         l->move_again_ms = now_ms + REPEAT_MS;
         return (struct kl_net__move){.stride = 1, .within_ms = WITHIN_MS};
     }
-    /* Rebalancing lasts only a few minutes after a change, because clients that do not know the less loaded node would
-     * otherwise keep moving forever. */
+    /* Rebalancing lasts only a few minutes after kl_cluster_rebalance starts it, because clients that do not know the
+     * less loaded node would otherwise keep moving forever. */
     if (now_ms < l->rebalance_ms || !kl_cluster_is_balancing(c)) {
         return (struct kl_net__move){0};
     }

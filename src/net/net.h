@@ -22,7 +22,7 @@ struct kl_net_postgres {
     bool require_tls;               /* require TLS from clients on other machines */
     uint32_t auth_timeout_s;
     uint32_t max_connections_per_user; /* 0 means no limit */
-    int64_t statement_timeout_ms;      /* this and the next two fields repeat the engine's limits */
+    int64_t statement_timeout_ms;      /* this and the next two fields are copies of the engine's limits */
     size_t max_params, max_sql_bytes;
 };
 struct kl_net_options {

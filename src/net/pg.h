@@ -54,7 +54,8 @@ struct kl_net__pg {
     struct kl_net__pg_feeds *feeds; /* SUBSCRIBE and LISTEN state (pg_feeds.c); NULL until the first subscription */
     /* State of the current statement (pg_exec.c). */
     struct kl_pg_request *request;
-    void (*done)(struct kl_exec *x); /* the session's original completion callback and its context */
+    /* the PostgreSQL session's own completion callback, which pg_exec.c replaces, and its context */
+    void (*done)(struct kl_exec *x);
     void *done_ctx;
     char transaction[40];              /* transaction id with which the statement is submitted */
     struct kl_description description; /* original description and namespace, restored before a retry */
@@ -94,8 +95,8 @@ void kl_net__pg_login_free(struct kl_net__pg *c);
 bool kl_net__pg_check_login(struct kl_net__pg *c);
 
 /* ==== pg_locks.c ==== */
-/* Creates the advisory lock table and, in a cluster, starts serving other nodes' claims. Call it just before the loops
- * run. */
+/* Creates the advisory lock table and, in a cluster, starts serving other nodes' lock requests. Call it just before the
+ * loops run. */
 void kl_net__advisory_start(struct kl_net *n);
 /* Frees the advisory lock table and its thread pool. */
 void kl_net__advisory_free(struct kl_net *n);
@@ -106,21 +107,23 @@ void kl_net__pg_lock(void *ctx, struct kl_pg_lock_request *r);
 bool kl_net__pg_check_locks(struct kl_net__pg *c);
 /* Renews the lease on the session's advisory locks if a renewal is due. */
 void kl_net__pg_locks_renew(struct kl_net__pg *c);
-/* Frees the connection's advisory lock state, unless a claim is still in progress. */
+/* Frees the connection's advisory lock state, unless a request to the lock table is still in progress. */
 void kl_net__pg_locks_free(struct kl_net__pg *c);
 
 /* ==== pg_feeds.c ==== */
-/* Starts a live query or a topic listener on the feed. Errors are delivered as messages of the feed. Implements
- * kl_pg_ops.subscribe. */
+/* Starts a live query or a topic listener on `feed`, the connection's message queue for SUBSCRIBE or for LISTEN. Errors
+ * are delivered as messages in that queue. Implements kl_pg_ops.subscribe. */
 void kl_net__pg_subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_subscription *u);
-/* Ends the subscription `id`, or closes the whole feed if id.ptr is NULL. Implements kl_pg_ops.unsubscribe. */
+/* Ends the subscription `id`, or closes the whole SUBSCRIBE or LISTEN queue if id.ptr is NULL. Implements
+ * kl_pg_ops.unsubscribe. */
 void kl_net__pg_unsubscribe(void *ctx, enum kl_pg_feed feed, struct kl_slice id);
-/* Returns the next JSON message of the feed, valid until the next call, or an absent slice if the queue is empty.
- * Implements kl_pg_ops.next_message. */
+/* Returns the next JSON message of the SUBSCRIBE or LISTEN queue, valid until the next call, or an absent slice if the
+ * queue is empty. Implements kl_pg_ops.next_message. */
 struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pg_feed feed);
-/* Starts a consume request for each listened partition that has none in progress, if the feed's queue has space. */
+/* Starts a consume request for each topic partition under LISTEN that has none in progress, if the message queue has
+ * space. */
 void kl_net__pg_feeds_poll(struct kl_net__pg *c);
-/* Closes both feeds of the connection and frees their state. */
+/* Closes the connection's SUBSCRIBE and LISTEN queues and frees their state. */
 void kl_net__pg_feeds_free(struct kl_net__pg *c);
 
 /* ==== pg_exec.c ==== */

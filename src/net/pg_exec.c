@@ -138,7 +138,8 @@ static void start(struct kl_task *t) {
     if (!r->rolls_back && c->loop->phase != KL_NET_SERVING) {
         kl_pg_end(c->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);
     }
-    if (!r->rolls_back) { /* also checked here, so that a client cannot avoid eviction by keeping its session busy */
+    if (!r->rolls_back) {
+        /* check for memory eviction here too, so that a client cannot avoid it by keeping its session busy */
         kl_pg_end_if_evicted(c->session);
     }
     uint16_t leader = n->relay != NULL && r->x.feed == NULL && is_for_leader(c) ? kl_net__pg_relay_target(n) : 0;

@@ -32,7 +32,8 @@ struct listener {
 
 struct kl_net__pg_feeds {
     struct kl_live_client *clients[KL_PG_FEEDS];
-    struct kl_frame *current[KL_PG_FEEDS]; /* frame that the session is currently reading from each feed */
+    /* message that the session is currently reading from the SUBSCRIBE queue and from the LISTEN queue */
+    struct kl_frame *current[KL_PG_FEEDS];
     struct listener *listeners;
     size_t n_partitions;
 };

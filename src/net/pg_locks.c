@@ -8,26 +8,28 @@
 
 #include <stdlib.h>
 
-#define WAIT_MS 20 /* maximum delay between two claims of a waiting session */
+#define WAIT_MS 20 /* maximum delay between two attempts of a session that waits for a lock */
 #define RENEW_MS 1000
 #define CLAIM_TIMEOUT_MS 1500
 #define THREADS 8
 
 struct kl_net__advisory {
     struct kl_advisory *table;
-    struct kl_pool *pool; /* threads that send claims to the leader; NULL without a cluster */
+    struct kl_pool *pool; /* threads that send lock requests to the leader; NULL without a cluster */
 };
 
 struct kl_net__pg_locks {
     struct kl_net__pg *c;
-    struct kl_advisory_claim claim; /* owned by the pool thread while the claim is in progress */
+    /* the session's held and wanted locks; owned by the pool thread while it sends them */
+    struct kl_advisory_claim claim;
     struct kl_buf held;
     struct kl_pg_lock_request *request; /* the session's pending request, or NULL */
-    bool is_busy;                       /* a claim is in progress, or the `later` timer is pending */
-    bool is_renewal;                    /* the claim in progress is a renewal that was sent before `request` arrived */
+    bool is_busy;    /* a request to the lock table is in progress, or the `later` timer is pending */
+    bool is_renewal; /* the request in progress is a lease renewal that was sent before `request` arrived */
     bool is_lost;
-    int64_t began_ms;           /* time at which the current request began */
-    int64_t sent_ms, leased_ms; /* send times of the last claim, and of the last claim that the table accepted */
+    int64_t began_ms; /* time at which the current request began */
+    /* send times of the last request to the lock table, and of the last one that it accepted */
+    int64_t sent_ms, leased_ms;
     uint16_t leader;
     enum kl_advisory_result result;
     struct kl_fair_task turn;
@@ -60,8 +62,8 @@ static void handle_result(struct kl_net__pg_locks *k);
 
 static void on_result(struct kl_task *t) { handle_result(KL_CONTAINER_OF(t, struct kl_net__pg_locks, turn.task)); }
 
-/* Sends the claim to the leader, waits for the result, and posts it to the connection's event loop. Runs in the
- * advisory pool. */
+/* Sends the session's held and wanted locks to the leader, waits for the result, and posts it to the connection's event
+ * loop. Runs in the advisory pool. */
 static void send_to_leader(struct kl_task *t) {
     struct kl_net__pg_locks *k = KL_CONTAINER_OF(t, struct kl_net__pg_locks, turn.task);
     struct kl_net__loop *l = k->c->loop;
@@ -91,7 +93,8 @@ static uint16_t other_leader(const struct kl_net *n) {
     return leader != NULL && leader != &s.members[0] && kl_cluster_is_responsive(leader) ? leader->node : 0;
 }
 
-/* Sends the locks that the session holds and the one that it wants. Without a request, renews the last claim. */
+/* Sends the lock table a claim, which lists the locks that the session holds and the one that it wants. Without a
+ * pending request, renews the lease by repeating the last claim. */
 static void send_claim(struct kl_net__pg_locks *k) {
     const struct kl_net *n = k->c->loop->net;
     const struct kl_pg_lock_request *r = k->request;
@@ -123,7 +126,8 @@ static void start_claims(struct kl_net__pg_locks *k) {
     }
 }
 
-/* Ends a series of claims, and notifies the session if it is waiting. The connection may be freed during the call. */
+/* Ends a series of requests to the lock table, and notifies the session if it is waiting. The connection may be freed
+ * during the call. */
 static void end_claims(struct kl_net__pg_locks *k) {
     struct kl_net__loop *l = k->c->loop;
     bool is_awaited = k->request != NULL;
@@ -158,8 +162,8 @@ static bool must_stop_waiting(struct kl_net__pg_locks *k, int64_t now_ms) {
     return true;
 }
 
-/* Handles the result of a claim: completes the request, or sends another claim. A release that did not reach the leader
- * is not repeated, because either the next renewal reports it or the lease expires. */
+/* Handles the lock table's response: completes the session's request, or tries again. A release that did not reach the
+ * leader is not repeated, because either the next lease renewal reports it or the lease expires. */
 static void handle_result(struct kl_net__pg_locks *k) {
     struct kl_pg_lock_request *r = k->request;
     int64_t now_ms = kl_clock_mono_ms();
@@ -221,7 +225,7 @@ void kl_net__pg_locks_renew(struct kl_net__pg *c) {
     }
 }
 
-/* A claim can still be in progress here only if the event loop has stopped. */
+/* A request to the lock table can still be in progress here only if the event loop has stopped. */
 void kl_net__pg_locks_free(struct kl_net__pg *c) {
     if (c->locks != NULL && !c->locks->is_busy) {
         kl_buf_deinit(&c->locks->held);

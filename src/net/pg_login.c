@@ -31,7 +31,7 @@ void kl_net__pg_login_free(struct kl_net__pg *c) {
     }
 }
 
-/* Rejects the login. Like challenge and admit, it resumes the session, which may free the connection. */
+/* Rejects the login. Like challenge() and admit(), it resumes the session, which may free the connection. */
 static void reject(struct kl_net__pg *c, enum kl_rc rc, const struct kl_err *err) {
     struct kl_net__loop *l = c->loop;
     kl_count(&l->counts.pg_refused, 1);
@@ -132,8 +132,8 @@ void kl_net__pg_find_account(void *ctx, struct kl_slice user) {
 
 /* ---- passwords ---- */
 
-/* Completes a password login. The login is created from the account as it was when the password was checked, and is
- * then compared with the current account. */
+/* Completes a password login. The connection's login state is created from the account as it was when the password was
+ * checked, and is then compared with the current account. */
 static void on_checked(struct kl_auth_op *op) {
     struct kl_net__pg_login *in = op->ctx;
     struct kl_net__pg *c = in->c;
@@ -202,8 +202,8 @@ static void on_resolved(struct kl_net__oidc_task *task) {
     }
 }
 
-/* Logs in with a token that was sent as the password. The user name must be "token" or the token's user. A provider's
- * token is retried once after OIDC resolution. */
+/* Logs in with a token that was sent as the password. The user name must be "token" or the token's user. An identity
+ * provider's token is retried once, after its keys are fetched and its account is created. */
 static void log_in_with_token(struct kl_net__pg_login *in) {
     struct kl_net__pg *c = in->c;
     struct kl_err err;

@@ -128,7 +128,7 @@ void kl_net__start_response(
         h2o_add_header(&req->pool, &req->res.headers, H2O_TOKEN_CONTENT_TYPE, NULL, content_type, strlen(content_type));
     }
     h2o_add_header_by_str(&req->pool, &req->res.headers, H2O_STRLIT("x-request-id"), 0, NULL, r->id,
-        strlen(r->id)); /* r outlives the response */
+        strlen(r->id)); /* the id is not copied, because r outlives the response */
     add_cors(r);
     if (r->loop->phase != KL_NET_SERVING) {
         req->http1_is_persistent = 0;

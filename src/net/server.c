@@ -24,7 +24,8 @@
 /* Time allowed per client for moving to another server. The total grows with the number of clients, because they would
  * time out at the new server if they all connected at once. */
 #define MOVE_EACH_MS 5
-#define MOVE_MS 20000     /* upper limit; with the later steps it stays below the 30 s that supervisors often allow */
+/* maximum time for moving clients; the whole shutdown stays below the 30 s that supervisors often allow */
+#define MOVE_MS 20000
 #define MOVE_LATE_MS 5000 /* extra time for slow clients; the wait ends early once all have left */
 #define SCRAPES_MAX 16    /* maximum number of queued /metrics requests */
 
@@ -449,7 +450,8 @@ void kl_net_move(struct kl_net *n) {
     if (!has_reachable_peer(n)) {
         return;
     }
-    n->moved_by_ms = INT64_MAX; /* set before reading the count, so that a client missing from the count is rejected */
+    /* set the deadline before reading n_moving, so that a client that connects too late to be counted is rejected */
+    n->moved_by_ms = INT64_MAX;
     const uint64_t count = atomic_load(&n->n_moving);
     n->move_ms = (int64_t)KL_MIN(count * MOVE_EACH_MS, (uint64_t)MOVE_MS);
     n->moved_by_ms = kl_clock_mono_ms() + n->move_ms;

@@ -15,7 +15,7 @@
 /* State of a stream request, allocated in the request's arena. */
 struct kl_net__stream {
     const char *path;    /* decoded path, relative to KL_NET__STREAMS */
-    uint64_t generation; /* token generation at which the caller's token was last found valid */
+    uint64_t generation; /* value of kl_tokens_generation when the caller's token was last found valid */
     struct kl_net__stream_write *write;
     struct kl_net__stream_reader *reader;
 };
@@ -31,8 +31,8 @@ void kl_net__stream_position(struct kl_net__request *r, const struct kl_durable_
 /* Adds the headers that every stream response needs: they keep browsers from executing the content and shared caches
  * from storing it. `cacheable` permits private caching. */
 void kl_net__stream_security_headers(struct kl_net__request *r, bool cacheable);
-/* Fills in the remaining fields of an agent's call, whose callback must be set, and logs the start of the call.
- * `source` is the source path of a fork, or NULL. The caller must hold the request. */
+/* Fills in the remaining fields of an agent's entry in system.calls, whose callback must be set, and logs the start of
+ * the call. `source` is the path of the stream being forked, or NULL. The caller must hold the request. */
 void kl_net__stream_log(struct kl_net__request *r, const char *action, const char *source, struct kl_agent_call *call);
 /* Responds with an error. `refusal` selects the status if rc is KL_E_DECLINED. */
 void kl_net__stream_fail(

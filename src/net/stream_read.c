@@ -17,7 +17,7 @@
 
 #define PAGE_BYTES ((size_t)1 << 20)
 #define EVENT_BYTES ((size_t)64 << 10)
-#define CURSOR_EPOCH_S 1728432000 /* 2024-10-09; the protocol defines this value and the next */
+#define CURSOR_EPOCH_S 1728432000 /* 2024-10-09; the Durable Streams protocol defines this epoch and CURSOR_STEP_S */
 #define CURSOR_STEP_S 20
 #define NS_PER_SEC INT64_C(1000000000)
 
@@ -62,8 +62,8 @@ static bool has_expired(const struct kl_net__request *r) {
     return kl_clock_wall_us() / KL_US_PER_SEC >= r->session_expires_s;
 }
 
-/* Checks that the caller's token is still valid. The full check is skipped if the token generation is unchanged, except
- * for an agent's live reader. */
+/* Checks that the caller's token is still valid. The full check is skipped if no user or revocation has changed
+ * (kl_tokens_generation), except for an agent that has waited for data. */
 static enum kl_rc check_token(struct kl_net__request *r) {
     uint64_t generation = kl_tokens_generation(r->loop->net->o.tokens);
     if (r->waited && has_expired(r)) {
@@ -71,7 +71,7 @@ static enum kl_rc check_token(struct kl_net__request *r) {
     }
     r->stream->reader->checked_ns = kl_clock_mono_ns();
     if (generation == r->stream->generation && !(r->session.agent && r->waited)) {
-        /* DROP TOKEN does not advance the generation */
+        /* DROP TOKEN does not advance kl_tokens_generation, so a waiting agent cannot take this shortcut */
         return KL_OK;
     }
     if (!r->token.ptr && r->waited) {
@@ -184,8 +184,8 @@ static void put_lines(struct kl_buf *out, struct kl_slice text) {
     }
 }
 
-/* Replaces the page in r->out with its events. Both events have the next offset as their id, so that a client which
- * loses the connection between them does not receive the data again. */
+/* Replaces the page in r->out with server-sent events for its data and control information. Both events have the next
+ * offset as their id, so that a client which loses the connection between them does not receive the data again. */
 static void put_events(struct kl_net__stream_reader *d) {
     const struct kl_durable_read *x = &d->read;
     struct kl_buf *out = &d->r->out, page = *out;
@@ -409,7 +409,7 @@ static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice qu
     return KL_OK;
 }
 
-/* A live reader's entry in its user's reader count. It lasts as long as h2o's request. */
+/* A long-poll or SSE reader's entry in its user's count of such readers. It lasts as long as h2o's request. */
 struct reader_registration {
     struct kl_engine *engine;
     size_t len;

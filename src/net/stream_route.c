@@ -27,7 +27,8 @@ void kl_net__stream(struct kl_net__request *r) {
         kl_net__respond_error(r, 500, "internal_error", "out of memory");
         return;
     }
-    /* read before authenticating, so that a concurrent revocation triggers another check */
+    /* read the revocation counter before authenticating, so that a concurrent revocation triggers another token
+     * check */
     r->stream->generation = kl_tokens_generation(r->loop->net->o.tokens);
     /* EventSource, and other readers that accept only a URL, cannot send headers, so reads may use the login cookie. */
     bool by_cookie = kl_net__is_read_method(r) && !r->headers.authorization.len;

@@ -1,10 +1,11 @@
-/* PUT, POST and DELETE of a durable stream. The request is held from begin_write to respond_write, even if its client
- * disconnects.
+/* PUT, POST and DELETE of a durable stream. The request stays allocated from begin_write to respond_write, even if its
+ * client disconnects.
  *
  *   headers ─> [agent call begins] ─> [under into/: describe the UPDATE] ─> write ─> [agent call ends] ─> response
  *
- * A write that would close a stream under into/ first reads the stream's content. It then runs an UPDATE of the target
- * row, or an INSERT if the row is missing, and the stream is closed in the same commit.
+ * A stream whose path starts with into/ is stored in a column of a table row, its target row, when it is closed. A
+ * write that would close such a stream first reads the stream's content. It then runs an UPDATE of the target row, or
+ * an INSERT if the row is missing, and the stream is closed in the same commit.
  *
  * An agent's log records a call for creating, closing and deleting a stream, but not for an append. The stream itself
  * shows the append, and two more commits for every few words would triple its cost. */
@@ -12,7 +13,7 @@
 #include "net/stream.h"
 #include "net/page.h"
 
-#define PRODUCER_NUMBER_MAX ((UINT64_C(1) << 53) - 1) /* defined by the protocol */
+#define PRODUCER_NUMBER_MAX ((UINT64_C(1) << 53) - 1) /* limit defined by the durable streams protocol */
 #define CLOSE_ATTEMPTS 8 /* maximum attempts to close a stream into a row while other clients append to it */
 
 struct kl_net__stream_write {
@@ -261,8 +262,8 @@ static void write_row(struct kl_net__stream_write *w, const struct kl_exec_part 
     kl_engine_exec(w->r->loop->engine, x);
 }
 
-/* Handles the result of writing the target row. Falls back to INSERT if the row is missing, and restarts the write
- * after a concurrent change. */
+/* Handles the result of writing a closing stream's content to its table row. Falls back to INSERT if the row is
+ * missing, and restarts the write after a concurrent change. */
 static void on_row_written(struct kl_exec *x) {
     struct kl_net__stream_write *w = ((struct kl_net__request *)x->ctx)->stream->write;
     bool inserted = x->parts == &w->row.insert;
@@ -292,7 +293,7 @@ static void on_content(struct kl_task *t) {
     }
 }
 
-/* Loads the stream's content for the target row. Runs in the query pool. */
+/* Loads the content of a closing stream, to be stored in its table row. Runs in the query pool. */
 static void read_content(struct kl_task *t) {
     struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, turn.task, t);
     struct kl_net__stream_write *w = r->stream->write;
@@ -301,8 +302,8 @@ static void read_content(struct kl_task *t) {
     kl_loop_post(r->loop->loop, t);
 }
 
-/* Handles the result of a stream write. If closing the stream requires writing its target row, starts to load the
- * content in the query pool. */
+/* Handles the result of a stream write. If closing the stream requires storing its content in a table row, starts to
+ * load the content in the query pool. */
 static void on_written(struct kl_durable_write *x) {
     struct kl_net__stream_write *w = KL_CONTAINER_OF(x, struct kl_net__stream_write, x);
     struct kl_net__request *r = w->r;
@@ -334,10 +335,10 @@ static void on_described(struct kl_exec *x) {
 
 /* ---- starting a write ---- */
 
-/* Checks the target row of a stream under into/, and then submits the write. Binding the UPDATE at creation detects a
- * missing permission before the client has streamed a long response. An agent is also checked on each append, because
- * its text would reach the row if its user closed the stream. Other appends only need the column, against which the
- * writer thread checks them. */
+/* Checks the table row that a stream with an into/ path is stored in when it closes, and then submits the write.
+ * Binding the row's UPDATE when the stream is created detects a missing permission before the client has streamed a
+ * long response. An agent is also checked on each append, because its text would reach the row if its user closed the
+ * stream. Other appends only need the row's column, against which the writer thread checks them. */
 static void check_target(struct kl_net__stream_write *w) {
     struct kl_net__request *r = w->r;
     bool creates = w->x.kind == KL_DURABLE_CREATE;
@@ -370,7 +371,8 @@ static void on_call_begun(struct kl_agent_call *c) {
     respond_write(w);
 }
 
-/* Holds the request and starts the write, first logging the call if an agent creates, closes or deletes a stream. */
+/* Keeps the request allocated and starts the write. If an agent creates, closes or deletes a stream, first records that
+ * in the agent's call log. */
 static void begin_write(struct kl_net__request *r) {
     static const char *const actions[] = {
         [KL_DURABLE_CREATE] = "create", [KL_DURABLE_APPEND] = "close", [KL_DURABLE_DELETE] = "delete"};

@@ -1,7 +1,7 @@
 /* POST /v1/api/topics/consume, ack, nack, renew and publish.
  *
- * The engine does the work and completes on this event loop; the request is held in the meantime. A query pool thread
- * writes the messages directly into the response buffer. */
+ * The engine does the work and completes on this event loop; the request stays allocated in the meantime. A query pool
+ * thread writes the messages directly into the response buffer. */
 #include "net/internal.h"
 
 #define BODY_MAX ((size_t)2 << 20)
@@ -76,7 +76,8 @@ static void respond(struct kl_net__request *r, const struct kl_topic_request *x)
             &r->out, &(struct kl_msg_consume_response){.next_offset = (int64_t)x->ret_offset,
                          .partition_id = x->ret_partition,
                          .has_more = x->count == x->limit});
-        if (r->deliveries.n > 0) { /* delivery needs to be watched only if the response leases messages */
+        if (r->deliveries.n > 0) {
+            /* the response leases messages, which must return to the consumer group if it cannot be delivered */
             kl_net__respond_watched(r, return_messages);
             return;
         }
@@ -99,7 +100,7 @@ static void respond(struct kl_net__request *r, const struct kl_topic_request *x)
     kl_net__respond_json(r, 200);
 }
 
-/* Completes a topic request. If the client has disconnected, its messages are returned to the group. */
+/* Completes a topic request. If the client has disconnected, its messages are returned to the consumer group. */
 static void on_done(struct kl_topic_request *x) {
     struct kl_net__request *r = x->ctx;
     if (r->req == NULL && x->rc == KL_OK && r->deliveries.n > 0) {

@@ -30,7 +30,7 @@
 struct kl_net__transports {
     uv_poll_t poll;
     int epoll;
-    struct epoll_event *at, *end; /* fetched events that remain, starting with the one being handled */
+    struct epoll_event *at, *end; /* epoll events that remain to be handled, starting with the current one */
     char input[INPUT_BYTES];
 };
 
@@ -97,7 +97,8 @@ static bool share(struct kl_net__transport *w, h2o_socket_t *sock) {
         close(w->fd);
         return false;
     }
-    /* The connection remains open, so compensate for the decrement when h2o closes its socket. */
+    /* The connection remains open, so compensate for the decrement of the connection count when h2o closes its
+     * socket. */
     atomic_fetch_add_explicit(&w->loop->net->connections, 1, memory_order_relaxed);
     return true;
 }

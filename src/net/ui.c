@@ -14,7 +14,7 @@ static const char policy[] =
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; "
     "base-uri 'none'; form-action 'self'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
-/* Page paths of earlier consoles at this URL, and the pages to which they redirect. */
+/* Page paths from earlier versions of the Admin UI, and the current pages to which they redirect. */
 static const struct {
     const char *path, *page;
 } moved[] = {
@@ -114,7 +114,8 @@ static void send_file(struct kl_net__request *r, const struct kl_net__ui_file *f
     h2o_send(r->req, &body, kl_net__wants_body(r), H2O_SEND_STATE_FINAL);
 }
 
-/* Redirects the path of an earlier console to the current page. Returns false if the path is not one of those. */
+/* Redirects a page path from an earlier version of the Admin UI to the current page. Returns false for any other
+ * path. */
 static bool redirect_moved(struct kl_net__request *r, struct kl_slice path) {
     char to[256] = "./";
     size_t depth = 0;

@@ -18,17 +18,17 @@
 struct kl_net__upload {
     struct kl_fair_task turn;
     struct kl_net__request *r;
-    struct kl_buf piece; /* current piece of the body */
-    bool last;           /* `piece` is the last piece of the body */
+    struct kl_buf piece; /* chunk of the request body that is being parsed */
+    bool last;           /* `piece` is the last chunk of the request body */
     struct kl_multipart parser;
-    /* State of the part that is being parsed. */
+    /* State of the multipart part that is being parsed. */
     struct kl_slice name;
     struct kl_staged *file;  /* file being staged; NULL if the current part is a text field */
     struct kl_slice *target; /* field below that receives the current text part; NULL if the part is ignored */
     struct kl_buf text;
     size_t n_parts;
     struct kl_charge staged; /* accounts for the staged files' bytes on disk */
-    /* The parts that have been received. */
+    /* The multipart parts that have been received so far. */
     struct kl_slice sql, params, namespace_id;
     struct kl_file_part *files;
     size_t n_files;
@@ -91,8 +91,8 @@ static enum kl_rc begin_part(void *ctx, const struct kl_multipart_head *h, struc
     return h->file ? begin_file(u, h, err) : begin_text(u, err);
 }
 
-/* Charges received bytes to the user's staging budget and checks the disk space. Bytes count as they arrive, because an
- * upload may never end. */
+/* Charges received bytes to the user's disk budget for uploads in progress, and checks the free disk space. Bytes count
+ * as they arrive, because an upload may never end. */
 static enum kl_rc check_disk(struct kl_net__upload *u, size_t bytes, struct kl_err *err) {
     if (!kl_charge_add(&u->staged, bytes)) {
         return kl_fail(err, KL_E_FILE_QUOTA,
@@ -286,7 +286,8 @@ static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
     end_upload(u);
 }
 
-/* Initializes the buffers, the staging charge and the multipart parser. `body` becomes the first piece. */
+/* Initializes the buffers, the disk usage accounting and the multipart parser. `body` becomes the first chunk to
+ * parse. */
 static enum kl_rc begin(struct kl_net__upload *u, struct kl_slice body, struct kl_err *err) {
     static const struct kl_multipart_ops ops = {begin_part, add_bytes, end_part};
     struct kl_slice type = kl_arena_dup(&u->r->arena, u->r->headers.content_type);

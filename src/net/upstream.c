@@ -21,7 +21,8 @@
 struct kl_net__upstream {
     struct kl_net__link link; /* entry in loop->upstreams while idle */
     struct kl_net__loop *loop;
-    struct kl_net__call *call; /* current call; NULL if the connection is idle or the call was canceled */
+    /* HTTP request in progress; NULL if the connection is idle or the request was canceled */
+    struct kl_net__call *call;
     h2o_socket_t *sock;
     struct kl_url url;
     uv_getaddrinfo_t lookup; /* DNS lookup; it cannot be canceled, so a stopping loop waits for it */
@@ -54,7 +55,7 @@ static void destroy(struct kl_net__upstream *u) {
 
 static void assign_connections(struct kl_net__loop *l);
 
-/* Fails all queued calls to `url`, so that an unreachable node is not tried once for each of them. */
+/* Fails all queued requests to `url`, so that an unreachable node is not tried once for each of them. */
 static void fail_waiting(struct kl_net__loop *l, const struct kl_url *url, enum kl_rc rc, const struct kl_err *err) {
     for (struct kl_net__link *at = l->calls.next, *next; at != &l->calls; at = next) {
         struct kl_net__call *c = H2O_STRUCT_FROM_MEMBER(struct kl_net__call, link, at);
@@ -86,7 +87,7 @@ static void on_idle_timeout(struct kl_task *t) {
     destroy(H2O_STRUCT_FROM_MEMBER(struct kl_net__upstream, timer.task, t));
 }
 
-/* Passes the complete response to the call, and then keeps the connection for reuse or closes it. */
+/* Passes the complete response to the requester, and then keeps the connection for reuse or closes it. */
 static void finish(struct kl_net__upstream *u) {
     struct kl_net__call *c = u->call;
     bool keep = u->http.keep_alive && c->body_sent && !h2o_socket_is_writing(u->sock) && u->sock->input->size == 0;
@@ -105,7 +106,7 @@ static void finish(struct kl_net__upstream *u) {
     assign_connections(l);
 }
 
-/* Feeds received bytes to the response parser. Discards the connection if it has no call. */
+/* Feeds received bytes to the response parser. Discards the connection if it has no request in progress. */
 static void on_read(h2o_socket_t *sock, const char *problem) {
     struct kl_net__upstream *u = sock->data;
     struct kl_err err = {0};
@@ -240,7 +241,7 @@ static void on_lookup_failed(struct kl_task *t) {
     fail(u, KL_E_IO, &err);
 }
 
-/* Starts a new connection for the call. A failure is always reported later, never from inside this function. */
+/* Opens a new connection for a request. A failure is always reported later, never from inside this function. */
 static void open_connection(struct kl_net__call *c) {
     struct kl_net__loop *l = c->loop;
     struct kl_net__upstream *u = kl_xcalloc(1, sizeof *u);
@@ -265,11 +266,11 @@ static void open_connection(struct kl_net__call *c) {
 
 /* ---- calls ---- */
 
-/* Starts the call on an idle or a new connection. Returns false if the call has to wait. */
+/* Starts a request on an idle or a new connection. Returns false if the request has to wait for a connection. */
 static bool assign_connection(struct kl_net__call *c) {
     struct kl_net__loop *l = c->loop;
     for (struct kl_net__link *at = l->upstreams.prev; at != &l->upstreams; at = at->prev) {
-        /* most recently used first */
+        /* try the most recently used idle connection first */
         struct kl_net__upstream *u = H2O_STRUCT_FROM_MEMBER(struct kl_net__upstream, link, at);
         if (strcmp(u->url.authority, c->url.authority) == 0) {
             kl_net__list_del(&u->link);

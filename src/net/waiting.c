@@ -1,11 +1,11 @@
-/* Monitoring of long-running requests: those that an asynchronous operation holds, and those whose large response is
+/* Monitoring of long-running requests: those that wait for an asynchronous operation, and those whose large response is
  * being sent.
  *
  * h2o does not read from a connection while it handles a request, so it does not notice a disconnect. One timer per
  * loop therefore polls the sockets. It cancels requests whose client has disconnected, and disconnects clients that
  * have acknowledged none of a large response for performance.write_timeout seconds. Responses that fit into the
- * kernel's buffers are not watched. The timer also ends requests that wait for their client if the memory budget evicts
- * them. */
+ * kernel's buffers are not watched. The timer also ends requests that wait for their client if the server is low on
+ * memory and their user holds the most idle memory. */
 #include "net/internal.h"
 
 #include <poll.h>
@@ -39,8 +39,8 @@ bool kl_net__is_abandoned(const struct kl_net__request *r) {
     return poll(&fd, 1, 0) > 0 && (fd.revents & (POLLRDHUP | POLLHUP | POLLERR));
 }
 
-/* Checks all held requests: runs their on_watch callbacks, and cancels those that are abandoned, evicted or blocking
- * the shutdown. */
+/* Checks all requests that wait for an asynchronous operation, and runs their on_watch callbacks. Cancels a request if
+ * its client has disconnected, its memory must be reclaimed, or it blocks the shutdown. */
 static void watch_held(struct kl_net__loop *l, int64_t now) {
     struct kl_net__request *batch[WATCH_BATCH];
     struct pollfd fds[WATCH_BATCH];
@@ -52,7 +52,7 @@ static void watch_held(struct kl_net__loop *l, int64_t now) {
             r->on_watch(r, now);
         }
         if (out_of_time || (l->phase != KL_NET_SERVING && (r->topic.run != NULL || r->waited))) {
-            /* these may wait for a long time, so cancel them at once */
+            /* during shutdown, cancel requests that may wait for a long time, such as topic requests, at once */
             r->stopped = true;
             kl_net__cancel(r);
         } else if (r->req && kl_net__conn_of(r)->body.reader == r && r->body_out == &r->whole &&
@@ -82,8 +82,8 @@ static void disconnect_client(struct kl_net__request *r) {
     kl_net__list_del(&r->sending);
 }
 
-/* Disconnects the clients that have made no progress on a large response within the write timeout, or whose memory the
- * budget evicts. */
+/* Disconnects the clients that have made no progress on a large response within the write timeout. Also disconnects a
+ * client if the server is low on memory and its user holds the most idle memory. */
 static void disconnect_stalled(struct kl_net__loop *l, int64_t now) {
     int64_t timeout_ns = l->net->o.write_timeout_s * 1000000000LL;
     for (struct kl_net__link *at = l->sending.next, *next; at != &l->sending; at = next) {

@@ -38,7 +38,7 @@ uint32_t kl_net__now_s(const struct kl_net__loop *l) {
 struct partial_message {
     struct kl_ws_parser parser;
     struct kl_charge charge;
-    char user[KL_USER_ID_MAX]; /* copy of the user id, which the charge borrows */
+    char user[KL_USER_ID_MAX]; /* copy of the user id, to which the memory accounting (kl_charge) points */
 };
 
 static void drop_parser(struct kl_net__ws *ws) {

@@ -155,8 +155,8 @@ static void send_messages(struct kl_net__consumer *c) {
     kl_buf_deinit(&c->out);
 }
 
-/* Sends the queued output and starts new CONSUME requests. The live client's `ready` callback runs later and calls
- * kl_net__ws_finish_event. */
+/* Sends the queued output and starts new CONSUME requests. The `ready` callback of the connection's live query client
+ * runs later and calls kl_net__ws_finish_event. */
 static void flush_and_feed(struct kl_net__ws *ws) {
     kl_net__ws_flush(ws);
     kl_net__ws_feed_consumers(ws);
@@ -169,7 +169,7 @@ static void on_messages(struct kl_topic_request *x) {
     struct kl_net__ws *ws = c->ws;
     c->waiting = false;
     if (ws != NULL && x->count > 0 && kl_net__login_check(c->loop, ws->login) != KL_GRANT_VALID) {
-        end_consumer(c); /* ws_timer.c sends the reason to the client */
+        end_consumer(c); /* ws_timer.c tells the client why its login is no longer valid */
     }
     if (c->ws != NULL && x->rc == KL_OK) {
         send_messages(c);

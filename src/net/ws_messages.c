@@ -1,8 +1,8 @@
 /* Handling of incoming WebSocket messages. Each message type has one function, listed in the `messages` table.
  *
- * Once the live client exists, errors go through its queue so that they stay in order with the frames of live queries.
- * A message that cannot be executed gets an `error` with the id of its subscription. Only invalid JSON closes the
- * connection.
+ * The live client (ws->client) holds the connection's live queries and their output queue. Once it exists, errors go
+ * through that queue so that they stay in order with the frames of live queries. A message that cannot be executed gets
+ * an `error` with the id of its subscription. Only invalid JSON closes the connection.
  *
  * The live client exists while the login is valid. It is closed when the user's role or password changes, and the
  * connection then waits for a new token of the same user. */
@@ -89,7 +89,8 @@ static struct kl_live_client *client_new(struct kl_net__ws *ws) {
 static void set_login(struct kl_net__ws *ws, struct kl_net__login *login) {
     if (ws->client &&
         (ws->login->grant.role != login->grant.role || ws->login->grant.acts_for_all != login->grant.acts_for_all)) {
-        kl_net__ws_drop_client(ws); /* a change of the role or of FOR ends the user's queries */
+        /* a change of the role, or of the right to act for all users, ends the connection's live queries */
+        kl_net__ws_drop_client(ws);
     }
     free(ws->login);
     ws->login = login;
@@ -103,8 +104,8 @@ static void set_login(struct kl_net__ws *ws, struct kl_net__login *login) {
 
 static void await_resolution(struct kl_net__ws *ws, struct kl_slice token);
 
-/* Rejects a token. For a provider's token, the client is given the reason. A temporary failure does not mean that the
- * token is invalid, so it closes with 1013 and the client reconnects. */
+/* Rejects a token. For an identity provider's token, the client is given the reason. A temporary failure does not mean
+ * that the token is invalid, so the connection closes with status 1013 and the client reconnects. */
 static void reject_token(struct kl_net__ws *ws, struct kl_slice token, enum kl_rc rc, const struct kl_err *err) {
     if (rc == KL_E_TOKEN_EXPIRED) {
         reject_auth(ws, "the token has expired");
@@ -441,7 +442,7 @@ static const struct {
 } messages[] = {
     {"authenticate", on_authenticate, false}, {"subscribe", on_subscribe, true}, {"unsubscribe", on_unsubscribe, false},
     {"sync", on_sync, true}, {"consume", on_consume, true}, {"ack", on_ack, true}, {"nack", on_nack, true},
-    {"next_batch", ignore, false}, /* not needed, because batches are pushed as the socket drains */
+    {"next_batch", ignore, false}, /* next_batch is ignored, because batches are pushed as the socket drains */
     {"ping", ignore, false},       /* only shows that the client is alive */
 };
 
@@ -506,10 +507,10 @@ struct kl_net__ws_queue {
     struct kl_delayed retry;
     struct kl_net__ws *ws; /* NULL once the connection has been destroyed */
     bool caught_up;
-    bool resolving;      /* an OIDC task holds the queue, and no read barrier is in progress */
+    bool resolving;      /* the queue waits for an OIDC token to be resolved, and no read barrier is in progress */
     bool retry_pending;  /* the retry timer is pending, and no read barrier is in progress */
     struct kl_buf texts; /* queued messages, each prefixed with its length */
-    size_t covered_len;  /* length of the messages that were queued before the current barrier started */
+    size_t covered_len;  /* bytes of the messages that were queued before the current read barrier started */
 };
 
 static void on_barrier_done(struct kl_task *t);
@@ -527,8 +528,8 @@ static void retry_barrier(struct kl_task *t) {
     start_barrier(q);
 }
 
-/* Retries the barrier after a delay, because it fails immediately on a node that awaits a snapshot transfer or has a
- * full disk. */
+/* Retries the read barrier after a delay, because it fails immediately on a node that awaits a snapshot transfer or has
+ * a full disk. */
 static void schedule_retry(struct kl_net__ws_queue *q) {
     q->retry_pending = true;
     q->retry.task.run = retry_barrier;
@@ -551,8 +552,8 @@ static void handle_covered(struct kl_net__ws_queue *q) {
     memmove(q->texts.data, q->texts.data + taken, q->texts.len);
 }
 
-/* Handles the messages that a completed read barrier covers. Then starts another barrier for the remaining ones,
- * schedules a retry, or frees the queue. */
+/* Handles the messages that were queued before the completed read barrier started. Then starts another barrier for the
+ * remaining ones, schedules a retry, or frees the queue. */
 static void on_barrier_done(struct kl_task *t) {
     struct kl_net__ws_queue *q = H2O_STRUCT_FROM_MEMBER(struct kl_net__ws_queue, barrier, t);
     struct kl_net__ws *ws = q->ws;
@@ -591,8 +592,8 @@ static void on_resolved(struct kl_net__oidc_task *in) {
     on_barrier_done(&q->barrier);
 }
 
-/* Starts OIDC resolution for a token, and queues later messages until it completes. If a queue already exists, the
- * caller is processing it, so no other operation holds it. */
+/* Starts fetching the keys and creating the account that an OIDC token needs, and queues later messages until that
+ * completes. If a queue already exists, the caller is processing it, so no other operation is using it. */
 static void await_resolution(struct kl_net__ws *ws, struct kl_slice token) {
     if (!ws->queue) {
         ws->queue = kl_xcalloc(1, sizeof *ws->queue);

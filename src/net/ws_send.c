@@ -1,10 +1,11 @@
 /* WebSocket output: the frames of live queries, and the server's own frames (pongs, errors and the close frame).
  *
- * Frames go from the live client's queue to the kernel in one vectored write, without being copied. Frames that the
- * kernel does not accept wait in `out`, as references to the shared frames, until the socket is writable. The server's
- * own frames always pass through `out`, so that the responses to all messages of one read are sent in one write.
+ * Frames go from the connection's live query queue to the kernel in one vectored write, without being copied. Frames
+ * that the kernel does not accept wait in `out`, as references to the shared frames, until the socket is writable. The
+ * server's own frames always pass through `out`, so that the responses to all messages of one read are sent in one
+ * write.
  *
- * Each flush sends one batch. The rest waits for the next iteration of the event loop. */
+ * Each flush sends one batch of frames. The rest waits for the next iteration of the event loop. */
 #include "net/internal.h"
 
 #include <stdlib.h>
@@ -16,7 +17,7 @@
 struct kl_net__ws_out {
     size_t sent; /* bytes already sent of the first frame, or of `own` if there are no frames */
     unsigned n;
-    bool disowned;     /* the live client that produced the frames has been closed */
+    bool disowned;     /* the live query queue that the frames came from has been closed */
     struct kl_buf own; /* the server's own encoded frames, sent after `frames` */
     struct kl_frame *frames[BATCH_FRAMES];
 };
@@ -93,7 +94,8 @@ static ssize_t send_from(struct kl_net__ws *ws, size_t skip, struct iovec *iov, 
     return kl_net__transport_send(&ws->transport, iov, n);
 }
 
-/* Releases the frames that have been sent completely, and frees the same amount of space in the live client's queue. */
+/* Releases the frames that have been sent completely, and frees the same amount of space in the connection's live query
+ * queue. */
 static void release_sent(struct kl_net__ws *ws, struct kl_net__ws_out *o, const size_t *sizes) {
     size_t json = 0;
     unsigned done = 0;
@@ -140,7 +142,7 @@ static bool send_waiting(struct kl_net__ws *ws) {
     return all;
 }
 
-/* Sends one batch from the live client's queue. Returns false if output may remain. */
+/* Sends one batch of frames from the connection's live query queue. Returns false if output may remain. */
 static bool send_new(struct kl_net__ws *ws) {
     struct kl_net__ws_out o;
     size_t bytes = 0;

@@ -22,9 +22,10 @@
 
 struct kl_net__wheel {
     struct kl_net__link at[WHEEL_S * TICKS_PER_S];
-    uint32_t tick;       /* next tick to process */
-    uint32_t unswept;    /* number of lists still to check after a generation change, from the last list down */
-    uint64_t generation; /* token generation at the last timer run */
+    uint32_t tick; /* next tick to process */
+    /* number of timer wheel lists still to check after users or revocations changed, from the last list down */
+    uint32_t unswept;
+    uint64_t generation; /* value of the revocation counter (kl_tokens_generation) at the last timer run */
 };
 
 struct kl_net__wheel *kl_net__wheel_new(void) {
@@ -137,8 +138,8 @@ void kl_net__ws_each(struct kl_net__loop *l, void (*visit)(struct kl_net__ws *ws
     }
 }
 
-/* Checks the connections that are due, continues the sweep after a generation change, sends move requests and restarts
- * the timer. */
+/* Checks the connections that are due, and continues checking all connections if users or revocations have changed.
+ * Then sends any due requests that clients move to other servers, and restarts the timer. */
 static void on_tick(uv_timer_t *timer) {
     struct kl_net__loop *l = timer->data;
     struct kl_net__wheel *w = l->wheel;

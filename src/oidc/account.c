@@ -73,7 +73,8 @@ enum kl_rc kl_oidc_account(struct kl_tokens *t, struct kl_store *s, struct kl_oi
     if (user.deleted_us != 0) {
         return reject_account(identity, "was dropped", err);
     }
-    /* A leader that runs an older version would ignore the email update, and every request would repeat it. */
+    /* Report a new email address only if all nodes support updating it. A leader that runs an older version would
+     * ignore the update, and every request would repeat it. */
     identity->has_new_email =
         kl_format() >= KL_FORMAT_LIMITS && kl_email_is_newer(&user, identity->token.email, issued_us(identity));
     identity->token.role = user.role;

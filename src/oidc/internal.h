@@ -87,11 +87,11 @@ struct kl_oidc__provider {
     int64_t tried_ns;         /* time at which the last fetch ended; protected by `fetching` */
     int64_t rate_limit_ns;    /* rate limiter state of fetch_on_demand; protected by `fetching` */
 
-    pthread_mutex_t lock; /* leaf lock; the following fields are modified only under both locks */
+    pthread_mutex_t lock; /* leaf lock; the following fields are modified only while holding both it and `fetching` */
     struct kl_oidc__keys keys;
     struct kl_oidc__discovery discovery; /* zeroed until the discovery document has been fetched */
     bool current;                        /* the last fetch succeeded */
-    bool failed;                         /* the last fetch failed; both flags are false before the first fetch */
+    bool failed; /* the last fetch failed; `current` and `failed` are both false before the first fetch */
 };
 struct kl_oidc {
     struct kl_oidc_options o;

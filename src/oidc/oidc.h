@@ -84,7 +84,7 @@ struct kl_oidc_job {
     struct kl_err err;
     struct kl_oidc_identity identity;
     struct kl_slice url;
-    /* private */
+    /* The remaining fields are private to oidc/. */
     struct kl_task task_;
     struct kl_oidc__provider *provider_;
 };

@@ -107,8 +107,8 @@ static enum kl_rc replace_email(
     return claims->ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
-/* Sets the identity's address, in lower case, and makes its claims agree. An unverified address is removed, because
- * some providers let a user enter any address, and a policy would trust it. */
+/* Sets the identity's email address, in lower case, and updates its `email` claim to match. An unverified address is
+ * removed, because some providers let a user enter any address, and a policy would trust it. */
 static enum kl_rc normalize_email(struct kl_oidc_identity *identity, struct kl_arena *arena, struct kl_err *err) {
     if (!kl_json_member(identity->claims, KL_S("email")).ptr) {
         return KL_OK;

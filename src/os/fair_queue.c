@@ -1,5 +1,5 @@
-/* The fair queue is a ring of the lanes that have tasks. The lane at the front yields its oldest task and moves to the
- * back. */
+/* The fair queue is a ring of the lanes (per-owner task queues) that have tasks. The lane at the front yields its
+ * oldest task and moves to the back. */
 #include "os/internal.h"
 
 #include <stdlib.h>
@@ -38,8 +38,8 @@ void kl_os__fair_queue_put(struct kl_os__fair_queue *q, struct kl_task *t, const
     q->count++;
 }
 
-/* Removes and returns the oldest task of a lane, and moves the lane to the back if it has more. `before` is the lane's
- * predecessor in the ring, or NULL. */
+/* Removes and returns the oldest task of a lane (a per-owner queue), and moves the lane to the back of the ring if it
+ * has more. `before` is the lane's predecessor in the ring, or NULL. */
 static struct kl_task *take_from(struct kl_os__fair_queue *q, struct kl_os__lane *l, struct kl_os__lane *before) {
     struct kl_task *t = l->head;
     l->head = t->next;

@@ -27,10 +27,11 @@ bool kl_os__thread_lower_priority(pid_t id, int levels);
 struct kl_os__lane {
     struct kl_task *head, *tail;
     struct kl_os__lane *next; /* next lane that has queued tasks */
-    unsigned running;         /* number of tasks that were dequeued and have not finished */
+    unsigned running;         /* number of this lane's tasks that were dequeued and have not finished */
 };
 struct kl_os__fair_queue {
-    struct kl_os__lane *lanes; /* array of all lanes; the first holds the tasks that have no owner */
+    /* array of all lanes (per-owner task queues); the first holds the tasks that have no owner */
+    struct kl_os__lane *lanes;
     struct kl_os__lane *first, *last;
     size_t count;
     unsigned share; /* maximum number of tasks of one owner that run concurrently; 0 means no limit */
@@ -44,8 +45,8 @@ void kl_os__fair_queue_put(struct kl_os__fair_queue *q, struct kl_task *t, const
 /* Dequeues the next task of an owner that is below its concurrency limit, or returns NULL. When the task has finished,
  * pass *ret_lane to kl_os__fair_queue_done. */
 struct kl_task *kl_os__fair_queue_take(struct kl_os__fair_queue *q, struct kl_os__lane **ret_lane);
-/* Dequeues a task that is first in its lane and past its deadline, ignoring the concurrency limit. Returns NULL if
- * there is none. */
+/* Dequeues a task that is first in its owner's queue and past its deadline, ignoring the concurrency limit. Returns
+ * NULL if there is none. */
 struct kl_task *kl_os__fair_queue_take_expired(
     struct kl_os__fair_queue *q, int64_t now_ns, struct kl_os__lane **ret_lane);
 /* Records that a task that was dequeued from this lane has finished. */

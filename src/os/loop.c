@@ -31,7 +31,7 @@ struct kl_loop {
     uv_timer_t timer;        /* active while there are delayed tasks; loop thread only */
     struct kl_task *delayed; /* delayed tasks, sorted by due time; loop thread only */
     struct kl_mailbox box;
-    unsigned index; /* constant */
+    unsigned index; /* never changes after kl_loop_new */
     _Atomic bool stopping;
     _Atomic unsigned posting; /* number of threads that are posting and may still access the loop */
     bool started;             /* used only by the thread that owns the loop object */

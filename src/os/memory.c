@@ -13,7 +13,8 @@
 #define LARGE_BYTES (2 << 20) /* mmap threshold; larger than arena chunks, which are reused constantly */
 #define TOP_BYTES (16 << 20)  /* free space at the top of a heap above which the heap is trimmed */
 #define CHECK_INTERVAL_S 10
-#define GROWN_BYTES ((uint64_t)32 << 20) /* growth since the last trim that justifies the few milliseconds of another */
+/* growth of the resident size since the last malloc_trim that justifies the few milliseconds of another */
+#define GROWN_BYTES ((uint64_t)32 << 20)
 
 struct kl_memory_trimmer {
     pthread_t thread;
@@ -67,7 +68,7 @@ struct kl_memory_trimmer *kl_memory_trimmer_new(void) {
     KL_ASSERT(pthread_condattr_setclock(&attr, CLOCK_MONOTONIC) == 0);
     KL_ASSERT(pthread_cond_init(&t->stop, &attr) == 0);
     pthread_condattr_destroy(&attr);
-    /* on failure, the process merely retains more memory */
+    /* if this fails, the process merely retains more memory */
     t->runs = kl_os__thread_start(&t->thread, trimmer_main, t) == 0;
     return t;
 }

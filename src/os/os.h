@@ -73,8 +73,9 @@ struct kl_pool *kl_pool_new(const struct kl_pool_options *options);
 enum kl_rc kl_pool_post(struct kl_pool *p, struct kl_task *t) KL_MUST_CHECK;
 /* Queues a task that continues accepted work. Never fails, even if the queue is full or the pool is stopping. */
 void kl_pool_post_always(struct kl_pool *p, struct kl_task *t);
-/* A task that has an owner. Owners are served round-robin, regardless of how many tasks each has queued. A task that is
- * past its deadline runs soon even if others are waiting, so it must check the deadline first and return quickly. */
+/* A task that has an owner, such as a user. Owners are served round-robin, regardless of how many tasks each has
+ * queued. A task that is past its deadline runs soon even if others are waiting, so it must check the deadline first
+ * and return quickly. */
 struct kl_fair_task {
     struct kl_task task;
     uint64_t owner;      /* hash that identifies the owner */

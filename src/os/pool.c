@@ -48,8 +48,8 @@ struct worker {
 };
 
 struct kl_pool {
-    struct kl_pool_options options; /* constant */
-    char name[11];                  /* constant */
+    struct kl_pool_options options; /* never changes after kl_pool_new */
+    char name[11];                  /* never changes after kl_pool_new */
     pthread_mutex_t lock;           /* protects the following fields */
     struct kl_os__fair_queue tasks;
     struct worker *workers; /* array of max_threads() workers */
@@ -126,7 +126,7 @@ static void wake_all_workers(struct kl_pool *p) {
 
 /* ---- worker threads ---- */
 
-/* Runs a task with the lock released, and then releases the worker's slot. The caller holds the lock. */
+/* Runs a task with the lock released, and then releases the worker's concurrency slot. The caller holds the lock. */
 static void run_task(struct worker *w, struct kl_task *t, struct kl_os__lane *lane) {
     struct kl_pool *p = w->pool;
     p->busy++;
@@ -177,7 +177,7 @@ static void *worker_main(void *arg) {
     snprintf(name, sizeof name, "%s-%u", p->name, w->index);
     kl_thread_name(name);
     kl_thread_lower_priority(o->nice);
-    if (o->background) { /* on failure, the thread merely uses more CPU than intended */
+    if (o->background) { /* if lowering the priority fails, the thread merely uses more CPU than intended */
         (void)sched_setscheduler(0, SCHED_IDLE, &(struct sched_param){0});
     }
     void *state = o->thread_init ? o->thread_init(w->index, o->ctx) : NULL;
@@ -242,7 +242,7 @@ static void check_worker(struct worker *w, int64_t now) {
         w->state = ABSENT;
     }
     if (w->state == ABSENT && (!p->closed || p->tasks.count > 0)) {
-        start_worker(w); /* on failure, the next check tries again */
+        start_worker(w); /* if the thread cannot be started, the monitor's next check tries again */
     }
     if (w->running && !w->lowered) {
         lower_if_long_running(w);
@@ -365,9 +365,9 @@ static bool ensure_threads(struct kl_pool *p) {
     return p->started > 0;
 }
 
-/* Wakes a worker for a new task. If no slot is free, the monitor's next check handles the task. If no worker is idle,
- * one may be about to exit or may have failed to restart, so this wakes the monitor, which may be asleep. The caller
- * holds the lock. */
+/* Wakes a worker for a new task. If the pool is at its concurrency limit, the monitor thread's next check handles the
+ * task. If no worker is idle, one may be about to exit or may have failed to restart, so this wakes the monitor, which
+ * may be asleep. The caller holds the lock. */
 static void wake_for_task(struct kl_pool *p) {
     if (p->slots_used < p->options.threads && !wake_worker(p)) {
         wake_monitor(p);
@@ -432,7 +432,7 @@ void kl_pool_wait_begin(void) {
     }
 }
 
-/* Takes a slot unconditionally, so the pool may exceed its number of slots until a task finishes. */
+/* Takes a concurrency slot even if none is free, so the pool may run more than `threads` tasks until one finishes. */
 void kl_pool_wait_end(void) {
     struct worker *w = thread_worker;
     if (w && w->pool->options.spare > 0 && --thread_waits == 0) {

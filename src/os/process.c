@@ -104,7 +104,7 @@ uint64_t kl_process_memory_limit(void) {
 }
 
 static bool leaves_reserve(uint64_t used, uint64_t bytes, uint64_t limit) {
-    return limit == 0 || used + bytes <= limit - limit / 4; /* a limit of 0 is unknown */
+    return limit == 0 || used + bytes <= limit - limit / 4; /* a limit of 0 means that the limit is unknown */
 }
 
 bool kl_process_may_grow(uint64_t bytes) {

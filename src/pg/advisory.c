@@ -108,9 +108,9 @@ static bool would_deadlock(struct holder *all, struct holder *me) {
 
 /* ---- claims ---- */
 
-/* Replaces the locks of `me` with those listed in its claim. A claim may omit locks, which releases them. It may list a
- * lock that is not in the table only while a new leader is recovering, and only if the lock has no conflict. Otherwise
- * drops all locks of `me` and returns false. */
+/* Replaces the locks of `me` with those that its request lists as held. The request may omit locks, which releases
+ * them. It may list a lock that is not in the table only while a new leader is rebuilding the table, and only if the
+ * lock has no conflict. Otherwise drops all locks of `me` and returns false. */
 static bool update_held(struct holder *all, struct holder *me, struct kl_slice claimed, bool is_recovering) {
     size_t n = claimed.len / LOCK_BYTES;
     struct kl_advisory_lock *held = kl_xcalloc(n + 1, LOCK_BYTES); /* with a spare element for the requested lock */
@@ -149,7 +149,8 @@ static enum kl_advisory_result grant(struct kl_advisory *t, struct holder *all, 
     return KL_ADVISORY_BUSY;
 }
 
-/* Updates the held locks and the wait state of `me` from a claim, and tries to grant the requested lock. */
+/* Updates the held locks and the wait state of `me` from its latest request, and tries to grant the lock that it
+ * wants. */
 static enum kl_advisory_result apply_claim(struct kl_advisory *t, struct holder *all, struct holder *me,
     const struct kl_advisory_claim *c, bool is_recovering) {
     bool waits = c->action == KL_ADVISORY_WAIT;
@@ -169,7 +170,7 @@ static enum kl_advisory_result apply_claim(struct kl_advisory *t, struct holder 
     return result;
 }
 
-/* Frees the holders that neither hold nor wait for a lock, and those whose last claim is older than `cutoff_ms`.
+/* Frees the holders that neither hold nor wait for a lock, and those whose last request is older than `cutoff_ms`.
  * Returns the new head of the list. */
 static struct holder *remove_stale_holders(struct holder *first, int64_t cutoff_ms) {
     for (struct holder **at = &first, *h; (h = *at) != NULL;) {
@@ -214,7 +215,7 @@ enum kl_advisory_result kl_advisory_apply(
         all = me;
     }
     if (c->sequence > me->sequence && led_since_ms == t->led_since_ms) {
-        /* ignore claims superseded by a newer claim or leader */
+        /* skip a request that is older than the connection's latest one, or that belongs to an earlier leadership */
         me->sequence = c->sequence;
         me->last_claim_ms = now_ms;
         result = apply_claim(t, all, me, c, led_since_ms != 0 && now_ms - led_since_ms < KL_ADVISORY_RETAIN_MS);

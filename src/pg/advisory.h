@@ -15,8 +15,8 @@
 
 #define KL_ADVISORY_LOCKS_MAX 1000 /* maximum number of locks that one connection can hold */
 #define KL_ADVISORY_LEASE_MS 5000
-/* How long the table retains the locks of a connection that sends no claims: the lease, plus the time for which a
- * deposed leader may still believe that it is the leader. */
+/* How long the table retains the locks of a connection that has stopped reporting them: the lease, plus the time for
+ * which a deposed leader may still believe that it is the leader. */
 #define KL_ADVISORY_RETAIN_MS 7000
 
 /* Identifies a lock and its mode. All members are bytes, so the struct can be compared with memcmp and sent between
@@ -26,8 +26,8 @@ struct kl_advisory_lock {
     uint8_t key[8];
     uint8_t shared;
 };
-/* The operation that a claim requests: none (it only reports held locks), acquire without waiting, or acquire and
- * wait. */
+/* The operation that a claim (a connection's lock request) asks for: none (it only reports held locks), acquire without
+ * waiting, or acquire and wait. */
 enum kl_advisory_action { KL_ADVISORY_NOTHING, KL_ADVISORY_TRY, KL_ADVISORY_WAIT };
 struct kl_advisory_claim {
     struct kl_slice scope;     /* locks in different scopes never conflict */
@@ -36,7 +36,8 @@ struct kl_advisory_claim {
     enum kl_advisory_action action;
     struct kl_advisory_lock wanted;
 };
-/* Appends the serialized claim to `out`, for sending to the leader. */
+/* Appends the serialized claim (a connection's held locks and the lock that it wants) to `out`, for sending to the
+ * leader. */
 void kl_advisory_claim_encode(const struct kl_advisory_claim *c, struct kl_buf *out);
 /* Parses a serialized claim. The result borrows from `bytes`. Returns false if the input is malformed. */
 bool kl_advisory_claim_decode(struct kl_slice bytes, struct kl_advisory_claim *ret);
@@ -54,8 +55,9 @@ struct kl_advisory; /* The lock table. All of its functions are thread-safe. */
 /* Creates an empty lock table. The caller frees it with kl_advisory_free. */
 struct kl_advisory *kl_advisory_new(void);
 void kl_advisory_free(struct kl_advisory *t); /* Frees the table and all locks in it. Accepts NULL. */
-/* Applies a claim to the table and returns the result, without waiting for the lock. `led_since_ms` is the time at
- * which this node became the leader, on the same clock as `now_ms`, or 0 if there is no cluster. */
+/* Applies a claim (a connection's held locks and the lock that it wants) to the table and returns the result, without
+ * waiting for the lock. `led_since_ms` is the time at which this node became the leader, on the same clock as `now_ms`,
+ * or 0 if there is no cluster. */
 enum kl_advisory_result kl_advisory_apply(
     struct kl_advisory *t, const struct kl_advisory_claim *c, int64_t now_ms, int64_t led_since_ms);
 

@@ -68,8 +68,8 @@ enum kl_rc kl_wire__check_failed(struct kl_pg *s, const struct kl_wire__text *te
     return kl_wire__fail(s, "25P02", "current transaction is aborted, commands ignored until end of transaction block");
 }
 
-/* Completes the description of a command with an inner query. Keeps the query's parameter types, and replaces its
- * columns with the command's own. */
+/* Completes the description of a command that contains a query, such as DECLARE. Keeps the query's parameter types, and
+ * replaces its columns with the command's own. */
 static void describe_own_columns(struct kl_pg *s) {
     struct kl_wire__statement *st = s->statement;
     struct kl_wire__parser w = parser_after_keywords(s, &st->text);
@@ -88,8 +88,8 @@ static void describe_with_inner_query(struct kl_pg *s, struct kl_wire__statement
     }
 }
 
-/* Most session commands use no parameters. Any parameter that the client declares for them without a type is given the
- * type text. */
+/* Most statements that the session runs itself use no parameters. Any parameter that the client declares for them
+ * without a type is given the type text. */
 void kl_wire__describe_any(struct kl_pg *s, struct kl_wire__statement *st) {
     const struct kl_wire__command *c = st->text.command;
     if (c == NULL && st->text.sql.len > 0) {

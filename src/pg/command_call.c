@@ -46,8 +46,8 @@ static bool returns_boolean(const struct function *f) { return f->action == TRY 
 
 /* ---- parsing ---- */
 
-/* Consumes the name of a session-level function and its opening parenthesis. Returns NULL, and consumes nothing, if the
- * next tokens are not such a call. */
+/* Consumes the name of an advisory lock function or pg_notify, and its opening parenthesis. Returns NULL, and consumes
+ * nothing, if the next tokens are not such a call. */
 static const struct function *accept_function(struct kl_wire__parser *w) {
     if (w->tok.text.len < 3 || w->tok.text.ptr[2] != '_' || w->tok.kind != KL_TOK_WORD) {
         return NULL;
@@ -170,7 +170,8 @@ static enum kl_rc write_query(struct kl_pg *s, struct calls *k, struct kl_arena 
     return text.len > 0 ? kl_wire__save_text(s, &text, arena, &k->query) : KL_OK;
 }
 
-/* Parses a SELECT of session-level function calls, and generates the query for their arguments. */
+/* Parses a SELECT that calls advisory lock functions or pg_notify, and generates the query that computes their
+ * arguments. */
 static enum kl_rc parse_calls(struct kl_wire__parser *w, struct kl_arena *arena, struct calls *ret) {
     size_t max_calls = KL_MIN(count_calls(*w), (size_t)CALLS_MAX);
     *ret = (struct calls){.all = KL_ARENA_ARRAY(arena, struct call, max_calls),
@@ -276,7 +277,7 @@ static void next_call(struct kl_pg *s) {
     }
 }
 
-/* Reads the argument values from the single row of the generated query, and starts the first call. */
+/* Reads the argument values from the single row of the query that computed them, and starts the first function call. */
 static void on_arguments_evaluated(struct kl_pg *s) {
     struct calls *k = s->portal->state;
     struct kl_reader r;
@@ -309,7 +310,8 @@ void kl_wire__run_call(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     if ((k != NULL ? parse_calls(w, &p->arena, k) : kl_wire__no_memory(s)) != KL_OK) {
         return;
     }
-    s->is_last = s->is_last && k->n == 1 && k->with.len == 0; /* a WITH clause may modify data */
+    /* the argument query may commit on its own only for a single call without WITH, which could modify data */
+    s->is_last = s->is_last && k->n == 1 && k->with.len == 0;
     kl_wire__push_step(s, k->query.len > 0 ? on_arguments_evaluated : next_call);
     if (k->query.len > 0) {
         kl_wire__exec_inner(s, kl_wire__inner_portal(s, k->query, p->params, p->n_params));

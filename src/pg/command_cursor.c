@@ -272,7 +272,8 @@ static void copy_rows(struct kl_pg *s) {
         f->left--;
     }
     if (s->rc == KL_OK && f->left > 0) {
-        s->requests += 16; /* makes the session yield to other sessions after a few steps */
+        /* count this batch as 16 requests, so that the session yields to other sessions after a few batches */
+        s->requests += 16;
         kl_wire__push_step(s, copy_rows);
     }
 }

@@ -27,8 +27,8 @@ static enum kl_rc parse_list(struct kl_wire__parser *w, const char *before, cons
     return out->failed ? kl_wire__no_memory(w->s) : KL_OK;
 }
 
-/* Returns whether the helper query failed. Clears the error position, because it refers to the generated query and not
- * to the client's text. */
+/* Returns whether the query that was generated for the parameter types or arguments failed. Clears the error position,
+ * because it refers to that query and not to the client's text. */
 static bool helper_failed(struct kl_pg *s) {
     kl_wire__err(s)->position = 0;
     return s->rc != KL_OK;
@@ -49,7 +49,8 @@ static void describe_prepared(struct kl_pg *s) {
     kl_wire__describe(s, s->statement);
 }
 
-/* Reads the declared parameter types from the columns of the helper query, and then describes the statement. */
+/* Reads the declared parameter types from the columns of the query that was generated to resolve them, and then
+ * describes the statement. */
 static void on_types_resolved(struct kl_pg *s) {
     if (helper_failed(s)) {
         return;
@@ -130,8 +131,8 @@ enum kl_rc kl_wire__describe_execute(struct kl_wire__parser *w, struct kl_arena 
     return KL_OK;
 }
 
-/* Converts the EXECUTE arguments from the helper query's single row, which is in the text format, to the parameter
- * values of portal `p`. */
+/* Converts the evaluated EXECUTE arguments, which are one row in the text format, to the parameter values of portal
+ * `p`. */
 static enum kl_rc read_arguments(struct kl_pg *s, struct kl_wire__portal *p, struct kl_slice row) {
     const struct kl_description *d = &s->statement->description;
     struct kl_val *vals = KL_ARENA_ARRAY(&p->arena, struct kl_val, d->n_params + 1);

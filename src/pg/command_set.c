@@ -124,12 +124,12 @@ static void apply(struct kl_pg *s, struct kl_slice name, struct kl_slice value, 
         t->read_committed != c->read_committed) {
         kl_wire__fail(s, "25001", "SET TRANSACTION ISOLATION LEVEL must be called before any query");
     } else if (s->rc == KL_OK && kl_slice_ieq_str(name, "role") && c->role.len > 0) {
-        /* every statement checks the role, so this reports an invalid role immediately */
+        /* run a trivial statement, which checks the role, so that an invalid role is reported immediately */
         kl_wire__exec_helper(s, KL_S("SELECT 1"));
     }
 }
 
-/* The engine runs SET CONSTRAINTS. */
+/* Returns false for SET CONSTRAINTS, which the engine runs. */
 bool kl_wire__is_set(struct kl_wire__parser *w) { return !kl_wire__accept_words(w, "constraints"); }
 
 void kl_wire__run_set(struct kl_wire__parser *w, struct kl_wire__portal *p) {

@@ -163,7 +163,8 @@ void kl_wire__run_commit(struct kl_wire__parser *w, struct kl_wire__portal *p) {
 
 /* ---- savepoints: the engine restores rows, and the session restores settings, portals and locks ---- */
 
-/* Parses the savepoint name into s->savepoint, runs the statement in the engine, and then runs the step `next`. */
+/* Parses the savepoint name into s->savepoint, runs the statement in the engine, and then runs the continuation
+ * `next`. */
 static void run_on_savepoint(
     struct kl_wire__parser *w, struct kl_wire__portal *p, const char *verb, kl_wire__step *next) {
     struct kl_pg *s = w->s;

@@ -38,9 +38,9 @@ const bool *kl_wire__forced_columns(
 void kl_wire__put_copy_response(struct kl_pg *s, char type, bool binary, size_t n_cols);
 
 /* ==== copy_in.c, copy_out.c: both run in s->portal, whose arena must contain `o` ==== */
-/* Starts COPY FROM STDIN. Pushes steps, and reports errors in s->rc. */
+/* Starts COPY FROM STDIN. Pushes steps (continuations that the session runs later), and reports errors in s->rc. */
 void kl_wire__copy_in(struct kl_pg *s, const struct kl_wire__copy *o);
-/* Starts COPY TO STDOUT. Pushes steps, and reports errors in s->rc. */
+/* Starts COPY TO STDOUT. Pushes steps (continuations that the session runs later), and reports errors in s->rc. */
 void kl_wire__copy_out(struct kl_pg *s, const struct kl_wire__copy *o);
 
 #endif

@@ -28,7 +28,7 @@ struct kl_wire__copy_in {
     bool has_begun, has_ended; /* whether the header and the end marker of the data have been read */
     /* rows inserted so far; line number of the last row read (its row number in the binary format) */
     uint64_t n_rows, line;
-    /* The current batch */
+    /* The batch of rows for the next INSERT */
     struct kl_arena arena;
     struct kl_val *vals;
     size_t n_batch, batch_rows, batch_bytes;

@@ -18,7 +18,7 @@ struct copy_out {
     bool in_line, in_header;
     struct kl_reader row;
     size_t next_col;
-    /* The current field of that line */
+    /* The current field of the line that is being built */
     struct kl_slice rest; /* the part of the field that has not been written yet */
     enum { PLAIN, ESCAPED, QUOTED } form;
 };

@@ -14,7 +14,8 @@
 
 struct event {
     const char *change;
-    struct kl_slice seq, row, old; /* the _seq, the row and the old values; each is empty if the event has none */
+    /* the row's version (_seq), its values and its old values; each is empty if the event has none */
+    struct kl_slice seq, row, old;
 };
 typedef void event_handler(struct kl_pg *s, void *ctx, const struct event *e);
 
@@ -26,7 +27,8 @@ static bool is(struct kl_slice json, const char *text) {
     return json.len > 0 && kl_json_string_is(json, kl_slice_str(text));
 }
 
-/* Returns the digits of a _seq, which is encoded as a JSON string, or an empty slice if the value is not a string. */
+/* Returns the digits of a row version (_seq), which is encoded as a JSON string, or an empty slice if the value is not
+ * a string. */
 static struct kl_slice digits_of(struct kl_slice json) {
     return json.len > 2 && json.ptr[0] == '"' ? kl_slice(json.ptr + 1, json.len - 2) : KL_SLICE_NONE;
 }
@@ -63,27 +65,28 @@ static void emit_events(struct kl_pg *s, struct kl_slice message, event_handler 
         emit_row_events(s, (struct event){.change = name, .row = rows, .old = old}, handler, ctx);
     }
     if (rows.len > 0 && is(member(control, "status"), "ready")) {
-        /* Requiring "rows" excludes the acknowledgment, which reports "ready" before the rows are sent. */
+        /* The check for rows excludes the subscription's acknowledgment, which has the status "ready" before the rows
+         * are sent. */
         handler(s, ctx, &(struct event){.change = "ready", .seq = digits_of(member(control, "last_seq_id"))});
     }
 }
 
-/* Records an error message from a feed as the session's error. Returns false if the message is not an error. */
+/* Records an error message from a subscription as the session's error. Returns false if the message is not an error. */
 static bool handle_error_message(struct kl_pg *s, struct kl_slice message) {
     if (!is(member(message, "type"), "error")) {
         return false;
     }
     struct kl_slice text = kl_json_text(message, "message", &s->arena);
     struct kl_slice state = kl_json_text(message, "sqlstate", &s->arena);
-    /* 08P01 would make connection pools drop the connection */
+    /* never report 08P01 (protocol violation), which would make connection pools drop the connection */
     bool is_usable = state.len == 5 && !kl_slice_eq_str(state, "08P01");
     memcpy(s->request.sqlstate, is_usable ? state.ptr : "55000", sizeof s->request.sqlstate);
     kl_wire__fail(s, s->request.sqlstate, "%.*s", KL_FMT(text));
     return true;
 }
 
-/* Sends a trivial request to the engine, and then runs the step `start`. Doing this before each subscription applies
- * the user's query rate limit, and in a cluster makes tables and topics that were created through other nodes
+/* Sends a trivial request to the engine, and then runs the continuation `start`. Doing this before each subscription
+ * applies the user's query rate limit, and in a cluster makes tables and topics that were created through other nodes
  * visible. */
 static void sync_with_engine(struct kl_pg *s, kl_wire__step *start) {
     struct kl_wire__statement *any = kl_wire__statement_new(s, KL_S(""), KL_S("SELECT 1"));
@@ -250,8 +253,8 @@ static void terminate_for_channel(struct kl_pg *s, struct kl_slice channel) {
     kl_pg_end(s, s->sqlstate, kl_wire__err(s)->msg);
 }
 
-/* Processes one message of the notification feed, and returns false if there is none. Sets *ret_is_response if the
- * message is the acknowledgment or error for the channel `awaited`. */
+/* Processes one queued message for the session's LISTEN channels, and returns false if there is none. Sets
+ * *ret_is_response if the message is the acknowledgment or error for the channel `awaited`. */
 static bool process_notification(struct kl_pg *s, struct kl_slice awaited, bool *ret_is_response) {
     struct kl_slice message = s->o.ops->next_message(s->o.ctx, KL_PG_NOTIFICATIONS);
     kl_arena_reset(&s->arena);

@@ -22,14 +22,14 @@ struct kl_wire__command;
 /* The location of one statement within the SQL text that the client sent. */
 struct kl_wire__text {
     struct kl_slice sent, sql; /* the client's whole text, and the statement within it (empty if there is none) */
-    /* the session command that runs the statement; NULL if the engine runs it */
+    /* handler if the session runs the statement itself, as for SET or BEGIN; NULL if the engine runs it */
     const struct kl_wire__command *command;
 };
 
 /* A prepared statement. It is reference-counted, so that portals can use it after it has been closed. */
 struct kl_wire__statement {
     unsigned refs;
-    struct kl_arena arena; /* holds the name, text and description until they are packed */
+    struct kl_arena arena; /* holds the name, text and description until they are moved to `packed` */
     struct kl_buf packed;  /* compact copy of the name, text and description of a named statement */
     struct kl_slice name;
     struct kl_wire__text text;
@@ -59,7 +59,7 @@ struct kl_wire__portal {
     size_t sent;     /* number of bytes of result.rows that have been sent */
     uint64_t serial; /* value of kl_pg.serial when the portal was opened */
     struct kl_wire__cursor cursor;
-    void *state; /* private state that the running command keeps between steps */
+    void *state; /* private state that the running command keeps between its asynchronous steps */
 };
 
 struct kl_wire__savepoint {
@@ -111,7 +111,8 @@ struct kl_pg {
     kl_wire__step *steps[12];
     size_t n_steps;
     bool is_waiting, is_running;
-    bool is_paused;    /* the next step found no feed message, and must not be retried in this kl_pg_run call */
+    /* the next step waits for a SUBSCRIBE or LISTEN message, and must not be retried in this kl_pg_run call */
+    bool is_paused;
     unsigned requests; /* number of requests made in the current kl_pg_run call, which yields at a limit */
     /* Input and output buffers */
     struct kl_buf in, out;
@@ -119,9 +120,10 @@ struct kl_pg {
     size_t out_at, out_flushed; /* offsets in `out`: end of the sent bytes, and end of the flushed bytes */
     struct kl_slice unsent;     /* rest of the last message in `out`, borrowed from a portal; see kl_wire__put_large */
     struct kl_charge in_charge;
-    /* accounts for `out`; never fails, because `out` is bounded and errors must still be sent */
+    /* memory accounting for `out`; never fails, because `out` is bounded and errors must still be sent */
     struct kl_charge out_charge;
-    struct kl_charge charge; /* accounts for all other memory; owned by the engine while it runs a request */
+    /* memory accounting for everything but `in` and `out`; owned by the engine while it runs a request */
+    struct kl_charge charge;
     /* Identity of the client */
     struct kl_wire__startup *startup;
     struct kl_connection connection;
@@ -141,7 +143,8 @@ struct kl_pg {
     uint64_t serial;              /* incremented for each portal and lock, so that a rollback can identify newer ones */
     struct kl_wire__locks *locks; /* advisory locks; NULL until the session first requests one */
     struct kl_wire__portal *live; /* the portal of the running SUBSCRIBE, or NULL */
-    struct kl_map channels; /* maps each LISTEN channel to the kl_wire__listener value at the time of the LISTEN */
+    /* maps each LISTEN channel to the role (see kl_wire__listener) that the session had at the LISTEN */
+    struct kl_map channels;
     /* State of the message that is being processed */
     struct kl_wire__copy_in *copy_in; /* state of the running COPY FROM STDIN, or NULL */
     bool reads_copy;                  /* pending steps are suspended until the next CopyData message arrives */
@@ -172,7 +175,7 @@ struct kl_pg {
 static inline struct kl_err *kl_wire__err(struct kl_pg *s) { return &s->request.x.err; }
 
 /* ==== step.c ==== */
-/* Pushes a step. Steps run in reverse order of pushing. */
+/* Pushes a step, which is a continuation that the session runs later. Steps run in reverse order of pushing. */
 void kl_wire__push_step(struct kl_pg *s, kl_wire__step *step);
 /* Suspends the session until kl_wire__resume is called. */
 void kl_wire__wait(struct kl_pg *s);
@@ -191,8 +194,8 @@ void kl_wire__end_message(struct kl_buf *out, size_t at);
 /* Appends a NUL-terminated string. If `text` contains a NUL, it is truncated there. */
 void kl_wire__put_string(struct kl_buf *out, struct kl_slice text);
 void kl_wire__put_empty(struct kl_pg *s, char type); /* Writes a message that has no body. */
-/* Sends complete messages of any size, in pieces as the client reads them. The caller must push a step and write
- * nothing else until that step runs. The bytes must stay valid until then. */
+/* Sends complete messages of any size, in chunks as the client reads them. The caller must push a step (a continuation)
+ * and write nothing else until that step runs. The bytes must stay valid until then. */
 void kl_wire__put_large(struct kl_pg *s, struct kl_slice messages);
 /* Writes a RowDescription message. `binary` has one flag per column, or is NULL if all columns use the text format. */
 void kl_wire__put_columns(struct kl_pg *s, const struct kl_sink_col *cols, size_t n, const bool *binary);
@@ -242,7 +245,7 @@ void kl_wire__statement_close(struct kl_pg *s, struct kl_slice name);
 void kl_wire__statements_close(struct kl_pg *s);                   /* Closes all named prepared statements. */
 void kl_wire__portal_close(struct kl_pg *s, struct kl_slice name); /* Closes the portal with this name, if it exists. */
 void kl_wire__portals_close(struct kl_pg *s);                      /* Closes all portals except s->portal. */
-/* Closes the portals that were opened after `serial`, except s->portal. */
+/* Closes the portals that were opened after kl_pg.serial had the value `serial`, except s->portal. */
 void kl_wire__portals_close_since(struct kl_pg *s, uint64_t serial);
 void kl_wire__portals_close_unheld(
     struct kl_pg *s); /* Closes all portals except s->portal and cursors declared WITH HOLD. */
@@ -274,7 +277,7 @@ void kl_wire__lock(struct kl_pg *s, struct kl_advisory_lock lock, bool waits, bo
 bool kl_wire__unlock(struct kl_pg *s, struct kl_advisory_lock lock);
 /* Releases all session-level locks. */
 void kl_wire__unlock_session(struct kl_pg *s);
-/* Releases the transaction-level locks that were acquired after `serial`. */
+/* Releases the transaction-level locks that were acquired after kl_pg.serial had the value `serial`. */
 void kl_wire__unlock_since(struct kl_pg *s, uint64_t serial);
 /* Releases all locks when the session ends. */
 void kl_wire__unlock_at_end(struct kl_pg *s);
@@ -364,8 +367,8 @@ bool kl_wire__has_stopped(struct kl_pg *s);
     "LISTEN \"SELECT * FROM app.todos WHERE done\"."
 /* Starts the SUBSCRIBE statement of portal `p`, which becomes s->live. */
 void kl_wire__subscribe(struct kl_pg *s, struct kl_wire__portal *p);
-/* Replaces the rows of s->live, which must all have been sent, with the rows of the next event message. If there is
- * none, the session pauses before its next step. */
+/* Replaces the rows of the SUBSCRIBE portal s->live, which must all have been sent, with the rows of the subscription's
+ * next message. If there is none, the session pauses before its next step. */
 void kl_wire__more_rows(struct kl_pg *s, struct kl_wire__portal *p);
 /* Returns an opaque, non-NULL value that identifies the session's current role. */
 void *kl_wire__listener(struct kl_pg *s);
@@ -429,7 +432,7 @@ bool kl_wire__is_call(struct kl_wire__parser *w);
 void kl_wire__notify(struct kl_pg *s, struct kl_slice channel, struct kl_slice payload);
 
 /* ==== command.c: dispatching a statement to the session or the engine ==== */
-/* Returns the session command that runs `sql`, or NULL if the engine runs it. */
+/* Returns the handler for `sql` if the session runs the statement itself, or NULL if the engine runs it. */
 const struct kl_wire__command *kl_wire__command_of(struct kl_pg *s, struct kl_slice sql);
 /* Fails with SQLSTATE 25P02 if the transaction block has failed and the statement is not allowed in that state. */
 enum kl_rc kl_wire__check_failed(struct kl_pg *s, const struct kl_wire__text *text);

@@ -1,5 +1,6 @@
 /* Tracks the advisory locks of one session: how many times each was acquired, and whether it is held for the session or
- * the transaction. The session's owner is called only for the first acquisition and the last release of a lock. */
+ * the transaction. The server's lock table is contacted (through ops->lock) only for the first acquisition and the last
+ * release of a lock. */
 #include "pg/internal.h"
 
 #include <stdlib.h>
@@ -28,8 +29,8 @@ void kl_wire__locks_free(struct kl_wire__locks *k) {
 
 void kl_pg_lock_done(struct kl_pg *s) { kl_wire__resume(s); }
 
-/* Sends the list of held locks and an optional lock request to the session's owner, and suspends the session until the
- * owner responds. */
+/* Sends the list of held locks and an optional lock request to the server's lock table (through ops->lock), and
+ * suspends the session until the response arrives. */
 static void send_claim(struct kl_pg *s, enum kl_advisory_action action, struct kl_advisory_lock wanted) {
     struct kl_wire__locks *k = s->locks;
     const struct kl_wire__current *c = kl_wire__current(s);
@@ -158,8 +159,8 @@ void kl_wire__unlock_since(struct kl_pg *s, uint64_t serial) {
     }
 }
 
-/* The empty claim is sent even if the session has no locks on record, because one may have been granted while the
- * session was ending. */
+/* Reports an empty list of held locks even if the session has none on record, because one may have been granted while
+ * the session was ending. */
 void kl_wire__unlock_at_end(struct kl_pg *s) {
     if (s->locks != NULL) {
         s->locks->n = 0;

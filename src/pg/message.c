@@ -27,7 +27,7 @@ void kl_wire__put_string(struct kl_buf *out, struct kl_slice text) {
 void kl_wire__put_empty(struct kl_pg *s, char type) { kl_buf_append(&s->out, (char[]){type, 0, 0, 0, 4}, 5); }
 
 void kl_wire__put_large(struct kl_pg *s, struct kl_slice messages) {
-    /* large enough that only large rows are split */
+    /* the chunk size is large enough that only large rows are split */
     struct kl_slice piece = kl_slice_head(messages, 2 * KL_WIRE__OUTPUT_BYTES);
     kl_buf_slice(&s->out, piece);
     s->unsent = kl_slice_from(messages, piece.len);

@@ -1,7 +1,7 @@
 /* The PostgreSQL wire protocol, version 3.0, implemented as a state machine over bytes, without sockets, threads or
  * timers.
  *
- * The owner of a session feeds it the client's bytes, runs it, and sends its output:
+ * The owner of a session, which is the network layer, feeds it the client's bytes, runs it, and sends its output:
  *
  *     kl_pg_input -> kl_pg_run -> kl_pg_output, kl_pg_sent -> kl_pg_run ... -> kl_pg_is_closed -> kl_pg_free
  *
@@ -126,16 +126,17 @@ struct kl_pg_ops {
     /* Acquires or releases advisory locks. The owner completes it with kl_pg_lock_done. */
     void (*lock)(void *ctx, struct kl_pg_lock_request *r);
     void (*subscribe)(void *ctx, enum kl_pg_feed feed, const struct kl_pg_subscription *u);
-    /* Ends a subscription. If id.ptr is NULL, ends all subscriptions of the feed and discards its queue. */
+    /* Ends a subscription. If id.ptr is NULL, ends all subscriptions that deliver to this event queue, and discards the
+     * queue. */
     void (*unsubscribe)(void *ctx, enum kl_pg_feed feed, struct kl_slice id);
-    /* Returns the feed's next message, which is valid until the next call for that feed. Returns an empty slice if
-     * there is none; the owner then calls kl_pg_wake when one arrives. */
+    /* Returns the next message of an event queue, which is valid until the next call for that queue. Returns an empty
+     * slice if there is none; the session's owner then calls kl_pg_wake when one arrives. */
     struct kl_slice (*next_message)(void *ctx, enum kl_pg_feed feed);
 };
 struct kl_pg_options {
     const struct kl_pg_ops *ops;
     void *ctx;
-    struct kl_budget *budget; /* charged for messages, statements and results after the login; may be NULL */
+    struct kl_budget *budget; /* memory budget for messages, statements and results after the login; may be NULL */
     size_t max_message_bytes, max_result_bytes;
     size_t max_params, max_sql_bytes; /* the engine's limits for one statement; 0 means no limit */
     int64_t statement_timeout_ms;     /* the server's statement timeout; 0 means no timeout */
@@ -160,18 +161,18 @@ void kl_pg_sent(struct kl_pg *s, size_t bytes);
 bool kl_pg_is_waiting(const struct kl_pg *s);
 /* Queues a WARNING, which is sent with the next response unless client_min_messages suppresses it. */
 void kl_pg_warn(struct kl_pg *s, const char *sqlstate, const char *message);
-/* Notifies the session that it has work to do, such as a new feed message. May call ops->wake. */
+/* Notifies the session that it has work to do, such as a new SUBSCRIBE or LISTEN message. May call ops->wake. */
 void kl_pg_wake(struct kl_pg *s);
 /* Completes an ops->lock request. May call ops->wake. */
 void kl_pg_lock_done(struct kl_pg *s);
-/* Returns whether a statement that is waiting for feed messages was canceled. The session handles the cancellation when
- * it is next run. */
+/* Returns whether a statement that is waiting for subscription messages was canceled. The session handles the
+ * cancellation when it is next run. */
 bool kl_pg_is_interrupted(const struct kl_pg *s);
 /* Ends the session, and returns true, if it has exceeded idle_session_timeout or idle_in_transaction_session_timeout.
  * `now_us` comes from kl_clock_wall_us. */
 bool kl_pg_end_if_idle(struct kl_pg *s, int64_t now_us);
-/* Ends the session, and returns true, if the memory budget has evicted the memory that it holds for its client:
- * cursors, unread results, statements or an incomplete message. The engine must not be running the session's
+/* Ends the session, and returns true, if the server is low on memory and must reclaim what the session holds for its
+ * client: cursors, unread results, statements or an incomplete message. The engine must not be running the session's
  * statement. */
 bool kl_pg_end_if_evicted(struct kl_pg *s);
 

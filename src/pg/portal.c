@@ -7,7 +7,7 @@
 #define NAME_BYTES_MAX 255
 #define STATEMENTS_MAX 10000
 #define PORTALS_MAX 10000
-#define SPARE_BYTES ((size_t)16 << 10) /* largest row buffer that is kept for reuse in the spare portal */
+#define SPARE_BYTES ((size_t)16 << 10) /* largest row buffer that a freed portal retains when it is kept for reuse */
 
 static void init_arena(struct kl_pg *s, struct kl_arena *a) {
     kl_arena_init(a, 0);
@@ -81,7 +81,7 @@ static void pack_statement(struct kl_wire__statement *st) {
     }
     to->charge = st->arena.charge;
     if (!kl_buf_reserve(to, bytes)) {
-        to->charge->refused = 0; /* not an error: the statement stays in its arena */
+        to->charge->refused = 0; /* a failed allocation is not an error here: the statement stays in its arena */
         return;
     }
     struct kl_sink_col *packed = (struct kl_sink_col *)(void *)to->data;

@@ -13,7 +13,7 @@
 #define IDLE_BYTES ((size_t)16 << 10) /* largest capacity that an empty buffer keeps */
 #define TURN_REQUESTS 64
 #define TURN_NS 2000000 /* time limit per kl_pg_run call, because work that makes no engine requests can also be slow */
-#define STEPS_PER_CLOCK_CHECK 16 /* number of steps between two readings of the clock */
+#define STEPS_PER_CLOCK_CHECK 16 /* number of units of work between two readings of the clock */
 
 struct kl_pg *kl_pg_new(const struct kl_pg_options *o) {
     struct kl_pg *s = kl_xcalloc(1, sizeof *s);
@@ -240,8 +240,8 @@ static bool process_message(struct kl_pg *s) {
 
 static void mark_closed(struct kl_pg *s) { s->phase = KL_WIRE__CLOSED; }
 
-/* Performs the next unit of work: sends pending output, runs a step, shuts down or processes a message. Returns false
- * if no progress is possible now. */
+/* Performs the next unit of work: sends pending output, runs a pending continuation, shuts down or processes a message.
+ * Returns false if no progress is possible now. */
 static bool run_next(struct kl_pg *s) {
     if (s->out.failed) { /* the buffer contains a truncated message */
         kl_buf_clear(&s->out);

@@ -250,7 +250,7 @@ static void log_in(struct kl_pg *s) {
 }
 
 /* Checks the nonce, channel binding and proof in the client's final SCRAM message, and then passes the login to the
- * session's owner. */
+ * log_in callback. */
 static void handle_scram_final(struct kl_pg *s, struct kl_slice final) {
     struct kl_wire__startup *u = s->startup;
     const size_t tail = 47; /* length of ",p=" followed by 32 bytes in base64 */

@@ -1,4 +1,4 @@
-/* Manages a session's stack of pending steps, its suspension and resumption, and its current error. */
+/* Manages a session's stack of pending steps (continuations), its suspension and resumption, and its current error. */
 #include "pg/internal.h"
 
 #include <stdio.h>

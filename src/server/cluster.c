@@ -116,8 +116,8 @@ enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_st
         return kl_cluster_install_snapshot(raft_dir, o->path, err);
     }
     if (o->no_log && !data_dir_has(c, "rocksdb")) {
-        /* A new node starts without a store. No erasure has waited for it, so leftover files may contain erased data.
-         * The other nodes have the valid exports. */
+        /* A new node starts without a store. Earlier erasures did not wait for this node, so its leftover files may
+         * contain erased data. Its export files are removed too; the other nodes have the valid ones. */
         KL_TRY(remove_derived(c, err));
         return remove_old(c, "exports", err);
     }
@@ -128,8 +128,9 @@ enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_st
     return KL_OK;
 }
 
-/* Also checks for raft/base, because the store of a standalone server that has founded a cluster records its log
- * position only after it has been flushed. */
+/* Treats the store as a cluster node's if it records a Raft log position or if raft/base exists. The second test is
+ * needed because a standalone server that has founded a cluster records the position only after its store has been
+ * flushed. */
 enum kl_rc kl_server_check_store(const struct kl_server *s, struct kl_err *err) {
     struct kl_position at;
     enum kl_rc rc = kl_commit_log_applied(s->store, &at, err);

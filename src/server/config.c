@@ -158,8 +158,8 @@ static enum kl_rc load_other_variable(
 }
 
 /* Applies one "NAME=value" entry of the environment, if it is a nonempty KALAMDB_* variable. If `others` is false,
- * handles only the primary variables of active keys. If it is true, handles all the rest, and warns about likely
- * misspellings. */
+ * handles only each key's primary variable. If it is true, handles all the rest, such as aliases and identity provider
+ * variables, and warns about likely misspellings. */
 static enum kl_rc load_variable(struct kl_config_loader *l, const char *entry, bool others) {
     const char *equals = strchr(entry, '=');
     if (equals == NULL || equals[1] == '\0' || strncmp(entry, "KALAMDB_", 8) != 0) {

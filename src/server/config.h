@@ -85,7 +85,7 @@ struct kl_config_key {
     const char *doc;
     size_t offset; /* offset of the key's field in struct kl_config */
 };
-/* Returns the static array of active keys (those that have a field), in the order of api/config.def. */
+/* Returns the static array of the keys that have a field in struct kl_config, in the order of api/config.def. */
 const struct kl_config_key *kl_config_keys(size_t *ret_count);
 /* Size of a buffer for the full name of an identity provider's key. */
 #define KL_CONFIG_KEY_MAX 96

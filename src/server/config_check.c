@@ -161,7 +161,7 @@ static enum kl_rc check_secret(struct kl_config_loader *l) {
             "is short or well known, so anyone could sign tokens with it; remove it, and users will have to log in "
             "again");
     }
-    /* if none is set, a strong secret is generated and stored in the data directory */
+    /* an empty JWT secret is not weak, because a strong one is then generated and stored in the data directory */
     weak = weak && secret[0] != '\0';
     if (weak && reachable) {
         return FAIL(l, auth_jwt_secret, NULL,
@@ -194,7 +194,8 @@ static enum kl_rc check_host(struct kl_config_loader *l) {
 /* Checks the relationships between numeric settings, and caps performance.max_connections with a warning. */
 static enum kl_rc check_numbers(struct kl_config_loader *l) {
     struct kl_config *c = l->config;
-    if (c->performance_max_connections > MAX_CONNECTIONS) { /* existing configuration files contain larger values */
+    if (c->performance_max_connections > MAX_CONNECTIONS) {
+        /* cap the value instead of failing, because existing configuration files contain larger values */
         kl_config__warn(l, "performance.max_connections = %lld is reduced to %d",
             (long long)c->performance_max_connections, MAX_CONNECTIONS);
         c->performance_max_connections = MAX_CONNECTIONS;

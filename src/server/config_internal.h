@@ -9,14 +9,16 @@
 struct kl_config_origin {
     const char *file; /* configuration file that set the value, or NULL */
     int line;
-    const char *name; /* variable or option that set the value; if this and `file` are NULL, it is the default */
+    /* environment variable or option that set the value; if this and `file` are NULL, the value is the default */
+    const char *name;
 };
 
-/* Kinds of recognized names that are not active keys: aliases, names ignored with a warning, and rejected names. */
+/* Kinds of recognized names that are not active keys (keys with a field in struct kl_config): aliases, names ignored
+ * with a warning, and rejected names. */
 enum kl_config_other_kind { KL_CONFIG_OTHER_ALIAS, KL_CONFIG_OTHER_IGNORED, KL_CONFIG_OTHER_REFUSED };
 struct kl_config_other {
     enum kl_config_other_kind kind;
-    const char *key;  /* key pattern, in which `*` is a wildcard; "" if the entry is only a variable */
+    const char *key;  /* key pattern, in which `*` is a wildcard; "" if the entry is only an environment variable */
     const char *env;  /* environment variable, or "" if there is none */
     const char *text; /* target key of an alias, or the reason why the name is ignored or rejected */
 };
@@ -34,15 +36,16 @@ enum {
 
 struct kl_config_loader {
     struct kl_config *config;
-    struct kl_config_origin origins[KL_CONFIG_AT_COUNT]; /* origin of each active key's current value */
+    struct kl_config_origin origins[KL_CONFIG_AT_COUNT]; /* where the current value of each key was set */
     struct kl_buf path;                                  /* dotted name of the key that is being loaded */
     size_t warnings_cap;
     struct kl_err *err;
 };
 
 /* ---- config_table.c ---- */
-const struct kl_config_key *kl_config__find(struct kl_slice key); /* Returns the active key with this name, or NULL. */
-/* Returns the active key that the environment variable `name` sets, or NULL. */
+/* Returns the key with this name, or NULL. Does not find aliases, ignored keys or rejected keys. */
+const struct kl_config_key *kl_config__find(struct kl_slice key);
+/* Returns the key that the environment variable `name` sets, or NULL. Does not resolve aliases. */
 const struct kl_config_key *kl_config__find_env(struct kl_slice name);
 /* Returns the alias, ignored key or rejected key that matches `key`, or NULL. */
 const struct kl_config_other *kl_config__find_other(struct kl_slice key);
@@ -50,7 +53,7 @@ const struct kl_config_other *kl_config__find_other(struct kl_slice key);
 const struct kl_config_other *kl_config__find_other_env(struct kl_slice name);
 /* Returns true if `path` is a section, which means that a known key of any kind starts with `path` and a dot. */
 bool kl_config__is_section(struct kl_slice path);
-/* Returns the name of the active key that is most similar to `key`, or NULL if none is close enough to suggest. */
+/* Returns the name of the supported key that is most similar to `key`, or NULL if none is close enough to suggest. */
 const char *kl_config__nearest(struct kl_slice key);
 /* Returns the known environment variable that is most similar to `name`, or NULL if none is close enough to suggest. */
 const char *kl_config__nearest_env(struct kl_slice name);

@@ -165,7 +165,8 @@ static enum kl_rc set_list_toml(struct kl_config_loader *l, const struct kl_conf
 static void record_origin(
     struct kl_config_loader *l, const struct kl_config_key *key, const struct kl_config_origin *origin) {
     size_t count;
-    if (key->offset < offsetof(struct kl_config, providers)) { /* origins are not tracked for provider keys */
+    if (key->offset < offsetof(struct kl_config, providers)) {
+        /* where a value was set is not recorded for the keys of identity providers */
         l->origins[key - kl_config_keys(&count)] = *origin;
     }
 }

@@ -1,5 +1,5 @@
-/* Reads the end of the log file line by line. The file can contain lines that an earlier run wrote in the other format,
- * and lines truncated by a crash, so a line that cannot be parsed is reported as a plain message. */
+/* Reads the end of the log file line by line. The file can contain lines that an earlier run wrote in a different log
+ * format, and lines truncated by a crash, so a line that cannot be parsed is reported as a plain message. */
 #include "server/log_file.h"
 #include "base/json.h"
 #include "base/log_recent.h"

@@ -18,7 +18,8 @@ void kl_server_inherit(const char *program) {
     if (listeners) {
         inherited = kl_xstrdup(listeners);
         unsetenv(VARIABLE);
-        prctl(PR_SET_NAME, slash ? slash + 1 : program); /* otherwise the process would be named "exe" */
+        /* restore the process name, which is "exe" after executing /proc/self/exe */
+        prctl(PR_SET_NAME, slash ? slash + 1 : program);
     }
 }
 

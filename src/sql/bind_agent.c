@@ -14,7 +14,8 @@
 
 #include <stdio.h>
 
-/* A default is stored in every row that any user writes later, and counts toward the row's size limit and the quota. */
+/* Size limits for the column defaults that an agent adds. A default is stored in every row that any user writes later,
+ * and counts toward the row's size limit and the quota. */
 #define DEFAULT_BYTES_MAX 256
 #define TABLE_DEFAULT_BYTES_MAX 2048
 
@@ -80,7 +81,7 @@ static size_t max_entry_bytes(const struct kl_column *c) {
 /* Rejects an index that could reject a row: a unique one, or a B-tree whose entries can exceed the size limit. Text and
  * vector indexes are updated after the commit and reject nothing. */
 static enum kl_rc check_new_index(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
-    size_t bytes = sizeof(int64_t); /* every entry includes the row's _seq */
+    size_t bytes = sizeof(int64_t); /* every index entry includes the row's 8-byte version number, _seq */
     if (p->index->unique) {
         return kl_agent_reject(s, "creating a unique index, which constrains the rows of all users,", err);
     }

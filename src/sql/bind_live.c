@@ -7,7 +7,8 @@
 #include "sql/standing.h"
 #include "sql/stmt.h"
 
-#define PLACEHOLDER '\x01' /* marks a literal in the stored text; the text of a fingerprint never contains this byte */
+/* marks a literal in the plan's stored text; a query that shares a plan never contains this byte */
+#define PLACEHOLDER '\x01'
 
 enum kl_rc kl_sql__store_live_text(
     struct kl_plan *p, struct kl_slice stmt, const struct kl_fingerprint *fingerprint, struct kl_err *err) {

@@ -36,7 +36,8 @@ struct print {
     const struct kl_expr *named[KL_PLAN_STEPS_MAX];
     size_t n_named;
     bool is_shown[KL_PLAN_STEPS_MAX];
-    bool is_shared_shown[KL_PLAN_STEPS_MAX]; /* whether each shared step has been printed, indexed by step number */
+    /* whether each step that several references share has been printed, indexed by step number */
+    bool is_shared_shown[KL_PLAN_STEPS_MAX];
 };
 
 static void line(struct print *p, const char *label) {
@@ -292,7 +293,7 @@ static void subqueries(struct print *p, size_t first) {
     }
 }
 
-/* Returns the name of the table that a step reads, or a word for its other source of rows. */
+/* Returns the name of the table that a plan step reads or, if it reads no table, a word for its source of rows. */
 static const char *step_source(const struct kl_step *s) {
     static const char *const operations[] = {"union", "intersect", "except"};
     if (s->table) {
@@ -406,8 +407,8 @@ static void join_orders(struct print *p, const struct kl_select *all) {
     }
 }
 
-/* Prints a query that consists of steps. `outer_params` are the expressions for its outer parameters, which refer to
- * the row of the enclosing query. */
+/* Prints a query with joins or subqueries, step by step. `outer_params` are the expressions for its outer parameters,
+ * which refer to the row of the enclosing query. */
 static void query(
     struct print *p, const struct kl_select *s, const struct kl_expr *const *outer_params, size_t n_outer_params) {
     struct kl_slice *texts = KL_ARENA_ARRAY(p->arena, struct kl_slice, n_outer_params + 1), *names = p->names;

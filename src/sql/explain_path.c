@@ -1,5 +1,5 @@
-/* Prints the access path of one table for EXPLAIN. After execution, also shows which alternatives were used and which
- * were not. */
+/* Prints the access path of one table for EXPLAIN. The engine may choose an alternative path at run time, so after
+ * execution the output also shows which alternatives were used and which were not. */
 #include "sql/explain_path.h"
 #include "sql/expr/node.h"
 #include "sql/plan/policy_filter.h"
@@ -150,7 +150,8 @@ uint64_t kl_sql__discarded_rows(const struct kl_path_stats_list *all, const stru
     return n;
 }
 
-/* Prints the line for an alternative that was used. `all` is the total number of executions of the access path. */
+/* Prints the line for one alternative of an access path that the engine used. `all` is the total number of executions
+ * of the access path. */
 static void used_alternative(
     const struct kl_path_print *p, const struct kl_path_stats *w, const char *label, int64_t all) {
     line(p, label);
@@ -170,8 +171,8 @@ static void used_alternative(
     }
 }
 
-/* Prints the alternatives that were used, followed by those that were not. If the path has not run, prints the planned
- * path followed by its possible alternatives. */
+/* Prints the alternative access paths that were used, followed by those that were not. If the query has not run, prints
+ * the planned path followed by its possible alternatives. */
 static void alternatives(const struct kl_path_print *p, const struct kl_access_path *a, const char *label) {
     int64_t all = 0;
     uint64_t abandoned_entries = 0;

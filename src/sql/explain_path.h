@@ -16,7 +16,8 @@ struct kl_path_print {
 
 /* Appends the Partition and Access lines for an access path to p->out. Each line is preceded by a newline. */
 void kl_sql__explain_path(const struct kl_path_print *p, const struct kl_access_path *a);
-/* Returns the number of rows that were read but not returned, summed over all alternatives of an access path. */
+/* Returns the number of rows that were read but not returned, summed over an access path and the alternative paths that
+ * the engine used instead. */
 uint64_t kl_sql__discarded_rows(const struct kl_path_stats_list *all, const struct kl_access_path *a);
 
 #endif

@@ -35,9 +35,10 @@ enum kl_rc kl_sql_execute_as(struct kl_slice stmt, struct kl_params params, stru
 /* Appends the statement EXECUTE AS USER 'user' (inner). This is the inverse of kl_sql_execute_as. */
 void kl_sql_as_text(struct kl_slice user, struct kl_slice inner, struct kl_buf *out);
 /* Binds the query of a subscription, SELECT or SUBSCRIBE TO, into a plan of kind KL_PLAN_SUBSCRIBE. The caller releases
- * *ret with kl_bound_release. A query for columns of one table with a native condition sets plan->live. Any other
- * SELECT sets plan->query, which is run again with the same values when the rows that it reads change. Queries that
- * differ only in literals share a plan through ctx->cache. Column names may be qualified as ns.table.col.
+ * *ret with kl_bound_release. A query for columns of one table, with a condition that can be evaluated without DuckDB,
+ * sets plan->live. Any other SELECT sets plan->query, which is run again with the same values when the rows that it
+ * reads change. Queries that differ only in literals share a plan through ctx->cache. Column names may be qualified as
+ * ns.table.col.
  *
  * Rejects queries whose result can change without a row change (clock or random functions), queries on system tables,
  * and queries that read no table. Errors are KL_E_INVALID_SQL, KL_E_UNSUPPORTED, KL_E_PERMISSION_DENIED and

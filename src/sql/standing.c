@@ -59,8 +59,8 @@ static enum kl_rc check_no_clock(const struct kl_expr *e, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Checks that the output columns do not read the clock, and that their names are unique and not reserved for
- * messages. */
+/* Checks that the output columns do not read the clock, and that their names are unique and do not collide with the
+ * reserved fields of the query's topic messages. */
 static enum kl_rc check_outputs(const struct kl_select *s, struct kl_err *err) {
     for (size_t i = 0; i < s->n_output; i++) {
         struct kl_slice name = s->cols[i].name;
@@ -215,8 +215,8 @@ static bool is_in_range(const struct kl_range_values *r, const struct kl_val *v)
     return r->n_in == 0 && (r->lo.null || kl_val_cmp(v, &r->lo) >= 0) && (r->hi.null || kl_val_cmp(v, &r->hi) <= 0);
 }
 
-/* The engine usually skips a row that is outside the ranges without evaluating the filter. To get the same outcome
- * either way, an evaluation error for such a row is treated as no match. */
+/* The engine usually skips a row that is outside the column ranges of kl_standing_ranges without evaluating the filter.
+ * To get the same outcome either way, an evaluation error for such a row is treated as no match. */
 enum kl_rc kl_standing_test(const struct kl_plan *p, struct kl_eval *ev, bool *ret, struct kl_err *err) {
     const struct kl_select *s = p->select;
     const struct kl_range_values *r;

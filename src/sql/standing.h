@@ -17,12 +17,13 @@
  * in bind_live.c. */
 enum kl_rc kl_sql_fill_params(struct kl_slice query, const struct kl_params *params, struct kl_arena *arena,
     struct kl_slice *ret, struct kl_err *err);
-/* Binds a standing query, which must be a native SELECT from one USER or SHARED table with a primary key. Returns
- * KL_E_UNSUPPORTED, naming the construct, for any unsupported query. The caller releases *ret with kl_bound_release. */
+/* Binds a standing query, which must be a SELECT that runs without DuckDB and reads one USER or SHARED table with a
+ * primary key. Returns KL_E_UNSUPPORTED, naming the construct, for any unsupported query. The caller releases *ret with
+ * kl_bound_release. */
 enum kl_rc kl_sql_bind_standing(const struct kl_sql_ctx *ctx, struct kl_slice query, struct kl_arena *arena,
     struct kl_bound *ret, struct kl_err *err);
-/* Returns an evaluation context for a bound standing query, and initializes its budget in *steps. The caller sets `row`
- * and `now_us`. */
+/* Returns an evaluation context for a bound standing query, and initializes its limit on evaluation work in *steps. The
+ * caller sets `row` and `now_us`. */
 struct kl_eval kl_standing_eval(const struct kl_bound *b, struct kl_arena *arena, struct kl_steps *steps);
 
 /* ---- rows ---- */
@@ -42,7 +43,7 @@ bool kl_standing_is_timed(const struct kl_plan *p);
  * otherwise. */
 enum kl_rc kl_standing_check_time(const struct kl_expr *filter, struct kl_eval *ev, struct kl_err *err);
 /* Sets *ret to the first time after ev->now_us, in microseconds, at which the result of the filter may change for the
- * current row, or to 0 if there is none. Fails if the budget is exhausted. */
+ * current row, or to 0 if there is none. Fails if the limit on evaluation work is exceeded. */
 enum kl_rc kl_standing_next_transition(const struct kl_plan *p, struct kl_eval *ev, int64_t *ret, struct kl_err *err);
 
 /* ---- groups ---- */

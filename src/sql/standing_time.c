@@ -7,8 +7,9 @@
 #include "sql/expr/node.h"
 #include "sql/standing.h"
 
-#define END_US (INT64_C(32503680000) * 1000000) /* the year 3000; later transitions are ignored */
-/* Limit on clock references in one filter, because the writer thread processes all transitions of a row in one step. */
+#define END_US (INT64_C(32503680000) * 1000000) /* the year 3000; later changes of a filter's result are ignored */
+/* Limit on clock references in one filter, because the writer thread processes all time-driven changes of a row's
+ * result in one step. */
 #define CLOCKS_MAX 8
 enum { ORDER_NULL = 2, ORDER_FAILS }; /* results of order_at in addition to -1, 0 and 1 */
 
@@ -76,7 +77,8 @@ static bool is_timed_comparison(const struct kl_expr *e, struct kl_eval *ev) {
     return is_timed;
 }
 
-/* Checks that every clock reference in the expression is inside a comparison whose transitions can be computed. */
+/* Checks that every clock reference in the expression is inside a comparison for which the times at which its result
+ * changes can be computed. */
 static enum kl_rc check_comparisons(const struct kl_expr *e, struct kl_eval *ev, struct kl_err *err) {
     if (!kl_sql__reads_clock(e) || is_timed_comparison(e, ev)) {
         return KL_OK;
@@ -133,13 +135,13 @@ static int order_at(struct comparison *c, int64_t us) {
 
 static bool is_timestamp(const struct kl_val *v) { return v->type == KL_T_TIMESTAMP || v->type == KL_T_DATETIME; }
 
-/* Lowers *transition_us to the next transition of this comparison, if that is earlier. */
+/* Lowers *transition_us to the next time at which the result of this comparison changes, if that is earlier. */
 static void find_transition(struct comparison *c, int64_t *transition_us) {
     int64_t same = c->ev.now_us, other = *transition_us, guess = 0;
     int order = order_at(c, same);
     if (order < ORDER_NULL && is_timestamp(&c->moved) && is_timestamp(&c->fixed)) {
-        /* Guess the transition first, assuming that the value advances at the same rate as the clock, as it usually
-         * does. */
+        /* First guess when the result changes, assuming that the compared value advances at the same rate as the clock,
+         * as it usually does. */
         guess = same + (KL_MAX(KL_MIN(c->fixed.i, 2 * END_US), -END_US) - c->moved.i);
     }
     if (other <= same || order_at(c, other) == order) {
@@ -152,7 +154,7 @@ static void find_transition(struct comparison *c, int64_t *transition_us) {
     *transition_us = other;
 }
 
-/* Lowers *transition_us to the earliest transition of any comparison in the expression. */
+/* Lowers *transition_us to the earliest time at which the result of any comparison in the expression changes. */
 static void find_transitions(const struct kl_expr *e, struct kl_eval *ev, int64_t *transition_us) {
     if (!kl_sql__reads_clock(e)) {
         return;
@@ -176,7 +178,8 @@ static void find_transitions(const struct kl_expr *e, struct kl_eval *ev, int64_
 enum kl_rc kl_standing_next_transition(const struct kl_plan *p, struct kl_eval *ev, int64_t *ret, struct kl_err *err) {
     int64_t transition_us = END_US;
     find_transitions(p->select->filter, ev, &transition_us);
-    KL_TRY(kl_eval_charge(ev, 0, err)); /* if the budget ran out during the search, its result is unreliable */
+    /* if the limit on evaluation work was exceeded during the search, its result is unreliable */
+    KL_TRY(kl_eval_charge(ev, 0, err));
     *ret = transition_us < END_US ? transition_us : 0;
     return KL_OK;
 }

@@ -10,7 +10,7 @@
 #include "sql/plan/plan_cache.h"
 
 #define MAX_PLAIN_KEY 4096
-#define BYTE_STEPS 20 /* steps charged per byte for scanning the text, which is needed even for a cached plan */
+#define BYTE_STEPS 20 /* planning work charged per byte for scanning the text, which is needed even for a cached plan */
 
 struct binding {
     const struct kl_sql_ctx *ctx;
@@ -73,8 +73,8 @@ bool kl_sql_is_command(struct kl_slice stmt) {
  * expands to the declared columns only, and integer literals have the type INT. */
 static bool uses_postgres_rules(const struct kl_sql_ctx *ctx) { return ctx->session->connection && !ctx->live; }
 
-/* Computes the derived values for each of `rows` rows, and stores the plan and its values in b->ret. `vals` has space
- * for `spare` more values after the first n_vals. */
+/* Computes the casts of literals and parameters that the plan needs for each of `rows` rows, and stores the plan and
+ * its values in b->ret. `vals` has space for `spare` more values after the first n_vals. */
 static enum kl_rc finish(
     struct binding *b, struct kl_plan *plan, struct kl_val *vals, size_t n_vals, size_t spare, size_t rows) {
     size_t from = plan->n_values, width = from + plan->n_derived;
@@ -230,8 +230,9 @@ static enum kl_rc new_fingerprint_plan(
     return kl_sql__bind_query(b->ctx, &in, ret, b->err);
 }
 
-/* Binds the statement with the cached or a new plan for its fingerprint. Returns KL_E_DECLINED if the statement must be
- * planned from its original text. Sets *ret_new if a new fingerprint could not be planned. */
+/* Binds the statement with the cached or a new plan for its fingerprint (its text with parameters in place of
+ * literals). Returns KL_E_DECLINED if the statement must be planned from its original text. Sets *ret_new if a new
+ * fingerprint could not be planned. */
 static enum kl_rc bind_fingerprint(struct binding *b, const struct kl_fingerprint *fingerprint, bool *ret_new) {
     struct kl_plan_cache *cache = b->ctx->cache;
     uint64_t version = kl_cat_version(b->ctx->cat);
@@ -280,7 +281,7 @@ static enum kl_rc bind_by_fingerprint(struct binding *b, struct kl_slice prefix)
             return rc;
         }
         kl_err_clear(b->err);
-        /* if the budget is exhausted, fail without marking the fingerprint as unusable */
+        /* if the limit on planning work is exceeded, fail without marking the fingerprint as unusable */
         KL_TRY(kl_sql__work(0, b->err));
     }
     enum kl_rc rc = bind_plain(b, prefix);
@@ -398,8 +399,8 @@ static enum kl_rc check_impersonation(struct binding *b) {
 }
 
 /* Binds EXPLAIN. The inner statement is planned from its original text, so that conditions are shown with their actual
- * values. The permission check also considers the actor's role, so an administrator can see a user's plan inside
- * EXECUTE AS USER. */
+ * values. The permission check also considers the role of the impersonating user, so an administrator can see a user's
+ * plan inside EXECUTE AS USER. */
 static enum kl_rc bind_explain(struct binding *b) {
     struct kl_sql_ctx ctx = *b->ctx;
     struct binding inner = *b;

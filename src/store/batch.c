@@ -41,8 +41,8 @@ struct kl_batch {
     size_t n_linked; /* ops[0..n_linked) are in the hash table */
     struct save_point *saves;
     size_t n_saves, cap_saves;
-    struct kl_bulk *bulk; /* large commit attached to this batch, or NULL; borrowed */
-    size_t bulk_op;       /* index of the operation that writes the large commit's record */
+    struct kl_bulk *bulk; /* large commit (bulk.c) whose table files are ingested with this batch, or NULL; borrowed */
+    size_t bulk_op;       /* index of the operation that writes the commit record of `bulk` */
     size_t range_op;      /* 1 + index of the first range deletion, or 0; can be stale after a rollback */
 };
 
@@ -204,7 +204,8 @@ void kl_batch_del_range(struct kl_batch *b, enum kl_cf cf, struct kl_slice from,
     int order = kl_slice_cmp(from, until);
     KL_ASSERT(order <= 0);
     if (order == 0) {
-        /* Skip empty ranges: RocksDB assigns them a position when it writes, but not when it recovers (see tail.c). */
+        /* Skip empty ranges: RocksDB assigns them a sequence number when it writes, but not when it recovers (see
+         * tail.c). */
         return;
     }
     size_t at = b->len;
@@ -313,7 +314,7 @@ void kl_batch_clear(struct kl_batch *b) {
 void kl_batch_save_point(struct kl_batch *b) {
     struct save_point *last = b->n_saves > 0 ? &b->saves[b->n_saves - 1] : NULL;
     if (last && last->n_ops == b->n_ops) {
-        /* count repeats, so that commands that write nothing do not grow the array */
+        /* count repeated save points at one position, so that commands that write nothing do not grow the array */
         last->times++;
         return;
     }

@@ -36,26 +36,27 @@
 #include <xxhash.h>
 
 #define BULK_DIR "bulk"
-#define LARGE_BYTES ((size_t)16 << 20) /* a batch of this size is large even if it has few rows */
-/* a table gets its own file if it has at least 1/RUN_DIVISOR of the operations or bytes that make a batch large */
+#define LARGE_BYTES ((size_t)16 << 20) /* a batch of this size becomes a large commit even if it has few rows */
+/* an SQL table gets its own SST file if it has at least 1/RUN_DIVISOR of the operations or bytes that make a batch
+ * large */
 #define RUN_DIVISOR 20
 #define TABLE_BYTES ((uint64_t)32 << 20)
 #define PIECE_BYTES ((size_t)1 << 20)
-/* limit when reading a piece; a single large operation can make it exceed PIECE_BYTES */
+/* size limit when reading one batch of the operations file; a large operation can make it exceed PIECE_BYTES */
 #define PIECE_MAX ((size_t)64 << 20)
 #define PIECE_HEAD 12
 
 enum state {
     WRITTEN,
-    RECORDED, /* the record is on disk or about to be written, so recovery may need the operations file */
+    RECORDED, /* the commit record is on disk or about to be written, so recovery may need the operations file */
     COMMITTED,
 };
 struct kl_bulk {
     struct kl_store *store;
     uint64_t number;
-    char name[32]; /* key of the record in the "default" column family */
+    char name[32]; /* key of the commit record in the "default" column family */
     enum state state;
-    uint64_t position;          /* a log position at or after the commit; set once the record is written */
+    uint64_t position;          /* a log position at or after the commit; set once the commit record is written */
     struct kl_batch *remainder; /* the operations that are not written to table files */
     struct tables {
         char **paths;
@@ -97,7 +98,7 @@ static enum kl_rc append(int fd, struct kl_slice bytes, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Appends the pending operations, if there are any, to the operations file as one piece. */
+/* Appends the pending operations, if there are any, to the operations file as one batch. */
 static enum kl_rc end_piece(struct bulk_writer *w, struct kl_err *err) {
     struct kl_slice rep = kl_batch__rep(w->piece);
     uint64_t hash = XXH3_64bits(rep.ptr, rep.len);
@@ -143,8 +144,8 @@ static enum kl_rc end_table(struct bulk_writer *w, struct kl_err *err) {
     return error ? kl_store__error(error, "cannot write a file of a large commit", err) : KL_OK;
 }
 
-/* Writes an operation to the current table file and adds it to the current piece. Finishes the table file or the piece
- * when it reaches its size limit. */
+/* Writes an operation to the current table file, and adds it to the pending batch for the operations file. Finishes the
+ * table file or writes that batch when it reaches its size limit. */
 static enum kl_rc write_op(struct bulk_writer *w, const struct kl_batch__op *op, struct kl_err *err) {
     if (kl_batch_count(w->piece) == 0) {
         kl_batch_put(w->piece, KL_CF_COUNT, KL_S(KL_STORE__REPLAY), KL_SLICE_NONE);
@@ -501,8 +502,8 @@ void kl_store__pieces_close(struct kl_store__pieces *p) {
 
 /* ---- recovery at startup ---- */
 
-/* Replays every large commit whose record still exists, and deletes the record. Returns KL_E_CORRUPT if an operations
- * file is missing. */
+/* Replays every large commit that a crash left unfinished, and deletes its commit record. Returns KL_E_CORRUPT if an
+ * operations file is missing. */
 static enum kl_rc replay_unfinished(struct kl_store *s, struct kl_err *err) {
     static const struct kl_slice prefix = {KL_STORE__BULK, sizeof(KL_STORE__BULK) - 1};
     rocksdb_iterator_t *it = rocksdb_create_iterator_cf(s->db, s->read_latest, s->cf_default);
@@ -544,7 +545,7 @@ enum kl_rc kl_store__recover_bulks(struct kl_store *s, struct kl_err *err) {
     kl_autofree char *dir_path = kl_xprintf("%s/" BULK_DIR, s->path);
     KL_TRY(kl_dir_create(dir_path, 0700, err));
     KL_TRY(replay_unfinished(s, err));
-    /* start above any number that the log may still reference, even if its file was deleted */
+    /* number new large commits above any that the log may still reference, even if its file was deleted */
     s->last_bulk = kl_store_last_position(s);
     DIR *dir = opendir(dir_path);
     if (!dir) {
@@ -552,6 +553,7 @@ enum kl_rc kl_store__recover_bulks(struct kl_store *s, struct kl_err *err) {
     }
     clean_directory(s, dir);
     closedir(dir);
-    s->log_has_reader = true; /* assume that there is a reader until kl_store_trim_log reports otherwise */
+    /* assume that the write-ahead log has a reader until kl_store_trim_log reports otherwise */
+    s->log_has_reader = true;
     return KL_OK;
 }

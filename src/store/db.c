@@ -165,7 +165,7 @@ enum kl_rc kl_store_reclaim(struct kl_store *s, enum kl_cf cf, uint64_t more, st
     return error ? kl_store__error(error, "cannot free disk space", err) : KL_OK;
 }
 
-/* A full disk accepts no new rows, so nothing would trigger a compaction automatically. */
+/* Starts the compactions explicitly, because a full disk accepts no new rows that would trigger them. */
 void kl_store__reclaim_ranges(struct kl_store *s) {
     for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
         if (s->deleted_range_bytes[cf] >= RECLAIM_MIN_BYTES && kl_store_reclaim(s, cf, UINT64_MAX / 2, NULL) == KL_OK) {

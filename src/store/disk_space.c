@@ -25,8 +25,8 @@ struct disk_space {
     uint64_t free, headroom;
 };
 
-/* Returns the free space and the headroom, and updates s->is_low. A file system that reports no size is never
- * considered full. */
+/* Returns the free disk space and the headroom that commits must leave unused, and updates s->is_low. A file system
+ * that reports no size is never considered full. */
 static struct disk_space measure_disk(struct kl_store *s) {
     struct statvfs fs;
     struct disk_space r = {.free = UINT64_MAX, .headroom = s->headroom_bytes};

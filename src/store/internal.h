@@ -21,21 +21,22 @@ struct kl_store {
     /* write_ranges is for synced commits that contain a range deletion */
     rocksdb_writeoptions_t *write_synced, *write_unsynced, *write_ranges;
     char *path;
-    size_t bulk_ops;         /* number of operations at which a batch counts as large */
+    size_t bulk_ops;         /* number of operations from which a batch is committed by ingesting table files */
     bool no_log;             /* the write-ahead log is disabled, so all column families must be flushed atomically */
     uint64_t headroom_bytes; /* free disk space that commits must leave unused; see disk_space.c */
-    atomic_bool has_reserve; /* the reserve file exists, or the file system cannot allocate one */
+    atomic_bool has_reserve; /* the file that reserves disk space for startup exists, or cannot be allocated here */
     atomic_bool is_low;      /* free disk space was below twice headroom_bytes at the last check */
     atomic_bool is_stalled;  /* RocksDB rejected a write because it ran out of disk space for a table file */
     atomic_bool failed;      /* a write has failed and the store is read-only; set by any thread, never cleared */
     _Atomic uint64_t deleted_bytes[KL_CF_COUNT]; /* bytes that were deleted but may still occupy disk space */
     /* bytes removed by range deletions that may still occupy disk space; counted only without a write-ahead log */
     _Atomic uint64_t deleted_range_bytes[KL_CF_COUNT];
-    _Atomic uint64_t last_bulk; /* the last number assigned to a large commit; see bulk.c */
+    /* the last number assigned to a large commit (one that ingests table files); see bulk.c */
+    _Atomic uint64_t last_bulk;
     /* false if the last call of kl_store_trim_log reported that the write-ahead log has no reader */
     atomic_bool log_has_reader;
     pthread_mutex_t retained_lock;
-    /* operations files of large commits that readers of the write-ahead log still need, oldest first */
+    /* the large commits whose operations files (bulk.c) readers of the write-ahead log still need, oldest first */
     struct kl_store__retained {
         uint64_t number, position;
     } * retained; /* the array and its counters are protected by retained_lock */
@@ -94,11 +95,12 @@ enum kl_rc kl_store__check_not_failed(struct kl_store *s, struct kl_err *err);
 void kl_store__reclaim_ranges(struct kl_store *s);
 
 /* ---- the reserve file (reserve.c) ---- */
-/* Releases space from the reserve file if the disk is too full to start. Call it before opening the database. Returns
- * KL_E_DISK_FULL if the disk is full and there is no reserve file. */
+/* Releases space from the reserve file, which holds disk space for startup, if the disk is too full to start. Call it
+ * before opening the database. Returns KL_E_DISK_FULL if the disk is full and there is no reserve file. */
 enum kl_rc kl_store__use_reserve(const struct kl_store *s, struct kl_err *err);
-/* Creates the reserve file for the database at `path` if the disk has enough space. `headroom` is
- * kl_store.headroom_bytes. Returns true if the reserve exists or the file system cannot allocate one. */
+/* Creates the file that reserves disk space for the next startup of the database at `path`, if the disk has enough
+ * space. `headroom` is kl_store.headroom_bytes. Returns true if the file exists or the file system cannot allocate
+ * one. */
 bool kl_store__create_reserve(const char *path, uint64_t headroom);
 
 /* Converts a RocksDB error string to a result code, sets err to "<doing>: <error>", and frees the string.
@@ -124,10 +126,12 @@ rocksdb_options_t *kl_store__table_options(struct kl_store *s, enum kl_cf cf);
 rocksdb_options_t *kl_store__db_options(const struct kl_store_options *options, size_t write_buffer);
 
 /* ---- bulk.c ---- */
-/* Keys in the "default" column family. They mark the commits that belong to a large commit. */
-#define KL_STORE__BULK "bulk " /* followed by a number: the record of a large commit, which is deleted on completion */
+/* Keys in the "default" column family. They mark the RocksDB writes that belong to a large commit (one that ingests
+ * table files). */
+#define KL_STORE__BULK "bulk "   /* followed by a number: key of the record that marks a large commit as unfinished */
 #define KL_STORE__REPLAY "again" /* first key of a batch that replays operations of a large commit */
-/* A reader for the operations file of a large commit, which consists of pieces that each hold one batch. */
+/* A reader for the operations file of a large commit: a copy of its operations for recovery, stored as a series of
+ * batches ("pieces"). */
 struct kl_store__pieces {
     FILE *file; /* the operations file, or NULL if it is not open */
     char *piece;
@@ -137,19 +141,19 @@ struct kl_store__pieces {
  * exists. */
 enum kl_rc kl_store__pieces_open(
     struct kl_store *s, struct kl_slice number, struct kl_store__pieces *ret, struct kl_err *err);
-/* Reads the next piece, a batch in RocksDB's format that is valid until the next call. Returns KL_E_END at the end of
- * the file. */
+/* Reads the next batch from an operations file. It is in RocksDB's format and valid until the next call. Returns
+ * KL_E_END at the end of the file. */
 enum kl_rc kl_store__pieces_next(struct kl_store__pieces *p, struct kl_slice *ret, struct kl_err *err);
 void kl_store__pieces_close(struct kl_store__pieces *p); /* Closes the file, if it is open. */
-/* Deletes the retained operations files of commits before the position `before`, and then the oldest ones until the
- * rest total at most `most` bytes. */
+/* Deletes the retained operations files (bulk.c) of large commits before the log position `before`, and then the oldest
+ * ones until the rest total at most `most` bytes. */
 void kl_store__trim_bulks(struct kl_store *s, uint64_t before, uint64_t most);
-/* Marks whether the records of the batches' large commits may be on disk. Call it with true before committing, because
- * recovery may find a record even if the commit fails. Call it with false if the commit is known to have written
- * nothing. */
+/* Notes whether the commit records of the large commits in `batches` may be on disk, in which case recovery needs their
+ * files. Call it with true before committing, because recovery may find a record even if the commit fails. Call it with
+ * false if the commit is known to have written nothing. */
 void kl_store__record_bulks(struct kl_batch *const *batches, size_t n, bool recorded);
-/* Completes the large commits of the batches by ingesting their table files and deleting their records. Call it after
- * the batches are committed and before they become visible. */
+/* Completes the large commits in `batches` by ingesting their table files and deleting the records that mark them as
+ * unfinished. Call it after the batches are committed and before they become visible. */
 enum kl_rc kl_store__ingest_bulks(struct kl_store *s, struct kl_batch *const *batches, size_t n, struct kl_err *err);
 /* Completes the large commits that a crash interrupted, and deletes leftover table files. Called at startup. */
 enum kl_rc kl_store__recover_bulks(struct kl_store *s, struct kl_err *err);
@@ -185,15 +189,16 @@ bool kl_batch__has_range(const struct kl_batch *b);
  * operation must not be a range deletion. Returns the copy. */
 const struct kl_batch__op *kl_batch__append_op(struct kl_batch *to, const struct kl_batch *from,
     const struct kl_batch__op *op, const struct kl_snowflake_block *seqs);
-/* Attaches a large commit to the batch and adds its record under the key `name`. The batch borrows `bulk`. */
+/* Attaches a large commit (bulk.c) to the batch, and adds its commit record under the key `name`. The batch borrows
+ * `bulk`. */
 void kl_batch__attach_bulk(struct kl_batch *b, struct kl_bulk *bulk, struct kl_slice name);
 struct kl_bulk *kl_batch__bulk(const struct kl_batch *b); /* Returns the large commit attached to the batch, or NULL. */
 
 /* ---- overlay.c ---- */
 /* An iterator that merges the newest operation for each key of a batch with an iterator over the store. */
 struct kl_overlay;
-/* Creates an overlay of the batch's keys with this column family and prefix. `base` must be bounded to the prefix, and
- * remains owned by the caller. */
+/* Creates an iterator that merges the batch's keys in this column family and prefix with the store iterator `base`.
+ * `base` must be bounded to the prefix, and remains owned by the caller. */
 struct kl_overlay *kl_overlay__new(struct kl_batch *b, rocksdb_iterator_t *base, enum kl_cf cf, struct kl_slice prefix);
 void kl_overlay__free(struct kl_overlay *o); /* Frees the overlay. Accepts NULL. */
 /* Moves to the first key that is >= key. */

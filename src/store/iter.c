@@ -17,10 +17,11 @@ struct kl_iter {
     rocksdb_iterator_t *it;
     rocksdb_readoptions_t *read;
     struct kl_overlay *overlay; /* merges a batch into the results; NULL if only the store is read */
-    /* reference to the snapshot that replaces the latest state during a large commit, or NULL */
+    /* snapshot that is read instead of the latest state while a large commit ingests files, or NULL; holds a
+     * reference */
     struct kl_snapshot *latest;
     struct kl_key prefix, lower, upper; /* the read options point into these buffers */
-    bool failed;                        /* a fault point has injected an error */
+    bool failed;                        /* fault injection has simulated an error */
 };
 
 static void copy_key(struct kl_key *k, struct kl_slice from) {
@@ -73,7 +74,8 @@ struct kl_iter *kl_iter__new(struct kl_store *s, const struct kl_iter_options *o
     }
     rocksdb_readoptions_set_max_skippable_internal_keys(it->read, options->max_deleted);
     if (options->max_deleted > 0 && options->cf == KL_CF_ROW) {
-        /* A single step can decompress many large rows, including deleted ones that the caller never sees. */
+        /* Also set a deadline, because one step can decompress many large rows, including deleted ones that the caller
+         * never sees. */
         struct timeval now; /* RocksDB compares the deadline with the wall clock */
         gettimeofday(&now, NULL);
         rocksdb_readoptions_set_deadline(it->read, (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_usec + BRIEF_US);

@@ -4,7 +4,7 @@
 #include <stdlib.h>
 
 #define DEFAULT_CACHE_BYTES ((size_t)32 << 20)
-#define DEFAULT_BULK_OPS 20000 /* smaller batches commit just as fast without table files */
+#define DEFAULT_BULK_OPS 20000 /* smaller batches commit just as fast without ingesting table files */
 /* Amount by which the priority of RocksDB's threads is lowered in favor of writer threads and event loops, which
  * clients wait for. This gains 10% in throughput for INSERTs of 1,000 rows. A much lower priority makes writers wait
  * for flushes: with 5, p99 latency doubles while SELECTs use the remaining CPU. */
@@ -19,7 +19,8 @@ static rocksdb_cache_t *create_cache(size_t bytes) {
     return cache;
 }
 
-/* Opens the RocksDB database with all column families, after releasing the reserve file if the disk is full. */
+/* Opens the RocksDB database with all column families. If the disk is full, first frees the space reserved for startup
+ * (reserve.c). */
 static enum kl_rc open_families(struct kl_store *s, const struct kl_store_options *options, struct kl_err *err) {
     size_t write_buffer = options->write_buffer_bytes ? options->write_buffer_bytes : KL_STORE__WRITE_BUFFER_BYTES;
     write_buffer = KL_MAX(write_buffer, KL_STORE__WRITE_BUFFER_MIN);
@@ -87,7 +88,8 @@ static enum kl_rc open_lowered(struct open_task *o) {
     return o->rc;
 }
 
-/* Initializes the commit lock with writer preference, so that a stream of small commits cannot starve a large one. */
+/* Initializes the commit lock with writer preference, so that small commits, which share it, cannot starve a large
+ * commit, which needs it exclusively. */
 static void init_commit_lock(pthread_rwlock_t *lock) {
     pthread_rwlockattr_t attr;
     pthread_rwlockattr_init(&attr);
@@ -139,7 +141,7 @@ enum kl_rc kl_store_open(const struct kl_store_options *options, struct kl_store
 }
 
 static void close_db(struct kl_store *s) {
-    kl_snapshot_release(s, s->before); /* still set if a large commit has failed */
+    kl_snapshot_release(s, s->before); /* a failed large commit leaves this snapshot behind */
     if (!kl_store_failed(s)) {         /* without a write-ahead log, RocksDB flushes the memtables when it closes */
         /* Sync the log, so that unsynced commits survive a power failure after a clean shutdown. An error is ignored
          * because there is no caller to report it to. */

@@ -63,7 +63,8 @@ rocksdb_options_t *kl_store__family_options(enum kl_cf cf, rocksdb_cache_t *cach
     rocksdb_block_based_table_options_t *t = table_options(f, cache);
     rocksdb_options_set_block_based_table_factory(o, t);
     rocksdb_block_based_options_destroy(t);
-    /* One column family must not use up the shared budget while its older buffers are still being flushed. */
+    /* One column family must not use up the shared write buffer memory while its older memtables are still being
+     * flushed. */
     rocksdb_options_set_write_buffer_size(o, KL_MAX(write_buffer / 4, KL_STORE__WRITE_BUFFER_MIN / 2));
     rocksdb_options_set_max_write_buffer_number(o, 3);
     rocksdb_options_set_arena_block_size(o, 64 << 10);

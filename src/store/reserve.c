@@ -13,10 +13,12 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
-#define EXTRA_BYTES ((uint64_t)8 << 20)   /* amount by which the reserve exceeds the headroom of disk_space.c */
+/* amount by which the reserve file exceeds the space that commits must leave free (disk_space.c) */
+#define EXTRA_BYTES ((uint64_t)8 << 20)
 #define STARTUP_BYTES (EXTRA_BYTES / 4)   /* space needed to start a store without a write-ahead log */
 #define MIN_FREE_BYTES (EXTRA_BYTES / 32) /* free space below which startup fails if there is no reserve file */
-#define SMALL_DISK_DIVISOR 8 /* on a small disk, the headroom is limited to 1/SMALL_DISK_DIVISOR of its size */
+/* on a small disk, the space that commits must leave free is at most 1/SMALL_DISK_DIVISOR of the disk */
+#define SMALL_DISK_DIVISOR 8
 
 struct disk {
     uint64_t free, reserve;

@@ -63,9 +63,9 @@ static void live_bounds(const rocksdb_livefiles_t *live, int i, struct kl_slice 
     ret_last->ptr = rocksdb_livefiles_largestkey(live, i, &ret_last->len);
 }
 
-/* Adds the table files of a column family that may have keys in [from, to), or all of them if `from` is empty. No real
- * key is as short as `from`, so a file whose last key equals `from` only has the exclusive end of a range deletion
- * there, and is skipped. */
+/* Adds to `f` the table files of a column family that may have keys in [from, to), or all of them if `from` is empty. A
+ * file whose last key equals `from` is skipped: no real key is that short, so it can only be the exclusive end of a
+ * range deletion. */
 static void add_tables(
     struct files *f, const struct kl_store *s, const char *family, struct kl_slice from, struct kl_slice to) {
     const rocksdb_livefiles_t *live = rocksdb_livefiles(s->db);
@@ -214,7 +214,7 @@ static enum kl_rc scrub(struct kl_store *s, struct kl_slice from, struct kl_slic
     const _Atomic bool *stop, struct kl_err *err) {
     KL_TRY(wait_for_snapshots(s, stop, err));
     KL_TRY(flush_all(s, err));
-    /* keys in these column families are not grouped by scope */
+    /* keys in the meta and log column families are not grouped by user */
     static const enum kl_cf whole[] = {KL_CF_META, KL_CF_LOG};
     for (size_t i = 0; i < KL_LEN(whole); i++) {
         add_tables(old, s, kl_store__family_name(whole[i]), KL_SLICE_NONE, KL_SLICE_NONE);

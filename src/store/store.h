@@ -58,9 +58,9 @@ struct kl_store_options {
     size_t write_buffer_bytes; /* total size of all write buffers; 0 means 64 MiB */
     int max_open_files;  /* limit on open files; 0 means 512, or a quarter of the process's limit if that is lower */
     int background_jobs; /* number of concurrent flushes and compactions; 0 means 2 */
-    size_t bulk_ops;     /* number of operations at which a batch counts as large; 0 means 20,000 */
+    size_t bulk_ops;     /* number of operations from which a batch is committed by ingesting files; 0 means 20,000 */
     /* Disables the write-ahead log, for callers that replay commits from a log of their own. After a crash, all column
-     * families are at the same earlier commit. No batch counts as large in this mode. */
+     * families are at the same earlier commit. kl_batch_is_large is always false in this mode. */
     bool no_log;
 };
 /* Opens the store, creating it if necessary, and runs crash recovery. The caller closes *ret with kl_store_close.
@@ -88,7 +88,8 @@ struct kl_key {
 };
 /* Returns the bytes of the key, which point into *k. */
 static inline struct kl_slice kl_key_view(const struct kl_key *k) { return kl_slice(k->data, k->len); }
-void kl_key_scope(struct kl_key *k, const struct kl_scope *scope); /* Sets *k to the prefix of all keys in a scope. */
+/* Sets *k to the prefix of all keys in a scope (one user's data or the shared data). */
+void kl_key_scope(struct kl_key *k, const struct kl_scope *scope);
 /* Sets *k to the prefix of a partition: scope | table. */
 void kl_key_partition(struct kl_key *k, const struct kl_scope *scope, uint32_t table);
 /* Sets *k to scope | table | seq, the key format of the row, seg and dead column families. */
@@ -186,8 +187,8 @@ enum kl_rc kl_row_to_tombstone(
  * therefore newer than every snapshot. The writer thread assigns final values when it copies the batch
  * (kl_batch_append). */
 #define KL_PROVISIONAL_SEQ (INT64_MAX / 16 * 15 + 1)
-/* Returns the final value of a _seq: the provisional value i maps to id i of the block. Other values, including 0, are
- * returned unchanged. */
+/* Returns the final value of a _seq: KL_PROVISIONAL_SEQ + i maps to id i of `seqs`, a block of allocated ids. Other
+ * values, including 0, are returned unchanged. */
 static inline int64_t kl_seq_resolve(int64_t seq, const struct kl_snowflake_block *seqs) {
     return seq < KL_PROVISIONAL_SEQ ? seq : kl_snowflake_at(seqs, (uint32_t)(seq - KL_PROVISIONAL_SEQ));
 }
@@ -324,7 +325,8 @@ struct kl_iter *kl_batch_iter(struct kl_batch *b, const struct kl_iter_options *
 /* A prepared large commit. Its operations are written to files in advance, so that committing it blocks other commits
  * no longer than a small one does (bulk.c). */
 struct kl_bulk;
-/* Returns true if the batch is large enough for kl_bulk_new and has no range deletion. */
+/* Returns true if the batch is large enough to be committed by ingesting table files (kl_bulk_new), and has no range
+ * deletion. */
 bool kl_batch_is_large(const struct kl_batch *b);
 /* Prepares a large commit from a sorted, large batch, replacing provisional _seq values as kl_batch_append does. It is
  * slow, and can run on any thread. The caller frees *ret with kl_bulk_free. Returns KL_E_DISK_FULL if the files do not
@@ -358,12 +360,12 @@ bool kl_store_is_writable(struct kl_store *s);
  * deletions too. A store without a write-ahead log commits to memory, so it leaves this check to the caller. */
 enum kl_rc kl_store_check_commit(struct kl_store *s, size_t bytes, struct kl_err *err);
 bool kl_store_is_full(struct kl_store *s); /* Returns true if the disk is too full even for a deletion. */
-/* Releases the reserve file's space to a full disk, except for the space needed to restart without a write-ahead log.
- * Returns false if there was nothing left to release. */
+/* Frees the disk space that the reserve file (reserve.c) holds for emergencies, except for the space needed to restart
+ * without a write-ahead log. Returns false if there was nothing left to release. */
 bool kl_store_release_reserve(struct kl_store *s);
-/* Resumes writes if a full disk has space again, and creates the reserve file (reserve.c). One thread calls it about
- * once a second. If a store without a write-ahead log is low on space, it also reclaims the space of deleted ranges,
- * which can block like kl_store_reclaim. */
+/* Resumes writes if a full disk has space again, and creates the file that reserves space for startup (reserve.c). One
+ * thread calls it about once a second. If a store without a write-ahead log is low on space, it also reclaims the space
+ * of deleted ranges, which can block like kl_store_reclaim. */
 void kl_store_poll_disk(struct kl_store *s);
 /* Flushes the memtables of a column family, so that reads use sorted files. This is useful after many keys were
  * inserted out of order. */
@@ -384,10 +386,11 @@ enum kl_rc kl_store_reclaim(struct kl_store *s, enum kl_cf cf, uint64_t more, st
  * files, so call it only from background jobs. Returns KL_E_TIMEOUT if a reader holds the data for more than a minute,
  * and KL_E_CANCELLED if *stop is set. `stop` may be NULL. */
 enum kl_rc kl_store_scrub(struct kl_store *s, struct kl_slice prefix, const _Atomic bool *stop, struct kl_err *err);
-/* Returns the position of the last committed operation. Once kl_store_oldest_snapshot() reaches this position, no
- * snapshot can see data that was deleted or replaced before the call. */
+/* Returns the position (RocksDB sequence number) of the last committed operation. Once kl_store_oldest_snapshot()
+ * reaches this position, no snapshot can see data that was deleted or replaced before the call. */
 uint64_t kl_store_last_position(struct kl_store *s);
-/* Returns the position of the oldest snapshot, or the last committed position if there is no snapshot. */
+/* Returns the position (RocksDB sequence number) of the oldest snapshot, or the last committed position if there is no
+ * snapshot. */
 uint64_t kl_store_oldest_snapshot(struct kl_store *s);
 
 /* ---- reading commits from the write-ahead log (tail.c) ---- */
@@ -397,7 +400,7 @@ uint64_t kl_store_next_position(struct kl_store *s);
 struct kl_commit_at {
     uint64_t position, next; /* positions of the commit's first operation and of the following commit */
 };
-/* the values are stored on disk; see log/entry.c */
+/* these enum values are stored on disk; see log/entry.c */
 enum kl_op_kind { KL_OP_PUT = 1, KL_OP_DELETE = 2, KL_OP_RANGE = 3 };
 struct kl_op {
     enum kl_op_kind kind;

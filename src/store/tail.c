@@ -18,11 +18,11 @@
 #include <unistd.h>
 
 #define ARCHIVE "archive"
-/* size of a log record header: u32 checksum | u16 length | u8 type; the record's first position follows */
+/* size of a log record header: u32 checksum | u16 length | u8 type; the record's first sequence number follows */
 #define RECORD_HEADER 7
 #define NEW_ITERATORS 100
-#define RETAINED_BYTES_MAX                                                                                             \
-    ((uint64_t)4 << 30) /* maximum total size of the log files retained for a reader that falls behind */
+/* maximum total size of the log files retained for a reader that falls behind */
+#define RETAINED_BYTES_MAX ((uint64_t)4 << 30)
 
 /* Operation tags of RocksDB's batch format (see batch.c). Operations on the "default" column family have no family
  * id. */
@@ -35,7 +35,7 @@ struct kl_tail {
     rocksdb_wal_iterator_t *it;
     rocksdb_writebatch_t *batch; /* the commit returned last */
     struct kl_reader ops;
-    /* operations file of the current commit; while it is open, `ops` reads one of its pieces */
+    /* operations file if the current commit is a large one; while it is open, `ops` reads one of its batches */
     struct kl_store__pieces bulk;
     struct kl_reader rest; /* the operations that follow the large commit's record in the current commit */
 };
@@ -119,8 +119,8 @@ static enum kl_rc advance(struct kl_tail *t, bool *ret_again, struct kl_err *err
     return error ? kl_store__error(error, "cannot read the store's log", err) : KL_OK;
 }
 
-/* Returns true if these operations can directly follow the ingestion of a large commit, which explains a gap in the
- * positions before them. */
+/* Returns true if these operations can directly follow the file ingestion of a large commit, which explains a gap in
+ * the sequence numbers before them. */
 static bool follows_bulk(struct kl_reader ops) {
     uint8_t tag = kl_read_u8(&ops);
     uint64_t family = tag == PUT ? kl_read_varint(&ops) : 0;
@@ -201,8 +201,8 @@ static enum kl_rc open_bulk(struct kl_tail *t, struct kl_slice number, struct kl
     return KL_OK;
 }
 
-/* Points t->ops at the next piece of the operations file or, after the last piece, at the rest of the commit. Returns
- * KL_E_END if the commit has no more operations. */
+/* Points t->ops at the next batch in a large commit's operations file or, after the last one, at the rest of the
+ * commit. Returns KL_E_END if the commit has no more operations. */
 static enum kl_rc next_piece(struct kl_tail *t, struct kl_err *err) {
     struct kl_slice piece;
     if (!t->bulk.file) {
@@ -247,7 +247,8 @@ static enum kl_rc read_op(struct kl_tail *t, struct kl_op *ret, struct kl_err *e
         if (puts && family == 0 && kl_slice_starts_with(ret->key, KL_S(KL_STORE__BULK))) {
             KL_TRY(open_bulk(t, kl_slice_from(ret->key, sizeof(KL_STORE__BULK) - 1), err));
         } else if (!t->bulk.file && puts && family == 0 && kl_slice_eq(ret->key, KL_S(KL_STORE__REPLAY))) {
-            /* skip a replayed batch: its operations were already returned with the large commit's record */
+            /* skip a batch that crash recovery replayed: its operations were already returned with their large
+             * commit */
             kl_reader_init(r, KL_SLICE_NONE);
         }
     }
@@ -267,7 +268,7 @@ enum kl_rc kl_tail_op(struct kl_tail *t, struct kl_op *ret, struct kl_err *err) 
 /* ---- files ---- */
 
 struct log_file {
-    uint64_t number, first, bytes; /* `first` is the first position in the file, or 0 if it is unknown */
+    uint64_t number, first, bytes; /* `first` is the first sequence number in the log file, or 0 if it is unknown */
 };
 struct log_files {
     struct log_file *all;
@@ -310,7 +311,7 @@ static void list_archive(DIR *dir, struct log_files *ret) {
 
 void kl_store_trim_log(struct kl_store *s, uint64_t before) {
     kl_autofree char *path = kl_xprintf("%s/" ARCHIVE, s->path);
-    /* If disk space is low, retain nothing: writes take priority over log readers. */
+    /* If disk space is low, retain no log files: writes take priority over log readers. */
     uint64_t bytes = 0, most = atomic_load_explicit(&s->is_low, memory_order_relaxed) ? 0 : RETAINED_BYTES_MAX;
     kl_store__trim_bulks(s, before, most);
     DIR *dir = opendir(path);

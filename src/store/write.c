@@ -127,12 +127,13 @@ static enum kl_rc commit(struct kl_store *s, struct kl_batch *const *batches, si
     return kl_fault_check("store.committed", err);
 }
 
-/* Commits batches that include a large commit. It excludes all other commits, and becomes visible only when it is
- * complete. After a failure that may have applied part of it, all of it stays hidden. */
+/* Commits batches that include a large commit (one that ingests table files). The write blocks all other commits, and
+ * becomes visible only when it is complete. After a failure that may have applied part of it, all of it stays
+ * hidden. */
 static enum kl_rc commit_bulks(struct kl_store *s, struct kl_batch *const *batches, size_t n, struct kl_err *err) {
     pthread_rwlock_wrlock(&s->commits);
     kl_store__hide_writes(s);
-    /* mark first, because the record may reach the disk even if the sync fails */
+    /* keep the files for recovery, because the commit record may reach the disk even if the sync fails */
     kl_store__record_bulks(batches, n, true);
     enum kl_rc rc = commit(s, batches, n, true, err);
     if (rc == KL_E_DISK_FULL) {

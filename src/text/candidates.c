@@ -43,8 +43,8 @@ static enum kl_rc merge(const struct search *s, const struct kl_text_set *a, con
     return KL_OK;
 }
 
-/* Computes the candidates for the subtree at node `at`. Skips the right operand if the left one determines the
- * result. */
+/* Computes the documents that may match the query subtree at node `at`. Skips the right operand if the left one
+ * determines the result. */
 static enum kl_rc find(const struct search *s, uint32_t at, struct found *ret) {
     const struct kl_text__node *n = &s->q->nodes[at];
     struct found l = {0}, r = {0};

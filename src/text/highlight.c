@@ -29,8 +29,8 @@ static void find_hits(struct kl_text_query *q, int language, struct kl_slice tex
     }
 }
 
-/* Returns the first position of the best window of `size` words. It slides the window over the hits, and counts the
- * hits per term. */
+/* Returns the first position of the window of `size` words that best matches the query. It slides the window over the
+ * matching words, and counts the matches per term. */
 static uint32_t best_window(struct kl_text_query *q, const struct hits *h, uint32_t size) {
     uint64_t best = 0;
     uint32_t from = 1, distinct = 0;

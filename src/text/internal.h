@@ -63,17 +63,18 @@ bool kl_text__feed_word(struct kl_text_query *q, const struct kl_text_word *w);
 bool kl_text__matches(struct kl_text_query *q);
 /* Finishes a document without evaluating the query. Frees long position lists, because queries are cached. */
 void kl_text__end(struct kl_text_query *q);
-/* Splits a document into words and feeds them to the query. Fails if the step budget is exhausted. */
+/* Splits a document into words and feeds them to the query. Fails if the work budget `steps` is exhausted. */
 enum kl_rc kl_text__feed_text(
     struct kl_text_query *q, int language, struct kl_slice text, struct kl_steps *steps, struct kl_err *err);
-/* Feeds the lexemes of a tsvector in text form to the query. Fails if it is malformed or the step budget is
+/* Feeds the lexemes of a tsvector in text form to the query. Fails if it is malformed or the work budget `steps` is
  * exhausted. */
 enum kl_rc kl_text__feed_vector(
     struct kl_text_query *q, struct kl_slice vector, struct kl_steps *steps, struct kl_err *err);
 
-/* Number of steps that are charged for each byte of a document. */
+/* Number of steps of work that are charged to the budget for each byte of a document. */
 #define KL_TEXT__STEPS_PER_BYTE 8
-/* Charges the steps for reading `bytes` of a document. The cost grows with the size of q, which may be NULL. */
+/* Charges the work of reading `bytes` of a document to the budget. The cost grows with the size of q, which may be
+ * NULL. */
 static inline enum kl_rc kl_text__charge(
     const struct kl_text_query *q, struct kl_steps *s, size_t bytes, struct kl_err *err) {
     return kl_steps_charge(s, (uint64_t)bytes * (KL_TEXT__STEPS_PER_BYTE + (q ? q->n_nodes / 4 : 0)), err);

@@ -8,7 +8,7 @@
 
 #include <stdlib.h>
 
-#define MAX_RETAINED_POSITIONS 1000 /* largest position list that a term retains for the next document */
+#define MAX_RETAINED_POSITIONS 1000 /* a term's position list is reused for the next document only up to this size */
 
 static bool begins(struct kl_slice s, struct kl_slice with) {
     return s.len >= with.len && memcmp(s.ptr, with.ptr, with.len) == 0;
@@ -165,7 +165,7 @@ static bool find_pair(const struct kl_text_query *q, const struct kl_text__node 
         free(r.own);
         return false;
     }
-    /* An alternative that does not occur must not shift the positions of the other one. */
+    /* An OR operand that does not occur must not shift the positions of the other operand. */
     l.width = has_l ? l.width : 0;
     r.width = has_r ? r.width : 0;
     uint32_t width = KL_MAX(l.width, r.width), l_shift = width - l.width, r_shift = width - r.width;

@@ -42,7 +42,8 @@ static bool is_last_word(struct kl_text_reader r) {
 }
 
 /* Adds all words of `text` and joins them with `op`. A phrase preserves the distances between the words. `last` selects
- * how the last word is matched; in a formula it applies to all words, as in PostgreSQL. */
+ * whether the last word is matched whole or as a prefix; in tsquery syntax it applies to all words, as in
+ * PostgreSQL. */
 static enum kl_rc add_words(struct kl_text__builder *b, struct kl_slice text, enum kl_text__op op,
     enum kl_text_part last, struct kl_text__part *ret) {
     struct kl_text_reader r;
@@ -175,7 +176,7 @@ static enum kl_rc flags(struct kl_text__builder *b, enum kl_text_part *ret) {
     return *ret != KL_TEXT_WHOLE ? KL_OK : bad_formula(b);
 }
 
-/* Parses one word of a formula, which may be quoted and may be followed by ":*". */
+/* Parses one word in tsquery syntax, which may be quoted and may be followed by ":*". */
 static enum kl_rc formula_word(struct kl_text__builder *b, struct kl_text__part *ret) {
     struct kl_buf text;
     enum kl_text_part prefix;

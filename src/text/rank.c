@@ -45,8 +45,8 @@ static double nearness(uint32_t distance) {
     return distance > 100 ? 1e-30 : 1.0 / (1.005 + 0.05 * exp((double)distance / 1.5 - 2));
 }
 
-/* Ranks by proximity, so that terms near each other score higher. Charges steps for each pair of positions that it
- * compares. */
+/* Ranks by proximity, so that terms near each other score higher. Charges the work budget for each pair of positions
+ * that it compares. */
 static enum kl_rc rank_and(const struct kl_text_query *q, struct kl_steps *steps, float *ret, struct kl_err *err) {
     double rest = 1;
     bool any = false;

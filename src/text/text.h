@@ -48,7 +48,7 @@ struct kl_text_reader {
     size_t at;
     int language;
     uint32_t position;
-    bool bound; /* the previous word is part of the same address */
+    bool bound; /* this word and the previous one are parts of one email address, host name or path */
     /* Optional table of 256 flags. A word whose first byte is not flagged is skipped like a stop word. */
     const uint8_t *first;
     char word[KL_TEXT_WORD_BYTES + 4], written[KL_TEXT_WORD_BYTES + 4], stem[KL_TEXT_STEM_BYTES];
@@ -61,7 +61,7 @@ bool kl_text_next(struct kl_text_reader *r, struct kl_text_word *ret);
 /* ---- queries ---- */
 enum kl_text_syntax {
     KL_TEXT_WEB,      /* web search syntax: invoice -draft "net 30" or receipt; invo* matches a prefix of a stem */
-    KL_TEXT_QUESTION, /* like WEB, but any word matches, because an answer repeats few words of a question */
+    KL_TEXT_QUESTION, /* like WEB, but one matching word suffices, because an answer repeats few words of a question */
     KL_TEXT_PLAIN,    /* all words must occur */
     KL_TEXT_PHRASE,   /* the words must occur consecutively */
     KL_TEXT_FORMULA,  /* tsquery syntax: & | ! <-> <2> ( ) and invo:* */
@@ -86,7 +86,7 @@ void kl_text_query_print(const struct kl_text_query *q, struct kl_buf *out);
 enum kl_rc kl_text_query_stored(struct kl_slice printed, struct kl_text_query **ret, struct kl_err *err);
 
 /* Sets *ret to true if the document matches the query. Like all functions below that take `steps`, it charges its work
- * to that budget. */
+ * to that budget, which limits CPU use. */
 enum kl_rc kl_text_match(
     struct kl_text_query *q, int language, struct kl_slice text, struct kl_steps *steps, bool *ret, struct kl_err *err);
 /* Appends the words of a document in PostgreSQL's tsvector format, such as 'invoic':3 'net':1,8. */

@@ -97,8 +97,8 @@ static size_t read_word(struct kl_text_reader *r, bool *ret_ascii, bool *ret_dig
     return len;
 }
 
-/* Advances to the start of the next word, and returns false if there is none. Sets r->bound if the separator joins the
- * two words into one address. */
+/* Advances to the start of the next word, and returns false if there is none. Sets r->bound if the separator joins it
+ * to the previous word in an email address, host name or path. */
 static bool skip(struct kl_text_reader *r) {
     size_t from = r->at;
     while (r->at < r->text.len) {

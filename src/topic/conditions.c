@@ -6,7 +6,8 @@
 
 #include <stdlib.h>
 
-/* Builds the key of a condition. The entry holds a reference to the table, so its address is not reused. */
+/* Builds a condition's cache key from the table's address and the condition text. The cache entry holds a reference to
+ * the table, so the address is not reused. */
 static void put_key(struct kl_buf *key, const struct kl_table *table, const char *text) {
     kl_buf_append(key, &table, sizeof(table));
     kl_buf_puts(key, text);

@@ -72,8 +72,8 @@ static struct kl_slice read_group_key(struct kl_slice key, uint32_t *ret_partiti
     return kl_slice(r.ptr, (size_t)(r.end - r.ptr));
 }
 
-/* Decodes a group's record into a new progress, which is marked as corrupt on failure. `end` is the end offset of the
- * partition. */
+/* Decodes a group's stored record into a new struct kl_progress, which is marked as corrupt on failure. `end` is the
+ * end offset of the partition. */
 static struct kl_progress *read_record(struct kl_slice record, uint64_t end) {
     struct kl_progress *p = kl_xcalloc(1, sizeof(*p));
     struct kl_reader r;
@@ -266,7 +266,8 @@ enum kl_rc kl_topic_nack(struct kl_topics *ts, const struct kl_topic_op *op, int
         kl_progress_nack(p, op->offset, now + delay_ns);
         kl_progress_set_reason(p, op->offset, op->value);
         kl_topic__replicate_leases(ts, s, op->partition, op->group);
-        kl_topic__wake(s, (int)op->partition); /* even with a delay, so that waiters learn the new due time */
+        /* wake waiters even if redelivery is delayed, so that they learn its time */
+        kl_topic__wake(s, (int)op->partition);
     }
     pthread_mutex_unlock(&ts->state_lock);
     return rc;

@@ -6,21 +6,23 @@
 
 #include <pthread.h>
 
-/* The log of one partition. Readers see the offsets from `begin` to `end`. A commit in progress will change that range
- * to `first` to `next`. */
+/* The log of one partition. Readers see the offsets from `begin` to `end`. When the commit in progress finishes,
+ * `first` becomes the new `begin` and `next` the new `end`. */
 struct kl_topic__log {
-    uint64_t begin, end, end_bytes; /* committed range, and total bytes written up to `end`; protected by state_lock */
-    /* pending range, and total bytes of all messages ever written; protected by publish_lock */
+    /* committed offsets, and total bytes written up to `end`; protected by state_lock */
+    uint64_t begin, end, end_bytes;
+    /* offsets after the commit in progress, and total bytes of all messages ever written; protected by publish_lock */
     uint64_t first, next, bytes;
 };
 /* The in-memory state of a topic, which exists from its first use until the topic is dropped. */
 struct kl_topic__state {
     uint32_t id, n_logs;
-    /* one reference for kl_topics.states, and one per user outside state_lock; protected by state_lock */
+    /* one reference for kl_topics.states, and one per caller that uses it outside state_lock; protected by
+     * state_lock */
     unsigned refs;
     struct kl_topic__log *logs;
     struct kl_map groups;  /* partition u32, name -> struct kl_progress; protected by state_lock */
-    bool has_groups;       /* all stored groups have been loaded into `groups`; protected by state_lock */
+    bool has_groups;       /* all stored consumer groups have been loaded into `groups`; protected by state_lock */
     struct kl_map schemas; /* table id u32, version u32 -> reference to a struct kl_table; protected by state_lock */
     struct kl_topic_waiter *waiters; /* list of consumers that wait for messages; protected by state_lock */
 };
@@ -31,8 +33,8 @@ struct kl_topics {
     pthread_mutex_t state_lock;   /* held only briefly; acquired after publish_lock */
     struct kl_map states;         /* topic id u32 -> struct kl_topic__state; protected by state_lock */
     struct kl_map leases;         /* replicated lease records (leases.c); protected by state_lock */
-    size_t leases_swept;          /* number of lease records left after the last sweep; protected by state_lock */
-    struct kl_map conditions;     /* shared compiled conditions (conditions.c); protected by state_lock */
+    size_t leases_swept;      /* size of `leases` after expired records were last removed; protected by state_lock */
+    struct kl_map conditions; /* cache of compiled topic source conditions (conditions.c); protected by state_lock */
     _Atomic uint64_t published, consumed, acknowledged; /* message counts since startup */
 };
 
@@ -56,8 +58,8 @@ enum kl_rc kl_topic__state_get(
 void kl_topic__state_unref(struct kl_topic__state *s);
 /* Releases the in-memory state of topics that are no longer in the catalog. */
 void kl_topic__forget_dropped(struct kl_topics *ts, struct kl_catalog *catalog);
-/* Advances the start of a partition to `first` in the current commit, and adds its log record to the batch. Requires
- * publish_lock. */
+/* Advances the start of a partition to `first` in the current commit, and adds the record of its offset range to the
+ * batch. Requires publish_lock. */
 void kl_topic__put_log(
     struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition, uint64_t first, struct kl_batch *batch);
 /* Returns a new reference to the table schema with which a row was written. Returns KL_E_CORRUPT if the schema record
@@ -69,7 +71,7 @@ enum kl_rc kl_topic__put_schema(struct kl_topics *ts, struct kl_topic__state *s,
     struct kl_batch *batch, struct kl_err *err);
 /* Clears the schema cache, so that schemas are read and written again. Requires state_lock. */
 void kl_topic__forget_schemas(struct kl_topic__state *s);
-/* Discards the in-memory groups, so that they are reloaded from the store. Requires state_lock. */
+/* Discards the in-memory consumer groups, so that they are reloaded from the store. Requires state_lock. */
 void kl_topic__forget_groups(struct kl_topic__state *s);
 
 /* ---- group.c ---- */
@@ -77,7 +79,7 @@ void kl_topic__forget_groups(struct kl_topic__state *s);
 enum kl_rc kl_topic__check_partition(const struct kl_topic *t, int64_t partition, struct kl_err *err);
 /* Returns KL_E_INVALID_INPUT if a group name is too long or contains a NUL byte. */
 enum kl_rc kl_topic__check_group(struct kl_slice group, struct kl_err *err);
-/* Loads all groups of the topic from the store, unless they are already in memory. Requires state_lock. */
+/* Loads all consumer groups of the topic from the store, unless they are already in memory. Requires state_lock. */
 enum kl_rc kl_topic__read_groups(struct kl_topics *ts, struct kl_topic__state *s, struct kl_err *err);
 /* Finds a group's progress in a partition. Returns KL_E_NOT_FOUND if the group does not exist there, or KL_E_CORRUPT if
  * its record is corrupt. Requires state_lock. */
@@ -91,20 +93,22 @@ enum kl_rc kl_topic__find_or_create_group(struct kl_topics *ts, struct kl_topic_
 struct kl_progress *kl_topic__cached_group(const struct kl_topic__state *s, uint32_t partition, struct kl_slice name);
 /* Splits a key of kl_topic__state.groups into partition and group name. */
 void kl_topic__read_group_id(struct kl_slice id, uint32_t *ret_partition, struct kl_slice *ret_name);
-/* Returns the offset at which c->start begins in the given log. For KL_START_TIME this is the end, and the caller must
- * search. */
+/* Returns the offset in the partition's log that the start position c->start refers to. For KL_START_TIME, it returns
+ * the end of the log, and the caller must search by timestamp. */
 uint64_t kl_topic__starting_offset(const struct kl_consume *c, const struct kl_topic__log *l);
 /* Applies a group operation, such as an acknowledgment, in memory and adds the group's record to the batch. Skips the
  * record if `next`, the following operation of the commit or NULL, will write it. */
 enum kl_rc kl_topic__put_ack(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_topic_op *op,
     const struct kl_topic_op *next, struct kl_batch *batch, struct kl_err *err);
-/* Releases the claim of kl_topic_claim, unless the message has been acknowledged. Acquires state_lock. */
+/* Releases a message that kl_topic_claim reserved for an exclusive acknowledgment, unless it has been acknowledged.
+ * Acquires state_lock. */
 void kl_topic__unclaim(struct kl_topics *ts, const struct kl_topic_op *op);
 /* Removes a group from memory, but keeps its stored record. Requires state_lock. */
 void kl_topic__forget_group(struct kl_topic__state *s, uint32_t partition, struct kl_slice name);
 
 /* ---- leases.c; requires state_lock ---- */
-/* Replicates a group's leases to the other nodes. Call this after leases were granted, extended or released. */
+/* Replicates a consumer group's message leases to the other nodes. Call this after leases were granted, extended or
+ * released. */
 void kl_topic__replicate_leases(
     struct kl_topics *ts, const struct kl_topic__state *s, uint32_t partition, struct kl_slice group);
 /* Applies the latest replicated leases to a group that was just loaded from the store. */
@@ -131,7 +135,8 @@ struct kl_topic__head {
  * the row cannot be decoded. */
 enum kl_rc kl_topic__encode_row(
     struct kl_buf *out, const struct kl_topic__head *head, const struct kl_change *c, struct kl_err *err);
-/* Encodes the placeholder for an erased message, which keeps only its byte position and timestamp. */
+/* Encodes the placeholder for an erased message, which keeps only its byte position in the partition and its
+ * timestamp. */
 void kl_topic__encode_erased(struct kl_buf *out, const struct kl_topic__head *head);
 /* Encodes a message with an explicit key and value. A key whose ptr is NULL means no key. */
 void kl_topic__encode_text(
@@ -156,13 +161,13 @@ struct kl_topic__condition {
     struct kl_arena arena;
     struct kl_expr *expr;
 };
-/* Returns a new reference to a shared condition, or compiles the condition. With `shares`, a newly compiled one is
- * cached for later calls. Returns NULL and sets err if the text is not valid for the table. */
+/* Returns a new reference to a topic source's condition from the cache, or compiles the condition. With `shares`, a
+ * newly compiled one is cached for later calls. Returns NULL and sets err if the text is not valid for the table. */
 struct kl_topic__condition *kl_topic__condition_get(
     struct kl_topics *ts, struct kl_table *table, const char *text, bool shares, struct kl_err *err);
 /* Releases one reference. Accepts NULL. */
 void kl_topic__condition_unref(struct kl_topic__condition *c);
-/* Empties the cache of shared conditions. Conditions that are still referenced stay valid. */
+/* Empties the cache of compiled source conditions. Conditions that are still referenced stay valid. */
 void kl_topic__conditions_clear(struct kl_topics *ts);
 
 /* ---- retention.c ---- */

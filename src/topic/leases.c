@@ -14,7 +14,8 @@
 #define SWEEP_MIN 64
 
 struct leases {
-    int64_t created_ns, last_ns; /* creation time and expiry of the last lease, on the local monotonic clock */
+    /* creation time of the record, and expiry of its last lease, on the local monotonic clock */
+    int64_t created_ns, last_ns;
     size_t len;
     char bytes[];
 };
@@ -125,7 +126,7 @@ enum kl_rc kl_topics_follow_leases(struct kl_topics *ts, struct kl_slice record,
     struct kl_topic__state *s = kl_map_get(&ts->states, kl_slice((const char *)&topic, sizeof(topic)));
     if (s != NULL && partition < s->n_logs) {
         kl_topic__forget_groups(s);
-        kl_topic__wake(s, (int)partition); /* messages may have become due */
+        kl_topic__wake(s, (int)partition); /* messages may have become due for redelivery */
     }
     pthread_mutex_unlock(&ts->state_lock);
     return KL_OK;

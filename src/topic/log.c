@@ -69,8 +69,8 @@ void kl_topic__state_unref(struct kl_topic__state *s) {
     free(s);
 }
 
-/* Reads a partition's log record, which holds its first offset, and its end and size as of the last removal. A missing
- * record is not an error. */
+/* Reads a partition's KL_META_TOPIC_LOG record, which holds its first offset, and its end offset and size as of the
+ * last removal of messages. A missing record is not an error. */
 static enum kl_rc read_log_record(
     struct kl_topics *ts, uint32_t topic, uint32_t partition, struct kl_topic__log *l, struct kl_err *err) {
     struct kl_buf key = {0};
@@ -94,7 +94,8 @@ static enum kl_rc read_log_record(
     return KL_OK;
 }
 
-/* Loads a partition's offset range and size from its log record and its last message. `l` must be zeroed. */
+/* Loads a partition's offset range and size from its KL_META_TOPIC_LOG record and its last message. `l` must be
+ * zeroed. */
 static enum kl_rc open_log(
     struct kl_topics *ts, uint32_t topic, uint32_t partition, struct kl_topic__log *l, struct kl_err *err) {
     struct kl_topic__key prefix;
@@ -112,7 +113,7 @@ static enum kl_rc open_log(
         kl_reader_init(&r, kl_slice_from(kl_iter_key(it), 6));
         uint64_t last = kl_read_be64(&r);
         if (kl_topic__head_decode(value, &head, &rest) !=
-            KL_OK) { /* the offset is still known from the key, but the byte position is lost */
+            KL_OK) { /* a corrupt message's offset is still known from its key, but its byte position is lost */
             kl_log_error("topic", "the last message of topic %u, partition %u is corrupt", topic, partition);
             head.at = l->bytes;
         }
@@ -149,8 +150,8 @@ enum kl_rc kl_topic__state_get(
     return KL_OK;
 }
 
-/* Returns the state of a dropped topic that has no waiters, or NULL. Remaining waiters have been woken, and will be
- * gone by the next sweep. */
+/* Returns the state of a dropped topic that has no waiting consumers, or NULL. Consumers that still wait have been
+ * woken, and will be gone by the next kl_topics_sweep. */
 static struct kl_topic__state *find_dropped(struct kl_topics *ts, struct kl_cat *cat) {
     struct kl_map_entry *e;
     for (size_t it = 0; (e = kl_map_next(&ts->states, &it));) {
@@ -164,7 +165,7 @@ static struct kl_topic__state *find_dropped(struct kl_topics *ts, struct kl_cat 
 
 void kl_topic__forget_dropped(struct kl_topics *ts, struct kl_catalog *catalog) {
     pthread_mutex_lock(&ts->state_lock);
-    /* must not block: a commit that publishes a catalog may be waiting for state_lock */
+    /* must not wait for the catalog: a commit that installs a new catalog version may be waiting for state_lock */
     struct kl_cat *cat = kl_catalog_try_acquire(catalog);
     for (struct kl_topic__state *s; cat != NULL && (s = find_dropped(ts, cat)) != NULL;) {
         kl_map_del(&ts->states, kl_slice((const char *)&s->id, sizeof(s->id)));
@@ -196,7 +197,8 @@ enum kl_rc kl_topic_follow(struct kl_topics *ts, uint32_t topic, uint32_t partit
     pthread_mutex_lock(&ts->publish_lock);
     pthread_mutex_lock(&ts->state_lock);
     struct kl_topic__state *s = kl_map_get(&ts->states, kl_slice((const char *)&topic, sizeof(topic)));
-    if (s != NULL && partition < s->n_logs) { /* otherwise the topic is loaded on first use, or the key is a schema */
+    if (s != NULL && partition < s->n_logs) {
+        /* skip a topic that is not loaded yet, and the pseudo-partition that holds schemas */
         rc = open_log(ts, topic, partition, &now, err);
         if (rc == KL_OK) {
             bool more = now.end > s->logs[partition].end;

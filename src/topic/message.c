@@ -157,8 +157,8 @@ static bool needs_type(uint8_t id) {
     return kl_type_is_float(id) || kl_type_is_temporal(id) || id == KL_T_JSON || id == KL_T_FILE || id == KL_T_BYTES;
 }
 
-/* Adds a column to a JSON object such as {"sent_at":"Timestamp"}, if readers need its type. The object starts at offset
- * `from`, and is complete after each call. Nothing is written until a column needs it. */
+/* Adds a column to a JSON object such as {"sent_at":"Timestamp"}, if JSON cannot represent its type natively. The
+ * object starts at offset `from`, and is complete after each call. Nothing is written until the first such column. */
 static void add_type(struct kl_buf *out, size_t from, struct kl_slice column, struct kl_type type) {
     if (!needs_type(type.id) || out->failed) {
         return;

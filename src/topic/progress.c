@@ -58,7 +58,8 @@ static void push_slot(struct kl_progress *p, struct kl_progress_slot slot) {
     *slot_at(p, p->next - 1) = slot;
 }
 
-/* Removes the slot at floor. If it was the last of an acknowledged range, decrements the range count. */
+/* Removes the first slot of the ring (offset `floor`). If it was the last of an acknowledged range, decrements the
+ * range count. */
 static void pop_slot(struct kl_progress *p) {
     bool acked = slot_at(p, p->floor)->acked;
     set_reason(p, slot_at(p, p->floor), NULL);
@@ -83,7 +84,8 @@ static void lease_again(struct kl_progress_slot *s, uint64_t consumer, int64_t u
     s->deliveries++;
 }
 
-/* Leases up to `max` due messages in ascending order, and recomputes first_due. Returns the count. */
+/* Leases up to `max` messages that are due for redelivery, in ascending order, and recomputes first_due. Returns the
+ * count. */
 static size_t take_due(struct kl_progress *p, uint64_t consumer, uint64_t end, int64_t now, int64_t until,
     struct kl_lease *ret, size_t max) {
     size_t n = 0;
@@ -181,14 +183,14 @@ uint64_t kl_progress_held_by(const struct kl_progress *p, uint64_t consumer, int
 
 /* ---- acknowledgments ---- */
 
-/* Appends a slot that is either acknowledged or immediately due. */
+/* Appends a slot for a message that is either acknowledged or due for immediate delivery. */
 static void push_due(struct kl_progress *p, bool acked) {
     push_slot(p, (struct kl_progress_slot){.due = INT64_MIN, .acked = acked});
     p->first_due = INT64_MIN;
 }
 
-/* Extends the window with due slots up to and including `offset`. Returns false if that exceeds the maximum window
- * size. */
+/* Appends slots up to and including `offset`, each due for immediate delivery. Returns false if that would exceed
+ * KL_PROGRESS_WINDOW_MAX. */
 static bool extend_window(struct kl_progress *p, uint64_t offset) {
     while (p->next <= offset && window(p) < KL_PROGRESS_WINDOW_MAX) {
         push_due(p, false);
@@ -272,7 +274,7 @@ bool kl_progress_renew(struct kl_progress *p, uint64_t consumer, uint64_t offset
         return false;
     }
     struct kl_progress_slot *s = slot_at(p, offset);
-    bool is_free = s->consumer == 0 && s->due == INT64_MIN; /* not leased since the record was loaded */
+    bool is_free = s->consumer == 0 && s->due == INT64_MIN; /* not leased since the group was loaded from disk */
     if (s->consumer != consumer && !is_free) {
         return false;
     }
@@ -368,8 +370,8 @@ static uint32_t failures_of(const struct kl_progress_slot *s) {
     return s->acked || s->deliveries == 0 ? 0 : s->deliveries - (s->consumer != 0);
 }
 
-/* Appends the ranges of messages with equal failure counts. At most KL_PROGRESS_RUNS_MAX ranges are stored; the counts
- * of later messages restart at zero after a reload. */
+/* Appends the ranges of messages with equal counts of failed deliveries. At most KL_PROGRESS_RUNS_MAX ranges are
+ * stored; the counts of later messages restart at zero after a reload. */
 static void encode_failures(const struct kl_progress *p, struct kl_buf *out) {
     struct kl_buf list = {0};
     uint64_t last = p->floor, end;

@@ -18,12 +18,14 @@
 
 #include "base/base.h"
 
-/* maximum distance from floor to next; at this limit, only due messages are delivered */
+/* maximum distance from the first unacknowledged offset to the first undelivered one; at this limit, only redeliveries
+ * happen */
 #define KL_PROGRESS_WINDOW_MAX 65536
-#define KL_PROGRESS_RUNS_MAX 4096 /* maximum number of separate ranges of acknowledged messages above floor */
+#define KL_PROGRESS_RUNS_MAX 4096 /* maximum number of separate ranges of messages acknowledged out of order */
 
 #define KL_PROGRESS_REASON_BYTES 256 /* maximum size of the reason for a nack, including the terminating NUL */
-#define KL_PROGRESS_REASONS_MAX 256 /* maximum number of messages with a stored reason, not counting the one at floor */
+/* maximum number of messages with a stored nack reason, not counting the first unacknowledged one */
+#define KL_PROGRESS_REASONS_MAX 256
 
 struct kl_progress_slot;
 struct kl_progress {
@@ -31,32 +33,32 @@ struct kl_progress {
     uint64_t next;                  /* first offset that has never been delivered */
     struct kl_progress_slot *slots; /* ring buffer with one slot for each offset from floor to next */
     size_t cap, head;
-    int64_t first_due; /* lower bound on the time at which the next message becomes due */
+    int64_t first_due; /* lower bound on the time at which the next message becomes due for redelivery */
     uint32_t runs;     /* number of ranges of consecutive acknowledged slots */
-    uint32_t reasons;  /* number of slots that have a reason */
-    uint64_t
-        untracked_end; /* set by the caller: offsets below this may have been delivered before the record was loaded */
-    bool stored;       /* set by the caller: the group has a record on disk */
-    bool corrupt;      /* set by the caller: the stored record could not be decoded */
+    uint32_t reasons;  /* number of slots that have a nack reason */
+    /* set by the caller: offsets below this may have been delivered before the group was loaded from disk */
+    uint64_t untracked_end;
+    bool stored;  /* set by the caller: the group has a record on disk */
+    bool corrupt; /* set by the caller: the stored record could not be decoded */
 };
 /* Initializes the progress of a group whose first message to deliver is at offset `floor`. */
 void kl_progress_init(struct kl_progress *p, uint64_t floor);
-/* Frees all slots, leaving an empty progress at the current floor. */
+/* Frees the per-message state. The result tracks no messages and keeps the current `floor`. */
 void kl_progress_deinit(struct kl_progress *p);
 
 struct kl_lease {
     uint64_t offset;
     uint32_t deliveries; /* number of deliveries, including this one */
 };
-/* Leases up to `max` messages below `end` to a consumer: first the due ones, then new ones, each in ascending order.
- * `now` and the lease deadline `until` are in nanoseconds. Returns the count. */
+/* Leases up to `max` messages below `end` to a consumer: first those due for redelivery, then new ones, each in
+ * ascending order. `now` and the lease deadline `until` are in nanoseconds. Returns the count. */
 size_t kl_progress_take(struct kl_progress *p, uint64_t consumer, uint64_t end, int64_t now, int64_t until,
     struct kl_lease *ret, size_t max);
 /* Leases up to `max` due messages that have already been delivered at least `deliveries` times, so that the caller can
  * dead-letter them. Returns the count. */
 size_t kl_progress_take_exhausted(struct kl_progress *p, uint64_t consumer, uint32_t deliveries, int64_t now,
     int64_t until, struct kl_lease *ret, size_t max);
-/* Returns true if a due message has been delivered at least `deliveries` times. */
+/* Returns true if a message that is due for redelivery has been delivered at least `deliveries` times. */
 bool kl_progress_has_exhausted(const struct kl_progress *p, uint32_t deliveries, int64_t now);
 /* Undoes the lease and delivery count of a message that was never passed to the consumer, unless it has been leased
  * again since. */
@@ -64,14 +66,14 @@ void kl_progress_untake(struct kl_progress *p, uint64_t consumer, const struct k
 /* Returns the earliest time at which a lease expires or a returned message becomes due, or INT64_MAX if there is none.
  * A consumer that received nothing should poll again then. */
 int64_t kl_progress_next_due(struct kl_progress *p);
-/* Statistics about the messages between floor and next. */
+/* Statistics about the delivered messages, from the first unacknowledged one on. */
 struct kl_progress_count {
     uint64_t open, in_flight; /* number of unacknowledged messages, and how many of them are leased */
     uint32_t consumers;       /* number of consumers that hold a lease */
 };
 /* Counts the unacknowledged messages, active leases and consumers at the time `now`. */
 struct kl_progress_count kl_progress_count(const struct kl_progress *p, int64_t now);
-/* Returns how often a message has been delivered, or 0 if it is not between floor and next. */
+/* Returns how often a message has been delivered, or 0 if its offset is outside [p->floor, p->next). */
 uint32_t kl_progress_deliveries(const struct kl_progress *p, uint64_t offset);
 /* Returns the number of messages on which a consumer holds an active lease. */
 uint64_t kl_progress_held_by(const struct kl_progress *p, uint64_t consumer, int64_t now);
@@ -84,16 +86,17 @@ enum kl_rc kl_progress_check(
 /* Reserves a message for the one commit that acknowledges it, and suspends its redelivery. Returns KL_E_EXEC if it is
  * already acknowledged or claimed. */
 enum kl_rc kl_progress_claim(struct kl_progress *p, uint64_t offset, struct kl_err *err);
-/* Releases a claim. Returns false if the message is acknowledged or was not claimed. */
+/* Releases the reservation made by kl_progress_claim. Returns false if the message is acknowledged or was not
+ * claimed. */
 bool kl_progress_unclaim(struct kl_progress *p, uint64_t offset);
 /* Acknowledges the messages up to and including `upto` that were last delivered to this consumer. Messages of other
  * consumers are not affected, because their processing may have failed. Returns the count. */
 size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t upto);
-/* Acknowledges one delivered message. If it was delivered before the record was reloaded, the untracked messages before
- * it become due. Returns false if it was already acknowledged. */
+/* Acknowledges one delivered message. If it was delivered before the group was reloaded from disk, the earlier messages
+ * that have no slot yet become due for redelivery. Returns false if it was already acknowledged. */
 bool kl_progress_ack_one(struct kl_progress *p, uint64_t offset);
-/* Extends the lease of a message that the consumer holds, or held before the record was reloaded. Returns false if the
- * consumer no longer holds it. */
+/* Extends the lease of a message that the consumer holds, or held before the group was reloaded from disk. Returns
+ * false if the consumer no longer holds it. */
 bool kl_progress_renew(struct kl_progress *p, uint64_t consumer, uint64_t offset, int64_t until);
 /* Extends a message's lease to at least `until`, regardless of its holder. */
 void kl_progress_extend(struct kl_progress *p, uint64_t offset, int64_t until);
@@ -105,10 +108,10 @@ const char *kl_progress_reason(const struct kl_progress *p, uint64_t offset);
 /* Releases the lease of a delivered message, and makes it due at the given time. Has no effect on an acknowledged
  * message. */
 void kl_progress_nack(struct kl_progress *p, uint64_t offset, int64_t due);
-/* Makes a message due immediately if the consumer still holds it from delivery number `deliveries`. Returns true if
- * so. */
+/* Makes a message due for immediate redelivery if the consumer still holds it from delivery number `deliveries`.
+ * Returns true if so. */
 bool kl_progress_return(struct kl_progress *p, uint64_t consumer, uint64_t offset, uint32_t deliveries);
-/* Makes all messages that a consumer holds due immediately. Returns the count. */
+/* Makes all messages that a consumer holds due for immediate redelivery. Returns the count. */
 size_t kl_progress_release(struct kl_progress *p, uint64_t consumer);
 
 /* Moves the group to another offset, which may be an earlier one, and discards all leases. */

@@ -12,7 +12,7 @@
 #include <stdlib.h>
 #include <xxhash.h>
 
-/* A compiled topic source. */
+/* A route: the compiled form of a topic source, which sends a table's changes to a topic. */
 struct route {
     struct kl_topic *topic; /* holds a reference */
     struct kl_table *table; /* holds a reference */
@@ -84,7 +84,7 @@ static int compare_routes(const void *a, const void *b) {
     return (x > y) - (x < y);
 }
 
-/* Adds the routes of one table, or of all tables if `only` is NULL. */
+/* Compiles the topic sources of one table into routes, or those of all tables if `only` is NULL. */
 static void add_routes(struct kl_publisher *p, struct kl_cat *cat, const struct kl_table *only) {
     for (size_t i = 0; i < kl_cat_n_topics(cat); i++) {
         struct kl_topic *t = kl_cat_topic_at(cat, i);
@@ -132,7 +132,7 @@ void kl_publisher_load(struct kl_publisher *p, struct kl_cat *cat, const struct 
     }
 }
 
-/* Returns the index of the first route whose table id is at least `table_id`. */
+/* Returns the index of the first route (compiled topic source) whose table id is at least `table_id`. */
 static size_t find_routes(const struct kl_publisher *p, uint32_t table_id) {
     size_t lo = 0, hi = p->n_routes;
     while (lo < hi) {
@@ -160,8 +160,8 @@ bool kl_publisher_wants_op(const struct kl_publisher *p, uint32_t table_id, enum
     return false;
 }
 
-/* Evaluates the condition of a route. A row for which that fails, or exceeds `steps`, becomes a message, so that none
- * is lost silently. */
+/* Evaluates the condition of a topic source for a row. If the evaluation fails or exceeds the work budget `steps`, the
+ * row is published anyway, so that no message is lost silently. */
 static bool evaluate(struct kl_publisher *p, const struct route *r, const struct kl_change *c, struct kl_steps *steps) {
     struct kl_row_view view;
     struct kl_err err;
@@ -176,8 +176,8 @@ static bool evaluate(struct kl_publisher *p, const struct route *r, const struct
     return rc != KL_OK || kl_expr_test_row(r->filter->expr, &ev, &chosen, &err) != KL_OK || chosen;
 }
 
-/* Returns the operation that sources see for a change. A STREAM row that replaces an older row with the same key counts
- * as an insert. */
+/* Returns the kind of change (insert, update or delete) to match against topic sources. A STREAM row that replaces an
+ * older row with the same key counts as an insert. */
 static enum kl_change_op op_of(const struct kl_change *c) {
     return c->table->type == KL_TABLE_STREAM && c->op == KL_CHANGE_UPDATE ? KL_CHANGE_INSERT : c->op;
 }
@@ -280,7 +280,7 @@ static void append(struct kl_publisher *p, struct kl_topic__state *s, uint32_t p
     l->bytes += p->record.len;
 }
 
-/* Adds the message for one changed row and one route to the batch, along with the table's schema if needed. */
+/* Adds the message for one changed row and one topic source to the batch, along with the table's schema if needed. */
 static enum kl_rc publish_row(struct kl_publisher *p, const struct route *r, const struct kl_change *c, int64_t now_ms,
     struct kl_batch *batch, struct kl_err *err) {
     struct kl_topic__state *s;
@@ -323,7 +323,7 @@ static void publish_text(
     }
 }
 
-/* Publishes each changed row to all routes whose operation and condition match it. */
+/* Publishes each changed row through every topic source whose operation and condition match it. */
 static enum kl_rc publish_rows(struct kl_publisher *p, const struct kl_change *changes, size_t n, int64_t now_ms,
     struct kl_batch *batch, struct kl_err *err) {
     for (size_t i = 0; i < n; i++) {
@@ -380,8 +380,8 @@ enum kl_rc kl_publish(
     return KL_OK;
 }
 
-/* Rolls back a topic's state after a failed commit, freeing its offsets. Groups are reloaded to undo their
- * acknowledgments, and the schemas that the commit contained will be written again. */
+/* Rolls back a topic's state after a failed commit, so that its offsets are reused. Consumer groups are reloaded to
+ * undo their acknowledgments, and the table schemas that the commit contained will be written again. */
 static void roll_back(struct kl_topic__state *s) {
     for (uint32_t i = 0; i < s->n_logs; i++) {
         s->logs[i].first = s->logs[i].begin;

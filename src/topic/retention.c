@@ -41,7 +41,7 @@ static enum kl_rc find_first(struct kl_topics *ts, const struct kl_topic *t, uin
         bool fits = rc == KL_OK && h.timestamp_ms >= bounds.since_ms && h.at >= bounds.bytes_before;
         if (fits || rc == KL_E_CORRUPT) { /* treat a corrupt message as a match, since keeping too much is safer */
             hi = mid;
-        } else { /* too old or concurrently removed, and so are all earlier messages */
+        } else { /* this message is outside the bounds or was just removed, and so are all earlier ones */
             lo = mid + 1;
         }
     }

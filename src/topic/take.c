@@ -92,7 +92,8 @@ static enum kl_rc decode_message(struct reader *r, struct kl_slice record, struc
     return kl_topic__decode(&head, rest, r->table, &r->arena, &r->text, m, err);
 }
 
-/* Logs an unreadable message and marks it as exhausted, so that it does not block the group. */
+/* Logs an unreadable message and sets its `exhausted` flag, so that it is acknowledged and does not block the consumer
+ * group. */
 static void skip_unreadable(
     const struct kl_consume *c, enum kl_rc rc, const struct kl_err *cause, struct kl_message *m) {
     kl_log_error("topic", "skipping message %llu of topic \"%.*s\", partition %u: %s", (unsigned long long)m->offset,
@@ -175,7 +176,8 @@ static enum kl_rc lease_messages(struct kl_topics *ts, struct kl_topic__state *s
     struct kl_lease leases[KL_CONSUME_MAX];
     size_t n = 0, limit = find_credit(s, c, now);
     c->full = limit == 0;
-    c->next_due_ns = c->full ? until : INT64_MAX; /* the consumer's current leases expire by then */
+    /* a consumer at its lease limit can retry by `until`, when its current leases have expired */
+    c->next_due_ns = c->full ? until : INT64_MAX;
     for (uint32_t i = 0; i < n_logs; i++) {
         /* visit every partition, so that a new group is created in all of them at once */
         uint32_t partition = (first + i) % s->n_logs;
@@ -196,7 +198,7 @@ static enum kl_rc lease_messages(struct kl_topics *ts, struct kl_topic__state *s
             c->next_partition = partition;
             c->next_offset = got > 0 ? leases[got - 1].offset + 1 : p->next;
         }
-        if (n == 0 && !c->full) { /* the due time is needed only if nothing is delivered */
+        if (n == 0 && !c->full) { /* the time of the next redelivery is needed only if nothing is delivered */
             c->next_due_ns = KL_MIN(c->next_due_ns, kl_progress_next_due(p));
         }
     }
@@ -354,7 +356,8 @@ static enum kl_rc read_ahead(struct merge_scan *l, uint32_t i, struct kl_err *er
     return KL_OK;
 }
 
-/* Returns the index of the span whose message is next in timestamp order, or -1 if all spans are exhausted. */
+/* Returns the index of the partition span whose message is next in timestamp order, or -1 if no partition has messages
+ * left. */
 static int choose_span(const struct merge_scan *l) {
     int best = -1;
     for (uint32_t i = 0; i < l->n; i++) {

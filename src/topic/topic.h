@@ -19,7 +19,7 @@
 #include "topic/progress.h"
 
 #define KL_GROUP_NAME_MAX 128
-#define KL_GROUP_PARTITIONS_MAX 100000 /* maximum number of (group, partition) pairs in a topic */
+#define KL_GROUP_PARTITIONS_MAX 100000 /* maximum number of (consumer group, partition) pairs in a topic */
 #define KL_MESSAGE_MAX (16u << 20)     /* maximum size of a published value, in bytes */
 /* maximum size of a row as JSON; fits into one response in every transport's encoding */
 #define KL_PAYLOAD_MAX (24u << 20)
@@ -28,15 +28,15 @@
 
 struct kl_topics;
 struct kl_topic_op;
-/* Callbacks through which the topic library writes to the store, because commits belong to its owner. `commit` and
- * `delete_range` block. */
+/* Callbacks through which the topic library writes to the store, because it does not perform commits itself. `commit`
+ * and `delete_range` block. */
 struct kl_topic_commits {
     void *ctx;
     enum kl_rc (*commit)(void *ctx, const struct kl_topic_op *ops, size_t n, struct kl_err *err);
     /* Deletes a range of keys that are no longer reachable. */
     enum kl_rc (*delete_range)(void *ctx, enum kl_cf cf, struct kl_slice from, struct kl_slice to, struct kl_err *err);
-    /* Sends a lease record to the other nodes, which pass it to kl_topics_follow_leases. Called under a lock, so it
-     * must not block. NULL on a standalone server. */
+    /* Sends a record of a consumer group's message leases to the other nodes, which pass it to kl_topics_follow_leases.
+     * Called under a lock, so it must not block. NULL on a standalone server. */
     void (*replicate)(void *ctx, const struct kl_buf *record);
 };
 /* Creates the topic manager. Borrows `store` and copies `commits`. */
@@ -53,7 +53,8 @@ struct kl_topics_counts kl_topics_counts(const struct kl_topics *ts);
 
 /* ---- publishing ---- */
 struct kl_publisher;
-/* Creates a publisher without sources. The caller frees it with kl_publisher_free. */
+/* Creates a publisher, which turns row changes and queued operations into topic messages at commit. It has no topic
+ * sources yet. The caller frees it with kl_publisher_free. */
 struct kl_publisher *kl_publisher_new(struct kl_topics *ts);
 /* Frees a publisher and discards its queued operations. No commit may be in progress. Accepts NULL. */
 void kl_publisher_free(struct kl_publisher *p);
@@ -64,11 +65,12 @@ bool kl_publisher_wants(const struct kl_publisher *p, uint32_t table_id);
 /* Returns true if a topic has a source for this table and kind of change. */
 bool kl_publisher_wants_op(const struct kl_publisher *p, uint32_t table_id, enum kl_change_op op);
 
-/* Compiles the sources of one table, unless the publisher has them already. This is for the publisher of a transaction,
- * which is never refreshed and never publishes. */
+/* Compiles the topic sources that read one table, unless the publisher has them already. This is for a transaction's
+ * own publisher, which never calls kl_publisher_refresh or kl_publish. */
 void kl_publisher_load(struct kl_publisher *p, struct kl_cat *cat, const struct kl_table *table);
-/* Evaluates the conditions of the sources of c->table, and caches the results in c->verdicts, allocated in `arena`, so
- * that kl_publish need not evaluate them. The work is charged to `steps`; fails if that budget is exceeded. */
+/* Evaluates the conditions of the topic sources on c->table for a changed row. Caches the results in c->verdicts,
+ * allocated in `arena`, so that kl_publish need not evaluate them. The work is charged to `steps`; fails if that budget
+ * is exceeded. */
 enum kl_rc kl_publisher_test(
     struct kl_publisher *p, struct kl_change *c, struct kl_arena *arena, struct kl_steps *steps, struct kl_err *err);
 
@@ -79,7 +81,7 @@ struct kl_topic_op {
         KL_TOPIC_ACK,     /* acknowledges one message; uses group, partition and offset */
         /* acknowledges a consumer's messages up to an offset; uses consumer, group, partition and offset */
         KL_TOPIC_ACK_UPTO,
-        KL_TOPIC_KEEP,    /* persists a group's position and failure counts; uses group and partition */
+        KL_TOPIC_KEEP,    /* persists a group's position and counts of failed deliveries; uses group and partition */
         KL_TOPIC_SEEK,    /* moves a group to an offset; uses group, partition and offset */
         KL_TOPIC_FORGET,  /* deletes a group; uses group and partition */
         KL_TOPIC_TRIM,    /* removes the messages of a partition below the offset, which is capped at its end */
@@ -96,15 +98,15 @@ struct kl_topic_op {
     uint32_t partition;
     uint64_t offset;
     bool exclusive; /* for KL_TOPIC_ACK: fail the commit if another commit has acknowledged the message */
-    bool claimed;   /* kl_topic_claim succeeded */
+    bool claimed;   /* kl_topic_claim has reserved the message for this acknowledgment */
     /* Optional output. For a published message it receives the partition and offset. For an acknowledgment, the number
      * of acknowledged messages is added to its `offset`. */
     struct kl_topic_op *result;
 };
-/* partition of a KL_TOPIC_ACK_UPTO that is expanded to one operation per partition */
+/* special partition number: the KL_TOPIC_ACK_UPTO is expanded to one operation per partition */
 #define KL_TOPIC_ALL_PARTITIONS UINT32_MAX
-/* Adds a column to the JSON object for kl_message.types, if readers need its type. `out` must contain only that
- * object. */
+/* Adds a column to the JSON object for kl_message.types, if JSON cannot represent its type natively. `out` must contain
+ * only that object. */
 void kl_message_add_type(struct kl_buf *out, struct kl_slice column, struct kl_type type);
 /* Queues an operation for the next commit. Returns KL_E_TOO_LARGE if the queued strings exceed the limit of a
  * commit. */
@@ -156,7 +158,7 @@ struct kl_consume {
     uint32_t next_partition; /* partition of the last message, or the requested partition if there was none */
     uint64_t next_offset;    /* offset after the last message, or the current position if there was none */
     size_t count;
-    int64_t next_due_ns; /* time at which a message becomes due without a new commit, or INT64_MAX */
+    int64_t next_due_ns; /* time of the next possible redelivery (lease expiry or nack delay), or INT64_MAX */
 };
 struct kl_message {
     uint32_t partition, deliveries;
@@ -170,13 +172,13 @@ struct kl_message {
     /* The message must be acknowledged instead of delivered. Either it was delivered max_deliveries times and goes to
      * the dead-letter topic, or it has no payload because its user was erased. */
     bool exhausted;
-    /* For an exhausted message without a payload, why it cannot be read. For other exhausted messages, the reason from
-     * the last nack. NULL if there is none. */
+    /* Applies if `exhausted` is set: why the message cannot be read if it has no payload, and otherwise the reason from
+     * its last nack. NULL if there is none. */
     const char *reason;
 };
 typedef enum kl_rc kl_visit_message(void *ctx, const struct kl_message *m, struct kl_err *err);
 /* Delivers messages to `visit`, in order within each partition. The message is valid only until the visitor returns. If
- * the visitor fails, all messages become due again. Reads the store, so it must not run on an event loop. */
+ * the visitor fails, all messages will be delivered again. Reads the store, so it must not run on an event loop. */
 enum kl_rc kl_topic_take(
     struct kl_topics *ts, struct kl_consume *c, kl_visit_message *visit, void *ctx, struct kl_err *err);
 /* Validates an operation before kl_publisher_add. For KL_TOPIC_ACK, returns KL_E_NOT_FOUND if the offset has not been

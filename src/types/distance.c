@@ -11,7 +11,8 @@
 #if defined(__x86_64__) && !defined(__clang__) && !defined(__SANITIZE_ADDRESS__) && !defined(__SANITIZE_THREAD__)
 #define WIDEST __attribute__((target_clones("arch=x86-64-v4", "arch=x86-64-v3", "default")))
 #else
-#define WIDEST /* arm64 has only one vector width, and sanitizers are not initialized yet when a clone is selected */
+/* no target_clones: arm64 has one vector width, and sanitizers are not ready when the ifunc resolver runs */
+#define WIDEST
 #endif
 
 #define LANES 8

@@ -41,11 +41,11 @@ enum { SYNTAX, RANGE, FINE };
 
 struct cursor {
     const char *p, *end;
-    uint32_t seen; /* one bit per unit that has appeared, to reject duplicates */
+    uint32_t seen; /* one bit per time unit that has appeared in the input, to reject duplicates */
 };
 struct amount {
     bool neg, has_sign, has_point;
-    int64_t whole;   /* signed, because the minimum value has no positive counterpart */
+    int64_t whole;   /* integer part; signed, because the minimum value has no positive counterpart */
     double fraction; /* unsigned, in [0, 1) */
 };
 

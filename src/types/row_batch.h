@@ -1,5 +1,5 @@
-/* Batches of up to 1024 rows in columnar form. A source provides them to readers for which a call per row would take
- * most of the time. */
+/* Batches of up to 1024 rows in columnar form. A scan (struct kl_source) provides them to readers for which a call per
+ * row would take most of the time. */
 #ifndef KL_TYPES_ROW_BATCH_H
 #define KL_TYPES_ROW_BATCH_H
 
@@ -45,8 +45,8 @@ struct kl_row_batch {
      * the reader may remove entries. Cells at other positions are not part of the scan and must not be read. */
     uint16_t rows[KL_BATCH_ROWS];
     size_t n;
-    /* Returns the column vector for a slot. The vector may have to be built first, which pays off if most rows are
-     * read, or are read repeatedly. */
+    /* Returns the column vector for a slot (a position in the scan's column list). The vector may have to be built
+     * first, which pays off if most rows are read, or are read repeatedly. */
     enum kl_rc (*vector)(struct kl_row_batch *b, size_t slot, const struct kl_column_vector **ret, struct kl_err *err);
     /* Decodes the slots [from, to) of the row at position `at` into `row`, without building vectors. */
     enum kl_rc (*fill)(

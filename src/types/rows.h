@@ -14,17 +14,18 @@ struct kl_source {
      * next call. */
     enum kl_rc (*next)(struct kl_source *s, struct kl_val *row, struct kl_err *err);
     void (*close)(struct kl_source *s); /* closes and frees the source; required */
-    /* Decodes further slots of the current row: after next() has filled row[0..n_first), this fills row[from..to). If
-     * this pointer is NULL, next() fills all slots regardless of n_first. */
+    /* Decodes further columns of the current row: after next() has filled row[0..n_first), this fills row[from..to). If
+     * this pointer is NULL, next() fills all columns regardless of n_first. */
     enum kl_rc (*fill)(struct kl_source *s, size_t from, size_t to, struct kl_val *row, struct kl_err *err);
     /* Skips up to n rows without reading them, and stores the number skipped in *ret. Call it before the first next().
      * All skipped rows satisfy the filter with which the source was opened. NULL if the source cannot skip. */
     enum kl_rc (*skip)(struct kl_source *s, uint64_t n, uint64_t *ret, struct kl_err *err);
-    /* Number of slots that next() fills; initially all. A caller that uses fill() lowers it before the first next(). */
+    /* Number of columns that next() fills; initially all. A caller that uses fill() lowers it before the first
+     * next(). */
     size_t n_first;
-    /* Restarts the scan with the same access path and snapshot, using the current values in ev. Frees everything that
-     * the source has allocated in its arena since it was opened. If this pointer is NULL, the caller must close and
-     * reopen the source instead. */
+    /* Restarts the scan with the same access path and snapshot, using the current parameter values in ev. Frees
+     * everything that the source has allocated in its arena since it was opened. If this pointer is NULL, the caller
+     * must close and reopen the source instead. */
     enum kl_rc (*rescan)(struct kl_source *s, struct kl_eval *ev, struct kl_err *err);
     /* Returns many rows at once, replacing that many calls of next(). The rows are valid until the next call of either
      * function. Returns KL_E_DECLINED if the upcoming rows are available only through next(). NULL if the source does

@@ -128,8 +128,10 @@ struct kl_type_ops {
     enum kl_rc (*parse)(
         struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
     void (*to_text)(const struct kl_val *v, struct kl_buf *out);
-    void (*to_json)(const struct kl_val *v, struct kl_buf *out); /* if NULL, the text form is quoted */
-    void (*to_sql)(const struct kl_val *v, struct kl_buf *out);  /* if NULL, CAST('text' AS TYPE) is used */
+    /* if this pointer is NULL, the JSON form is the text form in quotes */
+    void (*to_json)(const struct kl_val *v, struct kl_buf *out);
+    /* if this pointer is NULL, the SQL form is CAST('text' AS TYPE) */
+    void (*to_sql)(const struct kl_val *v, struct kl_buf *out);
     /* Conversions to and from PostgreSQL's binary format. The caller of from_binary checks that the reader has not
      * failed and has consumed all input. */
     void (*to_binary)(const struct kl_val *v, struct kl_buf *out);

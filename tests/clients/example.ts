@@ -14,7 +14,7 @@ import { startDatabase } from './database.js';
 
 export const root = resolve(fileURLToPath(import.meta.url), '../../..');
 
-/** Returns a path in the directory where scripts/setup-clients.sh installs a set of clients. */
+/** Returns a path in the directory where scripts/setup-clients.sh installs the named group of client libraries. */
 export const installed = (set: string, ...path: string[]) => join(root, 'build/deps/clients', set, ...path);
 
 export function missing(set: string): string | undefined {
@@ -62,7 +62,10 @@ export class Example {
     this.env.PATH = `${dir}:${this.env.PATH}`;
   }
 
-  /** Makes a set's npm packages available, and selects a Node version that is recent enough for all of them. */
+  /**
+   * Makes the npm packages of a group of clients (see scripts/setup-clients.sh) available, and selects a Node version
+   * that is recent enough for all of them.
+   */
   usePackages(set: string): void {
     symlinkSync(installed(set, 'node_modules'), join(this.dir, 'node_modules'));
     this.addToPath(join(root, `build/deps/nodes/node_modules/node22-${process.arch}/bin`));

@@ -18,7 +18,7 @@ static void greet(struct kl_slice in) {
     key = NULL;
     KL_ASSERT(kl__greeting_read_reply(&keys, in, &key, NULL) != KL_OK || key);
     if (kl__hello_decode(in, &h, NULL) == KL_OK) {
-        /* compare two encodings, because the input may encode a flag or a length differently */
+        /* Compare two re-encodings instead of the input, which may encode a flag or a length differently. */
         struct kl_buf once = {0}, twice = {0};
         kl__hello_encode(&once, &h);
         KL_ASSERT(kl__hello_decode(kl_buf_view(&once), &h, NULL) == KL_OK);

@@ -1,4 +1,4 @@
-/* Fuzzes the decoder of replicated log entries. Each accepted operation must be added to a batch. */
+/* Fuzzes the decoder of replicated log entries. Each accepted operation must be added to a write batch. */
 #include "log/log.h"
 
 #include <stdio.h>
@@ -37,7 +37,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
         size_t ops = kl_batch_count(batch), n = 0, ranges = 0;
         while ((rc = kl_entry_op(&e, &op, &err)) == KL_OK && (rc = kl_entry_apply(&e, &op, batch, &err)) == KL_OK) {
             n++;
-            ranges += op.kind == KL_OP_RANGE; /* a batch omits empty ranges */
+            ranges += op.kind == KL_OP_RANGE; /* a write batch omits operations on an empty key range */
         }
         KL_ASSERT(kl_batch_count(batch) <= ops + n && kl_batch_count(batch) >= ops + n - ranges);
         rc = rc == KL_E_END ? KL_OK : rc;

@@ -21,7 +21,8 @@ struct owner {
     struct kl_advisory *table;
     uint64_t claims;
     bool holds_locks;
-    struct kl_buf queues[KL_PG_FEEDS]; /* pending subscription messages of each feed, each prefixed with its length */
+    /* pending messages for SUBSCRIBE and for notifications, each prefixed with its length */
+    struct kl_buf queues[KL_PG_FEEDS];
     size_t queues_at[KL_PG_FEEDS];
 };
 

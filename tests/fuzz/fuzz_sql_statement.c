@@ -83,7 +83,7 @@ static void evaluate_rows(const struct kl_bound *b, const struct kl_session *ses
     }
 }
 
-/* Evaluates the predicate range of a bound subscription. */
+/* Evaluates the range of column values that a bound subscription's WHERE clause can match. */
 static void evaluate_range(const struct kl_bound *b, const struct kl_session *session, struct kl_arena *arena) {
     struct kl_range_values range;
     struct kl_err err;

@@ -1,5 +1,6 @@
-/* Fuzzes the decoders of standing query records. The input is decoded as a definition, and as an entry with the sums of
- * a group. An accepted entry must be unchanged by a round trip.
+/* Fuzzes the decoders of standing query records. The input is decoded as a query definition, and as an entry: the
+ * stored state of one result row or GROUP BY group, including the group's sums. An accepted entry must be unchanged by
+ * a round trip.
  *
  * Input: length-prefixed key | record. */
 #include "engine/standing/internal.h"
@@ -8,7 +9,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-/* Checks that an entry and its sums are stable under encoding and decoding. */
+/* Checks that the stored state of a result row or group, including its sums, is stable under encoding and decoding. */
 static void check_entry(const struct kl__standing_entry *x) {
     struct kl_buf once = {0}, twice = {0};
     struct kl__standing_entry again;

@@ -73,7 +73,8 @@ describe('wrong passwords', () => {
     await user.ok('SELECT i % 3, count(*) FROM generate_series(1, 10) g(i) GROUP BY 1');
     let answered = 0;
     const gone = new AbortController();
-    // The server keeps hashing while this process is paused, so hashing half of these logins must take several seconds.
+    // The server keeps hashing passwords if the test process stalls, so there must be enough logins that hashing half
+    // of them takes several seconds.
     const storm = Array.from({ length: 240 }, async (_, i) => {
       await call('POST', '/v1/api/auth/login', { user: `stranger${i}`, password: 'x' }, {}, `127.0.1.${1 + (i % 6)}`,
         server.url, gone.signal);
@@ -268,7 +269,8 @@ test('a bound service account cannot access other users through SQL, files, subs
   follow('ours', 'acme-1');
   await socket.find((m) => m.type === 'subscription_ack');
 
-  // Consuming skips the messages of other users, so the account must not be able to use another consumer's group.
+  // For a bound service account, CONSUME skips the messages of other users, so the account must not be able to use
+  // another consumer's group.
   for (const statement of ["CONSUME FROM ac.log GROUP 'g' FROM EARLIEST", 'CONSUME FROM ac.log FROM EARLIEST',
     "ACK ac.log GROUP 'acme-1' UPTO OFFSET 0", "NACK ac.log GROUP 'g' OFFSET 0"]) {
     await acme.fail(statement, 'PERMISSION_DENIED', /its own groups: "acme" or "acme\/<name>"/);

@@ -27,8 +27,8 @@ const RESTRICTED = ['anonymous user', 'user', 'agent of a user', 'agent of a bou
 const CALLERS = [...RESTRICTED, 'service', 'dba'] as const;
 type Caller = typeof CALLERS[number];
 
-// In the strings of a probe, {n} is a name that is unique to the caller, and {me} is the caller's user ID. Other names
-// in braces are keys of World.ids.
+// A probe is one statement or request that every caller attempts. In its strings, {n} is a name that is unique to the
+// caller, and {me} is the caller's user ID. Other names in braces are keys of World.ids.
 interface Probe {
   kind?: string; // expected plan kind, without the KL_PLAN_ prefix; checked against the server's log
   sql?: string;
@@ -39,7 +39,7 @@ interface Probe {
   topic?: Record<string, unknown>; // arguments that request the same operation from the MCP tool `topic`
   rejects?: RegExp; // a rejection may also be this error, in place of a permission error
   fails?: RegExp; // an error that a permitted caller may receive
-  entitled?: Caller; // a restricted caller who has the right to the victim's data here
+  entitled?: Caller; // a caller in RESTRICTED who may nevertheless access the victim's data in this case
 }
 const sql = (kind: string, text: string, more: Probe = {}): Probe => ({ kind, sql: text, ...more });
 const route = (method: string, path: string, body?: unknown, more: Probe = {}): Probe =>
@@ -47,14 +47,14 @@ const route = (method: string, path: string, body?: unknown, more: Probe = {}): 
 
 const VICTIM = 'globex-vic';
 const MISSING = /^404|not found|has no token|has not consumed any messages|directory \S+ does not exist/;
-const GUESS = "'canary-a'"; // equals the canary on the first server only
+const GUESS = "'canary-a'"; // equals the secret marker in the victim's data on the first server only
 const asVictim = (text: string) => `EXECUTE AS USER '${VICTIM}' (${text})`;
 const scratch = { setup: 'CREATE USER TABLE app.{n} (id INT PRIMARY KEY, v INT); CREATE INDEX {n}_v ON app.{n} (v)' };
 const topic = { setup: 'CREATE TOPIC IF NOT EXISTS app.{n}' };
 const storage = { setup: "CREATE STORAGE {n} TYPE filesystem BASE_DIRECTORY '{dir}/{n}'" };
 const schedule = { setup: "CREATE BACKUP SCHEDULE {n} TO '{dir}/{n}' EVERY '1 day'" };
 const enumType = { setup: "CREATE TYPE app.{n} AS ENUM ('a')" };
-// this error occurs if the temporary directory is below /dev or /run
+// The error "the server's own files" occurs if the temporary directory is below /dev or /run.
 const dataFile = { fails: /the server's own files/ };
 const account = { setup: "CREATE USER 'globex-{n}'" };
 const consume = (name: string, by: string) => sql('CONSUME', `CONSUME FROM ${name} GROUP '${by}' FROM EARLIEST`,
@@ -280,8 +280,8 @@ const PROBES: Record<string, Probe[]> = {
   ],
 };
 
-// Routes without a probe: pages, health checks, logins (which have their own tests) and aliases. Agents send all their
-// statements to /mcp, and subscriptions use /v1/ws.
+// Routes that this test does not request: pages, health checks, logins (which have their own tests) and aliases. Agents
+// send all their statements to /mcp, and subscriptions use /v1/ws.
 const ROUTES_WITHOUT_PROBE = new RegExp('^/($|openapi|ui|health|oauth/|\\.well-known/|mcp/?$|(v1/)?ws$|api/' +
   '|v1/api/(auth/|healthcheck$|cluster/health$))');
 
@@ -315,7 +315,8 @@ class World {
   readonly logins = {} as Record<Caller, { user: string; token: string; client?: Client; agent?: Agent }>;
 
   async start(canary: string, rows: number): Promise<void> {
-    // The server trusts a forwarded address, so that requests do not count as local: /metrics is open to those.
+    // The server trusts a forwarded address, so that requests do not count as local, because /metrics is open to local
+    // requests.
     this.server = await Server.start({ dir: makeStorageDir(), config: {
       'auth.allow_anonymous': true, 'logging.level': 'debug',
       'security.trusted_proxy_ranges': ['127.0.0.1/32'] } });
@@ -349,7 +350,10 @@ class World {
     await this.logIn();
   }
 
-  /** Stores the canary in every kind of user data. Only `rows` and `canary` differ between the two servers. */
+  /**
+   * Stores the canary, a secret marker string, in every kind of user data. Only `rows` and `canary` differ between the
+   * two servers.
+   */
   private async plantCanary(canary: string, rows: number): Promise<void> {
     const victim = await this.server.createUser(VICTIM);
     await this.root.ok(`ALTER USER '${VICTIM}' SET STORAGE LIMIT '1 GB'`);
@@ -545,7 +549,8 @@ test("restricted callers cannot read, infer or change the victim's data", async 
       const outcomes = await Promise.all(worlds.map((world) => world.attempt(caller, probe, nameOf(probe, caller))));
       const [first, second] = outcomes.map(({ text }, i) => worlds[i].normalize(text));
       problems.push(...checkPermission(probe, caller, outcomes[0]));
-      // Only the second canary is searched for, because callers send the first one as their guess.
+      // Only the second server's secret marker is searched for, because callers send the first server's marker as a
+      // guess.
       if (probe.entitled !== caller && (first !== second || second.includes('canary-of'))) {
         problems.push(`${caller} can infer the victim's data from ${titleOf(probe)}:\n${first}\n${second}`);
       }

@@ -50,7 +50,8 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
       root, jobOf(await root.message(`RESTORE ${target} FROM '${from}' TO TIMESTAMP '${timestamp}'`))!);
     assert.equal(job.status, 'completed', JSON.stringify(job) + server.log());
   }
-  // Extracts one user's rows from a state. Omits _seq, because restoring a single user writes the rows as new versions.
+  // Extracts one user's rows from a text dump of all tables. Omits _seq, because restoring a single user writes the
+  // rows as new versions.
   const rowsOfUser = (all: string, user: string) =>
     all.slice(all.indexOf(`m.u of ${user}`)).split('\nm.')[0]!.replace(/"_seq":"\d+"/g, '');
   const newest = () => eventually(async () => {
@@ -195,8 +196,8 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     assert.deepEqual(await texts(), ['in the backup', 'in the log']);
     assert.match(JSON.stringify(await root.rows("SELECT * FROM system.topics")), /m\.news.*m\.s/);
   });
-  // Duplicates commits in the log. This happens when a log file was written but the server received an error, so that
-  // the next file repeats its contents.
+  // Duplicates commits in the backup's log. This happens when a log file was written but the server received an error,
+  // so that the next file repeats its contents.
   function repeatLogFile(directory: string): void {
     const files = readdirSync(directory).filter((name) => name.endsWith('.log')).sort();
     assert.ok(files.length > 1 && readFileSync(join(directory, files[0]!)).length > 0, files.join());

@@ -24,7 +24,7 @@ async function run(server: Server, sql: string, status = 'completed'): Promise<s
   return JSON.stringify(job);
 }
 
-/** Restarts the server with a fault point, and runs a statement whose job reaches it. */
+/** Restarts the server with the injected fault `fault` (KALAMDB_FAULT), and runs a statement whose job triggers it. */
 async function crashDuring(server: Server, sql: string, fault: string): Promise<void> {
   env.KALAMDB_FAULT = fault;
   await server.restart();
@@ -123,7 +123,7 @@ test('a restore that resumes after a crash does not repeat the users that it has
   t.after(() => newServer.stop());
   for (const restore of [`RESTORE USER 'acme-%' FROM '${backups}/acme'`, `RESTORE DATABASE FROM '${backups}/all'`]) {
     await crashDuring(newServer, restore, 'restore.activity:2!');
-    // With this fault point, the server crashes again if the resumed job restores more than the remaining users.
+    // With this injected fault, the server crashes again if the resumed job restores more than the remaining users.
     env.KALAMDB_FAULT = `restore.activity:${restore.includes('acme') ? 2 : USERS.length + 1}!`;
     await resumeRestore(newServer);
     assert.deepEqual(await stateOf(newServer, 'acme-2'), backedUp.get('acme-2'));

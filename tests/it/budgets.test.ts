@@ -234,7 +234,7 @@ describe('the output of a PostgreSQL session', () => {
     const wire = await connect();
     await wire.rows('SELECT 1 FROM generate_series(1, 6000)');
     const start = resident();
-    wire.send(query(nulls(1, 6000))); // 144 MB
+    wire.send(query(nulls(1, 6000))); // the result is 144 MB
     await wire.until('d');
     wire.socket.pause();
     assert.ok(resident() - start < 64 << 20, `${resident() - start} bytes`);
@@ -268,7 +268,7 @@ describe('the output of a PostgreSQL session', () => {
 test('deep, wide and repeated statements get a result or a clean error', async () => {
   server.configure({ 'execution.statement_timeout_ms': 200 });
   await server.restart();
-  // Connecting creates a token, and the short timeout also applies to that statement.
+  // Connecting is retried, because it runs a statement that creates a token, which can exceed the short timeout.
   const hostile = await eventually(() => Hostile.connect(server, user, seeded('budgets', 1), 60_000));
   for (let n = scaled(30); n > 0; n--) {
     const { protocol, sql } = hostile.next();

@@ -158,8 +158,10 @@ describe('one server', () => {
     assert.deepEqual(await asFay('SELECT count(*) FROM system.calls'), [['40']]);
     await eventually(async () => {
       clock.set(30 * 24 + 2);
-      await server.restart(); // Each attempt needs a new sweep, because a delayed one sees the earlier time.
-      await sleep(1200); // the sweep runs one second after startup and must see the advanced clock
+      // The cleanup of expired calls runs at startup. Each attempt restarts, because a delayed cleanup sees the clock
+      // after it was set back.
+      await server.restart();
+      await sleep(1200); // the cleanup runs one second after startup and must see the advanced clock
       clock.set(27); // rows that were only hidden, not deleted, would reappear now
       assert.deepEqual(await asFay('SELECT count(*) FROM system.calls'), [['40']]);
     }, 30_000);

@@ -55,7 +55,8 @@ async function waitUntilIdle(label: string): Promise<void> {
 }
 
 const endless = "FROM c.t a, c.t b, c.t d WHERE (a.id + b.id + d.id)::TEXT = 'x'";
-// A native scan with this condition must take many seconds, or it could commit while this process is paused.
+// A scan with this condition in the native executor must take many seconds, or the statement could commit while the
+// test process is stalled.
 const slowly = `v ~ '${'(b|ab)*(a|ba)*(ab|b)*'.repeat(3)}x$'`;
 const workloads: [name: string, sql: string][] = [
   ['cross join', `SELECT COUNT(*) ${endless}`],
@@ -184,7 +185,8 @@ describe('KILL QUERY', { concurrency: false }, () => {
 });
 
 describe('cancellation', { concurrency: false }, () => {
-  // Both causes cancel a statement through the same checks, so `make test` tries only one of them for each workload.
+  // A disconnect and a timeout cancel a statement through the same checks, so `make test` tries only one of them for
+  // each workload.
   for (const [i, [name, sql]] of workloads.entries()) {
     const [testDisconnect, testTimeout] = i % 2 === 0 ? [test, longTest] : [longTest, test];
     testDisconnect(`client disconnect: ${name}`, { timeout: 60_000 }, async () => {
@@ -218,7 +220,7 @@ describe('cancellation', { concurrency: false }, () => {
       const begin = Date.now();
       await r.fail(`BEGIN; INSERT INTO c.t VALUES (1, 1); ${cross}; COMMIT`, 'SQL_EXECUTION_ERROR', /time/);
       assert.ok(Date.now() - begin < 5000);
-      // The run times of many short statements add up.
+      // The run times of many short statements add up and exceed the timeout.
       const one = (i: number) => `INSERT INTO c.t SELECT ${i} + x, 1 FROM generate_series(1, 300) g(x) WHERE x = 1`;
       await r.fail(`BEGIN; ${Array.from({ length: 9000 }, (_, i) => one(i)).join(';')}; COMMIT`,
         'SQL_EXECUTION_ERROR', /time/);

@@ -37,7 +37,8 @@ const claimsOf = async (client: Client, sql = 'SELECT auth.jwt()::TEXT') => JSON
 const annClaims = { sub: 'ann', role: 'authenticated', email, is_anonymous: false };
 
 test('a token, a password and EXECUTE AS USER have the same claims', async () => {
-  assert.deepEqual([await claimsOf(ann), await claimsOf(ann)], [annClaims, annClaims]); // the second call is cached
+  // the second call is served from a cache
+  assert.deepEqual([await claimsOf(ann), await claimsOf(ann)], [annClaims, annClaims]);
   assert.equal((await claimsOf(bot)).role, 'service_role');
   assert.deepEqual(await claimsOf(server.root()), { sub: 'root', role: 'service_role', is_anonymous: false });
   assert.deepEqual(await claimsOf(bot, 'EXECUTE AS USER ann (SELECT auth.jwt()::TEXT)'), annClaims);

@@ -232,7 +232,7 @@ describe('interactive use and live queries', () => {
     await ended;
     assert.doesNotMatch(out, /unseen/);
 
-    // The timeout has its own run, because it could expire before the changes arrive.
+    // The subscription timeout is tested in a separate run, because it could expire before the changes arrive.
     const start = performance.now();
     assert.equal(kalam([...subscribe, '1']).status, 0);
     assert.ok(performance.now() - start > 990, 'the subscription ended before its timeout');
@@ -483,7 +483,8 @@ describe('jobs', { concurrency: false }, () => {
     child.kill('SIGINT');
     assert.equal(await ended, 130);
     assert.match(out, /^1 job is still running in the background/m);
-    // Two flushes of one table would archive its rows twice.
+    // A second flush must be skipped even after a rename, because two flushes of one table would archive its rows
+    // twice.
     await root.all('ALTER TABLE stuck.t RENAME TO u');
     assert.match(await root.message('STORAGE FLUSH TABLE stuck.u'), /skipped: .* is already queued or running/);
     rmSync(directory);

@@ -142,10 +142,10 @@ describe('cluster backups', { concurrency: false }, () => {
     await flush(root(), 'b.s');
     await transferLeadership(3);
     await recordSnapshot();
-    // this restore closes the current log file
+    // This restore closes the current file of the backup's log.
     await run(`RESTORE TABLE b.s FROM '${from}' TO TIMESTAMP '${snapshots[1][0]}' INTO b.restored`);
     await recordSnapshot();
-    await nodes[2].kill(); // some of its commits are not in a log file yet
+    await nodes[2].kill(); // some of this node's commits are not in the backup's log yet
     await transferLeadership(1);
     await recordSnapshot();
     const later = await runNextBackup('logged', from);
@@ -157,7 +157,7 @@ describe('cluster backups', { concurrency: false }, () => {
       await run(`RESTORE DATABASE FROM '${from}' TO TIMESTAMP '${timestamp}'`);
       assert.equal(await state(), expected, `the state of ${timestamp}`);
     }
-    await nodes[2].kill(); // the other nodes must have copies of the files that it restored
+    await nodes[2].kill(); // the other nodes must have copies of the files that this node restored
     await transferLeadership(1);
     assert.deepEqual(await docsAt(nodes[1]), ['0', '1', '2', '3']);
     await rejoin(nodes[2]);
@@ -187,7 +187,8 @@ describe('cluster backups', { concurrency: false }, () => {
     const last = await runNextBackup('logged', await newest('logged')), holder = nodes[2];
     assert.deepEqual(holders(last), [3]);
     await holder.kill();
-    assert.notDeepEqual(holders(await newest('logged', last, 120_000)), [3]); // this takes one minute
+    // a new backup on another node takes one minute to appear
+    assert.notDeepEqual(holders(await newest('logged', last, 120_000)), [3]);
     await rejoin(holder);
   });
 });
@@ -200,7 +201,8 @@ test('a schedule WITH LOG starts a new backup when a standalone server becomes a
   const alone = await newest(single);
   await single.stop();
   const nodes = await startCluster({ each: (id) => id === 1 ? { dir: single.dir } : {} });
-  await eventually(async () => assert.notEqual(await newest(nodes[0]), alone), 60_000); // log positions start over
+  // Creating a cluster resets the log positions, so the schedule must start a new backup.
+  await eventually(async () => assert.notEqual(await newest(nodes[0]), alone), 60_000);
   assert.match(nodes.map((n) => n.log()).join(),
     /starting a new backup because the log cannot continue: the cluster was created or recovered/);
   await Promise.all(nodes.map((n) => n.stop()));

@@ -67,7 +67,7 @@ class Load {
 
   // Probes liveness. A connection accepted just before the node restarts may be reset, but none may be refused.
   private async supervise(node: Server): Promise<void> {
-    for (; !this.done; await sleep(long ? 10 : 50)) { // short enough to hit the restart
+    for (; !this.done; await sleep(long ? 10 : 50)) { // often enough to probe a node during its restart
       const wasUp = !this.down.has(node);
       const result = await probe(node, '/health/live').then(({ http }) => http, (e) => e.code);
       if (result !== 200 && result !== 'ECONNRESET' && wasUp && !this.down.has(node)) {
@@ -165,7 +165,8 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
     const leader = await findLeader(nodes), lagging = nodes.find((n) => n !== leader)!;
     await load.kill(lagging);
     await outrunLog(nodes);
-    gate.hold(nodes.indexOf(lagging) + 1, join(lagging.dataDir, 'raft', 'in'), 1.5 * MB); // more than one chunk
+    // pause after more than one transfer chunk
+    gate.hold(nodes.indexOf(lagging) + 1, join(lagging.dataDir, 'raft', 'in'), 1.5 * MB);
     await load.start(lagging);
     await until(() => gate.holds);
     return lagging;
@@ -195,7 +196,7 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
   });
 
   longTest('after being killed during the transfer, and reuses the downloaded files', async () => {
-    for (let round = 1; ; round++) { // retry if the leader has compacted those files in the meantime
+    for (let round = 1; ; round++) { // retry if the leader has compacted the downloaded files in the meantime
       const lagging = await startPartialTransfer(), dir = join(lagging.dataDir, 'raft', 'in');
       while (existsSync(dir) && !readdirSync(dir).some((name) => name.endsWith('.sst'))) {
         gate.release();
@@ -219,7 +220,8 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
     const installedBefore = installCount(lagging);
     await load.kill(leader);
     gate.release();
-    await until(() => installCount(lagging) > installedBefore); // from the third node, which it has helped to elect
+    // The lagging node gets its snapshot from the third node, which it has helped to elect.
+    await until(() => installCount(lagging) > installedBefore);
     await eventually(() => lagging.root().ok('DELETE FROM c.meanwhile WHERE id = 1'), timeoutMs);
     await load.start(leader);
     await load.assertConsistent();
@@ -246,7 +248,8 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
       await outrunLog(nodes); // after a restart, a node can serve all entries that its log files still contain
       await makeLeader(nodes[1]);
       const { token } = await nodes[1].createUser(`user${index}`);
-      const user = new Client(() => lost.url, () => token, 'user'); // a user that an empty store does not know
+      // a user that does not exist in the node's wiped data directory
+      const user = new Client(() => lost.url, () => token, 'user');
       const others = nodes.filter((n) => n !== lost).map((node) => ({ node, seen: logOf(node).length }));
       await load.kill(lost);
       rmSync(lost.dataDir, { recursive: true });
@@ -343,7 +346,7 @@ describe('a standalone server', { timeout: 300_000 }, () => {
     await until(() =>
       /node 3 has data from a standalone server, but node \d is already in a cluster/.test(logOf(nodes[2])));
     await nodes[2].stop();
-    await other.start(); // its data must be unchanged
+    await other.start(); // the standalone server's data must be unchanged
     assert.equal(await other.root().value('SELECT digest FROM system.digests'), digest);
     await other.stop();
   });

@@ -11,7 +11,7 @@ import { eventually, full } from './lib/random.js';
 import type { Server } from './lib/server.js';
 import { Socket, type Ack, type Batch, type Change, type Message } from './lib/ws.js';
 
-const [second, day] = [1 / 3600, 24]; // in hours
+const [second, day] = [1 / 3600, 24]; // one second and one day, in hours
 const kills = full ? 50 : 2;
 const clock = adjustableClock(); // the clock of node 1, which creates the cluster
 let nodes: Server[];

@@ -22,7 +22,7 @@ const count = (node: Server) => node.root().value('SELECT count(*) FROM default.
 const fullNodeIds = async (node: Server) =>
   (await node.root().rows("SELECT subject FROM system.problems WHERE problem = 'server_full' ORDER BY 1")).flat();
 
-let spare = 0; // ID of the last spare row that was deleted; spare rows have the IDs -1, -2, ...
+let spare = 0; // ID of the row that deleteOne() deleted last; the rows for it have the IDs -1, -2, ...
 async function deleteOne(node: Server): Promise<void> {
   const id = --spare;
   await soon(() => node.root().ok(`DELETE FROM default.t WHERE id = ${id}`));
@@ -135,7 +135,8 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
       await deleteOne(node);
     }
 
-    // Use up the reserved space too. A new leader must still be able to commit its barrier entry.
+    // Also use up the disk space reserved by rocksdb.reserve. A new leader must still be able to commit its Raft
+    // barrier entry.
     for (const node of nodes) {
       await soon(async () => {
         await Promise.all(disks.map((disk) => disk.fill()));

@@ -141,7 +141,7 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
     await leader.root().ok("DROP USER 'bob' IMMEDIATELY");
     await eventually(async () => assert.deepEqual(await receipt(other, bob), [false, nameOf(offline)]), timeoutMs);
     for (const node of [leader, other]) {
-      // The Raft logs are retained for the third node, and RocksDB keeps file names for it.
+      // The Raft logs are retained for the offline node, and RocksDB keeps the names of files for that node.
       assert.deepEqual(bob.foundAt(node).filter((path) => !/^(raft|rocksdb)\//.test(path)), []);
     }
     await leader.restart();

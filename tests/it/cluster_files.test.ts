@@ -75,7 +75,7 @@ describe('files in a cluster', { concurrency: false }, () => {
       'storage.cold_cache_bytes': 0,
       'storage.resident_bytes': 0,
       'storage.credentials_secret': 'fedcba9876543210'.repeat(4),
-      'flush.check_interval_seconds': 1, // obsolete files are deleted at the same interval
+      'flush.check_interval_seconds': 1, // also the interval at which obsolete files are deleted
     } });
     const [leader] = await roles();
     await leader.root().all(`CREATE NAMESPACE f;
@@ -221,7 +221,8 @@ describe('files in a cluster', { concurrency: false }, () => {
     const readers = nodes.map(async (node) => {
       while (!done) {
         await pace();
-        const expected = least, reply = await as(node).sql('SELECT v FROM f.many').catch(() => sleep(20)); // is down
+        const expected = least;
+        const reply = await as(node).sql('SELECT v FROM f.many').catch(() => sleep(20)); // delays the next attempt
         if (reply && (reply.http === 200 ? reply.results[0].row_count < expected : reply.http !== 503)) {
           failures.push(reply.error ?? 'too few rows');
         }

@@ -68,7 +68,8 @@ describe('leadership changes during an operation', { concurrency: false }, () =>
   });
 
   test('a job that is interrupted by leadership changes is not treated as causing crashes', async () => {
-    await eventually(async () => // a process as young as the job could be mistaken for a restarted one
+    // Wait, because a server that started about when the job did could be mistaken for one that restarted.
+    await eventually(async () =>
       assert.ok(Number(await nodes[0].root().value('SELECT MIN(uptime_seconds) FROM system.cluster')) >= 2), timeoutMs);
     const id = jobOf(await eventually(() => nodes[0].root().message('STORAGE FLUSH TABLE h.t'), timeoutMs))!;
     for (let i = 0; i < 8; i++) {

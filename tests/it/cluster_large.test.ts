@@ -71,7 +71,8 @@ describe('large operations through a follower', { concurrency: false }, () => {
       config: {
         'cluster.election_timeout_ms': full ? 500 : 1000,
         'execution.statement_timeout_ms': timeoutMs,
-        'storage.resident_bytes': 64 << 20, // The default depends on the machine, and would dominate the peak memory.
+        // The default cache size depends on the machine, and would dominate the peak memory.
+        'storage.resident_bytes': 64 << 20,
       },
     });
     await transferLeadership(2);
@@ -119,7 +120,7 @@ describe('large operations through a follower', { concurrency: false }, () => {
     await eventually(async () => assert.ok(await count('l.imported') > 0), timeoutMs);
     await nodes[1].restart();
     await transferLeadership(3);
-    process.kill(nodes[2].pid, 'SIGSTOP'); // pause it, so that it is killed with a request in flight
+    process.kill(nodes[2].pid, 'SIGSTOP'); // pause the leader, so that it is killed with a request in flight
     kalam.stdin.end(lines(batchRows, n));
     await findLeader(nodes.slice(0, 2));
     await nodes[2].kill();
@@ -137,7 +138,8 @@ describe('large operations through a follower', { concurrency: false }, () => {
       root().rows('SELECT (SELECT COUNT(*) FROM l.copied), (SELECT COUNT(*) FROM l.imported)'), timeoutMs)));
     const entries = async () => Number(await root().value('SELECT last_applied_log FROM system.cluster WHERE is_self'));
     const begun = await entries(), job = jobOf(await root().message("RESTORE DATABASE FROM 'all'"))!;
-    while (await entries() < begun + 4 + rows / 6000) { // a third of the rows, at 2 MB per entry
+    while (await entries() < begun + 4 + rows / 6000) {
+      // until a third of the rows are restored, at 2 MB per Raft log entry
       await sleep(5); // polling interval
     }
     await nodes[1].kill();

@@ -83,7 +83,7 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
   });
 
   test('accepts those nodes again once their data directories are empty', async () => {
-    await eventually(async () => // purge the log, so that they need a snapshot transfer
+    await eventually(async () => // purge the log, so that the wiped nodes need a snapshot transfer
       assert.ok(Number((await survivor.root().objects('CLUSTER PURGE 1000'))[0].upto) > 1), 30_000);
     for (const old of lost) {
       rmSync(old.dataDir, { recursive: true });

@@ -151,7 +151,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
 
   test('a returning node gets all rows, which survive two leader changes', { timeout: 120_000 }, async () => {
     await create('kept');
-    // several transfer chunks, but less than a query's read limit
+    // The rows fill several chunks of the transfer between nodes, but stay below a query's read limit.
     const text = 'x'.repeat(full ? 300_000 : 20_000), n = 150;
     const offline = nodes[(nodes.indexOf(await findLeader(nodes)) + 1) % 3];
     await offline.kill();
@@ -196,7 +196,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     const acknowledged: number[] = [], text = 'z'.repeat(full ? 5000 : 2000);
     let next = 0, done = false;
     const writers = range(0, 6).map(async (i) => {
-      while (!done && next < 9000) { // stay within the capacity of the buffer
+      while (!done && next < 9000) { // stay within the capacity of the STREAM table's buffer
         const id = next++;
         if ((await at(nodes[i % 3]).sql('INSERT INTO s.handed VALUES ($1, $2)', [id, text])).http === 200) {
           acknowledged.push(id);
@@ -219,7 +219,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
   test('the synced message arrives after all rows that were written before the sync', async () => {
     await create('synced');
     const leader = await findLeader(nodes), copy = await Copy.open(at(nodes.find((x) => x !== leader)!), 'synced');
-    const text = 'w'.repeat(500_000); // large rows arrive later than the leader's log position
+    const text = 'w'.repeat(500_000); // large rows reach the follower later than the leader's log position does
     for (let id = 0; id < 10; id++) {
       await at(leader).ok('INSERT INTO s.synced VALUES ($1, $2)', [id, text]);
       copy.socket.send({ type: 'sync', id });
@@ -254,7 +254,8 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     await at(old).ok("INSERT INTO s.moved VALUES (1, 'before'), (2, 'before')");
     await Promise.all(copies.map((c) => c.waitForRows([[1, 'before'], [2, 'before']])));
     links.isolate(nodes.indexOf(old) + 1);
-    await at(old).sql("INSERT INTO s.moved VALUES (3, 'lost')"); // accepted during the lease, but never replicated
+    // The isolated leader accepts this row while its lease lasts, but never replicates it.
+    await at(old).sql("INSERT INTO s.moved VALUES (3, 'lost')");
     await eventually(async () => {
       assert.notEqual(await findLeader(nodes.filter((x) => x !== old)), old);
       await at(other).all("DELETE FROM s.moved WHERE id IN (1, 3); INSERT INTO s.moved VALUES (4, 'after')");
@@ -309,7 +310,7 @@ describe('a follower that cannot copy the STREAM rows', () => {
   test('does not confirm a sync', async () => {
     const copy = await Copy.open(at(lagging), 'late');
     copy.socket.send({ type: 'sync', id: 1 });
-    await sleep(1500); // longer than the timeout of one wait for the rows
+    await sleep(1500); // longer than the server's timeout for one wait for the missing STREAM rows
     assert.deepEqual(copy.socket.messages.filter((m) => m.type === 'synced'), []);
     await copy.socket.close();
   });

@@ -112,7 +112,7 @@ describe('topics in a cluster', { concurrency: false }, () => {
     await publish(home);
     await inFlight(topic_id, 1);
     assert.deepEqual(socket.messages.filter((m) => m.type === 'error' || m.error), []);
-    await socket.close(); // its in-flight message becomes available to the next consumer immediately
+    await socket.close(); // the closed consumer's in-flight message goes to the next consumer immediately
     const { messages } = await call(home, 'consume', { topic_id, group_id: 'g', timeout_seconds: 20 });
     assert.deepEqual(received.map((m) => [text(m), m.key, m.delivery_count]),
       [0, 1, 2, 3].map((i) => [`m${i}`, 'k', 1]));

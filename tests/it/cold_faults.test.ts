@@ -191,7 +191,8 @@ describe('fault injection', { concurrency: 2 }, () => {
   }
 
   test('a read error fails the query instead of returning wrong rows', async () => {
-    const queries = ['SELECT id, v FROM f.t', 'SELECT id, max(v) FROM f.t GROUP BY id']; // one for each executor
+    // The first query runs in the native executor, and the second in DuckDB.
+    const queries = ['SELECT id, v FROM f.t', 'SELECT id, max(v) FROM f.t GROUP BY id'];
     const expected = new Model();
     start.forEach((v, id) => expected.acknowledged.set(id, v));
     for (let hit = 1, fired = true; fired; hit += every ? 1 : random.range(1, 4)) {

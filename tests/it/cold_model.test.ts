@@ -149,8 +149,8 @@ class World {
       }
     }
   }
-  // Handles a request that was interrupted by a kill. Only a prefix of its units was committed, so this undoes units in
-  // the model, last first, until the model matches the server.
+  // Handles a request that was interrupted by a kill. Only a prefix of its transactions (`units`) was committed, so
+  // this undoes them in the model, last first, until the model matches the server.
   private async reconcile(client: Client, writer: Writer, units: Statement[][], error: unknown): Promise<void> {
     if (this.up === undefined) {
       throw error;

@@ -29,7 +29,8 @@ interface Backend {
   proxy?: FaultyStore;
   stop(): Promise<void>;
 }
-type Corrupt = (table: string, mode: 'flip' | 'remove') => void; // applies to the table's only archived file
+// Flips a bit in, or removes, the table's only archived file.
+type Corrupt = (table: string, mode: 'flip' | 'remove') => void;
 
 const flip = (bytes: Buffer) => {
   bytes[bytes.length >> 1]! ^= 1;

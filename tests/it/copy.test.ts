@@ -261,7 +261,7 @@ test('live queries and topics receive the imported rows, and other users can wri
         for (; busy; written++)
             await ann.ok('INSERT INTO c.other VALUES (1)');
     })();
-    // The import stays open until the other user has written several rows after its first commit.
+    // The import stays open until the other user has written several rows after the import's first commit.
     const {request, response} = begin(root, 'COPY c.seen FROM STDIN CSV');
     try {
         request.write(lines(29_000));

@@ -167,7 +167,7 @@ test('the offset in a TIMESTAMP string is ignored over the PostgreSQL protocol',
     'at = t::TIMESTAMP', `at = ANY ('{${local}}')`, `at IN (SELECT * FROM unnest('{${local}}'::TIMESTAMP[]) u)`,
     `at = ANY (ARRAY['${local}']::TIMESTAMP[])`,
     `at - INTERVAL '2 hours' = '${local}'::TIMESTAMPTZ`, `at - INTERVAL '2 hours' = '${local}' AT TIME ZONE 'UTC'`]) {
-    for (const count of ['count(*)', 'cardinality(array_agg(id))']) { // the second one runs in DuckDB
+    for (const count of ['count(*)', 'cardinality(array_agg(id))']) { // array_agg makes the query run in DuckDB
       assert.equal(await wire.value(`SELECT ${count} FROM visits WHERE ${condition}`), '5', `${count}, ${condition}`);
     }
   }
@@ -215,7 +215,10 @@ describe('inferred types keep every digit', () => {
 
 describe('live queries', () => {
   let syncs = 0;
-  /** Waits until the copy is up to date, and returns its new events in the form "insert 1". */
+  /**
+   * Waits until the client-side copy of a live query's result is up to date, and returns its new events in the form
+   * "insert 1".
+   */
   async function events(copy: Copy): Promise<string[]> {
     const id = ++syncs;
     copy.socket!.send({ type: 'sync', id });

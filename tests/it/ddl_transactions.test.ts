@@ -168,7 +168,7 @@ test('the commit fails if a concurrently written row violates the new definition
     assert.match((await root.fail(`BEGIN; ${sql}; COMMIT`)).sqlstate, /^23/, sql); // a retry reports the violation
     await root.all(`DELETE FROM app.fit WHERE id = ${1000 + i}`);
     const right = await OpenTransaction.begin(root, `BEGIN; ${sql}`);
-    if (!sql!.includes('UNIQUE')) { // a unique index has every row in its read set
+    if (!sql!.includes('UNIQUE')) { // building a unique index conflicts with any concurrent insert
       await root.all(`INSERT INTO app.fit VALUES (${2000 + i}, 5, '${2000 + i}')`);
     }
     await right.all('COMMIT');

@@ -9,7 +9,7 @@ import { Server, type Config } from './lib/server.js';
 
 const random = seeded('concurrent DML');
 const keys = 24;
-const padding = 400; // number of unchanged rows, enough for the partitions to become resident
+const padding = 400; // number of unchanged rows, enough for the partitions to be loaded into the partition cache
 let aborted = false; // stops all clients after a failure
 const servers: Server[] = [];
 after(async () => {

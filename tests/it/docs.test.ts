@@ -108,7 +108,7 @@ describe('documentation examples', { concurrency: false }, () => {
     const nodes = await startCluster({}); // a cluster exports a superset of a single server's metrics
     try {
       const { url } = await findLeader(nodes);
-      // This metric has no sample until the server has counted its files once.
+      // kalamdb_cluster_files_missing has no sample until the server has counted its files once.
       const counted = /^kalamdb_cluster_files_missing /m;
       await eventually(async () => assert.match(await (await fetch(`${url}/metrics`)).text(), counted));
       const { families } = await scrape(url);

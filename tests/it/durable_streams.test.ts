@@ -240,7 +240,8 @@ describe('streams of users and agents', () => {
     assert.match((await writer.expect(403, 'PUT', 'into/chat.wall/body/leak')).text, /write:shared/);
     await ann.create('into/chat.wall/body/leak');
     await writer.expect(403, 'POST', 'into/chat.wall/body/leak', 'secret', CLOSE);
-    await writer.expect(403, 'POST', 'into/chat.wall/body/leak', 'secret'); // Ann's close would publish this append
+    // Rejected, because this append would be written to a SHARED table when Ann closes the stream.
+    await writer.expect(403, 'POST', 'into/chat.wall/body/leak', 'secret');
     await (await agent(annSql, 'speaker', "SCOPE = 'read, write:shared'")).append('into/chat.wall/body/leak', 'hello');
 
     await writer.append('notes', '!');
@@ -306,7 +307,7 @@ describe('streams of users and agents', () => {
       const socket = connect(server.port, '127.0.0.1').on('error', () => undefined).on('close', closed).resume();
       const hangUp = () => (random.chance(0.5) ? socket.destroy() : socket.resetAndDestroy());
       socket.write(`${target} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer ${zoe.token}\r\n${more}`,
-        () => setTimeout(hangUp, random.int(8))); // the random timing is what is being tested
+        () => setTimeout(hangUp, random.int(8))); // disconnect at a random point during the request
     });
     for (let i = 0; i < scaled(30); i++) {
       const closing = 'content-type: text/plain\r\nstream-closed: true\r\ntransfer-encoding: chunked\r\n\r\n';
@@ -368,7 +369,8 @@ test('limits apply per user, and a stalled reader is disconnected', async () => 
   await reader.ended;
   assert.equal(reader.text, 'fine');
 
-  waiting.push(await eventually(() => mallory.follow('two'), 30_000)); // gets the slot of the stalled reader
+  // Succeeds once the stalled reader no longer counts against max_user_readers.
+  waiting.push(await eventually(() => mallory.follow('two'), 30_000));
   await Promise.all(waiting.map((one) => one.cancel()));
   await eventually(() => mallory.follow('two'));
   await mallory.expect(204, 'DELETE', 'large');
@@ -389,7 +391,7 @@ test('streams expire a week after their last use or an hour after their row is w
   await ann.create('into/chat.messages/body/1', 'done', CLOSE);
   await ann.create('read');
   await ann.create('idle');
-  // Enough appends that the sweep uses a range deletion.
+  // Enough appends that the cleanup of the expired stream uses a range deletion.
   await Promise.all(Array.from({ length: 300 }, () => ann.append('idle', 'x')));
   await ann.create('source', 'inherited');
   await ann.create('fork', undefined, { 'stream-forked-from': 'source' });
@@ -402,10 +404,10 @@ test('streams expire a week after their last use or an hour after their row is w
   await move(0.9);
   await ann.expect(200, 'HEAD', 'into/chat.messages/body/1');
   await move(100);
-  await reader.ended; // its token has expired
+  await reader.ended; // the reader's token has expired
   await ann.expect(404, 'HEAD', 'into/chat.messages/body/1');
   await ann.read('read');
-  await ann.append('kept', 'x'); // waits for the read's commit, which precedes this one
+  await ann.append('kept', 'x'); // also waits for the earlier commit that records the read as a use of its stream
   await move(200);
   await ann.expect(200, 'HEAD', 'read');
   await ann.expect(404, 'HEAD', 'idle');

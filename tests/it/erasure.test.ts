@@ -21,8 +21,8 @@ interface Canary { bytes: Buffer; word: string }
 const canary = (): Canary => ({ bytes: randomBytes(96), word: `canary${randomBytes(12).toString('hex')}` });
 const literal = (c: Canary) => `X'${c.bytes.toString('hex')}'`;
 
-// Returns the files under `dir` that contain the canary. Searches only for the middle of its bytes, because a file
-// format may cut off either end.
+// Returns the files under `dir` that contain the canary (a random marker). Searches only for the middle of its bytes,
+// because a file format may cut off either end.
 const filesWithCanary = (dir: string, c: Canary) =>
   filesWith(dir, (content) => content.includes(c.bytes.subarray(16, 48)) || content.includes(c.word));
 
@@ -34,8 +34,8 @@ async function setUp(root: Client): Promise<void> {
     CREATE INDEX words_text ON e.words USING text (word);
     CREATE TABLE e.wall (id TEXT PRIMARY KEY, word TEXT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC')`);
 }
-// Writes rows that are archived, updated, deleted and hot, and a deleted row with a canary as its key. Returns the
-// canary of each.
+// Writes rows that are archived, updated, deleted and hot, and a deleted row with a canary (a random marker) as its
+// key. Returns the canary of each.
 async function fill(root: Client, client: Client): Promise<Canary[]> {
   const [cold, changed, deleted, hot, key] = Array.from({ length: 5 }, canary);
   const insert = (c: Canary, id: string) =>
@@ -51,7 +51,8 @@ async function fill(root: Client, client: Client): Promise<Canary[]> {
   await client.ok(`DELETE FROM e.notes WHERE id = '${key.word}'`);
   return [cold, changed, deleted, hot, key];
 }
-// Inserts and searches enough rows that their word is written to the text index. Returns the canary.
+// Inserts and searches enough rows with a random marker word that the word is written to the text index. Returns the
+// marker.
 async function fillWords(client: Client): Promise<Canary> {
   const indexed = canary();
   await client.ok(`INSERT INTO e.words SELECT i, '${indexed.word}' FROM generate_series(1, 1000) s(i)`);
@@ -292,7 +293,7 @@ describe('erasure with an unreachable storage', { concurrency: false }, () => {
     await createStorage();
     await eraseDuringOutage('cid');
     const [name, object] = [...store.gcs.objects].find(([key]) => key.endsWith('.parquet'))!;
-    for (let i = 0; i < 100; i++) { // enough objects that the concurrent deletions cannot finish first
+    for (let i = 0; i < 100; i++) { // enough objects that deleting them cannot finish before DROP STORAGE
       store.gcs.objects.set(name.replace(/\d+\.parquet$/, `${1000 + i}.parquet`), object);
     }
     await root.ok('DROP TABLE e.away');

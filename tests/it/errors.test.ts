@@ -306,7 +306,7 @@ const catalog: Record<string, Trigger> = {
   async SETUP_REQUIRED({ server }) {
     check('SETUP_REQUIRED', await sqlWith(server, basic('root', '')), { ...request1, message: /setup/i });
   },
-  // Only a login can be rejected as remote. The authentication endpoints have their own error format.
+  // REMOTE_ACCESS_DENIED occurs only on login. The authentication endpoints have their own error format.
   async REMOTE_ACCESS_DENIED({ server }) {
     const reply = await fetch(`${server.url}/v1/api/auth/login`, {
       method: 'POST',
@@ -324,7 +324,7 @@ const catalog: Record<string, Trigger> = {
     { sql: "EXECUTE AS USER 'root' (SELECT 1)", as: 'user',
       message: /EXECUTE AS USER is not authorized: actor 'uma' with role user cannot target 'root'/i },
   ],
-  // Only agents get SCOPE and BUDGET, as errors of a tool call.
+  // Only agents get the error codes SCOPE and BUDGET, as errors of a tool call.
   async SCOPE({ user }) {
     const agent = await McpAgent.create(user, 'scoped');
     const { structured, text } = await agent.call('query', { sql: 'DELETE FROM e.t WHERE id = 1' });
@@ -385,7 +385,8 @@ const catalog: Record<string, Trigger> = {
       const controller = new AbortController();
       const slow = postText(`${s.url}/v1/api/sql`, headers, JSON.stringify({ sql }), controller.signal)
         .catch(() => undefined);
-      const running = "SELECT count(*) FROM system.queries WHERE sql LIKE '%e.t ' || 'c%'"; // does not match itself
+      // The pattern is split so that this query does not match itself.
+      const running = "SELECT count(*) FROM system.queries WHERE sql LIKE '%e.t ' || 'c%'";
       await eventually(async () => assert.equal(await s.root().value(running), '1'));
       const stopping = s.stop();
       // Send requests on an open connection while the shutdown waits for the slow statement.

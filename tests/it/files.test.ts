@@ -74,7 +74,7 @@ describe('files', { concurrency: false }, () => {
     assert.equal(await status(bob, '?user_id=nobody'), 403);
     assert.equal(await status(root, '?user_id=alice'), 200);
     assert.equal(await status(null), 401);
-    // Inserting a row that references the file does not grant access either.
+    // A user cannot gain access to another user's file by inserting a row that references it.
     const own = JSON.stringify(ref).replaceAll("'", "''");
     await assert.rejects(bob.ok(`INSERT INTO f.docs VALUES (1, 'stolen', '${own}')`), /no such file/);
     await assert.rejects(bob.ok("INSERT INTO f.docs VALUES (1, 'no file', '{\"a\":1}')"), /accepts only files/);
@@ -173,7 +173,7 @@ describe('files', { concurrency: false }, () => {
     const status = async (ref: { sub: string; id: string }) =>
       (await download(alice, server.url, 'f.docs', { sub: ref.sub, at: ref.id })).status;
     assert.deepEqual([await status(first), await status(second)], [404, 200]);
-    // A reference can be written again while the file is still retained.
+    // A file that lost its last reference can be referenced again until its retention period ends.
     await alice.ok('INSERT INTO f.docs VALUES (31, $1, $2)', ['again', JSON.stringify(first)]);
     await alice.ok("UPDATE f.docs SET note = 'other' WHERE id = 30");
     assert.deepEqual([await status(first), await status(second)], [200, 200]);

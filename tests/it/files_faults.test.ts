@@ -20,7 +20,10 @@ async function setUp(root: Client): Promise<void> {
   await root.all("CREATE NAMESPACE f; CREATE TABLE f.docs (id BIGINT PRIMARY KEY, scan FILE) WITH (TYPE = 'USER')");
 }
 
-/** Uploads four files and one duplicate row, ignoring errors. Returns the ids of the acknowledged rows. */
+/**
+ * Inserts four rows with an uploaded file each, then a row that repeats the first key, and ignores errors. Returns the
+ * ids of the acknowledged rows.
+ */
 async function uploadFiles(root: Client): Promise<Set<number>> {
   const acked = new Set<number>();
   for (let id = 1; id <= 4; id++) {

@@ -180,7 +180,8 @@ test("files count against their user's quota until they are removed", async () =
       new RegExp(`"ann" are limited to 1000 bytes .*: ${have} bytes are in use, and ${more} more`),
       ann, insert, { a: 'x'.repeat(more) }, [99]);
   await uploadOk(ann, insert, { a: 'a'.repeat(300) }, [1]);
-  await uploadOk(ann, insert, { a: 'a'.repeat(300) }, [2]); // stored once, but counted for each row
+  // duplicate content is stored once, but counts toward the quota for each row
+  await uploadOk(ann, insert, { a: 'a'.repeat(300) }, [2]);
   await uploadOk(ann, short, { a: 'b'.repeat(300) }, [1]);
   await full(900, 101);
   await uploadFails('SQL_EXECUTION_ERROR', /exists/, ann, insert, { a: 'c'.repeat(100) }, [1]); // uses no quota

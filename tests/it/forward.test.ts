@@ -189,7 +189,8 @@ describe('a follower', { concurrency: false }, () => {
     const open = await Promise.all([1, 2].map(async () => ((await (await root.post('/v1/api/sql',
       { sql: 'BEGIN', keep_transaction: true })).json()) as { transaction_id: string }).transaction_id));
     await first.kill();
-    for (const transaction_id of open) { // The first error may come from this node, and later ones from the new leader.
+    for (const transaction_id of open) {
+      // The error for the first lost transaction may come from this node, and later ones from the new leader.
       const lost = await root.post('/v1/api/sql',
         { sql: "INSERT INTO f.t VALUES (-7, 'lost')", keep_transaction: true, transaction_id });
       const { error } = (await lost.json()) as { error: { sqlstate: string; retryable: boolean; message: string } };

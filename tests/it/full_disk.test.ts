@@ -141,7 +141,7 @@ test('uploads leave free space for rows', { skip }, async () => {
 
 test('a large statement is atomic when the disk fills while it runs', { skip }, async () => {
   const text = "md5(i::text) || md5((-i)::text) || md5((2 * i)::text)";
-  const rows = 15_000; // enough rows to be written as separate bulk files
+  const rows = 15_000; // enough rows for the commit to ingest them as SST files
   let stored = 0;
   for (let i = 0; i < scaled(3); i++) {
     await runWithRetry('CREATE TABLE d.many (id BIGINT PRIMARY KEY, v TEXT)');

@@ -107,7 +107,8 @@ describe('history', { concurrency: false }, () => {
     await assertWrites('INSERT INTO h.bare SELECT g, g FROM generate_series(8, 6000) g', [5993, 0, 0]);
     await assertWrites('UPDATE h.bare SET n = n + 1 WHERE TRUE', [0, 5994, 0]);
     await flush(root, 'h.bare');
-    await assertWrites('DELETE FROM h.bare WHERE id = 7', [0, 0, 1]); // without history, needs only the key
+    // without HISTORY, deleting an archived row needs only its key
+    await assertWrites('DELETE FROM h.bare WHERE id = 7', [0, 0, 1]);
     await assertWrites('DELETE FROM h.bare WHERE id > 100', [0, 0, 5900]);
     const copied = await fetch(`${server.url}/v1/api/copy?sql=COPY+h.bare+FROM+STDIN+(FORMAT+csv,+ON_ERROR+ignore)`,
       { method: 'POST', headers: { authorization: `Bearer ${ann.token}` }, body: '1,1\n8,8\n7,70\n' });
@@ -269,7 +270,8 @@ describe('history', { concurrency: false }, () => {
     await runJob(root, "BACKUP DATABASE TO 'b'");
     await bob.ok('UPDATE h.bare SET n = -2 WHERE TRUE');
     const second = await lastChangeTime(bob);
-    await runJob(root, "RESTORE TABLE h.bare FOR USER 'bob' FROM 'b'"); // in place, so recorded as an ordinary change
+    // an in-place restore is recorded as an ordinary change
+    await runJob(root, "RESTORE TABLE h.bare FOR USER 'bob' FROM 'b'");
     assert.deepEqual(await bob.rows('SELECT n FROM h.bare AS OF $1', [second]), [[-2]]);
     await runJob(root, "RESTORE TABLE h.bare FROM 'b' INTO h.again");
     await assertTooOld(bob, 'SELECT * FROM h.again', first);
@@ -351,7 +353,7 @@ test("an agent's changes are kept in every table, for a week", async () => {
     [[change_id, agent.id, 'assistant', 'why', 'h.plain, h.short']]);
   assert.equal((await root.rows('SHOW CHANGE $1', [change_id])).length, 2);
   await sweepAt(8 * 24);
-  await root.ok("ALTER TABLE h.short SET (HISTORY = '30 days')"); // does not recover expired history
+  await root.ok("ALTER TABLE h.short SET (HISTORY = '30 days')"); // a longer retention does not recover expired history
   assert.equal(await countChanges(root), 0);
   await assertTooOld(root, 'SELECT * FROM h.short', first);
   await server.stop();

@@ -270,7 +270,8 @@ test(`${HISTORIES} random histories match the model`, async () => {
     await (round + 1 < ROUNDS ? interrupt(round) : undefined);
   }
 
-  // Concurrent users make the outcomes vary between runs, so the rare ones may need more steps.
+  // Concurrent users make the outcomes of UNDO vary between runs, so more steps may be needed until the rare ones
+  // occur.
   const missing = () => ['AS OF', 'restored: reverted only', 'removed', 'returned', 'skipped: duplicate',
     'skipped: rows of']
     .filter((outcome) => !Object.keys(counts).some((key) => key.startsWith(outcome)));

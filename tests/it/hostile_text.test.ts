@@ -45,8 +45,8 @@ describe('scanning', () => {
   });
 });
 
-// A write to a STREAM table always runs on the writer thread, so it fails exactly if its expressions exhaust the
-// writer's budget.
+// A write to a STREAM table always runs on the writer thread, so it fails exactly if its expressions exceed that
+// thread's limit on work per statement.
 describe("the writer's budget counts the work of", () => {
   const times = (n: number, item: string, separator: string) => Array(n).fill(item).join(separator);
   const expressions = {

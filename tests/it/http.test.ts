@@ -485,7 +485,7 @@ describe('authentication', () => {
     }
   });
   test('forged, expired and otherwise invalid tokens are rejected', async () => {
-    await bearer(jwt(claims())).ok('SELECT 1'); // the valid baseline for the cases below
+    await bearer(jwt(claims())).ok('SELECT 1'); // a valid token, which the rejected tokens below vary
     const now = Math.floor(Date.now() / 1000);
     await assertRejected(jwt(claims(), 'another-secret-another-secret-another'));
     await assertRejected(jwt(claims(), '', { alg: 'none' }));
@@ -504,7 +504,7 @@ describe('authentication', () => {
     const good = jwt(claims());
     await assertRejected(good.slice(0, -2) + (good.endsWith('AA') ? 'BB' : 'AA'));
     await assertRejected(`${good}.x`);
-    await bearer(jwt(claims({ exp: now - 5 }))).ok('SELECT 1'); // 60 s of leeway
+    await bearer(jwt(claims({ exp: now - 5 }))).ok('SELECT 1'); // the expiry check allows 60 s of leeway
   });
   test('Basic authentication works from a loopback address', async () => {
     const basic = async (id: string, password: string) => await raw('/v1/api/sql', {
@@ -656,7 +656,8 @@ describe('auth routes', () => {
       assert.equal(await fromOrigin('http://evil.example'), 403);
       assert.equal(await fromOrigin('null'), 403);
       assert.equal(await fromOrigin(`http://localhost:${s.port + 1}`), 403);
-      assert.equal(await fromOrigin(`http://evil.example:${s.port}`, `evil.example:${s.port}`), 403); // DNS rebinding
+      // simulates the Host header of a DNS rebinding attack
+      assert.equal(await fromOrigin(`http://evil.example:${s.port}`, `evil.example:${s.port}`), 403);
       assert.equal(await fromOrigin(s.url), 400);
       assert.equal(await fromOrigin(`http://localhost:${s.port}`, `localhost:${s.port}`), 400);
       assert.equal(await fromOrigin(`http://[::1]:${s.port}`, `[::1]:${s.port}`), 400);
@@ -702,7 +703,7 @@ describe('auth routes', () => {
   test('KALAMDB_ROOT_PASSWORD sets the root password and is not logged', async () => {
     const s = await Server.start({ env: { KALAMDB_ROOT_PASSWORD: 'From-The-Env-1!' } });
     try {
-      const r = await s.login('root', 'From-The-Env-1!'); // the first login waits for the hash
+      const r = await s.login('root', 'From-The-Env-1!'); // the first login waits until the password has been hashed
       assert.equal(await r.value('SELECT CURRENT_ROLE()'), 'system');
       assert.ok(!s.log().includes('From-The-Env-1!'));
     } finally {

@@ -197,7 +197,7 @@ test("an erasure deletes the stored responses that contain the user's rows", asy
     try {
       return readFileSync(join(server.dataDir, name));
     } catch {
-      return ''; // the store has deleted the file
+      return ''; // RocksDB deleted the file after it was listed
     }
   };
   const filesWithWord = () => filesBelow(server.dataDir).filter((name) => read(name).includes(word));

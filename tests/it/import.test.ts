@@ -146,7 +146,8 @@ describe('invalid rows', () => {
     assert.match(errors.get('3')!, /^n: invalid input syntax for type int.*"x"/);
     assert.match(errors.get('4')!, /^row has 2 values for 3 columns/);
     assert.match(errors.get('5')!, /check/i);
-    assert.match((errors.get('2') ?? errors.get('5007'))!, /Primary key/); // the duplicate that was inserted second
+    // two lines have the same key, and the one inserted second is rejected
+    assert.match((errors.get('2') ?? errors.get('5007'))!, /Primary key/);
     assert.equal(errors.size, 4);
     const twice = errors.has('2') ? '1,1,a' : '1,2,again';
     assert.deepEqual(readFileSync(`${file}.rejected`, 'utf8').trim().split('\n').sort(),

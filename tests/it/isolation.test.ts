@@ -16,7 +16,8 @@ const marks = {
   file: 'SECRET-IN-A-FILE',
   env: 'SECRET-IN-THE-ENVIRONMENT'
 };
-const numbers = { alice: '711711711', bob: '822822822' }; // markers for outputs that can reveal only numbers
+// each user's secret number, to detect leaks through outputs that cannot contain strings
+const numbers = { alice: '711711711', bob: '822822822' };
 let server: Server;
 let root: Client;
 let alice: Client;
@@ -54,7 +55,7 @@ before(async () => {
   for (const client of [alice, bob]) {
     const mark = marks[client.user as 'alice'];
     for (const t of ['t', 'nk', 's']) {
-      // Both partitions get the same keys.
+      // Both users insert the same keys into their own partitions.
       await client.ok(`INSERT INTO iso.${t} VALUES ` +
         Array.from({ length: 20 }, (_, i) => `(${i}, '${mark} ${i}', ${i % 5})`).join(', '));
     }
@@ -75,7 +76,8 @@ async function attempt(client: Client, sql: string, params?: unknown[]): Promise
   const text =
     JSON.stringify(reply.results) + JSON.stringify(reply.error ?? '').replaceAll(JSON.stringify(sql).slice(1, -1), '');
   for (const mark of others(client)) {
-    // An error may quote the caller's own statement.
+    // A secret string is not a leak if the caller's own statement contains it, because an error may quote the
+    // statement.
     if (text.toUpperCase().includes(mark) && !sql.toUpperCase().includes(mark)) {
       const at = Math.max(0, text.toUpperCase().indexOf(mark) - 300);
       assert.fail(`${client.user} sees ${mark}: ${text.slice(at, at + 600)}\nstatement: ${sql}`);
@@ -441,7 +443,8 @@ describe('isolation', { concurrency: false }, () => {
     const plan = async (client: Client, sql: string) => JSON.stringify(
       (await client.rows(`EXPLAIN ANALYZE ${sql}`)).map((r) => String(r[0]).replace(/[0-9.]+ ?(ms|us|µs)/g, 'TIME')));
     // A user can insert values that the other user already has, and the outcome does not reveal whether the other user
-    // has them. These values contain no marker, because a user can still read a deleted row with WHERE _deleted.
+    // has them. These values contain none of the secret strings that detect leaks, because a user can still read a
+    // deleted row with WHERE _deleted.
     await bob.ok("INSERT INTO iso.acc VALUES (100, 'of both', 'both@x', 3, 1), (104, 'bob''s', 'bob''s', 5, 1)");
     await alice.ok("INSERT INTO iso.acc VALUES (100, 'of both', 'both@x', 3, 1)");
     await alice.ok("INSERT INTO iso.acc VALUES (101, 'nobody has it', 'nobody@x', 3, 1)");
@@ -676,7 +679,8 @@ function randomStatement(r: Random): string {
       `${a} ${r.pick([', ', ' CROSS JOIN ', ' NATURAL JOIN '])} ${r.pick(['iso.t x', 'iso.nk x', 'iso.s x'])}` :
       a;
   };
-  // Returns a random write. It can affect only the caller's own rows, and leaves the markers of both users in place.
+  // Returns a random write. It can affect only the caller's own rows, and preserves both users' secret strings, which
+  // detect leaks.
   const write = (): string => {
     const target = r.pick(['iso.acc', 'iso.t', 'iso.nk', 'iso.pub', 'iso.priv', 'iso.view_t']);
     const returning = r.chance(0.4) ? ` RETURNING ${r.pick(['*', 'v', 'id', 'n, v'])}` : '';

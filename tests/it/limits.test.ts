@@ -352,7 +352,7 @@ describe('size limits', { concurrency: false }, () => {
     const limit = (bytes: string) => spawnSync('prlimit', ['--pid', String(scarce.pid), `--data=${bytes}`]);
     const costly = "SELECT length(string_agg(repeat(md5(i::TEXT), 1000), '')) FROM generate_series(1, 1000) g(i)";
     await ben.all("CREATE NAMESPACE l; CREATE TABLE l.t (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')");
-    // Loads DuckDB, so that the baseline includes its memory.
+    // Loads DuckDB, so that the memory usage measured next includes it.
     await ben.ok('SELECT sum(i) FROM generate_series(1, 10) g(i)');
     const used = Number(/VmData:\s+(\d+)/.exec(readFileSync(`/proc/${scarce.pid}/status`, 'utf8'))![1]) * 1024;
     assert.equal(limit(`${Math.round(used * 1.3)}:`).status, 0);

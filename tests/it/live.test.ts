@@ -39,7 +39,8 @@ test('a subscriber that stops reading catches up without losing changes', async 
   }
   await bob.ok('DELETE FROM l.pool WHERE id BETWEEN 5000100 AND 5000199');
   await bob.ok("UPDATE l.pool SET b = 'short' WHERE id BETWEEN 5000200 AND 5000299");
-  copy.resumed = true; // Catch-up is a resume that the server starts by itself.
+  // A subscriber that falls behind receives changes as after a resume, which the server starts by itself.
+  copy.resumed = true;
   socket.ws.resume();
   await eventually(
     async () => assert.deepEqual(copy.snapshot(), canonical(await alice.objects('SELECT id, b, _seq FROM l.pool'))),
@@ -506,7 +507,7 @@ describe('messages', { concurrency: false }, () => {
     const ring = new Copy(alice, 'ring', 'SELECT * FROM l.ring', '_seq');
     await ttl.connect();
     await ring.connect();
-    ttl.keepHistory = true; // The rows can expire before the test reads the copy.
+    ttl.keepHistory = true; // The rows can expire before the test looks at them, so record the received messages.
     const begun = performance.now();
     await alice.ok("INSERT INTO l.ttl VALUES (1, 'a'), (2, 'b')");
     const inserted = () => (ttl.history as Change[]).filter((m) => m.change_type === 'insert').flatMap((m) => m.rows!);
@@ -556,7 +557,8 @@ describe('messages', { concurrency: false }, () => {
     const changes = () => s.messages.filter((m) => m.type === 'change') as Change[];
     await eventually(() => assert.equal(changes().length, 8), 8000);
     assert.deepEqual(changes().map((m) => [m.change_type, m.rows?.[0].n, m.old_values?.[0].n]), [
-      ['insert', 0, undefined], ['update', 1, 0], ['update', 2, 1], // Each replacement restarts the two-second TTL.
+      // Each replacement of a row restarts its two-second TTL.
+      ['insert', 0, undefined], ['update', 1, 0], ['update', 2, 1],
       ['insert', 7, undefined], ['update', 3, 2], ['update', 8, 7],
       ['delete', undefined, 3], ['delete', undefined, 8],
     ]);

@@ -453,7 +453,7 @@ describe('EXECUTE AS USER', { concurrency: false }, () => {
     assert.equal((await first(conn, 'root', "EXECUTE AS USER 'root' (SELECT * FROM o.talk)")).code, 'UNAUTHORIZED');
     const unknown = await first(conn, 'nobody', "EXECUTE AS USER 'nobody' (SELECT * FROM o.talk)");
     assert.deepEqual([unknown.code, unknown.message], ['NOT_FOUND', 'EXECUTE AS USER: user "nobody" does not exist']);
-    // A SHARED table is read with the permissions of the target user.
+    // Under EXECUTE AS USER, a SHARED table is read with the permissions of the impersonated user.
     await root.message("CREATE TABLE o.inner (id INT PRIMARY KEY) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PRIVATE')");
     assert.equal((await first(conn, 'inner', "EXECUTE AS USER 'ann' (SELECT * FROM o.inner)")).code, 'UNAUTHORIZED');
   });

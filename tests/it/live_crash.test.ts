@@ -84,8 +84,8 @@ class Writer {
       on = id === 0 || random.chance(0.2) ? await this.insert() : await this.change(id, versions[0]);
     }
   }
-  // Compares the rows that the restarted server has with the possible versions, and returns the mismatches. The
-  // versions that were found become the known state.
+  // Compares the rows that the restarted server has with the versions that this writer's statements may have left, and
+  // returns the mismatches. The versions that were found become the known state.
   check(found: Map<number, number>): string[] {
     const faults: string[] = [];
     for (const [id, versions] of this.rows) {
@@ -149,7 +149,8 @@ class Subscriber extends Copy {
     }
     super.take(m);
   }
-  // Returns the faults recorded so far, plus one for each received version that the database does not have.
+  // Returns the violations that this subscriber has recorded, plus one for each received row version that the database
+  // does not have.
   check(found: Map<number, number>): string[] {
     const faults = this.faults.splice(0);
     for (const [id, v] of this.versions) {

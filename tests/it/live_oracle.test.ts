@@ -253,8 +253,8 @@ class World {
       total.statements += sql.length;
     }
   }
-  // Returns the number of statements that a failed request attempted. Records a fault unless the error is a duplicate
-  // key.
+  // Returns the number of statements that a failed request attempted. Records a test failure unless the error is a
+  // duplicate key.
   private failed(reply: Reply, most: number): number {
     const { message, details } = reply.error!;
     total.failed++;
@@ -278,7 +278,8 @@ class World {
       copy.subscribe(); // Reusing the id replaces the subscription, which resumes from its cursor.
     } else if (dice < 0.6 && !copy.awaitingAck && this.steady) {
       conn.remove(copy);
-      // Reuses the id for another query. This is unsafe while an ALTER TABLE may still acknowledge the old query again.
+      // Reuses the subscription id for another query. This is unsafe while an ALTER TABLE may still cause a new
+      // acknowledgment of the old query.
       conn.add(
         copy.id);
     } else if (dice < 0.85) {

@@ -58,7 +58,10 @@ class Watcher {
     await Promise.all(copies.map((copy) => copy.connect(socket)));
     return new Watcher(socket, copies);
   }
-  /** Waits until all committed changes have arrived, then asserts that every copy equals the result of its SELECT. */
+  /**
+   * Waits until all committed changes have arrived, then asserts that each subscriber's rows equal the result of its
+   * SELECT.
+   */
   async check(since: string): Promise<void> {
     const id = ++Watcher.syncs;
     const from = this.socket.messages.length;

@@ -65,7 +65,7 @@ class Points {
     private readonly socket: Socket,
     private readonly prefix: string,
   ) {}
-  // Records a clone of the copy's state after each message that it receives.
+  // Saves the client's rows and cursor after each message that it receives, so that a clone can resume from there.
   watch(copy: Copy, log: string[]): void {
     const take = copy.take.bind(copy);
     copy.take = (m: Message) => {
@@ -82,7 +82,8 @@ class Points {
   }
 }
 
-// Runs one case and returns a failure report for each client that ended up with incorrect rows.
+// Runs one test case, resuming after every message, and returns a failure report for each client that ended up with
+// incorrect rows.
 async function resumeFromEveryMessage(client: Client, c: Case): Promise<string[]> {
   await client.all('CREATE NAMESPACE IF NOT EXISTS r; DROP TABLE IF EXISTS r.t');
   await client.message(
@@ -116,8 +117,8 @@ async function check(client: Client, c: Case, points: Point[]): Promise<string[]
     selected.filter((text) => copy.floor === 0n || BigInt(JSON.parse(text)._seq) > copy.floor);
   const wrong = () =>
     points.filter((p) => p.copy.anomalies.length > 0 || p.copy.snapshot().join() !== wanted(p.copy).join());
-  // The final messages may still be in transit, so a copy counts as incorrect only if it still differs after one
-  // second.
+  // The final messages may still be in transit, so a client's rows count as incorrect only if they still differ from
+  // the SELECT after one second.
   await eventually(() => {
     if (wrong().length > 0) {
       throw new Error('not yet');

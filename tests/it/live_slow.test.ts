@@ -196,7 +196,7 @@ longTest('stalled readers are disconnected, and their memory is released', { tim
     const sockets = await Promise.all(
       Array.from({ length: readers }, () => Socket.open(root, { keep: false, path: '/v1/ws?compress=false' })));
     sockets.forEach((socket, i) => socket.subscribe(
-      `deaf${i}`, 'SELECT * FROM s.n')); // Distinct ids prevent sharing of encoded messages.
+      `deaf${i}`, 'SELECT * FROM s.n')); // Distinct subscription ids keep the server from sharing encoded messages.
     await eventually(async () => assert.equal(await live(), readers));
     const start = memory();
     sockets.forEach((socket) => socket.ws.pause());
@@ -213,7 +213,7 @@ longTest('stalled readers are disconnected, and their memory is released', { tim
   const shown = cycles.map((c) => [c.start, c.peak].map((n) => (n / MiB).toFixed(0)).join(' to '));
   console.log(`${readers} stalled readers, 8 MiB each: server memory rose from ${shown.join(', then ')} MiB`);
   if (underTsan) {
-    return; // The remaining assertions measure memory.
+    return; // The remaining assertions measure memory, which ThreadSanitizer inflates.
   }
   assert.ok(cycles[0].peak - cycles[0].start < readers * 3 * MiB, 'a stalled reader uses far more than 1 MiB');
   assert.ok(cycles[3].peak - cycles[0].peak < 16 * MiB, 'later readers do not reuse the released memory');

@@ -62,21 +62,22 @@ test('sync is rejected without authentication, without an id, or if too many are
   }
   await busy.find((m) => m.code === 'RATE_LIMIT_EXCEEDED');
   assert.ok(!busy.messages.some((m) => m.type === 'synced'), 'the slow query is still running');
-  busy.unsubscribe('slow'); // This completes the pending sync requests.
+  busy.unsubscribe('slow'); // Ending the slow live query completes the pending sync requests.
   await busy.find(isSynced(1000));
   await busy.close();
 });
 
 // Alternates SELECT and sync until `until` returns true, and returns the number of rounds. Values only increase, so a
-// copy is correct if none of its rows is lower than in the preceding SELECT. The SELECT sees committed rows that may
-// not have been delivered to any subscriber yet.
+// subscriber's rows are correct if none has a lower value than in the preceding SELECT. The SELECT sees committed rows
+// that may not have been delivered to any subscriber yet.
 async function check(copies: Copy[], socket: Socket, pending: Map<number, () => void>, until: () => boolean) {
   let rounds = 0;
   while (!until()) {
     const seen = await root.rows('SELECT id, v FROM s.t');
     const sum = seen.reduce((n, [, v]) => n + Number(v), 0);
     const id = ++rounds;
-    // The rows are captured inside the handler, because the next message may start a resync, which empties a copy.
+    // The subscribers' rows are captured inside the `synced` handler, because the next message may start a resync,
+    // which discards them.
     const held = await new Promise<Row[][]>((done) => {
       pending.set(id, () => done(copies.map((copy) => [...copy.rows.values()])));
       socket.send({ type: 'sync', id });

@@ -19,7 +19,7 @@ after(async () => {
   await server.stop();
 });
 
-const rows = 12_000; // enough rows for the commit to ingest files
+const rows = 12_000; // enough rows for the commit to ingest them as SST files
 const fill = (table: string, from: number) =>
   `INSERT INTO w.${table} SELECT i, 0 FROM generate_series(${from}, ${from + rows - 1}) AS g(i)`;
 
@@ -105,8 +105,9 @@ test('a long write is atomic across a concurrent schema change and across a cras
 
 test('a large transaction becomes visible atomically to key lookups and scans', async () => {
   const root = server.root();
+  // w.y belongs to a different writer thread than w.x.
   await root.all(`CREATE TABLE w.x (id INT PRIMARY KEY, v INT) WITH (TYPE = 'USER');
-    CREATE TABLE w.y (id INT PRIMARY KEY, v INT) WITH (TYPE = 'SHARED')`); // owned by another writer thread
+    CREATE TABLE w.y (id INT PRIMARY KEY, v INT) WITH (TYPE = 'SHARED')`);
   await root.all(`${fill('x', 1)}; ${fill('y', 1)}`);
   let done = false;
   const faults: string[] = [];
@@ -172,7 +173,8 @@ test('a slow filter of a DELETE from a STREAM table sees only the rows that the 
     CREATE POLICY mine ON w.common USING (who = CURRENT_USER())`);
   const terms = Array.from({ length: 100 }, (_, i) => `id + 1 = ${2 * i + 2}`).join(' OR ');
   for (const table of ['w.private', 'w.common']) {
-    await val.ok(`INSERT INTO ${table} VALUES (0, 'val'), (1, 'val')`); // The filter would fail on id 0.
+    // The DELETE's filter would divide by zero if it saw this other user's id 0.
+    await val.ok(`INSERT INTO ${table} VALUES (0, 'val'), (1, 'val')`);
     await una.ok(`INSERT INTO ${table} SELECT g, 'una' FROM generate_series(1, 5000) AS a(g)`);
     const deleted = await una.rows(`DELETE FROM ${table} WHERE 1 / id >= 0 AND (${terms}) RETURNING id`);
     assert.deepEqual(deleted.flat(), Array.from({ length: 100 }, (_, i) => 2 * i + 1));
@@ -291,7 +293,8 @@ test('a user with read-only access to a table never blocks its writers', async (
     }
   })();
   try {
-    await eventually(async () => { // If the reader could lock the table, it would never conflict.
+    // The read-only user's transaction must conflict, which it never would if it could lock the table.
+    await eventually(async () => {
       const reply = await reader.sql(`BEGIN; SELECT n FROM w.news WHERE n >= 0;
         SELECT count(*) FROM generate_series(1, 3000000);
         INSERT INTO w.notes VALUES (1) ON CONFLICT DO NOTHING; COMMIT`);

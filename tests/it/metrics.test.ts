@@ -95,7 +95,8 @@ describe('metric values', { concurrency: false }, () => {
       assert.match(await raw('POST /v1/api/auth/login HTTP/1.1\r\nhost: x\r\ncontent-length: 99999999\r\n\r\n'),
         /^HTTP\/1.1 413 /); // h2o sends this response itself.
     });
-    // The first scrape adds to the response count, and the second scrape to the request count.
+    // The two requests to /metrics count too: the first adds to the response count, and the second to the request
+    // count.
     assert.deepEqual(Object.values(rose), [9, 6, 3, 8]);
   });
 

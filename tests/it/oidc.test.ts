@@ -85,7 +85,8 @@ describe('tokens', () => {
   test('a UUID subject is used as the user id, and a subject that is not a valid id is hashed', async () => {
     const uuid = randomUUID();
     assert.equal(await userOf(ofTwo(uuid)), uuid);
-    // Without the prefix, auth.uid() could equal the UUID of another account.
+    // An uppercase UUID subject gets the provider's prefix. Otherwise auth.uid() could equal the UUID of another
+    // account.
     const upper = `A${uuid.slice(1).toUpperCase()}`;
     assert.equal(await userOf(ofTwo(upper)), `no_2:${upper}`);
     const odd = await Promise.all(['../root', 'a\nb', 'x'.repeat(255)].map((sub) => userOf(as(one.token(sub)))));

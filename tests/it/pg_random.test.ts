@@ -126,7 +126,8 @@ class Run {
       return undefined;
     }
     this.same++;
-    // docs/reference/differences.md, Statements that run in DuckDB: "A number may have another type".
+    // Treats float8 as numeric for variance(). See docs/reference/differences.md, Statements that run in DuckDB: "A
+    // number may have another type".
     const oid = (n: number) => (/\bvariance\(/.test(sql) && n === 701 ? 1700 : n);
     const [mine, theirs] = [here, there].map(
       (x) => JSON.stringify([x.params, x.columns?.map((c) => `${c.name}:${oid(c.oid)}`), x.tags, x.state]));

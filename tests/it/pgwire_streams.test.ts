@@ -163,8 +163,9 @@ test('under small limits, COPY uses smaller batches, and fails atomically if a r
 const tries = async (wire: Wire, key: number | string,
     suffix = '') => (await wire.value(`SELECT pg_try_advisory_xact_lock${suffix}(${key})`)) === 't';
 /**
- * Requests the exclusive lock on `wire`, and returns once the request is queued. A queued request blocks even shared
- * requests that are compatible with the holder, which is how `onlooker` detects it.
+ * Requests an exclusive advisory lock on the connection `wire`, and returns once the request is queued. A queued
+ * request blocks even shared requests that are compatible with the holder, which is how the connection `onlooker`
+ * detects it.
  */
 async function beginWaiting(wire: Wire, key: number, onlooker: Wire): Promise<void> {
   wire.send(query(`SELECT pg_advisory_lock(${key})`));

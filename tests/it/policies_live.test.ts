@@ -129,7 +129,7 @@ test("a resume sends only changes in the user's rooms, and removes rows that the
     INSERT INTO t.messages (id, room) VALUES (1, 1), (2, 1), (3, 2), (4, 2)`);
   const copy = await watch(users[0], 'SELECT * FROM t.messages');
   const away = async (sql: string) => {
-    // Advances the cursor past the schema changes.
+    // This write advances the subscription's cursor past the earlier schema changes.
     await root.ok(`UPDATE t.messages SET body = '${++syncs}' WHERE id = 1`);
     await newEvents(copy);
     copy.disconnect();
@@ -258,7 +258,8 @@ async function differences(copies: Copy[]): Promise<string[]> {
 async function runRandom(r: Random, root: Client, readers: Client[], policy: string, rounds: number): Promise<void> {
   await createTables(root, policy, r.chance(0.7));
   const sockets = await Promise.all(readers.map((user) => Socket.open(user)));
-  const clones: Copy[] = []; // clones of the copies, taken after a random message, that resume later
+  // subscribers' rows and cursors, saved after random messages, from which the test resumes later
+  const clones: Copy[] = [];
   const copies = readers.flatMap((user, u) => queries.map(([sql, mode], i) => {
     const copy = Object.assign(new Copy(user, `q${i}`, sql, mode, { batch_size: 4 }), { hasPolicy: true });
     const take = copy.take.bind(copy);

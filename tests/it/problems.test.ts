@@ -62,7 +62,8 @@ test('an unreachable storage and the resulting job failure are reported', async 
     (await findProblem('job_failed')) ?? assert.fail('the flush has not failed'));
   assert.match(String(first.message), /^Job flush.* failed: ./);
   await root.ok('STORAGE FLUSH TABLE p.old');
-  await eventually(async () => { // The second failure replaces the first one, but keeps its timestamp.
+  // The second failed job replaces the first in system.problems, but `since` stays the same.
+  await eventually(async () => {
     const failures = (await problems()).filter(({ problem }) => problem === 'job_failed');
     assert.deepEqual(failures.map(({ subject, since }) => [subject === first.subject, since]), [[false, first.since]]);
   });

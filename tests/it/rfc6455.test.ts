@@ -16,7 +16,8 @@ const subscribe = (id: string) => JSON.stringify({ type: 'subscribe', subscripti
 let server: Server;
 let user: Client;
 before(async () => {
-  // The fault point leaves these connections with h2o, as for TLS connections. Clients must see the same behavior.
+  // The fault point makes the h2o HTTP library keep doing the socket I/O after the upgrade, as it does for TLS
+  // connections. Clients must see the same behavior.
   server = await Server.start(
     { config: { 'security.max_ws_message_size': limit }, env: { KALAMDB_FAULT: 'net.take_over:1+' } });
   await server.root().all("CREATE NAMESPACE r; CREATE TABLE r.t (id INT PRIMARY KEY, v TEXT) WITH (TYPE='USER')");
@@ -38,8 +39,8 @@ async function assertClosesWith(code: number, ...sent: Buffer[][]): Promise<void
   }
 }
 
-// The client's kernel holds back the second part until the first is acknowledged (Nagle's algorithm), and the server's
-// kernel may delay that acknowledgment by 40 ms.
+// The client's kernel holds back the second part of the frame until the first is acknowledged (Nagle's algorithm), and
+// the server's kernel may delay that acknowledgment by 40 ms.
 test('a frame that arrives in two parts is answered without delay', async () => {
   const raw = await open();
   const took: number[] = [];

@@ -109,7 +109,7 @@ describe('shared streams', () => {
   test('policies read archived memberships', async () => {
     await create('later');
     await flush(root, 's.members');
-    await server.restart(); // clears the cached memberships
+    await server.restart(); // clears the cached rows of s.members, which the policy reads
     await ann.ok('INSERT INTO s.later (id) VALUES (1)');
     await eve.fail('INSERT INTO s.later (id) VALUES (2)', 'PERMISSION_DENIED', /new row violates/);
     await bob.ok('INSERT INTO s.later (id) SELECT 3');

@@ -36,7 +36,7 @@ test('sign-up is disabled by default, and login by email address works', async (
   await authFails(callAuth(server, 'login', { email: 'nobody@example.org', password }), 401, 'unauthorized');
   assert.equal((await callAuth(server, 'login', { email, user: 'ann', password })).http, 400);
 
-  // Once the topic exists, invited users can set their own passwords.
+  // Once the topic auth.mails exists, users that an administrator created can set their own passwords.
   await server.root().all(`CREATE NAMESPACE auth; CREATE TOPIC auth.mails; CREATE USER bob EMAIL 'bob@example.org'`);
   await authOk(server, 'recover', { email: 'bob@example.org' });
   await authOk(server, 'reset', { token: await lastToken(server, 'bob@example.org'), password });
@@ -112,10 +112,12 @@ describe('with email confirmation', () => {
       (await authOk(server, 'confirm', { token, password }, headers)).user.id;
     const anonymous = [attacker.user.id, owner.user.id];
     assert.ok(!anonymous.includes(await confirm(await tokenFor('gus@example.org', attacker))));
-    // A link that the owner did not request does not give the owner's account that address.
+    // Opening a confirmation link that the attacker requested does not attach its email address to the victim's
+    // anonymous account.
     const planted = await tokenFor('stranger@example.org', attacker);
     assert.ok(!anonymous.includes(await confirm(planted, bearer(owner.access_token))));
-    // The owner also signs up within the same minute, and opens the wrong one of the two emails.
+    // The attacker and the address's owner sign up within the same minute, and the owner opens the link that the
+    // attacker requested.
     const wrong = await tokenFor('hal@example.org', attacker);
     assert.notEqual(await tokenFor('hal@example.org', owner), wrong);
     assert.equal(await confirm(wrong, bearer(owner.access_token)), owner.user.id);
@@ -389,7 +391,7 @@ test('in a cluster, any node handles any step, and a token survives a leader cha
   const leader = await findLeader(nodes);
   const [one, two] = nodes.filter((node) => node !== leader) as [Server, Server];
   const email = 'ann@example.org';
-  await eventually(() => mailsTo(one, email)); // wait until the first leader has created the topic
+  await eventually(() => mailsTo(one, email)); // wait until the first leader has created the topic for account emails
   await leader.root().ok(NOTES);
   const guest = await authOk(one, 'anonymous');
   await clientOf(two, guest).ok('INSERT INTO notes VALUES (7)');

@@ -57,7 +57,8 @@ class Target {
       config: {
         'execution.statement_timeout_ms': STATEMENT_MS,
         'storage.credentials_secret': 'x'.repeat(40),
-        'logging.slow_statement_ms': 0, // keeps the log for failure reports
+        // disables slow statement warnings, which would clutter the log in failure reports
+        'logging.slow_statement_ms': 0,
       },
     });
     const dba = server.root();

@@ -51,7 +51,7 @@ test('every kind of write produces messages', async () => {
   const listener = await setUp('w', 'SELECT id FROM tasks WHERE n = 7');
   await root.all(`CREATE TABLE w.notes (id INT PRIMARY KEY, task INT REFERENCES w.tasks ON DELETE CASCADE)
     WITH (TYPE = 'USER', HISTORY = '1 day'); ALTER TOPIC w.t ADD QUERY notes (SELECT * FROM w.notes)`);
-  // Large enough to be ingested as files.
+  // This insert is large enough for the commit to ingest it as SST files.
   await ann.ok('INSERT INTO w.tasks (id, n) SELECT i, i FROM generate_series(1, 12000) AS g(i)');
   await listener.expect('insert 7');
   await ann.all('BEGIN; INSERT INTO w.notes VALUES (100, 7); UPDATE w.tasks SET n = 7 WHERE id = 8; COMMIT');
@@ -89,7 +89,8 @@ test('existing rows, including archived ones, are published when a query is adde
 test('a row enters the result when it becomes due, without any write', async () => {
   const listener = await setUp('c', 'SELECT id, due FROM tasks WHERE due < now() AND NOT done');
   let late = Infinity;
-  for (let id = 1; id <= 3 && late >= 2000; id++) { // a pause delays one row, but a late timer delays every row
+  for (let id = 1; id <= 3 && late >= 2000; id++) {
+    // a stalled test process delays one row, but a late server timer delays every row
     await ann.ok(`INSERT INTO c.tasks (id, due) VALUES (${id}, now() + interval '300 milliseconds')`);
     await listener.expect(`insert ${id}`);
     const reply = await root.post('/v1/api/topics/consume',
@@ -254,7 +255,8 @@ test("a user's expensive queries fall behind and catch up without blocking the w
   await ann.ok(`ALTER TOPIC k.t ADD QUERY slow
     (SELECT id FROM k.tasks WHERE length(md5(repeat(title, 20000))) = 32 AND id % 100 = 0)`);
   let fellBehind = false;
-  for (let round = 0; round < 3 && !fellBehind; round++) { // the query can catch up while the test is paused
+  for (let round = 0; round < 3 && !fellBehind; round++) {
+    // retries, because the standing query can catch up while the test process is stalled
     await ann.ok(`INSERT INTO k.tasks (id, title)
       SELECT i + ${1500 * round}, 'x' || i % 10 FROM generate_series(1, 1500) AS g(i)`);
     fellBehind = (await listener.poll()).length < 15;

@@ -1,6 +1,6 @@
 // Model test for standing queries. Random writes run under standing queries of every kind, while queries are added and
-// dropped, rows are archived, the table is altered, time passes, and servers are killed. Replaying the messages must
-// give the result of the equivalent SELECT, and each message must be consistent with the earlier ones. KL_IT_SCALE
+// dropped, rows are archived, the table is altered, time passes, and servers are killed. Replaying the topic's messages
+// must give the result of the equivalent SELECT, and each message must be consistent with the earlier ones. KL_IT_SCALE
 // multiplies the number of rounds.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -96,7 +96,7 @@ async function runRounds(
         written += Number(reply?.status === 'success');
       }
     }));
-    // Each list can have one statement in flight when the server is killed.
+    // Each of the concurrent statement lists can have one statement in flight when the server is killed.
     assert.ok(written >= (breakAt - lists.length) / 2,
       `only ${written} of the ${breakAt} statements before the disruption succeeded`);
     server = await next!;

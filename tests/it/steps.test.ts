@@ -1,6 +1,6 @@
-// Tests the native execution of joins and subqueries (docs/guides/query-performance.md): how many rows they read, what
-// happens when the budget is exceeded, and that all tables are read from one snapshot. postgres_access_paths.test.ts
-// compares their results with PostgreSQL's.
+// Tests the native execution of joins and subqueries (docs/guides/query-performance.md): how many rows they read, the
+// fallback to DuckDB when a query exceeds its work budget, and that all tables are read from one snapshot.
+// postgres_access_paths.test.ts compares their results with PostgreSQL's.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -86,13 +86,14 @@ test('grouping over a large table runs natively if few rows pass the filter', as
   await db.all(`CREATE TABLE events (id BIGINT PRIMARY KEY, n BIGINT);
     INSERT INTO events SELECT g, g FROM generate_series(1, 12000) AS t(g)`);
   const upTo = (n: number) => `SELECT n % 2, count(*) FROM events WHERE n <= ${n} GROUP BY 1`;
-  await eventually(async () => assert.doesNotMatch(await analyze(upTo(10)), /DuckDB/)); // once the table is cached
+  // retries until the table is cached
+  await eventually(async () => assert.doesNotMatch(await analyze(upTo(10)), /DuckDB/));
   assert.match(await analyze(upTo(12000)), /Gave up, then DuckDB/);
   assert.deepEqual(sorted(await db.rows(upTo(12000))), ['0,6000', '1,6000']);
 });
 
-// Every child has the same kind, which the planner's estimates do not expect. One result row is found early, and one
-// after the budget is exceeded.
+// Every row of `children` has the same `kind`, which the planner's estimates do not expect. One result row is found
+// early, and one after the native executor's work budget is exceeded.
 const skewed = `SELECT p.id, c.id AS child FROM parents p LEFT JOIN children c ON c.kind = p.rank * 0
   WHERE p.id <= 50 AND (c.id + p.id = 2 OR c.id + p.id >= 5050 OR c.id IS NULL)`;
 const sorted = (rows: unknown[][]) => rows.map(String).sort();

@@ -72,7 +72,7 @@ describe('hostile files and paths in storages', {concurrency : false}, () => {
             await root.ok(system);
             places.push([ 'system', join(storage, segment).slice(1) ], [ 'system', 'etc/x.csv' ],
                 [ 'system', 'proc/self/x.csv' ]);
-        } else { // A storage must be writable.
+        } else { // CREATE STORAGE rejects a directory that the server cannot write to.
             await root.fail(system, undefined, /cannot write/);
         }
         places.push([ 'data', 'exports/x.csv' ], [ 'data', 'rocksdb/x.csv' ], [ 'lake', 'user/u/n/t/batch-1.parquet' ],

@@ -113,7 +113,7 @@ for (const [type, start] of Object.entries(kinds)) {
       await root.all('DROP NAMESPACE b; DROP STORAGE vault');
     });
 
-    // Schedules use every kind of storage through the same interface.
+    // Backup schedules use every kind of storage through the same interface, so `make test` covers only one kind.
     const testSchedule = type === 'gcs' ? it : longTest;
 
     testSchedule('stores scheduled backups, and keeps only the newest', async () => {

@@ -341,7 +341,8 @@ describe('samples of dba.stats', () => {
         'INSERT INTO dba.stats (id, node_id, metric_name, metric_value, sampled_at) VALUES ' +
           [0, 1, 5000_000].map((ms) => `('${old + ms}-x', '1', 'x', 1, NOW())`).join(','),
       );
-      await sampling.restart(); // the first sample may have preceded the INSERT, and the next one is 30 seconds later
+      // restart, because the first dba.stats sample may have preceded the INSERT, and the next is 30 seconds later
+      await sampling.restart();
       await eventually(async () => {
         assert.ok(Number(await admin.value(
           "SELECT count(*) FROM dba.stats WHERE metric_name = 'jobs_running' AND metric_value = 0")) >= 1);

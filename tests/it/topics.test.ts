@@ -207,7 +207,8 @@ test('an HTTP consumer waits for the commit that publishes a message', async () 
 test('a consumer without an explicit timeout waits for two seconds', async () => {
   await root.message('CREATE TOPIC chat.idle');
   const begun = Date.now();
-  await Promise.all([{}, { timeout_seconds: 30 }].map(async (more) => { // older clients always send 30
+  // older clients always send timeout_seconds = 30
+  await Promise.all([{}, { timeout_seconds: 30 }].map(async (more) => {
     await call('consume', { topic_id: 'chat.idle', group_id: 'g', ...more });
     const ms = Date.now() - begun;
     assert.ok(ms > 1900 && ms < 15_000, `${ms} ms`);
@@ -282,8 +283,8 @@ test('a consumer that keeps renewing a lease keeps the message, even across a re
   const renew = async (messages = held) => (await call('renew', { ...consumer, messages })).body;
   const none = { visibility_timeout_seconds: 1, lost: [] };
   assert.equal((await call('consume', { ...consumer, start: 'Earliest' })).body.messages.length, 3);
-  // Renews the leases and checks that the other consumer receives nothing. If a pause outlasted the renewed leases,
-  // consumes the messages again and returns false.
+  // Renews the leases on the consumed messages and checks that the other consumer receives nothing. If the test process
+  // stalled for longer than the renewed leases, consumes the messages again and returns false.
   const keep = async (): Promise<boolean> => {
     const begun = performance.now();
     assert.deepEqual(await renew(), none);

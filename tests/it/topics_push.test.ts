@@ -113,7 +113,8 @@ test('a message whose lease expires is redelivered to a worker that has no credi
   const gone = await Worker.start('work.forgotten');
   await gone.has(3);
   gone.socket.drop();
-  const worker = await Worker.start('work.forgotten', { max_in_flight: 1 }); // b and c are due immediately
+  // messages b and c can be redelivered immediately
+  const worker = await Worker.start('work.forgotten', { max_in_flight: 1 });
   await worker.has(2);
   await worker.socket.close();
 });

@@ -86,7 +86,8 @@ class Model {
     assert.match(plan, /vector index/);
     return Number(/Rows read: (\d+)/.exec(plan)![1]);
   }
-  // Waits until the graph has caught up. It is updated in the background after a search encounters unindexed rows.
+  // Waits until the vector index's graph has caught up with the table. It is updated in the background after a search
+  // encounters unindexed rows.
   async untilIndexed(): Promise<void> {
     await eventually(async () => assert.ok(await this.rowsRead() < 400), 30_000);
   }
@@ -181,7 +182,7 @@ test('a search with a slow filter does not block index maintenance', async () =>
   const slow = root.post('/v1/api/sql', { sql, params: [vector()] }, { 'x-request-id': 'slow' });
   await eventually(async () =>
     assert.match(String(await root.rows("SELECT state FROM system.queries WHERE query_id = 'slow'")), /running/));
-  await shared.insert(600); // the graph is extended while the search runs
+  await shared.insert(600); // the index's graph is extended while the search runs
   await shared.untilIndexed();
   await root.message("KILL QUERY 'slow'");
   assert.notEqual((await slow).status, 200);

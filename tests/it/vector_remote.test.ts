@@ -54,7 +54,7 @@ test('a search that waits for a remote file does not block other searches', { ti
   const { length: requestsBefore } = proxy.requests;
   const far = nearest('[1, 0, 0]').finally(() => (waits = false));
   await eventually(() => assert.ok(proxy.requests.length > requestsBefore));
-  for (let i = 0; i < 5; i++) { // inserts enough rows that the graph is extended during the stall
+  for (let i = 0; i < 5; i++) { // inserts enough rows that the index's graph is extended while the storage stalls
     await insert(0, 1, 400);
     assert.ok((await nearest('[0, 1, 0]')).every((id) => id >= 5000));
   }

@@ -373,8 +373,8 @@ describe('D: legacy syntax', { concurrency: false }, () => {
   });
 });
 
-// Runs the statements of walkthroughs A to D in order on one new server, exactly as published. The statements of B that
-// use topics are in topics.test.ts.
+// Runs the statements of walkthroughs A to D in order on one new server, exactly as published. The statements of
+// walkthrough B that use topics are in topics.test.ts.
 describe('walkthroughs as published', { concurrency: false }, () => {
   let fresh: Server;
   before(async () => {
@@ -506,7 +506,7 @@ CREATE USER 'tenant_acme' WITH PASSWORD 'SecureKey123!' ROLE 'service';`,
     assert.equal(await client.value('SELECT COUNT(*) FROM app.events'), '5000', 'MAX_BUFFER');
   });
 
-  test('B: a service acts for a user', async () => { // topics.test.ts covers the rest of B
+  test('B: a service acts for a user', async () => { // topics.test.ts covers the rest of walkthrough B
     const client = fresh.root();
     await fresh.createUser('service_bot', 'service');
     await client.ok(`EXECUTE AS USER 'service_bot' (

@@ -14,7 +14,8 @@ const RUN_MS = scaled(60_000);
 const CONNECTIONS = 3;
 const MAX_SQL_BYTES = 900_000;
 const STATEMENT_MS = 2000;
-const LATE_MS = 60_000; // A response that takes this long indicates a stage that ignores the timeout.
+// A response that takes this long means that some stage of query processing ignores the statement timeout.
+const LATE_MS = 60_000;
 
 // The second user runs on its own thread, so that generating statements and reading results does not delay it. It posts
 // the durations of its INSERTs at the end of the run.

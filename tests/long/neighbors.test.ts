@@ -153,7 +153,7 @@ test('more expensive SELECTs than threads do not delay another user', async () =
     }
     const middle = joins.sort((a, b) => a - b)[joins.length >> 1];
     assert.ok(middle < 1000, `another user's joins take ${middle} ms`);
-    await Promise.all(requests); // All of them time out, because time in the queue counts toward the timeout.
+    await Promise.all(requests); // All expensive SELECTs time out, because time in the queue counts toward the timeout.
   });
 });
 

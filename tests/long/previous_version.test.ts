@@ -147,7 +147,8 @@ test('a cluster is upgraded one node at a time, and a node can become leader or 
     }
   })();
 
-  // Makes a node the leader, and runs a sign-in and a cascading erasure, which together use most kinds of records.
+  // Makes a node the leader, and runs a sign-in and a cascading erasure, which together write most kinds of stored
+  // records.
   async function exercise(leader: Server): Promise<void> {
     await makeLeader(leader);
     const name = `leaver${++erased}`, id = 100 + erased;

@@ -224,8 +224,8 @@ static void replace_dead(struct sim *s) {
     fail_permanently(s, (dead + 1) % 3);
 }
 
-/* Two of three nodes fail with entries that the third lacks. The third is recovered as a new incarnation, two new nodes
- * join it, and then the two old nodes return. */
+/* Two of three nodes fail with entries that the third lacks. Disaster recovery makes the third the only voter, two new
+ * nodes join it, and then the two old nodes return. */
 static void recover_alone(struct sim *s) {
     unsigned leader = sim_leader(s), left = (leader + 1) % 3;
     connect_only(s, 7 & ~(1u << left));

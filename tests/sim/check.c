@@ -115,8 +115,8 @@ void sim_check_reads(struct sim *s) {
     }
 }
 
-/* Returns true if the node is down, or has applied the entry that was submitted after healing and has the given list of
- * members. */
+/* Returns true if the node is down, or has the given list of members and has applied the entry that was submitted after
+ * sim_heal ended all failures. */
 static bool agrees(const struct sim *s, const struct sim_node *n, const struct kl__member *members, size_t n_members) {
     struct kl__member own[KL__MAX_MEMBERS];
     if (!n->core) {

@@ -1,6 +1,6 @@
 /* Simulates read clients on every member, using the server's read barrier in reads.c. Each read must see every entry
- * that was acknowledged before it arrived, and the cursor that it returns must be below the sequence number of every
- * later entry. */
+ * that was acknowledged before it arrived, and the highest simulated _seq that it sees (its cursor) must be below that
+ * of every later entry. */
 #include "sim.h"
 
 #include <inttypes.h>

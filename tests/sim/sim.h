@@ -28,9 +28,10 @@ struct sim_event {
     /* target node and its restart count; timer, sync and checkpoint events from before a crash are dropped */
     unsigned node, life;
     struct kl__message *message;
-    uint64_t records;       /* SIM_SYNCED: number of records that had been written when the sync started */
-    unsigned from;          /* the node that provides a checkpoint, or that sent a read index request or result */
-    uint64_t ticket, index; /* ticket of a read index request or result, and the log index in a result */
+    uint64_t records; /* SIM_SYNCED: number of records that had been written when the sync started */
+    unsigned from;    /* the node that provides a checkpoint, or that sent a read index request or result */
+    /* sequence number that matches a read index result to its request, and the log index in a result */
+    uint64_t ticket, index;
 };
 
 /* One record in a simulated Raft log: an entry, a truncation or a vote. */
@@ -39,7 +40,8 @@ struct sim_record {
     /* A nonzero `cut` discards the entries from that index on. `term` is nonzero only in a vote record. */
     uint64_t cut, term, vote;
     uint64_t commit; /* the commit index that was known when the entry was appended */
-    /* number to pass to kl__core_persisted once this record is synced; set only on the last entry of an append */
+    /* sequence number of the log append that wrote this entry, passed to kl__core_persisted once the record is synced;
+     * set only on the last entry of an append */
     uint64_t append;
 };
 struct sim_disk {
@@ -74,7 +76,7 @@ struct sim_reader {
 };
 
 struct sim_node {
-    struct kl__core *core; /* NULL while the node is down */
+    struct kl__core *core; /* the node's Raft state machine; NULL while the node is down */
     unsigned life;
     int64_t clock_offset_us, clock_per_mille, timer_us;
     struct sim_disk disk;
@@ -85,7 +87,7 @@ struct sim_node {
     bool is_full, fetches; /* whether the node's disk is full, and whether the node is fetching a checkpoint */
     bool gone;             /* the node stays down permanently once sim_heal is called */
     unsigned incarnation;  /* number of disaster recoveries that the node's data has been through */
-    int64_t seq;           /* sequence number of the entry that the node submitted most recently */
+    int64_t seq;           /* simulated _seq of the entry that the node submitted most recently */
     struct sim_read read;
     struct kl__reads reads;
     struct sim_reader readers[3];
@@ -94,7 +96,7 @@ struct sim_node {
 /* A committed entry, as first reported by any node. All other nodes must report the same entry. */
 struct sim_committed_entry {
     uint64_t term, value;
-    int64_t seq; /* highest sequence number among the entries up to and including this one */
+    int64_t seq; /* highest simulated _seq among the entries up to and including this one */
 };
 
 struct sim {
@@ -123,7 +125,7 @@ struct sim {
     uint64_t *leaders; /* the leader of each term as its node index plus 1, or 0 if none was seen */
     size_t leaders_cap;
     uint64_t acknowledged, values, reads;
-    int64_t cursor;    /* highest sequence number that any read has returned */
+    int64_t cursor;    /* highest simulated _seq that any read has returned */
     size_t max_voters; /* maximum number of voters in a committed configuration; 0 means no limit */
     /* number of values submitted before sim_heal, and the index of a committed entry that was submitted after it */
     uint64_t values_before, new_entry;
@@ -147,7 +149,7 @@ void sim_end(struct sim *s);
 void sim_run(struct sim *s, int64_t us, bool (*is_done)(struct sim *s));
 /* Crashes a running node, which loses a random suffix of its unsynced log records and applied entries. */
 void sim_crash(struct sim *s, unsigned node);
-/* Starts a stopped node from its disk, unless it can reach a node of a later incarnation. */
+/* Starts a stopped node from its disk, unless it can reach a node that has been through a later disaster recovery. */
 void sim_start(struct sim *s, unsigned node);
 /* Flushes the node's store and discards a prefix of its log. */
 void sim_compact(struct sim *s, unsigned node);
@@ -159,8 +161,8 @@ void sim_submit(struct sim *s, unsigned node);
 void sim_set_role(struct sim *s, unsigned leader, unsigned node, enum kl__role role);
 /* Sends `e` from node `from` to the member with the Raft ID `to`, over a link that may lose it. */
 void sim_send_event(struct sim *s, unsigned from, uint64_t to, struct sim_event e);
-/* Performs a disaster recovery: the node becomes the only voter of the next incarnation. Entries that it lacks are
- * lost. */
+/* Performs a disaster recovery: the node increments its `incarnation` and becomes the cluster's only voter. Entries
+ * that it lacks are lost. */
 void sim_recover(struct sim *s, unsigned node);
 /* Returns a node that considers itself the leader, or a random node if there is none. */
 unsigned sim_leader(struct sim *s);
@@ -171,7 +173,8 @@ void sim_heal(struct sim *s);
 /* ---- readers.c ---- */
 /* Initializes the node's read barrier state when the node starts. */
 void sim_readers_start(struct sim_node_ctx *p);
-/* Starts a read on the node, unless the randomly chosen reader is still waiting. */
+/* Starts a read on one of the node's read clients, chosen at random, unless that client's previous read is still
+ * pending. */
 void sim_read(struct sim_node_ctx *p);
 /* Passes the node's current Raft state to its read barrier, which completes the reads that are ready. */
 void sim_readers_advance(struct sim *s, unsigned node);
@@ -186,7 +189,7 @@ int sim_run_cases(void);
 void sim_report_violation(struct sim *s, const char *fault, const char *fmt, ...) KL_PRINTF(3, 4);
 /* Checks and applies an entry that the node reports as committed. */
 void sim_check_commit(struct sim *s, unsigned node, const struct kl__entry *e);
-/* Returns the highest sequence number among the entries that the node has applied. */
+/* Returns the highest simulated _seq among the entries that the node has applied. */
 int64_t sim_applied_seq(const struct sim *s, const struct sim_node *n);
 /* Checks that no other node has been the leader in the same term, if this node is a leader. */
 void sim_check_leader(struct sim *s, unsigned node);

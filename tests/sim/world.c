@@ -183,7 +183,8 @@ static void needs_snapshot(void *ctx, uint64_t leader) {
     }
 }
 
-/* The simulated disks never lose synced entries, so any report is a false alarm. */
+/* Handles a report that a member has lost log entries. The simulated disks never lose synced entries, so any such
+ * report is a violation. */
 static void stale(void *ctx, uint64_t member) {
     const struct sim_node_ctx *p = ctx;
     sim_report_violation(p->sim, "stale", "member %u reports that member %u has lost entries", p->node,
@@ -194,8 +195,8 @@ static const struct kl__core_ops ops = {send, vote, append, read_log, needs_snap
 
 /* ---- members ---- */
 
-/* Must run after each call into the node's core. Applies and checks newly committed entries, advances reads, and
- * schedules the node's timer. */
+/* Applies and checks newly committed entries, advances reads, and schedules the node's timer. Must run after each call
+ * into the node's Raft core. */
 static void after_event(struct sim *s, unsigned node) {
     struct sim_node *n = &s->nodes[node];
     struct kl__entry *e;
@@ -216,8 +217,8 @@ static void after_event(struct sim *s, unsigned node) {
     }
 }
 
-/* Returns true if the node can reach a running node of a later incarnation. Real members detect this in their handshake
- * and then stop participating. */
+/* Returns true if the node can reach a running node that has been through a later disaster recovery. Real members
+ * detect this in their handshake and then stop participating. */
 static bool is_outdated(const struct sim *s, unsigned node) {
     bool is = false;
     for (unsigned i = 0; i < s->n_nodes; i++) {
@@ -290,7 +291,7 @@ void sim_crash(struct sim *s, unsigned node) {
     d->last = d->before;
     for (size_t i = 0; i < had; i++) {
         if (i < left) {
-            d->records[i].append = 0; /* append numbers restart with the next core */
+            d->records[i].append = 0; /* the restarted Raft core numbers its log appends from the beginning */
             put_record(d, d->records[i]);
         } else {
             kl__entry_unref(d->records[i].entry);
@@ -409,7 +410,7 @@ unsigned sim_leader(struct sim *s) {
 
 void sim_set_role(struct sim *s, unsigned leader, unsigned node, enum kl__role role) {
     struct sim_node *n = &s->nodes[leader];
-    /* the core may reject the change */
+    /* the Raft core may reject the role change */
     (void)kl__core_set_role(n->core, sim_clock_ms(s, n), SIM_FIRST_ID + node, role, NULL);
     after_event(s, leader);
 }
@@ -526,7 +527,8 @@ static void change_membership(struct sim *s, unsigned node) {
 static void (*const failures[])(struct sim *s, unsigned node) = {restore_links, restore_links, turn_on_or_off,
     turn_on_or_off, cut_off, cut_link, restart, fail_power, sim_transfer_leadership, fill_disk, compact_log,
     change_membership, change_membership};
-#define ALWAYS 0xf /* the first four are always enabled; otherwise nodes and links would stay down for too long */
+/* mask of the first four `failures`, which are always enabled so that nodes and links recover soon enough */
+#define ALWAYS 0xf
 
 static void inject_failure(struct sim *s) {
     unsigned kind = (unsigned)sim_below(s, KL_LEN(failures));

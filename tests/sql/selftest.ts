@@ -108,7 +108,7 @@ const tests: Record<string, () => Promise<void> | void> = {
     await bad('query IT rowsort\nX\n----\n1 a\n1 b\n2 c\n', abc);
     await good('query IT valuesort\nX\n----\n1\n1\n2\na\nb\nc\n', abc);
     await bad('query IT valuesort\nX\n----\n1\n2\n2\na\nb\nc\n', abc);
-    // byte order, not numeric order
+    // rowsort sorts in byte order, not in numeric order
     await good('query I rowsort\nX\n----\n-5\n10\n9\n', rows(['Int'], [[9], [10], [-5]]));
     await good(
       `query I rowsort\nX\n----\n3 values hashing to ${md5('-5\n10\n9\n')}\n`, rows(['Int'], [[9], [10], [-5]]));

@@ -94,7 +94,7 @@ longTest('a new row can be typed with the keyboard, starting at the first requir
   await page.getByText('No rows yet').waitFor();
   await page.keyboard.press('n');
   await page.getByRole('gridcell', { name: 'required' }).and(page.locator('.chosen')).waitFor();
-  await page.keyboard.type('no sun.'); // elsewhere, these letters are keyboard shortcuts
+  await page.keyboard.type('no sun.'); // outside the grid, these letters are keyboard shortcuts
   await page.keyboard.press('Tab');
   await page.keyboard.type('-7');
   await page.keyboard.press('Enter');
@@ -274,7 +274,7 @@ test('a table is created, altered and dropped with forms', async () => {
   await dialog.getByLabel('Namespace').fill('fresh');
   await dialog.getByLabel('Name', { exact: true }).fill('Notes');
   await dialog.getByLabel('Name of column 2').fill('body');
-  await dialog.getByLabel('Type of column 2').focus(); // a value would hide the other suggestions
+  await dialog.getByLabel('Type of column 2').focus(); // focus clears the field, so that all suggestions show
   assert.equal(await dialog.getByLabel('Type of column 2').inputValue(), '');
   await dialog.getByRole('button', { name: 'Add column', exact: true }).click();
   await page.keyboard.type('photo');

@@ -42,7 +42,8 @@ test('Ctrl+K opens tables, users and saved queries, and prepares statements', as
 
 longTest('the sidebar counts subscriptions, and Ctrl+K finds jobs and lists recent choices first', async () => {
   const { page, check } = await logIn(server, 'data/f.rooms');
-  await page.getByRole('link', { name: 'Live queries' }).getByText(/^[1-9]/).waitFor(); // the page's own subscription
+  // the Data page subscribes itself
+  await page.getByRole('link', { name: 'Live queries' }).getByText(/^[1-9]/).waitFor();
   await server.root().all(`CREATE TABLE f.attic (id INT PRIMARY KEY); INSERT INTO f.attic VALUES (1);
     STORAGE FLUSH TABLE f.attic`);
   await find(page, 'flush attic job', /^Flush f\.attic.*job/);

@@ -179,7 +179,8 @@ longTest('earlier queries can be recalled from the history without losing the dr
 
   await write(page, 'SELECT 1 +');
   await keyboard.press('Control+Enter');
-  await page.getByText('syntax error at the end of the statement').waitFor(); // not at the added LIMIT
+  // not reported at the LIMIT that the page adds
+  await page.getByText('syntax error at the end of the statement').waitFor();
   check();
 });
 
@@ -268,11 +269,11 @@ longTest('a page that failed to load during an outage loads when the server is b
   const failed = page.waitForEvent('requestfailed', (request) => /\/assets\/.*\.js$/.test(request.url()));
   await page.keyboard.press('g');
   await page.keyboard.press('s');
-  await failed; // A poll can show the banner before the page has tried to load.
+  await failed; // Wait for the page's script to fail, because a poll can show the outage banner before that.
   await page.getByText('The server is not responding').waitFor();
   await server.start();
   await page.getByText('The server is not responding').waitFor({ state: 'detached' });
-  await editor(page).waitFor(); // the SQL page, which had failed to load
+  await editor(page).waitFor(); // the SQL page loads now, after it failed during the outage
 });
 
 test('an exported result keeps every digit that the server sent', async () => {

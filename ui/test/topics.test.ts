@@ -110,7 +110,7 @@ longTest('the overview links a stuck group to its message, which is redelivered 
   assert.deepEqual((await get()).map(({ offset, delivery_count: n }) => [offset, n]), [['0', 2]]);
 
   await panel.getByText('delivered 2 times').waitFor();
-  await panel.getByRole('button', { name: 'Skip', exact: true }).click(); // although a consumer has a lease on it
+  await panel.getByRole('button', { name: 'Skip', exact: true }).click(); // skips a message that a consumer has leased
   await dialog.getByRole('button', { name: 'Skip message' }).click();
   await panel.getByText('has been blocked here').waitFor({ state: 'detached' });
   assert.deepEqual((await get()).map(({ offset }) => offset), ['1']);

@@ -172,7 +172,8 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
     calls: {
       currentUser: () => user,
       onUser(listener) {
-        const own = (now: User | null) => listener(now); // a wrapper, so that one function can be added twice
+        // a new wrapper per call, so that the Set can hold the same listener twice
+        const own = (now: User | null) => listener(now);
         listeners.add(own);
         notify(own, user);
         return () => void listeners.delete(own);

@@ -50,7 +50,10 @@ export interface Token {
   /** The expiry time, or null if the token never expires. */
   expiresAt: Date | null;
   usedAt: Date | null;
-  /** The user has reviewed and kept the token's changes up to this time. Null if none were kept yet. */
+  /**
+   * The user has marked the token's changes as reviewed with `keep` up to this time. Null if the user has never done
+   * so.
+   */
   keptAt: Date | null;
 }
 
@@ -169,8 +172,8 @@ export interface Agents {
   undo(changeId: string, options?: RequestOptions): Promise<Undone>;
   /**
    * Undoes all changes that a token made after `since`, which is a `Date` or a string such as `'10 minutes ago'`. The
-   * default is the time up to which the token's changes were last kept. A change remains pending if none of its rows
-   * could be reverted.
+   * default is the time up to which `keep` has marked the token's changes as reviewed. A change remains pending review
+   * if none of its rows could be reverted.
    */
   undoAll(which: { token: string; since?: Date | string }, options?: RequestOptions): Promise<Undone>;
   /**
@@ -179,8 +182,8 @@ export interface Agents {
    */
   keep(seen: Pick<Pending, 'tokenId' | 'until'> | string): Promise<void>;
   /**
-   * Summarizes the changes that were neither kept nor undone. Returns one entry for each token that has such changes,
-   * sorted by token name.
+   * Summarizes the changes that were neither accepted with `keep` nor undone. Returns one entry for each token that has
+   * such changes, sorted by token name.
    */
   pending(options?: RequestOptions): Promise<Pending[]>;
   /**
@@ -247,8 +250,8 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
     options);
   const read = async <T>(...call: Parameters<typeof execute>) => rowsIn<T>(await execute(...call));
   /**
-   * Refreshes the stores of pending changes when a request settles. This includes failures, because a request without a
-   * response may still have been executed.
+   * Refreshes the stores that list unreviewed changes when a request settles. This includes failures, because a request
+   * without a response may still have been executed.
    */
   const mutate = <T>(response: Promise<T>) => response.finally(() => onAction.forEach((refresh) => refresh()));
   const alter = async (sql: string) => void (await mutate(run({ sql })));
@@ -266,8 +269,8 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
   }
 
   /**
-   * Returns, for each token, the time after which its changes are pending. The time is a string, because a `Date` would
-   * lose the microseconds.
+   * Returns, for each token, the time after which its changes are pending review. The time is a string, because a
+   * `Date` would lose the microseconds.
    */
   const keptUntil = (options?: RequestOptions) => read<{ tokenId: string; name: string; since: string }>(
     `SELECT token_id, name, CAST(coalesce(kept_at, TIMESTAMP '1970-01-01') AS TEXT) AS since

@@ -115,8 +115,8 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
   let lastRejected: string | undefined;
   let owner = ''; // the credentials that `token` was obtained with, as JSON
   /**
-   * State that forget() replaces. The user may have changed by then, so a token that was requested earlier is not
-   * stored.
+   * The state of the current login. forget() replaces this object because the user may have changed, so a token that
+   * was requested under the previous object is not stored.
    */
   let session: { id: number; isKnown?: boolean; task?: Promise<string> } = { id: 0 };
 
@@ -166,7 +166,7 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
   function renew(rejected?: string): Promise<string> {
     lastRejected = rejected ?? lastRejected;
     if (token === rejected) {
-      token = ''; // also prevents a request that is already in progress from reusing it
+      token = ''; // also prevents a token request that is already in progress from reusing the rejected token
     }
     const mine = session;
     return mine.task ??= fetchToken().finally(() => (mine.task = undefined));

@@ -58,8 +58,8 @@ export function createLiveCalls(source: LiveSource): LiveCalls {
   const open = new Map<string, { sql: string; createdAt: Date; subscription: LiveSubscription; stop: Unsubscribe }>();
 
   /**
-   * Starts a subscription. `listener` returns true if the application has now received everything up to this event,
-   * which allows a checkpoint.
+   * Starts a subscription. `listener` returns true if the application has now received everything up to this event, so
+   * that its position can be reported as a checkpoint to resume from.
    */
   async function start(
     sql: string, options: LiveEventsOptions, listener: (event: LiveEvent, toCells: ToCells, id: string) => boolean,

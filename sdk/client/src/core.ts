@@ -125,12 +125,12 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
       const error = cause as KalamError;
       if (isKeyless(error)) {
         if (keyless.size >= KEYLESS_MAX) {
-          keyless.clear(); // relearning an entry costs only one rejected request
+          keyless.clear(); // a forgotten statement only costs one more request with a rejected idempotency key
         }
         keyless.add(statements.sql);
       } else if (!ownKey || !(error.message + error.hint).includes('Idempotency-Key')) {
-        // Only an error that the client's own key caused is retried without the key. This happens if the response is
-        // too large to store, or if the statement reads a system table.
+        // The request is retried without its idempotency key only if the client generated the key and the key caused
+        // the error. This happens if the response is too large to store, or if the statement reads a system table.
         throw error;
       }
       return send();

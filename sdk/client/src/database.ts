@@ -1,5 +1,5 @@
-// The device's IndexedDB database. The store `writes` holds queued writes in order, and the store `rows` caches the
-// last rows of watches.
+// The device's IndexedDB database. The object store `writes` holds queued writes in order, and the object store `rows`
+// caches the last results of live queries that were started with `watch`.
 import type { Tokens } from './auth.js';
 import type { CachedRows } from './store.js';
 

@@ -63,7 +63,7 @@ export interface LiveEventsOptions {
   last_rows?: number;
   /** The legacy name of `batchSize`. */
   batch_size?: number;
-  /** The legacy location of `last_rows`, `batch_size` and `from`. */
+  /** The legacy nested object for the options `last_rows`, `batch_size` and `from`. */
   subscriptionOptions?: Pick<LiveEventsOptions, 'last_rows' | 'batch_size' | 'from'>;
 }
 

@@ -254,7 +254,7 @@ export function createQueue(options: QueueOptions = {}): WriteQueue {
       return refused;
     },
     subscribe(listener) {
-      const own = () => listener(); // a wrapper, so that one function can be added twice
+      const own = () => listener(); // a new wrapper per call, so that the same listener can be registered twice
       listeners.add(own);
       return () => void listeners.delete(own);
     },

@@ -18,7 +18,7 @@ export interface Stored extends QueuedWrite {
 /** A change to one write in the outbox. If `write` is absent, the write was removed. */
 export interface Update {
   key: string;
-  /** The object store key of a removed write, in case this tab does not know the write. */
+  /** The IndexedDB key of a removed write, in case this tab has not loaded that write. */
   id?: IDBValidKey;
   write?: Stored;
   answer?: SqlResponse;

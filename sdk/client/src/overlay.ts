@@ -25,14 +25,14 @@ interface Layer<T> {
   /** The cells in the server's wire format: first the written values, and later the whole row from the response. */
   row: Row;
   isAcked: boolean;
-  /** The rank of an inserted row, which places it after all rows with the same sort key. */
+  /** The tie-breaker for sorting an inserted row, which places it after all rows with the same sort key. */
   rank: number;
   /**
-   * Rows with at least this rank arrived after the insert began, and may be the inserted row. Infinity if the row's key
-   * is known.
+   * Rows whose `rank` (order of arrival) is at least this value arrived after the insert began, and may be the inserted
+   * row. Infinity if the row's key is known.
    */
   since: number;
-  /** The most recently built entry, which is cached, and the entry that it was based on. */
+  /** The cached row with this write applied (`entry`), and the row version that it was built from (`from`). */
   entry?: Entry<T>;
   from?: Entry<T>;
 }
@@ -48,7 +48,7 @@ export interface Condition {
 export interface Overlay<T> {
   /** Returns the rows with all writes applied. The array and its objects stay the same until something changes. */
   list(): readonly T[];
-  /** Returns the entry with this `$key`, with all writes applied. */
+  /** Returns the row with this `$key`, with all optimistic writes applied. */
   find(key: string): Entry<T> | undefined;
   /** Returns the `$key` of the row with this primary key. */
   keyOf(id: string): string;
@@ -86,12 +86,14 @@ function toCell(input: unknown, type?: DataType, jsonStrings?: boolean): Cell {
       return String(value);
     case 'Uuid':
       return String(value).toLowerCase();
-    default: // a queued write stores binary values in `data`
+    default: // a write from the offline queue stores a binary value as an object with a `data` array
       return ArrayBuffer.isView(value) ? Array.from(value as Uint8Array) : (value as { data?: Cell }).data ?? value;
   }
 }
 
-/** The ranks of optimistically inserted rows start here, above those of all other rows. */
+/**
+ * The first `rank` (tie-breaker for sorting) of optimistically inserted rows, which is above that of all other rows.
+ */
 const INSERT_RANK = 2 ** 52;
 
 /** Types whose values have only one representation, so that the client can test them for equality. */
@@ -165,9 +167,9 @@ export function createOverlay<T>(
   const entries = () => [...layers.values()].reduce(applyLayer, [...rows.entries]);
 
   /**
-   * Removes the writes that the live query has reported. A removal stays until `end`, because a row that is missing
-   * from the query may be one whose insert has not arrived yet. Later writes with the same primary key also stay,
-   * because the removal would otherwise hide them.
+   * Removes the optimistic writes that the live query has reported. An optimistic delete stays until end() is called
+   * for it, because a row that is missing from the query may be one whose insert has not arrived yet. Later writes with
+   * the same primary key also stay, because the delete would otherwise hide them.
    */
   function settle(): void {
     const removed = new Set<string | undefined>();

@@ -4,7 +4,7 @@
 import type { Tokens } from './auth.js';
 import { notify, type KalamError } from './errors.js';
 
-/** A summary of one token's changes that were neither kept nor undone. */
+/** A summary of one agent token's changes that were neither accepted with `keep` nor undone. */
 export interface Pending {
   tokenId: string;
   tokenName: string;

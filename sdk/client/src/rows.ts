@@ -18,7 +18,7 @@ export interface Rows<T> {
   list(): readonly T[];
   /** False while rows are being loaded. */
   readonly complete: boolean;
-  /** The entries behind `list`, in the same order. */
+  /** The rows that `list` returns, in the same order, each with its key and order of arrival. */
   readonly entries: readonly Entry<T>[];
   compare(a: Entry<T>, b: Entry<T>): number;
   readonly schema: readonly Column[];
@@ -28,7 +28,7 @@ export interface Rows<T> {
   readonly keys: readonly string[];
   /** Creates an entry for a version of a row, without adding it to the result. */
   create(row: Row, rank: number, key: string, isPending?: boolean): Entry<T>;
-  /** Assigns a different `key` to the row with this id, now or when the row arrives. */
+  /** Assigns a different stable `key` to the row with this primary key (`id`), now or when the row arrives. */
   rename(id: string, key: string): void;
 }
 
@@ -36,7 +36,7 @@ export interface Rows<T> {
 export interface Entry<T> {
   row: Row;
   schema: readonly Column[];
-  /** The value that `show` produced for the row. */
+  /** The row as the application sees it, converted by the `show` callback. */
   shown: T;
   /** The order of arrival, which breaks ties in ORDER BY. All versions of a row have the same rank. */
   rank: number;

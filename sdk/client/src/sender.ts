@@ -35,8 +35,8 @@ const withRow = (write: Stored, row: RowWrite): Stored =>
   ({ ...write, row, request: { ...write.request, ...rowRequest(row) } });
 
 /**
- * Removes a committed write from the outbox. Later writes to the same row get their keys from the response, because the
- * server generated the keys or `_seq` is one of them.
+ * Removes a committed write from the outbox. Later queued writes to the same row get their key column values from the
+ * response, because the server generated those values or `_seq` is a key column.
  */
 async function finish(outbox: Outbox, { key, id, row }: Stored, answer: SqlResponse): Promise<void> {
   const written = row && writtenRow(answer);
@@ -78,7 +78,7 @@ export function createSender(
   const { callers } = outbox;
   const me = newKey();
   let isSending = false;
-  let isNew = false; // a write was added since the last claim
+  let isNew = false; // a write was queued since this tab last tried to claim one for sending
   let wake = () => {};
   globalThis.addEventListener?.('online', () => wake());
 

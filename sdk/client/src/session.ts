@@ -44,7 +44,7 @@ export interface SessionCalls {
   /** Sets the maximum number of reconnect attempts. 0 means unlimited. */
   setMaxReconnectAttempts(count: number): void;
 
-  // Each of these methods replaces the option of the same name.
+  // Each of these methods replaces the corresponding callback or logging option of the client.
   onConnect: Hook<'onConnect'>;
   onDisconnect: Hook<'onDisconnect'>;
   onError: Hook<'onError'>;
@@ -74,7 +74,7 @@ export function createSessionCalls({ tokens, live, ...core }: Core, options: Ses
     disconnect,
     logout: core.logout,
     shutdown: disconnect,
-    // Browsers that lack this symbol do not support `await using` either.
+    // Browsers that lack Symbol.asyncDispose do not support `await using` either.
     [Symbol.asyncDispose ?? 'asyncDispose' as never]: disconnect,
 
     isConnected: () => socket.state === 'open',

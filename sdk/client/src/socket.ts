@@ -100,7 +100,7 @@ export function createSocket(
   let state: SocketState = 'idle';
   let timer: ReturnType<typeof setTimeout> | undefined;
   let wire: Wire | undefined;
-  let next: Wire | undefined; // a connection to another server, which will replace `wire`
+  let next: Wire | undefined; // a connection to another server, which will replace the current one (`wire`)
   let dialedAt = 0; // the time at which `next` was opened
   let generation = 0;
   let attempts = 0;

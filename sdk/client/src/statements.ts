@@ -90,7 +90,7 @@ export function writeRow(
     throw new TypeError('update() requires at least one column value');
   }
   const params = [...Object.values(values), ...Object.values(keys)];
-  // NaN and the infinities are sent as strings. The cast keeps a JSON column from storing them as such.
+  // NaN and the infinities are sent as strings. The cast to DOUBLE keeps a JSON column from storing them as strings.
   const marks = params.map((value, i) =>
     `$${i + 1}${typeof value === 'number' && !Number.isFinite(value) ? '::DOUBLE' : ''}`);
   const equal = (columns: object) => Object.keys(columns).map((name) => `${quote(name)} = ${marks.shift()}`);

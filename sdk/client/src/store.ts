@@ -286,7 +286,8 @@ export function createWatch<T>(
   }
 
   function subscribe(listener: (snapshot: Snapshot<T>) => void): () => void {
-    const own = (now: Snapshot<T>) => listener(now); // a wrapper, so that one function can be added twice
+    // a new wrapper per call, so that the same listener can be registered twice
+    const own = (now: Snapshot<T>) => listener(now);
     clearTimeout(lingering);
     if (!subscription) {
       const isFirst = snapshot === first;

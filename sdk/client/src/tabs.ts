@@ -38,7 +38,7 @@ function createRelay(create: (events: SocketEvents) => Socket, emit: (event: Rel
   let count = 0;
 
   const socket = create({
-    opened(user) { // also called without a preceding `lost` when the client moves to another server
+    opened(user) { // also called without a preceding connection loss when the client moves to another server
       subscriptions.clear();
       syncs.clear();
       emit({ is: 'opened', user });

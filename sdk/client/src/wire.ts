@@ -19,7 +19,8 @@ const unzip = (data: ArrayBuffer): Promise<string> =>
 /** Opens a connection. `url` must end with `?` or `&`, because a query parameter is appended. */
 export function openWire(url: string, compressed: boolean, events: WireEvents): Wire {
   let socket: WebSocket | undefined;
-  let unread: Promise<void> | undefined; // the chain of messages that are being decompressed or are waiting for one
+  // promise chain of the messages that are being decompressed or are queued behind such a message
+  let unread: Promise<void> | undefined;
   let isClosed = false;
 
   function close(): void {

@@ -14,8 +14,8 @@ export interface RowWrite {
   /** The key columns and values that identify an existing row. */
   readonly keys: Readonly<Record<string, unknown>>;
   /**
-   * If true, strings for JSON columns are values and not JSON text, as in `SqlRequest`. Writes that older versions have
-   * queued may lack it.
+   * If true, strings for JSON columns are values and not JSON text, as in `SqlRequest`. Writes that older SDK versions
+   * have queued may lack this field.
    */
   readonly json_strings?: boolean;
   /** The id of the insert that creates the row, if `keys` will only be known from that insert's response. */

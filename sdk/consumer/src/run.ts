@@ -248,8 +248,8 @@ function createWork<T>(options: RunConsumerOptions<T>): (held: ConsumeContext<T>
       await outcome;
       settled = true;
     };
-    // Releases the message with a delay that doubles with each delivery, so that a long outage does not exhaust its
-    // deliveries.
+    // Releases the message for redelivery with a delay that doubles each time, so that a long outage does not use up
+    // its delivery attempts.
     const release = (error?: unknown) => {
       const seconds = 2 ** (message.delivery_count - 1) * (retry.maxBackoffMs ?? 5000) / 1000;
       return settle(nack?.(Math.min(300, Math.round(seconds)), error));

@@ -136,7 +136,7 @@ export class Table implements WatchSource {
   }
   async settle(): Promise<void> {
     while (await this.step()) {
-      // Repeat until both queues are empty.
+      // Repeat until no events or responses are queued.
     }
   }
 }

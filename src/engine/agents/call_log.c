@@ -94,7 +94,8 @@ struct log {
     struct kl_scope scope;
     struct kl_batch *batch;
     struct kl_buf *tmp;
-    /* total size, and a lower bound of the call ids, from which a scan can start without stepping over deleted keys */
+    /* total size of the logged calls, and a lower bound of their ids, from which a scan can start without stepping over
+     * deleted keys */
     uint64_t bytes, first_id;
 };
 
@@ -154,7 +155,7 @@ static void uncount_record(struct log *l, size_t len) { l->bytes -= KL_MIN(l->by
 struct trim {
     int64_t before_ms; /* only calls older than this time are removed */
     uint64_t to_bytes; /* removal stops when the log has shrunk to this size */
-    /* results */
+    /* The following fields are outputs. */
     /* ids of the removed calls, and the id of the oldest remaining call, or 0 if none remains */
     int64_t ids[DROP_BATCH], next_id;
     size_t n;

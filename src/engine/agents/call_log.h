@@ -33,7 +33,7 @@ struct kl__call_event {
     struct kl__logged_call call;
     uint64_t max_reads; /* the token's read limit; if 0, reads are counted but never rejected */
     int64_t begun_ns;
-    /* results */
+    /* The following fields are outputs. */
     struct kl_agent_usage usage; /* the token's usage in the current hour, including this call */
     struct kl_err rejection;     /* its rc is KL_E_BUDGET if the call was logged as rejected */
 };
@@ -43,8 +43,8 @@ enum kl_rc kl__call_put(struct kl__call_event *n, struct kl__writer *w, struct k
 /* receives the call events that followers forward to the leader (calls.c) */
 extern const struct kl_peer_source kl__call_peer_source;
 /* Adds a call from a backup to the user's log, unless the log already contains it, has dropped it, or is full. `record`
- * has the part of a key after KL_CALLS_ID and its value; records that are not calls are ignored. Runs on the writer
- * thread of the user's shard. */
+ * holds a key suffix (the part after KL_CALLS_ID) and that key's value; records that are not calls are ignored. Runs on
+ * the writer thread of the user's shard. */
 enum kl_rc kl__call_restore(
     struct kl_slice user, const struct kl_op *record, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
 

@@ -52,13 +52,15 @@ const struct kl_peer_source kl__call_peer_source = {.kind = "calls", .handle = h
 /* ---- on the node that received the call ---- */
 
 struct posted {
-    struct kl__cmd cmd; /* its task and result fields are also used while the event is forwarded to the leader */
+    /* command for the writer thread; its task and result fields are also used while the event is forwarded to the
+     * leader */
+    struct kl__cmd cmd;
     struct kl__call_event event;
     struct kl_agent_call *call;
 };
 
-/* Copies the event's result to the call, grants or releases the call's write allowance, frees the event, and calls
- * `done`. Runs on the event loop. */
+/* Copies the result of logging a call's start or end to the call, grants or releases the call's share of the write
+ * budget, frees the event, and calls `done`. Runs on the event loop. */
 static void finish_event(struct kl_task *t) {
     struct posted *p = KL_CONTAINER_OF(t, struct posted, cmd.task);
     struct kl_agent_call *c = p->call;
@@ -141,8 +143,8 @@ static void finish_posted(struct kl_task *t) {
     }
 }
 
-/* Allocates an event with the given state for the call, ready to be posted to the user's writer thread. finish_event
- * frees it. */
+/* Allocates an event that logs the call's start or end, according to the given state, ready to be posted to the user's
+ * writer thread. finish_event frees it. */
 static struct posted *new_event(struct kl_engine_loop *l, struct kl_agent_call *c, enum kl__call_state state) {
     const struct kl_agent *agent = c->session->agent;
     struct posted *p = kl_xcalloc(1, sizeof(*p));
@@ -195,7 +197,7 @@ void kl_engine_call_end(struct kl_engine_loop *l, struct kl_agent_call *c) {
     p->event.call.change = c->change;
     p->event.call.error = c->error;
     enum kl_rc rc = kl__cmd_post(&p->cmd);
-    if (rc == KL_E_OVERLOADED) { /* the work has been done, so its rows must be counted even under overload */
+    if (rc == KL_E_OVERLOADED) { /* the call has already run, so its rows must be counted even under overload */
         kl__cmd_post_always(&p->cmd);
     } else if (rc != KL_OK) {
         reject_event(p, rc);

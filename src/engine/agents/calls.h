@@ -15,10 +15,11 @@
 /* One call of an agent. Everything that it points to must stay valid until the last `done` callback. */
 struct kl_agent_call {
     /* set by the caller */
-    struct kl_session *session; /* the agent's session; kl_engine_call_begin sets its `allowance` */
+    /* the agent's session; kl_engine_call_begin sets its `allowance`, the call's share of the token's write budget */
+    struct kl_session *session;
     /* the caller must not run a call whose arguments exceed KL_CALL_ARGUMENTS_MAX */
     struct kl_slice tool, reason, arguments;
-    bool writes; /* true if the tool may change data; only such calls get an allowance */
+    bool writes; /* true if the tool may change data; only such calls get a share of the write budget */
     /* completion callback; runs on the event loop, never before the starting function has returned */
     void (*done)(struct kl_agent_call *c);
     void *ctx;

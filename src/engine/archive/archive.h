@@ -9,9 +9,11 @@ extern const struct kl__job_kind kl__flush_kind;   /* job that archives a table'
 extern const struct kl__job_kind kl__compact_kind; /* job that merges a table's segments */
 
 /* ---- rows of dropped tables (cleanup.c) ---- */
-/* Adds a cleanup record for a table or index to the metadata batch. Call it in the commit that drops the object. */
+/* Adds to the metadata batch a cleanup record, which marks the data of a table or index for removal. Call it in the
+ * commit that drops the object. */
 void kl__cleanup_record(struct kl_batch *b, uint32_t table);
-void kl__cleanup_unrecord(struct kl_batch *b, uint32_t table); /* Deletes the cleanup record in the batch. */
+/* Adds the deletion of a table's or index's cleanup record to the batch. */
+void kl__cleanup_unrecord(struct kl_batch *b, uint32_t table);
 /* Queues the cleanup job for a dropped table or index. `before` is a catalog snapshot that still contains the table,
  * used to describe the job, or NULL. */
 void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_cat *before);
@@ -21,12 +23,13 @@ void kl__cleanup_job_id(uint32_t table, char out[KL__JOB_ID_BYTES]);
 enum kl_rc kl__cleanup_resume(struct kl_engine *e, struct kl_snapshot *snap, struct kl_err *err);
 
 /* ---- retention of tombstones (retention.c) ---- */
-/* Loads the garbage-collection horizons of all tables from the store. */
+/* Loads from the store each table's garbage-collection horizon, the _seq at or below which tombstones may have been
+ * removed. */
 enum kl_rc kl__retention_load(struct kl_engine *e, struct kl_err *err);
-/* Applies a horizon record that was loaded from the store or replicated from the leader. Horizons never decrease.
- * Returns KL_E_CORRUPT if the record is malformed. */
+/* Sets a table's garbage-collection horizon from a record that was loaded from the store or replicated from the leader.
+ * Horizons never decrease. Returns KL_E_CORRUPT if the record is malformed. */
 enum kl_rc kl__gc_horizon_read(struct kl_engine *e, struct kl_slice key, struct kl_slice value, struct kl_err *err);
-/* Frees the in-memory horizons. */
+/* Frees the in-memory garbage-collection horizons of all tables. */
 void kl__retention_free(struct kl_engine *e);
 /* Removes tombstones whose retention period has passed. Runs on the background thread. */
 void kl__retention_sweep(struct kl_engine *e);

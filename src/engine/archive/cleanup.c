@@ -42,14 +42,14 @@ static enum kl_rc remove_rows(void *ctx, const struct kl_scope *scope, struct kl
     return remove_range(ctx, KL_CF_ROW, scope, err);
 }
 
-/* Removes the entries of an index, or the file records of a table, in one scope. */
+/* Removes the entries of an index, or a table's records of uploaded files, for one user or the shared scope. */
 static enum kl_rc remove_entries(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     const struct removal *r = ctx;
     KL_TRY(kl__files_forget_all(r->engine, scope, r->table, err));
     return remove_range(ctx, KL_CF_IDX, scope, err);
 }
 
-/* Removes the data that a restore has staged under the id. */
+/* Removes the temporary records that a restore has loaded under the id that is being cleaned up. */
 static enum kl_rc remove_staged(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     return remove_range(ctx, KL_CF_DEAD, scope, err);
 }
@@ -75,8 +75,8 @@ static enum kl_rc apply_forget_files(struct kl__cmd *c, struct kl__writer *w, st
     return KL_OK;
 }
 
-/* Marks a partition's segment files as garbage, and removes its keys, delete marks and segment records. The records are
- * removed last, because a resumed job finds partitions by them. */
+/* Marks a partition's segment files as garbage, and removes its primary keys, dead-row markers and segment records. The
+ * records are removed last, because a resumed job finds partitions by them. */
 static enum kl_rc remove_segments(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct removal *r = ctx;
     struct forget_files f = {.files = {.scope = *scope, .dropped_table = r->table}};

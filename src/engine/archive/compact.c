@@ -15,21 +15,21 @@
 
 #define FAN_IN 8
 #define VALUES_BYTES ((size_t)64 << 20)
-#define MARKS 1024 /* number of delete marks removed per commit */
+#define MARKS 1024 /* number of dead-row markers removed per commit */
 
 struct merging {
     struct kl__segment_build m;
     const struct kl_segment *old; /* the segments to merge, oldest first */
     size_t n_old;
     int64_t swept;        /* tombstones at or below this _seq are dropped */
-    int64_t marks[MARKS]; /* delete marks to remove in the next commit */
+    int64_t marks[MARKS]; /* _seq values of the dead-row markers to remove in the next commit */
     size_t n_marks;
     struct kl__job_rows *progress;
 };
 
 /* ---- rows ---- */
 
-/* A source that omits the tombstones whose retention period has passed. */
+/* A row source that omits the tombstones whose retention period has passed. */
 struct filtered {
     struct kl_source source;
     struct kl_source *from;
@@ -100,7 +100,8 @@ static enum kl_rc delete_marks(struct merging *g, struct kl_err *err) {
     return rc;
 }
 
-/* Removes the delete marks that the snapshot has in the merged range, because the new segment omits those rows. */
+/* Removes the dead-row markers that the snapshot has in the _seq range of the merged segments, because the new segment
+ * omits those rows. */
 static enum kl_rc drop_marks(struct merging *g, const struct kl__partition *p, struct kl_err *err) {
     struct kl_key from;
     enum kl_rc rc = KL_OK;
@@ -231,7 +232,8 @@ enum kl_rc kl__compact_partition(
         }
         at += thorough ? KL_MAX(run, (size_t)1) : n;
     }
-    if (rc == KL_OK && rows != NULL) { /* also count the dead rows and unmerged segments, which were not read */
+    if (rc == KL_OK && rows != NULL) {
+        /* the job's progress also counts the dead rows and unmerged segments, which were not read */
         kl__job_rows(rows, done + count_rows(list, n) - rows->done);
     }
     kl_arena_deinit(&arena);

@@ -18,11 +18,12 @@
 
 #include <stdlib.h>
 
-#define COPIES 256 /* number of hot copies deleted per commit */
-#define FEW 4096   /* fewer hot copies than this are deleted individually, not as a range */
+#define COPIES 256 /* number of already archived rows deleted from the hot store per commit */
+/* if fewer rows than this were archived, they are deleted from the hot store individually, not as a range */
+#define FEW 4096
 #define VALUES_BYTES ((size_t)64 << 20)
 #define LISTED_MAX 10000 /* maximum number of partitions listed at a time */
-#define THREADS 32       /* high because the threads mostly wait for the disk */
+#define THREADS 32       /* maximum number of flush threads; high because they mostly wait for the disk */
 
 /* ---- state and writer commands ---- */
 
@@ -52,9 +53,9 @@ struct flush {
     struct flushes *all;
     int64_t watermark, upto;
     size_t n;           /* number of rows in the current segment */
-    const int64_t *few; /* _seq values of the hot copies that the writer deletes next */
+    const int64_t *few; /* _seq values of the archived rows that the writer deletes from the hot store next */
     size_t n_few;
-    int64_t first_copy; /* first _seq of a range deletion, which extends to the watermark */
+    int64_t first_copy; /* first _seq of a range deletion, which extends to the last archived _seq */
     int64_t first;      /* oldest _seq flushed from the partition, or 0 if not yet known */
     uint64_t rows, files, merged, bytes;
 };
@@ -86,7 +87,7 @@ static enum kl_rc apply_commit(struct kl__cmd *c, struct kl__writer *w, struct k
 
 /* ---- reading the rows ---- */
 
-/* A source that returns at most KL__SEGMENT_ROWS rows of another source, and reports progress. */
+/* A row source that returns at most KL__SEGMENT_ROWS rows of another source, and reports progress. */
 struct limited {
     struct kl_source source;
     struct kl_source *from;
@@ -133,8 +134,8 @@ static struct kl_slice key_of(const struct flush *f, int64_t seq, struct kl_key 
     return kl_key_view(key);
 }
 
-/* Deletes a group of hot copies in the writer's next batch. The job's thread does not write them itself, because it has
- * a low priority and could hold the store's log while waiting for a CPU. */
+/* Deletes a group of already archived rows from the hot store in the writer's next batch. The job's thread does not
+ * write the deletions itself, because it has a low priority and could hold the store's log while waiting for a CPU. */
 static enum kl_rc apply_few(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct flush *f = flush_of(c);
     struct kl_key key;
@@ -155,9 +156,9 @@ static enum kl_rc delete_few(struct flush *f, const int64_t *seqs, size_t n, str
     return KL_OK;
 }
 
-/* Deletes the hot copies as a range. An iterator steps through a deleted range key by key while the range is in the
- * same file or memtable as the keys, and checks its bound only between keys outside the range. The last key is
- * therefore deleted individually, so that a backward scan stops there. */
+/* Deletes the archived rows from the hot store as a range. An iterator steps through a deleted range key by key while
+ * the range is in the same file or memtable as the keys, and checks its bound only between keys outside the range. The
+ * last key is therefore deleted individually, so that a backward scan stops there. */
 static enum kl_rc apply_many(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct flush *f = flush_of(c);
     struct kl_key first, last;
@@ -167,8 +168,8 @@ static enum kl_rc apply_many(struct kl__cmd *c, struct kl__writer *w, struct kl_
     return KL_OK;
 }
 
-/* Deletes all hot rows up to the watermark. Every reader of the partition must check all of its range deletions, so one
- * is used only for many rows, where deleting each key would dominate the flush time. */
+/* Deletes all hot rows up to the partition's last archived _seq. Every reader of the partition must check all of its
+ * range deletions, so one is used only for many rows, where deleting each key would dominate the flush time. */
 static enum kl_rc delete_copies(struct flush *f, struct kl_err *err) {
     struct kl__partition p = {.engine = f->m.engine, .table = f->m.table, .scope = f->m.scope};
     int64_t seqs[FEW];
@@ -204,7 +205,7 @@ static void notify_listener(const struct flush *f) {
 static enum kl_rc flush_segment(struct flush *f, struct kl_err *err) {
     struct kl_err ignored;
     struct kl_arena values;
-    if (f->first == 0) { /* a crash or failure in the last flush may have left hot copies */
+    if (f->first == 0) { /* a crash or failure in the last flush may have left archived rows in the hot store */
         KL_TRY(kl__watermark(&(struct kl__partition){.engine = f->m.engine, .table = f->m.table, .scope = f->m.scope},
             &f->watermark, err));
         KL_TRY(delete_copies(f, err));
@@ -357,8 +358,9 @@ static enum kl_rc find_and_flush(void *ctx, const struct kl_scope *scope, struct
     return all->listed == LISTED_MAX ? flush_listed(all, err) : KL_OK;
 }
 
-/* Finds and flushes the table's partitions. Finding them must skip every recently archived row, so the list from the
- * first pass is used directly unless it exceeds LISTED_MAX. In that case, a second pass flushes them in groups. */
+/* Finds and flushes the table's partitions. Finding them is slow because the scan must skip every recently archived
+ * row, so the list from the first scan is used directly unless it exceeds LISTED_MAX. In that case, a second scan
+ * flushes them in groups. */
 static enum kl_rc flush_partitions(struct flushes *all, struct kl_err *err) {
     struct kl_engine *e = all->m.engine;
     enum kl_rc rc = kl__each_partition_in(e, KL_CF_ROW, all->m.table->id, find_partition, all, err);

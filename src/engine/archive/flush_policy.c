@@ -25,7 +25,7 @@ struct flush_check {
     struct kl_engine *engine;
     struct kl_table *table;
     struct policy policy;
-    int64_t since; /* _seq recorded by the last check, or 0 if there was none */
+    int64_t since; /* rows up to this _seq were covered by the previous flush check; 0 if there was none */
     int64_t now_ms;
     bool due;
 };
@@ -88,7 +88,8 @@ enum kl_rc kl__flush_due(
 
 /* ---- checking all tables ---- */
 
-/* Returns the slot that holds the _seq of the table's last check, creating it if necessary. */
+/* Returns a pointer to the _seq up to which the previous flush check covered the table, creating the entry if
+ * necessary. */
 static int64_t *last_check(struct kl_engine *e, uint32_t table) {
     struct kl_slice key = kl_slice(&table, sizeof(table));
     int64_t *seq = kl_map_get(&e->flush_checked_seqs, key);

@@ -20,9 +20,11 @@
 #define VALUE_BYTES 17
 
 struct horizon {
-    int64_t seq, swept; /* swept <= seq */
+    /* garbage-collection horizon, and the _seq up to which tombstones have been swept; swept <= seq */
+    int64_t seq, swept;
 };
-/* A command that stores a horizon or removes tombstones. The background thread waits for its commit. */
+/* A command that stores a table's garbage-collection horizon or removes tombstones. The background thread waits for its
+ * commit. */
 struct step {
     struct kl__awaited wait;
     struct kl_slice put_key, put_value;

@@ -109,8 +109,8 @@ static enum kl_rc apply_announce(struct kl__cmd *c, struct kl__writer *w, struct
     return KL_OK;
 }
 
-/* Announces the file, moves it to the storage, replicates it and commits the segment. After a failure, garbage.c
- * removes the file unless the commit succeeded after all. */
+/* Marks the file as garbage in advance, moves it to the storage, replicates it and commits the segment. After a
+ * failure, garbage.c removes the file unless the commit succeeded after all. */
 static enum kl_rc store_and_commit(
     struct kl__segment_build *m, struct kl__open_storage *o, const char *file, struct kl_err *err) {
     KL_TRY(kl_fault_check("segment.announce", err));
@@ -125,7 +125,8 @@ static enum kl_rc store_and_commit(
     return kl__segment_build_step(m, m->commit, err);
 }
 
-/* Chooses the segment's file name, and then stores and commits the file while holding a claim on its path. */
+/* Chooses the segment's file name, and then stores and commits the file while its path is protected from garbage
+ * collection. */
 static enum kl_rc commit_file(
     struct kl__segment_build *m, struct kl__open_storage *o, const char *dir, const char *file, struct kl_err *err) {
     /* File names are never reused, because an old file may still be read or awaiting removal, and a dropped table with

@@ -17,7 +17,9 @@ struct kl__segment_build {
     struct kl_arena arena; /* memory for building one segment */
     struct kl_segment segment;
     struct kl_buf record;
-    int64_t first_id;               /* engine->first_id when the file was announced, to detect leadership changes */
+    /* engine->first_id before the segment's file was stored; a different value at commit means that leadership has
+     * changed */
+    int64_t first_id;
     int64_t covers_from, covers_to; /* _seq range that the segment covers; 0 means the range of its rows */
     /* Command that adds the segment to the partition by calling kl__segment_build_put. Runs on the shard's writer
      * thread. KL__SEGMENT_BUILD_OF(c) returns this struct. */
@@ -47,7 +49,8 @@ enum kl_rc kl__segment_build_step(struct kl__segment_build *m,
  * that commits the segment. */
 enum kl_rc kl__segment_build_may_commit(
     const struct kl__segment_build *m, const struct kl__writer *w, struct kl_err *err);
-/* Adds the segment's record to the batch under the key last_seq, and removes its file from the garbage list. */
+/* Adds the segment's record to the batch under the key last_seq, and takes its file off the list of files awaiting
+ * deletion. */
 void kl__segment_build_put(struct kl__segment_build *m, struct kl__shard *s, int64_t last_seq);
 /* Sets up a scan of the partition with the columns that a segment needs. The caller sets the _seq range. */
 enum kl_rc kl__segment_build_scan(struct kl__segment_build *m, struct kl_snapshot *snap, struct kl_arena *values,

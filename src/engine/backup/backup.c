@@ -67,8 +67,9 @@ static bool uses_storage(const struct job *j, const char *id) {
     bool used = is_full_backup(j);
     for (size_t i = 0; !used && i < kl_cat_n_tables(j->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(j->cat, i);
-        used = is_table_wanted(j, t) && (t->options.use_user_storage || /* users may choose any storage */
-                                            kl_slice_eq_str(kl_slice_str(id), t->options.storage_id));
+        /* with use_user_storage, the table's users may choose any storage */
+        used = is_table_wanted(j, t) &&
+               (t->options.use_user_storage || kl_slice_eq_str(kl_slice_str(id), t->options.storage_id));
     }
     return used;
 }
@@ -271,7 +272,7 @@ static enum kl_rc write_all(struct job *j, struct kl_err *err) {
     KL_TRY(write_definitions(j, &info, err));
     kl_snapshot_release(j->run.engine->o.store, j->run.snap);
     j->run.snap = NULL;
-    kl__log_readers_flush(j->run.engine); /* the previous backup's log must reach the time of this backup */
+    kl__log_readers_flush(j->run.engine); /* the previous backup's commit log must extend to the time of this backup */
     KL_TRY(publish_backup(j, &info, err));
     char node[AT_NODE_BYTES];
     kl__job_set_message(j->job, "Backed up %zu table(s) and view(s): %u files, %llu bytes in %s%s", j->tables,

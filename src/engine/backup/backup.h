@@ -89,8 +89,9 @@ enum kl_rc kl__backup_submit(
 /* Summary of a backup's manifest, and the node that stores the backup. */
 struct kl__backup_summary {
     char job[KL__JOB_ID_BYTES]; /* id of the job that created the backup; empty if the manifest does not record it */
-    uint64_t position;          /* position at which the backup's log starts; 0 if the backup cannot have a log */
-    int64_t log_id, taken_us;   /* id of the cluster's log and time of the snapshot, as in struct kl_backup_info */
+    /* log position from which commits are archived for point-in-time restore; 0 if the backup cannot have such a log */
+    uint64_t position;
+    int64_t log_id, taken_us; /* id of the cluster's Raft log and time of the snapshot, as in struct kl_backup_info */
     uint16_t node; /* the other node that stores the backup (peer.h); 0 if this node can access it directly */
     uint16_t unreachable_node; /* a node that could not be queried, or 0; also set if the result is KL_E_NOT_FOUND */
 };
@@ -98,15 +99,16 @@ struct kl__backup_summary {
  * path and picks the newest backup. Blocks. Returns KL_E_NOT_FOUND if there is no backup. */
 enum kl_rc kl__backup_read_summary(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,
     struct kl__backup_summary *ret, struct kl_err *err);
-/* The parsed subject of a backup or restore job, which has two lines. The first is the namespace (empty for the whole
- * database), optionally followed by '@' and the target time. For BACKUP USER, it is '=' and the user pattern instead.
- * The second line is the backup's location. */
+/* The parsed subject of a backup or restore job, which is the two-line string that stores the job's parameters. The
+ * first line is the namespace (empty for the whole database), optionally followed by '@' and the target time. For
+ * BACKUP USER, it is '=' and the user pattern instead. The second line is the backup's location. */
 struct kl__backup_subject {
     struct kl_slice ns, users;
     int64_t restore_time_us;
     const char *path;
 };
-/* Parses the subject of a backup or restore job. The result points into the job and is valid while the job runs. */
+/* Parses the parameter string (subject) of a backup or restore job. The result points into the job and is valid while
+ * the job runs. */
 struct kl__backup_subject kl__backup_subject(const struct kl__job *job);
 /* Returns true if a backup job for this path is queued or running. A restore from the path waits for that job. */
 bool kl__backup_in_progress(struct kl_engine *e, const char *path);
@@ -152,7 +154,8 @@ enum kl_rc kl__backup_remote_remove(
 struct kl__backup_definition {
     enum kl__backup_kind kind;
     uint32_t id; /* id of the table or topic in the data directory that was backed up; 0 if unknown */
-    /* the backup's original record if the log has changed this table (replay.c); otherwise ptr is NULL */
+    /* the table's original record in the backup if log replay has changed its definition (replay.c); otherwise ptr is
+     * NULL */
     struct kl_slice base;
     uint32_t file; /* number of the table's row file or of the user records file; 0 if there is none */
     struct kl_slice name, record;
@@ -163,10 +166,11 @@ typedef enum kl_rc kl__visit_definition(void *ctx, const struct kl__backup_defin
  * KL_E_CORRUPT if a record is malformed. */
 enum kl_rc kl__backup_definitions(struct kl_backup *b, kl__visit_definition *visit, void *ctx, struct kl_err *err);
 /* Decodes a KL__BACKUP_TOKEN definition. The token points into `key`, which is a buffer that the caller provides.
- * Returns KL_E_UNCHANGED for an entry of the token index by id, which occurs only in a log. */
+ * Returns KL_E_UNCHANGED if the definition is an entry of the index that finds tokens by id; such entries occur only in
+ * a backup's log. */
 enum kl_rc kl__backup_token_read(
     struct kl_slice name, struct kl_slice record, struct kl_key *key, struct kl_agent_token *ret, struct kl_err *err);
-/* A decoded record of a row file or of the user records file. */
+/* A decoded record of a backup's row file or user records file (history, agent calls and durable streams). */
 struct kl__backup_entry {
     enum kl__backup_kind kind;
     uint8_t index;
@@ -178,15 +182,16 @@ struct kl__backup_entry {
 };
 /* Decodes a record into *ret, which borrows from `bytes`. Returns false if the record is malformed. */
 bool kl__backup_entry_read(struct kl_slice bytes, struct kl__backup_entry *ret);
-/* Callback that receives one user record. `user` is empty for the shared scope. The arguments are valid only during the
- * call. */
+/* Callback that receives one user record, that is, a record of history, agent calls or durable streams. `user` is empty
+ * for the shared scope. The arguments are valid only during the call. */
 typedef enum kl_rc kl__visit_user_record(
     void *ctx, struct kl_slice user, const struct kl__backup_entry *x, struct kl_err *err);
-/* Calls `visit` for each record in the user records file. Stops at the first result other than KL_OK and returns it.
- * Returns KL_E_CORRUPT if a record is malformed. */
+/* Calls `visit` for each record of history, agent calls or durable streams in the backup. Stops at the first result
+ * other than KL_OK and returns it. Returns KL_E_CORRUPT if a record is malformed. */
 enum kl_rc kl__backup_each_user_record(
     struct kl_backup *b, uint32_t file, kl__visit_user_record *visit, void *ctx, struct kl_err *err);
-/* Sets an error that reports corrupt user records, and returns KL_E_CORRUPT. */
+/* Sets an error that reports that the backup's history, agent calls or durable streams are corrupt, and returns
+ * KL_E_CORRUPT. */
 enum kl_rc kl__backup_fail_records(struct kl_err *err);
 
 /* ---- writing rows (backup_rows.c) ---- */

@@ -10,9 +10,10 @@ struct dump {
     const struct kl_map *tables;
     struct kl_backup_out *out; /* writer of the file; NULL until the first record is written */
     uint32_t file;
-    uint32_t id;          /* kind of the records that are being written, such as KL_CALLS_ID */
-    bool has_scope;       /* the partition record for the current scope has been written */
-    bool has_last_change; /* the previous change record was included, so its undo marker is included too */
+    uint32_t id;    /* kind of the records that are being written, such as KL_CALLS_ID */
+    bool has_scope; /* the record that names the current user or shared scope has been written */
+    /* the previous history change was included in the backup, so the marker that records its undo is included too */
+    bool has_last_change;
     struct kl_buf record;
     struct kl_arena arena;
 };

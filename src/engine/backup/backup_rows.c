@@ -133,7 +133,9 @@ static enum kl_rc put_entry(struct dump *d, struct kl_slice rest, struct kl_slic
             return put_file(d, kl_file_key_last(rest), value, err);
         }
         if (rest.len > 0 && rest.ptr[0] == 'b') {
-            return KL_OK; /* skip the byte total, because it also counts files that are not backed up */
+            /* skip the entry with the total size of the partition's files, because it also counts files that are not
+             * backed up */
+            return KL_OK;
         }
         kl_buf_u8(&d->record, KL__BACKUP_FILE_ENTRY);
         kl_buf_lstr(&d->record, rest);
@@ -152,8 +154,8 @@ static enum kl_rc put_entry(struct dump *d, struct kl_slice rest, struct kl_slic
 
 /* ---- partitions ---- */
 
-/* Positions the iterator at the first entry to write. Skips hot rows at or below the watermark, because they are copies
- * of archived rows. */
+/* Positions the iterator at the first entry to write. Skips hot rows at or below the partition's last archived _seq,
+ * because they are copies of archived rows. */
 static enum kl_rc seek_start(struct dump *d, const struct kl_scope *scope, struct kl_iter *it, struct kl_err *err) {
     struct kl__partition p = {.engine = d->run->engine, .table = d->table, .scope = *scope, .snap = d->run->snap};
     struct kl_key from;

@@ -199,7 +199,8 @@ struct kl_backup_rules kl__backup_stage(const struct kl_engine *e, const char *i
 
 /* ---- upload ---- */
 
-/* Clears the location, writes the partial marker, and uploads all files except the manifest. */
+/* Clears the remote location, writes the marker object for an unfinished upload, and uploads all files except the
+ * manifest. */
 static enum kl_rc upload_files(struct remote *r, struct kl__job *job, struct kl_backup *b, struct kl_err *err) {
     char object[OBJECT_BYTES], name[24], file[KL_BACKUP_FILE_PATH_BYTES];
     uint64_t deleted;
@@ -225,8 +226,8 @@ static enum kl_rc upload_manifest(struct remote *r, struct kl__job *job, struct 
     return kl_blob_put_file(r->blob, object_of(r, MANIFEST, object), manifest, &r->until, err);
 }
 
-/* Removes a backup's objects. The partial marker is written first and deleted last, so that a failure leaves the same
- * state as an interrupted upload. */
+/* Removes a backup's objects. The marker object for an unfinished upload is written first and deleted last, so that a
+ * failure leaves the same state as an interrupted upload. */
 static enum kl_rc remove_objects(struct remote *r, const struct kl_deadline *until, struct kl_err *err) {
     char object[OBJECT_BYTES];
     uint64_t deleted;
@@ -245,8 +246,8 @@ enum kl_rc kl__backup_remote_remove(
     return rc;
 }
 
-/* Cleans up after an upload: deletes the partial marker if the backup is complete, or all objects if it is not. Errors
- * are ignored, because the next backup to this path removes an interrupted upload. */
+/* Cleans up after an upload: deletes the marker object for an unfinished upload if the backup is complete, or all
+ * objects if it is not. Errors are ignored, because the next backup to this path removes an interrupted upload. */
 static void clean_up_upload(struct remote *r, bool complete) {
     char object[OBJECT_BYTES];
     struct kl_err ignored;

@@ -119,7 +119,8 @@ static enum kl_rc check_source(struct kl_engine *e, const struct kl_backup_rules
     enum kl_rc rc = kl__backup_open(e, rules, path, l.stage, &l.backup, err);
     rc = rc == KL_OK ? require_namespace(l.backup, path, ns, err) : rc;
     listing_end(&l);
-    return rc == KL_E_CORRUPT ? (err->rc = KL_E_EXEC) : rc; /* KL_E_CORRUPT is reserved for the server's own data */
+    /* report a corrupt backup as KL_E_EXEC, because KL_E_CORRUPT is reserved for the server's own data */
+    return rc == KL_E_CORRUPT ? (err->rc = KL_E_EXEC) : rc;
 }
 
 /* Checks that a new backup can be written to `path`. In a cluster, no node may have a backup there, because a path must
@@ -197,7 +198,7 @@ static enum kl_rc check_job_started(void *ctx, const struct kl__job_view *job) {
     if (strcmp(job->id, b->id) != 0) {
         return KL_OK;
     }
-    /* the job sets its first message after taking the snapshot */
+    /* the backup job sets its first status message after taking the snapshot */
     b->started = job->finished_us != 0 || job->message[0] != '\0';
     return KL_E_END;
 }
@@ -251,7 +252,8 @@ static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location 
     return text != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
-/* Submits a job for RESTORE TABLE or RESTORE USER .. FROM. restore_table.c describes the format of its subject. */
+/* Submits a job for RESTORE TABLE or RESTORE USER .. FROM. restore_table.c describes the format of the job's parameter
+ * string (subject). */
 static enum kl_rc submit_table_job(
     struct kl_engine *e, const struct kl_plan *p, const char *path, char ret_id[KL__JOB_ID_BYTES], struct kl_err *err) {
     const struct kl_plan_restore_table *t = p->restore_table;

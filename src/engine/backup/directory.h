@@ -24,7 +24,7 @@
 /* ---- allowed locations ---- */
 struct kl_backup_rules {
     const char *base; /* absolute directory against which relative paths are resolved */
-    /* directories that must not contain a backup at any depth, unless the backup is below a `base` inside them */
+    /* directories that must not contain a backup at any depth, except below `base` if `base` is inside one of them */
     const char *const *forbidden;
     size_t n_forbidden;
     const char *data; /* the data directory, which must never contain a backup; may be NULL */
@@ -51,7 +51,8 @@ struct kl_backup_info {
     const char *job; /* id of the job that created the backup; NULL if unknown */
     /* The following fields are needed to replay the backup's log (log_dir.h). */
     uint64_t position; /* log position at or before the snapshot; 0 if an older version created the backup */
-    int64_t log_id;    /* id of the cluster's log if `position` refers to that log; 0 if it refers to the store's log */
+    /* id of the cluster's Raft log if `position` refers to that log; 0 if it refers to the store's write-ahead log */
+    int64_t log_id;
     const uint32_t *ids; /* ids of the tables and topics, in the order of their definitions */
     size_t n_ids;
 };

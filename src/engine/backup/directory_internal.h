@@ -33,8 +33,8 @@ enum kl_rc kl_backup__io_error(const char *action, const char *path, int code, s
 /* Copies an absolute path to `ret`, or resolves a relative one with kl_backup_path. */
 enum kl_rc kl_backup__absolute(
     const struct kl_backup_rules *r, const char *path, char ret[KL_BACKUP_PATH_MAX], struct kl_err *err);
-/* Opens the directory at an absolute path, enforcing the rules. If `create` is set, missing directories are created.
- * Otherwise, returns KL_E_NOT_FOUND if one is missing. The caller closes *ret_fd. */
+/* Opens the directory at an absolute path, enforcing the rules on where backups may be stored. If `create` is set,
+ * missing directories are created. Otherwise, returns KL_E_NOT_FOUND if one is missing. The caller closes *ret_fd. */
 enum kl_rc kl_backup__open_dir(
     const struct kl_backup_rules *r, const char *path, bool create, int *ret_fd, struct kl_err *err);
 

@@ -41,14 +41,15 @@ struct reader {
     uint64_t first;        /* log position at which the next file starts */
     int64_t since_ns;
     int64_t failing_ns; /* monotonic time at which the current series of failures began; 0 if the last pass succeeded */
-    int64_t abandoned_us; /* start time of the last backup whose log was abandoned in favor of a new backup */
-    bool is_due;          /* write the next file without waiting for FILE_NS to pass */
+    /* start time of the last backup whose log could not continue, so that a new backup was requested */
+    int64_t abandoned_us;
+    bool is_due; /* write the next file without waiting for FILE_NS to pass */
     bool seen;
 };
 struct kl__log_readers {
     struct reader *all;
-    /* the engine's first_id at the last pass; it changes with each leadership term, and then other leaders may have
-     * extended the logs */
+    /* the engine's first_id at the last pass over the schedules; it changes with each leadership term, which means that
+     * other leaders may have extended the backups' logs */
     int64_t first_id;
     _Atomic bool pass_pending;
     struct kl_task task;
@@ -58,10 +59,11 @@ struct pass {
     struct kl_engine *engine;
     struct kl__backup_location *location;
     const struct kl_backup_rules *rules; /* rules for backup paths; NULL until a schedule needs them */
-    bool flush;                          /* write the pending file of every reader in this pass */
+    bool flush;                          /* write the buffered commits of every schedule to a log file in this pass */
     struct kl_deadline until;
     struct kl__log_dir *dir; /* log directory of the current reader; NULL until it is needed */
-    uint64_t retain_from;    /* position from which the log must be retained; UINT64_MAX if none of it is needed */
+    /* position from which the store's or the cluster's log must be retained; UINT64_MAX if none of it is needed */
+    uint64_t retain_from;
 };
 
 /* ---- one reader ---- */
@@ -92,7 +94,7 @@ static void set_logged_until(struct kl_engine *e, const struct reader *r, int64_
 }
 
 /* Positions the reader after the last log file of the backup at `location`. Returns KL_E_END if the backup's positions
- * refer to a different log. */
+ * refer to a log other than the one that this server writes. */
 static enum kl_rc reader_start(struct pass *p, struct reader *r, const char *location, struct kl_err *err) {
     struct kl__log_dir *dir;
     struct kl__log_file *files;
@@ -125,15 +127,15 @@ static enum kl_rc reader_start(struct pass *p, struct reader *r, const char *loc
     return KL_OK;
 }
 
-/* Returns true if the operation completes a restore that added segment files. The log cannot continue then, because no
- * entry contains those files. */
+/* Returns true if the operation completes a restore that added segment files. The backup's log cannot continue then,
+ * because no log entry contains those files. */
 static bool ends_log(const struct kl_op *op) {
     return op->cf == KL_CF_META && op->kind == KL_OP_PUT && kl_slice_starts_with(op->key, KL__RESTORED_KEY) &&
            kl_slice_eq(op->value, KL__RESTORED_FILES);
 }
 
 /* Returns true if the operation changes an erasure record. An erasure waits until the user's rows have left the
- * cluster's log, which requires the pending log file to be written first. */
+ * cluster's log, which requires the buffered commits to be written to the backup first. */
 static bool is_erasure(const struct kl_op *op) {
     return op->cf == KL_CF_META && op->key.len > 0 && op->key.ptr[0] == KL_META_ERASURE;
 }
@@ -155,8 +157,9 @@ static enum kl_rc save_file(struct pass *p, const struct reader *r, const struct
     return rc == KL_E_NOT_FOUND ? KL_E_IO : rc;
 }
 
-/* Appends a log entry to the reader's pending file, and saves the file contents that it references. `next` is the
- * position after the entry. Returns KL_E_NOT_FOUND if the entry is a restore that ends the log. */
+/* Buffers a log entry for the next log file, and saves the contents of the FILE columns that it references. `next` is
+ * the position after the entry. Returns KL_E_NOT_FOUND if the entry is a restore after which the log cannot
+ * continue. */
 static enum kl_rc append_entry(
     struct pass *p, struct reader *r, struct kl_slice bytes, uint64_t next, struct kl_err *err) {
     struct kl_entry e;
@@ -243,7 +246,7 @@ static enum kl_rc put_file(struct pass *p, struct reader *r, int64_t until_us, s
 static enum kl_rc catch_up(struct pass *p, struct reader *r, struct kl_err *err) {
     for (;;) {
         int64_t now_us = kl_clock_wall_us(); /* taken before reading, so that the file contains all older commits */
-        /* with a lease, no other node can be the leader */
+        /* only a leader with a lease can be sure that it has all commits, because no other node can be the leader */
         bool has_all = p->engine->cluster == NULL || kl_cluster_has_lease(p->engine->cluster);
         enum kl_rc rc = read_file(p, r, err);
         if (p->engine->cluster != NULL) {
@@ -251,7 +254,8 @@ static enum kl_rc catch_up(struct pass *p, struct reader *r, struct kl_err *err)
         }
         bool full = rc == KL_OK, old = r->is_due || kl_clock_mono_ns() - r->since_ns >= FILE_NS;
         if (rc != KL_OK && rc != KL_E_END) {
-            /* discard the pending file, which lacks the failed commit, and start over in the next pass */
+            /* discard the buffered log file, which lacks the commit that caused the error, and start over in the next
+             * pass */
             r->location[0] = '\0';
             reader_stop(r);
             return rc;
@@ -358,7 +362,8 @@ static enum kl_rc poll_schedule(void *ctx, const struct kl_backup_schedule *s, s
         /* log only the first failure, because the pass is repeated every second */
         kl_log_warn(TARGET, "backup schedule %s: cannot write the log, and will retry: %s", r->schedule, cause.msg);
     }
-    /* a running backup restarts the timer, so that its log gets the full UNREACHABLE_NS too */
+    /* a running backup restarts the failure timer, so that the new backup's log may also fail for the full
+     * UNREACHABLE_NS */
     bool still_failing = r->failing_ns != 0 && s->run_us == 0;
     if (rc == KL_OK) {
         r->failing_ns = 0;
@@ -366,7 +371,7 @@ static enum kl_rc poll_schedule(void *ctx, const struct kl_backup_schedule *s, s
         r->failing_ns = kl_clock_mono_ns();
     }
     if (rc != KL_OK && p->engine->cluster != NULL && kl_clock_mono_ns() - r->failing_ns > UNREACHABLE_NS) {
-        (void)request_new_backup(p, r, s, &cause); /* if this fails, the next pass retries */
+        (void)request_new_backup(p, r, s, &cause); /* if requesting a new backup fails, the next pass retries */
     }
     p->retain_from = KL_MIN(p->retain_from, first_needed(p, r, s));
     return KL_OK;
@@ -406,7 +411,8 @@ static void poll_all(struct kl_engine *e, bool flush, struct kl_deadline until) 
         if (rc == KL_OK) {
             drop_unseen(e->log_readers);
         }
-        if (e->cluster == NULL) { /* call this even after an error, or the store's log would fill the disk */
+        if (e->cluster == NULL) {
+            /* update the log retention even after an error, or the store's log would fill the disk */
             kl_store_trim_log(e->o.store, rc == KL_OK ? p.retain_from : 0);
         } else {
             kl_cluster_retain_log(e->cluster, rc == KL_OK && !e->follows ? p.retain_from : 0);

@@ -10,7 +10,8 @@
 #define FILES_AT_ONCE 64
 #define FILES_BYTES ((size_t)16 << 20)
 
-/* The latest state of a definition that the log writes or removes. It is looked up by its kind and its name or id. */
+/* The latest state of a catalog definition that the log writes or removes. It is looked up by its kind and its name or
+ * id. */
 struct change {
     struct kl__backup_definition d;
     bool removed, done;
@@ -36,12 +37,13 @@ struct kl__replay {
     struct kl_map partitions; /* new table id (u32) | user -> struct partition */
     struct kl_arena arena;
     struct kl__restore_out *out;
-    /* files whose records are buffered; their contents are copied after the commit */
+    /* files of FILE columns whose records are buffered; their contents are copied after the commit */
     struct kl_file files_due[FILES_AT_ONCE];
     size_t n_due;
-    struct kl_arena due;              /* owns the strings in `files_due` */
-    uint64_t lost;                    /* number of files whose content is missing from the log */
-    uint64_t numbers[UINT16_MAX + 1]; /* number of the last commit read for each shard; 0 if there was none yet */
+    struct kl_arena due; /* owns the strings in `files_due` */
+    uint64_t lost;       /* number of files whose content is missing from the log */
+    /* sequence number of the last commit read from the log for each shard; 0 if there was none yet */
+    uint64_t numbers[UINT16_MAX + 1];
 };
 
 static enum kl_rc no_memory(struct kl_err *err) { return kl_fail(err, KL_E_NOMEM, "out of memory"); }
@@ -344,7 +346,7 @@ static bool translate_op(struct partition *p, const struct kl_op *op, struct kl_
         if (op->kind == KL_OP_DELETE) {
             return seq > p->moved;
         }
-        /* A range deletes either archived rows, in which case it is skipped, or all rows. */
+        /* A range deletion covers either rows that were archived, in which case it is skipped, or all rows. */
         return op->value.len == 0 || seq_of(op->value) > p->moved + 1;
     default:
         return true;
@@ -402,14 +404,15 @@ static enum kl_rc put_file(struct kl__replay *r, const struct target *x, const s
 static enum kl_rc put_file_entry(struct kl__replay *r, const struct target *x, const struct kl_scope *scope,
     const struct kl_op *op, struct kl_err *err) {
     char kind = op->key.len > 0 ? op->key.ptr[0] : '\0';
-    if (kind == 'b' || (op->kind != KL_OP_PUT && kind != 'u')) { /* 'b' entries are byte totals, which are recomputed */
+    if (kind == 'b' || (op->kind != KL_OP_PUT && kind != 'u')) {
+        /* 'b' entries hold the total size of the files, which is recomputed */
         return KL_OK;
     }
     return kl_file_is_record(op->key) ? put_file(r, x, scope, op, err) : put_op(r, x, scope, op, err);
 }
 
-/* Applies one logged operation to the loaded tables or the staged user records. Skips operations on tables and users
- * that are not restored. */
+/* Applies one logged operation to the loaded tables, history, agent calls or durable streams. Skips operations on
+ * tables and users that are not restored. */
 static enum kl_rc replay_op(
     struct kl__replay *r, const struct kl_entry *e, const struct kl_op *op, struct kl_err *err) {
     if (op->cf == KL_CF_META || op->cf == KL_CF_LOG) {

@@ -114,8 +114,8 @@ static enum kl_rc drop_namespaces(struct job *j, struct kl_catalog *catalog, str
     return KL_OK;
 }
 
-/* Publishes the loaded tables and restores their foreign keys. Topics that had a replaced table as a source are
- * switched to its replacement. */
+/* Adds the loaded tables to the catalog and restores their foreign keys. Topics that had a replaced table as a source
+ * are switched to its replacement. */
 static enum kl_rc put_tables(struct job *j, struct kl__ddl_change *c, struct kl_err *err) {
     const struct kl_cat *before = kl__writer_current()->cat;
     for (size_t i = 0; i < j->run.n_tables; i++) {
@@ -224,7 +224,8 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
 
 /* ---- the job ---- */
 
-/* Runs the last step, and then updates the in-memory state of standing queries, tokens and users. */
+/* Commits the catalog change that switches to the restored tables, and then updates the in-memory state of standing
+ * queries, tokens and users. */
 static enum kl_rc switch_tables(struct job *j, struct kl_err *err) {
     struct kl__restore_run *run = &j->run;
     KL_TRY(kl__restore_publish(run, op_switch, true, err));

@@ -24,13 +24,15 @@ struct kl__restore_table {
     /* The table's definition in the backup or at the target time; holds a reference. It has a newly allocated id, and
      * its indexes use the ids that follow. */
     struct kl_table *table;
-    /* the definition in the backup if the log has changed it, otherwise NULL; holds a reference */
+    /* the definition in the backup if the replayed log has changed it, otherwise NULL; holds a reference */
     struct kl_table *base;
     uint32_t old_id; /* the table's id in the data directory that was backed up; 0 if unknown */
     uint32_t file;   /* number of the table's row file; 0 if there is none */
-    /* also restore the history; set before the load, for a table that will be published under its own name */
+    /* also restore the table's history; set before the load, for a table that is added to the catalog under its own
+     * name */
     bool with_history;
-    bool in_place; /* the table stays hidden when the others are published; set before the load */
+    /* the rows are copied into an existing table, so this one is not added to the catalog; set before the load */
+    bool in_place;
     /* start of the table's history and time of its last rewrite (history/history.h); 0 if not set */
     int64_t history_start_us, rewritten_us;
 };
@@ -49,7 +51,8 @@ struct kl__restore_run {
     bool is_pattern;         /* `user` is a pattern in which % matches any text */
     bool all_storages;       /* restore all storages, not only those that the restored tables need */
     bool with_activity;      /* also restore agent calls and durable streams, if the backup has them */
-    /* the job has steps after the commit of its completion marker, so it runs even if that marker exists */
+    /* the job has more steps after committing the marker that records the restore as done, so it runs even if that
+     * marker exists */
     bool continues;
     /* The remaining fields are set while kl__restore_job runs. */
     struct kl_engine *engine;
@@ -60,19 +63,22 @@ struct kl__restore_run {
     struct kl__restore_table *tables;
     size_t n_tables, cap_tables;
     struct kl__restore_list storages;
-    struct kl__restore_list namespaces, users, tokens; /* definitions that the job's own visitor has collected */
+    /* definitions collected by the `visit` callback of kl__restore_find */
+    struct kl__restore_list namespaces, users, tokens;
     struct kl_map new_accounts; /* accounts that the restore creates: user -> 1 + the token_epoch in the backup */
     uint32_t records_file;      /* number of the user records file; 0 if there is none */
-    uint32_t staging_id;        /* id under which user records are staged; 0 if they are not loaded */
-    struct kl_map histories;    /* tables whose history is restored: old table id -> struct kl__restore_table */
-    struct kl_arena arena;      /* owns the names and records in the lists */
-    struct kl_map erased;       /* erased users: user -> time up to which that user's rows are not restored */
-    uint64_t token;             /* random number that makes the names of restored files unique */
-    uint64_t files;             /* number of segment files restored so far */
-    uint64_t partitions;        /* number of partitions loaded so far */
+    /* id under which history, agent calls and durable streams are temporarily loaded; 0 if they are not loaded */
+    uint32_t staging_id;
+    struct kl_map histories; /* tables whose history is restored: old table id -> struct kl__restore_table */
+    struct kl_arena arena;   /* owns the names and records in the lists */
+    struct kl_map erased;    /* erased users: user -> time up to which that user's rows are not restored */
+    uint64_t token;          /* random number that makes the names of restored files unique */
+    uint64_t files;          /* number of segment files restored so far */
+    uint64_t partitions;     /* number of partitions loaded so far */
     bool begun, published;
     bool was_done; /* an earlier run of the job has committed the completion marker */
-    /* earlier runs have restored the streams and calls of the users before this position in the backup */
+    /* earlier runs of the job have restored the durable streams and agent calls of the users before this position in
+     * the backup */
     size_t activity_done;
 };
 /* Returns true if the restore includes the user, or the shared scope if the name is empty. */
@@ -84,7 +90,7 @@ static inline bool kl__restore_has_user(const struct kl__restore_run *run, struc
 }
 
 /* ---- common steps (restore_steps.c) ---- */
-/* Runs a restore job: opens the backup, calls `steps`, and removes any data that was loaded but not published. If an
+/* Runs a restore job: opens the backup, calls `steps`, and removes any data that was loaded but not made visible. If an
  * earlier run has committed the completion marker, `steps` is called only if run->continues is set. Frees the contents
  * of *run. */
 enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__restore_run *run,
@@ -98,11 +104,13 @@ enum kl_rc kl__restore_find(struct kl__restore_run *run,
 /* Appends a copy of a name and a record to the list. Returns KL_E_TOO_LARGE if run->arena is full. */
 enum kl_rc kl__restore_list_add(struct kl__restore_run *run, struct kl__restore_list *l, struct kl_slice name,
     struct kl_slice record, struct kl_err *err);
-/* Runs the begin and load steps for run->tables. Waits for the writer threads. */
+/* Allocates ids for run->tables and loads their data, which stays invisible to clients. Waits for the writer
+ * threads. */
 enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err);
 struct kl__ddl_change;
-/* Runs `op` as the catalog change of the publish step, with `run` as its context, and waits for the commit. If `pause`
- * is set, the other writer threads are paused (see ddl.h). Returns KL_E_CANCELLED if the job was stopped first. */
+/* Runs `op` as the catalog change that makes the restored tables visible, with `run` as its context, and waits for the
+ * commit. If `pause` is set, the other writer threads are paused (see ddl.h). Returns KL_E_CANCELLED if the job was
+ * stopped first. */
 enum kl_rc kl__restore_publish(struct kl__restore_run *run,
     enum kl_rc (*op)(struct kl__ddl_change *c, struct kl_err *err), bool pause, struct kl_err *err);
 /* Adds a loaded table to the catalog, under the name in `as`, or under its own name if `as` is NULL. Call from the `op`
@@ -118,15 +126,16 @@ bool kl__restore_skips_account(const struct kl__restore_run *run, struct kl_slic
 void kl__restore_record_erasure(struct kl__restore_run *run, struct kl_slice user, int64_t until_us);
 /* Adds the users who were erased since the backup, or are being erased, to run->erased. */
 enum kl_rc kl__restore_find_erased(struct kl__restore_run *run, struct kl_err *err);
-/* Returns KL_E_EXEC if another user has been erased since kl__restore_find_erased. Call in the last step, while no
- * erasure can begin. */
+/* Returns KL_E_EXEC if another user has been erased since kl__restore_find_erased. Call in the restore's final catalog
+ * change, while no erasure can begin. */
 enum kl_rc kl__restore_check_erased(struct kl__restore_run *run, struct kl_err *err);
 /* Repeats the erasures since the restored time in the SHARED tables of the current catalog that `is_restored` accepts.
- * The load cannot omit those rows, because ON_ERASE may change them instead, and foreign keys may cascade. The function
- * is idempotent. Call it directly after the last step, including in a job that resumes. */
+ * Loading cannot simply omit the erased users' rows, because ON_ERASE may change them instead, and foreign keys may
+ * cascade. The function is idempotent. Call it directly after the restored tables become visible, including in a job
+ * that resumes. */
 enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
     bool (*is_restored)(const struct kl__restore_run *run, const struct kl_table *t), struct kl_err *err);
-/* Records that the last step creates this account of the backup, which allows its tokens to be restored. */
+/* Records that the restore creates this account of the backup, which allows its tokens to be restored. */
 void kl__restore_new_account(struct kl__restore_run *run, const struct kl_user *u);
 /* Writes the agent tokens of the newly created accounts to the batch. Call after writing the accounts. Existing
  * accounts keep their current tokens, because a token that they lack was dropped on purpose. */
@@ -145,8 +154,8 @@ void kl__restore_mark(
  * job's status message. */
 enum kl_rc kl__restore_was_done(
     const struct kl__restore_run *run, struct kl_slice table, bool *ret, struct kl_err *err);
-/* Adds a marker to the batch which records that the streams and calls of the users before this position in the backup
- * have been restored. */
+/* Adds a marker to the batch which records that the durable streams and agent calls of the users before this position
+ * in the backup have been restored. */
 void kl__restore_mark_activity(const struct kl__restore_run *run, struct kl_batch *batch, size_t position);
 /* Downloads a file of the backup if necessary, and verifies its checksum. Returns KL_E_CORRUPT if it does not match. */
 enum kl_rc kl__restore_prepare_file(const struct kl__restore_run *run, uint32_t number, struct kl_err *err);
@@ -183,9 +192,10 @@ enum kl_rc kl__restore_out_commit(struct kl__restore_out *o, struct kl_err *err)
 /* Returns true if the restore needs history, agent calls or durable streams, and the backup or its log may have
  * some. */
 bool kl__restore_needs_records(const struct kl__restore_run *run);
-/* Loads the user records file of the backup. run->staging_id must have been allocated. */
+/* Loads the backup's history, agent calls and durable streams. run->staging_id must have been allocated. */
 enum kl_rc kl__restore_records(struct kl__restore_run *run, struct kl_err *err);
-/* An operation on a user record in KL_CF_DEAD, read from the backup or its log. */
+/* An operation on a record of history, agent calls or durable streams in KL_CF_DEAD, read from the backup or its
+ * log. */
 struct kl__user_record {
     struct kl_slice user; /* owner of the record; empty for the shared scope */
     uint32_t id;          /* kind of the record, such as KL_CALLS_ID */
@@ -195,8 +205,8 @@ struct kl__user_record {
 /* Buffers the operation in `out`, unless the restore does not need it. */
 enum kl_rc kl__restore_record(
     struct kl__restore_run *run, struct kl__restore_out *out, const struct kl__user_record *x, struct kl_err *err);
-/* Adds the staged change records to the history of their scopes. Call once before the tables are published, and once
- * with `is_final` when the job ends, whatever its outcome. */
+/* Adds the history's change records that were loaded from the backup to the history of their scopes. Call once before
+ * the tables become visible, and once with `is_final` when the job ends, whatever its outcome. */
 enum kl_rc kl__restore_changes(struct kl__restore_run *run, bool is_final, struct kl_err *err);
 /* Replaces the user's durable streams and adds the missing agent calls in one commit, unless an earlier run of the job
  * has done so. `position` is the user's index in the backup; a job must pass ascending positions. */

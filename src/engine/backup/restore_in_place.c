@@ -21,7 +21,7 @@
 struct replace {
     struct kl__restore_run *run;
     const struct kl__in_place *request;
-    struct kl_table *loaded; /* the loaded table whose rows are being copied */
+    struct kl_table *loaded; /* the table that was loaded from the backup and whose rows are being copied */
     uint64_t rows;           /* number of rows inserted */
     struct kl__write write;
     struct kl__context ctx;
@@ -138,8 +138,8 @@ static enum kl_rc track_key(struct replace *r, const struct kl_key *k, struct kl
     return rc == KL_OK || rc == KL_E_NOT_FOUND ? kl__writer_track_read(r->w, r->shard, KL_CF_IDX, key, value, err) : rc;
 }
 
-/* Transfers a loaded file to the existing table if the table no longer has it. The file is recorded like a new
- * upload. */
+/* Transfers a file that was loaded from the backup to the existing table if the table no longer has it. The file is
+ * recorded like a new upload. */
 static enum kl_rc move_file(struct replace *r, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
     const struct kl_scope scope = kl_table_scope(r->insert.plan->table, r->request->user, r->run->engine->user_shards);
     uint32_t id = r->insert.plan->table->id;
@@ -296,7 +296,7 @@ static enum kl_rc replace_table(struct replace *r, struct kl_err *err) {
     return replace_rows(r, err);
 }
 
-/* Replaces the rows of all tables in a workspace, checks the deferred foreign keys, and commits. */
+/* Replaces the rows of all tables in one transaction, checks the deferred foreign keys, and commits. */
 static enum kl_rc run_in_workspace(struct replace *r, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     KL_TRY(kl__workspace_begin(r->ws, err));
@@ -326,7 +326,7 @@ static void block_writes(struct replace *r) {
     r->ctx.until.deadline_ns = limit_ms > 0 ? kl_clock_mono_ns() + limit_ms * 1000000 : 0;
 }
 
-/* Runs the replacement, and retries if it conflicts with concurrent writes. After HOLD_AFTER conflicts, it blocks those
+/* Replaces the rows, and retries after a conflict with concurrent writes. After HOLD_AFTER conflicts, it blocks those
  * writes. */
 static enum kl_rc replace_all(struct replace *r, struct kl_err *err) {
     enum kl_rc rc = KL_E_CONFLICT;
@@ -354,7 +354,7 @@ static enum kl_rc replace_all(struct replace *r, struct kl_err *err) {
     return KL_E_CONFLICT;
 }
 
-/* Makes one attempt at the replacement, in a session with the system role. Returns KL_E_STALE_PLAN if a table's
+/* Makes one attempt at replacing the rows, in a session with the system role. Returns KL_E_STALE_PLAN if a table's
  * definition changed in the meantime. */
 static enum kl_rc try_once(struct replace *r, struct kl_err *err) {
     struct kl_slice user = r->request->user.len > 0 ? r->request->user : KL_S("root");

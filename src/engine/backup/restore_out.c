@@ -15,7 +15,7 @@ struct chunk {
 struct kl__restore_out {
     struct kl_engine *engine;
     size_t bytes;
-    struct chunk chunks[]; /* one chunk per shard */
+    struct chunk chunks[]; /* the buffered operations of each shard */
 };
 
 struct kl__restore_out *kl__restore_out_new(struct kl_engine *e) {
@@ -31,7 +31,7 @@ void kl__restore_out_free(struct kl__restore_out *o) {
     free(o);
 }
 
-/* Adds a chunk's operations to the shard's batch. Runs on the shard's writer thread. */
+/* Adds a shard's buffered operations to its batch. Runs on the shard's writer thread. */
 static enum kl_rc apply_chunk(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct chunk *k = KL_CONTAINER_OF(c, struct chunk, awaited.cmd);
     struct kl_reader r;

@@ -150,10 +150,12 @@ struct merge {
     const struct kl_cat *cat;
     bool is_final;
     const struct kl_scope *scope;
-    int64_t next_id; /* id of the staged change at which the next command resumes; 0 if the scope is finished */
+    /* id of the restored change record at which the next command resumes; 0 if all records of the scope are merged */
+    int64_t next_id;
 };
 
-/* Copies a change's undo marker from the staging area, or deletes the existing marker if none is staged. */
+/* Copies the marker which records that a change was undone from the staging area, or deletes the existing marker if the
+ * backup has none. */
 static enum kl_rc copy_mark(
     const struct merge *m, struct kl__writer *w, struct kl_batch *b, int64_t id, struct kl_err *err) {
     struct kl_key staged, key;
@@ -193,7 +195,8 @@ static enum kl_rc add_change(
     int64_t last_us = e->last_change_us;
     while (last_us < c->at_us && !atomic_compare_exchange_weak(&e->last_change_us, &last_us, c->at_us)) {
     }
-    if (m->scope->kind == KL_SCOPE_SHARED) { /* the per-user index is incomplete until the next sweep */
+    if (m->scope->kind == KL_SCOPE_SHARED) {
+        /* the index of changes by user is incomplete until the next history sweep */
         kl__indexed_key(&key);
         kl_batch_del(s->batch, KL_CF_DEAD, kl_key_view(&key));
     }
@@ -238,7 +241,7 @@ static enum kl_rc update_change(const struct merge *m, struct kl__writer *w, str
     return m->is_final && m->run->published ? copy_mark(m, w, b, c.id, err) : KL_OK;
 }
 
-/* Merges one staged change, if it concerns a restored table. */
+/* Merges one change record from the staging area into the history, if it concerns a restored table. */
 static enum kl_rc merge_change(
     const struct merge *m, struct kl__writer *w, struct kl__shard *s, struct kl_iter *it, struct kl_err *err) {
     struct kl__change_record c;
@@ -264,7 +267,7 @@ static enum kl_rc merge_change(
     return rc == KL_OK ? update_change(m, w, s->batch, &c, err) : rc;
 }
 
-/* Merges the next staged changes of m->scope. */
+/* Merges the next change records of m->scope from the staging area into the history. */
 static enum kl_rc apply_merge(struct kl__cmd *cmd, struct kl__writer *w, struct kl__shard *s) {
     struct merge *m = KL_CONTAINER_OF(cmd, struct merge, awaited.cmd);
     struct kl_key prefix, from;
@@ -328,7 +331,7 @@ struct activity {
     size_t position; /* the position of the user in the backup */
 };
 
-/* Copies the staged records of KL_CALLS_ID or KL_STREAMS_ID. */
+/* Copies the records of agent calls (KL_CALLS_ID) or durable streams (KL_STREAMS_ID) from the staging area. */
 static enum kl_rc copy_staged(
     const struct activity *a, uint32_t id, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     const struct kl_scope *scope = &a->streams.scope;

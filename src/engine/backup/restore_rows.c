@@ -26,7 +26,8 @@ struct load {
     char user[KL_USER_ID_MAX];
     struct file files[FILES_AT_ONCE]; /* files to copy to their storages once their records have been committed */
     size_t n_files;
-    uint32_t last_file;    /* highest number of a FILE column's file that has been queued for copying */
+    /* highest backup file number among the FILE column contents that have been queued for copying */
+    uint32_t last_file;
     struct kl_arena arena; /* memory for the pending files and their records */
 };
 
@@ -188,7 +189,9 @@ static enum kl_rc add_file(struct load *l, int64_t id, uint32_t file, struct kl_
     if (path == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    if (file > l->last_file) { /* otherwise an earlier file shares this content, which is already queued */
+    if (file > l->last_file) {
+        /* a file number that was already seen means that an earlier file shares this content, which is already
+         * queued */
         l->last_file = file;
         l->files[l->n_files++] = (struct file){file, storage_id, path};
     }
@@ -203,8 +206,8 @@ static enum kl_rc add_file(struct load *l, int64_t id, uint32_t file, struct kl_
 
 /* ---- records ---- */
 
-/* Buffers an index entry under the index's new id. The log may have changed the index's position in the table, or
- * dropped the index, in which case the entry is skipped. */
+/* Buffers an index entry under the index's new id. The replayed log may have changed the index's position in the table.
+ * If it dropped the index, the entry is skipped. */
 static enum kl_rc load_index_entry(struct load *l, const struct kl__backup_entry *x, struct kl_err *err) {
     const struct kl_table *original = l->to->base != NULL ? l->to->base : l->to->table, *current = l->to->table;
     if (x->index >= original->n_indexes) {

@@ -18,7 +18,9 @@
 #define RETRY_MS 500
 #define HOLDER_NS (60 * INT64_C(1000000000))
 #define MARK_BYTES 256
-#define ACTIVITY_PART KL_S("/activity") /* marker suffix that cannot collide with a user or table name */
+/* suffix of the marker that records progress in restoring durable streams and agent calls; it cannot collide with a
+ * user or table name */
+#define ACTIVITY_PART KL_S("/activity")
 
 /* ---- synchronous catalog changes ---- */
 
@@ -183,8 +185,8 @@ static bool needs_storage(const struct kl__restore_run *run, struct kl_slice id)
     return needed;
 }
 
-/* Performs the begin step: creates missing storages, and allocates ids with cleanup records for the tables, their
- * indexes and the staging area. */
+/* Prepares the load: creates missing storages, and allocates ids for the tables, their indexes and the staging area.
+ * Each id gets a cleanup record, so that its data is removed if the restore fails. */
 static enum kl_rc op_begin(struct kl__ddl_change *c, struct kl_err *err) {
     struct kl__restore_run *run = c->ctx;
     struct kl_catalog *catalog = c->engine->o.catalog;
@@ -295,7 +297,8 @@ enum kl_rc kl__restore_add_table(
             kl__cleanup_unrecord(c->batch, id + k);
         }
         kl__history_restore_times(c->batch, id, t->history_start_us, t->rewritten_us);
-        /* Raise the horizon above every _seq that subscribers have seen, so that they reload the table. */
+        /* Raise the table's garbage-collection horizon above every _seq that subscribers have seen, so that they reload
+         * the table. */
         kl__gc_horizon_raise(c->engine, c->batch, id, kl_snowflake_next(c->engine->o.ids));
     }
     return KL_OK;
@@ -378,14 +381,16 @@ static enum kl_rc open_backup(struct kl__restore_run *run, const char *stage, st
     }
     rc = rc == KL_OK ? kl__backup_open(run->engine, &location->rules, run->location, stage, &run->backup, err) : rc;
     if (rc == KL_OK && run->restore_time_us != 0) {
-        kl__log_readers_flush(run->engine); /* so that the log covers a very recent target time */
+        /* flush recent commits to the backup's log, so that it covers a very recent target time */
+        kl__log_readers_flush(run->engine);
         rc = kl__replay_open(run, &location->rules, &run->replay, err);
     }
     free(location);
     return rc;
 }
 
-/* Finishes the restored history, starts the cleanup of staged and unpublished data, and frees the contents of *run. */
+/* Finishes restoring the history, starts the cleanup of loaded data that was not made visible, and frees the contents
+ * of *run. */
 static void run_deinit(struct kl__restore_run *run) {
     bool cleans = run->begun && !run->engine->follows; /* on a follower, the next leader does the cleanup */
     struct kl_err err = {0};
@@ -454,7 +459,8 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     kl_arena_init(&run->arena, TEXT_BYTES);
     kl__backup_stage(e, kl__job_id(job), stage);
     enum kl_rc rc = kl__restore_was_done(run, KL_SLICE_NONE, &run->was_done, err);
-    if (run->was_done) { /* the earlier run may have stopped right after its commit */
+    if (run->was_done) {
+        /* an earlier run of the job may have stopped after its commit but before resetting the quota usage */
         reset_usage(run);
     }
     if (rc == KL_OK && (!run->was_done || run->continues)) {

@@ -127,7 +127,7 @@ static enum kl_rc choose_users(struct kl__restore_run *run, struct kl_err *err) 
     return KL_OK;
 }
 
-/* Restores the rows of request->user in the existing tables, and then the user's streams and calls. */
+/* Restores the rows of request->user in the existing tables, and then the user's durable streams and agent calls. */
 static enum kl_rc restore_user(
     struct kl__restore_run *run, const struct kl__in_place *request, size_t position, struct kl_err *err) {
     uint64_t rows;

@@ -90,7 +90,7 @@ enum kl_rc kl__schedule_run_now(struct kl_engine *e, const struct kl_backup_sche
 
 static void record_success(struct kl_backup_schedule *s, const struct change *c) {
     if (s->keep > 0 || s->with_log) {
-        /* the list is needed for cleanup, and its oldest backup determines the earliest restorable time */
+        /* the list of backups is needed for cleanup, and its oldest backup determines the earliest restorable time */
         size_t old = s->n_backups < MADE_MAX ? 0 : 1;
         memmove(s->backups, s->backups + old, (s->n_backups - old) * sizeof(*s->backups));
         s->n_backups -= old;
@@ -141,7 +141,7 @@ static enum kl_rc find_job_outcome(void *ctx, const struct kl__job_view *job) {
     snprintf(o->job, sizeof(o->job), "%s", job->id);
     snprintf(
         o->error, sizeof(o->error), "%s", job->status == KL__JOB_CANCELLED ? "the backup was cancelled" : job->error);
-    return KL_E_END; /* the first match is the newest job */
+    return KL_E_END; /* stop at the first matching job, which is the newest */
 }
 
 struct poll_state {
@@ -260,7 +260,7 @@ void kl__schedules_poll(struct kl_engine *e) {
     struct kl_arena arena;
     struct kl_err err;
     if (!kl__jobs_are_loaded(e->jobs) || e->o.data_dir == NULL || kl_store_failed(e->o.store)) {
-        /* no backup could start in these states */
+        /* no backup can start before the jobs are loaded, without a data directory, or after the store has failed */
         return;
     }
     kl_err_clear(&err);
@@ -347,14 +347,14 @@ static enum kl_rc remove_oldest(struct cleanup *c, struct kl_arena *arena, struc
         return KL_E_END;
     }
     if (kl__job_is_active(c->engine, KL__RESTORE_KEY)) {
-        /* the restore may be reading the oldest backup, so leave it to the next cleanup */
+        /* a restore may be reading the oldest backup, so leave it to the next cleanup */
         return KL_E_END;
     }
     const struct kl_scheduled_backup *newest = &s->backups[s->n_backups - 1], *victim = &s->backups[c->skipped];
     KL_TRY(kl__schedule_path(c->engine, c->rules, s, newest->at_us, path, err));
     enum kl_rc rc = kl__backup_read_summary(c->engine, c->rules, path, &summary, err);
     if (rc == KL_E_NOT_FOUND && summary.unreachable_node != 0) {
-        /* the newest backup cannot be confirmed, so an older one may be the only one left */
+        /* the existence of the newest backup cannot be confirmed, so an older one may be the only one left */
         return KL_E_END;
     }
     if (rc == KL_E_NOT_FOUND) {

@@ -16,8 +16,8 @@
 
 #include "engine/backup/backup.h"
 
-/* Starts the runs that are due, and records the results of finished ones. Called once a second on the background
- * thread. */
+/* Starts the scheduled backups that are due, and records the results of finished ones. Called once a second on the
+ * background thread. */
 void kl__schedules_poll(struct kl_engine *e);
 extern const struct kl__job_kind kl__backup_cleanup_kind;
 /* Returns the schedule's first regular run time after `us`. */
@@ -35,7 +35,8 @@ struct kl_backup_schedule kl__schedule_without_state(const struct kl_backup_sche
 enum kl_rc kl__schedule_run_now(struct kl_engine *e, const struct kl_backup_schedule *s, struct kl_err *err);
 
 /* ---- schedules WITH LOG (log_reader.c) ---- */
-/* Creates an empty set of log readers. The caller frees it with kl__log_readers_free. */
+/* Creates an empty set of log readers, which copy new commits to the logs of backups. The caller frees it with
+ * kl__log_readers_free. */
 struct kl__log_readers *kl__log_readers_new(struct kl_engine *e);
 void kl__log_readers_free(struct kl__log_readers *all); /* Frees all log readers. Call before the store is closed. */
 /* Schedules a pass of the log reader thread, which copies new commits to the backups, unless a pass is already pending.

@@ -23,8 +23,8 @@ struct verify {
     const struct kl_backup_report *to;
     struct kl_arena arena;
     struct kl_table *table; /* the table whose rows are being read */
-    struct kl_map users;    /* set of the users that have rows in that table */
-    bool in_partition;      /* a partition record has been read for that table */
+    struct kl_map users;    /* set of the users that have rows in the table being read */
+    bool in_partition;      /* a partition record has been read for the current table */
     uint64_t rows, archived, dead;
     uint64_t commits;                                         /* number of commits in the backup's log */
     uint64_t namespaces, tables, accounts, topics, schedules; /* totals of the definitions in the backup */
@@ -166,7 +166,8 @@ static enum kl_rc verify_rows(struct verify *v, uint32_t file, struct kl_err *er
 
 /* ---- user records ---- */
 
-/* Decodes and counts one user record, without checking it against other records. */
+/* Decodes and counts one record of history, agent calls or durable streams, without checking it against other
+ * records. */
 static enum kl_rc verify_user_record(
     void *ctx, struct kl_slice user, const struct kl__backup_entry *x, struct kl_err *err) {
     struct verify *v = ctx;

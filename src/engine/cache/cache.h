@@ -12,7 +12,7 @@
  * zero. */
 #define KL__KEY_STAMPS (1u << 16)
 struct kl__key_stamps {
-    _Atomic uint64_t stamps[KL__KEY_STAMPS]; /* stamps indexed by key hash; accessible from any thread */
+    _Atomic uint64_t stamps[KL__KEY_STAMPS]; /* change counters indexed by key hash; accessible from any thread */
 };
 /* Marks the start of a commit that changes the row of a key. `hash` is the key's kl_slice_hash. Call it before the
  * commit can become visible. */
@@ -27,20 +27,21 @@ struct kl__row_cache;
 struct kl__row_cache *kl__row_cache_new(size_t max_bytes);
 /* Frees the row cache. Accepts NULL. */
 void kl__row_cache_free(struct kl__row_cache *c);
-/* Returns the current stamp of a key. A cached row is valid only while its stamp equals this value. `hash` is the
- * kl_slice_hash of the KL_CF_PK key. */
+/* Returns the current value of a key's change counter (its stamp). A cached row is valid only while its stamp equals
+ * this value. `hash` is the kl_slice_hash of the KL_CF_PK key. */
 uint64_t kl__key_stamp(struct kl__key_stamps *s, uint64_t hash);
 /* Marks a key's row as too large to read on an event loop. The mark is never cleared, because reading a row on another
  * thread is always correct. May be called from any thread. */
 void kl__key_mark_large(struct kl__key_stamps *s, uint64_t hash);
-/* Returns true if kl__key_mark_large was called for a key that shares this stamp. */
+/* Returns true if kl__key_mark_large was called for this key, or for another key that hashes to the same change
+ * counter. */
 static inline bool kl__key_is_large(uint64_t stamp) { return stamp >> 63; }
 /* Looks up the row of a key. The bytes are valid until the next kl__row_cache_put. Returns false if the row is not
  * cached or may be stale. */
 bool kl__row_cache_get(struct kl__row_cache *c, uint64_t hash, struct kl_slice key, uint64_t stamp, int64_t *ret_seq,
     struct kl_slice *ret);
-/* Caches a row, unless it is too large or a commit on its key is in progress. `stamp` must have been read before the
- * row was read from the store. */
+/* Caches a row, unless it is too large or a commit on its key is in progress. `stamp` is the result of kl__key_stamp,
+ * which must have been called before the row was read from the store. */
 void kl__row_cache_put(
     struct kl__row_cache *c, uint64_t hash, struct kl_slice key, uint64_t stamp, int64_t seq, struct kl_slice row);
 struct kl__row_cache_stats {
@@ -83,31 +84,32 @@ uint64_t kl__partition_cache_missed(struct kl__partition_cache *r, uint32_t id, 
 void kl__partition_cache_reset_misses(struct kl__partition_cache *r, uint32_t id, struct kl_slice user);
 
 /* ---- cached rows (cached_rows.c); row bytes are valid while a reference to the partition is held ---- */
-/* Iterator over the rows that are live at a stamp, in _seq order. */
+/* Iterator over the rows of a cached partition that are live as of a given _seq (the stamp), in _seq order. */
 struct kl__cached_partition_pos {
     int64_t stamp;
-    const struct kl__cached_partition_chunk *at; /* current chunk, or NULL before the first one */
+    const struct kl__cached_partition_chunk *at; /* current chunk of rows, or NULL before the first one */
     /* index of the next row in the chunk (plus 1 when going backward), and the number of readable rows */
     size_t i, end;
-    size_t chunk;            /* index of the next chunk to read (plus 1 when going backward) */
-    size_t n_chunks, last_n; /* number of chunks at the stamp, and number of rows in the last of them */
+    size_t chunk; /* index of the next chunk to read (plus 1 when going backward) */
+    /* number of row chunks that the iterator can see, and number of rows in the last of them */
+    size_t n_chunks, last_n;
     bool backward;
 };
-/* Initializes an iterator over the rows with after < _seq <= upto that are live at the stamp. A bound of 0 means no
- * bound. */
+/* Initializes an iterator over the rows with after < _seq <= upto that are live as of the _seq `stamp`. A bound of 0
+ * means no bound. */
 void kl__cached_partition_start(const struct kl__cached_partition *p, int64_t stamp, int64_t after, int64_t upto,
     bool backward, struct kl__cached_partition_pos *ret);
 /* Returns the next live row, or false at the end. When iterating backward, the caller must check the `after` bound
  * itself. */
 bool kl__cached_partition_next(
     const struct kl__cached_partition *p, struct kl__cached_partition_pos *pos, int64_t *ret_seq, struct kl_slice *ret);
-/* Finds the row with this _seq, and returns true if it is live at the stamp. A stamp of 0 skips the visibility check.
- * That is safe if the _seq came from an index entry, because row versions are immutable. */
+/* Finds the row with this _seq, and returns true if it is live as of the _seq `stamp`. A stamp of 0 skips the
+ * visibility check. That is safe if the _seq came from an index entry, because row versions are immutable. */
 bool kl__cached_partition_row(const struct kl__cached_partition *p, int64_t stamp, int64_t seq, struct kl_slice *ret);
 
 /* ---- loading partitions and applying changes (cache_changes.c) ---- */
-/* Only one thread may load at a time. It calls kl__cache_load_begin, takes a snapshot, adds the snapshot's live rows in
- * _seq order, and calls kl__cache_load_end. */
+/* Only one thread may load a partition into the cache at a time. It calls kl__cache_load_begin, takes a snapshot, adds
+ * the snapshot's live rows in _seq order, and calls kl__cache_load_end. */
 /* Adds an empty partition to the cache and waits for the commits in progress. Returns a reference to it, or NULL if the
  * partition is already cached or expected_bytes does not fit. */
 struct kl__cached_partition *kl__cache_load_begin(

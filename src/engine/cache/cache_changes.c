@@ -24,8 +24,8 @@
 
 /* ---- applying one change; the caller holds the partition's lock ---- */
 
-/* Appends a change to the backlog, or sets p->overflow if the backlog is full. `copy` must be true if the row's bytes
- * are not in a chunk. */
+/* Appends a change to the backlog of changes that arrive during a load, or sets p->overflow if the backlog is full.
+ * `copy` must be true if the row's bytes are not stored in the cached partition. */
 static void append_backlog(
     struct kl__cached_partition *p, int64_t seq, int64_t prev_seq, struct kl_slice row, bool copy) {
     size_t bytes = sizeof(struct kl__backlog) + (copy ? row.len : 0);

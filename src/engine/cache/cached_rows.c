@@ -33,7 +33,7 @@ static char *alloc_chunk_bytes(size_t cap) {
  * cache has no space. */
 static struct kl__cached_partition_chunk *new_chunk(struct kl__cached_partition *p, size_t row_bytes) {
     size_t expected = p->rows > 0 ? p->row_bytes / p->rows * KL__CHUNK_ROWS * 9 / 8 : FIRST_BYTES;
-    /* keeps at most half of the allocated space unused */
+    /* limiting the chunk to the size of the existing rows leaves at most half of the allocated space unused */
     size_t max_cap = KL_MIN(CHUNK_BYTES, KL_MAX(SMALL_BYTES, p->row_bytes));
     size_t cap = KL_MAX(row_bytes, KL_MIN(max_cap, KL_MAX(FIRST_BYTES, expected)));
     if (!kl__cached_partition_charge(p, sizeof(struct kl__cached_partition_chunk) + cap)) {
@@ -204,7 +204,7 @@ static bool next_chunk(const struct kl__cached_partition *p, struct kl__cached_p
 /* Prefetches the start of an upcoming row, because the hardware prefetcher cannot predict where long rows begin. */
 static inline void prefetch_row(
     const struct kl__cached_partition_chunk *c, const struct kl__cached_partition_pos *pos) {
-    /* wraps around before row 0 and fails the check below */
+    /* when iterating backward, the unsigned index wraps around before row 0 and fails the bounds check */
     size_t i = pos->backward ? pos->i - ROWS_AHEAD : pos->i + ROWS_AHEAD;
     if (i < pos->end) {
         const char *row = c->bytes + c->rows[i].at;

@@ -45,8 +45,9 @@ struct kl__cached_column *kl__column_cache_get(
 void kl__column_cache_put(struct kl__cached_partition *p, struct kl__cached_column *c);
 
 /* ---- chunks (cached_rows.c) ---- */
-/* Advances the iterator to the end of a chunk, which becomes pos->at. Stores in `ret` the positions of the chunk's rows
- * that are live at the stamp and have a _seq above `after`. Returns false at the end of the iteration. */
+/* Advances the iterator to the end of a chunk of rows, which becomes pos->at. Stores in `ret` the positions of the
+ * chunk's rows that are live in the iterator's snapshot and have a _seq above `after`. Returns false at the end of the
+ * iteration. */
 bool kl__cached_partition_next_chunk(const struct kl__cached_partition *p, struct kl__cached_partition_pos *pos,
     int64_t after, struct kl_row_batch *ret);
 /* Returns the index of the iterator's current chunk. */

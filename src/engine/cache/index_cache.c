@@ -22,7 +22,8 @@
 #define PRUNE_THRESHOLD 16 /* number of dead entries in a page that triggers pruning */
 #define KEYS_FIRST_BYTES ((size_t)2 << 10)
 #define KEYS_MAX_BYTES ((size_t)256 << 10)
-/* time that a statement has between taking its snapshot and opening the index, before pruning may affect it */
+/* time that a statement has between taking its snapshot and opening the index, before dead entries that it needs may be
+ * removed */
 #define GRACE_MS 20
 
 struct entry {
@@ -63,11 +64,12 @@ struct kl__cached_index {
     pthread_rwlock_t latch;
     struct page *pages; /* sorted array of pages; always has at least one */
     size_t n_pages, cap_pages;
-    size_t hand; /* the page that prune_next checked most recently */
+    size_t hand; /* index of the page that prune_next most recently checked for dead entries */
     /* protected by readers_lock, under which no other lock is acquired */
     pthread_mutex_t readers_lock;
     struct kl__index_reader *readers;
-    _Atomic int64_t since; /* earliest stamp that the index can serve, or INVALIDATED if it can serve none */
+    /* earliest _seq as of which the index can be read, or INVALIDATED if it cannot be read at all */
+    _Atomic int64_t since;
 };
 #define INVALIDATED INT64_MAX
 
@@ -114,7 +116,8 @@ static struct position search(const struct kl__cached_index *x, const struct ent
     const struct page *p = &x->pages[at.page];
     for (size_t end = p->n; at.i < end;) {
         size_t mid = (at.i + end) / 2;
-        __builtin_prefetch(&p->entries[(at.i + mid) / 2]); /* prefetch both candidates for the next probe */
+        /* prefetch both entries that the next step of the binary search may compare */
+        __builtin_prefetch(&p->entries[(at.i + mid) / 2]);
         __builtin_prefetch(&p->entries[(mid + 1 + end) / 2]);
         if (is_before(&p->entries[mid], e)) {
             at.i = mid + 1;

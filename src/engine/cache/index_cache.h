@@ -17,15 +17,16 @@ struct kl__entry {
     struct kl_slice row;
 };
 
-/* Reads a cached index as of a stamp. A reader belongs to one thread, and must not be moved in memory while it is
- * open. */
+/* Reads a cached index as of a given _seq (the stamp). A reader belongs to one thread, and must not be moved in memory
+ * while it is open. */
 struct kl__index_reader {
     struct kl__cached_index *index;
     int64_t stamp;
     struct kl__index_reader *next, **from; /* links in the index's list of open readers */
 };
 /* Opens the cached index `id`, or the primary key if `id` is 0. The caller must hold the partition until the reader is
- * closed. Returns false if the index is not cached, does not match this table version, or cannot serve that stamp. */
+ * closed. Returns false if the index is not cached, does not match this table version, or cannot be read as of the _seq
+ * `stamp`. */
 bool kl__index_reader_open(
     struct kl__index_reader *r, struct kl__cached_partition *p, const struct kl_table *t, uint32_t id, int64_t stamp);
 /* Closes the reader. Does nothing if it is not open. */

@@ -9,7 +9,7 @@
 #define KL__CACHE_BUCKETS 16384
 
 struct kl__cached_partition_chunk {
-    _Atomic uint32_t n;    /* number of rows; at least 1 in a published chunk */
+    _Atomic uint32_t n;    /* number of rows; at least 1 once the chunk is visible to readers */
     _Atomic bool has_dead; /* at least one row in the chunk is marked as dead */
     uint32_t cap, used;    /* capacity and used size of the `bytes` buffer */
     char *bytes;
@@ -19,7 +19,7 @@ struct kl__cached_partition_chunk {
         uint32_t at, len;     /* offset and length of the row in the `bytes` buffer */
     } rows[KL__CHUNK_ROWS];
 };
-/* Returns true if row i of the chunk was replaced or deleted at or before the stamp. */
+/* Returns true if row i of the chunk was replaced or deleted at or before the _seq `stamp`. */
 static inline bool kl__cached_row_is_dead(const struct kl__cached_partition_chunk *c, size_t i, int64_t stamp) {
     int64_t dead = atomic_load_explicit(&c->rows[i].dead, memory_order_acquire);
     return dead != 0 && dead <= stamp;
@@ -38,11 +38,12 @@ struct kl__cached_partition {
     uint64_t hash;
     uint32_t table;
     struct kl_slice user;
-    size_t owner; /* index of the partition's owner in cache->owner_bytes */
+    size_t owner; /* index in cache->owner_bytes of the user or shared table that owns the partition */
     /* set before `ready` becomes true */
     uint32_t version; /* table version at load time; no loaded row has a newer schema */
     int64_t since;    /* the shard's last _seq in the snapshot from which the partition was loaded */
-    int64_t loaded;   /* the stamp that corresponds to the snapshot from which the partition was loaded */
+    /* the _seq as of which a reader sees exactly the rows of the snapshot from which the partition was loaded */
+    int64_t loaded;
     _Atomic bool ready;
     /* protected by the cache's lock */
     struct kl__cached_partition *next;          /* next partition in the hash bucket */
@@ -54,13 +55,13 @@ struct kl__cached_partition {
     _Atomic(struct kl__cached_partition_chunk **) chunks;
     _Atomic size_t n_chunks, rows;
     _Atomic(struct kl__cached_index *) indexes; /* head of the list of cached indexes */
-    /* written under the same rules as the fields above, but not accessed by readers */
+    /* written by the loader until `ready` is set, and afterwards under `lock`; not accessed by readers */
     pthread_mutex_t lock;
     size_t cap_chunks, dead, row_bytes;
     struct kl__old_chunks *old;
     int64_t newest; /* _seq of the last loaded row or applied change */
     /* protected by `lock` */
-    bool loading;  /* the rows or an index are being loaded, so changes are added to the backlog */
+    bool loading;  /* the rows or an index are being loaded, so changes are queued in `backlog` */
     bool overflow; /* the backlog exceeded its size limit, so the load will fail */
     struct kl__backlog *backlog, **backlog_end;
     size_t backlog_bytes;
@@ -74,7 +75,7 @@ struct kl__partition_cache {
     /* protected by the lock */
     struct kl__cached_partition *buckets[KL__CACHE_BUCKETS], *oldest, *newest;
     size_t owner_bytes[KL__CACHE_BUCKETS]; /* bytes used per owner, indexed by the hash of a user or a shared table */
-    size_t commits[2];                     /* number of commits in progress, indexed by the epoch in which they began */
+    size_t commits[2]; /* number of commits in progress, indexed by the value that `epoch` had when they began */
     unsigned epoch;
     pthread_cond_t commit_ended;
     /* Miss counters, indexed by hash. Each packs a hash tag (24 bits), the number of reads (8 bits) and their cost (32
@@ -117,8 +118,8 @@ struct kl__index_change {
     struct kl_slice row, old_row; /* the new and the previous row version; each is empty if it does not exist */
     int64_t committed;            /* all changes up to this _seq have finished committing */
 };
-/* Builds an unpublished index over the rows that are live at the stamp. Returns NULL if there is no space or a row
- * cannot be decoded. */
+/* Builds an index over the rows that are live as of the _seq `stamp`. Readers cannot see the index yet. Returns NULL if
+ * there is no space or a row cannot be decoded. */
 struct kl__cached_index *kl__cached_index_new(
     struct kl__cached_partition *p, const struct kl_table *t, uint32_t id, int64_t stamp);
 /* Applies a change to one index. Returns false if that fails, in which case the index must be discarded. The caller

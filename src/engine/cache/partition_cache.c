@@ -13,7 +13,8 @@
 #include <stdlib.h>
 
 #define IDLE_NS (5 * INT64_C(1000000000))
-#define MIN_MISS_COST 1024 /* minimum accumulated miss cost before loading is considered */
+/* minimum accumulated cost of uncached reads before a partition or index is considered for loading */
+#define MIN_MISS_COST 1024
 
 static uint64_t hash_of(uint32_t id, struct kl_slice user) {
     return kl_slice_hash(user) * 0x9E3779B97F4A7C15ull + id * 0xD1B54A32D192ED03ull;
@@ -88,8 +89,8 @@ static void unlock_cache(struct kl__partition_cache *r, struct kl__cached_partit
     }
 }
 
-/* Chooses a partition to evict in favor of `p`, whose owner is about to use `wanted` bytes. Returns NULL if none may be
- * evicted. */
+/* Chooses a partition to evict in favor of `p`, whose owner (a user or a shared table) is about to use `wanted` bytes.
+ * Returns NULL if none may be evicted. */
 static struct kl__cached_partition *choose_victim(
     struct kl__partition_cache *r, const struct kl__cached_partition *p, size_t wanted, int64_t now_ns) {
     struct kl__cached_partition *victim = NULL;
@@ -256,8 +257,8 @@ size_t kl__cached_partition_size(struct kl__partition_cache *r, const struct kl_
     return rows;
 }
 
-/* Restored rows can have a _seq above their shard's last one, so the stamp is at least p->loaded. Every later change
- * has a higher _seq than those rows. */
+/* Restored rows can have a _seq above their shard's last one, so the result is at least p->loaded, which covers all
+ * loaded rows. Every later change has a higher _seq than those rows. */
 int64_t kl__cached_partition_stamp(const struct kl__cached_partition *p, int64_t last_seq) {
     return last_seq >= p->since ? KL_MAX(last_seq, p->loaded) : 0;
 }

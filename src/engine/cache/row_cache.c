@@ -71,8 +71,8 @@ struct kl__row_cache *kl__row_cache_new(size_t max_bytes) {
     while (c->n_buckets * BUCKET_SLOTS * BYTES_PER_SLOT < max_bytes) {
         c->n_buckets *= 2;
     }
-    c->slots =
-        kl_xcalloc(c->n_buckets * BUCKET_SLOTS, sizeof(*c->slots)); /* pages become resident only as they are used */
+    /* the memory pages of the slots become resident only as they are used */
+    c->slots = kl_xcalloc(c->n_buckets * BUCKET_SLOTS, sizeof(*c->slots));
     return c;
 }
 

@@ -68,8 +68,8 @@ static bool changes_a_table(enum kl_plan_kind k) {
 }
 
 /* Returns true if the other writers must be paused during the change. DROP STORAGE needs this so that no file is
- * committed while it checks that the storage is empty, and CREATE TOPIC because the topic's query is stored in the
- * shared shard. */
+ * committed while it checks that the storage is empty, and CREATE TOPIC because the topic's standing query is stored in
+ * the shard of the SHARED tables. */
 static bool needs_pause(enum kl_plan_kind k) {
     return changes_a_table(k) || k == KL_PLAN_DROP_STORAGE || k == KL_PLAN_CREATE_TOPIC;
 }
@@ -141,7 +141,8 @@ static enum kl_rc run_op_in_transaction(struct kl__ddl *d, kl__ddl_op *op, struc
     return rc == KL_E_UNCHANGED ? KL_OK : rc;
 }
 
-/* Once the call is posted, the writer thread owns the run, so this function must not access the run afterwards. */
+/* Once the call is posted, the writer thread owns the request (d->run), so this function must not access it
+ * afterwards. */
 void kl__ddl_to_writer(struct kl__ddl *d, kl__ddl_op *op) {
     if (d->ws != NULL) {
         kl__ddl_finish(d, run_op_in_transaction(d, op, d->run->err));

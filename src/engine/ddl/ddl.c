@@ -4,7 +4,8 @@
 #include "engine/request/migration.h"
 #include "engine/txn/open.h"
 
-/* Returns the operation of a statement that needs no preparation, or NULL for any other statement. */
+/* Returns the function that applies a statement's catalog change, or NULL if the statement must first be prepared in
+ * the query pool. */
 static kl__ddl_op *operation_of(enum kl_plan_kind k) {
     switch (k) {
     case KL_PLAN_CREATE_NAMESPACE:
@@ -79,7 +80,7 @@ bool kl__ddl_alters_each_row(const struct kl_plan *p) {
            (p->alter->op == KL_ALTER_ADD_KEY || p->alter->op == KL_ALTER_DROP_KEY || p->text.len > 0);
 }
 
-/* Runs a DDL or LOCK statement in the workspace of the open transaction, and returns its result. */
+/* Runs a DDL or LOCK statement inside the open transaction, and returns its result. */
 static enum kl_rc change_in_transaction(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
     struct kl__ddl *d = r->ddl;
     const struct kl_plan *p = d->stmt->bound.plan;
@@ -121,8 +122,8 @@ static void bind_later_pieces(struct kl__ddl *d) {
     }
 }
 
-/* Runs a statement in the open transaction. If the statement depends on existing rows, first starts watching the tables
- * involved, so that the commit can validate concurrent writes. */
+/* Runs a statement in the open transaction. If the statement depends on existing rows, first starts recording
+ * concurrent writes to the tables involved, so that the commit can validate them. */
 static void run_in_transaction(struct kl__ddl *d) {
     const struct kl_plan *p = d->stmt->bound.plan;
     struct kl__workspace *ws = d->run->open->ws;
@@ -142,7 +143,8 @@ static void run_in_transaction(struct kl__ddl *d) {
 
 /* ---- entry point ---- */
 
-/* Starts a DROP, outside a transaction, unless it would complete a migration that skipped other users' rows. */
+/* Starts a DROP outside a transaction. Fails if earlier writes of the same request migrated a USER table without
+ * covering other users' rows, which the DROP would then lose. */
 static void start_checked_drop(struct kl__ddl *d) {
     enum kl_plan_kind kind = d->stmt->bound.plan->kind;
     enum kl_rc rc = kl__migration_check(d->run, d->stmt, d->run->err);

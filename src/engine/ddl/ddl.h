@@ -4,21 +4,21 @@
 
 #include "engine/request/run.h"
 
-/* Starts a DDL statement from the event loop. When the statement completes, kl__run_resume is called with the result in
- * r->rc and r->err. */
+/* Starts a DDL statement from the event loop. When the statement completes, kl__run_resume continues the request, with
+ * the result in r->rc and r->err. */
 void kl__ddl_start(struct kl__run *r, struct kl__stmt *s);
-/* Starts CREATE, ALTER, DROP or RESTORE USER from the event loop. The run continues on that loop when the statement
+/* Starts CREATE, ALTER, DROP or RESTORE USER from the event loop. The request continues on that loop when the statement
  * completes, with the result in r->rc and r->err. */
 void kl__user_start(struct kl__run *r, struct kl__stmt *s);
-/* Starts CREATE, ALTER or DROP TOKEN from the event loop. The run continues on that loop when the statement completes,
- * with the result in r->rc and r->err. */
+/* Starts CREATE, ALTER or DROP TOKEN from the event loop. The request continues on that loop when the statement
+ * completes, with the result in r->rc and r->err. */
 void kl__token_start(struct kl__run *r, struct kl__stmt *s);
 /* Returns true if the plan is an ALTER TABLE that writes every row or every primary key entry of the table. Such a
  * statement must run in a transaction. */
 bool kl__ddl_alters_each_row(const struct kl_plan *p);
 /* Starts building the next index that a committed transaction (r->defined) created but left unbuilt, and resumes the
- * run when that build ends. Returns false, without resuming the run, if no such index remains or the server is shutting
- * down. */
+ * request when that build ends. Returns false, without resuming the request, if no such index remains or the server is
+ * shutting down. */
 bool kl__index_build_committed(struct kl__run *r);
 /* Restarts, in the background, the build of every index in state BUILDING, such as builds that a shutdown or crash
  * interrupted. */
@@ -78,8 +78,8 @@ struct kl__ddl {
     struct kl__run *run;
     struct kl__stmt *stmt;
     struct kl_catalog *catalog; /* catalog that the statement changes */
-    /* Workspace of the enclosing transaction, or NULL. If it is set, the whole statement runs synchronously in one step
-     * in the query pool, without waiting for other threads. */
+    /* Private state (workspace) of the enclosing transaction, or NULL. If it is set, the whole statement runs
+     * synchronously in one step in the query pool, without waiting for other threads. */
     struct kl__workspace *ws;
     enum kl_rc rc;                   /* result of the statement, stored by kl__ddl_finish; used only if `ws` is set */
     void (*step)(struct kl__ddl *d); /* next function to run in the query pool */
@@ -104,7 +104,7 @@ void kl__ddl_set_message(struct kl__ddl *d, const char *fmt, ...) KL_PRINTF(2, 3
  * KL_OK. */
 enum kl_rc kl__ddl_audit(struct kl__ddl *d, const char *details);
 /* Allocates the state of a DDL statement in the request's arena. If the arena is full, fails the statement, resumes the
- * run and returns NULL. */
+ * request and returns NULL. */
 struct kl__ddl *kl__ddl_new(struct kl__run *r, struct kl__stmt *s);
 /* Runs `op` as a catalog change on the metadata writer, and then calls d->then or kl__ddl_finish. Inside a transaction,
  * runs `op` immediately on the transaction's catalog. May be called from any thread. */
@@ -112,8 +112,8 @@ void kl__ddl_to_writer(struct kl__ddl *d, kl__ddl_op *op);
 /* Runs `op` on the metadata writer to undo the statement's earlier change. Unlike with kl__ddl_to_writer, the call is
  * always queued, and the other writers are always paused. */
 void kl__ddl_undo(struct kl__ddl *d, kl__ddl_op *op);
-/* Finishes the statement with result `rc` and resumes the run. The caller has set run->err on failure, or d->message on
- * success. Inside a transaction, only stores the result in d->rc. May be called from any thread. */
+/* Finishes the statement with result `rc` and resumes the request. The caller has set run->err on failure, or
+ * d->message on success. Inside a transaction, only stores the result in d->rc. May be called from any thread. */
 void kl__ddl_finish(struct kl__ddl *d, enum kl_rc rc);
 /* Runs `step` in the query pool, or fails the statement if the pool rejects the task. May be called from any thread. */
 void kl__ddl_to_pool(struct kl__ddl *d, void (*step)(struct kl__ddl *d));

@@ -13,9 +13,11 @@
 
 /* ---- checking existing rows ---- */
 
-#define FEW_ROWS 1000 /* the writers are paused once a round checks fewer rows than this */
-#define MAX_ROUNDS                                                                                                     \
-    5 /* maximum number of catch-up rounds; after that, the writers are paused however many rows remain */
+/* the writers are paused for the final check once a catch-up round over concurrently written rows checks fewer rows
+ * than this */
+#define FEW_ROWS 1000
+/* maximum number of catch-up rounds; after that, the writers are paused however many rows remain */
+#define MAX_ROUNDS 5
 #define CHECK_EVERY 256
 
 /* State of the check that a table's live rows satisfy the altered definition. */
@@ -34,7 +36,7 @@ struct row_check {
     unsigned col;
     const struct kl_scope *scope;
     struct kl__key_check key;
-    /* Checks one row. NULL if the operation does not need to check rows. */
+    /* Callback that checks one row, or NULL if the operation does not need to check rows. */
     enum kl_rc (*check_row)(struct row_check *p, const struct kl_row_view *v, struct kl_err *err);
 };
 
@@ -175,8 +177,8 @@ static enum kl_rc check_all_rows(struct row_check *p, struct kl_err *err) {
     return rc;
 }
 
-/* Checks a row that the watch recorded. If the row has been replaced since, the watch has recorded the replacement
- * too. */
+/* Checks a row that was committed while the existing rows were being checked. If the row has been replaced since, its
+ * replacement has been recorded for checking too. */
 static enum kl_rc check_watched_row(struct row_check *p, const struct kl__watched_row *row, struct kl_err *err) {
     struct kl_engine *e = p->d->run->e;
     const struct kl__partition partition = {
@@ -539,7 +541,7 @@ enum kl_rc kl__ddl_alter_table(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_UNCHANGED;
     }
     if (a.op == KL_ALTER_RENAME_CONSTRAINT && d->ws != NULL && kl__workspace_has_deferred_checks(d->ws)) {
-        /* deferred checks identify their constraint by name */
+        /* pending checks of deferred foreign keys identify their constraint by name */
         return kl_fail(err, KL_E_EXEC, "cannot rename a constraint while checks of foreign keys are deferred");
     }
     const struct kl_index *unique = named_unique(t, &a);

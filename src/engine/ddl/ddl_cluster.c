@@ -198,7 +198,7 @@ static enum kl_rc transfer_leadership(struct kl__ddl *d, uint16_t node, struct k
 }
 
 static enum kl_rc join(struct kl__ddl *d, const struct kl_plan_cluster *p, struct kl_err *err) {
-    /* the row is sent only after the node has become active */
+    /* the result row is sent only after the joining node has become active */
     const struct kl_val vals[] = {kl_val_text(d->stmt->bound.plan->name), kl_val_i64(p->node),
         optional_text(p->rpc_addr), optional_text(p->api_addr), kl_val_bool(true)};
     struct kl_cluster *c = d->run->e->cluster;

@@ -240,7 +240,7 @@ static enum kl_rc open_tables(struct kl__ddl *d, const struct kl_plan *query, st
     return KL_OK;
 }
 
-/* Inserts the buffered rows into the new table in the transaction's workspace. */
+/* Inserts the buffered rows into the new table as part of the open transaction. */
 static enum kl_rc insert_in_transaction(struct kl__ctas *c, struct kl_err *err) {
     struct kl__ddl *d = c->d;
     struct kl__writer *w = kl__writer_current();

@@ -85,8 +85,8 @@ static enum kl_rc put_key(struct entries *e, struct kl_batch *b, const struct en
         kl_batch_del(b, KL_CF_PK, x->key);
         return KL_OK;
     }
-    /* Only the batch can contain a duplicate. Any entries in the store belong to an earlier primary key, and this batch
-     * has deleted them. */
+    /* Only the transaction's batch can contain a duplicate key. Any entries in the store belong to an earlier primary
+     * key, and this batch has deleted them. */
     if (kl_batch_has(b, KL_CF_PK, x->key) && kl_batch_get(b, KL_CF_PK, x->key, &w->value, err) == KL_OK) {
         return kl_fail(err, KL_E_CONSTRAINT,
             "could not create unique index \"%s\": two rows of table %s have the same key", e->t->pk_name,

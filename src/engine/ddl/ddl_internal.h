@@ -47,8 +47,8 @@ enum kl_rc kl__ddl_key_check_begin(struct kl__ddl *d, struct kl__key_check *c, s
 /* Checks that a row of the partition `at` has a parent row, and returns a foreign key violation if it does not. */
 enum kl_rc kl__ddl_key_check_row(struct kl__ddl *d, const struct kl__key_check *c, const struct kl__partition_at *at,
     const struct kl_row_view *row, struct kl_arena *arena, struct kl_err *err);
-/* Completes the check on the metadata writer. Returns KL_E_CONFLICT if a concurrent transaction has removed a parent
- * row since the watch began, or KL_E_STALE_PLAN if the parent's definition has changed. */
+/* Completes the foreign key check on the metadata writer. Returns KL_E_CONFLICT if a concurrent transaction has removed
+ * a parent row since the check began, or KL_E_STALE_PLAN if the parent's definition has changed. */
 enum kl_rc kl__ddl_key_check_end(struct kl__ddl *d, struct kl__key_check *c, struct kl_err *err);
 
 /* ---- ddl_alter_describe.c ---- */

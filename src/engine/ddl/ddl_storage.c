@@ -149,7 +149,7 @@ static enum kl_rc prepare_altered(struct kl__ddl *d, const struct kl_storage *ol
 
 /* ---- STORAGE CHECK ---- */
 
-/* Sends the result row of STORAGE CHECK. `files` is false if archived files are missing or corrupt. */
+/* Sends the result row of STORAGE CHECK. `files` is false if segment files are missing or corrupt. */
 static enum kl_rc send_check(const struct kl__run *r, const struct kl_plan *plan, const struct kl_blob_probe *p,
     bool files, struct kl_err *err) {
     bool space = plan->extended && p->space_known;
@@ -271,7 +271,7 @@ static enum kl_rc wait_until_empty(struct kl__ddl *d, const char *id, struct kl_
 static enum kl_rc prepare_drop(
     struct kl__ddl *d, const struct kl_cat *cat, const struct kl_storage *old, struct kl_err *err) {
     if (old == NULL || d->stmt->bound.plan->force || kl_cat_storage_tables(cat, kl_slice_str(old->id)) > 0) {
-        return KL_OK; /* nothing to wait for; the catalog change reports any error */
+        return KL_OK; /* there is no file removal to wait for; the catalog change reports any error */
     }
     kl_pool_wait_begin();
     enum kl_rc rc = wait_until_empty(d, old->id, err);

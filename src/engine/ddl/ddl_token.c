@@ -15,7 +15,9 @@ struct token_stmt {
     struct kl__run *run;
     struct kl__stmt *stmt;
     struct kl_slice user; /* owner of the token */
-    uint32_t actor_epoch; /* CREATE TOKEN: the caller's token epoch, read by check_login */
+    /* CREATE TOKEN: the caller's token epoch (the counter that is incremented to invalidate a user's tokens), read by
+     * check_login */
+    uint32_t actor_epoch;
     int64_t now_us;
     struct kl_agent_token token;
     char secret[KL_AGENT_SECRET_BYTES + 1];
@@ -87,7 +89,8 @@ static enum kl_rc evict_ended_token(const struct token_stmt *x, struct kl_batch 
     return KL_OK;
 }
 
-/* Issues a new token and writes it to the batch. Fails if the caller's token epoch has changed since check_login. */
+/* Issues a new token and writes it to the batch. Fails if the caller's tokens have been invalidated since
+ * check_login. */
 static enum kl_rc create_token(struct token_stmt *x, struct kl_batch *b, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_plan *plan = x->stmt->bound.plan;
     const struct kl_plan_token *p = plan->token;
@@ -138,7 +141,7 @@ static enum kl_rc change_token(struct token_stmt *x, struct kl_batch *b, struct 
     KL_TRY(rc);
     t->agent.max_reads = p->set_max_reads ? p->max_reads : t->agent.max_reads;
     t->agent.max_writes = p->set_max_writes ? p->max_writes : t->agent.max_writes;
-    /* never accept future changes, which cannot have been reviewed */
+    /* KEEP CHANGES never applies beyond the current time, because future changes cannot have been reviewed */
     int64_t until_us = KL_MIN(p->until_us, x->now_us);
     t->kept_us = p->keep_changes ? KL_MAX(t->kept_us, until_us) : t->kept_us;
     if (plan->kind == KL_PLAN_DROP_TOKEN) {
@@ -227,9 +230,10 @@ static void token_done(struct kl_task *t) {
     r->resume(r);
 }
 
-/* Authenticates the caller again, bypassing the caches, and records the caller's token epoch from before that check so
- * that the writer can verify that it is unchanged. Otherwise, an attacker could keep a request open until the password
- * is changed and obtain a token of the new epoch. */
+/* Authenticates the caller again, bypassing the caches, and records the caller's token epoch (the counter that is
+ * incremented to invalidate a user's tokens) from before that check, so that the writer can verify that it is
+ * unchanged. Otherwise, an attacker could keep a request open until the password is changed and obtain a token of the
+ * new epoch. */
 static enum kl_rc check_login(struct token_stmt *x) {
     struct kl__run *r = x->run;
     struct kl_user actor;
@@ -253,7 +257,7 @@ static enum kl_rc post_token(struct kl__run *r, struct kl__stmt *s) {
     }
     KL_TRY(kl_engine_check_can_audit(r->e, r->err));
     enum kl_rc rc = target.len > 0 ? kl_engine_act_as(r->e, &owner, target, r->x->arena, r->err) : KL_OK;
-    if (rc == KL_E_NOT_FOUND) { /* replace the message, which refers to EXECUTE AS USER */
+    if (rc == KL_E_NOT_FOUND) { /* replace the error message of kl_engine_act_as, which refers to EXECUTE AS USER */
         kl_fail(r->err, rc, "User '%.*s' not found", KL_FMT(target));
         kl_err_hint(r->err, "User IDs are listed in system.users. Use CREATE USER to add a user.");
     }
@@ -270,7 +274,7 @@ static enum kl_rc post_token(struct kl__run *r, struct kl__stmt *s) {
 }
 
 void kl__token_start(struct kl__run *r, struct kl__stmt *s) {
-    enum kl_rc rc = post_token(r, s); /* on success, the writer thread now owns the run */
+    enum kl_rc rc = post_token(r, s); /* on success, the writer thread now owns the request */
     if (rc != KL_OK) {
         r->rc = rc;
         kl__run_resume(r);

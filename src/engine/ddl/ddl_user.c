@@ -20,9 +20,10 @@ struct user_stmt {
     /* hash that the old password was verified against, or empty if the statement has no old password */
     char old_hash[KL_PASSWORD_HASH_MAX];
     char message[400];
-    bool is_short;            /* the new password is shorter than the configured minimum */
-    bool ends_sessions;       /* the statement invalidates the user's tokens */
-    bool was_admin, is_admin; /* result of kl__is_usable_admin before and after the statement */
+    bool is_short;      /* the new password is shorter than the configured minimum */
+    bool ends_sessions; /* the statement invalidates the user's tokens */
+    /* whether the account is an administrator that can log in with a password, before and after the statement */
+    bool was_admin, is_admin;
     int64_t now_us;
     struct kl__erasure erasure; /* erasure that the statement requests; its user is empty if there is none */
 };
@@ -149,7 +150,8 @@ static enum kl_rc create_user(
         .updated_us = u->now_us,
     };
     if (kl__was_erased(u->run->e, p->id)) {
-        /* a random epoch keeps the tokens of an erased user with the same ID invalid */
+        /* tokens must match the user's token_epoch, so a random one keeps the tokens of an erased user with the same ID
+         * invalid */
         n.token_epoch = (uint32_t)kl_random_u64() | 1;
     }
     KL_TRY(save_user(u, s, &n, err));
@@ -185,7 +187,7 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
     }
     if (p->set_acts_for && !kl_slice_eq(old->acts_for, p->acts_for)) {
         old->acts_for = p->acts_for;
-        /* this also ends live queries on behalf of users that the account no longer acts for */
+        /* invalidating the tokens also ends live queries on behalf of users that the account no longer acts for */
         u->ends_sessions = true;
     }
     old->token_epoch += u->ends_sessions;
@@ -474,7 +476,7 @@ static enum kl_rc begin_user(struct kl__run *r, struct kl__stmt *s) {
 
 void kl__user_start(struct kl__run *r, struct kl__stmt *s) {
     kl_err_clear(r->err);
-    enum kl_rc rc = begin_user(r, s); /* on success, another thread now owns the run */
+    enum kl_rc rc = begin_user(r, s); /* on success, another thread now owns the request */
     if (rc != KL_OK) {
         r->rc = rc;
         kl__run_resume(r);

@@ -22,7 +22,7 @@
 #define TARGET "index"
 #define CHUNK_ROWS 2048
 #define CHUNK_BYTES ((size_t)1 << 20)
-#define FILE_ENTRIES 10000 /* a build that writes at least this many entries flushes them to a file */
+#define FILE_ENTRIES 10000 /* a build that writes at least this many entries flushes them to an SST file */
 
 /* A group of index entries from one partition, sent to the writer thread as one command. */
 struct chunk {
@@ -88,7 +88,8 @@ static void end_build(struct build *b) {
         kl_log_warn(TARGET, "an index was not built%s: %s", b->retry_later ? " yet" : "", b->err.msg);
     }
     if (b->retry_later && waiting_run != NULL) {
-        /* the request does not wait for the remaining indexes of its COMMIT either; the timer builds those too */
+        /* the request stops waiting for the other indexes that its transaction created; the retry timer builds those
+         * too */
         kl_catalog_state_release(&waiting_run->defined);
     }
     build_free(b);
@@ -169,7 +170,7 @@ static void chunk_done(struct kl_task *t) {
 
 /* ---- in the background ---- */
 
-/* Sends the collected entries to the shard's writer, waits for their commit and empties the chunk. */
+/* Sends the collected index entries to the shard's writer, waits for their commit and empties the buffer. */
 static enum kl_rc send_chunk(struct build *b) {
     struct chunk *k = &b->chunk;
     if (k->n == 0) {
@@ -190,7 +191,7 @@ static enum kl_rc send_chunk(struct build *b) {
     return k->cmd.rc;
 }
 
-/* Encodes a row's index entry into the current chunk, and sends the chunk if it is full. */
+/* Encodes and buffers a row's index entry, and sends the buffered entries to the writer if the buffer is full. */
 static enum kl_rc add_row(struct build *b, struct kl_slice bytes, int64_t seq) {
     struct chunk *k = &b->chunk;
     struct kl_row_view view;
@@ -216,7 +217,7 @@ static enum kl_rc add_row(struct build *b, struct kl_slice bytes, int64_t seq) {
     return k->n == CHUNK_ROWS || k->arena.used > CHUNK_BYTES ? send_chunk(b) : KL_OK;
 }
 
-/* Fails if the statement was canceled or has timed out. Called before each chunk. */
+/* Fails if the statement was canceled or has timed out. Called before each group of index entries. */
 static enum kl_rc check_stop(struct build *b) {
     enum kl_rc rc = kl_deadline_check(&b->ddl->run->ctx.until, &b->err);
     if (rc == KL_E_TIMEOUT) {

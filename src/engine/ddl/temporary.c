@@ -79,8 +79,8 @@ static bool has_number(const struct kl_buf *numbers, uint64_t number) {
 struct sweep {
     struct kl_shard_call call;
     struct kl__ddl_change change;
-    /* catalog snapshot taken before the connections were listed, because a namespace created later may belong to an
-     * unlisted new connection */
+    /* catalog snapshot taken before the open connections were listed, because a temporary namespace created later may
+     * belong to a new connection that is not in the list */
     struct kl_cat *cat;
     struct owners owners;
 };

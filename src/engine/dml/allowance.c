@@ -5,7 +5,7 @@
 #include <stdlib.h>
 
 struct kl__meters {
-    pthread_mutex_t lock;   /* leaf lock */
+    pthread_mutex_t lock;   /* no other lock is acquired while this one is held */
     struct kl_map by_token; /* token id -> struct kl__meter; the map and the meters are protected by lock */
 };
 
@@ -49,8 +49,8 @@ void kl__allowance_init(struct kl_allowance *a, struct kl__meters *all, const st
     *a = (struct kl_allowance){.meter = m, .agent = agent};
 }
 
-/* Within the same hour, the meter is at least as current as the call log, unless another node was the leader in the
- * meantime. */
+/* Within the same hour, the in-memory count is at least as current as the call log, unless another node was the leader
+ * in the meantime. */
 void kl__allowance_grant(struct kl_allowance *a, const struct kl_agent_usage *logged) {
     struct kl__meter *m = a->meter;
     pthread_mutex_lock(&m->all->lock);
@@ -71,7 +71,7 @@ enum kl_rc kl__allowance_reserve(struct kl_allowance *a, uint64_t rows, struct k
     struct kl_agent_usage others = m->usage;
     others.writes -= a->pending;
     bool fits = rows == 0 || a->agent->max_writes == 0 || others.writes + rows <= a->agent->max_writes;
-    /* if the rows do not fit, the commit will fail, so release its reservation for other calls now */
+    /* if the rows exceed the budget, the commit will fail, so release its reservation for other calls now */
     uint64_t held = fits ? rows : 0;
     m->usage.writes = others.writes + held;
     m->pending += held - a->pending;

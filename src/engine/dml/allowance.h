@@ -8,7 +8,7 @@
 #include "auth/auth.h"
 
 struct kl__meters;
-/* Creates an empty set of meters. Free it with kl__meters_free. */
+/* Creates an empty set of meters, which count the rows written with each agent token. Free it with kl__meters_free. */
 struct kl__meters *kl__meters_new(void);
 void kl__meters_free(struct kl__meters *all); /* Frees the set of meters. Accepts NULL. */
 
@@ -18,23 +18,24 @@ struct kl_agent_usage {
     uint64_t reads, writes; /* numbers of rows read and written */
 };
 
-/* One call's share of a meter. It is owned by the thread that runs the call. */
+/* One agent call's share of its token's write counter (meter). It is owned by the thread that runs the call. */
 struct kl_allowance {
     struct kl__meter *meter;
     const struct kl_agent *agent;
     uint64_t committed, pending; /* rows already committed, and rows reserved for the current commit */
 };
-/* Attaches a call to its token's meter. Call this before reading the usage from the call log, then pass that usage to
- * kl__allowance_grant. */
+/* Attaches an agent call to its token's write counter. Call this before reading the usage from the call log, then pass
+ * that usage to kl__allowance_grant. */
 void kl__allowance_init(struct kl_allowance *a, struct kl__meters *all, const struct kl_agent *agent);
-/* Updates the meter with the usage read from the call log. */
+/* Updates the token's write counter with the usage read from the call log. */
 void kl__allowance_grant(struct kl_allowance *a, const struct kl_agent_usage *logged);
 /* Sets the number of rows reserved for the current commit, replacing any earlier reservation; a retry may reserve
  * fewer. Returns KL_E_BUDGET if the rows exceed the token's budget. Accepts NULL. */
 enum kl_rc kl__allowance_reserve(struct kl_allowance *a, uint64_t rows, struct kl_err *err);
 /* Counts the reserved rows as committed. Accepts NULL. */
 void kl__allowance_commit(struct kl_allowance *a);
-/* Detaches the call from its meter. Call this after the call log has recorded the call's rows. Idempotent. */
+/* Detaches the call from its token's write counter. Call this after the call log has recorded the call's rows.
+ * Idempotent. */
 void kl__allowance_deinit(struct kl_allowance *a);
 
 /* Fails with KL_E_BUDGET for a call that needs `wanted` more rows. The message includes the time at which the budget

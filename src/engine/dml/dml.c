@@ -109,7 +109,7 @@ static struct kl__partition partition_of(const struct kl__dml *d) {
 }
 
 /* Copies an archived row from the partition cache into w->old, or returns false. Hot rows are never taken from the
- * cache, because it does not reflect the batch, which may have removed them. A removed archived row has a delete mark,
+ * cache, because it does not reflect the batch, which may have removed them. A removed archived row is marked as dead,
  * which the caller has checked. */
 static bool get_cached(struct kl__dml *d, const struct kl__partition *p, int64_t seq) {
     struct kl__cached_partition *cached = kl__cached_partition_find(p->engine->partition_cache, d->t, d->scope.user);
@@ -126,7 +126,7 @@ static bool get_cached(struct kl__dml *d, const struct kl__partition *p, int64_t
     return found;
 }
 
-/* Reads an archived row into w->old. Returns KL_E_NOT_FOUND if it has a delete mark or does not exist. */
+/* Reads an archived row into w->old. Returns KL_E_NOT_FOUND if it is marked as dead or does not exist. */
 static enum kl_rc get_archived(struct kl__dml *d, int64_t seq, struct kl_err *err) {
     struct kl__partition p = partition_of(d);
     struct kl_block *block;
@@ -224,8 +224,8 @@ enum kl_rc kl__dml_check_files(struct kl__dml *d, const struct kl_val *old_vals,
     if (d->policy_state == NULL || !d->t->has_files) {
         return KL_OK;
     }
-    /* Check again, because a policy that tests a file's size or type has so far seen only the values sent by the
-     * client. */
+    /* Check the policy filter again, because a policy that tests a file's size or type has so far seen only the values
+     * sent by the client. */
     return kl__dml_check_row(d, old_vals != NULL ? p->update_policy_filter : p->insert_policy_filter, vals);
 }
 
@@ -243,7 +243,8 @@ enum kl_rc kl__dml_return(struct kl__dml *d, const struct kl_val *vals) {
     for (size_t i = 0; i < p->n_returning; i++) {
         KL_TRY(kl_expr_eval(p->returning[i], &ev, &out[i], d->err));
     }
-    /* The row itself has been counted as written or read, so only further copies are charged. */
+    /* The row itself has been counted as written or read, so only further copies in the RETURNING output count toward
+     * the work limit. */
     uint64_t steps = kl_row_steps(out, p->n_returning), counted = 2 * kl_row_steps(vals, d->t->n_cols + 1);
     KL_TRY(kl_eval_charge(&ev, steps - KL_MIN(steps, counted), d->err));
     struct kl_sink *to = &d->cmd->returning->sink;

@@ -19,7 +19,7 @@ struct kl__context {
     bool is_erasure;
     struct kl_charge *charge;     /* account charged for rows held in memory, or NULL */
     struct kl_last_ids *last_ids; /* the client's latest sequence values, or NULL */
-    struct kl_steps steps;        /* step budget of the expressions being evaluated */
+    struct kl_steps steps;        /* limit on the work that evaluating expressions may do */
 };
 
 /* The input rows that an INSERT rejected as invalid and skipped, as COPY allows. */
@@ -65,7 +65,8 @@ struct kl__write {
     /* Optional callback that adds operations to the batch that must be committed together with the rows. */
     enum kl_rc (*extend_batch)(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
 };
-void kl__write_deinit(struct kl__write *x); /* Frees the rows and sets that the write owns. Idempotent. */
+/* Frees the input rows, RETURNING rows and policy subquery results that the write owns. Idempotent. */
+void kl__write_deinit(struct kl__write *x);
 /* Runs the statement against the store and the writer's batch. Returns KL_E_CONFLICT if a row in input_rows has since
  * been changed; the caller must then run the query again. */
 enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
@@ -85,7 +86,8 @@ struct kl__dml {
     struct kl_policy_state *policy_state; /* NULL if the plan has no policy filter */
     int64_t first_seq;                    /* rows with this _seq or higher were written by this statement */
     struct kl__max_key *max_key;          /* upper bound of the partition's primary keys, or NULL */
-    int64_t flush_watermark;              /* cached result of kl__flush_watermark for the partition */
+    /* cached kl__flush_watermark: the partition's row versions up to this _seq may be archived */
+    int64_t flush_watermark;
     bool flush_watermark_known;
     size_t bytes;      /* total size of the rows read and written */
     size_t plan_bytes; /* size of the plan, as an estimate of the cost of evaluating its expressions per row */
@@ -109,7 +111,8 @@ enum kl_rc kl__dml_drop_key(struct kl__dml *d, const struct kl_val *vals);
 enum kl_rc kl__dml_get_row(struct kl__dml *d, int64_t seq, struct kl_slice *ret);
 /* Like kl__dml_get_row, but returns KL_E_NOT_FOUND for archived rows. */
 enum kl_rc kl__dml_get_hot(struct kl__dml *d, int64_t seq, struct kl_slice *ret);
-/* Removes a row version that is being replaced or deleted. Adds a delete mark if the version may be archived. */
+/* Removes a row version that is being replaced or deleted. If the version may be archived, adds a marker that hides it
+ * in its segment. */
 enum kl_rc kl__dml_remove_version(struct kl__dml *d, int64_t seq);
 /* Decodes a row into `row`, which receives all columns in order, followed by _seq. */
 enum kl_rc kl__dml_open_row(
@@ -138,24 +141,27 @@ enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const s
 /* ---- serials.c ---- */
 /* Returns the next value of a SERIAL or identity column. s must be the `serials` member of a struct kl__dml. */
 enum kl_rc kl__dml_next_id(struct kl_serials *s, const struct kl_column *c, int64_t *ret, struct kl_err *err);
-/* Finishes the statement's counters, given the result rc of writing its rows. On a writer thread, their records are
- * added to the batch; in an optimistic transaction, they are held until the commit. */
+/* Finishes the statement's use of SERIAL and identity counters, given the result rc of writing its rows. On a writer
+ * thread, the counters' records are added to the batch; in an optimistic transaction, they are held until the
+ * commit. */
 enum kl_rc kl__dml_end_counters(struct kl__dml *d, enum kl_rc rc);
 /* Records the latest id generated for a column, for currval() and lastval(). `last` may be NULL. */
 void kl__last_id_record(struct kl_last_ids *last, struct kl_last_id id);
 
 /* ---- max_key.c ---- */
-/* Returns the cached max key of a partition, or NULL. `partition` is its key prefix in the pk column family. The result
- * is valid until the next call for the same shard. */
+/* Returns the cached upper bound of a partition's primary keys (its max key), or NULL. `partition` is its key prefix in
+ * the pk column family. The result is valid until the next call for the same shard. */
 struct kl__max_key *kl__max_key_find(struct kl__shard *s, struct kl_slice partition);
-/* Reads a partition's max key from the store and the batch, and caches it. The cost grows with the size of the batch.
- * Returns NULL if the key cannot be read or is too long. */
+/* Reads a partition's greatest primary key from the store and the batch, and caches it. The cost grows with the size of
+ * the batch. Returns NULL if the key cannot be read or is too long. */
 struct kl__max_key *kl__max_key_load(const struct kl__writer *w, struct kl__shard *s, struct kl_slice partition);
 /* Returns true if `key` is greater than every key in the partition. */
 bool kl__max_key_is_below(const struct kl__max_key *c, struct kl_slice key);
-/* Raises the max key to `key` if that is greater. Call when the key is added to the batch. */
+/* Raises the cached upper bound of the partition's primary keys to `key` if that is greater. Call when the key is added
+ * to the batch. */
 void kl__max_key_raise(struct kl__max_key *c, struct kl_slice key);
-/* Discards a partition's cached max key. Call after keys were added without kl__max_key_raise. */
+/* Discards the cached upper bound of a partition's primary keys. Call after keys were added without
+ * kl__max_key_raise. */
 void kl__max_key_forget(struct kl__shard *s, struct kl_slice partition);
 
 /* ---- dml_insert.c, dml_update.c ---- */
@@ -189,10 +195,11 @@ typedef enum kl_rc kl__row_visible_fn(struct kl__dml *d, size_t i, int64_t seq, 
  * it with the file's canonical reference. Returns KL_E_CONSTRAINT otherwise. */
 enum kl_rc kl__files_resolve(
     struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals, kl__row_visible_fn *is_visible);
-/* Adds a use entry for each file that the row references. Called by the kl__index_row_* functions. */
+/* Adds an entry for each file that the row references, which records that the row uses the file. Called by the
+ * kl__index_row_* functions. */
 enum kl_rc kl__files_row_added(struct kl__dml *d, const struct kl_val *vals, int64_t seq);
-/* Removes the use entries of an old row version, and schedules a check for each file that the row no longer references.
- * vals is the new version, or NULL for a deletion. */
+/* Removes the entries that record which files an old row version uses, and schedules a garbage check for each file that
+ * the row no longer references. vals is the new version, or NULL for a deletion. */
 void kl__files_row_removed(
     struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq, const struct kl_val *vals);
 
@@ -205,7 +212,8 @@ static inline bool kl__files_may_count(const struct kl_table *t) {
  * tables. */
 enum kl_rc kl__files_bytes(
     struct kl__writer *w, struct kl__shard *s, struct kl_slice user, uint64_t *ret, struct kl_err *err);
-/* Updates the size totals when a file record is added (sign 1) or deleted (sign -1). */
+/* Updates the total file sizes of the partition and the uploader when a file record is added (sign 1) or deleted (sign
+ * -1). */
 enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, const struct kl_file *f,
     int sign, struct kl_err *err);
 
@@ -217,7 +225,8 @@ enum kl_rc kl__file_forget(struct kl__writer *w, struct kl__shard *s, const stru
 /* Deletes the records of all files in a partition, when its table is dropped or its user is erased. Blocks until the
  * commits are done. */
 enum kl_rc kl__files_forget_all(struct kl_engine *e, const struct kl_scope *scope, uint32_t table, struct kl_err *err);
-#define KL__FILE_DUE_ERASED 1 /* due time of the 'd' entries written by an erasure; far in the past */
+/* time at which an erasure schedules files to be checked for deletion ('d' entries in file/file.h); far in the past */
+#define KL__FILE_DUE_ERASED 1
 /* Handles the files of an erased user in a SHARED table: those that the user uploaded, and those that erased rows
  * referenced. Deletes the files that no row references, and removes the user as uploader from the rest. Blocks until
  * the commits are done. */

@@ -3,10 +3,11 @@
 
 #include <stdlib.h>
 
-/* The partition's max key is loaded only if that is cheaper than looking up each key: the statement must have at least
- * this many rows, and the batch must be small. */
+/* The partition's greatest primary key is loaded only if that is cheaper than looking up each inserted key: the
+ * statement must have at least this many rows, and the batch must be small. */
 #define MAX_KEY_ROWS 32
-#define MAX_KEY_OPS 8 /* maximum number of operations already in the batch, per inserted row */
+/* the greatest primary key is loaded only if the batch has at most this many operations per inserted row */
+#define MAX_KEY_OPS 8
 
 struct inserting {
     struct kl__dml *d;
@@ -115,7 +116,7 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
     memcpy(in->vals, in->wide, (n + 1) * sizeof(*in->vals));
     struct kl_eval ev = d->ev;
     ev.row = in->wide;
-    /* must pass before WHERE and SET see the row */
+    /* the existing row must pass the policy filter before WHERE and SET see it */
     KL_TRY(kl_policy_filter_check(d->cmd->bound->plan->policy_filter, true, &ev, d->err));
     KL_TRY(kl_sql_conflict_row(d->cmd->bound, &ev, in->vals, &chosen, &changed, d->err));
     if (chosen && changed) {

@@ -105,8 +105,8 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
         KL_TRY(
             kl__quota_begin(w, x->ctx->session, adds ? KL__QUOTA_ADD : KL__QUOTA_DELETE, x->ctx->until.cancelled, err));
     }
-    /* STREAM rows cannot be rolled back, so they are counted in advance. Other rows are counted after their
-     * cascades. */
+    /* STREAM rows cannot be rolled back, so they are counted against an agent's write budget in advance. Other rows are
+     * counted after their foreign key cascades. */
     struct kl_allowance *allowance = x->ctx->session->allowance;
     if (t->type == KL_TABLE_STREAM) {
         KL_TRY(kl__allowance_reserve(allowance, n_input, err));
@@ -133,7 +133,9 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
             .ids = w->engine->o.ids,
             .serials = &d.serials,
             .arena = &w->scratch,
-            .sets = plan->kind != KL_PLAN_INSERT ? &sets : NULL, /* not for INSERT, where each row has its own values */
+            /* IN lists with parameters are sorted once per statement, except for INSERT, where each row has its own
+             * values */
+            .sets = plan->kind != KL_PLAN_INSERT ? &sets : NULL,
             .steps = &x->ctx->steps},
     };
     x->affected = x->unchanged = 0;

@@ -15,7 +15,7 @@
 
 #include <stdlib.h>
 
-#define TOMBSTONE_VALUE_BYTES 256 /* longest value in a shortened tombstone */
+#define TOMBSTONE_VALUE_BYTES 256 /* longer values become NULL when a tombstone is shortened */
 
 struct match {
     struct match *next;
@@ -52,8 +52,8 @@ static enum kl_rc add_match(
     return KL_OK;
 }
 
-/* Adds a row that was not found by a scan to `m` if it passes the policies. A row that is not from a query must also
- * pass the filter. */
+/* Adds a row that was not found by a scan to `m` if it passes the policies. Unless a query selected the row, it must
+ * also satisfy the WHERE clause. */
 static enum kl_rc consider_row(
     struct kl__dml *d, struct kl_slice bytes, int64_t seq, const struct kl_val *input, struct matches *m) {
     struct kl_val *row = (struct kl_val *)d->ev.row;
@@ -109,8 +109,8 @@ static bool can_delete_unread(const struct kl__dml *d) {
            !d->w->quota.is_tracked && !has_listeners(d) && !kl__keeps_history(d->t, d->cmd->ctx->session);
 }
 
-/* Tests the filter on an archived row without reading it. `row` holds the primary key; its other columns are set to
- * NULL. */
+/* Tests the WHERE clause on an archived row without reading it. `row` holds the primary key; its other columns are set
+ * to NULL. */
 static enum kl_rc consider_unread(struct kl__dml *d, int64_t seq, struct kl_val *row, struct matches *m) {
     bool hit;
     for (size_t i = 0; i < d->t->n_cols; i++) {
@@ -423,8 +423,8 @@ enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
         kl_arena_rewind(&d->w->scratch, mark);
     }
     for (const struct match *x = in_stream ? m.first : NULL; x != NULL; x = x->next) {
-        kl__stream_remove(
-            d->shard->streams, d->t->id, d->scope.user, x->seq); /* done last, because it cannot be rolled back */
+        /* STREAM rows are removed last, because that cannot be rolled back */
+        kl__stream_remove(d->shard->streams, d->t->id, d->scope.user, x->seq);
     }
     return KL_OK;
 }

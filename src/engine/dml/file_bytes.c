@@ -7,7 +7,7 @@
 #include "engine/dml/dml.h"
 #include "engine/quota/quota.h"
 
-/* Reads a total. If it does not exist, returns KL_E_NOT_FOUND and sets *ret to 0. */
+/* Reads a stored total of file sizes. If it does not exist, returns KL_E_NOT_FOUND and sets *ret to 0. */
 static enum kl_rc read_sum(struct kl__shard *s, const struct kl_key *k, uint64_t *ret, struct kl_err *err) {
     struct kl_buf value = {0};
     struct kl_reader r;
@@ -29,7 +29,8 @@ static uint64_t adjust_sum(uint64_t sum, uint64_t size, int sign) {
     return sign > 0 ? sum + size : sum - KL_MIN(sum, size);
 }
 
-/* Updates an uploader's total. The entry, whose key contains the user name, is deleted when the total reaches 0. */
+/* Updates the total size of an uploader's files. The entry, whose key contains the user name, is deleted when the total
+ * reaches 0. */
 static enum kl_rc count_uploaded(
     struct kl__shard *s, const struct kl_key *k, uint64_t size, int sign, struct kl_err *err) {
     uint64_t sum;
@@ -64,8 +65,8 @@ enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, ui
     return count_uploaded(s, &k, f->size, sign, err);
 }
 
-/* Computes the totals of a partition and its uploaders from the file records. They are written after the scan, because
- * the batch must not change while it is being iterated. */
+/* Computes the total file sizes of a partition and its uploaders from the file records. They are written after the
+ * scan, because the batch must not change while it is being iterated. */
 static enum kl_rc compute_sums(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, struct kl_err *err) {
     struct kl_map uploaded = {0}; /* uploader -> total bytes */
     struct kl_key k;

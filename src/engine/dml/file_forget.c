@@ -154,8 +154,8 @@ static enum kl_rc commit_disown(struct kl_engine *e, struct forget *x, struct kl
     return rc;
 }
 
-/* Disowns the files whose ids end the keys with this prefix. If `records` is true, the values are file records, and
- * files of other uploaders are skipped. */
+/* Applies disown_file for the erased user to each file whose id ends a key with this prefix. If `records` is true, the
+ * values are file records, and files of other uploaders are skipped. */
 static enum kl_rc disown_below(
     struct kl_engine *e, struct forget *x, const struct kl_key *prefix, bool records, struct kl_err *err) {
     struct kl_iter *it =

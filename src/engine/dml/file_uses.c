@@ -18,7 +18,7 @@ static enum kl_rc find_file(struct kl__dml *d, int64_t id, struct kl_file *ret) 
     kl_file_key(&k, &d->scope, d->t->id, id);
     enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_IDX, kl_key_view(&k), &d->w->idx, d->err);
     if (rc == KL_OK || rc == KL_E_NOT_FOUND) {
-        /* add it to the read set, because an unreferenced file may be deleted at any time */
+        /* add the file's record to the read set, because an unreferenced file may be deleted at any time */
         KL_TRY(kl__writer_track_read(
             d->w, d->shard, KL_CF_IDX, kl_key_view(&k), rc == KL_OK ? kl_buf_view(&d->w->idx) : KL_SLICE_NONE, d->err));
     }
@@ -41,7 +41,7 @@ static enum kl_rc reject_value(struct kl__dml *d, const struct kl_column *c, boo
     return KL_E_CONSTRAINT;
 }
 
-/* Advances *after to the file's next use entry. Returns KL_E_NOT_FOUND if there is none. */
+/* Advances *after to the next entry that records a row's use of the file. Returns KL_E_NOT_FOUND if there is none. */
 static enum kl_rc next_use(struct kl__dml *d, int64_t id, struct kl_key *after) {
     struct kl_key uses;
     kl_file_key_uses(&uses, &d->scope, d->t->id, id);
@@ -70,7 +70,8 @@ static enum kl_rc check_file_access(struct kl__dml *d, const struct kl_file *f, 
         struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
         KL_TRY(next_use(d, f->id, &use));
         enum kl_rc rc = is_visible(d, i, kl_file_key_last(kl_key_view(&use)), &seen);
-        if (rc != KL_OK && rc != KL_E_NOT_FOUND) { /* the use entry of a dropped column can outlive its row */
+        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+            /* an entry that records a use of the file by a dropped column can outlive its row */
             return rc;
         }
         kl_arena_rewind(&d->w->scratch, mark);
@@ -89,8 +90,8 @@ static enum kl_rc resolve_value(
     enum kl_rc rc = find_file(d, id, &f);
     rc = rc == KL_OK ? check_file_access(d, &f, is_visible) : rc;
     if (rc == KL_E_NOT_FOUND) {
-        /* If the request uploaded files, a missing file means that the table was replaced since the upload. That is not
-         * a restored row, so it is rejected. */
+        /* If the request uploaded files, a missing file means that the table was replaced since the upload. Dangling
+         * references are meant only for restored rows, so this one is rejected. */
         bool may = d->cmd->ctx->session->actor_role >= KL_ROLE_SERVICE && !d->cmd->ctx->has_uploads;
         return may && d->policy_state == NULL ? KL_OK : reject_value(d, c, true);
     }
@@ -118,7 +119,7 @@ enum kl_rc kl__files_resolve(
 /* ---- use entries ---- */
 
 /* Deduplicates content that was uploaded twice concurrently. The later file takes over the path of the earlier one, and
- * its own object is marked as garbage. Also adds the file's content entry. */
+ * its own object is marked as garbage. Also adds the entry that finds the file by its SHA-256. */
 static enum kl_rc share_content(struct kl__dml *d, struct kl_file *f) {
     struct kl_file other;
     struct kl_key prefix, own;
@@ -143,7 +144,7 @@ static enum kl_rc share_content(struct kl__dml *d, struct kl_file *f) {
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-/* Completes a new file when the first row references it, so that the next startup does not delete it. */
+/* Marks a new file as referenced when the first row references it, so that the next startup does not delete it. */
 static enum kl_rc mark_referenced(struct kl__dml *d, struct kl_file *f) {
     struct kl_key k;
     struct kl_buf record;

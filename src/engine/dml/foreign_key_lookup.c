@@ -186,8 +186,8 @@ static bool choose_path(const struct kl_reference *r, struct path *ret) {
     return false;
 }
 
-/* The first few values each get their own iterator, which does not have to skip the deleted entries of other values.
- * The remaining values share one. */
+/* The first few foreign key values that are looked up each get their own iterator, which does not have to skip the
+ * deleted entries of other values. The remaining values share one. */
 #define FEW_VALUES 8
 
 static struct kl_iter *open_entries(struct kl__dml *d, const struct path *p, struct kl_slice prefix) {
@@ -210,7 +210,7 @@ static enum kl_rc visit_entries(struct kl__dml *d, const struct kl__children *c,
                 d->err, KL_E_CORRUPT, "an index entry of table \"%s\" is corrupt", c->reference->child->name);
         }
         KL_TRY(kl__dml_check_stop(d, ++*c->rows));
-        /* the value, or the key if the value is empty, ends with the _seq */
+        /* the child's _seq is at the end of the entry's value, or of its key if the value is empty */
         KL_TRY(c->visit(c->ctx, value, kl_key_row_seq(entry.len > 0 ? entry : key)));
         if (c->one_each) {
             break;

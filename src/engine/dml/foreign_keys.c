@@ -18,7 +18,7 @@ struct link {
     struct link *next;
     struct kl_reference r;
     struct values removed; /* values removed from parents since the last round of actions */
-    /* removed values under RESTRICT, which no child may have even if a parent gets them back */
+    /* key values removed from parents under RESTRICT, which no child may have even if a parent gets them back */
     struct values restricts;
     struct values unchecked;
     bool emptied; /* TRUNCATE ... CASCADE has emptied the child table */
@@ -80,7 +80,7 @@ static bool hides_value(const struct kl__dml *d, const struct kl_reference *r, c
 
 /* ---- the foreign keys of a table ---- */
 
-/* Returns the link for a foreign key of `child` in *ret, and creates it on first use. */
+/* Returns the statement's state for a foreign key of `child` in *ret, and creates it on first use. */
 static enum kl_rc find_link(
     struct kl__dml *d, struct kl_table *child, const struct kl_foreign_key *key, struct link **ret) {
     struct kl__keys *k = d->keys;
@@ -99,7 +99,7 @@ static enum kl_rc find_link(
     return KL_OK;
 }
 
-/* Returns the links for the foreign keys from and to a table, creating them on first use. */
+/* Returns the statement's state for the foreign keys from and to a table, creating it on first use. */
 static enum kl_rc find_links(struct kl__dml *d, struct kl_table *table, struct table_links **ret) {
     struct kl__keys *k = d->keys;
     size_t n = 0;
@@ -209,7 +209,7 @@ static enum kl_rc child_written(struct kl__dml *d, struct link *l, const struct 
         return rc;
     }
     if (d->cmd->rejected_rows != NULL && l->r.parent != l->r.child && !should_defer(d, &l->r)) {
-        /* fail now, so that COPY can report the line */
+        /* report the missing parent now, so that COPY can report the line */
         return fail_violation(&l->r, &value, hides_value(d, &l->r, &value), d->err);
     }
     return record_value(d, l, value, &l->unchecked);
@@ -275,7 +275,8 @@ static enum kl_key_action action_of(
 
 static const struct kl__key_value every_row; /* sentinel value list that selects every child row */
 
-/* The child rows affected by one foreign key in one round, and the synthetic statement that writes them. */
+/* The child rows affected by one foreign key in one round of referential actions, and the synthetic statement that
+ * writes them. */
 struct acting {
     struct kl__dml *d;
     const struct kl_reference *r;
@@ -387,7 +388,9 @@ static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r
         d, (struct kl__children){
                .reference = r, .values = values, .all = values == &every_row, .visit = record_child, .ctx = &a}));
     if (a.first != NULL && d->w->kind == KL__ON_WRITER && kl__scope_is_closed(d->w->engine, &d->scope, r->child->id)) {
-        return KL_E_COSTLY; /* retry with optimistic execution, which can wait for the partition */
+        /* the child's partition is temporarily closed to writes, so retry with optimistic execution, which can wait for
+         * it */
+        return KL_E_COSTLY;
     }
     a.plan = (struct kl_plan){.kind = KL_PLAN_UPDATE, .table = r->child, .write = &a.checks};
     a.bound.plan = &a.plan;
@@ -424,7 +427,7 @@ static enum kl_rc act_on_removed(struct kl__dml *d, struct link *l) {
     for (struct kl__key_value *next; v != NULL; v = next) {
         enum kl_key_action action = action_of(d, &l->r, v);
         next = v->next;
-        /* The default may be the removed value itself, so that value must still be checked. */
+        /* With SET DEFAULT, the default may be the removed key value itself, so that value must still be checked. */
         if (action == KL_KEY_SET_DEFAULT) {
             KL_TRY(record_value(d, l, *v, &l->unchecked));
         }

@@ -23,12 +23,12 @@ struct kl__parent_entry {
 };
 /* Copies the values of the foreign key's columns `cols` from a row into ret. Returns the number of NULL values. */
 size_t kl__key_values(const struct kl_reference *r, const uint16_t *cols, const struct kl_val *row, struct kl_val *ret);
-/* Builds the entry key of the parent with these values, which must not be NULL. Returns false if no parent can have
- * them. */
+/* Builds the primary key or unique index key of the parent row with these values, which must not be NULL. Returns false
+ * if no parent can have them. */
 bool kl__parent_entry(const struct kl_reference *r, const struct kl_scope *scope, const struct kl_val *vals,
     struct kl_arena *arena, struct kl__parent_entry *ret);
-/* Builds the parent entry key for a stored child row. Returns KL_E_END if the row needs no parent, or KL_E_NOT_FOUND if
- * no parent can match it. */
+/* Builds the primary key or unique index key of the parent of a stored child row. Returns KL_E_END if the row needs no
+ * parent, or KL_E_NOT_FOUND if no parent can match it. */
 enum kl_rc kl__parent_entry_of_row(const struct kl_reference *r, const struct kl_scope *scope,
     const struct kl_row_view *row, struct kl_arena *arena, struct kl__parent_entry *ret);
 /* Returns KL_OK if the parent entry exists, or KL_E_NOT_FOUND. Reads through the batch if one is given, and from the
@@ -58,7 +58,7 @@ typedef enum kl_rc kl__visit_child(void *ctx, const struct kl__key_value *value,
 struct kl__children {
     const struct kl_reference *reference;
     const struct kl__key_value *values;
-    bool all;      /* visit every row of the child table, passing the first value */
+    bool all;      /* visit every row of the child table, passing the first of `values` to the callback */
     bool one_each; /* stop after the first child of each value */
     size_t *rows;
     kl__visit_child *visit;
@@ -78,9 +78,9 @@ enum kl_rc kl__keys_row(struct kl__dml *d, const struct kl_val *old_vals, const 
 enum kl_rc kl__keys_end(struct kl__dml *d, enum kl_rc rc);
 
 /* ---- optimistic transactions (foreign_keys.c) ---- */
-/* A value that violated a deferred foreign key at the end of its statement. The lists of checks and of modes are
- * allocated in the writer's arena `drain` and only grow at the head, so a savepoint is simply a copy of struct
- * kl__deferred. */
+/* A value that violated a deferred foreign key at the end of its statement. The lists of deferred checks and of SET
+ * CONSTRAINTS modes are allocated in the writer's arena `drain` and only grow at the head, so a savepoint is simply a
+ * copy of struct kl__deferred. */
 struct kl__deferred_check {
     const struct kl__deferred_check *next;
     uint32_t child;

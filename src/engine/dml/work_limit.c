@@ -5,7 +5,8 @@
 /* Limits on the rows written or examined. Beyond them, other commands would wait for tens of milliseconds. */
 #define LONG_ROWS 2000
 #define LONG_BYTES ((size_t)2 << 20)
-/* Evaluating this many bytes of a plan for one row counts as copying one byte. */
+/* For the work limit, evaluating this many bytes of a plan for one row counts as reading or writing one byte of row
+ * data. */
 #define PLAN_BYTES_PER_BYTE 128
 
 enum kl_rc kl__dml_check_work_limit(const struct kl__writer *w, const struct kl_table *t, size_t rows, size_t bytes) {

@@ -48,7 +48,8 @@ static bool begins_label(const struct kl_enum *e, struct kl_slice text) {
     return false;
 }
 
-/* Checks `text`, which is the old context followed by the append, and stores the new context. */
+/* Checks `text`, which is the previous progress.context followed by the append, against the target column, and stores
+ * the new progress.context. */
 static enum kl_rc check_text(
     const struct kl_column *c, struct kl_durable_progress *p, struct kl_buf *text, struct kl_err *err) {
     size_t len = text->len;
@@ -94,7 +95,7 @@ enum kl_rc kl__durable_check_append(
     }
     p->type = c->type.id;
     if (kl_durable_is_json(s->content_type)) {
-        /* The append is a valid array. Joining it to the previous one replaces "][" with ",". */
+        /* The append is a valid JSON array. Joining it to the previous append replaces "][" with ",". */
         return count_characters(c, p, kl_slice_from(append, is_first ? 0 : 1), err);
     }
     KL_TRY(count_characters(c, p, append, err));

@@ -14,7 +14,8 @@
 #define KL_DURABLE_TYPE_MAX 128
 #define KL_DURABLE_NAME_MAX 256                /* maximum length of a Stream-Seq or Producer-Id */
 #define KL_DURABLE_TTL_MAX INT64_C(3153600000) /* maximum time to live in seconds (100 years) */
-#define KL_DURABLE_INTO "into/"                /* path prefix of streams whose content becomes a row */
+/* path prefix of streams whose content is written to a table row when the stream is closed */
+#define KL_DURABLE_INTO "into/"
 
 /* A position between two appends. Its text form is both numbers, each padded to 16 digits, separated by '_'. */
 struct kl_durable_offset {
@@ -35,26 +36,30 @@ static inline bool kl_durable_offset_eq(struct kl_durable_offset a, struct kl_du
 struct kl_durable_progress {
     uint64_t type;       /* column type against which all appends were checked, or KL_T_NULL if they were not */
     uint64_t characters; /* number of characters in the content so far */
-    char context[256];   /* a short string that has the same valid continuations as the content */
+    /* a short stand-in for the content so far: an append is valid after it exactly if it is valid after the content */
+    char context[256];
 };
 
 /* The stored metadata of a stream. */
 struct kl_durable_stream {
     uint64_t id; /* random ID, which distinguishes streams that use the same path at different times */
     int64_t created_us, used_us;
-    int64_t ttl_s;        /* the stream expires this many seconds after used_us; -1 if it has no time to live */
-    int64_t expires_us;   /* fixed expiration time, or 0 if there is none */
-    bool ttl_is_explicit; /* the creator specified the time to live; otherwise ttl_s is set by the server */
+    int64_t ttl_s;      /* the stream expires this many seconds after used_us; -1 if it has no time to live */
+    int64_t expires_us; /* fixed expiration time, or 0 if there is none */
+    /* the client specified the time to live when creating the stream; otherwise ttl_s is set by the server */
+    bool ttl_is_explicit;
     bool closed;
     bool deleted; /* the stream was deleted, and its record is kept only because it has forks */
     struct kl_durable_offset tail;
-    struct kl_durable_offset base; /* offset at which a fork starts; earlier appends are read from its source */
+    /* offset at which a fork starts; earlier appends are read from the stream that it was forked from */
+    struct kl_durable_offset base;
     uint64_t sub_offset; /* number of bytes or messages that a fork copied from the source's append at `base` */
-    uint64_t depth;      /* length of the chain of sources; 0 if the stream is not a fork */
+    uint64_t depth;      /* number of streams that this one descends from by forking; 0 if the stream is not a fork */
     uint64_t forks, producers;
     uint64_t cost; /* bytes that the stream counts toward its user's limit */
     char content_type[KL_DURABLE_TYPE_MAX + 1];
-    char source[KL_DURABLE_PATH_MAX + 1];   /* path of the source, or empty if the stream is not a fork */
+    /* path of the stream that this one was forked from, or empty if it is not a fork */
+    char source[KL_DURABLE_PATH_MAX + 1];
     char last_seq[KL_DURABLE_NAME_MAX + 1]; /* last accepted Stream-Seq value */
     /* ID of the agent token that created the stream and wrote all of its content, or empty */
     char agent[KL_AGENT_ID_BYTES + 1];
@@ -104,9 +109,10 @@ struct kl_durable_write {
     /* for a stream under into/, the type and declaration of the target column; otherwise NULL */
     const struct kl_column *column;
     bool close;
-    struct kl_slice seq; /* APPEND only, like `producer`: the Stream-Seq value, or empty if there is none */
+    /* the Stream-Seq value, or empty if there is none; this field and `producer` are used only by APPEND */
+    struct kl_slice seq;
     struct kl_durable_producer producer;
-    /* CREATE only, like the fields up to sub_offset; -1 and 0 respectively if not specified */
+    /* The fields from here to sub_offset are used only by CREATE. If not specified, ttl_s is -1 and expires_us is 0. */
     int64_t ttl_s, expires_us;
     const char *source; /* path of the stream to fork, or NULL */
     bool has_base;      /* the fork starts at `base`; otherwise it starts at the source's tail */
@@ -121,8 +127,8 @@ struct kl_durable_write {
     bool repeated; /* the write is a duplicate of an earlier one and changed nothing */
     /* state of the stream after the write; also set if the refusal is KL_DURABLE_CLOSED */
     struct kl_durable_stream stream;
-    struct kl_durable_producer
-        producer_state; /* the producer's current epoch and the sequence number that it must send next */
+    /* the producer's current epoch and the sequence number that it must send next */
+    struct kl_durable_producer producer_state;
 };
 /* Sets x->messages from x->body. Takes time proportional to the size of the body, and may be called from any thread.
  * Returns false if the arena is full. */
@@ -148,7 +154,8 @@ struct kl_durable_read {
     enum kl_durable_refusal refusal;
     struct kl_durable_stream stream;
     struct kl_durable_offset next; /* offset just after the data that was read */
-    uint64_t stamp;                /* wake-up counter taken before the read, used by kl_durable_wait */
+    /* the stream's wake-up counter before the read, with which kl_durable_wait detects a commit since then */
+    uint64_t stamp;
 };
 /* Reads one page of the stream and appends it to `out`, as raw bytes or as one JSON array. If `may_wait` is false,
  * returns KL_E_COSTLY when too much remains to be read on an event loop. Returns KL_E_DECLINED, and sets x->refusal, if

@@ -54,7 +54,7 @@ void kl__durable_put_usage(const struct kl__durable_scope *in, struct kl__durabl
 /* Writes an append at s->tail to in->batch and advances s->tail. The caller must still write the stream's record. */
 enum kl_rc kl__durable_put_append(
     const struct kl__durable_scope *in, struct kl_durable_stream *s, struct kl_slice bytes, struct kl_err *err);
-/* Deletes the stream's record, its producers and the appends that it did not inherit from a source. */
+/* Deletes the stream's record, the state of its producers, and the appends that it did not inherit by forking. */
 enum kl_rc kl__durable_erase(
     const struct kl__durable_scope *in, const char *path, const struct kl_durable_stream *s, struct kl_err *err);
 /* Deletes all streams of the user. */
@@ -71,7 +71,7 @@ typedef enum kl_rc kl__visit_stream(void *ctx, const char *path, const struct kl
 enum kl_rc kl__durable_each(const struct kl__durable_scope *in, kl__visit_stream *visit, void *ctx, struct kl_err *err);
 /* Callback for kl__durable_each_append, with the same rules as kl__visit_stream. */
 typedef enum kl_rc kl__visit_append(void *ctx, struct kl_slice bytes, struct kl_err *err);
-/* Calls `visit` for each append from offset `from` to the tail, including appends inherited from sources. Returns
+/* Calls `visit` for each append from offset `from` to the tail, including appends inherited by forking. Returns
  * KL_E_DECLINED if `from` is not an offset of the stream. */
 enum kl_rc kl__durable_each_append(const struct kl__durable_scope *in, const struct kl_durable_stream *s,
     struct kl_durable_offset from, kl__visit_append *visit, void *ctx, struct kl_err *err);
@@ -85,8 +85,8 @@ bool kl__durable_has_ended(const struct kl_durable_stream *s, int64_t now_us);
  * stream is missing, deleted or expired. */
 enum kl_rc kl__durable_find(const struct kl__durable_scope *in, const char *path, struct kl_durable_stream *ret,
     enum kl_durable_refusal *ret_refusal, struct kl_err *err);
-/* Removes a stream, and any ended sources that were kept only for it. A stream that has forks is only marked as
- * deleted. Runs on the writer thread. */
+/* Removes a stream, and any deleted or expired streams that were kept only because it was forked from them. A stream
+ * that has forks is only marked as deleted. Runs on the writer thread. */
 enum kl_rc kl__durable_remove(
     const struct kl__durable_scope *in, const char *path, const struct kl_durable_stream *s, struct kl_err *err);
 /* Records that a stream was read, which restarts its time to live. Does not wait for the commit, and may be called from
@@ -118,14 +118,16 @@ enum kl_rc kl__durable_content(const struct kl__durable_scope *in, const struct 
     kl__visit_append *take, void *ctx, struct kl_err *err);
 
 /* ---- column.c ---- */
-/* Checks that the content of `s` can still become a value of the column after this append, and updates s->progress.
- * Returns KL_E_DECLINED if it cannot. Runs on the writer, in time proportional to the append. */
+/* Checks that the content of `s`, a stream under into/, can still become a value of its target column after this
+ * append, and updates s->progress. Returns KL_E_DECLINED if it cannot. Runs on the writer, in time proportional to the
+ * append. */
 enum kl_rc kl__durable_check_append(
     const struct kl_column *c, struct kl_durable_stream *s, struct kl_slice append, struct kl_err *err);
 
 /* ---- write.c ---- */
-/* Applies the write `x` to the batch of its user's shard, on the writer thread. If a row is committed together with the
- * write, `in_row` is the stream as it was read for that row; otherwise it is NULL. */
+/* Applies the write `x` to the batch of its user's shard, on the writer thread. If the write closes a stream under
+ * into/ in the same commit as its table row, `in_row` is the stream's state when its content was read for that row;
+ * otherwise it is NULL. */
 enum kl_rc kl__durable_apply(
     struct kl_durable_write *x, struct kl__writer *w, const struct kl_durable_stream *in_row, struct kl_err *err);
 

@@ -176,7 +176,8 @@ static enum kl_rc commit_expired(struct sweep *x, struct kl_err *err) {
     return rc;
 }
 
-/* Collects a stream for removal if it has ended and has no forks. A source is removed together with its last fork. */
+/* Collects a stream for removal if it is deleted or expired and has no forks. A stream that has forks is removed
+ * together with the last of them. */
 static enum kl_rc collect_expired(void *ctx, const char *path, const struct kl_durable_stream *s, struct kl_err *err) {
     struct sweep *x = ctx;
     if (s->forks == 0 && kl__durable_has_ended(s, kl_clock_wall_us())) {
@@ -188,7 +189,7 @@ static enum kl_rc collect_expired(void *ctx, const char *path, const struct kl_d
 static enum kl_rc sweep_user(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct sweep *x = ctx;
     x->in.scope = *scope;
-    x->n = 0; /* discard paths left over from a previous scope that was corrupt */
+    x->n = 0; /* discard paths left over from a previous user whose records were corrupt */
     KL_TRY(kl__durable_each(&x->in, collect_expired, x, err));
     return x->n > 0 ? commit_expired(x, err) : KL_OK;
 }

@@ -24,7 +24,9 @@
 
 #define VERSION 1
 #define DIGITS 16
-#define RECORD_MAX 1200 /* large enough because a stream has a source or progress fields, but never both */
+/* maximum size of a stream's record; sufficient because only forks store a source path and only streams under into/
+ * store progress fields, and no stream has both */
+#define RECORD_MAX 1200
 /* a stream with up to this many records is deleted key by key; a larger one uses a range deletion, which slightly slows
  * all later reads */
 #define ERASED_BY_KEY 256
@@ -366,8 +368,8 @@ enum kl_rc kl__durable_each(
     return kl_iter_end(it, rc == KL_E_END ? KL_OK : rc, err);
 }
 
-/* Finds the stream that stores append number `append` of `s`, which is `s` itself or one of its sources. Sets *ret_id
- * to its ID, and *ret_end to the append number at which its part of `s` ends. */
+/* Finds the stream that stores the append with index `append` of `s`, which is `s` itself or a stream that it descends
+ * from by forking. Sets *ret_id to its ID, and *ret_end to the append index at which its part of `s` ends. */
 static enum kl_rc find_owner(const struct kl__durable_scope *in, const struct kl_durable_stream *s, uint64_t append,
     uint64_t *ret_id, uint64_t *ret_end, struct kl_err *err) {
     struct kl_durable_stream owner = *s;

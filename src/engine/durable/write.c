@@ -15,7 +15,8 @@
 #define PRODUCERS_MAX 10000 /* maximum number of producers per stream */
 /* maximum number of bytes that a fork can take from one append, because the writer thread has to scan and copy them */
 #define PART_MAX ((size_t)256 << 10)
-#define LINGER_S 3600 /* time to live of a stream that has become a row, so that late readers can still finish */
+/* time to live of a stream under into/ after its content was written to a row, so that late readers can still finish */
+#define LINGER_S 3600
 
 struct write_state {
     struct kl_durable_write *x;
@@ -85,7 +86,7 @@ static enum kl_rc add_body(struct write_state *w) {
 }
 
 /* Checks the user's limits, closes the stream if requested, and writes the stream's record and the user's usage.
- * `old_cost` is the stream's cost before this write, or 0 for a new stream. */
+ * `old_cost` is the number of bytes charged for the stream before this write, or 0 for a new stream. */
 static enum kl_rc store_stream(struct write_state *w, uint64_t old_cost) {
     struct kl_durable_stream *s = w->s;
     struct kl__durable_usage usage;
@@ -132,7 +133,9 @@ static enum kl_rc store_stream(struct write_state *w, uint64_t old_cost) {
 
 struct first_append {
     struct write_state *state;
-    struct kl_slice part; /* the append's prefix up to the sub-offset, or empty if the append is shorter than that */
+    /* the first sub_offset bytes or messages of the append at which the fork starts, or empty if the append is shorter
+     * than that */
+    struct kl_slice part;
 };
 
 /* Copies the first x->sub_offset bytes or JSON messages of an append into f->part. Returns KL_E_END, because only one
@@ -162,7 +165,8 @@ static enum kl_rc copy_fork_prefix(void *ctx, struct kl_slice bytes, struct kl_e
 }
 
 /* Initializes the new stream as a fork of x->source: validates the fork offset, inherits the content type and lifetime,
- * increments the source's fork count, and copies the partial append if there is a sub-offset. */
+ * increments the source's fork count, and, if the fork starts inside an append, copies the first part of that
+ * append. */
 static enum kl_rc begin_fork(struct write_state *w) {
     struct kl_durable_write *x = w->x;
     struct kl_durable_stream *s = w->s, source;
@@ -229,8 +233,8 @@ static const char *find_difference(const struct kl_durable_write *x, const struc
     return NULL;
 }
 
-/* Creates the stream, replacing an ended one at the same path if that has no forks. Succeeds without a change if a
- * matching stream already exists. */
+/* Creates the stream, replacing a deleted or expired one at the same path if that has no forks. Succeeds without a
+ * change if a matching stream already exists. */
 static enum kl_rc create_stream(struct write_state *w) {
     struct kl_durable_write *x = w->x;
     struct kl_durable_stream *s = w->s;
@@ -415,8 +419,8 @@ static void finish_command(struct kl_task *t) {
     x->done(x);
 }
 
-/* Checks the session's agent scope and the cluster's data format, and posts the write to the writer thread of the
- * user's shard. */
+/* Checks the scopes of the session's agent token and the cluster's data format, and posts the write to the writer
+ * thread of the user's shard. */
 static enum kl_rc post_command(struct kl_engine_loop *l, struct kl_durable_write *x, struct kl_arena *arena) {
     struct kl_engine *e = l->engine;
     const struct kl_scope scope = kl__durable_scope(e, x->session->user).scope;

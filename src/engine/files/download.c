@@ -22,7 +22,7 @@ struct search {
     struct kl_cat *cat;
     struct kl_table *table;
     struct kl_arena *arena;
-    bool in_history; /* earlier row versions also count as references */
+    bool in_history; /* references from earlier row versions in the table's history also grant access to the file */
 };
 
 static enum kl_rc may_search(const struct search *s, struct kl_err *err) {
@@ -158,7 +158,7 @@ static enum kl_rc find_referenced(const struct search *s, int64_t id, struct kl_
 
 /* ---- signed links ---- */
 
-/* Searches all tables for the file, with the role and claims of the user who created the link. */
+/* Searches all tables for the file of a signed link, with the role and claims of the user who created the link. */
 static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address *a, int64_t id, struct kl_arena *arena,
     struct kl_file *ret, struct kl_err *err) {
     struct kl_user u;

@@ -7,8 +7,9 @@
 
 /* ---- uploading the files of a statement (upload.c) ---- */
 struct kl_file_part {
-    struct kl_slice key;       /* name by which the statement refers to the part, as in FILE("key") */
-    struct kl_staged *content; /* content of the part, completely received */
+    /* name by which the statement refers to this part of the multipart request, as in FILE("key") */
+    struct kl_slice key;
+    struct kl_staged *content; /* content of the uploaded file, completely received */
 };
 struct kl_upload {
     /* Inputs, which must remain valid until kl_engine_upload_end: */
@@ -43,7 +44,8 @@ struct kl_file_address {
     const struct kl_session *session;
     struct kl_slice ns, table, sub, name; /* `name` is the stored file name or just the file ID */
     struct kl_slice user; /* owner of the file, or empty for the session's user; not allowed for SHARED tables */
-    /* A signed link replaces the fields above except for `name` and `user`, which is then the creator of the link. */
+    /* With a signed link, only `name` and `user` of the fields above are used, and `user` is the creator of the
+     * link. */
     struct kl_slice signature; /* signature of the link, or empty if the address is not a link */
     int64_t expires_s;
 };

@@ -17,7 +17,8 @@
 #define TARGET "files"
 #define BATCH_SIZE 500
 #define HELD_MS (3600 * 1000) /* delay before rechecking a file that only earlier row versions reference */
-/* how long to wait for running queries to finish; waiting is worthwhile because sweeps are infrequent */
+/* how long the garbage sweep waits for running queries to finish; waiting is worthwhile because sweeps are
+ * infrequent */
 #define QUERY_WAIT_MS 1000
 
 struct due_files {
@@ -32,13 +33,15 @@ struct due_files {
 struct sweep {
     struct kl_engine *engine;
     const struct kl_table *table;
-    bool changed; /* the schema version has not been swept yet, so dropped columns may still have file references */
+    /* the table has not been swept since its schema changed or the server started, so dropped columns may still have
+     * file references */
+    bool changed;
 };
 
 /* ---- on the writer thread ---- */
 
-/* Removes each due file that is still unreferenced, or postpones it if the table's history references it, and deletes
- * its due entry. */
+/* Removes each file whose scheduled check is due and that is still unreferenced, or postpones the check if the table's
+ * history references the file. Deletes the entry that scheduled the check. */
 static enum kl_rc apply_due_files(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct due_files *l = KL_CONTAINER_OF(c, struct due_files, awaited.cmd);
     struct kl_key k;
@@ -141,7 +144,7 @@ static bool is_due(const struct kl_engine *e, int64_t ms, int64_t id) {
 
 static int64_t time_of(struct kl_slice key) { return kl_file_key_last(kl_slice(key.ptr, key.len - 8)); }
 
-/* Collects up to BATCH_SIZE due files of the partition into l->due. */
+/* Collects into l->due up to BATCH_SIZE files of the partition that are due to be checked for references. */
 static enum kl_rc next_due(struct kl_engine *e, struct due_files *l, struct kl_err *err) {
     struct kl_key k;
     kl_file_key_due(&k, l->scope, l->table, -1, -1);

@@ -26,7 +26,8 @@ static const struct kl_file_part *find_part(const struct kl_upload *x, struct kl
     return NULL;
 }
 
-/* Checks that every FILE() call in the statement has a part, and that every part is unique and used by a call. */
+/* Checks that every FILE() call in the statement has a matching part in the multipart request, and that every part is
+ * unique and used by a call. */
 static enum kl_rc match_parts(
     const struct kl_upload *x, const struct kl_file_call *calls, size_t n_calls, struct kl_err *err) {
     for (size_t i = 0; i < n_calls; i++) {
@@ -148,7 +149,8 @@ struct reserve {
     struct kl_upload *upload;
     const char *storage_id;
     struct kl_slice dir;
-    /* bytes used by the user's files in the other shard, read shortly before the reservation */
+    /* bytes of the user's files in the other of two shards (the user's own and that of SHARED tables), read shortly
+     * before the file records are written */
     uint64_t used_elsewhere;
 };
 
@@ -264,8 +266,8 @@ static enum kl_rc check_quota(const struct reserve *r, struct kl__writer *w, str
     return KL_E_FILE_QUOTA;
 }
 
-/* Assigns an ID and a path to file `i` and writes its record. Also writes a due entry, so that the file is removed
- * after a restart unless a row references it. */
+/* Assigns an ID and a path to file `i` and writes its record. Also schedules a check at the next startup, which removes
+ * the file unless a row references it. */
 static enum kl_rc reserve_file(struct reserve *r, struct kl__writer *w, struct kl__shard *s, size_t i) {
     struct kl_upload *x = r->upload;
     struct kl_file *f = &x->files[i];
@@ -357,8 +359,8 @@ static enum kl_rc check_record(struct kl_engine *e, const struct kl_upload *x, i
     return rc == KL_E_NOT_FOUND ? kl_fail(err, rc, "the table was dropped") : rc;
 }
 
-/* Moves a staged file into the storage and creates its replicas. The caller has claimed the path, so garbage collection
- * cannot remove the file. Erasure ignores claims, so if the user was erased in the meantime, the file is deleted again
+/* Moves a received file into the storage and creates its replicas. The caller has protected the path from garbage
+ * collection. Erasure ignores that protection, so if the user was erased in the meantime, the file is deleted again
  * here. */
 static enum kl_rc put_content(
     struct kl_engine *e, const struct kl_upload *x, const struct kl_file *f, const char *from, struct kl_err *err) {

@@ -20,7 +20,9 @@
 struct kl__as_of {
     struct kl_engine *engine;
     int64_t timestamp_us;
-    int64_t upto[KL_SCOPE_SHARED + 1]; /* boundary _seq, indexed by scope kind; 0 if not looked up yet */
+    /* the _seq that separates changes up to the AS OF timestamp from later ones, by scope kind; 0 if not looked up
+     * yet */
+    int64_t upto[KL_SCOPE_SHARED + 1];
 };
 
 struct kl__as_of *kl__as_of_new(struct kl_engine *e, int64_t timestamp_us) {
@@ -72,8 +74,8 @@ struct past_rows {
     struct kl_source *live; /* source of the live rows; NULL once it is exhausted */
     struct kl_val *live_row;
     struct kl_iter *entries;
-    struct kl_key first; /* key of the first history entry above the boundary */
-    bool has_begun;      /* `entries` has been positioned */
+    struct kl_key first; /* key of the first history entry after the AS OF timestamp */
+    bool has_begun;      /* true once the `entries` iterator has been positioned */
     int16_t slots[];
 };
 

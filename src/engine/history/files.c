@@ -38,7 +38,7 @@ void kl__history_forget_file(struct kl_batch *b, const struct kl_scope *scope, u
     }
 }
 
-/* Context for looking up the history entry that holds a file. */
+/* Context for looking up the history entry whose old row references a file. */
 struct hold_lookup {
     struct kl_batch *batch;
     const struct kl_table *table;
@@ -47,8 +47,9 @@ struct hold_lookup {
     struct kl_buf *value; /* receives the entry's bytes, which the decoded entry points into */
 };
 
-/* Reads the history entry that holds the file `id`. Returns KL_E_NOT_FOUND if there is no hold, if the entry was swept
- * or erased, or if the referencing column was dropped. */
+/* Reads the newest history entry whose old row references the file `id`, using the file's retention record (hold).
+ * Returns KL_E_NOT_FOUND if there is no such record, if the entry was swept or erased, or if the referencing column was
+ * dropped. */
 static enum kl_rc find_holder(
     const struct hold_lookup *h, int64_t id, struct kl__history_entry *ret, struct kl_err *err) {
     struct kl_key key;

@@ -14,7 +14,8 @@
  * Runs on the shard's writer thread. */
 bool kl__history_holds_file(
     struct kl__writer *w, struct kl__shard *s, const struct kl_scope *scope, uint32_t table, int64_t id);
-/* Adds the deletion of a file's hold to the batch. Call when the file is deleted. */
+/* Adds to the batch the deletion of the record that retains a file for the history (its hold). Call when the file is
+ * deleted. */
 void kl__history_forget_file(struct kl_batch *b, const struct kl_scope *scope, uint32_t table, int64_t id);
 /* Returns KL_OK if a row version in the history of the scan's partition references the file, and the newest such
  * version passes the scan's policy filter. Otherwise returns KL_E_NOT_FOUND, or a read error. */

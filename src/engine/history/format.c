@@ -54,8 +54,8 @@ enum kl_rc kl__entry_key_table(struct kl_slice key, const struct kl_scope *scope
     return r.failed ? kl_fail(err, KL_E_CORRUPT, "a history key is corrupt") : KL_OK;
 }
 
-/* Start and rewrite keys store the table id in 64 bits. No table has the id 0, so a leading zero u32 identifies
- * them. */
+/* The keys for the start of a table's history and for its last full rewrite store the table id in 64 bits. No table has
+ * the id 0, so a leading zero u32 distinguishes them from the keys of history entries. */
 uint32_t kl__past_key_table(struct kl_slice rest, bool *ret_is_time) {
     struct kl_reader r;
     kl_reader_init(&r, rest);
@@ -169,8 +169,8 @@ static struct kl_slice body_of(struct kl_slice row, int64_t seq, struct kl_row_h
     return body;
 }
 
-/* The new row's header is not stored, because it contains differences between sequence numbers, which change when a
- * workspace commits. */
+/* The new row's header is not stored, because it contains differences between sequence numbers, which change when an
+ * optimistic transaction commits and its rows get their final _seq values. */
 void kl__entry_encode(
     struct kl_slice before, int64_t before_seq, struct kl_slice after, int64_t after_seq, struct kl_buf *out) {
     struct kl_row_head head;

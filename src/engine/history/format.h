@@ -15,21 +15,21 @@ bool kl__is_record_key(struct kl_slice key, const struct kl_scope *scope);
 void kl__entries_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table);
 /* Builds the key of the history entry for the row version or tombstone `seq`. */
 void kl__entry_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t seq);
-/* Builds the key of the hold that retains a file (see files.h). */
+/* Builds the key of the record that retains a file while an old row version references it (see files.h). */
 void kl__hold_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t file);
 /* Extracts the table id from a key under KL_HISTORY_ID. Returns KL_E_CORRUPT if the key is too short. */
 enum kl_rc kl__entry_key_table(struct kl_slice key, const struct kl_scope *scope, uint32_t *ret, struct kl_err *err);
 /* Returns the table id from the key suffix after KL_HISTORY_ID, or 0 if the suffix is too short. Sets *ret_is_time to
- * true for start and rewrite keys. */
+ * true if the key stores the time at which the table's history starts or its rows were last rewritten. */
 uint32_t kl__past_key_table(struct kl_slice rest, bool *ret_is_time);
 /* Builds the key that stores the time from which a table's history is complete. */
 void kl__start_key(struct kl_key *k, uint32_t table);
 /* Builds the key that stores the time at which all rows of a table were last rewritten. */
 void kl__rewrite_key(struct kl_key *k, uint32_t table);
-/* Builds the key of a change in the per-user index. */
+/* Builds the key of a change in the index of changes by user. */
 void kl__by_user_key(struct kl_key *k, struct kl_slice user, int64_t id);
-/* Builds the key that stores the change id from which the per-user index is complete. It sorts before the keys of all
- * users. */
+/* Builds the key that stores the change id from which the index of changes by user is complete. It sorts before the
+ * keys of all users. */
 void kl__indexed_key(struct kl_key *k);
 
 /* Appends the encoded change record to `out`. The id is not included, because it is part of the key. */
@@ -50,7 +50,7 @@ struct kl__history_entry {
     bool is_erased; /* an erasure has removed one or both row versions from the entry */
     bool has_after;
     uint32_t after_version;
-    /* the new row's body: the prefix shared with the old row, the differing bytes, and the shared suffix */
+    /* the new row's body as a delta: the prefix shared with the old row, the differing bytes, and the shared suffix */
     struct kl_slice after_parts[3];
     int64_t origin_seq;
 };
@@ -58,8 +58,8 @@ struct kl__history_entry {
  * `after_seq` is the _seq for which the header of `after` was encoded. */
 void kl__entry_encode(
     struct kl_slice before, int64_t before_seq, struct kl_slice after, int64_t after_seq, struct kl_buf *out);
-/* Appends the new row's origin_seq to the entry of an INSERT. UNDO uses it to identify a row in a table without a
- * primary key. */
+/* Appends the new row's origin_seq (the _seq of the row's first version) to the history entry of an INSERT. UNDO uses
+ * it to identify a row in a table without a primary key. */
 void kl__entry_add_origin(struct kl_slice inserted, int64_t seq, struct kl_buf *entry);
 /* Appends an entry that is marked as erased. It keeps only the old row, which may be empty. */
 void kl__entry_encode_erased(struct kl_slice before, int64_t before_seq, struct kl_buf *out);

@@ -126,14 +126,14 @@ static inline bool kl__change_is_visible(
 static inline bool kl__keeps_history(const struct kl_table *t, const struct kl_session *s) {
     return (t->options.history_seconds > 0 || s->agent != NULL) && kl_table_is_stored(t);
 }
-/* Makes the current commit a change by this session. Call before passing kl__writer_change a row that needs history.
- * Returns KL_E_TOO_LARGE if memory runs out. */
+/* Marks the current commit as one that records history on behalf of this session. Call before passing kl__writer_change
+ * a row that needs history. Returns KL_E_TOO_LARGE if memory runs out. */
 enum kl_rc kl__journal_begin(struct kl__writer *w, const struct kl_session *s, struct kl_err *err);
-/* Marks the workspace's commit as this session's undo of the change `id` in the scope. Call once for each reverted
- * change, when no savepoint is open. The change gets its undo marker only if the commit writes rows in that scope. */
+/* Marks the transaction's commit as this session's undo of the change `id` in the scope. Call once for each reverted
+ * change, when no savepoint is open. The change is marked as undone only if the commit writes rows in that scope. */
 enum kl_rc kl__journal_mark_undo(
     struct kl__writer *w, const struct kl_session *s, const struct kl_scope *scope, int64_t id, struct kl_err *err);
-/* Records that the workspace rewrites all rows of the table. No history is recorded for those rows, and the table's
+/* Records that the transaction rewrites all rows of the table. No history is recorded for those rows, and the table's
  * history restarts at this commit. */
 enum kl_rc kl__journal_mark_rewrite(
     struct kl__writer *w, const struct kl_session *s, uint32_t table, struct kl_err *err);
@@ -141,11 +141,11 @@ enum kl_rc kl__journal_mark_rewrite(
  * KL_E_TOO_LARGE if an agent's commit exceeds its limits or memory runs out. */
 enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err);
 /* Adds the change records to the batches of the shards. Call on the committing writer thread, after
- * kl__journal_put_entries. `seqs` maps a workspace's provisional sequence numbers to their final values, and is NULL
- * without a workspace. Returns the id of the change, or 0 if no history was recorded. */
+ * kl__journal_put_entries. `seqs` maps an optimistic transaction's provisional _seq values to their final ones, and is
+ * NULL for any other commit. Returns the id of the change, or 0 if no history was recorded. */
 int64_t kl__journal_put_records(struct kl__writer *w, const struct kl_snowflake_block *seqs);
-/* Adds the entries and records for a command that ran directly on the writer thread. Sets *ret_id to the id of the
- * change, or to 0 if the command records no history. */
+/* Adds the history entries and change records for a command that ran directly on the writer thread. Sets *ret_id to the
+ * id of the change, or to 0 if the command records no history. */
 enum kl_rc kl__journal_end(struct kl__writer *w, int64_t *ret_id, struct kl_err *err);
 
 /* ---- the start of a table's history (start.c) ---- */
@@ -169,29 +169,29 @@ void kl__as_of_free(struct kl__as_of *a); /* Frees the state. Its sources must h
 /* Checks that the table's history covers the timestamp. Call after taking the snapshot. Returns KL_E_EXEC if the table
  * has no history, or if its history starts later. */
 enum kl_rc kl__as_of_check(struct kl__as_of *a, const struct kl_table *t, struct kl_snapshot *snap, struct kl_err *err);
-/* Opens a source like kl__open_path, but over the rows as of the timestamp and in no particular order. All scans of the
- * statement must use the same snapshot. The caller closes *ret. */
+/* Opens a row source like kl__open_path, but over the rows as of the timestamp and in no particular order. All scans of
+ * the statement must use the same snapshot. The caller closes *ret. */
 enum kl_rc kl__as_of_open(struct kl__as_of *a, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
 
 /* ---- removing history (sweep.c); these functions wait for the writer threads ---- */
-/* Removes expired entries and records, and completes the per-user index. Called by a timer. */
+/* Removes expired history entries and change records, and completes the index of changes by user. Called by a timer. */
 void kl__history_sweep(struct kl_engine *e);
-/* Removes a dropped table's history entries and file holds from all scopes. Returns KL_E_CANCELLED if *stop becomes
- * true. */
+/* Removes from all scopes a dropped table's history entries and the records that retain their files. Returns
+ * KL_E_CANCELLED if *stop becomes true. */
 enum kl_rc kl__history_drop_table(struct kl_engine *e, uint32_t table, const _Atomic bool *stop, struct kl_err *err);
 /* Erases from the shared scope's history the row versions of `t` that have the value `owner` in the owner column. `t`
  * must have been acquired after the snapshot was taken. */
 enum kl_rc kl__history_erase_rows(struct kl_engine *e, struct kl_table *t, struct kl_snapshot *snap,
     const struct kl_val *owner, const _Atomic bool *stop, struct kl_err *err);
-/* Adds a note for each row that the workspace of an erasure has changed, including cascades. Call with the workspace's
- * `w` after the last statement. Does not wait. */
+/* Adds an erasure note, which marks a row's earlier versions for removal, for each row that an erasure's transaction
+ * has changed, including cascades. Call with the transaction's `w` after the last statement. Does not wait. */
 enum kl_rc kl__history_note_erased(struct kl__writer *w, struct kl_err *err);
 /* Callback that removes a table's tombstones with the given _seq values, which are in ascending order. */
 typedef enum kl_rc kl__remove_tombstones(
     struct kl_engine *e, uint32_t table, const int64_t *seqs, size_t n, struct kl_err *err);
-/* Removes the earlier versions of all rows that have an erasure note, and then the notes. Before that, it passes the
- * tombstones of those rows to `remove_tombstones`. */
+/* Removes the earlier versions of all rows that kl__history_note_erased has marked, and then those notes. Before that,
+ * it passes the tombstones of those rows to `remove_tombstones`. */
 enum kl_rc kl__history_erase_noted(
     struct kl_engine *e, kl__remove_tombstones *remove_tombstones, const _Atomic bool *stop, struct kl_err *err);
 /* Removes the user's name, token and reason from the user's change records in the shared scope, and deletes the user's

@@ -13,13 +13,14 @@ enum kl_rc kl__record_from(struct kl__history_reader *h, int64_t from, int64_t *
 enum kl_rc kl__record_before(struct kl__history_reader *h, int64_t id, int64_t *ret_id, struct kl_err *err);
 
 /* ---- by_user.c ---- */
-/* Adds a new record of the shared scope to the per-user index, if the data format supports that index. Runs on the
- * writer thread. */
+/* Adds a new change record of the shared scope to the index of changes by user, if the data format supports that index.
+ * Runs on the writer thread. */
 void kl__by_user_add(struct kl__writer *w, struct kl_batch *b, const struct kl__change_record *c);
-/* Reads the change id from which the per-user index is complete. Sets *ret_id to INT64_MAX if no part is known to be
- * complete. */
+/* Reads the change id from which the index of changes by user is complete. Sets *ret_id to INT64_MAX if no part is
+ * known to be complete. */
 enum kl_rc kl__indexed_from(struct kl_engine *e, struct kl_snapshot *snap, int64_t *ret_id, struct kl_err *err);
-/* Adds the older records that the per-user index lacks, in short commits. Waits for the writer thread. */
+/* Adds the older change records that the index of changes by user lacks, in short commits. Waits for the writer
+ * thread. */
 enum kl_rc kl__by_user_backfill(struct kl_engine *e, struct kl_err *err);
 
 /* ---- start.c ---- */
@@ -40,8 +41,8 @@ enum kl_rc kl__history_start(
     struct kl_engine *e, struct kl_snapshot *snap, uint32_t table, int64_t *ret_us, struct kl_err *err);
 
 /* ---- files.c ---- */
-/* Adds a hold for each file that the old row of `before` references. `seq` identifies the history entry that contains
- * that row. */
+/* Adds a record that prevents deletion (a hold) for each file that the old row of `before` references. `seq` identifies
+ * the history entry that contains that row. */
 void kl__history_hold_files(struct kl_batch *b, const struct kl_scope *scope, const struct kl_change *before,
     int64_t seq, struct kl_arena *scratch);
 

@@ -25,7 +25,8 @@ struct rewritten_table {
     uint32_t id;
 };
 struct kl__journal {
-    /* the fields that the records of all scopes share; its sequence numbers are provisional in a workspace */
+    /* the fields that the change records of all scopes share; its sequence numbers are provisional in an optimistic
+     * transaction */
     struct kl__change_record record;
     size_t first;                 /* index of this commit's first element in w->changes */
     struct journal_scope *scopes; /* the scopes in which the commit has history entries */
@@ -44,7 +45,8 @@ static enum kl_rc copy_text(struct kl__writer *w, struct kl_slice text, struct k
     return ret->ptr != NULL ? KL_OK : fail_out_of_memory(err);
 }
 
-/* Creates the journal of the current change, with the session's user, actor and agent token. */
+/* Creates the journal, which collects the history of the current commit, with the session's user, actor and agent
+ * token. */
 static enum kl_rc new_journal(struct kl__writer *w, const struct kl_session *s, struct kl_err *err) {
     struct kl__journal *j = KL_ARENA_NEW(&w->drain, struct kl__journal);
     if (j == NULL) {

@@ -122,7 +122,8 @@ enum kl_rc kl__change_find(struct kl__history_reader *h, int64_t id, struct kl_a
     return found == id ? read_record(h, id, arena, ret, err) : KL_E_NOT_FOUND;
 }
 
-/* Works like kl__record_from, but uses the per-user index to skip records that h->viewer cannot see. */
+/* Finds the first change record with an id of at least `from`, using the per-user index to skip records that h->viewer
+ * cannot see. */
 static enum kl_rc next_candidate(struct kl__history_reader *h, int64_t from, int64_t *ret_id, struct kl_err *err) {
     const struct kl_session *s = h->viewer;
     struct kl_key first, last;

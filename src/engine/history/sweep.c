@@ -15,7 +15,8 @@
 #define SINGLE_KEYS 64
 #define OPS_AT_ONCE 1000
 #define BYTES_AT_ONCE ((size_t)1 << 20)
-#define NOTES_AT_ONCE 200000 /* maximum number of erasure notes that one pass over a table's history handles */
+/* maximum number of erasure notes (records of rows that an erasure changed) per pass over a table's history */
+#define NOTES_AT_ONCE 200000
 #define ARENA_BYTES ((size_t)256 << 20)
 
 struct sweep {
@@ -100,7 +101,7 @@ static struct kl_iter *entries_iter(struct kl_engine *e, const struct kl_key *pr
         e->o.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(prefix), .snap = snap});
 }
 
-/* Deletes all of a table's history entries and file holds in one scope. */
+/* Deletes all of a table's history entries in one scope, and the records that retain the files of its old rows. */
 static enum kl_rc remove_table(
     struct sweep *s, struct kl_iter *it, const struct kl_scope *scope, uint32_t table, struct kl_err *err) {
     struct kl_key from, to;
@@ -174,7 +175,7 @@ static enum kl_rc find_expired(struct sweep *s, struct kl__history_reader *h, co
     struct kl__change_record c;
     int64_t id;
     enum kl_rc rc = kl__record_before(h, first + 1, &id, err);
-    /* an entry has no record if an erasure rewrote it while the record was being swept */
+    /* a history entry has no change record if an erasure rewrote the entry while the record was being swept */
     *ret_upto = rc == KL_E_NOT_FOUND ? first : 0;
     for (; rc == KL_OK; rc = kl__record_from(h, id + 1, &id, err)) {
         kl_arena_reset(&s->arena);
@@ -291,7 +292,7 @@ static enum kl_rc sweep_scope(void *ctx, const struct kl_scope *scope, struct kl
     struct kl_key prefix;
     KL_TRY(prepare_batch(s, scope->shard, err));
     struct kl__history_reader h = {.engine = e, .scope = *scope, .snap = kl_snapshot_take(e->o.store)};
-    /* acquired after the snapshot, so a table that is missing here cannot be a new one */
+    /* the catalog is acquired after the snapshot, so a table that is missing from it cannot be a new one */
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     h.cat = cat;
     kl_key_partition(&prefix, scope, KL_HISTORY_ID);
@@ -392,8 +393,9 @@ enum kl_rc kl__history_erase_rows(struct kl_engine *e, struct kl_table *t, struc
 
 /* ---- rows that an erasure has changed ---- */
 
-/* Appends the identity of a row version: origin_seq, then the primary key if it has a valid one. Both are needed,
- * because a row that was deleted and inserted again has a new origin, and a table may be given its key later. */
+/* Appends the identity of a row version: origin_seq (the _seq of the row's first version), then the primary key if it
+ * has a valid one. Both are needed, because a row that was deleted and inserted again has a new origin_seq, and a table
+ * may be given its key later. */
 static enum kl_rc put_identity(const struct kl_table *t, struct kl_slice row, int64_t seq, struct kl_arena *arena,
     struct kl_buf *out, struct kl_err *err) {
     struct kl_arena_mark mark = kl_arena_mark(arena);
@@ -437,7 +439,8 @@ enum kl_rc kl__history_note_erased(struct kl__writer *w, struct kl_err *err) {
     return KL_OK;
 }
 
-/* A batch of erasure notes that belong to one table. */
+/* A batch of erasure notes of one table. Each note identifies a row that an erasure changed, and whose earlier versions
+ * must be removed from the history. */
 struct noted {
     uint32_t table;
     int64_t last_seq; /* _seq of the last note in the batch; 0 if the batch is empty */
@@ -447,7 +450,8 @@ struct noted {
     size_t n_tombstones, cap_tombstones;
 };
 
-/* Reads up to NOTES_AT_ONCE notes from the start of the iterator, stopping at the first note of another table. */
+/* Reads up to NOTES_AT_ONCE erasure notes (records of rows that an erasure changed) from the start of the iterator,
+ * stopping at the first note of another table. */
 static enum kl_rc read_notes(struct kl_iter *it, size_t prefix_len, struct noted *x, struct kl_err *err) {
     kl_iter_seek_first(it);
     for (size_t n = 0; n < NOTES_AT_ONCE && kl_iter_valid(it); n++, kl_iter_next(it)) {
@@ -478,8 +482,8 @@ static enum kl_rc read_notes(struct kl_iter *it, size_t prefix_len, struct noted
     return kl_iter_status(it, err);
 }
 
-/* Empties the iterator's current entry if its row has an erasure note with a higher _seq. The entry itself is kept,
- * because its change record counts it. */
+/* Empties the iterator's current history entry if an erasure changed its row later, as shown by an erasure note with a
+ * higher _seq. The entry itself is kept, because its change record counts it. */
 static enum kl_rc erase_if_noted(struct erasing *x, const struct noted *noted, struct kl_iter *it, struct kl_err *err) {
     struct kl__history_entry entry;
     KL_TRY(kl__entry_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &entry, err));
@@ -505,8 +509,8 @@ static enum kl_rc erase_if_noted(struct erasing *x, const struct noted *noted, s
     return KL_OK;
 }
 
-/* Removes the earlier versions of the rows that have erasure notes, and then deletes those notes through the iterator
- * `notes`. */
+/* Removes the earlier versions of the rows that an erasure has changed, and then deletes the erasure notes that list
+ * those rows, through the iterator `notes`. */
 static enum kl_rc erase_versions(struct kl_engine *e, const struct noted *noted, struct kl_iter *notes,
     const _Atomic bool *stop, struct kl_err *err) {
     struct erasing x = {0};
@@ -578,8 +582,8 @@ static enum kl_rc erase_record(
     return KL_OK;
 }
 
-/* Removes the user's keys from the per-user index. The anonymized records are committed first, because the backfill
- * could otherwise add the keys again. */
+/* Removes the user's keys from the per-user index of changes. The anonymized change records are committed first,
+ * because the backfill of that index could otherwise add the keys again. */
 static enum kl_rc erase_index_keys(struct sweep *s, struct kl_slice user, struct kl_err *err) {
     struct kl_key prefix, from, to;
     KL_TRY(commit_batch(s, err));

@@ -27,16 +27,17 @@
 #define VERSION 3
 #define WORD 1 /* WORD and WRITTEN are the key bytes that identify the kind of an entry */
 #define WRITTEN 2
-#define TAIL_ROWS 256 /* a search that finds this many unindexed rows triggers an extension */
+#define TAIL_ROWS 256 /* a search that finds this many unindexed rows starts a task that indexes them */
 #define BLOCK_BYTES 4096
-#define ROWS_MAX 50000 /* maximum rows added in one extension step */
+#define ROWS_MAX 50000 /* maximum rows that one step of an indexing task adds */
 #define WORDS_MAX ((size_t)48 << 20)
 #define WORD_BYTES 100    /* estimated memory for each distinct word in the maps */
 #define FIRST_COUNT 10000 /* minimum rows added before live rows are counted; a small index may keep its dead rows */
 #define PUTS_MAX 512      /* maximum entries written by one writer command */
 #define PUTS_BYTES ((size_t)256 << 10)
-#define MAX_EXTENSIONS 4 /* maximum number of partitions that are extended concurrently */
-/* minimum interval between extension requests to the leader; a later search repeats a dropped request */
+#define MAX_EXTENSIONS 4 /* maximum number of partitions whose new rows are indexed concurrently */
+/* minimum interval between a follower's requests that the leader index new rows; a later search repeats a dropped
+ * request */
 #define REQUEST_INTERVAL_MS 100
 #define LOOP_BLOCKS 16               /* maximum blocks that a search may read on an event loop */
 #define SORT_IDS ((size_t)256 << 10) /* number of row ids that a prefix search collects before it removes duplicates */
@@ -217,8 +218,8 @@ static enum kl_rc find_word(void *ctx, struct kl_slice word, enum kl_text_part p
 
 struct kl__text_indexing {
     pthread_mutex_t lock;
-    const struct extension *running[MAX_EXTENSIONS]; /* the running extensions; protected by lock */
-    _Atomic int64_t requested_ms;                    /* time of the last extension request to the leader */
+    const struct extension *running[MAX_EXTENSIONS]; /* the running indexing tasks; protected by lock */
+    _Atomic int64_t requested_ms;                    /* time of the last request that the leader index new rows */
 };
 
 struct kl__text_indexing *kl__text_indexing_new(void) {
@@ -256,7 +257,7 @@ struct extension {
     int64_t since_ns;
     struct state state;
     struct kl_snapshot *snap;
-    /* state of the current extension step */
+    /* state of the task's current step, which indexes one batch of rows */
     int64_t upto; /* last _seq that the index will cover after this step */
     struct kl_arena arena;
     struct kl_map by_stem; /* maps a stem to its 1-based index in `words` */
@@ -328,7 +329,7 @@ static bool is_full(const struct extension *x) {
            x->n_postings * sizeof(*x->postings) + (x->n_words + x->by_written.count) * WORD_BYTES > WORDS_MAX;
 }
 
-/* Reads the rows after x->state.upto and collects their words, up to the limits of one extension step. */
+/* Reads the rows after x->state.upto and collects their words, up to the limits of one indexing step. */
 static enum kl_rc collect(struct extension *x, const struct kl_index *ix) {
     int16_t slots[1 + KL_INDEX_COLS_MAX] = {KL_COL_SEQ};
     struct kl_val row[KL_LEN(slots)];
@@ -395,8 +396,9 @@ static enum kl_rc put(struct extension *x, const struct kl_key *key, struct kl_s
     return x->n_puts == PUTS_MAX || x->put_bytes >= PUTS_BYTES ? send_puts(x) : KL_OK;
 }
 
-/* Copies the word's last block into `ret`, so that new postings can be appended to it. Omits postings that an
- * interrupted extension left behind. Sets *ret_first to 0 if there is no block or the last one is full. */
+/* Copies the last block of the word's posting list into `ret`, so that new postings can be appended to it. Omits
+ * postings that an interrupted indexing task left behind. Sets *ret_first to 0 if there is no block or the last one is
+ * full. */
 static enum kl_rc last_block(struct extension *x, struct kl_iter *it, struct kl_slice word, struct kl_buf *ret,
     int64_t *ret_first, int64_t *ret_last) {
     struct kl_key all, after;
@@ -473,7 +475,8 @@ static enum kl_rc put_state(struct extension *x, struct kl_buf *tmp) {
     return x->n_puts ? send_puts(x) : KL_OK;
 }
 
-/* Writes the collected postings, the written forms and the new state record through the writer thread. */
+/* Writes the collected postings, the mappings from word forms to stems, and the index's new state record through the
+ * writer thread. */
 static enum kl_rc put_all(struct extension *x) {
     struct kl_key prefix;
     struct kl_buf block = {0};
@@ -491,7 +494,8 @@ static enum kl_rc put_all(struct extension *x) {
     for (size_t at = 0; rc == KL_OK && (e = kl_map_next(&x->by_written, &at)) != NULL;) {
         rc = put_written(x, kl_slice(e->key, e->key_len), x->words[(uintptr_t)e->value - 1].stem);
     }
-    rc = rc == KL_OK ? put_state(x, &block) : rc; /* written last, because it marks the rows as indexed */
+    /* the state record is written last, because it marks the rows as indexed */
+    rc = rc == KL_OK ? put_state(x, &block) : rc;
     kl_buf_deinit(&block);
     return rc;
 }
@@ -533,7 +537,7 @@ static enum kl_rc clear_if_mostly_dead(struct extension *x) {
     return kl__remove_partition(x->engine, KL_CF_IDX, &x->scope, x->index, &x->err);
 }
 
-/* Unregisters the extension and frees it. */
+/* Unregisters the indexing task and frees it. */
 static void extension_free(struct extension *x) {
     struct kl__text_indexing *all = x->engine->text_indexing;
     pthread_mutex_lock(&all->lock);
@@ -551,7 +555,8 @@ static void extension_free(struct extension *x) {
     free(x);
 }
 
-/* Runs one extension step in the query pool. Posts the task again if more rows may remain, and otherwise frees it. */
+/* Indexes one batch of unindexed rows in the query pool. Posts the task again if more rows may remain, and otherwise
+ * frees it. */
 static void run(struct kl_task *t) {
     struct extension *x = KL_CONTAINER_OF(KL_CONTAINER_OF(t, struct kl_fair_task, task), struct extension, fair_task);
     struct kl_store *store = x->engine->o.store;
@@ -576,7 +581,7 @@ static void run(struct kl_task *t) {
     }
     kl_snapshot_release(store, x->snap);
     if (rc == KL_OK && more && kl_pool_post_fair(x->engine->pool, &x->fair_task) == KL_OK) {
-        /* lets queries run between steps */
+        /* reposting the task lets queries run between indexing steps */
         return;
     }
     if (rc != KL_OK && rc != KL_E_NOT_FOUND && rc != KL_E_SHUTTING_DOWN) {
@@ -589,7 +594,7 @@ static bool is_same_partition(const struct extension *x, const struct extension 
     return x->index == y->index && kl_slice_eq(x->scope.user, y->scope.user);
 }
 
-/* Registers an extension as running. Returns false if the same index partition is already being extended, or if the
+/* Registers an indexing task as running. Returns false if the same index partition already has one, or if the
  * concurrency limit is reached. */
 static bool register_extension(struct kl__text_indexing *all, const struct extension *x) {
     size_t free_slot = MAX_EXTENSIONS;
@@ -642,8 +647,8 @@ static void request_extension(struct kl_engine *e, const struct kl_table *t, str
     }
 }
 
-/* Handles a follower's request by starting an extension, if this node is the leader and the request names a valid text
- * index. */
+/* Handles a follower's request by starting a task that indexes new rows, if this node is the leader and the request
+ * names a valid text index. */
 static enum kl_rc handle_extension_request(
     void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl_engine *e = ctx;
@@ -694,8 +699,8 @@ enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const 
     struct kl_text_set set = {0};
     struct state state;
     bool any = false;
-    /* A scan without a view belongs to a read-only transaction, which has already validated the plans of all its
-     * statements. */
+    /* A scan without a read view (scan->view) belongs to a read-only transaction, which has already validated the plans
+     * of all its statements. */
     if (scan->view) {
         KL_TRY(kl__index_still_ready(e, scan->table->id, l.index));
     }

@@ -5,12 +5,13 @@
 #include "engine/scan/scan.h"
 #include "text/text.h"
 
-struct kl__text_indexing; /* an engine's set of text indexes that are currently being extended */
+struct kl__text_indexing; /* an engine's set of text indexes to which background tasks are currently adding rows */
 /* Creates an engine's text indexing state. Free it with kl__text_indexing_free. */
 struct kl__text_indexing *kl__text_indexing_new(void);
 /* Frees the text indexing state after the query pool has stopped. Accepts NULL. */
 void kl__text_indexing_free(struct kl__text_indexing *x);
-/* Handles a follower's request to extend a text index, which it sends when a search finds many unindexed rows. */
+/* Handles a follower's request to add unindexed rows to a text index, which it sends when a search finds many such
+ * rows. */
 extern const struct kl_peer_source kl__text_extend_requests;
 
 /* Finds the candidate rows of scan->table for a text search: the _seq values that the index lists, in ascending order,

@@ -109,8 +109,8 @@ void kl__vector_file_save(
         unlink(temporary);
     }
     if (*f->dropped) {
-        /* The flag is set before a dropped graph's files are deleted. Checking it after the rename removes a file that
-         * the deletion missed. */
+        /* The `dropped` flag is set before a dropped graph's files are deleted. Checking it after the rename removes a
+         * file that the deletion missed. */
         unlink(path);
     } else if (!ok) {
         kl_log_warn(TARGET, "could not save a vector index: %s", err.msg[0] != '\0' ? err.msg : strerror(errno));

@@ -36,14 +36,15 @@ struct kl__vector_part;
 /* Locks the partition's graph for reading, which blocks additions until kl__vector_release. Returns NULL if there is no
  * graph, or if the graph is newer than the snapshot in scan->view. */
 struct kl__vector_part *kl__vector_acquire(struct kl_engine *e, const struct kl_index *ix, const struct kl_scan *scan);
-/* Returns the graph and the watermark of an acquired partition. The graph is valid until the partition is released. */
+/* Returns the graph of an acquired partition and its watermark, the last _seq that it covers. The graph is valid until
+ * the partition is released. */
 struct kl__graph *kl__vector_graph(const struct kl__vector_part *p, int64_t *ret_watermark);
-/* Unlocks and releases the graph; call this before reading the tail. `found` is the number of candidates examined, and
- * `dead` is how many of them were no longer live. */
+/* Unlocks and releases the graph; call this before reading the rows that it does not cover yet. `found` is the number
+ * of rows that the graph search examined, and `dead` is how many of them were no longer live. */
 void kl__vector_release(struct kl__vector_part *p, size_t found, size_t dead);
-#define TAIL_ROWS 300 /* number of unindexed rows at which a search triggers an extension of the graph */
+#define TAIL_ROWS 300 /* number of unindexed rows at which a search triggers a task that adds them to the graph */
 /* Reports that a search has read `rows` rows that the graph did not cover. Schedules a task to build or extend the
- * graph if that number is large, or to rebuild it if most of its candidates are dead. */
+ * graph if that number is large, or to rebuild it if most of the rows that searches find in it are no longer live. */
 void kl__vector_report_tail(
     struct kl_engine *e, const struct kl_table *t, uint32_t index, struct kl_slice user, size_t rows);
 
@@ -58,12 +59,12 @@ struct kl__vector_file {
     struct kl_slice user;
     const _Atomic bool *dropped; /* set when the graph has been dropped, in which case no file may remain */
 };
-/* Saves the graph and its watermark to its file. Failures are only logged, because a graph without a file can be
- * rebuilt. */
+/* Saves the graph and its watermark (the last _seq that it covers) to its file. Failures are only logged, because a
+ * graph without a file can be rebuilt. */
 void kl__vector_file_save(
     const struct kl__vector_file *f, const struct kl__graph *g, const struct kl__vector_progress *progress);
-/* Loads the graph and its watermark from its file. Returns KL_E_NOT_FOUND if there is no usable file, in which case `g`
- * may be partially loaded and must be discarded. */
+/* Loads the graph and its watermark (the last _seq that it covers) from its file. Returns KL_E_NOT_FOUND if there is no
+ * usable file, in which case `g` may be partially loaded and must be discarded. */
 enum kl_rc kl__vector_file_load(const struct kl__vector_file *f, struct kl__graph *g, struct kl__vector_progress *ret);
 /* Writes all `len` bytes to a graph file. Returns false on an error. */
 bool kl__vector_write(int fd, const void *bytes, size_t len);

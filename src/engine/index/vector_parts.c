@@ -24,7 +24,7 @@
 #define DEADLINE_MARGIN_NS 10000000000
 #define BATCH_ROWS 256
 #define ROW_BYTES ((size_t)64 << 20)
-/* minimum number of examined candidates before the fraction of dead ones can trigger a rebuild */
+/* minimum number of rows that searches must have examined before the fraction of dead ones can trigger a rebuild */
 #define MIN_SAMPLE_SIZE 1000
 
 /* A graph and the progress of its construction. */
@@ -40,14 +40,15 @@ struct kl__vector_part {
     struct kl_scope scope; /* the partition's scope; the user's bytes are allocated after this struct */
     pthread_rwlock_t lock; /* protects `current` */
     struct graph_state current;
-    struct graph_state next; /* the replacement graph during a rebuild; used only by the extension task */
+    /* the replacement graph during a rebuild; used only by the task that adds rows to the graph */
+    struct graph_state next;
     _Atomic size_t found, dead;
-    _Atomic bool dropped; /* the part was removed from the map; written under vectors.lock */
+    _Atomic bool dropped; /* this entry was removed from the registry of graphs; written under vectors.lock */
     /* protected by vectors.lock */
     bool busy, too_large;
     size_t bytes;
     uint64_t used_at;
-    /* used only by the extension task */
+    /* used only by the task that adds rows to the graph */
     struct kl_fair_task fair_task;
     struct kl_engine *engine;
     size_t saved_rows;
@@ -56,7 +57,7 @@ struct kl__vector_part {
 
 struct kl__vectors {
     pthread_mutex_t lock;
-    struct kl_map parts; /* the parts, keyed by index id and user */
+    struct kl_map parts; /* one kl__vector_part for each indexed partition, keyed by index id and user */
     size_t bytes, max_bytes;
     uint64_t clock;
 };
@@ -86,8 +87,8 @@ static struct kl__vector_part *find_part(struct kl__vectors *x, uint32_t index, 
     return p;
 }
 
-/* Creates a part without a graph and adds it to the map, which owns its first reference. The caller holds
- * vectors.lock. */
+/* Creates a partition's registry entry, without a graph, and adds it to the map, which owns its first reference. The
+ * caller holds vectors.lock. */
 static struct kl__vector_part *insert_part(
     struct kl_engine *e, const struct kl_table *t, const struct kl_index *ix, const struct kl_scope *scope) {
     struct kl__vector_part *p = kl_xcalloc(1, sizeof(*p) + scope->user.len);
@@ -109,7 +110,8 @@ static struct kl__vector_part *insert_part(
     return p;
 }
 
-/* Removes a part from the map and releases the map's reference. The caller holds vectors.lock. */
+/* Removes a partition's entry from the registry's map and releases the map's reference. The caller holds
+ * vectors.lock. */
 static void drop_part(struct kl__vectors *x, struct kl__vector_part *p) {
     struct kl_buf key = {0};
     kl_map_del(&x->parts, key_of(p->index, p->scope.user, &key));
@@ -132,8 +134,8 @@ static struct kl__vector_part *oldest_part(struct kl__vectors *x) {
     return found;
 }
 
-/* Updates the part's memory usage, and evicts the least recently used graphs to stay within the budget. Returns false
- * if this part alone exceeds the budget. */
+/* Updates the memory usage of a partition's graphs, and evicts the least recently used graphs to stay within the
+ * budget. Returns false if this partition alone exceeds the budget. */
 static bool account_memory(struct kl__vectors *x, struct kl__vector_part *p) {
     size_t bytes = kl__graph_bytes(p->current.graph) + kl__graph_bytes(p->next.graph);
     bool fits = bytes <= x->max_bytes;
@@ -174,7 +176,8 @@ static enum kl_rc open_step(struct kl__vector_part *p, struct step *s) {
     return KL_OK;
 }
 
-/* Adds one row to the graph `to` and advances its watermark. Takes the write lock if searches can see that graph. */
+/* Adds one row to the graph `to` and advances its watermark, the last _seq that it covers. Takes the write lock if
+ * searches can see that graph. */
 static enum kl_rc add_row(
     struct kl__vector_part *p, struct graph_state *to, int64_t seq, const struct kl_val *vals, int64_t since_ns) {
     struct kl_err err;
@@ -198,8 +201,9 @@ static enum kl_rc add_row(
     return rc;
 }
 
-/* Advances the watermark to the partition's newest _seq once all live rows of the snapshot have been added, so that
- * searches need not skip the trailing deleted rows. Returns KL_E_END on success. */
+/* Advances the graph's watermark (the last _seq that it covers) to the partition's newest _seq once all live rows of
+ * the snapshot have been added, so that searches need not skip the trailing deleted rows. Returns KL_E_END on
+ * success. */
 static enum kl_rc skip_deleted(struct kl__vector_part *p, const struct step *s, struct graph_state *to,
     struct kl_snapshot *snap, int64_t since_ns, struct kl_err *err) {
     const struct kl__partition partition = {.engine = p->engine, .table = s->table, .scope = p->scope, .snap = snap};
@@ -214,7 +218,8 @@ static enum kl_rc skip_deleted(struct kl__vector_part *p, const struct step *s, 
     return KL_E_END;
 }
 
-/* Adds up to BATCH_ROWS rows after the watermark from a new snapshot. Returns KL_E_END if no rows remain. */
+/* Adds up to BATCH_ROWS rows that the graph does not cover yet, from a new snapshot. Returns KL_E_END if no rows
+ * remain. */
 static enum kl_rc add_batch(struct kl__vector_part *p, struct step *s, struct graph_state *to, struct kl_err *err) {
     const int16_t slots[] = {(int16_t)s->ix->cols[0], KL_COL_SEQ};
     struct kl_val row[2];
@@ -246,14 +251,14 @@ static enum kl_rc add_batch(struct kl__vector_part *p, struct step *s, struct gr
     return rc;
 }
 
-/* Returns true if most examined candidates were dead. A new graph is then built, and replaces the current one once it
- * has caught up. */
+/* Returns true if most rows that searches examined in the graph were no longer live. A new graph is then built, and
+ * replaces the current one once it has caught up. */
 static bool needs_rebuild(const struct kl__vector_part *p) {
     return p->found > MIN_SAMPLE_SIZE && p->dead > p->found / 2;
 }
 
-/* Creates the part's graph if it has none, loading it from its file if possible. Also creates the replacement graph if
- * a rebuild is due. */
+/* Creates the partition's graph if it has none, loading it from its file if possible. Also creates the replacement
+ * graph if a rebuild is due. */
 static enum kl_rc prepare_graphs(struct kl__vector_part *p, struct step *s, struct kl_err *err) {
     if (p->current.graph == NULL) {
         struct kl__graph *graph;
@@ -330,12 +335,12 @@ static enum kl_rc extend(
     return rc;
 }
 
-/* Ends the part's extension task and releases the task's reference. Drops the part if the task failed, unless the graph
- * was too large. */
+/* Ends the task that adds rows to a partition's graph, and releases the task's reference. Removes the partition from
+ * the registry if the task failed, unless the graph was too large. */
 static void end_task(struct kl__vector_part *p, enum kl_rc rc) {
     struct kl__vectors *x = p->engine->vectors;
     bool too_large = rc == KL_E_TOO_LARGE;
-    if (too_large) { /* free the graphs, but keep the part so that they are not built again */
+    if (too_large) { /* free the graphs, but keep the partition's registry entry so that they are not built again */
         pthread_rwlock_wrlock(&p->lock);
         kl__graph_free(p->current.graph);
         kl__graph_free(p->next.graph);
@@ -378,8 +383,8 @@ static void post_slice(struct kl__vector_part *p) {
     }
 }
 
-/* Claims the partition's extension task for the caller, and returns a reference to the part. Returns NULL if another
- * task is running or the graph is too large. */
+/* Claims for the caller the task that adds rows to the partition's graph, and returns a reference to the partition's
+ * registry entry. Returns NULL if another task is running or the graph is too large. */
 static struct kl__vector_part *begin_task(
     struct kl_engine *e, const struct kl_table *t, const struct kl_index *ix, const struct kl_scope *scope) {
     struct kl__vectors *x = e->vectors;
@@ -495,7 +500,7 @@ struct kl__vectors *kl__vectors_new(size_t max_bytes) {
     return x;
 }
 
-/* Drops all parts of a user, or all parts of the index if `user` is NULL. */
+/* Removes all graphs of a user from the registry, or all graphs of the index if `user` is NULL. */
 static void drop_where(struct kl__vectors *x, uint32_t index, const struct kl_slice *user) {
     bool again = true;
     pthread_mutex_lock(&x->lock);
@@ -519,7 +524,8 @@ void kl__vector_drop(struct kl_engine *e, uint32_t index_id) {
     kl__vector_files_drop(e, index_id);
 }
 
-/* Runs twice, because a search can load a file between the two steps. In the second pass, no file is left to load. */
+/* Removes the user's graphs from memory and from disk twice, because a search can load a file between those two steps.
+ * In the second pass, no file is left to load. */
 void kl__vector_erase(struct kl_engine *e, struct kl_slice user) {
     for (int i = 0; i < 2; i++) {
         drop_where(e->vectors, 0, &user);

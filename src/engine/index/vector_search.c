@@ -23,9 +23,10 @@ struct search {
     struct kl_table *table;
     struct kl_slice user;
     uint32_t index;
-    int64_t *seqs; /* _seq values of the candidates; owned by this source */
+    int64_t *seqs; /* _seq values of the rows that the index search found; owned by this source */
     struct kl__found found;
-    struct kl_source *rows; /* returns the candidates and then the rows after the watermark */
+    /* returns the rows that the index search found, and then the rows that are not indexed yet */
+    struct kl_source *rows;
     size_t n_rows;
     bool is_tail_long;
 };
@@ -44,8 +45,8 @@ static enum kl_rc search_fill(
     return s->rows->fill(s->rows, from, to, row, err);
 }
 
-/* Closes the source and reports the size of the tail. All candidates are live, so every additional row that was
- * returned is one that the graph did not cover. */
+/* Closes the source and reports how many unindexed rows it read. All rows found in the graph are live, so every
+ * additional row that was returned is one that the graph did not cover. */
 static void search_close(struct kl_source *source) {
     struct search *s = KL_CONTAINER_OF(source, struct search, source);
     if (s->rows != NULL) {
@@ -62,7 +63,7 @@ static void search_close(struct kl_source *source) {
 
 struct tester {
     const struct kl_access_nearest *nearest;
-    struct kl__finder *nonblocking, *blocking; /* two row finders; only `blocking` may wait for a file */
+    struct kl__finder *nonblocking, *blocking; /* two readers of rows by _seq; only `blocking` may wait for a file */
     struct kl_eval ev;
     struct kl_val *row;
     bool is_selective; /* a condition or a policy filter may reject rows */
@@ -186,7 +187,8 @@ static enum kl_rc search_graph(
 
 /* ---- HYBRID: union of text matches and nearest neighbors ---- */
 
-/* Adds the text index's matches to the candidates. The tail starts at the lower of the two indexes' watermarks. */
+/* Adds the text index's matches to the rows found in the graph. The scan of unindexed rows then starts after the last
+ * _seq that both indexes cover. */
 static enum kl_rc add_text_matches(struct search *s, const struct kl_scan *scan, const struct kl_access_search *search,
     struct kl_eval *ev, struct kl_err *err) {
     struct kl__found words;
@@ -266,7 +268,8 @@ enum kl_rc kl__vector_search(struct kl_engine *e, const struct kl_scan *scan, co
     s->user = scan->user;
     s->index = ix->id;
     enum kl_rc rc = find_candidates(s, scan, nearest, ev, err);
-    if (rc == KL_OK || rc == KL_E_DECLINED) { /* without candidates, the whole partition is read as the tail */
+    if (rc == KL_OK || rc == KL_E_DECLINED) {
+        /* if the graph cannot serve the search, the whole partition is read as unindexed rows */
         s->found = rc == KL_OK ? s->found : (struct kl__found){0};
         rc = kl__scan_found(e, scan, &s->found, &s->rows, err);
     }

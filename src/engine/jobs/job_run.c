@@ -144,7 +144,7 @@ static void run_job(struct kl__jobs *j, struct kl__job *job) {
     pthread_mutex_lock(&j->lock);
     known->running--;
     update_status(j, k, job, rc, &err);
-    if (j->started) { /* otherwise another node writes the job's record */
+    if (j->started) { /* if jobs no longer run on this node, another node writes the job's record */
         save_or_log(j, job);
     }
 }
@@ -181,9 +181,9 @@ void kl__job_runner_main(struct kl_task *t) {
 
 void kl__jobs_wake(struct kl__jobs *j) {
     pthread_cond_broadcast(&j->changed);
-    while (
-        j->started && !j->stopping && j->n_started < j->n_runners &&
-        kl_pool_post(j->pool, &j->runners[j->n_started].task) == KL_OK) { /* on failure, the next wakeup tries again */
+    while (j->started && !j->stopping && j->n_started < j->n_runners &&
+           kl_pool_post(j->pool, &j->runners[j->n_started].task) == KL_OK) {
+        /* if a job thread cannot be started, the next wakeup tries again */
         j->n_started++;
     }
 }

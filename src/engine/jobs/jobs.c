@@ -109,8 +109,8 @@ static enum kl_rc apply_saving(struct kl__cmd *c, struct kl__writer *w, struct k
     return KL_OK;
 }
 
-/* Commits x and frees its buffers. Posts the command while holding the lock, and releases the lock while waiting. If
- * `bounded` is true, a full mailbox is an error. */
+/* Commits the job record changes in x and frees its buffers. Posts the command while holding the lock, and releases the
+ * lock while waiting. If `bounded` is true, a full writer mailbox is an error. */
 static enum kl_rc run_saving(struct kl__jobs *j, struct saving *x, bool bounded, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     KL_ASSERT(!x->key.failed && !x->value.failed && !x->expired.failed);
@@ -142,7 +142,7 @@ static void set_index(struct kl__jobs *j, const char *id, uint64_t index) {
 enum kl_rc kl__job_save(struct kl__jobs *j, const struct kl__job *job, struct kl_err *err) {
     struct saving x = {.end.table = job->table};
     const struct kl__known_kind *k = kind_of(j, job->type);
-    /* A kind with `forget` has its own record that represents the job until it finishes. */
+    /* A job kind with a `forget` callback has its own record that represents the job until it finishes. */
     bool has_own_record = k != NULL && k->kind->forget != NULL;
     bool is_new = job->status == KL__JOB_NEW;
     if (!has_own_record || has_ended(job)) {
@@ -326,7 +326,8 @@ struct kl__jobs *kl__jobs_new(struct kl_engine *e) {
     }
     struct kl_pool_options o = {.name = "jobs", .background = true, .threads = j->n_runners, .capacity = j->n_runners};
     j->pool = kl_pool_new(&o);
-    kl_duck_watchdog_start(); /* start it here, or it could inherit the low priority of the first job */
+    /* start the watchdog thread here, or it could inherit the low priority of the first job */
+    kl_duck_watchdog_start();
     pthread_mutex_init(&j->lock, NULL);
     pthread_condattr_init(&attr);
     pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
@@ -379,7 +380,8 @@ static enum kl_rc load_jobs(struct kl__jobs *j, bool runs, const struct kl_clust
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         struct kl__job *job;
         if (kl__job_decode(kl_iter_key(it), kl_iter_value(it), &job, err) != KL_OK) {
-            kl_log_error(TARGET, "%s; skipping it", err->msg); /* not a reason to fail the startup */
+            /* a corrupt job record is not a reason to fail the startup */
+            kl_log_error(TARGET, "%s; skipping it", err->msg);
             continue;
         }
         if (find_job(j, kl_slice_str(job->id)) != NULL) { /* a thread is still working on the job */
@@ -442,7 +444,7 @@ enum kl_rc kl__job_follow(struct kl__jobs *j, struct kl_slice key, struct kl_sli
     }
     struct kl_slice id = kl_slice_from(key, KL_MIN(key.len, (size_t)KL__JOB_KEY_BYTES - KL__JOB_ID_LEN));
     if (job != NULL) {
-        job->index = j->engine->applied.index + 1; /* index of the entry that is being applied */
+        job->index = j->engine->applied.index + 1; /* index of the Raft log entry that is being applied */
     }
     pthread_mutex_lock(&j->lock);
     struct kl__job *old = find_job(j, id);

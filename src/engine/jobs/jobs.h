@@ -27,7 +27,7 @@ struct kl__jobs;
 
 /* ---- job kinds and submission ---- */
 
-/* The details of a completed job that are passed to its kind's `forget`. */
+/* The details of a completed job that are passed to the `forget` callback of its job kind. */
 struct kl__job_end {
     uint32_t table;
     const char *subject;
@@ -115,9 +115,9 @@ bool kl__jobs_are_loaded(struct kl__jobs *j); /* Returns true if the stored jobs
 void kl__jobs_stop(struct kl__jobs *j);
 /* Removes finished jobs that exceed the retention limits. Runs on the background thread. */
 void kl__jobs_sweep(struct kl_engine *e);
-/* Queues a job under the given id, for a kind that has `forget`. The job is added only in memory, so the call never
- * waits for a commit. An existing job with that id is queued again if it has finished. Returns false if there are too
- * many unfinished jobs. Any thread. */
+/* Queues a job under the given id, for a job kind that stores its own record and so has a `forget` callback. The job is
+ * added only in memory, so the call never waits for a commit. An existing job with that id is queued again if it has
+ * finished. Returns false if there are too many unfinished jobs. Any thread. */
 bool kl__job_adopt(struct kl__jobs *j, const char *id, const struct kl__job_request *r);
 
 /* ---- for system.jobs ---- */

@@ -31,7 +31,7 @@ struct kl__query {
     struct kl__running running;
     const struct kl_session *session;
     struct kl_slice sql;          /* the beginning of the original SQL text */
-    const _Atomic uint64_t *rows; /* number of rows so far */
+    const _Atomic uint64_t *rows; /* number of rows that the request has produced so far */
     const _Atomic int *percent;   /* progress; NULL or -1 if unknown */
     _Atomic bool *cancelled;      /* flag that cancels the request */
     _Atomic bool waits;           /* the request is waiting for a thread */

@@ -6,9 +6,9 @@
 #include "engine/history/history.h"
 #include "engine/quota/ledger.h"
 
-/* number of recent deltas searched for the same table; cascades alternate between a few tables */
+/* number of recent usage deltas searched for one of the same table; cascades alternate between a few tables */
 #define MERGE_WINDOW 8
-#define UNDO_ALLOWANCE 2 /* history that UNDO may write, as a multiple of the limit */
+#define UNDO_ALLOWANCE 2 /* bytes of history that UNDO may write, as a multiple of the user's quota */
 
 /* The net change of one user's usage in one table. */
 struct kl__quota_delta {
@@ -19,13 +19,14 @@ struct kl__quota_delta {
     int64_t bytes[KL__USAGE_KINDS];
 };
 
-/* One user's limit and both ledgers. */
+/* One user's quota and usage records (ledgers) for USER and SHARED tables. */
 struct account {
     uint64_t limit;
     struct kl__ledger own, shared;
 };
 
-/* Reads the user's limit and both ledgers. The caller must call account_deinit, even after an error. */
+/* Reads the user's quota and usage records for USER and SHARED tables. The caller must call account_deinit, even after
+ * an error. */
 static enum kl_rc account_init(
     struct account *a, struct kl__writer *w, const struct kl_cat *cat, struct kl_slice user, struct kl_err *err) {
     kl__ledger_init(&a->own, w->engine, cat, user, false);
@@ -42,16 +43,17 @@ static void account_deinit(struct account *a) {
 
 /* ---- statements ---- */
 
-/* Returns the user's slot in the cache of untracked users, and sets *ret_stamp to the value that the slot holds if this
- * user is cached. */
+/* Returns the user's slot in the cache of users who have neither a quota nor a usage record, and sets *ret_stamp to the
+ * value that the slot holds if this user is cached. */
 static _Atomic uint64_t *untracked_slot(struct kl_engine *e, struct kl_slice user, uint64_t *ret_stamp) {
     uint64_t hash = kl_slice_hash(user);
     *ret_stamp = hash + kl_tokens_generation(e->o.tokens);
     return &e->quotas->untracked[hash % KL__UNTRACKED_SLOTS];
 }
 
-/* Returns true if an UNDO may exceed the limit. A DELETE may exceed it too, and both add history, so without this
- * bound, alternating them would fill the disk. Rows that earlier undos have restored do not use up the allowance. */
+/* Returns true if an UNDO may exceed the quota, which it may until undos have written UNDO_ALLOWANCE times the quota in
+ * history. A DELETE may exceed the quota too, and both add history, so without this bound, alternating them would fill
+ * the disk. Rows that earlier undos have restored do not count toward the bound. */
 static bool has_undo_allowance(const struct kl__usage *usage, uint64_t limit) {
     return usage->undo_history <= UNDO_ALLOWANCE * limit + usage->rows + usage->shared;
 }
@@ -155,7 +157,8 @@ enum kl_rc kl__quota_count_file(struct kl__writer *w, const struct kl_scope *sco
     const struct kl__quota_delta d = {.user = is_shared ? f->uploader : scope->user,
         .table = table,
         .is_shared = is_shared,
-        .is_enforced = sign > 0 && on_writer, /* only a restore adds files in a workspace */
+        /* only a restore adds files outside a writer thread, and the quota does not reject it */
+        .is_enforced = sign > 0 && on_writer,
         .bytes[KL__USAGE_FILES] = sign * kl__file_cost(f)};
     if (d.user.len == 0) {
         return KL_OK;
@@ -176,7 +179,7 @@ static enum kl_rc fail_quota(const struct account *a, uint64_t used, uint64_t mo
     return KL_E_QUOTA;
 }
 
-/* Applies n deltas of the account's user. Rejects them if they add data and leave the user above the limit. */
+/* Applies n usage deltas to the account's ledgers. Rejects them if they add data and leave the user above the limit. */
 static enum kl_rc apply_deltas(
     struct account *a, struct kl__writer *w, const struct kl__quota_delta *deltas, size_t n, struct kl_err *err) {
     struct kl__usage usage;

@@ -29,7 +29,8 @@ int64_t kl__row_cost(struct kl_slice row) {
     if (row.len == 0) {
         return 0;
     }
-    /* The header is excluded, because its length changes when a transaction's rows get their final sequence numbers. */
+    /* The row header is not charged, because its length changes when a transaction's rows get their final sequence
+     * numbers. */
     return ROW_OVERHEAD + (int64_t)(kl_row_split(row, INT64_MAX, &head, &body) == KL_OK ? body.len : row.len);
 }
 
@@ -164,7 +165,8 @@ struct kl_batch *kl__owned_batch(const struct kl__writer *w, uint16_t shard) {
     if (w == NULL || w->kind != KL__ON_WRITER) {
         return NULL;
     }
-    bool owns_all = w->index == 0 && w->engine->pause_wanted; /* only writer 0 changes pause_wanted */
+    /* writer 0 owns all shards while it pauses the others; only it changes pause_wanted, so no lock is needed */
+    bool owns_all = w->index == 0 && w->engine->pause_wanted;
     return owns_all || kl_engine_writer_of(w->engine, shard) == w->index ? kl__shard(w->engine, shard)->batch : NULL;
 }
 

@@ -26,7 +26,7 @@ enum kl__usage_kind {
 struct kl__ledger_entry {
     uint32_t table;
     enum kl__usage_kind kind;
-    int64_t first_s, last_s; /* times of the first and the last addition */
+    int64_t first_s, last_s; /* times at which bytes were first and last added to this entry */
     uint64_t bytes;
 };
 struct kl__ledger {
@@ -35,8 +35,9 @@ struct kl__ledger {
     int64_t now_s;
     struct kl_slice user; /* id of the ledger's user; not owned by the ledger */
     bool is_shared;
-    bool exists;           /* true if the ledger's record was found in the store */
-    uint64_t measured_for; /* the limit that applied when the user's data was measured; 0 if it was never measured */
+    bool exists; /* true if the ledger's record was found in the store */
+    /* the user's quota when the size of the user's data was measured; 0 if it was never measured */
+    uint64_t measured_for;
     struct kl__ledger_entry *entries; /* usage entries, oldest first */
     size_t n, cap;
 };
@@ -61,9 +62,9 @@ void kl__ledger_sum(const struct kl__ledger *l, struct kl__usage *usage);
 /* Returns true if the user's data has to be measured, because the ledger is new, the limit has changed, or
  * kl__ledger_request_recount was called. */
 bool kl__ledger_is_incomplete(const struct kl__ledger *l, uint64_t limit);
-/* Requests a new measurement after a rejected write, if the ledger may be too high. A flush removes the values of
- * dropped columns, so deleting those rows releases fewer bytes than they were charged. Takes effect at most once in ten
- * minutes per user. May be called from any thread. */
+/* Requests that the user's data be measured again after a rejected write, if the usage in the ledger may be too high. A
+ * flush removes the values of dropped columns, so deleting those rows releases fewer bytes than they were charged.
+ * Takes effect at most once in ten minutes per user. May be called from any thread. */
 void kl__ledger_request_recount(const struct kl__ledger *l);
 /* Withdraws the request of kl__ledger_request_recount after a measurement has been stored. */
 void kl__ledger_clear_recount(const struct kl__ledger *l);
@@ -76,7 +77,8 @@ int64_t kl__file_cost(const struct kl_file *f);
 /* ---- usage.c ---- */
 /* Sets *ret to the storage limit of the account with this id, or to 0 if it has no limit or does not exist. */
 enum kl_rc kl__quota_limit_of(struct kl_engine *e, struct kl_slice user, uint64_t *ret, struct kl_err *err);
-/* Sums the usage in the user's two ledgers and durable streams. `w` has the same meaning as for kl__ledger_read. */
+/* Sums the usage in the user's two ledgers (for USER and SHARED tables) and durable streams. Reads through the batches
+ * of the shards that `w` owns; `w` may be NULL. */
 enum kl_rc kl__usage_sum(const struct kl__ledger *own, const struct kl__ledger *shared, const struct kl__writer *w,
     struct kl__usage *ret, struct kl_err *err);
 

@@ -29,19 +29,19 @@ struct kl__usage {
     uint64_t rows, shared, history, streams, files, deleted;
     uint64_t undo_history; /* the part of `history` that UNDO has written */
 };
-/* Returns the bytes that count toward `limit`. Deleted rows count only to the extent that they exceed a separate
- * allowance. */
+/* Returns the bytes that count toward `limit`. Deleted rows count only to the extent that they exceed the limit plus a
+ * fixed margin. */
 uint64_t kl__usage_total(const struct kl__usage *u, uint64_t limit);
-/* Sets *ret to a user's committed usage, measuring the data if the ledger is incomplete. May block, so do not call it
- * on an event loop or a writer thread. `until` may be NULL. */
+/* Sets *ret to a user's committed usage, measuring the data if the stored usage record (ledger) is incomplete. May
+ * block, so do not call it on an event loop or a writer thread. `until` may be NULL. */
 enum kl_rc kl__quota_usage(struct kl_engine *e, struct kl_slice user, const struct kl_deadline *until,
     struct kl__usage *ret, struct kl_err *err);
-/* Measures the data of a user who has a limit and an incomplete ledger, and stores the result. Called before a write
- * that adds data. Waits for the writer thread, so do not call it on an event loop or a writer thread. */
+/* Measures the data of a user who has a limit and an incomplete usage record (ledger), and stores the result. Called
+ * before a write that adds data. Waits for the writer thread, so do not call it on an event loop or a writer thread. */
 enum kl_rc kl__quota_prepare(
     struct kl_engine *e, struct kl_slice user, const _Atomic bool *cancelled, struct kl_err *err);
 
-/* Builds the key of the ledger in a user's scope, in the dead column family. A restore deletes that key, so that the
+/* Builds the key of the usage record (ledger) in a user's scope, in KL_CF_DEAD. A restore deletes that key, so that the
  * user's data is measured again. */
 void kl__quota_ledger_key(const struct kl_scope *scope, struct kl_key *ret);
 
@@ -49,10 +49,10 @@ void kl__quota_ledger_key(const struct kl_scope *scope, struct kl_key *ret);
 enum kl__quota_write {
     KL__QUOTA_DELETE, /* DELETE, which the quota never rejects */
     KL__QUOTA_ADD,    /* INSERT or UPDATE */
-    KL__QUOTA_UNDO    /* UNDO, which may exceed the limit unless earlier undos have used up their allowance */
+    KL__QUOTA_UNDO    /* UNDO, which may exceed the limit unless earlier undos have written too much history */
 };
-/* Starts tracking a statement that writes stored rows. If the user's data has to be measured first, a workspace does so
- * in this call, whereas a writer thread gets KL_E_COSTLY. */
+/* Starts tracking the usage of a statement that writes stored rows. If the user's data has to be measured first, an
+ * optimistic transaction does so in this call, whereas a writer thread gets KL_E_COSTLY. */
 enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enum kl__quota_write kind,
     const _Atomic bool *cancelled, struct kl_err *err);
 /* Counts a row that the current statement has changed, including the history that the change adds. */
@@ -70,8 +70,8 @@ enum kl_rc kl__quota_count_file(struct kl__writer *w, const struct kl_scope *sco
     const struct kl_file *f, int sign, struct kl_err *err);
 
 /* ---- commits (changes.c), on a writer thread; after an error, the caller rolls back its batches ---- */
-/* Adds the changes to the ledgers. `cat` is the catalog as it will be after the commit. Returns KL_E_QUOTA if a user
- * would exceed the limit. */
+/* Adds the usage changes to the users' stored usage records (ledgers). `cat` is the catalog as it will be after the
+ * commit. Returns KL_E_QUOTA if a user would exceed the limit. */
 enum kl_rc kl__quota_apply(
     struct kl__writer *w, const struct kl__quota_changes *changes, const struct kl_cat *cat, struct kl_err *err);
 /* Applies and clears the usage changes that the current command has collected directly on the writer thread. Returns
@@ -79,7 +79,7 @@ enum kl_rc kl__quota_apply(
 enum kl_rc kl__quota_end(struct kl__writer *w, struct kl_err *err);
 /* Returns KL_E_QUOTA if the user's durable streams cannot grow by `bytes`. */
 enum kl_rc kl__quota_check(struct kl__writer *w, struct kl_slice user, uint64_t bytes, struct kl_err *err);
-/* Deletes an erased user's ledger for SHARED tables. Runs on the writer thread of the shared shard. */
+/* Deletes the record of an erased user's usage in SHARED tables. Runs on the writer thread of the shared shard. */
 void kl__quota_erase_shared(struct kl__writer *w, struct kl_slice user);
 
 #endif

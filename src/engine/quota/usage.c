@@ -10,7 +10,7 @@
 #include <stdlib.h>
 
 /* Deleted rows count toward the quota only when they exceed the limit plus this margin. The margin provides space for
- * shortened tombstones. */
+ * tombstones that are stored without their long values. */
 #define DELETED_MARGIN_BYTES ((uint64_t)64 << 20)
 #define CHANGE_BYTES ((size_t)64 << 20) /* memory limit for decoding the record of one change */
 #define CHECK_EVERY 1024                /* rows between two checks for cancellation */
@@ -171,7 +171,8 @@ static enum kl_rc measure_all(struct kl__ledger *found, const struct kl_deadline
     return measure_history(found, until, err);
 }
 
-/* Replaces the entries of `own` with a measurement, except those of deleted rows, which are not measured. */
+/* Replaces the entries of the ledger `own` with the measured usage in `found`, except those of deleted rows, which are
+ * not measured. */
 static void merge_measured(struct kl__ledger *own, const struct kl__ledger *found) {
     size_t n = 0;
     for (size_t i = 0; i < own->n; i++) {
@@ -187,7 +188,7 @@ static void merge_measured(struct kl__ledger *own, const struct kl__ledger *foun
     own->measured_for = found->measured_for;
 }
 
-/* One user's ledger, and the measurement that completes it. */
+/* One user's stored usage (ledger), and the measurement of the user's data that completes it. */
 struct measurement {
     struct kl__awaited awaited;
     struct kl_cat *cat;
@@ -218,8 +219,8 @@ static void measurement_deinit(struct measurement *m) {
     kl_cat_release(m->cat);
 }
 
-/* Returns true if the catalog `now` has a USER table that did not exist during the measurement. A restore may have
- * loaded rows into that table. */
+/* Returns true if the catalog `now` has a USER table that did not exist when the user's data was measured. A restore
+ * may have loaded rows into that table. */
 static bool misses_table(const struct measurement *m, const struct kl_cat *now) {
     for (size_t i = 0; i < kl_cat_n_tables(now); i++) {
         const struct kl_table *t = kl_cat_table_at(now, i);
@@ -230,7 +231,8 @@ static bool misses_table(const struct measurement *m, const struct kl_cat *now) 
     return false;
 }
 
-/* Stores a measurement, unless it is out of date or a concurrent one was stored first. Runs on the writer. */
+/* Stores the measured size of a user's data, unless it is out of date or a concurrent measurement was stored first.
+ * Runs on the writer. */
 static enum kl_rc apply_measurement(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct measurement *m = KL_CONTAINER_OF(c, struct measurement, awaited.cmd);
     struct kl__ledger own;
@@ -249,7 +251,8 @@ static enum kl_rc apply_measurement(struct kl__cmd *c, struct kl__writer *w, str
     return rc;
 }
 
-/* The statement's deadline does not apply, because a user with much data could otherwise never write again. */
+/* The statement's deadline does not apply to measuring the data, because a user with much data could otherwise never
+ * write again. */
 enum kl_rc kl__quota_prepare(
     struct kl_engine *e, struct kl_slice user, const _Atomic bool *cancelled, struct kl_err *err) {
     struct measurement m;

@@ -16,7 +16,8 @@
 
 /* ---- limits ---- */
 
-/* Checks that a part is not empty, and that the number and sizes of its parameters are within the configured limits. */
+/* Checks that one SQL text of a request is not empty, and that the number and sizes of its parameters are within the
+ * configured limits. */
 static enum kl_rc check_part(struct kl__run *r, const struct kl_exec_part *x) {
     const struct kl_engine_options *o = &r->e->o;
     if (kl_slice_trim(x->sql).len == 0) {
@@ -62,7 +63,7 @@ static bool is_topic_statement(const struct kl_plan *p) {
            p->kind == KL_PLAN_PUBLISH;
 }
 
-/* Converts the error position from an offset in the bound statement to an offset in the request part's text, or clears
+/* Converts the error position from an offset in the bound statement to an offset in the request's SQL text, or clears
  * it if the statement is not in that text. */
 static void shift_position(struct kl__run *r, const struct kl__stmt *s) {
     const char *base = s->part->sql.ptr, *at = s->inner.ptr;
@@ -106,7 +107,8 @@ static enum kl_rc explain_file_call(struct kl__run *r, const struct kl__stmt *s,
     return KL_E_INVALID_INPUT;
 }
 
-/* Makes the RETURNING tables of the statement's earlier steps available to the binder, and disables the plan cache. */
+/* Makes the RETURNING tables of the earlier items of a data-modifying WITH available to the binder, and disables the
+ * plan cache. */
 static enum kl_rc list_step_results(struct kl__run *r, const struct kl__stmt *s, struct kl_sql_ctx *ctx) {
     struct kl_cte_result *list = KL_ARENA_ARRAY(r->x->arena, struct kl_cte_result, s->step_index + 1);
     if (list == NULL) {
@@ -229,7 +231,8 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     r->x->under_policy |= is_under_policy(&s->session, s->bound.plan);
     s->bound.as_user = s->session.user;
     if (s->session.agent != NULL && is_topic_statement(s->bound.plan)) {
-        /* the binder has already checked the agent's scope */
+        /* a topic statement runs with the role of the token's user; the binder has already checked what the agent token
+         * allows */
         s->session.role = s->session.agent->user_role;
     }
     return s->step != NULL ? create_result_table(r, s) : KL_OK;
@@ -306,7 +309,8 @@ static enum kl_rc add_pieces(struct kl__run *r, struct kl__stmt s) {
     return s.n_pieces == 0 ? add_statement(r, &s) : KL_OK;
 }
 
-/* Appends a statement to r->stmts, either whole or split into steps or pieces. */
+/* Appends a statement to r->stmts. A data-modifying WITH, or a statement with several actions such as DROP TABLE a, b,
+ * is split into several entries. */
 static enum kl_rc add_text(struct kl__run *r, struct kl__stmt s) {
     struct kl_sql_step *steps;
     struct kl_slice user, inner = s.text.text;
@@ -317,7 +321,8 @@ static enum kl_rc add_text(struct kl__run *r, struct kl__stmt s) {
         return add_pieces(r, s);
     }
     if (c == 'e') {
-        /* EXECUTE AS USER may wrap a statement with steps. Errors in it are reported later, during binding. */
+        /* EXECUTE AS USER may wrap a statement with a data-modifying WITH. Errors in it are reported later, during
+         * binding. */
         struct kl_err ignored;
         const struct kl_params params = {s.part->params, s.part->n_params};
         inner =

@@ -36,12 +36,13 @@ static bool needs_open(const struct kl_exec_block *b, const struct kl__stmt *s) 
         return !b->read_committed || kl__row_locking(s) != KL__LOCKS_NONE;
     }
     if (p->kind == KL_PLAN_SET_CONSTRAINTS) {
-        return !b->read_only; /* it affects only later writes */
+        return !b->read_only; /* SET CONSTRAINTS affects only later writes */
     }
     if (s->step != NULL || can_roll_back(p) || (p->kind >= KL_PLAN_SAVEPOINT && p->kind <= KL_PLAN_RELEASE)) {
         return true;
     }
-    return !b->implicit && kl_plan_is_write(p); /* the open transaction rejects such a write with a specific error */
+    /* the open transaction rejects a write that cannot be rolled back with a specific error */
+    return !b->implicit && kl_plan_is_write(p);
 }
 
 enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {

@@ -24,7 +24,8 @@
 #define STORED_ROW 3      /* cost of one row in a scan of the store or of files */
 #define ARCHIVED_ENTRY 20 /* cost of an index entry whose row is in an archived block that may have to be read first */
 #define COUNTED_ROWS 128  /* the rows of an uncached partition are counted up to this number */
-/* assumed row count of a larger partition, unless the size of its keys on disk suggests more */
+/* assumed row count of a partition with more than COUNTED_ROWS rows, unless the size of its keys on disk suggests
+ * more */
 #define UNCOUNTED_ROWS 20000
 #define KEY_BYTES 12      /* estimated size of one primary key entry on disk */
 #define GROUPED_ROWS 8000 /* number of rows from which DuckDB groups faster than the native executor */
@@ -118,7 +119,7 @@ static uint64_t estimate_passes(const struct kl_plan *p) {
     return passes;
 }
 
-/* A query that advances a sequence has no budget in the query pool, because it must not restart. */
+/* A query that advances a sequence has no cost limit in the query pool, because it must not restart. */
 uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, const struct kl_plan *p) {
     if (r->on_loop) {
         return LOOP_BUDGET;

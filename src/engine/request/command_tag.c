@@ -74,7 +74,8 @@ static const char *counted_tag(const struct kl__stmt *s) {
 void kl_engine_command_tag(const struct kl_exec *x, uint64_t row_count, struct kl_buf *out) {
     const struct kl__run *r = x->run;
     size_t i = x->statement;
-    while (i + 1 < r->n && r->stmts[i + 1].number <= x->statement + 1) { /* find the statement's last step */
+    while (i + 1 < r->n && r->stmts[i + 1].number <= x->statement + 1) {
+        /* a statement that was split into several entries is tagged by its last one */
         i++;
     }
     const struct kl__stmt *s = &r->stmts[i];

@@ -47,7 +47,7 @@ struct kl__copy {
     struct kl__txn_shard shard;
     struct kl__rejected_rows refusals;
     struct kl__import_position position;
-    bool contended; /* true if other writes were also waiting for the writer */
+    bool contended; /* true if other writes were also waiting for the writer thread during this batch's commit */
     struct {        /* the import position as of the last commit */
         uint64_t end, rows;
         size_t n_skipped;
@@ -208,13 +208,14 @@ static void record_skipped_rows(struct kl__copy *c, const struct kl__copy_batch 
     }
 }
 
-/* Updates the import position and stores it with the rows. Called once the rows are in the batch of a workspace or, for
- * a STREAM table, of the writer. */
+/* Updates the import position and stores it with the rows. Called once the rows are in the write batch of an optimistic
+ * transaction or, for a STREAM table, of the writer. */
 static enum kl_rc save_position(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     struct kl__copy *c = KL_CONTAINER_OF(x, struct kl__run, write)->copy;
     const struct kl__copy_batch *b = c->writing;
     const struct kl__rejected_rows *f = &c->refusals;
-    kl__skipped_rows_truncate(&c->position.skipped, c->done.n_skipped); /* the write may be a retry */
+    /* the write may be a retry, so forget the rows that an earlier attempt skipped */
+    kl__skipped_rows_truncate(&c->position.skipped, c->done.n_skipped);
     c->contended = w->kind == KL__ON_WRITER && (w->first != NULL || kl_mailbox_count(&w->box) > 0);
     c->position.end = f->ended ? b->positions[f->all[f->n - 1].row].row - 1 : b->end;
     c->position.rows = c->done.rows + x->affected;

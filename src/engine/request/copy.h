@@ -53,7 +53,7 @@ struct kl__copy_parser {
 /* Initializes a zeroed parser for the COPY plan p, which must outlive it. Memory is charged to the same budget and user
  * as `like`, which may be NULL. */
 void kl__copy_parser_init(struct kl__copy_parser *t, const struct kl_plan *p, const struct kl_charge *like);
-/* Frees the parser's memory and ends its charge. */
+/* Frees the parser's memory and releases it from the memory budget. */
 void kl__copy_parser_deinit(struct kl__copy_parser *t);
 /* Appends the next chunk of input to the parser. Fails if the encoding cannot be decoded or the memory budget is
  * exceeded. */
@@ -65,25 +65,25 @@ enum kl_rc kl__copy_parse_batch(struct kl__copy_parser *t, struct kl__copy_batch
 void kl__copy_batch_init(struct kl__copy_batch *b, const struct kl_charge *like);
 /* Removes the rows and parse errors from a batch so that it can be reused. */
 void kl__copy_batch_clear(struct kl__copy_batch *b);
-/* Frees the batch's memory and ends its charge. */
+/* Frees the batch's memory and releases it from the memory budget. */
 void kl__copy_batch_deinit(struct kl__copy_batch *b);
 /* Returns true if the target columns of the COPY plan p have the same names and types as `columns`. */
 bool kl__copy_columns_same(const struct kl_copy_columns *columns, const struct kl_plan *p);
 
 /* ---- progress of an import (import_position.c) ---- */
 struct kl__import_position {
-    bool is_stored; /* true if the position is stored, which requires an Idempotency-Key */
+    bool is_stored; /* true if the import's progress is stored, which requires an Idempotency-Key */
     struct kl_key key;
     uint8_t request_digest[32];
     uint64_t end;  /* number of the last input row that has been processed */
     uint64_t rows; /* number of processed rows that were inserted into the table */
     struct kl__skipped_rows skipped;
 };
-/* Loads the position that is stored under the request's Idempotency-Key. Leaves *p unchanged if the request has no key.
- * Returns KL_E_KEY_REUSED if the key was used for a different request. */
+/* Loads the import progress that is stored under the request's Idempotency-Key. Leaves *p unchanged if the request has
+ * no key. Returns KL_E_KEY_REUSED if the key was used for a different request. */
 enum kl_rc kl__import_position_read(struct kl__import_position *p, struct kl__run *r, struct kl_err *err);
-/* Writes the new position into the workspace batch that holds the imported rows. Returns KL_E_OVERLOADED if the stored
- * position is no longer was_end, which means that another request is running the same import. */
+/* Writes the import's new position into the transaction batch that holds the imported rows. Returns KL_E_OVERLOADED if
+ * the stored position is no longer was_end, which means that another request is running the same import. */
 enum kl_rc kl__import_position_advance(const struct kl__import_position *p, uint64_t was_end, struct kl__writer *w,
     struct kl__shard *s, struct kl_err *err);
 /* Frees the position's list of skipped rows. */

@@ -152,8 +152,8 @@ static enum kl_rc copy_rows(
     return rc;
 }
 
-/* Opens the storage and writes the file while holding a claim on its path. Returns KL_E_CONFLICT if another statement
- * has the claim. */
+/* Opens the storage and writes the file while holding the exclusive right to write its path. Returns KL_E_CONFLICT if
+ * another statement holds that right. */
 static enum kl_rc copy_claimed(struct copy *c, const struct kl_bound *q, struct kl__worker *w, struct kl_err *err) {
     struct kl_engine *e = c->run->e;
     const char *storage = c->to->storage.ptr;

@@ -138,7 +138,8 @@ static enum kl_rc run_query(
 
 /* ---- DuckDB's types ---- */
 
-/* Returns the value of struct column's `inferred` for the name of a DuckDB type. */
+/* Maps the name of a DuckDB type to BIGINT, DOUBLE, TIMESTAMP or JSON if it can round values like that type, and
+ * otherwise to KL_T_NULL. */
 static uint8_t classify(struct kl_slice type) {
     static const struct {
         const char *prefix;
@@ -193,7 +194,7 @@ static bool has_long_number(struct kl_slice json) {
     return false;
 }
 
-/* Records what one value requires of its column's type. */
+/* Records how many digits one value needs, and whether the column's inferred type would round it. */
 static void measure(struct column *col, struct kl_slice text) {
     int64_t whole, scale;
     if (col->inferred == KL_T_JSON) {
@@ -221,7 +222,8 @@ static enum kl_rc measure_row(struct kl_sink *s, const struct kl_val *vals, stru
     return KL_OK;
 }
 
-/* Reads all values of the columns that can round, and leaves `as_text` set for those that would. */
+/* Reads all values of the columns whose inferred type can round, and leaves `as_text` set for those in which a value
+ * would be rounded. */
 static enum kl_rc find_rounded(const struct kl__data_reader *r, struct columns *c, struct kl_err *err) {
     struct kl_buf sql = {0};
     for (size_t i = 0; i < c->n; i++) {

@@ -41,7 +41,8 @@ static void put_files(const struct kl__data_files *f, size_t from, struct kl_buf
     kl_buf_putc(out, ']');
 }
 
-/* Writes the subquery for one reader, whose files are those of the list from position `from` on. */
+/* Writes the subquery for one read_parquet, read_csv or read_json call, whose files are those of the statement's file
+ * list from position `from` on. */
 static enum kl_rc describe_files(
     struct kl__data_files *f, const struct kl_plan_file *file, size_t from, struct kl_buf *out, struct kl_err *err) {
     struct kl_buf files = {0};
@@ -99,7 +100,7 @@ static enum kl_rc open_instance(struct kl__data_files *f, bool reads, struct kl_
 }
 
 /* Creates the temporary directory, fetches the plan's files, creates the DuckDB instance, and builds the subquery for
- * each reader. */
+ * each read_parquet, read_csv or read_json call. */
 static enum kl_rc open_all(struct kl__data_files *f, const struct kl_bound *b, struct kl_err *err) {
     const struct kl_plan_duck *p = b->plan->duck;
     size_t from[KL_PLAN_FILES_MAX + 1] = {0};

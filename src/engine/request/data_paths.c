@@ -90,7 +90,8 @@ static bool matches(const char *pattern, const char *path, unsigned *steps) {
 
 /* ---- adding files to the list ---- */
 
-/* Adds one file to the list. Fails if its extension does not match the reader's format or the list is full. */
+/* Adds one file to the statement's file list. Fails if its extension does not match the format being read or the list
+ * is full. */
 static enum kl_rc add_one(
     const char *path, const struct kl_plan_file *file, struct kl__data_list *list, struct kl_err *err) {
     struct kl_plan_file named;
@@ -164,7 +165,7 @@ static enum kl_rc fetch_file(
     char target[40];
     enum kl_rc rc = kl_blob_open_file(b, f->path, &f->fd, err);
     if (rc == KL_E_DECLINED) {
-        /* The copies must not exceed the size of the cache, and must leave a tenth of the disk free. */
+        /* Downloaded copies must not exceed the size of the file cache, and must leave a tenth of the disk free. */
         struct statvfs fs;
         uint64_t bytes;
         KL_TRY(kl_blob_size(b, f->path, &bytes, &r->ctx.until, err));

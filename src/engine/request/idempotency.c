@@ -261,7 +261,7 @@ enum kl_rc kl__idempotency_begin(struct kl__run *r) {
     if (r->n == 0 || only_reads(r)) {
         return r->rc;
     }
-    struct kl_slice user = r->stmts[0].session.user; /* empty if no statement could be bound */
+    struct kl_slice user = r->stmts[0].session.user; /* the user is empty if no statement could be bound */
     KL_TRY(first_lookup(r, user.len > 0 ? user : r->x->session.user));
     KL_TRY(r->rc);
     r->x->transaction = true;
@@ -311,8 +311,8 @@ struct claim {
     struct record record;
 };
 
-/* Writes an import's claim on the writer thread. Returns KL_E_KEY_REUSED if a different request has an unexpired record
- * under the key. */
+/* Writes the record that reserves an import's Idempotency-Key, on the writer thread. Returns KL_E_KEY_REUSED if a
+ * different request has an unexpired record under the key. */
 static enum kl_rc apply_claim(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct record *of = &KL_CONTAINER_OF(c, struct claim, awaited.cmd)->record;
     struct kl_buf rec = {0};
@@ -353,8 +353,8 @@ struct old_keys {
     size_t n;
 };
 
-/* Deletes the collected records on the writer thread. Each is read again first, because its key may have been reused in
- * the meantime. */
+/* Deletes the collected expired records on the writer thread. Each is read again first, because its key may have been
+ * reused in the meantime. */
 static enum kl_rc remove_old(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct old_keys *o = KL_CONTAINER_OF(c, struct old_keys, awaited.cmd);
     struct kl_slice digest, response;

@@ -12,7 +12,7 @@ enum kl_rc kl__idempotency_begin(struct kl__run *r);
  * acquired, because a committed transaction no longer exists. Only a COMMIT may have a key there, which
  * kl__idempotency_begin checks later. */
 enum kl_rc kl__idempotency_begin_commit(struct kl__run *r);
-/* Maximum number of shards that receive idempotency records for one request. */
+/* Maximum number of shards that receive idempotency records (stored responses and key reservations) for one request. */
 #define KL__IDEMPOTENCY_SHARDS 2
 /* Stores in `ret` the shards that receive the request's idempotency records, and returns their number. The transaction
  * must include these shards. */

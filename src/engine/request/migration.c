@@ -32,18 +32,19 @@ struct check {
     struct kl__run *run;
     const struct kl_cat *cat;    /* catalog snapshot with the committed definitions */
     struct kl_slice user;        /* user as whom the statement runs */
-    struct kl__table_uses *uses; /* table uses of the earlier statements; NULL if nothing is recorded */
+    struct kl__table_uses *uses; /* how the earlier statements used USER tables; NULL if nothing is recorded */
     bool spans_transactions;     /* true if the earlier statements are already committed */
     struct kl_err *err;
 };
 
-/* Fails if a user other than use->user has rows in the table. `use` is an update or a copy; `ddl` names the statement
- * that it is combined with. */
+/* Fails if a user other than use->user has rows in the table. `use` updates the table's rows or copies them; `ddl`
+ * names the DDL statement that it is combined with. */
 static enum kl_rc check_other_users(
     const struct check *c, struct kl_table *t, const struct kl__table_use *use, const char *ddl) {
     bool found = false;
     KL_TRY(kl__table_has_other_users(c->run->e, t, kl_slice_str(use->user), &found, c->err));
-    if (!found && c->run->open != NULL) { /* check again, because a row may have arrived before the watch began */
+    if (!found && c->run->open != NULL) {
+        /* check again, because another user's row may have arrived before the transaction began to watch the table */
         KL_TRY(kl__workspace_watch(c->run->open->ws, t->id, true, c->err));
         KL_TRY(kl__table_has_other_users(c->run->e, t, kl_slice_str(use->user), &found, c->err));
     }
@@ -66,7 +67,8 @@ static enum kl_rc check_other_users(
     return KL_E_UNSUPPORTED;
 }
 
-/* Checks one ordered pair of uses of the same table. */
+/* Fails if a DDL statement and a write that use the same USER table form a migration that would miss other users'
+ * rows. */
 static enum kl_rc check_pair(
     const struct check *c, struct kl_table *t, const struct kl__table_use *ddl, const struct kl__table_use *dml) {
     if (ddl->kind == KL__USE_ALTER && (dml->kind == KL__USE_UPDATE || dml->kind == KL__USE_COPY)) {
@@ -78,7 +80,7 @@ static enum kl_rc check_pair(
     return KL_OK;
 }
 
-/* Checks a use of a table against the transaction's earlier uses, and records it. */
+/* Checks how a statement uses a USER table against the transaction's earlier uses of it, and records the use. */
 static enum kl_rc add_use(const struct check *c, const struct kl_table *table, enum kl__use_kind kind) {
     struct kl__table_uses *uses = c->uses;
     struct kl_table *t = committed_user_table(c->cat, table);
@@ -104,7 +106,8 @@ static enum kl_rc add_use(const struct check *c, const struct kl_table *table, e
     return KL_OK;
 }
 
-/* Records the tables that the query of a write reads. `fills_new_table` rejects the copy even without other DDL. */
+/* Records the tables that the query inside a write reads. If `fills_new_table` is true, copying their rows is rejected
+ * even without other DDL. */
 static enum kl_rc add_sources(const struct check *c, const struct kl_plan *query, bool fills_new_table) {
     struct kl__table_use copy = {.kind = KL__USE_COPY};
     const struct kl_table *source;
@@ -119,7 +122,7 @@ static enum kl_rc add_sources(const struct check *c, const struct kl_plan *query
     return KL_OK;
 }
 
-/* Records the uses of an INSERT, UPDATE or DELETE. */
+/* Records which USER tables an INSERT, UPDATE or DELETE changes or reads. */
 static enum kl_rc add_write(const struct check *c, const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
     bool inserts = p->kind == KL_PLAN_INSERT;
@@ -148,7 +151,7 @@ static enum kl_rc add_namespace(const struct check *c, struct kl_slice ns) {
     return KL_OK;
 }
 
-/* Records the uses of any statement. */
+/* Records how a statement of any kind uses USER tables. */
 static enum kl_rc add_statement(const struct check *c, const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
     switch (p->kind) {
@@ -237,6 +240,7 @@ bool kl__write_may_need_notice(const struct kl__write *x) {
 }
 
 void kl__write_find_notice(struct kl_engine *e, struct kl__write *x) {
-    struct kl_err ignored = {0}; /* the statement has succeeded, so a read error only suppresses the notice */
+    /* the statement has succeeded, so a read error only suppresses the notice about other users' rows */
+    struct kl_err ignored = {0};
     (void)kl__table_has_other_users(e, x->bound->plan->table, x->ctx->session->user, &x->skipped_other_users, &ignored);
 }

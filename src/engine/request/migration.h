@@ -12,10 +12,11 @@ enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, stru
  * kl__migration_check even though no transaction is open. */
 bool kl__migration_spans_request(const struct kl__run *r, const struct kl__stmt *s);
 
-/* Returns true if x is an administrator's UPDATE or DELETE that has matched no row of a USER table. */
+/* Returns true if x is an administrator's UPDATE or DELETE that has matched no row of a USER table, so its result may
+ * need a notice that other users' rows were not affected. */
 bool kl__write_may_need_notice(const struct kl__write *x);
-/* Sets x->skipped_other_users for a statement that kl__write_may_need_notice accepts. Called in the query pool, because
- * it reads storage. */
+/* Sets x->skipped_other_users if other users have rows in the table, for a statement that kl__write_may_need_notice
+ * accepts. Called in the query pool, because it reads storage. */
 void kl__write_find_notice(struct kl_engine *e, struct kl__write *x);
 
 #endif

@@ -23,8 +23,9 @@ static void start_attempt(struct kl__run *r) {
     }
 }
 
-/* Starts the next attempt once the partitions are closed. Called on a writer thread. Other users wait from now on, so
- * one deadline covers all further attempts, including their time in the pool's queue. */
+/* Starts the next attempt once other transactions are blocked from committing to the write's partitions. Called on a
+ * writer thread. Other users wait from now on, so one deadline covers all further attempts, including their time in the
+ * pool's queue. */
 static void on_hold_acquired(void *run) {
     struct kl__run *r = run;
     struct kl__optimistic *b = r->optimistic;
@@ -79,7 +80,8 @@ static enum kl_rc run_commit(struct kl__txn_command *c, struct kl__writer *w, st
     struct kl__optimistic *b = from_command(c);
     enum kl_rc rc = b->commit != NULL ? b->commit(b->run, w, err) : kl__workspace_commit(b->ws, w, err);
     if (rc == KL_OK) {
-        /* Release the hold now, so that other users do not wait for standing queries, which may delay the response. */
+        /* Unblock other commits to the write's partitions now, so that other users do not wait for standing queries,
+         * which may delay the response. */
         kl__txn_hold_end(b->hold);
         b->hold = NULL;
     }
@@ -127,7 +129,7 @@ static void run_in_pool(struct kl__run *r) {
     b->ws = kl__workspace_new(r->e, &b->charge);
     enum kl_rc rc = run_write(r, &b->err);
     rc = rc == KL_OK ? post_commit(r) : rc;
-    if (rc != KL_OK) { /* on success, the writer thread owns the run */
+    if (rc != KL_OK) { /* on success, the writer thread owns the request's state */
         b->rc = rc;
         kl__run_to_loop(r, finish_attempt);
     }

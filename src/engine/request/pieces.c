@@ -1,5 +1,5 @@
-/* Makes a statement that was split into pieces (sql/command/pieces.c) appear to the client as one atomic statement with
- * one result.
+/* Makes a statement with several actions, such as DROP TABLE a, b, appear to the client as one atomic statement with
+ * one result, although it is split into one statement (piece) per action (sql/command/pieces.c).
  *
  * The pieces run one by one in the open transaction, or in a transaction of their own that ends with the last piece. A
  * statement that needs a transaction for its own work runs the same way, as a single piece. */
@@ -8,7 +8,8 @@
 
 #define MESSAGE_BYTES 2000
 
-/* A sink that replaces the request's sink and combines the messages of the pieces. No piece returns rows. */
+/* A sink that replaces the request's sink and combines the result messages of the actions of a multi-action statement.
+ * No action returns rows. */
 struct kl__piece_results {
     struct kl_sink sink;
     struct kl_sink *to;

@@ -1,6 +1,6 @@
 /* Runs a query outside a request, which live queries do when the data that they read has changed. It follows the same
- * code path as any other SELECT (read.c), using a temporary run and the memory and DuckDB instance of the calling query
- * pool thread. */
+ * code path as any other SELECT (read.c), using a temporary struct kl__run and the memory and DuckDB instance of the
+ * calling query pool thread. */
 #include "engine/request/run.h"
 
 static size_t add_partition(

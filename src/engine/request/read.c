@@ -1,5 +1,5 @@
-/* Runs a SELECT with the native executor, over one table or as steps (read_steps.c), or with DuckDB. Short reads run on
- * an event loop, and all others in the query pool.
+/* Runs a SELECT with the native executor, over one table or as a nested-loop join (read_steps.c), or with DuckDB. Short
+ * reads run on an event loop, and all others in the query pool.
  *
  * An executor can read only the sources that this file opens, and each of them is restricted to the caller's own
  * partition. */
@@ -55,8 +55,8 @@ static void set_scan_snapshot(const struct kl__run *r, const struct kl_table *t,
 static void begin_policies(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev, struct kl_policy_state *g) {
     kl_policy_state_init(g, r->e, p, ev);
     g->writer = r->writer;
-    /* The subqueries read SHARED tables, all at one snapshot, or through the transaction's batch if it has written to
-     * any of them. */
+    /* Policy subqueries read SHARED tables, all at one snapshot, or through the transaction's batch if it has written
+     * to any of them. */
     for (size_t i = 0; i < p->n_subqueries && g->base_scan.batch == NULL; i++) {
         set_scan_snapshot(r, p->subqueries[i]->table, &g->base_scan);
     }
@@ -209,7 +209,7 @@ static enum kl_rc run_select(
         note_reads(r, b, p->table, scan.tombstones ? NULL : &p->access, 0, scratch);
         enum kl_rc opened = open_table(r, b, p->table, &p->access, &scan, &src, err);
         if (opened != KL_OK) {
-            /* Opening a search already reads rows, and rows with a newer schema than the plan's appear to be
+            /* Opening an index search already reads rows, and rows with a newer schema than the plan's appear to be
              * corrupt. */
             enum kl_rc plan_rc = opened == KL_E_CORRUPT ? check_plan(r, p) : KL_OK;
             return plan_rc == KL_OK ? opened : plan_rc;
@@ -340,7 +340,7 @@ static struct kl__partition scan_partition(void *ctx, const struct kl_plan_scan 
 }
 
 /* Opens scan number n of a DuckDB query with the columns listed in `needed`. The scan reads a table, a PostgreSQL
- * catalog relation, or the dead rows of a partition. */
+ * catalog relation, or the list of a partition's deleted or replaced archived rows. */
 static enum kl_rc duck_open(
     void *ctx, size_t n, const unsigned *needed, size_t n_needed, struct kl_source **ret, struct kl_err *err) {
     struct duck_read *d = ctx;
@@ -572,8 +572,8 @@ static enum kl_rc read_fallback(
     return ends || fallback.has_begun ? kl__limit_reached(sink, to, rc) : KL_E_DECLINED;
 }
 
-/* Runs a native plan, and falls back to DuckDB if it exceeds its budget. If DuckDB cannot run the query either, runs
- * the native plan again without a budget. */
+/* Runs a native plan, and falls back to DuckDB if it exceeds its cost budget. If DuckDB cannot run the query either,
+ * runs the native plan again without a budget. */
 static enum kl_rc read_select(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     struct kl_eval ev;

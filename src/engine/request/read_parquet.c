@@ -182,7 +182,7 @@ static enum kl_rc choose_segments(struct rewrite *w, const struct kl__partition 
 }
 
 /* Builds the subquery that replaces scan n, if its partition has enough archived rows to be read directly. Adds a scan
- * of the dead rows if there are any. */
+ * that lists the deleted or replaced archived rows, if there are any. */
 static enum kl_rc replace_scan(struct rewrite *w, size_t n, struct kl_err *err) {
     const struct kl_plan_scan *s = &w->in->plan->duck->scans[n];
     char name[24];

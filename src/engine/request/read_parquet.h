@@ -13,10 +13,13 @@ struct kl__direct {
     struct kl_slice sql; /* the statement with its scan names replaced by file reads; empty if no scan was replaced */
     uint64_t plan_id;
     struct kl__direct_scan {
-        int64_t watermark;    /* the scan returns only rows with a _seq above this value; 0 for an ordinary scan */
-        int64_t dead_rows_of; /* for a scan of dead rows, the index of the scan whose table it covers; otherwise -1 */
+        int64_t watermark; /* the scan returns only rows with a _seq above this value; 0 for an ordinary scan */
+        /* for a scan that lists deleted or replaced archived rows, the index of the scan whose table it covers;
+         * otherwise -1 */
+        int64_t dead_rows_of;
     } scans[KL_DUCK_MAX_SCANS];
-    size_t n_scans; /* number of scans, including the dead-row scans that follow the statement's own */
+    /* number of scans, including the added scans of deleted or replaced rows, which follow the statement's own */
+    size_t n_scans;
     struct kl__direct_file {
         struct kl__direct_file *next;
         const char *path;
@@ -39,7 +42,8 @@ void kl__direct_done(struct kl_engine *e, const struct kl__direct *d);
  * `relations`. Quoted text is user data and is left unchanged. */
 void kl__replace_names(
     struct kl_slice sql, const char *name, const struct kl_slice *relations, size_t n, struct kl_buf *out);
-/* Opens a source that returns the _seq of each dead row at or below `watermark`. The caller closes the source. */
+/* Opens a source that returns the _seq of each deleted or replaced archived row up to the _seq `watermark`. The caller
+ * closes the source. */
 struct kl_source *kl__scan_dead_rows(const struct kl__partition *p, int64_t watermark);
 /* Counts the rows, including tombstones, in those segments of a partition that their statistics do not rule out for the
  * query. */

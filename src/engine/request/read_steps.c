@@ -1,4 +1,4 @@
-/* Runs a plan with steps within a cost budget. See read_steps.h.
+/* Runs a nested-loop join plan within a cost budget. See read_steps.h.
  *
  * The join order with the lowest optimistic cost estimate runs first. If that estimate relies on a LIMIT stopping
  * early, the order may spend only what the safe order (the cheapest without an early stop) would cost, and the query
@@ -24,8 +24,8 @@ static enum kl_rc open_step(struct kl_opener *o, const struct kl_step *step, con
     const struct tables *t = KL_CONTAINER_OF(o, struct tables, opener);
     struct kl_scan scan = {
         .slots = step->slots, .n_slots = step->n_slots, .policy_filter = step->policy_filter, .arena = ev->arena};
-    /* The plan was valid when the snapshot was taken. A step may be opened much later, but an index that has been
-     * dropped since is still complete in that snapshot. */
+    /* The plan was valid when the snapshot was taken. A joined table may be opened much later, but an index that has
+     * been dropped since is still complete in that snapshot. */
     scan.plan_checked = true;
     return t->in->open(t->run, step->table, path, &scan, ev, ret, err);
 }
@@ -42,8 +42,8 @@ static uint64_t size_step(struct kl_opener *o, const struct kl_step *step) {
 static bool count_step(struct kl_opener *o, const struct kl_step *step, const struct kl_access_path *path,
     struct kl_eval *ev, uint64_t *ret) {
     const struct tables *t = KL_CONTAINER_OF(o, struct tables, opener);
-    /* A value of the path may be a subquery, of which each join order has its own copy. Counting is skipped if the plan
-     * uses a sequence. */
+    /* A key value of the access path may be a subquery, of which each join order has its own copy. Rows are therefore
+     * not counted if the plan uses a sequence. */
     return !(t->in->plan->uses & KL_USES_SEQUENCE) && t->in->count(t->run, step->table, path, ev, ret);
 }
 
@@ -59,7 +59,8 @@ struct row_buffer {
     struct kl_materialized rows;
 };
 
-/* Sends the buffered rows and stops buffering. Also removes the budget, because the query can no longer restart. */
+/* Sends the buffered rows and stops buffering. Also removes the cost budget, because the query can no longer
+ * restart. */
 static enum kl_rc flush_rows(struct row_buffer *h, struct kl_err *err) {
     h->is_flushed = true;
     h->budget->limit = UINT64_MAX;
@@ -103,7 +104,7 @@ static void buffer_end(struct kl_sink *s, uint64_t rows) {
 }
 
 /* Runs one join order with its rows buffered, and sends them if it succeeds. `rows` is the source of a single-table
- * query, or NULL for a query with steps. */
+ * query, or NULL for a join. */
 static enum kl_rc run_buffered(struct kl__run *r, const struct kl_select *order, struct kl_source *rows,
     struct kl_sink *to, struct kl_eval *ev, struct kl_err *err) {
     struct row_buffer h = {
@@ -134,13 +135,14 @@ enum kl_rc kl__read_groups(struct kl__run *r, const struct kl_select *sel, struc
 
 /* ---- choosing the join order ---- */
 
-/* Returns the budget `most`, or sometimes a random one if execution.random_ways is set. */
+/* Returns the cost budget `most`, or sometimes a random one if the test setting execution.random_ways is set. */
 static uint64_t randomize_budget(const struct kl_eval *ev, uint64_t most) {
     return most != UINT64_MAX && kl_eval_pick(ev, 4, 1) == 0 ? (uint64_t)1 << kl_eval_pick(ev, 14, 0) : most;
 }
 
-/* Runs the most promising join order, and then the safe order if the first exceeds its share of the budget. Returns
- * KL_E_COSTLY if the estimated or actual cost exceeds the statement's budget. */
+/* Runs the most promising join order. If that exceeds its share of the cost budget, runs the order that is cheapest
+ * without an early stop by LIMIT. Returns KL_E_COSTLY if the estimated or actual cost exceeds the statement's
+ * budget. */
 static enum kl_rc run_orders(struct tables *t, struct kl_eval *ev, struct kl_err *err) {
     const struct kl__steps_read *in = t->in;
     struct kl__run *r = t->run;

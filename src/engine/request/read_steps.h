@@ -1,5 +1,6 @@
-/* The engine's side of a native SELECT with steps (sql/exec/join.h). It opens the tables, sets the cost budget, and
- * buffers result rows for as long as the query may still restart with another join order or executor. */
+/* The engine's side of a native SELECT that runs as nested-loop join steps (sql/exec/join.h). It opens the tables, sets
+ * the cost budget, and buffers result rows for as long as the query may still restart with another join order or
+ * executor. */
 #ifndef KL_ENGINE_REQUEST_READ_STEPS_H
 #define KL_ENGINE_REQUEST_READ_STEPS_H
 
@@ -46,10 +47,10 @@ struct kl__steps_read {
     kl__open_fn *open;
     kl__count_fn *count;
     struct kl_sink *sink;
-    bool must_finish; /* true if the query must run to completion without a budget */
+    bool must_finish; /* true if the query must run to completion without a cost limit */
 };
-/* Runs a plan with steps within its budget. Returns KL_E_COSTLY if the budget is exceeded, in which case nothing has
- * been sent to the sink and, in the query pool, r->fallback_cost is set. */
+/* Runs a nested-loop join plan within its cost budget. Returns KL_E_COSTLY if the budget is exceeded, in which case
+ * nothing has been sent to the sink and, in the query pool, r->fallback_cost is set. */
 enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, struct kl_eval *ev, struct kl_err *err);
 /* Runs a grouping query over one table within ev->budget, and reports an exceeded budget as kl__read_steps does. Does
  * not close the source. */

@@ -65,15 +65,15 @@ struct kl_exec {
     /* input fields */
     struct kl_session session; /* user, role, actor and namespace; USE changes the namespace for later statements */
     const struct kl_exec_part *parts;
-    size_t n_parts;   /* at least 1 */
+    size_t n_parts;   /* number of SQL texts in `parts`; at least 1 */
     bool transaction; /* runs all statements as one transaction, without a BEGIN */
     /* If true, a transaction that is open at the end of the request stays open for later requests of the same actor.
      * Otherwise it is rolled back and the request fails. */
     bool keep_transaction;
     /* on input, the transaction to continue; on output, the transaction that is still open; empty if there is none */
     struct kl_slice transaction_id;
-    /* If not NULL, the request's only statement is described instead of run. Its part must have no parameters, and the
-     * sink is not called. */
+    /* If not NULL, the request's only statement is described instead of run. The request must then have no parameter
+     * values, and the sink is not called. */
     struct kl_description *describe;
     struct kl_feed *feed; /* input data for the request's only statement, which must be a COPY; NULL if there is none */
     struct kl_exec_commit_hook *commit_hook; /* optional commit hook; requires `transaction` and at least one write */
@@ -106,16 +106,16 @@ struct kl_exec {
     void *ctx;
     /* output fields that are valid while a sink callback runs */
     struct kl_slice as_user; /* user of the statement whose result is being written */
-    size_t statement;        /* zero-based index of that statement */
+    size_t statement;        /* zero-based index of the statement whose result is being written */
     uint64_t rows; /* row count of the latest result or message; set by the sink implementation, which may leave it 0 */
-    _Atomic uint64_t rows_so_far; /* number of rows in the current result so far; also set by the sink implementation */
+    _Atomic uint64_t rows_so_far; /* number of rows in the current result so far; set by the sink implementation */
     /* output fields that are valid when `done` is called */
     int64_t change;    /* change ID of the request's last commit that UNDO can revert; 0 if there is none */
     bool under_policy; /* true if a statement uses a table whose policies hide rows from the caller */
     bool repeated; /* true if the response is the stored response of an earlier request with the same Idempotency-Key */
     enum kl_rc rc;
     /* The error. Its message starts with "Statement N failed: " if executing statement N failed. Its position is
-     * relative to the text of the request or part. */
+     * relative to the request's SQL text, or to one of them if there are several. */
     struct kl_err err;
     struct kl_slice failed_sql; /* text of the statement that failed */
     char failed_table[64 + 1];  /* target table of the failed statement after a constraint violation; otherwise empty */
@@ -152,8 +152,9 @@ struct kl_query_run {
     struct kl_reads *reads; /* optional; receives the rows on which the result depends (sql/exec/reads.h) */
 };
 /* Runs a query on the calling thread, which must belong to the query pool, with the usual memory and row limits of a
- * SELECT. All reads use one snapshot taken after the call began, so the query sees every change that the listener had
- * been notified of by then. Returns KL_E_STALE_PLAN if the catalog has changed and the query must be bound again. */
+ * SELECT. All reads use one snapshot taken after the call began, so the query sees every change that the engine's
+ * change listener had been notified of by then. Returns KL_E_STALE_PLAN if the catalog has changed and the query must
+ * be bound again. */
 enum kl_rc kl_engine_query(struct kl_engine *e, const struct kl_query_run *q, struct kl_err *err);
 /* A partition that a plan reads. `table` is borrowed from the plan. `user` is borrowed from the argument of
  * kl_engine_query_reads, and is empty for a SHARED table. */

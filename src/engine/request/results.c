@@ -77,7 +77,7 @@ void kl__results_clear(struct kl__results *a) {
     a->end = &a->first;
 }
 
-/* Replaces the provisional values in a column that holds a _seq. */
+/* Replaces the provisional _seq values that a transaction assigned before its commit, in one result column. */
 static void replace_seqs(const struct kl__rows *rows, size_t column, const struct kl__workspace *ws) {
     struct kl__rows_pos pos = {0};
     const struct kl_val *vals;

@@ -19,8 +19,8 @@ void kl__results_init(struct kl__results *a, struct kl_exec *x);
 size_t kl__results_bytes(const struct kl__results *a); /* Returns the number of bytes that the buffered rows occupy. */
 /* Discards the buffered results and frees their rows. The buffer may already be empty. */
 void kl__results_clear(struct kl__results *a);
-/* Sends the buffered results to the request's sink in their original order. If ws is not NULL, the provisional _seq
- * values of that workspace are replaced with the committed values, or with NULL if it has not committed. */
+/* Sends the buffered results to the request's sink in their original order. If the transaction's workspace ws is not
+ * NULL, its provisional _seq values are replaced with the committed values, or with NULL if it has not committed. */
 enum kl_rc kl__results_send(const struct kl__results *a, const struct kl__workspace *ws, struct kl_err *err);
 /* Sends the rows of one statement to `to`, replacing provisional _seq values as kl__results_send does. The plan
  * identifies the columns that hold a _seq. */

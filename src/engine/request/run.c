@@ -1,5 +1,5 @@
-/* The lifecycle that all requests share. A run is allocated in the request's arena, moves between the request's event
- * loop, the query pool and the writer threads, and ends with one response.
+/* The lifecycle that all requests share. A request's state (struct kl__run) is allocated in its arena, moves between
+ * the request's event loop, the query pool and the writer threads, and ends with one response.
  *
  * engine/exec.c decides which statement runs next, and statements return to it through r->resume. */
 #include "engine/request/idempotency.h"
@@ -46,8 +46,8 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
 
 /* ---- ending a request ---- */
 
-/* Replaces the error with the memory budget's own if the budget rejected an allocation. Running out of memory can cause
- * many different errors, but only the budget's explains what to do. */
+/* Replaces the error with the one from kl_charge_error if the memory budget rejected an allocation. Running out of
+ * memory can cause many different errors, but only that one explains what to do. */
 static enum kl_rc prefer_memory_error(struct kl__run *r, enum kl_rc rc) {
     const struct kl_charge *c = r->x->charge;
     return rc != KL_OK && rc != KL_E_CANCELLED && c != NULL && c->refused > 0 ? kl_charge_error(c, r->err) : rc;
@@ -67,8 +67,8 @@ void kl__run_release_statements(struct kl__run *r) {
     }
 }
 
-/* Releases the run's resources, detaches or rolls back its transaction, and calls the request's `done` callback with
- * the final result. */
+/* Releases the request's resources, detaches or rolls back its transaction, and calls its `done` callback with the
+ * final result. */
 static void end_run(struct kl__run *r, enum kl_rc rc) {
     struct kl_exec *x = r->x;
     size_t plans = kl_plan_cache_size(r->l->cache);
@@ -164,7 +164,8 @@ void kl__run_begin_statement(struct kl__run *r, size_t i) {
     r->i = i;
     r->fallback_cost = 0;
     r->ctx.session = &s->session;
-    if (s->step_index == 0 && s->piece == 0) { /* all steps and pieces of a statement share one timestamp */
+    if (s->step_index == 0 && s->piece == 0) {
+        /* if a statement was split into several entries, they share one timestamp */
         r->ctx.statement_us = kl_clock_wall_us();
     }
     r->ctx.now_us = transaction_start_us(r);
@@ -280,7 +281,8 @@ static void send_in_pool(struct kl__run *r) {
 
 void kl__run_send(struct kl__run *r, size_t bytes, void (*send)(struct kl__run *r), void (*sent)(struct kl__run *r)) {
     if (bytes > KL__LOOP_BYTES_MAX) {
-        if (r->optimistic != NULL) { /* Release the hold, so that other writes do not wait for the query pool. */
+        if (r->optimistic != NULL) {
+            /* Unblock other commits to the write's partitions, so that they do not wait for the query pool. */
             kl__txn_hold_end(r->optimistic->hold);
             r->optimistic->hold = NULL;
         }

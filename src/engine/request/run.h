@@ -23,18 +23,19 @@ struct kl__txn;
 /* One statement of a request. */
 struct kl__stmt {
     struct kl_stmt_text text;
-    const struct kl_exec_part *part; /* the request part that contains the statement and its parameters */
+    const struct kl_exec_part *part; /* the request's SQL text that contains the statement, with its parameters */
     size_t number;                   /* 1-based position in the request */
-    /* If the statement was split into steps (sql/statement/data_cte.c), the step that this entry represents; otherwise
-     * NULL. */
+    /* If the statement has a data-modifying WITH, it is split into steps (sql/statement/data_cte.c), and this is the
+     * step that the entry represents; otherwise NULL. */
     const struct kl_sql_step *step;
-    size_t step_index, n_steps; /* index of this step, and the total number of steps */
-    /* If the statement was split into pieces that run one by one (sql/command/pieces.c), the index of this piece and
-     * the total number of pieces; otherwise both are 0. */
+    size_t step_index, n_steps; /* index of this step of a data-modifying WITH, and the total number of steps */
+    /* If a statement with several actions, such as DROP TABLE a, b, was split into one statement per action
+     * (sql/command/pieces.c), the index of this one and their total number; otherwise both are 0. */
     size_t piece, n_pieces;
-    /* table definition through which later steps read this step's RETURNING rows; holds a reference, or is NULL */
+    /* table definition through which later steps of a data-modifying WITH read this step's RETURNING rows; holds a
+     * reference, or is NULL */
     struct kl_table *result_table;
-    struct kl__rows *rows;     /* the RETURNING rows, after the step has run */
+    struct kl__rows *rows;     /* the RETURNING rows, after this step of a data-modifying WITH has run */
     struct kl_slice inner;     /* text to bind: the whole statement, or the statement inside EXECUTE AS USER */
     struct kl_session session; /* session in which the statement runs */
     struct kl_bound bound;
@@ -48,8 +49,9 @@ struct kl__stmt {
  * it to another thread. */
 struct kl__run {
     union {
-        struct kl_task task;      /* used to post the run to the event loop */
-        struct kl_fair_task turn; /* used to post the run to the query pool; starts with the same task */
+        struct kl_task task; /* used to post the request to the event loop */
+        /* used to post the request to the query pool; its first member is a struct kl_task too */
+        struct kl_fair_task turn;
     };
     void (*step)(struct kl__run *r); /* function that the posted task calls */
     struct kl_exec *x;
@@ -72,11 +74,12 @@ struct kl__run {
     struct kl_sequence_calls sequences;
     struct kl__held_counters counters; /* sequence counters that were changed outside an open transaction */
     struct kl_last_ids last_ids;       /* values for currval() and lastval() if the request has no connection */
-    struct kl__piece_results
-        *piece_results;           /* collects the results of the pieces of the current statement, or is NULL */
-    int64_t txn_started_us;       /* the value of now() while kl__txn_run is running; otherwise 0 */
-    struct kl_sql_budget binding; /* binding budget for the current turn on the event loop */
-    size_t bind_until;            /* if not 0, the statements from i up to this index must be bound in the query pool */
+    /* collects the results of the actions of a multi-action statement, such as DROP TABLE a, b; otherwise NULL */
+    struct kl__piece_results *piece_results;
+    int64_t txn_started_us; /* the value of now() while kl__txn_run is running; otherwise 0 */
+    /* limit on the binding work that the request may do before it yields the event loop */
+    struct kl_sql_budget binding;
+    size_t bind_until; /* if not 0, the statements from i up to this index must be bound in the query pool */
     /* statements before this index were just bound in the query pool, and are not bound again before they start */
     size_t bound_until;
     void (*send)(struct kl__run *r), (*sent)(struct kl__run *r); /* callbacks passed to kl__run_send */
@@ -94,16 +97,19 @@ struct kl__run {
     bool on_loop;                /* true while reading on the event loop, where nothing may block */
     struct kl__row_cache *rows;  /* the event loop's row cache while reading on the loop; otherwise NULL */
     struct kl__scanned *scanned; /* scan statistics for EXPLAIN ANALYZE; otherwise NULL */
-    struct kl__writer *writer;   /* the writer through which a transaction is currently running; otherwise NULL */
-    struct kl_snapshot *snap;    /* the snapshot that a transaction reads; otherwise NULL */
-    struct kl__read_view *view;  /* the read view (snapshot) of the current statement, or NULL */
-    struct kl__as_of *as_of;     /* state of a running SELECT .. AS OF; otherwise NULL */
-    struct kl_policy_state
-        *policy_state; /* policy evaluation state if the current query has policy filters; otherwise NULL */
+    /* the writer state (of a writer thread or an optimistic transaction) through which a transaction is currently
+     * running; otherwise NULL */
+    struct kl__writer *writer;
+    struct kl_snapshot *snap;   /* the snapshot that a transaction reads; otherwise NULL */
+    struct kl__read_view *view; /* the read view (snapshot) of the current statement, or NULL */
+    struct kl__as_of *as_of;    /* state of a running SELECT .. AS OF; otherwise NULL */
+    /* policy evaluation state if the current query has policy filters; otherwise NULL */
+    struct kl_policy_state *policy_state;
     int64_t *turns_us; /* passed to struct kl_eval, which reports when a time-dependent result expires; may be NULL */
     /* passed to struct kl_eval, which records the rows that a live query depends on; may be NULL */
     struct kl_reads *reads;
-    uint64_t random_state; /* random state for struct kl_eval, used when execution.random_ways is set */
+    /* random state for struct kl_eval, used when the test setting execution.random_ways randomizes access paths */
+    uint64_t random_state;
     /* native cost spent before the statement fell back to DuckDB; KL__IMMEDIATE_FALLBACK if it fell back without
      * trying; 0 if it did not fall back */
     uint64_t fallback_cost;
@@ -121,12 +127,13 @@ struct kl__run {
 };
 
 /* ---- lifecycle of a run (run.c) ---- */
-/* Allocates a run in the request's arena. Returns NULL if the request's memory is exhausted. */
+/* Allocates the state of a running request in the request's arena. Returns NULL if the request's memory is
+ * exhausted. */
 struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*resume)(struct kl__run *r));
-/* Ends the request with the result rc and calls its `done` callback. The run is invalid afterwards. Called on the event
+/* Ends the request with the result rc and calls its `done` callback. r is invalid afterwards. Called on the event
  * loop. */
 void kl__run_end(struct kl__run *r, enum kl_rc rc);
-/* Ends the request with the error of statement r->i. The run is invalid afterwards. Called on the event loop. */
+/* Ends the request with the error of statement r->i. r is invalid afterwards. Called on the event loop. */
 void kl__run_fail(struct kl__run *r, enum kl_rc rc);
 /* Stores the statement's text in x->failed_sql for the error response, with secrets redacted. */
 void kl__run_set_failed_sql(struct kl__run *r, const struct kl__stmt *s);
@@ -168,7 +175,7 @@ void kl__slow_check(struct kl__run *r, const struct kl__stmt *s, enum kl_rc rc);
 enum kl_rc kl__run_check_limits(struct kl__run *r);
 /* Returns true if the request has so much text or so many statements that it must be bound in the query pool. */
 bool kl__must_bind_in_pool(const struct kl__run *r);
-/* Splits the parts into statements and appends them to r->stmts. */
+/* Splits the request's SQL texts into statements and appends them to r->stmts. */
 enum kl_rc kl__run_split(struct kl__run *r, const struct kl_exec_part *parts, size_t n_parts);
 /* Splits the request and binds every statement, so that an error in any statement is found before the first one has an
  * effect. */
@@ -242,32 +249,33 @@ enum kl_rc kl__show_stats(struct kl__run *r, struct kl_table *t, struct kl_err *
 void kl__write_init(struct kl__run *r, const struct kl_bound *b, struct kl__write *x);
 /* Runs the query inside a write statement, and stores its rows in x as the input of the write. */
 enum kl_rc kl__write_query(struct kl__run *r, struct kl__write *x, struct kl__worker *w, struct kl_err *err);
-/* Sends the result of a write: its RETURNING rows or the number of changed rows. ws is the committed workspace in which
- * x ran, or NULL. */
+/* Sends the result of a write: its RETURNING rows or the number of changed rows. ws is the workspace of the committed
+ * optimistic transaction in which x ran, or NULL. */
 enum kl_rc kl__write_send_result(
     struct kl__run *r, const struct kl__write *x, const struct kl__workspace *ws, struct kl_err *err);
-/* Applies the write x inside a workspace. Does not run the query inside the statement. Called in the query pool. */
+/* Applies the write x inside the private workspace of an optimistic transaction. Does not run the query inside the
+ * statement. Called in the query pool. */
 enum kl_rc kl__write_in_workspace(struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl_err *err);
 /* Starts an INSERT, UPDATE or DELETE, and calls r->resume when it has finished. Called on the event loop. */
 void kl__write_start(struct kl__run *r);
 
 /* ---- sequence functions (sequences.c) ---- */
-/* Evaluates one call of a sequence function, such as nextval(), for the run that contains s. May be called on any
- * thread that evaluates the run's expressions. */
+/* Evaluates one call of a sequence function, such as nextval(), for the request whose state contains s. May be called
+ * on any thread that evaluates the request's expressions. */
 enum kl_rc kl__sequence_call(struct kl_sequence_calls *s, struct kl_sequence_call *c, struct kl_err *err);
 /* Commits the sequence counters in r->counters and ends the request. Called on the event loop after the last
  * statement. */
 void kl__run_store_counters(struct kl__run *r);
 
 /* ---- statements that are split into pieces (pieces.c); called on the event loop ---- */
-/* Starts collecting the results of the pieces, and begins a transaction for them unless one is open. Called before the
- * first piece. */
+/* Starts collecting the results of the actions of a multi-action statement, such as DROP TABLE a, b, and begins a
+ * transaction for them unless one is open. Called before the first action. */
 enum kl_rc kl__pieces_begin(struct kl__run *r);
-/* Returns true if the open transaction was begun for the pieces and must still be committed. Called after the last
- * piece. */
+/* Returns true if the open transaction was begun for a multi-action statement and must still be committed. Called after
+ * the last action. */
 bool kl__pieces_must_commit(const struct kl__run *r);
-/* Sends the combined result of the pieces if `done` is true. Otherwise rolls back the transaction that was begun for
- * them, if any. */
+/* Sends the combined result of a multi-action statement if `done` is true. Otherwise rolls back the transaction that
+ * was begun for it, if any. */
 void kl__pieces_end(struct kl__run *r, bool done);
 
 /* ---- topic statements (topic.c) ---- */
@@ -286,12 +294,13 @@ struct kl__optimistic {
     /* input fields */
     struct kl__txn_shard *shards; /* shards that the commit changes */
     size_t n_shards;
-    /* Performs the whole write in the workspace. Called in the query pool with r->snap set to the workspace's snapshot,
-     * and called again after each conflict. */
+    /* Performs the whole write in the workspace, which keeps its changes private until the commit. Called in the query
+     * pool with r->snap set to the workspace's snapshot, and called again after each conflict. */
     enum kl_rc (*write)(struct kl__run *r, struct kl__workspace *ws, struct kl__worker *q, struct kl_err *err);
     /* Optional callback that is called on the writer thread instead of kl__workspace_commit. */
     enum kl_rc (*commit)(struct kl__run *r, struct kl__writer *w, struct kl_err *err);
-    void (*done)(struct kl__run *r); /* Called on the event loop at the end. It must call kl__optimistic_end. */
+    /* Called on the event loop when the optimistic execution has finished. It must call kl__optimistic_end. */
+    void (*done)(struct kl__run *r);
     /* output fields */
     enum kl_rc rc;
     struct kl_err err;
@@ -299,17 +308,20 @@ struct kl__optimistic {
     struct kl__run *run;
     struct kl_charge charge;
     struct kl__txn_command command;
-    struct kl__workspace *ws; /* workspace of the latest attempt */
+    struct kl__workspace *ws; /* uncommitted changes and read set of the latest attempt */
     struct kl__txn_hold *hold;
-    bool deadline_shortened;      /* true if the statement's deadline was shortened to the time limit of the hold */
+    /* true if the statement's deadline was shortened because it may block other commits to its partitions only for a
+     * limited time */
+    bool deadline_shortened;
     int64_t original_deadline_ns; /* the statement's deadline before it was shortened */
     unsigned conflicts;
 };
 /* Starts the optimistic execution b, which ends with a call of b->done. Called on the event loop. */
 void kl__optimistic_start(struct kl__run *r, struct kl__optimistic *b);
-/* Copies the result code and error of the optimistic execution to the run. Called from the `done` callback. */
+/* Copies the result code and error of the optimistic execution to r. Called from the `done` callback. */
 void kl__optimistic_copy_result(struct kl__run *r);
-/* Releases the hold, workspace and memory charge of the optimistic execution. Does nothing if none is active. */
+/* Ends the optimistic execution: lets other transactions commit to any partitions that it had blocked, frees its
+ * private changes, and releases its memory from the budget. Does nothing if none is active. */
 void kl__optimistic_end(struct kl__run *r);
 
 /* ---- transactions (txn.c) ---- */
@@ -318,7 +330,8 @@ void kl__optimistic_end(struct kl__run *r);
 void kl__txn_start(struct kl__run *r);
 /* Runs all statements of a request that has no BEGIN as one transaction, and then calls r->resume. */
 void kl__txn_start_whole(struct kl__run *r);
-/* Runs the steps of the statement that starts at r->i as one transaction, and then calls r->resume. */
+/* Runs the steps of the data-modifying WITH statement that starts at r->i as one transaction, and then calls
+ * r->resume. */
 void kl__txn_start_steps(struct kl__run *r);
 
 /* ---- transactions that outlive a request (txn_keep.c, txn_open.c) ---- */
@@ -344,8 +357,8 @@ bool kl__open_includes(const struct kl__run *r, const struct kl__stmt *s);
 void kl__open_run(struct kl__run *r);
 /* Commits r->open, whose last statement is r->i, and then calls r->resume. */
 void kl__open_commit(struct kl__run *r);
-/* Returns true if the statement is DDL that is allowed in r->open. Such a statement runs in a step of its own
- * (kl__open_step). */
+/* Returns true if the statement is DDL that is allowed in the open transaction r->open. Such a statement runs in its
+ * own call of kl__open_step. */
 bool kl__open_accepts_ddl(const struct kl__run *r, const struct kl__stmt *s);
 /* A unit of work that kl__open_step runs in the workspace of an open transaction. */
 typedef enum kl_rc kl__step_in_open(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err);

@@ -60,7 +60,7 @@ static bool write_statements(
     return row->update.sql.ptr != NULL && row->insert.sql.ptr != NULL;
 }
 
-/* Copies the parts of a column that appends are checked against. Returns false if the arena is full. */
+/* Copies the column properties against which appends to the stream are checked. Returns false if the arena is full. */
 static bool copy_column(const struct kl_column *c, struct kl_arena *arena, struct kl_column *ret) {
     *ret = (struct kl_column){
         .name = kl_arena_dup(arena, kl_slice_str(c->name)).ptr, .type = c->type, .declared = c->declared};

@@ -1,4 +1,4 @@
-/* Writes the content of a durable stream under into/ to a table row when the stream is closed. */
+/* Writes the content of a durable stream whose path starts with into/ to a table row when the stream is closed. */
 #ifndef KL_ENGINE_REQUEST_STREAM_ROW_H
 #define KL_ENGINE_REQUEST_STREAM_ROW_H
 

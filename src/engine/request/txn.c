@@ -62,9 +62,9 @@ static bool is_stale(const struct kl__txn *x, const struct kl_cat *cat) {
     return false;
 }
 
-/* Runs a short transaction, or commits the workspace of an optimistic one. If a duplicate of the request was executed
- * before, the stored response is used instead. That response is valid only if the pending commit succeeds, because the
- * record may be part of that commit. */
+/* Runs a whole short transaction on the writer thread, or commits the private changes of an optimistic one. If a
+ * duplicate of the request was executed before, the stored response is used instead. That response is valid only if the
+ * pending commit succeeds, because its idempotency record may be part of that commit. */
 static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct kl__cmd *cmd, struct kl_err *err) {
     struct kl__run *r = x->run;
     if (is_stale(x, w->cat)) {
@@ -108,8 +108,8 @@ static enum kl_rc commit_optimistic(struct kl__run *r, struct kl__writer *w, str
     return run_on_writer(r->txn, w, &r->optimistic->command.cmd, err);
 }
 
-/* Returns true, and the shard in *ret_shard, if a statement writes to a partition that another transaction has
- * closed. */
+/* Returns true, and the shard in *ret_shard, if a statement writes to a partition in which another transaction has
+ * blocked other commits after repeated conflicts. */
 static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
     const struct kl__txn *x = KL_CONTAINER_OF(c, const struct kl__txn, command);
     const struct kl__run *r = x->run;
@@ -159,8 +159,8 @@ enum kl_rc kl__txn_open_tables(struct kl__txn *x, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Runs one attempt of the transaction's statements in a workspace, and records the shards that its commit will
- * change. */
+/* Runs one optimistic attempt of the transaction's statements in a private workspace, and records the shards that its
+ * commit will change. */
 static enum kl_rc write_optimistic(
     struct kl__run *r, struct kl__workspace *ws, struct kl__worker *q, struct kl_err *err) {
     struct kl__txn *x = r->txn;
@@ -197,8 +197,8 @@ static void start_optimistic(struct kl__txn *x) {
     kl__optimistic_start(x->run, &x->optimistic);
 }
 
-/* Handles the result of the SHORT stage, and restarts the transaction optimistically if it was too slow. Called on the
- * event loop. */
+/* Handles the result of running the transaction on the writer thread, and restarts it optimistically if it was too
+ * slow. Called on the event loop. */
 static void short_done(struct kl_task *t) {
     struct kl__txn_command *c = KL_CONTAINER_OF(KL_CONTAINER_OF(t, struct kl__cmd, task), struct kl__txn_command, cmd);
     struct kl__txn *x = KL_CONTAINER_OF(c, struct kl__txn, command);
@@ -223,8 +223,8 @@ static enum kl_rc post_short(struct kl__txn *x) {
     return kl__txn_command_post(&x->command);
 }
 
-/* Sends the buffered results. The transaction has already ended, so the memory limit is lifted, and any other error
- * states that the commit has succeeded. */
+/* Sends the buffered results. The transaction has already ended, so the memory limit is lifted, and if sending still
+ * fails, the error message states that the commit has succeeded. */
 static void send_results(struct kl__run *r) {
     struct kl__txn *x = r->txn;
     struct kl_charge *charge = r->ctx.charge;
@@ -405,7 +405,7 @@ static bool open_is_closed(const struct kl__txn_command *c, uint16_t *ret_shard)
     return kl__workspace_is_closed(KL_CONTAINER_OF(c, const struct kl__txn, command)->ws, ret_shard);
 }
 
-/* Runs the workspace's deferred foreign key checks at the newest snapshot. */
+/* Runs the transaction's deferred foreign key checks at the newest snapshot. */
 static enum kl_rc check_deferred(struct kl__run *r, struct kl__workspace *ws) {
     enum kl_rc rc = KL_E_STALE_PLAN;
     for (int i = 0; rc == KL_E_STALE_PLAN && i < KL__STALE_RETRIES; i++) {
@@ -431,8 +431,8 @@ static enum kl_rc drop_temporary(struct kl__run *r, struct kl__workspace *ws, st
     return rc;
 }
 
-/* Posts the commit of an open transaction to a writer thread. rc is the result of preparing the workspace; if it is an
- * error, the transaction ends with it instead. */
+/* Posts the commit of an open transaction to a writer thread. rc is the result of preparing its changes for the commit;
+ * if it is an error, the transaction ends with it instead. */
 static void post_open(struct kl__run *r, enum kl_rc rc) {
     struct kl__txn *x = r->txn;
     x->command = (struct kl__txn_command){.cmd = {.engine = r->e, .loop = r->l->loop, .finish = open_done},
@@ -443,7 +443,7 @@ static void post_open(struct kl__run *r, enum kl_rc rc) {
         .run = run_short,
         .closed = open_is_closed};
     rc = rc == KL_OK ? kl__txn_command_post(&x->command) : rc;
-    if (rc != KL_OK) { /* on success, the writer thread owns the run */
+    if (rc != KL_OK) { /* on success, the writer thread owns the request's state */
         r->rc = rc;
         kl__run_to_loop(r, end_transaction);
     }

@@ -26,26 +26,29 @@ struct kl__txn_table;
 struct kl__txn {
     struct kl__run *run;
     enum kl__txn_stage stage;
-    struct kl__txn_command command;   /* used in the SHORT stage */
-    struct kl__optimistic optimistic; /* used in the OPTIMISTIC stage */
+    struct kl__txn_command command;   /* the writer command that runs the transaction in KL__STAGE_SHORT */
+    struct kl__optimistic optimistic; /* state of the optimistic execution in KL__STAGE_OPTIMISTIC */
     struct kl__txn_entry entry;       /* entry in system.transactions while the transaction runs */
     struct kl__txn_table *tables;     /* tables that the statements use */
     /* The transaction's statements have the indexes from <= i < to. `to` is the index of COMMIT or ROLLBACK, or one
      * past the last statement. */
     size_t from, to;
-    bool implicit; /* true if there is no BEGIN and COMMIT, as for a whole request or the steps of one statement */
+    /* true if there is no BEGIN and COMMIT, as for a whole request or one statement with a data-modifying WITH */
+    bool implicit;
     bool writes, rollback, read_only;
     char id[40];
     struct kl__txn_shard *shards;
     size_t n_shards;
     struct kl__results results; /* results of a writing transaction, buffered until it has committed */
-    struct kl__workspace *ws;   /* workspace of the OPTIMISTIC stage or of r->open; otherwise NULL */
-    /* while the steps of one statement run, the rows that they write have a _seq at or above this value */
+    /* uncommitted changes and read set in KL__STAGE_OPTIMISTIC or of r->open; otherwise NULL */
+    struct kl__workspace *ws;
+    /* while a statement with a data-modifying WITH runs, the rows that it writes have a _seq at or above this value */
     int64_t unseen_seq;
-    int64_t change;        /* ID of the commit in the history; 0 if there is none */
-    uint64_t matched;      /* number of rows that the writes changed or found to have the new values already */
-    int64_t read_ns;       /* time spent on reads in the SHORT stage */
-    uint64_t insert_steps; /* evaluation steps spent on the expressions of INSERT statements in the SHORT stage */
+    int64_t change;   /* ID of the commit in the history; 0 if there is none */
+    uint64_t matched; /* number of rows that the writes changed or found to have the new values already */
+    int64_t read_ns;  /* time spent on reads while running on the writer thread */
+    /* evaluation steps spent on the expressions of INSERT statements while running on the writer thread */
+    uint64_t insert_steps;
 };
 /* Binds the transaction's statements and rejects those that are not allowed in it. On an error, run->i is the statement
  * that failed. */

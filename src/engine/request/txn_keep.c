@@ -95,7 +95,8 @@ enum kl_rc kl__run_detach_open(struct kl__run *r, enum kl_rc rc) {
         return rc;
     }
     if (rc != KL_OK && rc != KL_E_DECLINED) {
-        /* A declined statement is only waiting for a row lock, and will be sent again. */
+        /* KL_E_DECLINED does not fail the transaction: the statement is only waiting for a row lock, and will be sent
+         * again. */
         t->state = KL__OPEN_FAILED;
         t->entry.state = KL__TXN_FAILED;
     }

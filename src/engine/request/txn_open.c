@@ -55,7 +55,7 @@ static enum kl_rc to_conflict(enum kl_rc rc, struct kl_err *err) {
 static enum kl_rc run_step(struct kl__run *r, kl__step_in_open *step, bool locks, struct kl_err *err) {
     struct kl__workspace *ws = r->open->ws;
     kl_err_clear(err);
-    /* If the workspace cannot move to the newest snapshot, the transaction cannot continue. */
+    /* If the transaction cannot move to the newest snapshot, it cannot continue. */
     KL_TRY(to_conflict(kl__workspace_begin(ws, err), err));
     struct kl__savepoint before = kl__workspace_save(ws);
     r->snap = kl__workspace_snapshot(ws);
@@ -140,7 +140,7 @@ static void statement_done(struct kl__run *r) {
     release_results(r);
 }
 
-/* Checks the statement and posts it to the query pool, which owns the run if the result is KL_OK. */
+/* Checks the statement and posts it to the query pool, which owns the request's state if the result is KL_OK. */
 static enum kl_rc start_in_pool(struct kl__run *r) {
     KL_TRY(kl__locks_begin(&r->open->locker, r->open->ws));
     size_t n = KL_MAX(r->stmts[r->i].n_steps, 1u);

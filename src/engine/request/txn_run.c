@@ -6,7 +6,7 @@
 #include "engine/txn/open.h"
 #include "engine/undo/undo.h"
 
-/* limit on the expression steps plus bytes written of a transaction's INSERT statements on a writer thread */
+/* limit on expression evaluation steps plus bytes written, for a transaction's INSERT statements on a writer thread */
 #define SHORT_STEPS ((uint64_t)4 << 20)
 #define MAX_BYTES ((size_t)100 << 20) /* maximum number of bytes that one transaction may write */
 
@@ -114,7 +114,8 @@ static enum kl_rc run_write(
     }
     x->entry.writes += write.affected;
     x->matched += write.affected + write.unchanged;
-    if (rc == KL_E_CONFLICT) { /* impossible, because no other transaction writes through this writer */
+    if (rc == KL_E_CONFLICT) {
+        /* a conflict is impossible here, because no other transaction writes through this writer */
         rc = kl_fail(err, KL_E_INTERNAL, "a row changed inside its own transaction");
     }
     if (rc == KL_OK && x->ws != NULL && !is_read_committed(x)) {
@@ -154,7 +155,7 @@ static enum kl_rc run_statement(
         kl__run_message(x->run, 0, "Namespace switched to '%.*s'", KL_FMT(s->bound.plan->name));
         return KL_OK;
     case KL_PLAN_SET_CONSTRAINTS:
-        if (x->ws != NULL) { /* without a workspace, the transaction only reads */
+        if (x->ws != NULL) { /* a transaction without a workspace for uncommitted changes only reads */
             KL_TRY(kl__keys_set_mode(w, &x->run->ctx, s->bound.plan, err));
         }
         kl__run_message(x->run, 0, "SET CONSTRAINTS");
@@ -210,8 +211,8 @@ static enum kl_rc run_short(struct kl__txn *x, struct kl__stmt *s, struct kl__wr
 
 /* ---- running all statements ---- */
 
-/* Makes all steps of a statement read the state from before its first step, and ends that mode at the next
- * statement. */
+/* Makes all steps of a data-modifying WITH statement read the state from before its first step, and ends that mode at
+ * the next statement. */
 static void begin_step(struct kl__txn *x, const struct kl__stmt *s) {
     bool of_many = s->step != NULL;
     if (x->ws != NULL && (of_many ? s->step_index == 0 : x->unseen_seq > 0)) {
@@ -255,7 +256,8 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
             KL_TRY(kl__keys_check_deferred(w, &r->ctx, false, err));
         }
         x->entry.bytes = w != NULL ? bytes_written(x) - before : 0;
-        /* UNDO is exempt, because it must be able to revert any commit. Its workspace still limits its memory. */
+        /* UNDO is exempt from the transaction size limit, because it must be able to revert any commit. Its memory is
+         * still limited. */
         if (x->entry.bytes > MAX_BYTES && s->bound.plan->kind != KL_PLAN_UNDO) {
             return kl_fail(err, KL_E_TOO_LARGE, "transaction \"%s\" exceeded buffer limit of %zu bytes and was aborted",
                 x->id, MAX_BYTES);

@@ -18,7 +18,7 @@ void kl__write_init(struct kl__run *r, const struct kl_bound *b, struct kl__writ
     *x = (struct kl__write){.ctx = &r->ctx, .bound = b};
 }
 
-/* Rejects a provisional _seq among the rows that the query of an INSERT has returned. */
+/* Fails if the query of an INSERT has returned the _seq of an uncommitted row, which is only provisional. */
 static enum kl_rc check_stored_seqs(const struct kl_plan *query, const struct kl__rows *rows, struct kl_err *err) {
     for (size_t i = 0; i < rows->n_cols; i++) {
         struct kl__rows_pos pos = {0};
@@ -109,7 +109,8 @@ static void find_notice(struct kl__run *r) {
     kl__run_to_loop(r, start_sending);
 }
 
-/* Sends the result of a write that has succeeded. A notice is omitted if the query pool is full. */
+/* Sends the result of a write that has succeeded. The notice that other users' rows were not affected is omitted if the
+ * query pool is full. */
 static void finish_write(struct kl__run *r) {
     if (!kl__write_may_need_notice(&r->write) || kl__run_to_pool(r, find_notice) != KL_OK) {
         start_sending(r);
@@ -230,8 +231,8 @@ static enum kl_rc choose_stream_rows(struct kl__run *r, struct kl_policy_state *
     return rc;
 }
 
-/* Does the slow parts of a write to a STREAM table in the query pool, and posts the command again. The run then
- * belongs to the writer. */
+/* Does the slow parts of a write to a STREAM table in the query pool, and posts the command again. The writer thread
+ * then owns the request's state. */
 static void prepare_stream_write(struct kl__run *r) {
     struct kl__read_view view;
     struct kl_policy_state g;
@@ -299,7 +300,7 @@ static void write_done(struct kl_task *t) {
 }
 
 /* Runs the nested query of a write to a STREAM table in the query pool, and posts the command. The writer thread then
- * owns the run. */
+ * owns the request's state. */
 static void run_stream_query(struct kl__run *r) {
     enum kl_rc rc = kl__write_query(r, &r->write, kl_pool_thread_state(), r->err);
     rc = rc == KL_OK ? kl__cmd_post(&r->write.cmd) : rc;

@@ -29,7 +29,7 @@
 #define DISK_FREE 10 /* evict files to keep one tenth of the disk free, as far as possible */
 
 struct copy {
-    struct copy *next; /* this and all following fields are protected by the cache's lock */
+    struct copy *next; /* this and all following fields are protected by the file cache's lock */
     char name[NAME_BYTES];
     unsigned users;
     bool fetching;

@@ -8,7 +8,7 @@
 struct kl__finder {
     struct kl__row_source base;
     struct kl__fetch fetch;
-    struct kl__found found; /* the rows to return when the finder is used as a source */
+    struct kl__found found; /* the rows that the index search found, if this object is used as a row source */
     size_t i;
     bool backward;
     int16_t slots[];

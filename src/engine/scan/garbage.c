@@ -143,13 +143,13 @@ enum kl_rc kl__garbage_each(struct kl_engine *e, kl__visit_file *visit, void *ct
 struct sweep {
     struct kl_engine *engine;
     const char *storage_id; /* storage to sweep, or NULL for all storages */
-    bool wait;              /* wait for a path that another thread has claimed, instead of skipping it */
+    bool wait;              /* wait for a path that another thread is writing or removing, instead of skipping it */
     struct kl__peers peers; /* the other nodes; empty outside a cluster */
-    bool incomplete;        /* some record was kept because a node has not yet removed its replica */
+    bool incomplete; /* some garbage record was kept because a node has not yet removed its replica of the file */
 };
 
-/* Returns true if all present nodes have removed the file, so that it only waits for offline nodes. The sweep skips
- * such files instead of removing them repeatedly. */
+/* Returns true if all online nodes have removed the file, so that it only waits for offline nodes. The sweep skips such
+ * files instead of removing them repeatedly. */
 static bool waits_for_offline_node(const struct sweep *s, struct kl_slice key) {
     struct kl__cold *c = s->engine->cold;
     if (s->peers.all_present) {
@@ -213,8 +213,9 @@ static enum kl_rc apply_delete_record(struct kl__cmd *c, struct kl__writer *w, s
     return KL_OK;
 }
 
-/* Removes a file on all nodes and then deletes its garbage record. The caller has claimed the path. The record is
- * checked again first, because a file that was being written when the list was built may now belong to a segment. */
+/* Removes a file on all nodes and then deletes its garbage record. The caller has the exclusive right to the path
+ * (kl__archive_claim). The record is checked again first, because a file that was being written when the sweep listed
+ * it may now belong to a segment. */
 static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct kl_err *err) {
     struct kl_engine *e = s->engine;
     const struct kl_deadline until = {

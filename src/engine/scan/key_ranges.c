@@ -29,7 +29,7 @@ struct builder {
     struct kl_eval *ev;
     struct kl_err *err;
     const struct kl_access_path *arm;
-    const struct kl_index *index;       /* index of the current arm, or NULL for the primary key */
+    const struct kl_index *index;       /* index that the current branch of an OR reads, or NULL for the primary key */
     struct kl_buf key;                  /* encoding of the columns processed so far */
     size_t ends[KL_INDEX_COLS_MAX + 1]; /* ends[i] is the length of `key` before column i */
 };
@@ -91,7 +91,8 @@ static enum kl_rc encode_equal(struct builder *b, size_t col, const struct kl_ex
     return rc == KL_E_NOT_FOUND ? KL_E_END : rc;
 }
 
-/* Encodes the arm's equality conditions eq[from] to eq[to - 1], where eq[i] applies to column i + shift. */
+/* Encodes the equality conditions eq[from] to eq[to - 1] of the current OR branch or path, where eq[i] applies to
+ * column i + shift. */
 static enum kl_rc encode_equalities(struct builder *b, size_t from, size_t to, size_t shift) {
     for (size_t i = from; i < to; i++) {
         const struct kl_val null = kl_val_null(KL_T_NULL);
@@ -222,7 +223,8 @@ static enum kl_rc add_value(struct builder *b) {
     return add_bounded(b, p->n_eq + 1 + p->n_eq_after, p->n_bounds);
 }
 
-/* Adds a range for each value in `keys`, or for each value in the arm's own IN list if `keys` is NULL. */
+/* Adds a key range for each value in `keys`, or for each value in the IN list of the current OR branch or path if
+ * `keys` is NULL. */
 static enum kl_rc add_listed(struct builder *b, const struct kl_range_values *keys) {
     const struct kl_access_path *p = b->arm;
     for (size_t i = 0; i < (keys ? keys->n_in : p->n_in); i++) {
@@ -353,8 +355,8 @@ static enum kl_rc add_skipping(struct builder *b) {
 
 /* ---- all ranges of a path ---- */
 
-/* Adds the ranges of one OR arm, or of the whole path if it has no arms. Returns KL_E_END if the arm has no further
- * entries. */
+/* Adds the key ranges of one branch of an OR, or of the whole access path if it has no branches. Returns KL_E_END if
+ * the branch has no further entries. */
 static enum kl_rc add_arm(struct builder *b, const struct kl_access_path *arm) {
     bool applies;
     b->arm = arm;
@@ -422,7 +424,8 @@ static enum kl_rc move_nulls(struct builder *b) {
 
 enum kl_rc kl__key_ranges(struct kl__path_entries *x, struct kl_eval *ev, struct kl_err *err) {
     const struct kl_access_path *p = x->path;
-    /* fits the preceding columns plus an escaped string of zero bytes that is then rejected as too long */
+    /* the key buffer fits the preceding columns plus an escaped string of zero bytes, which is then rejected as too
+     * long */
     char key_buf[3 * KL_PK_MAX + 8];
     struct builder b = {.x = x, .ev = ev, .err = err, .key = kl_buf_on(key_buf, sizeof(key_buf))};
     x->n_ranges = 0;
@@ -442,7 +445,8 @@ enum kl_rc kl__key_ranges(struct kl__path_entries *x, struct kl_eval *ev, struct
 
 /* ---- predicate ranges ---- */
 
-/* A range that cannot be allocated or evaluated is omitted, because the ranges are only an optimization. */
+/* A column's value range that cannot be allocated or evaluated is omitted, because the ranges only serve to skip
+ * rows. */
 const struct kl_range_values *kl__path_ranges(struct kl_engine *e, const struct kl_table *t,
     const struct kl_access_path *path, struct kl_eval *ev, const struct kl_range_values *more) {
     for (size_t i = 0; i < path->n_filter_ranges && (t->type == KL_TABLE_SYSTEM || kl__may_have_segments(e, t->id));

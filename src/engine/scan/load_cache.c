@@ -67,7 +67,7 @@ static void load_rows(struct kl__load *l, const struct kl__partition *of) {
     kl_table_unref(p.table);
 }
 
-/* Loads the partition if its miss cost justifies that and the cache has space for it. */
+/* Loads the partition if the accumulated cost of its uncached reads justifies that and the cache has space for it. */
 static void load_partition(struct kl__load *l, struct kl_table *t) {
     struct kl_engine *e = l->engine;
     const struct kl__partition p = {.engine = e, .table = t, .scope = kl_table_scope(t, l->user, e->user_shards)};
@@ -79,8 +79,8 @@ static void load_partition(struct kl__load *l, struct kl_table *t) {
     if (l->partition != NULL) {
         load_rows(l, &p);
     } else {
-        /* Lack of space is cheap to detect, so reset the miss cost to retry soon. After a failed load, in contrast, the
-         * cost must double before the next attempt. */
+        /* Lack of space is cheap to detect, so reset the accumulated cost of uncached reads to retry soon. After a
+         * failed load, in contrast, that cost must double before the next attempt. */
         kl__partition_cache_reset_misses(e->partition_cache, l->table, l->user);
     }
 }

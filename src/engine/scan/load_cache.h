@@ -16,8 +16,8 @@ struct kl__load {
     struct kl_slice user; /* owner of the partition; the bytes are allocated after this struct */
 };
 
-/* Returns the id under which the cache accumulates the miss cost of a table's rows, an index or a primary key. Tables
- * and indexes share one sequence of small ids, so the primary key uses the complement of the table id. */
+/* Returns the id under which the cache accumulates the cost of uncached reads of a table's rows, an index or a primary
+ * key. Tables and indexes share one sequence of small ids, so the primary key uses the complement of the table id. */
 static inline uint32_t kl__missed_id(uint32_t table, bool is_index, uint32_t index) {
     if (!is_index) {
         return table;

@@ -88,8 +88,8 @@ static enum kl_rc visit_if_cold(void *ctx, const struct kl_scope *scope, struct 
     return rc == KL_E_NOT_FOUND ? hot->visit(hot->ctx, scope, err) : rc;
 }
 
-/* Both passes use the same snapshot. Otherwise a partition could gain its first hot row or lose its last one between
- * them, and neither pass would visit it. */
+/* The passes over hot and archived rows use the same snapshot. Otherwise a partition could gain its first hot row or
+ * lose its last one between them, and neither pass would visit it. */
 enum kl_rc kl__each_partition(
     struct kl_engine *e, uint32_t table, kl__visit_partition *visit, void *ctx, struct kl_err *err) {
     struct walk hot = {

@@ -9,9 +9,10 @@
 
 #include <stdlib.h>
 
-#define SAMPLE 32                           /* approximate number of ranges that are sampled for an estimate */
-#define UNCHARGED_BYTES ((size_t)256 << 10) /* memory that a source may use without being charged */
-#define CURSOR_BYTES 512                    /* estimated memory per range in a merge */
+#define SAMPLE 32 /* approximate number of ranges that are sampled for an estimate */
+/* memory that a row source may use without being charged to the user's memory budget */
+#define UNCHARGED_BYTES ((size_t)256 << 10)
+#define CURSOR_BYTES 512 /* estimated memory per range in a merge */
 
 /* ---- sort order ---- */
 
@@ -101,7 +102,8 @@ bool kl__path_entries_charge(struct kl__path_entries *x, size_t more) {
     }
     size_t refused = charge->refused;
     if (!kl_charge_add(charge, 2 * bytes - x->charged)) {
-        charge->refused = refused; /* not an error yet, because the statement may have a fallback */
+        /* exceeding the memory budget is not an error yet, because the statement may have a fallback */
+        charge->refused = refused;
         return false;
     }
     kl_charge_sub(charge, bytes);

@@ -48,7 +48,8 @@ struct kl__path_entries {
 
     struct kl__path_range *ranges; /* disjoint key ranges, sorted by index and then in forward iteration order */
     size_t n_ranges, ranges_cap;
-    bool exact;     /* path->exact holds for these values, because none was rounded or out of range */
+    /* the key ranges are equivalent to the filter: path->exact is set, and no value was rounded or out of range */
+    bool exact;
     bool unbounded; /* some range covers nearly all entries of its index */
     bool unmerged;  /* the IN list has too many values to merge, so entries are not returned in the path's order */
     size_t charged; /* bytes charged to the user's memory budget */
@@ -76,7 +77,7 @@ enum kl_rc kl__key_ranges(struct kl__path_entries *x, struct kl_eval *ev, struct
 /* Computes the key ranges, opens their indexes, and positions the iterator before the first entry. May be called
  * repeatedly. */
 enum kl_rc kl__path_entries_begin(struct kl__path_entries *x, struct kl_eval *ev, struct kl_err *err);
-/* Charges the user's memory budget for the ranges plus `more` bytes until kl__path_entries_deinit, because one
+/* Charges the user's memory budget for the key ranges plus `more` bytes until kl__path_entries_deinit, because one
  * statement may have a hundred sources open. Returns false if the charge would not leave at least the same amount for
  * the rest of the statement. */
 bool kl__path_entries_charge(struct kl__path_entries *x, size_t more);

@@ -15,7 +15,8 @@ struct kl_policy_state {
     /* Template for the scans of policy subqueries. It supplies snap, batch, plan_checked, view, on_loop and until. All
      * SHARED tables are in one shard, so one write batch serves all of them. */
     struct kl_scan base_scan;
-    /* if this is a KL__PRIVATE writer, subquery reads are added to its read set; may be NULL otherwise */
+    /* if this is the private writer of an optimistic transaction, subquery reads are added to its read set; may be NULL
+     * otherwise */
     struct kl__writer *writer;
     struct kl_arena arena; /* scratch memory for testing one row */
 };

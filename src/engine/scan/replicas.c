@@ -83,7 +83,8 @@ static enum kl_rc fetch_from_any(struct kl_engine *e, struct kl__open_storage *s
     return rc;
 }
 
-/* Claims the path and fetches the file if it is still missing, either from `node` or, if that is 0, from any node. */
+/* Acquires the exclusive right to the path, and fetches the file if it is still missing, either from `node` or, if that
+ * is 0, from any node. */
 static enum kl_rc fetch_missing(struct kl_engine *e, uint16_t node, struct kl__open_storage *s,
     const struct kl__stored_file *f, const struct kl_deadline *until, struct kl_err *err) {
     while (!kl__archive_claim(e, f->storage_id, f->path, false)) {
@@ -317,7 +318,8 @@ static enum kl_rc handle_readers_request(
         return kl_fail(err, KL_E_INVALID_INPUT, "malformed request to wait for readers");
     }
     if (!kl_cluster_falls_behind(e->cluster)) {
-        /* a node with a full disk starts no new reads and needs the space, so it skips this wait */
+        /* a node with a full disk starts no new reads and needs the space, so it does not wait until the log entry is
+         * applied */
         KL_TRY(kl__wait_stored(e, index, timeout_ms, err));
     }
     for (uint64_t position = kl_store_last_position(e->o.store); kl_store_oldest_snapshot(e->o.store) < position;) {

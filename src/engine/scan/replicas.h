@@ -41,8 +41,8 @@ enum kl_rc kl__replica_ensure(
  * responded for a minute are ignored. Returns KL_E_TIMEOUT if a reader remains, and KL_E_CLUSTER_UNAVAILABLE if a node
  * has been unresponsive for less than a minute. */
 enum kl_rc kl__replicas_wait_for_readers(struct kl_engine *e, uint64_t index, int64_t timeout_ms, struct kl_err *err);
-/* Makes every node that is present in *p remove its replica and its cached copy of the file. Returns the bitmask of the
- * nodes that did so. A node that does not respond is marked as absent in *p. */
+/* Makes every node that *p marks as present (online and caught up) remove its replica and its cached copy of the file.
+ * Returns the bitmask of the nodes that did so. A node that does not respond is marked as absent in *p. */
 uint64_t kl__replicas_remove(struct kl_engine *e, struct kl__peers *p, const char *storage_id, const char *path);
 
 #endif

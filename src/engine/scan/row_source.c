@@ -4,7 +4,8 @@
 
 #include <stdlib.h>
 
-#define POLICY_STEPS 300 /* steps charged per policy test, so that a scan over hidden rows still checks its deadline */
+/* evaluation steps counted per policy test, so that a scan over hidden rows still checks its deadline */
+#define POLICY_STEPS 300
 
 enum kl_rc kl__fill_slots(const struct kl_table *t, const struct kl_row_view *v, const int16_t *slots, size_t n,
     struct kl_arena *arena, struct kl_val *row) {

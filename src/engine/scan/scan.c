@@ -133,8 +133,8 @@ static enum kl_rc open_ends(struct kl_engine *e, const struct kl_scan *scan, con
     return KL_OK;
 }
 
-/* Opens a primary key lookup for a join step through the rescan callback, so that the first lookup uses the cached
- * partition like all later ones. */
+/* Opens a primary key lookup for a table in a join through the rescan callback, so that the first lookup uses the
+ * cached partition like all later ones. */
 static enum kl_rc open_cached_point(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     struct kl_source *point;
@@ -204,7 +204,7 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
 enum kl_rc kl_engine_path_seqs(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, int64_t **ret, size_t *ret_n) {
     static const int16_t slots[] = {KL_COL_SEQ};
-    /* a view makes the source check that the index still exists */
+    /* passing a read view makes the source check that the index still exists */
     const struct kl__read_view view = {.snap = scan->snap};
     const struct kl_scan entries = {.table = scan->table,
         .user = scan->user,

@@ -6,12 +6,12 @@
 #include "types/rows.h"
 
 /* Additional pseudo columns that a scan can return. */
-#define KL_COL_ORIGIN (-3)                     /* the row's origin_seq, as BIGINT */
-#define KL_COL_PREV (-4)                       /* the row's prev_seq, as BIGINT */
+#define KL_COL_ORIGIN (-3) /* the _seq of the row's first version (origin_seq), as BIGINT */
+#define KL_COL_PREV (-4)   /* the _seq of the version that this one replaced (prev_seq), as BIGINT */
 #define KL__LOOP_BYTES_MAX ((size_t)512 << 10) /* maximum row bytes that an event loop reads for one statement */
-/* The max_deleted limit for iterators on an event loop or a writer thread, where a slow scan delays other clients.
- * After a large UPDATE, the deleted versions precede the first live row, and skipping them takes a fraction of a
- * second. */
+/* Maximum number of deleted keys that one iterator step may skip on an event loop or a writer thread, where a slow scan
+ * delays other clients. After a large UPDATE, the deleted versions precede the first live row, and skipping them takes
+ * a fraction of a second. */
 #define KL__DELETED_MAX 5000
 /* The snapshot that a statement reads outside a transaction. */
 struct kl__read_view {
@@ -45,11 +45,11 @@ struct kl_scan {
     bool newest_first;
     bool newest_likely; /* any order is correct, but prefer newest first if that costs nothing */
     bool tombstones;    /* also return deleted rows, which KL_COL_DELETED identifies */
-    /* the scan may omit rows outside these ranges; if NULL, it omits none */
+    /* the scan may omit rows whose column values are outside these ranges; if NULL, it omits none */
     const struct kl_range_values *filter_ranges;
     struct kl_arena *arena; /* holds values that cannot point into the row's bytes */
-    /* A table with row-level security requires one of the next two fields, so that no scan can omit its policies by
-     * mistake. */
+    /* A table with row-level security requires either policy_filter or bypass_policies, so that no scan can omit its
+     * policies by mistake. */
     const struct kl_policy_filter *policy_filter; /* the scan never returns a row that fails this filter */
     bool bypass_policies; /* the scan reads for the server itself, or for a caller that is exempt from policies */
     struct kl_policy_state *policy_state; /* required if policy_filter is set; see policy_state.h */
@@ -135,7 +135,8 @@ enum kl_rc kl_engine_scan_seqs(struct kl_engine *e, const struct kl_scan *scan, 
     struct kl_source **ret, struct kl_err *err);
 /* Reads individual rows by _seq from scan->snap. Not thread-safe. */
 struct kl__finder;
-/* Creates a finder for a scan that has a snapshot and no write batch. Free it with kl__finder_free. */
+/* Creates a finder, which reads rows by _seq, for a scan that has a snapshot and no write batch. Free it with
+ * kl__finder_free. */
 enum kl_rc kl__finder_new(struct kl_engine *e, const struct kl_scan *scan, struct kl__finder **ret, struct kl_err *err);
 void kl__finder_free(struct kl__finder *f); /* Frees the finder. Accepts NULL. */
 /* Reads the first n_slots values of the row with this _seq. They are valid until the next call. Returns KL_E_NOT_FOUND

@@ -8,18 +8,19 @@
 
 #include <stdlib.h>
 
-#define ROW_STEPS 300 /* steps charged per row when the policy filter is evaluated row by row */
+#define ROW_STEPS 300 /* evaluation steps counted per row when the policy filter is evaluated row by row */
 
 struct kl__batches {
     struct kl_row_batch batch;
     struct kl__cached_scan *scan;
-    bool in_policy_filter;                /* the policy filter is running, so slot numbers are column numbers */
-    struct kl_batch_filter policy_filter; /* vectorized form of the first policy filter in the chain */
-    struct kl_val *policy_row;            /* values for row-by-row policy tests, indexed by column */
+    bool in_policy_filter; /* the policy filter is running, so slot numbers are column numbers */
+    /* vectorized form of the scan's first policy filter; further ones may be linked through `next` */
+    struct kl_batch_filter policy_filter;
+    struct kl_val *policy_row; /* values for row-by-row policy tests, indexed by column */
     /* views of the chunk's rows, created when a vector must be built; layout is NULL for an unreadable row */
     struct kl_row_view *views;
-    bool has_views;                   /* `views` belongs to the current chunk */
-    struct kl__cached_column *held[]; /* vectors held for the current chunk, indexed by column */
+    bool has_views;                   /* `views` holds the rows of the current chunk */
+    struct kl__cached_column *held[]; /* column vectors held for the current chunk, indexed by column */
 };
 
 static enum kl_rc fill_columns(

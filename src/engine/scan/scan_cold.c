@@ -258,8 +258,8 @@ static enum kl_rc open_hot(struct kl_engine *e, const struct kl_scan *scan, stru
     return kl__scan_cached_partition(e, scan, ret) ? KL_OK : kl__scan_rows(e, scan, ret);
 }
 
-/* Opens the archived source for rows up to `watermark`, and the hot source for the later rows. Both read the snapshot
- * or batch in `p`. */
+/* Opens a source over the archived rows up to the _seq `watermark`, and one over the later, hot rows. Both read the
+ * snapshot or batch in `p`. */
 static enum kl_rc open_tiers(
     struct tiers *t, const struct kl__partition *p, const struct kl_scan *scan, int64_t watermark) {
     struct kl_scan hot = *scan;

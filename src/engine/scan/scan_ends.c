@@ -14,7 +14,8 @@ struct ends_scan {
     struct kl_snapshot *own_snap;
     struct kl_eval ev;
     size_t at, n_open;
-    struct kl_expr_set *sets; /* sets built while evaluating the filters; owned by this source */
+    /* value sets of IN conditions, built while evaluating the filters; owned by this source */
+    struct kl_expr_set *sets;
     struct kl_source *ends[];
 };
 

@@ -18,13 +18,14 @@
 
 #include <stdlib.h>
 
-#define FEW_ENTRIES 32       /* a path with at most this many entries is used without considering alternatives */
-#define DECISION_INTERVAL 64 /* number of entries read between two cost decisions */
-#define SMALL_TABLE 256      /* a partition scan is not considered for this many rows or fewer */
-#define STORE_COUNT 4096     /* maximum entries counted in the store before the first row is returned */
-#define UNKNOWN_ROWS 20000   /* assumed number of rows for a path that has not been counted */
-#define LIST_MAX 1000000     /* maximum entries that are sorted by _seq at once */
-#define SORT_COST 2          /* cost of adding one row to the heap or the sorted list */
+#define FEW_ENTRIES 32 /* a path with at most this many entries is used without considering alternatives */
+/* number of index entries read between two decisions on whether to switch to a cheaper access path */
+#define DECISION_INTERVAL 64
+#define SMALL_TABLE 256    /* a partition scan is not considered for this many rows or fewer */
+#define STORE_COUNT 4096   /* maximum entries counted in the store before the first row is returned */
+#define UNKNOWN_ROWS 20000 /* assumed number of rows for a path that has not been counted */
+#define LIST_MAX 1000000   /* maximum entries that are sorted by _seq at once */
+#define SORT_COST 2        /* cost of adding one row to the heap or the sorted list */
 /* a batched scan reads this many rows for the cost of one; rows that fail its filter cost far less */
 #define BATCH_SHARE 2
 #define ARENA_BYTES ((size_t)256 << 20)
@@ -34,7 +35,7 @@ enum mode {
     CHOOSING,
     STREAMING,
     LISTING,   /* entries are read in groups, and each group is sorted by _seq */
-    SORTED,    /* entries are taken from the heap */
+    SORTED,    /* entries are taken in order from a heap that holds all remaining matches */
     DELEGATED, /* another source supplies the rows */
 };
 
@@ -58,9 +59,9 @@ struct range_scan {
     enum mode mode;
 
     struct kl__path_entries planned;
-    struct kl__path_entries
-        *alternatives; /* entries of the alternative paths, used for counting; NULL until first needed */
-    /* bitmasks of the alternatives that were opened, and of those that failed to open */
+    /* entries of the alternative paths, used for counting; NULL until first needed */
+    struct kl__path_entries *alternatives;
+    /* bitmasks of the alternative access paths that were opened, and of those that failed to open */
     unsigned alternatives_opened, alternatives_failed;
     struct kl_source *delegate;
     struct kl__heap heap; /* the heap in SORTED mode, or the list sorted by _seq in LISTING mode */
@@ -69,8 +70,10 @@ struct range_scan {
     /* progress of the index scan */
     uint64_t n_read, n_discarded; /* number of entries read, and how many of their rows were discarded */
     uint64_t tested, passed;      /* number of rows tested by the residual filter, and how many passed */
-    uint64_t decide_at, count_at; /* values of `n_read` at which to decide again, and to count the alternatives again */
-    uint64_t n_planned;           /* estimated entries on the planned path, or NEVER if unknown */
+    /* values of `n_read` at which to reconsider the access path, and to count the entries of the alternative paths
+     * again */
+    uint64_t decide_at, count_at;
+    uint64_t n_planned; /* estimated entries on the planned path, or NEVER if unknown */
     struct candidate fallback;
     int16_t slots[];
 };
@@ -174,7 +177,8 @@ static void consider_partition_scan(struct range_scan *s, uint64_t share, struct
     }
 }
 
-/* Picks the planned path, the partition scan or an alternative at random, for execution.random_ways. */
+/* Picks the planned path, the partition scan or an alternative at random, for the test setting
+ * execution.random_ways. */
 static struct candidate pick_random_path(struct range_scan *s) {
     size_t i = kl_eval_pick(&s->ev, s->planned.path->n_alternatives + 2, 0);
     const struct kl__path_entries *x = i < 2 ? &s->planned : open_alternative(s, i - 2);
@@ -193,10 +197,11 @@ static enum kl_rc open_candidate(struct kl_engine *e, const struct kl_scan *scan
  * so that a selective path is found without counting the large ones. */
 static struct candidate cheapest_path(struct range_scan *s) {
     const struct kl_access_path *p = s->planned.path;
-    /* count less on an event loop or a writer thread */
+    /* count fewer index entries on an event loop or a writer thread */
     uint64_t store_max = kl__scan_max_deleted(&s->scan) > 0 ? STORE_COUNT / 8 : STORE_COUNT;
     bool is_inner = s->is_rescan || (p->n_eq > 0 && p->eq[0]->flags & (KL_EXPR_ROW | KL_EXPR_OUTER_PARAM));
-    /* with a LIMIT, a few rows are likely to suffice; a join materializes the table itself */
+    /* no partition scan with a LIMIT, where a few rows are likely to suffice, or for the inner table of a join, which
+     * the join materializes itself */
     bool may_scan = p->limit == NULL && !is_inner;
     struct candidate best = {.cost = NEVER};
     if (p->n_alternatives == 0 && !s->planned.unbounded && !(may_scan && kl__path_entries_in_memory(&s->planned))) {
@@ -389,8 +394,8 @@ static enum kl_rc sort_rest(struct range_scan *s, struct candidate w, struct kl_
     return rc;
 }
 
-/* Decides whether to continue the ordered index scan or to switch to the fallback path, and schedules the next
- * decision. */
+/* Decides whether to continue the ordered index scan or to read the remaining rows by the cheapest other path and sort
+ * them, and schedules the next decision. */
 static enum kl_rc decide_ordered(struct range_scan *s, struct kl_err *err) {
     s->decide_at =
         s->n_read + (s->ev.rng_state != NULL ? 1 + kl_eval_pick(&s->ev, DECISION_INTERVAL, 0) : DECISION_INTERVAL);
@@ -410,8 +415,8 @@ static enum kl_rc decide_ordered(struct range_scan *s, struct kl_err *err) {
     return s->fallback.cost != NEVER && has_estimate && should_fall_back(s) ? sort_rest(s, s->fallback, err) : KL_OK;
 }
 
-/* Starts an ordered index scan and schedules its first cost decision. If the ranges cannot be merged, sorts all rows
- * instead. */
+/* Starts an ordered index scan and schedules the first check for a cheaper access path. If the key ranges cannot be
+ * merged in order, sorts all rows instead. */
 static enum kl_rc choose_ordered(struct range_scan *s, struct kl_err *err) {
     const struct kl_access_path *p = s->planned.path;
     bool may_fall_back = p->residual != NULL && s->needs_row && s->planned.n_ranges > 0;
@@ -432,7 +437,8 @@ static enum kl_rc choose_ordered(struct range_scan *s, struct kl_err *err) {
 
 /* ---- returning rows ---- */
 
-/* Returns the next entry from the index, the list or the heap, after reconsidering the mode if a decision is due. */
+/* Returns the next entry from the index, the list sorted by _seq or the sort heap, after reconsidering the access path
+ * if that is due. */
 static enum kl_rc next_entry(struct range_scan *s, struct kl__entry *ret, struct kl_err *err) {
     const struct kl_access_path *p = s->planned.path;
     if (s->n_read >= s->decide_at && has_order(p)) {
@@ -511,8 +517,8 @@ static enum kl_rc choose_mode(struct range_scan *s, struct kl_err *err) {
     return has_order(s->planned.path) ? choose_ordered(s, err) : choose_unordered(s, err);
 }
 
-/* Implements kl_source.next. Chooses the mode on the first call, and does not fetch the row if its entry provides all
- * requested columns. */
+/* Implements kl_source.next. Chooses the access path and how to read it on the first call, and does not fetch the row
+ * if its entry provides all requested columns. */
 static enum kl_rc range_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct range_scan *s = KL_CONTAINER_OF(source, struct range_scan, base.source);
     if (s->mode == CHOOSING) {
@@ -629,7 +635,8 @@ static enum kl_rc start_scan(struct range_scan *s, const struct kl_eval *ev, str
     s->n_planned = s->fallback.cost = NEVER;
     s->scan.filter_ranges = kl__path_ranges(s->engine, s->scan.table, s->planned.path, &s->ev, s->caller_ranges);
     s->fetch.partition.filter_ranges = s->scan.filter_ranges;
-    s->fetch.segment.last_seq = 0; /* the cached may_match result was computed for the previous values */
+    /* the cached result of segment pruning was computed for the previous parameter values */
+    s->fetch.segment.last_seq = 0;
     KL_TRY(kl__path_entries_begin(&s->planned, &s->ev, err));
     if (s->planned.path->n_merged > 0 && !charge_memory(s, 0)) {
         /* sorting may need less memory than one cursor per range */

@@ -40,8 +40,8 @@ enum kl_rc kl__scan_corrupt(const struct kl_table *t, int64_t seq, struct kl_err
 /* Sets `err` to report that the query exceeds its memory limit, and returns KL_E_TOO_LARGE. */
 enum kl_rc kl__scan_no_memory(struct kl_err *err);
 
-/* Returns the max_deleted limit for the scan's iterators: KL__DELETED_MAX on an event loop or a writer thread, and
- * otherwise 0 (unlimited). */
+/* Returns how many deleted keys the scan's iterators may skip in one step: KL__DELETED_MAX on an event loop or a writer
+ * thread, and otherwise 0 (unlimited). */
 static inline uint64_t kl__scan_max_deleted(const struct kl_scan *scan) {
     return scan->on_loop || (scan->batch != NULL && !scan->plan_checked) ? KL__DELETED_MAX : 0;
 }
@@ -61,7 +61,8 @@ enum kl_rc kl__point_enable_rescan(struct kl_source *source, struct kl_engine *e
     const struct kl_access_path *path, struct kl_err *err);
 
 /* ---- use_cache.c ---- */
-/* Calls kl__cached_at for the scan's partition and returns its result. */
+/* Returns the scan's partition from the cache, and sets *ret_stamp to the highest _seq that is visible in the scan's
+ * snapshot. The caller releases the partition. Returns NULL if the caller must read the store instead. */
 struct kl__cached_partition *kl__scan_cached(struct kl_engine *e, const struct kl_scan *scan, int64_t *ret_stamp);
 
 /* ---- scan_cached.c: cached partitions ---- */
@@ -76,7 +77,8 @@ struct kl__fetch {
     bool backward; /* the next requested row probably has a lower _seq than the previous one */
     /* set by kl__fetch_open */
     struct kl__cached_partition *cached; /* the cached partition, or NULL if rows are read from the store */
-    /* the snapshot's stamp in the cache; 0 if the cache can supply row versions but not their visibility */
+    /* highest _seq in the cache that the snapshot sees; 0 if the cache can supply row versions but not their
+     * visibility */
     int64_t stamp;
     int64_t watermark; /* rows at or below this _seq are archived; 0 if `stamp` is set */
     uint64_t cost;     /* accumulated cost of reading rows that were not cached */
@@ -95,8 +97,8 @@ struct kl__fetch {
 };
 /* Initializes a zeroed fetcher. The caller must call kl__fetch_close afterwards, even if kl__fetch_open fails. */
 void kl__fetch_init(struct kl__fetch *f, struct kl_engine *e, const struct kl_scan *scan);
-/* Prepares the fetcher for reading, by finding the cached partition or the watermark. f->partition must have a snapshot
- * or a write batch. */
+/* Prepares the fetcher for reading, by finding the cached partition or the last archived _seq. f->partition must have a
+ * snapshot or a write batch. */
 enum kl_rc kl__fetch_open(struct kl__fetch *f, const struct kl_scan *scan, struct kl_err *err);
 /* Releases the fetcher's resources, and reports the cost of its uncached reads to the partition cache. */
 void kl__fetch_close(struct kl__fetch *f);
@@ -115,17 +117,17 @@ enum kl_rc kl__scan_ranges(struct kl_engine *e, const struct kl_scan *scan, cons
  * be at least as cheap. */
 struct kl_source *kl__scan_skipping(
     struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path, struct kl_eval *ev);
-/* Charges the statement's budget for the nth row that a source has read and discarded, and periodically checks the
+/* Charges the statement's cost budget for the nth row that a source has read and discarded, and periodically checks the
  * deadline. Returns KL_E_COSTLY if the budget or the event loop's limit is exceeded. */
 enum kl_rc kl__scan_charge_discarded(const struct kl_scan *scan, struct kl_eval *ev, uint64_t n, struct kl_err *err);
 
 /* ---- scan_ends.c: MIN and MAX paths ---- */
-/* Creates a source that returns the first matching row of each path in path->ends. Sets scan->snap to a new snapshot if
- * the scan has no snapshot, view or batch. The caller then opens each of those paths with that scan and adds it with
- * kl__scan_ends_add. */
+/* Creates a source for MIN and MAX that returns the first matching row of each path in path->ends. Sets scan->snap to a
+ * new snapshot if the scan has no snapshot, view or batch. The caller then opens each of those paths with that scan and
+ * adds it with kl__scan_ends_add. */
 struct kl_source *kl__scan_ends(
     struct kl_engine *e, struct kl_scan *scan, const struct kl_access_path *path, const struct kl_eval *ev);
-/* Adds the source `end` to `ends`, which takes ownership of it. */
+/* Adds `end`, the source for one MIN or MAX access path, to the source `ends`, which takes ownership of it. */
 void kl__scan_ends_add(struct kl_source *ends, struct kl_source *end);
 
 #endif

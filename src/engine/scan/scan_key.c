@@ -169,7 +169,7 @@ static enum kl_rc find_in_batch(struct kl_engine *e, const struct kl_scan *scan,
 }
 
 /* Looks up the row with the given key, using the event loop's row cache for reads of the latest state. On an event
- * loop, returns KL_E_COSTLY if the key is marked as having a large row. */
+ * loop, returns KL_E_COSTLY if the row cache has marked the key as having a large row. */
 static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, const struct kl_val *key,
     struct kl__row_cache *cache, struct point_scan *s, struct kl_err *err) {
     struct kl_scope scope = kl_table_scope(scan->table, scan->user, e->user_shards);

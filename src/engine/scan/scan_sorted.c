@@ -13,7 +13,8 @@
 struct collector {
     struct kl_sink sink;
     const struct kl__sort_options *options;
-    const struct kl_eval *ev; /* its current row holds the residual filter's slots, then the sort columns, then _seq */
+    /* evaluation context whose current row holds the residual filter's columns, then the sort columns, then _seq */
+    const struct kl_eval *ev;
     size_t first, n_cols;
     struct kl_arena *keys;
     struct kl__heap *heap;
@@ -50,7 +51,8 @@ static enum kl_rc collect_row(struct kl_sink *sink, const struct kl_val *unused,
     return KL_OK;
 }
 
-/* Reads the rows by the fallback path, and sends those that pass the residual filter to the collector. */
+/* Reads the rows by an unordered access path or a partition scan, and adds those that pass the residual filter to the
+ * sort heap. */
 static enum kl_rc collect_rows(
     struct kl_engine *e, const struct kl_scan *scan, struct collector *c, struct kl_eval *ev, struct kl_err *err) {
     const struct kl_residual_filter *residual = c->options->path->residual;

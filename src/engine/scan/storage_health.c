@@ -8,19 +8,19 @@
 #include <unistd.h>
 
 #define PROBE_TIMEOUT_MS 2000
-#define REMOTE_ROUNDS 12 /* a healthy remote storage is probed only once in this many rounds */
+#define REMOTE_ROUNDS 12 /* a healthy remote storage is probed only once in this many periodic checks */
 
 struct failing {
     struct failing *next;
     int64_t since_us;
-    bool seen; /* the storage has failed in the current round */
+    bool seen; /* the storage has failed in the current periodic check */
     char error[480];
     char id[];
 };
 struct kl__storage_health {
     pthread_mutex_t lock;
     struct failing *first; /* list of failing storages; protected by lock and modified only by the background thread */
-    unsigned rounds;       /* number of rounds so far; used only by the background thread */
+    unsigned rounds;       /* number of periodic checks so far; used only by the background thread */
 };
 
 struct kl__storage_health *kl__storage_health_new(void) {
@@ -43,7 +43,8 @@ static void remove_unseen(struct kl__storage_health *h) {
 
 void kl__storage_health_free(struct kl__storage_health *h) {
     if (h != NULL) {
-        remove_unseen(h); /* removes all entries, because none is marked as seen between rounds */
+        /* removes all failing storages from the list, because `seen` is false for all of them between checks */
+        remove_unseen(h);
         pthread_mutex_destroy(&h->lock);
         free(h);
     }

@@ -10,7 +10,7 @@ struct kl__open_storage {
     struct kl__open_storage *next; /* this and all following fields are protected by the registry's lock */
     char *id;
     int64_t updated_us; /* modification time of the storage's definition when it was opened */
-    unsigned refs;      /* one reference per user, plus one for the list while `current` is true */
+    unsigned refs;      /* one reference per open handle, plus one for the registry's list while `current` is true */
     bool current;
     struct kl_blob *blob;
     bool is_filesystem;
@@ -18,13 +18,13 @@ struct kl__open_storage {
 };
 struct claim {
     struct claim *next;
-    const char *storage_id, *path; /* borrowed from the thread that holds the claim */
+    const char *storage_id, *path; /* borrowed from the thread that has the exclusive right to this path */
 };
 struct kl__archive {
     pthread_mutex_t lock;
     pthread_cond_t released;
     struct kl__open_storage *open;
-    struct claim *claims; /* list of claimed paths; protected by lock */
+    struct claim *claims; /* list of the paths that threads are writing or removing; protected by lock */
 };
 
 /* ---- opening storages ---- */
@@ -74,7 +74,7 @@ static bool mark_node_directory(struct kl_engine *e, const struct kl_storage *s,
     if (e->o.data_dir == NULL || e->writers == NULL) {
         return false;
     }
-    /* a new node has its own creation time for `local` until it restarts */
+    /* the creation time of `local` is not used, because a new node has its own value for it until it restarts */
     int64_t created_us = strcmp(s->id, "local") == 0 ? 0 : s->created_us;
     kl_autofree char *dir = kl_xprintf("%s/marks", e->o.data_dir);
     kl_autofree char *record_path = kl_xprintf("%s/%s-%lld", dir, s->id, (long long)created_us);
@@ -109,7 +109,8 @@ static struct kl__open_storage *find_storage(struct kl__archive *a, const struct
             o->refs++;
             return o;
         }
-        o->current = false; /* the definition has changed; current users keep the old handle until they release it */
+        /* the definition has changed; callers that have the old handle keep it until they release it */
+        o->current = false;
         release_storage(a, o);
     }
     return NULL;

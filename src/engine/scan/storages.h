@@ -6,7 +6,8 @@
 #include "blob/blob.h"
 #include "engine/scan/tiers.h"
 
-/* Creates an engine's registry of open storages and claimed paths. Free it with kl__archive_free. */
+/* Creates an engine's registry of open storages and of the paths that threads are writing or removing. Free it with
+ * kl__archive_free. */
 struct kl__archive *kl__archive_new(void);
 void kl__archive_free(struct kl__archive *a); /* Closes all storages and frees the registry. Accepts NULL. */
 
@@ -25,8 +26,9 @@ bool kl__archive_is_filesystem(const struct kl__open_storage *s);
 void kl__archive_close(struct kl_engine *e, struct kl__open_storage *s);
 
 /* ---- marker files in storage directories (storage_marks.c) ---- */
-/* Creates the marker file for each filesystem storage that has never had one, if its directory can be verified as the
- * right one. Waits for a commit, so it must not run on an event loop or a writer thread. */
+/* Creates the marker file, whose absence reveals an unmounted disk, for each filesystem storage that has never had one,
+ * if its directory can be verified as the right one. Waits for a commit, so it must not run on an event loop or a
+ * writer thread. */
 void kl__storages_mark(struct kl_engine *e);
 /* Records in the write batch that the storage has a marker file, or deletes that record when the storage is dropped.
  * Use the batch that commits the corresponding change. */
@@ -57,7 +59,7 @@ enum kl_rc kl__storage_check_files(struct kl_engine *e, const struct kl_storage 
 /* Acquires the exclusive right to write or remove the object at a path. Both strings must stay valid until
  * kl__archive_release. Returns false if another thread holds the claim and `wait` is false. */
 bool kl__archive_claim(struct kl_engine *e, const char *storage_id, const char *path, bool wait);
-/* Releases a claim from kl__archive_claim and wakes the threads that wait for it. */
+/* Releases the exclusive right to a path that kl__archive_claim acquired, and wakes the threads that wait for it. */
 void kl__archive_release(struct kl_engine *e, const char *storage_id, const char *path);
 
 /* Creates the disk cache for files of storages other than `local` (file_cache.c). kl__segment_file reads through it. */

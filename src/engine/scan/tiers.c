@@ -1,5 +1,5 @@
 /* Engine-wide state for archived rows: the set of tables that may have segments, the segment reader, and the locks that
- * protect row movement. */
+ * guard moving rows between tiers and segments. */
 #include "engine/scan/storages.h"
 
 #include <stdlib.h>

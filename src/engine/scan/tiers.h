@@ -31,8 +31,10 @@
 #define KL__COLD_KEY_BYTES (KL_TABLE_KEY_BYTES + 2)
 
 #define KL__COLD_TABLE_BITS 4096
-#define KL__COLD_MOVE_LOCKS                                                                                            \
-    32 /* number of row movement locks; ThreadSanitizer tracks at most 64 held locks per thread */
+/* Number of locks that guard moving rows between tiers and segments; ThreadSanitizer tracks at most 64 held locks
+ * per thread. */
+#define KL__COLD_MOVE_LOCKS 32
+
 struct kl__archive;
 struct kl__file_cache;
 struct kl__cold {                      /* an engine's state for archived rows */
@@ -42,13 +44,14 @@ struct kl__cold {                      /* an engine's state for archived rows */
     /* Bitmap of the tables that may have segments, indexed by table id modulo its size. A collision only causes
      * unnecessary segment lookups. */
     _Atomic uint64_t tables[KL__COLD_TABLE_BITS / 64];
-    pthread_rwlock_t
-        move_locks[KL__COLD_MOVE_LOCKS]; /* row movement locks, indexed by table id modulo KL__COLD_MOVE_LOCKS */
-    const char *dirs[3];                 /* directories from which archived files may be read */
+    /* locks that guard moving rows between tiers and segments, indexed by table id modulo KL__COLD_MOVE_LOCKS */
+    pthread_rwlock_t move_locks[KL__COLD_MOVE_LOCKS];
+    const char *dirs[3]; /* directories from which archived files may be read */
     size_t n_dirs;
     int64_t started_ns;
     pthread_mutex_t removed_lock; /* leaf lock: no other lock is acquired while it is held */
-    /* maps the key of a pending garbage record to the nodes that have removed its file; protected by removed_lock */
+    /* for each file that awaits deletion, maps its garbage record's key to the nodes that have removed it; protected by
+     * removed_lock */
     struct kl_map removed;
 };
 /* Creates e->cold and loads the set of tables that have segments. Called when the engine starts. */
@@ -73,7 +76,7 @@ struct kl__partition {
     struct kl_batch *batch;          /* write batch to read through on the shard's writer thread; snap is then NULL */
     bool on_loop;                    /* the read runs on an event loop and must not block */
     const struct kl_deadline *until; /* limits the wait for a storage; NULL means no time limit */
-    /* rows outside these ranges may be skipped; NULL means that all rows are needed */
+    /* rows whose column values are outside these ranges may be skipped; NULL means that all rows are needed */
     const struct kl_range_values *filter_ranges;
     struct kl__scanned *scanned; /* records which files are read; may be NULL */
     /* True for statements that read only live, committed rows. Checks, backups and jobs bypass the cache and read the
@@ -84,11 +87,11 @@ struct kl__partition {
 struct kl__partition kl__partition_of(struct kl_engine *e, const struct kl_scan *scan);
 
 /* ---- the partition cache (use_cache.c) ---- */
-/* Returns the stamp that corresponds to p->snap in the cached partition, or 0 if the cache cannot serve that snapshot.
- * `cached` must have been looked up after the snapshot was taken. */
+/* Returns the highest _seq in the cached partition that p->snap sees (its stamp), or 0 if the cache cannot serve that
+ * snapshot. `cached` must have been looked up after the snapshot was taken. */
 int64_t kl__cached_stamp(const struct kl__partition *p, const struct kl__cached_partition *cached);
-/* Returns the cached partition and sets *ret_stamp to the stamp for p->snap. The caller releases the partition. Returns
- * NULL if the caller must read the store instead. */
+/* Returns the cached partition and sets *ret_stamp to the highest _seq in it that p->snap sees. The caller releases the
+ * partition. Returns NULL if the caller must read the store instead. */
 struct kl__cached_partition *kl__cached_at(const struct kl__partition *p, int64_t *ret_stamp);
 /* Costs of uncached reads. The unit is the cost of reading one row in a sequential scan of the store. */
 enum { KL__COST_GET = 6, KL__COST_SEEK = 8, KL__COST_SEGMENT = 32, KL__COST_BLOCK = 2048 };
@@ -98,12 +101,12 @@ void kl__rows_missed(const struct kl__partition *p, uint64_t cost);
 /* Records the cost of reading an uncached index (0 for the primary key) of a cached partition. Once the accumulated
  * cost is high enough, the index is built in the background. Never blocks. */
 void kl__index_missed(const struct kl__partition *p, uint32_t index, uint64_t cost);
-/* Runs and frees a load task that one of the two functions above has posted (load_cache.c). */
+/* Runs and frees a cache load task that kl__rows_missed or kl__index_missed has posted (load_cache.c). */
 void kl__load_cache(struct kl_task *task);
 
 /* ---- segments (segments.c) ---- */
-/* Placeholder record for a _seq range that has no rows left, which preserves the watermark. It decodes as a segment
- * without rows, row groups or a file. */
+/* Placeholder segment record for a _seq range that has no rows left, which preserves the partition's last archived
+ * _seq. It decodes as a segment without rows, row groups or a file. */
 #define KL__NO_SEGMENT KL_S("\x00")
 /* Sets *ret to the last _seq of the partition's newest segment, or to 0 if it has no segments. */
 enum kl_rc kl__watermark(const struct kl__partition *p, int64_t *ret, struct kl_err *err);
@@ -117,10 +120,10 @@ enum kl_rc kl__segment_of(const struct kl__partition *p, struct kl_iter *it, str
 /* Returns an iterator over the partition's keys in a column family whose keys end in a _seq. The caller frees it. */
 struct kl_iter *kl__partition_iter(const struct kl__partition *p, enum kl_cf cf);
 /* Sets *ret to the partition's highest _seq among row versions, tombstones and archived rows, or to 0 if it never had a
- * row. Text and vector indexes advance to this value, so that deleted rows do not trigger repeated extensions. */
+ * row. Text and vector indexes advance to this value, so that deleted rows do not trigger indexing again and again. */
 enum kl_rc kl__newest_seq(const struct kl__partition *p, int64_t *ret, struct kl_err *err);
-/* Returns true if at least `rows` rows, including deleted ones, have a _seq above `upto`. Also returns true if the
- * watermark is above `upto`. */
+/* Returns true if at least `rows` rows, including deleted ones, have a _seq above `upto`. Also returns true if the last
+ * archived _seq is above `upto`. */
 bool kl__is_tail_long(const struct kl__partition *p, int64_t upto, size_t rows);
 /* Reads all segment records of the partition into the arena, oldest first. */
 enum kl_rc kl__segments(
@@ -169,10 +172,11 @@ struct kl_source *kl__scan_archived(const struct kl__partition *p, const struct 
 enum kl_rc kl__scan_tiers(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err);
 
 /* ---- unreferenced files (garbage.c) ---- */
-/* Adds a garbage record for a file to the shard's batch. Call it on the shard's writer thread, either in the commit
- * that removes the last reference to the file, or before the file is written. */
+/* Adds a garbage record, which schedules a file for deletion, to the shard's batch. Call it on the shard's writer
+ * thread, either in the commit that removes the last reference to the file, or before the file is written. */
 void kl__garbage_put(struct kl__shard *s, const char *storage_id, const char *path);
-/* Deletes a file's garbage record. Call it on the shard's writer thread, in the commit that references the file. */
+/* Deletes a file's garbage record, so that the file is kept. Call it on the shard's writer thread, in the commit that
+ * references the file. */
 void kl__garbage_drop(struct kl__shard *s, const char *storage_id, const char *path);
 /* Describes the segments that a commit removes from one scope. */
 struct kl__garbage_segments {
@@ -189,9 +193,9 @@ void kl__garbage_segments(struct kl__writer *w, struct kl__shard *s, const struc
 /* Returns true if the files of both segments are in the same directory of the same storage. */
 bool kl__segments_share_dir(const struct kl_segment *a, const struct kl_segment *b);
 typedef void kl__visit_file(void *ctx, const char *storage_id, const char *path);
-/* Calls `visit` for every file that has a garbage record. */
+/* Calls `visit` for every file that a garbage record schedules for deletion. */
 enum kl_rc kl__garbage_each(struct kl_engine *e, kl__visit_file *visit, void *ctx, struct kl_err *err);
-/* Calls `visit` for every file that has a garbage record in the snapshot `snap`. */
+/* Calls `visit` for every file that a garbage record in the snapshot `snap` schedules for deletion. */
 enum kl_rc kl__garbage_each_at(
     struct kl_engine *e, struct kl_snapshot *snap, kl__visit_file *visit, void *ctx, struct kl_err *err);
 /* Calls `visit` for the files of dropped tables and unfinished restores that the cleanup has not yet processed
@@ -211,12 +215,13 @@ enum kl_rc kl__garbage_clear(struct kl_engine *e, const char *storage_id, int64_
  * readers that must distinguish a moved row from a deleted one also take it. Only background threads may call this, and
  * each holds one such lock at a time. */
 void kl__cold_lock_exclusive(struct kl_engine *e, uint32_t table);
-/* Acquires the table's row movement lock in shared mode, to move the rows of one partition. Other threads may move the
- * rows of other partitions concurrently. */
+/* Acquires in shared mode the table's lock for moving rows between tiers and segments, to move the rows of one
+ * partition. Other threads may move the rows of other partitions concurrently. */
 void kl__cold_lock_shared(struct kl_engine *e, uint32_t table);
-/* Releases the table's row movement lock, in either mode. */
+/* Releases the table's lock for moving rows between tiers and segments, in either mode. */
 void kl__cold_unlock(struct kl_engine *e, uint32_t table);
-void kl__cold_lock_all(struct kl_engine *e); /* Acquires the row movement locks of all tables exclusively. */
+/* Acquires exclusively the locks of all tables for moving rows between tiers and segments. */
+void kl__cold_lock_all(struct kl_engine *e);
 /* Releases the locks that kl__cold_lock_all acquired. */
 void kl__cold_unlock_all(struct kl_engine *e);
 
@@ -227,8 +232,8 @@ int64_t kl__flushing_begin(struct kl__shard *s, uint32_t table, struct kl_slice 
 void kl__flushing_end(struct kl__shard *s, uint32_t table, struct kl_slice user);
 /* Frees the shard's remaining flush registrations, which are left over if leadership was lost during a flush. */
 void kl__flushing_free(struct kl__shard *s);
-/* Sets *ret to the partition's watermark, or to the last _seq of the running flush if that is higher. A row version at
- * or below this value may be in a segment, so it needs a delete marker when it is removed. */
+/* Sets *ret to the partition's last archived _seq, or to the last _seq of the running flush if that is higher. A row
+ * version at or below this value may be in a segment, so it needs a delete marker when it is removed. */
 enum kl_rc kl__flush_watermark(struct kl__shard *s, const struct kl__partition *p, int64_t *ret, struct kl_err *err);
 /* Adds a delete marker for the row version `seq` to the shard's batch. */
 void kl__cold_mark_dead(struct kl__shard *s, const struct kl__partition *p, int64_t seq);

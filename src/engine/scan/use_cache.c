@@ -1,5 +1,6 @@
-/* Connects statements to the partition cache (cache/cache.h). Maps a statement's snapshot to a cache stamp, and
- * accumulates the cost of uncached reads. When that cost is high enough, it posts a task for load_cache.c. */
+/* Connects statements to the partition cache (cache/cache.h). Maps a statement's snapshot to the highest cached _seq
+ * that it sees (its stamp), and accumulates the cost of uncached reads. When that cost is high enough, it posts a task
+ * for load_cache.c. */
 #include "engine/scan/load_cache.h"
 
 #include <stdlib.h>

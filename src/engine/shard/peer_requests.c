@@ -47,7 +47,8 @@ static int64_t limit_deadline(const struct kl__peer_pools *p, int64_t deadline_n
     return end_ns != 0 ? KL_MIN(end_ns, deadline_ns) : deadline_ns;
 }
 
-/* Sends q to the source `kind` with a timeout of `ms`. Fills in the name and the deadline of q. */
+/* Sends the request q to another node's handler `kind`, with a timeout of `ms`. Fills in the name and the deadline of
+ * q. */
 static enum kl_rc send_request(struct kl_engine *e, const struct kl_peer_source *kind, struct kl_peer_request q,
     int64_t ms, struct kl_buf *response, struct kl_err *err) {
     char name[64];

@@ -17,7 +17,7 @@ struct kl__peers {
     struct kl__peer list[8]; /* the other members, most recently active first */
     size_t n;
     size_t majority;  /* quorum size, counting this node as a voter */
-    uint64_t present; /* set of the members that are present */
+    uint64_t present; /* bitmask of the members that are online and caught up */
     bool all_present;
 };
 /* Fills *ret with the current status of the other members. */

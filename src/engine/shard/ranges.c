@@ -28,7 +28,8 @@ static void partition_range(const struct kl_scope *scope, uint32_t id, struct kl
     kl_key_partition(from, scope, id);
     *to = *from;
     bool bounded = kl_key_next_prefix(to);
-    KL_ASSERT(bounded); /* the scope kind byte is 1 or 2, so the prefix always has a successor */
+    /* the prefix starts with a scope kind byte of 1 or 2, so a greater key always exists to end the range */
+    KL_ASSERT(bounded);
 }
 
 enum kl_rc kl__remove_partition(

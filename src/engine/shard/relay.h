@@ -19,20 +19,20 @@
 
 #define KL__RELAY_NAME "relay"
 #define KL__RELAY_HEAD 25 /* size of a record header in bytes */
-/* bytes that may be queued for a follower, in addition to a full copy of the rows */
+/* bytes that may be queued for a follower, in addition to a full copy of the STREAM rows */
 #define KL__RELAY_BACKLOG ((size_t)64 << 20)
 #define KL__RELAY_POLL_MS 500 /* how long the leader holds a request open when there are no new records */
 
-/* The state of a session, as reported by the follower. */
+/* The state of a follower's replication session, as reported by the follower. */
 enum kl__relay_stage { KL__RELAY_COPYING, KL__RELAY_FIRST, KL__RELAY_FOLLOWING };
 enum kl__relay_kind {
-    KL__RELAY_ROWS = 1, /* the first four kinds are described in stream_relay.c */
+    KL__RELAY_ROWS = 1, /* changes to STREAM tables; stream_relay.c describes the first four kinds */
     KL__RELAY_REMOVED,
     KL__RELAY_USER,
     KL__RELAY_SHARD,
     KL__RELAY_LEASES,    /* leases on topic messages; see topic/leases.c */
-    KL__RELAY_COPY_DONE, /* marks the end of the initial copy; has no body */
-    KL__RELAY_CLEAR,     /* see stream_relay.c; added in format 4 */
+    KL__RELAY_COPY_DONE, /* marks the end of the full copy that starts a session; has no body */
+    KL__RELAY_CLEAR,     /* all rows of a STREAM partition were deleted (stream_relay.c); added in format 4 */
 };
 struct kl__relay_record {
     uint8_t kind;
@@ -57,9 +57,9 @@ void kl__relay_set_term(struct kl_engine *e, uint64_t term);
 /* Queues a change for the followers. Changes to a shard's rows must be sent from the writer thread. Other changes use
  * KL_SHARD_META and may be sent from any thread. */
 void kl__relay_send(struct kl_engine *e, enum kl__relay_kind kind, uint16_t shard, const struct kl_buf *body);
-/* Waits up to three seconds, before a leadership transfer, until the next leader has a complete copy. The next leader
- * is node `target`, or any active voter if `target` is 0. Returns KL_E_TIMEOUT if the transfer could lose STREAM rows.
- * Must not be called on an event loop or the writer thread. */
+/* Waits up to three seconds, before a leadership transfer, until the next leader has a complete copy of the relayed
+ * in-memory state. The next leader is node `target`, or any active voter if `target` is 0. Returns KL_E_TIMEOUT if the
+ * transfer could lose STREAM rows. Must not be called on an event loop or the writer thread. */
 enum kl_rc kl__relay_await_copies(struct kl_engine *e, uint16_t target, struct kl_err *err);
 /* Waits briefly until the followers have applied all queued records, then ends their sessions. Call before stopping the
  * cluster. */
@@ -73,8 +73,8 @@ struct kl__relay_in *kl__relay_in_start(struct kl_engine *e, struct kl_cluster *
 void kl__relay_in_stop(struct kl__relay_in *in);
 /* Frees the follower side. Accepts NULL. */
 void kl__relay_in_free(struct kl__relay_in *in);
-/* Abandons the current session so that a new one starts. Use when records in transit may be older than a change that
- * arrived through the log. Writer thread only. */
+/* Abandons the current replication session, so that a new one starts with a full copy. Use when records in transit may
+ * be older than a change that arrived through the log. Writer thread only. */
 void kl__relay_restart(struct kl_engine *e);
 /* Applies the previous leader's remaining records, if that node is still in contact. Call on the writer thread before
  * this node starts to lead. Blocks for at most half a second. */
@@ -89,7 +89,8 @@ enum kl_rc kl__relay_wait(struct kl_engine *e, struct kl_err *err);
 
 /* Starts or stops relaying changes to STREAM rows, depending on whether this node is the leader. */
 void kl__streams_set_leader(struct kl_engine *e, bool leads);
-/* Appends the body of a KL__RELAY_SHARD record to `out`. known_seq is the highest _seq that the follower has. */
+/* Appends the body of a KL__RELAY_SHARD record, a full copy of a shard's STREAM rows, to `out`. known_seq is the
+ * highest _seq that the follower has. */
 void kl__streams_copy(struct kl__streams *s, int64_t known_seq, struct kl_buf *out);
 /* Applies a record on a follower. The resulting changes borrow from the record until kl__writer_end_batch. After an
  * error, the caller must start a new session. */

@@ -1,6 +1,6 @@
-/* The follower side of the relay (relay.h). One thread polls the leader and passes the records to the writer thread. It
- * sends the next request only after they have been applied, so a slow follower receives larger responses and no backlog
- * builds up on this side. */
+/* The follower side of the relay (relay.h), which replicates STREAM rows and message leases outside the Raft log. One
+ * thread polls the leader and passes the records to the writer thread. It sends the next request only after they have
+ * been applied, so a slow follower receives larger responses and no backlog builds up on this side. */
 #include "base/fault.h"
 #include "cluster/bulk.h"
 #include "engine/shard/relay.h"
@@ -10,12 +10,12 @@
 
 #define TARGET "cluster"
 #define RESPONSE_MS (KL__RELAY_POLL_MS + 2000) /* response timeout, after which the leader is considered lost */
-#define RETRY_MS 20                            /* delay between sessions */
-#define IDLE_MS 50                             /* delay between checks for a leader to follow */
-#define LOG_MS 5000                            /* how long a record waits for its log entry to be applied */
+#define RETRY_MS 20 /* delay before polling the leader again after a relay session has ended */
+#define IDLE_MS 50  /* delay between checks for a leader to follow */
+#define LOG_MS 5000 /* how long a relay record waits for the Raft log entry that precedes it to be applied */
 #define FINISH_MS 500
 #define CONTACT_MS 300 /* a leader that has been silent this long is considered lost */
-#define READ_MS 1000   /* how long a read waits for records */
+#define READ_MS 1000   /* how long a read waits for this node to apply the leader's latest relay record */
 
 struct kl__relay_in {
     struct kl_task task;
@@ -23,14 +23,15 @@ struct kl__relay_in {
     struct kl_cluster *cluster;
     struct kl_pool *thread;
     _Atomic bool stopped;
-    _Atomic uint64_t restarts; /* incremented to invalidate the current session */
-    _Atomic uint64_t number;   /* number of the last applied record, or 0 until the first full copy is complete */
+    _Atomic uint64_t restarts; /* incremented to invalidate the current relay session with the leader */
+    /* number of the last applied relay record, or 0 until the first full copy of the leader's state is complete */
+    _Atomic uint64_t number;
     struct kl_shard_call call;
     pthread_mutex_t lock; /* leaf lock that protects the following fields */
     pthread_cond_t changed;
     struct session *waiting; /* session whose records are waiting for the writer thread, or NULL */
     bool call_posted;
-    uint16_t source; /* leader of the current session once its copy is complete; otherwise 0 */
+    uint16_t source; /* node id of the current session's leader once its state has been copied in full; otherwise 0 */
 };
 
 struct session {

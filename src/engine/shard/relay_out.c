@@ -1,4 +1,5 @@
-/* The leader side of the relay (relay.h), which keeps a queue of records for each follower.
+/* The leader side of the relay (relay.h), which replicates STREAM rows and message leases outside the Raft log. It
+ * keeps a queue of records for each follower.
  *
  * The initial copy is produced shard by shard, as the follower consumes it. This blocks the writer thread only briefly
  * and keeps little of the copy in memory. Changes to a shard are queued once the shard has been copied. If a follower
@@ -28,7 +29,7 @@ struct session {
     unsigned copied;   /* number of shards copied so far */
     int64_t known_seq; /* highest _seq known to the follower, from its first request */
     int64_t last_request_ms;
-    bool copy_done; /* the follower has applied the full copy */
+    bool copy_done; /* the follower has applied the initial copy of all shards */
     bool waits;     /* the follower has applied everything that was sent, and has a request open */
     struct kl_buf queue;
     size_t sent; /* number of bytes at the start of the queue that have been sent */
@@ -90,7 +91,7 @@ void kl__relay_send(struct kl_engine *e, enum kl__relay_kind kind, uint16_t shar
     bool is_row_change = shard != KL_SHARD_META;
     pthread_mutex_lock(&o->lock);
     if (o->leads) {
-        /* leases do not advance the number, because reads do not wait for them */
+        /* message leases do not advance the record number, because reads on followers do not wait for them */
         kl_cluster_set_relay_seq(o->cluster, o->number += is_row_change);
     }
     for (struct session *s = o->sessions; s < o->sessions + SESSIONS; s++) {
@@ -112,9 +113,9 @@ struct copying {
     struct kl__wait wait;
 };
 
-/* Queues a copy of the next shard. Returns false if the session has ended, all shards are copied, or the queue already
- * fills a response. The lock is released while copying, which is safe because only the writer thread changes the rows
- * and `copied`. */
+/* Queues a copy of the next shard's STREAM rows for a follower. Returns false if the session has ended, all shards are
+ * copied, or the queue already fills a response. The lock is released while copying, which is safe because only the
+ * writer thread changes the rows and `copied`. */
 static bool copy_shard(const struct copying *c, struct kl_buf *body) {
     struct kl__relay_out *o = c->out;
     struct kl_engine *e = o->engine;
@@ -266,7 +267,8 @@ void kl__relay_set_term(struct kl_engine *e, uint64_t term) {
     kl__relay_restart(e);
 }
 
-/* Finds a possible successor of this leader that has not confirmed a complete copy. Returns false if there is none. */
+/* Finds a possible successor of this leader that has not confirmed a complete copy of the relayed state. Returns false
+ * if there is none. */
 static bool find_lacking(struct kl__relay_out *o, uint16_t target, struct kl_cluster_member *ret) {
     struct kl_cluster_state state;
     bool found = false;
@@ -293,7 +295,8 @@ enum kl_rc kl__relay_await_copies(struct kl_engine *e, uint16_t target, struct k
     if (o == NULL) {
         return KL_OK;
     }
-    /* A follower may have restarted since its last request, so each one must confirm its copy again. */
+    /* A follower may have restarted since its last request, so each one must confirm again that it has a complete copy
+     * of the relayed state. */
     pthread_mutex_lock(&o->lock);
     for (size_t i = 0; i < SESSIONS; i++) {
         o->sessions[i].copy_done = false;
@@ -305,7 +308,8 @@ enum kl_rc kl__relay_await_copies(struct kl_engine *e, uint16_t target, struct k
         usleep(COPIES_POLL_US);
     }
     kl_pool_wait_end();
-    if (!found || e->stream_rows == 0 || !lacking.reachable) { /* the transfer itself rejects an unreachable node */
+    if (!found || e->stream_rows == 0 || !lacking.reachable) {
+        /* the leadership transfer itself rejects an unreachable node */
         return KL_OK;
     }
     kl_fail(err, KL_E_TIMEOUT, "node %u has not finished copying the rows of STREAM tables", lacking.node);
@@ -331,7 +335,7 @@ void kl__relay_drain(struct kl_engine *e) {
         kl__relay_wait_ms(&o->changed, &o->lock, 1);
     }
     o->leads = false;
-    for (size_t i = 0; i < SESSIONS; i++) { /* open requests would delay the shutdown */
+    for (size_t i = 0; i < SESSIONS; i++) { /* the followers' pending long polls would delay the shutdown */
         end_session(&o->sessions[i]);
     }
     pthread_mutex_unlock(&o->lock);

@@ -58,8 +58,8 @@ enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commit
     return rc;
 }
 
-/* Rows of STREAM tables are not in the log, so they have their own cursor. It is at least 1, because a scan treats 0 as
- * no bound. */
+/* Rows of STREAM tables are not in the log, so they have their own highest _seq. The result is at least 1, because a
+ * scan treats 0 as no bound. */
 int64_t kl_engine_cursor(struct kl_engine *e, enum kl_table_type type) {
     if (e->cluster == NULL) {
         return kl_snowflake_next(e->o.ids);

@@ -16,7 +16,8 @@ struct kl__counter {
     _Atomic unsigned holders;
     /* The next three fields are protected by the registry's lock. */
     struct position at;
-    int64_t first_id; /* engine->first_id when the counter was loaded; the counter is reloaded if that changes */
+    /* engine->first_id when the counter was loaded; it changes with each new leadership, which forces a reload */
+    int64_t first_id;
     int64_t used_ns;
     /* The remaining fields are immutable. */
     uint16_t shard;
@@ -28,7 +29,7 @@ struct kl__counter {
 
 struct kl__counters {
     pthread_mutex_t lock; /* leaf lock, except that the store is read while it is held */
-    struct kl_map map;    /* record key | since_us -> struct kl__counter */
+    struct kl_map map;    /* maps record key | the sequence's since_us to the struct kl__counter */
 };
 
 struct kl__counters *kl__counters_new(void) {
@@ -142,8 +143,8 @@ static void hold(struct kl__held_counters *held, struct kl__counter *c) {
     c->holders++;
 }
 
-/* Finds or creates the counter, loads it from the store if it is stale, and adds it to *held. The caller holds the
- * lock. */
+/* Finds or creates the counter, loads it from the store if it is stale, and adds it to *held, the counters that the
+ * commit must store. The caller holds the lock. */
 static enum kl_rc open_counter(struct kl_engine *e, const struct kl__counter_ref *ref, struct kl__held_counters *held,
     struct kl__counter **ret, struct kl_err *err) {
     const struct kl_sequence *s = &ref->column->def.sequence;

@@ -13,7 +13,7 @@
 
 #include "engine/shard/writer.h"
 
-/* Identifies a counter by its column and scope. */
+/* Identifies a counter by its column and its scope (one user's data, or the shared data). */
 struct kl__counter_ref {
     const struct kl_table *table;
     const struct kl_column *column;
@@ -24,15 +24,17 @@ struct kl__counter_ref {
 struct kl__counters *kl__counters_new(void);
 void kl__counters_free(struct kl__counters *all); /* Frees the registry and its counters. Accepts NULL. */
 void kl__counters_sweep(struct kl_engine *e);     /* Removes unused counters from memory. Runs as a timer. */
-/* Invalidates the in-memory counters of a scope whose records have been deleted. */
+/* Invalidates the in-memory counters of a scope (one user's data, or the shared data) whose records have been
+ * deleted. */
 void kl__counters_forget(struct kl_engine *e, const struct kl_scope *scope);
 
-/* Advances the counter, stores the new id in *ret, and adds the counter to *held. `own` is the batch of the current
- * transaction, or NULL. Returns KL_E_TYPE if the sequence has reached its maximum. */
+/* Advances the counter, stores the new id in *ret, and adds the counter to *held, the counters that the commit must
+ * store. `own` is the batch of the current transaction, or NULL. Returns KL_E_TYPE if the sequence has reached its
+ * maximum. */
 enum kl_rc kl__counter_next(struct kl_engine *e, const struct kl__counter_ref *ref, struct kl_batch *own,
     struct kl__held_counters *held, int64_t *ret, struct kl_err *err);
-/* Sets the counter so that the next id is `value`, or the one after it if is_taken is true. Adds the counter to
- * *held. */
+/* Sets the counter so that the next id is `value`, or the one after it if is_taken is true. Adds the counter to *held,
+ * the counters that the commit must store. */
 enum kl_rc kl__counter_set(struct kl_engine *e, const struct kl__counter_ref *ref, struct kl_batch *own,
     struct kl__held_counters *held, int64_t value, bool is_taken, struct kl_err *err);
 /* Restarts the counter at the sequence's start value. The restart applies immediately to the transaction that owns the

@@ -30,7 +30,7 @@ struct kl_engine_listener {
      * commit may lack old_row. A NULL callback counts as true. */
     bool (*listens)(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user);
     /* Called before a commit of very many rows. Returns whether each row must be reported individually. If it returns
-     * false, the partition gets a single KL_CHANGE_MANY. A NULL callback counts as true. */
+     * false, the partition gets a single summary change (KL_CHANGE_MANY). A NULL callback counts as true. */
     bool (*wants_each)(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user);
     /* Called when a table is dropped (table is NULL) or gets a new version. Rows with a _seq above `seq` use the new
      * version. Runs on every writer thread after the catalog has published the change, and before any later change to
@@ -117,13 +117,14 @@ struct kl_engine_options {
     unsigned job_retries;       /* number of retries for a job that fails with a transient error */
     int64_t job_retry_delay_ms; /* delay before a job's first retry; quadruples with each further retry */
     enum kl_executor executor;
-    uint64_t random_path_seed; /* seed for the random choices of kl_eval_pick in tests; 0 disables them */
+    /* in tests, seed for choosing randomly among equivalent execution strategies (kl_eval_pick); 0 disables that */
+    uint64_t random_path_seed;
     size_t query_memory_bytes; /* memory limit of each DuckDB instance */
     const char *data_dir;      /* data directory, in which backups are not allowed; NULL disables backups */
     const char *backups_dir;   /* base directory for relative backup paths; if NULL or empty, it is next to data_dir */
     const char *temp_dir;
-    const char *storage_dir; /* directory of the storage named `local`, or NULL if it has none */
-    /* cache directory for frequently read files of other storages; if NULL, those files cannot be read */
+    const char *storage_dir; /* directory of the storage named `local`, or NULL if that storage has no directory */
+    /* cache directory for frequently read files of storages other than `local`; if NULL, those files cannot be read */
     const char *cache_dir;
     uint64_t cache_dir_bytes;     /* size limit of cache_dir */
     const char *exports_dir;      /* output directory of EXPORT USER DATA, or NULL if there is none */
@@ -131,7 +132,7 @@ struct kl_engine_options {
     uint32_t deletion_grace_days; /* delay between DROP USER and the erasure of the user's data; 0 means immediately */
     /* secret that encrypts storage credentials; NULL or empty disables remote storages */
     const char *credentials_secret;
-    /* Timeouts for remote storages; 0 selects the defaults of blob/. */
+    /* Timeouts for remote storages; 0 selects the default of the object storage layer (blob/). */
     int64_t remote_connect_timeout_ms, remote_stall_timeout_ms;
     int64_t statement_timeout_ms;   /* 0 disables the timeout */
     int64_t transaction_idle_ms;    /* idle time after which a transaction that spans several requests is rolled back */
@@ -165,8 +166,9 @@ struct kl_engine_options {
     int64_t flush_check_ms;
     uint32_t flush_rows, flush_interval_s; /* flush thresholds for tables without a FLUSH_POLICY; 0 disables each */
     uint32_t deleted_retention_hours;      /* default retention period of deleted rows; 0 means 168 */
-    struct kl_engine_listener listener;    /* may be all zeros */
-    struct kl_server_info server_info;     /* may be all zeros */
+    struct kl_engine_listener listener;    /* callbacks that are notified of changes; may be all zeros */
+    /* callbacks that supply server information for system tables; may be all zeros */
+    struct kl_server_info server_info;
 };
 
 /* ---- accessors and task submission ---- */
@@ -180,9 +182,9 @@ struct kl_catalog *kl_engine_catalog(struct kl_engine *e);
 struct kl_store *kl_engine_store(struct kl_engine *e);
 /* Returns the engine's generator of ids and _seq values. */
 struct kl_snowflake *kl_engine_ids(struct kl_engine *e);
-/* Returns a cursor for a read that starts now on a table of the given type. No committed row has a higher _seq, and
- * every row committed later does. In a cluster, this also holds for rows written later by a node whose clock is
- * behind. */
+/* Returns a cursor (a _seq value) for a read that starts now on a table of the given type. No committed row has a
+ * higher _seq, and every row committed later does. In a cluster, this also holds for rows written later by a node whose
+ * clock is behind. */
 int64_t kl_engine_cursor(struct kl_engine *e, enum kl_table_type type);
 /* Returns the number of shards that hold user partitions. */
 unsigned kl_engine_user_shards(struct kl_engine *e);

@@ -250,8 +250,8 @@ static void part_push(struct kl__ring *p, const struct kl__ring_row *row) {
     *kl__ring_at(p, p->count - 1) = *row;
 }
 
-/* Adds a row to (sign 1) or subtracts it from (sign -1) the usage of the server, the partition, the user and the
- * author's share. */
+/* Adds a row to (sign 1) or subtracts it from (sign -1) the usage of the server, the partition, the user and, in a
+ * shared stream, the row's author. */
 static void count_row(struct kl__streams *s, struct kl__ring *p, const struct kl__ring_row *r, int sign) {
     struct kl_engine *e = s->engine;
     uint64_t bytes = (uint64_t)((int64_t)sign * (int64_t)(r->len + r->key_len + r->author_len + sizeof(*r)));
@@ -490,8 +490,8 @@ static struct kl__ring_row *oldest_of(struct kl__ring *p, struct kl_slice author
     KL_UNREACHABLE();
 }
 
-/* Rejects rows that would not fit even if all of the author's existing rows were evicted, because of the share's limits
- * or the memory that other users hold. */
+/* Rejects rows that would not fit even if all of the author's existing rows were evicted, because of the per-author
+ * limits or the memory that other users hold. */
 static enum kl_rc check_bounds(
     struct kl__streams *s, const struct kl__stream_rows *x, struct bounds limits, uint64_t bytes, struct kl_err *err) {
     const struct kl_engine *e = s->engine;
@@ -723,7 +723,7 @@ void kl__streams_drop_author(struct kl__streams *s, struct kl__writer *w, struct
             continue;
         }
         pthread_rwlock_wrlock(&s->lock);
-        /* makes the changes refer to the catalog's table, which outlives p */
+        /* makes the recorded changes refer to the catalog's table, which outlives the partition */
         struct kl__ring *p = part_get_or_create(s, t, KL_SLICE_NONE);
         while (share_of(p, user).rows > 0) {
             evict_oldest(s, w, p, user);
@@ -768,7 +768,7 @@ void kl__streams_evict(struct kl__streams *s, struct kl__writer *w, uint64_t abo
         if (t == NULL) {
             continue;
         }
-        /* makes the changes refer to the catalog's table, which outlives p */
+        /* makes the recorded changes refer to the catalog's table, which outlives the partition */
         part_get_or_create(s, t, kl_slice(p->user, p->user_len));
         if (p->user_len > 0) {
             evict_user(s, &x, p, kl_slice(p->user, p->user_len));

@@ -33,11 +33,12 @@ struct kl__ring {
     struct kl__ring_row *rows;          /* ring buffer of cap entries */
     size_t cap, head, count, n_removed; /* count is the number of entries in use, of which n_removed are empty */
     struct kl_map keys;                 /* encoded primary key -> _seq of its row */
-    struct kl_map shares;               /* in a shared stream: author -> struct share (stream.c); owns the values */
-    uint64_t bytes;                     /* memory used by the rows, as counted against stream_max_bytes */
-    int64_t gc_horizon;                 /* highest _seq of any removed row */
-    size_t heap_at;                     /* position in the expiry heap */
-    struct kl__ring *next_removed;      /* next in the list of detached partitions that are waiting to be freed */
+    /* in a shared stream: author -> that author's row and byte counts (struct share in stream.c); owns the values */
+    struct kl_map shares;
+    uint64_t bytes;                /* memory used by the rows, as counted against stream_max_bytes */
+    int64_t gc_horizon;            /* highest _seq of any removed row */
+    size_t heap_at;                /* position in the expiry heap */
+    struct kl__ring *next_removed; /* next in the list of detached partitions that are waiting to be freed */
 };
 /* The memory of one user's rows in all partitions of a shard. */
 struct kl__stream_holder {
@@ -57,11 +58,13 @@ struct kl__streams {
     uint16_t shard;
     const struct kl__stream_listener *listener; /* NULL unless this node is a cluster leader; writer thread only */
     pthread_rwlock_t lock;
-    struct kl_map parts;    /* table id u32 | user -> kl__ring; protected by lock */
-    struct kl_map holders;  /* user -> struct kl__stream_holder, owned; protected by lock */
-    struct kl__ring **heap; /* min-heap of partitions by earliest deadline; writer thread only */
+    struct kl_map parts; /* maps table id u32 | user to the partition (struct kl__ring); protected by lock */
+    /* maps a user to that user's memory usage (struct kl__stream_holder, owned); protected by lock */
+    struct kl_map holders;
+    struct kl__ring **heap; /* min-heap of partitions by earliest row expiry time; writer thread only */
     size_t n_heap, cap_heap;
-    int64_t gc_horizon; /* gc_horizon for partitions that no longer exist; protected by lock */
+    /* highest _seq that may have been removed from partitions that no longer exist; protected by lock */
+    int64_t gc_horizon;
 };
 
 /* Returns entry i of the ring, counting from the oldest. */
@@ -94,13 +97,13 @@ enum kl_rc kl__stream_apply_rows(struct kl__streams *s, struct kl__writer *w, co
     const struct kl__stream_row *rows, size_t n, struct kl_err *err);
 /* Removes the row whose _seq is of->prev_seq, if it exists, and records the deletion with the _seq of->seq. */
 void kl__stream_apply_removal(struct kl__streams *s, struct kl__writer *w, const struct kl_change *of);
-/* Removes all rows of the partition, and notifies the listener with `many`, a KL_CHANGE_MANY. */
+/* Removes all rows of the partition, and notifies the listener with the summary change `many` (KL_CHANGE_MANY). */
 void kl__stream_apply_clear(struct kl__streams *s, struct kl__writer *w, const struct kl_change *many);
 /* Replaces all rows of the partition with the given ones, without recording any change. */
 void kl__stream_replace(struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n);
 
-/* Lowers the shard's gc_horizon to at most seq, in case the startup value came from a clock that was ahead. seq must be
- * above the _seq of all rows so far. */
+/* Lowers the shard's gc_horizon (the highest _seq that may have been removed) to at most seq, in case the startup value
+ * came from a clock that was ahead. seq must be above the _seq of all rows so far. */
 void kl__streams_limit_horizon(struct kl__streams *s, int64_t seq);
 
 #endif

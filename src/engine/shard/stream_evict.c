@@ -1,20 +1,22 @@
-/* Brings the memory of STREAM tables back under its limit, after users have written within their guaranteed fraction.
+/* Brings the memory of STREAM tables back under its limit. The limit can be exceeded because each user is guaranteed a
+ * fraction of the memory, even when it is full.
  *
- * The oldest rows of the largest holder are evicted as if they had expired. They may belong to another writer thread,
- * so each round is a call to that holder's shard. Only one round runs at a time, and it posts the next if necessary. */
+ * The oldest rows of the user who holds the most memory are evicted as if they had expired. They may belong to another
+ * writer thread, so each round of eviction is a call to that user's shard. Only one round runs at a time, and it posts
+ * the next if necessary. */
 #include "engine/shard/stream.h"
 
 #include <stdlib.h>
 
-#define SPARE_PARTS 64 /* an extra 1/N of the limit is freed, so that not every write starts a round */
+#define SPARE_PARTS 64 /* an extra 1/N of the memory limit is freed, so that not every write starts an eviction round */
 
 struct round {
     struct kl_shard_call call;
     uint64_t largest; /* memory used by the user who holds the most */
 };
 
-/* Runs one eviction round on the writer thread. It evicts from all users who hold nearly as much as the largest holder,
- * so that many holders of equal size need few rounds. */
+/* Runs one eviction round on the writer thread. It evicts from all users who hold nearly as much memory as the top
+ * user, so that many users with equal usage need few rounds. */
 static void run_round(struct kl_shard_call *call) {
     struct round *r = KL_CONTAINER_OF(call, struct round, call);
     struct kl__writer *w = kl__writer_current();

@@ -212,7 +212,7 @@ static bool has_same_rows(const struct kl__ring *p, const struct kl__stream_row 
 }
 
 /* Replaces the current partition's rows with x->rows and records the change, unless they are identical. `change`
- * carries the seq and prev_seq of the shard copy. */
+ * carries the seq and prev_seq of the leader's copy of the shard. */
 static void replace_rows(struct reading *x, struct kl_change change) {
     if (!has_same_rows(kl__ring_find(streams_of(x), x->of.table->id, x->of.user), x->rows, x->n)) {
         change.table = x->of.table;
@@ -223,7 +223,7 @@ static void replace_rows(struct reading *x, struct kl_change change) {
     }
 }
 
-/* Empties the shard's partitions that were not part of the copy. */
+/* Empties the shard's partitions that were not in the copy received from the leader. */
 static void drop_others(struct reading *x, const struct kl_change *change, const struct kl_map *named) {
     const struct kl_map_entry *en;
     x->n = 0;
@@ -282,7 +282,7 @@ enum kl_rc kl__streams_apply_record(struct kl__writer *w, const struct kl__relay
         if (!x.r.failed) {
             kl__streams_drop_user(streams_of(&x), x.of.user);
         }
-    } /* other kinds come from a newer version and can be ignored safely */
+    } /* unknown record kinds come from a newer version and can be ignored safely */
     free(x.rows);
     return x.r.failed ? kl_fail(err, KL_E_CORRUPT, "malformed relay record of kind %u", r->kind) : rc;
 }

@@ -54,8 +54,8 @@ static struct kl__writer *writer_of(struct kl_engine *e, uint16_t shard) { retur
 
 /* ---- commands ---- */
 
-/* Applies a command under a savepoint, and adds it to the current batch. Postpones the command if its partition is
- * closed. Flushes the batch if it exceeds BATCH_BYTES. */
+/* Applies a command under a savepoint, and adds it to the current batch. Postpones the command if another transaction
+ * has exclusive use of its partition. Flushes the batch if it exceeds BATCH_BYTES. */
 static void run_cmd(struct kl_task *t) {
     struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
     struct kl__writer *w = current_writer;
@@ -71,7 +71,7 @@ static void run_cmd(struct kl_task *t) {
     w->earlier_changes = changes;
     kl_batch_save_point(s->batch);
     c->rc = c->engine->follows ? kl__fail_not_leader(c->engine, &c->err) : c->apply(c, w, s);
-    /* kl__journal_end must have run, or the rows would lack their history */
+    /* kl__journal_end must have run, or the rows would be committed without their undo history */
     KL_ASSERT(c->rc != KL_OK || w->journal == NULL);
     w->journal = NULL;
     w->quota.n = 0;
@@ -229,7 +229,7 @@ enum kl_rc kl__writer_add_read(struct kl__writer *w, struct kl__shard *s, enum k
 
 enum kl_rc kl__writer_track_read(struct kl__writer *w, struct kl__shard *s, enum kl_cf cf, struct kl_slice key,
     struct kl_slice value, struct kl_err *err) {
-    /* a key in the batch was tracked before it was changed */
+    /* a key that this transaction has written was added to the read set before that write */
     bool is_tracked = w->kind != KL__PRIVATE || kl_batch_has(s->batch, cf, key);
     return is_tracked ? KL_OK : kl__writer_add_read(w, s, cf, key, value, err);
 }
@@ -395,8 +395,8 @@ static void fail_durable(struct kl__writer *w, enum kl_rc rc, const struct kl_er
     w->n_changes = n_remaining;
 }
 
-/* Finishes the batch's commands, except those with holds. Posts one list per event loop, so that many clients cost only
- * one lock and one wakeup. */
+/* Finishes the batch's commands, except those that still wait for work caused by the commit (n_holds). Posts one list
+ * per event loop, so that many clients cost only one lock and one wakeup. */
 static void finish_commands(struct kl__writer *w) {
     struct kl__cmd *c = w->first;
     w->first = w->last = NULL;
@@ -502,7 +502,7 @@ static void flush_batch(struct kl__writer *w, bool all) {
     int64_t t0 = kl_clock_mono_ns();
     enum kl_rc rc = gather_commits(w, all, &n, &err);
     if (rc == KL_OK && w->first != NULL && w->first->committed != NULL) {
-        /* the callback will publish or abort the catalog change */
+        /* the command's `committed` callback will publish or abort the catalog change */
         kl_catalog_announce(w->engine->o.catalog);
     }
     struct kl__cache_commit cached = {.changes = w->changes, .n = rc == KL_OK ? w->n_changes : 0};
@@ -559,8 +559,8 @@ void kl__tables_changed(struct kl_engine *e, const struct kl_cat *before, const 
     pthread_mutex_unlock(&e->table_log_lock);
 }
 
-/* Returns the next table_log entry that this writer has not processed, or false if there is none. The caller must
- * release ret->table. Clears the log once every writer has processed all of it. */
+/* Returns the next table change (e->table_log) that this writer has not processed, or false if there is none. The
+ * caller must release ret->table. Clears the log once every writer has processed all of it. */
 static bool next_table_change(struct kl__writer *w, struct kl__table_change *ret) {
     struct kl_engine *e = w->engine;
     pthread_mutex_lock(&e->table_log_lock);

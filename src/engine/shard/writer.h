@@ -12,7 +12,7 @@
 #define KL__DRAIN_MAX 512   /* maximum number of commands in one batch */
 #define KL__WRITER_BOX 8192 /* capacity of a writer thread's mailbox */
 #define KL__POOL_BOX 4096   /* capacity of the query pool's queue */
-#define KL__POOL_SPARE 16   /* extra query threads that run while others wait for a storage or run long queries */
+#define KL__POOL_SPARE 16   /* extra query threads that run while others wait for object storage or run long queries */
 #define KL__LONG_WRITES_BYTES ((size_t)2 << 30) /* total memory for uncommitted optimistic writes */
 
 struct kl__writer;
@@ -24,11 +24,14 @@ struct kl__max_keys;
 struct kl__flushing;
 struct kl__shard {
     uint16_t id;
-    struct kl_batch *batch;        /* uncommitted operations; writer thread only */
-    struct kl_batch *before;       /* KL__PRIVATE only: the batch as of kl__workspace_mark, or NULL if it was empty */
-    int64_t last_seq;              /* highest _seq in the store and the batch; writer thread only */
-    bool dirty;                    /* the batch has operations; writer thread only */
-    struct kl__max_keys *max_keys; /* see max_key.c; NULL until first needed; writer thread only */
+    struct kl_batch *batch; /* uncommitted operations; writer thread only */
+    /* KL__PRIVATE only: the batch before the current statement's writes (kl__workspace_mark), or NULL if it was
+     * empty */
+    struct kl_batch *before;
+    int64_t last_seq; /* highest _seq in the store and the batch; writer thread only */
+    bool dirty;       /* the batch has operations; writer thread only */
+    /* cache of partitions' greatest primary keys (dml/max_key.c); NULL until first needed; writer thread only */
+    struct kl__max_keys *max_keys;
     struct kl__streams *streams;   /* STREAM partitions, which have their own lock; see stream.c */
     struct kl__flushing *flushing; /* partitions that are being archived (delete_marks.c); writer thread only */
 };
@@ -40,7 +43,7 @@ struct kl__cmd {
     struct kl_engine *engine;
     struct kl_loop *loop; /* event loop that runs finish, or NULL to run it on the writer thread */
     uint16_t shard;
-    /* optional; returns true if the command must wait for a closed partition */
+    /* optional; returns true if the command must wait because another transaction has exclusive use of its partition */
     bool (*is_closed)(const struct kl__cmd *c);
     enum kl_rc (*apply)(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s);
     void (*finish)(struct kl_task *t);
@@ -52,7 +55,8 @@ struct kl__cmd {
     bool reads_batch;     /* the result depends on stored rows, and therefore on earlier commands in the batch */
     bool durable;         /* the command added operations to the batch */
     struct kl__cmd *next; /* next command in the current batch; writer thread only */
-    /* Number of pending work items caused by the commit. `finish` runs after the last kl__cmd_release. */
+    /* Number of holds: work items caused by the commit that are still pending. `finish` runs after kl__cmd_release has
+     * released the last one. */
     _Atomic unsigned n_holds;
 };
 
@@ -87,10 +91,11 @@ struct kl__held_counters {
 struct kl__quota_changes {
     struct kl__quota_delta *all; /* deltas in statement order */
     size_t n, cap;
-    size_t n_saved; /* number of leading deltas that a savepoint depends on, and that must no longer change */
+    size_t n_saved; /* number of leading entries of `all` that a savepoint depends on, and that must no longer change */
     /* The following fields are set for each statement by kl__quota_begin. */
     bool is_tracked, is_enforced, is_undo;
-    int64_t tombstone_space; /* remaining bytes of deleted rows that may be kept in full in tombstones */
+    /* remaining budget, in bytes, for tombstones that keep the full contents of the deleted row */
+    int64_t tombstone_space;
 };
 struct kl__writer {
     struct kl_engine *engine;
@@ -99,7 +104,7 @@ struct kl__writer {
     size_t n_own;
     bool reads_before; /* KL__PRIVATE only: queries see only the changes made before kl__workspace_mark */
     uint32_t n_seqs;   /* KL__PRIVATE only: count of provisional _seq values assigned, starting at KL_PROVISIONAL_SEQ */
-    struct kl__key_read *read_set; /* KL__PRIVATE only: keys in the read set; allocated in `drain` */
+    struct kl__key_read *read_set; /* KL__PRIVATE only: keys in the read set; allocated in the arena `drain` */
     /* KL__PRIVATE only. Adds a row of a SHARED table that a policy has read to the read set. key is the row's primary
      * key, or NULL for all rows of the table. */
     enum kl_rc (*record_policy_read)(
@@ -110,13 +115,13 @@ struct kl__writer {
         const struct kl__parent_entry *entry, struct kl_err *err);
     struct kl__deferred deferred;
     bool cat_is_ahead; /* KL__PRIVATE only: `cat` may have indexes whose entries are missing from the snapshot */
-    /* counters used by the current statement, or by the whole transaction if KL__PRIVATE */
+    /* sequence counters used by the current statement, or by the whole transaction if KL__PRIVATE */
     struct kl__held_counters counters;
     unsigned index;
     pthread_t thread;
     struct kl_mailbox box;
     struct kl_cat *cat; /* latest catalog snapshot that this writer has acquired */
-    /* number of engine->table_log entries that this writer has processed; protected by table_log_lock */
+    /* number of table changes in engine->table_log that this writer has processed; protected by table_log_lock */
     size_t changes_seen;
     struct kl_arena drain;                  /* holds the row bytes of the batch's changes */
     struct kl_arena scratch;                /* reset after each command */
@@ -129,7 +134,7 @@ struct kl__writer {
     struct kl_change *changes;
     size_t n_changes, cap_changes;
     size_t earlier_changes; /* number of entries in `changes` that precede the current command; 0 if KL__PRIVATE */
-    /* history of the current command or transaction, allocated in `drain`; NULL if none is recorded */
+    /* undo history of the current command or transaction, allocated in the arena `drain`; NULL if none is recorded */
     struct kl__journal *journal;
     struct kl__quota_changes quota;
     struct kl_commit *commits;              /* per-shard parts of the current commit; has space for every shard */
@@ -160,7 +165,8 @@ void kl__writers_free(struct kl_engine *e);
 enum kl_rc kl__cmd_post(struct kl__cmd *c) KL_MUST_CHECK;
 /* Posts a command like kl__cmd_post, even if the mailbox is full. */
 void kl__cmd_post_always(struct kl__cmd *c);
-/* Releases one hold on a committed command, and finishes the command if it was the last. Any writer thread. */
+/* Marks one pending work item of a committed command as done (see n_holds), and finishes the command if it was the
+ * last. Any writer thread. */
 void kl__cmd_release(struct kl__cmd *c);
 /* Lets one thread wait until another thread, usually a writer thread, signals completion. */
 struct kl__wait {
@@ -198,12 +204,14 @@ struct kl__range {
 /* Deletes the key ranges from the shard, and waits for the commit. */
 enum kl_rc kl__remove_ranges(
     struct kl_engine *e, uint16_t shard, const struct kl__range *ranges, size_t n, struct kl_err *err);
-/* Deletes the keys that the table or index `id` has in one scope and column family, and waits for the commit. */
+/* Deletes the keys that the table or index `id` has in one scope (a user's or the shared data) and column family, and
+ * waits for the commit. */
 enum kl_rc kl__remove_partition(
     struct kl_engine *e, enum kl_cf cf, const struct kl_scope *scope, uint32_t id, struct kl_err *err);
 /* Adds the range deletion of kl__remove_partition to a batch instead of committing it. */
 void kl__drop_partition(struct kl_batch *b, enum kl_cf cf, const struct kl_scope *scope, uint32_t id);
-/* Deletes a scope's rows, primary keys, index entries, segment records and delete marks, and waits for the commit. */
+/* Deletes the rows, primary keys, index entries, segment records and delete marks of a scope (a user's or the shared
+ * data), and waits for the commit. */
 enum kl_rc kl__remove_scope(struct kl_engine *e, const struct kl_scope *scope, struct kl_err *err);
 
 /* ---- commits (replicate.c); writer thread only unless noted ---- */
@@ -220,8 +228,8 @@ void kl__release_disk_reserve(struct kl_engine *e);
 /* Writes the commits to the store, after kl__replicate. KL_E_COMMIT_UNKNOWN means that the cluster committed them but
  * this node could not store them and is shutting down. */
 enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err);
-/* Fails with KL_E_NOT_LEADER and includes the leader's address if it is known. Code that writes must check e->follows
- * first, and return this error if it is set. */
+/* Fails with KL_E_NOT_LEADER and includes the leader's address if it is known. Code that writes must first check
+ * whether this node is a follower (e->follows), and return this error if it is. */
 enum kl_rc kl__fail_not_leader(const struct kl_engine *e, struct kl_err *err);
 /* Logs the cause and shuts down the process, because this node's data may differ from the cluster's and must not be
  * served. The other nodes have the data, and a restart may fix the problem. Any thread. */
@@ -231,14 +239,14 @@ enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commit
 
 /* Commits the writer's pending batches, notifies the listener, and finishes the commands. Writer thread only. */
 void kl__writer_flush(struct kl__writer *w);
-/* Commits the batches of all shards, regardless of their owner, and finishes c. Must be called on writer 0 while the
- * other writers are paused. */
+/* Commits the batches of all shards, regardless of which writer owns them, and finishes the command c. Must be called
+ * on writer 0 while the other writers are paused. */
 void kl__writer_commit_all(struct kl__writer *w, struct kl__cmd *c);
 /* Commits the operations that c added to the batches of this writer's shards, and finishes c. No other command may be
  * pending. */
 void kl__writer_commit_one(struct kl__writer *w, struct kl__cmd *c);
-/* Reports the recorded changes to the watches and the listener, and clears them. Call after the commit, once the caches
- * have been updated. */
+/* Reports the recorded row changes to the table watches (kl__watch_begin) and the listener, and clears them. Call after
+ * the commit, once the caches have been updated. */
 void kl__writer_end_batch(struct kl__writer *w);
 /* Records the tables that were dropped or got a new version between two catalog snapshots. Each writer reports them to
  * the listener in its next kl__writer_refresh. Views are included, because live queries read them. Rows committed
@@ -247,7 +255,7 @@ void kl__tables_changed(struct kl_engine *e, const struct kl_cat *before, const 
 /* Acquires the latest catalog snapshot and reports table changes to the listener. Must be called on the writer thread
  * with no commands pending. */
 void kl__writer_refresh(struct kl__writer *w);
-/* Records a row change, copying the row bytes. The table and the user are borrowed until the flush. Returns
+/* Records a row change, copying the row bytes. The table and the user are borrowed until kl__writer_flush. Returns
  * KL_E_TOO_LARGE if the batch's arena is full. */
 enum kl_rc kl__writer_change(struct kl__writer *w, const struct kl_change *c, struct kl_err *err);
 /* Marks a primary key as changed by the current batch, so that cached copies of its row are not used until the
@@ -300,8 +308,9 @@ struct kl_engine {
     struct kl_engine_options o;
     struct kl_commit_log *log;
     struct kl_topics *topics;
-    struct kl__standing *standing;               /* see standing/standing.h */
-    const struct kl__standing_ops *standing_ops; /* see standing_ops.h */
+    struct kl__standing *standing; /* registry of standing queries (standing/standing.h) */
+    /* callbacks from the writer threads to standing queries (standing_ops.h) */
+    const struct kl__standing_ops *standing_ops;
     /* bytes of deleted topic messages whose disk space has not been reclaimed yet */
     _Atomic uint64_t removed_topic_bytes;
     struct kl_pool *pool;
@@ -319,29 +328,34 @@ struct kl_engine {
     bool leads;                           /* this node is the leader, as last reported by the cluster; writer 0 only */
     bool leadership_pending;              /* this node was elected but has not started to lead yet; writer 0 only */
     bool broken; /* the store is no longer a valid replica, and the server is shutting down; writer 0 only */
-    _Atomic bool out_of_cluster;       /* see kl_engine_left_cluster */
-    struct kl__key_stamps *key_stamps; /* see row_cache.c */
+    /* the process has been signaled to exit because this node can no longer take part in the cluster */
+    _Atomic bool out_of_cluster;
+    /* change counters for primary keys, which invalidate cached rows (cache/row_cache.c) */
+    struct kl__key_stamps *key_stamps;
     struct kl__partition_cache *partition_cache;
-    struct kl__vectors *vectors;             /* see index/vector.h */
-    struct kl__text_indexing *text_indexing; /* see index/text.c */
+    struct kl__vectors *vectors; /* in-memory vector indexes (index/vector.h) */
+    /* state of the tasks that add new rows to full-text indexes (index/text.c) */
+    struct kl__text_indexing *text_indexing;
     struct kl__cold *cold;
-    struct kl__repair *repair;     /* see repair.h; NULL on a standalone server */
-    _Atomic int64_t files_missing; /* number of files that repair has found missing, or -1 before its first check */
+    struct kl__repair *repair; /* fetches files that are missing on this node (repair.h); NULL on a standalone server */
+    /* number of referenced files that file repair has found missing on this node, or -1 before its first check */
+    _Atomic int64_t files_missing;
     struct kl__jobs *jobs;
     struct kl__erased *erased;
     struct kl__durable *durable;   /* readers of durable streams: durable/readers.c */
-    struct kl__counters *counters; /* see sequence.h */
-    struct kl__quotas *quotas;     /* see quota/quota.h */
-    struct kl__meters *meters;     /* see dml/allowance.h */
+    struct kl__counters *counters; /* counters of SERIAL and identity columns (sequence.h) */
+    struct kl__quotas *quotas;     /* storage quotas (quota/quota.h) */
+    /* rows written by running agent calls, counted against their token's MAX_WRITES (dml/allowance.h) */
+    struct kl__meters *meters;
     struct kl__running_list *txns;
-    struct kl__open_list *open_txns; /* see txn/open.h */
+    struct kl__open_list *open_txns; /* transactions that span several requests (txn/open.h) */
     struct kl__running_list *queries;
     struct kl__connections *connections;
     struct kl_budget *long_writes;      /* memory budget shared by all optimistic writes */
     struct kl__hashing *hashing;        /* threads that hash passwords */
     struct kl_throttle *login_throttle; /* failed login attempts, by address and account */
     pthread_mutex_t admins_lock;        /* held while lacks_admin is recomputed from the store */
-    _Atomic bool lacks_admin;           /* see kl_engine_needs_setup */
+    _Atomic bool lacks_admin;           /* no administrator can log in with a password; see kl_engine_needs_setup */
     pthread_mutex_t loops_lock;
     struct kl_engine_loop *loops; /* protected by loops_lock */
     /* State of kl__writers_pause. */
@@ -358,33 +372,41 @@ struct kl_engine {
     _Atomic unsigned n_watches;
     /* Memory used by STREAM tables. */
     _Atomic uint64_t stream_rows, stream_bytes;
-    _Atomic bool stream_evicting;    /* an eviction round has been posted (stream_evict.c) */
-    _Atomic int64_t stream_seq;      /* highest _seq of any STREAM change, in a cluster; set by the writer thread */
-    struct kl__relay_out *relay_out; /* see relay.h; this and the next two fields are NULL outside a cluster */
+    _Atomic bool stream_evicting; /* a round of evicting STREAM rows has been posted (stream_evict.c) */
+    _Atomic int64_t stream_seq;   /* highest _seq of any STREAM change, in a cluster; set by the writer thread */
+    /* replicates STREAM rows and leases to followers (relay.h); this and the next two fields are NULL outside a
+     * cluster */
+    struct kl__relay_out *relay_out;
     struct kl__relay_in *relay_in;
-    struct kl__peer_pools *peer_pools; /* see peer_requests.h */
+    struct kl__peer_pools *peer_pools; /* thread pools for work that waits for other nodes (peer_requests.h) */
     struct kl_pool *building;          /* builds indexes one at a time */
     _Atomic unsigned n_building;       /* number of index builds that have not finished */
     _Atomic bool has_unbuilt_index;    /* an index build has failed and will be retried; see ddl/index_build.c */
-    struct kl_pool *loading;           /* single thread that loads the cache (scan/load_cache.c) */
-    /* task function for `loading`; a pointer because it reads through the same sources that post it */
+    struct kl_pool *loading; /* single thread that loads partitions into the partition cache (scan/load_cache.c) */
+    /* task that loads a partition into the cache; a function pointer because it depends on the row sources that post
+     * it */
     void (*load_cache)(struct kl_task *task);
-    struct kl_pool *log_reader; /* single thread for backup/log_reader.c */
+    struct kl_pool *log_reader; /* single thread that archives the log for backup schedules (backup/log_reader.c) */
     struct kl__log_readers *log_readers;
     pthread_mutex_t logged_lock;
     /* backup schedule -> time up to which the log is stored with its backups; protected by logged_lock */
     struct kl_map logged;
-    _Atomic(struct kl_duck *) spare_duck; /* see spare_duck.h */
+    /* DuckDB instance that was created in advance for the next query (spare_duck.h) */
+    _Atomic(struct kl_duck *) spare_duck;
     _Atomic bool creating_spare_duck;
     /* Background work, which runs on a single thread. */
     struct kl_pool *background;
     struct kl__timer timers[56];
     size_t n_timers;
-    bool disk_is_full;                /* result of the last periodic disk space check; used only by that timer */
-    struct kl_map flush_checked_seqs; /* table id -> _seq, see flush_policy.c; background thread only */
-    struct kl_map files_seen;         /* table id -> version, see files/unused.c; background thread only */
+    bool disk_is_full; /* result of the last periodic disk space check; used only by that timer */
+    /* table id -> _seq as of the table's last flush policy check (flush_policy.c); background thread only */
+    struct kl_map flush_checked_seqs;
+    /* table id -> table version at the last sweep for unused files (files/unused.c); background thread only */
+    struct kl_map files_seen;
     pthread_mutex_t gc_horizons_lock;
-    struct kl_map gc_horizons; /* table id -> entry defined in retention.c; protected by gc_horizons_lock */
+    /* table id -> _seq up to which tombstones may have been removed (struct horizon in retention.c); protected by
+     * gc_horizons_lock */
+    struct kl_map gc_horizons;
     /* Statistics. */
     _Atomic uint64_t statements, writes, batch_max, plans, slow, duck_fallbacks;
     _Atomic unsigned failing_schedules;      /* number of backup schedules that are failing */
@@ -415,9 +437,10 @@ struct kl__closed {
 void kl__partition_close(struct kl__writer *w, struct kl__closed *c);
 /* Reopens the partition and requeues all tasks that are waiting on this writer. */
 void kl__partition_open(struct kl__writer *w, const struct kl__closed *c);
-/* Returns true if the table's partition in this scope is closed. */
+/* Returns true if the table's partition in this scope is closed, so that only one transaction may commit rows to it. */
 bool kl__scope_is_closed(const struct kl_engine *e, const struct kl_scope *scope, uint32_t table);
-/* Suspends the task until any partition of this writer is reopened, and then runs it again on this writer. */
+/* Suspends the task until any closed (exclusively used) partition of this writer is reopened, and then runs it again on
+ * this writer. */
 void kl__wait_for_opening(struct kl__writer *w, struct kl_task *t);
 
 /* ---- watched tables (watch.c) ---- */
@@ -446,7 +469,7 @@ void kl__watch_end(struct kl_engine *e, struct kl__watch *x);
 struct kl__watched kl__watch_take(struct kl_engine *e, struct kl__watch *x);
 /* Frees the recorded rows and resets *w. */
 void kl__watched_free(struct kl__watched *w);
-/* Records committed changes in the watches on their tables. Called after each commit. */
+/* Passes committed row changes to the watches (kl__watch_begin) on their tables. Called after each commit. */
 void kl__watch_record(struct kl_engine *e, const struct kl_change *changes, size_t n);
 
 /* ---- STREAM partitions (stream.c) ---- */
@@ -468,10 +491,10 @@ struct kl__stream_rows {
     const struct kl__stream_row *rows; /* all have the same author */
     size_t n;
     bool has_policy;        /* the author is subject to row-level security policies */
-    struct kl_steps *steps; /* the statement's step budget, for evaluating the conditions of topic sources */
+    struct kl_steps *steps; /* the statement's CPU budget, for evaluating the conditions of topic sources */
 };
-/* Returns KL_E_TOO_LARGE if x->n rows exceed the table's buffer. It does not read x->rows, so a statement can call it
- * before it spends time on the writer thread building them. */
+/* Returns KL_E_TOO_LARGE if x->n rows exceed the row limit of a STREAM partition. It does not read x->rows, so a
+ * statement can call it before it spends time on the writer thread building them. */
 enum kl_rc kl__stream_check_count(const struct kl__streams *s, const struct kl__stream_rows *x, struct kl_err *err);
 /* Appends copies of the rows and records the changes. Existing rows with the same keys are replaced, and the oldest
  * rows are evicted to stay within the limits. On error, the partition is unchanged. Writer thread only. */
@@ -488,9 +511,10 @@ enum kl_rc kl__stream_read(struct kl__streams *s, uint32_t table, struct kl_slic
     bool borrow, struct kl_arena *arena, struct kl__stream_row **ret, size_t *ret_n, struct kl_err *err);
 /* Removes the row with the given _seq, if it exists. Writer thread only. */
 void kl__stream_remove(struct kl__streams *s, uint32_t table, struct kl_slice user, int64_t seq);
-/* Removes all rows of a large partition in one step, and notifies the listener with one KL_CHANGE_MANY. Returns the
- * number of live rows. Returns 0 and does nothing if the partition is small, or if the followers need a record for each
- * row. The table and the user are borrowed until the flush. Writer thread only. */
+/* Removes all rows of a large partition in one step, and notifies the listener with one summary change
+ * (KL_CHANGE_MANY). Returns the number of live rows. Returns 0 and does nothing if the partition is small, or if the
+ * followers need a record for each row. The table and the user are borrowed until kl__writer_flush. Writer thread
+ * only. */
 size_t kl__stream_clear(struct kl__streams *s, struct kl__writer *w, struct kl_table *t, struct kl_slice user);
 /* Returns the highest _seq that may have been removed from the partition. Any thread. */
 int64_t kl__stream_gc_horizon(struct kl__streams *s, uint32_t table, struct kl_slice user);
@@ -537,9 +561,9 @@ struct kl__worker {
     struct kl_plan_cache *cache;
     struct kl_plan_cache *duck_plans; /* DuckDB plans for SELECTs that would run natively but read many archived rows */
     struct kl_duck *duck;             /* created on first use */
-    struct kl_duck *duck_files;       /* instance that may read archived files; created on first use */
-    struct kl_duck *duck_joins;       /* instance for statements with many tables */
-    struct kl_duck *duck_deep;        /* instance for statements with deeply nested expressions */
+    struct kl_duck *duck_files;       /* DuckDB instance that may read archived files; created on first use */
+    struct kl_duck *duck_joins;       /* DuckDB instance for statements with many tables */
+    struct kl_duck *duck_deep;        /* DuckDB instance for statements with deeply nested expressions */
     struct kl_arena scratch;
 };
 /* Registers a timer that calls `run` on the background thread after first_ms, and then every interval_ms. Timers do not
@@ -558,7 +582,7 @@ struct kl__worker *kl__worker_new(struct kl_engine *e);
 void kl__worker_begin(struct kl__worker *w, struct kl_charge *charge);
 /* Resets the worker's scratch memory and stops charging for it. */
 void kl__worker_end(struct kl__worker *w);
-/* Frees the worker, keeping its regular DuckDB instance as the spare. Accepts NULL. */
+/* Frees the worker, keeping its regular DuckDB instance as the engine's spare one (spare_duck.h). Accepts NULL. */
 void kl__worker_free(struct kl__worker *w);
 
 #endif

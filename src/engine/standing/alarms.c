@@ -1,6 +1,6 @@
-/* Tracks when the timers of each scope must be checked next. Timers are stored in the scope of their row, so that
- * erasing a user removes them, and a heap per shard orders the scopes by their next timer. An alarm may fire too early,
- * because it is not adjusted when a timer is deleted. */
+/* Alarms, which track when the standing query timers of each scope (a user's or the shared data) must be checked next.
+ * Timers are stored in the scope of their row, so that erasing a user removes them, and a heap per shard orders the
+ * scopes by their next timer. An alarm may fire too early, because it is not adjusted when a timer is deleted. */
 #include "engine/standing/internal.h"
 
 #include <stdlib.h>

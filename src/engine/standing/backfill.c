@@ -15,24 +15,26 @@
 
 #define CHUNK_BYTES (256u << 10)
 #define SCAN_BYTES ((size_t)256 << 20)
-/* minimum score at which an access path is used instead of a full scan; see struct kl_access_path */
+/* minimum selectivity score at which an access path is used instead of a full scan; see struct kl_access_path */
 #define NARROW_SCORE 200
 
 struct backfill {
     struct kl__awaited awaited;
     struct kl_engine *engine;
-    struct kl__standing_query *query; /* query to backfill, or NULL when removing the entries of a dropped query */
+    /* query to backfill, or NULL when removing the stored result entries of a dropped query */
+    struct kl__standing_query *query;
     int64_t id;
     const struct kl_deadline *until;
     struct kl_scope scope;
     /* rows to send to the writer, each encoded as _seq i64 followed by the length-prefixed primary key, message key and
-     * slots */
+     * column values */
     struct kl_buf chunk;
-    size_t done;                  /* number of bytes of `chunk` that have been processed */
-    struct kl__standing_key from; /* key at which the sweep continues; its length is 0 when no entries remain */
+    size_t done; /* number of bytes of `chunk` that have been processed */
+    /* key at which the sweep of stored result entries continues; its length is 0 when no entries remain */
+    struct kl__standing_key from;
 };
 
-/* Returns KL_E_CANCELLED if the query was dropped or replaced, or has fallen behind and needs a new backfill. */
+/* Returns KL_E_CANCELLED if the query was dropped or replaced, or has missed changes and needs a new backfill. */
 static enum kl_rc check_query(const struct backfill *f, struct kl__writer *w, struct kl_err *err) {
     const struct kl__standing_query *q = f->query;
     struct kl__standing_definition d;
@@ -67,8 +69,8 @@ static enum kl_rc wait_for_writers(struct backfill *f, struct kl_err *err) {
 
 /* ---- step 1: rows ---- */
 
-/* Decodes the next row of the chunk and reconciles it, unless the row has been replaced or deleted since the
- * snapshot. */
+/* Decodes the next row of the chunk and updates the query's result for it, unless the row has been replaced or deleted
+ * since the snapshot. */
 static enum kl_rc apply_row(struct kl__standing_work *x, struct kl__standing_query *q, struct kl_reader *r) {
     struct kl__standing_row row;
     struct kl_key key;
@@ -88,8 +90,8 @@ static enum kl_rc apply_row(struct kl__standing_work *x, struct kl__standing_que
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-/* Reconciles rows of the chunk on the writer thread until the chunk ends or the time limit is reached, and advances
- * f->done. */
+/* Updates the query's result for rows of the chunk, on the writer thread, until the chunk ends or the time limit is
+ * reached. Advances f->done. */
 static enum kl_rc apply_rows(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct backfill *f = KL_CONTAINER_OF(c, struct backfill, awaited.cmd);
     struct kl__standing_work x = {.w = w, .err = &c->err, .scope = f->scope};
@@ -117,8 +119,8 @@ static enum kl_rc send_chunk(struct backfill *f, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Appends a row to the chunk, and sends the chunk if it is full. `vals` holds the query's slots, followed by the
- * primary key columns and _seq. */
+/* Appends a row to the chunk, and sends the chunk to the writer thread if it is full. `vals` holds the columns that the
+ * query reads, followed by the primary key columns and _seq. */
 static enum kl_rc add_row(struct backfill *f, const struct kl_val *vals, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_plan *p = f->query->bound.plan;
     const struct kl_val *pk = vals + p->select->n_slots;
@@ -157,8 +159,8 @@ static enum kl_rc read_rows(
     return rc == KL_E_END ? send_chunk(f, err) : rc;
 }
 
-/* Scans one partition from a snapshot and reconciles its rows. A query with a time condition does not use its access
- * path, because that would skip rows that will only match in the future. */
+/* Scans one partition from a snapshot and updates the query's result for its rows. A query with a time condition does
+ * not use its access path, because that would skip rows that will only match in the future. */
 static enum kl_rc backfill_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct backfill *f = ctx;
     const struct kl_plan *p = f->query->bound.plan;
@@ -226,8 +228,8 @@ static void remove_entry(struct backfill *f, struct kl_batch *batch, struct kl_s
     kl_batch_del(batch, KL_CF_DEAD, kl__standing_key_view(&f->from));
 }
 
-/* Sweeps entries on the writer thread, starting at f->from, until none remain or the time limit is reached. Finalizes
- * each entry, or deletes it if the query was dropped. */
+/* Sweeps the query's stored result entries on the writer thread, starting at f->from, until none remain or the time
+ * limit is reached. Calls kl__standing_finalize_entry for each entry, or deletes it if the query was dropped. */
 static enum kl_rc apply_entries(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct backfill *f = KL_CONTAINER_OF(c, struct backfill, awaited.cmd);
     struct kl__standing_work x = {.w = w, .err = &c->err, .scope = f->scope};
@@ -307,8 +309,9 @@ struct record_update {
     struct kl__standing_query *query; /* holds a reference, and is counted in the query's n_backfills */
 };
 
-/* Updates the query's record on the writer thread. Deletes it if the topic was dropped, clears its stamp if the query
- * is behind, and stores the stamp and failure flag if the query is current. */
+/* Updates the query's stored definition on the writer thread. Deletes it if the topic was dropped, clears its
+ * generation stamp if the query has missed changes, and stores the stamp and failure flag if the backfill is
+ * complete. */
 static enum kl_rc apply_record_update(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct kl__standing_query *q = KL_CONTAINER_OF(c, struct record_update, cmd)->query;
     const struct kl_table *t = q->bound.plan != NULL ? q->bound.plan->table : NULL;
@@ -361,7 +364,7 @@ void kl__standing_store(struct kl_engine *e, struct kl__standing_query *q) {
 
 /* ---- running a backfill ---- */
 
-/* Runs steps 1 and 2 of the backfill in every scope that the query reads. */
+/* Scans the rows and then sweeps the stale result entries (steps 1 and 2 above) in every scope that the query reads. */
 static enum kl_rc run_backfill(struct backfill *f, struct kl_err *err) {
     struct kl__standing_query *q = f->query;
     struct kl_engine *e = f->engine;

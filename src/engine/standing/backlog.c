@@ -16,7 +16,7 @@
 
 #include <stdlib.h>
 
-#define POSTED_MAX 64 /* maximum number of backlogs that share one budget and one commit */
+#define POSTED_MAX 64 /* maximum number of partition backlogs that share one CPU budget and one commit */
 /* Limits for deferred transactions whose commands complete without waiting for the matching. */
 #define SMALL_CHANGES 64
 #define SMALL_BYTES ((size_t)64 << 10)
@@ -27,16 +27,17 @@ struct kl__standing_deferred {
     struct kl__standing_backlog *backlog;
     struct kl__standing_deferred *prev, *next; /* neighbors in the backlog */
     struct kl__standing_deferred *next_uncommitted;
-    /* command that commits the transaction; after the commit, the held command, or NULL if it is not held */
+    /* command that commits the transaction; after the commit, NULL unless the command waits for the matching */
     struct kl__cmd *cmd;
-    int64_t seq;               /* _seq of the first deferred change, which identifies the marker */
+    /* _seq of the first deferred change, which identifies the transaction's recovery marker in the store */
+    int64_t seq;
     struct kl_change *changes; /* copied changes; each holds a reference to its table, and its row data is in `rows` */
     size_t n_changes, cap_changes;
     size_t n_matched;
     struct kl_arena rows;
     size_t bytes; /* total size of the copied rows */
     struct kl__standing_matching matching;
-    bool is_done; /* the transaction's last step has been added to the batch */
+    bool is_done; /* the last part of the transaction's matching has been added to the batch */
 };
 
 struct kl__standing_backlog {
@@ -44,10 +45,10 @@ struct kl__standing_backlog {
     struct kl__standing_backlog *next; /* next backlog in the writer's queue */
     struct kl__standing_deferred *first, *last;
     size_t n_unheld, unheld_bytes;
-    bool has_worked; /* the current step had some budget left to spend */
-    bool is_listed;  /* the backlog is in the writer's queue, or its step has been posted */
-    int64_t
-        leader_first_id; /* value of engine->first_id when the backlog was created, used to detect a leader change */
+    bool has_worked; /* the current matching command had some CPU budget left to spend */
+    bool is_listed;  /* the backlog is in the writer's queue, or its matching command has been posted */
+    /* value of engine->first_id when the backlog was created, used to detect a leader change */
+    int64_t leader_first_id;
     int64_t begun_ns;
     uint32_t table;
     struct kl_scope scope; /* scope of the partition; points to `user` */
@@ -144,7 +145,8 @@ void kl__standing_defer_group(struct kl__standing_deferred *d, struct kl__standi
 
 /* ---- finishing a deferred transaction ---- */
 
-/* Removes d from its backlog and frees it. Groups that it has not published are dropped. */
+/* Removes the deferred transaction d from its backlog and frees it. GROUP BY groups that it has not published are
+ * dropped. */
 static void free_deferred(struct kl__standing_deferred *d) {
     struct kl__standing_backlog *b = d->backlog;
     *(d->prev != NULL ? &d->prev->next : &b->first) = d->next;
@@ -202,7 +204,7 @@ static void list_backlog(struct kl__standing_writer *own, struct kl__standing_ba
     }
 }
 
-/* Returns true if the command of a deferred transaction must be held until its matching is done. */
+/* Returns true if the command of a deferred transaction must not complete until its matching is done. */
 static bool must_wait(const struct kl__standing_deferred *d) {
     const struct kl__standing_backlog *b = d->backlog;
     bool is_small = d->n_changes <= SMALL_CHANGES && d->bytes <= SMALL_BYTES;
@@ -238,7 +240,7 @@ void kl__standing_end_commit(struct kl__writer *w, bool committed) {
     }
 }
 
-/* Continues one transaction until it is done or its budget, which must not be empty, runs out. */
+/* Continues matching one transaction until it is done or its CPU budget, which must not be empty, runs out. */
 static enum kl_rc continue_deferred(struct kl__standing_deferred *d, struct kl_batch *batch) {
     struct kl__standing_matching *m = &d->matching;
     struct kl__standing_key key;
@@ -262,7 +264,7 @@ static enum kl_rc continue_deferred(struct kl__standing_deferred *d, struct kl_b
     return KL_OK;
 }
 
-/* Spends the writer's remaining budget on one backlog. */
+/* Matches the deferred changes of one backlog until the writer's remaining CPU budget is spent. */
 static enum kl_rc apply_step(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
     struct kl__standing_backlog *b = KL_CONTAINER_OF(c, struct kl__standing_backlog, step);
     struct kl__standing_writer *own = &w->engine->standing->writers[w->index];
@@ -283,8 +285,9 @@ static enum kl_rc apply_step(struct kl__cmd *c, struct kl__writer *w, struct kl_
     return KL_OK;
 }
 
-/* Finishes the transactions that a committed step has completed, and queues the backlog again if more remain. A failed
- * step cannot be repeated, because the position in the backlog has already advanced, so the backlog is abandoned. */
+/* Called after a matching command has been committed. Finishes the transactions that it has completed, and queues the
+ * backlog again if more remain. A failed command cannot be repeated, because the position in the backlog has already
+ * advanced, so the backlog is abandoned. */
 static void finish_step(struct kl_task *t) {
     struct kl__standing_backlog *b = KL_CONTAINER_OF(t, struct kl__standing_backlog, step.task);
     struct kl__standing *s = b->step.engine->standing;

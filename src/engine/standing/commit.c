@@ -1,8 +1,10 @@
-/* Decides which changes of a commit are matched during that commit. Runs on the writer thread.
+/* Decides which changes of a commit are matched against the standing queries during that commit. Runs on the writer
+ * thread.
  *
- * Each transaction has a budget of steps, and so does the commit as a whole. Changes that exceed a budget are deferred
- * (backlog.c). So are all changes to a partition that already has a backlog, so that each query sees them in order.
- * Nothing is deferred while the cluster still uses a data format without markers. */
+ * Each transaction has a CPU budget, and so does the commit as a whole. Changes that exceed a budget are deferred
+ * (backlog.c). So are all changes to a partition that already has deferred changes, so that each query sees them in
+ * order. Nothing is deferred while the cluster still uses a data format that lacks the recovery markers for deferred
+ * changes. */
 #include "base/format.h"
 #include "engine/standing/internal.h"
 
@@ -77,7 +79,8 @@ static enum kl_rc match_or_defer(struct transaction *t, const struct kl_change *
     return kl__standing_defer_change(t->to, c, m->work.err);
 }
 
-/* Holds back the groups of partitions with deferred changes, because their sums are not complete yet. */
+/* Postpones publishing the GROUP BY groups of partitions with deferred changes, because their aggregates are not
+ * complete yet. */
 static void defer_groups(struct transaction *t) {
     struct kl__standing_work *x = &t->matching.work;
     size_t n = 0;
@@ -98,7 +101,8 @@ static void defer_groups(struct transaction *t) {
     x->n_groups = n;
 }
 
-/* Matches or defers all changes of a transaction, and subtracts the work from *commit_steps. */
+/* Matches or defers all changes of a transaction, and subtracts the cost from the commit's CPU budget,
+ * *commit_steps. */
 static enum kl_rc match_transaction(struct transaction *t, int64_t *commit_steps) {
     struct kl__standing_matching *m = &t->matching;
     int64_t budget = KL_MIN(*commit_steps, KL__STANDING_STEPS);

@@ -123,8 +123,8 @@ static void release_pattern(struct kl__standing_partition *p, struct pattern *s)
     free(s);
 }
 
-/* Adds the query's interval to the bucket of each combination of pinned values, and records the hashes in `node` for
- * removal. */
+/* Adds the query's interval to the hash bucket of each combination of values that its equality conditions allow, and
+ * records the hashes in `node` for removal. */
 static void add_to_buckets(
     struct kl__standing_index *x, struct kl__standing_index_node *node, const struct filter_terms *d) {
     const struct kl_range_values *b = d->bounded;

@@ -39,8 +39,8 @@ static void find_queries(
     }
 }
 
-/* Builds the primary key entry key that identifies the changed row. Returns false if the row cannot be read or its
- * table has no primary key. */
+/* Builds the changed row's key in the primary key index. Returns false if the row cannot be read or its table has no
+ * primary key. */
 static bool changed_row_key(struct kl__standing_matching *m, const struct kl_change *c, struct kl_key *ret) {
     struct kl__writer *w = m->work.w;
     const struct kl_table *t = c->table;
@@ -102,8 +102,8 @@ static int compare_queries(const void *a, const void *b) {
     return (x > y) - (x < y);
 }
 
-/* Reconciles one row with one query. `is_new` is true if the row had no entry before the transaction, or if an earlier
- * change has already handled that entry. */
+/* Updates one query's result for one row, and publishes the difference. `is_new` is true if the row had no stored
+ * result entry before the transaction, or if an earlier change has already handled that entry. */
 static enum kl_rc match_query(
     struct kl__standing_matching *m, struct kl__standing_query *q, const struct kl_row_view *view, bool is_new) {
     const struct kl_plan *p = q->bound.plan;
@@ -152,9 +152,9 @@ static void sort_found(struct kl__standing_matching *m) {
     m->n_matched = 0;
 }
 
-/* Matches a change against the remaining queries in m->found, in the order in which they were created. For limited
- * queries, `since_ns` is passed to charge_user. If it is NULL, the budget of steps applies instead, and KL_E_COSTLY is
- * returned when that runs out. */
+/* Matches a change against the remaining queries in m->found, in the order in which they were created. For queries with
+ * limited writer time, `since_ns` is passed to charge_user. If it is NULL, the CPU budget applies instead, and
+ * KL_E_COSTLY is returned when that runs out. */
 static enum kl_rc match_found(struct kl__standing_matching *m, const struct kl_change *c, int64_t *since_ns) {
     struct kl_arena *arena = &m->work.w->scratch;
     struct kl__standing_query **found = m->found.at;
@@ -188,8 +188,8 @@ static enum kl_rc match_found(struct kl__standing_matching *m, const struct kl_c
     return rc != KL_OK && m->work.err->msg[0] == '\0' ? fail_row(c, rc, m->work.err) : rc;
 }
 
-/* Matches a change against the user's limited queries. Once the user's time share is exhausted, all of the partition's
- * limited queries fall behind, and are skipped for the rest of the transaction. */
+/* Matches a change against the user's queries that have limited writer time. Once the user's time share is exhausted,
+ * all such queries of the partition are marked for a backfill, and are skipped for the rest of the transaction. */
 static enum kl_rc match_limited(struct kl__standing_matching *m, const struct kl_change *c) {
     struct kl_key name;
     kl_key_partition(&name, &m->work.scope, c->table->id);

@@ -22,13 +22,14 @@
 
 /* maximum size of a row's columns as JSON, leaving space for the query's name */
 #define COLUMNS_MAX (KL_MESSAGE_MAX - 4096)
-/* lower limit for limited queries, so that one commit can hold the messages of all users */
+/* smaller size limit for time-limited user queries (is_limited), so that one commit can hold the messages of all
+ * users */
 #define LIMITED_COLUMNS_MAX (64u << 10)
-#define ENTRY_STEPS 1000 /* steps charged for reading and writing an entry */
-#define BYTE_STEPS 2     /* steps charged for each byte of an entry or message */
+#define ENTRY_STEPS 1000 /* CPU budget charged for reading and writing a stored entry */
+#define BYTE_STEPS 2     /* CPU budget charged for each byte of a stored entry or message */
 #define TIMED_FACTOR 10  /* cost multiplier for time conditions, which are evaluated many times per row */
 
-/* An entry that has been loaded for modification. */
+/* The stored state (entry) of a result row or group, loaded for modification. */
 struct item {
     struct kl__standing_work *x;
     struct kl__standing_query *q;
@@ -47,14 +48,14 @@ static enum kl_rc fail_too_large(struct kl_err *err) {
     return kl_fail(err, KL_E_TOO_LARGE, "a row is too large for a standing query");
 }
 
-/* Subtracts the steps that the query's expressions have used from *budget, and resets `steps`. Operators on short
+/* Subtracts the CPU steps that the query's expressions have used from *budget, and resets `steps`. Operators on short
  * values do not charge any steps themselves, so each byte of the query text counts as one step. */
 static void charge_steps(int64_t *budget, const struct kl__standing_query *q, struct kl_steps *steps) {
     *budget -= KL_BRIEF_STEPS - steps->left + (int64_t)q->d.text.len * (q->is_timed ? TIMED_FACTOR : 1);
     *steps = kl_steps_brief();
 }
 
-/* Copies x->text into the scratch arena, clears it, and charges steps for its size. */
+/* Copies x->text into the scratch arena, clears it, and charges the CPU budget for its size. */
 static enum kl_rc move_text_to_arena(struct kl__standing_work *x, struct kl_slice *ret) {
     x->steps -= (int64_t)x->text.len * BYTE_STEPS;
     *ret = x->text.failed ? KL_SLICE_NONE : kl_arena_dup(&x->w->scratch, kl_buf_view(&x->text));
@@ -130,8 +131,8 @@ static enum kl_rc read_item(struct item *it) {
     return KL_OK;
 }
 
-/* Converts an entry with an older stamp to the query's current stamp, keeping only its message key and last published
- * columns. */
+/* Converts an entry with an older generation stamp to the query's current one, keeping only its message key and last
+ * published columns. */
 static void adopt_item(struct item *it) {
     const struct kl__standing_entry old = it->entry;
     if (old.stamp != it->q->stamp) {
@@ -244,8 +245,8 @@ static void touch_group(struct item *group) {
     }
 }
 
-/* Computes the entry key and the message key of the row's group. Returns KL_E_DECLINED, with the error in `row_err`, if
- * an expression fails. */
+/* Computes the store key and the message key of the row's GROUP BY group. Returns KL_E_DECLINED, with the error in
+ * `row_err`, if an expression fails. */
 static enum kl_rc make_group_keys(
     struct item *group, struct kl_eval *ev, struct kl_slice *ret_key, struct kl_err *row_err) {
     struct kl__standing_work *x = group->x;
@@ -451,8 +452,8 @@ static void move_timer(struct item *it, struct kl_slice pk) {
     }
 }
 
-/* Applies the due transitions to an entry that is already loaded, then applies `row`, and writes the entry and its
- * timer. If `row` is NULL, only time advances, to at least `until_us`. */
+/* Applies the due changes of the time condition to an entry that is already loaded, then applies `row`, and writes the
+ * entry and its timer. If `row` is NULL, only time advances, to at least `until_us`. */
 static enum kl_rc update_row(
     struct item *it, struct kl_slice pk, const struct kl__standing_row *row, int64_t until_us) {
     struct kl__standing_work *x = it->x;
@@ -495,8 +496,8 @@ enum kl_rc kl__standing_reconcile(
     return update_row(&it, row->pk, row, 0);
 }
 
-/* The values of an entry with an older stamp cannot be decoded. Such an entry only loses its timer, and the backfill
- * sets a new one. */
+/* The values of an entry with an older generation stamp cannot be decoded. Such an entry only loses its timer, and the
+ * backfill sets a new one. */
 enum kl_rc kl__standing_fire_timer(
     struct kl__standing_work *x, struct kl__standing_query *q, struct kl_slice pk, int64_t due_us) {
     struct item it;
@@ -537,8 +538,8 @@ enum kl_rc kl__standing_finalize_entry(
 enum kl_rc kl__standing_fall_behind(struct kl__standing_work *x, struct kl__standing_query *q) {
     struct kl__standing_definition d;
     if (!q->d.is_limited) {
-        /* the query's record may be in another scope; the marker that put the query behind requests the backfill
-         * instead (recover.c) */
+        /* the query's definition may be in another scope, so it is not updated here; the marker of the abandoned
+         * deferred transaction requests the backfill instead (recover.c) */
         return KL_OK;
     }
     enum kl_rc rc = kl__standing_definition_get(x->w, q, &d, x->err);

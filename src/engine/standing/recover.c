@@ -1,15 +1,17 @@
 /* Recovers from deferred transactions (backlog.c) whose matching was not completed because of a crash, a leader change
  * or a failed commit.
  *
- * The marker of such a transaction identifies its partition. All queries of that partition are marked as behind, so
- * that the background task clears the stamp in their records and then backfills them. The marker is deleted once none
- * of those queries is behind, because from then on the records themselves show that a backfill is needed. */
+ * Such a transaction leaves a marker record in the store, which identifies its partition. All queries of that partition
+ * are flagged as having missed changes (is_behind), so that the background task clears the generation stamp in their
+ * records and then backfills them. The marker is deleted once none of those queries has the flag, because from then on
+ * the records themselves show that a backfill is needed. */
 #include "engine/scan/scan.h"
 #include "engine/standing/internal.h"
 
 #include <stdlib.h>
 
-/* Parses a marker key, sets *ret_table and returns the scope, which points into `marker`. */
+/* Parses the key of a deferred transaction's marker, sets *ret_table and returns the scope, which points into
+ * `marker`. */
 static struct kl_scope parse_marker(const struct kl_engine *e, struct kl_slice marker, uint32_t *ret_table) {
     struct kl_scope scope;
     struct kl_slice rest;
@@ -22,7 +24,8 @@ static struct kl_scope parse_marker(const struct kl_engine *e, struct kl_slice m
     return kl__standing_scope(e, scope.user);
 }
 
-/* Lists the queries that read the partition of a marker. The caller holds the registry's lock. */
+/* Lists the queries that read the partition named in a deferred transaction's marker. The caller holds the registry's
+ * lock. */
 static void list_queries(const struct kl__standing *s, struct kl_slice marker, struct kl__standing_list *out) {
     uint32_t table;
     const struct kl_scope scope = parse_marker(s->engine, marker, &table);
@@ -86,7 +89,8 @@ struct deletion {
     struct kl_slice marker;
 };
 
-/* Deletes the marker, or returns KL_E_AGAIN if one of its queries is still behind. */
+/* Deletes a deferred transaction's marker, or returns KL_E_AGAIN if a query of its partition still has is_behind
+ * set. */
 static enum kl_rc apply_deletion(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
     const struct deletion *x = KL_CONTAINER_OF(c, struct deletion, awaited.cmd);
     struct kl__standing *s = w->engine->standing;

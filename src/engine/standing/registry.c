@@ -157,8 +157,8 @@ static void bind_query(struct kl__standing *s, struct kl__standing_query *q, str
     kl_arena_deinit(&arena);
 }
 
-/* Returns true if the query's record shows that no backfill is needed. A broken query needs one only after its table
- * has been dropped, to publish that all rows have left the result. */
+/* Returns true if the query's record shows that no backfill is needed. A query that cannot be bound needs one only
+ * after its table has been dropped, to publish that all rows have left the result. */
 static bool is_backfilled(const struct kl__standing_query *q, const struct kl_cat *cat) {
     const struct kl_table *t = q->bound.plan != NULL ? q->bound.plan->table : NULL;
     if (t == NULL) {
@@ -290,7 +290,8 @@ static void apply_record(struct kl__standing *s, struct kl_slice key, struct kl_
         q->has_failed |= old->has_failed;
         q->stamped = q->stamp == old->stamp ? old->stamped : q->stamped;
         if (old->is_behind && q->d.stamp != 0 && !s->engine->follows) {
-            /* the record does not show the need for a backfill yet, so the query stays behind */
+            /* the stored record does not show the need for a backfill yet, so the query stays flagged as having missed
+             * changes */
             q->is_behind = s->has_work = true;
         }
     } else if (old != NULL && !s->engine->follows) {
@@ -366,8 +367,8 @@ static bool sync_topics(struct kl__standing *s, struct kl_cat *cat) {
     return any_dropped;
 }
 
-/* Resolves each source name in the catalog again. Returns true if any table has changed or any name has no table,
- * because that table may have been renamed earlier and dropped now. */
+/* Resolves each table name that the queries read in the catalog again. Returns true if any table has changed or any
+ * name has no table, because that table may have been renamed earlier and dropped now. */
 static bool sync_tables(struct kl__standing *s, const struct kl_cat *cat) {
     const struct kl_map_entry *en;
     bool any = false;
@@ -387,8 +388,8 @@ static bool sync_tables(struct kl__standing *s, const struct kl_cat *cat) {
     return any;
 }
 
-/* Discards all cached plans and bind failures. No plan may outlive a catalog change, because a draft's version number
- * may later be reused by another catalog. */
+/* Discards all cached plans and bind failures. No plan may outlive a catalog change, because the version number of an
+ * unpublished catalog may later be reused by another catalog. */
 static void clear_plan_cache(struct kl__standing *s) {
     const struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(&s->failures, &it)) != NULL;) {
@@ -493,8 +494,8 @@ void kl__standing_forget_user(struct kl_engine *e, struct kl_slice user) {
     free(all.at);
 }
 
-/* Queries with an incomplete backfill get a new stamp, because another leader may have overwritten some of the entries
- * that this node wrote during an earlier term. */
+/* Queries with an incomplete backfill get a new generation stamp, because another leader may have overwritten some of
+ * the result entries that this node wrote during an earlier term. */
 void kl__standing_become_leader(struct kl_engine *e) {
     struct kl__standing *s = e->standing;
     struct kl__standing_list incomplete = {0};

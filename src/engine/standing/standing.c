@@ -14,7 +14,8 @@ static bool needs_record_update(const struct kl__standing_query *q) {
            (q->is_current && (q->stamp != q->d.stamp || q->has_failed != q->d.has_failed));
 }
 
-/* Updates the record of each query that needs it, and backfills each query that is not current. */
+/* Updates the stored record of each query that needs it, and backfills each query whose topic lacks its complete
+ * result. */
 static void maintain_queries(struct kl__standing *s) {
     const struct kl_deadline until = {.cancelled = &s->engine->stopping};
     struct kl__standing_list list = {0};
@@ -49,8 +50,8 @@ static enum kl_rc clean_scope(void *ctx, const struct kl_scope *scope, struct kl
     return kl__standing_clean(ctx, scope, err);
 }
 
-/* Removes the entries of dropped queries from the scopes that are marked for cleanup. After a failure, marks all scopes
- * so that the next run retries. */
+/* Removes the stored result entries of dropped queries from the scopes (users' or shared data) that are marked for
+ * cleanup. After a failure, marks all scopes so that the next run retries. */
 static void clean_scopes(struct kl__standing *s) {
     struct kl_engine *e = s->engine;
     const struct kl_map_entry *en;
@@ -107,7 +108,8 @@ void kl__standing_apply_replicated(
         kl_key_pk(&key, scope, KL_QUERIES_ID, op->key);
         pthread_rwlock_wrlock(&e->standing->lock);
         if (op->kind == KL_OP_PUT) {
-            /* needed for recovery if this node becomes the leader before the marker is deleted */
+            /* remember the deferred transaction's marker, for recovery if this node becomes the leader before it is
+             * deleted */
             kl_map_put(&e->standing->abandoned, kl_key_view(&key), e);
         } else {
             kl_map_del(&e->standing->abandoned, kl_key_view(&key));

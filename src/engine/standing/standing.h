@@ -33,8 +33,8 @@ struct kl__standing_definition {
     bool has_failed;          /* evaluating the query has failed for at least one row */
     struct kl_slice text, ns; /* query text, and the namespace in which its unqualified names are resolved */
     struct kl_slice table_ns, table_name; /* table that the query reads */
-    /* The entries with this generation stamp form the complete result for the table and version below. A stamp of 0
-     * means that the query needs a backfill. */
+    /* The stored result entries with this generation stamp form the complete result for table_id and table_version. A
+     * stamp of 0 means that the query needs a backfill. */
     uint64_t stamp;
     uint32_t table_id, table_version;
 };
@@ -46,7 +46,7 @@ struct kl__standing_key {
 static inline struct kl_slice kl__standing_key_view(const struct kl__standing_key *k) {
     return kl_slice(k->data, k->len);
 }
-/* Returns the user's scope, or the shared scope if `user` is empty. */
+/* Returns the scope (key range) of the user's data, or that of the shared data if `user` is empty. */
 struct kl_scope kl__standing_scope(const struct kl_engine *e, struct kl_slice user);
 /* Builds the key of a definition in KL_CF_DEAD from its topic, user and name. If the name is empty, the result is the
  * prefix of the user's queries for that topic. */
@@ -100,15 +100,16 @@ enum kl_rc kl__standing_backfill(
     struct kl_engine *e, struct kl_slice key, const struct kl_deadline *until, struct kl_err *err);
 
 /* ---- standing.c ---- */
-/* Creates the registry and loads the definitions, markers and timers. Must be called before the writer threads
- * start. */
+/* Creates the registry of standing queries, and loads their definitions, timers and markers of unfinished matching.
+ * Must be called before the writer threads start. */
 enum kl_rc kl__standing_start(struct kl_engine *e, struct kl_err *err);
 /* Frees all state of the standing queries. Must be called after the writer threads have stopped. */
 void kl__standing_free(struct kl_engine *e);
 /* Starts the background task for backfills and cleanup if there is work to do. Called by a timer. */
 void kl__standing_schedule_maintenance(struct kl_engine *e);
-/* Updates the in-memory state on a follower for a replicated operation under KL_QUERIES_ID. The keys of changed
- * definitions are added to `keys`, and the caller passes them to kl__standing_reread after the commit. */
+/* Updates the in-memory state on a follower for a replicated operation on a standing query key (KL_QUERIES_ID). The
+ * keys of changed definitions are added to `keys`, and the caller passes them to kl__standing_reread after the
+ * commit. */
 void kl__standing_apply_replicated(
     struct kl_engine *e, const struct kl_scope *scope, const struct kl_op *op, struct kl_map *keys);
 

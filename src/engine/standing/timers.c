@@ -1,4 +1,5 @@
-/* Fires the timers that are due. Between two batches, each writer checks the alarms of its shards and posts one short
+/* Fires the standing query timers that are due. An alarm (alarms.c) tracks the next timer of each scope, that is, of a
+ * user's or the shared data. Between two batches, each writer checks the alarms of its shards and posts one short
  * command per shard to itself. A scope with many due timers is moved to the back of the queue after each group of
  * timers. Its alarm stores the key at which to continue, so that the next scan does not step over the tombstones of the
  * fired timers, of which there may be a million that were all due at midnight. */
@@ -7,7 +8,7 @@
 
 #include <stdlib.h>
 
-#define SCOPES_MAX 256      /* maximum number of scopes per command */
+#define SCOPES_MAX 256      /* maximum number of scopes (users' or shared data) whose timers one command fires */
 #define TIMERS_MAX 64       /* maximum number of timers per scope and command */
 #define POLL_US 500000      /* maximum interval between checks of the wall clock, which may jump */
 #define RETRY_US 1000000    /* delay before retrying after a failure */
@@ -15,7 +16,8 @@
 
 struct due_scope {
     struct kl__standing_alarm *alarm;
-    struct kl_buf next; /* value of the alarm's `from` after the commit; empty if no timers remain */
+    /* timer key at which the scope's next scan starts after the commit; empty if no timers remain */
+    struct kl_buf next;
     int64_t wakeup_us;
 };
 struct timer_command {
@@ -99,7 +101,8 @@ static enum kl_rc fire_scope(struct kl__standing_work *x, struct due_scope *scop
     return KL_OK;
 }
 
-/* Takes the shard's due alarms and fires their timers, until SCOPES_MAX or the time limit is reached. */
+/* Removes the shard's due alarms from its heap and fires the timers of their scopes, until SCOPES_MAX or the time limit
+ * is reached. */
 static enum kl_rc apply_timers(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
     struct timer_command *r = KL_CONTAINER_OF(c, struct timer_command, cmd);
     struct kl__standing_work x = {.w = w, .err = &c->err};
@@ -127,7 +130,8 @@ static void finish_timers(struct kl_task *t) {
         struct kl__standing_alarm *a = r->scopes[i].alarm;
         const struct kl_scope scope = scope_of(e, a);
         if (r->cmd.rc != KL_OK) {
-            /* randomize the retry times, so that a scope that fails again does not take others with it */
+            /* randomize the retry times, so that a scope that fails again does not share a command with the others and
+             * fail them too */
             int64_t retry_us = kl_clock_wall_us() + RETRY_US + (int64_t)kl_random_below(RETRY_US);
             kl__standing_alarm_set(e->standing, &scope, a->from, retry_us);
         } else if (r->scopes[i].next.len > 0) {

@@ -17,7 +17,8 @@
 
 /* Lifetime of a snapshot. It is short because a snapshot pins disk space and delays erasures. */
 #define KEEP_MS (20 * 1000)
-#define MARK_MS (10 * 1000) /* timeout for the leader to commit the marker entry, and for a node to apply it */
+/* timeout for the leader to commit the log entry that marks the state to hash, and for a node to apply it */
+#define MARK_MS (10 * 1000)
 #define HASH_MAX_MS (24 * 3600 * 1000)
 #define POLL_US 5000
 
@@ -95,8 +96,8 @@ struct mark_call {
     struct kl_err *err;
 };
 
-/* Commits the marker entry on the writer thread and takes this node's snapshot. Fails if this node is not the
- * leader. */
+/* Commits the empty log entry that marks the state to hash, on the writer thread, and takes this node's snapshot. Fails
+ * if this node is not the leader. */
 static void run_mark_call(struct kl_shard_call *call) {
     struct mark_call *m = KL_CONTAINER_OF(call, struct mark_call, call);
     struct kl_engine *e = m->engine;
@@ -189,7 +190,7 @@ static void *request_hash(void *arg) {
     return NULL;
 }
 
-/* Has the leader commit a marker entry, and returns its log index in *ret_index. */
+/* Has the leader commit the empty log entry that marks the state to hash, and returns its index in *ret_index. */
 static enum kl_rc request_mark(
     struct digest_request a, const struct kl_cluster_state *s, uint64_t *ret_index, struct kl_err *err) {
     struct kl_reader r;
@@ -220,7 +221,8 @@ static void put_row(struct kl__sys *r, struct digest_request *a, uint64_t index)
     kl_buf_deinit(&a->response);
 }
 
-/* Has the leader commit a marker entry, then hashes all nodes in parallel and appends one row per node. */
+/* Has the leader commit the empty log entry that marks the state to hash, then hashes all nodes in parallel and appends
+ * one row per node. */
 static enum kl_rc put_members(struct kl__sys *r, const struct digest_request *each, struct kl_err *err) {
     struct kl_cluster_state s;
     uint64_t index = 0;

@@ -22,7 +22,7 @@
 #define LATE_US (10 * MINUTE_US)         /* how long a scheduled backup may be overdue */
 #define NO_BACKUP_US (7 * KL_US_PER_DAY) /* maximum age of the last backup, once a table is older than a day */
 #define UNREACHABLE_MS 5000   /* How long a node may be silent. A node that is only restarting responds again sooner. */
-#define BEHIND_MESSAGES 10000 /* the lag of a consumer group, summed over its partitions */
+#define BEHIND_MESSAGES 10000 /* lag of a consumer group, summed over its partitions, that is reported as a problem */
 #define DISK_LOW_PERCENT 10
 #define RECORDS_BYTES ((size_t)64 << 20)
 
@@ -161,7 +161,7 @@ static void add_group(void *ctx, const struct kl_topic_group *g) {
     }
     int64_t waited_us = kl_clock_wall_us() - g->oldest_ms * 1000;
     bool idle = g->consumers == 0 && kl_clock_wall_us() - g->changed_us > UNREAD_US;
-    /* A single delivery without a reason means that the worker died while it held the message. */
+    /* A single delivery without a recorded failure reason means that the consumer died while it held the message. */
     bool unread = waited_us > UNREAD_US && idle && g->deliveries <= 1 && g->reason[0] == '\0';
     if (!unread && waited_us <= STUCK_US) {
         return;
@@ -210,7 +210,7 @@ static void report_group(struct checker *l, struct kl_slice name, const struct b
     report(l, kind, name, (stalled > 0 ? b->worst.oldest_ms : b->oldest_ms) * 1000);
 }
 
-/* Reports consumer groups that are stalled or far behind, and broken standing queries. */
+/* Reports consumer groups that are stalled or far behind, and standing queries that cannot be bound. */
 static void check_topics(struct checker *l) {
     for (size_t i = 0; i < kl_cat_n_topics(l->cat); i++) {
         struct kl_topic *t = kl_cat_topic_at(l->cat, i);

@@ -110,15 +110,16 @@ enum kl_rc kl__partition_measure(
  * Runs on the background thread. */
 void kl__publish_node_report(struct kl_engine *e);
 
-/* Creates the set of snapshots that are retained for system.digests (digests.c). */
+/* Creates the set of store snapshots that system.digests hashes to compare the nodes (digests.c). */
 struct kl__digests *kl__digests_new(void);
 /* Releases all snapshots in e->digests and frees it. */
 void kl__digests_free(struct kl_engine *e);
-/* Registers the handler for other nodes' digest requests. Call it after e->cluster is set. */
+/* Registers the handler for other nodes' requests to hash this node's store. Call it after e->cluster is set. */
 void kl__digests_serve(struct kl_engine *e);
-void kl__digests_sweep(struct kl_engine *e); /* Releases digest snapshots that have expired. Called periodically. */
-/* Takes a snapshot for the DIGEST record with this key. Runs on the writer thread when it applies the log entry that
- * contains the record. */
+/* Releases the expired snapshots that were retained for system.digests. Called periodically. */
+void kl__digests_sweep(struct kl_engine *e);
+/* Takes the snapshot that system.digests will hash, identified by the key of a DIGEST record. Runs on the writer thread
+ * when it applies the log entry that contains the record. */
 void kl__digest_mark(struct kl_engine *e, struct kl_slice key);
 
 /* The context in which a system table is read. */

@@ -4,7 +4,8 @@
 
 #define CHANGE_ID_COLUMN 0
 
-/* Narrows the list to the ids that a condition on change_id allows. The statement still tests each row. */
+/* Narrows the listing of changes to the ids that a condition on change_id allows. The statement still tests each
+ * row. */
 static void narrow_list(const struct kl_range_values *ids, struct kl__change_list *list) {
     const struct kl_val *lo = ids->n_in > 0 ? &ids->in[0] : &ids->lo;
     const struct kl_val *hi = ids->n_in > 0 ? &ids->in[ids->n_in - 1] : &ids->hi;

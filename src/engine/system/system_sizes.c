@@ -85,7 +85,7 @@ static enum kl_rc measure_hot(const struct kl__partition *p, struct size *ret, s
     int64_t watermark;
     uint64_t raw = 0, sampled = 0, rest = 0;
     KL_TRY(kl__watermark(p, &watermark, err));
-    /* rows up to the watermark are copies of archived rows */
+    /* skip the hot rows up to the watermark (the last archived _seq), because they are copies of archived rows */
     kl_key_row(&first, &p->scope, p->table->id, watermark + 1);
     kl_key_row(&end, &p->scope, p->table->id, INT64_MAX);
     struct kl_iter *it = kl__partition_iter(p, KL_CF_ROW);
@@ -220,8 +220,8 @@ static void scale_estimates(struct refresh_state *x) {
         estimated += s->tables[i].all.estimated;
     }
     double factor = estimated > 0 ? ((double)store.keys_estimate[KL_CF_ROW] - seen) / estimated : 0;
-    /* Limit the factor, because the store's estimate includes copies of archived rows, and after a restart it omits the
-     * files of large commits. */
+    /* Limit the scale factor, because the store's estimate includes copies of archived rows, and after a restart it
+     * omits the files of large commits. */
     factor = factor < 0.5 ? 1 : KL_MIN(factor, 2.0);
     for (size_t i = 0; i < s->n_tables; i++) {
         s->tables[i].all.rows += (uint64_t)(factor * s->tables[i].all.estimated);

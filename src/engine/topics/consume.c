@@ -100,7 +100,7 @@ enum kl_rc kl__topic_add(struct kl__writer *w, const struct kl_topic_op *request
     }
     KL_TRY(kl_topic_check(w->engine->topics, &op, err));
     if (op.exclusive && w->kind != KL__PRIVATE) {
-        /* an optimistic transaction adds the operation again on the writer thread */
+        /* an optimistic transaction claims the message later, when it adds the operation again on the writer thread */
         KL_TRY(kl_topic_claim(w->engine->topics, &op, err));
         op.claimed = true;
     }

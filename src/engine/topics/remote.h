@@ -7,7 +7,8 @@
 
 extern const struct kl_peer_source kl__consumer_requests;
 
-/* Describes what a CONSUME that found no messages should wait for. See struct kl_consume for the fields. */
+/* The wait condition of a CONSUME that found no messages: whether the consumer is at its limit of leases (`full`), and
+ * when to retry. */
 struct kl__topic_wait {
     bool full;
     int64_t retry_ns;

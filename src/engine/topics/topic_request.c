@@ -25,7 +25,8 @@ struct topic_run {
     struct kl_task woken;
     _Atomic bool woken_posted;
     bool asleep, missed; /* event loop only; missed is set if a wakeup arrived while the request was not asleep */
-    struct kl__topic_wait wait; /* if wait.full is set, the request waits for credit and commits do not wake it */
+    /* if wait.full is set, the request waits for its consumer to release messages, and commits do not wake it */
+    struct kl__topic_wait wait;
     int64_t deadline_ns;
     struct kl_delayed timer; /* event loop only */
     int64_t timer_ns;        /* time at which the timer is due, or 0 if it is not running */
@@ -410,7 +411,7 @@ void kl__topic_release_local(struct kl_engine *e, const struct kl_topic_request 
     struct kl_topic *t;
     struct kl_err err;
     if (x->group.len <= KL_GROUP_NAME_MAX && find_by_name(e, x->topic, &t, &err) == KL_OK) {
-        /* otherwise no messages can be held */
+        /* with an invalid group name or an unknown topic, the consumer cannot hold any messages */
         kl_topic_release(e->topics, t, x->group, kl__consumer_id(x->consumer, x->session));
         kl_topic_unref(t);
     }

@@ -8,7 +8,7 @@
 #define KL_CONSUME_WAIT_MS 20000 /* longest wait for messages; clients time out after 30 s */
 
 struct kl_topic_request {
-    /* Input. */
+    /* Input fields, set by the caller. */
     enum kl_topic_action {
         KL_TOPIC_DO_CONSUME,
         KL_TOPIC_DO_ACK,
@@ -24,9 +24,10 @@ struct kl_topic_request {
     uint64_t offset;                 /* CONSUME: start offset for KL_START_OFFSET; ACK, NACK: offset of the message */
     bool upto;                       /* ACK: also acknowledge all earlier messages */
     size_t limit;                    /* CONSUME: maximum number of messages */
-    size_t max_held, max_bytes;      /* CONSUME: limits as in struct kl_consume */
-    int64_t wait_ms;                 /* CONSUME: how long to wait for the first message; 0 means no wait */
-    int64_t delay_ms;                /* NACK: delay before the message is delivered again */
+    /* CONSUME: maximum number of leases that the consumer may hold, and of bytes to deliver; see struct kl_consume */
+    size_t max_held, max_bytes;
+    int64_t wait_ms;  /* CONSUME: how long to wait for the first message; 0 means no wait */
+    int64_t delay_ms; /* NACK: delay before the message is delivered again */
     /* PUBLISH: the message, with key.ptr NULL if it has no key; NACK: value is the reason */
     struct kl_slice key, value;
     struct kl_delivery *held; /* RENEW: the messages to renew; on return, it starts with those whose lease was lost */
@@ -36,7 +37,7 @@ struct kl_topic_request {
     /* Called exactly once on the event loop, after kl_engine_topic has returned. */
     void (*done)(struct kl_topic_request *x);
     void *ctx;
-    /* Output. */
+    /* Output fields, set by the engine. */
     enum kl_rc rc;
     struct kl_err err;
     uint32_t ret_partition; /* partition that ret_offset refers to */

@@ -31,9 +31,9 @@ enum kl_rc kl__topic_find(
  * for only some users. */
 enum kl_rc kl__topic_may_use(
     struct kl_engine *e, const struct kl_session *s, struct kl_slice ns, struct kl_slice name, struct kl_err *err);
-/* Checks that the caller may consume as the group. A service account that acts for only some users must use its own
- * groups, because other users' messages are marked as handled in them. *ret_acts_for is allocated in the arena, for use
- * with kl__consume. */
+/* Checks that the caller may consume as the consumer group. A service account that acts for only some users must use
+ * its own groups, because consuming acknowledges the other users' messages in that group. *ret_acts_for is allocated in
+ * the arena, for use with kl__consume. */
 enum kl_rc kl__topic_may_consume(struct kl_engine *e, const struct kl_session *s, struct kl_slice group,
     struct kl_arena *arena, struct kl_slice *ret_acts_for, struct kl_err *err);
 /* The account that receives messages. */
@@ -46,9 +46,10 @@ struct kl__consumer {
 enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__consumer by, kl_visit_message *visit,
     void *ctx, struct kl_err *err);
 
-/* Validates an operation and adds it to the current commit. Call on a writer thread or in an optimistic transaction. */
+/* Validates a topic operation, such as a publish or an acknowledgment, and adds it to the current commit. Call on a
+ * writer thread or in an optimistic transaction. */
 enum kl_rc kl__topic_add(struct kl__writer *w, const struct kl_topic_op *op, struct kl_err *err);
-/* Commits a single operation and waits for the commit. */
+/* Commits a single topic operation and waits for the commit. */
 enum kl_rc kl__topic_commit_wait(struct kl_engine *e, const struct kl_topic_op *op, struct kl_err *err);
 /* A request to move a group's position in one partition, or in all if partition is -1. A new group starts at that
  * position. KL_FROM_SKIP instead acknowledges one message in one partition, regardless of which consumer holds it. */

@@ -68,7 +68,7 @@ static enum kl_rc run_command(struct kl__txn_command *c, struct kl__writer *w) {
         rc = c->run(c, w, &c->cmd.err);
     }
     end_shards(c, rc == KL_OK);
-    /* `run` must call kl__journal_end, or its rows would be committed without their history. */
+    /* `run` must call kl__journal_end, or its rows would be committed without their undo history. */
     KL_ASSERT(rc != KL_OK || w->journal == NULL);
     w->journal = NULL;
     w->quota.n = 0;
@@ -92,9 +92,9 @@ static enum kl_rc apply_command(struct kl__cmd *cmd, struct kl__writer *w, struc
     return run_command(KL_CONTAINER_OF(cmd, struct kl__txn_command, cmd), w);
 }
 
-/* Runs and commits the command on its own, pausing the other writers if necessary. If one of its partitions is closed,
- * that partition's writer calls this function again when it reopens, and the command returns to writer 0 if it needs
- * the pause. */
+/* Runs and commits the command on its own, pausing the other writers if necessary. If another transaction has exclusive
+ * use of one of its partitions, that partition's writer calls this function again when the partition is released, and
+ * the command returns to writer 0 if it needs the pause. */
 static void run_alone(struct kl_shard_call *call) {
     struct kl__txn_command *c = KL_CONTAINER_OF(call, struct kl__txn_command, call);
     struct kl__writer *w = kl__writer_current();

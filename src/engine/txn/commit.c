@@ -22,8 +22,8 @@
 #define FEW_ROWS 256 /* number of new rows from other transactions that the writer thread can afford to validate */
 #define RECENT_MS 20
 #define FEW_CHANGES 32
-#define VALIDATION_ROUNDS                                                                                              \
-    5 /* maximum number of validation rounds in the query pool, after which the writer validates the rest */
+/* maximum number of validation rounds in the query pool, after which the writer validates the rest */
+#define VALIDATION_ROUNDS 5
 #define AHEAD_MS 2000 /* base time allowed for writing the operations to files */
 /* one more millisecond is allowed per this many operations; a busy machine needs a tenth of that time */
 #define OPS_PER_MS 50
@@ -55,7 +55,7 @@ void kl__txn_drop_bulks(struct kl__workspace *ws) {
     }
 }
 
-/* Returns the total number of operations in the workspace's large batches. */
+/* Returns the total number of operations in the transaction's large write batches. */
 static size_t count_large(const struct kl__workspace *ws) {
     size_t n = 0;
     for (size_t i = 0; i < ws->writer.n_own; i++) {
@@ -163,7 +163,8 @@ static void commit_counters(struct kl__workspace *ws, const struct kl_cat *cat) 
     }
 }
 
-/* Returns true if a live query, topic, standing query or table watch needs to be notified of each changed row. */
+/* Returns true if a live query, topic, standing query or table watch (shard/watch.c) needs to be notified of each
+ * changed row. */
 static bool needs_row_changes(const struct kl__workspace *ws, const struct kl__writer *w) {
     const struct kl_engine_listener *l = &ws->e->o.listener;
     for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {

@@ -26,8 +26,8 @@ static void use_table(struct kl__workspace *ws, struct kl__txn_partition *p, str
     p->table = now;
 }
 
-/* Updates the partitions to the table definitions in the workspace's catalog. If another transaction has changed a
- * table that this one depends on, the old definition is kept so that the next validation fails. */
+/* Updates the partitions to the table definitions in the transaction's current catalog. If another transaction has
+ * changed a table that this one depends on, the old definition is kept so that the next validation fails. */
 static void refresh_tables(struct kl__workspace *ws) {
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         uint32_t id = p->table->id;

@@ -23,7 +23,7 @@ enum kl_rc kl__txn_relate(struct kl__writer *w, struct kl_table *t, struct kl_sl
     struct kl_map *needed = entry->cf == KL_CF_PK ? &p->needed_keys : &p->needed_unique;
     bool is_new = kl_map_put(needed, kl_key_view(&entry->key), p) == NULL;
     if (is_new && kl_arena_alloc(&w->drain, entry->key.len) == NULL) {
-        /* the map has no memory budget, so charge its key to the arena's */
+        /* the map has no memory limit, so count the size of its key against the arena's limit */
         return kl_fail(err, KL_E_TOO_LARGE, "the transaction references too many rows");
     }
     return KL_OK;
@@ -81,7 +81,8 @@ enum kl_rc kl__txn_validate_related(const struct kl__workspace *ws, struct kl__t
     return p->needed_keys.count > 0 ? validate_tombstone(p, row, arena, err) : KL_OK;
 }
 
-/* All needed entries are read again, because a new row version does not show which unique values the row had before. */
+/* All referenced unique index entries are read again, because a new row version does not show which unique values the
+ * row had before. */
 enum kl_rc kl__txn_validate_unique_parents(
     struct kl__txn_partition *p, const struct kl__partition *now, struct kl_err *err) {
     const struct kl_map_entry *e;

@@ -49,8 +49,8 @@ static void free_hold(struct kl__txn_hold *h) {
     free(h);
 }
 
-/* Gains exclusive access to the hold's partitions, either on their only writer or on writer 0 with the other writers
- * paused. Returns false if the call was reposted to writer 0. */
+/* Gains exclusive access to the partitions that are to be closed or reopened, either on their only writer or on writer
+ * 0 with the other writers paused. Returns false if the call was reposted to writer 0. */
 static bool begin_exclusive(struct kl__txn_hold *h, struct kl__writer *w) {
     if (h->several_writers && w->index != 0) {
         h->call.shard = KL_SHARD_META;
@@ -69,8 +69,8 @@ static void end_exclusive(const struct kl__txn_hold *h, struct kl__writer *w) {
     }
 }
 
-/* Closes the hold's partitions and calls its callback. If another hold has closed one of them, closes none and runs
- * again when that partition reopens. */
+/* Closes the transaction's partitions to other commits and calls the callback. If another transaction has closed one of
+ * them, closes none and runs again when that partition reopens. */
 static void run_begin(struct kl_shard_call *call) {
     struct kl__txn_hold *h = KL_CONTAINER_OF(call, struct kl__txn_hold, call);
     struct kl__writer *w = kl__writer_current();

@@ -10,10 +10,10 @@
 /* A partition that a transaction reads or writes. */
 struct kl__txn_partition {
     struct kl__txn_partition *next;
-    struct kl_table *table;           /* the table's definition in the workspace's catalog */
+    struct kl_table *table;           /* the table's definition in the catalog that the transaction uses */
     struct kl_table *committed_table; /* the table's committed definition; NULL if the transaction created the table */
     struct kl_scope scope;
-    /* user for whom the partition was first opened; the scope of a shared table does not record this */
+    /* user for whom the partition was first opened; for a SHARED table, `scope` does not identify a user */
     struct kl_slice user;
     int64_t seen;      /* newest _seq at the last validation; rows above it were written later by other transactions */
     int64_t watermark; /* rows up to this _seq had been archived at the last validation */
@@ -40,25 +40,29 @@ struct kl__seq_set {
 struct kl__workspace {
     struct kl_engine *e;
     int64_t begun_ns;
-    struct kl_snapshot *snap; /* current snapshot; NULL while the workspace is paused */
+    struct kl_snapshot *snap; /* current snapshot; NULL between kl__workspace_pause and the next kl__workspace_begin */
     struct kl_cat *cat;
     struct kl_catalog *own; /* private catalog with the transaction's DDL changes; NULL if there are none */
-    int64_t first_id;       /* the engine's first_id when the transaction began, used to detect a leadership change */
+    /* the engine's first_id when the transaction began; that value changes with each new leadership */
+    int64_t first_id;
     struct kl__txn_watch *watches;
     int64_t validated_ms; /* wall-clock time of the last validation */
     struct kl__writer writer;
-    struct kl__shard *shards; /* private shards; writer.n_own of them are in use */
-    struct kl_arena arena;    /* holds the entries of `partitions` */
+    /* private copies of the shards, which hold the transaction's changes; writer.n_own of them are in use */
+    struct kl__shard *shards;
+    struct kl_arena arena; /* holds the entries of `partitions` */
     struct kl__txn_partition *partitions;
-    struct kl__seq_set replaced; /* row versions replaced by the first n_noted changes */
+    struct kl__seq_set replaced; /* row versions replaced by the transaction's first n_noted row changes */
     size_t n_noted;
-    size_t n_left;                  /* number of changes at the last call of kl__workspace_leave */
+    /* number of row changes when the transaction last stopped running statements (kl__workspace_leave) */
+    size_t n_left;
     bool prepared;                  /* true if nothing has been written since kl__workspace_prepare */
     struct kl_snowflake_block seqs; /* final _seq values of the transaction's rows; n is 0 before the commit */
-    int64_t change;                 /* ID of the commit in the history; 0 if there is none */
-    /* for each shard, its changes if they have already been written to files; NULL if no shard has such files */
+    int64_t change;                 /* ID of the commit in the undo history; 0 if there is none */
+    /* for each shard, the files to which a large transaction's changes were written before the commit, if any; NULL if
+     * no shard has such files */
     struct kl_bulk **bulks;
-    struct kl_snowflake_block ahead; /* _seq values used in those files */
+    struct kl_snowflake_block ahead; /* _seq values that were reserved in advance for the rows in `bulks` */
     struct kl_task freeing;
 };
 
@@ -69,26 +73,28 @@ struct kl__txn_partition *kl__txn_partition_of(
 /* Returns a descriptor for reading the partition p at `snap`, which may be NULL. */
 struct kl__partition kl__txn_partition(
     const struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl_snapshot *snap);
-/* Records the partition's newest _seq, watermark and tombstone horizon at the snapshot. Later validations start from
- * there. */
+/* Records the partition's newest _seq at the snapshot, and the _seq up to which rows were archived and tombstones
+ * removed. Later validations start from there. */
 enum kl_rc kl__txn_sync_partition(
     const struct kl__workspace *ws, struct kl__txn_partition *p, struct kl_snapshot *snap, struct kl_err *err);
-/* Returns the workspace's private shard with this ID, which holds the transaction's changes. Creates it on first
+/* Returns the transaction's private copy of the shard with this ID, which holds its changes. Creates it on first
  * use. */
 struct kl__shard *kl__txn_open_shard(struct kl__workspace *ws, uint16_t id);
 
 /* ---- definitions.c ---- */
-/* Moves the workspace to the newest catalog, with the transaction's DDL changes applied on top. Returns KL_E_CONFLICT
- * if they conflict with committed changes. */
+/* Moves the transaction to the newest catalog, with its own DDL changes applied on top. Returns KL_E_CONFLICT if they
+ * conflict with committed changes. */
 enum kl_rc kl__txn_refresh_catalog(struct kl__workspace *ws, struct kl_err *err);
-/* Rolls the workspace's private catalog back to the saved state s, or closes it if it was created after s was saved. */
+/* Rolls the transaction's private catalog back to the saved state s, or closes it if it was created after s was
+ * saved. */
 void kl__txn_restore_definitions(struct kl__workspace *ws, struct kl_catalog_state *s);
 
 /* ---- watched_tables.c ---- */
-/* Validates the rows that other transactions have written to watched tables since the last call, and stores their
- * number in *ret_n. Returns KL_E_CONFLICT if a row violates the new table definition. */
+/* Validates the rows that other transactions have written since the last call to the tables whose definitions this one
+ * changes, and stores their number in *ret_n. Returns KL_E_CONFLICT if a row violates the new table definition. */
 enum kl_rc kl__txn_validate_watched(struct kl__workspace *ws, size_t *ret_n, struct kl_err *err);
-/* Stops and frees all table watches of the workspace. */
+/* Stops recording other transactions' writes to the tables whose definitions this one changes, and frees the
+ * records. */
 void kl__txn_end_watches(struct kl__workspace *ws);
 
 /* ---- validate.c ---- */
@@ -102,12 +108,12 @@ enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, 
 void kl__txn_note_replaced(struct kl__workspace *ws);
 
 /* ---- foreign_keys.c ---- */
-/* Records that a foreign key check has read a partition of t, and which parent entry it needs, if any. This is the
- * private writer's `relates` callback. */
+/* Records that a foreign key check has read a partition of t, and which parent index entry it needs, if any. This is
+ * the private writer's record_foreign_key_read callback. */
 enum kl_rc kl__txn_relate(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
     const struct kl__parent_entry *entry, struct kl_err *err);
-/* Checks whether a row that another transaction wrote to a related partition would leave an orphan. Returns
- * KL_E_CONFLICT if so. */
+/* Checks whether a row that another transaction wrote would leave an orphan, in a partition that a foreign key check
+ * has read. Returns KL_E_CONFLICT if so. */
 enum kl_rc kl__txn_validate_related(const struct kl__workspace *ws, struct kl__txn_partition *p,
     const struct kl_row_view *row, struct kl_arena *arena, struct kl_err *err);
 /* Checks that the unique index entries of the referenced parent rows still exist, and returns KL_E_CONFLICT if not.
@@ -117,17 +123,17 @@ enum kl_rc kl__txn_validate_unique_parents(
 /* Returns true if a row that another transaction wrote satisfies the foreign keys that this transaction adds to t. */
 bool kl__txn_has_parents(const struct kl__workspace *ws, struct kl_table *t, const struct kl_scope *scope,
     const struct kl_row_view *row, struct kl_arena *arena);
-/* Checks that the watched table t has kept the parent rows for the foreign keys that the transaction adds. Returns
- * KL_E_CONFLICT if a parent row may have been removed. */
+/* Checks that other transactions have not removed rows of table t that are parents for the foreign keys that this
+ * transaction adds. Returns KL_E_CONFLICT if a parent row may have been removed. */
 enum kl_rc kl__txn_validate_watched_parent(
     const struct kl__workspace *ws, const struct kl_table *t, const struct kl__watched *w, struct kl_err *err);
 
 /* ---- commit.c ---- */
-/* Adds dead-row marks to s->batch for the row versions that the transaction replaced and that were archived later, that
- * is, between p->watermark and `upto`. */
+/* Adds delete marks to s->batch for the row versions that the transaction replaced and that were archived later, that
+ * is, with a _seq between p->watermark and `upto`. */
 void kl__txn_mark_archived(
     struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl__shard *s, int64_t upto);
-/* Discards the files that were prepared for a bulk commit, if there are any. */
+/* Discards the files to which a large transaction's changes were written before its commit, if there are any. */
 void kl__txn_drop_bulks(struct kl__workspace *ws);
 
 #endif

@@ -11,10 +11,11 @@
 
 struct kl__locks {
     uint64_t seed;
-    _Atomic uint64_t releases;  /* number of times that a transaction has released its locks */
-    pthread_mutex_t lock;       /* protects the fields below */
-    struct kl_map holders;      /* maps each lock ID to the struct kl__locker that holds it */
-    uint64_t released[STRIPES]; /* for each stripe, the value of `releases` when one of its locks was last released */
+    _Atomic uint64_t releases; /* number of times that a transaction has released its locks */
+    pthread_mutex_t lock;      /* protects the fields below */
+    struct kl_map holders;     /* maps each lock ID to the struct kl__locker that holds it */
+    /* for each stripe of lock IDs, the value of `releases` when one of its locks was last released */
+    uint64_t released[STRIPES];
 };
 
 struct kl__locks *kl__locks_new(void) {
@@ -150,8 +151,8 @@ enum kl_rc kl__lock_changes(struct kl__locker *me, const struct kl__workspace *w
         enum kl_rc one = lock_change(me, &w->changes[i], &scratch, err);
         rc = one != KL_OK ? one : rc;
         if (one == KL_E_CONFLICT || me->awaited != 0) {
-            /* Otherwise continue after a declined lock and take the rest, so that the statement is retried only
-             * once. */
+            /* Stop only at a deadlock or a lock that must be awaited. After any other lock that requires a retry, take
+             * the remaining locks, so that the statement is retried only once. */
             break;
         }
         kl_arena_reset(&scratch);

@@ -41,7 +41,7 @@ struct kl__locker {
     uint64_t *held;
     size_t n_held, cap;
     /* state of the current statement */
-    uint64_t releases; /* the lock table's release count before the statement's snapshot was taken */
+    uint64_t releases; /* how often any transaction had released its locks before the statement's snapshot was taken */
     size_t n_changes;
     struct kl__key_read *depends;
 };
@@ -54,8 +54,8 @@ enum kl_rc kl__lock_row(struct kl__locker *me, const struct kl_table *t, struct 
     struct kl_err *err);
 /* Locks the rows that the current statement has changed. Returns the same errors as kl__lock_row. */
 enum kl_rc kl__lock_changes(struct kl__locker *me, const struct kl__workspace *ws, struct kl_err *err);
-/* Removes the keys that a declined statement has read from the read set. This is safe because no client has seen its
- * results. */
+/* Removes from the read set the keys read by a statement that was rolled back to wait for a lock. This is safe because
+ * no client has seen its results. */
 void kl__locks_retract(const struct kl__locker *me, struct kl__workspace *ws);
 /* Called when a statement no longer waits, because it has run or has failed. */
 void kl__locks_end_wait(struct kl__locker *me);

@@ -334,7 +334,7 @@ static bool is_of_user(struct kl__open_txn *t, const void *arg) {
     const struct ending *x = arg;
     bool of = kl_slice_eq_str(x->user, t->actor);
     if (t->in_use) {
-        /* A transaction that is in use ends when its request detaches it. Its commit checks for itself whether the
+        /* A transaction that is in use ends when its request is done with it. Its commit checks for itself whether the
          * users that it writes for still exist. */
         t->must_end |= of;
         return false;

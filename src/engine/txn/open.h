@@ -22,7 +22,8 @@
 
 enum kl__open_state { KL__OPEN, KL__OPEN_FAILED, KL__OPEN_TIMED_OUT };
 
-/* One use of a USER table by a transaction, recorded for the checks in request/migration.c. */
+/* One use of a USER table by a transaction, recorded to reject migrations that would destroy other users' data
+ * (request/migration.c). */
 struct kl__table_use {
     uint32_t table;
     enum kl__use_kind { KL__USE_ALTER, KL__USE_DROP, KL__USE_UPDATE, KL__USE_COPY } kind;
@@ -44,12 +45,14 @@ struct kl__open_txn {
     /* next transaction of the same user; protected by the list's lock, like the next two fields */
     struct kl__open_txn *next;
     bool in_use; /* true while a request is using the transaction */
-    /* true if the user was dropped or leadership was lost; the transaction ends when its request detaches it */
+    /* true if the user was dropped or leadership was lost; the transaction ends when the current request is done with
+     * it */
     bool must_end;
     struct kl_engine *e;
     char *actor; /* user who began the transaction */
     char id[40];
-    /* set by the current owner or by the sweep; may be read by any thread that looks the transaction up */
+    /* set by the request that uses the transaction, or by kl__open_sweep; may be read by any thread that looks the
+     * transaction up */
     _Atomic enum kl__open_state state;
     bool read_only;
     bool of_connection;
@@ -59,9 +62,10 @@ struct kl__open_txn {
     int64_t idle_since_ns;
     int64_t started_us;             /* wall-clock start time, which is the value of now() */
     struct kl__open_txn *timed_out; /* link in the temporary list that kl__open_sweep builds */
-    struct kl__workspace *ws;       /* the transaction's workspace; NULL if its changes have been discarded */
-    struct kl_charge charge;        /* accounts for the memory of the workspace */
-    size_t batch_bytes;             /* number of bytes in `charge` that are for the workspace's batches */
+    /* the transaction's uncommitted changes and read set; NULL if its changes have been discarded */
+    struct kl__workspace *ws;
+    struct kl_charge charge; /* accounts for the memory of `ws` */
+    size_t batch_bytes;      /* number of bytes in `charge` that are for the transaction's uncommitted write batches */
     struct kl__open_savepoint *savepoints;
     uint32_t dropped[32]; /* IDs of the tables that were created with ON COMMIT DROP */
     size_t n_dropped;

@@ -90,8 +90,8 @@ enum kl_rc kl__workspace_error(const struct kl__workspace *ws, enum kl_rc rc, st
 
 /* ---- snapshots ---- */
 
-/* Validates the workspace and rebases its private changes onto a new snapshot. Replaced rows that have been archived in
- * the meantime are marked as dead, because they would otherwise reappear from the archive. */
+/* Validates the transaction and rebases its private changes onto a new snapshot. Replaced rows that have been archived
+ * in the meantime get delete marks, because they would otherwise reappear from the archive. */
 static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, struct kl_err *err) {
     size_t n;
     kl__txn_note_replaced(ws);
@@ -114,7 +114,8 @@ static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, st
     }
     for (size_t i = 0; i < ws->writer.n_own; i++) {
         kl_batch_set_snapshot(ws->shards[i].batch, snap);
-        free(ws->shards[i].max_keys); /* other transactions may have written higher keys */
+        /* discard the cached greatest primary keys, because other transactions may have written higher ones */
+        free(ws->shards[i].max_keys);
         ws->shards[i].max_keys = NULL;
     }
     return KL_OK;
@@ -224,8 +225,8 @@ void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
         kl__txn_restore_definitions(ws, &s->definitions);
     }
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
-        /* The rollback has also removed dead-row marks added for older changes since the savepoint, so add them
-         * again. */
+        /* The rollback has also removed the delete marks for archived rows that were added since the savepoint on
+         * behalf of older changes, so add them again. */
         int64_t upto = p->watermark;
         if (upto == 0) {
             continue;

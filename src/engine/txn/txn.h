@@ -31,41 +31,43 @@
 #include "engine/dml/dml.h"
 
 struct kl__workspace;
-/* Creates a paused, empty workspace. Its memory is accounted to `charge`, which the caller begins on the budget
- * e->long_writes. */
+/* Creates a workspace, which holds a transaction's snapshot, uncommitted changes and read set. It starts empty and
+ * without a snapshot. Its memory is accounted to `charge`, which the caller begins on the budget e->long_writes. */
 struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *charge);
-/* Frees a workspace. Accepts NULL. The caller must end the workspace's charge afterwards. */
+/* Frees a transaction's workspace. Accepts NULL. Afterwards, the caller must end the memory charge that it passed to
+ * kl__workspace_new. */
 void kl__workspace_free(struct kl__workspace *ws);
-/* Returns rc, unless the workspace failed because it exceeded its memory budget. In that case, sets err and returns
+/* Returns rc, unless the transaction failed because it exceeded its memory budget. In that case, sets err and returns
  * KL_E_TOO_LARGE. */
 enum kl_rc kl__workspace_error(const struct kl__workspace *ws, enum kl_rc rc, struct kl_err *err);
 
 /* ---- running statements, in the query pool ---- */
 /* Takes the newest snapshot, and then the newest catalog, so that no row in the snapshot is newer than the catalog. A
- * workspace that has run before is validated first. */
+ * transaction that has already run statements is validated first. */
 enum kl_rc kl__workspace_begin(struct kl__workspace *ws, struct kl_err *err);
-/* Releases the workspace's snapshot. Calling it twice is harmless. */
+/* Releases the transaction's snapshot until the next kl__workspace_begin. Calling it twice is harmless. */
 void kl__workspace_pause(struct kl__workspace *ws);
-/* Returns the workspace's snapshot, or NULL while it is paused. */
+/* Returns the transaction's snapshot, or NULL after kl__workspace_pause. */
 struct kl_snapshot *kl__workspace_snapshot(const struct kl__workspace *ws);
-/* Returns the catalog snapshot that the workspace currently uses. The result is borrowed from the workspace. */
+/* Returns the catalog snapshot that the transaction currently uses. The result is borrowed from `ws`. */
 const struct kl_cat *kl__workspace_cat(const struct kl__workspace *ws);
 /* Registers the user's partition of t. It must be called before a statement reads or writes the partition. Returns
  * KL_E_STALE_PLAN if the table no longer exists. */
 enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, struct kl_slice user, struct kl_err *err);
-/* Returns the workspace's private writer and makes it the current writer of this thread. Statements run through it
- * until kl__workspace_leave is called. */
+/* Returns the transaction's private writer, which collects its uncommitted changes, and makes it the current writer of
+ * this thread. Statements run through it until kl__workspace_leave is called. */
 struct kl__writer *kl__workspace_enter(struct kl__workspace *ws);
 /* Ends the use of the private writer on this thread, and marks the partitions that it changed as written. */
 void kl__workspace_leave(struct kl__workspace *ws);
 /* If `set` is true, makes queries see only the changes made so far, until it is called again with false. This keeps the
  * steps of one statement from seeing each other's writes. */
 void kl__workspace_mark(struct kl__workspace *ws, bool set);
-size_t kl__workspace_bytes(const struct kl__workspace *ws); /* Returns the size of the workspace's changes in bytes. */
+/* Returns the size of the transaction's uncommitted changes in bytes. */
+size_t kl__workspace_bytes(const struct kl__workspace *ws);
 /* Returns true if the changes are so large that other writes should not wait for them to reach the disk. */
 bool kl__workspace_is_large(const struct kl__workspace *ws);
-/* A state to which a workspace's changes can be rolled back. Savepoints must be restored or forgotten newest first, and
- * not while the workspace is entered. A rollback does not shrink the read set. */
+/* A state to which a transaction's changes can be rolled back. Savepoints must be restored or forgotten newest first,
+ * and not between kl__workspace_enter and kl__workspace_leave. A rollback does not shrink the read set. */
 struct kl__savepoint {
     size_t n_changes, n_topic_ops, n_shards;
     struct kl__deferred deferred;
@@ -73,9 +75,9 @@ struct kl__savepoint {
     struct kl_catalog_state definitions; /* state of the private catalog; zero if the transaction had none */
     size_t n_quota_changes;
 };
-/* Returns a savepoint for the workspace's current state. The caller must later restore or forget it. */
+/* Returns a savepoint for the transaction's current state. The caller must later restore or forget it. */
 struct kl__savepoint kl__workspace_save(struct kl__workspace *ws);
-/* Rolls the workspace back to the savepoint, which is invalid afterwards. */
+/* Rolls the transaction back to the savepoint, which is invalid afterwards. */
 void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s);
 /* Discards the savepoint and keeps the changes made since. */
 void kl__workspace_forget(struct kl__workspace *ws, struct kl__savepoint *s);
@@ -85,12 +87,12 @@ void kl__workspace_forget(struct kl__workspace *ws, struct kl__savepoint *s);
  * transaction runs DDL, and a private one afterwards. */
 struct kl_catalog *kl__workspace_catalog(const struct kl__workspace *ws);
 /* Begins one operation on the transaction's private catalog, which is returned in *ret. Other records for the same
- * commit go into *ret_batch. The workspace must be entered, and kl__workspace_end_ddl must follow. */
+ * commit go into *ret_batch. Call it after kl__workspace_enter; kl__workspace_end_ddl must follow. */
 enum kl_rc kl__workspace_begin_ddl(
     struct kl__workspace *ws, struct kl_catalog **ret, struct kl_batch **ret_batch, struct kl_err *err);
 /* Ends the catalog operation. Keeps its changes if `keep` is true, and rolls them back otherwise. */
 void kl__workspace_end_ddl(struct kl__workspace *ws, bool keep);
-/* Returns true if committing the workspace changes the catalog. */
+/* Returns true if committing the transaction changes the catalog. */
 bool kl__workspace_has_ddl(const struct kl__workspace *ws);
 /* Starts watching a table, so that the commit validates the rows that other transactions write to it from now on. If
  * `none` is true, any such row is a conflict. Called before a statement that changes the requirements on the table's
@@ -107,7 +109,8 @@ enum kl_rc kl__workspace_each_partition(
 void kl__workspace_set_source(const struct kl__workspace *ws, struct kl__partition_at *at);
 
 /* ---- the read set ---- */
-/* Adds a whole open partition to the read set, so that any change to it, including an insert, is a conflict. */
+/* Adds a whole partition, registered with kl__workspace_open, to the read set, so that any change to it, including an
+ * insert, is a conflict. */
 void kl__workspace_reads(struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user);
 /* Returns true if the partition must be read through the private batch of its shard, because the transaction may have
  * written to it. w is a workspace's private writer. */
@@ -118,10 +121,10 @@ enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_tab
 
 /* ---- committing ---- */
 /* Does the part of the commit that can be done before the writer thread takes over. Called in the query pool after the
- * last statement, with the workspace paused. */
+ * last statement and kl__workspace_pause. */
 enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err);
-/* Prepares a small workspace that has just been validated, which leaves little for the writer thread to validate. May
- * be called on any thread. Returns false if the workspace needs kl__workspace_prepare instead. */
+/* Prepares the commit of a small transaction that has just been validated, which leaves little for the writer thread to
+ * validate. May be called on any thread. Returns false if the transaction needs kl__workspace_prepare instead. */
 bool kl__workspace_try_fast_prepare(struct kl__workspace *ws);
 /* Validates a prepared workspace and moves its changes into the pending batches of their shards. Called on the writer
  * thread that owns the shards, or while the other writers are paused. After an error, the caller rolls the batches
@@ -130,20 +133,20 @@ bool kl__workspace_try_fast_prepare(struct kl__workspace *ws);
 enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err);
 /* Returns true if deferred foreign key checks are pending. */
 bool kl__workspace_has_deferred_checks(const struct kl__workspace *ws);
-/* Returns true if the workspace has changed any rows, sequence counters, topics or definitions. */
+/* Returns true if the transaction has changed any rows, sequence counters, topics or definitions. */
 bool kl__workspace_writes(const struct kl__workspace *ws);
-/* Stores in *ret the ID of the i-th shard, counting from 0, that the workspace has read or written. Returns false if
+/* Stores in *ret the ID of the i-th shard, counting from 0, that the transaction has read or written. Returns false if
  * there is no such shard. */
 bool kl__workspace_shard(const struct kl__workspace *ws, size_t i, uint16_t *ret);
-/* Returns true, and the shard in *ret_shard, if another transaction has closed a partition that this workspace has
- * written (hold.c). Called after kl__workspace_prepare. */
+/* Returns true, and the shard in *ret_shard, if another transaction has exclusive use (hold.c) of a partition that this
+ * one has written. Called after kl__workspace_prepare. */
 bool kl__workspace_is_closed(const struct kl__workspace *ws, uint16_t *ret_shard);
-/* Returns true if the workspace has read or written a partition that belongs to this user. */
+/* Returns true if the transaction has read or written a partition that belongs to this user. */
 bool kl__workspace_touches_user(const struct kl__workspace *ws, struct kl_slice user);
-/* Converts a provisional _seq (KL_PROVISIONAL_SEQ or above) of the workspace's rows to its committed value, or to 0 if
- * there was no commit. Other values are returned unchanged. */
+/* Converts a provisional _seq (KL_PROVISIONAL_SEQ or above) of the transaction's rows to its committed value, or to 0
+ * if there was no commit. Other values are returned unchanged. */
 int64_t kl__workspace_seq(const struct kl__workspace *ws, int64_t seq);
-/* Returns the ID of the workspace's commit in the history, or 0 if there is none. */
+/* Returns the ID of the transaction's commit in the undo history, or 0 if there is none. */
 int64_t kl__workspace_change(const struct kl__workspace *ws);
 
 /* ---- commands that span several shards (command.c) ---- */
@@ -169,7 +172,8 @@ struct kl__txn_command {
      * while all other writers are paused */
     bool pauses_writers;
     enum kl_rc (*run)(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err);
-    /* Optional callback that returns true, and the shard, if the command must wait for a closed partition. */
+    /* Optional callback that returns true, and the shard, if the command must wait because another transaction has
+     * exclusive use of one of its partitions. */
     bool (*closed)(const struct kl__txn_command *c, uint16_t *ret_shard);
 };
 /* Posts the command to a writer thread, which then owns it and may finish it before this function returns. Fails with
@@ -191,12 +195,13 @@ void kl__catalog_publish(struct kl__writer *w, bool all, int64_t seq);
  * covers only partitions that the role may write to: a user with read-only access cannot block a table's writers, and
  * may therefore keep conflicting. */
 struct kl__txn_hold;
-/* Creates a hold for those partitions of the workspace that `role` may write to, without closing them yet. The caller
- * frees it with kl__txn_hold_end. */
+/* Creates a hold (an exclusive right to commit) for those partitions of the transaction that `role` may write to,
+ * without acquiring it yet. The caller frees it with kl__txn_hold_end. */
 struct kl__txn_hold *kl__workspace_hold(struct kl__workspace *ws, enum kl_role role);
-/* Waits until no other hold covers the partitions, closes them, and then calls `held` on a writer thread. */
+/* Waits until no other transaction holds the partitions, closes them to other transactions' commits, and then calls
+ * `held` on a writer thread. */
 void kl__txn_hold_begin(struct kl__txn_hold *h, void (*held)(void *ctx), void *ctx);
-/* Reopens the partitions and frees the hold, asynchronously. Accepts NULL. */
+/* Lets other transactions commit to the held partitions again and frees the hold, asynchronously. Accepts NULL. */
 void kl__txn_hold_end(struct kl__txn_hold *h);
 
 #endif

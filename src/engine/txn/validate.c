@@ -159,8 +159,8 @@ static enum kl_rc validate_row(
 
 /* ---- partitions ---- */
 
-/* Sets l->changed if the partition's newest _seq or tombstone horizon has moved. Otherwise no primary key can have
- * changed, because every such change writes a row or a tombstone. */
+/* Sets l->changed if the partition has a newer _seq, or tombstones have been removed from it. Otherwise no primary key
+ * can have changed, because every such change writes a row or a tombstone. */
 static enum kl_rc detect_change(
     struct validation *l, const struct kl__txn_partition *p, struct kl_snapshot *snap, struct kl_err *err) {
     const struct kl__partition now = kl__txn_partition(l->ws, p, snap);
@@ -181,7 +181,8 @@ static enum kl_rc validate_watermarks(struct validation *l, const struct kl__txn
     return watermark > p->seen || swept ? KL_E_CONFLICT : KL_OK;
 }
 
-/* Validates all rows of the partition above p->seen, and advances p->seen if none conflicts. */
+/* Validates the partition's rows that were written since the last validation (above p->seen), and advances p->seen if
+ * none conflicts. */
 static enum kl_rc validate_rows(
     struct validation *l, struct kl__txn_partition *p, const struct kl__partition *now, struct kl_err *err) {
     struct kl_key from;

@@ -39,9 +39,9 @@ static bool is_own_token(const struct kl_session *s, const struct kl__change_rec
     return s->agent == NULL || kl_slice_eq_str(c->token_id, s->agent->id);
 }
 
-/* Returns true if the change was made by the statement's token, and the caller may access it. The record contains the
- * token's name, so a dropped token also matches. Token names are unique only per user, so in the shared scope an
- * administrator must identify another user's token by id. */
+/* Returns true if the change was made by the agent token that the statement names, and the caller may access it. The
+ * record contains the token's name, so a dropped token also matches. Token names are unique only per user, so for
+ * changes to shared data an administrator must identify another user's token by id. */
 static bool is_by_token(const struct kl__undo *u, const struct kl_scope *scope, const struct kl__change_record *c) {
     const struct kl_session *s = u->call->ctx->session;
     struct kl_slice token = u->call->plan->token;
@@ -50,8 +50,9 @@ static bool is_by_token(const struct kl__undo *u, const struct kl_scope *scope, 
     return (by_name || kl_slice_eq(c->token_id, token)) && is_own_token(s, c) && kl__change_is_visible(s, scope, c);
 }
 
-/* Visits the scope's changes that the statement's token made. A change that is already undone is skipped, unless the
- * same token undid it, because that undo is then reverted too. */
+/* Visits the changes in one scope (a user's or the shared data) that were made by the agent token that the statement
+ * names. A change that is already undone is skipped, unless the same token undid it, because that undo is then reverted
+ * too. */
 static enum kl_rc each_by_token(struct kl__undo *u, struct kl__history_reader *h, kl__undo_visit *visit, bool *found) {
     int64_t after = 0, since_us = u->call->plan->since_us;
     if (since_us > 0) {
@@ -154,7 +155,7 @@ enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit) {
 /* ---- tables ---- */
 
 /* Binds the table's current permissions and policies for the caller, and initializes its write context. For UNDO, also
- * opens the table in the workspace. */
+ * registers the table with the transaction. */
 static enum kl_rc bind_rules(struct kl__undo *u, struct kl__undo_table *t) {
     struct kl__context *ctx = u->call->ctx;
     const struct kl_sql_ctx sql = {.cat = (struct kl_cat *)u->cat, .session = ctx->session};

@@ -15,7 +15,7 @@ struct kl__undo_table {
     int64_t rewritten_us;       /* time of the table's last rewrite; earlier changes to this table cannot be undone */
     uint64_t n_skipped;         /* number of rows skipped because access is denied or the table was rewritten */
     struct kl_policy_state policy_state;
-    struct kl__dml dml; /* context for writing rows; SHOW CHANGE uses only its `ev` */
+    struct kl__dml dml; /* context for writing rows; SHOW CHANGE uses only its expression evaluator, `ev` */
     struct kl__write write;
     struct kl_bound bound;
     struct kl_val *a, *b; /* two scratch arrays, each for the values of one row */
@@ -36,7 +36,8 @@ struct kl__undo_row {
     /* The row's newest run of consecutive changes, and the row's versions before and after that run. */
     struct kl__undo_step *steps;
     struct kl__undo_version before, after;
-    bool has_gap; /* an edit that is not being undone separates that run from older changes to the row */
+    /* an edit that is not being undone lies between the row's newest consecutive changes and its older ones */
+    bool has_gap;
     struct kl__undo_version current;
     bool is_written;     /* the undo replaces `current` with `before` */
     const char *skipped; /* the reason why the row is left unchanged; NULL if it is not skipped */
@@ -46,7 +47,7 @@ struct kl__undo_row {
 struct kl__undo {
     const struct kl__undo_call *call;
     const struct kl_cat *cat;
-    struct kl__workspace *ws; /* the workspace of UNDO; NULL for SHOW CHANGE */
+    struct kl__workspace *ws; /* the transaction in which UNDO writes; NULL for SHOW CHANGE */
     struct kl__writer *w;
     struct kl_arena arena;    /* memory that lives until the statement ends */
     struct kl_arena *scratch; /* temporary memory that is rewound after each row */
@@ -65,10 +66,10 @@ void kl__undo_deinit(struct kl__undo *u);
 enum kl_rc kl__undo_out_of_memory(struct kl__undo *u);
 /* Checks the deadline and cancellation at regular intervals. Call once for each row. */
 enum kl_rc kl__undo_check_stop(struct kl__undo *u);
-/* Callback that receives one change record and the reader of its scope. */
+/* Callback that receives one change record, and the history reader of its scope (a user's or the shared data). */
 typedef enum kl_rc kl__undo_visit(struct kl__undo *u, struct kl__history_reader *h, const struct kl__change_record *c);
-/* Calls `visit` for the changes that the statement selects and the caller may access: first those in the caller's
- * scope, then the shared ones, each oldest first. Returns KL_E_NOT_FOUND if the specified change or token is
+/* Calls `visit` for the changes that the statement selects and the caller may access: first those to the caller's own
+ * data, then those to shared data, each oldest first. Returns KL_E_NOT_FOUND if the specified change or agent token is
  * unknown. */
 enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit);
 /* Sets *ret to the state for a table id, creating it on first use. A dropped or inaccessible table is not an error; it

@@ -112,7 +112,8 @@ static enum kl_rc find_row(
     return kl__undo_json(u, t->table, t->a, true, &u->arena, &r->key);
 }
 
-/* Adds one row of the current change to that row's run of changes, or starts a new run if there is a gap. */
+/* Adds one row of the current change to that row's series of consecutive changes, or starts a new series if an edit
+ * that is not being undone came in between. */
 static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct kl_err *err) {
     struct kl__undo *u = ctx;
     const struct kl__undo_version before = {row->before, row->before_seq}, after = {row->after, row->seq};
@@ -256,7 +257,7 @@ static enum kl_rc check_policies(struct kl__undo *u, struct kl__undo_row *r) {
     return kl_fail(u->err, KL_E_PERMISSION_DENIED, "the table's policies do not allow this %s", operation);
 }
 
-/* Compares the row's current version with the versions before and after its run of changes, and marks the row to be
+/* Compares the row's current version with the versions before and after the changes to undo, and marks the row to be
  * reverted or skipped. A row that needs no change gets neither mark. */
 static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
     bool has_policy = r->undo_table->dml.policy_state != NULL, is_untouched, is_reverted;

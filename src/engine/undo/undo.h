@@ -16,8 +16,8 @@ struct kl__undo_call {
     /* receives the result rows and the end of the result; the caller has already called its `begin` */
     struct kl_sink *to;
 };
-/* Runs an UNDO in the workspace `ws`, which must be entered and have no changes yet. `w` is the workspace's writer.
- * Sends result rows with the columns table_name, key, outcome and detail. Does not commit. */
+/* Runs an UNDO in the transaction `ws`, which must have no changes yet. `w` is the writer that kl__workspace_enter
+ * returned. Sends result rows with the columns table_name, key, outcome and detail. Does not commit. */
 enum kl_rc kl__undo(
     const struct kl__undo_call *call, struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err);
 /* Runs SHOW CHANGE, and sends result rows with the columns table_name, key, operation, before and after. Returns

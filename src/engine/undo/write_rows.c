@@ -217,8 +217,8 @@ static size_t count_written(const struct kl__undo *u) {
     return n;
 }
 
-/* Runs one round for `n` rows. Once a row has been skipped, the remaining foreign key steps are omitted, because they
- * would check a state that will be rolled back. */
+/* Makes one attempt to write `n` rows and check their foreign keys. Once a row has been skipped, the remaining foreign
+ * key checks are omitted, because they would check a state that will be rolled back. */
 static enum kl_rc run_round(struct kl__undo *u, size_t n) {
     KL_TRY(each_written(u, clear_current));
     KL_TRY(each_written(u, put_earlier));

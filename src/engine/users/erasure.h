@@ -79,10 +79,10 @@ void kl__erasure_drop_caches(struct kl_engine *e, struct kl_slice user);
 struct kl__erasure_step {
     enum { KL__ERASE_STORE = 1, KL__ERASE_LOG = 2 } kind; /* the values are sent between nodes */
     struct kl_slice user;
-    uint64_t index; /* index of the last log entry that may contain the user's data */
+    uint64_t index; /* index of the last Raft log entry that may contain the user's data */
     const _Atomic bool *stop;
 };
-/* Runs the step on every node, including this one, and appends the nodes that did not complete it to the list
+/* Runs an erasure step on every node, including this one, and appends the nodes that did not complete it to the list
  * `missing`. Blocks. Returns KL_E_CLUSTER_UNAVAILABLE if a node is offline, or KL_E_TIMEOUT if a node needs more time
  * or another log entry. */
 enum kl_rc kl__erasure_run_on_members(
@@ -91,7 +91,7 @@ enum kl_rc kl__erasure_run_on_members(
 void kl__erasures_serve(struct kl_engine *e);
 /* Returns true if an item of kl__erasure.outstanding names a cluster node rather than a storage. */
 bool kl__erasure_is_server(struct kl_slice item);
-/* Returns true if the only outstanding items of the erasure are nodes that are currently offline. */
+/* Returns true if the erasure waits only for nodes that are currently offline. */
 bool kl__erasure_is_waiting(struct kl_engine *e, const struct kl__erasure *x);
 /* Sets the error for an erasure that is waiting for the nodes listed in `outstanding`, and returns
  * KL_E_CLUSTER_UNAVAILABLE. */

@@ -53,8 +53,8 @@ struct erase {
     EVP_MD_CTX *digest;
     struct kl_arena arena; /* holds the strings of the erasure record */
     uint64_t shared_rows;  /* number of rows that this run has deleted or updated in SHARED tables */
-    bool
-        garbage_remains; /* the garbage list still has file names, because another node has yet to remove those files */
+    /* the list of files to delete (garbage list) is not empty, because another node has yet to remove those files */
+    bool garbage_remains;
 };
 struct step {
     struct kl__awaited awaited;
@@ -310,8 +310,8 @@ static enum kl_rc apply_delete_usage(struct kl__cmd *c, struct kl__writer *w, st
     return KL_OK;
 }
 
-/* Adds the user's files to the garbage list and deletes all of the user's keys. The keys are deleted twice, because a
- * concurrent index build may have added entries for rows that it could still see. */
+/* Adds the user's files to the list of files to delete (garbage list), and deletes all of the user's keys. The keys are
+ * deleted twice, because a concurrent index build may have added entries for rows that it could still see. */
 static enum kl_rc remove_keys(struct erase *x, struct kl_err *err) {
     KL_TRY(each_key(x, KL_CF_SEG, drop_segment, err));
     KL_TRY(each_indexed_table(x, drop_uploads, err));
@@ -388,7 +388,7 @@ static enum kl_rc empty_storage(struct erase *x, const struct kl_storage *s, str
     struct kl_err ignored;
     KL_TRY(check_stop(x, err));
     enum kl_rc rc = kl__garbage_clear(x->engine, s->id, READERS_MS, err);
-    if (rc != KL_OK) { /* remove the locally cached copies even so */
+    if (rc != KL_OK) { /* remove the locally cached copies of the files even if the storage has failed */
         kl__garbage_each(x->engine, drop_copy, &copies, &ignored);
     }
     x->garbage_remains = x->garbage_remains || rc == KL_E_CLUSTER_UNAVAILABLE;
@@ -448,8 +448,9 @@ static enum kl_rc commit_outstanding(struct erase *x, const struct kl_buf *left,
 
 /* ---- step 7: cluster nodes ---- */
 
-/* Runs both erasure steps on every node, and appends the nodes that have not finished to `left`. A log always keeps its
- * last entry, so the erasure record is committed before each attempt to provide a harmless last entry. */
+/* Has every node erase the user from its store and then from its log, and appends the nodes that have not finished to
+ * `left`. A log always keeps its last entry, so the erasure record is committed before each attempt to provide a
+ * harmless last entry. */
 static enum kl_rc erase_members(struct erase *x, struct kl_buf *left, struct kl_err *err) {
     struct kl__erasure_step q = {KL__ERASE_STORE, x->scope.user, kl__stored_index(x->engine), kl__job_stop(x->job)};
     size_t storages = left->len;
@@ -466,8 +467,8 @@ static enum kl_rc erase_members(struct erase *x, struct kl_buf *left, struct kl_
                : rc;
 }
 
-/* Runs steps 6 and 7, and stores the storages and nodes that are still outstanding in the erasure record. Returns the
- * first error. */
+/* Removes the user's files and runs the erasure on every node (steps 6 and 7), and stores the storages and nodes that
+ * are still outstanding in the erasure record. Returns the first error. */
 static enum kl_rc remove_files(struct erase *x, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(x->engine->o.catalog);
     struct kl_buf left = {0};
@@ -498,7 +499,8 @@ static enum kl_rc stop_writes(struct erase *x, struct kl_err *err) {
     return wait_for_export(x, err);
 }
 
-/* Runs steps 2 to 5 on this node. */
+/* Counts the user's data, deletes it and the account's personal data, and scrubs the store on this node (steps 2 to
+ * 5). */
 static enum kl_rc erase_locally(struct erase *x, struct kl_err *err) {
     struct kl_key scope;
     kl_key_scope(&scope, &x->scope);
@@ -511,7 +513,7 @@ static enum kl_rc erase_locally(struct erase *x, struct kl_err *err) {
     KL_TRY(run_step(x, KL_SHARD_META, apply_strip_account, NULL, err));
     KL_TRY(kl__audit_redact_user(x->engine, x->scope.user, err));
     KL_TRY(kl_store_scrub(x->engine->o.store, kl_key_view(&scope), kl__job_stop(x->job), err));
-    /* repeated, because some transactions were still in use by requests the first time */
+    /* end the user's transactions again, because some were still in use by requests the first time */
     kl__open_end_user(x->engine, x->scope.user, true);
     kl__erasure_drop_caches(x->engine, x->scope.user); /* no request remains that could repopulate the caches */
     kl__job_progress(x->job, 0.7);
@@ -526,8 +528,8 @@ static enum kl_rc erase_own(struct erase *x, struct kl_err *err) {
     if (x->record.files == 0 || x->engine->cluster != NULL) {
         return KL_OK;
     }
-    /* The path of an uploaded file contains the file's name and was in the garbage list until now, so scrub the store
-     * again. */
+    /* The list of files to delete held the paths of uploaded files until now, and those contain the file names, so
+     * rewrite the store's files again. */
     struct kl_key scope;
     kl_key_scope(&scope, &x->scope);
     return kl_store_scrub(x->engine->o.store, kl_key_view(&scope), kl__job_stop(x->job), err);

@@ -55,8 +55,8 @@ static enum kl_rc empty_local_storages(
     return rc;
 }
 
-/* Runs the store step on this node. Filesystem storages are handled last, so that an unavailable disk does not delay
- * the other work. */
+/* Erases the user's data from this node's caches, exports, store files and storage directories. Filesystem storages are
+ * handled last, so that an unavailable disk does not delay the other work. */
 static enum kl_rc erase_store(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
     const struct kl_scope user = {kl_shard_of_user(q->user, e->user_shards), KL_SCOPE_USER, q->user};
     struct kl_key prefix;

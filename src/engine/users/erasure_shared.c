@@ -22,7 +22,7 @@
 
 #define ROWS_PER_COMMIT 200
 #define FOUND_MAX 1000000   /* maximum rows collected per scan; the next scan finds the rest */
-#define STALLED_SCANS_MAX 8 /* maximum number of scans that make no progress */
+#define STALLED_SCANS_MAX 8 /* maximum number of table scans that make no progress in erasing the user's rows */
 #define ARENA_BYTES ((size_t)256 << 20)
 
 struct seqs {
@@ -129,7 +129,7 @@ static void commit_done(struct kl_task *t) {
     kl__wait_done(&KL_CONTAINER_OF(c, struct commit, command.cmd)->wait);
 }
 
-/* Submits the workspace to the shared shard's writer thread, waits for the commit, and returns its result. */
+/* Submits the transaction to the shared shard's writer thread, waits for the commit, and returns its result. */
 static enum kl_rc commit_workspace(struct kl_engine *e, struct kl__workspace *ws, struct kl_err *err) {
     struct kl__txn_shard shard = {.shard = kl__shard(e, KL_SHARD_SHARED)};
     struct commit c = {.ws = ws,

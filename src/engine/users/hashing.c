@@ -14,8 +14,9 @@
 #include <stdlib.h>
 
 #define WAITING_MAX 256
-#define CLIENT_SLOTS                                                                                                   \
-    1024 /* slots for the clients' last turns; a collision only makes two clients wait a little longer */
+/* Size of the hash table of the clients' last turn numbers; a collision only makes two clients wait a little
+ * longer. */
+#define CLIENT_SLOTS 1024
 #define THREADS_MAX 4
 #define HASHING_LOWERED 10 /* how much the threads' priority is lowered, so that queries take precedence */
 
@@ -25,9 +26,9 @@ struct kl__hashing {
     pthread_cond_t opened;
     struct kl__hash_job *waiting; /* queued jobs in order of arrival */
     size_t n_waiting;
-    struct kl__hash_job *first;  /* the job for root's initial password, until a thread takes it */
-    uint64_t now;                /* current turn: the highest turn of any job that has started */
-    uint64_t last[CLIENT_SLOTS]; /* for each client slot, the turn after that of its latest job */
+    struct kl__hash_job *first; /* the job for root's initial password, until a thread takes it */
+    uint64_t now; /* current turn number: the highest of any job that has started (lower turns run first) */
+    uint64_t last[CLIENT_SLOTS]; /* for each client hash, the turn number after that of the client's latest job */
     uint64_t begun;              /* number of jobs started */
     bool closed;                 /* true while root's initial password is being set */
     bool stopping;
@@ -80,8 +81,9 @@ static struct kl__hash_job *take_next(struct kl__hashing *h) {
     return take_job(h, best);
 }
 
-/* Frees a queue slot for `j` by removing the job of an unknown client with the latest turn, if `j` is from a known
- * client or has an earlier turn. Returns the removed job, or NULL. The caller holds the lock. */
+/* Frees a queue slot for `j` by removing the last job in scheduling order among clients that have never authenticated.
+ * Does so only if `j` is from a client that has authenticated or has an earlier turn. Returns the removed job, or NULL.
+ * The caller holds the lock. */
 static struct kl__hash_job *evict_job(struct kl__hashing *h, const struct kl__hash_job *j) {
     struct kl__hash_job **last = NULL;
     for (struct kl__hash_job **at = &h->waiting; *at != NULL; at = &(*at)->next) {
@@ -142,7 +144,8 @@ static struct turn *new_turn(struct kl__hashing *h) {
     return t;
 }
 
-/* Appends a job to the queue and advances its client's turn. The caller holds the lock. */
+/* Appends a job to the queue and advances its client's turn number, which orders the jobs. The caller holds the
+ * lock. */
 static void append_job(struct kl__hashing *h, struct kl__hash_job *j) {
     struct kl__hash_job **end = &h->waiting;
     while (*end != NULL) {

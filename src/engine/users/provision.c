@@ -24,7 +24,9 @@ static enum kl_rc apply_provision(struct kl__cmd *c, struct kl__writer *w, struc
     enum kl_rc rc = kl_user_get_in_batch(s->batch, u->id, &w->scratch, &old, &c->err);
     if (rc == KL_OK && p->issued_us > 0 && kl_email_is_newer(&old, u->email, p->issued_us)) {
         old.email = u->email;
-        old.updated_us = KL_MAX(p->issued_us, old.created_us + 1); /* later tokens are compared with this time */
+        /* the issue time of later tokens is compared with this time, so that an older token cannot change the
+         * address */
+        old.updated_us = KL_MAX(p->issued_us, old.created_us + 1);
         kl_user_put(s->batch, &old);
         p->updated = true;
     }
@@ -50,7 +52,7 @@ static enum kl_rc handle_provision(
     struct provision p = {
         .user = {.role = KL_ROLE_USER, .auth_type = KL_AUTH_OAUTH, .created_us = now_us, .updated_us = now_us}};
     struct kl_reader r;
-    /* as with a sign-up, anyone can cause such an account to be created */
+    /* treated as a sign-up, because anyone can cause such an account to be created */
     p.user.signed_up = kl_format() >= KL_FORMAT_LIMITS;
     kl_reader_init(&r, request);
     p.user.id = kl_read_lstr(&r);

@@ -11,7 +11,7 @@ struct kl_redeem {
     /* completion callback; runs on the event loop, possibly before kl_engine_redeem returns */
     void (*done)(struct kl_redeem *x);
     void *ctx;
-    /* results */
+    /* output fields, valid when `done` runs */
     enum kl_rc rc; /* KL_E_EXISTS if the code was already used */
     struct kl_err err;
 };

@@ -177,7 +177,8 @@ static enum kl_rc find_signup(struct signup *x, struct kl__writer *w, struct kl_
     if (t->user_exists && (x->repeats_password || kl_slice_eq(t->user, x->op->user))) {
         return KL_OK;
     }
-    if (x->op->user.len > 0) { /* the caller may have signed up too, but opened the email from another request */
+    if (x->op->user.len > 0) {
+        /* the caller may have signed up with this address too, but opened the email that another sign-up requested */
         const struct kl_mail_token own = {
             .purpose = KL_MAIL_CONFIRM, .email = t->email, .user = x->op->user, .user_exists = true};
         enum kl_rc rc = kl_mail_token_requested(s->batch, &own, &w->scratch, &x->cmd.err);

@@ -25,7 +25,7 @@ struct kl_signup_op {
     struct kl_arena *arena;
     void (*done)(struct kl_signup_op *op); /* completion callback; runs on the event loop */
     void *ctx;
-    /* results */
+    /* output fields, valid when `done` runs */
     enum kl_rc rc;
     const char *code; /* error code of the sign-up API, such as "weak_password"; if NULL, `rc` determines the code */
     struct kl_err err;

@@ -26,7 +26,7 @@ struct kl_auth_op {
     struct kl_arena *arena;
     void (*done)(struct kl_auth_op *op);
     void *ctx;
-    /* results */
+    /* output fields, valid when `done` runs */
     /* errors include KL_E_SETUP_REQUIRED, KL_E_RATE_LIMIT (too many wrong passwords), KL_E_EXISTS and
      * KL_E_INVALID_INPUT (weak password or reserved name) */
     enum kl_rc rc;

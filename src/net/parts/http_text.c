@@ -124,7 +124,7 @@ bool kl_forwarded_for(struct kl_slice hops, const struct kl_cidr *trusted, size_
             return false;
         }
         if (kl_ip_is_loopback(&ip)) {
-            continue; /* this refers to the proxy's machine and must not be mistaken for a local client */
+            continue; /* this address refers to the proxy's machine and must not be mistaken for a local client */
         }
         *client = ip;
         if (!is_trusted(&ip, trusted, n)) {

@@ -23,9 +23,9 @@ struct entry {
 struct kl_limiter {
     struct kl_limiter_options o;
     uint64_t seed;
-    size_t sets; /* number of sets; a power of two */
+    size_t sets; /* number of four-entry sets in the hash table; a power of two */
     struct entry *entries;
-    pthread_mutex_t locks[STRIPES]; /* lock i protects the sets whose index modulo STRIPES is i */
+    pthread_mutex_t locks[STRIPES]; /* lock i protects the hash table's sets whose index modulo STRIPES is i */
 };
 
 struct kl_limiter *kl_limiter_new(const struct kl_limiter_options *o) {

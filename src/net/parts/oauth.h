@@ -6,7 +6,7 @@
 #include "auth/auth.h"
 
 /* ---- redirect_uri ---- */
-#define KL_OAUTH_URI_MAX 512 /* bytes */
+#define KL_OAUTH_URI_MAX 512 /* maximum length of a redirect URI, in bytes */
 #define KL_OAUTH_URIS_MAX 8  /* maximum number of redirect URIs per client */
 enum kl_redirect_kind { KL_REDIRECT_WEB, KL_REDIRECT_LOOPBACK, KL_REDIRECT_APP };
 struct kl_redirect {
@@ -25,7 +25,7 @@ struct kl_oauth_keys {
 #define KL_OAUTH_DIGEST_BYTES 16
 
 /* A registered client. */
-#define KL_OAUTH_NAME_MAX 48 /* bytes */
+#define KL_OAUTH_NAME_MAX 48 /* maximum length of a client's name, in bytes */
 struct kl_oauth_client {
     char name[KL_OAUTH_NAME_MAX + 1];
     uint8_t uris[KL_OAUTH_URIS_MAX][KL_OAUTH_DIGEST_BYTES];

@@ -31,13 +31,14 @@ enum {
     SCORE_POINT = 1000,
     SCORE_UNIQUE = KL_SCORE_UNIQUE,
     SCORE_PREFIX = KL_SCORE_EQUAL,
-    SCORE_FIRST = KL_SCORE_RANGE, /* base score for any other condition on a first column */
-    SCORE_EQ = 40,                /* added for each equality */
+    /* base score for a condition other than an equality on the first column of a key or index */
+    SCORE_FIRST = KL_SCORE_RANGE,
+    SCORE_EQ = 40, /* score added for each equality */
     SCORE_IN = 30,
-    SCORE_RANGE = 20, /* added for a range with both bounds */
+    SCORE_RANGE = 20, /* score added for a range with both bounds */
     SCORE_SET = 18,
     SCORE_HALF = 10,
-    SCORE_WEAK = 3, /* added for each weak condition, instead of its usual score */
+    SCORE_WEAK = 3, /* replaces the usual score of an unselective condition, such as IS NOT NULL */
     SCORE_SEQ = 5,  /* bonus for a _seq range, which needs no second read to fetch the row */
     SCORE_KEY = 1,
     SCORE_ORDERED = 4,
@@ -45,15 +46,15 @@ enum {
 
 /* ---- ranges of one key or index ---- */
 
-/* The restrictions that the top-level conditions and one OR arm place on the columns of a key or index. The arrays of
- * `path` point into this struct. */
+/* The restrictions that the top-level conditions (those outside any OR) and one OR arm place on the columns of a key or
+ * index. The arrays of `path` point into this struct. */
 struct box {
     struct kl_access_path path;
     const struct kl_expr *eq[KL_INDEX_COLS_MAX];
     struct kl_access_bound bounds[MAX_BOUNDS];
-    const struct kl_conds *conds[2]; /* the conditions of the arm, then the top-level conditions */
+    const struct kl_conds *conds[2]; /* the conditions of the OR arm, then the conditions outside any OR */
     uint64_t used[2];                /* for each entry of conds, a bit mask of the conditions that the path uses */
-    size_t n_fixed;                  /* number of leading columns that have a single value in each range */
+    size_t n_fixed;                  /* number of leading key columns that have a single value in each scanned range */
     int points;
     bool has_equality, is_strong;
 };
@@ -105,8 +106,9 @@ static void take_bounds(struct box *b, int col) {
     }
 }
 
-/* Finds an equality on a column, or an IS NULL test if `key` is an index, and marks it as used. Top-level conditions
- * take precedence, so that a column that the ordering treats as constant has the same value in every range. */
+/* Finds an equality on a column, or an IS NULL test if `key` is an index, and marks it as used. Conditions outside any
+ * OR take precedence, so that a column that the ordering treats as constant has the same value in every scanned index
+ * range. */
 static const struct kl_cond *take_equality(struct box *b, const struct kl_key_cols *key, int col, int points) {
     for (size_t side = 2; side-- > 0;) {
         const struct kl_cond *x = kl_conds__find(b->conds[side], col, KL_OP_EQ);
@@ -144,8 +146,9 @@ static bool take_column(struct box *b, const struct kl_key_cols *key, int col) {
     return x != NULL;
 }
 
-/* Initializes the box and extends its path column by column for as long as conditions apply. `arm` is NULL if there is
- * no OR. In a skip scan, `any` is the placeholder for the values of the first column; otherwise it is NULL. */
+/* Initializes *b, the restrictions on one key or index, and extends its access path column by column for as long as
+ * conditions apply. `arm` is NULL if there is no OR. In a skip scan, `any` is the placeholder for the values of the
+ * first column; otherwise it is NULL. */
 static void take_columns(const struct kl_chooser *c, const struct kl_key_cols *key, const struct kl_conds *arm,
     const struct kl_expr *any, struct box *b) {
     static struct kl_cond nothing;
@@ -158,7 +161,8 @@ static void take_columns(const struct kl_chooser *c, const struct kl_key_cols *k
     }
 }
 
-/* Builds and scores the path over one key or index for the top-level conditions and one arm, which may be NULL. */
+/* Builds and scores the access path over one key or index, using the conditions outside any OR and one OR arm, which
+ * may be NULL. */
 static void fill_box(
     const struct kl_chooser *c, const struct kl_key_cols *key, const struct kl_conds *arm, struct box *b) {
     struct kl_access_path *p = &b->path;
@@ -170,12 +174,12 @@ static void fill_box(
     }
     const struct kl_cond *when = arm ? kl_conds__find(arm, KL_COL_NONE, KL_COND_WHEN) : NULL;
     p->when = when ? when->values[0] : NULL;
-    /* an arm whose conditions are all unused does not narrow the path */
+    /* an OR arm whose conditions are all unused does not narrow the access path */
     p->score = arm && b->used[0] == 0 ? 0 : p->score;
     b->used[0] |= when ? (uint64_t)1 << (when - arm->list) : 0;
 }
 
-/* Copies the path of a box to *to, and its arrays to the plan's arena. */
+/* Copies the access path that was built in a struct box to *to, and its arrays to the plan's arena. */
 static enum kl_rc copy_box_path(const struct kl_chooser *c, const struct box *b, struct kl_access_path *to) {
     const struct kl_access_path *p = &b->path;
     size_t n_eq = p->n_eq + p->n_eq_after;
@@ -193,9 +197,10 @@ static enum kl_rc copy_box_path(const struct kl_chooser *c, const struct box *b,
 /* ---- candidates ---- */
 
 struct candidate {
-    const struct kl_key_cols *key; /* the key or index to read, or NULL if each arm uses its own best one */
-    const struct kl_arms *arms;    /* the OR to expand into ranges, or NULL to use only the top-level conditions */
-    uint64_t used;                 /* bit mask of the top-level conditions that all ranges of the candidate use */
+    const struct kl_key_cols *key; /* the key or index to read, or NULL if each OR arm uses its own best one */
+    /* the OR whose arms become index ranges, or NULL to use only the conditions outside any OR */
+    const struct kl_arms *arms;
+    uint64_t used; /* bit mask of the conditions outside any OR that every index range of this path uses */
     size_t n_fixed;
     int score;
     bool exact, is_weak;
@@ -217,7 +222,8 @@ static bool uses_all(const struct kl_conds *conds, uint64_t used) {
     return all;
 }
 
-/* Builds the box for arm i of a candidate. If the candidate has no fixed key, the best key for that arm is used. */
+/* Builds the index restrictions for OR arm i of a candidate access path. If the candidate has no fixed key or index,
+ * the best one for that arm is used. */
 static void fill_arm(
     const struct kl_chooser *c, const struct candidates *all, const struct candidate *x, size_t i, struct box *b) {
     const struct kl_conds *arm = x->arms ? &x->arms->list[i] : NULL;
@@ -231,9 +237,9 @@ static void fill_arm(
     fill_box(c, best, arm, b);
 }
 
-/* Scores a combination of a key and an OR, and adds it to the candidates. An OR gets the score of its least selective
- * arm, and slightly less than the same conditions without OR. An arm that narrows nothing disqualifies the candidate,
- * unless the arm depends on a row-independent condition, as in `$1 IS NULL OR kind = $1`. */
+/* Scores a combination of a key and an OR, and adds it to the candidate access paths. An OR gets the score of its least
+ * selective arm, and slightly less than the same conditions without OR. An arm that narrows nothing disqualifies the
+ * candidate, unless the arm depends on a row-independent condition, as in `$1 IS NULL OR kind = $1`. */
 static void add_candidate(
     const struct kl_chooser *c, struct candidates *all, const struct kl_key_cols *key, const struct kl_arms *arms) {
     struct candidate x = {.key = key, .arms = arms, .used = UINT64_MAX, .n_fixed = SIZE_MAX, .score = SCORE_POINT};
@@ -270,7 +276,8 @@ static void add_candidate(
     all->list[all->n++] = x;
 }
 
-/* Lists the primary key and the ready B-tree indexes, and creates a candidate for each, both alone and with each OR. */
+/* Lists the primary key and the ready B-tree indexes, and creates a candidate access path for each, both alone and with
+ * each OR of the filter. */
 static enum kl_rc find_candidates(struct kl_chooser *c, struct candidates *all) {
     const struct kl_table *t = c->in->table;
     all->keys = KL_ARENA_ARRAY(&c->arena, struct kl_key_cols, t->n_indexes + 1);
@@ -299,7 +306,8 @@ static enum kl_rc find_candidates(struct kl_chooser *c, struct candidates *all) 
     return KL_OK;
 }
 
-/* Builds the ranges of a candidate in the plan's arena. The ordering fields of *ret are not set. */
+/* Builds the index ranges that a candidate access path scans, in the plan's arena. The ordering fields of *ret are not
+ * set. */
 static enum kl_rc build_candidate_path(
     const struct kl_chooser *c, const struct candidates *all, const struct candidate *x, struct kl_access_path *ret) {
     struct box b;
@@ -327,7 +335,7 @@ static enum kl_rc build_candidate_path(
 
 static bool has_order(const struct kl_access_path *p) { return p->ordered || p->n_ordered > 0; }
 
-/* Returns true if candidate x uses a condition that candidate y does not. */
+/* Returns true if the candidate access path x uses a condition that y does not. */
 static bool uses_other_condition(const struct kl_chooser *c, const struct candidate *x, const struct candidate *y) {
     return (x->used & ~y->used) != 0 || (x->arms && x->arms != y->arms && y->arms != c->all_ors);
 }
@@ -342,8 +350,8 @@ static int rank_of(const struct kl_chooser *c, const struct candidate *x) {
     return x->score + order + (x->exact && x->score > 0 ? SCORE_KEY : 0);
 }
 
-/* Returns the highest-ranked candidate that narrows the scan or, with by_order, that provides an order. Returns NULL if
- * there is none. */
+/* Returns the highest-ranked candidate access path that narrows the scan or, with by_order, that provides an order.
+ * Returns NULL if there is none. */
 static const struct candidate *find_best(const struct kl_chooser *c, const struct candidates *all, bool by_order) {
     const struct candidate *best = NULL;
     for (size_t i = 0; i < all->n; i++) {
@@ -355,8 +363,9 @@ static const struct candidate *find_best(const struct kl_chooser *c, const struc
     return best;
 }
 
-/* Attaches up to MAX_OTHERS alternative paths to *p. Each uses a condition that the paths before it do not, or is an OR
- * with a higher score. An exact or unique path gets no alternatives. */
+/* Attaches up to MAX_OTHERS alternative access paths to *p. Each uses a condition that the paths before it do not, or
+ * is an OR with a higher score. A path that is unique, or that returns exactly the matching rows, gets no
+ * alternatives. */
 static enum kl_rc add_alternatives(
     const struct kl_chooser *c, const struct candidates *all, const struct candidate *taken, struct kl_access_path *p) {
     const struct candidate *chosen[MAX_OTHERS + 1] = {taken};
@@ -385,8 +394,8 @@ static enum kl_rc add_alternatives(
     return KL_OK;
 }
 
-/* Attaches the most selective skip scan that uses a condition that no candidate uses. A path with an equality needs
- * none, because it already reads few rows. */
+/* Attaches the most selective skip scan that uses a condition that no candidate access path uses. A path with an
+ * equality needs none, because it already reads few rows. */
 static enum kl_rc add_skip_scan(const struct kl_chooser *c, const struct candidates *all, struct kl_access_path *p) {
     static const struct kl_expr any = {.kind = KL_EXPR_KIND_CONST};
     const struct kl_key_cols *best = NULL;
@@ -426,7 +435,7 @@ struct tests {
     size_t n;
 };
 
-/* Collects the AND operands of e that are not volatile, have no subquery, and read only this table's slots. Returns
+/* Collects the AND operands of e that are not volatile, have no subquery, and read only this table's columns. Returns
  * true if all operands qualify. */
 static bool add_tests(const struct kl_access_input *in, const struct kl_expr *e, struct tests *to) {
     bool all = true;
@@ -549,7 +558,7 @@ static bool only_counts(const struct kl_access_input *in) {
     return does || in->count_only;
 }
 
-/* Returns the candidate to use, or NULL if the scan in _seq order, passed as `rows`, is better. */
+/* Returns the candidate access path to use, or NULL if the scan in _seq order, passed as `rows`, is better. */
 static const struct candidate *pick_candidate(
     const struct kl_chooser *c, const struct candidates *all, const struct kl_access_path *rows) {
     const struct kl_access_input *in = c->in;
@@ -643,8 +652,8 @@ static enum kl_rc try_min_max(struct kl_chooser *c, struct kl_access_path *p) {
     return KL_OK;
 }
 
-/* Chooses the path, replaces it with a text search or with MIN/MAX lookups where those are better, and adds the
- * filter's predicate ranges. */
+/* Chooses the access path, and replaces it with a text search or with MIN/MAX lookups where those are better. Adds the
+ * ranges of column values that the filter implies. */
 static enum kl_rc choose_access(struct kl_chooser *c, struct kl_access_path *p) {
     const struct kl_access_input *in = c->in;
     const struct kl_access_search *search = NULL;
@@ -677,7 +686,8 @@ static enum kl_rc choose_access(struct kl_chooser *c, struct kl_access_path *p) 
     return KL_OK;
 }
 
-/* Sets only the filter's ranges: a system relation has no access paths, but may use them to produce fewer rows. */
+/* Sets only the ranges of column values that the filter implies. A system relation has no access paths, but may use
+ * these ranges to produce fewer rows. */
 static enum kl_rc choose_ranges(const struct kl_access_input *in, struct kl_access_path *ret, struct kl_err *err) {
     struct kl_chooser c;
     struct kl_predicate_range *ranges = NULL;
@@ -698,7 +708,8 @@ enum kl_rc kl_sql__choose_access(const struct kl_access_input *in, struct kl_acc
     }
     struct kl_access_input input = *in;
     if (in->as_of) {
-        /* With AS OF, the path finds only the unchanged rows, and earlier versions of changed rows follow them. */
+        /* With AS OF, the path cannot serve ORDER BY, LIMIT or aggregates: it finds only the unchanged rows, and
+         * earlier versions of changed rows follow them. */
         input.n_order = input.n_aggs = 0;
         input.limit = input.offset = NULL;
         input.count_only = false;

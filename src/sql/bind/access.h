@@ -27,9 +27,12 @@ struct kl_cond {
     unsigned op;
     const struct kl_expr **values;
     size_t n;
-    bool is_weak;   /* true if the condition is not selective: most rows may satisfy it */
-    bool only_path; /* true if the condition is used only for access paths, not for predicate ranges */
-    /* true if the condition is used only for predicate ranges, because it is implied by a more precise OR */
+    bool is_weak; /* true if the condition is not selective: most rows may satisfy it */
+    /* true if the condition is used only for access paths, not for the ranges that skip files and match
+     * subscriptions */
+    bool only_path;
+    /* true if the condition is used only for the ranges that skip files and match subscriptions, because it is implied
+     * by a more precise OR */
     bool only_range;
 };
 /* A conjunction (AND) of conditions. */
@@ -55,14 +58,16 @@ struct kl_chooser {
     size_t n_ors;
     /* the entry of `ors` that combines all ORs of the filter, or NULL if there is no OR */
     const struct kl_arms *all_ors;
-    bool in_policy_filter; /* true while a policy filter is being decomposed; its slot numbers are column indexes */
+    /* true while a policy filter is being decomposed; its expressions refer to columns by their index in the table */
+    bool in_policy_filter;
 };
 
 /* ---- access_conds.c ---- */
 /* Initializes the chooser and decomposes the filter and the policy filters of `in`. The caller must call
  * kl_chooser__deinit afterwards, even on failure. */
 enum kl_rc kl_chooser__init(struct kl_chooser *c, const struct kl_access_input *in, struct kl_err *err);
-/* Frees the chooser's conditions. Paths and ranges built from them stay valid, because they are in in->arena. */
+/* Frees the chooser's conditions. Access paths and value ranges built from them stay valid, because they are in
+ * in->arena. */
 void kl_chooser__deinit(struct kl_chooser *c);
 /* Returns the column that e reads directly or through widening casts, or KL_COL_NONE if e is any other expression. */
 int kl_chooser__column(const struct kl_chooser *c, const struct kl_expr *e);
@@ -83,7 +88,7 @@ struct kl_key_cols {
     bool unique;
 };
 /* Determines how much of ORDER BY the key or index provides, and sets the ordering fields of *p. n_fixed is the number
- * of leading columns that have a single value within each range. */
+ * of leading columns that have a single value within each index range that the path scans. */
 void kl_chooser__order(
     const struct kl_chooser *c, const struct kl_key_cols *key, size_t n_fixed, struct kl_access_path *p);
 /* Returns true if reading rows in _seq order satisfies ORDER BY, and then sets *ret_backward if the order is
@@ -91,8 +96,8 @@ void kl_chooser__order(
 bool kl_chooser__seq_order(const struct kl_chooser *c, bool *ret_backward);
 
 /* ---- access_ranges.c ---- */
-/* Returns in *ret one predicate range for each column that the top-level conditions restrict. The list is allocated in
- * c->in->arena. */
+/* Returns in *ret the range of possible values for each column that the filter's conditions outside any OR restrict.
+ * The list is allocated in c->in->arena. */
 enum kl_rc kl_chooser__ranges(const struct kl_chooser *c, struct kl_predicate_range **ret, size_t *ret_n);
 
 #endif

@@ -209,7 +209,7 @@ static enum kl_rc add_membership(struct kl_chooser *c, struct kl_conds *to, cons
     bool keyed = q->kind == KL_SUBQUERY_EXISTS && q->key && q->key->kind == KL_EXPR_KIND_PARAM;
     int col = keyed ? kl_chooser__column(c, e->args[q->key->index]) : KL_COL_NONE;
     to->is_complete = false;
-    /* a subquery without fixed conditions covers its whole table and is not selective */
+    /* a subquery whose conditions all depend on the outer row covers its whole table and is not selective */
     bool narrows = col >= 0 && q->fixed;
     return narrows ? add_with_value(c, to, (struct kl_cond){.col = col, .op = KL_COND_IN_SET}, e) : KL_OK;
 }
@@ -284,7 +284,7 @@ static enum kl_rc add_list(struct kl_chooser *c, struct kl_conds *to, const stru
 
 /* Maximum number of conditions that one expression without an OR can produce. */
 #define LEAF_CONDS 2
-/* Adds the conditions implied by an expression that is not split into arms. Marks the list as incomplete if the
+/* Adds the conditions implied by an expression that is not split into OR arms. Marks the list as incomplete if the
  * expression is not recognized. */
 static enum kl_rc add_leaf(struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e) {
     if (kl_chooser__is_known(c, e) && !(e->flags & (KL_EXPR_SUBQUERY | KL_EXPR_QUERY))) {
@@ -340,7 +340,8 @@ static void add_all(struct kl_conds *to, const struct kl_conds *from) {
     to->is_complete &= from->is_complete;
 }
 
-/* Replaces *a with the arms of `a AND b`. If that would produce too many arms, b is omitted. */
+/* Replaces *a with the OR arms of `a AND b` in disjunctive normal form. If that would produce too many arms, b is
+ * omitted. */
 static enum kl_rc multiply(struct kl_chooser *c, struct kl_arms *a, const struct kl_arms *b) {
     static const struct kl_conds unknown = {.is_complete = false};
     bool fits = a->n * b->n <= MAX_PRODUCT;
@@ -375,7 +376,8 @@ static enum kl_rc arms_of_rows(struct kl_chooser *c, const struct kl_expr *e, st
         if (i + 1 == n_pairs) {
             last = e->op;
         } else if (i + 1 == ret->n) {
-            last = KL_OP_NE; /* adds no condition, because no index has this many columns */
+            /* KL_OP_NE adds no condition for this column, which is not needed because no index has this many columns */
+            last = KL_OP_NE;
         }
         for (size_t k = 0; k <= i; k++) {
             add_comparison(c, &ret->list[i], &e->args[2 * k], k < i ? KL_OP_EQ : last, &e->args[2 * k + 1]);
@@ -438,8 +440,8 @@ static enum kl_rc arms_of(struct kl_chooser *c, const struct kl_expr *e, struct 
 
 /* ---- the whole filter ---- */
 
-/* Adds the bound that a row comparison implies for its first column, for use in predicate ranges. For example, (a, b) <
- * (x, y) implies a <= x. */
+/* Adds the bound that a row comparison implies for its first column, for the ranges that skip files and match
+ * subscriptions. For example, (a, b) < (x, y) implies a <= x. */
 static void add_first_pair(struct kl_chooser *c, const struct kl_expr *rows) {
     unsigned op = rows->op;
     if (rows->op == KL_OP_LT) {
@@ -454,7 +456,8 @@ static void add_first_pair(struct kl_chooser *c, const struct kl_expr *rows) {
     }
 }
 
-/* Adds each AND operand of e to the top-level conditions if it has one arm, and otherwise to the ORs. */
+/* Converts each AND operand of e to disjunctive normal form. Adds it to the conditions that every row must satisfy if
+ * it has one arm, and otherwise to the list of ORs. */
 static enum kl_rc collect(struct kl_chooser *c, const struct kl_expr *e) {
     struct kl_arms arms;
     if (is_logic(e, KL_EXPR_AND)) {

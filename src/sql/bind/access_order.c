@@ -86,7 +86,7 @@ static size_t count_provided_keys(
 void kl_chooser__order(
     const struct kl_chooser *c, const struct kl_key_cols *key, size_t n_fixed, struct kl_access_path *p) {
     size_t first = skip_constants(c, key, 0), most = 0;
-    /* without a LIMIT, a full sort is faster than merging ranges or sorting incrementally */
+    /* without a LIMIT, a full sort is faster than merging index ranges or sorting incrementally */
     bool limited = c->in->limit != NULL;
     for (size_t from = first; from == first || (limited && from <= n_fixed); from++) {
         struct kl_access_path tried = {0};
@@ -108,7 +108,7 @@ bool kl_chooser__seq_order(const struct kl_chooser *c, bool *ret_backward) {
     for (size_t i = 0; i < c->in->n_order; i++) {
         if (kl_chooser__column(c, c->in->order[i].expr) == KL_COL_SEQ) {
             *ret_backward = c->in->order[i].descending;
-            return true; /* later keys do not matter, because _seq is unique */
+            return true; /* later ORDER BY keys do not matter, because _seq is unique */
         }
         if (!is_redundant_key(c, i)) {
             return false;

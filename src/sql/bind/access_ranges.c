@@ -16,7 +16,8 @@ static const struct kl_expr *find_value(const struct kl_chooser *c, int col, uns
     return found ? *found->values : NULL;
 }
 
-/* Returns the predicate range of one column. An equality takes precedence over IN, and IN over bounds. */
+/* Returns the predicate range of one column, which is the filter's restriction on its values. An equality takes
+ * precedence over IN, and IN over lower and upper bounds. */
 static struct kl_predicate_range range_of(const struct kl_chooser *c, int col) {
     const struct kl_cond *eq = find_cond(c, col, KL_OP_EQ), *in = eq ? eq : find_cond(c, col, KL_COND_IN);
     struct kl_predicate_range d = {.col = (int16_t)col};
@@ -77,7 +78,8 @@ static bool is_unique(const struct kl_table *t, int col) {
     return unique;
 }
 
-/* Returns a score for the selectivity of a range, or 0 if the range is too wide to index a subscription by. */
+/* Returns a selectivity score for a column's predicate range, or 0 if the range is too wide for finding the
+ * subscriptions that a changed row affects. */
 static int score_range(const struct kl_table *t, const struct kl_predicate_range *d) {
     if (d->n_in == 1) {
         bool flag = t->cols[d->col].type.id == KL_T_BOOLEAN;

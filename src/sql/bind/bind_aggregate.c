@@ -362,7 +362,8 @@ static enum kl_rc bind_over(struct kl_binder *b, const PgQuery__FuncCall *f, str
     return KL_OK;
 }
 
-/* Binds the integer argument of lag, lead, nth_value or ntile. Only for lag and lead may it depend on the row. */
+/* Binds the integer argument of lag, lead, nth_value or ntile. The argument may depend on the row only for lag and
+ * lead. */
 static enum kl_rc bind_distance(
     struct kl_binder *b, const PgQuery__FuncCall *f, const PgQuery__Node *n, struct kl_window *w, struct kl_err *err) {
     struct kl_expr *e;

@@ -14,7 +14,8 @@ struct kl_enum_scope {
     const struct kl_enum *(*column)(const void *ctx, const PgQuery__ColumnRef *ref);
     const void *column_ctx;
 };
-/* Returns an enum scope that resolves columns through the native binder b, which must outlive the scope. */
+/* Returns the context for rewriting enum expressions, which resolves columns through the native binder b. b must
+ * outlive it. */
 struct kl_enum_scope kl_sql__enum_scope(const struct kl_binder *b);
 /* Returns the enum type with the given name, or NULL. `ns` is empty for an unqualified name. */
 const struct kl_enum *kl_sql__enum_named(const struct kl_enum_scope *s, struct kl_slice ns, struct kl_slice name);

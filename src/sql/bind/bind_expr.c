@@ -190,8 +190,8 @@ static enum kl_rc bind_excluded(
     return kl_expr_slot(&b->eb, slot, c->type, c->nullable, ret, err);
 }
 
-/* Binds a column reference through the binder's callbacks if they are set, and otherwise against EXCLUDED or the table
- * in scope. */
+/* Binds a column reference through the binder's callbacks if they are set, and otherwise against the table in scope or
+ * the EXCLUDED row of ON CONFLICT. */
 static enum kl_rc bind_column_ref(
     struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err) {
     int col;
@@ -760,7 +760,8 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
         return unsupported(b, -1, err, "this expression");
     }
     KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS, err));
-    if (b->column_type && n != b->examined && is_predicate(n)) { /* type inference does not need the operands */
+    if (b->column_type && n != b->examined && is_predicate(n)) {
+        /* type inference does not need the operands of a node that is always boolean */
         return kl_expr_const(&b->eb, kl_val_null(KL_T_BOOLEAN), ret, err);
     }
     const struct kl_enum_scope enums = kl_sql__enum_scope(b);

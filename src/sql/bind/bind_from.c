@@ -80,8 +80,8 @@ static bool can_flatten(const struct kl_from_side *to, const struct kl_query_blo
     for (size_t i = 0; can && i < inner->select.n_output; i++) {
         can = inner->select.output[i]->depth <= FLAT_DEPTH_MAX;
     }
-    /* The inner ORDER BY must still apply to the outer query's aggregates, and to its result unless that has its own
-     * order. */
+    /* If the subquery is merged into the outer query, its ORDER BY must still apply to the outer aggregates, and to the
+     * outer result unless that has its own order. */
     return can &&
            (inner->select.n_order == 0 || ((is_alone || enclosing->n_sort_clause > 0) && !combines_rows(enclosing)));
 }
@@ -128,7 +128,9 @@ static enum kl_rc bind_view_text(
     inner->withs = NULL;
     inner->b.ctx = &ctx;
     inner->b.n_types = 0;
-    inner->b.narrow = false; /* a view that works over HTTP must not overflow over the PostgreSQL protocol */
+    /* integer literals stay BIGINT, so that a view that works over HTTP does not overflow over the PostgreSQL
+     * protocol */
+    inner->b.narrow = false;
     return bind_query_item(to, inner, n);
 }
 
@@ -309,8 +311,8 @@ static bool is_bare_null(const struct arms *a, size_t arm, size_t c) {
            kl_expr__is_const(a->items[arm].columns[c].expr) && a->items[arm].columns[c].expr->value.null;
 }
 
-/* Gives each bare NULL in column c the type of the first operand that has another value there. This is needed because
- * binding has already typed such NULLs as TEXT. */
+/* Gives each bare NULL in column c of a set operation the type of the first operand that has another value there. This
+ * is needed because binding has already typed such NULLs as TEXT. */
 static enum kl_rc type_nulls(struct kl_planner *p, struct arms *a, size_t c) {
     size_t typed = 0;
     while (typed < a->n && is_bare_null(a, typed, c)) {
@@ -329,8 +331,8 @@ static enum kl_rc type_nulls(struct kl_planner *p, struct arms *a, size_t c) {
     return KL_OK;
 }
 
-/* Casts column c to a common type in all operands, after which the first item describes the result. Binding has already
- * typed string literals as TEXT, so a TEXT column cannot be combined with another type. */
+/* Casts column c to a common type in all operands of a set operation, after which a->items[0] describes the result.
+ * Binding has already typed string literals as TEXT, so a TEXT column cannot be combined with another type. */
 static enum kl_rc unify_arms(struct kl_planner *p, struct arms *a, size_t c, bool compares_nothing) {
     struct kl_scope_column *first = &a->items[0].columns[c];
     struct kl_expr *list[KL_ARMS_MAX];
@@ -601,7 +603,8 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
         KL_TRY(p->bind_where(s, stmt->where_clause));
     }
     KL_TRY(kl_from__add_set_call(s));
-    struct kl_select inherited = q->select; /* holds the ORDER BY of a flattened derived table, if there is one */
+    /* holds the ORDER BY of a derived table that was merged into this query, if there is one */
+    struct kl_select inherited = q->select;
     q->select = (struct kl_select){0};
     KL_TRY(kl_sql__bind_results(&s->b, stmt, &q->select, p->err));
     KL_TRY(check_set_call(s));

@@ -87,7 +87,8 @@ static enum kl_rc row_as_json(
         n++;
     }
     KL_TRY(object_of(b, row->columns, n, ret, err));
-    (void)kl_sql__reads(b->scope->p, *ret); /* called only to add the expression's size to the planner's work */
+    /* called only to count the expression's nodes toward the limit on planning work */
+    (void)kl_sql__reads(b->scope->p, *ret);
     KL_TRY(kl_planner__charge(b->scope->p, n));
     if (row->marker == NULL) {
         return KL_OK;
@@ -120,7 +121,8 @@ enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, str
 
 /* ---- calls ---- */
 
-/* The flags are derived from func.def, in which a stable function reads either the session or the clock. */
+/* Derives the KL_USES_* flags of a function from func.def, in which a stable function reads either the session or the
+ * clock. */
 uint8_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
     uint8_t uses = kl_slice_eq_str(name, "kdb_current_user") ? KL_USES_SESSION : 0;
     if (kl_slice_eq_str(name, "nextval") || kl_slice_eq_str(name, "setval")) {
@@ -209,7 +211,7 @@ enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena
 }
 
 /* Infers the result type of an aggregate or window function for DuckDB, and returns false if it is unknown. In the
- * table, KL_T_NULL means the type of the first argument, or of the WITHIN GROUP sort key. */
+ * lookup table below, KL_T_NULL means the type of the first argument, or of the WITHIN GROUP sort key. */
 static bool infer_duckdb_type(
     struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_slice name, struct kl_type *ret) {
     static const struct {

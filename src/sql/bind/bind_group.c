@@ -191,8 +191,8 @@ static bool is_volatile_window(const struct kl_window *w) {
     return is;
 }
 
-/* Assigns each window its result index, and records whether its sort order matches the previous window or the start of
- * ORDER BY. */
+/* Assigns each window function the index of its result, and records whether its sort order matches the previous window
+ * or the start of ORDER BY. */
 static enum kl_rc finish_windows(
     struct kl_window *windows, const struct kl_stages *s, const struct kl_select *sel, struct kl_err *err) {
     for (size_t i = 0; i < s->n_windows; i++) {

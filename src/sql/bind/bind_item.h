@@ -29,7 +29,8 @@ enum kl_rc kl_from__describe(struct kl_select_scope *inner, struct kl_scope_item
  * view's, for example because a table under its * has changed. */
 enum kl_rc kl_from__name_as_view(
     const struct kl_select_scope *inner, const struct kl_table *view, struct kl_scope_item *item);
-/* Adds r, a relation defined by a query, and replaces the item's column expressions with variables of r. */
+/* Adds r, a relation defined by a query, and replaces the item's column expressions with references to the columns of
+ * r. */
 enum kl_rc kl_from__add_query(
     const struct kl_from_side *to, struct kl_relation *r, struct kl_scope_item *item, const struct kl_from_naming *n);
 /* Adds a relation that reads a materialized WITH item, which runs once for all references to it. */

@@ -3,7 +3,7 @@
  * Most subqueries become a node that runs the query (struct kl_expr_query). An IN or EXISTS that is a top-level
  * condition of WHERE, where NULL is equivalent to false, can be rewritten to a cheaper form:
  *
- *     x IN (SELECT y FROM t WHERE c)    EXISTS (SELECT FROM t WHERE c AND x = y) if y is indexed; otherwise a set
+ *     x IN (SELECT y FROM t WHERE c)    EXISTS (SELECT FROM t WHERE c AND x = y) if y is indexed; else a hash lookup
  *     EXISTS (SELECT FROM t WHERE c)    a join with t, if c specifies a unique key of t
  *
  * If the subquery is correlated only through equalities, the join can also be reversed: the subquery's distinct values
@@ -85,7 +85,7 @@ static enum kl_rc bind_parts(struct kl_select_scope *s, const PgQuery__SubLink *
     return fits ? KL_OK : kl_planner__decline(s->p, "a subquery with the wrong number of columns");
 }
 
-/* Lays out the subquery's steps and creates the expression node that runs it. A plain EXISTS gets LIMIT 1. */
+/* Converts the subquery to join steps, and creates the expression node that runs it. A plain EXISTS gets LIMIT 1. */
 static enum kl_rc make_node(struct kl_planner *p, const struct link *l, struct kl_expr **ret) {
     struct kl_query_block q = *l->query;
     struct kl_laid_out laid_out;
@@ -115,7 +115,7 @@ static enum kl_rc bind_row_comparison(struct kl_select_scope *s, const PgQuery__
     as_any.sub_link_type = PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK;
     KL_TRY(bind_parts(s, &as_any, &l));
     if (l.query->is_volatile || l.query->select.limit != NULL || l.query->select.offset != NULL) {
-        /* The query runs once per column, and each run might select a different row among ties. */
+        /* The subquery runs once per compared column, and each run might select a different row among ties. */
         return kl_planner__decline(p, "a row of a subquery with LIMIT");
     }
     for (size_t i = 0; i < l.n_left; i++) {
@@ -293,8 +293,8 @@ static bool can_join(const struct link *l) {
     return can;
 }
 
-/* Adds an IN or EXISTS condition of WHERE to the query. It becomes a join if it matches at most one row, and otherwise
- * a subquery node with an optional reversed form. */
+/* Adds an IN or EXISTS condition of WHERE to the query. It becomes a join if it matches at most one row. Otherwise it
+ * becomes a subquery node, optionally with an equivalent join that reads the subquery first. */
 static enum kl_rc bind_semi_join(struct kl_select_scope *s, const PgQuery__SubLink *from) {
     struct kl_planner *p = s->p;
     struct kl_query_block *q = s->query;
@@ -346,11 +346,11 @@ static enum kl_rc bind_where(struct kl_select_scope *s, const PgQuery__Node *n) 
 
 /* ---- the statement ---- */
 
-/* Binds the top-level query and lays it out as the plan. */
+/* Binds the top-level query and converts it to the plan's join steps. */
 static enum kl_rc plan_statement(struct kl_planner *p, const PgQuery__SelectStmt *s) {
     struct kl_query_block *q;
     KL_TRY(kl_sql__bind_nested(p, NULL, s, &q));
-    /* If the query restarts on DuckDB, the sequence would advance a second time. */
+    /* If the query fell back to DuckDB during execution, nextval() would advance its sequence a second time. */
     if (p->uses & KL_USES_SEQUENCE) {
         return kl_planner__decline(p, "a sequence in a join or subquery");
     }
@@ -358,8 +358,8 @@ static enum kl_rc plan_statement(struct kl_planner *p, const PgQuery__SelectStmt
     for (unsigned i = 0; i < p->n_relations; i++) {
         has_table |= p->relations[i]->table != NULL;
     }
-    /* A step materializes all of its rows. For a series, that is worthwhile only if the rows are used for index lookups
-     * in a table. */
+    /* A join step materializes all of its rows. For generate_series(), that is worthwhile only if the rows are used for
+     * index lookups in a table. */
     if (p->has_series && !has_table) {
         return kl_planner__decline(p, "generate_series() without a table");
     }

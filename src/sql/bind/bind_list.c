@@ -23,7 +23,8 @@ static enum kl_rc new_list(struct kl_planner *p, size_t n_cells, size_t width, s
     return sel->output != NULL && sel->cols != NULL && ret->types != NULL ? KL_OK : kl_sql__no_memory(p->err);
 }
 
-/* Casts the n cells of column c to a common type, and stores them in the outputs of the list's query. */
+/* Casts the n cells of column c to a common type, and stores them as outputs of the single-row query that holds all
+ * cells. */
 static enum kl_rc bind_column(
     struct kl_select_scope *s, struct kl_expr **cells, size_t n, size_t c, struct kl_list *l) {
     KL_TRY(kl_expr__unify(&s->b.eb, cells, n, "VALUES", 0, &l->types[c], s->p->err));
@@ -36,8 +37,8 @@ static enum kl_rc bind_column(
     return KL_OK;
 }
 
-/* Binds the cells of a list, column by column. `items` holds n rows or, if `width` is 0, the n cells of a single
- * column. */
+/* Binds the cells of VALUES or of an array constructor, column by column. `items` holds n rows or, if `width` is 0, the
+ * n cells of a single column. */
 static enum kl_rc bind_cells(
     struct kl_select_scope *s, PgQuery__Node *const *items, size_t n, size_t width, struct kl_list *ret) {
     struct kl_expr **cells = KL_ARENA_ARRAY(&s->p->scratch, struct kl_expr *, n + 1);
@@ -70,13 +71,14 @@ enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectS
     return bind_cells(s, values->values_lists, values->n_values_lists, width, ret);
 }
 
-/* Binds argument i of unnest(), which must have the form '{1,2}'::int[] or $1::int[]. The list stores the array as a
- * string, along with its element type. */
+/* Binds argument i of unnest(), which must have the form '{1,2}'::int[] or $1::int[]. The array is stored as a string,
+ * along with its element type. */
 static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__Node *n, size_t i, struct kl_list *l) {
     const PgQuery__TypeCast *cast = n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST ? n->type_cast : NULL;
     const struct kl_enum_scope enums = kl_sql__enum_scope(&s->b);
     struct kl_expr *text;
-    /* If parameter types are being inferred, fall back to DuckDB, whose printer reports array types to the client. */
+    /* If parameter types are being inferred, fall back to DuckDB, because the code that generates its SQL reports array
+     * types to the client. */
     if (cast == NULL || cast->type_name->n_array_bounds != 1 || s->b.eb.inferred != NULL ||
         kl_sql__enum_of_type(&enums, cast->type_name) != NULL) {
         return kl_planner__decline(s->p, "this array");
@@ -165,8 +167,8 @@ static enum kl_rc bind_json(
     }
     KL_TRY(new_list(p, 1, width, ret));
     KL_TRY(kl_sql__bind_expr(&s->b, f->args[0], &json, p->err));
-    /* If the type of an uncast parameter is being inferred, fall back to DuckDB, whose printer reports it to the
-     * client. */
+    /* If the type of an uncast parameter is being inferred, fall back to DuckDB, because the code that generates its
+     * SQL reports that type to the client. */
     bool fits = json->type.id == KL_T_JSON || (kl_expr__is_unknown(json) && s->b.eb.inferred == NULL);
     if (!fits || kl_expr_volatile(json)) {
         return kl_planner__decline(p, "this call");

@@ -103,7 +103,7 @@ static void hint_namespace(const struct kl_sql_ctx *ctx, struct kl_slice name, s
 }
 
 static void hint_similar(const struct kl_sql_ctx *ctx, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
-    /* capped at the name's length, because any two single letters would count as similar */
+    /* the allowed edit distance is capped by the name's length, or any two single letters would count as similar */
     size_t best = KL_MIN(KL_MAX(name.len / 3, (size_t)1) + 1, name.len);
     for (size_t i = 0; i < kl_cat_n_tables(ctx->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(ctx->cat, i);
@@ -182,7 +182,7 @@ static enum kl_rc may_subscribe(enum kl_role role, const struct kl_table *t, str
     return KL_E_PERMISSION_DENIED; /* kl_auth_may_read has already set the message */
 }
 
-/* Returns the table that holds the result rows of an earlier step with this name, or NULL. */
+/* Returns the table that holds the result rows of the already executed WITH item with this name, or NULL. */
 static struct kl_table *find_step_result(const struct kl_sql_ctx *ctx, struct kl_slice name) {
     for (size_t i = ctx->n_cte_results; i > 0; i--) {
         if (kl_slice_ieq(ctx->cte_results[i - 1].name, name)) {
@@ -280,7 +280,7 @@ enum kl_rc kl_sql__no_column(
         kl_fail_at(err, KL_E_EXEC, position, "column \"%.*s\" does not exist", KL_FMT(name));
     }
     if (near && err) {
-        /* reuse the qualifier, because an alias hides the table's name */
+        /* the hint reuses the qualifier of the column reference, because an alias hides the table's name */
         struct kl_slice of = qualifier.len > 0 ? qualifier : kl_slice_str(t->name);
         kl_err_hint(err, "Perhaps you meant to reference the column \"%.*s.%s\".", KL_FMT(of), near);
     }
@@ -366,7 +366,7 @@ static const char *name_of(const PgQuery__Node *n, int *strength, unsigned depth
         return name ? name : name_of(n->a_indirection->arg, strength, depth + 1);
     case PG_QUERY__NODE__NODE_FUNC_CALL:
         if (n->func_call->n_args == 1 && kl_slice_eq_str(kl_sql__func_name(n->func_call), KL_COMMITTED_SEQ)) {
-            /* skip the internal check, which is not part of the client's statement */
+            /* skip the :committed_seq call that seq_columns.c added, which is not part of the client's statement */
             return name_of(n->func_call->args[0], strength, depth + 1);
         }
         name = last_string(n->func_call->funcname, n->func_call->n_funcname);

@@ -41,7 +41,7 @@ static void note_columns(const struct kl_expr *e, int16_t *cols, size_t *n) {
     }
 }
 
-/* Combines the filter's parts into g->test, and lists the columns that they read in g->cols. */
+/* Combines the policy conditions of filter g into g->test, and lists the columns that they read in g->cols. */
 static enum kl_rc combine_parts(struct kl_policy_filter *g, struct kl_expr_builder *eb, struct kl_err *err) {
     struct kl_expr *any[KL_POLICIES_MAX + 1], *all[KL_POLICIES_MAX + 2], *test;
     int16_t *cols = KL_ARENA_ARRAY(eb->arena, int16_t, g->table->n_cols);
@@ -161,8 +161,8 @@ static enum kl_rc reject_text_json_comparison(const struct kl_plan *plan, const 
     return KL_OK;
 }
 
-/* Binds both conditions of a policy into `plan`, hashes the names that they use, and checks that the caller may read
- * the tables in their subqueries. */
+/* Binds a policy's USING and WITH CHECK conditions into `plan`, hashes the names that they use, and checks that the
+ * caller may read the tables in their subqueries. */
 static enum kl_rc check_policy(const struct kl_sql_ctx *ctx, struct kl_plan *plan, const struct kl_table *t,
     const struct kl_policy *p, uint64_t *ret_names, struct kl_err *err) {
     const char *texts[] = {p->using, p->check};

@@ -323,8 +323,8 @@ static enum kl_rc bind_from(struct kl_binder *b, const PgQuery__SelectStmt *s, s
     return kl_sql__binder_scope(b, t, v->alias, false, err);
 }
 
-/* Assigns slots to the columns in an expression, including those inside operators and calls. Errors are ignored here
- * and reported when the expression is bound. */
+/* Assigns slots (positions in the executor's row) to the columns in an expression, including those inside operators and
+ * calls. Errors are ignored here and reported when the expression is bound. */
 static void assign_slots(struct kl_binder *b, const PgQuery__Node *n) {
     int col;
     struct kl_expr *e;
@@ -365,7 +365,8 @@ enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *s
         .n_aggs = sel->stages ? 0 : sel->n_aggs,
         .arena = b->eb.arena,
     };
-    if (!b->tombstones) { /* key and index entries refer only to live rows */
+    if (!b->tombstones) {
+        /* a query for deleted rows cannot use the primary key or an index, whose entries refer only to live rows */
         KL_TRY(kl_sql__choose_access(&in, &b->plan->access, err));
         if (sel->stages == NULL) {
             KL_TRY(kl_sql__choose_nearest(&in, NULL, &b->plan->access, err));
@@ -413,8 +414,9 @@ static enum kl_rc bind_body(
         sel->filter = filter;
     }
     sel->n_filter_slots = b->n_slots;
-    /* Slots are numbered in order of first reference. The filter's columns come first and the sort columns next, so
-     * that a scan can read the remaining columns only for the rows that it returns. */
+    /* Columns get their slots (positions in the executor's row) in order of first reference. The filter's columns come
+     * first and the sort columns next, so that a scan can read the remaining columns only for the rows that it
+     * returns. */
     for (size_t i = 0; b->table && i < s->n_sort_clause; i++) {
         assign_slots(b, s->sort_clause[i]->sort_by->node);
     }

@@ -19,8 +19,8 @@ static const PgQuery__Node *only_output(const PgQuery__ParseResult *tree) {
     return out && !(out->name && out->name[0]) && out->n_indirection == 0 ? out->val : NULL;
 }
 
-/* Binds a parsed CHECK condition in which slot i is column i. Aggregates, system columns and volatile functions are
- * rejected. *ret_uses receives the enum kl_plan_uses flags. */
+/* Binds a parsed CHECK condition over a row whose value i is the table's column i. Aggregates, system columns and
+ * volatile functions are rejected. *ret_uses receives the enum kl_plan_uses flags. */
 static enum kl_rc bind_tree(const struct kl_table *t, const PgQuery__Node *n, struct kl_arena *arena,
     struct kl_expr **ret, uint8_t *ret_uses, struct kl_err *err) {
     struct kl_binder b = {.table = (struct kl_table *)t, .eb = {.arena = arena}};

@@ -11,8 +11,9 @@
  * x IN (SELECT jsonb_array_elements_text(j)), which is the usual test for a list in the token's claims, becomes a
  * function call.
  *
- * In a join, the table that is compared with the outer row becomes the outermost subquery. The caller's memberships are
- * then innermost, and each set of rows narrows the enclosing one. */
+ * In a join, the table that is compared with the outer row becomes the outermost subquery. A table that is filtered by
+ * the caller's identity, such as a table of memberships, is then innermost, and the rows of each subquery restrict
+ * those of the enclosing one. */
 #include "sql/bind/policy.h"
 #include "sql/bind/query.h"
 #include "sql/exec/subquery.h"
@@ -222,8 +223,8 @@ static enum kl_rc decompose(const PgQuery__SubLink *link, struct parts *p, struc
 
 /* ---- building the plan's subquery ---- */
 
-/* Returns the index of the slot operand if e is `slot = value`, in either order, and the value does not depend on this
- * table's row. Otherwise returns -1. */
+/* Returns the index of the column operand if e is `column = value`, in either order, and the value does not depend on
+ * this table's row. Otherwise returns -1. */
 static int slot_side(const struct kl_expr *e) {
     for (int i = 0; e->kind == KL_EXPR_KIND_CMP && e->op == KL_OP_EQ && i < 2; i++) {
         if (e->args[i]->kind == KL_EXPR_KIND_SLOT && !(e->args[!i]->flags & KL_EXPR_ROW) &&
@@ -248,8 +249,8 @@ static bool uses_outer_value(const struct kl_table *t, const struct kl_access_pa
     return uses;
 }
 
-/* Chooses the subquery's two access paths: one for loading its set, by the fixed conditions, and one for a lookup, by
- * all conditions in `list`. */
+/* Chooses the subquery's two access paths. One loads all candidate rows into memory, using only the conditions without
+ * outer values. The other looks up the rows for one outer row, using all conditions in `list`. */
 static enum kl_rc choose_paths(
     struct kl_policy_scope *s, struct kl_subquery *q, struct kl_expr **list, size_t n, struct kl_err *err) {
     struct kl_expr *all;
@@ -272,8 +273,8 @@ static enum kl_rc choose_paths(
     return KL_OK;
 }
 
-/* Fills in q from `list`, the conditions on the scope's table. They are divided into fixed conditions and those that
- * use outer values. */
+/* Fills in q from `list`, the conditions on the scope's table. They are divided into those that use values of the outer
+ * row and those that do not (q->fixed). */
 static enum kl_rc fill_subquery(
     struct kl_policy_scope *s, struct kl_subquery *q, struct kl_expr **list, size_t n, struct kl_err *err) {
     struct kl_expr *parts[2][CONDITIONS_MAX + 1], *fixed, *rest;
@@ -364,8 +365,8 @@ static enum kl_rc bind_comparison(
 static enum kl_rc bind_link(
     struct kl_binder *b, const PgQuery__SubLink *link, struct kl_expr **ret, struct kl_err *err);
 
-/* Initializes the scope for one table of a subquery inside `outer`. Fails if the nesting limit or the attempt budget is
- * exhausted. */
+/* Initializes the scope for one table of a subquery inside `outer`. Fails if the scopes nest too deeply, or if binding
+ * the policy has already opened too many. */
 static enum kl_rc open_scope(
     struct kl_policy_scope *s, struct kl_policy_scope *outer, const PgQuery__RangeVar *v, struct kl_err *err) {
     size_t depth = 0;
@@ -396,8 +397,8 @@ static enum kl_rc open_scope(
 static enum kl_rc bind_tables(
     struct kl_policy_scope *outer, const struct parts *p, struct kl_expr **ret, struct kl_err *err);
 
-/* Binds the conditions that do not refer to a later table, and appends them to `list`. The other conditions are
- * deferred to `inner`. */
+/* Binds the conditions that refer to none of the subquery's remaining tables, and appends them to `list`. The other
+ * conditions are deferred to `inner`. */
 static enum kl_rc assign_conditions(struct kl_policy_scope *s, const struct parts *p, struct parts *inner,
     struct kl_expr **list, size_t *n, struct kl_err *err) {
     for (size_t i = 0; i < p->n_conditions; i++) {
@@ -477,7 +478,7 @@ static const PgQuery__Node *json_elements_arg(const PgQuery__Node *n) {
     return lists ? f->args[0] : NULL;
 }
 
-/* Binds x IN (SELECT jsonb_array_elements_text(j)) as a call of :in_elements. */
+/* Binds x IN (SELECT jsonb_array_elements_text(j)) as a call of the internal function :in_elements. */
 static enum kl_rc bind_in_elements(
     struct kl_policy_scope *s, const struct comparison *c, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *args[2] = {c->left};

@@ -74,7 +74,8 @@ static enum kl_rc type_of(const PgQuery__TypeName *n, struct kl_buf *text, struc
     struct kl_slice name = kl_pg__slice(last->string->sval);
     kl_buf_slice(text, name);
     if (kl_slice_eq_str(name, "interval")) {
-        *ret = KL_TYPE(INTERVAL); /* the modifiers are units, which interval_text in bind_expr.c handles */
+        /* the modifiers of INTERVAL are units such as DAY, which interval_text in bind_expr.c handles */
+        *ret = KL_TYPE(INTERVAL);
         return KL_OK;
     }
     if (write_mods(n, text) != KL_OK) {

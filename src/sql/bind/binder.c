@@ -1,10 +1,10 @@
-/* Manages the state for binding one statement: its parameter values, the relation in scope, and that relation's
- * slots. */
+/* Manages the state for binding one statement: its parameter values, the relation in scope, and the slots (row
+ * positions) of that relation's columns. */
 #include "sql/bind/binder.h"
 
 /* ---- the binder ---- */
-/* Returns in *ret_index the index of the derived value that holds parameter `param` cast to type `to`, and adds it to
- * the plan if it is new. */
+/* Registers the cast of parameter `param` to type `to` as a derived value of the plan, which is computed once per
+ * execution, unless it is already registered. Stores its index in *ret_index. */
 static enum kl_rc derive(void *ctx, unsigned param, struct kl_type to, unsigned *ret_index, struct kl_err *err) {
     struct kl_binder *b = ctx;
     struct kl_plan *p = b->plan;

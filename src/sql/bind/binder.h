@@ -25,13 +25,14 @@ struct kl_binder {
     struct kl_table *table;
     struct kl_slice alias; /* alias of the table; empty if the table is referred to by its own name */
     bool has_alias;
-    int16_t *slots; /* the column that the scan delivers in each slot, in order of first reference */
+    int16_t *slots; /* the table column at each slot (position in a scanned row), in order of first reference */
     size_t n_slots;
-    uint16_t *slot_of; /* slot number plus 1 for each column, then for _seq and _deleted; 0 if the column has no slot */
+    /* position in the scanned row plus 1 for each column, then for _seq and _deleted; 0 if it is not read */
+    uint16_t *slot_of;
     /* true if _deleted is bound as the constant false, because write statements see only live rows */
     bool deleted_is_false;
     bool tombstones; /* true if the scan also returns deleted rows */
-    bool excluded;   /* true if EXCLUDED is in scope; its columns occupy the slots after _seq */
+    bool excluded;   /* true if EXCLUDED (of ON CONFLICT) is in scope; its columns follow _seq in the row */
     bool any_width;  /* true if a * expands to the columns of a function, which only DuckDB can determine */
     /* name of the current clause if it does not allow column references, for the error message; otherwise NULL */
     const char *no_columns;
@@ -96,11 +97,12 @@ enum {
  * moved afterwards. */
 void kl_sql__binder_init(
     struct kl_binder *b, const struct kl_sql_ctx *ctx, const struct kl_query_input *in, struct kl_plan *plan);
-/* Brings a table into scope and makes it the plan's table. With all_columns, which write statements use, slot i is
- * column i and _seq follows the last column. */
+/* Brings a table into scope and makes it the plan's table. With all_columns, which write statements use, position i of
+ * a scanned row holds column i, and _seq follows the last column. */
 enum kl_rc kl_sql__binder_scope(
     struct kl_binder *b, struct kl_table *t, const PgQuery__Alias *alias, bool all_columns, struct kl_err *err);
-/* Allocates the slot mapping for b->table. This is the part of kl_sql__binder_scope that does not need a plan. */
+/* Allocates the mapping between the columns of b->table and their positions in a scanned row. This is the part of
+ * kl_sql__binder_scope that does not need a plan. */
 enum kl_rc kl_sql__scope_slots(struct kl_binder *b, bool all_columns, struct kl_err *err);
 /* Returns the namespace, name and error position of a relation reference. The slices point into the parse tree. */
 struct kl_rel_name kl_sql__rel_name(const struct kl_binder *b, const PgQuery__RangeVar *v);
@@ -127,7 +129,8 @@ PgQuery__AExprKind kl_sql__operator_kind(const char *op);
  * error messages, for example "WHERE". */
 enum kl_rc kl_sql__bind_condition(
     struct kl_binder *b, const PgQuery__Node *n, const char *what, struct kl_expr **ret, struct kl_err *err);
-/* Binds a reference to column `col` of the table in scope, and assigns a slot to the column on first use. */
+/* Binds a reference to column `col` of the table in scope, and assigns the column a position in the scanned row on
+ * first use. */
 enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret, struct kl_err *err);
 /* Resolves the target type of a cast from its name and modifiers. The result also records the type that is reported to
  * PostgreSQL clients. */
@@ -179,7 +182,8 @@ uint8_t kl_sql__func_uses(struct kl_slice name, size_t n_args);
 struct kl_pg_function {
     const char *name;
     size_t min, max;
-    const char *result, *columns, *template; /* each is NULL if this kind of entry does not define it */
+    /* result type, result columns and SQL template; each is NULL if this kind of entry has none */
+    const char *result, *columns, *template;
 };
 /* Returns the entry of pg_functions.def that a call matches, or NULL. */
 const struct kl_pg_function *kl_sql__pg_function(const PgQuery__FuncCall *f);
@@ -272,17 +276,20 @@ enum kl_rc kl_sql__check_deleted(struct kl_binder *b, const PgQuery__Node *where
 enum kl_rc kl_sql__check_deleted_select(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err);
 
 /* ---- seq_columns.c ---- */
-#define KL_COMMITTED_SEQ ":committed_seq" /* the function that rejects a provisional _seq */
+#define KL_COMMITTED_SEQ ":committed_seq" /* function that rejects the provisional _seq of an uncommitted row */
 struct kl_seq_outputs {
-    /* the _seq columns of the SELECT or RETURNING list, and those of an INSERT's source query */
+    /* the result columns that hold a row version (_seq): those of the SELECT or RETURNING list, and those of an
+     * INSERT's source query */
     const struct kl_seq_output *result, *source;
     size_t n_result, n_source;
 };
-/* Finds the result columns of a statement that hold a _seq, and adds a check to the tree wherever a _seq is stored or
- * computed with. The lists in *ret are allocated in `arena`. */
+/* Finds the result columns of a statement that hold a row version (_seq). Wherever a _seq is stored or computed with,
+ * adds a call to the tree that rejects the provisional _seq of an uncommitted row. The lists in *ret are allocated in
+ * `arena`. */
 enum kl_rc kl_sql__track_seq(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__Node *statement,
     struct kl_arena *arena, struct kl_seq_outputs *ret, struct kl_err *err);
-/* Parses the query of a view and adds the same checks. The caller frees the tree as for kl_pg__parse. */
+/* Parses the query of a view and adds the checks against provisional _seq values, as kl_sql__track_seq does. The caller
+ * frees the tree as for kl_pg__parse. */
 enum kl_rc kl_sql__parse_view(
     const struct kl_sql_ctx *ctx, const struct kl_table *view, PgQuery__ParseResult **ret, struct kl_err *err);
 
@@ -302,7 +309,7 @@ struct kl_withs {
     const PgQuery__WithClause *with;
     size_t n_visible;
     unsigned depth;
-    size_t *steps; /* remaining work budget, shared by the whole statement */
+    size_t *steps; /* remaining work allowed for expanding `*`, shared by the whole statement */
 };
 /* Appends to `out` the columns that `*` or `rel.*` expands to in a SELECT, without the _seq and _deleted columns of
  * tables. Fails with KL_E_UNSUPPORTED if the columns cannot be determined. */
@@ -321,14 +328,15 @@ enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena
 struct kl_access_input {
     bool as_of; /* true if the statement reads an earlier version with AS OF, as in struct kl_sql_ctx */
     const struct kl_table *table;
-    /* first slot of this table; earlier slots are known before the table is read and are treated as values */
+    /* position of this table's first column in the joined row; earlier values are known before the table is read */
     size_t first;
-    const int16_t *slots; /* maps slots to columns: row[first + i] holds column slots[i] */
+    const int16_t *slots; /* maps row positions to columns: row[first + i] holds column slots[i] */
     size_t n_slots;
     const struct kl_expr *filter;                 /* the condition that rows must satisfy, or NULL to read every row */
-    size_t n_filter_slots;                        /* number of leading slots that the filter reads */
+    size_t n_filter_slots;                        /* number of leading entries of `slots` that the filter reads */
     const struct kl_policy_filter *policy_filter; /* policy filter that rows must also pass, or NULL */
-    const struct kl_plan *plan; /* the plan that holds the subqueries of both filters; may be NULL if they have none */
+    /* the plan that holds the subqueries of `filter` and `policy_filter`; may be NULL if they have none */
+    const struct kl_plan *plan;
     const struct kl_order_key *order;
     size_t n_order;
     /* LIMIT and OFFSET; limit is NULL if all rows are needed rather than only the first in `order` */
@@ -340,8 +348,9 @@ struct kl_access_input {
     size_t n_aggs;
     struct kl_arena *arena;
 };
-/* Chooses the most promising access path and attaches its alternatives. The path returns every row that satisfies the
- * filter, but may return others too. If no key, index or bound helps, the path is a full scan of the partition. */
+/* Chooses the most promising access path, and attaches alternative paths that the engine may use instead at run time.
+ * The path returns every row that satisfies the filter, but may return others too. If no key, index or bound helps, the
+ * path is a full scan of the partition. */
 enum kl_rc kl_sql__choose_access(const struct kl_access_input *in, struct kl_access_path *ret, struct kl_err *err);
 
 /* Adds a vector index that provides the requested order, if there is one, to a path that reads all or most rows
@@ -354,8 +363,8 @@ enum kl_rc kl_sql__choose_nearest(const struct kl_access_input *in, const struct
 enum kl_rc kl_sql__find_search(
     const struct kl_access_input *in, const struct kl_access_search **ret, struct kl_err *err);
 
-/* Returns the filter's most selective predicate range in *ret, with col set to -1 if there is no useful one. in->order
- * is ignored. */
+/* Returns in *ret the most selective range of values that the filter implies for a single column, with col set to -1 if
+ * there is no useful one. in->order is ignored. */
 enum kl_rc kl_sql__choose_range(const struct kl_access_input *in, struct kl_predicate_range *ret, struct kl_err *err);
 
 /* ---- pg_node.c: creating and inspecting parse tree nodes ----

@@ -24,7 +24,8 @@ struct facts {
     kl_relation_set unknown;
     struct fact {
         unsigned column;
-        /* ONE for an exact equality, FEW for an equality that several column values may satisfy, and otherwise RANGE */
+        /* KL_REACH_ONE for an exact equality, KL_REACH_FEW for an equality that several column values may satisfy, and
+         * otherwise KL_REACH_RANGE */
         enum kl_reach reach;
     } list[FACTS_MAX];
     size_t n;
@@ -129,7 +130,7 @@ static enum kl_reach reach_query(const struct facts *f) {
         enum kl_reach reach = reach_inside(f->p, r->more[i]);
         best = KL_MAX(best, reach);
     }
-    for (size_t i = 0; i < f->n; i++) { /* conditions on the query's outputs will be pushed down into it */
+    for (size_t i = 0; i < f->n; i++) { /* these conditions will be pushed down into the relation's query */
         best = KL_MIN(best, f->list[i].reach);
     }
     return KL_MAX(best, KL_REACH_FEW);
@@ -153,7 +154,8 @@ static bool has_order(struct kl_planner *p, const struct kl_query_block *q, cons
         return false;
     }
     find_facts(&f, q->where);
-    bool has = kl_variable_column(key->index) == r->table->n_cols; /* _seq */
+    /* true if the sort key is _seq, which follows the declared columns */
+    bool has = kl_variable_column(key->index) == r->table->n_cols;
     for (size_t i = 0; !has && i <= r->table->n_indexes; i++) {
         struct entries e = nth_entries(r->table, i);
         for (size_t k = 0; !has && k < e.n && (k == 0 || best_fact(&f, e.cols[k - 1]) <= KL_REACH_FEW); k++) {

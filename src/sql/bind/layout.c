@@ -9,7 +9,8 @@
 #include "sql/exec/stages.h"
 #include "sql/expr/slots.h"
 
-/* A list of distinct variables, in order of first occurrence. */
+/* A list of distinct variables, in order of first occurrence. A variable identifies one column of one relation
+ * (query.h). */
 struct variables {
     struct kl_mapping m; /* a mapping that adds the variables of an expression to this list */
     const struct kl_expr **list;
@@ -17,14 +18,16 @@ struct variables {
 };
 
 struct layout {
-    struct kl_mapping m; /* maps variables to slots and outer parameters */
+    /* maps variables to slots of the row and to outer parameters (values from enclosing queries) */
+    struct kl_mapping m;
     const struct kl_join_order *order;
     const struct kl_query_block *q;
     struct kl_step *steps;
     struct kl_conditions on[KL_QUERY_RELATIONS_MAX], filter[KL_QUERY_RELATIONS_MAX];
     struct variables delivers[KL_QUERY_RELATIONS_MAX];
     struct variables read, row;
-    struct variables *outer_params; /* the query's outer parameters, shared by all join orders */
+    /* the values that the query reads from enclosing queries, shared by all join orders */
+    struct variables *outer_params;
 };
 
 static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, bool is_statement,
@@ -83,7 +86,8 @@ static enum kl_rc add_provided(struct variables *to, const struct variables *fro
     return KL_OK;
 }
 
-/* Maps a variable to its slot in the row, or to an outer parameter if it belongs to an outer query. */
+/* Maps a variable (one column of one relation) to its slot in the row, or to an outer parameter if it belongs to an
+ * outer query. */
 static enum kl_rc to_slot(struct kl_mapping *m, const struct kl_expr *variable, const struct kl_expr **ret) {
     struct layout *l = KL_CONTAINER_OF(m, struct layout, m);
     bool is_own = kl_variable_is_of(variable->index, l->q->provides), nullable = kl_expr_nullable(variable);
@@ -103,8 +107,8 @@ static enum kl_rc to_slot(struct kl_mapping *m, const struct kl_expr *variable, 
 
 /* ---- assigning conditions and columns to steps ---- */
 
-/* Assigns each WHERE condition to the last step whose relation it reads. A volatile condition is assigned to the final
- * step. */
+/* Assigns each WHERE condition to the last join step whose relation it reads. A volatile condition is assigned to the
+ * final step. */
 static enum kl_rc assign_conditions(struct layout *l) {
     const struct kl_query_block *q = l->q;
     for (size_t i = 0; i < q->n_relations; i++) {
@@ -122,8 +126,9 @@ static enum kl_rc assign_conditions(struct layout *l) {
     return KL_OK;
 }
 
-/* Returns true if the query of step i may run once per outer row instead of once in total. A query that groups rows
- * would repeat that work for outer rows with equal values, so the outer rows must be few or have distinct values. */
+/* Returns true if the subquery of join step i may run once per outer row instead of once in total. A query that groups
+ * rows would repeat that work for outer rows with equal values, so the outer rows must be few or have distinct
+ * values. */
 static bool may_repeat(const struct layout *l, size_t i, const struct kl_query_block *inner, kl_relation_set before) {
     const struct kl_relation *first = l->q->relations[0];
     bool are_few = l->order->start <= KL_REACH_FEW || l->order->ends_early ||
@@ -131,7 +136,7 @@ static bool may_repeat(const struct layout *l, size_t i, const struct kl_query_b
     return inner->select.stages == NULL || are_few || kl_sql__reach(l->m.p, first, l->on[i], before) == KL_REACH_ONE;
 }
 
-/* Replaces the outputs of a relation's query with exactly the variables in v, which are those that the step
+/* Replaces the outputs of a relation's query with exactly the columns in v, which are those that its join step
  * delivers. */
 static enum kl_rc choose_outputs(
     struct kl_planner *p, const struct kl_relation *r, const struct variables *v, struct kl_select *sel) {
@@ -186,8 +191,8 @@ static enum kl_rc push_limit(struct layout *l, const struct kl_relation *r, stru
     return KL_OK;
 }
 
-/* Lays out the queries of step i, and records their outer parameters as variables that must be available to the
- * step. */
+/* Converts the subqueries of join step i to steps of their own, and records the outer columns that they read, which
+ * must be available to step i. */
 static enum kl_rc lay_out_queries(struct layout *l, size_t i, struct kl_query_block **inner) {
     struct kl_planner *p = l->m.p;
     const struct kl_relation *r = l->q->relations[i];
@@ -230,8 +235,8 @@ static enum kl_rc lay_out_queries(struct layout *l, size_t i, struct kl_query_bl
     return KL_OK;
 }
 
-/* Stores copies of the queries of step i in `ret`, and pushes the step's conditions down into them. If any operand of a
- * UNION cannot evaluate all of the conditions, the step evaluates them again. */
+/* Stores copies of the subqueries of join step i in `ret`, and pushes the step's conditions down into them. If any
+ * operand of a UNION cannot evaluate all of the conditions, the step evaluates them again. */
 static enum kl_rc push_conditions(struct layout *l, size_t i, kl_relation_set before, struct kl_query_block **ret) {
     const struct kl_relation *r = l->q->relations[i];
     struct kl_conditions all = l->on[i];
@@ -249,8 +254,8 @@ static enum kl_rc push_conditions(struct layout *l, size_t i, kl_relation_set be
     return KL_OK;
 }
 
-/* Determines the variables that step i must deliver, with those that its own conditions read first. Also lays out the
- * step's queries. */
+/* Determines the columns that join step i must deliver, with those that its own conditions read first. Also converts
+ * the step's subqueries to steps. */
 static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set before) {
     struct kl_planner *p = l->m.p;
     const struct kl_relation *r = l->q->relations[i];
@@ -277,8 +282,8 @@ static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set befor
 
 /* ---- steps ---- */
 
-/* Maps conditions to slots and combines them with AND. Conditions that run a subquery come last, so that they are
- * evaluated only for rows that pass the others. */
+/* Rewrites conditions to read the slots of the executor's row, and combines them with AND. Conditions that run a
+ * subquery come last, so that they are evaluated only for rows that pass the others. */
 static enum kl_rc map_conditions(struct layout *l, struct kl_conditions c, const struct kl_expr **ret) {
     struct kl_planner *p = l->m.p;
     struct kl_expr **list = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, c.n + 1), *all;
@@ -298,7 +303,8 @@ static enum kl_rc map_conditions(struct layout *l, struct kl_conditions c, const
     return KL_OK;
 }
 
-/* Fills in step i: assigns slots to the variables that it delivers, and maps its outer parameters and conditions. */
+/* Fills in join step i: assigns row slots to the columns that it delivers, and rewrites its outer parameters and
+ * conditions to read slots. */
 static enum kl_rc fill_step(struct layout *l, size_t i) {
     struct kl_planner *p = l->m.p;
     const struct kl_relation *r = l->q->relations[i];
@@ -331,8 +337,8 @@ static enum kl_rc fill_step(struct layout *l, size_t i) {
     return map_conditions(l, l->filter[i], &step->filter);
 }
 
-/* Chooses the access path of a table step. For the first step, the choice also considers LIMIT and the leading ORDER BY
- * keys that read only this step's columns. */
+/* Chooses the access path of a join step that reads a table. For the first step, the choice also considers LIMIT and
+ * the leading ORDER BY keys that read only this step's columns. */
 static enum kl_rc choose_path(struct kl_planner *p, struct kl_select *sel, struct kl_step *step) {
     struct kl_access_path *path = KL_ARENA_NEW(p->eb->arena, struct kl_access_path);
     struct kl_access_input in = {.as_of = p->top->ctx->as_of,
@@ -371,7 +377,7 @@ static enum kl_rc choose_path(struct kl_planner *p, struct kl_select *sel, struc
     return KL_OK;
 }
 
-/* Builds the select and its steps for one join order, except for the access paths. */
+/* Builds the struct kl_select and its join steps for one join order, except for the access paths. */
 static enum kl_rc make_select(
     struct kl_planner *p, const struct kl_join_order *order, struct variables *outer_params, struct kl_select **ret) {
     const struct kl_query_block *q = &order->query;
@@ -412,7 +418,7 @@ static enum kl_rc make_select(
     return KL_OK;
 }
 
-/* Chooses the access paths of a select's steps, and adds the steps to the plan. */
+/* Chooses the access paths of a select's join steps, and adds the steps to the plan. */
 static enum kl_rc add_steps(struct kl_planner *p, struct kl_select *sel) {
     for (size_t i = 0; i < sel->n_steps; i++) {
         struct kl_step *step = (struct kl_step *)&sel->steps[i];
@@ -422,7 +428,8 @@ static enum kl_rc add_steps(struct kl_planner *p, struct kl_select *sel) {
         KL_TRY(kl_sql__add_step(p->top->plan, step, p->err));
         sel->n_order_slots = sel->n_filter_slots = step->first + step->n_filter_slots;
     }
-    /* The last step reads its filter and sort slots first, and the other slots only for rows that are returned. */
+    /* The last join step reads the columns for its filter and for sorting first, and the others only for rows that are
+     * returned. */
     sel->staged = sel->n_steps > 0 && sel->stages == NULL;
     for (size_t i = 0; sel->staged && i < sel->n_order; i++) {
         sel->n_order_slots = KL_MAX(sel->n_order_slots, kl_expr_slots_read(sel->order[i].expr));
@@ -430,8 +437,8 @@ static enum kl_rc add_steps(struct kl_planner *p, struct kl_select *sel) {
     return KL_OK;
 }
 
-/* Converts a select with a single table step, such as a flattened view, to a plan that reads the table directly,
- * without steps. */
+/* Converts a select whose only join step reads a table, such as a flattened view, to a plan that reads the table
+ * directly, without steps. */
 static enum kl_rc use_single_table(struct kl_planner *p, struct kl_select *sel) {
     const struct kl_step *step = sel->steps;
     struct kl_binder *b = p->top;
@@ -447,8 +454,8 @@ static enum kl_rc use_single_table(struct kl_planner *p, struct kl_select *sel) 
     return kl_sql__choose_select_access(b, sel, p->err);
 }
 
-/* Simplifies a query and builds one select for each of its join orders, linked through `other`. The query's outer
- * parameters are added to `outer_params`. */
+/* Simplifies a query and builds one select for each of its join orders, linked through `alternative`. The values that
+ * the query reads from enclosing queries are added to `outer_params`. */
 static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, bool is_statement,
     struct variables *outer_params, struct kl_select **ret) {
     struct kl_join_order *orders = KL_ARENA_ARRAY(&p->scratch, struct kl_join_order, KL_JOIN_ORDERS_MAX);
@@ -461,7 +468,7 @@ static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, 
     KL_TRY(kl_planner__new_query(p, q, &simple));
     KL_TRY(kl_sql__simplify(p, simple));
     KL_TRY(kl_sql__order_joins(p, simple, orders, &n));
-    /* Alternative join orders are dropped once the plan has used half of its step limit. */
+    /* Alternative join orders are dropped once the plan has half of the maximum number of join steps. */
     for (size_t i = 0; i < n && (i == 0 || p->top->plan->n_steps < KL_PLAN_STEPS_MAX / 2); i++) {
         KL_TRY(make_select(p, &orders[i], outer_params, &sel));
         bool is_lone = is_statement && n == 1 && sel->n_steps == 1 && sel->steps->table != NULL && !sel->steps->left &&
@@ -499,7 +506,8 @@ enum kl_rc kl_sql__lay_out_shared(struct kl_planner *p, const struct kl_query_bl
     }
     KL_TRY(kl_planner__new_query(p, q, &whole));
     KL_TRY(kl_planner__new_relation(p, NULL, q, &r));
-    for (size_t c = 0; c <= q->select.n_output; c++) { /* includes the marker column that is always TRUE */
+    for (size_t c = 0; c <= q->select.n_output; c++) {
+        /* includes the extra column after the query's outputs, which is always TRUE */
         struct kl_expr *column;
         /* the type is irrelevant; only the column number is used */
         KL_TRY(kl_planner__variable(p, r, c, KL_TYPE(BOOLEAN), true, &column));

@@ -18,7 +18,7 @@ struct kl_policy_scope {
     unsigned *attempts;
 };
 
-/* Initializes the outermost scope, for the policy's table t. In that scope, slot i is column i. */
+/* Initializes the outermost scope, for the policy's table t. In that scope, position i of the row holds column i. */
 enum kl_rc kl_sql__policy_scope(struct kl_policy_scope *s, const struct kl_sql_ctx *ctx, struct kl_plan *plan,
     const struct kl_table *t, unsigned *attempts, struct kl_err *err);
 /* Binds a condition in a context where NULL is equivalent to false. Its subqueries are added to the plan. */

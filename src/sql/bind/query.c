@@ -1,9 +1,11 @@
-/* Operations on query blocks, relations and conditions over variables. See query.h. */
+/* Operations on query blocks and their relations and conditions, the intermediate representation of a query with joins
+ * or subqueries. See query.h. */
 #include "sql/bind/query.h"
 #include "sql/exec/stages.h"
 
 #define WORK_MAX 2000000
-/* maximum number of substituted nodes; the limit is low because they are evaluated for every row */
+/* maximum number of expression nodes that are substituted for column references; the limit is low because they are
+ * evaluated for every row */
 #define REPEATED_MAX 50000
 
 enum kl_rc kl_planner__decline(struct kl_planner *p, const char *what) {
@@ -153,8 +155,8 @@ kl_relation_set kl_conditions__reads(struct kl_conditions c) {
 
 /* ---- expressions ---- */
 
-/* Returns an incomplete set once the work limit is exceeded. That is safe, because the next kl_planner__charge call
- * then aborts binding. */
+/* Returns an incomplete set of relations once the limit on planning work is exceeded. That is safe, because the next
+ * kl_planner__charge call then aborts binding. */
 kl_relation_set kl_sql__reads(struct kl_planner *p, const struct kl_expr *e) {
     if (e == NULL || !(e->flags & KL_EXPR_ROW) || ++p->work > WORK_MAX) {
         return 0;
@@ -218,7 +220,8 @@ enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **expr) {
 
 /* ---- all expressions of a select ---- */
 
-/* Copies an array into the arena that the mapping selects. Returns NULL if that arena is full. */
+/* Copies an array into the plan's arena or the scratch arena, according to m->in_plan_arena. Returns NULL if that arena
+ * is full. */
 static void *copy_array(struct kl_mapping *m, const void *from, size_t n, size_t size) {
     void *to = kl_arena_calloc(m->in_plan_arena ? m->p->eb->arena : &m->p->scratch, KL_MAX(n, (size_t)1), size);
     return to != NULL && n > 0 ? memcpy(to, from, n * size) : to;
@@ -254,7 +257,8 @@ static enum kl_rc map_call(struct kl_mapping *m, struct kl_agg *call) {
     return call->n_order > 0 ? map_keys(m, &call->order, call->n_order) : KL_OK;
 }
 
-/* Replaces *stages with a copy whose windows, grouping keys, DISTINCT keys and HAVING condition are mapped. */
+/* Replaces *stages with a copy in which mapping m has been applied to the windows, grouping keys, DISTINCT keys and
+ * HAVING condition. */
 static enum kl_rc map_stages(struct kl_mapping *m, const struct kl_stages **stages) {
     struct kl_stages *s = copy_array(m, *stages, 1, sizeof(*s));
     struct kl_window *windows = copy_array(m, (*stages)->windows, (*stages)->n_windows, sizeof(*windows));

@@ -26,8 +26,9 @@
 /* A set of relations, in which bit n represents relation n of the statement. */
 typedef unsigned __int128 kl_relation_set;
 
-/* Returns the variable for a column of a relation. A table has its declared columns, then _seq and _deleted. A query
- * has its outputs, then a marker column that is always TRUE. */
+/* Returns the variable for a column of a relation, which is a number that identifies the column throughout the
+ * statement. A table has its declared columns, then _seq and _deleted. A query has its outputs, then a marker column
+ * that is always TRUE. */
 static inline unsigned kl_variable(unsigned relation, size_t column) { return relation << 16 | (unsigned)column; }
 /* Returns the number of the relation that a variable belongs to. */
 static inline unsigned kl_variable_relation(unsigned variable) { return variable >> 16; }
@@ -66,13 +67,13 @@ struct kl_relation {
     size_t n_more;
     enum kl_set_operation operation;
     bool is_distinct;
-    bool is_recursive; /* true for a recursive WITH item, in which more[0] reads the variables of this relation */
+    bool is_recursive; /* true for a recursive WITH item, in which more[0] reads the columns of this relation */
     /* set if the query's single row is expanded into many rows, as for VALUES or a set-returning function */
     const struct kl_step_list *list;
-    /* the step that materializes the query, if the query is shared and therefore already laid out */
+    /* the plan step that materializes the query, if several references share it and its steps are already built */
     const struct kl_step *shared;
-    bool is_join; /* true if the query has no outputs of its own and instead exposes the variables of its relations */
-    kl_relation_set provides; /* the relations whose variables are available in this relation's rows */
+    bool is_join; /* true if the query has no outputs of its own and instead exposes the columns of its relations */
+    kl_relation_set provides; /* the relations whose columns are available in this relation's rows */
     kl_relation_set needs;    /* the outer relations that the query reads */
     struct kl_conditions on;  /* ON conditions, if the relation is the right side of a LEFT JOIN */
 };
@@ -115,14 +116,14 @@ enum kl_rc kl_planner__decline(struct kl_planner *p, const char *what);
  * derived tables and WITH items that refer to each other multiply the work. */
 enum kl_rc kl_planner__charge(struct kl_planner *p, size_t work);
 /* Records that e replaces a column reference and will be evaluated one more time. The next kl_planner__charge call
- * enforces the limit on such repetition. */
+ * enforces the limit on the number of expression nodes that are duplicated this way. */
 void kl_planner__count_repeated(struct kl_planner *p, const struct kl_expr *e);
 /* Creates a query block in the scratch arena. It is a shallow copy of `like`, or empty if `like` is NULL. */
 enum kl_rc kl_planner__new_query(struct kl_planner *p, const struct kl_query_block *like, struct kl_query_block **ret);
 /* Creates a relation for table t, or for query q if t is NULL, and assigns the next relation number to it. */
 enum kl_rc kl_planner__new_relation(
     struct kl_planner *p, struct kl_table *t, const struct kl_query_block *q, struct kl_relation **ret);
-/* Creates a single relation that wraps the join of the relations in q and exposes their variables. */
+/* Creates a single relation that wraps the join of the relations in q and exposes their columns. */
 enum kl_rc kl_planner__new_join(struct kl_planner *p, const struct kl_query_block *q, struct kl_relation **ret);
 /* Creates an expression that reads the variable for a column of relation r. It is allocated in the scratch arena. */
 enum kl_rc kl_planner__variable(struct kl_planner *p, const struct kl_relation *r, size_t column, struct kl_type type,
@@ -145,7 +146,8 @@ static inline bool kl_query__is_plain(const struct kl_query_block *q) {
 
 /* Returns true if the query aggregates without GROUP BY, and therefore returns at most one row. */
 bool kl_query__has_one_row(const struct kl_query_block *q);
-/* Returns true if the relation is defined by a single query, rather than by a table, a set operation or a list. */
+/* Returns true if the relation is defined by a single query, rather than by a table, a set operation, VALUES or a
+ * set-returning function. */
 static inline bool kl_relation__is_query(const struct kl_relation *r) {
     return r->query != NULL && r->n_more == 0 && r->list == NULL;
 }
@@ -170,8 +172,8 @@ kl_relation_set kl_sql__reads(struct kl_planner *p, const struct kl_expr *e);
  * type. */
 bool kl_sql__compares_exactly(struct kl_type a, struct kl_type b);
 
-/* A transformation that copies expressions and replaces each variable with the result of the `variable` callback.
- * Unchanged subexpressions are shared with the original. */
+/* A transformation that copies expressions and replaces each variable (column reference) with the result of the
+ * `variable` callback. Unchanged subexpressions are shared with the original. */
 struct kl_mapping {
     struct kl_planner *p;
     enum kl_rc (*variable)(struct kl_mapping *m, const struct kl_expr *variable, const struct kl_expr **ret);
@@ -233,14 +235,14 @@ bool kl_sql__is_anti_join(const struct kl_relation *r, struct kl_conditions filt
 /* ---- layout.c ---- */
 struct kl_laid_out {
     struct kl_select *select;
-    struct kl_expr **outer_params; /* variables of outer queries, which are passed to the select as outer parameters */
+    struct kl_expr **outer_params; /* columns of outer queries, which are passed to the select as outer parameters */
     size_t n_outer_params;
 };
 /* Simplifies a nested query, chooses its join orders, and adds the steps for each order to the plan. */
 enum kl_rc kl_sql__lay_out(struct kl_planner *p, const struct kl_query_block *q, struct kl_laid_out *ret);
-/* Lays out an uncorrelated query as a step that runs once, for use in kl_relation.shared. */
+/* Builds a plan step that runs an uncorrelated query once, for use in kl_relation.shared. */
 enum kl_rc kl_sql__lay_out_shared(struct kl_planner *p, const struct kl_query_block *q, const struct kl_step **ret);
-/* Lays out the statement's top-level query and stores it in the plan. */
+/* Builds the plan steps of the statement's top-level query, and stores the query in the plan. */
 enum kl_rc kl_sql__lay_out_plan(struct kl_planner *p, const struct kl_query_block *q);
 
 #endif

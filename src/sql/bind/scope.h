@@ -6,7 +6,8 @@
 
 struct kl_scope_column {
     struct kl_sink_col result_col;
-    struct kl_expr *expr; /* usually a variable, but any expression for a flattened derived table or a USING column */
+    /* usually a column reference, but any expression for a flattened derived table or a USING column */
+    struct kl_expr *expr;
     const struct kl_enum *enum_type;
     bool is_system; /* true for _seq and _deleted */
 };
@@ -34,7 +35,7 @@ struct kl_scope_recursion {
 struct kl_scope_with_use {
     unsigned n_named; /* number of references in the statement's text, or 0 if they were not counted */
     unsigned n_bound;
-    /* the step that materializes the item, or NULL; the next two fields are valid only if it is set */
+    /* the plan step that materializes the WITH item, or NULL; `query` and `row` are valid only if it is set */
     const struct kl_step *shared;
     const struct kl_query_block *query;
     struct kl_scope_item row;
@@ -47,7 +48,7 @@ struct kl_scope_with {
     const PgQuery__WithClause *recursive; /* the item's WITH clause if it is RECURSIVE, and otherwise NULL */
     struct kl_scope_recursion *self;      /* recursion state; set only inside the item's own query */
 };
-/* A position in a scope's lists of items and columns, which marks the start of a range. */
+/* A position in a scope's lists of FROM items and columns, which marks where the entries of a join begin. */
 struct kl_scope_mark {
     size_t item, column;
 };
@@ -92,13 +93,14 @@ enum kl_rc kl_scope__star(
     struct kl_select_scope *s, const PgQuery__ColumnRef *ref, const struct kl_scope_column ***ret, size_t *ret_n);
 /* Returns the FROM item for a whole-row reference (`t` or `t.*`), or NULL for any other reference. */
 const struct kl_scope_item *kl_scope__row(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref);
-/* Returns the table that a slot or variable belongs to, and its column in *ret_col. Works with or without b->scope.
- * Returns NULL if the slot is not a table column. */
+/* Returns the table that a bound column reference (a slot or variable) belongs to, and its column in *ret_col. Works
+ * with or without b->scope. Returns NULL if it does not refer to a table column. */
 const struct kl_table *kl_sql__slot_column(const struct kl_binder *b, unsigned slot, int *ret_col);
 
 /* ---- bind_list.c ---- */
 struct kl_list {
-    /* single-row query that computes the list's inputs; the other fields are as in struct kl_step_list */
+    /* single-row query that computes the VALUES cells or the function's arguments; the other fields are as in struct
+     * kl_step_list */
     struct kl_query_block *query;
     size_t width;
     struct kl_type *types;
@@ -107,7 +109,7 @@ struct kl_list {
 };
 /* Binds a VALUES clause into *ret, which must be zeroed, and gives each column a common type. */
 enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectStmt *values, struct kl_list *ret);
-/* A set-returning function that the native executor implements as a list. */
+/* A set-returning function that the native executor implements, by expanding one row of arguments into many rows. */
 struct kl_list_function {
     const char *name;
     enum kl_list_kind kind;

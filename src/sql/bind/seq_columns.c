@@ -1,20 +1,21 @@
 /* Tracks which columns of a statement hold a _seq (ADR 084).
  *
- * A row that a transaction writes in a workspace has a provisional _seq until the commit. Such a value may be compared,
- * sorted and returned: the engine replaces it in the result columns that the plan lists. Any other use would keep the
- * provisional number, so this pass wraps the operand in a call of :committed_seq, which fails for one.
+ * A row that a transaction writes in its workspace (its private buffer of uncommitted writes) has a provisional _seq
+ * until the commit. Such a value may be compared, sorted and returned: the engine replaces it in the result columns
+ * that the plan lists. Any other use would keep the provisional number, so this pass wraps the operand in a call of
+ * :committed_seq, which fails for a provisional value. The comments below call this "the check".
  *
- * The pass works on the parse tree before binding, so it covers both executors. A _seq remains one through subqueries,
- * WITH, views, set operations, casts to BIGINT, and expressions that return one of their inputs unchanged. Names that
- * do not resolve are ignored here, because the binder reports them. New nodes are allocated with malloc, like the rest
- * of the tree. */
+ * The pass works on the parse tree before binding, so it covers both executors. A value still counts as a _seq after it
+ * passes through subqueries, WITH, views, set operations, casts to BIGINT, and expressions that return one of their
+ * inputs unchanged. Names that do not resolve are ignored here, because the binder reports them. New nodes are
+ * allocated with malloc, like the rest of the tree. */
 #include "sql/bind/binder.h"
 
 #include <stdlib.h>
 
-#define STEPS_MAX (1 << 22) /* maximum number of steps for listing and searching columns in one statement */
-#define COLUMN_STEPS 16     /* cost in steps of listing one column */
-#define VIEW_BYTE_STEPS 8   /* cost in steps of parsing one byte of a view */
+#define STEPS_MAX (1 << 22) /* maximum units of work for listing and searching columns in one statement */
+#define COLUMN_STEPS 16     /* units of work for listing one column */
+#define VIEW_BYTE_STEPS 8   /* units of work for parsing one byte of a view */
 #define VIEW_DEPTH_MAX 64
 #define BY_NAME INT32_MIN
 
@@ -53,7 +54,7 @@ struct pass {
     size_t steps;
     unsigned view_depth;
     bool names_view;
-    bool failed; /* true if the step limit or the memory budget is exhausted */
+    bool failed; /* true if the work limit (STEPS_MAX) or the memory budget is exhausted */
 };
 
 static bool is_seq(struct pass *p, const struct scope *s, PgQuery__Node *n);
@@ -107,7 +108,8 @@ static PgQuery__Node *new_node(PgQuery__Node__NodeCase kind) {
     return n;
 }
 
-/* Replaces the expression, in place, by :committed_seq(expression). */
+/* Wraps the expression, in place, in :committed_seq(expression), which fails for the provisional _seq of an uncommitted
+ * row. */
 static void add_check(PgQuery__Node *n) {
     PgQuery__FuncCall *f = kl_xmalloc(sizeof(*f));
     pg_query__func_call__init(f);
@@ -126,8 +128,8 @@ static void add_check(PgQuery__Node *n) {
     n->func_call = f;
 }
 
-/* Adds the _seq check to the expression that produces a column. Used where the column's consumer cannot be wrapped in
- * the check. */
+/* Wraps the expression that produces a _seq column in :committed_seq. Used where the column's consumer cannot be
+ * wrapped. */
 static void check_column(struct column *c) {
     if (c->is_seq && c->source != NULL) {
         const PgQuery__Node *n = c->source;
@@ -146,14 +148,16 @@ static void check_columns(struct columns *list) {
     }
 }
 
-/* Visits an expression whose value is stored or used in a computation, and adds the check if that value is a _seq. */
+/* Visits an expression whose value is stored or used in a computation, and wraps it in :committed_seq if that value is
+ * a _seq. */
 static void compute(struct pass *p, const struct scope *s, PgQuery__Node *n) {
     if (is_seq(p, s, n)) {
         add_check(n);
     }
 }
 
-/* Visits an expression that is only compared, sorted or grouped by, so that a _seq value needs no check. */
+/* Visits an expression that is only compared, sorted or grouped by, for which the provisional _seq of an uncommitted
+ * row is acceptable. */
 static void compare(struct pass *p, const struct scope *s, PgQuery__Node *n);
 
 static void compare_all(struct pass *p, const struct scope *s, PgQuery__Node *const *items, size_t n) {
@@ -186,7 +190,7 @@ static void each_child(struct pass *p, const struct scope *s, ProtobufCMessage *
     }
     for (const ProtobufCFieldDescriptor *f = d->fields; f < d->fields + d->n_fields; f++) {
         if (f->type != PROTOBUF_C_TYPE_MESSAGE || (f->flags & PROTOBUF_C_FIELD_FLAG_ONEOF)) {
-            continue; /* the only other union holds the value of a constant */
+            continue; /* the only other protobuf oneof holds the value of a constant */
         }
         ProtobufCMessage **items = (ProtobufCMessage **)((char *)m + f->offset);
         size_t n = 1;
@@ -216,7 +220,7 @@ static bool is_neutral(const struct pass *p, const PgQuery__Node *n) {
 }
 
 /* Returns true if a column reference resolves to a _seq. A whole-row reference counts as a computation on all of the
- * row's columns, so their checks are added. */
+ * row's columns, so its _seq columns are wrapped in :committed_seq. */
 static bool column_is_seq(struct pass *p, const struct scope *scope, const PgQuery__ColumnRef *ref) {
     const char *name = kl_pg__string(ref->fields[ref->n_fields - 1]);
     const char *rel = ref->n_fields > 1 ? kl_pg__string(ref->fields[ref->n_fields - 2]) : NULL;
@@ -245,7 +249,7 @@ static bool column_is_seq(struct pass *p, const struct scope *scope, const PgQue
 }
 
 /* Visits the alternatives of an expression such as COALESCE, and returns true if its result is a _seq. If other kinds
- * of values are mixed in, the _seq alternatives are checked instead. */
+ * of values are mixed in, the _seq alternatives are wrapped in :committed_seq instead. */
 static bool choice_is_seq(struct pass *p, const struct scope *s, PgQuery__Node *const *items, size_t n) {
     bool *seq = KL_ARENA_ARRAY(p->arena, bool, n + 1), any = false, mixed = false;
     p->failed |= seq == NULL;
@@ -343,7 +347,8 @@ static bool is_bigint(const PgQuery__TypeName *t) {
     return t->n_array_bounds == 0 && is_one_of(kl_pg__slice(kl_pg__string(t->names[t->n_names - 1])), names);
 }
 
-/* Adds the checks inside an expression, which may be NULL. Returns true if its value is a _seq. */
+/* Adds the required :committed_seq calls inside an expression, which may be NULL. Returns true if its value is a
+ * _seq. */
 static bool is_seq(struct pass *p, const struct scope *s, PgQuery__Node *n) {
     if (n == NULL || p->failed) {
         return false;
@@ -392,7 +397,8 @@ static bool is_seq(struct pass *p, const struct scope *s, PgQuery__Node *n) {
 
 /* ---- FROM ---- */
 
-/* Applies a list of column names. If positions are unknown, the _seq columns cannot be followed and are checked. */
+/* Applies a list of column aliases. If the column positions are unknown, the _seq columns cannot be tracked and are
+ * wrapped in :committed_seq. */
 static void rename_columns(struct columns *list, PgQuery__Node *const *names, size_t n) {
     if (n > 0 && list->is_unordered) {
         check_columns(list);
@@ -456,7 +462,8 @@ static struct columns table_columns(struct pass *p, const PgQuery__RangeVar *v) 
     return list;
 }
 
-/* Returns the columns of a name in FROM: a WITH item, the RETURNING list of an earlier step, a table or a view. */
+/* Returns the columns of a name in FROM: a WITH item, the RETURNING list of an already executed WITH item, a table or a
+ * view. */
 static struct columns relation_columns(struct pass *p, const struct scope *s, const PgQuery__RangeVar *v) {
     struct columns list = {0};
     bool is_bare = kl_pg__slice(v->schemaname).len == 0;
@@ -600,7 +607,8 @@ static void find_cte_columns(struct pass *p, const struct scope *s, PgQuery__Com
     }
     cte->columns = select_columns(p, s, select->larg);
     rename_columns(&cte->columns, item->aliascolnames, item->n_aliascolnames);
-    for (size_t i = 0; i < cte->columns.n; i++) { /* the recursive side will already have read these columns */
+    for (size_t i = 0; i < cte->columns.n; i++) {
+        /* the recursive term of the WITH item will already have read these columns */
         cte->columns.at[i].is_neutral = false;
     }
     struct columns recursive = select_columns(p, s, select->rarg);
@@ -626,7 +634,7 @@ static struct scope open_scope(struct pass *p, const struct scope *outer, const 
     return s;
 }
 
-/* Adds the checks inside a SELECT, VALUES or set operation, and returns its columns. */
+/* Adds the required :committed_seq calls inside a SELECT, VALUES or set operation, and returns its columns. */
 static struct columns select_columns(struct pass *p, const struct scope *outer, PgQuery__SelectStmt *select) {
     struct scope s = open_scope(p, outer, select->with_clause);
     struct columns list = {.is_unordered = true};
@@ -666,8 +674,8 @@ static void add_target(struct pass *p, struct scope *s, const PgQuery__RangeVar 
     add_relation(p, s, table_columns(p, v), v->relname, v->alias);
 }
 
-/* Adds the checks inside a statement, and returns its result columns. *ret_source receives the columns that an INSERT
- * stores; the engine checks their values. */
+/* Adds the required :committed_seq calls inside a statement, and returns its result columns. *ret_source receives the
+ * columns that an INSERT stores; the engine checks their values. */
 static struct columns statement_columns(struct pass *p, PgQuery__Node *n, struct columns *ret_source) {
     if (n->node_case == PG_QUERY__NODE__NODE_INSERT_STMT) {
         PgQuery__InsertStmt *insert = n->insert_stmt;
@@ -735,7 +743,7 @@ static bool may_name_seq(const char *text) {
     return strcasestr(text, "_seq") != NULL || strcasestr(text, "u&\"") != NULL;
 }
 
-/* Returns false if the statement cannot refer to a _seq, so that most statements skip the pass. */
+/* Returns false if the statement cannot refer to a _seq, so that most statements skip the analysis in this file. */
 static bool may_use_seq(struct pass *p, const char *text, PgQuery__Node *statement) {
     if (p->ctx->live) { /* subscriptions read committed rows only */
         return false;

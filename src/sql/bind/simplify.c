@@ -18,7 +18,7 @@ static void remove_relation(struct kl_query_block *q, size_t i) {
 
 /* ---- converting a LEFT JOIN to an inner join if WHERE rejects its NULL rows ---- */
 
-/* Returns true if e is certain to be NULL when all variables of the relations in `set` are NULL. */
+/* Returns true if e is certain to be NULL when all columns of the relations in `set` are NULL. */
 static bool is_null_with(const struct kl_expr *e, kl_relation_set set) {
     bool is = e->kind == KL_EXPR_KIND_SLOT && kl_variable_is_of(e->index, set);
     bool by_first = e->kind == KL_EXPR_KIND_CAST || (e->kind == KL_EXPR_KIND_IN && e->n_args > 1) ||
@@ -29,7 +29,7 @@ static bool is_null_with(const struct kl_expr *e, kl_relation_set set) {
     return is;
 }
 
-/* Returns true if condition e cannot be true when all variables of the relations in `set` are NULL. */
+/* Returns true if condition e cannot be true when all columns of the relations in `set` are NULL. */
 static bool drops_nulls(const struct kl_expr *e, kl_relation_set set) {
     if (e->kind == KL_EXPR_KIND_LOGIC && e->op != KL_EXPR_NOT) {
         size_t n = 0;
@@ -229,8 +229,8 @@ enum kl_rc kl_sql__simplify(struct kl_planner *p, struct kl_query_block *q) {
 
 /* ---- pushing conditions down into a query in FROM ---- */
 
-/* Returns true if a condition on this output can only remove entire groups, window partitions and DISTINCT sets, so
- * that it may be applied before them. */
+/* Returns true if a condition on this output column can only remove entire groups, window partitions and sets of
+ * duplicate rows, so that it may be applied before grouping, windows and DISTINCT. */
 static bool is_same_in_groups(const struct kl_stages *stages, const struct kl_expr *output) {
     if (stages == NULL) {
         return true;
@@ -253,8 +253,8 @@ struct pushing {
     const struct kl_push *to;
 };
 
-/* Maps a variable of the target relation to the matching output expression of its query. Returns KL_E_DECLINED if the
- * condition cannot be evaluated inside that query. */
+/* Maps a column of the relation that a condition is pushed into to the matching output expression of its subquery.
+ * Returns KL_E_DECLINED if the condition cannot be evaluated inside that subquery. */
 static enum kl_rc to_output(struct kl_mapping *m, const struct kl_expr *variable, const struct kl_expr **ret) {
     const struct kl_push *to = KL_CONTAINER_OF(m, struct pushing, m)->to;
     const struct kl_relation *r = to->r;
@@ -272,8 +272,8 @@ static enum kl_rc to_output(struct kl_mapping *m, const struct kl_expr *variable
     return kl_planner__charge(m->p, 1);
 }
 
-/* Rewrites a condition for evaluation inside the target query. Sets *ret to NULL if the condition cannot be pushed
- * down. */
+/* Rewrites a condition for evaluation inside the subquery that it is pushed into. Sets *ret to NULL if the condition
+ * cannot be pushed down. */
 static enum kl_rc rewrite_for_inner(
     struct kl_planner *p, const struct kl_push *push, const struct kl_condition *c, const struct kl_expr **ret) {
     struct pushing to = {{.p = p, .variable = to_output}, push};

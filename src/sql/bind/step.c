@@ -1,5 +1,5 @@
-/* Adds steps and subqueries to a plan (see step.h). This file also analyzes a step's conditions to determine how its
- * rows can be read once and materialized. */
+/* Adds join steps (one level of the nested loops each) and subqueries to a plan; see step.h. This file also analyzes a
+ * step's conditions to determine how its rows can be read once and materialized. */
 #include "sql/bind/step.h"
 #include "sql/bind/binder.h"
 #include "sql/exec/join.h"
@@ -47,8 +47,8 @@ struct classifier {
     size_t n_fixed;
 };
 
-/* Classifies each AND operand of e. A condition that reads no outer value is fixed, and a hashable equality between the
- * step's row and outer values becomes a lookup key. */
+/* Classifies each AND operand of a join step's condition e. An operand that reads no value of the outer row is "fixed",
+ * and a hashable equality between the step's row and outer values becomes a lookup key. */
 static void classify_condition(struct classifier *s, const struct kl_expr *e) {
     size_t first = s->step->first;
     if (is_and(e)) {
@@ -71,7 +71,8 @@ static void classify_condition(struct classifier *s, const struct kl_expr *e) {
     }
 }
 
-/* Sets the step's fixed conditions and lookup keys from its `on` expression. */
+/* Derives from a join step's `on` expression its hash lookup keys and its fixed conditions, which are those that do not
+ * depend on the outer row. */
 static enum kl_rc classify_conditions(struct kl_plan *plan, struct kl_step *step, struct kl_err *err) {
     size_t n = count_conditions(step->on);
     struct classifier s = {step, KL_ARENA_ARRAY(&plan->arena, struct kl_step_key, n),
@@ -91,8 +92,8 @@ static enum kl_rc classify_conditions(struct kl_plan *plan, struct kl_step *step
     return KL_OK;
 }
 
-/* Decides whether a table step may be materialized, and chooses the access path for loading its rows. If the query
- * relies on the order of the step's path, only a full scan of the same index can replace that path. */
+/* Decides whether the table of a join step may be materialized, and chooses the access path for loading its rows. If
+ * the query relies on the order of the step's path, only a full scan of the same index can replace that path. */
 static enum kl_rc plan_materialization(struct kl_plan *plan, struct kl_step *step, struct kl_err *err) {
     const struct kl_access_path *p = step->path;
     bool narrows = p->score >= KL_SCORE_RANGE || p->search != NULL || p->nearest != NULL;

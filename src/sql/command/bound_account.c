@@ -5,7 +5,8 @@
  * own users, and a kind of plan that is not listed is rejected. Any thread, no state. */
 #include "sql/command/parse.h"
 
-/* Returns true if statements of this kind are limited to the caller's users, by their parser or by the engine. */
+/* Returns true if statements of this kind affect only the users that the calling service account acts for, which their
+ * parser or the engine enforces. */
 static bool stays_within_tenant(enum kl_plan_kind kind) {
     switch (kind) {
     case KL_PLAN_SELECT: /* most SHOW statements are planned as a SELECT */

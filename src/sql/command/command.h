@@ -5,9 +5,9 @@
 
 #include "sql/plan/plan.h"
 
-/* Parses and binds one such statement. On success, the caller owns a reference to the plan in *ret. Text that is not a
- * known statement gets a syntax error or KL_E_UNSUPPORTED. A parameter ($n) may be used in place of any string
- * literal. */
+/* Parses and binds one statement that KalamDB parses itself, such as DDL or SHOW. On success, the caller owns a
+ * reference to the plan in *ret. Text that is not a known statement gets a syntax error or KL_E_UNSUPPORTED. A
+ * parameter ($n) may be used in place of any string literal. */
 enum kl_rc kl_sql__bind_command(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_params params,
     struct kl_plan **ret, struct kl_err *err);
 

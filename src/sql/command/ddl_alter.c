@@ -117,7 +117,7 @@ static enum kl_rc add_constraint(struct kl_parser *p, struct kl_table *t, struct
 }
 
 /* Parses the column or table constraint after ADD. Inline constraints of a column are rejected, because pieces.c has
- * already split off the supported ones. */
+ * already moved the supported ones into statements of their own. */
 static enum kl_rc parse_add(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     if (!kl_sql__take(p, "column") && at_constraint(p)) {
         return add_constraint(p, t, a);

@@ -163,8 +163,8 @@ enum kl_rc kl_sql__take_type(
 }
 
 /* ---- defaults ---- */
-/* Consumes a call of a function that has its own kind of default, such as now(), and stores that kind in *ret. Returns
- * false and consumes nothing if no such call is next. */
+/* Consumes a call of a function, such as now(), that is stored as a dedicated kind of column default instead of as an
+ * expression, and stores that kind in *ret. Returns false and consumes nothing if no such call is next. */
 static bool default_call(struct kl_parser *p, struct kl_type type, enum kl_default_kind *ret) {
     static const struct {
         const char *name;

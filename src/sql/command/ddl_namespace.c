@@ -18,7 +18,8 @@ enum kl_rc kl_sql__parse_create_namespace(struct kl_parser *p) {
         "namespace", kl_temporary_number(p->plan->name) != 0 ? KL_S("pg_temp") : p->plan->name, p->err);
 }
 
-/* Parses DROP NAMESPACE or DROP SCHEMA. `only_empty` applies if neither CASCADE nor RESTRICT is given. */
+/* Parses DROP NAMESPACE or DROP SCHEMA. If neither CASCADE nor RESTRICT is given, `only_empty` decides whether the
+ * namespace must be empty. */
 static enum kl_rc parse_drop(struct kl_parser *p, bool only_empty) {
     KL_TRY(check_role(p));
     kl_sql__start_plan(p, KL_PLAN_DROP_NAMESPACE);

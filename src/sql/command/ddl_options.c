@@ -3,7 +3,7 @@
  * ones. A known option that does not apply to the table's type is rejected by ddl_table.c. */
 #include "sql/command/parse_time.h"
 
-#define MAX_TTL_S 31536000     /* one year */
+#define MAX_TTL_S 31536000     /* maximum time to live: one year */
 #define MAX_RETENTION_H 876000 /* same limit as the setting retention.default_deleted_retention_hours */
 #define MAX_FLUSH_ROWS 999999
 #define MAX_FLUSH_S 86399

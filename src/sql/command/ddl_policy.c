@@ -129,8 +129,9 @@ static enum kl_rc take_condition(struct kl_parser *p, const char *words, const c
     return KL_OK;
 }
 
-/* Sets a notice if a policy's subquery will read a table that has policies, because PostgreSQL would apply them there.
- * That happens if the new policy reads such a table, or if it is the first one on a table that a policy reads. */
+/* Sets a notice if a policy's subquery will read a table that has policies of its own, because PostgreSQL, unlike
+ * KalamDB, would apply them in the subquery. That happens if the new policy reads such a table, or if it is the first
+ * one on a table that a policy reads. */
 static enum kl_rc warn_of_subqueries(struct kl_parser *p, const struct kl_policy *policy) {
     const struct kl_table *t = p->plan->table, *reader = t;
     const struct kl_table *read = kl_sql__protected_table_read(p->ctx->cat, t, policy);
@@ -240,7 +241,7 @@ enum kl_rc kl_sql__parse_drop_policy(struct kl_parser *p) {
     p->plan->if_exists = kl_sql__take(p, "if exists");
     KL_TRY(take_target(p, &name, &old));
     p->plan->alter->old_policy = name;
-    /* both keywords are ignored, because no object can depend on a policy */
+    /* CASCADE and RESTRICT are ignored, because no object can depend on a policy */
     (void)(kl_sql__take(p, "cascade") || kl_sql__take(p, "restrict"));
     return kl_sql__need_end(p);
 }

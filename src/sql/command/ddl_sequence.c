@@ -62,7 +62,8 @@ static enum kl_rc take_option(struct kl_parser *p, struct options *o) {
         s->min = 1;
     } else if (kl_sql__take(p, "no maxvalue")) {
         s->max = INT64_MAX;
-    } else if (kl_sql__take(p, "cache")) { /* CACHE is ignored, because every counter is already kept in memory */
+    } else if (kl_sql__take(p, "cache")) {
+        /* CACHE is ignored, because the counter of every sequence is already kept in memory */
         return kl_sql__take_count(p, "CACHE", 1, INT64_MAX, &cache);
     } else if (kl_sql__take(p, "as")) { /* the type is ignored, because a sequence always has its column's type */
         struct kl_declared declared;

@@ -7,8 +7,8 @@
 
 static enum kl_rc no_memory(struct kl_parser *p) { return kl_sql__no_memory(p->err); }
 
-/* Builds the input for PostgreSQL's parser: `open`, spaces up to the offset of `piece` in the statement, the piece, and
- * `close`. The result is NUL-terminated and allocated in p->arena. */
+/* Builds the input for PostgreSQL's parser from `piece`, an SQL fragment within the statement: `open`, spaces up to the
+ * fragment's offset, the fragment, and `close`. The result is NUL-terminated and allocated in p->arena. */
 static enum kl_rc pad_to_position(
     struct kl_parser *p, struct kl_slice piece, const char *open, const char *close, char **ret) {
     size_t before = (size_t)(piece.ptr - p->stmt.ptr), n_open = strlen(open);
@@ -169,7 +169,8 @@ enum kl_rc kl_sql__take_name_list(struct kl_parser *p) {
     return kl_sql__need_punct(p, ')');
 }
 
-/* Only a native plan is checked, because the number of columns of other plans is not known before they run. */
+/* Checks the column count only for a plan of the native executor, because that of other plans is not known before they
+ * run. */
 enum kl_rc kl_sql__check_name_list(struct kl_parser *p, const char *label) {
     const struct kl_plan *q = p->plan->query;
     if (q->kind == KL_PLAN_SELECT && p->plan->n_columns > q->select->n_output) {
@@ -220,7 +221,8 @@ enum kl_rc kl_sql__validate_checks(struct kl_parser *p, const struct kl_table_de
     if (!ns.ptr || !name.ptr) {
         return no_memory(p);
     }
-    /* This temporary table has only the fields that binding a condition reads. No reference to it is retained. */
+    /* This stand-in for the new table has only the fields that binding a condition reads. No reference to it is
+     * retained. */
     struct kl_table t = {.type = def->type, .ns = ns.ptr, .name = name.ptr, .cols = cols, .n_cols = def->n_cols};
     for (size_t i = 0; i < def->n_checks; i++) {
         enum kl_rc rc = kl_sql__validate_check(p, &t, def->checks[i].expr, 0);

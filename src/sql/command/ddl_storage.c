@@ -1,5 +1,6 @@
 /* Parses CREATE, ALTER and DROP STORAGE, and STORAGE CHECK, all of which require an administrator. Omitted clauses stay
- * NULL in the plan. The catalog validates the templates, and the storage location is checked when the plan runs. */
+ * NULL in the plan. The catalog validates the path templates, and the storage location is checked when the plan
+ * runs. */
 #include "sql/command/parse.h"
 
 #define MAX_ID 64

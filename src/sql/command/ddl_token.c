@@ -105,8 +105,8 @@ static enum kl_rc take_value(struct kl_parser *p, enum option option) {
     KL_UNREACHABLE();
 }
 
-/* Consumes (name = value, ..). Accepts only the members of enum option up to and including `last`, each at most
- * once. */
+/* Consumes a token's option list, (name = value, ..). Accepts only the options that `enum option` lists up to and
+ * including `last`, each at most once. */
 static enum kl_rc take_options(struct kl_parser *p, enum option last) {
     static const char *const names[] = {"max_reads", "max_writes", "scope", "expires", "namespace"};
     unsigned seen = 0;

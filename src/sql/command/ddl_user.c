@@ -88,7 +88,8 @@ static enum kl_rc take_oauth(struct kl_parser *p) {
     return KL_OK;
 }
 
-/* Consumes the pattern after FOR, such as 'acme-%', which binds a service account to the matching users. */
+/* Consumes the pattern after FOR, such as 'acme-%', which restricts a service account to the users whose names
+ * match. */
 static enum kl_rc take_acts_for(struct kl_parser *p) {
     struct kl_plan_user *u = p->plan->user;
     int at = kl_sql__here(p);
@@ -208,7 +209,7 @@ static enum kl_rc take_change(struct kl_parser *p) {
     }
     if (!u->set_storage && kl_sql__take(p, "storage")) {
         u->set_storage = true;
-        /* With DEFAULT, each table's own storage is used. */
+        /* With STORAGE DEFAULT, the user's rows are archived to each table's own storage. */
         return kl_sql__take(p, "default") ? KL_OK : kl_sql__take_storage_id(p, &u->storage_id);
     }
     return kl_sql__syntax_error(p);

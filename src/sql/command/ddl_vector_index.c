@@ -9,7 +9,7 @@
 #include "sql/command/parse.h"
 
 static const struct {
-    /* the metric's SQL keyword, its name in result messages, and its pgvector operator class */
+    /* the distance metric's SQL keyword, its name in result messages, and its pgvector operator class */
     const char *word, *label, *ops;
 } metrics[] = {
     [KL_METRIC_COSINE] = {"cosine", "Cosine", "vector_cosine_ops"},

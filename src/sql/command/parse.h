@@ -94,7 +94,8 @@ enum kl_rc kl_sql__table_label(struct kl_parser *p, const struct kl_table_name *
 
 /* ---- Statements. The caller has consumed the keywords that select the function, which fills in p->plan. ---- */
 /* Parses CREATE [USER | SHARED | STREAM] TABLE, including CREATE TABLE AS. `prefix` is the type before TABLE. */
-enum kl_rc kl_sql__parse_create_table(struct kl_parser *p, enum kl_table_type prefix /* 0 if absent */);
+enum kl_rc kl_sql__parse_create_table(
+    struct kl_parser *p, enum kl_table_type prefix /* 0 if no table type was written */);
 /* Parses CREATE TEMPORARY TABLE, which requires a connection over PostgreSQL's protocol. */
 enum kl_rc kl_sql__parse_create_temporary(struct kl_parser *p);
 /* Parses ALTER TABLE with a single operation, or ALTER VIEW .. RENAME TO. */
@@ -272,7 +273,8 @@ enum kl_rc kl_sql__bad_table(struct kl_parser *p, int position, const char *fmt,
 /* Fails if `name` starts with an underscore, as system columns such as _seq do. `verb` names the attempted operation in
  * the message, for example "drop". */
 enum kl_rc kl_sql__reject_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at);
-/* Rejects the plan if the caller is a bound service account and the statement concerns all users (bound_account.c). */
+/* Rejects the plan if the caller is a service account that is restricted to some users, and the statement concerns all
+ * users (bound_account.c). */
 enum kl_rc kl_sql__check_bound_account(const struct kl_parser *p);
 /* Fails unless the caller may change the table's definition or its indexes (ddl_policy.c). */
 enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t);
@@ -337,7 +339,7 @@ enum kl_rc kl_sql__parse_drop_type(struct kl_parser *p);
 enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_enum **ret);
 
 /* ---- Foreign keys (ddl_foreign_key.c) ---- */
-/* Parses the parent table, its columns and the rules that follow REFERENCES into *def. */
+/* Parses what follows REFERENCES into *def: the parent table, its columns, and clauses such as MATCH and ON DELETE. */
 enum kl_rc kl_sql__take_references(struct kl_parser *p, struct kl_foreign_key_def *def);
 /* Parses what follows FOREIGN KEY: the columns and the REFERENCES clause. `name` is the constraint's name, or empty. */
 enum kl_rc kl_sql__take_foreign_key(struct kl_parser *p, struct kl_slice name, struct kl_foreign_key_def *ret);
@@ -374,8 +376,9 @@ enum kl_rc kl_sql__take_row_security(struct kl_parser *p, struct kl_table *t, st
 void kl_sql__print_create(const struct kl_cat *cat, const struct kl_table *t, struct kl_buf *out);
 
 /* ---- SHOW CREATE TABLE .. FOR POSTGRESQL (show_postgres.c) ---- */
-/* Number of parts in a PostgreSQL definition. In order, they hold the table; the statements to run after loading its
- * rows, such as keys and indexes; its foreign keys; and everything that contains expressions. */
+/* Number of parts in the output of SHOW CREATE TABLE .. FOR POSTGRESQL. In order, they hold the table; the statements
+ * to run after loading its rows, such as keys and indexes; its foreign keys; and everything that contains
+ * expressions. */
 #define KL_POSTGRES_PARTS 4
 /* Appends to `parts` the statements that recreate the table or view in PostgreSQL. The caller owns the buffers. */
 void kl_sql__print_for_postgres(const struct kl_cat *cat, struct kl_table *t, struct kl_buf parts[KL_POSTGRES_PARTS]);

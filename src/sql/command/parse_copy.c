@@ -5,8 +5,8 @@
 #include "sql/bind/binder.h"
 #include "sql/command/parse.h"
 
-#define REJECTED_ROWS_MAX                                                                                              \
-    1000 /* maximum number of rows that COPY may reject; limited because they are kept in memory */
+/* maximum number of rows that COPY may reject; limited because they are kept in memory */
+#define REJECTED_ROWS_MAX 1000
 
 /* ---- options ---- */
 

@@ -1,5 +1,5 @@
-/* Parses SHOW, DESCRIBE and KILL. Listings are planned as SELECTs over system relations, which omit the tables that the
- * caller may not query. */
+/* Parses SHOW, DESCRIBE and KILL. Listings such as SHOW TABLES are planned as SELECTs over system relations, which omit
+ * the tables that the caller may not query. */
 #include "sql/command/parse.h"
 
 /* Checks for the end of the statement, and replaces p->plan with the plan of `sql`. The query is bound as an internal
@@ -178,7 +178,7 @@ static enum kl_rc show_create(struct kl_parser *p) {
         return kl_sql__syntax_error(p);
     }
     if (p->ctx->session->role < KL_ROLE_SERVICE) {
-        /* restricted because conditions and view queries reveal the names of other objects */
+        /* SHOW CREATE is restricted because conditions and view queries reveal the names of other objects */
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "insufficient privileges for SHOW CREATE TABLE");
     }
     KL_TRY(kl_auth_reject_bound(p->ctx->session, "SHOW CREATE TABLE", p->err));

@@ -301,8 +301,9 @@ static enum kl_rc set_group(struct kl_parser *p) {
 
 /* ---- standing queries ---- */
 
-/* Consumes an optional FOR USER or FOR CURRENT_USER. By default, an administrator's query covers all users' rows and
- * leaves *ret empty, and any other query covers the caller's own rows. The engine checks the privileges. */
+/* Consumes the optional FOR USER or FOR CURRENT_USER of a standing query. By default, an administrator's query covers
+ * all users' rows and leaves *ret empty, and any other query covers the caller's own rows. The engine checks the
+ * privileges. */
 static enum kl_rc take_query_user(struct kl_parser *p, struct kl_slice *ret) {
     const struct kl_session *s = p->ctx->session;
     if (kl_sql__take(p, "for user")) {
@@ -440,7 +441,8 @@ enum kl_rc kl_sql__parse_consume(struct kl_parser *p) {
     return kl_sql__need_end(p);
 }
 
-/* Consumes the part that ACK and NACK share: the topic, the consumer clauses, and [UPTO] OFFSET n. */
+/* Consumes the part that ACK and NACK share: the topic, the GROUP, CONSUMER and PARTITION clauses, and [UPTO] OFFSET
+ * n. */
 static enum kl_rc take_offset_of_group(struct kl_parser *p) {
     struct kl_plan_topic *t = p->plan->topic;
     struct kl_topic *topic;

@@ -123,8 +123,8 @@ static bool same_value(struct kl_slice a, const char *b) {
     return b[n] == '\0';
 }
 
-/* Accepts SET if `name` is a fixed setting and `value` is one of its accepted values. Otherwise fails with
- * KL_E_UNSUPPORTED. */
+/* Accepts SET if `name` is a setting that cannot be changed and `value` is an accepted spelling of its value. Otherwise
+ * fails with KL_E_UNSUPPORTED. */
 static enum kl_rc set_fixed(struct kl_parser *p, struct kl_slice name, struct kl_slice value, int at) {
     size_t known = KL_LEN(fixed_settings);
     for (size_t i = 0; i < KL_LEN(fixed_settings); i++) {
@@ -174,7 +174,7 @@ static bool timeout_ms(struct kl_slice text, int64_t *ret) {
     for (size_t i = 0; i < KL_LEN(units); i++) {
         if (kl_slice_eq_str(unit, units[i].unit)) {
             int64_t us;
-            /* Round up, because 0 would mean no limit. */
+            /* Round the timeout up to a whole millisecond, because 0 would mean no limit. */
             bool fits = !__builtin_mul_overflow(n, units[i].us, &us);
             *ret = fits ? us / 1000 + (us % 1000 > 0) : 0;
             return fits && *ret <= MAX_TIMEOUT_MS;
@@ -294,7 +294,8 @@ enum kl_rc kl_sql__parse_set(struct kl_parser *p) {
         kl_sql__take(p, "session");
     }
     KL_TRY(set_name(p, &special));
-    if (kl_slice_eq_str(p->plan->name, "role")) { /* SET ROLE has no "=", so it is rejected before that is expected */
+    if (kl_slice_eq_str(p->plan->name, "role")) {
+        /* SET ROLE has no "=", so it is rejected before the parser requires one */
         return set_fixed(p, p->plan->name, KL_S(""), at);
     }
     if (!special && !kl_sql__take_op(p, "=") && !kl_sql__take(p, "to")) {

@@ -48,8 +48,8 @@ static bool at_words(const struct kl_parser *p, const char *words) {
     return kl_sql__take(&ahead, words);
 }
 
-/* Appends a statement that consists of x->head and the parts. The parts are separated by newlines, because one may end
- * in a line comment. */
+/* Appends a statement that consists of the common prefix x->head and the given text fragments. The fragments are
+ * separated by newlines, because one may end in a line comment. */
 static enum kl_rc add(struct pieces *x, const struct kl_slice *parts, size_t n) {
     struct kl_buf text = {0};
     if (x->n == KL_SQL_PIECES_MAX) {

@@ -241,7 +241,7 @@ static void put_row_security(struct kl_buf *out, const struct kl_table *t) {
         }
     }
     if (t->options.force_row_security) {
-        /* FORCE is printed last, because a service account cannot create policies once it is set */
+        /* FORCE ROW LEVEL SECURITY is printed last, because a service account cannot create policies once it is set */
         kl_buf_puts(out, ";\nALTER TABLE ");
         put_table(out, t);
         kl_buf_puts(out, " FORCE ROW LEVEL SECURITY");

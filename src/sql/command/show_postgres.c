@@ -7,7 +7,9 @@
 #include "sql/command/parse.h"
 #include "types/pg_type.h"
 
-#define OWNER "_user" /* cannot collide, because user-defined column names never start with an underscore */
+/* name of the added owner column; it cannot collide, because user-defined column names never start with an
+ * underscore */
+#define OWNER "_user"
 
 static bool has_owners(const struct kl_table *t) { return t->type != KL_TABLE_VIEW && !kl_table_is_shared(t); }
 
@@ -278,9 +280,9 @@ static void put_keys(struct kl_buf *out, const struct kl_table *t) {
 
 static bool sets_columns(enum kl_key_action a) { return a == KL_KEY_SET_NULL || a == KL_KEY_SET_DEFAULT; }
 
-/* Prints a foreign key. The owner column is part of the key and must not be changed by SET NULL or SET DEFAULT.
- * PostgreSQL can restrict those actions to certain columns only for ON DELETE, so such an ON UPDATE action is printed
- * as an SQL comment. */
+/* Prints a foreign key. For a USER table, the added _user column is part of the key and must not be changed by SET NULL
+ * or SET DEFAULT. PostgreSQL can restrict those actions to certain columns only for ON DELETE, so such an ON UPDATE
+ * action is printed as an SQL comment. */
 static void put_foreign_key(struct kl_buf *out, const struct kl_reference *r) {
     const struct kl_key_rules *rules = &r->key->rules;
     bool owned = has_owners(r->child), keeps_update = !owned || !sets_columns(rules->on_update);

@@ -211,7 +211,8 @@ static void put_element(struct kl_buf *out, const struct kl_val *v) {
     }
 }
 
-/* Formats v as a piece in a->piece, and stores the length of its leading separator in *ret_separator_len. */
+/* Formats a separator followed by v in a->piece, for an aggregate such as string_agg, and stores the separator's length
+ * in *ret_separator_len. */
 static enum kl_rc write_piece(struct kl_aggregator *a, const struct kl_agg *agg, const struct kl_val *v,
     size_t *ret_separator_len, struct kl_err *err) {
     struct kl_val second = kl_val_text(KL_S(","));
@@ -244,8 +245,8 @@ static enum kl_rc write_piece(struct kl_aggregator *a, const struct kl_agg *agg,
     return kl_eval_charge(a->ev, a->piece.len, err);
 }
 
-/* Appends a piece to the result. The first piece omits its separator and, for arrays and JSON, gets the opening bracket
- * instead. Returns false if the arena is full. */
+/* Appends one formatted value with its separator to the concatenated result. The first value omits its separator and,
+ * for arrays and JSON, gets the opening bracket instead. Returns false if the arena is full. */
 static bool append_piece(
     struct kl_aggregator *a, const struct kl_agg *agg, const struct piece *p, bool first, struct kl_agg_buffer *to) {
     struct kl_slice text = first ? kl_slice_from(p->text, p->separator_len) : p->text;
@@ -255,8 +256,8 @@ static bool append_piece(
            append(to, &a->arena, text.ptr, text.len);
 }
 
-/* Adds a value to a concatenating aggregate. With ORDER BY, the piece is stored with its sort keys; otherwise it is
- * appended to the result immediately. */
+/* Adds a value to a concatenating aggregate. With ORDER BY, the formatted value is stored with its sort keys; otherwise
+ * it is appended to the result immediately. */
 static enum kl_rc add_piece(struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s,
     const struct kl_val *v, struct kl_err *err) {
     struct piece now = {.number = s->count};
@@ -288,7 +289,7 @@ static int compare_pieces(const void *left, const void *right, void *ctx) {
     return c != 0 ? c : (a->number > b->number) - (a->number < b->number);
 }
 
-/* Produces the result of a concatenating aggregate: sorts and joins the stored pieces if it has ORDER BY, and adds the
+/* Produces the result of a concatenating aggregate: sorts and joins the stored values if it has ORDER BY, and adds the
  * closing bracket. Returns false if the arena is full. */
 static bool finish_text(struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s, struct kl_val *ret) {
     struct kl_agg_buffer text = s->buffer;

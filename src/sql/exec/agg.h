@@ -16,8 +16,8 @@ struct kl_agg_buffer {
 struct kl_agg_state {
     uint64_t count;      /* number of rows for COUNT(*); otherwise the number of values that were aggregated */
     struct kl_val value; /* running result; a sum of integers is held as a decimal */
-    /* Holds the bytes that `value` borrows, the text being concatenated, or (with ORDER BY) pointers to the pieces of
-     * that text. */
+    /* Holds the bytes that `value` borrows, the text being concatenated, or (with ORDER BY) pointers to the formatted
+     * values that will be concatenated. */
     struct kl_agg_buffer buffer;
 };
 
@@ -27,8 +27,9 @@ struct kl_aggregator {
     const struct kl_agg *aggs;
     size_t n;
     struct kl_eval *ev;
-    struct kl_arena arena;    /* holds the states; the owner may also allocate from it */
-    struct kl_buf piece;      /* scratch buffer for the next piece of a concatenated result */
+    struct kl_arena arena; /* holds the states; the owner may also allocate from it */
+    /* scratch buffer for the next separator and value of a concatenated result, such as that of string_agg */
+    struct kl_buf piece;
     struct kl_key_table seen; /* for DISTINCT: the (state, value) pairs that were already aggregated */
 };
 /* Initializes an aggregator for n aggregates, with an arena of at most max_bytes. Borrows aggs and ev. */
@@ -50,7 +51,7 @@ enum kl_rc kl_agg__add_batch(struct kl_aggregator *a, struct kl_agg_state *state
  * afterwards, except to aggregates that concatenate their input. */
 enum kl_rc kl_agg__finish(struct kl_aggregator *a, struct kl_agg_state *states, struct kl_val *ret, struct kl_err *err);
 
-/* Returns the error for a full arena: KL_E_COSTLY if another executor can take over the query, otherwise
+/* Returns the error for a full aggregate arena: KL_E_COSTLY if another executor can take over the query, otherwise
  * KL_E_TOO_LARGE. */
 enum kl_rc kl_agg__out_of_memory(struct kl_aggregator *a, struct kl_err *err);
 /* Replaces the contents of the buffer with a deep copy of n values. Returns the copy, or NULL if the arena is full. */

@@ -20,7 +20,7 @@ struct kl_batch_test {
     enum { TEST_SLOT, TEST_ALL, TEST_ANY } kind;
     const struct kl_batch_test *next, *parts;
     size_t slot;
-    unsigned keeps; /* bit mask of the outcomes that pass the test */
+    unsigned keeps; /* bit mask of the comparison results (less, equal, greater) that pass the test */
     struct kl_val value;
     kl_expr_cmp_fn *cmp; /* compares a cell with the value; if NULL, every non-NULL cell counts as equal */
 };
@@ -160,8 +160,8 @@ static struct kl_batch_test *new_test(struct builder *m, struct kl_batch_test t)
     return test;
 }
 
-/* Returns the batch slot that e reads directly, or -1 if e is anything else. Ignores a cast of an integer to BIGINT,
- * which does not change the value. */
+/* Returns the column of the batch that e reads directly, or -1 if e is anything else. Ignores a cast of an integer to
+ * BIGINT, which does not change the value. */
 static int slot_of(const struct builder *m, const struct kl_expr *e) {
     if (e->kind == KL_EXPR_KIND_CAST && e->type.id == KL_T_BIGINT && kl_type_is_integer(e->args[0]->type.id)) {
         e = e->args[0];
@@ -219,14 +219,15 @@ static struct kl_batch_test *test_of_cmp(struct builder *m, const struct kl_expr
         [KL_OP_GE] = GREATER | EQUAL};
     unsigned k = keeps[e->op], mirrored = (k & EQUAL) | (k & LESS) << 2 | (k & GREATER) >> 2;
     if (m->ev.until_change_us != NULL && kl_expr__tracks_clock(e)) {
-        /* This comparison must run for each row, to update until_change_us. */
+        /* A comparison with the clock runs per row, to record in until_change_us when its result changes. */
         return NULL;
     }
     return slot_of(m, e->args[0]) >= 0 ? comparison(m, e->args[0], e->args[1], k, negate)
                                        : comparison(m, e->args[1], e->args[0], mirrored, negate);
 }
 
-/* Builds the test for an IS condition on a slot. Returns NULL if the operand is not a slot of the batch. */
+/* Builds the vectorized test for an IS condition on a column. Returns NULL if the operand is not a column of the
+ * batch. */
 static struct kl_batch_test *test_of_is(struct builder *m, const struct kl_expr *operand, unsigned is, bool negate) {
     static const uint8_t keeps[] = {[KL_EXPR_IS_NULL] = IS_NULL,
         [KL_EXPR_IS_NOT_NULL] = ANY_VALUE,
@@ -294,8 +295,8 @@ static struct kl_batch_test *test_of(struct builder *m, const struct kl_expr *e,
     }
 }
 
-/* Splits a condition at its ANDs, and adds each part to the filter either as a vectorized test or as a remaining
- * condition. */
+/* Splits a condition at its ANDs, and adds each part to the filter either as a vectorized test or as a condition to
+ * evaluate row by row. */
 static void add_condition(struct builder *m, const struct kl_expr *e) {
     struct kl_batch_filter *f = m->f;
     if (e->kind == KL_EXPR_KIND_LOGIC && e->op == KL_EXPR_AND) {

@@ -20,7 +20,7 @@ struct kl_batch_reader {
     uint64_t seen;
     const struct kl_order_key *key; /* set by kl_batch_reader_stop_at; if NULL, no rows are skipped by sort key */
     const struct kl_val *last;
-    /* the batch's vectors by slot; an element is NULL until it is first needed */
+    /* the batch's column vectors; an element is NULL until it is first needed */
     const struct kl_column_vector *vectors[];
 };
 
@@ -49,8 +49,8 @@ static enum kl_rc check_time(const struct kl_batch_reader *r, struct kl_err *err
 
 static bool has_rows_left(const struct kl_batch_reader *r) { return r->batch != NULL && r->i < r->batch->n; }
 
-/* Fetches and filters the next batch, which may end up empty. If the source declines, switches to reading single rows
- * for a while. */
+/* Fetches and filters the next batch, which may end up empty. If the source cannot provide a batch, switches to reading
+ * single rows for a while. */
 static enum kl_rc next_batch(struct kl_batch_reader *r, struct kl_err *err) {
     struct kl_row_batch *b;
     r->batch = NULL;

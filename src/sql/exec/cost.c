@@ -1,11 +1,12 @@
 /* Estimates the cost of a query (in the units of enum kl_cost) before it runs.
  *
- * Rows that a step finds by the statement's own values are counted in its index. Row counts that depend on outer rows
- * are guessed: a unique key matches one row, and any other equality is treated as a foreign key, so the table's rows
- * are spread evenly over the outer rows. For expensive queries, conditions that no index covers are tested on a sample
- * of rows, and the rows that match the first values of a list are counted.
+ * Rows that a join step finds by the statement's constants and parameters are counted in its index. Row counts that
+ * depend on outer rows are guessed: a unique key matches one row, and any other equality is treated as a foreign key,
+ * so the table's rows are spread evenly over the outer rows. For expensive queries, conditions that no index covers are
+ * tested on a sample of rows, and the rows that match the first values of a *list* (VALUES or a set-returning function
+ * in FROM) are counted.
  *
- * An estimate may be far off, but the budget limits the cost of a bad choice. */
+ * An estimate may be far off, but the statement's cost budget (ev->budget) limits the cost of a bad choice. */
 #include "sql/exec/join_internal.h"
 #include "sql/exec/stages.h"
 
@@ -19,28 +20,31 @@
 #define MAX_ESTIMATE 1e15       /* upper limit of estimates, which keeps their products finite */
 #define MAX_VISITS 1000         /* maximum number of join orders to examine, because they multiply in nested queries */
 #define ARRAY_ROWS 10           /* assumed number of rows from a function in FROM */
-#define LIST_DOMAIN 200         /* assumed number of distinct values from which a list is drawn */
+/* assumed number of distinct values from which those of VALUES or a set-returning function are drawn */
+#define LIST_DOMAIN 200
 
 #define SAMPLE_MIN_COST 1500 /* estimated cost above which sampling rows is worthwhile */
 #define SAMPLE_ROWS 100      /* maximum number of rows to sample from each end of an access path */
 #define SAMPLE_HITS 5        /* sampling stops after this many matches, which is enough to estimate selectivity */
 #define MAX_SAMPLES 4
-#define LIST_SAMPLE 8        /* number of list values whose matching rows are counted */
-#define LIST_MAX_VALUES 1000 /* maximum number of list values to read for an estimate */
+/* number of values from VALUES or a set-returning function whose matching table rows are counted */
+#define LIST_SAMPLE 8
+/* maximum number of values to read from VALUES or a set-returning function for an estimate */
+#define LIST_MAX_VALUES 1000
 
 struct estimator {
     struct kl_eval *ev;
     unsigned visits;
     bool may_sample;
     const struct kl_select *query; /* first join order of the query being estimated; identifies that query */
-    /* Cached sample results per relation, which has a different step in each join order. */
+    /* Cached sample results per relation, which has a different join step in each join order. */
     struct sample {
         const struct kl_select *query;
         const struct kl_step *step;
         double rows;
     } samples[MAX_SAMPLES];
     size_t n_samples;
-    /* Cached size estimates per list, also shared by all join orders. */
+    /* Cached size estimates per VALUES list or set-returning function, shared by all join orders. */
     struct list_size {
         const struct kl_select *query;
         const struct kl_step *step;
@@ -98,8 +102,9 @@ uint64_t kl_joins__fixed_path_cost(const struct kl_step *step, struct kl_step_ru
 
 /* ---- sampling ---- */
 
-/* Samples the first rows of an access path, and stores the fraction that satisfies the step's fixed conditions in *ret.
- * Returns KL_E_END if the sample covered the whole path; *ret is then the number of matching rows. */
+/* Samples the first rows of an access path, and stores in *ret the fraction that satisfies step->fixed, the conditions
+ * that ignore the outer row. Returns KL_E_END if the sample covered the whole path; *ret is then the number of matching
+ * rows. */
 static enum kl_rc sample_end(
     const struct kl_step *step, const struct kl_access_path *path, const struct kl_eval *outer, double *ret) {
     struct kl_opener *opener = outer->joins->opener;
@@ -127,8 +132,8 @@ static enum kl_rc sample_end(
     return rc;
 }
 
-/* Estimates how many of the `rows` rows on a path satisfy the step's fixed conditions, or returns -1 if sampling fails.
- * Both ends are sampled, because old rows often differ from new ones. */
+/* Estimates how many of the `rows` rows on a path satisfy step->fixed, the conditions that ignore the outer row, or
+ * returns -1 if sampling fails. Both ends of the path are sampled, because old rows often differ from new ones. */
 static double sample_path(const struct kl_step *step, struct kl_access_path path, double rows, struct kl_eval *ev) {
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     double first = 0, last = 0;
@@ -145,8 +150,8 @@ static double sample_path(const struct kl_step *step, struct kl_access_path path
     return rc == KL_OK ? rows * (first + last) / 2 : -1;
 }
 
-/* Estimates by sampling how many rows of the table satisfy the step's fixed conditions, or returns -1 if that is
- * unknown. `path` must use only those conditions, and has `rows` rows. */
+/* Estimates by sampling how many rows of the table satisfy step->fixed, the conditions that ignore the outer row, or
+ * returns -1 if that is unknown. `path` must use only those conditions, and has `rows` rows. */
 static double sample_step(struct estimator *p, const struct kl_step *step, const struct kl_step_run *run,
     const struct kl_access_path *path, double rows) {
     for (const struct sample *s = p->samples; s < p->samples + p->n_samples; s++) {
@@ -159,7 +164,7 @@ static double sample_step(struct estimator *p, const struct kl_step *step, const
      * be read by a scan that also returns other rows. */
     bool is_fair = is_short || ((step->policy_filter == NULL || path->in_set != NULL) &&
                                    (!narrows || rows < (double)run->table_rows * DEFAULT_SELECTIVITY));
-    /* the statement itself may never need the segments */
+    /* do not read archived segments for a sample, because the statement itself may never need them */
     bool is_cheap = !run->costs.is_copied && !run->costs.in_files;
     if (!p->may_sample || p->n_samples == MAX_SAMPLES || !is_fair || !is_cheap || step->fixed == NULL ||
         step->fixed->flags & (KL_EXPR_OUTER_PARAM | KL_EXPR_QUERY | KL_EXPR_VOLATILE) || path->exact ||
@@ -175,15 +180,16 @@ static double sample_step(struct estimator *p, const struct kl_step *step, const
 
 struct list_count {
     struct kl_sink sink;
-    const struct kl_step *list; /* the list, which is the first step and is followed by a table step */
-    struct kl_eval ev;          /* evaluation context whose row holds the current list row */
+    /* the first join step, which is VALUES or a set-returning function and is followed by a table */
+    const struct kl_step *list;
+    struct kl_eval ev; /* evaluation context whose row holds the current list row */
     struct kl_val *row;
     double uncounted; /* row estimate for a value that has too many rows to count */
     double n, found;
 };
 
-/* Evaluates the query of a list, which has no steps and returns one row. Returns KL_E_DECLINED if it contains a
- * subquery. */
+/* Evaluates the query that holds the cells of VALUES or the arguments of a set-returning function. It has no FROM and
+ * returns one row. Returns KL_E_DECLINED if it contains a subquery. */
 static enum kl_rc run_list_query(const struct kl_select *query, struct kl_query_order *order,
     const struct kl_val *outer_params, const struct kl_eval *outer, struct kl_sink *sink, struct kl_err *err) {
     struct kl_eval ev = *outer;
@@ -201,7 +207,8 @@ static enum kl_rc run_list_query(const struct kl_select *query, struct kl_query_
     return sink->row(sink, vals, err);
 }
 
-/* Counts one value of the list and, for the first LIST_SAMPLE values, the table rows that match it. */
+/* Counts one value from VALUES or a set-returning function and, for the first LIST_SAMPLE values, the table rows that
+ * match it. */
 static enum kl_rc count_list_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     struct list_count *c = KL_CONTAINER_OF(sink, struct list_count, sink);
     const struct kl_step *table = c->list + 1;
@@ -231,9 +238,9 @@ static const struct list_size *find_list(const struct estimator *p, const struct
     return NULL;
 }
 
-/* Measures the list at the start of a join order, if its values are looked up in an index of the next table. The result
- * is used for all join orders of the query: the fewer rows of the table the list matches, the longer a scan of that
- * table takes to find matches. */
+/* Counts the list (VALUES or a set-returning function) at the start of a join order and the rows that it matches, if
+ * its values are looked up in an index of the next table. The result is used for all join orders of the query: the
+ * fewer rows of the table the list matches, the longer a scan of that table takes to find matches. */
 static void count_list(struct estimator *p, const struct kl_select *sel) {
     const struct kl_step *list = sel->steps;
     if (sel->n_steps < 2 || list->list == NULL || list->n_outer_params > 0 || p->n_lists == MAX_SAMPLES ||
@@ -285,7 +292,8 @@ static double matches(const struct kl_step *step, double rows, double size, doub
     return KL_MAX(size / KL_MAX(outer_rows, 1), 1) * rows / KL_MAX(size, 1);
 }
 
-/* Estimates a table step, using the cheaper of repeating its access path and materializing the table. */
+/* Estimates the cost of a join step that reads a table, using the cheaper of repeating its access path and
+ * materializing the table. */
 static struct step_cost estimate_table_step(struct estimator *p, const struct kl_step *step, struct runs runs) {
     struct kl_step_run *run = kl_joins__step(p->ev->joins, step);
     const struct kl_access_path *path = step->path;
@@ -293,7 +301,7 @@ static struct step_cost estimate_table_step(struct estimator *p, const struct kl
         return (struct step_cost){.cost = MAX_ESTIMATE};
     }
     double fixed_path_cost = (double)kl_joins__fixed_path_cost(step, run, p->ev), size = (double)run->table_rows;
-    /* In `a.x = b.x AND a.x = 5`, the join key adds no selectivity to the fixed conditions. */
+    /* In `a.x = b.x AND a.x = 5`, the join equality adds no selectivity to the comparison with the constant. */
     bool key_is_redundant = step->n_keys == 1 && path->n_eq > 0 && step->fixed_path.n_eq >= path->n_eq &&
                             step->fixed_path.index_id == path->index_id;
     struct step_cost s = {.size = size};
@@ -332,7 +340,8 @@ static struct step_cost estimate_table_step(struct estimator *p, const struct kl
     return s;
 }
 
-/* Estimates a step whose rows come from a query, a set operation, a recursive query or a list. */
+/* Estimates the cost of a join step whose rows come from a query, a set operation, a recursive query, VALUES or a
+ * set-returning function. */
 static struct step_cost estimate_query_step(struct estimator *p, const struct kl_step *step, struct runs runs) {
     bool once = kl_step_runs_once(step);
     const struct runs inner = {.times = once ? 1 : runs.times, .outer_rows = once ? 1 : runs.outer_rows};
@@ -357,7 +366,8 @@ static struct step_cost estimate_query_step(struct estimator *p, const struct kl
     }
     double rows = q.rows * (step->fixed != NULL ? DEFAULT_SELECTIVITY : 1);
     struct step_cost s = {.rows = once ? matches(step, rows, domain, runs.outer_rows) : rows};
-    s.size = step->list != NULL ? domain : KL_MAX(q.rows, q.size); /* size of the domain that the rows come from */
+    /* number of rows or distinct values from which the step's rows are drawn */
+    s.size = step->list != NULL ? domain : KL_MAX(q.rows, q.size);
     s.read = once && step->n_keys > 0 ? s.rows : q.rows;
     s.cost = q.best_case + (once ? q.rows * MATERIALIZE_COST : 0) + runs.times * (1 + s.read);
     return s;
@@ -428,7 +438,8 @@ static struct kl_query_cost estimate_order(struct estimator *p, const struct kl_
         *(step->query != NULL && kl_step_runs_once(step) && at.times <= 1 ? &once : &cost) += s.cost;
         at.outer_rows = KL_MAX(at.outer_rows, s.size);
         if (prunes && kl_joins__known_keys(sel, step) > 0 && rows * s.rows > wanted) {
-            /* For input in random order, this fraction of the rows is among the top rows at the time of arrival. */
+            /* For input in random order, this fraction of the rows ranks within the LIMIT when it arrives; the others
+             * are skipped. */
             double fraction = wanted * (1 + log(rows * s.rows / KL_MAX(wanted, 1))) / (rows * s.rows);
             s.read *= fraction;
             s.rows *= fraction;

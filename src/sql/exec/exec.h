@@ -1,5 +1,5 @@
-/* The native executor. It reads rows from a kl_source and applies the filter, the stages (stages.h), ORDER BY and
- * LIMIT. A join is also a source (join.h). */
+/* The native executor. It reads rows from a kl_source and applies the filter, the stages for grouping, windows and
+ * DISTINCT (stages.h), ORDER BY and LIMIT. A join is also a source (join.h). */
 #ifndef KL_SQL_EXEC_EXEC_H
 #define KL_SQL_EXEC_EXEC_H
 
@@ -14,7 +14,8 @@ enum kl_agg_kind {
     KL_AGG_AVG,
     KL_AGG_BOOL_AND,
     KL_AGG_BOOL_OR,
-    KL_AGG_PERCENTILE_CONT, /* `second` is the fraction, and `order` is the sort order of the argument */
+    /* in its struct kl_agg, `second` is the fraction, and `order` is the sort order of the argument */
+    KL_AGG_PERCENTILE_CONT,
     KL_AGG_PERCENTILE_DISC,
     /* The remaining kinds concatenate their input, so their result is a string that grows with each value. */
     KL_AGG_STRING,
@@ -53,8 +54,8 @@ struct kl_select {
     bool tombstones;              /* whether the source also delivers deleted rows */
     const struct kl_expr *filter; /* WHERE condition, or NULL to accept every row */
     /* One expression per output column, evaluated over the table's slots. If the query has aggregates (n_aggs > 0), the
-     * expressions read ev->results. A query with aggregates but no stages returns exactly one row and has no sort
-     * keys. */
+     * expressions read ev->results. A query with aggregates whose `stages` is NULL returns exactly one row and has no
+     * sort keys. */
     const struct kl_expr **output;
     const struct kl_sink_col *cols;
     size_t n_output;
@@ -94,8 +95,8 @@ struct kl_select_limits {
     /* The maximum number of rows to scan, or 0 for no limit. A longer scan fails with KL_E_COSTLY before anything is
      * sent to the sink, so that the caller can run the query elsewhere. */
     uint64_t max_scan_rows;
-    /* One of the source's ranges, or NULL. With ORDER BY and LIMIT, the executor narrows it to the values that can
-     * still make it into the result. */
+    /* One of the column value ranges by which the source skips rows, or NULL. With ORDER BY and LIMIT, the executor
+     * narrows it to the values that can still make it into the result. */
     struct kl_range_values *top_n_range;
 };
 /* Runs a query: reads the source until it ends or the limit is reached, and calls the sink's begin, row and end. Does
@@ -105,15 +106,18 @@ enum kl_rc kl_select_run(const struct kl_select *sel, struct kl_eval *ev, struct
     const struct kl_select_limits *limits, struct kl_err *err);
 
 /* ---- per-execution values (values.c, predicate_range.c) ---- */
-/* Evaluates a predicate range for one execution, casting its values to the column's type in ev->arena. If a value
- * cannot be evaluated, the range accepts every row. The only error is KL_E_TOO_LARGE. */
+/* Evaluates a predicate range (a filter's restriction on one column) for one execution, casting its values to the
+ * column's type in ev->arena. If a value cannot be evaluated, the range accepts every row. The only error is
+ * KL_E_TOO_LARGE. */
 enum kl_rc kl_sql_eval_range(const struct kl_predicate_range *d, const struct kl_table *t, struct kl_eval *ev,
     struct kl_range_values *ret, struct kl_err *err);
-/* Binds the values for a nested plan (outer->plan->write->query or outer->plan->query): the statement's values,
- * followed by those that the nested plan derives. ret->plan is borrowed from the outer plan, so do not release ret. */
+/* Binds the parameter values for a nested plan (outer->plan->write->query or outer->plan->query): the statement's
+ * values, followed by the casts of them that the nested plan needs. ret->plan is borrowed from the outer plan, so do
+ * not release ret. */
 enum kl_rc kl_sql_query_values(const struct kl_bound *outer, struct kl_plan *query, struct kl_arena *arena,
     struct kl_bound *ret, struct kl_err *err);
-/* Computes the plan's derived values and stores them after its n_values own values. vals must have space for them. */
+/* Computes the plan's derived values, which are casts of its parameters, and stores them after its n_values own values.
+ * vals must have space for them. */
 enum kl_rc kl_sql__derive_row(
     const struct kl_plan *plan, struct kl_val *vals, struct kl_arena *arena, struct kl_err *err);
 /* Returns KL_E_EXEC if the LIMIT or OFFSET of a DuckDB plan is negative. */
@@ -137,17 +141,17 @@ enum kl_rc kl_sql_insert_query_row(const struct kl_bound *b, const struct kl_val
     struct kl_eval *ev, struct kl_val *vals, struct kl_err *err);
 /* Evaluates the table's CHECK constraints on the new row in ev->row. Returns KL_E_CONSTRAINT if one is violated. */
 enum kl_rc kl_sql_check_row(const struct kl_bound *b, struct kl_eval *ev, struct kl_err *err);
-/* Applies ON CONFLICT DO UPDATE in the same manner as kl_sql_update_row. ev->row holds the old columns, _seq, and the
- * columns of EXCLUDED. Sets *ret_chosen to false if the clause's WHERE condition rejects the row. */
+/* Applies ON CONFLICT DO UPDATE in the same manner as kl_sql_update_row. ev->row holds the existing row's columns, its
+ * _seq, and the columns of EXCLUDED. Sets *ret_chosen to false if the clause's WHERE condition rejects the row. */
 enum kl_rc kl_sql_conflict_row(const struct kl_bound *b, struct kl_eval *ev, struct kl_val *vals, bool *ret_chosen,
     bool *ret_changed, struct kl_err *err);
 /* Applies an UPDATE whose new values come from an output row of write->query, where input[i] is the value for
  * set_cols[i]. */
 enum kl_rc kl_sql_update_query_row(const struct kl_bound *b, const struct kl_val *input, struct kl_eval *ev,
     struct kl_val *vals, bool *ret_changed, struct kl_err *err);
-/* Applies the assignments of an UPDATE to a row that matched the filter. ev->row holds the old slots, and vals must
- * start as a copy of the old columns. Sets *ret_changed to whether any value differs. Changing a primary key column is
- * an error. */
+/* Applies the assignments of an UPDATE to a row that matched the filter. ev->row holds the row before the update, and
+ * vals must start as a copy of the old columns. Sets *ret_changed to whether any value differs. Changing a primary key
+ * column is an error. */
 enum kl_rc kl_sql_update_row(
     const struct kl_bound *b, struct kl_eval *ev, struct kl_val *vals, bool *ret_changed, struct kl_err *err);
 /* Evaluates a column's default value. expr is the bound expression of a KL_DEFAULT_EXPR default, and is ignored for

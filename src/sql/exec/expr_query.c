@@ -18,8 +18,9 @@
 /* A sink that buffers the rows of a speculative run.
  *
  * The join order is chosen for the values of the first run, and again after a run that cost far more than expected. An
- * order that relies on LIMIT ending it early runs speculatively, with the cost of the safe order as its budget, just as
- * a top-level query does (ADR 065). If it exceeds that budget, the safe order is used from then on. */
+ * order that relies on LIMIT ending it early runs speculatively, just as a top-level query does (ADR 065). Its budget
+ * is the cost of the safe order, which is the one with the lowest worst-case cost. If it exceeds that budget, the safe
+ * order is used from then on. */
 
 struct buffering_sink {
     struct kl_sink sink;
@@ -33,8 +34,8 @@ static enum kl_rc buffer_row(struct kl_sink *sink, const struct kl_val *vals, st
     return kl_materialized_add(&w->rows, vals, w->width, 0) ? KL_OK : kl_joins__out_of_memory(w->ev, err);
 }
 
-/* Runs the chosen join order speculatively, and forwards its rows only if it finishes within the cost of the safe
- * order. Sets *ret_exceeded if it did not, but the statement still has budget left; the sink has then received
+/* Runs the chosen join order speculatively, and forwards its rows only if it finishes within the estimated cost of the
+ * fallback order. Sets *ret_exceeded if it did not, but the statement still has budget left; the sink has then received
  * nothing. */
 static enum kl_rc run_speculatively(const struct kl_query_order *order, struct kl_eval *ev, struct kl_sink *sink,
     bool *ret_exceeded, struct kl_err *err) {
@@ -65,8 +66,8 @@ static void choose_order(const struct kl_select *query, struct kl_eval *ev, stru
         .expected_cost = (uint64_t)best.worst_case};
 }
 
-/* Runs a nested query in its chosen join order, and falls back to the safe order if a speculative run exceeds its
- * budget. Discards the choice if the run costs far more than expected. */
+/* Runs a nested query in its chosen join order, and falls back to the order with the lowest worst-case cost if the run
+ * costs more than that order would. Discards the choice if the run costs far more than expected. */
 static enum kl_rc run_chosen(
     struct kl_query_order *order, struct kl_eval *ev, struct kl_sink *sink, struct kl_err *err) {
     if (order->safe != NULL) {
@@ -291,7 +292,7 @@ static bool has_cached_result(const struct kl_expr *e, const struct kl_query_run
     return same;
 }
 
-/* Runs a subquery, and caches its result together with the outer parameters. */
+/* Runs a subquery, and caches its result together with the values that it read from the outer query. */
 static enum kl_rc run_and_cache(
     const struct kl_expr *e, struct evaluation *a, const struct kl_val *args, struct kl_err *err) {
     struct kl_query_run_state *s = a->state;

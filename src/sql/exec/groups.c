@@ -9,7 +9,7 @@
 #include "sql/exec/rows.h"
 #include "sql/exec/stages.h"
 
-#define GROUP_STEPS 100 /* CPU steps charged for each emitted group */
+#define GROUP_STEPS 100 /* CPU steps (struct kl_steps) charged for each emitted group */
 
 struct group {
     struct group *next;
@@ -24,7 +24,8 @@ struct stage {
     const struct kl_expr *having;
     size_t n_input;        /* number of values in an input row */
     size_t n_ranking_keys; /* for DISTINCT ON: number of ORDER BY keys that decide which row represents a group */
-    size_t n_batch;        /* number of leading ORDER BY keys whose change ends a batch */
+    /* number of leading ORDER BY keys whose change ends a batch, the run of input rows that is grouped at once */
+    size_t n_batch;
     struct kl_aggregator aggs;
     struct kl_key_table table;
     struct group *first, **last; /* groups of the current batch that have not been emitted yet */
@@ -52,7 +53,8 @@ static enum kl_rc find_group(struct stage *s, struct group **ret, bool *ret_new,
     return *ret != NULL ? KL_OK : kl_agg__out_of_memory(&s->aggs, err);
 }
 
-/* Sets *ret_other if the current row belongs to the next batch. The first row of a batch defines its keys. */
+/* Sets *ret_other if the current row's leading sort keys differ from those of the batch being grouped, so that it
+ * starts the next batch. The first row of a batch defines its keys. */
 static enum kl_rc check_batch(struct stage *s, bool *ret_other, struct kl_err *err) {
     KL_TRY(eval_order(s, s->n_batch, s->keys, err));
     *ret_other = s->batch.bytes != NULL && !kl_keys_equal((struct kl_val *)s->batch.bytes, s->keys, s->n_batch);
@@ -92,7 +94,7 @@ static enum kl_rc add_row(struct stage *s, const struct kl_val *row, struct kl_e
     return kl_agg__add(&s->aggs, g->states, err);
 }
 
-/* Creates the single group that aggregates without GROUP BY return for empty input. Its slots are NULL, but no
+/* Creates the single group that aggregates without GROUP BY return for empty input. Its columns are NULL, but no
  * expression reads them. */
 static enum kl_rc add_empty_group(struct stage *s, struct kl_val *row, struct kl_err *err) {
     for (size_t i = 0; i < s->n_input; i++) {

@@ -100,8 +100,8 @@ static inline enum kl_rc test(const struct kl_expr *e, struct kl_eval *ev, bool 
 
 /* ---- reading a table ---- */
 
-/* Opens the step's source on an access path, or restarts it for the new outer values, and charges the cost of a
- * lookup. */
+/* Opens the join step's source on an access path, or restarts it for the new outer values, and charges the cost of a
+ * lookup to ev->budget. */
 static enum kl_rc open_source(const struct loop *l, const struct kl_access_path *path, struct kl_err *err) {
     struct kl_step_run *run = l->run;
     struct kl_opener *opener = l->ev->joins->opener;
@@ -127,7 +127,7 @@ static enum kl_rc open_source(const struct loop *l, const struct kl_access_path 
     return KL_OK;
 }
 
-/* Reads the next row through a batch reader, creating the reader on first use. Charges the budget for the rows that it
+/* Reads the next row through a batch reader, creating the reader on first use. Charges ev->budget for the rows that it
  * filters out. */
 static enum kl_rc next_from_batches(const struct loop *l, const struct kl_expr *condition, struct kl_err *err) {
     struct kl_step_run *run = l->run;
@@ -154,7 +154,7 @@ static enum kl_rc next_from_batches(const struct loop *l, const struct kl_expr *
 /* Reads the next row from the step's source and charges its cost. Rows that fail `condition` may be skipped. */
 static inline enum kl_rc next_from_source(const struct loop *l, const struct kl_expr *condition, struct kl_err *err) {
     struct kl_step_run *run = l->run;
-    uint64_t before = l->ev->budget->spent; /* the source itself charges for the rows that it skips */
+    uint64_t before = l->ev->budget->spent; /* the source itself charges the cost budget for the rows that it skips */
     bool in_batches = run->batches != NULL || kl_should_use_batches(run->source, run->n_opened_rows++, l->ev);
     enum kl_rc rc = in_batches ? next_from_batches(l, condition, err)
                                : run->source->next(run->source, l->row + l->step->first, err);
@@ -167,7 +167,7 @@ static inline enum kl_rc next_from_source(const struct loop *l, const struct kl_
     return rc;
 }
 
-/* Fills those of the step's slots in [from, to) that the source's next() did not fill. */
+/* Fills those of the step's columns in [from, to) that the source's next() did not fill. */
 static inline enum kl_rc fill_slots(const struct loop *l, size_t from, size_t to, struct kl_err *err) {
     struct kl_source *s = l->run->source;
     from = KL_MAX(from, l->run->n_filled);
@@ -198,9 +198,9 @@ static enum kl_rc hash_keys(const struct loop *l, bool own, uint64_t *ret, struc
     return null ? KL_E_END : KL_OK;
 }
 
-/* Materializes the step's current row, unless no outer row can match it. An error in a fixed condition is ignored,
- * because the row may never be needed; if it is, `on` raises the error again. Returns KL_E_DECLINED if a key cannot be
- * evaluated, or KL_E_TOO_LARGE if out of memory. */
+/* Materializes the step's current row, unless no outer row can match it. An error in a condition that does not depend
+ * on the outer row is ignored, because the row may never be needed; if it is, `on` raises the error again. Returns
+ * KL_E_DECLINED if a key cannot be evaluated, or KL_E_TOO_LARGE if out of memory. */
 static enum kl_rc materialize_row(const struct loop *l, struct kl_err *err) {
     uint64_t hash;
     bool wanted;
@@ -237,7 +237,8 @@ static bool should_materialize(const struct loop *l) {
         bool scans = kl_access_reads_all(l->step->path);
         wants = run->spent >= fixed_path_cost * (scans ? 1 : MATERIALIZE_FACTOR) ||
                 run->spent / run->stats.loops >= fixed_path_cost / 2;
-        /* Also count scans and rows, because the table size may be a guess and batched rows add little cost. */
+        /* Also materialize after two full scans or twice the table's rows, because the table size may be a guess and
+         * batched rows add little cost. */
         wants |= scans && (run->n_complete_reads >= 2 || run->stats.read >= 2 * run->table_rows);
     }
     return kl_eval_pick(l->ev, 4, !wants) == 0;
@@ -277,7 +278,7 @@ struct materializing_sink {
     bool by_keys;
 };
 
-/* Copies one result row of the step's query into the step's slots, and materializes it. */
+/* Copies one result row of the join step's query into the step's part of the joined row, and materializes it. */
 static enum kl_rc materialize_query_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     const struct materializing_sink *k = KL_CONTAINER_OF(sink, struct materializing_sink, sink);
     const struct loop *l = k->loop;
@@ -421,8 +422,8 @@ static inline enum kl_rc next_match(const struct loop *l, struct kl_err *err) {
             KL_TRY(check_past_limit(l, &deciding_key, err));
         }
         bool is_past_limit = deciding_key != SIZE_MAX;
-        /* Only the rows that satisfy `on` are presorted, because `on` may fix a sort key that the access path
-         * ignores. */
+        /* The rows are known to be sorted only among those that satisfy `on`, because `on` may equate a sort key with a
+         * constant, which the access path then ignores. */
         bool may_end = is_past_limit && l->step == l->join->sel->steps && deciding_key < l->join->sel->n_presorted;
         if (!is_past_limit || may_end) {
             KL_TRY(test(l->step->on, l->ev, &meets, err));
@@ -440,14 +441,15 @@ static inline enum kl_rc next_match(const struct loop *l, struct kl_err *err) {
         return rc;
     }
     for (size_t i = 0; i < l->step->n_slots; i++) {
-        l->row[l->step->first + i] = kl_val_null(KL_T_NULL); /* slot expressions supply the type of a NULL */
+        /* the NULL needs no type, because the expression that reads the column supplies it */
+        l->row[l->step->first + i] = kl_val_null(KL_T_NULL);
     }
     run->has_match = run->has_ended = true;
     run->from_source = false;
     return KL_OK;
 }
 
-/* Advances to the next row that passes the step's `on` and `filter`, and fills at least its first n_wanted slots. */
+/* Advances to the next row that passes the step's `on` and `filter`, and fills at least its first n_wanted columns. */
 static inline enum kl_rc next_row(const struct loop *l, size_t n_wanted, struct kl_err *err) {
     for (bool passes = false; !passes;) {
         KL_TRY(next_match(l, err));
@@ -469,7 +471,8 @@ static enum kl_rc advance_step(struct join *j, size_t i, bool begins, struct kl_
     if (l.run == NULL) {
         return kl_sql__no_memory(err);
     }
-    /* Only the last step fills its slots lazily, because the slots of earlier steps are shared by many rows. */
+    /* Only the last step fills its columns lazily, because the columns of earlier steps are shared by many joined
+     * rows. */
     size_t wanted =
         i + 1 < j->sel->n_steps ? step->n_slots : j->source.n_first - KL_MIN(j->source.n_first, step->first);
     int64_t began = joins->is_timed ? kl_clock_mono_ns() : 0;
@@ -501,8 +504,9 @@ static enum kl_rc join_next(struct kl_source *source, struct kl_val *row, struct
     }
 }
 
-/* Produces the next joined row in a private buffer and copies it out. Stages need this because they overwrite the
- * caller's row between calls, whereas the slots of the outer steps must persist. */
+/* Produces the next joined row in a private buffer and copies it out. The stages for grouping, windows and DISTINCT
+ * need this because they overwrite the caller's row between calls, whereas the columns of the outer steps must
+ * persist. */
 static enum kl_rc join_next_copy(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct join *j = KL_CONTAINER_OF(source, struct join, source);
     KL_TRY(join_next(source, j->own_row, err));

@@ -23,10 +23,10 @@ struct kl_table_costs {
     bool in_files; /* some rows would have to be read from archived segments */
 };
 /* The engine's interface for opening tables. All sources that it opens read the same snapshot, and return only rows
- * that pass the step's policy filter. */
+ * that pass the table's policies. */
 struct kl_opener {
-    /* Opens a source that delivers the step's slots, numbered from 0. The source may use ev->arena until it is closed,
-     * and ev until it is restarted. */
+    /* Opens a source that delivers the columns in step->slots, numbered from 0. The source may use ev->arena until it
+     * is closed, and ev until it is restarted. */
     enum kl_rc (*open)(struct kl_opener *o, const struct kl_step *step, const struct kl_access_path *path,
         struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
     void (*costs)(struct kl_opener *o, const struct kl_step *step, struct kl_table_costs *ret);
@@ -45,7 +45,7 @@ struct kl_step_stats {
     uint64_t passed; /* number of rows passed to the next step */
     int64_t ns;      /* elapsed nanoseconds, including nested queries */
     bool is_materialized, in_memory;
-    bool abandoned; /* set on the first step of a join order that exhausted its budget */
+    bool abandoned; /* set on the first step of a join order that was abandoned because it exceeded its cost budget */
 };
 
 /* ---- execution state ---- */
@@ -64,11 +64,13 @@ struct kl_step_run {
     struct kl_source *source;        /* open source, reused from one outer row to the next; NULL if closed */
     struct kl_batch_reader *batches; /* reads the source once the scan has switched to batches; otherwise NULL */
     uint64_t n_opened_rows;          /* number of rows read one by one since the source was opened or restarted */
-    size_t n_filled;                 /* number of slots that the source's next() fills */
+    size_t n_filled;                 /* number of leading columns that the source's next() fills */
     uint64_t row_cost;
-    uint64_t spent;            /* total cost of reading the table so far */
-    uint64_t fixed_path_cost;  /* cost of reading the table by step->fixed_path; 0 until it is computed */
-    uint64_t fixed_path_rows;  /* estimated number of rows on step->fixed_path */
+    uint64_t spent; /* total cost of reading the table so far */
+    /* cost of reading the table by step->fixed_path, the path that ignores the outer row; 0 until it is computed */
+    uint64_t fixed_path_cost;
+    /* estimated number of rows on step->fixed_path, the access path that ignores the outer row */
+    uint64_t fixed_path_rows;
     uint64_t table_rows;       /* estimated number of rows in the table; computed with fixed_path_cost */
     bool scans_often;          /* the step is expected to run several times, and its only access path is a full scan */
     uint64_t n_complete_reads; /* number of times that the source was read to the end */
@@ -89,7 +91,7 @@ struct kl_joins {
     struct kl_step_run **steps; /* indexed by step number; an element is NULL until that step is used */
     /* indexed by subquery number; an element is NULL until that subquery is evaluated */
     struct kl_query_run_state **query_states;
-    struct kl_expr_set *sets; /* storage for kl_eval.sets */
+    struct kl_expr_set *sets; /* storage for kl_eval.sets, the sorted values of IN lists */
 };
 /* Initializes the state for one execution of a plan. Memory is accounted to `charge`, which may be NULL. The caller
  * must call kl_joins_deinit even if this function fails. */
@@ -98,8 +100,8 @@ enum kl_rc kl_joins_init(struct kl_joins *j, const struct kl_plan *plan, struct 
 /* Closes all sources and frees the memory of the execution. */
 void kl_joins_deinit(struct kl_joins *j);
 /* Runs sel, which is one of the plan's queries, with its join steps as the source (see kl_select_run). ev->joins and
- * ev->budget must be set. Returns KL_E_COSTLY if the budget is exhausted. May be called again with another join order
- * of the same query. */
+ * ev->budget must be set. Returns KL_E_COSTLY if the cost exceeds ev->budget. May be called again with another join
+ * order of the same query. */
 enum kl_rc kl_joins_run(const struct kl_select *sel, struct kl_eval *ev, struct kl_sink *sink,
     const struct kl_select_limits *limits, struct kl_err *err);
 

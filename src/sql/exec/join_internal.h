@@ -11,9 +11,9 @@
 struct kl_query_run_state {
     struct kl_query_order order;
     bool is_cached;
-    bool has_null; /* for an IN set: whether any of its rows contains a NULL */
-    /* For ANY and ALL without outer parameters, the subquery's rows. Otherwise only its arena is used, to hold `result`
-     * and `args`. */
+    bool has_null; /* for a hashed IN subquery: whether any of its rows contains a NULL */
+    /* For an uncorrelated ANY or ALL, the subquery's rows. Otherwise only its arena is used, to hold `result` and
+     * `args`. */
     struct kl_materialized materialized;
     struct kl_val result;
     struct kl_val args[];
@@ -32,29 +32,29 @@ enum kl_rc kl_joins__run_steps(const struct kl_select *sel, bool is_repeated, st
     const struct kl_select_limits *limits, struct kl_err *err);
 
 /* ---- expr_query.c ---- */
-/* Runs a nested query. The sink may return KL_E_END to stop the query early, which is not an error. outer_params is
- * NULL if the query has no outer parameters. */
+/* Runs a nested query. The sink may return KL_E_END to stop the query early, which is not an error. outer_params holds
+ * the values that it reads from enclosing queries, or is NULL if there are none. */
 typedef enum kl_rc kl_joins__run_fn(const struct kl_select *query, struct kl_query_order *order,
     const struct kl_val *outer_params, const struct kl_eval *ev, struct kl_sink *sink, struct kl_err *err);
 kl_joins__run_fn kl_joins__run_inner;
 
 /* ---- step_queries.c ---- */
-/* Returns the execution state of a step, creating it and fetching its table's costs on first use. Returns NULL if out
- * of memory. */
+/* Returns the execution state of a join step, creating it and fetching the costs of reading its table on first use.
+ * Returns NULL if out of memory. */
 struct kl_step_run *kl_joins__step(struct kl_joins *j, const struct kl_step *step);
 /* Returns a sink with the specified row callback, and with begin and end callbacks that do nothing. */
 struct kl_sink kl_joins__sink(enum kl_rc (*row)(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err));
-/* Returns the error for running out of memory for materialized rows. If the budget is limited, another execution
- * strategy exists, so this exhausts the budget and returns KL_E_COSTLY. Otherwise returns KL_E_TOO_LARGE. */
+/* Returns the error for running out of memory for materialized rows. If the statement's cost budget is limited, another
+ * execution strategy exists, so this exhausts the budget and returns KL_E_COSTLY. Otherwise returns KL_E_TOO_LARGE. */
 enum kl_rc kl_joins__out_of_memory(const struct kl_eval *ev, struct kl_err *err);
 struct kl_step_queries {
     const struct kl_step *step;
     struct kl_step_run *run;
     struct kl_eval *ev;
-    struct kl_val *own; /* the step's slots within ev->row; they may be overwritten */
+    struct kl_val *own; /* the join step's columns within ev->row; they may be overwritten */
     kl_joins__run_fn *run_inner;
 };
-/* Runs the queries of a step and sends their rows to the sink. */
+/* Runs the queries of a join step that does not read a table, and sends their rows to the sink. */
 enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sink *sink, struct kl_err *err);
 
 /* ---- cost.c ---- */
@@ -68,7 +68,8 @@ static inline size_t kl_joins__known_keys(const struct kl_select *sel, const str
     }
     return n;
 }
-/* Returns the cost of reading the step's table by step->fixed_path, and caches it in `run`. */
+/* Returns the cost of reading the join step's table by step->fixed_path, the access path that ignores the outer row,
+ * and caches it in `run`. */
 uint64_t kl_joins__fixed_path_cost(const struct kl_step *step, struct kl_step_run *run, struct kl_eval *ev);
 
 #endif

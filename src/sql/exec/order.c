@@ -116,8 +116,8 @@ static void insertion_sort(struct kl_order_item *items, size_t n) {
     }
 }
 
-/* Sorts the items by number, from the least significant byte to the most. Bytes that are equal in all items are
- * skipped. */
+/* Sorts the items by their `number` field, from the least significant byte to the most. Bytes that are equal in all
+ * items are skipped. */
 static void radix_sort(struct kl_order_item *items, size_t n, struct kl_order_item *spare) {
     struct kl_order_item *from = items, *to = spare;
     uint64_t differing = 0;

@@ -2,8 +2,8 @@
 #include "sql/exec/subquery.h"
 
 enum kl_rc kl_policy_filter_mask_error(enum kl_rc rc, const struct kl_table *t, struct kl_err *err) {
-    /* Do not propagate these codes: a scan reads NOT_FOUND as "no such row", and a request reads UNSUPPORTED as "try
-     * another executor". */
+    /* Do not propagate KL_E_NOT_FOUND or KL_E_UNSUPPORTED: a scan treats the first as "no such row", and a request
+     * treats the second as "try another executor". */
     rc = rc == KL_E_NOT_FOUND || rc == KL_E_UNSUPPORTED ? KL_E_EXEC : rc;
     if (rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT || rc == KL_E_EXEC || rc == KL_E_INVALID_SQL) {
         kl_err_clear(err);

@@ -1,5 +1,6 @@
-/* Evaluates predicate ranges for one execution. The range's expressions are evaluated with the execution's values and
- * cast to the column's type, so that row values can be compared with them directly. */
+/* Evaluates predicate ranges, which are a filter's restrictions on single columns, for one execution. A range's
+ * expressions are evaluated with the execution's parameter values and cast to the column's type, so that row values can
+ * be compared with them directly. */
 #include "sql/exec/subquery.h"
 #include "sql/expr/node.h"
 
@@ -42,7 +43,8 @@ static void sort_unique(struct kl_range_values *v) {
     v->n_in = n;
 }
 
-/* Evaluates the range's list into distinct, ascending values. NULLs and values that cannot be cast are dropped. */
+/* Evaluates the value list of a predicate range, as from IN, into distinct, ascending values. NULLs and values that
+ * cannot be cast are dropped. */
 static enum kl_rc eval_list(struct range_context *w, const struct kl_predicate_range *d) {
     struct kl_range_values *ret = w->ret;
     bool exact;
@@ -84,8 +86,8 @@ static enum kl_rc eval_bound(
     return rc;
 }
 
-/* Evaluates the range as a list, the loaded set of a policy subquery, or a pair of bounds. Sets the result's column to
- * -1 if nothing restricts it. */
+/* Evaluates a predicate range as a value list, the cached keys of a policy subquery, or a pair of bounds. Sets the
+ * result's column to -1 if nothing restricts it. */
 static enum kl_rc eval_range(struct range_context *w, const struct kl_predicate_range *d) {
     struct kl_range_values *ret = w->ret;
     if (d->n_in > 0) {

@@ -1,5 +1,5 @@
-/* Operations on recorded reads: locating a row, narrowing reads by a LIMIT, and merging and comparing them. See
- * reads.h. */
+/* Operations on reads, which describe the rows that a live query's result depends on: locating a row, narrowing reads
+ * by a LIMIT, and merging and comparing them. See reads.h. */
 #include "sql/exec/reads.h"
 
 #include "sql/expr/node.h"
@@ -7,8 +7,8 @@
 
 #include <stdlib.h>
 
-/* The maximum number of column sets per table; beyond that, the whole table counts as read. Each one costs the writer
- * thread a lookup for every changed row. */
+/* The maximum number of different column combinations that the reads of one table may constrain; beyond that, the query
+ * depends on the whole table. Each one costs the writer thread a lookup for every changed row. */
 #define COLUMN_SETS_MAX 8
 
 /* ---- order-preserving encoding of values ---- */
@@ -121,8 +121,9 @@ bool kl_reads_cover(const struct kl_read *a, size_t n_a, const struct kl_read *b
 
 /* ---- LIMIT ---- */
 
-/* Finds the step and the column that a slot of the query's row comes from. Returns false if that step's reads cannot be
- * narrowed: it reads no table, or it is a LEFT JOIN, where a missing row reappears as NULLs wherever it sorted. */
+/* Finds the join step and the table column that a slot of the query's row comes from. Returns false if LIMIT cannot
+ * narrow that step's recorded reads: it reads no table, or it is a LEFT JOIN, where a missing row reappears as NULLs
+ * wherever it sorted. */
 static bool find_column(const struct kl_select *sel, size_t slot, int *ret_step, int16_t *ret_col) {
     if (sel->n_steps == 0) {
         *ret_step = 0;
@@ -147,12 +148,13 @@ void kl_reads_narrow_to_limit(struct kl_reads *r, size_t mark, const struct kl_s
         return;
     }
     if (!k->descending && k->nulls_first && kl_expr_nullable(k->expr)) {
-        /* NULLs sort first here but are encoded last, so a single range cannot cover the result. */
+        /* This ORDER BY sorts NULLs before the smallest value, but kl_value_order encodes them last, so a single range
+         * cannot cover the result. */
         return;
     }
     uint64_t at = kl_value_order(last), lo = k->descending ? at : 0, hi = k->descending ? UINT64_MAX : at;
     for (size_t i = sel->n_steps > 0 ? mark : 0; i < r->n; i++) {
-        /* Without steps, the only table was recorded before the run started, so start at 0. */
+        /* Without join steps, the reads of the only table were recorded before the run started, so start at 0. */
         struct kl_read *x = &r->all[i];
         if (x->step == step) {
             x->lo = x->columns.range_col == col ? KL_MAX(x->lo, lo) : lo;

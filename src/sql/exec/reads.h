@@ -13,13 +13,14 @@
 
 #include "sql/exec/exec.h"
 
-#define KL_READS_MAX 1024 /* maximum reads per table; beyond that, the whole table counts as read */
+/* maximum number of recorded reads (struct kl_read) per table; beyond that, the query depends on the whole table */
+#define KL_READS_MAX 1024
 #define KL_READ_COLS_MAX 4
 #define KL_READ_NO_RANGE INT16_MIN
 #define KL_READ_NO_STEP (-1)
 
-/* The columns that a read constrains. A read without columns covers the whole partition. The struct is compared with
- * memcmp. */
+/* The columns by which a read, a set of rows that a query depends on, is described. A read without columns covers the
+ * whole partition. The struct is compared with memcmp. */
 struct kl_read_columns {
     uint32_t table;
     uint32_t version; /* schema version that the column numbers refer to; 0 if there are no columns */
@@ -49,7 +50,8 @@ uint64_t kl_value_order(const struct kl_val *v);
 struct kl_reads {
     /* Input: rows may start to match as time passes, so bounds that depend on the clock must be ignored. */
     bool clock_adds_rows;
-    bool has_large_set; /* a subquery's set was too large to be useful, so no further sets are evaluated */
+    /* a subquery returned too many values to record each as a read, so no further subqueries are evaluated for this */
+    bool has_large_set;
     struct kl_read *all;
     size_t n, cap;
     struct kl_reads_table *tables;
@@ -57,21 +59,22 @@ struct kl_reads {
 };
 /* Frees the recorded reads. */
 void kl_reads_deinit(struct kl_reads *r);
-/* Records in ev->reads, which must be set, that the result depends on the rows of t within the path's filter ranges,
- * evaluated with the current values in ev. If path is NULL, the result depends on all rows. `step` is the number of the
- * join step, 0 for the only table of a plan, or otherwise KL_READ_NO_STEP. */
+/* Records in ev->reads, which must be set, that the result depends on the rows of t that satisfy the column
+ * restrictions of the path's filter, evaluated with the current values in ev. If path is NULL, the result depends on
+ * all rows. `step` is the number of the join step, 0 for the only table of a plan, or otherwise KL_READ_NO_STEP. */
 void kl_reads_record(struct kl_eval *ev, const struct kl_table *t, const struct kl_access_path *path, int step);
-/* Narrows the reads of a query that has reached its LIMIT, because rows that sort after the last result row cannot
- * affect the result. The first ORDER BY key must be a slot, and `last` is its value in that row. `mark` is the value of
- * r->n when this run of the query started. */
+/* Narrows the recorded reads of a query that has reached its LIMIT, because rows that sort after the last result row
+ * cannot affect the result. The first ORDER BY key must be a plain column, and `last` is its value in that row. `mark`
+ * is the value of r->n when this run of the query started. */
 void kl_reads_narrow_to_limit(struct kl_reads *r, size_t mark, const struct kl_select *sel, const struct kl_val *last);
 /* Sorts the reads and merges overlapping ones. If a table has too many, replaces them with one read of the whole
  * table. */
 void kl_reads_finish(struct kl_reads *r);
-/* Returns the finished reads of one table and stores their number in *ret_n. Returns NULL if there are none. */
+/* Returns the reads of one table after kl_reads_finish, and stores their number in *ret_n. Returns NULL if there are
+ * none. */
 const struct kl_read *kl_reads_for_table(const struct kl_reads *r, uint32_t table, size_t *ret_n);
-/* Returns true if the reads in a are certain to cover every row that those in b cover. Both arrays must be finished and
- * belong to the same table. */
+/* Returns true if the reads in a are certain to cover every row that those in b cover. Both arrays must come from
+ * kl_reads_finish and belong to the same table. */
 bool kl_reads_cover(const struct kl_read *a, size_t n_a, const struct kl_read *b, size_t n_b);
 
 /* Adds a value to a key hash and returns the new hash. Pass 0 as the key for the first value. */

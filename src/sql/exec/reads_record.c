@@ -1,11 +1,13 @@
-/* Derives reads from a query's conditions on a table, and records them. See reads.h. */
+/* Records which rows of a table a live query's result depends on (its "reads"), based on the query's conditions on that
+ * table. See reads.h. */
 #include "sql/exec/join.h"
 #include "sql/exec/reads.h"
 #include "sql/exec/subquery.h"
 #include "sql/expr/node.h"
 #include "sql/func/func.h"
 
-#define RECORDED_MAX 4096 /* maximum unmerged reads per table; beyond that, the whole table counts as read */
+/* maximum number of reads per table before merging; beyond that, the query depends on the whole table */
+#define RECORDED_MAX 4096
 
 struct kl_reads_table {
     uint32_t id;
@@ -35,8 +37,8 @@ static bool depends_on_clock(const struct kl_predicate_range *d) {
     return moves;
 }
 
-/* Returns true if the path equates a column with a value of the outer row. Lists are then ignored, because they would
- * be recorded again for every outer row. */
+/* Returns true if the access path equates a column with a value of the outer row. IN lists are then ignored, because
+ * they would be recorded again for every outer row. */
 static bool is_correlated(const struct kl_access_path *path) {
     for (size_t i = 0; i < path->n_filter_ranges; i++) {
         if (path->filter_ranges[i].n_in == 1 && is_outer_value(path->filter_ranges[i].in[0])) {
@@ -64,27 +66,29 @@ static bool eval_range(
         return !ev->reads->has_large_set;
     }
     if (d->in_set != NULL && ev->subqueries != NULL) {
-        /* Load the set now, because evaluating the policy filter may never do so. */
+        /* Load the policy subquery's rows now, because evaluating the policy filter may never do so. */
         ev->reads->has_large_set =
             kl_subquery_set(ev, d->in_set->index, &set, &ignored) != KL_OK || set->n > RECORDED_MAX;
     }
     return kl_sql_eval_range(d, t, ev, ret, &ignored) == KL_OK && ret->col >= 0;
 }
 
-/* The conditions on one table, summarized as a read. If there is a list, it expands to one read per list value. */
+/* The conditions on one table, summarized as a read (see reads.h). If there is an IN list, it expands to one read per
+ * list value. */
 struct pending_read {
     struct kl_read read;
     struct kl_range_values list; /* list of values for one column; n_in is 0 if there is none */
     bool is_closed;              /* whether the read's range has both bounds */
 };
 
-/* Adds one column's range to the pending read. Uses only the longest list, and the first range with two bounds.
- * Ignoring a condition is safe, because it only widens the read. */
+/* Adds one column's restriction to the read that is being built. Uses only the longest IN list, and the first range
+ * with two bounds. Ignoring a condition is safe, because it only widens the read. */
 static void add_range(struct pending_read *x, const struct kl_range_values *v) {
     struct kl_read_columns *s = &x->read.columns;
     const struct kl_val null = kl_val_null(KL_T_NULL);
     if (v->n_in == 1 || v->null == KL_RANGE_NULL) {
-        if (s->n_cols < KL_READ_COLS_MAX - 1) { /* The last column is reserved for the list. */
+        if (s->n_cols < KL_READ_COLS_MAX - 1) {
+            /* The last entry of the read's equality columns is reserved for the column of the IN list. */
             s->cols[s->n_cols++] = v->col;
             x->read.key = kl_reads__add_to_key(x->read.key, v->null == KL_RANGE_NULL ? &null : &v->in[0]);
         }
@@ -98,7 +102,8 @@ static void add_range(struct pending_read *x, const struct kl_range_values *v) {
     }
 }
 
-/* Adds the path's filter ranges to the pending read. Returns false if no row can satisfy them. */
+/* Adds the column restrictions of the access path's filter to the read that is being built. Returns false if no row can
+ * satisfy them. */
 static bool add_ranges(
     struct pending_read *x, struct kl_eval *ev, const struct kl_table *t, const struct kl_access_path *path) {
     bool correlated = is_correlated(path);

@@ -29,7 +29,8 @@ struct kl_sorter {
     size_t n, cap;
     bool in_order; /* whether all rows so far have arrived in sorted order */
     uint64_t arrived;
-    struct kl_arena arena; /* holds the rows if there is no bound; its charge accounts for them in either case */
+    /* holds the rows if `bound` is UINT64_MAX; the memory of the rows is always accounted to this arena's charge */
+    struct kl_arena arena;
 };
 struct kl_sort_row {
     uint64_t seq;
@@ -53,8 +54,8 @@ bool kl_sorter__is_past(const struct kl_sorter *s, const struct kl_val *keys, si
 void kl_sorter__finish(struct kl_sorter *s); /* Puts rows[0..n) in sort order. */
 
 /* ---- select.c ---- */
-/* Implements kl_select_run. If `sorter` is not NULL and the source's rows are sorted directly (without stages), *sorter
- * points to the sorter during the sort. */
+/* Implements kl_select_run. If `sorter` is not NULL and the source's rows are sorted directly (without grouping,
+ * windows or DISTINCT), *sorter points to the sorter during the sort. */
 enum kl_rc kl_select__run(const struct kl_select *sel, struct kl_eval *ev, struct kl_source *src, struct kl_sink *sink,
     const struct kl_select_limits *limits, const struct kl_sorter **sorter, struct kl_err *err);
 

@@ -25,7 +25,7 @@ struct run {
     const struct kl_select *sel;
     struct kl_eval *ev;
     struct kl_source *src;
-    struct kl_source matches;        /* source of the rows that pass the filter; the input of the stages */
+    struct kl_source matches; /* source of the rows that pass the filter; the input of grouping, windows and DISTINCT */
     struct kl_batch_reader *batches; /* reads src once the scan has switched to batches; otherwise NULL */
     struct kl_sink *sink;
     const struct kl_select_limits *limits;
@@ -33,7 +33,7 @@ struct run {
     struct kl_val *row, *keys, *out;
     uint64_t limit, offset; /* limit is UINT64_MAX if there is none */
     uint64_t scanned, sent;
-    size_t first_read; /* index of the first read in ev->reads that this run recorded */
+    size_t first_read; /* index of the first row dependency in ev->reads that this run recorded for a live query */
     struct kl_arena_mark mark;
     bool marked, staged;
 };
@@ -77,8 +77,8 @@ static size_t max_bytes(const struct run *r) {
 
 /* ---- reading rows ---- */
 
-/* Returns true if the scan should switch to batches. They help only if the query filters, sorts, aggregates or has
- * stages. */
+/* Returns true if the scan should switch to batches. They help only if the query filters, sorts, aggregates, or has
+ * grouping, windows or DISTINCT. */
 static bool should_use_batches(const struct run *r) {
     const struct kl_select *sel = r->sel;
     return r->src->batch != NULL && r->limits->max_scan_rows == 0 &&
@@ -136,7 +136,7 @@ static enum kl_rc next_match(struct run *r, struct kl_err *err) {
     }
 }
 
-/* Fills slots [from, to) of the current row, if the source fills slots lazily. */
+/* Fills columns [from, to) of the current row, if the source fills columns lazily. */
 static enum kl_rc fill(struct run *r, size_t from, size_t to, struct kl_err *err) {
     if (!r->staged || from >= to) {
         return KL_OK;
@@ -164,8 +164,8 @@ static enum kl_rc send(struct run *r, const struct kl_val *vals, struct kl_err *
     return KL_OK;
 }
 
-/* Narrows a live query's reads after the LIMIT was reached. `keys` holds the sort keys of the last result row; it is
- * NULL if the source is already sorted, in which case r->row is that row. */
+/* Narrows the rows that a live query's result depends on (ev->reads) after the LIMIT was reached. `keys` holds the sort
+ * keys of the last result row; it is NULL if the source is already sorted, in which case r->row is that row. */
 static void narrow_reads(const struct run *r, const struct kl_val *keys) {
     const struct kl_select *sel = r->sel;
     if (r->ev->reads != NULL && sel->stages == NULL && sel->n_order_requested > 0 &&
@@ -201,8 +201,8 @@ static enum kl_rc run_stream(struct run *r, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Narrows the source's range once the sorter is full. A row whose first key sorts after the last retained row cannot be
- * in the result. */
+/* Narrows the range of sort key values that the source must deliver (top_n_range) once the sorter is full. A row whose
+ * first key sorts after the last retained row cannot be in the result. */
 static void narrow_top_n_range(const struct run *r, const struct kl_sorter *s) {
     struct kl_range_values *d = r->limits->top_n_range;
     const struct kl_order_key *k = r->sel->order;
@@ -241,7 +241,7 @@ static enum kl_rc fill_sorter(struct run *r, struct kl_sorter *s, struct kl_err 
         KL_TRY(project(r, err));
         KL_TRY(kl_sorter__add(s, r->keys, r->out, err));
         if (ordered && r->sel->n_presorted == 0) {
-            /* With presorted input, narrowing would hide the row that ends the scan. */
+            /* With presorted input, narrowing the source's range would hide the row that ends the scan. */
             narrow_top_n_range(r, s);
         }
     }
@@ -289,14 +289,14 @@ static enum kl_rc run_rows(struct run *r, struct kl_err *err) {
     return r->sel->n_order > 0 || r->limits->max_scan_rows ? run_sorted(r, err) : run_stream(r, err);
 }
 
-/* Reads the next row that passes the filter, and fills all of its slots. */
+/* Reads the next row that passes the filter, and fills all of its columns. */
 static enum kl_rc next_filled(struct kl_source *s, struct kl_val *row, struct kl_err *err) {
     struct run *r = KL_CONTAINER_OF(s, struct run, matches);
     KL_TRY(next_match(r, err));
     return fill(r, r->sel->n_filter_slots, r->sel->n_slots, err);
 }
 
-/* Reads the next matching row as the input of a stage, and charges it to the budget. */
+/* Reads the next matching row as the input of grouping, windows or DISTINCT, and charges its cost to ev->budget. */
 static enum kl_rc next_for_stage(struct kl_source *s, struct kl_val *row, struct kl_err *err) {
     KL_TRY(next_filled(s, row, err));
     return kl_eval_spend(KL_CONTAINER_OF(s, struct run, matches)->ev, KL_COST_ROW);
@@ -368,7 +368,8 @@ static size_t row_width(const struct kl_select *sel) {
     return sel->n_slots + sel->n_aggs + (sel->stages != NULL ? sel->stages->n_windows : 0);
 }
 
-/* Builds the chain of stages, and uses the last one as the source of a second run that applies ORDER BY and LIMIT. */
+/* Builds the chain of stages for grouping, windows and DISTINCT, and uses the last one as the source of a second run
+ * that applies ORDER BY and LIMIT. */
 static enum kl_rc run_stages(struct run *r, struct kl_err *err) {
     const struct kl_stages *stages = r->sel->stages;
     struct kl_stage_input in = {.sel = r->sel,

@@ -4,7 +4,7 @@
 
 #include <stdlib.h>
 
-#define SETS_BYTES ((size_t)32 << 20) /* memory limit for the sets of one execution */
+#define SETS_BYTES ((size_t)32 << 20) /* memory limit for the cached rows of all policy subqueries in one execution */
 #define ROW_STEPS 500
 
 struct kl_sets *kl_sets_new(size_t n) {
@@ -54,7 +54,8 @@ static int compare_values(const struct kl_val *a, const struct kl_val *b) {
     return a->null || b->null ? a->null - b->null : kl_val_cmp(a, b);
 }
 
-/* Orders rows by the key and then by all slots, so that equal sets have identical row order. */
+/* Orders a subquery's cached rows by the key and then by all columns, so that equal sets of rows have identical
+ * order. */
 static int compare_rows(const void *left, const void *right, void *ctx) {
     const struct kl_subquery *q = ctx;
     const struct kl_val *a = left, *b = right;
@@ -80,8 +81,8 @@ static enum kl_rc add_row(struct kl_sets *s, struct kl_set *set, size_t *cap, co
     return KL_OK;
 }
 
-/* Adds the source's rows that satisfy the fixed conditions to the set. Returns KL_E_END on success, or KL_E_TOO_LARGE
- * if a row or memory limit is reached. */
+/* Adds to the set those rows of the source that satisfy the subquery's conditions without outer values. Returns
+ * KL_E_END on success, or KL_E_TOO_LARGE if a row or memory limit is reached. */
 static enum kl_rc read_rows(
     struct kl_sets *s, struct kl_set *set, const struct kl_set_input *in, struct kl_eval ev, struct kl_err *err) {
     const struct kl_subquery *q = in->q;

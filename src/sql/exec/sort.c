@@ -20,11 +20,12 @@ void kl_sorter__init(
         .max_bytes = max_bytes,
         .in_order = true,
     };
-    kl_arena_init(&s->arena, SIZE_MAX); /* copy_row enforces max_bytes instead */
+    kl_arena_init(&s->arena, SIZE_MAX); /* the arena has no limit of its own, because copy_row enforces max_bytes */
     s->arena.charge = charge;
 }
 
-/* Allocates a row of a sorter that has a bound. Returns NULL if the user has no memory left. */
+/* Allocates a row for a sorter that retains a limited number of rows. Returns NULL if out of memory or if the user's
+ * memory limit is reached. */
 static struct kl_sort_row *new_bounded_row(struct kl_sorter *s, size_t size, size_t counted) {
     struct kl_sort_row *row = malloc(size);
     if (row != NULL && s->arena.charge != NULL && !kl_charge_add(s->arena.charge, counted)) {
@@ -154,8 +155,8 @@ bool kl_sorter__accepts(struct kl_sorter *s, const struct kl_val *keys) {
     if (s->n < s->bound) {
         return true;
     }
-    return s->n > 0 && s->n_keys > 0 &&
-           compare_keys(s, keys, s->rows[0]->vals) < 0; /* a tie loses, because it arrived later */
+    /* a row that ties with the last retained row is rejected, because it arrived later */
+    return s->n > 0 && s->n_keys > 0 && compare_keys(s, keys, s->rows[0]->vals) < 0;
 }
 
 bool kl_sorter__is_past(const struct kl_sorter *s, const struct kl_val *keys, size_t n_keys) {

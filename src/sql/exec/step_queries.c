@@ -1,5 +1,5 @@
-/* Produces the rows of a join step that reads queries instead of a table: a single query, a shared WITH item, a set
- * operation, a list, or a recursive query.
+/* Produces the rows of a join step that reads queries instead of a table: a single query, a materialized WITH item, a
+ * set operation, VALUES, a set-returning function, or a recursive query.
  *
  * WITH RECURSIVE runs row by row, as in SQLite. Rows wait in a queue. For each row, the recursive term runs with that
  * row among its outer parameters, and appends its own rows to the queue. */
@@ -15,7 +15,7 @@ struct queries {
     struct kl_sink *to;
     const struct kl_step *step;
     struct kl_eval *ev;
-    struct kl_val *own; /* the step's slots within ev->row */
+    struct kl_val *own; /* the join step's columns within ev->row */
     struct kl_val *outer_params;
     kl_joins__run_fn *run_inner;
     struct kl_materialized queue;
@@ -73,7 +73,8 @@ static enum kl_rc materialize_shared_row(struct kl_sink *sink, const struct kl_v
     return kl_materialized_add(rows, vals, q->step->query->n_output, 0) ? KL_OK : kl_joins__out_of_memory(q->ev, err);
 }
 
-/* Sends the rows of a shared WITH item to the sink, running and materializing its query on first use. */
+/* Sends the rows of a WITH item that is shared by all of its references to the sink, running and materializing its
+ * query on first use. */
 static enum kl_rc read_shared(struct queries *q, struct kl_err *err) {
     struct kl_step_run *run = kl_joins__step(q->ev->joins, q->step->shared);
     if (run == NULL) {
@@ -95,7 +96,7 @@ static enum kl_rc read_shared(struct queries *q, struct kl_err *err) {
 
 /* ---- lists ---- */
 
-/* Builds row r of a list from element r of each array. Shorter arrays are padded with NULLs. */
+/* Builds row r of unnest() from element r of each array. Shorter arrays are padded with NULLs. */
 static enum kl_rc array_row(const struct kl_step_list *list, const struct kl_array *arrays, size_t r,
     struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     for (size_t c = 0; c < list->width; c++) {
@@ -137,7 +138,7 @@ static enum kl_rc expand_series(struct kl_sink *sink, const struct kl_val *vals,
     return KL_OK;
 }
 
-/* Converts a JSON value to a cell, as the -> operator does, or as ->> does if `type` is TEXT. */
+/* Converts a JSON value to an SQL value, as the -> operator does, or as ->> does if `type` is TEXT. */
 static enum kl_rc json_cell(
     struct kl_slice json, struct kl_type type, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     enum kl_json_kind kind = type.id == KL_T_TEXT ? kl_json_kind(json) : KL_JSON_NONE;

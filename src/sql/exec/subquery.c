@@ -1,10 +1,12 @@
-/* Evaluates the subqueries of policies, either by an index lookup or from a loaded set. See subquery.h. */
+/* Evaluates the subqueries of policies, either by an index lookup or from an in-memory copy of their candidate rows (a
+ * "set"). See subquery.h. */
 #include "sql/exec/subquery.h"
 #include "sql/expr/node.h"
 
 #include <stdlib.h>
 
-#define FIRST_TRY 8       /* try to load the set after this many lookups, then after eight times as many, and so on */
+/* try to load the subquery's rows into memory after this many lookups, then after eight times as many, and so on */
+#define FIRST_TRY 8
 #define ROWS_PER_LOOKUP 8 /* reading this many rows costs about as much as one lookup */
 #define LOOKUP_STEPS 3000
 #define ROW_STEPS 100
@@ -109,7 +111,7 @@ static enum kl_rc accumulate_row(
     return q->kind == KL_SUBQUERY_FIRST ? KL_E_END : KL_OK;
 }
 
-/* Computes the subquery's result from its loaded set, using binary search if it has a key. Returns KL_E_END on
+/* Computes the subquery's result from its rows in memory, using binary search if it has a key. Returns KL_E_END on
  * success. */
 static enum kl_rc eval_from_set(const struct kl_set *set, const struct kl_subquery *q, struct kl_eval *ev,
     struct kl_val *result, struct kl_err *err) {
@@ -210,8 +212,8 @@ static struct kl_lookups *lookups_of(struct kl_subqueries *s, unsigned index) {
     return &s->lookups[index];
 }
 
-/* Loads the set if that costs no more than the lookups so far. If the lookup path uses no outer value, there is no such
- * limit, because each lookup costs as much as loading the whole set. */
+/* Loads the subquery's candidate rows into memory if that costs no more than the lookups so far. If the lookup path
+ * uses no outer value, there is no such limit, because each lookup costs as much as loading all of them. */
 static enum kl_rc try_load_set(struct kl_eval *ev, unsigned index, struct kl_lookups *l, struct kl_err *err) {
     bool narrow = ev->subqueries->plan->subqueries[index]->is_narrow;
     l->next_try = narrow ? l->n * FIRST_TRY : UINT64_MAX;
@@ -222,8 +224,8 @@ static enum kl_rc try_load_set(struct kl_eval *ev, unsigned index, struct kl_loo
     return rc == KL_E_TOO_LARGE ? KL_OK : rc;
 }
 
-/* Evaluates a subquery from its set, from the cached result, or by a new lookup. ev->params must hold the outer
- * values. */
+/* Evaluates a subquery from its rows in memory, from the cached result, or by a new lookup. ev->params must hold the
+ * outer values. */
 static enum kl_rc eval_subquery(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_subqueries *s = ev->subqueries;
     const struct kl_subquery *q = s->plan->subqueries[e->index];
@@ -263,6 +265,6 @@ enum kl_rc kl_subquery_eval(const struct kl_expr *e, struct kl_eval *ev, struct 
     }
     inner.params = args;
     inner.n_params = e->n_args;
-    inner.sets = NULL; /* cached IN sets are valid only for the parameters that built them */
+    inner.sets = NULL; /* the cached, sorted values of IN lists are valid only for the parameters that built them */
     return eval_subquery(e, &inner, ret, err);
 }

@@ -12,14 +12,16 @@
 
 /* ---- sets (set.c) ---- */
 #define KL_SET_ROWS_MAX 200000
-/* The rows of a subquery's table that satisfy its fixed conditions. Each row holds the subquery's slots except _seq.
- * Rows are sorted by the key, then by the other slots. */
+/* The in-memory copy ("set") of the rows of a policy subquery's table that satisfy the conditions without outer values.
+ * Each row holds the columns in q->slots except _seq. Rows are sorted by the key, which is the column that is equated
+ * with an outer value, and then by the other columns. */
 struct kl_set {
     bool is_loaded;
     struct kl_val *rows;
     size_t n, width;
 };
-/* One set for each subquery of a plan. Reference-counted, and immutable once shared with another thread. */
+/* The in-memory candidate rows of each policy subquery of a plan. Reference-counted, and immutable once shared with
+ * another thread. */
 struct kl_sets {
     _Atomic uint32_t refs;
     struct kl_arena arena;
@@ -27,10 +29,10 @@ struct kl_sets {
     size_t n;
     struct kl_set items[];
 };
-/* Creates n sets that are not loaded yet. The caller owns one reference. */
+/* Creates the row sets for n policy subqueries, none of which is loaded yet. The caller owns one reference. */
 struct kl_sets *kl_sets_new(size_t n);
 struct kl_sets *kl_sets_ref(struct kl_sets *s); /* Adds a reference and returns s. Accepts NULL. */
-/* Releases a reference, and frees the sets with the last one. Accepts NULL. */
+/* Releases a reference, and frees the subqueries' cached rows with the last one. Accepts NULL. */
 void kl_sets_unref(struct kl_sets *s);
 /* Returns true if a and b hold the same rows. Both must belong to the same plan and be fully loaded. */
 bool kl_sets_equal(const struct kl_sets *a, const struct kl_sets *b);
@@ -41,14 +43,14 @@ struct kl_set_input {
     uint64_t max_rows;
     int64_t unseen_seq; /* rows with this _seq or a higher one are ignored */
 };
-/* Loads set `index` by reading the source to its end. Returns KL_E_TOO_LARGE and leaves the set unloaded if it has more
- * than KL_SET_ROWS_MAX rows, or if the source reaches in->max_rows rows. */
+/* Loads the candidate rows of subquery `index` by reading the source to its end. Returns KL_E_TOO_LARGE and leaves the
+ * set unloaded if it has more than KL_SET_ROWS_MAX rows, or if the source reaches in->max_rows rows. */
 enum kl_rc kl_sets_read(
     struct kl_sets *s, size_t index, const struct kl_set_input *in, struct kl_eval *ev, struct kl_err *err);
 /* Returns the index of the first row whose key is greater than or equal to `key`. */
 size_t kl_set_find(const struct kl_set *set, const struct kl_subquery *q, const struct kl_val *key);
-/* Stores the set's distinct keys in ret, cast to `type` and in ascending order. The array is allocated from `arena`.
- * Returns false if out of memory. */
+/* Stores the distinct key values of a subquery's cached rows in ret, cast to `type` and in ascending order. The array
+ * is allocated from `arena`. Returns false if out of memory. */
 bool kl_set_keys(const struct kl_set *set, const struct kl_subquery *q, struct kl_type type, struct kl_arena *arena,
     struct kl_range_values *ret);
 
@@ -56,19 +58,20 @@ bool kl_set_keys(const struct kl_set *set, const struct kl_subquery *q, struct k
 struct kl_subqueries {
     const struct kl_plan *plan;
     /* Opens a source over q->table that delivers q->slots. If this callback is NULL, storage is not accessible, and
-     * evaluating a subquery whose set is not loaded returns KL_E_AGAIN. */
+     * evaluating a subquery whose rows are not cached in `sets` returns KL_E_AGAIN. */
     enum kl_rc (*open)(struct kl_subqueries *s, const struct kl_subquery *q, const struct kl_access_path *path,
         bool entries_only, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
     int64_t unseen_seq; /* rows at or above this _seq are the statement's own writes and are ignored; 0 ignores none */
-    struct kl_sets *sets;       /* owned reference, or NULL if no set has been loaded */
+    struct kl_sets *sets;       /* owned reference to the subqueries' cached rows, or NULL if none have been loaded */
     struct kl_lookups *lookups; /* lookup state of each subquery; private to subquery.c */
 };
-/* Frees the lookup state and releases the sets. */
+/* Frees the lookup state and releases the subqueries' cached rows. */
 void kl_subqueries_deinit(struct kl_subqueries *s);
-/* Returns the set of a subquery from ev->subqueries, loading it if necessary. Returns KL_E_TOO_LARGE if it has too many
- * rows. */
+/* Returns the cached candidate rows of a subquery from ev->subqueries, loading them if necessary. Returns
+ * KL_E_TOO_LARGE if there are too many. */
 enum kl_rc kl_subquery_set(struct kl_eval *ev, unsigned index, const struct kl_set **ret, struct kl_err *err);
-/* Loads the sets of all subqueries of the plan or, if `table` is not NULL, of those that read that table. */
+/* Loads into memory the candidate rows of all policy subqueries of the plan or, if `table` is not NULL, of those that
+ * read that table. */
 enum kl_rc kl_subqueries_read(struct kl_eval *ev, const struct kl_table *table, struct kl_err *err);
 /* Evaluates a subquery of a policy (a node of kind KL_EXPR_KIND_SUBQUERY). */
 enum kl_rc kl_subquery_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err);
@@ -78,8 +81,8 @@ enum kl_rc kl_subquery_eval(const struct kl_expr *e, struct kl_eval *ev, struct 
  * see. Returns the error code to report. Apply this to the result of every evaluation of a policy, or of part of one,
  * on rows of t. */
 enum kl_rc kl_policy_filter_mask_error(enum kl_rc rc, const struct kl_table *t, struct kl_err *err);
-/* Sets *ret to whether the row in ev->row passes g and all filters chained to it. The columns in g->cols must be
- * filled. Every row passes if g is NULL. Error messages never contain the row's values. */
+/* Sets *ret to whether the row in ev->row passes policy filter g and all filters chained to it. The columns in g->cols
+ * must be filled. Every row passes if g is NULL. Error messages never contain the row's values. */
 enum kl_rc kl_policy_filter_test(const struct kl_policy_filter *g, struct kl_eval *ev, bool *ret, struct kl_err *err);
 /* Checks a row that is being written against g and all filters chained to it. Returns KL_E_PERMISSION_DENIED with
  * PostgreSQL's message if the row fails. Set is_old for the existing row that ON CONFLICT DO UPDATE found. */

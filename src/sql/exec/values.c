@@ -1,4 +1,5 @@
-/* Computes the values of one execution: derived casts, the values of a nested query, and the key of a point lookup. */
+/* Computes the values of one execution: the casts of parameters, the parameter values of a nested query, and the key of
+ * a point lookup. */
 #include "sql/exec/exec.h"
 
 enum kl_rc kl_sql_query_values(const struct kl_bound *outer, struct kl_plan *query, struct kl_arena *arena,

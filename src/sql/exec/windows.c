@@ -15,7 +15,7 @@
 #include <stdlib.h>
 
 #define FIRST_ROWS 32
-#define ROW_STEPS 50 /* CPU steps charged per row */
+#define ROW_STEPS 50 /* CPU steps (struct kl_steps) charged per row */
 
 struct stage {
     struct kl_source source;
@@ -233,7 +233,8 @@ static enum kl_rc run_window(
     return rc;
 }
 
-/* Evaluates the window's keys for the settled rows, and fills `sorted` with those rows in window order. */
+/* Evaluates the window's keys for the first n_settled rows, which no unread row can precede, and fills `sorted` with
+ * those rows in window order. */
 static enum kl_rc sort_rows(
     struct stage *s, const struct kl_window *w, struct kl_order_item *sorted, struct kl_err *err) {
     struct kl_eval *ev = s->in.ev;
@@ -314,8 +315,8 @@ static enum kl_rc eval_tie_keys(struct stage *s, size_t number, struct kl_val *r
     return KL_OK;
 }
 
-/* Updates n_settled. Trailing rows that tie with the last row on the presorted keys are excluded, because an unread row
- * may sort before them. */
+/* Updates n_settled, the number of rows whose sort position is final. Trailing rows that tie with the last row on the
+ * presorted keys are excluded, because an unread row may sort before them. */
 static enum kl_rc settle_rows(struct stage *s, struct kl_err *err) {
     struct kl_arena *arena = s->in.ev->arena;
     size_t n_keys = s->in.n_ordered, before = s->n_settled;

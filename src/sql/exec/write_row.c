@@ -165,7 +165,8 @@ enum kl_rc kl_sql_insert_row(
     if (!has_value) {
         return kl_sql__no_memory(err);
     }
-    /* Each row of a collapsed VALUES list has its own range of values, including the derived ones. */
+    /* In a collapsed VALUES list, all rows share the same expressions, and each row has its own range of parameter
+     * values and their casts. */
     size_t width = b->plan->n_values + b->plan->n_derived;
     bool collapsed = b->plan->insert->n_rows == 1 && b->n_rows > 1;
     row.params = collapsed ? b->vals + r * width : b->vals;

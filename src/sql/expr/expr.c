@@ -12,10 +12,12 @@
 #include "sql/expr/node.h"
 #include "types/pg_type.h"
 
-/* maximum expanded node count; forms that share an operand, such as a row before IN, multiply when nested */
+/* maximum number of nodes, counting a shared node at each use; shared operands, such as a row before IN, multiply when
+ * nested */
 #define MAX_SIZE 1000000
-#define LARGE_SIZE 256 /* expressions up to this many nodes are not charged, because row limits bound their cost */
-#define NODE_STEPS 8   /* CPU steps charged for evaluating one node */
+/* expressions up to this many nodes are not charged to the CPU budget, because row limits bound their cost */
+#define LARGE_SIZE 256
+#define NODE_STEPS 8 /* CPU steps charged for evaluating one node */
 
 struct kl_type kl_expr_type(const struct kl_expr *e) {
     return e->type;
@@ -203,8 +205,8 @@ bool kl_expr__is_strict(const struct kl_expr *e, uint32_t i) {
 static enum kl_rc eval_fixed_first(
     const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     for (uint32_t i = 0; i < e->n_args; i++) {
-        /* Skip outer parameters, which counted as varying columns when e was built. Evaluating them here too would
-         * double the work at each level of a chain. */
+        /* Skip values from enclosing queries, which counted as row-dependent columns when e was built. Evaluating them
+         * here too would double the work at each level of nested operators. */
         if (varies(e->args[i]) || e->args[i]->flags & KL_EXPR_OUTER_PARAM || !kl_expr__is_strict(e, i)) {
             continue;
         }

@@ -38,17 +38,17 @@ struct kl_budget {
 };
 
 struct kl_eval {
-    const struct kl_val *row;     /* slots of the current row */
+    const struct kl_val *row;     /* values of the current row; expressions refer to them by index ("slot") */
     const struct kl_val *results; /* results of the aggregates and window functions for the current row */
-    const struct kl_val *params;  /* the statement's values (see struct kl_bound) */
+    const struct kl_val *params;  /* the statement's parameter values (see struct kl_bound) */
     size_t n_params;
     const struct kl_session *session;
     int64_t now_us;       /* now(): the start of the transaction */
     int64_t statement_us; /* the start of the statement; may be 0 if it equals now_us */
     struct kl_snowflake *ids;
-    struct kl_serials *serials; /* set for writes; otherwise NULL */
+    struct kl_serials *serials; /* generator of SERIAL and identity values for a write; otherwise NULL */
     struct kl_arena *arena;     /* results may borrow from it; the caller marks and rewinds per row */
-    /* list of IN sets that are built once per statement; set by kl_select_run; may be NULL */
+    /* list of the sorted values of IN lists, which are built once per statement; set by kl_select_run; may be NULL */
     struct kl_expr_set **sets;
     struct kl_steps *steps; /* CPU budget, or NULL if work is not counted */
     /* State of policy subqueries (exec/subquery.h). If it is NULL, evaluating one returns KL_E_AGAIN. */
@@ -56,7 +56,7 @@ struct kl_eval {
     /* If not NULL, each comparison of a row's timestamp with the clock lowers this value to the number of microseconds
      * until the comparison's result changes. */
     int64_t *until_change_us;
-    const struct kl_val *outer_params; /* outer parameters of the current query (plan/step.h) */
+    const struct kl_val *outer_params; /* values that the current query reads from enclosing queries (plan/step.h) */
     struct kl_joins *joins;            /* execution state of a plan with join steps or subqueries (exec/join.h) */
     struct kl_budget *budget;          /* cost budget of the whole statement, or NULL for no limit */
     uint64_t *rng_state;               /* random generator state for kl_eval_pick in tests; otherwise NULL */
@@ -103,8 +103,8 @@ bool kl_expr_nullable(const struct kl_expr *e); /* Returns false if the expressi
  * report, or 0 if unknown. */
 struct kl_expr_builder {
     struct kl_arena *arena;
-    /* A callback, set by the binder, that registers a cast of a parameter as a derived value and returns its index
-     * among the statement's values. The cast is then evaluated once per statement instead of once per row. */
+    /* A callback, set by the binder, that registers a cast of a parameter as an extra ("derived") statement value and
+     * returns its index. The cast is then evaluated once per statement instead of once per row. */
     enum kl_rc (*derive)(void *ctx, unsigned param, struct kl_type to, unsigned *ret_index, struct kl_err *err);
     void *derive_ctx;
     /* The parameters come from the client rather than from literals, so a number that is compared with text is cast to
@@ -113,7 +113,7 @@ struct kl_expr_builder {
     bool in_policy;           /* the expression is part of a policy's condition */
     struct kl_type *inferred; /* optional output: for each untyped parameter, the first type that its context implies */
     unsigned depth;           /* current nesting depth; more than 512 fails with KL_E_INVALID_SQL */
-    struct kl_steps folding;  /* brief CPU budget for constant folding */
+    struct kl_steps folding;  /* CPU budget of about a millisecond for constant folding */
 };
 /* Records t as the inferred type of a parameter, unless it already has one. Any length or scale is dropped. */
 void kl_expr_infer_type(struct kl_type *inferred, unsigned param, struct kl_type t);
@@ -121,8 +121,8 @@ void kl_expr_infer_type(struct kl_type *inferred, unsigned param, struct kl_type
 void kl_expr_expect(struct kl_expr_builder *b, const struct kl_expr *e, struct kl_type t);
 /* Builds a constant from a deep copy of v. */
 enum kl_rc kl_expr_const(struct kl_expr_builder *b, struct kl_val v, struct kl_expr **ret, struct kl_err *err);
-/* Builds a reference to the statement value at `index`. `type` is the type of the value at run time, or KL_T_NULL for
- * an untyped string (a value with KL_VAL_UNKNOWN). */
+/* Builds a reference to the statement's parameter value at `index`. `type` is the type of the value at run time, or
+ * KL_T_NULL for an untyped string (a value with KL_VAL_UNKNOWN). */
 enum kl_rc kl_expr_param(
     struct kl_expr_builder *b, unsigned index, struct kl_type type, struct kl_expr **ret, struct kl_err *err);
 /* Builds a reference to ev->row[slot]. */

@@ -134,7 +134,8 @@ void kl_expr_expect(struct kl_expr_builder *b, const struct kl_expr *e, struct k
     }
 }
 
-/* Gives an untyped parameter the type `to`, as a derived value if possible and otherwise with a cast node. */
+/* Gives an untyped parameter the type `to`, by a cast that runs once per statement if possible and otherwise with a
+ * cast node. */
 static enum kl_rc type_param(struct kl_expr_builder *b, struct kl_expr *e, struct kl_type to, bool exact, int position,
     struct kl_expr **ret, struct kl_err *err) {
     kl_expr_expect(b, e, to);

@@ -150,8 +150,9 @@ static bool is_timestamp(struct kl_type t) { return t.id == KL_T_TIMESTAMP || t.
 
 static bool reads_row(const struct kl_expr *e) { return e->flags & KL_EXPR_ROW; }
 
-/* Compares a row's timestamp with a statement-level timestamp that may come from the clock. If the latter is not later,
- * the advancing clock will reach the row's timestamp, so the remaining time is recorded in ev->until_change_us. */
+/* Compares a row's timestamp with one that is constant for the statement and may come from the clock. If the row's
+ * timestamp is not earlier, the advancing clock will reach it, so the remaining time is recorded in
+ * ev->until_change_us. */
 static enum kl_rc eval_cmp_clock(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     BOTH_SIDES();
     *ret = kl_val_bool(holds(e->op, cmp_int(&a, &b)));

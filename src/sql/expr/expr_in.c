@@ -69,8 +69,8 @@ bool kl_expr_set__has(const struct kl_expr_set *set, const struct kl_val *v) {
     return false;
 }
 
-/* Evaluates [NOT] IN by searching a sorted set. e may be a copy of the node that the set was built for, with different
- * slots. */
+/* Evaluates [NOT] IN by searching the list's sorted values. e may be a copy of the node that they were sorted for,
+ * which reads different row positions. */
 static enum kl_rc eval_with(const struct kl_expr *e, const struct kl_expr_set *set, struct kl_eval *ev,
     struct kl_val *ret, struct kl_err *err) {
     struct kl_val v;

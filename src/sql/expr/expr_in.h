@@ -5,7 +5,8 @@
 
 #include "sql/expr/node.h"
 
-struct kl_expr_set { /* A set that is linked into a list is a single heap allocation. */
+/* The sorted values of one IN list or array. If it is linked into kl_eval.sets, it is a single heap allocation. */
+struct kl_expr_set {
     struct kl_expr_set *next;
     const struct kl_expr *node;
     kl_expr_cmp_fn *cmp;
@@ -18,7 +19,7 @@ struct kl_expr_set { /* A set that is linked into a list is a single heap alloca
 void kl_expr_set__sort(struct kl_expr_set *set);
 /* Returns true if the sorted set contains v, which must not be NULL. */
 bool kl_expr_set__has(const struct kl_expr_set *set, const struct kl_val *v);
-/* Returns the set in ev->sets that was built for the specified node, or NULL. */
+/* Returns the sorted values in ev->sets that were built for the specified IN node, or NULL. */
 struct kl_expr_set *kl_expr_set__find(const struct kl_eval *ev, const struct kl_expr *node);
 
 #endif

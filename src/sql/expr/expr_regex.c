@@ -9,7 +9,8 @@ enum kl_rc kl_expr__check_regex(
         return KL_OK;
     }
     enum kl_rc rc = kl_regex_get(kl_expr__folding(b), kl_val_slice(&pattern->value), flags, &ignored, err);
-    return rc == KL_E_UNSUPPORTED ? rc : KL_OK; /* any other error is raised when a row is evaluated */
+    /* only unsupported syntax is reported now; an invalid pattern fails when a row is evaluated */
+    return rc == KL_E_UNSUPPORTED ? rc : KL_OK;
 }
 
 static enum kl_rc eval_regex(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {

@@ -236,8 +236,8 @@ static const struct {
     {'v', 'n', "*/", KL_T_INTERVAL, eval_scale},
 };
 
-/* Builds the node for the rule that matches the operator and operand classes, and stores the status in *ret_rc. Returns
- * false if no rule matches. */
+/* Builds the node for the date or time operator that matches the opcode and the operands' type classes (see class_of),
+ * and stores the status in *ret_rc. Returns false if none matches. */
 static bool apply_rule(struct kl_expr_builder *b, enum kl_expr_opcode op, struct kl_expr *l, struct kl_expr *r,
     struct kl_expr **ret, enum kl_rc *ret_rc, struct kl_err *err) {
     char left = class_of(l), right = class_of(r);

@@ -63,11 +63,12 @@ static struct kl_slice piece_at(const struct kl_like *l, size_t p) {
 
 static inline unsigned char fold_ascii(unsigned char c) { return (unsigned char)(c - 'A') < 26 ? c + 32 : c; }
 
-#define FOLDED_BYTES 8 /* number of leading bytes of a piece that a case-insensitive search compares */
+/* number of leading bytes of a run of literal characters that a case-insensitive search compares */
+#define FOLDED_BYTES 8
 
-/* Returns the first offset at which the piece may start, ignoring case, or text.len if there is none. Only ASCII is
- * compared. Any other character counts as a possible match, because it may fold to another letter, as the Kelvin sign
- * folds to k. */
+/* Returns the first offset at which `piece`, a run of literal pattern characters, may start, ignoring case, or text.len
+ * if there is none. Only ASCII is compared. Any other character counts as a possible match, because it may fold to
+ * another letter, as the Kelvin sign folds to k. */
 static size_t find_folded(struct kl_slice text, size_t from, struct kl_slice piece) {
     const unsigned char *t = (const unsigned char *)text.ptr, *p = (const unsigned char *)piece.ptr;
     size_t n = KL_MIN(piece.len, (size_t)FOLDED_BYTES);

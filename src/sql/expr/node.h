@@ -41,8 +41,8 @@ enum kl_expr_kind {
     /* Subquery of a policy. index selects it from the plan's subqueries, and args are the outer values that it
      * references. */
     KL_EXPR_KIND_SUBQUERY,
-    KL_EXPR_KIND_QUERY,       /* subquery of the statement; uses query */
-    KL_EXPR_KIND_OUTER_PARAM, /* outer parameter; reads ev->outer_params[index] */
+    KL_EXPR_KIND_QUERY,       /* subquery that is not part of a policy; uses the `query` field */
+    KL_EXPR_KIND_OUTER_PARAM, /* value from an enclosing query; reads ev->outer_params[index] */
 };
 
 enum kl_expr_flag {
@@ -51,7 +51,8 @@ enum kl_expr_flag {
     KL_EXPR_ROW = 4,       /* reads the current row */
     KL_EXPR_STATEMENT = 8, /* reads statement state: parameters, the clock or the session */
     KL_EXPR_SUBQUERY = 16, /* contains a subquery of a policy */
-    /* reads an outer parameter, which may differ in each run of its query; set with KL_EXPR_STATEMENT */
+    /* reads a value from an enclosing query, which may differ in each run of the subquery; set with
+     * KL_EXPR_STATEMENT */
     KL_EXPR_OUTER_PARAM = 32,
     KL_EXPR_QUERY = 64, /* contains a subquery of the statement, which requires ev->joins; set with KL_EXPR_STATEMENT */
 };
@@ -101,7 +102,8 @@ struct kl_func;
 struct kl_expr_set;
 struct kl_expr {
     kl_expr_eval_fn *eval;
-    kl_expr_eval_fn *rest; /* called by eval after it has checked for NULL arguments; see kl_expr__finish */
+    /* the node's actual evaluation function, if `eval` first checks for NULL arguments; see kl_expr__finish */
+    kl_expr_eval_fn *rest;
     struct kl_expr **args;
     uint32_t n_args;
     uint32_t size; /* nodes that one evaluation may visit; a shared node counts each time */
@@ -114,12 +116,12 @@ struct kl_expr {
     bool in_policy;          /* whether the node is part of a policy's condition; copied from the builder */
     struct kl_expr_set *set; /* sorted values of an IN list of constants (expr_in.c) */
     union {
-        struct kl_val value;        /* for CONST */
+        struct kl_val value;        /* for KL_EXPR_KIND_CONST */
         unsigned index;             /* for SLOT, PARAM (index into the statement's values), SUBQUERY and OUTER_PARAM */
-        kl_expr_cmp_fn *cmp;        /* for CMP and DISTINCT */
-        kl_expr_cmp_fn **cmps;      /* for IN, BETWEEN, ROWS and CASE */
-        const struct kl_func *func; /* for CALL */
-        const struct kl_expr_query *query; /* for QUERY (plan/step.h) */
+        kl_expr_cmp_fn *cmp;        /* comparison function of a CMP or DISTINCT node */
+        kl_expr_cmp_fn **cmps;      /* comparison functions of an IN, BETWEEN, ROWS or CASE node */
+        const struct kl_func *func; /* for KL_EXPR_KIND_CALL */
+        const struct kl_expr_query *query; /* for KL_EXPR_KIND_QUERY (plan/step.h) */
     };
 };
 
@@ -147,8 +149,9 @@ enum kl_expr_opcode kl_expr__opcode(struct kl_slice op);
 const char *kl_expr__op_text(unsigned op);
 
 /* ---- coercion (expr_cast.c) ---- */
-/* Coerces an operand to type `to`. An untyped literal is parsed, an untyped parameter becomes a derived value, and
- * anything else is cast. A decimal retains its own scale regardless of to.precision, as PostgreSQL's numeric does. */
+/* Coerces an operand to type `to`. An untyped literal is parsed, an untyped parameter is cast once per statement, and
+ * anything else gets a cast node. A decimal retains its own scale regardless of to.precision, as PostgreSQL's numeric
+ * does. */
 enum kl_rc kl_expr__coerce(struct kl_expr_builder *b, struct kl_expr *e, struct kl_type to, int position,
     struct kl_expr **ret, struct kl_err *err);
 /* Finds the common type of n expressions, such as the results of CASE or COALESCE, and casts each of them in place.
@@ -163,20 +166,20 @@ enum kl_rc kl_expr__require_bool(
 /* ---- operator builders ---- */
 /* Builds an arithmetic operator from KL_OP_ADD to KL_OP_PLUS. l is NULL for a unary operator. */
 enum kl_rc kl_expr__arith(struct kl_expr_builder *b, enum kl_expr_opcode op, struct kl_expr *l, struct kl_expr *r,
-    int position, struct kl_expr **ret, struct kl_err *err); /* expr_arith.c */
+    int position, struct kl_expr **ret, struct kl_err *err); /* defined in expr_arith.c */
 /* Builds an arithmetic operator on dates, times or intervals. Sets *ret_match to false if no such operator applies to
  * the operands. */
 enum kl_rc kl_expr__temporal(struct kl_expr_builder *b, enum kl_expr_opcode op, struct kl_expr *l, struct kl_expr *r,
-    int position, struct kl_expr **ret, bool *ret_match, struct kl_err *err); /* expr_time.c */
+    int position, struct kl_expr **ret, bool *ret_match, struct kl_err *err); /* defined in expr_time.c */
 /* Builds the || operator for text or bytes. */
 enum kl_rc kl_expr__concat(struct kl_expr_builder *b, struct kl_expr *l, struct kl_expr *r, int position,
     struct kl_expr **ret, struct kl_err *err);
 /* Builds a comparison: =, <>, <, <=, > or >=. */
 enum kl_rc kl_expr__compare(struct kl_expr_builder *b, enum kl_expr_opcode op, struct kl_expr *l, struct kl_expr *r,
-    int position, struct kl_expr **ret, struct kl_err *err); /* expr_cmp.c */
+    int position, struct kl_expr **ret, struct kl_err *err); /* defined in expr_cmp.c */
 /* Builds a regular expression match: ~, !~, ~* or !~*. */
 enum kl_rc kl_expr__regex(struct kl_expr_builder *b, bool negate, bool fold, struct kl_expr *l, struct kl_expr *r,
-    int position, struct kl_expr **ret, struct kl_err *err); /* expr_regex.c */
+    int position, struct kl_expr **ret, struct kl_err *err); /* defined in expr_regex.c */
 /* Returns KL_E_UNSUPPORTED if the pattern is a constant that uses unsupported syntax, so that another executor can run
  * the statement. */
 enum kl_rc kl_expr__check_regex(
@@ -192,9 +195,9 @@ enum kl_rc kl_expr__cmp_resolve(struct kl_expr_builder *b, enum kl_expr_opcode o
 /* Returns the type of the first typed expression in the list, or TEXT if there is none. An untyped left side of IN or
  * an untyped CASE operand takes this type. */
 struct kl_type kl_expr__first_type(struct kl_expr *const *list, size_t n);
-/* Frees the list of IN sets that a statement built in ev->sets. Accepts NULL. */
+/* Frees the sorted values of IN lists that a statement built in ev->sets. Accepts NULL. */
 void kl_expr__sets_free(struct kl_expr_set *sets);
-/* Returns true if evaluating the comparison updates kl_eval.until_change_us. */
+/* Returns true if the comparison may involve the clock, so that evaluating it updates kl_eval.until_change_us. */
 bool kl_expr__tracks_clock(const struct kl_expr *cmp);
 /* Returns the comparison function for two types, or NULL if they are not comparable. */
 kl_expr_cmp_fn *kl_expr__cmp_fn(struct kl_type a, struct kl_type b);

@@ -1,4 +1,5 @@
-/* Reorders conditions so that plain tests run before expensive ones. See plain_first.h. */
+/* Reorders conditions so that direct comparisons of columns and values run before expensive tests. See
+ * plain_first.h. */
 #include "sql/expr/plain_first.h"
 #include "sql/expr/node.h"
 

@@ -5,9 +5,9 @@
 #include "sql/expr/expr.h"
 
 struct kl_expr_names {
-    const struct kl_slice *slots; /* names of the first n slots */
+    const struct kl_slice *slots; /* column names for the first n positions of the row */
     size_t n;
-    /* An optional callback that prints an outer parameter or a subquery of the statement. */
+    /* An optional callback that prints a subquery or a reference to a column of an enclosing query. */
     void (*print)(void *ctx, const struct kl_expr *e, struct kl_buf *out);
     void *ctx;
 };

@@ -1,4 +1,5 @@
-/* Determines which slots and results an expression reads. See slots.h. */
+/* Determines which columns of the row, and whether any aggregate or window results, an expression reads. See
+ * slots.h. */
 #include "sql/expr/slots.h"
 #include "sql/expr/node.h"
 

@@ -20,13 +20,13 @@ const size_t kl_func__count = KL_LEN(kl_func__table);
 
 #define MAX_ARGS 100
 #define LOCAL_ARGS 4
-/* steps charged per argument byte for a KL_FUNC_SLOW function; other functions are charged 1 */
+/* CPU steps (struct kl_steps) charged per argument byte for a KL_FUNC_SLOW function; other functions are charged 1 */
 #define SLOW_BYTE_STEPS 50
 
 /* ---- evaluation ---- */
 
-/* Evaluates the arguments into `vals`, charges the budget for their size, and calls the function. A strict function is
- * not called if an argument is NULL. */
+/* Evaluates the arguments into `vals`, charges the CPU budget for their size, and calls the function. A strict function
+ * is not called if an argument is NULL. */
 static enum kl_rc call_with(
     const struct kl_expr *e, struct kl_eval *ev, struct kl_val *vals, struct kl_val *ret, struct kl_err *err) {
     bool null = false;
@@ -187,7 +187,7 @@ struct kl_type kl_func__json_type(const char *name) {
     return plain ? kl_pg_type(KL_PG_JSON) : KL_TYPE(JSON);
 }
 
-/* Returns the result type of a call, which for some result letters depends on the argument types. */
+/* Returns the result type of a call. For some signatures (see struct kl_func), it depends on the argument types. */
 static struct kl_type result_type(const struct kl_func *f, struct kl_expr *const *args) {
     switch (f->ret) {
     case '0':
@@ -202,7 +202,8 @@ static struct kl_type result_type(const struct kl_func *f, struct kl_expr *const
         return args[1]->type.id == KL_T_DATE ? KL_TYPE(DATETIME) : args[1]->type;
     case '1':
         return args[0]->type;
-    /* The result is json if the JSON operand is json. Otherwise the function name decides between json and jsonb. */
+    /* The result has type json, not jsonb, if the JSON operand does. Otherwise the function name decides between the
+     * two. */
     case 'j':
         return kl_func__json_type(f->args[0] == 'j' && args[0]->type.pg == KL_PG_JSON ? "json" : f->name);
     default:

@@ -41,14 +41,14 @@ struct kl_json_path {
     struct kl_slice steps[KL_JSON_MAX_PATH];
     size_t n;
 };
-/* Parses an array literal such as {a,1,"b c"} into path steps, which are allocated in the arena. Returns KL_E_TYPE if
- * the literal is malformed or has more than KL_JSON_MAX_PATH elements. */
+/* Parses an array literal such as {a,1,"b c"} into the keys and indexes of a JSON path, which are allocated in the
+ * arena. Returns KL_E_TYPE if the literal is malformed or has more than KL_JSON_MAX_PATH elements. */
 enum kl_rc kl_func__read_path(
     const struct kl_val *v, struct kl_arena *arena, struct kl_json_path *ret, struct kl_err *err);
 
 /* Prepares the two arguments of the vector function `name` at bind time. An untyped literal becomes an EMBEDDING
- * constant. An untyped parameter that is compared with an EMBEDDING becomes a derived value, which is converted once
- * per statement. Fails if a literal is malformed or has the wrong dimension. */
+ * constant. An untyped parameter that is compared with an EMBEDDING is converted once per statement. Fails if a literal
+ * is malformed or has the wrong dimension. */
 enum kl_rc kl_func__prepare_vectors(
     struct kl_expr_builder *b, const char *name, struct kl_expr **pair, int position, struct kl_err *err);
 

@@ -69,7 +69,8 @@ enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
     bool missing_ok = e->n_args > 1 && args[1].b;
     struct kl_settings *settings = settings_of(ev);
     if (settings != NULL && e->in_policy && !kl_auth_trusts_settings(ev->session)) {
-        settings = NULL; /* otherwise the caller could choose the value that the policy tests */
+        /* a policy ignores the settings of an untrusted caller, who could otherwise choose the value that it tests */
+        settings = NULL;
     }
     struct kl_slice value;
     enum kl_rc rc = kl_settings_get(settings, name, ev->arena, &value, err);

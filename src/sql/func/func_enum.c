@@ -2,8 +2,8 @@
  * as a string: the type name followed by the labels, each preceded by one character that encodes its length. */
 #include "sql/func/family.h"
 
-/* Reads the next length-prefixed word from *rest. Returns false at the end of the string or if the encoding is
- * invalid. */
+/* Reads the next length-prefixed type name or label of an encoded enum type from *rest. Returns false at the end of the
+ * string or if the encoding is invalid. */
 static bool next_word(struct kl_slice *rest, struct kl_slice *ret) {
     size_t len = rest->len > 0 ? (size_t)((unsigned char)rest->ptr[0] - KL_ENUM_LENGTH_BASE) : 0;
     if (len >= rest->len) {

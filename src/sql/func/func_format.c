@@ -562,7 +562,7 @@ static enum kl_rc store_number(
     case P_D:
     case P_ID:
     case P_Q:
-        return KL_OK; /* ignored, because the date determines these fields */
+        return KL_OK; /* these patterns are ignored, because the date determines their values */
     default:
         return kl_fail(err, KL_E_UNSUPPORTED, "format pattern \"%s\" is not supported for parsing", t->word->text);
     }

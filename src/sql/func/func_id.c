@@ -48,7 +48,7 @@ enum kl_rc kl_func__gen_random_uuid(KL_FUNC_ARGS) {
     char *p;
     KL_TRY(kl_expr__alloc_text(ev, 16, &p, err));
     kl_random_bytes(p, 16);
-    p[6] = (char)((p[6] & 0x0F) | 0x40); /* version 4 */
+    p[6] = (char)((p[6] & 0x0F) | 0x40); /* mark the UUID as version 4 */
     p[8] = (char)((p[8] & 0x3F) | 0x80);
     *ret = kl_val_str(KL_T_UUID, kl_slice(p, 16));
     return KL_OK;

@@ -98,7 +98,8 @@ static enum kl_rc return_checked_interval(
     return KL_OK;
 }
 
-/* Moves one unit between the two fields if their signs differ, so that *small gets the sign of *big. */
+/* Moves one unit of the larger interval field *big between it and the smaller field *small if their signs differ, so
+ * that *small gets the sign of *big. */
 static void align_signs(int64_t *small, int64_t unit, int64_t *big) {
     if (*big > 0 && *small < 0) {
         *small += unit;

@@ -4,7 +4,7 @@
 
 #include <stdlib.h>
 
-#define COMPARISON_COST 30 /* steps charged to the budget for comparing two values */
+#define COMPARISON_COST 30 /* CPU steps (struct kl_steps) charged for comparing two values */
 
 /* Follows the keys and array indexes in args[1..] from the document args[0]. The result has a NULL ptr if the path does
  * not exist. */

@@ -306,7 +306,7 @@ enum kl_rc kl_func__json_set(KL_FUNC_ARGS) {
 }
 
 /* Appends a JSON value without its null object members, recursively. Each nesting level scans its contents again, so
- * each level is charged to the budget. */
+ * each level is charged to the CPU budget. */
 static enum kl_rc put_stripped(struct kl_buf *out, struct kl_slice at, struct kl_eval *ev, struct kl_err *err) {
     enum kl_json_kind kind = kl_json_kind(at);
     struct kl_json_walk w;

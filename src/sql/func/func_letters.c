@@ -67,7 +67,7 @@ static bool set_contains(struct kl_slice set, struct kl_slice ch) {
 }
 
 /* Removes the characters of a set (by default a space) from the front, the back or both ends of a string. The set is
- * searched linearly, so its length is charged for each character. */
+ * searched linearly, so its length is charged to the CPU budget for each character. */
 static enum kl_rc trim(const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *args, bool front, bool back,
     struct kl_val *ret, struct kl_err *err) {
     struct kl_slice s = kl_val_slice(&args[0]), set = e->n_args > 1 ? kl_val_slice(&args[1]) : KL_S(" ");
@@ -204,7 +204,8 @@ enum kl_rc kl_func__translate(KL_FUNC_ARGS) {
     if ((uint64_t)s.len * from.len > UINT32_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "string and character set are too long for translate()");
     }
-    KL_TRY(kl_eval_charge(ev, (uint64_t)s.len * from.len, err)); /* the set is searched linearly for each character */
+    /* charge the CPU budget for a linear search of `from` for each character */
+    KL_TRY(kl_eval_charge(ev, (uint64_t)s.len * from.len, err));
     kl_buf_init(&out, 0);
     for (size_t i = 0; i < s.len;) {
         uint32_t code;

@@ -220,7 +220,8 @@ static enum kl_rc put_directive(
     return rc;
 }
 
-/* Writes the result of format(). Each directive is charged, because any number of them can repeat one argument. */
+/* Writes the result of format(). Each format specifier is charged to the CPU budget, because any number of them can
+ * repeat one argument. */
 static enum kl_rc format_into(
     const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *args, struct kl_buf *out, struct kl_err *err) {
     struct kl_slice s = kl_val_slice(&args[0]);

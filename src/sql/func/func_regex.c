@@ -200,8 +200,8 @@ enum kl_rc kl_func__regexp_instr(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* Appends the replacement for one match and charges it to the budget. \1 to \9 insert a capture group, and \& inserts
- * the whole match. */
+/* Appends the replacement for one match and charges its size to the CPU budget. \1 to \9 insert a capture group, and \&
+ * inserts the whole match. */
 static enum kl_rc put_replacement(
     const struct search *s, struct kl_slice with, struct kl_buf *out, struct kl_err *err) {
     KL_TRY(kl_eval_charge(s->ev, with.len, err));

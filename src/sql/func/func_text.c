@@ -182,7 +182,7 @@ enum kl_rc kl_func__concat_ws(KL_FUNC_ARGS) {
     if (args[0].null) {
         return KL_OK;
     }
-    /* charge for the copies of the separator */
+    /* charge the CPU budget for the copies of the separator */
     KL_TRY(kl_eval_charge(ev, (uint64_t)args[0].len * (e->n_args - 2), err));
     struct kl_buf out;
     kl_buf_init(&out, 0);

@@ -45,7 +45,7 @@ static enum kl_rc read_elements(
     return KL_OK;
 }
 
-/* Returns a deep copy of the set in a single heap allocation, which the caller owns. */
+/* Returns a deep copy of the array's sorted elements in a single heap allocation, which the caller owns. */
 static struct kl_expr_set *copy_to_heap(const struct kl_expr_set *from) {
     size_t bytes = sizeof(*from) + from->n * sizeof(*from->vals);
     for (size_t i = 0; i < from->n; i++) {

@@ -33,7 +33,8 @@ struct nesting {
         uint16_t chain, betweens;
         bool is_case;
     } levels[KL_SQL_MAX_DEPTH + 1]; /* one entry for each open bracket or CASE expression */
-    /* current index in `levels`, sum of all chains, and number of set operations and joins, which is never reset */
+    /* current index in `levels`; sum of the operator counts (`chain`) of all levels; and number of set operations and
+     * joins, which is never reset */
     size_t level, sum, joined;
     bool after_dot, after_distinct;
 };
@@ -83,8 +84,8 @@ static void nesting_word(struct nesting *g, struct kl_slice w) {
         nesting_chain(g);
     } else if (one_of(w, resets, KL_LEN(resets))) {
         if (at->betweens > 0 && kl_slice_ieq_str(w, "and")) {
-            /* this AND belongs to BETWEEN, so it does not reset the chain: its right operand may contain all that
-             * follows */
+            /* This AND belongs to BETWEEN, so it does not reset the operator count: its right operand may contain all
+             * that follows. */
             at->betweens--;
         } else if (!(g->after_distinct && kl_slice_ieq_str(w, "from"))) {
             nesting_reset(g);
@@ -123,7 +124,7 @@ static void reread_from(struct rereading *r, const char *p, const char *end) {
     r->bytes += (uint64_t)(r->run_end - p);
 }
 
-/* Adds the bytes that are reread for the token t and for the comments between `from` and t. */
+/* Counts the bytes that PostgreSQL's scanner rereads for the token t and for the comments between `from` and t. */
 static void count_rereading(struct rereading *r, const struct kl_lexer *s, const char *from, const struct kl_tok *t) {
     for (const char *p = from; t->text.ptr - p >= 2; p++) {
         if (p[0] == '/' && p[1] == '*') {

@@ -13,20 +13,20 @@
 enum kl_tok_kind {
     KL_TOK_END,
     KL_TOK_WORD,   /* unquoted identifier or keyword */
-    KL_TOK_IDENT,  /* "x" or `x` */
-    KL_TOK_STRING, /* 'x', E'x', $tag$x$tag$ */
-    KL_TOK_BYTES,  /* X'DEAD' */
+    KL_TOK_IDENT,  /* quoted identifier: "x" or `x` */
+    KL_TOK_STRING, /* string literal: 'x', E'x' or $tag$x$tag$ */
+    KL_TOK_BYTES,  /* hexadecimal bytes literal, such as X'DEAD' */
     /* literals that only PostgreSQL's parser decodes: B'01', N'x', U&'x', U&"x", and E'x' continued on another line */
     KL_TOK_OTHER,
     KL_TOK_INT,
     KL_TOK_NUMBER, /* a number with a decimal point or an exponent */
-    KL_TOK_PARAM,  /* $1 */
+    KL_TOK_PARAM,  /* parameter placeholder, such as $1 */
     KL_TOK_OP,     /* a run of operator characters, or one of the operators :: and := */
     KL_TOK_PUNCT,  /* one of ( ) [ ] , ; . : */
     KL_TOK_BAD,
 };
 enum kl_tok_flag {
-    KL_TOK_DOUBLED = 1,      /* the body contains a doubled quote */
+    KL_TOK_DOUBLED = 1,      /* the text between the quotes contains a doubled quote */
     KL_TOK_ESCAPES = 2,      /* an E'' string, in which backslashes start escape sequences */
     KL_TOK_DOLLAR = 4,       /* a dollar-quoted string, whose body is all text between the tags */
     KL_TOK_OPEN_QUOTE = 8,   /* a KL_TOK_BAD token for an unterminated quote */

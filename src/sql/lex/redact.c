@@ -37,7 +37,7 @@ static bool are_separated(const struct kl_tok *a, const struct kl_tok *b) {
  * the keyword that introduces it. */
 static bool continues_secret(const struct kl_tok *before, const struct kl_tok *t) {
     if (is_secret_keyword(before)) {
-        /* before any other punctuation, the keyword was a column name */
+        /* if punctuation other than ( or [ follows, a keyword such as PASSWORD is just a column name */
         return t->punct == '\0' || t->punct == '(' || t->punct == '[';
     }
     return before->kind == KL_TOK_OP || !are_separated(before, t);

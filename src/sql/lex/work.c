@@ -97,7 +97,8 @@ enum kl_rc kl_sql__work_of_parser(size_t tokens, struct kl_err *err) {
         b->rc = KL_E_MEMORY_LOW;
         return budget_error(b, err);
     }
-    if (b == NULL || b->charge == NULL || bytes <= b->charged) { /* a tree is usually freed before the next is built */
+    if (b == NULL || b->charge == NULL || bytes <= b->charged) {
+        /* charge only for the largest parse tree, because each is usually freed before the next is built */
         return KL_OK;
     }
     if (kl_charge_add(b->charge, bytes - b->charged)) {

@@ -11,7 +11,7 @@
 #include "base/budget.h"
 #include "base/deadline.h"
 
-#define KL_SQL_NODE_STEPS 200 /* cost of visiting one node of a parse tree */
+#define KL_SQL_NODE_STEPS 200 /* cost of visiting one node of a parse tree, in steps of about a nanosecond */
 
 /* Limits on the time and memory for parsing and binding. A budget is used by one thread, and several statements may
  * share it. */
@@ -21,7 +21,7 @@ struct kl_sql_budget {
     struct kl_charge *charge; /* memory account that is charged for parse trees; may be NULL */
     enum kl_rc rc;            /* output: KL_OK, or the reason why the budget is exhausted, which is permanent */
     /* The remaining fields are private. */
-    uint64_t steps; /* steps reported since the limits were last checked */
+    uint64_t steps; /* steps of work reported since the time limits were last checked */
     int64_t cpu_end_ns;
     size_t charged;
 };

@@ -8,7 +8,8 @@
 #include "types/pg_type.h"
 
 #define MAX_LEVELS 64
-#define MAX_COPIED_VALUES ((size_t)1 << 22) /* maximum number of values after trailing clauses are copied to each row */
+/* maximum number of values after those of ON CONFLICT and RETURNING are copied to each VALUES row */
+#define MAX_COPIED_VALUES ((size_t)1 << 22)
 #define MARK_VALUE 1
 #define MARK_REPEAT 2
 
@@ -30,9 +31,11 @@ struct fingerprinter {
     size_t len, cap;
     struct kl_val *vals;
     size_t n_vals, vals_cap;
-    struct kl_slice *literals;    /* source text of each element of vals, if requested */
-    uint32_t *value_of_param;     /* for each parameter, 1 + the index of its value, or 0 if it has not occurred yet */
-    bool only_where, no_collapse; /* set by an earlier pass: replace literals only in WHERE; do not collapse VALUES */
+    struct kl_slice *literals; /* source text of each element of vals, if requested */
+    uint32_t *value_of_param;  /* for each parameter, 1 + the index of its value, or 0 if it has not occurred yet */
+    /* Set when the pass restarts. only_where: replace literals only in WHERE. no_collapse: keep every VALUES row in the
+     * fingerprint. */
+    bool only_where, no_collapse;
     uint8_t levels[MAX_LEVELS];
     unsigned level;
     enum prev prev;
@@ -122,7 +125,8 @@ static enum outcome emit(struct fingerprinter *s, enum prev cls, struct kl_slice
     return DONE;
 }
 
-/* Appends a quoted token. Returns UNUSABLE if it contains a byte that could be mistaken for a marker. */
+/* Appends a quoted token. Returns UNUSABLE if it contains a byte that could be mistaken for the marker that replaces a
+ * value in the fingerprint. */
 static enum outcome emit_quoted(struct fingerprinter *s, struct kl_slice text) {
     for (size_t i = 0; i < text.len; i++) {
         if (text.ptr[i] == MARK_VALUE || text.ptr[i] == MARK_REPEAT) {
@@ -272,7 +276,8 @@ static enum outcome on_word(struct fingerprinter *s) {
 }
 
 /* ---- values ---- */
-/* Returns the number of values in the second and later rows of a collapsed list, which have no markers. */
+/* Returns the number of values in the second and later rows of a collapsed VALUES list. The fingerprint omits those
+ * rows, so it has no markers for them. */
 static size_t repeated_vals(const struct fingerprinter *s) {
     return s->rows == ROWS_TAIL ? (s->n_rows - 1) * s->first_row_vals : 0;
 }
@@ -298,10 +303,10 @@ static enum outcome on_param(struct fingerprinter *s) {
     }
     const struct kl_val *v = &s->in->params[n];
     if (v->type == KL_T_EMBEDDING && !v->null) {
-        return UNUSABLE; /* the dimension is part of the type, and markers cannot express it */
+        return UNUSABLE; /* the dimension is part of an EMBEDDING's type, and a value marker cannot express it */
     }
     if (s->rows == ROWS_IN) {
-        return emit_marker(s, v, false); /* in a VALUES row, every occurrence needs its own value */
+        return emit_marker(s, v, false); /* in a VALUES row, every occurrence of a parameter needs its own value */
     }
     if (!s->value_of_param) {
         s->value_of_param = KL_ARENA_ARRAY(s->in->arena, uint32_t, s->in->n_params);
@@ -356,13 +361,13 @@ static bool may_replace(const struct fingerprinter *s) {
         return false; /* DuckDB optimizes a subquery better if its LIMIT is a constant */
     }
     if (s->tok.kind == KL_TOK_STRING) {
-        /* The string of a typed literal, such as DATE '...' or timestamp(3) '...', must stay. */
+        /* The string of a typed literal, such as DATE '...' or timestamp(3) '...', cannot become a parameter. */
         return !(s->prev == P_CLOSE || (s->prev == P_WORD && !value_may_follow(s->prev_word)));
     }
     return true;
 }
 
-/* Replaces a literal with a marker if its context allows that, and otherwise copies it into the key. */
+/* Replaces a literal with a value marker if its context allows that, and otherwise copies it into the fingerprint. */
 static enum outcome on_literal(struct fingerprinter *s) {
     bool string = s->tok.kind == KL_TOK_STRING;
     if (string && s->prev_string) {
@@ -469,7 +474,8 @@ static bool any_array(
     struct kl_tok t;
     size_t n;
     struct kl_slice text;
-    bool decimals = false; /* if left as strings, DuckDB would round them to the other operand's scale */
+    /* if numeric elements stayed strings, DuckDB would round them to the other operand's scale */
+    bool decimals = false;
     kl_sql__scan(scan, &t);
     bool any = kl_slice_ieq_str(t.text, "any") || kl_slice_ieq_str(t.text, "some");
     if (t.kind != KL_TOK_WORD || !(all ? kl_slice_ieq_str(t.text, "all") : any) || !kl_sql__scan_punct(scan, '(')) {
@@ -542,7 +548,7 @@ static enum outcome open_bracket(struct fingerprinter *s) {
     bool group =
         s->prev == P_OPEN || s->prev == P_PUNCT || s->prev == P_OP || (s->prev == P_WORD && s->prev_word != KL_W_NONE);
     if ((up & L_ITEMS) && group) {
-        l |= L_ITEMS; /* an item stays an item in parentheses, as in ORDER BY (1) */
+        l |= L_ITEMS; /* an ORDER BY or GROUP BY item is still one inside parentheses, as in ORDER BY (1) */
     }
     if (s->type_next == 2 && s->prev == P_WORD) {
         l |= L_TYPE;
@@ -569,8 +575,8 @@ static bool only_cells(const struct fingerprinter *s) {
     return true;
 }
 
-/* Reads the remaining rows of a VALUES list whose rows contain only plain cells. This fast path collects values without
- * touching the key. It stops before the first row that contains anything else. */
+/* Reads the remaining rows of a VALUES list whose cells are all single literals or parameters. This fast path collects
+ * values without touching the fingerprint. It stops before the first row that contains anything else. */
 static enum outcome read_plain_rows(struct fingerprinter *s) {
     for (;;) {
         struct kl_lexer before = s->scan;
@@ -600,8 +606,8 @@ static enum outcome read_plain_rows(struct fingerprinter *s) {
     }
 }
 
-/* Finishes a row of the VALUES list. A later row is removed from the key if it equals the first; otherwise the pass
- * restarts without collapsing. */
+/* Finishes a row of the VALUES list. A later row is removed from the fingerprint if it equals the first; otherwise the
+ * pass restarts and keeps all rows. */
 static enum outcome end_row(struct fingerprinter *s) {
     size_t len = s->len - s->row_start, n_vals = s->n_vals - s->row_vals;
     s->rows = ROWS_AFTER;
@@ -632,7 +638,7 @@ static enum outcome close_bracket(struct fingerprinter *s) {
 static enum outcome between_rows(struct fingerprinter *s) {
     if (s->rows == ROWS_AFTER && s->tok.punct == ',') {
         s->rows = ROWS_OPEN;
-        return DONE; /* the comma is omitted, because the key holds only one row */
+        return DONE; /* the comma is omitted, because the fingerprint holds only the first row */
     }
     bool first = s->rows == ROWS_WAIT;
     if (s->rows != ROWS_AFTER && s->tok.punct == '(' && !(first && s->n_vals > 0)) {
@@ -644,7 +650,7 @@ static enum outcome between_rows(struct fingerprinter *s) {
         s->levels[0] = 0;
         return open_bracket(s);
     }
-    s->no_collapse = true; /* values precede the list, or the list is part of a query */
+    s->no_collapse = true; /* literals or parameters precede the VALUES list, or it is part of a query */
     return AGAIN;
 }
 
@@ -737,7 +743,7 @@ static enum outcome on_token(struct fingerprinter *s) {
     }
 }
 
-/* Makes one pass over the statement to build the key and collect the values. Returns AGAIN if the pass must be
+/* Makes one pass over the statement to build the fingerprint and collect the values. Returns AGAIN if the pass must be
  * repeated. */
 static enum outcome run_pass(struct fingerprinter *s) {
     s->len = s->in->prefix.len;

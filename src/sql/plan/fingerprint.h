@@ -29,7 +29,7 @@
 
 struct kl_fingerprint {
     bool usable;         /* if false, the statement must be planned from its text, and the other fields are not set */
-    struct kl_slice key; /* the prefix followed by the fingerprint; allocated from the arena */
+    struct kl_slice key; /* plan cache key: the caller's prefix followed by the fingerprint; allocated from the arena */
     size_t prefix_len;
     /* The extracted values: n_values of them, or n_values * n_rows for a collapsed VALUES list. The array has space for
      * `spare` more. */

@@ -10,7 +10,8 @@
 
 struct allocation {
     struct kl_plan plan;
-    struct kl_plan *owner; /* for a renewed plan: a reference to the plan that owns the shared data; otherwise NULL */
+    /* for a copy made by kl_sql__plan_renew: reference to the plan that owns the data; otherwise NULL */
+    struct kl_plan *owner;
 };
 
 struct kl_plan *kl_sql__plan_new(enum kl_plan_kind kind, const struct kl_sql_ctx *ctx) {

@@ -19,8 +19,8 @@ enum kl_plan_kind {
     KL_PLAN_INSERT, /* uses insert and table */
     KL_PLAN_UPDATE, /* uses dml, table and access */
     KL_PLAN_DELETE, /* uses dml, table and access */
-    /* Uses live and table, or query and row_key (then live is NULL). Over HTTP, the statement only describes the
-     * subscription. */
+    /* Uses live and table if maintained row by row, or query and row_key if re-run on changes (then live is NULL). Over
+     * HTTP, the statement only describes the subscription. */
     KL_PLAN_SUBSCRIBE,
     KL_PLAN_USE, /* uses name */
     KL_PLAN_CREATE_NAMESPACE,
@@ -29,13 +29,13 @@ enum kl_plan_kind {
     KL_PLAN_CREATE_TABLE,
     KL_PLAN_DROP_TABLE,
     /* Uses alter and table; table is NULL if IF EXISTS found no table. if_exists and if_not_exists refer to the column
-     * or constraint. text is the SQL for the value that every row gets in the column, or empty. */
+     * or constraint. text is the SQL for the value that every row gets in the added or altered column, or empty. */
     KL_PLAN_ALTER_TABLE,
     KL_PLAN_CREATE_USER,
     KL_PLAN_ALTER_USER,
     KL_PLAN_DROP_USER,
     KL_PLAN_RESTORE_USER,
-    KL_PLAN_DESCRIBE,   /* uses table; kl_sql_describe produces the nine-column result */
+    KL_PLAN_DESCRIBE,   /* uses table; kl_sql_describe produces the result */
     KL_PLAN_SHOW_STATS, /* uses table */
     KL_PLAN_KILL_LIVE,  /* uses name */
     KL_PLAN_BEGIN,      /* uses read_only */
@@ -97,14 +97,14 @@ enum kl_plan_kind {
     KL_PLAN_ALTER_TOKEN,
     KL_PLAN_DROP_TOKEN,  /* uses if_exists */
     KL_PLAN_UNDO,        /* uses undo */
-    KL_PLAN_SHOW_CHANGE, /* undo identifies the change whose rows are shown */
+    KL_PLAN_SHOW_CHANGE, /* uses undo, which identifies the history entry whose changed rows are shown */
     KL_PLAN_STANDING,    /* adds or drops a standing query that feeds a topic; uses standing */
 };
 
 /* A predicate range is the range or set of values that a filter allows for one column. Scans use it to skip segments,
  * and live queries use it to find the subscriptions that a change may affect. It may cover too many rows, but never too
  * few. */
-/* column is not NULL, is NULL, or may be either */
+/* Whether a predicate range matches only non-NULL values, only NULL, or both. */
 enum kl_range_null { KL_RANGE_VALUE, KL_RANGE_NULL, KL_RANGE_EITHER };
 struct kl_predicate_range {
     int16_t col;  /* column number, or -1 if the filter implies no range */
@@ -114,7 +114,7 @@ struct kl_predicate_range {
     const struct kl_expr **in;
     const struct kl_expr *lo, *hi;
     bool lo_excl, hi_excl;
-    const struct kl_expr *in_set; /* in a subscription: subquery that replaces `in` (see struct kl_access_path) */
+    const struct kl_expr *in_set; /* in a subscription: subquery that supplies the values instead of `in` */
 };
 /* A predicate range evaluated for one execution, using its parameters, session, now_us and arena. */
 struct kl_range_values {
@@ -153,11 +153,11 @@ struct kl_access_bound {
     const struct kl_expr *value; /* the bound, or the pattern for KL_BOUND_LIKE; unused for KL_BOUND_NOT_NULL */
 };
 
-/* A residual filter: the parts of a filter that a source may evaluate itself, because they read only its table and are
- * deterministic. */
+/* A residual filter: the conditions of a filter that a table scan may evaluate itself, because they read only its table
+ * and are deterministic. */
 struct kl_residual_filter {
     const struct kl_expr *test; /* the condition, or NULL if no part qualifies */
-    const int16_t *slots;       /* columns that the condition reads, which are the first slots of the scan */
+    const int16_t *slots;       /* columns that the condition reads; the scan returns them first in each row */
     size_t n_slots;
 };
 
@@ -181,15 +181,17 @@ struct kl_access_path {
     const struct kl_expr *in_set;
     const struct kl_access_bound *bounds;
     size_t n_bounds;
-    /* For an OR condition, the path is instead the union of these paths, without duplicates. If index_id or by_key is
-     * set, all arms are ranges of that index or key. */
+    /* For an OR condition, the access path is the union of these paths (its arms), without duplicates. If index_id or
+     * by_key is set, all arms are ranges of that index or of the primary key. */
     const struct kl_access_path *arms;
     size_t n_arms;
-    const struct kl_expr *when; /* optional condition of an arm; the arm is empty unless it is true */
-    /* The ranges are equivalent to the filter and there is no policy filter, so counting index entries counts the
-     * matching rows. */
+    /* for one branch of an OR: optional condition that must be true for the branch to return rows */
+    const struct kl_expr *when;
+    /* The index or key ranges are equivalent to the filter and there is no policy filter, so counting index entries
+     * counts the matching rows. */
     bool exact;
-    bool is_weak; /* the ranges may cover most rows, because they come from booleans, NULL tests, patterns or OR */
+    /* the index ranges may cover most rows, because they come from booleans, NULL tests, patterns or OR */
+    bool is_weak;
 
     /* For partition scans, optional bounds on _seq. Rows below after_seq or above upto_seq can be skipped. */
     const struct kl_expr *after_seq, *upto_seq;
@@ -197,12 +199,13 @@ struct kl_access_path {
     bool ordered;     /* rows are returned in ORDER BY order, so no sort is needed and the scan can stop at the LIMIT */
     size_t n_ordered; /* if not `ordered`: number of leading ORDER BY keys by which the rows are sorted */
     bool backward;    /* whether the range is read from its end to its start */
-    /* if nonzero, the ranges differ in this many leading columns and are merged by the following columns */
+    /* If nonzero, the index ranges differ in this many leading columns, and their rows are merged in the order of the
+     * following columns. */
     size_t n_merged;
     bool nulls_moved; /* NULLs in column nulls_col are returned at the opposite end from their position in the index */
-    size_t nulls_col; /* position of that column within the index */
-    /* Set for an ORDER BY ... DESC LIMIT that the path does not provide. Recently written rows are likely to be in the
-     * result, so a scan that can start with them saves the sorter work. */
+    size_t nulls_col; /* for nulls_moved: position in the index of the column whose NULLs are moved */
+    /* Set for ORDER BY ... DESC LIMIT if the path does not return rows in that order. Recently written rows are likely
+     * to be in the result, so a scan that can start with them saves the sorter work. */
     bool newest_likely;
 
     /* Alternative paths, each of which also covers every row that matches the filter. At run time, the engine counts
@@ -210,22 +213,22 @@ struct kl_access_path {
      * that this path promises. */
     const struct kl_access_path *alternatives;
     size_t n_alternatives;
-    /* residual filter of an ordered path, or NULL if the ranges leave nothing to test */
+    /* for an ordered path: conditions that the index ranges do not guarantee, or NULL if there are none */
     const struct kl_residual_filter *residual;
-    /* the statement's LIMIT and OFFSET, or NULL; used to choose among the alternatives */
+    /* the statement's LIMIT and OFFSET, or NULL; used to choose among the alternative paths */
     const struct kl_expr *limit, *offset;
-    /* For MIN and MAX, these paths replace all of the above. Only the first row of each path that passes its residual
-     * filter is read. */
+    /* For MIN and MAX, these paths are read instead of the main path. Only the first row of each path that passes its
+     * residual filter is read. */
     const struct kl_access_path *ends;
     size_t n_ends;
 
-    /* A text search that finds the rows if the statement reads from a snapshot. When this is set, none of the fields
-     * above is, and the fallback is a scan of the partition. */
+    /* A text index search that finds the rows if the statement reads from a snapshot. When this is set, the path has no
+     * key or index ranges, and the fallback is a scan of the partition. */
     const struct kl_access_search *search;
     /* An optional vector search. It may be used instead of the rest of the path, which then describes a scan of the
      * whole partition. */
     const struct kl_access_nearest *nearest;
-    /* one range per column that the filter constrains; independent of the path */
+    /* one predicate range per column that the filter constrains, whichever key or index the path uses */
     const struct kl_predicate_range *filter_ranges;
     size_t n_filter_ranges;
     /* Estimated selectivity: 1000 for one row by primary key, 900 for one row by a unique index, at least 400 for
@@ -259,10 +262,10 @@ struct kl_plan_write {
      * - UPDATE: the target row's _seq (BIGINT), then one per assigned column. The first row for each _seq wins.
      * - DELETE: the target row's _seq. */
     struct kl_plan *query;
-    /* Filters that an inserted row and an updated row must pass, or NULL. */
+    /* Policy filters that an inserted row and an updated row must pass, or NULL. */
     const struct kl_policy_filter *insert_policy_filter, *update_policy_filter;
-    /* Set along with either of the filters above if the table has FILE columns. It selects the rows whose files the
-     * user may reference again. */
+    /* Set along with insert_policy_filter or update_policy_filter if the table has FILE columns. It selects the rows
+     * whose files the user may reference again. */
     const struct kl_policy_filter *file_policy_filter;
 };
 /* The ON CONFLICT clause of an INSERT. */
@@ -281,11 +284,11 @@ struct kl_plan_conflict {
 struct kl_plan_insert {
     size_t n_targets;
     uint16_t *targets; /* target columns, in the order that the statement lists them */
-    /* Number of rows in `cells`. It is 1 for a collapsed VALUES list, whose rows share the same expressions and have
-     * `stride` values each. */
+    /* Number of rows in `cells`. It is 1 for a collapsed VALUES list (fingerprint.h), whose rows share the same
+     * expressions and have `stride` values each. */
     size_t n_rows;
     const struct kl_expr **cells;      /* n_rows * n_targets expressions; a NULL element means DEFAULT */
-    unsigned stride;                   /* values per row in a collapsed VALUES list; 0 if the list is not collapsed */
+    unsigned stride;                   /* values per row if all VALUES rows share one row of expressions; otherwise 0 */
     struct kl_plan_conflict *conflict; /* ON CONFLICT clause, or NULL */
 };
 struct kl_plan_dml {
@@ -338,12 +341,13 @@ struct kl_plan_file {
     enum kl_data_format format;
     enum kl_header header;
     struct kl_slice storage, path;
-    unsigned path_value;     /* when reading: 1-based index of the statement value that replaces `path`, or 0 */
-    char delimiter;          /* field delimiter for CSV */
-    bool all_text;           /* for read_csv: read every column as TEXT */
-    bool lines;              /* for JSON: the file has one object per line */
-    bool overwrite;          /* whether COPY may replace an existing file */
-    const char *compression; /* compression codec for COPY to Parquet */
+    /* when reading: 1-based index of the parameter or literal that supplies the path, or 0 to use `path` */
+    unsigned path_value;
+    char delimiter;                             /* field delimiter for CSV */
+    bool all_text;                              /* for read_csv: read every column as TEXT */
+    bool lines;                                 /* for JSON: the file has one object per line */
+    bool overwrite;                             /* whether COPY may replace an existing file */
+    const char *compression;                    /* compression codec for COPY to Parquet */
     const char *extension, *compression_suffix; /* for COPY: an extension such as ".csv", and ".gz", ".zst" or "" */
 };
 /* Sets format, delimiter, lines, extension and compression_suffix from the extension of a path. Returns false if the
@@ -364,8 +368,8 @@ struct kl_plan_duck {
     size_t n_relations;
     const struct kl_plan_file *files; /* files to read; file n is kl_file_n() in the SQL */
     size_t n_files;
-    /* 1-based indexes of the values that hold the statement's LIMIT and OFFSET, or 0 if absent. kl_sql_bind has
-     * validated those values. */
+    /* 1-based indexes of the parameters or literals that hold the statement's LIMIT and OFFSET, or 0 if absent.
+     * kl_sql_bind has validated those values. */
     unsigned limit, offset;
     bool limited;         /* whether the outermost query has a LIMIT */
     bool reads_catalog;   /* whether the query uses relations or functions of PostgreSQL's catalog */
@@ -507,8 +511,8 @@ struct kl_plan {
         *policy_filter;                    /* policy filter for `table`, or NULL if the user may access every row */
     const struct kl_subquery **subqueries; /* subqueries of all policy filters of the plan, innermost first */
     size_t n_subqueries;
-    /* For SELECT, the join steps of all its queries, indexed by step number. The plan holds references to their
-     * tables. */
+    /* For SELECT, the join steps (one per FROM item, see step.h) of all its queries, indexed by step number. The plan
+     * holds references to their tables. */
     const struct kl_step **steps;
     size_t n_steps;
     size_t n_queries;            /* for SELECT: number of subqueries in its expressions */
@@ -556,8 +560,8 @@ struct kl_plan {
         struct kl_plan_standing *standing; /* sql/plan/standing.h */
         enum kl_schedule_change schedule_change;
     };
-    /* The numbers of values that an execution needs. Literals and parameters come first, followed by the values that
-     * are derived from them by a cast. */
+    /* The numbers of values that an execution needs: n_values literals and parameters, followed by n_derived values
+     * that are computed by casting one of them. */
     unsigned n_values, n_derived;
     struct kl_plan_derived {
         unsigned from;
@@ -598,11 +602,11 @@ struct kl_plan_cache_stats {
 void kl_plan_cache_stats(const struct kl_plan_cache *c, struct kl_plan_cache_stats *ret);
 
 enum kl_executor { KL_EXECUTOR_AUTO, KL_EXECUTOR_NATIVE, KL_EXECUTOR_DUCKDB };
-/* The rows that an earlier step of the statement produced, available under the name of its WITH item. */
+/* The rows that a data-modifying WITH item returned, which the rest of the statement reads under the item's name. */
 struct kl_cte_result {
     struct kl_slice name;
     struct kl_table *table;
-    const struct kl_plan *plan; /* plan of the step that produced the rows */
+    const struct kl_plan *plan; /* plan of the WITH item that produced the rows */
 };
 /* The CPU time limit for binding on an event loop, if the caller cannot move the work to the query pool. */
 #define KL_SQL_LOOP_ONLY_NS 50000000
@@ -616,7 +620,7 @@ struct kl_sql_ctx {
      * DuckDB. */
     enum kl_executor executor;
     bool live;  /* set by kl_sql_bind_live: the query is bound for a subscription */
-    bool as_of; /* the query reads past rows (AS OF), so indexes provide neither their order nor their count */
+    bool as_of; /* the query reads past rows (AS OF), so indexes cannot be used to order or count them */
     /* An optional array with one type per parameter. Each KL_T_NULL element receives the type that the parameter's
      * context implies, if any. A plan that is bound this way must not be executed. */
     struct kl_type *inferred;
@@ -633,8 +637,9 @@ struct kl_bound_live {
 /* A statement that is ready to run: a plan and the values for one execution. */
 struct kl_bound {
     struct kl_plan *plan; /* owned reference, released by kl_bound_release */
-    /* plan->n_values values followed by the derived ones, repeated for each row of a collapsed VALUES list. They are
-     * allocated from the arena or borrowed from the statement text and parameters. */
+    /* The plan->n_values literals and parameters, followed by the casts of them in plan->derived. This repeats for each
+     * row if the VALUES rows share one row of expressions. The values are allocated from the arena or borrowed from the
+     * statement text and parameters. */
     const struct kl_val *vals;
     size_t n_vals;
     size_t n_rows;             /* for INSERT: number of rows in the VALUES list */

@@ -11,7 +11,7 @@
 #include <ctype.h>
 #include <stdlib.h>
 
-#define MAX_CHANGED 8     /* if a catalog change has more table versions than this, all plans are evicted */
+#define MAX_CHANGED 8 /* all plans are evicted if a catalog change involves more old and new table versions than this */
 #define ENTRY_BYTES 16384 /* average entry size at which a full cache reaches its memory limit */
 #define MIN_BYTES ((size_t)16 << 20)
 

@@ -30,14 +30,17 @@ struct kl_subquery {
     const struct kl_expr *fixed; /* conditions that reference no outer value, or NULL */
     const struct kl_expr *rest;  /* conditions that reference outer values, or NULL */
     const struct kl_expr *value; /* output expression of KL_SUBQUERY_VALUE and KL_SUBQUERY_FIRST */
-    /* If `key` is not NULL, `rest` contains the condition `key_slot = key`, and the set is sorted by that slot. */
+    /* If `key` is not NULL, `rest` contains the condition `key_slot = key`, and the subquery's cached rows are sorted
+     * by that slot. */
     const struct kl_expr *key;
     unsigned key_slot;
-    struct kl_access_path lookup; /* access path for all conditions */
-    bool is_narrow;  /* whether `lookup` uses an outer value; if not, loading the set is cheaper than two lookups */
+    /* access path for all conditions, used to evaluate the subquery directly on the table */
+    struct kl_access_path lookup;
+    bool is_narrow;  /* whether `lookup` uses an outer value; if not, caching the rows is cheaper than two lookups */
     bool index_only; /* every index entry on `lookup` satisfies all conditions, so rows need not be read */
-    struct kl_access_path all;       /* access path for `fixed` alone, used to load the set */
-    struct kl_predicate_range range; /* range implied by `fixed`; a change outside it cannot affect the set */
+    struct kl_access_path all; /* access path for `fixed` alone, used to load the subquery's rows into memory */
+    /* predicate range implied by `fixed`; a change outside it cannot affect the subquery's cached rows */
+    struct kl_predicate_range range;
 };
 
 struct kl_policy_filter_part {
@@ -48,7 +51,7 @@ struct kl_policy_filter_part {
 struct kl_policy_filter {
     const struct kl_table *table;
     unsigned command;           /* enum kl_policy_command */
-    const struct kl_expr *test; /* true if any permissive part and all restrictive parts are true */
+    const struct kl_expr *test; /* true if any permissive policy and all restrictive policies allow the row */
     const struct kl_policy_filter_part *parts;
     size_t n_parts;
     const int16_t *cols; /* columns that the filter reads */

@@ -18,8 +18,8 @@
 /* Maximum number of steps in a plan, over all queries and join orders. The same limit applies to its subqueries. */
 #define KL_PLAN_STEPS_MAX 128
 
-/* The minimum kl_access_path.score of a path that uses a list or range, that uses equalities, and that finds one
- * row. */
+/* The minimum kl_access_path.score for three kinds of access paths, in this order: an IN list or range, equalities, and
+ * a lookup of one row. */
 enum { KL_SCORE_RANGE = 200, KL_SCORE_EQUAL = 400, KL_SCORE_UNIQUE = 900 };
 
 /* An equijoin condition `own = outer` of a step. `own` reads only the step's row, and `outer` reads only outer
@@ -28,10 +28,10 @@ struct kl_step_key {
     const struct kl_expr *own, *outer;
 };
 
-/* VALUES or a set-returning function. The step's query returns a single row, which is expanded into many. An extra
- * column at index `width` holds the 1-based row number. */
+/* A join step that reads VALUES or a set-returning function. The step's query returns a single row, which is expanded
+ * into many. An extra column at index `width` holds the 1-based row number. */
 struct kl_step_list {
-    enum kl_list_kind {   /* Describes the contents of the query's single row. */
+    enum kl_list_kind {   /* The contents of the single row that is expanded into many. */
         KL_LIST_CELLS,    /* all cells of a VALUES list, row by row */
         KL_LIST_ARRAYS,   /* one array per column, in text form */
         KL_LIST_SERIES,   /* start, stop and step of a series */
@@ -60,8 +60,9 @@ struct kl_step {
     size_t n_more;
     enum kl_set_operation operation;
     bool is_distinct; /* set for a recursive query, INTERSECT or EXCEPT without ALL */
-    /* For WITH RECURSIVE, more[0] runs once for each row of the step, including the rows that it produces itself. That
-     * row is in the step's slots, which are all columns in order, and n_carried of the outer parameters read it. */
+    /* For WITH RECURSIVE, the recursive term more[0] runs once for each row of the step, including the rows that it
+     * produces itself. The step's slots hold all columns of the current row in order, and n_carried of the outer
+     * parameters read them. */
     bool is_recursive;
     size_t n_carried;
     /* Set for a WITH item that runs once for all steps that reference it. It points to a step that belongs to no query,
@@ -75,7 +76,8 @@ struct kl_step {
     size_t first, n_slots, n_filter_slots;
     bool left;    /* LEFT JOIN: if no row satisfies `on`, the step returns one row of NULLs */
     bool is_anti; /* anti join: a LEFT JOIN whose `filter` rejects every match, so the first match ends the search */
-    /* For a LEFT JOIN, the ON condition. Otherwise, all conditions that can be evaluated once this step has a row. */
+    /* For a LEFT JOIN, the ON condition. For any other step, all conditions that can be evaluated once the step has a
+     * row. */
     const struct kl_expr *on;
     /* For a LEFT JOIN, the WHERE conditions that can be evaluated at this step. They also apply to the row of NULLs. */
     const struct kl_expr *filter;
@@ -86,11 +88,12 @@ struct kl_step {
      * (exec/materialized.h). */
     unsigned number;                  /* index in the plan's array of steps */
     const struct kl_expr *fixed;      /* conditions of `on` that do not depend on the outer row, or NULL */
-    struct kl_access_path fixed_path; /* access path for the fixed conditions alone */
+    struct kl_access_path fixed_path; /* access path for only the conditions that do not depend on the outer row */
     const struct kl_step_key *keys;   /* equijoin keys by which materialized rows are looked up */
     size_t n_keys;
-    bool is_correlated;   /* whether `on` has conditions other than the fixed ones */
-    bool may_materialize; /* for a table: whether materialized rows can replace its access path */
+    bool is_correlated; /* whether `on` has conditions that depend on the outer row */
+    /* for a table: whether its rows may be materialized once instead of read for each outer row */
+    bool may_materialize;
 };
 
 /* Returns true if the step's query returns the same rows for every outer row. */
@@ -108,7 +111,8 @@ struct kl_expr_query {
     } kind;
     const struct kl_select *select;
     size_t n_outer_params, n_left;
-    const struct kl_expr *test; /* for ANY and ALL: the comparison, over the left values followed by a query row */
+    /* for ANY and ALL: the comparison; its input is the left operands followed by a row of the subquery */
+    const struct kl_expr *test;
     bool is_set;     /* can use a hash lookup: IN or <> ALL without outer parameters, over hash-compatible types */
     unsigned number; /* index among the plan's subqueries */
 };

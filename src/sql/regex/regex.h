@@ -42,7 +42,7 @@ unsigned kl_regex_captures(const struct kl_regex *re);
 /* Returns the size of the compiled pattern in bytes, including its working memory. */
 size_t kl_regex_memory(const struct kl_regex *re);
 /* Searches for the first match that starts at or after byte offset `from`, and sets *ret to true if there is one.
- * Stores n spans in `m`: the whole match, followed by the capture groups. n may be 0. Fails only if the budget is
+ * Stores n spans in `m`: the whole match, followed by the capture groups. n may be 0. Fails only if the work budget is
  * exhausted. */
 enum kl_rc kl_regex_search(struct kl_regex *re, struct kl_steps *budget, struct kl_slice text, size_t from,
     struct kl_regex_span *m, size_t n, bool *ret, struct kl_err *err);

@@ -68,7 +68,7 @@ struct kl_regex__set {
     uint64_t ascii[2];
     uint32_t first_range, n_ranges;
     uint16_t classes, not_classes; /* bitmasks of included and complemented classes; see regex_set.c */
-    uint16_t cost;                 /* steps charged for testing a non-ASCII character */
+    uint16_t cost;                 /* work charged to the budget for testing a non-ASCII character */
     bool negated, fold;
 };
 
@@ -80,14 +80,14 @@ struct kl_regex__thread {
 struct kl_regex__work {
     struct kl_regex__work *next;
     struct kl_regex__thread *current, *pending;
-    uint64_t *seen; /* for each instruction, the generation in which it was last visited */
+    uint64_t *seen; /* for each instruction, the value of `generation` when it was last visited */
     uint32_t *stack;
     uint64_t generation;
 };
 
 struct kl_regex {
     unsigned flags, n_captures;
-    uint32_t cost; /* steps charged for compiling the pattern */
+    uint32_t cost; /* work charged to the budget for compiling the pattern */
     uint32_t root;
     struct kl_regex__node *nodes;
     size_t n_nodes, cap_nodes;
@@ -108,7 +108,7 @@ struct kl_regex {
 /* ---- regex_set.c ---- */
 /* Returns the bit for a class name such as "alpha" or "word", or 0 if the name is unknown. */
 uint16_t kl_regex__class(struct kl_slice name);
-/* Finishes the most recently added set: sorts and merges its ranges, and computes its ASCII bitmap and cost.
+/* Finishes the most recently added character set: sorts and merges its ranges, and computes its ASCII bitmap and cost.
  * `no_newline` removes the newline character from the set. */
 void kl_regex__set_finish(struct kl_regex *re, struct kl_regex__set *s, bool no_newline);
 /* Returns true if the set contains a non-ASCII code point, by testing its ranges and classes. */

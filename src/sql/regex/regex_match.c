@@ -13,8 +13,8 @@
 #include <stdlib.h>
 
 #define CHARGE_EVERY 4096
-#define RUN_COST 5       /* steps charged for starting and ending one run of the automaton */
-#define WORD_COST 4      /* steps charged for testing a word boundary */
+#define RUN_COST 5       /* work charged to the budget for starting and ending one run of the automaton */
+#define WORD_COST 4      /* work charged to the budget for testing a word boundary */
 #define SMALL_WORK 16384 /* size in bytes up to which spare working memory is retained after a search */
 
 struct matcher {
@@ -22,7 +22,7 @@ struct matcher {
     struct kl_steps *budget;
     struct kl_slice text;
     struct kl_regex_span *groups; /* span of each capture group; group 1 has index 0 */
-    uint64_t steps;               /* steps not yet charged to the budget */
+    uint64_t steps;               /* steps of work not yet charged to the budget */
     enum kl_rc rc;                /* set when the budget is exhausted, which stops all matching */
     struct kl_err *err;
 };
@@ -38,7 +38,7 @@ struct run {
     bool shortest;
     bool found;
     size_t at, upto; /* start and end offsets of the best match found so far */
-    size_t n;        /* number of threads in w->pending */
+    size_t n;        /* number of automaton threads in w->pending */
 };
 
 /* ---- working memory ---- */
@@ -207,11 +207,11 @@ static void add_thread(struct run *r, uint32_t pc, size_t start, size_t at) {
     charge(r->m, visited);
 }
 
-/* Advances each of the n current threads whose set contains the character `code`. `to` is the offset after that
+/* Advances each of the n current automaton threads whose character set contains `code`. `to` is the offset after that
  * character. */
 static void step(struct run *r, size_t n, uint32_t code, size_t to) {
     const struct kl_regex *re = r->m->re;
-    uint64_t lookup_steps = 0; /* steps to charge for set lookups of non-ASCII characters */
+    uint64_t lookup_steps = 0; /* work to charge for looking up non-ASCII characters in character sets */
     for (size_t i = 0; i < n; i++) {
         struct kl_regex__thread *t = &r->w->current[i];
         if (r->found && (t->start > r->at || (t->start == r->at && r->shortest))) {
@@ -306,8 +306,8 @@ static void clear_captures(struct matcher *m, const struct kl_regex__node *n) {
     }
 }
 
-/* Divides the span [from, to) among `unit` and its following siblings, whose instructions end at `end`, and resolves
- * their capture groups. Returns false if no division matches. */
+/* Divides the span [from, to) among the children of a concatenation from `unit` on, whose instructions end at `end`,
+ * and resolves their capture groups. Returns false if no division matches. */
 static bool resolve_units(struct matcher *m, uint32_t unit, uint32_t end, size_t from, size_t to) {
     const struct kl_regex__node *n = &m->re->nodes[unit];
     bool shortest = n->prefers == KL_REGEX__PREFERS_SHORT;

@@ -13,7 +13,8 @@
 #define MAX_DEPTH 200
 #define MAX_LOOKAROUND_DEPTH 8 /* limit on nested lookarounds; each level needs its own working memory */
 #define MAX_REPEAT 255
-/* limit on units in branches with captures or back references; resolving them recurses per unit */
+/* limit on the concatenated parts in branches with captures or back references, because resolving the captures recurses
+ * once per part */
 #define MAX_UNITS 2000
 #define COST_OF_BYTE 6
 
@@ -22,7 +23,7 @@ struct parser {
     struct kl_slice in;
     size_t at;
     unsigned flags, depth, lookaround_depth; /* lookaround_depth is the number of enclosing lookarounds */
-    size_t units; /* total number of units in branches with capture groups or back references */
+    size_t units; /* total number of concatenated parts in branches with capture groups or back references */
     uint32_t groups[KL_REGEX_MAX_CAPTURES + 1]; /* node of each capture group, or 0 until the group is closed */
     struct kl_err *err;
 };
@@ -72,7 +73,7 @@ static uint32_t add_parent(struct kl_regex *re, enum kl_regex__kind kind, uint32
     return node;
 }
 
-/* A list of sibling nodes: the units of a branch, or the branches of an alternation. */
+/* A list of sibling nodes: the concatenated parts of a branch, or the branches of an alternation. */
 struct list {
     uint32_t first, last;
     size_t n;
@@ -591,11 +592,11 @@ static void skip_comments(struct parser *p) {
     }
 }
 
-/* A branch that is being parsed: its finished units, and the current run of parts without captures, which becomes the
- * next unit. */
+/* A branch that is being parsed: its finished child nodes, and the current run of atoms without captures, which becomes
+ * the next child. */
 struct branch {
     struct list units, run;
-    uint8_t prefers; /* whether the current run prefers long or short matches */
+    uint8_t prefers; /* whether the current run of atoms without captures prefers long or short matches */
 };
 
 static void end_run(struct kl_regex *re, struct branch *b) {

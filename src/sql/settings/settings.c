@@ -133,7 +133,7 @@ static enum kl_rc change(struct kl_settings *s, struct kl_slice name, struct kl_
         value = kl_slice_str(start != NULL ? start : "");
     }
     if (scope > KL_SETTING_START && kl_slice_ieq_str(name, "default_transaction_read_only") && is_read_only(s)) {
-        /* The default applies to later transactions, so the current one keeps its mode. */
+        /* default_transaction_read_only affects only later transactions, so the current one stays read-only. */
         KL_TRY(change(s, KL_S("transaction_read_only"), KL_S("on"), KL_SETTING_LOCAL, err));
     }
     const struct change *last = s->n > s->n_committed ? &s->changes[s->n - 1] : NULL;
@@ -158,7 +158,8 @@ static enum kl_rc check_name(struct kl_slice name, const struct kl_setting_def *
     if (d == NULL && (name.len < 3 || name.len > NAME_MAX_BYTES || !memchr(name.ptr, '.', name.len))) {
         return unknown(name, err);
     }
-    bool is_claim = kl_slice_ieq_str(kl_slice_head(name, 11), "request.jwt"); /* claims come only from the token */
+    /* the request.jwt settings come only from the login token */
+    bool is_claim = kl_slice_ieq_str(kl_slice_head(name, 11), "request.jwt");
     if (is_claim || (d != NULL && (d->flags & KL_SETTING_FIXED) && !by_server)) {
         return kl_fail(err, KL_E_EXEC, "parameter \"%.*s\" cannot be changed", KL_FMT(name));
     }

@@ -33,7 +33,7 @@ extern const size_t kl_setting_count;
 const struct kl_setting_def *kl_setting_find(struct kl_slice name);
 
 enum kl_setting_scope {
-    KL_SETTING_SERVER,  /* set by the server, even for a fixed setting; RESET restores this value */
+    KL_SETTING_SERVER,  /* set by the server, even if clients cannot change it; RESET restores this value */
     KL_SETTING_START,   /* set in the startup message; RESET restores this value */
     KL_SETTING_SESSION, /* set with SET */
     KL_SETTING_LOCAL,   /* set with SET LOCAL; lasts until the end of the transaction */
@@ -62,7 +62,7 @@ int64_t kl_setting_ms(struct kl_slice value);
 /* Returns a counter that increases with every change to the settings. */
 uint64_t kl_settings_version(const struct kl_settings *s);
 
-/* Returns a mark for kl_settings_roll_back. The mark 0 is the start of the transaction. */
+/* Returns a savepoint (a mark) for kl_settings_roll_back. The mark 0 is the start of the transaction. */
 size_t kl_settings_mark(struct kl_settings *s);
 /* Discards the changes that the current transaction has made since the mark. */
 void kl_settings_roll_back(struct kl_settings *s, size_t mark);

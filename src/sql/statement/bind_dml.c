@@ -125,7 +125,7 @@ static enum kl_rc bind_change(
     enum kl_rc rc = bind_native(b, parts, dml, &native);
     if (rc == KL_E_UNSUPPORTED && b->ctx->executor != KL_EXECUTOR_NATIVE) {
         PgQuery__SelectStmt *s;
-        dml->filter = NULL; /* discard the state of the failed native attempt */
+        dml->filter = NULL; /* discard the state left by the failed attempt to bind for the native executor */
         b->plan->n_derived = 0;
         KL_TRY(mark_defaults(b, parts, dml, err));
         KL_TRY(kl_sql__change_source(b, parts, dml->set_cols, &s, err));

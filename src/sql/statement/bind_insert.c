@@ -121,7 +121,7 @@ static enum kl_rc by_query(
     PgQuery__SelectStmt *source;
     struct kl_plan *query;
     size_t width;
-    b->plan->n_derived = 0; /* discard the state of the failed native attempt */
+    b->plan->n_derived = 0; /* discard the state left by the failed attempt to bind for the native executor */
     KL_TRY(kl_sql__insert_source(b, s, ins, &source, &width, err));
     KL_TRY(set_width(b, s, width, ins, err));
     KL_TRY(kl_sql__bind_subplan(b, source, &query, err));
@@ -153,8 +153,8 @@ static enum kl_rc bind_rows(
     b->no_columns = "VALUES";
     enum kl_rc rc = bind_cells(b, v, ins, &native);
     b->no_columns = NULL;
-    /* Fall back to a query only for the original text. A fingerprint may represent many rows with one, but the query
-     * needs all of them. */
+    /* Fall back to a query only when binding the original text. A statement fingerprint may keep only the first VALUES
+     * row, but the query needs all of them. */
     if (rc == KL_E_UNSUPPORTED && b->plain && b->ctx->executor != KL_EXECUTOR_NATIVE) {
         return by_query(b, s, ins, err);
     }
@@ -196,7 +196,7 @@ enum kl_rc kl_sql__bind_insert(struct kl_binder *b, PgQuery__InsertStmt *s, stru
     KL_TRY(kl_sql__open_write(b, err));
     if (s->select_stmt) {
         KL_TRY(bind_rows(b, s, ins, err));
-    } else { /* DEFAULT VALUES */
+    } else { /* INSERT ... DEFAULT VALUES has no source of rows */
         ins->n_targets = 0;
         ins->n_rows = 1;
     }

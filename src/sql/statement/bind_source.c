@@ -268,7 +268,7 @@ enum kl_rc kl_sql__insert_source(struct kl_binder *b, const PgQuery__InsertStmt 
     if (s->with_clause) {
         KL_TRY(merge_with(b, s->with_clause, *ret, err));
     }
-    /* an unknown width is checked after the query has run */
+    /* if the query's column count is unknown, it is checked after the query has run */
     *ret_width = b->any_width ? ins->n_targets : width_of(*ret);
     return KL_OK;
 }

@@ -121,8 +121,8 @@ static bool read_list(struct with *w) {
     return w->tok.kind != KL_TOK_END;
 }
 
-/* Builds the text of a step in the arena: a WITH list of the read-only items among the first `before` items, followed
- * by `body`. */
+/* Builds the SQL for one step (a data-modifying WITH item or the main statement) in the arena: a WITH list of the
+ * read-only items among the first `before` items, followed by `body`. */
 static struct kl_slice step_text(const struct with *w, size_t before, struct kl_slice body) {
     struct kl_buf text;
     const char *separator = w->recursive ? "WITH RECURSIVE " : "WITH ";
@@ -187,7 +187,7 @@ enum kl_rc kl_sql_cte_result_table(const struct kl_sql_step *step, const struct 
     size_t n = w->n_returning;
     struct kl_sink_col cols[KL_ROW_MAX_COLS + 2];
     if (step->star && n > 2 && kl_slice_eq_str(w->ret_cols[n - 1].name, "_deleted")) {
-        n -= 2; /* inside a statement, * excludes _seq and _deleted */
+        n -= 2; /* RETURNING * in a WITH item excludes _seq and _deleted */
     }
     if (n > KL_ROW_MAX_COLS || step->n_cols > n) {
         return kl_fail(err, KL_E_INVALID_SQL, "WITH query \"%.*s\" has %zu columns available but %zu columns specified",

@@ -192,7 +192,7 @@ static enum kl_rc bind_order(
     }
     b->plan->order = order;
     b->plan->n_order = n == s->n_sort_clause ? n : 0;
-    /* a re-run result disambiguates duplicate column names by numbering them */
+    /* duplicate column names require re-running the query, whose result numbers them */
     return names_repeat(live) ? needs_rerun(err) : KL_OK;
 }
 
@@ -222,8 +222,8 @@ static bool has_whole_key(const struct kl_table *t, const struct kl_plan_live *l
     return t->n_pk > 0 && found == t->n_pk;
 }
 
-/* Binds s as a row-by-row subscription into plan->live. Returns KL_E_UNSUPPORTED if the query does not have that
- * form. */
+/* Binds s into plan->live as a subscription that is maintained row by row. Returns KL_E_UNSUPPORTED if the query must
+ * be re-run on changes instead. */
 static enum kl_rc bind_rows(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err) {
     struct kl_plan_live *live = KL_ARENA_NEW(b->eb.arena, struct kl_plan_live);
     if (!live) {
@@ -332,7 +332,8 @@ static enum kl_rc find_row_key(
     return KL_OK;
 }
 
-/* Appends the row's _seq to the select list of s, a copy, so that last_rows can find the newest rows. */
+/* Appends the row's _seq to the select list of s, which must be a copy, so that the last_rows option can find the
+ * newest rows. */
 static enum kl_rc add_row_seq(struct kl_plan *plan, PgQuery__SelectStmt *s, struct kl_err *err) {
     PgQuery__Node **list = KL_ARENA_ARRAY(&plan->arena, PgQuery__Node *, s->n_target_list + 1);
     PgQuery__Node *seq = kl_pg__column_node(&plan->arena, NULL, "_seq", -1);
@@ -346,7 +347,8 @@ static enum kl_rc add_row_seq(struct kl_plan *plan, PgQuery__SelectStmt *s, stru
     return KL_OK;
 }
 
-/* Binds s as a re-run subscription into plan->query, and determines its sort order and row key. */
+/* Binds s into plan->query as a subscription that is re-run on every change, and determines its sort order and the
+ * columns that identify a row. */
 static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan *plan, struct kl_err *err) {
     /* Exclude _seq from *, because clients interpret _seq as the order of events, which is not true for re-run
@@ -371,7 +373,7 @@ static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query
     plan->n_values = q->n_values;
     plan->derived = q->derived;
     plan->n_derived = q->n_derived;
-    /* A row key exists only if each result row corresponds to a distinct row of a single table. */
+    /* The primary key identifies result rows only if each corresponds to a distinct row of a single table. */
     struct kl_binder b = {.ctx = ctx};
     if (!reads_one_table(s) || plan->query->uses & KL_USES_SETS) {
         return KL_OK;
@@ -402,7 +404,7 @@ enum kl_rc kl_sql__bind_live(const struct kl_sql_ctx *ctx, const struct kl_query
     }
     kl_err_clear(err);
     kl_sql__plan_reset(plan, KL_PLAN_SUBSCRIBE);
-    /* set if the query has the row-by-row form and must be re-run only because it reads the clock */
+    /* set if the query could be maintained row by row, except that it reads the clock */
     plan->has_row_seq = rc == KL_OK && s->n_target_list > 0;
     return bind_rerun(ctx, in, s, plan, err);
 }

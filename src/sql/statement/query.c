@@ -57,7 +57,7 @@ static void add_duck_fallback(
 }
 
 /* Tries to bind the query with native joins. Unless the native executor is forced, any error becomes KL_E_UNSUPPORTED,
- * so that the DuckDB printer reports it and each error has a single wording. */
+ * so that the translation to DuckDB's SQL reports it and each error has a single wording. */
 static enum kl_rc bind_joins(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan *plan, struct kl_err *err) {
     struct kl_binder b;
@@ -68,7 +68,7 @@ static enum kl_rc bind_joins(const struct kl_sql_ctx *ctx, const struct kl_query
     kl_sql__binder_init(&b, ctx, in, plan);
     enum kl_rc rc = kl_sql__bind_joins(&b, s, err);
     if (rc != KL_OK && inferred.len > 0) {
-        /* restore the inferred parameter types, because the DuckDB printer may infer better ones */
+        /* restore the inferred parameter types, because the translation to DuckDB's SQL may infer better ones */
         memcpy(in->inferred, before.ptr, before.len);
     }
     return rc == KL_OK || ctx->executor == KL_EXECUTOR_NATIVE ? rc : KL_E_UNSUPPORTED;
@@ -90,7 +90,8 @@ enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_que
         b.tombstones = true;
         KL_TRY(kl_sql__bind_select(&b, s, err));
         if (plan->policy_filter != NULL) {
-            /* otherwise a user who joins a chat room, for example, could read messages that were deleted earlier */
+            /* Policies forbid reading deleted rows. Otherwise a user who joins a chat room, for example, could read
+             * messages that were deleted earlier. */
             return kl_fail(err, KL_E_PERMISSION_DENIED,
                 "deleted rows of table %s cannot be read under its policies; remove _deleted from the query",
                 b.table->qualified.ptr);

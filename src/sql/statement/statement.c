@@ -28,7 +28,7 @@ static enum kl_rc bind_node(const struct kl_sql_ctx *ctx, const struct kl_query_
     }
 }
 
-/* Copies a list of _seq columns into the plan. */
+/* Copies into the plan the list of result columns that hold a _seq. */
 static enum kl_rc keep_seq_outputs(
     struct kl_plan *plan, const struct kl_seq_output *list, size_t n, struct kl_err *err) {
     struct kl_seq_output *copy = KL_ARENA_ARRAY(&plan->arena, struct kl_seq_output, n + 1);
@@ -75,7 +75,8 @@ enum kl_rc kl_sql__bind_query(
                         ? bind_statement(ctx, in, tree->stmts[0]->stmt, plan, err)
                         : kl_fail(err, KL_E_INVALID_SQL, "expected one statement, got %zu", tree->n_stmts);
     pg_query__parse_result__free_unpacked(tree, NULL);
-    if (rc == KL_OK) { /* with an exhausted budget, optional parts of the plan may be missing */
+    if (rc == KL_OK) {
+        /* if the time or memory budget ran out during binding, optional parts of the plan may be missing */
         rc = kl_sql__work(0, err);
     }
     if (rc == KL_OK && in->inferred) {

@@ -23,7 +23,7 @@ struct kl_sql_step {
  * Sets *ret_n to 0 for any other statement. */
 enum kl_rc kl_sql_steps(
     struct kl_slice stmt, struct kl_arena *arena, struct kl_sql_step **ret, size_t *ret_n, struct kl_err *err);
-/* Creates a table definition with this ID for the rows that the step's RETURNING clause produces. The caller owns one
+/* Creates a table definition with this ID for the rows that a data-modifying WITH item returns. The caller owns one
  * reference to *ret. */
 enum kl_rc kl_sql_cte_result_table(const struct kl_sql_step *step, const struct kl_plan_write *w, uint32_t id,
     struct kl_table **ret, struct kl_err *err);

@@ -15,7 +15,7 @@ const config = `
 
 testExample('Prisma', { skip: missing('prisma') ?? missing('prisma6') }, async (example) => {
   example.usePackages('prisma');
-  // prevents downloads
+  // A dummy path prevents Prisma from downloading its engine binaries.
   example.env.PRISMA_SCHEMA_ENGINE_BINARY = example.env.PRISMA_QUERY_ENGINE_LIBRARY = '/bin/false';
   await example.shell(`psql -c 'DROP TABLE books'; mkdir six; ln -s '${installed('prisma6', 'node_modules')}' six`);
   const schema = example.read('schema.prisma').replace('"postgresql"', '$&\n  url = env("DATABASE_URL")');

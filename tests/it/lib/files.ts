@@ -83,7 +83,10 @@ export function filesBelow(dir: string): string[] {
     .filter((path) => statSync(join(dir, path), { throwIfNoEntry: false })?.isFile()).sort() : [];
 }
 
-/** Returns the files below `dir` that `found` accepts. Skips the store's reserve, which is large and never written. */
+/**
+ * Returns the files below `dir` for which `found` returns true. Skips the file that reserves disk space, which is large
+ * and never written.
+ */
 export function filesWith(dir: string, found: (content: Buffer, path: string) => boolean): string[] {
   return filesBelow(dir).filter((path) => {
     try {

@@ -83,7 +83,7 @@ const rules: Record<string, string[]> = {
     'SELECT {column}, count(*) FROM {any} WHERE {condition} GROUP BY 1', 'SELECT * FROM {any} WHERE {condition}'
   ],
 
-  // History. The sender must replace SOME_CHANGE with the ID of a recent change.
+  // Statements on change history. The caller must replace SOME_CHANGE with the ID of a recent change.
   when: ["'0 seconds ago'", "'0.3 seconds ago'", "'2 seconds ago'", "'{long} ago'", 'TIMESTAMP {value}'],
   past: [
     '{select} AS OF {when}', 'SELECT * FROM {any} WHERE {condition} AS OF {when}', 'SHOW CHANGE SOME_CHANGE',

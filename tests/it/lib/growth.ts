@@ -122,7 +122,8 @@ export class Growth {
     return Math.ceil(Math.max(1, most) ** this.random.next());
   }
 
-  // Expands the lists of a form. All have the same length n; ~ is the previous item's number, and $ is n.
+  // Expands each [separator|item] list in the template `form`. All lists have the same length n; ~ is the previous
+  // item's number, and $ is n.
   private lists(form: string, bytes: number): string {
     const list = /\[([^[\]]*)\|([^\]|]*)\]/g;
     const each = [...form.matchAll(list)].reduce((sum, [all]) => sum + all.length + 4, 0);
@@ -131,7 +132,7 @@ export class Growth {
     return form.replace(list, (_, separator: string, item: string) => items(item).join(separator)).replace('$', `${n}`);
   }
 
-  // Wraps `text` in one to three alternating forms, up to hundreds of levels deep.
+  // Nests `text` in one to three alternating templates, up to hundreds of levels deep.
   private nest(text: string, narrow: string[], wide: string[], bytes: number): string {
     const { random } = this;
     const forms = series(random.pick([1, 1, 2, 3]), () => random.pick(random.chance(0.3) ? wide : narrow));
@@ -158,7 +159,8 @@ export class Growth {
     return random.chance(0.2) ? `SELECT * FROM (${query}) q WHERE ${this.expression(bytes / 4)} > 0` : query;
   }
 
-  // Expands one of `forms`. Most statements are kept short, because only short ones are bound on an event loop.
+  // Expands one of the templates in `forms`. Most statements are kept short, because the server parses and binds only
+  // short ones on an event loop.
   private statement(forms: string[]): string {
     const bytes = this.random.chance(0.8) ? Math.min(30_000, this.maxBytes) : this.maxBytes;
     return this.lists(this.random.pick(forms), bytes)

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import type { Random } from './random.js';
 
 /**
- * The tables of the test. Column h divides the rows into independent histories. `tags` has no primary key, `plain` has
- * no HISTORY, and `board` is SHARED.
+ * The tables of the test. Column h divides the rows into groups, called histories, that are changed and checked
+ * independently. `tags` has no primary key, `plain` has no HISTORY, and `board` is SHARED.
  */
 export const schema = `CREATE NAMESPACE m;
   CREATE TABLE m.notes (h INT, id INT, v TEXT, n INT, PRIMARY KEY (h, id), UNIQUE (h, n))
@@ -31,7 +31,7 @@ export interface Row {
   v: string;
   n: number | null;
 }
-/** The rows of one history, keyed by row identity. Rows and states are immutable. */
+/** The rows of one history (those with the same value of h), keyed by row identity. Rows and states are immutable. */
 export type State = ReadonlyMap<string, Row>;
 interface Edit {
   name: string;
@@ -74,7 +74,10 @@ export class Draft {
     this.rows = new Map(start);
   }
 
-  /** Generates one or more statements and applies them to the draft. A small share of them violates a constraint. */
+  /**
+   * Generates one or more statements and applies them to this transaction's rows. A small share of them violates a
+   * constraint.
+   */
   statements(): string[] {
     for (;;) {
       const restore = this.savepoint();
@@ -193,7 +196,10 @@ export class Model {
     return this.changes.slice(from).filter((c) => c.by === token && (undoneBy(c)?.by ?? token) === token);
   }
 
-  /** Checks the server's result of undoing `changes`, and applies it to the model. Returns the affected histories. */
+  /**
+   * Checks the server's result of undoing `changes`, and applies it to the model. Returns the h values of the affected
+   * rows.
+   */
   undo(changes: Change[], by: string, outcomes: Outcome[], id: string | undefined): number[] {
     const left = outcomes.map(([table, key, outcome, detail]) =>
       `${table} ${key} ${/constraint|foreign key/.test(detail ?? '') ? 'refused' : outcome}`);

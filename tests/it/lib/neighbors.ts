@@ -12,8 +12,8 @@ import { sleep } from './random.js';
 import { Server, underTsan, type Config } from './server.js';
 
 const EVERY_MS = 10;
-// The p99 latency limit, unless three times the idle server's latency is higher. A blocked statement would take
-// seconds.
+// The p99 latency limit for the well-behaved user. If three times the idle server's latency is higher, that is the
+// limit instead. A blocked statement would take seconds.
 const LIMIT_MS = 100;
 const MAX_MEMORY = 1 << 30;
 
@@ -95,7 +95,7 @@ export class Neighbors {
     readonly bad: Client, // user that sends the expensive requests
     private readonly good: Probe,
     private readonly quiet: Server,
-    private readonly idle: Probe, // probe of the idle server
+    private readonly idle: Probe, // the well-behaved user on the idle server
   ) {}
 
   /** Starts both servers with a statement timeout of 5 s and the additional settings in `more`. */
@@ -115,8 +115,8 @@ export class Neighbors {
     await this.quiet.stop();
   }
 
-  // Sends probe statements for at least `ms` milliseconds and until `over` returns true. Returns the latencies of the
-  // loaded server and of the idle server.
+  // Sends the well-behaved user's statements for at least `ms` milliseconds and until `over` returns true. Returns the
+  // latencies of the loaded server and of the idle server.
   private async pace(over: () => boolean, ms: number): Promise<[Latencies, Latencies]> {
     const start = performance.now();
     for (let due = start; due < start + ms || !over(); due += EVERY_MS) {

@@ -581,7 +581,8 @@ export class Generator {
     if (kind === 'any') {
       return this.expr(r.pick(stored), depth);
     }
-    if (kind === 'word') { // Only types whose text form does not depend on precision or scale.
+    if (kind === 'word') {
+      // {word} is converted to text, so it uses only types whose text form does not depend on precision or scale.
       return this.expr(
         r.pick(['int2', 'int4', 'int8', 'float8', 'text', 'bool', 'date', 'ts', 'time', 'uuid', 'interval']), depth);
     }

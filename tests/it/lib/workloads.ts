@@ -9,7 +9,7 @@ import { eventually, pace, sleep, type Random } from './random.js';
 import type { Server } from './server.js';
 
 export interface Workload {
-  /** Each step is called in a loop, concurrently with the other steps. */
+  /** The workload's operations. Each function is called in a loop, concurrently with the others. */
   steps: (() => Promise<void>)[];
   /**
    * Checks the results and returns a summary line. Called after all steps have stopped and the cluster has recovered.
@@ -212,7 +212,8 @@ export async function transfers(context: WorkloadContext): Promise<Workload> {
     await tx.sql`UPDATE default.user_money SET amount = amount - 1 WHERE id = ${id}`;
     await tx.sql`UPDATE default.shared_money SET amount = amount + 1 WHERE id = ${id}`;
   }).then(() => void done++, async (error: KalamError) => {
-    assert.ok(error.retryable || IN_DOUBT.includes(error.code), error); // The SDK limits its retries.
+    // A retryable error can surface here, because the SDK limits its retries.
+    assert.ok(error.retryable || IN_DOUBT.includes(error.code), error);
     doubtful++;
     await sleep(20); // delay after a failure, as in send()
   });

@@ -28,7 +28,8 @@ static void other_strings_are_rejected(void **state) {
     code[KL_LOGIN_CODE_BYTES - 1] ^= 1;
     assert_false(use_code(code, SECOND));
     assert_false(use_code("", SECOND));
-    assert_false(kl_login_code_use(codes, kl_slice(zeros, sizeof zeros), -SECOND)); /* the contents of an unused slot */
+    /* an all-zero code must not match an unused slot */
+    assert_false(kl_login_code_use(codes, kl_slice(zeros, sizeof zeros), -SECOND));
     code[KL_LOGIN_CODE_BYTES - 1] ^= 1;
     assert_false(kl_login_code_use(codes, kl_slice(code, KL_LOGIN_CODE_BYTES - 1), SECOND));
     assert_true(use_code(code, SECOND));

@@ -283,7 +283,8 @@ static void revocation(void **state) {
     assert_int_equal(verify(t, jwt_a), KL_E_INVALID_CREDENTIALS);
     assert_int_equal(verify(t, jwt_f), KL_E_INVALID_CREDENTIALS);
     assert_int_equal(verify(t, jwt_b), KL_OK);
-    /* Once all tokens of a session have expired, the next revocation deletes the session's entry. */
+    /* Once all tokens of a revoked session have expired, the next revocation deletes that session's revocation
+     * record. */
     assert_int_equal(count_revoked(), 2);
     world.now_us += 6 * 24 * 3600 * 1000000LL;
     kl_tokens_revoke(t, world.batch, &b);
@@ -295,7 +296,7 @@ static void revocation(void **state) {
     commit();
     assert_int_equal(count_revoked(), 1);
     kl_tokens_free(t);
-    /* Expired entries from before a restart are deleted too. */
+    /* Expired revocation records from before a restart are deleted too. */
     world.now_us += 8 * 24 * 3600 * 1000000LL;
     t = open_tokens(SECRET);
     issue(t, "alice", KL_ROLE_USER, KL_TOKEN_REFRESH, 0, &a);
@@ -458,8 +459,8 @@ static void user_state(void **state) {
     kl_tokens_free(t);
 }
 
-/* Checks that a grant ends if its token is revoked or its user is deleted, and is stale if the role or epoch
- * changes. */
+/* Checks that a kl_grant, the part of a token that a long-lived connection keeps, becomes invalid if the token is
+ * revoked or its user is deleted, and stale if the user's role or token epoch changes. */
 static void grants(void **state) {
     struct kl_tokens *t = open_tokens(SECRET);
     struct kl_token_claims a, b;

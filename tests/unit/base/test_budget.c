@@ -23,7 +23,7 @@ static uint64_t held(struct kl_budget *b) {
     return s.bytes;
 }
 
-/* Checks that the per-user limit covers all charges of one user, and does not affect other users. */
+/* Checks that the per-user limit covers the sum of one user's allocations, and does not affect other users. */
 static void the_per_user_limit_affects_only_that_user(void **state) {
     struct kl_budget *b = kl_budget_new(64 * MIB, 16 * MIB);
     struct kl_charge ana = begin(b, "ana"), more = begin(b, "ana"), bob = begin(b, "bob");

@@ -1,4 +1,4 @@
-/* Tests the guaranteed minimum of a memory budget, and the eviction of idle memory holders. */
+/* Tests the minimum that a memory budget guarantees to each user, and the eviction of users who hold idle memory. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -20,8 +20,8 @@ static struct kl_charge hold(struct kl_budget *b, const char *user, size_t bytes
     return c;
 }
 
-/* Polls the first n_idle charges for three simulated seconds, as their owners would. Returns a bit mask of the evicted
- * charges. */
+/* Calls kl_charge_is_evicted on the first n_idle charges for three simulated seconds, as an idle connection would for
+ * its memory. Returns a bit mask of the charges whose memory must be released. */
 static unsigned poll_idle(struct kl_charge *all, size_t n_idle) {
     unsigned evicted = 0;
     for (int round = 0; round < 15; round++, now_ms += 200) {
@@ -51,7 +51,8 @@ static void the_reserve_is_restored_from_the_largest_idle_holder(void **state) {
     end_all(b, all, KL_LEN(all));
 }
 
-/* Checks that a rejected allocation evicts the largest idle holder, after which the retry succeeds. */
+/* Checks that after an allocation is rejected, the user with the most idle memory must release it, and the retry then
+ * succeeds. */
 static void a_rejected_request_evicts_a_much_larger_idle_holder(void **state) {
     struct kl_budget *b = kl_budget_new(64 * MIB, 32 * MIB);
     struct kl_charge all[4] = {hold(b, "a", 24 * MIB)};

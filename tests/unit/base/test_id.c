@@ -56,7 +56,7 @@ static void ids_increase_when_the_clock_stops_or_steps_back(void **state) {
     assert_true(kl_snowflake_next(&g) > last);
 }
 
-/* Checks that the ids of a block are greater than all earlier ids and less than all later ones. */
+/* Checks that ids allocated together as a block are greater than all earlier ids and less than all later ones. */
 static void blocks_are_ordered_with_single_ids(void **state) {
     struct kl_snowflake g;
     kl_snowflake_init(&g, 7);
@@ -75,8 +75,8 @@ static void blocks_are_ordered_with_single_ids(void **state) {
     }
 }
 
-/* Checks that a block reserved ahead of the clock can be claimed only once, and only if the generator has not reached
- * it yet. */
+/* Checks that a block of ids proposed ahead of the clock can be claimed only once, and only if the generator has not
+ * reached it yet. */
 static void reserved_blocks_are_claimed_only_if_not_reached(void **state) {
     kl_clock_set_ops(&fake_clock);
     fake_us = (KL_SNOWFLAKE_EPOCH_MS + 1000000) * 1000;
@@ -85,7 +85,7 @@ static void reserved_blocks_are_claimed_only_if_not_reached(void **state) {
     for (int i = 0; i < 200; i++) {
         int64_t before = kl_snowflake_next(&g);
         struct kl_snowflake_block b = kl_snowflake_propose(&g, 10000, 1000);
-        assert_true(kl_snowflake_next(&g) == before + 1); /* reserving a block does not advance the generator */
+        assert_true(kl_snowflake_next(&g) == before + 1); /* proposing a block does not advance the generator */
         fake_us += (int64_t)seeded_below(2000) * 1000;
         int64_t last = kl_snowflake_next(&g);
         bool late = last >= kl_snowflake_at(&b, 0);
@@ -93,7 +93,8 @@ static void reserved_blocks_are_claimed_only_if_not_reached(void **state) {
         assert_true(kl_snowflake_next(&g) > (late ? last : kl_snowflake_at(&b, b.n - 1)));
         assert_false(kl_snowflake_claim(&g, &b));
     }
-    /* Successive reservations do not push the ids far ahead of the clock, provided that time passes between them. */
+    /* Claiming one block after another does not push the ids far ahead of the clock, provided that time passes between
+     * the claims. */
     assert_true(kl_snowflake_ms(kl_snowflake_next(&g)) * 1000 < fake_us + 1100000);
 }
 

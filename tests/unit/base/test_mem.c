@@ -1,5 +1,5 @@
-/* Tests the heap helpers and the arena: alignment, the budget, marks across chunks and large blocks, and reuse after a
- * reset. */
+/* Tests the heap helpers and the arena: alignment, the size limit, rewinding to a mark across chunks and large blocks,
+ * and reuse after a reset. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>

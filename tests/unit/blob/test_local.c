@@ -180,7 +180,7 @@ static void rejects_tampered_credentials(void **state) {
     for (size_t i = 0; i < strlen(sealed); i++) {
         text[i] ^= 1;
         enum kl_rc rc = kl_blob_unseal(SECRET, "a", text, &arena, &got, &err);
-        /* Unsealing may succeed only if the flipped bit is an unused bit of the base64 encoding. */
+        /* Decrypting the credentials may succeed only if the flipped bit is an unused bit of the base64 encoding. */
         assert_true(rc == KL_E_INVALID_CREDENTIALS || strcmp(got, "{}") == 0);
         text[i] ^= 1;
     }

@@ -311,7 +311,8 @@ static void rejects_invalid_paths(void **state) {
     assert_int_equal(kl_blob_delete_prefix(store, "../", NULL, NULL, &err), KL_E_INVALID_INPUT);
 }
 
-/* Checks that writing a storage marker neither blocks on an existing FIFO nor follows an existing symbolic link. */
+/* Checks that creating the marker file that identifies a storage's directory neither blocks on an existing FIFO nor
+ * follows an existing symbolic link. */
 static void accepts_an_existing_marker(void **state) {
     if (getenv("KALAMDB_TEST_STORAGE_TYPE") != NULL) {
         return;

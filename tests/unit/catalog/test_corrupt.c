@@ -125,7 +125,7 @@ static void identity_lost(void **state) {
     OK(kl_store_commit(world.store, &world.batch, 1, false, &world.err));
     kl_batch_clear(world.batch);
     assert_int_equal(try_open(), KL_E_CORRUPT);
-    /* the store is not reinitialized, because it is not empty */
+    /* a store that lost its identity record is not reinitialized, because it is not empty */
     assert_int_equal(kl_catalog_init_store(world.batch, 8, &world.err), KL_E_CORRUPT);
 }
 

@@ -1,5 +1,5 @@
-/* Tests the private catalog of a transaction: its changes are invisible until they are merged, and the second of two
- * conflicting commits fails. */
+/* Tests the private catalog of a transaction: its changes are invisible until the commit merges them into the main
+ * catalog, and the second of two conflicting commits fails. */
 #include "catalog/internal.h"
 #include "helper.h"
 
@@ -91,7 +91,8 @@ static void check_records(void) {
     kl_cat_release(stored);
 }
 
-/* Checks that a transaction's changes become visible only at the merge, and coexist with concurrent changes. */
+/* Checks that a transaction's changes become visible only when they are merged into the main catalog, and coexist with
+ * concurrent changes. */
 static void changes_are_visible_after_the_merge(void **state) {
     uint32_t own, other;
     OK(make_ns("app"));
@@ -115,7 +116,7 @@ static void changes_are_visible_after_the_merge(void **state) {
                 table_exists("mine", "a"));
     check_records();
     world_close();
-    world_open(); /* the commit included the id counter */
+    world_open(); /* reopening shows that the commit stored the id counter */
     OK(make_table("app", "next", &own));
     assert_true(own > other);
 }
@@ -225,7 +226,7 @@ static void *acquire_later(void *version) {
     return NULL;
 }
 
-/* Checks that announcing a change raises the catalog version, and that a reader then waits until the change is
+/* Checks that kl_catalog_announce raises the catalog version, and that a reader then waits until the pending change is
  * published or aborted. */
 static void readers_wait_for_an_announced_change(void **state) {
     struct kl_cat *before = kl_catalog_acquire(world.catalog);

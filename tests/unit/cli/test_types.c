@@ -1,4 +1,5 @@
-/* Tests type generation: finding queries in source files, and building the probe queries that return their columns. */
+/* Tests type generation: finding queries in source files, and rewriting them to return their result columns but no
+ * rows. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>

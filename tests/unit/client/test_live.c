@@ -99,8 +99,9 @@ static void send_gzip(int fd, const char *text) {
     kl_buf_deinit(&packed);
 }
 
-/* Plays a scripted session. The first connection gets two batches and some changes, and is then dropped. The second
- * gets a delete whose id is the `from` option that the client resumed with, followed by an error. */
+/* Plays a scripted subscription. The first connection gets two batches of initial rows and some changes, and is then
+ * dropped. The second gets a delete whose id is the `from` option that the client resumed with, followed by an
+ * error. */
 static bool scripted_server(int fd, const char *request, const char *body) {
     static int connections;
     char text[4096];

@@ -19,8 +19,8 @@
 
 /* ---- keys and greetings ---- */
 
-/* Exchanges a greeting from `from` to `to`, and checks that both sides reach the same result and key. Returns that
- * result, and stores each side's error. */
+/* Exchanges the plaintext greeting that selects the TLS key, from `from` to `to`, and checks that both sides reach the
+ * same result and key. Returns that result, and stores each side's error. */
 static enum kl_rc greet(const struct kl__keys *from, const struct kl__keys *to, struct kl_err *ret_acceptor_err,
     struct kl_err *ret_dialer_err) {
     struct kl_buf greeting = {0}, reply = {0};
@@ -38,7 +38,8 @@ static enum kl_rc greet(const struct kl__keys *from, const struct kl__keys *to, 
     return rc;
 }
 
-/* Checks that the greeting selects a shared key, even during secret rotation, or reports the mismatch to both sides. */
+/* Checks that the plaintext greeting before TLS selects a shared key, even during secret rotation, or reports the
+ * mismatch to both sides. */
 static void the_greeting_selects_a_key_or_reports_the_mismatch(void **state) {
     struct kl__keys one, same, other_secret, other_cluster, rotated;
     struct kl_err a, b;
@@ -176,7 +177,7 @@ struct member {
     struct kl__keys keys;
     struct kl__hello self;
     char address[32];
-    const char *refusal; /* reason with which this node rejects every hello, or NULL to accept them */
+    const char *refusal; /* reason with which this node rejects every peer's hello frame, or NULL to accept */
     _Atomic unsigned votes, appends, beats; /* numbers of vote requests, appends and heartbeats received */
     _Atomic unsigned appends_at_vote; /* number of appends that had been received when the last vote request arrived */
     _Atomic uint64_t last_index;      /* index of the last entry received */
@@ -409,8 +410,8 @@ static void a_slow_peer_holds_little_memory(void **state) {
     stop(&b);
 }
 
-/* Checks that a peer with another secret or cluster id, or one that rejects the hello, stays disconnected, and that the
- * reason is reported. */
+/* Checks that a peer with another secret or cluster id, or one that rejects the hello frame of the handshake, stays
+ * disconnected, and that the reason is reported. */
 static void mismatched_peers_are_rejected_with_a_reason(void **state) {
     static const struct {
         const char *cluster, *secret, *refusal, *at_a, *at_b;
@@ -427,7 +428,7 @@ static void mismatched_peers_are_rejected_with_a_reason(void **state) {
         start(&b, cases[i].cluster, cases[i].secret, &a);
         WAIT_FOR(strstr(state_of(&a, &b).problem, cases[i].at_a));
         WAIT_FOR(!cases[i].at_b || strstr(state_of(&b, &a).problem, cases[i].at_b));
-        /* node a accepts the hello of node b, and counts as connected until it reads the rejection */
+        /* node a accepts the hello frame of node b, and counts as connected until it reads b's rejection */
         WAIT_FOR(!state_of(&a, &b).connected);
         assert_false(state_of(&b, &a).connected);
         stop(&a);
@@ -470,8 +471,8 @@ static SSL_CTX *new_tls_context_with_certificate(void) {
     return ctx;
 }
 
-/* Thread function of the impostor: accepts one greeting, tries a TLS handshake with a certificate, and records whether
- * the node sent any data. */
+/* Impersonates a peer on its own thread: accepts one plaintext greeting, tries a TLS handshake with a certificate
+ * instead of the cluster secret, and records whether the node sent any data. */
 static void *run_impostor(void *arg) {
     struct impostor *i = arg;
     struct kl__keys keys;

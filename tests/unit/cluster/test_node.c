@@ -24,7 +24,7 @@
 struct engine {
     struct kl_cluster *_Atomic cluster; /* NULL while the node is stopped */
     pthread_mutex_t lock;
-    uint32_t entries[ENTRIES_MAX]; /* numbers of the applied entries; protected by lock */
+    uint32_t entries[ENTRIES_MAX]; /* the number that starts each applied entry; protected by lock */
     size_t n;                      /* number of applied entries; protected by lock */
     struct kl_position applied;    /* position of the last applied entry; protected by lock */
     _Atomic uint64_t leader_term;  /* term in which this node is the leader, or 0 if it is not the leader */
@@ -240,7 +240,8 @@ static enum kl_rc write_at(struct engine *e, uint32_t number, size_t len) {
     return rc;
 }
 
-/* Commits the next n numbers, and retries each on the current leader until it is acknowledged. */
+/* Commits n entries with the next consecutive numbers, and retries each on the current leader until it is
+ * acknowledged. */
 static void write_some(unsigned n) {
     for (unsigned i = 0; i < n; i++) {
         enum kl_rc rc;
@@ -263,8 +264,8 @@ static bool all_caught_up(void) {
     return min_index == max_index;
 }
 
-/* Asserts that all running nodes have the same entries in the same order. Every number must be present, and duplicates
- * are allowed only for writes with an unknown outcome. */
+/* Asserts that all running nodes have the same entries in the same order. Every written entry must be present, and
+ * duplicates are allowed only for writes with an unknown outcome. */
 static void assert_same_entries(void) {
     WAIT_FOR(all_caught_up());
     struct engine *a = leader();
@@ -579,7 +580,8 @@ static void a_wiped_node_is_replaced(void **state) {
     start(other);
     assert_same_entries();
     while (leader() != lost) {
-        /* make the replaced node the leader, so that it handles the next replacement without a restart in between */
+        /* make the replaced node the leader, so that it must replace the next wiped node without having restarted since
+         * its own replacement */
         struct engine *l = leader();
         stop(l);
         start(l);
@@ -630,7 +632,7 @@ static void a_node_that_is_too_far_behind_gets_a_snapshot(void **state) {
     start(stopped);
     WAIT_FOR(stopped->snapshot_received);
     uint64_t first = first_index(l);
-    write_some(20); /* entries that follow the checkpoint */
+    write_some(20); /* these entries come after the snapshot that the node has received */
     stop(l);
     start_from_checkpoint(stopped);
     WAIT_FOR((kl_cluster_state(stopped->cluster, &s), s.term >= term && s.first_index > first));

@@ -276,7 +276,7 @@ static void test_lost_segment(void **state) {
 }
 
 /* Checks log compaction, which recycles old segment files by overwriting them. The first compaction must discard
- * nothing, because its base file cannot be written. */
+ * nothing, because the "base" file, which holds the Raft snapshot metadata, cannot be written. */
 static void test_compaction(void **state) {
     kl__raft_log_close(log_);
     log_ = NULL;
@@ -313,7 +313,7 @@ static void test_compaction(void **state) {
     struct kl_err err;
     kl__raft_log_close(log_);
     log_ = NULL;
-    for (off_t bytes = 38; bytes >= 0; bytes--) { /* a truncated base file is corrupt at every length */
+    for (off_t bytes = 38; bytes >= 0; bytes--) { /* the snapshot metadata file is corrupt at every truncated length */
         assert_int_equal(truncate(LOG_DIR "/base", bytes), 0);
         assert_int_equal(open_log(&err), KL_E_CORRUPT);
     }
@@ -340,10 +340,10 @@ static void test_failing_disk(void **state) {
     assert_same(1, replayed.last);
 }
 
-/* Checks a full disk: appends use the reserve until it is exhausted and then wait, while votes bypass the waiting
- * appends. */
+/* Checks a full disk: appends use the log's preallocated reserve space until it is exhausted and then wait, while votes
+ * bypass the waiting appends. */
 static void test_full_disk(void **state) {
-    segment_bytes = 1 << 20; /* this segment size gives a reserve of 64 KB */
+    segment_bytes = 1 << 20; /* gives 64 KB of reserve space for a full disk, 1/16 of a segment */
     reopen();
     assert_true(kl__raft_log_vote(log_, 1, 6));
     kl_fault_set("raft_log.room:1+");
@@ -359,8 +359,8 @@ static void test_full_disk(void **state) {
     sync_log();
     assert_int_equal(kl__raft_log_disk_space(log_), KL_SPACE_AMPLE);
 
-    /* After a restart on a full disk there is no reserve, so a vote has to wait too. An append that is still waiting
-     * when the log closes was never acknowledged, and is dropped. */
+    /* After a restart on a full disk the log has no reserve space, so a vote has to wait too. An append that is still
+     * waiting when the log closes was never acknowledged, and is dropped. */
     kl_fault_set("raft_log.room:1+");
     reopen();
     assert_int_equal(found.term, 2);

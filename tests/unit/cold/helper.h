@@ -44,8 +44,8 @@ struct rows {
     size_t cancel_at;
 };
 
-/* Produces the next row: its four header values, then its columns. Returns KL_E_END after the last row, or the injected
- * error. */
+/* Produces the next row: its _seq, tombstone flag, origin_seq and prev_seq, then its columns. Returns KL_E_END after
+ * the last row, or the injected error. */
 static inline enum kl_rc rows_next(struct kl_source *base, struct kl_val *out, struct kl_err *err) {
     struct rows *r = (struct rows *)base;
     if (r->at == r->n) {

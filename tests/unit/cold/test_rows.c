@@ -1,5 +1,5 @@
-/* Tests writing rows to segment files and reading them back: every type, later schema versions, row lineage, and
- * failures while writing or reading. */
+/* Tests writing rows to segment files and reading them back: every type, later schema versions, links to earlier row
+ * versions, and failures while writing or reading. */
 #include "cold/internal.h"
 #include "helper.h"
 

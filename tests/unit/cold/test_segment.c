@@ -1,4 +1,4 @@
-/* Tests the stored record of a segment, and the JSON manifest. */
+/* Tests the metadata record that the store keeps for each segment, and the JSON manifest that lists segments. */
 #include "helper.h"
 
 static const struct kl_segment_part parts[] = {

@@ -123,7 +123,8 @@ static __int128 pow10_128(int n) {
     return v;
 }
 
-/* Returns the value of a numeric column in a row of the given kind; see fill_row(). */
+/* Returns the test value of a numeric column. `kind` selects the lowest, the highest or another value, as in
+ * fill_row(). */
 static __int128 number_for_kind(int kind, int64_t mix, __int128 min, __int128 max) {
     if (kind == 3) {
         return 0;
@@ -320,8 +321,8 @@ static bool survives_allocation(const char *sql, unsigned n) {
     return rc == KL_OK;
 }
 
-/* Checks that an allocation failure anywhere in planning ends the query cleanly. DuckDB binds both queries again when
- * they start, because the type of $1 is unknown. */
+/* Checks that an allocation failure anywhere in planning ends the query cleanly. DuckDB binds each test query again
+ * when it starts, because the type of $1 is unknown. */
 static void test_planner_stops_safely(void **state) {
     const char *small = "SELECT $1, count(*) FROM kl_scan_0() GROUP BY b ORDER BY 2";
     const char *large =

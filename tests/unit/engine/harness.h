@@ -25,7 +25,7 @@ struct harness {
     unsigned writers;
     size_t cache_bytes; /* size of both the row cache and the partition cache; 0 disables them */
     bool follows;       /* run the engine as a follower that applies another engine's commits with kl_engine_follow */
-    size_t bulk_ops;    /* value of the store's bulk_ops option */
+    size_t bulk_ops;    /* number of operations from which a batch is committed in bulk; 0 for the default */
     const char *idempotency_key; /* idempotency key for subsequent requests, or NULL for none */
     bool keep_transaction;       /* whether subsequent requests may leave their transaction open */
 };

@@ -229,8 +229,8 @@ static void paths(void **state) {
     FAILS(kl_backup_open(&rules, DIR_PATH, &b, &err), KL_E_NOT_FOUND, "there is no backup in");
 }
 
-/* Checks that the base directory is allowed even inside a forbidden directory. For example, a server that runs in
- * /root/kalamdb can write backups there, but nowhere else in /root. */
+/* Checks that the base directory for backups is allowed even inside a directory where backups are forbidden. For
+ * example, a server that runs in /root/kalamdb can write backups there, but nowhere else in /root. */
 static void base_in_a_forbidden_directory(void **state) {
     struct kl_backup_rules inside = rules;
     inside.base = FORBIDDEN "/base";

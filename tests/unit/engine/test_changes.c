@@ -61,7 +61,8 @@ static void remove_row(const struct kl_change *c) {
     fail_msg("a change refers to a row version that the listener never received");
 }
 
-/* Listener callback: applies committed changes to the replica, and asserts that _seq increases within each shard. */
+/* Applies committed changes to the test's in-memory copy of the rows, and asserts that _seq increases within each
+ * shard. This is the commit listener. */
 static void committed(void *ctx, unsigned writer, const struct kl_change *changes, size_t n) {
     (void)ctx;
     (void)writer;
@@ -155,7 +156,8 @@ static int teardown(void **state) {
 
 static unsigned pick(unsigned n) { return (unsigned)seeded_below((uint64_t)n); }
 
-/* Runs random INSERT, UPDATE and DELETE statements for five users, and compares the replica with SELECT. */
+/* Runs random INSERT, UPDATE and DELETE statements for five users, and compares the listener's copy of the rows with
+ * SELECT. */
 static void random_dml(void **state) {
     char sql[400];
     struct answer a;

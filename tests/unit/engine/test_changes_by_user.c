@@ -38,7 +38,7 @@ static void write_changes(const char *user, int n) {
     }
 }
 
-/* Returns how many records of the shared scope are read to list the user's changes. */
+/* Returns how many change records of SHARED tables are read to list the user's changes. */
 static int count_read(const char *user) {
     const struct kl_session session = {.user = kl_slice_str(user), .role = KL_ROLE_USER};
     struct kl_cat *cat = kl_catalog_acquire(h.engine->o.catalog);
@@ -57,7 +57,8 @@ static int count_read(const char *user) {
     return n;
 }
 
-/* Checks that once older records are indexed, listing a user's changes reads only that user's records. */
+/* Checks that once the change records that predate the per-user index have been indexed, listing a user's changes reads
+ * only that user's records. */
 static void reads_only_own_changes(void **state) {
     struct kl_err err;
     run("root", "CREATE TABLE cards (n INT) WITH (HISTORY = '1 day'); CREATE POLICY p ON cards USING (TRUE)");

@@ -245,7 +245,7 @@ static void audit(void **state) {
     h_exec(&H, "bob", KL_ROLE_USER, "EXECUTE AS USER 'ann' (SELECT 1)", &A);
     assert_int_equal(A.rc, KL_E_PERMISSION_DENIED);
     struct seen s;
-    WAIT_FOR((s = read_audit()).n >= 7); /* the last two entries are written asynchronously */
+    WAIT_FOR((s = read_audit()).n >= 7); /* the two EXECUTE AS USER entries are written asynchronously */
     assert_string_equal(s.text, "root CREATE_NAMESPACE namespace:a []\n"
                                 "root CREATE_TABLE a.t [user]\n"
                                 "root ALTER_TABLE a.t [ADD COLUMN n INT]\n"

@@ -1,4 +1,4 @@
-/* Tests with corrupt durable stream records: `--check` reports them, and a sweep continues past them. */
+/* Tests with corrupt durable stream records: `--check` reports them, and the periodic cleanup continues past them. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>

@@ -42,9 +42,10 @@ KL_PRINTF(1, 2) static const char *sql(const char *format, ...) {
 struct snapshot {
     struct kl__read_view view;
     struct kl_table *table;
-    /* `stored` has no read view, like the scan of a background job, so it bypasses the cache */
+    /* `cached` reads through the cache; `stored` bypasses it like a background job's scan, because its `view` is
+     * NULL */
     struct kl_scan cached, stored;
-    struct kl__entries *held; /* primary key entries that have been open since the snapshot was taken */
+    struct kl__entries *held; /* reader of the primary key index, open since the snapshot was taken */
 };
 
 static void take_snapshot(struct snapshot *m) {

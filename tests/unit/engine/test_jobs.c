@@ -114,8 +114,8 @@ static void expect(const char *id, const char *row) {
     assert_string_equal(show(id), row);
 }
 
-/* Checks the states of jobs that complete, are skipped, fail or are retried, and that a key is unique among unfinished
- * jobs. */
+/* Checks the states of jobs that complete, are skipped, fail or are retried, and that two unfinished jobs cannot have
+ * the same deduplication key. */
 static void states(void **state) {
     char id[KL__JOB_ID_BYTES], other[KL__JOB_ID_BYTES];
     (void)state;
@@ -142,8 +142,8 @@ static void states(void **state) {
     expect(other, "completed|at wait|NULL|0|true\n");
 }
 
-/* Checks the limit on concurrently running jobs, and that a subject that is too long or contains a NUL byte is
- * rejected. */
+/* Checks the limit on concurrently running jobs, and that a job's `subject` string is rejected if it is too long or
+ * contains a NUL byte. */
 static void limits(void **state) {
     char id[KL__JOB_ID_BYTES], big[KL__JOB_TEXT_MAX + 2];
     struct kl_err err;
@@ -229,7 +229,7 @@ struct put {
     size_t n;
 };
 
-/* Writer command that stores the given job records, plus one corrupt record. */
+/* Stores the given job records, plus one corrupt record. Runs on the writer thread. */
 static enum kl_rc apply_put(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct put *p = KL_CONTAINER_OF(c, struct put, wait.cmd);
     (void)w;
@@ -304,7 +304,7 @@ static void retention(void **state) {
     WAIT_FOR((kl__jobs_count(h.engine->jobs, &n), n.total <= KL__JOBS_FINISHED_MAX));
     assert_int_equal(n.total, KL__JOBS_FINISHED_MAX);
     assert_string_equal(show("TE-000000000001"), "");
-    sql("CREATE NAMESPACE later");                                /* commits after the deletions of the job records */
+    sql("CREATE NAMESPACE later"); /* waits until the job record deletions are committed */
     assert_int_equal(count_records(), KL__JOBS_FINISHED_MAX + 1); /* the extra record is the corrupt one */
     days = KL__JOBS_RETENTION_DAYS;
     kl__jobs_sweep(h.engine);
@@ -348,7 +348,7 @@ static void flushes(void **state) {
     WAIT_FOR(n_waiting == 2);
     h_exec(&h, "ann", KL_ROLE_USER, "INSERT INTO f.a VALUES (1)", &a);
     assert_int_equal(a.rc, KL_OK);
-    sql("INSERT INTO f.b VALUES (1); DELETE FROM f.b WHERE id = 1"); /* tombstones count as pending writes */
+    sql("INSERT INTO f.b VALUES (1); DELETE FROM f.b WHERE id = 1"); /* tombstones count as rows to flush */
     static const char started[] = "Storage flush started for table 'f.a'. Job ID: FL-";
     assert_memory_equal(sql("STORAGE FLUSH TABLE f.a"), started, strlen(started));
     snprintf(id, sizeof(id), "%.15s", a.text + strlen(started) - 3);

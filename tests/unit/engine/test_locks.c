@@ -20,13 +20,13 @@ static bool try_lock(struct kl__locker *me) {
     return kl__locks_begin(me, &ws) == KL_OK && kl__lock_row(me, &table, KL_SLICE_NONE, NULL, &err) == KL_OK;
 }
 
-/* Returns whether a busy holder keeps its lock after it has been contended for longer than the limit. */
+/* Returns whether a transaction keeps its row lock after another has waited for longer than KL__LOCK_CONTENDED_MS. */
 static bool keeps_contended_lock(bool is_limited) {
     struct kl__locks *locks = kl__locks_new();
     struct kl__locker holder = {.locks = locks, .is_limited = is_limited},
                       waiter = {.locks = locks, .is_limited = true};
     assert_true(try_lock(&holder));
-    now_ms += 60000; /* without a waiter the time does not count */
+    now_ms += 60000; /* time without a waiter does not count toward the limit */
     assert_false(try_lock(&waiter));
     now_ms += KL__LOCK_CONTENDED_MS;
     assert_false(try_lock(&waiter));

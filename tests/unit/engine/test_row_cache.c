@@ -1,6 +1,6 @@
-/* Tests the row cache against a model. A lookup may return only the row that was stored last, and only if it was stored
- * under the current stamp. It returns nothing while a commit is in progress. The cache must stay within its memory
- * limit and distinguish keys with equal hashes. */
+/* Tests the row cache against a model. A lookup may return only the row that was stored last, and only if the key's
+ * change counter (its stamp) has not changed since. It returns nothing while a commit is in progress. The cache must
+ * stay within its memory limit and distinguish keys with equal hashes. */
 #include "../seed.h"
 #include <setjmp.h>
 #include <stdarg.h>
@@ -20,8 +20,8 @@
 #define IN_PROGRESS (1ull << 40)
 
 struct known {
-    uint64_t stamp;  /* current stamp of the key */
-    uint64_t put_at; /* stamp with which the row was stored, or 0 if it was never stored */
+    uint64_t stamp;  /* current value of the key's change counter */
+    uint64_t put_at; /* value of `stamp` when the row was cached, or 0 if it never was */
     unsigned len;
     unsigned char fill;
 };
@@ -47,7 +47,7 @@ static void put(struct kl__row_cache *c, struct known *k, uint64_t hash, struct 
     memset(row, fill, len);
     kl__row_cache_put(c, hash, key, k->stamp + (committing ? IN_PROGRESS : 0), (int64_t)k->stamp, kl_slice(row, len));
     if (!committing && len + key.len <= KL_MIN(budget, 4096)) {
-        /* a larger row is not cached, and the existing entry stays */
+        /* a row above this size limit is not cached, and the existing entry stays */
         k->put_at = k->stamp;
         k->len = len;
         k->fill = fill;

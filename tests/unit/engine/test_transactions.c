@@ -37,7 +37,7 @@ enum kind { INSERT, NOTHING, UPSERT, UPDATE, DELETE, GET, ALL, SUM, COPY, KINDS 
 struct statement {
     enum kind kind;
     int part, key, u, v;
-    int from; /* for COPY, the partition of the source row, whose key is in `u` */
+    int from; /* for INSERT ... SELECT (COPY), the partition of the source row, whose key is in `u` */
 };
 struct txn {
     struct txn *next;
@@ -202,7 +202,7 @@ static struct statement random_statement(struct client *c) {
         .u = below(c, KEYS + 3) - 3,
         .v = below(c, 50)};
     x.u = KL_MAX(x.u, -1);
-    if (x.kind == ALL && below(c, 2)) { /* ALL changes many rows, so it is made less frequent */
+    if (x.kind == ALL && below(c, 2)) { /* ALL updates many rows, so it is made less frequent */
         x.kind = GET;
     }
     if (x.kind == COPY) {
@@ -385,7 +385,8 @@ static void run_with(unsigned writers, size_t bulk_ops, int n_txns) {
 
 static void one_writer(void **state) { run_with(1, 0, 600); }
 static void four_writers(void **state) { run_with(4, 0, 600); }
-/* Lowers the bulk threshold so that even small optimistic transactions are committed through files. */
+/* Lowers the threshold for bulk commits, so that even small optimistic transactions are committed by ingesting
+ * files. */
 static void bulk_commits(void **state) { run_with(4, 2, 300); }
 
 int main(void) {

@@ -1,5 +1,6 @@
-/* Runs a transaction in its workspace step by step, with concurrent writes between the steps. Tests which writes
- * conflict with it and how it continues on a newer snapshot. Random transactions are tested in test_transactions.c. */
+/* Runs an optimistic transaction step by step in its workspace (the private state that holds its uncommitted writes),
+ * with concurrent writes between the steps. Tests which writes conflict with it and how it continues on a newer
+ * snapshot. Random transactions are tested in test_transactions.c. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -142,7 +143,7 @@ static void row_conflicts(void **state) {
         "UPDATE t SET v = v + 1 WHERE id = 1", "UPDATE w.t SET v = v + 1 WHERE id = 1", false, KL_E_CONFLICT);
     check_conflict("UPDATE t SET v = v + 1 WHERE id = 1",
         "UPDATE w.t SET v = 1 WHERE id = 1; UPDATE w.t SET v = 2 WHERE id = 1", false, KL_E_CONFLICT);
-    /* the row is gone, so no newer version reveals the write */
+    /* a concurrent DELETE must conflict, although it leaves no newer row version */
     check_conflict("UPDATE t SET v = v + 1 WHERE id = 1", "DELETE FROM w.t WHERE id = 1", false, KL_E_CONFLICT);
     check_conflict("DELETE FROM t WHERE id = 1", "UPDATE w.t SET v = v + 1 WHERE id = 1", false, KL_E_CONFLICT);
     check_conflict("INSERT INTO t VALUES (4, 40, 0)", "INSERT INTO w.t VALUES (4, 40, 0)", false, KL_E_CONFLICT);
@@ -182,7 +183,7 @@ static void replaced_version_archived_before_commit(void **state) {
     assert_string_equal(sql("SELECT id, v FROM w.t ORDER BY id"), "1|2\n");
 }
 
-/* Checks that a concurrent deletion causes a conflict even after its tombstone has been swept. */
+/* Checks that a concurrent deletion causes a conflict even after cleanup has removed its tombstone. */
 static void tombstone_swept_before_commit(void **state) {
     static const struct kl_clock_ops ops = {wall_us, mono_ns, NULL};
     kl_clock_set_ops(&ops);
@@ -323,8 +324,8 @@ static void failed_index_build_is_retried(void **state) {
                  "ready\nready\n") == 0);
 }
 
-/* Checks that a follower deletes no garbage files. A server that has lost leadership does not know yet whether its last
- * commit references them. */
+/* Checks that a follower does not delete files that are queued for garbage collection. A server that has lost
+ * leadership does not know yet whether its last commit references them. */
 static void follower_deletes_no_files(void **state) {
     kl_autofree char *path = kl_xprintf("%s/unnamed", H.storage_dir);
     struct kl_batch *b = kl_batch_new(H.store);

@@ -94,8 +94,8 @@ static void types(void **state) {
     }
 }
 
-/* Checks that a file record and a usage key survive a round trip, and that a truncated record is reported as
- * corrupt. */
+/* Checks that a file's metadata record, and the key that records a row's reference to the file, survive a round trip,
+ * and that a truncated record is reported as corrupt. */
 static void records(void **state) {
     const struct kl_scope scope = {.shard = 2, .kind = KL_SCOPE_USER, .user = KL_S("ann")};
     struct kl_file f = {.id = 42,

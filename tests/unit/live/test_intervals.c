@@ -16,7 +16,7 @@ static uint32_t below(uint32_t n) { return (uint32_t)seeded_below(n); }
 
 /* ---- intervals ---- */
 
-#define N 6000 /* enough intervals to fill several blocks */
+#define N 6000 /* enough to fill several blocks of the interval index */
 struct interval {
     uint64_t lo, hi;
     bool in;

@@ -331,7 +331,7 @@ static void subscription_ends(void **state) {
     expect_with(&c, "\"insert\"");
     expect_with(&c, "\"insert\"");
     expect_nothing(&c);
-    /* only the subscription `star` selects the new column */
+    /* only the SELECT * subscription, `star`, includes the new column */
     run("ALTER TABLE app.gone ADD COLUMN extra INT DEFAULT 3");
     expect_with(&c, "\"subscription_id\":\"star\",\"total_rows\":0,");
     expect_with(&c, "\"rows\":[{\"id\":\"2\",\"body\":\"b\",\"x\":1,\"extra\":3,");
@@ -340,7 +340,8 @@ static void subscription_ends(void **state) {
     expect(&c, CHANGE("star") "\"insert\",\"rows\":[{\"id\":\"1\",\"body\":\"a\",\"x\":2,\"extra\":"
                               "4,\"_seq\":\"#a\",\"_deleted\":false}]}");
     run("ALTER TABLE app.gone DROP COLUMN x");
-    for (int got = 0; got != 111;) { /* expect an error for `x`, and a resync with rows for `star`, in any order */
+    for (int got = 0; got != 111;) {
+        /* in any order, expect an error for subscription `x`, and a resync with rows for `star` */
         struct kl_frame *f = take(&c, 5000);
         assert_non_null(f);
         const char *text = kl_frame_json(f).ptr;

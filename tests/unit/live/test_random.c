@@ -2,8 +2,8 @@
  * become equal to the result of a new SELECT.
  *
  * Clients connect, disconnect, resume from their last _seq and read slowly, in one test while other threads write. Some
- * tests limit the output queue to a few messages or less, so that clients repeatedly fall back to catch-up. Each copy
- * is maintained from the messages alone, as in a real client. */
+ * tests limit the output queue to a few messages or less, so that subscriptions repeatedly fall behind and read the
+ * missed changes from storage. Each copy is maintained from the messages alone, as in a real client. */
 #include "../seed.h"
 #include "live_test.h"
 
@@ -269,7 +269,8 @@ static bool equal_to_select(struct peer *p, struct sub *s, char *mismatch, size_
     return n == s->n;
 }
 
-/* Reads all pending messages until every copy equals its SELECT. Fails the test after 20 seconds. */
+/* Reads all pending messages until each subscription's copy of the rows equals its SELECT. Fails the test after 20
+ * seconds. */
 static void check_copies(uint64_t seed, unsigned step) {
     char mismatch[600] = "";
     for (int64_t end = kl_clock_mono_ms() + 20000;;) {
@@ -353,7 +354,7 @@ static void send_subscribe(struct peer *p, unsigned k, int64_t from) {
     subscribe(&p->c, id, sql, true, from, -1, below(2) ? 3 : -1);
 }
 
-/* Starts a random subscription in a random slot of the peer, replacing the one that is there. */
+/* Starts a random subscription on the client, replacing any subscription in the randomly chosen array slot. */
 static void random_subscribe(struct peer *p) {
     unsigned k = below(N_SUBS);
     struct sub *s = &p->subs[k];
@@ -401,7 +402,8 @@ static void random_alter(void) {
     has_extra[t] = !has_extra[t];
 }
 
-/* Performs `steps` random actions, and checks all copies from time to time and at the end. */
+/* Performs `steps` random actions, and compares the clients' copies of the rows with SELECT from time to time and at
+ * the end. */
 static void run_steps(uint64_t seed, unsigned steps) {
     rng = seed | 1;
     for (unsigned step = 0; step < steps; step++) {
@@ -448,12 +450,13 @@ static void close_world(void) {
     world_close();
 }
 
-/* Runs the random test with the given limits on output bytes and on retained change bytes. Zero selects the default. */
+/* Runs the random test with the given byte limits on a connection's output queue and on changes buffered while a
+ * subscription's rows are read. Zero selects the default. */
 static void run_world(size_t output, size_t retained, unsigned steps) {
     struct kl_live_options o = {.max_output_bytes = output,
         .max_buffered_bytes = retained,
         .max_backlog_bytes = 4 * retained,
-        /* with an output limit, also interrupt every load that takes more than one page */
+        /* with an output limit, also interrupt every read of a subscription's rows that takes more than one page */
         .max_snapshot_ms = output > 0 ? 1 : 0};
     struct kl_live_stats st;
     n_messages = n_resyncs = n_resumes = n_in_batches = 0;
@@ -510,7 +513,8 @@ static void *writer_thread(void *arg) {
     return NULL;
 }
 
-/* Subscribes, reconnects and reads while three threads write, and checks all copies after each round. */
+/* Subscribes, reconnects and reads while three threads write, and compares the clients' copies of the rows with SELECT
+ * after each round. */
 static void concurrent(void **state) {
     (void)state;
     struct kl_live_options o = {.max_output_bytes = 2000, .max_buffered_bytes = 1000, .max_backlog_bytes = 500};
@@ -552,7 +556,7 @@ static void shutdown_with_open_connections(void **state) {
     subscribe(&peers[0].c, "s0", "SELECT * FROM app.k", true, -1, -1, 1);
     subscribe(&peers[1].c, "s0", "SELECT * FROM app.k WHERE a = 1", false, -1, -1, -1);
     struct kl_live_stats st = {0};
-    while (st.stalled_clients == 0) { /* the first client's load stalls because that client does not read */
+    while (st.stalled_clients == 0) { /* the first client's initial load stalls because that client does not read */
         usleep(500);
         kl_live_stats(W.live, &st);
     }

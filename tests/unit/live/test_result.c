@@ -191,7 +191,7 @@ static void columns_change(void **state) {
     store_run(r, table("x 1 -;y 3 -"));
     assert_true(kl_live__result_renewed(r));
     assert_int_equal(kl_live__result_count(r), 0);
-    store_run(r, table("x 1 -")); /* the previous run was never adopted */
+    store_run(r, table("x 1 -")); /* the previous run never became the current result */
     assert_true(kl_live__result_renewed(r));
     kl_live__result_adopt(r);
     assert_int_equal(kl_live__result_count(r), 1);
@@ -268,7 +268,8 @@ static struct kl_slice row_of(const char *message, const char *part) {
     return kl_slice(at, (size_t)(strchr(at, ']') - at));
 }
 
-/* Applies a change message to the copy, and checks that deletes come first, then updates, then inserts. */
+/* Applies a change message to the simulated client's copy of the result, and checks that deletes come first, then
+ * updates, then inserts. */
 static void apply(void *ctx, struct kl_slice body) {
     struct copy *c = ctx;
     char *message = kl_xcalloc(1, body.len + 1);
@@ -294,7 +295,7 @@ static void apply(void *ctx, struct kl_slice body) {
 
 static int by_text(const void *a, const void *b) { return strcmp(*(char *const *)a, *(char *const *)b); }
 
-/* Checks that the copy has the same rows as the result, in any order. */
+/* Checks that the simulated client's copy has the same rows as the result, in any order. */
 static void check_copy(struct copy *c, const struct kl_live__result *r) {
     struct copy expected = {0};
     struct kl_buf out = {0};

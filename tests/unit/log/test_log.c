@@ -52,7 +52,8 @@ static struct kl_scope random_scope(uint16_t shard) {
                : (struct kl_scope){.shard = shard, .kind = KL_SCOPE_USER, .user = kl_slice_str(users[below(4)])};
 }
 
-/* Adds a random put, delete or range delete within a random scope of the shard to the batch. */
+/* Adds a random put, delete or range delete to the batch, within a random scope (one user's data or the shared data) of
+ * the shard. */
 static void change_scope(struct kl_batch *b, uint16_t shard) {
     const struct kl_scope scope = random_scope(shard);
     enum kl_cf cf = (enum kl_cf)(KL_CF_ROW + below(5));
@@ -72,7 +73,7 @@ static void change_scope(struct kl_batch *b, uint16_t shard) {
         assert_true(kl_key_next_prefix(&to));
         kl_batch_del_range(b, cf, kl_key_view(&key), kl_key_view(&to));
         break;
-    case 2: /* delete a whole scope */
+    case 2: /* delete all data of one user, or all shared data */
         kl_key_scope(&key, &scope);
         to = key;
         assert_true(kl_key_next_prefix(&to));

@@ -56,7 +56,7 @@ static void clock_stops_or_steps_back(void **state) {
     struct kl_limiter *l = new_limiter(3, 0);
     assert_int_equal(count_allowed(l, "a", 5, 10 * SECOND), 3);
     assert_int_equal(count_allowed(l, "a", 5, 9 * SECOND), 0);
-    assert_int_equal(count_allowed(l, "a", 5, 10 * SECOND), 3); /* at worst, the same second is counted twice */
+    assert_int_equal(count_allowed(l, "a", 5, 10 * SECOND), 3); /* a clock step counts a second twice at worst */
     kl_limiter_free(l);
 }
 

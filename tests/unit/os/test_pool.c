@@ -139,7 +139,8 @@ static void wait_within_wait(struct kl_task *t) {
     atomic_fetch_add(&ran, 1);
 }
 
-/* Checks that waits can be nested. If the inner wait leaked a slot, the pool would lose its only one. */
+/* Checks that calls of kl_pool_wait_begin can be nested. If the inner wait leaked the right to run a task, this
+ * one-thread pool would run no more tasks. */
 static void waits_nest(void **state) {
     struct kl_pool *p = kl_pool_new(&(struct kl_pool_options){.name = "p", .threads = 1, .spare = 1, .capacity = 10});
     struct kl_task tasks[2] = {{.run = wait_within_wait}, {.run = only_count}};
@@ -202,7 +203,7 @@ static void long_tasks_do_not_block_other_owners(void **state) {
     while (atomic_load(&ran) < 1) {
         sched_yield();
     }
-    /* the third task of owner 1 waits, because that owner has reached its share */
+    /* the third task of owner 1 waits, because one owner may run only two tasks at a time */
     assert_int_equal(kl_pool_queued(p), 1);
     late.owner = 4;
     assert_int_equal(kl_pool_post_fair(p, &late), KL_OK);

@@ -18,8 +18,8 @@ static struct kl_advisory_lock lock_of(char c) {
     return (struct kl_advisory_lock){.n_keys = 1, .key = {(uint8_t)tolower(c)}, .shared = islower(c) != 0};
 }
 
-/* Encodes and decodes a claim, submits it, and returns the decision. If `wanted` is 0, the claim only reports the locks
- * in `held`. */
+/* Encodes, decodes and applies a claim (a request that lists a connection's held locks and the lock that it wants), and
+ * returns the decision. If `wanted` is 0, the claim only reports the locks in `held`. */
 static enum kl_advisory_result claim(uint64_t holder, const char *held, char wanted) {
     struct kl_advisory_lock locks[8];
     struct kl_buf bytes = {0};
@@ -58,7 +58,7 @@ static void waiters_are_served_in_order(void **state) {
     CLAIM(2, "", 'A', GRANTED);
     CLAIM(2, "", 0, GRANTED);
     CLAIM(3, "", 'a', GRANTED);
-    CLAIM(3, "", 'a', GRANTED); /* a repeated claim, as after a lost response, is granted again */
+    CLAIM(3, "", 'a', GRANTED); /* a repeated request, as after a lost response, is granted again */
     CLAIM(3, "", 0, GRANTED);
     CLAIM(1, "", 'A', GRANTED);
 }
@@ -82,7 +82,7 @@ static void locks_expire_without_lease_renewal(void **state) {
     now_ms += KL_ADVISORY_RETAIN_MS - KL_ADVISORY_LEASE_MS;
     CLAIM(2, "", 'A', GRANTED);
     CLAIM(1, "A", 0, LOST);
-    number -= 3; /* simulate a delayed release that is older than the holder's latest claim */
+    number -= 3; /* simulate a delayed release that is older than the holder's latest request */
     CLAIM(2, "", 0, NOT_APPLIED);
     CLAIM(3, "", 'A', BUSY);
 }

@@ -2,8 +2,9 @@
  * test case can be written as text and the same text can be run in PostgreSQL. It supports no subqueries, and the only
  * column names are those that the test declares.
  *
- * Depending on the mode, literals become constants, parameters (with derived values, as the binder creates them) or, if
- * they have a type, row slots. All three modes must produce the same result.
+ * Depending on the mode, literals become constants, parameters (plus extra parameters for their casts, as the binder
+ * creates them) or, if they have a type, columns of the input row (slots). All three modes must produce the same
+ * result.
  *
  * The parsing functions advance `p->at`, store the expression in `*ret`, and return the builder's error, if any. A
  * syntax error in the test's text aborts the process. */
@@ -93,7 +94,7 @@ static inline enum kl_rc bad(struct parser *p) {
     abort();
 }
 
-/* Builds a constant, parameter or slot for a literal value, depending on the parser's mode. */
+/* Builds a constant, a parameter or a column of the input row for a literal value, depending on the parser's mode. */
 static inline enum kl_rc literal(struct parser *p, struct kl_val v, struct kl_expr **ret) {
     bool untyped = v.flags & KL_VAL_UNKNOWN || v.type == KL_T_NULL;
     struct kl_type t = {

@@ -174,7 +174,7 @@ static void shared_plans(void **state) {
     db.session.ns = KL_S("app");
     assert_ptr_not_equal(subscribe("SELECT * FROM app.messages WHERE id = 2"), p);
     kl_plan_unref(p);
-    /* queries that are run again in full also share a plan, and are bound with the values of the inner plan */
+    /* queries that are run again in full also share a plan, and each binding holds its own literal values */
     rerun_plan("SELECT id FROM app.messages WHERE _deleted");
     p = rerun_plan("SELECT id FROM app.messages WHERE content > 'a' ORDER BY at LIMIT 5");
     kl_plan_ref(p);
@@ -253,7 +253,8 @@ static void rerun_in_full(void **state) {
     for (size_t i = 0; i < KL_LEN(cases); i++) {
         char key[16] = "";
         const struct kl_plan *q = rerun_plan(cases[i].sql);
-        /* count tables in the DuckDB plan if there is one, because native steps can repeat or omit a table */
+        /* count tables in the DuckDB plan if there is one, because the native executor's plan can repeat or omit a
+         * table */
         const struct kl_plan *named = q->query != NULL ? q->query : q;
         size_t n = named->kind == KL_PLAN_SELECT ? named->table != NULL : named->duck->n_scans;
         for (size_t k = 0; k < bound.plan->n_row_key; k++) {
@@ -343,8 +344,8 @@ static void errors(void **state) {
     live_fails("SELECT * FROM system.users", KL_E_PERMISSION_DENIED, "Cannot subscribe to system table 'system.users'");
 }
 
-/* Returns the column range that is derived from a condition, as "column=a,b" or "column:lo..hi". Returns "" if there is
- * no range, and "column=" if no row can match. */
+/* Returns the range of column values outside which no row matches a condition, as "column=a,b" or "column:lo..hi".
+ * Returns "" if there is no range, and "column=" if no row can match. */
 static const char *range_text(const char *condition) {
     char sql[500];
     struct kl_range_values v;
@@ -375,7 +376,7 @@ static const char *range_text(const char *condition) {
     return db.out.data;
 }
 
-/* Checks the column range that is derived from each of a list of conditions. */
+/* Checks the range of column values that is derived from each of a list of WHERE conditions. */
 static void predicate_ranges(void **state) {
     static const char *const cases[][2] = {
         {"conversation_id = 7", "conversation_id=7"},

@@ -93,13 +93,13 @@ static void rows_collapse(void **state) {
         "1");
     /* the SELECT added a plan, but the second INSERT reused the first one's */
     assert_int_equal(kl_plan_cache_size(db.cache), before + 2);
-    /* rows with different expression structures cannot be collapsed into one */
+    /* VALUES rows with different expression structures cannot share one planned row */
     GIVES("INSERT INTO chat.messages (id, conversation_id, role_id, content) VALUES (6000, 1 + 1, "
           "'y', DEFAULT), (6001, 2, lower('Q'), 'w')",
         "2");
     ROWS("SELECT id, conversation_id, role_id, content FROM chat.messages WHERE id >= 6000",
         "6000|2|y|NULL\n6001|2|q|w");
-    /* collapsed rows share their expressions, but each row has its own literal values */
+    /* similar VALUES rows share their planned expressions, but each has its own literal values */
     GIVES("INSERT INTO chat.messages (id, conversation_id, role_id, created_at) VALUES (7000, 1 + "
           "5, 'a', '2026-01-01'::timestamp + INTERVAL '1 hour'),"
           " (7001, 2 + 5, 'b', '2026-02-01'::timestamp + INTERVAL '1 hour')",

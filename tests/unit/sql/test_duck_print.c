@@ -897,7 +897,7 @@ static void make_view(const char *ns, const char *name, const char *cols, const 
         .view_sql = kl_slice_str(sql),
         .view_ns = kl_slice_str(ns)};
     uint32_t id;
-    /* the view's timestamp is older than the tables', so the columns of a * are matched by name */
+    /* the view is older than its tables, so it counts as stale and the columns of a * are matched by name */
     OK(CHANGE(kl_cat_create_view(world.catalog, &def, true, 1000, &id, &world.err)));
 }
 

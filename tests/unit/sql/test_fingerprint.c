@@ -118,7 +118,8 @@ static void preserved_literals(void **state) {
     unusable("select 999999999999999999999999999999999999999");
 }
 
-/* Checks that the rows of an INSERT collapse into one only if they all have the same structure. */
+/* Checks that the VALUES rows of an INSERT collapse into one row of the fingerprint only if they all have the same
+ * structure. */
 static void rows(void **state) {
     expect_fingerprint("INSERT INTO t (a, b) VALUES (1, 'x')", "insert into t(a,b)values(<o>,<o>)", "1|x");
     assert_int_equal(fingerprint.n_rows, 1);
@@ -141,7 +142,7 @@ static void rows(void **state) {
     expect_fingerprint("INSERT INTO t VALUES (1), (2) ON CONFLICT DO NOTHING",
         "insert into t values(<o>)on conflict do nothing", "1|2");
     assert_int_equal(fingerprint.n_rows, 2);
-    /* Values in the clauses after the VALUES list are repeated for every row. */
+    /* Literals in the clauses after the VALUES list are repeated in the extracted values of every row. */
     expect_fingerprint("INSERT INTO t VALUES (1, 'a'), (2, 'b') ON CONFLICT (k) DO UPDATE SET v = t.v + 3 "
                        "RETURNING v || 'x'",
         "insert into t values(<o>,<o>)on conflict(k)do update set v=t.v+<i>returning v||<s>", "1|a|3|x|2|b|3|x");
@@ -152,7 +153,7 @@ static void rows(void **state) {
     expect_fingerprint(
         "INSERT INTO t VALUES (DEFAULT), (DEFAULT) RETURNING 5", "insert into t values(default)returning<i>", "5|5");
     assert_int_equal(fingerprint.n_values, 1);
-    /* A VALUES list that is part of a larger query does not collapse. */
+    /* A VALUES list that is part of a larger query keeps all its rows in the fingerprint. */
     expect_fingerprint(
         "INSERT INTO t SELECT 1 UNION VALUES (1), (2)", "insert into t select<i>union values(<i>),(<i>)", "1|1|2");
     assert_int_equal(fingerprint.n_rows, 0);
@@ -161,8 +162,8 @@ static void rows(void **state) {
     expect_fingerprint("INSERT INTO t VALUES (1), (2) UNION ALL VALUES (3)",
         "insert into t values(<i>),(<i>)union all values(<i>)", "1|2|3");
     assert_int_equal(fingerprint.n_rows, 0);
-    /* If repeating the trailing values for every row would produce too many values, the statement is not
-     * fingerprinted. */
+    /* If repeating the literals that follow the VALUES list for every row would produce too many values, the statement
+     * is not fingerprinted. */
     struct kl_buf many = {0};
     kl_buf_puts(&many, "INSERT INTO t VALUES (1)");
     for (int i = 0; i < 100000; i++) {
@@ -195,7 +196,7 @@ static void rows(void **state) {
     expect_fingerprint("INSERT INTO t VALUES (1, (2), 'a' || 'b', ARRAY[1, 2])",
         "insert into t values(<o>,(<i>),<s>||<s>,array[<i>,<i>])", "1|2|a|b|1|2");
     expect_fingerprint("INSERT INTO t SELECT a FROM b WHERE c = 1", "insert into t select a from b where c=<i>", "1");
-    /* invalid SQL must not collapse either */
+    /* the VALUES rows of invalid SQL must not be collapsed into one */
     expect_fingerprint("INSERT (5) VALUES (1), (2)", "insert(<i>)values(<i>),(<i>)", "5|1|2");
     assert_int_equal(fingerprint.n_rows, 0);
     unusable("INSERT INTO t VALUES (1), ");

@@ -133,7 +133,7 @@ struct mem_source {
     const struct kl_plan *plan;
     const int16_t *slots;
     size_t n_slots, at;
-    bool once; /* unused; without a table, mem_next returns one empty row */
+    bool once; /* unused */
     const struct kl_val *key;
 };
 

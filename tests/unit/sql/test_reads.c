@@ -17,7 +17,7 @@ static void add_read(struct kl_reads *r, uint32_t table, uint64_t key, uint64_t 
     r->all[r->n++] = (struct kl_read){.columns = {table, 1, 1, {0}, 1}, .key = key, .lo = lo, .hi = hi};
 }
 
-/* Returns a bitmap of the rows of table 1 that the reads cover. */
+/* Returns a bitmap of the rows of table 1 that the read set covers. */
 static uint64_t rows_of(const struct kl_read *reads, size_t n) {
     uint64_t rows = 0;
     for (size_t i = 0; i < n; i++) {

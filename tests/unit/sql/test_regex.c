@@ -95,7 +95,7 @@ static void compiling_is_charged(void **state) {
     struct kl_steps steps = kl_steps_brief();
     int tries = 0;
     while (compile(0, &steps, &re) == KL_E_EXEC) {
-        /* each attempt fails as too complex, and uses up part of the budget */
+        /* each attempt fails as too complex, and uses up part of the work limit in `steps` */
         assert_in_range(++tries, 1, 10);
     }
     assert_int_equal(compile(0, &steps, &re), KL_E_COSTLY);

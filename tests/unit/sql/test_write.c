@@ -649,7 +649,7 @@ static void invalid_source_queries(void **state) {
     AUTO_REJECTED(
         "UPDATE app.events SET d = (SELECT 'x') WHERE id = 'a'", KL_E_EXEC, "UPDATE not supported for STREAM tables");
     AUTO_REJECTED("INSERT INTO app.kv SELECT user_id FROM system.nothing", KL_E_NOT_FOUND, "");
-    /* The native executor alone does not support these statements. */
+    /* Writes with a subquery, FROM or USING are not supported if only the native executor is allowed. */
     REJECTED("DELETE FROM app.kv WHERE k IN (SELECT name FROM app.src)", KL_E_UNSUPPORTED, "WHERE of DELETE");
     REJECTED("UPDATE app.kv SET v = 1 FROM app.src WHERE true", KL_E_UNSUPPORTED, "FROM");
 }

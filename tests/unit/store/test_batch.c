@@ -1,8 +1,8 @@
 /* Compares batches with a model under random writes, savepoints, rollbacks and commits. Every read and iteration
  * through the batch must match the model, and the store must not change before the commit.
  *
- * Batches with provisional sequence numbers and range deletions are compared with the same operations applied key by
- * key with final sequence numbers. */
+ * Batches with range deletions and provisional sequence numbers (placeholders for the _seq of uncommitted rows) are
+ * compared with the same operations applied key by key with final sequence numbers. */
 #include "store_test.h"
 #include <malloc.h>
 

@@ -15,8 +15,8 @@ static struct kl_scope scope_of(const char *user) {
     return (struct kl_scope){.shard = 3, .kind = KL_SCOPE_USER, .user = kl_slice_str(user)};
 }
 
-/* Commits `from` with the sequence numbers in `seqs`. Asserts that the batch is large if and only if `large` is set,
- * and uses a bulk commit in that case. */
+/* Commits `from` with the sequence numbers in `seqs`. Asserts that the batch reaches the threshold for a bulk commit if
+ * and only if `large` is set, and uses a bulk commit in that case. */
 static void commit_bulk(struct kl_store *s, struct kl_batch *from, const struct kl_snowflake_block *seqs, bool large) {
     struct kl_batch *to = kl_batch_new(s);
     struct kl_bulk *bulk = NULL;
@@ -158,7 +158,7 @@ static void test_bulk_commit_matches_ordinary_commit(void **state) {
 /* ---- atomicity ---- */
 
 /* Builds key `i` of the test table in column family `cf`. Each commit stores its version number under every key of two
- * such tables, and under one metadata key in the ordinary part of the batch. */
+ * such tables, and under one metadata key that is written normally instead of being ingested. */
 static struct kl_slice key_of(enum kl_cf cf, unsigned i, struct kl_key *key) {
     struct kl_scope scope = scope_of("ann");
     char text[8];
@@ -406,11 +406,11 @@ static void test_bulk_numbers_are_not_reused(void **state) {
         uint64_t number = find_ops(path);
         assert_true(number > last);
         last = number;
-        assert_int_equal(unlink(path), 0); /* the store also deletes these files when disk space is low */
+        assert_int_equal(unlink(path), 0); /* the store also deletes .ops files when disk space is low */
     }
 }
 
-/* Checks that a batch counts as large because of its size in bytes, even if it has few operations. */
+/* Checks that a batch qualifies for a bulk commit because of its size in bytes, even if it has few operations. */
 static void test_few_wide_values_are_large(void **state) {
     static char wide[1 << 20];
     const struct kl_scope scope = scope_of("ann");

@@ -17,7 +17,8 @@ static void test_bytes_are_as_documented(void **state) {
     assert_memory_equal(k.data + k.len - 6, "\0\0\0\7pk", 6);
 }
 
-/* Checks that parsing a random primary key entry returns the scope, table and key that it was built from. */
+/* Checks that parsing a random primary key entry returns the scope (shard and owner), table and key that it was built
+ * from. */
 static void test_round_trip(void **state) {
     for (int i = 0; i < 20000; i++) {
         char user[KL_USER_ID_MAX], pk[KL_PK_MAX];
@@ -61,7 +62,7 @@ static void test_parse_rejects_malformed_keys(void **state) {
     assert_int_equal(kl_key_parse(kl_key_view(&k), &ret, &table, &rest), KL_E_CORRUPT);
     k.data[2] = 3;
     assert_int_equal(kl_key_parse(kl_key_view(&k), &ret, &table, &rest), KL_E_CORRUPT);
-    k.data[2] = KL_SCOPE_SHARED; /* a shared scope must not have a user ID */
+    k.data[2] = KL_SCOPE_SHARED; /* a key for SHARED data must not have a user ID */
     assert_int_equal(kl_key_parse(kl_key_view(&k), &ret, &table, &rest), KL_E_CORRUPT);
     char big[400] = {0, 1, KL_SCOPE_USER, (char)(KL_USER_ID_MAX + 1)};
     assert_int_equal(kl_key_parse(kl_slice(big, sizeof(big)), &ret, &table, &rest), KL_E_CORRUPT);
@@ -83,7 +84,7 @@ static void test_rows_sort_by_table_and_seq(void **state) {
 }
 
 static void test_no_scope_contains_another(void **state) {
-    /* Some IDs are prefixes of others, and one looks like another ID followed by more key bytes. */
+    /* Some user IDs are prefixes of others, and one looks like another ID followed by more key bytes. */
     static const char *users[] = {"a", "ab", "a\1", "b", "aa"};
     for (size_t i = 0; i < KL_LEN(users); i++) {
         for (size_t j = 0; j < KL_LEN(users); j++) {

@@ -1,4 +1,5 @@
-/* Tests the row codec: round trips for all types, the documented byte layout, lineage, tombstones and corrupt input. */
+/* Tests the row codec: round trips for all types, the documented byte layout, lineage (the _seq of a row's first and
+ * previous versions), tombstones and corrupt input. */
 #include "store_test.h"
 
 static const struct kl_type column_types[] = {
@@ -126,7 +127,7 @@ static void test_round_trip(void **state) {
     }
 }
 
-/* Checks that converting a row to a tombstone preserves its values and origin, and fails if the row is already a
+/* Checks that converting a row to a tombstone preserves its values and origin_seq, and fails if the row is already a
  * tombstone. */
 static void test_tombstone_keeps_values_and_lineage(void **state) {
     for (int i = 0; i < 2000; i++) {
@@ -154,7 +155,8 @@ static void test_tombstone_keeps_values_and_lineage(void **state) {
     }
 }
 
-/* Checks the encoding of a tombstone that is written without reading the old row, so that its origin is 0. */
+/* Checks the encoding of a tombstone that is written without reading the old row, so that the _seq of the row's first
+ * version (origin_seq) is unknown and stored as 0. */
 static void test_tombstone_of_a_row_that_was_not_read(void **state) {
     const struct kl_layout_col cols[] = {{1, KL_TYPE(SMALLINT)}, {2, KL_TYPE(TEXT)}};
     const struct kl_val vals[] = {kl_val_int(KL_T_SMALLINT, 5), kl_val_null(KL_T_TEXT)};
@@ -165,7 +167,8 @@ static void test_tombstone_of_a_row_that_was_not_read(void **state) {
     struct kl_err err;
     kl_layout_init(&l, 1, cols, KL_LEN(cols));
     assert_ok(kl_row_encode(&l, &head, vals, &row, &err));
-    const char want[] = {1, 3, 1, 100, 1, 2, 5, 0, 0, 0, 0, 0}; /* header, lineage, NULL bitmap, columns */
+    /* header, links to earlier versions, NULL bitmap, columns */
+    const char want[] = {1, 3, 1, 100, 1, 2, 5, 0, 0, 0, 0, 0};
     assert_int_equal(row.len, sizeof(want));
     assert_memory_equal(row.data, want, sizeof(want));
     assert_ok(kl_row_open(&l, kl_buf_view(&row), 100, &view));
@@ -194,7 +197,7 @@ static void test_bytes_are_as_documented(void **state) {
     struct kl_buf buf = {0};
     assert_ok(kl_row_encode(&l, &head, vals, &buf, NULL));
     static const char want[] = "\1\2\xac\2" /* format, flags, version 300 */
-                               "\x0a\1"     /* lineage */
+                               "\x0a\1"     /* links to the row's first and previous versions */
                                "\x14"       /* columns 2 and 4 are NULL */
                                "\xfe\xff\xff\xff"
                                "\1"
@@ -278,7 +281,7 @@ static void test_invalid_headers(void **state) {
     expect_invalid_header("\2\0\5", 3, 10); /* an unknown format version */
     expect_invalid_header("\1\4\5", 3, 10); /* an unknown flag */
     expect_invalid_header("\1\0\5", 3, -1);
-    expect_invalid_header("\1\2\5\x0b\1", 5, 10); /* the origin sequence number would be negative */
+    expect_invalid_header("\1\2\5\x0b\1", 5, 10); /* the _seq of the row's first version would be negative */
     expect_invalid_header("\1\2\5\1\x0b", 5, 10);
     expect_invalid_header("\1\2\5\1", 4, 10);
     expect_invalid_header("\1\0\xff\xff\xff\xff\x1f", 7, 10); /* the schema version exceeds 32 bits */

@@ -388,7 +388,7 @@ static void test_many_rows_survive_flushes(void **state) {
         struct kl_store_stats stats;
         kl_store_stats(store, &stats);
         assert_true(stats.disk_bytes > ROWS * sizeof(value) / 2);
-        /* the accuracy of the estimate depends on how much has been flushed */
+        /* the accuracy of the key count estimate depends on how much has been flushed */
         assert_true(stats.keys_estimate[KL_CF_ROW] > 0);
         assert_true(stats.memtable_bytes < 40u << 20);
         reopen();

@@ -57,7 +57,7 @@ static int check_vector(const char *lang, const char *text, const char *want) {
     return wrong;
 }
 
-/* Returns whether the text matches the query, and asserts that matching the text's vector gives the same result. */
+/* Returns whether the text matches the query, and asserts that matching the text's tsvector gives the same result. */
 static bool matches(int lang, enum kl_text_syntax syntax, const char *query, const char *text) {
     struct kl_text_query *q;
     struct kl_buf vector = {0};
@@ -135,7 +135,7 @@ static void every_prefix_finds_the_word(void **state) {
     assert_true(searches("the*", "a theatre"));
 }
 
-/* Checks that the search syntax ignores accents. */
+/* Checks that the query syntax for search boxes (KL_TEXT_SEARCH) ignores accents. */
 static void accents_do_not_matter(void **state) {
     static const char *const same[][2] = {{"cafe", "Café Central"}, {"café", "Cafe Central"}, {"resume", "a résumé"},
         {"résumé", "a résumé"}, {"resumes", "my RÉSUMÉS"}, {"caf*", "CAFÉ"}, {"café*", "cafe"}, {"strasse", "Straße"},
@@ -146,7 +146,7 @@ static void accents_do_not_matter(void **state) {
     }
     assert_false(searches("-cafe", "Café"));
     assert_true(matches(language("english"), KL_TEXT_QUESTION, "café", "a café"));
-    /* Matching a vector with PostgreSQL's web search syntax distinguishes accents, as in PostgreSQL. */
+    /* Matching a tsvector with PostgreSQL's web search syntax distinguishes accents, as in PostgreSQL. */
     struct kl_text_query *q;
     struct kl_buf vector = {0};
     bool is;
@@ -170,7 +170,7 @@ static void bm25_ranks_by_frequency_and_length(void **state) {
     assert_true(rank("cat", "a cat") > rank("cat", "a cat that walks along the long wall of a garden"));
     assert_true(rank("cat or dog", "a cat and a dog") > rank("cat or dog", "a cat and a cat"));
     assert_true(rank("cat", "a dog") == 0);
-    /* 2 * 2.2 / (2 + 1.2 * (0.25 + 0.75 * 4 / 50)) */
+    /* expected BM25 score: 2 * 2.2 / (2 + 1.2 * (0.25 + 0.75 * 4 / 50)) */
     assert_true(fabs(rank("cat", "cat cat and dog") - 4.4 / 2.372) < 1e-9);
 }
 
@@ -261,8 +261,8 @@ static enum kl_rc find_word(void *ctx, struct kl_slice word, enum kl_text_part p
     return KL_OK;
 }
 
-/* Checks that the candidates include every matching text, and that they are exact for queries without phrases or
- * negation. */
+/* Checks that the texts that an index lookup returns include every matching text, and no others if the query has no
+ * phrase or negation. */
 static void candidates_include_every_match(void **state) {
     static const char *const words[] = {"cat", "cats", "universities", "the", "invoice", "30", "organization", "rat"};
     static const char *const queries[] = {"cat", "cat rat", "cat or rat", "cat -rat", "\"cat rat\"", "organizatio*",

@@ -110,8 +110,8 @@ static void renew(struct kl_progress *p, uint64_t floor) {
     }
 }
 
-/* Simulates a restart by encoding and decoding the progress. Leases are lost, while acknowledgments and the counts of
- * failed deliveries are preserved. */
+/* Simulates a restart by encoding and decoding the consumer group's state. Leases are lost, while acknowledgments and
+ * the counts of failed deliveries are preserved. */
 static void restart(struct kl_progress *p, uint64_t floor) {
     struct kl_buf record = {0};
     kl_progress_encode(p, &record);
@@ -129,8 +129,8 @@ static void restart(struct kl_progress *p, uint64_t floor) {
     model_next = last;
 }
 
-/* Runs random leases, acknowledgments, renewals and restarts, and compares the progress with the model after each
- * step. */
+/* Runs random leases, acknowledgments, renewals and restarts, and compares the consumer group's state with the model
+ * after each step. */
 static void no_message_is_lost_or_held_twice(void **state) {
     (void)state;
     struct kl_progress p;

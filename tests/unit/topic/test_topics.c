@@ -177,8 +177,8 @@ static void a_row_becomes_a_message(void **state) {
     assert_int_equal(c.next_offset, 3);
 }
 
-/* Checks that a transaction's publisher shares the compiled source filter, and can still use it after the writer has
- * released it. */
+/* Checks that a transaction shares the compiled filter of a topic source with the writer thread, and can still use it
+ * after the writer has released it. */
 static void a_transaction_reuses_the_conditions_that_a_writer_compiled(void **state) {
     (void)state;
     uint32_t id;
@@ -345,7 +345,8 @@ static void a_failed_commit_does_not_lose_the_schema(void **state) {
     assert_non_null(strstr(seen.data, "\"body\":\"kept\""));
 }
 
-/* Checks that an exclusive acknowledgment can be claimed only once, and that a rollback releases the claim. */
+/* Checks that only one exclusive acknowledgment at a time can claim (reserve) a message, and that a rollback releases
+ * the claim. */
 static void only_one_commit_acknowledges_a_claimed_message(void **state) {
     (void)state;
     make_ns("app");
@@ -532,7 +533,8 @@ static void a_corrupt_message_does_not_hide_groups(void **state) {
     OK(kl_topic_size(topics, t, 0, &found, &world.err));
     OK(kl_topic_last_ms(topics, t, 0, &ms, &world.err));
     OK(kl_topic_offset_at(topics, t, 0, INT64_MAX, &found, &world.err));
-    assert_int_equal(found, 0); /* a corrupt message counts as a match, so that no needed message is skipped */
+    /* in a search by time, a corrupt message matches, so that no needed message is skipped */
+    assert_int_equal(found, 0);
     kl_buf_deinit(&key);
     kl_topic_unref(t);
 }

@@ -151,7 +151,7 @@ static void test_temporals(void **state) {
     casts(parse(KL_TYPE(TIME), "10:00"), KL_TYPE(INTERVAL), "10:00:00");
     casts(parse(KL_TYPE(INTERVAL), "-1 hours"), KL_TYPE(TIME), "23:00:00");
     casts(parse(KL_TYPE(INTERVAL), "49 hours"), KL_TYPE(TIME), "01:00:00");
-    /* The integers that results use for temporal values convert back to the same values. */
+    /* Query results represent temporal values as integers, which must cast back to the same values. */
     casts(kl_val_i64(INT64_C(1760000000000000)), KL_TYPE(TIMESTAMP), "2025-10-09 08:53:20");
     casts(kl_val_i64(INT64_C(1760000000000000)), KL_TYPE(DATETIME), "2025-10-09 08:53:20+00");
     casts(kl_val_i64(20000), KL_TYPE(DATE), "2024-10-04");

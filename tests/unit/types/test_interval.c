@@ -89,7 +89,7 @@ static void test_round_trips(void **state) {
         }
         const char *text = TEXT_OF(&v);
         same_interval(&v, parse(KL_TYPE(INTERVAL), text), text);
-        const char *sql = SQL_OF(&v); /* INTERVAL '...' */
+        const char *sql = SQL_OF(&v); /* has the form INTERVAL '...' */
         char inner[128];
         snprintf(inner, sizeof(inner), "%.*s", (int)strlen(sql) - 11, sql + 10);
         same_interval(&v, parse(KL_TYPE(INTERVAL), inner), sql);

@@ -103,8 +103,8 @@ static void test_invalid_names(void **state) {
     assert_int_equal(kl_type_parse(kl_slice(name, sizeof(name)), &t, NULL), KL_E_INVALID_SQL);
 }
 
-/* Asserts the SQL and JSON names of `t`, and that each name parses back to `t` unless it is only a substitute
- * (TEXT). */
+/* Asserts the SQL and JSON names of `t`, and that each name parses back to `t`, unless the type has no name of its own
+ * and is reported as TEXT. */
 static void expect_names(struct kl_type t, const char *sql, const char *json) {
     struct kl_buf b;
     kl_buf_init(&b, 0);

@@ -7,13 +7,19 @@ export const base = new URL('..', document.baseURI).href.replace(/\/$/, '');
 
 /** Set while the server is unreachable, to the start of the outage and the time of the next health check. */
 export const outage = signal<{ since: number; next: number } | undefined>();
-/** Incremented when the server recovers and after each action, which makes all components reload their data. */
+/**
+ * Incremented when the server recovers and after each user action that changes data, which makes all components reload
+ * their data.
+ */
 export const refreshes = signal(0);
 
 /** The client for all requests. Using it lets the console detect an outage. */
 export let client: Client;
 
-/** A request that takes longer triggers a health check, because a lost network or a hung server causes no error. */
+/**
+ * A request that takes longer than this triggers a health check, because a lost network or a hung server causes no
+ * error.
+ */
 const SLOW_RESPONSE_MS = 8000;
 const HEALTH_TIMEOUT_MS = 4000;
 

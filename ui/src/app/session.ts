@@ -91,7 +91,7 @@ export async function setUp(user: string, password: string, rootPassword: string
 }
 
 export async function changePassword(old: string, next: string): Promise<void> {
-  await refreshToken(); // the previous token was handed over to the client
+  await refreshToken(); // `token` is cleared once the client has taken it, so get a new one
   startSession(await call<LoginResponse>('password', { old_password: old, new_password: next }));
 }
 
@@ -99,7 +99,7 @@ export async function changePassword(old: string, next: string): Promise<void> {
 export async function logOut(): Promise<void> {
   lastUser.value = '';
   tabs.postMessage('out');
-  await call('logout').catch(() => undefined); // on failure, the cookie tokens still expire
+  await call('logout').catch(() => undefined); // if the request fails, the tokens in the cookies still expire
   location.reload();
 }
 tabs.onmessage = () => location.reload();

@@ -72,7 +72,7 @@ export function follow(
     if (changed) {
       now.rows = rows.list();
       now.state = 'live';
-      if (last.size > 2 * now.rows.length + 1000) { // evicts rows that have left the result
+      if (last.size > 2 * now.rows.length + 1000) { // forgets the change times of rows that left the result
         const present = new Set(now.rows.map(({ key }) => key));
         last.forEach((_, key) => present.has(key) || last.delete(key));
       }

@@ -22,7 +22,7 @@ export const reloads = signal(0);
 
 const EVERY_MS = 2000;
 const SLOW_EVERY_MS = 10_000;
-/** A request that takes longer than this is polled at the slower interval. */
+/** A request that takes longer than this is polled only every SLOW_EVERY_MS. */
 const SLOW_MS = 200;
 
 export interface LoadOptions {

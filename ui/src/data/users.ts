@@ -51,7 +51,7 @@ export function targetName(target: string): string {
   return target.startsWith('user:') ? userName(name) : name;
 }
 
-/** Returns the first accounts for dba and system, and the user's own account for other roles. */
+/** Returns the first 1,000 accounts for the dba and system roles, and the user's own account for other roles. */
 export const useUsers = (): Account[] => useSql<Account>(isAdmin()
   ? 'SELECT user_id, email FROM system.users WHERE deleted_at IS NULL ORDER BY user_id LIMIT 1000'
   : 'SELECT current_user() AS user_id').value ?? [];

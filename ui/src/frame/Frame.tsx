@@ -82,7 +82,10 @@ function UserMenu() {
   );
 }
 
-/** Palette commands that open a creation form on another page. The current page registers its own command. */
+/**
+ * Palette commands that open the creation form of another page. The current page's entry is skipped, because that page
+ * registers the command itself.
+ */
 const createCommands = [
   { title: 'New table', at: 'data' }, { title: 'New user', at: 'users' }, { title: 'New topic', at: 'topics' },
 ];

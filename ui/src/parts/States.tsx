@@ -53,7 +53,7 @@ export function States<T>({ of: loaded, empty, children }: {
   if (value === undefined) {
     return error && !loading ? <ErrorState error={error} again={again} /> : <Skeleton />;
   }
-  const isOutage = error?.code === 'NETWORK'; // the outage banner already reports this
+  const isOutage = error?.code === 'NETWORK'; // the outage banner already reports network errors
   const isEmpty = Array.isArray(value) && value.length === 0 && empty !== undefined;
   return (
     <>

@@ -109,7 +109,7 @@ interface Violation {
 /** Asserts that the page has no violations of WCAG 2.2, levels A and AA. */
 export async function assertAccessible(page: Page, label = ''): Promise<void> {
   const axe = readFileSync(resolve(root, 'ui/node_modules/axe-core/axe.min.js'), 'utf8');
-  await page.evaluate(axe); // runs through the debugger, because the page's policy forbids injected scripts
+  await page.evaluate(axe); // runs through the debugger, because the Content Security Policy forbids injected scripts
   const violations = await page.evaluate(async () => {
     const tags = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa'];
     const { axe: runner } = globalThis as unknown as {

@@ -215,7 +215,7 @@ struct kl__pg_rows {
     const struct kl_table *relation;
     const int16_t *slots; /* the columns that the statement reads; only these are stored */
     size_t n_slots;
-    int16_t *slot_of; /* slot of each column, or -1 if the column is not read */
+    int16_t *slot_of; /* for each column, its position in `slots`, or -1 if the column is not read */
     struct kl__pg_row *first, *last;
     size_t column;      /* column at which the search for the next column name starts */
     struct kl_buf text; /* scratch buffer for building a text value */

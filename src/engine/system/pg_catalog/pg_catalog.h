@@ -8,11 +8,11 @@
 #include "engine/system/system.h"
 
 struct kl__pg_catalog;
-/* Creates the catalog view for a statement and acquires a catalog snapshot. Objects are listed only on first use. Its
- * memory is counted against `charge`, which may be NULL. */
+/* Creates the emulated pg_catalog for a statement and acquires a catalog snapshot. Objects are listed only on first
+ * use. Its memory is counted against `charge`, which may be NULL. */
 struct kl__pg_catalog *kl__pg_catalog_new(
     const struct kl__system_reader *reader, const struct kl_deadline *until, struct kl_charge *charge);
-/* Frees the catalog view. All of its sources must be closed first. Accepts NULL. */
+/* Frees the emulated pg_catalog. All of its row sources must be closed first. Accepts NULL. */
 void kl__pg_catalog_free(struct kl__pg_catalog *c);
 
 /* Sets *ret to a source with the columns `slots` of all rows of `t`, which must satisfy kl_table_is_pg_relation. The

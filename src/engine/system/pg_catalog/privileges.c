@@ -21,8 +21,8 @@ static enum kl_rc resolve_role(struct kl__pg_call *f, size_t n, struct kl_sessio
     return KL_OK;
 }
 
-/* Sets the result to true if any privilege in the last argument is held according to `known`. KalamDB has no GRANT, so
- * no privilege is held WITH GRANT OPTION. */
+/* Sets the result to true if any privilege named in the last argument is marked as held in the list `known`. KalamDB
+ * has no GRANT, so no privilege is held WITH GRANT OPTION. */
 static enum kl_rc holds_any(struct kl__pg_call *f, const struct privilege *known) {
     struct kl_slice rest = kl_val_slice(&f->args[f->n - 1]);
     bool held = false;

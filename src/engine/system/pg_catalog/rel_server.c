@@ -52,7 +52,8 @@ static enum kl_rc fill_roles(struct kl__pg_rows *r, struct kl_err *err) {
 static enum kl_rc fill_user(struct kl__pg_rows *r, struct kl_err *err) {
     KL_TRY(kl__pg_list_accounts(r->c, err));
     KL__PG_EACH(o, r->c, KL__PG_ROLE) {
-        /* The owner is listed too: tools find a table's owner by an inner join with this view. */
+        /* The role that owns all objects is listed too, because tools find a table's owner by an inner join with this
+         * view. */
         if (o->letter == 'a' || o->oid == KL__OID_OWNER) {
             ROW(r, COL(usename, o->name), COL(usesysid, o->oid), COL(usecreatedb, false),
                 COL(usesuper, kl_role_is_admin(o->account.role)), COL(userepl, false),

@@ -44,7 +44,10 @@ export function numbered(kind: string, text: string): Statement {
 
 export const likePattern = ({ op, values }: Condition) => `${op === 'begins' ? '' : '%'}${values[0]}%`;
 
-/** Makes random choices for a schema. Apart from the values, the choices do not depend on the number of rows. */
+/**
+ * Picks random tables, columns, values and conditions from a schema. Apart from the values, the choices do not depend
+ * on the number of rows.
+ */
 export class Draw {
   constructor(readonly r: Random, readonly schema: Schema) {}
 

@@ -30,7 +30,8 @@ export async function readEntries(agents: Agents, options: ListOptions, withCall
       all.set(`call ${call.callId}`, { id: `call ${call.callId}`, at: call.calledAt, call });
     }
   }
-  // If either list reached the limit, drop the entries before its oldest one, because that period would be incomplete.
+  // If the list of changes or of calls reached the row limit, drop the entries before its oldest one, because that
+  // period would be incomplete.
   const last = options.limit! - 1;
   const since = Math.max(+(changes[last]?.changedAt ?? 0), withCalls ? +(calls[last]?.calledAt ?? 0) : 0);
   return { entries: [...all.values()].filter(({ at }) => +at >= since).sort((a, b) => +b.at - +a.at), more: since > 0 };
@@ -46,7 +47,7 @@ function statementsOf({ arguments: text }: Call): string[] {
         (Array.isArray(params) && params.length > 0 ? `${sql}  -- ${JSON.stringify(params)}` : `${sql}`));
     }
   } catch {
-    // The arguments were truncated or have a different structure.
+    // The call's arguments are truncated JSON or have no statements, so show them as they are.
   }
   return text === '{}' || text === '' ? [] : [text];
 }

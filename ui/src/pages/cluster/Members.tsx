@@ -94,7 +94,10 @@ function NodeCard({ member, hasLeader }: { member: Member; hasLeader: boolean })
   );
 }
 
-/** Shows the state of the Raft log. All shards share one log, so the first group represents all of them. */
+/**
+ * Shows the state of the Raft log. All shards share one log, so the first row of system.cluster_groups represents all
+ * of them.
+ */
 function Log({ groups }: { groups: readonly Group[] }) {
   const [first] = groups;
   return first && (

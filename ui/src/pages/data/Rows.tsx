@@ -26,7 +26,10 @@ import { openRows, type DataRow, type OpenRows, type RowsState } from './rows.js
 import { save } from './save.js';
 import { allSql, as, hasVersions, keysOf, orderOf, type Filter, type View } from './select.js';
 
-/** Loads the rows of a view. Returns their current state and a handle for loading more. */
+/**
+ * Loads the rows of a table with the selected filters, order, user and time. Returns their current state and a handle
+ * for loading more.
+ */
 function useRows(view: View): { now?: RowsState; open?: OpenRows } {
   const [now, setNow] = useState<RowsState>();
   const [times, setTimes] = useState(0);

@@ -201,7 +201,7 @@ export function toSql(view: View, changes: readonly Change[]): string {
   return (all.length > 1 && isAtomic(view) ? ['BEGIN', ...all, 'COMMIT'] : all).join(';\n');
 }
 
-/** Removes the changes that were written from the staged edits, which leaves only those that were not applied. */
+/** Removes the saved changes from the staged edits, which leaves only the unsaved ones. */
 export function markSaved(done: readonly Change[]): void {
   const edits = new Map(staged.value.edits);
   done.forEach(({ edit }) => edit && edits.delete(edit.row.key));

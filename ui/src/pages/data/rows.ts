@@ -42,7 +42,7 @@ export interface OpenRows {
   stop: () => void;
 }
 
-/** Bounds of the page size, which otherwise equals the number of rows already loaded. */
+/** Bounds of the page size. Within them, each page has as many rows as are already loaded. */
 const PAGE_MIN = 200;
 const PAGE_MAX = 5000;
 /** Maximum number of cells per page, so that a page of a wide table is still quick to parse. */
@@ -56,7 +56,10 @@ const ACK_MS = 1500;
 const COUNT_EVERY_MS = 5000;
 /** Number of deletions to remember while a page is loading, because the page may have been read before them. */
 const DELETED_MAX = 1000;
-/** Number of deletions to remember otherwise, because the response to a write may arrive after a later deletion. */
+/**
+ * Number of deletions to remember while no page is loading, because the response to a write may arrive after a later
+ * deletion.
+ */
 const DELETED_MIN = 100;
 
 const versionOf = (row: Row) => BigInt(String(row._seq ?? 0));
@@ -243,7 +246,7 @@ export function openRows(view: View, { follow, onUpdate, reload }: OpenOptions):
         now.total = Number((await read(allSql(view, 'count(*) AS n')))[0]!.n);
         notify();
       } catch {
-        // Loading the rows reports the same error.
+        // Ignore the failed count, because loading the rows reports the same error.
       }
     }, wait);
   }
@@ -259,7 +262,7 @@ export function openRows(view: View, { follow, onUpdate, reload }: OpenOptions):
       if (hasKey) {
         event.rows.forEach((row) => put(row, true));
       } else if (event.rows.length > 0) {
-        reload(); // without a key, the replaced versions are unknown
+        reload(); // without a primary key, it is unknown which rows these changes replace
       }
     } else if (event.type === 'change' && event.change_type !== 'flush') {
       if ('rows' in event) {

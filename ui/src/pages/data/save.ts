@@ -57,12 +57,12 @@ export async function save(view: View, open: OpenRows): Promise<Row[]> {
     const read = (isAdded: boolean) =>
       readRows(view, changes.flatMap((change, at) => (Boolean(change.added) === isAdded ? keysAt(at) : [])));
     const [changed, added] = await Promise.all([read(false), read(true)]).catch(() => {
-      reloads.value++; // the write succeeded, so reload all rows instead
+      reloads.value++; // the write succeeded but reading it back failed, so reload all rows
       return [[], []];
     });
     open.take([...changed, ...added]);
     offscreen.push(...added.filter((row) => !open.has(row)));
-    const isNew = keysOf(view.table)[0] === '_seq'; // without a key, each version counts as a separate row
+    const isNew = keysOf(view.table)[0] === '_seq'; // without a primary key, each version is a separate row
     open.drop(done.flatMap(({ edit }) => (edit && (edit.gone || isNew) ? [edit.row.values] : [])));
     markSaved(done);
 

@@ -45,7 +45,9 @@ export function keysOf({ columns }: Table): string[] {
   return keys.length > 0 ? keys : ['_seq'];
 }
 
-/** Returns false for views and system tables, which have no row versions and so support no live updates or edits. */
+/**
+ * Returns false for SQL views and system tables, which have no row versions and so support no live updates or edits.
+ */
 export const hasVersions = ({ kind }: Table) => /^(user|shared|stream)$/.test(kind);
 
 const typeOf = ({ columns }: Table, name: string) =>
@@ -77,11 +79,11 @@ export const as = (user: string | undefined, sql: string) =>
 const inView = ({ asUser, asOf }: View, sql: string) =>
   as(asUser, asOf ? `${sql} AS OF TIMESTAMP ${quoteText(asOf)}` : sql);
 
-/** Returns a SELECT of all rows that match the view, for a subscription or a count. */
+/** Returns a SELECT of all rows that match the grid's filters, for a subscription or a count. */
 export const allSql = (view: View, list = '*') => inView(view,
   `SELECT ${list} FROM ${fullName(view.table)}${where(view.filters.map((filter) => condition(view.table, filter)))}`);
 
-/** Returns the sort keys of a view. NULLs come last in both directions. */
+/** Returns the sort keys for the grid's selected order. NULLs come last in both directions. */
 export function orderOf({ table, by, down }: View): OrderKey[] {
   const keys = hasVersions(table) ? keysOf(table) : [];
   const names = by === undefined || by === keys[0] ? keys : [by, ...keys.filter((key) => key !== by)];

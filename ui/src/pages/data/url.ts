@@ -1,5 +1,5 @@
-// Converts between a view and its URL, such as `#/data/chat.messages?f=role:eq:user&by=created_at&down`, so that a view
-// can be shared as a link.
+// Converts between a view of a table (its filters, order, user and time) and a URL such as
+// `#/data/chat.messages?f=role:eq:user&by=created_at&down`, so that the view can be shared as a link.
 import { go, href, route } from '../../app/route.js';
 import type { Table } from '../../data/catalog.js';
 import { operators, type Filter, type Operator, type View } from './select.js';

@@ -54,7 +54,7 @@ function State({ job }: { job: Job }) {
   return <span class={isActive(job) ? undefined : 'quiet'}>{job.status}</span>;
 }
 
-/** Returns the task that a URL such as `#/jobs?new=backup` names, so that its form can be opened. */
+/** Returns the kind of job that a URL such as `#/jobs?new=backup` names, so that its form can be opened. */
 const tasksIn = (name: string | null): Task | undefined => (name !== null && name in tasks ? name as Task : undefined);
 
 export default function Jobs() {

@@ -16,7 +16,10 @@ const KILLED_MAX = 500; // maximum number of KILL statements per request
 
 const states: Record<string, string> = { active: 'active', loading: 'loading', catching_up: 'catching up' };
 
-/** Shows the client and address of a subscription's session. A password or the local root token has no session. */
+/**
+ * Shows the client and address of a subscription's session. A client that authenticated with a password or the local
+ * root token has no session.
+ */
 const Client = ({ of: { user_agent: agent, client_addr: address } }: { of: Subscription }) => (
   <span class="quiet" title={`${agent ?? ''} ${address ?? ''}`}>{agent ? clientName(agent) : address}</span>
 );

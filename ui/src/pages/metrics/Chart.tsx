@@ -90,7 +90,7 @@ function draw(element: HTMLElement, { lines, show, zoom, least = 0 }: ChartProps
       setCursor: [({ cursor: { idx } }) => (cursorIndex.value = idx ?? undefined)],
       setSelect: [(plot) => {
         const { left, width } = plot.select;
-        if (width > DRAGGED_PX && plot.cursor.event) { // only the dragged chart, not the synced ones
+        if (width > DRAGGED_PX && plot.cursor.event) { // only the dragged chart zooms, not those that mirror it
           const at = (px: number) => new Date(plot.posToVal(px, 'x') * 1000);
           zoom(at(left), at(left + width));
         }

@@ -84,7 +84,7 @@ function linesOf(samples: readonly Sample[], { lines, show }: ChartSpec): Line[]
 const hasData = (lines: Line[]) => lines.some(({ points }) => points.some(({ value }) => value));
 
 const MINUTE_MS = 60_000;
-const PART_MIN_MS = 20_000; // three samples plus the preceding one, for rates
+const PART_MIN_MS = 20_000; // minimum zoom range: three samples, plus the preceding one for rates
 const clock = (at: Date) => formatTime(at).text.slice(11);
 const spans = { 5: '5 minutes', 15: '15 minutes', 60: '1 hour' };
 

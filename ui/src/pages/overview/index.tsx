@@ -98,7 +98,7 @@ function Headline({ nodes, problems }: { nodes: Node[]; problems: number }) {
   );
 }
 
-/** Shows the starter script on a server that has no tables. */
+/** Shows an example script that creates a first table, on a server that has no tables. */
 function GetStarted() {
   return (
     <section class="first">

@@ -41,7 +41,7 @@ function Params({ count, run }: { count: number; run: () => void }) {
   ));
 }
 
-/** Shows the starter script on a server that has no tables. */
+/** Shows an example script that creates a first table, on a server that has no tables. */
 function GetStarted() {
   return (
     <section class="results">
@@ -165,7 +165,7 @@ export default function Studio() {
   }, [tab.id]);
   useEffect(() => {
     const { text } = studio.current.peek(); // `tab` may be stale if the user has typed since the render
-    if (editor.current!.text !== text) { // edited in another browser window
+    if (editor.current!.text !== text) { // the tab was edited in another browser window
       editor.current!.open(tab.id, text);
     }
   }, [tab.text]);

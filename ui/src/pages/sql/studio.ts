@@ -30,7 +30,7 @@ export interface LiveResult extends LiveState {
 
 export interface Result {
   outcomes: Outcome[];
-  /** Index of the outcome that is displayed. */
+  /** Index in `outcomes` of the statement whose result is displayed. */
   shown: number;
   running?: { stop: () => void; since: number };
   live?: LiveResult;
@@ -120,8 +120,8 @@ export function stop(id = current.value.id): void {
 export const stopAll = () => tabs.value.forEach(({ id }) => stop(id));
 
 /**
- * Runs statements in the current tab, and returns the outcome that failed, if any. If all of them are writes, an active
- * live result stays on screen so that the user can watch their effect.
+ * Runs statements in the current tab, and returns the outcome of the one that failed, if any. If all of them are
+ * writes, an active live result stays on screen so that the user can watch their effect.
  */
 export async function execute(statements: Statement[], offset: number): Promise<Outcome | undefined> {
   const { id, params } = current.value;

@@ -141,7 +141,10 @@ export function Storages({ open }: { open?: string }) {
   );
 }
 
-/** The detail panel of a storage. It runs the extended check, which also verifies that all archived files exist. */
+/**
+ * The detail panel of a storage. It runs the extended form of STORAGE CHECK, which also verifies that all archived
+ * files exist.
+ */
 export function StorageDetail({ id, act }: { id: string; act: (step: Step) => void }) {
   const storage = useSql<Storage>(all).value?.find((one) => one.storage_id === id);
   const check = useCheck(id, ' EXTENDED');

@@ -133,7 +133,7 @@ export function Grid(props: GridProps) {
       if (edits.can(row, column)) {
         edit(at, event.key);
       }
-    } else if (edits && event.key === 'Escape') { // typed letters act as page shortcuts again
+    } else if (edits && event.key === 'Escape') { // leaves the grid, so that letters are page shortcuts again
       root.current!.blur();
     } else if (event.key === ' ' && rows > 0) {
       showFullValue(at);
@@ -185,7 +185,7 @@ export function Grid(props: GridProps) {
     if (to) {
       move({ row: editing!.row + Number(to === 'below'), column: editing!.column + Number(to === 'right') });
     }
-    if (root.current!.contains(document.activeElement)) { // otherwise the user has clicked elsewhere
+    if (root.current!.contains(document.activeElement)) { // refocus unless the user has clicked elsewhere
       root.current!.focus();
     }
   }

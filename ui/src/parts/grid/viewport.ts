@@ -79,7 +79,7 @@ export function useScrollAnchor({ root, rows, editing, of, find, hold }: {
   });
   return {
     pointer,
-    /** Releases the anchor row, before the grid scrolls elsewhere on purpose. */
+    /** Stops holding a row at a fixed screen position. Call this before scrolling the grid on purpose. */
     release() {
       pointer.current = undefined;
       anchor.current = undefined;
