@@ -628,9 +628,12 @@ static enum kl_rc compose(const struct fields *f, struct kl_slice text, int64_t 
     }
     if (f->julian) {
         day = f->julian - 2440588;
+        if (day < kl_date_from_ymd(1, 1, 1) || day > kl_date_from_ymd(9999, 12, 31)) {
+            return out_of_range(text, err);
+        }
     } else if (f->year_day) {
         day = kl_date_from_ymd(year, 1, 1) + f->year_day - 1;
-        if (f->year_day > 366) {
+        if (day > kl_date_from_ymd(year, 12, 31)) {
             return out_of_range(text, err);
         }
     }
