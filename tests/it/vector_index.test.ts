@@ -267,3 +267,15 @@ test('SHOW CREATE TABLE includes the index, and dropping it removes its files', 
   await eventually(() => assert.deepEqual(files(), []), 30_000);
   assert.ok(await shared.recall() === 1);
 });
+
+test('an index search succeeds if its candidates exceed the byte limit of an event loop', async () => {
+  const root = server.root();
+  await root.ok(`CREATE TABLE v.wide (id BIGINT PRIMARY KEY, kind INT, e EMBEDDING(${dim}))`);
+  const wide = new Model(root, 'v.wide');
+  await wide.insert(n);
+  await root.all(`ALTER TABLE v.wide ADD COLUMN body TEXT; UPDATE v.wide SET body = repeat('x', 4000) WHERE TRUE;
+    CREATE INDEX ON v.wide USING hnsw (e vector_cosine_ops)`);
+  await wide.untilIndexed();
+  const rows = await root.rows('SELECT id FROM v.wide ORDER BY e <=> $1 LIMIT 300', [vector()]);
+  assert.equal(rows.length, 300);
+});

@@ -129,6 +129,7 @@ static enum kl_rc test_deferred(struct tester *j) {
     return KL_OK;
 }
 
+/* Allocates the row buffer, and opens the two finders that read candidates. */
 static enum kl_rc tester_init(struct tester *j, struct kl_engine *e, const struct kl_scan *scan, struct kl_err *err) {
     struct kl_scan rows = *scan;
     rows.filter_ranges = NULL; /* disable segment pruning, so that only deleted rows count as dead */
@@ -141,8 +142,11 @@ static enum kl_rc tester_init(struct tester *j, struct kl_engine *e, const struc
         return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
     KL_TRY(kl__finder_new(e, &rows, &j->blocking, err));
+    /* on_loop prevents waiting for files. Its byte limit does not apply, because the search is not on an event loop. */
     rows.on_loop = true;
-    return kl__finder_new(e, &rows, &j->nonblocking, err);
+    KL_TRY(kl__finder_new(e, &rows, &j->nonblocking, err));
+    kl__finder_remove_byte_limit(j->nonblocking);
+    return KL_OK;
 }
 
 /* ---- candidates ---- */

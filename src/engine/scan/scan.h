@@ -138,6 +138,8 @@ struct kl__finder;
 /* Creates a finder, which reads rows by _seq, for a scan that has a snapshot and no write batch. Free it with
  * kl__finder_free. */
 enum kl_rc kl__finder_new(struct kl_engine *e, const struct kl_scan *scan, struct kl__finder **ret, struct kl_err *err);
+/* Lets a finder whose scan has on_loop set read more than KL__LOOP_BYTES_MAX. It still does not wait for files. */
+void kl__finder_remove_byte_limit(struct kl__finder *f);
 void kl__finder_free(struct kl__finder *f); /* Frees the finder. Accepts NULL. */
 /* Reads the first n_slots values of the row with this _seq. They are valid until the next call. Returns KL_E_NOT_FOUND
  * if the row is not live, KL_E_END if scan->filter_ranges excludes it, and KL_E_DECLINED if it fails
