@@ -3,6 +3,7 @@
  * holds exactly one copy of its rows. */
 #include "live/result.h"
 
+#include "base/fault.h"
 #include "messages/messages.h"
 
 #include <stdio.h>
@@ -344,15 +345,14 @@ enum kl_rc kl_live__result_diff(
     struct kl_live__row_match m;
     KL_ASSERT(r->ended && !r->renewed);
     kl_buf_init(&t.out, 2 * r->max_bytes + NAMES_BYTES);
-    bool ok = kl_live__row_match_init(&m, &r->last, &t.new_, r->row_key, r->n_row_key, r->n_cols);
+    bool ok =
+        kl_live__row_match_init(&m, &r->last, &t.new_, r->row_key, r->n_row_key, r->n_cols) && !kl_fault("live.diff");
     if (ok) {
         emit_changes(&t, &m);
     }
     kl_live__row_match_deinit(&m);
     kl_buf_deinit(&t.out);
-    if (!ok || t.failed) {
-        return no_memory(err);
-    }
+    /* The run is adopted after a failure too, because the caller then sends all of its rows. */
     kl_live__result_adopt(r);
-    return KL_OK;
+    return ok && !t.failed ? KL_OK : no_memory(err);
 }

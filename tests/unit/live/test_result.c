@@ -6,6 +6,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
+#include "base/fault.h"
 #include "live/result.h"
 
 #include <stdio.h>
@@ -482,12 +483,34 @@ static void cost(void **state) {
     }
 }
 
+/* If the differences cannot be computed, the caller sends all rows, so those must be the rows of the latest run. */
+static void failed_diff_adopts_run(void **state) {
+    struct kl_live__result *r = kl_live__result_new(NULL, 0, BYTES);
+    struct kl_buf out = {0};
+    struct kl_err err;
+    (void)state;
+    store_run(r, table("1 x;2 y"));
+    kl_live__result_adopt(r);
+    store_run(r, table("3 z"));
+    kl_fault_set("live.diff:1");
+    enum kl_rc rc = kl_live__result_diff(r, to_text, &out, &err);
+    kl_fault_set(NULL);
+    assert_int_equal(rc, KL_E_NOMEM);
+    assert_int_equal(kl_live__result_count(r), 1);
+    kl_live__result_row(r, 0, &out);
+    kl_buf_u8(&out, 0);
+    assert_string_equal(out.data, "{\"a\":3,\"b\":\"z\"}");
+    kl_buf_deinit(&out);
+    kl_live__result_free(r);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(messages),
         cmocka_unit_test(columns),
         cmocka_unit_test(columns_change),
         cmocka_unit_test(limits),
+        cmocka_unit_test(failed_diff_adopts_run),
         cmocka_unit_test(copies_stay_equal),
         cmocka_unit_test(cost),
     };
