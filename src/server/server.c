@@ -474,7 +474,7 @@ static enum kl_rc check(struct kl_server *s, struct kl_err *err) {
     printf("%llu tables, %llu partitions, %llu rows, %llu files: ", (unsigned long long)r.tables,
         (unsigned long long)r.partitions, (unsigned long long)r.rows, (unsigned long long)r.files);
     if (r.problems == 0) {
-        printf("all is well\n");
+        printf("no problems found\n");
         return KL_OK;
     }
     printf("%llu problem(s)\n", (unsigned long long)r.problems);

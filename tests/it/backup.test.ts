@@ -123,7 +123,7 @@ async function stopAndCheck(server: Server): Promise<void> {
     async () => assert.equal(
       await server.root().value("SELECT count(*) FROM system.jobs WHERE status IN ('queued', 'running')"), '0'));
   await server.stop();
-  assert.match(checkData(server.dataDir), /: all is well$/);
+  assert.match(checkData(server.dataDir), /: no problems found$/);
 }
 
 const archived = (server: Server) => (readdirSync(join(server.dataDir, 'storage'), { recursive: true }) as string[])

@@ -123,7 +123,7 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     await change();
     await server.stop();
     assert.match(verified(from), /^The log has \d+ commit\(s\) and ends at 20/m);
-    assert.match(checkData(server.dataDir), /: all is well$/);
+    assert.match(checkData(server.dataDir), /: no problems found$/);
     await server.start();
   });
 

@@ -246,6 +246,6 @@ test('an erased user stays erased, and both data directories are consistent', as
     { notes: [], changes: [], past: [], streams: [], calls: [], tokens: [] });
   await second.stop();
   for (const server of [first, second]) {
-    assert.match(checkData(server.dataDir), /: all is well$/);
+    assert.match(checkData(server.dataDir), /: no problems found$/);
   }
 });

@@ -183,7 +183,7 @@ test('a flush of many small partitions loses nothing if the server crashes durin
       await new Promise(setImmediate);
     }
     await server.kill();
-    assert.match(checkData(server.dataDir), /: all is well$/);
+    assert.match(checkData(server.dataDir), /: no problems found$/);
     await server.start();
     assert.equal((await awaitJob(root, job)).status, 'completed');
   }
@@ -246,7 +246,7 @@ test('--check reports missing, corrupt and orphaned files', async () => {
   const dir = server.dataDir;
   await root.ok("COPY c.mixed TO STORAGE 'local' 'out/mixed.parquet'");
   await server.kill();
-  assert.match(checkData(dir), /^\d+ tables, \d+ partitions, \d+ rows, \d+ files: all is well$/);
+  assert.match(checkData(dir), /^\d+ tables, \d+ partitions, \d+ rows, \d+ files: no problems found$/);
   const [first, second] = files().filter((f) => !f.startsWith('out/'));
   rmSync(join(dir, 'storage', first!));
   const bytes = readFileSync(join(dir, 'storage', second!));

@@ -116,7 +116,7 @@ test('--check accepts deletions of rows that were not read', async () => {
   await populate();
   await remove(1, 2);
   await server.kill();
-  assert.match(checkData(server.dataDir), /all is well$/);
+  assert.match(checkData(server.dataDir), /no problems found$/);
   await server.start();
   await assertSameDeletes(2);
 });

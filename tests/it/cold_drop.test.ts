@@ -81,7 +81,7 @@ describe('a dropped table', { concurrency: false }, () => {
       await root.ok('DROP TABLE d.wide');
       await server.kill();
       left = objectsIn(join(server.dataDir, 'storage')).length;
-      assert.match(checkData(server.dataDir), /: all is well$/);
+      assert.match(checkData(server.dataDir), /: no problems found$/);
       await server.start();
       await eventually(() => assert.deepEqual(objectsIn(join(server.dataDir, 'storage')), []), 30_000);
     }

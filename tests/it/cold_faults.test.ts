@@ -151,7 +151,7 @@ describe('fault injection', { concurrency: 2 }, () => {
 
   async function assertRecovers(work: (typeof workloads)[number], dir: string, model: Model): Promise<void> {
     const checked = spawnSync(serverBinary, ['--check', '--data', join(dir, 'data')], { encoding: 'utf8' });
-    assert.match(checked.stdout, /: all is well\n$/, checked.stdout + checked.stderr);
+    assert.match(checked.stdout, /: no problems found\n$/, checked.stdout + checked.stderr);
     const server = await Server.start({ dir, config });
     const root = server.root();
     model.check(await root.rows('SELECT id, v FROM f.t'));

@@ -115,7 +115,7 @@ describe("a user's storage", { concurrency: false }, () => {
     assert.deepEqual([owners('south'), owners('usual')], [[], ['bob']]);
     await root.ok('DROP STORAGE south');
     await server.stop();
-    assert.match(checkData(server.dataDir), /: all is well$/);
+    assert.match(checkData(server.dataDir), /: no problems found$/);
     await server.start();
   });
 

@@ -49,7 +49,7 @@ describe('streams of users and agents', () => {
   });
   after(async () => {
     await server.stop();
-    assert.match(checkData(server.dataDir), /all is well/);
+    assert.match(checkData(server.dataDir), /no problems found/);
   });
 
   test("no path, fork or role reaches another user's stream", async () => {
@@ -377,7 +377,7 @@ test('limits apply per user, and a stalled reader is disconnected', async () => 
   await mallory.create('four', large);
   stalled.destroy();
   await server.stop();
-  assert.match(checkData(server.dataDir), /all is well/);
+  assert.match(checkData(server.dataDir), /no problems found/);
 });
 
 test('streams expire a week after their last use or an hour after their row is written', async () => {
@@ -418,7 +418,7 @@ test('streams expire a week after their last use or an hour after their row is w
   }
   await ann.expect(413, 'PUT', 'seventh');
   await server.stop();
-  assert.match(checkData(server.dataDir), /all is well/);
+  assert.match(checkData(server.dataDir), /no problems found/);
 });
 
 test('after kill -9, acknowledged appends exist once, and a stream is closed exactly if its row exists', async () => {
@@ -457,5 +457,5 @@ test('after kill -9, acknowledged appends exist once, and a stream is closed exa
       closed.map(([id]) => [id, whole.join('')]));
   }
   await server.stop();
-  assert.match(checkData(server.dataDir), /all is well/);
+  assert.match(checkData(server.dataDir), /no problems found/);
 });

@@ -65,7 +65,7 @@ describe('files with fault injection', { concurrency: 2 }, () => {
             { dir: server.dir, env: { KALAMDB_FAULT: fault } }).catch(() => undefined);
           const acked = faulty ? await uploadFiles(faulty.root()) : new Set<number>();
           await faulty?.kill();
-          assert.match(checkData(server.dataDir), /all is well/, fault);
+          assert.match(checkData(server.dataDir), /no problems found/, fault);
           await server.start();
           await assertConsistent(server, acked);
           await server.stop();

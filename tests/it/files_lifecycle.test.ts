@@ -158,7 +158,7 @@ describe('files and their rows', { concurrency: false }, () => {
     await eventually(async () => assert.equal(await text(ann, b, 'f.kept'), '404'));
     assert.equal(await text(ann, await reference(ann, 'SELECT a FROM f.kept'), 'f.kept'), 'a stays');
     await server.stop();
-    assert.match(checkData(server.dataDir), /all is well/);
+    assert.match(checkData(server.dataDir), /no problems found/);
     const [name] = stored('ann').filter((f) => f.includes('-a.'));
     writeFileSync(join(server.dataDir, 'storage/user/ann', name!), 'changed');
     assert.match(checkData(server.dataDir), /does not match its recorded size or checksum/);
@@ -199,7 +199,7 @@ test("files count against their user's quota until they are removed", async () =
   await full(600, 401);
   await uploadOk(ann, insert, { a: 'f'.repeat(400) }, [3]);
   await server.stop();
-  assert.match(checkData(server.dataDir), /all is well/);
+  assert.match(checkData(server.dataDir), /no problems found/);
 });
 
 // Kills the server at random times during uploads.
@@ -222,7 +222,7 @@ test('a killed server leaves no file without a row, and no row without a file', 
     await eventually(() => assert.ok(id >= enough));
     await server.kill();
     await Promise.all(senders);
-    assert.match(checkData(server.dataDir), /all is well/);
+    assert.match(checkData(server.dataDir), /no problems found/);
     await server.start();
     ann = await server.login('ann');
     const dir = join(server.dataDir, 'storage/user/ann/f/docs');

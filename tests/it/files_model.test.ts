@@ -135,7 +135,7 @@ test('rows and their files match a model over many simulated hours', { skip }, a
     }
     await Promise.all(models.map((model) => model.compare()));
     await (random.chance(0.3) ? server.kill() : server.stop());
-    assert.match(checkData(server.dataDir), /all is well/);
+    assert.match(checkData(server.dataDir), /no problems found/);
     clock.set(2 * round);
     await server.start(); // startup removes files whose retention has expired
     await eventually(() => models.forEach((model) => model.checkStorage(server.dataDir)), 20_000);

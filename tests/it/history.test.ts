@@ -66,7 +66,7 @@ describe('history', { concurrency: false }, () => {
   });
   after(async () => {
     await server.stop();
-    assert.match(checkData(server.dataDir), /all is well/);
+    assert.match(checkData(server.dataDir), /no problems found/);
   });
 
   test('every kind of write records one change that AS OF can read', async () => {
@@ -288,7 +288,7 @@ test('history expires over time and stays correct when the clock jumps back', as
   const root = server.root();
   const restartAt = async (hours: number) => {
     await server.stop();
-    assert.match(checkData(server.dataDir), /all is well/);
+    assert.match(checkData(server.dataDir), /no problems found/);
     clock.set(hours);
     await server.start(); // startup sweeps expired history
   };

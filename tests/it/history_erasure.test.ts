@@ -52,5 +52,5 @@ test('rows that an erasure reaches through foreign keys lose their history', asy
   assert.deepEqual(await bob.rows('SELECT body FROM files AS OF $1', [before[1][1]]), [['open draft']]);
   assert.deepEqual(await bob.rows('SELECT post, body FROM replies'), [[null, 'edited']]);
   await server.stop();
-  assert.match(checkData(server.dataDir), /: all is well$/);
+  assert.match(checkData(server.dataDir), /: no problems found$/);
 });

@@ -286,5 +286,5 @@ test(`${HISTORIES} random histories match the model`, async () => {
   assert.deepEqual(missing(), [], 'no history had these outcomes');
   await (nodes.length > 1 ? assertSameData(nodes) : undefined);
   await stopAll();
-  assert.match(checkData(nodes[0].dataDir), /all is well/);
+  assert.match(checkData(nodes[0].dataDir), /no problems found/);
 });

@@ -90,10 +90,10 @@ test('EXPLAIN lists the policies, and EXPLAIN (POLICIES) counts the rows that ea
   Changed rows, policies ${both}`));
 
   const counts = async (sql: string) => (await explain(`(POLICIES) ${sql}`)).split(/ ms\n/)[1];
-  const all = 'Policies of s.posts let through 1 of 4 rows\n  "Members "read"; all.": 2\n  "published", restrictive: 3';
+  const all = 'Policies on s.posts allow 1 of 4 rows\n  "Members "read"; all.": 2\n  "published", restrictive: 3';
   assert.equal(await counts('SELECT id FROM s.posts'), all);
   assert.equal(await counts('SELECT a.id FROM s.posts a, s.posts b, s.news'), all);
-  assert.equal(await counts('SELECT room FROM s.posts WHERE id = 2'), 'Policies of s.posts let through 0 of 1 rows ' +
+  assert.equal(await counts('SELECT room FROM s.posts WHERE id = 2'), 'Policies on s.posts allow 0 of 1 rows ' +
     'that meet the filter\n  "Members "read"; all.": 1\n  "published", restrictive: 0');
   assert.match(await counts('SELECT * FROM s.news'), /no table of this statement/);
   assert.match(String(await root.rows('EXPLAIN (POLICIES) SELECT * FROM s.posts')), /bypasses them.*EXECUTE AS USER/);
@@ -132,7 +132,7 @@ test('backups contain policies, and restoring a single table never widens access
   await job("RESTORE TABLE s.posts FROM 'all'"); // An in-place restore keeps the current policies.
   assert.equal(await seen('s.posts'), '1,2');
   for (const name of ['s.posts', 's.news']) {
-    assert.match(await job(`RESTORE TABLE ${name} FROM 'all' INTO ${name}_old`), /closed to users/);
+    assert.match(await job(`RESTORE TABLE ${name} FROM 'all' INTO ${name}_old`), /users have no access/);
     await ann.fail(`SELECT * FROM ${name}_old`, 'PERMISSION_DENIED');
   }
   await root.ok('ALTER TABLE s.posts_old ENABLE ROW LEVEL SECURITY');
@@ -140,7 +140,7 @@ test('backups contain policies, and restoring a single table never widens access
 
   // After the rename, `room` in the subquery would refer to the post's own column, which would make every post visible.
   await root.all('DROP TABLE s.posts; DROP TABLE s.posts_old; ALTER TABLE s.members RENAME COLUMN room TO room_id');
-  assert.match(await job("RESTORE TABLE s.posts FROM 'all'"), /closed to users/);
+  assert.match(await job("RESTORE TABLE s.posts FROM 'all'"), /users have no access/);
   await ann.fail('SELECT * FROM s.posts', 'PERMISSION_DENIED');
 
   await job("RESTORE DATABASE s FROM 'all'");

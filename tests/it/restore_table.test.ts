@@ -48,7 +48,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
   });
   after(async () => {
     await server.stop();
-    assert.match(checkData(server.dataDir), /all is well$/);
+    assert.match(checkData(server.dataDir), /no problems found$/);
   });
   const count = (client: Client, table = 'c.notes') => client.value(`SELECT count(*) FROM ${table}`);
 

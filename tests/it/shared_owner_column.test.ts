@@ -126,7 +126,7 @@ describe("a user's rows in SHARED tables", () => {
     await erased('cy');
     assert.deepEqual(await root.rows('SELECT count(*), count(author) FROM l.half'), [['500', '0']]);
     await server.stop();
-    assert.match(checkData(server.dataDir), /all is well$/);
+    assert.match(checkData(server.dataDir), /no problems found$/);
     await server.start();
   });
 });

@@ -44,7 +44,7 @@ describe('shared streams', () => {
   });
   after(() => server.stop());
 
-  test('a shared stream is closed to users until it has a policy, and reports its scope', async () => {
+  test('users cannot access a shared stream until it has a policy, and reports its scope', async () => {
     await root.ok(`CREATE TABLE s.closed ${COLUMNS} WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 600)`);
     const bot = await server.createUser('bot', 'service'), live = await watch(root, 'closed');
     await bot.ok('INSERT INTO s.closed (id) VALUES (1)');

@@ -243,7 +243,7 @@ describe('permissions', () => {
       ['1 skipped: the row already has its earlier values', '2 removed', '3 removed']);
   });
 
-  test('a table that has since been closed to users reveals nothing', async () => {
+  test('a table that users can no longer access reveals nothing', async () => {
     const t = await table(undefined, "TYPE = 'SHARED', HISTORY = '1 day'");
     await root.ok(`CREATE POLICY open ON ${t} USING (TRUE)`);
     const id = await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`);

@@ -216,7 +216,7 @@ test('the index survives a restart, a crash, and a corrupt or missing file', asy
     await shared.assertRecall();
   }
   await server.stop();
-  assert.match(checkData(server.dataDir), /all is well/);
+  assert.match(checkData(server.dataDir), /no problems found/);
   const file = join(server.dataDir, 'vectors', files()[0]!);
   const bytes = readFileSync(file);
   bytes[bytes.length >> 1]! ^= 1;

@@ -112,7 +112,7 @@ for (const end of ['stop', 'kill'] as const) {
     (await Wire.connect(server, { user: 'ann' })).close();
     await assertConstraintsHold(server);
     await server.stop();
-    assert.match(checkData(server.dataDir), /: all is well$/);
+    assert.match(checkData(server.dataDir), /: no problems found$/);
   });
 }
 

@@ -141,7 +141,7 @@ static enum kl_rc op_new_table(struct kl__ddl_change *c, struct kl_err *err) {
 static enum kl_rc put_new_table(struct job *j, struct kl_err *err) {
     bool renamed = j->into_name.len > 0;
     KL_TRY(kl__restore_publish(&j->run, op_new_table, false, err));
-    const char *closed = j->is_closed ? ", closed to users until ALTER TABLE .. ENABLE ROW LEVEL SECURITY" : "";
+    const char *closed = j->is_closed ? "; users have no access until ALTER TABLE .. ENABLE ROW LEVEL SECURITY" : "";
     if (renamed) {
         kl__job_set_message(j->run.job, "Restored %s as %.*s.%.*s%s", j->run.tables[0].table->qualified.ptr,
             KL_FMT(j->into_ns), KL_FMT(j->into_name), closed);

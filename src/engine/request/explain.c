@@ -113,7 +113,7 @@ static enum kl_rc put_policies(struct kl__run *r, const struct kl_bound *b, cons
     enum kl_rc rc = count_policies(r, &c, &ev, err);
     kl_policy_state_deinit(&policy_state);
     kl__worker_end(w);
-    kl_buf_printf(out, "\nPolicies of %s let through %llu of %llu rows%s", g->table->qualified.ptr,
+    kl_buf_printf(out, "\nPolicies on %s allow %llu of %llu rows%s", g->table->qualified.ptr,
         (unsigned long long)c.passed, (unsigned long long)c.rows, c.select ? " that meet the filter" : "");
     for (size_t i = 0; i < g->n_parts; i++) {
         kl_buf_printf(out, "\n  \"%s\"%s: %llu", g->parts[i].policy, g->parts[i].restrictive ? ", restrictive" : "",

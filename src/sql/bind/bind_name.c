@@ -177,7 +177,7 @@ static enum kl_rc may_subscribe(enum kl_role role, const struct kl_table *t, str
         return kl_fail(err, KL_E_PERMISSION_DENIED,
             "Cannot subscribe to shared table '%.*s': access level '%s' requires elevated privileges.%s",
             KL_FMT(t->qualified), kl_access_name(t->options.access),
-            kl_table_is_for_admins(t) ? "" : " It is closed to users until a policy is in force: CREATE POLICY.");
+            kl_table_is_for_admins(t) ? "" : " Use CREATE POLICY to give users access.");
     }
     return KL_E_PERMISSION_DENIED; /* kl_auth_may_read has already set the message */
 }
