@@ -165,11 +165,17 @@ enum kl_rc kl_store_reclaim(struct kl_store *s, enum kl_cf cf, uint64_t more, st
     return error ? kl_store__error(error, "cannot free disk space", err) : KL_OK;
 }
 
-/* Starts the compactions explicitly, because a full disk accepts no new rows that would trigger them. */
+/* Starts the compactions explicitly, because a full disk accepts no new rows that would trigger them. A column family
+ * is left for a later call while a snapshot can see its deleted rows, because the compaction would copy those rows
+ * instead of dropping them. */
 void kl_store__reclaim_ranges(struct kl_store *s) {
     for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
-        if (s->deleted_range_bytes[cf] >= RECLAIM_MIN_BYTES && kl_store_reclaim(s, cf, UINT64_MAX / 2, NULL) == KL_OK) {
-            s->deleted_range_bytes[cf] = 0;
+        uint64_t bytes = s->deleted_range_bytes[cf];
+        if (bytes < RECLAIM_MIN_BYTES || kl_store_oldest_snapshot(s) < s->range_position[cf]) {
+            continue;
+        }
+        if (kl_store_reclaim(s, cf, UINT64_MAX / 2, NULL) == KL_OK) {
+            s->deleted_range_bytes[cf] -= bytes;
         }
     }
 }

@@ -31,6 +31,7 @@ struct kl_store {
     _Atomic uint64_t deleted_bytes[KL_CF_COUNT]; /* bytes that were deleted but may still occupy disk space */
     /* bytes removed by range deletions that may still occupy disk space; counted only without a write-ahead log */
     _Atomic uint64_t deleted_range_bytes[KL_CF_COUNT];
+    _Atomic uint64_t range_position[KL_CF_COUNT]; /* position of the last range deletion that was counted */
     /* the last number assigned to a large commit (one that ingests table files); see bulk.c */
     _Atomic uint64_t last_bulk;
     /* false if the last call of kl_store_trim_log reported that the write-ahead log has no reader */

@@ -83,6 +83,7 @@ static void count_ranges(struct kl_store *s, struct kl_batch *const *batches, si
         for (size_t k = 0; kl_batch__has_range(batches[i]) && k < kl_batch_count(batches[i]); k++) {
             kl_batch_op(batches[i], k, &op);
             if (op.kind == KL_OP_RANGE) {
+                s->range_position[op.cf] = kl_store_last_position(s);
                 s->deleted_range_bytes[op.cf] += kl_store_range_bytes(s, op.cf, op.key, op.value);
             }
         }

@@ -5,6 +5,8 @@
  * Other tests truncate or corrupt the write-ahead log directly. The store must open if the end of the log is torn, and
  * must fail to open if corruption precedes acknowledged records. */
 #include "store_test.h"
+#include "../wait.h"
+#include "store/internal.h"
 #include <dirent.h>
 #include <fcntl.h>
 #include <signal.h>
@@ -355,6 +357,41 @@ static void test_flush_without_a_log_is_atomic(void **state) {
     }
 }
 
+static uint64_t disk_bytes(struct kl_store *s) {
+    struct kl_store_stats stats;
+    kl_store_stats(s, &stats);
+    return stats.disk_bytes;
+}
+
+/* Checks that the space of a deleted range is reclaimed even if a snapshot could still see it at the first attempt. */
+static void test_range_is_reclaimed_after_its_last_snapshot(void **state) {
+    enum { ROWS = 12, ROW_BYTES = 1 << 20 };
+    static char value[ROW_BYTES];
+    unsigned seed = 1;
+    struct kl_store *s = open_without_log(store_dir);
+    struct kl_batch *b = kl_batch_new(s);
+    for (char key = 'a'; key < 'a' + ROWS; key++) {
+        for (size_t i = 0; i < sizeof(value); i++) {
+            value[i] = (char)rand_r(&seed); /* incompressible */
+        }
+        kl_batch_put(b, KL_CF_ROW, kl_slice(&key, 1), kl_slice(value, sizeof(value)));
+    }
+    assert_int_equal(kl_store_commit(s, &b, 1, true, NULL), KL_OK);
+    assert_int_equal(kl_store_flush(s, KL_CF_ROW, NULL), KL_OK);
+    struct kl_snapshot *snap = kl_snapshot_take(s);
+    kl_batch_clear(b);
+    kl_batch_del_range(b, KL_CF_ROW, KL_S("a"), KL_S("z"));
+    assert_int_equal(kl_store_commit(s, &b, 1, true, NULL), KL_OK);
+    kl_batch_free(b);
+
+    kl_store__reclaim_ranges(s);
+    assert_true(disk_bytes(s) > ROWS * ROW_BYTES);
+    kl_snapshot_release(s, snap);
+    kl_store__reclaim_ranges(s);
+    WAIT_FOR(disk_bytes(s) < ROW_BYTES); /* RocksDB deletes obsolete files in the background */
+    kl_store_close(s);
+}
+
 static int clean_up(void **state) {
     kl_dir_remove(store_dir);
     return 0;
@@ -373,6 +410,7 @@ int main(int argc, char **argv) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_teardown(test_kill_during_commits, clean_up),
         cmocka_unit_test_teardown(test_torn_end_of_log, clean_up),
+        cmocka_unit_test_teardown(test_range_is_reclaimed_after_its_last_snapshot, clean_up),
         cmocka_unit_test_teardown(test_torn_commit_of_several_batches, clean_up),
         cmocka_unit_test_teardown(test_zeros_after_the_log, clean_up),
         cmocka_unit_test_teardown(test_corruption_inside_the_log_is_rejected, clean_up),
