@@ -29,6 +29,7 @@ enum kl_rc kl__ddl_create_topic(struct kl__ddl *d, struct kl_err *err) {
     return kl__ddl_audit(d, "");
 }
 
+/* Removes the sources that DROP SOURCE names. Returns KL_E_NOT_FOUND if the topic has none of them. */
 static enum kl_rc drop_sources(struct kl__ddl *d, struct kl_topic *topic, struct kl_err *err) {
     const struct kl_plan_topic *t = d->stmt->bound.plan->topic;
     struct kl_catalog *c = d->catalog;
@@ -39,7 +40,10 @@ static enum kl_rc drop_sources(struct kl__ddl *d, struct kl_topic *topic, struct
             topic = kl_cat_topic(kl_catalog_draft(c), t->ns, t->name);
             enum kl_rc one =
                 kl_cat_drop_source(c, topic, t->source.table_id, (enum kl_change_op)op, kl_clock_wall_us(), err);
-            rc = one == KL_OK || one != KL_E_NOT_FOUND ? one : rc;
+            if (one != KL_E_NOT_FOUND) {
+                KL_TRY(one);
+                rc = KL_OK;
+            }
         }
     }
     return rc;
