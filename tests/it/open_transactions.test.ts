@@ -9,6 +9,7 @@ import type { Client } from './lib/http.js';
 import { type TransactionReply, OpenTransaction, post } from './lib/transaction.js';
 import { assertTiming, eventually, scaled, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
+import { Wire } from './lib/wire.js';
 import { type Change, Socket } from './lib/ws.js';
 
 const random = seeded('open transactions');
@@ -296,6 +297,27 @@ test('open transactions are limited in number per user and in idle time', async 
     first.id = id;
     await first.fails('SELECT 1', '25P03');
     assert.deepEqual(await admin.rows('SELECT id FROM t.a'), []);
+  } finally {
+    await small.stop();
+  }
+});
+
+test('a timed-out transaction of a connection does not raise the limit of its user', async () => {
+  const small = await Server.start({
+    config: { 'execution.transaction_idle_ms': 200, 'execution.max_open_transactions': 1 },
+  });
+  try {
+    const zoe = await small.createUser('zoe', 'dba');
+    const countOpen = async () =>
+      (await small.root().rows("SELECT 1 FROM system.transactions WHERE origin = 'Session'")).length;
+    await zoe.all("CREATE TABLE a (id BIGINT PRIMARY KEY) WITH (TYPE = 'SHARED')");
+    const wire = await Wire.connect(small, { user: 'zoe' });
+    await wire.rows('BEGIN; INSERT INTO a VALUES (1)');
+    await eventually(async () => assert.equal(await countOpen(), 0));
+    // The test checks the count instead of an error, because the first transaction may time out before the second one.
+    await Promise.all([1, 2].map(async () => await post(zoe, { sql: 'BEGIN', keep_transaction: true })));
+    assert.ok(await countOpen() <= 1);
+    wire.close();
   } finally {
     await small.stop();
   }

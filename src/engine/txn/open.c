@@ -109,6 +109,15 @@ static bool has_timed_out(struct kl__open_txn *t, const void *arg) {
     return t->state == KL__OPEN_TIMED_OUT && !t->in_use;
 }
 
+/* Returns true if a user's list has reached max_open_transactions. The transactions of connections do not count. */
+static bool is_at_limit(const struct kl_engine *e, const struct kl__open_txn *first) {
+    size_t n = 0;
+    for (const struct kl__open_txn *t = first; t != NULL; t = t->next) {
+        n += !t->of_connection;
+    }
+    return n >= e->o.max_open_transactions;
+}
+
 /* ---- begin, acquire, detach and end ---- */
 
 /* Offset of the last four bytes of a transaction ID. They are not random, but hold a marker that stays the same until
@@ -130,7 +139,6 @@ enum kl_rc kl__open_begin(
     struct kl__open_list *l = e->open_txns;
     struct kl__open_txn *t = kl_xcalloc(1, sizeof(*t)), *old = NULL;
     uint8_t uuid[16];
-    size_t n = 0;
     t->e = e;
     t->in_use = true;
     t->of_connection = of_connection;
@@ -149,15 +157,11 @@ enum kl_rc kl__open_begin(
     t->entry.spans_requests = true;
     pthread_mutex_lock(&l->lock);
     struct kl__open_txn *first = kl_map_get(&l->users, actor);
-    for (const struct kl__open_txn *i = first; i != NULL && !of_connection; i = i->next) {
-        n += !i->of_connection;
-    }
-    if (n >= e->o.max_open_transactions) {
+    if (!of_connection && is_at_limit(e, first)) {
         old = unlink_matching(l, actor, has_timed_out, NULL);
         first = kl_map_get(&l->users, actor);
-        n -= old != NULL;
     }
-    bool is_allowed = of_connection || n < e->o.max_open_transactions;
+    bool is_allowed = of_connection || !is_at_limit(e, first);
     if (is_allowed) {
         t->next = first;
         put_first(l, actor, t);
