@@ -72,6 +72,7 @@ struct kl_batch *kl_batch_copy(const struct kl_batch *b) {
     }
     c->len = b->len;
     c->n_ops = b->n_ops;
+    c->range_op = b->range_op;
     return c;
 }
 

@@ -4,6 +4,7 @@
  * Batches with range deletions and provisional sequence numbers (placeholders for the _seq of uncommitted rows) are
  * compared with the same operations applied key by key with final sequence numbers. */
 #include "store_test.h"
+#include "store/internal.h"
 #include <malloc.h>
 
 #define KEYS 64
@@ -415,6 +416,16 @@ static void test_large_values(void **state) {
     free(big);
 }
 
+static void test_copy_keeps_range_deletions(void **state) {
+    struct kl_batch *original = kl_batch_new(store);
+    kl_batch_put(original, KL_CF_META, KL_S("a"), KL_S("1"));
+    kl_batch_del_range(original, KL_CF_META, KL_S("b"), KL_S("c"));
+    struct kl_batch *copy = kl_batch_copy(original);
+    assert_true(kl_batch__has_range(copy));
+    kl_batch_free(copy);
+    kl_batch_free(original);
+}
+
 int main(void) {
     seed_from_env();
     const char *store_dir = clean_test_dir("batch");
@@ -426,6 +437,7 @@ int main(void) {
         cmocka_unit_test(test_rollback_without_writes),
         cmocka_unit_test(test_unused_save_points),
         cmocka_unit_test(test_large_values),
+        cmocka_unit_test(test_copy_keeps_range_deletions),
     };
     int failures = cmocka_run_group_tests(tests, NULL, NULL);
     kl_batch_free(batch);
