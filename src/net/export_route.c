@@ -29,6 +29,7 @@ static void not_found(struct kl_net__request *r) {
 
 static struct export *export_of(struct kl_net__download *d) { return KL_CONTAINER_OF(d, struct export, download); }
 
+/* Opens the export and sets d->size. Runs in the query pool. */
 static enum kl_rc open_file(struct kl_net__download *d, struct kl_err *err) {
     struct export *x = export_of(d);
     struct kl_buf path = {0};
@@ -37,7 +38,11 @@ static enum kl_rc open_file(struct kl_net__download *d, struct kl_err *err) {
     x->fd = rc == KL_OK ? open(path.data, O_RDONLY | O_CLOEXEC) : -1;
     kl_buf_deinit(&path);
     KL_TRY(rc);
-    if (x->fd < 0 || fstat(x->fd, &st) != 0) {
+    if (x->fd >= 0 && fstat(x->fd, &st) != 0) {
+        close(x->fd); /* close_file is called only after a successful open */
+        x->fd = -1;
+    }
+    if (x->fd < 0) {
         return kl_fail(err, KL_E_NOT_FOUND, "export not found");
     }
     d->size = (uint64_t)st.st_size;
