@@ -545,6 +545,8 @@ static enum kl_rc store_number(
         f->seconds_of_day = v;
         return KL_OK;
     case P_MS:
+        f->us = v * power_of_ten(3 - digits) * 1000;
+        return KL_OK;
     case P_US:
     case P_FF:
         f->us = v * power_of_ten(6 - digits);
@@ -586,7 +588,7 @@ static enum kl_rc read_field(
     if (t->word->pattern == P_Y && s->len > 0 && *s->ptr == '-') {
         return kl_fail(err, KL_E_UNSUPPORTED, "years before 1 are not supported");
     }
-    KL_TRY(read_number(t, any_width && t->word->pattern != P_MS && t->word->pattern != P_US, s, &v, &digits, err));
+    KL_TRY(read_number(t, any_width, s, &v, &digits, err));
     if (t->ordinal && s->len >= 2) {
         *s = kl_slice_from(*s, 2);
     }
@@ -612,8 +614,8 @@ static enum kl_rc compose(const struct fields *f, struct kl_slice text, int64_t 
             hour = hour % 12 + (f->half == 2 ? 12 : 0);
         }
     }
-    if (hour > 23 || f->minute > 59 || f->second > 59 || f->seconds_of_day >= 86400 || f->year > 9999 ||
-        (f->has_year && f->year < 1) || f->month > 12) {
+    if (hour > 23 || f->minute > 59 || f->second > 59 || f->us >= KL_US_PER_SEC || f->seconds_of_day >= 86400 ||
+        f->year > 9999 || (f->has_year && f->year < 1) || f->month > 12) {
         return out_of_range(text, err);
     }
     int year = f->has_year ? (int)f->year : 1;
