@@ -408,6 +408,7 @@ enum kl_rc kl_func__to_char(KL_FUNC_ARGS) {
 struct fields {
     int64_t year, month, day, hour, minute, second, us, year_day, half, julian, seconds_of_day;
     int64_t offset_us;
+    int precision; /* the n of the pattern FFn, or 0 if the format has none */
     bool has_year, hour12, has_offset, negative_offset;
 };
 
@@ -550,6 +551,7 @@ static enum kl_rc store_number(
     case P_US:
     case P_FF:
         f->us = v * power_of_ten(6 - digits);
+        f->precision = t->word->pattern == P_FF ? t->word->digits : f->precision;
         return KL_OK;
     case P_J:
         f->julian = v;
@@ -665,8 +667,21 @@ static void skip_literal(const struct token *t, struct kl_slice *s) {
  * than its width. */
 static bool ends_field(struct kl_slice format) { return format.len == 0 || !word_at(format); }
 
-/* Parses a string according to a format, and returns the UTC timestamp in microseconds. */
-static enum kl_rc read_text(struct kl_slice text, struct kl_slice format, int64_t *ret, struct kl_err *err) {
+/* Rounds a timestamp to `precision` fractional digits. As in PostgreSQL, a tie is rounded away from 2000-01-01. */
+static enum kl_rc round_timestamp(int64_t *us, int precision, struct kl_slice text, struct kl_err *err) {
+    int64_t unit = power_of_ten(6 - precision), epoch = kl_date_from_ymd(2000, 1, 1) * KL_US_PER_DAY;
+    int64_t rounded = epoch + (*us - epoch + (*us < epoch ? -unit : unit) / 2) / unit * unit;
+    if (rounded >= (kl_date_from_ymd(9999, 12, 31) + 1) * KL_US_PER_DAY) {
+        return out_of_range(text, err);
+    }
+    *us = rounded;
+    return KL_OK;
+}
+
+/* Parses a string according to a format, and returns the UTC timestamp in microseconds. If `rounds` is set, the
+ * patterns FF1 to FF6 also round the result to that many digits. */
+static enum kl_rc read_text(
+    struct kl_slice text, struct kl_slice format, bool rounds, int64_t *ret, struct kl_err *err) {
     struct fields f = {0};
     struct kl_slice s = text;
     struct token t;
@@ -685,19 +700,20 @@ static enum kl_rc read_text(struct kl_slice text, struct kl_slice format, int64_
             skip_literal(&t, &s);
         }
     }
-    return compose(&f, text, ret, err);
+    KL_TRY(compose(&f, text, ret, err));
+    return rounds && f.precision > 0 ? round_timestamp(ret, f.precision, text, err) : KL_OK;
 }
 
 enum kl_rc kl_func__to_timestamp_text(KL_FUNC_ARGS) {
     int64_t us;
-    KL_TRY(read_text(kl_val_slice(&args[0]), kl_val_slice(&args[1]), &us, err));
+    KL_TRY(read_text(kl_val_slice(&args[0]), kl_val_slice(&args[1]), true, &us, err));
     *ret = kl_val_int(KL_T_DATETIME, us);
     return KL_OK;
 }
 
 enum kl_rc kl_func__to_date(KL_FUNC_ARGS) {
     int64_t us;
-    KL_TRY(read_text(kl_val_slice(&args[0]), kl_val_slice(&args[1]), &us, err));
+    KL_TRY(read_text(kl_val_slice(&args[0]), kl_val_slice(&args[1]), false, &us, err));
     *ret = kl_val_int(KL_T_DATE, kl_floor_div(us, KL_US_PER_DAY));
     return KL_OK;
 }
