@@ -213,7 +213,7 @@ static bool use(struct kl_cli *cli, struct kl_slice rest) {
 }
 
 /* Runs \info, which prints the connection details and the session's settings. */
-static bool info(struct kl_cli *cli, struct kl_slice rest) {
+static bool info(struct kl_cli *cli) {
     kl_cli__fetch_session_info(cli);
     struct kl_buf out = {0};
     const struct kl_url *url = kl_client_url(cli->client);
@@ -259,7 +259,7 @@ static bool health(struct kl_cli *cli, struct kl_slice rest) {
     return response.status == 200;
 }
 
-static bool sessions(struct kl_cli *cli, struct kl_slice rest) {
+static bool sessions(struct kl_cli *cli) {
     struct kl_reply reply = {0};
     bool ok = kl_cli__fetch(cli,
         "SELECT session_id, user_id, opened_at, last_seen_at, client_addr, user_agent FROM system.sessions "
@@ -271,12 +271,12 @@ static bool sessions(struct kl_cli *cli, struct kl_slice rest) {
     return ok;
 }
 
-static bool help(struct kl_cli *cli, struct kl_slice rest) {
+static bool help(struct kl_cli *cli) {
     print_text(cli, help_text);
     return true;
 }
 
-static bool quit_session(struct kl_cli *cli, struct kl_slice rest) {
+static bool quit_session(struct kl_cli *cli) {
     cli->quit = true;
     return true;
 }
@@ -293,49 +293,50 @@ static bool include(struct kl_cli *cli, struct kl_slice rest) {
 
 #define NAMESPACES "SELECT name, created_at FROM system.namespaces ORDER BY name"
 
-/* The backslash commands. Each one has either a function or an SQL statement. \l, \c and \conninfo are aliases for
- * users of psql. */
-static const struct {
+/* The backslash commands. Each one has exactly one of `run`, `run_bare` and `sql`, and only those with `run` accept an
+ * argument. \l, \c and \conninfo are aliases for users of psql. */
+static const struct command {
     const char *name;
     bool (*run)(struct kl_cli *cli, struct kl_slice rest);
+    bool (*run_bare)(struct kl_cli *cli);
     const char *sql;
 } commands[] = {
-    {"?", help, NULL},
-    {"help", help, NULL},
-    {"h", help, NULL},
-    {"q", quit_session, NULL},
-    {"quit", quit_session, NULL},
-    {"d", kl_cli__describe_table, NULL},
-    {"describe", kl_cli__describe_table, NULL},
-    {"info", info, NULL},
-    {"conninfo", info, NULL},
-    {"subscribe", subscribe, NULL},
-    {"watch", subscribe, NULL},
-    {"live", subscribe, NULL},
-    {"as", run_as, NULL},
-    {"use", use, NULL},
-    {"c", use, NULL},
-    {"connect", use, NULL},
-    {"i", include, NULL},
-    {"copy", kl_cli__copy, NULL},
-    {"x", set_expanded, NULL},
-    {"timing", set_timing, NULL},
-    {"pager", set_pager, NULL},
-    {"format", set_format, NULL},
-    {"dt", kl_cli__tables, NULL},
-    {"tables", kl_cli__tables, NULL},
-    {"dn", NULL, NAMESPACES},
-    {"l", NULL, NAMESPACES},
-    {"du", NULL, "SELECT user_id, role, email, created_at, deleted_at FROM system.users ORDER BY user_id"},
-    {"storages", NULL, "SHOW STORAGES"},
-    {"jobs", kl_cli__jobs, NULL},
-    {"stats", NULL, "SELECT metric_name, metric_value FROM system.stats ORDER BY metric_name"},
-    {"sessions", sessions, NULL},
-    {"flush", kl_cli__flush, NULL},
-    {"topics", NULL, "SHOW TOPICS"},
-    {"cluster", kl_cli__cluster, NULL},
-    {"health", health, NULL},
-    {"tail", kl_cli__tail, NULL},
+    {"?", .run_bare = help},
+    {"help", .run_bare = help},
+    {"h", .run_bare = help},
+    {"q", .run_bare = quit_session},
+    {"quit", .run_bare = quit_session},
+    {"d", .run = kl_cli__describe_table},
+    {"describe", .run = kl_cli__describe_table},
+    {"info", .run_bare = info},
+    {"conninfo", .run_bare = info},
+    {"subscribe", .run = subscribe},
+    {"watch", .run = subscribe},
+    {"live", .run = subscribe},
+    {"as", .run = run_as},
+    {"use", .run = use},
+    {"c", .run = use},
+    {"connect", .run = use},
+    {"i", .run = include},
+    {"copy", .run = kl_cli__copy},
+    {"x", .run = set_expanded},
+    {"timing", .run = set_timing},
+    {"pager", .run = set_pager},
+    {"format", .run = set_format},
+    {"dt", .run = kl_cli__tables},
+    {"tables", .run = kl_cli__tables},
+    {"dn", .sql = NAMESPACES},
+    {"l", .sql = NAMESPACES},
+    {"du", .sql = "SELECT user_id, role, email, created_at, deleted_at FROM system.users ORDER BY user_id"},
+    {"storages", .sql = "SHOW STORAGES"},
+    {"jobs", .run_bare = kl_cli__jobs},
+    {"stats", .sql = "SELECT metric_name, metric_value FROM system.stats ORDER BY metric_name"},
+    {"sessions", .run_bare = sessions},
+    {"flush", .run = kl_cli__flush},
+    {"topics", .sql = "SHOW TOPICS"},
+    {"cluster", .run = kl_cli__cluster},
+    {"health", .run = health},
+    {"tail", .run = kl_cli__tail},
 };
 
 const char *kl_cli__command_for(struct kl_slice statement) {
@@ -352,6 +353,17 @@ const char *kl_cli__command_for(struct kl_slice statement) {
     return NULL;
 }
 
+static bool dispatch(struct kl_cli *cli, const struct command *c, struct kl_slice rest) {
+    if (c->run != NULL) {
+        return c->run(cli, rest);
+    }
+    if (rest.len > 0) {
+        kl_autofree char *text = kl_xprintf("\\%s does not accept an argument", c->name);
+        return usage_error(cli, text, NULL);
+    }
+    return c->run_bare != NULL ? c->run_bare(cli) : run_fixed(cli, c->sql);
+}
+
 bool kl_cli__run_command(struct kl_cli *cli, struct kl_slice line) {
     struct kl_slice rest = kl_slice_trim(kl_slice_from(line, 1));
     struct kl_slice name = next_word(&rest);
@@ -364,7 +376,7 @@ bool kl_cli__run_command(struct kl_cli *cli, struct kl_slice line) {
     }
     for (size_t i = 0; i < KL_LEN(commands); i++) {
         if (kl_slice_eq_str(name, commands[i].name)) {
-            return commands[i].run ? commands[i].run(cli, rest) : run_fixed(cli, commands[i].sql);
+            return dispatch(cli, &commands[i], rest);
         }
     }
     struct kl_buf text = {0};

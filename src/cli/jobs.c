@@ -79,10 +79,9 @@ static void draw_bars(struct kl_reply *reply) {
     }
 }
 
-bool kl_cli__jobs(struct kl_cli *cli, struct kl_slice rest) {
+bool kl_cli__jobs(struct kl_cli *cli) {
     struct kl_reply reply = {0};
     int64_t start = kl_clock_mono_ns();
-    (void)rest;
     bool table = cli->format == KL_CLI_TABLE;
     bool ok = kl_cli__fetch(cli, table ? SELECT_BRIEF RECENT : SELECT_FULL RECENT, &reply);
     if (ok) {

@@ -205,6 +205,8 @@ static void backslash_commands_work_in_scripts(void **state) {
         "");
     check(run("\\nothing\n", false, ARGS("--csv")), 1, "",
         "ERROR: unknown command \\nothing\nHINT: \\? lists the commands.\n");
+    check(run("\\jobs FL-1\n", false, ARGS("--csv")), 1, "", "ERROR: \\jobs does not accept an argument\n");
+    check(run("\\du alice\n", false, ARGS("--csv")), 1, "", "ERROR: \\du does not accept an argument\n");
 }
 
 static void a_closed_pipe_is_quiet(void **state) { check(run("", true, ARGS("-c", "big", "-c", "big")), 1, NULL, ""); }
