@@ -338,7 +338,8 @@ bool kl_cli__describe_table(struct kl_cli *cli, struct kl_slice name);
 /* ---- jobs.c: background jobs ---- */
 /* Runs \jobs, which lists up to 20 unfinished or recent jobs. Returns false after reporting an error. */
 bool kl_cli__jobs(struct kl_cli *cli);
-/* Runs \flush, which starts flush jobs and shows their progress. Returns false on failure. */
+/* Runs \flush, which starts flush jobs for the table `rest`, or for the current namespace if `rest` is empty, and shows
+ * their progress. Returns false on failure. */
 bool kl_cli__flush(struct kl_cli *cli, struct kl_slice rest);
 /* Shows the progress of the jobs that a reply names until they finish, or prints the reply if it names none. Returns
  * false if a job failed or the wait was interrupted. */

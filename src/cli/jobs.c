@@ -327,8 +327,8 @@ bool kl_cli__is_backup_or_restore(const struct kl_reply *reply) {
 
 bool kl_cli__flush(struct kl_cli *cli, struct kl_slice rest) {
     struct kl_reply reply = {0};
-    (void)rest;
-    bool ok = kl_cli__fetch(cli, "STORAGE FLUSH ALL", &reply) && kl_cli__show_and_follow(cli, &reply);
+    kl_autofree char *sql = kl_xprintf("STORAGE FLUSH %s%.*s", rest.len > 0 ? "TABLE " : "ALL", KL_FMT(rest));
+    bool ok = kl_cli__fetch(cli, sql, &reply) && kl_cli__show_and_follow(cli, &reply);
     kl_reply_deinit(&reply);
     return ok;
 }

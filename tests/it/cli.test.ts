@@ -426,6 +426,13 @@ describe('jobs', { concurrency: false }, () => {
     ]);
     assert.match(kalam(['-c', '\\use jobs', '-c', '\\flush']).out, /Storage flush skipped: no pending writes/);
   });
+  test('\\flush TABLE archives only that table', async () => {
+    await insertRows('jobs.a', 3);
+    await insertRows('jobs.b', 2);
+    assert.match(kalam(['-c', '\\flush jobs.b']).out, /^Flushed jobs:b successfully \(2 rows, 1 files\), [\d.]+ s\n$/);
+    assert.match(kalam(['-c', '\\use jobs', '-c', '\\flush a']).out, /Flushed jobs:a successfully \(3 rows/);
+    assert.equal(kalam(['-c', '\\flush jobs.missing']).status, 1);
+  });
   test('\\flush with --json prints the jobs as rows', async () => {
     await insertRows('jobs.a', 3);
     const [, started, ended] =
