@@ -79,6 +79,8 @@ struct kl_cli_options {
     const char *subscribe;
     const char *consume, *group, *from; /* `from` is "earliest", "latest", an offset, or NULL */
     int64_t consume_limit;              /* maximum number of messages; 0 for no limit */
+    const char *format_name; /* format of the last --format, --json, --jsonl or --csv; NULL if there is none */
+    bool has_format_flag;    /* true if --json, --jsonl or --csv was specified */
     enum kl_cli_format format;
     bool no_color, version, help;
     bool ui, mcp;           /* true if the command is `kalam ui` or `kalam mcp`, respectively */

@@ -307,11 +307,11 @@ bool kl_cli__copy_format(const char *name, enum kl_copy_format *ret) {
     return false;
 }
 
-static enum kl_rc parse_copy_format(struct kl_copy_options *c, struct kl_err *err) {
+static enum kl_rc parse_copy_format(struct kl_copy_options *c, const char *name, struct kl_err *err) {
     c->has_format = true;
-    if (!kl_cli__copy_format(optarg, &c->format) || strchr(optarg, '.') != NULL) {
+    if (!kl_cli__copy_format(name, &c->format) || strchr(name, '.') != NULL) {
         return kl_fail(
-            err, KL_E_INVALID_INPUT, "--format must be csv, tsv, json, jsonl, parquet or text, not \"%s\"", optarg);
+            err, KL_E_INVALID_INPUT, "--format must be csv, tsv, json, jsonl, parquet or text, not \"%s\"", name);
     }
     return KL_OK;
 }
@@ -373,24 +373,56 @@ static enum kl_rc apply_copy_option(struct kl_copy_options *c, int which, struct
     }
 }
 
-/* Parses --format, whose valid values depend on the subcommand that precedes it. */
-static enum kl_rc parse_format(struct kl_cli_options *o, struct kl_err *err) {
+/* Returns the name of the subcommand if it has only one output format, and otherwise NULL. */
+static const char *fixed_format_command(const struct kl_cli_options *o) {
+    if (o->copy.mode == KL_COPY_DUMP) {
+        return "dump";
+    }
+    if (o->n_cluster > 1 && strcmp(o->cluster[1], "can-stop") == 0) {
+        return "cluster can-stop";
+    }
+    if (o->ui) {
+        return "ui";
+    }
+    return o->mcp ? "mcp" : NULL;
+}
+
+/* Applies --format, --json, --jsonl or --csv. Called after all arguments have been read, because the meaning of these
+ * options depends on the subcommand, which may follow them. */
+static enum kl_rc apply_format(struct kl_cli_options *o, struct kl_err *err) {
     static const char *const types[] = {"ts", "drizzle", "json-schema", NULL};
+    const char *name = o->format_name, *fixed = fixed_format_command(o);
     int at = 0;
+    if (name == NULL) {
+        return KL_OK;
+    }
+    if (fixed != NULL) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s does not accept --format, --json, --jsonl or --csv", fixed);
+    }
+    if (o->has_format_flag && (o->copy.mode != KL_COPY_NOTHING || o->types.wanted)) {
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "import, export and types accept --format, but not --json, --jsonl or --csv");
+    }
     if (o->copy.mode != KL_COPY_NOTHING) {
-        return parse_copy_format(&o->copy, err);
+        return parse_copy_format(&o->copy, name, err);
     }
     if (o->types.wanted) {
-        bool known = find_name(types, optarg, &at);
+        bool known = find_name(types, name, &at);
         o->types.format = (enum kl_types_format)at;
         if (!known) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "--format must be ts, drizzle or json-schema, not \"%s\"", optarg);
+            return kl_fail(err, KL_E_INVALID_INPUT, "--format must be ts, drizzle or json-schema, not \"%s\"", name);
         }
         return KL_OK;
     }
-    if (!kl_cli__format_parse(optarg, &o->format)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "--format must be table, json, jsonl or csv, not \"%s\"", optarg);
+    if (!kl_cli__format_parse(name, &o->format)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "--format must be table, json, jsonl or csv, not \"%s\"", name);
     }
+    return KL_OK;
+}
+
+static enum kl_rc set_format_flag(struct kl_cli_options *o, const char *name) {
+    o->format_name = name;
+    o->has_format_flag = true;
     return KL_OK;
 }
 
@@ -445,14 +477,11 @@ static enum kl_rc apply_option(struct kl_cli_options *o, int which, struct kl_er
     case OPT_CALLBACK_PORT:
         return parse_port("--callback-port", &o->callback_port, err);
     case OPT_JSON:
-        o->format = KL_CLI_JSON;
-        return KL_OK;
+        return set_format_flag(o, "json");
     case OPT_JSONL:
-        o->format = KL_CLI_JSONL;
-        return KL_OK;
+        return set_format_flag(o, "jsonl");
     case OPT_CSV:
-        o->format = KL_CLI_CSV;
-        return KL_OK;
+        return set_format_flag(o, "csv");
     case OPT_NO_COLOR:
         o->no_color = true;
         return KL_OK;
@@ -493,7 +522,8 @@ static enum kl_rc apply_option(struct kl_cli_options *o, int which, struct kl_er
         o->help = true;
         return KL_OK;
     case OPT_FORMAT:
-        return parse_format(o, err);
+        o->format_name = optarg;
+        return KL_OK;
     case 'o':
         o->types.output = optarg;
         return KL_OK;
@@ -746,6 +776,7 @@ enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *r
     }
     o.pending_argument = NULL;
     if (!o.help && !o.version) {
+        KL_TRY(apply_format(&o, err));
         KL_TRY(check_conflicts(&o, err));
         KL_TRY(check_agent(&o, err));
         KL_TRY(check_users(&o, err));

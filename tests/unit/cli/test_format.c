@@ -185,6 +185,28 @@ static void options(void **state) {
     }
 }
 
+/* Checks that --format applies to the subcommand in any position, and that no subcommand ignores it. */
+static void format_option(void **state) {
+    struct kl_cli_options o;
+    struct kl_err err = {0};
+    assert_int_equal(parse(&o, &err, "kalam --format csv import f.json t"), KL_OK);
+    assert_true(o.copy.format == KL_COPY_CSV && o.format == KL_CLI_TABLE);
+    assert_int_equal(parse(&o, &err, "kalam --format tsv export t -"), KL_OK);
+    assert_int_equal(o.copy.format, KL_COPY_TSV);
+    assert_int_equal(parse(&o, &err, "kalam --format drizzle types"), KL_OK);
+    assert_int_equal(o.types.format, KL_TYPES_DRIZZLE);
+    assert_int_equal(parse(&o, &err, "kalam --json show-users --format csv"), KL_OK);
+    assert_int_equal(o.format, KL_CLI_CSV);
+    static const char *const bad[] = {"kalam dump --format csv", "kalam --json dump", "kalam ui --format json",
+        "kalam mcp --jsonl", "kalam cluster can-stop 1 --json", "kalam export t f.csv --json", "kalam types --json",
+        "kalam --format csv types", "kalam --format table import f.csv t"};
+    for (size_t i = 0; i < KL_LEN(bad); i++) {
+        if (parse(&o, &err, bad[i]) == KL_OK) {
+            fail_msg("accepted: %s", bad[i]);
+        }
+    }
+}
+
 static void usage_names_every_option(void **state) {
     static const char *const names[] = {"--url", "--host", "--port", "--user", "--password", "--token", "--command",
         "--file", "--format", "--json", "--csv", "--no-color", "--timeout", "--subscribe", "--subscription-timeout",
@@ -235,6 +257,7 @@ int main(void) {
         cmocka_unit_test(errors_show_their_position),
         cmocka_unit_test(every_error_position),
         cmocka_unit_test(options),
+        cmocka_unit_test(format_option),
         cmocka_unit_test(usage_names_every_option),
         cmocka_unit_test(completion),
     };
