@@ -694,7 +694,7 @@ enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const 
         .snap = scan->snap,
         .scope = kl_table_scope(scan->table, scan->user, e->user_shards),
         .index = search->index_id,
-        .blocks_left = scan->on_loop ? LOOP_BLOCKS : SIZE_MAX,
+        .blocks_left = scan->limit_reads ? LOOP_BLOCKS : SIZE_MAX,
         .steps = ev->steps};
     struct kl_text_set set = {0};
     struct state state;

@@ -142,11 +142,8 @@ static enum kl_rc tester_init(struct tester *j, struct kl_engine *e, const struc
         return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
     KL_TRY(kl__finder_new(e, &rows, &j->blocking, err));
-    /* on_loop prevents waiting for files. Its byte limit does not apply, because the search is not on an event loop. */
-    rows.on_loop = true;
-    KL_TRY(kl__finder_new(e, &rows, &j->nonblocking, err));
-    kl__finder_remove_byte_limit(j->nonblocking);
-    return KL_OK;
+    rows.nonblocking = true;
+    return kl__finder_new(e, &rows, &j->nonblocking, err);
 }
 
 /* ---- candidates ---- */
@@ -256,7 +253,7 @@ static enum kl_rc find_candidates(struct search *s, const struct kl_scan *scan, 
 enum kl_rc kl__vector_search(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_nearest *nearest,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     const struct kl_index *ix = kl_table_index(scan->table, nearest->index_id);
-    if (scan->view == NULL || scan->batch != NULL || scan->on_loop || ix == NULL) {
+    if (scan->view == NULL || scan->batch != NULL || scan->nonblocking || scan->limit_reads || ix == NULL) {
         return KL_E_DECLINED; /* a transaction has its own snapshot and uncommitted rows */
     }
     if (scan->after_seq > 0) {

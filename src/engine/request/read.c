@@ -47,7 +47,8 @@ static void set_scan_snapshot(const struct kl__run *r, const struct kl_table *t,
     } else {
         scan->snap = kl_table_is_stored(t) && scan->batch == NULL ? r->snap : NULL;
     }
-    scan->on_loop = r->on_loop;
+    scan->nonblocking = r->on_loop;
+    scan->limit_reads = r->on_loop;
 }
 
 /* Sets up the evaluation of the plan's policy filters, and makes their subqueries available in ev. Called after the

@@ -14,8 +14,6 @@ struct kl__finder {
     int16_t slots[];
 };
 
-void kl__finder_remove_byte_limit(struct kl__finder *f) { f->base.bytes_left = SIZE_MAX; }
-
 void kl__finder_free(struct kl__finder *f) {
     if (f != NULL) {
         kl__fetch_close(&f->fetch);

@@ -12,8 +12,8 @@ struct kl_policy_state {
     struct kl_subqueries subqueries;
     struct kl_engine *engine;
     struct kl_eval ev; /* evaluation context with the statement's session, clock and step counter */
-    /* Template for the scans of policy subqueries. It supplies snap, batch, plan_checked, view, on_loop and until. All
-     * SHARED tables are in one shard, so one write batch serves all of them. */
+    /* Template for the scans of policy subqueries. It supplies snap, batch, plan_checked, view, nonblocking,
+     * limit_reads and until. All SHARED tables are in one shard, so one write batch serves all of them. */
     struct kl_scan base_scan;
     /* if this is the private writer of an optimistic transaction, subquery reads are added to its read set; may be NULL
      * otherwise */

@@ -99,7 +99,7 @@ void kl__row_source_init(struct kl__row_source *s, const struct kl_scan *scan, s
     s->arena = scan->arena;
     s->slots = slots_buf;
     s->n_slots = scan->n_slots;
-    s->bytes_left = scan->on_loop ? KL__LOOP_BYTES_MAX : SIZE_MAX;
+    s->bytes_left = scan->limit_reads ? KL__LOOP_BYTES_MAX : SIZE_MAX;
     s->source.fill = kl__row_source_fill;
     s->source.n_first = scan->n_slots;
 }

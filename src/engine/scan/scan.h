@@ -34,9 +34,10 @@ struct kl_scan {
     /* the statement's read view, whose snapshot is `snap`, or NULL; set only inside the engine */
     const struct kl__read_view *view;
     struct kl__scanned *scanned; /* collects statistics about the scan, or NULL; set only inside the engine */
-    /* The scan runs on an event loop. It returns KL_E_ARCHIVED instead of waiting for a disk, and KL_E_COSTLY instead
-     * of reading more than KL__LOOP_BYTES_MAX. */
-    bool on_loop;
+    bool nonblocking;            /* the scan returns KL_E_ARCHIVED instead of waiting for an archived file */
+    /* The scan returns KL_E_COSTLY instead of exceeding the limits of an event loop: KL__LOOP_BYTES_MAX of rows, and
+     * the limits on index entries and deleted keys. */
+    bool limit_reads;
     const struct kl_deadline *until; /* limits the wait for a storage; NULL waits until the engine stops */
     const int16_t *slots;
     size_t n_slots;
@@ -138,8 +139,6 @@ struct kl__finder;
 /* Creates a finder, which reads rows by _seq, for a scan that has a snapshot and no write batch. Free it with
  * kl__finder_free. */
 enum kl_rc kl__finder_new(struct kl_engine *e, const struct kl_scan *scan, struct kl__finder **ret, struct kl_err *err);
-/* Lets a finder whose scan has on_loop set read more than KL__LOOP_BYTES_MAX. It still does not wait for files. */
-void kl__finder_remove_byte_limit(struct kl__finder *f);
 void kl__finder_free(struct kl__finder *f); /* Frees the finder. Accepts NULL. */
 /* Reads the first n_slots values of the row with this _seq. They are valid until the next call. Returns KL_E_NOT_FOUND
  * if the row is not live, KL_E_END if scan->filter_ranges excludes it, and KL_E_DECLINED if it fails

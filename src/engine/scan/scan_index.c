@@ -89,7 +89,7 @@ static bool must_stop(enum kl_rc rc) {
 }
 
 enum kl_rc kl__scan_charge_discarded(const struct kl_scan *scan, struct kl_eval *ev, uint64_t n, struct kl_err *err) {
-    if (scan->on_loop && n > KL__LOOP_ENTRIES_MAX) {
+    if (scan->limit_reads && n > KL__LOOP_ENTRIES_MAX) {
         return KL_E_COSTLY;
     }
     KL_TRY(kl_eval_spend(ev, KL_COST_ENTRY));
@@ -215,7 +215,7 @@ static struct candidate cheapest_path(struct range_scan *s) {
         return (struct candidate){.path = s->planned.unbounded ? NULL : p};
     }
     if (may_scan) {
-        bool in_batches = kl__path_entries_in_memory(&s->planned) && s->fetch.stamp != 0 && !s->scan.on_loop &&
+        bool in_batches = kl__path_entries_in_memory(&s->planned) && s->fetch.stamp != 0 && !s->scan.limit_reads &&
                           s->scan.policy_filter == NULL;
         consider_partition_scan(s, in_batches ? BATCH_SHARE : 1, &best);
     }
@@ -242,7 +242,7 @@ static enum kl_rc fill_list(struct range_scan *s, struct kl_err *err) {
     struct kl__heap *h = &s->heap;
     enum kl_rc rc = KL_OK;
     for (h->n = s->listed = 0; h->n < s->list_max && (rc = kl__path_entries_next(&s->planned, err)) == KL_OK; h->n++) {
-        if (h->n > KL__LOOP_ENTRIES_MAX && s->scan.on_loop) {
+        if (h->n > KL__LOOP_ENTRIES_MAX && s->scan.limit_reads) {
             return KL_E_COSTLY;
         }
         if (h->n > KL__DELETED_MAX && kl__scan_max_deleted(&s->scan) > 0) {
@@ -368,7 +368,7 @@ static enum kl_rc sort_rest(struct range_scan *s, struct candidate w, struct kl_
         .path = s->planned.path,
         .by = w.path,
         .after = s->n_read > 0 ? &s->planned.last : NULL};
-    if (s->scan.on_loop && w.rows > KL__LOOP_ENTRIES_MAX) {
+    if (s->scan.limit_reads && w.rows > KL__LOOP_ENTRIES_MAX) {
         return KL_E_COSTLY;
     }
     KL_TRY(kl_eval_spend(&s->ev, w.cost));
@@ -566,7 +566,7 @@ static enum kl_rc range_skip(struct kl_source *source, uint64_t n, uint64_t *ret
     struct range_scan *s = KL_CONTAINER_OF(source, struct range_scan, base.source);
     bool in_memory = kl__path_entries_in_memory(&s->planned);
     uint64_t max = NEVER;
-    if (s->scan.on_loop) {
+    if (s->scan.limit_reads) {
         uint64_t cached_factor = n == NEVER ? 512 : 16;
         max = KL__LOOP_ENTRIES_MAX * (in_memory ? cached_factor : 1);
     }

@@ -43,7 +43,7 @@ enum kl_rc kl__scan_no_memory(struct kl_err *err);
 /* Returns how many deleted keys the scan's iterators may skip in one step: KL__DELETED_MAX on an event loop or a writer
  * thread, and otherwise 0 (unlimited). */
 static inline uint64_t kl__scan_max_deleted(const struct kl_scan *scan) {
-    return scan->on_loop || (scan->batch != NULL && !scan->plan_checked) ? KL__DELETED_MAX : 0;
+    return scan->limit_reads || (scan->batch != NULL && !scan->plan_checked) ? KL__DELETED_MAX : 0;
 }
 
 /* Opens a source over the partition's hot rows in the store, in _seq order (scan_rows.c). */

@@ -92,7 +92,7 @@ static enum kl_rc fail_corrupt_entry(const struct kl_table *t, struct kl_err *er
  * archived rows, because it is not worthwhile otherwise. */
 static bool get_cached(struct kl_engine *e, const struct kl_scan *scan, struct point_scan *s) {
     if (kl__may_have_segments(e, scan->table->id) &&
-        (scan->view != NULL || scan->plan_checked || scan->on_loop || scan->batch != NULL)) {
+        (scan->view != NULL || scan->plan_checked || scan->nonblocking || scan->batch != NULL)) {
         s->partition = kl__cached_partition_find(e->partition_cache, scan->table, scan->user);
     }
     s->found = s->partition != NULL && kl__cached_partition_row(s->partition, 0, s->seq, &s->row.value);
@@ -183,7 +183,7 @@ static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, cons
     }
     struct kl_slice name = kl_key_view(&pk);
     uint64_t hash = kl_slice_hash(name), stamp = kl__key_stamp(e->key_stamps, hash);
-    if (kl__key_is_large(stamp) && scan->on_loop) {
+    if (kl__key_is_large(stamp) && scan->limit_reads) {
         return KL_E_COSTLY;
     }
     if (kl__row_cache_get(cache, hash, name, stamp, &s->seq, &s->row.value)) {

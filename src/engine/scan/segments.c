@@ -13,12 +13,12 @@ struct kl__partition kl__partition_of(struct kl_engine *e, const struct kl_scan 
         .scope = kl_table_scope(scan->table, scan->user, e->user_shards),
         .snap = scan->snap,
         .batch = scan->batch,
-        .on_loop = scan->on_loop,
+        .nonblocking = scan->nonblocking,
         .until = scan->until,
         .filter_ranges = scan->filter_ranges,
         .scanned = scan->scanned,
-        .may_use_cache =
-            (scan->view != NULL || scan->plan_checked || scan->on_loop) && scan->batch == NULL && !scan->tombstones};
+        .may_use_cache = (scan->view != NULL || scan->plan_checked || scan->nonblocking) && scan->batch == NULL &&
+                         !scan->tombstones};
 }
 
 struct kl_iter *kl__partition_iter(const struct kl__partition *p, enum kl_cf cf) {
@@ -148,7 +148,7 @@ enum kl_rc kl__segment_missing(const struct kl_table *t, const struct kl_segment
 
 enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segment *s, size_t group,
     struct kl_block **ret, struct kl_err *err) {
-    bool may_block = p->batch == NULL ? !p->on_loop : kl__writer_may_wait(kl__writer_current());
+    bool may_block = p->batch == NULL ? !p->nonblocking : kl__writer_may_wait(kl__writer_current());
     struct kl_cold *files = p->engine->cold->files;
     char path[KL__SEGMENT_PATH_BYTES];
     if (may_block && p->scanned != NULL) {
@@ -224,7 +224,7 @@ static enum kl_rc find_row(
  * read. */
 enum kl_rc kl__cold_row(
     const struct kl__partition *p, int64_t seq, struct kl_block **ret_block, struct kl_slice *ret, struct kl_err *err) {
-    if (p->snap != NULL || p->batch != NULL || p->on_loop) {
+    if (p->snap != NULL || p->batch != NULL || p->nonblocking) {
         return find_row(p, seq, ret_block, ret, err);
     }
     struct kl__partition now = *p;
