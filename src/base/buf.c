@@ -38,6 +38,9 @@ void kl_buf_fit(struct kl_buf *b) {
 void kl_buf_clear(struct kl_buf *b) {
     b->len = 0;
     b->failed = false;
+    if (b->borrowed) {
+        b->cap = b->limit; /* a failure may have reduced it */
+    }
 }
 
 static bool fail(struct kl_buf *b) {
@@ -55,7 +58,7 @@ bool kl_buf_reserve(struct kl_buf *b, size_t extra) {
         return true;
     }
     size_t limit = b->limit ? b->limit : DEFAULT_LIMIT;
-    if (b->len > limit || extra > limit - b->len) {
+    if (b->borrowed || b->len > limit || extra > limit - b->len) {
         return fail(b);
     }
     size_t cap = KL_MAX(b->cap, FIRST_CAP);

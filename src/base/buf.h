@@ -12,6 +12,7 @@ struct kl_buf {
     size_t len, cap;
     size_t limit;
     bool failed;
+    bool borrowed; /* `data` is the caller's memory; see kl_buf_on */
     /* Account in the memory budget (budget.h) that the buffer's memory counts against, or NULL. Set it while the buffer
      * holds little or no memory. */
     struct kl_charge *charge;
@@ -26,7 +27,7 @@ void kl_buf_fit(struct kl_buf *b);
 /* Returns a buffer that uses `size` bytes of the caller's memory, and holds at most size - 1 bytes. It never
  * reallocates, fails when it is full, and must not be deinitialized. */
 static inline struct kl_buf kl_buf_on(char *storage, size_t size) {
-    return (struct kl_buf){.data = storage, .cap = size - 1, .limit = size - 1};
+    return (struct kl_buf){.data = storage, .cap = size - 1, .limit = size - 1, .borrowed = true};
 }
 void kl_buf_clear(struct kl_buf *b); /* Empties the buffer and clears `failed`, but keeps the allocation. */
 /* Ensures that `extra` more bytes fit. Returns false and sets `failed` if that is not possible. */

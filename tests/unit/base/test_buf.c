@@ -196,10 +196,29 @@ static void reading_past_the_end_fails_permanently(void **state) {
     assert_true(r.failed);
 }
 
+/* Checks that a buffer on the caller's memory has its full size after a failure, and never reallocates that memory. */
+static void borrowed_memory_is_never_reallocated(void **state) {
+    char storage[9];
+    struct kl_buf b = kl_buf_on(storage, sizeof storage);
+    kl_buf_puts(&b, "ab");
+    kl_buf_puts(&b, "too long");
+    assert_true(b.failed);
+    kl_buf_clear(&b);
+    kl_buf_puts(&b, "12345678");
+    assert_false(b.failed);
+    assert_ptr_equal(b.data, storage);
+    assert_memory_equal(storage, "12345678", 8);
+
+    b = kl_buf_on(storage, 1); /* its limit is 0, which must not select the default limit */
+    kl_buf_putc(&b, 'x');
+    assert_true(b.failed);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(limit_is_exact),
         cmocka_unit_test(failure_sticks_until_cleared),
+        cmocka_unit_test(borrowed_memory_is_never_reallocated),
         cmocka_unit_test(default_limit_is_64_mib),
         cmocka_unit_test(printf_fits_exactly_or_fails),
         cmocka_unit_test(decimals_match_printf),
