@@ -13,6 +13,7 @@
 
 #include <ctype.h>
 #include <stdlib.h>
+#include <string.h>
 
 #define BAR_COLUMNS 20
 #define BARS_MAX 8
@@ -325,9 +326,21 @@ bool kl_cli__is_backup_or_restore(const struct kl_reply *reply) {
            strncmp(message, "Table restore started", 21) == 0 || strncmp(message, "User restore started", 20) == 0;
 }
 
+/* Returns the statement for \flush, which the caller frees. STORAGE FLUSH TABLE requires a qualified name. */
+static char *flush_statement(const struct kl_cli *cli, struct kl_slice table) {
+    if (table.len == 0) {
+        return kl_xprintf("STORAGE FLUSH ALL");
+    }
+    if (memchr(table.ptr, '.', table.len) != NULL) {
+        return kl_xprintf("STORAGE FLUSH TABLE %.*s", KL_FMT(table));
+    }
+    const char *space = cli->namespace_id ? cli->namespace_id : "default";
+    return kl_xprintf("STORAGE FLUSH TABLE \"%s\".%.*s", space, KL_FMT(table));
+}
+
 bool kl_cli__flush(struct kl_cli *cli, struct kl_slice rest) {
     struct kl_reply reply = {0};
-    kl_autofree char *sql = kl_xprintf("STORAGE FLUSH %s%.*s", rest.len > 0 ? "TABLE " : "ALL", KL_FMT(rest));
+    kl_autofree char *sql = flush_statement(cli, rest);
     bool ok = kl_cli__fetch(cli, sql, &reply) && kl_cli__show_and_follow(cli, &reply);
     kl_reply_deinit(&reply);
     return ok;
