@@ -130,17 +130,23 @@ function settingsPage(entries: Entry[]): string[] {
 
 /** Returns the paragraphs of the error reference. Codes that are internal to the server are in their own section. */
 function errorsPage(entries: Entry[]): string[] {
-  const errors = entries.filter(({ args, section }) => args[0] !== 'OK' && !section.startsWith('Internal'));
+  const conditions = entries.filter(({ macro }) => macro === 'KL_SQLSTATE');
+  const errors = entries.filter(({ macro, args, section }) =>
+    macro === 'KL_ERROR' && args[0] !== 'OK' && !section.startsWith('Internal'));
   const row = ({ args: [, wire, status, retryable, state], comment }: Entry) =>
     [code(wire!), status!, code(state!), retryable === '1' ? 'yes' : 'no', comment];
   return [
     '# Error codes',
     'Each [error response](http.md#errors) has a `code` and a `sqlstate`. Programs should test those, because the\n' +
       'text of a message can change. A retryable request may succeed if it is sent again unchanged.',
-    'The tables show the default SQLSTATE of each error. Many errors have a more specific one, with the same\n' +
-      'meaning as in PostgreSQL, such as `23505` for a duplicate key or `42P01` for an unknown table.',
+    'The tables show the default SQLSTATE of each error. Many errors have a\n' +
+      '[more specific one](#specific-sqlstates), such as `23505` for a duplicate key or `42P01` for an unknown table.',
     ...groupBy(errors, ({ section }) => section).flatMap(([section, codes]) =>
       [`## ${section}`, table(['Code', 'HTTP status', 'SQLSTATE', 'Retryable', 'Description'], codes.map(row))]),
+    '## Specific SQLSTATEs',
+    'An error with HTTP status 400 can have one of these SQLSTATEs in place of its default. The conditions have the\n' +
+      'same names and meanings as in PostgreSQL.',
+    table(['SQLSTATE', 'Condition'], conditions.map(({ args }) => [code(args[1]!), code(args[0]!.toLowerCase())])),
   ];
 }
 
@@ -162,15 +168,16 @@ function systemTablesPage(entries: Entry[]): string[] {
 
 /** Returns the path and the content of each generated page. `root` is the repository's directory. */
 export function referencePages(root: string): { path: string; text: string }[] {
-  const pages: [string, string, (entries: Entry[]) => string[]][] = [
-    ['functions', 'src/sql/func/func.def', functionsPage],
-    ['settings', 'api/config.def', settingsPage],
-    ['errors', 'api/errors.def', errorsPage],
-    ['system-tables', 'src/catalog/system_tables.def', systemTablesPage],
+  const pages: [string, string[], (entries: Entry[]) => string[]][] = [
+    ['functions', ['src/sql/func/func.def'], functionsPage],
+    ['settings', ['api/config.def'], settingsPage],
+    ['errors', ['api/errors.def', 'api/sqlstates.def'], errorsPage],
+    ['system-tables', ['src/catalog/system_tables.def'], systemTablesPage],
   ];
-  return pages.map(([name, source, render]) => {
-    const [title, ...rest] = render(parseDefinitions(readFileSync(join(root, source), 'utf8')));
-    const notice = `<!-- Generated from ${source} by \`make generate\`. Do not edit. -->`;
+  return pages.map(([name, sources, render]) => {
+    const entries = sources.flatMap((source) => parseDefinitions(readFileSync(join(root, source), 'utf8')));
+    const [title, ...rest] = render(entries);
+    const notice = `<!-- Generated from ${sources.join(' and ')} by \`make generate\`. Do not edit. -->`;
     const text = `${[title, notice, ...rest].filter(Boolean).join('\n\n')}\n`;
     return { path: join(root, `docs/reference/${name}.md`), text };
   });

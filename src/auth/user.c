@@ -25,7 +25,8 @@ enum kl_rc kl_user_id_check(struct kl_slice id, struct kl_err *err) {
         return kl_fail(err, KL_E_INVALID_INPUT, "user id is too long (%zu bytes, maximum %d)", id.len, KL_USER_ID_MAX);
     }
     if (!kl_utf8_valid(id)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "user id is not valid UTF-8");
+        return kl_fail_state(
+            err, KL_E_INVALID_INPUT, KL_STATE_CHARACTER_NOT_IN_REPERTOIRE, "user id is not valid UTF-8");
     }
     for (size_t i = 0; i < id.len; i++) {
         /* User ids become directory names in archive storage, so they must be safe path components. */

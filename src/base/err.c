@@ -1,4 +1,4 @@
-/* Error messages, and the table of result codes that is generated from api/errors.def.
+/* Error messages, and the tables that are generated from api/errors.def and api/sqlstates.def.
  *
  * Every message is first formatted into a scratch buffer, so it may include the error's previous message, as in
  * kl_fail(err, rc, "open: %s", err->msg). A message that does not fit is truncated at a character boundary, because it
@@ -37,26 +37,27 @@ int kl_rc_http_status(enum kl_rc rc) { return rc_info(rc)->status; }
 
 bool kl_rc_retryable(enum kl_rc rc) { return rc_info(rc)->retryable; }
 
-static const struct {
-    const char *state, *text, *more;
-} causes[] = {
-#define KL_SQLSTATE(state, text, more) {state, text, more},
+static const char *const sqlstates[] = {
+#define KL_SQLSTATE(name, code) [KL_STATE_##name] = code,
 #include "../../api/sqlstates.def"
 #undef KL_SQLSTATE
 };
 
 const char *kl_err_sqlstate(const struct kl_err *err, enum kl_rc rc) {
-    /* Look up the SQLSTATE by the message's format string, or by the message itself if the format starts with a "%s"
-     * that forwards another message. */
-    bool has_own_format = err->cause && strncmp(err->cause, "%s", 2) != 0 && strncmp(err->cause, "%.*s", 4) != 0;
-    const char *wording = has_own_format ? err->cause : err->msg;
-    for (size_t i = 0; i < KL_LEN(causes) && kl_rc_http_status(rc) == 400; i++) {
-        const char *at = strstr(wording, causes[i].text);
-        if (at && strstr(at, causes[i].more)) {
-            return causes[i].state;
+    if (err->state == KL_STATE_DEFAULT || kl_rc_http_status(rc) != 400) {
+        return rc_info(rc)->state;
+    }
+    KL_ASSERT((unsigned)err->state < KL_LEN(sqlstates));
+    return sqlstates[err->state];
+}
+
+enum kl_sqlstate kl_sqlstate_parse(struct kl_slice code) {
+    for (int state = KL_STATE_DEFAULT + 1; state < KL_STATE_COUNT_; state++) {
+        if (kl_slice_eq_str(code, sqlstates[state])) {
+            return (enum kl_sqlstate)state;
         }
     }
-    return rc_info(rc)->state;
+    return KL_STATE_DEFAULT;
 }
 
 static void trim_partial_char(char *text) { text[kl_base__whole_chars(kl_slice_str(text))] = '\0'; }
@@ -73,10 +74,12 @@ static void format_text(char *out, size_t size, const char *fmt, va_list ap) {
     memcpy(out, scratch, strlen(scratch) + 1);
 }
 
-static void fail_text(struct kl_err *err, enum kl_rc rc, int position, const char *fmt, va_list ap) {
+static void fail_text(
+    struct kl_err *err, enum kl_rc rc, enum kl_sqlstate state, int position, const char *fmt, va_list ap) {
     format_text(err->msg, sizeof err->msg, fmt, ap);
-    err->cause = fmt;
     err->rc = rc;
+    err->state = state;
+    err->mark = KL_MARK_NONE;
     err->position = position;
     err->is_syntax = false;
     err->detail = 0;
@@ -87,7 +90,7 @@ enum kl_rc kl_fail(struct kl_err *err, enum kl_rc rc, const char *fmt, ...) {
     if (err) {
         va_list ap;
         va_start(ap, fmt);
-        fail_text(err, rc, 0, fmt, ap);
+        fail_text(err, rc, KL_STATE_DEFAULT, 0, fmt, ap);
         va_end(ap);
     }
     return rc;
@@ -97,10 +100,37 @@ enum kl_rc kl_fail_at(struct kl_err *err, enum kl_rc rc, int position, const cha
     if (err) {
         va_list ap;
         va_start(ap, fmt);
-        fail_text(err, rc, position, fmt, ap);
+        fail_text(err, rc, KL_STATE_DEFAULT, position, fmt, ap);
         va_end(ap);
     }
     return rc;
+}
+
+enum kl_rc kl_fail_state(struct kl_err *err, enum kl_rc rc, enum kl_sqlstate state, const char *fmt, ...) {
+    if (err) {
+        va_list ap;
+        va_start(ap, fmt);
+        fail_text(err, rc, state, 0, fmt, ap);
+        va_end(ap);
+    }
+    return rc;
+}
+
+enum kl_rc kl_fail_state_at(
+    struct kl_err *err, enum kl_rc rc, enum kl_sqlstate state, int position, const char *fmt, ...) {
+    if (err) {
+        va_list ap;
+        va_start(ap, fmt);
+        fail_text(err, rc, state, position, fmt, ap);
+        va_end(ap);
+    }
+    return rc;
+}
+
+void kl_err_set_mark(struct kl_err *err, enum kl_err_mark mark) {
+    if (err) {
+        err->mark = mark;
+    }
 }
 
 enum kl_rc kl_err_mark_syntax(struct kl_err *err) {
@@ -144,11 +174,12 @@ void kl_err_prefix(struct kl_err *err, const char *fmt, ...) {
 void kl_err_clear(struct kl_err *err) {
     if (err) {
         err->rc = KL_OK;
+        err->state = KL_STATE_DEFAULT;
+        err->mark = KL_MARK_NONE;
         err->position = 0;
         err->is_syntax = false;
         err->detail = 0;
         err->msg[0] = '\0';
         err->hint[0] = '\0';
-        err->cause = NULL;
     }
 }

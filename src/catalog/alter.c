@@ -35,7 +35,8 @@ static enum kl_rc add_column(struct next_version *n, const struct kl_alter *alte
     }
     KL_TRY(kl_name_check("column", def->name, err));
     if (find_column(n, def->name) >= 0) {
-        return kl_fail(err, KL_E_EXISTS, "Column '%.*s' already exists", KL_FMT(def->name));
+        return kl_fail_state(
+            err, KL_E_EXISTS, KL_STATE_DUPLICATE_COLUMN, "Column '%.*s' already exists", KL_FMT(def->name));
     }
     if (def->pk_pos) {
         return kl_fail(err, KL_E_UNSUPPORTED, "cannot add a PRIMARY KEY column to an existing table");
@@ -74,7 +75,9 @@ static enum kl_rc find_user_column(
             err, KL_E_INVALID_SQL, "Cannot %s column '%.*s': system column cannot be modified", verb, KL_FMT(name));
     }
     *ret = find_column(n, name);
-    return *ret >= 0 ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "Column '%.*s' does not exist", KL_FMT(name));
+    return *ret >= 0 ? KL_OK
+                     : kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_COLUMN, "Column '%.*s' does not exist",
+                           KL_FMT(name));
 }
 
 static bool index_uses(const struct kl_index *x, uint32_t column_id) {
@@ -184,7 +187,8 @@ static enum kl_rc rename_column(struct next_version *n, const struct kl_alter *a
         return KL_OK;
     }
     if (other >= 0) {
-        return kl_fail(err, KL_E_EXISTS, "Column '%.*s' already exists", KL_FMT(alter->new_name));
+        return kl_fail_state(
+            err, KL_E_EXISTS, KL_STATE_DUPLICATE_COLUMN, "Column '%.*s' already exists", KL_FMT(alter->new_name));
     }
     KL_TRY(
         kl_catalog__reject_if_in_topic_filter(n->catalog, &n->spec, kl_slice_str(n->cols[i].name), "be renamed", err));
@@ -364,8 +368,8 @@ static enum kl_rc rename_table(struct next_version *n, const struct kl_alter *al
     }
     if (!kl_slice_ieq_str(alter->new_name, n->spec.name) &&
         kl_catalog__name_taken(kl_catalog__base(n->catalog), NULL, kl_slice_str(n->spec.ns), alter->new_name)) {
-        return kl_fail(
-            err, KL_E_EXISTS, "Already exists: Table %s.%.*s already exists", n->spec.ns, KL_FMT(alter->new_name));
+        return kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_TABLE, "Already exists: Table %s.%.*s already exists",
+            n->spec.ns, KL_FMT(alter->new_name));
     }
     n->spec.name = kl_catalog__text(n->arena, alter->new_name);
     n->changed = true;
@@ -404,14 +408,15 @@ static enum kl_rc drop_check(struct next_version *n, const struct kl_alter *alte
             return KL_OK;
         }
     }
-    return kl_fail(
-        err, KL_E_NOT_FOUND, "constraint \"%.*s\" of relation \"%s\" does not exist", KL_FMT(alter->column), t->name);
+    return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_OBJECT,
+        "constraint \"%.*s\" of relation \"%s\" does not exist", KL_FMT(alter->column), t->name);
 }
 
 static enum kl_rc add_key(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     for (size_t i = 0; i < n->n_cols; i++) {
         if (n->cols[i].pk_pos) {
-            return kl_fail(err, KL_E_EXEC, "multiple primary keys for table \"%s\" are not allowed", n->spec.name);
+            return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_TABLE_DEFINITION,
+                "multiple primary keys for table \"%s\" are not allowed", n->spec.name);
         }
     }
     for (size_t k = 0; k < alter->n_key; k++) {
@@ -453,13 +458,14 @@ static enum kl_rc rename_constraint(struct next_version *n, const struct kl_alte
     KL_TRY(kl_catalog__unshare_foreign_keys(t, n->arena, err));
     const char **at = find_constraint(t, alter->column);
     if (!at && !kl_slice_ieq_str(alter->column, t->pk_name)) {
-        return kl_fail(err, KL_E_NOT_FOUND, "constraint \"%.*s\" of relation \"%s\" does not exist",
-            KL_FMT(alter->column), t->name);
+        return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_OBJECT,
+            "constraint \"%.*s\" of relation \"%s\" does not exist", KL_FMT(alter->column), t->name);
     }
     if (!kl_slice_ieq(name, alter->column) &&
         (find_constraint(t, name) ||
             kl_catalog__name_taken(kl_catalog__base(n->catalog), NULL, kl_slice_str(t->ns), name))) {
-        return kl_fail(err, KL_E_EXISTS, "Already exists: relation \"%.*s\" already exists", KL_FMT(name));
+        return kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_TABLE,
+            "Already exists: relation \"%.*s\" already exists", KL_FMT(name));
     }
     n->changed = true;
     if (!at) {

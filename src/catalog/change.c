@@ -28,7 +28,8 @@ enum kl_rc kl_cat_create_namespace(struct kl_catalog *c, struct kl_slice name, i
         KL_TRY(kl_name_check("namespace", name, err));
     }
     if (kl_cat_namespace(kl_catalog__base(c), name)) {
-        return kl_fail(err, KL_E_EXISTS, "Already exists: Namespace '%.*s' already exists", KL_FMT(name));
+        return kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_SCHEMA,
+            "Already exists: Namespace '%.*s' already exists", KL_FMT(name));
     }
     KL_TRY(kl_catalog__check_name_case(name, err));
     kl_catalog__store_namespace(c, kl_catalog__ns_new(name, KL_SLICE_NONE, now_us, 0));
@@ -41,7 +42,9 @@ enum kl_rc kl_catalog__find_namespace(
         return kl_fail(err, KL_E_EXEC, "namespace \"%.*s\" is reserved and cannot be changed", KL_FMT(name));
     }
     *ret = kl_cat_namespace(kl_catalog__base(c), name);
-    return *ret ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "Not found: Namespace '%.*s' not found", KL_FMT(name));
+    return *ret ? KL_OK
+                : kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_INVALID_SCHEMA_NAME,
+                      "Not found: Namespace '%.*s' not found", KL_FMT(name));
 }
 
 /* Returns the value of a JSON member, or KL_SLICE_NONE. Names are compared in their quoted form, which is safe because
@@ -136,8 +139,8 @@ enum kl_rc kl_catalog__find_table(struct kl_catalog *c, const char *verb, struct
     KL_TRY(reject_system_table(verb, ns, name, err));
     *ret = kl_cat_table(kl_catalog__base(c), ns, name);
     if (!*ret) {
-        return kl_fail(
-            err, KL_E_NOT_FOUND, "Not found: Table '%.*s' not found in namespace '%.*s'", KL_FMT(name), KL_FMT(ns));
+        return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE,
+            "Not found: Table '%.*s' not found in namespace '%.*s'", KL_FMT(name), KL_FMT(ns));
     }
     return KL_OK;
 }
@@ -283,7 +286,7 @@ static enum kl_rc check_columns(const struct kl_table_def *def, struct kl_err *e
         KL_TRY(kl_name_check("column", def->cols[i].name, err));
         for (size_t j = 0; j < i; j++) {
             if (kl_name_same(def->cols[i].name, def->cols[j].name)) {
-                return kl_fail(err, KL_E_INVALID_SQL,
+                return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_DUPLICATE_COLUMN,
                     "Duplicate column name '%.*s'. Column names are case-insensitive.", KL_FMT(def->cols[i].name));
             }
         }
@@ -325,7 +328,7 @@ enum kl_rc kl_catalog__check_namespace(
     struct kl_catalog *c, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
     KL_TRY(reject_system_table("create", ns, name, err));
     if (!kl_cat_namespace(kl_catalog__base(c), ns)) {
-        return kl_fail(err, KL_E_NOT_FOUND,
+        return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_INVALID_SCHEMA_NAME,
             "Namespace '%.*s' does not exist. Create it first with CREATE NAMESPACE %.*s", KL_FMT(ns), KL_FMT(ns));
     }
     return KL_OK;
@@ -339,8 +342,8 @@ static enum kl_rc check_table(struct kl_catalog *c, const struct kl_table_def *d
     KL_TRY(kl_name_check("table", def->name, err));
     KL_TRY(kl_catalog__check_namespace(c, def->ns, def->name, err));
     if (kl_catalog__name_taken(kl_catalog__base(c), NULL, def->ns, def->name)) {
-        return kl_fail(
-            err, KL_E_EXISTS, "Already exists: Table %.*s.%.*s already exists", KL_FMT(def->ns), KL_FMT(def->name));
+        return kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_TABLE,
+            "Already exists: Table %.*s.%.*s already exists", KL_FMT(def->ns), KL_FMT(def->name));
     }
     for (size_t i = 0; i < def->n_cols; i++) {
         if (!kl_catalog__enum_is_current(kl_catalog__base(c), def->cols[i].declared.enum_type)) {
@@ -448,8 +451,8 @@ enum kl_rc kl_catalog__set_owner(
         c++;
     }
     if (c == cols + n_cols) {
-        return kl_fail(
-            err, KL_E_NOT_FOUND, "OWNER_COLUMN: column \"%.*s\" does not exist", KL_FMT(kl_slice_head(name, 64)));
+        return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_COLUMN,
+            "OWNER_COLUMN: column \"%.*s\" does not exist", KL_FMT(kl_slice_head(name, 64)));
     }
     if (c->type.id != KL_T_TEXT && c->type.id != KL_T_UUID) {
         return kl_fail(err, KL_E_TYPE, "OWNER_COLUMN \"%s\" must be TEXT or UUID, because it holds user IDs", c->name);

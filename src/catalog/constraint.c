@@ -36,8 +36,8 @@ static bool check_named(const struct kl_table *t, struct kl_slice name) {
 enum kl_rc kl_catalog__check_constraint_name(const struct kl_table *t, struct kl_slice name, struct kl_err *err) {
     KL_TRY(kl_name_check("constraint", name, err));
     if (check_named(t, name) || index_named(t, name)) {
-        return kl_fail(err, KL_E_EXISTS, "Already exists: constraint \"%.*s\" for relation \"%s\" already exists",
-            KL_FMT(name), t->name);
+        return kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_OBJECT,
+            "Already exists: constraint \"%.*s\" for relation \"%s\" already exists", KL_FMT(name), t->name);
     }
     return KL_OK;
 }
@@ -157,7 +157,8 @@ static enum kl_rc resolve_columns(struct kl_index *x, const struct kl_column *co
     for (size_t i = 0; i < def->n_cols; i++) {
         const struct kl_column *c = find_column(cols, n_cols, def->cols[i]);
         if (!c) {
-            return kl_fail(err, KL_E_NOT_FOUND, "Column '%.*s' does not exist", KL_FMT(def->cols[i]));
+            return kl_fail_state(
+                err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_COLUMN, "Column '%.*s' does not exist", KL_FMT(def->cols[i]));
         }
         KL_TRY(check_index_column(x, c, err));
         x->column_ids[x->n_cols++] = c->id;
@@ -179,7 +180,8 @@ static enum kl_rc name_index(struct kl_catalog *c, const struct kl_table *spec, 
     KL_TRY(kl_catalog__check_name_case(def->name, err));
     if (kl_catalog__name_taken(cat, spec, kl_slice_str(spec->ns), def->name) ||
         (def->constraint && check_named(spec, def->name))) {
-        return kl_fail(err, KL_E_EXISTS, "Already exists: relation \"%.*s\" already exists", KL_FMT(def->name));
+        return kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_TABLE,
+            "Already exists: relation \"%.*s\" already exists", KL_FMT(def->name));
     }
     x->name = kl_catalog__text(arena, def->name);
     return x->name ? KL_OK : kl_catalog__too_large(err);

@@ -19,8 +19,8 @@ static enum kl_rc fit_text(const struct kl_declared *d, struct kl_val *v, struct
         text.len--;
     }
     if (chars > d->modifier) {
-        return kl_fail(err, KL_E_TYPE, "value too long for type character%s(%u)",
-            d->name == KL_DECLARED_VARCHAR ? " varying" : "", d->modifier);
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_STRING_DATA_RIGHT_TRUNCATION,
+            "value too long for type character%s(%u)", d->name == KL_DECLARED_VARCHAR ? " varying" : "", d->modifier);
     }
     v->len = (uint32_t)text.len;
     return KL_OK;

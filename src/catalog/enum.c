@@ -114,7 +114,7 @@ static enum kl_rc drop_columns(
         for (int col; (col = kl_table_enum_col(cat->by_id[i], e)) >= 0;) {
             const struct kl_table *t = cat->by_id[i];
             if (!cascade) {
-                kl_fail(err, KL_E_EXEC,
+                kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
                     "cannot drop type %s because other objects depend on it: column %s of table %s has this type",
                     e->name, t->cols[col].name, t->qualified.ptr);
                 kl_err_hint(err,
@@ -157,18 +157,19 @@ enum kl_rc kl_catalog__detach_enums(struct kl_catalog *c, uint32_t table_id, str
 static enum kl_rc check_name_free(struct kl_catalog *c, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
     KL_TRY(kl_name_check("type", name, err));
     if (kl_cat_enum(kl_catalog__base(c), ns, name)) {
-        return kl_fail(err, KL_E_EXISTS, "type \"%.*s\" already exists", KL_FMT(name));
+        return kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_OBJECT, "type \"%.*s\" already exists", KL_FMT(name));
     }
     return KL_OK;
 }
 
 static enum kl_rc check_new_label(const struct kl_enum *e, const char *label, struct kl_err *err) {
     if (strlen(label) > KL_ENUM_LABEL_BYTES) {
-        return kl_fail(err, KL_E_INVALID_SQL, "invalid enum label \"%.*s\": Labels must be %d bytes or less",
+        return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_NAME,
+            "invalid enum label \"%.*s\": Labels must be %d bytes or less",
             KL_FMT(kl_utf8_cut(kl_slice_str(label), 100)), KL_ENUM_LABEL_BYTES);
     }
     if (kl_enum_position(e, kl_slice_str(label)) >= 0) {
-        return kl_fail(err, KL_E_EXISTS, "enum label \"%s\" already exists", label);
+        return kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_OBJECT, "enum label \"%s\" already exists", label);
     }
     return KL_OK;
 }
@@ -176,7 +177,9 @@ static enum kl_rc check_new_label(const struct kl_enum *e, const char *label, st
 static enum kl_rc find_label(const struct kl_enum *e, const char *label, size_t *ret, struct kl_err *err) {
     int at = kl_enum_position(e, kl_slice_str(label));
     *ret = (size_t)at;
-    return at >= 0 ? KL_OK : kl_fail(err, KL_E_EXEC, "\"%.100s\" is not an existing enum label", label);
+    return at >= 0 ? KL_OK
+                   : kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE,
+                         "\"%.100s\" is not an existing enum label", label);
 }
 
 /* Validates a label and inserts it at position `at`. e->labels must have space for KL_ENUM_LABELS_MAX entries. */
@@ -249,7 +252,8 @@ static enum kl_rc change_enum(
     }
     const struct kl_enum *found = kl_cat_enum(kl_catalog__base(c), x->ns, x->name);
     if (!found) {
-        return kl_fail(err, KL_E_NOT_FOUND, "type \"%.*s\" does not exist", KL_FMT(kl_slice_head(x->name, 64)));
+        return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_OBJECT, "type \"%.*s\" does not exist",
+            KL_FMT(kl_slice_head(x->name, 64)));
     }
     /* copy the type, because replacing the namespace's list of enum types can free `found` */
     const struct kl_enum *old_type = kl_enum_dup(found, arena);

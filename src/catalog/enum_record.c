@@ -20,8 +20,9 @@ enum kl_rc kl_enum_fail(struct kl_slice type, struct kl_slice text, struct kl_er
     for (size_t i = 0; i < type.len; i++) {
         quoted |= type.ptr[i] >= 'A' && type.ptr[i] <= 'Z';
     }
-    return kl_fail(err, KL_E_TYPE, "invalid input value for enum %s%.*s%s: \"%.*s\"", quoted ? "\"" : "", KL_FMT(type),
-        quoted ? "\"" : "", KL_FMT(kl_utf8_cut(text, 100)));
+    return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION,
+        "invalid input value for enum %s%.*s%s: \"%.*s\"", quoted ? "\"" : "", KL_FMT(type), quoted ? "\"" : "",
+        KL_FMT(kl_utf8_cut(text, 100)));
 }
 
 bool kl_catalog__same_enum(const struct kl_enum *a, const struct kl_enum *b) {

@@ -107,7 +107,7 @@ static enum kl_rc check_types(const struct kl_reference *r, struct kl_err *err) 
     for (size_t i = 0; i < r->key->n_cols; i++) {
         const struct kl_column *a = &r->child->cols[r->cols[i]], *b = &r->parent->cols[r->parent_cols[i]];
         if (a->type.id != b->type.id && !(kl_type_is_integer(a->type.id) && kl_type_is_number(b->type.id))) {
-            return kl_fail(err, KL_E_TYPE,
+            return kl_fail_state(err, KL_E_TYPE, KL_STATE_DATATYPE_MISMATCH,
                 "foreign key constraint \"%s\" cannot be implemented: Key columns \"%s\" and \"%s\" are of "
                 "incompatible types: %s and %s",
                 r->key->name, a->name, b->name, kl_type_ops(a->type.id)->name, kl_type_ops(b->type.id)->name);
@@ -131,7 +131,8 @@ static enum kl_rc check_table_types(const struct kl_table *child, const struct k
     if (child->type == KL_TABLE_STREAM || parent->type == KL_TABLE_STREAM) {
         reason = "rows of a STREAM table expire and are lost on restart";
     } else if (!kl_table_is_stored(parent)) {
-        return kl_fail(err, KL_E_INVALID_SQL, "referenced relation \"%s\" is not a table", parent->name);
+        return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_WRONG_OBJECT_TYPE,
+            "referenced relation \"%s\" is not a table", parent->name);
     } else if (child->type == KL_TABLE_USER) {
         reason = "deleting a referenced row would require searching the partitions of all users";
     }
@@ -148,7 +149,8 @@ static enum kl_rc find_columns(
     for (size_t i = 0; i < n; i++) {
         int col = kl_table_col(t, names[i]);
         if (col < 0) {
-            return kl_fail(err, KL_E_NOT_FOUND, "column \"%.*s\" referenced in foreign key constraint does not exist",
+            return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_COLUMN,
+                "column \"%.*s\" referenced in foreign key constraint does not exist",
                 KL_FMT(kl_slice_head(names[i], 64)));
         }
         ret[i] = t->cols[col].id;
@@ -178,15 +180,17 @@ enum kl_rc kl_cat_resolve_foreign_key(const struct kl_cat *cat, struct kl_table 
     struct kl_table *parent = kl_cat_table(cat, def->parent_ns, def->parent);
     struct kl_reference r;
     if (!parent) {
-        return kl_fail(err, KL_E_NOT_FOUND, "Not found: Table '%.*s' not found in namespace '%.*s'",
-            KL_FMT(def->parent), KL_FMT(def->parent_ns));
+        return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE,
+            "Not found: Table '%.*s' not found in namespace '%.*s'", KL_FMT(def->parent), KL_FMT(def->parent_ns));
     }
     KL_TRY(check_table_types(child, parent, err));
     if (def->n_parent_cols == 0 && parent->n_pk == 0) {
-        return kl_fail(err, KL_E_INVALID_SQL, "there is no primary key for referenced table \"%s\"", parent->name);
+        return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_UNDEFINED_OBJECT,
+            "there is no primary key for referenced table \"%s\"", parent->name);
     }
     if (def->n_cols != (def->n_parent_cols > 0 ? def->n_parent_cols : parent->n_pk)) {
-        return kl_fail(err, KL_E_INVALID_SQL, "number of referencing and referenced columns for foreign key disagree");
+        return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_FOREIGN_KEY,
+            "number of referencing and referenced columns for foreign key disagree");
     }
     *ret = (struct kl_foreign_key){.parent = {parent->ns, parent->name}, .rules = def->rules, .n_cols = def->n_cols};
     KL_TRY(find_columns(child, def->cols, def->n_cols, ret->column_ids, err));
@@ -196,7 +200,7 @@ enum kl_rc kl_cat_resolve_foreign_key(const struct kl_cat *cat, struct kl_table 
     }
     KL_TRY(name_key(cat, child, def, arena, &ret->name, err));
     if (!link_tables(child, parent, ret, &r)) {
-        return kl_fail(err, KL_E_INVALID_SQL,
+        return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_FOREIGN_KEY,
             "there is no unique constraint matching given keys for referenced table \"%s\"", parent->name);
     }
     return check_types(&r, err);
@@ -265,7 +269,8 @@ static enum kl_rc check_link(
     if (link_tables(child, parent, key, &r)) {
         return check_types(&r, err);
     }
-    kl_fail(err, KL_E_EXEC, "cannot make this change because foreign key \"%s\" of table %s depends on it", key->name,
+    kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
+        "cannot make this change because foreign key \"%s\" of table %s depends on it", key->name,
         child->qualified.ptr);
     kl_err_hint(err, "Run ALTER TABLE %s DROP CONSTRAINT %s first.", child->qualified.ptr, key->name);
     return KL_E_EXEC;

@@ -18,7 +18,8 @@ static enum kl_rc check_columns(const struct kl_table_def *def, struct kl_err *e
         }
         for (size_t j = 0; j < i; j++) {
             if (kl_slice_eq(name, def->cols[j].name)) {
-                return kl_fail(err, KL_E_INVALID_SQL, "column \"%.*s\" specified more than once", KL_FMT(name));
+                return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_DUPLICATE_COLUMN,
+                    "column \"%.*s\" specified more than once", KL_FMT(name));
             }
         }
     }
@@ -35,12 +36,12 @@ static enum kl_rc check_view(struct kl_catalog *c, const struct kl_table_def *de
     }
     const struct kl_table *old = kl_cat_table(base, def->ns, def->name);
     if (old && old->type != KL_TABLE_VIEW) {
-        return kl_fail(
-            err, KL_E_EXISTS, "Already exists: Table %.*s.%.*s already exists", KL_FMT(def->ns), KL_FMT(def->name));
+        return kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_TABLE,
+            "Already exists: Table %.*s.%.*s already exists", KL_FMT(def->ns), KL_FMT(def->name));
     }
     if (old ? !replace : kl_catalog__name_taken(base, NULL, def->ns, def->name)) {
-        return kl_fail(
-            err, KL_E_EXISTS, "Already exists: View %.*s.%.*s already exists", KL_FMT(def->ns), KL_FMT(def->name));
+        return kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_TABLE,
+            "Already exists: View %.*s.%.*s already exists", KL_FMT(def->ns), KL_FMT(def->name));
     }
     return check_columns(def, err);
 }

@@ -1,7 +1,7 @@
 /* File transfers and requests between nodes. In the wire format, s is a length-prefixed string:
  *
  *     request    kind u8 | s name | for kind 1 (file): offset u64; for kind 2 (call): request body
- *     response   s error code, empty on success | on failure: error message;
+ *     response   s error code, empty on success | on failure: error message, then optionally NUL and the SQLSTATE;
  *                for a file: file size u64, then bytes from the offset on; for a call: response body
  *
  * A node downloads a file one chunk at a time, and pauses after each chunk for as long as the chunk took to arrive.
@@ -214,6 +214,10 @@ static void run_call(struct kl_task *t) {
             kl_buf_clear(&out);
             kl_buf_lstr(&out, kl_slice_str(kl_rc_name(rc)));
             kl_buf_puts(&out, err.msg);
+            if (err.state != KL_STATE_DEFAULT) { /* older releases stop reading at the NUL byte */
+                kl_buf_putc(&out, '\0');
+                kl_buf_puts(&out, kl_err_sqlstate(&err, rc));
+            }
         }
         rc = kl__channel_send(&x->channel, kl_buf_view(&out), &err);
     }
@@ -270,6 +274,13 @@ static enum kl_rc rc_named(struct kl_slice name) {
     return KL_E_IO; /* an error code that this version does not know */
 }
 
+/* Sets *err from an error response. The body is the message, optionally followed by a NUL byte and the SQLSTATE. */
+static enum kl_rc read_error(struct kl_slice code, struct kl_slice body, struct kl_err *err) {
+    size_t len = strnlen(body.ptr, body.len);
+    enum kl_sqlstate state = len < body.len ? kl_sqlstate_parse(kl_slice_from(body, len + 1)) : KL_STATE_DEFAULT;
+    return kl_fail_state(err, rc_named(code), state, "%.*s", (int)len, body.ptr);
+}
+
 /* Sends a request, receives the response into `in`, and points *ret at its body. Sets *ret_final if an error came from
  * the other node's handler instead of the connection. */
 static enum kl_rc call(struct kl__channel *ch, struct kl_slice request, struct kl_buf *in, struct kl_slice *ret,
@@ -285,7 +296,7 @@ static enum kl_rc call(struct kl__channel *ch, struct kl_slice request, struct k
         return kl_fail(err, KL_E_IO, "malformed response");
     }
     *ret_final = code.len > 0;
-    return code.len > 0 ? kl_fail(err, rc_named(code), "%.*s", KL_FMT(*ret)) : KL_OK;
+    return code.len > 0 ? read_error(code, *ret, err) : KL_OK;
 }
 
 static void put_request(struct kl_buf *b, enum request_kind kind, const char *name) {

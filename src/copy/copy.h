@@ -93,10 +93,11 @@ char *kl_copy_column_name(struct kl_slice name, size_t position);
 
 /* One parsed row. Its contents are valid until the next row is read. */
 struct kl_copy_row {
-    struct kl_copy_cell *cells; /* one cell per column */
-    const char *fault;          /* the reason why the row is invalid, or NULL if it is valid */
-    uint64_t line;              /* 1-based line on which the row starts; for Parquet, the row number */
-    struct kl_slice raw;        /* the row's original text, without the line terminator */
+    struct kl_copy_cell *cells;   /* one cell per column */
+    const char *fault;            /* the reason why the row is invalid, or NULL if it is valid */
+    enum kl_sqlstate fault_state; /* the condition that corresponds to `fault` */
+    uint64_t line;                /* 1-based line on which the row starts; for Parquet, the row number */
+    struct kl_slice raw;          /* the row's original text, without the line terminator */
 };
 
 struct kl_copy_reader {

@@ -133,6 +133,7 @@ static enum kl_rc read_record(struct kl_copy_reader *r, struct kl_copy_row *ret,
         return KL_OK;
     } else if (!kl_utf8_valid(ret->raw)) {
         ret->fault = "row is not valid UTF-8";
+        ret->fault_state = KL_STATE_CHARACTER_NOT_IN_REPERTOIRE;
     } else {
         ret->fault = quotes ? split_quoted(r, ret->raw) : split_plain(r, ret->raw);
     }
@@ -169,7 +170,8 @@ enum kl_rc kl_copy_csv_header(struct kl_copy_reader *r, struct kl_err *err) {
     }
     KL_TRY(rc);
     if (row.fault != NULL) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "%s: cannot read the header line: %s", r->in->name, row.fault);
+        return kl_fail_state(
+            err, KL_E_INVALID_INPUT, row.fault_state, "%s: cannot read the header line: %s", r->in->name, row.fault);
     }
     for (size_t i = 0; i < r->n_cells; i++) {
         kl_copy_add_column(r->names, kl_slice_trim(r->cells[i].text), KL_TYPE(NULL), false);

@@ -163,8 +163,9 @@ static void add_cells(struct kl_copy_reader *r) {
     }
 }
 
-/* Stores the members of an object in the cells of their columns. Returns NULL on success, or an error message. */
-static const char *parse_members(struct kl_copy_reader *r, struct kl_slice object) {
+/* Stores the members of an object in the cells of their columns. Returns NULL on success, or an error message. Sets
+ * *ret_state if a value cannot be converted. */
+static const char *parse_members(struct kl_copy_reader *r, struct kl_slice object, enum kl_sqlstate *ret_state) {
     struct kl_json_walk w;
     struct kl_slice key, value, name;
     struct kl_err err;
@@ -187,6 +188,7 @@ static const char *parse_members(struct kl_copy_reader *r, struct kl_slice objec
         add_cells(r);
         if (convert_value(r, r->names->all[at].type, value, &r->cells[at], &err) != KL_OK) {
             snprintf(r->reason, sizeof(r->reason), "%.60s: %.180s", r->names->all[at].name, err.msg);
+            *ret_state = err.state;
             return r->reason;
         }
         at++;
@@ -209,7 +211,7 @@ enum kl_rc kl_copy__json_next(struct kl_copy_reader *r, struct kl_copy_row *ret,
     add_cells(r);
     *ret = (struct kl_copy_row){.line = in->line, .raw = kl_slice_trim(kl_slice(in->data + in->at, end))};
     kl_copy_consume(in, end);
-    ret->fault = parse_members(r, ret->raw);
+    ret->fault = parse_members(r, ret->raw, &ret->fault_state);
     ret->cells = r->cells;
     return KL_OK;
 }

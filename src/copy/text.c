@@ -109,8 +109,11 @@ enum kl_rc kl_copy__text_next(struct kl_copy_reader *r, struct kl_copy_row *ret,
     kl_copy_consume(in, end + (in->at + end < in->len));
     kl_arena_reset(&r->arena);
     r->n_cells = 0;
-    if (!r->raw_only) {
-        ret->fault = kl_utf8_valid(raw) ? split(r, raw) : "row is not valid UTF-8";
+    if (!r->raw_only && kl_utf8_valid(raw)) {
+        ret->fault = split(r, raw);
+    } else if (!r->raw_only) {
+        ret->fault = "row is not valid UTF-8";
+        ret->fault_state = KL_STATE_CHARACTER_NOT_IN_REPERTOIRE;
     }
     ret->cells = r->cells;
     return KL_OK;

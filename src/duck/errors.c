@@ -61,6 +61,61 @@ static const struct {
     {"Max expression depth", "the statement is nested too deeply", KL_E_UNSUPPORTED},
 };
 
+/* The conditions of DuckDB's errors, which arrive only as text. The first entry whose phrases both occur in the
+ * translated message, in that order, applies. */
+static const struct {
+    enum kl_sqlstate state;
+    const char *phrase, *later_phrase;
+} conditions[] = {
+    {KL_STATE_CARDINALITY_VIOLATION, "more than one row returned by a subquery", ""},
+    {KL_STATE_DUPLICATE_ALIAS, "table name ", "specified more than once"},
+    {KL_STATE_DUPLICATE_COLUMN, "column ", "specified more than once"},
+    {KL_STATE_DUPLICATE_COLUMN, "Duplicate column name", ""},
+    {KL_STATE_DUPLICATE_COLUMN, "olumn ", "already exists"},
+    {KL_STATE_AMBIGUOUS_COLUMN, "olumn reference ", "is ambiguous"},
+    {KL_STATE_UNDEFINED_COLUMN, "olumn ", "does not exist"},
+    {KL_STATE_UNDEFINED_FUNCTION, "function ", "does not exist"},
+    {KL_STATE_GROUPING_ERROR, "must appear in the GROUP BY clause", ""},
+    {KL_STATE_GROUPING_ERROR, "aggregate functions are not allowed", ""},
+    {KL_STATE_GROUPING_ERROR, "aggregate function calls cannot be nested", ""},
+    {KL_STATE_GROUPING_ERROR, "cannot contain aggregates", ""},
+    {KL_STATE_WINDOWING_ERROR, "cannot contain window functions", ""},
+    {KL_STATE_INVALID_COLUMN_REFERENCE, "term out of range", ""},
+    {KL_STATE_DIVISION_BY_ZERO, "division by zero", ""},
+    {KL_STATE_CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence", ""},
+    {KL_STATE_CHARACTER_NOT_IN_REPERTOIRE, "is not valid UTF-8", ""},
+    {KL_STATE_INVALID_TEXT_REPRESENTATION, "invalid input syntax", ""},
+    {KL_STATE_INVALID_TEXT_REPRESENTATION, "Could not convert", ""},
+    {KL_STATE_INVALID_ARGUMENT_FOR_LOGARITHM, "logarithm", ""},
+    {KL_STATE_INVALID_ARGUMENT_FOR_POWER_FUNCTION, "zero raised to a negative power", ""},
+    {KL_STATE_INVALID_ARGUMENT_FOR_POWER_FUNCTION, "cannot take square root", ""},
+    {KL_STATE_INVALID_ESCAPE_SEQUENCE, "invalid escape string", ""},
+    {KL_STATE_INVALID_ESCAPE_SEQUENCE, "must not end with escape character", ""},
+    {KL_STATE_ARRAY_SUBSCRIPT_ERROR, "out of valid range", ""},
+    {KL_STATE_DATETIME_FIELD_OVERFLOW, "time out of range", ""},
+    {KL_STATE_DATETIME_FIELD_OVERFLOW, "interval out of range", ""},
+    {KL_STATE_DATETIME_FIELD_OVERFLOW, "date", "out of range"},
+    {KL_STATE_DATETIME_FIELD_OVERFLOW, "timestamp ", "out of range"},
+    {KL_STATE_DATETIME_FIELD_OVERFLOW, "interval field", "out of range"},
+    {KL_STATE_DATETIME_FIELD_OVERFLOW, "time field", "out of range"},
+    {KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE, "out of range", ""},
+    {KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE, "overflow", ""},
+};
+
+/* Sets *err to a translated message and the condition that the message indicates. Returns rc. */
+static enum kl_rc fail_with_text(enum kl_rc rc, struct kl_slice message, struct kl_err *err) {
+    kl_fail(err, rc, "%.*s", KL_FMT(message));
+    for (size_t i = 0; err && i < KL_LEN(conditions); i++) {
+        const char *at = memmem(message.ptr, message.len, conditions[i].phrase, strlen(conditions[i].phrase));
+        const char *later = conditions[i].later_phrase;
+        if (at && memmem(at, message.len - (size_t)(at - message.ptr), later, strlen(later))) {
+            err->state = conditions[i].state;
+            break;
+        }
+    }
+    return rc;
+}
+
 /* Appends a message, replacing kl_scan_n() with "table" and removing the kl_ prefix from function names. */
 static void append_without_internals(struct kl_buf *out, struct kl_slice line) {
     static const struct kl_slice scan = {"kl_scan_", 8}, hidden = {"kl_", 3};
@@ -96,7 +151,8 @@ static bool missing_column(struct kl_slice line, struct kl_err *err) {
     if (!end) {
         return false;
     }
-    kl_fail(err, KL_E_EXEC, "column \"%.*s\" does not exist", (int)(end - name.ptr), name.ptr);
+    kl_fail_state(
+        err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, "column \"%.*s\" does not exist", (int)(end - name.ptr), name.ptr);
     return true;
 }
 
@@ -110,8 +166,8 @@ static bool bad_text(struct kl_slice line, struct kl_err *err) {
         struct kl_slice text = kl_slice_from(line, intro.len);
         const char *end = memmem(text.ptr, text.len, types[i][0], strlen(types[i][0]));
         if (end && end - text.ptr <= 100) {
-            kl_fail(err, KL_E_TYPE, "invalid input syntax for type %s: \"%.*s\"", types[i][1], (int)(end - text.ptr),
-                text.ptr);
+            kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION,
+                "invalid input syntax for type %s: \"%.*s\"", types[i][1], (int)(end - text.ptr), text.ptr);
             return true;
         }
     }
@@ -123,7 +179,7 @@ static bool bad_text(struct kl_slice line, struct kl_err *err) {
 static enum kl_rc translate(enum kl_rc rc, struct kl_slice line, struct kl_err *err) {
     for (size_t i = 0; i < KL_LEN(phrases); i++) {
         if (memmem(line.ptr, line.len, phrases[i].contains, strlen(phrases[i].contains))) {
-            return kl_fail(err, phrases[i].rc, "%s", phrases[i].replacement);
+            return fail_with_text(phrases[i].rc, kl_slice_str(phrases[i].replacement), err);
         }
     }
     if (missing_column(line, err)) {
@@ -139,7 +195,7 @@ static enum kl_rc translate(enum kl_rc rc, struct kl_slice line, struct kl_err *
     while (message.len && (message.ptr[message.len - 1] == '!' || message.ptr[message.len - 1] == ' ')) {
         message.len--;
     }
-    kl_fail(err, rc, "%.*s", KL_FMT(message));
+    fail_with_text(rc, message, err);
     kl_buf_deinit(&buf);
     return rc;
 }
@@ -161,7 +217,7 @@ enum kl_rc kl_duck__error(const struct kl_duck *d, const char *text, struct kl_e
         struct kl_slice prefix = kl_slice_str(kinds[i].prefix);
         if (kl_slice_starts_with(line, prefix)) {
             if (kinds[i].replacement) {
-                return kl_fail(err, kinds[i].rc, "%s", kinds[i].replacement);
+                return fail_with_text(kinds[i].rc, kl_slice_str(kinds[i].replacement), err);
             }
             return translate(kinds[i].rc, kl_slice_from(line, prefix.len), err);
         }
@@ -182,9 +238,9 @@ enum kl_rc kl_duck__fail(struct kl_duck *d, const struct kl_err *err) {
     return err->rc;
 }
 
-void kl_duck__function_fail(duckdb_function_info info, enum kl_rc rc, const char *text) {
+void kl_duck__function_fail(duckdb_function_info info, enum kl_rc rc, enum kl_sqlstate state, const char *text) {
     struct kl_err err = {0};
-    kl_fail(&err, rc, "%s", text);
+    kl_fail_state(&err, rc, state, "%s", text);
     kl_duck__fail(kl_dk.scalar_function_get_extra_info(info), &err);
     kl_dk.scalar_function_set_error(info, text);
 }

@@ -26,7 +26,7 @@ static const struct kl_duck_query *running_query(duckdb_function_info info) {
     const struct kl_duck *d = kl_dk.scalar_function_get_extra_info(info);
     const struct kl_duck_query *q = d->query;
     if (!q) {
-        fail(info, KL_E_INTERNAL, "a session function was called outside a query");
+        fail(info, KL_E_INTERNAL, KL_STATE_DEFAULT, "a session function was called outside a query");
     }
     return q;
 }
@@ -66,7 +66,7 @@ static void now(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector o
 static struct kl_snowflake *id_generator(duckdb_function_info info) {
     const struct kl_duck_query *q = running_query(info);
     if (q && !q->ids) {
-        fail(info, KL_E_UNSUPPORTED, "ids cannot be generated here");
+        fail(info, KL_E_UNSUPPORTED, KL_STATE_DEFAULT, "ids cannot be generated here");
     }
     return q ? q->ids : NULL;
 }
@@ -100,7 +100,7 @@ static void ulid(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector 
 }
 
 /* Defines a function that returns its single argument unchanged, or fails if is_invalid(argument) is true. */
-#define CHECKED(name, ctype, is_invalid, rc, message)                                                                  \
+#define CHECKED(name, ctype, is_invalid, rc, state, message)                                                           \
     static void name(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector out) {                             \
         duckdb_vector arg = kl_dk.data_chunk_get_vector(in, 0);                                                        \
         const uint64_t *validity = kl_dk.vector_get_validity(arg);                                                     \
@@ -112,14 +112,15 @@ static void ulid(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector 
                 continue;                                                                                              \
             }                                                                                                          \
             if (is_invalid(from[i])) {                                                                                 \
-                fail(info, rc, message);                                                                               \
+                fail(info, rc, state, message);                                                                        \
                 return;                                                                                                \
             }                                                                                                          \
             to[i] = from[i];                                                                                           \
         }                                                                                                              \
     }
 #define IS_ZERO(x) ((x) == 0)
-#define NONZERO(name, ctype) CHECKED(nonzero_##name, ctype, IS_ZERO, KL_E_EXEC, "division by zero")
+#define NONZERO(name, ctype)                                                                                           \
+    CHECKED(nonzero_##name, ctype, IS_ZERO, KL_E_EXEC, KL_STATE_DIVISION_BY_ZERO, "division by zero")
 NONZERO(i16, int16_t)
 NONZERO(i32, int32_t)
 NONZERO(i64, int64_t)
@@ -127,8 +128,9 @@ NONZERO(i128, kl_duck__huge)
 NONZERO(f32, float)
 NONZERO(f64, double)
 #undef NONZERO
-CHECKED(checked_date, int32_t, !kl_duck__is_date, KL_E_TYPE, "date out of range")
-CHECKED(checked_timestamp, int64_t, !kl_duck__is_timestamp, KL_E_TYPE, "timestamp out of range")
+CHECKED(checked_date, int32_t, !kl_duck__is_date, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW, "date out of range")
+CHECKED(checked_timestamp, int64_t, !kl_duck__is_timestamp, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW,
+    "timestamp out of range")
 #undef CHECKED
 
 /* Defines a function of two arguments whose result has the same type, and is NULL if either argument is NULL. `step`
@@ -146,12 +148,21 @@ CHECKED(checked_timestamp, int64_t, !kl_duck__is_timestamp, KL_E_TYPE, "timestam
             }                                                                                                          \
             const char *message = step(a[i], b[i], &to[i]);                                                            \
             if (message) {                                                                                             \
-                fail(info, message == zero_divisor ? KL_E_EXEC : KL_E_TYPE, message);                                  \
+                fail_step(info, message);                                                                              \
                 return;                                                                                                \
             }                                                                                                          \
         }                                                                                                              \
     }
 static const char zero_divisor[] = "division by zero";
+
+/* Fails with the result of a step, which is either zero_divisor or the message for a result that is out of range. */
+static void fail_step(duckdb_function_info info, const char *message) {
+    if (message == zero_divisor) {
+        fail(info, KL_E_EXEC, KL_STATE_DIVISION_BY_ZERO, message);
+    } else {
+        fail(info, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE, message);
+    }
+}
 
 #define INTEGERS(name, ctype, least, type_name)                                                                        \
     static const char *div_step_##name(ctype a, ctype b, ctype *ret) {                                                 \
@@ -222,8 +233,11 @@ static void limit(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector
     for (size_t i = 0; i < kl_dk.data_chunk_get_size(in); i++) {
         if (!kl_duck__valid(validity, i)) {
             kl_duck__set_null(out, i);
+        } else if (from[i] < 0 && is_limit[i]) {
+            fail(info, KL_E_EXEC, KL_STATE_INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, "LIMIT must not be negative");
+            return;
         } else if (from[i] < 0) {
-            fail(info, KL_E_EXEC, is_limit[i] ? "LIMIT must not be negative" : "OFFSET must not be negative");
+            fail(info, KL_E_EXEC, KL_STATE_INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, "OFFSET must not be negative");
             return;
         } else {
             to[i] = from[i];
@@ -297,11 +311,11 @@ static void distance(
             char text[96];
             snprintf(text, sizeof(text), "%s() dimension mismatch: row has %zu, query has %zu", name, (size_t)ea.length,
                 (size_t)eb.length);
-            fail(info, KL_E_TYPE, text);
+            fail(info, KL_E_TYPE, KL_STATE_DEFAULT, text);
             return;
         }
         if (has_null_element(&a, ea) || has_null_element(&b, eb)) {
-            fail(info, KL_E_TYPE, "an embedding cannot contain NULL");
+            fail(info, KL_E_TYPE, KL_STATE_DEFAULT, "an embedding cannot contain NULL");
             return;
         }
         cells[i] = (float)kl_distance_in_scan(m, a.floats + ea.offset, b.floats + eb.offset, ea.length);

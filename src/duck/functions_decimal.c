@@ -81,14 +81,14 @@ static void evaluate(duckdb_function_info info, duckdb_data_chunk in, duckdb_vec
         if (!kl_duck__valid(l_valid, i) || !kl_duck__valid(r_valid, i)) {
             kl_duck__set_null(out, i);
         } else if (b[i] == 0) {
-            kl_duck__function_fail(info, KL_E_EXEC, "division by zero");
+            kl_duck__function_fail(info, KL_E_EXEC, KL_STATE_DIVISION_BY_ZERO, "division by zero");
             return;
         } else if (scale < 0) {
             to[i] = a[i] % b[i];
         } else if (quotient(a[i], b[i], scale, &q)) {
             to[i] = q;
         } else {
-            kl_duck__function_fail(info, KL_E_TYPE, "numeric field overflow");
+            kl_duck__function_fail(info, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow");
             return;
         }
     }
@@ -152,7 +152,7 @@ static void cast(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector 
         } else if (lenient[i]) {
             kl_duck__set_null(out, i);
         } else {
-            kl_duck__function_fail(info, err.rc, err.msg);
+            kl_duck__function_fail(info, err.rc, err.state, err.msg);
             break;
         }
     }

@@ -52,7 +52,7 @@ static void concatenate(duckdb_function_info info, duckdb_data_chunk in, duckdb_
     struct kl_err err = {0};
     enum kl_rc rc = check_size(kl_dk.scalar_function_get_extra_info(info), &a, &b, n, &longest, &err);
     if (rc != KL_OK) {
-        kl_duck__function_fail(info, rc, err.msg);
+        kl_duck__function_fail(info, rc, err.state, err.msg);
         return;
     }
     char small[256], *text = longest <= sizeof(small) ? small : kl_xmalloc(longest);

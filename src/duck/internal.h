@@ -298,7 +298,7 @@ enum kl_rc kl_duck__error(const struct kl_duck *d, const char *text, struct kl_e
 /* Records `err` if it is the running query's first failure, and returns its result code. */
 enum kl_rc kl_duck__fail(struct kl_duck *d, const struct kl_err *err);
 /* Fails the statement from inside a scalar function whose extra info is the instance. */
-void kl_duck__function_fail(duckdb_function_info info, enum kl_rc rc, const char *text);
+void kl_duck__function_fail(duckdb_function_info info, enum kl_rc rc, enum kl_sqlstate state, const char *text);
 /* Returns true if a DuckDB error message means that the instance can no longer be used. */
 bool kl_duck__error_is_fatal(const char *text);
 

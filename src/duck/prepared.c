@@ -310,7 +310,8 @@ enum kl_rc kl_duck__bind_params(struct kl_duck_plan *p, const struct kl_duck_que
             rc = kl_val_cast(&q->params[number - 1], want, KL_CAST_EXPLICIT, &arena, &v, err);
         }
         if (rc == KL_OK && !v.null && kl_type_is_text(v.type) && !kl_utf8_valid(kl_val_slice(&v))) {
-            rc = kl_fail(err, KL_E_INVALID_PARAMETER, "parameter $%zu is not valid UTF-8", number);
+            rc = kl_fail_state(err, KL_E_INVALID_PARAMETER, KL_STATE_CHARACTER_NOT_IN_REPERTOIRE,
+                "parameter $%zu is not valid UTF-8", number);
         }
         if (rc == KL_OK && bind_one(p->stmt, i + 1, &v, want) != DuckDBSuccess) {
             rc = kl_fail(err, KL_E_INVALID_PARAMETER, "parameter $%zu cannot be passed to this statement", number);

@@ -54,7 +54,8 @@ static enum kl_rc read_decimal(const struct kl_duck_column *c, size_t row, struc
 static enum kl_rc read_huge(__int128 n, struct kl_val *ret, struct kl_err *err) {
     static const __int128 e19 = 10000000000000000000ULL;
     if (n >= e19 * e19 || n <= -e19 * e19) {
-        return kl_fail(err, KL_E_TYPE, "numeric field overflow: the result has more than 38 digits");
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE,
+            "numeric field overflow: the result has more than 38 digits");
     }
     *ret = kl_val_decimal(n, 0);
     return KL_OK;
@@ -72,7 +73,7 @@ static enum kl_rc text_from(struct kl_arena *arena, struct kl_buf *buf, struct k
 
 static enum kl_rc read_timestamp(uint8_t type, int64_t us, struct kl_val *ret, struct kl_err *err) {
     if (!kl_duck__is_timestamp(us)) {
-        return kl_fail(err, KL_E_TYPE, "timestamp out of range");
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW, "timestamp out of range");
     }
     *ret = kl_val_int(type, us);
     return KL_OK;
@@ -196,7 +197,8 @@ enum kl_rc kl_duck__read(
         return read_huge(huge(AT(duckdb_hugeint)), ret, err);
     case DUCKDB_TYPE_UHUGEINT:
         if (AT(duckdb_uhugeint).upper > INT64_MAX) {
-            return kl_fail(err, KL_E_TYPE, "numeric field overflow: the result has more than 38 digits");
+            return kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE,
+                "numeric field overflow: the result has more than 38 digits");
         }
         return read_huge(huge(AT(duckdb_hugeint)), ret, err);
     case DUCKDB_TYPE_DECIMAL:
@@ -215,7 +217,7 @@ enum kl_rc kl_duck__read(
     case DUCKDB_TYPE_TIMESTAMP_MS: {
         int64_t us;
         if (__builtin_mul_overflow(AT(int64_t), r->id == DUCKDB_TYPE_TIMESTAMP_S ? 1000000 : 1000, &us)) {
-            return kl_fail(err, KL_E_TYPE, "timestamp out of range");
+            return kl_fail_state(err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW, "timestamp out of range");
         }
         return read_timestamp(KL_T_TIMESTAMP, us, ret, err);
     }
@@ -224,7 +226,7 @@ enum kl_rc kl_duck__read(
         return KL_OK;
     case DUCKDB_TYPE_DATE:
         if (!kl_duck__is_date(AT(int32_t))) {
-            return kl_fail(err, KL_E_TYPE, "date out of range");
+            return kl_fail_state(err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW, "date out of range");
         }
         *ret = kl_val_int(KL_T_DATE, AT(int32_t));
         return KL_OK;

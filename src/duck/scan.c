@@ -105,7 +105,8 @@ static void scan_init(duckdb_init_info info) {
     for (size_t i = 0; i < n; i++) {
         uint64_t col = kl_dk.init_get_column_index(info, i);
         if (col >= scan->n_cols) {
-            kl_fail(&err, KL_E_EXEC, "column \"rowid\" does not exist"); /* rowid is DuckDB's own pseudocolumn */
+            kl_fail_state(&err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN,
+                "column \"rowid\" does not exist"); /* rowid is DuckDB's own pseudocolumn */
             init_failed(d, info, &err);
             return;
         }

@@ -49,7 +49,8 @@ static enum kl_rc use_namespace(struct kl__run *r, struct kl_slice name) {
     bool known = kl_cat_namespace(cat, name) != NULL;
     kl_cat_release(cat);
     if (!known) {
-        return kl_fail(r->err, KL_E_NOT_FOUND, "Namespace '%.*s' does not exist", KL_FMT(name));
+        return kl_fail_state(
+            r->err, KL_E_NOT_FOUND, KL_STATE_INVALID_SCHEMA_NAME, "Namespace '%.*s' does not exist", KL_FMT(name));
     }
     r->x->session.ns = kl_arena_dup(r->x->arena, name);
     kl__run_message(r, 0, "Namespace switched to '%.*s'", KL_FMT(name));
@@ -89,13 +90,14 @@ static bool run_immediately(struct kl__run *r, const struct kl__stmt *s) {
     case KL_PLAN_SAVEPOINT:
     case KL_PLAN_ROLLBACK_TO:
     case KL_PLAN_RELEASE:
-        r->rc = kl_fail(
-            r->err, KL_E_EXEC, "%s requires an active explicit SQL transaction", transaction_command_name(p->kind));
+        r->rc = kl_fail_state(r->err, KL_E_EXEC, KL_STATE_NO_ACTIVE_SQL_TRANSACTION,
+            "%s requires an active explicit SQL transaction", transaction_command_name(p->kind));
         kl_err_hint(r->err, "%s",
             r->x->keep_transaction ? "No transaction is open. Use BEGIN to start one." : KL__ONE_REQUEST_HINT);
         return true;
     case KL_PLAN_LOCK:
-        r->rc = kl_fail(r->err, KL_E_EXEC, "%s requires an active explicit SQL transaction", "LOCK TABLE");
+        r->rc = kl_fail_state(r->err, KL_E_EXEC, KL_STATE_NO_ACTIVE_SQL_TRANSACTION,
+            "%s requires an active explicit SQL transaction", "LOCK TABLE");
         return true;
     case KL_PLAN_NO_OP:
         kl__run_message(r, 0, "%.*s. Notice: %s", KL_FMT(p->name), p->notice);

@@ -23,8 +23,7 @@ static bool is_http_error(enum kl_rc rc) {
 /* Returns advice for the model on how to handle the call's error, for errors without a hint. The string may be
  * empty. */
 static const char *default_hint(const struct kl_mcp__call *c) {
-    const char *state = kl_err_sqlstate(&c->err, c->rc);
-    if (strcmp(state, "42P01") == 0 || strcmp(state, "42703") == 0) {
+    if (c->err.state == KL_STATE_UNDEFINED_TABLE || c->err.state == KL_STATE_UNDEFINED_COLUMN) {
         return "Use the schema tool to list tables and columns.";
     }
     if (c->rc == KL_E_PERMISSION_DENIED) {

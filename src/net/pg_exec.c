@@ -54,7 +54,8 @@ static void wait_for_lock(struct kl_net__pg *c) {
     int64_t waited_ms = now_ms - c->locked_ms;
     save_transaction_id(c);
     if (r->lock_timeout_ms > 0 && waited_ms >= r->lock_timeout_ms) {
-        fail(c, kl_fail(&r->x.err, KL_E_TIMEOUT, "canceling statement due to lock timeout"));
+        fail(c, kl_fail_state(
+                    &r->x.err, KL_E_TIMEOUT, KL_STATE_LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
     } else if (r->x.timeout_ms > 0 && waited_ms >= r->x.timeout_ms) {
         fail(c, kl_deadline_fail(KL_E_TIMEOUT, &r->x.err));
     } else {

@@ -376,9 +376,7 @@ void kl_net__clear_exec(struct kl_net__request *r) {
     size_t before = offsetof(struct kl_exec, err), after = before + sizeof x->err;
     memset(x, 0, before);
     memset((char *)x + after, 0, sizeof *x - after);
-    x->err.rc = KL_OK;
-    x->err.position = 0;
-    x->err.msg[0] = x->err.hint[0] = '\0';
+    kl_err_clear(&x->err);
 }
 
 void kl_net__set_anonymous(struct kl_net__request *r) {

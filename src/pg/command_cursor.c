@@ -240,7 +240,7 @@ static enum kl_rc begin_fetched(struct kl_pg *s, struct kl_wire__portal *p, cons
     }
     for (size_t i = 0; i < to->n_cols; i++) {
         if (kl_pg_field_of(to->cols[i].type).oid != kl_pg_field_of(from->cols[i].type).oid) {
-            return kl_wire__fail(s, "0A000", KL_WIRE__COLUMNS_CHANGED);
+            return s->rc = kl_wire__columns_changed(kl_wire__err(s));
         }
         if (from->binary != NULL && from->binary[i]) {
             kl_wire__fail(s, "0A000", "cannot FETCH from a portal that was bound with binary result columns");

@@ -29,6 +29,10 @@ void kl_pg_error_of(const struct kl_err *err, enum kl_rc rc, struct kl_slice sql
     if (err->position > 0 && (size_t)err->position <= sql.len + 1) {
         ret->position = (int)kl_utf8_len(kl_slice_head(sql, (size_t)err->position - 1)) + 1;
     }
+    if (err->mark == KL_MARK_COLUMNS_CHANGED) {
+        /* pgjdbc and asyncpg prepare the statement again when they see this routine name. */
+        ret->routine = KL_S("RevalidateCachedQuery");
+    }
     if (strncmp(ret->sqlstate, "23", 2) == 0) { /* integrity constraint violation */
         /* strip this prefix, because drivers match the remaining text from its start */
         const struct kl_slice prefix = KL_S("Primary key violation: ");

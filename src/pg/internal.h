@@ -183,6 +183,8 @@ void kl_wire__wait(struct kl_pg *s);
 void kl_wire__resume(struct kl_pg *s);
 /* Records an error with the given SQLSTATE and message. Sets s->rc and returns it. */
 enum kl_rc kl_wire__fail(struct kl_pg *s, const char *sqlstate, const char *fmt, ...) KL_PRINTF(3, 4);
+/* Fails with SQLSTATE 0A000 because the result columns of a statement differ from its description. */
+enum kl_rc kl_wire__columns_changed(struct kl_err *err);
 /* Records an allocation failure: 53200 if the memory budget rejected the allocation, otherwise 54000. Returns s->rc. */
 enum kl_rc kl_wire__no_memory(struct kl_pg *s);
 

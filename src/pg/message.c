@@ -90,10 +90,7 @@ static void put_report(struct kl_buf *out, char type, const char *severity, cons
     put_field(out, 't', e->table);
     put_field(out, 'c', e->column);
     put_field(out, 'n', e->constraint);
-    if (kl_slice_eq_str(e->message, KL_WIRE__COLUMNS_CHANGED)) {
-        /* pgjdbc and asyncpg prepare the statement again when they see this routine name. */
-        put_field(out, 'R', KL_S("RevalidateCachedQuery"));
-    }
+    put_field(out, 'R', e->routine);
     kl_buf_putc(out, '\0');
     kl_wire__end_message(out, at);
 }

@@ -341,6 +341,11 @@ static enum kl_rc read_error(struct source *from, struct kl_pg_request *r) {
     err->position = (int)kl_read_le32(&from->r);
     read_into(from, err->msg, sizeof err->msg);
     read_into(from, err->hint, sizeof err->hint);
+    err->state = kl_sqlstate_parse(kl_slice_str(r->sqlstate));
+    /* The format has no field for the mark, so this fixed message of PostgreSQL represents it between nodes. */
+    if (kl_slice_eq_str(kl_slice_str(err->msg), KL_WIRE__COLUMNS_CHANGED)) {
+        err->mark = KL_MARK_COLUMNS_CHANGED;
+    }
     return err->rc = rc < KL_E_COUNT_ ? (enum kl_rc)rc : KL_E_INTERNAL;
 }
 

@@ -175,7 +175,7 @@ static void on_described(struct kl_pg *s) {
     if (s->rc == KL_OK && !st->is_described) {
         s->rc = save_description(s, st, d);
     } else if (s->rc == KL_OK && !has_same_columns(&st->description, d)) {
-        kl_wire__fail(s, "0A000", KL_WIRE__COLUMNS_CHANGED);
+        s->rc = kl_wire__columns_changed(kl_wire__err(s));
     }
     if (s->rc != KL_OK) {
         st->catalog_version = UINT64_MAX; /* keeps the statement stale until a later describe succeeds */

@@ -12,7 +12,7 @@ static enum kl_rc begin_rows(struct kl_sink *sink, const struct kl_sink_col *col
     struct kl_pg_result *r = result_of(sink);
     kl_buf_clear(&r->rows); /* the statement may be running again with a newer plan */
     if (r->described) {
-        return r->has_rows && n == r->n_cols ? KL_OK : kl_fail(err, KL_E_UNSUPPORTED, KL_WIRE__COLUMNS_CHANGED);
+        return r->has_rows && n == r->n_cols ? KL_OK : kl_wire__columns_changed(err);
     }
     struct kl_sink_col *copy = n <= INT16_MAX ? KL_ARENA_ARRAY(r->arena, struct kl_sink_col, n + 1) : NULL;
     for (size_t i = 0; i < n && copy != NULL; i++) {

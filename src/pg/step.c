@@ -39,6 +39,12 @@ enum kl_rc kl_wire__fail(struct kl_pg *s, const char *sqlstate, const char *fmt,
     return s->rc = kl_fail(kl_wire__err(s), KL_E_EXEC, "%s", text);
 }
 
+enum kl_rc kl_wire__columns_changed(struct kl_err *err) {
+    kl_fail(err, KL_E_UNSUPPORTED, KL_WIRE__COLUMNS_CHANGED);
+    kl_err_set_mark(err, KL_MARK_COLUMNS_CHANGED);
+    return KL_E_UNSUPPORTED;
+}
+
 enum kl_rc kl_wire__no_memory(struct kl_pg *s) {
     if (s->charge.refused == 0) {
         return kl_wire__fail(s, "54000", "request exceeds its memory limit");

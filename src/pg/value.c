@@ -202,7 +202,8 @@ static enum kl_rc write_array(struct writer *w, struct array a, const struct kl_
         empty = a.lengths[a.n_dimensions++] <= 0;
     }
     if (a.n_dimensions == 0) {
-        return kl_fail(w->err, KL_E_TYPE, "malformed array literal: \"%.*s\"", KL_FMT(kl_utf8_cut(json, 120)));
+        return kl_fail_state(w->err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION,
+            "malformed array literal: \"%.*s\"", KL_FMT(kl_utf8_cut(json, 120)));
     }
     if (!w->binary) {
         kl_buf_puts(w->out, empty && !a.is_vector ? "{}" : "");
@@ -248,13 +249,15 @@ enum kl_rc kl_pg_write_value(
 /* ---- reading ---- */
 
 static enum kl_rc bad_binary(uint8_t pg, struct kl_err *err) {
-    return kl_fail(err, KL_E_TYPE, "incorrect binary data format for type %s%s",
-        kl_pg_types[pg & ~KL_PG_ARRAY].sql_name, pg & KL_PG_ARRAY ? "[]" : "");
+    return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_BINARY_REPRESENTATION,
+        "incorrect binary data format for type %s%s", kl_pg_types[pg & ~KL_PG_ARRAY].sql_name,
+        pg & KL_PG_ARRAY ? "[]" : "");
 }
 
 static enum kl_rc read_untyped_text(struct kl_type t, struct kl_slice text, struct kl_val *ret, struct kl_err *err) {
     if (!kl_utf8_valid(text) || (text.len > 0 && memchr(text.ptr, 0, text.len) != NULL)) {
-        return kl_fail(err, KL_E_TYPE, "invalid byte sequence for encoding \"UTF8\"");
+        return kl_fail_state(
+            err, KL_E_TYPE, KL_STATE_CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence for encoding \"UTF8\"");
     }
     *ret = kl_pg_untyped_text(t, text);
     return KL_OK;
@@ -272,7 +275,9 @@ static enum kl_rc read_oid(uint8_t pg, bool binary, struct kl_slice bytes, struc
         return read_untyped_text(KL_TYPE(TEXT), bytes, ret, err);
     }
     *ret = kl_val_i64((uint32_t)oid);
-    return oid >= INT32_MIN && oid <= UINT32_MAX ? KL_OK : kl_fail(err, KL_E_TYPE, "OID out of range");
+    return oid >= INT32_MIN && oid <= UINT32_MAX
+               ? KL_OK
+               : kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE, "OID out of range");
 }
 
 /* Parses a non-array value of type `t` from the text or binary format. */

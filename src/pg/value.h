@@ -33,7 +33,7 @@ enum kl_rc kl_pg_read_value(struct kl_type t, bool binary, struct kl_slice bytes
 /* The fields of an ErrorResponse. The slices borrow from the kl_err, and are empty for unknown fields. */
 struct kl_pg_error {
     const char *sqlstate;
-    struct kl_slice message, detail, hint, schema, table, column, constraint, where;
+    struct kl_slice message, detail, hint, schema, table, column, constraint, where, routine;
     int position; /* 1-based character position in the SQL text, or 0 if unknown */
 };
 /* Converts an error to the fields of an ErrorResponse. `sql` is the text that err->position refers to, and may be

@@ -73,8 +73,8 @@ static enum kl_rc param_of(struct kl_slice query, struct kl_slice name, const st
     const struct kl_val **ret, struct kl_err *err) {
     int64_t n;
     if (!kl_parse_i64(kl_slice_from(name, 1), &n) || n < 1 || (size_t)n > params->n) {
-        return kl_fail_at(err, KL_E_INVALID_PARAMETER, (int)(name.ptr - query.ptr) + 1,
-            "parameter %.*s has no value (%zu given)", KL_FMT(name), params->n);
+        return kl_fail_state_at(err, KL_E_INVALID_PARAMETER, KL_STATE_UNDEFINED_PARAMETER,
+            (int)(name.ptr - query.ptr) + 1, "parameter %.*s has no value (%zu given)", KL_FMT(name), params->n);
     }
     *ret = &params->vals[n - 1];
     return KL_OK;

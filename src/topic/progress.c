@@ -205,15 +205,16 @@ static bool was_delivered(struct kl_progress *p, uint64_t offset) {
 enum kl_rc kl_progress_check(
     struct kl_progress *p, uint64_t consumer, uint64_t offset, int64_t now, struct kl_err *err) {
     if (!was_delivered(p, offset)) {
-        return kl_fail(err, KL_E_NOT_FOUND, "offset %llu was not handed out yet", (unsigned long long)offset);
+        return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_LOCK_NOT_AVAILABLE, "offset %llu was not handed out yet",
+            (unsigned long long)offset);
     }
     if (offset < p->floor) {
         return KL_OK;
     }
     const struct kl_progress_slot *s = slot_at(p, offset);
     if (!s->acked && consumer != 0 && s->consumer != 0 && s->consumer != consumer && s->due > now) {
-        return kl_fail(err, KL_E_EXEC, "the lease of offset %llu has expired, and another consumer holds the message",
-            (unsigned long long)offset);
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_LOCK_NOT_AVAILABLE,
+            "the lease of offset %llu has expired, and another consumer holds the message", (unsigned long long)offset);
     }
     if (p->runs >= KL_PROGRESS_RUNS_MAX && offset > p->floor) {
         return kl_fail(err, KL_E_TOO_LARGE,
@@ -226,7 +227,8 @@ enum kl_rc kl_progress_check(
 enum kl_rc kl_progress_claim(struct kl_progress *p, uint64_t offset, struct kl_err *err) {
     struct kl_progress_slot *s = offset >= p->floor && offset < p->next ? slot_at(p, offset) : NULL;
     if (s == NULL || s->acked || s->claimed) {
-        return kl_fail(err, KL_E_EXEC, "offset %llu is acknowledged already", (unsigned long long)offset);
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "offset %llu is acknowledged already", (unsigned long long)offset);
     }
     s->claimed = true;
     return KL_OK;

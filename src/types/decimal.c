@@ -231,10 +231,11 @@ double kl_dec_to_double(__int128 v, int scale) {
 /* Reports that a value does not fit in t. A precision of 0 means that only the limit of 38 digits applies. */
 static enum kl_rc overflow(struct kl_type t, struct kl_err *err) {
     if (t.precision == 0) {
-        return kl_fail(err, KL_E_TYPE, "decimal out of range: at most %d digits", KL_DEC_DIGITS);
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE,
+            "decimal out of range: at most %d digits", KL_DEC_DIGITS);
     }
-    return kl_fail(err, KL_E_TYPE, "decimal out of range: the value does not fit in DECIMAL(%u, %u)",
-        (unsigned)t.precision, (unsigned)t.scale);
+    return kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE,
+        "decimal out of range: the value does not fit in DECIMAL(%u, %u)", (unsigned)t.precision, (unsigned)t.scale);
 }
 
 static enum kl_rc parse(
@@ -270,7 +271,8 @@ static void to_sql(const struct kl_val *v, struct kl_buf *out) {
 static enum kl_rc cast_float(const struct kl_types__cast *c, struct kl_val *ret) {
     char digits[40], text[64];
     if (!isfinite(c->v->d)) {
-        return kl_fail(c->err, KL_E_TYPE, "cannot convert %s to decimal", isnan(c->v->d) ? "NaN" : "infinity");
+        return kl_fail_state(c->err, KL_E_TYPE, KL_STATE_FEATURE_NOT_SUPPORTED, "cannot convert %s to decimal",
+            isnan(c->v->d) ? "NaN" : "infinity");
     }
     int exp, n = kl_types__double_digits(fabs(c->v->d), c->v->type == KL_T_FLOAT ? 6 : 15, digits, &exp);
     snprintf(text, sizeof(text), "%s%.*se%d", signbit(c->v->d) ? "-" : "", n, digits, exp - (n - 1));
@@ -344,7 +346,8 @@ static enum kl_rc from_binary(
     int n = kl_read_be16(r), weight = (int16_t)kl_read_be16(r), sign = kl_read_be16(r), scale = kl_read_be16(r);
     unsigned __int128 sum = 0;
     if (sign == SIGN_NAN || sign == SIGN_INFINITY || sign == SIGN_MINUS_INFINITY) {
-        return kl_fail(err, KL_E_TYPE, "cannot convert %s to decimal", sign == SIGN_NAN ? "NaN" : "infinity");
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_FEATURE_NOT_SUPPORTED, "cannot convert %s to decimal",
+            sign == SIGN_NAN ? "NaN" : "infinity");
     }
     if ((sign != SIGN_PLUS && sign != SIGN_MINUS) || r->end - r->ptr != 2 * n) {
         return kl_types__bad_binary(t.id, err);

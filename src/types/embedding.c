@@ -30,7 +30,7 @@ static enum kl_rc element_value(struct kl_slice item, size_t number, float *ret,
                      (kl_types__float_parse(KL_T_DOUBLE, item, &d, NULL) == KL_OK && fabs(d) < 1);
     if (!is_number || !isfinite(d)) {
         struct kl_slice cut = kl_utf8_cut(kl_slice_trim(item), 40);
-        return kl_fail(err, KL_E_TYPE,
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION,
             "invalid input syntax for type embedding: element %zu must be a finite number, not \"%.*s\"", number,
             KL_FMT(cut));
     }
@@ -150,8 +150,8 @@ static enum kl_rc from_binary(
     for (size_t i = 0; i < n; i++) {
         out[i] = kl_types__read_float(r);
         if (!isfinite(out[i])) {
-            return kl_fail(
-                err, KL_E_TYPE, "invalid input syntax for type embedding: element %zu must be a finite number", i + 1);
+            return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION,
+                "invalid input syntax for type embedding: element %zu must be a finite number", i + 1);
         }
     }
     const struct kl_val v = kl_val_str(KL_T_EMBEDDING, kl_slice(out, n * sizeof(float)));

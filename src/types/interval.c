@@ -374,7 +374,8 @@ enum kl_rc kl_interval_parse(struct kl_slice s, struct kl_interval *ret, struct 
     int rc = iso ? parse_iso(&c, &iv) : parse_words(&c, &iv);
     if (rc == RANGE) {
         struct kl_slice cut = kl_utf8_cut(s, 100);
-        return kl_fail(err, KL_E_TYPE, "interval field value out of range: \"%.*s\"", KL_FMT(cut));
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW,
+            "interval field value out of range: \"%.*s\"", KL_FMT(cut));
     }
     if (rc == SYNTAX) {
         return kl_types__bad_syntax(KL_T_INTERVAL, s, err);

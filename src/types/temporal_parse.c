@@ -218,7 +218,8 @@ static enum kl_rc parse_word(uint8_t id, struct kl_slice s, struct kl_slice text
 
 static enum kl_rc field_out_of_range(struct kl_slice text, struct kl_err *err) {
     struct kl_slice cut = kl_utf8_cut(text, 100);
-    return kl_fail(err, KL_E_TYPE, "date/time field value out of range: \"%.*s\"", KL_FMT(cut));
+    return kl_fail_state(
+        err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW, "date/time field value out of range: \"%.*s\"", KL_FMT(cut));
 }
 
 enum kl_rc kl_types__temporal_parse(uint8_t id, struct kl_slice text, int64_t *ret, struct kl_err *err) {

@@ -14,7 +14,7 @@ static enum kl_rc parse(
             return rc;
         }
     } else if (!kl_utf8_valid(text)) {
-        return kl_fail(err, KL_E_TYPE, "string is not valid UTF-8");
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_CHARACTER_NOT_IN_REPERTOIRE, "string is not valid UTF-8");
     }
     *ret = kl_val_str(t.id, text);
     return KL_OK;

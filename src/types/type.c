@@ -19,28 +19,30 @@ const uint8_t kl_types__repr[] = {
     [UINT8_MAX] = KL_REPR_NONE,
 };
 
+static bool is_datetime(uint8_t id) { return kl_type_is_temporal(id) || id == KL_T_INTERVAL; }
+
 enum kl_rc kl_types__bad_syntax(uint8_t id, struct kl_slice text, struct kl_err *err) {
     struct kl_slice cut = kl_utf8_cut(text, EXCERPT_BYTES);
-    kl_fail(err, KL_E_TYPE, "invalid input syntax for type %s: \"%.*s%s\"", kl_type_ops(id)->name, KL_FMT(cut),
-        cut.len < text.len ? "..." : "");
-    if (err && (kl_type_is_temporal(id) || id == KL_T_INTERVAL)) {
-        err->cause = "invalid datetime format"; /* selects SQLSTATE 22007 */
-    }
-    return KL_E_TYPE;
+    enum kl_sqlstate state = is_datetime(id) ? KL_STATE_INVALID_DATETIME_FORMAT : KL_STATE_INVALID_TEXT_REPRESENTATION;
+    return kl_fail_state(err, KL_E_TYPE, state, "invalid input syntax for type %s: \"%.*s%s\"", kl_type_ops(id)->name,
+        KL_FMT(cut), cut.len < text.len ? "..." : "");
 }
 
 enum kl_rc kl_types__bad_range(uint8_t id, struct kl_slice text, struct kl_err *err) {
     struct kl_slice cut = kl_utf8_cut(text, EXCERPT_BYTES);
-    return kl_fail(err, KL_E_TYPE, "value \"%.*s%s\" is out of range for type %s", KL_FMT(cut),
-        cut.len < text.len ? "..." : "", kl_type_ops(id)->name);
+    return kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE,
+        "value \"%.*s%s\" is out of range for type %s", KL_FMT(cut), cut.len < text.len ? "..." : "",
+        kl_type_ops(id)->name);
 }
 
 enum kl_rc kl_types__bad_binary(uint8_t id, struct kl_err *err) {
-    return kl_fail(err, KL_E_TYPE, "incorrect binary data format for type %s", kl_type_ops(id)->name);
+    return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_BINARY_REPRESENTATION,
+        "incorrect binary data format for type %s", kl_type_ops(id)->name);
 }
 
 enum kl_rc kl_types__out_of_range(uint8_t id, struct kl_err *err) {
-    return kl_fail(err, KL_E_TYPE, "%s out of range", kl_type_ops(id)->name);
+    enum kl_sqlstate state = is_datetime(id) ? KL_STATE_DATETIME_FIELD_OVERFLOW : KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE;
+    return kl_fail_state(err, KL_E_TYPE, state, "%s out of range", kl_type_ops(id)->name);
 }
 
 enum kl_rc kl_types__no_budget(struct kl_err *err) {

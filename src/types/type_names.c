@@ -48,7 +48,7 @@ const char *kl_types__sql_name(uint8_t id) {
 
 static enum kl_rc unsupported(struct kl_slice name, struct kl_err *err) {
     struct kl_slice s = kl_slice_trim(name), cut = kl_utf8_cut(s, 100);
-    return kl_fail(err, KL_E_INVALID_SQL, "Unsupported data type: %.*s", KL_FMT(cut));
+    return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_UNDEFINED_OBJECT, "Unsupported data type: %.*s", KL_FMT(cut));
 }
 
 /* Parses the modifiers up to the closing parenthesis, and returns false if that is missing. Quoted text may contain any

@@ -28,7 +28,8 @@ static enum kl_rc parse(
     }
     if (!uuid_scan(s, bytes)) {
         struct kl_slice cut = kl_utf8_cut(text, 120);
-        return kl_fail(err, KL_E_TYPE, "Invalid UUID literal: \"%.*s\"", KL_FMT(cut));
+        return kl_fail_state(
+            err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION, "Invalid UUID literal: \"%.*s\"", KL_FMT(cut));
     }
     return kl_types__bytes_of(KL_T_UUID, kl_slice(bytes, sizeof(bytes)), arena, ret, err);
 }

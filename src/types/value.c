@@ -104,7 +104,7 @@ enum kl_rc kl_val_from_binary(
 enum kl_rc kl_types__reject_cast(const struct kl_types__cast *c) {
     const char *from = kl_type_ops(c->v->type)->name, *to = kl_type_ops(c->to.id)->name;
     if (c->mode == KL_CAST_EXPLICIT) {
-        return kl_fail(c->err, KL_E_TYPE, "cannot cast type %s to %s", from, to);
+        return kl_fail_state(c->err, KL_E_TYPE, KL_STATE_CANNOT_COERCE, "cannot cast type %s to %s", from, to);
     }
     enum kl_rc rc = kl_fail(c->err, KL_E_TYPE, "a value of type %s cannot be assigned to type %s", from, to);
     kl_err_hint(c->err, "Use an explicit CAST, or a literal of the target type.");

@@ -93,7 +93,7 @@ static enum kl_rc insert_text(struct replace *r, const struct kl_table *t, struc
 static enum kl_rc check_has_columns(const struct kl_table *t, const struct kl_table *loaded, struct kl_err *err) {
     for (size_t i = 0; i < loaded->n_cols; i++) {
         if (kl_table_col(t, kl_slice_str(loaded->cols[i].name)) < 0) {
-            return kl_fail(err, KL_E_EXEC,
+            return kl_fail_state(err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN,
                 "column \"%s\" of the backup does not exist in table %s: add the column, and repeat the restore",
                 loaded->cols[i].name, t->qualified.ptr);
         }

@@ -46,8 +46,9 @@ static enum kl_rc check_not_null(struct row_check *p, const struct kl_row_view *
     if (!val.null) {
         return KL_OK;
     }
-    return kl_fail(err, KL_E_CONSTRAINT, "column \"%s\" of relation \"%s\" contains NULL values and cannot be NOT NULL",
-        p->t->cols[p->col].name, p->t->name);
+    return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION,
+        "column \"%s\" of relation \"%s\" contains NULL values and cannot be NOT NULL", p->t->cols[p->col].name,
+        p->t->name);
 }
 
 /* Reports a value that cannot be cast to the new type. The error includes the value only if it is in a SHARED table or
@@ -90,9 +91,9 @@ static enum kl_rc check_cast(struct row_check *p, const struct kl_row_view *v, s
     }
     if (converted.type == KL_T_TEXT && !converted.null && p->a->declared.has_modifier &&
         kl_utf8_len(kl_val_slice(&converted)) > p->a->declared.modifier) {
-        return kl_fail(err, KL_E_TYPE, "column \"%s\" of table \"%s\" has a value too long for type character%s(%u)",
-            p->t->cols[p->col].name, p->t->qualified.ptr, p->a->declared.name == KL_DECLARED_VARCHAR ? " varying" : "",
-            p->a->declared.modifier);
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_STRING_DATA_RIGHT_TRUNCATION,
+            "column \"%s\" of table \"%s\" has a value too long for type character%s(%u)", p->t->cols[p->col].name,
+            p->t->qualified.ptr, p->a->declared.name == KL_DECLARED_VARCHAR ? " varying" : "", p->a->declared.modifier);
     }
     return val.null && p->a->null == KL_ALTER_NULL_NO ? check_not_null(p, v, err) : KL_OK;
 }
@@ -109,8 +110,9 @@ static enum kl_rc check_condition(struct row_check *p, const struct kl_row_view 
     kl_err_clear(&cause);
     bool fails = kl_expr_eval(p->check, &p->ev, &ok, &cause) != KL_OK;
     if (fails || (!ok.null && !ok.b)) {
-        return kl_fail(err, KL_E_CONSTRAINT, "check constraint \"%.*s\" of table %s %s", KL_FMT(p->a->new_name),
-            p->t->qualified.ptr, fails ? "cannot be evaluated for some row" : "is violated by some row");
+        return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_CHECK_VIOLATION, "check constraint \"%.*s\" of table %s %s",
+            KL_FMT(p->a->new_name), p->t->qualified.ptr,
+            fails ? "cannot be evaluated for some row" : "is violated by some row");
     }
     return KL_OK;
 }

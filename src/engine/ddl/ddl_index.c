@@ -34,7 +34,7 @@ static enum kl_rc primary_key(
     for (size_t i = 0; i < e->t->n_pk; i++) {
         KL_TRY(kl_table_get(e->t, view, e->t->pk[i], &w->scratch, &vals[i]));
         if (vals[i].null) {
-            return kl_fail(err, KL_E_CONSTRAINT,
+            return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION,
                 "column \"%s\" of relation \"%s\" contains NULL values and cannot be a PRIMARY KEY",
                 e->t->cols[e->t->pk[i]].name, e->t->name);
         }
@@ -88,7 +88,7 @@ static enum kl_rc put_key(struct entries *e, struct kl_batch *b, const struct en
     /* Only the transaction's batch can contain a duplicate key. Any entries in the store belong to an earlier primary
      * key, and this batch has deleted them. */
     if (kl_batch_has(b, KL_CF_PK, x->key) && kl_batch_get(b, KL_CF_PK, x->key, &w->value, err) == KL_OK) {
-        return kl_fail(err, KL_E_CONSTRAINT,
+        return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
             "could not create unique index \"%s\": two rows of table %s have the same key", e->t->pk_name,
             e->t->qualified.ptr);
     }

@@ -19,8 +19,9 @@ static enum kl_rc check_policy(struct kl_catalog *catalog, const struct kl_sessi
     if (was_valid ? is_valid && is == was : !is_valid || by == NULL || kl_auth_bypasses_policies_of(by, after)) {
         return KL_OK;
     }
-    kl_fail(err, KL_E_EXEC, "cannot make this change because policy \"%s\" on table %s depends on what it changes",
-        p->name, before->qualified.ptr);
+    kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
+        "cannot make this change because policy \"%s\" on table %s depends on what it changes", p->name,
+        before->qualified.ptr);
     kl_err_hint(err, "Drop the policy, make the change and create the policy again. Use one transaction so that other "
                      "sessions never see the table without it.");
     return KL_E_EXEC;

@@ -41,7 +41,8 @@ static enum kl_rc check_is_empty(const struct kl_cat *cat, struct kl_slice ns, s
     if (n == 0) {
         return KL_OK;
     }
-    kl_fail(err, KL_E_EXEC, "cannot drop schema %.*s because other objects depend on it", KL_FMT(ns));
+    kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
+        "cannot drop schema %.*s because other objects depend on it", KL_FMT(ns));
     kl_err_hint(err,
         "Use DROP SCHEMA %.*s CASCADE to also drop its tables, views, types and topics (%zu), including the rows of "
         "all users.",
@@ -131,7 +132,7 @@ static bool is_dropped_later(struct kl__ddl *d, const struct kl_table *t) {
 static enum kl_rc check_unreferenced(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
     for (struct kl_referencing r = {0}; kl_cat_next_referencing(kl__writer_current()->cat, t, &r);) {
         if (r.child->id != t->id && !is_dropped_later(d, r.child)) {
-            kl_fail(err, KL_E_EXEC,
+            kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
                 "cannot drop table %s because other objects depend on it: constraint %s on table %s references it",
                 t->name, r.key->name, r.child->name);
             kl_err_hint(err, "Use DROP TABLE ... CASCADE to drop the constraint too. The rows of %s are not deleted.",

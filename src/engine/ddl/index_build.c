@@ -108,8 +108,9 @@ static enum kl_rc fail_stopping(struct kl_err *err) {
 /* ---- on a shard's writer ---- */
 
 enum kl_rc kl__index_fail_duplicate(const struct kl_table *t, const struct kl_index *ix, struct kl_err *err) {
-    kl_fail(err, KL_E_CONSTRAINT, "could not create unique index \"%s\": table %s has rows with the same values%s",
-        ix->name, t->qualified.ptr, t->type == KL_TABLE_USER ? " in a user's partition" : "");
+    kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
+        "could not create unique index \"%s\": table %s has rows with the same values%s", ix->name, t->qualified.ptr,
+        t->type == KL_TABLE_USER ? " in a user's partition" : "");
     kl_err_hint(err, "Remove the duplicate values first, or create the index without UNIQUE.");
     return KL_E_CONSTRAINT;
 }

@@ -97,7 +97,8 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
     bool chosen, changed;
     size_t n = d->t->n_cols;
     if (old_seq >= d->first_seq) {
-        kl_fail(d->err, KL_E_CONSTRAINT, "ON CONFLICT DO UPDATE command cannot affect row a second time");
+        kl_fail_state(d->err, KL_E_CONSTRAINT, KL_STATE_CARDINALITY_VIOLATION,
+            "ON CONFLICT DO UPDATE command cannot affect row a second time");
         kl_err_hint(d->err, "No two rows of one INSERT may have the same key.");
         return KL_E_CONSTRAINT;
     }

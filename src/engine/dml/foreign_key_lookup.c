@@ -125,8 +125,9 @@ enum kl_rc kl__fail_no_parent(const struct kl_reference *r, const struct kl_val 
         describe_key(r->child, r->cols, r->key->n_cols, vals, &detail);
         kl_buf_printf(&detail, " is not present in table \"%s\"", r->parent->name);
     }
-    kl_fail(err, KL_E_CONSTRAINT, "insert or update on table \"%s\" violates foreign key constraint \"%s\": %.*s",
-        r->child->name, r->key->name, KL_FMT(kl_buf_view(&detail)));
+    kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_FOREIGN_KEY_VIOLATION,
+        "insert or update on table \"%s\" violates foreign key constraint \"%s\": %.*s", r->child->name, r->key->name,
+        KL_FMT(kl_buf_view(&detail)));
     kl_buf_deinit(&detail);
     return KL_E_CONSTRAINT;
 }
@@ -134,7 +135,7 @@ enum kl_rc kl__fail_no_parent(const struct kl_reference *r, const struct kl_val 
 enum kl_rc kl__fail_has_children(const struct kl_reference *r, const struct kl_val *vals, struct kl_err *err) {
     struct kl_buf key = {0};
     describe_key(r->parent, r->parent_cols, r->key->n_cols, vals, &key);
-    kl_fail(err, KL_E_CONSTRAINT,
+    kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_FOREIGN_KEY_VIOLATION,
         "update or delete on table \"%s\" violates foreign key constraint \"%s\" on table \"%s\": %.*s is still "
         "referenced from table \"%s\"",
         r->parent->name, r->key->name, r->child->name, KL_FMT(kl_buf_view(&key)), r->child->name);

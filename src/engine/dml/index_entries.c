@@ -48,7 +48,8 @@ enum kl_rc kl__dml_fail_unique(
     struct kl_buf names, values;
     if (d->policy_state != NULL || d->hides_values) {
         /* an UPDATE may affect rows whose values the caller is not allowed to read */
-        return kl_fail(d->err, KL_E_CONSTRAINT, "duplicate key value violates unique constraint \"%s\"", constraint);
+        return kl_fail_state(d->err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
+            "duplicate key value violates unique constraint \"%s\"", constraint);
     }
     kl_buf_init(&names, 4096);
     kl_buf_init(&values, 4096);
@@ -58,7 +59,7 @@ enum kl_rc kl__dml_fail_unique(
         kl_buf_puts(&values, i > 0 ? ", " : "");
         kl_val_to_text(&vals[cols[i]], &values);
     }
-    kl_fail(d->err, KL_E_CONSTRAINT,
+    kl_fail_state(d->err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
         "duplicate key value violates unique constraint \"%s\": Key (%.*s)=(%.*s) already exists", constraint,
         KL_FMT(kl_buf_view(&names)), KL_FMT(kl_utf8_cut(kl_buf_view(&values), 200)));
     kl_buf_deinit(&names);

@@ -57,8 +57,8 @@ enum kl_rc kl__as_of_check(
     }
     struct kl_buf start = {0};
     kl_rfc3339(&start, KL_MAX(start_us, retained_from_us));
-    kl_fail(err, KL_E_EXEC, "snapshot too old: the history of table %s begins at %.*s", t->qualified.ptr,
-        KL_FMT(kl_buf_view(&start)));
+    kl_fail_state(err, KL_E_EXEC, KL_STATE_SNAPSHOT_TOO_OLD, "snapshot too old: the history of table %s begins at %.*s",
+        t->qualified.ptr, KL_FMT(kl_buf_view(&start)));
     kl_buf_deinit(&start);
     return KL_E_EXEC;
 }

@@ -218,8 +218,9 @@ static enum kl_rc visit_entries(
         }
         if (!kl_iter_valid(it) || kl_slice_cmp(kl_iter_key(it), kl_key_view(&last)) > 0) {
             KL_TRY(kl_iter_status(it, err));
-            return kl_fail(err, KL_E_EXEC, "snapshot too old: the history of table %s no longer has change %lld",
-                t->qualified.ptr, (long long)v->change->id);
+            return kl_fail_state(err, KL_E_EXEC, KL_STATE_SNAPSHOT_TOO_OLD,
+                "snapshot too old: the history of table %s no longer has change %lld", t->qualified.ptr,
+                (long long)v->change->id);
         }
         KL_TRY(kl__entry_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &x, err));
         struct kl__change_row row = {.table = t, .seq = x.seq, .before_seq = x.before_seq, .before = x.before};

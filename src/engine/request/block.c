@@ -57,11 +57,13 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
         } else if (p->kind == KL_PLAN_DELETE) {
             verb = "DELETE";
         }
-        return kl_fail(r->err, KL_E_EXEC, "cannot execute %s in a read-only transaction", verb);
+        return kl_fail_state(r->err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
+            "cannot execute %s in a read-only transaction", verb);
     }
     if (x->block.read_only && s->bound.explain == KL_EXPLAIN_NONE && is_query(p) &&
         kl__row_locking(s) != KL__LOCKS_NONE) {
-        return kl_fail(r->err, KL_E_EXEC, "cannot execute SELECT FOR UPDATE in a read-only transaction");
+        return kl_fail_state(r->err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
+            "cannot execute SELECT FOR UPDATE in a read-only transaction");
     }
     if (!x->block.begun || r->open != NULL || !needs_open(&x->block, s)) {
         return KL_OK;

@@ -172,7 +172,8 @@ static enum kl_rc read_value(struct kl__copy_parser *t, const struct kl_copy_col
     if (memchr(cell->text.ptr, '\0', cell->text.len) != NULL ||
         (t->o->format == KL_COPY_TEXT && !kl_utf8_valid(cell->text))) {
         /* escapes in the text format can produce any byte */
-        return kl_fail(err, KL_E_TYPE, "value is not valid UTF-8 or contains a NUL byte");
+        return kl_fail_state(
+            err, KL_E_TYPE, KL_STATE_CHARACTER_NOT_IN_REPERTOIRE, "value is not valid UTF-8 or contains a NUL byte");
     }
     if (is_text) {
         *ret = kl_val_text(cell->text);
@@ -184,7 +185,7 @@ static enum kl_rc read_value(struct kl__copy_parser *t, const struct kl_copy_col
 /* Converts the cells of an input row into t->vals. Returns KL_E_TYPE, with the reason in err, if the row is invalid. */
 static enum kl_rc read_values(struct kl__copy_parser *t, const struct kl_copy_row *row, struct kl_err *err) {
     if (row->fault != NULL) {
-        return kl_fail(err, KL_E_TYPE, "%s", row->fault);
+        return kl_fail_state(err, KL_E_TYPE, row->fault_state, "%s", row->fault);
     }
     for (size_t i = 0; t->column_indexes != NULL && i < t->columns.n; i++) {
         t->vals[i] = (struct kl_val){.type = t->columns.all[i].type.id, .null = true, .flags = KL_VAL_ABSENT};

@@ -213,7 +213,7 @@ enum kl_rc kl__data_files_translate_error(const struct kl__data_files *f, enum k
     if (strstr(err->msg, f->dir) != NULL) {
         struct kl_buf message = {0};
         put_with_storage_paths(f, err->msg, &message);
-        kl_fail(err, rc, "%.*s", KL_FMT(kl_buf_view(&message)));
+        kl_fail_state(err, rc, err->state, "%.*s", KL_FMT(kl_buf_view(&message)));
         kl_buf_deinit(&message);
     }
     return err->rc = rc;

@@ -17,10 +17,12 @@ static enum kl_rc name_sequence(
     const struct kl_table *t = kl_cat_table(cat, ns, c->name);
     int col = t != NULL ? kl_table_col(t, c->column) : -1;
     if (t == NULL || !kl_auth_may_query(c->session, t)) {
-        return kl_fail(err, KL_E_NOT_FOUND, "Table not found: %.*s.%.*s", KL_FMT(ns), KL_FMT(c->name));
+        return kl_fail_state(
+            err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, "Table not found: %.*s.%.*s", KL_FMT(ns), KL_FMT(c->name));
     }
     if (col < 0) {
-        return kl_fail(err, KL_E_EXEC, "column \"%.*s\" does not exist", KL_FMT(c->column));
+        return kl_fail_state(
+            err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, "column \"%.*s\" does not exist", KL_FMT(c->column));
     }
     if (t->cols[col].def.kind == KL_DEFAULT_SEQUENCE) {
         kl_name_print(kl_cat_schema_name(cat, t->ns), c->text);
@@ -40,8 +42,8 @@ static enum kl_rc find_last(
             return KL_OK;
         }
     }
-    kl_fail(
-        err, KL_E_EXEC, "%s is not yet defined in this session", ref == NULL ? "lastval" : "currval of the sequence");
+    kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE, "%s is not yet defined in this session",
+        ref == NULL ? "lastval" : "currval of the sequence");
     kl_err_hint(err, "Over HTTP, a session lasts for one request. INSERT .. RETURNING also returns the ID.");
     return KL_E_EXEC;
 }
@@ -71,12 +73,13 @@ static enum kl_rc change_counter(struct kl__run *r, struct kl_table *t, const st
     }
     KL_TRY(may_change_counter(c->session, t, err));
     if (r->x->block.read_only || (r->open != NULL && r->open->read_only)) {
-        return kl_fail(err, KL_E_EXEC, "cannot execute %s in a read-only transaction",
-            c->op == KL_SETVAL ? "setval()" : "nextval()");
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
+            "cannot execute %s in a read-only transaction", c->op == KL_SETVAL ? "setval()" : "nextval()");
     }
     if (c->op == KL_SETVAL && (c->value < s->min || c->value > max)) {
-        return kl_fail(err, KL_E_TYPE, "setval: value %lld is out of bounds for sequence \"%.*s\" (%lld..%lld)",
-            (long long)c->value, KL_FMT(c->name), (long long)s->min, (long long)max);
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE,
+            "setval: value %lld is out of bounds for sequence \"%.*s\" (%lld..%lld)", (long long)c->value,
+            KL_FMT(c->name), (long long)s->min, (long long)max);
     }
     if (r->open != NULL && r->writer != NULL) {
         KL_TRY(kl__workspace_open(r->open->ws, t, c->session->user, err));
@@ -106,7 +109,8 @@ static enum kl_rc call(struct kl__run *r, const struct kl_cat *cat, struct kl_se
     }
     const struct kl_column *column = kl_cat_sequence(cat, ns, c->name, &t);
     if (column == NULL) {
-        kl_fail(err, KL_E_NOT_FOUND, "Table not found: there is no sequence %.*s.%.*s", KL_FMT(ns), KL_FMT(c->name));
+        kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, "Table not found: there is no sequence %.*s.%.*s",
+            KL_FMT(ns), KL_FMT(c->name));
         kl_err_hint(err, "Use pg_get_serial_sequence('table', 'column') to get the name of a sequence.");
         return KL_E_NOT_FOUND;
     }

@@ -18,8 +18,10 @@ static enum kl_rc check_table(const struct kl__txn *x, const struct kl_table *t,
         return KL_OK;
     }
     if (x->run->idempotency != NULL && t->type == KL_TABLE_STREAM) {
-        return kl_fail(err, KL_E_UNSUPPORTED,
+        kl_fail(err, KL_E_UNSUPPORTED,
             "a request for a STREAM table cannot use an Idempotency-Key, because the rows are stored only in memory");
+        kl_err_set_mark(err, KL_MARK_KEY_UNSUPPORTED);
+        return KL_E_UNSUPPORTED;
     }
     bool stream = t->type == KL_TABLE_STREAM;
     kl_fail(err, KL_E_EXEC, "%s tables are not supported inside explicit transactions", stream ? "stream" : "system");
@@ -145,13 +147,14 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
         } else if (p->kind == KL_PLAN_UPDATE) {
             verb = "UPDATE";
         }
-        return kl_fail(err, KL_E_EXEC, "cannot execute %s in a read-only transaction", verb);
+        return kl_fail_state(
+            err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION, "cannot execute %s in a read-only transaction", verb);
     }
     if (p->kind == KL_PLAN_ACK || p->kind == KL_PLAN_PUBLISH) {
         x->writes = true;
         if (x->read_only) {
-            return kl_fail(err, KL_E_EXEC, "cannot execute %s in a read-only transaction",
-                p->kind == KL_PLAN_ACK ? "ACK" : "PUBLISH");
+            return kl_fail_state(err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
+                "cannot execute %s in a read-only transaction", p->kind == KL_PLAN_ACK ? "ACK" : "PUBLISH");
         }
         return KL_OK;
     }

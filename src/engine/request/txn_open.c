@@ -183,7 +183,8 @@ void kl__open_commit(struct kl__run *r) {
     memcpy(id, t->id, sizeof(id));
     if (t->state == KL__OPEN_FAILED) {
         kl__run_end_open(r);
-        r->rc = kl_fail(r->err, KL_E_EXEC, "the transaction had failed and was rolled back; nothing was committed");
+        r->rc = kl_fail_state(r->err, KL_E_EXEC, KL_STATE_IN_FAILED_SQL_TRANSACTION,
+            "the transaction had failed and was rolled back; nothing was committed");
         kl__run_resume(r);
         return;
     }
@@ -262,8 +263,8 @@ void kl__open_run(struct kl__run *r) {
     } else if (p->kind == KL_PLAN_ROLLBACK_TO) {
         roll_back_to(r, p);
     } else if (r->open->state == KL__OPEN_FAILED) {
-        r->rc = kl_fail(
-            r->err, KL_E_EXEC, "the transaction has failed and accepts only ROLLBACK or ROLLBACK TO a savepoint");
+        r->rc = kl_fail_state(r->err, KL_E_EXEC, KL_STATE_IN_FAILED_SQL_TRANSACTION,
+            "the transaction has failed and accepts only ROLLBACK or ROLLBACK TO a savepoint");
         kl__run_resume(r);
     } else if (p->kind == KL_PLAN_SAVEPOINT || p->kind == KL_PLAN_RELEASE) {
         change_savepoint(r, p);

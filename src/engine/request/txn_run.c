@@ -134,7 +134,8 @@ static enum kl_rc run_read(struct kl__txn *x, struct kl__stmt *s, struct kl__wor
     enum kl_rc rc = counts ? note_read(x, &s->bound, &q->scratch, err) : KL_OK;
     kl_arena_reset(&q->scratch);
     if (rc == KL_E_DECLINED && locking == KL__LOCKS_NOWAIT && x->run->open->locker.awaited != 0) {
-        return kl_fail(err, KL_E_EXEC, "could not obtain lock on row in relation \"%s\"", s->bound.plan->table->name);
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_LOCK_NOT_AVAILABLE,
+            "could not obtain lock on row in relation \"%s\"", s->bound.plan->table->name);
     }
     return rc;
 }

@@ -182,8 +182,9 @@ static enum kl_rc open_counter(struct kl_engine *e, const struct kl__counter_ref
 static enum kl_rc advance(const struct kl_column *column, struct position *at, struct kl_err *err) {
     int64_t next = at->value, max = kl_sequence_max(&column->def.sequence, column->type);
     if ((at->is_taken && __builtin_add_overflow(next, column->def.sequence.step, &next)) || next > max) {
-        kl_fail(err, KL_E_TYPE, "nextval: reached maximum value of sequence \"%.*s\" (%lld)",
-            KL_FMT(kl_val_slice(&column->def.value)), (long long)max);
+        kl_fail_state(err, KL_E_TYPE, KL_STATE_SEQUENCE_GENERATOR_LIMIT_EXCEEDED,
+            "nextval: reached maximum value of sequence \"%.*s\" (%lld)", KL_FMT(kl_val_slice(&column->def.value)),
+            (long long)max);
         kl_err_hint(err, "Use a BIGINT column for a larger range.");
         return KL_E_TYPE;
     }

@@ -13,7 +13,6 @@
 #define PLANS_MAX 1000
 #define BIND_BYTES ((size_t)4 << 20)
 #define NAME_BYTES 160
-#define UNDEFINED_COLUMN "42703"
 
 /* A table name that at least one query reads. */
 struct source {
@@ -112,9 +111,9 @@ static enum kl_rc bind_unless_failed(struct kl__standing *s, const struct kl__st
     const char *cached_error =
         s->failures.count > 0 ? kl_map_get(&s->failures, put_fingerprint(d, &fingerprint)) : NULL;
     enum kl_rc rc = cached_error != NULL
-                        ? kl_fail(err, KL_E_EXEC, "%s", cached_error)
+                        ? kl_fail_state(err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, "%s", cached_error)
                         : kl__standing_bind(d, (struct kl_sql_ctx){.cache = s->plans, .cat = cat}, arena, ret, err);
-    if (rc != KL_OK && cached_error == NULL && strcmp(kl_err_sqlstate(err, rc), UNDEFINED_COLUMN) == 0) {
+    if (rc != KL_OK && cached_error == NULL && err->state == KL_STATE_UNDEFINED_COLUMN) {
         kl_map_put(&s->failures, fingerprint.len > 0 ? kl_buf_view(&fingerprint) : put_fingerprint(d, &fingerprint),
             kl_xstrdup(err->msg));
     }

@@ -57,7 +57,8 @@ static enum kl_rc await(struct kl__locker *me, struct kl__locker *holder, uint64
     }
     if (at == me) {
         me->awaited = 0;
-        return kl_fail(err, KL_E_CONFLICT, "deadlock detected: transactions are waiting for each other's row locks");
+        return kl_fail_state(err, KL_E_CONFLICT, KL_STATE_DEADLOCK_DETECTED,
+            "deadlock detected: transactions are waiting for each other's row locks");
     }
     int64_t now_ns = kl_clock_mono_ns();
     me->awaited = id;

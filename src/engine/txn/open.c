@@ -190,10 +190,12 @@ enum kl_rc kl__open_acquire(
         t = t->next;
     }
     if (t == NULL) {
-        rc = kl_fail(err, KL_E_NOT_FOUND, "transaction \"%.*s\" is not open: it has ended or belongs to another user",
+        rc = kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_NO_ACTIVE_SQL_TRANSACTION,
+            "transaction \"%.*s\" is not open: it has ended or belongs to another user",
             KL_FMT(kl_slice(id.ptr, KL_MIN(id.len, sizeof(t->id)))));
     } else if (t->state == KL__OPEN_TIMED_OUT) {
-        rc = kl_fail(err, KL_E_EXEC, "transaction \"%s\" was idle for too long and has been rolled back", t->id);
+        rc = kl_fail_state(err, KL_E_EXEC, KL_STATE_IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
+            "transaction \"%s\" was idle for too long and has been rolled back", t->id);
     } else if (t->in_use) {
         rc = kl_fail(err, KL_E_OVERLOADED, "another request is running in transaction \"%s\"; try again", t->id);
     } else {
@@ -279,7 +281,9 @@ static enum kl_rc find_savepoint(
         s = s->below;
     }
     *ret = s;
-    return s != NULL ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "savepoint \"%.*s\" does not exist", KL_FMT(name));
+    return s != NULL ? KL_OK
+                     : kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_INVALID_SAVEPOINT_SPECIFICATION,
+                           "savepoint \"%.*s\" does not exist", KL_FMT(name));
 }
 
 enum kl_rc kl__open_rollback_to(struct kl__open_txn *t, struct kl_slice name, struct kl_err *err) {

@@ -191,7 +191,7 @@ static enum kl_rc apply_refresh(struct op_run *r, struct kl__shard *s) {
         return KL_OK;
     }
     return rc == KL_OK ? record_session(r, s, r->claims[0].issued_s * 1000000)
-                       : kl_fail(&r->cmd.err, rc, "%s", err.msg);
+                       : kl_fail_state(&r->cmd.err, rc, err.state, "%s", err.msg);
 }
 
 /* Applies the operation's changes to the metadata shard's batch. Runs on the metadata writer thread. */

@@ -137,8 +137,8 @@ static enum kl_rc bind_arguments(
     }
     for (size_t i = 0; i < n; i++) {
         if (!f->over && kl_sql__has_aggregate(f->args[i])) {
-            return kl_fail_at(err, KL_E_INVALID_SQL, kl_sql__at(b, kl_pg__leftmost(f->args[i])),
-                "aggregate function calls cannot be nested");
+            return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_GROUPING_ERROR,
+                kl_sql__at(b, kl_pg__leftmost(f->args[i])), "aggregate function calls cannot be nested");
         }
         bool as_json = i + 1 == n && (agg->kind >= KL_AGG_JSON || (agg->kind == KL_AGG_COUNT && !agg->distinct));
         if (!as_json) {
@@ -274,8 +274,8 @@ enum kl_rc kl_sql__bind_aggregate(
         if (stages != NULL) {
             return unsupported_call(b, f, err);
         }
-        return kl_fail_at(err, KL_E_INVALID_SQL, at, "aggregate functions are not allowed in %s",
-            b->no_columns ? b->no_columns : "WHERE");
+        return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_GROUPING_ERROR, at,
+            "aggregate functions are not allowed in %s", b->no_columns ? b->no_columns : "WHERE");
     }
     b->collect_aggs = false;
     b->stages = &inside;

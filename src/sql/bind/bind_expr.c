@@ -75,7 +75,7 @@ static enum kl_rc bind_const(struct kl_binder *b, const PgQuery__AConst *c, stru
 static enum kl_rc bind_param(
     struct kl_binder *b, const PgQuery__ParamRef *p, struct kl_expr **ret, struct kl_err *err) {
     if (p->number < 1 || (unsigned)p->number > b->n_types) {
-        return kl_fail_at(err, KL_E_INVALID_PARAMETER, kl_sql__at(b, p->location),
+        return kl_fail_state_at(err, KL_E_INVALID_PARAMETER, KL_STATE_UNDEFINED_PARAMETER, kl_sql__at(b, p->location),
             "parameter $%d has no value (%u given)", p->number, b->n_types);
     }
     unsigned i = (unsigned)p->number - 1;
@@ -143,10 +143,12 @@ enum kl_rc kl_sql__bind_column(struct kl_binder *b, const PgQuery__ColumnRef *re
             err, KL_E_INVALID_SQL, at, "column \"%.*s\" cannot be used in %s", KL_FMT(parts[n - 1]), b->no_columns);
     }
     if (!b->table) {
-        return kl_fail_at(err, KL_E_EXEC, at, "column \"%.*s\" does not exist", KL_FMT(parts[n - 1]));
+        return kl_fail_state_at(
+            err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, at, "column \"%.*s\" does not exist", KL_FMT(parts[n - 1]));
     }
     if (n > 1 && !names_relation(b, parts, n - 1)) {
-        return kl_fail_at(err, KL_E_EXEC, at, "missing FROM-clause entry for table \"%.*s\"", KL_FMT(parts[n - 2]));
+        return kl_fail_state_at(err, KL_E_EXEC, KL_STATE_UNDEFINED_TABLE, at,
+            "missing FROM-clause entry for table \"%.*s\"", KL_FMT(parts[n - 2]));
     }
     int col = kl_sql__column(b->table, parts[n - 1]);
     if (col == KL_COL_NONE && n == 1 && names_relation(b, parts, 1)) {
@@ -175,14 +177,16 @@ static enum kl_rc bind_excluded(
     struct kl_slice name = kl_pg__slice(last->string->sval);
     int col = kl_sql__column(b->table, name);
     if (ref->n_fields == 1) {
-        return col >= 0 ? kl_fail_at(err, KL_E_EXEC, at, "column reference \"%.*s\" is ambiguous", KL_FMT(name))
+        return col >= 0 ? kl_fail_state_at(err, KL_E_EXEC, KL_STATE_AMBIGUOUS_COLUMN, at,
+                              "column reference \"%.*s\" is ambiguous", KL_FMT(name))
                         : KL_OK;
     }
     if (!kl_slice_ieq(kl_pg__slice(first->string->sval), KL_S("excluded"))) {
         return KL_OK;
     }
     if (col < 0) {
-        return kl_fail_at(err, KL_E_EXEC, at, "column excluded.%.*s does not exist", KL_FMT(name));
+        return kl_fail_state_at(
+            err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, at, "column excluded.%.*s does not exist", KL_FMT(name));
     }
     *ret_is = true;
     const struct kl_column *c = &b->table->cols[col];
@@ -210,7 +214,7 @@ static enum kl_rc bind_column_ref(
     }
     KL_TRY(kl_sql__bind_column(b, ref, &col, err));
     if (b->collect_aggs) {
-        return kl_fail_at(err, KL_E_EXEC, kl_sql__at(b, ref->location),
+        return kl_fail_state_at(err, KL_E_EXEC, KL_STATE_GROUPING_ERROR, kl_sql__at(b, ref->location),
             "column \"%s\" must appear in the GROUP BY clause or be used in an aggregate function",
             kl_sql__sink_col(b->table, col).name.ptr);
     }

@@ -121,7 +121,8 @@ static void hint_similar(const struct kl_sql_ctx *ctx, struct kl_slice ns, struc
 /* Reports a table as missing. `ns` is the namespace that was searched. Hints name only tables that the caller sees. */
 static enum kl_rc fail_no_table(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_slice ns, struct kl_err *err) {
-    kl_fail_at(err, KL_E_NOT_FOUND, name->position, "Table not found: %.*s.%.*s", KL_FMT(ns), KL_FMT(name->name));
+    kl_fail_state_at(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, name->position, "Table not found: %.*s.%.*s",
+        KL_FMT(ns), KL_FMT(name->name));
     if (name->ns.len == 0 || kl_slice_ieq_str(name->ns, "public")) {
         hint_namespace(ctx, name->name, err);
     } else if (kl_slice_ieq_str(ns, "auth") && kl_slice_ieq_str(name->name, "users")) {
@@ -275,9 +276,11 @@ enum kl_rc kl_sql__no_column(
         }
     }
     if (qualifier.len > 0) {
-        kl_fail_at(err, KL_E_EXEC, position, "column %.*s.%.*s does not exist", KL_FMT(qualifier), KL_FMT(name));
+        kl_fail_state_at(err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, position, "column %.*s.%.*s does not exist",
+            KL_FMT(qualifier), KL_FMT(name));
     } else {
-        kl_fail_at(err, KL_E_EXEC, position, "column \"%.*s\" does not exist", KL_FMT(name));
+        kl_fail_state_at(
+            err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, position, "column \"%.*s\" does not exist", KL_FMT(name));
     }
     if (near && err) {
         /* the hint reuses the qualifier of the column reference, because an alias hides the table's name */

@@ -17,7 +17,8 @@ static enum kl_rc bind_text(struct kl_policy_scope *s, const char *text, struct 
     if (n == NULL) {
         rc = kl_fail(err, KL_E_INVALID_SQL, "USING and WITH CHECK of a policy must each contain a single condition");
     } else if (kl_sql__has_aggregate(n)) {
-        rc = kl_fail(err, KL_E_INVALID_SQL, "aggregate functions are not allowed in policy expressions");
+        rc = kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_GROUPING_ERROR,
+            "aggregate functions are not allowed in policy expressions");
     } else {
         rc = kl_sql__policy_condition(s, n, ret, err);
     }

@@ -131,7 +131,7 @@ static enum kl_rc add_star(
         KL_TRY(kl_sql__bind_column(b, &as_column, &col, err));
     }
     if (b->collect_aggs) {
-        return kl_fail_at(err, KL_E_EXEC, kl_sql__at(b, ref->location),
+        return kl_fail_state_at(err, KL_E_EXEC, KL_STATE_GROUPING_ERROR, kl_sql__at(b, ref->location),
             "column \"%s\" must appear in the GROUP BY clause or be used in an aggregate function",
             b->table->cols[0].name);
     }
@@ -196,7 +196,8 @@ static enum kl_rc by_position(struct kl_binder *b, const PgQuery__AConst *c, con
         return kl_fail_at(err, KL_E_EXEC, at, "non-integer constant in ORDER BY");
     }
     if (c->ival->ival < 1 || (size_t)c->ival->ival > o->n) {
-        return kl_fail_at(err, KL_E_EXEC, at, "ORDER BY position %d is not in select list", c->ival->ival);
+        return kl_fail_state_at(err, KL_E_EXEC, KL_STATE_INVALID_COLUMN_REFERENCE, at,
+            "ORDER BY position %d is not in select list", c->ival->ival);
     }
     *ret = o->exprs[c->ival->ival - 1];
     return KL_OK;
@@ -218,8 +219,8 @@ static enum kl_rc by_name(struct kl_binder *b, const PgQuery__ColumnRef *ref, co
         /* selecting the same column twice is not ambiguous */
         bool is_same = *ret == o->exprs[i] || (first != KL_COL_NONE && o->from[i] == first);
         if (*ret && !is_same) {
-            return kl_fail_at(
-                err, KL_E_EXEC, kl_sql__at(b, ref->location), "ORDER BY \"%.*s\" is ambiguous", KL_FMT(name));
+            return kl_fail_state_at(err, KL_E_EXEC, KL_STATE_AMBIGUOUS_COLUMN, kl_sql__at(b, ref->location),
+                "ORDER BY \"%.*s\" is ambiguous", KL_FMT(name));
         }
         first = o->from[i];
         *ret = o->exprs[i];

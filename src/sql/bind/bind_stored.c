@@ -28,7 +28,8 @@ static enum kl_rc bind_tree(const struct kl_table *t, const PgQuery__Node *n, st
         return kl_fail(err, KL_E_INVALID_SQL, "a check constraint must be a single condition");
     }
     if (kl_sql__has_aggregate(n)) {
-        return kl_fail(err, KL_E_INVALID_SQL, "aggregate functions are not allowed in check constraints");
+        return kl_fail_state(
+            err, KL_E_INVALID_SQL, KL_STATE_GROUPING_ERROR, "aggregate functions are not allowed in check constraints");
     }
     KL_TRY(kl_sql__scope_slots(&b, false, err));
     for (size_t i = 0; i < t->n_cols; i++) {

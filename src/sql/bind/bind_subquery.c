@@ -490,8 +490,8 @@ static enum kl_rc bind_in_elements(
         return unsupported(err, "an operator other than IN over the elements of a JSON array");
     }
     if (!kl_sql__compares_exactly(left, type)) {
-        return kl_fail(
-            err, KL_E_TYPE, "operator does not exist: %s = %s", kl_type_ops(left.id)->name, kl_type_ops(type.id)->name);
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION, "operator does not exist: %s = %s",
+            kl_type_ops(left.id)->name, kl_type_ops(type.id)->name);
     }
     if (kl_type_is_integer(type.id)) {
         KL_TRY(kl_expr_cast(&s->b.eb, args[0], KL_TYPE(BIGINT), 0, &args[0], err));

@@ -127,7 +127,10 @@ enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret
     enum kl_rc rc = KL_OK;
     if (r.error) {
         int at = plain && r.error->cursorpos > 0 ? byte_position(text, r.error->cursorpos) : 0;
-        kl_fail_at(err, KL_E_INVALID_SQL, at, "%s", r.error->message);
+        /* libpg_query does not return the SQLSTATE, only the name of the function that raised the error. */
+        bool is_encoding = r.error->funcname && strcmp(r.error->funcname, "report_invalid_encoding") == 0;
+        enum kl_sqlstate state = is_encoding ? KL_STATE_CHARACTER_NOT_IN_REPERTOIRE : KL_STATE_DEFAULT;
+        kl_fail_state_at(err, KL_E_INVALID_SQL, state, at, "%s", r.error->message);
         rc = kl_err_mark_syntax(err);
     } else {
         *ret = pg_query__parse_result__unpack(NULL, r.parse_tree.len, (const uint8_t *)r.parse_tree.data);

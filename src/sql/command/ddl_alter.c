@@ -169,7 +169,7 @@ static enum kl_rc take_existing_column(
     if (kl_table_col(t, *ret) >= 0) {
         return KL_OK;
     }
-    return kl_fail_at(p->err, KL_E_NOT_FOUND, at, "Column '%.*s' does not exist",
+    return kl_fail_state_at(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_COLUMN, at, "Column '%.*s' does not exist",
         KL_FMT(kl_slice(ret->ptr, KL_MIN(ret->len, (size_t)64))));
 }
 
@@ -203,8 +203,9 @@ static enum kl_rc drop_constraint(struct kl_parser *p, struct kl_table *t, struc
     if (p->plan->if_exists) {
         return KL_OK;
     }
-    return kl_fail_at(p->err, KL_E_NOT_FOUND, at, "constraint \"%.*s\" of table \"%.*s\" does not exist",
-        KL_FMT(kl_slice_head(a->column, 64)), KL_FMT(t->qualified));
+    return kl_fail_state_at(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_OBJECT, at,
+        "constraint \"%.*s\" of table \"%.*s\" does not exist", KL_FMT(kl_slice_head(a->column, 64)),
+        KL_FMT(t->qualified));
 }
 
 /* Returns true if [VECTOR] INDEX and a column name are next, as opposed to a column that is itself named "vector" or

@@ -133,7 +133,8 @@ enum kl_rc kl_sql__take_type(
     }
     enum kl_rc rc = kl_type_parse(kl_slice(from, (size_t)(end - from)), ret, p->err);
     if (rc == KL_OK && ret->id == KL_T_INTERVAL) {
-        rc = kl_fail(p->err, KL_E_INVALID_SQL, "Unsupported data type: INTERVAL cannot be used as a column type");
+        rc = kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_UNDEFINED_OBJECT,
+            "Unsupported data type: INTERVAL cannot be used as a column type");
         kl_err_hint(p->err, "Store seconds in a BIGINT column, and read them as seconds * INTERVAL '1 second'.");
     } else if (rc != KL_OK && kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "tsvector")) {
         kl_err_hint(

@@ -110,8 +110,8 @@ enum kl_rc kl_sql__take_validate(struct kl_parser *p, struct kl_table *t, struct
     if (kl_table_foreign_key(t, a->column) || has_other_constraint(t, a->column)) {
         return KL_OK;
     }
-    return kl_fail_at(p->err, KL_E_NOT_FOUND, at, "constraint \"%.*s\" of relation \"%s\" does not exist",
-        KL_FMT(kl_slice_head(a->column, 64)), t->name);
+    return kl_fail_state_at(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_OBJECT, at,
+        "constraint \"%.*s\" of relation \"%s\" does not exist", KL_FMT(kl_slice_head(a->column, 64)), t->name);
 }
 
 /* Consumes a constraint name and looks it up in the tables of its namespace. Sets *ret_deferrable if it is a deferrable
@@ -129,8 +129,8 @@ static enum kl_rc take_constraint(struct kl_parser *p, struct kl_qualified *ret,
             return ret->ns && ret->name ? KL_OK : kl_sql__no_memory(p->err);
         }
     }
-    return kl_fail_at(p->err, KL_E_NOT_FOUND, name.position, "constraint \"%.*s\" does not exist",
-        KL_FMT(kl_slice_head(name.name, 64)));
+    return kl_fail_state_at(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_OBJECT, name.position,
+        "constraint \"%.*s\" does not exist", KL_FMT(kl_slice_head(name.name, 64)));
 }
 
 enum kl_rc kl_sql__parse_set_constraints(struct kl_parser *p) {
@@ -158,7 +158,8 @@ enum kl_rc kl_sql__parse_set_constraints(struct kl_parser *p) {
     }
     KL_TRY(kl_sql__need_end(p));
     if (c->deferred && immediate) {
-        return kl_fail(p->err, KL_E_INVALID_SQL, "constraint \"%s\" is not deferrable", immediate);
+        return kl_fail_state(
+            p->err, KL_E_INVALID_SQL, KL_STATE_WRONG_OBJECT_TYPE, "constraint \"%s\" is not deferrable", immediate);
     }
     return KL_OK;
 }

@@ -114,7 +114,8 @@ enum kl_rc kl_sql__parse_use(struct kl_parser *p) {
     KL_TRY(kl_sql__take_namespace(p, &p->plan->name));
     KL_TRY(kl_sql__need_end(p));
     if (!kl_cat_namespace(p->ctx->cat, p->plan->name)) {
-        return kl_fail_at(p->err, KL_E_NOT_FOUND, at, "Namespace '%.*s' does not exist", KL_FMT(p->plan->name));
+        return kl_fail_state_at(p->err, KL_E_NOT_FOUND, KL_STATE_INVALID_SCHEMA_NAME, at,
+            "Namespace '%.*s' does not exist", KL_FMT(p->plan->name));
     }
     return KL_OK;
 }

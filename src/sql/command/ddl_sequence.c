@@ -195,8 +195,8 @@ enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p) {
         if (if_exists) {
             return KL_OK;
         }
-        return kl_fail_at(
-            p->err, KL_E_NOT_FOUND, name.position, "Table not found: there is no sequence %.*s", KL_FMT(p->plan->name));
+        return kl_fail_state_at(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, name.position,
+            "Table not found: there is no sequence %.*s", KL_FMT(p->plan->name));
     }
     KL_TRY(kl_sql__may_alter(p, t));
     *a = (struct kl_alter){.op = KL_ALTER_SET_DEFAULT, .column = kl_slice_str(c->name), .def = c->def};

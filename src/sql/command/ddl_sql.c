@@ -142,7 +142,8 @@ enum kl_rc kl_sql__take_name_list(struct kl_parser *p) {
         enum kl_rc rc = kl_name_check("column", name, p->err);
         for (size_t i = 0; rc == KL_OK && i < n; i++) {
             if (kl_slice_ieq(list[i], name)) {
-                rc = kl_fail_at(p->err, KL_E_INVALID_SQL, at, "column \"%.*s\" specified more than once", KL_FMT(name));
+                rc = kl_fail_state_at(p->err, KL_E_INVALID_SQL, KL_STATE_DUPLICATE_COLUMN, at,
+                    "column \"%.*s\" specified more than once", KL_FMT(name));
             }
         }
         if (rc == KL_OK && n == KL_ROW_MAX_COLS) {

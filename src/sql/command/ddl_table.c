@@ -33,8 +33,10 @@ static struct kl_column_def *find_column(struct columns *c, struct kl_slice name
 /* Appends a column to the list. Fails if its name is a duplicate or the table has too many columns. */
 static enum kl_rc push_column(struct kl_parser *p, struct columns *c, const struct kl_column_def *def, int at) {
     if (find_column(c, def->name)) {
-        return kl_sql__bad_table(
-            p, at, "Duplicate column name '%.*s'. Column names are case-insensitive.", KL_FMT(def->name));
+        kl_fail_state_at(p->err, KL_E_INVALID_SQL, KL_STATE_DUPLICATE_COLUMN, at,
+            "Duplicate column name '%.*s'. Column names are case-insensitive.", KL_FMT(def->name));
+        kl_err_prefix(p->err, "Invalid CREATE TABLE statement");
+        return KL_E_INVALID_SQL;
     }
     if (c->n == KL_ROW_MAX_COLS) {
         return kl_sql__bad_table(p, at, "a table may have at most %d columns", KL_ROW_MAX_COLS);
@@ -503,6 +505,6 @@ enum kl_rc kl_sql__parse_drop_table(struct kl_parser *p) {
     if (p->plan->if_exists) {
         return KL_OK;
     }
-    return kl_fail_at(p->err, KL_E_NOT_FOUND, name.position, "Not found: Table '%.*s' not found in namespace '%.*s'",
-        KL_FMT(name.name), KL_FMT(name.ns));
+    return kl_fail_state_at(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, name.position,
+        "Not found: Table '%.*s' not found in namespace '%.*s'", KL_FMT(name.name), KL_FMT(name.ns));
 }

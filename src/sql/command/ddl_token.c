@@ -99,8 +99,8 @@ static enum kl_rc take_value(struct kl_parser *p, enum option option) {
         if (kl_cat_namespace(p->ctx->cat, kl_cat_resolve_namespace(p->ctx->cat, t->ns)) != NULL) {
             return KL_OK;
         }
-        return kl_fail_at(
-            p->err, KL_E_NOT_FOUND, at, "Namespace '%.*s' does not exist", KL_FMT(kl_utf8_cut(t->ns, 100)));
+        return kl_fail_state_at(p->err, KL_E_NOT_FOUND, KL_STATE_INVALID_SCHEMA_NAME, at,
+            "Namespace '%.*s' does not exist", KL_FMT(kl_utf8_cut(t->ns, 100)));
     }
     KL_UNREACHABLE();
 }

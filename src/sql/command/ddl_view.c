@@ -34,7 +34,8 @@ static enum kl_rc check_name(struct kl_parser *p, const struct kl_table_name *na
     if (!t || t->type == KL_TABLE_VIEW) {
         return KL_OK; /* the catalog decides whether an existing view may be replaced */
     }
-    enum kl_rc rc = kl_fail_at(p->err, KL_E_EXISTS, name->position, "Table %.*s already exists", KL_FMT(t->qualified));
+    enum kl_rc rc = kl_fail_state_at(p->err, KL_E_EXISTS, KL_STATE_DUPLICATE_TABLE, name->position,
+        "Table %.*s already exists", KL_FMT(t->qualified));
     kl_err_hint(p->err, "Tables and views cannot have the same name. Choose a different name.");
     return rc;
 }
@@ -101,7 +102,8 @@ enum kl_rc kl_sql__parse_drop_view(struct kl_parser *p) {
         if (p->plan->if_exists) {
             return KL_OK;
         }
-        return kl_fail_at(p->err, KL_E_NOT_FOUND, name.position, "View '%.*s' does not exist", KL_FMT(p->plan->name));
+        return kl_fail_state_at(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, name.position,
+            "View '%.*s' does not exist", KL_FMT(p->plan->name));
     }
     if (t->type != KL_TABLE_VIEW) {
         enum kl_rc rc =

@@ -15,7 +15,8 @@ enum kl_rc kl_sql__take_database(struct kl_parser *p, bool must_exist) {
         return kl_fail_at(p->err, KL_E_EXEC, at, "cannot back up or restore system namespace \"%.*s\"", KL_FMT(name));
     }
     if (must_exist && kl_cat_namespace(p->ctx->cat, name) == NULL) {
-        return kl_fail_at(p->err, KL_E_NOT_FOUND, at, "Namespace '%.*s' does not exist", KL_FMT(name));
+        return kl_fail_state_at(
+            p->err, KL_E_NOT_FOUND, KL_STATE_INVALID_SCHEMA_NAME, at, "Namespace '%.*s' does not exist", KL_FMT(name));
     }
     return KL_OK;
 }
@@ -112,13 +113,14 @@ enum kl_rc kl_sql__parse_restore_rows(struct kl_parser *p, struct kl_slice user)
 
 static enum kl_rc check_new_table(struct kl_parser *p, const struct kl_table_name *name) {
     if (kl_cat_namespace(p->ctx->cat, name->ns) == NULL) {
-        return kl_fail_at(p->err, KL_E_NOT_FOUND, name->position, "Namespace '%.*s' does not exist", KL_FMT(name->ns));
+        return kl_fail_state_at(p->err, KL_E_NOT_FOUND, KL_STATE_INVALID_SCHEMA_NAME, name->position,
+            "Namespace '%.*s' does not exist", KL_FMT(name->ns));
     }
     if (kl_cat_table(p->ctx->cat, name->ns, name->name) == NULL) {
         return kl_name_check("table", name->name, p->err);
     }
-    return kl_fail_at(
-        p->err, KL_E_EXISTS, name->position, "Table '%.*s.%.*s' already exists", KL_FMT(name->ns), KL_FMT(name->name));
+    return kl_fail_state_at(p->err, KL_E_EXISTS, KL_STATE_DUPLICATE_TABLE, name->position,
+        "Table '%.*s.%.*s' already exists", KL_FMT(name->ns), KL_FMT(name->name));
 }
 
 /* Checks that a table can be restored in place: a USER table requires FOR USER, and a SHARED table does not allow it. A

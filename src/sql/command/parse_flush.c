@@ -50,7 +50,8 @@ static enum kl_rc all_tables(struct kl_parser *p) {
     }
     KL_TRY(kl_sql__need_end(p));
     if (kl_cat_namespace(p->ctx->cat, ns) == NULL) {
-        return kl_fail_at(p->err, KL_E_NOT_FOUND, at, "Namespace '%.*s' does not exist", KL_FMT(ns));
+        return kl_fail_state_at(
+            p->err, KL_E_NOT_FOUND, KL_STATE_INVALID_SCHEMA_NAME, at, "Namespace '%.*s' does not exist", KL_FMT(ns));
     }
     return kl_sql__plan_dup(p->plan, ns, &p->plan->name, p->err);
 }

@@ -41,7 +41,8 @@ static enum kl_rc show_tables(struct kl_parser *p) {
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_namespace(p, &ns));
     if (!kl_cat_namespace(p->ctx->cat, ns)) {
-        return kl_fail_at(p->err, KL_E_NOT_FOUND, at, "Namespace '%.*s' does not exist", KL_FMT(ns));
+        return kl_fail_state_at(
+            p->err, KL_E_NOT_FOUND, KL_STATE_INVALID_SCHEMA_NAME, at, "Namespace '%.*s' does not exist", KL_FMT(ns));
     }
     kl_buf_puts(&sql, "SELECT * FROM system.schemas WHERE is_latest AND namespace_id = ");
     kl_text_to_sql(ns, &sql);

@@ -154,8 +154,8 @@ static enum kl_rc find_param(struct kl_parser *p, const struct kl_val **ret) {
     struct kl_slice name = p->tok.text;
     int64_t n;
     if (!kl_parse_i64(kl_slice_from(name, 1), &n) || n < 1 || (uint64_t)n > p->params.n) {
-        return kl_fail_at(p->err, KL_E_INVALID_PARAMETER, kl_sql__here(p), "parameter %.*s has no value (%zu given)",
-            KL_FMT(name), p->params.n);
+        return kl_fail_state_at(p->err, KL_E_INVALID_PARAMETER, KL_STATE_UNDEFINED_PARAMETER, kl_sql__here(p),
+            "parameter %.*s has no value (%zu given)", KL_FMT(name), p->params.n);
     }
     *ret = &p->params.vals[n - 1];
     return KL_OK;
@@ -230,11 +230,7 @@ enum kl_rc kl_sql__bad_table(struct kl_parser *p, int position, const char *fmt,
     va_start(ap, fmt);
     vsnprintf(text, sizeof(text), fmt, ap);
     va_end(ap);
-    kl_fail_at(p->err, KL_E_INVALID_SQL, position, "Invalid CREATE TABLE statement: %s", text);
-    if (p->err) {
-        p->err->cause = fmt;
-    }
-    return KL_E_INVALID_SQL;
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, position, "Invalid CREATE TABLE statement: %s", text);
 }
 
 enum kl_rc kl_sql__take_param(struct kl_parser *p, struct kl_slice *ret) {

@@ -91,7 +91,7 @@ static enum kl_rc write_text(
         return KL_OK;
     }
     if (rc != KL_OK) {
-        return kl_fail(err, rc, "%s", select_err.msg);
+        return kl_fail_state(err, rc, select_err.state, "%s", select_err.msg);
     }
     kl_buf_slice(&w->out, kl_slice(w->text.ptr + w->done, w->text.len - w->done));
     struct kl_slice written = w->out.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&w->out));

@@ -8,7 +8,7 @@ enum kl_rc kl_dp__unknown_function(struct kl_dp *p, PgQuery__FuncCall *f) {
         kl_buf_puts(&name, i ? "." : "");
         kl_buf_puts(&name, kl_pg__string(f->funcname[i]));
     }
-    kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_dp__pos(f->location),
+    kl_fail_state_at(p->err, KL_E_UNSUPPORTED, KL_STATE_UNDEFINED_FUNCTION, kl_dp__pos(f->location),
         "function %.*s(%s) with %zu arguments does not exist or is not allowed", KL_FMT(kl_buf_view(&name)),
         f->agg_star ? "*"
         : f->n_args ? "..."

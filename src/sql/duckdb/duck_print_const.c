@@ -81,8 +81,8 @@ enum kl_rc kl_dp__const(struct kl_dp *p, PgQuery__AConst *c) {
 
 enum kl_rc kl_dp__param(struct kl_dp *p, PgQuery__ParamRef *r) {
     if (r->number < 1 || (size_t)r->number > p->n_params) {
-        return kl_fail_at(
-            p->err, KL_E_INVALID_PARAMETER, kl_dp__pos(r->location), "there is no parameter $%d", r->number);
+        return kl_fail_state_at(p->err, KL_E_INVALID_PARAMETER, KL_STATE_UNDEFINED_PARAMETER, kl_dp__pos(r->location),
+            "there is no parameter $%d", r->number);
     }
     struct kl_type t = p->param_types[r->number - 1];
     if (t.id == KL_T_NULL) {

@@ -29,7 +29,8 @@ static enum kl_rc add_rel(
         for (const struct kl_dp_rel *r = p->scope->rels; r; r = r->next) {
             bool two = !r->aliased && !rel->aliased && r->table && rel->table && r->table != rel->table;
             if (strcmp(r->alias, rel->alias) == 0 && !two) {
-                return kl_fail(p->err, KL_E_INVALID_SQL, "table name \"%s\" specified more than once", rel->alias);
+                return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_DUPLICATE_ALIAS,
+                    "table name \"%s\" specified more than once", rel->alias);
             }
         }
     }

@@ -222,7 +222,7 @@ enum kl_rc kl_dp__table_func(struct kl_dp *p, PgQuery__FuncCall *f, bool ordinal
     bool keys = fn.kind == F_SPECIAL && strstr(fn.name, "_object_keys") != NULL;
     bool scalar = fn.kind == F_NATIVE || fn.kind == F_SCALAR || fn.kind == F_PRINTED; /* gives one row */
     if (!returns_rows(&fn) && !keys && !each && !scalar) {
-        return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_dp__pos(f->location),
+        return kl_fail_state_at(p->err, KL_E_UNSUPPORTED, KL_STATE_UNDEFINED_FUNCTION, kl_dp__pos(f->location),
             "function %s(...) in FROM does not exist or is not allowed", fn.name);
     }
     p->plan->uses |= KL_USES_SETS;

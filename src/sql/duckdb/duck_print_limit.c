@@ -20,9 +20,13 @@ static enum kl_rc row_count(struct kl_dp *p, PgQuery__Node *n, bool is_limit) {
     if (kl_pg__is_integer(n)) {
         int count = n->a_const->ival ? n->a_const->ival->ival : 0;
         kl_buf_i64(p->out, count);
-        return count >= 0 ? KL_OK
-                          : kl_fail_at(p->err, KL_E_EXEC, kl_dp__pos(n->a_const->location), "%s must not be negative",
-                                is_limit ? "LIMIT" : "OFFSET");
+        if (count >= 0) {
+            return KL_OK;
+        }
+        enum kl_sqlstate state =
+            is_limit ? KL_STATE_INVALID_ROW_COUNT_IN_LIMIT_CLAUSE : KL_STATE_INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE;
+        return kl_fail_state_at(p->err, KL_E_EXEC, state, kl_dp__pos(n->a_const->location), "%s must not be negative",
+            is_limit ? "LIMIT" : "OFFSET");
     }
     bool param = n->node_case == PG_QUERY__NODE__NODE_PARAM_REF;
     if (!p->plain && !p->scope->outer && !param) {

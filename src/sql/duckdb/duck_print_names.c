@@ -123,7 +123,8 @@ static enum kl_rc find_name(struct kl_dp *p, const char *name, int at, const str
             only = rels++ == 0 && s == p->scope ? r->table : NULL;
         }
         if (found > 1 && !may_be_one(s, name)) {
-            return kl_fail_at(p->err, KL_E_EXEC, at, "column reference \"%s\" is ambiguous", name);
+            return kl_fail_state_at(
+                p->err, KL_E_EXEC, KL_STATE_AMBIGUOUS_COLUMN, at, "column reference \"%s\" is ambiguous", name);
         }
         bool outputs = !s->select && s == p->scope;
         if (found > 0 || outputs || kl_dp__is_output(s->select, name)) {
@@ -133,7 +134,8 @@ static enum kl_rc find_name(struct kl_dp *p, const char *name, int at, const str
         }
     }
     return only ? kl_sql__no_column(only, KL_SLICE_NONE, kl_slice_str(name), at, p->err)
-                : kl_fail_at(p->err, KL_E_EXEC, at, "column \"%s\" does not exist", name);
+                : kl_fail_state_at(
+                      p->err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, at, "column \"%s\" does not exist", name);
 }
 
 /* ns.table.column names a table that has no alias. */
@@ -157,7 +159,8 @@ static const struct kl_dp_rel *find_rel(struct kl_dp *p, const PgQuery__ColumnRe
 }
 
 static enum kl_rc no_relation(const struct kl_dp *p, const char *rel, int at) {
-    kl_fail_at(p->err, KL_E_EXEC, at, "missing FROM-clause entry for table \"%s\"", rel);
+    kl_fail_state_at(
+        p->err, KL_E_EXEC, KL_STATE_UNDEFINED_TABLE, at, "missing FROM-clause entry for table \"%s\"", rel);
     for (const struct kl_dp_rel *r = p->scope->rels; r && p->err; r = r->next) {
         if (r->aliased && r->table && kl_pg__same_name(r->table->name, rel)) {
             kl_err_hint(p->err, "Perhaps you meant to reference the table alias \"%s\".", r->alias);
@@ -177,7 +180,8 @@ static enum kl_rc find_qualified(
     }
     return !name || has_column(r, name) != NO ? KL_OK
            : r->table && !r->cols ? kl_sql__no_column(r->table, kl_slice_str(rel), kl_slice_str(name), at, p->err)
-                                  : kl_fail_at(p->err, KL_E_EXEC, at, "column %s.%s does not exist", rel, name);
+                                  : kl_fail_state_at(p->err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, at,
+                                        "column %s.%s does not exist", rel, name);
 }
 
 enum kl_rc kl_dp__find_column(struct kl_dp *p, const PgQuery__ColumnRef *c, const struct kl_dp_rel **ret_rel) {

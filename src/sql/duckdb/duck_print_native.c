@@ -97,7 +97,7 @@ enum kl_rc kl_dp__native(struct kl_dp *p, const char *name, PgQuery__Node **args
         types[i] = kl_dp__infer(p, args[i]);
     }
     if (n > KL_DUCK_NATIVE_ARGS || !resolve(name, types, n, &call)) {
-        return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_dp__pos(location),
+        return kl_fail_state_at(p->err, KL_E_UNSUPPORTED, KL_STATE_UNDEFINED_FUNCTION, kl_dp__pos(location),
             "function %s(...) with these arguments does not exist or is not allowed", name);
     }
     /* The name of a function with a repeated argument has that one once, however often it comes. */

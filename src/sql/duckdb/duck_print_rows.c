@@ -128,8 +128,8 @@ const char *kl_dp__operator_name(PgQuery__Node **name, size_t n) {
 }
 
 enum kl_rc kl_dp__no_operator(struct kl_dp *p, const char *name, int32_t location) {
-    return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_dp__pos(location), "operator %s does not exist or is not supported",
-        name ? name : "");
+    return kl_fail_state_at(p->err, KL_E_UNSUPPORTED, KL_STATE_UNDEFINED_FUNCTION, kl_dp__pos(location),
+        "operator %s does not exist or is not supported", name ? name : "");
 }
 
 const char *kl_dp__comparison(PgQuery__Node **name, size_t n) {

@@ -18,7 +18,8 @@
 #include <stdlib.h>
 
 static enum kl_rc no_aggregate(const char *name, struct kl_type arg, struct kl_err *err) {
-    return kl_fail(err, KL_E_TYPE, "function %s(%s) does not exist", name, kl_type_ops(arg.id)->name);
+    return kl_fail_state(
+        err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION, "function %s(%s) does not exist", name, kl_type_ops(arg.id)->name);
 }
 
 /* Determines the result type of sum(). Returns KL_E_TYPE if the argument type cannot be summed. */

@@ -161,7 +161,8 @@ static enum kl_rc process_row(struct kl_sink *sink, const struct kl_val *vals, s
         return KL_E_END;
     }
     if (a->n_rows++ > 0) {
-        return kl_fail(err, KL_E_EXEC, "more than one row returned by a subquery used as an expression");
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_CARDINALITY_VIOLATION,
+            "more than one row returned by a subquery used as an expression");
     }
     return vals->null || kl_val_dup(&a->state->materialized.arena, vals, &a->result)
                ? KL_OK

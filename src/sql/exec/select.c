@@ -41,9 +41,9 @@ struct run {
 /* ---- LIMIT and OFFSET ---- */
 
 /* Evaluates a LIMIT or OFFSET expression. Stores `fallback` in *ret if it is absent or NULL, and fails if it is
- * negative or not a number. */
-static enum kl_rc eval_count(const struct run *r, const struct kl_expr *e, const char *name, uint64_t fallback,
-    uint64_t *ret, struct kl_err *err) {
+ * not a number. A negative value fails with the condition `if_negative`. */
+static enum kl_rc eval_count(const struct run *r, const struct kl_expr *e, const char *name,
+    enum kl_sqlstate if_negative, uint64_t fallback, uint64_t *ret, struct kl_err *err) {
     *ret = fallback;
     if (!e) {
         return KL_OK;
@@ -59,7 +59,7 @@ static enum kl_rc eval_count(const struct run *r, const struct kl_expr *e, const
     }
     KL_TRY(kl_val_cast(&v, KL_TYPE(BIGINT), KL_CAST_EXPLICIT, r->ev->arena, &n, err));
     if (n.i < 0) {
-        return kl_fail(err, KL_E_EXEC, "%s must not be negative", name);
+        return kl_fail_state(err, KL_E_EXEC, if_negative, "%s must not be negative", name);
     }
     *ret = (uint64_t)n.i;
     return KL_OK;
@@ -400,8 +400,9 @@ static enum kl_rc run_stages(struct run *r, struct kl_err *err) {
 /* Evaluates LIMIT and OFFSET, allocates the row buffers, and runs the query in the appropriate mode. */
 static enum kl_rc run_query(struct run *r, struct kl_err *err) {
     const struct kl_select *sel = r->sel;
-    KL_TRY(eval_count(r, sel->limit, "LIMIT", UINT64_MAX, &r->limit, err));
-    KL_TRY(eval_count(r, sel->offset, "OFFSET", 0, &r->offset, err));
+    KL_TRY(eval_count(r, sel->limit, "LIMIT", KL_STATE_INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, UINT64_MAX, &r->limit, err));
+    KL_TRY(
+        eval_count(r, sel->offset, "OFFSET", KL_STATE_INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, 0, &r->offset, err));
     r->row = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, row_width(sel) + 1);
     r->keys = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, sel->n_order + 1);
     r->out = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, sel->n_output + 1);

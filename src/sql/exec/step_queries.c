@@ -189,7 +189,8 @@ static enum kl_rc expand_list(struct kl_sink *sink, const struct kl_val *vals, s
     }
     for (size_t c = 0; has_arrays && c < list->width; c++) {
         if (!vals[c].null && !kl_sql__read_array(kl_val_slice(&vals[c]), q->ev->arena, &arrays[c])) {
-            return kl_fail(err, KL_E_TYPE, "malformed array literal: \"%.*s\"", KL_FMT(kl_val_slice(&vals[c])));
+            return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION,
+                "malformed array literal: \"%.*s\"", KL_FMT(kl_val_slice(&vals[c])));
         }
         for (size_t i = 0; i < arrays[c].n; i++) {
             arrays[c].vals[i].flags |= vals[c].flags & KL_VAL_IGNORE_ZONE;

@@ -105,7 +105,8 @@ static enum kl_rc accumulate_row(
         break;
     }
     if (n > 0) {
-        return kl_fail(err, KL_E_CONSTRAINT, "more than one row returned by a subquery of a policy");
+        return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_CARDINALITY_VIOLATION,
+            "more than one row returned by a subquery of a policy");
     }
     KL_TRY(kl_expr_eval(q->value, ev, result, err));
     return q->kind == KL_SUBQUERY_FIRST ? KL_E_END : KL_OK;

@@ -34,10 +34,11 @@ enum kl_rc kl_sql__derive_row(
     return KL_OK;
 }
 
-static enum kl_rc check_count(const struct kl_val *vals, unsigned number, const char *clause, struct kl_err *err) {
+static enum kl_rc check_count(
+    const struct kl_val *vals, unsigned number, const char *clause, enum kl_sqlstate if_negative, struct kl_err *err) {
     const struct kl_val *v = number > 0 ? &vals[number - 1] : NULL;
     if (v && !v->null && kl_type_is_integer(v->type) && v->i < 0) {
-        return kl_fail(err, KL_E_EXEC, "%s must not be negative", clause);
+        return kl_fail_state(err, KL_E_EXEC, if_negative, "%s must not be negative", clause);
     }
     return KL_OK;
 }
@@ -49,8 +50,8 @@ enum kl_rc kl_sql__check_limit_offset(const struct kl_plan *plan, const struct k
     if (plan->kind != KL_PLAN_DUCK) {
         return KL_OK;
     }
-    KL_TRY(check_count(vals, plan->duck->limit, "LIMIT", err));
-    return check_count(vals, plan->duck->offset, "OFFSET", err);
+    KL_TRY(check_count(vals, plan->duck->limit, "LIMIT", KL_STATE_INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, err));
+    return check_count(vals, plan->duck->offset, "OFFSET", KL_STATE_INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, err);
 }
 
 enum kl_rc kl_sql_point_key(const struct kl_expr *const *pk, const struct kl_table *t, struct kl_eval *ev,

@@ -33,10 +33,11 @@ static enum kl_rc check_not_null(const struct kl_column *c, const struct kl_val 
         return KL_OK;
     }
     if (row > 0) {
-        return kl_fail(
-            err, KL_E_CONSTRAINT, "NOT NULL constraint violation: column '%s' cannot be NULL (row %zu)", c->name, row);
+        return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION,
+            "NOT NULL constraint violation: column '%s' cannot be NULL (row %zu)", c->name, row);
     }
-    return kl_fail(err, KL_E_CONSTRAINT, "NOT NULL constraint violation: column '%s' cannot be NULL", c->name);
+    return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION,
+        "NOT NULL constraint violation: column '%s' cannot be NULL", c->name);
 }
 
 static enum kl_rc fit_declared(const struct kl_column *c, struct kl_val *v, struct kl_err *err) {
@@ -282,8 +283,8 @@ enum kl_rc kl_sql_check_row(const struct kl_bound *b, struct kl_eval *ev, struct
         struct kl_val v;
         KL_TRY(kl_expr_eval(w->checks[i], ev, &v, err));
         if (!v.null && !v.i) {
-            return kl_fail(err, KL_E_CONSTRAINT, "new row for relation \"%s\" violates check constraint \"%s\"",
-                t->name, t->checks[i].name);
+            return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_CHECK_VIOLATION,
+                "new row for relation \"%s\" violates check constraint \"%s\"", t->name, t->checks[i].name);
         }
     }
     return KL_OK;

@@ -337,9 +337,11 @@ enum kl_rc kl_expr__no_operator(
     const struct kl_expr *open = kl_expr__is_unknown(r) ? r : l, *other = open == r ? l : r;
     uint8_t id = other ? other->type.id : KL_T_NULL;
     bool ambiguous = open && kl_expr__is_unknown(open) && (id == KL_T_NULL || id == KL_T_DATE || id == KL_T_TIME);
-    enum kl_rc rc = kl_fail_at(err, KL_E_TYPE, position, "%s: %s%s%s %s",
+    enum kl_sqlstate state = ambiguous ? KL_STATE_DEFAULT : KL_STATE_UNDEFINED_FUNCTION;
+    enum kl_rc rc = kl_fail_state_at(err, KL_E_TYPE, state, position, "%s: %s%s%s %s",
         ambiguous ? "operator is not unique" : "operator does not exist", l ? kl_type_ops(l->type.id)->name : "",
         l ? " " : "", kl_expr__op_text(op), kl_type_ops(r->type.id)->name);
+    kl_err_set_mark(err, ambiguous ? KL_MARK_NONE : KL_MARK_NO_OPERATOR);
     kl_err_hint(err, "You might need to add explicit type casts.");
     return rc;
 }

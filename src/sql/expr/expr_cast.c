@@ -60,7 +60,8 @@ static enum kl_rc to_numeric(const struct kl_val *v, struct kl_val *ret, struct 
         struct kl_slice s = kl_slice_trim(kl_val_slice(v));
         if (kl_dec_parse(s, &unscaled, &scale, &precision) != KL_OK) {
             int shown = (int)KL_MIN(s.len, (size_t)120);
-            return kl_fail(err, KL_E_TYPE, "invalid input syntax for type decimal: \"%.*s\"", shown, s.ptr);
+            return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION,
+                "invalid input syntax for type decimal: \"%.*s\"", shown, s.ptr);
         }
         *ret = kl_val_decimal(unscaled, scale);
     }
@@ -250,8 +251,8 @@ enum kl_rc kl_expr_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct k
         return arg->type.pg == to.pg && arg->type.dim == to.dim ? KL_OK : set_client_type(b, to, ret, err);
     }
     if (!castable(arg->type, to)) {
-        return kl_fail_at(err, KL_E_TYPE, position, "cannot cast type %s to %s", kl_type_ops(arg->type.id)->name,
-            kl_type_ops(to.id)->name);
+        return kl_fail_state_at(err, KL_E_TYPE, KL_STATE_CANNOT_COERCE, position, "cannot cast type %s to %s",
+            kl_type_ops(arg->type.id)->name, kl_type_ops(to.id)->name);
     }
     return cast_node(b, arg, to, relabels(arg->type, to) ? eval_relabel : eval_cast, ret, err);
 }
@@ -262,8 +263,8 @@ enum kl_rc kl_expr_try_cast(struct kl_expr_builder *b, struct kl_expr *arg, stru
         KL_TRY(kl_expr__coerce(b, arg, KL_TYPE(TEXT), position, &arg, err));
     }
     if (!castable(arg->type, to)) {
-        return kl_fail_at(err, KL_E_TYPE, position, "cannot cast type %s to %s", kl_type_ops(arg->type.id)->name,
-            kl_type_ops(to.id)->name);
+        return kl_fail_state_at(err, KL_E_TYPE, KL_STATE_CANNOT_COERCE, position, "cannot cast type %s to %s",
+            kl_type_ops(arg->type.id)->name, kl_type_ops(to.id)->name);
     }
     struct kl_expr *cast;
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CAST, to, &arg, 1, &cast, err));

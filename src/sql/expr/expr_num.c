@@ -16,10 +16,14 @@ struct u256 {
 };
 
 enum kl_rc kl_expr__out_of_range(uint8_t type, struct kl_err *err) {
-    return kl_fail(err, KL_E_TYPE, "%s out of range", kl_type_ops(type)->name);
+    bool is_datetime = kl_type_is_temporal(type) || type == KL_T_INTERVAL;
+    enum kl_sqlstate state = is_datetime ? KL_STATE_DATETIME_FIELD_OVERFLOW : KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE;
+    return kl_fail_state(err, KL_E_TYPE, state, "%s out of range", kl_type_ops(type)->name);
 }
 
-enum kl_rc kl_expr__div_zero(struct kl_err *err) { return kl_fail(err, KL_E_EXEC, "division by zero"); }
+enum kl_rc kl_expr__div_zero(struct kl_err *err) {
+    return kl_fail_state(err, KL_E_EXEC, KL_STATE_DIVISION_BY_ZERO, "division by zero");
+}
 
 /* ---- integers ---- */
 
@@ -61,7 +65,8 @@ enum kl_rc kl_expr__int_op(
 /* ---- floating point ---- */
 
 static enum kl_rc float_range(bool overflow, struct kl_err *err) {
-    return kl_fail(err, KL_E_TYPE, "value out of range: %s", overflow ? "overflow" : "underflow");
+    return kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: %s",
+        overflow ? "overflow" : "underflow");
 }
 
 enum kl_rc kl_expr__float_op(
@@ -104,10 +109,12 @@ enum kl_rc kl_expr__float_op(
 
 enum kl_rc kl_expr__pow(double a, double b, double *ret, struct kl_err *err) {
     if (a == 0 && b < 0) {
-        return kl_fail(err, KL_E_EXEC, "zero raised to a negative power is undefined");
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_ARGUMENT_FOR_POWER_FUNCTION,
+            "zero raised to a negative power is undefined");
     }
     if (a < 0 && isfinite(a) && isfinite(b) && floor(b) != b) {
-        return kl_fail(err, KL_E_EXEC, "a negative number raised to a non-integer power yields a complex result");
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_ARGUMENT_FOR_POWER_FUNCTION,
+            "a negative number raised to a non-integer power yields a complex result");
     }
     double v = pow(a, b);
     if (isinf(v) && isfinite(a) && isfinite(b)) {

@@ -129,7 +129,8 @@ enum kl_rc kl_expr__like_match(
         case STEP_BAD:
             if (rest.len > 0) {
                 /* As in PostgreSQL, a dangling escape is an error only if there is text left to match. */
-                return kl_fail(err, KL_E_EXEC, "LIKE pattern must not end with escape character");
+                return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_ESCAPE_SEQUENCE,
+                    "LIKE pattern must not end with escape character");
             }
             break;
         case STEP_END:
@@ -174,7 +175,7 @@ enum kl_rc kl_expr__like_match(
 static enum kl_rc escape_of(const struct kl_val *v, struct kl_slice *ret, struct kl_err *err) {
     *ret = kl_val_slice(v);
     if (ret->len > 0 && kl_utf8_char(*ret, NULL) != ret->len) {
-        enum kl_rc rc = kl_fail(err, KL_E_EXEC, "invalid escape string");
+        enum kl_rc rc = kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_ESCAPE_SEQUENCE, "invalid escape string");
         kl_err_hint(err, "Escape string must be empty or one character.");
         return rc;
     }

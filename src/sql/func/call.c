@@ -458,16 +458,18 @@ static enum kl_rc fail_no_overload(
         if (kl_expr__opcode(name) != KL_OP_NONE) {
             return kl_expr__no_operator(kl_expr__opcode(name), args[0], args[1], position, err);
         }
-        kl_fail_at(err, KL_E_TYPE, position, "operator does not exist: %s %.*s %s", kl_type_ops(args[0]->type.id)->name,
-            KL_FMT(name), kl_type_ops(args[1]->type.id)->name);
+        kl_fail_state_at(err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION, position, "operator does not exist: %s %.*s %s",
+            kl_type_ops(args[0]->type.id)->name, KL_FMT(name), kl_type_ops(args[1]->type.id)->name);
         kl_err_hint(err, kl_slice_eq_str(name, "@@") ? "The @@ operator searches a string, as in body @@ 'words'."
                                                      : "You might need to add explicit type casts.");
         return KL_E_TYPE;
     }
     if (kl_slice_eq_str(name, ":bit_not")) {
-        return kl_fail_at(err, KL_E_TYPE, position, "operator does not exist: ~ %s", types);
+        return kl_fail_state_at(
+            err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION, position, "operator does not exist: ~ %s", types);
     }
-    kl_fail_at(err, KL_E_TYPE, position, "function %.*s(%s) does not exist", KL_FMT(name), types);
+    kl_fail_state_at(
+        err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION, position, "function %.*s(%s) does not exist", KL_FMT(name), types);
     kl_err_hint(err, "No function matches the given name and argument types. You might need to add "
                      "explicit type casts.");
     hint_signatures(name, err);

@@ -100,7 +100,8 @@ enum kl_rc kl_func__array_json(KL_FUNC_ARGS) {
     struct kl_array a;
     struct kl_buf out;
     if (!kl_sql__read_array(s, ev->arena, &a)) {
-        return kl_fail(err, KL_E_TYPE, "malformed array literal: \"%.*s\"", KL_FMT(s));
+        return kl_fail_state(
+            err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION, "malformed array literal: \"%.*s\"", KL_FMT(s));
     }
     kl_buf_init(&out, 0);
     kl_buf_putc(&out, '[');

@@ -70,7 +70,8 @@ enum kl_rc kl_func__sha512(KL_FUNC_ARGS) { return sha(EVP_sha512(), ev, &args[0]
 /* ---- encodings ---- */
 
 static enum kl_rc bad_encoding(const struct kl_val *name, struct kl_err *err) {
-    return kl_fail(err, KL_E_EXEC, "unrecognized encoding: \"%.*s\"", (int)KL_MIN(name->len, 64u), name->s);
+    return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "unrecognized encoding: \"%.*s\"",
+        (int)KL_MIN(name->len, 64u), name->s);
 }
 
 static bool named(const struct kl_val *v, const char *name) { return kl_slice_ieq_str(kl_val_slice(v), name); }
@@ -162,7 +163,8 @@ enum kl_rc kl_func__decode(KL_FUNC_ARGS) {
         if (base64) {
             return kl_fail(err, KL_E_TYPE, "invalid base64 end sequence");
         }
-        return kl_fail(err, KL_E_TYPE, "invalid input syntax for type bytes");
+        return kl_fail_state(
+            err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION, "invalid input syntax for type bytes");
     }
     return kl_func__return_buf(ev, &out, KL_T_BYTES, ret, err);
 }
@@ -178,7 +180,8 @@ enum kl_rc kl_func__convert_from(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]);
     KL_TRY(require_utf8(&args[1], err));
     if (!kl_utf8_valid(s) || (s.len && memchr(s.ptr, '\0', s.len))) {
-        return kl_fail(err, KL_E_TYPE, "invalid byte sequence for encoding \"UTF8\"");
+        return kl_fail_state(
+            err, KL_E_TYPE, KL_STATE_CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence for encoding \"UTF8\"");
     }
     *ret = kl_val_text(s);
     return KL_OK;
@@ -194,7 +197,8 @@ enum kl_rc kl_func__convert_to(KL_FUNC_ARGS) {
 
 static enum kl_rc check_index(const struct kl_val *v, int64_t i, struct kl_err *err) {
     if (i < 0 || i >= (int64_t)v->len) {
-        return kl_fail(err, KL_E_EXEC, "index %lld out of valid range, 0..%lld", (long long)i, (long long)v->len - 1);
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_ARRAY_SUBSCRIPT_ERROR, "index %lld out of valid range, 0..%lld",
+            (long long)i, (long long)v->len - 1);
     }
     return KL_OK;
 }
@@ -220,7 +224,7 @@ enum kl_rc kl_func__substr_bytes(KL_FUNC_ARGS) {
     int64_t start = args[1].i, end = INT64_MAX, len = (int64_t)s.len;
     if (e->n_args > 2) {
         if (args[2].i < 0) {
-            return kl_fail(err, KL_E_EXEC, "negative substring length not allowed");
+            return kl_fail_state(err, KL_E_EXEC, KL_STATE_SUBSTRING_ERROR, "negative substring length not allowed");
         }
         if (__builtin_add_overflow(start, args[2].i, &end)) {
             end = INT64_MAX;

@@ -427,8 +427,8 @@ static void skip_spaces(struct kl_slice *s) {
 }
 
 static enum kl_rc bad_field(const struct token *t, struct kl_slice s, struct kl_err *err) {
-    return kl_fail(
-        err, KL_E_TYPE, "invalid value \"%.*s\" for \"%s\"", (int)KL_MIN(s.len, (size_t)32), s.ptr, t->word->text);
+    return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_DATETIME_FORMAT, "invalid value \"%.*s\" for \"%s\"",
+        (int)KL_MIN(s.len, (size_t)32), s.ptr, t->word->text);
 }
 
 /* Parses an unsigned number and stores its digit count in *ret_digits. Reads up to 9 digits if `any_width` is set, and
@@ -598,8 +598,8 @@ static enum kl_rc read_field(
 }
 
 static enum kl_rc out_of_range(struct kl_slice text, struct kl_err *err) {
-    return kl_fail(
-        err, KL_E_TYPE, "date/time field value out of range: \"%.*s\"", (int)KL_MIN(text.len, (size_t)64), text.ptr);
+    return kl_fail_state(err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW,
+        "date/time field value out of range: \"%.*s\"", (int)KL_MIN(text.len, (size_t)64), text.ptr);
 }
 
 /* Validates the parsed fields and combines them into a UTC timestamp in microseconds. A missing year, month or day

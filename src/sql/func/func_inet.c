@@ -68,7 +68,8 @@ enum kl_rc kl_func__inet_set_masklen(KL_FUNC_ARGS) {
     kl_inet_of(&args[0], &a);
     int64_t bits = args[1].i == -1 ? a.size * 8 : args[1].i;
     if (bits < 0 || bits > a.size * 8) {
-        return kl_fail(err, KL_E_EXEC, "invalid mask length: %lld", (long long)args[1].i);
+        return kl_fail_state(
+            err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "invalid mask length: %lld", (long long)args[1].i);
     }
     a.bits = (uint8_t)bits;
     return kl_inet_val(&a, ev->arena, ret, err);

@@ -170,8 +170,8 @@ static enum kl_rc time_us(const struct kl_val *args, int64_t *ret, struct kl_err
     bool ok = h >= 0 && h <= 24 && m >= 0 && m <= 59 && s >= 0 && s <= 60;
     *ret = ok ? h * KL_US_PER_HOUR + m * KL_US_PER_MIN + (int64_t)rint(s * 1e6) : 0;
     if (!ok || *ret > KL_US_PER_DAY) {
-        return kl_fail(
-            err, KL_E_EXEC, "time field value out of range: %lld:%02lld:%02g", (long long)h, (long long)m, s);
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_DATETIME_FIELD_OVERFLOW,
+            "time field value out of range: %lld:%02lld:%02g", (long long)h, (long long)m, s);
     }
     return KL_OK;
 }

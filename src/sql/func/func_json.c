@@ -150,7 +150,8 @@ enum kl_rc kl_func__check_json(const struct kl_val *v, struct kl_err *err) {
     if (v->type == KL_T_JSON || kl_json_valid(kl_val_slice(v))) {
         return KL_OK;
     }
-    return kl_fail(err, KL_E_TYPE, "invalid input syntax for type json: \"%.*s\"", (int)KL_MIN(v->len, 100u), v->s);
+    return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION,
+        "invalid input syntax for type json: \"%.*s\"", (int)KL_MIN(v->len, 100u), v->s);
 }
 
 /* ---- type and length ---- */
@@ -173,8 +174,8 @@ enum kl_rc kl_func__json_typeof(KL_FUNC_ARGS) {
 enum kl_rc kl_func__json_array_length(KL_FUNC_ARGS) {
     enum kl_json_kind kind = kl_json_kind(kl_val_slice(&args[0]));
     if (kind != KL_JSON_ARRAY) {
-        return kl_fail(
-            err, KL_E_EXEC, "cannot get array length of a %s", kind == KL_JSON_OBJECT ? "non-array" : "scalar");
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "cannot get array length of a %s",
+            kind == KL_JSON_OBJECT ? "non-array" : "scalar");
     }
     *ret = kl_val_int(KL_T_INT, kl_json_length(kl_val_slice(&args[0])));
     return KL_OK;
@@ -186,7 +187,8 @@ enum kl_rc kl_func__read_path(
     const struct kl_val *v, struct kl_arena *arena, struct kl_json_path *ret, struct kl_err *err) {
     struct kl_array a;
     if (!kl_sql__read_array(kl_val_slice(v), arena, &a) || a.n > KL_JSON_MAX_PATH) {
-        return kl_fail(err, KL_E_TYPE, "malformed array literal: \"%.*s\"", (int)KL_MIN(v->len, 100u), v->s);
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION, "malformed array literal: \"%.*s\"",
+            (int)KL_MIN(v->len, 100u), v->s);
     }
     ret->n = a.n;
     for (size_t i = 0; i < a.n; i++) {

@@ -90,7 +90,7 @@ static enum kl_rc check_deletable(struct kl_slice json, bool index, struct kl_er
         return kl_fail(err, KL_E_EXEC, "cannot delete from object using integer index");
     }
     if (kind != KL_JSON_OBJECT && kind != KL_JSON_ARRAY) {
-        return kl_fail(err, KL_E_EXEC, "cannot delete from scalar");
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "cannot delete from scalar");
     }
     return KL_OK;
 }
@@ -237,8 +237,8 @@ enum kl_rc kl_func__json_delete_keys(KL_FUNC_ARGS) {
     KL_TRY(kl_func__check_json(&args[0], err));
     KL_TRY(check_deletable(json, false, err));
     if (!kl_sql__read_array(kl_val_slice(&args[1]), ev->arena, &keys)) {
-        return kl_fail(
-            err, KL_E_TYPE, "malformed array literal: \"%.*s\"", KL_FMT(kl_utf8_cut(kl_val_slice(&args[1]), 100)));
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION, "malformed array literal: \"%.*s\"",
+            KL_FMT(kl_utf8_cut(kl_val_slice(&args[1]), 100)));
     }
     KL_TRY(kl_eval_charge(ev, json.len + args[1].len, err));
     struct kl_map removed;
@@ -298,7 +298,7 @@ enum kl_rc kl_func__json_set(KL_FUNC_ARGS) {
     KL_TRY(kl_func__check_json(&args[0], err));
     KL_TRY(kl_func__check_json(&args[2], err));
     if (!kl_func__is_container(json)) {
-        return kl_fail(err, KL_E_EXEC, "cannot set path in scalar");
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "cannot set path in scalar");
     }
     KL_TRY(kl_func__read_path(&args[1], ev->arena, &path, err));
     struct change c = {.path = &path, .with = &with, .create = e->n_args < 4 || args[3].b};
@@ -410,7 +410,8 @@ static enum kl_rc build(const struct kl_expr *e, struct kl_eval *ev, const struc
     struct kl_buf out, key;
     enum kl_rc rc = KL_OK;
     if (object && e->n_args % 2) {
-        rc = kl_fail(err, KL_E_EXEC, "argument list must have even number of elements");
+        rc = kl_fail_state(
+            err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "argument list must have even number of elements");
         kl_err_hint(err, "The arguments must consist of alternating keys and values.");
         return rc;
     }

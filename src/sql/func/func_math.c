@@ -60,7 +60,8 @@ enum kl_rc kl_func__sign(KL_FUNC_ARGS) {
 enum kl_rc kl_func__sqrt(KL_FUNC_ARGS) {
     double d = kl_expr__to_double(&args[0]);
     if (d < 0) {
-        return kl_fail(err, KL_E_EXEC, "cannot take square root of a negative number");
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_ARGUMENT_FOR_POWER_FUNCTION,
+            "cannot take square root of a negative number");
     }
     *ret = kl_val_double(sqrt(d));
     return KL_OK;
@@ -69,7 +70,8 @@ enum kl_rc kl_func__sqrt(KL_FUNC_ARGS) {
 enum kl_rc kl_func__exp(KL_FUNC_ARGS) {
     double d = kl_expr__to_double(&args[0]), v = exp(d);
     if ((isinf(v) && isfinite(d)) || (v == 0 && isfinite(d))) {
-        return kl_fail(err, KL_E_TYPE, "value out of range: %s", v == 0 ? "underflow" : "overflow");
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: %s",
+            v == 0 ? "underflow" : "overflow");
     }
     *ret = kl_val_double(v);
     return KL_OK;
@@ -77,9 +79,11 @@ enum kl_rc kl_func__exp(KL_FUNC_ARGS) {
 
 static enum kl_rc check_log(double d, struct kl_err *err) {
     if (d == 0) {
-        return kl_fail(err, KL_E_EXEC, "cannot take logarithm of zero");
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_ARGUMENT_FOR_LOGARITHM, "cannot take logarithm of zero");
     }
-    return d < 0 ? kl_fail(err, KL_E_EXEC, "cannot take logarithm of a negative number") : KL_OK;
+    return d < 0 ? kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_ARGUMENT_FOR_LOGARITHM,
+                       "cannot take logarithm of a negative number")
+                 : KL_OK;
 }
 
 enum kl_rc kl_func__ln(KL_FUNC_ARGS) {
@@ -122,13 +126,15 @@ enum kl_rc kl_func__random(KL_FUNC_ARGS) {
 
 static enum kl_rc return_double(double d, double from, struct kl_val *ret, struct kl_err *err) {
     if (isinf(d) && isfinite(from)) {
-        return kl_fail(err, KL_E_TYPE, "value out of range: overflow");
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow");
     }
     *ret = kl_val_double(d);
     return KL_OK;
 }
 
-static enum kl_rc out_of_domain(struct kl_err *err) { return kl_fail(err, KL_E_EXEC, "input is out of range"); }
+static enum kl_rc out_of_domain(struct kl_err *err) {
+    return kl_fail_state(err, KL_E_EXEC, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE, "input is out of range");
+}
 
 #define PLAIN(name, call)                                                                                              \
     enum kl_rc kl_func__##name(KL_FUNC_ARGS) {                                                                         \
@@ -248,16 +254,20 @@ enum kl_rc kl_func__width_bucket(KL_FUNC_ARGS) {
     double v = kl_expr__to_double(&args[0]), low = kl_expr__to_double(&args[1]), high = kl_expr__to_double(&args[2]);
     int64_t count = args[3].i, bucket;
     if (count <= 0) {
-        return kl_fail(err, KL_E_EXEC, "count must be greater than zero");
+        return kl_fail_state(
+            err, KL_E_EXEC, KL_STATE_INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, "count must be greater than zero");
     }
     if (isnan(v) || isnan(low) || isnan(high)) {
-        return kl_fail(err, KL_E_EXEC, "operand, lower bound, and upper bound cannot be NaN");
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION,
+            "operand, lower bound, and upper bound cannot be NaN");
     }
     if (isinf(low) || isinf(high)) {
-        return kl_fail(err, KL_E_EXEC, "lower and upper bounds must be finite");
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION,
+            "lower and upper bounds must be finite");
     }
     if (low == high) {
-        return kl_fail(err, KL_E_EXEC, "lower bound cannot equal upper bound");
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION,
+            "lower bound cannot equal upper bound");
     }
     if (count >= INT32_MAX) {
         return kl_expr__out_of_range(KL_T_INT, err);

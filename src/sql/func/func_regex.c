@@ -14,7 +14,8 @@ static enum kl_rc read_flags(const struct kl_val *v, unsigned *ret, bool *ret_gl
         if (v->s[i] == 'g') {
             *ret_global = true;
         } else if (!kl_regex_flag(v->s[i], ret)) {
-            return kl_fail(err, KL_E_EXEC, "invalid regular expression option: \"%.*s\"", (int)v->len, v->s);
+            return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE,
+                "invalid regular expression option: \"%.*s\"", (int)v->len, v->s);
         }
     }
     return KL_OK;
@@ -417,7 +418,7 @@ enum kl_rc kl_func__similar_to(KL_FUNC_ARGS) {
     struct kl_buf pattern;
     bool match;
     if (escape.len && kl_utf8_char(escape, NULL) != escape.len) {
-        enum kl_rc rc = kl_fail(err, KL_E_EXEC, "invalid escape string");
+        enum kl_rc rc = kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_ESCAPE_SEQUENCE, "invalid escape string");
         kl_err_hint(err, "Escape string must be empty or one character.");
         return rc;
     }

@@ -55,7 +55,7 @@ enum kl_rc kl_func__substr(KL_FUNC_ARGS) {
     int64_t start = args[1].i, end = INT64_MAX;
     if (e->n_args > 2) {
         if (args[2].i < 0) {
-            return kl_fail(err, KL_E_EXEC, "negative substring length not allowed");
+            return kl_fail_state(err, KL_E_EXEC, KL_STATE_SUBSTRING_ERROR, "negative substring length not allowed");
         }
         if (__builtin_add_overflow(start, args[2].i, &end)) {
             end = INT64_MAX;
@@ -119,7 +119,7 @@ enum kl_rc kl_func__split_part(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]), delimiter = kl_val_slice(&args[1]);
     int64_t n = args[2].i;
     if (n == 0) {
-        return kl_fail(err, KL_E_EXEC, "field position must not be zero");
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "field position must not be zero");
     }
     if (s.len == 0) {
         kl_func__return_text(ret, KL_SLICE_NONE);
@@ -209,7 +209,7 @@ enum kl_rc kl_func__overlay(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]), with = kl_val_slice(&args[1]);
     int64_t from = args[2].i, count = e->n_args > 3 ? args[3].i : (int64_t)kl_utf8_len(with), end;
     if (from <= 0) {
-        return kl_fail(err, KL_E_EXEC, "negative substring length not allowed");
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_SUBSTRING_ERROR, "negative substring length not allowed");
     }
     if (from > INT32_MAX || __builtin_add_overflow(from, count, &end) || end > INT32_MAX || end < INT32_MIN) {
         return kl_expr__out_of_range(KL_T_INT, err);

@@ -147,8 +147,9 @@ static enum unit unit_of(struct kl_slice name) {
 }
 
 static enum kl_rc bad_unit(struct kl_slice name, enum unit unit, uint8_t type, struct kl_err *err) {
-    return kl_fail(err, KL_E_EXEC, "unit \"%.*s\" not %s for type %s", (int)KL_MIN(name.len, (size_t)64), name.ptr,
-        unit == U_NONE ? "recognized" : "supported", kl_type_ops(type)->name);
+    return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "unit \"%.*s\" not %s for type %s",
+        (int)KL_MIN(name.len, (size_t)64), name.ptr, unit == U_NONE ? "recognized" : "supported",
+        kl_type_ops(type)->name);
 }
 
 /* ---- extract ---- */
@@ -425,7 +426,8 @@ enum kl_rc kl_func__to_timestamp(KL_FUNC_ARGS) {
         return kl_fail(err, KL_E_TYPE, "timestamp cannot be NaN");
     }
     if (us > (double)max_timestamp_us() || us < (double)kl_date_from_ymd(1, 1, 1) * (double)KL_US_PER_DAY) {
-        return kl_fail(err, KL_E_TYPE, "timestamp out of range: \"%g\"", seconds);
+        return kl_fail_state(
+            err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW, "timestamp out of range: \"%g\"", seconds);
     }
     *ret = kl_val_int(KL_T_DATETIME, (int64_t)us);
     return KL_OK;
@@ -440,8 +442,8 @@ enum kl_rc kl_func__make_date(KL_FUNC_ARGS) {
         kl_date_to_ymd(day, &year, &month, &mday);
     }
     if (!ok || month != m || mday != d) { /* a day past the end of the month rolls over into the next month */
-        return kl_fail(err, KL_E_EXEC, "date field value out of range: %lld-%02lld-%02lld", (long long)y, (long long)m,
-            (long long)d);
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_DATETIME_FIELD_OVERFLOW,
+            "date field value out of range: %lld-%02lld-%02lld", (long long)y, (long long)m, (long long)d);
     }
     *ret = kl_val_int(KL_T_DATE, day);
     return KL_OK;

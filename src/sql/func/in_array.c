@@ -29,7 +29,8 @@ static enum kl_rc read_elements(
         KL_TRY(kl_eval_charge(ev, text.len, err));
     }
     if (!text.null && !kl_sql__read_array(kl_val_slice(&text), ev->arena, &a)) {
-        return kl_fail(err, KL_E_TYPE, "malformed array literal: \"%.*s\"", KL_FMT(kl_val_slice(&text)));
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION, "malformed array literal: \"%.*s\"",
+            KL_FMT(kl_val_slice(&text)));
     }
     *ret = (struct kl_expr_set){
         .node = e->args[1], .cmp = kl_expr__cmp_fn(type, type), .vals = a.vals, .has_null = text.null};

@@ -64,8 +64,8 @@ void kl_sql__hint_params(struct kl_slice stmt, struct kl_params params, struct k
     struct kl_lexer scan;
     struct kl_tok t[4] = {0}; /* the last four tokens, oldest first */
     bool syntax = err != NULL && err->is_syntax;
-    bool operator= err != NULL && strncmp(err->msg, "operator does not exist", 23) == 0;
-    if (!syntax && !operator) {
+    bool no_operator = err != NULL && err->mark == KL_MARK_NO_OPERATOR;
+    if (!syntax && !no_operator) {
         return;
     }
     kl_sql__scan_init(&scan, stmt);
@@ -78,7 +78,7 @@ void kl_sql__hint_params(struct kl_slice stmt, struct kl_params params, struct k
         }
         bool in = t[1].kind == KL_TOK_WORD && kl_slice_ieq_str(t[1].text, "in") && t[2].punct == '(' &&
                   t[3].kind == KL_TOK_PARAM;
-        if (operator&& in && is_array(kl_slice_from(t[3].text, 1), params)) {
+        if (no_operator && in && is_array(kl_slice_from(t[3].text, 1), params)) {
             bool not = t[0].kind == KL_TOK_WORD && kl_slice_ieq_str(t[0].text, "not");
             kl_err_hint(err, "%.*s is a list: write %s(%.*s) instead of %sIN (%.*s).", KL_FMT(t[3].text),
                 not ? "<> ALL" : "= ANY", KL_FMT(t[3].text), not ? "NOT " : "", KL_FMT(t[3].text));

@@ -89,7 +89,8 @@ enum kl_rc kl_sql__check_text(struct kl_slice sql, struct kl_err *err) {
         return kl_fail(err, KL_E_INVALID_SQL, "SQL text contains a NUL byte");
     }
     if (!kl_utf8_valid(sql)) {
-        return kl_fail(err, KL_E_INVALID_SQL, "SQL text is not valid UTF-8");
+        return kl_fail_state(
+            err, KL_E_INVALID_SQL, KL_STATE_CHARACTER_NOT_IN_REPERTOIRE, "SQL text is not valid UTF-8");
     }
     return KL_OK;
 }

@@ -288,8 +288,9 @@ static enum kl_rc param_value(struct fingerprinter *s, struct kl_slice text, siz
         n = n * 10 + (uint64_t)(text.ptr[i] - '0');
     }
     if (n == 0 || n > s->in->n_params) {
-        return kl_fail_at(s->err, KL_E_INVALID_PARAMETER, (int)(text.ptr - s->in->stmt.ptr) + 1,
-            "parameter %.*s has no value (%zu given)", KL_FMT(text), s->in->n_params);
+        return kl_fail_state_at(s->err, KL_E_INVALID_PARAMETER, KL_STATE_UNDEFINED_PARAMETER,
+            (int)(text.ptr - s->in->stmt.ptr) + 1, "parameter %.*s has no value (%zu given)", KL_FMT(text),
+            s->in->n_params);
     }
     *ret = (size_t)n - 1;
     return KL_OK;

@@ -29,7 +29,8 @@ struct parser {
 };
 
 static enum kl_rc invalid(struct parser *p, const char *reason) {
-    return kl_fail(p->err, KL_E_EXEC, "invalid regular expression: %s", reason);
+    return kl_fail_state(
+        p->err, KL_E_EXEC, KL_STATE_INVALID_REGULAR_EXPRESSION, "invalid regular expression: %s", reason);
 }
 
 static char peek(const struct parser *p, size_t ahead) {

@@ -161,7 +161,8 @@ static enum kl_rc check_name(struct kl_slice name, const struct kl_setting_def *
     /* the request.jwt settings come only from the login token */
     bool is_claim = kl_slice_ieq_str(kl_slice_head(name, 11), "request.jwt");
     if (is_claim || (d != NULL && (d->flags & KL_SETTING_FIXED) && !by_server)) {
-        return kl_fail(err, KL_E_EXEC, "parameter \"%.*s\" cannot be changed", KL_FMT(name));
+        return kl_fail_state(
+            err, KL_E_EXEC, KL_STATE_CANT_CHANGE_RUNTIME_PARAM, "parameter \"%.*s\" cannot be changed", KL_FMT(name));
     }
     return KL_OK;
 }
@@ -200,7 +201,8 @@ enum kl_rc kl_settings_keep_read_only(
     bool becomes_writable = is_read_only(s) && !kl_slice_eq_str(kl_buf_view(&canonical), "on");
     pthread_mutex_unlock(&s->lock);
     if (becomes_writable) {
-        return kl_fail(err, KL_E_EXEC, "transaction read-write mode must be set before any query");
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_ACTIVE_SQL_TRANSACTION,
+            "transaction read-write mode must be set before any query");
     }
     return KL_OK;
 }

@@ -4,7 +4,7 @@
 #include <stdio.h>
 
 static enum kl_rc no_arbiter(struct kl_binder *b, int location, struct kl_err *err) {
-    return kl_fail_at(err, KL_E_INVALID_SQL, kl_sql__at(b, location),
+    return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_INVALID_COLUMN_REFERENCE, kl_sql__at(b, location),
         "there is no unique or exclusion constraint matching the ON CONFLICT specification");
 }
 
@@ -88,7 +88,7 @@ static enum kl_rc arbiter_by_name(
             return x->state == KL_INDEX_READY ? KL_OK : no_arbiter(b, infer->location, err);
         }
     }
-    return kl_fail_at(err, KL_E_NOT_FOUND, kl_sql__at(b, infer->location),
+    return kl_fail_state_at(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_OBJECT, kl_sql__at(b, infer->location),
         "constraint \"%.*s\" for table \"%s\" does not exist", KL_FMT(name), t->name);
 }
 
@@ -165,8 +165,8 @@ enum kl_rc kl_sql__bind_set_exprs(
             continue;
         }
         if (kl_sql__has_aggregate(val)) {
-            return kl_fail_at(err, KL_E_INVALID_SQL, kl_sql__at(b, list[i]->res_target->location),
-                "aggregate functions are not allowed in UPDATE");
+            return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_GROUPING_ERROR,
+                kl_sql__at(b, list[i]->res_target->location), "aggregate functions are not allowed in UPDATE");
         }
         KL_TRY(kl_sql__bind_expr(b, val, &e, err));
         int col = kl_sql__column(b->table, kl_pg__slice(list[i]->res_target->name));

@@ -28,7 +28,7 @@ enum kl_rc kl_sql__may_assign(const struct kl_column *c, struct kl_err *err) {
     if (c->def.kind != KL_DEFAULT_SEQUENCE || c->def.sequence.kind != KL_SEQUENCE_ALWAYS) {
         return KL_OK;
     }
-    kl_fail(err, KL_E_EXEC,
+    kl_fail_state(err, KL_E_EXEC, KL_STATE_GENERATED_ALWAYS,
         "column \"%s\" is an identity column defined as GENERATED ALWAYS: only DEFAULT can be assigned", c->name);
     kl_err_hint(err, "Use INSERT with OVERRIDING SYSTEM VALUE to supply a value.");
     return KL_E_EXEC;

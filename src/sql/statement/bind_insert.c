@@ -22,7 +22,7 @@ static enum kl_rc bind_target(struct kl_binder *b, const PgQuery__ResTarget *r, 
         if (err) {
             memcpy(hint, err->hint, sizeof(hint));
         }
-        kl_fail_at(err, KL_E_EXEC, at, "Column '%.*s' does not exist", KL_FMT(name));
+        kl_fail_state_at(err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, at, "Column '%.*s' does not exist", KL_FMT(name));
         if (hint[0]) {
             kl_err_hint(err, "%s", hint);
         }
@@ -49,7 +49,7 @@ static enum kl_rc bind_targets(
             const PgQuery__ResTarget *r = s->cols[i]->res_target;
             KL_TRY(bind_target(b, r, &ins->targets[i], err));
             if (seen[ins->targets[i]]) {
-                return kl_fail_at(err, KL_E_INVALID_SQL, kl_sql__at(b, r->location),
+                return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_DUPLICATE_COLUMN, kl_sql__at(b, r->location),
                     "column \"%s\" specified more than once", r->name);
             }
             seen[ins->targets[i]] = true;

@@ -7,8 +7,8 @@ static enum kl_rc bind_list(
     struct kl_outputs o = {0};
     for (size_t i = 0; i < n; i++) {
         if (kl_sql__has_aggregate(list[i]->res_target->val)) {
-            return kl_fail_at(err, KL_E_INVALID_SQL, kl_sql__at(b, list[i]->res_target->location),
-                "aggregate functions are not allowed in RETURNING");
+            return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_GROUPING_ERROR,
+                kl_sql__at(b, list[i]->res_target->location), "aggregate functions are not allowed in RETURNING");
         }
     }
     enum kl_rc rc = kl_sql__bind_outputs(b, list, n, &o, err);

@@ -399,7 +399,8 @@ enum kl_rc kl_sql__change_source(struct kl_binder *b, const struct kl_change_par
     }
     for (size_t i = 0; i < parts->n_from; i++) {
         if (has_name(parts->from[i], rel)) {
-            return kl_fail(err, KL_E_INVALID_SQL, "table name \"%s\" specified more than once", rel);
+            return kl_fail_state(
+                err, KL_E_INVALID_SQL, KL_STATE_DUPLICATE_ALIAS, "table name \"%s\" specified more than once", rel);
         }
         from[i + 1] = parts->from[i];
     }

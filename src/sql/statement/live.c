@@ -27,7 +27,7 @@ static enum kl_rc open_table(struct kl_binder *b, const PgQuery__RangeVar *v, st
     struct kl_table *t;
     enum kl_rc rc = kl_sql__readable_table(b->ctx, &name, &t, err);
     if (rc == KL_E_NOT_FOUND && name.ns.len == 0) {
-        return kl_fail_at(err, KL_E_NOT_FOUND, name.position,
+        return kl_fail_state_at(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, name.position,
             "Table not found: %.*s.%.*s. Query must use namespace.table format", KL_FMT(b->ctx->session->ns),
             KL_FMT(name.name));
     }
@@ -140,8 +140,8 @@ static enum kl_rc column_at_position(
         }
         at -= star ? declared + 2 : 1;
     }
-    return kl_fail_at(
-        err, KL_E_EXEC, kl_sql__at(b, constant->location), "ORDER BY position %d is not in select list", position);
+    return kl_fail_state_at(err, KL_E_EXEC, KL_STATE_INVALID_COLUMN_REFERENCE, kl_sql__at(b, constant->location),
+        "ORDER BY position %d is not in select list", position);
 }
 
 /* Resolves a sort key to an output column. Adds a hidden column if the query does not select the key. */

@@ -30,6 +30,46 @@ static void codes(void **state) {
     }
 }
 
+/* Checks that the condition alone determines the SQLSTATE, whatever the wording of the message. */
+static void conditions(void **state) {
+    struct kl_err err;
+    memset(&err, 0xAA, sizeof err);
+    kl_fail(&err, KL_E_EXEC, "division by zero");
+    assert_string_equal(kl_err_sqlstate(&err, KL_E_EXEC), "42000");
+    assert_int_equal(err.mark, KL_MARK_NONE);
+
+    assert_int_equal(kl_fail_state(&err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION, "any text"), KL_E_CONSTRAINT);
+    kl_err_prefix(&err, "column \"a\" does not exist");
+    assert_string_equal(kl_err_sqlstate(&err, KL_E_CONSTRAINT), "23505");
+    assert_string_equal(kl_err_sqlstate(&err, KL_E_IO), "58030");
+
+    kl_fail_state_at(&err, KL_E_EXEC, err.state, 7, "wrapped: %s", err.msg);
+    assert_string_equal(kl_err_sqlstate(&err, KL_E_EXEC), "23505");
+    assert_int_equal(err.position, 7);
+
+    kl_err_set_mark(&err, KL_MARK_NO_OPERATOR);
+    kl_fail_at(&err, KL_E_EXEC, 1, "another error");
+    assert_true(err.state == KL_STATE_DEFAULT && err.mark == KL_MARK_NONE);
+
+    kl_fail_state(&err, KL_E_EXEC, KL_STATE_DIVISION_BY_ZERO, "any text");
+    kl_err_set_mark(&err, KL_MARK_NO_OPERATOR);
+    kl_err_clear(&err);
+    assert_true(err.state == KL_STATE_DEFAULT && err.mark == KL_MARK_NONE);
+    assert_int_equal(kl_fail_state(NULL, KL_E_EXEC, KL_STATE_DIVISION_BY_ZERO, "any text"), KL_E_EXEC);
+}
+
+/* Checks that each condition has its own SQLSTATE, because nodes identify conditions to each other by SQLSTATE. */
+static void sqlstates_round_trip(void **state) {
+    for (int i = KL_STATE_DEFAULT + 1; i < KL_STATE_COUNT_; i++) {
+        struct kl_err err = {.state = (enum kl_sqlstate)i};
+        struct kl_slice code = kl_slice_str(kl_err_sqlstate(&err, KL_E_EXEC));
+        assert_int_equal(code.len, 5);
+        assert_int_equal(kl_sqlstate_parse(code), i);
+    }
+    assert_int_equal(kl_sqlstate_parse(KL_S("ZZ999")), KL_STATE_DEFAULT);
+    assert_int_equal(kl_sqlstate_parse(KL_S("")), KL_STATE_DEFAULT);
+}
+
 /* Checks setting, prefixing and clearing an error's message, hint and position, and that a NULL error is allowed. */
 static void error_messages(void **state) {
     struct kl_err err;
@@ -216,6 +256,8 @@ static void fault_points(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(codes),
+        cmocka_unit_test(conditions),
+        cmocka_unit_test(sqlstates_round_trip),
         cmocka_unit_test(error_messages),
         cmocka_unit_test(long_errors_are_truncated_at_character_boundaries),
         cmocka_unit_test_teardown(compact_lines, restore_log),

@@ -9,8 +9,8 @@ static struct kl_slice text_at(const struct kl__pg_call *f, size_t i) { return k
 
 static enum kl_rc number_at(struct kl__pg_call *f, size_t i, int64_t *ret) {
     if (!kl_parse_i64(text_at(f, i), ret)) {
-        return kl_fail(f->err, KL_E_TYPE, "invalid input syntax for type integer: \"%.*s\"",
-            KL_FMT(kl_utf8_cut(text_at(f, i), 200)));
+        return kl_fail_state(f->err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION,
+            "invalid input syntax for type integer: \"%.*s\"", KL_FMT(kl_utf8_cut(text_at(f, i), 200)));
     }
     return KL_OK;
 }

@@ -64,8 +64,8 @@ static enum kl_rc find_named(struct kl__pg_catalog *c, enum kl__pg_kind kind, st
     struct kl_slice last = name.parts[name.n - 1];
     const struct kl__pg_object *schema = name.n > 1 ? find_schema(c, name.parts[name.n - 2]) : NULL;
     if (name.n > 1 && schema == NULL) {
-        return kl_fail(
-            err, KL_E_NOT_FOUND, "schema \"%.*s\" does not exist", KL_FMT(kl_utf8_cut(name.parts[name.n - 2], 200)));
+        return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_INVALID_SCHEMA_NAME, "schema \"%.*s\" does not exist",
+            KL_FMT(kl_utf8_cut(name.parts[name.n - 2], 200)));
     }
     if (name.n > 3) {
         *ret = NULL;
@@ -109,6 +109,11 @@ enum kl_rc kl__pg_find(struct kl__pg_catalog *c, enum kl__pg_kind kind, struct k
         [KL__PG_TYPE] = "type",
         [KL__PG_FUNCTION] = "function",
         [KL__PG_ROLE] = "role"};
+    static const enum kl_sqlstate states[] = {[KL__PG_SCHEMA] = KL_STATE_INVALID_SCHEMA_NAME,
+        [KL__PG_CLASS] = KL_STATE_UNDEFINED_TABLE,
+        [KL__PG_TYPE] = KL_STATE_UNDEFINED_OBJECT,
+        [KL__PG_FUNCTION] = KL_STATE_UNDEFINED_FUNCTION,
+        [KL__PG_ROLE] = KL_STATE_UNDEFINED_OBJECT};
     KL_ASSERT(kind <= KL__PG_ROLE);
     *ret = kind == KL__PG_ROLE || kind == KL__PG_SCHEMA ? kl__pg_by_name(c, kind, NULL, text) : NULL;
     if (*ret == NULL && kind == KL__PG_ROLE) {
@@ -121,7 +126,8 @@ enum kl_rc kl__pg_find(struct kl__pg_catalog *c, enum kl__pg_kind kind, struct k
         KL_TRY(find_named(c, kind, text, arena, ret, err));
     }
     if (*ret == NULL) {
-        return kl_fail(err, KL_E_NOT_FOUND, "%s \"%.*s\" does not exist", words[kind], KL_FMT(kl_utf8_cut(text, 200)));
+        return kl_fail_state(err, KL_E_NOT_FOUND, states[kind], "%s \"%.*s\" does not exist", words[kind],
+            KL_FMT(kl_utf8_cut(text, 200)));
     }
     return KL_OK;
 }
