@@ -49,8 +49,7 @@ static void save_last_key(struct kl_copy_pages *p) {
 }
 
 static bool is_too_large(const struct kl_reply *reply) {
-    const char *state = json_string_value(json_object_get(json_object_get(reply->root, "error"), "sqlstate"));
-    return state != NULL && strcmp(state, "54000") == 0;
+    return reply->sqlstate != NULL && strcmp(reply->sqlstate, "54000") == 0;
 }
 
 static enum kl_rc page_error(struct kl_copy_pages *p, struct kl_err *err) {

@@ -115,7 +115,8 @@ enum kl_rc kl_copy__read_table(struct kl_cli *cli, const char *owner, struct kl_
     free(sql);
     KL_TRY(rc);
     *ret_found = !reply.failed;
-    if (reply.failed && strncmp(reply.message, "Table not found", 15) != 0) {
+    bool is_undefined_table = reply.sqlstate != NULL && strcmp(reply.sqlstate, "42P01") == 0;
+    if (reply.failed && !is_undefined_table) {
         rc = kl_fail(err, KL_E_EXEC, "%s", reply.message);
     }
     kl_copy__add_schema(to, json_object_get(json_array_get(reply.results, 0), "schema"));

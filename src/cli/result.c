@@ -214,7 +214,7 @@ void kl_cli__show_request_error(struct kl_cli *cli, enum kl_rc rc, struct kl_err
     const struct kl_cli_source *source, size_t offset) {
     struct kl_cli_failure failure = {.message = err->msg, .offset = SIZE_MAX, .name = source->name};
     size_t invalid = first_invalid(sql);
-    bool unsent = strncmp(err->msg, "cannot connect", 14) == 0;
+    bool unsent = err->mark == KL_MARK_NOT_CONNECTED;
     if (rc == KL_E_CANCELLED) {
         if (!(sql.len > 6 && kl_slice_ieq_str(kl_slice(sql.ptr, 6), "select"))) {
             kl_err_hint(err, "The statement may have taken effect already.");

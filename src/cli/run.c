@@ -176,8 +176,7 @@ static bool confirm_drop(struct kl_cli *cli, struct kl_slice sql) {
 /* Reports that a transaction sent in one request was rolled back. Otherwise the results of the statements before the
  * failure would suggest that their changes were committed. */
 static void report_rollback(const struct kl_cli *cli, struct kl_slice sql, const struct kl_reply *reply) {
-    const char *state = json_string_value(json_object_get(json_object_get(reply->root, "error"), "sqlstate"));
-    bool unknown = state != NULL && strcmp(state, "40003") == 0;
+    bool unknown = reply->sqlstate != NULL && strcmp(reply->sqlstate, "40003") == 0;
     bool whole = strncmp(reply->message, "Statement ", 10) == 0 && kl_cli__begins_transaction(sql);
     if (whole && cli->transaction == NULL && !unknown) {
         fputs(KL_CLI_ROLLED_BACK, stderr);

@@ -120,6 +120,7 @@ struct kl_reply {
     int http_status;
     bool failed; /* true if the request failed; the fields below then describe the error */
     const char *code;
+    const char *sqlstate; /* NULL if the error has no SQLSTATE */
     const char *message;
     const char *hint; /* NULL if the error has no hint */
     int position;     /* 1-based byte offset of the error in the SQL text; 0 if unknown */

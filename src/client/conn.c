@@ -199,6 +199,7 @@ enum kl_rc kl_conn__open(struct kl_conn *c, const struct kl_client_options *opti
         kl_conn__close(c);
         if (rc != KL_E_CANCELLED) {
             kl_err_prefix(err, "cannot connect to %s", url->authority);
+            kl_err_set_mark(err, KL_MARK_NOT_CONNECTED);
         }
     }
     return rc;

@@ -63,6 +63,7 @@ static bool parse_error(struct kl_reply *reply) {
     reply->failed = true;
     reply->code = code ? code : "UNKNOWN";
     reply->message = message ? message : "the server gave no reason";
+    reply->sqlstate = json_string_value(json_object_get(from, "sqlstate"));
     reply->hint = json_string_value(json_object_get(from, "hint"));
     json_int_t position = json_integer_value(json_object_get(from, "position"));
     reply->position = position > 0 && position <= INT32_MAX ? (int)position : 0;
