@@ -17,7 +17,7 @@ const SQL = /^\W*(SELECT|INSERT|UPDATE|DELETE|CREATE|ALTER|DROP|WITH|BEGIN|VALUE
 const REPORTS_ERROR = /fail|refuse|reject|error|(^|_)bad(_|$)/i;
 const CAPITALIZED = /^(?!Parquet|Azure|Google|Raft)[A-Z][a-z]*[ :,]/;
 const MATCHES_ERROR_TEXT =
-  /\b(strstr|strn?cmp)\(\w*err(->|\.)(msg|cause), "|\bmessage\.(includes|startsWith|endsWith)\(/g;
+  /\b(strstr|strn?cmp)\(\w*err(->|\.)msg, "|\bmessage\.(includes|startsWith|endsWith)\(/g;
 
 const LONG_FUNCTION_LINES = 15;
 const MAX_PAGE_LINES = 400;

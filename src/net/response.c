@@ -233,7 +233,8 @@ static void put_failure(struct kl_net__request *r, enum kl_rc rc, const struct k
         .details = kl_role_is_admin(r->session.actor_role) ? r->exec.failed_sql : KL_SLICE_NONE,
         .position = err->position,
         .hint = kl_slice_str(err->hint),
-        .retryable = kl_rc_retryable(rc)};
+        .retryable = kl_rc_retryable(rc),
+        .key_unsupported = err->mark == KL_MARK_KEY_UNSUPPORTED};
     kl_msg_put_sql_failure(&r->out, &(struct kl_msg_sql_failure){.results = KL_S("[]"),
                                         .took = kl_net__stop_clock(r, kl_clock_mono_ns()),
                                         .error = &error,

@@ -114,8 +114,7 @@ export const withParams = async ({ params, statements, ...more }: SqlRequest): P
 });
 
 /** Returns true if a write was rejected because its table is a STREAM, which does not accept idempotency keys. */
-export const isKeyless = ({ sqlstate, message }: KalamError): boolean =>
-  sqlstate === '0A000' && message.includes('Idempotency-Key');
+export const isKeyless = (error: KalamError): boolean => !!(error as Partial<SqlFailure['error']>).key_unsupported;
 
 /**
  * Returns true if no connection was established, so the request cannot have run. Node reports this, but browsers do

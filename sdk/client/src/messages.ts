@@ -153,6 +153,8 @@ export interface SqlError {
   hint?: string;
   /** True if the same request may succeed later. */
   retryable?: boolean;
+  /** True if the request failed because a STREAM table does not accept an `Idempotency-Key`. */
+  key_unsupported?: boolean;
 }
 
 /** The error response of all endpoints other than those that run SQL. */

@@ -46,8 +46,10 @@ enum kl_rc kl__import_position_read(struct kl__import_position *p, struct kl__ru
         return KL_OK;
     }
     if (t->type == KL_TABLE_STREAM) {
-        return kl_fail(err, KL_E_UNSUPPORTED,
+        kl_fail(err, KL_E_UNSUPPORTED,
             "COPY into a STREAM table cannot use an Idempotency-Key, because its rows are stored only in memory");
+        kl_err_set_mark(err, KL_MARK_KEY_UNSUPPORTED);
+        return KL_E_UNSUPPORTED;
     }
     if (!kl__idempotency_request_digest(r->x, p->request_digest) ||
         !kl__idempotency_key_digest(r->x, (uint8_t *)name)) {
