@@ -412,6 +412,7 @@ static enum kl_rc drop_check(struct next_version *n, const struct kl_alter *alte
         "constraint \"%.*s\" of relation \"%s\" does not exist", KL_FMT(alter->column), t->name);
 }
 
+/* Adds a primary key, and makes its columns NOT NULL. Fails if the table already has one. */
 static enum kl_rc add_key(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     for (size_t i = 0; i < n->n_cols; i++) {
         if (n->cols[i].pk_pos) {

@@ -329,6 +329,7 @@ void kl_pg_response_encode(const struct kl_pg_request *r, struct kl_buf *out) {
     }
 }
 
+/* Reads the error fields of a response into r->x.err, and returns its result code, which is KL_OK on success. */
 static enum kl_rc read_error(struct source *from, struct kl_pg_request *r) {
     struct kl_slice name = kl_read_lstr(&from->r);
     struct kl_err *err = &r->x.err;

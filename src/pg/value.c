@@ -263,6 +263,7 @@ static enum kl_rc read_untyped_text(struct kl_type t, struct kl_slice text, stru
     return KL_OK;
 }
 
+/* Parses an OID from the text or binary format. A string that is not a number is returned as untyped text. */
 static enum kl_rc read_oid(uint8_t pg, bool binary, struct kl_slice bytes, struct kl_val *ret, struct kl_err *err) {
     struct kl_reader r;
     int64_t oid;

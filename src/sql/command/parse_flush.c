@@ -39,6 +39,7 @@ static enum kl_rc one_table(struct kl_parser *p, const char *statement) {
     return KL_OK;
 }
 
+/* Parses [TABLES] [IN [NAMESPACE] name], and stores the namespace in the plan. Fails if it does not exist. */
 static enum kl_rc all_tables(struct kl_parser *p) {
     struct kl_slice ns = kl_cat_resolve_namespace(p->ctx->cat, p->ctx->session->ns);
     int at = kl_sql__here(p);
