@@ -146,7 +146,7 @@ test('a write of one user is not retried with the credentials of the next user',
 
 test('a client with credentials rejects login() with an account', async (t) => {
   const client = connect(t, { auth: Auth.basic('ann', password) });
-  await assert.rejects(client.login(ben), /requires a client without `auth`/);
+  await assert.rejects(client.login(ben), /require a client created without `auth`/);
   assert.equal((await client.login()).user.id, 'ann');
 });
 

@@ -109,7 +109,8 @@ static enum kl_rc check_pause(
     struct kl_slice hash;
     enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(key), arena, &before, &hash, err);
     if (rc == KL_OK && now_us >= before.sent_us && now_us - before.sent_us < KL_MAIL_PAUSE_S * KL_US_PER_SEC) {
-        return kl_fail(err, KL_E_RATE_LIMIT, "a similar email was recently sent to this address");
+        return kl_fail(
+            err, KL_E_RATE_LIMIT, "an email of the same kind was sent to this address too recently; try again later");
     }
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }

@@ -244,7 +244,7 @@ enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err) {
     }
     if (c->by_others) {
         kl_fail(err, KL_E_OVERLOADED,
-            "the server's memory limit of %zu bytes for all requests is reached (limits.memory_bytes)",
+            "concurrent requests have reached the server's memory limit of %zu bytes (limits.memory_bytes)",
             c->budget->limit);
         kl_err_hint(err, "Try again later, or fetch fewer rows at a time.");
         return KL_E_OVERLOADED;

@@ -57,7 +57,7 @@ static enum kl_rc check_path(const char *path, bool prefix, struct kl_err *err) 
         return kl_fail(err, KL_E_INVALID_INPUT, "the path is not encoded in UTF-8");
     }
     if (prefix && path[len - 1] != '/') {
-        return kl_fail(err, KL_E_INVALID_INPUT, "a prefix must end in \"/\"");
+        return kl_fail(err, KL_E_INVALID_INPUT, "an object path prefix must end in \"/\"");
     }
     const char *end = path + len - prefix;
     for (const char *p = path; p <= end;) {
@@ -296,7 +296,8 @@ enum kl_rc kl_blob_delete_prefix(
     struct removal r = {.b = b, .until = until};
     const struct kl_blob_visitor v = {remove_item, &r};
     enum kl_rc rc =
-        prefix[0] ? check_path(prefix, true, err) : kl_fail(err, KL_E_INVALID_INPUT, "the prefix must not be empty");
+        prefix[0] ? check_path(prefix, true, err)
+                  : kl_fail(err, KL_E_INVALID_INPUT, "the path prefix of the objects to delete must not be empty");
     if (rc == KL_OK) {
         rc = b->ops->list(b, prefix, &v, until, err);
     }

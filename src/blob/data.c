@@ -92,7 +92,8 @@ enum kl_rc kl_blob__sink_write(struct kl_blob__sink *s, struct kl_slice bytes, s
     if (s->buf) {
         kl_buf_slice(s->buf, bytes);
         s->bytes += bytes.len;
-        return s->buf->failed ? kl_fail(err, KL_E_TOO_LARGE, "the object exceeds the size limit of the buffer") : KL_OK;
+        return s->buf->failed ? kl_fail(err, KL_E_TOO_LARGE, "the stored object is too large to read into memory")
+                              : KL_OK;
     }
     while (bytes.len > 0) {
         ssize_t n =

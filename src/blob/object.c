@@ -10,14 +10,14 @@ static enum kl_rc check_range(
         if (range->offset == 0 && (range->length == 0 || bytes <= range->length)) {
             return KL_OK;
         }
-        return kl_fail(err, KL_E_IO, "the store does not support range requests");
+        return kl_fail(err, KL_E_IO, "the object store does not support range requests");
     }
     if (bytes == 0) {
         return kl_fail(err, KL_E_INVALID_INPUT, "the range starts past the end of the object");
     }
     bool matches = a->range_from == range->offset && a->range_to >= a->range_from &&
                    bytes == a->range_to - a->range_from + 1 && (range->length == 0 || bytes <= range->length);
-    return matches ? KL_OK : kl_fail(err, KL_E_IO, "the store returned a different range than requested");
+    return matches ? KL_OK : kl_fail(err, KL_E_IO, "the object store returned a different byte range than requested");
 }
 
 enum kl_rc kl_blob__fetch(struct kl_blob *b, const char *path, const struct kl_blob_range *range,
@@ -52,7 +52,7 @@ enum kl_rc kl_blob__head(
     kl_blob__response_init(&a);
     enum kl_rc rc = kl_blob__send(b, &r, &a, until, err);
     if (rc == KL_OK && a.bytes == UINT64_MAX) {
-        rc = kl_fail(err, KL_E_IO, "the store did not return the object's size");
+        rc = kl_fail(err, KL_E_IO, "the object store did not return the object's size");
     }
     if (rc == KL_OK) {
         *ret = a.bytes;
@@ -105,7 +105,7 @@ static enum kl_rc visit_item(struct listing *l, struct kl_slice text, struct kl_
     const char *bytes = kl_blob__xml_next(text, &at_bytes, l->d->bytes, &arena);
     enum kl_rc rc = KL_OK;
     if (!name || strncmp(name, l->prefix, strlen(l->prefix)) != 0 || !kl_parse_u64(kl_slice_str(bytes), &item.bytes)) {
-        rc = kl_fail(err, KL_E_IO, "cannot parse the store's listing");
+        rc = kl_fail(err, KL_E_IO, "cannot parse the object store's listing");
     } else {
         item.path = name + prefix_len;
         rc = l->visitor->each(l->visitor->ctx, &item, err);

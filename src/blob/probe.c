@@ -45,7 +45,7 @@ static bool try_list(
         return false;
     }
     if (!s.found) {
-        kl_fail(err, KL_E_IO, "the object that was written is not in the listing");
+        kl_fail(err, KL_E_IO, "the test object that was just written is missing from the storage's listing");
     }
     return s.found;
 }

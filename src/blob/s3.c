@@ -61,7 +61,7 @@ static enum kl_rc begin_upload(struct upload *u, struct kl_err *err) {
     enum kl_rc rc = kl_blob__send(u->b, &r, &a, u->until, err);
     if (rc == KL_OK) {
         u->id = kl_blob__xml_next(kl_buf_view(&a.text), &at, "UploadId", &u->arena);
-        rc = u->id && u->id[0] ? KL_OK : kl_fail(err, KL_E_IO, "the store did not return an upload id");
+        rc = u->id && u->id[0] ? KL_OK : kl_fail(err, KL_E_IO, "the object store did not return an upload id");
     }
     kl_blob__response_deinit(&a);
     return rc;
@@ -80,7 +80,7 @@ static enum kl_rc put_part(struct upload *u, unsigned number, uint64_t offset, u
     kl_blob__response_init(&a);
     enum kl_rc rc = send_body(u->b, &r, &a, u->until, err);
     if (rc == KL_OK && (!a.etag[0] || strpbrk(a.etag, "<&"))) {
-        rc = kl_fail(err, KL_E_IO, "the store did not return a valid ETag for a part");
+        rc = kl_fail(err, KL_E_IO, "the object store did not return a valid ETag for a part");
     }
     kl_buf_printf(&u->parts, "<Part><PartNumber>%u</PartNumber><ETag>%s</ETag></Part>", number, a.etag);
     kl_blob__response_deinit(&a);
@@ -102,7 +102,7 @@ static enum kl_rc complete(struct upload *u, struct kl_err *err) {
     if (rc == KL_OK && a.text.len > 0 && memmem(a.text.data, a.text.len, "<Error>", 7)) {
         size_t at = 0;
         const char *code = kl_blob__xml_next(kl_buf_view(&a.text), &at, "Code", &u->arena);
-        rc = kl_fail(err, KL_E_IO, "the store could not complete the multipart upload: %.60s", code ? code : "");
+        rc = kl_fail(err, KL_E_IO, "the object store could not complete the multipart upload: %.60s", code ? code : "");
     } else if (rc == KL_E_NOT_FOUND) {
         struct kl_err other;
         bool done = kl_blob__head(u->b, u->path, &size, u->until, &other) == KL_OK;

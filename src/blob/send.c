@@ -140,8 +140,8 @@ static enum kl_rc fail_with_status(
         code = "";
         line = 0;
     }
-    kl_fail(err, rc, "the store returned status %d%s%.60s%s%.*s", a->status, code[0] ? " " : "", code, line ? ": " : "",
-        (int)KL_MIN(line, (size_t)160), text);
+    kl_fail(err, rc, "the object store returned status %d%s%.60s%s%.*s", a->status, code[0] ? " " : "", code,
+        line ? ": " : "", (int)KL_MIN(line, (size_t)160), text);
     add_hint(a, code, err);
     return rc;
 }

@@ -63,7 +63,7 @@ static enum kl_rc read_token(struct kl_slice json, char **ret, int64_t *ret_life
     *ret = good ? kl_xstrdup(token.ptr) : NULL;
     *ret_life_s = kl_json_int(json, "expires_in", &life_s) ? KL_MAX(life_s, (int64_t)0) : 0;
     kl_arena_deinit(&arena);
-    return good ? KL_OK : kl_fail(err, KL_E_IO, "the token service did not return a token");
+    return good ? KL_OK : kl_fail(err, KL_E_IO, "the Google OAuth token endpoint did not return an access token");
 }
 
 /* Requests an access token from the token service, and gets its lifetime in seconds. The caller frees *ret. */

@@ -247,7 +247,7 @@ struct kl_table *kl_catalog_table(struct kl_catalog *c, uint32_t id) {
 enum kl_rc kl_catalog_begin(struct kl_catalog *c, struct kl_batch *batch, struct kl_err *err) {
     KL_ASSERT(!c->changing && !c->draft);
     if (kl_store_failed(c->store)) {
-        return kl_fail(err, KL_E_IO, "the store has failed and accepts no changes until the server restarts");
+        return kl_fail(err, KL_E_IO, "the database is read-only after a failed write, until the server is restarted");
     }
     c->changing = true;
     c->batch = batch;

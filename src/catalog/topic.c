@@ -63,8 +63,8 @@ enum kl_rc kl_cat_check_dead_letters(
         }
         split_name(t->options.dead_letter, &to_ns, &to_name);
         if (kl_slice_ieq(to_ns, ns) && (name.len == 0 || kl_slice_ieq(to_name, name))) {
-            kl_fail(err, KL_E_EXEC, "topic \"%s\" receives the dead letters of topic \"%.*s\"", t->options.dead_letter,
-                KL_FMT(t->qualified));
+            kl_fail(err, KL_E_EXEC, "topic \"%s\" is in use as the dead-letter topic of topic \"%.*s\"",
+                t->options.dead_letter, KL_FMT(t->qualified));
             kl_err_hint(err, "Run ALTER TOPIC %.*s SET (dead_letter = '') first.", KL_FMT(t->qualified));
             return KL_E_EXEC;
         }
@@ -155,7 +155,8 @@ enum kl_rc kl_cat_add_source(struct kl_catalog *c, struct kl_topic *t, const str
     for (size_t i = 0; i < t->n_sources; i++) {
         const struct kl_topic_source *s = &t->sources[i];
         if (s->table_id == source->table_id && s->op == source->op) {
-            return kl_fail(err, KL_E_EXISTS, "this source of topic \"%.*s\" already exists", KL_FMT(t->qualified));
+            return kl_fail(err, KL_E_EXISTS, "topic \"%.*s\" already has a source for this table and operation",
+                KL_FMT(t->qualified));
         }
         if (kl_cat_table_by_id(kl_catalog__base(c), s->table_id)) { /* discard the sources of dropped tables */
             sources[n++] = *s;
@@ -201,7 +202,8 @@ enum kl_rc kl_cat_drop_source(struct kl_catalog *c, struct kl_topic *t, uint32_t
         }
     }
     if (n == t->n_sources) {
-        return kl_fail(err, KL_E_NOT_FOUND, "topic \"%.*s\" has no such source", KL_FMT(t->qualified));
+        return kl_fail(
+            err, KL_E_NOT_FOUND, "topic \"%.*s\" has no source for this table and operation", KL_FMT(t->qualified));
     }
     return set_sources(c, t, sources, n, now_us, err);
 }

@@ -284,7 +284,7 @@ static enum kl_rc reopen(struct kl_live *live, int64_t end, struct kl_err *err) 
     while (live->ws == NULL) {
         KL_TRY(sleep_until(live, KL_MIN(end, live->retry_at_ms), err));
         if (kl_clock_mono_ms() < live->retry_at_ms) {
-            return kl_fail(err, KL_E_TIMEOUT, "no connection");
+            return kl_fail(err, KL_E_TIMEOUT, "timed out waiting for the live query to reconnect");
         }
         enum kl_rc rc = open_ws(live, err);
         if (rc == KL_OK) {

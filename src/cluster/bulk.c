@@ -170,7 +170,8 @@ static enum kl_rc put_response(
     const char *rest;
     KL_TRY(find_source(x->bulk, name, &s, &rest, err));
     if (!s.handle) {
-        return kl_fail(err, KL_E_NOT_FOUND, "\"%s\" does not accept requests", name);
+        return kl_fail(
+            err, KL_E_NOT_FOUND, "the cluster handler \"%s\" serves only files and does not accept requests", name);
     }
     kl_buf_lstr(out, KL_SLICE_NONE);
     KL_TRY(s.handle(s.ctx, x->from, rest, request, out, err));

@@ -308,7 +308,7 @@ static enum kl_rc step_remove(struct change *x, int64_t now_ms) {
         x->begun = kl__core_set_role(c->core, now_ms, id ? id : x->node, KL__REMOVED, x->err) == KL_OK;
     }
     if (x->begun) {
-        kl_fail(x->err, KL_E_AGAIN, "the removal has not been committed yet");
+        kl_fail(x->err, KL_E_AGAIN, "the removal of the node has not been committed yet");
         kl_err_hint(x->err, "Check the status of the nodes in system.cluster.");
     }
     return KL_E_AGAIN;

@@ -293,7 +293,8 @@ enum kl_rc kl__arrival_part(struct kl__arrival *a, struct kl_slice body, struct 
     kl_reader_init(&r, body);
     a->m.clock_ms = (int64_t)kl_read_le64(&r);
     if (r.failed || a->wanted == 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "the peer sent an unexpected message part");
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "the peer sent a continuation frame that is malformed or belongs to no message");
     }
     return add_bytes(a, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), err);
 }

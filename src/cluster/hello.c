@@ -220,7 +220,7 @@ enum kl_rc kl__hello_decode(struct kl_slice body, struct kl__hello *ret, struct 
     h.has_data = kl_read_u8(&r) != 0;
     h.newest_format = kl_read_le16(&r);
     if (r.failed || h.node == 0 || h.node > KL__NODE_MAX || (h.id & KL__NODE_MAX) != h.node) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "the peer sent a malformed hello");
+        return kl_fail(err, KL_E_INVALID_INPUT, "the peer sent a malformed handshake message");
     }
     if (h.rpc_addr.len > KL__ADDRESS_MAX || h.api_addr.len > KL__ADDRESS_MAX) {
         return kl_fail(err, KL_E_INVALID_INPUT, "the peer's address exceeds the limit of %d bytes", KL__ADDRESS_MAX);

@@ -216,7 +216,8 @@ static enum kl_rc on_hello(struct kl__conn *c, const struct kl__frame *f, struct
     struct kl__hello h;
     struct kl__peer *p = NULL;
     if (f->type != KL__FRAME_HELLO && f->type != KL__FRAME_CHANNEL) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "the peer sent a frame of type %u instead of a hello", f->type);
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "the peer sent a frame of type %u instead of a handshake message", f->type);
     }
     KL_TRY(kl__hello_decode(f->body, &h, err));
     if (check_hello(c, &h, &p, err) != KL_OK) {
@@ -225,7 +226,7 @@ static enum kl_rc on_hello(struct kl__conn *c, const struct kl__frame *f, struct
     }
     if (f->type == KL__FRAME_CHANNEL) { /* on_closed hands the socket off once the event loop has released it */
         c->channel_node = h.node;
-        return kl_fail(err, KL_E_END, "the connection became a channel");
+        return kl_fail(err, KL_E_END, "the connection was handed over to a bulk transfer channel");
     }
     if (p->open) {
         kl__link_drop(p->open, KL_E_END, "the peer opened a new connection");

@@ -16,7 +16,8 @@
 #include <xxhash.h>
 
 static enum kl_rc fail_corrupt(const struct kl__raft_log *l, uint64_t position, struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "%s/log-%08x is corrupt at byte %u, which had been synced to disk", l->dir,
+    return kl_fail(err, KL_E_CORRUPT,
+        "Raft log file %s/log-%08x is corrupt at byte %u, in data that was already synced to disk", l->dir,
         (uint32_t)(position >> 32), (uint32_t)position);
 }
 

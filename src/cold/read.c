@@ -67,8 +67,8 @@ struct group_reader {
 };
 
 static enum kl_rc fail_column_mismatch(const struct group_reader *r, struct kl_err *err) {
-    return kl_fail(
-        err, KL_E_CORRUPT, "the columns of the file do not match version %u of the table", r->version->version);
+    return kl_fail(err, KL_E_CORRUPT, "the columns of the archived file do not match schema version %u of the table",
+        r->version->version);
 }
 
 static enum kl_rc fail_corrupt_entry(struct kl_err *err) {
@@ -167,7 +167,8 @@ static enum kl_rc read_group(const struct kl_table *table, const struct kl_segme
     struct kl_block **ret, struct kl_err *err) {
     struct group_reader r = {.version = kl_cold__version(table, s->schema_version)};
     if (!r.version) {
-        return kl_fail(err, KL_E_CORRUPT, "the table has no version %u", s->schema_version);
+        return kl_fail(err, KL_E_CORRUPT, "the archived file uses schema version %u, which the table does not have",
+            s->schema_version);
     }
     KL_TRY(kl_cold__read_group(s, file, group, &r.group, err));
     struct kl_block *b = new_block();
@@ -176,7 +177,7 @@ static enum kl_rc read_group(const struct kl_table *table, const struct kl_segme
     enum kl_rc rc = read_columns(&r, err);
     rc = rc == KL_OK ? encode_rows(&r, b, err) : rc;
     if (rc == KL_OK && b->entries[b->n_rows - 1].seq != s->group_ends[group]) {
-        rc = kl_fail(err, KL_E_CORRUPT, "rows are missing");
+        rc = kl_fail(err, KL_E_CORRUPT, "rows are missing from a row group of the archived file");
     }
     kl_arena_deinit(&r.arena);
     free(r.vals);

@@ -40,10 +40,11 @@ static enum kl_rc next(struct kl_source *base, struct kl_val *row, struct kl_err
     KL_TRY(n->w->rows->next(n->w->rows, row, err));
     int64_t seq = row[KL_COLD__SEQ].i;
     if (seq < 0 || (n->rows > 0 && seq <= n->last_seq)) {
-        return kl_fail(err, KL_E_CORRUPT, "row %lld comes after row %lld", (long long)seq, (long long)n->last_seq);
+        return kl_fail(err, KL_E_CORRUPT, "rows to archive are out of order: row %lld comes after row %lld",
+            (long long)seq, (long long)n->last_seq);
     }
     if (!normalize_lineage(row)) {
-        return kl_fail(err, KL_E_CORRUPT, "the lineage of row %lld is corrupt", (long long)seq);
+        return kl_fail(err, KL_E_CORRUPT, "the version metadata of row %lld is corrupt", (long long)seq);
     }
     for (size_t i = 0; i < n->w->table->n_cols; i++) {
         kl_cold__stats_add(&n->stats[i], &row[KL_COLD__FIRST + i]);
@@ -134,7 +135,7 @@ static enum kl_rc copy_rows(struct kl_cold *c, struct collector *collector, stru
     enum kl_rc rc = kl_duck_run(d, &q, &count.base, err);
     kl_cold__return(c, d);
     if (rc == KL_OK && count.rows != collector->rows) {
-        rc = kl_fail(err, KL_E_INTERNAL, "not every row was written");
+        rc = kl_fail(err, KL_E_INTERNAL, "the Parquet writer did not write every row of the archived file");
     }
     free(cols);
     kl_buf_deinit(&sql);
@@ -175,7 +176,8 @@ static enum kl_rc write_segment(
     KL_TRY(kl_cold__seal(w->file, arena, s, err));
     KL_TRY(describe(collector, arena, s, err));
     if (s->group_ends[s->n_groups - 1] != s->last_seq) {
-        return kl_fail(err, KL_E_INTERNAL, "the last row group does not end with the last row");
+        return kl_fail(err, KL_E_INTERNAL,
+            "the last row group of the archived file does not end with the last row that was written");
     }
     if (w->cancelled && atomic_load_explicit(w->cancelled, memory_order_relaxed)) {
         return kl_fail(err, KL_E_CANCELLED, "canceling statement due to user request");

@@ -26,7 +26,8 @@ static const struct kl_duck_query *running_query(duckdb_function_info info) {
     const struct kl_duck *d = kl_dk.scalar_function_get_extra_info(info);
     const struct kl_duck_query *q = d->query;
     if (!q) {
-        fail(info, KL_E_INTERNAL, KL_STATE_DEFAULT, "a session function was called outside a query");
+        fail(info, KL_E_INTERNAL, KL_STATE_DEFAULT,
+            "the analytical engine called a session function while no query was running");
     }
     return q;
 }
@@ -66,7 +67,8 @@ static void now(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector o
 static struct kl_snowflake *id_generator(duckdb_function_info info) {
     const struct kl_duck_query *q = running_query(info);
     if (q && !q->ids) {
-        fail(info, KL_E_UNSUPPORTED, KL_STATE_DEFAULT, "ids cannot be generated here");
+        fail(info, KL_E_UNSUPPORTED, KL_STATE_DEFAULT,
+            "ID generation functions are not available in this kind of query");
     }
     return q ? q->ids : NULL;
 }

@@ -100,7 +100,7 @@ static void run(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector o
     size_t n = kl_dk.data_chunk_get_column_count(in);
     struct kl_err err = {0};
     if (n > KL_DUCK_NATIVE_ARGS) {
-        kl_fail(&err, KL_E_UNSUPPORTED, "too many arguments");
+        kl_fail(&err, KL_E_UNSUPPORTED, "too many arguments in a function call in the analytical engine");
         kl_duck__fail(s->duck, &err);
         kl_dk.scalar_function_set_error(info, err.msg);
         return;

@@ -91,7 +91,9 @@ static enum kl_rc allow_directories(struct kl_duck *d, struct kl_err *err) {
         separator = "','";
     }
     kl_buf_append(&sql, "']", 3);
-    enum kl_rc rc = sql.failed ? kl_fail(err, KL_E_TOO_LARGE, "too many directories") : run_setup(d, sql.data, err);
+    enum kl_rc rc = sql.failed ? kl_fail(err, KL_E_TOO_LARGE,
+                                     "the list of directories that the analytical engine may access is too long")
+                               : run_setup(d, sql.data, err);
     kl_buf_deinit(&sql);
     if (rc == KL_OK) {
         rc = run_setup(d, o->copy_only ? "PRAGMA disable_optimizer" : "SET parquet_metadata_cache = true", err);

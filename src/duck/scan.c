@@ -53,7 +53,7 @@ static void scan_bind(duckdb_bind_info info) {
     struct kl_duck_slot *slot = kl_dk.bind_get_extra_info(info);
     const struct kl_duck_query *q = slot->duck->query;
     if (!q || slot->index >= q->n_scans) {
-        kl_dk.bind_set_error(info, "the statement has no such table");
+        kl_dk.bind_set_error(info, "the analytical engine requested a table that the statement does not read");
         return;
     }
     const struct kl_duck_scan *scan = &q->scans[slot->index];
@@ -82,7 +82,8 @@ static void scan_init(duckdb_init_info info) {
     const struct kl_duck_query *q = d->query;
     struct kl_err err = {0};
     if (!q || slot->index >= q->n_scans) {
-        kl_fail(&err, KL_E_INTERNAL, "a scan was opened outside its query");
+        kl_fail(
+            &err, KL_E_INTERNAL, "the analytical engine opened a table scan that does not belong to the running query");
         init_failed(d, info, &err);
         return;
     }
@@ -188,7 +189,7 @@ static void scan_function(duckdb_function_info info, duckdb_data_chunk chunk) {
         }
         if (rc != KL_OK) {
             if (err.rc != rc) {
-                kl_fail(&err, rc, "reading a table failed");
+                kl_fail(&err, rc, "the analytical engine could not read a table");
             }
             kl_duck__fail(s->duck, &err);
             kl_dk.function_set_error(info, err.msg);

@@ -150,7 +150,8 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
     }
     struct kl_frame *event = find_event(r, g, v, kind);
     if (event == NULL) {
-        kl_live__batch_error(r, g, "SUBSCRIPTION_FAILED", "a change is too large for one message");
+        kl_live__batch_error(
+            r, g, "SUBSCRIPTION_FAILED", "a changed row exceeds the maximum size of a subscription message");
         return;
     }
     kl_live__batch_change(r, g, event, v->change->seq);

@@ -97,7 +97,7 @@ enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *
     enum kl_rc rc = kl_sql_bind_live(&ctx, sql, params, &arena, &bound, err);
     kl_cat_release(cat);
     if (rc == KL_OK && bound.n_vals > UINT16_MAX) {
-        rc = kl_fail(err, KL_E_INVALID_SQL, "subscription query has more than %d values", UINT16_MAX);
+        rc = kl_fail(err, KL_E_INVALID_SQL, "subscription query has more than %d constants and parameters", UINT16_MAX);
     }
     if (rc == KL_OK) {
         *ret = create_query(&bound, session);

@@ -154,7 +154,7 @@ enum kl_rc kl_live__find_last_rows(struct kl_live__load *ld, int64_t *ret) {
 enum kl_rc kl_live__load_add_message(struct kl_live__load *ld, struct kl_live__frames *to, bool is_response) {
     struct kl_frame *f = ld->rows.failed || ld->event.failed ? NULL : kl_live__frame_of(&ld->text);
     if (f == NULL) {
-        return kl_fail(&ld->err, KL_E_TOO_LARGE, "a row is too large for one message");
+        return kl_fail(&ld->err, KL_E_TOO_LARGE, "a row exceeds the maximum size of a subscription message");
     }
     kl_live__frames_add(to, f, is_response);
     return KL_OK;

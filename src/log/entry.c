@@ -131,7 +131,7 @@ enum kl_rc kl_entry_add(struct kl_entry_writer *w, const struct kl_op *op, struc
 
 enum kl_rc kl_entry_end(struct kl_entry_writer *w, struct kl_err *err) {
     if (w->section != 0) {
-        return kl_fail(err, KL_E_CORRUPT, "a commit does not identify its shard");
+        return kl_fail(err, KL_E_CORRUPT, "cannot write a log entry for a commit that has no shard state record");
     }
     return w->out->failed ? kl_fail(err, KL_E_TOO_LARGE, "a commit is too large for the log") : KL_OK;
 }

@@ -205,9 +205,9 @@ static struct kl_slice logged_arguments(const struct kl_mcp__call *c) {
 void kl_mcp__begin_call(struct kl_mcp__call *c) {
     struct kl_slice arguments = logged_arguments(c);
     if (c->rc == KL_OK && arguments.len > KL_CALL_ARGUMENTS_MAX) {
-        c->rc =
-            kl_fail(&c->err, KL_E_TOO_LARGE, "arguments of %zu bytes exceed the limit of %zu bytes for a logged call",
-                arguments.len, KL_CALL_ARGUMENTS_MAX);
+        c->rc = kl_fail(&c->err, KL_E_TOO_LARGE,
+            "arguments of %zu bytes exceed the limit of %zu bytes that the call log can record", arguments.len,
+            KL_CALL_ARGUMENTS_MAX);
         kl_err_hint(&c->err, "Split the work into several calls.");
     }
     c->logged = (struct kl_agent_call){.session = &c->r->session,

@@ -432,8 +432,8 @@ static void on_tick(struct kl_task *t) {
     int64_t now_ms = kl_clock_mono_ms();
     enum kl_rc rc = kl_mcp__check_waiting(c);
     if (rc == KL_OK && now_ms - c->started_ms > LOAD_MAX_MS) {
-        rc = kl_fail(
-            &c->err, KL_E_TIMEOUT, "could not read the rows of the query within %d seconds", LOAD_MAX_MS / 1000);
+        rc = kl_fail(&c->err, KL_E_TIMEOUT, "could not read the initial rows of the watched query within %d seconds",
+            LOAD_MAX_MS / 1000);
     }
     if (rc != KL_OK) {
         end_watch(w, rc);

@@ -73,7 +73,8 @@ static enum kl_rc put_payload(void *ctx, const struct kl_message *m, struct kl_e
         kl_buf_puts(out, out->len > 0 ? "," : "");
         kl_json_str(out, m->payload);
     }
-    return out->failed ? kl_fail(err, KL_E_TOO_LARGE, "a message is too large for a notification") : KL_OK;
+    return out->failed ? kl_fail(err, KL_E_TOO_LARGE, "a topic message is too large to be delivered as a notification")
+                       : KL_OK;
 }
 
 static void request_messages(struct partition *p) {

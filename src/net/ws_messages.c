@@ -317,7 +317,8 @@ static void on_subscribe(struct kl_net__ws *ws, const struct incoming *in) {
     } else if (m.userId.ptr || m.lastMsgId.present) {
         subscribe_all(ws, &m);
     } else {
-        kl_net__ws_error(ws, KL_S("invalid_subscription"), "INVALID_SUBSCRIPTION_ID", "subscription is missing");
+        kl_net__ws_error(ws, KL_S("invalid_subscription"), "INVALID_SUBSCRIPTION_ID",
+            "the subscribe message has no \"subscription\" field");
     }
 }
 

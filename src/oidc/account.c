@@ -81,7 +81,7 @@ enum kl_rc kl_oidc_account(struct kl_tokens *t, struct kl_store *s, struct kl_oi
     identity->token.epoch = user.token_epoch;
     const struct kl_grant grant = kl_grant_of(&identity->token);
     if (kl_grant_check(t, s, user.id, &grant) == KL_GRANT_ENDED) {
-        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token was logged out");
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token was revoked by a logout");
     }
     return KL_OK;
 }

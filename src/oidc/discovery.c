@@ -51,7 +51,7 @@ static enum kl_rc read_document(struct kl_slice json, struct kl_slice issuer, st
     }
     if (!kl_oidc__is_issuer(kl_json_text(json, "issuer", arena), issuer)) {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            "the discovery document names another issuer; the configured issuer must match its \"issuer\"");
+            "the \"issuer\" in the provider's discovery document does not match the configured issuer");
     }
     KL_TRY(read_url(json, "jwks_uri", issuer, arena, d->keys, err));
     KL_TRY(read_url(json, "authorization_endpoint", issuer, arena, d->authorization, err));

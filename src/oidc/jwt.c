@@ -44,7 +44,7 @@ enum kl_rc kl_oidc__jwt_parse(
     const struct kl_oidc__algorithm *algorithm = kl_oidc__algorithm(kl_json_member(header, KL_S("alg")));
     if (!algorithm || kl_json_member(header, KL_S("crit")).ptr) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS,
-            "a provider's token must be signed with RS256, PS256, ES256, one of their longer variants, or EdDSA, "
+            "a provider's token must be signed with RS256, PS256, ES256, their SHA-384 or SHA-512 variants, or EdDSA, "
             "and must not have a \"crit\" header");
     }
     if (!is_login_token(header, claims, arena)) {

@@ -68,8 +68,8 @@ static enum kl_rc check_times(struct kl_slice claims, struct kl_token_claims *to
     token->issued_s = seconds_of(claims, "iat");
     token->expires_s = seconds_of(claims, "exp");
     if (token->expires_s <= 0 || token->issued_s < 0 || not_before < 0) {
-        return kl_fail(
-            err, KL_E_INVALID_CREDENTIALS, "the token must have an \"exp\" claim, and its times must be numbers");
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS,
+            "the token must have an \"exp\" claim, and \"exp\", \"iat\" and \"nbf\" must be numbers");
     }
     if (KL_MAX(token->issued_s, not_before) > now + LEEWAY_S) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token is not valid yet; check the server's clock");

@@ -87,7 +87,7 @@ static bool data_dir_has(const struct kl_config *c, const char *name) {
 static enum kl_rc remove_old(const struct kl_config *c, const char *name, struct kl_err *err) {
     kl_autofree char *path = kl_xprintf("%s/%s", c->storage_data_path, name);
     if (kl_dir_remove(path) != KL_OK) {
-        return kl_fail(err, KL_E_IO, "cannot remove %s, which belongs to a previous store", path);
+        return kl_fail(err, KL_E_IO, "cannot remove %s, which is left over from this node's previous data", path);
     }
     return KL_OK;
 }

@@ -54,7 +54,7 @@ static enum kl_rc check_table(const struct kl_plan *p, struct kl_err *err) {
 
 static enum kl_rc check_no_clock(const struct kl_expr *e, struct kl_err *err) {
     if (e != NULL && kl_sql__reads_clock(e)) {
-        return reject_feature(err, "read the clock outside of WHERE", CLOCK_IN_WHERE);
+        return reject_feature(err, "use the current time outside of WHERE", CLOCK_IN_WHERE);
     }
     return KL_OK;
 }
@@ -69,7 +69,7 @@ static enum kl_rc check_outputs(const struct kl_select *s, struct kl_err *err) {
             is_taken |= kl_slice_eq(s->cols[k].name, name);
         }
         if (is_taken) {
-            kl_fail(err, KL_E_INVALID_SQL, "a message would have two columns named \"%.*s\"", KL_FMT(name));
+            kl_fail(err, KL_E_INVALID_SQL, "the standing query has two output columns named \"%.*s\"", KL_FMT(name));
             kl_err_hint(err, "Rename one of them with AS.");
             return KL_E_INVALID_SQL;
         }
@@ -252,7 +252,9 @@ enum kl_rc kl_standing_project(const struct kl_plan *p, struct kl_eval *ev, stru
         kl_val_to_json(&v, out);
         kl_buf_putc(out, ',');
     }
-    return out->failed ? kl_fail(err, KL_E_TOO_LARGE, "the selected columns are too large for a message") : KL_OK;
+    return out->failed
+               ? kl_fail(err, KL_E_TOO_LARGE, "the output row of the standing query is too large for a topic message")
+               : KL_OK;
 }
 
 /* ---- groups ---- */

@@ -85,7 +85,8 @@ static enum kl_rc check_comparisons(const struct kl_expr *e, struct kl_eval *ev,
     }
     if (e->kind == KL_EXPR_KIND_CALL && e->func->flags & KL_FUNC_STABLE) {
         kl_fail(err, KL_E_UNSUPPORTED,
-            "a standing query cannot determine when this condition on %s() changes its result", e->func->name);
+            "a standing query cannot predict when a time-dependent condition that uses %s() becomes true or false",
+            e->func->name);
         kl_err_hint(err, "Compare the clock with a time of the row: due < now(). Add months, and intervals that depend "
                          "on the row, to the row's time: now() > paid_at + interval '1 month'.");
         return KL_E_UNSUPPORTED;
@@ -106,7 +107,8 @@ static size_t count_clocks(const struct kl_expr *e) {
 
 enum kl_rc kl_standing_check_time(const struct kl_expr *filter, struct kl_eval *ev, struct kl_err *err) {
     if (count_clocks(filter) > CLOCKS_MAX) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "a standing query cannot read the clock more than %d times", CLOCKS_MAX);
+        return kl_fail(
+            err, KL_E_UNSUPPORTED, "a standing query cannot use the current time more than %d times", CLOCKS_MAX);
     }
     return check_comparisons(filter, ev, err);
 }

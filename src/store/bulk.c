@@ -70,7 +70,7 @@ static char *ops_file_path(const struct kl_store *s, uint64_t number) {
 
 static enum kl_rc fail_file(const char *doing, struct kl_err *err) {
     return kl_fail(err, errno == ENOSPC || errno == EDQUOT ? KL_E_DISK_FULL : KL_E_IO,
-        "cannot %s a file of a large commit: %s", doing, strerror(errno));
+        "cannot %s a staging file for a large commit: %s", doing, strerror(errno));
 }
 
 /* ---- writing the files ---- */
@@ -125,7 +125,7 @@ static enum kl_rc begin_table(struct bulk_writer *w, struct kl_err *err) {
     t->paths[t->n++] = path;
     w->table = rocksdb_sstfilewriter_create(w->env, w->options);
     rocksdb_sstfilewriter_open(w->table, path, &error);
-    return error ? kl_store__error(error, "cannot create a file of a large commit", err) : KL_OK;
+    return error ? kl_store__error(error, "cannot create a staging file for a large commit", err) : KL_OK;
 }
 
 static void drop_table(struct bulk_writer *w) {
@@ -141,7 +141,7 @@ static enum kl_rc end_table(struct bulk_writer *w, struct kl_err *err) {
         rocksdb_sstfilewriter_finish(w->table, &error);
         drop_table(w);
     }
-    return error ? kl_store__error(error, "cannot write a file of a large commit", err) : KL_OK;
+    return error ? kl_store__error(error, "cannot write a staging file for a large commit", err) : KL_OK;
 }
 
 /* Writes an operation to the current table file, and adds it to the pending batch for the operations file. Finishes the
@@ -163,7 +163,7 @@ static enum kl_rc write_op(struct bulk_writer *w, const struct kl_batch__op *op,
         rocksdb_sstfilewriter_put(w->table, key.ptr, key.len, value.ptr, value.len, &error);
     }
     if (error) {
-        return kl_store__error(error, "cannot write a file of a large commit", err);
+        return kl_store__error(error, "cannot write a staging file for a large commit", err);
     }
     rocksdb_sstfilewriter_file_size(w->table, &bytes);
     if (bytes >= TABLE_BYTES) {
@@ -368,7 +368,7 @@ static enum kl_rc ingest_tables(
     rocksdb_ingestexternalfileoptions_set_move_files(o, 1);
     rocksdb_ingest_external_file_cf(s->db, s->cf[cf], paths, n, o, &error);
     rocksdb_ingestexternalfileoptions_destroy(o);
-    return error ? kl_store__error(error, "cannot ingest the files of a large commit", err) : KL_OK;
+    return error ? kl_store__error(error, "cannot ingest the staging files of a large commit", err) : KL_OK;
 }
 
 static enum kl_rc ingest_family(
@@ -466,7 +466,7 @@ enum kl_rc kl_store__pieces_open(
         return KL_OK;
     }
     if (errno == ENOENT) {
-        return kl_fail(err, KL_E_NOT_FOUND, "the operations file of a large commit no longer exists");
+        return kl_fail(err, KL_E_NOT_FOUND, "the file that stores the writes of a large commit no longer exists");
     }
     return fail_file("open", err);
 }
@@ -482,12 +482,12 @@ enum kl_rc kl_store__pieces_next(struct kl_store__pieces *p, struct kl_slice *re
     size_t len = kl_read_le32(&r);
     uint64_t hash = kl_read_le64(&r);
     if (r.failed || len < KL_BATCH__HEADER || len > PIECE_MAX) {
-        return kl_fail(err, KL_E_CORRUPT, "the operations file of a large commit is corrupt");
+        return kl_fail(err, KL_E_CORRUPT, "the file that stores the writes of a large commit is corrupt");
     }
     KL_GROW(p->piece, p->cap, len);
     *ret = kl_slice(p->piece, len);
     if (fread(p->piece, 1, len, p->file) != len || XXH3_64bits(p->piece, len) != hash) {
-        return kl_fail(err, KL_E_CORRUPT, "the operations file of a large commit is corrupt");
+        return kl_fail(err, KL_E_CORRUPT, "the file that stores the writes of a large commit is corrupt");
     }
     return KL_OK;
 }

@@ -85,7 +85,7 @@ static enum kl_rc sync_log(struct kl_tail *t, uint64_t end, struct kl_err *err) 
     }
     rocksdb_flush_wal(t->store->db, 1, &error);
     if (error) {
-        return kl_store__error(error, "cannot write the store's log", err);
+        return kl_store__error(error, "cannot write the write-ahead log", err);
     }
     t->synced = end;
     return KL_OK;
@@ -94,7 +94,7 @@ static enum kl_rc sync_log(struct kl_tail *t, uint64_t end, struct kl_err *err) 
 static enum kl_rc open_iterator(struct kl_tail *t, struct kl_err *err) {
     char *error = NULL;
     t->it = rocksdb_get_updates_since(t->store->db, t->next, NULL, &error);
-    return error ? kl_store__error(error, "cannot read the store's log", err) : KL_OK;
+    return error ? kl_store__error(error, "cannot read the write-ahead log", err) : KL_OK;
 }
 
 /* Moves the log iterator to the next commit, opening it if necessary. Sets *ret_again if this iterator is exhausted but
@@ -116,7 +116,7 @@ static enum kl_rc advance(struct kl_tail *t, bool *ret_again, struct kl_err *err
         error = NULL;
     }
     *ret_again = true;
-    return error ? kl_store__error(error, "cannot read the store's log", err) : KL_OK;
+    return error ? kl_store__error(error, "cannot read the write-ahead log", err) : KL_OK;
 }
 
 /* Returns true if these operations can directly follow the file ingestion of a large commit, which explains a gap in
@@ -138,11 +138,11 @@ static enum kl_rc load_batch(struct kl_tail *t, struct kl_commit_at *ret, struct
     t->batch = rocksdb_wal_iter_get_batch(t->it, &position);
     const char *rep = rocksdb_writebatch_data(t->batch, &len);
     if (len < KL_BATCH__HEADER) {
-        return kl_fail(err, KL_E_CORRUPT, "the store's log has a commit that is too short");
+        return kl_fail(err, KL_E_CORRUPT, "the write-ahead log contains a truncated commit");
     }
     kl_reader_init(&t->ops, kl_slice(rep + KL_BATCH__HEADER, len - KL_BATCH__HEADER));
     if (position > t->next && !follows_bulk(t->ops)) {
-        return kl_fail(err, KL_E_NOT_FOUND, "the store's log no longer contains positions %llu to %llu",
+        return kl_fail(err, KL_E_NOT_FOUND, "the write-ahead log no longer contains positions %llu to %llu",
             (unsigned long long)t->next, (unsigned long long)position - 1);
     }
     uint32_t count;
@@ -160,7 +160,8 @@ enum kl_rc kl_tail_next(struct kl_tail *t, struct kl_commit_at *ret, struct kl_e
             return KL_E_END;
         }
         if (t->next > end) { /* the data directory is an older copy, or unsynced commits were lost in a power failure */
-            return kl_fail(err, KL_E_NOT_FOUND, "the store's log ends at %llu, and was read up to %llu",
+            return kl_fail(err, KL_E_NOT_FOUND,
+                "the write-ahead log ends at position %llu, but had already been read up to position %llu",
                 (unsigned long long)end, (unsigned long long)t->next);
         }
         KL_TRY(sync_log(t, end, err));
@@ -227,7 +228,7 @@ static enum kl_rc read_op(struct kl_tail *t, struct kl_op *ret, struct kl_err *e
         bool named = tag == PUT || tag == DELETE || tag == DELETE_RANGE;
         bool puts = tag == PUT || tag == DEFAULT_PUT, range = tag == DELETE_RANGE || tag == DEFAULT_DELETE_RANGE;
         if (!named && tag != DEFAULT_PUT && tag != DEFAULT_DELETE && tag != DEFAULT_DELETE_RANGE) {
-            return kl_fail(err, KL_E_CORRUPT, "the store's log has an operation of unknown kind %u", tag);
+            return kl_fail(err, KL_E_CORRUPT, "the write-ahead log has an operation of unknown kind %u", tag);
         }
         uint64_t family = named ? kl_read_varint(r) : 0;
         *ret = (struct kl_op){.kind = KL_OP_DELETE};
@@ -252,7 +253,7 @@ static enum kl_rc read_op(struct kl_tail *t, struct kl_op *ret, struct kl_err *e
             kl_reader_init(r, KL_SLICE_NONE);
         }
     }
-    return r->failed ? kl_fail(err, KL_E_CORRUPT, "the store's log has a corrupt commit") : KL_E_END;
+    return r->failed ? kl_fail(err, KL_E_CORRUPT, "the write-ahead log has a corrupt commit") : KL_E_END;
 }
 
 enum kl_rc kl_tail_op(struct kl_tail *t, struct kl_op *ret, struct kl_err *err) {

@@ -267,9 +267,9 @@ enum kl_rc kl_topic__schema(struct kl_topics *ts, struct kl_topic__state *s, uin
         make_schema_key(&key, s->id, table, version);
         enum kl_rc rc = kl_store_get(ts->store, NULL, KL_CF_LOG, key_slice(&key), &p, err);
         if (rc != KL_OK) {
-            return rc == KL_E_NOT_FOUND
-                       ? kl_fail(err, KL_E_CORRUPT, "the schema of a message of topic %u is missing", s->id)
-                       : rc;
+            return rc == KL_E_NOT_FOUND ? kl_fail(err, KL_E_CORRUPT,
+                                              "the stored table schema for a message in topic %u is missing", s->id)
+                                        : rc;
         }
         rc = kl_table_decode(table, p.value, &t, err);
         kl_pinned_release(&p);

@@ -318,5 +318,5 @@ enum kl_rc kl_topic__decode(const struct kl_topic__head *head, struct kl_slice r
     } else {
         rc = decode_text(rest, ret);
     }
-    return rc == KL_OK ? KL_OK : kl_fail(err, rc, "cannot decode the message");
+    return rc == KL_OK ? KL_OK : kl_fail(err, rc, "cannot decode the stored topic message");
 }

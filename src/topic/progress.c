@@ -218,7 +218,7 @@ enum kl_rc kl_progress_check(
     }
     if (p->runs >= KL_PROGRESS_RUNS_MAX && offset > p->floor) {
         return kl_fail(err, KL_E_TOO_LARGE,
-            "%u ranges of messages are acknowledged out of order: acknowledge offset %llu first", p->runs,
+            "too many out-of-order acknowledgments (%u ranges); acknowledge offset %llu first", p->runs,
             (unsigned long long)p->floor);
     }
     return KL_OK;

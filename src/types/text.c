@@ -106,7 +106,7 @@ static enum kl_rc parse_untyped(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     (void)arena;
     if (t.id != KL_T_NULL) {
-        return kl_fail(err, KL_E_TYPE, "no such type: %u", (unsigned)t.id);
+        return kl_fail(err, KL_E_TYPE, "unrecognized type ID: %u", (unsigned)t.id);
     }
     *ret = kl_val_text(text);
     ret->flags = KL_VAL_UNKNOWN;

@@ -273,7 +273,7 @@ test('a bound service account cannot access other users through SQL, files, subs
   // another consumer's group.
   for (const statement of ["CONSUME FROM ac.log GROUP 'g' FROM EARLIEST", 'CONSUME FROM ac.log FROM EARLIEST',
     "ACK ac.log GROUP 'acme-1' UPTO OFFSET 0", "NACK ac.log GROUP 'g' OFFSET 0"]) {
-    await acme.fail(statement, 'PERMISSION_DENIED', /its own groups: "acme" or "acme\/<name>"/);
+    await acme.fail(statement, 'PERMISSION_DENIED', /its own consumer groups: "acme" or "acme\/<name>"/);
   }
   const consumed = await acme.objects("CONSUME FROM ac.log GROUP 'acme/worker' FROM EARLIEST");
   assert.deepEqual(consumed.map((m) => m.user_id), ['acme-1']);

@@ -207,18 +207,18 @@ describe('execution', () => {
   test('function calls are charged for short arguments too', async () => {
     const calls = list(40, (i) => `length(to_char(a + ${i}, b))`);
     const insert = "INSERT INTO big.events VALUES (-2, repeat('z', 990))";
-    await user.fail(`${insert} RETURNING ${calls}`, undefined, /too long for a write to a STREAM table/);
+    await user.fail(`${insert} RETURNING ${calls}`, undefined, /write to a STREAM table is too expensive/);
   });
 
   test('casts are charged for short values too', async () => {
     const casts = list(1500, () => 'b::JSONB IS NULL', ' OR ');
     const insert = "INSERT INTO big.events VALUES (-3, '[' || repeat('1,', 450) || '1]')";
-    await user.fail(`${insert} RETURNING ${casts}`, undefined, /too long for a write to a STREAM table/);
+    await user.fail(`${insert} RETURNING ${casts}`, undefined, /write to a STREAM table is too expensive/);
   });
 
   test('a wide RETURNING of a STREAM table is rejected, and nothing is written', async () => {
     const insert = "INSERT INTO big.events VALUES (-1, repeat('x', 100000))";
-    await user.fail(`${insert} RETURNING ${list(100, () => 'b')}`, undefined, /too long for a write to a STREAM table/);
+    await user.fail(`${insert} RETURNING ${list(100, () => 'b')}`, undefined, /write to a STREAM table is too expensive/);
     assert.deepEqual(await user.rows('SELECT a FROM big.events WHERE a = -1'), []);
     assert.equal((await user.rows(`${insert} RETURNING *`)).length, 1);
   });

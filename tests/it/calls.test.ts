@@ -142,7 +142,7 @@ describe('one server', () => {
       while (!(rejection = await flood()));
       return rejection;
     }));
-    assert.match(rejections[0]!, /filled the call log \(16 MiB\).*try again in 14\d\d min/);
+    assert.match(rejections[0]!, /daily limit of the call log \(16 MiB\).*try again in 14\d\d min/);
     const logged = await count(fay, 'system.calls');
     assert.equal(await count(fay, "system.calls WHERE arguments LIKE '%the evidence%'"), 1);
     clock.set(26);

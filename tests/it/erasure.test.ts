@@ -105,7 +105,7 @@ describe('a dropped user', { concurrency: false }, () => {
     assert.equal((await ann.sql('SELECT 1')).http, 401); // old tokens remain invalid
     ann = await server.login('ann');
     assert.deepEqual(await ann.rows('SELECT id FROM e.notes ORDER BY id'), [['changed'], ['cold'], ['hot']]);
-    await root.fail("RESTORE USER 'ann'", undefined, /not dropped/);
+    await root.fail("RESTORE USER 'ann'", undefined, /has not been dropped/);
     await root.fail("RESTORE USER 'nobody'", undefined, /not found/);
     await ann.fail("RESTORE USER 'bob'", 'PERMISSION_DENIED');
   });

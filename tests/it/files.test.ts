@@ -76,7 +76,7 @@ describe('files', { concurrency: false }, () => {
     assert.equal(await status(null), 401);
     // A user cannot gain access to another user's file by inserting a row that references it.
     const own = JSON.stringify(ref).replaceAll("'", "''");
-    await assert.rejects(bob.ok(`INSERT INTO f.docs VALUES (1, 'stolen', '${own}')`), /no such file/);
+    await assert.rejects(bob.ok(`INSERT INTO f.docs VALUES (1, 'stolen', '${own}')`), /file that is not stored/);
     await assert.rejects(bob.ok("INSERT INTO f.docs VALUES (1, 'no file', '{\"a\":1}')"), /accepts only files/);
     assert.equal(await status(bob), 404);
   });

@@ -62,7 +62,7 @@ describe("the writer's budget counts the work of", () => {
   for (const [name, expression] of Object.entries(expressions)) {
     test(name, async () => {
       const insert = `INSERT INTO events VALUES ('[' || repeat('1,', 20000) || '1]') RETURNING (${expression}) IS NULL`;
-      await user.fail(insert, undefined, /too long for a write to a STREAM table/);
+      await user.fail(insert, undefined, /write to a STREAM table is too expensive/);
     });
   }
 });

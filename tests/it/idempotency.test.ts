@@ -158,7 +158,7 @@ test('invalid keys and unsupported requests are rejected, and reads ignore the k
   const invalid: [string, string | object, RegExp][] = [
     ['', insert, /^Idempotency-Key must have 1 to 255 bytes$/],
     ['k'.repeat(256), insert, /^Idempotency-Key must have 1 to 255 bytes$/],
-    ['k5', `BEGIN; ${insert}; COMMIT`, /is one transaction and cannot contain BEGIN/],
+    ['k5', `BEGIN; ${insert}; COMMIT`, /runs as a single transaction and cannot contain BEGIN/],
     ['k5', `${insert}; EXECUTE AS USER 'ann' (${insert})`, /can run as only one user/],
     ['k5', 'CREATE TABLE i.no (id INT)', /is not allowed in this transaction/],
     ['k5', 'INSERT INTO i.passing VALUES (1)', /^a request for a STREAM table cannot use an Idempotency-Key/],

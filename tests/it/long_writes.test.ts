@@ -156,10 +156,10 @@ test('a write to a STREAM table fails if its RETURNING expression takes too long
   await root.message("CREATE TABLE w.ev (t TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)");
   const costly = "t ~ '(a|b)*c'";
   await root.fail(`INSERT INTO w.ev (t) VALUES (repeat('ab', 200000)) RETURNING ${costly}`, undefined,
-    /takes too long for a write to a STREAM table/);
+    /write to a STREAM table is too expensive/);
   await root.ok("INSERT INTO w.ev (t) VALUES (repeat('ab', 200000))");
   await root.fail(
-    `DELETE FROM w.ev WHERE t <> '' RETURNING ${costly}`, undefined, /takes too long for a write to a STREAM table/);
+    `DELETE FROM w.ev WHERE t <> '' RETURNING ${costly}`, undefined, /write to a STREAM table is too expensive/);
   assert.equal(await root.value('SELECT COUNT(*) FROM w.ev'), '1');
   assert.equal((await root.ok(`DELETE FROM w.ev WHERE ${costly}`)).row_count, 0);
   assert.equal((await root.ok(`DELETE FROM w.ev WHERE NOT ${costly}`)).row_count, 1);

@@ -199,7 +199,7 @@ describe('tokens', () => {
     const [phone, laptop] = [as(one.token('erin', { jti: '1' })), as(one.token('erin', { jti: '2' }))];
     await userOf(phone);
     assert.equal((await phone.post('/v1/api/auth/logout', '')).status, 200);
-    await denied(phone, /logged out/);
+    await denied(phone, /revoked by a logout/);
     await userOf(laptop);
     assert.equal((await laptop.post('/v1/api/auth/refresh', '')).status, 401);
   });
@@ -287,7 +287,7 @@ describe('keys and providers', { concurrency: true }, () => {
       html: [{ intercept: (_, res) => Boolean(res.end('<html>')) }, /not a JSON object/],
       moved: [{ intercept: (req, res) => Boolean(res.writeHead(302, { location: good.issuer + req.url }).end()) },
         /redirects are not followed/],
-      liar: [{ discovery: { issuer: good.issuer } }, /another issuer/],
+      liar: [{ discovery: { issuer: good.issuer } }, /"issuer" .* does not match/],
       plain: [{ discovery: { jwks_uri: 'http://localhost:80@example.org/keys' } }, /must be an https/],
       file: [{ discovery: { jwks_uri: 'file:///etc/passwd' } }, /must be an https/],
       dead: [{ issuer: `http://127.0.0.1:${await freePort()}` }, /connect/],
@@ -386,7 +386,7 @@ test('in a cluster, any node can create the account, and it is created once', as
     await denied(tokenClient(second, provider.token('carol')), /was dropped/);
     assert.equal((await socket.waitClosed()).code, 1008);
     await tokenClient(first, ada).post('/v1/api/auth/logout', '');
-    await denied(tokenClient(second, ada), /logged out/);
+    await denied(tokenClient(second, ada), /revoked by a logout/);
 
     await leader.stop();
     assert.equal(await eventually(() => userOf(tokenClient(first, provider.token('dave')))), 'p:dave');

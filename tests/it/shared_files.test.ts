@@ -51,10 +51,10 @@ describe('files in tables with policies', () => {
 
       // Eve knows the reference, but gets the same error as for a file that does not exist.
       const stolen = JSON.stringify(ref), insert = `INSERT INTO f.posts (id, room, photo) VALUES (${id + 1}, 2, $1)`;
-      assert.deepEqual(await eve.fail(insert, undefined, /no such file/, [stolen]),
-        await eve.fail(insert, undefined, /no such file/, [JSON.stringify({ ...ref, id: '1' })]));
+      assert.deepEqual(await eve.fail(insert, undefined, /file that is not stored/, [stolen]),
+        await eve.fail(insert, undefined, /file that is not stored/, [JSON.stringify({ ...ref, id: '1' })]));
       await eve.ok(insert, [null]);
-      await eve.fail(`UPDATE f.posts SET photo = $1 WHERE id = ${id + 1}`, undefined, /no such file/, [stolen]);
+      await eve.fail(`UPDATE f.posts SET photo = $1 WHERE id = ${id + 1}`, undefined, /file that is not stored/, [stolen]);
       await eve.ok('INSERT INTO f.own (id) VALUES ($1)', [id]);
       assert.equal(await follow(await eve.value('SELECT FILE_URL($1::FILE, 600)', [stolen])), 404);
 

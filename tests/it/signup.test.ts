@@ -257,14 +257,14 @@ describe('with email confirmation', () => {
     const statements = ["CONSUME FROM auth.mails GROUP 'acme' FROM EARLIEST", 'CONSUME FROM auth.mails FROM EARLIEST',
       "PUBLISH TO auth.mails VALUE '{}'", "BEGIN; PUBLISH TO auth.mails VALUE '{}'; COMMIT"];
     for (const sql of statements) {
-      await acme.fail(sql, 'PERMISSION_DENIED', /acts only for "acme-%"/);
+      await acme.fail(sql, 'PERMISSION_DENIED', /may act only for "acme-%"/);
     }
     const topic_id = 'auth.mails';
     assert.equal((await acme.post('/v1/api/topics/consume', { topic_id, group_id: 'acme' })).status, 403);
     assert.equal((await acme.post('/v1/api/topics/publish', { topic_id, value: '{}' })).status, 403);
     const socket = await Socket.open(acme);
     socket.send({ type: 'consume', consume: { id: 'c', topic_id, group_id: 'acme', start: 'Earliest' } });
-    assert.match(String((await socket.find((m) => m.type === 'error')).message), /covers all users/);
+    assert.match(String((await socket.find((m) => m.type === 'error')).message), /emails of all users/);
     socket.drop();
     assert.ok((await mailer.rows("CONSUME FROM auth.mails GROUP 'mailer' FROM EARLIEST")).length > 0);
   });
@@ -364,7 +364,7 @@ describe('without email confirmation', () => {
     const acme = await server.login('acme');
     assert.match((await acme.fail("CREATE USER 'acme-1'", 'PERMISSION_DENIED')).hint!, /CREATEROLE/);
     await acme.fail(`ALTER USER acme CREATEROLE PASSWORD '${another}' OLD PASSWORD '${password}'`, 'PERMISSION_DENIED');
-    await root.fail('ALTER USER stranger CREATEROLE', undefined, /CREATEROLE is for service accounts/);
+    await root.fail('ALTER USER stranger CREATEROLE', undefined, /CREATEROLE applies only to service accounts/);
     await root.ok('ALTER USER acme WITH CREATEROLE');
     await acme.ok(`CREATE USER 'acme-1' WITH PASSWORD '${password}' EMAIL 'one@acme.example'`);
     assert.equal(await idOf('one@acme.example'), 'acme-1');

@@ -216,7 +216,7 @@ test('a query adapts to changes of its table, and misses nothing while it is bro
 test('users can add queries on their own rows if the topic allows it', async () => {
   const listener = await setUp('u', '');
   const add = (name: string, more = '') => `ALTER TOPIC u.t ADD QUERY ${name} (SELECT id FROM u.tasks) ${more}`;
-  await ann.fail(add('one'), 'PERMISSION_DENIED', /does not allow user queries/);
+  await ann.fail(add('one'), 'PERMISSION_DENIED', /does not allow users to add standing queries/);
   await root.ok('ALTER TOPIC u.t SET (user_queries = 2)');
   await ann.all(`${add('one')}; ${add('two', 'FOR CURRENT_USER')}`);
   await ann.fail(add('three'), undefined, /at most 2 queries per user/);
@@ -240,7 +240,7 @@ test('users can add queries on their own rows if the topic allows it', async () 
   assert.equal(JSON.parse(exported).query, 'SELECT id FROM u.tasks');
   await root.ok('ALTER TOPIC u.t SET (user_queries = 0)');
   await ann.ok('ALTER TOPIC u.t DROP QUERY one');
-  await ann.fail(add('one'), 'PERMISSION_DENIED', /does not allow user queries/);
+  await ann.fail(add('one'), 'PERMISSION_DENIED', /does not allow users to add standing queries/);
 });
 
 test('a bound service account cannot bypass policies by consuming a topic', async () => {

@@ -83,7 +83,7 @@ test('invalid topic statements return specific errors', async () => {
     'CREATE TOPIC chat.x PARTITIONS 0': 'PARTITIONS must be a number from 1 to 1024',
     'CREATE TOPIC chat.x PARTITIONS 100000': 'PARTITIONS must be a number from 1 to 1024',
     'CREATE TOPIC chat.tasks': "Topic 'chat.tasks' already exists",
-    'ALTER TOPIC chat.message_events ADD SOURCE chat.messages ON INSERT': 'already exists',
+    'ALTER TOPIC chat.message_events ADD SOURCE chat.messages ON INSERT': 'already has a source',
     'ALTER TOPIC chat.tasks ADD SOURCE chat.nothing ON INSERT': 'Table not found: chat.nothing',
     'ALTER TOPIC chat.tasks ADD SOURCE chat.messages ON INSERT WHERE colour = 1': 'column "colour" does not exist',
     "ALTER TOPIC chat.tasks ADD SOURCE chat.messages ON INSERT WITH (payload = 'all')":

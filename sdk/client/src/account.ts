@@ -147,7 +147,7 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
       throw new KalamError('NOT_LOGGED_IN', 'not logged in: call login(), signUp() or loginAnonymously()');
     }
     if (session.user.id !== id) {
-      throw new KalamError('DISCONNECTED', 'another user has logged in');
+      throw new KalamError('DISCONNECTED', 'the client is now logged in as a different user');
     }
     return { type: 'jwt', token: session.access_token };
   }
@@ -204,7 +204,7 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
 }
 
 function reject(): never {
-  throw new KalamError('INVALID_INPUT', 'requires a client without `auth` or `authProvider`');
+  throw new KalamError('INVALID_INPUT', 'account methods require a client created without `auth` or `authProvider`');
 }
 
 /** Returns the account methods for a client that has credentials. Only `login()` without an argument works. */

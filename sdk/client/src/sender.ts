@@ -121,7 +121,7 @@ export function createSender(
     await database.change('writes', (all) => settled(all.delete(id!)));
     const isLate = !callers.has(key) || Date.now() - createdAt.getTime() > CLAIM_MS;
     const sending = isLate
-      ? Promise.reject(new KalamError('DROPPED', 'the stream write has expired'))
+      ? Promise.reject(new KalamError('DROPPED', 'the queued write to a STREAM table expired before it could be sent'))
       : run(request);
     outbox.emit([await sending.then((answer) => ({ key, answer }), (error) => ({ key, error: packed(error) }))]);
   }
@@ -130,7 +130,7 @@ export function createSender(
   async function send({ write, token }: { write: Stored; token: string }): Promise<boolean> {
     try {
       if (write.row?.after) {
-        throw new KalamError('NOT_FOUND', 'the target row was never inserted', { status: 404 });
+        throw new KalamError('NOT_FOUND', 'the write depends on a queued insert that did not succeed', { status: 404 });
       }
       // Use exactly this token, because a renewed one could belong to a different user.
       const options = { token, idempotencyKey: write.key, repeatable: false };

@@ -208,8 +208,8 @@ static enum kl_rc free_space(struct log *l, struct kl_err *err) {
         return KL_OK;
     }
     return kl_fail(err, KL_E_BUDGET,
-        "the user's agents have filled the call log (%d MiB) within one day, and every call must be logged; try again "
-        "in %lld min",
+        "the user's agents have reached the daily limit of the call log (%d MiB), and calls cannot run without being "
+        "logged; try again in %lld min",
         (int)(LOG_BYTES >> 20), (long long)KL_MAX(kl_snowflake_ms(x.next_id) - x.before_ms, (int64_t)0) / 60000 + 1);
 }
 

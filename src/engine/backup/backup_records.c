@@ -45,7 +45,8 @@ static enum kl_rc is_included(struct dump *d, const struct kl_scope *scope, stru
 }
 
 static enum kl_rc put_record(struct dump *d, struct kl_err *err) {
-    enum kl_rc rc = d->record.failed ? kl_fail(err, KL_E_TOO_LARGE, "a record of a user is too large for a backup")
+    enum kl_rc rc = d->record.failed ? kl_fail(err, KL_E_TOO_LARGE,
+                                           "a record of a user's data exceeds the maximum size of a backup record")
                                      : kl_backup_put(d->out, kl_buf_view(&d->record), err);
     kl_buf_clear(&d->record);
     return rc;

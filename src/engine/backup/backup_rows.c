@@ -24,7 +24,8 @@ struct dump {
 
 static enum kl_rc put_record(struct dump *d, struct kl_err *err) {
     if (d->record.failed) {
-        return kl_fail(err, KL_E_TOO_LARGE, "an entry of table %s is too large for a backup", d->table->qualified.ptr);
+        return kl_fail(
+            err, KL_E_TOO_LARGE, "a row or index entry of table %s is too large for a backup", d->table->qualified.ptr);
     }
     enum kl_rc rc = kl_backup_put(d->out, kl_buf_view(&d->record), err);
     kl_buf_clear(&d->record);

@@ -136,7 +136,7 @@ static enum kl_rc check_target(
     if (e->cluster == NULL || kl__backup_read_summary(e, rules, path, &summary, &ignored) != KL_OK) {
         return KL_OK;
     }
-    kl_fail(err, KL_E_EXISTS, "%s is not empty: node %u has a backup there", path, summary.node);
+    kl_fail(err, KL_E_EXISTS, "%s is not empty: node %u has a backup at that path", path, summary.node);
     kl_err_hint(err, "Choose an empty or new directory for each backup.");
     return KL_E_EXISTS;
 }

@@ -171,7 +171,7 @@ static enum kl_rc append_entry(
         while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {
             r->is_due |= p->engine->cluster != NULL && is_erasure(&op);
             if (ends_log(&op)) {
-                return kl_fail(err, KL_E_NOT_FOUND, "a backup was restored");
+                return kl_fail(err, KL_E_NOT_FOUND, "the database was restored since the last backup");
             }
             KL_TRY(save_file(p, r, &op, err));
         }

@@ -94,7 +94,7 @@ enum kl_rc kl__peer_find_backup(struct kl_engine *e, const char *location, enum 
             kl_fail(err, rc, "%s on this node; node %u is not responding, and may have the backup", local_err.msg,
                 unreachable_node);
         } else {
-            kl_fail(err, rc, "%s, and no other node of the cluster has a backup there", local_err.msg);
+            kl_fail(err, rc, "%s, and no other node of the cluster has a backup at that path", local_err.msg);
         }
     }
     return rc;

@@ -243,7 +243,8 @@ static enum kl_rc switch_tables(struct job *j, struct kl_err *err) {
  * rows. */
 static enum kl_rc restore_tenant(struct job *j, const char *users, struct kl_err *err) {
     if (j->ns.len > 0) {
-        kl_fail(err, KL_E_EXEC, "cannot restore a namespace from a backup of the users \"%s\"", users);
+        kl_fail(err, KL_E_EXEC, "cannot restore a namespace from a backup that contains only the users matching \"%s\"",
+            users);
         kl_err_hint(err, "Use RESTORE USER 'pattern' FROM, or RESTORE TABLE .. FOR USER.");
         return KL_E_EXEC;
     }

@@ -107,11 +107,11 @@ static enum kl_rc bind_plans(struct replace *r, struct kl_cat *cat, struct kl_er
     struct kl_table *t = kl_cat_table(cat, kl_slice_str(r->loaded->ns), kl_slice_str(r->loaded->name));
     struct kl_slice insert;
     if (t == NULL) {
-        return kl_fail(err, KL_E_NOT_FOUND, "the table was dropped while its rows were loaded");
+        return kl_fail(err, KL_E_NOT_FOUND, "the table was dropped while its rows were being restored");
     }
     if (t->type != r->loaded->type) {
-        return kl_fail(err, KL_E_EXEC, "%s is a %s table now, and was a %s table in the backup", t->qualified.ptr,
-            kl_table_type_name(t->type), kl_table_type_name(r->loaded->type));
+        return kl_fail(err, KL_E_EXEC, "%s is a %s table, but it was a %s table when the backup was taken",
+            t->qualified.ptr, kl_table_type_name(t->type), kl_table_type_name(r->loaded->type));
     }
     r->table = has_evolved_from(t, r->loaded) ? t : r->loaded;
     if (r->table != t && kl_backup_info(r->run->backup)->users != NULL) {

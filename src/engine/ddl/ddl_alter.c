@@ -306,7 +306,9 @@ static enum kl_rc check_in_transaction(struct row_check *p, struct kl_err *err) 
     }
     if (p->t->type == KL_TABLE_STREAM && !kl__workspace_created_table(p->d->ws, p->t->id)) {
         kl_fail(err, KL_E_UNSUPPORTED,
-            "this change of STREAM table \"%s\" depends on its rows, which are not transactional", p->t->qualified.ptr);
+            "cannot make this change to STREAM table \"%s\" inside a transaction, because the change depends on its "
+            "rows, which are not transactional",
+            p->t->qualified.ptr);
         kl_err_hint(err, "Run the statement before BEGIN or after COMMIT.");
         return KL_E_UNSUPPORTED;
     }

@@ -107,7 +107,8 @@ static enum kl_rc reject_topic_source(const struct kl_table *t, struct kl_err *e
         for (size_t k = 0; k < topic->n_sources; k++) {
             if (topic->sources[k].table_id == t->id && topic->sources[k].op == KL_CHANGE_UPDATE) {
                 kl_fail(err, KL_E_EXEC,
-                    "USING writes every row twice, and topic \"%s\" publishes the updates of table \"%s\"",
+                    "cannot change a column type with USING, which updates every row twice, while topic \"%s\" "
+                    "publishes the updates of table \"%s\"",
                     topic->qualified.ptr, t->qualified.ptr);
                 kl_err_hint(
                     err, "Run ALTER TOPIC %s DROP SOURCE %s ON UPDATE first.", topic->qualified.ptr, t->qualified.ptr);

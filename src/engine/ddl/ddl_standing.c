@@ -235,7 +235,8 @@ static enum kl_rc check_caller(struct change *c, const struct kl_topic *topic, s
     bool drops = d->stmt->bound.plan->standing->query.len == 0;
     bool is_allowed = as.role >= KL_ROLE_USER && (drops ? user.len > 0 : c->definition.is_limited);
     if (!kl_role_is_admin(as.role) && !is_allowed) {
-        kl_fail(err, KL_E_PERMISSION_DENIED, "topic \"%s\" does not allow user queries", topic->qualified.ptr);
+        kl_fail(err, KL_E_PERMISSION_DENIED, "topic \"%s\" does not allow users to add standing queries",
+            topic->qualified.ptr);
         kl_err_hint(
             err, "An administrator can allow them with ALTER TOPIC %s SET (user_queries = 10).", topic->qualified.ptr);
         return KL_E_PERMISSION_DENIED;

@@ -49,7 +49,8 @@ static enum kl_rc check_service(struct user_stmt *u, struct kl_err *err) {
         return rc;
     }
     if (!kl_acts_for_user(service.acts_for, p->id)) {
-        return kl_fail(err, KL_E_PERMISSION_DENIED, "'%.*s' acts for '%.*s' only, not for '%.*s'", KL_FMT(s->user),
+        return kl_fail(err, KL_E_PERMISSION_DENIED,
+            "service account \"%.*s\" may act only for \"%.*s\", not for \"%.*s\"", KL_FMT(s->user),
             KL_FMT(service.acts_for), KL_FMT(p->id));
     }
     if (plan->kind == KL_PLAN_CREATE_USER && (p->role != KL_ROLE_USER || p->auth_type != KL_AUTH_PASSWORD)) {
@@ -83,7 +84,7 @@ static enum kl_rc check_role(struct user_stmt *u, const struct kl_user *target, 
 
 static enum kl_rc check_service_options(const struct kl_plan_user *p, enum kl_role role, struct kl_err *err) {
     if ((p->set_acts_for || p->create_role) && role != KL_ROLE_SERVICE) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "%s is for service accounts, but user \"%.*s\" has role %s",
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s applies only to service accounts, but user \"%.*s\" has role %s",
             p->set_acts_for ? "FOR" : "CREATEROLE", KL_FMT(p->id), kl_role_name(role));
     }
     return KL_OK;
@@ -243,7 +244,8 @@ static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl_
 static enum kl_rc restore_user(struct user_stmt *u, struct kl_user *old, struct kl__shard *s, struct kl_err *err) {
     KL_TRY(check_role(u, old, err));
     if (old->deleted_us == 0) {
-        return kl_fail(err, KL_E_EXEC, "user \"%.*s\" is not dropped", KL_FMT(old->id));
+        return kl_fail(
+            err, KL_E_EXEC, "cannot restore user \"%.*s\", because the user has not been dropped", KL_FMT(old->id));
     }
     old->deleted_us = 0;
     old->updated_us = u->now_us;

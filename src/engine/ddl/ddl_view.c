@@ -51,7 +51,7 @@ static enum kl_rc column_begin(struct kl_sink *s, const struct kl_sink_col *cols
     struct column_sink *c = KL_CONTAINER_OF(s, struct column_sink, sink);
     KL_TRY(kl__ddl_columns(c->d, cols, n, c->stored, err));
     c->done = true;
-    return kl_fail(err, KL_E_CANCELLED, "the columns are known");
+    return kl_fail(err, KL_E_CANCELLED, "the query was stopped after its column types were determined");
 }
 
 static enum kl_rc column_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {

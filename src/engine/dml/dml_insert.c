@@ -166,7 +166,7 @@ static enum kl_rc insert_stream_row(struct inserting *in) {
     KL_TRY(kl_row_encode(d->t->layout, &head, in->vals, &d->w->row, d->err));
     struct kl_slice bytes = kl_arena_dup(&d->w->drain, kl_buf_view(&d->w->row));
     if (bytes.ptr == NULL || (d->t->n_pk > 0 && key.ptr == NULL)) {
-        return kl_fail(d->err, KL_E_TOO_LARGE, "the statement inserts more data than one batch can hold");
+        return kl_fail(d->err, KL_E_TOO_LARGE, "the inserted rows exceed the memory limit of a single write");
     }
     struct kl_slice author = kl_table_is_shared(d->t) ? d->cmd->ctx->session->user : KL_SLICE_NONE;
     in->stream[in->n_stream++] = (struct kl__stream_row){seq, in->deadline_ns, bytes, key, author};
@@ -318,7 +318,7 @@ enum kl_rc kl__dml_insert(struct kl__dml *d) {
         .deadline_ns = kl_clock_mono_ns() + (int64_t)d->t->options.ttl_seconds * 1000000000,
     };
     if (in.vals == NULL || in.wide == NULL || (stream && in.stream == NULL)) {
-        return kl_fail(d->err, KL_E_TOO_LARGE, "the statement inserts more data than one batch can hold");
+        return kl_fail(d->err, KL_E_TOO_LARGE, "the inserted rows exceed the memory limit of a single write");
     }
     struct kl__stream_rows rows = {d->t, d->scope, in.stream, n, d->policy_state != NULL, &d->cmd->ctx->steps};
     if (stream) {

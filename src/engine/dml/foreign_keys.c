@@ -40,7 +40,8 @@ struct kl__keys {
 };
 
 static enum kl_rc fail_too_large(struct kl__dml *d) {
-    kl_fail(d->err, KL_E_TOO_LARGE, "the statement reaches more rows through foreign keys than fit in memory");
+    kl_fail(d->err, KL_E_TOO_LARGE,
+        "the rows affected by foreign key checks and actions exceed the statement's memory limit");
     kl_err_hint(d->err, "Change fewer rows at a time.");
     return KL_E_TOO_LARGE;
 }

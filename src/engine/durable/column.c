@@ -19,8 +19,9 @@ static enum kl_rc count_characters(
     for (size_t i = 0; i < append.len; i++) {
         p->characters += ((unsigned char)append.ptr[i] & 0xc0) != 0x80;
         if (c->declared.has_modifier && p->characters > c->declared.modifier && append.ptr[i] != ' ') {
-            return kl_fail(err, KL_E_DECLINED, "the stream would exceed the %u characters of column \"%s\"",
-                c->declared.modifier, c->name);
+            return kl_fail(err, KL_E_DECLINED,
+                "the stream's content would exceed the limit of %u characters of column \"%s\"", c->declared.modifier,
+                c->name);
         }
     }
     return KL_OK;
@@ -70,7 +71,8 @@ static enum kl_rc check_text(
         kl_json_shorten_prefix(whole, &context);
     } else if (c->declared.enum_type != NULL) {
         if (!begins_label(c->declared.enum_type, original)) {
-            return kl_fail(err, KL_E_DECLINED, "the stream would not be a label of enum column \"%s\"", c->name);
+            return kl_fail(
+                err, KL_E_DECLINED, "the stream's content would not match any label of enum column \"%s\"", c->name);
         }
         kl_buf_slice(&context, whole);
     }

@@ -57,7 +57,8 @@ static enum kl_rc add_append(struct write_state *w, struct kl_slice bytes) {
     if (w->s->tail.bytes + bytes.len > (into ? KL_MIN(max_bytes, max_row_bytes) : max_bytes)) {
         if (into && max_row_bytes < max_bytes) {
             return REFUSE(w, TOO_LARGE,
-                "a stream that becomes a row is limited to %llu bytes (execution.max_parameter_size_bytes)",
+                "a stream that is saved to a table column is limited to %llu bytes "
+                "(execution.max_parameter_size_bytes)",
                 (unsigned long long)max_row_bytes);
         }
         return REFUSE(w, TOO_LARGE, "a stream is limited to %llu bytes (durable_streams.max_stream_bytes)",
@@ -114,7 +115,8 @@ static enum kl_rc store_stream(struct write_state *w, uint64_t old_cost) {
     }
     if (w->x->close && kl_durable_is_into(w->x->path)) {
         if (w->in_row == NULL) {
-            return REFUSE(w, NEEDS_ROW, "this stream can only be closed together with the commit of its row");
+            return REFUSE(w, NEEDS_ROW,
+                "a stream that is saved to a table column can be closed only by the transaction that writes its row");
         }
         if (!s->ttl_is_explicit && s->expires_us == 0 && (s->ttl_s < 0 || s->ttl_s > LINGER_S)) {
             s->ttl_s = LINGER_S;

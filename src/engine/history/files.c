@@ -58,7 +58,7 @@ static enum kl_rc find_holder(
     kl__hold_key(&key, h->scope, h->table->id, id);
     KL_TRY(kl_batch_get(h->batch, KL_CF_DEAD, kl_key_view(&key), h->value, err));
     if (h->value->len != sizeof(id)) {
-        return kl_fail(err, KL_E_CORRUPT, "a file hold in the history is corrupt");
+        return kl_fail(err, KL_E_CORRUPT, "a file reference in the table's history is corrupt");
     }
     int64_t seq = kl_key_row_seq(kl_buf_view(h->value));
     kl__entry_key(&key, h->scope, h->table->id, seq);

@@ -139,7 +139,8 @@ static enum kl_rc verify_records(struct kl__history_reader *h, struct kl_arena *
         kl_arena_reset(arena);
         KL_TRY(kl__record_decode(kl_iter_value(h->records), id, arena, &c, err));
         if (c.id <= before.last_seq || c.at_us <= before.at_us) {
-            return kl_fail(err, KL_E_CORRUPT, "change %lld is out of order with the previous change", (long long)id);
+            return kl_fail(err, KL_E_CORRUPT,
+                "the history is corrupt: change %lld is not later than the previous change", (long long)id);
         }
         for (size_t i = 0; i < c.n_tables; i++) {
             KL_TRY(verify_table(h, c, i, err));

@@ -295,7 +295,7 @@ enum kl_rc kl__graph_save(const struct kl__graph *g, const char *path, struct kl
     if (fd >= 0) {
         close(fd);
     }
-    return ok ? KL_OK : fail(err, "could not write the row list");
+    return ok ? KL_OK : fail(err, "could not write the row IDs to the index file");
 }
 
 /* Loads the row list, which follows the library's data in the file and is itself followed by the row count. */
@@ -326,7 +326,7 @@ enum kl_rc kl__graph_load(struct kl__graph *g, const char *path, uint64_t bytes,
         return fail(err, error != NULL ? error : "the file has the wrong number of dimensions");
     }
     if (!load_rows(g, path, bytes) || kl_usearch.size(g->index, &error) != g->n_nodes) {
-        return fail(err, "the file's row list is missing or does not match its graph");
+        return fail(err, "the row IDs in the index file are missing or do not match its HNSW graph");
     }
     return configure_index(g, err);
 }

@@ -40,7 +40,7 @@ static void load_once(struct kl_err *err) {
 #undef X
     if (!compatible) {
         dlclose(handle);
-        fail(err, "this libusearch.so is not the pinned version");
+        fail(err, "libusearch.so is not the version that this server was built for");
         return;
     }
     kl_usearch = table;

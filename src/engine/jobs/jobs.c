@@ -218,7 +218,7 @@ static enum kl_rc create_job(
     }
     if (count_unfinished(j) >= KL__JOBS_WAITING_MAX) {
         return kl_fail(
-            err, KL_E_OVERLOADED, "%d jobs are waiting, try again when there are fewer", KL__JOBS_WAITING_MAX);
+            err, KL_E_OVERLOADED, "the job queue is full (%d jobs are waiting); try again later", KL__JOBS_WAITING_MAX);
     }
     const struct kl__job *same = r->key.len > 0 ? find_active(j, r->key, r->kind, r->table) : NULL;
     if (same != NULL) {

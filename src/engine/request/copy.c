@@ -396,7 +396,7 @@ static enum kl_rc load_position(struct kl__copy *c, struct kl_err *err) {
     KL_TRY(kl__import_position_read(&c->position, c->r, err));
     if (c->position.is_stored && before > c->position.end) {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            "this import has received %llu rows, so the rows up to %llu are missing",
+            "cannot resume the import: the server has received only %llu rows, but the request starts after row %llu",
             (unsigned long long)c->position.end, (unsigned long long)before);
     }
     c->position.end = KL_MAX(c->position.end, before);

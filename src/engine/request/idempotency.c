@@ -37,7 +37,7 @@
  * writes. */
 #define ROWS_MAX (64 * RESPONSE_MAX)
 #define SWEEP_BATCH 512
-#define REUSED "this Idempotency-Key was used for another request"
+#define REUSED "this Idempotency-Key was already used for a different request"
 
 struct record {
     struct kl_key key;
@@ -203,7 +203,7 @@ static enum kl_rc check_statements(const struct kl__run *r) {
         const struct kl__stmt *s = &r->stmts[i];
         if (s->is_bound && s->bound.plan->kind == KL_PLAN_BEGIN) {
             kl_fail(r->err, KL_E_INVALID_INPUT,
-                "a request with an Idempotency-Key is one transaction and cannot contain BEGIN");
+                "a request with an Idempotency-Key runs as a single transaction and cannot contain BEGIN");
             kl_err_hint(r->err, "Omit BEGIN and COMMIT.");
             return KL_E_INVALID_INPUT;
         }

@@ -23,7 +23,7 @@ static enum kl_rc decode_position(struct kl__import_position *p, struct kl_slice
         return KL_OK;
     }
     if (!kl_slice_eq(digest, kl_slice((const char *)p->request_digest, KL__DIGEST_BYTES))) {
-        return kl_fail(err, KL_E_KEY_REUSED, "this Idempotency-Key was used for another request");
+        return kl_fail(err, KL_E_KEY_REUSED, "this Idempotency-Key was already used for a different request");
     }
     kl_reader_init(&v, payload);
     p->end = kl_read_varint(&v);

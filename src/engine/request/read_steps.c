@@ -202,7 +202,8 @@ enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, st
 static enum kl_rc fallback_begin(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl__fallback_sink *s = KL_CONTAINER_OF(sink, struct kl__fallback_sink, sink);
     if (n != s->native->n_output) {
-        return kl_fail(err, KL_E_INTERNAL, "the executors disagree on the columns of the query");
+        return kl_fail(err, KL_E_INTERNAL,
+            "the native and analytical executors returned different numbers of columns for the query");
     }
     for (size_t i = 0; i < n && s->row == NULL; i++) {
         s->row = cols[i].type.id != s->native->cols[i].type.id ? kl_xcalloc(n, sizeof(*s->row)) : NULL;

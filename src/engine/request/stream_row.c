@@ -23,7 +23,10 @@ static enum kl_rc close_stream(
     row->is_stale = false;
     enum kl_rc rc = row->is_missing ? KL_OK : kl__durable_apply(row->write, w, &row->read, err);
     row->is_stale = !row->is_missing && (rc == KL_E_DECLINED || (rc == KL_OK && row->write->repeated));
-    return row->is_missing || row->is_stale ? kl_fail(err, KL_E_UNCHANGED, "the stream was not closed") : rc;
+    return row->is_missing || row->is_stale
+               ? kl_fail(err, KL_E_UNCHANGED,
+                     "the stream was not closed, because its target row is missing or the stream has changed")
+               : rc;
 }
 
 /* ---- resolving the target row ---- */
@@ -78,7 +81,8 @@ static enum kl_rc find_target(
     struct kl_slice key = kl_slice_str(x->path + strlen(KL_DURABLE_INTO));
     struct kl_slice name = next_part(&key, '/'), column = next_part(&key, '/'), ns = next_part(&name, '.');
     if (ns.len == 0 || name.len == 0 || column.len == 0 || key.len == 0) {
-        return REFUSE(x, "a path under into/ must have the form into/<namespace>.<table>/<column>/<primary key>");
+        return REFUSE(x, "a stream path that starts with \"into/\" must have the form "
+                         "into/<namespace>.<table>/<column>/<primary key>");
     }
     const struct kl_table *t = kl_cat_table(cat, ns, name);
     if (t == NULL || (kl_table_is_for_admins(t) && !kl_role_is_admin(x->session->role))) {
@@ -115,7 +119,7 @@ enum kl_rc kl_durable_row_find(
     *ret = (struct kl_durable_row){.commit_hook.apply = close_stream, .write = x};
     KL_TRY(kl_agent_require_scope(x->session, KL_AGENT_WRITE, "Writing to a stream", &x->err));
     if (x->source != NULL) {
-        return REFUSE(x, "a stream under into/ cannot be a fork");
+        return REFUSE(x, "a stream whose path starts with \"into/\" cannot be a fork");
     }
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     enum kl_rc rc = find_target(cat, x, arena, ret);
@@ -171,14 +175,14 @@ enum kl_rc kl_durable_row_load(struct kl_engine *e, struct kl_durable_row *row, 
         return KL_OK;
     }
     if (!kl_utf8_valid(content) || memchr(content.ptr, '\0', content.len) != NULL) {
-        return REFUSE(x, "the stream stays open because its target column requires UTF-8 text without NUL bytes");
+        return REFUSE(x, "cannot close the stream, because its target column requires UTF-8 text without NUL bytes");
     }
     if (row->column.type.id == KL_T_TEXT) {
         row->params[0] = kl_val_text(content);
         return KL_OK;
     }
     if (kl_val_parse(row->column.type, content, arena, &row->params[0], &x->err) != KL_OK) {
-        return REFUSE(x, "the stream stays open because its target column requires valid JSON");
+        return REFUSE(x, "cannot close the stream, because its target column requires valid JSON");
     }
     return KL_OK;
 }

@@ -18,7 +18,7 @@ static enum kl_rc check_request(const struct kl__run *r) {
         return KL_OK;
     }
     return kl_fail(r->err, KL_E_INVALID_INPUT,
-        "a request with %s is a transaction of its own and cannot be part of another", feature);
+        "a request with %s runs as its own transaction and cannot be part of an open transaction", feature);
 }
 
 static bool is_word_char(char c) { return c == '_' || (c >= '0' && c <= '9') || ((c | 32) >= 'a' && (c | 32) <= 'z'); }

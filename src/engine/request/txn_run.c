@@ -116,7 +116,7 @@ static enum kl_rc run_write(
     x->matched += write.affected + write.unchanged;
     if (rc == KL_E_CONFLICT) {
         /* a conflict is impossible here, because no other transaction writes through this writer */
-        rc = kl_fail(err, KL_E_INTERNAL, "a row changed inside its own transaction");
+        rc = kl_fail(err, KL_E_INTERNAL, "unexpected write conflict between statements of the same transaction");
     }
     if (rc == KL_OK && x->ws != NULL && !is_read_committed(x)) {
         rc = note_write(x, &write, &w->scratch, err);

@@ -127,7 +127,9 @@ enum kl_rc kl__write_in_workspace(
     const struct kl_scope scope = kl_table_scope(x->bound->plan->table, user, r->e->user_shards);
     enum kl_rc rc = kl__dml_run(x, w, kl__writer_shard(w, scope.shard), err);
     kl__workspace_leave(ws);
-    return rc != KL_E_CONFLICT ? rc : kl_fail(err, KL_E_INTERNAL, "a row changed within a snapshot");
+    return rc != KL_E_CONFLICT ? rc
+                               : kl_fail(err, KL_E_INTERNAL,
+                                     "unexpected write conflict in a statement that runs on a private snapshot");
 }
 
 static enum kl_rc run_optimistic(
@@ -292,7 +294,8 @@ static void write_done(struct kl_task *t) {
     r->err->position = 0;
     if (r->rc == KL_E_COSTLY) {
         r->rc = kl_fail(r->err, KL_E_EXEC,
-            "an expression takes too long for a write to a STREAM table, because other writes wait for it");
+            "an expression in a write to a STREAM table is too expensive to evaluate, because it would block other "
+            "writes");
         kl_err_hint(
             r->err, "Simplify the CHECK, RETURNING or topic conditions, or compute the values with INSERT ... SELECT.");
     }

@@ -312,7 +312,7 @@ static enum kl_rc clear_garbage(
         in_use = kl_store_oldest_snapshot(e->o.store) < listed;
     }
     if (rc == KL_OK && in_use) {
-        rc = kl_fail(err, KL_E_TIMEOUT, "obsolete files are still being read");
+        rc = kl_fail(err, KL_E_TIMEOUT, "timed out waiting for queries that still read obsolete files");
     }
     rc = rc == KL_OK && files != NULL ? kl__replicas_wait_for_readers(e, index, timeout_ms, err) : rc;
     rc = rc == KL_OK ? remove_files(&s, files, err) : rc;

@@ -315,7 +315,7 @@ static enum kl_rc handle_readers_request(
     int64_t timeout_ms = KL_MAX((int64_t)KL_MIN(requested_ms, (uint64_t)READERS_MAX_MS), (int64_t)READERS_MIN_MS);
     int64_t deadline_ns = kl__deadline_in(timeout_ms);
     if (r.failed) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "malformed request to wait for readers");
+        return kl_fail(err, KL_E_INVALID_INPUT, "another node sent a malformed request to wait for running queries");
     }
     if (!kl_cluster_falls_behind(e->cluster)) {
         /* a node with a full disk starts no new reads and needs the space, so it does not wait until the log entry is
@@ -324,7 +324,7 @@ static enum kl_rc handle_readers_request(
     }
     for (uint64_t position = kl_store_last_position(e->o.store); kl_store_oldest_snapshot(e->o.store) < position;) {
         if (!kl__poll_again(e, deadline_ns)) {
-            return kl_fail(err, KL_E_TIMEOUT, "an older snapshot is still being read");
+            return kl_fail(err, KL_E_TIMEOUT, "timed out waiting for queries that still read an older snapshot");
         }
     }
     return KL_OK;

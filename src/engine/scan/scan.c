@@ -75,7 +75,8 @@ enum kl_rc kl_engine_scan(struct kl_engine *e, const struct kl_scan *scan, struc
     case KL_TABLE_VIEW:
         break;
     }
-    return kl_fail(err, KL_E_INTERNAL, "\"%s\" is not a stored table", scan->table->qualified.ptr);
+    return kl_fail(err, KL_E_INTERNAL, "cannot scan \"%s\" directly, because it is a view or a system table",
+        scan->table->qualified.ptr);
 }
 
 /* Evaluates a bound on _seq into *ret. Leaves *ret unchanged if the value does not fit into a BIGINT. Returns KL_E_END

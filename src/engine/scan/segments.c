@@ -159,7 +159,7 @@ enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segm
         return KL_OK;
     }
     if (!may_block) {
-        return kl_fail(err, KL_E_ARCHIVED, "archived rows must be fetched first");
+        return kl_fail(err, KL_E_ARCHIVED, "the query needs archived rows that have not been read from storage yet");
     }
     KL_TRY(kl_fault_check("segment.read", err));
     kl__rows_missed(p, KL__COST_BLOCK);

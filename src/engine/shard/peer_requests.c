@@ -92,7 +92,7 @@ static enum kl_rc request_leader_until(struct kl_engine *e, const struct kl_peer
         usleep(RETRY_MS * 1000);
         kl_pool_wait_end();
     }
-    return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader that responds, try again");
+    return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has no reachable leader; try again");
 }
 
 enum kl_rc kl__request_from_leader(struct kl_engine *e, const struct kl_peer_source *kind, struct kl_slice text,

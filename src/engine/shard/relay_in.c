@@ -212,8 +212,10 @@ static enum kl_rc poll_leader(struct session *s, struct kl_buf *response) {
     kl_reader_init(&r, kl_buf_view(response));
     s->clock_ns = (int64_t)((uint64_t)kl_clock_mono_ns() - kl_read_le64(&r));
     kl_buf_append(&s->bytes, r.ptr, (size_t)(r.end - r.ptr));
-    return r.failed || s->bytes.failed ? kl_fail(&s->err, KL_E_CORRUPT, "the response is too short or too long")
-                                       : KL_OK;
+    return r.failed || s->bytes.failed
+               ? kl_fail(&s->err, KL_E_CORRUPT,
+                     "the leader's response with rows of STREAM tables is truncated or too large")
+               : KL_OK;
 }
 
 /* Returns the leader's node id, or 0 if this node is the leader or there is none. */

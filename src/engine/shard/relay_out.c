@@ -245,7 +245,10 @@ static enum kl_rc serve_follower(
     }
     pthread_mutex_unlock(&o->lock);
     kl_pool_wait_end();
-    return is_open ? KL_OK : kl_fail(err, KL_E_NOT_LEADER, "the node is not the leader, or the follower was too slow");
+    return is_open ? KL_OK
+                   : kl_fail(err, KL_E_NOT_LEADER,
+                         "cannot replicate STREAM tables: this node is not the leader, or the follower fell too far "
+                         "behind");
 }
 
 /* ---- leadership changes ---- */

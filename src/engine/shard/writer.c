@@ -187,7 +187,7 @@ enum kl_rc kl__writer_change(struct kl__writer *w, const struct kl_change *c, st
     copy.new_row = kl_arena_dup(&w->drain, c->new_row);
     copy.old_row = kl_arena_dup(&w->drain, c->old_row);
     if ((copy.new_row.ptr == NULL && c->new_row.len > 0) || (copy.old_row.ptr == NULL && c->old_row.len > 0)) {
-        kl_fail(err, KL_E_TOO_LARGE, "the statement changes more data than one batch can hold");
+        kl_fail(err, KL_E_TOO_LARGE, "the changed rows exceed the memory limit of a single write");
         kl_err_hint(err, "Change fewer rows at a time.");
         return KL_E_TOO_LARGE;
     }
@@ -221,7 +221,8 @@ enum kl_rc kl__writer_add_read(struct kl__writer *w, struct kl__shard *s, enum k
             .value = value.ptr != NULL ? kl_arena_dup(&w->drain, value) : KL_SLICE_NONE};
     }
     if (k == NULL || k->key.ptr == NULL || (value.ptr != NULL && k->value.ptr == NULL)) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the transaction reads too many rows by key");
+        return kl_fail(err, KL_E_TOO_LARGE,
+            "the transaction's read set exceeds its memory limit: too many rows were looked up by key");
     }
     w->read_set = k;
     return KL_OK;

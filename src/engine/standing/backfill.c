@@ -41,7 +41,9 @@ static enum kl_rc check_query(const struct backfill *f, struct kl__writer *w, st
     enum kl_rc rc = q->is_removed || q->is_behind ? KL_E_NOT_FOUND : KL_OK;
     /* detects that the query's user was erased */
     rc = rc == KL_OK && w != NULL && q->d.user.len > 0 ? kl__standing_definition_get(w, q, &d, err) : rc;
-    return rc == KL_E_NOT_FOUND ? kl_fail(err, KL_E_CANCELLED, "the query has changed") : rc;
+    return rc == KL_E_NOT_FOUND
+               ? kl_fail(err, KL_E_CANCELLED, "the standing query was changed or dropped during its initial scan")
+               : rc;
 }
 
 static enum kl_rc run_step(struct backfill *f,

@@ -269,7 +269,8 @@ static enum kl_rc apply_step(struct kl__cmd *c, struct kl__writer *w, struct kl_
     struct kl__standing_backlog *b = KL_CONTAINER_OF(c, struct kl__standing_backlog, step);
     struct kl__standing_writer *own = &w->engine->standing->writers[w->index];
     if (b->leader_first_id != w->engine->first_id || kl__is_erased_since(w->engine, b->scope.user, b->begun_ns)) {
-        return kl_fail(&c->err, KL_E_CANCELLED, "the leader has changed, or the user was dropped");
+        return kl_fail(&c->err, KL_E_CANCELLED,
+            "evaluation of standing queries was canceled, because the leader changed or the user was dropped");
     }
     KL_TRY(kl_fault_check("standing.backlog", &c->err));
     b->has_worked = own->steps > 0;

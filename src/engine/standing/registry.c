@@ -143,7 +143,8 @@ static void bind_query(struct kl__standing *s, struct kl__standing_query *q, str
     }
     if (rc == KL_OK && b.plan->table != t) {
         kl_bound_release(&b);
-        rc = kl_fail(&err, KL_E_UNSUPPORTED, "\"%s\" is now a view", t->qualified.ptr);
+        rc = kl_fail(
+            &err, KL_E_UNSUPPORTED, "table \"%s\" of the standing query has been replaced by a view", t->qualified.ptr);
     }
     if (rc == KL_OK) {
         q->bound = (struct kl_bound){.plan = b.plan, .vals = copy_values(b.vals, b.n_vals), .n_vals = b.n_vals};

@@ -134,7 +134,8 @@ static enum kl_rc hash_mark(
         KL_TRY(kl_deadline_check(until, err));
         if (kl_clock_mono_ms() >= end_ms) {
             return kl_fail(err, KL_E_TIMEOUT,
-                "the node has not applied the digest's log entry yet; try again when it has caught up");
+                "the node has not yet applied the log entry at which the digests are compared; try again when it has "
+                "caught up");
         }
         usleep(POLL_US);
     }
@@ -204,9 +205,10 @@ static enum kl_rc request_mark(
     kl_reader_init(&r, kl_buf_view(&a.response));
     *ret_index = kl_read_le64(&r);
     kl_buf_deinit(&a.response);
-    return a.rc == KL_OK ? KL_OK
-                         : kl_fail(err, KL_E_CLUSTER_UNAVAILABLE,
-                               "the leader could not commit the digest's log entry: %s", a.err.msg);
+    return a.rc == KL_OK
+               ? KL_OK
+               : kl_fail(err, KL_E_CLUSTER_UNAVAILABLE,
+                     "the leader could not commit the log entry at which the digests are compared: %s", a.err.msg);
 }
 
 static void put_row(struct kl__sys *r, struct digest_request *a, uint64_t index) {

@@ -47,7 +47,8 @@ enum kl_rc kl__topic_may_use(
     enum kl_rc rc = kl_acts_for(e->o.store, s, &arena, &acts_for, err);
     if (rc == KL_OK && !kl_slice_eq_str(acts_for, "") && !kl_slice_eq_str(acts_for, "%")) {
         rc = kl_fail(err, KL_E_PERMISSION_DENIED,
-            "permission denied for topic auth.mails: it covers all users, but \"%.*s\" acts only for \"%.*s\"",
+            "permission denied for topic auth.mails: it contains the emails of all users, but service account \"%.*s\" "
+            "may act only for \"%.*s\"",
             KL_FMT(s->user), KL_FMT(acts_for));
         kl_err_hint(err, "Use a service account without FOR.");
     }
@@ -68,7 +69,8 @@ enum kl_rc kl__topic_may_consume(struct kl_engine *e, const struct kl_session *s
         return KL_OK;
     }
     return kl_fail(err, KL_E_PERMISSION_DENIED,
-        "\"%.*s\" acts only for \"%.*s\", so it must consume in its own groups: \"%.*s\" or \"%.*s/<name>\"",
+        "service account \"%.*s\" may act only for \"%.*s\", so it can use only its own consumer groups: \"%.*s\" or "
+        "\"%.*s/<name>\"",
         KL_FMT(s->user), KL_FMT(*ret_acts_for), KL_FMT(s->user), KL_FMT(s->user));
 }
 

@@ -232,7 +232,7 @@ void kl__open_detach(struct kl__open_txn *t) {
 enum kl_rc kl__open_charge(struct kl__open_txn *t, struct kl_err *err) {
     size_t now = kl__workspace_bytes(t->ws);
     if (now > t->batch_bytes && !kl_charge_add(&t->charge, now - t->batch_bytes)) {
-        kl_fail(err, KL_E_TOO_LARGE, "the transaction's changes exceed the memory available for long writes");
+        kl_fail(err, KL_E_TOO_LARGE, "the transaction's changes exceed the memory available for uncommitted changes");
         kl_err_hint(err, "Change fewer rows in one transaction.");
         return KL_E_TOO_LARGE;
     }

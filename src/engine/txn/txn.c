@@ -85,7 +85,7 @@ enum kl_rc kl__workspace_error(const struct kl__workspace *ws, enum kl_rc rc, st
         return rc;
     }
     return kl_fail(err, KL_E_TOO_LARGE,
-        "the statement's changes exceed the memory available for long writes; change fewer rows at a time");
+        "the statement's changes exceed the memory available for uncommitted changes; change fewer rows at a time");
 }
 
 /* ---- snapshots ---- */

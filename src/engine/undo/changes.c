@@ -113,8 +113,8 @@ static enum kl_rc check_token_exists(struct kl__undo *u) {
         return rc == KL_E_EXISTS ? KL_OK : rc;
     }
     kl_fail(u->err, KL_E_NOT_FOUND,
-        "user \"%.*s\" has no token \"%.*s\", and no changes to undo from a dropped token of that name",
-        KL_FMT(s->user), KL_FMT(kl_utf8_cut(u->call->plan->token, KL_AGENT_NAME_MAX)));
+        "user \"%.*s\" has no token \"%.*s\", and no dropped token of that name has changes to undo", KL_FMT(s->user),
+        KL_FMT(kl_utf8_cut(u->call->plan->token, KL_AGENT_NAME_MAX)));
     kl_err_hint(u->err, "See system.tokens for the existing tokens.%s",
         s->role >= KL_ROLE_SERVICE ? " For another user's token, use EXECUTE AS USER 'alice' (UNDO ...)." : "");
     return KL_E_NOT_FOUND;

@@ -227,7 +227,9 @@ static enum kl_rc check_visible(struct kl__undo *u, struct kl__undo_row *r) {
     KL_TRY(kl__undo_open(u, t, r->after.bytes.len > 0 ? r->after : r->before, t->a));
     KL_TRY(kl__undo_passes(u, t, t->rules.read_policy_filter, t->a, &is_visible));
     r->key = is_visible ? key : r->key;
-    return is_visible ? KL_OK : kl_fail(u->err, KL_E_PERMISSION_DENIED, "the table's policies hide the row");
+    return is_visible ? KL_OK
+                      : kl_fail(u->err, KL_E_PERMISSION_DENIED,
+                            "the row is not visible under the table's row-level security policies");
 }
 
 /* Checks that the policies allow the INSERT, UPDATE or DELETE that reverts the row. The policies see the tables as they

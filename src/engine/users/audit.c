@@ -469,7 +469,7 @@ static enum kl_rc collect_redacted(void *ctx, const struct kl__audit_entry *e, s
         .subject = kl_arena_dup(&f->arena, e->subject)};
     if (redacted.action.ptr == NULL || redacted.target.ptr == NULL ||
         (e->subject.len > 0 && redacted.subject.ptr == NULL)) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the audit log has too many entries for one user");
+        return kl_fail(err, KL_E_TOO_LARGE, "the user's audit log entries are too large to redact in memory");
     }
     KL_GROW(f->entries, f->cap, f->n + 1);
     f->entries[f->n++] = redacted;

@@ -122,7 +122,8 @@ enum kl_rc kl__export_submit(
         key[sizeof(KL__EXPORT_KEY) + KL_USER_ID_MAX];
     struct kl_buf parameters = {0};
     if (e->o.exports_dir == NULL) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "this server has no export directory");
+        return kl_fail(
+            err, KL_E_UNSUPPORTED, "data exports are not available, because this server has no export directory");
     }
     time_t s = (time_t)(kl_clock_wall_us() / 1000000);
     struct tm t;

@@ -154,7 +154,8 @@ static enum kl_rc apply_email(struct signup *x, struct kl__writer *w, struct kl_
     enum kl_rc rc = find_anonymous(x, w, s, &t, &u);
     if (rc == KL_E_NOT_FOUND) {
         return reject_signup(x, KL_E_EXISTS, "user_exists",
-            "the token belongs to an account that has already signed up; omit the token to create another account");
+            "the access token belongs to an account that has already signed up; omit the token to create another "
+            "account");
     }
     KL_TRY(rc);
     if (!w->engine->o.signup.confirm_email) {

@@ -79,8 +79,8 @@ enum kl_rc kl_sql__check_deleted(struct kl_binder *b, const PgQuery__Node *where
         return KL_OK;
     }
     return kl_fail(err, KL_E_UNSUPPORTED,
-        "deleted rows can be read with _deleted = true in a plain SELECT from one table; the only "
-        "other condition on _deleted is _deleted = false");
+        "unsupported condition on _deleted: only _deleted = false, or _deleted = true in a plain SELECT from one "
+        "table, is allowed");
 }
 
 static enum kl_rc check_from(struct kl_binder *b, const PgQuery__Node *n, struct kl_err *err) {

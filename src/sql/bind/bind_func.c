@@ -352,7 +352,8 @@ enum kl_rc kl_sql__bind_value_function(
         name = KL_S("current_user");
         break;
     default:
-        return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, f->location), "this function is not supported");
+        return kl_fail_at(
+            err, KL_E_UNSUPPORTED, kl_sql__at(b, f->location), "this SQL value function is not supported here");
     }
     b->uses |= kl_sql__func_uses(name, 0);
     return kl_expr_call(&b->eb, name, NULL, 0, kl_sql__at(b, f->location), ret, err);

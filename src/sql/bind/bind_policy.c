@@ -248,7 +248,8 @@ enum kl_rc kl_sql__may_change_policy_source(
         return KL_OK;
     }
     kl_fail(err, KL_E_PERMISSION_DENIED,
-        "a policy of %s reads table %s, so a service account that is bound with FOR cannot change it",
+        "a policy of %s reads table %s, so a service account that is restricted to specific users cannot modify that "
+        "table",
         reader->qualified.ptr, t->qualified.ptr);
     kl_err_hint(
         err, "Create policies on that table that define what the account may write, or use an account without FOR.");

@@ -25,7 +25,8 @@ enum kl_rc kl_sql__search_call(const PgQuery__FuncCall *f, const PgQuery__Node *
     }
     const PgQuery__AExpr *search = search_of(where);
     if (!search) {
-        enum kl_rc rc = kl_fail_at(err, KL_E_INVALID_SQL, position, "%s needs a search in WHERE: text @@ 'words'",
+        enum kl_rc rc = kl_fail_at(err, KL_E_INVALID_SQL, position,
+            "%s requires a text search condition in WHERE, such as body @@ 'words'",
             rank ? "RANK() without OVER" : "HIGHLIGHT() of one argument");
         return rc;
     }

@@ -526,7 +526,7 @@ enum kl_rc kl_sql__lay_out_plan(struct kl_planner *p, const struct kl_query_bloc
     KL_TRY(lay_out(p, q, true, &outer_params, &sel));
     KL_TRY(kl_planner__charge(p, 0));
     if (outer_params.n != 0) {
-        return kl_fail(p->err, KL_E_INTERNAL, "query reads a column that no plan step provides");
+        return kl_fail(p->err, KL_E_INTERNAL, "invalid query plan: a column is not produced by any plan node");
     }
     p->top->plan->kind = KL_PLAN_SELECT;
     p->top->plan->select = sel;

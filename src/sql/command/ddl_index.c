@@ -197,8 +197,8 @@ static enum kl_rc check_indexable(struct kl_parser *p, const struct kl_table *t,
     if (t->type != KL_TABLE_STREAM) {
         return KL_OK;
     }
-    return kl_fail_at(
-        p->err, KL_E_UNSUPPORTED, at, "indexes are not supported for STREAM tables: their rows are looked up by time");
+    return kl_fail_at(p->err, KL_E_UNSUPPORTED, at,
+        "indexes are not supported for STREAM tables, whose rows are accessed only in time order");
 }
 
 /* Consumes the optional WITH (language = 'german') clause of a text index. */

@@ -43,7 +43,8 @@ static enum kl_rc may_have_policies(struct kl_parser *p, const struct kl_table *
         return KL_E_INVALID_SQL;
     }
     if (!kl_table_is_shared(t)) {
-        kl_fail(p->err, KL_E_INVALID_SQL, "%s is not a SHARED table: row-level security requires shared rows",
+        kl_fail(p->err, KL_E_INVALID_SQL,
+            "%s is not a SHARED table: row-level security applies only to tables whose rows are shared between users",
             t->qualified.ptr);
         kl_err_hint(p->err, t->type == KL_TABLE_VIEW
                                 ? "A view runs as its caller, so the policies of its tables apply."

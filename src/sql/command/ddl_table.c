@@ -340,8 +340,8 @@ static enum kl_rc check_table(
  * CHECK constraint. */
 static enum kl_rc check_constraints(struct kl_parser *p, const struct columns *c) {
     if (p->plan->create->type == KL_TABLE_STREAM && c->n_uniques > 0) {
-        return kl_sql__bad_table(
-            p, c->unique_at[0], "UNIQUE is not supported for STREAM tables: their rows are looked up by time only");
+        return kl_sql__bad_table(p, c->unique_at[0],
+            "UNIQUE is not supported for STREAM tables, whose rows are accessed only in time order");
     }
     for (size_t i = 0; i < c->n_uniques; i++) {
         for (size_t k = 0; k < i + c->n_checks && c->uniques[i].name.len > 0; k++) {

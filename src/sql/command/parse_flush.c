@@ -32,8 +32,8 @@ static enum kl_rc one_table(struct kl_parser *p, const char *statement) {
         return kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "%s is not supported for STREAM tables", statement);
     }
     if (t->type == KL_TABLE_SYSTEM) {
-        return kl_fail_at(
-            p->err, KL_E_EXEC, at, "\"%.*s\" is a system relation and has no rows in a storage", KL_FMT(t->qualified));
+        return kl_fail_at(p->err, KL_E_EXEC, at, "\"%.*s\" is a system relation and cannot be flushed or compacted",
+            KL_FMT(t->qualified));
     }
     kl_sql__plan_set_table(p->plan, t);
     return KL_OK;

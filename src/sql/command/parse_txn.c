@@ -149,7 +149,7 @@ static enum kl_rc set_fixed(struct kl_parser *p, struct kl_slice name, struct kl
             return KL_OK;
         }
     }
-    return kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "%.*s is always %s, not \"%.*s\"", KL_FMT(name),
+    return kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "%.*s supports only the value %s, not \"%.*s\"", KL_FMT(name),
         fixed_settings[known].values[0], KL_FMT(kl_slice_head(value, 60)));
 }
 

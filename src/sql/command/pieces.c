@@ -53,8 +53,8 @@ static bool at_words(const struct kl_parser *p, const char *words) {
 static enum kl_rc add(struct pieces *x, const struct kl_slice *parts, size_t n) {
     struct kl_buf text = {0};
     if (x->n == KL_SQL_PIECES_MAX) {
-        return kl_fail(
-            x->p.err, KL_E_INVALID_SQL, "a statement may have at most %d operations or names", KL_SQL_PIECES_MAX);
+        return kl_fail(x->p.err, KL_E_INVALID_SQL, "a statement may list at most %d subcommands or object names",
+            KL_SQL_PIECES_MAX);
     }
     kl_buf_slice(&text, x->head);
     for (size_t i = 0; i < n; i++) {

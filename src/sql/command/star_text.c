@@ -64,7 +64,7 @@ static enum kl_rc write_select(
             continue;
         }
         if (star->location < 0 || (size_t)star->location < w->done) {
-            return kl_fail(err, KL_E_UNSUPPORTED, "cannot determine the position of * in the query");
+            return kl_fail(err, KL_E_UNSUPPORTED, "cannot expand * in this query; list the columns explicitly");
         }
         KL_TRY(kl_sql__star_columns(&w->b, &withs, s, star, &cols, err));
         size_t at = (size_t)star->location;

@@ -314,7 +314,7 @@ static enum kl_rc run_and_cache(
 enum kl_rc kl_query_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     const struct kl_expr_query *q = e->query;
     if (ev->joins == NULL) {
-        return kl_fail(err, KL_E_INTERNAL, "a subquery is evaluated outside of its statement");
+        return kl_fail(err, KL_E_INTERNAL, "cannot evaluate a subquery without the execution state of its statement");
     }
     struct evaluation a = {.q = q, .state = state_of(e, ev->joins), .ev = ev};
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);

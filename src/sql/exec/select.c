@@ -123,7 +123,7 @@ static enum kl_rc next_match(struct run *r, struct kl_err *err) {
         }
         r->scanned++;
         if (r->limits->max_scan_rows && r->scanned > r->limits->max_scan_rows) {
-            return kl_fail(err, KL_E_COSTLY, "scan exceeds the row limit for short queries");
+            return kl_fail(err, KL_E_COSTLY, "scan exceeds the row limit of the fast path for short queries");
         }
         /* Mark the arena after next(), so that the source's own allocations survive the rewind. */
         r->mark = kl_arena_mark(r->ev->arena);

@@ -10,7 +10,8 @@ enum kl_rc kl_sql_query_values(const struct kl_bound *outer, struct kl_plan *que
         return kl_sql__no_memory(err);
     }
     if (n > outer->n_vals) {
-        return kl_fail(err, KL_E_INTERNAL, "nested query needs more values than its statement has");
+        return kl_fail(err, KL_E_INTERNAL,
+            "invalid query plan: a subquery needs more parameter values than its statement provides");
     }
     if (n > 0) {
         memcpy(vals, outer->vals, n * sizeof(*vals));

@@ -82,7 +82,7 @@ static enum kl_rc eval_slot(const struct kl_expr *e, struct kl_eval *ev, struct 
     if (ret->null) {
         ret->type = e->type.id;
     } else if (ret->type != e->type.id) {
-        return kl_fail(err, KL_E_INTERNAL, "column %u is %s, the plan expects %s", e->index,
+        return kl_fail(err, KL_E_INTERNAL, "column %u has type %s, but the plan expects %s", e->index,
             kl_type_ops(ret->type)->name, kl_type_ops(e->type.id)->name);
     }
     return KL_OK;
@@ -100,7 +100,7 @@ static enum kl_rc eval_param(const struct kl_expr *e, struct kl_eval *ev, struct
     }
     /* An untyped parameter (a cell of VALUES) is returned unchanged, because the assignment casts it. */
     if (e->type.id != KL_T_NULL && ret->type != e->type.id) {
-        return kl_fail(err, KL_E_INTERNAL, "parameter $%u is %s, the plan expects %s", e->index + 1,
+        return kl_fail(err, KL_E_INTERNAL, "parameter $%u has type %s, but the plan expects %s", e->index + 1,
             kl_type_ops(ret->type)->name, kl_type_ops(e->type.id)->name);
     }
     return KL_OK;

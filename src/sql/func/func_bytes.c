@@ -8,7 +8,7 @@
 static enum kl_rc digest(
     struct kl_slice s, const EVP_MD *md, unsigned char *out, unsigned *ret_len, struct kl_err *err) {
     if (!md || EVP_Digest(s.ptr ? s.ptr : "", s.len, out, ret_len, md, NULL) != 1) {
-        return kl_fail(err, KL_E_EXEC, "the digest is not available");
+        return kl_fail(err, KL_E_EXEC, "the hash algorithm is not available in the server's OpenSSL library");
     }
     return KL_OK;
 }

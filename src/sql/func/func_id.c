@@ -65,7 +65,7 @@ enum kl_rc kl_check_committed_seq(int64_t seq, struct kl_err *err) {
     if (seq < KL_PROVISIONAL_SEQ || seq - KL_PROVISIONAL_SEQ > UINT32_MAX) {
         return KL_OK;
     }
-    kl_fail(err, KL_E_UNSUPPORTED, "cannot store or compute with the _seq of a row that is not committed yet");
+    kl_fail(err, KL_E_UNSUPPORTED, "the _seq of an uncommitted row cannot be stored or used in an expression");
     kl_err_hint(err, "The commit assigns the final _seq. Select the column unchanged, or use it after the commit.");
     return KL_E_UNSUPPORTED;
 }

@@ -11,7 +11,7 @@
 
 /* ---- Row-by-row subscriptions. KL_E_UNSUPPORTED means that the query must be re-run instead. ---- */
 static enum kl_rc needs_rerun(struct kl_err *err) {
-    return kl_fail(err, KL_E_UNSUPPORTED, "this query cannot be maintained row by row");
+    return kl_fail(err, KL_E_UNSUPPORTED, "the result of this query cannot be maintained incrementally");
 }
 
 static bool reads_one_table(const PgQuery__SelectStmt *s) {

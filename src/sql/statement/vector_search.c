@@ -213,7 +213,8 @@ enum kl_rc kl_sql__plan_vector_search(const struct kl_sql_ctx *ctx, const struct
     struct kl_buf text = {0};
     PgQuery__ParseResult *tree = NULL;
     if (!in->plain) { /* the rewrite needs the literal arguments, which a fingerprint has replaced with parameters */
-        return kl_fail(err, KL_E_UNSUPPORTED, "vector_search must be planned from the original statement text");
+        return kl_fail(
+            err, KL_E_UNSUPPORTED, "vector_search requires literal arguments and cannot use a parameterized plan");
     }
     enum kl_rc rc = put_select(ctx, &search, s, &text);
     if (rc == KL_OK) {

@@ -290,7 +290,7 @@ static void reports_memory_limit(void **state) {
     h_exec(&H, "root", KL_ROLE_SYSTEM, "BEGIN; INSERT INTO w.t SELECT n, n, n FROM generate_series(1, 100000) AS g(n)",
         &A);
     assert_int_equal(A.rc, KL_E_TOO_LARGE);
-    assert_non_null(strstr(A.err, "changes exceed the memory available for long writes"));
+    assert_non_null(strstr(A.err, "changes exceed the memory available for uncommitted changes"));
 }
 
 /* Checks that a transaction with DDL fails after a leadership change, because another leader may have assigned its new
