@@ -162,11 +162,11 @@ static void order(struct print *p, const struct kl_select *s, bool ordered) {
         }
     }
     if (s->n_presorted > 0) {
-        kl_buf_printf(p->out, "; rows come in the order of the first %zu, ties are sorted", s->n_presorted);
+        kl_buf_printf(p->out, "; incrementally sorted (presorted keys: %zu)", s->n_presorted);
     } else if (s->n_order_requested > 0 && ordered) {
-        text(p, "; rows come in this order");
+        text(p, "; no sort needed");
     } else if (s->n_order_requested > 0) {
-        text(p, s->limit ? "; sorted, keeping the first" : "; sorted");
+        text(p, s->limit ? "; sorted (top-N)" : "; sorted");
     }
 }
 
@@ -274,8 +274,8 @@ static void step_stats(struct print *p, const struct kl_step *s, const struct kl
     kl_buf_printf(p->out, stats->passed > read ? " (%llu rows from %llu read" : " (%llu of %llu rows",
         (unsigned long long)stats->passed, (unsigned long long)read);
     if (stats->loops > 1) {
-        kl_buf_printf(p->out, ", asked %llu times%s", (unsigned long long)stats->loops,
-            stats->is_materialized ? ", read whole and kept" : "");
+        kl_buf_printf(
+            p->out, ", %llu loops%s", (unsigned long long)stats->loops, stats->is_materialized ? ", materialized" : "");
     }
     kl_buf_printf(p->out, "%s, %.3f ms)", s->table && stats->in_memory ? ", in memory" : "", (double)stats->ns / 1e6);
 }
@@ -327,7 +327,7 @@ static void step(struct print *p, const struct kl_step *s, size_t number) {
         p->is_shared_shown[s->shared->number] = true;
     }
     if (!s->table && is_repeated) {
-        text(p, ", the rows from above");
+        text(p, ", reusing the rows above");
     } else if (!s->table) {
         text(p, kl_step_runs_once(s) ? ", once" : ", for each row");
     }
@@ -398,9 +398,9 @@ static void join_orders(struct print *p, const struct kl_select *all) {
             if (i > 0) {
                 text(p, ", ");
             } else if (!p->stats) {
-                line(p, "Or, by counting: ");
+                line(p, "Alternative join order: ");
             } else {
-                line(p, has_run(p, s) ? "Given up: " : "Not taken: ");
+                line(p, has_run(p, s) ? "Abandoned: " : "Not chosen: ");
             }
             kl_buf_slice(p->out, step_name(&s->steps[i]));
         }

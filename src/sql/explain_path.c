@@ -167,7 +167,7 @@ static void used_alternative(
         kl_buf_printf(p->out, " (%lld of %lld times)", (long long)w->times, (long long)all);
     }
     if (w->counted_entries > 0) {
-        kl_buf_printf(p->out, "; %llu entries counted in place of rows", (unsigned long long)w->counted_entries);
+        kl_buf_printf(p->out, "; %llu entries counted from the index only", (unsigned long long)w->counted_entries);
     }
 }
 
@@ -187,14 +187,14 @@ static void alternatives(const struct kl_path_print *p, const struct kl_access_p
         }
     }
     if (abandoned_entries > 0) {
-        line(p, "Given up");
+        line(p, "Abandoned");
         kl_buf_printf(p->out, " after %llu entries: ", (unsigned long long)abandoned_entries);
         ranges(p, a);
     }
     for (size_t i = all == 0 || abandoned_entries > 0; i <= a->n_alternatives; i++) {
         struct kl_path_stats w = alternative_stats(p->path_stats, a, i);
         if (w.times == 0) {
-            line(p, all > 0 ? "Not taken: " : "Or, if that is less to read: ");
+            line(p, all > 0 ? "Not chosen: " : "Alternative, if it reads less: ");
             ranges(p, w.chosen);
         }
     }
@@ -233,7 +233,7 @@ void kl_sql__explain_path(const struct kl_path_print *p, const struct kl_access_
     }
     if (a->nearest) {
         const struct kl_index *x = kl_table_index(t, a->nearest->index_id);
-        kl_buf_printf(p->out, "vector index %s: the nearest, and rows that it does not have yet", x ? x->name : "");
+        kl_buf_printf(p->out, "vector index %s: nearest neighbors, plus rows not yet indexed", x ? x->name : "");
         if (a->nearest->search) {
             x = kl_table_index(t, a->nearest->search->index_id);
             kl_buf_printf(p->out, "; text index %s: ", x ? x->name : "");
@@ -243,7 +243,7 @@ void kl_sql__explain_path(const struct kl_path_print *p, const struct kl_access_
     }
     rows(p, a);
     if (a->n_alternatives > 0) {
-        line(p, p->path_stats ? "Not taken: " : "Or, if that is less to read: ");
+        line(p, p->path_stats ? "Not chosen: " : "Alternative, if it reads less: ");
         ranges(p, a->alternatives);
     }
 }

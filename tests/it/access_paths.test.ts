@@ -93,13 +93,13 @@ test('a table scan is preferred to an index range that covers nearly every row',
 test('EXPLAIN ANALYZE shows the chosen access path and the rejected ones', async () => {
   const plan = async (rest: string) => (await db.rows(`EXPLAIN ANALYZE SELECT ${rest}`)).join('\n');
   assert.match(await plan("id FROM w.t WHERE at < 900 AND name < 'n1002'"),
-    /Access: index t_name_idx: .*\n +Not taken: index t_at_idx/);
+    /Access: index t_name_idx: .*\n +Not chosen: index t_at_idx/);
   assert.match(await plan("id FROM w.t WHERE at < 2 AND name < 'n9'"),
-    /Access: index t_at_idx: .*\n +Not taken: index t_name_idx/);
-  assert.match(await plan('sum(v) FROM w.t WHERE at >= 10'), /Access: rows by _seq\n +Not taken: index t_at_idx/);
-  assert.match(await plan('count(*) FROM w.t WHERE room = 3'), /room = 3; 40 entries counted in place of rows/);
+    /Access: index t_at_idx: .*\n +Not chosen: index t_name_idx/);
+  assert.match(await plan('sum(v) FROM w.t WHERE at >= 10'), /Access: rows by _seq\n +Not chosen: index t_at_idx/);
+  assert.match(await plan('count(*) FROM w.t WHERE room = 3'), /room = 3; 40 entries counted from the index only/);
   const rare = 'id FROM w.t WHERE v = 1499 ORDER BY at DESC LIMIT 5';
-  assert.match(await plan(rare), /Access: rows by _seq; sorted\n +Given up after \d+ entries: index t_at_idx backward/);
+  assert.match(await plan(rare), /Access: rows by _seq; sorted\n +Abandoned after \d+ entries: index t_at_idx backward/);
   // In EXPLAIN ANALYZE, the row count of a plan step includes the rows that its table scan filtered out.
   const [, ofStep, all] = /w\.t \(\d+ of (\d+) rows[^]*Rows read: (\d+)/.exec(await plan(`ARRAY(SELECT ${rare})`))!;
   assert.ok(Number(all) > ROWS && ofStep === all, `${ofStep} of ${all}`);
@@ -125,7 +125,7 @@ test('a skip scan uses the second column of an index if the first has few distin
       assert.match(await plan(`${column} = 70`), /Access: .*: any \w+, \w+ = 70\n[^]*Rows read: 1\n/);
       assert.match(await plan(`${column} > ${ROWS - 35}`), /Rows read: 35\n/);
     }
-    assert.match(await plan('d = 70'), /Access: rows by _seq\n +Not taken: index .*: any many, d = 70\n/);
+    assert.match(await plan('d = 70'), /Access: rows by _seq\n +Not chosen: index .*: any many, d = 70\n/);
     assert.match(await plan('a > 70'), /Access: rows by _seq\n/);
   }
   assert.ok(await rowsRead('SELECT id FROM w.s WHERE a = 70 ORDER BY many DESC LIMIT 5') < ROWS / 10);

@@ -97,7 +97,7 @@ test('the number of rows that match a list decides between lookups and a scan', 
     const plan = (await db.rows(`EXPLAIN ANALYZE SELECT c.id FROM ${list} AS v(x) JOIN app.c ON c.${column} = v.x
       ORDER BY c.id DESC LIMIT 5`)).flat().join('\n');
     assert.ok(Number(/Rows read: (\d+)/.exec(plan)![1]) <= 300, plan);
-    assert.doesNotMatch(plan, /Given up/);
+    assert.doesNotMatch(plan, /Abandoned/);
   };
   for (const list of ["unnest('{1,2,3}'::INT[])", '(VALUES (1), (2), (3))', 'generate_series(1, 4)']) {
     await read(list, 'tag');

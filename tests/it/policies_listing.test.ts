@@ -94,7 +94,7 @@ test('EXPLAIN lists the policies, and EXPLAIN (POLICIES) counts the rows that ea
   assert.equal(await counts('SELECT id FROM s.posts'), all);
   assert.equal(await counts('SELECT a.id FROM s.posts a, s.posts b, s.news'), all);
   assert.equal(await counts('SELECT room FROM s.posts WHERE id = 2'), 'Policies on s.posts allow 0 of 1 rows ' +
-    'that meet the filter\n  "Members "read"; all.": 1\n  "published", restrictive: 0');
+    'that match the filter\n  "Members "read"; all.": 1\n  "published", restrictive: 0');
   assert.match(await counts('SELECT * FROM s.news'), /no table of this statement/);
   assert.match(String(await root.rows('EXPLAIN (POLICIES) SELECT * FROM s.posts')), /bypasses them.*EXECUTE AS USER/);
   await root.fail('EXPLAIN (POLICIES) DELETE FROM s.posts WHERE TRUE', undefined, /changes rows/);

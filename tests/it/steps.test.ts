@@ -42,9 +42,9 @@ const lastChild = (order: string) => `SELECT p.id, c.id AS last FROM parents p J
 test('EXPLAIN ANALYZE reports the work of each step', async () => {
   const plan = await analyze(lastChild('p.id'));
   assert.match(plan, /Step 1: default\.parents AS p \(5 of 5 rows.*, \d+\.\d{3} ms\)/);
-  assert.match(plan, /Step 2: query AS c, for each row \(5 of 5 rows, asked 5 times/);
+  assert.match(plan, /Step 2: query AS c, for each row \(5 of 5 rows, 5 loops/);
   assert.match(plan, /Access: index by_parent backward: parent = p\.id/);
-  assert.match(plan, /Not taken: DuckDB \(spent \d+ of a budget of \d+\)/);
+  assert.match(plan, /Not chosen: DuckDB \(spent \d+ of a budget of \d+\)/);
   assert.equal(rowsRead(plan), 10);
 });
 
@@ -63,7 +63,7 @@ test('a table without an index is read a few times, not for each outer row', asy
   ] as const) {
     assert.equal(await native.root().value(sql), expected);
     const plan = await analyze(sql, native.root());
-    assert.match(plan, /read whole and kept/);
+    assert.match(plan, /materialized/);
     // vectorized scans are cheap, so more of them run before the table is materialized
     assert.ok(rowsRead(plan) <= 100_000, plan);
   }
@@ -88,7 +88,7 @@ test('grouping over a large table runs natively if few rows pass the filter', as
   const upTo = (n: number) => `SELECT n % 2, count(*) FROM events WHERE n <= ${n} GROUP BY 1`;
   // retries until the table is cached
   await eventually(async () => assert.doesNotMatch(await analyze(upTo(10)), /DuckDB/));
-  assert.match(await analyze(upTo(12000)), /Gave up, then DuckDB/);
+  assert.match(await analyze(upTo(12000)), /Fell back to DuckDB/);
   assert.deepEqual(sorted(await db.rows(upTo(12000))), ['0,6000', '1,6000']);
 });
 
@@ -102,7 +102,7 @@ test('a query that exceeds its budget restarts in DuckDB without returning a row
   const before = await fallbackCount();
   assert.deepEqual(sorted(await db.rows(skewed)), ['1,1', '50,5000']);
   assert.equal(await fallbackCount(), before + 1);
-  assert.match(await analyze(skewed), /Gave up, then DuckDB \(spent \d+ of a budget of \d+\)/);
+  assert.match(await analyze(skewed), /Fell back to DuckDB \(spent \d+ of a budget of \d+\)/);
   assert.match(server.log(), /fell back to DuckDB: SELECT p\.id/);
 });
 
@@ -122,7 +122,7 @@ test("the fallback to DuckDB sees a transaction's changes, and works inside a wr
 test('a deep recursion is not handed to DuckDB, which reads the table for each level', async () => {
   const chain = `WITH RECURSIVE chain(id) AS (SELECT id FROM children WHERE id = 1
     UNION ALL SELECT c.id FROM chain JOIN children c ON c.id = chain.id + 1) SELECT count(*) FROM chain`;
-  assert.match(await analyze(chain), /Not taken: DuckDB/);
+  assert.match(await analyze(chain), /Not chosen: DuckDB/);
 });
 
 test('a sequence advances once for each row', async () => {
@@ -187,5 +187,5 @@ test('policies apply to every step, and a plan does not reveal how many rows the
   const sql = `SELECT count(*), count(q.id), sum((SELECT count(*) FROM posts WHERE answers = p.id))
     FROM posts p LEFT JOIN posts q ON q.id = p.answers`;
   assert.deepEqual(await bob.rows(sql), [['30', '14', '14']]);
-  assert.match((await db.rows(`EXECUTE AS USER 'bob' (EXPLAIN ANALYZE ${sql})`)).join('\n'), /^Not taken: DuckDB$/m);
+  assert.match((await db.rows(`EXECUTE AS USER 'bob' (EXPLAIN ANALYZE ${sql})`)).join('\n'), /^Not chosen: DuckDB$/m);
 });

@@ -114,7 +114,7 @@ static enum kl_rc put_policies(struct kl__run *r, const struct kl_bound *b, cons
     kl_policy_state_deinit(&policy_state);
     kl__worker_end(w);
     kl_buf_printf(out, "\nPolicies on %s allow %llu of %llu rows%s", g->table->qualified.ptr,
-        (unsigned long long)c.passed, (unsigned long long)c.rows, c.select ? " that meet the filter" : "");
+        (unsigned long long)c.passed, (unsigned long long)c.rows, c.select ? " that match the filter" : "");
     for (size_t i = 0; i < g->n_parts; i++) {
         kl_buf_printf(out, "\n  \"%s\"%s: %llu", g->parts[i].policy, g->parts[i].restrictive ? ", restrictive" : "",
             (unsigned long long)c.by_part[i]);
@@ -201,11 +201,11 @@ static void put_executor(
         return;
     }
     if (r->fallback_cost == 0) {
-        kl_buf_puts(out, "\nNot taken: DuckDB");
+        kl_buf_puts(out, "\nNot chosen: DuckDB");
     } else if (r->fallback_cost == KL__IMMEDIATE_FALLBACK) {
-        kl_buf_puts(out, "\nRun by DuckDB instead, for its many rows");
+        kl_buf_puts(out, "\nRan in DuckDB because of the estimated cost");
     } else {
-        kl_buf_puts(out, "\nGave up, then DuckDB");
+        kl_buf_puts(out, "\nFell back to DuckDB");
     }
     if (!hides && p->n_steps > 0) {
         kl_buf_printf(out, " (%s %.0f of a budget of %llu)",
