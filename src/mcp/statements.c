@@ -17,19 +17,18 @@ static void on_queried(struct kl_mcp__call *c) {
     struct kl_mcp__result *a = &c->result;
     if (a->has_more) {
         kl_mcp__note(a,
-            "The first %zu row%s; there are more. To go on, use ORDER BY and raise OFFSET by %zu, or ask for fewer "
+            "Showing the first %zu row%s. To continue, use ORDER BY and increase OFFSET by %zu, or select fewer "
             "columns or rows.",
             a->n_rows, plural(a->n_rows), a->n_rows);
     } else {
         kl_mcp__note(a, "%zu row%s.", a->n_rows, plural(a->n_rows));
     }
     if (a->is_truncated) {
-        kl_mcp__note(a, "Long values were cut: read on with substr(column, from).");
+        kl_mcp__note(a, "Long values truncated; continue with substr(column, from).");
     }
     int64_t took_ms = kl_clock_mono_ms() - c->started_ms;
     if (took_ms >= SLOW_MS) {
-        kl_mcp__note(
-            a, "It took %lld ms: conditions on the indexed columns that schema shows are faster.", (long long)took_ms);
+        kl_mcp__note(a, "The query took %lld ms; filter on indexed columns (see the schema tool).", (long long)took_ms);
     }
     kl_mcp__finish(c, KL_OK);
 }
@@ -78,7 +77,7 @@ static void put_change_id(struct kl_mcp__call *c) {
         return;
     }
     kl_buf_printf(&c->result.members, ",\"change_id\":\"%lld\"", change);
-    kl_mcp__note(&c->result, "To take this back, call undo with change_id \"%lld\".", change);
+    kl_mcp__note(&c->result, "To revert this, call undo with change_id \"%lld\".", change);
 }
 
 static void on_written(struct kl_mcp__call *c) {
@@ -89,7 +88,7 @@ static void on_written(struct kl_mcp__call *c) {
     kl_mcp__note(a, "Committed: %llu row%s changed.", n, plural(n));
     put_change_id(c);
     if (a->has_more || a->is_truncated) {
-        kl_mcp__note(a, "Not all that it returned is shown: read the rest with query.");
+        kl_mcp__note(a, "Returned rows are truncated; use query to read the rest.");
     }
     kl_mcp__finish(c, KL_OK);
 }
@@ -124,9 +123,9 @@ static void on_undone(struct kl_mcp__call *c) {
     struct kl_mcp__result *a = &c->result;
     unsigned long long n = c->rows_undone, skipped = c->rows_skipped;
     kl_buf_printf(&a->members, ",\"undone\":%llu,\"skipped\":%llu", n, skipped);
-    kl_mcp__note(a, "%llu row%s taken back.", n, plural(n));
+    kl_mcp__note(a, "%llu row%s reverted.", n, plural(n));
     if (skipped > 0) {
-        kl_mcp__note(a, "%llu left alone; %s below.", skipped, a->has_more ? "the first are" : "see");
+        kl_mcp__note(a, "%llu skipped; %s below.", skipped, a->has_more ? "the first are listed" : "see");
     }
     put_change_id(c);
     kl_mcp__finish(c, KL_OK);
@@ -240,11 +239,11 @@ static void on_topic_changed(struct kl_mcp__call *c) {
 }
 
 static void on_received(struct kl_mcp__call *c) {
-    kl_mcp__note(&c->result, c->result.n_rows == 0
-                                 ? "No message waits."
-                                 : "When this message is dealt with, ack its partition and offset, or it comes again.");
+    kl_mcp__note(&c->result,
+        c->result.n_rows == 0 ? "No messages available."
+                              : "After processing this message, ack its partition and offset, or it is redelivered.");
     if (c->result.is_truncated) {
-        kl_mcp__note(&c->result, "Its payload was too long, and was cut.");
+        kl_mcp__note(&c->result, "The payload was truncated.");
     }
     kl_mcp__finish(c, KL_OK);
 }

@@ -158,11 +158,11 @@ static enum kl_rc list_tables(struct kl_mcp__call *c) {
     kl_cat_release(cat);
     kl_mcp__end_table(a);
     kl_mcp__note(a,
-        "%zu table%s. Names without a namespace are in %.*s. A private table has only this user's rows; others read "
-        "shared ones too.",
+        "%zu table%s. The default namespace is %.*s. Private tables hold only this user's rows; other users can read "
+        "shared tables.",
         a->n_rows, a->n_rows == 1 ? "" : "s", KL_FMT(c->session.ns));
     if (a->has_more) {
-        kl_mcp__note(a, "There are more: query information_schema.tables for their names.");
+        kl_mcp__note(a, "List truncated; query information_schema.tables for the rest.");
     }
     c->is_metadata = true;
     return KL_OK;
@@ -246,10 +246,10 @@ static void describe_table(struct kl_mcp__call *c, struct kl_table *t, struct kl
     struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->r->mcp->engine));
     put_definition(&lines, cat, t);
     kl_cat_release(cat);
-    kl_mcp__note(&c->result, "%.*s (%s): its definition, and up to %d rows as examples.", KL_FMT(t->qualified),
-        kind_of(t), SAMPLE_ROWS);
+    kl_mcp__note(
+        &c->result, "%.*s (%s): definition and up to %d example rows.", KL_FMT(t->qualified), kind_of(t), SAMPLE_ROWS);
     if (!kl_mcp__add_lines(&c->result, "definition", kl_buf_view(&lines), DEFINITION_BYTES)) {
-        kl_mcp__note(&c->result, "The definition is longer: query information_schema.columns for the rest.");
+        kl_mcp__note(&c->result, "Definition truncated; query information_schema.columns for the rest.");
     }
     kl_buf_deinit(&lines);
     c->result.cell_max = SAMPLE_BYTES;
@@ -358,12 +358,12 @@ static enum kl_rc put_search(struct kl_mcp__call *c, const struct kl_table *t, s
 static void on_searched(struct kl_mcp__call *c) {
     struct kl_mcp__result *a = &c->result;
     if (a->n_rows == 0) {
-        kl_mcp__note(a, "Nothing was found. Try other words, or query with ILIKE for parts of words.");
+        kl_mcp__note(a, "No matches. Try other words, or use query with ILIKE to match substrings.");
     } else {
-        kl_mcp__note(a, "%zu row%s, the best first.", a->n_rows, a->n_rows == 1 ? "" : "s");
+        kl_mcp__note(a, "%zu row%s, best match first.", a->n_rows, a->n_rows == 1 ? "" : "s");
     }
     if (a->has_more || a->is_truncated) {
-        kl_mcp__note(a, "%s: read on with query.", a->has_more ? "More did not fit" : "Long values were cut");
+        kl_mcp__note(a, "%s; use query to read the rest.", a->has_more ? "Result truncated" : "Long values truncated");
     }
     kl_mcp__finish(c, KL_OK);
 }

@@ -44,13 +44,13 @@ static const struct kl_mcp__tool tools[] = {
         "rows. Call this first.",
         READ_ONLY_ANNOTATIONS, PARAMETERS({"table", TEXT, AT(table), false, NAME_MAX_BYTES, NULL})},
     {"query", KL_AGENT_READ, KL_MCP_READS, kl_mcp__query,
-        "Run one SELECT (PostgreSQL dialect). Private tables hold only this user's rows: no filter by user is needed. "
+        "Run one SELECT (PostgreSQL dialect). Private tables hold only this user's rows, so no user filter is needed. "
         "At most 100 rows.",
         READ_ONLY_ANNOTATIONS,
         PARAMETERS({"sql", STATEMENT, AT(statement.sql), true, 0, NULL},
             {"params", PARAMS, AT(statement), false, 0, "Values of $1, $2, ..."})},
     {"search", KL_AGENT_READ, KL_MCP_READS, kl_mcp__search,
-        "Find a table's rows by words, by an embedding, or both. Best first.", READ_ONLY_ANNOTATIONS,
+        "Search a table by text, embedding or both. Best match first.", READ_ONLY_ANNOTATIONS,
         PARAMETERS({"table", TEXT, AT(table), true, NAME_MAX_BYTES, NULL},
             {"text", CONTENT, AT(text), false, 0, "Words or a question"},
             {"vector", VECTOR, AT(vector), false, 0, NULL},
@@ -59,7 +59,7 @@ static const struct kl_mcp__tool tools[] = {
         "Run INSERT, UPDATE and DELETE statements as one transaction. RETURNING works. Returns a change_id for undo.",
         WRITE_ANNOTATIONS,
         PARAMETERS({"statements", STATEMENTS, 0, true, 0, NULL},
-            {"reason", TEXT, AT(reason), true, KL_REASON_MAX, "Why, in one sentence that the user will read"})},
+            {"reason", TEXT, AT(reason), true, KL_REASON_MAX, "One-sentence reason, shown to the user"})},
     {"undo", KL_AGENT_WRITE | KL_AGENT_WRITE_SHARED, KL_MCP_WRITES, kl_mcp__undo,
         "Revert one of your writes. Rows that have changed since are listed and skipped.", WRITE_ANNOTATIONS,
         PARAMETERS({"change_id", TEXT, AT(change_id), true, NAME_MAX_BYTES, NULL})},
@@ -68,15 +68,15 @@ static const struct kl_mcp__tool tools[] = {
         PARAMETERS({"sql", STATEMENT, AT(statement.sql), true, 0, NULL},
             {"params", PARAMS, AT(statement), false, 0, NULL},
             {"since", TEXT, AT(since), false, NAME_MAX_BYTES,
-                "The last cursor, to miss nothing; 0 for all rows. Default: from now"},
+                "Cursor from the last call, or 0 for all rows. Default: now"},
             {"seconds", WHOLE, AT(seconds), false, KL_MCP__WAIT_MAX_S, "Default 25"})},
     {"define", KL_AGENT_DEFINE, KL_MCP_WRITES, kl_mcp__define,
         "Run one CREATE TABLE, CREATE INDEX, CREATE VIEW or ALTER TABLE ADD COLUMN. A table created WITH (TYPE = "
         "'USER') gives each user private rows. Cannot be undone.",
         WRITE_ANNOTATIONS, PARAMETERS({"sql", STATEMENT, AT(statement.sql), true, 0, NULL})},
     {"topic", KL_AGENT_TOPIC, KL_MCP_WRITES, kl_mcp__topic,
-        "Send a message to a topic, receive the next one, or ack a received one by its partition and offset. "
-        "add_query makes a SELECT send one whenever its result changes, also while you are away.",
+        "Send a message to a topic, receive the next one, or ack a received one by its partition and offset. add_query "
+        "sends a message whenever a SELECT's result changes, even between calls.",
         WRITE_ANNOTATIONS,
         PARAMETERS({"action", TEXT, AT(action), true, NAME_MAX_BYTES, "send, receive, ack, add_query or drop_query"},
             {"topic", TEXT, AT(topic), true, NAME_MAX_BYTES, NULL}, {"value", CONTENT, AT(value), false, 0, NULL},

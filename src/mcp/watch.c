@@ -368,20 +368,21 @@ static void put_outcome(struct watch *w) {
     kl_mcp__end_table(a);
     kl_buf_printf(&a->members, ",\"cursor\":\"%s\"%s", cursor, w->is_reset ? ",\"reset\":true" : "");
     if (w->is_reset) {
-        kl_mcp__note(a, "This is the whole result now, in place of the one you had.");
+        kl_mcp__note(a, "This is the full result; it replaces the previous one.");
     } else if (!has_changes(w)) {
         kl_mcp__note(a, "No change.");
     } else {
-        kl_mcp__note(a, "%zu change%s, in order: put is a new or changed row, delete one that left the result.",
-            a->n_rows, a->n_rows == 1 ? "" : "s");
+        kl_mcp__note(a, "%zu change%s, in order: put is a new or changed row; delete is a removed row.", a->n_rows,
+            a->n_rows == 1 ? "" : "s");
     }
     if (a->has_more) {
-        kl_mcp__note(a, is_pageable(w) ? "More are waiting." : "Not all of it fits: read the result with query.");
+        kl_mcp__note(
+            a, is_pageable(w) ? "More changes are pending." : "Result truncated; use query to read all of it.");
     }
     if (a->is_truncated) {
-        kl_mcp__note(a, "Long values were cut: read them with query.");
+        kl_mcp__note(a, "Long values truncated; use query to read them.");
     }
-    kl_mcp__note(a, "Go on with since \"%s\".", cursor);
+    kl_mcp__note(a, "Continue with since \"%s\".", cursor);
 }
 
 /* Closes the live query and finishes the call. The token is checked again first, so that no rows are returned after it

@@ -285,7 +285,7 @@ test("the topic scope is limited to the account's privileges and excludes sign-u
   const scope = "SCOPE = 'read, topic'", receive = { action: 'receive', topic: 'app.events', group: 'acme' };
   const agent = await Agent.create(acme, 'worker', scope);
   assert.match((await agent.call('topic', receive)).text, /of ann/);
-  assert.match((await agent.call('topic', receive)).text, /No message waits/);
+  assert.match((await agent.call('topic', receive)).text, /No messages available/);
   await agent.ok('topic', { action: 'send', topic: 'app.events', value: 'done' });
   assert.match(await (await Agent.create(ann, 'curious', scope)).fails('topic', receive), /Only service, dba/);
   assert.match(await (await Agent.create(dora, 'curious', scope)).fails('topic', { ...receive, topic: 'auth.mails' }),

@@ -204,7 +204,7 @@ test('a response has at most 100 rows and 20 KB, and explains how to fetch the r
       const rows = page.structured.rows as unknown[][];
       assert.ok(rows.length > 0 && rows.length <= 100);
       more = page.structured.more === true;
-      assert.equal(page.text.includes(`raise OFFSET by ${rows.length}`), more);
+      assert.equal(page.text.includes(`increase OFFSET by ${rows.length}`), more);
       assert.ok(rows[0][1] === body || (/more characters]$/.test(String(rows[0][1])) && /substr/.test(page.text)));
       ids.push(...rows.map((row) => row[0]));
       replies.push(page);

@@ -51,7 +51,7 @@ test('watch waits for a change to its result, and resumes from its cursor', asyn
   await other.ok("INSERT INTO app.tasks VALUES (9, 'foreign', FALSE)");
   const quiet = await agent.ok('watch', { ...args, since: first.cursor, seconds: 0 });
   assert.deepEqual([quiet.rows, quiet.reset], [[], undefined]);
-  assert.match(quiet.note, new RegExp(`^No change. Go on with since "${quiet.cursor}"`));
+  assert.match(quiet.note, new RegExp(`^No change. Continue with since "${quiet.cursor}"`));
 
   await user.ok('UPDATE app.tasks SET done = NOT done WHERE id IN (2, 3)');
   const missed = await agent.ok('watch', { ...args, since: quiet.cursor });
