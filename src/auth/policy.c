@@ -24,7 +24,7 @@ enum kl_rc kl_auth_reject_bound(const struct kl_session *s, const char *action, 
     kl_fail(err, KL_E_PERMISSION_DENIED,
         "permission denied for %s: service account \"%.*s\" is restricted to specific users by its FOR clause", action,
         KL_FMT(s->user));
-    kl_err_hint(err, "This operation concerns all users. Use a dba account, or a service account without FOR.");
+    kl_err_hint(err, "This operation affects all users. Use a dba account, or a service account without FOR.");
     return KL_E_PERMISSION_DENIED;
 }
 

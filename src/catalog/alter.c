@@ -259,7 +259,7 @@ static enum kl_rc cast_column(struct next_version *n, struct kl_column *c, struc
         /* a column cannot change to or from FILE, because a stored file's lifetime is tied to its FILE column */
         kl_fail(err, KL_E_EXEC, "column \"%s\" cannot change its type %s FILE", c->name,
             type.id == KL_T_FILE ? "to" : "from");
-        kl_err_hint(err, "Add another column, and fill it with an UPDATE.");
+        kl_err_hint(err, "Add another column, and populate it with UPDATE.");
         return KL_E_EXEC;
     }
     KL_TRY(reject_if_used(n, c, "change its type", err));

@@ -96,7 +96,7 @@ enum { KL__FRAME_STALE = KL__FRAME_NODE + 26 };
 
 #define KL__CORRUPT_LOG_HINT                                                                                           \
     "If a majority of the other nodes is intact, move this data directory away and start the node with an empty one. " \
-    "Do not delete single log files. See docs/operating/cluster-recovery.md."
+    "Do not delete individual log files. See docs/operating/cluster-recovery.md."
 
 /* In a cluster that is bootstrapped from a standalone server, this entry represents the existing data, and the log
  * starts after it. It cannot be entry 1, because libraft assumes that a log with base 1 still contains that entry. */

@@ -38,7 +38,7 @@ static enum kl_rc load_library(struct kl_err *err) {
     if (!table.fn) {                                                                                                   \
         dlclose(handle);                                                                                               \
         kl_fail(err, KL_E_INTERNAL, "the analytical engine has no function duckdb_" #fn);                              \
-        kl_err_hint(err, "This libduckdb.so is not the pinned version. Run scripts/setup.sh.");                        \
+        kl_err_hint(err, "This libduckdb.so is not the version that the server was built for. Run scripts/setup.sh."); \
         return KL_E_INTERNAL;                                                                                          \
     }
     KL_DK_FUNCTIONS(X)

@@ -69,7 +69,8 @@ enum kl_rc kl_duck__planning_init(void *library, struct kl_err *err) {
         phases[i].start = dlsym(library, phases[i].symbol);
         if (phases[i].start == NULL) {
             kl_fail(err, KL_E_INTERNAL, "the analytical engine has no function %s", phases[i].symbol);
-            kl_err_hint(err, "This libduckdb.so is not the pinned version. Run scripts/setup.sh.");
+            kl_err_hint(
+                err, "This libduckdb.so is not the version that the server was built for. Run scripts/setup.sh.");
             return KL_E_INTERNAL;
         }
     }

@@ -99,7 +99,7 @@ enum kl_rc kl_url_parse(struct kl_slice text, struct kl_url *ret, struct kl_err 
     for (size_t i = 0; i < rest.len; i++) {
         if (memchr("/?#@", rest.ptr[i], 4) != NULL) {
             kl_fail(err, KL_E_INVALID_INPUT, "invalid server address: \"%.*s\"", KL_FMT(text));
-            kl_err_hint(err, "Write http://host:port or https://host:port.");
+            kl_err_hint(err, "Use the form http://host:port or https://host:port.");
             return KL_E_INVALID_INPUT;
         }
     }

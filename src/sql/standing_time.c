@@ -87,8 +87,8 @@ static enum kl_rc check_comparisons(const struct kl_expr *e, struct kl_eval *ev,
         kl_fail(err, KL_E_UNSUPPORTED,
             "a standing query cannot predict when a time-dependent condition that uses %s() becomes true or false",
             e->func->name);
-        kl_err_hint(err, "Compare the clock with a time of the row: due < now(). Add months, and intervals that depend "
-                         "on the row, to the row's time: now() > paid_at + interval '1 month'.");
+        kl_err_hint(err, "Compare now() with a timestamp column, as in due < now(). Add months and row-dependent "
+                         "intervals to the column instead of to now(), as in now() > paid_at + interval '1 month'.");
         return KL_E_UNSUPPORTED;
     }
     for (uint32_t i = 0; i < e->n_args; i++) {

@@ -204,6 +204,6 @@ test('a schedule WITH LOG starts a new backup when a standalone server becomes a
   // Creating a cluster resets the log positions, so the schedule must start a new backup.
   await eventually(async () => assert.notEqual(await newest(nodes[0]), alone), 60_000);
   assert.match(nodes.map((n) => n.log()).join(),
-    /starting a new backup because the log cannot continue: the cluster was created or recovered/);
+    /starting a new backup because the backup log cannot be continued: the cluster was created or recovered/);
   await Promise.all(nodes.map((n) => n.stop()));
 });

@@ -196,7 +196,8 @@ static enum kl_rc free_space(struct log *l, struct kl_err *err) {
     char text[160];
     KL_TRY(trim_oldest(l, &x, err));
     if (x.dropped > 0) {
-        snprintf(text, sizeof(text), "The log was full: %llu calls up to this time were dropped before their 30 days",
+        snprintf(text, sizeof(text),
+            "The log was full: %llu calls up to this time were removed before the end of their 30-day retention",
             (unsigned long long)x.dropped);
         put_call(l, &(struct kl__logged_call){.id = x.ids[x.n - 1],
                         .state = KL__CALL_ENDED,

@@ -93,7 +93,7 @@ static enum kl_rc alter_schedule(struct kl__ddl *d, struct kl_err *err) {
             return KL_E_EXEC;
         }
         s.next_us = now_us;
-        kl__ddl_set_message(d, "Backup schedule '%.*s' runs now", KL_FMT(s.name));
+        kl__ddl_set_message(d, "Backup schedule '%.*s' will run now", KL_FMT(s.name));
     }
     kl_backup_schedule_put(d->change.batch, &s);
     return kl__ddl_audit(d, "");

@@ -28,9 +28,8 @@ static enum kl_rc code_of(int code) {
 enum kl_rc kl_backup__io_error(const char *action, const char *path, int code, struct kl_err *err) {
     kl_fail(err, code_of(code), "cannot %s %s: %s", action, path, strerror(code));
     if (code == EROFS || code == EACCES) {
-        kl_err_hint(err,
-            "The service can write below /var/backups/kalamdb. Any other directory must be owned by the service's user "
-            "and listed in ReadWritePaths= of its systemd unit.");
+        kl_err_hint(err, "The service can write under /var/backups/kalamdb. Any other directory must be owned by the "
+                         "service's user and listed in ReadWritePaths= of its systemd unit.");
     }
     return code_of(code);
 }

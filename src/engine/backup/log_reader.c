@@ -296,8 +296,8 @@ static enum kl_rc request_new_backup(
     if (r->abandoned_us == s->success_us) {
         return KL_OK;
     }
-    kl_log_warn(
-        TARGET, "backup schedule %s: starting a new backup because the log cannot continue: %s", r->schedule, err->msg);
+    kl_log_warn(TARGET, "backup schedule %s: starting a new backup because the backup log cannot be continued: %s",
+        r->schedule, err->msg);
     KL_TRY(kl__schedule_run_now(p->engine, s, err));
     r->abandoned_us = s->success_us;
     return KL_OK;

@@ -324,7 +324,7 @@ enum kl_rc kl__restore_was_done(
     *ret = rc == KL_OK;
     if (rc == KL_OK) {
         kl_pinned_release(&found);
-        kl__job_set_message(run->job, "Restored before the server stopped");
+        kl__job_set_message(run->job, "Restore completed before the server stopped");
     }
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }

@@ -55,7 +55,8 @@ static enum kl_rc check_owner(const struct token_stmt *x, const struct kl_user *
         return kl_fail(err, KL_E_PERMISSION_DENIED,
             "a token cannot have more privileges than its user: scope \"define\" requires role service or above, and "
             "user \"%.*s\" has role %s%s",
-            KL_FMT(u->id), kl_role_name(u->role), u->role == KL_ROLE_SERVICE ? " but is bound with FOR" : "");
+            KL_FMT(u->id), kl_role_name(u->role),
+            u->role == KL_ROLE_SERVICE ? " but is restricted to specific users by FOR" : "");
     }
     bool is_long = p->expires_us == 0 || p->expires_us - x->now_us > USERS_MAX_DAYS * KL_US_PER_DAY;
     if (is_long && x->stmt->session.actor_role < KL_ROLE_SERVICE) {

@@ -427,7 +427,7 @@ void kl__index_resume(struct kl_engine *e) {
         for (const struct kl_index *ix = find_unbuilt(t, 0); ix != NULL;
              ix = find_unbuilt(t, (size_t)(ix - t->indexes) + 1)) {
             struct build *b = build_new(e);
-            kl_log_info(TARGET, "building index %s of table %s again", ix->name, t->qualified.ptr);
+            kl_log_info(TARGET, "restarting the build of index %s on table %s", ix->name, t->qualified.ptr);
             if (!start_build(b, t->id, ix->id)) {
                 build_free(b);
             }

@@ -18,7 +18,7 @@ void kl__format_adopt(struct kl_engine *e, unsigned format) {
         kl_log_warn(TARGET, "could not flush the record of format %u to disk: %s", format, err.msg);
     }
     kl_format_use(format);
-    kl_log_info(TARGET, "the cluster uses format %u from now on", format);
+    kl_log_info(TARGET, "the cluster now uses format %u", format);
 }
 
 static enum kl_rc commit_format(struct kl_engine *e, unsigned format, struct kl_err *err) {

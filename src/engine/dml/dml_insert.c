@@ -146,7 +146,7 @@ static enum kl_rc check_replaced(struct inserting *in, struct kl_slice key) {
     if (rc == KL_E_PERMISSION_DENIED) {
         kl_fail(d->err, rc, "the existing row with this key violates row-level security policy for table \"%s\"",
             d->t->name);
-        kl_err_hint(d->err, "A row of a stream can be replaced only by a user who could have inserted it.");
+        kl_err_hint(d->err, "A row of a STREAM table can be replaced only by a user who could have inserted it.");
     }
     return rc;
 }

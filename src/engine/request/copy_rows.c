@@ -129,7 +129,7 @@ static enum kl_rc read_names(struct kl__copy_parser *t, struct kl_err *err) {
         if (at == SIZE_MAX || seen[at]) {
             return kl_fail(err, KL_E_INVALID_INPUT,
                 at == SIZE_MAX ? "the header line names column \"%.100s\", which is not a target of COPY"
-                               : "the header line has two names for column \"%.100s\"",
+                               : "the header line lists column \"%.100s\" twice",
                 name);
         }
         seen[at] = true;

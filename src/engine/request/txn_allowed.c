@@ -216,7 +216,7 @@ enum kl_rc kl__txn_check(struct kl__txn *x) {
         return rc;
     }
     if (r->idempotency != NULL && rc != KL_OK && r->err->hint[0] == '\0') {
-        kl_err_hint(r->err, "A request with an Idempotency-Key is one transaction.");
+        kl_err_hint(r->err, "A request with an Idempotency-Key runs as a single transaction.");
     } else if (r->idempotency != NULL && x->writes) {
         kl__txn_add_record_shards(x);
     }

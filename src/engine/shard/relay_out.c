@@ -316,7 +316,7 @@ enum kl_rc kl__relay_await_copies(struct kl_engine *e, uint16_t target, struct k
         return KL_OK;
     }
     kl_fail(err, KL_E_TIMEOUT, "node %u has not finished copying the rows of STREAM tables", lacking.node);
-    kl_err_hint(err, "The leader is unchanged. Try again in a few seconds.");
+    kl_err_hint(err, "The leader has not changed. Try again in a few seconds.");
     return KL_E_TIMEOUT;
 }
 

@@ -222,8 +222,9 @@ static enum kl_rc make_columns(
     if (failure != KL_OK) {
         kl_buf_clear(&x->text);
         kl_buf_puts(&x->text, "{\"_error\":");
-        kl_json_str(&x->text,
-            failure == KL_E_COSTLY ? KL_S("the query takes too long for this row") : kl_slice_str(row_err->msg));
+        kl_json_str(&x->text, failure == KL_E_COSTLY
+                                  ? KL_S("the standing query is too expensive to evaluate for this row")
+                                  : kl_slice_str(row_err->msg));
         kl_buf_putc(&x->text, ',');
         if (!atomic_exchange(&it->q->has_failed, true)) {
             x->w->engine->standing->has_work = true;

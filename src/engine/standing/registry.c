@@ -318,7 +318,7 @@ static void rebind_queries(struct kl__standing *s, struct kl__standing_list *lis
         q->is_behind = old->is_behind;
         q->has_failed = old->has_failed;
         if (q->error != NULL && old->error == NULL && n_broken++ == 0) {
-            kl_log_warn(KL__STANDING_TARGET, "queries of topic %s are broken, see system.topic_queries: %s",
+            kl_log_warn(KL__STANDING_TARGET, "standing queries of topic %s are broken (see system.topic_queries): %s",
                 q->topic->qualified.ptr, q->d.user.len == 0 ? q->error : "their table has changed");
         }
         remove_query(s, old);

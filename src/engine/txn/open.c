@@ -172,7 +172,7 @@ enum kl_rc kl__open_begin(
         free_txn(t);
         kl_fail(err, KL_E_RATE_LIMIT, "user \"%.*s\" has too many open transactions (at most %u)", KL_FMT(actor),
             e->o.max_open_transactions);
-        kl_err_hint(err, "Try again when one has ended, or increase execution.max_open_transactions.");
+        kl_err_hint(err, "Commit or roll back one of them, or increase execution.max_open_transactions.");
         return KL_E_RATE_LIMIT;
     }
     kl__running_enter(e->txns, &t->entry.running);

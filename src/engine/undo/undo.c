@@ -101,7 +101,7 @@ static enum kl_rc find_row(
     r->undo_table = t;
     if (rc == KL_E_TYPE) {
         kl_err_clear(u->err);
-        r->skipped = "the row does not fit the table's current primary key";
+        r->skipped = "the row is incompatible with the table's current primary key";
         return KL_OK;
     }
     r->identity = kl_arena_dup(&u->arena, kl_key_view(&identity));

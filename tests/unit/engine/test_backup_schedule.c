@@ -125,7 +125,7 @@ static void missed_runs_cause_one_backup(void **state) {
     assert_non_null(strstr(run("ALTER BACKUP SCHEDULE nightly RUN"), "is paused"));
     run("ALTER BACKUP SCHEDULE nightly RESUME");
     expect("status, next_run_at, last_success_at", "active|2026-02-20 18:00:00|2026-02-10 13:00:00\n");
-    assert_string_equal(run("ALTER BACKUP SCHEDULE nightly RUN"), "Backup schedule 'nightly' runs now\n");
+    assert_string_equal(run("ALTER BACKUP SCHEDULE nightly RUN"), "Backup schedule 'nightly' will run now\n");
     expect("status, next_run_at, last_success_at", "active|2026-02-20 18:00:00|2026-02-20 13:00:00\n");
 }
 

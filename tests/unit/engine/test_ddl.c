@@ -57,7 +57,7 @@ static void existing_rows_prevent_changes(void **state) {
     user("ann", "INSERT INTO a.t VALUES (1, 5, 'x'), (2, NULL, 'secret')", NULL);
     user("bob", "INSERT INTO a.t VALUES (1, 7000000000, '12')", NULL);
     expect_error("ALTER TABLE a.t ALTER COLUMN n SET NOT NULL", KL_E_CONSTRAINT, "contains NULL values");
-    expect_error("ALTER TABLE a.t MODIFY COLUMN n INT", KL_E_CONSTRAINT, "a value of another user does not fit");
+    expect_error("ALTER TABLE a.t MODIFY COLUMN n INT", KL_E_CONSTRAINT, "a value in another user's row does not fit");
     assert_null(strstr(A.err, "7000000000"));
     expect_error("ALTER TABLE a.t MODIFY COLUMN s INT", KL_E_CONSTRAINT, "cannot be converted to INT");
     assert_null(strstr(A.err, "secret"));
