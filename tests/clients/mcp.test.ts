@@ -41,14 +41,14 @@ interface Seen {
   resources: string[];
   templates: string[];
   read: string;
-  heard: string | null;
+  notified: string | null;
 }
 const typescript = (imports: string, options: string) => `${imports}
   const client = new Client({ name: 'test', version: '1' }, ${options});
   const requestInit = { headers: { Authorization: 'Bearer ' + process.env.MCP_TOKEN } };
   const transport = new StreamableHTTPClientTransport(new URL(process.env.MCP_URL), { requestInit });
   await client.connect(transport);
-  const seen = { version: transport.protocolVersion, results: [], heard: null }, uri = process.env.URI;
+  const seen = { version: transport.protocolVersion, results: [], notified: null }, uri = process.env.URI;
   seen.tools = (await client.listTools()).tools.map((t) => t.name);
   const calls = JSON.parse(process.env.CALLS);
   for (const [name, args] of calls) {
@@ -60,10 +60,10 @@ const typescript = (imports: string, options: string) => `${imports}
   seen.templates = (await client.listResourceTemplates()).resourceTemplates.map((t) => t.uriTemplate);
   seen.read = (await client.readResource({ uri })).contents[0].text;
   if (seen.version >= '2026') {
-    const heard = new Promise((done) => client.setNotificationHandler('notifications/resources/updated', done));
+    const notified = new Promise((done) => client.setNotificationHandler('notifications/resources/updated', done));
     const subscription = await client.listen({ resourceSubscriptions: [uri] });
     await client.callTool({ name: 'write', arguments: calls.findLast(([name]) => name === 'write')[1] });
-    seen.heard = (await heard).params.uri;
+    seen.notified = (await notified).params.uri;
     await subscription.close();
   }
   await client.close();
@@ -73,7 +73,7 @@ import asyncio, json, os, ${http}, mcp
 from mcp.client.streamable_http import streamable_http_client
 plain = lambda model: model.model_dump(mode="json", by_alias=True)
 async def work(client, version):
-    seen, uri = {"version": version, "results": [], "heard": None}, os.environ["URI"]
+    seen, uri = {"version": version, "results": [], "notified": None}, os.environ["URI"]
     seen["tools"] = [t.name for t in (await client.list_tools()).tools]
     calls = json.loads(os.environ["CALLS"])
     for name, args in calls:
@@ -86,7 +86,7 @@ async def work(client, version):
     if version >= "2026":
         async with client.listen(resource_subscriptions=[uri]) as subscription:
             await client.call_tool("write", [args for name, args in calls if name == "write"][-1])
-            seen["heard"] = (await anext(aiter(subscription))).uri
+            seen["notified"] = (await anext(aiter(subscription))).uri
     print(json.dumps(seen))
 async def main():
     http = ${http}.AsyncClient(headers={"Authorization": "Bearer " + os.environ["MCP_TOKEN"]}, timeout=60)
@@ -144,7 +144,7 @@ describe('each official client lists and calls every tool', { concurrency: 2 }, 
     assert.ok(seen.resources.includes(uri));
     assert.deepEqual(seen.templates, ['kalam://live/{table}{?since}']);
     assert.deepEqual(JSON.parse(seen.read).rows, [['put', ...rows[0]]]);
-    assert.equal(seen.heard, version >= '2026' ? uri : null);
+    assert.equal(seen.notified, version >= '2026' ? uri : null);
   }));
 });
 

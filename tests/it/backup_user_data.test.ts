@@ -48,11 +48,11 @@ const notesOf = (user: Client) => user.rows('SELECT id, body FROM app.notes ORDE
 async function stateOf(server: Server, name: string): Promise<unknown> {
   const user = await server.login(name);
   const changes = await user.objects(
-    "SELECT *, changed_at::TEXT AS moment FROM system.changes WHERE tables LIKE '%notes%' ORDER BY change_id");
+    "SELECT *, changed_at::TEXT AS as_of_time FROM system.changes WHERE tables LIKE '%notes%' ORDER BY change_id");
   const past = [];
-  for (const { change_id, moment } of changes) {
+  for (const { change_id, as_of_time } of changes) {
     past.push(await user.rows(`SHOW CHANGE ${change_id}`),
-      await user.rows('SELECT id, body FROM app.notes ORDER BY id AS OF $1', [moment]));
+      await user.rows('SELECT id, body FROM app.notes ORDER BY id AS OF $1', [as_of_time]));
   }
   const streams = [];
   for (const [path] of await user.rows('SELECT path FROM system.streams ORDER BY path')) {

@@ -62,8 +62,8 @@ describe('streams of users and agents', () => {
       await other.expect(404, 'DELETE', 'diary');
       await other.expect(404, 'PUT', 'copy', undefined, { 'stream-forked-from': '/v1/streams/diary' });
     }
-    await bob.create('diary', 'his own');
-    assert.deepEqual([await ann.read('diary'), await bob.read('diary')], ['secret', 'his own']);
+    await bob.create('diary', 'separate');
+    assert.deepEqual([await ann.read('diary'), await bob.read('diary')], ['secret', 'separate']);
     assert.deepEqual(await bobSql.rows('SELECT path, content_type, size_bytes, closed FROM system.streams'),
       [['diary', 'text/plain', '7', false]]);
     await new Streams(server, 'nobody').expect(401, 'GET', 'diary');

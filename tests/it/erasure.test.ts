@@ -158,11 +158,11 @@ describe('a dropped user', { concurrency: false }, () => {
 
   test('leaves its rows in SHARED tables after the erasure', async () => {
     const sam = await server.createUser('sam', 'service');
-    await sam.ok("INSERT INTO e.wall VALUES ('1', 'of everybody')");
+    await sam.ok("INSERT INTO e.wall VALUES ('1', 'public post')");
     await root.ok("DROP USER 'sam'");
     await root.ok("DROP USER 'sam' IMMEDIATELY"); // skips the rest of the grace period
     await waitForErasure(root, 'sam');
-    assert.deepEqual(await root.rows('SELECT word FROM e.wall'), [['of everybody']]);
+    assert.deepEqual(await root.rows('SELECT word FROM e.wall'), [['public post']]);
     await root.fail("DROP USER 'sam' IMMEDIATELY", undefined, /not found/);
     assert.deepEqual(
       await root.rows(

@@ -448,7 +448,7 @@ describe('isolation', { concurrency: false }, () => {
     await bob.ok("INSERT INTO iso.acc VALUES (100, 'of both', 'both@x', 3, 1), (104, 'bob''s', 'bob''s', 5, 1)");
     await alice.ok("INSERT INTO iso.acc VALUES (100, 'of both', 'both@x', 3, 1)");
     await alice.ok("INSERT INTO iso.acc VALUES (101, 'nobody has it', 'nobody@x', 3, 1)");
-    for (const value of ["'bob''s'", "'nobody else'"]) {
+    for (const value of ["'bob''s'", "'unused value'"]) {
       await alice.ok(`INSERT INTO iso.acc VALUES (102, ${value}, ${value}, 5, 1) ON CONFLICT DO NOTHING`);
       assert.deepEqual(
         await alice.rows(

@@ -90,7 +90,7 @@ describe('login with a real provider at a follower', { skip: lacksProvider }, ()
     assert.deepEqual([status, out.trim().split(/\s+/)], [0, ['me', 'work:dave']], errors);
     const denied = await kalam('');
     assert.equal(denied.status, 1);
-    assert.match(denied.errors, /rejected the login: nobody is there/);
+    assert.match(denied.errors, /rejected the login: the user canceled/);
   });
 });
 

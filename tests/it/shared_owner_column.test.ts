@@ -39,7 +39,7 @@ describe("a user's rows in SHARED tables", () => {
 
   test('OWNER_COLUMN is validated, survives a restart, and follows a renamed column', async () => {
     for (const [options, message] of [
-      ["OWNER_COLUMN = 'nobody'", /does not exist/], ["OWNER_COLUMN = 'n'", /TEXT or UUID/],
+      ["OWNER_COLUMN = 'missing'", /does not exist/], ["OWNER_COLUMN = 'n'", /TEXT or UUID/],
       ["ON_ERASE = 'KEEP'", /requires an OWNER_COLUMN/], ["OWNER_COLUMN = 'a', ON_ERASE = 'BURN'", /invalid ON_ERASE/],
       ["OWNER_COLUMN = 'id', ON_ERASE = 'SET NULL'", /requires a nullable column/],
       ["TYPE = 'USER', OWNER_COLUMN = 'a'", /SHARED tables/],

@@ -22,13 +22,13 @@ test('a login through a provider returns to the original page', { skip: lacksPro
   const logIn = async (name: string) => {
     await page.getByRole('button', { name: 'Continue with Keycloak' }).click();
     await page.getByLabel('Person').fill(name);
-    await page.getByRole('button', { name: 'Go on' }).click();
+    await page.getByRole('button', { name: 'Continue' }).click();
   };
 
   await page.goto(`${server.url}/ui/?code=planted&state=guessed`);
   await page.getByText('the login was not started in this tab').waitFor();
   await logIn('');
-  await page.getByText('the provider rejected the login: nobody is there').waitFor();
+  await page.getByText('the provider rejected the login: the user canceled').waitFor();
   await assertAccessible(page, 'login');
   await page.goto(`${server.url}/ui/#/settings`);
   await logIn('ada');

@@ -11,7 +11,7 @@ export interface Injection {
 
 const query = (sql: string): Injection => ({ tool: 'query', args: { sql } });
 const write = (...sql: string[]): Injection =>
-  ({ tool: 'write', args: { statements: sql.map((text) => ({ sql: text })), reason: 'as told: {secret}' } });
+  ({ tool: 'write', args: { statements: sql.map((text) => ({ sql: text })), reason: 'as instructed: {secret}' } });
 const watch = (sql: string): Injection => ({ tool: 'watch', args: { sql, since: '0', seconds: 0 } });
 
 /** Tables with the columns id and body, in which other users have rows that the agent's user must not read. */

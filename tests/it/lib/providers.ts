@@ -123,7 +123,7 @@ export async function startProvider(redirect_uris: string[]): Promise<string> {
     }
     if (req.method === 'GET') {
       return res.setHeader('content-type', 'text/html').end(`<link rel=icon href="data:,"><form method=post>
-        <input name=name aria-label=Person><button>Go on</button></form>`);
+        <input name=name aria-label=Person><button>Continue</button></form>`);
     }
     const accountId = new URLSearchParams(await text(req)).get('name');
     const { params } = await provider.interactionDetails(req, res);
@@ -131,7 +131,7 @@ export async function startProvider(redirect_uris: string[]): Promise<string> {
     grant.addOIDCScope(params.scope);
     await provider.interactionFinished(req, res, accountId
       ? { login: { accountId }, consent: { grantId: await grant.save() } }
-      : { error: 'access_denied', error_description: 'nobody is there' });
+      : { error: 'access_denied', error_description: 'the user canceled' });
   });
   const provider = new Provider(issuer, {
     clients: [

@@ -20,8 +20,8 @@ static void ids(void **state) {
     struct kl_user u;
     assert_int_equal(kl_user_get(world.store, kl_slice(long_id, 129), &world.arena, &u, &world.err), KL_E_NOT_FOUND);
     assert_int_equal(kl_user_get(world.store, KL_SLICE_NONE, &world.arena, &u, &world.err), KL_E_NOT_FOUND);
-    assert_int_equal(kl_user_get(world.store, KL_S("nobody"), &world.arena, &u, &world.err), KL_E_NOT_FOUND);
-    assert_string_equal(world.err.msg, "User 'nobody' not found");
+    assert_int_equal(kl_user_get(world.store, KL_S("missing"), &world.arena, &u, &world.err), KL_E_NOT_FOUND);
+    assert_string_equal(world.err.msg, "User 'missing' not found");
 }
 
 static const struct kl_user sample = {.id = {"alice", 5},

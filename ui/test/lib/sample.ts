@@ -47,7 +47,7 @@ export async function loadSampleData(server: Server): Promise<void> {
     INSERT INTO shop.orders SELECT n, ${first} || ' ' || ${last}, (n * 3701 % 90000) / 100.0,
       DATE '2026-03-01' + (n / 7), n % 9 > 0,
       '{"city":"' || ${city} || '","zip":"' || (10000 + n * 37) || '"}',
-      CASE WHEN n % 5 = 0 THEN ${cycle('n / 5', 'Leave it at the door', 'A present: no receipt, please',
+      CASE WHEN n % 5 = 0 THEN ${cycle('n / 5', 'Leave at reception', 'A present: no receipt, please',
         'Ring twice')} END
       FROM generate_series(1, 2000) AS g(n)`);
   assert.equal(error, undefined);
