@@ -22,7 +22,7 @@ const Field = ({ label, on, onInput }: { label: string; on(text: string): unknow
 function Login() {
   const account = (form: FormData) => Object.fromEntries(form) as { email: string; password: string };
   return <form className="login">
-    <input name="email" type="email" placeholder="E-mail" required />
+    <input name="email" type="email" placeholder="Email" required />
     <input name="password" type="password" placeholder="Password" required />
     <button formAction={(form) => void client.login(account(form))}>Log in</button>
     <button formAction={(form) => void client.signUp(account(form))}>Sign up</button>

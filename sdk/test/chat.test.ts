@@ -51,7 +51,7 @@ async function signUp(name: string, site: string, named: Server, node: Server) {
     await page.getByPlaceholder(label).press('Enter');
   };
   await page.goto(site);
-  await page.getByPlaceholder('E-mail').fill(account.email);
+  await page.getByPlaceholder('Email').fill(account.email);
   await page.getByPlaceholder('Password').fill(account.password);
   await page.getByText('Sign up').click();
   await enter('Your name', name);

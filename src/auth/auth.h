@@ -144,7 +144,7 @@ enum kl_rc kl_user_each(
 /* ---- email addresses (email.c) ----
  * A function that takes both a store and a batch reads through the batch, or from the store if the batch is NULL. */
 /* Validates an email address: it must have the form name@domain, in ASCII, without characters that are special in a
- * mail header. Returns KL_E_INVALID_INPUT otherwise. */
+ * email header. Returns KL_E_INVALID_INPUT otherwise. */
 enum kl_rc kl_email_check(struct kl_slice email, struct kl_err *err);
 /* Returns a lowercase copy of the address in the arena. The result's ptr is NULL if the arena is full. */
 struct kl_slice kl_email_lower(struct kl_slice email, struct kl_arena *arena);

@@ -18,7 +18,7 @@ const received: { to: string; head: string; text: string }[] = [];
 let connections = 0;
 
 /**
- * Serves one SMTP connection, and accepts mail after authentication. Rejects the first connection as busy, and rejects
+ * Serves one SMTP connection, and accepts email after authentication. Rejects the first connection as busy, and rejects
  * all recipients at nowhere.example.
  */
 function serveSmtp(socket: Socket): void {

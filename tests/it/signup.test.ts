@@ -322,7 +322,7 @@ describe('without email confirmation', () => {
     assert.equal(await idOf('rob@example.org'), id);
     await root.ok('DROP USER $1', [id]);
     const next = (await signUp('rob@example.org')).user.id;
-    assert.match(await root.message('RESTORE USER $1', [id]), /without its e-mail address/);
+    assert.match(await root.message('RESTORE USER $1', [id]), /without its email address/);
     assert.equal(await idOf('rob@example.org'), next);
   });
 

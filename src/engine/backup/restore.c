@@ -138,7 +138,7 @@ static bool same_rights(const struct kl_user *a, const struct kl_user *b) {
 }
 
 /* Restores one account, and invalidates its logins if its role or credentials change. root keeps its current password
- * if the backup has none, because otherwise the next client could set it. If another account now has the e-mail
+ * if the backup has none, because otherwise the next client could set it. If another account now has the email
  * address, the restored account takes it over. */
 static enum kl_rc put_user(
     struct job *j, struct kl_batch *batch, const struct kl__restore_item *x, struct kl_err *err) {

@@ -79,7 +79,7 @@ static enum kl_rc create_tables(struct kl__restore_run *run, struct kl__ddl_chan
     return kl_cat_check_enums(kl_catalog_draft(catalog), err);
 }
 
-/* Creates an account unless it exists. Fails if another account has its e-mail address. */
+/* Creates an account unless it exists. Fails if another account has its email address. */
 static enum kl_rc create_account(
     struct kl__restore_run *run, struct kl_batch *batch, const struct kl__restore_item *x, struct kl_err *err) {
     struct kl_user u;

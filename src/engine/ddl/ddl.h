@@ -60,7 +60,7 @@ enum kl_rc kl__ddl_change(struct kl__ddl_change *c, struct kl_err *err);
  * an administrator. */
 enum kl_rc kl__ddl_check_policies(struct kl_catalog *catalog, const struct kl_session *by, struct kl_err *err);
 
-/* Creates the index of e-mail addresses and, if sign-up is enabled, the topic auth.mails, unless they exist. Logs a
+/* Creates the index of email addresses and, if sign-up is enabled, the topic auth.mails, unless they exist. Logs a
  * warning on failure. Blocks until the metadata writer has finished. */
 void kl__prepare_accounts(struct kl_engine *e);
 

@@ -240,7 +240,7 @@ static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl_
     return KL_OK;
 }
 
-/* Restores a dropped user. The e-mail address is cleared if another account has taken it in the meantime. */
+/* Restores a dropped user. The email address is cleared if another account has taken it in the meantime. */
 static enum kl_rc restore_user(struct user_stmt *u, struct kl_user *old, struct kl__shard *s, struct kl_err *err) {
     KL_TRY(check_role(u, old, err));
     if (old->deleted_us == 0) {
@@ -258,7 +258,7 @@ static enum kl_rc restore_user(struct user_stmt *u, struct kl_user *old, struct 
     }
     KL_TRY(rc);
     snprintf(u->message, sizeof(u->message), "User '%.*s' restored%s", KL_FMT(old->id),
-        taken ? " without its e-mail address, which another account has now" : "");
+        taken ? " without its email address, which another account has now" : "");
     return KL_OK;
 }
 
@@ -463,7 +463,7 @@ static enum kl_rc begin_user(struct kl__run *r, struct kl__stmt *s) {
     KL_TRY(kl_user_id_check(p->id, r->err));
     KL_TRY(check_service(u, r->err));
     if (p->email.len > KL_EMAIL_MAX) {
-        return kl_fail(r->err, KL_E_INVALID_INPUT, "e-mail address is too long (at most %d bytes)", KL_EMAIL_MAX);
+        return kl_fail(r->err, KL_E_INVALID_INPUT, "email address is too long (at most %d bytes)", KL_EMAIL_MAX);
     }
     if (!p->set_password) {
         return to_writer(u);

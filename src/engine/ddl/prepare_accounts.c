@@ -1,10 +1,10 @@
 /* Creates the objects that user accounts need, when a server starts accepting writes: the topic auth.mails if sign-up
- * is enabled, and the index of e-mail addresses if the store predates that index. Usually both exist and nothing is
+ * is enabled, and the index of email addresses if the store predates that index. Usually both exist and nothing is
  * committed. */
 #include "engine/ddl/ddl.h"
 #include "engine/topics/topics.h"
 
-#define MAILS_RETENTION_S 86400 /* kept short because the messages contain e-mail addresses and tokens */
+#define MAILS_RETENTION_S 86400 /* kept short because the messages contain email addresses and tokens */
 #define MAILS_RETENTION_BYTES (UINT64_C(1) << 30)
 #define MAILS_VISIBILITY_S 60
 
@@ -63,7 +63,7 @@ void kl__prepare_accounts(struct kl_engine *e) {
     kl__wait_deinit(&x.wait);
     if (x.rc != KL_OK) { /* only warn, so that the server can still start on a full disk */
         kl_log_warn("auth",
-            "could not create topic auth.mails or the index of e-mail addresses; will retry at the next startup: %s",
+            "could not create topic auth.mails or the index of email addresses; will retry at the next startup: %s",
             err.msg);
     }
 }
