@@ -99,7 +99,8 @@ test('EXPLAIN ANALYZE shows the chosen access path and the rejected ones', async
   assert.match(await plan('sum(v) FROM w.t WHERE at >= 10'), /Access: rows by _seq\n +Not chosen: index t_at_idx/);
   assert.match(await plan('count(*) FROM w.t WHERE room = 3'), /room = 3; 40 entries counted from the index only/);
   const rare = 'id FROM w.t WHERE v = 1499 ORDER BY at DESC LIMIT 5';
-  assert.match(await plan(rare), /Access: rows by _seq; sorted\n +Abandoned after \d+ entries: index t_at_idx backward/);
+  assert.match(await plan(rare),
+    /Access: rows by _seq; sorted\n +Abandoned after \d+ entries: index t_at_idx backward/);
   // In EXPLAIN ANALYZE, the row count of a plan step includes the rows that its table scan filtered out.
   const [, ofStep, all] = /w\.t \(\d+ of (\d+) rows[^]*Rows read: (\d+)/.exec(await plan(`ARRAY(SELECT ${rare})`))!;
   assert.ok(Number(all) > ROWS && ofStep === all, `${ofStep} of ${all}`);

@@ -218,7 +218,8 @@ describe('execution', () => {
 
   test('a wide RETURNING of a STREAM table is rejected, and nothing is written', async () => {
     const insert = "INSERT INTO big.events VALUES (-1, repeat('x', 100000))";
-    await user.fail(`${insert} RETURNING ${list(100, () => 'b')}`, undefined, /write to a STREAM table is too expensive/);
+    await user.fail(`${insert} RETURNING ${list(100, () => 'b')}`, undefined,
+      /write to a STREAM table is too expensive/);
     assert.deepEqual(await user.rows('SELECT a FROM big.events WHERE a = -1'), []);
     assert.equal((await user.rows(`${insert} RETURNING *`)).length, 1);
   });

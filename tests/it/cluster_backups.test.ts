@@ -58,7 +58,8 @@ describe('cluster backups', { concurrency: false }, () => {
     assert.deepEqual(holders('first'), [2]);
     await transferLeadership(3);
     await root().fail("BACKUP DATABASE TO 'first'", undefined, /not empty: node 2 has a backup at that path/);
-    await root().fail("RESTORE DATABASE FROM 'none'", undefined, /no other node of the cluster has a backup at that path/);
+    await root().fail("RESTORE DATABASE FROM 'none'", undefined,
+      /no other node of the cluster has a backup at that path/);
     await change();
     await run("RESTORE TABLE b.s FROM 'first'");
     await run("RESTORE USER 'ann' FROM 'first'");

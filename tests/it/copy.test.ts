@@ -181,7 +181,8 @@ describe('an import with an Idempotency-Key', () => {
             await copied(root, sql('c.once'), lines(5, 3000), 'k1', '&rows_before=3001'), {rows : 3005, skipped : []});
         assert.deepEqual(await found('c.once'), sums(3005));
         assert.match(
-            (await copy(root, sql('c.once'), '1,1\n', 'k1', '&rows_before=4000')).error!.message, /starts after row 4000/);
+            (await copy(root, sql('c.once'), '1,1\n', 'k1', '&rows_before=4000')).error!.message,
+            /starts after row 4000/);
         assert.equal((await copy(root, 'COPY c.once FROM STDIN', '', 'k1')).error!.code, 'IDEMPOTENCY_KEY_REUSED');
         await root.all('DROP TABLE c.once; CREATE TABLE c.once (n INT, body TEXT)');
         const recreated = await copied(root, sql('c.once'), text, 'k1');

@@ -102,7 +102,8 @@ const catalog: Record<string, Trigger> = {
     const headers = { authorization: `Bearer ${root.token}`, 'idempotency-key': 'one' };
     await sqlWith(server, headers, '{"sql":"INSERT INTO e.t (id, n) VALUES (7001, 1)"}');
     const reply = await sqlWith(server, headers, '{"sql":"INSERT INTO e.t (id, n) VALUES (7002, 1)"}');
-    check('KEY_REUSED', reply, { ...request1, message: /^this Idempotency-Key was already used for a different request$/ });
+    check('KEY_REUSED', reply,
+      { ...request1, message: /^this Idempotency-Key was already used for a different request$/ });
     await root.ok('DELETE FROM e.t WHERE id = 7001');
   },
   EMPTY_SQL: [

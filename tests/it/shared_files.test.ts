@@ -54,7 +54,8 @@ describe('files in tables with policies', () => {
       assert.deepEqual(await eve.fail(insert, undefined, /file that is not stored/, [stolen]),
         await eve.fail(insert, undefined, /file that is not stored/, [JSON.stringify({ ...ref, id: '1' })]));
       await eve.ok(insert, [null]);
-      await eve.fail(`UPDATE f.posts SET photo = $1 WHERE id = ${id + 1}`, undefined, /file that is not stored/, [stolen]);
+      await eve.fail(`UPDATE f.posts SET photo = $1 WHERE id = ${id + 1}`, undefined,
+        /file that is not stored/, [stolen]);
       await eve.ok('INSERT INTO f.own (id) VALUES ($1)', [id]);
       assert.equal(await follow(await eve.value('SELECT FILE_URL($1::FILE, 600)', [stolen])), 404);
 

@@ -238,7 +238,8 @@ describe('permissions', () => {
     await bob.fail(`UNDO ${id}`, ...notFound);
     assert.deepEqual((await ann.rows(`SHOW CHANGE ${id}`)).map((r) => r[1]), ['{"id":9}', '{"id":1}', '{"id":2}']);
     assert.deepEqual(await undo(ann, id), ['9 removed', '1 removed',
-      "2 skipped: the table's policies do not allow this DELETE", "- skipped: the row is not visible under the table's row-level security policies"]);
+      "2 skipped: the table's policies do not allow this DELETE",
+      "- skipped: the row is not visible under the table's row-level security policies"]);
     assert.deepEqual(await undo(root, id),
       ['1 skipped: the row already has its earlier values', '2 removed', '3 removed']);
   });

@@ -132,6 +132,7 @@ static enum kl_rc verify_table(struct kl__history_reader *h, struct kl__change_r
                : KL_OK;
 }
 
+/* Checks that the change records are in order of ID and time, and verifies the tables of each change. */
 static enum kl_rc verify_records(struct kl__history_reader *h, struct kl_arena *arena, struct kl_err *err) {
     struct kl__change_record before = {0}, c;
     enum kl_rc rc;

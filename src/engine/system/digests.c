@@ -127,6 +127,7 @@ static enum kl_rc commit_mark(struct kl_engine *e, uint64_t id, struct kl_buf *r
     return m.rc;
 }
 
+/* Waits up to MARK_MS for the snapshot of the mark `id`, and writes its digest to `response`. */
 static enum kl_rc hash_mark(
     struct kl_engine *e, uint64_t id, const struct kl_deadline *until, struct kl_buf *response, struct kl_err *err) {
     struct kl_snapshot *snap;

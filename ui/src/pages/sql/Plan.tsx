@@ -1,5 +1,6 @@
 // Shows the server's EXPLAIN output. Index lookups are highlighted as fast, and full scans and sorts as slow.
-const highlighted = /(index [^\s:,;]+|primary key|rows by _seq|\bsorted\b|archived files read|fell back|\bmaterialized\b)/i;
+const highlighted =
+  /(index [^\s:,;]+|primary key|rows by _seq|\bsorted\b|archived files read|fell back|\bmaterialized\b)/i;
 // Matches lines about access paths that were rejected or abandoned, which are not highlighted.
 const isUnusedPath = (line: string) => /^\s*(Not chosen|Abandoned|Alternative)/.test(line);
 const isFast = (part: string) => /^(index|primary)/i.test(part);
