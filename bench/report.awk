@@ -373,8 +373,9 @@ function targets_table() {
 
 function write_json(    i, k, c, key) {
     printf "{\n  \"when\": \"%s\",\n  \"version\": \"%s\",\n  \"commit\": \"%s\",\n", when, escape(version), commit > json
-    printf "  \"machine\": {\"cpu\": \"%s\", \"cores\": %d, \"kernel\": \"%s\", \"filesystem\": \"%s\"},\n", escape(cpu), cores, kernel, fs > json
+    printf "  \"machine\": {\"cpu\": \"%s\", \"cores\": %d, \"memory_mib\": %d, \"kernel\": \"%s\", \"filesystem\": \"%s\"},\n", escape(cpu), cores, memory_kib / 1024, kernel, fs > json
     printf "  \"peers\": {\"postgresql\": \"%s\", \"redis\": \"%s\"},\n", escape(postgresql), redis > json
+    printf "  \"quick\": %s,\n", quick > json
     printf "  \"durability\": \"sync\",\n  \"client_shares_machine\": true,\n  \"busy_percent_before\": %d,\n  \"rounds\": %d,\n  \"measurements\": {", busy, rounds > json
     for (i = 1; i <= measurements; i++) {
         printf("%s\n    \"%s\": {", (i > 1 ? "," : ""), order[i]) > json

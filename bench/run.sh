@@ -28,10 +28,11 @@ sql_names=(startup insert select page bulk import update delete group join neigh
 live_names=(live fanout fanout9000 idle subs nonmatching snapshot)
 cluster_names=(cluster)
 cold_names=(flush space scan history archived-key files20 cold-users)
-check=0 parts=() results=results.json data=$root/build/bench
+quick=false check=0 parts=() results=results.json data=$root/build/bench
 for arg in "$@"; do
     case "$arg" in
     --quick)
+        quick=true
         rounds=1 seconds=2 warmup_ms=500 single_seconds=1 events=1000 idle_ms=3000 rows=20000 starts=3 facts=200000
         file_rows=100000 crowd_rows=50000 many_rows=100000
         users=200 quiet_ms=5000 singles=5 subscriptions=100000 levels=0,1000,100000 insert_ms=3000 snapshots=200
@@ -378,8 +379,8 @@ awk -v facts="$facts" -v levels="$levels" -v json="$root/build/bench/$results" -
     -v file_rows="$file_rows" -v crowd_rows="$crowd_rows" -v many_rows="$many_rows" \
     -v row_count="$rows" -v busy="$busy" -v users="$users" \
     -v cpu="$(sed -n 's/^model name[^:]*: //p' /proc/cpuinfo | head -1)" -v kernel="$(uname -r)" \
-    -v when="$(date -u +%FT%TZ)" \
-    -v fs="$(stat -f -c %T "$work")" -v version="$("$server" --version)" \
+    -v when="$(date -u +%FT%TZ)" -v quick="$quick" -v memory_kib="$(awk '/^MemTotal:/ { print $2 }' /proc/meminfo)" \
+    -v fs="$(df --output=fstype "$work" | tail -1)" -v version="$("$server" --version)" \
     -v commit="$(git -C "$root" rev-parse --short HEAD 2>/dev/null || echo unknown)" \
     -v postgresql="$("${pg_bin:-/nonexistent}/postgres" --version 2>/dev/null || true)" \
     -v redis="$(redis-server --version 2>/dev/null | sed 's/.*v=\([^ ]*\).*/\1/')" -f "$here/report.awk" "$samples" ||
