@@ -7,8 +7,8 @@ export FUZZ_SECONDS
 # The Node and npm that scripts/setup.sh installs take precedence over the system's.
 export PATH := $(CURDIR)/build/deps/bin:$(PATH)
 
-.PHONY: help setup build run cluster debug check test test-long test-sanitize sdk generate docs docs-serve bench fuzz fmt \
-    package test-packages install clean
+.PHONY: help setup build run cluster debug check test test-long test-sanitize sdk generate docs docs-serve bench \
+    bench-page fuzz fmt package test-packages install clean
 
 help: ## list the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/\1              \2/p' $(firstword $(MAKEFILE_LIST)) | sed -E 's/^(.{14}) */  make \1 /'
@@ -53,7 +53,7 @@ sdk: ## build the SDK's npm packages in build/sdk, ready for npm pack
 	@scripts/setup.sh test
 	@node_modules/.bin/tsx sdk/build.ts
 
-generate: ## regenerate the SDK's types, the OpenAPI description and the reference pages from the .def files
+generate: ## regenerate the SDK's types, the OpenAPI description, the reference pages and the benchmarks page
 	@scripts/setup.sh test
 	@node_modules/.bin/tsx scripts/generate.ts
 
@@ -66,6 +66,11 @@ docs-serve: docs ## build the documentation site, and serve it on port 4173
 
 bench: ## run a benchmark with its baselines; NAME=live selects one (see bench/README.md), and ARGS passes options
 	@scripts/bench.sh '$(NAME)' $(ARGS)
+
+bench-page: ## update the benchmarks page with the results of `make bench` and `make bench NAME=live`
+	@scripts/setup.sh test
+	@node_modules/.bin/tsx bench/publish.ts
+	@node_modules/.bin/tsx scripts/generate.ts
 
 fuzz: ## run each fuzz target for FUZZ_SECONDS (60); FUZZ=name selects one
 	@scripts/setup.sh fuzz

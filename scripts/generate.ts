@@ -1,20 +1,23 @@
-// Writes the files that are generated from the .def files: the SDK's types, the OpenAPI description and the reference
-// pages.
+// Writes the generated files. The SDK's types, the OpenAPI description and the reference pages come from the .def
+// files, and the benchmarks page and its charts come from bench/published.json.
 //
 //     tsx scripts/generate.ts            rewrites the files that are out of date
 //     tsx scripts/generate.ts --check    lists those files, and exits with status 1 if there are any
-import { existsSync, readFileSync, writeFileSync } from 'node:fs';
-import { resolve } from 'node:path';
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { dirname, resolve } from 'node:path';
+import { benchmarkFiles } from './docs/benchmarks.js';
 import { referencePages } from './docs/reference.js';
 import { messageFiles } from './messages.js';
 
-const files = [...messageFiles(), ...referencePages(resolve(import.meta.dirname, '..'))];
+const root = resolve(import.meta.dirname, '..');
+const files = [...messageFiles(), ...referencePages(root), ...benchmarkFiles(root)];
 for (const { path, text } of files) {
   if (existsSync(path) && readFileSync(path, 'utf8') === text) continue;
   if (process.argv.includes('--check')) {
     console.error(`${path} is out of date: run make generate`);
     process.exitCode = 1;
   } else {
+    mkdirSync(dirname(path), { recursive: true });
     writeFileSync(path, text);
   }
 }

@@ -51,7 +51,8 @@ const code = (text: string) => (text === '' ? '' : `\`${text}\``);
 /** Escapes the characters that Markdown would treat as markup, except in code spans. */
 const escape = (text: string) => text.replace(/`[^`]*`|[<*{]/g, (match) => (match.length > 1 ? match : `\\${match}`));
 
-function table(header: string[], rows: string[][]): string {
+/** Returns a Markdown table. */
+export function table(header: string[], rows: string[][]): string {
   const line = (cells: string[]) => `| ${cells.map((cell) => escape(cell).replaceAll('|', '\\|')).join(' | ')} |`;
   return [line(header), `|${'---|'.repeat(header.length)}`, ...rows.map(line)].join('\n');
 }

@@ -1,0 +1,179 @@
+// Generates the benchmarks page and its charts from the published results.
+import { existsSync, readFileSync } from 'node:fs';
+import { dirname, join, relative } from 'node:path';
+import { type Bar, barChart } from './bar_chart.js';
+import { DATA_FILE, type Published, type Run, valueOf } from './benchmark_data.js';
+import { COSTS, KALAMDB, type Metric, SECTIONS, type System, type Workload } from './benchmark_workloads.js';
+import { slugify } from './markdown.js';
+import { table } from './reference.js';
+
+const PAGE = 'docs/concepts/benchmarks.md';
+const CHARTS = 'docs/pictures/benchmarks';
+
+/** Two results are about equal if the larger one exceeds the smaller one by at most this percentage. */
+const EQUAL_PERCENT = 10;
+
+const VERDICTS = ['faster', 'about equal', 'slower'] as const;
+
+/** One metric of one workload, which is one chart. */
+interface Comparison {
+  workload: Workload;
+  metric: Metric;
+  /** KalamDB's result is the first. */
+  results: { system: System; value: number }[];
+}
+
+/** The result of KalamDB relative to one baseline. */
+interface Outcome {
+  baseline: string;
+  verdict: (typeof VERDICTS)[number];
+  /** The larger result divided by the smaller one. */
+  factor: number;
+}
+
+const format = (value: number, digits = 3) => value.toLocaleString('en-US', { maximumSignificantDigits: digits });
+const chartPath = ({ workload, metric }: Comparison) => `${CHARTS}/${workload.part}-${metric.key.split('_')[0]}.svg`;
+
+function compare({ runs }: Published, workload: Workload): Comparison[] {
+  return workload.metrics.map((metric) => {
+    const results = [KALAMDB, ...workload.baselines].map((system) => {
+      const value = valueOf(runs, workload.run, `${workload.part}.${system.id}`, metric.key);
+      return { system, value: value * (metric.scale ?? 1) };
+    });
+    return { workload, metric, results };
+  });
+}
+
+function outcomesOf({ metric, results: [own, ...others] }: Comparison): Outcome[] {
+  return others.filter(({ system }) => !system.reference).map(({ system: { label: baseline }, value }) => {
+    const speedup = metric.better === 'higher' ? own!.value / value : value / own!.value;
+    const factor = Math.max(speedup, 1 / speedup);
+    if (factor <= 1 + EQUAL_PERCENT / 100) return { baseline, verdict: 'about equal', factor };
+    return { baseline, verdict: speedup > 1 ? 'faster' : 'slower', factor };
+  });
+}
+
+function captionOf({ label, unit, better }: Metric): string {
+  return `${label} ${unit.startsWith('per ') ? unit : `in ${unit}`} (${better} is better)`;
+}
+
+function barsOf({ results }: Comparison): Bar[] {
+  return results.map(({ system, value }) => {
+    const style = system.reference ? 'reference' : 'baseline';
+    return { label: system.label, value, text: format(value), style: system === KALAMDB ? 'subject' : style };
+  });
+}
+
+/** Returns a list item with the baselines against which KalamDB has this verdict, or nothing if there are none. */
+function summaryItem(comparison: Comparison, verdict: Outcome['verdict']): string[] {
+  const { workload: { title, metrics }, metric } = comparison;
+  const baselines = outcomesOf(comparison).filter((outcome) => outcome.verdict === verdict)
+    .map(({ baseline, factor }) => (verdict === 'about equal' ? baseline : `${baseline} (${format(factor, 2)}×)`));
+  const qualifier = metrics.length > 1 ? `, ${metric.label.toLowerCase()}` : '';
+  return baselines.length > 0 ? [`- [${title}](#${slugify(title)})${qualifier}: ${baselines.join(', ')}`] : [];
+}
+
+/** Returns the paragraphs of the summary. */
+function summary(comparisons: Comparison[]): string[] {
+  const outcomes = comparisons.flatMap(outcomesOf);
+  const [faster, equal, slower] = VERDICTS.map((v) => outcomes.filter(({ verdict }) => verdict === v).length);
+  return [
+    '## Summary',
+    `KalamDB is faster in ${faster} of ${outcomes.length} comparisons, about equal in ${equal}, and slower in ` +
+      `${slower}. Results within ${EQUAL_PERCENT}% of each other count as about equal. Each factor is the larger ` +
+      'result divided by the smaller one.',
+    ...VERDICTS.flatMap((verdict) => [
+      `### Where KalamDB is ${verdict}`,
+      comparisons.flatMap((comparison) => summaryItem(comparison, verdict)).join('\n') || 'None of the comparisons.',
+    ]),
+  ];
+}
+
+/** Returns the paragraphs that describe the machine and the configuration of the servers. */
+function setup({ machine, peers, runs }: Published): string[] {
+  const ofRuns = (describe: (run: Run) => string) => [...new Set(Object.values(runs).map(describe))].join(' and ');
+  return [
+    '## Test setup',
+    table(['Item', 'Value'], [
+      ['Date', ofRuns(({ when }) => when.slice(0, 10))],
+      ['KalamDB', ofRuns(({ version, commit }) => `${version} at commit \`${commit}\``)],
+      ['PostgreSQL', peers.postgresql],
+      ['Redis', peers.redis],
+      ['CPU', machine.cpu || 'unknown'],
+      ['Cores', `${machine.cores}`],
+      ['Memory', `${format(machine.memory_mib / 1024)} GiB`],
+      ['File system', machine.filesystem],
+      ['CPU usage before the runs', ofRuns(({ busy_percent_before }) => `${busy_percent_before}%`)],
+    ]),
+    [
+      `- **Rounds.** The servers run alternately, and each comparison shows the medians of ` +
+        `${ofRuns(({ rounds }) => `${rounds}`)} rounds. A round lasts a few seconds, so it does not show the ` +
+        'effects of sustained load.',
+      '- **Durability.** KalamDB uses its default, `storage.durability = "sync"`. PostgreSQL has `fsync` and ' +
+        '`synchronous_commit` enabled, and Redis uses `appendfsync always`, which is slower than its default.',
+      "- **Configuration.** KalamDB's rate limits are disabled, and no server is tuned. The default caches of " +
+        "KalamDB are larger than PostgreSQL's default `shared_buffers`.",
+      '- **Protocols.** KalamDB receives SQL text over HTTP, and sends events over WebSocket, both on TCP. Unless ' +
+        'noted, PostgreSQL runs prepared statements, and PostgreSQL and Redis use Unix sockets, which are faster.',
+      "- **Clients.** The load generators are pgbench, redis-benchmark and the benchmark's own programs. They share " +
+        "the machine's cores with the server.",
+      '- **Charts.** An outlined bar is a reference that does only a part of the work. The summary does not count it.',
+    ].join('\n'),
+  ];
+}
+
+/** Returns the paragraphs for one workload. The alternative text of a chart contains its values. */
+function describeWorkload(data: Published, workload: Workload): string[] {
+  const images = compare(data, workload).map((comparison) => {
+    const values = barsOf(comparison).map(({ label, text }) => `${label}: ${text}.`).join(' ');
+    return `![${captionOf(comparison.metric)}. ${values}](${relative(dirname(PAGE), chartPath(comparison))})`;
+  });
+  return [`### ${workload.title}`, workload.description, ...images, ...(workload.caveat ? [workload.caveat] : [])];
+}
+
+/** Returns the paragraphs of the page. */
+function page(data: Published, comparisons: Comparison[]): string[] {
+  return [
+    '# Benchmarks',
+    `<!-- Generated from ${DATA_FILE} by \`make generate\`. Do not edit. -->`,
+    `This page compares KalamDB with PostgreSQL and Redis on one machine with ${data.machine.cores} cores. The ` +
+      "systems in each chart were measured in the same run. KalamDB's developers chose the workloads, so also " +
+      '[run the benchmarks](#reproduce-the-results) on your hardware, and test your own queries.',
+    ...summary(comparisons),
+    ...setup(data),
+    ...Object.entries(SECTIONS).flatMap(([section, workloads]) =>
+      [`## ${section}`, ...workloads.flatMap((workload) => describeWorkload(data, workload))]),
+    '## Startup, memory and snapshots',
+    'These measurements have no baseline, and lower is better.',
+    table(['Measurement', 'KalamDB'], COSTS.map(({ run, part, key, scale = 1, unit, label }) =>
+      [label, `${format(valueOf(data.runs, run, `${part}.${KALAMDB.id}`, key) * scale)} ${unit}`])),
+    '## Reproduce the results',
+    'Run these commands in the source directory, on an idle Debian 12 machine. The first command also installs ' +
+      'PostgreSQL and Redis. Each benchmark takes about 8 minutes, and prints a report with further measurements.',
+    [
+      '```sh',
+      'make bench            # writes and reads',
+      'make bench NAME=live  # live queries',
+      'make bench-page       # updates this page',
+      '```',
+    ].join('\n'),
+    "The [benchmark's documentation](../../bench/README.md) describes the methodology, and further benchmarks for " +
+      'archived rows, clusters and randomly generated queries.',
+  ];
+}
+
+/** Returns the page, followed by its charts, with paths relative to the repository. Throws if a value is missing. */
+export function renderBenchmarks(data: Published): { path: string; text: string }[] {
+  const comparisons = Object.values(SECTIONS).flat().flatMap((workload) => compare(data, workload));
+  return [
+    { path: PAGE, text: `${page(data, comparisons).join('\n\n')}\n` },
+    ...comparisons.map((c) => ({ path: chartPath(c), text: barChart(captionOf(c.metric), barsOf(c)) })),
+  ];
+}
+
+/** Returns the path and the content of each generated file. `root` is the repository's directory. */
+export function benchmarkFiles(root: string): { path: string; text: string }[] {
+  if (!existsSync(join(root, DATA_FILE))) throw new Error(`${DATA_FILE} does not exist: run make bench-page`);
+  const data = JSON.parse(readFileSync(join(root, DATA_FILE), 'utf8')) as Published;
+  return renderBenchmarks(data).map(({ path, text }) => ({ path: join(root, path), text }));
+}
