@@ -12,7 +12,8 @@ const statements = readdirSync(join(root, 'docs/reference/sql'))
 const sections: [string, string, string[]][] = [
   ['Getting started', 'start', ['install', 'macos-windows', 'first-live-query', 'tutorial']],
   ['Concepts', 'concepts', [
-    'table-types', 'users-and-roles', 'live-queries', 'consistency', 'storage-tiers', 'limits', 'status',
+    'table-types', 'users-and-roles', 'live-queries', 'consistency', 'storage-tiers', 'limits', 'benchmarks',
+    'status',
   ]],
   ['Build applications', 'guides', [
     'accounts', 'identity-providers', 'sharing', 'group-chat', 'files', 'text-search', 'topics', 'standing-queries',
