@@ -68,7 +68,8 @@ function barsOf({ results }: Comparison): Bar[] {
 function summaryItem(comparison: Comparison, verdict: Outcome['verdict']): string[] {
   const { workload: { title, metrics }, metric } = comparison;
   const baselines = outcomesOf(comparison).filter((outcome) => outcome.verdict === verdict)
-    .map(({ baseline, factor }) => (verdict === 'about equal' ? baseline : `${baseline} (${format(factor, 2)}×)`));
+    .map(({ baseline, factor }) =>
+      (verdict === 'about equal' ? `close to ${baseline}` : `${format(factor, 2)}× ${verdict} than ${baseline}`));
   const qualifier = metrics.length > 1 ? `, ${metric.label.toLowerCase()}` : '';
   return baselines.length > 0 ? [`- [${title}](#${slugify(title)})${qualifier}: ${baselines.join(', ')}`] : [];
 }

@@ -33,16 +33,16 @@ test('each baseline has its own verdict, and a lower throughput is a loss', () =
     'insert64.redis-set': { throughput: 4000 },
     'insert64.redis-xadd': { throughput: 1090 },
   })[0]!.text;
-  assert.equal(listed(page, 'faster'), '- INSERT with 64 clients: PostgreSQL (2×)');
-  assert.equal(listed(page, 'slower'), '- INSERT with 64 clients: Redis SET (4×)');
-  assert.match(listed(page, 'about equal'), /^- INSERT with 64 clients: Redis XADD$/m);
+  assert.equal(listed(page, 'faster'), '- INSERT with 64 clients: 2× faster than PostgreSQL');
+  assert.equal(listed(page, 'slower'), '- INSERT with 64 clients: 4× slower than Redis SET');
+  assert.match(listed(page, 'about equal'), /^- INSERT with 64 clients: close to Redis XADD$/m);
   assert.match(page, /faster in 1 of \d+ comparisons, about equal in \d+, and slower in 1\./);
 });
 
 test('a higher latency is a loss', () => {
   const page = render({ 'join.kalamdb': { p50_us: 1200 }, 'select1.kalamdb': { p50_us: 400 } })[0]!.text;
-  assert.equal(listed(page, 'slower'), '- Join of three tables: PostgreSQL (1.2×)');
-  assert.equal(listed(page, 'faster'), '- Key lookup with one client: PostgreSQL (2.5×)');
+  assert.equal(listed(page, 'slower'), '- Join of three tables: 1.2× slower than PostgreSQL');
+  assert.equal(listed(page, 'faster'), '- Key lookup with one client: 2.5× faster than PostgreSQL');
   assert.ok(page.includes('Median latency in ms (lower is better). KalamDB: 1.2. PostgreSQL: 1.'));
 });
 
