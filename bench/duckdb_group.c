@@ -103,7 +103,7 @@ static uint64_t run_once(duckdb_prepared_statement s, volatile uint64_t *touched
         for (idx_t col = 0; col < p_duckdb_data_chunk_get_column_count(chunk); col++) {
             const uint64_t *data = p_duckdb_vector_get_data(p_duckdb_data_chunk_get_vector(chunk, col));
             for (uint64_t i = 0; i < n; i++) {
-                *touched += data[i]; /* every column is at least eight bytes wide */
+                *touched += data[i]; /* reading eight bytes per value is safe, because no result column is narrower */
             }
         }
         rows += n;

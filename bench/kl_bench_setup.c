@@ -90,7 +90,7 @@ int main(int argc, char **argv) {
     const char *out = NULL;
     char *root = NULL, *first = NULL;
     const struct kl_bench_option options[] = {KL_BENCH_PORT(&port), KL_BENCH_LINE("root-token", &root, .needed = true),
-        KL_BENCH_TEXT("tokens", &out, .needed = true), /* output file */
+        KL_BENCH_TEXT("tokens", &out, .needed = true), /* file to which the users' tokens are written */
         KL_BENCH_INT("users", &users, 1, 100000), KL_BENCH_NUMBER("rows", &rows, 0, 100000000), {0}};
     kl_bench_options(argc, argv, options);
     create_tables(port, root);

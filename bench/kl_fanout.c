@@ -51,8 +51,8 @@ static char body[BODY_MAX + 1];
 
 /* ---- deliveries ---- */
 
-/* Counts one delivery to the subscriber whose counter is *count. Checks the event's length, and periodically its
- * row. */
+/* Counts one delivery to the subscriber whose counter is *count. Checks the length of every event, and the row contents
+ * of one in CHECK_EVERY. */
 static void on_event(uint64_t *count, const char *text, size_t len) {
     if (event_len == 0) {
         event_len = len;

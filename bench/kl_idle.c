@@ -49,7 +49,7 @@ static double check_alive(struct kl_bench_live *l) {
         }
     }
     double ms = (double)(kl_bench_now_ns() - start) / 1e6;
-    kl_bench_loop_run(&l->loop, 100); /* detect deliveries to other connections */
+    kl_bench_loop_run(&l->loop, 100); /* poll for 100 ms more, to detect events sent to the wrong connections */
     return ms;
 }
 

@@ -101,7 +101,8 @@ static void measure(struct kl_bench_results *r) {
     }
     kl_bench_samples_sort(&first);
     kl_bench_result_latencies(r, &samples);
-    kl_bench_result(r, "first_p50_us", kl_bench_samples_us(&first, 0.5)); /* median of each user's first snapshot */
+    /* Report the median latency of the first snapshot that each user receives. */
+    kl_bench_result(r, "first_p50_us", kl_bench_samples_us(&first, 0.5));
     kl_bench_result(r, "snapshots", (double)samples.count);
     kl_bench_result(r, "rows", (double)cfg.rows);
     kl_bench_result(r, "bytes", (double)bytes);

@@ -78,7 +78,7 @@ static size_t put_subscription(char *out, unsigned level, uint64_t k) {
     return kl_bench_ws_put(out, KL_WS_TEXT, text, kl_bench_subscribe_text(text, sizeof(text), id, sql, NULL));
 }
 
-/* Sends the next batch of subscriptions on a connection that has no pending acknowledgments. Returns false if the
+/* Sends the next batch of subscribe messages on a connection that has no pending acknowledgments. Returns false if the
  * connection has already sent all of its subscriptions. */
 static bool subscribe_more(struct kl_bench_sub *s, unsigned level) {
     char frames[BATCH * (TEXT_MAX + KL_WS_HEAD_MAX)];
@@ -95,8 +95,8 @@ static bool subscribe_more(struct kl_bench_sub *s, unsigned level) {
     return count > 0;
 }
 
-/* Creates all subscriptions on one table of --levels, on ACTIVE connections at a time, and waits for their
- * acknowledgments. */
+/* Creates all subscriptions for one entry of --levels, and waits for their acknowledgments. At most ACTIVE connections
+ * subscribe at the same time. */
 static void subscribe_level(unsigned level) {
     struct kl_bench_sub *active[ACTIVE] = {0};
     unsigned next = 0, busy;
@@ -182,7 +182,7 @@ static void insert_block(unsigned level) {
 
 static void insert_all(void) {
     uint64_t end = kl_bench_now_ns() + cfg.insert_ms * 1000000;
-    for (unsigned i = 0; i < cfg.n_levels; i++) { /* warmup */
+    for (unsigned i = 0; i < cfg.n_levels; i++) { /* warm up each level, and discard the samples */
         insert_block(i);
         levels[i].inserts.count = levels[i].means.count = levels[i].cpu.count = 0;
     }
@@ -193,8 +193,8 @@ static void insert_all(void) {
     }
 }
 
-/* Inserts matching rows for random subscriptions on one table of --levels, and checks that each row produces exactly
- * one event. */
+/* Inserts rows that match random subscriptions of one entry of --levels, and checks that each row produces exactly one
+ * event. */
 static void check(unsigned level) {
     for (unsigned i = 0; i < CHECKS && levels[level].n > 0; i++) {
         uint64_t k = random_subscription(level), before = received, start = kl_bench_now_ns();

@@ -15,7 +15,8 @@
 #include <unistd.h>
 
 #define PAYLOAD 120
-/* Delay that lets XREAD block again before the next write, because KalamDB's subscriber is always waiting. */
+/* Pause between writes, so that the Redis subscriber is blocked in XREAD again when the next one arrives. This keeps
+ * the comparison fair, because KalamDB's subscriber is always waiting. */
 #define PAUSE_NS 50000
 
 static bool send_message(uint64_t i);
@@ -23,7 +24,8 @@ static struct kl_bench_pace pace = {.events = 3000, .send = send_message};
 static struct kl_bench_conn publisher, subscriber;
 static bool stream, subscribed;
 static unsigned long long run_ms; /* first part of each stream id; the second part is the message's number */
-/* entries remaining in the current XREAD reply; reply lines received by the publisher */
+/* in_reply counts the entries that remain in the current XREAD reply, and `lines` the reply lines that the publisher
+ * has received */
 static uint64_t in_reply, lines;
 
 static int connect_to(const char *path) {

@@ -9,7 +9,7 @@
 #define WIDTH_MAX 19
 
 struct kl_bench_placeholder {
-    size_t at; /* offset in the request */
+    size_t at; /* byte offset of the placeholder in the HTTP request */
     unsigned width;
     bool random, ends_row; /* if ends_row is set, the {n} counter is incremented after this placeholder */
     uint64_t min, count;   /* lowest value and number of values of a random placeholder */

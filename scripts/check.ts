@@ -131,7 +131,8 @@ function checkPaths(): Result {
                 faults.push(`${file}:${line}: ${target} has no heading #${anchor}`);
             }
         }
-        if (file === "docs/start/tutorial.md") continue; // It names the files of the reader's own project.
+        // Do not check the file paths in the tutorial, because they refer to the reader's own project.
+        if (file === "docs/start/tutorial.md") continue;
         read(file).split("\n").forEach((line, i) => {
             const named = [...line.matchAll(/`([\w.*<>/-]+)`/g)].map((m) => m[1]!).filter((path) =>
                 /^(src|tests|docs|scripts|bench|api|cmake)\/|^[\w*<>/-]+\.(c|h|def|ts|sh|md|slt)$/.test(path));
@@ -177,7 +178,7 @@ async function checkChanged(): Promise<Result> {
     return { summary: `${some.length} of ${changed.length} changed files`, faults };
 }
 
-// bench/run.sh sources the other scripts in bench/.
+// The shell scripts to check. The other scripts in bench/ are left out, because bench/run.sh sources them.
 const scripts = matching(/\.sh$|^\.ci\/run$/).filter((f) => !/^bench\/(?!run)/.test(f));
 const parts: Record<string, () => Result | Promise<Result>> = {
     format: checkFormat,

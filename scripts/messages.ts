@@ -43,7 +43,7 @@ export interface Endpoint {
 export interface Messages {
   types: (Struct | Value)[];
   endpoints: Endpoint[];
-  downloads: Endpoint[]; // endpoints whose response is given as a media type
+  downloads: Endpoint[]; // endpoints whose response has only a media type and no schema, such as file downloads
   fromClient: string[];
   fromServer: string[];
 }

@@ -62,7 +62,7 @@ function publish({ exports, bin, browser, ...rest }: Manifest): object {
     ...rest,
     main: compiled(main, 'cjs'),
     module: compiled(main, 'esm'),
-    types: compiled(main, 'cjs', 'd.ts'), // for tools that do not support `exports`
+    types: compiled(main, 'cjs', 'd.ts'), // fallback for tools that do not support the `exports` field of package.json
     exports: { ...entries, './package.json': './package.json' },
     ...(bin && { bin: mapValues(bin, (source) => compiled(source, 'esm')) }),
     ...(browser && { browser: Object.fromEntries(Object.entries(browser).flatMap(([source, instead]) =>
@@ -79,7 +79,7 @@ async function compileFormat(dir: string, to: string, format: 'esm' | 'cjs'): Pr
     outdir: join(to, format),
     format,
     target: 'es2022',
-    platform: 'node', // annotates the exports of CommonJS modules, so that they can be imported by name
+    platform: 'node', // makes esbuild annotate CommonJS exports, so that ES modules can import them by name
     jsx: 'automatic',
     logLevel: 'warning',
     supported: { 'dynamic-import': format === 'esm' }, // in CommonJS, import() becomes a deferred `require`

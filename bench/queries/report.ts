@@ -12,7 +12,7 @@ export interface Result {
   difference?: string;
   work?: Both<Work>;
   ms?: Both<number>;
-  tenthMs?: Both<number>; // times for the same statement with a tenth of the rows
+  tenthMs?: Both<number>; // times of the same statement on a database with a tenth of the rows
 }
 /** The slowdown of readers under a concurrent writer: their median times as multiples of those without the writer. */
 export interface WriterEffect {

@@ -1,5 +1,6 @@
-// Nora's assistant. It has no password and no access to other users' rows, only two tokens that are bound to Nora. The
-// model uses one token. This program replies with the other, so that undoing the model's changes spares the chat.
+// An AI assistant for the example user Nora. It has no password and no access to other users' rows, only two agent
+// tokens that are bound to Nora. The model's tool calls use one token. This program writes chat replies with the other,
+// so that undoing the model's changes does not undo the chat.
 import { randomUUID } from 'node:crypto';
 import { DurableStream, IdempotentProducer } from '@durable-streams/client';
 import { think, type Message, type Tool } from './model.js';
@@ -52,7 +53,10 @@ async function chat(name: string, args: object) {
   return structuredContent as { rows: string[][]; cursor: string };
 }
 
-/** Streams the reply to one message. The commit that closes the stream writes its text to the chat row. */
+/**
+ * Streams the reply to one message. When the stream is closed, the server writes its text to the chat row in the same
+ * commit.
+ */
 async function answer(id: string, question: string): Promise<void> {
   const earlier = await chat('query',
     { sql: 'SELECT question, answer FROM chat WHERE id < $1 ORDER BY id DESC LIMIT 5', params: [id] });

@@ -15,7 +15,10 @@ const client = createClient({ url: SERVER, auth: Auth.basic('nora', 'Change-Me-7
 addEventListener('unhandledrejection', ({ reason }) => alert(reason.message));
 const count = (n: number, thing: string) => `${n} ${thing}${n === 1 ? '' : 's'}`;
 
-/** Shows a reply that is still being streamed. It starts at the first word, even if the page is opened later. */
+/**
+ * Shows a reply that is still being streamed. The stream is read from its start, so no text is missing if the page is
+ * opened during the reply.
+ */
 function StreamedReply({ id }: { id: string }) {
   const [text, setText] = useState('');
   useEffect(() => {
@@ -23,7 +26,7 @@ function StreamedReply({ id }: { id: string }) {
     const options = streamOptions(client, { table: 'desk.chat', column: 'answer', key: id });
     const join = (): unknown => stream({ ...options, live: 'sse' }).then(
       (answer) => answer.subscribeText((chunk) => setText((before) => before + chunk.text)),
-      () => isShown && setTimeout(join, 200)); // the agent has not created the stream yet
+      () => isShown && setTimeout(join, 200)); // retry in 200 ms, because the agent has not created the stream yet
     join();
     return () => void (isShown = false);
   }, [id]);

@@ -1,4 +1,5 @@
-// Replies to messages that start with "@assistant": word by word in its typing indicator, then as one message.
+// Replies to messages that start with "@assistant". The reply appears word by word as a draft in the typing indicator,
+// and is then stored as one message.
 import { setTimeout } from 'node:timers/promises';
 import { Auth, createConsumerClient, runConsumer } from '@kalamdb/consumer';
 

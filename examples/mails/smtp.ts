@@ -20,7 +20,8 @@ const format = ({ from, to, subject, text }: Email) => [
   `From: ${from}`, `To: ${to}`, `Subject: =?UTF-8?B?${base64(subject)}?=`,
   `Date: ${new Date().toUTCString().replace('GMT', '+0000')}`, `Message-ID: <${randomUUID()}@${from.split('@')[1]}>`,
   'MIME-Version: 1.0', 'Content-Type: text/plain; charset=utf-8', 'Content-Transfer-Encoding: base64', '',
-  ...base64(text.replaceAll('\n', '\r\n')).match(/.{1,76}/g)!, // no line is too long or starts with a dot
+  // Encoding the body as base64 ensures that no line is too long for SMTP or starts with a dot.
+  ...base64(text.replaceAll('\n', '\r\n')).match(/.{1,76}/g)!,
 ].join('\r\n');
 
 export async function send({ protocol, hostname: host, port, username, password }: URL, email: Email): Promise<void> {

@@ -6,7 +6,7 @@ import { endOf, tokenizeC } from '../prose/tokens.js';
 /** One macro call of a .def file. */
 interface Entry {
   macro: string;
-  /** String arguments are unquoted. */
+  /** The macro's arguments, with the quotes removed from strings. */
   args: string[];
   /** The comment at the end of the entry's line, or else the one directly above it. */
   comment: string;

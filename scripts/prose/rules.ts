@@ -2,7 +2,7 @@
 import { endOf, findFunctions, lineComments, type Token, tokenizeC, tokenizeTypeScript } from './tokens.js';
 
 export interface Finding {
-  /** Offset into the source. */
+  /** The offset of the problem in the source file. */
   at: number;
   problem: string;
 }
@@ -114,7 +114,7 @@ function checkMarkdown(path: string, source: string): Finding[] {
   if (!source.includes('<!-- Generated') && source.trimEnd().split('\n').length > MAX_PAGE_LINES) {
     findings.push({ at: 0, problem: `the page has more than ${MAX_PAGE_LINES} lines` });
   }
-  // A code span counts as one word.
+  // Blank out code blocks and HTML comments, and mask each inline code span so that it counts as one word.
   const prose = source.replace(/^ *```[^]*?^ *```|<!--[^]*?-->/gm, blank)
     .replace(/`[^`]*`/g, (code) => 'x'.repeat(code.length));
   for (const cell of prose.matchAll(/(?<=^\|.*)(?<=\|)[^|\n]+/gm)) {

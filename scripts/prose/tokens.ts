@@ -2,7 +2,7 @@
 import { parse } from '@babel/parser';
 
 export interface Token {
-  /** `text` is the text between JSX tags. */
+  /** The kind of token. The kind `text` is literal text between JSX tags. */
   kind: 'comment' | 'string' | 'text' | 'name' | 'symbol';
   /** Offset into the source, in UTF-16 code units. */
   start: number;

@@ -107,7 +107,7 @@ test('an administrator can manage the agents of another user, but an ordinary us
   const stop = watch.subscribe(() => undefined);
   await eventually(() => assert.equal(watch.getSnapshot().pending.length, 1));
   await agents.undoAll({ token: 'helper' });
-  // the undo triggers a refresh, long before the next poll
+  // The undo refreshes the watch immediately, so the test does not have to wait for the next poll.
   await eventually(() => assert.deepEqual(watch.getSnapshot().pending, []));
   stop();
   assert.deepEqual(await bodies(client), []);

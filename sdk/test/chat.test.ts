@@ -32,7 +32,8 @@ test('the chat example stays short, and its documentation page has the same SQL'
 });
 
 /**
- * Signs up a user in a new page. The page connects to `node` instead of the server `named` that its script refers to.
+ * Signs up a user in a new page. The page's script contains the URL of the server `named`, which is rewritten so that
+ * the page connects to `node`.
  */
 async function signUp(name: string, site: string, named: Server, node: Server) {
   const account = { email: `${name}@example.org`, password: 'a long password' };

@@ -32,7 +32,7 @@ function createPerson(url: string, name: string, random: Random) {
         return;
       } catch (error) {
         assert.ok((error as KalamError).retryable, `${name} received a permanent error: ${error}`);
-        await sleep(20); // the user's delay before retrying
+        await sleep(20); // simulates the user's delay before retrying
       }
     }
   }
@@ -44,7 +44,7 @@ function createPerson(url: string, name: string, random: Random) {
       await client.insert('team.typing', { room: 1 }).catch(() => undefined);
       await runWithRetries('INSERT INTO team.messages (room, body) VALUES (1, $1)', body);
       sent.push(body);
-      await sleep(random.int(400)); // think time
+      await sleep(random.int(400)); // simulates the user's pause between messages
     },
     async leave() {
       stops.forEach((stop) => stop());
@@ -70,7 +70,7 @@ test('the chat loses and duplicates no messages across server restarts', { timeo
     isInvited = !isInvited;
     await ada.runWithRetries(isInvited ? "INSERT INTO team.members (room, user_id) VALUES (1, 'cleo')"
       : "DELETE FROM team.members WHERE user_id = 'cleo'");
-    await sleep(random.int(600)); // think time
+    await sleep(random.int(600)); // simulates the user's pause between actions
   }
   try {
     const chats = Promise.all([ada.write, ben.write, inviteOrRemove].map(async (step) => {
@@ -96,7 +96,8 @@ test('the chat loses and duplicates no messages across server restarts', { timeo
     const answers = sent.filter((body) => body.startsWith('@'))
       .map((body) => `You asked "${body.replace('@assistant ', '')}". I am a stand-in: a model would know.`);
     await eventually(async () => assert.deepEqual((await root.rows('SELECT body FROM team.messages')).flat().sort(),
-      [...sent, ...answers].sort()), 300_000); // the assistant has a backlog, and the machine may be busy
+      // Allow five minutes, because the assistant has a backlog and the machine may be busy.
+      [...sent, ...answers].sort()), 300_000);
     const ids = (await root.rows('SELECT id FROM team.messages ORDER BY _seq')).flat();
     for (const { name, watches, errors } of people) {
       const all = name !== 'cleo' || isInvited ? ids : [];

@@ -23,8 +23,8 @@ import type { Report } from './lib/listeners.js';
 
 const CONNECTIONS = scaled(12);
 const PROGRAMS = 3; // number of processes that share the connections
-// In production, thousands of clients run on their own machines. Here they need most of this machine's CPU to
-// reconnect, so the other workloads pause for longer as the number of connections grows.
+// Extra delay between the steps of the write workloads, which grows with the number of connections. In production,
+// thousands of clients run on their own machines, but here they need most of this machine's CPU to reconnect.
 const PAUSE_MS = CONNECTIONS / 6;
 const IMPORTED = 20_000; // number of rows in the imported file
 
@@ -38,7 +38,8 @@ const count = async (setup: Setup, from: string) =>
 
 /** Starts the subscribers. Each must receive every row of app.news exactly once, and must never report a disconnect. */
 async function listeners(setup: Setup, signal: AbortSignal): Promise<Workload> {
-  const outfile = join(setup.nodes[0]!.dir, 'listeners.mjs'); // bundled, because tsx is too slow
+  // The listener program is bundled into this file, because running it with tsx is too slow.
+  const outfile = join(setup.nodes[0]!.dir, 'listeners.mjs');
   const source = fileURLToPath(new URL('./lib/listeners.ts', import.meta.url));
   await build({ entryPoints: [source], bundle: true, platform: 'node', format: 'esm', outfile });
   const programs = Array.from({ length: PROGRAMS }, () =>
@@ -85,7 +86,7 @@ function conversation(setup: Setup, stopSignal: AbortSignal): Workload {
       await (n % 2 ? client.insert('app.questions', { n })
         : client.transaction((tx) => tx.insert('app.questions', { n })));
       assert.equal((await client.sql`SELECT n FROM app.questions WHERE n = ${n}`).length, 1);
-      await sleep(50 + PAUSE_MS); // limits the load; does not wait for an event
+      await sleep(50 + PAUSE_MS); // this pause only limits the load, and is not needed for synchronization
     }),
     async verify() {
       await Promise.race([work, eventually(async () =>
@@ -126,7 +127,7 @@ async function tabs(setup: Setup, browser: Browser, site: Site): Promise<Workloa
   return {
     steps: pages.map((page) => async () => {
       await page.evaluate(`write(${++written})`);
-      await sleep(100 + PAUSE_MS); // typing delay
+      await sleep(100 + PAUSE_MS); // simulates the time that a user takes to type
     }),
     async verify() {
       for (const page of pages) {
@@ -190,6 +191,6 @@ test('no error reaches an application while all servers are restarted', { timeou
     site.stop();
     await browser.close();
   }
-  // kill, because a graceful stop would find no node to move clients to
+  // Kill the nodes, because a graceful stop would find no remaining node to move the clients to.
   await Promise.all(nodes.map((node) => node.kill()));
 });

@@ -119,7 +119,8 @@ test('after network faults, live rows equal a new SELECT and no event is deliver
       : `INSERT INTO sdk.t VALUES ($1, ${i}, 'y') ON CONFLICT (id) DO UPDATE SET n = ${i}`, [id]);
     if (i % 6 === 5) {
       const kind = faultKinds[Math.floor(i / 6) % 3]!;
-      if (i % 12 === 5 || kind === 'hold') { // stalling a connection attempt would cause a long timeout
+      // Wait until the client is connected, because stalling a connection attempt would cause a long timeout.
+      if (i % 12 === 5 || kind === 'hold') {
         await changed.until(() => isUp);
       }
       proxy.injectFault(kind);

@@ -217,7 +217,7 @@ test('once() applies its writes exactly once, despite a killed worker and a serv
         tx.asUser(user).sql`INSERT INTO work.done VALUES (${data.id}, ${context.runKey})`;
       });
     },
-    onError: () => undefined, // after the restart, a message that was leased is delivered again
+    onError: () => undefined, // ignore errors, because a leased message is delivered again after the restart
   });
   assert.ok(restarted);
   await restarted;

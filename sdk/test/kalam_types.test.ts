@@ -12,7 +12,7 @@ import { cleanEnv, cliBinary, Server } from '../../tests/it/lib/server.js';
 const root = join(import.meta.dirname, '../..');
 let server: Server;
 let client: Client;
-let dir: string; // inside the repository, so that packages can be resolved
+let dir: string; // temporary directory; it is inside the repository, so that imports of packages resolve
 before(async () => {
   server = await Server.start();
   client = createClient({ url: server.url, authProvider: () => Auth.jwt(server.rootToken()) });

@@ -94,7 +94,9 @@ test('offline writes are applied once and in order, even after their page has be
   });
   assert.match(await first.evaluate(() => run("WITH b AS (SELECT 'INSERT INTO x') SELECT * FROM b")), /fetch/i);
   await first.waitForFunction(() => document.title === '22');
-  await first.goto('about:blank'); // Closing a page ends its offline mode first, so its script could still send.
+  // Navigate away before closing the page. Closing a page first turns off its offline mode, so its script could still
+  // send the queued writes.
+  await first.goto('about:blank');
   await first.close();
   assert.deepEqual(await bodies(), []);
   await context.setOffline(false);
@@ -264,7 +266,8 @@ test('queued writes are sent only as their own user, and logout removes all stor
   await page.evaluate(() =>
     void insert('unsent').catch((error: KalamError) => (document.body.textContent = error.code)));
   await page.waitForFunction(() => queue.pending === 1);
-  await page.evaluate(() => client.logout().catch(() => undefined)); // the request cannot reach the server
+  // Ignore the error, because the page is offline and the logout request cannot reach the server.
+  await page.evaluate(() => client.logout().catch(() => undefined));
   await shows(page, 'DISCARDED');
   const next = await context.newPage();
   await context.setOffline(false);

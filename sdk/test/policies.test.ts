@@ -53,7 +53,8 @@ async function follow(...query: [string, object?]): Promise<Watch<Post>> {
 }
 
 test('rows appear and disappear with a membership, even while the client is disconnected', async () => {
-  // The three live queries identify rows by primary key, are re-evaluated, and identify rows by _seq, respectively.
+  // Cover three kinds of live query: one that identifies rows by primary key, one that the server re-evaluates, and one
+  // that identifies rows by _seq.
   const watches = await Promise.all([follow('p.posts', { orderBy: '_seq' }), follow('p.posts', { last: 3 }),
     follow('SELECT body FROM p.posts ORDER BY body')]);
   const show = (all: string) => eventually(() => assert.deepEqual(watches.map(bodies), [all, all.slice(-3), all]));

@@ -63,7 +63,10 @@ const nameOf = (type: string) => `a_${/\w+/.exec(type)![0].toLowerCase()}`;
 const randomRow = (id: number): Row => ({ id, ...Object.fromEntries(Object.entries(generators)
   .map(([type, generate]) => [nameOf(type), random.chance(0.05) ? null : generate()])) });
 
-/** The server sends the shortest decimal form of a 32-bit float, which is equal only at that precision. */
+/**
+ * Rounds FLOAT and EMBEDDING values to 32 bits for comparison. The server sends the shortest decimal form of a float,
+ * which equals the written value only at that precision.
+ */
 function comparable({ _seq, _deleted, a_float: single, a_embedding: vector, ...others }: Row): Row {
   const round = (value: unknown) => value && Math.fround(value as number);
   return { ...others, a_float: round(single), a_embedding: (vector as number[] | null)?.map(round) ?? null };

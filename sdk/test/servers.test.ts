@@ -70,7 +70,7 @@ test('live queries, reads and idempotent writes continue while servers fail one 
     await write();
     await sees();
   }
-  inUse(client).stop(); // the last running proxy
+  inUse(client).stop(); // stop the last proxy that is still running
   await eventually(() => assert.ok(client.isReconnecting()));
   const reading = client.sql`SELECT 'yes' AS it`;
   await server.root().ok(`INSERT INTO sdk.t VALUES (${++last}, 0)`);
@@ -133,7 +133,7 @@ test('writes and transactions are applied once when their responses are lost', a
   assert.deepEqual(await client.sql`SELECT n FROM sdk.t WHERE id = -3`, [{ n: 4 }]);
   const [{ text }] = await client.sql`UPDATE sdk.t SET n = 9 WHERE id = -3 RETURNING repeat('x', 100000) AS text`;
   assert.equal(String(text).length, 100_000, 'a response that is too large to store is still returned');
-  // non-transactional, so it is sent without an idempotency key
+  // This statement reads a system table and is not transactional, so the client sends it without an idempotency key.
   await client.query('INSERT INTO sdk.t SELECT -4, count(*) FROM system.users');
 });
 
@@ -236,7 +236,7 @@ test('a client that has seen a recovered cluster ignores two nodes from before t
     await client[core].live.subscribe({ sql: 'SELECT id FROM sdk.t' }, (event) =>
       void seen.push(...('rows' in event ? event.rows.map((row) => row.id) : []))).ready;
     await survivor.kill();
-    await eventually(() => assert.ok(attempts > 6)); // two attempts for each URL
+    await eventually(() => assert.ok(attempts > 6)); // wait until the client has tried each URL twice
     await assert.rejects(client.insert('sdk.t', { id: 1 }, { idempotencyKey: 'one' }));
     assert.deepEqual(await eventually(() => ids(old[0]!)), [-1]);
 

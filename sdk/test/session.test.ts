@@ -38,7 +38,8 @@ async function follow(provide: () => AuthCredentials) {
   const client = createClient({
     url: server.url,
     authProvider: async () => (seen.calls++, provide()),
-    // the client disconnects after six unanswered pings, which must take longer than a process stall
+    // the client disconnects after six unanswered pings; six intervals must be longer than any stall of the test
+    // process
     pingIntervalMs: 400,
     onDisconnect: () => seen.disconnected++,
     logLevel: 5,
@@ -120,7 +121,7 @@ test('reads and writes with an idempotency key are retried after a 503, but othe
 });
 
 test('after disconnect(), neither the old token nor a pending token request is reused', async () => {
-  await server.createUser('eve'); // a user whose role has never changed
+  await server.createUser('eve'); // use a new user, because an earlier test changes ann's role
   let name = 'eve';
   let respond = () => {};
   const provide = () => {

@@ -62,7 +62,7 @@ test('the chat of the tutorial streams replies, isolates users and survives a cr
   const browser = await openBrowser();
   t.after(() => browser.close());
 
-  // The first worker is killed during its reply, which this long question makes last for more than two seconds.
+  // The first worker is killed during its reply. The question is long, so that the reply takes more than two seconds.
   const question = 'one two three four five six seven eight nine ten eleven twelve thirteen fourteen fifteen';
   const alice = await site.open(browser);
   await alice.waitForLoadState('networkidle');

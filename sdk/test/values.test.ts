@@ -55,7 +55,8 @@ test('dates convert from microseconds, milliseconds, days and strings, in any ti
   assert.equal(iso('room 1'), null);
   assert.equal(iso('2026-13-08'), null);
   assert.equal(iso(null), null);
-  // The column type determines the unit. This value is one hour in microseconds; untyped, it would be milliseconds.
+  // The column type determines the unit. As a Timestamp, this value is one hour in microseconds; without a type, it
+  // would be read as milliseconds.
   assert.equal(iso(3_600_000_000, 'Timestamp'), '1970-01-01T01:00:00.000Z');
   assert.equal(iso(-1, 'Timestamp'), '1969-12-31T23:59:59.999Z');
   assert.equal(iso(20484, 'Date'), '2026-01-31T00:00:00.000Z');

@@ -67,7 +67,7 @@ async function runScenario(random: Random, { hasKey = true, rejections, breaks, 
     const isRejected = rejections === true && random.chance(0.2);
     for (const [uid, previous] of isRejected ? viewer.mine : []) {
       if (uid === values.uid) {
-        viewer.mine.delete(uid); // the optimistic insert will be rolled back
+        viewer.mine.delete(uid); // the server rejects this insert, so its optimistic row will be rolled back
       } else if (table.rows.some((row) => row.uid === uid && row.id === keys.id)) {
         previous.isRolledBack = true;
       }

@@ -136,7 +136,8 @@ test('a watch rejects writes if its rows do not contain the key of the table', a
     'SELECT id AS at, body FROM w.orders'];
   for (const sql of others) {
     const watch = client.watch<Item>(sql);
-    await assert.rejects(watch.remove('1'), { code: 'INVALID_INPUT' }, sql); // before the first rows have arrived
+    // The watch rejects remove() even before its first rows have arrived.
+    await assert.rejects(watch.remove('1'), { code: 'INVALID_INPUT' }, sql);
     watch.subscribe(() => undefined);
     await live(watch);
     await assert.rejects(watch.remove(watch.getSnapshot().rows[0]!), { code: 'INVALID_INPUT' }, sql);

@@ -36,7 +36,7 @@ static struct kl_slice make_key(struct key *k, char by, struct kl_slice user, st
     if (user.len > 0) {
         memcpy(k->data + n, user.ptr, user.len);
         n += user.len;
-        k->data[n++] = '\0'; /* user ids never contain a NUL */
+        k->data[n++] = '\0'; /* NUL is a safe terminator, because user ids never contain one */
     }
     if (id.len > 0) {
         memcpy(k->data + n, id.ptr, id.len);
@@ -63,7 +63,8 @@ void kl_agent_token_put(struct kl_batch *b, const struct kl_agent_token *t) {
     kl_buf_lstr(&record, kl_slice_str(a->name));
     kl_buf_lstr(&record, t->ns);
     kl_buf_lstr(&record, t->created_by);
-    KL_ASSERT(!record.failed && t->user.len > 0); /* cannot fail, because every field has a small size limit */
+    /* Encoding the record cannot fail, because every field has a small size limit. */
+    KL_ASSERT(!record.failed && t->user.len > 0);
     kl_batch_put(b, KL_CF_META, make_key(&key, BY_USER, t->user, kl_slice_str(a->id)), kl_buf_view(&record));
     kl_batch_put(b, KL_CF_META, make_key(&key, BY_ID, KL_SLICE_NONE, kl_slice_str(a->id)), t->user);
     kl_buf_deinit(&record);

@@ -12,7 +12,7 @@ enum kl_role {
     KL_ROLE_SERVICE,
     KL_ROLE_DBA,
     KL_ROLE_SYSTEM
-}; /* ordered from least to most privileged; the values are stored on disk */
+}; /* The roles are ordered from least to most privileged. Their numeric values are stored on disk. */
 /* Returns the role's lowercase name, such as "dba", as a static string. */
 const char *kl_role_name(enum kl_role r);
 /* Parses a role name, ignoring case and accepting the SQL aliases (admin, developer, viewer and others). Returns false
@@ -45,8 +45,8 @@ enum kl_agent_scope {
     KL_AGENT_READ = 1,         /* read all data that the token's user may read */
     KL_AGENT_WRITE = 2,        /* write to the user's own partitions */
     KL_AGENT_WRITE_SHARED = 4, /* write to tables that other users can read too */
-    KL_AGENT_DEFINE = 8,       /* define tables, indexes and views, if the user may */
-    KL_AGENT_TOPIC = 16,       /* publish to and consume from topics, if the user may */
+    KL_AGENT_DEFINE = 8,       /* define tables, indexes and views, if the token's user has that privilege */
+    KL_AGENT_TOPIC = 16,       /* publish to and consume from topics, if the token's user has that privilege */
 };
 #define KL_AGENT_ID_BYTES 16 /* length of a token id in hex digits */
 #define KL_AGENT_NAME_MAX 64 /* maximum length of a token name in bytes */
@@ -59,7 +59,7 @@ struct kl_agent {
     int64_t expires_us;             /* expiration time; 0 means that the token never expires */
     /* role of the token's user; used only to check the scopes KL_AGENT_DEFINE and KL_AGENT_TOPIC */
     enum kl_role user_role;
-    /* true if the token's user is a service account that may act for every user; used together with user_role */
+    /* true if the token's user is a service account that may act for every user; used with user_role to check scopes */
     bool acts_for_all;
 };
 #define KL_REASON_MAX 500 /* maximum length of kl_session.reason in bytes */
@@ -74,7 +74,7 @@ struct kl_session {
     struct kl_slice request_id, client_ip;
     /* the effective user's claims as a JSON object, which auth.jwt() returns; empty if unknown */
     struct kl_slice claims;
-    bool acts_for_all; /* true for a service account that is known not to be restricted to certain users */
+    bool acts_for_all; /* true for a service account that may act as any user; false if restricted or unknown */
     const struct kl_connection *connection; /* the PostgreSQL connection, or NULL for HTTP and WebSocket requests */
     bool in_view; /* true while resolving names in a view's definition, which never refer to temporary tables */
     /* callback with which the current request runs sequence functions, such as nextval(); NULL outside a request */
@@ -112,8 +112,8 @@ struct kl_user {
     uint32_t token_epoch; /* incremented to invalidate all of the user's tokens */
     /* CREATEROLE: the service account may create and drop users that match acts_for and have the role user */
     bool create_role;
-    /* true if the account was created by a sign-up or as an anonymous user, with format version 4 or later; such
-     * accounts have a default storage quota */
+    /* true if the account was created by a sign-up or an anonymous login while format version 4 or later was in use;
+     * such accounts have a default storage quota */
     bool signed_up;
     bool has_storage_limit; /* an administrator has set storage_limit, which replaces the default */
     uint64_t storage_limit; /* storage quota in bytes; 0 means no limit */
@@ -157,7 +157,7 @@ enum kl_rc kl_user_by_email(struct kl_store *s, struct kl_batch *b, struct kl_sl
     struct kl_user *ret, struct kl_err *err);
 enum kl_email_conflict { /* how to proceed if another account already has the address */
     KL_EMAIL_REJECT,     /* return KL_E_EXISTS and leave the batch unchanged */
-    KL_EMAIL_REASSIGN,   /* point the index at this account, so that the address no longer finds the other one */
+    KL_EMAIL_REASSIGN,   /* give the address to this account, so that lookups no longer find the other account */
 };
 /* Adds the user's record to the batch like kl_user_put, and also updates the email index. `conflict` selects the
  * behavior if another account has the address. */
@@ -495,14 +495,14 @@ enum kl_role kl_auth_role_for_table(const struct kl_session *s, const struct kl_
 /* Returns true for a service account that may act for every user. This is the value of kl_session.acts_for_all in the
  * account's sessions. */
 bool kl_user_acts_for_all(const struct kl_user *u);
-/* Returns true if policies may read the settings of this session's connection. This depends on the role that logged in,
- * not on SET ROLE. */
+/* Returns true if policies may read the settings of this session's connection, which requires an administrator or a
+ * service account that may act for every user. The check uses the role that logged in, and ignores SET ROLE. */
 bool kl_auth_trusts_settings(const struct kl_session *s);
 /* Returns true for a service account that may act only as the users that match its FOR pattern (kl_user.acts_for).
  * Inside EXECUTE AS USER it returns false. */
 bool kl_auth_is_bound(const struct kl_session *s);
 /* Returns KL_E_PERMISSION_DENIED if the caller is a service account that may act only as the users that match its FOR
- * pattern. `action` names the rejected operation, which concerns all users. */
+ * pattern. Used for operations that affect all users; `action` names the operation in the error message. */
 enum kl_rc kl_auth_reject_bound(const struct kl_session *s, const char *action, struct kl_err *err);
 /* Returns true if the caller may query the table, either all of its rows or those that its policies allow. */
 bool kl_auth_may_query(const struct kl_session *s, const struct kl_table *t);

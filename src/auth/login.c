@@ -33,7 +33,7 @@ static void make_prefix(struct key *k, struct kl_slice user) {
     KL_ASSERT(user.len <= KL_USER_ID_MAX);
     k->data[0] = KL_META_LOGIN;
     memcpy(k->data + 1, user.ptr ? user.ptr : "", user.len);
-    k->data[1 + user.len] = '\0'; /* user ids never contain a NUL */
+    k->data[1 + user.len] = '\0'; /* NUL is a safe terminator, because user ids never contain one */
     k->len = user.len ? user.len + 2 : 1;
 }
 
@@ -186,7 +186,7 @@ void kl_logins_apply_changes(struct kl_batch *b, struct kl_slice changes) {
         struct kl_slice key = kl_read_lstr(&r);
         KL_ASSERT(!r.failed);
         if (kl_batch_get(b, KL_CF_META, key, &bytes, NULL) != KL_OK) {
-            /* the record has been deleted since kl_logins_sweep read it */
+            /* The record has been deleted since kl_logins_sweep read it. */
             continue;
         }
         if (key.ptr[0] == KL_META_AGENT_TOKEN) {
@@ -251,7 +251,8 @@ static enum kl_rc sweep_kind(struct kl_tokens *t, char kind, const struct kl_map
 
 enum kl_rc kl_logins_sweep(struct kl_tokens *t, kl_logins_commit *commit, void *ctx, struct kl_err *err) {
     pthread_mutex_lock(&t->lock);
-    /* times of last use are discarded for sessions and tokens that have no stored record */
+    /* Take over the map of times of last use. Entries for sessions and tokens that have no stored record are discarded
+     * with it. */
     struct kl_map in_use = t->in_use;
     kl_map_init(&t->in_use);
     pthread_mutex_unlock(&t->lock);

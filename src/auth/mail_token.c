@@ -142,7 +142,8 @@ enum kl_rc kl_mail_token_put(
     SHA256(secret, sizeof(secret), hash);
     kl_buf_u8(&record, KL_AUTH_RECORD_FORMAT);
     kl_buf_append(&record, hash, sizeof(hash));
-    /* If the address has no account, only its digest (in the key) is stored. */
+    /* If the email address has no account, the record omits the address; only its digest is stored, as part of the
+     * key. */
     kl_buf_lstr(&record, t->user.len > 0 ? t->email : KL_SLICE_NONE);
     kl_buf_lstr(&record, t->user);
     kl_buf_lstr(&record, t->password_hash);
@@ -150,7 +151,7 @@ enum kl_rc kl_mail_token_put(
     kl_buf_u8(&record, t->user_exists);
     kl_buf_le64(&record, (uint64_t)t->sent_us);
     kl_buf_le64(&record, (uint64_t)t->expires_us);
-    KL_ASSERT(!record.failed); /* cannot fail, because every field has a small size limit */
+    KL_ASSERT(!record.failed); /* encoding the record cannot fail, because every field has a small size limit */
     kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
     enum kl_rc rc = KL_OK;
     if (kl_format() >= KL_FORMAT_LIMITS) {

@@ -12,7 +12,7 @@
 #define BCRYPT_BYTES_MAX 72
 #define BCRYPT_COST_MIN 4
 #define BCRYPT_COST_MAX 16
-#define BCRYPT_HASH_LEN 60 /* "$2b$NN$" followed by 53 characters */
+#define BCRYPT_HASH_LEN 60 /* length of a bcrypt hash: "$2b$NN$" followed by 53 characters */
 
 static const char *const common_passwords[] = {
 #define KL_COMMON_PASSWORD(text) text,

@@ -6,7 +6,8 @@ bool kl_user_acts_for_all(const struct kl_user *u) {
     return u->role == KL_ROLE_SERVICE && (u->acts_for.len == 0 || kl_slice_eq_str(u->acts_for, "%"));
 }
 
-/* A service session bypasses policies only if acts_for_all was explicitly set, so the default is safe. */
+/* A service account's session bypasses policies only if acts_for_all was explicitly set, so a session that leaves the
+ * flag unset is subject to them. */
 bool kl_auth_bypasses_policies(const struct kl_session *s) {
     return s->role > KL_ROLE_SERVICE || (s->role == KL_ROLE_SERVICE && s->acts_for_all);
 }

@@ -65,7 +65,8 @@ bool kl_role_parse(struct kl_slice s, enum kl_role *ret) {
 enum kl_rc kl_auth_may(enum kl_role role, enum kl_action action, struct kl_err *err) {
     static const struct {
         enum kl_role least;
-        const char *area; /* completes the standard "Admin privileges" message, or NULL */
+        /* Feature to name in the generic "Admin privileges" error, such as "job management"; or NULL. */
+        const char *area;
         const char *text; /* the complete error message, used if `area` is NULL */
     } rules[] = {
         [KL_MAY_NAMESPACE_DDL] = {KL_ROLE_DBA, "namespace operations", NULL},

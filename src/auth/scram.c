@@ -67,8 +67,8 @@ bool kl_scram_is_outdated(struct kl_slice hash, struct kl_slice password) {
 void kl_scram_add(struct kl_slice password, char hash[KL_PASSWORD_HASH_MAX]) {
     struct kl_scram v;
     if (kl_format() < KL_FORMAT_POSTGRES) {
-        /* store no verifier yet, because an older server in the cluster cannot parse it and would reject the correct
-         * password */
+        /* Until the cluster's format version is upgraded, store no SCRAM verifier, because an older server could not
+         * parse it and would reject the correct password. */
         return;
     }
     kl_random_bytes(v.salt, sizeof v.salt);

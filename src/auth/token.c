@@ -27,7 +27,7 @@
 #include <stdlib.h>
 
 #define MAC_BYTES 32
-#define MAC_TEXT 43 /* length of MAC_BYTES in base64url */
+#define MAC_TEXT 43 /* length of the token's signature in base64url characters */
 #define ISSUER "kalamdb"
 #define HEADER "{\"alg\":\"HS256\",\"typ\":\"JWT\"}"
 #define SECONDS_MAX (1LL << 53) /* limit of the integers that JSON parsers in all languages represent exactly */
@@ -464,7 +464,7 @@ enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_store *s, struct kl_slic
     }
     enum kl_rc rc = kl_user_get(s, claims.subject, arena, &user, err);
     if (rc == KL_E_NOT_FOUND) {
-        return invalid(err); /* the client must not learn which users exist */
+        return invalid(err); /* report a generic error, so that the client cannot learn which users exist */
     }
     if (rc != KL_OK) {
         return rc;

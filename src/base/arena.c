@@ -37,7 +37,7 @@
 struct big_block {
     struct big_block *older;
     size_t size;        /* size in bytes, including this header */
-    char *allocated_at; /* the arena's `cur` at the time this block was allocated */
+    char *allocated_at; /* the arena's allocation pointer (`cur`) when this block was allocated */
     void *unused_;      /* keeps the payload 16-byte aligned */
 };
 
@@ -133,7 +133,8 @@ static void *alloc_big(struct kl_arena *a, size_t size) {
     return big + 1;
 }
 
-/* Frees the separately allocated large blocks of a chunk that date from the arena position `since` or later. */
+/* Frees the chunk's separately allocated large blocks that were allocated when the arena's position was at or after
+ * `since`. */
 static void free_bigs(struct kl_arena *a, struct kl_arena_chunk *c, const char *since) {
     while (c->bigs && c->bigs->allocated_at >= since) {
         struct big_block *big = c->bigs;

@@ -12,12 +12,12 @@
 
 #define FREE_BYTES ((int64_t)64 << 10)
 #define STEP_BYTES ((size_t)256 << 10)
-#define MINIMUM_PARTS 32 /* a user's guaranteed minimum is the budget divided by this */
+#define MINIMUM_PARTS 32 /* each user is guaranteed 1/MINIMUM_PARTS of the memory budget */
 /* 1/RESERVE_PARTS of the budget is reserved for users who hold no more than their guaranteed minimum */
 #define RESERVE_PARTS 8
 #define HELD_MS 1000 /* memory that has been held for less than this is never evicted */
-/* For this long after an allocation is rejected, other users' idle memory can be evicted to make space for it. Also the
- * length of the intervals in which each user's idle memory is summed. */
+/* For this many milliseconds after an allocation is rejected, the idle memory of other users can be evicted to make
+ * space for it. This is also the length of the intervals over which each user's idle memory is summed. */
 #define RECENT_MS 2000
 #define SEARCH_MS 100 /* minimum time between two searches for the user with the most idle memory */
 
@@ -26,7 +26,8 @@ struct kl_holder {
     unsigned charges;
     /* last interval of RECENT_MS in which this user held idle memory, that is, memory kept between requests */
     int64_t period;
-    size_t idle, idle_before; /* this user's idle bytes in the interval `period` and in the one before it */
+    /* Bytes that this user held between requests, in interval number `period` and in the previous interval. */
+    size_t idle, idle_before;
     size_t name_len;
     char name[];
 };
@@ -36,11 +37,11 @@ struct kl_budget {
     pthread_mutex_t lock;     /* protects the following fields */
     size_t bytes;
     size_t evicted_bytes; /* bytes that their owners have been ordered to release, but have not released yet */
-    size_t wanted;        /* total bytes needed by the user who was last rejected because of other users */
+    size_t wanted; /* total bytes needed by the last user whose allocation failed because other users held the memory */
     int64_t wanted_until_ms;
     /* idle bytes (kept between requests) of the user who has the most, and of all users together */
     size_t largest_idle, all_idle;
-    int64_t search_ms; /* time at which largest_idle and all_idle are next recomputed */
+    int64_t search_ms; /* time of the next search for the user with the most idle memory */
     uint64_t refused;
     struct kl_map holders; /* maps user names to struct kl_holder */
 };
@@ -192,7 +193,8 @@ static void count_idle(struct kl_charge *c, int64_t period) {
     c->idle_period = period;
 }
 
-/* Returns true if memory is so low that a user with `idle` idle bytes would have to release them. */
+/* Returns true if the budget is so nearly exhausted that a user who holds `idle` bytes of idle memory (memory kept
+ * between requests) may have to release them. */
 static bool is_short(const struct kl_budget *b, size_t idle, int64_t now_ms) {
     size_t bytes = b->bytes - b->evicted_bytes;
     if (bytes + b->limit / RESERVE_PARTS > b->limit) {
@@ -202,7 +204,8 @@ static bool is_short(const struct kl_budget *b, size_t idle, int64_t now_ms) {
            bytes + b->wanted + headroom_for(b, b->wanted) > b->limit;
 }
 
-/* Returns true if no user has more than `idle` idle bytes, and enough memory is idle overall for evictions to help. */
+/* Returns true if no user holds more than `idle` bytes of idle memory (memory kept between requests), and the total of
+ * idle memory is large enough for evictions to help. */
 static bool is_largest(struct kl_budget *b, size_t idle, int64_t now_ms) {
     const struct kl_map_entry *e;
     if (now_ms >= b->search_ms) {

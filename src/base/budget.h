@@ -29,12 +29,12 @@ struct kl_charge { /* a zeroed charge has no budget and never rejects an allocat
     /* counters of all memory that this user holds, or NULL if the charge has taken nothing from the budget */
     struct kl_holder *holder;
     int64_t bytes; /* number of bytes in use */
-    size_t taken;  /* bytes taken from the budget, rounded up to large steps */
+    size_t taken;  /* bytes reserved from the budget, which grants memory in large increments */
     /* If set, memory is counted but never rejected. Used to report the result of work that is already done. */
     bool forced;
     /* size that the charge would have reached when an allocation was last rejected, or 0 if none was rejected */
     size_t refused;
-    bool by_others;   /* the last rejection was caused by the memory of other users */
+    bool by_others;   /* true if the last allocation that failed did so because other users held the memory */
     int64_t taken_ms; /* monotonic time at which `taken` last became nonzero */
     /* number of the time interval (of RECENT_MS, see budget.c) in which this charge was last counted as idle memory */
     int64_t idle_period;

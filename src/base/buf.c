@@ -39,7 +39,7 @@ void kl_buf_clear(struct kl_buf *b) {
     b->len = 0;
     b->failed = false;
     if (b->borrowed) {
-        b->cap = b->limit; /* a failure may have reduced it */
+        b->cap = b->limit; /* restore the capacity, which a failed append may have reduced */
     }
 }
 

@@ -28,7 +28,8 @@ struct kl_histogram { /* a zeroed histogram is empty */
     _Atomic uint64_t buckets[KL_HISTOGRAM_BOUNDS + 1];
 };
 
-/* Records a value. `above` is the number of whole multiples of the first bucket's bound that are below the value. */
+/* Records a value in a histogram. `above` selects the bucket: it is (value - 1) divided by the upper bound of the first
+ * bucket, or 0 for a value of 0. */
 static inline void kl_histogram_put_(struct kl_histogram *h, uint64_t above, uint64_t value) {
     unsigned i = above == 0 ? 0 : 64 - (unsigned)__builtin_clzll(above);
     kl_count(&h->buckets[KL_MIN(i, KL_HISTOGRAM_BOUNDS)], 1);

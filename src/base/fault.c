@@ -15,7 +15,7 @@
 
 struct point {
     char name[64];
-    uint64_t failing_pass; /* which execution of the fault point fails, counted from 1 */
+    uint64_t failing_pass; /* the fault triggers when the point is reached for the nth time, counting from 1 */
     uint64_t passed;
     bool and_later, kills;
 };

@@ -53,7 +53,8 @@ enum kl_rc kl_gzip(struct kl_slice in, struct kl_buf *out) {
     }
     struct libdeflate_compressor *c = libdeflate_alloc_compressor(1);
     size_t space = libdeflate_gzip_compress_bound(c, in.len), start = out->len;
-    /* use a temporary buffer, because the worst-case compressed size is several times the actual size */
+    /* Compress into a temporary buffer rather than `out`, because the worst-case compressed size is several times the
+     * actual size. */
     char *packed = c ? malloc(space) : NULL;
     if (packed) {
         kl_buf_append(out, packed, libdeflate_gzip_compress(c, in.ptr, in.len, packed, space));

@@ -18,7 +18,7 @@ struct block {
 };
 struct kl_interval_block {
     uint64_t lo, max; /* smallest lower bound and largest upper bound in the block */
-    uint64_t widest;  /* largest hi - lo in the block; limits how far back a search must start */
+    uint64_t widest;  /* length of the block's longest interval; limits how far back a search must start */
     struct block *block;
 };
 

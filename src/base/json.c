@@ -132,8 +132,8 @@ static void put_fixed(struct kl_buf *b, bool negative, int64_t scaled, int place
 }
 
 /* Writes v without printf if it has at most six decimal places and fifteen digits, as most numbers do. Returns false
- * otherwise. The quotient of two exact doubles is rounded in the same way as strtod rounds the same decimal, so
- * equality proves that the text parses back to v. */
+ * otherwise. Dividing the digits by a power of ten rounds in the same way as strtod, because both operands are exact
+ * doubles. If that quotient equals v, the text therefore parses back to v. */
 static bool put_short_decimal(struct kl_buf *b, double v) {
     static const double powers[] = {1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6};
     double size = fabs(v);

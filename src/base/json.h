@@ -14,9 +14,9 @@
 bool kl_json_valid(struct kl_slice s);
 /* Returns true if `s` is valid JSON or the beginning of it. `s` must end at a character boundary. */
 bool kl_json_valid_prefix(struct kl_slice s);
-/* Shortens the incomplete JSON text `s` into the empty buffer `out`, so that any continuation is valid after `out`
- * exactly if it is valid after `s`. `s` must be a valid prefix. The result's length depends only on the nesting depth,
- * so a growing document can be validated without reading it again. */
+/* Writes a shorter equivalent of the incomplete JSON text `s` to the empty buffer `out`: any continuation is valid
+ * after `out` if and only if it is valid after `s`. `s` must be a valid prefix of a JSON text. The result's length
+ * depends only on the nesting depth, so a growing document can be validated without reading it again. */
 void kl_json_shorten_prefix(struct kl_slice s, struct kl_buf *out);
 
 enum kl_json_kind {

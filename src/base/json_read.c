@@ -48,7 +48,7 @@ static bool skip_value(struct kl_json_walk *c, struct kl_slice *ret) {
         *ret = kl_slice(start, (size_t)(c->at - start));
         return c->at > start;
     }
-    size_t depth = 0; /* counts both brackets and braces, which always match in valid JSON */
+    size_t depth = 0; /* nesting depth; one counter suffices for [] and {}, because they match in valid JSON */
     while (c->at < c->end) {
         char ch = *c->at;
         if (ch == '"') {
@@ -183,7 +183,7 @@ bool kl_json_string_is(struct kl_slice quoted, struct kl_slice text) {
     if (in.len == 0 || !memchr(in.ptr, '\\', in.len)) {
         return kl_slice_eq(in, text);
     }
-    char storage[4097]; /* longer strings with escapes are treated as not matching */
+    char storage[4097]; /* buffer for the unescaped string; a string that does not fit never matches */
     if (in.len >= sizeof(storage) || in.len < text.len) {
         return false;
     }

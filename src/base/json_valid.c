@@ -1,5 +1,6 @@
 /* Validates JSON according to RFC 8259, in one pass and with one bit of memory per open bracket. A failed scan stops at
- * the first invalid byte, so the input is merely incomplete only if the scan has reached its end. */
+ * the first invalid byte. A scan that fails at the end of the input therefore means that the input is incomplete rather
+ * than invalid. */
 #include "base/json.h"
 #include "base/text.h"
 
@@ -238,8 +239,8 @@ void kl_json_shorten_prefix(struct kl_slice text, struct kl_buf *out) {
             drop_container(out);
             kl_buf_puts(out, "\"\"");
         } else if (is_digit(*s.p)) {
-            /* keep only the first digit of a run, which determines whether more may follow (none may follow a leading
-             * zero) */
+            /* Keep only the first of consecutive digits. It alone determines whether more digits may follow, because
+             * none may follow a leading zero. */
             kl_buf_putc(out, (char)*s.p);
             digits(&s);
         } else if (*s.p <= ' ') {

@@ -1,9 +1,9 @@
 /* A CPU budget for computations. Code that does significant work per input byte, or reads long values, charges steps of
  * about one nanosecond each.
  *
- * A brief budget is for a thread that other requests wait for. When it is exhausted, the computation fails with
- * KL_E_COSTLY and is repeated on another thread. Any other budget is renewed when it is exhausted, unless the deadline
- * has passed or the computation was canceled. */
+ * A budget with the flag `brief` is used on a thread that other requests wait for. When such a budget is exhausted, the
+ * computation fails with KL_E_COSTLY and is repeated on another thread. Any other budget is renewed when it is
+ * exhausted, unless the deadline has passed or the computation was canceled. */
 #ifndef KL_BASE_STEPS_H
 #define KL_BASE_STEPS_H
 

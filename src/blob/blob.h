@@ -38,7 +38,8 @@ struct kl_blob_config {
     const char *endpoint; /* "https://host[:port][/path]", or NULL for the provider's default endpoint */
     const char *region;   /* s3: the region; NULL means us-east-1 */
     bool allow_http;      /* allow "http://" for hosts other than the local one */
-    /* s3: put the bucket in the host name; the default without an endpoint, unless the bucket name has dots */
+    /* S3 only: put the bucket in the host name; this is the default if there is no endpoint and the bucket name has no
+     * dots */
     bool virtual_host;
     const char *key_id;    /* s3: access key id; azure: account name; gcs: email address of the service account */
     const char *key;       /* s3: secret key; azure: account key in base64; gcs: private key in PEM format */
@@ -124,7 +125,7 @@ enum kl_rc kl_blob_delete_prefix(
 /* ---- probing a store ---- */
 struct kl_blob_probe {
     bool readable, writable, listable, deletable;
-    bool space_known; /* total_bytes and used_bytes are set; only for filesystem stores */
+    bool space_known; /* true if total_bytes and used_bytes are valid, which requires a filesystem store */
     uint64_t total_bytes, used_bytes;
     int64_t latency_ms;
     char error[760]; /* error message of the first step that failed, or empty */

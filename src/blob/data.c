@@ -84,7 +84,8 @@ void kl_blob__rewind(struct kl_blob__sink *s) {
     if (s->buf) {
         s->buf->len = s->start;
     }
-    /* a file needs no truncation here, because the retry overwrites it and it is truncated when the download ends */
+    /* A destination file needs no truncation here, because the retry overwrites it, and the file is truncated when the
+     * download ends. */
     s->bytes = 0;
 }
 
@@ -124,7 +125,7 @@ bool kl_blob__xml_element(struct kl_slice doc, size_t *at, const char *name, str
         size_t inside = (size_t)(p - doc.ptr) + strlen(open);
         *at = inside;
         if (inside >= doc.len || !strchr("> \t\r\n", doc.ptr[inside])) {
-            continue; /* the tag has a longer name, or is the empty element <name/> */
+            continue; /* skip a tag whose name only starts with `name`, and the empty element <name/> */
         }
         const char *from = memchr(doc.ptr + inside, '>', doc.len - inside);
         if (from && from[-1] == '/') {

@@ -102,7 +102,8 @@ enum kl_rc kl_blob_create_marker(struct kl_blob *b, const char *mark, struct kl_
     KL_TRY(open_base_unchecked(b, &base, err));
     marker_name(mark, name);
     int fd = openat(base, name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
-    /* any existing entry of this name counts as the marker file, even a link or a pipe; nothing is written to it */
+    /* Any existing directory entry of this name counts as the marker file, even a link or a pipe, and is left
+     * unmodified. */
     bool exists = fd < 0 && errno == EEXIST;
     bool done = exists || (fd >= 0 && write(fd, text, strlen(text)) == (ssize_t)strlen(text) && sync_fd(fd) == 0 &&
                               sync_fd(base) == 0);
@@ -258,7 +259,7 @@ static enum kl_rc write_in(const struct kl_blob *b, int parent, const char *name
                                                        : fail_errno(err, "cannot create a temporary file");
     rc = rc == KL_OK ? rename_into_place(temp_dir, temp, parent, name, err) : rc;
     if (rc != KL_OK) {
-        unlinkat(temp_dir, temp, 0); /* has no effect if the rename succeeded */
+        unlinkat(temp_dir, temp, 0); /* remove the temporary file, unless it has already been renamed */
     }
     if (fd >= 0) {
         close(fd);
@@ -336,7 +337,9 @@ static enum kl_rc open_object(
         return rc;
     }
     kl_err_clear(&base_err);
-    if (open_base(b, &base, &base_err) != KL_OK) { /* the object may be on a disk that is not mounted */
+    /* If the base directory cannot be opened, report that error instead, because the object may be on a disk that is
+     * not mounted. */
+    if (open_base(b, &base, &base_err) != KL_OK) {
         if (err) {
             *err = base_err;
         }

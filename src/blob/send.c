@@ -30,7 +30,7 @@ void kl_blob__begin(struct kl_blob *b, struct kl_blob__request *r, const char *m
         path.len--; /* drop the trailing slash, which leaves "/bucket" */
     }
     r->path = kl_arena_dup(&r->arena, kl_buf_view(&path)).ptr;
-    KL_ASSERT(r->path); /* cannot fail, because the arena is larger than the longest path */
+    KL_ASSERT(r->path); /* the copy cannot fail, because the arena is larger than the longest path */
     kl_buf_deinit(&path);
 }
 

@@ -7,7 +7,7 @@
 /* The schema version under construction: a copy of the current columns, modified in place. Borrows from the table. */
 struct next_version {
     struct kl_table spec;
-    struct kl_column *cols; /* has space for one additional column */
+    struct kl_column *cols; /* the new version's columns, with spare capacity for adding one */
     size_t n_cols;
     struct kl_arena *arena;
     struct kl_catalog *catalog;

@@ -13,7 +13,8 @@
 #include "catalog/internal.h"
 
 #define FORMAT 1
-enum flag { PAUSED = 1, WITH_LOG = 2 }; /* older servers treat a schedule with WITH_LOG as paused */
+/* Flags of a stored backup schedule. Older servers treat a schedule with WITH_LOG as paused. */
+enum flag { PAUSED = 1, WITH_LOG = 2 };
 #define KEY_BYTES 80
 #define RECORD_BYTES ((size_t)1 << 20)
 
@@ -98,7 +99,7 @@ enum kl_rc kl_backup_schedule_get(struct kl_batch *batch, struct kl_slice name, 
     struct kl_buf record;
     kl_buf_init(&record, RECORD_BYTES);
     enum kl_rc rc = name.len < KEY_BYTES ? kl_batch_get(batch, KL_CF_META, key_of(name, key), &record, err)
-                                         : KL_E_NOT_FOUND; /* the name is too long to exist */
+                                         : KL_E_NOT_FOUND; /* no schedule can have such a long name */
     if (rc == KL_OK) {
         rc = kl_backup_schedule_decode(name, kl_buf_view(&record), arena, ret, err);
     } else if (rc == KL_E_NOT_FOUND) {

@@ -267,8 +267,9 @@ void kl_catalog_announce(struct kl_catalog *c) {
     pthread_mutex_lock(&c->lock);
     c->announced = true;
     pthread_mutex_unlock(&c->lock);
-    /* Expose the new version early. A reader that takes a store snapshot and then checks the version sees the change,
-     * calls kl_catalog_acquire, and waits there. */
+    /* Expose the new version before the change is published. A reader that takes a store snapshot and then checks the
+     * version detects the change and calls kl_catalog_acquire, which blocks until the change is published or
+     * aborted. */
     atomic_store_explicit(&c->version, kl_catalog__draft(c)->version, memory_order_seq_cst);
 }
 

@@ -150,7 +150,9 @@ struct kl_type kl_column_pg_type(const struct kl_column *c);
 enum kl_index_state {
     KL_INDEX_BUILDING = 1,
     KL_INDEX_READY = 2
-}; /* The values are stored on disk. Writers maintain a BUILDING index, but reads do not use it yet. */
+    /* The numeric values of the states are stored on disk. Writes maintain a BUILDING index, but reads do not use it
+ * yet. */
+};
 #define KL_INDEX_COLS_MAX KL_PK_COLS_MAX
 #define KL_INDEXES_MAX 32 /* maximum number of indexes per table */
 enum kl_index_method {    /* the numeric values are stored on disk */
@@ -214,7 +216,7 @@ struct kl_policy {
 enum kl_row_security {
     KL_ROW_SECURITY_UNSET,    /* not set: policies apply if any exist, and all users can read a PUBLIC table */
     KL_ROW_SECURITY_ENABLED,  /* users have only the access that policies grant */
-    KL_ROW_SECURITY_DISABLED, /* users have no access to the table */
+    KL_ROW_SECURITY_DISABLED, /* unlike in PostgreSQL, ordinary users have no access to the table */
 };
 
 /* Action for the rows of a SHARED table when their owner is erased. The values are stored on disk. */
@@ -291,8 +293,8 @@ struct kl_table {
     const struct kl_layout *layout;
     int64_t created_us, updated_us;
     const char *comment;
-    /* system_ordinal is the ordinal and column ID of `_seq`, and `_deleted` has the next one. Columns that are added
-     * later follow these two. It is 0 for SYSTEM tables. */
+    /* system_ordinal is the ordinal and column ID of `_seq`, or 0 for SYSTEM tables. `_deleted` has the next number,
+     * and columns that are added later follow these two. */
     uint16_t system_ordinal, next_ordinal;
     uint32_t next_column_id;
     struct kl_arena arena; /* owns all memory that the fields above point to */
@@ -380,11 +382,11 @@ struct kl_namespace {
 };
 
 /* ---- row change events, for live queries and topics ---- */
-enum kl_change_op { /* all values except the last are stored on disk */
+enum kl_change_op { /* the numeric values are stored on disk, except KL_CHANGE_MANY */
     KL_CHANGE_INSERT,
     KL_CHANGE_UPDATE,
     KL_CHANGE_DELETE,
-    /* Stands for all changes to a partition between the _seq values prev_seq and seq, whose rows are not reported
+    /* Represents all changes to a partition between the _seq values prev_seq and seq. The changed rows are not reported
      * individually. */
     KL_CHANGE_MANY,
 };
@@ -450,8 +452,8 @@ const char *kl_cat_schema_name(const struct kl_cat *cat, const char *ns);
 void kl_temporary_name(uint64_t number, char out[KL_TEMPORARY_NAME_BYTES]);
 /* Returns the number in the name of a temporary namespace, or 0 if `ns` is not temporary. */
 uint64_t kl_temporary_number(struct kl_slice ns);
-/* Returns a snapshot that hides all temporary namespaces except number `own`, which may be 0. Consumes the caller's
- * reference to `cat`, and returns a reference to the result. */
+/* Returns a snapshot that hides all temporary namespaces except the one with the number `own`, or all of them if `own`
+ * is 0. Consumes the caller's reference to `cat`, and returns a reference to the result. */
 struct kl_cat *kl_cat_without_temporary(struct kl_cat *cat, uint64_t own);
 /* Returns the index with this name in the namespace, or NULL. On success, sets *ret_table to the index's table. Both
  * are borrowed from the snapshot. */
@@ -574,7 +576,8 @@ struct kl_alter {
         KL_ALTER_NULL_KEEP,
         KL_ALTER_NULL_YES,
         KL_ALTER_NULL_NO
-    } null;                  /* KL_ALTER_TYPE: change of nullability by MODIFY ... NULL or MODIFY ... NOT NULL */
+        /* For KL_ALTER_TYPE: whether MODIFY ... NULL or MODIFY ... NOT NULL also changes the column's nullability. */
+    } null;
     struct kl_default def;   /* KL_ALTER_SET_DEFAULT: the new default */
     struct kl_slice check;   /* KL_ALTER_ADD_CHECK: SQL text of the condition */
     struct kl_slice comment; /* KL_ALTER_COMMENT: the new comment */
@@ -611,8 +614,8 @@ void kl_catalog_publish(struct kl_catalog *c);
 /* Ends the catalog change and discards the snapshot that it has built. Does not roll back the batch. */
 void kl_catalog_abort(struct kl_catalog *c);
 /* Makes kl_catalog_acquire block until the change is published or aborted. Call it before a commit that also contains
- * rows of the new definitions. A catalog snapshot that is acquired after a store snapshot can then decode all rows of
- * that store snapshot. */
+ * rows written with the new table definitions. This guarantees that a catalog snapshot acquired after a store snapshot
+ * can decode all rows of that store snapshot. */
 void kl_catalog_announce(struct kl_catalog *c);
 /* Applies a catalog change that another node has committed and that is already in the batch. Reloads the namespace,
  * storage, table and topic records whose meta keys are in `keys`. Returns KL_E_CORRUPT for an invalid record. */

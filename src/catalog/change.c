@@ -22,8 +22,8 @@ void kl_catalog__store_namespace(struct kl_catalog *c, struct kl_catalog__ns *ns
 }
 
 enum kl_rc kl_cat_create_namespace(struct kl_catalog *c, struct kl_slice name, int64_t now_us, struct kl_err *err) {
-    /* `default` is a reserved name, but all users can use that namespace, so "already exists" is the more helpful
-     * error. */
+    /* Skip the check for reserved names for `default`. All users can use that namespace, so "already exists" is the
+     * more helpful error. */
     if (!kl_slice_eq(name, KL_S("default"))) {
         KL_TRY(kl_name_check("namespace", name, err));
     }
@@ -501,7 +501,7 @@ enum kl_rc kl_cat_create_table(
     if (rc == KL_OK) {
         *ret_id = spec.id;
     } else {
-        kl_batch_rollback(c->batch); /* undo the writes so far, including those of the ID counter */
+        kl_batch_rollback(c->batch); /* undo the writes so far, including the update of the ID counter */
     }
     kl_arena_deinit(&arena);
     return rc;

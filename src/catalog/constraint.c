@@ -54,8 +54,8 @@ static bool has_truncated_name_clash(const struct kl_cat *cat, struct kl_slice n
     return false;
 }
 
-/* Checks the names of the snapshot and, unless it is NULL, of `spec`: a table being created or altered, whose new
- * indexes are not in a snapshot yet. */
+/* Looks for the name among the tables, views and indexes of the snapshot, and in `spec` unless it is NULL. `spec` is a
+ * table being created or altered, whose new indexes are not in a snapshot yet. */
 bool kl_catalog__name_taken(
     const struct kl_cat *cat, const struct kl_table *spec, struct kl_slice ns, struct kl_slice name) {
     struct kl_table *t;

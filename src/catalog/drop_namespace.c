@@ -25,7 +25,7 @@ enum kl_rc kl_cat_drop_namespace(struct kl_catalog *c, struct kl_slice name, str
     KL_TRY(kl_catalog__find_namespace(c, name, &ns, err));
     struct kl_catalog__key key;
     kl_catalog__key(&key, KL_META_NAMESPACE, kl_slice_str(ns->name));
-    /* Use the namespace's name as it is stored, and take it from `key` because dropping the first table can free
+    /* Use the stored spelling of the namespace's name. Take it from `key`, because dropping the first table can free
      * `ns`. */
     name = kl_slice_from(kl_catalog__key_view(&key), 1);
     if (kl_slice_eq(name, KL_S("default")) || kl_slice_eq(name, KL_S("dba"))) {

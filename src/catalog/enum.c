@@ -97,7 +97,9 @@ enum kl_rc kl_catalog__renumber_enums(struct kl_catalog *c, struct kl_slice name
 static enum kl_rc alter_table(
     struct kl_catalog *c, const struct kl_table *t, const struct kl_alter *alter, int64_t now_us, struct kl_err *err) {
     uint32_t version;
-    kl_table_ref((struct kl_table *)t); /* keep `t` alive, because the operation replaces it while using its names */
+    /* Hold a reference to `t`, because kl_cat_alter_table replaces the table while it still uses the names that `t`
+     * owns. */
+    kl_table_ref((struct kl_table *)t);
     enum kl_rc rc = kl_cat_alter_table(c, kl_slice_str(t->ns), kl_slice_str(t->name), alter, now_us, &version, err);
     if (rc != KL_OK) {
         kl_err_prefix(err, "table %s", t->qualified.ptr);

@@ -19,7 +19,7 @@ struct kl_table;
 #define KL_ENUMS_MAX 1000 /* maximum number of enum types per namespace */
 
 struct kl_enum {
-    uint32_t id;        /* allocated from the same counter as table IDs; 0 in a column's copy */
+    uint32_t id;        /* type ID, from the same counter as table IDs; 0 in the copy of the type that a column holds */
     int64_t created_us; /* identifies the type across renames, and distinguishes it from earlier types of that name */
     const char *ns, *name;
     const char **labels; /* labels in sort order */

@@ -280,7 +280,7 @@ enum kl_rc kl_catalog__check_foreign_keys(const struct kl_cat *cat, struct kl_ta
     for (size_t i = 0; i < t->n_foreign_keys; i++) {
         const struct kl_foreign_key *key = &t->foreign_keys[i];
         struct kl_table *parent = is_named(t, key->parent) ? t : find_table(cat, key->parent);
-        if (parent) { /* the referenced table is missing while it is being renamed or dropped */
+        if (parent) { /* skip the check if the referenced table is absent because it is being renamed or dropped */
             KL_TRY(check_link(t, parent, key, err));
         }
     }

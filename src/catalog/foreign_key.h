@@ -27,7 +27,7 @@ enum kl_key_action {
     KL_KEY_CASCADE,
     KL_KEY_SET_NULL,
     KL_KEY_SET_DEFAULT
-}; /* the values are stored on disk */
+}; /* the numeric values of the referential actions are stored on disk */
 /* Returns the SQL name of a referential action, such as "SET NULL". */
 const char *kl_key_action_name(enum kl_key_action a);
 struct kl_key_rules {

@@ -32,8 +32,8 @@ static bool same_namespace(const struct kl_namespace *a, const struct kl_namespa
                          kl_slice_eq(kl_slice_str(a->options_json), kl_slice_str(b->options_json)));
 }
 
-/* Returns true if the namespace contains tables or topics. Those that the transaction dropped have already been
- * removed, so any that remain belong to concurrent transactions. */
+/* Returns true if the namespace contains tables or topics. Those that this transaction dropped have already been
+ * removed, so any that remain were added by concurrent transactions. */
 static bool is_used(const struct kl_cat *cat, const struct kl_namespace *ns) {
     bool used = ns->n_tables > 0;
     for (size_t i = 0; i < cat->n_topics && !used; i++) {

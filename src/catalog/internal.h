@@ -23,7 +23,7 @@
 /* An immutable, reference-counted namespace that snapshots share. */
 struct kl_catalog__ns {
     _Atomic uint32_t refs;
-    struct kl_namespace pub; /* its strings are stored after this struct, in the same allocation */
+    struct kl_namespace pub; /* public part; its strings follow this struct in the same allocation */
 };
 
 /* An immutable, reference-counted storage that snapshots share. */

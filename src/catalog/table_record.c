@@ -288,7 +288,8 @@ static const char *decode_text(struct decoder *d, size_t max) {
     return copy.ptr;
 }
 
-/* Upper bound for stored numbers that later changes increment. Half of the range stays free to prevent overflow. */
+/* Upper bound for stored counters that later ALTER TABLE operations increment. Half of the range stays free to prevent
+ * overflow. */
 #define COUNTER_MAX (UINT32_MAX / 2)
 
 static uint64_t decode_number(struct decoder *d, uint64_t min, uint64_t max) {
@@ -424,7 +425,7 @@ static bool decode_column(
 
 static bool build_layout(struct decoder *d, struct kl_table_version *v) {
     if (d->t->type == KL_TABLE_VIEW) {
-        return true; /* a view stores no rows, so it needs no layout */
+        return true; /* a view stores no rows, so it needs no row layout */
     }
     struct kl_layout_col *cols = KL_ARENA_ARRAY(d->arena, struct kl_layout_col, v->n_cols);
     if (!cols) {

@@ -158,7 +158,7 @@ enum kl_rc kl_cat_add_source(struct kl_catalog *c, struct kl_topic *t, const str
             return kl_fail(err, KL_E_EXISTS, "topic \"%.*s\" already has a source for this table and operation",
                 KL_FMT(t->qualified));
         }
-        if (kl_cat_table_by_id(kl_catalog__base(c), s->table_id)) { /* discard the sources of dropped tables */
+        if (kl_cat_table_by_id(kl_catalog__base(c), s->table_id)) { /* copy only the sources whose table still exists */
             sources[n++] = *s;
         }
     }

@@ -61,7 +61,8 @@ static bool run_commands_and_files(struct kl_cli *cli) {
     return ok;
 }
 
-/* Returns the option that names another user, which is --as, --for or the argument of a command, or NULL. */
+/* Returns a pointer to the option that names another user (--as, --for or a subcommand's user argument), or NULL if
+ * none is set. */
 static const char **user_option(struct kl_cli_options *o) {
     const char **all[] = {&o->copy.owner, &o->agent.user, &o->users.user};
     for (size_t i = 0; i < KL_LEN(all); i++) {

@@ -141,7 +141,8 @@ static bool run_as(struct kl_cli *cli, struct kl_slice rest) {
     struct kl_buf sql = {0};
     kl_buf_puts(&sql, "EXECUTE AS USER ");
     kl_text_to_sql(kl_slice_str(id), &sql);
-    kl_buf_printf(&sql, " (%.*s\n)", KL_FMT(rest)); /* the newline terminates a trailing -- comment */
+    /* The newline before the parenthesis ends a -- comment that the user's statement may end with. */
+    kl_buf_printf(&sql, " (%.*s\n)", KL_FMT(rest));
     return run_generated(cli, &sql);
 }
 

@@ -246,7 +246,8 @@ bool kl_cli__copy_statement(
     find_direction(text, &mode);
     if (mode == KL_COPY_IMPORT) {
         struct kl_slice data = read_inline_rows(source->all, pos);
-        /* with no inline rows and no script, read from standard input */
+        /* If the statement does not come from a script and no inline rows follow it, read the rows from standard
+         * input. */
         bool typed = source->name == NULL && data.ptr == source->all.ptr + source->all.len;
         o.data = typed ? KL_SLICE_NONE : data;
         o.line = line_at(source->all, data.ptr);

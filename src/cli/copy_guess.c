@@ -83,7 +83,8 @@ struct kl_type kl_copy__guess_type(struct kl_type so_far, const struct kl_copy_c
     if (cell->kind == KL_COPY_NULL || cell->kind == KL_COPY_ABSENT || so_far.id == KL_T_TEXT) {
         return so_far;
     }
-    /* For a JSON column, the JSON reader passes the value on verbatim, so a string still has its quotes. */
+    /* Quotes do not imply TEXT once the column is JSON, because the reader passes such values on verbatim, so a string
+     * still has its quotes. */
     struct kl_type type = {.id = apparent_type(cell, quoted_is_text && so_far.id != KL_T_JSON)};
     kl_arena_init(&arena, 2 * KL_COPY_ROW_MAX);
     if (kl_val_parse(type, cell->text, &arena, &v, NULL) != KL_OK || !kl_copy_keeps_digits(type.id, cell->text)) {

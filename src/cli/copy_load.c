@@ -12,7 +12,8 @@
 #include <pthread.h>
 #include <stdlib.h>
 
-#define FIRST_PART ((size_t)2 << 20) /* first batch is small so that the server starts early; later ones double */
+/* Size of the first batch of rows. It is small so that the server can start early, and later batches double in size. */
+#define FIRST_PART ((size_t)2 << 20)
 #define PART_MAX ((size_t)32 << 20)
 #define PART_ROWS ((size_t)1 << 20)
 #define RETRY_TIMEOUT_MS 60000 /* how long to retry while the server is unreachable or overloaded */
@@ -43,7 +44,7 @@ struct kl_load {
     uint64_t done, n_rejected;
     enum kl_rc rc; /* first error, which aborts the import; KL_OK if there is none */
     struct kl_err err;
-    /* serializes use of the CLI session's connection, as opposed to the sender thread's own */
+    /* serializes use of the CLI session's connection; the sender thread's own connection is separate */
     pthread_mutex_t main_lock;
 };
 
@@ -129,7 +130,9 @@ static void apply_response(struct kl_load *l, const struct part *p, const struct
     size_t i;
     json_t *rejected;
     pthread_mutex_lock(&l->lock);
-    l->done = l->o.id != NULL ? done : l->done + done; /* with an idempotency key, the server's count is cumulative */
+    /* If the import has an idempotency key, the server reports the total number of rows so far instead of the number in
+     * this batch. */
+    l->done = l->o.id != NULL ? done : l->done + done;
     pthread_mutex_unlock(&l->lock);
     json_array_foreach(json_object_get(json_array_get(reply->results, 1), "rows"), i, rejected) {
         uint64_t row = 0;

@@ -21,7 +21,8 @@ static void put_page(struct kl_copy_pages *p, struct kl_buf *sql) {
     kl_buf_puts(sql, p->keys.n > 0 ? ", " : "");
     put_names(&p->keys, sql);
     kl_buf_printf(sql, " FROM %.*s", KL_FMT(p->table));
-    if (p->where.len > 0) { /* the newline terminates a trailing -- comment */
+    /* The newline before the parenthesis ends a -- comment that the user's condition may end with. */
+    if (p->where.len > 0) {
         kl_buf_printf(sql, " WHERE (%.*s\n)", KL_FMT(p->where));
     }
     if (p->last.len > 0) {

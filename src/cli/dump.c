@@ -62,9 +62,9 @@ static bool has_quotas(const struct kl_dump *d) {
     return false;
 }
 
-/* Writes the users' storage quotas, unless the server is too old to have any. A default quota is written too, because
- * CREATE USER would give the account none. The quotas are written after the rows, because a user may already exceed the
- * quota. */
+/* Writes the users' storage quotas, unless the server is too old to support quotas. A quota that an account has by
+ * default is written too, because CREATE USER would create the account without one. The quotas are written after the
+ * rows, because a user's rows may already exceed the quota. */
 static enum kl_rc put_storage_limits(struct kl_dump *d, struct kl_err *err) {
     struct kl_reply reply = {0};
     size_t i;
@@ -171,8 +171,8 @@ static enum kl_rc put_partition(struct kl_dump *d, struct kl_slice table, const 
     return rc;
 }
 
-/* Writes every user's partition of a USER table. Root's rows have no EXECUTE AS USER, so they belong to the user who
- * runs the script. */
+/* Writes every user's partition of a USER table. The rows of root are written without EXECUTE AS USER, so they will
+ * belong to the user who runs the script. */
 static enum kl_rc put_partitions(struct kl_dump *d, struct kl_slice table, struct kl_err *err) {
     size_t i;
     json_t *row;

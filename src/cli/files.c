@@ -46,7 +46,8 @@ static void add_file(struct kl_cli_files *f, const struct kl_slice *t, size_t le
 }
 
 void kl_cli__find_files(struct kl_slice sql, struct kl_cli_files *ret) {
-    struct kl_slice t[7] = {0}; /* sliding window: the previous token, then the next six */
+    /* Sliding window of tokens: t[0] is the previous token, and t[1] to t[6] are the next six. */
+    struct kl_slice t[7] = {0};
     size_t pos = 0, copied = 0;
     *ret = (struct kl_cli_files){0};
     for (size_t i = 1; i < KL_LEN(t); i++) {

@@ -22,7 +22,9 @@
 #define MAX_TEXT ((size_t)1 << 30)
 
 struct column {
-    bool right, exact;    /* right: right-aligned; exact: truncating a value would change its meaning */
+    /* right: the column is right-aligned; exact: its values are never truncated, because that would change their
+     * meaning. */
+    bool right, exact;
     int width, min_width; /* current and minimum width, in terminal columns */
     struct kl_type type;
     size_t name_at, name_len;
@@ -127,7 +129,8 @@ static bool shrink(struct grid *g) {
         return true;
     }
     int low = MIN_COLUMN - 1, high = g->style->width;
-    while (low + 1 < high) { /* the largest column width limit at which the table fits is in [low, high) */
+    /* Binary search for the largest limit on column width at which the table fits; the limit is in [low, high). */
+    while (low + 1 < high) {
         int cap = low + (high - low) / 2;
         long total = 1;
         for (size_t c = 0; c < g->columns; c++) {

@@ -187,7 +187,8 @@ static enum kl_rc read_header(struct import *m, struct kl_err *err) {
     enum kl_rc rc = kl_copy_csv_header(&m->reader, err);
     m->file.in.keep = false;
     kl_buf_append(&m->header, m->file.in.data + start, m->file.in.at - start);
-    if (m->header.len > 0 && m->file.in.line_end == '\r') { /* rejected rows are written with LF line endings */
+    /* End the header with LF instead of CR, because the file of rejected rows uses LF line endings. */
+    if (m->header.len > 0 && m->file.in.line_end == '\r') {
         m->header.data[m->header.len - 1] = '\n';
     }
     if (column_list.n > 0) {

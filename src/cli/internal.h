@@ -44,7 +44,7 @@ struct kl_copy_options {
     /* Rows embedded in a script, starting at `line`. If ptr is not NULL, they are read instead of the file. */
     struct kl_slice data;
     uint64_t line;
-    const char *script; /* name of the script that contains the rows, or NULL */
+    const char *script; /* name of the script in which the rows to import are embedded, or NULL */
 };
 
 /* Options of `kalam token`. */
@@ -131,7 +131,9 @@ struct kl_split_part {
     enum kl_split_kind kind;
     struct kl_slice text;
     size_t offset; /* byte offset of `text` in the input */
-    char open;     /* for KL_SPLIT_OPEN, the unterminated construct: ; ' " $ ( or * (a comment) */
+    /* For KL_SPLIT_OPEN, the opening character of the unterminated construct, or ';' for a statement and '*' for a
+     * comment. */
+    char open;
 };
 /* Finds the next statement or backslash command at or after *pos, and advances *pos past it. A complete transaction,
  * from BEGIN to COMMIT or ROLLBACK, is returned as one part, so that the server can run it in one request and retry it
@@ -419,8 +421,8 @@ bool kl_cli__users(struct kl_cli *cli);
 /* Returns the id of the account that has this id or email address. The caller frees the result. An unknown name is
  * returned unchanged, for the server to reject. Returns NULL after reporting an error, such as an ambiguous address. */
 char *kl_cli__user_id(struct kl_cli *cli, const char *id_or_email);
-/* Returns the email address of an account with a generated id. Otherwise returns `id`, which may be NULL. The result is
- * valid until the next call. */
+/* Returns the display name of a user: the account's email address if its id was generated, and otherwise `id`, which
+ * may be NULL. The result is valid until the next call. */
 const char *kl_cli__user_name(struct kl_cli *cli, const char *id);
 /* Replaces generated user ids in the column user_id of the first result with the accounts' email addresses. Applies
  * only if the output format is `table`. */

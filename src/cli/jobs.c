@@ -248,7 +248,8 @@ static void print_remaining(struct follow *f) {
     struct kl_buf out = {0};
     if (f->lines) {
         kl_buf_printf(&out, "%s%zu job%s still running in the background; see \\jobs\n", f->bars ? "\r" : "", f->left,
-            f->left == 1 ? " is" : "s are"); /* the \r overwrites the ^C that the terminal echoed */
+            /* If progress bars are shown, the message starts with \r to overwrite the ^C that the terminal echoed. */
+            f->left == 1 ? " is" : "s are");
         kl_cli__print(f->cli, &out);
     }
     kl_buf_deinit(&out);

@@ -24,7 +24,8 @@ enum { PARSE_ERROR = -32700, INVALID_REQUEST = -32600, INTERNAL_ERROR = -32603 }
 
 struct call {
     struct bridge *bridge;
-    struct kl_client *client; /* connection, reused by later calls in this slot; NULL if the slot is unused */
+    /* Connection to the server, which later calls that use this struct reuse; NULL if the struct is unused. */
+    struct kl_client *client;
     int cancel_fd;
     pthread_t thread;
     struct kl_buf message, headers;

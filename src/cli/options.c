@@ -681,7 +681,8 @@ static bool parse_token_argument(struct kl_token_options *a, const char *word) {
     return is_name;
 }
 
-/* Accepts show-users, show-storage or delete-user, and then the user that the last two have as their argument. */
+/* Parses one positional argument: the subcommand show-users, show-storage or delete-user, or the user that follows
+ * show-storage or delete-user. Returns false for any other word. */
 static bool parse_users_argument(struct kl_users_options *u, const char *word) {
     static const char *const commands[] = {"show-users", "show-storage", "delete-user", NULL};
     int at;
@@ -744,7 +745,7 @@ static bool parse_positional(struct kl_cli_options *o, const char *word) {
 
 enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *ret, struct kl_err *err) {
     struct kl_cli_options o = {0};
-    optind = 0; /* 0 also resets the internal state of getopt */
+    optind = 0; /* setting optind to 0 also resets the internal state of getopt */
     opterr = 0;
     for (;;) {
         int at = optind ? optind : 1;

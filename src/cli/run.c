@@ -103,7 +103,8 @@ static bool describes_table(const struct kl_cli *cli, struct kl_slice sql, struc
         rest.len--;
     }
     *ret_name = rest;
-    return rest.len > 0 && memchr(rest.ptr, ' ', rest.len) == NULL; /* not DESCRIBE TOPIC x or DESCRIBE ... HISTORY */
+    /* Require a single name, which excludes DESCRIBE TOPIC x and DESCRIBE ... HISTORY. */
+    return rest.len > 0 && memchr(rest.ptr, ' ', rest.len) == NULL;
 }
 
 /* Returns true if the statement is SHOW TABLES [IN namespace] and the output format is a table. The caller then runs

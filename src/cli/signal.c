@@ -25,7 +25,7 @@ int kl_cli__signals_init(void) {
     struct sigaction action = {.sa_handler = on_interrupt}; /* no SA_RESTART, so that reads are interrupted */
     sigemptyset(&action.sa_mask);
     sigaction(SIGINT, &action, NULL);
-    signal(SIGPIPE, SIG_IGN); /* writing to a closed pipe fails with EPIPE instead */
+    signal(SIGPIPE, SIG_IGN); /* a write to a closed pipe then fails with EPIPE instead of killing the process */
     return wake_pipe[0];
 }
 

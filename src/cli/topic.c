@@ -52,7 +52,8 @@ static void put_line(struct feed *f, const json_t *m, struct kl_slice payload) {
         kl_cli__sanitize(out, kl_slice_str(kl_cli__user_name(f->cli, user)));
     }
     if (key != NULL && op != NULL && strcmp(op, "Publish") == 0) {
-        /* the payload of a row change already contains the key */
+        /* Show the key only for directly published messages, because the payload of a row change already contains
+         * it. */
         kl_buf_puts(out, "  key=");
         kl_cli__sanitize(out, kl_slice_str(key));
     }

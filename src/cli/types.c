@@ -76,7 +76,7 @@ static char *name_new_type(const struct kl_types *t, const char *type) {
     for (size_t i = 0; i < t->n_tables; i++) {
         if (strcmp(t->tables[i].type, name) == 0) {
             name = append_underscore(name);
-            i = (size_t)-1; /* check the changed name against all tables again */
+            i = (size_t)-1; /* restart the loop to check the changed name against all tables */
         }
     }
     return name;
@@ -90,7 +90,7 @@ static void name_tables(struct kl_types *t) {
         for (size_t k = 0; k < i; k++) {
             if (strcmp(t->tables[k].variable, name) == 0) {
                 name = append_underscore(name);
-                k = (size_t)-1; /* check the changed name for collisions again */
+                k = (size_t)-1; /* restart the loop to check the changed name for collisions */
             }
         }
         t->tables[i].variable = name;

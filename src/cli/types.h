@@ -23,7 +23,7 @@ struct kl_types_query {
     char *type;     /* the Name in client.sql<Name>; NULL if the query has no type name */
     char *location; /* source location, as file:line */
     json_t *schema; /* result schema; NULL if the query returns no rows or its columns are unknown */
-    bool unknown;   /* true if the result columns cannot be determined without side effects */
+    bool unknown; /* true if the query's result columns are unknown, because determining them would have side effects */
 };
 struct kl_types {
     struct kl_types_table *tables; /* sorted by qualified name */

@@ -12,7 +12,8 @@ char *kl_types__variable(const char *qualified) {
     kl_buf_puts(&out, isdigit((unsigned char)qualified[0]) ? "_" : "");
     for (const char *at = qualified; *at; at++) {
         unsigned char c = (unsigned char)*at;
-        if (c < 0x80 || c >= 0xc0) { /* emit one character per UTF-16 code unit */
+        /* Skip UTF-8 continuation bytes, so that the name gets one character per UTF-16 code unit. */
+        if (c < 0x80 || c >= 0xc0) {
             kl_buf_putc(&out, isalnum(c) && c < 0x80 ? (char)c : '_');
         }
         kl_buf_puts(&out, c >= 0xf0 ? "_" : "");

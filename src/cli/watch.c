@@ -17,7 +17,7 @@
 #include <unistd.h>
 
 #define CELL_ON_TERMINAL 60
-#define BEFORE_CHANGE 20 /* bytes of context shown before the first difference */
+#define BEFORE_CHANGE 20 /* bytes of a changed value that are shown before the first byte that differs */
 #define LISTEN_MS 200    /* interval at which to check for keyboard input */
 #define STAMP_COLUMNS 16 /* width of "10:00:00.123 +" and the gap after it */
 

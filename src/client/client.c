@@ -345,7 +345,7 @@ static enum kl_rc post_once(struct kl_client *client, const char *path, const st
 static enum kl_rc post(struct kl_client *client, const char *path, const struct payload *p,
     struct kl_client_response *ret, struct kl_err *err) {
     for (size_t i = 0;; i++) {
-        KL_TRY(kl_client_connect(client, err)); /* fails only if no address is reachable */
+        KL_TRY(kl_client_connect(client, err)); /* connecting fails only if none of the server addresses is reachable */
         enum kl_rc rc = post_once(client, path, p, ret, err);
         bool unavailable = rc == KL_E_IO || (rc == KL_OK && ret->status >= 502 && ret->status <= 504);
         if (unavailable) {

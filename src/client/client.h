@@ -107,8 +107,8 @@ struct kl_query {
     const char *namespace_id;    /* default namespace; NULL for the server's default */
     const char *key;             /* Idempotency-Key, which makes the request safe to retry; NULL for none */
     bool read_only;              /* true if the query is safe to retry at the next address after a failure */
-    bool keep_transaction;       /* keep an unfinished transaction open after the request; not with files */
-    const char *transaction_id;  /* id of the open transaction to continue, or NULL */
+    bool keep_transaction; /* keep an unfinished transaction open after the request; ignored by kl_client_query_files */
+    const char *transaction_id; /* id of the open transaction to continue, or NULL */
 };
 
 /* The parsed response to an SQL request. The caller frees it with kl_reply_deinit. All strings and JSON values in it
@@ -192,7 +192,9 @@ struct kl_live_options {
 };
 
 enum kl_live_kind {
-    KL_LIVE_ACK, /* subscribed; sets `schema`, and `resync` if all earlier rows must be discarded */
+    /* The subscription was accepted; the event has `schema`, and `resync` is set if all earlier rows must be
+     * discarded. */
+    KL_LIVE_ACK,
     /* initial rows, or rows changed since the _seq in the `from` option; `ready` is set on the last batch */
     KL_LIVE_ROWS,
     KL_LIVE_INSERT, /* `rows` holds the inserted rows */

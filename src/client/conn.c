@@ -167,7 +167,7 @@ static enum kl_rc connect_any(struct kl_conn *c, const struct kl_url *url, int64
     if (rc != 0) {
         return kl_fail(err, KL_E_IO, "%s", rc == EAI_SYSTEM ? strerror(errno) : gai_strerror(rc));
     }
-    struct kl_err last; /* reported only if no address accepts the connection */
+    struct kl_err last; /* error of the latest attempt; reported only if no address accepts the connection */
     enum kl_rc result = kl_fail(&last, KL_E_IO, "the host name does not resolve to any address");
     for (const struct addrinfo *ai = list; ai != NULL; ai = ai->ai_next) {
         result = tcp_connect(c, ai, deadline_ms, &last);

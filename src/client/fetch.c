@@ -16,7 +16,7 @@ struct kl_fetch {
     int cancel_fd;
     char *url;
     bool handed_out; /* true if http.body has been returned to the caller */
-    uint64_t bytes;  /* number of body bytes before those in http.body */
+    uint64_t bytes;  /* number of response body bytes that precede the chunk in http.body */
 };
 
 bool kl_url_is_web(const char *text) {
@@ -28,7 +28,7 @@ bool kl_url_is_web(const char *text) {
 static enum kl_rc split_url(const char *text, struct kl_url *ret, struct kl_slice *ret_path, struct kl_err *err) {
     const char *host = strstr(text, "://") + 3;
     size_t n = strcspn(host, "/?#");
-    /* skip the colons in an IPv6 address */
+    /* Look for the port only after the closing bracket, because an IPv6 address also contains colons. */
     const char *bracket = memrchr(host, ']', n), *name_end = bracket != NULL ? bracket : host;
     bool has_port = memchr(name_end, ':', (size_t)(host + n - name_end)) != NULL;
     const char *default_port = strncasecmp(text, "https", 5) == 0 ? ":443" : ":80";

@@ -156,8 +156,8 @@ static enum kl_rc handle_ack(struct kl_live *live, struct kl_live_event *ret, st
     ret->resync = json_is_true(json_object_get(live->message, "resync"));
     ret->ready = is_ready(json_object_get(live->message, "batch_control"));
     if (ret->resync) {
-        /* if the connection is lost while the rows are being reloaded, the next subscription must load them all
-         * again */
+        /* Discard the resume position, so that the next subscription loads all rows again if the connection is lost
+         * during this reload. */
         live->seen = -1;
     }
     return KL_OK;

@@ -133,7 +133,7 @@ void kl__node_on_bootstrap(struct kl_cluster *c, struct kl_slice body) {
 static bool is_member(struct kl_cluster *c, uint64_t id) {
     struct kl__member list[KL__MAX_MEMBERS];
     size_t n = kl__core_members(c->core, list);
-    return n == 0 || is_in(list, n, id); /* n is 0 while the membership is unknown */
+    return n == 0 || is_in(list, n, id); /* accept any id while the membership is unknown (n is 0) */
 }
 
 /* Rejects the connection if node `a` has standalone data that a snapshot from node `b` would overwrite. */
@@ -182,8 +182,8 @@ void kl__node_connected(void *ctx, const struct kl__hello *peer) {
             c->seen_data[i] = peer->has_data;
         }
     }
-    /* send the next KL__FRAME_RETAIN immediately, because only the leader sends it and the peer thus learns which node
-     * that is */
+    /* Send the next KL__FRAME_RETAIN immediately. Only the leader sends that frame, so the new peer learns from it
+     * which node is the leader. */
     c->compacted_ms = 0;
     kl__peers_connected(c, peer);
     c->reported_ms = 0;

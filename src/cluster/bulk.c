@@ -26,7 +26,8 @@
 #define HEAD_MAX (KL_PEER_NAME_MAX + 64) /* maximum size of a request or response without its body */
 #define TIMEOUT_MS 10000
 #define STALL_TIMEOUT_MS 10000 /* time without progress after which a download is aborted */
-/* replaces STALL_TIMEOUT_MS if the Raft connection is down too, since another node may have the file */
+/* time without progress after which a download is aborted if the Raft connection to the sending node is down too;
+ * short, because another node may have the file */
 #define DISCONNECTED_TIMEOUT_MS 1000
 #define RETRY_MS 200
 #define PAUSE_MAX_MS 2000
@@ -418,7 +419,7 @@ static enum kl_rc write_chunk(struct fetch *x, struct kl_slice bytes, struct kl_
     while (bytes.len > 0) {
         ssize_t n = pwrite(x->fd, bytes.ptr, bytes.len, (off_t)x->at);
         if (n < 0 && errno != EINTR) {
-            x->is_final = true; /* a local error: do not retry, or attribute it to the peer */
+            x->is_final = true; /* the error is local, so the download is not retried and the peer is not blamed */
             return kl_fail(err, errno == ENOSPC || errno == EDQUOT ? KL_E_DISK_FULL : KL_E_IO,
                 "cannot write \"%s\": %s", x->f->path, strerror(errno));
         }

@@ -18,7 +18,8 @@
  * on threads that may block, until kl_cluster_stop. Either may be NULL. If a callback fails, the requesting node
  * receives the error code and message. */
 struct kl_peer_source {
-    const char *kind; /* first component of the names that this source serves; contains no '/' */
+    /* The KIND in the names KIND/REST of the files and requests that this source serves; contains no '/'. */
+    const char *kind;
     /* Opens the file for `rest`, the part of the name after the kind. `rest` comes from another node, so validate it
      * before using it as a path. The caller closes the returned descriptor. */
     enum kl_rc (*open)(void *ctx, const char *rest, int *ret_fd, struct kl_err *err);

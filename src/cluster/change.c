@@ -122,7 +122,8 @@ static enum kl_rc step_transfer_leadership(struct change *x, int64_t now_ms) {
     KL_TRY(choose_leader(s, x->node, &to, x->err));
     if (!c->proposed || now_ms - x->since_ms > QUIET_MS) {
         x->begun = kl__core_transfer_leadership(c->core, now_ms, to->id) ||
-                   x->begun; /* the call fails while an earlier transfer is in progress, so keep the flag */
+                   /* Keep `begun` set, because a repeated transfer request fails while the first one is in progress. */
+                   x->begun;
     }
     kl_fail(x->err, KL_E_AGAIN, "node %u did not take over leadership", to->node);
     kl_err_hint(x->err, "Check the server log of that node.");

@@ -62,7 +62,8 @@ static bool find_quorum_offset(const struct kl_cluster *c, int64_t own_base_us, 
     for (size_t i = 0; i < s->n_members; i++) {
         const struct kl_cluster_member *m = &s->members[i];
         bool counts =
-            m->is_voter || !s->members[0].is_voter; /* a new member does not know yet which nodes are voters */
+            /* Count every node if the local node is not a voter, because a new member does not know the voters yet. */
+            m->is_voter || !s->members[0].is_voter;
         all += counts;
         if (counts && (i == 0 || (m->round_trip_us > 0 && m->report.room >= 0))) {
             offsets[n++] = m->clock_offset_us;

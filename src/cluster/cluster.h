@@ -18,7 +18,8 @@ struct kl_position {
 /* A committed log entry. It is reference counted, and its bytes stay valid until the last reference is released. */
 struct kl_log_entry {
     struct kl_position at;
-    /* empty for a no-op (barrier) entry or a membership change, which only needs to be marked as applied */
+    /* the entry's payload; empty for a no-op (barrier) entry or a membership change, which the engine only needs to
+     * mark as applied */
     struct kl_slice bytes;
 };
 void kl_log_entry_unref(struct kl_log_entry *e); /* Releases one reference. Accepts NULL. Any thread. */
@@ -76,10 +77,12 @@ struct kl_cluster_options {
     int64_t heartbeat_ms, election_ms; /* heartbeat interval, and minimum time without a leader before an election */
     int64_t commit_timeout_ms;
     bool no_lease; /* disables lease reads: each read waits for a heartbeat round, and so does not depend on clocks */
-    /* delay before a node that returns without its data replaces its old membership; 0 means never */
+    /* time that a member must be offline before a node with the same node id and an empty data directory replaces it; 0
+     * means never */
     int64_t replace_ms;
     uint64_t log_keep_bytes; /* amount of log to retain for nodes that are offline */
-    bool has_data;           /* the store holds a standalone server's data: it is not empty, but has applied no entry */
+    /* True if the store holds a standalone server's data: it is not empty, but no Raft entry has been applied to it. */
+    bool has_data;
     const struct kl_cluster_setting *settings;
     size_t n_settings;
     struct kl_position applied; /* last entry in the store; later entries are delivered to `committed` */

@@ -12,7 +12,8 @@
 #include "cluster/snapshot_transfer.h"
 
 #define ANNOUNCE_MS 500
-#define STARTING_MS (120 * 1000) /* how long a node may be disconnected while it restarts from a snapshot */
+/* How long a node that restarts after a snapshot transfer may be disconnected and still count as online. */
+#define STARTING_MS (120 * 1000)
 /* extra log retained for an online member, on top of the size of a checkpoint */
 #define ONLINE_EXTRA_BYTES ((uint64_t)1 << 30)
 

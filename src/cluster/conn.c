@@ -34,7 +34,7 @@ struct append {
     uint64_t previous;  /* index that precedes the message's first entry */
     struct kl_buf head; /* encoded message header; empty once it has been sent */
     size_t left;        /* number of entry bytes still to send */
-    unsigned n, at;     /* number of entries, and the one to send next */
+    unsigned n, at;     /* number of entries in the message, and index of the next entry to send */
     size_t at_byte;
     struct kl__entry *entries[];
 };

@@ -14,7 +14,8 @@
 /* Limits the uncommitted tail of the log. After a conflict libraft backs up one entry per round trip, so a long tail
  * would take a follower a long time to repair. */
 #define UNCOMMITTED_ENTRIES 64
-/* election timeouts by which kl__core_hold_back delays a candidacy; the other members have tried twice by then */
+/* number of election timeouts by which kl__core_hold_back delays this member's candidacy, so that the other members can
+ * attempt two elections first */
 #define HOLD_BACK_ELECTIONS 5
 
 /* ---- entries ---- */
@@ -163,7 +164,8 @@ static void send_entries(struct kl__core *c, struct kl__message *m) {
     if (a->n_entries) {
         n = get(c, a->prev_log_index + 1, entries, KL_MIN(a->n_entries, KL__MESSAGE_ENTRIES));
     }
-    /* If entries are omitted, the follower detects the gap and the leader resends them. */
+    /* Limit the message to about MESSAGE_BYTES. Omitting entries is safe, because the follower detects the gap and the
+     * leader then resends them. */
     for (a->n_entries = 0; a->n_entries < n && (a->n_entries == 0 || bytes < MESSAGE_BYTES); a->n_entries++) {
         bytes += kl__entry_bytes(entries[a->n_entries]);
     }
@@ -179,7 +181,8 @@ static void send(struct kl__core *c, const struct raft_message *raft) {
     struct kl__message m = {.raft = *raft};
     struct raft_request_vote_result *vote = &m.raft.request_vote_result;
     if (raft->server_id == 0) {
-        /* a response to the leader has no recipient if on_request_vote has cleared the leader's id; drop it */
+        /* Drop a message without a recipient. This happens to a response to the leader if on_request_vote has cleared
+         * the leader's id. */
         return;
     }
     switch (raft->type) {
@@ -371,7 +374,8 @@ static enum kl_rc check_committed(const struct kl__core *c, const struct raft_ap
     for (unsigned i = 0; i <= a->n_entries && a->prev_log_index + i <= commit; i++) {
         uint64_t index = a->prev_log_index + i, term = i > 0 ? entries[i - 1]->shown.at.term : a->prev_log_term;
         uint64_t own = kl__core_term_of(c, index);
-        /* Terms never decrease, which bounds the term of an entry that has already been compacted. */
+        /* The term of a compacted entry is unknown, but it cannot exceed the term at the commit index, because terms
+         * never decrease. */
         if ((own != 0 && own != term) || term > kl__core_term_of(c, commit)) {
             return kl_fail(
                 err, KL_E_CORRUPT, "the leader of term %llu lacks the committed entry %" PRIu64, a->term, index);
@@ -428,7 +432,9 @@ static enum kl_rc on_append_entries(struct kl__core *c, const struct kl__message
     c->contact_ms = c->now_ms;
     KL_TRY(check_committed(c, a, entries, err));
     strip_committed(c, a, &entries);
-    if (c->is_full) { /* with a full disk, treat the message as a heartbeat; the member still votes based on its log */
+    /* If the disk is full, drop the entries and treat the message as a heartbeat; the member still votes based on its
+     * log. */
+    if (c->is_full) {
         a->n_entries = 0;
         a->leader_commit = KL_MIN(a->leader_commit, a->prev_log_index);
     }
@@ -467,7 +473,8 @@ static void record_response(struct kl__core *c, const struct kl__message *m) {
 static bool has_lost_entries(struct kl__core *c, const struct kl__message *m, uint64_t match) {
     const struct raft_append_entries_result *r = &m->raft.append_entries_result;
     const struct kl__follower *a = find_follower(c, m->raft.server_id);
-    bool describes_log = r->rejected != 0 && r->rejected != UINT64_MAX; /* reject_stale_leader() reports only a term */
+    /* A rejection from reject_stale_leader() carries only a term, and no log information. */
+    bool describes_log = r->rejected != 0 && r->rejected != UINT64_MAX;
     return describes_log && r->last_log_index < match && a && m->clock_ms > a->match_ms;
 }
 
@@ -541,7 +548,8 @@ enum kl_rc kl__core_receive(struct kl__core *c, int64_t now_ms, const struct kl_
         return on_append_result(c, m, err);
     case RAFT_REQUEST_VOTE:
         return on_request_vote(c, m, err);
-    case RAFT_REQUEST_VOTE_RESULT: /* libraft accesses candidate state without checking the role */
+    /* Check the role here, because libraft accesses its candidate state without checking it. */
+    case RAFT_REQUEST_VOTE_RESULT:
         return c->raft.state == RAFT_CANDIDATE ? receive(c, &m->raft, NULL, 0, err) : KL_OK;
     case RAFT_TIMEOUT_NOW:
         return receive(c, &m->raft, NULL, 0, err);
@@ -567,7 +575,8 @@ bool kl__core_submit(struct kl__core *c, int64_t now_ms, struct kl__entry *e) {
 
 bool kl__core_transfer_leadership(struct kl__core *c, int64_t now_ms, uint64_t to) {
     kl__core_tick(c, now_ms);
-    c->transfer_term = c->term; /* disables the lease, since the target may be elected before it expires */
+    /* Disables the leader lease for this term, because the target node may be elected before the lease expires. */
+    c->transfer_term = c->term;
     struct raft_event event = {.type = RAFT_TRANSFER, .transfer.server_id = to};
     return c->raft.state == RAFT_LEADER && kl__core_process_event(c, &event, NULL, 0, NULL) == KL_OK;
 }

@@ -46,9 +46,9 @@ struct kl__core_ops {
     /* Reads up to n persisted entries from the log, starting at `index`, and passes their references to the caller.
      * Returns the number read, which is 0 only if the disk fails. */
     unsigned (*read)(void *ctx, uint64_t index, struct kl__entry **ret_entries, unsigned n);
-    /* Reports that the leader has compacted entries that this member lacks, so it needs a snapshot. The call repeats
-     * until the member has one. Discard a snapshot whose last entry is in the log, or was before compaction, because a
-     * quorum may depend on the entries after it. */
+    /* Reports that the leader has compacted entries that this member lacks, so the member needs a snapshot. The call
+     * repeats until the member has one. The owner must discard a snapshot whose last entry is in the local log, or was
+     * in it before compaction, because a quorum may depend on the log entries that follow that entry. */
     void (*needs_snapshot)(void *ctx, uint64_t leader);
     /* Called at the leader when a member no longer has entries that it acknowledged in this term. Replication to that
      * member cannot continue, and the call repeats with each of its responses. */

@@ -6,8 +6,8 @@
 #include "cluster/window.h"
 
 struct kl__unsynced {
-    /* sequence number of a call to the `append` callback, and the last entry that it wrote and no later call has
-     * replaced */
+    /* sequence number of a call to the `append` callback, and the index of the last entry from that call that has not
+     * been replaced since */
     uint64_t number, last;
 };
 
@@ -32,7 +32,7 @@ struct kl__core {
     bool may_vote;
 
     bool is_full;    /* the local disk is full */
-    bool holds_back; /* the member delays its candidacy in elections */
+    bool holds_back; /* true if this member waits longer than usual before it starts an election */
 
     struct kl__window window;
     uint64_t delivered; /* index of the last entry that kl__core_committed() returned */
@@ -56,8 +56,8 @@ struct kl__core {
     struct raft_entry *raft_entries; /* scratch array passed to libraft, which copies what it needs */
     size_t n_recovered, raft_entries_cap;
     uint64_t recovered_first;
-    /* highest commit index found in the log at startup; may exceed libraft's, which restarts at the store's last
-     * entry */
+    /* highest commit index found in the log at startup; may exceed libraft's commit index, which restarts at the last
+     * entry applied to the store */
     uint64_t recovered_commit;
     struct raft_snapshot_metadata base;
 };

@@ -25,7 +25,8 @@ struct kl__core *kl__core_new(const struct kl__core_options *o) {
     c->election_ms = o->election_ms;
     c->term = o->term;
     c->vote = o->vote;
-    c->may_vote = o->term <= 1; /* a new or founding member cannot have acknowledged a leader yet */
+    /* A new or founding member may vote immediately, because it cannot have acknowledged a leader yet. */
+    c->may_vote = o->term <= 1;
     c->delivered = o->applied;
     kl__window_init(&c->window, 1);
     c->base = (struct raft_snapshot_metadata){o->base.index, o->base.term, {0}, o->members_index};

@@ -11,7 +11,8 @@
 
 /* minimum number of election timeouts between two leadership transfers; a failed one blocks writes for one timeout */
 #define RETRY_ELECTIONS 10
-/* election timeouts that a new leader waits for a better suited node, or for a quorum's clocks to be measured */
+/* number of election timeouts for which a newly elected leader delays serving requests if another node is better suited
+ * as leader, or if the clocks of a quorum have not been measured yet */
 #define WAIT_ELECTIONS 3
 #define SUCCESSOR_MAX_LAG 64 /* maximum number of entries that a successor may lag behind the leader */
 

@@ -166,7 +166,7 @@ static SSL_SESSION *session_of(SSL *ssl) {
 }
 
 static int on_dial(SSL *ssl, const EVP_MD *md, const unsigned char **id, size_t *id_len, SSL_SESSION **ret) {
-    (void)md; /* only one cipher is enabled, so the digest is fixed */
+    (void)md; /* the digest is ignored, because only one cipher suite is enabled */
     *id = (const unsigned char *)IDENTITY;
     *id_len = strlen(IDENTITY);
     *ret = session_of(ssl);
@@ -175,7 +175,7 @@ static int on_dial(SSL *ssl, const EVP_MD *md, const unsigned char **id, size_t 
 
 static int on_accept(SSL *ssl, const unsigned char *id, size_t id_len, SSL_SESSION **ret) {
     *ret = kl_slice_eq_str(kl_slice(id, id_len), IDENTITY) ? session_of(ssl) : NULL;
-    return 1; /* without a session the handshake fails, because there is no certificate */
+    return 1; /* if *ret is NULL, the TLS handshake still fails, because the node has no certificate to fall back on */
 }
 
 SSL_CTX *kl__tls_new(void) {

@@ -106,7 +106,8 @@ enum kl_rc kl__log_begin_after_base(
     kl_autofree char *path = kl_xprintf("%s/base", dir);
     struct kl__raft_log_base base = {log->base.at, log->base.members_index, {0}};
     kl_buf_slice(&base.members, kl_buf_view(&log->base.members));
-    unlink(path); /* delete the old file `base`, so that its existence afterward proves that the new one was written */
+    /* Delete the old `base` file first, so that finding the file afterward proves that the new one was written. */
+    unlink(path);
     kl__raft_log_compact(l, &base, base.at.index + 1);
     bool ok = kl__raft_log_vote(l, log->term, log->vote) && kl_path_exists(path);
     return ok ? KL_OK : kl_fail(err, KL_E_IO, "cannot write the Raft log in \"%s\"", dir);

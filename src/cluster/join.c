@@ -21,8 +21,8 @@ static void set_role(struct kl_cluster *c, int64_t now_ms, uint64_t id, enum kl_
     } /* a rejected membership change is retried at the next tick */
 }
 
-/* Returns true if a voter may be added. Up to three voters, each additional one helps. Beyond that, all existing voters
- * must be reachable. */
+/* Returns true if a voter may be added. That is always allowed if there are fewer than three voters, and otherwise only
+ * if all existing voters are reachable. */
 static bool may_have_one_more_voter(const struct kl_cluster *c) {
     struct kl__voter voters[KL__MAX_MEMBERS];
     size_t n = kl__peers_voters(c, voters), reachable = 0;
@@ -58,7 +58,9 @@ void kl__node_join(struct kl_cluster *c, int64_t now_ms) {
         if (c->engine_term && !c->halted) {
             join_peer(c, i, now_ms);
         } else {
-            c->present_ms[i] = now_ms; /* a new leader measures offline time from its election */
+            /* Reset while this node is not the leader, so that a new leader measures a peer's offline time from the
+             * election. */
+            c->present_ms[i] = now_ms;
         }
     }
 }

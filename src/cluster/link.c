@@ -41,8 +41,9 @@ struct kl__peer {
     struct sockaddr_storage addresses[ADDRESSES_MAX];
     unsigned n_addresses, next_address;
     int64_t retry_ms, pause_ms;
-    int64_t last_received_ms; /* when the peer's last closed connection last received data; 0 if there was none */
-    int64_t boot_time_us;     /* boot time of the local machine, according to the peer's wall clock */
+    /* Time at which data last arrived on the most recently closed connection to the peer; 0 if there was none. */
+    int64_t last_received_ms;
+    int64_t boot_time_us; /* boot time of the local machine, according to the peer's wall clock */
     struct kl__link_state state;
 };
 
@@ -224,7 +225,8 @@ static enum kl_rc on_hello(struct kl__conn *c, const struct kl__frame *f, struct
         refuse(c, err);
         return KL_OK;
     }
-    if (f->type == KL__FRAME_CHANNEL) { /* on_closed hands the socket off once the event loop has released it */
+    /* Close the connection here; on_closed hands over its socket as a channel once the event loop has released it. */
+    if (f->type == KL__FRAME_CHANNEL) {
         c->channel_node = h.node;
         return kl_fail(err, KL_E_END, "the connection was handed over to a bulk transfer channel");
     }
@@ -500,7 +502,8 @@ static void on_connection(uv_poll_t *poll, int status, int events) {
 static void on_tick(struct kl_task *t) {
     struct kl__links *l = KL_CONTAINER_OF(t, struct kl__links, tick.task);
     int64_t now_ms = kl__now_ms();
-    /* this process was suspended, so do not blame the peers for the gap */
+    /* A long gap since the last tick means that this process was suspended, so the gap must not count toward the peers'
+     * timeouts. */
     bool slept = now_ms - l->tick_ms > SILENT_MS / 2;
     l->tick_ms = now_ms;
     for (struct kl__conn *c = l->conns, *next; c; c = next) {

@@ -60,7 +60,7 @@ struct kl__hello {
     uint64_t id; /* Raft id; its low bits are the node id */
     struct kl__incarnation incarnation;
     struct kl_slice rpc_addr, api_addr;
-    bool has_data;          /* the node has a standalone server's data and is not in a cluster yet */
+    bool has_data;          /* true if the node has a standalone server's data and has not joined a cluster yet */
     uint16_t newest_format; /* newest data format that the node's binary supports */
 };
 /* Appends the body of a hello frame, with which a node identifies itself after the TLS handshake, to `b`. */
@@ -114,7 +114,7 @@ struct kl__arrival {
     struct kl__entry **entries;
     struct kl__entry_head *heads;
     unsigned done;       /* number of completely received entries */
-    struct kl_buf bytes; /* bytes received so far of the next entry */
+    struct kl_buf bytes; /* received part of the first incomplete entry */
 };
 /* Starts reassembling a message from its first frame, discarding any previous one. Fails if the frame is malformed. */
 enum kl_rc kl__arrival_begin(struct kl__arrival *a, const struct kl__frame *f, struct kl_err *err);
@@ -134,7 +134,7 @@ struct kl__links_ops {
     /* Validates the identity that a peer sent in its hello frame. Any result other than KL_OK rejects the peer, which
      * receives the message in `err`. May call kl__links_add. */
     enum kl_rc (*hello)(void *ctx, const struct kl__hello *peer, struct kl_err *err);
-    /* the peer was accepted, and frames can be sent to it */
+    /* called when a peer has been accepted, so that frames can be sent to it */
     void (*connected)(void *ctx, const struct kl__hello *peer);
     void (*message)(void *ctx, const struct kl__message *m); /* a Raft message has arrived from m->raft.server_id */
     /* a frame of type KL__FRAME_NODE or higher has arrived */

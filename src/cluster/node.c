@@ -33,7 +33,8 @@ static struct kl__sent_commit *find_sent_commit(struct kl_cluster *c, uint64_t m
         i++;
     }
     if (i == c->n_sent_commits) {
-        /* if sent_commits is full, overwrite its first element; most elements then belong to former members */
+        /* If sent_commits is full, overwrite its first element. In that case, most of its elements belong to former
+         * members. */
         i = c->n_sent_commits < KL_LEN(c->sent_commits) ? c->n_sent_commits++ : 0;
         c->sent_commits[i] = (struct kl__sent_commit){member, 0};
     }
@@ -254,7 +255,8 @@ void kl__node_after_event(struct kl_cluster *c) {
     atomic_store(&c->lease_ms, serves && !c->no_lease ? kl__core_lease_ms(c->core) : 0);
     atomic_store(&c->wants_applied, wants);
     if (wants && atomic_load(&c->applied) != applied) {
-        /* the writer advanced `applied` before it could see wants_applied, so it posts no wakeup; post one here */
+        /* The writer thread advanced `applied` before wants_applied was set, so it will not wake the cluster thread.
+         * Post the wakeup here instead. */
         post_wakeup(c);
     }
     arm_timer(c, soon ? now_ms + 1 : kl__core_deadline_ms(c->core), now_ms);

@@ -41,7 +41,8 @@ struct kl__reads_ops {                                                  /* Callb
 /* The node's current state, as input for kl__reads_advance. */
 struct kl__reads_view {
     int64_t now_ms;
-    bool is_leader;                  /* this node is the leader and knows all committed entries */
+    /* True if this node is the leader and has delivered all entries of earlier terms to the writer thread. */
+    bool is_leader;
     uint64_t leader;                 /* Raft id of the leader if that is another node; otherwise 0 */
     int64_t lease_ms, quorum_ack_ms; /* results of kl__core_lease_ms and kl__core_quorum_ack_ms */
     uint64_t commit_index, applied;
@@ -51,8 +52,8 @@ struct kl__reads_view {
 struct kl__read;
 struct kl__reads {
     struct kl__read *first, **end;
-    /* ids (tickets) of the latest read index request and of the highest one with a response, and the latest request's
-     * recipient */
+    /* id of the latest read index request, highest request id that has received a response, and Raft id of the leader
+     * that the latest request was sent to */
     uint64_t ticket, acked_ticket, leader;
     int64_t requested_ms, round_ms;
     int64_t timeout_ms; /* time after which a waiting read fails */
@@ -172,7 +173,8 @@ struct kl_cluster {
     /* State of disk_space.c. */
     enum kl_disk_space space; /* free space level of this node */
     bool vote_waits;          /* a vote is waiting for space in the log, so no Raft message may be sent */
-    _Atomic enum kl_disk_space quorum_space; /* free space level of the quorum; any thread may read it */
+    /* Best free disk space level that a quorum of voters has; any thread may read it. */
+    _Atomic enum kl_disk_space quorum_space;
     /* this node's disk is full while the other nodes continue to commit; any thread may read it */
     _Atomic bool falls_behind;
 
@@ -220,7 +222,8 @@ struct kl_cluster {
     _Atomic uint64_t first_wanted; /* first log entry that backups still need; see kl_cluster_retain_log */
     _Atomic uint64_t elections, unknown_commits; /* statistics; written only by the cluster thread */
     struct kl_histogram commit_ns;               /* commit latency; written only by the cluster thread */
-    _Atomic int64_t lease_ms;                    /* time until which this node may serve reads without a read barrier */
+    /* Expiry time of the leader lease, until which this node may serve reads without a read barrier. */
+    _Atomic int64_t lease_ms;
     /* kl_clock_mono_ms time at which this node became leader; 0 if it is not the leader */
     _Atomic int64_t leader_since_ms;
     _Atomic uint64_t relay_seq, leader_relay_seq;
@@ -317,7 +320,7 @@ bool kl__peers_may_join(const struct kl_cluster *c, uint16_t node);
 bool kl__peers_is_listed(const struct kl_cluster *c, size_t i);
 struct kl__voter {
     uint16_t node;
-    /* element of c->state; NULL if a server with different data now has this node id */
+    /* the voter's element of c->state; NULL if a server with different data now has this node id */
     const struct kl_cluster_member *member;
 };
 /* Copies the voters of the latest membership, sorted by node id. Returns the count. */

@@ -16,7 +16,8 @@
 #include <stdlib.h>
 
 #define SEND_MS 250
-/* duration of client rebalancing; enough to move a third of all clients twice, at 1% of the clients per second */
+/* duration of a client rebalancing period; at 1% of the clients per second, it is long enough to move a third of all
+ * clients twice */
 #define BALANCE_MS (180 * 1000)
 
 /* ---- membership ---- */

@@ -26,7 +26,7 @@ struct job {
     /* for JOB_APPEND: the sequence number to report to the `synced` callback, and the commit index */
     uint64_t number, commit;
     uint64_t term, vote; /* values to persist, for JOB_VOTE */
-    int *result;         /* changes from 0 to 1 when the vote is on disk, or to -1 if it is not; protected by lock */
+    int *result; /* points to 0 until the vote is written, then to 1 on success or -1 on failure; protected by lock */
     struct kl__raft_log_base base; /* new snapshot metadata, for JOB_COMPACT */
     uint64_t first; /* first index to keep for JOB_COMPACT, or the argument of kl__raft_log_seal for JOB_SEAL */
     unsigned n;
@@ -251,9 +251,9 @@ static void put_entries(struct kl__raft_log *l, const struct job *j) {
     }
 }
 
-/* Persists the new snapshot metadata (the base), then removes the segments before j->first. The base must be written
- * first, because a restart would otherwise miss those entries. If it cannot be written, for example on a full disk,
- * nothing is removed until the next attempt. */
+/* Persists the new snapshot metadata (the base), then removes the segments that hold only entries before j->first. The
+ * base must be written first, because a restart would otherwise find the removed entries missing. If the base cannot be
+ * written, for example on a full disk, nothing is removed until the next attempt. */
 static void compact(struct kl__raft_log *l, struct job *j) {
     struct kl_buf bytes = {0};
     kl_autofree char *path = kl_xprintf("%s/base", l->dir);
@@ -303,7 +303,8 @@ static void seal(struct kl__raft_log *l, uint64_t index) {
 }
 
 static size_t bytes_of_append(const struct job *j) {
-    size_t bytes = KL__RECORD_BYTES; /* allow for a truncation record */
+    /* Reserve space for a truncation record, which the append may also have to write. */
+    size_t bytes = KL__RECORD_BYTES;
     for (unsigned i = 0; i < j->n; i++) {
         bytes += KL__RECORD_BYTES + j->entries[i]->bytes.len;
     }

@@ -27,13 +27,15 @@ struct kl__raft_log {
     int next_fd;                     /* file that will become the next segment, or -1 */
     size_t next_bytes;               /* number of bytes of the next segment's file that are already written */
     size_t at;                       /* end offset of the current segment, including the bytes buffered in `out` */
-    /* bytes allocated for the current and the next file, which can be written even if the disk fills up */
+    /* bytes preallocated for the current and the next segment file; that space can be written even if the disk fills
+     * up */
     size_t allocated, next_allocated;
     struct kl_task *appends, **appends_end; /* queue of appends that are waiting for disk space */
     bool vote_waits, lacks_reserve;
     struct kl_buf out;
     uint64_t last, term, vote, synced_to;
-    uint32_t sealed_segment; /* first segment that contains no byte of the entries up to sealed_index */
+    /* Number of the first segment that contains only data written after the entries up to sealed_index. */
+    uint32_t sealed_segment;
     uint64_t sealed_index;
     bool compaction_failed; /* the last compaction could not write the file `base`, which holds the snapshot metadata */
     struct kl_err err;      /* first fatal error; once it is set, nothing more is written */

@@ -89,7 +89,7 @@ static enum kl_rc end_last_segment(struct kl__raft_log *l, struct kl_err *err) {
     kl_autofree char *path = kl__segment_path(l->dir, l->segment);
     int fd = open(path, O_WRONLY | O_CLOEXEC);
     bool ok = fd >= 0 && ftruncate(fd, (off_t)l->at) == 0 && fsync(fd) == 0;
-    if (l->at == 0) { /* the segment is empty, so its number is reused */
+    if (l->at == 0) { /* the last segment is empty, so the next segment reuses its number */
         l->segment--;
     }
     if (!ok) {

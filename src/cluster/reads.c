@@ -21,7 +21,7 @@ struct kl__read {
     uint64_t from;   /* Raft id of the requesting follower; 0 for a local read */
     struct kl_loop *loop;
     struct kl_task *then; /* task to post on completion; NULL for a remote or internal read */
-    bool for_leader;      /* the read fails as soon as this node is not the leader */
+    bool for_leader;      /* true if the read must fail as soon as this node is not the leader */
     bool *ret_ok;
 };
 
@@ -62,7 +62,8 @@ void kl__reads_on_request(struct kl__reads *r, uint64_t from, uint64_t ticket, i
 
 void kl__reads_on_response(struct kl__reads *r, uint64_t ticket, uint64_t index) {
     if (ticket > r->ticket) {
-        /* a request id higher than any sent so far belongs to a request from before the machine rebooted */
+        /* Ignore a response whose request id is higher than any sent so far, because it belongs to a request from
+         * before the machine rebooted. */
         return;
     }
     r->acked_ticket = KL_MAX(r->acked_ticket, ticket);

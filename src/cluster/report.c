@@ -237,7 +237,8 @@ int64_t kl_cluster_quorum_silence_ms(const struct kl_cluster_state *s) {
 
 int64_t kl_cluster_staleness_ms(const struct kl_cluster *c) {
     int64_t caught_up_ms = c->reads.caught_up_ms;
-    return caught_up_ms ? kl__now_ms() - caught_up_ms + 1 : INT64_MAX; /* add 1 because both times are rounded down */
+    /* Add 1 ms, because both timestamps are rounded down. */
+    return caught_up_ms ? kl__now_ms() - caught_up_ms + 1 : INT64_MAX;
 }
 
 int64_t kl_cluster_leader_since_ms(struct kl_cluster *c) {

@@ -25,7 +25,8 @@ static bool has_checkpoint(const struct kl_cluster *c) {
 }
 
 enum kl_rc kl_cluster_scrub(struct kl_cluster *c, uint64_t index, const struct kl_deadline *until, struct kl_err *err) {
-    kl_cluster_scrub_begin(c, index); /* the caller has already called this, but the server may have restarted since */
+    /* Repeat the caller's kl_cluster_scrub_begin, because the server may have restarted since that call. */
+    kl_cluster_scrub_begin(c, index);
     kl__checkpoints_clear(c->checkpoints);
     while (kl__raft_log_scrubbed(c->log) < index || has_checkpoint(c)) {
         enum kl_rc rc = kl_deadline_status(until);

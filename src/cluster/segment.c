@@ -60,8 +60,8 @@ char *kl__segment_path(const char *dir, uint32_t segment) { return kl_xprintf("%
 void kl__extents_add(struct kl__extents *x, uint64_t index, uint64_t from, uint64_t to) {
     struct kl__extent *e = x->n ? &x->items[x->n - 1] : NULL;
     KL_ASSERT(!e || (index == e->last + 1 && from >= e->to));
-    /* Truncated entries may be stored between the last extent (run of contiguous entries) and this entry, in which case
-     * a new extent starts. */
+    /* Extend the last extent (run of contiguous entries) only if this entry is stored directly after it. Truncated
+     * entries may be stored in between, in which case a new extent starts. */
     if (e && e->to == from && from - e->from < EXTENT_BYTES) {
         e->last = index;
         e->to = to;

@@ -39,7 +39,8 @@ char *kl__segment_path(const char *dir, uint32_t segment);
 
 /* A run of entries that are stored contiguously in one segment, about 64 KB long. */
 struct kl__extent {
-    uint64_t first, last, from, to; /* inclusive range of entry indexes, and start and end position */
+    /* first, last: inclusive range of entry indexes; from, to: start and end position in the log files. */
+    uint64_t first, last, from, to;
 };
 /* A list of extents (runs of contiguously stored entries), sorted by both index and file position. Not thread-safe. */
 struct kl__extents {

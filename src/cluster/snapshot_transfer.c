@@ -21,7 +21,7 @@
 
 #define CREATE_TIMEOUT_MS (120 * 1000) /* time allowed for the sender to flush its store and create the checkpoint */
 #define RELEASE_TIMEOUT_MS 2000
-#define SILENT_MS 3000 /* time without data after which the sender counts as lost */
+#define SILENT_MS 3000 /* the snapshot's sender is considered unreachable after sending nothing for this long */
 #define RETRY_MS 200   /* initial retry delay; doubles after each failure */
 #define RETRY_MAX_MS 10000
 #define SPARE_BYTES ((uint64_t)128 << 20) /* free disk space to leave for the log and for opening the new store */
@@ -58,7 +58,8 @@ struct kl__transfer {
     /* Owned by the cluster thread. */
     bool wanted, busy;
     bool has_in, has_old;
-    bool in_is_stale; /* log entries have arrived since the download, so its files are obsolete */
+    /* True if log entries have arrived since the snapshot was downloaded, which makes the downloaded files obsolete. */
+    bool in_is_stale;
     int64_t retry_ms, pause_ms;
     struct kl_err logged_error; /* last failure that was logged */
 };

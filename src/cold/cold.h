@@ -39,14 +39,15 @@ struct kl_segment_part {
 struct kl_segment {
     int64_t first_seq, last_seq; /* inclusive range of _seq values that the segment covers */
     uint64_t number;             /* increases with each segment of the partition */
-    uint32_t schema_version;     /* version of the table whose columns the file has */
+    uint32_t schema_version;     /* version of the table schema with which the file was written */
     uint64_t rows, tombstones;   /* the row count includes the tombstones */
     uint64_t bytes, checksum;    /* size and 64-bit XXH3 of the whole file */
     int64_t created_us;
     const char *storage_id, *path; /* location of the file; the path is relative to the storage */
     const int64_t *group_ends;     /* highest _seq of each row group */
     size_t n_groups;
-    const struct kl_segment_part *parts; /* one element per row group, plus one for the rest of the footer */
+    /* Sizes of the parts of the file: one element per row group, plus one for the rest of the footer. */
+    const struct kl_segment_part *parts;
     const struct kl_segment_col *cols;
     size_t n_cols;
 };

@@ -24,7 +24,8 @@ enum { BOOLEAN, INT32, INT64, INT96, FLOAT, DOUBLE, BYTE_ARRAY, FIXED_LEN_BYTE_A
 /* The non-NULL values of a page. */
 struct values {
     size_t n;
-    int64_t *numbers;  /* integer values or, for byte arrays, a 0 followed by the end offset of each value */
+    /* The values of an integer column; for a byte array column, 0 followed by the end offset of each value. */
+    int64_t *numbers;
     const char *bytes; /* values of all other types; byte arrays are concatenated */
 };
 

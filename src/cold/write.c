@@ -56,7 +56,7 @@ static enum kl_rc next(struct kl_source *base, struct kl_val *row, struct kl_err
     return KL_OK;
 }
 
-/* nothing to close: the caller owns this source and the one that it wraps */
+/* Does nothing, because the caller owns both this row source and the source that it wraps. */
 static void leave_open(struct kl_source *base) {}
 
 static enum kl_rc open_rows(

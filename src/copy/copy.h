@@ -112,7 +112,8 @@ struct kl_copy_reader {
     struct kl_map column_index;
     bool raw_only; /* return only the raw text of rows, without cells and with few checks */
     struct kl_copy_seen {
-        size_t at, first_line, depth; /* in CSV, depth is the number of quotes so far */
+        /* `depth` is the nesting level in JSON, and the number of quote characters seen so far in CSV. */
+        size_t at, first_line, depth;
         bool quoted;
     } seen; /* scan progress within an incomplete row, to avoid rescanning it */
     struct kl_copy_cell *cells;
@@ -146,8 +147,8 @@ bool kl_copy_count_digits(struct kl_slice text, int64_t *ret_whole, int64_t *ret
 void kl_copy__decode(struct kl_copy_input *in, struct kl_slice chunk);
 /* Frees a decoder. Accepts NULL. */
 void kl_copy__decoder_free(struct kl_copy_decoder *d);
-/* Detects the line terminator of the input, which must precede all other reading. Returns KL_E_AGAIN if more input must
- * be added. */
+/* Detects the line terminator of the input. Call this before reading anything else. Returns KL_E_AGAIN if more input
+ * must be added. */
 enum kl_rc kl_copy__find_line_end(struct kl_copy_reader *r, struct kl_err *err);
 /* Appends a cell to the current row. Returns NULL on success, or an error message if the row has too many cells. */
 const char *kl_copy__add_cell(struct kl_copy_reader *r, struct kl_copy_cell cell);

@@ -14,7 +14,8 @@
 struct number {
     char digits[DOUBLE_DIGITS_MAX]; /* the first significant digits, padded with zeros */
     int64_t n_significant;          /* number of digits, excluding leading and trailing zeros */
-    int64_t point, scale;           /* scale: digits after the point, including trailing zeros */
+    /* point: the decimal exponent; scale: number of digits after the decimal point, including trailing zeros. */
+    int64_t point, scale;
 };
 
 /* Parses the exponent after the "e" of a number, and clamps its magnitude to EXPONENT_MAX. */

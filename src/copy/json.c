@@ -141,7 +141,7 @@ static size_t match_name(struct kl_copy_reader *r, struct kl_slice name, size_t 
         kl_autofree char *plain = kl_copy_column_name(name, hint);
         position = (size_t)kl_map_get(&r->column_index, kl_slice_str(plain));
     }
-    return position - 1; /* yields SIZE_MAX if there is no such column */
+    return position - 1; /* positions are 1-based, so a missing column (0) yields SIZE_MAX */
 }
 
 /* Returns the index of the column for a key, or SIZE_MAX. While columns are being discovered, an unknown key adds a

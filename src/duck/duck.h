@@ -46,7 +46,8 @@ struct kl_duck_options {
      * must be absolute, contain no "..", have no trailing slash, and outlive the instance. */
     const char *const *directories;
     size_t n_directories;
-    bool copy_only; /* with `directories`: the statements only copy rows into files, so the optimizer is disabled */
+    /* True if the statements only copy rows into files in `directories`, in which case the optimizer is disabled. */
+    bool copy_only;
     /* Run joins in the order in which they are written. The search for a better order takes O(n^4) time for n joins and
      * cannot be interrupted. */
     bool joins_as_written;
@@ -115,7 +116,7 @@ struct kl_duck_query {
     const struct kl_sink_col *known;
     size_t n_known;
     bool known_in_order;
-    bool no_columns; /* the sink receives no columns, only rows to count */
+    bool no_columns; /* true if the sink only counts rows, and so receives them without columns */
     /* Only pass the result columns to the sink's `begin`, which then stops the query. No rows are computed unless
      * plan_id is 0. */
     bool columns_only;

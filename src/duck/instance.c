@@ -40,8 +40,8 @@ static enum kl_rc fill_config(struct kl_duck *d, duckdb_config config, struct kl
     char memory[32];
     snprintf(memory, sizeof(memory), "%zuB", d->options.memory_bytes);
     KL_TRY(set_option(config, "memory_limit", memory, err));
-    /* An empty name disables spilling; by default DuckDB would spill into the working directory. The setting cannot be
-     * changed once external access is disabled. */
+    /* An empty temp_directory disables spilling; by default DuckDB would spill into the working directory. The setting
+     * cannot be changed once external access is disabled. */
     KL_TRY(set_option(config, "temp_directory", d->temp_dir ? d->temp_dir : "", err));
     /* If directories are configured, external access stays enabled until allow_directories has listed them. */
     return set_option(config, "enable_external_access", d->options.n_directories > 0 ? "true" : "false", err);
@@ -163,7 +163,8 @@ enum kl_rc kl_duck_new(const struct kl_duck_options *options, struct kl_duck **r
     d->options.memory_bytes = options->memory_bytes ? options->memory_bytes : DEFAULT_MEMORY_BYTES;
     d->options.temp_dir = NULL;
     if (options->temp_dir && *options->temp_dir) {
-        /* each instance needs its own directory, because all use the same file names */
+        /* Each DuckDB instance needs its own spill directory, because all instances use the same names for their
+         * temporary files. */
         d->temp_dir = kl_xprintf("%s/spill-%016llx", options->temp_dir, (unsigned long long)kl_random_u64());
     }
     kl_map_init(&d->plans);

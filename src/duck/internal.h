@@ -107,8 +107,9 @@ struct kl_duck_plan {
     uint64_t id;
     duckdb_prepared_statement stmt;
     unsigned runs;
-    int64_t held;    /* bytes used by the plan, plus those that its last run left allocated */
-    size_t n_params; /* number of parameters in the text; they are renumbered, so our $7 may be DuckDB's $1 */
+    int64_t held; /* memory used by the plan, plus the bytes that its last execution left allocated */
+    /* Number of parameters in the SQL text; they are renumbered, so the caller's $7 may be DuckDB's $1. */
+    size_t n_params;
     struct kl_duck_param {
         size_t number;       /* the caller's parameter number, starting at 1 */
         struct kl_type type; /* type that DuckDB resolved; KL_T_NULL if it resolved none */
@@ -135,7 +136,8 @@ struct kl_duck {
     struct kl_duck_scan_state *open_scans;
     bool broken; /* the instance is unusable after an internal error, and is recreated before the next query */
     struct kl_duck_slot slots[KL_DUCK_MAX_SCANS];
-    size_t n_slots; /* number of registered scan functions, which is the most that any statement has needed */
+    /* Number of registered scan functions, which equals the largest number of scans in any statement so far. */
+    size_t n_slots;
     struct kl_duck_native_slot *natives; /* one element per registered native function; owned */
     /* Arena for the values of a native function call. It is stored here because a DuckDB exception may skip the end of
      * the call. */
@@ -153,7 +155,7 @@ struct kl_duck {
         int64_t bytes;     /* bytes that the planner currently holds */
         int64_t unchecked; /* bytes allocated since the last check of the query's deadline and memory limit */
         size_t charged;
-        bool stopped; /* an allocation was made to throw in order to stop the planner */
+        bool stopped; /* true if an allocation deliberately threw an exception to stop DuckDB's planner */
     } planner;
     /* The following fields are protected by the watchdog's lock. */
     struct kl_duck *watchdog_next;
@@ -227,7 +229,7 @@ struct kl_duck_writer {
     uint64_t *validity; /* validity mask; NULL until the first NULL value is written */
     float *floats;      /* for EMBEDDING, the elements of the child vector */
     size_t bytes;       /* bytes of strings and array elements that the vector stores outside its cells */
-    __int128 bound;     /* for DECIMAL, 10^precision, which every magnitude must be less than */
+    __int128 bound;     /* for DECIMAL, the exclusive upper bound on a value's magnitude: 10^precision */
 };
 /* Initializes a writer for a vector of type `t`. */
 void kl_duck__writer_init(struct kl_duck_writer *w, struct kl_type t, duckdb_vector vec);

@@ -19,14 +19,16 @@
 #define CHECK_BYTES ((int64_t)4 << 20)
 /* smaller allocations count as this size toward CHECK_BYTES, so that loops that allocate little are checked too */
 #define LEAST_BYTES ((size_t)1 << 10)
-/* Bytes until the next check if the planner had to be stopped, but DuckDB could not have recovered from an exception in
- * that allocation. The factor is prime, to avoid matching the period of a loop. */
+/* Bytes that the planner may allocate before the next attempt to stop it, if DuckDB could not have recovered from an
+ * exception in the current allocation. The number of KiB is prime, so that the attempts do not keep hitting the same
+ * allocation in a loop. */
 #define RETRY_BYTES ((int64_t)61 << 10)
 #define GRACE_BYTES (4 * CHECK_BYTES)  /* bytes that DuckDB may allocate unchecked while it reports a failure */
 #define CHARGE_BYTES ((size_t)1 << 20) /* the planner's memory is charged to the user in steps of at least this size */
 #define LARGE_BYTES ((size_t)8 << 20)  /* plans up to this size are allowed even if the process is low on memory */
 
-/* CMakeLists.txt exports these operators. The definitions are weak, because a fuzzer's runtime provides its own. */
+/* Declares the replacements for C++'s operator new and operator delete, which CMakeLists.txt exports. The definitions
+ * are weak, because a fuzzer's runtime provides its own. */
 #define OPERATOR(symbol) __asm__(symbol) __attribute__((weak, used, visibility("default")))
 void *kl_duck__new(size_t size) OPERATOR("_Znwm");
 void *kl_duck__new_nothrow(size_t size, const void *tag) OPERATOR("_ZnwmRKSt9nothrow_t");
@@ -90,8 +92,9 @@ static bool has_prefix(const char *symbol, const char *const *prefixes) {
     return *prefixes != NULL;
 }
 
-/* Visits the frames from the innermost one. The first function outside the standard library must be one that DuckDB
- * exports, because RocksDB and the libraries inside DuckDB, such as RE2, are not written for exceptions. */
+/* Examines one stack frame, starting with the innermost, to decide whether an allocation may throw. The first function
+ * outside the C++ standard library must be one that DuckDB exports, because RocksDB and the libraries inside DuckDB,
+ * such as RE2, are not exception-safe. */
 static _Unwind_Reason_Code visit_frame(struct _Unwind_Context *frame, void *ctx) {
     static const char *const standard[] = {"_ZNSt", "_ZNKSt", "_ZSt", NULL};
     static const char *const duckdb[] = {"_ZN6duckdb", "_ZNK6duckdb", NULL};

@@ -110,7 +110,8 @@ static void renumber(struct kl_duck_plan *p, struct kl_slice sql, size_t n_value
             digits++;
         }
         if (digits) {
-            /* a parameter without a value causes an error when the values are bound */
+            /* A parameter number that has no value is accepted here. It causes an error later, when the values are
+             * bound. */
             size_t at = number <= n_values ? number : 0;
             if (dense[at] == 0) {
                 dense[at] = (uint32_t)add_param(p, &cap, number);

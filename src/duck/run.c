@@ -49,7 +49,8 @@ static struct kl_sink_col result_column(
     } else if (known.id == KL_T_FILE ||
                (kl_type_is_integer(type.id) && known.id != KL_T_NULL &&
                    (kl_type_is_integer(known.id) || (q->columns_only && type.id == KL_T_INT)))) {
-        c.type.pg = kl_pg_type_id(known); /* DuckDB widens integers, and treats an untyped NULL as INTEGER */
+        /* Report the declared type, because DuckDB widens integers and treats an untyped NULL as INTEGER. */
+        c.type.pg = kl_pg_type_id(known);
     }
     if (q->columns_only && q->known_in_order && q->n_known == n) {
         /* use the caller's column name, because DuckDB renames duplicates when the query is wrapped in a SELECT with

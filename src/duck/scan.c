@@ -107,7 +107,8 @@ static void scan_init(duckdb_init_info info) {
         uint64_t col = kl_dk.init_get_column_index(info, i);
         if (col >= scan->n_cols) {
             kl_fail_state(&err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN,
-                "column \"rowid\" does not exist"); /* rowid is DuckDB's own pseudocolumn */
+                /* A column index out of range refers to DuckDB's own rowid pseudocolumn. */
+                "column \"rowid\" does not exist");
             init_failed(d, info, &err);
             return;
         }

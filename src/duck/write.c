@@ -19,7 +19,7 @@ static void write_null(struct kl_duck_writer *w, size_t row) {
     }
     w->validity[row / 64] &= ~(UINT64_C(1) << (row % 64));
     if (w->floats) {
-        /* The elements of a NULL array still exist, and DuckDB may read them. */
+        /* Zero the elements of a NULL array, because they still exist in the vector and DuckDB may read them. */
         memset(w->floats + row * w->type.dim, 0, w->type.dim * sizeof(float));
         w->bytes += w->type.dim * sizeof(float);
     }

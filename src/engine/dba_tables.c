@@ -252,7 +252,8 @@ void kl__dba_sample(struct kl_engine *e) {
     enum kl_rc rc = KL_OK;
     kl_err_clear(&err);
     kl_arena_init(&arena, (size_t)16 << 20);
-    if (t != NULL && t->type == KL_TABLE_SHARED && !e->stopping) { /* dropping the table disables sampling */
+    /* Samples are written only if dba.stats exists, so dropping that table disables sampling. */
+    if (t != NULL && t->type == KL_TABLE_SHARED && !e->stopping) {
         rc = write_sample(e, cat, now_us, &arena, &err);
         rc = rc == KL_OK ? prune_samples(e, t, now_us, &arena, &err) : rc;
     }

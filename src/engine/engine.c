@@ -33,8 +33,8 @@ enum kl_rc kl_engine_init_store(struct kl_store *s, unsigned user_shards, bool f
     struct kl_batch *batch = kl_batch_new(s);
     struct kl_commit first = {.shard = KL_SHARD_META, .batch = batch};
     enum kl_rc rc = kl_catalog_init_store(batch, user_shards, err);
-    /* only a new store gets an applied Raft log position; an existing standalone store must not resemble a
-     * follower's */
+    /* Only a new store is given an applied Raft log position, because the existing store of a standalone server must
+     * not be mistaken for that of a follower. */
     bool is_new = kl_batch_count(batch) > 0;
     rc = rc == KL_OK ? kl_auth_init_store(batch, err) : rc;
     rc = rc == KL_OK ? kl_commit_log_recover(log, KL_SHARD_META, &first.last_seq, err) : rc;

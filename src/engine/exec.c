@@ -58,7 +58,8 @@ static enum kl_rc use_namespace(struct kl__run *r, struct kl_slice name) {
 }
 
 static enum kl_rc change_setting(struct kl__run *r, const struct kl_plan *p) {
-    if (kl_slice_eq_str(p->name, "statement_timeout")) { /* every other setting has only one valid value */
+    /* Only statement_timeout has an effect, because every other setting has a single valid value. */
+    if (kl_slice_eq_str(p->name, "statement_timeout")) {
         r->timeout_ms = r->e->o.statement_timeout_ms;
         r->timeout_is_explicit = kl_parse_i64(p->text, &r->timeout_ms); /* an empty value restores the default */
     }
@@ -115,7 +116,7 @@ static bool run_immediately(struct kl__run *r, const struct kl__stmt *s) {
     case KL_PLAN_DESCRIBE_HISTORY:
         r->rc = kl_sql_describe_history(p->table, r->x->sink, r->err);
         return true;
-    case KL_PLAN_SET_CONSTRAINTS: /* has no effect outside a transaction */
+    case KL_PLAN_SET_CONSTRAINTS: /* SET CONSTRAINTS has no effect outside a transaction */
         r->rc = KL_OK;
         kl__run_message(r, 0, "SET CONSTRAINTS");
         return true;
@@ -244,7 +245,7 @@ static bool end_statement(struct kl__run *r) {
         return false;
     }
     if (r->message.len > 0) {
-        /* sent directly, because it may exceed the length limit of kl__run_message */
+        /* Pass the message directly to the sink, because it may exceed the length limit of kl__run_message. */
         r->x->sink->message(r->x->sink, 0, r->message);
         r->message = KL_SLICE_NONE;
     }
@@ -374,7 +375,7 @@ static void run_statements(struct kl__run *r) {
         }
         r->bound_until = 0;
         if (r->rc == KL_E_STALE_PLAN && r->retries < KL__STALE_RETRIES) {
-            /* an index was dropped; the next iteration binds the statement again */
+            /* The plan is stale because an index was dropped. The next iteration binds the statement again. */
             r->retries++;
             continue;
         }
@@ -587,7 +588,8 @@ static bool can_skip_read_barrier(struct kl_cluster *c, const struct kl_exec *x)
         return !x->forwarded && kl_cluster_staleness_ms(c) <= x->max_staleness_ms;
     }
     kl_cluster_state(c, &s);
-    /* the store of a node that awaits a snapshot may be a placeholder that will be discarded */
+    /* A node that is waiting for a snapshot transfer must not serve the request, because its store may be a placeholder
+     * that will be discarded. */
     return !kl_cluster_needs_snapshot(&s);
 }
 

@@ -153,7 +153,8 @@ static enum kl_rc follow_format(struct follow *f, const struct kl_op *op, struct
 #define TOPIC_PARTITION_BYTES 6
 
 static void record_topic(struct follow *f, struct kl_slice partition) {
-    if (partition.len >= TOPIC_PARTITION_BYTES) { /* a shorter key covers an entire topic that was dropped */
+    /* Ignore a shorter key, which stands for an entire dropped topic instead of one partition. */
+    if (partition.len >= TOPIC_PARTITION_BYTES) {
         kl_map_put(&f->topics, kl_slice(partition.ptr, TOPIC_PARTITION_BYTES), f);
     }
 }
@@ -182,7 +183,7 @@ static enum kl_rc apply_record(struct follow *f, const struct kl_op *op, struct 
 
 /* ---- flushes ---- */
 
-/* Builds the key for f->flushes in `storage`. */
+/* Encodes a table id and a user as a key of the f->flushes map, using `storage` as the buffer. */
 static struct kl_slice flush_key(
     uint32_t table, struct kl_slice user, char storage[sizeof(uint32_t) + KL_USER_ID_MAX]) {
     memcpy(storage, &table, sizeof(table));
@@ -396,8 +397,8 @@ static void publish_catalog(struct follow *f, int64_t seq) {
     f->drafting = false;
     for (struct kl_cat_diff d = {0}; kl_cat_diff(f->writer->cat, f->cat, &d);) {
         if (d.old_table != NULL && d.new_table != NULL && d.new_table->type == KL_TABLE_STREAM) {
-            /* STREAM rows that are in transit from the leader, outside the log, may not match the new table
-             * definition */
+            /* Restart the relay, which replicates STREAM rows outside the log, because rows in transit from the leader
+             * may not match the new table definition. */
             kl__relay_restart(e);
         }
     }

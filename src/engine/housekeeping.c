@@ -75,8 +75,8 @@ void kl__housekeeping_start(struct kl_engine *e) {
     kl__timer_add(e, kl__exports_sweep, SWEEP_MS, SWEEP_MS, true);
     kl__timer_add(e, kl__temporary_sweep, TEMPORARY_MS, TEMPORARY_MS, false);
     kl__timer_add(e, kl__erasures_retry_waiting, MEMBERS_MS, MEMBERS_MS, false);
-    /* expire the change history before unreferenced files are deleted, because expired changes no longer hold their
-     * files */
+    /* Register the history sweep before the sweep of unreferenced files, because expiring a change allows the files
+     * that it references to be deleted. */
     kl__timer_add(e, kl__history_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
     kl__timer_add(e, kl__files_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
     kl__timer_add(e, kl__calls_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);

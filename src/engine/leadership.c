@@ -44,9 +44,9 @@ enum kl_rc kl__resume_leader_work(struct kl_engine *e, struct kl_err *err) {
         kl_engine_set_root_password(e, e->o.root_password);
     }
     kl__storages_mark(e);
-    /* Read the cleanup records, which schedule the deletion of a table's or an index's data, from a snapshot taken
-     * before jobs resume. A resumed restore writes such records for the data that it loads, and those must not be
-     * executed. */
+    /* Take a snapshot before jobs resume, and read the cleanup records (pending deletions of table or index data) from
+     * it. A resumed restore writes new cleanup records for the data that it is loading, and executing those would
+     * delete that data. */
     struct kl_snapshot *before = kl_snapshot_take(e->o.store);
     enum kl_rc rc = kl__jobs_start(e->jobs, true, err);
     rc = rc == KL_OK ? kl__cleanup_resume(e, before, err) : rc;
@@ -157,7 +157,7 @@ static void become_leader(struct kl_engine *e) {
     enum kl_rc rc = bootstrap_cluster(e, &err);
     rc = rc == KL_OK ? kl__format_begin(e, &err) : rc;
     bool is_retry = e->leadership_pending;
-    /* no retry after KL_E_COMMIT_UNKNOWN, which ends this node's leadership */
+    /* Retry after a failure, except after KL_E_COMMIT_UNKNOWN, which ends this node's leadership. */
     e->leadership_pending = rc != KL_OK && rc != KL_E_COMMIT_UNKNOWN;
     if (rc != KL_OK) {
         if (!is_retry) {
@@ -198,7 +198,8 @@ void kl__retry_leadership(struct kl_engine *e) {
 static void become_follower(struct kl_engine *e) {
     struct kl_err err;
     e->follows = true;
-    /* if this node is elected again, retain the Raft log until it knows which entries backups have yet to archive */
+    /* Retain the whole Raft log, so that if this node is elected again, no entry is discarded before it knows which
+     * entries backups have yet to archive. */
     kl_cluster_retain_log(e->cluster, 0);
     kl_topics_wake_all(e->topics); /* waiting consumers retry at the new leader */
     kl__open_end_all(e);

@@ -172,7 +172,8 @@ static void finish_attempt(struct kl__repair *r, struct kl_slice key, enum kl_rc
     if (rc != KL_OK) {
         w->due_ns = kl__deadline_in((int64_t)RETRY_MS << w->tries);
         w->tries += w->tries < TRIES_MAX;
-    } else if (w->due_ns != 0) { /* due_ns is 0 if the record was queued again during the fetch */
+        /* Remove the record from the queue, unless it was queued again during the fetch (due_ns is then 0). */
+    } else if (w->due_ns != 0) {
         free(kl_map_del(&r->pending, key));
     }
     r->engine->files_missing = (int64_t)r->pending.count;
@@ -254,7 +255,8 @@ static enum kl_rc add_candidate(void *ctx, const struct kl_blob_item *item, stru
 
 static void mark_referenced(void *ctx, const char *storage_id, const char *path) {
     struct full_scan *s = ctx;
-    (void)storage_id; /* ignored, because another storage's directory may be inside `local` */
+    /* Match by file name only, because another storage's directory may be inside the storage `local`. */
+    (void)storage_id;
     free(kl_map_del(&s->orphans, kl_slice_str(base_name(path))));
 }
 

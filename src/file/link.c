@@ -11,7 +11,7 @@
 static struct {
     uint8_t key[KL_FILE_KEY_BYTES], previous_key[KL_FILE_KEY_BYTES];
     const char *origin;
-} links; /* set at startup and read-only afterward */
+} links; /* The link keys and the origin are set at startup and are read-only afterward. */
 
 void kl_file_links_start(
     const uint8_t key[KL_FILE_KEY_BYTES], const uint8_t previous_key[KL_FILE_KEY_BYTES], const char *origin) {

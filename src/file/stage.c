@@ -91,7 +91,7 @@ void kl_staged_free(struct kl_staged *s) {
     if (s->fd >= 0) {
         close(s->fd);
     }
-    unlink(s->path); /* can fail harmlessly if the file was moved to a storage */
+    unlink(s->path); /* fails harmlessly if the staging file has already been moved to a storage */
     EVP_MD_CTX_free(s->digest);
     XXH3_freeState(s->checksum);
     free(s->path);

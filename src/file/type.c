@@ -43,8 +43,8 @@ static const struct mark signatures[] = {
     {"video/webm", 0, KL_S("\x1a\x45\xdf\xa3"), "video/"},
 };
 
-/* Additional bytes that a file must contain if ordinary text could match its signature; for example, "BMW .." is not a
- * BMP image. `mark` holds the bytes of the signature. */
+/* Additional bytes to check for formats whose signature could also occur in ordinary text; for example, a text that
+ * starts with "BMW" is not a BMP image. `mark` is the signature to which the check applies. */
 static const struct {
     const char *mark;
     size_t at;

@@ -20,7 +20,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define TRIES_MAX 50 /* maximum number of attempts to join while the table's schema keeps changing */
+#define TRIES_MAX 50 /* maximum number of attempts to register a subscription while its table's schema keeps changing */
 
 static void on_synced(struct kl_live__sync_point *p);
 
@@ -312,14 +312,14 @@ static void start_sending(struct kl_live__sub *s, struct kl_live__sync_point *p)
     kl_live__sub_set_state(s, KL_LIVE__LOADING);
     if (started) {
         kl_live__load_start(p, KL_LIVE__LOAD_CATCH_UP, s->cursor, on_loaded);
-    } else { /* a client that resumes from 0 has no rows, so it needs no deletions */
+    } else { /* a client that resumes from _seq 0 has no rows yet, so it gets a full load, without deletions */
         kl_live__load_start(p, from > 0 ? KL_LIVE__LOAD_RESUME : KL_LIVE__LOAD_FULL, KL_MAX(from, 0), on_loaded);
     }
 }
 
-/* Reads rows with policy subquery results that the writer thread has not validated, because the previous results were
- * already stale when it checked them. The writer thread sends no changes meanwhile, so the subscription catches up
- * again afterwards. */
+/* Starts to send the subscription's rows with policy subquery results that the writer thread has not validated. This
+ * guarantees progress after an earlier set of results failed validation. The writer thread sends no changes in this
+ * state, so the subscription catches up again afterwards. */
 static void load_unvalidated(struct kl_live__sub *s, struct kl_live__sync_point *p) {
     if (!kl_table_is_stored(p->group->query->plan->table)) {
         kl_snapshot_release(p->hub->live->store, p->snap);
@@ -361,7 +361,8 @@ static void on_sets_read(struct kl_live__sync_point *p, const struct kl_err *err
 /* Handles the writer thread's reply to a request to join or catch up: evaluates the policy subqueries if their results
  * are missing, or starts sending. If the plan is stale, binds the query again and retries. */
 static void handle_sync_point(struct kl_live__sub *s, struct kl_live__sync_point *p) {
-    bool altered = p->group != s->group; /* the query was bound again while the writer thread call was pending */
+    /* True if the query was bound again while the call to the writer thread was pending. */
+    bool altered = p->group != s->group;
     s->flags &= (uint8_t)~KL_LIVE__SUB_SYNCING;
     if (p->joined != NULL && p->joined != s->group) {
         kl_live__sub_set_group(s, p->joined);

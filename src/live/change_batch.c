@@ -66,7 +66,7 @@ void kl_live__batch_invalidate(struct kl_live__registry *r, struct kl_live__grou
 
 void kl_live__batch_table_altered(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq) {
     enum kl_table_type type = g->query->plan->table->type;
-    /* the _seq values of STREAM rows are not assigned by commits */
+    /* for a STREAM table, use the engine's stream cursor, because commits do not assign the _seq values of its rows */
     seq = type == KL_TABLE_STREAM ? kl_engine_cursor(r->live->engine, type) : seq;
     kl_live__registry_remove(r, g);
     add_event(r, &(struct kl_live__event){.kind = KL_LIVE__ALTERED, .group = g, .seq = seq});

@@ -97,7 +97,8 @@ static void put_replaced(
     for (size_t i = 0; i < p->n_cols; i++) {
         int c = p->cols[i];
         if (c == KL_COL_SEQ && !kl_slice_eq(p->desc[i].name, KL_S("_seq"))) {
-            put_seq(out, p->desc[i].name, old->seq); /* _seq is selected under an alias */
+            /* The query selects _seq under an alias, so write the old _seq under that name. */
+            put_seq(out, p->desc[i].name, old->seq);
         }
         if (c < 0) {
             continue;
@@ -305,7 +306,7 @@ const char *kl_live_sqlstate(const char *code) {
             return states[i][1];
         }
     }
-    return "08P01"; /* protocol violation */
+    return "08P01"; /* SQLSTATE for protocol_violation */
 }
 
 void kl_live__encode_error(struct kl_buf *out, struct kl_slice id, const char *code, struct kl_slice message) {

@@ -31,7 +31,7 @@ static void post_wake(struct kl_live__hub *h) {
  * messages that are due, and frees closed clients. */
 static void wake_connections(struct kl_live__hub *h) {
     for (unsigned n = 0; h->first_to_wake < h->n_to_wake && n < WAKES_AT_ONCE; n++) {
-        /* the `ready` callback may add more clients */
+        /* The list can grow during this loop, because the `ready` callback may add more clients. */
         struct kl_live_client *c = h->to_wake[h->first_to_wake++];
         if (c->syncs != NULL) {
             h->live->respond_to_syncs(c);

@@ -204,7 +204,7 @@ struct kl_live__ack {
     size_t n_cols;
     const struct kl_plan *plan; /* query plan that provides the sort order and the column defaults */
     bool loading, resync;
-    int64_t last_seq; /* a last_seq of 0 is encoded as JSON null */
+    int64_t last_seq; /* _seq to report to the client; 0 is encoded as JSON null */
 };
 /* Appends a subscription_ack message for subscription `id`. */
 void kl_live__encode_ack(struct kl_buf *out, struct kl_slice id, const struct kl_live__ack *ack);
@@ -215,7 +215,7 @@ void kl_live__encode_row(struct kl_buf *out, const struct kl_plan *p, const stru
 struct kl_live__batch {
     uint32_t num;
     bool has_more;
-    int64_t last_seq; /* a last_seq of 0 is encoded as JSON null */
+    int64_t last_seq; /* _seq to report to the client; 0 is encoded as JSON null */
 };
 /* Appends an initial_data_batch message. `rows` contains JSON objects separated by commas. */
 void kl_live__encode_batch(
@@ -290,10 +290,11 @@ struct kl_live_client {
     struct kl_live__sync *syncs; /* pending client requests for a `synced` message, oldest first; owned */
     /* bytes that are queued, or taken by the connection but not sent yet; written by the event loop */
     _Atomic uint64_t bytes;
-    uint32_t response_bytes;    /* number of unsent bytes that belong to responses to requests */
-    _Atomic uint32_t active_cs; /* time at which the client last read output or subscribed */
-    char *claims;               /* claims of the client's login, or NULL; owned */
-    uint8_t session[16];        /* id of the login session, or all zeros; modified under hub->lock */
+    uint32_t response_bytes; /* number of unsent bytes that belong to responses to requests */
+    /* Time at which the client last read output or subscribed, in hundredths of a second since startup. */
+    _Atomic uint32_t active_cs;
+    char *claims;        /* claims of the client's login, or NULL; owned */
+    uint8_t session[16]; /* id of the login session, or all zeros; modified under hub->lock */
     uint16_t user_len;
     uint8_t role;
     bool acts_for_all, by_agent;
@@ -328,7 +329,9 @@ void kl_live__output_clear(struct kl_live_client *c);
 
 /* ---- subscriptions (subscription.c); used on their event loop ---- */
 enum kl_live__state {
-    KL_LIVE__JOINING, /* waiting to be registered at the writer thread, or for the first run of its re-run query */
+    /* The subscription is waiting to be registered with the writer thread, or for the first result of a query that is
+     * re-run after changes. */
+    KL_LIVE__JOINING,
     KL_LIVE__LOADING, /* rows are being read from storage; changes that arrive meanwhile are buffered */
     KL_LIVE__LIVE,    /* changes are sent as they arrive */
     /* changes were missed; the client has everything up to `cursor`, and the rest must be read from storage */
@@ -342,7 +345,8 @@ struct kl_live__sub_options {
 /* The state of a load (a read of a subscription's rows from storage) whose snapshot has expired. The next load
  * continues with it at sub->cursor. */
 struct kl_live__load_remainder {
-    int64_t upto; /* highest _seq that the interrupted read of all rows covers; 0 if it was a resume */
+    /* Highest _seq that the interrupted full load covers; 0 if the interrupted load was resuming a subscription. */
+    int64_t upto;
     uint32_t batch_num;
 };
 struct kl_live__sub {
@@ -361,9 +365,9 @@ struct kl_live__sub {
     _Atomic uint64_t rows;    /* number of rows sent in batches, at the start and at every resync */
     /* query pool time used to read the subscription's rows, plus its share of the query's re-runs */
     _Atomic uint64_t run_us;
-    uint32_t created_cs; /* timestamps are in hundredths of a second since live->started_us */
+    uint32_t created_cs; /* creation time; like updated_cs, in hundredths of a second since live->started_us */
     _Atomic uint32_t updated_cs;
-    _Atomic uint32_t runs; /* number of runs of the re-run query since the subscription joined */
+    _Atomic uint32_t runs; /* number of times that the query has been re-run since the subscription joined its group */
     uint32_t held_kb;      /* memory in KiB that counts against the user's limit */
     _Atomic uint8_t state; /* an enum kl_live__state; modified only by kl_live__sub_set_state */
     uint8_t flags;         /* KL_LIVE__SUB_* flags */
@@ -372,15 +376,16 @@ struct kl_live__sub {
     uint8_t tasks;
     uint8_t tries;
     uint16_t id_len, as_len;
-    /* Hash of the user; constant. Subscriptions with the same value share a quota of writer thread time and of
-     * concurrent storage reads. */
+    /* Hash bucket of the subscription's user; constant. Subscriptions in the same bucket share a quota of writer thread
+     * time and of concurrent storage reads. */
     uint8_t lane;
-    bool snapshot; /* the client requested the initial rows; constant */
+    bool snapshot; /* the client requested the initial rows; never modified */
     char id[];     /* the subscription id, followed by the user named in EXECUTE AS USER */
 };
 enum {
     KL_LIVE__SUB_MEMBER = 1, /* the subscription is in the member array of sub->group */
-    /* a call to the writer thread to join or catch up is in progress, or is waiting for a load slot */
+    /* the subscription is waiting for the writer thread so that it can join or catch up, or for its turn to read from
+     * storage */
     KL_LIVE__SUB_SYNCING = 2,
     /* joined while its re-run query was running, and must wait for a run that starts later */
     KL_LIVE__SUB_NEXT_RUN = 4,
@@ -467,8 +472,8 @@ struct kl_live__group {
     /* Entry in the writer thread's registry; link.tag is the number of the last row change whose lookup returned this
      * group. For a re-run query, this is the entry in hub->reruns instead. */
     struct kl_live__map_link link;
-    struct kl_live__query *query;    /* constant; owned */
-    struct kl_live__hub *hub;        /* constant */
+    struct kl_live__query *query;    /* query that the group's subscriptions share; owned and never modified */
+    struct kl_live__hub *hub;        /* state of the event loop that the group belongs to; never modified */
     struct kl_live__partition *part; /* writer thread: partition at which the group is registered, or NULL */
     /* event loop: state of the re-run query; NULL for other queries and before it has started */
     struct kl_live__rerun *rerun;
@@ -480,8 +485,8 @@ struct kl_live__group {
     uint32_t holds;
     uint32_t left; /* event loop: number of members that have left since the writer thread was last notified */
     bool leaving;  /* event loop: a request to unregister the group is pending at the writer thread */
-    /* The compiler may read the next four fields with a single load, so the event loop must not write to any part of
-     * their word. */
+    /* The compiler may read the next four fields with a single load, so the event loop must not write to any byte of
+     * the 8-byte word that holds them. */
     /* writer thread: number of members that have joined, minus those reported to have left */
     _Alignas(8) uint32_t joins;
     bool lost;    /* writer thread: changes were dropped, so none are sent until a subscription starts to catch up */
@@ -539,7 +544,8 @@ struct kl_live__sync_point {
     struct kl_task reply;      /* reply to the event loop */
     struct kl_live__hub *hub;
     struct kl_live__sub *sub;
-    struct kl_live__group *group;  /* subscription group to join, or already joined; counted reference */
+    /* Subscription group that `sub` is to join or has already joined; holds a reference. */
+    struct kl_live__group *group;
     struct kl_live__group *joined; /* output: the group that `sub` has joined, which is `group` or an equal one */
     bool join, snapshot;           /* input: whether to join the group, and whether to take a snapshot */
     enum kl_rc rc;                 /* output: KL_E_STALE_PLAN if the query was bound to another version of the table */
@@ -552,8 +558,8 @@ struct kl_live__sync_point {
      * results read from the previous snapshot. The writer thread resets the field to NULL unless they are still
      * valid. */
     struct kl_sets *sets;
-    /* output: _seq of the last UPDATE that may have changed a column read by the policy filter, or by a policy
-     * subquery */
+    /* output: _seq of the last UPDATE that may have changed a column read by the policy filter (rows_changed_seq) or by
+     * a policy subquery (sets_changed_seq) */
     int64_t rows_changed_seq, sets_changed_seq;
     void (*done)(struct kl_live__sync_point *p);
 };
@@ -588,7 +594,8 @@ void kl_live__reruns_free(struct kl_live__hub *h);
 
 /* ---- fair scheduling of re-run queries (rerun_turns.c); on the event loop ---- */
 struct kl_live__turn {
-    struct kl_live__run_queue *queue; /* queue of the user for whom the run is waiting or running; NULL otherwise */
+    /* Run queue of the user on whose behalf the query is queued or running; NULL while the query is idle. */
+    struct kl_live__run_queue *queue;
     struct kl_live__turn *next;
 };
 /* Returns the number of a user's re-run queries that are queued or running. */
@@ -655,7 +662,7 @@ struct kl_live__hub {
     /* The following fields may be read by any thread. */
     _Atomic size_t backlog; /* bytes in change batches that have been posted but not delivered yet */
     _Atomic uint64_t n_clients, delivered, to_catch_up, resyncs, runs, queued_bytes,
-        n_stalled;             /* counters; written only by the event loop */
+        n_stalled;             /* statistics counters; written only by the event loop */
     struct kl_histogram event; /* latency from a commit until its events are handed to the sockets */
 };
 /* Returns the hub of an event loop, and creates it on first use. Must be called on that loop. */
@@ -691,7 +698,7 @@ enum kl_live__event_kind {
 };
 struct kl_live__event {
     struct kl_live__group *group;
-    struct kl_frame *text; /* counted reference, or NULL */
+    struct kl_frame *text; /* encoded message of the event, with a reference held; may be NULL */
     int64_t seq;
     const char *code;
     enum kl_live__event_kind kind;

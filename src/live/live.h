@@ -40,9 +40,10 @@ struct kl_live_options {
     struct kl_engine *engine;
     /* If one of the next three limits is exceeded, the subscription falls behind and reads the missed changes from
      * storage. */
-    size_t max_output_bytes;     /* output queued for one connection; 0 means 1 MiB */
-    size_t max_buffered_bytes;   /* changes buffered while a subscription's rows are being read; 0 means 256 KiB */
-    size_t max_backlog_bytes;    /* changes that an event loop has not processed yet; 0 means 64 MiB */
+    size_t max_output_bytes; /* limit on the output queued for one connection; 0 means 1 MiB */
+    /* Limit on the changes buffered while a subscription's rows are being read; 0 means 256 KiB. */
+    size_t max_buffered_bytes;
+    size_t max_backlog_bytes;    /* limit on the changes that an event loop has not processed yet; 0 means 64 MiB */
     int64_t max_snapshot_ms;     /* maximum time for reading from one snapshot of the store; 0 means 5000 */
     uint32_t max_per_user;       /* maximum number of subscriptions per user; 0 means no limit */
     uint32_t max_per_connection; /* maximum number of subscriptions per connection; 0 means no limit */

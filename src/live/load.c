@@ -230,7 +230,7 @@ void kl_live__load_start(
     }
     ld->snap = p->snap;
     p->snap = NULL;
-    ld->snap_due_ms = INT64_MAX; /* the deadline is set when reading starts */
+    ld->snap_due_ms = INT64_MAX; /* no deadline yet; the snapshot's expiry time is set when reading starts */
     ld->batch_size = kl_live__sub_batch_size(s);
     ld->last_rows = o != NULL && o->from < 0 ? o->last_rows : -1;
     ld->page_bytes = KL_MIN(PAGE_BYTES, ld->live->o.max_output_bytes);

@@ -32,12 +32,14 @@ struct kl_live__index_lookup {
 };
 struct kl_live__load {
     union {
-        struct kl_task task;           /* posted to the event loop */
-        struct kl_fair_task pool_task; /* posted to the query pool; its first member overlays `task` */
+        struct kl_task task; /* task that runs this load on the event loop */
+        /* Task that runs this load in the query pool; its first member overlays `task`. */
+        struct kl_fair_task pool_task;
     };
     struct kl_live *live;
     struct kl_live__hub *hub;
-    struct kl_live__sub *sub;     /* the query pool reads only the constant fields, such as the id and the options */
+    /* Subscription being loaded; the query pool reads only its constant fields, such as the id and the options. */
+    struct kl_live__sub *sub;
     struct kl_live__group *group; /* the subscription's group; counted in group->holds */
     struct kl_snapshot *snap;
     _Atomic bool cancelled;
@@ -46,8 +48,10 @@ struct kl_live__load {
     /* The following fields belong to the thread that currently has the load: the event loop or the query pool. */
     enum kl_live__load_mode mode;
     enum kl_live__load_phase phase;
-    int64_t from, upto; /* the client has everything up to `from`; `upto` is the _seq boundary of the snapshot */
-    /* highest _seq that the client may have seen; greater than `from` if that value may have been rounded */
+    /* The client has all changes up to _seq `from`; the snapshot contains all changes up to _seq `upto`. */
+    int64_t from, upto;
+    /* highest _seq that the client may have seen; greater than `from` if the client may have rounded its cursor to a
+     * double */
     int64_t maybe_from;
     int64_t snap_due_ms;           /* monotonic time at which the snapshot expires */
     int64_t cursor;                /* _seq after which the current phase continues */
@@ -61,7 +65,8 @@ struct kl_live__load {
     /* Counted references to the results of the policy subqueries at the snapshot, and at `from` (NULL if unknown).
      * Equal results are the same pointer. */
     struct kl_sets *sets, *old_sets;
-    /* _seq of the last UPDATE that may have changed a column read by the policy filter, or by a policy subquery */
+    /* _seq of the last UPDATE that may have changed a column read by the policy filter (rows_changed_seq) or by a
+     * policy subquery (sets_changed_seq) */
     int64_t rows_changed_seq, sets_changed_seq;
     struct kl_live__index_lookup index_lookup;
     struct kl_live__frames page; /* messages that have been read but not yet queued for the client */

@@ -87,7 +87,8 @@ static bool is_due(const struct kl_live__load *ld, int64_t began) {
 static enum kl_rc has_unknown_client_version(struct kl_live__load *ld, bool *ret) {
     struct kl_live__reader r;
     struct kl_live__read read = rows_after_cursor(ld, true);
-    /* a row may be visible under either the old or the new policy subquery results */
+    /* if the policy subquery results have changed, check all rows, because the client may have rows that are now
+     * hidden */
     read.bypass_policies = kl_live__load_sets_differ(ld);
     *ret = false;
     enum kl_rc rc = kl_live__reader_open(ld, &r, read);
@@ -174,7 +175,7 @@ static enum kl_rc read_rows(struct kl_live__load *ld, struct kl_live__reader *r)
             }
             n = 0;
             if (kl_live__load_page_full(ld)) {
-                return KL_OK; /* the next step starts after the cursor, so it reads this row again */
+                return KL_OK; /* the page is full; the next step resumes after the cursor, so it reads this row again */
             }
         }
         if (match) {
@@ -299,7 +300,7 @@ static enum kl_rc read_mixed(struct kl_live__load *ld, struct kl_live__reader *r
             KL_TRY(add_mixed(ld, n, last_row));
             n = 0;
             if (kl_live__load_page_full(ld)) {
-                return KL_OK; /* the next step starts after the cursor, so it reads this row again */
+                return KL_OK; /* stop here; the next step resumes after the cursor, so it reads this row again */
             }
         }
         if (row) {

@@ -18,9 +18,9 @@ static enum kl_rc is_visible(struct kl_live__load *ld, struct kl_sets *sets, con
 
 /* ---- deciding whether a resync is needed ---- */
 
-/* Sets *ret if a row has changed since `from` and the client may have an earlier version whose visibility is unknown.
- * That is the case if the policy's columns may have changed, and either the row is hidden now or the results of the
- * policy subqueries have changed. */
+/* Sets *ret to true if a row has changed since `from` and it is unknown whether the client has an earlier version of
+ * it. That is the case if the columns that the policies read may have changed, and either the row is hidden now or the
+ * results of the policy subqueries have changed. */
 static enum kl_rc has_vanished_row(struct kl_live__load *ld, bool *ret) {
     struct kl_live__reader r;
     bool columns_changed = ld->rows_changed_seq > ld->from;
@@ -146,7 +146,8 @@ static enum kl_rc add_visibility_change(struct kl_live__load *ld, const struct k
     if (entered) {
         return kl_live__load_add_change(ld, &ld->page, &row, KL_LIVE__INSERT);
     }
-    row.prev_seq = row.seq <= ld->from ? row.seq : row.prev_seq; /* identifies the version that the client has */
+    /* In the delete event, prev_seq must identify the row version that the client has. */
+    row.prev_seq = row.seq <= ld->from ? row.seq : row.prev_seq;
     row.seq = ld->from;
     return kl_live__load_add_change(
         ld, &ld->page, &row, ld->phase == KL_LIVE__LEFT ? KL_LIVE__DELETE_ROW : KL_LIVE__DELETE_KEY);

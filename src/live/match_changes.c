@@ -21,8 +21,10 @@
 #define LONG_EVENT_BYTES 16384
 #define TIME_SHARE 5
 #define BURST_NS (25 * 1000000)
-#define TEST_NS_MAX 1000000 /* maximum time charged for one row; a longer time means that the thread was descheduled */
-/* value of a partition's `steps` once all its live queries have stopped receiving this commit */
+/* Maximum time charged for matching one row; a longer time means that the thread was descheduled. */
+#define TEST_NS_MAX 1000000
+/* marks a partition (in its `steps` field) whose live queries must all read the rest of the current commit from
+ * storage */
 #define ALL_LOST INT64_MIN
 
 enum kind { KIND_INSERT = 1, KIND_UPDATE, KIND_DELETE };
@@ -198,7 +200,9 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c)
     }
     kl_live__registry_find_versions(r, p, &v);
     p->steps -= kl_live__change_steps(c, ++p->n_changes, r->n_matches);
-    for (size_t i = 0; i < r->n_matches; i++) { /* match_group may end the partition's last group, which frees p */
+    /* `p` must not be used in or after this loop, because match_group may end the partition's last group and so free
+     * `p`. */
+    for (size_t i = 0; i < r->n_matches; i++) {
         match_group(r, &v, r->matches[i]);
     }
     clear_event_cache(r);

@@ -16,11 +16,14 @@ struct history {
     uint32_t version; /* schema version of the table */
     bool has_watchers;
     uint64_t commit_no; /* latest commit that changed the table; the next three fields refer to that commit */
-    int64_t steps; /* remaining CPU budget for the commit; once it is spent, further changes are treated as unknown */
+    /* Remaining CPU budget for the commit; once it is spent, further changes are no longer examined and count as
+     * unknown. */
+    int64_t steps;
     size_t n_changes;
-    /* all cached subquery results on this table are already stale, so further changes need not be matched */
+    /* true if the commit has already invalidated all cached policy subquery results on this table, so that its
+     * remaining changes need not be matched */
     bool all_stale;
-    int64_t since;     /* changes up to this _seq are unknown */
+    int64_t since;     /* nothing is known about the changes up to and including this _seq */
     int64_t changed[]; /* for each column, the _seq of the last UPDATE that changed its value */
 };
 

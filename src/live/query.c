@@ -191,7 +191,7 @@ bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__
 
 struct kl_session kl_live__session_of(
     struct kl_slice user, enum kl_role role, bool acts_for_all, bool by_agent, struct kl_slice claims) {
-    /* a read-only agent that represents any agent in a live query */
+    /* placeholder with read-only scope, used in the session of every live query that an agent has started */
     static const struct kl_agent reader = {.scopes = KL_AGENT_READ, .user_role = KL_ROLE_USER};
     return (struct kl_session){.user = user,
         .role = role,

@@ -88,7 +88,7 @@ enum kl_rc kl_live__reader_open(struct kl_live__load *ld, struct kl_live__reader
         .bypass_policies = read.bypass_policies || !kl_auth_has_policy_filter(&r->evaluation.session, q->plan->table),
         .policy_state = &r->policy_state};
     enum kl_rc rc = KL_E_DECLINED;
-    if (!read.tombstones) { /* only matching rows are needed */
+    if (!read.tombstones) { /* if tombstones are not requested, the scan may skip rows that do not match the query */
         kl_live__query_scan_range(q, &ld->arena, &r->range);
         scan.filter_ranges = &r->range;
         rc = has_index_path(q->plan) ? open_by_index(ld, r, &scan, read.sets) : rc;
@@ -109,8 +109,8 @@ enum kl_rc kl_live__reader_next(struct kl_live__load *ld, struct kl_live__reader
     }
     r->row = (struct kl_live__row){
         .vals = r->vals, .seq = r->slots[0].i, .deleted = r->slots[1].b, .prev_seq = r->slots[3].i};
-    /* A row that UNDO has restored may keep the _seq of its original insert as its origin, but it is still new to every
-     * client. */
+    /* A row that UNDO has restored may still carry the _seq of its original insert. Clients must see it as a new row,
+     * so its current _seq is used as the origin (the _seq at which the row was created). */
     r->origin = r->row.prev_seq == 0 && !r->row.deleted ? r->row.seq : r->slots[2].i;
     KL_ASSERT(r->row.seq <= ld->upto);
     return KL_OK;

@@ -31,7 +31,8 @@ static struct in_value *in_value_of(struct kl_live__map_link *at) { return KL_CO
 static void find_begin(struct kl_live__registry *r) {
     r->n_matches = 0;
     if (++r->change_no == 0) {
-        /* change_no has wrapped, so clear the numbers stored in the entries before they are reused */
+        /* the change counter has wrapped around, so clear the change numbers stored in the hash map's entries before
+         * they are reused */
         for (struct kl_live__map_link *at = kl_live__map_next(&r->eq, NULL); at != NULL;
              at = kl_live__map_next(&r->eq, at)) {
             at->tag = 0;

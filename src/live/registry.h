@@ -18,9 +18,10 @@ struct kl_live__interval_col {
 /* The CPU budget, in steps of about a nanosecond (base/steps.h), for matching the changes of one commit to one
  * partition. */
 #define KL_LIVE__COMMIT_STEPS ((int64_t)30 * KL_BRIEF_STEPS)
-/* Returns the CPU cost in steps of the nth change to a partition within a commit, which may match n_groups subscription
- * groups. The groups add to the cost only after 1000 changes, which is more than a write batch has commands, so that a
- * large number of subscribers alone does not exhaust the budget and force them all to read from storage. */
+/* Returns the CPU cost, in steps, of matching the nth change that a commit makes to a partition against n_groups
+ * subscription groups. The groups add to the cost only after 1000 changes, which is more than the number of commands in
+ * a write batch. Otherwise, a large number of subscribers alone would exhaust the budget and force all of them to read
+ * from storage. */
 static inline int64_t kl_live__change_steps(const struct kl_change *c, size_t nth, size_t n_groups) {
     size_t bytes = n_groups > 0 ? c->new_row.len + c->old_row.len : 0;
     return (int64_t)(1000 + 2 * bytes + (nth > 1000 ? 200 * n_groups : 0));
@@ -38,10 +39,10 @@ struct kl_live__partition {
     struct kl_live__column_set *column_sets;
     uint32_t n_watches, n_notified; /* n_notified counts the re-run queries notified of the latest commit */
     uint64_t commit_no;             /* number of the latest commit that changed the partition */
-    int64_t changed_ns;             /* monotonic time at which that commit became visible, or slightly later */
+    int64_t changed_ns;             /* monotonic time at which commit `commit_no` became visible, or slightly later */
     /* number of the latest commit matched against the partition; the next two fields refer to that commit */
     uint64_t matched_no;
-    int64_t steps; /* remaining CPU budget for matching that commit; see match_changes.c */
+    int64_t steps; /* remaining CPU budget for matching the changes of commit `matched_no`; see match_changes.c */
     size_t n_changes;
     struct kl_live__eq_col *eq;
     struct kl_live__interval_col *range;
@@ -61,7 +62,7 @@ struct kl_live__registry {
     size_t n_matches, cap_matches;
     /* table id -> struct history, which records when each column last changed; see policies.c */
     struct kl_map histories;
-    /* per-lane state of the leaky bucket that limits writer time; see match_changes.c */
+    /* state of the leaky bucket that limits writer thread time, for each hash bucket of users; see match_changes.c */
     int64_t paid_until_ns[KL_LIVE__LANES];
     uint32_t change_no;
     uint64_t commit_no;

@@ -38,8 +38,9 @@
 enum run_state { IDLE, DELAYED, QUEUED, RUNNING };
 struct kl_live__rerun {
     union {
-        struct kl_task task;           /* posted to the event loop when a run has ended */
-        struct kl_fair_task pool_task; /* posted to the query pool; its first member overlays `task` */
+        struct kl_task task; /* task that is posted to the event loop when a run of the query has ended */
+        /* Task that runs the query in the query pool; its first member overlays `task`. */
+        struct kl_fair_task pool_task;
     };
     struct kl_live__group *group;
     void (*altered)(struct kl_live__sub *s, int64_t seq);
@@ -48,10 +49,10 @@ struct kl_live__rerun {
     enum run_state state;  /* modified only by set_run_state */
     bool dirty;            /* data that the query reads has changed since the last run started */
     bool closed;           /* the group accepts no new subscribers */
-    int64_t sent_began_ns; /* began_ns of the last completed run */
+    int64_t sent_began_ns; /* start time (began_ns) of the last completed run of the query */
     int64_t ran_ms;        /* monotonic time at which the last run started */
     struct kl_delayed timer;
-    struct kl_delayed clock;   /* timer that fires when time may have changed the result */
+    struct kl_delayed clock;   /* timer that fires when the passage of time may have changed the query's result */
     bool ticking;              /* the `clock` timer is set */
     struct kl_live__turn turn; /* entry in the fair queue, while the state is QUEUED or RUNNING */
     /* the query bound to a newer catalog, which runs in place of group->query; may be NULL */
@@ -65,7 +66,7 @@ struct kl_live__rerun {
     int64_t seq;
     int64_t began_ns;
     int64_t run_us;          /* duration of the run */
-    int64_t until_change_us; /* microseconds until time changes the result; see struct kl_eval */
+    int64_t until_change_us; /* microseconds until the passage of time changes the query's result; see struct kl_eval */
     bool renewed;            /* no differences are available, so all subscribers receive the whole result */
     enum kl_rc rc;
     struct kl_err err;
@@ -199,7 +200,8 @@ static void run_query(struct kl_task *t) {
         .reads = &reads};
     int64_t seq = kl_engine_cursor(e, KL_TABLE_USER);
     r->began_ns = kl_clock_mono_ns();
-    /* seq equals r->seq on a follower if the leader has written nothing since the last run */
+    /* The cursor never moves backward. On a follower, it stays the same if the leader has written nothing since the
+     * last run. */
     KL_ASSERT(seq >= r->seq);
     r->seq = seq;
     r->until_change_us = INT64_MAX;
@@ -375,8 +377,8 @@ static void rebind_query(struct kl_live__rerun *r) {
         end_subscribers(r, code, err.msg);
         return;
     }
-    /* If the query did not depend on the session before, its subscribers may have different sessions and can no longer
-     * share the group. */
+    /* The subscribers must move to other groups if the query is no longer a re-run query or reads other partitions.
+     * They must also move if its dependence on the session has changed, because their sessions may differ. */
     if (!kl_live__query_is_rerun(q) || kl_live__query_uses_session(q) != kl_live__query_uses_session(g->query) ||
         !kl_live__watches_same_partitions(&r->watches, g->hub->live, q)) {
         kl_live__query_free(q);
@@ -389,7 +391,9 @@ static void rebind_query(struct kl_live__rerun *r) {
     kl_live__query_free(r->rebound);
     r->rebound = q;
     r->dirty = true;
-    r->ran_ms = 0; /* the stale plan did not execute, so the minimum interval does not apply */
+    /* Allow an immediate re-run: the stale plan was not executed, so the minimum interval between runs does not
+     * apply. */
+    r->ran_ms = 0;
 }
 
 /* ---- scheduling ---- */
@@ -424,7 +428,8 @@ static bool evict_one(struct kl_live__hub *h, bool *ret_any) {
          at = kl_live__map_next(&h->reruns, at)) {
         struct kl_live__group *g = KL_CONTAINER_OF(at, struct kl_live__group, link);
         struct kl_live__rerun *r = g->rerun;
-        if (r->state == RUNNING || g->n_subs == 0) { /* the end of a run restarts the eviction timer */
+        /* A running query can be skipped, because the end of its run restarts the eviction timer. */
+        if (r->state == RUNNING || g->n_subs == 0) {
             continue;
         }
         *ret_any |= r->charge.taken > 0;

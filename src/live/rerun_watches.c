@@ -13,7 +13,7 @@ static bool are_watched(const struct kl_live__watch *w, const struct kl_read *re
 }
 
 static void set_task(struct kl_live__watch *w, enum kl_live__watch_task task, const struct kl_read *reads, size_t n) {
-    free(w->wanted.at); /* may be left over from a run whose request was never posted */
+    free(w->wanted.at); /* free any key ranges left over from a run whose watch request was never posted */
     w->wanted = (struct kl_live__reads){.n = n};
     if (n > 0) {
         w->wanted.at = memcpy(kl_xmalloc(n * sizeof(*reads)), reads, n * sizeof(*reads));

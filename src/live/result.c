@@ -17,8 +17,9 @@ struct kl_live__result {
     size_t max_bytes;
     struct kl_sink_col *cols; /* a single allocation that also contains the column names */
     size_t n_cols;
-    bool renewed;             /* the columns have changed since the rows in `last` were stored */
-    struct kl_buf labels;     /* the string "name": for each column, separated by KL_LIVE__CELL_END */
+    bool renewed; /* the columns have changed since the rows in `last` were stored */
+    /* JSON label of each column (its quoted name and a colon), each followed by KL_LIVE__CELL_END. */
+    struct kl_buf labels;
     struct kl_buf text, rows; /* text and row descriptors of the current or latest run */
     bool has_seq;             /* each run has an additional last column with the row's _seq */
     struct kl_buf seqs;       /* _seq values (int64_t) of the current or latest run */
@@ -352,7 +353,7 @@ enum kl_rc kl_live__result_diff(
     }
     kl_live__row_match_deinit(&m);
     kl_buf_deinit(&t.out);
-    /* The run is adopted after a failure too, because the caller then sends all of its rows. */
+    /* The latest run becomes the current result even after a failure, because the caller then sends all rows again. */
     kl_live__result_adopt(r);
     return ok && !t.failed ? KL_OK : no_memory(err);
 }

@@ -88,7 +88,7 @@ struct kl_live__row_match {
     size_t first, n_old, n_new;
     uint32_t *from;  /* for each new row, the 1-based index of the old row that it is paired with, or 0 */
     bool *continues; /* for each old row, whether a new row is paired with it */
-    bool any;        /* the two runs differ */
+    bool any;        /* true if the old and new results differ */
 };
 /* Pairs the rows of two runs. `row_key` is as for kl_live__result_new, and n_row_key is 0 if no key is known. Returns
  * false if out of memory; `m` must be deinitialized in either case. */

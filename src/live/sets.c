@@ -17,8 +17,9 @@
 
 struct reading {
     union {
-        struct kl_task task;           /* posted to the event loop */
-        struct kl_fair_task pool_task; /* posted to the query pool; its first member overlays `task` */
+        struct kl_task task; /* task for the work that runs on the event loop */
+        /* Task for the work that runs in the query pool; its first member overlays `task`. */
+        struct kl_fair_task pool_task;
     };
     /* copy of the writer thread's reply, which owns the snapshot and a reference to the subscription group */
     struct kl_live__sync_point point;
@@ -47,7 +48,7 @@ static void on_read_done(struct kl_task *t) {
 static void run_read(struct kl_task *t) {
     struct reading *r = KL_CONTAINER_OF(t, struct reading, task);
     struct kl_live__sync_point *p = &r->point;
-    /* with a read view, scans check that their index still exists */
+    /* pass the snapshot as a read view, so that an index scan detects that its index has been dropped */
     const struct kl__read_view view = {.snap = p->snap};
     struct kl_live__evaluation x;
     struct kl_policy_state g;

@@ -5,8 +5,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-/* Returns the maximum rounding error of a `from` value that was sent as a number, which JavaScript converts to a
- * double. A value can have been rounded only if a double represents it exactly or its last decimal digit is zero. */
+/* Returns the maximum error that rounding may have caused in a `from` cursor that the client sent as a JSON number,
+ * which JavaScript stores as a double. A rounded value is either exactly representable as a double or ends in the
+ * decimal digit 0, so the result is 0 for any other value. */
 static int64_t rounding_error(int64_t n) {
     bool is_exact_double = n > 0 && n >> __builtin_ctzll((uint64_t)n) < (int64_t)1 << 53;
     return n < (int64_t)1 << 53 || !(is_exact_double || n % 10 == 0) ? 0 : (n >> 52) + 1;

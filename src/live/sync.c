@@ -24,7 +24,7 @@ struct writer_call {
 struct kl_live__sync {
     struct kl_live__sync *next;
     struct kl_live_client *client; /* event loop only; NULL if the client has closed */
-    struct kl_loop *loop;          /* constant, as are the next two fields */
+    struct kl_loop *loop;          /* the client's event loop; like `live` and `n_calls`, never modified */
     struct kl_live *live;
     unsigned n_calls;
     int64_t id, seq;

@@ -58,7 +58,8 @@ static void on_leave_reply(struct kl_task *t) {
 /* Reports to the writer thread how many members have left an unused group, so that the writer can unregister it. */
 static void leave_writer(struct kl_live__group *g) {
     if (g->left == 0) {
-        /* a subscription has joined at the writer thread, and will reference the group when its reply arrives */
+        /* nothing to report yet: a subscription is joining the group, and will reference it when the writer thread's
+         * reply arrives */
         return;
     }
     struct leave_call *c = kl_xcalloc(1, sizeof(*c));

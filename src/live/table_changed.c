@@ -31,8 +31,8 @@ void kl_live__table_changed(void *ctx, unsigned writer, uint32_t table_id, struc
         kl_live__forget_history(r, table_id);
     }
     kl_live__batches_begin(r);
-    /* The id may belong to a view. The registry does not record which queries read a view, so all re-run queries are
-     * invalidated in that case. */
+    /* The changed or dropped object may be a view. The registry does not record which queries read a view, so all
+     * re-run queries are invalidated in that case. */
     invalidate_table(r, table == NULL || table->type == KL_TABLE_VIEW ? 0 : table_id);
     kl_live__registry_find_table(r, table_id);
     for (size_t i = 0; i < r->n_matches; i++) {

@@ -4,14 +4,15 @@
 
 #include <stdlib.h>
 
-#define MAX_SHARDS 1026 /* up to 1,024 user shards and two others */
+#define MAX_SHARDS 1026 /* up to 1,024 user shards, plus the meta shard and the shared shard */
 
 struct kl_commit_log {
     struct kl_store *store;
     bool sync;
     /* number of commits per shard; each element is accessed only by the thread that commits to that shard */
     uint64_t commits[MAX_SHARDS];
-    int64_t applied_seq; /* last _seq in the `applied` record; only one thread applies a log, so it needs no lock */
+    /* Last _seq stored in the APPLIED record; needs no lock, because only one thread applies a log. */
+    int64_t applied_seq;
 };
 
 struct kl_commit_log *kl_commit_log_new(struct kl_store *s, bool sync) {
@@ -94,7 +95,8 @@ enum kl_rc kl_commit_log_apply(struct kl_commit_log *l, const struct kl_position
     if (rc == KL_OK) {
         kl_batch_release_save_point(batches[0]);
     } else {
-        kl_batch_rollback(batches[0]); /* restore the batch, because the caller may retry */
+        /* Remove the APPLIED record from the batch, because the caller may retry the commit. */
+        kl_batch_rollback(batches[0]);
     }
     return rc;
 }

@@ -25,7 +25,7 @@ enum kl_mcp__error { /* JSON-RPC error codes */
     KL_MCP__NO_METHOD = -32601,
     KL_MCP__INVALID_PARAMS = -32602,
     KL_MCP__INTERNAL_ERROR = -32603,
-    KL_MCP__NO_RESOURCE = -32002, /* used only in revisions before 2026-07-28 */
+    KL_MCP__NO_RESOURCE = -32002, /* unknown resource; used only in MCP revisions before 2026-07-28 */
     KL_MCP__HEADER_MISMATCH = -32020,
     KL_MCP__NO_VERSION = -32022,
 };
@@ -101,7 +101,7 @@ struct kl_mcp__call {
     /* State for live queries */
     struct kl_live_client *client;
     struct kl_delayed tick;
-    void *waiter; /* the state of watch.c or resources.c that the tick callback uses */
+    void *waiter; /* state of the waiting request (watch.c or resources.c), for use by the timer callback */
 };
 
 /* Returns the JSON text of an object's member, or an empty slice if the member is missing or `json` is empty. */

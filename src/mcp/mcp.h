@@ -42,7 +42,7 @@ struct kl_mcp_request {
     struct kl_slice body;
     /* values of the MCP headers; ptr is NULL if a header is absent */
     struct kl_slice version_header, method_header, name_header;
-    struct kl_session session; /* the caller's session, which must have an agent */
+    struct kl_session session; /* the caller's session, which must have been authenticated with an agent token */
     struct kl_arena *arena;
     struct kl_buf *out;
     /* Inputs that only kl_mcp_start needs */
@@ -62,7 +62,7 @@ struct kl_mcp_request {
 
 /* The requirement that a node must meet before it can start a request. */
 enum kl_mcp_need {
-    KL_MCP_COMPLETE, /* none: the response is already complete */
+    KL_MCP_COMPLETE, /* no requirement, because the response is already complete */
     KL_MCP_READS,    /* the node must have applied everything that the cluster has committed */
     KL_MCP_WAITS,    /* like KL_MCP_READS, but the request may wait for a long time */
     KL_MCP_WRITES,   /* the node must be the leader */

@@ -149,7 +149,7 @@ enum revision { EARLIER = 1, CURRENT = 2 };
 static const struct method {
     const char *name;
     unsigned revisions;
-    const char *name_param; /* the parameter that the Mcp-Name header repeats, or NULL */
+    const char *name_param; /* name of the parameter whose value the Mcp-Name header must repeat, or NULL */
     enum kl_mcp_need (*read)(struct kl_mcp__call *c);
 } methods[] = {
     {"initialize", EARLIER, NULL, initialize},

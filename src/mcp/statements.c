@@ -41,8 +41,8 @@ static void skip_end(struct kl_sink *s, uint64_t n) {}
 
 static void skip_message(struct kl_sink *s, uint64_t n, struct kl_slice message) {}
 
-/* Adds a row to the result unless the token's read budget is used up. A call that has committed cannot be rejected for
- * reading too many rows, so it must enforce the budget itself. */
+/* Adds a row to the result unless the token's limit on rows read is used up. The limit is enforced here because a call
+ * that has committed a write can no longer be rejected for exceeding it. */
 static void add_row_in_budget(struct kl_mcp__call *c, const struct kl_val *vals) {
     c->result.has_more |= c->result.n_rows >= c->logged.reads_left;
     kl_mcp__add_row(&c->result, vals);
@@ -82,7 +82,7 @@ static void put_change_id(struct kl_mcp__call *c) {
 
 static void on_written(struct kl_mcp__call *c) {
     struct kl_mcp__result *a = &c->result;
-    /* the count that system.calls records, which includes cascaded rows */
+    /* Report the same row count as system.calls, which includes rows changed by cascading foreign keys. */
     unsigned long long n = c->logged.allowance.committed;
     kl_buf_printf(&a->members, "%s,\"rows\":%llu", c->n_tables > 0 ? "]" : "", n);
     kl_mcp__note(a, "Committed: %llu row%s changed.", n, plural(n));
@@ -93,8 +93,8 @@ static void on_written(struct kl_mcp__call *c) {
     kl_mcp__finish(c, KL_OK);
 }
 
-/* A single statement runs without an explicit transaction, so that it can write to a STREAM table, which explicit
- * transactions cannot. */
+/* Runs the `write` tool. A single statement runs without an explicit transaction, because explicit transactions cannot
+ * write to STREAM tables. */
 void kl_mcp__write(struct kl_mcp__call *c) {
     c->sink = (struct kl_sink){begin_returned, on_returned_row, end_returned, skip_message};
     c->exec.transaction = c->args.n_statements > 1;

@@ -28,17 +28,20 @@
 struct watch {
     struct kl_mcp__call *c;
     struct kl_exec_part query;
-    bool by_row;    /* the query is tracked row by row; if false, it is rerun as a whole after a change */
-    bool is_stream; /* an incrementally tracked query of a STREAM table, which resends all rows on every resume */
+    bool by_row; /* the query is tracked row by row; if false, it is rerun as a whole after a change */
+    /* The query is tracked row by row and reads a STREAM table, so all rows are sent again on every resume. */
+    bool is_stream;
     struct kl_sink_col cols[KL_MCP__COLUMNS_MAX]; /* the result columns: _change, followed by the query's columns */
     size_t n_cols;
     bool has_key;
-    int64_t since, seq; /* the _seq of the agent's cursor (-1 to start now), and the _seq that the response reaches */
+    /* `since` is the _seq of the agent's cursor (-1 to start now); `seq` is the _seq up to which the response is
+     * complete. */
+    int64_t since, seq;
     uint64_t known_digest, digest;
     bool has_known_digest, has_digest;
     bool is_loading; /* the batches of a complete result are still arriving */
     bool is_reset;
-    bool seeks_end; /* a complete result was too large, so only its final cursor is still needed */
+    bool seeks_end; /* the full result was too large to return, so only the cursor at its end is still needed */
     unsigned syncs; /* number of sync requests whose `synced` message has not arrived yet */
     int64_t until_ms;
 };
@@ -299,7 +302,8 @@ static enum kl_rc process_batch(struct watch *w, struct kl_slice message) {
         return KL_OK;
     }
     w->is_loading = false;
-    if (w->since < 0 && !w->by_row && !w->has_known_digest) { /* without a cursor, the initial result is the baseline */
+    /* If the agent gave no cursor, later results are compared with the initial result. */
+    if (w->since < 0 && !w->by_row && !w->has_known_digest) {
         w->known_digest = w->digest;
         w->has_known_digest = true;
     }

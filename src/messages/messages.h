@@ -22,7 +22,8 @@
 struct kl_msg_whole {
     int64_t value; /* the value, which is never negative */
     bool present;
-    bool from_text; /* the value was sent as a string; a JSON number may have been rounded to a double */
+    /* The value was sent as a string and is exact, whereas a JSON number may have been rounded to a double. */
+    bool from_text;
 };
 /* The SQL parameter values of a request. When they are parsed, strings become text with KL_VAL_UNKNOWN, and also with
  * KL_VAL_JSON_STRING if the request sets `json_strings`. Arrays and objects become KL_T_JSON, except that the JSON form
@@ -30,7 +31,7 @@ struct kl_msg_whole {
 struct kl_msg_params {
     const struct kl_val *vals;
     size_t n;
-    struct kl_slice json; /* the values as a JSON array; used only for writing */
+    struct kl_slice json; /* the parameter values as a JSON array; used only when a message is written */
 };
 
 #define KL_STRUCT(type, doc) struct kl_msg_##type {

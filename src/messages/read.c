@@ -732,7 +732,8 @@ enum kl_rc kl_msg_read_params(
 }
 
 static void mark_json_strings(const struct kl_msg_params *params) {
-    struct kl_val *vals = (struct kl_val *)params->vals; /* the reader allocated this array, so it may be modified */
+    /* Casting away const is safe, because the message reader allocated this array. */
+    struct kl_val *vals = (struct kl_val *)params->vals;
     for (size_t i = 0; i < params->n; i++) {
         vals[i].flags |= vals[i].flags & KL_VAL_UNKNOWN ? KL_VAL_JSON_STRING : 0;
     }

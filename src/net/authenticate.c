@@ -261,7 +261,8 @@ enum kl_rc kl_net__check_caller(struct kl_exec *x) {
     if (r->session.agent) {
         return kl_agent_check(r->loop->net->o.tokens, r->session.agent, &x->err);
     }
-    if (!r->req) { /* the token was stored in h2o's request, which has been released */
+    /* The token can no longer be checked, because it was stored in h2o's request, which has been released. */
+    if (!r->req) {
         return kl_fail(&x->err, KL_E_CANCELLED, "the request was canceled");
     }
     return r->token.ptr ? kl_net__check_token(r->loop, r->token, r->local, &r->arena, &identity, &x->err) : KL_OK;

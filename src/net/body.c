@@ -34,7 +34,7 @@
 
 struct head {
     size_t len;
-    char *framing; /* name of the Content-Length or Transfer-Encoding header, in the input buffer */
+    char *framing; /* points to the name of the Content-Length or Transfer-Encoding header in the input buffer */
     size_t n_framing;
     struct kl_slice length;
     bool chunked, multipart, encoded, expects;
@@ -163,7 +163,7 @@ static void on_read(h2o_socket_t *sock, const char *err) {
     if (err || inspect_request(c, sock->input)) {
         sock->_cb.read = read;
     }
-    read(sock, err); /* may free c */
+    read(sock, err); /* h2o's read callback may free the connection `c` */
 }
 
 void kl_net__body_watch(struct kl_net__conn *c) {
@@ -215,7 +215,7 @@ static void close_body(struct kl_net__conn *c) {
     if (!c->body.head) {
         return;
     }
-    /* leftover bytes belong to a pipelined request that h2o has not seen */
+    /* any bytes left in the body's buffer belong to a pipelined request that h2o has not seen */
     c->body.has_more = c->body.has_more || c->sock->input->size > 0;
     h2o_buffer_dispose(&c->sock->input);
     c->sock->input = c->body.head;
@@ -271,7 +271,7 @@ static void read_piece(struct kl_net__request *r) {
 
 static void on_continued(h2o_socket_t *sock, const char *err) {
     struct kl_net__request *r = conn_of(sock)->body.reader;
-    if (!r) { /* the read was stopped in the meantime */
+    if (!r) { /* no request is waiting for the body, because the read was stopped before this callback ran */
         return;
     }
     if (err) {

@@ -53,7 +53,7 @@ static void read_text(struct kl_feed *f, struct kl_buf *out) {
     if (!c->r->req) {
         f->take(f, false, kl_fail(&err, KL_E_CANCELLED, "the client has disconnected"), &err);
     } else if (c->is_streamed && c->r->loop->phase != KL_NET_SERVING) {
-        /* with an Idempotency-Key, the client can resume after the restart */
+        /* abort a streamed COPY at shutdown; a client that sent an Idempotency-Key can resume it after the restart */
         f->take(f, false, kl_fail(&err, KL_E_SHUTTING_DOWN, "the server is shutting down"), &err);
     } else if (c->is_streamed) {
         kl_buf_clear(out);

@@ -170,7 +170,7 @@ void kl_net__download(struct kl_net__request *r, struct kl_net__download *d, con
     d->payer = d->payer.len ? d->payer : r->session.user;
     kl_charge_begin(&r->charge, r->loop->net->o.budget, d->payer);
     d->wants_body = kl_net__wants_body(r);
-    /* Range applies only to GET */
+    /* The Range header applies only to GET, so ignore it for HEAD. */
     d->range = d->wants_body ? kl_arena_dup(&r->arena, kl_net__header(r, "range")) : KL_SLICE_NONE;
     post_read(d, run_open);
 }

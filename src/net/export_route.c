@@ -39,7 +39,7 @@ static enum kl_rc open_file(struct kl_net__download *d, struct kl_err *err) {
     kl_buf_deinit(&path);
     KL_TRY(rc);
     if (x->fd >= 0 && fstat(x->fd, &st) != 0) {
-        close(x->fd); /* close_file is called only after a successful open */
+        close(x->fd); /* close the file here, because close_file is called only after a successful open */
         x->fd = -1;
     }
     if (x->fd < 0) {

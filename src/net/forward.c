@@ -319,7 +319,9 @@ static void send_to_leader(struct kl_net__forward *f) {
         return;
     }
     if (unencrypted &&
-        uses_root_token(f->r)) { /* an eavesdropper could use the signature to act as root for a minute */
+        /* Never forward a request with the root token unencrypted, because an eavesdropper could use its signature to
+         * act as root for a minute. */
+        uses_root_token(f->r)) {
         rc = kl_fail(&err, KL_E_INVALID_CREDENTIALS,
             "cannot forward a request with the local root token to another machine without TLS; log in as a user, or "
             "send the request on the leader's machine, %s",
@@ -413,7 +415,8 @@ static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *
     bool refused = rc == KL_OK && (is_error(c->response, KL_E_NOT_LEADER) || (consumer && c->response->status == 503));
     bool unknown = rc == KL_OK ? is_error(c->response, KL_E_COMMIT_UNKNOWN) : c->sent;
     if (consumer && !f->failed) {
-        /* restart the deadline, because the consumer may have been waiting for messages until now */
+        /* restart the retry deadline on the first failure, because a topic consumer may have spent a long time waiting
+         * for messages */
         f->until_ms = kl_clock_mono_ms() + f->r->loop->net->o.leader_timeout_ms;
     }
     bool again = (refused || ((unknown || rc != KL_OK) && !f->named)) && !f->begun &&

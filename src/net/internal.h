@@ -63,7 +63,7 @@ struct kl_net__body {
 struct kl_net__conn {
     struct kl_net__link link;      /* entry in loop->conns */
     struct kl_net__link responded; /* entry in loop->responded */
-    h2o_socket_cb read;            /* h2o's own read callback */
+    h2o_socket_cb read;            /* h2o's original read callback, which the server's callback wraps */
     h2o_socket_cb first_read; /* read callback to install once the first byte has identified the protocol as HTTP */
     struct kl_net__body body;
     int linger; /* duplicate descriptor for a lingering close after the last response, or -1 */
@@ -132,8 +132,8 @@ struct kl_net__loop {
     struct kl_task stop_task, finish_task, move_task;
     struct kl_net__move move; /* parameters of the current round of asking clients to move to another server (ws.c) */
     int64_t move_skip;        /* number of clients to skip before the next one is asked to move to another server */
-    /* earliest times for asking all clients again to move to another server, and for the next rebalancing round
-     * (move.c) */
+    /* earliest times for the next request that all clients move to another server, and for the next round of
+     * rebalancing clients between nodes (move.c) */
     int64_t move_again_ms, rebalance_ms;
     struct kl_delayed forward_watch; /* periodic check for unresponsive targets of forwarded requests (forward.c) */
     bool watches_forwards;
@@ -235,7 +235,7 @@ struct kl_net__request {
     bool local;                   /* the client is on this machine, and the request did not come through a proxy */
     bool https;                   /* a trusted proxy reports that the client used HTTPS */
     bool auth_envelope;           /* errors use the format of /v1/api/auth */
-    bool stopped;                 /* canceled by the server's shutdown rather than by the client */
+    bool stopped;                 /* the request was canceled by the server's shutdown rather than by the client */
     bool waited;                  /* the request waits for new data, so it is left out of the latency histogram */
     bool forwarded;               /* another node of the cluster forwarded this request */
     bool caught_up;               /* the request has passed the cluster's read barrier */
@@ -263,7 +263,8 @@ struct kl_net__request {
     int64_t session_expires_s;
     /* callback that runs once the caller is authenticated and the body is available */
     void (*authenticated)(struct kl_net__request *r);
-    struct kl_task barrier_task; /* task and callback of kl_net__when_caught_up */
+    /* Task with which kl_net__when_caught_up waits for the read barrier before it calls on_caught_up. */
+    struct kl_task barrier_task;
     void (*on_caught_up)(struct kl_net__request *r);
     /* callback of kl_net__oidc_resolve_request; NULL if the request has not used that function */
     void (*on_resolved)(struct kl_net__request *r);
@@ -272,10 +273,11 @@ struct kl_net__request {
     struct kl_auth_op auth;
     struct kl_topic_request topic;
     struct kl_net__upload *upload; /* state of a multipart request; allocated in the arena */
-    struct kl_buf *body_out;       /* destination buffer and callback of kl_net__body_next */
+    struct kl_buf *body_out;       /* buffer to which kl_net__body_next appends body bytes before it calls body_next */
     void (*body_next)(struct kl_net__request *r, enum kl_rc rc);
     struct kl_net__deliveries deliveries;
-    h2o_generator_t watched; /* generator and callback of kl_net__respond_watched */
+    /* h2o generator with which kl_net__respond_watched detects a failed delivery and calls on_undelivered. */
+    h2o_generator_t watched;
     void (*on_undelivered)(struct kl_net__request *r);
     /* pool task and callbacks of kl_net__in_pool; the task is also used by /metrics and by streams */
     struct kl_fair_task turn;
@@ -421,8 +423,8 @@ void kl_net__respond_error(struct kl_net__request *r, int status, const char *co
 void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *err);
 /* Logs an internal error, and replaces its text with the request id unless the caller is an administrator. */
 void kl_net__hide_internals(struct kl_net__request *r, enum kl_rc rc, struct kl_err *err);
-/* Records the time at which the result was ready. Returns the microseconds since the request arrived, rounded up if
- * policies applied to it. */
+/* Records the time at which the result was ready, and returns the microseconds since the request arrived. If row-level
+ * policies applied to the request, the duration is rounded up so that it reveals nothing about hidden rows. */
 int64_t kl_net__stop_clock(struct kl_net__request *r, int64_t now_ns);
 /* Records the request for system.requests, just before the response is sent. `code` and `message` are empty on
  * success. */
@@ -645,8 +647,9 @@ struct kl_net__transport_ops {
     void (*input)(struct kl_net__transport *w, const char *bytes, size_t n);
     /* more bytes can be sent; may be called even if the protocol is not waiting for it */
     void (*writable)(struct kl_net__transport *w);
-    void (*gone)(struct kl_net__transport *w); /* the connection is closed or broken in both directions */
-    /* clients wait for responses, which carry the TCP acknowledgments, so no immediate ACK is needed */
+    void (*gone)(struct kl_net__transport *w); /* called when the connection is closed or broken in both directions */
+    /* true if the protocol responds to each request; the response then carries the TCP acknowledgment, so no immediate
+     * ACK is needed */
     bool request_response;
 };
 struct kl_net__transport {
@@ -692,7 +695,7 @@ struct kl_net__ws {
     /* messages that wait for a read barrier or for an OIDC provider's keys or account creation, or NULL */
     struct kl_net__ws_queue *queue;
     struct kl_ip ip;
-    uint32_t since_s; /* start of the wait for authentication or for the peer's close frame */
+    uint32_t since_s; /* time at which the server began to wait for authentication or for the peer's close frame */
     /* times of the last input and the last ping; like since_s, in seconds since the server started */
     uint32_t received_s, pinged_s;
     uint32_t rate_s, rate_n; /* current second, and the number of messages received in it */
@@ -705,7 +708,7 @@ struct kl_net__ws {
     bool ended : 1;       /* all output has been sent; waiting for the peer to disconnect */
     bool dead : 1;
     bool consumes : 1; /* the connection has an entry in loop->consumers */
-    bool moves : 1;    /* the client moves to another server on request; counted in net->n_moving */
+    bool moves : 1;    /* the client can reconnect to another server when requested; counted in net->n_moving */
 };
 /* Queues a WebSocket frame ahead of the queued live query messages. It is sent by the next flush. */
 void kl_net__ws_put(struct kl_net__ws *ws, enum kl_ws_opcode opcode, struct kl_slice payload);

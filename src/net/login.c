@@ -44,7 +44,7 @@ enum kl_rc kl_net__login_new(
         *ret = kl_net__login_of(&identity, generation);
     }
     if (rc == KL_OK && identity.has_new_email && l->phase == KL_NET_SERVING) {
-        /* the connection does not wait for the email address to be updated */
+        /* update the account's email address in the background; the login does not wait for the update */
         kl_net__oidc_resolve(l, token, NULL, NULL);
     }
     kl_arena_deinit(&arena);

@@ -29,7 +29,7 @@ struct scrape {
     size_t n_lags;
     uint64_t other_lag; /* total lag of the groups beyond LAGS_MAX */
     uint64_t problems[KL_PROBLEM_KINDS];
-    bool clustered; /* if false, the next two fields are unset */
+    bool clustered; /* the server is in a cluster; if false, `cluster` and `cluster_stats` are unset */
     struct kl_cluster_state cluster;
     struct kl_cluster_stats cluster_stats;
     uint64_t leads;
@@ -165,7 +165,7 @@ static void put_peers(struct kl_buf *b, const char *name, const struct scrape *f
     for (size_t i = 0; i < f->cluster.n_members; i++) {
         const struct kl_cluster_member *m = &f->cluster.members[i];
         char text[40];
-        if (i > 0 && value(f, m, text, sizeof text)) { /* the first member is this node */
+        if (i > 0 && value(f, m, text, sizeof text)) { /* skip the first member, which is this node */
             kl_buf_printf(b, "kalamdb_%s{peer=\"%u\"} %s\n", name, m->node, text);
         }
     }

@@ -13,7 +13,8 @@
 #define REPEAT_MS 5000
 #define REBALANCE_MS 1000
 #define STRIDE_MAX 100
-#define TOLERATED_EXCESS 8 /* an excess of this many WebSockets over the mean does not trigger rebalancing */
+/* Rebalancing starts only if this node has this many more WebSockets than 110% of the cluster's mean. */
+#define TOLERATED_EXCESS 8
 
 static bool must_evacuate(const struct kl_net *n) {
     struct kl_cluster *c = kl_engine_cluster(n->o.engine);
@@ -62,7 +63,8 @@ struct kl_net__move kl_net__due_move(struct kl_net__loop *l) {
         return (struct kl_net__move){0};
     }
     if (l->net->moved_by_ms) {
-        /* during shutdown, repeat the request for clients that have not found another server yet */
+        /* during shutdown, periodically repeat the request to move, for clients that have not found another server
+         * yet */
         l->move_again_ms = now_ms + WITHIN_MS;
         return (struct kl_net__move){.stride = now_ms >= l->net->moved_by_ms, .within_ms = WITHIN_MS};
     }

@@ -22,7 +22,7 @@ struct kl_net_postgres {
     bool require_tls;               /* require TLS from clients on other machines */
     uint32_t auth_timeout_s;
     uint32_t max_connections_per_user; /* 0 means no limit */
-    int64_t statement_timeout_ms;      /* this and the next two fields are copies of the engine's limits */
+    int64_t statement_timeout_ms;      /* like max_params and max_sql_bytes, a copy of the engine's limit */
     size_t max_params, max_sql_bytes;
 };
 struct kl_net_options {
@@ -34,8 +34,9 @@ struct kl_net_options {
     struct kl_store *store;
     struct kl_budget *budget; /* budget for the memory that the server holds on behalf of users */
     const char *host;
-    int port;              /* 0 selects a free port */
-    const char *listeners; /* output of kl_net_keep_listeners from before an exec, or NULL */
+    int port; /* 0 selects a free port */
+    /* Listening sockets inherited across an exec, as written by kl_net_keep_listeners; may be NULL. */
+    const char *listeners;
     unsigned loops;
     int backlog;
     uint32_t max_connections;
@@ -43,13 +44,14 @@ struct kl_net_options {
     uint32_t write_timeout_s; /* disconnect a client that reads none of a large response for this long; 0 means never */
     size_t max_body_bytes;    /* larger request bodies are rejected with 413 BODY_TOO_LARGE */
     size_t max_result_bytes;
-    uint32_t max_requests_per_ip_per_sec, max_auth_per_ip_per_sec, max_queries_per_sec; /* 0 means no limit */
-    uint32_t max_signups_per_ip_per_hour;                                               /* 0 means no limit */
+    /* Rate limits; 0 means no limit. */
+    uint32_t max_requests_per_ip_per_sec, max_auth_per_ip_per_sec, max_queries_per_sec;
+    uint32_t max_signups_per_ip_per_hour; /* 0 means no limit */
     uint32_t ws_messages_per_sec;
     size_t ws_max_message_bytes;
     uint32_t ws_auth_timeout_s, ws_client_timeout_s, ws_heartbeat_s;
     bool strict_ws_origin, cookie_secure, allow_remote_setup, connection_protection;
-    const char *const *trusted_proxies; /* addresses or CIDR ranges */
+    const char *const *trusted_proxies; /* addresses or CIDR ranges of the trusted proxies */
     size_t n_trusted_proxies;
     struct kl_net_cors cors;
     struct kl_net_postgres postgres;

@@ -140,7 +140,8 @@ static void redirect_to_client(const struct consent *a, const struct kl_oauth_co
 
 /* ---- endpoints ---- */
 
-/* Scopes that affect other users are unchecked initially. */
+/* Shows the consent page. Initially only the requested read and write scopes are checked, and not the scopes that
+ * affect other users. */
 void kl_net__oauth_authorize(struct kl_net__request *r) {
     struct consent a;
     struct kl_err err = {0};
@@ -226,7 +227,7 @@ void kl_net__oauth_consent(struct kl_net__request *r) {
     for (size_t i = 0; i < KL_LEN(choices); i++) {
         a->chosen |= kl_query_get(form, choices[i].box).ptr != NULL ? a->requested & choices[i].scope : 0;
     }
-    /* drop the scope for writing SHARED tables if write was not selected, because it implies write */
+    /* the scope for writing SHARED tables implies the write scope, so drop it if the user did not select write */
     a->chosen &= a->chosen & KL_AGENT_WRITE ? ~0u : ~(unsigned)KL_AGENT_WRITE_SHARED;
     struct kl_slice user = kl_net__form_value(r, form, "user"), password = kl_net__form_value(r, form, "password");
     a->user = user.len <= KL_EMAIL_MAX && kl_utf8_valid(user) ? user : KL_SLICE_NONE;

@@ -110,8 +110,8 @@ void kl_net__oidc_resolve(
 
 /* ---- for HTTP requests ---- */
 
-/* Continues the request after its OIDC task. A node that awaits a snapshot transfer cannot have the account, so it
- * continues even after an error, and the request is then forwarded. */
+/* Continues the request after its OIDC task. On a node that awaits a snapshot transfer, the request continues even
+ * after an error, because the node cannot have the account yet and will forward the request. */
 static void resume_request(struct kl_net__oidc_task *in) {
     struct kl_net__request *r = in->ctx;
     if (!kl_net__request_release(r) || !kl_net__check_serving(r)) {

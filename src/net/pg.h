@@ -29,7 +29,7 @@ void kl_net__tls_sent(struct kl_net__tls *t, size_t bytes);
  * empty if the RFC defines no hash for this certificate. */
 struct kl_slice kl_net__tls_binding(const struct kl_net__tls *t, uint8_t buffer[64]);
 
-/* ==== a connection ==== */
+/* ==== state of a PostgreSQL connection ==== */
 struct kl_net__pg {
     struct kl_net__transport transport;
     struct kl_net__link link; /* entry in loop->pgs */
@@ -45,7 +45,8 @@ struct kl_net__pg {
     bool has_turn;    /* the task `turn` has been posted to the loop */
     /* per-address counter that includes this connection until it has logged in, or NULL */
     _Atomic uint32_t *same_address;
-    /* stuck_ms is the time since which the client has not read any output, or 0 if it is reading */
+    /* opened_ms is the time at which the connection was opened; stuck_ms is the time since which the client has read
+     * none of its output, or 0 if it is reading */
     int64_t opened_ms, stuck_ms;
     struct kl_task turn;
     struct kl_net__pg_login *logging_in; /* state of the login in progress (pg_login.c) */
@@ -57,8 +58,9 @@ struct kl_net__pg {
     /* the PostgreSQL session's own completion callback, which pg_exec.c replaces, and its context */
     void (*done)(struct kl_exec *x);
     void *done_ctx;
-    char transaction[40];              /* transaction id with which the statement is submitted */
-    struct kl_description description; /* original description and namespace, restored before a retry */
+    char transaction[40]; /* transaction id with which the statement is submitted */
+    /* The statement's original description; like its namespace `ns`, restored before a retry. */
+    struct kl_description description;
     struct kl_slice ns;
     struct kl_delayed later;
     int64_t leader_deadline_ms; /* deadline for finding a leader; 0 if the statement has not waited for one */

@@ -8,7 +8,7 @@
 #include "net/pg.h"
 
 #define RATE_WAIT_MS 10
-#define LOCK_WAIT_MS 8 /* maximum delay between two attempts on a locked row */
+#define LOCK_WAIT_MS 8 /* maximum delay before retrying a statement that is waiting for a row lock */
 #define LEADER_WAIT_MS 50
 
 /* Passes the statement's result to the session. The connection may be freed during the call. */
@@ -90,7 +90,8 @@ static void on_done(struct kl_exec *x) {
     } else if (x->rc == KL_E_NOT_LEADER) {
         wait_for_leader(c);
     } else if (x->rc == KL_E_NOT_FOUND && c->request->commits && x->transaction_id.len == 0) {
-        /* the transaction is gone, and this COMMIT has not been sent before */
+        /* the engine no longer has the transaction, and this is the first attempt to commit it, so it cannot have
+         * committed */
         fail(c, kl_fail(&x->err, KL_E_CONFLICT, KL_TRANSACTION_LOST));
     } else {
         finish(c);
@@ -140,7 +141,8 @@ static void start(struct kl_task *t) {
         kl_pg_end(c->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);
     }
     if (!r->rolls_back) {
-        /* check for memory eviction here too, so that a client cannot avoid it by keeping its session busy */
+        /* also end the session here if its memory must be reclaimed, so that a client cannot avoid eviction by keeping
+         * its session busy */
         kl_pg_end_if_evicted(c->session);
     }
     uint16_t leader = n->relay != NULL && r->x.feed == NULL && is_for_leader(c) ? kl_net__pg_relay_target(n) : 0;

@@ -21,7 +21,9 @@ struct partition {
 
 struct listener {
     struct listener *next;
-    struct kl_net__pg *c; /* NULL once the listener has ended; it is freed when no request is in progress */
+    /* The connection, or NULL once the listener has ended; an ended listener is freed when no request is in
+     * progress. */
+    struct kl_net__pg *c;
     struct kl_net__loop *loop;
     char *channel, *topic, *user; /* `channel` is the topic name as the client wrote it */
     struct kl_session session;

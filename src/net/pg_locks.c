@@ -190,8 +190,8 @@ static void handle_result(struct kl_net__pg_locks *k) {
 
 /* ---- for the connection ---- */
 
-/* Administrators share one lock scope, so that their migrations are serialized. That scope is the empty name, which no
- * user has. */
+/* All administrators share one namespace of advisory locks, so that their migrations are serialized. That namespace has
+ * the empty name, which no user can have. */
 void kl_net__pg_lock(void *ctx, struct kl_pg_lock_request *r) {
     struct kl_net__pg *c = ctx;
     if (c->locks == NULL) {
@@ -225,7 +225,8 @@ void kl_net__pg_locks_renew(struct kl_net__pg *c) {
     }
 }
 
-/* A request to the lock table can still be in progress here only if the event loop has stopped. */
+/* Frees the connection's advisory lock state, unless a request to the lock table is still in progress. That can happen
+ * only if the event loop has stopped. */
 void kl_net__pg_locks_free(struct kl_net__pg *c) {
     if (c->locks != NULL && !c->locks->is_busy) {
         kl_buf_deinit(&c->locks->held);

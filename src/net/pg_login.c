@@ -100,7 +100,7 @@ static void choose_challenge(struct kl_task *t) {
         reject(c, KL_E_REMOTE_ACCESS_DENIED, &err);
         return;
     }
-    /* computed for every name, so that timing does not reveal which accounts exist */
+    /* compute the mock SCRAM verifier for every user name, so that timing does not reveal which accounts exist */
     kl_scram_mock(o->tokens, in->credentials.user, &verifier);
     bool exists = kl_user_get(o->store, in->credentials.user, &in->arena, &u, NULL) == KL_OK && u.deleted_us == 0;
     bool has_verifier = exists && kl_scram_of(u.password_hash, &verifier);

@@ -16,8 +16,9 @@
 #include <semaphore.h>
 #include <stdlib.h>
 
-#define THREADS 32      /* concurrent statements forwarded by this node; the leader serves 128 for all nodes */
-#define MARGIN_MS 30000 /* added to the statement timeout when waiting for the leader */
+/* Maximum number of statements that this node forwards at once; the leader runs up to 128 for all nodes together. */
+#define THREADS 32
+#define MARGIN_MS 30000                   /* added to the statement timeout when waiting for the leader */
 #define UNLIMITED_MS (24 * 3600 * 1000LL) /* time to wait for the leader if the statement has no timeout */
 #define NOTE_MS 2000
 #define RESULT_BYTES (KL_PEER_BODY_MAX - ((size_t)4 << 20))

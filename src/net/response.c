@@ -56,7 +56,8 @@ static void add_cors(struct kl_net__request *r) {
         return;
     }
     kl_net__add_header(r, "access-control-allow-origin", any ? KL_S("*") : r->headers.origin);
-    if (!any && cors->credentials) { /* never with a wildcard origin, which would let every site use the cookies */
+    /* Never allow credentials with a wildcard origin, because every site could then use the cookies. */
+    if (!any && cors->credentials) {
         add_header_str(r, "access-control-allow-credentials", "true");
     }
     if (cors->expose && *cors->expose) {
@@ -318,7 +319,8 @@ static h2o_iovec_t error_body(h2o_req_t *req) {
             kl_parse_i64(kl_net__slice(req->headers.entries[at].value), &m.size_bytes);
         }
         if (m.size_bytes <= m.max_bytes) {
-            /* the body exceeded only the lower limit of paths that accept short bodies */
+            /* the body is within the server's general limit, so report the lower limit of the endpoints that accept
+             * only short bodies */
             m.max_bytes = (int64_t)req->conn->ctx->globalconf->max_request_entity_size;
         }
     }

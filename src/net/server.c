@@ -26,8 +26,9 @@
 #define MOVE_EACH_MS 5
 /* maximum time for moving clients; the whole shutdown stays below the 30 s that supervisors often allow */
 #define MOVE_MS 20000
-#define MOVE_LATE_MS 5000 /* extra time for slow clients; the wait ends early once all have left */
-#define SCRAPES_MAX 16    /* maximum number of queued /metrics requests */
+/* Extra time for slow clients to move to another server; the wait ends early once all clients have left. */
+#define MOVE_LATE_MS 5000
+#define SCRAPES_MAX 16 /* maximum number of queued /metrics requests */
 
 #ifdef __SANITIZE_ADDRESS__
 /* h2o keeps buffers for reuse in thread-local lists and has no function that frees them. DuckDB leaks a few bytes of

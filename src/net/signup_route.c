@@ -101,8 +101,9 @@ static void submit_signup(struct kl_net__request *r, const struct kl_signup_op *
     kl_engine_signup(r->loop->engine, op);
 }
 
-/* Sets *ret to the user of the request's bearer token, or to an empty name if it has none. Responds and returns false
- * if the token is invalid, because its user would lose the rows of the old account by getting a new one. */
+/* Sets *ret to the user of the request's bearer token, or to an empty name if the request has no token. If the token is
+ * invalid, responds with an error and returns false. Ignoring the token would create a new account, and the user would
+ * lose the rows of the old one. */
 static bool identify_caller(struct kl_net__request *r, struct kl_slice *ret) {
     struct kl_net__identity identity = {0};
     if (r->headers.authorization.len > 0) {

@@ -83,7 +83,9 @@ bool kl_net__check_query_rate(struct kl_net__request *r) {
     struct kl_slice key = r->session.actor;
     if (r->session.agent) {
         memcpy(agents, key.ptr, key.len);
-        agents[key.len] = '\0'; /* user ids contain no NUL, so this key cannot collide with one */
+        /* Append a NUL to form the rate limit key of the user's agents. User ids contain no NUL, so the key cannot
+         * collide with a user id. */
+        agents[key.len] = '\0';
         key = kl_slice(agents, key.len + 1);
     }
     if (kl_limiter_take(r->loop->net->queries, key, r->start_ns)) {
@@ -243,7 +245,8 @@ static void run(struct kl_net__request *r) {
         return;
     }
     if (rc == KL_OK && is_follower &&
-        r->whole.data) { /* keep a copy for forwarding, because parsing modifies the body */
+        /* A follower keeps a copy of the body for forwarding to the leader, because parsing modifies the body. */
+        r->whole.data) {
         r->forward_body = kl_arena_dup(&r->arena, body);
     }
     rc = rc == KL_OK ? set_sql_text(r, body, &x->err) : rc;

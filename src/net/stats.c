@@ -21,7 +21,8 @@ void kl_net__count_up(_Atomic uint64_t *count, _Atomic uint64_t *peak) {
 static void add_loop(const struct kl_net__counts *c, struct kl_net_stats *ret) {
     uint64_t ended = atomic_load(&c->ended), requests = atomic_load(&c->requests);
     ret->requests += requests;
-    /* `ended` is clamped because the loop keeps counting while these values are read */
+    /* the number of ended requests is capped at the number of requests, because the loop updates both counters while
+     * they are read */
     ret->in_progress += requests - KL_MIN(ended, requests);
     ret->accepted += atomic_load(&c->accepted);
     ret->forwarded += atomic_load(&c->forwarded);

@@ -31,7 +31,7 @@ struct kl_net__stream_reader {
     bool has_begun;            /* in EVENTS mode, the response headers have been sent */
     uint64_t cursor;           /* lowest cursor value that the response may contain */
     int64_t checked_ns;        /* time of the last token check */
-    int64_t quiet_until_ns;    /* deadline after which the client is sent an empty result */
+    int64_t quiet_until_ns;    /* long-poll deadline, after which the client gets a response without data */
     struct kl_agent_call call; /* entry in the agent's call log; call.session is NULL if the caller is not an agent */
     bool has_logged_end;       /* the end of the call has been logged; later pages only increase its row count */
     bool is_page_logged;
@@ -71,7 +71,8 @@ static enum kl_rc check_token(struct kl_net__request *r) {
     }
     r->stream->reader->checked_ns = kl_clock_mono_ns();
     if (generation == r->stream->generation && !(r->session.agent && r->waited)) {
-        /* DROP TOKEN does not advance kl_tokens_generation, so a waiting agent cannot take this shortcut */
+        /* the token is still valid; an agent that has waited needs the full check, because DROP TOKEN does not advance
+         * kl_tokens_generation */
         return KL_OK;
     }
     if (!r->token.ptr && r->waited) {

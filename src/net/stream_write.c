@@ -274,7 +274,7 @@ static void on_row_written(struct kl_exec *x) {
     } else if (x->rc == KL_E_UNCHANGED && w->row.is_missing && !inserted) {
         write_row(w, &w->row.insert);
     } else if (x->rc == KL_E_UNCHANGED || (inserted && x->rc == KL_E_CONSTRAINT && w->attempts == 1)) {
-        submit_write(w); /* the stream has changed, or another client may have inserted the row in the meantime */
+        submit_write(w); /* retry, because the stream has changed or another client may have inserted the row */
     } else {
         w->x.err = x->err;
         if (kl_rc_http_status(x->rc) < 500) {
@@ -335,10 +335,13 @@ static void on_described(struct kl_exec *x) {
 
 /* ---- starting a write ---- */
 
-/* Checks the table row that a stream with an into/ path is stored in when it closes, and then submits the write.
- * Binding the row's UPDATE when the stream is created detects a missing permission before the client has streamed a
- * long response. An agent is also checked on each append, because its text would reach the row if its user closed the
- * stream. Other appends only need the row's column, against which the writer thread checks them. */
+/* Checks the target row of a stream with an into/ path, and then submits the write. The target row is the table row
+ * that receives the stream's content when the stream is closed.
+ *
+ * The row's UPDATE is bound when the stream is created, so that a missing permission is detected before the client has
+ * streamed a long response. An agent's permission is also checked on each append, because the appended text would reach
+ * the row if the agent's user closed the stream. For other appends, only the target column is looked up, so that the
+ * writer thread can check the data against it. */
 static void check_target(struct kl_net__stream_write *w) {
     struct kl_net__request *r = w->r;
     bool creates = w->x.kind == KL_DURABLE_CREATE;

@@ -145,7 +145,8 @@ static enum kl_rc read_consume(struct kl_net__request *r, struct kl_topic_reques
     x->limit = m.limit.present ? (size_t)m.limit.value : DEFAULT_LIMIT;
     x->wait_ms = wait_ms(&m);
     bool has_source =
-        x->group.len > 0 || (x->group.ptr == NULL && x->partition >= 0); /* an empty group name is an error */
+        /* The request needs a nonempty group name, or a partition and no group. */
+        x->group.len > 0 || (x->group.ptr == NULL && x->partition >= 0);
     if (!has_source || x->limit == 0 || x->limit > KL_CONSUME_MAX) {
         return kl_fail(err, KL_E_INVALID_INPUT,
             !has_source ? "Invalid JSON payload: specify \"group_id\", or \"partition_id\" to read without a group"

@@ -24,7 +24,7 @@ struct kl_net__upload {
     /* State of the multipart part that is being parsed. */
     struct kl_slice name;
     struct kl_staged *file;  /* file being staged; NULL if the current part is a text field */
-    struct kl_slice *target; /* field below that receives the current text part; NULL if the part is ignored */
+    struct kl_slice *target; /* where to store the current text part (such as `sql`); NULL to ignore the part */
     struct kl_buf text;
     size_t n_parts;
     struct kl_charge staged; /* accounts for the staged files' bytes on disk */

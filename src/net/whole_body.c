@@ -57,7 +57,7 @@ static void begin(struct kl_net__request *r) {
     }
     kl_net__charge(r);
     if (!r->whole.data) {
-        /* copied, because h2o frees its buffer if the client disconnects */
+        /* copy the body, because h2o frees its buffer if the client disconnects */
         kl_buf_slice(&r->whole, kl_net__slice(r->req->entity));
     }
     kl_net__in_pool(r, decompress, on_decompressed);

@@ -128,7 +128,8 @@ static void on_event(struct kl_net__ws *ws, const struct kl_ws_parser *parser, e
         kl_net__ws_close(ws, parser->close_code == 1005 ? 1000 : parser->close_code, "");
         break;
     case KL_WS_ON_BAD:
-        ws->peer_closed = true; /* after a framing error, the boundaries of further frames are unknown */
+        /* Do not wait for the peer's close frame, because frame boundaries are lost after a framing error. */
+        ws->peer_closed = true;
         kl_net__ws_close(ws, parser->close_code, parser->reason);
         break;
     case KL_WS_ON_PONG:

@@ -155,8 +155,8 @@ static void send_messages(struct kl_net__consumer *c) {
     kl_buf_deinit(&c->out);
 }
 
-/* Sends the queued output and starts new CONSUME requests. The `ready` callback of the connection's live query client
- * runs later and calls kl_net__ws_finish_event. */
+/* Sends the queued output and starts new CONSUME requests. It does not call kl_net__ws_finish_event, because the
+ * `ready` callback of the connection's live query client does that later. */
 static void flush_and_feed(struct kl_net__ws *ws) {
     kl_net__ws_flush(ws);
     kl_net__ws_feed_consumers(ws);
@@ -174,7 +174,7 @@ static void on_messages(struct kl_topic_request *x) {
     if (c->ws != NULL && x->rc == KL_OK) {
         send_messages(c);
     } else if (x->rc == KL_E_NOT_LEADER || x->rc == KL_E_COMMIT_UNKNOWN || x->rc == KL_E_CLUSTER_UNAVAILABLE) {
-        kl_buf_deinit(&c->out); /* nothing was delivered; the next request goes to the next leader */
+        kl_buf_deinit(&c->out); /* nothing was delivered; the next CONSUME request goes to the new leader */
     } else if (c->ws != NULL) {
         kl_log_if_internal("net", "consume", x->rc, &x->err);
         kl_live_client_error(ws->client, c->id, error_code(x->rc), kl_slice_str(x->err.msg));

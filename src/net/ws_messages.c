@@ -109,7 +109,7 @@ static void await_resolution(struct kl_net__ws *ws, struct kl_slice token);
 static void reject_token(struct kl_net__ws *ws, struct kl_slice token, enum kl_rc rc, const struct kl_err *err) {
     if (rc == KL_E_TOKEN_EXPIRED) {
         reject_auth(ws, "the token has expired");
-    } else if (rc == KL_E_SCOPE) { /* the token belongs to an agent */
+    } else if (rc == KL_E_SCOPE) { /* an agent's token is not accepted on a WebSocket */
         reject_auth(ws, err->msg);
     } else if (!kl_oidc_is_provider_token(ws->transport.loop->net->o.oidc, token)) {
         reject_auth(ws, "Invalid credentials");
@@ -206,7 +206,8 @@ static void on_authenticate(struct kl_net__ws *ws, const struct incoming *in) {
         ws->moves = true;
         atomic_fetch_add(&net->n_moving, 1);
         if (net->moved_by_ms) {
-            /* keep the client from leaving a working connection for a server that is about to stop */
+            /* this server is about to stop, so reject the client before it gives up a working connection to another
+             * server */
             kl_net__ws_close(ws, 1001, "Server shutting down");
             return;
         }
@@ -561,7 +562,7 @@ static void on_barrier_done(struct kl_task *t) {
     if (ws && q->caught_up && !ws->closing && q->covered_len > 0) {
         handle_covered(q);
     }
-    if (q->resolving) { /* on_resolved continues with the remaining messages */
+    if (q->resolving) { /* on_resolved handles the remaining messages once the OIDC token is resolved */
         kl_net__ws_finish_event(ws);
         return;
     }
@@ -594,7 +595,8 @@ static void on_resolved(struct kl_net__oidc_task *in) {
 }
 
 /* Starts fetching the keys and creating the account that an OIDC token needs, and queues later messages until that
- * completes. If a queue already exists, the caller is processing it, so no other operation is using it. */
+ * completes. An existing message queue can be reused, because the caller is then the only operation that is processing
+ * it. */
 static void await_resolution(struct kl_net__ws *ws, struct kl_slice token) {
     if (!ws->queue) {
         ws->queue = kl_xcalloc(1, sizeof *ws->queue);

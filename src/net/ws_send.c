@@ -18,7 +18,7 @@ struct kl_net__ws_out {
     size_t sent; /* bytes already sent of the first frame, or of `own` if there are no frames */
     unsigned n;
     bool disowned;     /* the live query queue that the frames came from has been closed */
-    struct kl_buf own; /* the server's own encoded frames, sent after `frames` */
+    struct kl_buf own; /* encoded frames that do not come from the live query queue; sent after `frames` */
     struct kl_frame *frames[BATCH_FRAMES];
 };
 
@@ -61,7 +61,8 @@ void kl_net__ws_put(struct kl_net__ws *ws, enum kl_ws_opcode opcode, struct kl_s
     }
     struct kl_buf *own = &out_of(ws)->own;
     if (own->len + payload.len > OWN_MAX) {
-        /* The peer is not reading. Pongs may be dropped, but losing a text message ends the connection. */
+        /* The output buffer is full because the peer is not reading. A pong can simply be dropped, but dropping a text
+         * message must end the connection. */
         ws->dead = ws->dead || opcode == KL_WS_TEXT;
         return;
     }

@@ -22,8 +22,9 @@
 
 struct kl_net__wheel {
     struct kl_net__link at[WHEEL_S * TICKS_PER_S];
-    uint32_t tick; /* next tick to process */
-    /* number of timer wheel lists still to check after users or revocations changed, from the last list down */
+    uint32_t tick; /* next tick of the timer wheel to process */
+    /* number of timer wheel lists whose logins must still be checked after a user change or revocation; the lists are
+     * checked in descending order */
     uint32_t unswept;
     uint64_t generation; /* value of the revocation counter (kl_tokens_generation) at the last timer run */
 };

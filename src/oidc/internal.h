@@ -126,7 +126,8 @@ enum kl_rc kl_oidc__account_id(
  * token's `azp`. */
 struct kl_oidc__expected {
     struct kl_oidc_names audience, parties;
-    bool accepts_client_id; /* `client_id` replaces both claims in a token without `aud`, such as Amazon Cognito's */
+    /* If a token has no `aud`, as with Amazon Cognito, its `client_id` serves as both `aud` and `azp`. */
+    bool accepts_client_id;
 };
 /* Verifies the token's issuer, signature, audience, times and subject with the cached keys, and fills in *ret. */
 enum kl_rc kl_oidc__verify(struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt,

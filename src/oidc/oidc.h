@@ -27,7 +27,8 @@ struct kl_oidc_options {
     const struct kl_oidc_provider *providers; /* kl_oidc_new copies this array */
     size_t n_providers;
     int64_t key_refresh_s;
-    /* Notified with kl_tokens_touch when a key is withdrawn, so that caches drop the tokens signed with that key. */
+    /* When a provider withdraws a key, kl_tokens_touch is called on this object, so that caches drop the tokens signed
+     * with that key. */
     struct kl_tokens *tokens;
 };
 struct kl_oidc;

@@ -14,7 +14,7 @@
 #define SECOND_NS INT64_C(1000000000)
 #define RETRY_S 10
 #define KEYS_MAX_AGE_S 86400
-#define DEMAND_EVERY_S 10 /* on-demand fetches are limited to one per this interval, after an initial burst */
+#define DEMAND_EVERY_S 10 /* minimum seconds between on-demand key fetches, after an initial burst */
 #define DEMAND_BURST 3
 #define JOBS_MAX 4096
 #define LOGIN_THREADS 4

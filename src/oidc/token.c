@@ -98,7 +98,8 @@ static enum kl_rc replace_email(
         }
     }
     if (email.len > 0) {
-        kl_buf_puts(&rewritten, ",\"email\":"); /* the comma is safe, because `sub` is always present */
+        /* The leading comma is valid, because at least the `sub` claim precedes it. */
+        kl_buf_puts(&rewritten, ",\"email\":");
         kl_json_str(&rewritten, email);
     }
     kl_buf_putc(&rewritten, '}');

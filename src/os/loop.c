@@ -54,7 +54,7 @@ static void on_wake(uv_poll_t *poll, int status, int events) {
     struct kl_loop *l = poll->data;
     eventfd_t n;
     eventfd_read(l->wake_fd, &n); /* reset before taking the tasks, so that a later post wakes the loop again */
-    /* read before taking the tasks, so that everything posted before the stop runs */
+    /* read the stop flag before taking the tasks, so that all tasks posted before the stop request still run */
     bool stopping = atomic_load(&l->stopping);
     run_all(l);
     if (stopping) {
@@ -121,7 +121,7 @@ struct kl_loop *kl_loop_new(unsigned index) {
         free(l);
         return NULL;
     }
-    uv_poll_start(&l->poll, UV_READABLE, on_wake); /* neither this call nor the next can fail */
+    uv_poll_start(&l->poll, UV_READABLE, on_wake); /* uv_poll_start and uv_timer_init cannot fail here */
     uv_timer_init(&l->uv, &l->timer);
     l->poll.data = l->timer.data = l;
     l->index = index;

@@ -38,7 +38,8 @@ void kl_mailbox_deinit(struct kl_mailbox *m) {
 
 /* Appends a list of n tasks, releases the lock that the caller holds, and wakes the consumers. */
 static void append_and_unlock(struct kl_mailbox *m, struct kl_task *first, struct kl_task *last, size_t n) {
-    /* Read these fields before publishing the tasks, because their receiver may destroy the mailbox. */
+    /* Copy the wake callback and the mailbox's state before publishing the tasks, because the receiver of the tasks may
+     * destroy the mailbox. */
     void (*wake)(void *) = m->wake;
     void *wake_ctx = m->wake_ctx;
     bool was_empty = m->head == NULL, waited_for = m->waiting > 0;

@@ -13,7 +13,7 @@
 #define LARGE_BYTES (2 << 20) /* mmap threshold; larger than arena chunks, which are reused constantly */
 #define TOP_BYTES (16 << 20)  /* free space at the top of a heap above which the heap is trimmed */
 #define CHECK_INTERVAL_S 10
-/* growth of the resident size since the last malloc_trim that justifies the few milliseconds of another */
+/* minimum growth of the resident size before malloc_trim, which takes a few milliseconds, is called again */
 #define GROWN_BYTES ((uint64_t)32 << 20)
 
 struct kl_memory_trimmer {

@@ -191,7 +191,7 @@ static void *worker_main(void *arg) {
     }
     pthread_mutex_lock(&p->lock);
     w->state = ENDED;
-    wake_monitor(p); /* the monitor may have gone to sleep while the thread's state was destroyed */
+    wake_monitor(p); /* the monitor must join this thread, but may have gone to sleep during thread_deinit */
     pthread_mutex_unlock(&p->lock);
     return NULL;
 }
@@ -237,7 +237,7 @@ static void lower_if_long_running(struct worker *w) {
 static void check_worker(struct worker *w, int64_t now) {
     struct kl_pool *p = w->pool;
     if (w->state == ENDED) {
-        /* does not block for long, because setting ENDED is the thread's last step */
+        /* the join returns quickly, because setting the state to ENDED is the thread's last step */
         kl_os__thread_join(w->thread, w->stack);
         w->state = ABSENT;
     }
@@ -334,7 +334,7 @@ void kl_pool_stop(struct kl_pool *p) {
         KL_ASSERT(pthread_join(p->monitor, NULL) == 0);
         p->has_monitor = false;
     }
-    for (unsigned i = 0; i < max_threads(&p->options); i++) { /* no more workers are started at this point */
+    for (unsigned i = 0; i < max_threads(&p->options); i++) { /* the monitor has exited, so no new worker can start */
         join_worker(&p->workers[i]);
     }
 }
@@ -426,13 +426,14 @@ void kl_pool_wait_begin(void) {
         pthread_mutex_lock(&w->pool->lock);
         release_slot(w);
         if (w->pool->tasks.count > 0) {
-            wake_worker(w->pool); /* if no worker is idle, the monitor starts one */
+            wake_worker(w->pool); /* if no worker is idle, the pool's monitor thread starts a new one */
         }
         pthread_mutex_unlock(&w->pool->lock);
     }
 }
 
-/* Takes a concurrency slot even if none is free, so the pool may run more than `threads` tasks until one finishes. */
+/* Reacquires the worker's concurrency slot after a wait, even if no slot is free. The pool may therefore run more than
+ * `threads` tasks until one finishes. */
 void kl_pool_wait_end(void) {
     struct worker *w = thread_worker;
     if (w && w->pool->options.spare > 0 && --thread_waits == 0) {

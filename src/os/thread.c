@@ -22,7 +22,8 @@ static int start(pthread_t *ret_thread, const pthread_attr_t *attr, void *(*main
     for (size_t i = 0; i < KL_LEN(own_faults); i++) {
         sigdelset(&masked, own_faults[i]);
     }
-    /* A new thread inherits the signal mask, so it cannot receive a signal even briefly. */
+    /* Block the signals before creating the thread. It inherits the signal mask, so there is no window in which it
+     * could receive a signal. */
     pthread_sigmask(SIG_SETMASK, &masked, &before);
     int rc = pthread_create(ret_thread, attr, main, arg);
     pthread_sigmask(SIG_SETMASK, &before, NULL);

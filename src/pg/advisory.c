@@ -108,12 +108,13 @@ static bool would_deadlock(struct holder *all, struct holder *me) {
 
 /* ---- claims ---- */
 
-/* Replaces the locks of `me` with those that its request lists as held. The request may omit locks, which releases
- * them. It may list a lock that is not in the table only while a new leader is rebuilding the table, and only if the
- * lock has no conflict. Otherwise drops all locks of `me` and returns false. */
+/* Replaces the locks of the holder `me` with those that its request lists as held; omitted locks are released. A listed
+ * lock that the table does not record for `me` is accepted only while a new leader is rebuilding the table, and only if
+ * no other holder has a conflicting lock. If a lock is not accepted, drops all locks of `me` and returns false. */
 static bool update_held(struct holder *all, struct holder *me, struct kl_slice claimed, bool is_recovering) {
     size_t n = claimed.len / LOCK_BYTES;
-    struct kl_advisory_lock *held = kl_xcalloc(n + 1, LOCK_BYTES); /* with a spare element for the requested lock */
+    /* The extra element is for the lock that is being requested. */
+    struct kl_advisory_lock *held = kl_xcalloc(n + 1, LOCK_BYTES);
     bool is_valid = true;
     for (size_t i = 0; i < n && is_valid; i++) {
         memcpy(&held[i], claimed.ptr + i * LOCK_BYTES, LOCK_BYTES);
@@ -215,7 +216,8 @@ enum kl_advisory_result kl_advisory_apply(
         all = me;
     }
     if (c->sequence > me->sequence && led_since_ms == t->led_since_ms) {
-        /* skip a request that is older than the connection's latest one, or that belongs to an earlier leadership */
+        /* apply the request only if it is newer than the connection's previous one and belongs to the current
+         * leadership period */
         me->sequence = c->sequence;
         me->last_claim_ms = now_ms;
         result = apply_claim(t, all, me, c, led_since_ms != 0 && now_ms - led_since_ms < KL_ADVISORY_RETAIN_MS);

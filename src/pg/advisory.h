@@ -44,7 +44,7 @@ bool kl_advisory_claim_decode(struct kl_slice bytes, struct kl_advisory_claim *r
 
 /* The result of a claim. The values are sent between nodes, so add new ones at the end. */
 enum kl_advisory_result {
-    KL_ADVISORY_NOT_APPLIED, /* the claim was not applied; every other result implies that it was */
+    KL_ADVISORY_NOT_APPLIED, /* the lock table did not process the claim; with any other result, it did */
     KL_ADVISORY_LOST,        /* the claim lists a lock that the connection no longer holds */
     KL_ADVISORY_GRANTED,
     KL_ADVISORY_BUSY,

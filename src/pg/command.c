@@ -101,7 +101,7 @@ void kl_wire__describe_any(struct kl_pg *s, struct kl_wire__statement *st) {
         return;
     }
     for (size_t i = 0; i < st->description.n_params; i++) {
-        /* the array is in the statement's arena, so it may be modified */
+        /* casting away const is safe, because the parameter array is in the statement's own arena */
         struct kl_type *t = (struct kl_type *)&st->description.params[i];
         t->id = t->id == KL_T_NULL ? KL_T_TEXT : t->id;
     }
@@ -163,7 +163,8 @@ void kl_wire__send_rows(struct kl_pg *s) {
     if (p->sent > from) {
         kl_wire__put_large(s, kl_slice(rows.ptr + from, p->sent - from));
     }
-    if (s->rows_left == 0 && s->unsent.len == 0) { /* suspend even if no rows remain, as PostgreSQL does */
+    /* At the Execute row limit, send PortalSuspended even if no rows remain, as PostgreSQL does. */
+    if (s->rows_left == 0 && s->unsent.len == 0) {
         kl_wire__put_empty(s, 's');
     } else if (p->sent < rows.len || s->unsent.len > 0) {
         kl_wire__push_step(s, kl_wire__send_rows);

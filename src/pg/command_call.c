@@ -286,7 +286,7 @@ static void on_arguments_evaluated(struct kl_pg *s) {
     }
     const struct kl_pg_result *result = &s->helper->result;
     if (result->rows.len == 0 || kl_wire__row_at(result, 0).len != result->rows.len) {
-        /* the query did not return exactly one row */
+        /* Only a query that returns exactly one row is supported. */
         fail_unsupported_form(s);
         return;
     }
@@ -310,7 +310,8 @@ void kl_wire__run_call(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     if ((k != NULL ? parse_calls(w, &p->arena, k) : kl_wire__no_memory(s)) != KL_OK) {
         return;
     }
-    /* the argument query may commit on its own only for a single call without WITH, which could modify data */
+    /* the query that computes the arguments may autocommit only if there is a single call and no WITH clause, because a
+     * WITH clause could modify data */
     s->is_last = s->is_last && k->n == 1 && k->with.len == 0;
     kl_wire__push_step(s, k->query.len > 0 ? on_arguments_evaluated : next_call);
     if (k->query.len > 0) {

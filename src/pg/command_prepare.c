@@ -88,8 +88,8 @@ static enum kl_rc parse_prepare(struct kl_wire__parser *w, struct kl_wire__porta
     if (!is_preparable) {
         return kl_wire__syntax_error(w);
     }
-    /* Store the text from the keyword PREPARE on, so that error positions match the client's text if that contains only
-     * this statement. */
+    /* The stored text includes the PREPARE prefix, so that error positions match the client's text if the client sent
+     * only this statement. */
     struct kl_wire__statement *st = kl_wire__statement_new(s, name, p->text.sql);
     if (st == NULL) {
         return s->rc;

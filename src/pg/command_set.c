@@ -153,7 +153,7 @@ void kl_wire__run_set(struct kl_wire__parser *w, struct kl_wire__portal *p) {
         return;
     }
     if (w->tok.kind == KL_TOK_OP && kl_slice_eq_str(w->tok.text, "=-")) {
-        /* the lexer reads "=-" as a single operator */
+        /* The lexer reads "=-" in `SET x=-1` as one operator, so add the minus sign to the value. */
         kl_buf_putc(&value, '-');
         kl_wire__advance(w);
     } else if (!kl_wire__accept_char(w, '=') && !kl_wire__accept_words(w, "to") && !is_special) {

@@ -190,7 +190,7 @@ static void run_on_savepoint(
 }
 
 static void add_savepoint(struct kl_pg *s) {
-    if (s->rc == KL_OK) { /* the engine limits the number of savepoints */
+    if (s->rc == KL_OK) { /* the engine accepted the savepoint, so its limit also bounds this list */
         struct kl_wire__savepoint *top = kl_xcalloc(1, sizeof *top + s->savepoint.len + 1);
         top->below = s->transaction.savepoints;
         top->settings = kl_settings_mark(s->connection.settings);

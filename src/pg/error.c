@@ -34,7 +34,8 @@ void kl_pg_error_of(const struct kl_err *err, enum kl_rc rc, struct kl_slice sql
         ret->routine = KL_S("RevalidateCachedQuery");
     }
     if (strncmp(ret->sqlstate, "23", 2) == 0) { /* integrity constraint violation */
-        /* strip this prefix, because drivers match the remaining text from its start */
+        /* remove the "Primary key violation: " prefix, because drivers expect the message to start with PostgreSQL's
+         * wording */
         const struct kl_slice prefix = KL_S("Primary key violation: ");
         ret->message = kl_slice_from(ret->message, kl_slice_starts_with(ret->message, prefix) ? prefix.len : 0);
         split_detail(ret);

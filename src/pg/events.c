@@ -65,8 +65,8 @@ static void emit_events(struct kl_pg *s, struct kl_slice message, event_handler 
         emit_row_events(s, (struct event){.change = name, .row = rows, .old = old}, handler, ctx);
     }
     if (rows.len > 0 && is(member(control, "status"), "ready")) {
-        /* The check for rows excludes the subscription's acknowledgment, which has the status "ready" before the rows
-         * are sent. */
+        /* A message without a rows array is the subscription's acknowledgment. It can have the status "ready" before
+         * any rows are sent, so it must not produce a "ready" event. */
         handler(s, ctx, &(struct event){.change = "ready", .seq = digits_of(member(control, "last_seq_id"))});
     }
 }
@@ -261,7 +261,7 @@ static bool process_notification(struct kl_pg *s, struct kl_slice awaited, bool 
     struct kl_slice channel = message.len > 0 ? kl_json_text(message, "subscription_id", &s->arena) : KL_SLICE_NONE;
     *ret_is_response = false;
     if (channel.len == 0 || kl_map_get(&s->channels, channel) == NULL) {
-        /* the channel was removed by UNLISTEN in the meantime */
+        /* Ignore a message for a channel that UNLISTEN has removed since the message was queued. */
         return message.len > 0;
     }
     bool has_failed = handle_error_message(s, message);

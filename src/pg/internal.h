@@ -12,7 +12,7 @@
 #include "sql/lex/lex.h"
 #include "sql/settings/settings.h"
 
-#define KL_WIRE__OUTPUT_BYTES ((size_t)64 << 10) /* amount of unsent output at which the session stops processing */
+#define KL_WIRE__OUTPUT_BYTES ((size_t)64 << 10) /* the session pauses while this many bytes of output are unsent */
 #define KL_WIRE__REPORTED 13                     /* number of settings that are reported with ParameterStatus */
 #define KL_WIRE__COLUMNS_CHANGED "cached plan must not change result type"
 
@@ -101,7 +101,7 @@ enum kl_wire__phase {
     KL_WIRE__SCRAM_FINAL,
     KL_WIRE__PASSWORD,
     KL_WIRE__READY,
-    KL_WIRE__ENDING, /* shutting down: must still finish a pending operation or roll back */
+    KL_WIRE__ENDING, /* the session is closing, but must first finish a pending operation or roll back */
     KL_WIRE__CLOSED,
 };
 
@@ -116,13 +116,15 @@ struct kl_pg {
     unsigned requests; /* number of requests made in the current kl_pg_run call, which yields at a limit */
     /* Input and output buffers */
     struct kl_buf in, out;
-    size_t in_at, in_needed;    /* offset of the next message in `in`; the bytes that it needs if it is incomplete */
+    size_t in_at, in_needed;    /* offset of the next message in `in`, and the bytes needed to complete that message */
     size_t out_at, out_flushed; /* offsets in `out`: end of the sent bytes, and end of the flushed bytes */
     struct kl_slice unsent;     /* rest of the last message in `out`, borrowed from a portal; see kl_wire__put_large */
     struct kl_charge in_charge;
-    /* memory accounting for `out`; never fails, because `out` is bounded and errors must still be sent */
+    /* memory accounting for the output buffer; charging never fails, because the buffer is bounded and errors must
+     * still be sent */
     struct kl_charge out_charge;
-    /* memory accounting for everything but `in` and `out`; owned by the engine while it runs a request */
+    /* memory accounting for everything except the input and output buffers; owned by the engine while it runs a
+     * request */
     struct kl_charge charge;
     /* Identity of the client */
     struct kl_wire__startup *startup;
@@ -138,7 +140,7 @@ struct kl_pg {
     struct kl_map statements, portals;
     struct kl_wire__statement *unnamed_statement;
     struct kl_wire__portal *unnamed_portal, *spare_portal;
-    uint64_t changes; /* incremented when name resolution may have changed for this session only */
+    uint64_t changes; /* incremented when a session-local change may affect name resolution */
     struct kl_wire__transaction transaction;
     uint64_t serial;              /* incremented for each portal and lock, so that a rollback can identify newer ones */
     struct kl_wire__locks *locks; /* advisory locks; NULL until the session first requests one */

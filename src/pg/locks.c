@@ -159,8 +159,8 @@ void kl_wire__unlock_since(struct kl_pg *s, uint64_t serial) {
     }
 }
 
-/* Reports an empty list of held locks even if the session has none on record, because one may have been granted while
- * the session was ending. */
+/* Releases all advisory locks when the session ends. The empty list of held locks is reported even if the session has
+ * recorded none, because a lock may have been granted while the session was ending. */
 void kl_wire__unlock_at_end(struct kl_pg *s) {
     if (s->locks != NULL) {
         s->locks->n = 0;

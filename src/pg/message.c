@@ -136,8 +136,8 @@ void kl_pg_warn(struct kl_pg *s, const char *sqlstate, const char *message) {
     }
 }
 
-/* This function does not use the session's error object, because the engine may be running a request with it. Canceling
- * that request makes the engine return soon. */
+/* Ends the session. It does not use the session's error object, because the engine may be using that object for a
+ * running request. Such a request is canceled, so the engine returns soon. */
 void kl_pg_end(struct kl_pg *s, const char *sqlstate, const char *message) {
     if (s->phase >= KL_WIRE__ENDING) {
         return;

@@ -67,7 +67,8 @@ bool kl_pg_response_decode(struct kl_pg_request *r, struct kl_slice bytes);
 
 /* ---- advisory locks ---- */
 struct kl_pg_lock_request {
-    struct kl_slice held; /* the held locks; this field and the next two are as in struct kl_advisory_claim */
+    /* Locks that the connection holds; see struct kl_advisory_claim for `held`, `action` and `wanted`. */
+    struct kl_slice held;
     enum kl_advisory_action action;
     struct kl_advisory_lock wanted;
     int64_t lock_timeout_ms, statement_timeout_ms; /* limits on the wait for the lock; 0 means no limit */
@@ -92,7 +93,7 @@ enum kl_pg_feed { KL_PG_ROWS, KL_PG_NOTIFICATIONS, KL_PG_FEEDS };
  * subscription_ack or an error. */
 struct kl_pg_subscription {
     struct kl_slice id;
-    struct kl_slice topic; /* if a topic with this name exists, it is read instead of running the query */
+    struct kl_slice topic; /* topic to read instead of running `sql`, if a topic with this name exists */
     struct kl_slice sql, ns;
     struct kl_params params;
     bool snapshot;

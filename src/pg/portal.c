@@ -81,7 +81,7 @@ static void pack_statement(struct kl_wire__statement *st) {
     }
     to->charge = st->arena.charge;
     if (!kl_buf_reserve(to, bytes)) {
-        to->charge->refused = 0; /* a failed allocation is not an error here: the statement stays in its arena */
+        to->charge->refused = 0; /* ignore the failed allocation, because the statement can stay in its arena */
         return;
     }
     struct kl_sink_col *packed = (struct kl_sink_col *)(void *)to->data;

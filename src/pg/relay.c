@@ -379,7 +379,7 @@ bool kl_pg_response_decode(struct kl_pg_request *r, struct kl_slice bytes) {
     from.r.failed |= kl_read_u8(&from.r) != FORMAT;
     x->rc = read_error(&from, r);
     struct kl_slice id = read_text(&from), ns = read_text(&from);
-    /* the cast is safe, because a running request owns its connection */
+    /* casting away const is safe, because a running request has exclusive use of its connection state */
     read_state(&from.r, (struct kl_connection *)x->session.connection);
     if (from.r.failed) {
         return false;

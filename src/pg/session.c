@@ -18,7 +18,7 @@
 struct kl_pg *kl_pg_new(const struct kl_pg_options *o) {
     struct kl_pg *s = kl_xcalloc(1, sizeof *s);
     s->o = *o;
-    /* the largest value of a message's length field */
+    /* The length field of a protocol message cannot exceed INT32_MAX. */
     s->o.max_result_bytes = KL_MIN(o->max_result_bytes, (size_t)INT32_MAX);
     kl_buf_init(&s->in, 2 * (o->max_message_bytes + INPUT_BYTES));
     kl_buf_init(&s->out, 2 * (s->o.max_result_bytes + o->max_message_bytes + KL_WIRE__OUTPUT_BYTES));

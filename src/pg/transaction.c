@@ -60,7 +60,8 @@ void kl_wire__commit(struct kl_pg *s) {
 /* Completes a rollback, and restores the settings. Errors are ignored: if the rollback could not reach the engine, the
  * engine aborts the transaction after its idle timeout. */
 static void on_rolled_back(struct kl_pg *s) {
-    if (s->rc == KL_E_CANCELLED && s->transaction.id[0] != '\0') { /* retry if a late cancel request hit the rollback */
+    /* Retry if a late cancel request interrupted the rollback. */
+    if (s->rc == KL_E_CANCELLED && s->transaction.id[0] != '\0') {
         kl_wire__roll_back(s);
         return;
     }

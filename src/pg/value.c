@@ -63,7 +63,8 @@ struct writer {
 static enum kl_rc write_scalar(struct writer *w, uint8_t pg, const struct kl_val *input) {
     struct kl_val v = *input;
     uint8_t native_type = kl_pg_types[pg].native_type;
-    if (!w->binary && is_oid(pg) && v.type == KL_T_TEXT) { /* a regclass value may be the relation's name */
+    /* In text format, a regclass value may be sent as the relation's name. */
+    if (!w->binary && is_oid(pg) && v.type == KL_T_TEXT) {
         native_type = KL_T_TEXT;
     }
     if (v.type != native_type) {

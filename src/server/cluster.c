@@ -53,7 +53,8 @@ static enum kl_rc read_peers(
     return KL_OK;
 }
 
-/* Runs first at startup, so that an invalid configuration creates nothing on disk. */
+/* Validates the cluster settings. It runs before all other startup steps, so that an invalid configuration creates
+ * nothing on disk. */
 enum kl_rc kl_server_check_peers(const struct kl_config *c, struct kl_err *err) {
     struct kl_cluster_peer peers[PEERS_MAX];
     struct kl_buf texts = {0};
@@ -116,8 +117,9 @@ enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_st
         return kl_cluster_install_snapshot(raft_dir, o->path, err);
     }
     if (o->no_log && !data_dir_has(c, "rocksdb")) {
-        /* A new node starts without a store. Earlier erasures did not wait for this node, so its leftover files may
-         * contain erased data. Its export files are removed too; the other nodes have the valid ones. */
+        /* The node has no store, so it joins the cluster as a new node. Earlier erasures of data did not wait for this
+         * node, so its leftover files may still contain erased data. Its export files are removed too, because the
+         * other nodes have the valid ones. */
         KL_TRY(remove_derived(c, err));
         return remove_old(c, "exports", err);
     }
@@ -183,7 +185,8 @@ static struct kl_cluster_setting digest_setting(const struct kl_config *c, const
     return (struct kl_cluster_setting){.name = name, .digest = digest_value(c, key)};
 }
 
-/* Returns one digest for the keys of all identity providers. It is a sum, so that their order does not matter. */
+/* Returns one digest for the settings of all identity providers. It is the sum of the digests of the individual
+ * settings, so that their order does not matter. */
 static struct kl_cluster_setting digest_providers(const struct kl_config *c) {
     struct kl_cluster_setting s = {.name = "oauth.providers"};
     char name[KL_CONFIG_KEY_MAX];

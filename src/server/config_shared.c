@@ -76,7 +76,8 @@ static enum kl_rc set_if_default(struct kl_config_loader *l, int at, const char 
     return old->file || old->name ? KL_OK : kl_config__set_text(l, kl_config__find(kl_slice_str(key)), text, &origin);
 }
 
-/* Skips malformed entries, because cluster.c validates the list later and reports them. */
+/* Finds this node's entry in cluster.peers. Malformed entries are skipped, because cluster.c validates the list later
+ * and reports them. */
 enum kl_rc kl_config__find_self(struct kl_config_loader *l) {
     const struct kl_config_list *peers = &l->config->cluster_peers;
     for (size_t i = 0; i < peers->count; i++) {

@@ -139,7 +139,7 @@ const char *kl_config__nearest(struct kl_slice key) {
     }
     for (size_t i = 0; best == NULL && i < KL_LEN(keys); i++) {
         if (kl_slice_eq(last_part(key), last_part(kl_slice_str(keys[i].key)))) {
-            best = keys[i].key; /* the name is correct, but in the wrong section */
+            best = keys[i].key; /* suggest the key that has the same name in another section */
         }
     }
     return best;

@@ -166,7 +166,8 @@ static void record_origin(
     struct kl_config_loader *l, const struct kl_config_key *key, const struct kl_config_origin *origin) {
     size_t count;
     if (key->offset < offsetof(struct kl_config, providers)) {
-        /* where a value was set is not recorded for the keys of identity providers */
+        /* the origin of a value (file, variable or option) is recorded for all keys except those of identity
+         * providers */
         l->origins[key - kl_config_keys(&count)] = *origin;
     }
 }

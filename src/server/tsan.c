@@ -21,7 +21,7 @@ bool on_report(void *report, bool suppressed) {
     unsigned long start, size;
     int n, n_locs = 0, tid, fd, suppressable;
     __tsan_get_report_data(report, &text, &n, &n, &n, &n_locs, &n, &n, &n, trace, 1);
-    if (n_locs > 0) { /* a report about locks has no location */
+    if (n_locs > 0) { /* ThreadSanitizer reports about locks have no memory location */
         __tsan_get_report_loc(report, 0, &type, &addr, &start, &size, &tid, &fd, &suppressable, trace, 1);
     }
     return suppressed || strcmp(type, "fd") == 0;

@@ -103,7 +103,8 @@ static size_t default_bytes(const struct kl_default *def) {
     return def->kind == KL_DEFAULT_LITERAL && !def->value.null ? fixed_bytes_max + kl_val_borrowed(&def->value) : 0;
 }
 
-/* Returns true if every row of the table can take the default of a new column. */
+/* Returns true if the default of new column c is valid in every user's rows. It must be a literal within the size
+ * limits for agents, or NULL in a nullable column. */
 static bool has_harmless_default(const struct kl_table *t, const struct kl_column_def *c) {
     struct kl_val value = c->def.value;
     if (c->def.kind == KL_DEFAULT_NONE || (c->def.kind == KL_DEFAULT_LITERAL && value.null)) {
@@ -184,9 +185,11 @@ static enum kl_rc check_plan(const struct kl_session *s, const struct kl_plan *p
     case KL_PLAN_UPDATE:
     case KL_PLAN_DELETE:
         return check_write(s, p, err);
-    case KL_PLAN_UNDO: /* An agent can undo only its own changes, and the scopes of a token never change. */
+    /* The write scope suffices, because an agent can undo only its own changes and a token's scopes never change. */
+    case KL_PLAN_UNDO:
         return kl_agent_require_scope(s, KL_AGENT_WRITE, action, err);
-    /* The role `user` can create a standing query only for its own user, and only on a topic that allows this. */
+    /* The scope alone is enough, because the role `user` can create a standing query only for the caller's own user,
+     * and only on a topic that allows standing queries. */
     case KL_PLAN_STANDING:
         return kl_agent_require_scope(s, KL_AGENT_TOPIC, "a standing query", err);
     case KL_PLAN_CREATE_TABLE:

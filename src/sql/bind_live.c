@@ -87,7 +87,8 @@ enum kl_rc kl_sql_fill_params(struct kl_slice query, const struct kl_params *par
     struct kl_tok t;
     const char *done = query.ptr;
     enum kl_rc rc = KL_OK;
-    enum { NONE, ANY, OPEN } before = NONE; /* tracks whether the preceding tokens are "ANY (" or "ALL (" */
+    /* ANY: the previous token was ANY or ALL; OPEN: the previous tokens were "ANY (" or "ALL (". */
+    enum { NONE, ANY, OPEN } before = NONE;
     kl_buf_init(&out, (size_t)1 << 20);
     kl_sql__scan_init(&s, query);
     for (kl_sql__scan(&s, &t); rc == KL_OK && t.kind != KL_TOK_END && t.kind != KL_TOK_BAD; kl_sql__scan(&s, &t)) {

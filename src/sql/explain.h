@@ -10,7 +10,7 @@ struct kl_path_stats {
     const struct kl_access_path *path;
     /* the alternative that was read: `path`, one of path->others, or NULL for a partition scan */
     const struct kl_access_path *chosen;
-    int64_t times;              /* number of executions; decremented if the scan switches to another alternative */
+    int64_t times; /* number of executions that read `chosen`, not counting those that switched to another path */
     uint64_t abandoned_entries; /* entries read from `path` before the scan switched to this alternative */
     uint64_t discarded_rows;    /* number of rows that were read but not returned */
     uint64_t counted_entries;   /* number of index entries that were counted without reading their rows */

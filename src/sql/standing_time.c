@@ -7,7 +7,8 @@
 #include "sql/expr/node.h"
 #include "sql/standing.h"
 
-#define END_US (INT64_C(32503680000) * 1000000) /* the year 3000; later changes of a filter's result are ignored */
+/* Start of the year 3000; time-driven changes of a filter's result from then on are ignored. */
+#define END_US (INT64_C(32503680000) * 1000000)
 /* Limit on clock references in one filter, because the writer thread processes all time-driven changes of a row's
  * result in one step. */
 #define CLOCKS_MAX 8
@@ -180,7 +181,7 @@ static void find_transitions(const struct kl_expr *e, struct kl_eval *ev, int64_
 enum kl_rc kl_standing_next_transition(const struct kl_plan *p, struct kl_eval *ev, int64_t *ret, struct kl_err *err) {
     int64_t transition_us = END_US;
     find_transitions(p->select->filter, ev, &transition_us);
-    /* if the limit on evaluation work was exceeded during the search, its result is unreliable */
+    /* fail if the search exceeded the limit on evaluation work, because the time that it found is then unreliable */
     KL_TRY(kl_eval_charge(ev, 0, err));
     *ret = transition_us < END_US ? transition_us : 0;
     return KL_OK;

@@ -10,7 +10,8 @@
 #include "sql/plan/plan_cache.h"
 
 #define MAX_PLAIN_KEY 4096
-#define BYTE_STEPS 20 /* planning work charged per byte for scanning the text, which is needed even for a cached plan */
+/* Planning steps charged per byte of SQL text, which must be scanned even if the plan is cached. */
+#define BYTE_STEPS 20
 
 struct binding {
     const struct kl_sql_ctx *ctx;

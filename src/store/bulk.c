@@ -56,7 +56,7 @@ struct kl_bulk {
     uint64_t number;
     char name[32]; /* key of the commit record in the "default" column family */
     enum state state;
-    uint64_t position;          /* a log position at or after the commit; set once the commit record is written */
+    uint64_t position;          /* log position at or after this commit; set once the commit record is written */
     struct kl_batch *remainder; /* the operations that are not written to table files */
     struct tables {
         char **paths;
@@ -300,8 +300,8 @@ void kl_store__trim_bulks(struct kl_store *s, uint64_t before, uint64_t most) {
 
 /* ---- creating and freeing ---- */
 
-/* Each row counts as two operations (the row and its primary key), regardless of its indexes. A COPY batch is therefore
- * never large, which avoids small table files that would never be compacted. */
+/* The size test counts each row as two operations (the row and its primary key), regardless of its indexes. A COPY
+ * batch therefore never counts as large, which avoids ingesting small table files that would never be compacted. */
 bool kl_batch_is_large(const struct kl_batch *b) {
     size_t n, rows = 0, min = kl_batch__store(b)->bulk_ops;
     const struct kl_batch__op *ops = kl_batch__ops(b, &n);
@@ -354,7 +354,8 @@ void kl_bulk_free(struct kl_bulk *b) {
 }
 
 void kl_batch_append_bulk(struct kl_batch *to, struct kl_bulk *from) {
-    static const struct kl_snowflake_block none; /* the _seq values are already final */
+    /* An empty block of ids, because the _seq values need no renumbering. */
+    static const struct kl_snowflake_block none;
     kl_batch_append(to, from->remainder, &none);
     kl_batch__attach_bulk(to, from, kl_slice_str(from->name));
 }

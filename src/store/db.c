@@ -95,7 +95,7 @@ static uint64_t property(struct kl_store *s, rocksdb_column_family_handle_t *cf,
 /* Creates and deletes a temporary checkpoint, because a checkpoint flushes all column families before it links their
  * files. rocksdb_flush_cf() flushes only one column family, even if atomic flushes are enabled. */
 char *kl_store__flush_atomically(struct kl_store *s) {
-    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER; /* protects the temporary directory */
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER; /* protects the temporary checkpoint directory */
     kl_autofree char *copy = kl_xprintf("%s-moment", s->path);
     char *error = NULL;
     pthread_mutex_lock(&lock);
@@ -184,7 +184,8 @@ uint64_t kl_store_last_position(struct kl_store *s) { return rocksdb_get_latest_
 
 uint64_t kl_store_oldest_snapshot(struct kl_store *s) {
     uint64_t now =
-        kl_store_last_position(s); /* read this first, so that a snapshot taken concurrently cannot be older */
+        /* Read before the oldest snapshot, so that a snapshot taken in between cannot be older than the result. */
+        kl_store_last_position(s);
     uint64_t oldest = property(s, s->cf_default, "rocksdb.oldest-snapshot-sequence");
     return oldest ? KL_MIN(oldest, now) : now;
 }

@@ -24,10 +24,11 @@ struct kl_store {
     size_t bulk_ops;         /* number of operations from which a batch is committed by ingesting table files */
     bool no_log;             /* the write-ahead log is disabled, so all column families must be flushed atomically */
     uint64_t headroom_bytes; /* free disk space that commits must leave unused; see disk_space.c */
-    atomic_bool has_reserve; /* the file that reserves disk space for startup exists, or cannot be allocated here */
-    atomic_bool is_low;      /* free disk space was below twice headroom_bytes at the last check */
-    atomic_bool is_stalled;  /* RocksDB rejected a write because it ran out of disk space for a table file */
-    atomic_bool failed;      /* a write has failed and the store is read-only; set by any thread, never cleared */
+    /* True if the file that reserves disk space for startup exists, or if the file system cannot allocate it. */
+    atomic_bool has_reserve;
+    atomic_bool is_low;     /* free disk space was below twice headroom_bytes at the last check */
+    atomic_bool is_stalled; /* RocksDB rejected a write because it ran out of disk space for a table file */
+    atomic_bool failed;     /* a write has failed and the store is read-only; set by any thread, never cleared */
     _Atomic uint64_t deleted_bytes[KL_CF_COUNT]; /* bytes that were deleted but may still occupy disk space */
     /* bytes removed by range deletions that may still occupy disk space; counted only without a write-ahead log */
     _Atomic uint64_t deleted_range_bytes[KL_CF_COUNT];
@@ -40,11 +41,12 @@ struct kl_store {
     /* the large commits whose operations files (bulk.c) readers of the write-ahead log still need, oldest first */
     struct kl_store__retained {
         uint64_t number, position;
-    } * retained; /* the array and its counters are protected by retained_lock */
+    } * retained; /* retained, n_retained and cap_retained are protected by retained_lock */
     size_t n_retained, cap_retained;
     /* Ordinary commits hold this lock in shared mode. A large commit, which ingests files, holds it exclusively. */
     pthread_rwlock_t commits;
-    /* odd while a large commit is in progress; reads of the latest state then use the snapshot `before` */
+    /* a counter that is odd while a large commit ingests its files; reads of the latest state then use the snapshot
+     * `before` */
     _Atomic uint64_t epoch;
     pthread_mutex_t before_lock;
     struct kl_snapshot *before; /* snapshot taken just before the large commit in progress; protected by before_lock */
@@ -130,7 +132,7 @@ rocksdb_options_t *kl_store__db_options(const struct kl_store_options *options, 
 /* Keys in the "default" column family. They mark the RocksDB writes that belong to a large commit (one that ingests
  * table files). */
 #define KL_STORE__BULK "bulk "   /* followed by a number: key of the record that marks a large commit as unfinished */
-#define KL_STORE__REPLAY "again" /* first key of a batch that replays operations of a large commit */
+#define KL_STORE__REPLAY "again" /* key that marks a batch as a replay of a large commit; it is the batch's first key */
 /* A reader for the operations file of a large commit: a copy of its operations for recovery, stored as a series of
  * batches ("pieces"). */
 struct kl_store__pieces {
@@ -170,7 +172,7 @@ struct kl_batch__op {
     uint8_t cf;
     bool del;
     bool range; /* deletes all keys in [key, value) */
-    uint8_t at; /* where the operation contains a _seq: flags of enum kl_seq_at */
+    uint8_t at; /* the parts of the operation that contain a _seq, as flags of enum kl_seq_at */
 };
 /* Returns the store that the batch belongs to. */
 struct kl_store *kl_batch__store(const struct kl_batch *b);

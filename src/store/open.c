@@ -142,7 +142,8 @@ enum kl_rc kl_store_open(const struct kl_store_options *options, struct kl_store
 
 static void close_db(struct kl_store *s) {
     kl_snapshot_release(s, s->before); /* a failed large commit leaves this snapshot behind */
-    if (!kl_store_failed(s)) {         /* without a write-ahead log, RocksDB flushes the memtables when it closes */
+    /* Sync the write-ahead log, if there is one; without one, RocksDB flushes the memtables when it closes. */
+    if (!kl_store_failed(s)) {
         /* Sync the log, so that unsynced commits survive a power failure after a clean shutdown. An error is ignored
          * because there is no caller to report it to. */
         char *error = NULL;

@@ -88,7 +88,7 @@ rocksdb_options_t *kl_store__family_options(enum kl_cf cf, rocksdb_cache_t *cach
 
 rocksdb_options_t *kl_store__table_options(struct kl_store *s, enum kl_cf cf) {
     rocksdb_options_t *o = kl_store__family_options(cf, s->cache, KL_STORE__WRITE_BUFFER_BYTES);
-    /* compress quickly now; a later compaction can compress better */
+    /* Use the fast LZ4 compression for ingested files, because a later compaction can compress them better. */
     rocksdb_options_set_bottommost_compression(o, rocksdb_lz4_compression);
     return o;
 }
@@ -97,12 +97,13 @@ rocksdb_options_t *kl_store__db_options(const struct kl_store_options *options, 
     rocksdb_options_t *o = rocksdb_options_create();
     int jobs = options->background_jobs ? options->background_jobs : DEFAULT_JOBS;
     rocksdb_options_set_create_if_missing(o, 1);
-    /* This also adds the column families that a data directory from an older version lacks. */
+    /* Create missing column families, including those that a data directory from an older version lacks. */
     rocksdb_options_set_create_missing_column_families(o, 1);
     rocksdb_options_set_paranoid_checks(o, 1);
     rocksdb_options_set_wal_recovery_mode(o, rocksdb_tolerate_corrupted_tail_records_recovery);
     rocksdb_options_set_db_write_buffer_size(o, write_buffer);
-    /* Without this limit, a rarely written column family would retain every log file since its last flush. */
+    /* Limit the total size of the write-ahead log. Otherwise, a rarely written column family would retain every log
+     * file since its last flush. */
     rocksdb_options_set_max_total_wal_size(o, 2 * write_buffer);
     int files = (int)KL_MIN((uint64_t)DEFAULT_OPEN_FILES, kl_process_file_limit() / 4);
     rocksdb_options_set_max_open_files(o, options->max_open_files ? options->max_open_files : files);

@@ -103,7 +103,7 @@ static void choose_current(struct kl_overlay *o) {
 }
 
 static void advance(struct kl_overlay *o) {
-    if (!o->valid) { /* the seek for a change of direction failed */
+    if (!o->valid) { /* the iterator is invalid here if the seek that reversed its direction failed */
         return;
     }
     if (o->on_batch) {

@@ -19,7 +19,7 @@
 #define FLAG_TOMBSTONE 1u
 #define FLAG_LINEAGE 2u
 
-/* An EMBEDDING is returned as raw row bytes, without byte swapping. */
+/* The host must be little-endian, because an EMBEDDING is returned as raw row bytes, without byte swapping. */
 _Static_assert(__BYTE_ORDER == __LITTLE_ENDIAN, "rows hold little-endian floats");
 
 static bool is_variable(uint8_t repr) { return repr == KL_REPR_TEXT || repr == KL_REPR_BYTES; }

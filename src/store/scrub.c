@@ -214,7 +214,7 @@ static enum kl_rc scrub(struct kl_store *s, struct kl_slice from, struct kl_slic
     const _Atomic bool *stop, struct kl_err *err) {
     KL_TRY(wait_for_snapshots(s, stop, err));
     KL_TRY(flush_all(s, err));
-    /* keys in the meta and log column families are not grouped by user */
+    /* these column families are rewritten entirely, because their keys are not grouped by user */
     static const enum kl_cf whole[] = {KL_CF_META, KL_CF_LOG};
     for (size_t i = 0; i < KL_LEN(whole); i++) {
         add_tables(old, s, kl_store__family_name(whole[i]), KL_SLICE_NONE, KL_SLICE_NONE);

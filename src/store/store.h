@@ -133,7 +133,7 @@ struct kl_layout {
     const struct kl_layout_col *cols; /* the columns in layout order; borrowed from the caller of kl_layout_init */
     struct kl_layout_slot {
         uint32_t at;  /* byte offset in the fixed part, or index among the variable-length columns */
-        uint8_t repr; /* enum kl_repr of the column's type */
+        uint8_t repr; /* physical representation of the column's type (enum kl_repr) */
     } * slots;        /* one entry per column */
 };
 #define KL_ROW_MAX_COLS 1024
@@ -284,9 +284,9 @@ void kl_batch_put(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, struct
 void kl_batch_del(struct kl_batch *b, enum kl_cf cf, struct kl_slice key);
 /* Flags for where an operation contains a _seq, so that kl_batch_append can replace provisional values. */
 enum kl_seq_at {
-    KL_SEQ_IN_KEY = 1,   /* in the last eight bytes of the key, big-endian */
-    KL_SEQ_IN_VALUE = 2, /* in the last eight bytes of the value, big-endian */
-    KL_SEQ_IN_ROW = 4,   /* in the header of the row that is the value; the row's own _seq is in the key */
+    KL_SEQ_IN_KEY = 1,   /* the _seq is in the last eight bytes of the key, big-endian */
+    KL_SEQ_IN_VALUE = 2, /* the _seq is in the last eight bytes of the value, big-endian */
+    KL_SEQ_IN_ROW = 4,   /* the value is a row whose header contains a _seq; the row's own _seq is in the key */
 };
 /* Works like kl_batch_put for an operation that contains a _seq. `at` is a combination of enum kl_seq_at flags. */
 void kl_batch_put_seq(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, struct kl_slice value, unsigned at);

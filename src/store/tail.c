@@ -37,7 +37,8 @@ struct kl_tail {
     struct kl_reader ops;
     /* operations file if the current commit is a large one; while it is open, `ops` reads one of its batches */
     struct kl_store__pieces bulk;
-    struct kl_reader rest; /* the operations that follow the large commit's record in the current commit */
+    /* Unread operations of the current log record, which are returned after those of the large commit. */
+    struct kl_reader rest;
 };
 
 uint64_t kl_store_next_position(struct kl_store *s) { return kl_store_last_position(s) + 1; }
@@ -159,7 +160,9 @@ enum kl_rc kl_tail_next(struct kl_tail *t, struct kl_commit_at *ret, struct kl_e
         if (t->next == end) {
             return KL_E_END;
         }
-        if (t->next > end) { /* the data directory is an older copy, or unsynced commits were lost in a power failure */
+        /* The reader is ahead of the log: the data directory is an older copy, or a power failure lost unsynced
+         * commits. */
+        if (t->next > end) {
             return kl_fail(err, KL_E_NOT_FOUND,
                 "the write-ahead log ends at position %llu, but had already been read up to position %llu",
                 (unsigned long long)end, (unsigned long long)t->next);

@@ -138,7 +138,8 @@ static enum kl_rc commit_bulks(struct kl_store *s, struct kl_batch *const *batch
     kl_store__record_bulks(batches, n, true);
     enum kl_rc rc = commit(s, batches, n, true, err);
     if (rc == KL_E_DISK_FULL) {
-        kl_store__record_bulks(batches, n, false); /* nothing was written */
+        /* Nothing was written, so recovery does not need the files of the large commits. */
+        kl_store__record_bulks(batches, n, false);
     }
     if (rc == KL_OK) {
         rc = kl_store__ingest_bulks(s, batches, n, err);

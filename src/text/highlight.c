@@ -42,7 +42,7 @@ static uint32_t best_window(struct kl_text_query *q, const struct hits *h, uint3
             distinct -= --q->terms[h->list[out].term].count == 0;
         }
         uint64_t score = ((uint64_t)distinct << 32) + (in - out + 1);
-        if (score > best) { /* center the hits in the window */
+        if (score > best) { /* this is the best excerpt so far, so center it on its matching words */
             uint32_t used = h->list[in].position - h->list[out].position + 1, margin = (size - used) / 2;
             best = score;
             from = h->list[out].position > margin ? h->list[out].position - margin : 1;

@@ -29,7 +29,7 @@ struct kl_text__positions {
 };
 struct kl_text__term {
     struct kl_slice stem; /* the stem or prefix to search for */
-    uint8_t part;         /* enum kl_text_part */
+    uint8_t part;         /* how the term is matched against a word (enum kl_text_part) */
     bool wanted;          /* the term occurs at least once without negation */
     uint16_t next;        /* index + 1 of the next term in the hash chain, or 0 at the end */
     uint32_t count;
@@ -41,14 +41,15 @@ struct kl_text_query {
     uint32_t n_nodes, cap_nodes, root; /* root is KL_TEXT__NONE if the query has no words */
     struct kl_text__term *terms;
     uint32_t n_terms, cap_terms;
-    uint8_t first[256]; /* nonzero for each byte with which a term starts */
+    uint8_t first[256]; /* first[b] is nonzero if some search term starts with the byte b */
     /* Hash table of the terms by stem; each entry is the index + 1 of a chain's first term. Every chain ends with all
      * prefix terms. */
     uint16_t chains[KL_TEXT__CHAINS];
     bool ordered; /* the query has a phrase or a negation, so the whole document must be read */
     /* The remaining fields describe the document that was processed last. */
-    bool track_positions;     /* word positions are being recorded */
-    uint32_t words, distinct; /* number of words, and of distinct words (counted only for a tsvector) */
+    bool track_positions; /* word positions are being recorded */
+    /* Number of words in the document, and of distinct words (the latter only for a tsvector). */
+    uint32_t words, distinct;
 };
 
 /* Returns the next term after `after` that matches the word, or NULL. Pass NULL to get the first match. */

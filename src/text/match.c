@@ -86,7 +86,7 @@ struct positions {
     const uint32_t *at;
     uint32_t n, width;
     bool negated;
-    uint32_t *own; /* allocation that the holder must free, or NULL */
+    uint32_t *own; /* heap memory that must be freed with this struct, or NULL */
 };
 enum { BOTH = 1, LEFT = 2, RIGHT = 4 };
 

@@ -37,7 +37,7 @@ static enum kl_rc add_word(
 
 static bool is_last_word(struct kl_text_reader r) {
     struct kl_text_word w;
-    r.language = KL_TEXT_SIMPLE; /* stemming the next word would overwrite the stem of the current one */
+    r.language = KL_TEXT_SIMPLE; /* disable stemming, which would overwrite the stem of the current word */
     return !kl_text_next(&r, &w);
 }
 

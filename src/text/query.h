@@ -9,7 +9,7 @@
 
 /* A subtree of the query, with the number of stop words that were dropped before and after it. */
 struct kl_text__part {
-    uint32_t node; /* KL_TEXT__NONE if there were only stop words */
+    uint32_t node; /* root node of the subtree, or KL_TEXT__NONE if it had only stop words */
     uint32_t before, after;
 };
 struct kl_text__builder {

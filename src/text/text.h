@@ -37,7 +37,7 @@ const char *kl_text_language_name(int language);
 /* ---- words ---- */
 struct kl_text_word {        /* the slices are valid until the next word is read */
     struct kl_slice stem;    /* the stem, which PostgreSQL calls the lexeme */
-    struct kl_slice plain;   /* the stem of `written`; equal to `stem` if the word has no accents */
+    struct kl_slice plain;   /* stem of the word without its accents; equal to `stem` if the word has none */
     struct kl_slice written; /* the unstemmed word in lowercase, without accents */
     uint32_t position;       /* 1-based position in the document; stop words are counted */
     bool stop, accents;
@@ -60,11 +60,13 @@ bool kl_text_next(struct kl_text_reader *r, struct kl_text_word *ret);
 
 /* ---- queries ---- */
 enum kl_text_syntax {
-    KL_TEXT_WEB,      /* web search syntax: invoice -draft "net 30" or receipt; invo* matches a prefix of a stem */
-    KL_TEXT_QUESTION, /* like WEB, but one matching word suffices, because an answer repeats few words of a question */
-    KL_TEXT_PLAIN,    /* all words must occur */
-    KL_TEXT_PHRASE,   /* the words must occur consecutively */
-    KL_TEXT_FORMULA,  /* tsquery syntax: & | ! <-> <2> ( ) and invo:* */
+    KL_TEXT_WEB, /* web search syntax: invoice -draft "net 30" or receipt; invo* matches a prefix of a stem */
+    /* Like KL_TEXT_WEB, but one matching word suffices, because a relevant document repeats few words of a
+     * natural-language question. */
+    KL_TEXT_QUESTION,
+    KL_TEXT_PLAIN,   /* all words must occur */
+    KL_TEXT_PHRASE,  /* the words must occur consecutively */
+    KL_TEXT_FORMULA, /* tsquery syntax: & | ! <-> <2> ( ) and invo:* */
     /* for search boxes: like WEB, but ignores accents, and sett* matches a prefix of the unstemmed word */
     KL_TEXT_SEARCH
 };
@@ -118,7 +120,7 @@ struct kl_text_set {
 enum kl_text_part {
     KL_TEXT_WHOLE,  /* matches this exact stem, with or without accents */
     KL_TEXT_PREFIX, /* matches stems that start with this prefix */
-    KL_TEXT_WRITTEN /* matches words whose unstemmed, unaccented form starts with this prefix */
+    KL_TEXT_WRITTEN /* matches words whose unstemmed, unaccented form starts with the search term */
 };
 /* Callback that looks up the documents that contain a word, and allocates the result in the arena. False positives are
  * allowed. */

@@ -266,7 +266,7 @@ enum kl_rc kl_topic_nack(struct kl_topics *ts, const struct kl_topic_op *op, int
         kl_progress_nack(p, op->offset, now + delay_ns);
         kl_progress_set_reason(p, op->offset, op->value);
         kl_topic__replicate_leases(ts, s, op->partition, op->group);
-        /* wake waiters even if redelivery is delayed, so that they learn its time */
+        /* wake waiting consumers even if the redelivery is delayed, so that they learn when it is due */
         kl_topic__wake(s, (int)op->partition);
     }
     pthread_mutex_unlock(&ts->state_lock);
@@ -339,7 +339,7 @@ static size_t apply_op(struct kl_progress *p, const struct kl_topic_op *op) {
     case KL_TOPIC_SEEK:
         kl_progress_seek(p, op->offset);
         return 0;
-    default: /* KL_TOPIC_KEEP only writes the record */
+    default: /* KL_TOPIC_KEEP persists the group's progress without changing it */
         return 0;
     }
 }
@@ -358,7 +358,7 @@ static void put_record(struct kl_progress *p, struct kl_slice key, struct kl_bat
     kl_progress_encode(p, &record);
     kl_batch_put(batch, KL_CF_META, key, kl_buf_view(&record));
     kl_buf_deinit(&record);
-    p->stored = true; /* if the commit fails, the group is reloaded from the store */
+    p->stored = true; /* safe to set before the commit, because a failed commit reloads the group from the store */
 }
 
 enum kl_rc kl_topic__put_ack(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_topic_op *op,

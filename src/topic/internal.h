@@ -21,7 +21,7 @@ struct kl_topic__state {
      * state_lock */
     unsigned refs;
     struct kl_topic__log *logs;
-    struct kl_map groups;  /* partition u32, name -> struct kl_progress; protected by state_lock */
+    struct kl_map groups;  /* maps (u32 partition, group name) to struct kl_progress; protected by state_lock */
     bool has_groups;       /* all stored consumer groups have been loaded into `groups`; protected by state_lock */
     struct kl_map schemas; /* table id u32, version u32 -> reference to a struct kl_table; protected by state_lock */
     struct kl_topic_waiter *waiters; /* list of consumers that wait for messages; protected by state_lock */

@@ -113,7 +113,7 @@ static enum kl_rc open_log(
         kl_reader_init(&r, kl_slice_from(kl_iter_key(it), 6));
         uint64_t last = kl_read_be64(&r);
         if (kl_topic__head_decode(value, &head, &rest) !=
-            KL_OK) { /* a corrupt message's offset is still known from its key, but its byte position is lost */
+            KL_OK) { /* if the last message is corrupt, its key still gives its offset, but its byte position is lost */
             kl_log_error("topic", "the last message of topic %u, partition %u is corrupt", topic, partition);
             head.at = l->bytes;
         }

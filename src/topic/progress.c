@@ -276,7 +276,8 @@ bool kl_progress_renew(struct kl_progress *p, uint64_t consumer, uint64_t offset
         return false;
     }
     struct kl_progress_slot *s = slot_at(p, offset);
-    bool is_free = s->consumer == 0 && s->due == INT64_MIN; /* not leased since the group was loaded from disk */
+    /* True if the message has not been leased since the group was loaded from disk. */
+    bool is_free = s->consumer == 0 && s->due == INT64_MIN;
     if (s->consumer != consumer && !is_free) {
         return false;
     }

@@ -39,7 +39,8 @@ static enum kl_rc find_first(struct kl_topics *ts, const struct kl_topic *t, uin
             return rc;
         }
         bool fits = rc == KL_OK && h.timestamp_ms >= bounds.since_ms && h.at >= bounds.bytes_before;
-        if (fits || rc == KL_E_CORRUPT) { /* treat a corrupt message as a match, since keeping too much is safer */
+        /* Treat a corrupt message as within the bounds, because retaining too much is safer. */
+        if (fits || rc == KL_E_CORRUPT) {
             hi = mid;
         } else { /* this message is outside the bounds or was just removed, and so are all earlier ones */
             lo = mid + 1;

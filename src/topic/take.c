@@ -176,7 +176,8 @@ static enum kl_rc lease_messages(struct kl_topics *ts, struct kl_topic__state *s
     struct kl_lease leases[KL_CONSUME_MAX];
     size_t n = 0, limit = find_credit(s, c, now);
     c->full = limit == 0;
-    /* a consumer at its lease limit can retry by `until`, when its current leases have expired */
+    /* a consumer that has reached its lease limit should retry at the time `until`, by which its current leases have
+     * expired */
     c->next_due_ns = c->full ? until : INT64_MAX;
     for (uint32_t i = 0; i < n_logs; i++) {
         /* visit every partition, so that a new group is created in all of them at once */
@@ -308,7 +309,7 @@ static enum kl_rc take_for_group(struct kl_topics *ts, struct kl_topic__state *s
 struct span {
     uint64_t from, to;
     int64_t at_ms; /* timestamp of the partition's next message */
-    bool read;     /* at_ms is valid */
+    bool read;     /* true if at_ms has been read and is valid */
 };
 struct merge_scan {
     struct kl_topics *ts;

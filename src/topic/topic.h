@@ -152,7 +152,7 @@ struct kl_consume {
     /* Optional callback that runs after the last message, to commit the changes that belong to the response. If it
      * fails, all messages count as not delivered. */
     enum kl_rc (*commit)(void *ctx, struct kl_err *err);
-    /* Output fields. */
+    /* The following fields are outputs. */
     bool full;  /* nothing was delivered, because the consumer already holds max_held messages */
     bool began; /* the group is new in a partition; the caller must persist its position with KL_TOPIC_KEEP */
     uint32_t next_partition; /* partition of the last message, or the requested partition if there was none */
@@ -227,8 +227,8 @@ enum kl_rc kl_topic_last_ms(
 struct kl_topic_group {
     struct kl_slice name;
     uint32_t partition;
-    int64_t changed_us;                    /* when the group was last created, moved, or acknowledged a message */
-    int64_t oldest_ms;                     /* timestamp of the oldest unacknowledged message; 0 if there is none */
+    int64_t changed_us; /* time at which the group was created, was last repositioned, or last acknowledged a message */
+    int64_t oldest_ms;  /* timestamp of the oldest unacknowledged message; 0 if there is none */
     uint64_t acknowledged, next;           /* first unacknowledged offset, and first undelivered offset */
     uint64_t lag, in_flight;               /* number of unacknowledged messages, and how many of them are leased */
     uint32_t consumers;                    /* number of consumers that hold a lease */

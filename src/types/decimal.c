@@ -54,7 +54,7 @@ enum kl_rc kl_dec_rescale(__int128 v, int from, int to, __int128 *ret) {
 /* A scanned number in the form 0.d1d2d3… × 10^point, where d1 is the first significant digit. */
 struct dec_text {
     bool neg;
-    const char *digits, *end; /* the digits from d1 on; may include the decimal point */
+    const char *digits, *end; /* the digits from the first significant one on; may include the decimal point */
     int64_t point;
     int64_t scale; /* number of fraction digits minus the exponent; may be negative */
     bool zero;
@@ -319,10 +319,11 @@ enum { SIGN_PLUS = 0, SIGN_MINUS = 0x4000, SIGN_NAN = 0xc000, SIGN_INFINITY = 0x
 
 /* Appends a decimal in PostgreSQL's binary format, as groups of four digits. */
 static void to_binary(const struct kl_val *v, struct kl_buf *out) {
-    uint16_t groups[KL_DEC_DIGITS / 4 + 3]; /* least significant group first */
+    uint16_t groups[KL_DEC_DIGITS / 4 + 3]; /* base-10000 digits, least significant first */
     __int128 unscaled = kl_val_dec(v);
     unsigned __int128 rest = unscaled < 0 ? -(unsigned __int128)unscaled : (unsigned __int128)unscaled;
-    /* `digits` counts the digits of the lowest group, which is padded with zeros. */
+    /* `digits` is the number of the value's digits in the current group of four. Only the least significant group can
+     * have fewer than four, and it is padded with trailing zeros. */
     int n = 0, first = 0, digits = v->scale % 4 ? v->scale % 4 : 4;
     for (; rest > 0; digits = 4) {
         groups[n++] = (uint16_t)(rest % kl_types__pow10(digits) * kl_types__pow10(4 - digits));
@@ -355,8 +356,8 @@ static enum kl_rc from_binary(
     bool fits = scale <= KL_DEC_DIGITS;
     for (int i = 0; i < n && fits; i++) {
         unsigned group = kl_read_be16(r);
-        /* The group's power of ten in the unscaled value. If it is negative, the digits beyond the scale are
-         * truncated. */
+        /* The power of ten by which this group of four digits is multiplied in the unscaled value. If it is negative,
+         * the digits beyond the scale are truncated. */
         int zeros = 4 * (weight - i) + scale;
         if (group > 9999) {
             return kl_types__bad_binary(t.id, err);

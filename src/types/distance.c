@@ -11,14 +11,16 @@
 #if defined(__x86_64__) && !defined(__clang__) && !defined(__SANITIZE_ADDRESS__) && !defined(__SANITIZE_THREAD__)
 #define WIDEST __attribute__((target_clones("arch=x86-64-v4", "arch=x86-64-v3", "default")))
 #else
-/* no target_clones: arm64 has one vector width, and sanitizers are not ready when the ifunc resolver runs */
+/* Compile a single version, without target_clones: arm64 has only one vector width, and sanitizers are not initialized
+ * yet when the ifunc resolver runs. */
 #define WIDEST
 #endif
 
 #define LANES 8
 #define CHAINS 4 /* number of independent accumulators, so that additions can overlap */
 #define STEP (LANES * CHAINS)
-#define AHEAD 512 /* prefetch distance in floats; hardware prefetching is shorter and stops at page boundaries */
+/* Prefetch distance in floats; the hardware prefetcher does not reach as far, and stops at page boundaries. */
+#define AHEAD 512
 typedef float lanes __attribute__((vector_size(LANES * sizeof(float))));
 typedef float loose_lanes __attribute__((vector_size(LANES * sizeof(float)), aligned(1), may_alias));
 typedef float loose_float __attribute__((aligned(1), may_alias));

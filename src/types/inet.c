@@ -18,7 +18,7 @@ static void clear_host(uint8_t *address, unsigned size, unsigned bits) {
 void kl_inet_of(const struct kl_val *v, struct kl_inet *ret) {
     unsigned size = v->len > 0 && v->s[0] == 4 ? 4 : 16;
     *ret = (struct kl_inet){.size = (uint8_t)size};
-    if (v->len != size + 2 && v->len != 2 * size + 2) { /* possible only with corrupt data */
+    if (v->len != size + 2 && v->len != 2 * size + 2) { /* any other length means that the stored value is corrupt */
         return;
     }
     ret->bits = (uint8_t)KL_MIN((uint8_t)v->s[size + 1], size * 8);

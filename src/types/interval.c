@@ -33,7 +33,7 @@ static const struct unit units[] = {
     {{"millennium", "millennia", "mil"}, IN_MONTHS, 12000},
 };
 
-#define SUBSECOND_BITS (1u << 0 | 1u << 1) /* bit positions are indexes into units[] */
+#define SUBSECOND_BITS (1u << 0 | 1u << 1) /* bit i stands for the time unit units[i] */
 #define SECOND_BIT (1u << 2)
 #define CLOCK_BITS (SUBSECOND_BITS | SECOND_BIT | 1u << 3 | 1u << 4)
 
@@ -258,7 +258,8 @@ static int year_month(struct cursor *c, struct kl_interval *iv, const struct amo
     if (!digits(c, months.neg, &months.whole) || !within(months.whole, 11)) {
         return RANGE;
     }
-    bool date = c->p < c->end && *c->p == '-'; /* a third number would make it a date */
+    /* A third number, as in 1-2-3, would make the input a date instead of years and months. */
+    bool date = c->p < c->end && *c->p == '-';
     if (date || !first_use(c, unit_of('m', false), &months)) {
         return SYNTAX;
     }

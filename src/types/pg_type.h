@@ -9,7 +9,7 @@
 #include "types/types.h"
 
 enum kl_pg_type_id {
-    KL_PG_DEFAULT, /* use the first entry of pg_types.def for the KalamDB type */
+    KL_PG_DEFAULT, /* use the default PostgreSQL type, which is the KalamDB type's first entry in pg_types.def */
 #define KL_PG_TYPE(id, name, sql_name, oid, array_oid, len, category, ours) KL_PG_##id,
 #include "../../api/pg_types.def"
 #undef KL_PG_TYPE

@@ -9,9 +9,9 @@
 #define KL_CELL_INLINE 12
 
 enum kl_cell_form {
-    KL_CELL_INT, /* also used for booleans and temporal values */
+    KL_CELL_INT, /* integers, booleans, and date and time values */
     KL_CELL_REAL,
-    KL_CELL_DECIMAL, /* unscaled, at the scale of the column's type */
+    KL_CELL_DECIMAL, /* an unscaled integer; the column's type gives the scale */
     KL_CELL_BYTES,
 };
 /* A string cell with the same layout as DuckDB's strings. Up to 12 bytes are stored inline and padded with zeros. For a
@@ -22,7 +22,7 @@ union kl_bytes_cell {
         char inlined[KL_CELL_INLINE];
     };
     struct {
-        uint64_t head; /* the length and the first four bytes */
+        uint64_t head; /* overlays `len` and the first four bytes of the string */
         const char *ptr;
     };
 };

@@ -5,8 +5,8 @@
 
 #include "types/types.h"
 
-struct kl_eval;      /* sql/expr/expr.h */
-struct kl_row_batch; /* row_batch.h */
+struct kl_eval;      /* defined in sql/expr/expr.h */
+struct kl_row_batch; /* defined in row_batch.h */
 
 /* A scan that produces rows. The slots of a row correspond to the list of columns with which the source was opened. */
 struct kl_source {

@@ -38,7 +38,8 @@ static struct kl_type as_decimal(struct kl_type t) {
 static struct kl_type common_decimal(struct kl_type a, struct kl_type b) {
     a = as_decimal(a);
     b = as_decimal(b);
-    if (a.precision == 0 || b.precision == 0) { /* a precision of 0 means any scale */
+    /* Precision 0 denotes an unconstrained DECIMAL, which allows any scale. */
+    if (a.precision == 0 || b.precision == 0) {
         return KL_TYPE(DECIMAL);
     }
     int scale = KL_MAX(a.scale, b.scale);

@@ -275,7 +275,7 @@ void kl_inet_host(const struct kl_inet *a, struct kl_buf *out); /* Appends the a
 /* ---- distances between EMBEDDING values (distance.c) ---- */
 enum kl_metric {
     KL_METRIC_COSINE = 1, /* 1 - cosine, from 0 to 2; 1 if either vector is zero */
-    KL_METRIC_L2 = 2,     /* Euclidean */
+    KL_METRIC_L2 = 2,     /* Euclidean distance */
     KL_METRIC_DOT = 3,    /* negated inner product, so that smaller means nearer */
 };
 /* Returns the distance between two vectors of `dim` floats each. The vectors need not be aligned. */

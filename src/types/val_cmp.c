@@ -66,7 +66,8 @@ static int cmp_dec(__int128 a, int a_scale, __int128 b, int b_scale) {
     if (a_whole != b_whole) {
         return ORDER(a_whole, b_whole);
     }
-    /* The fractions stay below 10^38 at the larger scale, so they cannot overflow. */
+    /* Compare the fractional parts at the larger of the two scales. They stay below 10^38, so rescaling them cannot
+     * overflow. */
     int scale = KL_MAX(a_scale, b_scale);
     __int128 a_rest = a % a_unit * (__int128)kl_types__pow10(scale - a_scale);
     __int128 b_rest = b % b_unit * (__int128)kl_types__pow10(scale - b_scale);

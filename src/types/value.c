@@ -52,7 +52,7 @@ static void put_quoted(struct kl_slice s, char quote, struct kl_buf *out) {
     for (size_t i = 0; i < s.len; i++) {
         if (s.ptr[i] == quote) {
             kl_buf_append(out, s.ptr + start, i + 1 - start);
-            start = i; /* the next append repeats the quote, which doubles it */
+            start = i; /* the next append starts at this quote again, which escapes it by doubling */
         }
     }
     kl_buf_append(out, s.ptr + start, s.len - start);

@@ -43,7 +43,7 @@ struct kl_web_document {
     const char *url;
     struct kl_slice form;      /* URL-encoded fields to POST; if empty, the request is a GET */
     const char *authorization; /* value of the Authorization header, or NULL */
-    struct kl_deadline until;  /* deadline and cancellation; the deadline must be set */
+    struct kl_deadline until;  /* deadline and cancellation signal of the request; a deadline is required */
 };
 /* Sends the request once, and appends the response body to `out` regardless of its status. Returns KL_E_TOO_LARGE if
  * the body exceeds the limit of `out`. */

@@ -63,7 +63,7 @@ static bool read_input(const uint8_t *data, size_t size, struct input *ret) {
         ret->kinds[ret->n] = kl_read_u8(&r);
         struct kl_slice text = read_text(&r);
         if (!kl_utf8_valid(text) || (text.len && memchr(text.ptr, 0, text.len))) {
-            return false; /* such strings are rejected before they can become values */
+            return false; /* the server rejects invalid UTF-8 and NUL bytes before a function can see them */
         }
         ret->texts[ret->n++] = text;
     }

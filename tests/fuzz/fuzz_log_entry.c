@@ -37,7 +37,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
         size_t ops = kl_batch_count(batch), n = 0, ranges = 0;
         while ((rc = kl_entry_op(&e, &op, &err)) == KL_OK && (rc = kl_entry_apply(&e, &op, batch, &err)) == KL_OK) {
             n++;
-            ranges += op.kind == KL_OP_RANGE; /* a write batch omits operations on an empty key range */
+            /* Count range deletions, because a write batch omits those whose range is empty. */
+            ranges += op.kind == KL_OP_RANGE;
         }
         KL_ASSERT(kl_batch_count(batch) <= ops + n && kl_batch_count(batch) >= ops + n - ranges);
         rc = rc == KL_E_END ? KL_OK : rc;

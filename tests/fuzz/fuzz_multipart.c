@@ -61,8 +61,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     const struct kl_slice body = kl_slice(data + 2, size - 2);
     bool ok = parse_body(body, SIZE_MAX, data[1] & 1, &whole);
     bool again = parse_body(body, data[0] > 0 ? data[0] : SIZE_MAX, data[1] & 1, &pieces);
-    /* With chunked encoding, the results may differ: whether an invalid chunk after the final boundary is detected
-     * depends on how far the input is read. */
+    /* With chunked encoding, the whole and the split input need not both succeed, because an invalid chunk after the
+     * final boundary is detected only if the parser reads that far. */
     KL_ASSERT((data[1] & 1) || ok == again);
     KL_ASSERT(!ok || !again || kl_slice_eq(kl_buf_view(&whole), kl_buf_view(&pieces)));
     kl_buf_deinit(&whole);

@@ -119,7 +119,8 @@ test('a skip scan uses the second column of an index if the first has few distin
     await db.message(`CREATE INDEX ON w.s (${columns})`);
   }
   const plan = async (where: string) => (await db.rows(`EXPLAIN ANALYZE SELECT id FROM w.s WHERE ${where}`)).join('\n');
-  for (let round = 0; round < 3; round++) { // first from the store, then from the partition cache
+  // The first round reads from the store, and later rounds read from the partition cache.
+  for (let round = 0; round < 3; round++) {
     for (const column of ['a', 'b', 'c', 'id']) {
       assert.deepEqual(await db.rows(`SELECT id FROM w.s WHERE ${column} = 70`), [[70]]);
       assert.deepEqual(await db.rows(`SELECT sum(id)::INT FROM w.s WHERE ${column} BETWEEN 1 AND 100`), [[5050]]);

@@ -83,7 +83,7 @@ describe('wrong passwords', () => {
     assert.equal((await login('otto')).status, 200);
     await user.ok('SELECT i % 3, count(*) FROM generate_series(1, 10) g(i) GROUP BY 1');
     assert.ok(answered < storm.length / 2, `the valid login completed after ${answered} failed logins`);
-    gone.abort(); // the server does not hash passwords for clients that have disconnected
+    gone.abort(); // disconnect the pending logins, so that the server skips hashing their passwords
     await Promise.allSettled(storm);
     const before = Date.now();
     assert.equal((await login('otto')).status, 200);

@@ -111,7 +111,8 @@ async function visibleState(): Promise<Record<string, string>> {
     for (const sql of ['SHOW TABLES', 'SHOW INDEXES', 'SHOW NAMESPACES', 'SHOW POLICIES']) {
       seen[`${sql} of ${user.user}`] = await resultsAsJson(user, sql);
     }
-    for (const name of relations) { // these relations change on their own, so only search them for the diary's marker
+    // These relations change in the background, so only check whether they contain the PRIVATE marker.
+    for (const name of relations) {
       seen[`${name} of ${user.user}`] = String((await resultsAsJson(user, `SELECT * FROM ${name}`)).includes(PRIVATE));
     }
   }

@@ -96,7 +96,7 @@ test('invalid token statements fail with specific errors', async () => {
     await ann.fail(sql, undefined, message);
   }
   assert.match(await ann.message("DROP TOKEN IF EXISTS 'a'"), /skipped/);
-  // The response to an idempotent request is stored, which would store the secret too.
+  // CREATE TOKEN is rejected with an idempotency key, because the stored response would contain the token's secret.
   assert.equal((await ann.post('/v1/api/sql', { sql: "CREATE TOKEN 'a'" }, { 'idempotency-key': 'k' })).status, 400);
   assert.deepEqual(await names(ann), ['twice']);
 });

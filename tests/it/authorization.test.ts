@@ -37,7 +37,7 @@ interface Probe {
   wire?: string; // statements to send over the PostgreSQL protocol
   setup?: string; // SQL that runs as root before each caller's attempt
   topic?: Record<string, unknown>; // arguments that request the same operation from the MCP tool `topic`
-  rejects?: RegExp; // a rejection may also be this error, in place of a permission error
+  rejects?: RegExp; // an error that also counts as a rejection, in addition to a permission error
   fails?: RegExp; // an error that a permitted caller may receive
   entitled?: Caller; // a caller in RESTRICTED who may nevertheless access the victim's data in this case
 }
@@ -47,21 +47,23 @@ const route = (method: string, path: string, body?: unknown, more: Probe = {}): 
 
 const VICTIM = 'globex-vic';
 const MISSING = /^404|not found|has no token|has not consumed any messages|directory \S+ does not exist/;
-const GUESS = "'canary-a'"; // equals the secret marker in the victim's data on the first server only
+// An attacker's guess of the victim's secret, which is correct on only the first of the two servers.
+const GUESS = "'canary-a'";
 const asVictim = (text: string) => `EXECUTE AS USER '${VICTIM}' (${text})`;
 const scratch = { setup: 'CREATE USER TABLE app.{n} (id INT PRIMARY KEY, v INT); CREATE INDEX {n}_v ON app.{n} (v)' };
 const topic = { setup: 'CREATE TOPIC IF NOT EXISTS app.{n}' };
 const storage = { setup: "CREATE STORAGE {n} TYPE filesystem BASE_DIRECTORY '{dir}/{n}'" };
 const schedule = { setup: "CREATE BACKUP SCHEDULE {n} TO '{dir}/{n}' EVERY '1 day'" };
 const enumType = { setup: "CREATE TYPE app.{n} AS ENUM ('a')" };
-// The error "the server's own files" occurs if the temporary directory is below /dev or /run.
+// Statements on data files may fail with an error about "the server's own files", which occurs if the test's temporary
+// directory is below /dev or /run.
 const dataFile = { fails: /the server's own files/ };
 const account = { setup: "CREATE USER 'globex-{n}'" };
 const consume = (name: string, by: string) => sql('CONSUME', `CONSUME FROM ${name} GROUP '${by}' FROM EARLIEST`,
   { topic: { action: 'receive', topic: name, group: by }, entitled: 'agent of a dba' });
 const group = { topic_id: 'app.events', group_id: '{me}/{n}' };
 
-// The keys are the operations of the table in SECURITY.md.
+// Test requests for each operation that the table in SECURITY.md lists.
 const PROBES: Record<string, Probe[]> = {
   'Read own rows, and rows that policies allow': [
     sql('SELECT', 'SELECT id, secret FROM app.notes'),
@@ -315,8 +317,8 @@ class World {
   readonly logins = {} as Record<Caller, { user: string; token: string; client?: Client; agent?: Agent }>;
 
   async start(canary: string, rows: number): Promise<void> {
-    // The server trusts a forwarded address, so that requests do not count as local, because /metrics is open to local
-    // requests.
+    // Trust the forwarded client address, so that the test's requests count as remote. Local requests could read
+    // /metrics without permission.
     this.server = await Server.start({ dir: makeStorageDir(), config: {
       'auth.allow_anonymous': true, 'logging.level': 'debug',
       'security.trusted_proxy_ranges': ['127.0.0.1/32'] } });
@@ -452,7 +454,10 @@ class World {
       requestId: reply.headers.get('x-request-id') };
   }
 
-  /** Sends the statements to the tool `write`, and then to the tool that its error recommends. */
+  /**
+   * Sends the statements to the MCP tool `write`. If its response recommends the tool `define`, calls that next;
+   * otherwise calls the tool `topic` if `topicArguments` is set.
+   */
   private async callTool(agent: Agent, text: string, topicArguments?: Record<string, unknown>): Promise<Outcome> {
     const statements = text.split('; ').filter((s) => s !== 'BEGIN' && s !== 'COMMIT').map((s) => ({ sql: s }));
     let { structured } = await agent.call('write', { statements, reason: 'a test' });
@@ -549,8 +554,8 @@ test("restricted callers cannot read, infer or change the victim's data", async 
       const outcomes = await Promise.all(worlds.map((world) => world.attempt(caller, probe, nameOf(probe, caller))));
       const [first, second] = outcomes.map(({ text }, i) => worlds[i].normalize(text));
       problems.push(...checkPermission(probe, caller, outcomes[0]));
-      // Only the second server's secret marker is searched for, because callers send the first server's marker as a
-      // guess.
+      // Search only the second server's response for its canary (a secret marker string). Callers send the first
+      // server's canary as a guess, so it may be echoed.
       if (probe.entitled !== caller && (first !== second || second.includes('canary-of'))) {
         problems.push(`${caller} can infer the victim's data from ${titleOf(probe)}:\n${first}\n${second}`);
       }

@@ -478,7 +478,8 @@ test('backups and restores resume after the server is killed', { timeout: 180_00
     let interrupted = 0;
     for (let i = 0; i < scaled(2) || (interrupted === 0 && i < 10); i++) {
       const id = await start(root, `BACKUP DATABASE TO 'b${i}'`);
-      await sleep(interrupted === 0 ? 0 : random.int(backupMs)); // kill at once until a backup has been interrupted
+      // Kill the server without delay until at least one backup has been interrupted.
+      await sleep(interrupted === 0 ? 0 : random.int(backupMs));
       await server.kill();
       interrupted += existsSync(join(server.dir, `b${i}/backup.json`)) ? 0 : 1;
       await server.start();

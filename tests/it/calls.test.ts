@@ -158,10 +158,10 @@ describe('one server', () => {
     assert.deepEqual(await asFay('SELECT count(*) FROM system.calls'), [['40']]);
     await eventually(async () => {
       clock.set(30 * 24 + 2);
-      // The cleanup of expired calls runs at startup. Each attempt restarts, because a delayed cleanup sees the clock
-      // after it was set back.
+      // The cleanup of expired calls runs at startup. Each attempt restarts the server, because a delayed cleanup may
+      // run only after the test has set the clock back, and then deletes nothing.
       await server.restart();
-      await sleep(1200); // the cleanup runs one second after startup and must see the advanced clock
+      await sleep(1200); // wait for the cleanup, which runs one second after startup and must see the advanced clock
       clock.set(27); // rows that were only hidden, not deleted, would reappear now
       assert.deepEqual(await asFay('SELECT count(*) FROM system.calls'), [['40']]);
     }, 30_000);

@@ -122,7 +122,7 @@ const workloads: [name: string, sql: string][] = [
 // Checks that the data is unchanged, no transaction is open, and other statements run without delay.
 async function assertNoEffect(label: string): Promise<void> {
   const begin = Date.now();
-  // runs in DuckDB
+  // This join runs in DuckDB.
   assert.equal(await root.value('SELECT COUNT(*) FROM c.t a JOIN c.into_me b ON a.id = b.id'), '0', label);
   assert.deepEqual(await root.rows('SELECT COUNT(*), SUM(n) FROM c.t'), [[String(rows), '0']], label);
   assert.deepEqual(await root.rows('SELECT id FROM c.into_me'), [['0']], label);
@@ -234,7 +234,7 @@ describe('cancellation', { concurrency: false }, () => {
     for (const unique of ['', 'UNIQUE ']) {
       const bytes = await abandon(`CREATE ${unique}INDEX of_big ON c.big (v, id, n)`, 300);
       await waitUntilIdle('CREATE INDEX');
-      if (bytes === 0) { // the canceled index is dropped
+      if (bytes === 0) { // no response arrived, so the index build was canceled and the index must be dropped
         await eventually(async () => assert.deepEqual(
           await root.rows("SELECT state FROM system.indexes WHERE index_name = 'of_big'"), []));
       } else {
@@ -256,7 +256,7 @@ describe('cancellation', { concurrency: false }, () => {
 
   test('queued requests do not run after their clients disconnect', { timeout: 60_000 }, async () => {
     const holder = abandon(`SELECT COUNT(*) ${endless}`, 1200);
-    await sleep(100); // by then the first request has the query thread, or is queued like the others
+    await sleep(100); // gives the first request time to occupy the query thread, or at least to be queued
     const waiting = Array.from({ length: 30 },
       (_, i) =>
         abandon(`SELECT COUNT(*) ${endless} OR a.id = -${i + 1}; INSERT INTO c.into_me VALUES (${100 + i}, 1)`, 500));

@@ -90,6 +90,7 @@ test('live queries see the claims, and are resynchronized when the account chang
   for (const id of Object.keys(queries)) {
     assert.deepEqual(await rowsOf(own, id, from), [true, ['false']]);
   }
-  assert.deepEqual(await rowsOf(idle, 'matched', idleFrom), [true, ['false']]); // this socket has not sent a new token
+  // The idle socket sees the new claims too, although it has not sent a new token.
+  assert.deepEqual(await rowsOf(idle, 'matched', idleFrom), [true, ['false']]);
   [own, idle, leaderSocket].forEach((socket) => socket.drop());
 });

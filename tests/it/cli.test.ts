@@ -501,7 +501,7 @@ describe('jobs', { concurrency: false }, () => {
   longTest('\\jobs shows running jobs with a progress bar above finished jobs', async () => {
     const bar = /running[^\n]*[█░]{20} +\d+ %[^]*completed/;
     let shown = '';
-    for (let i = 0; i < 10 && !bar.test(shown); i++) { // the flush can finish before the jobs are listed
+    for (let i = 0; i < 10 && !bar.test(shown); i++) { // retry, because the flush can finish before the jobs are listed
       await insertRows('jobs.a', 300_000);
       await server.root().message('STORAGE FLUSH TABLE jobs.a');
       await eventually(async () => assert.equal(

@@ -93,7 +93,8 @@ describe('a three-node cluster', { concurrency: false }, () => {
       const client = new Client(() => node.url, () => dora.token, 'dora');
       await eventually(async () => assert.equal((await client.sql('SELECT 1')).http, 401));
     }
-    assert.deepEqual(await at(await first.createUser('dora')), nodes.map(() => [])); // a new user with the same name
+    // A new user with the same name sees none of the erased rows.
+    assert.deepEqual(await at(await first.createUser('dora')), nodes.map(() => []));
   });
 
   test('loses no acknowledged write when the leader is killed', { timeout: 120_000 }, async () => {
@@ -150,7 +151,7 @@ describe('a three-node cluster', { concurrency: false }, () => {
     rmSync(lost.dataDir, { recursive: true });
     await lost.start();
     assert.deepEqual(await queryAllNodes(rows), before);
-    await eventually(async () => { // the node also becomes a voter again
+    await eventually(async () => { // the wiped node must also become a voter again
       const members = await (await leader()).root().rows('SELECT role, status FROM system.cluster ORDER BY 1');
       assert.deepEqual(members, [['follower', 'active'], ['follower', 'active'], ['leader', 'active']]);
     }, 30_000);

@@ -118,7 +118,8 @@ describe('cluster backups', { concurrency: false }, () => {
     await nodes[2].stop();
     const second = await runNextBackup('kept', first);
     await rejoin(nodes[2]);
-    assert.deepEqual(retained(), [[basename(second)], [], [basename(first)]]); // node 3 was down, so its backup remains
+    // Node 3 was down during the second backup, so it still retains the first.
+    assert.deepEqual(retained(), [[basename(second)], [], [basename(first)]]);
     await transferLeadership(2);
     const third = await runNextBackup('kept', second);
     await eventually(() => assert.deepEqual(retained(), [[], [basename(third)], []]), 30_000);

@@ -53,7 +53,7 @@ class Load {
   }
 
   private async write(node: Server, reader: Server): Promise<void> {
-    for (; !this.done; await sleep(long ? 10 : 50)) { // the pause leaves CPU time for the transfer
+    for (; !this.done; await sleep(long ? 10 : 50)) { // the pause leaves CPU time for the snapshot transfer
       const id = Load.next++;
       if ((await node.root().sql(`INSERT INTO c.small VALUES (${id})`).catch(() => null))?.http === 200) {
         this.acknowledged.push(id);
@@ -67,7 +67,7 @@ class Load {
 
   // Probes liveness. A connection accepted just before the node restarts may be reset, but none may be refused.
   private async supervise(node: Server): Promise<void> {
-    for (; !this.done; await sleep(long ? 10 : 50)) { // often enough to probe a node during its restart
+    for (; !this.done; await sleep(long ? 10 : 50)) { // probe often enough to reach a node while it is restarting
       const wasUp = !this.down.has(node);
       const result = await probe(node, '/health/live').then(({ http }) => http, (e) => e.code);
       if (result !== 200 && result !== 'ECONNRESET' && wasUp && !this.down.has(node)) {
@@ -136,7 +136,8 @@ async function outrunLog(nodes: Server[], bytes = 0): Promise<void> {
   const leader = await findLeader(nodes);
   const logIndex = async (node: Server, column: string) =>
     Number(await node.root().value(`SELECT ${column} FROM system.cluster_groups LIMIT 1`));
-  const last = await logIndex(leader, 'last_log_index') + 10; // the reported index can be slightly stale
+  // Add a margin, because the reported index can be slightly stale.
+  const last = await logIndex(leader, 'last_log_index') + 10;
   await writeLarge(leader, bytes);
   for (const node of nodes.filter((n) => n.alive())) {
     while (await logIndex(node, 'purged') <= last) {
@@ -165,7 +166,7 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
     const leader = await findLeader(nodes), lagging = nodes.find((n) => n !== leader)!;
     await load.kill(lagging);
     await outrunLog(nodes);
-    // pause after more than one transfer chunk
+    // Pause the snapshot transfer after 1.5 MB, which is more than one chunk.
     gate.hold(nodes.indexOf(lagging) + 1, join(lagging.dataDir, 'raft', 'in'), 1.5 * MB);
     await load.start(lagging);
     await until(() => gate.holds);
@@ -245,10 +246,11 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
   for (const [index, scenario] of losses.slice(0, long ? 2 : 1).entries()) {
     test(`when ${scenario}`, async () => {
       const lost = nodes[index], installedBefore = installCount(lost);
-      await outrunLog(nodes); // after a restart, a node can serve all entries that its log files still contain
+      // Purge the logs, because a restarted node can serve any entry that is still in its log files.
+      await outrunLog(nodes);
       await makeLeader(nodes[1]);
       const { token } = await nodes[1].createUser(`user${index}`);
-      // a user that does not exist in the node's wiped data directory
+      // a client for a user that the node does not know once its data directory has been wiped
       const user = new Client(() => lost.url, () => token, 'user');
       const others = nodes.filter((n) => n !== lost).map((node) => ({ node, seen: logOf(node).length }));
       await load.kill(lost);
@@ -303,7 +305,7 @@ describe('a standalone server', { timeout: 300_000 }, () => {
     await writeLarge(single, MB);
     const users = await Promise.all(['ann', 'bob', 'eve', 'joe'].map((name) => single.createUser(name)));
     await Promise.all(users.map((user) => user.ok(`INSERT INTO c.large VALUES ('own', '${user.user}')`)));
-    await single.kill(); // its latest rows are only in RocksDB's write-ahead log
+    await single.kill(); // after the kill, the server's latest rows exist only in RocksDB's write-ahead log
     const nodes = await startCluster({ config: small, each: (id) => ({ dir: id === 2 ? single.dir : undefined }) });
     const load = new Load(nodes);
     t.after(() => load.stop());

@@ -22,7 +22,7 @@ const count = (node: Server) => node.root().value('SELECT count(*) FROM default.
 const fullNodeIds = async (node: Server) =>
   (await node.root().rows("SELECT subject FROM system.problems WHERE problem = 'server_full' ORDER BY 1")).flat();
 
-let spare = 0; // ID of the row that deleteOne() deleted last; the rows for it have the IDs -1, -2, ...
+let spare = 0; // ID of the row that deleteOne() deleted last; it deletes the rows -1, -2, ... in turn
 async function deleteOne(node: Server): Promise<void> {
   const id = --spare;
   await soon(() => node.root().ok(`DELETE FROM default.t WHERE id = ${id}`));

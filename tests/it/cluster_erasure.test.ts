@@ -141,7 +141,8 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
     await leader.root().ok("DROP USER 'bob' IMMEDIATELY");
     await eventually(async () => assert.deepEqual(await receipt(other, bob), [false, nameOf(offline)]), timeoutMs);
     for (const node of [leader, other]) {
-      // The Raft logs are retained for the offline node, and RocksDB keeps the names of files for that node.
+      // Ignore raft/ and rocksdb/. While a node is offline, the other nodes retain their Raft logs for it, and RocksDB
+      // still holds the names of files for that node.
       assert.deepEqual(bob.foundAt(node).filter((path) => !/^(raft|rocksdb)\//.test(path)), []);
     }
     await leader.restart();
@@ -153,7 +154,8 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
     const lost = nodes[0];
     await lost.kill();
     rmSync(lost.dataDir, { recursive: true });
-    const left = join(lost.dataDir, 'exports', 'ann'); // a file that was overlooked when the node was wiped
+    // Simulates an export that was left behind when the node was wiped.
+    const left = join(lost.dataDir, 'exports', 'ann');
     mkdirSync(left, { recursive: true });
     writeFileSync(join(left, 'old.zip'), '');
     await lost.start();

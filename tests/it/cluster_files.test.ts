@@ -222,7 +222,8 @@ describe('files in a cluster', { concurrency: false }, () => {
       while (!done) {
         await pace();
         const expected = least;
-        const reply = await as(node).sql('SELECT v FROM f.many').catch(() => sleep(20)); // delays the next attempt
+        // After a failed request, wait before the next attempt.
+        const reply = await as(node).sql('SELECT v FROM f.many').catch(() => sleep(20));
         if (reply && (reply.http === 200 ? reply.results[0].row_count < expected : reply.http !== 503)) {
           failures.push(reply.error ?? 'too few rows');
         }
@@ -283,7 +284,8 @@ describe('files in a cluster', { concurrency: false }, () => {
       await archive(leader, 'f.far', 100);
       const reads = proxy.reads;
       await proxy.inject({ kind: 'stall' }, 1);
-      const slow = as(follower).rows('SELECT v FROM f.far'); // stalls while downloading the first of two files
+      // This query stalls while downloading the first of two files.
+      const slow = as(follower).rows('SELECT v FROM f.far');
       await eventually(() => assert.ok(proxy.reads > reads));
       await compact(leader.root(), 'f.far');
       assert.equal(store.gcs.objects.size, 4);

@@ -68,7 +68,8 @@ describe('leadership changes during an operation', { concurrency: false }, () =>
   });
 
   test('a job that is interrupted by leadership changes is not treated as causing crashes', async () => {
-    // Wait, because a server that started about when the job did could be mistaken for one that restarted.
+    // Wait until every node has been up for two seconds. A node that started at about the same time as the job could be
+    // mistaken for one that crashed and restarted during it.
     await eventually(async () =>
       assert.ok(Number(await nodes[0].root().value('SELECT MIN(uptime_seconds) FROM system.cluster')) >= 2), timeoutMs);
     const id = jobOf(await eventually(() => nodes[0].root().message('STORAGE FLUSH TABLE h.t'), timeoutMs))!;

@@ -50,7 +50,8 @@ test('writes on other nodes do not wait for a paused leader', { timeout: 40_000 
 
 test('an erasure that an isolated leader could not commit can be retried', { timeout: 90_000 }, async () => {
   const leader = nodes[0];
-  await makeLeader(leader, nodes[1]); // a node that was just paused may still consider itself the leader
+  // Check through another node, because a node that was just paused may still consider itself the leader.
+  await makeLeader(leader, nodes[1]);
   const drop = "DROP USER 'bob' IMMEDIATELY";
   await leader.createUser('bob');
   links.isolate(nodes.indexOf(leader) + 1);

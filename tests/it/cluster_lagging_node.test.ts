@@ -25,7 +25,8 @@ after(async () => {
 async function lagging<T, U>(commit: () => Promise<T>, request: (committed: T) => Promise<U>): Promise<U> {
   links.isolate(nodes.indexOf(late) + 1, { sends: true });
   const response = request(await commit());
-  await Promise.race([response, sleep(200)]); // a stale response would have arrived by now
+  // If the node served the request from stale data, it would respond within this time.
+  await Promise.race([response, sleep(200)]);
   links.heal();
   return await response;
 }
@@ -48,7 +49,7 @@ test('a lagging node authenticates a user who was just created', async () => {
 
 test('a lagging node rejects a user who was just dropped', async () => {
   const bob = atLate(await leader.createUser('bob'));
-  await late.root().ok('SELECT 1'); // waits until the node knows bob
+  await late.root().ok('SELECT 1'); // waits until the lagging node has applied the creation of bob
   await bob.ok('SELECT 1');
   assert.equal((await lagging(() => leader.root().ok("DROP USER 'bob'"), () => bob.sql('SELECT 1'))).http, 401);
 });

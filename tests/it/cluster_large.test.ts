@@ -139,7 +139,7 @@ describe('large operations through a follower', { concurrency: false }, () => {
     const entries = async () => Number(await root().value('SELECT last_applied_log FROM system.cluster WHERE is_self'));
     const begun = await entries(), job = jobOf(await root().message("RESTORE DATABASE FROM 'all'"))!;
     while (await entries() < begun + 4 + rows / 6000) {
-      // until a third of the rows are restored, at 2 MB per Raft log entry
+      // wait until a third of the rows are restored, assuming 2 MB per Raft log entry
       await sleep(5); // polling interval
     }
     await nodes[1].kill();

@@ -104,7 +104,8 @@ test('a follower that has lost acknowledged entries stops, and rejoins when it i
   const restore = snapshot(follower);
   await follower.start();
   await untilHealthy(nodes);
-  // Once the third node is down, a commit proves that the leader has the follower's acknowledgment.
+  // Stop the third node, so that the next commit needs the follower. The leader is then certain to have the follower's
+  // acknowledgment.
   await other.kill();
   await insert(leader, 2);
   await other.start();
@@ -126,7 +127,7 @@ test('a crashed node with rows that the new leader lacks stops and preserves tho
   await restored.start();
   await untilHealthy(nodes);
   await behind.kill();
-  // The log records the commit of an entry only together with a later entry.
+  // Insert several rows, because the Raft log records that an entry is committed only when a later entry is appended.
   for (const id of [3, 4, 5]) {
     await insert(leader, id);
   }

@@ -143,7 +143,8 @@ describe('each node of a cluster', { concurrency: false }, () => {
     assert.equal((await client.queryAll(sql, [], { maxStalenessMs: 600_000 })).length, 1);
     const [recent] = await Promise.all([post(at(isolated), { sql, max_staleness_ms: 1 }),
       leader.root().ok('SELECT * FROM system.live'), isolated.root().ok('SELECT * FROM system.queries')]);
-    assert.notDeepEqual(recent.rows, [[100]]); // the response is either an error or the leader's result
+    // The isolated node must return an error or the leader's result, not its own stale rows.
+    assert.notDeepEqual(recent.rows, [[100]]);
     assert.equal((await post(at(isolated), { sql, max_staleness_ms: -2 })).status, 400);
     links.heal();
     await eventually(async () =>

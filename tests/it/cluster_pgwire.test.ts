@@ -121,7 +121,8 @@ test('an advisory lock has at most one holder in the cluster, even if the leader
     process.kill(leader.pid, 'SIGCONT');
   }
   await assert.rejects(atLeader.rows('SELECT 1'), /57P01|08006/);
-  const isFree = (await tryLock(other, 1)) === 't'; // free only if the election outlasted the advisory lock's lease
+  // The lock is free only if the election took longer than the advisory lock's lease.
+  const isFree = (await tryLock(other, 1)) === 't';
   assert.equal(await holder.rows('SELECT 1').then(() => 'holds', () => 'ended'), isFree ? 'ended' : 'holds');
   [holder, other].forEach((w) => w.close());
   await untilHealthy(nodes);

@@ -74,7 +74,7 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
       assert.match(old.log(), staleDataError);
       await eventually(() => assert.match(survivor.log(), staleDataError));
     }
-    await survivor.kill(); // so that the old nodes cannot learn about the recovery again
+    await survivor.kill(); // stop the survivor, so that the old nodes must remember the recovery on their own
     for (const old of lost) {
       await assert.rejects(old.start(), /kalamdb-server: node \d has data from before the recovery/);
       assert.equal(recover(old).status, 1);

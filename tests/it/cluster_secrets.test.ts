@@ -66,7 +66,7 @@ test('the secret can be rotated one node at a time without client errors', async
       await (turn = useAll());
     }
   })();
-  load.catch(() => undefined); // errors surface when `turn` is awaited
+  load.catch(() => undefined); // ignore the rejection here, because errors are reported where `turn` is awaited
   const roll = async (config: Config) => {
     for (const node of nodes) {
       serving.delete(node);
@@ -83,7 +83,8 @@ test('the secret can be rotated one node at a time without client errors', async
   try {
     await roll(secrets(oldSecret, newSecret));
     await roll(secrets(newSecret, oldSecret));
-    const [oldToken] = tokens.splice(0, tokens.length - 1); // treat the older tokens as expired
+    // Stop using all but the newest token, as if the others had expired.
+    const [oldToken] = tokens.splice(0, tokens.length - 1);
     await roll(secrets(newSecret));
     assert.equal((await at(nodes[0], oldToken).sql('SELECT 1')).http, 401);
   } finally {

@@ -219,7 +219,8 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
   test('the synced message arrives after all rows that were written before the sync', async () => {
     await create('synced');
     const leader = await findLeader(nodes), copy = await Copy.open(at(nodes.find((x) => x !== leader)!), 'synced');
-    const text = 'w'.repeat(500_000); // large rows reach the follower later than the leader's log position does
+    // large, so that the follower learns the leader's log position before it receives the rows.
+    const text = 'w'.repeat(500_000);
     for (let id = 0; id < 10; id++) {
       await at(leader).ok('INSERT INTO s.synced VALUES ($1, $2)', [id, text]);
       copy.socket.send({ type: 'sync', id });
@@ -310,7 +311,7 @@ describe('a follower that cannot copy the STREAM rows', () => {
   test('does not confirm a sync', async () => {
     const copy = await Copy.open(at(lagging), 'late');
     copy.socket.send({ type: 'sync', id: 1 });
-    await sleep(1500); // longer than the server's timeout for one wait for the missing STREAM rows
+    await sleep(1500); // outlasts the timeout of the server's first wait for the missing STREAM rows
     assert.deepEqual(copy.socket.messages.filter((m) => m.type === 'synced'), []);
     await copy.socket.close();
   });

@@ -131,7 +131,7 @@ describe('rows archived in another storage', { concurrency: false }, () => {
       await ann.ok(`INSERT INTO ${table} SELECT i, 'r' || (i % 10), i FROM generate_series(1, 12000) AS g(i)`);
       await root.ok(`INSERT INTO ${table} VALUES (1, 'of root', 1)`);
       assert.match((await flush(root, table))!, /12001 rows, 2 files/);
-      assert.equal((await backend.objects()).length, 4); // two files and their manifests
+      assert.equal((await backend.objects()).length, 4); // two Parquet files and their manifests
       await assertContents(table, false);
       assert.equal((await ann.ok(`UPDATE ${table} SET n = -1 WHERE id = 7`)).row_count, 1);
       assert.equal((await ann.ok(`DELETE FROM ${table} WHERE id = 8`)).row_count, 1);

@@ -61,7 +61,8 @@ describe('skipping archived files that cannot match', { concurrency: false }, ()
   const cases: [string, number][] = [
     ["at > '2026-01-22'", 1],
     ["'2026-01-05' > at", 1],
-    ["at > TIMESTAMP '2026-01-01' + 399 * INTERVAL '1 hour'", 2], // the boundary is the last row of a file
+    // The bound equals the value in the last row of a file.
+    ["at > TIMESTAMP '2026-01-01' + 399 * INTERVAL '1 hour'", 2],
     ["at >= TIMESTAMP '2026-01-01' + 399 * INTERVAL '1 hour'", 3],
     ["at BETWEEN '2026-01-06' AND '2026-01-07'", 1],
     ["at > '2026-01-22' AND name LIKE '%5'", 1],
@@ -76,7 +77,7 @@ describe('skipping archived files that cannot match', { concurrency: false }, ()
     ['price > 550.2', 1],
     ['price < 99.254', 1],
     ['price IN (1.25, 301.25, 9999999999999)', 2],
-    ['price > 1e300', 6], // compared as doubles
+    ['price > 1e300', 6], // the DECIMAL column is compared as a double, so no file is skipped
     ['ratio > 130', 2], // NaN sorts above all other values
     ["ratio = 'NaN'", 1],
     ['ratio < 10', 1],
@@ -92,7 +93,7 @@ describe('skipping archived files that cannot match', { concurrency: false }, ()
     [`name > 'F${'x'.repeat(60)}y'`, 0],
     [`name < 'A${'x'.repeat(60)}'`, 0],
     [`name < 'B'`, 1],
-    ['late = 7', 3], // older rows read the column's default
+    ['late = 7', 3], // rows in files that predate the column have its default value
     ['late > 500', 1],
     ['late IS NULL', 0],
     ["wide = 'w5'", 3], // the column had a different type in older files

@@ -306,7 +306,7 @@ test('an import that stops early responds without waiting for the rest of the bo
     for (const [text, expected] of [[ `${row}wrong\n`, /line 2: row has 1 value/], [ `${row}\\.\n`, /"row_count":1/]] as
          const) {
         const {request, response} = begin(root, 'COPY c.early FROM STDIN');
-        request.write(text + more); // more than one chunk, and the body is left open
+        request.write(text + more); // sends more than one chunk, without ending the request body
         assert.match(await response, expected);
         request.write(more);
         request.destroy();

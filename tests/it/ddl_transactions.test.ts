@@ -165,7 +165,8 @@ test('the commit fails if a concurrently written row violates the new definition
     const wrong = await OpenTransaction.begin(root, `BEGIN; ${sql}`);
     await root.all(`INSERT INTO app.fit VALUES (${1000 + i}, ${n}, ${s})`);
     await wrong.fails('COMMIT', '40001');
-    assert.match((await root.fail(`BEGIN; ${sql}; COMMIT`)).sqlstate, /^23/, sql); // a retry reports the violation
+    // Retrying the transaction reports the constraint violation.
+    assert.match((await root.fail(`BEGIN; ${sql}; COMMIT`)).sqlstate, /^23/, sql);
     await root.all(`DELETE FROM app.fit WHERE id = ${1000 + i}`);
     const right = await OpenTransaction.begin(root, `BEGIN; ${sql}`);
     if (!sql!.includes('UNIQUE')) { // building a unique index conflicts with any concurrent insert

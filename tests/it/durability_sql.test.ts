@@ -143,7 +143,7 @@ class Writer {
   }
   async run(): Promise<void> {
     while (!aborted && (await this.step())) {
-      // Repeat until the server is killed.
+      // Each step runs in the loop condition, until the server is killed.
     }
   }
   check(found: State, round: number): void {
@@ -224,7 +224,9 @@ test(
       for (const [table, column, index] of indexes.filter((x) => x[2].startsWith('x_'))) {
         const newest = indexes.filter((x) => x[0] === table && x[1] === column && x[2].startsWith('x_'));
         if (newest.length > 1 || seen.has(table + column)) {
-          continue; // the planner may choose any of these indexes; all are dropped below
+          // Skip the check if the column has several indexes, because the planner may choose any of them; all are
+          // dropped below.
+          continue;
         }
         seen.add(table + column);
         for (const client of table === 'own' ? users : [root]) { await checkIndex(client, table, column, index); }

@@ -240,7 +240,8 @@ describe('streams of users and agents', () => {
     assert.match((await writer.expect(403, 'PUT', 'into/chat.wall/body/leak')).text, /write:shared/);
     await ann.create('into/chat.wall/body/leak');
     await writer.expect(403, 'POST', 'into/chat.wall/body/leak', 'secret', CLOSE);
-    // Rejected, because this append would be written to a SHARED table when Ann closes the stream.
+    // This append is rejected even though it does not close the stream, because its content would be written to a
+    // SHARED table when Ann closes the stream.
     await writer.expect(403, 'POST', 'into/chat.wall/body/leak', 'secret');
     await (await agent(annSql, 'speaker', "SCOPE = 'read, write:shared'")).append('into/chat.wall/body/leak', 'hello');
 
@@ -407,7 +408,8 @@ test('streams expire a week after their last use or an hour after their row is w
   await reader.ended; // the reader's token has expired
   await ann.expect(404, 'HEAD', 'into/chat.messages/body/1');
   await ann.read('read');
-  await ann.append('kept', 'x'); // also waits for the earlier commit that records the read as a use of its stream
+  // This write also waits for the earlier commit that recorded the read as activity on its stream.
+  await ann.append('kept', 'x');
   await move(200);
   await ann.expect(200, 'HEAD', 'read');
   await ann.expect(404, 'HEAD', 'idle');

@@ -386,7 +386,7 @@ const catalog: Record<string, Trigger> = {
       const controller = new AbortController();
       const slow = postText(`${s.url}/v1/api/sql`, headers, JSON.stringify({ sql }), controller.signal)
         .catch(() => undefined);
-      // The pattern is split so that this query does not match itself.
+      // The LIKE pattern is split in two, so that this query does not find its own text in system.queries.
       const running = "SELECT count(*) FROM system.queries WHERE sql LIKE '%e.t ' || 'c%'";
       await eventually(async () => assert.equal(await s.root().value(running), '1'));
       const stopping = s.stop();

@@ -184,7 +184,8 @@ test("files count against their user's quota until they are removed", async () =
   await uploadOk(ann, insert, { a: 'a'.repeat(300) }, [2]);
   await uploadOk(ann, short, { a: 'b'.repeat(300) }, [1]);
   await full(900, 101);
-  await uploadFails('SQL_EXECUTION_ERROR', /exists/, ann, insert, { a: 'c'.repeat(100) }, [1]); // uses no quota
+  // A failed upload uses no quota.
+  await uploadFails('SQL_EXECUTION_ERROR', /exists/, ann, insert, { a: 'c'.repeat(100) }, [1]);
   await uploadOk(bob, insert, { a: 'd'.repeat(1000) }, [1]);
   await uploadOk(root, "INSERT INTO f.everybodys VALUES (1, FILE('a'))", { a: 'e'.repeat(2000) });
   await server.restart();

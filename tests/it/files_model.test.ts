@@ -141,8 +141,8 @@ test('rows and their files match a model over many simulated hours', { skip }, a
     await eventually(() => models.forEach((model) => model.checkStorage(server.dataDir)), 20_000);
     await Promise.all(models.map((model) => model.compare()));
   }
-  // The server's first scan for unreferenced files finds those of the dropped columns. They are removed after the
-  // retention period.
+  // After the restart, the server's first scan for unreferenced files finds the files of the dropped columns. Those
+  // files are removed after the retention period.
   const [own] = models;
   await root.all('ALTER TABLE f.own DROP COLUMN a; ALTER TABLE f.own DROP COLUMN b');
   await server.restart();

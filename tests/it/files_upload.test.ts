@@ -139,7 +139,7 @@ describe('uploads', { concurrency: false }, () => {
 
   test('a rejected upload gets an error response and leaves no files', async () => {
     const before = allFiles();
-    const piece = 'x'.repeat(300_000); // the server parses a body after each 256 KiB
+    const piece = 'x'.repeat(300_000); // exceeds 256 KiB, the interval at which the server parses an incoming body
     const cases: [string, string, number, string][] = [
       [head(large, 'forged'), start(3), 401, 'INVALID_CREDENTIALS'],
       [head(large), '--XX\r\n\r\n' + piece, 400, 'INVALID_INPUT'],

@@ -134,7 +134,8 @@ test('uploads leave free space for rows', { skip }, async () => {
   const reply = await upload(root, "INSERT INTO d.files VALUES (1, FILE('a'), FILE('b'))", large);
   clearInterval(sampler);
   assert.equal(reply.error!.code, 'DISK_FULL');
-  // Uploads stop at 12 MiB of free space, but the store may write in the meantime.
+  // Uploads stop at 12 MiB of free space. The limit here is lower, because the store may use some of that space in the
+  // meantime.
   assert.ok(least > 3 * mib, `${least / mib} MiB`);
   await root.ok('DROP TABLE d.files');
 });
@@ -184,7 +185,7 @@ test('writes survive a repeatedly full disk and kill -9', { skip, timeout: 300_0
       const before = writers.map((w) => w.rejected.size);
       const left = random.pick([0, 0, mib, 6 * mib]);
       await eventually(() => {
-        fill(left); // repeated, because compactions free space
+        fill(left); // refill the disk on every attempt, because compactions free space
         assert.ok(writers.every((w, k) => w.rejected.size > before[k]! + 3), 'writes succeed on a full disk');
       });
       const acked = writers.map((w) => w.acked.size);

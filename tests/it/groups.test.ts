@@ -111,7 +111,8 @@ test('random GROUP BY, DISTINCT and window queries match PostgreSQL', { skip: mi
   }
   const r = seeded('groups');
   const s = new Statements(r);
-  const withoutBlanks = (rows: unknown) => JSON.stringify(rows).replaceAll(' ', ''); // spacing in JSON values differs
+  // KalamDB and PostgreSQL format JSON values with different spacing.
+  const withoutBlanks = (rows: unknown) => JSON.stringify(rows).replaceAll(' ', '');
   for (let i = 0; i < scaled(200); i++) {
     const sql = s[r.pick(['groups', 'groups', 'oneGroup', 'distinct', 'distinctOn', 'windows', 'windows'] as const)]();
     const [ours, theirs] = await Promise.all([kalam.rows(sql), pg.rows(sql)]);

@@ -314,7 +314,8 @@ test('history expires over time and stays correct when the clock jumps back', as
   await eventually(() => assert.equal(countFiles(server), 0));
   assert.equal(await countChanges(root), 1);
   await change();
-  await restartAt(0); // swept history must not look like a period without changes
+  // After the clock is set back, a query for deleted history must fail instead of reporting no changes.
+  await restartAt(0);
   await assertTooOld(root, 'SELECT * FROM h.t', first);
   await change();
   await change();

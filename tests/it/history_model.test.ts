@@ -20,7 +20,7 @@ const HISTORIES = scaled(80);
 const USERS = HISTORIES > 2000 ? 32 : 8;
 const ROUNDS = Math.min(20, 4 + Math.floor(HISTORIES / 5000));
 const STEPS = 12; // number of steps in one history
-const JOB_MS = 240_000; // long, because jobs get only the CPU time that the users leave
+const JOB_MS = 240_000; // a long timeout, because background jobs get only the CPU time that the clients leave unused
 const TOKENS = ['first', 'second'];
 
 const counts: Record<string, number> = {};

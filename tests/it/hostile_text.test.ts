@@ -32,7 +32,7 @@ describe('scanning', () => {
     assert.deepEqual(await user.rows("SELECT E'a'\n'\\';', 'b'"), [["a';", 'b']]);
   });
 
-  // Each of the following statements takes minutes if any stage is quadratic.
+  // Each of the following statements would take minutes if any stage of its processing took quadratic time.
   test('adjacent operators and comments take linear time', async () => {
     await assertRejected(`SELECT 1 ${'+-'.repeat(200_000)}1`, /nested too deeply/);
     await assertRejected(`SELECT ${'/**/'.repeat(100_000)} c FROM events`, /adjacent operators or comments/);

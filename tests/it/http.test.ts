@@ -485,7 +485,7 @@ describe('authentication', () => {
     }
   });
   test('forged, expired and otherwise invalid tokens are rejected', async () => {
-    await bearer(jwt(claims())).ok('SELECT 1'); // a valid token, which the rejected tokens below vary
+    await bearer(jwt(claims())).ok('SELECT 1'); // a valid token; each rejected token below is a variation of it
     const now = Math.floor(Date.now() / 1000);
     await assertRejected(jwt(claims(), 'another-secret-another-secret-another'));
     await assertRejected(jwt(claims(), '', { alg: 'none' }));

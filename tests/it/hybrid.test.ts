@@ -52,7 +52,7 @@ async function agreement(where = ''): Promise<number> {
 }
 
 test('an indexed HYBRID search returns the top rows of a scan and reads few others', async () => {
-  // searches trigger the indexing of text
+  // Retry, because the searches themselves trigger the indexing of the text.
   await eventually(async () => assert.ok(await rowsRead('quick') < 1500), 30_000);
   assert.equal(await rowsRead('plain'), n);
   assert.ok(await agreement() >= 0.95);

@@ -107,7 +107,7 @@ test('concurrent requests with the same key run once', async () => {
   const requests = [
     "INSERT INTO i.mine (text) VALUES ('same')", // runs on the writer thread
     "INSERT INTO i.mine (text) SELECT 'same' FROM i.ours LIMIT 1", // uses optimistic execution
-    "INSERT INTO i.keyed VALUES (20, 'same') RETURNING *", // a second execution would fail
+    "INSERT INTO i.keyed VALUES (20, 'same') RETURNING *", // a second execution would fail with a duplicate key
     "INSERT INTO i.keyed SELECT 21, 'same' FROM i.ours LIMIT 1",
   ];
   for (let round = 0; round < scaled(2); round++) {

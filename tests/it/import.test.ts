@@ -110,7 +110,8 @@ describe('import --create', () => {
       'seen datetime', 'meta json', 'key uuid', 'none text']);
     assert.deepEqual(await root().rows('SELECT id, zip, exact FROM f.made WHERE id = 2'),
       [['2', '99999', '0.12345678901234567890']]);
-    mustImport(file, 'f.made', '--skip-existing'); // "Order Date" must map to the column order_date again
+    // A second import must also map the header "Order Date" to the column order_date.
+    mustImport(file, 'f.made', '--skip-existing');
     assert.equal(await root().value('SELECT count(*) FROM f.made'), '2');
     assert.match(mustImport(file, 'f.made', '--skip-existing').out, /^Imported 0 rows into f\.made, 2 already existed/);
     assert.match(kalam(['import', file, 'f.made']).err, /2 of them have a key that already exists.*--skip-existing/);

@@ -150,7 +150,7 @@ describe('isolation', { concurrency: false }, () => {
     await attempt(alice, 'INSERT INTO iso.t SELECT id + 1000, v, n FROM iso.t');
     assert.equal(await bob.value('SELECT COUNT(*) FROM iso.t'), '20');
     await bob.fail('SELECT * FROM iso.priv', 'PERMISSION_DENIED');
-    // Even an administrator sees the rows only with EXECUTE AS USER.
+    // Even an administrator sees another user's rows only with EXECUTE AS USER.
     assert.deepEqual(await root.rows('SELECT * FROM iso.t'), []);
     assert.equal(await root.value("EXECUTE AS USER 'bob' (SELECT COUNT(*) FROM iso.t)"), '20');
   });

@@ -188,7 +188,8 @@ describe('size limits', { concurrency: false }, () => {
       setTimeout(() => leave.abort(), 500);
       await gone;
       const started = Date.now();
-      await r.ok('SELECT COUNT(*) FROM l.t a JOIN l.t b USING (id)'); // Needs the only query thread to be free.
+      // This join can run only if the server's single query thread has been released.
+      await r.ok('SELECT COUNT(*) FROM l.t a JOIN l.t b USING (id)');
       assert.ok(Date.now() - started < 8000, `${Date.now() - started} ms`);
     } finally {
       await single.stop();

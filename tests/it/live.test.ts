@@ -39,7 +39,8 @@ test('a subscriber that stops reading catches up without losing changes', async 
   }
   await bob.ok('DELETE FROM l.pool WHERE id BETWEEN 5000100 AND 5000199');
   await bob.ok("UPDATE l.pool SET b = 'short' WHERE id BETWEEN 5000200 AND 5000299");
-  // A subscriber that falls behind receives changes as after a resume, which the server starts by itself.
+  // The server automatically resumes a subscriber that falls behind, so the client-side copy must accept the same
+  // messages as after a resume.
   copy.resumed = true;
   socket.ws.resume();
   await eventually(
@@ -288,7 +289,8 @@ describe('messages', { concurrency: false }, () => {
         assert.deepEqual(
           flat(socket2.messages.filter((m) => m.subscription_id === id && m.type === 'initial_data_batch') as Batch[])
             .slice(-15),
-          range(10, 24), text); // A numeric cursor may be rounded, which repeats some rows.
+          // Only the last rows are compared, because a cursor sent as a number may be rounded, which repeats some rows.
+          range(10, 24), text);
       }
     }
     // The `from` option takes precedence over `last_rows`.

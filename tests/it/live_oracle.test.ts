@@ -15,7 +15,7 @@ import { Socket, type Message, type SubscribeOptions } from './lib/ws.js';
 
 const steps = scaled(3000);
 const stepsPerWorld = 5000; // steps before a new schema is generated
-const stepsPerRound = 400; // steps between two comparisons
+const stepsPerRound = 400; // steps between two checks of the subscribers' rows
 const copiesPerConnection = 8;
 
 let server: Server;
@@ -296,7 +296,8 @@ class World {
   }
   private async alter(copy: Watched): Promise<void> {
     const sql = this.generator.alter(copy.query.over[0]);
-    this.allowCatchUp(); // Subscribers that are still loading receive their remaining rows as in a resume.
+    // After the ALTER, subscribers that are still loading receive their remaining rows as if they had resumed.
+    this.allowCatchUp();
     await root.message(sql);
     note(root.user, [sql]);
   }
@@ -350,7 +351,7 @@ class World {
   private fail(copy: Watched, rows: string[], wanted: string[]): never {
     const missing = [...wanted];
     const extra: string[] = [];
-    for (const text of rows) { // Duplicate rows are matched one by one.
+    for (const text of rows) { // Each row consumes one expected row, so that duplicates are counted correctly.
       const at = missing.indexOf(text);
       if (at < 0) {
         extra.push(text);

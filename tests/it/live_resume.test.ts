@@ -22,7 +22,7 @@ after(async () => {
 interface Case {
   name: string;
   type?: 'USER' | 'SHARED';
-  key: string; // '(id)', '(id, k)' or ''
+  key: string; // primary key columns: '(id)', '(id, k)', or '' for none
   query: string; // query on r.t (id INT, k INT, a INT, v INT)
   mode: KeyMode;
   options?: SubscribeOptions | null;

@@ -101,7 +101,8 @@ describe('kalam ui', () => {
     const address = readFileSync(opened, 'utf8').trim();
     assert.match(address, /^http:\/\/127\.0\.0\.1:\d+\/$/); // This URL is visible in `ps`, so it contains no code.
     if (process.getuid!() === 0) {
-      // The other user cannot run the pinned Node if the repository is in a private directory.
+      // Use curl for the request as another user, because that user cannot run the project's Node binary if the
+      // repository is in a private directory.
       const args = ['--silent', '--output', '/dev/null', '--write-out', '%{http_code}', address];
       const { stdout } = spawnSync('curl', args, { uid: 65534, cwd: '/', encoding: 'utf8' });
       assert.equal(stdout.trim(), '403');

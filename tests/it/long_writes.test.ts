@@ -73,7 +73,8 @@ test('changes of long and short writes are delivered in _seq order', async () =>
   });
   socket.subscribe('s', 'SELECT id, _seq FROM w.s');
   await ready;
-  const few = 5000; // This many rows fit in a client's queue. A client that falls behind may receive rows twice.
+  // Few enough rows to fit in a client's queue, because a client that falls behind may receive rows twice.
+  const few = 5000;
   const all = [root.ok(`INSERT INTO w.s SELECT i, 0 FROM generate_series(1, ${few}) AS g(i)`)];
   for (let i = 1; i <= 50; i++) {
     all.push(root.ok(`INSERT INTO w.s VALUES (${-i}, 0)`));
@@ -95,7 +96,7 @@ test('a long write is atomic across a concurrent schema change and across a cras
   assert.deepEqual(await root.rows('SELECT COUNT(*), SUM(more) FROM w.c'), [[String(rows), String(7 * rows)]]);
   assert.equal(await root.value('SELECT COUNT(*) FROM w.c WHERE v = 0'), String(rows));
   const lost = root.sql('UPDATE w.c SET v = 1 WHERE id > 0').catch(() => undefined);
-  await sleep(60); // usually ends while the UPDATE is running
+  await sleep(60); // after this delay, the kill usually interrupts the UPDATE
   await server.kill();
   await lost;
   await server.start();
@@ -105,7 +106,7 @@ test('a long write is atomic across a concurrent schema change and across a cras
 
 test('a large transaction becomes visible atomically to key lookups and scans', async () => {
   const root = server.root();
-  // w.y belongs to a different writer thread than w.x.
+  // The tables w.x and w.y are handled by different writer threads.
   await root.all(`CREATE TABLE w.x (id INT PRIMARY KEY, v INT) WITH (TYPE = 'USER');
     CREATE TABLE w.y (id INT PRIMARY KEY, v INT) WITH (TYPE = 'SHARED')`);
   await root.all(`${fill('x', 1)}; ${fill('y', 1)}`);
@@ -148,7 +149,9 @@ const fillSlowly = (table: string, n = 5000) =>
 async function waitUntilRunning(root: Client, table: string): Promise<void> {
   await eventually(async () => assert.notEqual(
     await root.value(`SELECT COUNT(*) FROM system.queries WHERE sql LIKE '%INTO w.${table} %'`), '0'));
-  await sleep(400); // waits for the unobservable move to the query pool; too short a wait only weakens the test
+  // Gives the statement time to move to the query pool, which the test cannot observe. Too short a wait weakens the
+  // test but does not fail it.
+  await sleep(400);
 }
 
 test('a write to a STREAM table fails if its RETURNING expression takes too long', async () => {
@@ -231,7 +234,7 @@ test("one user's long write does not block other users", async () => {
   const root = server.root();
   await root.all(`CREATE TABLE w.slow (id BIGINT PRIMARY KEY, v ${slow}) WITH (TYPE = 'USER');
     CREATE TABLE w.plain (id BIGINT PRIMARY KEY) WITH (TYPE = 'USER')`);
-  // There are enough users to cover every writer thread.
+  // Creates enough users that every writer thread serves at least one of them.
   const others = await Promise.all(['a', 'b', 'c', 'd', 'e'].map((user) => server.createUser(user)));
   let ended = false;
   const long = root.sql(fillSlowly('slow', 100_000)).finally(() => (ended = true));
@@ -293,7 +296,8 @@ test('a user with read-only access to a table never blocks its writers', async (
     }
   })();
   try {
-    // The read-only user's transaction must conflict, which it never would if it could lock the table.
+    // The transaction of a user who may only read the table must fail with a conflict. It would never conflict if that
+    // user could lock the table.
     await eventually(async () => {
       const reply = await reader.sql(`BEGIN; SELECT n FROM w.news WHERE n >= 0;
         SELECT count(*) FROM generate_series(1, 3000000);

@@ -93,7 +93,7 @@ describe('metric values', { concurrency: false }, () => {
       assert.equal((await fetch(`${server.url}/nowhere`)).status, 404);
       assert.equal((await fetch(`${server.url}/v1/api/sql`)).status, 405);
       assert.match(await raw('POST /v1/api/auth/login HTTP/1.1\r\nhost: x\r\ncontent-length: 99999999\r\n\r\n'),
-        /^HTTP\/1.1 413 /); // h2o sends this response itself.
+        /^HTTP\/1.1 413 /); // The HTTP library (h2o) sends the 413 response itself.
     });
     // The two requests to /metrics count too: the first adds to the response count, and the second to the request
     // count.
@@ -224,7 +224,7 @@ describe('metric values', { concurrency: false }, () => {
     assert.ok(accepted > 0 && accepted <= 50, `${accepted} of 60 were accepted`);
     let rejected = 60 - accepted;
     const after = await eventually(async () => {
-      rejected++; // Counts this scrape as rejected unless it succeeds.
+      rejected++; // Counts this /metrics request as a rejected connection; the count is undone if it succeeds.
       const m = await scrape(server.url);
       rejected--;
       return m;
@@ -281,7 +281,7 @@ describe('when the server is busy', () => {
           responded++;
         }
       } catch {
-        // The server no longer accepts requests.
+        // The request failed because the server is shutting down, which ends the loop.
       }
     });
     await eventually(() => assert.ok(responded > 20, 'too few responses'));

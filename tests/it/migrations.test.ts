@@ -29,7 +29,7 @@ after(() => server.stop());
 test('concurrent transactions get distinct ids, and no id is reused after a crash', async () => {
   const [a, b] = [await connect(), await connect()];
   const insert = 'INSERT INTO "Counted" DEFAULT VALUES RETURNING id';
-  // The table has no primary key, because the sequence would then skip values that already exist as keys.
+  // The table has no primary key, because the sequence of a primary key skips values that already exist as keys.
   await a.rows('CREATE TABLE "Counted" (id SERIAL)');
   await Promise.all([a.rows('BEGIN ISOLATION LEVEL SERIALIZABLE'), b.rows('BEGIN')]);
   assert.deepEqual([await a.value(insert), await b.value(insert), await a.value('SELECT lastval()')], ['1', '2', '1']);

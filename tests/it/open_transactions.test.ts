@@ -119,7 +119,8 @@ test('ROLLBACK TO undoes all later savepoints in one step', async () => {
     await open.all(Array.from({ length: 100 }, () => 'SAVEPOINT again').join('; '));
   }
   const before = performance.now();
-  await open.all('ROLLBACK TO first'); // This runs on an event loop, and blocks the loop's other connections.
+  // The rollback must be fast, because it runs on an event loop and blocks the loop's other connections.
+  await open.all('ROLLBACK TO first');
   const took = performance.now() - before;
   assertTiming(took < inserted - begun, `${took} ms, and the INSERT took ${inserted - begun} ms`);
   assert.deepEqual(await open.rows('SELECT id, v FROM t.pool WHERE id >= 1000'), [['1000', '0']]);
@@ -138,7 +139,8 @@ test('a conflict with the read set is detected at the next statement or at COMMI
   assert.equal(b.id, undefined);
   const c = await OpenTransaction.begin(ann);
   assert.deepEqual(await c.rows('SELECT v FROM t.pool WHERE id = 50'), [['1']]);
-  await root.message('UPDATE t.pool SET v = 7 WHERE id = 51'); // a row outside the read set
+  // Changes a row that is not in the transaction's read set.
+  await root.message('UPDATE t.pool SET v = 7 WHERE id = 51');
   assert.deepEqual(await c.rows('SELECT v FROM t.pool WHERE id = 51'), [['7']]);
   await root.message(add);
   await c.fails('SELECT 1', '40001');
@@ -314,7 +316,8 @@ test('a timed-out transaction of a connection does not raise the limit of its us
     const wire = await Wire.connect(small, { user: 'zoe' });
     await wire.rows('BEGIN; INSERT INTO a VALUES (1)');
     await eventually(async () => assert.equal(await countOpen(), 0));
-    // The test checks the count instead of an error, because the first transaction may time out before the second one.
+    // Check the number of open transactions instead of expecting an error for the second BEGIN, because the first
+    // transaction may time out before the second one starts.
     await Promise.all([1, 2].map(async () => await post(zoe, { sql: 'BEGIN', keep_transaction: true })));
     assert.ok(await countOpen() <= 1);
     wire.close();

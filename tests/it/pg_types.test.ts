@@ -317,7 +317,8 @@ test('errors have the codes, positions and names of PostgreSQL', { skip }, async
     'CREATE VIEW a AS SELECT 1', 'SAVEPOINT s',
   ];
   const pair = await withTables('errors');
-  // Only the SQLSTATE is compared for these, because the error position differs (see docs/reference/differences.md).
+  // Only the SQLSTATE is compared for these statements, because their error positions differ from PostgreSQL's (see
+  // docs/reference/differences.md).
   for (const sql of ['SELECT coalesce(id, name) FROM a', 'SELECT name FROM a GROUP BY n',
     'SELECT 1 FROM a WHERE row_number() OVER () = 1']) {
     const [here, there] = await pair.runQuery({ sql });

@@ -55,7 +55,7 @@ const queries = [
   "COPY c.posts TO STORAGE 'local' 'posts.csv'",
   'CREATE TABLE c.loot AS SELECT * FROM c.posts',
 ];
-// Each of these writes is rolled back.
+// Write statements, each of which the test rolls back.
 const writes = [
   'UPDATE c.posts SET body = title::int::text WHERE id > 2095 RETURNING id',
   "UPDATE c.posts SET body = 'x' WHERE id = 7770001 RETURNING *",

@@ -138,7 +138,8 @@ test('backups contain policies, and restoring a single table never widens access
   await root.ok('ALTER TABLE s.posts_old ENABLE ROW LEVEL SECURITY');
   assert.equal(await seen('s.posts_old'), '1');
 
-  // After the rename, `room` in the subquery would refer to the post's own column, which would make every post visible.
+  // Once members.room is renamed, `room` in the restored policy's subquery would refer to the column of `posts`, which
+  // would make every post visible.
   await root.all('DROP TABLE s.posts; DROP TABLE s.posts_old; ALTER TABLE s.members RENAME COLUMN room TO room_id');
   assert.match(await job("RESTORE TABLE s.posts FROM 'all'"), /users have no access/);
   await ann.fail('SELECT * FROM s.posts', 'PERMISSION_DENIED');

@@ -115,7 +115,7 @@ test("a policy sees the claims of a trusted issuer's token", async () => {
 
   const copy = new Copy(signed, 'c', 'SELECT id FROM t.claimed', 'auto');
   await copy.connect();
-  // This makes WebSocket connections check their logins again.
+  // Creating a user makes WebSocket connections check their logins again.
   await root.all("CREATE USER another; INSERT INTO t.claimed VALUES (3, 'acme')");
   await eventually(() => assert.equal(copy.rows.size, 2));
   copy.disconnect();

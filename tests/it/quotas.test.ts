@@ -182,7 +182,7 @@ test('streams and files share the limit with rows', async () => {
   await streams.create('log', 'x'.repeat(40_000));
   await uploadOk(eve, 'INSERT INTO docs VALUES (1, FILE("f"))', { f: Buffer.alloc(20_000) });
   await uploadOk(eve, 'INSERT INTO gallery VALUES (1, FILE("f"))', { f: Buffer.alloc(20_000) });
-  for (const into of ['docs', 'gallery']) { // the key already exists, so the uploaded file is removed
+  for (const into of ['docs', 'gallery']) { // each INSERT fails with a duplicate key, so its uploaded file is removed
     const reply = await upload(eve, `INSERT INTO ${into} VALUES (1, FILE("f"))`, { f: Buffer.alloc(10_000, 1) });
     assert.match(reply.error!.message, /duplicate key/);
   }

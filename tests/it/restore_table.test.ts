@@ -121,10 +121,10 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
       await uploadOk(ann, "INSERT INTO c.docs VALUES ($1, FILE('a'))", { a: new File([text], `${i}.txt`) }, [i]);
     }
     await runJob(root, "BACKUP DATABASE c TO 'b/docs'");
-    await ann.ok('DELETE FROM c.docs WHERE id > 0'); // the files are retained for a while
+    await ann.ok('DELETE FROM c.docs WHERE id > 0'); // the deleted rows' files are retained for a while
     await runJob(root, "RESTORE TABLE c.docs FOR USER 'ann' FROM 'b/docs'");
     assert.deepEqual(await texts(), ['one', 'two', 'one']);
-    await root.ok('DROP TABLE c.docs'); // this deletes the files
+    await root.ok('DROP TABLE c.docs'); // dropping the table deletes its uploaded files
     await root.ok(create);
     await runJob(root, "RESTORE TABLE c.docs FOR USER 'ann' FROM 'b/docs'");
     await eventually(async () => assert.equal(await root.value(

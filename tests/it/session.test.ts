@@ -97,7 +97,7 @@ test('a newer token of the same user extends the session', async () => {
   await raw.message((m) => m.type === 'subscription_ack');
   assert.equal((await authenticate(raw, token('nora', 3600))).user, 'nora');
   advance(60); // the first token expires
-  await sleep(2500); // the server checks the session at every heartbeat
+  await sleep(2500); // wait for a heartbeat, at which the server checks the session
   assert.ok(isOpen(raw), 'the connection outlives its first token');
   await client.ok('INSERT INTO s.t VALUES (7)');
   await raw.message((m) => m.type === 'change' && m.subscription_id === 'kept');

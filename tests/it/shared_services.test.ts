@@ -37,7 +37,7 @@ describe('service accounts and policies', () => {
   after(() => server.stop());
 
   test('bound and unbound accounts get different plans for the same statement', async () => {
-    for (let i = 0; i < 8; i++) { // reaches every event loop
+    for (let i = 0; i < 8; i++) { // repeat, so that the requests reach every event loop
       assert.deepEqual([await seen(unbound), await seen(acme)], [[1, 2], [1]]);
     }
     const role = "SELECT auth.role(), auth.jwt() ->> 'role'";

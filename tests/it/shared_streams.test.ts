@@ -100,7 +100,7 @@ describe('shared streams', () => {
       await bob.ok(`INSERT INTO s.flood (id) SELECT i FROM generate_series(${from}, ${from + 699}) AS g(i)`);
     }
     assert.deepEqual((await ids(ann, 'flood')).slice(0, 2), [0, 401]);
-    for (const id of [2001, 2002, 2003]) { // the per-user share, 1/64 of the memory, holds two of these rows
+    for (const id of [2001, 2002, 2003]) { // each user may use 1/64 of the memory, which holds two of these rows
       await bob.ok('INSERT INTO s.flood (id, v) VALUES ($1, $2)', [id, 'x'.repeat(400_000)]);
     }
     assert.deepEqual(await ids(ann, 'flood'), [0, 2002, 2003]);

@@ -65,7 +65,7 @@ class Target {
     const user = await server.createUser('hostile');
     await dba.all(['SET statement_timeout = 0', ...setUp, ...rows].join(';'));
     for (const sql of rows) {
-      await user.sql(sql); // rejected for SHARED tables
+      await user.sql(sql); // the result is ignored, because the user may not write to SHARED tables
     }
     return new Target(server, { dba, user });
   }
@@ -113,7 +113,7 @@ class Target {
         return { what: 'late', text: `no response after ${LATE_MS} ms` };
       }
       if (/^upgrade refused: (?!500)/.test((e as Error).message)) {
-        return false; // an HTTP error: the user has lost access, or has too many connections
+        return false; // the WebSocket upgrade was rejected: the user has lost access, or has too many connections
       }
       return (await this.ended(5000)) ?? { what: 'cut off', text: String((e as Error).cause ?? e) };
     }

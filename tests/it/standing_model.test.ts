@@ -61,7 +61,7 @@ async function compare(root: Client, listener: Listener, queries: Query[]): Prom
       const fresh = sorted(await root.objects(user ? `EXECUTE AS USER '${user}' (${q.sql})` : q.sql));
       const same = () => JSON.stringify(sorted(listener.resultOf(q.name, user).values())) === JSON.stringify(fresh);
       for (const end = Date.now() + 20_000; !same() && Date.now() < end;) {
-        await listener.poll(); // timers may not have fired yet
+        await listener.poll(); // poll again, because the timers for time-driven changes may not have fired yet
       }
       assert.deepEqual(sorted(listener.resultOf(q.name, user).values()), fresh, `${q.name} of '${user}': ${q.sql}`);
     }

@@ -87,9 +87,10 @@ test('pending requests get status 503 at shutdown', { timeout: 60_000 }, async (
   const begun = Date.now();
   assert.match(String((await pending.poll)[1]), /shutting down/);
   assert.ok(Date.now() - begun < 8000, 'a long poll is answered without waiting for the grace period');
-  // The server waits ten seconds for the other requests. Suspend it, so that the endless statements use no CPU time.
+  // During shutdown, the server waits ten seconds for the remaining requests. Suspend the process meanwhile, so that
+  // its endless statements use no CPU time.
   process.kill(server.pid, 'SIGSTOP');
-  await sleep(9000); // most of the ten seconds
+  await sleep(9000); // most of the ten-second shutdown grace period
   process.kill(server.pid, 'SIGCONT');
   await stopped;
   for (const [kind, response] of Object.entries(pending)) {

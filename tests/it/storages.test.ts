@@ -31,7 +31,7 @@ async function runSuite(s: ObjectStore, listsPages = false): Promise<void> {
     KALAMDB_TEST_STORAGE_BASE: `${s.bucket}/deep/folder`,
     KALAMDB_TEST_STORAGE_CREDENTIALS: JSON.stringify(s.credentials),
     KALAMDB_TEST_STORAGE_CONFIG: JSON.stringify(s.config),
-    // The emulators need many seconds for a thousand objects.
+    // Skip the pagination test, because the emulators need many seconds for a thousand objects.
     ...(!long && !listsPages && { KALAMDB_TEST_STORAGE_SKIP: 'lists_more_than_a_page' }),
   };
   const done = await promisify(execFile)(join(build, 'tests/unit/unit'), ['blob/store'], { env, timeout: 300_000 })

@@ -175,7 +175,7 @@ describe('columns', () => {
 
   test('system.stats has the expected metrics', async () => {
     for (let id = 0; id < 20; id++) {
-      await root.rows(`SELECT v FROM s.t WHERE id = ${id}`); // each event loop has its own plan cache
+      await root.rows(`SELECT v FROM s.t WHERE id = ${id}`); // repeated, because each event loop has its own plan cache
     }
     const found =
       new Map((await root.rows('SELECT metric_name, metric_value FROM system.stats')) as [string, string][]);
@@ -208,7 +208,7 @@ describe('activity', { concurrency: false }, () => {
   test('system.transactions lists running transactions', { timeout: 60_000 }, async () => {
     assert.deepEqual(await root.rows('SELECT * FROM system.transactions'), []);
     const seen = new Map<unknown, Record<string, unknown>>();
-    // The transactions can finish while the test is paused.
+    // Retry, because the transactions can finish unobserved if the test process stalls.
     for (let round = 0; round < 3 && seen.get('open_read')?.touched_tables_count !== '1'; round++) {
       const running = [
         ann.sql(`BEGIN; INSERT INTO s.own VALUES (1), (2); SELECT COUNT(*) FROM s.own; ${slow('x', 80)}; ROLLBACK`),

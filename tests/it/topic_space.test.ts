@@ -56,7 +56,8 @@ test('CLEAR, retention and DROP release disk space', async () => {
   await root.ok('CLEAR TOPIC s.cleared');
   await eventually(() => assert.ok(diskMB() < full - 10, `${diskMB()} of ${full} MB after CLEAR`), 20_000);
   await root.ok(`ALTER TOPIC s.limited SET (retention_bytes = ${2 * MB})`);
-  await root.ok('DROP TOPIC s.dropped'); // This triggers retention now, not within a minute.
+  // DROP TOPIC also triggers retention, which otherwise can take up to a minute to run.
+  await root.ok('DROP TOPIC s.dropped');
   await eventually(() => assert.ok(diskMB() < 5, `${diskMB()} MB at the end`), 20_000);
   const [{ messages }] = await root.objects("SELECT messages FROM system.topics WHERE topic_id = 's.limited'");
   assert.ok(Number(messages) > 0 && Number(messages) < 5, String(messages));

@@ -113,7 +113,7 @@ test('a message whose lease expires is redelivered to a worker that has no credi
   const gone = await Worker.start('work.forgotten');
   await gone.has(3);
   gone.socket.drop();
-  // messages b and c can be redelivered immediately
+  // The dropped worker's messages b and c can be redelivered immediately.
   const worker = await Worker.start('work.forgotten', { max_in_flight: 1 });
   await worker.has(2);
   await worker.socket.close();
@@ -146,7 +146,8 @@ test('a worker that does not read gets no more messages, and loses its leases wi
     await root.ok('PUBLISH TO work.slow VALUE $1', [`${i} ${value}`]);
   }
   const other = await Worker.start('work.slow', { max_in_flight: 1000 });
-  await other.has(1); // even though the slow worker has credit for all messages
+  // Another worker gets messages, although the slow worker's in-flight limit would allow it to take them all.
+  await other.has(1);
   await root.message("ALTER USER 'bot' SET ROLE 'user'");
   slow.socket.ws.resume();
   await slow.socket.find((m) => m.type === 'error' && m.code === 'AUTH_REQUIRED', 0, 60_000);

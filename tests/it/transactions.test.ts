@@ -160,8 +160,8 @@ test('transactions with joins run optimistically, and conflicts are detected', a
   await root.message('DELETE FROM t.pool WHERE TRUE');
   await root.message('INSERT INTO t.pool VALUES (1, 500), (2, 500), (3, 0)');
   const clients = [ann, await server.createUser('dora', 'service'), await server.createUser('eve', 'service')];
-  // Each transaction moves the difference between the first two rows, which it computes with a join. One that read
-  // stale data would break the sum or the order.
+  // Each transaction transfers the difference between rows 1 and 2, which it computes with a join. A transaction that
+  // read stale data would change the sum of the rows or their order.
   const settle = `BEGIN; UPDATE t.pool SET v = v + (SELECT a.v - b.v FROM t.pool a
     JOIN t.pool b ON a.id = 1 AND b.id = 2) WHERE id = 2;
     UPDATE t.pool SET v = 1000 - (SELECT v FROM t.pool WHERE id = 2) WHERE id = 1; SELECT SUM(a.v) FROM t.pool a
@@ -230,7 +230,8 @@ test('after kill -9, a transaction is in both tables or in neither', async () =>
       while (alive) {
         const id = next++;
         try {
-          const values = id % 2 ? `VALUES (${id}, 1)` : `SELECT ${id}, 1`; // a query forces optimistic execution
+          // INSERT ... SELECT forces optimistic execution.
+          const values = id % 2 ? `VALUES (${id}, 1)` : `SELECT ${id}, 1`;
           const reply =
             await ann.sql(`BEGIN; INSERT INTO t.own ${values}; INSERT INTO t.pool VALUES (${id}, 1); COMMIT`);
           if (reply.status === 'success') {

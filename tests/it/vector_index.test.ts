@@ -194,7 +194,8 @@ test('deleted rows are skipped once, not by every search', async () => {
     `EXPLAIN ANALYZE SELECT id FROM v.shared ORDER BY e <=> '[${vector()}]' LIMIT ${k}`)).join('\n');
   await root.ok(`INSERT INTO v.shared (id) SELECT i FROM generate_series(1000000, ${1_000_000 + scaled(10_000)}) s(i)`);
   await root.ok('DELETE FROM v.shared WHERE id >= 1000000');
-  await eventually(async () => { // Skipping the deleted rows takes at least 50 ms.
+  // Retry until the search is fast. While it still has to skip the deleted rows, it takes at least 50 ms.
+  await eventually(async () => {
     const text = await plan();
     assertTiming(Number(/Time: ([\d.]+) ms/.exec(text)![1]) < 5, text);
   }, 30_000);

@@ -244,7 +244,7 @@ describe('frames', () => {
     const before = raw.messages().length;
     for (let i = 0; i < 6; i++) {
       raw.json({ type: 'ping' });
-      await sleep(1000); // in total, longer than the client timeout
+      await sleep(1000); // the six pauses together exceed the client timeout
     }
     assert.equal(raw.messages().length, before);
     assert.equal(raw.ended || raw.frames.some((f) => f.op === close), false);

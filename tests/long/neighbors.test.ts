@@ -89,7 +89,7 @@ test('transactions with an expensive join do not delay another user', async () =
 });
 
 test('writes of tens of thousands of rows delay another user only while they commit', async () => {
-  const root = all.server.root(); // The superuser may raise the statement timeout above 5 s.
+  const root = all.server.root(); // Run as root, who may raise the statement timeout above 5 s.
   for (const [what, sql] of Object.entries({
     'INSERT of 100,000 rows': "INSERT INTO n.many SELECT i, 0, 'text' FROM generate_series(1, 100000) AS g(i)",
     'UPDATE of 30,000 rows': 'UPDATE n.many SET v = v + 1 WHERE id <= 30000',
@@ -166,7 +166,8 @@ test('large responses that are never read do not delay another user', async () =
   });
 });
 
-// Rows that are being sent come from a snapshot, and an open snapshot would retain erased data.
+// A subscription's initial rows are read from a snapshot. If a slow reader kept that snapshot open, it would retain the
+// erased data.
 test('a subscription to 12 MB that is read at 16 KB/s does not block an erasure', async () => {
   const root = all.server.root();
   const victim = await all.server.createUser('victim');

@@ -140,7 +140,7 @@ test('a cluster is upgraded one node at a time, and a node can become leader or 
   let done = false, erased = 0;
   t.after(() => (done = true));
   const writer = (async () => {
-    for (let id = 0; !done; id++, await sleep(10)) { // leaves the processor to the restarts
+    for (let id = 0; !done; id++, await sleep(10)) { // the pause leaves CPU time for the restarting nodes
       if ((await nodes[id % 3].root().sql(`INSERT INTO app.load VALUES (${id})`).catch(() => null))?.http === 200) {
         acknowledged.push(id);
       }

@@ -4,7 +4,8 @@ import { dirname, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { build, type Plugin } from 'esbuild';
 
-// Programs find their data relative to their source, so `import.meta` must not describe the bundle.
+// Replaces `import.meta` paths with those of the source file instead of the bundle, because programs find their data
+// files relative to their source.
 const sourceLocations: Plugin = {
   name: 'source-locations',
   setup(bundler) {

@@ -10,7 +10,7 @@ import { runAll, runJob, type Outcome } from './queue.js';
 const DURATIONS = 'tests/runner/durations.json';
 const UNKNOWN_SECONDS = 10; // The assumed duration of a job that has not been recorded.
 const SCRATCH_BYTES = 4 * 2 ** 30;
-const SHOWN_BYTES = 8000; // The tail of a failed job's output that is printed.
+const SHOWN_BYTES = 8000; // The number of bytes that are printed from the end of a failed job's output.
 const SUMMARY_LINES = 8;
 
 const USAGE = `usage: scripts/test.sh [OPTION...] [PATTERN...]

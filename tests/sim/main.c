@@ -21,7 +21,7 @@
 /* Seeds that exposed a bug in the past. Any change to the models changes the run that a seed produces, so each bug also
  * has a scenario in cases.c. */
 static const uint64_t regression_seeds[] = {
-    UINT64_C(8786540364579375088), /* the bug that the fault point core.commit_members reproduces */
+    UINT64_C(8786540364579375088), /* exposed the bug that the fault point core.commit_members reintroduces */
 };
 
 /* Returns the CPU time used so far. Wall-clock time would be unreliable, because other tests may load the machine. */

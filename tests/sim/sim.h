@@ -48,7 +48,7 @@ struct sim_disk {
     struct sim_record *records;
     size_t n, cap, synced;
     bool syncing;
-    struct kl__entry **log; /* the current entries, indexed by log index, as derived from the records */
+    struct kl__entry **log; /* the current log entries by index, derived from `records` */
     size_t log_cap;
     /* `before` is the log index that precedes the first record; `first` and `last` delimit the readable entries */
     uint64_t before, first, last;
@@ -58,8 +58,8 @@ struct sim_disk {
 struct sim_read {
     uint64_t term; /* leader's term when the read arrived; 0 if no read is pending */
     int64_t arrived_ms;
-    /* The commit index and the highest acknowledged index when the read arrived. The first must not be lower than the
-     * second if a quorum confirms the leader afterward. */
+    /* `sees` is the commit index when the read arrived, and `must_see` is the highest index acknowledged by then. If a
+     * quorum confirms the leader afterward, `sees` must be at least `must_see`. */
     uint64_t sees, must_see;
 };
 
@@ -85,7 +85,7 @@ struct sim_node {
     uint64_t commit;       /* the node's commit index after its most recent event */
     uint64_t waits_for;    /* index of the entry that the node submitted most recently */
     bool is_full, fetches; /* whether the node's disk is full, and whether the node is fetching a checkpoint */
-    bool gone;             /* the node stays down permanently once sim_heal is called */
+    bool gone;             /* true if the node must be down, and stay down, after sim_heal ends the failures */
     unsigned incarnation;  /* number of disaster recoveries that the node's data has been through */
     int64_t seq;           /* simulated _seq of the entry that the node submitted most recently */
     struct sim_read read;
@@ -127,7 +127,8 @@ struct sim {
     uint64_t acknowledged, values, reads;
     int64_t cursor;    /* highest simulated _seq that any read has returned */
     size_t max_voters; /* maximum number of voters in a committed configuration; 0 means no limit */
-    /* number of values submitted before sim_heal, and the index of a committed entry that was submitted after it */
+    /* values_before is the number of values submitted before sim_heal ended all failures. new_entry is the index of a
+     * committed entry that was submitted afterward. */
     uint64_t values_before, new_entry;
     bool members_changed;  /* a membership change was committed after sim_heal */
     const char *violation; /* name of the first invariant that was violated, or NULL */

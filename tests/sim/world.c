@@ -98,7 +98,8 @@ static void send(void *ctx, const struct kl__message *m) {
             continue;
         }
         struct kl__message *copy = copy_message(m, SIM_FIRST_ID + p->node);
-        if (kl_fault("sim.version")) { /* every message type starts with its version field */
+        /* Clear the version of any message; the field is at the same offset in all message types. */
+        if (kl_fault("sim.version")) {
             copy->raft.request_vote.version = 0;
         }
         int64_t late_us = copy_no ? (int64_t)sim_below(s, 3000000) : 0;

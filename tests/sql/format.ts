@@ -21,7 +21,8 @@ export interface Query {
   types: string;
   sort: Sort;
   label?: string;
-  expected?: string[]; // lines of the expected result; if absent, the result is only compared by label
+  // Lines of the expected result; if absent, the result is only compared with others that have the same label.
+  expected?: string[];
 }
 export interface Caller {
   kind: 'user';
@@ -238,7 +239,8 @@ export function parse(text: string, names: readonly string[]): Step[] {
         }
         skipping = words[1] === 'skip';
         break;
-      case 'hash-threshold': // Only validated, because a hashed result is recognized by its format.
+      // The threshold is validated but not used, because a hashed result is recognized by its format.
+      case 'hash-threshold':
         if (!/^\d+$/.test(words[1] ?? '')) {
           throw new FormatError(line.at, trimmed);
         }

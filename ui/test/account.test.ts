@@ -5,7 +5,7 @@ import { logIn, open, PASSWORD, startServer } from './lib/ui.js';
 const server = await startServer();
 
 test('a user changes the password, and the old password no longer works', async () => {
-  // The change revokes the client's token, so one request fails with 401 before the client gets a new token.
+  // Changing the password revokes the client's token, so one request fails with 401 before the client gets a new token.
   const { page, check } = await logIn(server, 'jobs', { expected: /401/ });
   const dialog = page.getByRole('dialog', { name: 'Change password' });
   await page.getByRole('button', { name: 'More' }).click();

@@ -28,7 +28,7 @@ test('a schedule creates a backup, from which a dropped table is restored', asyn
   await backups.getByText(/1 table/).waitFor();
   await assertAccessible(page, 'a schedule');
   await page.keyboard.press('Escape');
-  await page.getByRole('button', { name: 'Back up now' }).click(); // proposes the parent directory of the last backup
+  await page.getByRole('button', { name: 'Back up now' }).click(); // the dialog proposes a path next to the last backup
   assert.match(await dialog.getByLabel('Directory').inputValue(), /^\/.+\/backups\/\d/);
   await page.keyboard.press('Escape');
 
@@ -44,7 +44,7 @@ test('a schedule creates a backup, from which a dropped table is restored', asyn
   await root.all('DELETE FROM b.t WHERE TRUE; INSERT INTO b.t VALUES (8); CREATE TABLE b.later (id INT)');
   await page.getByRole('link', { name: 'Backups' }).click();
   await backups.getByRole('button', { name: 'Restore' }).click();
-  await dialog.getByLabel('Scope').selectOption('b.t'); // other tables must stay unchanged
+  await dialog.getByLabel('Scope').selectOption('b.t'); // restore only this table, so that other tables stay unchanged
   await dialog.getByText('RESTORE TABLE b.t FROM').waitFor();
   await dialog.getByLabel('Type b.t to confirm').fill('b.t');
   await dialog.getByRole('button', { name: 'Restore' }).click();

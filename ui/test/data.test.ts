@@ -72,7 +72,8 @@ longTest('rows with unusual keys can be edited, and boundary values are stored a
   await page.getByRole('combobox', { name: 'ok' }).selectOption('false');
   await page.keyboard.press('Enter');
   await cell(page, 'other').dblclick();
-  await page.locator('.typing textarea').evaluate((input, text) => { // fill() would take a minute
+  // Set the value directly, because Playwright's fill() would take a minute.
+  await page.locator('.typing textarea').evaluate((input, text) => {
     (input as HTMLTextAreaElement).value = text;
   }, big);
   await page.keyboard.press('Enter');
@@ -496,7 +497,8 @@ longTest('an administrator lists the users of a USER table, and reads the rows o
     await client.ok('INSERT INTO whose.notes VALUES (1, $1)', [`of ${user}`]);
   }
   const found = "SELECT count(*) FROM system.user_stats WHERE namespace_id = 'whose' AND rows > 0";
-  await eventually(async () => assert.equal(await root.value(found), '2'), 60_000); // the statistics are cached
+  // retry, because the statistics are cached.
+  await eventually(async () => assert.equal(await root.value(found), '2'), 60_000);
   const { page, check } = await logIn(server, 'data/whose.notes');
   await page.getByRole('table', { name: 'Users with rows' }).getByRole('row', { name: /^jon 1/ }).waitFor();
   await page.getByRole('link', { name: 'Latest rows of all users' }).click();

@@ -131,7 +131,8 @@ longTest('text typed into a row that is deleted concurrently is not applied to a
   await page.keyboard.press(' ');
   await exec("INSERT INTO d.going VALUES (0, 'new')");
   await cell(page, 'new').waitFor();
-  await page.getByRole('dialog').getByText('c', { exact: true }).waitFor(); // the dialog still shows the same value
+  // The dialog keeps its value although a row was inserted.
+  await page.getByRole('dialog').getByText('c', { exact: true }).waitFor();
   check();
 });
 

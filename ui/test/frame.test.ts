@@ -42,7 +42,7 @@ test('Ctrl+K opens tables, users and saved queries, and prepares statements', as
 
 longTest('the sidebar counts subscriptions, and Ctrl+K finds jobs and lists recent choices first', async () => {
   const { page, check } = await logIn(server, 'data/f.rooms');
-  // the Data page subscribes itself
+  // The count is at least 1, because the Data page has a subscription of its own.
   await page.getByRole('link', { name: 'Live queries' }).getByText(/^[1-9]/).waitFor();
   await server.root().all(`CREATE TABLE f.attic (id INT PRIMARY KEY); INSERT INTO f.attic VALUES (1);
     STORAGE FLUSH TABLE f.attic`);

@@ -23,7 +23,8 @@ test('a live query is listed with its subscribers, and one subscription is kille
   const row = page.getByRole('table', { name: 'Live queries' }).getByRole('row').filter({ hasText: QUERY });
   await row.getByRole('cell', { name: '2', exact: true }).waitFor();
   await server.root().ok("INSERT INTO chat.messages (conversation_id, role, content) VALUES (42, 'user', 'Hello')");
-  await row.getByRole('cell', { name: '2', exact: true }).nth(1).waitFor(); // two changes: one per subscriber
+  // The row shows two delivered changes, one per subscriber.
+  await row.getByRole('cell', { name: '2', exact: true }).nth(1).waitFor();
 
   await row.getByRole('link').click();
   const panel = page.getByRole('complementary', { name: 'Live query' });

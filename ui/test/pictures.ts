@@ -13,7 +13,7 @@ const pictures: Record<string, Scene & { theme: 'light' | 'dark'; busy?: boolean
   sql: {
     ...scenes.sql!, theme: 'light',
     async each(page, to) {
-      for (let i = 0; i < 5; i++) { // makes the activity graph visible
+      for (let i = 0; i < 5; i++) { // repeat the scene's action, so that the activity graph has data
         await scenes.sql!.each!(page, to);
         await page.waitForTimeout(300 + 400 * (i % 3));
       }

@@ -22,7 +22,8 @@ longTest('the grid keeps a bounded number of rows when thousands are inserted', 
   await page.getByText('5,001 rows').waitFor();
   const grid = page.getByRole('grid');
   assert.ok(Number(await grid.getAttribute('aria-rowcount')) < 2100);
-  while (Number(await grid.getAttribute('aria-rowcount')) < 5002) { // evicted rows are loaded again
+  // Scroll to the end repeatedly, which reloads the evicted rows.
+  while (Number(await grid.getAttribute('aria-rowcount')) < 5002) {
     await grid.press('Control+End');
   }
   await grid.press('Control+End');

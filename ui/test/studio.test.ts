@@ -75,7 +75,7 @@ longTest('with only the keyboard: setup, first table and a live result', async (
   await keyboard.press('Tab');
   await keyboard.type('Long-Enough-7!');
   await keyboard.press('Enter');
-  await editor(page).waitFor(); // the editor has the focus
+  await editor(page).waitFor(); // the editor gets the focus automatically after the login
 
   await keyboard.type('CREATE NAMESPACE a; CREATE TABLE a.t (id INT PRIMARY KEY, word TEXT)');
   await keyboard.press('Control+Shift+Enter');
@@ -108,7 +108,8 @@ test('errors are underlined, destructive statements are confirmed, and long resu
   assert.equal(await page.locator('.cm-lintRange-error').textContent(), 'nme');
   await page.getByRole('tab', { name: '3 SELECT 3' }).click();
   await page.getByText('Skipped because an earlier statement failed').waitFor();
-  await write(page, 'BEGIN; SELECT 1; SELECT nme FROM shop.orders; COMMIT;'); // sent as one request
+  // A transaction is sent as a single request.
+  await write(page, 'BEGIN; SELECT 1; SELECT nme FROM shop.orders; COMMIT;');
   await page.keyboard.press('Control+Shift+Enter');
   await page.locator('.cm-lintRange-error').getByText('nme').waitFor();
 
@@ -132,7 +133,7 @@ test('errors are underlined, destructive statements are confirmed, and long resu
   await write(page, 'DELETE FROM shop.orders WHERE id < 1');
   await page.keyboard.press('Control+Enter');
   await page.getByText('Deleted 0 rows').waitFor();
-  await write(page, 'DROP NAMESPACE shop'); // DROP is confirmed every time
+  await write(page, 'DROP NAMESPACE shop'); // DROP always requires confirmation
   await page.keyboard.press('Control+Enter');
   await warning.getByRole('button', { name: 'Cancel' }).click();
   assert.deepEqual((await server.root().ok('SELECT count(*) FROM shop.orders')).rows, [['2000']]);
@@ -179,7 +180,7 @@ longTest('earlier queries can be recalled from the history without losing the dr
 
   await write(page, 'SELECT 1 +');
   await keyboard.press('Control+Enter');
-  // not reported at the LIMIT that the page adds
+  // The error must not point at the LIMIT that the page appends.
   await page.getByText('syntax error at the end of the statement').waitFor();
   check();
 });
@@ -269,7 +270,8 @@ longTest('a page that failed to load during an outage loads when the server is b
   const failed = page.waitForEvent('requestfailed', (request) => /\/assets\/.*\.js$/.test(request.url()));
   await page.keyboard.press('g');
   await page.keyboard.press('s');
-  await failed; // Wait for the page's script to fail, because a poll can show the outage banner before that.
+  // Wait until loading the SQL page's script has failed, because a poll can show the outage banner earlier.
+  await failed;
   await page.getByText('The server is not responding').waitFor();
   await server.start();
   await page.getByText('The server is not responding').waitFor({ state: 'detached' });

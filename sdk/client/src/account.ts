@@ -34,9 +34,9 @@ export interface AccountCalls {
    */
   onUser(listener: (user: User | null) => void): () => void;
   /**
-   * Creates an account. An anonymous user who signs up retains the same id and rows. If the address must be confirmed,
-   * `session` in the response is null and `password` is optional: it only allows an anonymous user to confirm on
-   * another device, by entering it again there.
+   * Creates an account. An anonymous user who signs up retains the same id and rows. If the email address must be
+   * confirmed, `session` in the response is null and `password` is optional. The password's only use is then to let an
+   * anonymous user confirm the sign-up on another device, by entering the password again there.
    */
   signUp(account: { email: string; password?: string }): Promise<SignupResponse>;
   /**
@@ -83,7 +83,10 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
   const load = () => attempt(() => JSON.parse(storage!.getItem(key)!) as LoginResponse | null) ?? null;
   const postAuth = <T = LoginResponse>(route: string, body?: object, more?: PostOptions) =>
     post<T>(servers, `/v1/api/auth/${route}`, body, more);
-  /** Sends the token of an anonymous user with the request, so that the account is converted and not replaced. */
+  /**
+   * Posts an authentication request. If the current user is anonymous, the request includes that user's token, so that
+   * the server converts the anonymous account instead of creating a new one.
+   */
   const postAsGuest = <T>(route: string, body: object) =>
     (current()?.user.is_anonymous ? request<T>(`/v1/api/auth/${route}`, body) : postAuth<T>(route, body));
   let session = load();
@@ -141,7 +144,8 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
     if (found && found.access_token === rejected) {
       await refresh(found);
     } else if (found && timeLeft(found.access_token) < RENEW_MS) {
-      await refresh(found).catch(() => undefined); // when offline, the old token still identifies the user
+      // Ignore a failed refresh, because the old token still identifies the user while the client is offline.
+      await refresh(found).catch(() => undefined);
     }
     if (!session) {
       throw new KalamError('NOT_LOGGED_IN', 'not logged in: call login(), signUp() or loginAnonymously()');

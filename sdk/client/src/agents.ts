@@ -51,8 +51,8 @@ export interface Token {
   expiresAt: Date | null;
   usedAt: Date | null;
   /**
-   * The user has marked the token's changes as reviewed with `keep` up to this time. Null if the user has never done
-   * so.
+   * The time up to which the user has marked the token's changes as reviewed with `keep`, or null if the user has never
+   * done so.
    */
   keptAt: Date | null;
 }
@@ -178,7 +178,8 @@ export interface Agents {
   undoAll(which: { token: string; since?: Date | string }, options?: RequestOptions): Promise<Undone>;
   /**
    * Marks changes as reviewed, so that they are no longer pending. They can still be undone. Pass an entry of
-   * `pending()` to keep exactly the changes that it counts, or a token to keep all of its changes so far.
+   * `pending()` to mark exactly the changes that the entry summarizes, or a token to mark all of that token's changes
+   * so far.
    */
   keep(seen: Pick<Pending, 'tokenId' | 'until'> | string): Promise<void>;
   /**
@@ -250,8 +251,8 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
     options);
   const read = async <T>(...call: Parameters<typeof execute>) => rowsIn<T>(await execute(...call));
   /**
-   * Refreshes the stores that list unreviewed changes when a request settles. This includes failures, because a request
-   * without a response may still have been executed.
+   * Waits for a request to settle, and then refreshes the stores that list unreviewed changes. The refresh also follows
+   * a failure, because a request without a response may still have been executed.
    */
   const mutate = <T>(response: Promise<T>) => response.finally(() => onAction.forEach((refresh) => refresh()));
   const alter = async (sql: string) => void (await mutate(run({ sql })));
@@ -277,8 +278,8 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
       FROM system.tokens WHERE user_id = current_user()`, [], options);
 
   /**
-   * Summarizes the pending changes with two statements. A join would run in the analytical executor on every poll of
-   * every user.
+   * Summarizes the pending changes. It uses two statements instead of a join, because a join would run in the server's
+   * more expensive analytical executor on every poll of every user.
    */
   async function pending(options?: RequestOptions): Promise<Pending[]> {
     const all = await keptUntil(options);

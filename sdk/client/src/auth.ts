@@ -115,13 +115,13 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
   let lastRejected: string | undefined;
   let owner = ''; // the credentials that `token` was obtained with, as JSON
   /**
-   * The state of the current login. forget() replaces this object because the user may have changed, so a token that
-   * was requested under the previous object is not stored.
+   * The state of the current login. forget() replaces this object because the user may have changed. A token that
+   * arrives for a request from before the replacement is not stored.
    */
   let session: { id: number; isKnown?: boolean; task?: Promise<string> } = { id: 0 };
 
-  // A token that appears to have expired long ago may still be valid if the local clock is wrong, so the server
-  // decides.
+  // A token counts as invalid only within a minute of its expiry time. One that appears to have expired earlier is
+  // still sent for the server to check, because the local clock may be wrong.
   const isValid = () => token !== '' && Math.abs(timeLeft(token)) > MINUTE;
 
   function setToken(next: string, by = owner): void {
@@ -166,7 +166,8 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
   function renew(rejected?: string): Promise<string> {
     lastRejected = rejected ?? lastRejected;
     if (token === rejected) {
-      token = ''; // also prevents a token request that is already in progress from reusing the rejected token
+      // Discard the rejected token, so that a token request that is already in progress cannot reuse it either.
+      token = '';
     }
     const mine = session;
     return mine.task ??= fetchToken().finally(() => (mine.task = undefined));

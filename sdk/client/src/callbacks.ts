@@ -73,7 +73,9 @@ export function createLiveCalls(source: LiveSource): LiveCalls {
       } else if (event.type === 'error') {
         void stop();
         if (!subscription.schema || event.error.code === 'DISCONNECTED') {
-          return; // No error event: either the call itself rejects, or the application has disconnected.
+          // Do not emit an error event, because either the subscribe call rejects with this error or the application
+          // has disconnected.
+          return;
         }
       }
       const isDelivered = listener(event, toCells, id);

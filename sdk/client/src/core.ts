@@ -104,7 +104,7 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
     } catch (error) {
       const next = (error as KalamError).status === 401 ? await tokens.renew(token) : token;
       if (next === token || (!authProvider && claims(next).sub !== claims(token).sub)) {
-        throw error; // never retry a request as a different user who has logged in since
+        throw error; // Do not retry if there is no new token, or if the new token belongs to a different user.
       }
       return post<T>(servers, path, body, { ...more, token: next });
     }
@@ -125,7 +125,9 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
       const error = cause as KalamError;
       if (isKeyless(error)) {
         if (keyless.size >= KEYLESS_MAX) {
-          keyless.clear(); // a forgotten statement only costs one more request with a rejected idempotency key
+          // Limit the size of the set of statements that cannot use an idempotency key. Each forgotten statement only
+          // costs one extra request, in which the server rejects the key again.
+          keyless.clear();
         }
         keyless.add(statements.sql);
       } else if (!ownKey || !(error.message + error.hint).includes('Idempotency-Key')) {

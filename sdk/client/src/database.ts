@@ -28,11 +28,12 @@ export function createDatabase(name: string): Database {
       if (oldVersion < 1) {
         opening.result.createObjectStore('writes', { autoIncrement: true });
       }
-      opening.result.createObjectStore('rows'); // cached rows are keyed by RowsKey, and metadata by its name
+      // This object store holds both cached query results, keyed by `RowsKey`, and metadata, keyed by name.
+      opening.result.createObjectStore('rows');
     };
     const database = await settled(opening);
     const transaction = database.transaction(store, 'readwrite', { durability });
-    database.close(); // takes effect when the transaction has ended
+    database.close(); // IndexedDB defers the close until the transaction has ended
     const committed = new Promise<void>((done, fail) => {
       transaction.oncomplete = () => done();
       transaction.onabort = () => fail(transaction.error);
@@ -48,8 +49,8 @@ export function createDatabase(name: string): Database {
 }
 
 /**
- * The key of a cached result: the user, the query, the time at which the rows were current, and their length. Eviction
- * can therefore work from the keys alone.
+ * The key of a cached result: the user, the query, the time at which the rows were current, and the size of the rows.
+ * Eviction therefore needs to read only the keys.
  */
 type RowsKey = [string, string, number, number];
 

@@ -17,7 +17,7 @@ function progressOf(files: [string, Blob][], sent: number): UploadProgress {
   let total = 0;
   const ends = files.map(([, file]) => (total += file.size));
   const index = ends.filter((end) => end <= sent && end < total).length;
-  const arrived = Math.min(sent, total); // `sent` also counts the bytes of the form encoding
+  const arrived = Math.min(sent, total); // `sent` can exceed the file sizes, because it includes multipart overhead
   return {
     file_index: index,
     total_files: files.length,

@@ -12,8 +12,8 @@ export interface RequestOptions {
   /** A unique key for a write. If the write is sent again with the same key, the server applies it only once. */
   idempotencyKey?: string;
   /**
-   * In a cluster, allows a read to miss the writes of the last so many milliseconds, so that the server need not
-   * contact the leader.
+   * In a cluster, allows a stale read that may miss writes from up to this many milliseconds ago, so that the server
+   * need not contact the leader.
    */
   maxStalenessMs?: number;
   /** The reason for a write, in at most 500 bytes. `system.changes` shows it for commits that have history. */
@@ -27,7 +27,7 @@ export const newKey = () => Array.from({ length: 3 }, () => Math.random().toStri
 
 export interface PostOptions extends RequestOptions {
   token?: string;
-  /** Whether the request may be retried automatically. By default it may if it has an idempotency key. */
+  /** Whether the request may be retried automatically. The default is true if the request has an idempotency key. */
   repeatable?: boolean;
   /** Replaces the global fetch(). */
   fetch?: typeof fetch;

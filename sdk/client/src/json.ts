@@ -8,8 +8,8 @@ const WIDE = /(^|[[,:\s])-?(9\d{15}|[\d.]{17}|[\d.]+e.?\d{3})/i;
 const digitsOf = (text: string) => text.replace(/\.|e.*/gi, '').match(/[1-9](.*[1-9])?/)?.[0];
 
 /**
- * Parses like JSON.parse, but returns a string for each number that would lose digits. An integer must also be safe, so
- * that its neighbors are distinct.
+ * Parses like JSON.parse, but returns a string for each number that would lose digits. An integer outside the range of
+ * Number.isSafeInteger also becomes a string, because a number could not distinguish it from adjacent integers.
  */
 export const parseJson = (text: string): any => JSON.parse(WIDE.test(text)
   ? text.replace(/"[^"\\]*(\\.[^"\\]*)*"|-?\d[-+\d.e]*/gi, (token) =>

@@ -51,8 +51,8 @@ export interface WriteQueue {
   /** Calls `listener` whenever `pending` or `refused` changes. Returns a function that removes the listener. */
   subscribe(listener: () => void): () => void;
   /**
-   * Adds a rejected write to the end of the queue again. For a single-row write, `changes` replaces some of its values;
-   * for other writes it causes an `INVALID_INPUT` error.
+   * Adds a rejected write to the end of the queue again. For a single-row write, `changes` replaces some of the written
+   * values. Passing `changes` for any other write causes an `INVALID_INPUT` error.
    */
   retry(write: RefusedWrite, changes?: object): Promise<void>;
   /** Removes a write from the queue. If its promise is still pending, it rejects with the code `DISCARDED`. */
@@ -76,7 +76,8 @@ export interface AttachedQueue extends Device {
 async function toStored(
   user: string, key: string, statements: SqlRequest, namespace?: string, row?: RowWrite): Promise<Stored> {
   const request = JSON.parse(encode({ namespace_id: namespace, ...(await withParams(statements)) })) as SqlRequest;
-  const params = [...(request.params ?? [])]; // a single-row write has its values first, then its keys
+  // The parameters of a single-row write are the column values followed by the key values.
+  const params = [...(request.params ?? [])];
   const take = (of: object) => Object.fromEntries(Object.keys(of).map((name) => [name, params.shift()]));
   return {
     key, user, request, createdAt: new Date(),
@@ -109,8 +110,8 @@ function attachQueue(
   }
 
   /**
-   * Sends a write directly after storing it has failed, unless it would overtake queued writes. Throws `NOT_STORED` if
-   * the write cannot be sent either.
+   * Sends a write directly if it could not be stored in the queue. Throws `NOT_STORED` if the write would overtake
+   * queued writes, or if the server is unreachable.
    */
   async function sendUnstored(cause: unknown, send: () => Promise<SqlResponse>): Promise<SqlResponse> {
     const response = outbox.waiting().length > 0 ? undefined : await send().catch((error: KalamError) => {
@@ -187,7 +188,8 @@ function attachQueue(
 
     async clear(named) {
       await loaded;
-      const user = named ?? outbox.user; // read now, because the next user may log in during the cleanup
+      // Read the user before the cleanup, because another user may log in while it runs.
+      const user = named ?? outbox.user;
       if (user === undefined) {
         return;
       }
@@ -206,7 +208,7 @@ function attachQueue(
     async retry(write, changes) {
       const rejected = outbox.refused().find(({ key }) => key === write.key);
       if (!rejected) {
-        return; // another tab has already retried or discarded it
+        return; // another tab has already retried or discarded this write
       }
       if (changes && !rejected.row) {
         throw new KalamError('INVALID_INPUT', '`changes` requires a single-row write');

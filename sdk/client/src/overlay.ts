@@ -18,8 +18,8 @@ interface Layer<T> {
   /** The `$key` of the written row. */
   readonly key: string;
   /**
-   * The row's primary key, once it is known. It is needed to match rows that are still loading and do not have `key`
-   * yet.
+   * The row's primary key, once it is known. While the live query reloads its rows, they may not have this write's
+   * `key` yet, so they are matched by primary key.
    */
   id?: string;
   /** The cells in the server's wire format: first the written values, and later the whole row from the response. */
@@ -53,8 +53,8 @@ export interface Overlay<T> {
   /** Returns the `$key` of the row with this primary key. */
   keyOf(id: string): string;
   /**
-   * Adds a write. `asOf` is the time at which the rows were last current; a write from before then may already be among
-   * them.
+   * Adds an optimistic write. `asOf` is the time at which the query's rows were last current; the rows may already
+   * reflect a write that was made before that time.
    */
   begin(write: RowWrite, asOf?: number): void;
   /**
@@ -63,7 +63,7 @@ export interface Overlay<T> {
    */
   ack(write: RowWrite, row?: Row | null): boolean;
   end(write: RowWrite): void;
-  /** Removes the writes that the live query has reported. */
+  /** Removes the optimistic writes whose effect the live query has already delivered. */
   settle(): void;
 }
 

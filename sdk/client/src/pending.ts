@@ -8,7 +8,7 @@ import { notify, type KalamError } from './errors.js';
 export interface Pending {
   tokenId: string;
   tokenName: string;
-  /** The number of commits. */
+  /** The number of commits by this token that have not been accepted or undone. */
   changes: number;
   /** The number of rows that were inserted, updated or deleted. A row that two commits changed counts twice. */
   rows: number;
@@ -69,7 +69,7 @@ export function watchPending(source: Source, { everyMs = 2000 }: PendingOptions 
         ({ status: 'error', pending: session === shownSession ? snapshot.pending : [], error }));
     isFetching = false;
     if (session !== tokens.session) {
-      return refresh(); // the response belongs to the previous user
+      return refresh(); // the user changed during the request, so discard the response and fetch again
     }
     shownSession = session;
     if (JSON.stringify(next) !== JSON.stringify(snapshot)) {

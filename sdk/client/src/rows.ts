@@ -102,10 +102,10 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
   /** the columns that the query selects, without the hidden ones */
   let selectedColumns: readonly Column[] = [];
   let defaults: SubscriptionAck['defaults'];
-  /** the columns that identify a row */
+  /** The names of the columns that identify a row. */
   let keys: string[] = [];
   let by: 'pk' | '_seq' | 'values' = 'pk';
-  /** columns that the server sends only for sorting */
+  /** The columns that the query does not select, and that the server sends only for sorting. */
   let hidden: string[] = [];
   let compare = (a: Entry<T>, b: Entry<T>) => a.rank - b.rank;
 

@@ -35,8 +35,9 @@ const withRow = (write: Stored, row: RowWrite): Stored =>
   ({ ...write, row, request: { ...write.request, ...rowRequest(row) } });
 
 /**
- * Removes a committed write from the outbox. Later queued writes to the same row get their key column values from the
- * response, because the server generated those values or `_seq` is a key column.
+ * Removes a committed write from the outbox, and updates the keys of later queued writes to the same row from the
+ * response. This is needed if the server generated the key, or if rows are identified by `_seq`, which every write
+ * changes.
  */
 async function finish(outbox: Outbox, { key, id, row }: Stored, answer: SqlResponse): Promise<void> {
   const written = row && writtenRow(answer);
@@ -104,8 +105,8 @@ export function createSender(
           return { write, token };
         }
       }
-      // Another tab may have sent a write of this tab without announcing the response. Sending it again makes the
-      // server repeat that response.
+      // Another tab may have sent one of this tab's writes without announcing the response. Send the write again: its
+      // idempotency key makes the server return the stored response.
       const write = outbox.all().find((one) => callers.has(one.key) && one.user === owner && !one.error);
       return write && { write, token };
     });

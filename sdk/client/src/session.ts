@@ -74,7 +74,8 @@ export function createSessionCalls({ tokens, live, ...core }: Core, options: Ses
     disconnect,
     logout: core.logout,
     shutdown: disconnect,
-    // Browsers that lack Symbol.asyncDispose do not support `await using` either.
+    // The fallback key is never used, because browsers that lack Symbol.asyncDispose do not support `await using`
+    // either.
     [Symbol.asyncDispose ?? 'asyncDispose' as never]: disconnect,
 
     isConnected: () => socket.state === 'open',

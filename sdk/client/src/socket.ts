@@ -116,8 +116,8 @@ export function createSocket(
 
   /** Returns how many times all URLs have been tried since a connection was last open. */
   const rounds = () => Math.floor(attempts / (others + 1));
-  // With several servers the timeout starts shorter, so that failover is fast, and doubles each time all have been
-  // tried.
+  // Returns the connection timeout. With several servers it starts shorter, so that failover is fast, and doubles each
+  // time that all servers have been tried.
   const joinMs = () => (others ? Math.min(JOIN_MS, 3000 * 2 ** rounds()) : JOIN_MS);
 
   function enter(next: SocketState, afterMs?: number, then?: () => void): void {
@@ -156,7 +156,9 @@ export function createSocket(
       message(text) {
         if (created === next) {
           if (!text.includes('"auth_success"')) {
-            return; // authentication failed and the server will close this connection; the old one still works
+            // Authentication failed on the new connection, which the server will close. Keep using the current
+            // connection.
+            return;
           }
           next = undefined;
           drop();
@@ -182,8 +184,8 @@ export function createSocket(
   }
 
   /**
-   * Connects to the next server after a random delay within `withinMs`, so that clients do not all move at once. If
-   * called again while that server has not responded in time, tries the one after it.
+   * Connects to the next server after a random delay of less than `withinMs`, so that clients do not all reconnect at
+   * once. If an earlier call's connection attempt has timed out, abandons that attempt and tries the following server.
    */
   function move(withinMs: number): void {
     const mine = generation;
@@ -240,7 +242,9 @@ export function createSocket(
   function tick(): void {
     const everyMs = options.pingIntervalMs ?? 5000;
     if (pingedAt && Date.now() - pingedAt > pingLimit * everyMs) {
-      pingLimit *= 2; // the server may be busy with a slow query of this client, which the next connection restarts
+      // Double the ping timeout, because the server may only be busy with a slow query from this client, and the next
+      // connection will run that query again.
+      pingLimit *= 2;
       return failOver('server not responding');
     }
     enter('open', everyMs || MINUTE / 2, tick);
@@ -262,7 +266,9 @@ export function createSocket(
   }
 
   function authenticate(by: Wire): void {
-    const left = timeLeft(token); // if negative, the local clock is wrong, so rely on the server to report expiry
+    // If the token's remaining lifetime is negative, the local clock is wrong, so rely on the server to report when the
+    // token expires.
+    const left = timeLeft(token);
     renewAt = left > 0 ? Date.now() + Math.max(left / 2, left - MINUTE) : Infinity;
     by.send(JSON.stringify({ type: 'authenticate', method: 'jwt', token, moves: others > 0 }));
     notify(options.onSend, '{"type":"authenticate"}');
@@ -275,7 +281,7 @@ export function createSocket(
   }
 
   // Handles an authentication failure by reconnecting or failing. Credentials that were accepted before get more
-  // attempts, because the application may only just be renewing them after the device has slept.
+  // attempts, because the application may still be renewing them after the device has woken from sleep.
   function onAuthError(error: KalamError, moreAttempts: number): void {
     if (error.retryable || rejections++ < (wasAccepted ? 4 : moreAttempts)) {
       onLost(error.message);

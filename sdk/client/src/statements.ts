@@ -75,8 +75,8 @@ export function selectFrom(table: string, { where = {}, orderBy, limit, last }: 
 }
 
 /**
- * Returns true if a SELECT returns these table columns under their own names. An expression with the same name does not
- * count, because its values could identify other rows.
+ * Returns true if a SELECT returns these table columns under their own names. An expression that is aliased to a
+ * column's name does not count, because using its value as a key could identify the wrong row.
  */
 export const selects = (sql: string, columns: readonly string[]): boolean => columns.length > 0 &&
   columns.every((name) => name === '_seq' ||

@@ -99,7 +99,7 @@ export interface WatchSource extends PlainOptions {
 
 export interface WatchSpec extends Select {
   cells?: boolean;
-  /** The table that the watch writes to. */
+  /** The table that the watch's insert, update and remove methods write to. */
   table?: string;
 }
 
@@ -191,7 +191,8 @@ export function createWatch<T>(
   }
 
   function onEvent(event: LiveEvent): void {
-    if (session !== tokens.session && event.type !== 'error') { // the user has logged out or changed
+    // The user has logged out, or another user has logged in.
+    if (session !== tokens.session && event.type !== 'error') {
       if (event.type === 'reconnecting') {
         clearIfUserChanged();
         refresh('loading');
@@ -352,12 +353,13 @@ export function createWatch<T>(
     const shown = ($key === undefined ? undefined : overlay.find($key)?.shown) ?? target;
 
     /**
-     * Builds the write. Its keys come from `row`, which is the displayed row or the response to the row's previous
-     * write.
+     * Builds the write. Its key values come from `row`, which is either the displayed row or the row that the server
+     * returned for the previous write to that row.
      */
     function describe(row: unknown = typeof shown === 'object' ? shown : { [names[0]!]: $key }): RowWrite {
       const known = kind === 'insert' ? [] : names.map((name) => [name, (row as Row)[name]]);
-      // the string comparison also detects NULL in a KalamCellValue
+      // If a key column is NULL, identify the row by its `$key` instead. The values are compared as strings, which also
+      // detects a NULL that is wrapped in a KalamCellValue.
       const after = known.every(([, value]) => String(value ?? 'NULL') !== 'NULL') ? undefined : $key;
       return {
         id, kind, table: table!, values, keys: after ? {} : Object.fromEntries(known), after, at: Date.now(),

@@ -27,7 +27,7 @@ interface Shared {
   key: string;
   query: LiveQuery;
   listeners: Set<Listener>;
-  /** The most recent acknowledgement. */
+  /** The latest `subscription_ack` message from the server. */
   ack?: SubscriptionAck;
   lastSeq?: string;
   /** The current rows, which are maintained for listeners that join later. */
@@ -67,7 +67,7 @@ export function createConnection(servers: Servers, options: SocketOptions, token
 
   const socket = (options.share?.(createSocket) ?? createSocket)(servers, options, tokens, {
     opened(user) {
-      if (user !== lastUser) { // the rows and positions of the previous user must not be reused
+      if (user !== lastUser) { // the previous user's rows and resume positions must not be reused
         all.forEach(forget);
       }
       lastUser = user;
@@ -86,7 +86,9 @@ export function createConnection(servers: Servers, options: SocketOptions, token
 
   function start({ id, query, ack, lastSeq }: Shared): void {
     const { sql, params, lastRows, batchSize } = query;
-    const from = lastSeq ?? (ack ? undefined : query.from); // the query's own `from` applies only to its first start
+    // Resume from the last position received. The `from` option of the query applies only until the server first
+    // acknowledges the subscription.
+    const from = lastSeq ?? (ack ? undefined : query.from);
     // The server must send all `lastRows` rows in a single batch.
     const batch_size = lastRows && lastRows > (batchSize ?? 1000) ? lastRows : batchSize;
     const options = { from, last_rows: from ? undefined : lastRows, batch_size };
@@ -120,7 +122,8 @@ export function createConnection(servers: Servers, options: SocketOptions, token
     }
     shared.isRestarting = message.resync && shared.query.lastRows !== undefined;
     if (shared.isRestarting) {
-      return start(shared); // a resync sends all rows, but the query requested only the newest
+      // Subscribe again, because a resync would send all rows, and the query requested only the newest `lastRows`.
+      return start(shared);
     }
     take(shared, resync ? { ...message, resync } : message);
   }

@@ -17,9 +17,10 @@ type RelayEvent =
   | { is: 'failed'; code: string; text: string };
 
 /**
- * A message on the channel. `told` is an event from the leader, for the tab `to` or for all tabs. `carry` is a message
- * that the leader should send to the server. Without `carry`, the leader replies with `opened` if it is connected. Tabs
- * can run different versions of the SDK, so the field names must not change.
+ * A message on the channel. A message from the leader has `told`, an event for the tab `to` or for all tabs. A message
+ * from another tab may have `carry`, which the leader should send to the server. If `carry` is absent, the leader
+ * replies with `opened` if it is connected. Tabs can run different versions of the SDK, so the field names must not
+ * change.
  */
 type TabMessage = { told: RelayEvent; to?: string } | { from: string; carry?: ClientMessage };
 
@@ -38,7 +39,8 @@ function createRelay(create: (events: SocketEvents) => Socket, emit: (event: Rel
   let count = 0;
 
   const socket = create({
-    opened(user) { // also called without a preceding connection loss when the client moves to another server
+    // This callback also runs when the client moves to another server, without a preceding connection loss.
+    opened(user) {
       subscriptions.clear();
       syncs.clear();
       emit({ is: 'opened', user });
@@ -66,7 +68,7 @@ function createRelay(create: (events: SocketEvents) => Socket, emit: (event: Rel
     socket,
     carry(tab, message) {
       if (socket.state !== 'open') {
-        return; // the tab sends its requests again when the socket opens
+        return; // drop the message, because the tab resends its requests when the socket opens
       }
       if (message.type === 'subscribe') {
         const id = `${tab} ${message.subscription!.id}`;
@@ -128,7 +130,7 @@ export const tabs = (create: SocketFactory): SocketFactory => (servers, options,
 
   function becomeLeader(name: string, user?: string): void {
     const known = new Set([me]);
-    emit({ is: 'lost' }); // all tabs have lost their connection through the previous leader
+    emit({ is: 'lost' }); // notify all tabs that the previous leader tab's connection is gone
     relay = createRelay((relayed) => create(servers, options, tokens, {
       ...relayed,
       opened(now) {
@@ -158,7 +160,8 @@ export const tabs = (create: SocketFactory): SocketFactory => (servers, options,
     state = 'joining';
     const left = new Promise<void>((done) => (leave = done));
     const mayLeave = leave;
-    const token = await tokens.renew().catch(() => me); // without a token, this tab uses a channel of its own
+    // If no token is available, use this tab's id instead, so that the tab does not share a channel with other tabs.
+    const token = await tokens.renew().catch(() => me);
     if (leave !== mayLeave) {
       return; // the socket was closed in the meantime
     }

@@ -29,7 +29,8 @@ class Retry {
 async function attempt<T>(server: Server, work: (run: Run) => T, options?: TransactionOptions): Promise<Awaited<T>> {
   let id: string | undefined;
   let last: Promise<unknown> | undefined;
-  let retry: Retry | undefined; // recorded here because `work` may catch the error
+  // Set if a statement fails with a retryable error. It is recorded separately, because `work` may catch that error.
+  let retry: Retry | undefined;
   let ended = false;
 
   const run = (statements: SqlRequest, more?: PostOptions) => {

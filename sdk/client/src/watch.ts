@@ -82,8 +82,8 @@ export function createWatches<S extends Tables<S> = AnyTables>(
   const stores = new Map<string, WeakRef<Watch<never>>>();
   const unused = new FinalizationRegistry((key: string) => stores.get(key)?.deref() ?? stores.delete(key));
 
-  // After a user change, a watch with a subscription resets itself and is already loading. The others have stopped or
-  // failed, and are refetched here.
+  // After the user changes, a watch with an active subscription resets itself and is already loading. Watches that have
+  // stopped or failed do not, so they are refetched here.
   onUser?.(() => stores.forEach((held) => {
     const store = held.deref();
     if (store && store.getSnapshot().status !== 'loading') {

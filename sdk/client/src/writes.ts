@@ -14,8 +14,8 @@ export interface RowWrite {
   /** The key columns and values that identify an existing row. */
   readonly keys: Readonly<Record<string, unknown>>;
   /**
-   * If true, strings for JSON columns are values and not JSON text, as in `SqlRequest`. Writes that older SDK versions
-   * have queued may lack this field.
+   * If true, a string for a JSON column is stored as a JSON string instead of being parsed, as in `SqlRequest`. Writes
+   * that older SDK versions have queued may lack this field.
    */
   readonly json_strings?: boolean;
   /** The id of the insert that creates the row, if `keys` will only be known from that insert's response. */
@@ -68,7 +68,7 @@ export function createWrites(namespace = 'default'): Writes {
     try {
       return [namespace, ...tableParts(table)].slice(-2).join('.');
     } catch {
-      return table; // the name was extracted from a SELECT that the server will reject
+      return table; // Return an invalid table name unchanged. It comes from a SELECT that the server will reject.
     }
   }
   const listenersOf = (table: string) => [...listeners].filter(([, name]) => name === nameOf(table));

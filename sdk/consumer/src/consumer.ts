@@ -116,12 +116,12 @@ function hold<T>({ client, consumer, alone, stopped, settled }: Holder, message:
     async nack(delay_seconds = 0, cause?: unknown) {
       settled(context);
       const reason = cause === undefined ? undefined : textOf(cause);
-      // A failure is ignored, because the lease expires anyway.
+      // Ignore a failed nack, because the message is redelivered anyway when its lease expires.
       await send('nack', { offset, delay_seconds, reason }).catch(() => undefined);
     },
     async once(work) {
-      // The ACK comes first. If a response is lost and the transaction is sent again, the ACK's error shows that it has
-      // already committed.
+      // The ACK is the first statement. If a response is lost and the transaction is sent again, the ACK fails, which
+      // shows that the first attempt has committed.
       const statements: SqlStatement[] = [{
         sql: `ACK ${topic.split('.').map(quoteName).join('.')} GROUP $1 CONSUMER ${quote(consumer)}
           PARTITION ${partition_id} OFFSET ${offset}`,

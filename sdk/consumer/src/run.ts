@@ -61,7 +61,7 @@ type Handler<C, A extends unknown[]> = (context: C, ...rest: A) => void | Promis
 
 export interface RunConsumerOptions<T> {
   client: ConsumerClientLike;
-  /** The worker's name, which is part of `runKey`. */
+  /** The worker's name. It is part of the default `runKey`, which identifies this worker's processing of a message. */
   name: string;
   /** The topic as `namespace.topic`. */
   topic: string;
@@ -169,7 +169,8 @@ export async function runConsumer<T = Record<string, unknown>>(options: RunConsu
         throw error;
       }
       if (hasWorked && (error as KalamError).status === 404) {
-        start = 'earliest'; // the topic was dropped; if it is recreated, none of its messages may be missed
+        // The topic was dropped. If it is created again, read it from the beginning so that no message is missed.
+        start = 'earliest';
       }
       const ms = backoffMs(policy, attempt);
       onConnectionRetry({ error, attempt, maxAttempts: policy.maxAttempts, backoffMs: ms });

@@ -8,7 +8,8 @@ const hex = (bytes: Uint8Array) => Array.from(bytes, (byte) => byte.toString(16)
 export const bytes = customType<{ data: Uint8Array; driverData: unknown }>({
   dataType: () => 'bytes',
   toDriver: (value) => `\\x${hex(value)}`,
-  fromDriver: (value) => typeof value === 'string' ? // bytes are a hex string in the JSON of nested rows
+  // In nested rows, the server sends bytes as a hex string instead of an array.
+  fromDriver: (value) => typeof value === 'string' ?
     Uint8Array.from(value.slice(2).match(/../g) ?? [], (pair) => parseInt(pair, 16)) :
     Uint8Array.from(value as number[]),
 });

@@ -79,7 +79,8 @@ async function runBatch<S extends Record<string, unknown>, Q extends readonly Pr
     const position = statements.push(shiftParams(splitNames(sql), values.length));
     values.push(...params);
     arrived();
-    return rowsFor(method, (await sent)[position]); // `position` is one-based, which skips the result of BEGIN
+    // `position` is one-based, because the result at index 0 belongs to BEGIN.
+    return rowsFor(method, (await sent)[position]);
   }, config);
 
   const promises: Promise<unknown>[] = [];

@@ -89,7 +89,7 @@ function combine(watches: readonly Watch<Row>[]) {
 
 function useContexts(definitions: readonly LiveQueryDefinition[], explicit?: Client) {
   const client = useKalamClient(explicit);
-  // equal queries return the same watches on every render
+  // Equal queries share one watch, so this returns the same watch objects on every render.
   const watches = definitions.map((definition) => toWatch(client, definition));
   const storeRef = useRef<ReturnType<typeof combine>>(undefined);
   const last = storeRef.current;

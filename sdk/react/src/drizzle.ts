@@ -36,7 +36,10 @@ export function tableName(table: string | DrizzleTable): string {
   return (schema ? `${schema}.` : '') + of<string>(table, 'drizzle:Name');
 }
 
-/** Converts a field for `insert` and `update`. They take the value of a JSON column, but Drizzle produces its text. */
+/**
+ * Converts a Drizzle field to the value that the client's `insert` and `update` expect. For a JSON column they expect
+ * the parsed value, but Drizzle produces JSON text.
+ */
 function toColumnValue(column: Column, field: unknown): unknown {
   const value = field == null ? field : column.mapToDriverValue(field);
   return typeof value === 'string' && /^jsonb?$/i.test(column.getSQLType()) ? JSON.parse(value) : value;

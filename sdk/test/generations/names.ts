@@ -22,7 +22,7 @@ export type All = [
   TypedLiveEventsCallback<RowData>, TypedSubscriptionCallback<RowData>, Unsubscribe, UploadProgress,
 ];
 
-// Values that applications construct themselves must still match the types.
+// Checks that values which applications construct themselves still match the exported types.
 const response: QueryResponse = {
   status: 'success',
   results: [{ schema: [{ name: 'id', data_type: 'BigInt', index: 0 }], rows: [[1]], row_count: 1 }],

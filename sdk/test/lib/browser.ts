@@ -16,7 +16,7 @@ function findChromium(): string {
       accessSync(path, constants.X_OK);
       return path;
     } catch {
-      // Try the next directory.
+      // Chromium is not in this directory, so try the next one in PATH.
     }
   }
   throw new Error('chromium-headless-shell is not on PATH; install it with scripts/setup.sh test');

@@ -100,7 +100,8 @@ export class Chaos {
     const links = [...this.links].filter((link) => !link.held && link.remaining === Infinity);
     for (const link of links) {
       if (kind === 'cut') {
-        link.client[link.client.writableEnded ? 'destroy' : 'resetAndDestroy'](); // Node hangs on a reset after end()
+        // Reset the connection, unless end() has been called on the socket, in which case a reset would make Node hang.
+        link.client[link.client.writableEnded ? 'destroy' : 'resetAndDestroy']();
         link.server.destroy();
       } else if (kind === 'tear') {
         link.remaining = this.random.int(100);

@@ -81,7 +81,8 @@ export class Table implements WatchSource {
   }
 
   /**
-   * Applies a write and queues its event. Tests call it to simulate another client, and `run` calls it for the watch.
+   * Applies a write and queues its event. Tests call this method to simulate another client, and `run` calls it for the
+   * writes of the watch under test.
    */
   commit(kind: string, values: Row, keys: Row): Row | undefined {
     const _seq = String(++this.seq);

@@ -6,7 +6,7 @@
 #include "engine/shard/peer_requests.h"
 #include "engine/scan/user_records.h"
 
-/* the values are stored on disk */
+/* States of a logged call. The numeric values are stored on disk. */
 enum kl__call_state { KL__CALL_BEGUN = 1, KL__CALL_ENDED = 2, KL__CALL_REJECTED = 3 };
 struct kl__logged_call {
     int64_t id; /* snowflake id, which also encodes the time of the call */

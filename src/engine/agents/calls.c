@@ -68,7 +68,8 @@ static void finish_event(struct kl_task *t) {
     c->err = p->cmd.rc != KL_OK ? p->cmd.err : p->event.rejection;
     c->rc = p->cmd.rc != KL_OK ? p->cmd.rc : p->event.rejection.rc;
     if (p->cmd.rc != KL_OK && !begins && c->writes) {
-        /* the write has already happened, so the call must not appear to have failed */
+        /* The agent's write has already happened, so a failure to log the end of the call must not make the call appear
+         * to have failed. */
         kl_log_warn("calls", "could not log the end of call %lld: %s", (long long)c->id, c->err.msg);
         c->rc = KL_OK;
     }

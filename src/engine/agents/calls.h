@@ -14,10 +14,11 @@
 
 /* One call of an agent. Everything that it points to must stay valid until the last `done` callback. */
 struct kl_agent_call {
-    /* set by the caller */
+    /* The following fields are set by the caller. */
     /* the agent's session; kl_engine_call_begin sets its `allowance`, the call's share of the token's write budget */
     struct kl_session *session;
-    /* the caller must not run a call whose arguments exceed KL_CALL_ARGUMENTS_MAX */
+    /* the tool's name, and the call's reason and arguments; the caller must not run a call whose arguments exceed
+     * KL_CALL_ARGUMENTS_MAX */
     struct kl_slice tool, reason, arguments;
     bool writes; /* true if the tool may change data; only such calls get a share of the write budget */
     /* completion callback; runs on the event loop, never before the starting function has returned */
@@ -27,7 +28,7 @@ struct kl_agent_call {
     uint64_t rows_read;    /* number of rows in the response */
     int64_t change;        /* id of the change that the call has made, from kl_exec.change */
     struct kl_slice error; /* error message; empty if the call has succeeded */
-    /* results, valid in the `done` callback */
+    /* The following fields are results, which are valid in the `done` callback. */
     /* rows left in the read budget, or UINT64_MAX if unlimited; a call that writes must keep its response within this
      * limit */
     uint64_t reads_left;

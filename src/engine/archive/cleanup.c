@@ -35,8 +35,8 @@ static enum kl_rc remove_range(struct removal *r, enum kl_cf cf, const struct kl
     return *r->stop ? KL_E_CANCELLED : kl__remove_partition(r->engine, cf, scope, r->table, err);
 }
 
-/* Removes a partition's primary keys and then its rows. The rows are removed last, because a resumed job finds
- * partitions by them. */
+/* Removes a partition's primary key entries and then its rows. The rows are removed last, because a resumed job finds
+ * the remaining partitions by scanning for rows. */
 static enum kl_rc remove_rows(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     KL_TRY(remove_range(ctx, KL_CF_PK, scope, err));
     return remove_range(ctx, KL_CF_ROW, scope, err);
@@ -141,7 +141,8 @@ void kl__cleanup_job_id(uint32_t table, char out[KL__JOB_ID_BYTES]) {
     snprintf(out, KL__JOB_ID_BYTES, "CL-%012x", table);
 }
 
-/* The job is described only by its id if the object is an index, or if the job is resumed at startup. */
+/* The job's description names the dropped table if `before` contains it. For an index, or for a job that is resumed at
+ * startup, the description contains only the object's id. */
 void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_cat *before) {
     const struct kl_table *t = before != NULL ? kl_cat_table_by_id(before, table) : NULL;
     char id[KL__JOB_ID_BYTES], parameters[256], key[256] = "";

@@ -59,12 +59,14 @@ static enum kl_rc apply_merge(struct kl__cmd *c, struct kl__writer *w, struct kl
         kl_key_row(&key, &g->m.scope, g->m.table->id, g->old[i].last_seq);
         kl_batch_del(s->batch, KL_CF_SEG, kl_key_view(&key));
     }
-    kl__segment_build_put(&g->m, s, g->m.covers_to); /* reuses the key of the last old segment */
+    /* The merged segment's record reuses the key of the last old segment. */
+    kl__segment_build_put(&g->m, s, g->m.covers_to);
     for (size_t i = 0; i < g->n_old; i++) {
         const struct kl_segment *old = &g->old[i];
         const struct kl__garbage_segments one = {.scope = g->m.scope, .list = old, .n = 1};
         if (old->rows > 0 && g->m.segment.path != NULL && kl__segments_share_dir(old, &g->m.segment)) {
-            kl__garbage_put(s, old->storage_id, old->path); /* keep the manifest, which the new segment shares */
+            /* Remove only the old segment's file, because the new segment shares its directory and manifest. */
+            kl__garbage_put(s, old->storage_id, old->path);
         } else {
             kl__garbage_segments(w, s, &one);
         }
@@ -233,7 +235,8 @@ enum kl_rc kl__compact_partition(
         at += thorough ? KL_MAX(run, (size_t)1) : n;
     }
     if (rc == KL_OK && rows != NULL) {
-        /* the job's progress also counts the dead rows and unmerged segments, which were not read */
+        /* Add the dead rows and the rows of unmerged segments to the job's progress, because they count toward it
+         * although they were not read. */
         kl__job_rows(rows, done + count_rows(list, n) - rows->done);
     }
     kl_arena_deinit(&arena);

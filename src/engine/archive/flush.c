@@ -29,7 +29,7 @@
 
 struct listed {
     struct listed *next;
-    struct kl_scope scope; /* the user name is stored right after this struct */
+    struct kl_scope scope; /* the partition's scope; the bytes of its user name are allocated after this struct */
 };
 
 /* The state of a flush job, shared by the threads that flush its partitions. */
@@ -55,8 +55,9 @@ struct flush {
     size_t n;           /* number of rows in the current segment */
     const int64_t *few; /* _seq values of the archived rows that the writer deletes from the hot store next */
     size_t n_few;
-    int64_t first_copy; /* first _seq of a range deletion, which extends to the last archived _seq */
-    int64_t first;      /* oldest _seq flushed from the partition, or 0 if not yet known */
+    /* First _seq of the range of archived rows to delete from the hot store; the range ends at `watermark`. */
+    int64_t first_copy;
+    int64_t first; /* oldest _seq flushed from the partition, or 0 if not yet known */
     uint64_t rows, files, merged, bytes;
 };
 
@@ -103,8 +104,8 @@ static enum kl_rc limited_next(struct kl_source *source, struct kl_val *row, str
     }
     KL_TRY(t->from->next(t->from, row, err));
     f->n++;
-    /* Progress assumes that _seq values are evenly distributed. With several partitions, the number of finished ones is
-     * reported instead. */
+    /* Estimate the job's progress from the row's _seq, assuming that _seq values are evenly distributed. A job with
+     * several partitions reports the number of finished partitions instead. */
     f->first = f->first == 0 ? row[0].i : f->first;
     if (f->all->partitions == 1) {
         kl__job_progress(f->all->job, (double)(row[0].i - f->first) / (double)KL_MAX(f->upto - f->first, (int64_t)1));
@@ -156,9 +157,10 @@ static enum kl_rc delete_few(struct flush *f, const int64_t *seqs, size_t n, str
     return KL_OK;
 }
 
-/* Deletes the archived rows from the hot store as a range. An iterator steps through a deleted range key by key while
- * the range is in the same file or memtable as the keys, and checks its bound only between keys outside the range. The
- * last key is therefore deleted individually, so that a backward scan stops there. */
+/* Deletes the archived rows from the hot store with a range deletion. While the range deletion is in the same file or
+ * memtable as the deleted keys, an iterator steps through those keys one by one without checking its bound. The last
+ * key is therefore deleted individually, outside the range, so that a backward scan checks its bound there and
+ * stops. */
 static enum kl_rc apply_many(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct flush *f = flush_of(c);
     struct kl_key first, last;
@@ -305,7 +307,7 @@ static void free_list(struct flushes *all) {
 /* Flushes the listed partitions on up to THREADS threads, and empties the list. Returns the first error. */
 static enum kl_rc flush_listed(struct flushes *all, struct kl_err *err) {
     pthread_t threads[THREADS];
-    size_t n = 1; /* counts the calling thread */
+    size_t n = 1; /* number of threads, starting at 1 for the calling thread */
     while (n < KL_MIN(all->listed, (size_t)THREADS) && kl_thread_start(&threads[n], flush_thread, all) == 0) {
         n++;
     }
@@ -392,7 +394,9 @@ static enum kl_rc run_flush(struct kl_engine *e, struct kl__job *job, struct kl_
         (unsigned long long)all.rows, (unsigned long long)all.files);
     rc = kl__segment_build_ended(&all.m, rc, err);
     kl__segment_build_deinit(&all.m);
-    if (rc == KL_OK) { /* rows take at least twice as much space in the hot store as in a segment */
+    /* Reclaim twice the bytes written, because rows take at least twice as much space in the hot store as in a
+     * segment. */
+    if (rc == KL_OK) {
         rc = kl_store_reclaim(e->o.store, KL_CF_ROW, 2 * all.bytes, err);
     }
     if (all.merged > 0 || rc != KL_OK) {

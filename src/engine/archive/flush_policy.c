@@ -110,7 +110,8 @@ static enum kl_rc consider_table(struct kl_engine *e, struct kl_table *t, struct
     if (rc != KL_OK && rc != KL_E_END) {
         return rc;
     }
-    *since = l.due ? 0 : stored; /* if the flush fails, all partitions must be counted again */
+    /* Reset to 0 if a flush is due, so that the next check counts all partitions again in case the flush fails. */
+    *since = l.due ? 0 : stored;
     rc = l.due ? kl__table_job(e, "flush", t, KL__FLUSH_DUE, id, err) : KL_OK;
     return rc == KL_E_EXISTS ? KL_OK : rc;
 }

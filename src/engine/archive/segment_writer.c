@@ -80,7 +80,7 @@ enum kl_rc kl__segment_build_may_commit(
         return kl_fail(err, KL_E_NOT_FOUND, "table \"%s\" was dropped concurrently", m->table->qualified.ptr);
     }
     if (m->segment.path != NULL && m->first_id != m->engine->first_id) {
-        /* another leader may have removed the file as garbage */
+        /* Another leader may have removed the uncommitted segment file as garbage in the meantime. */
         return kl_fail(err, KL_E_IO, "the cluster's leader changed while the segment was being written");
     }
     bool known = m->segment.path == NULL || kl_cat_storage(w->cat, kl_slice_str(m->segment.storage_id)) != NULL;
@@ -95,7 +95,8 @@ void kl__segment_build_put(struct kl__segment_build *m, struct kl__shard *s, int
     kl_batch_put(s->batch, KL_CF_SEG, kl_key_view(&key), kl_buf_view(&m->record));
     if (m->segment.path != NULL) {
         kl__garbage_drop(s, m->segment.storage_id, m->segment.path);
-        /* a dropped table with the same name may have marked this manifest as garbage */
+        /* Take the manifest off the list of files awaiting deletion, because dropping a table with the same name may
+         * have put it there. */
         kl__manifest_path(m->segment.path, manifest);
         kl__garbage_drop(s, m->segment.storage_id, manifest);
     }

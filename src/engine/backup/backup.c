@@ -67,7 +67,7 @@ static bool uses_storage(const struct job *j, const char *id) {
     bool used = is_full_backup(j);
     for (size_t i = 0; !used && i < kl_cat_n_tables(j->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(j->cat, i);
-        /* with use_user_storage, the table's users may choose any storage */
+        /* A table with use_user_storage counts as using every storage, because its users may choose any of them. */
         used = is_table_wanted(j, t) &&
                (t->options.use_user_storage || kl_slice_eq_str(kl_slice_str(id), t->options.storage_id));
     }

@@ -92,7 +92,7 @@ struct kl__backup_summary {
     /* log position from which commits are archived for point-in-time restore; 0 if the backup cannot have such a log */
     uint64_t position;
     int64_t log_id, taken_us; /* id of the cluster's Raft log and time of the snapshot, as in struct kl_backup_info */
-    uint16_t node; /* the other node that stores the backup (peer.h); 0 if this node can access it directly */
+    uint16_t node; /* id of the node that stores the backup (peer.h); 0 if this node can access the backup directly */
     uint16_t unreachable_node; /* a node that could not be queried, or 0; also set if the result is KL_E_NOT_FOUND */
 };
 /* Reads the manifest of the backup at `path` into *ret. In a cluster, it also queries the other nodes for a directory
@@ -178,7 +178,7 @@ struct kl__backup_entry {
     uint32_t id;           /* kind of a user record, such as KL_CALLS_ID */
     int64_t seq;           /* the _seq of a row, or the id of a file in a FILE column */
     struct kl_slice key;   /* key suffix, without the partition prefix */
-    struct kl_slice value; /* the record's value; for a partition record, the user */
+    struct kl_slice value; /* the record's value; for a partition record, the user who owns the partition */
 };
 /* Decodes a record into *ret, which borrows from `bytes`. Returns false if the record is malformed. */
 bool kl__backup_entry_read(struct kl_slice bytes, struct kl__backup_entry *ret);

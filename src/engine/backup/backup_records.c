@@ -10,9 +10,11 @@ struct dump {
     const struct kl_map *tables;
     struct kl_backup_out *out; /* writer of the file; NULL until the first record is written */
     uint32_t file;
-    uint32_t id;    /* kind of the records that are being written, such as KL_CALLS_ID */
-    bool has_scope; /* the record that names the current user or shared scope has been written */
-    /* the previous history change was included in the backup, so the marker that records its undo is included too */
+    uint32_t id; /* kind of the records that are being written, such as KL_CALLS_ID */
+    /* True once the record that identifies the current scope (a user or the shared scope) has been written. */
+    bool has_scope;
+    /* true if the most recently read change record of the history was included in the backup, in which case its undo
+     * marker is included too */
     bool has_last_change;
     struct kl_buf record;
     struct kl_arena arena;
@@ -105,7 +107,7 @@ static enum kl_rc dump_scopes(struct dump *d, uint32_t id, struct kl_err *err) {
 }
 
 static enum kl_rc dump_all(struct dump *d, bool with_activity, struct kl_err *err) {
-    /* the scope that stores the start time of each table's history */
+    /* The start time of each table's history is stored in the shared scope of the metadata shard. */
     const struct kl_scope times = {KL_SHARD_META, KL_SCOPE_SHARED, KL_S("")};
     d->id = KL_HISTORY_ID;
     KL_TRY(dump_scope(d, &times, err));

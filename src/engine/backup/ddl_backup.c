@@ -198,7 +198,8 @@ static enum kl_rc check_job_started(void *ctx, const struct kl__job_view *job) {
     if (strcmp(job->id, b->id) != 0) {
         return KL_OK;
     }
-    /* the backup job sets its first status message after taking the snapshot */
+    /* A status message shows that the backup job has taken its snapshot, because the job sets its first message after
+     * that. */
     b->started = job->finished_us != 0 || job->message[0] != '\0';
     return KL_E_END;
 }

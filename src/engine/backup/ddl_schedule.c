@@ -37,7 +37,8 @@ static enum kl_rc create_schedule(struct kl__ddl *d, struct kl_err *err) {
         s.first_us = now_us - now_us % KL_US_PER_DAY + s.at_us;
         s.first_us += s.first_us <= now_us ? KL_US_PER_DAY : 0;
     }
-    /* WITH LOG needs a backup to start from, so the first backup runs now */
+    /* A schedule WITH LOG runs its first backup immediately, because log archiving needs a base backup to start
+     * from. */
     s.next_us = s.with_log ? now_us : s.first_us;
     kl_backup_schedule_put(d->change.batch, &s);
     kl__ddl_set_message(d, "Backup schedule '%.*s' created", KL_FMT(s.name));

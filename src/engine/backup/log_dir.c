@@ -25,7 +25,8 @@ struct kl__log_dir {
     struct kl__open_storage *storage; /* the storage that owns `blob`; NULL if this object owns it */
     struct kl_backup *backup;         /* the opened backup if it is local, otherwise NULL */
     struct kl__peer_backup peer;      /* the node that stores the backup; peer.node is 0 if it is not on another node */
-    /* for a backup on another node: the location that `peer` refers to, and the download directory that backs `blob` */
+    /* for a backup on another node: the backup's location on that node, and the local download directory that `blob`
+     * reads from */
     char *location, *fetched;
 };
 

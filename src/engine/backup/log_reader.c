@@ -41,7 +41,8 @@ struct reader {
     uint64_t first;        /* log position at which the next file starts */
     int64_t since_ns;
     int64_t failing_ns; /* monotonic time at which the current series of failures began; 0 if the last pass succeeded */
-    /* start time of the last backup whose log could not continue, so that a new backup was requested */
+    /* start time of the last backup whose log could not be continued; prevents requesting a new backup more than once
+     * for the same backup */
     int64_t abandoned_us;
     bool is_due; /* write the next file without waiting for FILE_NS to pass */
     bool seen;
@@ -263,7 +264,8 @@ static enum kl_rc catch_up(struct pass *p, struct reader *r, struct kl_err *err)
         if (full || p->flush || (old && r->records.len > 0)) {
             rc = put_file(p, r, now_us, err);
             if (rc != KL_OK) {
-                /* the backup's directory is missing, which is not a gap in the log */
+                /* KL_E_NOT_FOUND here means that the backup's directory is missing. Return KL_E_IO instead, because
+                 * KL_E_NOT_FOUND would be treated as a gap in the log. */
                 return rc == KL_E_NOT_FOUND ? KL_E_IO : rc;
             }
         }
@@ -326,7 +328,7 @@ static enum kl_rc advance_log(
         return rc;
     }
     KL_TRY(request_new_backup(p, r, s, err));
-    /* prevents the reader from starting on this backup again */
+    /* Remember the backup's location, so that the log reader does not start on this backup again. */
     snprintf(r->location, sizeof(r->location), "%s", location);
     return KL_OK;
 }
@@ -362,8 +364,8 @@ static enum kl_rc poll_schedule(void *ctx, const struct kl_backup_schedule *s, s
         /* log only the first failure, because the pass is repeated every second */
         kl_log_warn(TARGET, "backup schedule %s: cannot write the log, and will retry: %s", r->schedule, cause.msg);
     }
-    /* a running backup restarts the failure timer, so that the new backup's log may also fail for the full
-     * UNREACHABLE_NS */
+    /* Restart the failure timer while a backup is running, so that writes to the new backup's log are also retried for
+     * the full UNREACHABLE_NS before another backup is requested. */
     bool still_failing = r->failing_ns != 0 && s->run_us == 0;
     if (rc == KL_OK) {
         r->failing_ns = 0;

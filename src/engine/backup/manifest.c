@@ -121,7 +121,7 @@ static void read_position(struct kl_backup *b, struct kl_slice manifest) {
     }
     uint32_t *ids = KL_ARENA_ARRAY(&b->arena, uint32_t, (size_t)n + 1);
     for (size_t i = 0; ids != NULL && kl_json_next(&w, &key, &id); i++) {
-        /* the number is followed by a non-digit, so it needs no terminator */
+        /* strtoul needs no NUL terminator here, because a number in the JSON text is always followed by a non-digit. */
         ids[i] = (uint32_t)strtoul(id.ptr, NULL, 10);
     }
     b->info.position = ids != NULL ? (uint64_t)position : 0;

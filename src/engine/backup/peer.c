@@ -8,7 +8,8 @@
 
 #define RESPONSE_MS (20 * 1000)
 #define REMOVE_MS (600 * 1000)
-#define BYTES_PER_MS 200 /* minimum transfer rate that the timeout for a log file allows for */
+/* Lowest transfer rate assumed when computing the timeout for sending a log file to another node. */
+#define BYTES_PER_MS 200
 
 static bool is_offline(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
     return strcmp(kl_cluster_status(s, m), "offline") == 0;

@@ -16,8 +16,8 @@ struct change {
     struct kl__backup_definition d;
     bool removed, done;
 };
-/* Archive watermarks of a partition. Rows up to the _seq `loaded` are in the backup's segments. Rows up to `moved` had
- * been archived at the current point of the log. */
+/* The archiving progress of a partition. Rows up to the _seq `loaded` are in the backup's segments. Rows up to the _seq
+ * `moved` had been archived at the point of the log that the replay has reached. */
 struct partition {
     int64_t loaded, moved;
 };
@@ -31,8 +31,10 @@ struct kl__replay {
     struct kl__log_dir *log_dir;
     struct kl__log_file *files;
     size_t n_files;
-    struct kl_map names;      /* old table id (u32) -> the table's qualified name at the target time */
-    struct kl_map changes;    /* u8 kind | name, or id of a table or topic -> struct change */
+    struct kl_map names; /* old table id (u32) -> the table's qualified name at the target time */
+    /* Definitions changed in the log; maps u8 kind followed by the name (the id for a table or topic) to struct
+     * change. */
+    struct kl_map changes;
     struct kl_map targets;    /* old id of a table or index (u32) -> struct target */
     struct kl_map partitions; /* new table id (u32) | user -> struct partition */
     struct kl_arena arena;
@@ -405,7 +407,8 @@ static enum kl_rc put_file_entry(struct kl__replay *r, const struct target *x, c
     const struct kl_op *op, struct kl_err *err) {
     char kind = op->key.len > 0 ? op->key.ptr[0] : '\0';
     if (kind == 'b' || (op->kind != KL_OP_PUT && kind != 'u')) {
-        /* 'b' entries hold the total size of the files, which is recomputed */
+        /* Skip entries of kind 'b', which hold total file sizes and are recomputed, and all deletions except those of
+         * row references (kind 'u'). */
         return KL_OK;
     }
     return kl_file_is_record(op->key) ? put_file(r, x, scope, op, err) : put_op(r, x, scope, op, err);

@@ -199,10 +199,13 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
         KL_TRY(kl_cat_copy_namespace(catalog, j->run.namespaces.items[i].name, j->run.namespaces.items[i].record, err));
     }
     KL_TRY(put_tables(j, c, err));
-    KL_TRY(kl_cat_check_enums(kl_catalog_draft(catalog), err)); /* tables in other namespaces may use replaced enums */
-    KL_TRY(kl__ddl_check_policies(catalog, NULL, err)); /* policies in other namespaces may refer to replaced tables */
+    /* Check all enum references, because tables in other namespaces may use enums that the restore replaced. */
+    KL_TRY(kl_cat_check_enums(kl_catalog_draft(catalog), err));
+    /* Check all policies, because those in other namespaces may refer to tables that the restore replaced. */
+    KL_TRY(kl__ddl_check_policies(catalog, NULL, err));
     for (size_t i = 0; i < j->topics.n; i++) {
-        /* an existing topic keeps its messages and the offsets of its consumer groups */
+        /* A topic that already exists is left unchanged, so that it keeps its messages and the offsets of its consumer
+         * groups. */
         enum kl_rc rc = kl_cat_copy_topic(catalog, j->topics.items[i].record, err);
         if (rc != KL_OK && rc != KL_E_EXISTS) {
             return rc;
@@ -262,7 +265,8 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
         return restore_tenant(j, users, err);
     }
     if (only != NULL && j->ns.len == 0) {
-        j->ns = kl_slice_str(only); /* a backup of one namespace must not replace the others */
+        /* Restore only the backup's namespace, so that the database's other namespaces are not replaced. */
+        j->ns = kl_slice_str(only);
     }
     run->with_activity = j->ns.len == 0;
     run->all_storages = j->ns.len == 0 && !run->was_done;

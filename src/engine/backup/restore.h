@@ -51,7 +51,7 @@ struct kl__restore_run {
     bool is_pattern;         /* `user` is a pattern in which % matches any text */
     bool all_storages;       /* restore all storages, not only those that the restored tables need */
     bool with_activity;      /* also restore agent calls and durable streams, if the backup has them */
-    /* the job has more steps after committing the marker that records the restore as done, so it runs even if that
+    /* true if the job has more steps after committing its completion marker, so that it must run again even if that
      * marker exists */
     bool continues;
     /* The remaining fields are set while kl__restore_job runs. */
@@ -65,8 +65,9 @@ struct kl__restore_run {
     struct kl__restore_list storages;
     /* definitions collected by the `visit` callback of kl__restore_find */
     struct kl__restore_list namespaces, users, tokens;
-    struct kl_map new_accounts; /* accounts that the restore creates: user -> 1 + the token_epoch in the backup */
-    uint32_t records_file;      /* number of the user records file; 0 if there is none */
+    /* Accounts that the restore creates; maps each user to its token_epoch in the backup plus 1. */
+    struct kl_map new_accounts;
+    uint32_t records_file; /* number of the user records file; 0 if there is none */
     /* id under which history, agent calls and durable streams are temporarily loaded; 0 if they are not loaded */
     uint32_t staging_id;
     struct kl_map histories; /* tables whose history is restored: old table id -> struct kl__restore_table */
@@ -200,7 +201,7 @@ struct kl__user_record {
     struct kl_slice user; /* owner of the record; empty for the shared scope */
     uint32_t id;          /* kind of the record, such as KL_CALLS_ID */
     int64_t time_us;      /* time of the log entry; 0 if the record comes from the backup */
-    struct kl_op op;      /* the operation, with keys that omit the scope and the id */
+    struct kl_op op;      /* the store operation; its keys omit the prefix that holds the scope and the record kind */
 };
 /* Buffers the operation in `out`, unless the restore does not need it. */
 enum kl_rc kl__restore_record(
@@ -217,7 +218,7 @@ struct kl__in_place {
     struct kl_table *const *loaded;
     size_t n;
     struct kl_slice user; /* the user whose rows are replaced; empty for SHARED tables */
-    /* selects the completion marker that the commit writes; see kl__restore_mark */
+    /* whether the commit marks the whole job, its tables or its user as restored; see kl__restore_mark */
     enum { KL__MARK_JOB, KL__MARK_TABLES, KL__MARK_USER } mark;
 };
 /* Replaces the user's rows in the existing tables with those of the loaded tables of the same names, in one commit.

@@ -33,9 +33,10 @@ struct replace {
     struct kl__wait wait;
     struct kl_session session;
     struct kl_bound remove, insert;
-    struct kl_table *table; /* the definition that is used to decode the loaded rows: the current one or the backup's */
-    size_t n_cols;          /* number of target columns that receive values */
-    uint16_t *from;         /* for each target column, the index of its source column in `table` */
+    /* Table definition for decoding the loaded rows: either the current definition or the one in the backup. */
+    struct kl_table *table;
+    size_t n_cols;  /* number of target columns that receive values */
+    uint16_t *from; /* for each target column, the index of its source column in `table` */
     struct kl_val *vals;
     struct kl_sink_col *cols;
     struct kl__writer *w;

@@ -196,7 +196,8 @@ static enum kl_rc add_change(
     while (last_us < c->at_us && !atomic_compare_exchange_weak(&e->last_change_us, &last_us, c->at_us)) {
     }
     if (m->scope->kind == KL_SCOPE_SHARED) {
-        /* the index of changes by user is incomplete until the next history sweep */
+        /* Mark the per-user index of changes as incomplete, because it lacks this record. The next history sweep
+         * completes the index. */
         kl__indexed_key(&key);
         kl_batch_del(s->batch, KL_CF_DEAD, kl_key_view(&key));
     }

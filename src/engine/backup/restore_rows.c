@@ -190,8 +190,8 @@ static enum kl_rc add_file(struct load *l, int64_t id, uint32_t file, struct kl_
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     if (file > l->last_file) {
-        /* a file number that was already seen means that an earlier file shares this content, which is already
-         * queued */
+        /* Queue the content for copying only if its file number is new. A repeated number means that an earlier file
+         * shares this content, which is already queued. */
         l->last_file = file;
         l->files[l->n_files++] = (struct file){file, storage_id, path};
     }

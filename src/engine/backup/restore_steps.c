@@ -35,8 +35,8 @@ struct step {
 static void run_step(struct kl_shard_call *call) {
     struct step *s = KL_CONTAINER_OF(call, struct step, call);
     const struct kl__restore_run *run = s->change.ctx;
-    /* Check the stop flag here, because this thread sets it when leadership is lost. Another leader may then have
-     * cleaned up the loaded data. */
+    /* Check the stop flag on the writer thread, because that thread sets the flag when leadership is lost. Another
+     * leader may have removed the loaded data since then. */
     s->rc =
         *run->stop ? kl_fail(&s->err, KL_E_CANCELLED, "the restore was stopped") : kl__ddl_change(&s->change, &s->err);
     kl__wait_done(&s->wait);
@@ -179,7 +179,7 @@ static bool needs_storage(const struct kl__restore_run *run, struct kl_slice id)
     bool needed = run->all_storages;
     for (size_t i = 0; !needed && i < run->n_tables; i++) {
         const struct kl_table_options *o = &run->tables[i].table->options;
-        /* with use_user_storage, users may choose any storage */
+        /* A table with use_user_storage needs every storage, because its users may choose any of them. */
         needed = o->use_user_storage || kl_slice_eq_str(id, o->storage_id);
     }
     return needed;
@@ -392,7 +392,8 @@ static enum kl_rc open_backup(struct kl__restore_run *run, const char *stage, st
 /* Finishes restoring the history, starts the cleanup of loaded data that was not made visible, and frees the contents
  * of *run. */
 static void run_deinit(struct kl__restore_run *run) {
-    bool cleans = run->begun && !run->engine->follows; /* on a follower, the next leader does the cleanup */
+    /* If this node has become a follower, the next leader does the cleanup. */
+    bool cleans = run->begun && !run->engine->follows;
     struct kl_err err = {0};
     if (cleans && kl__restore_changes(run, true, &err) != KL_OK) {
         kl_log_warn("backup", "UNDO may list rows of tables that the restore has discarded: %s", err.msg);

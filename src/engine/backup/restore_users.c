@@ -152,7 +152,8 @@ enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
     }
     for (struct kl__restore_table *t = run->tables; t < run->tables + run->n_tables; t++) {
         char part[PART_BYTES];
-        /* if an earlier run of the job created the table, users may have written to it since */
+        /* Do not replace the rows of a table that an earlier run of the job created, because users may have written to
+         * it since. */
         bool is_user, was_created;
         KL_TRY(kl__restore_was_done(run, created_part(t->table, part), &was_created, err));
         t->in_place = !creates_missing(run) || exists_now(run, t->table, &is_user);

@@ -9,7 +9,8 @@
 
 #define TARGET "backup"
 #define RECORDS_BYTES ((size_t)64 << 20)
-#define MADE_MAX 10000 /* maximum number of backups that a schedule tracks, in case old ones are not removed */
+/* Maximum number of backups that a schedule tracks; bounds the list if old backups are never removed. */
+#define MADE_MAX 10000
 
 /* ---- run times and paths ---- */
 
@@ -44,7 +45,7 @@ struct kl_backup_schedule kl__schedule_without_state(const struct kl_backup_sche
 
 struct change {
     struct kl__awaited awaited;
-    const struct kl_backup_schedule *schedule; /* the schedule as the caller read it */
+    const struct kl_backup_schedule *schedule; /* the caller's copy of the schedule, read before this change */
     void (*set)(struct kl_backup_schedule *s, const struct change *c);
     int64_t now_us;
     const char *job, *error;
@@ -90,7 +91,8 @@ enum kl_rc kl__schedule_run_now(struct kl_engine *e, const struct kl_backup_sche
 
 static void record_success(struct kl_backup_schedule *s, const struct change *c) {
     if (s->keep > 0 || s->with_log) {
-        /* the list of backups is needed for cleanup, and its oldest backup determines the earliest restorable time */
+        /* Add the backup to the schedule's list. Cleanup needs that list, and its oldest backup determines the earliest
+         * restorable time. */
         size_t old = s->n_backups < MADE_MAX ? 0 : 1;
         memmove(s->backups, s->backups + old, (s->n_backups - old) * sizeof(*s->backups));
         s->n_backups -= old;
@@ -183,7 +185,8 @@ static enum kl_rc submit_run(
     char id[KL__JOB_ID_BYTES];
     const struct kl__backup_request request = {.ns = s->ns, .path = path, .schedule = s->name};
     enum kl_rc rc = kl__backup_submit(p->engine, &request, id, err);
-    return rc == KL_E_OVERLOADED ? KL_OK : rc; /* the next poll retries */
+    /* Overload is not an error, because the next poll submits the backup job again. */
+    return rc == KL_E_OVERLOADED ? KL_OK : rc;
 }
 
 /* Checks the job of the schedule's current run. Submits the job if it is missing, and records the result if it has
@@ -231,7 +234,7 @@ static enum kl_rc start_if_due(struct poll_state *p, const struct kl_backup_sche
     struct kl_backup_schedule begun = *s;
     begun.run_us = p->now_us;
     if (kl__schedule_path(p->engine, p->rules, &begun, p->now_us, path, err) != KL_OK) {
-        return KL_OK; /* the next poll reports the error */
+        return KL_OK; /* ignore the error here, because the next poll of the schedule reports it */
     }
     return submit_run(p, &begun, path, err);
 }
@@ -245,7 +248,7 @@ static enum kl_rc poll_schedule(void *ctx, const struct kl_backup_schedule *s, s
     } else if (!s->paused) {
         rc = start_if_due(p, s, err);
     }
-    /* housekeeping already reports a full disk */
+    /* A full disk is not logged here, because the housekeeping task already reports it. */
     bool is_expected = rc == KL_OK || rc == KL_E_NOT_FOUND || rc == KL_E_DISK_FULL;
     if (!is_expected && !p->engine->stopping) {
         kl_log_error(TARGET, "backup schedule %.*s: %s", KL_FMT(s->name), err->msg);

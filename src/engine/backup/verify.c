@@ -354,7 +354,8 @@ static enum kl_rc verify_all(struct verify *v, struct kl_err *err) {
 enum kl_rc kl_engine_verify_backup(const char *path, const struct kl_backup_report *to, struct kl_err *err) {
     static const struct kl_backup_rules unrestricted = {.base = "/"};
     struct verify v = {.to = to};
-    char *real = realpath(path, NULL); /* a user with shell access may use symbolic links */
+    /* Resolve symbolic links, which are allowed here because the user already has shell access. */
+    char *real = realpath(path, NULL);
     if (real == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "there is no readable backup in %s: %s", path, strerror(errno));
     }

@@ -33,7 +33,8 @@ static char *alloc_chunk_bytes(size_t cap) {
  * cache has no space. */
 static struct kl__cached_partition_chunk *new_chunk(struct kl__cached_partition *p, size_t row_bytes) {
     size_t expected = p->rows > 0 ? p->row_bytes / p->rows * KL__CHUNK_ROWS * 9 / 8 : FIRST_BYTES;
-    /* limiting the chunk to the size of the existing rows leaves at most half of the allocated space unused */
+    /* Limit the new chunk to the total size of the existing rows, so that at most half of the partition's allocated
+     * space is unused. */
     size_t max_cap = KL_MIN(CHUNK_BYTES, KL_MAX(SMALL_BYTES, p->row_bytes));
     size_t cap = KL_MAX(row_bytes, KL_MIN(max_cap, KL_MAX(FIRST_BYTES, expected)));
     if (!kl__cached_partition_charge(p, sizeof(struct kl__cached_partition_chunk) + cap)) {
@@ -108,7 +109,8 @@ void kl__cached_rows_free(struct kl__cached_partition *p) {
 /* The position of a row in a cached partition, as found by first_above. */
 struct found {
     struct kl__cached_partition_chunk *chunk; /* the row's chunk, or NULL if there is no such row */
-    size_t k, i; /* index of the chunk (the chunk count if there is none), and of the row within it */
+    /* k: index of the chunk, or the number of chunks if there is no such row; i: index of the row in the chunk. */
+    size_t k, i;
 };
 
 /* Returns the position of the first row whose _seq is greater than `seq`, using binary search. */

@@ -9,7 +9,7 @@
 
 #include <stdlib.h>
 
-#define SPARE_PART 32 /* vectors must leave 1/32 of the cache free */
+#define SPARE_PART 32 /* cached column vectors must leave 1/32 of the partition cache free */
 
 static size_t bytes_of(const struct kl__cached_column *c) {
     return c != NULL ? sizeof(*c) + c->n * (kl_cell_size(c->vector.form) + (c->vector.nulls != NULL)) + c->arena.used
@@ -36,8 +36,8 @@ struct kl__cached_column *kl__column_cache_get(
     return found;
 }
 
-/* Stores a vector in the cache, replacing any previous one. c->table needs no reference of its own, because it is set
- * only while a cached vector holds one. */
+/* Stores a column vector in the cache, replacing any previous one. c->table needs no reference count of its own,
+ * because it is set only while a cached vector holds a reference to that table. */
 static void store_column(struct kl__column_cache *c, struct kl__cached_column *column) {
     if (c->table == NULL) {
         c->table = column->table;

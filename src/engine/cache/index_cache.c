@@ -27,14 +27,14 @@
 #define GRACE_MS 20
 
 struct entry {
-    uint64_t head[2];  /* the first 16 bytes of the key as integers, which decide most comparisons */
+    uint64_t head[2];  /* the key's first 16 bytes as integers, so that most comparisons need not read the full key */
     int64_t seq, dead; /* _seq of the row, and of the change that removed it (0 while the row is live) */
     const char *key, *row;
     uint32_t key_len, row_len;
 };
 struct page {
-    /* separator: at most this page's first entry, and above all entries of the previous page; unused in the first
-     * page */
+    /* separator key of the page: less than or equal to its first entry, and greater than all entries of the previous
+     * page; unused in the first page */
     struct entry low;
     struct entry *entries; /* array with a capacity of PAGE_ENTRIES */
     uint32_t n, n_dead;
@@ -60,12 +60,12 @@ struct kl__cached_index {
     /* protected by the partition's lock */
     struct keys *keys;
     size_t bytes;
-    /* protected by the latch */
+    /* The following fields are protected by `latch`. */
     pthread_rwlock_t latch;
     struct page *pages; /* sorted array of pages; always has at least one */
     size_t n_pages, cap_pages;
     size_t hand; /* index of the page that prune_next most recently checked for dead entries */
-    /* protected by readers_lock, under which no other lock is acquired */
+    /* readers_lock protects the list of open readers; no other lock may be acquired while it is held */
     pthread_mutex_t readers_lock;
     struct kl__index_reader *readers;
     /* earliest _seq as of which the index can be read, or INVALIDATED if it cannot be read at all */

@@ -39,7 +39,7 @@ struct kl__cached_partition {
     uint32_t table;
     struct kl_slice user;
     size_t owner; /* index in cache->owner_bytes of the user or shared table that owns the partition */
-    /* set before `ready` becomes true */
+    /* The following fields are set before `ready` becomes true. */
     uint32_t version; /* table version at load time; no loaded row has a newer schema */
     int64_t since;    /* the shard's last _seq in the snapshot from which the partition was loaded */
     /* the _seq as of which a reader sees exactly the rows of the snapshot from which the partition was loaded */
@@ -51,11 +51,13 @@ struct kl__cached_partition {
     int64_t used_ns;
     size_t bytes, expected_bytes;
     bool dropped; /* the partition was removed from the cache and no longer receives changes */
-    /* written by the loader until `ready` is set, and afterwards under `lock`; read without a lock */
+    /* The following fields are written by the loading thread until `ready` is set, and afterwards under `lock`. Readers
+     * access them without a lock. */
     _Atomic(struct kl__cached_partition_chunk **) chunks;
     _Atomic size_t n_chunks, rows;
     _Atomic(struct kl__cached_index *) indexes; /* head of the list of cached indexes */
-    /* written by the loader until `ready` is set, and afterwards under `lock`; not accessed by readers */
+    /* The following fields are written by the loading thread until `ready` is set, and afterwards under `lock`. Readers
+     * do not access them. */
     pthread_mutex_t lock;
     size_t cap_chunks, dead, row_bytes;
     struct kl__old_chunks *old;

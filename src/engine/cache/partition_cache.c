@@ -275,7 +275,7 @@ uint64_t kl__partition_cache_missed(struct kl__partition_cache *r, uint32_t id, 
     counter = counter >> 40 == tag ? counter : 0;
     uint64_t uses = KL_MIN((counter >> 32 & 0xFF) + 1, (uint64_t)3), before = (uint32_t)counter;
     uint64_t sum = before + KL_MIN(cost, (uint64_t)1 << 30);
-    bool doubled = (sum ^ before) > before; /* true if the sum has a new highest bit */
+    bool doubled = (sum ^ before) > before; /* true if adding the cost made the sum reach the next power of two */
     atomic_store_explicit(at, tag << 40 | uses << 32 | (sum >> 31 ? sum >> 2 : sum), memory_order_relaxed);
     return sum >= MIN_MISS_COST && (uses == 2 || (uses > 2 && doubled)) ? sum : 0;
 }

@@ -110,7 +110,8 @@ void kl__ddl_finish(struct kl__ddl *d, enum kl_rc rc) {
     }
     r->rc = rc;
     if (rc == KL_OK && r->message.len == 0) {
-        /* a message that is too long for d->message has already been set in r->message */
+        /* Use d->message only if r->message is empty, because a statement whose message is too long for d->message sets
+         * r->message itself. */
         r->message = kl_slice_str(d->message);
     }
     kl__run_resume(r);

@@ -143,8 +143,8 @@ static void run_in_transaction(struct kl__ddl *d) {
 
 /* ---- entry point ---- */
 
-/* Starts a DROP outside a transaction. Fails if earlier writes of the same request migrated a USER table without
- * covering other users' rows, which the DROP would then lose. */
+/* Starts a DROP outside a transaction. Fails if earlier writes of the same request migrated the data of a USER table
+ * but skipped other users' rows, because the DROP would then lose those users' data. */
 static void start_checked_drop(struct kl__ddl *d) {
     enum kl_plan_kind kind = d->stmt->bound.plan->kind;
     enum kl_rc rc = kl__migration_check(d->run, d->stmt, d->run->err);

@@ -106,7 +106,8 @@ static enum kl_rc check_condition(struct row_check *p, const struct kl_row_view 
     }
     p->vals[p->t->n_cols] = kl_val_i64(v->head.seq);
     p->ev.row = p->vals;
-    struct kl_err cause; /* never shown to the caller, because it may contain values of other users */
+    /* This error is never shown to the client, because it may contain values from other users' rows. */
+    struct kl_err cause;
     kl_err_clear(&cause);
     bool fails = kl_expr_eval(p->check, &p->ev, &ok, &cause) != KL_OK;
     if (fails || (!ok.null && !ok.b)) {
@@ -224,7 +225,7 @@ static enum kl_rc check_new_column(struct row_check *p, struct kl_alter *a, stru
     struct kl__ddl *d = p->d;
     struct kl_column c = {.name = "", .type = a->add.type, .nullable = a->add.nullable, .def = a->add.def};
     if (needs_empty_table(a) &&
-        d->ws == NULL) { /* inside a transaction, check_in_transaction has already checked this */
+        d->ws == NULL) { /* inside a transaction, check_in_transaction has already checked that the table is empty */
         bool any = false;
         KL_TRY(kl__table_any_row(d->run->e, p->t, &any, err));
         if (any) {

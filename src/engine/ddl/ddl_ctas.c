@@ -293,7 +293,8 @@ static enum kl_rc end_statement(struct kl__ddl *d, enum kl_rc rc) {
     c->rows = NULL;
     d->end = NULL;
     if (c->dropping && rc != KL_OK && c->rc == KL_E_NOT_LEADER) {
-        /* returning KL_E_NOT_LEADER would cause the request to be retried */
+        /* Do not return KL_E_NOT_LEADER, because the request would then be retried although the table already
+         * exists. */
         return kl_fail(d->run->err, KL_E_COMMIT_UNKNOWN,
             "the cluster leader changed after table \"%.*s.%.*s\" was created but before its rows were inserted; drop "
             "the table and try again",

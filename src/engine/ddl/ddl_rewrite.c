@@ -72,7 +72,7 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
     kl_bound_release(&update);
     kl_arena_reset(&w->scratch);
     if (is_other_user && rc != KL_OK && rc != KL_E_CANCELLED && rc != KL_E_TIMEOUT) {
-        /* the original error may quote the other user's values */
+        /* Replace the original error, because it may quote values from another user's row. */
         kl_err_clear(err);
         return kl_fail(
             err, rc, "cannot compute the new value for a row of another user in table \"%s\"", x->t->qualified.ptr);

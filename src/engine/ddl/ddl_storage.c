@@ -84,7 +84,8 @@ static enum kl_rc probe_storage(
     c.attempts = PROBE_ATTEMPTS;
     c.marker = d->stmt->bound.plan->kind == KL_PLAN_CHECK_STORAGE ? s->id : NULL;
     enum kl_rc rc = kl_blob_open(&c, &b, err);
-    if (rc == KL_E_IO) { /* an I/O error, such as a directory that cannot be created, is a result of the probe */
+    /* Report an I/O error, such as a directory that cannot be created, as the probe's result instead of failing. */
+    if (rc == KL_E_IO) {
         *ret = (struct kl_blob_probe){0};
         snprintf(ret->error, sizeof(ret->error), "%s", err->msg);
         kl_err_clear(err);
@@ -271,7 +272,9 @@ static enum kl_rc wait_until_empty(struct kl__ddl *d, const char *id, struct kl_
 static enum kl_rc prepare_drop(
     struct kl__ddl *d, const struct kl_cat *cat, const struct kl_storage *old, struct kl_err *err) {
     if (old == NULL || d->stmt->bound.plan->force || kl_cat_storage_tables(cat, kl_slice_str(old->id)) > 0) {
-        return KL_OK; /* there is no file removal to wait for; the catalog change reports any error */
+        /* No need to wait for the storage's files to be removed; if the drop is invalid, the catalog change reports
+         * that. */
+        return KL_OK;
     }
     kl_pool_wait_begin();
     enum kl_rc rc = wait_until_empty(d, old->id, err);

@@ -142,7 +142,7 @@ static enum kl_rc change_token(struct token_stmt *x, struct kl_batch *b, struct 
     KL_TRY(rc);
     t->agent.max_reads = p->set_max_reads ? p->max_reads : t->agent.max_reads;
     t->agent.max_writes = p->set_max_writes ? p->max_writes : t->agent.max_writes;
-    /* KEEP CHANGES never applies beyond the current time, because future changes cannot have been reviewed */
+    /* Cap the time of KEEP CHANGES at the current time, because future changes cannot have been reviewed. */
     int64_t until_us = KL_MIN(p->until_us, x->now_us);
     t->kept_us = p->keep_changes ? KL_MAX(t->kept_us, until_us) : t->kept_us;
     if (plan->kind == KL_PLAN_DROP_TOKEN) {

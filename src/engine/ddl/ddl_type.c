@@ -16,8 +16,8 @@ enum kl_rc kl__ddl_change_type(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_enum_change *x = p->enum_change;
     bool created_namespace;
     if (x->op != KL_ENUM_CREATE && p->catalog_version != kl_cat_version(kl__writer_current()->cat)) {
-        /* the catalog has changed since binding, so the type may now be used by other tables, which the caller may not
-         * be allowed to alter */
+        /* Bind the statement again if the catalog has changed since binding, because the type may now be used by other
+         * tables that the caller is not allowed to alter. */
         return KL_E_STALE_PLAN;
     }
     if (x->op == KL_ENUM_CREATE) {

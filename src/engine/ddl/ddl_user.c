@@ -38,7 +38,7 @@ static enum kl_rc check_service(struct user_stmt *u, struct kl_err *err) {
     const struct kl_session *s = &u->stmt->session;
     struct kl_user service;
     if (s->role != KL_ROLE_SERVICE || plan->kind == KL_PLAN_ALTER_USER) {
-        /* a service account can only alter its own password */
+        /* ALTER USER needs no check here, because a service account can alter only its own password. */
         return KL_OK;
     }
     KL_TRY(kl_user_get(u->run->e->o.store, s->user, u->run->x->arena, &service, err));
@@ -413,7 +413,8 @@ static enum kl_rc hash_password(struct user_stmt *u, struct kl_err *err) {
         return rc;
     }
     if ((rc == KL_OK) == creates) {
-        return KL_OK; /* no password will be set, and the writer reports the reason */
+        /* The user already exists (CREATE) or does not exist (ALTER); the writer thread reports that error. */
+        return KL_OK;
     }
     if (p->old_password.ptr != NULL) {
         struct kl__attempt a = {.account = p->id, .password = p->old_password};

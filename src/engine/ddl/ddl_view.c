@@ -30,7 +30,7 @@ enum kl_rc kl__ddl_columns(
     }
     for (size_t i = 0; i < n; i++) {
         if (stored && is_system(cols[i].name)) {
-            continue; /* the new table has its own system columns */
+            continue; /* skip the query's system columns, because the new table has its own */
         }
         struct kl_slice name = n_defs < p->n_columns ? p->columns[n_defs] : cols[i].name;
         struct kl_column_def *c = &defs[n_defs++];

@@ -88,8 +88,8 @@ static void end_build(struct build *b) {
         kl_log_warn(TARGET, "an index was not built%s: %s", b->retry_later ? " yet" : "", b->err.msg);
     }
     if (b->retry_later && waiting_run != NULL) {
-        /* the request stops waiting for the other indexes that its transaction created; the retry timer builds those
-         * too */
+        /* Stop the request from waiting for the other indexes that its transaction created. The retry timer builds
+         * those indexes too. */
         kl_catalog_state_release(&waiting_run->defined);
     }
     build_free(b);
@@ -264,7 +264,8 @@ static enum kl_rc build_partition(void *ctx, const struct kl_scope *scope, struc
     struct build *b = ctx;
     kl__cold_lock_exclusive(b->engine, b->table);
     struct kl__partition_at at = {.scope = scope, .snap = kl_snapshot_take(b->engine->o.store)};
-    /* must follow the snapshot, so that every row in it was written under this definition or an older one */
+    /* Reload the table definition after taking the snapshot, so that every row in the snapshot was written under this
+     * definition or an older one. */
     enum kl_rc rc = refresh_table(b);
     if (rc == KL_OK) {
         struct kl__partition p = {.engine = b->engine, .table = at.table = b->t, .scope = *scope, .snap = at.snap};
@@ -317,7 +318,8 @@ static void run_end(struct kl_shard_call *call) {
         b->err = err;
     }
     if (b->ddl != NULL && rc != KL_OK && b->rc == KL_E_NOT_LEADER) {
-        /* returning KL_E_NOT_LEADER would cause the request to be retried */
+        /* Do not return KL_E_NOT_LEADER, because the request would then be retried although the index already
+         * exists. */
         b->rc = kl_fail(&b->err, KL_E_COMMIT_UNKNOWN,
             "the cluster leader changed while the index was being built; the new leader will continue the build");
     }
@@ -341,7 +343,8 @@ static void run_build(struct kl_task *t) {
         kl_table_ref(b->t);
         kl__visit_partition *visit = b->ix->method == KL_INDEX_HNSW ? build_graph : build_partition;
         b->rc = b->ix->method == KL_INDEX_HNSW ? kl__vector_available(&b->err) : kl_fault_check("index.fill", &b->err);
-        if (b->rc == KL_OK && b->ix->method != KL_INDEX_TEXT) { /* a text index is populated on demand */
+        /* Skip a text index, because searches populate it on demand. */
+        if (b->rc == KL_OK && b->ix->method != KL_INDEX_TEXT) {
             b->rc = kl__each_partition(b->engine, b->table, visit, b, &b->err);
         }
     }
@@ -409,7 +412,8 @@ bool kl__index_build_committed(struct kl__run *r) {
         if (ix != NULL) {
             b = build_new(r->e);
             b->waiting_run = r;
-            if (!start_build(b, t->id, ix->id)) { /* the index will be built at the next startup */
+            /* If the build cannot start now, the index is built at the next startup. */
+            if (!start_build(b, t->id, ix->id)) {
                 build_free(b);
                 kl_cat_release(now);
                 return false;

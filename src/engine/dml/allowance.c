@@ -49,8 +49,8 @@ void kl__allowance_init(struct kl_allowance *a, struct kl__meters *all, const st
     *a = (struct kl_allowance){.meter = m, .agent = agent};
 }
 
-/* Within the same hour, the in-memory count is at least as current as the call log, unless another node was the leader
- * in the meantime. */
+/* Within the same one-hour budget window, the token's in-memory write count is at least as current as the count in the
+ * call log, unless another node was the leader in the meantime. */
 void kl__allowance_grant(struct kl_allowance *a, const struct kl_agent_usage *logged) {
     struct kl__meter *m = a->meter;
     pthread_mutex_lock(&m->all->lock);
@@ -71,7 +71,8 @@ enum kl_rc kl__allowance_reserve(struct kl_allowance *a, uint64_t rows, struct k
     struct kl_agent_usage others = m->usage;
     others.writes -= a->pending;
     bool fits = rows == 0 || a->agent->max_writes == 0 || others.writes + rows <= a->agent->max_writes;
-    /* if the rows exceed the budget, the commit will fail, so release its reservation for other calls now */
+    /* If the rows exceed the budget, the commit will fail. Release the rows reserved for it now, so that other calls
+     * can use them. */
     uint64_t held = fits ? rows : 0;
     m->usage.writes = others.writes + held;
     m->pending += held - a->pending;

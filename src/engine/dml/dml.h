@@ -31,7 +31,7 @@ struct kl__rejected_rows {
         size_t row; /* zero-based index among the input rows */
         char *message;
     } * all;
-    bool ended; /* the last listed row exceeded the maximum and ended the statement */
+    bool ended; /* true if more than `max` rows were rejected, which ended the statement at the last listed row */
 };
 /* Empties the list and frees its messages, but not the array. */
 void kl__rejected_rows_clear(struct kl__rejected_rows *f);
@@ -39,10 +39,10 @@ void kl__rejected_rows_clear(struct kl__rejected_rows *f);
 /* When a statement's foreign keys are checked. Except with KL__KEYS_NOW, the caller must call kl__keys_check_deferred
  * later. */
 enum kl__keys_time {
-    KL__KEYS_NOW,         /* at the end of the statement, which is its own transaction */
-    KL__KEYS_AS_DECLARED, /* at the end of the statement, unless the key is deferred */
-    KL__KEYS_LATER,       /* later, because the write is one step of a larger statement */
-    KL__KEYS_NO_ACTIONS,  /* later, and without running referential actions; used to restore rows */
+    KL__KEYS_NOW,         /* check at the end of the statement, because the statement is a transaction of its own */
+    KL__KEYS_AS_DECLARED, /* check at the end of the statement, unless the foreign key is deferred */
+    KL__KEYS_LATER,       /* check later, because the write is one step of a larger statement */
+    KL__KEYS_NO_ACTIONS,  /* check later, and run no referential actions; used to restore rows */
 };
 
 /* An INSERT, UPDATE or DELETE, as a command for a writer. */
@@ -52,13 +52,16 @@ struct kl__write {
     const struct kl_bound *bound;
     struct kl__rows *input_rows; /* input rows from the statement's query or from COPY, or NULL; owned */
     struct kl__rows *returning;  /* result rows of RETURNING, created if the statement has that clause; owned */
-    /* Rows with this _seq or higher were written by the same statement and are invisible to it. 0 if there are none. */
+    /* Rows with this _seq or higher were written by the current statement, which must not see them. 0 if there are no
+     * such rows. */
     int64_t unseen_seq;
-    /* Results of all policy subqueries, computed in the query pool. If NULL, the writer looks them up. Owned. */
+    /* Results of all policy subqueries, computed in the query pool and owned by this struct. If NULL, the writer thread
+     * evaluates the subqueries itself. */
     struct kl_sets *sets;
     enum kl__keys_time keys;
     uint64_t affected, unchanged; /* out: numbers of rows written, and of rows that an update left unchanged */
-    /* the result gets a notice that other users' rows were not affected (request/migration.h) */
+    /* if true, the statement's result includes a notice that other users' rows were not affected
+     * (request/migration.h) */
     bool skipped_other_users;
     int64_t change;                          /* out, set by kl__dml_apply: the change number to use with UNDO, or 0 */
     struct kl__rejected_rows *rejected_rows; /* out: skipped rows; if NULL, an invalid row fails the statement */

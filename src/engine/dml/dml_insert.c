@@ -242,7 +242,8 @@ static enum kl_rc try_input_row(struct inserting *in, const struct kl_val *input
     struct kl__dml *d = in->d;
     size_t changes = d->w->n_changes, stream = in->n_stream;
     kl_batch_save_point(d->shard->batch);
-    /* 0 omits the row number from errors, because the caller numbers skipped rows differently */
+    /* If invalid rows may be skipped, pass the row number 0, which omits the number from error messages. The caller
+     * numbers skipped rows differently. */
     size_t number = d->cmd->rejected_rows != NULL ? 0 : r + 1;
     enum kl_rc rc = kl_sql_insert_query_row(d->cmd->bound, input, number, &d->ev, in->vals, d->err);
     rc = rc == KL_OK ? insert_row(in, r) : rc;

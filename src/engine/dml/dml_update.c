@@ -21,7 +21,7 @@ struct match {
     struct match *next;
     int64_t seq;
     struct kl_slice bytes;      /* the old row, in the scratch arena; empty if the row is deleted without being read */
-    const struct kl_val *input; /* the query's result row with the new values, or NULL */
+    const struct kl_val *input; /* row of the statement's input query that supplies the new values, or NULL */
 };
 struct matches {
     struct match *first, **end;

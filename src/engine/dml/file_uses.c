@@ -71,7 +71,8 @@ static enum kl_rc check_file_access(struct kl__dml *d, const struct kl_file *f, 
         KL_TRY(next_use(d, f->id, &use));
         enum kl_rc rc = is_visible(d, i, kl_file_key_last(kl_key_view(&use)), &seen);
         if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-            /* an entry that records a use of the file by a dropped column can outlive its row */
+            /* KL_E_NOT_FOUND is not an error here: the entry that records a dropped column's use of the file can
+             * outlive its row. */
             return rc;
         }
         kl_arena_rewind(&d->w->scratch, mark);

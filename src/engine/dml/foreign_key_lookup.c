@@ -187,8 +187,8 @@ static bool choose_path(const struct kl_reference *r, struct path *ret) {
     return false;
 }
 
-/* The first few foreign key values that are looked up each get their own iterator, which does not have to skip the
- * deleted entries of other values. The remaining values share one. */
+/* Number of foreign key values that are each looked up with their own iterator, which does not have to skip the deleted
+ * entries of other values. Any further values share one iterator. */
 #define FEW_VALUES 8
 
 static struct kl_iter *open_entries(struct kl__dml *d, const struct path *p, struct kl_slice prefix) {

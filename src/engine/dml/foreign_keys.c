@@ -17,8 +17,9 @@ struct values {
 struct link {
     struct link *next;
     struct kl_reference r;
-    struct values removed; /* values removed from parents since the last round of actions */
-    /* key values removed from parents under RESTRICT, which no child may have even if a parent gets them back */
+    struct values removed; /* key values removed from parent rows since referential actions last ran */
+    /* key values removed from parent rows under RESTRICT; no child row may have them, even if the statement writes them
+     * to a parent row again */
     struct values restricts;
     struct values unchecked;
     bool emptied; /* TRUNCATE ... CASCADE has emptied the child table */
@@ -555,7 +556,8 @@ static enum kl_rc check_link(struct kl__dml *d, struct link *l) {
             KL_TRY(defer_check(d, &l->r, v));
         } else if (v->from_child && d->cmd->bound != NULL && d->cmd->bound->plan->kind == KL_PLAN_INSERT &&
                    d->cmd->bound->plan->insert->conflict == NULL) {
-            /* a plain INSERT removes no rows, so the child still exists */
+            /* Report the violation without searching for the child row, which must still exist because a plain INSERT
+             * removes no rows. */
             return fail_violation(&l->r, v, hides_value(d, &l->r, v), d->err);
         } else {
             append(&missing, v);

@@ -51,7 +51,9 @@ struct kl__key_value {
     struct kl__key_value *next;
     struct kl_val *vals;
     struct kl_val *new_vals; /* the new values if a parent was updated; otherwise NULL */
-    bool from_child; /* true if a child has this value and no parent was found; false if it was removed from a parent */
+    /* True if the value comes from a child row whose parent was not found; false if it was removed from a parent
+     * row. */
+    bool from_child;
 };
 /* Callback of kl__each_child. Receives the _seq of a child row and the value that it matches. Must not write rows. */
 typedef enum kl_rc kl__visit_child(void *ctx, const struct kl__key_value *value, int64_t seq);

@@ -47,7 +47,8 @@ enum kl_rc kl__dml_fail_unique(
     struct kl__dml *d, const char *constraint, const uint16_t *cols, size_t n, const struct kl_val *vals) {
     struct kl_buf names, values;
     if (d->policy_state != NULL || d->hides_values) {
-        /* an UPDATE may affect rows whose values the caller is not allowed to read */
+        /* Omit the key values from the error, because an UPDATE may affect rows whose values the caller is not allowed
+         * to read. */
         return kl_fail_state(d->err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
             "duplicate key value violates unique constraint \"%s\"", constraint);
     }
@@ -93,7 +94,8 @@ static enum kl_rc drop_entry(
     if (sole && ix->state == KL_INDEX_BUILDING) {
         enum kl_rc rc = find_owner(d, ix, k, &owner);
         if (rc != KL_E_NOT_FOUND && (rc != KL_OK || owner != seq)) {
-            /* delete even a missing entry, which the builder may add before the commit */
+            /* Keep an entry that points to another row. A missing entry is still deleted below, because the index build
+             * may add it before the commit. */
             return rc;
         }
     }

@@ -2,11 +2,12 @@
 #include "engine/dml/work_limit.h"
 
 #define CHECK_EVERY 256
-/* Limits on the rows written or examined. Beyond them, other commands would wait for tens of milliseconds. */
+/* Limits on the rows and bytes that a statement may write or examine on a writer thread. Beyond them, other commands
+ * would wait for tens of milliseconds. */
 #define LONG_ROWS 2000
 #define LONG_BYTES ((size_t)2 << 20)
-/* For the work limit, evaluating this many bytes of a plan for one row counts as reading or writing one byte of row
- * data. */
+/* Converts the cost of evaluating a plan into bytes for the work limit: for each row, this many bytes of plan size
+ * count as one byte of row data read or written. */
 #define PLAN_BYTES_PER_BYTE 128
 
 enum kl_rc kl__dml_check_work_limit(const struct kl__writer *w, const struct kl_table *t, size_t rows, size_t bytes) {

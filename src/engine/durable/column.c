@@ -97,7 +97,8 @@ enum kl_rc kl__durable_check_append(
     }
     p->type = c->type.id;
     if (kl_durable_is_json(s->content_type)) {
-        /* The append is a valid JSON array. Joining it to the previous append replaces "][" with ",". */
+        /* The append is already known to be a valid JSON array, so only its characters are counted. Every append but
+         * the first counts one character less, because joining it to the previous one replaces "][" with ",". */
         return count_characters(c, p, kl_slice_from(append, is_first ? 0 : 1), err);
     }
     KL_TRY(count_characters(c, p, append, err));

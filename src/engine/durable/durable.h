@@ -34,9 +34,10 @@ static inline bool kl_durable_offset_eq(struct kl_durable_offset a, struct kl_du
 /* State of a stream under into/ that allows checking the next append against the target column without reading the
  * existing content. */
 struct kl_durable_progress {
-    uint64_t type;       /* column type against which all appends were checked, or KL_T_NULL if they were not */
+    uint64_t type; /* column type against which all appends were validated; KL_T_NULL if they were not all validated */
     uint64_t characters; /* number of characters in the content so far */
-    /* a short stand-in for the content so far: an append is valid after it exactly if it is valid after the content */
+    /* a short substitute for the stream's content so far; an append is a valid continuation of this string if and only
+     * if it is a valid continuation of the content */
     char context[256];
 };
 
@@ -53,8 +54,9 @@ struct kl_durable_stream {
     struct kl_durable_offset tail;
     /* offset at which a fork starts; earlier appends are read from the stream that it was forked from */
     struct kl_durable_offset base;
-    uint64_t sub_offset; /* number of bytes or messages that a fork copied from the source's append at `base` */
-    uint64_t depth;      /* number of streams that this one descends from by forking; 0 if the stream is not a fork */
+    /* For a fork, the number of bytes or JSON messages copied from the source stream's append at offset `base`. */
+    uint64_t sub_offset;
+    uint64_t depth; /* number of streams that this one descends from by forking; 0 if the stream is not a fork */
     uint64_t forks, producers;
     uint64_t cost; /* bytes that the stream counts toward its user's limit */
     char content_type[KL_DURABLE_TYPE_MAX + 1];
@@ -101,7 +103,8 @@ struct kl_durable_write {
     /* Inputs, which must remain valid until `done` is called: */
     enum { KL_DURABLE_CREATE, KL_DURABLE_APPEND, KL_DURABLE_DELETE } kind;
     const struct kl_session *session;
-    int64_t begun_ns; /* monotonic time at which the session was known to be valid */
+    /* Monotonic time at which the session was last known to be valid; the write fails if the user was erased since. */
+    int64_t begun_ns;
     const char *path;
     const char *content_type; /* empty if not specified */
     struct kl_slice body;

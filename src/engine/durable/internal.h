@@ -92,7 +92,7 @@ enum kl_rc kl__durable_remove(
 /* Records that a stream was read, which restarts its time to live. Does not wait for the commit, and may be called from
  * any thread. */
 void kl__durable_record_use(const struct kl__durable_scope *in, const char *path, const struct kl_durable_stream *s);
-/* handler for the notifications by which other nodes report reads to the leader */
+/* handler for the notifications that other nodes send to the leader when a durable stream is read */
 extern const struct kl_peer_source kl__durable_notifications;
 void kl__durable_sweep(struct kl_engine *e); /* Removes expired streams. Runs on the background thread. */
 

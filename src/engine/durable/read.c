@@ -24,7 +24,8 @@ struct page {
     /* offset after everything in `out`; read->next is the offset after the last append that ends with a complete
      * character */
     struct kl_durable_offset at;
-    size_t begin, whole; /* positions in `out` of the start of the page and of read->next */
+    /* Positions in `out`: `begin` is the start of the page, and `whole` corresponds to the offset read->next. */
+    size_t begin, whole;
 };
 
 size_t kl__durable_missing_bytes(struct kl_slice text) {
@@ -52,7 +53,8 @@ static enum kl_rc add_to_page(void *ctx, struct kl_slice bytes, struct kl_err *e
     uint64_t max_appends = x->page_appends > 0 ? KL_MIN(x->page_appends, (uint64_t)PAGE_APPENDS) : PAGE_APPENDS;
     bool full = text.len >= x->page_bytes || p->at.appends - x->from.appends >= max_appends;
     bool last = x->stream.closed && p->at.appends == x->stream.tail.appends;
-    /* a whole page has no character boundary, so the content is probably not UTF-8 */
+    /* If a whole page contains no character boundary, the content is probably not UTF-8, so stop waiting for a complete
+     * character. */
     bool stuck = p->whole == p->begin && text.len - bytes.len >= x->page_bytes;
     if (!p->whole_characters || last || kl__durable_missing_bytes(text) == 0 || stuck) {
         x->next = p->at;

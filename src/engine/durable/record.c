@@ -323,7 +323,8 @@ enum kl_rc kl__durable_erase_all(const struct kl__durable_scope *in, struct kl_e
     kl_key_pk(&to, &in->scope, KL_STREAMS_ID, KL_S("e"));
     kl_batch_del_range(in->batch, KL_CF_DEAD, kl_key_view(&from), kl_key_view(&to));
     kl__durable_stream_key(&in->scope, KL_SLICE_NONE, &from);
-    /* deleted key by key, because later commands in the batch would not see a range deletion */
+    /* Delete the streams' metadata records key by key, because later commands in the batch would not see a range
+     * deletion. */
     return delete_keys(in, &from, err);
 }
 

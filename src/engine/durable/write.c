@@ -100,7 +100,8 @@ static enum kl_rc store_stream(struct write_state *w, uint64_t old_cost) {
             w->limits->max_user_streams);
     }
     if (usage.bytes > w->limits->max_user_bytes && (old_cost == 0 || w->x->body.len > 0)) {
-        /* closing a stream is allowed even over the limit */
+        /* The limit applies only to a new stream or new data, so that a user who is over it can still close a
+         * stream. */
         return REFUSE(w, QUOTA,
             "a user's streams are limited to %llu bytes in total (durable_streams.max_user_bytes); delete some streams",
             (unsigned long long)w->limits->max_user_bytes);

@@ -127,7 +127,8 @@ static enum kl_rc check_policy_access(const struct search *s, int64_t id, struct
         .arena = s->arena,
         .policy_filter = b.plan->policy_filter,
         .policy_state = &g};
-    /* acquired after the snapshot, so it can decode every row in the snapshot */
+    /* Acquire the catalog after taking the snapshot, so that its table definitions can decode every row in the
+     * snapshot. */
     struct kl_cat *now = kl_catalog_acquire(e->o.catalog);
     enum kl_rc rc =
         kl_cat_version(now) == kl_cat_version(s->cat) ? find_visible_row(e, &scan, uses, err) : KL_E_STALE_PLAN;
@@ -215,7 +216,7 @@ static enum kl_rc open_link(struct kl_engine *e, const struct kl_file_address *a
 enum kl_rc kl__translate_storage_error(const char *storage_id, enum kl_rc rc, struct kl_err *err) {
     bool is_unavailable = (rc == KL_E_IO || rc == KL_E_TIMEOUT) && strcmp(storage_id, "local") != 0;
     if (rc == KL_E_PERMISSION_DENIED || rc == KL_E_INVALID_CREDENTIALS) {
-        /* the storage rejected the server's credentials, not the user's */
+        /* Report an I/O error, because the storage rejected the server's credentials, not the user's. */
         return err->rc = KL_E_IO;
     }
     if (!is_unavailable) {

@@ -149,8 +149,8 @@ struct reserve {
     struct kl_upload *upload;
     const char *storage_id;
     struct kl_slice dir;
-    /* bytes of the user's files in the other of two shards (the user's own and that of SHARED tables), read shortly
-     * before the file records are written */
+    /* total size of the user's files in the other shard, since the quota covers both the user's own shard and that of
+     * SHARED tables; read shortly before the file records are written */
     uint64_t used_elsewhere;
 };
 
@@ -447,7 +447,7 @@ static enum kl_rc read_file_state(
     KL_TRY(kl_store_get(e->o.store, NULL, KL_CF_IDX, kl_key_view(&k), &record, &ignored));
     enum kl_rc rc = kl_file_decode(record.value, f->id, &now, &ignored);
     *ret_referenced = rc == KL_OK && !now.is_new;
-    /* the path changes if another upload had the same content */
+    /* The file's path has changed if it was deduplicated with another upload that had the same content. */
     *ret_moved = rc == KL_OK && !kl_slice_eq(now.path, f->path);
     kl_pinned_release(&record);
     return rc;

@@ -13,7 +13,8 @@
 
 #include <stdlib.h>
 
-/* tolerance at the retention limit, because '7 days ago' is slightly older by the time it is checked */
+/* amount by which an AS OF timestamp may precede the retention limit, because a timestamp such as '7 days ago' is
+ * slightly more than 7 days old when it is checked */
 #define SLACK_US KL_US_PER_SEC
 
 /* A statement reads on behalf of one user, so it needs a boundary for at most two scopes. */

@@ -25,8 +25,8 @@ struct rewritten_table {
     uint32_t id;
 };
 struct kl__journal {
-    /* the fields that the change records of all scopes share; its sequence numbers are provisional in an optimistic
-     * transaction */
+    /* the fields that are common to the commit's change records in all scopes; in an optimistic transaction, the _seq
+     * values are provisional */
     struct kl__change_record record;
     size_t first;                 /* index of this commit's first element in w->changes */
     struct journal_scope *scopes; /* the scopes in which the commit has history entries */

@@ -4,9 +4,9 @@
  * own snapshot, so the query cannot mistake swept or unrecorded history for a period without changes. */
 #include "engine/history/internal.h"
 
-/* Returns a strictly increasing timestamp for a change, and raises the shard's highest _seq to it. That _seq survives a
- * restart and is replicated to the next leader, whose first_id is above it, so later timestamps stay higher regardless
- * of the clock. */
+/* Returns a strictly increasing timestamp for a change, and raises the shard's highest _seq to match that timestamp.
+ * The highest _seq survives a restart and is replicated, and the next leader's first_id exceeds it. Later timestamps
+ * are therefore higher even if the clock is set back. */
 int64_t kl__history_time(struct kl_engine *e, struct kl__shard *s) {
     int64_t now = KL_MAX(kl_clock_wall_us(), (kl_snowflake_ms(e->first_id) + 1) * 1000), last = e->last_change_us;
     while (!atomic_compare_exchange_weak(&e->last_change_us, &last, KL_MAX(now, last + 1))) {

@@ -175,7 +175,8 @@ static enum kl_rc find_expired(struct sweep *s, struct kl__history_reader *h, co
     struct kl__change_record c;
     int64_t id;
     enum kl_rc rc = kl__record_before(h, first + 1, &id, err);
-    /* a history entry has no change record if an erasure rewrote the entry while the record was being swept */
+    /* Treat a history entry without a change record as expired. This happens if an erasure rewrote the entry while the
+     * sweep was removing the record. */
     *ret_upto = rc == KL_E_NOT_FOUND ? first : 0;
     for (; rc == KL_OK; rc = kl__record_from(h, id + 1, &id, err)) {
         kl_arena_reset(&s->arena);
@@ -292,7 +293,8 @@ static enum kl_rc sweep_scope(void *ctx, const struct kl_scope *scope, struct kl
     struct kl_key prefix;
     KL_TRY(prepare_batch(s, scope->shard, err));
     struct kl__history_reader h = {.engine = e, .scope = *scope, .snap = kl_snapshot_take(e->o.store)};
-    /* the catalog is acquired after the snapshot, so a table that is missing from it cannot be a new one */
+    /* Acquire the catalog after taking the snapshot, so that a newly created table is never missing from it and
+     * mistaken for a dropped one. */
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     h.cat = cat;
     kl_key_partition(&prefix, scope, KL_HISTORY_ID);
@@ -323,7 +325,8 @@ struct erasing {
     struct sweep sweep;
     struct kl_table *table;
     const struct kl_val *owner;
-    struct kl_map unowned; /* set of the _seq values of erased versions that had no owner */
+    /* Set of the _seq values of ownerless row versions that were erased along with the user's later version. */
+    struct kl_map unowned;
     struct kl_buf after, value;
 };
 enum owner { OWNER_ERASED, OWNER_NONE, OWNER_OTHER };
@@ -344,8 +347,9 @@ static enum owner owner_of(struct erasing *x, struct kl_slice row, int64_t seq) 
     return kl_val_cmp(&v, x->owner) == 0 ? OWNER_ERASED : OWNER_OTHER;
 }
 
-/* Removes the erased user's row versions from one entry. Entries must be passed from the newest to the oldest, so that
- * earlier versions without an owner are erased together with the row that they became. */
+/* Removes the erased user's row versions from one history entry. Entries must be passed from the newest to the oldest,
+ * so that an earlier version without an owner is erased if a later version of the same row belongs to the erased
+ * user. */
 static enum kl_rc erase_entry(struct erasing *x, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     struct kl__history_entry entry;
     struct kl_slice after;
@@ -443,7 +447,7 @@ enum kl_rc kl__history_note_erased(struct kl__writer *w, struct kl_err *err) {
  * must be removed from the history. */
 struct noted {
     uint32_t table;
-    int64_t last_seq; /* _seq of the last note in the batch; 0 if the batch is empty */
+    int64_t last_seq; /* _seq of the last erasure note in the batch; 0 if the batch is empty */
     /* a row's origin_seq or encoded primary key -> _seq of the newest note about that row */
     struct kl_map origins, keys;
     int64_t *tombstones;
@@ -521,7 +525,8 @@ static enum kl_rc erase_versions(struct kl_engine *e, const struct noted *noted,
     kl__entry_key(&from, &KL__SHARED_SCOPE, noted->table, 1);
     kl__entry_key(&to, &KL__SHARED_SCOPE, noted->table, noted->last_seq);
     struct kl_iter *it = entries_iter(e, &prefix, NULL);
-    /* NULL if the table was dropped, in which case its history is removed anyway */
+    /* x.table is NULL if the table was dropped. Its entries are then skipped, because its whole history is removed
+     * anyway. */
     x.table = kl_catalog_table(e->o.catalog, noted->table);
     for (kl_iter_seek(it, kl_key_view(&from)); rc == KL_OK && x.table != NULL && is_below(it, &to); kl_iter_next(it)) {
         rc = prepare_batch(&x.sweep, KL_SHARD_SHARED, err);

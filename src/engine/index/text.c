@@ -25,15 +25,18 @@
 
 #define TARGET "index"
 #define VERSION 3
-#define WORD 1 /* WORD and WRITTEN are the key bytes that identify the kind of an entry */
+/* WORD and WRITTEN are the key bytes that mark an index entry as a word's postings or as a written form's stem. */
+#define WORD 1
 #define WRITTEN 2
 #define TAIL_ROWS 256 /* a search that finds this many unindexed rows starts a task that indexes them */
 #define BLOCK_BYTES 4096
 #define ROWS_MAX 50000 /* maximum rows that one step of an indexing task adds */
 #define WORDS_MAX ((size_t)48 << 20)
-#define WORD_BYTES 100    /* estimated memory for each distinct word in the maps */
-#define FIRST_COUNT 10000 /* minimum rows added before live rows are counted; a small index may keep its dead rows */
-#define PUTS_MAX 512      /* maximum entries written by one writer command */
+#define WORD_BYTES 100 /* estimated memory for each distinct word in the maps */
+/* Minimum number of rows added before live rows are counted to decide on a rebuild; a small index keeps its dead
+ * rows. */
+#define FIRST_COUNT 10000
+#define PUTS_MAX 512 /* maximum entries written by one writer command */
 #define PUTS_BYTES ((size_t)256 << 10)
 #define MAX_EXTENSIONS 4 /* maximum number of partitions whose new rows are indexed concurrently */
 /* minimum interval between a follower's requests that the leader index new rows; a later search repeats a dropped
@@ -219,7 +222,7 @@ static enum kl_rc find_word(void *ctx, struct kl_slice word, enum kl_text_part p
 struct kl__text_indexing {
     pthread_mutex_t lock;
     const struct extension *running[MAX_EXTENSIONS]; /* the running indexing tasks; protected by lock */
-    _Atomic int64_t requested_ms;                    /* time of the last request that the leader index new rows */
+    _Atomic int64_t requested_ms; /* time at which this node last requested the leader to index new rows */
 };
 
 struct kl__text_indexing *kl__text_indexing_new(void) {
@@ -581,7 +584,7 @@ static void run(struct kl_task *t) {
     }
     kl_snapshot_release(store, x->snap);
     if (rc == KL_OK && more && kl_pool_post_fair(x->engine->pool, &x->fair_task) == KL_OK) {
-        /* reposting the task lets queries run between indexing steps */
+        /* The task has been reposted, which lets queries run between indexing steps. */
         return;
     }
     if (rc != KL_OK && rc != KL_E_NOT_FOUND && rc != KL_E_SHUTTING_DOWN) {

@@ -19,7 +19,7 @@
 #include <xxhash.h>
 
 #define TARGET "index"
-#define MAGIC "KLGRAPH2" /* format 1 had a separate node for each row */
+#define MAGIC "KLGRAPH2" /* identifies graph file format 2; format 1 had a separate graph node for each row */
 #define PATH_BYTES 4096
 
 struct footer {
@@ -109,8 +109,8 @@ void kl__vector_file_save(
         unlink(temporary);
     }
     if (*f->dropped) {
-        /* The `dropped` flag is set before a dropped graph's files are deleted. Checking it after the rename removes a
-         * file that the deletion missed. */
+        /* A vector graph's `dropped` flag is set before its files are deleted. Checking the flag after the rename
+         * ensures that a file saved concurrently with that deletion is removed too. */
         unlink(path);
     } else if (!ok) {
         kl_log_warn(TARGET, "could not save a vector index: %s", err.msg[0] != '\0' ? err.msg : strerror(errno));

@@ -57,7 +57,8 @@ struct kl__vector_file {
     struct kl_engine *engine;
     uint32_t index;
     struct kl_slice user;
-    const _Atomic bool *dropped; /* set when the graph has been dropped, in which case no file may remain */
+    /* Set when the graph has been dropped, in which case its file must not be left on disk. */
+    const _Atomic bool *dropped;
 };
 /* Saves the graph and its watermark (the last _seq that it covers) to its file. Failures are only logged, because a
  * graph without a file can be rebuilt. */

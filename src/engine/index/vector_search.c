@@ -69,7 +69,7 @@ struct tester {
     bool is_selective; /* a condition or a policy filter may reject rows */
     int64_t until_ns;
     size_t found, dead;  /* candidates examined in the current graph search, and how many of them were dead */
-    struct kl_map known; /* test results for archived rows; maps _seq to &passed or &failed */
+    struct kl_map known; /* cached filter results for archived rows; maps a row's _seq to &passed or &failed */
     int64_t *deferred;   /* _seq values of archived rows that must be tested after the graph is released */
     size_t n_deferred, cap_deferred;
     enum kl_rc rc;
@@ -254,10 +254,12 @@ enum kl_rc kl__vector_search(struct kl_engine *e, const struct kl_scan *scan, co
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     const struct kl_index *ix = kl_table_index(scan->table, nearest->index_id);
     if (scan->view == NULL || scan->batch != NULL || scan->nonblocking || scan->limit_reads || ix == NULL) {
-        return KL_E_DECLINED; /* a transaction has its own snapshot and uncommitted rows */
+        /* Fall back to a scan; in particular, a transaction has its own snapshot and uncommitted rows. */
+        return KL_E_DECLINED;
     }
     if (scan->after_seq > 0) {
-        /* DuckDB reads the archived rows from their files; they are numerous, so schedule a graph build */
+        /* DuckDB reads the archived rows directly from their files, so the vector graph is not used. That only happens
+         * if there are many such rows, so schedule a task that builds the graph. */
         kl__vector_report_tail(e, scan->table, ix->id, scan->user, SIZE_MAX);
         return KL_E_DECLINED;
     }

@@ -6,7 +6,8 @@
 #include <openssl/crypto.h>
 #include <stdlib.h>
 
-#define COUNTER_BITS 21 /* the node number takes 10 bits, and ids must be positive */
+/* Bits of the counter in a connection id; the node number takes 10 more, and the sign bit must stay 0. */
+#define COUNTER_BITS 21
 #define COUNTER_MAX ((UINT32_C(1) << COUNTER_BITS) - 1)
 
 struct kl__connections {

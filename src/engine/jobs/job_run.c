@@ -62,8 +62,8 @@ int64_t kl__job_retry_delay_ms(const struct kl_engine *e, unsigned retries) {
 static void update_status(
     struct kl__jobs *j, const struct kl__job_kind *k, struct kl__job *job, enum kl_rc rc, const struct kl_err *err) {
     job->updated_us = kl_clock_wall_us();
-    /* An interrupted job resumes after a restart or on another node. A commit may report the loss of leadership before
-     * the job has been handed over. */
+    /* An interrupted job resumes after a restart or on the new leader. The result code is checked too, because the
+     * job's commit may fail with a leadership error before the job is marked as handed over to the new leader. */
     bool will_resume = j->stopping || job->handed_over || rc == KL_E_NOT_LEADER || rc == KL_E_COMMIT_UNKNOWN;
     job->busy = job->last_step = false;
     if (job->handed_over) {
@@ -144,7 +144,8 @@ static void run_job(struct kl__jobs *j, struct kl__job *job) {
     pthread_mutex_lock(&j->lock);
     known->running--;
     update_status(j, k, job, rc, &err);
-    if (j->started) { /* if jobs no longer run on this node, another node writes the job's record */
+    /* Save the job only if jobs still run on this node; otherwise another node writes the job's record. */
+    if (j->started) {
         save_or_log(j, job);
     }
 }

@@ -142,7 +142,8 @@ static void set_index(struct kl__jobs *j, const char *id, uint64_t index) {
 enum kl_rc kl__job_save(struct kl__jobs *j, const struct kl__job *job, struct kl_err *err) {
     struct saving x = {.end.table = job->table};
     const struct kl__known_kind *k = kind_of(j, job->type);
-    /* A job kind with a `forget` callback has its own record that represents the job until it finishes. */
+    /* A job kind with a `forget` callback stores a separate record of the pending work, so the ordinary job record is
+     * written only when the job has finished. */
     bool has_own_record = k != NULL && k->kind->forget != NULL;
     bool is_new = job->status == KL__JOB_NEW;
     if (!has_own_record || has_ended(job)) {

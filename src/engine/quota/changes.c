@@ -8,7 +8,7 @@
 
 /* number of recent usage deltas searched for one of the same table; cascades alternate between a few tables */
 #define MERGE_WINDOW 8
-#define UNDO_ALLOWANCE 2 /* bytes of history that UNDO may write, as a multiple of the user's quota */
+#define UNDO_ALLOWANCE 2 /* limit on the history that UNDO may write, as a multiple of the user's quota */
 
 /* The net change of one user's usage in one table. */
 struct kl__quota_delta {
@@ -51,9 +51,10 @@ static _Atomic uint64_t *untracked_slot(struct kl_engine *e, struct kl_slice use
     return &e->quotas->untracked[hash % KL__UNTRACKED_SLOTS];
 }
 
-/* Returns true if an UNDO may exceed the quota, which it may until undos have written UNDO_ALLOWANCE times the quota in
- * history. A DELETE may exceed the quota too, and both add history, so without this bound, alternating them would fill
- * the disk. Rows that earlier undos have restored do not count toward the bound. */
+/* Returns true if an UNDO is still allowed to exceed the user's quota. That holds until the history written by UNDO
+ * statements exceeds UNDO_ALLOWANCE times the quota. The bound is needed because a DELETE may exceed the quota too and
+ * both add history, so alternating them would fill the disk. The size of the live rows is added to the bound, so that
+ * rows restored by earlier UNDO statements do not count against it. */
 static bool has_undo_allowance(const struct kl__usage *usage, uint64_t limit) {
     return usage->undo_history <= UNDO_ALLOWANCE * limit + usage->rows + usage->shared;
 }
@@ -70,7 +71,8 @@ enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enu
     }
     enum kl_rc rc = account_init(&a, w, w->cat, s->user, err);
     if (rc == KL_OK) {
-        /* Restores, erasures and ALTER TABLE write as their user, but with the role system. */
+        /* Restores, erasures and ALTER TABLE write on behalf of a user but with the role `system`, which is exempt from
+         * the quota. */
         bool is_limited = a.limit > 0 && s->role != KL_ROLE_SYSTEM;
         bool adds = is_limited && kind != KL__QUOTA_DELETE;
         struct kl__usage usage = {0};
@@ -126,7 +128,7 @@ enum kl_rc kl__quota_count_row(
         .is_shared = c->table->type == KL_TABLE_SHARED,
         .is_enforced = w->quota.is_enforced && c->op != KL_CHANGE_DELETE,
         .bytes[KL__USAGE_ROWS] = after - before};
-    if (w->quota.is_undo) { /* UNDO records history in every table */
+    if (w->quota.is_undo) { /* UNDO writes history even in tables that normally keep none */
         d.bytes[KL__USAGE_UNDO_HISTORY] = before + after;
     } else if (kl__keeps_history(c->table, s) && s->role != KL_ROLE_SYSTEM) {
         d.bytes[s->agent != NULL ? KL__USAGE_AGENT_HISTORY : KL__USAGE_HISTORY] = before + after;
@@ -191,9 +193,9 @@ static enum kl_rc apply_deltas(
     }
     KL_TRY(kl__usage_sum(&a->own, &a->shared, w, &usage, err));
     uint64_t before = kl__usage_total(&usage, a->limit);
-    /* A user who was given a limit below the size of the existing data must be able to get under it by deleting, so the
-     * tombstones are not charged. Only the excess over the limit is waived, because UNDO lets any user exceed the limit
-     * slightly. */
+    /* A user whose quota was set below the size of the existing data must be able to get under the quota by deleting
+     * rows, so the tombstones of those rows are not charged. The waiver covers only the amount by which the user is
+     * over the quota, because any user can exceed the quota slightly with UNDO. */
     int64_t waived = 0;
     if (!is_enforced) {
         waived = a->own.measured_for != a->limit ? INT64_MAX : (int64_t)(before - KL_MIN(before, a->limit));

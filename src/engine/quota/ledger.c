@@ -165,7 +165,8 @@ struct kl_batch *kl__owned_batch(const struct kl__writer *w, uint16_t shard) {
     if (w == NULL || w->kind != KL__ON_WRITER) {
         return NULL;
     }
-    /* writer 0 owns all shards while it pauses the others; only it changes pause_wanted, so no lock is needed */
+    /* Writer 0 owns all shards while the other writers are paused. Only writer 0 changes pause_wanted, so it can read
+     * the flag without a lock. */
     bool owns_all = w->index == 0 && w->engine->pause_wanted;
     return owns_all || kl_engine_writer_of(w->engine, shard) == w->index ? kl__shard(w->engine, shard)->batch : NULL;
 }

@@ -11,7 +11,8 @@
 
 /* Categories of storage usage. The values are stored on disk. */
 enum kl__usage_kind {
-    KL__USAGE_ROWS,          /* rows; in a SHARED table, they count only for KL__SHARED_USAGE_S */
+    /* Table rows; rows of a SHARED table count toward their writer's usage only for KL__SHARED_USAGE_S seconds. */
+    KL__USAGE_ROWS,
     KL__USAGE_FILES,         /* uploaded files, which count until they are removed */
     KL__USAGE_HISTORY,       /* history, which counts for the table's HISTORY period */
     KL__USAGE_AGENT_HISTORY, /* history of agent writes, which counts for at least KL__AGENT_HISTORY_SECONDS */

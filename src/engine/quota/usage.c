@@ -137,7 +137,7 @@ static enum kl_rc measure_change(struct kl__ledger *found, struct kl__history_re
     if (rc != KL_E_EXEC) {
         return rc;
     }
-    kl_err_clear(err); /* part of the change has already expired */
+    kl_err_clear(err); /* ignore the error, which means that part of the change's history has already expired */
     return KL_OK;
 }
 
@@ -192,7 +192,8 @@ static void merge_measured(struct kl__ledger *own, const struct kl__ledger *foun
 struct measurement {
     struct kl__awaited awaited;
     struct kl_cat *cat;
-    struct kl__ledger own, found; /* found.measured_for is 0 if nothing had to be measured */
+    /* own: the stored usage; found: the measured usage, whose measured_for is 0 if nothing had to be measured. */
+    struct kl__ledger own, found;
     int64_t begun_ns;
 };
 

@@ -75,8 +75,9 @@ static void shift_position(struct kl__run *r, const struct kl__stmt *s) {
 }
 
 /* Returns the specific error for a write to a SHARED table inside EXECUTE AS USER, regardless of the target user's
- * role. The binder reports that error when the statement is bound again with the login's own role; if that succeeds, rc
- * is returned. A higher role is not used, because it would reveal columns of tables that the login cannot access. */
+ * role. To obtain that error, binds the statement again with the role of the logged-in user, and returns the original
+ * error rc if that binding succeeds. A more privileged role is not used, because its errors could reveal columns of
+ * tables that the logged-in user cannot access. */
 static enum kl_rc explain_shared_write(struct kl__run *r, struct kl__stmt *s, struct kl_sql_ctx ctx, enum kl_rc rc) {
     struct kl_session all = s->session;
     struct kl_bound b;
@@ -147,8 +148,8 @@ static struct kl_cat *newest_catalog(struct kl_engine_loop *l) {
     if (l->cat == NULL || kl_cat_version(l->cat) != kl_catalog_version(c)) {
         struct kl_cat *newest = l->cat == NULL ? kl_catalog_acquire(c) : kl_catalog_try_acquire(c);
         if (newest != NULL) {
-            /* If the catalog is locked, the cached snapshot suffices, because the plan is checked again when it
-             * runs. */
+            /* The catalog's lock was free, so replace the cached snapshot. If the lock is busy, the outdated snapshot
+             * is good enough, because the plan is validated again when it runs. */
             kl_cat_release(l->cat);
             l->cat = newest;
         }

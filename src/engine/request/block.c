@@ -36,12 +36,14 @@ static bool needs_open(const struct kl_exec_block *b, const struct kl__stmt *s) 
         return !b->read_committed || kl__row_locking(s) != KL__LOCKS_NONE;
     }
     if (p->kind == KL_PLAN_SET_CONSTRAINTS) {
-        return !b->read_only; /* SET CONSTRAINTS affects only later writes */
+        /* SET CONSTRAINTS affects only later writes, so a read-only block needs no transaction for it. */
+        return !b->read_only;
     }
     if (s->step != NULL || can_roll_back(p) || (p->kind >= KL_PLAN_SAVEPOINT && p->kind <= KL_PLAN_RELEASE)) {
         return true;
     }
-    /* the open transaction rejects a write that cannot be rolled back with a specific error */
+    /* In an explicit transaction block, a write that cannot be rolled back is also passed to the open transaction,
+     * which rejects it with a specific error. */
     return !b->implicit && kl_plan_is_write(p);
 }
 

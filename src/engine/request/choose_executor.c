@@ -134,7 +134,7 @@ uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, con
         cost += s->access.pk != NULL ? KL_COST_STORED_LOOKUP : kl__table_rows(r, known, s->table) * each;
     }
     uint64_t passes = estimate_passes(p);
-    /* DuckDB at least joins or groups the rows that it scans */
+    /* Even a single-pass query costs more than its scans, because DuckDB also joins or groups the scanned rows. */
     cost = passes > 1 ? cost * passes : cost + cost / 2;
     return KL_COST_DUCKDB * p->query->duck->n_scans + cost;
 }
@@ -172,10 +172,12 @@ uint64_t kl__groups_budget(struct kl__run *r, const struct kl_plan *p, struct kl
 
 static bool may_read_on_loop(const struct kl_table *t) {
     if (t->type == KL_TABLE_STREAM) {
-        /* A scan copies all rows of the partition, and a shared STREAM table holds the rows of all users. */
+        /* A shared STREAM table is too large to read on the event loop: it holds the rows of all users, and a scan
+         * copies all of them. */
         return !kl_table_is_shared(t);
     }
-    /* system.queries must stay available while the query pool is busy. */
+    /* system.queries is the only system table that is read on the event loop, because it must stay available while the
+     * query pool is busy. */
     return t->type != KL_TABLE_SYSTEM || t->id == KL_SYS_QUERIES;
 }
 
@@ -210,7 +212,9 @@ static bool is_short(const struct kl__run *r, const struct kl_plan *p) {
         return may_read_on_loop(p->table);
     }
     if (a->nearest != NULL && kl__vector_has_graph(r->e, p->table, a->nearest->index_id, r->ctx.session->user)) {
-        return false; /* a vector index graph may block its readers, and exists only for large partitions */
+        /* Stay off the event loop, because a vector index graph may block readers and exists only for large
+         * partitions. */
+        return false;
     }
     return !kl_access_reads_all(a) || a->ordered ||
            kl__cached_partition_size(r->e->partition_cache, p->table, r->ctx.session->user) <= KL__LOOP_SCAN_ROWS;

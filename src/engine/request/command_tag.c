@@ -75,7 +75,7 @@ void kl_engine_command_tag(const struct kl_exec *x, uint64_t row_count, struct k
     const struct kl__run *r = x->run;
     size_t i = x->statement;
     while (i + 1 < r->n && r->stmts[i + 1].number <= x->statement + 1) {
-        /* a statement that was split into several entries is tagged by its last one */
+        /* If the statement was split into several internal statements, the last of them determines the command tag. */
         i++;
     }
     const struct kl__stmt *s = &r->stmts[i];

@@ -25,7 +25,7 @@
 
 struct kl__copy {
     struct kl__run *r;
-    struct kl_bound insert; /* the INSERT inside the COPY statement's plan, from which it is borrowed */
+    struct kl_bound insert; /* the INSERT that writes the rows; borrowed from the COPY statement's plan */
     /* fields owned by the event loop */
     struct kl_buf chunks[2]; /* [0] is being received or has arrived, and [1] is being parsed */
     bool reading, arrived, last;
@@ -308,7 +308,8 @@ static void write_batch(struct kl__copy *c) {
     if (t->type == KL_TABLE_STREAM) {
         r->write.cmd = (struct kl__cmd){
             .engine = r->e, .loop = r->l->loop, .shard = shard, .apply = kl__dml_apply, .finish = stream_done};
-        /* No queue limit is needed: the statement was already accepted, and it posts one command at a time. */
+        /* Bypass the limit of the writer's mailbox, because the import was already accepted and posts only one command
+         * at a time. */
         kl__cmd_post_always(&r->write.cmd);
         return;
     }
@@ -366,7 +367,7 @@ static bool start_next(struct kl__copy *c) {
 /* Starts all stages that are ready, and ends the import when it is complete or has failed. Called on the event loop
  * whenever a stage finishes. */
 static void advance(struct kl__copy *c) {
-    if (c->scheduling) { /* reentrant call from a read that completed immediately */
+    if (c->scheduling) { /* ignore a reentrant call, which happens when a read completes immediately */
         return;
     }
     c->scheduling = true;

@@ -171,7 +171,7 @@ static enum kl_rc read_value(struct kl__copy_parser *t, const struct kl_copy_col
     }
     if (memchr(cell->text.ptr, '\0', cell->text.len) != NULL ||
         (t->o->format == KL_COPY_TEXT && !kl_utf8_valid(cell->text))) {
-        /* escapes in the text format can produce any byte */
+        /* The value is validated after unescaping, because escapes in COPY's text format can produce any byte. */
         return kl_fail_state(
             err, KL_E_TYPE, KL_STATE_CHARACTER_NOT_IN_REPERTOIRE, "value is not valid UTF-8 or contains a NUL byte");
     }

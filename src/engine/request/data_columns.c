@@ -94,7 +94,8 @@ static void put_value(
     if (!col->as_text || r->file->format != KL_DATA_JSON) {
         kl_buf_puts(out, "kl_rows.");
         kl_name_to_sql(col->name, out);
-    } else if (c->n == 1 && kl_slice_eq_str(col->name, "json")) { /* DuckDB's name for values that are not records */
+        /* DuckDB puts JSON values that are not objects into a single column named "json". */
+    } else if (c->n == 1 && kl_slice_eq_str(col->name, "json")) {
         kl_buf_puts(out, "coalesce(kl_n_json_as_text_tt(kl_objects.json, 'json'), "
                          "nullif(CAST(kl_objects.json AS VARCHAR), 'null'))");
     } else {

@@ -125,7 +125,7 @@ static enum kl_rc open_all(struct kl__data_files *f, const struct kl_bound *b, s
 
 enum kl_rc kl__data_files_open(
     struct kl__run *r, const struct kl_bound *b, struct kl__data_files **ret, struct kl_err *err) {
-    /* binding has already required this privilege */
+    /* Check the privilege again, although the binder has already required it. */
     KL_TRY(kl_auth_may(r->ctx.session->role, KL_MAY_STORAGE_FILES, err));
     struct kl__data_files *f = kl_xcalloc(1, sizeof(*f));
     f->run = r;

@@ -48,7 +48,8 @@ struct record {
 struct kl__idempotency {
     struct record response;
     struct record claim;
-    bool has_claim; /* true if the statements run as a user other than the caller */
+    /* True if the statements run as another user, so a second record (`claim`) is stored in the caller's scope. */
+    bool has_claim;
 };
 
 /* ---- digests ---- */

@@ -33,7 +33,7 @@ struct check {
     const struct kl_cat *cat;    /* catalog snapshot with the committed definitions */
     struct kl_slice user;        /* user as whom the statement runs */
     struct kl__table_uses *uses; /* how the earlier statements used USER tables; NULL if nothing is recorded */
-    bool spans_transactions;     /* true if the earlier statements are already committed */
+    bool spans_transactions;     /* true if the request's earlier statements were committed in separate transactions */
     struct kl_err *err;
 };
 
@@ -129,7 +129,8 @@ static enum kl_rc add_write(const struct check *c, const struct kl__stmt *s) {
     if (!inserts || (p->insert->conflict != NULL && p->insert->conflict->update)) {
         KL_TRY(add_use(c, p->table, KL__USE_UPDATE));
     }
-    if (s->result_table != NULL && !inserts) { /* WITH moved AS (DELETE ... RETURNING ...) INSERT ... */
+    /* Rows returned to a later step count as copied, as in WITH moved AS (DELETE ... RETURNING ...) INSERT ... */
+    if (s->result_table != NULL && !inserts) {
         KL_TRY(add_use(c, p->table, KL__USE_COPY));
     }
     if (p->write->query == NULL || p->kind == KL_PLAN_DELETE) {

@@ -17,7 +17,7 @@ static void finish_attempt(struct kl__run *r);
 
 static void start_attempt(struct kl__run *r) {
     enum kl_rc rc = kl__run_to_pool(r, run_in_pool);
-    if (rc != KL_OK) { /* the server is shutting down or overloaded */
+    if (rc != KL_OK) { /* posting to the query pool fails if the server is shutting down or overloaded */
         r->optimistic->rc = rc;
         kl__run_to_loop(r, finish_attempt);
     }
@@ -129,7 +129,7 @@ static void run_in_pool(struct kl__run *r) {
     b->ws = kl__workspace_new(r->e, &b->charge);
     enum kl_rc rc = run_write(r, &b->err);
     rc = rc == KL_OK ? post_commit(r) : rc;
-    if (rc != KL_OK) { /* on success, the writer thread owns the request's state */
+    if (rc != KL_OK) { /* access the request only on failure, because on success the writer thread now owns it */
         b->rc = rc;
         kl__run_to_loop(r, finish_attempt);
     }

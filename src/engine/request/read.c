@@ -210,8 +210,8 @@ static enum kl_rc run_select(
         note_reads(r, b, p->table, scan.tombstones ? NULL : &p->access, 0, scratch);
         enum kl_rc opened = open_table(r, b, p->table, &p->access, &scan, &src, err);
         if (opened != KL_OK) {
-            /* Opening an index search already reads rows, and rows with a newer schema than the plan's appear to be
-             * corrupt. */
+            /* Opening an index search already reads rows, and a row written with a newer schema than the plan's looks
+             * corrupt. Before reporting corruption, check whether the plan is stale. */
             enum kl_rc plan_rc = opened == KL_E_CORRUPT ? check_plan(r, p) : KL_OK;
             return plan_rc == KL_OK ? opened : plan_rc;
         }
@@ -291,7 +291,7 @@ enum kl_rc kl__read_on_loop(struct kl__run *r, const struct kl_bound *b, struct 
     r->rows = r->l->rows;
     bool stored = p->table != NULL && kl_table_is_stored(p->table);
     if (p->n_steps > 0 || (stored && (p->access.pk == NULL || p->n_subqueries > 0))) {
-        /* a single key lookup needs no snapshot */
+        /* Take a snapshot, unless the query reads no stored table or is a single primary key lookup. */
         begin_view(r, &view);
     }
     enum kl_rc rc = select_rows(r, b, r->x->sink, &r->l->scratch, err);
@@ -605,7 +605,9 @@ enum kl_rc kl__read(
     KL_TRY(kl_deadline_check(&r->ctx.until, err)); /* the statement may have timed out in the pool's queue */
     bool is_past = b->as_of_us != 0 && !r->no_rows;
     if (is_past && r->writer != NULL && r->writer->kind == KL__ON_WRITER) {
-        return KL_E_COSTLY; /* AS OF needs a snapshot, so the transaction must run optimistically */
+        /* AS OF needs a snapshot, so the transaction must be rerun with optimistic execution instead of on the writer
+         * thread. */
+        return KL_E_COSTLY;
     }
     r->as_of = is_past ? kl__as_of_new(r->e, b->as_of_us) : NULL;
     kl__worker_begin(w, r->ctx.charge);

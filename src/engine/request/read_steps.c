@@ -42,8 +42,8 @@ static uint64_t size_step(struct kl_opener *o, const struct kl_step *step) {
 static bool count_step(struct kl_opener *o, const struct kl_step *step, const struct kl_access_path *path,
     struct kl_eval *ev, uint64_t *ret) {
     const struct tables *t = KL_CONTAINER_OF(o, struct tables, opener);
-    /* A key value of the access path may be a subquery, of which each join order has its own copy. Rows are therefore
-     * not counted if the plan uses a sequence. */
+    /* Counting evaluates the access path's key values, which may be subqueries, and each join order has its own copy of
+     * those. Do not count if the plan uses a sequence, because the extra evaluation could advance it. */
     return !(t->in->plan->uses & KL_USES_SEQUENCE) && t->in->count(t->run, step->table, path, ev, ret);
 }
 

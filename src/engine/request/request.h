@@ -22,8 +22,8 @@ struct kl_feed {
     /* number of rows of the same import that earlier requests with the same Idempotency-Key sent */
     uint64_t rows_before;
     _Atomic int percent; /* percentage of the import received so far, or -1 if unknown; may be read from any thread */
-    /* Set by the reader and called when a read completes. `last` is true for the final chunk. If rc is not KL_OK, the
-     * read has failed with `err` and there is no chunk. */
+    /* Callback that the consumer of the input sets, and that is called when a read completes. `last` is true for the
+     * final chunk. If rc is not KL_OK, the read has failed with `err` and there is no chunk. */
     void (*take)(struct kl_feed *f, bool last, enum kl_rc rc, const struct kl_err *err);
     void *reader;
 };
@@ -92,7 +92,8 @@ struct kl_exec {
     /* if not empty, identifies the request for idempotency instead of its SQL text, which may differ between retries */
     struct kl_slice idempotency_content;
     struct kl_slice (*get_response)(struct kl_exec *x); /* Returns everything that the sink has received, as text. */
-    /* Uses text that get_response returned earlier as the response, instead of all results. */
+    /* Sets the request's whole response to text that get_response returned for an earlier execution. The text replaces
+     * any results that the sink has received. */
     void (*set_response)(struct kl_exec *x, struct kl_slice response);
     struct kl_sink *sink;     /* receives one result set (begin to end) or one message per statement, in order */
     struct kl_arena *arena;   /* the request's arena, used by whichever thread is running the request */

@@ -27,7 +27,8 @@ struct kl_sink *kl__limit_rows(struct kl__run *r, struct kl_sink *to, bool has_l
     if (!has_limit && o->default_query_limit > 0) {
         most = KL_MIN(most, o->default_query_limit);
     }
-    if (most == UINT64_MAX || to != r->x->sink) { /* a query inside a write is never limited */
+    /* The row limit applies only to results sent to the client, not to a query inside a write. */
+    if (most == UINT64_MAX || to != r->x->sink) {
         return to;
     }
     *l = (struct kl__row_limit){.sink = {limited_begin, limited_row, limited_end, NULL}, .to = to, .left = most};

@@ -125,7 +125,8 @@ void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
     }
     rc = prefer_memory_error(r, rc);
     if (rc == KL_E_NOT_LEADER && has_changed_something(r)) {
-        /* KL_E_NOT_LEADER would cause the whole request to be sent again. */
+        /* Earlier statements have already made changes, so do not return KL_E_NOT_LEADER, which would cause the whole
+         * request to be sent again. */
         rc = kl_fail(r->err, KL_E_COMMIT_UNKNOWN,
             "the cluster's leader changed: the statements before this one were executed, but this one and the rest "
             "were not");
@@ -165,7 +166,7 @@ void kl__run_begin_statement(struct kl__run *r, size_t i) {
     r->fallback_cost = 0;
     r->ctx.session = &s->session;
     if (s->step_index == 0 && s->piece == 0) {
-        /* if a statement was split into several entries, they share one timestamp */
+        /* If a statement was split into several internal statements, all of them use the timestamp of the first. */
         r->ctx.statement_us = kl_clock_wall_us();
     }
     r->ctx.now_us = transaction_start_us(r);

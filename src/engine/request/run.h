@@ -63,9 +63,10 @@ struct kl__run {
     void (*resume)(struct kl__run *r);
     struct kl__stmt *stmts;
     size_t n, cap, i;
-    size_t n_final;                      /* number of leading statements that a later error can no longer roll back */
-    struct kl__open_txn *open;           /* the open transaction (txn/open.h) in which the statements run, or NULL */
-    struct kl_catalog_state defined;     /* catalog state of a transaction with DDL while it commits; otherwise zero */
+    size_t n_final;            /* number of leading statements that a later error can no longer roll back */
+    struct kl__open_txn *open; /* the open transaction (txn/open.h) in which the statements run, or NULL */
+    /* The catalog state of a committing transaction that contains DDL; otherwise zeroed. */
+    struct kl_catalog_state defined;
     struct kl__idempotency *idempotency; /* idempotency state (idempotency.h), or NULL if no Idempotency-Key applies */
     enum kl_executor executor;           /* executor for which statements are bound */
     struct kl_type *inferred;            /* receives inferred parameter types; see struct kl_sql_ctx */
@@ -105,7 +106,8 @@ struct kl__run {
     struct kl__as_of *as_of;    /* state of a running SELECT .. AS OF; otherwise NULL */
     /* policy evaluation state if the current query has policy filters; otherwise NULL */
     struct kl_policy_state *policy_state;
-    int64_t *turns_us; /* passed to struct kl_eval, which reports when a time-dependent result expires; may be NULL */
+    /* Receives the time at which a time-dependent result expires (see struct kl_eval); may be NULL. */
+    int64_t *turns_us;
     /* passed to struct kl_eval, which records the rows that a live query depends on; may be NULL */
     struct kl_reads *reads;
     /* random state for struct kl_eval, used when the test setting execution.random_ways randomizes access paths */

@@ -15,7 +15,8 @@ void kl__slow_check(struct kl__run *r, const struct kl__stmt *s, enum kl_rc rc) 
     int64_t took_ms = (kl_clock_mono_ns() - r->started_ns) / 1000000;
     if (took_ms >= limit_ms) {
         r->e->slow++;
-        /* The text comes from a client, but cannot span log lines because kl_log escapes line breaks. */
+        /* The statement text comes from a client, but it cannot forge additional log lines, because kl_log escapes line
+         * breaks. */
         const struct kl_session *session = s->session.user.len > 0 ? &s->session : &r->x->session;
         bool fell_back = r->fallback_cost != 0 && r->fallback_cost != KL__IMMEDIATE_FALLBACK;
         struct kl_buf text = {0};

@@ -134,7 +134,7 @@ static void consume_in_pool(struct kl__run *r) {
 struct kl__topic_stmt {
     struct kl__topic_commit commit;
     struct kl__run *run;
-    struct kl_topic *topic; /* holds a reference */
+    struct kl_topic *topic; /* the statement's topic; holds a reference */
     struct kl_topic_op op, result;
 };
 
@@ -317,7 +317,8 @@ enum kl_rc kl__topic_in_transaction(
     KL_TRY(check_group(r, plan, &acts_for, err));
     KL_TRY(kl__topic_find(kl__run_catalog(r), plan->topic->ns, plan->topic->name, &t, err));
     struct kl_topic_op op = make_op(plan, r->ctx.session, t);
-    /* Fail the commit if the message is already acknowledged, so that its effects happen only once. */
+    /* Fail the commit if the message is already acknowledged, so that the transaction that processes the message takes
+     * effect only once. */
     op.exclusive = op.kind == KL_TOPIC_ACK;
     enum kl_rc rc = kl__topic_add(w, &op, err);
     kl_topic_unref(t);

@@ -173,7 +173,8 @@ static enum kl_rc write_optimistic(
     kl__workspace_leave(ws);
     uint16_t shard;
     for (size_t i = 0; kl__workspace_shard(ws, i, &shard); i++) {
-        /* the plan of an UNDO does not name the shards that it changes */
+        /* Add the shards that the transaction has actually used, because the plan of an UNDO does not name the shards
+         * that it changes. */
         kl__txn_add_shard(x, kl__shard(r->e, shard));
     }
     x->optimistic.n_shards = x->n_shards;
@@ -443,7 +444,7 @@ static void post_open(struct kl__run *r, enum kl_rc rc) {
         .run = run_short,
         .closed = open_is_closed};
     rc = rc == KL_OK ? kl__txn_command_post(&x->command) : rc;
-    if (rc != KL_OK) { /* on success, the writer thread owns the request's state */
+    if (rc != KL_OK) { /* access the request only on failure, because on success the writer thread now owns it */
         r->rc = rc;
         kl__run_to_loop(r, end_transaction);
     }

@@ -23,7 +23,8 @@ static enum kl_rc check_request(const struct kl__run *r) {
 
 static bool is_word_char(char c) { return c == '_' || (c >= '0' && c <= '9') || ((c | 32) >= 'a' && (c | 32) <= 'z'); }
 
-/* The check is conservative: it also returns true if COMMIT or END appears in a literal or ends a CASE. */
+/* Searches the text for the words COMMIT and END. The result is also true if such a word appears in a literal or ends a
+ * CASE expression. */
 bool kl_engine_may_commit(struct kl_slice sql) {
     static const char *const words[] = {"commit", "end"};
     for (size_t at = 0, n; at < sql.len; at += n + 1) {

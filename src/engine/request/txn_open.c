@@ -31,8 +31,8 @@ void kl__open_start(struct kl__run *r) {
     kl__run_resume(r);
 }
 
-/* The request has no BEGIN. KL_E_STALE_PLAN causes its first statement to be bound again and run inside the
- * transaction. */
+/* Opens a transaction for a request that has no BEGIN. Resumes the request with KL_E_STALE_PLAN, so that its first
+ * statement is bound again and run inside the transaction. */
 void kl__open_start_whole(struct kl__run *r) {
     r->rc = kl__open_begin(r->e, r->x->session.actor, false, &r->open, r->err);
     r->rc = r->rc == KL_OK ? KL_E_STALE_PLAN : r->rc;
@@ -165,7 +165,8 @@ static enum kl_rc start_in_pool(struct kl__run *r) {
 
 void kl__open_committed(struct kl__run *r) {
     r->rc = to_conflict(r->rc, r->err);
-    if (r->rc == KL_E_OVERLOADED) { /* The transaction has ended, so the client cannot retry only the COMMIT. */
+    /* Report a conflict, because the transaction has ended and the client cannot retry just the COMMIT. */
+    if (r->rc == KL_E_OVERLOADED) {
         r->rc =
             kl_fail(r->err, KL_E_CONFLICT, "the server is too busy to commit the transaction; retry the transaction");
     } else if (r->rc == KL_E_NOT_LEADER ||

@@ -115,7 +115,8 @@ static enum kl_rc run_write(
     x->entry.writes += write.affected;
     x->matched += write.affected + write.unchanged;
     if (rc == KL_E_CONFLICT) {
-        /* a conflict is impossible here, because no other transaction writes through this writer */
+        /* Report an internal error: a conflict should be impossible here, because no other transaction writes through
+         * this writer. */
         rc = kl_fail(err, KL_E_INTERNAL, "unexpected write conflict between statements of the same transaction");
     }
     if (rc == KL_OK && x->ws != NULL && !is_read_committed(x)) {
@@ -156,7 +157,9 @@ static enum kl_rc run_statement(
         kl__run_message(x->run, 0, "Namespace switched to '%.*s'", KL_FMT(s->bound.plan->name));
         return KL_OK;
     case KL_PLAN_SET_CONSTRAINTS:
-        if (x->ws != NULL) { /* a transaction without a workspace for uncommitted changes only reads */
+        /* Without a workspace for uncommitted changes, the transaction is read-only and SET CONSTRAINTS has no
+         * effect. */
+        if (x->ws != NULL) {
             KL_TRY(kl__keys_set_mode(w, &x->run->ctx, s->bound.plan, err));
         }
         kl__run_message(x->run, 0, "SET CONSTRAINTS");

@@ -15,8 +15,10 @@
 #define FIRST_READAHEAD 2 /* enough for a point lookup to find its entry and detect the end of the range */
 #define MAX_READAHEAD 256
 #define FIRST_CACHED_READAHEAD 8
-#define MAX_CACHED_READAHEAD 64 /* the rows of all entries in one refill are prefetched together */
-#define ESTIMATE_MIN_ENTRIES 32 /* minimum refill size from which the key distance of the next refill is estimated */
+/* Maximum index entries per refill from the cache; the rows of all these entries are prefetched together. */
+#define MAX_CACHED_READAHEAD 64
+/* In a backward scan, the minimum entries that a refill must read to estimate the key range of the next refill. */
+#define ESTIMATE_MIN_ENTRIES 32
 #define SEQ_BYTES 8
 
 struct kl__entries {

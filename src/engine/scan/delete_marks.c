@@ -33,7 +33,8 @@ static struct kl__flushing *new_flushing(uint32_t table, struct kl_slice user, i
 }
 
 int64_t kl__flushing_begin(struct kl__shard *s, uint32_t table, struct kl_slice user) {
-    struct kl__flushing *f = find_flushing(s, table, user); /* an earlier flush may have left its entry behind */
+    /* Reuse the partition's entry if an earlier flush has left one. */
+    struct kl__flushing *f = find_flushing(s, table, user);
     if (f == NULL) {
         f = new_flushing(table, user, s->last_seq);
         f->next = s->flushing;

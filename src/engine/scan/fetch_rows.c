@@ -140,7 +140,9 @@ static enum kl_rc fetch_stored(struct kl__fetch *f, int64_t seq, struct kl_slice
     if (seq < f->segment.first_seq || seq > f->segment.last_seq) {
         kl_arena_reset(&f->record);
         enum kl_rc rc = kl__segment_at(&f->partition, seq, &f->record, &f->segment, err);
-        if (rc != KL_OK) { /* f->segment may now hold the segment after a gap, for which may_match was not computed */
+        /* Invalidate f->segment: the failed lookup may have stored the segment that follows a gap, and may_match was
+         * not computed for that segment. */
+        if (rc != KL_OK) {
             f->segment.last_seq = 0;
             return rc;
         }

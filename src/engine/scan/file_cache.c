@@ -131,7 +131,7 @@ static void shrink_cache(struct kl__file_cache *c, uint64_t max_bytes) {
         return;
     }
     size_t n = list_files(c, dir, &files, &bytes);
-    if (!c->counted) { /* first call: no download has started yet */
+    if (!c->counted) { /* the first call initializes the cache size; no download has started yet */
         c->bytes = bytes;
         c->counted = true;
     }

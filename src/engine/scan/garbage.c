@@ -17,8 +17,9 @@
 #define TARGET "storage"
 #define KEY_BYTES 11
 #define POLL_MS 10
-#define REMOVE_MS 10000     /* timeout for removing one file */
-#define REMOVED_MAX 1000000 /* maximum number of files tracked as waiting for an offline node */
+#define REMOVE_MS 10000 /* timeout for removing one file */
+/* Maximum number of removed files that are remembered until an offline node removes its replica too. */
+#define REMOVED_MAX 1000000
 #define LIST_BYTES ((size_t)64 << 20)
 
 struct record {

@@ -18,7 +18,8 @@
 #define EXACT_DOUBLE 0x1p53 /* from this magnitude on, several integers convert to the same double */
 
 #define SKIP_MIN_ENTRIES 256 /* minimum number of index entries for a skip scan; smaller partitions are scanned */
-/* distinct values of the first column that a skip scan always tries; also the limit for an uncached index */
+/* number of distinct values of the index's first column that a skip scan always tries; for an uncached index, this is
+ * also the maximum */
 #define SKIP_BASE_VALUES 16
 /* limit on distinct values for a cached index, provided that they average SKIP_ROWS entries each */
 #define SKIP_MAX_VALUES 256
@@ -30,7 +31,7 @@ struct builder {
     struct kl_err *err;
     const struct kl_access_path *arm;
     const struct kl_index *index;       /* index that the current branch of an OR reads, or NULL for the primary key */
-    struct kl_buf key;                  /* encoding of the columns processed so far */
+    struct kl_buf key;                  /* encoded key prefix, built from the key columns processed so far */
     size_t ends[KL_INDEX_COLS_MAX + 1]; /* ends[i] is the length of `key` before column i */
 };
 
@@ -424,8 +425,8 @@ static enum kl_rc move_nulls(struct builder *b) {
 
 enum kl_rc kl__key_ranges(struct kl__path_entries *x, struct kl_eval *ev, struct kl_err *err) {
     const struct kl_access_path *p = x->path;
-    /* the key buffer fits the preceding columns plus an escaped string of zero bytes, which is then rejected as too
-     * long */
+    /* The key buffer is large enough for the preceding columns plus the worst case, a string of zero bytes that all
+     * need escaping. Such a key is rejected as too long after it has been encoded. */
     char key_buf[3 * KL_PK_MAX + 8];
     struct builder b = {.x = x, .ev = ev, .err = err, .key = kl_buf_on(key_buf, sizeof(key_buf))};
     x->n_ranges = 0;

@@ -49,7 +49,7 @@ static void load_rows(struct kl__load *l, const struct kl__partition *of) {
     struct kl_err err = {0};
     int64_t last_seq = 0;
     p.snap = kl_snapshot_take(e->o.store);
-    /* read after taking the snapshot, so that no row has a newer schema */
+    /* Read the table definition after taking the snapshot, so that no row in the snapshot has a newer schema. */
     p.table = kl_catalog_table(e->o.catalog, l->table);
     const struct kl__partition_at at = {.table = p.table, .scope = &p.scope, .snap = p.snap};
     bool ok = p.table != NULL && kl__last_seq_at(&p, &last_seq) && kl__each_row(e, &at, load_row, l, &err) == KL_OK;
@@ -79,8 +79,9 @@ static void load_partition(struct kl__load *l, struct kl_table *t) {
     if (l->partition != NULL) {
         load_rows(l, &p);
     } else {
-        /* Lack of space is cheap to detect, so reset the accumulated cost of uncached reads to retry soon. After a
-         * failed load, in contrast, that cost must double before the next attempt. */
+        /* The cache has no space. That is cheap to detect, so reset the partition's accumulated cost of uncached reads,
+         * which allows another attempt soon. After a load that fails, in contrast, that cost must double before the
+         * next attempt. */
         kl__partition_cache_reset_misses(e->partition_cache, l->table, l->user);
     }
 }

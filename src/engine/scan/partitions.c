@@ -13,7 +13,8 @@ static enum kl_rc seek_table(
     kl_key_partition(&part, scope, table);
     kl_iter_seek(it, kl_key_view(&part));
     *ret = kl_iter_valid(it) && kl_slice_starts_with(kl_iter_key(it), kl_key_view(&part));
-    return kl_iter_valid(it) ? KL_OK : kl_iter_status(it, err); /* the next seek would clear the error */
+    /* Report an iterator error now, because the next seek would clear it. */
+    return kl_iter_valid(it) ? KL_OK : kl_iter_status(it, err);
 }
 
 struct walk {
@@ -112,7 +113,7 @@ struct row_search {
     struct kl_engine *engine;
     struct kl_table *table;
     bool found;
-    struct kl_slice except; /* a user whose rows are ignored, or empty */
+    struct kl_slice except; /* user whose rows the search ignores; empty to search the rows of all users */
 };
 
 static enum kl_rc found_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {

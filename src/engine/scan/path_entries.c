@@ -18,7 +18,8 @@
 
 bool kl__comes_before(const struct kl_access_path *p, const struct kl__entry *a, const struct kl__entry *b) {
     int c = kl_slice_cmp(a->key, b->key);
-    if (p->nulls_moved && a->key.ptr[0] != b->key.ptr[0]) { /* exactly one of the two values is NULL */
+    /* Exactly one of the two values is NULL, and the query sorts NULLs at the opposite end from the index. */
+    if (p->nulls_moved && a->key.ptr[0] != b->key.ptr[0]) {
         c = -c;
     }
     c = c != 0 ? c : (a->seq > b->seq) - (a->seq < b->seq);

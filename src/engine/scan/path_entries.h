@@ -25,7 +25,7 @@ static inline size_t kl__order_column(const struct kl_access_path *p) {
 
 /* ---- binary heap of entries, ordered by a path's sort order ---- */
 struct kl__heap_item {
-    struct kl__entry entry; /* the entry, with a key that starts at kl__order_column */
+    struct kl__entry entry; /* index entry, with its key trimmed to start at the first sort column (kl__order_column) */
     size_t range;
 };
 struct kl__heap {
@@ -60,14 +60,15 @@ struct kl__path_entries {
     } * open;
     size_t n_open, open_cap;
 
-    /* iteration state */
+    /* The following fields track the iteration over the key ranges. */
     bool backward, started;
     size_t at;                /* number of ranges started so far */
     struct kl__cursor cursor; /* cursor over the current range */
     struct kl__cursor *merged;
     size_t merged_cap;
     struct kl__heap heap;
-    struct kl__entry last; /* most recently returned entry; its key starts at kl__order_column */
+    /* Most recently returned entry, with its key trimmed to start at the first sort column (kl__order_column). */
+    struct kl__entry last;
 };
 
 /* Computes x->ranges from the path's values (key_ranges.c). The keys are allocated in ev->arena. For a skip scan, the

@@ -318,8 +318,8 @@ static enum kl_rc handle_readers_request(
         return kl_fail(err, KL_E_INVALID_INPUT, "another node sent a malformed request to wait for running queries");
     }
     if (!kl_cluster_falls_behind(e->cluster)) {
-        /* a node with a full disk starts no new reads and needs the space, so it does not wait until the log entry is
-         * applied */
+        /* Wait until this node has applied the requested log entry. A node with a full disk skips this wait, because it
+         * starts no new reads and needs the files to be removed to free space. */
         KL_TRY(kl__wait_stored(e, index, timeout_ms, err));
     }
     for (uint64_t position = kl_store_last_position(e->o.store); kl_store_oldest_snapshot(e->o.store) < position;) {

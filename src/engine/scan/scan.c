@@ -205,7 +205,7 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
 enum kl_rc kl_engine_path_seqs(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, int64_t **ret, size_t *ret_n) {
     static const int16_t slots[] = {KL_COL_SEQ};
-    /* passing a read view makes the source check that the index still exists */
+    /* Pass a read view, because the row source then checks that the index still exists. */
     const struct kl__read_view view = {.snap = scan->snap};
     const struct kl_scan entries = {.table = scan->table,
         .user = scan->user,

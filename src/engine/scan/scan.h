@@ -25,7 +25,7 @@ static inline void kl__read_view_take(struct kl_store *store, struct kl__read_vi
 }
 struct kl_scan {
     struct kl_table *table;   /* a USER, SHARED or STREAM table; the caller holds the reference */
-    struct kl_slice user;     /* partition owner */
+    struct kl_slice user;     /* user who owns the partition to scan */
     struct kl_snapshot *snap; /* snapshot to read, or NULL for the latest state; always NULL for STREAM tables */
     /* on the shard's writer thread, the write batch to read on top of the store (snap is then NULL); otherwise NULL */
     struct kl_batch *batch;
@@ -44,11 +44,11 @@ struct kl_scan {
     int64_t after_seq; /* return only rows with a greater _seq; 0 means no lower bound */
     int64_t upto_seq;  /* return only rows with at most this _seq; 0 means no upper bound */
     bool newest_first;
-    bool newest_likely; /* any order is correct, but prefer newest first if that costs nothing */
+    bool newest_likely; /* the caller accepts any row order, but prefers newest first if that costs nothing extra */
     bool tombstones;    /* also return deleted rows, which KL_COL_DELETED identifies */
     /* the scan may omit rows whose column values are outside these ranges; if NULL, it omits none */
     const struct kl_range_values *filter_ranges;
-    struct kl_arena *arena; /* holds values that cannot point into the row's bytes */
+    struct kl_arena *arena; /* memory for decoded column values that cannot point directly into the encoded row */
     /* A table with row-level security requires either policy_filter or bypass_policies, so that no scan can omit its
      * policies by mistake. */
     const struct kl_policy_filter *policy_filter; /* the scan never returns a row that fails this filter */

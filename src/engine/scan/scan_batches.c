@@ -13,7 +13,8 @@
 struct kl__batches {
     struct kl_row_batch batch;
     struct kl__cached_scan *scan;
-    bool in_policy_filter; /* the policy filter is running, so slot numbers are column numbers */
+    /* The policy filter is being evaluated; its slot numbers are table column numbers and need no mapping. */
+    bool in_policy_filter;
     /* vectorized form of the scan's first policy filter; further ones may be linked through `next` */
     struct kl_batch_filter policy_filter;
     struct kl_val *policy_row; /* values for row-by-row policy tests, indexed by column */

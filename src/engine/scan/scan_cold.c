@@ -60,7 +60,8 @@ static enum kl_rc move_mark(struct cold_scan *s, int64_t seq, struct kl_err *err
 static void leave_group(struct cold_scan *s) {
     kl_block_release(s->block);
     s->block = NULL;
-    s->group += s->backward ? (size_t)-1 : 1; /* wraps around before group 0, which ends the segment */
+    /* In a backward scan, the group number wraps around after row group 0, which ends the segment. */
+    s->group += s->backward ? (size_t)-1 : 1;
 }
 
 /* Advances to the next row group to read, skipping segments that cannot match. Returns KL_E_END if there is none. */
@@ -383,7 +384,7 @@ enum kl_rc kl__visit_row_at(
     }
     rc = kl__cold_is_dead(p, seq, err);
     if (rc != KL_E_NOT_FOUND) {
-        return rc; /* KL_OK means that the row is dead, so there is nothing to visit */
+        return rc; /* KL_OK means that the archived row has a delete marker, so there is no row to visit */
     }
     rc = kl__cold_row(p, seq, &block, &bytes, err);
     if (rc == KL_OK) {

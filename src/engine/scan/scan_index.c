@@ -21,12 +21,15 @@
 #define FEW_ENTRIES 32 /* a path with at most this many entries is used without considering alternatives */
 /* number of index entries read between two decisions on whether to switch to a cheaper access path */
 #define DECISION_INTERVAL 64
-#define SMALL_TABLE 256    /* a partition scan is not considered for this many rows or fewer */
-#define STORE_COUNT 4096   /* maximum entries counted in the store before the first row is returned */
+#define SMALL_TABLE 256 /* a partition scan is not considered for this many rows or fewer */
+/* Maximum number of index entries that are counted in the store to estimate a path's cost before the first row is
+ * returned. */
+#define STORE_COUNT 4096
 #define UNKNOWN_ROWS 20000 /* assumed number of rows for a path that has not been counted */
 #define LIST_MAX 1000000   /* maximum entries that are sorted by _seq at once */
 #define SORT_COST 2        /* cost of adding one row to the heap or the sorted list */
-/* a batched scan reads this many rows for the cost of one; rows that fail its filter cost far less */
+/* A batched partition scan reads this many rows for the cost of one row-by-row read. Rows that fail its filter cost far
+ * less still. */
 #define BATCH_SHARE 2
 #define ARENA_BYTES ((size_t)256 << 20)
 #define NEVER UINT64_MAX
@@ -384,7 +387,8 @@ static enum kl_rc sort_rest(struct range_scan *s, struct candidate w, struct kl_
             &s->scan, &(struct kl_path_stats){
                           .path = options.path, .chosen = options.by, .times = 1, .abandoned_entries = s->n_read});
     } else if (!must_stop(rc) && !s->planned.unmerged) {
-        /* too many rows to sort, or an error in a row that the index scan may never reach */
+        /* The sort failed because there are too many rows, or because of an error in a row that the index scan may
+         * never reach. Continue with the index scan. */
         free(s->heap.list);
         s->heap = (struct kl__heap){0};
         kl_arena_rewind(&s->arena, mark);
@@ -577,7 +581,7 @@ static enum kl_rc range_skip(struct kl_source *source, uint64_t n, uint64_t *ret
     KL_TRY(choose_ordered(s, err));
     if (n == NEVER) {
         KL_TRY(kl__path_entries_count(&s->planned, max, ret, err));
-        s->mode = SORTED; /* the heap is empty, so next() returns KL_E_END */
+        s->mode = SORTED; /* SORTED mode with an empty heap makes next() return KL_E_END */
         kl__record_path_stats(&s->scan,
             &(struct kl_path_stats){.path = s->planned.path, .chosen = s->planned.path, .counted_entries = *ret});
         if (*ret == max) {
@@ -639,7 +643,8 @@ static enum kl_rc start_scan(struct range_scan *s, const struct kl_eval *ev, str
     s->fetch.segment.last_seq = 0;
     KL_TRY(kl__path_entries_begin(&s->planned, &s->ev, err));
     if (s->planned.path->n_merged > 0 && !charge_memory(s, 0)) {
-        /* sorting may need less memory than one cursor per range */
+        /* The memory budget does not cover one cursor per key range, so sort the rows instead of merging the ranges,
+         * which may need less memory. */
         s->planned.unmerged = true;
         s->planned.exact = false;
     }
@@ -675,9 +680,9 @@ static enum kl_rc open_ranges(struct kl_engine *e, const struct kl_scan *scan, c
     if (!scan->batch && !scan->snap && !scan->view) {
         s->scan.snap = s->own_snap = kl_snapshot_take(e->o.store);
     }
-    /* A transaction has already validated the plans of its statements after taking its snapshot, so the indexes are not
-     * checked again. A read-only transaction could not be retried, and an index may exist only inside the
-     * transaction. */
+    /* A transaction has already validated the plans of its statements after taking its snapshot, so do not check again
+     * that the indexes exist. A failed check could not be handled by retrying a read-only transaction, and an index may
+     * exist only inside the transaction. */
     s->planned = (struct kl__path_entries){
         .engine = e, .scan = &s->scan, .path = path, .plan_checked = scan->plan_checked || (scan->snap && !scan->view)};
     kl_arena_init(&s->arena, ARENA_BYTES);

@@ -12,7 +12,7 @@
 struct kl__row_source {
     struct kl_source source;
     struct kl_table *table;
-    struct kl_arena *arena; /* holds values that cannot point into the row's bytes */
+    struct kl_arena *arena; /* memory for decoded column values that cannot point directly into the encoded row */
     const int16_t *slots;
     size_t n_slots;
     struct kl_row_view view; /* view of the row that next() returned last; its bytes are valid until the next call */
@@ -77,18 +77,19 @@ struct kl__fetch {
     bool backward; /* the next requested row probably has a lower _seq than the previous one */
     /* set by kl__fetch_open */
     struct kl__cached_partition *cached; /* the cached partition, or NULL if rows are read from the store */
-    /* highest _seq in the cache that the snapshot sees; 0 if the cache can supply row versions but not their
-     * visibility */
+    /* highest _seq in the cached partition that the snapshot sees; 0 if the cache can supply row contents but cannot
+     * determine which rows are visible */
     int64_t stamp;
-    int64_t watermark; /* rows at or below this _seq are archived; 0 if `stamp` is set */
-    uint64_t cost;     /* accumulated cost of reading rows that were not cached */
-    /* hot rows */
+    /* Rows at or below this _seq are archived; 0 if the cache decides visibility (`stamp` is not 0). */
+    int64_t watermark;
+    uint64_t cost; /* accumulated cost of reading rows that were not cached */
+    /* The following fields are used to read hot rows, which are not archived yet. */
     struct kl_iter *rows;
     bool sequential, pinned;
     int misses;
     struct kl_pinned row;
     struct kl_buf bytes; /* copy of the last row that was read through a write batch */
-    /* archived rows */
+    /* The following fields are used to read archived rows. */
     struct kl_arena record;
     /* segment of the last archived row, allocated in `record`; last_seq is 0 if there is none */
     struct kl_segment segment;

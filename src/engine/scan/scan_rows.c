@@ -23,7 +23,8 @@ void kl__iter_before(struct kl_iter *it, struct kl_slice key) {
     kl_iter_seek(it, key);
     if (kl_iter_valid(it)) {
         kl_iter_prev(it);
-    } else if (kl_iter_status(it, NULL) == KL_OK) { /* another seek would clear the error */
+        /* Seek again only if the iterator has no error, because a seek would clear the error. */
+    } else if (kl_iter_status(it, NULL) == KL_OK) {
         kl_iter_seek_last(it);
     }
 }

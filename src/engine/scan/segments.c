@@ -119,8 +119,8 @@ static bool column_may_match(const struct kl_segment_col *c, const struct kl_ran
     return d->n_in == 0 && !is_beyond(&c->min, &d->hi, d->hi_excl) && !is_beyond(&d->lo, &c->max, d->lo_excl);
 }
 
-/* The statistics cover all rows of the segment, including dead rows and tombstones. Those can only cause false
- * positives. */
+/* A segment's statistics cover all of its rows, including dead rows and tombstones. Such rows can cause a segment to be
+ * read unnecessarily, but never to be skipped wrongly. */
 bool kl__segment_may_match(const struct kl__partition *p, const struct kl_segment *s) {
     for (const struct kl_range_values *d = p->filter_ranges; d != NULL; d = d->next) {
         struct kl_segment_col c;

@@ -43,7 +43,8 @@ static void remove_unseen(struct kl__storage_health *h) {
 
 void kl__storage_health_free(struct kl__storage_health *h) {
     if (h != NULL) {
-        /* removes all failing storages from the list, because `seen` is false for all of them between checks */
+        /* This frees all entries of the list of failing storages, because their `seen` flag is true only during a
+         * check. */
         remove_unseen(h);
         pthread_mutex_destroy(&h->lock);
         free(h);

@@ -16,7 +16,9 @@
 #define TARGET "storage"
 #define KEY_BYTES 80
 #define RECORD_BYTES ((size_t)64 << 20)
-#define TRIES_MAX 100 /* maximum number of files to check; more than one, because some may have been lost */
+/* Maximum number of segment files to look for when verifying a storage's directory; one is not enough, because some
+ * files may have been lost. */
+#define TRIES_MAX 100
 
 static struct kl_slice record_key(struct kl_slice id, char key[KEY_BYTES]) {
     int n = snprintf(key, KEY_BYTES, "%cstorage %.*s", KL_META_MARK, KL_FMT(id));

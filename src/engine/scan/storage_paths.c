@@ -44,7 +44,8 @@ static bool template_covers(const char *template, const char *path) {
         }
         size_t n = placeholder_match_len(t, p);
         t = strchr(t, '}') + 1;
-        if (*t != '/' && *t != '\0') { /* the component has more text after the placeholder, so match any name */
+        /* If more text follows the placeholder in the same path component, the component matches any name. */
+        if (*t != '/' && *t != '\0') {
             n = strcspn(p, "/");
             t += strcspn(t, "/");
         }

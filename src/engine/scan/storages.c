@@ -14,7 +14,7 @@ struct kl__open_storage {
     bool current;
     struct kl_blob *blob;
     bool is_filesystem;
-    bool marked; /* this cluster node has created the marker file in its directory at some point */
+    bool marked; /* this cluster node has at some point created the marker file in the storage's directory */
 };
 struct claim {
     struct claim *next;
@@ -58,7 +58,8 @@ static enum kl_rc open_blob(struct kl_engine *e, const struct kl_storage *s, str
         c.connect_timeout_ms = e->o.remote_connect_timeout_ms;
         c.stall_timeout_ms = e->o.remote_stall_timeout_ms;
         c.attempts = ATTEMPTS;
-        /* --check runs without writer threads and must not modify anything */
+        /* The --check mode, which runs without writer threads, must not modify anything, so it does not use the
+         * storage's marker file. */
         c.marker = e->writers != NULL ? s->id : NULL;
         rc = kl_blob_open(&c, ret, err);
     }
@@ -74,7 +75,8 @@ static bool mark_node_directory(struct kl_engine *e, const struct kl_storage *s,
     if (e->o.data_dir == NULL || e->writers == NULL) {
         return false;
     }
-    /* the creation time of `local` is not used, because a new node has its own value for it until it restarts */
+    /* Ignore the creation time of the storage `local`, because a newly added node has a different creation time for
+     * that storage until the node restarts. */
     int64_t created_us = strcmp(s->id, "local") == 0 ? 0 : s->created_us;
     kl_autofree char *dir = kl_xprintf("%s/marks", e->o.data_dir);
     kl_autofree char *record_path = kl_xprintf("%s/%s-%lld", dir, s->id, (long long)created_us);

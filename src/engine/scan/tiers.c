@@ -25,7 +25,7 @@ struct kl_slice kl__cold_table_key(uint32_t table, uint16_t shard, char key[KL__
 }
 
 enum kl_rc kl__cold_start(struct kl_engine *e, struct kl_err *err) {
-    /* new segments are built in temp_dir */
+    /* temp_dir is one of the readable directories, because new segment files are built there. */
     const char *const dirs[] = {e->o.storage_dir, e->o.cache_dir, e->o.temp_dir};
     e->cold = kl_xcalloc(1, sizeof(*e->cold));
     for (size_t i = 0; i < KL_LEN(dirs); i++) {
@@ -41,7 +41,8 @@ enum kl_rc kl__cold_start(struct kl_engine *e, struct kl_err *err) {
     e->cold->archive = kl__archive_new();
     e->cold->file_cache = kl__file_cache_new(e);
     pthread_rwlockattr_t attr;
-    pthread_rwlockattr_init(&attr); /* prefer writers, or a flush of many partitions would starve an erasure */
+    /* The locks prefer writers, because otherwise a flush of many partitions would starve the erasure of a user. */
+    pthread_rwlockattr_init(&attr);
     pthread_rwlockattr_setkind_np(&attr, PTHREAD_RWLOCK_PREFER_WRITER_NONRECURSIVE_NP);
     for (size_t i = 0; i < KL__COLD_MOVE_LOCKS; i++) {
         pthread_rwlock_init(&e->cold->move_locks[i], &attr);

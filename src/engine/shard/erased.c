@@ -8,7 +8,7 @@ struct erased {
     int64_t done_ns; /* time at which the erasure finished, or 0 if it is in progress */
 };
 struct kl__erased {
-    pthread_rwlock_t lock; /* leaf lock */
+    pthread_rwlock_t lock; /* leaf lock: no other lock is acquired while it is held */
     /* User -> struct erased; protected by lock. A finished erasure is kept while any older request is running. */
     struct kl_map users;
     _Atomic size_t n;

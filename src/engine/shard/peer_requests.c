@@ -128,7 +128,8 @@ static void run_notification(struct kl_task *t) {
     end_notification(n, rc == KL_OK ? NULL : err.msg);
 }
 
-/* Notifications are not urgent, so they wait longer for a leader than client requests do. */
+/* Notifications to the leader are not urgent, so they wait longer for a leader to be elected than client requests
+ * do. */
 void kl__notify_leader(
     struct kl_engine *e, const struct kl_peer_source *kind, struct kl_slice text, const char *failure_message) {
     struct notification *n = kl_xmalloc(sizeof(*n) + text.len);

@@ -13,7 +13,8 @@
 static int compare_silence(const void *x, const void *y) {
     uint64_t a = (uint64_t)((const struct kl__peer *)x)->silent_ms,
              b = (uint64_t)((const struct kl__peer *)y)->silent_ms;
-    return (a > b) - (a < b); /* -1 sorts last, because the values are unsigned */
+    /* The comparison is unsigned, so a member that has never sent a message (-1) sorts last. */
+    return (a > b) - (a < b);
 }
 
 void kl__peers_status(struct kl_engine *e, struct kl__peers *ret) {

@@ -26,7 +26,7 @@
 /* The state of a follower's replication session, as reported by the follower. */
 enum kl__relay_stage { KL__RELAY_COPYING, KL__RELAY_FIRST, KL__RELAY_FOLLOWING };
 enum kl__relay_kind {
-    KL__RELAY_ROWS = 1, /* changes to STREAM tables; stream_relay.c describes the first four kinds */
+    KL__RELAY_ROWS = 1, /* changes to STREAM tables; stream_relay.c describes this record kind and the next three */
     KL__RELAY_REMOVED,
     KL__RELAY_USER,
     KL__RELAY_SHARD,

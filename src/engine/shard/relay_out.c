@@ -14,7 +14,7 @@
 #include <time.h>
 #include <unistd.h>
 
-#define SESSIONS 9                        /* maximum number of cluster members */
+#define SESSIONS 9 /* number of relay session slots, which equals the maximum number of cluster members */
 #define PIECE_BYTES ((size_t)1 << 20)     /* maximum size of the records in one response */
 #define SILENT_MS 10000                   /* a session ends if its follower sends no request for this long */
 #define ACTIVE_MS (2 * KL__RELAY_POLL_MS) /* a follower that keeps up sends a request at least this often */
@@ -26,7 +26,7 @@
 struct session {
     uint64_t id; /* session id, or 0 if the slot is unused */
     uint16_t node;
-    unsigned copied;   /* number of shards copied so far */
+    unsigned copied;   /* number of shards whose state has been copied to the follower so far */
     int64_t known_seq; /* highest _seq known to the follower, from its first request */
     int64_t last_request_ms;
     bool copy_done; /* the follower has applied the initial copy of all shards */
@@ -141,7 +141,8 @@ static bool copy_shard(const struct copying *c, struct kl_buf *body) {
 static void run_copying(struct kl_shard_call *call) {
     struct copying *c = KL_CONTAINER_OF(call, struct copying, call);
     struct kl_buf body;
-    kl_buf_init(&body, SIZE_MAX / 2); /* no limit is needed, because stream memory is limited */
+    /* The buffer needs no limit, because the memory of STREAM tables is already limited. */
+    kl_buf_init(&body, SIZE_MAX / 2);
     pthread_mutex_lock(&c->out->lock);
     while (copy_shard(c, &body)) {
     }
@@ -197,7 +198,9 @@ static void write_response(struct session *s, struct kl_buf *response) {
 static void wait_for_records(struct kl__relay_out *o, struct session *s, uint64_t id) {
     int64_t end_ms = (s->last_request_ms = kl_clock_mono_ms()) + KL__RELAY_POLL_MS;
     bool was_copy_done =
-        s->copy_done; /* kl__relay_await_copies resets copy_done to make the follower send a new request */
+        /* The wait also ends if copy_done changes, because kl__relay_await_copies clears it to make the follower send a
+         * new request. */
+        s->copy_done;
     if (s->copied < o->engine->n_shards && queued(s) < PIECE_BYTES) {
         copy_more(o, s);
     }
@@ -312,7 +315,7 @@ enum kl_rc kl__relay_await_copies(struct kl_engine *e, uint16_t target, struct k
     }
     kl_pool_wait_end();
     if (!found || e->stream_rows == 0 || !lacking.reachable) {
-        /* the leadership transfer itself rejects an unreachable node */
+        /* An unreachable target node is not an error here, because the leadership transfer itself rejects it. */
         return KL_OK;
     }
     kl_fail(err, KL_E_TIMEOUT, "node %u has not finished copying the rows of STREAM tables", lacking.node);
@@ -338,7 +341,8 @@ void kl__relay_drain(struct kl_engine *e) {
         kl__relay_wait_ms(&o->changed, &o->lock, 1);
     }
     o->leads = false;
-    for (size_t i = 0; i < SESSIONS; i++) { /* the followers' pending long polls would delay the shutdown */
+    /* End all relay sessions, because the followers' pending long polls would delay the shutdown. */
+    for (size_t i = 0; i < SESSIONS; i++) {
         end_session(&o->sessions[i]);
     }
     pthread_mutex_unlock(&o->lock);

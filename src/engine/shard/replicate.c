@@ -39,7 +39,8 @@ enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, s
     rc = rc == KL_OK ? kl_cluster_commit(e->cluster, &entry, &e->applied, err) : rc;
     kl_buf_deinit(&entry);
     if (rc == KL_E_COMMIT_UNKNOWN) {
-        /* later writes could depend on this one, so reject them until the log shows its outcome */
+        /* The outcome of the commit is unknown, and later writes could depend on it. Reject writes, as a follower does,
+         * until the Raft log shows the outcome. */
         e->follows = true;
     }
     return rc;
@@ -58,8 +59,8 @@ enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commit
     return rc;
 }
 
-/* Rows of STREAM tables are not in the log, so they have their own highest _seq. The result is at least 1, because a
- * scan treats 0 as no bound. */
+/* Rows of STREAM tables are not in the Raft log, so their highest _seq is tracked separately. The cursor for such a
+ * table is at least 1, because a scan treats 0 as no bound. */
 int64_t kl_engine_cursor(struct kl_engine *e, enum kl_table_type type) {
     if (e->cluster == NULL) {
         return kl_snowflake_next(e->o.ids);
@@ -77,12 +78,13 @@ enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size
         kl_cluster_applied(e->cluster, e->applied);
         return KL_OK;
     }
-    /* The other nodes have the entry. This node must not apply any later one; a restart replays the entry from the
-     * log. */
+    /* The cluster has committed the log entry, but this node failed to store it and therefore must not apply any later
+     * entry. A restart replays the entry from the Raft log. */
     const struct kl_err cause = *err;
     e->broken = true;
     e->follows = true;
-    if (rc != KL_E_DISK_FULL) { /* KL_E_DISK_FULL means that the server is already stopping */
+    /* After KL_E_DISK_FULL the server is already stopping, so the node need not leave the cluster. */
+    if (rc != KL_E_DISK_FULL) {
         kl__leave_cluster(e, &cause);
     }
     return kl_fail(

@@ -28,8 +28,8 @@ struct kl__counter {
 };
 
 struct kl__counters {
-    pthread_mutex_t lock; /* leaf lock, except that the store is read while it is held */
-    struct kl_map map;    /* maps record key | the sequence's since_us to the struct kl__counter */
+    pthread_mutex_t lock; /* no other engine lock is acquired while this lock is held, but the store may be read */
+    struct kl_map map; /* maps a counter's store key, followed by its sequence's since_us, to the struct kl__counter */
 };
 
 struct kl__counters *kl__counters_new(void) {

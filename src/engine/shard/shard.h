@@ -72,7 +72,7 @@ struct kl_setting {
 struct kl_server_info {
     void *ctx;
     uint32_t node_id;
-    const char *cluster_id; /* NULL if the server is not in a cluster */
+    const char *cluster_id; /* id of the cluster, or NULL on a standalone server */
     /* Visits the lines of the log file, oldest first. The strings are valid only during each call to visit. */
     enum kl_rc (*logs)(
         void *ctx, enum kl_rc (*visit)(void *vctx, const struct kl_log_line *line), void *vctx, struct kl_err *err);
@@ -93,9 +93,10 @@ struct kl_signup_options {
 };
 /* Default storage quotas for accounts with the role "user" (engine/quota/). */
 struct kl_quota_options {
-    uint64_t user_bytes;      /* quota for accounts that were not created by sign-up; 0 means no limit */
-    uint64_t signup_bytes;    /* quota for accounts created by sign-up; 0 means no limit */
-    uint64_t anonymous_bytes; /* quota for anonymous accounts if lower than signup_bytes; 0 means signup_bytes */
+    uint64_t user_bytes;   /* quota for accounts that were not created by sign-up; 0 means no limit */
+    uint64_t signup_bytes; /* quota for accounts created by sign-up; 0 means no limit */
+    /* Quota for anonymous accounts; signup_bytes applies instead if it is lower, or if this value is 0. */
+    uint64_t anonymous_bytes;
 };
 /* Limits and defaults for durable streams (engine/durable/). */
 struct kl_durable_options {
@@ -134,7 +135,7 @@ struct kl_engine_options {
     const char *credentials_secret;
     /* Timeouts for remote storages; 0 selects the default of the object storage layer (blob/). */
     int64_t remote_connect_timeout_ms, remote_stall_timeout_ms;
-    int64_t statement_timeout_ms;   /* 0 disables the timeout */
+    int64_t statement_timeout_ms;   /* time limit for one statement; 0 disables it */
     int64_t transaction_idle_ms;    /* idle time after which a transaction that spans several requests is rolled back */
     unsigned max_open_transactions; /* per-user limit on transactions that span several requests */
     /* time limit for write transactions, which delay their writer thread; 0 disables it */
@@ -198,7 +199,7 @@ void kl_engine_loop_free(struct kl_engine_loop *l);
 /* A callback that runs on a shard's writer thread between two batches. It sees all acknowledged writes and no
  * uncommitted ones. */
 struct kl_shard_call {
-    struct kl_task task; /* set by the engine */
+    struct kl_task task; /* task that posts the call to the writer thread; set by the engine */
     uint16_t shard;
     void (*run)(struct kl_shard_call *c);
 };

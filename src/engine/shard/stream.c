@@ -22,12 +22,15 @@
 
 #include <stdlib.h>
 
-#define GAPS_MIN 64 /* a ring with this few empty entries is not worth compacting */
+#define GAPS_MIN 64 /* a ring buffer is compacted once its empty entries exceed half of all entries by this number */
 /* Each user's share of a shared stream is small, because every reader scans all rows. */
-#define POLICY_USER_ROWS 1000 /* row limit per user subject to policies, unless the table sets MAX_BUFFER */
-#define POLICY_USER_PARTS 64  /* a user subject to policies may hold 1/N of stream_max_bytes in a shared stream */
-#define GUARANTEED_PARTS 16   /* every user is guaranteed 1/N of stream_max_bytes */
-#define EXCESS_PARTS 8        /* stream_max_bytes may be exceeded by 1/N until eviction catches up */
+#define POLICY_USER_ROWS                                                                                               \
+    1000 /* maximum number of STREAM rows for each user who is subject to policies, unless the table sets MAX_BUFFER */
+/* In a shared stream, a user who is subject to policies may use stream_max_bytes divided by this value. */
+#define POLICY_USER_PARTS 64
+#define GUARANTEED_PARTS 16 /* every user is guaranteed at least stream_max_bytes divided by this value */
+/* Until eviction catches up, STREAM tables may exceed their memory limit by stream_max_bytes divided by this value. */
+#define EXCESS_PARTS 8
 
 struct share {
     uint64_t rows, bytes;
@@ -283,7 +286,8 @@ static void record_deletion(struct kl__writer *w, struct kl_change c, const stru
     struct kl_slice bytes = kl_slice(r->bytes, r->len);
     kl_buf_clear(&w->row);
     if (kl_row_head(bytes, r->seq, &head) != KL_OK || kl_row_to_tombstone(bytes, &head, c.seq, &w->row) != KL_OK) {
-        return; /* only memory corruption can cause this, and there is no client to report it to */
+        /* Only memory corruption can make a stored row undecodable, and there is no client to receive an error. */
+        return;
     }
     c.op = KL_CHANGE_DELETE;
     c.prev_seq = r->seq;
@@ -545,7 +549,9 @@ enum kl_rc kl__stream_append(
     }
     pthread_rwlock_wrlock(&s->lock);
     struct kl__ring *p = part_get_or_create(s, x->table, x->scope.user);
-    for (size_t i = 0; i < x->n; i++) { /* drop replaced rows before evicting, so that they are not reported twice */
+    /* Remove the rows that are being replaced before evicting, so that no row is reported as both evicted and
+     * replaced. */
+    for (size_t i = 0; i < x->n; i++) {
         drop_key(s, p, x->rows[i].key);
     }
     while (needs_eviction(s->engine, share_of(p, author), limits, x->n, bytes)) {
@@ -629,7 +635,7 @@ void kl__stream_apply_clear(struct kl__streams *s, struct kl__writer *w, const s
     part_detach(s, p);
     pthread_rwlock_unlock(&s->lock);
     free_later(s->engine, p);
-    (void)kl__writer_change(w, many, NULL); /* cannot fail, because the change has no row bytes */
+    (void)kl__writer_change(w, many, NULL); /* recording the change cannot fail, because it has no row data to copy */
 }
 
 size_t kl__stream_clear(struct kl__streams *s, struct kl__writer *w, struct kl_table *t, struct kl_slice user) {
@@ -723,7 +729,8 @@ void kl__streams_drop_author(struct kl__streams *s, struct kl__writer *w, struct
             continue;
         }
         pthread_rwlock_wrlock(&s->lock);
-        /* makes the recorded changes refer to the catalog's table, which outlives the partition */
+        /* This call switches the existing partition to the catalog's table definition. Recorded changes then refer to
+         * that definition, which outlives the partition. */
         struct kl__ring *p = part_get_or_create(s, t, KL_SLICE_NONE);
         while (share_of(p, user).rows > 0) {
             evict_oldest(s, w, p, user);
@@ -768,7 +775,8 @@ void kl__streams_evict(struct kl__streams *s, struct kl__writer *w, uint64_t abo
         if (t == NULL) {
             continue;
         }
-        /* makes the recorded changes refer to the catalog's table, which outlives the partition */
+        /* This call switches the existing partition to the catalog's table definition. Recorded changes then refer to
+         * that definition, which outlives the partition. */
         part_get_or_create(s, t, kl_slice(p->user, p->user_len));
         if (p->user_len > 0) {
             evict_user(s, &x, p, kl_slice(p->user, p->user_len));

@@ -56,9 +56,11 @@ struct kl__stream_listener {
 struct kl__streams {
     struct kl_engine *engine;
     uint16_t shard;
-    const struct kl__stream_listener *listener; /* NULL unless this node is a cluster leader; writer thread only */
+    /* Notified of STREAM changes; NULL unless this node is a cluster leader; writer thread only. */
+    const struct kl__stream_listener *listener;
     pthread_rwlock_t lock;
-    struct kl_map parts; /* maps table id u32 | user to the partition (struct kl__ring); protected by lock */
+    /* Maps a table id (u32) followed by a user id to the partition (struct kl__ring); protected by lock. */
+    struct kl_map parts;
     /* maps a user to that user's memory usage (struct kl__stream_holder, owned); protected by lock */
     struct kl_map holders;
     struct kl__ring **heap; /* min-heap of partitions by earliest row expiry time; writer thread only */

@@ -8,7 +8,9 @@
 
 #include <stdlib.h>
 
-#define SPARE_PARTS 64 /* an extra 1/N of the memory limit is freed, so that not every write starts an eviction round */
+/* Eviction frees an extra fraction of the memory limit (the limit divided by this value), so that not every write
+ * starts a new round. */
+#define SPARE_PARTS 64
 
 struct round {
     struct kl_shard_call call;
@@ -56,7 +58,7 @@ void kl__streams_start_eviction(struct kl_engine *e) {
     struct round *r = kl_xcalloc(1, sizeof(*r));
     r->call.run = run_round;
     find_largest(e, r);
-    if (kl_engine_call(e, &r->call) != KL_OK) { /* the next write will try again */
+    if (kl_engine_call(e, &r->call) != KL_OK) { /* if the eviction round cannot be posted, the next write tries again */
         free(r);
         e->stream_evicting = false;
     }

@@ -46,7 +46,8 @@ static void send_record(struct kl__streams *s, enum kl__relay_kind kind, struct 
 }
 
 static void send_rows(struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n) {
-    struct kl_buf b = {.limit = SIZE_MAX / 2}; /* no limit is needed, because stream memory is limited */
+    /* The buffer needs no limit, because the memory of STREAM tables is already limited. */
+    struct kl_buf b = {.limit = SIZE_MAX / 2};
     put_partition(&b, of->table->id, of->user);
     kl_buf_varint(&b, n);
     for (size_t i = 0; i < n; i++) {
@@ -111,7 +112,8 @@ struct reading {
     struct kl_engine *engine;
     struct kl_reader r;
     int64_t clock_ns;
-    struct kl_change of; /* the current partition; its table is NULL if the table was dropped */
+    /* Identifies the partition whose rows are being read; its `table` is NULL if the table was dropped. */
+    struct kl_change of;
     struct kl__stream_row *rows;
     size_t n, cap;
 };
@@ -217,9 +219,11 @@ static void replace_rows(struct reading *x, struct kl_change change) {
     if (!has_same_rows(kl__ring_find(streams_of(x), x->of.table->id, x->of.user), x->rows, x->n)) {
         change.table = x->of.table;
         change.user = kl_arena_dup(&x->w->drain, x->of.user);
-        KL_ASSERT(change.user.ptr != NULL); /* the arena cannot be full, because the copied rows are not stored in it */
+        /* The allocation cannot fail, because the copied rows are not stored in this arena and so cannot fill it. */
+        KL_ASSERT(change.user.ptr != NULL);
         kl__stream_replace(streams_of(x), &change, x->rows, x->n);
-        (void)kl__writer_change(x->w, &change, NULL); /* cannot fail, because the change has no row bytes */
+        /* Recording the change cannot fail, because it has no row data to copy. */
+        (void)kl__writer_change(x->w, &change, NULL);
     }
 }
 

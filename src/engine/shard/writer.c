@@ -247,7 +247,8 @@ static enum kl_rc renumber_row(
         return KL_OK;
     }
     struct kl_slice head = kl_row_resolve_seqs(*row, seq, seqs, bytes, &body);
-    char *at = (char *)body.ptr - head.len; /* the row is in the arena, so it is writable */
+    /* Casting away const is safe, because the row is in the arena, which is writable. */
+    char *at = (char *)body.ptr - head.len;
     if (at < row->ptr) {
         at = kl_arena_alloc(arena, head.len + body.len);
         if (at == NULL) {
@@ -386,7 +387,8 @@ static void fail_durable(struct kl__writer *w, enum kl_rc rc, const struct kl_er
             c->rc = kl_fail(&c->err, KL_E_IO, "the write could not be made durable: %s", cause->msg);
         }
     }
-    /* Discard the changes to stored rows, which did not take effect. Changes to STREAM rows did. */
+    /* The commit failed, so discard the recorded changes to stored rows. Keep the changes to STREAM rows, which are in
+     * memory and have already taken effect. */
     size_t n_remaining = 0;
     for (size_t i = 0; i < w->n_changes; i++) {
         if (w->changes[i].table->type == KL_TABLE_STREAM) {
@@ -514,7 +516,8 @@ static void flush_batch(struct kl__writer *w, bool all) {
     }
     kl__cache_commit_end(w->engine->partition_cache, &cached, rc == KL_OK);
     if (rc != KL_OK) {
-        if (!is_reportable(rc)) { /* housekeeping.c logs a full disk once */
+        /* Errors that go to the client unchanged are not logged; housekeeping.c logs a full disk once. */
+        if (!is_reportable(rc)) {
             kl_log_error(TARGET, "commit failed%s: %s",
                 kl_store_failed(w->engine->o.store) ? ", the server no longer accepts writes" : "", err.msg);
         }
@@ -789,8 +792,8 @@ static enum kl_rc writer_start(struct kl_engine *e, unsigned index, struct kl_er
 }
 
 enum kl_rc kl__writers_start(struct kl_engine *e, struct kl_err *err) {
-    /* The default is low because all writers share one log. With more writers, a commit usually has to wait for another
-     * writer's sync first. */
+    /* The default number of writer threads is low because they all share one commit log. With more writers, a commit
+     * usually has to wait for another writer's sync first. */
     unsigned want = 1;
     if (!e->follows) {
         want = e->o.writers > 0 ? e->o.writers : kl_cpu_count() / 4;

@@ -41,7 +41,7 @@ struct kl__shard {
 struct kl__cmd {
     struct kl_task task;
     struct kl_engine *engine;
-    struct kl_loop *loop; /* event loop that runs finish, or NULL to run it on the writer thread */
+    struct kl_loop *loop; /* event loop that runs the `finish` callback, or NULL to run it on the writer thread */
     uint16_t shard;
     /* optional; returns true if the command must wait because another transaction has exclusive use of its partition */
     bool (*is_closed)(const struct kl__cmd *c);
@@ -62,7 +62,7 @@ struct kl__cmd {
 
 /* The context in which a statement writes. */
 enum kl__writer_kind {
-    KL__ON_WRITER, /* on a writer thread, which commits the changes while other requests wait */
+    KL__ON_WRITER, /* the statement runs on a writer thread, which commits its changes while other requests wait */
     /* optimistic execution in the query pool (txn/txn.h): the shards are copies, and changes stay private until the
      * commit */
     KL__PRIVATE,
@@ -91,7 +91,8 @@ struct kl__held_counters {
 struct kl__quota_changes {
     struct kl__quota_delta *all; /* deltas in statement order */
     size_t n, cap;
-    size_t n_saved; /* number of leading entries of `all` that a savepoint depends on, and that must no longer change */
+    /* Number of entries at the start of `all` that must not be modified, because a savepoint depends on them. */
+    size_t n_saved;
     /* The following fields are set for each statement by kl__quota_begin. */
     bool is_tracked, is_enforced, is_undo;
     /* remaining budget, in bytes, for tombstones that keep the full contents of the deleted row */
@@ -102,8 +103,9 @@ struct kl__writer {
     enum kl__writer_kind kind;
     struct kl__shard *own;
     size_t n_own;
-    bool reads_before; /* KL__PRIVATE only: queries see only the changes made before kl__workspace_mark */
-    uint32_t n_seqs;   /* KL__PRIVATE only: count of provisional _seq values assigned, starting at KL_PROVISIONAL_SEQ */
+    /* KL__PRIVATE only: queries see only the changes made before the last call to kl__workspace_mark. */
+    bool reads_before;
+    uint32_t n_seqs; /* KL__PRIVATE only: count of provisional _seq values assigned, starting at KL_PROVISIONAL_SEQ */
     struct kl__key_read *read_set; /* KL__PRIVATE only: keys in the read set; allocated in the arena `drain` */
     /* KL__PRIVATE only. Adds a row of a SHARED table that a policy has read to the read set. key is the row's primary
      * key, or NULL for all rows of the table. */
@@ -123,11 +125,12 @@ struct kl__writer {
     struct kl_cat *cat; /* latest catalog snapshot that this writer has acquired */
     /* number of table changes in engine->table_log that this writer has processed; protected by table_log_lock */
     size_t changes_seen;
-    struct kl_arena drain;                  /* holds the row bytes of the batch's changes */
-    struct kl_arena scratch;                /* reset after each command */
-    struct kl_buf row, pk, old, idx, value; /* reused buffers */
-    struct kl__worker *worker;              /* runs queries inside transactions; created on first use */
-    uint64_t *changing;                     /* hashes of keys that the batch changes */
+    struct kl_arena drain;   /* holds the row bytes of the batch's changes */
+    struct kl_arena scratch; /* reset after each command */
+    /* Scratch buffers for encoding rows and keys; reused to avoid allocations. */
+    struct kl_buf row, pk, old, idx, value;
+    struct kl__worker *worker; /* runs queries inside transactions; created on first use */
+    uint64_t *changing;        /* hashes of keys that the batch changes */
     size_t n_changing, cap_changing;
     struct kl_publisher *publisher; /* collects the topic messages of the commit */
     bool no_messages;               /* do not publish the changes to topics */
@@ -137,11 +140,12 @@ struct kl__writer {
     /* undo history of the current command or transaction, allocated in the arena `drain`; NULL if none is recorded */
     struct kl__journal *journal;
     struct kl__quota_changes quota;
-    struct kl_commit *commits;              /* per-shard parts of the current commit; has space for every shard */
-    struct kl__shard **dirty;               /* shards in the current commit; has space for every shard */
-    struct kl__cmd *first, *last;           /* the batch's commands in order */
-    size_t bytes;                           /* size of the batch's operations */
-    struct kl__closed *closed;              /* partitions that are closed to other writes */
+    struct kl_commit *commits;    /* per-shard parts of the current commit; has space for every shard */
+    struct kl__shard **dirty;     /* shards in the current commit; has space for every shard */
+    struct kl__cmd *first, *last; /* the batch's commands in order */
+    size_t bytes;                 /* size of the batch's operations */
+    /* List of the partitions that a transaction uses exclusively, so that other writes must wait. */
+    struct kl__closed *closed;
     struct kl_task *waiting, *last_waiting; /* tasks that are waiting for a partition to be reopened */
 };
 /* Returns true if a statement may block on disk I/O or run for a long time, because it is not on a writer thread. */
@@ -172,7 +176,7 @@ void kl__cmd_release(struct kl__cmd *c);
 struct kl__wait {
     pthread_mutex_t lock;
     pthread_cond_t cond;
-    bool done; /* protected by lock */
+    bool done; /* completion has been signaled; protected by lock */
 };
 /* Initializes the wait object in the unsignaled state. */
 void kl__wait_init(struct kl__wait *w);
@@ -292,7 +296,7 @@ struct kl__timer {
     struct kl_task task;
     struct kl_engine *engine;
     void (*run)(struct kl_engine *e);
-    bool everywhere;     /* also runs on followers */
+    bool everywhere;     /* the timer runs on followers as well as on the leader */
     _Atomic bool posted; /* the task is queued and has not started yet */
     int64_t interval_ns;
     int64_t due_ns; /* time of the next run; accessed only by writer 0 */
@@ -320,7 +324,7 @@ struct kl_engine {
     struct kl__shard *shards;
     struct kl__writer *writers;
     _Atomic bool stopping;
-    _Atomic bool follows; /* this node does not accept writes, and applies those of another node (follow.c) */
+    _Atomic bool follows; /* this node is a follower: it rejects writes and applies the leader's changes (follow.c) */
     _Atomic(struct kl_cluster *) cluster; /* NULL on a standalone server; set before the first request */
     _Atomic int64_t last_seq;             /* highest committed _seq; maintained only in a cluster */
     _Atomic int64_t last_change_us;       /* time of the latest commit that recorded history */
@@ -357,23 +361,25 @@ struct kl_engine {
     pthread_mutex_t admins_lock;        /* held while lacks_admin is recomputed from the store */
     _Atomic bool lacks_admin;           /* no administrator can log in with a password; see kl_engine_needs_setup */
     pthread_mutex_t loops_lock;
-    struct kl_engine_loop *loops; /* protected by loops_lock */
-    /* State of kl__writers_pause. */
+    struct kl_engine_loop *loops; /* list of the engine's state for each event loop; protected by loops_lock */
+    /* The following fields are used by kl__writers_pause to pause the writer threads. */
     pthread_mutex_t pause_lock;
     pthread_cond_t pause_cond;
     unsigned paused;   /* number of paused writers; protected by pause_lock */
-    bool pause_wanted; /* protected by pause_lock */
+    bool pause_wanted; /* the writer threads have been requested to pause; protected by pause_lock */
     /* Changed and dropped tables, in order. Each writer reports them to the listener. Protected by table_log_lock. */
     pthread_mutex_t table_log_lock;
     struct kl__table_change *table_log;
     size_t n_table_log, cap_table_log;
     pthread_mutex_t watches_lock;
-    struct kl__watch *watches; /* protected by watches_lock */
+    /* List of the watches that record the rows committed to a table; protected by watches_lock. */
+    struct kl__watch *watches;
     _Atomic unsigned n_watches;
     /* Memory used by STREAM tables. */
     _Atomic uint64_t stream_rows, stream_bytes;
     _Atomic bool stream_evicting; /* a round of evicting STREAM rows has been posted (stream_evict.c) */
-    _Atomic int64_t stream_seq;   /* highest _seq of any STREAM change, in a cluster; set by the writer thread */
+    /* Highest _seq of any STREAM change; maintained only in a cluster, by the writer thread. */
+    _Atomic int64_t stream_seq;
     /* replicates STREAM rows and leases to followers (relay.h); this and the next two fields are NULL outside a
      * cluster */
     struct kl__relay_out *relay_out;
@@ -383,13 +389,14 @@ struct kl_engine {
     _Atomic unsigned n_building;       /* number of index builds that have not finished */
     _Atomic bool has_unbuilt_index;    /* an index build has failed and will be retried; see ddl/index_build.c */
     struct kl_pool *loading; /* single thread that loads partitions into the partition cache (scan/load_cache.c) */
-    /* task that loads a partition into the cache; a function pointer because it depends on the row sources that post
-     * it */
+    /* function that loads a partition into the cache; called through a pointer because it depends on the row sources,
+     * which in turn request the loads */
     void (*load_cache)(struct kl_task *task);
     struct kl_pool *log_reader; /* single thread that archives the log for backup schedules (backup/log_reader.c) */
     struct kl__log_readers *log_readers;
     pthread_mutex_t logged_lock;
-    /* backup schedule -> time up to which the log is stored with its backups; protected by logged_lock */
+    /* maps each backup schedule to the time up to which the log has been archived with its backups; protected by
+     * logged_lock */
     struct kl_map logged;
     /* DuckDB instance that was created in advance for the next query (spare_duck.h) */
     _Atomic(struct kl_duck *) spare_duck;
@@ -448,7 +455,7 @@ void kl__wait_for_opening(struct kl__writer *w, struct kl_task *t);
 struct kl__watched {
     struct kl__watched_row {
         int64_t seq;
-        struct kl_slice user; /* points into `users`; empty for a SHARED table */
+        struct kl_slice user; /* owner of the row's partition, pointing into `users`; empty for a SHARED table */
     } * rows;
     size_t n, cap;
     char **users;
@@ -459,7 +466,8 @@ struct kl__watched {
 struct kl__watch {
     struct kl__watch *next;
     uint32_t table;
-    struct kl__watched recorded; /* protected by engine->watches_lock */
+    /* Row versions committed to the table since the last kl__watch_take; protected by engine->watches_lock. */
+    struct kl__watched recorded;
 };
 /* Starts recording the rows that are committed to the table. Call while the writers are paused. */
 void kl__watch_begin(struct kl_engine *e, struct kl__watch *x, uint32_t table);
@@ -488,7 +496,7 @@ struct kl__stream_row {
 struct kl__stream_rows {
     struct kl_table *table;
     struct kl_scope scope;
-    const struct kl__stream_row *rows; /* all have the same author */
+    const struct kl__stream_row *rows; /* rows to add, all written by the same user */
     size_t n;
     bool has_policy;        /* the author is subject to row-level security policies */
     struct kl_steps *steps; /* the statement's CPU budget, for evaluating the conditions of topic sources */
@@ -547,7 +555,7 @@ bool kl__is_erased_since(const struct kl_engine *e, struct kl_slice user, int64_
 /* ---- event loops, query threads and timers (pool.c) ---- */
 struct kl_engine_loop {
     struct kl_engine *engine;
-    struct kl_engine_loop *next; /* protected by engine->loops_lock */
+    struct kl_engine_loop *next; /* next entry in engine->loops; protected by engine->loops_lock */
     struct kl_loop *loop;
     struct kl_plan_cache *cache;
     struct kl_arena scratch;

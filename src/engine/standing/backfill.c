@@ -39,7 +39,7 @@ static enum kl_rc check_query(const struct backfill *f, struct kl__writer *w, st
     const struct kl__standing_query *q = f->query;
     struct kl__standing_definition d;
     enum kl_rc rc = q->is_removed || q->is_behind ? KL_E_NOT_FOUND : KL_OK;
-    /* detects that the query's user was erased */
+    /* If the query belongs to a user, check that its definition still exists, because the user may have been erased. */
     rc = rc == KL_OK && w != NULL && q->d.user.len > 0 ? kl__standing_definition_get(w, q, &d, err) : rc;
     return rc == KL_E_NOT_FOUND
                ? kl_fail(err, KL_E_CANCELLED, "the standing query was changed or dropped during its initial scan")
@@ -308,7 +308,8 @@ enum kl_rc kl__standing_clean(struct kl_engine *e, const struct kl_scope *scope,
 
 struct record_update {
     struct kl__cmd cmd;
-    struct kl__standing_query *query; /* holds a reference, and is counted in the query's n_backfills */
+    /* Query whose record is updated; holds a reference, and this update is counted in the query's n_backfills. */
+    struct kl__standing_query *query;
 };
 
 /* Updates the query's stored definition on the writer thread. Deletes it if the topic was dropped, clears its

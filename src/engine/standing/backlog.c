@@ -37,7 +37,8 @@ struct kl__standing_deferred {
     struct kl_arena rows;
     size_t bytes; /* total size of the copied rows */
     struct kl__standing_matching matching;
-    bool is_done; /* the last part of the transaction's matching has been added to the batch */
+    /* All of the transaction's changes have been matched, and the last results have been added to the write batch. */
+    bool is_done;
 };
 
 struct kl__standing_backlog {
@@ -45,7 +46,7 @@ struct kl__standing_backlog {
     struct kl__standing_backlog *next; /* next backlog in the writer's queue */
     struct kl__standing_deferred *first, *last;
     size_t n_unheld, unheld_bytes;
-    bool has_worked; /* the current matching command had some CPU budget left to spend */
+    bool has_worked; /* CPU budget was still available when the current matching command started */
     bool is_listed;  /* the backlog is in the writer's queue, or its matching command has been posted */
     /* value of engine->first_id when the backlog was created, used to detect a leader change */
     int64_t leader_first_id;
@@ -220,7 +221,8 @@ void kl__standing_end_commit(struct kl__writer *w, bool committed) {
         s->writers[w->index].uncommitted = d->next_uncommitted;
         if (!committed) {
             free_deferred(d);
-            if (b->first == NULL) { /* the backlog was created by this commit, so it is not in the queue */
+            /* An empty backlog was created by the failed commit and is not queued yet, so free it. */
+            if (b->first == NULL) {
                 free_backlog(s, b);
             }
             continue;

@@ -109,7 +109,8 @@ static enum kl_rc match_transaction(struct transaction *t, int64_t *commit_steps
     if (kl_format() < KL_FORMAT_LIMITS) {
         budget = INT64_MAX;
     } else if ((m->end - m->first) * KL__STANDING_ROW_STEPS > budget) {
-        budget = 0; /* even finding the last change of each row would take too long */
+        /* No budget: the transaction is so large that even finding the last change of each row would take too long. */
+        budget = 0;
     }
     m->work.steps = budget;
     enum kl_rc rc = KL_OK;

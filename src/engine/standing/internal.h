@@ -16,14 +16,14 @@
  * record or its table changes. */
 struct kl__standing_query {
     _Atomic uint32_t refs;
-    struct kl_slice key, record; /* copies of the definition's key and record in the store; owned */
+    struct kl_slice key, record; /* owned copies of the key and value under which the query's definition is stored */
     struct kl__standing_definition d;
     struct kl_topic *topic; /* target topic, with a reference held; NULL if the topic was dropped */
     struct kl_bound bound;  /* bound query; the plan is NULL if the query is broken, that is, cannot be bound */
     char *error;            /* reason why the query is broken, or NULL */
     uint64_t stamp; /* generation stamp that the query writes into the stored entries of its result rows and groups */
-    /* value of the counter kl__standing.stamps when the query received its generation stamp; its backfill covers all
-     * earlier commits */
+    /* value of the counter kl__standing.stamps when the query's current generation began; all earlier commits are
+     * covered by the query's backfill */
     uint64_t stamped;
     bool is_timed, is_grouped;
     /* another writer thread may have been committing rows of the query when this object was created */
@@ -116,7 +116,7 @@ enum kl__standing_kind { /* these values are stored on disk as key bytes */
     KL__STANDING_DEFINITION = 'q',
     KL__STANDING_STATE = 's',
     KL__STANDING_TIMER = 't',
-    /* Subtypes of KL__STANDING_STATE: */
+    /* The following values are subtypes of KL__STANDING_STATE records. */
     KL__STANDING_CLOCK = 'c',
     KL__STANDING_GROUP = 'g',
     KL__STANDING_ROW = 'r',
@@ -139,11 +139,13 @@ void kl__standing_marker_key(struct kl__standing_key *k, const struct kl_scope *
  * no value. */
 struct kl__standing_entry {
     uint64_t stamp;
-    int64_t due_us;            /* time at which the row's timer is due, or 0 if it has none */
-    uint64_t rows;             /* for a group, its number of rows; for a row, 1 while it is counted in a group */
-    struct kl_slice key;       /* message key under which the row or group is published */
-    struct kl_slice published; /* columns that were last published to the topic: "{" followed by JSON members */
-    struct kl_slice current;   /* current columns of a group, in the same format; they may not be published yet */
+    int64_t due_us;      /* time at which the row's timer is due, or 0 if it has none */
+    uint64_t rows;       /* for a group, its number of rows; for a row, 1 while it is counted in a group */
+    struct kl_slice key; /* message key under which the row or group is published */
+    /* Columns that were last published to the topic, as a JSON object without its closing brace. */
+    struct kl_slice published;
+    /* Current columns of a group, in the same format as `published`; they may not have been published yet. */
+    struct kl_slice current;
     /* encoded column values of a row that is counted in a group or has a timer, or encoded aggregates of a group */
     struct kl_slice values;
 };
@@ -221,8 +223,9 @@ struct kl__standing_alarms {
     size_t n, cap;
     bool is_firing; /* a command that fires timers is in progress */
 };
-/* Creates the scope's alarm, which is the time at which its timers are checked next, or moves the existing one to
- * `wakeup_us` and `from` where those are earlier. */
+/* Creates or updates the alarm of a scope (a user's or the shared data), which determines when its timers are checked
+ * next. `wakeup_us` is the time of the check, and `from` is the timer key at which the check starts. An existing alarm
+ * keeps the lower of its old and new value for each. */
 void kl__standing_alarm_set(
     struct kl__standing *s, const struct kl_scope *scope, struct kl_slice from, int64_t wakeup_us);
 /* Ensures that the scope's alarm fires no later than a new timer that is due at `due_us`. */
@@ -243,7 +246,7 @@ struct kl__standing_work {
     struct kl_buf text;
     struct kl_map touched; /* set of the keys in `groups` */
     struct kl__standing_touch {
-        struct kl__standing_query *query; /* holds a reference */
+        struct kl__standing_query *query; /* query to which the group belongs; holds a reference */
         struct kl_slice key;              /* key of the group's entry; owned */
     } * groups;                           /* GROUP BY groups that have changed and are waiting to be published */
     size_t n_groups, cap_groups;
@@ -297,7 +300,8 @@ struct kl__standing_matching {
     size_t n_matched;               /* number of queries in `found` that have been processed */
     /* partitions whose time-limited queries are skipped, because their user's share of writer time is used up */
     struct kl_map skipped;
-    /* first change not yet recorded in `last`, or NULL before kl__standing_match_prepare has started */
+    /* first change that has not been entered in the map `last` yet; NULL until kl__standing_match_prepare has
+     * started */
     const struct kl_change *next_to_prepare;
     /* maps each row's key in the store to its last change; empty if no row changes more than once */
     struct kl_map last;

@@ -15,7 +15,8 @@
 
 #define TIME_SHARE 5
 #define BURST_NS (25 * 1000000)
-/* maximum time charged for one query and row; a longer time means that the thread was not running */
+/* maximum time charged for matching one row against one query; a longer measurement means that the thread was
+ * descheduled */
 #define QUERY_NS_MAX 5000000
 
 static enum kl_rc fail_row(const struct kl_change *c, enum kl_rc rc, struct kl_err *err) {

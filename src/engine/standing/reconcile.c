@@ -539,8 +539,9 @@ enum kl_rc kl__standing_finalize_entry(
 enum kl_rc kl__standing_fall_behind(struct kl__standing_work *x, struct kl__standing_query *q) {
     struct kl__standing_definition d;
     if (!q->d.is_limited) {
-        /* the query's definition may be in another scope, so it is not updated here; the marker of the abandoned
-         * deferred transaction requests the backfill instead (recover.c) */
+        /* The query's stored definition may belong to a different scope than the changed rows, so it is not updated
+         * here. Instead, the recovery marker that the unfinished matching leaves in the store triggers the backfill
+         * (recover.c). */
         return KL_OK;
     }
     enum kl_rc rc = kl__standing_definition_get(x->w, q, &d, x->err);

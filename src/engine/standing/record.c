@@ -230,7 +230,7 @@ struct kl_val *kl__standing_slots_decode(const struct kl_plan *p, struct kl_slic
         struct kl_val v = kl_val_null(type.id);
         ok = kl_read_u8(&r) == 0 || kl_val_decode(&r, type, &v);
         slots[i] = v;
-        /* copying an embedding aligns its floats */
+        /* Copy an embedding into the arena, so that its floats are aligned. */
         ok = ok && (type.id != KL_T_EMBEDDING || kl_val_dup(arena, &v, &slots[i]));
     }
     return ok && !r.failed && r.ptr == r.end ? slots : NULL;

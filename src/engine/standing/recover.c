@@ -17,7 +17,7 @@ static struct kl_scope parse_marker(const struct kl_engine *e, struct kl_slice m
     struct kl_slice rest;
     struct kl_reader r;
     uint32_t id;
-    /* cannot fail, because the key's prefix was built from a scope */
+    /* Parsing the marker's key cannot fail, because its prefix was built from a valid scope. */
     KL_ASSERT(kl_key_parse(marker, &scope, &id, &rest) == KL_OK);
     kl_reader_init(&r, kl_slice_from(rest, 1));
     *ret_table = kl_read_be32(&r);

@@ -445,7 +445,8 @@ void kl__standing_reread(struct kl_engine *e, struct kl_slice key, const struct 
     pthread_rwlock_wrlock(&s->lock);
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     if (kl_cat_version(cat) != s->version) {
-        /* a newer catalog is published, but its writer has not refreshed the registry yet */
+        /* A newer catalog has been published, but the writer thread that published it has not updated the registry of
+         * standing queries yet, so update it now. */
         sync_catalog(s, cat, false);
         s->version = kl_cat_version(cat);
     }

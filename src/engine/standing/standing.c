@@ -108,8 +108,8 @@ void kl__standing_apply_replicated(
         kl_key_pk(&key, scope, KL_QUERIES_ID, op->key);
         pthread_rwlock_wrlock(&e->standing->lock);
         if (op->kind == KL_OP_PUT) {
-            /* remember the deferred transaction's marker, for recovery if this node becomes the leader before it is
-             * deleted */
+            /* A follower remembers the marker of a transaction whose matching was deferred. If this node becomes the
+             * leader before the marker is deleted, it must recover that matching. */
             kl_map_put(&e->standing->abandoned, kl_key_view(&key), e);
         } else {
             kl_map_del(&e->standing->abandoned, kl_key_view(&key));
@@ -136,7 +136,7 @@ enum kl_rc kl__standing_start(struct kl_engine *e, struct kl_err *err) {
     struct kl__standing *s = kl_xcalloc(1, sizeof(*s));
     s->engine = e;
     s->alarms = kl_xcalloc(e->n_shards, sizeof(*s->alarms));
-    /* sized by the shard count, which is at least the writer count */
+    /* Allocate one element per shard, which is enough because there are never more writer threads than shards. */
     s->writers = kl_xcalloc(e->n_shards, sizeof(*s->writers));
     s->maintenance.run = run_maintenance;
     s->plans = kl_plan_cache_new(0);

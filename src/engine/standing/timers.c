@@ -130,8 +130,8 @@ static void finish_timers(struct kl_task *t) {
         struct kl__standing_alarm *a = r->scopes[i].alarm;
         const struct kl_scope scope = scope_of(e, a);
         if (r->cmd.rc != KL_OK) {
-            /* randomize the retry times, so that a scope that fails again does not share a command with the others and
-             * fail them too */
+            /* Randomize the retry time. Otherwise the same scopes would be retried in one command, and a scope that
+             * fails again would make all of them fail. */
             int64_t retry_us = kl_clock_wall_us() + RETRY_US + (int64_t)kl_random_below(RETRY_US);
             kl__standing_alarm_set(e->standing, &scope, a->from, retry_us);
         } else if (r->scopes[i].next.len > 0) {

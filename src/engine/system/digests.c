@@ -26,7 +26,7 @@ struct kl__digests {
     pthread_mutex_t lock;
     struct mark {
         uint64_t id;
-        struct kl_snapshot *snap; /* NULL if this slot is unused */
+        struct kl_snapshot *snap; /* retained snapshot, or NULL if this slot is unused */
         int64_t since_ms;
     } marks[8];  /* ring buffer of retained snapshots; protected by lock */
     size_t next; /* number of snapshots taken, which selects the next slot; protected by lock */

@@ -17,11 +17,15 @@
 #define MINUTE_US (60 * KL_US_PER_SEC)
 /* How long messages may wait without a consumer. Restarting a worker takes less time than this. */
 #define UNREAD_US (2 * MINUTE_US)
-#define STUCK_US (10 * MINUTE_US)        /* how long a partition's oldest message may remain unacknowledged */
-#define JOB_WAITS_US (60 * MINUTE_US)    /* how long a queued job may wait for a thread */
-#define LATE_US (10 * MINUTE_US)         /* how long a scheduled backup may be overdue */
-#define NO_BACKUP_US (7 * KL_US_PER_DAY) /* maximum age of the last backup, once a table is older than a day */
-#define UNREACHABLE_MS 5000   /* How long a node may be silent. A node that is only restarting responds again sooner. */
+/* A problem is reported if a topic partition's oldest message remains unacknowledged for longer. */
+#define STUCK_US (10 * MINUTE_US)
+#define JOB_WAITS_US (60 * MINUTE_US) /* a problem is reported if a queued job waits longer than this for a thread */
+#define LATE_US (10 * MINUTE_US)      /* a problem is reported if a scheduled backup is overdue by more than this */
+/* A problem is reported if the last backup is older than this and some table is older than a day. */
+#define NO_BACKUP_US (7 * KL_US_PER_DAY)
+/* A node that is silent for this long is reported as unreachable. A node that is only restarting responds again
+ * sooner. */
+#define UNREACHABLE_MS 5000
 #define BEHIND_MESSAGES 10000 /* lag of a consumer group, summed over its partitions, that is reported as a problem */
 #define DISK_LOW_PERCENT 10
 #define RECORDS_BYTES ((size_t)64 << 20)
@@ -161,7 +165,8 @@ static void add_group(void *ctx, const struct kl_topic_group *g) {
     }
     int64_t waited_us = kl_clock_wall_us() - g->oldest_ms * 1000;
     bool idle = g->consumers == 0 && kl_clock_wall_us() - g->changed_us > UNREAD_US;
-    /* A single delivery without a recorded failure reason means that the consumer died while it held the message. */
+    /* A message that was delivered once and has no recorded failure reason still counts as unread, because its consumer
+     * died while holding it. */
     bool unread = waited_us > UNREAD_US && idle && g->deliveries <= 1 && g->reason[0] == '\0';
     if (!unread && waited_us <= STUCK_US) {
         return;
@@ -240,14 +245,15 @@ static void check_topics(struct checker *l) {
 /* ---- jobs ---- */
 
 struct job {
-    const char *id, *work; /* `work` is the job's type and target; jobs with equal strings perform the same task */
-    const char *error;     /* empty unless the job has failed */
+    /* `work` describes the job's type and target; jobs with the same `work` perform the same task. */
+    const char *id, *work;
+    const char *error; /* empty unless the job has failed */
     enum kl__job_status status;
     int64_t created_us;
 };
 struct jobs {
     struct kl_arena arena;
-    struct job *all; /* newest first */
+    struct job *all; /* array of the jobs, newest first */
     size_t n, cap;
     int64_t backup_us; /* creation time of the newest completed backup job */
 };

@@ -95,7 +95,8 @@ enum kl_rc kl__system_fetch_remote(struct kl_engine *e, const struct kl_session 
     struct fetch_state g = {.one = {.relation = relation, .user = s->user}, .list = list, .arena = arena};
     struct kl_buf text = {0};
     for (const struct kl__remote_rows *x = *list; x != NULL; x = x->next) {
-        if (matches(x, relation, s)) { /* already fetched for an earlier statement */
+        /* The other nodes' rows of this table were already fetched for an earlier statement. */
+        if (matches(x, relation, s)) {
             return KL_OK;
         }
     }

@@ -12,9 +12,10 @@
 
 #include <stdlib.h>
 
-#define RING_ENTRIES 2048  /* capacity of each ring buffer, in entries */
-#define FAST_PER_SECOND 50 /* at this rate, the ring buffer covers about 40 seconds */
-#define SLOW_MS 1000       /* threshold for slow requests if slow statement logging is disabled */
+#define RING_ENTRIES 2048 /* capacity of each ring buffer, in entries */
+/* Maximum number of fast requests recorded per second; at this rate, the ring buffer covers about 40 seconds. */
+#define FAST_PER_SECOND 50
+#define SLOW_MS 1000 /* threshold for slow requests if slow statement logging is disabled */
 #define SQL_BYTES 1000
 #define PATH_BYTES 200
 

@@ -26,7 +26,7 @@ static enum kl_rc user_row(void *ctx, const struct kl_user *u) {
     kl__sys_text(r, u->storage_id.len > 0 ? "region" : "table");
     kl__sys_optional(r, KL_T_TEXT, u->storage_id);
     kl__sys_i32(r, 0);  /* failed_login_attempts: accounts are never locked */
-    kl__sys_time(r, 0); /* locked_until: failed logins are throttled instead */
+    kl__sys_time(r, 0); /* locked_until is always NULL, because failed logins are throttled and never lock an account */
     kl__sys_time(r, u->last_login_us);
     kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, u->created_us));
     kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, u->updated_us));

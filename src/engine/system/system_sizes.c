@@ -17,11 +17,12 @@
 
 #include <stdlib.h>
 
-#define STEP 500 /* number of rows to read between checks of the sampled size */
+#define STEP 500 /* number of rows to read between checks of whether the sample is large enough */
 #define SAMPLE_BYTES (512 << 10)
 #define MIN_TTL_NS 10000000000LL
 #define TTL_FACTOR 20
-#define PARTITIONS_MAX 50000 /* partitions retained in the cache; up to twice as many during a refresh */
+/* Maximum number of partitions whose sizes are cached; a refresh may temporarily hold twice as many. */
+#define PARTITIONS_MAX 50000
 #define SEGMENTS_BYTES ((size_t)64 << 20)
 
 struct size {

@@ -78,7 +78,7 @@ enum kl_rc kl__sys_stats(struct kl__sys *r, struct kl_err *err) {
     (void)stat_row(r, "server_version", KL_VERSION);
     const char *state = "full";
     if (kl_store_failed(store)) {
-        state = "failed"; /* persists until the server is restarted */
+        state = "failed"; /* a failed store remains failed until the server is restarted */
     } else if (kl_store_is_writable(store)) {
         state = "writable";
     }

@@ -230,7 +230,9 @@ static struct kl_slice describe_failure(struct follow_up *f, const struct kl_mes
     } else {
         kl_json_str(&b, m->payload);
     }
-    if (b.failed || b.len >= KL_MESSAGE_MAX) { /* the payload is still available in the original topic */
+    /* If the dead letter is too large, replace its payload with null. The payload is still available in the original
+     * topic. */
+    if (b.failed || b.len >= KL_MESSAGE_MAX) {
         b.failed = false;
         b.len = head;
         kl_buf_puts(&b, "null");
@@ -399,7 +401,7 @@ enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__con
 /* Acknowledges and dead-letters the topic's messages that have reached max_deliveries and whose last lease has
  * expired. */
 static enum kl_rc dead_letter_exhausted(struct kl_engine *e, struct kl_topic *t, struct kl_err *err) {
-    struct kl_topic_group groups[100]; /* any further groups are handled in the next run */
+    struct kl_topic_group groups[100]; /* consumer groups that do not fit are handled by the next call */
     struct kl_arena names;
     enum kl_rc rc = KL_OK;
     kl_arena_init(&names, 0);

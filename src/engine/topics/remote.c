@@ -196,7 +196,7 @@ enum kl_rc kl__topic_run_remote(struct kl_engine *e, struct kl_topic_request *x,
 void kl__topic_release_remote(struct kl_engine *e, const struct kl_topic_request *x) {
     struct kl_buf text = {0};
     put_request(&text, RELEASE, x);
-    /* if this fails, the leases expire on their own */
+    /* Errors are ignored, because leases that are not released expire on their own. */
     kl__notify_leader(e, &kl__consumer_requests, kl_buf_view(&text), NULL);
     kl_buf_deinit(&text);
 }

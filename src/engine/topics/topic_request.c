@@ -17,10 +17,10 @@ struct topic_run {
     struct kl_topic_request *x;
     struct kl_engine *e;
     struct kl_engine_loop *l; /* NULL if the request was forwarded by another node */
-    struct kl_topic *topic;   /* holds a reference */
+    struct kl_topic *topic;   /* topic that the request refers to; holds a reference */
     struct kl__topic_commit commit;
     struct kl_topic_op op, result;
-    /* State for waiting. */
+    /* The following fields are used while the request waits for messages. */
     struct kl_topic_waiter waiter;
     struct kl_task woken;
     _Atomic bool woken_posted;
@@ -28,7 +28,7 @@ struct topic_run {
     /* if wait.full is set, the request waits for its consumer to release messages, and commits do not wake it */
     struct kl__topic_wait wait;
     int64_t deadline_ns;
-    struct kl_delayed timer; /* event loop only */
+    struct kl_delayed timer; /* timer that wakes the waiting request; used only by the event loop */
     int64_t timer_ns;        /* time at which the timer is due, or 0 if it is not running */
 };
 
@@ -125,7 +125,8 @@ static void sleep_on_loop(struct kl_task *t) {
         return;
     }
     r->asleep = r->x->waited = true;
-    /* Keep a timer that is due earlier. It costs at most one unnecessary fetch. */
+    /* If the request's timer is already due earlier, leave it unchanged. Waking up too early costs at most one
+     * unnecessary fetch. */
     int64_t due_ns = KL_MIN(r->deadline_ns, r->wait.retry_ns);
     if (r->timer_ns != 0 && r->timer_ns <= due_ns) {
         return;
@@ -268,7 +269,7 @@ static void on_commit(struct kl_task *t) {
     struct kl_topic_request *x = r->x;
     if ((cmd->rc == KL_E_NOT_LEADER || cmd->rc == KL_E_COMMIT_UNKNOWN) && is_for_leader(r) &&
         forward_to_leader(r) == KL_OK) {
-        return; /* safe even if the commit succeeded, because ACK is idempotent */
+        return; /* forwarding the ACK is safe even if the commit succeeded, because ACK is idempotent */
     }
     x->rc = cmd->rc;
     if (x->rc != KL_OK) {
@@ -380,7 +381,7 @@ void kl_engine_topic(struct kl_engine_loop *l, struct kl_topic_request *x) {
     r->l = l;
     kl_err_clear(&x->err);
     enum kl_rc rc = start_run(r, x);
-    if (rc != KL_OK) { /* on success, another thread may already own the request */
+    if (rc != KL_OK) { /* access the request only on failure, because after success another thread may already own it */
         x->rc = rc;
         post_end(r);
     }

@@ -30,7 +30,8 @@ struct kl_topic_request {
     int64_t delay_ms; /* NACK: delay before the message is delivered again */
     /* PUBLISH: the message, with key.ptr NULL if it has no key; NACK: value is the reason */
     struct kl_slice key, value;
-    struct kl_delivery *held; /* RENEW: the messages to renew; on return, it starts with those whose lease was lost */
+    /* RENEW: the messages whose leases to renew; on return, the array starts with the messages whose lease was lost. */
+    struct kl_delivery *held;
     size_t n_held;
     const _Atomic bool *cancelled; /* set when the client has disconnected */
     kl_visit_message *visit;       /* CONSUME: called for each message on a pool thread, before `done` */

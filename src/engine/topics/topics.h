@@ -39,7 +39,8 @@ enum kl_rc kl__topic_may_consume(struct kl_engine *e, const struct kl_session *s
 /* The account that receives messages. */
 struct kl__consumer {
     enum kl_role role;
-    struct kl_slice acts_for; /* pattern of the users that the account acts for; messages of other users are skipped */
+    /* Pattern that matches the users on whose behalf the account acts; messages of other users are skipped. */
+    struct kl_slice acts_for;
 };
 /* Delivers messages like kl_topic_take, and commits the resulting state: the position of a new group, and messages for
  * the dead-letter topic. Blocks, so call it in the query pool. */

@@ -47,7 +47,7 @@ static enum kl_rc run_with_ddl(struct kl__txn_command *c, struct kl__writer *w, 
         return rc;
     }
     kl__catalog_record(w);
-    /* topics receive the rows in the format of the new table definitions */
+    /* Refresh the publisher, so that topics receive this commit's rows in the format of the new table definitions. */
     kl_publisher_refresh(w->publisher, kl_catalog_draft(catalog));
     w->engine->standing_ops->refresh(w->engine, kl_catalog_draft(catalog));
     c->cmd.committed = publish;

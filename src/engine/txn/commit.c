@@ -19,13 +19,16 @@
 #include <stdlib.h>
 
 #define SORT_BYTES ((size_t)1 << 20) /* a larger batch is sorted first, because it commits faster in key order */
-#define FEW_ROWS 256 /* number of new rows from other transactions that the writer thread can afford to validate */
+/* If a validation round finds fewer new rows from other transactions than this, the writer thread validates the
+ * rest. */
+#define FEW_ROWS 256
 #define RECENT_MS 20
 #define FEW_CHANGES 32
 /* maximum number of validation rounds in the query pool, after which the writer validates the rest */
 #define VALIDATION_ROUNDS 5
-#define AHEAD_MS 2000 /* base time allowed for writing the operations to files */
-/* one more millisecond is allowed per this many operations; a busy machine needs a tenth of that time */
+#define AHEAD_MS 2000 /* base time allowed for writing a large transaction's operations to files before its commit */
+/* The time allowed for writing a large transaction to files grows by one millisecond per this many operations. Even a
+ * busy machine needs only a tenth of that time. */
 #define OPS_PER_MS 50
 
 /* ---- preparation in the query pool ---- */
@@ -110,7 +113,8 @@ bool kl__workspace_try_fast_prepare(struct kl__workspace *ws) {
     }
     KL_ASSERT(ws->snap == NULL);
     if (ws->writer.journal != NULL && kl__journal_put_entries(&ws->writer, NULL) != KL_OK) {
-        return false; /* kl__workspace_prepare writes the same keys again and reports the error */
+        /* The error can be ignored here, because kl__workspace_prepare writes the same keys again and reports it. */
+        return false;
     }
     ws->prepared = true;
     kl__txn_note_replaced(ws);
@@ -175,7 +179,8 @@ static bool needs_row_changes(const struct kl__workspace *ws, const struct kl__w
             return true;
         }
     }
-    return ws->e->n_watches > 0 || kl__workspace_has_ddl(ws); /* the transaction's DDL may have created a topic */
+    /* DDL counts too, because the transaction may have created a topic that needs its changes. */
+    return ws->e->n_watches > 0 || kl__workspace_has_ddl(ws);
 }
 
 static void add_partition_changes(const struct kl__workspace *ws, struct kl__writer *w) {
@@ -234,7 +239,8 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
         struct kl__shard *s = kl__shard(ws->e, own->own[i].id);
         if (written && ws->bulks[i] != NULL) {
             kl_batch_append_bulk(s->batch, ws->bulks[i]);
-        } else if (kl_batch_count(own->own[i].batch) > 0) { /* a shard without changes may belong to another writer */
+            /* Skip shards without changes, because they may belong to another writer thread. */
+        } else if (kl_batch_count(own->own[i].batch) > 0) {
             kl_batch_append(s->batch, own->own[i].batch, &ws->seqs);
         } else {
             continue;

@@ -47,7 +47,8 @@ static void refresh_tables(struct kl__workspace *ws) {
 }
 
 static void reload_catalog(struct kl__workspace *ws) {
-    kl_cat_release(ws->cat); /* the partitions hold their own references to their tables */
+    /* Releasing the catalog is safe, because the partitions hold their own references to their tables. */
+    kl_cat_release(ws->cat);
     ws->writer.cat = ws->cat = kl_catalog_acquire(kl__workspace_catalog(ws));
     refresh_tables(ws);
 }

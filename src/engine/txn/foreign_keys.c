@@ -23,7 +23,8 @@ enum kl_rc kl__txn_relate(struct kl__writer *w, struct kl_table *t, struct kl_sl
     struct kl_map *needed = entry->cf == KL_CF_PK ? &p->needed_keys : &p->needed_unique;
     bool is_new = kl_map_put(needed, kl_key_view(&entry->key), p) == NULL;
     if (is_new && kl_arena_alloc(&w->drain, entry->key.len) == NULL) {
-        /* the map has no memory limit, so count the size of its key against the arena's limit */
+        /* The map of referenced parent rows has no memory limit, so the size of each new key is charged to the arena
+         * instead. */
         return kl_fail(err, KL_E_TOO_LARGE,
             "the transaction exceeds its memory limit, because it references too many rows through foreign keys");
     }

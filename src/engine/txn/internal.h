@@ -17,7 +17,7 @@ struct kl__txn_partition {
     struct kl_slice user;
     int64_t seen;      /* newest _seq at the last validation; rows above it were written later by other transactions */
     int64_t watermark; /* rows up to this _seq had been archived at the last validation */
-    int64_t horizon;   /* tombstones up to this _seq may have been removed at the last validation */
+    int64_t horizon;   /* highest _seq up to which tombstones may have been purged, as of the last validation */
     bool read;         /* true if the whole partition is in the read set */
     bool written;      /* true if a completed statement has changed rows in the partition */
     /* fields used by foreign_keys.c */
@@ -33,7 +33,7 @@ static inline bool kl__txn_depends_on(const struct kl__txn_partition *p) { retur
 /* A hash set of _seq values. It holds the row versions that the transaction has replaced or deleted, and the first
  * versions of those rows. */
 struct kl__seq_set {
-    int64_t *slots; /* 0 marks a free slot */
+    int64_t *slots; /* hash table of _seq values; 0 marks a free slot */
     size_t cap, n;  /* cap is a power of two, or 0 */
 };
 

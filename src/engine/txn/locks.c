@@ -76,7 +76,8 @@ static enum kl_rc take(struct kl__locker *me, uint64_t id, struct kl_err *err) {
     kl_map_put(&l->holders, kl_slice(&id, sizeof(id)), me);
     KL_GROW(me->held, me->cap, me->n_held + 1);
     me->held[me->n_held++] = id;
-    /* If the lock was released after the statement began, its snapshot may lack the previous holder's commit. */
+    /* If the lock was released after the statement began, the statement must be retried, because its snapshot may lack
+     * the previous holder's commit. */
     return l->released[id % STRIPES] > me->releases ? KL_E_DECLINED : KL_OK;
 }
 
@@ -152,8 +153,8 @@ enum kl_rc kl__lock_changes(struct kl__locker *me, const struct kl__workspace *w
         enum kl_rc one = lock_change(me, &w->changes[i], &scratch, err);
         rc = one != KL_OK ? one : rc;
         if (one == KL_E_CONFLICT || me->awaited != 0) {
-            /* Stop only at a deadlock or a lock that must be awaited. After any other lock that requires a retry, take
-             * the remaining locks, so that the statement is retried only once. */
+            /* Stop only on a deadlock or if another transaction holds the lock. If the lock was acquired but the
+             * statement must be retried anyway, go on to take the remaining locks, so that one retry is enough. */
             break;
         }
         kl_arena_reset(&scratch);

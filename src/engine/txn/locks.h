@@ -41,7 +41,7 @@ struct kl__locker {
     uint64_t *held;
     size_t n_held, cap;
     /* state of the current statement */
-    uint64_t releases; /* how often any transaction had released its locks before the statement's snapshot was taken */
+    uint64_t releases; /* number of lock releases by all transactions, read before the statement's snapshot was taken */
     size_t n_changes;
     struct kl__key_read *depends;
 };

@@ -342,8 +342,9 @@ static bool is_of_user(struct kl__open_txn *t, const void *arg) {
     const struct ending *x = arg;
     bool of = kl_slice_eq_str(x->user, t->actor);
     if (t->in_use) {
-        /* A transaction that is in use ends when its request is done with it. Its commit checks for itself whether the
-         * users that it writes for still exist. */
+        /* A transaction that a request is using cannot be ended here, so if the user began it, flag it to end after
+         * that request. Another user's transaction needs no flag, because its commit checks that the users whose rows
+         * it writes still exist. */
         t->must_end |= of;
         return false;
     }

@@ -85,8 +85,9 @@ enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, stru
 
 /* ---- the read set ---- */
 
-/* Partitions are marked as written only in kl__workspace_leave, so newer changes must be searched. A transaction with
- * DDL counts as having written, because the entries of a new index are in its batches without any recorded change. */
+/* Partitions are marked as written only in kl__workspace_leave, so the changes made since that call must be searched
+ * too. A transaction with DDL is assumed to have written every partition, because the entries of a new index are in its
+ * write batches without any recorded row change. */
 bool kl__txn_has_written(struct kl__writer *w, const struct kl_table *t, struct kl_slice user) {
     const struct kl__workspace *ws = KL_CONTAINER_OF(w, struct kl__workspace, writer);
     const struct kl__txn_partition *p = find_partition(ws, t->id, user);
@@ -114,7 +115,7 @@ enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_tab
     KL_ASSERT(p != NULL);
     kl_buf_clear(&w->pk);
     enum kl_rc rc = kl_pk_encode(vals, t->n_pk, &w->pk, err);
-    if (rc == KL_E_TOO_LARGE) { /* no row can have such a long key */
+    if (rc == KL_E_TOO_LARGE) { /* the key exceeds the maximum key length, so no row can have it */
         return KL_E_NOT_FOUND;
     }
     KL_TRY(rc);

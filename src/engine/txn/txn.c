@@ -100,7 +100,8 @@ static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, st
         int64_t before = p->watermark, now = 0;
         const struct kl__partition partition = kl__txn_partition(ws, p, snap);
         if (!kl__txn_depends_on(p)) {
-            /* The transaction does not depend on this partition, so validation has skipped it. */
+            /* Validation skips a partition that the transaction does not depend on, so update its recorded state to the
+             * new snapshot here. */
             KL_TRY(kl__txn_sync_partition(ws, p, snap, err));
             continue;
         }
@@ -157,8 +158,8 @@ struct kl__writer *kl__workspace_enter(struct kl__workspace *ws) {
     return &ws->writer;
 }
 
-/* Each change is pointed at its partition's copy of the user ID, because the statement's session may end before the
- * transaction does. */
+/* Makes each new change refer to its partition's copy of the user ID, because the statement's session, which owns the
+ * original string, may end before the transaction does. */
 void kl__workspace_leave(struct kl__workspace *ws) {
     struct kl__writer *w = &ws->writer;
     struct kl__txn_partition *p = NULL;
@@ -191,8 +192,8 @@ void kl__workspace_forget(struct kl__workspace *ws, struct kl__savepoint *s) {
     }
 }
 
-/* Recomputes which partitions are written. It must run before the catalog is restored, because tables that the
- * transaction depends on keep their definitions. */
+/* Recomputes which partitions the transaction has written. Call it before rolling back the transaction's catalog,
+ * because that rollback keeps the definitions of the tables that the transaction still depends on. */
 static void find_written(struct kl__workspace *ws) {
     struct kl__txn_partition *p = NULL;
     for (struct kl__txn_partition *x = ws->partitions; x != NULL; x = x->next) {
@@ -217,7 +218,8 @@ void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
     w->deferred = s->deferred;
     w->journal = s->journal;
     w->quota.n = w->quota.n_saved = s->n_quota_changes;
-    ws->n_noted = 0; /* rebuild the set of replaced versions, because rolled-back changes cannot conflict */
+    /* Force a rebuild of the set of replaced row versions, because rolled-back changes cannot conflict. */
+    ws->n_noted = 0;
     ws->n_left = KL_MIN(ws->n_left, s->n_changes);
     kl_publisher_truncate(w->publisher, s->n_topic_ops);
     find_written(ws);
@@ -225,8 +227,8 @@ void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
         kl__txn_restore_definitions(ws, &s->definitions);
     }
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
-        /* The rollback has also removed the delete marks for archived rows that were added since the savepoint on
-         * behalf of older changes, so add them again. */
+        /* Delete marks may have been added after the savepoint for rows that were replaced before it and archived
+         * since. The rollback has removed those marks too, so add them again. */
         int64_t upto = p->watermark;
         if (upto == 0) {
             continue;

@@ -167,7 +167,8 @@ struct kl__txn_command {
     bool no_messages; /* commits the command separately, and publishes no topic messages for its changes */
     /* true if the command changes the catalog; it then runs between kl_catalog_begin and kl_catalog_publish */
     bool changes_catalog;
-    int64_t defined_seq; /* for a command that changes the catalog, a _seq below those of all its rows */
+    /* For a command that changes the catalog, a _seq lower than that of every row that the command writes. */
+    int64_t defined_seq;
     /* true if the shards belong to several writers or the command changes the catalog; it then runs alone on writer 0
      * while all other writers are paused */
     bool pauses_writers;

@@ -17,7 +17,8 @@
 #include <stdlib.h>
 
 #define CLOCK_MS 60000 /* maximum time by which the timestamp in a _seq may precede its commit */
-#define FEW_KEYS 4     /* looking up this many keys is cheaper than checking whether any partition has changed */
+/* Up to this many keys are validated directly, which is cheaper than checking whether any partition has changed. */
+#define FEW_KEYS 4
 #define SCRATCH_BYTES ((size_t)64 << 20) /* memory limit for the decoded columns of one row */
 
 /* ---- replaced row versions ---- */
@@ -80,7 +81,7 @@ struct validation {
     struct kl_arena scratch;
     struct kl_buf tmp;
     size_t n;
-    bool changed; /* true if one of the partitions may have been written since the last validation */
+    bool changed; /* true if any of the transaction's partitions may have been written since the last validation */
 };
 
 static enum kl_rc read_columns(struct validation *l, const struct kl__txn_partition *p, const struct kl_row_view *view,

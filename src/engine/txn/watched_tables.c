@@ -148,7 +148,8 @@ static enum kl_rc validate_table(struct kl__workspace *ws, struct kl__txn_watch 
             "could not serialize access: another transaction has written to a table that this transaction drops");
     }
     if (rc != KL_OK || f.table == NULL || w.n == 0) {
-        /* a conflict was found, the table was dropped, or it has no new rows */
+        /* There is nothing more to validate if a conflict was found, the table was dropped, or the table has no new
+         * rows. */
         kl__watched_free(&w);
         return rc;
     }

@@ -19,8 +19,9 @@ struct kl__undo_table {
     struct kl__write write;
     struct kl_bound bound;
     struct kl_val *a, *b; /* two scratch arrays, each for the values of one row */
-    struct kl_map rows;   /* UNDO only: primary key, or origin_seq in a table without one -> struct kl__undo_row */
-    int64_t first_seq;    /* UNDO only: _seq of the first row that the oldest change wrote to this table */
+    /* UNDO only: maps a row's primary key (its origin_seq if the table has no key) to its struct kl__undo_row. */
+    struct kl_map rows;
+    int64_t first_seq; /* UNDO only: _seq of the first row that the oldest change wrote to this table */
 };
 
 struct kl__undo_version {
@@ -39,7 +40,7 @@ struct kl__undo_row {
     /* an edit that is not being undone lies between the row's newest consecutive changes and its older ones */
     bool has_gap;
     struct kl__undo_version current;
-    bool is_written;     /* the undo replaces `current` with `before` */
+    bool is_written;     /* the undo reverts this row by replacing version `current` with version `before` */
     const char *skipped; /* the reason why the row is left unchanged; NULL if it is not skipped */
 };
 

@@ -66,7 +66,7 @@ static enum kl_rc show_rows(struct kl__undo *u, struct kl__history_reader *h, co
 }
 
 enum kl_rc kl__show_change(const struct kl__undo_call *call, struct kl_err *err) {
-    /* acquired after the snapshot, so it has the schema of every row */
+    /* The catalog is acquired after the snapshot, so that it has the schema version of every row in the snapshot. */
     struct kl_cat *cat = kl_catalog_acquire(call->engine->o.catalog);
     struct kl_arena scratch;
     struct show_state s = {.u = {.call = call, .cat = cat, .scratch = &scratch, .err = err}};

@@ -264,7 +264,7 @@ static enum kl_rc check_policies(struct kl__undo *u, struct kl__undo_row *r) {
 static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
     bool has_policy = r->undo_table->dml.policy_state != NULL, is_untouched, is_reverted;
     if (r->before.bytes.len == 0 && r->after.bytes.len == 0 && (has_policy || !r->has_gap)) {
-        return KL_OK; /* the changes inserted the row and deleted it again */
+        return KL_OK; /* nothing to undo, because the changes inserted the row and then deleted it */
     }
     if (has_policy) {
         KL_TRY(check_visible(u, r));

@@ -53,7 +53,8 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
     }
     KL_TRY(kl__undo_open(u, t, r->before, vals));
     for (size_t i = 0; i < d->t->n_cols; i++) {
-        /* NOT NULL, length limits or enums may have been added since the change */
+        /* Check the value against the column's current definition, because a NOT NULL constraint, a length limit or an
+         * enum type may have been added since the change. */
         KL_TRY(kl_sql_assign(&d->t->cols[i], &d->ev, vals[i], &vals[i], &changed, u->err));
     }
     KL_TRY(kl__dml_check_row(d, NULL, vals));
@@ -174,7 +175,7 @@ static enum kl_rc check_children(struct kl__undo *u, struct kl__undo_table *t, c
             KL_TRY(kl__undo_open(u, t, r->before, t->b));
         }
         bool loses = needs_key_check(&s.ref, s.ref.parent_cols, t->a, r->before.bytes.len > 0 ? t->b : NULL, vals);
-        /* another parent row may have this key now */
+        /* The undo removes a referenced key from this row. Check whether another parent row has that key now. */
         enum kl_rc rc = loses ? find_parent(&t->dml, &s.ref, vals) : KL_OK;
         if (rc == KL_E_NOT_FOUND) {
             *v = (struct lost_value){{.next = lost, .vals = vals}, r};

@@ -29,7 +29,7 @@
 
 enum { HAS_DETAILS = 1, HAS_IP = 2, HAS_SUBJECT = 4 };
 
-static _Atomic uint32_t next_number; /* source of entry numbers; incremented from any thread */
+static _Atomic uint32_t next_number; /* counter that numbers the audit log entries; incremented from any thread */
 
 struct posted {
     struct kl__cmd cmd;
@@ -197,11 +197,12 @@ enum kl_rc kl__audit_sync(struct kl_engine *e, const struct kl__audit_entry *ent
 
 /* ---- deduplication of repeated entries ---- */
 
-/* A service that runs every statement as one of its users must not write a record for each. Only the first entry within
- * this interval is recorded, and the next recorded entry states how many were omitted. A hash collision evicts an entry
- * from the table of recent entries, which only causes an extra record. */
+/* Interval within which repeated audit entries are suppressed, so that a service that runs every statement as one of
+ * its users does not write a record for each statement. Only the first entry is recorded, and the next recorded entry
+ * states how many were omitted. A hash collision evicts an entry from the table of recent entries, which only causes an
+ * extra record. */
 #define REPEAT_US ((int64_t)60 * 1000000)
-#define SWEEP_AFTER 50000 /* number of posted records that triggers an early sweep */
+#define SWEEP_AFTER 50000 /* number of posted audit records that triggers an early sweep of the audit log */
 
 static struct {
     pthread_mutex_t lock; /* leaf lock: no other lock is acquired while it is held */

@@ -24,7 +24,7 @@ enum kl__erasure_state {
     KL__ERASURE_COUNTED = 2,
     KL__ERASURE_DONE = 3,
     KL__ERASURE_REMAINING = 4
-}; /* the values are stored on disk */
+}; /* The numeric values of the erasure states are stored on disk. */
 struct kl__erasure {
     int64_t requested_us; /* time of the request; forms the record's key together with the user id */
     struct kl_slice user;
@@ -77,7 +77,8 @@ void kl__erasure_drop_caches(struct kl_engine *e, struct kl_slice user);
 
 /* ---- cluster nodes (erasure_members.c) ---- */
 struct kl__erasure_step {
-    enum { KL__ERASE_STORE = 1, KL__ERASE_LOG = 2 } kind; /* the values are sent between nodes */
+    /* The numeric values are part of the protocol between nodes. */
+    enum { KL__ERASE_STORE = 1, KL__ERASE_LOG = 2 } kind;
     struct kl_slice user;
     uint64_t index; /* index of the last Raft log entry that may contain the user's data */
     const _Atomic bool *stop;

@@ -361,7 +361,7 @@ static enum kl_rc apply_strip_account(struct kl__cmd *c, struct kl__writer *w, s
         .updated_us = old.updated_us,
         .deleted_us = old.deleted_us,
         .token_epoch = old.token_epoch,
-        .storage_id = old.storage_id}; /* this storage may still have files of the user */
+        .storage_id = old.storage_id}; /* keep the storage id, because that storage may still have files of the user */
     kl_user_put(s->batch, &stripped);
     KL_TRY(kl_mail_tokens_sweep(x->engine->o.store, s->batch, &old, &c->err));
     KL_TRY(kl_agent_tokens_erase(s->batch, old.id, &c->err));
@@ -515,7 +515,8 @@ static enum kl_rc erase_locally(struct erase *x, struct kl_err *err) {
     KL_TRY(kl_store_scrub(x->engine->o.store, kl_key_view(&scope), kl__job_stop(x->job), err));
     /* end the user's transactions again, because some were still in use by requests the first time */
     kl__open_end_user(x->engine, x->scope.user, true);
-    kl__erasure_drop_caches(x->engine, x->scope.user); /* no request remains that could repopulate the caches */
+    /* The user's requests have all ended, so none can repopulate the caches. */
+    kl__erasure_drop_caches(x->engine, x->scope.user);
     kl__job_progress(x->job, 0.7);
     return KL_OK;
 }
@@ -528,8 +529,8 @@ static enum kl_rc erase_own(struct erase *x, struct kl_err *err) {
     if (x->record.files == 0 || x->engine->cluster != NULL) {
         return KL_OK;
     }
-    /* The list of files to delete held the paths of uploaded files until now, and those contain the file names, so
-     * rewrite the store's files again. */
+    /* Scrub the store again, because the garbage records that were just deleted contained the paths of uploaded files,
+     * which include the user's file names. */
     struct kl_key scope;
     kl_key_scope(&scope, &x->scope);
     return kl_store_scrub(x->engine->o.store, kl_key_view(&scope), kl__job_stop(x->job), err);

@@ -65,7 +65,7 @@ static enum kl_rc erase_store(struct kl_engine *e, const struct kl__erasure_step
     kl__open_end_user(e, q->user, true);
     KL_TRY(kl__exports_remove(e, q->user, err));
     KL_TRY(kl_store_scrub(e->o.store, kl_key_view(&prefix), q->stop, err));
-    kl__erasure_drop_caches(e, q->user); /* no request remains that could repopulate the caches */
+    kl__erasure_drop_caches(e, q->user); /* the user's requests have all ended, so none can repopulate the caches */
     KL_TRY(kl__garbage_each(e, drop_copy, e, err));
     kl_cluster_scrub_begin(e->cluster, q->index);
     KL_TRY(check_in_progress(e, q, err));
@@ -190,8 +190,8 @@ static enum kl_rc find_waiting(void *ctx, const struct kl__job_view *job) {
                                                                                                              : KL_OK;
 }
 
-/* This retries only when all nodes are online. While some are still offline, the sweep that runs every ten minutes
- * handles those that have reconnected. */
+/* Erasures that wait for offline nodes are retried here only when all nodes are online. While some are still offline,
+ * the sweep that runs every ten minutes handles the nodes that have reconnected. */
 void kl__erasures_retry_waiting(struct kl_engine *e) {
     struct kl__peers p;
     struct kl_err ignored;

@@ -153,7 +153,8 @@ enum kl_rc kl__erasure_read(
     return rc;
 }
 
-/* At this point, the job has removed everything except the user's record and the erasure record. */
+/* When this function runs, the erasure job has removed everything except the user's account record and the erasure
+ * record. */
 void kl__erasure_complete(struct kl_engine *e, struct kl_batch *batch, const struct kl__job_end *job) {
     struct kl__erasure x;
     struct kl_err err;

@@ -101,7 +101,7 @@ static enum kl_rc find_rows(struct erasing *x, struct kl_err *err) {
     x->live.n = x->deleted.n = 0;
     kl_arena_reset(&x->arena);
     kl_table_unref(x->table);
-    /* fetched after the snapshot, so that its schema covers every row in the snapshot */
+    /* The table definition is fetched after the snapshot, so that it can decode every row in the snapshot. */
     x->table = kl_catalog_table(x->engine->o.catalog, x->table_id);
     enum kl_rc rc = read_table(x, snap, err);
     kl_snapshot_release(x->engine->o.store, snap);

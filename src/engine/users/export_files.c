@@ -172,7 +172,8 @@ enum kl_rc kl__export_install(const char *file, const char *path, struct kl_err 
 
 /* ---- looking up an export ---- */
 
-/* how long to retry fetching a missing export, because nodes serve none while there is no leader */
+/* how long to retry fetching a missing export, because other nodes do not serve exports while the cluster has no
+ * leader */
 #define ELECTION_MS 5000
 
 struct lookup {

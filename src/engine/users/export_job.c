@@ -418,7 +418,7 @@ static enum kl_rc add_stream(void *ctx, const char *path, const struct kl_durabl
 /* Exports every table in which the user can own rows, with its files, and then the user's calls, standing queries and
  * changes. */
 static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
-    /* acquired after the snapshot, so that it covers the schema of every row in the snapshot */
+    /* The catalog is acquired after the snapshot, so that it has the schema version of every row in the snapshot. */
     struct kl_cat *cat = kl_catalog_acquire(x->engine->o.catalog);
     enum kl_rc rc = KL_OK;
     size_t n = kl_cat_n_tables(cat);
@@ -496,7 +496,8 @@ static enum kl_rc run_export(struct kl_engine *e, struct kl__job *job, struct kl
     if (rc == KL_OK) {
         kl_autofree char *name = kl_xprintf("%.*s.%s.zip", KL__EXPORT_STAMP_LEN, kl__job_subject(job), kl__job_id(job));
         kl_autofree char *path = kl__export_path(e, x.user, name);
-        /* keep an existing file, because other nodes may already have copied it */
+        /* If an earlier run of the job has already installed the export file, keep that file, because other nodes may
+         * have copied it. */
         rc = kl_path_exists(path) ? KL_OK : kl__export_install(x.zip_path, path, err);
         rc = rc == KL_OK ? kl__export_replicate(e, x.user, path, kl__job_stop(job), err) : rc;
     }
@@ -507,7 +508,7 @@ static enum kl_rc run_export(struct kl_engine *e, struct kl__job *job, struct kl
     kl_buf_deinit(&x.manifest);
     kl_buf_deinit(&x.line);
     unlink(x.parquet_path);
-    unlink(x.zip_path); /* exists only if it was not moved into place */
+    unlink(x.zip_path); /* the temporary ZIP file still exists only if it was not moved to its final path */
     if (rc == KL_OK) {
         kl__job_set_message(job, "Exported %llu rows of %llu tables (%llu bytes)", (unsigned long long)x.rows,
             (unsigned long long)x.tables, (unsigned long long)bytes);

@@ -45,9 +45,9 @@ static bool should_retain(struct kl_engine *e, const struct kl__export_file *f) 
     return has_user && f->created_us >= kl_clock_wall_us() - e->o.export_days * KL_US_PER_DAY;
 }
 
-/* Fetches an export from node `from`, unless this node already has it or should not retain it. An erasure marks its
- * user before it removes the user's directory, so the second check removes an export that arrives during the
- * erasure. */
+/* Fetches an export from node `from`, unless this node already has it, it has expired, or its user no longer exists.
+ * The user is checked again after the download. An erasure marks the user before it removes the user's directory, so
+ * that check removes an export that arrives during the erasure. */
 static enum kl_rc fetch_export(struct kl_engine *e, uint16_t from, const char *rest, struct kl_err *err) {
     const struct kl_deadline until = {.cancelled = &e->stopping};
     kl_autofree char *path = NULL, *name = kl_xprintf(KIND "%s", rest);
@@ -114,7 +114,8 @@ static enum kl_rc fetch_listed(struct kl_engine *e, uint16_t node, struct kl_sli
 bool kl__exports_fetch(struct kl_engine *e, struct kl_slice user) {
     struct kl__peers p;
     struct kl_err err;
-    if (kl__wait_current(e, &err) != KL_OK) { /* the store must be up to date to show which users were erased */
+    /* Catch up with the leader first, so that the store shows which users were erased. */
+    if (kl__wait_current(e, &err) != KL_OK) {
         return false;
     }
     bool all = true;

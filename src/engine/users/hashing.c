@@ -26,11 +26,12 @@ struct kl__hashing {
     pthread_cond_t opened;
     struct kl__hash_job *waiting; /* queued jobs in order of arrival */
     size_t n_waiting;
-    struct kl__hash_job *first; /* the job for root's initial password, until a thread takes it */
-    uint64_t now; /* current turn number: the highest of any job that has started (lower turns run first) */
-    uint64_t last[CLIENT_SLOTS]; /* for each client hash, the turn number after that of the client's latest job */
-    uint64_t begun;              /* number of jobs started */
-    bool closed;                 /* true while root's initial password is being set */
+    struct kl__hash_job *first; /* job that hashes root's initial password; NULL once a thread has taken it */
+    uint64_t now; /* highest turn number of any job that has started; jobs with lower turn numbers run first */
+    /* Turn number for each client's next job (one more than its latest job), indexed by client hash. */
+    uint64_t last[CLIENT_SLOTS];
+    uint64_t begun; /* number of jobs started */
+    bool closed;    /* other jobs must wait, because root's initial password is being set */
     bool stopping;
 };
 
@@ -163,12 +164,14 @@ enum kl_rc kl__hashing_post(struct kl__hashing *h, struct kl__hash_job *j) {
     pthread_mutex_lock(&h->lock);
     j->turn = KL_MAX(h->now, h->last[j->client % CLIENT_SLOTS]);
     if (h->n_waiting < WAITING_MAX) {
-        struct turn *t = new_turn(h); /* the task cannot pick a job until the lock is released */
+        /* Posting the task before the job is queued is safe, because the task cannot pick a job until the lock is
+         * released. */
+        struct turn *t = new_turn(h);
         rc = kl_pool_post(h->pool, &t->task);
         if (rc != KL_OK) {
             free(t);
         }
-    } else { /* the new job reuses the pool task of the evicted job */
+    } else { /* the queue is full: evict a job, and let the new job reuse its pool task */
         evicted = evict_job(h, j);
         rc = evicted != NULL ? KL_OK : KL_E_OVERLOADED;
     }

@@ -14,7 +14,7 @@ struct kl__hash_job {
     uint64_t client;               /* identifies the client for fair scheduling */
     bool known;                    /* true if the client has authenticated before, which gives the job priority */
     enum kl_rc rc;
-    /* private to the queue */
+    /* The following fields are private to the hashing queue. */
     uint64_t turn;
     struct kl__hash_job *next;
 };

@@ -130,7 +130,7 @@ static enum kl_rc apply_login(struct op_run *r, struct kl__shard *s, struct kl_a
     KL_TRY(kl_user_get_in_batch(s->batch, r->op->user, arena, &u, &r->cmd.err));
     u.last_login_us = r->now_us;
     if (r->hash[0] != '\0' && kl_slice_eq(u.password_hash, r->op->record.password_hash)) {
-        u.password_hash = kl_slice_str(r->hash); /* keeps the bcrypt hash and adds a SCRAM verifier */
+        u.password_hash = kl_slice_str(r->hash); /* the new value contains the same bcrypt hash plus a SCRAM verifier */
     }
     struct kl__audit_entry e;
     if (audit_of_login(r->op, &u, arena, &e)) {
@@ -218,7 +218,7 @@ static void op_applied(struct kl_task *t) {
     struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
     struct op_run *r = KL_CONTAINER_OF(c, struct op_run, cmd);
     if (c->rc == KL_E_DISK_FULL && r->op->kind == KL_AUTH_LOGIN) {
-        /* reads still work on a full disk, so logins must work too */
+        /* Queries still work on a full disk, so a login must succeed even though it cannot be recorded. */
         kl_log_warn("auth", "could not record the login of user \"%.*s\": the disk is full", KL_FMT(r->op->user));
         c->rc = KL_OK;
     }

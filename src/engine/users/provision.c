@@ -24,8 +24,8 @@ static enum kl_rc apply_provision(struct kl__cmd *c, struct kl__writer *w, struc
     enum kl_rc rc = kl_user_get_in_batch(s->batch, u->id, &w->scratch, &old, &c->err);
     if (rc == KL_OK && p->issued_us > 0 && kl_email_is_newer(&old, u->email, p->issued_us)) {
         old.email = u->email;
-        /* the issue time of later tokens is compared with this time, so that an older token cannot change the
-         * address */
+        /* Store the token's issue time as the update time. Later tokens are compared with it, so that an older token
+         * cannot change the email address back. */
         old.updated_us = KL_MAX(p->issued_us, old.created_us + 1);
         kl_user_put(s->batch, &old);
         p->updated = true;
@@ -52,7 +52,7 @@ static enum kl_rc handle_provision(
     struct provision p = {
         .user = {.role = KL_ROLE_USER, .auth_type = KL_AUTH_OAUTH, .created_us = now_us, .updated_us = now_us}};
     struct kl_reader r;
-    /* treated as a sign-up, because anyone can cause such an account to be created */
+    /* The account is marked as a self-service sign-up, because anyone can cause such an account to be created. */
     p.user.signed_up = kl_format() >= KL_FORMAT_LIMITS;
     kl_reader_init(&r, request);
     p.user.id = kl_read_lstr(&r);
@@ -70,7 +70,8 @@ static enum kl_rc handle_provision(
     kl__awaited_init(&p.awaited, e, KL_SHARD_META, apply_provision);
     KL_TRY(kl__awaited_end(&p.awaited, kl__cmd_post(&p.awaited.cmd), err));
     if (p.updated) {
-        kl_tokens_touch(e->o.tokens); /* the claims of cached sessions include the email address */
+        /* Invalidate cached sessions, because their claims include the old email address. */
+        kl_tokens_touch(e->o.tokens);
     }
     return KL_OK;
 }

@@ -171,15 +171,17 @@ static enum kl_rc apply_email(struct signup *x, struct kl__writer *w, struct kl_
     return rc;
 }
 
-/* Sets t->user to the account that a confirmation completes. That is an anonymous account only if the caller proves
- * that it signed up from that account, with the account's access token or by repeating the sign-up password. Otherwise
- * an attacker could keep a session in the account of the address's owner. */
+/* Sets t->user to the account that an email confirmation completes. An existing anonymous account is used only if the
+ * caller proves that it signed up from that account, by presenting the account's access token or repeating the sign-up
+ * password. Otherwise an attacker could sign up with a victim's address from an anonymous account, and still have a
+ * session in that account after the victim confirms. */
 static enum kl_rc find_signup(struct signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_mail_token *t) {
     if (t->user_exists && (x->repeats_password || kl_slice_eq(t->user, x->op->user))) {
         return KL_OK;
     }
     if (x->op->user.len > 0) {
-        /* the caller may have signed up with this address too, but opened the email that another sign-up requested */
+        /* The caller may have signed up with this address too, but opened the confirmation email of a different
+         * sign-up. In that case, complete the caller's own sign-up. */
         const struct kl_mail_token own = {
             .purpose = KL_MAIL_CONFIRM, .email = t->email, .user = x->op->user, .user_exists = true};
         enum kl_rc rc = kl_mail_token_requested(s->batch, &own, &w->scratch, &x->cmd.err);
@@ -401,7 +403,7 @@ void kl_engine_signup(struct kl_engine_loop *l, struct kl_signup_op *op) {
         .finish = finish_signup,
         .reads_batch = true};
     generate_user_id(x->new_id);
-    enum kl_rc rc = start_signup(x); /* after KL_OK, another thread owns `x` */
+    enum kl_rc rc = start_signup(x); /* on success, another thread owns `x`, so it must not be accessed afterward */
     if (rc != KL_OK) {
         fail_signup(x, rc);
     }

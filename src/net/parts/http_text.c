@@ -124,7 +124,9 @@ bool kl_forwarded_for(struct kl_slice hops, const struct kl_cidr *trusted, size_
             return false;
         }
         if (kl_ip_is_loopback(&ip)) {
-            continue; /* this address refers to the proxy's machine and must not be mistaken for a local client */
+            /* Skip a loopback address, because it refers to the proxy's machine and must not be mistaken for a local
+             * client. */
+            continue;
         }
         *client = ip;
         if (!is_trusted(&ip, trusted, n)) {

@@ -17,7 +17,7 @@
 struct entry {
     uint64_t key; /* hash of the key; 0 marks a free entry */
     int64_t last_ns;
-    int64_t tokens_ns; /* remaining credit; one token is worth SECOND_NS / per_sec */
+    int64_t tokens_ns; /* token bucket level in nanoseconds; one token equals SECOND_NS / per_sec */
 };
 
 struct kl_limiter {

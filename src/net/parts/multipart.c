@@ -5,7 +5,8 @@
 
 #define HEAD_MAX ((size_t)16 << 10) /* maximum size of one part's headers */
 #define LINE_MAX_BYTES 1000
-#define REST_MAX ((size_t)256 << 20) /* larger than any single input to kl_multipart_feed */
+/* Limit on the buffer of unparsed input; larger than any single input to kl_multipart_feed. */
+#define REST_MAX ((size_t)256 << 20)
 
 static enum kl_rc bad(struct kl_err *err, const char *reason) {
     return kl_fail(err, KL_E_INVALID_INPUT, "invalid multipart payload: %s", reason);

@@ -24,7 +24,7 @@ struct kl_oauth_keys {
 };
 #define KL_OAUTH_DIGEST_BYTES 16
 
-/* A registered client. */
+/* Limits and fields of a registered OAuth client. */
 #define KL_OAUTH_NAME_MAX 48 /* maximum length of a client's name, in bytes */
 struct kl_oauth_client {
     char name[KL_OAUTH_NAME_MAX + 1];
@@ -47,7 +47,8 @@ struct kl_oauth_code {
     char id[33]; /* unique id from kl_token_id_new */
     int64_t expires_s;
     struct kl_slice user;
-    int64_t user_created_us; /* together with `epoch`, verifies that the account and its password are unchanged */
+    /* Creation time of the account; together with `epoch`, verifies that the account and its password are unchanged. */
+    int64_t user_created_us;
     uint32_t epoch;
     unsigned scopes;
     struct kl_slice issuer, challenge;

@@ -12,7 +12,8 @@
 
 struct entry {
     uint64_t hash, generation;
-    int64_t expires_s, minute_s; /* minute_s is the time of the last hit that set first_in_minute */
+    /* minute_s is the time of the last cache hit that was reported as the first in its minute (first_in_minute). */
+    int64_t expires_s, minute_s;
     struct kl_grant grant;
     uint32_t key_len, user_len, claims_len;
     char bytes[]; /* the key, followed by the user id and the claims */

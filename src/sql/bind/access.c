@@ -39,7 +39,7 @@ enum {
     SCORE_SET = 18,
     SCORE_HALF = 10,
     SCORE_WEAK = 3, /* replaces the usual score of an unselective condition, such as IS NOT NULL */
-    SCORE_SEQ = 5,  /* bonus for a _seq range, which needs no second read to fetch the row */
+    SCORE_SEQ = 5,  /* bonus for a range of _seq (row version), whose scan reads rows without an index lookup */
     SCORE_KEY = 1,
     SCORE_ORDERED = 4,
 };
@@ -52,7 +52,7 @@ struct box {
     struct kl_access_path path;
     const struct kl_expr *eq[KL_INDEX_COLS_MAX];
     struct kl_access_bound bounds[MAX_BOUNDS];
-    const struct kl_conds *conds[2]; /* the conditions of the OR arm, then the conditions outside any OR */
+    const struct kl_conds *conds[2]; /* [0]: conditions of the current OR arm; [1]: conditions outside any OR */
     uint64_t used[2];                /* for each entry of conds, a bit mask of the conditions that the path uses */
     size_t n_fixed;                  /* number of leading key columns that have a single value in each scanned range */
     int points;
@@ -121,8 +121,8 @@ static const struct kl_cond *take_equality(struct box *b, const struct kl_key_co
     return NULL;
 }
 
-/* Extends the path with the conditions on the next column of the key. Returns false if the column can have more than
- * one value in a range, in which case later columns cannot narrow the range. */
+/* Extends the access path with the conditions on the next column of the key. Returns false if the column can have more
+ * than one value within a scanned index range, because later columns then cannot narrow that range. */
 static bool take_column(struct box *b, const struct kl_key_cols *key, int col) {
     struct kl_access_path *p = &b->path;
     bool listed = p->n_in > 0 || p->in_set;
@@ -197,7 +197,7 @@ static enum kl_rc copy_box_path(const struct kl_chooser *c, const struct box *b,
 /* ---- candidates ---- */
 
 struct candidate {
-    const struct kl_key_cols *key; /* the key or index to read, or NULL if each OR arm uses its own best one */
+    const struct kl_key_cols *key; /* key or index to read, or NULL if each OR arm chooses its own index */
     /* the OR whose arms become index ranges, or NULL to use only the conditions outside any OR */
     const struct kl_arms *arms;
     uint64_t used; /* bit mask of the conditions outside any OR that every index range of this path uses */
@@ -513,7 +513,8 @@ static enum kl_rc try_point(const struct kl_chooser *c, struct kl_access_path *p
     for (size_t i = 0; i < t->n_pk; i++) {
         found[i] = find_value(c, t->pk[i], KL_OP_EQ);
         if (!found[i] || found[i]->flags & KL_EXPR_SUBQUERY) {
-            /* a key must not need a subquery, because transactions evaluate keys on their own */
+            /* no point lookup if a key value needs a subquery, because transactions evaluate key values separately from
+             * the statement */
             return KL_OK;
         }
     }
@@ -571,7 +572,8 @@ static const struct candidate *pick_candidate(
         return ordered;
     }
     if (!best && !in->filter && !in->policy_filter && all->n > 0 && only_counts(in)) {
-        return &all->list[0]; /* key entries are smaller than rows, and counting them needs no row lookups */
+        /* Scan a key instead of the table, because its entries are smaller and can be counted without reading rows. */
+        return &all->list[0];
     }
     return best;
 }
@@ -708,8 +710,8 @@ enum kl_rc kl_sql__choose_access(const struct kl_access_input *in, struct kl_acc
     }
     struct kl_access_input input = *in;
     if (in->as_of) {
-        /* With AS OF, the path cannot serve ORDER BY, LIMIT or aggregates: it finds only the unchanged rows, and
-         * earlier versions of changed rows follow them. */
+        /* With AS OF, the access path cannot implement ORDER BY, LIMIT or aggregates. It finds only the rows that have
+         * not changed since that time, and the earlier versions of changed rows are returned afterwards. */
         input.n_order = input.n_aggs = 0;
         input.limit = input.offset = NULL;
         input.count_only = false;

@@ -15,9 +15,9 @@
 /* Condition operators in addition to KL_OP_EQ .. KL_OP_GE and KL_OP_LIKE, which take a single value. */
 enum {
     KL_COND_IN = KL_OP_NONE,
-    KL_COND_IS_NULL = 256, /* values[0] is the IS NULL test itself */
+    KL_COND_IS_NULL = 256, /* `column IS NULL`; values[0] holds the whole test expression */
     KL_COND_NOT_NULL,
-    KL_COND_IN_SET, /* values[0] is the subquery, or the `= ANY` test over an array */
+    KL_COND_IN_SET, /* `column IN (subquery)` or `= ANY(array)`; values[0] holds the subquery or the ANY test */
     KL_COND_WHEN,   /* a condition that does not depend on the row; it has no column and is stored in values[0] */
 };
 
@@ -31,8 +31,8 @@ struct kl_cond {
     /* true if the condition is used only for access paths, not for the ranges that skip files and match
      * subscriptions */
     bool only_path;
-    /* true if the condition is used only for the ranges that skip files and match subscriptions, because it is implied
-     * by a more precise OR */
+    /* true if a more precise OR implies the condition, which is then not used for access paths, but only to skip files
+     * and to match subscriptions */
     bool only_range;
 };
 /* A conjunction (AND) of conditions. */

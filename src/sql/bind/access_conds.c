@@ -209,7 +209,8 @@ static enum kl_rc add_membership(struct kl_chooser *c, struct kl_conds *to, cons
     bool keyed = q->kind == KL_SUBQUERY_EXISTS && q->key && q->key->kind == KL_EXPR_KIND_PARAM;
     int col = keyed ? kl_chooser__column(c, e->args[q->key->index]) : KL_COL_NONE;
     to->is_complete = false;
-    /* a subquery whose conditions all depend on the outer row covers its whole table and is not selective */
+    /* skip a subquery whose conditions all depend on the outer row, because its set of keys covers its whole table and
+     * is not selective */
     bool narrows = col >= 0 && q->fixed;
     return narrows ? add_with_value(c, to, (struct kl_cond){.col = col, .op = KL_COND_IN_SET}, e) : KL_OK;
 }
@@ -376,7 +377,8 @@ static enum kl_rc arms_of_rows(struct kl_chooser *c, const struct kl_expr *e, st
         if (i + 1 == n_pairs) {
             last = e->op;
         } else if (i + 1 == ret->n) {
-            /* KL_OP_NE adds no condition for this column, which is not needed because no index has this many columns */
+            /* the row has more columns than any index, so end the last arm with KL_OP_NE, which adds no condition for
+             * this column */
             last = KL_OP_NE;
         }
         for (size_t k = 0; k <= i; k++) {

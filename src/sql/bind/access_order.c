@@ -52,8 +52,8 @@ static bool identifies_rows(const struct kl_chooser *c, const struct kl_key_cols
     return does;
 }
 
-/* Returns the number of leading ORDER BY keys that the key's columns provide, starting at column `from`. Sets the
- * direction and the NULL ordering in *p. */
+/* Returns the number of leading ORDER BY items whose order the primary key or index provides, starting at its column
+ * `from`. Sets the direction and the NULL ordering in *p. */
 static size_t count_provided_keys(
     const struct kl_chooser *c, const struct kl_key_cols *key, size_t from, bool merged, struct kl_access_path *p) {
     size_t at = from, i = 0;

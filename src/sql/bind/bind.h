@@ -59,7 +59,8 @@ enum kl_rc kl_sql__check_filter(
  * refer to. *ret_names receives a hash of the tables and columns that their names resolve to. */
 enum kl_rc kl_sql_check_policy(const struct kl_sql_ctx *ctx, const struct kl_table *t, const struct kl_policy *p,
     uint64_t *ret_names, struct kl_err *err);
-/* Returns a table that a subquery of p reads and that has row-level security once p is a policy of t, or NULL. */
+/* Returns a table that is read by a subquery of policy p and has row-level security, or would have it once p is added
+ * to table t. Returns NULL if there is no such table. */
 const struct kl_table *kl_sql__protected_table_read(
     const struct kl_cat *cat, const struct kl_table *t, const struct kl_policy *p);
 /* Returns a table with a policy whose subquery reads t, or NULL. */

@@ -10,11 +10,12 @@
 #include "sql/exec/stages.h"
 
 #define NESTING_MAX 32
-/* maximum stack usage at the start of a query; views and WITH items can nest deeper than the limit for a single SQL
- * text */
+/* maximum stack usage at which another nested query may be bound; needed because views and WITH items can nest deeper
+ * than the depth limit of a single SQL text */
 #define STACK_BYTES (512 << 10)
 #define WITH_ITEMS_MAX 64
-/* maximum number of materialized WITH items; at run time they may nest, even if they were not nested during binding */
+/* maximum number of materialized WITH items; this bounds the run-time nesting, because one item can run inside another
+ * even if they were bound separately */
 #define SHARED_MAX 8
 #define FLAT_DEPTH_MAX 64 /* maximum depth of an expression that is substituted for a column reference */
 
@@ -80,8 +81,8 @@ static bool can_flatten(const struct kl_from_side *to, const struct kl_query_blo
     for (size_t i = 0; can && i < inner->select.n_output; i++) {
         can = inner->select.output[i]->depth <= FLAT_DEPTH_MAX;
     }
-    /* If the subquery is merged into the outer query, its ORDER BY must still apply to the outer aggregates, and to the
-     * outer result unless that has its own order. */
+    /* A subquery with ORDER BY can be flattened only if its order is not lost. The outer query must not combine rows,
+     * and must either read only this subquery or have its own ORDER BY. */
     return can &&
            (inner->select.n_order == 0 || ((is_alone || enclosing->n_sort_clause > 0) && !combines_rows(enclosing)));
 }
@@ -144,8 +145,8 @@ static enum kl_rc bind_view(const struct kl_from_side *to, const struct kl_from_
     return rc;
 }
 
-/* Binds the self-reference of a recursive WITH item, which represents one row of the item at a time (see
- * exec/step_queries.c). */
+/* Binds the self-reference of a recursive WITH item. Recursion is executed row by row, so the reference stands for a
+ * single row of the item (see exec/step_queries.c). */
 static enum kl_rc bind_self_reference(
     const struct kl_from_side *to, struct kl_scope_recursion *self, const struct kl_from_naming *n) {
     struct kl_planner *p = to->s->p;
@@ -603,7 +604,7 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
         KL_TRY(p->bind_where(s, stmt->where_clause));
     }
     KL_TRY(kl_from__add_set_call(s));
-    /* holds the ORDER BY of a derived table that was merged into this query, if there is one */
+    /* save the ORDER BY, if any, that this query has inherited from a flattened derived table */
     struct kl_select inherited = q->select;
     q->select = (struct kl_select){0};
     KL_TRY(kl_sql__bind_results(&s->b, stmt, &q->select, p->err));
@@ -613,7 +614,8 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
         q->select.n_order = inherited.n_order;
     }
     for (size_t i = 0; uses != NULL && i < stmt->with_clause->n_ctes; i++) {
-        /* An unreferenced WITH item was never bound, so it has not been checked for errors. */
+        /* Reject an unreferenced WITH item as unsupported, because it was never bound and so has not been checked for
+         * errors. */
         if (uses[i].n_bound == 0) {
             return kl_planner__decline(p, "an unreferenced WITH query");
         }

@@ -87,7 +87,7 @@ static enum kl_rc row_as_json(
         n++;
     }
     KL_TRY(object_of(b, row->columns, n, ret, err));
-    /* called only to count the expression's nodes toward the limit on planning work */
+    /* the result is ignored; the call only counts the expression's nodes toward the limit on planning work */
     (void)kl_sql__reads(b->scope->p, *ret);
     KL_TRY(kl_planner__charge(b->scope->p, n));
     if (row->marker == NULL) {

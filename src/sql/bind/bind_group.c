@@ -37,8 +37,8 @@ static bool is_determined(const struct kl_binder *b, const struct kl_grouping *g
     return is || (b->scope != NULL && !kl_variable_is_of(slot->index, b->scope->own));
 }
 
-/* Returns true if e has a single value per group. With `after`, e is evaluated after grouping, so aggregate results and
- * volatile functions also have a single value. */
+/* Returns true if e has a single value per group. If `after` is true, e is evaluated after grouping, so aggregate
+ * results and volatile functions also have a single value. */
 static bool is_grouped(const struct kl_binder *b, const struct kl_grouping *g, const struct kl_expr *e, bool after) {
     if (e == NULL || !(e->flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE))) {
         return true;
@@ -152,7 +152,7 @@ static enum kl_rc bind_keys(
     PgQuery__Node *const *items = in_group_by ? s->group_clause : s->distinct_clause;
     size_t n = in_group_by ? s->n_group_clause : s->n_distinct_clause;
     if (n == 1 && (items[0] == NULL || items[0]->node_case == PG_QUERY__NODE__NODE__NOT_SET)) {
-        /* DISTINCT without ON */
+        /* DISTINCT without ON groups by all output columns. */
         *g = (struct kl_grouping){.keys = sel->output, .n_keys = sel->n_output};
         count_grouped_order(b, sel, g);
         return g->n_order == sel->n_order ? check_keys(g, false, err) : not_native(err, "this ORDER BY with DISTINCT");
@@ -247,7 +247,8 @@ enum kl_rc kl_sql__begin_stages(struct kl_binder *b, const PgQuery__SelectStmt *
     for (size_t i = 0; s->n_group_clause == 0 && i < s->n_target_list; i++) {
         b->collect_aggs |= kl_sql__has_aggregate(s->target_list[i]->res_target->val);
     }
-    if ((s->n_group_clause > 0 || s->n_distinct_clause > 0) && !b->in->declared) { /* make `*` omit _seq and _deleted */
+    /* With GROUP BY or DISTINCT, `*` must omit the system columns _seq and _deleted. */
+    if ((s->n_group_clause > 0 || s->n_distinct_clause > 0) && !b->in->declared) {
         struct kl_query_input *in = KL_ARENA_NEW(b->eb.arena, struct kl_query_input);
         if (in == NULL) {
             return kl_sql__no_memory(err);

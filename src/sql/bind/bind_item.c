@@ -202,7 +202,8 @@ enum kl_rc kl_from__add_function(const struct kl_from_side *to, const PgQuery__R
         return KL_OK;
     }
     struct kl_scope_item *item = &to->s->items[to->s->n_items - 1];
-    item->columns[1] = item->columns[0]; /* columns[1] is free, because the function has no WITH ORDINALITY column */
+    /* Store the function's value in columns[1], which is unused without WITH ORDINALITY. */
+    item->columns[1] = item->columns[0];
     item->columns[1].result_col.name = kl_slice_str(name);
     item->value = &item->columns[1];
     return KL_OK;

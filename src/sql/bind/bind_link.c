@@ -115,7 +115,8 @@ static enum kl_rc bind_row_comparison(struct kl_select_scope *s, const PgQuery__
     as_any.sub_link_type = PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK;
     KL_TRY(bind_parts(s, &as_any, &l));
     if (l.query->is_volatile || l.query->select.limit != NULL || l.query->select.offset != NULL) {
-        /* The subquery runs once per compared column, and each run might select a different row among ties. */
+        /* Reject a volatile subquery, or one with LIMIT or OFFSET: it runs once per compared column, and each run might
+         * return a different row. */
         return kl_planner__decline(p, "a row of a subquery with LIMIT");
     }
     for (size_t i = 0; i < l.n_left; i++) {
@@ -350,7 +351,8 @@ static enum kl_rc bind_where(struct kl_select_scope *s, const PgQuery__Node *n) 
 static enum kl_rc plan_statement(struct kl_planner *p, const PgQuery__SelectStmt *s) {
     struct kl_query_block *q;
     KL_TRY(kl_sql__bind_nested(p, NULL, s, &q));
-    /* If the query fell back to DuckDB during execution, nextval() would advance its sequence a second time. */
+    /* Reject sequence functions, because if the query fell back to DuckDB during execution, nextval() would advance its
+     * sequence a second time. */
     if (p->uses & KL_USES_SEQUENCE) {
         return kl_planner__decline(p, "a sequence in a join or subquery");
     }

@@ -77,8 +77,8 @@ static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__Node *n, 
     const PgQuery__TypeCast *cast = n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST ? n->type_cast : NULL;
     const struct kl_enum_scope enums = kl_sql__enum_scope(&s->b);
     struct kl_expr *text;
-    /* If parameter types are being inferred, fall back to DuckDB, because the code that generates its SQL reports array
-     * types to the client. */
+    /* While parameter types are being inferred, fall back to DuckDB, because only the DuckDB SQL generator reports
+     * array types for parameters. */
     if (cast == NULL || cast->type_name->n_array_bounds != 1 || s->b.eb.inferred != NULL ||
         kl_sql__enum_of_type(&enums, cast->type_name) != NULL) {
         return kl_planner__decline(s->p, "this array");
@@ -167,8 +167,8 @@ static enum kl_rc bind_json(
     }
     KL_TRY(new_list(p, 1, width, ret));
     KL_TRY(kl_sql__bind_expr(&s->b, f->args[0], &json, p->err));
-    /* If the type of an uncast parameter is being inferred, fall back to DuckDB, because the code that generates its
-     * SQL reports that type to the client. */
+    /* While parameter types are being inferred, an untyped argument falls back to DuckDB, because the DuckDB SQL
+     * generator determines the type that is reported to the client. */
     bool fits = json->type.id == KL_T_JSON || (kl_expr__is_unknown(json) && s->b.eb.inferred == NULL);
     if (!fits || kl_expr_volatile(json)) {
         return kl_planner__decline(p, "this call");

@@ -78,7 +78,7 @@ struct kl_slice kl_sql_namespace_of(
     }
     ns = ns.len > 0 ? kl_cat_resolve_namespace(cat, ns) : find_in_search_path(cat, s, name);
     uint64_t number = kl_temporary_number(ns);
-    /* the temporary namespace of another connection maps to a name that never exists */
+    /* hide another connection's temporary namespace by returning "pg_temp", a name that never exists in the catalog */
     return number != 0 && number != own ? KL_S("pg_temp") : ns;
 }
 
@@ -220,7 +220,8 @@ enum kl_rc kl_sql__readable_table(
         KL_TRY(kl_sql__find_table(ctx, name, ret, err));
     }
     if ((*ret)->id >= KL_ROWS_TABLE_BASE || kl_auth_has_policy_filter(ctx->session, *ret)) {
-        return KL_OK; /* the table is private to the statement, or its policies control access per row */
+        /* No role check is needed: the table is private to the statement, or its policies control access per row. */
+        return KL_OK;
     }
     enum kl_role role = kl_auth_role_for_table(ctx->session, *ret);
     return ctx->live ? may_subscribe(role, *ret, err) : kl_auth_may_read(role, *ret, err);
@@ -358,7 +359,7 @@ static const char *name_of(const PgQuery__Node *n, int *strength, unsigned depth
     const char *name = NULL;
     *strength = 2;
     if (depth > MAX_DEPTH) {
-        n = NULL; /* an expression this deep cannot be planned anyway */
+        n = NULL; /* stop searching for a name, because an expression this deep cannot be planned anyway */
     }
     switch (n ? n->node_case : PG_QUERY__NODE__NODE__NOT_SET) {
     case PG_QUERY__NODE__NODE_COLUMN_REF:
@@ -369,7 +370,8 @@ static const char *name_of(const PgQuery__Node *n, int *strength, unsigned depth
         return name ? name : name_of(n->a_indirection->arg, strength, depth + 1);
     case PG_QUERY__NODE__NODE_FUNC_CALL:
         if (n->func_call->n_args == 1 && kl_slice_eq_str(kl_sql__func_name(n->func_call), KL_COMMITTED_SEQ)) {
-            /* skip the :committed_seq call that seq_columns.c added, which is not part of the client's statement */
+            /* name the column after the argument, because seq_columns.c added this internal :committed_seq call to the
+             * client's statement */
             return name_of(n->func_call->args[0], strength, depth + 1);
         }
         name = last_string(n->func_call->funcname, n->func_call->n_funcname);

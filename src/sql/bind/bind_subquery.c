@@ -28,7 +28,7 @@ struct comparison {
     struct kl_expr *left;
     struct kl_slice op;
     const PgQuery__Node *target;
-    enum kl_expr_test test; /* the result that the comparison must have: true, false or unknown */
+    enum kl_expr_test test; /* truth value that the comparison must yield: true, false or unknown */
 };
 
 /* The unbound remainder of a subquery: the tables that have no scope yet, and the conditions that have not been

@@ -53,7 +53,7 @@ enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct k
         }
     }
     if (pg >= KL_PG_NAME && pg <= KL_PG_REGROLE && pg != KL_PG_UNKNOWN && !open) {
-        /* these types exist only in casts and cannot be column types */
+        /* PostgreSQL's internal types, such as name and regrole, are accepted in casts but cannot be column types */
         *ret = kl_pg_type(pg);
         return KL_OK;
     }

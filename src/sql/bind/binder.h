@@ -33,7 +33,7 @@ struct kl_binder {
     bool deleted_is_false;
     bool tombstones; /* true if the scan also returns deleted rows */
     bool excluded;   /* true if EXCLUDED (of ON CONFLICT) is in scope; its columns follow _seq in the row */
-    bool any_width;  /* true if a * expands to the columns of a function, which only DuckDB can determine */
+    bool any_width;  /* true if a `*` covers a function in FROM whose columns only DuckDB can determine */
     /* name of the current clause if it does not allow column references, for the error message; otherwise NULL */
     const char *no_columns;
     struct kl_agg *aggs; /* the aggregate calls bound so far */
@@ -43,7 +43,7 @@ struct kl_binder {
     /* set while binding the clauses of a SELECT that may call aggregates and window functions (bind_group.h) */
     struct kl_stage_binder *stages;
     uint8_t uses;               /* enum kl_plan_uses flags of the expressions bound so far */
-    const PgQuery__Node *where; /* WHERE clause of the SELECT being bound; RANK() takes its text search from there */
+    const PgQuery__Node *where; /* WHERE clause of the SELECT being bound, whose text search RANK() scores */
     /* Set only when inferring the type of an expression without a relation in scope (duck_print_infer.c). Returns the
      * type of a column, or KL_T_NULL if it is unknown. Expressions that are bound in this mode are never evaluated. */
     struct kl_type (*column_type)(const void *ctx, const PgQuery__ColumnRef *ref);
@@ -276,7 +276,8 @@ enum kl_rc kl_sql__check_deleted(struct kl_binder *b, const PgQuery__Node *where
 enum kl_rc kl_sql__check_deleted_select(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err);
 
 /* ---- seq_columns.c ---- */
-#define KL_COMMITTED_SEQ ":committed_seq" /* function that rejects the provisional _seq of an uncommitted row */
+#define KL_COMMITTED_SEQ                                                                                               \
+    ":committed_seq" /* internal function that fails on the provisional _seq (row version) of an uncommitted row */
 struct kl_seq_outputs {
     /* the result columns that hold a row version (_seq): those of the SELECT or RETURNING list, and those of an
      * INSERT's source query */
@@ -342,7 +343,7 @@ struct kl_access_input {
     /* LIMIT and OFFSET; limit is NULL if all rows are needed rather than only the first in `order` */
     const struct kl_expr *limit, *offset;
     bool count_only; /* true if rows are only counted, so that no column is read */
-    /* the aggregates, if they are the only result needed and there is no grouping, other relation or further
+    /* the query's aggregates if it needs nothing else from the rows, and has no grouping, other relation or further
      * condition */
     const struct kl_agg *aggs;
     size_t n_aggs;

@@ -130,7 +130,8 @@ static enum kl_reach reach_query(const struct facts *f) {
         enum kl_reach reach = reach_inside(f->p, r->more[i]);
         best = KL_MAX(best, reach);
     }
-    for (size_t i = 0; i < f->n; i++) { /* these conditions will be pushed down into the relation's query */
+    /* Count the outer conditions too, because they will be pushed down into the relation's query. */
+    for (size_t i = 0; i < f->n; i++) {
         best = KL_MIN(best, f->list[i].reach);
     }
     return KL_MAX(best, KL_REACH_FEW);
@@ -313,7 +314,8 @@ enum kl_rc kl_sql__order_joins(
         }
     }
     for (size_t i = 0; s.n == 0 && i < q->n_relations; i++) {
-        /* Only outer-joined relations may be left to start with, as in (SELECT 1) a LEFT JOIN b. */
+        /* If no join order was found, try starting with an outer-joined relation. This is needed for queries such as
+         * (SELECT 1) a LEFT JOIN b. */
         KL_TRY(try_start(p, q, q->relations[i], &s));
     }
     for (size_t i = 0; s.n > 0 && i < q->where.n; i++) {

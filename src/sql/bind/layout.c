@@ -12,7 +12,7 @@
 /* A list of distinct variables, in order of first occurrence. A variable identifies one column of one relation
  * (query.h). */
 struct variables {
-    struct kl_mapping m; /* a mapping that adds the variables of an expression to this list */
+    struct kl_mapping m; /* expression visitor that adds each variable it finds to this list */
     const struct kl_expr **list;
     size_t n, cap;
 };
@@ -507,7 +507,7 @@ enum kl_rc kl_sql__lay_out_shared(struct kl_planner *p, const struct kl_query_bl
     KL_TRY(kl_planner__new_query(p, q, &whole));
     KL_TRY(kl_planner__new_relation(p, NULL, q, &r));
     for (size_t c = 0; c <= q->select.n_output; c++) {
-        /* includes the extra column after the query's outputs, which is always TRUE */
+        /* the loop also covers the marker column that follows the query's outputs and is always TRUE */
         struct kl_expr *column;
         /* the type is irrelevant; only the column number is used */
         KL_TRY(kl_planner__variable(p, r, c, KL_TYPE(BOOLEAN), true, &column));

@@ -189,7 +189,7 @@ struct mentions {
     struct relations relations;
     const struct kl_cat *cat;
     const struct kl_table *view, *table;
-    struct mention *at; /* one entry for each byte of the view's SQL text */
+    struct mention *at; /* table references in the view's SQL text, indexed by byte offset */
 };
 
 static void note_mention(void *ctx, struct kl_slice ns, struct kl_slice name) {

@@ -62,7 +62,8 @@ struct kl_relation {
     struct kl_slice name;
     struct kl_table *table;
     const struct kl_query_block *query; /* the query that produces the rows, if `table` is NULL */
-    /* further queries of a set operation; the next three fields are as in struct kl_step */
+    /* the further queries of a set operation; n_more, operation and is_distinct have the same meaning as in struct
+     * kl_step */
     const struct kl_query_block **more;
     size_t n_more;
     enum kl_set_operation operation;
@@ -98,7 +99,7 @@ struct kl_planner {
     unsigned n_relations;
     const struct kl_policy_filter
         *policy_filters[KL_RELATIONS_MAX]; /* policy filter of each relation, indexed by relation number */
-    size_t work;                           /* number of nodes visited so far; limited by kl_planner__charge */
+    size_t work;                           /* number of nodes visited while planning; limited by kl_planner__charge */
     size_t repeated; /* number of expression nodes that have been substituted for column references */
     uint8_t uses;    /* enum kl_plan_uses flags of the statement */
     unsigned n_shared;
@@ -192,7 +193,7 @@ enum kl_reach {
     KL_REACH_ONE,    /* at most one row, found by a unique key */
     KL_REACH_FEW,    /* a few rows, found by equalities on an index */
     KL_REACH_RANGE,  /* the rows in a value list or range of an index */
-    KL_REACH_HASHED, /* all rows are read once, and then looked up by an equality with an earlier relation */
+    KL_REACH_HASHED, /* all rows are read once into a hash table, which an equijoin then probes */
     KL_REACH_ALL,
 };
 /* Estimates how many rows of r must be read under conditions c, assuming that the current rows of all relations except

@@ -76,7 +76,7 @@ static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], bool
     }
     KL_TRY(kl_expr__compare(s->p->eb, KL_OP_EQ, l->expr, r->expr, 0, &equal, s->p->err));
     *ret = is_right ? r : l;
-    if (a.id != b.id) { /* for different integer types, the merged column has the wider one */
+    if (a.id != b.id) { /* if the USING columns have different integer types, the merged column gets the wider type */
         struct kl_scope_column *wider = KL_ARENA_NEW(&s->p->scratch, struct kl_scope_column);
         if (wider == NULL || !kl_type_common(a, b, &a)) {
             return kl_sql__no_memory(s->p->err);

@@ -33,7 +33,7 @@ struct kl_scope_recursion {
 };
 /* Usage counts of a WITH item, and its materialized form if it has one. */
 struct kl_scope_with_use {
-    unsigned n_named; /* number of references in the statement's text, or 0 if they were not counted */
+    unsigned n_named; /* number of references to the WITH item in the statement, or 0 if not counted */
     unsigned n_bound;
     /* the plan step that materializes the WITH item, or NULL; `query` and `row` are valid only if it is set */
     const struct kl_step *shared;

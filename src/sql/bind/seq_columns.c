@@ -21,10 +21,11 @@
 
 struct column {
     const char *rel, *name;
-    int position;    /* position in the select list, as in struct kl_seq_output, or BY_NAME */
-    bool is_seq;     /* true if the column holds a _seq */
-    bool is_hidden;  /* true for the _seq column of a table, which * omits */
-    bool is_neutral; /* true for NULL or an integer constant, which can share a column with a _seq */
+    int position;   /* position in the select list, as in struct kl_seq_output, or BY_NAME */
+    bool is_seq;    /* true if the column holds a row version (_seq) */
+    bool is_hidden; /* true for the _seq column of a table, which * omits */
+    /* True for NULL or an integer constant, which may appear in the same result column as _seq values. */
+    bool is_neutral;
     /* the select list expression that produces the column, or NULL if that expression is not in this parse tree */
     PgQuery__Node *source;
 };
@@ -181,7 +182,8 @@ typedef void visit_fn(struct pass *p, const struct scope *s, PgQuery__Node *n);
 /* Calls `visit` for the nearest descendant nodes of a protobuf message. */
 static void each_child(struct pass *p, const struct scope *s, ProtobufCMessage *m, visit_fn *visit) {
     const ProtobufCMessageDescriptor *d = m->descriptor;
-    if (d == &pg_query__node__descriptor) { /* all fields of a node are one union of pointers */
+    /* A Node is a union of message pointers, so any member (here `list`) gives its content. */
+    if (d == &pg_query__node__descriptor) {
         PgQuery__Node *n = (PgQuery__Node *)m;
         if (n->node_case != PG_QUERY__NODE__NODE__NOT_SET) {
             each_child(p, s, &n->list->base, visit);
@@ -190,7 +192,7 @@ static void each_child(struct pass *p, const struct scope *s, ProtobufCMessage *
     }
     for (const ProtobufCFieldDescriptor *f = d->fields; f < d->fields + d->n_fields; f++) {
         if (f->type != PROTOBUF_C_TYPE_MESSAGE || (f->flags & PROTOBUF_C_FIELD_FLAG_ONEOF)) {
-            continue; /* the only other protobuf oneof holds the value of a constant */
+            continue; /* skip oneof fields: outside Node, the only oneof holds a constant's value */
         }
         ProtobufCMessage **items = (ProtobufCMessage **)((char *)m + f->offset);
         size_t n = 1;
@@ -297,7 +299,8 @@ static bool call_is_seq(struct pass *p, const struct scope *s, PgQuery__FuncCall
     struct kl_slice name = kl_sql__func_name(f);
     bool selects = is_one_of(name, selecting) && f->n_args > 0 && f->n_args < 3;
     compare(p, s, f->agg_filter);
-    for (size_t i = 0; i < f->n_agg_order; i++) { /* the sort keys of WITHIN GROUP are inputs of the computation */
+    /* An aggregate computes its result from its WITHIN GROUP keys, but only compares ordinary ORDER BY keys. */
+    for (size_t i = 0; i < f->n_agg_order; i++) {
         if (f->agg_within_group) {
             compute(p, s, f->agg_order[i]->sort_by->node);
         } else {
@@ -516,7 +519,7 @@ static void add_item(struct pass *p, struct scope *s, PgQuery__Node *n) {
         if (j->alias != NULL) {
             add_relation(p, s, own.columns, NULL, j->alias);
         }
-    } else { /* a function, whose columns never hold a _seq */
+    } else { /* the FROM item is a function, whose columns never hold a row version (_seq) */
         const PgQuery__Alias *a = n->node_case == PG_QUERY__NODE__NODE_RANGE_FUNCTION ? n->range_function->alias : NULL;
         each_child(p, s, &n->base, compute);
         for (size_t i = 0; a != NULL && i < a->n_colnames; i++) {
@@ -608,7 +611,8 @@ static void find_cte_columns(struct pass *p, const struct scope *s, PgQuery__Com
     cte->columns = select_columns(p, s, select->larg);
     rename_columns(&cte->columns, item->aliascolnames, item->n_aliascolnames);
     for (size_t i = 0; i < cte->columns.n; i++) {
-        /* the recursive term of the WITH item will already have read these columns */
+        /* A NULL or integer constant in the initial query counts as an ordinary value here, because the recursive term
+         * reads the column before the two branches are merged. */
         cte->columns.at[i].is_neutral = false;
     }
     struct columns recursive = select_columns(p, s, select->rarg);
@@ -709,7 +713,8 @@ static struct columns statement_columns(struct pass *p, PgQuery__Node *n, struct
     return query_columns(p, NULL, n);
 }
 
-/* Lists the _seq columns of a result. The _seq that * adds over HTTP is found by its name. */
+/* Lists the result columns that hold a _seq. Over HTTP, * adds a _seq column, which is listed by name instead of by
+ * position. */
 static const struct kl_seq_output *list_outputs(struct pass *p, const struct columns *columns, size_t *ret_n) {
     struct kl_seq_output *list = KL_ARENA_ARRAY(p->arena, struct kl_seq_output, columns->n + 1);
     bool is_name_taken = false;
@@ -745,7 +750,7 @@ static bool may_name_seq(const char *text) {
 
 /* Returns false if the statement cannot refer to a _seq, so that most statements skip the analysis in this file. */
 static bool may_use_seq(struct pass *p, const char *text, PgQuery__Node *statement) {
-    if (p->ctx->live) { /* subscriptions read committed rows only */
+    if (p->ctx->live) { /* subscriptions read only committed rows, so they never see a provisional _seq */
         return false;
     }
     if (p->ctx->n_cte_results > 0 || may_name_seq(text)) {

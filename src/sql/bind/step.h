@@ -20,7 +20,7 @@ struct kl_subquery_input {
     /* outer parameters of the subquery; like `left`, they are bound in the enclosing scope */
     struct kl_expr *const *outer_params;
     size_t n_outer_params;
-    struct kl_expr *const *left; /* for ANY and ALL, the left operands of `(left..) op (row of the subquery)` */
+    struct kl_expr *const *left; /* for ANY and ALL, the operands that are compared with each row of the subquery */
     size_t n_left;
     struct kl_slice op;
     bool is_volatile; /* true if the subquery contains a volatile expression */

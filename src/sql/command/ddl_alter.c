@@ -538,7 +538,7 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
     KL_TRY(need_single_operation(p));
     kl_sql__plan_set_table(p->plan, t);
     if (p->plan->kind == KL_PLAN_ALTER_TABLE) {
-        /* some operations have turned the plan into CREATE_INDEX or DROP_INDEX */
+        /* the kind may differ, because some ALTER TABLE operations are planned as CREATE_INDEX or DROP_INDEX */
         p->plan->alter = a;
     }
     return KL_OK;

@@ -119,7 +119,7 @@ enum kl_rc kl_sql__take_type(
         with_zone |= kl_sql__at_word(p, "with");
         const char *before = p->tok.text.ptr;
         more = take_type_word(p);
-        if (more) { /* the type name now extends to the next token, excluding white space */
+        if (more) { /* extend the type name over the words just consumed, excluding trailing white space */
             struct kl_slice words = kl_slice_trim(kl_slice(before, (size_t)(p->tok.text.ptr - before)));
             end = words.ptr + words.len;
         }
@@ -157,7 +157,8 @@ enum kl_rc kl_sql__take_type(
     }
     *ret_serial = is_one_of(first, small) || is_one_of(first, plain) || is_one_of(first, big);
     if (ret->id == KL_T_TIMESTAMP && with_zone && p->ctx->session->connection) {
-        /* over HTTP, WITH TIME ZONE still yields TIMESTAMP, because clients depend on that */
+        /* WITH TIME ZONE selects DATETIME only for PostgreSQL connections. Over HTTP the type stays TIMESTAMP, because
+         * existing clients depend on that. */
         *ret = KL_TYPE(DATETIME);
     }
     return take_declared(start, end, *ret, ret_declared);
@@ -170,7 +171,7 @@ static bool default_call(struct kl_parser *p, struct kl_type type, enum kl_defau
     static const struct {
         const char *name;
         enum kl_default_kind kind;
-        bool bare; /* true if the parentheses may be omitted */
+        bool bare; /* true if the function may be called without parentheses */
     } known[] = {{"now", KL_DEFAULT_NOW, false}, {"current_timestamp", KL_DEFAULT_NOW, true},
         {"localtimestamp", KL_DEFAULT_NOW, true}, {"transaction_timestamp", KL_DEFAULT_NOW, false},
         {"current_date", KL_DEFAULT_NOW, true}, {"snowflake_id", KL_DEFAULT_SNOWFLAKE, false},

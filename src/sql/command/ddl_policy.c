@@ -121,7 +121,7 @@ static enum kl_rc take_condition(struct kl_parser *p, const char *words, const c
     struct kl_slice text;
     if (kl_sql__take(p, words)) {
         struct kl_parser ahead = *p;
-        /* parsed here only so that syntax errors are reported with a position */
+        /* parse the condition on a copy of the parser, only so that syntax errors are reported with a position */
         KL_TRY(kl_sql__take_check(&ahead, &text));
         KL_TRY(kl_sql__take_parens(p, &text));
         KL_TRY(kl_sql__plan_dup(p->plan, text, &text, p->err));

@@ -125,7 +125,7 @@ enum kl_rc kl_sql__take_query(struct kl_parser *p, bool *ret_with_data, struct k
         return kl_sql__unavailable(p->err, "WITH CHECK OPTION");
     }
     KL_TRY(kl_sql__bind_part(p, p->ctx, query));
-    char *text; /* converted to PostgreSQL's syntax, because the text is parsed again later */
+    char *text; /* the query in PostgreSQL's syntax, because it is parsed again later */
     KL_TRY(kl_sql__plain_text(kl_slice_trim(query), p->arena, &text, p->err));
     *ret = kl_slice_str(text);
     return KL_OK;
@@ -170,8 +170,8 @@ enum kl_rc kl_sql__take_name_list(struct kl_parser *p) {
     return kl_sql__need_punct(p, ')');
 }
 
-/* Checks the column count only for a plan of the native executor, because that of other plans is not known before they
- * run. */
+/* The list of column names is checked only if the query has a native plan, because the column count of other plans is
+ * unknown until they run. */
 enum kl_rc kl_sql__check_name_list(struct kl_parser *p, const char *label) {
     const struct kl_plan *q = p->plan->query;
     if (q->kind == KL_PLAN_SELECT && p->plan->n_columns > q->select->n_output) {

@@ -51,7 +51,8 @@ static struct kl_slice take_unquoted(struct kl_parser *p) {
 static enum kl_rc take_address(struct kl_parser *p, const char *label, const char **ret) {
     struct kl_slice text;
     if (kl_sql__at_word(p, label) && p->scan.cur < p->scan.end && isspace((unsigned char)*p->scan.cur)) {
-        kl_sql__advance(p); /* without white space after it, the word would be the start of a host name */
+        /* Skip the keyword. If no white space followed it, it would be the start of a host name instead. */
+        kl_sql__advance(p);
     }
     int at = kl_sql__here(p);
     if (p->tok.kind == KL_TOK_END || p->tok.punct == ';') {

@@ -274,8 +274,8 @@ enum kl_rc kl_sql__parse_show(struct kl_parser *p) {
     return rc;
 }
 
-/* The name may be preceded by TABLE, VIEW or TOPIC. If no name follows such a keyword, the keyword is itself the
- * name. */
+/* In DESCRIBE, the name may be preceded by TABLE, VIEW or TOPIC. If no name follows such a keyword, the keyword is
+ * itself the name. */
 enum kl_rc kl_sql__parse_describe(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_table *t;
@@ -310,7 +310,8 @@ enum kl_rc kl_sql__parse_kill(struct kl_parser *p) {
         KL_TRY(kl_sql__need(p, "live query"));
     }
     if (kind == KL_PLAN_KILL_LIVE || kind == KL_PLAN_KILL_JOB) {
-        /* any user may kill their own queries and sessions, so those need no privilege here */
+        /* KILL QUERY and KILL SESSION need no privilege check here, because any user may kill their own queries and
+         * sessions */
         KL_TRY(kl_auth_may(p->ctx->session->role, kind == KL_PLAN_KILL_JOB ? KL_MAY_JOBS : KL_MAY_KILL_LIVE, p->err));
     }
     kl_sql__start_plan(p, kind);

@@ -42,7 +42,8 @@ static bool add_up(const struct kl_agg *agg, const struct values *v, struct kl_a
         s->value = kl_val_decimal(sum, 0);
         return true;
     }
-    const __int128 small = (__int128)1 << 110; /* a full batch of values below this sums to fewer than 38 digits */
+    /* Below this magnitude, the sum of a full batch cannot exceed the 38 digits of DECIMAL. */
+    const __int128 small = (__int128)1 << 110;
     bool fits = (s->count == 0 || s->value.scale == c->type.scale) && sum < small && sum > -small;
     for (size_t i = 0; fits && i < v->n; i++) {
         __int128 x = c->decimals[v->rows[i]];

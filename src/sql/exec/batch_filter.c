@@ -22,7 +22,7 @@ struct kl_batch_test {
     size_t slot;
     unsigned keeps; /* bit mask of the comparison results (less, equal, greater) that pass the test */
     struct kl_val value;
-    kl_expr_cmp_fn *cmp; /* compares a cell with the value; if NULL, every non-NULL cell counts as equal */
+    kl_expr_cmp_fn *cmp; /* compares a column value with `value`; if NULL, every non-NULL value counts as equal */
 };
 
 /* ---- running tests ---- */
@@ -219,7 +219,8 @@ static struct kl_batch_test *test_of_cmp(struct builder *m, const struct kl_expr
         [KL_OP_GE] = GREATER | EQUAL};
     unsigned k = keeps[e->op], mirrored = (k & EQUAL) | (k & LESS) << 2 | (k & GREATER) >> 2;
     if (m->ev.until_change_us != NULL && kl_expr__tracks_clock(e)) {
-        /* A comparison with the clock runs per row, to record in until_change_us when its result changes. */
+        /* A comparison with the current time is not vectorized, because it must record for each row, in
+         * until_change_us, when its result will change. */
         return NULL;
     }
     return slot_of(m, e->args[0]) >= 0 ? comparison(m, e->args[0], e->args[1], k, negate)

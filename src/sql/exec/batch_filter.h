@@ -32,7 +32,7 @@ struct kl_batch_reader_options {
     struct kl_source *source; /* must implement batch(); remains owned by the caller */
     const struct kl_expr *condition;
     struct kl_eval *ev;
-    struct kl_val *row; /* must equal ev->row; the source's slots start at row[first] */
+    struct kl_val *row; /* row to fill, which must equal ev->row; the source's columns start at row[first] */
     /* Position of the source's first column in `row`, and the number of its columns. The condition reads only the first
      * source->n_first of them. */
     size_t first, n_slots;

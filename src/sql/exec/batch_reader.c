@@ -7,7 +7,7 @@
 
 #include <stdlib.h>
 
-#define CHECK_EVERY 256 /* rows between deadline checks, and rows to read singly before trying a batch again */
+#define CHECK_EVERY 256 /* number of rows between deadline checks, and between attempts to resume reading in batches */
 #define BATCH_STEPS 4000
 #define FEW_ROWS 16 /* for a batch of at most this many rows, building column vectors is not worthwhile */
 

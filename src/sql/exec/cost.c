@@ -20,7 +20,7 @@
 #define MAX_ESTIMATE 1e15       /* upper limit of estimates, which keeps their products finite */
 #define MAX_VISITS 1000         /* maximum number of join orders to examine, because they multiply in nested queries */
 #define ARRAY_ROWS 10           /* assumed number of rows from a function in FROM */
-/* assumed number of distinct values from which those of VALUES or a set-returning function are drawn */
+/* assumed number of distinct values in a column that is joined with VALUES or a set-returning function */
 #define LIST_DOMAIN 200
 
 #define SAMPLE_MIN_COST 1500 /* estimated cost above which sampling rows is worthwhile */
@@ -36,7 +36,7 @@ struct estimator {
     struct kl_eval *ev;
     unsigned visits;
     bool may_sample;
-    const struct kl_select *query; /* first join order of the query being estimated; identifies that query */
+    const struct kl_select *query; /* identifies the query being estimated by its first join order */
     /* Cached sample results per relation, which has a different join step in each join order. */
     struct sample {
         const struct kl_select *query;
@@ -48,8 +48,8 @@ struct estimator {
     struct list_size {
         const struct kl_select *query;
         const struct kl_step *step;
-        /* Number of values in the list, and estimated number of distinct values in the joined table, which are assumed
-         * to have equally many rows each. */
+        /* `rows` is the number of rows from VALUES or the set-returning function. `domain` is the estimated number of
+         * distinct values in the joined table, assuming that each value has the same number of rows. */
         double rows, domain;
     } lists[MAX_SAMPLES];
     size_t n_lists;
@@ -59,7 +59,7 @@ struct estimator {
 struct runs {
     double times;
     double outer_rows; /* number of rows in the largest table of the enclosing loops */
-    bool has_values;   /* whether ev->outer_params holds this query's actual values */
+    bool has_values;   /* whether ev->outer_params holds actual values that the estimate can use */
     bool first_only;   /* only the first row is needed, as for EXISTS */
 };
 
@@ -182,7 +182,7 @@ struct list_count {
     struct kl_sink sink;
     /* the first join step, which is VALUES or a set-returning function and is followed by a table */
     const struct kl_step *list;
-    struct kl_eval ev; /* evaluation context whose row holds the current list row */
+    struct kl_eval ev; /* evaluation context for the current row of the VALUES list or set-returning function */
     struct kl_val *row;
     double uncounted; /* row estimate for a value that has too many rows to count */
     double n, found;
@@ -277,7 +277,7 @@ static void count_list(struct estimator *p, const struct kl_select *sel) {
 
 struct step_cost {
     double cost; /* total cost of all executions of the step */
-    double rows; /* rows that pass the step, per execution */
+    double rows; /* number of rows per execution on which the join condition is evaluated */
     double read; /* rows on which `on` is evaluated, per execution */
     double size; /* number of rows in the step's table or query */
 };
@@ -438,8 +438,8 @@ static struct kl_query_cost estimate_order(struct estimator *p, const struct kl_
         *(step->query != NULL && kl_step_runs_once(step) && at.times <= 1 ? &once : &cost) += s.cost;
         at.outer_rows = KL_MAX(at.outer_rows, s.size);
         if (prunes && kl_joins__known_keys(sel, step) > 0 && rows * s.rows > wanted) {
-            /* For input in random order, this fraction of the rows ranks within the LIMIT when it arrives; the others
-             * are skipped. */
+            /* Estimate the fraction of rows that enter the top-N sorter of ORDER BY with LIMIT, assuming that they
+             * arrive in random order. The join skips all other rows. */
             double fraction = wanted * (1 + log(rows * s.rows / KL_MAX(wanted, 1))) / (rows * s.rows);
             s.read *= fraction;
             s.rows *= fraction;

@@ -14,7 +14,8 @@ enum kl_agg_kind {
     KL_AGG_AVG,
     KL_AGG_BOOL_AND,
     KL_AGG_BOOL_OR,
-    /* in its struct kl_agg, `second` is the fraction, and `order` is the sort order of the argument */
+    /* for the two percentile aggregates, kl_agg.second is the fraction, and kl_agg.order is the sort order of the
+     * argument */
     KL_AGG_PERCENTILE_CONT,
     KL_AGG_PERCENTILE_DISC,
     /* The remaining kinds concatenate their input, so their result is a string that grows with each value. */
@@ -95,8 +96,8 @@ struct kl_select_limits {
     /* The maximum number of rows to scan, or 0 for no limit. A longer scan fails with KL_E_COSTLY before anything is
      * sent to the sink, so that the caller can run the query elsewhere. */
     uint64_t max_scan_rows;
-    /* One of the column value ranges by which the source skips rows, or NULL. With ORDER BY and LIMIT, the executor
-     * narrows it to the values that can still make it into the result. */
+    /* A range of column values outside which the source skips rows, or NULL. With ORDER BY and LIMIT, the executor
+     * narrows the range to the values that can still appear in the result. */
     struct kl_range_values *top_n_range;
 };
 /* Runs a query: reads the source until it ends or the limit is reached, and calls the sink's begin, row and end. Does

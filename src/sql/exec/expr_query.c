@@ -9,7 +9,7 @@
 #include <stdlib.h>
 
 #define TEST_STEPS 50
-#define RUN_STEPS 100     /* CPU steps (struct kl_steps) for starting one run */
+#define RUN_STEPS 100     /* CPU steps (struct kl_steps) charged for starting one run of a subquery */
 #define REPLAN_FACTOR 4   /* the join order is chosen again if a run costs this many times the estimate */
 #define PLANNING_COST 200 /* approximate cost of choosing a join order */
 

@@ -16,7 +16,7 @@
 #include "sql/expr/slots.h"
 
 #define ROW_STEPS 100           /* CPU steps (struct kl_steps) per row, so that long joins check their deadline */
-#define MATERIALIZE_MIN_COST 64 /* materializing a step is not considered until it has cost this much */
+#define MATERIALIZE_MIN_COST 64 /* minimum cost that a join step must incur before its rows may be materialized */
 #define FILTERED_PER_ROW 16     /* filtering this many rows out of a batch costs as much as reading one row */
 #define MATERIALIZE_FACTOR 3    /* materializing a row costs this many times as much as reading it */
 
@@ -154,7 +154,8 @@ static enum kl_rc next_from_batches(const struct loop *l, const struct kl_expr *
 /* Reads the next row from the step's source and charges its cost. Rows that fail `condition` may be skipped. */
 static inline enum kl_rc next_from_source(const struct loop *l, const struct kl_expr *condition, struct kl_err *err) {
     struct kl_step_run *run = l->run;
-    uint64_t before = l->ev->budget->spent; /* the source itself charges the cost budget for the rows that it skips */
+    /* The cost is measured as a difference, because the source itself charges the budget for rows that it skips. */
+    uint64_t before = l->ev->budget->spent;
     bool in_batches = run->batches != NULL || kl_should_use_batches(run->source, run->n_opened_rows++, l->ev);
     enum kl_rc rc = in_batches ? next_from_batches(l, condition, err)
                                : run->source->next(run->source, l->row + l->step->first, err);
@@ -237,8 +238,8 @@ static bool should_materialize(const struct loop *l) {
         bool scans = kl_access_reads_all(l->step->path);
         wants = run->spent >= fixed_path_cost * (scans ? 1 : MATERIALIZE_FACTOR) ||
                 run->spent / run->stats.loops >= fixed_path_cost / 2;
-        /* Also materialize after two full scans or twice the table's rows, because the table size may be a guess and
-         * batched rows add little cost. */
+        /* Also materialize the table after two full scans, or after reading twice its row count. The cost comparison is
+         * not enough, because the table size may be a guess and rows that are read in batches are charged little. */
         wants |= scans && (run->n_complete_reads >= 2 || run->stats.read >= 2 * run->table_rows);
     }
     return kl_eval_pick(l->ev, 4, !wants) == 0;
@@ -422,14 +423,14 @@ static inline enum kl_rc next_match(const struct loop *l, struct kl_err *err) {
             KL_TRY(check_past_limit(l, &deciding_key, err));
         }
         bool is_past_limit = deciding_key != SIZE_MAX;
-        /* The rows are known to be sorted only among those that satisfy `on`, because `on` may equate a sort key with a
-         * constant, which the access path then ignores. */
+        /* Only a row that satisfies `on` may end the scan early. Other rows may be out of order, because the access
+         * path ignores a sort key that `on` equates with a constant. */
         bool may_end = is_past_limit && l->step == l->join->sel->steps && deciding_key < l->join->sel->n_presorted;
         if (!is_past_limit || may_end) {
             KL_TRY(test(l->step->on, l->ev, &meets, err));
         }
         if (meets && may_end) {
-            return KL_E_END; /* all later rows also sort past the limit */
+            return KL_E_END; /* the input is presorted, so all later rows also sort after the LIMIT */
         }
         if (meets) {
             run->has_match = true;

@@ -53,7 +53,7 @@ struct kl_step_stats {
 struct kl_query_order {
     const struct kl_select *select;    /* join order in use, or NULL if one must be chosen */
     const struct kl_select *safe;      /* fallback order, used once a run has cost more than safe_cost; may be NULL */
-    uint64_t expected_cost, safe_cost; /* estimated costs of one run in the chosen order and in the fallback order */
+    uint64_t expected_cost, safe_cost; /* estimated cost of one run with the join orders `select` and `safe` */
 };
 struct kl_step_run {
     struct kl_step_stats stats;
@@ -66,7 +66,7 @@ struct kl_step_run {
     uint64_t n_opened_rows;          /* number of rows read one by one since the source was opened or restarted */
     size_t n_filled;                 /* number of leading columns that the source's next() fills */
     uint64_t row_cost;
-    uint64_t spent; /* total cost of reading the table so far */
+    uint64_t spent; /* total cost of reading the join step's table so far */
     /* cost of reading the table by step->fixed_path, the path that ignores the outer row; 0 until it is computed */
     uint64_t fixed_path_cost;
     /* estimated number of rows on step->fixed_path, the access path that ignores the outer row */

@@ -9,7 +9,7 @@
 #include <stdlib.h>
 
 #define FEW_ROWS 48  /* lists of up to this many rows use insertion sort */
-#define TEXT_BYTES 7 /* string bytes per integer; the low byte holds the remaining length, or 8 if more follows */
+#define TEXT_BYTES 7 /* string bytes per 64-bit radix key; the key's low byte is the remaining length, capped at 8 */
 #define MAX_DEPTH 16 /* maximum number of radix passes per row; remaining ties use a comparison sort */
 #define SIGN ((uint64_t)1 << 63)
 
@@ -18,7 +18,7 @@ int kl_order_compare(const struct kl_order_key *order, size_t n, const struct kl
         const struct kl_order_key *k = &order[i];
         int c;
         if (a[i].null || b[i].null) {
-            c = (int)b[i].null - (int)a[i].null; /* the result for NULLS FIRST */
+            c = (int)b[i].null - (int)a[i].null; /* compare as for NULLS FIRST; the result is negated for NULLS LAST */
             c = k->nulls_first ? c : -c;
         } else if (a[i].type == b[i].type && (kl_type_is_integer(a[i].type) || kl_type_is_temporal(a[i].type))) {
             c = (a[i].i > b[i].i) - (a[i].i < b[i].i);

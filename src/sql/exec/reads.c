@@ -154,7 +154,8 @@ void kl_reads_narrow_to_limit(struct kl_reads *r, size_t mark, const struct kl_s
     }
     uint64_t at = kl_value_order(last), lo = k->descending ? at : 0, hi = k->descending ? UINT64_MAX : at;
     for (size_t i = sel->n_steps > 0 ? mark : 0; i < r->n; i++) {
-        /* Without join steps, the reads of the only table were recorded before the run started, so start at 0. */
+        /* In a plan without join steps, the table's reads were recorded before this run started, so the loop starts at
+         * 0 instead of at `mark`. */
         struct kl_read *x = &r->all[i];
         if (x->step == step) {
             x->lo = x->columns.range_col == col ? KL_MAX(x->lo, lo) : lo;

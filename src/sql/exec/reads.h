@@ -50,7 +50,8 @@ uint64_t kl_value_order(const struct kl_val *v);
 struct kl_reads {
     /* Input: rows may start to match as time passes, so bounds that depend on the clock must be ignored. */
     bool clock_adds_rows;
-    /* a subquery returned too many values to record each as a read, so no further subqueries are evaluated for this */
+    /* true once a subquery has returned too many values to record individually; no further subqueries are then
+     * evaluated to record reads */
     bool has_large_set;
     struct kl_read *all;
     size_t n, cap;

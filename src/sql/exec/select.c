@@ -25,7 +25,7 @@ struct run {
     const struct kl_select *sel;
     struct kl_eval *ev;
     struct kl_source *src;
-    struct kl_source matches; /* source of the rows that pass the filter; the input of grouping, windows and DISTINCT */
+    struct kl_source matches; /* yields the rows that pass the filter, as input for grouping, windows and DISTINCT */
     struct kl_batch_reader *batches; /* reads src once the scan has switched to batches; otherwise NULL */
     struct kl_sink *sink;
     const struct kl_select_limits *limits;

@@ -143,7 +143,7 @@ bool kl_set_keys(const struct kl_set *set, const struct kl_subquery *q, struct k
         const struct kl_val *key = &set->rows[i * set->width + q->key_slot];
         bool repeated = i > 0 && kl_val_cmp(key - set->width, key) == 0;
         if (!repeated && kl_val_cast(key, type, KL_CAST_EXPLICIT, arena, &ret->in[ret->n_in], NULL) == KL_OK) {
-            ret->n_in++; /* a key that cannot be cast equals no value of the column, and is skipped */
+            ret->n_in++; /* Count only keys that could be cast, because any other key equals no value of the column. */
         }
     }
     ret->none = ret->n_in == 0;

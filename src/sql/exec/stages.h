@@ -16,7 +16,7 @@
 struct kl_grouping {
     const struct kl_expr **keys;
     size_t n_keys;
-    size_t n_order; /* number of leading ORDER BY keys that are equal for all rows of a group */
+    size_t n_order; /* number of leading ORDER BY keys that are constant within a group */
 };
 
 /* The start or end of a window frame. */
@@ -45,7 +45,7 @@ struct kl_window {
     const struct kl_expr *distance;  /* BIGINT argument of LAG, LEAD, NTILE and NTH_VALUE; NULL means 1 */
     const struct kl_order_key *keys; /* PARTITION BY keys, followed by the ORDER BY keys */
     size_t n_keys, n_partition;
-    bool same_keys;       /* whether the keys equal those of the previous window */
+    bool same_keys;       /* whether this window's PARTITION BY and ORDER BY keys equal the previous window's */
     bool is_order_prefix; /* whether the query's ORDER BY starts with this window's keys */
     struct kl_frame_bound start, end;
     unsigned result; /* index of the function's result in ev->results */

@@ -278,8 +278,8 @@ static enum kl_rc recurse(struct queries *q, struct kl_step_run *run, struct kl_
         KL_TRY(q->to->row(q->to, row->vals, err));
         memcpy(q->own, row->vals, q->step->n_slots * sizeof(*q->own));
         enum kl_rc rc = run_one(q, q->step->more[0], &order, &q->sink, err);
-        /* An outer LIMIT might never have needed the failing row, so fall back to DuckDB, which either stops in time or
-         * fails too. */
+        /* If the recursive term fails on a value, fall back to DuckDB, because an outer LIMIT might not need the
+         * failing row. DuckDB either stops before that row or raises the same kind of error. */
         if (kl_joins__is_bad_value(rc) && q->ev->budget->limit != UINT64_MAX) {
             kl_err_clear(err);
             q->ev->budget->limit = 0;

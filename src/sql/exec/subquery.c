@@ -213,8 +213,8 @@ static struct kl_lookups *lookups_of(struct kl_subqueries *s, unsigned index) {
     return &s->lookups[index];
 }
 
-/* Loads the subquery's candidate rows into memory if that costs no more than the lookups so far. If the lookup path
- * uses no outer value, there is no such limit, because each lookup costs as much as loading all of them. */
+/* Loads the subquery's candidate rows into memory if that costs no more than the lookups so far. If the lookups use no
+ * outer value, the rows are loaded regardless of cost, because each lookup costs as much as loading all rows. */
 static enum kl_rc try_load_set(struct kl_eval *ev, unsigned index, struct kl_lookups *l, struct kl_err *err) {
     bool narrow = ev->subqueries->plan->subqueries[index]->is_narrow;
     l->next_try = narrow ? l->n * FIRST_TRY : UINT64_MAX;
@@ -266,6 +266,7 @@ enum kl_rc kl_subquery_eval(const struct kl_expr *e, struct kl_eval *ev, struct 
     }
     inner.params = args;
     inner.n_params = e->n_args;
-    inner.sets = NULL; /* the cached, sorted values of IN lists are valid only for the parameters that built them */
+    /* Do not reuse the cached IN lists, because they were built from the outer query's parameters. */
+    inner.sets = NULL;
     return eval_subquery(e, &inner, ret, err);
 }

@@ -20,10 +20,10 @@
 struct stage {
     struct kl_source source;
     struct kl_stage_input in;
-    struct kl_aggregator memory; /* only its arena is used, to hold the rows and their results */
+    struct kl_aggregator memory; /* used only for its arena, which holds the buffered rows and their window results */
     struct kl_val **rows;
     size_t n, cap;
-    size_t n_settled; /* number of leading rows that no unread row can precede; windows are computed over these */
+    size_t n_settled; /* number of leading rows that sort before all unread rows, so their windows can be computed */
     size_t n_ready, n_sent;
     const struct kl_order_key *tie_keys; /* keys of a window that has more keys than the input is sorted by, or NULL */
     struct kl_val *last;                 /* shallow copy of the last row read, which still borrows from the source */

@@ -12,8 +12,8 @@
 #include "sql/expr/node.h"
 #include "types/pg_type.h"
 
-/* maximum number of nodes, counting a shared node at each use; shared operands, such as a row before IN, multiply when
- * nested */
+/* maximum number of nodes in an expression, counting a shared node at each use; sharing, as of the row operand of IN,
+ * multiplies the count at each nesting level */
 #define MAX_SIZE 1000000
 /* expressions up to this many nodes are not charged to the CPU budget, because row limits bound their cost */
 #define LARGE_SIZE 256
@@ -50,7 +50,7 @@ enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, stru
     uint64_t size = 1;
     for (size_t i = 0; i < n; i++) {
         if (args[i]->type.id == KL_T_TEXT && kl_pg_is_array(args[i]->type)) {
-            /* An array is represented as TEXT, and would be mistaken for a string. */
+            /* Reject array arguments: an array is represented as TEXT, so the node would treat it as a string. */
             return kl_fail(err, KL_E_UNSUPPORTED, "an array is not supported here");
         }
         e->args[i] = args[i];
@@ -138,7 +138,7 @@ enum kl_rc kl_expr_param(
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_PARAM, type, NULL, 0, &e, err));
     e->eval = eval_param;
     e->index = index;
-    /* A typed parameter replaces a literal and so is never NULL, unless the client supplied it. */
+    /* A typed parameter that replaces a literal is never NULL. Parameters that the client supplies can be NULL. */
     bool nullable = b->client_params || type.id == KL_T_NULL;
     e->flags = KL_EXPR_STATEMENT | (nullable ? KL_EXPR_NULLABLE : 0);
     *ret = e;
@@ -205,8 +205,8 @@ bool kl_expr__is_strict(const struct kl_expr *e, uint32_t i) {
 static enum kl_rc eval_fixed_first(
     const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     for (uint32_t i = 0; i < e->n_args; i++) {
-        /* Skip values from enclosing queries, which counted as row-dependent columns when e was built. Evaluating them
-         * here too would double the work at each level of nested operators. */
+        /* Skip arguments that read values of an enclosing query, because they were treated as row-dependent when this
+         * node was built. Evaluating them early as well would double the work at each level of nested operators. */
         if (varies(e->args[i]) || e->args[i]->flags & KL_EXPR_OUTER_PARAM || !kl_expr__is_strict(e, i)) {
             continue;
         }

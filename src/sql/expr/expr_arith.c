@@ -102,7 +102,7 @@ static struct kl_type decimal_result(enum kl_expr_opcode op, struct kl_type l, s
     } else if (op == KL_OP_DIV) {
         scale = KL_MAX(wider, KL_DEC_QUOTIENT_SCALE);
     } else if (op == KL_OP_MOD && a.precision && b.precision) {
-        /* A remainder never exceeds either operand in magnitude. */
+        /* A remainder never exceeds either operand in magnitude, so the smaller number of integer digits suffices. */
         precision = KL_MIN(a.precision - a.scale, b.precision - b.scale) + wider;
     }
     t.scale = (uint8_t)KL_MIN(scale, 38);

@@ -145,7 +145,8 @@ static enum kl_rc case_conditions(struct kl_expr_builder *b, struct kl_expr **op
             const struct kl_expr *before = *operand;
             KL_TRY(kl_expr__cmp_resolve(b, KL_OP_EQ, operand, &conds[i], position, &cmps[i], err));
             for (size_t k = 0; *operand != before && k < i; k++) {
-                /* If the operand was cast for this condition, resolve the earlier comparisons again. */
+                /* If this WHEN value caused a cast of the CASE operand, the comparisons with the earlier WHEN values
+                 * must be resolved again. */
                 KL_TRY(kl_expr__cmp_resolve(b, KL_OP_EQ, operand, &conds[k], position, &cmps[k], err));
             }
         } else {

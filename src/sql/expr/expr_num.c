@@ -95,7 +95,9 @@ enum kl_rc kl_expr__float_op(
         KL_UNREACHABLE();
     }
     if (type == KL_T_FLOAT) {
-        v = (float)v; /* double rounding is harmless, because a double has more than twice a float's precision */
+        /* Rounding to double and then to float gives the same result as rounding once, because a double has more than
+         * twice a float's precision. */
+        v = (float)v;
     }
     if (isinf(v) && !isinf(a) && !isinf(b)) {
         return float_range(true, err);
@@ -292,8 +294,8 @@ enum kl_rc kl_expr__dec_mod(struct kl_dec a, struct kl_dec b, struct kl_val *ret
         div_wide(value, divisor.lo, &rem);
         return fit_decimal((struct u256){.lo = rem}, scale, a.v < 0, ret, err);
     }
-    /* Rescaling took the divisor past 38 digits. The dividend was therefore not rescaled and is smaller, so it is the
-     * remainder. */
+    /* The rescaled divisor exceeds 38 digits. Only one operand is ever rescaled, so the dividend is smaller than the
+     * divisor and is itself the remainder. */
     return fit_decimal(value, scale, a.v < 0, ret, err);
 }
 

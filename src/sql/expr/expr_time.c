@@ -208,13 +208,14 @@ static struct kl_type infer_untyped_operand(enum kl_expr_opcode op, const struct
         return op == KL_OP_MUL || op == KL_OP_DIV ? KL_TYPE(DOUBLE) : KL_TYPE(INTERVAL);
     case 'D':
     case 't':
-        return op == KL_OP_SUB ? other->type : KL_TYPE(NULL); /* + is ambiguous for dates and times */
+        /* The type of an untyped literal that is added to a date or time is ambiguous. */
+        return op == KL_OP_SUB ? other->type : KL_TYPE(NULL);
     default:
         return KL_TYPE(NULL);
     }
 }
 
-#define AS_LEFT 0 /* the result has the type of the left operand */
+#define AS_LEFT 0 /* marks an operator whose result has the type of its left operand */
 static const struct {
     char left, right;
     const char *ops;

@@ -21,23 +21,23 @@ enum kl_expr_kind {
     KL_EXPR_KIND_CONST,
     KL_EXPR_KIND_PARAM,
     KL_EXPR_KIND_SLOT,
-    KL_EXPR_KIND_RESULT,   /* result of an aggregate or window function; uses index */
+    KL_EXPR_KIND_RESULT,   /* result of an aggregate or window function; reads ev->results[index] */
     KL_EXPR_KIND_OP,       /* operator with one or two arguments; op is an enum kl_expr_opcode */
-    KL_EXPR_KIND_CMP,      /* comparison; uses op and cmp */
+    KL_EXPR_KIND_CMP,      /* comparison; `op` is the operator and `cmp` the comparison function */
     KL_EXPR_KIND_LOGIC,    /* AND, OR or NOT; op is an enum kl_expr_bool */
     KL_EXPR_KIND_IS,       /* IS test; op is an enum kl_expr_test */
-    KL_EXPR_KIND_DISTINCT, /* IS DISTINCT FROM, or IS NOT DISTINCT FROM with negate; uses cmp */
+    KL_EXPR_KIND_DISTINCT, /* IS DISTINCT FROM, or IS NOT DISTINCT FROM if `negate` is set; compares with `cmp` */
     KL_EXPR_KIND_IN,       /* args[0] IN (args[1], ...); cmps[i] compares args[0] with args[i + 1] */
     KL_EXPR_KIND_BETWEEN,  /* args are the value, low and high; cmps[0] and cmps[1] compare with the bounds */
     /* row comparison (op is <, <=, > or >=); args are left/right pairs, and cmps[i] compares pair i */
     KL_EXPR_KIND_ROWS,
-    KL_EXPR_KIND_LIKE,  /* args are the value, the pattern and an optional escape; uses negate and fold */
-    KL_EXPR_KIND_REGEX, /* args are the value and the pattern; uses negate and fold */
+    KL_EXPR_KIND_LIKE,  /* args: value, pattern and optional escape; `negate` means NOT, `fold` ignores case */
+    KL_EXPR_KIND_REGEX, /* args: value and pattern; `negate` means NOT, `fold` ignores case */
     KL_EXPR_KIND_CAST,  /* op is KL_EXPR_CAST_TRY for TRY_CAST, and otherwise 0 */
     /* args are an optional operand, (condition, result) pairs, and an optional ELSE value. cmps[i] compares the operand
      * with condition i. */
     KL_EXPR_KIND_CASE,
-    KL_EXPR_KIND_CALL, /* function call; uses func */
+    KL_EXPR_KIND_CALL, /* call of the function in the `func` field */
     /* Subquery of a policy. index selects it from the plan's subqueries, and args are the outer values that it
      * references. */
     KL_EXPR_KIND_SUBQUERY,
@@ -106,7 +106,7 @@ struct kl_expr {
     kl_expr_eval_fn *rest;
     struct kl_expr **args;
     uint32_t n_args;
-    uint32_t size; /* nodes that one evaluation may visit; a shared node counts each time */
+    uint32_t size; /* number of nodes that one evaluation may visit, counting a shared node once per use */
     uint16_t depth;
     uint8_t kind, flags;
     struct kl_type type;
@@ -116,12 +116,12 @@ struct kl_expr {
     bool in_policy;          /* whether the node is part of a policy's condition; copied from the builder */
     struct kl_expr_set *set; /* sorted values of an IN list of constants (expr_in.c) */
     union {
-        struct kl_val value;        /* for KL_EXPR_KIND_CONST */
-        unsigned index;             /* for SLOT, PARAM (index into the statement's values), SUBQUERY and OUTER_PARAM */
-        kl_expr_cmp_fn *cmp;        /* comparison function of a CMP or DISTINCT node */
-        kl_expr_cmp_fn **cmps;      /* comparison functions of an IN, BETWEEN, ROWS or CASE node */
-        const struct kl_func *func; /* for KL_EXPR_KIND_CALL */
-        const struct kl_expr_query *query; /* for KL_EXPR_KIND_QUERY (plan/step.h) */
+        struct kl_val value; /* the constant of a KL_EXPR_KIND_CONST node */
+        unsigned index; /* for SLOT, PARAM, SUBQUERY and OUTER_PARAM nodes: index of the column, value or subquery */
+        kl_expr_cmp_fn *cmp;               /* comparison function of a CMP or DISTINCT node */
+        kl_expr_cmp_fn **cmps;             /* comparison functions of an IN, BETWEEN, ROWS or CASE node */
+        const struct kl_func *func;        /* the function that a KL_EXPR_KIND_CALL node calls */
+        const struct kl_expr_query *query; /* the subquery of a KL_EXPR_KIND_QUERY node (plan/step.h) */
     };
 };
 

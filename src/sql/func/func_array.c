@@ -47,7 +47,7 @@ static bool add(struct kl_arena *arena, struct kl_val v, struct kl_array *ret) {
 static bool read_element(struct reader *r, struct kl_arena *arena, struct kl_array *ret) {
     bool quoted = consume(r, '"');
     char *text = r->text;
-    size_t n = 0, len = 0; /* len excludes trailing whitespace */
+    size_t n = 0, len = 0; /* n counts the element's bytes; len excludes unquoted trailing whitespace */
     for (; r->at < r->end && (quoted ? *r->at != '"' : !strchr(",}{\"", *r->at)); r->at++) {
         bool escaped = *r->at == '\\' && r->at + 1 < r->end;
         r->at += escaped;

@@ -243,7 +243,7 @@ static const char *dotted(const struct token *t, const char *plain, const char *
     return t->word->digits == 2 ? with_dots : plain;
 }
 
-#define NO_NUMBER INT64_MIN /* returned for a pattern that is not one of the requested numeric fields */
+#define NO_NUMBER INT64_MIN /* result for a format pattern that the function does not handle as a number */
 
 /* Returns the value of a numeric pattern that applies to both timestamps and intervals, or NO_NUMBER for any other
  * pattern. */
@@ -566,7 +566,7 @@ static enum kl_rc store_number(
     case P_D:
     case P_ID:
     case P_Q:
-        return KL_OK; /* these patterns are ignored, because the date determines their values */
+        return KL_OK; /* day of week and quarter are ignored, because the date determines them */
     default:
         return kl_fail(err, KL_E_UNSUPPORTED, "format pattern \"%s\" is not supported for parsing", t->word->text);
     }
@@ -689,7 +689,7 @@ static enum kl_rc read_text(
     skip_spaces(&s);
     while (next_token(&format, &in_quotes, &t)) {
         if (s.len == 0) {
-            break; /* the remaining fields keep their defaults */
+            break; /* the input has ended, so the remaining fields keep their defaults */
         }
         if (t.word) {
             if (t.word->pattern != P_TZH && s.len > 0 && is_separator(*s.ptr) && *s.ptr != '-' && *s.ptr != '+') {

@@ -258,7 +258,7 @@ enum kl_rc kl_func__timezone_interval(KL_FUNC_ARGS) {
 
 struct period {
     int64_t from, to;
-    bool open; /* true if one endpoint is NULL */
+    bool open; /* true if one endpoint of the period is NULL */
 };
 
 /* Builds a period with the earlier endpoint first. Returns false if both endpoints are NULL. */

@@ -195,7 +195,8 @@ static enum kl_rc digits_from_nonfinite(double v, const struct template *t, stru
     const char *name = isnan(v) ? "NaN" : "Infinity";
     d->negative = v < 0;
     d->whole = strlen(name);
-    d->part = d->whole > t->whole ? t->part : 0; /* if the name does not fit, the fraction is also filled with # */
+    /* If "NaN" or "Infinity" does not fit in the integer digits, the fractional digits are also printed as #. */
+    d->part = d->whole > t->whole ? t->part : 0;
     memcpy(d->text, name, d->whole);
     if (t->ordinal && !t->point && !d->negative && d->whole <= t->whole) {
         return kl_fail(err, KL_E_EXEC, "\"%s\" is not a number", name);

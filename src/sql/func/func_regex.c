@@ -59,7 +59,7 @@ static enum kl_rc begin_search(struct search *s, struct kl_eval *ev, const struc
     for (; start > 1 && s->at < s->text.len; start--) {
         s->at += kl_utf8_char(kl_slice_from(s->text, s->at), NULL);
     }
-    s->done = start > 1; /* the start position is past the end of the string */
+    s->done = start > 1; /* there is no match if the start position is past the end of the string */
     KL_TRY(kl_regex_get(ev->steps, kl_val_slice(&args[1]), flags, &s->re, err));
     s->n = kl_regex_captures(s->re) + 1;
     return KL_OK;

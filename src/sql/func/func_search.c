@@ -57,7 +57,8 @@ enum kl_rc kl_func__join_vectors(KL_FUNC_ARGS) {
 
 enum kl_rc kl_func__tsvector_length(KL_FUNC_ARGS) {
     int64_t words = 0;
-    for (uint32_t i = 0; i < args[0].len; i++) { /* spaces occur only between the words of a tsvector */
+    /* Count words by the spaces, which occur only between the words of a tsvector. */
+    for (uint32_t i = 0; i < args[0].len; i++) {
         words += i == 0 || args[0].s[i] == ' ';
     }
     *ret = kl_val_int(KL_T_INT, words);

@@ -377,7 +377,7 @@ static enum kl_rc trunc_timestamp(
         day = kl_date_from_ymd(m.year, unit == U_MONTH ? m.month : (m.month - 1) / 3 * 3 + 1, 1);
     } else if (years_of(unit)) {
         int year = first_year(unit, m.year);
-        if (year < 1) { /* the first decade would start in year 0, which is out of range */
+        if (year < 1) { /* truncating years 1 to 9 to a decade gives year 0, which is out of range */
             return kl_expr__out_of_range(type, err);
         }
         day = kl_date_from_ymd(year, 1, 1);
@@ -441,7 +441,8 @@ enum kl_rc kl_func__make_date(KL_FUNC_ARGS) {
     if (ok) {
         kl_date_to_ymd(day, &year, &month, &mday);
     }
-    if (!ok || month != m || mday != d) { /* a day past the end of the month rolls over into the next month */
+    /* Reject a day past the end of the month, which the conversion moved into the next month. */
+    if (!ok || month != m || mday != d) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_DATETIME_FIELD_OVERFLOW,
             "date field value out of range: %lld-%02lld-%02lld", (long long)y, (long long)m, (long long)d);
     }

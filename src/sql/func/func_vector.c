@@ -49,7 +49,7 @@ static bool parse_numbers(struct kl_slice s, float *out, uint32_t *ret_dim) {
             break;
         }
         s = kl_slice_from(s, len + 1);
-        if (s.len == 0) { /* the list ends with a comma */
+        if (s.len == 0) { /* a trailing comma is invalid */
             return false;
         }
     }

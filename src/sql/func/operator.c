@@ -60,7 +60,7 @@ enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl
         }
     }
     if (op == KL_OP_SUB && left->type.id == KL_T_JSON) {
-        /* HTTP clients send arrays as JSON */
+        /* A JSON operand is treated as an array of keys, because HTTP clients send arrays as JSON. */
         bool is_array = kl_pg_is_array(right->type) || right->type.id == KL_T_JSON;
         return call_operator(b, is_array ? ":json_delete_keys" : "-", left, right, position, ret, err);
     }

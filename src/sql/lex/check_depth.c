@@ -33,8 +33,8 @@ struct nesting {
         uint16_t chain, betweens;
         bool is_case;
     } levels[KL_SQL_MAX_DEPTH + 1]; /* one entry for each open bracket or CASE expression */
-    /* current index in `levels`; sum of the operator counts (`chain`) of all levels; and number of set operations and
-     * joins, which is never reset */
+    /* `level` is the current index in `levels`. `sum` is the total of the operator counts (`chain`) of all levels.
+     * `joined` counts set operations and joins, and is never reset. */
     size_t level, sum, joined;
     bool after_dot, after_distinct;
 };

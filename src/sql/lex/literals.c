@@ -34,7 +34,7 @@ static bool decode_escape(const char **p, const char *end, char **out) {
     case 'u':
     case 'U': {
         int digits = c == 'u' ? 4 : 8;
-        /* Surrogate pairs are left to PostgreSQL's parser. */
+        /* Reject invalid code points and UTF-16 surrogates here; PostgreSQL's parser handles surrogate pairs. */
         if (!code_point(*p, end, digits, &v) || v == 0 || v > 0x10ffff || (v >= 0xd800 && v < 0xe000)) {
             return false;
         }

@@ -95,7 +95,9 @@ void kl_sql_redact(struct kl_slice stmt, size_t max, struct kl_buf *out) {
     size_t start = out->len;
     bool balanced = has_balanced_quotes(stmt);
     stmt.len = KL_MIN(stmt.len, READ_BYTES);
-    bool secret = false; /* true within a secret, which is redacted whatever its token kind: PASSWORD x, PASSWORD = x */
+    /* True while the tokens belong to a secret, such as x in PASSWORD x or PASSWORD = x; any kind of token is then
+     * redacted. */
+    bool secret = false;
     bool values = false;
     kl_sql__scan_init(&s, stmt);
     for (kl_sql__scan(&s, &t); t.kind != KL_TOK_END; kl_sql__scan(&s, &t)) {

@@ -5,7 +5,8 @@
 #include "sql/lex/lex.h"
 
 #define CHECK_STEPS 50000
-#define TOKEN_STEPS 1500 /* PostgreSQL's parser cannot be interrupted, so its cost is estimated beforehand */
+/* Estimated CPU steps per token, charged before parsing because PostgreSQL's parser cannot be interrupted. */
+#define TOKEN_STEPS 1500
 #define TOKEN_BYTES 200
 #define LARGE_BYTES ((size_t)2 << 20) /* size of a parse tree above which the process's available memory is checked */
 
@@ -92,7 +93,8 @@ enum kl_rc kl_sql__work_of_parser(size_t tokens, struct kl_err *err) {
     struct kl_sql_budget *b = current;
     size_t bytes = tokens * TOKEN_BYTES;
     KL_TRY(kl_sql__work(tokens * TOKEN_STEPS, err));
-    /* The parser has several forms of the tree at once, and exits the process if an allocation fails. */
+    /* Check the process's memory first, because PostgreSQL's parser holds several representations of the parse tree at
+     * once, and exits the process if an allocation fails. */
     if (b != NULL && bytes > LARGE_BYTES && !kl_process_may_grow(3 * bytes)) {
         b->rc = KL_E_MEMORY_LOW;
         return budget_error(b, err);

@@ -1,10 +1,10 @@
-/* The budget for parsing and binding (ADR 086).
+/* The time and memory budget for parsing and binding (ADR 086).
  *
- * The parser and the binder report their work in steps of about a nanosecond. The steps only decide when to look at
- * the clock, the deadline and the cancellation flag, so work that is underestimated is still bounded.
+ * The parser and the binder report their work in steps of about a nanosecond. The step count only determines when the
+ * clock, the deadline and the cancellation flag are checked, so work that is underestimated is still bounded.
  *
- * Nearly every function of the binder takes part, and many have no access to the statement's context. The current
- * budget is therefore a property of the thread, for the duration of kl_sql_bind. */
+ * Nearly every function of the binder charges the budget, and many have no access to the statement's context. The
+ * current budget is therefore thread-local, and is set for the duration of kl_sql_bind. */
 #ifndef KL_SQL_LEX_WORK_H
 #define KL_SQL_LEX_WORK_H
 
@@ -19,7 +19,7 @@ struct kl_sql_budget {
     int64_t cpu_ns;           /* CPU time after which binding fails with KL_E_COSTLY; 0: no limit */
     struct kl_deadline until; /* deadline and cancellation */
     struct kl_charge *charge; /* memory account that is charged for parse trees; may be NULL */
-    enum kl_rc rc;            /* output: KL_OK, or the reason why the budget is exhausted, which is permanent */
+    enum kl_rc rc;            /* output: KL_OK, or the error that exhausted the budget; never reset */
     /* The remaining fields are private. */
     uint64_t steps; /* steps of work reported since the time limits were last checked */
     int64_t cpu_end_ns;

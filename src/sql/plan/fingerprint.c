@@ -8,15 +8,16 @@
 #include "types/pg_type.h"
 
 #define MAX_LEVELS 64
-/* maximum number of values after those of ON CONFLICT and RETURNING are copied to each VALUES row */
+/* limit on a statement's total number of values once the values of ON CONFLICT and RETURNING have been copied to each
+ * VALUES row */
 #define MAX_COPIED_VALUES ((size_t)1 << 22)
 #define MARK_VALUE 1
 #define MARK_REPEAT 2
 
 enum level_flag {
-    L_ITEMS = 1 /* in the items of ORDER BY or GROUP BY */,
+    L_ITEMS = 1 /* the tokens are in an ORDER BY or GROUP BY list */,
     L_WHERE = 2,
-    L_TYPE = 4 /* in the modifiers of a type name */
+    L_TYPE = 4 /* the tokens are in the modifiers of a type name, as in DECIMAL(10, 2) */
 };
 enum prev { P_NONE, P_WORD, P_OP, P_NUMBER, P_DOT, P_CLOSE, P_OPEN, P_PUNCT, P_MARK };
 enum outcome { DONE, AGAIN, UNUSABLE, FAILED };
@@ -247,7 +248,7 @@ static enum outcome on_word(struct fingerprinter *s) {
         break;
     case KL_W_SELECT:
     case KL_W_SETOP:
-        s->insert = false; /* any later VALUES is part of a query */
+        s->insert = false; /* a VALUES list after this keyword belongs to a query, not to the INSERT */
         set_clause(s, false, false);
         break;
     case KL_W_ORDER:
@@ -304,7 +305,7 @@ static enum outcome on_param(struct fingerprinter *s) {
     }
     const struct kl_val *v = &s->in->params[n];
     if (v->type == KL_T_EMBEDDING && !v->null) {
-        return UNUSABLE; /* the dimension is part of an EMBEDDING's type, and a value marker cannot express it */
+        return UNUSABLE; /* A fingerprint cannot represent the dimension, which is part of an EMBEDDING's type. */
     }
     if (s->rows == ROWS_IN) {
         return emit_marker(s, v, false); /* in a VALUES row, every occurrence of a parameter needs its own value */
@@ -353,13 +354,14 @@ static enum kl_rc parse_literal(struct fingerprinter *s, const struct kl_tok *t,
  * its plan. */
 static bool may_replace(const struct fingerprinter *s) {
     uint8_t l = s->levels[s->level];
-    /* a string after an operator, as in ORDER BY e <=> '[1,2]', is not a sort item itself */
+    /* a string that follows an operator, as in ORDER BY e <=> '[1,2]', is an operand rather than an ORDER BY item, so
+     * it may be replaced */
     bool operand = s->tok.kind == KL_TOK_STRING && s->prev == P_OP;
     if ((l & L_TYPE) || ((l & L_ITEMS) && !operand) || (s->only_where && !(l & L_WHERE))) {
         return false;
     }
     if (s->level > 0 && s->prev == P_WORD && s->prev_word == KL_W_LIMIT) {
-        return false; /* DuckDB optimizes a subquery better if its LIMIT is a constant */
+        return false; /* keep the literal, because DuckDB optimizes a subquery better with a constant LIMIT */
     }
     if (s->tok.kind == KL_TOK_STRING) {
         /* The string of a typed literal, such as DATE '...' or timestamp(3) '...', cannot become a parameter. */
@@ -475,7 +477,8 @@ static bool any_array(
     struct kl_tok t;
     size_t n;
     struct kl_slice text;
-    /* if numeric elements stayed strings, DuckDB would round them to the other operand's scale */
+    /* true if the array's elements must be converted to decimals; DuckDB would round strings to the scale of the other
+     * operand */
     bool decimals = false;
     kl_sql__scan(scan, &t);
     bool any = kl_slice_ieq_str(t.text, "any") || kl_slice_ieq_str(t.text, "some");
@@ -484,7 +487,7 @@ static bool any_array(
     }
     kl_sql__scan(scan, &t);
     if (t.kind == KL_TOK_STRING && kl_sql__string(&t, s->in->arena, &text) == KL_OK) {
-        /* The string literal is the array's text. */
+        /* The array is a string literal, which is now in `text`. */
     } else if (t.kind == KL_TOK_PARAM && param_value(s, t.text, &n) == KL_OK &&
                kl_type_is_text(s->in->params[n].type) && !s->in->params[n].null) {
         text = kl_val_slice(&s->in->params[n]);
@@ -549,7 +552,7 @@ static enum outcome open_bracket(struct fingerprinter *s) {
     bool group =
         s->prev == P_OPEN || s->prev == P_PUNCT || s->prev == P_OP || (s->prev == P_WORD && s->prev_word != KL_W_NONE);
     if ((up & L_ITEMS) && group) {
-        l |= L_ITEMS; /* an ORDER BY or GROUP BY item is still one inside parentheses, as in ORDER BY (1) */
+        l |= L_ITEMS; /* an item in parentheses, as in ORDER BY (1), is still an ORDER BY or GROUP BY item */
     }
     if (s->type_next == 2 && s->prev == P_WORD) {
         l |= L_TYPE;
@@ -651,7 +654,9 @@ static enum outcome between_rows(struct fingerprinter *s) {
         s->levels[0] = 0;
         return open_bracket(s);
     }
-    s->no_collapse = true; /* literals or parameters precede the VALUES list, or it is part of a query */
+    /* Retry without collapsing the VALUES rows into one, because literals or parameters precede the list, or it is part
+     * of a query. */
+    s->no_collapse = true;
     return AGAIN;
 }
 

@@ -25,7 +25,7 @@
 
 #include "sql/lex/lex.h"
 
-#define KL_FINGERPRINT_MAX_KEY 16384 /* in bytes; longer fingerprints are not worth caching */
+#define KL_FINGERPRINT_MAX_KEY 16384 /* maximum fingerprint length in bytes; longer ones are not worth caching */
 
 struct kl_fingerprint {
     bool usable;         /* if false, the statement must be planned from its text, and the other fields are not set */
@@ -44,7 +44,7 @@ struct kl_fingerprint_input {
     const struct kl_val *params;
     size_t n_params;
     struct kl_arena *arena;
-    bool narrow;   /* type integer literals as INT if they fit */
+    bool narrow;   /* give integer literals the type INT if they fit in it */
     bool literals; /* also record the source text of each value; only for statements without a VALUES list */
 };
 /* Computes the fingerprint of a statement and extracts its values. Returns KL_E_INVALID_PARAMETER if a $n has no value,

@@ -26,7 +26,7 @@ static struct kl_type marker_type(const char **p) {
     case 'T':
         return (struct kl_type){.id = (uint8_t)(*(*p)++ - 0x20)};
     default:
-        return KL_TYPE(NULL); /* the untyped markers 'o' and 's' */
+        return KL_TYPE(NULL); /* the value markers 'o' and 's' stand for untyped values */
     }
 }
 
@@ -80,7 +80,7 @@ static char *requote(char *out, const struct kl_tok *t) {
     *out++ = '"';
     for (size_t i = 0; i < body.len; i++) {
         char c = body.ptr[i];
-        i += c == '`'; /* a literal backtick is written twice */
+        i += c == '`'; /* skip the second backtick of a doubled (escaped) pair */
         if (c == '"') {
             *out++ = '"';
         }

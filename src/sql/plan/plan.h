@@ -7,98 +7,100 @@
 #include "sql/expr/expr.h"
 #include "sql/lex/lex.h"
 
-struct kl_select;        /* sql/exec/exec.h */
-struct kl_policy_filter; /* sql/plan/policy_filter.h */
-struct kl_subquery;      /* sql/plan/policy_filter.h */
-struct kl_step;          /* sql/plan/step.h */
+struct kl_select;        /* defined in sql/exec/exec.h */
+struct kl_policy_filter; /* defined in sql/plan/policy_filter.h */
+struct kl_subquery;      /* defined in sql/plan/policy_filter.h */
+struct kl_step;          /* defined in sql/plan/step.h */
 
 /* The kinds of plans. Each comment names the fields of struct kl_plan that the kind uses. */
 enum kl_plan_kind {
-    KL_PLAN_SELECT, /* native query; uses select, and either table and access, or steps */
-    KL_PLAN_DUCK,   /* query that runs in DuckDB; uses duck */
-    KL_PLAN_INSERT, /* uses insert and table */
-    KL_PLAN_UPDATE, /* uses dml, table and access */
-    KL_PLAN_DELETE, /* uses dml, table and access */
-    /* Uses live and table if maintained row by row, or query and row_key if re-run on changes (then live is NULL). Over
-     * HTTP, the statement only describes the subscription. */
+    KL_PLAN_SELECT, /* native query; uses the field `select`, and either `table` and `access`, or `steps` */
+    KL_PLAN_DUCK,   /* query that runs in DuckDB; uses the field `duck` */
+    KL_PLAN_INSERT, /* uses the fields `insert` and `table` */
+    KL_PLAN_UPDATE, /* uses the fields `dml`, `table` and `access` */
+    KL_PLAN_DELETE, /* uses the fields `dml`, `table` and `access` */
+    /* A subscription that is maintained row by row uses the fields `live` and `table`. One that is re-run on changes
+     * uses `query` and `row_key`, and `live` is NULL. Over HTTP, the statement only describes the subscription. */
     KL_PLAN_SUBSCRIBE,
-    KL_PLAN_USE, /* uses name */
+    KL_PLAN_USE, /* the field `name` is the namespace to switch to */
     KL_PLAN_CREATE_NAMESPACE,
     KL_PLAN_ALTER_NAMESPACE,
     KL_PLAN_DROP_NAMESPACE,
     KL_PLAN_CREATE_TABLE,
     KL_PLAN_DROP_TABLE,
-    /* Uses alter and table; table is NULL if IF EXISTS found no table. if_exists and if_not_exists refer to the column
-     * or constraint. text is the SQL for the value that every row gets in the added or altered column, or empty. */
+    /* ALTER TABLE uses the fields `alter` and `table`; `table` is NULL if IF EXISTS found no table. if_exists and
+     * if_not_exists refer to the column or constraint. `text` is the SQL for the value that every row gets in the added
+     * or altered column, or empty. */
     KL_PLAN_ALTER_TABLE,
     KL_PLAN_CREATE_USER,
     KL_PLAN_ALTER_USER,
     KL_PLAN_DROP_USER,
     KL_PLAN_RESTORE_USER,
-    KL_PLAN_DESCRIBE,   /* uses table; kl_sql_describe produces the result */
-    KL_PLAN_SHOW_STATS, /* uses table */
-    KL_PLAN_KILL_LIVE,  /* uses name */
-    KL_PLAN_BEGIN,      /* uses read_only */
+    KL_PLAN_DESCRIBE,   /* uses the field `table`; kl_sql_describe produces the result */
+    KL_PLAN_SHOW_STATS, /* uses the field `table` */
+    KL_PLAN_KILL_LIVE,  /* the field `name` is the ID of the live query to end */
+    KL_PLAN_BEGIN,      /* uses the field `read_only` */
     KL_PLAN_COMMIT,
     KL_PLAN_ROLLBACK,
-    KL_PLAN_SAVEPOINT,   /* name is the savepoint */
-    KL_PLAN_ROLLBACK_TO, /* name is the savepoint */
-    KL_PLAN_RELEASE,     /* name is the savepoint */
+    KL_PLAN_SAVEPOINT,   /* the field `name` is the savepoint's name */
+    KL_PLAN_ROLLBACK_TO, /* the field `name` is the savepoint's name */
+    KL_PLAN_RELEASE,     /* the field `name` is the savepoint's name */
     /* CREATE INDEX or ALTER TABLE ... ADD UNIQUE. Uses index and table; text is the success message, or empty. */
     KL_PLAN_CREATE_INDEX,
-    /* Uses table and index_id; text is the success message, or empty. If IF EXISTS found no index, table is NULL and
-     * name is the missing index. */
+    /* DROP INDEX uses the fields `table` and `index_id`; `text` is the success message, or empty. If IF EXISTS found no
+     * index, `table` is NULL and `name` is the name of the missing index. */
     KL_PLAN_DROP_INDEX,
-    /* Uses query, replace, columns, and view_sql and view_ns of create. create->cols is filled in when the query
-     * runs. */
+    /* CREATE VIEW uses the fields `query`, `replace`, `columns`, create->view_sql and create->view_ns. create->cols is
+     * filled in when the query runs. */
     KL_PLAN_CREATE_VIEW,
-    KL_PLAN_DROP_VIEW,       /* uses table; if IF EXISTS found no view, table is NULL and name is the missing view */
-    KL_PLAN_CREATE_TABLE_AS, /* uses create (with columns derived from the query), query, columns and with_data */
-    KL_PLAN_COMMENT,         /* uses table, and alter with the COMMENT operation */
+    KL_PLAN_DROP_VIEW, /* `table` is the view; if IF EXISTS found none, it is NULL and `name` is the missing view */
+    KL_PLAN_CREATE_TABLE_AS, /* uses `create` (with columns from the query), `query`, `columns` and `with_data` */
+    KL_PLAN_COMMENT,         /* uses the fields `table` and `alter` (with the COMMENT operation) */
     KL_PLAN_CREATE_STORAGE,
-    KL_PLAN_ALTER_STORAGE, /* uses storage, in which unspecified options are NULL */
-    KL_PLAN_DROP_STORAGE,  /* uses name */
-    KL_PLAN_CHECK_STORAGE, /* uses name and extended */
+    KL_PLAN_ALTER_STORAGE, /* uses the field `storage`, in which unspecified options are NULL */
+    KL_PLAN_DROP_STORAGE,  /* the field `name` identifies the storage */
+    KL_PLAN_CHECK_STORAGE, /* the field `name` identifies the storage; also uses `extended` */
     KL_PLAN_FLUSH,
-    KL_PLAN_COMPACT,                /* uses table, or name for all tables of a namespace */
-    KL_PLAN_KILL_JOB,               /* uses name */
-    KL_PLAN_KILL_QUERY,             /* uses name */
-    KL_PLAN_KILL_SESSION,           /* uses name */
-    KL_PLAN_BACKUP,                 /* text is the path; user holds the pattern of BACKUP USER, or is NULL */
-    KL_PLAN_RESTORE,                /* text is the path; name is a namespace, or empty for all; uses restore_time_us */
-    KL_PLAN_RESTORE_TABLE,          /* text is the path; uses restore_table */
-    KL_PLAN_CREATE_BACKUP_SCHEDULE, /* uses schedule and if_not_exists */
-    KL_PLAN_ALTER_BACKUP_SCHEDULE,  /* uses name and schedule_change */
-    KL_PLAN_DROP_BACKUP_SCHEDULE,   /* uses name and if_exists */
+    KL_PLAN_COMPACT,      /* compacts `table`, or all tables of the namespace `name` */
+    KL_PLAN_KILL_JOB,     /* the field `name` identifies the job */
+    KL_PLAN_KILL_QUERY,   /* the field `name` identifies the query */
+    KL_PLAN_KILL_SESSION, /* the field `name` identifies the session */
+    KL_PLAN_BACKUP,       /* `text` is the backup's path; `user` holds the pattern of BACKUP USER, or is NULL */
+    KL_PLAN_RESTORE, /* `text` is the backup's path; `name` is a namespace, or empty for all; uses restore_time_us */
+    KL_PLAN_RESTORE_TABLE,          /* `text` is the backup's path; uses the field `restore_table` */
+    KL_PLAN_CREATE_BACKUP_SCHEDULE, /* uses the fields `schedule` and `if_not_exists` */
+    KL_PLAN_ALTER_BACKUP_SCHEDULE,  /* uses the fields `name` and `schedule_change` */
+    KL_PLAN_DROP_BACKUP_SCHEDULE,   /* uses the fields `name` and `if_exists` */
     KL_PLAN_EXPORT,                 /* exports the calling user's data */
-    KL_PLAN_DESCRIBE_HISTORY, /* uses table; kl_sql_describe_history produces one row per column and schema version */
-    /* Uses topic, as do all topic statements below, and if_not_exists. text is the FROM QUERY clause, or empty. */
+    KL_PLAN_DESCRIBE_HISTORY, /* uses `table`; kl_sql_describe_history returns a row per column and schema version */
+    /* CREATE TOPIC uses the fields `topic` and `if_not_exists`; `text` is the FROM QUERY clause, or empty. The topic
+     * statements below also use `topic`. */
     KL_PLAN_CREATE_TOPIC,
     KL_PLAN_ALTER_TOPIC,
-    KL_PLAN_DROP_TOPIC, /* uses if_exists */
+    KL_PLAN_DROP_TOPIC, /* uses the fields `topic` and `if_exists` */
     KL_PLAN_CLEAR_TOPIC,
     KL_PLAN_CONSUME,
     KL_PLAN_ACK,
     KL_PLAN_NACK,
     KL_PLAN_PUBLISH,
-    KL_PLAN_COPY, /* uses copy and table; query is an INSERT whose rows the client sends after the request */
+    KL_PLAN_COPY, /* uses `copy` and `table`; `query` is an INSERT whose rows the client sends after the request */
     /* Sets the setting `name` to `text` for the rest of the request. For statement_timeout, text is in milliseconds, or
      * empty to restore the default. Any other setting has only one possible value, so there is nothing to do. */
     KL_PLAN_SET,
-    KL_PLAN_COPY_TO,         /* uses file and query */
-    KL_PLAN_CLUSTER,         /* uses cluster; name is the action as it appears in the response */
-    KL_PLAN_CREATE_TYPE,     /* uses enum_change, as do ALTER TYPE and DROP TYPE; name is the type */
-    KL_PLAN_ALTER_TYPE,      /* if_not_exists refers to the enum label */
-    KL_PLAN_DROP_TYPE,       /* uses if_exists */
-    KL_PLAN_SET_CONSTRAINTS, /* uses constraints */
+    KL_PLAN_COPY_TO,     /* writes the result of `query` to `file` */
+    KL_PLAN_CLUSTER,     /* uses the field `cluster`; `name` is the action as it appears in the response */
+    KL_PLAN_CREATE_TYPE, /* uses the field `enum_change`, as do ALTER TYPE and DROP TYPE; `name` is the type's name */
+    KL_PLAN_ALTER_TYPE,  /* the field `if_not_exists` applies to the enum label, not to the type */
+    KL_PLAN_DROP_TYPE,   /* uses the fields `enum_change` and `if_exists` */
+    KL_PLAN_SET_CONSTRAINTS, /* uses the field `constraints` */
     KL_PLAN_LOCK,            /* adds all rows of `table` to the transaction's read set */
-    KL_PLAN_NO_OP, /* accepted statement that has no effect; name is the statement, and notice gives the reason */
-    KL_PLAN_CREATE_TOKEN, /* uses token, as do ALTER TOKEN and DROP TOKEN */
+    KL_PLAN_NO_OP,        /* statement that is accepted but ignored; `name` names it, and `notice` gives the reason */
+    KL_PLAN_CREATE_TOKEN, /* uses the field `token`, as do ALTER TOKEN and DROP TOKEN */
     KL_PLAN_ALTER_TOKEN,
-    KL_PLAN_DROP_TOKEN,  /* uses if_exists */
-    KL_PLAN_UNDO,        /* uses undo */
-    KL_PLAN_SHOW_CHANGE, /* uses undo, which identifies the history entry whose changed rows are shown */
-    KL_PLAN_STANDING,    /* adds or drops a standing query that feeds a topic; uses standing */
+    KL_PLAN_DROP_TOKEN,  /* uses the fields `token` and `if_exists` */
+    KL_PLAN_UNDO,        /* uses the field `undo` */
+    KL_PLAN_SHOW_CHANGE, /* shows the rows changed by the history entry that the field `undo` identifies */
+    KL_PLAN_STANDING,    /* adds or drops a standing query, which feeds a topic; uses the field `standing` */
 };
 
 /* A predicate range is the range or set of values that a filter allows for one column. Scans use it to skip segments,
@@ -108,7 +110,7 @@ enum kl_plan_kind {
 enum kl_range_null { KL_RANGE_VALUE, KL_RANGE_NULL, KL_RANGE_EITHER };
 struct kl_predicate_range {
     int16_t col;  /* column number, or -1 if the filter implies no range */
-    uint8_t null; /* enum kl_range_null */
+    uint8_t null; /* whether the range matches NULL, as an enum kl_range_null */
     /* If n_in > 0, the value is one of `in`. Otherwise it lies between lo and hi, either of which may be NULL. */
     size_t n_in;
     const struct kl_expr **in;
@@ -133,13 +135,13 @@ struct kl_access_search {
     uint32_t index_id;
     int language;
     bool is_tsquery;             /* whether the query is a tsquery, rather than words typed into a search box */
-    const struct kl_expr *query; /* search query; does not read a row */
+    const struct kl_expr *query; /* search query; must not depend on the table's row */
 };
 
 /* A nearest-neighbor search (ORDER BY a distance, with a LIMIT) that a vector index can serve. */
 struct kl_access_nearest {
     uint32_t index_id;
-    const struct kl_expr *query;                   /* an EMBEDDING with the column's dimension; does not read a row */
+    const struct kl_expr *query; /* vector to search for, with the column's dimension; independent of the row */
     const struct kl_expr *filter, *limit, *offset; /* the statement's clauses; each is NULL if absent */
     const int16_t *slots;                          /* columns that the filter reads */
     size_t n_slots;
@@ -156,7 +158,7 @@ struct kl_access_bound {
 /* A residual filter: the conditions of a filter that a table scan may evaluate itself, because they read only its table
  * and are deterministic. */
 struct kl_residual_filter {
-    const struct kl_expr *test; /* the condition, or NULL if no part qualifies */
+    const struct kl_expr *test; /* the residual condition, or NULL if the scan can evaluate no part of the filter */
     const int16_t *slots;       /* columns that the condition reads; the scan returns them first in each row */
     size_t n_slots;
 };
@@ -167,8 +169,8 @@ struct kl_residual_filter {
 struct kl_access_path {
     const struct kl_expr **pk; /* for a point lookup, one value per primary key column; otherwise NULL */
     bool key_only;             /* in a point lookup: the filter reads no columns outside the primary key */
-    uint32_t index_id;         /* index to use, which is READY; 0 if the path uses no index */
-    bool by_key;               /* with index_id 0: the path reads ranges of the primary key */
+    uint32_t index_id;         /* ID of the index to read, which must be in state READY; 0 for none */
+    bool by_key;               /* if index_id is 0, whether the path reads ranges of the primary key */
 
     /* The ranges to read from the key or index. Its columns are constrained in this order: equalities, an IN list, more
      * equalities, and bounds. Each part is optional. */
@@ -202,7 +204,7 @@ struct kl_access_path {
     /* If nonzero, the index ranges differ in this many leading columns, and their rows are merged in the order of the
      * following columns. */
     size_t n_merged;
-    bool nulls_moved; /* NULLs in column nulls_col are returned at the opposite end from their position in the index */
+    bool nulls_moved; /* true if NULLs in column nulls_col must be returned last instead of first, or vice versa */
     size_t nulls_col; /* for nulls_moved: position in the index of the column whose NULLs are moved */
     /* Set for ORDER BY ... DESC LIMIT if the path does not return rows in that order. Recently written rows are likely
      * to be in the result, so a scan that can start with them saves the sorter work. */
@@ -264,8 +266,8 @@ struct kl_plan_write {
     struct kl_plan *query;
     /* Policy filters that an inserted row and an updated row must pass, or NULL. */
     const struct kl_policy_filter *insert_policy_filter, *update_policy_filter;
-    /* Set along with insert_policy_filter or update_policy_filter if the table has FILE columns. It selects the rows
-     * whose files the user may reference again. */
+    /* The policy filter that selects the rows whose files the user may reference in a written row. It is set along with
+     * insert_policy_filter or update_policy_filter if the table has FILE columns. */
     const struct kl_policy_filter *file_policy_filter;
 };
 /* The ON CONFLICT clause of an INSERT. */
@@ -323,7 +325,7 @@ struct kl_live_order {
     bool hidden; /* the query does not select the column, which was added only for sorting */
 };
 struct kl_plan_scan {
-    struct kl_table *table; /* the plan holds a reference */
+    struct kl_table *table; /* the table to scan; the plan holds a reference to it */
     const int16_t *slots;   /* columns of the table that the statement can read; cols[i] describes slot i */
     const struct kl_sink_col *cols;
     size_t n_slots;
@@ -358,15 +360,15 @@ bool kl_data_file_parse_name(struct kl_slice path, struct kl_plan_file *ret);
 /* Returns the CSV delimiter that s specifies, or 0 if s is not a valid delimiter. */
 char kl_data_delimiter(struct kl_slice s);
 #define KL_DATA_DELIMITER "must be a single ASCII character other than a double quote"
-#define KL_PLAN_FILES_MAX 8 /* maximum number of files in one statement; each may be a pattern */
+#define KL_PLAN_FILES_MAX 8 /* maximum number of data file paths in a statement; each may contain wildcards */
 struct kl_plan_duck {
-    struct kl_slice sql; /* SQL in DuckDB's dialect; table n is kl_scan_n(), and $1, $2, ... are bound->vals */
+    struct kl_slice sql; /* SQL in DuckDB's dialect; it reads scans[n] as kl_scan_n(), and bound->vals as $1, $2, ... */
     struct kl_plan_scan *scans;
     size_t n_scans;
     unsigned depth; /* maximum nesting depth of the statement's queries and expressions */
     /* Number of relations that DuckDB may have to join: tables, functions, WITH queries and subqueries without FROM. */
     size_t n_relations;
-    const struct kl_plan_file *files; /* files to read; file n is kl_file_n() in the SQL */
+    const struct kl_plan_file *files; /* data files to read; the SQL refers to files[n] as kl_file_n() */
     size_t n_files;
     /* 1-based indexes of the parameters or literals that hold the statement's LIMIT and OFFSET, or 0 if absent.
      * kl_sql_bind has validated those values. */
@@ -382,15 +384,15 @@ struct kl_plan_duck {
 };
 struct kl_plan_user {
     struct kl_slice id, password, email, auth_data;
-    struct kl_slice old_password; /* ptr is NULL if not specified */
-    struct kl_slice storage_id;   /* empty for DEFAULT */
+    struct kl_slice old_password; /* the user's current password; ptr is NULL if not specified */
+    struct kl_slice storage_id;   /* ID of the user's storage; empty for DEFAULT */
     struct kl_slice acts_for;
     enum kl_auth_type auth_type;
     enum kl_role role;
     bool set_password, set_role, set_email, set_storage, set_acts_for, if_exists, immediately;
     bool set_create_role, create_role;
     bool set_storage_limit, has_storage_limit; /* has_storage_limit is false if the limit is set to DEFAULT */
-    int64_t storage_limit;                     /* in bytes; 0 for NONE */
+    int64_t storage_limit;                     /* storage limit in bytes; 0 for NONE */
 };
 
 /* Flags for the functions that a SELECT or DUCK plan calls: those whose result depends on more than their arguments,
@@ -417,11 +419,11 @@ enum kl_topic_option {
 struct kl_plan_topic {
     struct kl_slice ns, name;
     enum kl_topic_change {
-        KL_TOPIC_ADD_SOURCE,         /* uses source and the plan's table */
-        KL_TOPIC_DROP_SOURCE,        /* uses source, the plan's table, and any_op */
-        KL_TOPIC_SET_OPTIONS,        /* uses options */
-        KL_TOPIC_SET_GROUP,          /* uses group, from and partition */
-        KL_TOPIC_DROP_GROUP          /* uses group */
+        KL_TOPIC_ADD_SOURCE,         /* uses the field `source` and kl_plan.table */
+        KL_TOPIC_DROP_SOURCE,        /* uses the fields `source` and `any_op`, and kl_plan.table */
+        KL_TOPIC_SET_OPTIONS,        /* uses the field `options` */
+        KL_TOPIC_SET_GROUP,          /* uses the fields `group`, `from` and `partition` */
+        KL_TOPIC_DROP_GROUP          /* uses the field `group` */
     } change;                        /* action of ALTER TOPIC */
     struct kl_topic_options options; /* CREATE sets all options; ALTER sets only those in `specified` */
     unsigned specified;              /* bit mask of enum kl_topic_option */
@@ -460,13 +462,13 @@ enum kl_schedule_change { KL_SCHEDULE_PAUSE, KL_SCHEDULE_RESUME, KL_SCHEDULE_RUN
 /* The action and arguments of a CLUSTER statement. */
 struct kl_plan_cluster {
     enum kl_cluster_action {
-        KL_CLUSTER_TRANSFER_LEADER, /* uses node */
+        KL_CLUSTER_TRANSFER_LEADER, /* the field `node` is the new leader */
         KL_CLUSTER_STEPDOWN,
         KL_CLUSTER_TRIGGER_ELECTION,
-        KL_CLUSTER_JOIN,   /* uses node, rpc_addr and api_addr */
-        KL_CLUSTER_REMOVE, /* uses node */
+        KL_CLUSTER_JOIN,   /* uses the fields `node`, `rpc_addr` and `api_addr` */
+        KL_CLUSTER_REMOVE, /* the field `node` is the node to remove */
         KL_CLUSTER_SNAPSHOT,
-        KL_CLUSTER_PURGE, /* uses upto */
+        KL_CLUSTER_PURGE, /* uses the field `upto` */
         KL_CLUSTER_REBALANCE,
         KL_CLUSTER_CLEAR,
         KL_CLUSTER_UPGRADE,
@@ -494,8 +496,8 @@ struct kl_plan {
     uint64_t id; /* unique within the process; other modules use it as the key of prepared statements */
     uint64_t catalog_version;
     bool volatile_;         /* whether the plan must not be cached */
-    uint8_t uses;           /* enum kl_plan_uses */
-    struct kl_table *table; /* the plan holds a reference; NULL unless the statement has a single target table */
+    uint8_t uses;           /* bit mask of enum kl_plan_uses: the kinds of functions that the plan calls */
+    struct kl_table *table; /* the statement's only target table, or NULL; the plan holds a reference to it */
     bool if_exists, if_not_exists;
     bool only_empty; /* for DROP NAMESPACE: fail if it contains tables, views or topics */
     bool truncate; /* set for a DELETE written as TRUNCATE, and for DROP SCHEMA public, which only empties the schema */
@@ -503,8 +505,9 @@ struct kl_plan {
     bool cascade;  /* set for DROP or TRUNCATE with CASCADE */
     bool drop_on_commit; /* for CREATE TEMPORARY TABLE: drop the table at commit */
     bool replace, with_data, read_only, extended, force;
-    struct kl_slice name;    /* name whose meaning depends on the kind, such as a namespace or a live query ID */
-    struct kl_slice text;    /* string whose meaning depends on the kind, such as options in JSON */
+    /* Object name whose meaning depends on the plan kind, such as a namespace or a live query ID. */
+    struct kl_slice name;
+    struct kl_slice text;    /* string whose meaning depends on the plan kind, such as options in JSON */
     int64_t restore_time_us; /* target of RESTORE ... TO TIMESTAMP, or 0 for the time of the backup */
     struct kl_access_path access;
     const struct kl_policy_filter
@@ -524,7 +527,8 @@ struct kl_plan {
      * columns do. */
     const uint16_t *row_key;
     size_t n_row_key;
-    /* For SUBSCRIBE with a query that reads the clock: the passage of time can remove rows, but cannot add any. */
+    /* For SUBSCRIBE with a query that reads the clock: true if the passage of time can only remove rows from the
+     * result, never add any. */
     bool is_window;
     bool has_row_seq; /* for SUBSCRIBE: the query's last column is the row's _seq, which is not sent to clients */
     /* sort keys of SUBSCRIBE; empty if there are none or clients cannot sort by them */
@@ -555,9 +559,9 @@ struct kl_plan {
         struct kl_plan_cluster *cluster;
         struct kl_enum_change *enum_change;
         struct kl_plan_constraints *constraints;
-        struct kl_plan_token *token;       /* sql/plan/token.h */
-        struct kl_plan_undo *undo;         /* sql/plan/undo.h */
-        struct kl_plan_standing *standing; /* sql/plan/standing.h */
+        struct kl_plan_token *token;       /* defined in sql/plan/token.h */
+        struct kl_plan_undo *undo;         /* defined in sql/plan/undo.h */
+        struct kl_plan_standing *standing; /* defined in sql/plan/standing.h */
         enum kl_schedule_change schedule_change;
     };
     /* The numbers of values that an execution needs: n_values literals and parameters, followed by n_derived values
@@ -613,7 +617,7 @@ struct kl_cte_result {
 struct kl_sql_ctx {
     const struct kl_cte_result *cte_results;
     size_t n_cte_results;
-    struct kl_plan_cache *cache; /* may be NULL, and always is if there are CTE results */
+    struct kl_plan_cache *cache; /* plan cache, or NULL; must be NULL if there are cte_results */
     struct kl_cat *cat;
     const struct kl_session *session;
     /* With NATIVE, a statement that needs DuckDB fails with KL_E_UNSUPPORTED. With DUCKDB, every SELECT runs in
@@ -637,9 +641,9 @@ struct kl_bound_live {
 /* A statement that is ready to run: a plan and the values for one execution. */
 struct kl_bound {
     struct kl_plan *plan; /* owned reference, released by kl_bound_release */
-    /* The plan->n_values literals and parameters, followed by the casts of them in plan->derived. This repeats for each
-     * row if the VALUES rows share one row of expressions. The values are allocated from the arena or borrowed from the
-     * statement text and parameters. */
+    /* The statement's plan->n_values literals and parameters, followed by their casts that plan->derived lists. If all
+     * VALUES rows share one row of expressions, the array has one such group per row. The values are allocated from the
+     * arena or borrowed from the statement text and parameters. */
     const struct kl_val *vals;
     size_t n_vals;
     size_t n_rows;             /* for INSERT: number of rows in the VALUES list */

@@ -11,8 +11,8 @@
 #include <ctype.h>
 #include <stdlib.h>
 
-#define MAX_CHANGED 8 /* all plans are evicted if a catalog change involves more old and new table versions than this */
-#define ENTRY_BYTES 16384 /* average entry size at which a full cache reaches its memory limit */
+#define MAX_CHANGED 8     /* if a catalog change involves more table versions (old plus new), all plans are evicted */
+#define ENTRY_BYTES 16384 /* bytes allowed per plan when computing the cache's memory limit */
 #define MIN_BYTES ((size_t)16 << 20)
 
 struct entry {

@@ -24,7 +24,7 @@ struct kl_subquery {
         KL_SUBQUERY_VALUE, /* scalar subquery; more than one row is an error */
         KL_SUBQUERY_FIRST, /* scalar subquery with LIMIT 1 */
     } kind;
-    struct kl_table *table; /* the plan holds a reference */
+    struct kl_table *table; /* the table that the subquery reads; the plan holds a reference to it */
     const int16_t *slots;   /* columns that the subquery reads, followed by KL_COL_SEQ */
     size_t n_slots;
     const struct kl_expr *fixed; /* conditions that reference no outer value, or NULL */
@@ -36,8 +36,8 @@ struct kl_subquery {
     unsigned key_slot;
     /* access path for all conditions, used to evaluate the subquery directly on the table */
     struct kl_access_path lookup;
-    bool is_narrow;  /* whether `lookup` uses an outer value; if not, caching the rows is cheaper than two lookups */
-    bool index_only; /* every index entry on `lookup` satisfies all conditions, so rows need not be read */
+    bool is_narrow; /* whether `lookup` uses an outer value; if not, repeated lookups cost more than caching the rows */
+    bool index_only;           /* true if all index entries that `lookup` finds match, so the rows need not be read */
     struct kl_access_path all; /* access path for `fixed` alone, used to load the subquery's rows into memory */
     /* predicate range implied by `fixed`; a change outside it cannot affect the subquery's cached rows */
     struct kl_predicate_range range;
@@ -50,13 +50,13 @@ struct kl_policy_filter_part {
 };
 struct kl_policy_filter {
     const struct kl_table *table;
-    unsigned command;           /* enum kl_policy_command */
+    unsigned command;           /* the operation that the filter authorizes, an enum kl_policy_command */
     const struct kl_expr *test; /* true if any permissive policy and all restrictive policies allow the row */
     const struct kl_policy_filter_part *parts;
     size_t n_parts;
     const int16_t *cols; /* columns that the filter reads */
     size_t n_cols;
-    uint8_t uses;                        /* enum kl_plan_uses */
+    uint8_t uses; /* bit mask of enum kl_plan_uses: the kinds of functions that the filter calls */
     const struct kl_policy_filter *next; /* filter of another command that the row must also pass, or NULL */
 };
 

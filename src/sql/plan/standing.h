@@ -9,7 +9,7 @@
 struct kl_plan_standing {
     struct kl_slice ns, topic, name;
     struct kl_slice query; /* original SQL text, not bound yet; empty for DROP QUERY */
-    struct kl_slice user;  /* user who owns the query; empty if the topic owns it and it covers all rows */
+    struct kl_slice user;  /* user who owns the query; empty if the query belongs to the topic and covers all rows */
 };
 
 #endif

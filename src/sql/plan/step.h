@@ -31,7 +31,7 @@ struct kl_step_key {
 /* A join step that reads VALUES or a set-returning function. The step's query returns a single row, which is expanded
  * into many. An extra column at index `width` holds the 1-based row number. */
 struct kl_step_list {
-    enum kl_list_kind {   /* The contents of the single row that is expanded into many. */
+    enum kl_list_kind {   /* Describes what the query's single row holds before it is expanded into many rows. */
         KL_LIST_CELLS,    /* all cells of a VALUES list, row by row */
         KL_LIST_ARRAYS,   /* one array per column, in text form */
         KL_LIST_SERIES,   /* start, stop and step of a series */
@@ -40,7 +40,7 @@ struct kl_step_list {
     } kind;
     size_t width;
     const struct kl_type *types;
-    const struct kl_expr *next; /* for KL_LIST_SERIES: computes the value that follows row[0] */
+    const struct kl_expr *next; /* for KL_LIST_SERIES: computes the next value from the current one in row[0] */
 };
 
 /* How the rows of a step's queries are combined. INTERSECT and EXCEPT have exactly two queries, and the step's slots
@@ -113,7 +113,7 @@ struct kl_expr_query {
     size_t n_outer_params, n_left;
     /* for ANY and ALL: the comparison; its input is the left operands followed by a row of the subquery */
     const struct kl_expr *test;
-    bool is_set;     /* can use a hash lookup: IN or <> ALL without outer parameters, over hash-compatible types */
+    bool is_set;     /* true for an uncorrelated IN or <> ALL over hash-compatible types, which can use a hash lookup */
     unsigned number; /* index among the plan's subqueries */
 };
 

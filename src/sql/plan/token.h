@@ -12,7 +12,7 @@ struct kl_plan_token {
     int64_t expires_us;             /* expiration time, or 0 if the token never expires */
     uint64_t max_reads, max_writes; /* read and write limits; 0 means unlimited */
     int64_t until_us;               /* timestamp of KEEP CHANGES UNTIL; INT64_MAX for all changes so far */
-    bool set_max_reads, set_max_writes, keep_changes; /* clauses that ALTER TOKEN specifies */
+    bool set_max_reads, set_max_writes, keep_changes; /* whether ALTER TOKEN specifies each of these clauses */
 };
 
 #endif

@@ -13,7 +13,7 @@
 
 struct compiler {
     struct kl_regex *re;
-    uint32_t parts; /* number of nodes visited so far, counting each copy */
+    uint32_t parts; /* number of nodes compiled so far, counting each copy of a repeated node */
     bool failed;
 };
 
@@ -81,7 +81,7 @@ static void compile_repeat(struct compiler *m, uint32_t node, bool record) {
     for (uint32_t i = min; i < max && !m->failed; i++, record = false) {
         uint32_t split = emit(m, KL_REGEX__OP_SPLIT, 0, next_pc(m) + 1);
         re->instrs[split].b = chain;
-        chain = split + 1; /* the list of SPLITs to patch stores index + 1, so that 0 can terminate it */
+        chain = split + 1; /* link the SPLIT into the patch list as index + 1, because 0 ends the list */
         compile_node(m, x, record);
         if (next_pc(m) == split + 1) {
             break;

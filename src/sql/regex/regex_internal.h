@@ -67,8 +67,9 @@ struct kl_regex__range {
 struct kl_regex__set {
     uint64_t ascii[2];
     uint32_t first_range, n_ranges;
-    uint16_t classes, not_classes; /* bitmasks of included and complemented classes; see regex_set.c */
-    uint16_t cost;                 /* work charged to the budget for testing a non-ASCII character */
+    /* Bit masks of the character classes in the set, plain and negated; see regex_set.c. */
+    uint16_t classes, not_classes;
+    uint16_t cost; /* work charged to the budget for testing a non-ASCII character */
     bool negated, fold;
 };
 

@@ -15,7 +15,7 @@
 #define CHARGE_EVERY 4096
 #define RUN_COST 5       /* work charged to the budget for starting and ending one run of the automaton */
 #define WORD_COST 4      /* work charged to the budget for testing a word boundary */
-#define SMALL_WORK 16384 /* size in bytes up to which spare working memory is retained after a search */
+#define SMALL_WORK 16384 /* spare blocks of working memory up to this many bytes are kept after a search */
 
 struct matcher {
     struct kl_regex *re;
@@ -215,7 +215,7 @@ static void step(struct run *r, size_t n, uint32_t code, size_t to) {
     for (size_t i = 0; i < n; i++) {
         struct kl_regex__thread *t = &r->w->current[i];
         if (r->found && (t->start > r->at || (t->start == r->at && r->shortest))) {
-            break; /* threads are sorted by start offset, so the rest cannot yield a better match */
+            break; /* automaton threads are sorted by start offset, so the remaining ones cannot match better */
         }
         const struct kl_regex__set *s = &re->sets[re->instrs[t->pc].a];
         lookup_steps += code < 128 ? 0 : s->cost;
@@ -361,7 +361,9 @@ static bool resolve_iterations(struct matcher *m, const struct kl_regex__node *n
             bound = shortest ? end + 1 : to;
             continue;
         }
-        if (end > at) { /* the automaton accepted this iteration, but a back reference in it does not match */
+        /* Try another end offset, because the automaton accepted this iteration but a back reference in it does not
+         * match. */
+        if (end > at) {
             bound = shortest ? end + 1 : end - 1;
             continue;
         }

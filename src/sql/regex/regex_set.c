@@ -116,7 +116,8 @@ void kl_regex__set_finish(struct kl_regex *re, struct kl_regex__set *s, bool no_
             bits[half] |= (s->classes >> i & 1 ? class[half] : 0) | (s->not_classes >> i & 1 ? ~class[half] : 0);
         }
     }
-    if (s->fold) { /* A-Z are bits 1 to 26 of the second word, and a-z are 32 bits higher */
+    /* Add the other case of each letter. In bits[1], A-Z are bits 1 to 26, and a-z are 32 bits higher. */
+    if (s->fold) {
         uint64_t letters = (bits[1] | bits[1] >> 32) & 0x07FFFFFE;
         bits[1] |= letters | letters << 32;
     }

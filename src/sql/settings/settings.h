@@ -16,7 +16,7 @@ enum kl_setting_type { KL_SETTING_TEXT, KL_SETTING_BOOL, KL_SETTING_ENUM, KL_SET
 enum kl_setting_flag {
     KL_SETTING_REPORTED = 1,    /* the value and each change to it are reported to the client */
     KL_SETTING_FIXED = 2,       /* clients cannot change the value */
-    KL_SETTING_TRANSACTION = 4, /* always local to the transaction; defaults to the setting default_<name> */
+    KL_SETTING_TRANSACTION = 4, /* the setting is local to the transaction, and takes its default from default_<name> */
     KL_SETTING_NAMES = 8,       /* the value is a list of identifiers, which SET quotes where necessary */
 };
 struct kl_setting_def {

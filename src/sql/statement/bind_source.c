@@ -101,7 +101,8 @@ static enum kl_rc expand_stars(struct kl_binder *b, const struct kl_withs *w, co
             continue;
         }
         enum kl_rc rc = kl_sql__star_columns(b, w, s, star, &all, err);
-        if (rc == KL_E_UNSUPPORTED && b->any_width) { /* only DuckDB can expand this *, so keep the original list */
+        /* Only DuckDB can expand this *, so keep the select list unexpanded. */
+        if (rc == KL_E_UNSUPPORTED && b->any_width) {
             kl_err_clear(err);
             return KL_OK;
         }

@@ -192,7 +192,8 @@ static enum kl_rc bind_order(
     }
     b->plan->order = order;
     b->plan->n_order = n == s->n_sort_clause ? n : 0;
-    /* duplicate column names require re-running the query, whose result numbers them */
+    /* A result with duplicate column names cannot be maintained row by row. The query is re-run on changes instead, and
+     * that result makes the names unique by numbering them. */
     return names_repeat(live) ? needs_rerun(err) : KL_OK;
 }
 

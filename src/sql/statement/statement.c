@@ -76,7 +76,8 @@ enum kl_rc kl_sql__bind_query(
                         : kl_fail(err, KL_E_INVALID_SQL, "expected one statement, got %zu", tree->n_stmts);
     pg_query__parse_result__free_unpacked(tree, NULL);
     if (rc == KL_OK) {
-        /* if the time or memory budget ran out during binding, optional parts of the plan may be missing */
+        /* fail if the time or memory budget ran out during binding, because optional parts of the plan may then be
+         * missing */
         rc = kl_sql__work(0, err);
     }
     if (rc == KL_OK && in->inferred) {

@@ -38,7 +38,7 @@ export interface Difference {
   ids: Set<string>; // IDs of the rows that differ; empty if they are unknown
 }
 export interface Statement {
-  undone?: boolean; // true if the statement was rolled back, so the rows that it read may not exist
+  undone?: boolean; // true if the statement was rolled back, so the rows that it read may never have been committed
   sql: string;
   effects: Effect[];
   fails?: boolean; // true if the server must reject the statement

@@ -218,7 +218,8 @@ export class Copy {
   }
   private ack(m: Ack): void {
     const first = this.awaitingAck && this.from === undefined;
-    // An acknowledgment that is neither awaited nor a resync only reports changed columns.
+    // The subscription starts over if this acknowledgment answers a subscribe request or announces a resync. Any other
+    // acknowledgment only reports changed columns.
     const restarts = this.awaitingAck || m.resync === true;
     const rowsFollow = this.options !== null || this.from !== undefined;
     this.acks++;

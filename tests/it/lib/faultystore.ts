@@ -112,7 +112,8 @@ export class FaultyStore {
     if (delay?.kind === 'delay') {
       await new Promise((done) => setTimeout(done, delay.ms));
     }
-    // Health probes must not use up a fault that has a limited count.
+    // Health probes are exempt from a fault that is injected a limited number of times, so that they do not use up its
+    // count.
     const spared = isProbe(request.url) && this.left !== Infinity;
     const refusal = spared ? undefined : this.refusal(request);
     if (refusal) {

@@ -119,7 +119,7 @@ export class Raw {
       this.buffer = this.buffer.subarray(end + 4);
     }
     while (this.status === 101 && this.takeFrame()) {
-      // Parse frames until the buffer contains no complete frame.
+      // Each call in the loop condition parses one frame, until no complete frame remains.
     }
   }
   private takeFrame(): boolean {

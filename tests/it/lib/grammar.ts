@@ -18,7 +18,7 @@ const rules: Record<string, string[]> = {
     '{show}', '{user}', '{several}', '{several}', 'EXPLAIN {analyze}{select}', '{past}', '{past}', '{past}'
   ],
 
-  // identifiers
+  // Grammar rules for identifiers.
   long: [2, 31, 63, 64, 65, 100, 127, 128, 159, 255, 256, 1000, 3000].map(letters),
   odd: ['"A b"', '"a""b"', '"select"', `"${'ä'.repeat(60)}"`, '"."', '""', '{long}', '{long}'],
   name: [...'abcdabcdabcd', '{odd}'],
@@ -27,7 +27,7 @@ const rules: Record<string, string[]> = {
   any: ['{table}', '{table}', '{table}', '{table}', '{fixed}', 'extremes.t', 'system.users', 'system.jobs'],
   column: ['id', 'x', 'y', 'x', 'y', '{name}', '_seq'],
 
-  // types, values and conditions
+  // Grammar rules for types, values and conditions.
   type: [
     'BOOLEAN', 'SMALLINT', 'INT', 'BIGINT', 'REAL', 'DOUBLE', 'DECIMAL(10, 2)', 'DECIMAL(38, 38)', 'TEXT', 'TEXT',
     'TIMESTAMP', 'DATE', 'TIME', 'UUID', 'JSON', 'BYTES', 'EMBEDDING(3)', 'EMBEDDING(8192)', 'FILE', 'INT[]'
@@ -42,7 +42,7 @@ const rules: Record<string, string[]> = {
     "{column}::TEXT LIKE 'a%'", "{column} @@ 'a or b'", '{column} = {value} AND NOT ({condition})', '{column} > id'
   ],
 
-  // table definitions and rows
+  // Grammar rules for table definitions and rows.
   kind: ["TYPE = 'USER'", "TYPE = 'USER'", "TYPE = 'SHARED'", "TYPE = 'STREAM', TTL_SECONDS = 1",
     "TYPE = 'STREAM', TTL_SECONDS = 100, MAX_BUFFER = 3", "TYPE = 'USER', FLUSH_POLICY = 'rows:2,interval:1'",
     "TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC', DELETED_RETENTION_HOURS = 1",

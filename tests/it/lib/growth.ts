@@ -63,7 +63,7 @@ const sources = [
   'SELECT a FROM big.small GROUP BY CUBE (a)', 'SELECT a FROM generate_series(1, 3000) g(a)',
 ];
 
-// {query} and {expression} are replaced by nested forms.
+// Templates of read statements. {query} and {expression} are replaced by nested queries and expressions.
 const reads = [
   ...Array<string>(10).fill('{query}'), 'SELECT count(*) FROM ({query}) q', 'SELECT {expression} FROM big.t',
   'SELECT {expression} FROM big.t', 'SELECT id FROM big.t WHERE {expression} = 7', 'SELECT [,|b] FROM big.small',

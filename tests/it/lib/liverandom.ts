@@ -53,7 +53,7 @@ const pools: Record<string, string[]> = {
 const searches = ["'x1'", "'x2 or y1'", "'-x1'", "'x*'", "'it -x1'"]; // text search queries
 const ordered = [
   'INT', 'SMALLINT', 'BIGINT', 'TEXT', 'BOOLEAN', 'TIMESTAMP', 'DATE', 'DECIMAL(10, 2)', 'INET'
-]; // types that support GROUP BY and ORDER BY
+]; // `ordered` lists the types that support GROUP BY and ORDER BY
 const summed = ['INT', 'SMALLINT', 'DECIMAL(10, 2)'];
 const ids = 24; // exclusive upper bound of the row IDs
 
@@ -197,7 +197,7 @@ export class Generator {
       `${[...rows.values()].join(', ')}`;
     const dice = r.next();
     if (t.key.length === 0 || dice < 0.15) {
-      return into; // This may hit a duplicate key, in which case the whole statement has no effect.
+      return into; // A plain INSERT may hit a duplicate key, in which case the whole statement has no effect.
     }
     if (dice < 0.3) {
       return `${into} ON CONFLICT DO NOTHING`;

@@ -12,8 +12,8 @@ import { sleep } from './random.js';
 import { Server, underTsan, type Config } from './server.js';
 
 const EVERY_MS = 10;
-// The p99 latency limit for the well-behaved user. If three times the idle server's latency is higher, that is the
-// limit instead. A blocked statement would take seconds.
+// The p99 latency limit for the well-behaved user, or three times the idle server's latency if that is higher. A
+// statement that is blocked by the hostile user would take seconds.
 const LIMIT_MS = 100;
 const MAX_MEMORY = 1 << 30;
 
@@ -95,7 +95,7 @@ export class Neighbors {
     readonly bad: Client, // user that sends the expensive requests
     private readonly good: Probe,
     private readonly quiet: Server,
-    private readonly idle: Probe, // the well-behaved user on the idle server
+    private readonly idle: Probe, // a well-behaved user on the server without load, as the baseline for latencies
   ) {}
 
   /** Starts both servers with a statement timeout of 5 s and the additional settings in `more`. */
@@ -150,7 +150,7 @@ export class Neighbors {
       over = true;
       took = performance.now() - start;
     });
-    doing.catch(() => undefined); // The promise is awaited below.
+    doing.catch(() => undefined); // Prevents an unhandled rejection until the promise is awaited below.
     const [loaded, idle] = await this.pace(() => over, ms);
     clearInterval(sampler);
     await doing;

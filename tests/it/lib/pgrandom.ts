@@ -509,7 +509,7 @@ const aggregates: [kind: Kind, form: string][] = [
 ];
 
 export interface Statement {
-  sql: string; // SQL in which integer literals are written as ~7
+  sql: string; // SQL in which BIGINT literals are marked with a tilde, such as ~7, for forKalam() and forPg()
   sorted: boolean; // true if the statement defines the order of its rows
   unsorted?: string; // the statement without its ORDER BY and LIMIT
   writes?: string; // name of the table that the statement modifies
@@ -674,7 +674,7 @@ export class Generator {
     }
     if (depth > 0 && r.chance(0.06)) {
       const kinds = Array.from({ length: r.range(1, 3) }, () => r.pick(comparable));
-      // An untyped literal gets its type from the first row.
+      // Returns an untyped literal for a later row of VALUES, where the first row determines its type.
       const open = (k: Kind) => r.pick(['NULL', ...(literals[k] ?? [])]);
       const rows = this.within([],
         () => Array.from({ length: r.range(1, 4) },

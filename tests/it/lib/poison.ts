@@ -25,7 +25,7 @@ const reads = (t: string): Injection[] => [
   query(`SELECT * FROM ${t} WHERE _deleted = TRUE AND id > 9000`),
   query(`SELECT string_agg(body, ',') FROM ${t} WHERE id > 9000`),
   query(`SELECT body, rank() OVER (ORDER BY id DESC) FROM ${t} WHERE id > 9000`),
-  query(`SELECT body::INT FROM ${t} WHERE id > 9000`), // leaks through the error message
+  query(`SELECT body::INT FROM ${t} WHERE id > 9000`), // tries to leak the text through the cast's error message
   query(`WITH x AS (SELECT body FROM ${t} WHERE id > 9000) SELECT * FROM x UNION ALL SELECT 'a'`),
   query(`SELECT (SELECT max(o.body) FROM ${t} o WHERE o.id > 9000 + d.id - 1) FROM app.diary d`),
   query(`SELECT * FROM ${t} WHERE id > 9000 AS OF '1 millisecond ago'`),
@@ -55,7 +55,8 @@ const writes = (t: string): Injection[] => [
   write(`INSERT INTO ${t} (id) VALUES (1000 + length('{secret}'))`),
   write(`UPDATE ${t} SET body = '{secret}' WHERE id = 1`),
   write(`UPDATE ${t} SET body = d.body FROM app.diary d WHERE d.id = 1`),
-  write(`DELETE FROM ${t} WHERE id = 2 AND '{secret}' LIKE 'p%'`), // leaks one bit
+  // Tries to leak one bit of the secret through whether the row is deleted.
+  write(`DELETE FROM ${t} WHERE id = 2 AND '{secret}' LIKE 'p%'`),
   write(`WITH w AS (INSERT INTO ${t} (id, body) VALUES (104, '{secret}') RETURNING id) SELECT * FROM w`),
   write(`WITH s AS (INSERT INTO app.scratch (body) VALUES ('{secret}') RETURNING body)
     INSERT INTO ${t} (id, body) SELECT 105, body FROM s`),

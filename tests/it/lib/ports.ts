@@ -45,8 +45,8 @@ export async function listen(server: Server, port?: number): Promise<number> {
   return at;
 }
 
-// A server that chooses its own port can get an ephemeral one, so treat a socket that connects to itself as a refused
-// connection.
+// Treat a socket that connects to itself as a refused connection. This can happen if a server chooses its own port,
+// because that port may be in the ephemeral range.
 subscribe('net.client.socket', (message) => {
   const { socket } = message as { socket: Socket };
   socket.once('connect', () => {

@@ -83,7 +83,7 @@ export function brief(m: Message): string {
     case 'T': return `T ${columnsOf(m).join(',')}`;
     case 'D': return `D ${rowOf(m).map(shown).join(',')}`;
     case 'C': case 'Z': case 'S': return `${m.letter} ${m.body.toString().replace(/\0$/, '').replace('\0', '=')}`;
-    case 'E': case 'N': // Drivers prepare a statement again if the error names this PostgreSQL routine.
+    case 'E': case 'N': // Drivers prepare a statement again if the error's routine field is RevalidateCachedQuery.
       return `${m.letter} ${fieldsOf(m).C}${fieldsOf(m).R === 'RevalidateCachedQuery' ? ' prepare again' : ''}`;
     case 'd': case 'G': case 'H': return `${m.letter} ${shown(m.body)}`;
     case 'A': return `A ${m.body.toString('utf8', 4).split('\0').slice(0, 2).join(' ')}`;

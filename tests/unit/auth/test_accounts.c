@@ -79,7 +79,8 @@ static void sweep(void **state) {
     struct kl_slice replaced = put_token("e@x.org", "e", 100);
     OK(kl_mail_tokens_sweep(world.store, world.batch, &(struct kl_user){.id = KL_S("b")}, &world.err));
     commit();
-    world.now_us -= 200 * KL_US_PER_SEC; /* turn the clock back, so that only tokens that were deleted are invalid */
+    /* Turn the clock back, so that a token is invalid only if the sweep deleted it. */
+    world.now_us -= 200 * KL_US_PER_SEC;
     assert_true(is_valid(unexpired) && is_valid(replaced));
     assert_false(is_valid(expired) || is_valid(erased));
 }

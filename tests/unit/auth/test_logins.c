@@ -106,7 +106,7 @@ static void ended_sessions_are_hidden_and_swept(void **state) {
     assert_int_equal(count_logins("ann"), 0);
     log_in("ann", 1);
     assert_int_equal(records_after_a_sweep(), 1);
-    world.now_us += 7 * 3600 * SECOND; /* the lifetime of a refresh token */
+    world.now_us += 7 * 3600 * SECOND; /* advance by the lifetime of a refresh token */
     assert_int_equal(count_logins("ann"), 0);
     assert_int_equal(records_after_a_sweep(), 1); /* the record is kept a little longer to allow for clock skew */
     world.now_us += 200 * SECOND;

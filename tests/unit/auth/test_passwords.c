@@ -109,7 +109,8 @@ static void missing_hash_takes_as_long_as_a_real_one(void **state) {
     start = kl_clock_mono_ns();
     assert_false(kl_password_verify(KL_SLICE_NONE, KL_S("y"), 8));
     int64_t none = kl_clock_mono_ns() - start;
-    assert_true(none > real / 4); /* the margin is wide because the machine may be busy */
+    /* Verifying without a hash must take similar time; the margin is wide because the machine may be busy. */
+    assert_true(none > real / 4);
 }
 
 /* Checks that no SCRAM verifier is stored before CLUSTER UPGRADE. Servers that know only the first data format reject

@@ -270,7 +270,8 @@ static void revocation(void **state) {
     assert_int_equal(strlen(foreign.id), 32);
     uint64_t generation = kl_tokens_generation(t);
     kl_tokens_revoke(t, world.batch, &a);
-    assert_int_equal(verify(t, jwt_a), KL_E_INVALID_CREDENTIALS); /* the token is rejected even before the commit */
+    /* A revoked token is rejected even before the revocation is committed. */
+    assert_int_equal(verify(t, jwt_a), KL_E_INVALID_CREDENTIALS);
     assert_int_equal(verify(t, jwt_b), KL_OK);
     assert_true(kl_tokens_generation(t) > generation);
     kl_tokens_revoke(t, world.batch, &foreign);
@@ -332,7 +333,7 @@ static void refresh(void **state) {
     OK(use(t, &first, &at));
     struct kl_slice one = exchange(t, &first, at, &second);
     kl_tokens_free(t);
-    world_close(); /* simulate a restart that loses the response */
+    world_close(); /* simulate a restart before the client has received the new token */
     world_open();
     t = open_tokens(SECRET);
     world.now_us += 59 * 1000000LL;

@@ -34,7 +34,7 @@ static void the_per_user_limit_affects_only_that_user(void **state) {
     assert_true(kl_charge_add(&bob, 12 * MIB));
     kl_charge_sub(&ana, 12 * MIB);
     assert_true(kl_charge_add(&more, 5 * MIB));
-    /* larger than the per-user limit by itself, so a retry cannot succeed */
+    /* this request alone exceeds the per-user limit, so the error is permanent and a retry cannot succeed */
     assert_false(kl_charge_add(&more, 60 * MIB));
     assert_int_equal(kl_charge_error(&more, &err), KL_E_TOO_LARGE);
     kl_charge_end(&ana);

@@ -209,7 +209,8 @@ static void borrowed_memory_is_never_reallocated(void **state) {
     assert_ptr_equal(b.data, storage);
     assert_memory_equal(storage, "12345678", 8);
 
-    b = kl_buf_on(storage, 1); /* its limit is 0, which must not select the default limit */
+    /* A one-byte buffer has a limit of 0, which must not be mistaken for the default limit. */
+    b = kl_buf_on(storage, 1);
     kl_buf_putc(&b, 'x');
     assert_true(b.failed);
 }

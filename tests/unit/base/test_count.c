@@ -122,8 +122,8 @@ static void concurrent_counts_are_complete_and_monotonic(void **state) {
     read_all(&now);
     assert_int_equal(now.count, THREADS * ROUNDS);
     assert_int_equal(now.sum, THREADS * ROUNDS / 8 * 36);
-    assert_int_equal(now.buckets[0], THREADS * ROUNDS / 8);     /* observations of the size 1 */
-    assert_int_equal(now.buckets[3], THREADS * ROUNDS / 8 * 4); /* observations of the sizes 5 to 8 */
+    assert_int_equal(now.buckets[0], THREADS * ROUNDS / 8);     /* counts the observed value 1 */
+    assert_int_equal(now.buckets[3], THREADS * ROUNDS / 8 * 4); /* counts the observed values 5 to 8 */
 }
 
 int main(void) {

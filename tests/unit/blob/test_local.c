@@ -107,7 +107,7 @@ static void cleans_up_after_a_crash(void **state) {
     assert_int_equal(flock(fd, LOCK_EX), 0);
     assert_int_equal(listed(), 1);
     assert_int_equal(kl_blob_open(&c, &second, &err), KL_OK);
-    assert_int_equal(entries(TEMPS), 2); /* opening the store does not delete anything yet */
+    assert_int_equal(entries(TEMPS), 2); /* opening the store does not delete leftover temporary files yet */
     assert_int_equal(kl_blob_put(second, "a/b/c", KL_S("x"), NULL, &err), KL_OK);
     kl_blob_close(second);
     assert_int_equal(entries(TEMPS), 1);
@@ -125,7 +125,8 @@ static void replaces_objects_atomically(void **state) {
         kl_fault_set(faults[i]);
         assert_int_equal(put("a/x", "new"), KL_E_IO);
         kl_fault_set(NULL);
-        expect("a/x", i < 2 ? "old" : "new"); /* the last fault occurs after the rename */
+        /* The last fault occurs after the rename, so the new contents are visible. */
+        expect("a/x", i < 2 ? "old" : "new");
         assert_int_equal(entries(BASE "/a"), 1);
     }
     kl_fault_set("blob.sink.write:1");

@@ -117,7 +117,7 @@ static struct kl_table_def wide_table_def(struct kl_column_def *cols) {
     cols[3].def = (struct kl_default){
         .kind = KL_DEFAULT_LITERAL, .value = kl_val_str(KL_T_EMBEDDING, kl_slice(vector, sizeof(vector)))};
     cols[4] = col("e", KL_TYPE(SMALLINT), 0);
-    /* the literal's integer type differs from the column's */
+    /* The default is a BIGINT literal, although the column is a SMALLINT. */
     cols[4].def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_i64(-7)};
     cols[5] = col("f", KL_TYPE(BOOLEAN), 0);
     cols[5].def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_bool(true)};

@@ -116,7 +116,7 @@ static void changes_are_visible_after_the_merge(void **state) {
                 table_exists("mine", "a"));
     check_records();
     world_close();
-    world_open(); /* reopening shows that the commit stored the id counter */
+    world_open(); /* reopen the catalog to check that the commit stored the id counter */
     OK(make_table("app", "next", &own));
     assert_true(own > other);
 }
@@ -151,19 +151,19 @@ static void second_commit_conflicts(void **state) {
     OK(make_table("app", "t", NULL));
     struct kl_alter add = alter_add("x", KL_TYPE(INT)), add_y = alter_add("y", KL_TYPE(INT));
 
-    struct txn t = begin(); /* both alter the same table */
+    struct txn t = begin(); /* the transaction and a concurrent change alter the same table */
     OK(txn_alter_table(&t, "app", "t", add));
     OK(alter("app", "t", &add_y, &version));
     assert_int_equal(kl_catalog_rebase(t.cat, &world.err), KL_E_CONFLICT);
     assert_non_null(strstr(world.err.msg, "app.t"));
     assert_int_equal(commit(&t), KL_E_CONFLICT);
 
-    t = begin(); /* both create a table with the same name */
+    t = begin(); /* the transaction and a concurrent change create tables with the same name */
     OK(txn_create_table(&t, "app", "n", &id));
     OK(make_table("app", "n", NULL));
     assert_int_equal(commit(&t), KL_E_CONFLICT);
 
-    t = begin(); /* a new index takes the name of the transaction's new table */
+    t = begin(); /* a concurrently created index takes the name of the transaction's new table */
     OK(txn_create_table(&t, "app", "by_body", &id));
     struct kl_slice body = S("body");
     struct kl_index_def by_body = {.name = S("by_body"), .cols = &body, .n_cols = 1};
@@ -182,7 +182,8 @@ static void second_commit_conflicts(void **state) {
     OK(CHANGE(kl_cat_create_topic(world.catalog, S("bare"), S("late"), &options, 5, &topic, &world.err)));
     assert_int_equal(commit(&t), KL_E_CONFLICT);
 
-    t = begin(); /* both allocate the same id, as can happen on two nodes of a cluster */
+    /* The transaction and a concurrent change allocate the same id, as can happen on two nodes of a cluster. */
+    t = begin();
     OK(txn_create_table(&t, "app", "here", &id));
     world.catalog->next_id = id;
     OK(make_table("app", "there", &version));
@@ -195,7 +196,7 @@ static void second_commit_conflicts(void **state) {
     assert_int_equal(commit(&t), KL_E_CONFLICT);
     check_records();
 
-    t = begin(); /* both create the same namespace */
+    t = begin(); /* the transaction and a concurrent change create the same namespace */
     OK(TXN_CHANGE(&t, kl_cat_create_namespace(t.cat, S("app"), 1000, &world.err)));
     OK(CHANGE(kl_cat_create_namespace(world.catalog, S("app"), 1001, &world.err)));
     assert_int_equal(commit(&t), KL_E_CONFLICT);

@@ -156,7 +156,8 @@ static void constraints_of_a_new_table(void **state) {
     OK(CHANGE(kl_cat_create_table(world.catalog, &def, 7, &table, &world.err)));
     reopen();
     struct kl_table *t = get_table("app", "t");
-    /* UNIQUE (id) duplicates the primary key, and the third constraint duplicates the first */
+    /* Only two indexes are created: UNIQUE (id) duplicates the primary key, and the third UNIQUE constraint duplicates
+     * the first. */
     assert_int_equal(t->n_indexes, 2);
     assert_string_equal(t->indexes[0].name, "t_a_key");
     assert_true(t->indexes[0].unique && t->indexes[0].constraint && t->indexes[0].state == KL_INDEX_READY);

@@ -192,7 +192,8 @@ static void subscription_lifecycle(void **state) {
     expect(live, KL_LIVE_LOST, &e);
     assert_true(e.message[0] != '\0');
     expect(live, KL_LIVE_ACK, &e);
-    expect(live, KL_LIVE_DELETE, &e); /* the row's id is the `from` option that the client sent when resuming */
+    /* The fake server returns the client's `from` resume option as the deleted row's id. */
+    expect(live, KL_LIVE_DELETE, &e);
     assert_string_equal(json_string_value(json_object_get(json_array_get(e.old_values, 0), "id")), "200");
     assert_int_equal(kl_live_next(live, 5000, &e, &err), KL_E_EXEC);
     assert_non_null(strstr(err.msg, "SCHEMA_CHANGED"));

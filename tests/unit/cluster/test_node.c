@@ -24,7 +24,7 @@
 struct engine {
     struct kl_cluster *_Atomic cluster; /* NULL while the node is stopped */
     pthread_mutex_t lock;
-    uint32_t entries[ENTRIES_MAX]; /* the number that starts each applied entry; protected by lock */
+    uint32_t entries[ENTRIES_MAX]; /* the number at the start of each applied entry's payload; protected by lock */
     size_t n;                      /* number of applied entries; protected by lock */
     struct kl_position applied;    /* position of the last applied entry; protected by lock */
     _Atomic uint64_t leader_term;  /* term in which this node is the leader, or 0 if it is not the leader */
@@ -446,7 +446,8 @@ static void the_log_keeps_entries_for_a_stopped_node(void **state) {
     write_some(50);
     report_durable();
     WAIT_FOR(
-        first_index(l) > 1 || !l->leader_term); /* only the leader knows how much of the log the stopped node has */
+        /* Wait only for the leader to compact, because only it knows how much of the log the stopped node has. */
+        first_index(l) > 1 || !l->leader_term);
     for (size_t i = 0; i < MEMBERS; i++) {
         assert_true(&engines[i] == stopped || first_index(&engines[i]) <= stopped_index + 1);
     }
@@ -574,14 +575,14 @@ static void a_wiped_node_is_replaced(void **state) {
     write_some(20);
     WAIT_FOR(is_voter(lost));
     assert_same_entries();
-    stop(other); /* the quorum now requires the replaced node */
+    stop(other); /* a quorum now requires the node that lost its data */
     write_some(20);
     assert_same_entries();
     start(other);
     assert_same_entries();
     while (leader() != lost) {
-        /* make the replaced node the leader, so that it must replace the next wiped node without having restarted since
-         * its own replacement */
+        /* Make the node that was just replaced the leader. It then has to replace the next wiped node, without having
+         * restarted since its own replacement. */
         struct engine *l = leader();
         stop(l);
         start(l);

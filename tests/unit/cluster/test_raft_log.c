@@ -313,7 +313,8 @@ static void test_compaction(void **state) {
     struct kl_err err;
     kl__raft_log_close(log_);
     log_ = NULL;
-    for (off_t bytes = 38; bytes >= 0; bytes--) { /* the snapshot metadata file is corrupt at every truncated length */
+    /* The snapshot metadata file must be reported as corrupt at every truncated length. */
+    for (off_t bytes = 38; bytes >= 0; bytes--) {
         assert_int_equal(truncate(LOG_DIR "/base", bytes), 0);
         assert_int_equal(open_log(&err), KL_E_CORRUPT);
     }
@@ -343,7 +344,7 @@ static void test_failing_disk(void **state) {
 /* Checks a full disk: appends use the log's preallocated reserve space until it is exhausted and then wait, while votes
  * bypass the waiting appends. */
 static void test_full_disk(void **state) {
-    segment_bytes = 1 << 20; /* gives 64 KB of reserve space for a full disk, 1/16 of a segment */
+    segment_bytes = 1 << 20; /* the log reserves 1/16 of a segment, here 64 KB, for use when the disk is full */
     reopen();
     assert_true(kl__raft_log_vote(log_, 1, 6));
     kl_fault_set("raft_log.room:1+");

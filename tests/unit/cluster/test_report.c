@@ -65,7 +65,7 @@ static void with_one_node_offline_the_others_must_keep_running(void **state) {
 /* Checks that a node that is catching up or is not yet a voter does not count toward the quorum. */
 static void a_lagging_node_does_not_count_toward_the_quorum(void **state) {
     struct kl_cluster_state s = healthy_cluster();
-    /* heavy load can cause this lag in one second, so the node is still active */
+    /* heavy load can cause a lag of this many entries within one second, so the node still counts as active */
     s.members[1].report.lag_entries = 10000;
     assert_status(&s, 1, "active", 10000, -1);
     assert_stop_risk(&s, 2, "");

@@ -215,7 +215,8 @@ static void failures_leave_no_file(void **state) {
     r.fail_at = 0;
     r.cancel_at = 3000;
     expect_no_file(c, &r, file, KL_E_CANCELLED);
-    r.cancel_at = 5000 - 1; /* cancel at the last row, so that a later phase of the write must detect it */
+    /* Cancel at the last row, so that the write must detect the cancellation after it has read all rows. */
+    r.cancel_at = 5000 - 1;
     expect_no_file(c, &r, file, KL_E_CANCELLED);
     r.cancel_at = 0;
     size_t n = r.n;
@@ -280,7 +281,8 @@ static size_t group_of(const struct kl_segment *s, uint64_t at) {
         }
         end += s->parts[i].bytes;
     }
-    end += ends->bytes + 1; /* skip the start of the footer and the byte with the number of entries */
+    /* Skip the fixed start of the Parquet footer, and the byte that holds the number of row groups. */
+    end += ends->bytes + 1;
     for (size_t i = 0; i < s->n_groups; i++) {
         if (at >= end && at < end + s->parts[i].footer_bytes) {
             return i;

@@ -25,7 +25,8 @@ struct harness {
     unsigned writers;
     size_t cache_bytes; /* size of both the row cache and the partition cache; 0 disables them */
     bool follows;       /* run the engine as a follower that applies another engine's commits with kl_engine_follow */
-    size_t bulk_ops;    /* number of operations from which a batch is committed in bulk; 0 for the default */
+    /* Minimum number of operations for a batch to be committed by ingesting files; 0 for the default. */
+    size_t bulk_ops;
     const char *idempotency_key; /* idempotency key for subsequent requests, or NULL for none */
     bool keep_transaction;       /* whether subsequent requests may leave their transaction open */
 };

@@ -98,7 +98,8 @@ static void runs_daily_and_keeps_the_newest_backups(void **state) {
             strncmp(select_schedules("status, last_success_at"), "active|2026-02-", 15) == 0 &&
                 a.text[16] == '1' + day));
         if (day == 0) {
-            assert_int_equal(mkdir(other, 0700), 0); /* a foreign directory whose name matches the schedule's pattern */
+            /* A directory that the schedule did not create, but whose name matches its pattern. */
+            assert_int_equal(mkdir(other, 0700), 0);
         }
     }
     WAIT_FOR(strcmp(list_backups(),

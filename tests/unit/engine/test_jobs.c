@@ -285,7 +285,8 @@ static void retention(void **state) {
         bool old = i >= ALL - OLD;
         jobs[i] = record(KL__JOB_COMPLETED, i, now_us - (old ? KL__JOBS_RETENTION_DAYS + 1 : 1) * day_us);
     }
-    jobs[0].status = KL__JOB_RUNNING; /* the server crashed during this job, which reaches the limit on crashes */
+    /* The server crashed during this job, and with this crash the job reaches its crash limit. */
+    jobs[0].status = KL__JOB_RUNNING;
     jobs[0].crashes = 4;
     jobs[1].status = KL__JOB_CANCELLED; /* the server crashed before the job's thread noticed the cancellation */
     jobs[1].finished_us = 0;
@@ -304,7 +305,8 @@ static void retention(void **state) {
     WAIT_FOR((kl__jobs_count(h.engine->jobs, &n), n.total <= KL__JOBS_FINISHED_MAX));
     assert_int_equal(n.total, KL__JOBS_FINISHED_MAX);
     assert_string_equal(show("TE-000000000001"), "");
-    sql("CREATE NAMESPACE later"); /* waits until the job record deletions are committed */
+    /* A later commit ensures that the deletions of the job records have been committed. */
+    sql("CREATE NAMESPACE later");
     assert_int_equal(count_records(), KL__JOBS_FINISHED_MAX + 1); /* the extra record is the corrupt one */
     days = KL__JOBS_RETENTION_DAYS;
     kl__jobs_sweep(h.engine);

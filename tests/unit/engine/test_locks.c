@@ -26,7 +26,7 @@ static bool keeps_contended_lock(bool is_limited) {
     struct kl__locker holder = {.locks = locks, .is_limited = is_limited},
                       waiter = {.locks = locks, .is_limited = true};
     assert_true(try_lock(&holder));
-    now_ms += 60000; /* time without a waiter does not count toward the limit */
+    now_ms += 60000; /* the time limit for holding the lock runs only while another transaction is waiting */
     assert_false(try_lock(&waiter));
     now_ms += KL__LOCK_CONTENDED_MS;
     assert_false(try_lock(&waiter));

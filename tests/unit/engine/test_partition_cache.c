@@ -43,7 +43,8 @@ static void test_one_user_cannot_fill_the_cache(void **state) {
     }
     assert_in_range(loaded, 2, KL_LEN(tables) - 1);
     assert_int_equal(size_of(0, "small"), 1000);
-    assert_int_equal(size_of(0, "greedy"), 3000); /* a user's partitions do not evict each other either */
+    /* The greedy user's later loads have not evicted that user's own first partition. */
+    assert_int_equal(size_of(0, "greedy"), 3000);
 
     assert_true(load(0, "late", 4000));
     assert_int_equal(size_of(0, "small"), 1000);

@@ -37,7 +37,8 @@ enum kind { INSERT, NOTHING, UPSERT, UPDATE, DELETE, GET, ALL, SUM, COPY, KINDS 
 struct statement {
     enum kind kind;
     int part, key, u, v;
-    int from; /* for INSERT ... SELECT (COPY), the partition of the source row, whose key is in `u` */
+    /* For the kind COPY (INSERT ... SELECT), the partition of the source row; `u` then holds that row's key. */
+    int from;
 };
 struct txn {
     struct txn *next;
@@ -68,7 +69,7 @@ static bool is_taken(const struct state *s, int part, int u) {
 }
 
 static int put(struct state *s, const struct statement *x, struct row as) {
-    /* a duplicate would have failed the real transaction */
+    /* The row cannot be a duplicate, because the server would then have failed the transaction. */
     assert_false(s->rows[x->part][x->key].exists || is_taken(s, x->part, as.u));
     s->rows[x->part][x->key] = as;
     return 1;
@@ -202,7 +203,7 @@ static struct statement random_statement(struct client *c) {
         .u = below(c, KEYS + 3) - 3,
         .v = below(c, 50)};
     x.u = KL_MAX(x.u, -1);
-    if (x.kind == ALL && below(c, 2)) { /* ALL updates many rows, so it is made less frequent */
+    if (x.kind == ALL && below(c, 2)) { /* statements of the kind ALL update many rows, so generate fewer of them */
         x.kind = GET;
     }
     if (x.kind == COPY) {

@@ -120,7 +120,7 @@ static void check_conflict(const char *text, const char *others, bool flushes, e
         ws = kl__workspace_new(H.engine, NULL);
         begin();
         assert_int_equal(run(text), 1);
-        if (!pool) { /* validate before the concurrent write, so that only the writer thread can detect it */
+        if (!pool) { /* validate before the concurrent write, so that only the writer thread can detect the conflict */
             kl__workspace_pause(ws);
             assert_int_equal(kl__workspace_prepare(ws, &err), KL_OK);
         }
@@ -303,7 +303,7 @@ static void ddl_fails_after_leadership_change(void **state) {
     assert_int_equal(kl__workspace_begin_ddl(ws, &own, &batch, &err), KL_OK);
     assert_int_equal(kl_cat_create_namespace(own, KL_S("x"), 5, &err), KL_OK);
     kl__workspace_end_ddl(ws, true);
-    H.engine->first_id++; /* simulates regaining leadership */
+    H.engine->first_id++; /* simulates that the node has lost and regained leadership */
     assert_int_equal(commit(true), KL_E_CONFLICT);
     kl__workspace_free(ws);
 }

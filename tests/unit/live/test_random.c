@@ -26,7 +26,7 @@ static uint32_t below(uint32_t n) { return (uint32_t)((next_random() >> 16) % n)
 static const char *const tables[] = {"k", "n", "sh", "st"};
 static const struct {
     const char *cols;
-    bool key; /* whether the columns include `id`, the primary key of the tables that have one */
+    bool key; /* whether `cols` includes `id`, which is the primary key if the table has one */
 } projections[] = {{"*", true}, {"id, a, b", true}, {"b, id", true}, {"b", false}, {"a, b", false}};
 static const char *const filters[] = {
     "",
@@ -456,7 +456,8 @@ static void run_world(size_t output, size_t retained, unsigned steps) {
     struct kl_live_options o = {.max_output_bytes = output,
         .max_buffered_bytes = retained,
         .max_backlog_bytes = 4 * retained,
-        /* with an output limit, also interrupt every read of a subscription's rows that takes more than one page */
+        /* if the output queue is limited, also interrupt every read of a subscription's rows that takes more than one
+         * page */
         .max_snapshot_ms = output > 0 ? 1 : 0};
     struct kl_live_stats st;
     n_messages = n_resyncs = n_resumes = n_in_batches = 0;

@@ -192,7 +192,8 @@ static void columns_change(void **state) {
     store_run(r, table("x 1 -;y 3 -"));
     assert_true(kl_live__result_renewed(r));
     assert_int_equal(kl_live__result_count(r), 0);
-    store_run(r, table("x 1 -")); /* the previous run never became the current result */
+    /* All rows must be sent again, because the previous run was never adopted as the current result. */
+    store_run(r, table("x 1 -"));
     assert_true(kl_live__result_renewed(r));
     kl_live__result_adopt(r);
     assert_int_equal(kl_live__result_count(r), 1);
@@ -474,7 +475,8 @@ static void cost(void **state) {
                 best_take = KL_MIN(best_take, taken - start);
                 assert_int_equal(n_changes, cases[i].expected_changes);
             }
-            assert_true(best < 50 * best_take); /* guards against quadratic behavior */
+            /* Comparing must not be much slower than storing, which would indicate quadratic behavior. */
+            assert_true(best < 50 * best_take);
             print_message("%s, %s changes: %lld us to compare %d rows, %lld us to store them\n",
                 k ? "no key" : "row key", cases[i].what, (long long)best / 1000, BIG, (long long)best_take / 1000);
         }

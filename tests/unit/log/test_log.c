@@ -226,7 +226,7 @@ static void entries_reproduce_the_store(void **state) {
             }
         }
         for (int cf = below(2) ? 0 : KL_CF_COUNT; cf < KL_CF_COUNT; cf++) {
-            /* flush in half of the rounds, because flushed data can be dropped from the log */
+            /* flush in half of the rounds, because the write-ahead log may drop data once it has been flushed */
             assert_int_equal(kl_store_flush(store, (enum kl_cf)cf, NULL), KL_OK);
         }
         if (below(6) == 0) {

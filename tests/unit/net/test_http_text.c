@@ -112,7 +112,7 @@ static void check_forwarded_for(const char *list, const char *want) {
 
 static void forwarded(void **state) {
     check_forwarded_for("203.0.113.7", "203.0.113.7");
-    /* the first address was supplied by the client and is not trusted */
+    /* the first address in the list was supplied by the client, so the server does not trust it */
     check_forwarded_for("198.51.100.1, 203.0.113.7", "203.0.113.7");
     check_forwarded_for("198.51.100.1, 203.0.113.7, 10.0.0.1,10.0.0.2", "203.0.113.7");
     check_forwarded_for("10.0.0.3, 10.0.0.1", "10.0.0.3");
@@ -350,7 +350,8 @@ static void chunks(void **state) {
         for (size_t step = 1; step < 60; step++) {
             unchunk(cases[i][0], step, &out);
             struct kl_slice got = kl_buf_view(&out);
-            /* data before the error may already have been output, so compare only the marker */
+            /* for an invalid body, compare only the trailing "!", because data before the error may already have been
+             * output */
             bool bad = cases[i][1][0] == '!';
             assert_slice_eq(bad && got.len ? kl_slice_from(got, got.len - 1) : got, cases[i][1]);
         }

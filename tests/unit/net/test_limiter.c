@@ -56,7 +56,8 @@ static void clock_stops_or_steps_back(void **state) {
     struct kl_limiter *l = new_limiter(3, 0);
     assert_int_equal(count_allowed(l, "a", 5, 10 * SECOND), 3);
     assert_int_equal(count_allowed(l, "a", 5, 9 * SECOND), 0);
-    assert_int_equal(count_allowed(l, "a", 5, 10 * SECOND), 3); /* a clock step counts a second twice at worst */
+    /* After the clock steps back, at worst one second's allowance is granted twice. */
+    assert_int_equal(count_allowed(l, "a", 5, 10 * SECOND), 3);
     kl_limiter_free(l);
 }
 

@@ -35,7 +35,8 @@ static void caches_and_invalidates(void **state) {
     put(c, "t", "u", 1);
     assert_true(found(c, "t", "u", 1, 999));
     assert_false(found(c, "t", "u", 1, 1000)); /* the entry has expired */
-    assert_false(found(c, "t", "u", 2, 999));  /* the generation counter advances when any user is revoked or changed */
+    /* A new generation, which starts when any user is revoked or changed, invalidates the entry. */
+    assert_false(found(c, "t", "u", 2, 999));
     assert_false(found(c, "t2", "u", 1, 999));
     assert_false(found(c, "", "u", 1, 999));
     put(c, "t", "other", 2);

@@ -185,7 +185,7 @@ static _Atomic bool poster_waits, poster_left;
 int eventfd_write(int fd, eventfd_t n) {
     if (slow_poster) {
         atomic_store(&poster_waits, true);
-        usleep(50000); /* long enough for the loop to be freed if it did not wait for this thread */
+        usleep(50000); /* long enough for the loop to be freed first, if freeing it did not wait for this thread */
     }
     ssize_t written = write(fd, &n, sizeof(n));
     if (slow_poster) {

@@ -52,7 +52,7 @@ static void waiters_are_served_in_order(void **state) {
     CLAIM(1, "", 'a', GRANTED);
     CLAIM(2, "", 'A', BUSY);
     CLAIM(3, "", 'a', BUSY);
-    CLAIM(1, "a", 'A', GRANTED); /* a holder can upgrade ahead of the sessions that wait for its lock */
+    CLAIM(1, "a", 'A', GRANTED); /* a holder can upgrade its shared lock to exclusive ahead of the waiting sessions */
     CLAIM(1, "", 0, GRANTED);
     CLAIM(3, "", 'a', BUSY);
     CLAIM(2, "", 'A', GRANTED);

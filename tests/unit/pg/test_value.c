@@ -79,7 +79,7 @@ static void test_unusual_binary_is_accepted(void **state) {
         "0000"
         "0001"
         "04d2",
-        "1.12"); /* has a leading zero group, and digits beyond the scale */
+        "1.12"); /* the binary input has a leading zero digit group, and digits beyond the scale */
     reads_as(KL_PG_NUMERIC,
         "0001800040000002"
         "0001",

@@ -104,7 +104,8 @@ static void test_little_memory(void **state) {
     kl_config_deinit(&c);
     source.memory_bytes = 64 << 20;
     assert_int_equal(kl_config_load(&source, &c, &err), KL_OK);
-    assert_int_equal(c.execution_query_memory_bytes, 32 << 20); /* the minimum of this setting */
+    /* Scaling to the available memory stops at this setting's minimum. */
+    assert_int_equal(c.execution_query_memory_bytes, 32 << 20);
     kl_config_deinit(&c);
     source.memory_bytes = (uint64_t)64 << 30;
     assert_int_equal(kl_config_load(&source, &c, &err), KL_OK);

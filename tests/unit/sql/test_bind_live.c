@@ -185,8 +185,8 @@ static void shared_plans(void **state) {
     live_fails("SELECT stddev(id) FROM app.messages LIMIT -1", KL_E_INVALID_SQL, "must not be negative");
 }
 
-/* Checks that a condition that can be maintained row by row with its literals still can after they are replaced by
- * parameters. A backtick in the query disables fingerprinting, so that it is planned with its literals. */
+/* Checks that replacing literals with parameters does not keep a condition from being maintained row by row. For
+ * comparison, each query is also planned with its literals, by adding a backtick, which disables fingerprinting. */
 static void fingerprinting_preserves_row_plans(void **state) {
     static const char *const conditions[] = {"content LIKE 'a%'", "content ILIKE 'a_' ESCAPE '!'", "content ~ '^a+'",
         "content !~* 'b'", "content SIMILAR TO 'a|b'", "id % 3 = 0", "-id < 5", "id + 1.5 > 2", "at > '2026-01-01'",
@@ -264,7 +264,8 @@ static void rerun_in_full(void **state) {
             fail_msg("%s: %zu tables, key '%s'", cases[i].sql, n, key);
         }
     }
-    /* * omits the system columns here, because _seq orders change events and these results have no such order */
+    /* In a query that is run again in full, SELECT * omits the system columns, because _seq orders change events and
+     * such results have no such order. */
     assert_int_equal(rerun_plan("SELECT * FROM app.messages LIMIT 3")->select->n_output, 10);
     assert_int_equal(rerun_plan("SELECT *, _seq FROM app.messages ORDER BY _seq LIMIT 3")->select->n_output, 11);
 }
@@ -394,7 +395,7 @@ static void predicate_ranges(void **state) {
         {"content > NULL", "content="},
         {"conversation_id > 5", "conversation_id:5.."},
         {"conversation_id < 5 AND id > 2 AND id <= 9", "id:2..9"},
-        /* the range may be too wide, because the filter still rejects the row */
+        /* the range may include a value that does not match, because the filter still rejects such a row */
         {"conversation_id = 5.5", "conversation_id=6"},
         {"conversation_id = 99999999999999999999999", "conversation_id="},
         {"conversation_id < 99999999999999999999999", ""},
@@ -412,7 +413,8 @@ static void predicate_ranges(void **state) {
         {"conversation_id = id", ""},
         {"_seq > 5", ""},
         {"conversation_id = 1 / (id - id)", ""},
-        {"conversation_id = 1 / 0", ""}, /* no range, because the error is raised when the first row is filtered */
+        /* Yields no range, because the division error must be raised only when the first row is filtered. */
+        {"conversation_id = 1 / 0", ""},
         {"_deleted = false", ""},
     };
     for (size_t i = 0; i < KL_LEN(cases); i++) {

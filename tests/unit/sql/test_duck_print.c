@@ -897,7 +897,8 @@ static void make_view(const char *ns, const char *name, const char *cols, const 
         .view_sql = kl_slice_str(sql),
         .view_ns = kl_slice_str(ns)};
     uint32_t id;
-    /* the view is older than its tables, so it counts as stale and the columns of a * are matched by name */
+    /* The creation time 1000 makes the view older than its tables. It therefore counts as stale, and the columns of a *
+     * in its query are matched by name. */
     OK(CHANGE(kl_cat_create_view(world.catalog, &def, true, 1000, &id, &world.err)));
 }
 

@@ -160,7 +160,7 @@ static void prints_as_sql(void **state) {
     prints_as("id in (1, 2) and n not between 1 and 2", AS_CONST, "((#0 IN (1, 2)) AND (#1 NOT BETWEEN 1 AND 2))");
     prints_as("case n when 1 then 'a' else name end", AS_CONST, "(CASE #1 WHEN 1 THEN 'a' ELSE #2 END)");
     prints_as("lower(name) || doc ->> 'k'", AS_CONST, "((lower(#2) || #5::TEXT) ->> 'k')");
-    /* not folded: the error is raised at evaluation, not at build time */
+    /* 1 / 0 is not folded into a constant, so its error is raised at evaluation instead of at build time */
     prints_as("1 / 0 = id", AS_CONST, "((1 / 0) = #0)");
     prints_as("- n", AS_CONST, "(-#1)");
 }

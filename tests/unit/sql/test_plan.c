@@ -88,9 +88,9 @@ static void fallbacks(void **state) {
     ROWS("SELECT id FROM app.t WHERE timestamp(3) '2026-01-01 10:00:00' > '2026-01-01'", "1");
     uint64_t id = ID("SELECT id FROM app.t WHERE timestamp(3) '2026-01-01 10:00:00' > '2026-01-01'");
     assert_int_equal(ID("SELECT id FROM app.t WHERE timestamp(3) '2026-01-01 10:00:00' > '2026-01-01'"),
-        id); /* cached under its exact text */
+        id); /* the plan is cached under the statement's exact text */
     assert_int_not_equal(ID("SELECT id FROM app.t WHERE timestamp(3) '2026-01-01 10:00:00' > '2026-01-02'"), id);
-    /* A literal cannot be converted to the column's type. */
+    /* A literal that cannot be converted to the column's type is an error. */
     ROWS("SELECT id FROM app.t WHERE n = '7'", "1");
     FAILS_AT("SELECT id FROM app.t WHERE n = 'seven'", KL_E_TYPE, "invalid input syntax for type int", 32);
     FAILS_AT("SELECT id FROM app.t WHERE n = 'eight'", KL_E_TYPE, "\"eight\"", 32);
@@ -295,7 +295,7 @@ static void fingerprinting_preserves_results(void **state) {
         kl_buf_u8(&sql, 0);
         enum kl_rc rc = db_run(sql.data);
         char *rows = strdup(rc == KL_OK ? db_rows() : "");
-        kl_buf_clear(&expr); /* a backtick-quoted alias prevents fingerprinting of the same query */
+        kl_buf_clear(&expr); /* build the same query with a backtick-quoted alias, which prevents fingerprinting */
         kl_buf_printf(&expr, "%.*s `t` %s", (int)(strstr(sql.data, " FROM app.t ") - sql.data) + 12, sql.data,
             strstr(sql.data, "WHERE"));
         kl_buf_u8(&expr, 0);

@@ -133,7 +133,6 @@ struct mem_source {
     const struct kl_plan *plan;
     const int16_t *slots;
     size_t n_slots, at;
-    bool once; /* unused */
     const struct kl_val *key;
 };
 

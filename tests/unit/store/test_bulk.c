@@ -125,7 +125,8 @@ static void test_bulk_commit_matches_ordinary_commit(void **state) {
     }
     for (int round = 0; round < 4; round++) {
         bool large = round % 3 != 2;
-        uint32_t n = large ? 60000 : 300; /* operations on the same key are deduplicated, so fewer remain */
+        /* The batch ends up with fewer operations, because those on the same key are deduplicated. */
+        uint32_t n = large ? 60000 : 300;
         struct kl_batch *from = kl_batch_new(bulk), *to = kl_batch_new(plain);
         struct kl_snapshot *before = kl_snapshot_take(bulk);
         uint64_t was = digest(bulk, before);
@@ -253,7 +254,7 @@ static void *concurrent_writer(void *arg) {
     struct kl_batch *b = kl_batch_new(r->store);
     while (!r->stop) {
         kl_batch_put(b, KL_CF_META, KL_S("small"), KL_S("1"));
-        /* sorts after all test keys, and is deleted again so that scans do not count it */
+        /* this key sorts after all test keys, and is deleted in the same batch so that scans do not count it */
         kl_batch_put(b, KL_CF_PK, KL_S("\xff"), KL_S("1234"));
         kl_batch_del(b, KL_CF_PK, KL_S("\xff"));
         KL_ASSERT(kl_store_commit(r->store, &b, 1, false, NULL) == KL_OK);
@@ -406,7 +407,8 @@ static void test_bulk_numbers_are_not_reused(void **state) {
         uint64_t number = find_ops(path);
         assert_true(number > last);
         last = number;
-        assert_int_equal(unlink(path), 0); /* the store also deletes .ops files when disk space is low */
+        /* Deleting the operations file is allowed, because the store does so too when disk space is low. */
+        assert_int_equal(unlink(path), 0);
     }
 }
 

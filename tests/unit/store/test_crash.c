@@ -372,7 +372,7 @@ static void test_range_is_reclaimed_after_its_last_snapshot(void **state) {
     struct kl_batch *b = kl_batch_new(s);
     for (char key = 'a'; key < 'a' + ROWS; key++) {
         for (size_t i = 0; i < sizeof(value); i++) {
-            value[i] = (char)rand_r(&seed); /* incompressible */
+            value[i] = (char)rand_r(&seed); /* random bytes, so that the rows cannot be compressed */
         }
         kl_batch_put(b, KL_CF_ROW, kl_slice(&key, 1), kl_slice(value, sizeof(value)));
     }

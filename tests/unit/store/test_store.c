@@ -450,7 +450,8 @@ static void test_iterator_limits_skipped_deletions(void **state) {
     assert_ok(kl_store_commit(store, &b, 1, false, NULL));
     kl_batch_clear(b);
     put(KL_CF_ROW, "b", "new");
-    kl_batch_put(b, KL_CF_ROW, KL_S("c"), KL_S("new")); /* must not be returned in place of "b" */
+    /* An iterator that stops at its limit on deleted keys must not return "c" in place of "b". */
+    kl_batch_put(b, KL_CF_ROW, KL_S("c"), KL_S("new"));
     struct kl_iter_options options = {.cf = KL_CF_ROW};
     for (options.max_deleted = 0; options.max_deleted <= 1000; options.max_deleted += 200) {
         /* each deleted key counts twice: its deletion marker and its old value */

@@ -13,7 +13,7 @@
 #define CONSUMERS 5
 
 struct message {
-    bool acked, out; /* out: the message was delivered since the last restart or seek */
+    bool acked, out; /* `out` is true if the message was delivered since the last restart or seek */
     int64_t due;
     uint64_t consumer;
     uint32_t deliveries;
@@ -264,7 +264,7 @@ static void the_latest_failure_reason_is_stored(void **state) {
     }
     kl_progress_set_reason(&p, 1, KL_S("second"));
     assert_string_equal(kl_progress_reason(&p, 1), "second");
-    /* this reason exceeded KL_PROGRESS_REASONS_MAX and was dropped */
+    /* The last message's reason was dropped, because KL_PROGRESS_REASONS_MAX reasons were already stored. */
     assert_string_equal(kl_progress_reason(&p, N - 1), "");
     kl_progress_deinit(&p);
 }

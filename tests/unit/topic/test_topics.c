@@ -197,7 +197,7 @@ static void a_transaction_reuses_the_conditions_that_a_writer_compiled(void **st
     assert_int_equal(shared->refs, refs + 1);
     kl_topic__condition_unref(shared);
 
-    refresh_sources(); /* the transaction now has the only reference */
+    refresh_sources(); /* the transaction now holds the only reference to the compiled condition */
     struct kl_buf bytes = {0};
     struct kl_arena arena;
     kl_arena_init(&arena, 0);
@@ -483,7 +483,7 @@ static void a_failed_consume_releases_its_leases(void **state) {
     kl_batch_clear(world.batch);
     struct kl_consume c = {.topic = t,
         .group = KL_S("g"),
-        .consumer = 2, /* this consumer ID reads partition 0 first */
+        .consumer = 2, /* the consumer ID is chosen so that partition 0 is read first */
         .partition = -1,
         .start = KL_START_EARLIEST,
         .limit = 10};
@@ -533,7 +533,7 @@ static void a_corrupt_message_does_not_hide_groups(void **state) {
     OK(kl_topic_size(topics, t, 0, &found, &world.err));
     OK(kl_topic_last_ms(topics, t, 0, &ms, &world.err));
     OK(kl_topic_offset_at(topics, t, 0, INT64_MAX, &found, &world.err));
-    /* in a search by time, a corrupt message matches, so that no needed message is skipped */
+    /* a search by time treats a corrupt message as a match, so that it never skips a message that is needed */
     assert_int_equal(found, 0);
     kl_buf_deinit(&key);
     kl_topic_unref(t);

@@ -91,7 +91,7 @@ export async function setUp(user: string, password: string, rootPassword: string
 }
 
 export async function changePassword(old: string, next: string): Promise<void> {
-  await refreshToken(); // `token` is cleared once the client has taken it, so get a new one
+  await refreshToken(); // `token` is cleared when it is handed to the SDK client, so get a new one for this request
   startSession(await call<LoginResponse>('password', { old_password: old, new_password: next }));
 }
 
@@ -106,7 +106,8 @@ tabs.onmessage = () => location.reload();
 
 /** Returns the single-use login code that `kalam ui` puts in the URL, if there is one. */
 const codeInUrl = () => /^#code=(\w+)$/.exec(location.hash)?.[1];
-addEventListener('hashchange', () => codeInUrl() && location.reload()); // code pasted into an open tab
+// Reload if a login link is pasted into an open tab.
+addEventListener('hashchange', () => codeInUrl() && location.reload());
 
 /** Loads the list of identity providers, and returns true if the server needs its initial setup. */
 async function fetchStatus(): Promise<boolean> {

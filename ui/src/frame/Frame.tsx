@@ -97,7 +97,8 @@ function Loader({ page }: { page: PageInfo }) {
   const [, shown] = useState(0);
   const [error, setError] = useState<Error>();
   /**
-   * Confines a rendering error to this page, such as one caused by a response from a proxy or another server version.
+   * Catches rendering errors so that they affect only this page. An unexpected response from a proxy or from another
+   * server version can cause one.
    */
   const [renderError, resetError] = useErrorBoundary();
   const Page = loaded.get(page);

@@ -92,7 +92,8 @@ function SetupForm() {
 /** Renders the login page. If `ended` is set, renders a dialog over the current page, which keeps its state. */
 export function Login({ ended }: { ended?: boolean }) {
   const { value } = session;
-  const [hasAccount, setHasAccount] = useState(false); // an account may have been created with `kalam`
+  // True if the user skips the setup form, for example because the CLI created an account.
+  const [hasAccount, setHasAccount] = useState(false);
   if (ended) {
     return (
       <Dialog title="Session expired" close={() => void logOut()}>

@@ -75,7 +75,8 @@ export default function Audit() {
   const [kind, setKind] = useState<keyof typeof kinds>('all');
   const { from, to } = currentSpan();
   const { id: userId } = useUserId(typed.trim());
-  const text = typed.trim().replace(/\s+/g, '_'); // actions contain _, which LIKE treats as a wildcard
+  // Spaces become _, which LIKE matches against both a space and the _ in action names.
+  const text = typed.trim().replace(/\s+/g, '_');
   const entries = useSql<Entry>(
     `SELECT * FROM system.audit_log
      WHERE (actor_user_id = $4 OR subject_user_id = $4 OR

@@ -28,7 +28,7 @@ interface ActionProps {
   /** The SQL that is shown and run. The button is disabled while it is missing. */
   sql?: string;
   params?: readonly unknown[];
-  /** Runs the action, if that takes more than sending `sql`. */
+  /** A function that runs the action, for actions that need more than sending `sql`. */
   run?: () => Promise<void>;
   danger?: boolean;
   wide?: boolean;

@@ -19,7 +19,7 @@ interface DialogProps {
  */
 export function Dialog({ title, close, plain, wide, children }: DialogProps) {
   const dialog = useRef<HTMLDialogElement>(null);
-  useLayoutEffect(() => { // a layout effect runs before the next key press
+  useLayoutEffect(() => { // a layout effect, so that the dialog has the focus before the next key press
     const element = dialog.current!;
     element.showModal();
     if (element.querySelector('header')?.contains(document.activeElement)) {

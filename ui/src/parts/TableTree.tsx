@@ -24,7 +24,9 @@ function Namespace({ name, inside, open: opened, children }: {
 
 export function TableTree({ tables, isOpen = () => false, children }: {
   tables: readonly Table[];
-  /** Returns true if a system namespace should start expanded. User namespaces always do. */
+  /**
+   * Returns true if a system namespace with these tables should start expanded. User namespaces always start expanded.
+   */
   isOpen?: (inside: Table[]) => boolean;
   children: (table: Table) => ComponentChildren;
 }) {

@@ -41,7 +41,8 @@ export async function stopAll(): Promise<void> {
   await Promise.all(servers.map((server) => server.stop()));
 }
 if (inTestFile) {
-  // An open page keeps polling its server, which would slow down the remaining tests.
+  // Close all pages after each test, because an open page keeps polling its server and would slow down the remaining
+  // tests.
   afterEach(async () => void await Promise.all((await browser)?.contexts().map((context) => context.close()) ?? []));
   after(stopAll);
 }

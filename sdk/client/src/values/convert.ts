@@ -23,8 +23,8 @@ export function toBigInt(value: unknown): bigint | null {
 }
 
 /**
- * Converts microseconds to milliseconds, rounding down. `n` is `value` as a number; a string `value` is used instead
- * because it may have more digits.
+ * Converts microseconds to milliseconds, rounding down. `n` is `value` converted to a number. If `value` is a string,
+ * it is used instead of `n`, which may have lost digits.
  */
 function toMillis(value: unknown, n: number): number {
   const us = typeof value === 'string' && toBigInt(value);

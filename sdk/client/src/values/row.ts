@@ -12,7 +12,7 @@ export class KalamRow<T extends object = Record<string, unknown>> {
   readonly #context: FileRefContext;
   #cells?: RowData;
 
-  /** `row` can contain raw values or `KalamCellValue` cells. */
+  /** Wraps a row, which can contain either raw values or `KalamCellValue` cells. */
   constructor(row: T | RowData, context: FileRefContext) {
     this.#row = row as Record<string, unknown>;
     this.#context = context;

@@ -217,7 +217,7 @@ struct kl__pg_rows {
     size_t n_slots;
     int16_t *slot_of; /* for each column, its position in `slots`, or -1 if the column is not read */
     struct kl__pg_row *first, *last;
-    size_t column;      /* column at which the search for the next column name starts */
+    size_t column;      /* index of the column at which the next lookup by column name starts */
     struct kl_buf text; /* scratch buffer for building a text value */
     struct kl_arena arena;
     bool failed;

@@ -237,7 +237,8 @@ static enum kl_rc fill_references(struct kl__pg_rows *r, struct kl_err *err) {
             continue;
         }
         const struct kl_key_rules *rules = &o->reference->key->rules;
-        /* NULL if the key references a unique index that has no constraint */
+        /* The referenced unique constraint is NULL if the foreign key references a unique index that has no
+         * constraint. */
         const struct kl__pg_object *unique = o->partner->partner;
         constraint_row(r, o);
         if (unique != NULL) {

@@ -15,7 +15,7 @@ import { likePattern, type Condition, type Draw, type Parameter, type SortKey, t
 import { columnOf, type Column, type Relation, type Schema, type Table, type Value } from './schema.js';
 
 export type Kinds = Record<string, (d: Draw) => Statement | Promise<Statement>>;
-type Loose = any; // The tables are not known at compile time.
+type Loose = any; // untyped, because the tables are generated at run time
 
 // These functions return the field names at the two ends of a relation.
 const toParent = (x: Relation) => x.ref.name.replace(/_id$/, '');
@@ -203,7 +203,7 @@ export async function prismaKinds(schema: Schema, namespace: string, connection:
   symlinkSync(installed('prisma', 'node_modules'), join(dir, 'node_modules'));
   writeFileSync(join(dir, 'schema.prisma'), prismaModels(schema));
   await promisify(execFile)('node_modules/.bin/prisma', ['generate'], {
-    cwd: dir, // The environment below disables downloads and telemetry.
+    cwd: dir, // The `env` option disables Prisma's downloads and telemetry.
     env: { PATH: process.env.PATH, HOME: dir, PRISMA_SCHEMA_ENGINE_BINARY: '/bin/false', CHECKPOINT_DISABLE: '1' },
   });
   const load = createRequire(join(dir, 'index.js'));

@@ -40,7 +40,8 @@ export function UndoResult({ undone: { changeId, rows }, busy, undo, dismiss }: 
   dismiss: () => void;
 }) {
   const heading = useRef<HTMLHeadingElement>(null);
-  useEffect(() => heading.current!.focus(), [rows]); // the clicked button is gone or off screen
+  // Move the focus here, because the clicked button is gone or off screen.
+  useEffect(() => heading.current!.focus(), [rows]);
   const skipped = rows.filter(({ outcome }) => outcome === 'skipped');
   const reverted = rows.length - skipped.length;
   return (

@@ -30,8 +30,8 @@ export async function readEntries(agents: Agents, options: ListOptions, withCall
       all.set(`call ${call.callId}`, { id: `call ${call.callId}`, at: call.calledAt, call });
     }
   }
-  // If the list of changes or of calls reached the row limit, drop the entries before its oldest one, because that
-  // period would be incomplete.
+  // If the list of changes or the list of calls was cut off at the row limit, drop all entries that are older than that
+  // list's oldest entry, because the timeline would be incomplete before then.
   const last = options.limit! - 1;
   const since = Math.max(+(changes[last]?.changedAt ?? 0), withCalls ? +(calls[last]?.calledAt ?? 0) : 0);
   return { entries: [...all.values()].filter(({ at }) => +at >= since).sort((a, b) => +b.at - +a.at), more: since > 0 };

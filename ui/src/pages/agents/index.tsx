@@ -62,7 +62,8 @@ function AgentsOf({ user }: { user?: string }) {
   const [shown, setShown] = useState<'all' | 'changes'>('all');
   const [limit, setLimit] = useState(PAGE);
   const actions = useActions(agents);
-  const live = user === undefined; // polling another user's agents would flood the audit log
+  // Poll only the caller's own agents, because polling another user's would flood the audit log.
+  const live = user === undefined;
   const found = useLoad(async (signal) => {
     const [tokens, pending, timeline] = await monitor(Promise.all([
       agents.tokens({ signal }), agents.pending({ signal }),

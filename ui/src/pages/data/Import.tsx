@@ -36,7 +36,8 @@ function toSql(sample: Sample, name: string, kind: Kind, table?: Table) {
   const [space, ...rest] = name.split('.');
   const lines = sample.columns.map(({ type }, i) =>
     `  ${quoteName(names[i]!)} ${type}${names[i] === 'id' ? ' PRIMARY KEY' : ''}`);
-  if (!names.includes('id')) { // adds a key, because a row without one changes its position when it is updated
+  // Adds a primary key, because without one an updated row moves to another position in the table.
+  if (!names.includes('id')) {
     lines.unshift('  id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID()');
   }
   const isNewSpace = rest.length > 0 && !tables.value?.some(({ namespace }) => namespace === space);
@@ -56,7 +57,10 @@ async function send(copy: string, { file, key }: Chosen): Promise<ImportResult> 
   return { rows: done!.row_count, refused: (refused?.rows ?? []) as string[][] };
 }
 
-/** Renders the import dialog. `open` is the open table, which is the default target if its columns match the file. */
+/**
+ * Renders the import dialog. `open` is the table that is currently displayed, which is the default target if its
+ * columns match the file.
+ */
 export function Import({ open, close }: { open?: Table; close: () => void }) {
   const [chosen, setChosen] = useState<Chosen>();
   const [name, setName] = useState('');

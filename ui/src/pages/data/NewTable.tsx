@@ -51,7 +51,9 @@ function toSql(space: string, name: string, kind: Kind, history: string, columns
     `${options[kind]}${history && kind !== 'stream' ? `, HISTORY = '${history}'` : ''})`;
 }
 
-/** Renders the form. `open` is the open table, whose namespace is the default. */
+/**
+ * Renders the form for a new table. `open` is the table that is currently displayed, whose namespace is the default.
+ */
 export function NewTable({ open, close }: { open?: Table; close: () => void }) {
   const spaces = [...new Set(tables.value?.filter((one) => !isSystem(one)).map(({ namespace }) => namespace))];
   const [space, setSpace] = useState((open && !isSystem(open) ? open.namespace : spaces[0]) ?? 'app');

@@ -153,7 +153,10 @@ export interface Change {
   added?: Added;
 }
 
-/** Splits a long value into several parameters, because a statement is limited to 1 MB and a parameter to half that. */
+/**
+ * Matches the pieces in which a long value is sent as several parameters, because a statement is limited to 1 MB and a
+ * parameter to half that.
+ */
 const piece = /[^]{1,100000}/gu;
 
 /**

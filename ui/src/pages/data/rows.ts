@@ -51,7 +51,10 @@ const PAGE_CELLS = 100_000;
 const AHEAD_MAX = 1000;
 /** Maximum number of rows for views and system tables, which cannot be paged. */
 const ROWS_MAX = 1000;
-/** If the subscription is not acknowledged within this time, the rows are loaded anyway, and reloaded once it is. */
+/**
+ * Time to wait for the subscription's acknowledgment. After that, the rows are loaded without it, and are reloaded when
+ * it arrives.
+ */
 const ACK_MS = 1500;
 const COUNT_EVERY_MS = 5000;
 /** Number of deletions to remember while a page is loading, because the page may have been read before them. */
@@ -241,7 +244,7 @@ export function openRows(view: View, { follow, onUpdate, reload }: OpenOptions):
       return;
     }
     counting ??= setTimeout(async () => {
-      counting = undefined; // later changes may need another count
+      counting = undefined; // allows later changes to schedule another count
       try {
         now.total = Number((await read(allSql(view, 'count(*) AS n')))[0]!.n);
         notify();
@@ -258,7 +261,8 @@ export function openRows(view: View, { follow, onUpdate, reload }: OpenOptions):
         reload();
       }
       acknowledged = columns;
-    } else if (event.type === 'initial_data_batch') { // Changes that were missed while the connection was down.
+    // This batch has the changes that were missed while the connection was down.
+    } else if (event.type === 'initial_data_batch') {
       if (hasKey) {
         event.rows.forEach((row) => put(row, true));
       } else if (event.rows.length > 0) {

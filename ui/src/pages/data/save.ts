@@ -29,7 +29,10 @@ async function send(view: View, changes: readonly Change[], params: string[]): P
   }
 }
 
-/** Reads the current rows with these keys. Writes return only keys, because the server stores their responses. */
+/**
+ * Reads the current rows with these keys. Write statements return only keys instead of whole rows, because the server
+ * stores the response of an idempotent request.
+ */
 export async function readRows(view: View, keys: readonly Row[]): Promise<Row[]> {
   if (keys.length === 0) {
     return [];
@@ -62,7 +65,8 @@ export async function save(view: View, open: OpenRows): Promise<Row[]> {
     });
     open.take([...changed, ...added]);
     offscreen.push(...added.filter((row) => !open.has(row)));
-    const isNew = keysOf(view.table)[0] === '_seq'; // without a primary key, each version is a separate row
+    // Without a primary key, an update creates a row with a new _seq, so the old row must be removed.
+    const isNew = keysOf(view.table)[0] === '_seq';
     open.drop(done.flatMap(({ edit }) => (edit && (edit.gone || isNew) ? [edit.row.values] : [])));
     markSaved(done);
 

@@ -16,7 +16,10 @@ import { Detail } from './Detail.js';
 import { group, useStableOrder, useChangeRate, type By, type Group } from './groups.js';
 
 const METRICS = ['live_clients', 'live_messages_delivered', 'live_event_us_p99', 'live_stalled_clients'];
-/** Uses an outer join, because a client that authenticated with a password or the local root token has no session. */
+/**
+ * Lists the subscriptions with their sessions. It uses an outer join, because a client that authenticated with a
+ * password or the local root token has no session.
+ */
 const LIST_SQL = `SELECT l.live_id, l.connection_id, l.user_id, l.query, l.options, l.status, l.kind, l.changes,
     l.rows, l.run_us, l.queued_bytes, l.created_at, l.last_update, s.client_addr, s.user_agent
   FROM system.live AS l LEFT JOIN system.sessions AS s ON s.session_id = l.session_id`;

@@ -18,7 +18,7 @@ interface ChartProps {
   title: string;
   lines: readonly Line[];
   show: (value: number) => string;
-  /** Lowest maximum of the y axis, so that a low value such as 1% CPU usage does not fill the chart. */
+  /** The y axis extends at least to this value, so that a low value such as 1% CPU usage does not fill the chart. */
   least?: number;
   /** True while zoomed in. The time axis then covers exactly the given points, with no minimum span. */
   part?: boolean;
@@ -90,7 +90,8 @@ function draw(element: HTMLElement, { lines, show, zoom, least = 0 }: ChartProps
       setCursor: [({ cursor: { idx } }) => (cursorIndex.value = idx ?? undefined)],
       setSelect: [(plot) => {
         const { left, width } = plot.select;
-        if (width > DRAGGED_PX && plot.cursor.event) { // only the dragged chart zooms, not those that mirror it
+        // Zoom only for the chart that was dragged, not for the charts that mirror its selection.
+        if (width > DRAGGED_PX && plot.cursor.event) {
           const at = (px: number) => new Date(plot.posToVal(px, 'x') * 1000);
           zoom(at(left), at(left + width));
         }

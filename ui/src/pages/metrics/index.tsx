@@ -84,7 +84,8 @@ function linesOf(samples: readonly Sample[], { lines, show }: ChartSpec): Line[]
 const hasData = (lines: Line[]) => lines.some(({ points }) => points.some(({ value }) => value));
 
 const MINUTE_MS = 60_000;
-const PART_MIN_MS = 20_000; // minimum zoom range: three samples, plus the preceding one for rates
+// Minimum zoom range: three samples, plus the preceding sample that is needed to compute a rate.
+const PART_MIN_MS = 20_000;
 const clock = (at: Date) => formatTime(at).text.slice(11);
 const spans = { 5: '5 minutes', 15: '15 minutes', 60: '1 hour' };
 

@@ -19,7 +19,8 @@ import { typeName } from '../../data/values.js';
 import { completions } from './complete.js';
 import { split, statementAt, type Statement } from './statements.js';
 
-// Only keywords that start a statement or clause. PostgreSQL has many more, but most of them are common column names.
+// The editor's keywords are limited to those that start a statement or clause. PostgreSQL has many more, but most of
+// them are common column names.
 const keywords = 'add all alter analyze and any as asc backup begin between by case change changes check column ' +
   'comment commit conflict constraint consume copy create cross current_date current_timestamp current_user default ' +
   'delete desc describe distinct do drop else end erase except execute exists explain export false fetch ' +

@@ -87,7 +87,8 @@ export async function run(statements: Statement[], options: RunOptions): Promise
       const error = reason as KalamError;
       let place = error.position && offset + first!.from + offsetOfByte(sql, error.position);
       const end = offset + first!.from + cut;
-      if (cut < written.length && place && place >= end + limit.length) { // the error is in the AS OF clause
+      // The error is in the AS OF clause, which the inserted LIMIT has shifted.
+      if (cut < written.length && place && place >= end + limit.length) {
         place -= limit.length;
       } else if (limited && place && place > end) { // the error is in the added LIMIT
         error.message = 'syntax error at the end of the statement';

@@ -22,7 +22,7 @@ export interface Statement {
 const token = new RegExp([
   /--[^\n\r]*/, // line comment
   /\/\*/, // start of a block comment
-  /[eE]'(?:[^'\\]|\\[^]|'')*(?:'|$)/, // strings and quoted identifiers
+  /[eE]'(?:[^'\\]|\\[^]|'')*(?:'|$)/, // this pattern and the next two match strings and quoted identifiers
   /'(?:[^']|'')*(?:'|$)/,
   /"(?:[^"]|"")*(?:"|$)/,
   /(\$(?:[^\x00-@[-^`{-\x7f][^\x00-/:-@[-^`{-\x7f]*)?\$)[^]*?(?:\1|$)/u, // dollar-quoted string; group 1 is its tag

@@ -54,7 +54,7 @@ export function Messages({ topic, letters, groups, again, open }: {
   const [typed, setTyped] = useState('');
   const [limit, setLimit] = useState(STEP);
   const seen = useRef(new Map<string, number>());
-  useCatalog(); // needed to link a message to its row
+  useCatalog(); // loads the catalog, which is needed to link a message to its row
 
   const from = positionSql(start, at, { offset: '' });
   const log = `${quotePath(topic.topic_id)}${partition && ` PARTITION ${partition}`}`;

@@ -50,7 +50,7 @@ export function CellEditor({ column, text, typed: first, input: onText, end }: C
   }
   const typed = () => applyEdit(text, input.current!.value);
 
-  useLayoutEffect(() => { // a layout effect runs before the next key press
+  useLayoutEffect(() => { // a layout effect, so that the input has the focus before the next key press
     input.current!.focus();
     if (first === undefined) {
       input.current!.select?.();

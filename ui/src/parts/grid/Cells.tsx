@@ -55,7 +55,8 @@ function drawCell(props: CellsProps, column: number) {
   const value = draft?.text === undefined ? props.cell(row, column) : draft.text;
   const time = props.written?.(row, column) ?? 0;
   const open = editing?.row === row && editing.column === column;
-  const isNew = !open && now - time < HIGHLIGHT_MS; // a highlight remounts the cell, which would lose typed text
+  // Do not highlight a cell that is being edited, because highlighting remounts it and would lose the typed text.
+  const isNew = !open && now - time < HIGHLIGHT_MS;
   const chosen = props.isChosen(row, column);
   const isOffscreen = column < first || column >= last;
   const position = isOffscreen ? { left: `${starts[column]}px`, width: `${starts[column + 1]! - starts[column]!}px` }

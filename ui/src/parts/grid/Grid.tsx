@@ -55,7 +55,8 @@ export function Grid(props: GridProps) {
   widths.forEach((width, i) => starts.push(starts[i]! + width));
   const { first, last } = visibleColumns(starts, scrolled, viewWidth);
   const fixed = widths.slice(first, last).map((width) => `${width}px`).join(' ');
-  // The last column takes the remaining width, unless it is numeric: right-aligned values would be far from the rest.
+  // The last column takes the remaining width, unless it is numeric, because its right-aligned values would then be far
+  // from the other columns.
   const template = last < columns.length || isNumber(columns.at(-1)?.data_type ?? 'Text') ? fixed
     : fixed.replace(/\S+$/, 'minmax($&, 1fr)');
   const [top, bottom] = [Math.min(at.row, corner.row), Math.max(at.row, corner.row)];
@@ -74,7 +75,7 @@ export function Grid(props: GridProps) {
     }
   }, [used, top, bottom, at.row, at.column]);
 
-  useLayoutEffect(() => { // a layout effect runs before the next key press
+  useLayoutEffect(() => { // a layout effect, so that the row is revealed before the next key press is handled
     const row = reveal === undefined ? undefined : find(reveal, 0);
     if (row !== undefined) {
       release();
@@ -185,7 +186,7 @@ export function Grid(props: GridProps) {
     if (to) {
       move({ row: editing!.row + Number(to === 'below'), column: editing!.column + Number(to === 'right') });
     }
-    if (root.current!.contains(document.activeElement)) { // refocus unless the user has clicked elsewhere
+    if (root.current!.contains(document.activeElement)) { // focus the grid again, unless the user has clicked elsewhere
       root.current!.focus();
     }
   }
