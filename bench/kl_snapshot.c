@@ -91,6 +91,7 @@ static uint64_t one_snapshot(struct kl_bench_live *live, struct kl_bench_sub *s)
     return last_ns - start;
 }
 
+/* Measures snapshot latency with one connection per user. The first snapshot of each user is reported separately. */
 static void measure(struct kl_bench_results *r) {
     struct kl_bench_live live = {.port = cfg.port, .gzip = cfg.gzip, .on_message = on_message};
     struct kl_bench_samples samples = {0}, first = {0};

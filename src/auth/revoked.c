@@ -45,12 +45,6 @@ static bool is_token_id(struct kl_slice id) {
     return true;
 }
 
-static void delete_record(struct kl_batch *b, struct kl_slice id) {
-    struct kl_auth__key key;
-    kl_auth__key(&key, KL_META_REVOKED, id);
-    kl_batch_del(b, KL_CF_META, kl_auth__key_view(&key));
-}
-
 struct record {
     uint8_t format;
     int64_t expires_s, used_s;
@@ -138,7 +132,9 @@ static void purge_map(struct kl_map *m, struct kl_batch *b, int64_t now) {
     for (size_t at = 0; at + 32 <= past.len; at += 32) {
         struct kl_slice id = kl_slice(past.data + at, 32);
         kl_map_del(m, id);
-        delete_record(b, id);
+        struct kl_auth__key key;
+        kl_auth__key(&key, KL_META_REVOKED, id);
+        kl_batch_del(b, KL_CF_META, kl_auth__key_view(&key));
     }
     kl_buf_deinit(&past);
 }

@@ -47,13 +47,6 @@ static enum kl_rc check_dir(const char *path, struct kl_err *err) {
     return KL_OK;
 }
 
-static enum kl_rc create_private_dir(const char *path, struct kl_err *err) {
-    if (mkdir(path, 0700) != 0 && errno != EEXIST) {
-        return kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
-    }
-    return check_dir(path, err);
-}
-
 static void put_path(struct kl_buf *out, const char *base, const char *dirs, int port) {
     kl_buf_clear(out);
     kl_buf_printf(out, "%s/%s/%d.token", base, dirs, port);
@@ -66,7 +59,10 @@ static enum kl_rc create_dirs(const char *base, const char *const *steps, size_t
         if (snprintf(path, sizeof(path), "%s/%s", base, steps[i]) >= (int)sizeof(path)) {
             return kl_fail(err, KL_E_IO, "the path of the token file is too long");
         }
-        KL_TRY(create_private_dir(path, err));
+        if (mkdir(path, 0700) != 0 && errno != EEXIST) {
+            return kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
+        }
+        KL_TRY(check_dir(path, err));
     }
     return KL_OK;
 }

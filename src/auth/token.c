@@ -371,11 +371,6 @@ static void resolve_token_id(struct kl_slice jti, struct kl_slice signed_text, c
     hex_id(digest, ret);
 }
 
-static bool kind_of(struct kl_slice name, enum kl_token_kind *ret) {
-    *ret = kl_slice_eq_str(name, "access") ? KL_TOKEN_ACCESS : KL_TOKEN_REFRESH;
-    return *ret == KL_TOKEN_ACCESS || kl_slice_eq_str(name, "refresh");
-}
-
 /* Extracts the required claims into *ret. The signature has been verified, so the token's issuer holds the secret, and
  * the error may safely name the missing or invalid claims. */
 static enum kl_rc extract_claims(struct kl_slice claims, struct kl_slice signed_text, struct kl_arena *arena,
@@ -385,7 +380,9 @@ static enum kl_rc extract_claims(struct kl_slice claims, struct kl_slice signed_
     ret->email = kl_json_text(claims, "email", arena);
     bool has_sub = ret->subject.ptr && kl_user_id_check(ret->subject, NULL) == KL_OK;
     bool has_role = kl_auth__role_exact(kl_json_text(claims, "role", arena), &ret->role);
-    bool has_kind = kind_of(kl_json_text(claims, "token_type", arena), &ret->kind);
+    struct kl_slice kind = kl_json_text(claims, "token_type", arena);
+    ret->kind = kl_slice_eq_str(kind, "access") ? KL_TOKEN_ACCESS : KL_TOKEN_REFRESH;
+    bool has_kind = ret->kind == KL_TOKEN_ACCESS || kl_slice_eq_str(kind, "refresh");
     bool good_epoch =
         !has_claim(claims, "epoch") || (kl_json_int(claims, "epoch", &epoch) && epoch >= 0 && epoch <= UINT32_MAX);
     if (!has_sub || !has_role || !has_kind || !good_epoch) {

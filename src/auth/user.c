@@ -109,14 +109,6 @@ static bool dup_slice(struct kl_arena *arena, struct kl_slice *s) {
     return s->ptr != NULL;
 }
 
-static enum kl_rc copy_strings(struct kl_arena *arena, struct kl_user *u, struct kl_err *err) {
-    if (dup_slice(arena, &u->id) && dup_slice(arena, &u->password_hash) && dup_slice(arena, &u->email) &&
-        dup_slice(arena, &u->auth_data) && dup_slice(arena, &u->storage_id) && dup_slice(arena, &u->acts_for)) {
-        return KL_OK;
-    }
-    return kl_fail(err, KL_E_NOMEM, "request exceeds its memory budget");
-}
-
 static enum kl_rc not_found(struct kl_slice id, struct kl_err *err) {
     id.len = KL_MIN(id.len, (size_t)KL_USER_ID_MAX);
     return kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' not found", KL_FMT(id));
@@ -126,9 +118,12 @@ static enum kl_rc decode_and_copy(
     struct kl_slice id, struct kl_slice rec, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err) {
     struct kl_user u;
     KL_TRY(kl_user_decode(id, rec, &u, err));
-    KL_TRY(copy_strings(arena, &u, err));
-    *ret = u;
-    return KL_OK;
+    if (dup_slice(arena, &u.id) && dup_slice(arena, &u.password_hash) && dup_slice(arena, &u.email) &&
+        dup_slice(arena, &u.auth_data) && dup_slice(arena, &u.storage_id) && dup_slice(arena, &u.acts_for)) {
+        *ret = u;
+        return KL_OK;
+    }
+    return kl_fail(err, KL_E_NOMEM, "request exceeds its memory budget");
 }
 
 enum kl_rc kl_user_get(

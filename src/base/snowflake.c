@@ -90,12 +90,6 @@ void kl_snowflake_observe(struct kl_snowflake *g, int64_t id) {
     }
 }
 
-static void put_be48(uint8_t *out, uint64_t v) {
-    for (int i = 0; i < 6; i++) {
-        out[i] = (uint8_t)(v >> (40 - 8 * i));
-    }
-}
-
 /* Returns the ordered part of a UUID or ULID: milliseconds since 1970 << 12 | counter. It increases with every call. */
 static uint64_t next_timestamp(struct kl_snowflake *g) {
     int64_t id = kl_snowflake_next(g);
@@ -104,7 +98,9 @@ static uint64_t next_timestamp(struct kl_snowflake *g) {
 
 void kl_uuid_v7(struct kl_snowflake *g, uint8_t out[16]) {
     uint64_t timestamp = next_timestamp(g), random = kl_random_u64();
-    put_be48(out, timestamp >> COUNTER_BITS);
+    for (int i = 0; i < 6; i++) { /* 48 bits, big-endian */
+        out[i] = (uint8_t)(timestamp >> COUNTER_BITS >> (40 - 8 * i));
+    }
     out[6] = (uint8_t)(0x70 | (timestamp >> 8 & 15));
     out[7] = (uint8_t)timestamp;
     memcpy(out + 8, &random, 8);

@@ -104,12 +104,6 @@ static enum kl_rc read_options(const char *text, struct kl_arena *arena, struct 
     return read_object(text, "CONFIG", all, c->type == KL_BLOB_S3 ? 4 : 2, false, arena, err);
 }
 
-/* Strips the scheme, because the catalog stores BUCKET in the form "s3://bucket/prefix". */
-static const char *without_scheme(const char *base) {
-    const char *end = strstr(base, "://");
-    return end ? end + 3 : base;
-}
-
 enum kl_rc kl_blob_read_config(
     const struct kl_blob_definition *t, struct kl_arena *arena, struct kl_blob_config *ret, struct kl_err *err) {
     static const char *const types[] = {"filesystem", "s3", "gcs", "azure"};
@@ -123,7 +117,9 @@ enum kl_rc kl_blob_read_config(
     }
     c.type = (enum kl_blob_type)i;
     if (c.type != KL_BLOB_FILESYSTEM) {
-        c.base = without_scheme(c.base);
+        /* Strip the scheme, because the catalog stores BUCKET in the form "s3://bucket/prefix". */
+        const char *scheme_end = strstr(c.base, "://");
+        c.base = scheme_end ? scheme_end + 3 : c.base;
         KL_TRY(read_credentials(t->credentials, arena, &c, err));
         KL_TRY(read_options(t->config, arena, &c, err));
     }

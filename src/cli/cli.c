@@ -9,16 +9,6 @@
 #define EXIT_USAGE 2
 #define EXIT_INTERRUPTED 130
 
-/* Sets the locale, and forces UTF-8 for LC_CTYPE. The output is always UTF-8, and character widths come from the
- * locale. */
-static void set_locale(void) {
-    setlocale(LC_ALL, "");
-    setlocale(LC_NUMERIC, "C");
-    if (strcmp(nl_langinfo(CODESET), "UTF-8") != 0) {
-        setlocale(LC_CTYPE, "C.UTF-8");
-    }
-}
-
 static void print_banner(struct kl_cli *cli) {
     struct kl_buf out = {0};
     kl_buf_printf(&out, "kalam %s, connected to %s", KL_VERSION, kl_client_url(cli->client)->authority);
@@ -133,7 +123,12 @@ static int run(struct kl_cli *cli) {
 int kl_cli_main(int argc, char **argv) {
     struct kl_cli cli = {.expanded = KL_CLI_AUTO};
     struct kl_err err = {0};
-    set_locale();
+    setlocale(LC_ALL, "");
+    setlocale(LC_NUMERIC, "C");
+    /* Force UTF-8, because the output is always UTF-8 and character widths come from the locale. */
+    if (strcmp(nl_langinfo(CODESET), "UTF-8") != 0) {
+        setlocale(LC_CTYPE, "C.UTF-8");
+    }
     if (kl_cli__options_parse(argc, argv, &cli.o, &err) != KL_OK) {
         fprintf(stderr, "kalam: %s\nTry \"kalam --help\" for more information.\n", err.msg);
         return EXIT_USAGE;

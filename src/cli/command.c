@@ -81,12 +81,6 @@ static bool run_generated(struct kl_cli *cli, struct kl_buf *sql) {
     return ok;
 }
 
-static bool run_fixed(struct kl_cli *cli, const char *text) {
-    struct kl_buf sql = {0};
-    kl_buf_puts(&sql, text);
-    return run_generated(cli, &sql);
-}
-
 /* Runs \subscribe. The argument is a SELECT with an optional OPTIONS clause, or a SUBSCRIBE statement. */
 static bool subscribe(struct kl_cli *cli, struct kl_slice rest) {
     struct kl_slice sql;
@@ -363,7 +357,12 @@ static bool dispatch(struct kl_cli *cli, const struct command *c, struct kl_slic
         kl_autofree char *text = kl_xprintf("\\%s does not accept an argument", c->name);
         return usage_error(cli, text, NULL);
     }
-    return c->run_bare != NULL ? c->run_bare(cli) : run_fixed(cli, c->sql);
+    if (c->run_bare != NULL) {
+        return c->run_bare(cli);
+    }
+    struct kl_buf sql = {0};
+    kl_buf_puts(&sql, c->sql);
+    return run_generated(cli, &sql);
 }
 
 bool kl_cli__run_command(struct kl_cli *cli, struct kl_slice line) {

@@ -81,12 +81,6 @@ static enum kl_rc open_file(const char *path, struct kl_copy_file *f, struct kl_
     return KL_OK;
 }
 
-static enum kl_rc open_url(const char *url, struct kl_copy_file *f, struct kl_err *err) {
-    KL_TRY(kl_copy__download(url, &f->fd, &f->download, err));
-    f->gz = gzdopen(f->fd, "rb"); /* gzread also accepts uncompressed data */
-    return KL_OK;
-}
-
 enum kl_rc kl_copy__open(const char *path, const char *encoding, struct kl_copy_file *ret, struct kl_err *err) {
     *ret = (struct kl_copy_file){
         .in = {.name = strcmp(path, "-") == 0 ? "standard input" : path, .line = 1, .read = read_chunk},
@@ -95,7 +89,8 @@ enum kl_rc kl_copy__open(const char *path, const char *encoding, struct kl_copy_
         .chunk = kl_xmalloc(CHUNK_BYTES)};
     KL_TRY(kl_copy_decode_from(&ret->in, encoding, err));
     if (kl_url_is_web(path)) {
-        KL_TRY(open_url(path, ret, err));
+        KL_TRY(kl_copy__download(path, &ret->fd, &ret->download, err));
+        ret->gz = gzdopen(ret->fd, "rb"); /* gzread also accepts uncompressed data */
     } else {
         KL_TRY(open_file(path, ret, err));
     }

@@ -38,13 +38,6 @@ static size_t call_length(const struct kl_slice *t) {
     return is_punct(t[3], ',') && is_quoted(t[4]) && is_punct(t[5], ')') ? 6 : 0;
 }
 
-static void add_file(struct kl_cli_files *f, const struct kl_slice *t, size_t len) {
-    f->list = kl_xrealloc(f->list, (f->n + 1) * sizeof(*f->list));
-    f->list[f->n] = (struct kl_client_file){
-        .key = kl_xprintf("%zu", f->n + 1), .path = unquoted(t[2]), .type = len == 6 ? unquoted(t[4]) : NULL};
-    f->n++;
-}
-
 void kl_cli__find_files(struct kl_slice sql, struct kl_cli_files *ret) {
     /* Sliding window of tokens: t[0] is the previous token, and t[1] to t[6] are the next six. */
     struct kl_slice t[7] = {0};
@@ -56,7 +49,10 @@ void kl_cli__find_files(struct kl_slice sql, struct kl_cli_files *ret) {
     while (t[1].len > 0) {
         size_t len = precedes_table(t[0]) ? 0 : call_length(t + 1);
         if (len > 0) {
-            add_file(ret, t + 1, len);
+            ret->list = kl_xrealloc(ret->list, (ret->n + 1) * sizeof(*ret->list));
+            ret->list[ret->n] = (struct kl_client_file){
+                .key = kl_xprintf("%zu", ret->n + 1), .path = unquoted(t[3]), .type = len == 6 ? unquoted(t[5]) : NULL};
+            ret->n++;
             kl_buf_append(&ret->sql, sql.ptr + copied, (size_t)(t[1].ptr - sql.ptr) - copied);
             kl_buf_printf(&ret->sql, "FILE('%zu')", ret->n);
             copied = (size_t)(t[len].ptr + 1 - sql.ptr);

@@ -263,20 +263,6 @@ static enum kl_rc dedupe_queries(struct kl_types *t, struct kl_err *err) {
     return KL_OK;
 }
 
-static enum kl_rc find_queries(struct work *w, struct kl_err *err) {
-    for (size_t i = 0; i < w->cli->o.types.n_queries; i++) {
-        KL_TRY(kl_types__each_file(w->cli->o.types.queries[i], read_file, w, err));
-    }
-    return dedupe_queries(&w->types, err);
-}
-
-static enum kl_rc fetch_schemas(struct work *w, struct kl_err *err) {
-    for (size_t i = 0; i < w->types.n_queries; i++) {
-        KL_TRY(fetch_schema(w->cli, &w->types.queries[i], err));
-    }
-    return KL_OK;
-}
-
 /* ---- output ---- */
 
 static bool has_text(const char *path, struct kl_slice text) {
@@ -342,11 +328,16 @@ static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err
     const char *path = w->cli->o.types.output;
     struct kl_buf out = {0};
     KL_TRY(read_tables(w, err));
-    KL_TRY(find_queries(w, err));
+    for (size_t i = 0; i < w->cli->o.types.n_queries; i++) {
+        KL_TRY(kl_types__each_file(w->cli->o.types.queries[i], read_file, w, err));
+    }
+    KL_TRY(dedupe_queries(&w->types, err));
     if (is_unchanged(w, seen)) {
         return KL_OK;
     }
-    KL_TRY(fetch_schemas(w, err));
+    for (size_t i = 0; i < w->types.n_queries; i++) {
+        KL_TRY(fetch_schema(w->cli, &w->types.queries[i], err));
+    }
     print_types(w->cli, &w->types, &out);
     enum kl_rc rc = KL_OK;
     if (out.failed) {

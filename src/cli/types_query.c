@@ -106,14 +106,6 @@ static unsigned read_param(struct kl_slice s) {
     return KL_MIN(n, (unsigned)PARAMS_MAX);
 }
 
-static unsigned count_params(struct kl_slice sql) {
-    unsigned highest = 0;
-    for (size_t i = 0; i < sql.len; i++) {
-        highest = KL_MAX(highest, read_param(kl_slice_from(sql, i)));
-    }
-    return highest;
-}
-
 static void probe_select(struct kl_slice sql, struct kl_types_probe *ret) {
     struct words w = {.all = sql};
     struct kl_slice word;
@@ -170,5 +162,10 @@ void kl_types__probe(struct kl_slice sql, struct kl_types_probe *ret) {
     } else if (is_any(first, writes)) {
         probe_write(sql, ret);
     }
-    ret->params = count_params(kl_buf_view(&ret->sql));
+    struct kl_slice probe = kl_buf_view(&ret->sql);
+    unsigned highest = 0;
+    for (size_t i = 0; i < probe.len; i++) {
+        highest = KL_MAX(highest, read_param(kl_slice_from(probe, i)));
+    }
+    ret->params = highest;
 }

@@ -187,13 +187,6 @@ static void put_text(struct watch *w, struct kl_slice text) {
     kl_buf_deinit(&clean);
 }
 
-static void put_value(struct watch *w, const json_t *value, const json_t *column) {
-    struct kl_buf text = {0};
-    value_text(value, column, &text);
-    put_text(w, kl_buf_view(&text));
-    kl_buf_deinit(&text);
-}
-
 /* Returns the offset of the first character at which two strings differ. */
 static size_t first_difference(struct kl_slice a, struct kl_slice b) {
     size_t i = 0;
@@ -275,7 +268,10 @@ static void put_column(struct watch *w, const json_t *column, const json_t *old,
         kl_buf_deinit(&after);
     } else {
         kl_buf_putc(&w->out, '=');
-        put_value(w, now, column);
+        struct kl_buf text = {0};
+        value_text(now, column, &text);
+        put_text(w, kl_buf_view(&text));
+        kl_buf_deinit(&text);
     }
     fit_line(w, at);
 }

@@ -479,10 +479,7 @@ static enum kl_rc fetch_chunks(struct fetch *x, struct kl_err *err) {
     return rc;
 }
 
-static bool is_retryable(const struct fetch *x, enum kl_rc rc) {
-    return !x->is_final && (rc == KL_E_IO || rc == KL_E_END);
-}
-
+/* Downloads all chunks, and retries after a connection error unless the download has stalled for too long. */
 static enum kl_rc fetch_all(struct fetch *x, struct kl_err *err) {
     int64_t progress_ms = kl__now_ms();
     uint64_t had = 0;
@@ -491,7 +488,8 @@ static enum kl_rc fetch_all(struct fetch *x, struct kl_err *err) {
         progress_ms = x->at > had ? kl__now_ms() : progress_ms;
         had = x->at;
         int64_t timeout_ms = is_linked(x->bulk->cluster, x->f->node) ? STALL_TIMEOUT_MS : DISCONNECTED_TIMEOUT_MS;
-        if (!is_retryable(x, rc) || kl__now_ms() - progress_ms > timeout_ms) {
+        bool is_retryable = !x->is_final && (rc == KL_E_IO || rc == KL_E_END);
+        if (!is_retryable || kl__now_ms() - progress_ms > timeout_ms) {
             return add_node_to_error(rc, x->is_final, x->f->node, err);
         }
         KL_TRY(pause_download(x, RETRY_MS, err));

@@ -41,12 +41,6 @@ static unsigned get(struct kl__core *c, uint64_t index, struct kl__entry **ret, 
     return n;
 }
 
-static void unref_entries(struct kl__entry **entries, unsigned n) {
-    for (unsigned i = 0; i < n; i++) {
-        kl__entry_unref(entries[i]);
-    }
-}
-
 /* libraft tracks the terms of entries but has no accessor for them, so this reads its internal trail. */
 uint64_t kl__core_term_of(const struct kl__core *c, uint64_t index) {
     const struct raft_trail *t = &c->raft.trail;
@@ -172,7 +166,9 @@ static void send_entries(struct kl__core *c, struct kl__message *m) {
     m->entries = entries;
     m->clock_ms = c->now_ms;
     c->ops->send(c->ctx, m);
-    unref_entries(entries, n);
+    for (unsigned i = 0; i < n; i++) {
+        kl__entry_unref(entries[i]);
+    }
 }
 
 /* Sends a message from libraft, after adding the entries, the leader's clock or the disk capacity, depending on its

@@ -128,13 +128,6 @@ static void begin_term(struct kl__core *c) {
     }
 }
 
-static void free_recovered(struct kl__core *c) {
-    kl__core_recovered_truncate(c, 0);
-    free(c->raft_entries);
-    c->raft_entries = NULL;
-    c->raft_entries_cap = 0;
-}
-
 enum kl_rc kl__core_start(struct kl__core *c, int64_t now_ms, struct kl_err *err) {
     kl__core_tick(c, now_ms);
     c->started_ms = c->now_ms;
@@ -154,7 +147,10 @@ enum kl_rc kl__core_start(struct kl__core *c, int64_t now_ms, struct kl_err *err
             .n_entries = (unsigned)c->n_recovered}};
     enum kl_rc rc = kl__core_process_event(c, &event, NULL, 0, err);
     c->base.configuration = (struct raft_configuration){0}; /* libraft now owns the configuration */
-    free_recovered(c);
+    kl__core_recovered_truncate(c, 0);
+    free(c->raft_entries);
+    c->raft_entries = NULL;
+    c->raft_entries_cap = 0;
     return rc;
 }
 

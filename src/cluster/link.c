@@ -125,14 +125,6 @@ static void log_problem(struct kl__links *l, struct kl__peer *p, const char *add
     }
 }
 
-static void unlink_conn(struct kl__conn *c) {
-    struct kl__conn **at = &c->links->conns;
-    while (*at != c) {
-        at = &(*at)->next;
-    }
-    *at = c->next;
-}
-
 static void on_closed(uv_handle_t *h) {
     struct kl__conn *c = h->data;
     if (c->channel_node) {
@@ -145,7 +137,11 @@ static void on_closed(uv_handle_t *h) {
 
 void kl__link_drop(struct kl__conn *c, enum kl_rc rc, const char *reason) {
     struct kl__peer *p = c->peer;
-    unlink_conn(c);
+    struct kl__conn **at = &c->links->conns;
+    while (*at != c) {
+        at = &(*at)->next;
+    }
+    *at = c->next;
     c->links->n_unauthenticated -= p == NULL;
     if (c->state != REFUSING && (p || rc != KL_E_END)) { /* do not log unidentified connections that simply close */
         log_problem(c->links, p, c->address, reason);

@@ -53,11 +53,6 @@ static bool read_chunk(struct kl_reader *r, struct chunk *ret) {
     return type == KL_THRIFT_BINARY && !in.failed && !r->failed;
 }
 
-static struct kl_sink_col column_at(const struct kl_table_version *v, size_t i) {
-    const struct kl_column *c = i < KL_COLD__FIRST ? NULL : &v->cols[i - KL_COLD__FIRST];
-    return c ? (struct kl_sink_col){.name = kl_slice_str(c->name), .type = c->type} : kl_cold__head[i];
-}
-
 struct group_reader {
     const struct kl_table_version *version;
     struct kl_cold__group group;
@@ -76,7 +71,9 @@ static enum kl_rc fail_corrupt_entry(struct kl_err *err) {
 }
 
 static enum kl_rc read_column(struct group_reader *r, const struct chunk *c, size_t i, struct kl_err *err) {
-    struct kl_sink_col col = column_at(r->version, i);
+    const struct kl_column *def = i < KL_COLD__FIRST ? NULL : &r->version->cols[i - KL_COLD__FIRST];
+    struct kl_sink_col col =
+        def ? (struct kl_sink_col){.name = kl_slice_str(def->name), .type = def->type} : kl_cold__head[i];
     if (!kl_slice_eq(c->name, col.name) || c->physical != kl_cold__physical(col.type)) {
         return fail_column_mismatch(r, err);
     }
@@ -155,13 +152,6 @@ static enum kl_rc encode_rows(const struct group_reader *r, struct kl_block *b, 
 
 /* ---- loading a block ---- */
 
-static struct kl_block *new_block(void) {
-    struct kl_block *b = kl_xcalloc(1, sizeof(*b));
-    atomic_init(&b->refs, 1);
-    kl_buf_init(&b->rows, BLOCK_BYTES_MAX);
-    return b;
-}
-
 /* Reads a row group from a file into a new block, which the caller releases. */
 static enum kl_rc read_group(const struct kl_table *table, const struct kl_segment *s, const char *file, size_t group,
     struct kl_block **ret, struct kl_err *err) {
@@ -171,7 +161,9 @@ static enum kl_rc read_group(const struct kl_table *table, const struct kl_segme
             s->schema_version);
     }
     KL_TRY(kl_cold__read_group(s, file, group, &r.group, err));
-    struct kl_block *b = new_block();
+    struct kl_block *b = kl_xcalloc(1, sizeof(*b));
+    atomic_init(&b->refs, 1);
+    kl_buf_init(&b->rows, BLOCK_BYTES_MAX);
     r.n_cols = KL_COLD__FIRST + r.version->n_cols;
     kl_arena_init(&r.arena, BLOCK_BYTES_MAX);
     enum kl_rc rc = read_columns(&r, err);

@@ -81,13 +81,6 @@ static struct kl_type param_type(duckdb_prepared_statement stmt, size_t number) 
     return type;
 }
 
-/* Records the caller's parameter `number`, and returns the number under which DuckDB sees it. */
-static size_t add_param(struct kl_duck_plan *p, size_t *cap, size_t number) {
-    KL_GROW(p->params, *cap, p->n_params + 1);
-    p->params[p->n_params] = (struct kl_duck_param){.number = number};
-    return ++p->n_params;
-}
-
 /* Copies `sql` to `out` with its parameters renumbered in order of appearance. DuckDB requires numbers without gaps,
  * but a printed statement need not use all its values. Dollar signs inside quotes are ignored, and printed SQL contains
  * no comments. */
@@ -114,7 +107,9 @@ static void renumber(struct kl_duck_plan *p, struct kl_slice sql, size_t n_value
              * bound. */
             size_t at = number <= n_values ? number : 0;
             if (dense[at] == 0) {
-                dense[at] = (uint32_t)add_param(p, &cap, number);
+                KL_GROW(p->params, cap, p->n_params + 1);
+                p->params[p->n_params++] = (struct kl_duck_param){.number = number};
+                dense[at] = (uint32_t)p->n_params; /* the number under which DuckDB sees the parameter */
             }
             kl_buf_u64(out, dense[at]);
         }

@@ -137,16 +137,6 @@ static enum kl_rc fetch_all(struct run *r, struct kl_sink *sink, struct kl_err *
     }
 }
 
-/* Aborts an unfinished result stream. Its operators would otherwise keep all their memory until the connection's next
- * statement. */
-static void abandon(struct run *r) {
-    kl_dk.interrupt(r->d->con);
-    duckdb_data_chunk chunk = kl_dk.fetch_chunk(r->result);
-    if (chunk) {
-        kl_dk.destroy_data_chunk(&chunk);
-    }
-}
-
 /* Starts a prepared statement. DuckDB plans it again if the values do not have the types that it assumed. */
 static enum kl_rc start_prepared(struct kl_duck *d, struct kl_duck_plan *plan, duckdb_result *ret, struct kl_err *err) {
     duckdb_pending_result pending = NULL;
@@ -185,7 +175,13 @@ static enum kl_rc execute(struct kl_duck *d, struct kl_duck_plan *plan, struct k
             rc = fetch_all(&r, sink, err);
         }
         if (rc != KL_OK) {
-            abandon(&r);
+            /* Abort the unfinished result stream. Its operators would otherwise keep all their memory until the
+             * connection's next statement. */
+            kl_dk.interrupt(r.d->con);
+            duckdb_data_chunk chunk = kl_dk.fetch_chunk(r.result);
+            if (chunk) {
+                kl_dk.destroy_data_chunk(&chunk);
+            }
         }
     }
     uint64_t n_rows = r.n_rows;

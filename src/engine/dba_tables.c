@@ -179,14 +179,6 @@ static const char *unit_of(struct kl_slice name) {
     return NULL;
 }
 
-/* Appends the VALUES tuple for one metric to `sql`, followed by a comma. */
-static void put_row(struct kl_buf *sql, int64_t now_us, uint32_t node, const char *name, double value) {
-    const char *unit = unit_of(kl_slice_str(name));
-    kl_buf_printf(sql, "('%0*lld-%s', '%u', '%s', ", TIME_DIGITS, (long long)(now_us / 1000), name, node, name);
-    kl_json_double(sql, value);
-    kl_buf_printf(sql, unit != NULL ? ", '%s', NOW())," : ", NULL, NOW()),", unit);
-}
-
 /* Inserts the newest sample into dba.stats, with one row per available metric. Does nothing if no sample has been taken
  * yet. */
 static enum kl_rc write_sample(
@@ -201,7 +193,12 @@ static enum kl_rc write_sample(
                       "sampled_at) VALUES ");
     for (size_t i = 1; i < t->n_cols; i++) {
         if (!isnan(values[i])) {
-            put_row(&sql, now_us, e->o.server_info.node_id, t->cols[i].name, values[i]);
+            const char *name = t->cols[i].name, *unit = unit_of(kl_slice_str(name));
+            uint32_t node = e->o.server_info.node_id;
+            kl_buf_printf(
+                &sql, "('%0*lld-%s', '%u', '%s', ", TIME_DIGITS, (long long)(now_us / 1000), name, node, name);
+            kl_json_double(&sql, values[i]);
+            kl_buf_printf(&sql, unit != NULL ? ", '%s', NOW())," : ", NULL, NOW()),", unit);
         }
     }
     sql.len--; /* remove the trailing comma */

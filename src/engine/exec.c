@@ -426,18 +426,14 @@ static void next_statement(struct kl__run *r) {
     }
 }
 
-/* Checks that a request with a streamed body consists of a single COPY. Its idempotency key does not identify a stored
- * response, so the caller skips that lookup. */
-static enum kl_rc check_copy_request(struct kl__run *r) {
-    if (r->n != 1 || r->stmts[0].bound.plan->kind != KL_PLAN_COPY) {
-        return kl_fail(r->err, KL_E_INVALID_INPUT, "/v1/api/copy accepts only a single COPY ... FROM STDIN statement");
-    }
-    return KL_OK;
-}
-
+/* Runs the bound statements, unless binding failed, the request is invalid, or it has a stored response. */
 static void run_bound(struct kl__run *r) {
     if (r->x->feed != NULL) {
-        r->rc = r->rc == KL_OK ? check_copy_request(r) : r->rc;
+        /* The idempotency key of a request with a streamed body does not identify a stored response. */
+        if (r->rc == KL_OK && (r->n != 1 || r->stmts[0].bound.plan->kind != KL_PLAN_COPY)) {
+            r->rc =
+                kl_fail(r->err, KL_E_INVALID_INPUT, "/v1/api/copy accepts only a single COPY ... FROM STDIN statement");
+        }
     } else if (r->x->idempotency_key.len > 0) {
         r->rc = kl__idempotency_begin(r);
     }

@@ -433,13 +433,6 @@ static void end_sessions(struct follow *f) {
     }
 }
 
-static void wake_readers(struct follow *f) {
-    const struct kl_map_entry *en;
-    for (size_t it = 0; (en = kl_map_next(&f->streams, &it)) != NULL;) {
-        kl__durable_wake(f->engine, (uintptr_t)en->value);
-    }
-}
-
 static enum kl_rc read_topics(struct follow *f, struct kl_err *err) {
     const struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(&f->queries, &it)) != NULL;) {
@@ -527,7 +520,10 @@ static enum kl_rc apply_entry(
         kl__admins_changed(f->engine);
     }
     end_sessions(f);
-    wake_readers(f);
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(&f->streams, &it)) != NULL;) {
+        kl__durable_wake(f->engine, (uintptr_t)en->value);
+    }
     return read_topics(f, err);
 }
 

@@ -134,16 +134,11 @@ void kl_live__hub_free_slot(struct kl_live__hub *h, const struct kl_live__sub *s
 
 /* ---- lifecycle ---- */
 
-static struct kl_live__hub *find_hub(struct kl_live *l, const struct kl_loop *loop) {
+struct kl_live__hub *kl_live__hub_of(struct kl_live *l, struct kl_loop *loop) {
     struct kl_live__hub *h = atomic_load_explicit(&l->hubs, memory_order_acquire);
     while (h != NULL && h->loop != loop) {
         h = h->next;
     }
-    return h;
-}
-
-struct kl_live__hub *kl_live__hub_of(struct kl_live *l, struct kl_loop *loop) {
-    struct kl_live__hub *h = find_hub(l, loop);
     if (h != NULL) {
         return h;
     }

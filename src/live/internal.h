@@ -479,7 +479,7 @@ struct kl_live__group {
     struct kl_live__rerun *rerun;
     union {
         struct kl_live__sub *one, **many;
-    } subs;          /* event loop: the member subscriptions */
+    } subs;          /* event loop: the subscriptions that belong to this group */
     uint32_t n_subs; /* event loop: number of members */
     /* event loop: reference count; subscriptions, writer thread calls and storage reads each hold one */
     uint32_t holds;

@@ -71,15 +71,6 @@ static struct kl_frame *find_event(
     return event;
 }
 
-/* Releases the events that were cached for the current change. */
-static void clear_event_cache(struct kl_live__registry *r) {
-    for (size_t i = 0; i < r->n_encoded; i++) {
-        kl_frame_unref(r->encoded[i].event);
-        r->encoded[i].event = NULL;
-    }
-    r->n_encoded = 0;
-}
-
 /* ---- matching ---- */
 
 /* Sets *ret to whether a row version exists and passes both the policy filter and the query's filter. Returns
@@ -205,7 +196,12 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c)
     for (size_t i = 0; i < r->n_matches; i++) {
         match_group(r, &v, r->matches[i]);
     }
-    clear_event_cache(r);
+    /* Release the events that were cached for this change. */
+    for (size_t i = 0; i < r->n_encoded; i++) {
+        kl_frame_unref(r->encoded[i].event);
+        r->encoded[i].event = NULL;
+    }
+    r->n_encoded = 0;
 }
 
 void kl_live__committed(void *ctx, unsigned writer, const struct kl_change *changes, size_t n) {

@@ -194,15 +194,6 @@ static struct kl_live__interval_col *interval_col(struct kl_live__partition *p, 
     return &p->range[p->n_range++];
 }
 
-static void remove_interval(
-    struct kl_live__partition *p, const struct kl_live__predicate_range *range, struct kl_live__group *g) {
-    struct kl_live__interval_col *c = interval_col(p, (uint16_t)range->col);
-    kl_intervals_remove(&c->intervals, range->lo, g);
-    if (c->intervals.n_blocks == 0) {
-        *c = p->range[--p->n_range];
-    }
-}
-
 static void add_in_values(
     struct kl_live__registry *r, const struct kl_live__predicate_range *range, struct kl_live__group *g) {
     for (size_t i = 0; i < range->n_in; i++) {
@@ -286,7 +277,11 @@ static void unindex_group(struct kl_live__registry *r, struct kl_live__group *g)
     if (range.col < 0) {
         kl_intervals_remove(&p->unconstrained, 0, g);
     } else if (range.n_in == 0) {
-        remove_interval(p, &range, g);
+        struct kl_live__interval_col *c = interval_col(p, (uint16_t)range.col);
+        kl_intervals_remove(&c->intervals, range.lo, g);
+        if (c->intervals.n_blocks == 0) {
+            *c = p->range[--p->n_range];
+        }
     } else {
         count_eq(p, (uint16_t)range.col, -1);
         if (range.n_in > 1) {

@@ -159,19 +159,16 @@ struct end_request {
     char id[];
 };
 
-static struct kl_live_client *find_client(struct kl_live__hub *h, uint64_t id) {
-    struct kl_live_client *c = h->clients;
-    while (c != NULL && c->id != id) {
-        c = c->next;
-    }
-    return c;
-}
-
+/* Ends the requested subscription, or all subscriptions of the client, and frees the request. Runs on the hub's
+ * loop. */
 static void run_end(struct kl_task *t) {
     struct end_request *r = KL_CONTAINER_OF(t, struct end_request, task);
     struct kl_live__hub *h = r->hub;
     kl_live__hub_begin(h);
-    struct kl_live_client *c = find_client(h, r->client);
+    struct kl_live_client *c = h->clients;
+    while (c != NULL && c->id != r->client) {
+        c = c->next;
+    }
     struct kl_live__sub *s = c != NULL && !r->all ? kl_live__sub_find(c, kl_slice(r->id, r->id_len)) : NULL;
     if (s != NULL) {
         kl_live__sub_end(s, r->code, kl_slice_str(r->text));

@@ -195,15 +195,10 @@ static void on_call_begun(struct kl_agent_call *logged) {
     }
 }
 
-/* Returns the JSON text that the log stores as the arguments of the call. */
-static struct kl_slice logged_arguments(const struct kl_mcp__call *c) {
+void kl_mcp__begin_call(struct kl_mcp__call *c) {
     const char *member = c->is_resource ? "uri" : "arguments";
     struct kl_slice arguments = kl_mcp__member(c->params, c->run_method != NULL ? "notifications" : member);
-    return arguments.len > 0 ? arguments : KL_S("{}");
-}
-
-void kl_mcp__begin_call(struct kl_mcp__call *c) {
-    struct kl_slice arguments = logged_arguments(c);
+    arguments = arguments.len > 0 ? arguments : KL_S("{}");
     if (c->rc == KL_OK && arguments.len > KL_CALL_ARGUMENTS_MAX) {
         c->rc = kl_fail(&c->err, KL_E_TOO_LARGE,
             "arguments of %zu bytes exceed the limit of %zu bytes that the call log can record", arguments.len,

@@ -663,14 +663,6 @@ static enum kl_rc read_member(struct reader *r, const struct kl_msg_shape *shape
     return read_field(r, f, ret);
 }
 
-static void check_required(struct reader *r, const struct kl_msg_shape *shape, uint32_t seen) {
-    for (const struct field *f = shape->fields; f->kind != NONE; f++) {
-        if (f->kind >= TEXT && f->presence == ALWAYS && !(seen & 1u << (f - shape->fields))) {
-            record_mismatch(r, f->name, "is missing");
-        }
-    }
-}
-
 /* Parses an object into the struct `ret`, and checks that all required fields are present. */
 static enum kl_rc read_object(struct reader *r, const struct kl_msg_shape *shape, char *ret) {
     uint32_t seen = 0;
@@ -689,7 +681,11 @@ static enum kl_rc read_object(struct reader *r, const struct kl_msg_shape *shape
         r->p++;
         more = c == ',';
     }
-    check_required(r, shape, seen);
+    for (const struct field *f = shape->fields; f->kind != NONE; f++) {
+        if (f->kind >= TEXT && f->presence == ALWAYS && !(seen & 1u << (f - shape->fields))) {
+            record_mismatch(r, f->name, "is missing");
+        }
+    }
     return KL_OK;
 }
 

@@ -65,13 +65,6 @@ static void send_chunk(struct kl_net__download *d) {
     h2o_send(r->req, &body, body.len > 0 && d->wants_body, last ? H2O_SEND_STATE_FINAL : H2O_SEND_STATE_IN_PROGRESS);
 }
 
-/* Aborts a response after a read error. A client that is still connected detects the truncation from Content-Length. */
-static void abort_download(struct kl_net__download *d) {
-    kl_log_warn("net", "request %s: a download ended early: %s", d->r->id, d->r->exec.err.msg);
-    close_source(d);
-    h2o_send(d->r->req, NULL, 0, H2O_SEND_STATE_ERROR);
-}
-
 /* Releases the request after a pool task. Returns false if the client has disconnected; `d` has then been freed. */
 static bool release_download(struct kl_net__download *d) {
     if (!d->r->req) {
@@ -88,7 +81,10 @@ static void on_chunk(struct kl_task *t) {
     if (d->rc == KL_OK) {
         send_chunk(d);
     } else {
-        abort_download(d);
+        /* Abort the response. A client that is still connected detects the truncation from Content-Length. */
+        kl_log_warn("net", "request %s: a download ended early: %s", d->r->id, d->r->exec.err.msg);
+        close_source(d);
+        h2o_send(d->r->req, NULL, 0, H2O_SEND_STATE_ERROR);
     }
 }
 

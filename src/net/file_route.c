@@ -62,15 +62,6 @@ static void close_file(struct kl_net__download *d) {
 
 /* ---- headers ---- */
 
-/* Writes the Content-Disposition value. The original name goes in filename*, which browsers prefer (RFC 6266), and the
- * plain ASCII stored name goes in filename. */
-static void put_disposition(const struct kl_file *f, bool show, struct kl_buf *out) {
-    kl_buf_puts(out, show ? "inline; filename=\"" : "attachment; filename=\"");
-    kl_file_put_stored_name(f, out);
-    kl_buf_puts(out, "\"; filename*=UTF-8''");
-    kl_percent_encode(out, f->name, "");
-}
-
 static void add_tag(struct file *f) {
     kl_net__add_header(f->download.r, "etag", kl_slice_str(f->tag));
     kl_net__add_header(f->download.r, "cache-control", KL_S("private, no-cache"));
@@ -82,7 +73,12 @@ static const char *describe_file(struct kl_net__download *d) {
     struct kl_buf text = {0};
     bool show;
     struct kl_slice type = kl_arena_dup(&d->r->arena, kl_file_served_type(f->open.about.mime, &show));
-    put_disposition(&f->open.about, show, &text);
+    /* The original name goes in filename*, which browsers prefer (RFC 6266), and the plain ASCII stored name goes in
+     * filename. */
+    kl_buf_puts(&text, show ? "inline; filename=\"" : "attachment; filename=\"");
+    kl_file_put_stored_name(&f->open.about, &text);
+    kl_buf_puts(&text, "\"; filename*=UTF-8''");
+    kl_percent_encode(&text, f->open.about.name, "");
     kl_net__add_header(d->r, "content-disposition", kl_buf_view(&text));
     kl_buf_deinit(&text);
     kl_net__add_header(d->r, "x-content-type-options", KL_S("nosniff"));

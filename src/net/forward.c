@@ -392,11 +392,6 @@ static bool cannot_have_committed(const struct kl_net__request *r) {
     return body->transaction_id.len > 0 && !may_commit;
 }
 
-static bool is_consumer_request(const struct kl_net__request *r) {
-    return kl_slice_starts_with(r->path, KL_S("/v1/api/topics/")) &&
-           !kl_slice_eq_str(r->path, "/v1/api/topics/publish");
-}
-
 /* Returns true if the request is idempotent. Streams use producer ids for this instead of an Idempotency-Key. */
 static bool is_idempotent(const struct kl_net__request *r) {
     if (!kl_slice_starts_with(r->path, KL_NET__STREAMS)) {
@@ -411,7 +406,8 @@ static bool is_idempotent(const struct kl_net__request *r) {
  * failure. */
 static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *problem) {
     struct kl_net__forward *f = H2O_STRUCT_FROM_MEMBER(struct kl_net__forward, call, c);
-    bool consumer = is_consumer_request(f->r);
+    bool consumer = kl_slice_starts_with(f->r->path, KL_S("/v1/api/topics/")) &&
+                    !kl_slice_eq_str(f->r->path, "/v1/api/topics/publish");
     bool refused = rc == KL_OK && (is_error(c->response, KL_E_NOT_LEADER) || (consumer && c->response->status == 503));
     bool unknown = rc == KL_OK ? is_error(c->response, KL_E_COMMIT_UNKNOWN) : c->sent;
     if (consumer && !f->failed) {

@@ -79,9 +79,6 @@ void kl_net__health_leader(struct kl_net__request *r) {
 
 /* ---- for operators ---- */
 
-/* Returns the average CPU usage since the process started, as a percentage of one core. */
-static double cpu_percent(double uptime_s) { return uptime_s > 0 ? (double)kl_process_cpu_us() / 1e4 / uptime_s : 0; }
-
 static struct kl_slice api_address(struct kl_net__request *r) {
     const struct kl_net *n = r->loop->net;
     if (n->o.public_origin && *n->o.public_origin) {
@@ -102,7 +99,9 @@ static void describe_process(struct kl_net__request *r, char host[256], char upt
     ret->is_self = true;
     ret->hostname = kl_slice_str(host);
     ret->memory_usage_mb = (int64_t)(kl_process_rss_bytes() >> 20);
-    ret->cpu_usage_percent = (int64_t)(cpu_percent(uptime_s) * 1000);
+    /* CPU usage is the average since the process started, as a percentage of one core. */
+    double cpu_percent = uptime_s > 0 ? (double)kl_process_cpu_us() / 1e4 / uptime_s : 0;
+    ret->cpu_usage_percent = (int64_t)(cpu_percent * 1000);
     ret->uptime_seconds = (struct kl_msg_whole){.present = true, .value = (int64_t)uptime_s};
     ret->uptime_human = kl_slice_str(uptime);
 }

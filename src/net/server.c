@@ -477,20 +477,17 @@ void kl_net_stop(struct kl_net *n) {
     pthread_mutex_unlock(&n->lock);
 }
 
-/* Shuts down the input of all HTTP connections. h2o closes an idle connection when it reads the end of file. */
-static void hang_up(struct kl_net__loop *l) {
-    for (struct kl_net__link *at = l->conns.next; at != &l->conns; at = at->next) {
-        struct kl_net__conn *c = H2O_STRUCT_FROM_MEMBER(struct kl_net__conn, link, at);
-        shutdown(h2o_socket_get_fd(c->sock), SHUT_RD);
-    }
-}
-
+/* Closes idle connections, and stops the loop when no connection remains or the deadline has passed. */
 static void on_finish_timer(uv_timer_t *timer) {
     struct kl_net__loop *l = timer->data;
     bool late = kl_clock_mono_ms() >= l->finish_at_ms;
     kl_net__ws_hang_up(l);
     if ((l->conns.next != &l->conns || l->n_websockets || l->pgs.next != &l->pgs) && !late) {
-        hang_up(l);
+        /* Shut down the input of all HTTP connections. h2o closes an idle connection when it reads the end of file. */
+        for (struct kl_net__link *at = l->conns.next; at != &l->conns; at = at->next) {
+            struct kl_net__conn *c = H2O_STRUCT_FROM_MEMBER(struct kl_net__conn, link, at);
+            shutdown(h2o_socket_get_fd(c->sock), SHUT_RD);
+        }
         return;
     }
     uv_timer_stop(timer);

@@ -153,12 +153,6 @@ static enum kl_rc read_request(struct kl_net__request *r, struct kl_durable_writ
 
 /* ---- the response ---- */
 
-static void add_location(struct kl_net__request *r) {
-    const struct kl_slice origin = kl_net__base_url(r);
-    const char *url = kl_arena_printf(&r->arena, "%.*s%.*s", KL_FMT(origin), KL_FMT(r->path));
-    kl_net__add_header(r, "location", kl_slice_str(url));
-}
-
 static void respond_rejected(struct kl_net__request *r, const struct kl_durable_write *x) {
     if (x->rc == KL_E_DECLINED && x->refusal == KL_DURABLE_CLOSED) {
         kl_net__stream_position(r, &x->stream, x->stream.tail);
@@ -197,7 +191,9 @@ static void respond_write(struct kl_net__stream_write *w) {
         kl_net__add_number(r, "producer-seq", x->producer_state.seq - 1);
     }
     if (creates && !x->repeated) {
-        add_location(r);
+        const struct kl_slice origin = kl_net__base_url(r);
+        const char *url = kl_arena_printf(&r->arena, "%.*s%.*s", KL_FMT(origin), KL_FMT(r->path));
+        kl_net__add_header(r, "location", kl_slice_str(url));
     }
     int status = 204;
     if (creates) {

@@ -34,13 +34,6 @@ static const struct {
     {"settings", "settings"},
 };
 
-static void add_headers(struct kl_net__request *r) {
-    kl_net__add_header(r, "content-security-policy", KL_S(policy));
-    kl_net__add_header(r, "x-content-type-options", KL_S("nosniff"));
-    kl_net__add_header(r, "referrer-policy", KL_S("no-referrer"));
-    kl_net__add_header(r, "cross-origin-opener-policy", KL_S("same-origin"));
-}
-
 static void redirect(struct kl_net__request *r, int status, const char *to) {
     kl_net__add_header(r, "location", kl_slice_str(to));
     kl_net__respond(r, status, NULL);
@@ -141,7 +134,10 @@ static bool redirect_moved(struct kl_net__request *r, struct kl_slice path) {
 
 void kl_net__ui(struct kl_net__request *r) {
     const struct kl_net__ui *ui = &r->loop->net->ui;
-    add_headers(r);
+    kl_net__add_header(r, "content-security-policy", KL_S(policy));
+    kl_net__add_header(r, "x-content-type-options", KL_S("nosniff"));
+    kl_net__add_header(r, "referrer-policy", KL_S("no-referrer"));
+    kl_net__add_header(r, "cross-origin-opener-policy", KL_S("same-origin"));
     if (!r->loop->net->o.ui) {
         kl_net__respond_error(r, 404, "not_found", "the user interface is disabled (server.ui)");
         return;

@@ -124,18 +124,14 @@ static enum kl_rc add_bytes(void *ctx, struct kl_slice bytes, struct kl_err *err
     return KL_OK;
 }
 
-static enum kl_rc end_file(struct kl_net__upload *u, struct kl_err *err) {
-    u->files[u->n_files++] = (struct kl_file_part){u->name, u->file};
-    struct kl_staged *file = u->file;
-    u->file = NULL;
-    return kl_staged_end(file, err);
-}
-
 /* Completes the current part by finishing its staged file, or by validating and saving its text. */
 static enum kl_rc end_part(void *ctx, struct kl_err *err) {
     struct kl_net__upload *u = ctx;
     if (u->file) {
-        return end_file(u, err);
+        u->files[u->n_files++] = (struct kl_file_part){u->name, u->file};
+        struct kl_staged *file = u->file;
+        u->file = NULL;
+        return kl_staged_end(file, err);
     }
     if (!u->target) {
         return KL_OK;

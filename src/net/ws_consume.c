@@ -233,15 +233,6 @@ static void on_ack_done(struct kl_topic_request *x) {
     }
 }
 
-/* Exempts one acknowledgment per delivered message from the message rate limit, so that a consumer can acknowledge
- * messages individually. */
-static void exempt_ack(struct kl_net__consumer *c) {
-    if (c->n_free_acks > 0 && c->ws->rate_n > 0) {
-        c->n_free_acks--;
-        c->ws->rate_n--;
-    }
-}
-
 void kl_net__ws_ack(struct kl_net__ws *ws, struct kl_slice id, const struct kl_topic_request *request) {
     struct kl_net__consumer *c = find_consumer(ws, id);
     if (c == NULL) {
@@ -261,7 +252,12 @@ void kl_net__ws_ack(struct kl_net__ws *ws, struct kl_slice id, const struct kl_t
     a->request.group = c->request.group;
     a->request.consumer = c->request.consumer;
     a->request.done = on_ack_done;
-    exempt_ack(c);
+    /* Exempt one acknowledgment per delivered message from the message rate limit, so that a consumer can acknowledge
+     * messages individually. */
+    if (c->n_free_acks > 0 && c->ws->rate_n > 0) {
+        c->n_free_acks--;
+        c->ws->rate_n--;
+    }
     start_request(c, &a->request);
 }
 

@@ -530,14 +530,6 @@ static void retry_barrier(struct kl_task *t) {
     start_barrier(q);
 }
 
-/* Retries the read barrier after a delay, because it fails immediately on a node that awaits a snapshot transfer or has
- * a full disk. */
-static void schedule_retry(struct kl_net__ws_queue *q) {
-    q->retry_pending = true;
-    q->retry.task.run = retry_barrier;
-    kl_loop_post_later(q->ws->transport.loop->loop, &q->retry, BARRIER_RETRY_MS);
-}
-
 static void free_queue(struct kl_net__ws_queue *q) {
     kl_buf_deinit(&q->texts);
     free(q);
@@ -572,7 +564,11 @@ static void on_barrier_done(struct kl_task *t) {
     } else if (q->caught_up) {
         start_barrier(q);
     } else {
-        schedule_retry(q);
+        /* Retry after a delay, because the read barrier fails immediately on a node that awaits a snapshot transfer or
+         * has a full disk. */
+        q->retry_pending = true;
+        q->retry.task.run = retry_barrier;
+        kl_loop_post_later(q->ws->transport.loop->loop, &q->retry, BARRIER_RETRY_MS);
     }
     if (ws) {
         ws->queue = q;

@@ -23,8 +23,8 @@
 struct kl_net__wheel {
     struct kl_net__link at[WHEEL_S * TICKS_PER_S];
     uint32_t tick; /* next tick of the timer wheel to process */
-    /* number of timer wheel lists whose logins must still be checked after a user change or revocation; the lists are
-     * checked in descending order */
+    /* After a user is changed or a token is revoked, the login of every connection is checked again, one slot of the
+     * timer wheel at a time, in descending order. This is the number of slots that remain. */
     uint32_t unswept;
     uint64_t generation; /* value of the revocation counter (kl_tokens_generation) at the last timer run */
 };

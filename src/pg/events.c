@@ -246,13 +246,6 @@ static void put_notifications(struct kl_pg *s, struct kl_slice channel, struct k
     }
 }
 
-/* Terminates the connection because a channel has failed. The protocol cannot report that a channel has ended, so the
- * client would otherwise wait forever. */
-static void terminate_for_channel(struct kl_pg *s, struct kl_slice channel) {
-    kl_err_prefix(kl_wire__err(s), "terminating connection: channel \"%.*s\" has ended", KL_FMT(channel));
-    kl_pg_end(s, s->sqlstate, kl_wire__err(s)->msg);
-}
-
 /* Processes one queued message for the session's LISTEN channels, and returns false if there is none. Sets
  * *ret_is_response if the message is the acknowledgment or error for the channel `awaited`. */
 static bool process_notification(struct kl_pg *s, struct kl_slice awaited, bool *ret_is_response) {
@@ -271,7 +264,9 @@ static bool process_notification(struct kl_pg *s, struct kl_slice awaited, bool 
     if (!has_failed && !kl_slice_eq(channel, awaited)) {
         put_notifications(s, channel, message);
     } else if (has_failed && !*ret_is_response) {
-        terminate_for_channel(s, channel);
+        /* The protocol cannot report that a channel has ended, so the client would otherwise wait forever. */
+        kl_err_prefix(kl_wire__err(s), "terminating connection: channel \"%.*s\" has ended", KL_FMT(channel));
+        kl_pg_end(s, s->sqlstate, kl_wire__err(s)->msg);
     }
     return true;
 }

@@ -95,19 +95,15 @@ static void put_report(struct kl_buf *out, char type, const char *severity, cons
     kl_wire__end_message(out, at);
 }
 
-/* Logs the session's error if it is an internal error. Exhausting the user's memory budget does not count as one. */
-static void log_error(struct kl_pg *s) {
-    char connection[32];
-    if (s->rc != KL_E_NOMEM || s->charge.refused == 0) {
-        snprintf(connection, sizeof connection, "connection %d", s->connection.id);
-        kl_log_if_internal("postgres", connection, s->rc, kl_wire__err(s));
-    }
-}
-
 void kl_wire__put_error(struct kl_pg *s, const char *severity) {
     struct kl_err *err = kl_wire__err(s);
     struct kl_pg_error e;
-    log_error(s);
+    /* Exhausting the user's memory budget does not count as an internal error. */
+    if (s->rc != KL_E_NOMEM || s->charge.refused == 0) {
+        char connection[32];
+        snprintf(connection, sizeof connection, "connection %d", s->connection.id);
+        kl_log_if_internal("postgres", connection, s->rc, kl_wire__err(s));
+    }
     bool has_position = err->position > 0 && (size_t)err->position <= s->text.sql.len + 1 && s->text.sent.len > 0;
     err->position = has_position ? err->position + (int)(s->text.sql.ptr - s->text.sent.ptr) : 0;
     kl_pg_error_of(err, s->rc, s->text.sent, &e);

@@ -7,15 +7,6 @@
 
 #include <stdio.h>
 
-/* Stores the namespace selected by USE in search_path, so that USE is equivalent to SET search_path in this
- * protocol. */
-static void set_search_path(struct kl_pg *s, struct kl_slice ns) {
-    char path[80];
-    snprintf(path, sizeof path, "\"%.*s\"", KL_FMT(kl_slice_head(ns, 64)));
-    s->rc = kl_settings_set(
-        s->connection.settings, KL_S("search_path"), kl_slice_str(path), KL_SETTING_SESSION, kl_wire__err(s));
-}
-
 static bool only_touches_rows(const char *tag) {
     static const char *const verbs[] = {"SELECT", "INSERT", "UPDATE", "DELETE", "COMMIT"};
     for (size_t i = 0; i < KL_LEN(verbs); i++) {
@@ -44,7 +35,11 @@ static void on_done(struct kl_exec *x) {
         s->changes += !only_touches_rows(result->tag);
     }
     if (s->rc == KL_OK && !kl_slice_eq(x->session.ns, s->caller.ns)) {
-        set_search_path(s, x->session.ns);
+        /* In this protocol, USE is equivalent to SET search_path. */
+        char path[80];
+        snprintf(path, sizeof path, "\"%.*s\"", KL_FMT(kl_slice_head(x->session.ns, 64)));
+        s->rc = kl_settings_set(
+            s->connection.settings, KL_S("search_path"), kl_slice_str(path), KL_SETTING_SESSION, kl_wire__err(s));
     }
     kl_wire__resume(s);
 }

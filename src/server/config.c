@@ -225,14 +225,6 @@ static enum kl_rc load_listen(struct kl_config_loader *l, const char *listen) {
     return kl_config__set_text(l, kl_config__find(KL_S("server.port")), colon + 1, &origin);
 }
 
-static enum kl_rc load_args(struct kl_config_loader *l, const struct kl_config_source *source) {
-    if (source->data_dir != NULL) {
-        struct kl_config_origin origin = {.name = "--data"};
-        KL_TRY(kl_config__set_text(l, kl_config__find(KL_S("storage.data_path")), source->data_dir, &origin));
-    }
-    return source->listen != NULL ? load_listen(l, source->listen) : KL_OK;
-}
-
 /* ---- loading all layers ---- */
 
 static enum kl_rc load_defaults(struct kl_config_loader *l) {
@@ -274,6 +266,7 @@ static void scale_memory_defaults(struct kl_config_loader *l, uint64_t memory_by
     }
 }
 
+/* Loads the defaults, the file, the environment and the command line, in that order, and validates the result. */
 static enum kl_rc load_layers(struct kl_config_loader *l, const struct kl_config_source *source) {
     KL_TRY(load_defaults(l));
     if (source->file != NULL) {
@@ -281,7 +274,13 @@ static enum kl_rc load_layers(struct kl_config_loader *l, const struct kl_config
         warn_if_readable(l);
     }
     KL_TRY(load_env(l, source->env));
-    KL_TRY(load_args(l, source));
+    if (source->data_dir != NULL) {
+        struct kl_config_origin origin = {.name = "--data"};
+        KL_TRY(kl_config__set_text(l, kl_config__find(KL_S("storage.data_path")), source->data_dir, &origin));
+    }
+    if (source->listen != NULL) {
+        KL_TRY(load_listen(l, source->listen));
+    }
     KL_TRY(kl_config__read_secret(l));
     KL_TRY(kl_config__find_self(l));
     scale_memory_defaults(l, source->memory_bytes);

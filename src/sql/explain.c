@@ -251,14 +251,6 @@ static struct kl_slice slot_name(struct print *p, const struct kl_select *sel, s
     return both ? kl_slice_str(both) : name;
 }
 
-static void set_step_names(struct print *p, const struct kl_select *sel) {
-    p->names = KL_ARENA_ARRAY(p->arena, struct kl_slice, sel->n_slots + 1);
-    p->n_names = p->names ? sel->n_slots : 0;
-    for (size_t i = 0; i < p->n_names; i++) {
-        p->names[i] = slot_name(p, sel, i);
-    }
-}
-
 /* Prints the row counts, number of executions and elapsed time of a step for EXPLAIN ANALYZE. */
 static void step_stats(struct print *p, const struct kl_step *s, const struct kl_step_stats *stats) {
     if (stats->loops == 0) {
@@ -368,9 +360,14 @@ static bool has_run(const struct print *p, const struct kl_select *s) {
     return p->stats && s->n_steps > 0 && p->stats[s->steps[0].number].loops > 0;
 }
 
+/* Prints the steps of a join in execution order, followed by the clauses and subqueries of the query. */
 static void join_order(struct print *p, const struct kl_select *s) {
     size_t named = p->n_named;
-    set_step_names(p, s);
+    p->names = KL_ARENA_ARRAY(p->arena, struct kl_slice, s->n_slots + 1);
+    p->n_names = p->names ? s->n_slots : 0;
+    for (size_t i = 0; i < p->n_names; i++) {
+        p->names[i] = slot_name(p, s, i);
+    }
     for (size_t i = 0; i < s->n_steps; i++) {
         step(p, &s->steps[i], i + 1);
     }

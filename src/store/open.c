@@ -140,6 +140,7 @@ enum kl_rc kl_store_open(const struct kl_store_options *options, struct kl_store
     return KL_OK;
 }
 
+/* Syncs the write-ahead log unless the store has failed, and closes the column families and the database. */
 static void close_db(struct kl_store *s) {
     kl_snapshot_release(s, s->before); /* a failed large commit leaves this snapshot behind */
     /* Sync the write-ahead log, if there is one; without one, RocksDB flushes the memtables when it closes. */

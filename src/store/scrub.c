@@ -34,13 +34,6 @@ static void add_file(struct files *f, const struct kl_store *s, const char *name
     f->paths[f->n++] = kl_xprintf("%s/%s", s->path, name + (name[0] == '/'));
 }
 
-static void free_files(struct files *f) {
-    for (size_t i = 0; i < f->n; i++) {
-        free(f->paths[i]);
-    }
-    free(f->paths);
-}
-
 /* Adds the current MANIFEST files and write-ahead log files to the list. */
 static void add_logs(struct files *f, const struct kl_store *s) {
     DIR *dir = opendir(s->path);
@@ -253,6 +246,9 @@ enum kl_rc kl_store_scrub(struct kl_store *s, struct kl_slice prefix, const _Ato
     KL_ASSERT(bounded);
     KL_TRY(kl_store_check_commit(s, KL_STORE__MANIFEST_BYTES, err));
     enum kl_rc rc = scrub(s, prefix, kl_key_view(&to), &old, stop, err);
-    free_files(&old);
+    for (size_t i = 0; i < old.n; i++) {
+        free(old.paths[i]);
+    }
+    free(old.paths);
     return rc;
 }

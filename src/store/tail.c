@@ -92,19 +92,16 @@ static enum kl_rc sync_log(struct kl_tail *t, uint64_t end, struct kl_err *err) 
     return KL_OK;
 }
 
-static enum kl_rc open_iterator(struct kl_tail *t, struct kl_err *err) {
-    char *error = NULL;
-    t->it = rocksdb_get_updates_since(t->store->db, t->next, NULL, &error);
-    return error ? kl_store__error(error, "cannot read the write-ahead log", err) : KL_OK;
-}
-
 /* Moves the log iterator to the next commit, opening it if necessary. Sets *ret_again if this iterator is exhausted but
  * a new one may find more commits. */
 static enum kl_rc advance(struct kl_tail *t, bool *ret_again, struct kl_err *err) {
     char *error = NULL;
     *ret_again = false;
     if (!t->it) {
-        KL_TRY(open_iterator(t, err));
+        t->it = rocksdb_get_updates_since(t->store->db, t->next, NULL, &error);
+        if (error) {
+            return kl_store__error(error, "cannot read the write-ahead log", err);
+        }
     } else {
         rocksdb_wal_iter_next(t->it);
     }

@@ -71,14 +71,6 @@ static enum kl_rc add_words(struct kl_text__builder *b, struct kl_slice text, en
 
 /* ---- web ---- */
 
-static struct kl_slice chunk(struct kl_text__builder *b) {
-    size_t from = b->at;
-    while (!at_end(b) && !is_blank(next(b)) && next(b) != '"') {
-        b->at++;
-    }
-    return kl_slice(b->text.ptr + from, b->at - from);
-}
-
 /* Parses one operand of the web syntax: a phrase in double quotes, or a token that may end in '*' for a prefix
  * match. */
 static enum kl_rc web_operand(struct kl_text__builder *b, struct kl_text__part *ret) {
@@ -91,7 +83,11 @@ static enum kl_rc web_operand(struct kl_text__builder *b, struct kl_text__part *
         b->at += !at_end(b);
         return add_words(b, quoted, KL_TEXT__PHRASE, KL_TEXT_WHOLE, ret);
     }
-    struct kl_slice word = chunk(b);
+    size_t start = b->at;
+    while (!at_end(b) && !is_blank(next(b)) && next(b) != '"') {
+        b->at++;
+    }
+    struct kl_slice word = kl_slice(b->text.ptr + start, b->at - start);
     bool star = word.len > 1 && word.ptr[word.len - 1] == '*';
     enum kl_text_part last = KL_TEXT_WHOLE;
     if (star) {

@@ -20,18 +20,14 @@ static int compare(const void *x, const void *y) {
     return by_stem ? by_stem : (a->position > b->position) - (a->position < b->position);
 }
 
-static void quote(struct kl_buf *out, struct kl_slice s) {
-    kl_buf_putc(out, '\'');
-    kl_buf_slice(out, s); /* words never contain quotes or backslashes, so no escaping is needed */
-    kl_buf_putc(out, '\'');
-}
-
 static void put(const struct occurrences *s, struct kl_buf *out) {
     for (size_t i = 0; i < s->n; i++) {
         bool is_repeat = i > 0 && kl_slice_eq(s->words[i].stem, s->words[i - 1].stem);
         if (!is_repeat) {
             kl_buf_puts(out, i ? " " : "");
-            quote(out, s->words[i].stem);
+            kl_buf_putc(out, '\'');
+            kl_buf_slice(out, s->words[i].stem); /* words never contain quotes or backslashes that need escaping */
+            kl_buf_putc(out, '\'');
         }
         kl_buf_putc(out, is_repeat ? ',' : ':');
         kl_buf_u64(out, s->words[i].position);
@@ -104,15 +100,6 @@ static int compare_positions(const void *a, const void *b) {
     return (x > y) - (x < y);
 }
 
-/* Sorts the positions of prefix terms, which can match several lexemes and so collect positions out of order. */
-static void sort_positions(struct kl_text_query *q) {
-    for (struct kl_text__term *t = q->terms; q->track_positions && t < q->terms + q->n_terms; t++) {
-        if (t->part != KL_TEXT_WHOLE && t->positions.n > 1) {
-            qsort(t->positions.at, t->positions.n, sizeof(*t->positions.at), compare_positions);
-        }
-    }
-}
-
 enum kl_rc kl_text__feed_vector(
     struct kl_text_query *q, struct kl_slice vector, struct kl_steps *steps, struct kl_err *err) {
     struct kl_text_word w = {0};
@@ -126,7 +113,12 @@ enum kl_rc kl_text__feed_vector(
             q->words++;
         }
     }
-    sort_positions(q);
+    /* Sort the positions of prefix terms, which can match several lexemes and so collect positions out of order. */
+    for (struct kl_text__term *t = q->terms; q->track_positions && t < q->terms + q->n_terms; t++) {
+        if (t->part != KL_TEXT_WHOLE && t->positions.n > 1) {
+            qsort(t->positions.at, t->positions.n, sizeof(*t->positions.at), compare_positions);
+        }
+    }
     return KL_OK;
 }
 

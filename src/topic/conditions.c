@@ -6,14 +6,6 @@
 
 #include <stdlib.h>
 
-/* Builds a condition's cache key from the table's address and the condition text. The cache entry holds a reference to
- * the table, so the address is not reused. */
-static void put_key(struct kl_buf *key, const struct kl_table *table, const char *text) {
-    kl_buf_append(key, &table, sizeof(table));
-    kl_buf_puts(key, text);
-    KL_ASSERT(!key->failed);
-}
-
 void kl_topic__condition_unref(struct kl_topic__condition *c) {
     if (c != NULL && --c->refs == 0) {
         kl_arena_deinit(&c->arena);
@@ -39,7 +31,11 @@ static struct kl_topic__condition *compile(struct kl_table *table, const char *t
 struct kl_topic__condition *kl_topic__condition_get(
     struct kl_topics *ts, struct kl_table *table, const char *text, bool shares, struct kl_err *err) {
     struct kl_buf key = {0};
-    put_key(&key, table, text);
+    /* The key is the table's address and the condition text. The cache entry holds a reference to the table, so the
+     * address is not reused. */
+    kl_buf_append(&key, &table, sizeof(table));
+    kl_buf_puts(&key, text);
+    KL_ASSERT(!key.failed);
     pthread_mutex_lock(&ts->state_lock);
     struct kl_topic__condition *c = kl_map_get(&ts->conditions, kl_buf_view(&key));
     if (c != NULL) {

@@ -216,12 +216,6 @@ static enum kl_rc parse_word(uint8_t id, struct kl_slice s, struct kl_slice text
     return KL_OK;
 }
 
-static enum kl_rc field_out_of_range(struct kl_slice text, struct kl_err *err) {
-    struct kl_slice cut = kl_utf8_cut(text, 100);
-    return kl_fail_state(
-        err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW, "date/time field value out of range: \"%.*s\"", KL_FMT(cut));
-}
-
 enum kl_rc kl_types__temporal_parse(uint8_t id, struct kl_slice text, int64_t *ret, struct kl_err *err) {
     struct kl_slice s = kl_slice_trim(text);
     if (s.len > 0 && !kl_types__is_digit(s.ptr[0])) {
@@ -232,7 +226,9 @@ enum kl_rc kl_types__temporal_parse(uint8_t id, struct kl_slice text, int64_t *r
         return kl_types__bad_syntax(id, text, err);
     }
     if (parts.out_of_range) {
-        return field_out_of_range(text, err);
+        struct kl_slice cut = kl_utf8_cut(text, 100);
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW,
+            "date/time field value out of range: \"%.*s\"", KL_FMT(cut));
     }
     int64_t v = parts.of_day_us;
     if (id != KL_T_TIME) {

@@ -57,6 +57,7 @@ static int cmp_dec_double(__int128 v, int scale, double d) {
     return cmp_fraction((unsigned __int128)rest, (unsigned __int128)unit, d_rest);
 }
 
+/* Compares two decimals exactly, even if their scales differ. Returns a negative number, zero or a positive number. */
 static int cmp_dec(__int128 a, int a_scale, __int128 b, int b_scale) {
     if (a_scale == b_scale) {
         return ORDER(a, b);

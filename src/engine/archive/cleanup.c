@@ -96,24 +96,20 @@ static enum kl_rc remove_segments(void *ctx, const struct kl_scope *scope, struc
     return remove_range(r, KL_CF_SEG, scope, err);
 }
 
-static enum kl_rc find_record(struct kl_engine *e, uint32_t table, struct kl_err *err) {
-    char key[KL_TABLE_KEY_BYTES];
-    struct kl_pinned p;
-    KL_TRY(kl_store_get(e->o.store, NULL, KL_CF_META, kl_table_key(KL_META_CLEANUP, table, key), &p, err));
-    kl_pinned_release(&p);
-    return KL_OK;
-}
-
 /* Removes all data of a table or index; no other object has the same id. The job is skipped unless the cleanup record
  * exists, because a restore whose last commit had an unknown outcome requests the cleanup of tables that may be in
  * use. */
 static enum kl_rc run_cleanup(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct removal r = {e, kl__job_table(job), kl__job_stop(job)};
-    enum kl_rc rc = find_record(e, r.table, err);
+    char key[KL_TABLE_KEY_BYTES];
+    struct kl_pinned record;
+    enum kl_rc rc =
+        kl_store_get(e->o.store, NULL, KL_CF_META, kl_table_key(KL_META_CLEANUP, r.table, key), &record, err);
     if (rc == KL_E_NOT_FOUND) {
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
+    kl_pinned_release(&record);
     kl__vector_drop(e, r.table);
     KL_TRY(kl__each_partition_in(e, KL_CF_ROW, r.table, remove_rows, &r, err));
     KL_TRY(kl__each_partition_in(e, KL_CF_SEG, r.table, remove_segments, &r, err));

@@ -36,10 +36,6 @@ static void call_free(struct call *x) {
     free(x);
 }
 
-static enum kl_rc open_backup(struct call *x, struct kl_err *err) {
-    return kl_backup_open(&x->location.rules, x->path, &x->backup, err);
-}
-
 static enum kl_rc open_log(struct call *x, struct kl_err *err) {
     const struct kl__log_location source = {.rules = &x->location.rules, .location = x->path};
     return kl__log_dir_open(x->engine, &source, x->until, &x->log, err);
@@ -87,7 +83,7 @@ static enum kl_rc serve_file(void *ctx, const char *rest, int *ret_fd, struct kl
 /* ---- requests ---- */
 
 static enum kl_rc handle_list(struct call *x, struct kl_buf *response, struct kl_err *err) {
-    KL_TRY(open_backup(x, err));
+    KL_TRY(kl_backup_open(&x->location.rules, x->path, &x->backup, err));
     const struct kl_backup_info *a = kl_backup_info(x->backup);
     kl_buf_le64(response, (uint64_t)a->taken_us);
     kl_buf_le64(response, a->position);

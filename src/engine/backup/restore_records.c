@@ -24,10 +24,6 @@
 
 #define CHANGES_AT_ONCE 500
 
-static struct kl_scope scope_of(const struct kl__restore_run *run, struct kl_slice user) {
-    return user.len > 0 ? kl__user_scope(run->engine, user) : KL__SHARED_SCOPE;
-}
-
 static struct kl__restore_table *table_of(const struct kl__restore_run *run, uint32_t old_id) {
     return kl_map_get(&run->histories, kl_slice(&old_id, sizeof(old_id)));
 }
@@ -85,7 +81,7 @@ static enum kl_rc record_time(struct kl__restore_table *t, const struct kl_op *o
 
 enum kl_rc kl__restore_record(
     struct kl__restore_run *run, struct kl__restore_out *out, const struct kl__user_record *x, struct kl_err *err) {
-    const struct kl_scope scope = scope_of(run, x->user);
+    const struct kl_scope scope = x->user.len > 0 ? kl__user_scope(run->engine, x->user) : KL__SHARED_SCOPE;
     struct kl_key prefix;
     bool is_time = false;
     struct kl__restore_table *t =

@@ -122,13 +122,6 @@ static void clear_slot(struct kl__row_cache *c, struct slot *s) {
     *s = (struct slot){0};
 }
 
-static void make_space(struct kl__row_cache *c, size_t need) {
-    for (size_t n_checked = 0; c->bytes + need > c->max_bytes && n_checked < c->n_buckets * BUCKET_SLOTS; n_checked++) {
-        clear_slot(c, &c->slots[c->hand]);
-        c->hand = (c->hand + 1) % (c->n_buckets * BUCKET_SLOTS);
-    }
-}
-
 /* Returns the slot that already holds this key, or else a free slot in its bucket, or else a slot to overwrite. */
 static struct slot *choose_slot(struct kl__row_cache *c, uint64_t hash, struct kl_slice key) {
     struct slot *b = bucket_of(c, hash), *best = &b[hash >> 60 & (BUCKET_SLOTS - 1)];
@@ -150,7 +143,12 @@ void kl__row_cache_put(
     struct slot *s = choose_slot(c, hash |= 1, key);
     if (s->cap < need) {
         clear_slot(c, s);
-        make_space(c, need);
+        /* Evict rows in round-robin order until the new one fits. */
+        for (size_t n_checked = 0; c->bytes + need > c->max_bytes && n_checked < c->n_buckets * BUCKET_SLOTS;
+             n_checked++) {
+            clear_slot(c, &c->slots[c->hand]);
+            c->hand = (c->hand + 1) % (c->n_buckets * BUCKET_SLOTS);
+        }
         s->data = kl_xmalloc(need);
         s->cap = (uint32_t)need;
         c->bytes += need;

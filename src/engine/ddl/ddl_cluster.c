@@ -213,20 +213,15 @@ static enum kl_rc join(struct kl__ddl *d, const struct kl_plan_cluster *p, struc
     return KL_OK;
 }
 
-/* Removes the current leader from the cluster: transfers leadership, and then requests the removal from the new
- * leader. */
-static enum kl_rc remove_self(struct kl_engine *e, struct kl_err *err) {
-    struct outcome next = {0};
-    KL_TRY(kl__relay_await_copies(e, 0, err));
-    KL_TRY(kl_cluster_transfer_leadership(e->cluster, 0, &next.node, err));
-    return run_remotely(e, "remove", &next, err);
-}
-
 static enum kl_rc remove_node(struct kl__ddl *d, uint16_t node, struct kl_err *err) {
     struct kl_engine *e = d->run->e;
     enum kl_rc rc = e->cluster != NULL ? kl_cluster_remove(e->cluster, node, err) : fail_standalone(err);
     if (rc == KL_E_DECLINED) {
-        rc = remove_self(e, err);
+        /* The node is the current leader: transfer leadership, and request the removal from the new leader. */
+        struct outcome next = {0};
+        KL_TRY(kl__relay_await_copies(e, 0, err));
+        KL_TRY(kl_cluster_transfer_leadership(e->cluster, 0, &next.node, err));
+        rc = run_remotely(e, "remove", &next, err);
     }
     KL_TRY(rc);
     return send_outcomes(d, &(struct outcome){.node = node}, 1, err);

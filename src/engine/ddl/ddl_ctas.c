@@ -232,14 +232,6 @@ static enum kl_rc open_table(struct kl__ddl *d, struct kl_table *t, struct kl_er
     return KL_OK;
 }
 
-static enum kl_rc open_tables(struct kl__ddl *d, const struct kl_plan *query, struct kl_err *err) {
-    struct kl_table *t;
-    for (size_t i = 0; (t = kl_plan_next_table(query, &i)) != NULL;) {
-        KL_TRY(open_table(d, t, err));
-    }
-    return KL_OK;
-}
-
 /* Inserts the buffered rows into the new table as part of the open transaction. */
 static enum kl_rc insert_in_transaction(struct kl__ctas *c, struct kl_err *err) {
     struct kl__ddl *d = c->d;
@@ -266,7 +258,10 @@ static enum kl_rc run_in_transaction(struct kl__ctas *c, struct kl_err *err) {
     if (p->create->type == KL_TABLE_STREAM) {
         return kl_fail(err, KL_E_EXEC, "cannot insert rows into a STREAM table inside a transaction");
     }
-    KL_TRY(open_tables(d, p->query, err));
+    struct kl_table *t;
+    for (size_t i = 0; (t = kl_plan_next_table(p->query, &i)) != NULL;) {
+        KL_TRY(open_table(d, t, err));
+    }
     if (p->with_data) {
         KL_TRY(run_query(c, err));
     } else {

@@ -213,14 +213,6 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
     return KL_OK;
 }
 
-static void request_erasure(struct user_stmt *u, struct kl__shard *s) {
-    char id[KL__JOB_ID_BYTES];
-    kl__erasure_request(u->run->e, s->batch, u->stmt->bound.plan->user->id, &u->erasure);
-    kl__erasure_job_id(&u->erasure, id);
-    snprintf(u->message, sizeof(u->message), "User '%.*s' dropped, all its data is being erased. Job ID: %s",
-        KL_FMT(u->erasure.user), id);
-}
-
 /* Marks the user as dropped, and requests erasure if there is no grace period or IMMEDIATELY is specified. IMMEDIATELY
  * also ends the grace period of a user who was dropped earlier. */
 static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl__shard *s, struct kl_err *err) {
@@ -235,7 +227,11 @@ static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl_
     KL_TRY(save_user(u, s, old, err));
     snprintf(u->message, sizeof(u->message), "User '%.*s' dropped (soft delete)", KL_FMT(old->id));
     if (u->stmt->bound.plan->user->immediately || u->run->e->o.deletion_grace_days == 0) {
-        request_erasure(u, s);
+        char id[KL__JOB_ID_BYTES];
+        kl__erasure_request(u->run->e, s->batch, u->stmt->bound.plan->user->id, &u->erasure);
+        kl__erasure_job_id(&u->erasure, id);
+        snprintf(u->message, sizeof(u->message), "User '%.*s' dropped, all its data is being erased. Job ID: %s",
+            KL_FMT(u->erasure.user), id);
     }
     return KL_OK;
 }

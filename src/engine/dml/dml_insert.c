@@ -21,13 +21,6 @@ struct inserting {
     int64_t deadline_ns; /* expiry time of new STREAM rows */
 };
 
-/* Fails with a primary key violation. Clients recognize this error by its prefix. */
-static enum kl_rc key_violation(struct kl__dml *d, const struct kl_val *vals) {
-    enum kl_rc rc = kl__dml_fail_unique(d, d->t->pk_name, d->t->pk, d->t->n_pk, vals);
-    kl_err_prefix(d->err, "Primary key violation");
-    return rc;
-}
-
 /* ---- primary keys ---- */
 
 static bool is_generated(const struct kl_column *c) {
@@ -188,7 +181,9 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
         return rc == KL_OK && c->update ? update_on_conflict(in, seq) : rc;
     }
     if (by_key != 0) {
-        return key_violation(d, in->vals);
+        enum kl_rc violation = kl__dml_fail_unique(d, d->t->pk_name, d->t->pk, d->t->n_pk, in->vals);
+        kl_err_prefix(d->err, "Primary key violation"); /* clients recognize the error by this prefix */
+        return violation;
     }
     KL_TRY(kl__dml_check_files(d, NULL, in->vals));
     KL_TRY(kl__dml_put_row(d, in->key, in->vals, 0, 0));

@@ -65,7 +65,7 @@ enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, ui
     return count_uploaded(s, &k, f->size, sign, err);
 }
 
-/* Computes the total file sizes of a partition and its uploaders from the file records. They are written after the
+/* Adds up the file sizes in a partition's file records, in total and for each uploader. The sums are written after the
  * scan, because the batch must not change while it is being iterated. */
 static enum kl_rc compute_sums(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, struct kl_err *err) {
     struct kl_map uploaded = {0}; /* uploader -> total bytes */

@@ -10,13 +10,6 @@
 
 /* ---- the statement ---- */
 
-static enum kl_rc check_single(struct kl_upload *x, struct kl_err *err) {
-    struct kl_stmt_text *texts;
-    size_t n;
-    KL_TRY(kl_sql_split(x->sql, x->arena, &texts, &n, err));
-    return n == 1 ? KL_OK : kl_fail(err, KL_E_INVALID_INPUT, "File uploads require a single SQL statement");
-}
-
 static const struct kl_file_part *find_part(const struct kl_upload *x, struct kl_slice key) {
     for (size_t i = 0; i < x->n_parts; i++) {
         if (kl_slice_eq(x->parts[i].key, key)) {
@@ -408,7 +401,12 @@ enum kl_rc kl_engine_upload(struct kl_engine *e, struct kl_upload *x, struct kl_
         x->text = x->sql;
         return KL_OK;
     }
-    KL_TRY(check_single(x, err));
+    struct kl_stmt_text *stmts;
+    size_t n_stmts;
+    KL_TRY(kl_sql_split(x->sql, x->arena, &stmts, &n_stmts, err));
+    if (n_stmts != 1) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "File uploads require a single SQL statement");
+    }
     KL_TRY(substitute_references(x, calls, n, &text, err));
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     struct kl_table *t;

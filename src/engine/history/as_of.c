@@ -36,21 +36,18 @@ void kl__as_of_free(struct kl__as_of *a) { free(a); }
 
 /* ---- checking that the history covers the timestamp ---- */
 
-static enum kl_rc fail_no_history(const struct kl_table *t, struct kl_err *err) {
-    kl_fail(err, KL_E_EXEC, "AS OF cannot read %s, which keeps no history", t->qualified.ptr);
-    if (kl_table_is_stored(t)) {
-        kl_err_hint(err, "Run ALTER TABLE %s SET (HISTORY = '7 days') to keep history from now on.", t->qualified.ptr);
-    }
-    return KL_E_EXEC;
-}
-
 enum kl_rc kl__as_of_check(
     struct kl__as_of *a, const struct kl_table *t, struct kl_snapshot *snap, struct kl_err *err) {
     int64_t start_us, retained_from_us = kl_clock_wall_us() - kl__history_keep_us(t, false);
     enum kl_rc rc =
         t->options.history_seconds > 0 ? kl__history_start(a->engine, snap, t->id, &start_us, err) : KL_E_NOT_FOUND;
     if (rc == KL_E_NOT_FOUND) {
-        return fail_no_history(t, err);
+        kl_fail(err, KL_E_EXEC, "AS OF cannot read %s, which keeps no history", t->qualified.ptr);
+        if (kl_table_is_stored(t)) {
+            kl_err_hint(
+                err, "Run ALTER TABLE %s SET (HISTORY = '7 days') to keep history from now on.", t->qualified.ptr);
+        }
+        return KL_E_EXEC;
     }
     KL_TRY(rc);
     if (a->timestamp_us >= start_us && a->timestamp_us >= retained_from_us - SLACK_US) {

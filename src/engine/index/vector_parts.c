@@ -400,14 +400,6 @@ static struct kl__vector_part *begin_task(
     return available ? p : NULL;
 }
 
-static void schedule_extension(
-    struct kl_engine *e, const struct kl_table *t, const struct kl_index *ix, const struct kl_scope *s) {
-    struct kl__vector_part *p = e->vectors->max_bytes > 0 ? begin_task(e, t, ix, s) : NULL;
-    if (p != NULL) {
-        post_slice(p);
-    }
-}
-
 enum kl_rc kl__vector_build(struct kl_engine *e, struct kl_table *t, const struct kl_index *ix,
     const struct kl_scope *scope, const struct kl_deadline *until, struct kl_err *err) {
     const struct kl__partition_at at = {.table = t, .scope = scope};
@@ -479,7 +471,10 @@ void kl__vector_report_tail(
     bool rebuild = p != NULL && needs_rebuild(p);
     pthread_mutex_unlock(&e->vectors->lock);
     if (rebuild || rows >= (p != NULL ? TAIL_ROWS : MIN_ROWS)) {
-        schedule_extension(e, t, ix, &scope);
+        struct kl__vector_part *extended = e->vectors->max_bytes > 0 ? begin_task(e, t, ix, &scope) : NULL;
+        if (extended != NULL) {
+            post_slice(extended);
+        }
     }
 }
 

@@ -247,17 +247,13 @@ static enum kl_rc first_lookup(struct kl__run *r, struct kl_slice user) {
 
 enum kl_rc kl__idempotency_begin_commit(struct kl__run *r) { return first_lookup(r, r->x->session.user); }
 
-static enum kl_rc check_commit(const struct kl__run *r) {
-    if (r->n != 1 || r->stmts[0].bound.plan->kind != KL_PLAN_COMMIT) {
-        return kl_fail(r->err, KL_E_INVALID_INPUT,
-            "in an open transaction, a request with an Idempotency-Key must contain only COMMIT");
-    }
-    return KL_OK;
-}
-
 enum kl_rc kl__idempotency_begin(struct kl__run *r) {
     if (r->idempotency != NULL) {
-        return r->rc == KL_OK ? check_commit(r) : r->rc;
+        if (r->rc == KL_OK && (r->n != 1 || r->stmts[0].bound.plan->kind != KL_PLAN_COMMIT)) {
+            return kl_fail(r->err, KL_E_INVALID_INPUT,
+                "in an open transaction, a request with an Idempotency-Key must contain only COMMIT");
+        }
+        return r->rc;
     }
     if (r->n == 0 || only_reads(r)) {
         return r->rc;

@@ -206,12 +206,6 @@ void kl__open_commit(struct kl__run *r) {
     kl__run_resume(r);
 }
 
-static void roll_back(struct kl__run *r) {
-    kl__run_message(r, 0, "Transaction rolled back (%s)", r->open->id);
-    kl__run_end_open(r);
-    kl__run_resume(r);
-}
-
 static void roll_back_to(struct kl__run *r, const struct kl_plan *p) {
     struct kl__open_txn *t = r->open;
     r->rc = t->ws == NULL ? kl_fail(r->err, KL_E_CONFLICT, "%s", conflict_message)
@@ -260,7 +254,9 @@ void kl__open_run(struct kl__run *r) {
     if (p->kind == KL_PLAN_COMMIT) {
         kl__open_commit(r);
     } else if (p->kind == KL_PLAN_ROLLBACK) {
-        roll_back(r);
+        kl__run_message(r, 0, "Transaction rolled back (%s)", r->open->id);
+        kl__run_end_open(r);
+        kl__run_resume(r);
     } else if (p->kind == KL_PLAN_ROLLBACK_TO) {
         roll_back_to(r, p);
     } else if (r->open->state == KL__OPEN_FAILED) {

@@ -57,13 +57,6 @@ static enum kl_rc move_mark(struct cold_scan *s, int64_t seq, struct kl_err *err
     return KL_OK;
 }
 
-static void leave_group(struct cold_scan *s) {
-    kl_block_release(s->block);
-    s->block = NULL;
-    /* In a backward scan, the group number wraps around after row group 0, which ends the segment. */
-    s->group += s->backward ? (size_t)-1 : 1;
-}
-
 /* Advances to the next row group to read, skipping segments that cannot match. Returns KL_E_END if there is none. */
 static enum kl_rc next_group(struct cold_scan *s, struct kl_err *err) {
     while (!s->inside || s->group >= s->segment.n_groups) {
@@ -93,23 +86,21 @@ static enum kl_rc next_group(struct cold_scan *s, struct kl_err *err) {
     return KL_OK;
 }
 
-static enum kl_rc next_block(struct cold_scan *s, struct kl_err *err) {
-    KL_TRY(next_group(s, err));
-    KL_TRY(kl__segment_block(&s->partition, &s->segment, s->group, &s->block, err));
-    s->i = kl_block_find(s->block, s->backward ? s->upto + 1 : s->after + 1);
-    return KL_OK;
-}
-
 /* Returns the next archived row from the segments' blocks, skipping rows that have a delete marker or fail the policy
  * filter. */
 static enum kl_rc cold_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct cold_scan *s = KL_CONTAINER_OF(source, struct cold_scan, base.source);
     for (;;) {
         if (s->block == NULL) {
-            KL_TRY(next_block(s, err));
+            KL_TRY(next_group(s, err));
+            KL_TRY(kl__segment_block(&s->partition, &s->segment, s->group, &s->block, err));
+            s->i = kl_block_find(s->block, s->backward ? s->upto + 1 : s->after + 1);
         }
         if (s->backward ? s->i == 0 : s->i == kl_block_rows(s->block)) {
-            leave_group(s);
+            kl_block_release(s->block);
+            s->block = NULL;
+            /* In a backward scan, the group number wraps around after row group 0, which ends the segment. */
+            s->group += s->backward ? (size_t)-1 : 1;
             continue;
         }
         int64_t seq;
@@ -255,10 +246,6 @@ struct kl_source *kl__scan_concat(
     return &t->source;
 }
 
-static enum kl_rc open_hot(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret) {
-    return kl__scan_cached_partition(e, scan, ret) ? KL_OK : kl__scan_rows(e, scan, ret);
-}
-
 /* Opens a source over the archived rows up to the _seq `watermark`, and one over the later, hot rows. Both read the
  * snapshot or batch in `p`. */
 static enum kl_rc open_tiers(
@@ -274,7 +261,8 @@ static enum kl_rc open_tiers(
     if (upto <= watermark) {
         return KL_OK;
     }
-    return open_hot(t->engine, &hot, &t->parts[backward ? 0 : 1]);
+    struct kl_source **part = &t->parts[backward ? 0 : 1];
+    return kl__scan_cached_partition(t->engine, &hot, part) ? KL_OK : kl__scan_rows(t->engine, &hot, part);
 }
 
 /* Returns true if a cached partition should be read segment by segment. This is the case if segment statistics exclude

@@ -303,13 +303,6 @@ void kl__keys_changing(struct kl__writer *w, bool begin) {
     }
 }
 
-static void keys_changed(struct kl__writer *w) {
-    for (size_t i = 0; i < w->n_changing; i++) {
-        kl__key_change_end(w->engine->key_stamps, w->changing[i]);
-    }
-    w->n_changing = 0;
-}
-
 /* ---- commit ---- */
 
 static void count_commit(const struct kl__writer *w, int64_t ns) {
@@ -477,8 +470,12 @@ static void shrink_change_lists(struct kl__writer *w) {
     }
 }
 
+/* Ends the key changes of a batch, reports its row changes to watches and the listener, and resets the writer. */
 static void end_batch(struct kl__writer *w, bool all) {
-    keys_changed(w);
+    for (size_t i = 0; i < w->n_changing; i++) {
+        kl__key_change_end(w->engine->key_stamps, w->changing[i]);
+    }
+    w->n_changing = 0;
     if (w->engine->n_watches > 0) {
         kl__watch_record(w->engine, w->changes, w->n_changes);
     }

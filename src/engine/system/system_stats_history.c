@@ -46,15 +46,6 @@ static void set_value(struct sample *s, const struct kl_table *t, struct kl_slic
     }
 }
 
-/* Returns the histogram of the observations that were made between two readings. */
-static struct kl_histogram_sum difference(const struct kl_histogram_sum *now, const struct kl_histogram_sum *before) {
-    struct kl_histogram_sum since = {.count = now->count - before->count};
-    for (size_t i = 0; i <= KL_HISTOGRAM_BOUNDS; i++) {
-        since.buckets[i] = now->buckets[i] - before->buckets[i];
-    }
-    return since;
-}
-
 /* Estimates a percentile of the durations, in microseconds, by linear interpolation within its histogram bucket. */
 static double percentile_us(const struct kl_histogram_sum *h, unsigned percent) {
     double wanted = (double)h->count * percent / 100, below = 0, low = 0, high = KL_HISTOGRAM_FIRST_NS / 1e3;
@@ -80,7 +71,11 @@ static void set_percentiles(struct kl_engine *e, struct sample *s, const struct 
         e->o.server_info.durations(e->o.server_info.ctx, &now[1], &now[2]);
     }
     for (size_t i = 0; i < KL_LEN(names); i++) {
-        struct kl_histogram_sum since = difference(&now[i], &e->history->before[i]);
+        const struct kl_histogram_sum *before = &e->history->before[i];
+        struct kl_histogram_sum since = {.count = now[i].count - before->count};
+        for (size_t k = 0; k <= KL_HISTOGRAM_BOUNDS; k++) {
+            since.buckets[k] = now[i].buckets[k] - before->buckets[k];
+        }
         for (size_t k = 0; since.count > 0 && k < KL_LEN(percentiles); k++) {
             char name[32];
             snprintf(name, sizeof(name), "%s_us_p%u", names[i], percentiles[k]);

@@ -42,13 +42,6 @@ struct kl__txn_hold *kl__workspace_hold(struct kl__workspace *ws, enum kl_role r
     return h;
 }
 
-static void free_hold(struct kl__txn_hold *h) {
-    for (size_t i = 0; i < h->n; i++) {
-        free((char *)h->list[i].scope.user.ptr);
-    }
-    free(h);
-}
-
 /* Gains exclusive access to the partitions that are to be closed or reopened, either on their only writer or on writer
  * 0 with the other writers paused. Returns false if the call was reposted to writer 0. */
 static bool begin_exclusive(struct kl__txn_hold *h, struct kl__writer *w) {
@@ -115,7 +108,10 @@ static void run_end(struct kl_shard_call *call) {
         kl__partition_open(&h->e->writers[owner_of(h, &h->list[i])], &h->list[i]);
     }
     end_exclusive(h, w);
-    free_hold(h);
+    for (size_t i = 0; i < h->n; i++) {
+        free((char *)h->list[i].scope.user.ptr);
+    }
+    free(h);
 }
 
 void kl__txn_hold_end(struct kl__txn_hold *h) {

@@ -97,16 +97,6 @@ static enum kl_rc find_export(void *ctx, const struct kl__job_view *job) {
     return is_running && mine ? KL_E_END : KL_OK;
 }
 
-/* Waits until the user has no running export. An export job checks periodically whether its user is being erased, and
- * then stops. */
-static enum kl_rc wait_for_export(struct erase *x, struct kl_err *err) {
-    while (kl__jobs_each(x->engine->jobs, find_export, x) == KL_E_END) {
-        KL_TRY(check_stop(x, err));
-        nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
-    }
-    return KL_OK;
-}
-
 /* ---- step 2: count ---- */
 
 static void count_removed(struct erase *x, uint64_t rows, uint64_t files, uint64_t bytes) {
@@ -496,7 +486,12 @@ static enum kl_rc stop_writes(struct erase *x, struct kl_err *err) {
     kl__open_end_user(x->engine, x->scope.user, true);
     KL_TRY(run_step(x, x->scope.shard, apply_barrier, NULL, err));
     KL_TRY(run_step(x, KL_SHARD_SHARED, apply_barrier, NULL, err));
-    return wait_for_export(x, err);
+    /* Wait for the user's running export, which checks periodically whether its user is being erased. */
+    while (kl__jobs_each(x->engine->jobs, find_export, x) == KL_E_END) {
+        KL_TRY(check_stop(x, err));
+        nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
+    }
+    return KL_OK;
 }
 
 /* Counts the user's data, deletes it and the account's personal data, and scrubs the store on this node (steps 2 to

@@ -116,10 +116,6 @@ void kl__erasures_serve(struct kl_engine *e) {
 
 /* ---- on the leader ---- */
 
-static void append_server(struct kl_buf *list, unsigned node) {
-    kl_buf_printf(list, "%s" SERVER "%u", list->len > 0 ? KL__ERASURE_SEPARATOR : "", node);
-}
-
 bool kl__erasure_is_server(struct kl_slice item) { return kl_slice_starts_with(item, KL_S(SERVER)); }
 
 enum kl_rc kl__erasure_fail_waiting(struct kl_slice outstanding, struct kl_err *err) {
@@ -152,7 +148,7 @@ enum kl_rc kl__erasure_run_on_members(
             one = run_step(e, q, stored, &node_err);
         }
         if (one != KL_OK) {
-            append_server(missing, node);
+            kl_buf_printf(missing, "%s" SERVER "%u", missing->len > 0 ? KL__ERASURE_SEPARATOR : "", node);
         }
         if (one != KL_OK && !is_offline && rc == KL_OK) {
             rc = kl_fail(

@@ -231,12 +231,6 @@ enum kl_rc kl__exports_remove(struct kl_engine *e, struct kl_slice user, struct 
     return rc;
 }
 
-static void remove_old(const char *path, const struct kl__export_file *f, int64_t before_us) {
-    if (f->created_us < before_us && unlink(path) != 0) {
-        kl_log_warn(TARGET, "could not remove expired export \"%s\"", path);
-    }
-}
-
 /* Removes the expired exports in one user's directory, and then the directory itself if it is empty. */
 static enum kl_rc sweep_dir(void *ctx, const char *name) {
     const struct kl_engine *e = ctx;
@@ -247,8 +241,8 @@ static enum kl_rc sweep_dir(void *ctx, const char *name) {
     for (int i = 0; i < n; i++) {
         struct kl__export_file f;
         char *path = kl_xprintf("%s/%s", dir_path, names[i]->d_name);
-        if (kl__export_parse_name(names[i]->d_name, &f)) {
-            remove_old(path, &f, before_us);
+        if (kl__export_parse_name(names[i]->d_name, &f) && f.created_us < before_us && unlink(path) != 0) {
+            kl_log_warn(TARGET, "could not remove expired export \"%s\"", path);
         }
         free(path);
         free(names[i]);

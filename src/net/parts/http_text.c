@@ -146,18 +146,15 @@ static struct kl_slice next_part(struct kl_slice *rest, char separator) {
     return kl_slice_trim(part);
 }
 
-static struct kl_slice unquote(struct kl_slice s) {
-    bool quoted = s.len >= 2 && s.ptr[0] == '"' && s.ptr[s.len - 1] == '"';
-    return quoted ? kl_slice(s.ptr + 1, s.len - 2) : s;
-}
-
 struct kl_slice kl_cookie_get(struct kl_slice header, const char *name) {
     while (header.len) {
         struct kl_slice pair = next_part(&header, ';');
         const char *equals = pair.len ? memchr(pair.ptr, '=', pair.len) : NULL;
         size_t key_len = equals ? (size_t)(equals - pair.ptr) : 0;
         if (equals && kl_slice_eq_str(kl_slice(pair.ptr, key_len), name)) {
-            return unquote(kl_slice_from(pair, key_len + 1));
+            struct kl_slice s = kl_slice_from(pair, key_len + 1);
+            bool quoted = s.len >= 2 && s.ptr[0] == '"' && s.ptr[s.len - 1] == '"';
+            return quoted ? kl_slice(s.ptr + 1, s.len - 2) : s;
         }
     }
     return KL_SLICE_NONE;

@@ -77,15 +77,13 @@ static struct entry *entry_new(const struct kl_sink_col *cols, size_t n, struct 
     return e;
 }
 
-static struct kl_slice json_of(const struct entry *e) {
-    return kl_slice(e->bytes + e->n * sizeof *e->cols + e->names_len, e->json_len);
-}
-
 void kl_schema_cache_write(struct kl_schema_cache *c, struct kl_buf *out, const struct kl_sink_col *cols, size_t n) {
     uint64_t mixed = ((uint64_t)(uintptr_t)cols >> 4) * 0x9E3779B97F4A7C15u;
     struct entry **slot = &c->slots[mixed >> 58];
     if (*slot && same(*slot, cols, n)) {
-        kl_buf_slice(out, json_of(*slot));
+        const struct entry *hit = *slot;
+        const struct kl_slice json = kl_slice(hit->bytes + hit->n * sizeof *hit->cols + hit->names_len, hit->json_len);
+        kl_buf_slice(out, json);
         return;
     }
     size_t before = out->len;

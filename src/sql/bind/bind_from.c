@@ -402,15 +402,6 @@ static enum kl_rc bind_set_operation(const struct kl_from_side *to) {
 
 /* ---- joins ---- */
 
-static enum kl_rc bind_on(
-    struct kl_select_scope *s, const PgQuery__Node *n, struct kl_scope_mark join, struct kl_conditions *on) {
-    struct kl_expr *e;
-    s->visible = join;
-    enum kl_rc rc = kl_sql__bind_condition(&s->b, n, "JOIN/ON", &e, s->p->err);
-    s->visible = (struct kl_scope_mark){0};
-    return rc == KL_OK ? kl_conditions__add(s->p, on, e) : rc;
-}
-
 static enum kl_rc add_left_join(
     const struct kl_from_side *to, const struct kl_query_block *optional, struct kl_conditions on) {
     struct kl_planner *p = to->s->p;
@@ -453,7 +444,12 @@ static enum kl_rc bind_join(const struct kl_from_side *to, const PgQuery__JoinEx
         KL_TRY(kl_scope__merge_columns(s, j, start.column, middle, &on));
     }
     if (j->quals != NULL) {
-        KL_TRY(bind_on(s, j->quals, start, &on));
+        struct kl_expr *e;
+        s->visible = start;
+        enum kl_rc rc = kl_sql__bind_condition(&s->b, j->quals, "JOIN/ON", &e, s->p->err);
+        s->visible = (struct kl_scope_mark){0};
+        KL_TRY(rc);
+        KL_TRY(kl_conditions__add(s->p, &on, e));
     }
     return optional.q != NULL ? add_left_join(to, optional.q, on) : kl_conditions__append(s->p, &to->q->where, on);
 }

@@ -43,7 +43,7 @@ struct kl_binder {
     /* set while binding the clauses of a SELECT that may call aggregates and window functions (bind_group.h) */
     struct kl_stage_binder *stages;
     uint8_t uses;               /* enum kl_plan_uses flags of the expressions bound so far */
-    const PgQuery__Node *where; /* WHERE clause of the SELECT being bound, whose text search RANK() scores */
+    const PgQuery__Node *where; /* WHERE clause of the current SELECT; RANK() uses the text search in it */
     /* Set only when inferring the type of an expression without a relation in scope (duck_print_infer.c). Returns the
      * type of a column, or KL_T_NULL if it is unknown. Expressions that are bound in this mode are never evaluated. */
     struct kl_type (*column_type)(const void *ctx, const PgQuery__ColumnRef *ref);

@@ -120,6 +120,7 @@ static enum kl_reach reach_inside(struct kl_planner *p, const struct kl_query_bl
     return best;
 }
 
+/* Estimates how many rows are read from a relation that is not a table. */
 static enum kl_reach reach_query(const struct facts *f) {
     const struct kl_relation *r = f->r;
     if (kl_relation__is_query(r) && kl_query__has_one_row(r->query)) {

@@ -86,11 +86,6 @@ static void mark_cast(void *ctx, ProtobufCMessage *m) {
     }
 }
 
-static void mark_try_casts(PgQuery__ParseResult *tree, const char *text) {
-    struct kl_slice written = kl_slice_str(text);
-    walk_message(&tree->base, &(struct walk){&pg_query__type_cast__descriptor, mark_cast, &written}, 0);
-}
-
 struct naming {
     const PgQuery__WithClause *with;
     unsigned *counts;
@@ -137,7 +132,8 @@ enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret
         if (!*ret) {
             rc = kl_fail(err, KL_E_INTERNAL, "could not decode the parse tree of the statement");
         } else if (copy) {
-            mark_try_casts(*ret, text);
+            struct kl_slice written = kl_slice_str(text);
+            walk_message(&(*ret)->base, &(struct walk){&pg_query__type_cast__descriptor, mark_cast, &written}, 0);
         }
     }
     pg_query_free_protobuf_parse_result(r);

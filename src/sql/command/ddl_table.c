@@ -160,13 +160,6 @@ static enum kl_rc push_check(
     return KL_OK;
 }
 
-static enum kl_rc table_check(struct kl_parser *p, struct columns *c, struct kl_slice name, int at) {
-    struct kl_check_def check = {.name = name};
-    KL_TRY(kl_sql__take_check(p, &check.expr));
-    KL_TRY(push_check(p, c, KL_S(""), &check, at));
-    return kl_sql__constraint_tail(p);
-}
-
 static enum kl_rc push_foreign_key(
     struct kl_parser *p, struct columns *c, const struct kl_foreign_key_def *def, int at) {
     if (c->n_foreign_keys == KL_FOREIGN_KEYS_MAX) {
@@ -199,7 +192,10 @@ static enum kl_rc table_constraint(struct kl_parser *p, struct columns *c, bool 
     ahead = *p;
     if (kl_sql__take(&ahead, "check") && ahead.tok.punct == '(') {
         kl_sql__advance(p);
-        return table_check(p, c, name, at);
+        struct kl_check_def check = {.name = name};
+        KL_TRY(kl_sql__take_check(p, &check.expr));
+        KL_TRY(push_check(p, c, KL_S(""), &check, at));
+        return kl_sql__constraint_tail(p);
     }
     if (kl_sql__take(p, "foreign key")) {
         struct kl_foreign_key_def key;

@@ -174,13 +174,6 @@ static enum kl_rc split_operation(struct pieces *x) {
     return ADD(x, text_since(p, from));
 }
 
-static enum kl_rc split_operations(struct pieces *x) {
-    do {
-        KL_TRY(split_operation(x));
-    } while (kl_sql__take_punct(&x->p, ','));
-    return KL_OK;
-}
-
 /* ---- Entry point ---- */
 
 enum kl_rc kl_sql_pieces(
@@ -204,7 +197,9 @@ enum kl_rc kl_sql_pieces(
     }
     x.head = text_since(p, stmt.ptr);
     if (alters) {
-        KL_TRY(split_operations(&x));
+        do {
+            KL_TRY(split_operation(&x));
+        } while (kl_sql__take_punct(&x.p, ','));
     } else {
         KL_TRY(split_names(&x));
     }

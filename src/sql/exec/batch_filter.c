@@ -210,6 +210,8 @@ static struct kl_batch_test *comparison(
     return t.cmp != NULL ? new_test(m, t) : NULL;
 }
 
+/* Builds the vectorized test for a comparison, mirroring the operator if the column is on the right. Returns NULL if
+ * the comparison cannot be vectorized. */
 static struct kl_batch_test *test_of_cmp(struct builder *m, const struct kl_expr *e, bool negate) {
     static const uint8_t keeps[] = {[KL_OP_EQ] = EQUAL,
         [KL_OP_NE] = LESS | GREATER,

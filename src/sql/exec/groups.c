@@ -64,14 +64,6 @@ static enum kl_rc check_batch(struct stage *s, bool *ret_other, struct kl_err *e
     return KL_OK;
 }
 
-static void begin_batch(struct stage *s) {
-    kl_agg__reset(&s->aggs);
-    s->table.buckets = NULL;
-    s->table.n = s->table.n_buckets = 0;
-    s->batch = (struct kl_agg_buffer){0};
-    s->last = &s->first;
-}
-
 /* Adds a row to its group's aggregates. The row becomes the group's representative if it is the first one or, for
  * DISTINCT ON, if it sorts before the current representative. */
 static enum kl_rc add_row(struct stage *s, const struct kl_val *row, struct kl_err *err) {
@@ -111,7 +103,11 @@ static enum kl_rc add_empty_group(struct stage *s, struct kl_val *row, struct kl
  * because the source is not called until the next batch. The row is restored before that call, so the source finds it
  * unchanged. */
 static enum kl_rc read_batch(struct stage *s, struct kl_val *row, struct kl_err *err) {
-    begin_batch(s);
+    kl_agg__reset(&s->aggs);
+    s->table.buckets = NULL;
+    s->table.n = s->table.n_buckets = 0;
+    s->batch = (struct kl_agg_buffer){0};
+    s->last = &s->first;
     if (s->has_pending_row) {
         memcpy(row, s->copy, s->n_input * sizeof(*row));
     }

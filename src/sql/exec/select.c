@@ -356,14 +356,6 @@ static enum kl_rc aggregate(struct run *r, struct kl_aggregator *a, struct kl_er
     return KL_OK;
 }
 
-static enum kl_rc run_aggregates(struct run *r, struct kl_err *err) {
-    struct kl_aggregator a;
-    kl_agg__init(&a, r->sel->aggs, r->sel->n_aggs, r->ev, max_bytes(r));
-    enum kl_rc rc = aggregate(r, &a, err);
-    kl_agg__deinit(&a);
-    return rc;
-}
-
 static size_t row_width(const struct kl_select *sel) {
     return sel->n_slots + sel->n_aggs + (sel->stages != NULL ? sel->stages->n_windows : 0);
 }
@@ -419,7 +411,11 @@ static enum kl_rc run_query(struct run *r, struct kl_err *err) {
         return run_stages(r, err);
     }
     if (sel->n_aggs > 0) {
-        return run_aggregates(r, err);
+        struct kl_aggregator a;
+        kl_agg__init(&a, sel->aggs, sel->n_aggs, r->ev, max_bytes(r));
+        enum kl_rc rc = aggregate(r, &a, err);
+        kl_agg__deinit(&a);
+        return rc;
     }
     return run_rows(r, err);
 }

@@ -38,14 +38,6 @@ static enum kl_rc push(struct splitter *s, const char *from, const char *to, str
     return KL_OK;
 }
 
-static enum kl_rc unterminated(struct splitter *s, const struct kl_tok *t, struct kl_err *err) {
-    int at = kl_sql__tok_pos(&s->scan, t);
-    if (t->flags & KL_TOK_OPEN_COMMENT) {
-        return kl_fail_at(err, KL_E_BATCH_PARSE, at, "Unterminated block comment in SQL batch");
-    }
-    return kl_fail_at(err, KL_E_BATCH_PARSE, at, "Unterminated quoted string in SQL batch");
-}
-
 /* Reads all tokens and appends each nonempty statement to the list. Fails at an unterminated quote or comment. */
 static enum kl_rc split(struct splitter *s, struct kl_err *err) {
     struct kl_tok t;
@@ -55,7 +47,11 @@ static enum kl_rc split(struct splitter *s, struct kl_err *err) {
     for (;;) {
         kl_sql__scan(&s->scan, &t);
         if (t.kind == KL_TOK_BAD && (t.flags & (KL_TOK_OPEN_COMMENT | KL_TOK_OPEN_QUOTE))) {
-            return unterminated(s, &t, err);
+            int at = kl_sql__tok_pos(&s->scan, &t);
+            if (t.flags & KL_TOK_OPEN_COMMENT) {
+                return kl_fail_at(err, KL_E_BATCH_PARSE, at, "Unterminated block comment in SQL batch");
+            }
+            return kl_fail_at(err, KL_E_BATCH_PARSE, at, "Unterminated quoted string in SQL batch");
         }
         if (t.kind == KL_TOK_END || (t.punct == ';' && !(wrapper && depth > 0))) {
             if (first) {

@@ -82,15 +82,6 @@ static void release_work(struct kl_regex *re, struct kl_regex__work *w) {
     re->work = w;
 }
 
-/* Frees all but one block of working memory after a search, unless the blocks are small. */
-static void free_spare_work(struct kl_regex *re) {
-    while (re->work && re->work->next && kl_regex__work_size(re) > SMALL_WORK) {
-        struct kl_regex__work *w = re->work;
-        re->work = w->next;
-        free(w);
-    }
-}
-
 /* ---- assertions and lookaround ---- */
 
 static size_t char_before(struct kl_slice text, size_t at) {
@@ -505,7 +496,12 @@ enum kl_rc kl_regex_search(struct kl_regex *re, struct kl_steps *budget, struct 
             m[i] = i <= re->n_captures ? groups[i - 1] : (struct kl_regex_span){-1, -1};
         }
     }
-    free_spare_work(re);
+    /* Free all but one block of working memory, unless the blocks are small. */
+    while (re->work && re->work->next && kl_regex__work_size(re) > SMALL_WORK) {
+        struct kl_regex__work *w = re->work;
+        re->work = w->next;
+        free(w);
+    }
     *ret = found && x.rc == KL_OK;
     return x.rc == KL_OK ? kl_steps_charge(budget, x.steps, err) : x.rc;
 }

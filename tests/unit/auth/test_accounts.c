@@ -68,6 +68,7 @@ static bool is_valid(struct kl_slice token) {
     return kl_mail_token_check(world.store, NULL, token, &world.arena, &t, &world.err) == KL_OK;
 }
 
+/* Checks that a sweep deletes expired tokens and the tokens of an erased user, and keeps all other tokens. */
 static void sweep(void **state) {
     struct kl_slice expired = put_token("a@x.org", "a", 100), erased = put_token("b@x.org", "b", 900);
     struct kl_slice unexpired = put_token("c@x.org", "c", 900), without_user = put_token("d@x.org", "", 900);

@@ -34,6 +34,7 @@ static size_t size_of(size_t table, const char *user) {
     return kl__cached_partition_size(cache, &tables[table], kl_slice_str(user));
 }
 
+/* Checks that a user who loads many partitions cannot evict another user's partition or prevent later loads. */
 static void test_one_user_cannot_fill_the_cache(void **state) {
     size_t loaded = 0;
     (void)state;

@@ -29,6 +29,7 @@ static bool found(struct kl_session_cache *c, const char *key, const char *user,
     return true;
 }
 
+/* Checks that a cached session is found only with its own token and generation, and only until it expires. */
 static void caches_and_invalidates(void **state) {
     struct kl_session_cache *c = kl_session_cache_new();
     assert_false(found(c, "t", "u", 1, 0));

@@ -108,15 +108,6 @@ static struct kl_val digits_of(struct kl__pg_rows *r, int64_t i) {
     return kl__pg_take_text(r);
 }
 
-/* Sets the identity_* columns of the last row from an identity column's sequence. */
-static void set_identity(struct kl__pg_rows *r, const struct kl_column *col) {
-    const struct kl_sequence *s = &col->def.sequence;
-    SET(r, COL(is_identity, "YES"), COL(identity_generation, s->kind == KL_SEQUENCE_ALWAYS ? "ALWAYS" : "BY DEFAULT"),
-        COL(identity_start, digits_of(r, s->start)), COL(identity_increment, digits_of(r, s->step)),
-        COL(identity_maximum, digits_of(r, kl_sequence_max(s, col->type))),
-        COL(identity_minimum, digits_of(r, s->min)));
-}
-
 /* Appends the row of information_schema.columns for one column. */
 static void column_row(struct kl__pg_rows *r, const struct kl__pg_object *table, const struct kl_column *col) {
     int attnum = kl__pg_attnum(table->table, col);
@@ -131,7 +122,12 @@ static void column_row(struct kl__pg_rows *r, const struct kl__pg_object *table,
         COL(identity_cycle, "NO"), COL(is_generated, "NEVER"),
         COL(is_updatable, yes_or_no(table->letter == 'r' && kl__pg_is_user_defined(table))));
     if (kl__pg_is_identity(col)) {
-        set_identity(r, col);
+        const struct kl_sequence *s = &col->def.sequence;
+        SET(r, COL(is_identity, "YES"),
+            COL(identity_generation, s->kind == KL_SEQUENCE_ALWAYS ? "ALWAYS" : "BY DEFAULT"),
+            COL(identity_start, digits_of(r, s->start)), COL(identity_increment, digits_of(r, s->step)),
+            COL(identity_maximum, digits_of(r, kl_sequence_max(s, col->type))),
+            COL(identity_minimum, digits_of(r, s->min)));
     }
 }
 
