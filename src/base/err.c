@@ -38,7 +38,7 @@ int kl_rc_http_status(enum kl_rc rc) { return rc_info(rc)->status; }
 bool kl_rc_retryable(enum kl_rc rc) { return rc_info(rc)->retryable; }
 
 static const char *const sqlstates[] = {
-#define KL_SQLSTATE(name, code) [KL_STATE_##name] = code,
+#define KL_SQLSTATE(name, code) [KL_STATE_##name] = (code),
 #include "../../api/sqlstates.def"
 #undef KL_SQLSTATE
 };
