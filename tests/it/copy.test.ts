@@ -134,6 +134,7 @@ describe('invalid rows', () => {
         const sql = 'COPY c.bad FROM STDIN (FORMAT csv, REJECT_LIMIT 2)';
         const reply = await copy(root, sql, '1,50\n1,51\n20,20\n1,52\n21,21\n');
         assert.match(reply.error!.message, /line 4: Primary key/);
+        assert.equal(reply.error!.sqlstate, '23505');
         assert.deepEqual(await root.rows('SELECT id FROM c.bad WHERE id >= 20'), [ [ 20 ] ]);
     });
     test('constraint violations and parse errors both count toward REJECT_LIMIT', async () => {
@@ -141,6 +142,7 @@ describe('invalid rows', () => {
         const ids = Array.from({length : 3000}, (_, i) => `${i}\n`).join('');
         const reply = await copy(root, 'COPY c.both FROM STDIN (REJECT_LIMIT 3)', `0\n0\n${ids}x\ny\n`);
         assert.match(reply.error?.message ?? JSON.stringify(reply.results), /line 3004: id: invalid input/);
+        assert.equal(reply.error!.sqlstate, '22P02');
     });
     test('ON_CONFLICT ignore skips rows that already exist', async () => {
         assert.deepEqual(await copied(root, 'COPY c.bad FROM STDIN (FORMAT csv, ON_CONFLICT ignore)', '1,1\n30,30\n'),

@@ -504,6 +504,7 @@ const states: Record<string, string> = {
   'SELECT 1 / (id - id) FROM e.t': '22012',
   'SELECT SUM(1 / (a.id - a.id)) FROM e.t a JOIN e.t b ON a.id = b.id': '22012',
   "SELECT 'x'::INT": '22P02',
+  'ALTER TABLE e.t ALTER COLUMN v TYPE INT': '22P02',
   'SELECT 3000000000::INT': '22003',
   'SELECT nothing(1)': '42883',
   'CREATE NAMESPACE e': '42P06',

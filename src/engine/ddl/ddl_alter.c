@@ -63,11 +63,11 @@ static enum kl_rc fail_cast(struct row_check *p, const struct kl_val *val, struc
     if (may_see) {
         kl_val_to_text(val, &text);
     }
-    enum kl_rc rc =
-        kl_fail(err, KL_E_CONSTRAINT, "column \"%s\" of table \"%s\" cannot be converted to %.*s: %s%.*s%s%.200s",
-            p->t->cols[p->col].name, p->t->qualified.ptr, KL_FMT(kl_buf_view(&type)),
-            may_see ? "the value '" : "a value in another user's row does not fit", (int)KL_MIN(text.len, (size_t)60),
-            text.data ? text.data : "", may_see ? "' does not fit: " : "", may_see ? cause->msg : "");
+    enum kl_rc rc = kl_fail_state(err, KL_E_CONSTRAINT, may_see ? cause->state : KL_STATE_DEFAULT,
+        "column \"%s\" of table \"%s\" cannot be converted to %.*s: %s%.*s%s%.200s", p->t->cols[p->col].name,
+        p->t->qualified.ptr, KL_FMT(kl_buf_view(&type)),
+        may_see ? "the value '" : "a value in another user's row does not fit", (int)KL_MIN(text.len, (size_t)60),
+        text.data ? text.data : "", may_see ? "' does not fit: " : "", may_see ? cause->msg : "");
     kl_buf_deinit(&type);
     kl_buf_deinit(&text);
     return rc;

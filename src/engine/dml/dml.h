@@ -29,6 +29,7 @@ struct kl__rejected_rows {
     size_t n, cap;
     struct kl__rejected_row {
         size_t row; /* zero-based index among the input rows */
+        enum kl_sqlstate state;
         char *message;
     } * all;
     bool ended; /* true if more than `max` rows were rejected, which ended the statement at the last listed row */

@@ -224,8 +224,7 @@ static bool may_skip(const struct inserting *in, enum kl_rc rc) {
 static bool skip_row(struct inserting *in, size_t row) {
     struct kl__rejected_rows *f = in->d->cmd->rejected_rows;
     KL_GROW(f->all, f->cap, f->n + 1);
-    f->all[f->n].row = row;
-    f->all[f->n++].message = kl_xstrdup(in->d->err->msg);
+    f->all[f->n++] = (struct kl__rejected_row){row, in->d->err->state, kl_xstrdup(in->d->err->msg)};
     f->ended = f->n > f->max;
     kl_err_clear(in->d->err);
     return !f->ended;

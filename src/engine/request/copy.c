@@ -261,8 +261,9 @@ static void end_batch(struct kl__copy *c, enum kl_rc rc, const struct kl_err *er
         atomic_store_explicit(&c->r->x->rows_so_far, c->done.rows, memory_order_relaxed);
         if (f->ended) {
             struct kl_err reason;
-            uint64_t line = c->writing->positions[f->all[f->n - 1].row].line;
-            kl_fail(&reason, KL_E_CONSTRAINT, "line %llu: %s", (unsigned long long)line, f->all[f->n - 1].message);
+            const struct kl__rejected_row *last = &f->all[f->n - 1];
+            unsigned long long line = c->writing->positions[last->row].line;
+            kl_fail_state(&reason, KL_E_CONSTRAINT, last->state, "line %llu: %s", line, last->message);
             fail_copy(c, KL_E_CONSTRAINT, &reason);
         }
     } else {
@@ -329,7 +330,8 @@ static void submit_batch(struct kl__copy *c) {
     if (full->parse_errors.n > left) {
         const struct kl__skipped_row *l = &full->parse_errors.all[left];
         struct kl_err reason;
-        fail_copy(c, kl_fail(&reason, KL_E_TYPE, "line %llu: %s", (unsigned long long)l->line, l->reason), &reason);
+        kl_fail_state(&reason, KL_E_TYPE, l->state, "line %llu: %s", (unsigned long long)l->line, l->reason);
+        fail_copy(c, KL_E_TYPE, &reason);
         return;
     }
     c->filling = c->writing;

@@ -9,6 +9,7 @@
 struct kl__skipped_row {
     uint64_t row, line; /* 1-based row number in the whole import, and 1-based line number in this request's input */
     char *reason;
+    enum kl_sqlstate state; /* set only for a parse error, which can still fail the import */
 };
 struct kl__skipped_rows {
     struct kl__skipped_row *all;

@@ -14,7 +14,7 @@
 
 void kl__skipped_rows_add(struct kl__skipped_rows *l, uint64_t row, uint64_t line, const char *reason) {
     KL_GROW(l->all, l->cap, l->n + 1);
-    l->all[l->n++] = (struct kl__skipped_row){row, line, kl_xstrdup(reason)};
+    l->all[l->n++] = (struct kl__skipped_row){.row = row, .line = line, .reason = kl_xstrdup(reason)};
 }
 
 void kl__skipped_rows_truncate(struct kl__skipped_rows *l, size_t n) {
@@ -215,6 +215,7 @@ static enum kl_rc add_row(
         }
         t->skips_left--;
         kl__skipped_rows_add(&b->parse_errors, t->row, row->line, reason.msg);
+        b->parse_errors.all[b->parse_errors.n - 1].state = reason.state;
         return KL_OK;
     }
     KL_GROW(b->positions, b->cap, b->rows->n + 1);
