@@ -70,7 +70,8 @@ static enum kl_rc check_unreferenced(
     for (struct kl_referencing r = {0}; kl_cat_next_referencing(cat, t, &r);) {
         if (!kl__backup_has_namespace(j->ns, r.child->ns)) {
             return kl_fail(err, KL_E_EXEC,
-                "foreign key \"%s\" of table %s references %s: drop it, restore the namespace, and add it again",
+                "foreign key \"%s\" of table %s references %s: drop the foreign key, restore the namespace, and "
+                "create the foreign key again",
                 r.key->name, r.child->qualified.ptr, t->qualified.ptr);
         }
     }
