@@ -222,8 +222,7 @@ describe('files in a cluster', { concurrency: false }, () => {
       while (!done) {
         await pace();
         const expected = least;
-        // After a failed request, wait before the next attempt.
-        const reply = await as(node).sql('SELECT v FROM f.many').catch(() => sleep(20));
+        const reply = await as(node).sql('SELECT v FROM f.many').catch(() => sleep(20)); // delays the retry
         if (reply && (reply.http === 200 ? reply.results[0].row_count < expected : reply.http !== 503)) {
           failures.push(reply.error ?? 'too few rows');
         }

@@ -25,8 +25,7 @@ after(async () => {
 async function lagging<T, U>(commit: () => Promise<T>, request: (committed: T) => Promise<U>): Promise<U> {
   links.isolate(nodes.indexOf(late) + 1, { sends: true });
   const response = request(await commit());
-  // If the node served the request from stale data, it would respond within this time.
-  await Promise.race([response, sleep(200)]);
+  await Promise.race([response, sleep(200)]); // a node that served stale data would respond within this time
   links.heal();
   return await response;
 }

@@ -65,7 +65,7 @@ describe('streams of users and agents', () => {
     await bob.create('diary', 'separate');
     assert.deepEqual([await ann.read('diary'), await bob.read('diary')], ['secret', 'separate']);
     assert.deepEqual(await bobSql.rows('SELECT path, content_type, size_bytes, closed FROM system.streams'),
-      [['diary', 'text/plain', '7', false]]);
+      [['diary', 'text/plain', '8', false]]);
     await new Streams(server, 'nobody').expect(401, 'GET', 'diary');
   });
 

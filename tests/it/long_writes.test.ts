@@ -149,9 +149,8 @@ const fillSlowly = (table: string, n = 5000) =>
 async function waitUntilRunning(root: Client, table: string): Promise<void> {
   await eventually(async () => assert.notEqual(
     await root.value(`SELECT COUNT(*) FROM system.queries WHERE sql LIKE '%INTO w.${table} %'`), '0'));
-  // Gives the statement time to move to the query pool, which the test cannot observe. Too short a wait weakens the
-  // test but does not fail it.
-  await sleep(400);
+  // The test cannot observe the move to the query pool. Too short a wait weakens the test but does not fail it.
+  await sleep(400); // gives the statement time to move to the query pool
 }
 
 test('a write to a STREAM table fails if its RETURNING expression takes too long', async () => {

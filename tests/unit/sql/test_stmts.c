@@ -117,8 +117,8 @@ static void settings(void **state) {
     for (size_t i = 0; i < KL_LEN(fine); i++) {
         assert_int_equal(plan(fine[i])->kind, KL_PLAN_SET);
     }
-    FAILS("SET client_encoding = 'LATIN1'", KL_E_UNSUPPORTED, "client_encoding is always utf8");
-    FAILS("SET TIME ZONE 'Europe/Vienna'", KL_E_UNSUPPORTED, "timezone is always utc");
+    FAILS("SET client_encoding = 'LATIN1'", KL_E_UNSUPPORTED, "client_encoding supports only the value utf8");
+    FAILS("SET TIME ZONE 'Europe/Vienna'", KL_E_UNSUPPORTED, "timezone supports only the value utc");
     FAILS_AT("SET work_mem = '4MB'", KL_E_UNSUPPORTED, "SET work_mem is not available", 5);
     HINT("statement_timeout");
     FAILS("SET search_path TO app, public", KL_E_UNSUPPORTED, "SET search_path is not available");
