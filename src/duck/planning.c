@@ -81,36 +81,13 @@ enum kl_rc kl_duck__planning_init(void *library, struct kl_err *err) {
 
 struct stack_walk {
     const void *caller; /* the return address of operator new */
-    enum { OWN_FRAMES, ALLOCATOR, PHASE } part;
+    bool has_reached_caller;
     bool may_fail;
 };
 
-static bool has_prefix(const char *symbol, const char *const *prefixes) {
-    while (*prefixes != NULL && !kl_slice_starts_with(kl_slice_str(symbol), kl_slice_str(*prefixes))) {
-        prefixes++;
-    }
-    return *prefixes != NULL;
-}
-
-/* Examines one stack frame, starting with the innermost, to decide whether an allocation may throw. The first function
- * outside the C++ standard library must be one that DuckDB exports, because RocksDB and the libraries inside DuckDB,
- * such as RE2, are not exception-safe. */
-static _Unwind_Reason_Code visit_frame(struct _Unwind_Context *frame, void *ctx) {
-    static const char *const standard[] = {"_ZNSt", "_ZNKSt", "_ZSt", NULL};
-    static const char *const duckdb[] = {"_ZN6duckdb", "_ZNK6duckdb", NULL};
+/* Examines one stack frame, starting with the innermost, until it finds one of the phases. */
+static _Unwind_Reason_Code find_phase(struct _Unwind_Context *frame, void *ctx) {
     struct stack_walk *w = ctx;
-    const char *next = (const char *)_Unwind_GetIP(frame);
-    Dl_info info;
-    if (w->part == OWN_FRAMES && next != w->caller) {
-        return _URC_NO_REASON;
-    }
-    if (w->part != PHASE) {
-        const char *symbol = dladdr(next - 1, &info) != 0 && info.dli_sname != NULL ? info.dli_sname : "";
-        w->part = has_prefix(symbol, duckdb) ? PHASE : ALLOCATOR;
-        if (w->part == ALLOCATOR) {
-            return has_prefix(symbol, standard) ? _URC_NO_REASON : _URC_END_OF_STACK;
-        }
-    }
     for (size_t i = 0; i < KL_LEN(phases); i++) {
         if (_Unwind_GetRegionStart(frame) == (uintptr_t)phases[i].start) {
             w->may_fail = phases[i].may_fail;
@@ -120,11 +97,41 @@ static _Unwind_Reason_Code visit_frame(struct _Unwind_Context *frame, void *ctx)
     return _URC_NO_REASON;
 }
 
-/* Returns true if DuckDB can recover from an exception in the allocation by the code at `caller`. */
+static bool has_prefix(const char *symbol, const char *const *prefixes) {
+    while (*prefixes != NULL && !kl_slice_starts_with(kl_slice_str(symbol), kl_slice_str(*prefixes))) {
+        prefixes++;
+    }
+    return *prefixes != NULL;
+}
+
+/* Examines one stack frame, starting with the innermost, until it finds the first function outside the C++ standard
+ * library. An allocation may throw only if DuckDB exports that function, because RocksDB and the libraries inside
+ * DuckDB, such as RE2, are not exception-safe. */
+static _Unwind_Reason_Code find_allocator(struct _Unwind_Context *frame, void *ctx) {
+    static const char *const standard[] = {"_ZNSt", "_ZNKSt", "_ZSt", NULL};
+    static const char *const duckdb[] = {"_ZN6duckdb", "_ZNK6duckdb", NULL};
+    struct stack_walk *w = ctx;
+    const char *next = (const char *)_Unwind_GetIP(frame);
+    w->has_reached_caller |= next == w->caller;
+    if (!w->has_reached_caller) {
+        return _URC_NO_REASON;
+    }
+    Dl_info info;
+    const char *symbol = dladdr(next - 1, &info) != 0 && info.dli_sname != NULL ? info.dli_sname : "";
+    w->may_fail = has_prefix(symbol, duckdb);
+    return has_prefix(symbol, standard) ? _URC_NO_REASON : _URC_END_OF_STACK;
+}
+
+/* Returns true if DuckDB can recover from an exception in the allocation by the code at `caller`. The phase is checked
+ * first, because dladdr() scans all symbols of a library, and a phase that must not fail can allocate millions of
+ * times. */
 static bool can_recover(const void *caller) {
-    struct stack_walk w = {.caller = caller};
-    _Unwind_Backtrace(visit_frame, &w);
-    return w.may_fail;
+    struct stack_walk phase = {0}, allocator = {.caller = caller};
+    _Unwind_Backtrace(find_phase, &phase);
+    if (phase.may_fail) {
+        _Unwind_Backtrace(find_allocator, &allocator);
+    }
+    return allocator.may_fail;
 }
 
 /* Checks whether the planner may continue and allocate `size` more bytes, and charges the user for them. */
