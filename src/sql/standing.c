@@ -64,7 +64,12 @@ static enum kl_rc check_no_clock(const struct kl_expr *e, struct kl_err *err) {
 static enum kl_rc check_outputs(const struct kl_select *s, struct kl_err *err) {
     for (size_t i = 0; i < s->n_output; i++) {
         struct kl_slice name = s->cols[i].name;
-        bool is_taken = kl_slice_eq_str(name, "_query") || kl_slice_eq_str(name, "_error");
+        if (kl_slice_eq_str(name, "_query") || kl_slice_eq_str(name, "_error")) {
+            kl_fail(err, KL_E_INVALID_SQL, "column name \"%.*s\" is reserved in a standing query", KL_FMT(name));
+            kl_err_hint(err, "Rename the column with AS.");
+            return KL_E_INVALID_SQL;
+        }
+        bool is_taken = false;
         for (size_t k = 0; k < i; k++) {
             is_taken |= kl_slice_eq(s->cols[k].name, name);
         }
