@@ -31,7 +31,7 @@ enum kl_rc kl_cluster_scrub(struct kl_cluster *c, uint64_t index, const struct k
     while (kl__raft_log_scrubbed(c->log) < index || has_checkpoint(c)) {
         enum kl_rc rc = kl_deadline_status(until);
         if (rc != KL_OK) {
-            return kl_fail(err, rc, "could not remove the %s in \"%s\" in time",
+            return kl_fail(err, rc, "timed out or was canceled while removing the %s in \"%s\"",
                 has_checkpoint(c) ? "checkpoints" : "old log segments", c->dir);
         }
         usleep(POLL_MS * 1000);

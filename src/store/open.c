@@ -143,10 +143,10 @@ enum kl_rc kl_store_open(const struct kl_store_options *options, struct kl_store
 /* Syncs the write-ahead log unless the store has failed, and closes the column families and the database. */
 static void close_db(struct kl_store *s) {
     kl_snapshot_release(s, s->before); /* a failed large commit leaves this snapshot behind */
-    /* Sync the write-ahead log, if there is one; without one, RocksDB flushes the memtables when it closes. */
     if (!kl_store_failed(s)) {
-        /* Sync the log, so that unsynced commits survive a power failure after a clean shutdown. An error is ignored
-         * because there is no caller to report it to. */
+        /* Sync the log, so that unsynced commits survive a power failure after a clean shutdown. Without a log,
+         * RocksDB flushes the memtables when it closes. An error is ignored because there is no caller to report it
+         * to. */
         char *error = NULL;
         rocksdb_flush_wal(s->db, 1, &error);
         rocksdb_free(error);

@@ -290,8 +290,8 @@ static bool was_completed(const struct job *j, const struct kl_backup_rules *rul
         strcmp(summary.job, kl__job_id(j->job)) != 0) {
         return false;
     }
-    kl__job_set_message(
-        j->job, "Backed up before the server stopped, in %s%s", j->subject.path, node_suffix(j, summary.node, node));
+    kl__job_set_message(j->job, "Backup completed before the server stopped, in %s%s", j->subject.path,
+        node_suffix(j, summary.node, node));
     return true;
 }
 

@@ -287,7 +287,7 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
         KL_TRY(kl__restore_activity(run, run->users.items[i].name, i, err));
     }
     if (run->was_done) {
-        kl__job_set_message(run->job, "Restored before the server stopped");
+        kl__job_set_message(run->job, "Restore completed before the server stopped");
     } else {
         kl__job_set_message(
             run->job, "Restored %zu table(s) and view(s) in %zu namespace(s)", run->n_tables, run->namespaces.n);
