@@ -156,17 +156,17 @@ test('the commit fails if a concurrently written row violates the new definition
   await root.all('CREATE TABLE app.fit (id INT PRIMARY KEY, n INT, s TEXT); ' +
     "INSERT INTO app.fit SELECT n, n, n::TEXT FROM generate_series(1, 100) g(n)");
   const changes = [
-    ['ALTER TABLE app.fit ALTER COLUMN n SET NOT NULL', 'NULL', "'1'"],
-    ['ALTER TABLE app.fit ADD CONSTRAINT c CHECK (n > 0)', '0', "'1'"],
-    ['ALTER TABLE app.fit ALTER COLUMN s TYPE INT', '1', "'one'"],
-    ['CREATE UNIQUE INDEX ON app.fit (s)', '7', "'7'"],
+    ['ALTER TABLE app.fit ALTER COLUMN n SET NOT NULL', 'NULL', "'1'", '23502'],
+    ['ALTER TABLE app.fit ADD CONSTRAINT c CHECK (n > 0)', '0', "'1'", '23514'],
+    ['ALTER TABLE app.fit ALTER COLUMN s TYPE INT', '1', "'one'", '22P02'],
+    ['CREATE UNIQUE INDEX ON app.fit (s)', '7', "'7'", '23505'],
   ];
-  for (const [i, [sql, n, s]] of changes.entries()) {
+  for (const [i, [sql, n, s, sqlstate]] of changes.entries()) {
     const wrong = await OpenTransaction.begin(root, `BEGIN; ${sql}`);
     await root.all(`INSERT INTO app.fit VALUES (${1000 + i}, ${n}, ${s})`);
     await wrong.fails('COMMIT', '40001');
-    // Retrying the transaction reports the constraint violation.
-    assert.match((await root.fail(`BEGIN; ${sql}; COMMIT`)).sqlstate, /^23/, sql);
+    // Retrying the transaction reports the offending row.
+    assert.equal((await root.fail(`BEGIN; ${sql}; COMMIT`)).sqlstate, sqlstate, sql);
     await root.all(`DELETE FROM app.fit WHERE id = ${1000 + i}`);
     const right = await OpenTransaction.begin(root, `BEGIN; ${sql}`);
     if (!sql!.includes('UNIQUE')) { // building a unique index conflicts with any concurrent insert
