@@ -195,9 +195,9 @@ describe('lifecycle', () => {
     await s.root().ok('SELECT 1');
     const status = readFileSync(`/proc/${s.pid}/status`, 'utf8');
     const own = Number(/RssAnon:\s+(\d+)/.exec(status)![1]); // excludes the pages of the executable and its libraries
-    const before = s.cpuMs();
+    const before = s.threadCpuNs(); // cpuMs() is too coarse: it rounds user and system time to 10 ms each
     await sleep(2000); // the measurement interval
-    const usedMs = s.cpuMs() - before;
+    const usedMs = (s.threadCpuNs() - before) / 1e6;
     assert.ok(usedMs <= 20, `${usedMs} ms of processor time in two idle seconds`);
     if (!/asan|tsan|debug/.test(serverBinary)) {
       assert.ok(own < 8 * 1024, `${own} KB`);
