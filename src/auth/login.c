@@ -5,12 +5,13 @@
  *
  * Times are microseconds since 1970. The role and epoch are those of the session's newest tokens. A session's validity
  * depends on its tokens, not on its record. The next refresh therefore recreates a missing record, and the record of a
- * session that was invalidated (by a new password or role) is hidden and later removed by the sweep.
+ * session that was invalidated (by a new password or role) is hidden and later removed by a periodic sweep.
  *
  * A request does not write to the store when it uses a session. The time of use is kept in memory, and the next sweep
  * stores it in the record.
  *
- * Only the owner of the batch may write; the other functions may be called from any thread. */
+ * A function that takes a write batch must be called on the thread that owns that batch. The other functions may be
+ * called from any thread. */
 #include "auth/internal.h"
 
 #define FORMAT 1

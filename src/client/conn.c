@@ -61,7 +61,7 @@ static enum kl_rc tls_error(struct kl_conn *c, const char *operation, struct kl_
     } else if (errno != 0) {
         snprintf(text, sizeof(text), "%s", strerror(errno));
     }
-    return kl_fail(err, KL_E_IO, "TLS %s: %s", operation, text);
+    return kl_fail(err, KL_E_IO, "TLS %s failed: %s", operation, text);
 }
 
 /* Handles a TLS call that did not complete, by waiting until the socket is readable or writable as OpenSSL requires.

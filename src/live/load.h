@@ -7,7 +7,8 @@
 
 enum kl_live__load_mode {
     KL_LIVE__LOAD_FULL, /* sends the acknowledgement, then every matching row in batches */
-    /* sends matching rows changed since `from` in batches, and deleted and non-matching rows as changes */
+    /* Sends the rows that have changed since `from`. Those that match the query go into batch messages, and those that
+     * were deleted or no longer match go into change messages. */
     KL_LIVE__LOAD_RESUME,
     KL_LIVE__LOAD_CATCH_UP /* sends everything since the cursor as changes in _seq order, without an acknowledgement */
 };

@@ -62,7 +62,7 @@ struct kl_mcp_request {
 
 /* The requirement that a node must meet before it can start a request. */
 enum kl_mcp_need {
-    KL_MCP_COMPLETE, /* no requirement, because the response is already complete */
+    KL_MCP_COMPLETE, /* any node can respond, because the response is complete and needs no data */
     KL_MCP_READS,    /* the node must have applied everything that the cluster has committed */
     KL_MCP_WAITS,    /* like KL_MCP_READS, but the request may wait for a long time */
     KL_MCP_WRITES,   /* the node must be the leader */

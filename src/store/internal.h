@@ -102,8 +102,8 @@ void kl_store__reclaim_ranges(struct kl_store *s);
  * before opening the database. Returns KL_E_DISK_FULL if the disk is full and there is no reserve file. */
 enum kl_rc kl_store__use_reserve(const struct kl_store *s, struct kl_err *err);
 /* Creates the file that reserves disk space for the next startup of the database at `path`, if the disk has enough
- * space. `headroom` is kl_store.headroom_bytes. Returns true if the file exists or the file system cannot allocate
- * one. */
+ * space. `headroom` is kl_store.headroom_bytes. Returns false if the file is missing because space is low, so that the
+ * caller should try again later. */
 bool kl_store__create_reserve(const char *path, uint64_t headroom);
 
 /* Converts a RocksDB error string to a result code, sets err to "<doing>: <error>", and frees the string.

@@ -68,7 +68,8 @@ enum kl_rc kl__restore_list_add(struct kl__restore_run *run, struct kl__restore_
     struct kl_slice record, struct kl_err *err) {
     struct kl__restore_item x = {kl_arena_dup(&run->arena, name), kl_arena_dup(&run->arena, record), l->n};
     if (x.name.ptr == NULL || x.record.ptr == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the definitions of the backup need more than %zu MiB", TEXT_BYTES >> 20);
+        return kl_fail(
+            err, KL_E_TOO_LARGE, "the schema of the backup exceeds the memory limit of %zu MiB", TEXT_BYTES >> 20);
     }
     KL_GROW(l->items, l->cap, l->n + 1);
     l->items[l->n++] = x;

@@ -153,8 +153,8 @@ static enum kl_rc bind_rows(
     b->no_columns = "VALUES";
     enum kl_rc rc = bind_cells(b, v, ins, &native);
     b->no_columns = NULL;
-    /* Fall back to a query only when binding the original text. A statement fingerprint may keep only the first VALUES
-     * row, but the query needs all of them. */
+    /* If a value has no native implementation, run the VALUES list as in INSERT ... SELECT. That needs the statement's
+     * original text, because the normalized text for the plan cache may contain only the first row. */
     if (rc == KL_E_UNSUPPORTED && b->plain && b->ctx->executor != KL_EXECUTOR_NATIVE) {
         return by_query(b, s, ins, err);
     }
