@@ -458,7 +458,7 @@ enum kl_rc kl__node_open_log(struct kl_cluster *c, struct kl_err *err) {
     kl_buf_deinit(&found.base.members);
     if (c->core && c->has_data && found.base.at.index != KL__DATA_INDEX) {
         return kl_fail(err, KL_E_CORRUPT,
-            "the data belongs to a standalone server, but the Raft log in \"%s\" belongs to a different cluster",
+            "the data belongs to a standalone server, but the Raft log in \"%s\" was not created from that data",
             c->dir);
     }
     KL_TRY(kl__raft_log_replay(c->log, c->core ? replay_entry : ignore_entry, c, err));

@@ -25,7 +25,8 @@ static enum kl_rc close_stream(
     row->is_stale = !row->is_missing && (rc == KL_E_DECLINED || (rc == KL_OK && row->write->repeated));
     return row->is_missing || row->is_stale
                ? kl_fail(err, KL_E_UNCHANGED,
-                     "the stream was not closed, because its target row is missing or the stream has changed")
+                     "the stream was not closed, because it was modified concurrently or the row for its content is "
+                     "missing")
                : rc;
 }
 

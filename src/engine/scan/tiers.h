@@ -218,7 +218,7 @@ void kl__cold_lock_exclusive(struct kl_engine *e, uint32_t table);
 /* Acquires in shared mode the table's lock for moving rows between tiers and segments, to move the rows of one
  * partition. Other threads may move the rows of other partitions concurrently. */
 void kl__cold_lock_shared(struct kl_engine *e, uint32_t table);
-/* Releases the table's lock for moving rows between tiers and segments, in either mode. */
+/* Releases the table's row movement lock, whether it is held in shared or exclusive mode. */
 void kl__cold_unlock(struct kl_engine *e, uint32_t table);
 /* Acquires exclusively the locks of all tables for moving rows between tiers and segments. */
 void kl__cold_lock_all(struct kl_engine *e);

@@ -52,7 +52,7 @@ struct kl__standing_backlog {
     int64_t leader_first_id;
     int64_t begun_ns;
     uint32_t table;
-    struct kl_scope scope; /* scope of the partition; points to `user` */
+    struct kl_scope scope; /* identifies the owner of the partition; points to `user` */
     char user[];
 };
 

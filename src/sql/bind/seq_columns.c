@@ -678,8 +678,8 @@ static void add_target(struct pass *p, struct scope *s, const PgQuery__RangeVar 
     add_relation(p, s, table_columns(p, v), v->relname, v->alias);
 }
 
-/* Adds the required :committed_seq calls inside a statement, and returns its result columns. *ret_source receives the
- * columns that an INSERT stores; the engine checks their values. */
+/* Wraps each _seq that a statement stores or computes with in a call that rejects the value of an uncommitted row, and
+ * returns the result columns. *ret_source receives the columns that an INSERT stores, which the engine checks. */
 static struct columns statement_columns(struct pass *p, PgQuery__Node *n, struct columns *ret_source) {
     if (n->node_case == PG_QUERY__NODE__NODE_INSERT_STMT) {
         PgQuery__InsertStmt *insert = n->insert_stmt;
