@@ -150,7 +150,7 @@ function page(data: Published, comparisons: Comparison[]): string[] {
       [label, `${format(valueOf(data.runs, run, `${part}.${KALAMDB.id}`, key) * scale)} ${unit}`])),
     '## Reproduce the results',
     'Run these commands in the source directory, on an idle Debian 12 machine. The first command also installs ' +
-      'PostgreSQL and Redis. Each benchmark takes about 8 minutes, and prints a report with further measurements.',
+      'PostgreSQL and Redis. Each benchmark takes 8 to 15 minutes, and prints a report with further measurements.',
     [
       '```sh',
       'make bench            # writes and reads',
