@@ -407,7 +407,7 @@ enum kl_rc kl_func__to_char(KL_FUNC_ARGS) {
 
 struct fields {
     int64_t year, month, day, hour, minute, second, us, year_day, half, julian, seconds_of_day;
-    int64_t offset_us;
+    int64_t offset_hours, offset_minutes;
     int precision; /* the n of the pattern FFn, or 0 if the format has none */
     bool has_year, hour12, has_offset, negative_offset;
 };
@@ -558,10 +558,10 @@ static enum kl_rc store_number(
         return KL_OK;
     case P_TZH:
         f->has_offset = true;
-        f->offset_us += v * KL_US_PER_HOUR;
+        f->offset_hours = v;
         return KL_OK;
     case P_TZM:
-        f->offset_us += v * KL_US_PER_MIN;
+        f->offset_minutes = v;
         return KL_OK;
     case P_D:
     case P_ID:
@@ -617,7 +617,8 @@ static enum kl_rc compose(const struct fields *f, struct kl_slice text, int64_t 
         }
     }
     if (hour > 23 || f->minute > 59 || f->second > 59 || f->us >= KL_US_PER_SEC || f->seconds_of_day >= 86400 ||
-        f->year > 9999 || (f->has_year && f->year < 1) || f->month > 12) {
+        f->year > 9999 || (f->has_year && f->year < 1) || f->month > 12 || f->offset_hours > 15 ||
+        f->offset_minutes > 59) {
         return out_of_range(text, err);
     }
     int year = f->has_year ? (int)f->year : 1;
@@ -641,9 +642,10 @@ static enum kl_rc compose(const struct fields *f, struct kl_slice text, int64_t 
             return out_of_range(text, err);
         }
     }
+    int64_t offset_us = f->offset_hours * KL_US_PER_HOUR + f->offset_minutes * KL_US_PER_MIN;
     *ret = day * KL_US_PER_DAY + hour * KL_US_PER_HOUR + f->minute * KL_US_PER_MIN + f->second * KL_US_PER_SEC + f->us +
-           f->seconds_of_day * KL_US_PER_SEC - (f->negative_offset ? -f->offset_us : f->offset_us);
-    return KL_OK;
+           f->seconds_of_day * KL_US_PER_SEC - (f->negative_offset ? -offset_us : offset_us);
+    return kl_temporal_fits(KL_T_TIMESTAMP, *ret) ? KL_OK : out_of_range(text, err);
 }
 
 /* Skips the input that corresponds to a literal in the format. A space matches any whitespace, a separator matches one
