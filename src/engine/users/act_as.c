@@ -21,7 +21,7 @@ enum kl_rc kl_engine_act_as(
         return rc;
     }
     kl_err_clear(err);
-    /* An unauthorized actor gets the same error for unknown users, so that it cannot learn which users exist. */
+    /* An unauthorized actor gets the same error for an unknown name as for an account with the role `user`. */
     rc = kl_auth_may_act_as(s->user, s->role, acts_for, target, exists ? u.role : KL_ROLE_USER, err);
     if (rc != KL_OK) {
         kl__audit_denied(e, s, target, arena);
