@@ -8,9 +8,9 @@ import { readFileSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
 import { Hostile, startTarget } from './lib/hostile.js';
 import type { Client } from './lib/http.js';
+import { longTest } from './lib/long.js';
 import { eventually, scaled, seeded } from './lib/random.js';
-import { isSanitized } from './lib/server.js';
-import type { Server } from './lib/server.js';
+import { isSanitized, Server } from './lib/server.js';
 import { bind, execute, parse, PASSWORD, query, sync, Wire } from './lib/wire.js';
 import { Socket, type Message } from './lib/ws.js';
 
@@ -111,6 +111,30 @@ describe("DuckDB's planner", () => {
     await wire.cancel(server);
     await result;
     wire.close();
+  });
+
+  // DuckDB cannot be stopped while it schedules the pipelines of this statement, which takes about half of the time.
+  longTest('does not slow down a statement that it cannot stop yet', async () => {
+    const union = list(3000, () => 'SELECT 1', ' UNION ALL ');
+    const own = await Server.start({ config: { 'limits.user_memory_bytes': 2 ** 30 } });
+    await own.createUser('hostile');
+    const wire = await Wire.connect(own, { user: 'hostile', password: PASSWORD });
+    const cpuMsWithTimeout = async (ms: number) => {
+      await wire.rows(`SET statement_timeout = ${ms}`);
+      const start = own.cpuMs();
+      await wire.rows(union).catch((error: Error) => assert.match(error.message, /statement timeout/));
+      return own.cpuMs() - start;
+    };
+    try {
+      const whole = await cpuMsWithTimeout(0);
+      for (const share of [0.3, 0.4, 0.5]) {
+        const used = await cpuMsWithTimeout(Math.round(whole * share));
+        assert.ok(used < 2 * whole, `${used} ms of CPU time with a timeout, and ${whole} ms without`);
+      }
+    } finally {
+      wire.close();
+      await own.stop();
+    }
   });
 });
 
