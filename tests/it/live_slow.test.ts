@@ -8,6 +8,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import type { Socket as NodeSocket } from 'node:net';
 import { after, before, test } from 'node:test';
+import { isDeepStrictEqual } from 'node:util';
 import { Copy, canonical } from './lib/copy.js';
 import type { Client } from './lib/http.js';
 import { longTest } from './lib/long.js';
@@ -114,17 +115,23 @@ async function write(table: string, watchers: Watchers, n: number): Promise<numb
   return peak - start;
 }
 
-test(`a 1 KB/s reader does not delay others during ${changes} changes`, { timeout: 900_000 }, async () => {
+test(`a 1 KB/s reader does not delay others during ${changes} changes`, { timeout: 900_000 }, async (t) => {
   const run = async (slow: boolean) => {
     await fill('s.t');
     const throttle = await Throttle.start(root, 1e6);
     const copy = new Copy(
       throttle.client(root), 'slow', 'SELECT * FROM s.t', 'pk', {}, { keep: false, path: '/v1/ws?compress=false' });
+    const alive = setInterval(() => copy.socket?.send({ type: 'ping' }), 1000);
+    const stop = () => {
+      clearInterval(alive);
+      copy.disconnect();
+      throttle.stop();
+    };
+    t.after(stop);
     if (slow) {
       await copy.connect();
       throttle.bytesPerSecond = 1024;
     }
-    const alive = setInterval(() => copy.socket?.send({ type: 'ping' }), 1000);
     const watchers = await Watchers.open('s.t', 8);
     const grown = await write('s.t', watchers, changes);
     const latency = await watchers.close();
@@ -133,12 +140,13 @@ test(`a 1 KB/s reader does not delay others during ${changes} changes`, { timeou
     if (slow) {
       assert.ok(read < changes / 10, `the slow reader already received ${read} changes`);
       const expected = canonical(await root.objects('SELECT * FROM s.t'));
-      await eventually(() => assert.deepEqual(copy.snapshot(), expected), 60_000);
+      // A failing assert.deepEqual would spend seconds on the difference of 2 MB of rows. The client would send no
+      // pings during that time, and the server would disconnect it.
+      const isDone = () => copy.socket!.closed !== undefined || isDeepStrictEqual(copy.snapshot(), expected);
+      await eventually(() => assert.ok(isDone(), 'the slow reader has not caught up'), 60_000);
       assert.equal(copy.socket!.closed, undefined);
     }
-    clearInterval(alive);
-    copy.disconnect();
-    throttle.stop();
+    stop();
     console.log(`${slow ? 'with' : 'without'} a slow reader: ${JSON.stringify(latency)} ms, memory ` +
       `+${(grown / MiB).toFixed(0)} MiB${slow ? `; the reader received ${read} changes` : ''}`);
     return { latency, grown };
@@ -151,7 +159,7 @@ test(`a 1 KB/s reader does not delay others during ${changes} changes`, { timeou
   assert.ok(loaded.grown < alone.grown + 16 * MiB, 'unread changes are buffered without a limit');
 });
 
-test('a connection with 1,000 busy subscriptions does not delay others', { timeout: 300_000 }, async () => {
+test('a connection with 1,000 busy subscriptions does not delay others', { timeout: 300_000 }, async (t) => {
   const run = async (flooded: number) => {
     await fill('s.f');
     const socket = await Socket.open(root, { path: '/v1/ws?compress=false' });
@@ -164,6 +172,7 @@ test('a connection with 1,000 busy subscriptions does not delay others', { timeo
     let bytes = 0;
     tcp.removeAllListeners('data').on('data', (chunk: Buffer) => (bytes += chunk.length));
     const alive = setInterval(() => socket.send({ type: 'ping' }), 1000);
+    t.after(() => clearInterval(alive));
     const watchers = await Watchers.open('s.f', 8);
     for (let i = 0; i < scaled(50); i++) {
       await root.ok(`UPDATE s.f SET v = v + 1 WHERE id = ${i % rows}`);
