@@ -129,6 +129,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->txns = kl__running_list_new();
     e->queries = kl__running_list_new();
     e->connections = kl__connections_new();
+    e->locks = kl__locks_new(o->row_lock_idle_ms);
     e->open_txns = kl__open_list_new();
     e->long_writes = kl_budget_new(KL__LONG_WRITES_BYTES, KL__LONG_WRITES_BYTES);
     e->hashing = kl__hashing_new();
@@ -219,6 +220,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl__vectors_free(e->vectors);
     kl__partition_cache_free(e->partition_cache);
     kl__cold_free(e);
+    kl__locks_free(e->locks);
     free(e->key_stamps);
     free(e->table_log);
     free(e->shards);

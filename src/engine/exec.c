@@ -240,6 +240,7 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
  * of all parts has started. */
 static bool end_statement(struct kl__run *r) {
     kl__slow_check(r, &r->stmts[r->i], r->rc);
+    kl__locks_release(&r->locker);
     if (r->rc != KL_OK) {
         kl__run_fail(r, r->rc);
         return false;
@@ -304,12 +305,13 @@ static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
 }
 
 /* Starts a transaction for work that must be atomic: all statements of a transactional request, the parts of a
- * statement with data-modifying CTEs, UNDO or SHOW CHANGE. Returns false, without starting anything, in every other
- * case. */
+ * statement with data-modifying CTEs, a statement with FOR UPDATE, UNDO or SHOW CHANGE. Returns false, without starting
+ * anything, in every other case. */
 static bool start_atomic(struct kl__run *r, const struct kl__stmt *s) {
     bool whole = r->x->transaction && r->i == 0 && r->open == NULL && s->bound.plan->kind != KL_PLAN_BEGIN;
     enum kl_plan_kind kind = s->bound.plan->kind;
-    if (!whole && s->step == NULL && kind != KL_PLAN_UNDO && kind != KL_PLAN_SHOW_CHANGE) {
+    if (!whole && s->step == NULL && kind != KL_PLAN_UNDO && kind != KL_PLAN_SHOW_CHANGE &&
+        !kl__statement_takes_locks(s)) {
         return false;
     }
     kl__run_enter(r);

@@ -3,12 +3,12 @@
  * Drivers do not retry statements, so this file retries a statement that has had no effect:
  *
  *     the user exceeds the query rate limit     until the limit admits the statement
- *     another transaction has locked a row      until the lock is released, or statement_timeout or lock_timeout
+ *     a row is locked at the leader             until the lock is released, or statement_timeout or lock_timeout
  *     this node is not the leader               at the leader (pg_relay.c), waiting a limited time for an election */
 #include "net/pg.h"
 
 #define RATE_WAIT_MS 10
-#define LOCK_WAIT_MS 8 /* maximum delay before retrying a statement that is waiting for a row lock */
+#define LOCK_WAIT_MS 8 /* maximum delay before retrying a forwarded statement that is waiting for a row lock */
 #define LEADER_WAIT_MS 50
 
 /* Passes the statement's result to the session. The connection may be freed during the call. */
@@ -53,7 +53,7 @@ static void wait_for_lock(struct kl_net__pg *c) {
     c->locked_ms = c->locked_ms != 0 ? c->locked_ms : now_ms;
     int64_t waited_ms = now_ms - c->locked_ms;
     save_transaction_id(c);
-    if (r->lock_timeout_ms > 0 && waited_ms >= r->lock_timeout_ms) {
+    if (r->x.lock_timeout_ms > 0 && waited_ms >= r->x.lock_timeout_ms) {
         fail(c, kl_fail_state(
                     &r->x.err, KL_E_TIMEOUT, KL_STATE_LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
     } else if (r->x.timeout_ms > 0 && waited_ms >= r->x.timeout_ms) {

@@ -40,7 +40,6 @@ struct kl_pg_request {
     /* Set if the request only commits or rolls back a transaction. A rollback runs even if the login is no longer
      * valid. */
     bool commits, rolls_back;
-    int64_t lock_timeout_ms; /* how long to wait for a row lock; if 0, only x.timeout_ms limits the wait */
     char sqlstate[6];        /* out: SQLSTATE of an error that another node reported; otherwise empty */
 };
 

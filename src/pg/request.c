@@ -56,7 +56,7 @@ static struct kl_pg_request *new_request(struct kl_pg *s, struct kl_slice sql) {
     r->part = (struct kl_exec_part){.sql = sql};
     r->result = NULL;
     r->commits = r->rolls_back = false;
-    r->lock_timeout_ms = c->lock_timeout_ms;
+    x->lock_timeout_ms = c->lock_timeout_ms;
     r->sqlstate[0] = '\0';
     x->session = s->caller;
     x->parts = &r->part;

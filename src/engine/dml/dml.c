@@ -259,6 +259,9 @@ enum kl_rc kl__dml_put_row(
         kl_err_hint(d->err, "Write fewer rows at a time.");
         return KL_E_TOO_LARGE;
     }
+    if (d->t->n_pk > 0 && prev == 0) {
+        KL_TRY(kl__dml_lock(d, d->t, KL_CF_PK, key, KL_LOCK_UPDATE));
+    }
     int64_t seq = kl__writer_seq(d->w, d->shard);
     struct kl_row_head head = {
         .schema_version = d->t->version, .seq = seq, .origin_seq = origin != 0 ? origin : seq, .prev_seq = prev};

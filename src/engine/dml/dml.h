@@ -19,6 +19,9 @@ struct kl__context {
     bool is_erasure;
     struct kl_charge *charge;     /* account charged for rows held in memory, or NULL */
     struct kl_last_ids *last_ids; /* the client's latest sequence values, or NULL */
+    /* owner of the statement's row locks; if NULL, its writes ignore the locks of others */
+    struct kl__locker *locker;
+    bool holds_locks; /* writes lock their rows until the transaction ends, and not only for its commit */
     struct kl_steps steps;        /* limit on the work that evaluating expressions may do */
 };
 
@@ -138,9 +141,23 @@ enum kl_rc kl__dml_return(struct kl__dml *d, const struct kl_val *vals);
 enum kl_rc kl__dml_put_row(
     struct kl__dml *d, const struct kl_key *key, struct kl_val *vals, int64_t origin, int64_t prev);
 /* Replaces a stored row with vals. Runs the checks, writes the row with its key and index entries, and records the
- * change. old_bytes and old_vals describe the previous version. */
+ * change. old_bytes and old_vals describe the previous version, which the caller has locked. */
 enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const struct kl_row_view *old,
     const struct kl_val *old_vals, struct kl_val *vals);
+
+/* ---- lock.c ---- */
+/* Builds the store key whose lock represents a stored row. `row` must hold its primary key columns. */
+enum kl_rc kl__row_lock_key(const struct kl_table *t, const struct kl_scope *scope, const struct kl_row_head *head,
+    const struct kl_val *row, struct kl_buf *tmp, enum kl_cf *ret_cf, struct kl_key *ret, struct kl_err *err);
+/* Locks a primary key or unique index entry of table t in the statement's scope. Returns KL_E_LOCKED if the statement
+ * must be rolled back and wait. */
+enum kl_rc kl__dml_lock(
+    struct kl__dml *d, const struct kl_table *t, enum kl_cf cf, const struct kl_key *key, enum kl_lock_mode mode);
+/* Locks a stored row of the statement's table, like kl__dml_lock. Overwrites the writer's buffer `pk`. */
+enum kl_rc kl__dml_lock_row(
+    struct kl__dml *d, const struct kl_row_head *head, const struct kl_val *row, enum kl_lock_mode mode);
+/* Records that an update has locked a row but left it unchanged, so that the transaction still depends on it. */
+enum kl_rc kl__dml_keep_row(struct kl__dml *d, const struct kl_row_head *head);
 
 /* ---- serials.c ---- */
 /* Returns the next value of a SERIAL or identity column. s must be the `serials` member of a struct kl__dml. */

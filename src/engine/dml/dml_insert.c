@@ -112,14 +112,19 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
     ev.row = in->wide;
     /* the existing row must pass the policy filter before WHERE and SET see it */
     KL_TRY(kl_policy_filter_check(d->cmd->bound->plan->policy_filter, true, &ev, d->err));
+    KL_TRY(kl__dml_lock_row(d, &view.head, in->wide, KL_LOCK_NO_KEY_UPDATE));
     KL_TRY(kl_sql_conflict_row(d->cmd->bound, &ev, in->vals, &chosen, &changed, d->err));
     if (chosen && changed) {
         KL_TRY(kl__dml_replace(d, bytes, &view, in->wide, in->vals));
-    } else if (chosen) {
-        d->cmd->unchanged++;
-        KL_TRY(kl_policy_filter_check(d->cmd->bound->plan->write->update_policy_filter, false, &ev, d->err));
+        return kl__dml_return(d, in->vals);
     }
-    return chosen ? kl__dml_return(d, in->vals) : KL_OK;
+    KL_TRY(kl__dml_keep_row(d, &view.head));
+    if (!chosen) {
+        return KL_OK;
+    }
+    d->cmd->unchanged++;
+    KL_TRY(kl_policy_filter_check(d->cmd->bound->plan->write->update_policy_filter, false, &ev, d->err));
+    return kl__dml_return(d, in->vals);
 }
 
 /* ---- one row ---- */
@@ -181,6 +186,7 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
         return rc == KL_OK && c->update ? update_on_conflict(in, seq) : rc;
     }
     if (by_key != 0) {
+        KL_TRY(kl__dml_lock(d, d->t, KL_CF_PK, in->key, KL_LOCK_KEY_SHARE)); /* waits for a pending deletion */
         enum kl_rc violation = kl__dml_fail_unique(d, d->t->pk_name, d->t->pk, d->t->n_pk, in->vals);
         kl_err_prefix(d->err, "Primary key violation"); /* clients recognize the error by this prefix */
         return violation;

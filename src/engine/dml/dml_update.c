@@ -269,6 +269,7 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
     struct kl_row_view view;
     bool changed;
     KL_TRY(kl__dml_open_row(d, x->bytes, x->seq, &view, row));
+    KL_TRY(kl__dml_lock_row(d, &view.head, row, KL_LOCK_NO_KEY_UPDATE));
     memcpy(vals, row, (d->t->n_cols + 1) * sizeof(*vals));
     if (x->input != NULL) {
         KL_TRY(kl_sql_update_query_row(d->cmd->bound, x->input + 1, &d->ev, vals, &changed, d->err));
@@ -279,6 +280,7 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
         KL_TRY(kl__dml_replace(d, x->bytes, &view, row, vals));
     } else {
         d->cmd->unchanged++;
+        KL_TRY(kl__dml_keep_row(d, &view.head));
         KL_TRY(kl_policy_filter_check(d->cmd->bound->plan->write->update_policy_filter, false, &d->ev, d->err));
     }
     return kl__dml_return(d, vals);
@@ -323,16 +325,18 @@ static enum kl_rc delete_stored(struct kl__dml *d, const struct match *x, const 
     return kl__index_row_removed(d, row, x->seq);
 }
 
-/* Encodes the tombstone of a matched row into w->row. If the old row was read, also decodes it into `row`. */
+/* Locks a matched row and encodes its tombstone into w->row. If the old row was read, also decodes it into `row`. */
 static enum kl_rc encode_tombstone(struct kl__dml *d, const struct match *x, struct kl_val *row, int64_t seq) {
     struct kl_row_view view;
     kl_buf_clear(&d->w->row);
     if (x->bytes.len == 0) {
         const struct kl_row_head head = {
             .schema_version = d->t->version, .tombstone = true, .seq = seq, .prev_seq = x->seq};
+        KL_TRY(kl__dml_lock_row(d, &head, row, KL_LOCK_UPDATE));
         return kl_row_encode(d->t->layout, &head, row, &d->w->row, d->err);
     }
     KL_TRY(kl__dml_open_row(d, x->bytes, x->seq, &view, row));
+    KL_TRY(kl__dml_lock_row(d, &view.head, row, KL_LOCK_UPDATE));
     return kl_row_to_tombstone(x->bytes, &view.head, seq, &d->w->row);
 }
 

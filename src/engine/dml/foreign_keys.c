@@ -137,7 +137,7 @@ static enum kl_rc track_read(struct kl__dml *d, struct kl_table *t, const struct
     return d->w->kind == KL__PRIVATE ? d->w->record_foreign_key_read(d->w, t, d->user, entry, d->err) : KL_OK;
 }
 
-/* Returns KL_OK if a parent with these values exists, or KL_E_NOT_FOUND. */
+/* Locks the key of the parent with these values. Returns KL_E_NOT_FOUND if there is no such parent. */
 static enum kl_rc find_parent(struct kl__dml *d, const struct kl_reference *r, const struct kl_val *vals) {
     struct kl__parent_entry entry;
     struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
@@ -147,6 +147,7 @@ static enum kl_rc find_parent(struct kl__dml *d, const struct kl_reference *r, c
         return KL_E_NOT_FOUND;
     }
     KL_TRY(kl__parent_find(NULL, d->shard->batch, NULL, &entry, d->err));
+    KL_TRY(kl__dml_lock(d, r->parent, entry.cf, &entry.key, KL_LOCK_KEY_SHARE));
     return track_read(d, r->parent, &entry);
 }
 
@@ -378,6 +379,7 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
         KL_TRY(bind_expressions(a));
     }
     KL_TRY(kl__dml_open_row(d, bytes, x->seq, &view, row));
+    KL_TRY(kl__dml_lock_row(d, &view.head, row, KL_LOCK_NO_KEY_UPDATE));
     memcpy(vals, row, width * sizeof(*row));
     KL_TRY(set_columns(a, action, x->value, vals));
     return key_changes(a->r, a->r->cols, row, vals) ? kl__dml_replace(d, bytes, &view, row, vals) : KL_OK;

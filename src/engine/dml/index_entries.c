@@ -100,6 +100,7 @@ static enum kl_rc drop_entry(
         }
     }
     if (sole) {
+        KL_TRY(kl__dml_lock(d, d->t, KL_CF_IDX, k, KL_LOCK_UPDATE));
         kl_batch_del(d->shard->batch, KL_CF_IDX, kl_key_view(k));
     } else {
         kl_batch_del_seq(d->shard->batch, KL_CF_IDX, kl_key_view(k));
@@ -124,9 +125,16 @@ static enum kl_rc move_entry(struct kl__dml *d, const struct kl_index *ix, const
     }
     if (sole && (!same || ix->state == KL_INDEX_BUILDING)) {
         enum kl_rc rc = find_owner(d, ix, &is, &owner);
-        if (rc != KL_E_NOT_FOUND && !(rc == KL_OK && same && owner == old_seq)) {
-            return rc == KL_OK ? kl__dml_fail_unique(d, ix->name, ix->cols, ix->n_cols, vals) : rc;
+        if (rc == KL_OK && !(same && owner == old_seq)) {
+            KL_TRY(kl__dml_lock(d, d->t, KL_CF_IDX, &is, KL_LOCK_KEY_SHARE)); /* waits for a pending removal */
+            return kl__dml_fail_unique(d, ix->name, ix->cols, ix->n_cols, vals);
         }
+        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+            return rc;
+        }
+    }
+    if (sole && !same) {
+        KL_TRY(kl__dml_lock(d, d->t, KL_CF_IDX, &is, KL_LOCK_UPDATE));
     }
     kl__index_put(d->shard->batch, &is, sole, seq);
     return KL_OK;

@@ -5,22 +5,6 @@
 
 static bool is_query(const struct kl_plan *p) { return p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK; }
 
-enum kl__row_locking kl__row_locking(const struct kl__stmt *s) {
-    static const char *const strengths[] = {"update", "share", "no", "key"};
-    enum kl__row_locking mode = KL__LOCKS_NONE;
-    struct kl_lexer scan;
-    struct kl_tok t;
-    kl_sql__scan_init(&scan, s->inner);
-    for (bool after_for = false; kl_sql__scan(&scan, &t), t.kind != KL_TOK_END;) {
-        for (size_t i = 0; after_for && i < KL_LEN(strengths); i++) {
-            mode = kl_slice_ieq_str(t.text, strengths[i]) ? KL__LOCKS_WAIT : mode;
-        }
-        mode = mode == KL__LOCKS_WAIT && kl_slice_ieq_str(t.text, "nowait") ? KL__LOCKS_NOWAIT : mode;
-        after_for = t.kind == KL_TOK_WORD && kl_slice_ieq_str(t.text, "for");
-    }
-    return mode;
-}
-
 static bool can_roll_back(const struct kl_plan *p) {
     return kl__is_transactional_ddl(p) || p->kind == KL_PLAN_ACK || p->kind == KL_PLAN_PUBLISH ||
            ((kl__is_dml(p) || p->kind == KL_PLAN_COPY) && kl__table_is_transactional(p->table));
@@ -33,7 +17,7 @@ static bool needs_open(const struct kl_exec_block *b, const struct kl__stmt *s) 
         return false;
     }
     if (is_query(p) && s->step == NULL) {
-        return !b->read_committed || kl__row_locking(s) != KL__LOCKS_NONE;
+        return !b->read_committed || kl__plan_locks_rows(p);
     }
     if (p->kind == KL_PLAN_SET_CONSTRAINTS) {
         /* SET CONSTRAINTS affects only later writes, so a read-only block needs no transaction for it. */
@@ -62,10 +46,13 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
         return kl_fail_state(r->err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
             "cannot execute %s in a read-only transaction", verb);
     }
-    if (x->block.read_only && s->bound.explain == KL_EXPLAIN_NONE && is_query(p) &&
-        kl__row_locking(s) != KL__LOCKS_NONE) {
+    if (x->block.read_only && s->bound.explain == KL_EXPLAIN_NONE && is_query(p) && kl__plan_locks_rows(p)) {
         return kl_fail_state(r->err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
             "cannot execute SELECT FOR UPDATE in a read-only transaction");
+    }
+    if (r->open != NULL && kl__lock_is_waiting(&r->open->locker) && !kl__is_dml(p) && !is_query(p)) {
+        /* A forwarded statement was waiting for a row lock, but has not been sent again. */
+        kl__locks_release_after(&r->open->locker, r->open->locker.n_locks - 1);
     }
     if (!x->block.begun || r->open != NULL || !needs_open(&x->block, s)) {
         return KL_OK;
@@ -73,9 +60,8 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
     if (r->e->follows) {
         return kl__fail_not_leader(r->e, r->err);
     }
-    KL_TRY(kl__open_begin(r->e, x->session.actor, true, &r->open, r->err));
+    KL_TRY(kl__open_begin(r->e, &x->session, &r->open, r->err));
     r->open->read_committed = x->block.read_committed;
-    r->open->locker.is_limited = x->session.actor_role <= KL_ROLE_USER;
     x->transaction_id = kl_arena_dup(x->arena, kl_slice_str(r->open->id));
     if (x->transaction_id.ptr == NULL) {
         kl__run_end_open(r);

@@ -4,10 +4,11 @@
  *   pool: run in a workspace over a snapshot, validate ──> writer: validate again, commit ──> event loop
  *    ^──────────────── conflict: retry at a new snapshot ────────────────┘
  *
+ * The write also restarts after it has waited for a row lock, which it needs for its commit or for FOR UPDATE.
+ *
  * After HOLD_AFTER conflicts, the write closes its partitions to other commits (txn/hold.c) until it ends or
  * execution.transaction_timeout_ms has passed. For the role `user`, that time is at most KL__LOCK_CONTENDED_MS. */
 #include "engine/request/run.h"
-#include "engine/txn/locks.h"
 
 #define CONFLICTS_MAX 8
 #define HOLD_AFTER 3
@@ -42,7 +43,17 @@ static void on_hold_acquired(void *run) {
     start_attempt(r);
 }
 
-/* Retries after a conflict, or else reports the result through the `done` callback. Called on the event loop after each
+static void retry_after_wait(struct kl__run *r) {
+    if (r->rc == KL_OK) {
+        start_attempt(r);
+        return;
+    }
+    r->optimistic->rc = r->rc;
+    r->optimistic->err = *r->err;
+    r->optimistic->done(r);
+}
+
+/* Retries after a conflict or a wait for a row lock, or else reports the result through the `done` callback. Called on the event loop after each
  * attempt. */
 static void finish_attempt(struct kl__run *r) {
     struct kl__optimistic *b = r->optimistic;
@@ -57,6 +68,13 @@ static void finish_attempt(struct kl__run *r) {
     }
     if (b->deadline_shortened) {
         r->ctx.until.deadline_ns = b->original_deadline_ns;
+    }
+    if (b->rc == KL_E_LOCKED) {
+        kl__txn_hold_end(b->hold); /* the lock's holder may need to commit to one of the closed partitions */
+        b->hold = NULL;
+        b->deadline_shortened = false;
+        kl__run_wait_for_lock(r, retry_after_wait);
+        return;
     }
     if (b->rc == KL_E_CONFLICT || (b->rc == KL_E_TIMEOUT && b->deadline_shortened)) {
         b->rc = kl_fail(&b->err, KL_E_CONFLICT,
@@ -78,6 +96,7 @@ static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
 
 static enum kl_rc run_commit(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
     struct kl__optimistic *b = from_command(c);
+    KL_TRY(kl__workspace_lock(b->ws, w, b->run->ctx.locker));
     enum kl_rc rc = b->commit != NULL ? b->commit(b->run, w, err) : kl__workspace_commit(b->ws, w, err);
     if (rc == KL_OK) {
         /* Unblock other commits to the write's partitions now, so that other users do not wait for standing queries,
@@ -159,6 +178,7 @@ void kl__optimistic_end(struct kl__run *r) {
     if (b != NULL) {
         r->optimistic = NULL;
         kl__txn_hold_end(b->hold);
+        kl__locks_release(&r->locker);
         kl__workspace_free(b->ws);
         kl_charge_end(&b->charge);
     }

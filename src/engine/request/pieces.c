@@ -37,7 +37,7 @@ enum kl_rc kl__pieces_begin(struct kl__run *r) {
     *g = (struct kl__piece_results){
         .sink.message = collect_message, .to = r->x->sink, .has_own_transaction = r->open == NULL};
     if (r->open == NULL) {
-        KL_TRY(kl__open_begin(r->e, r->x->session.actor, r->x->session.connection != NULL, &r->open, r->err));
+        KL_TRY(kl__open_begin(r->e, &r->x->session, &r->open, r->err));
     }
     r->piece_results = g;
     r->x->sink = &g->sink;

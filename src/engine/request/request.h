@@ -41,8 +41,7 @@ struct kl_description {
 };
 
 /* A transaction block that the caller has started without sending a BEGIN statement to the engine. It requires
- * keep_transaction. At READ COMMITTED, a request fails with KL_E_DECLINED if another transaction has locked a row; it
- * has then had no effect and must be sent again. */
+ * keep_transaction. */
 struct kl_exec_block {
     bool begun;
     /* true if the client sent no BEGIN; a statement that is not allowed in a transaction may then run on its own */
@@ -81,11 +80,14 @@ struct kl_exec {
     struct kl_slice role; /* if not empty, every statement runs as this user, as if it were inside EXECUTE AS USER */
     bool sets_timeout;    /* true if timeout_ms overrides the server's statement timeout */
     int64_t timeout_ms;   /* statement timeout if sets_timeout is true; 0 means no timeout */
+    int64_t lock_timeout_ms; /* limit on each wait for a row lock; if 0, only the statement timeout applies */
     /* The Idempotency-Key, or empty. A request that is sent again with the same key within a day receives the first
      * response instead of running again. A key requires get_response and set_response, which may be called on any
      * thread. */
     struct kl_slice idempotency_key;
-    /* true if another node forwarded the request; it fails with KL_E_NOT_LEADER unless this node is the leader */
+    /* True if another node forwarded the request, which fails with KL_E_NOT_LEADER unless this node is the leader. A
+     * forwarded statement of a PostgreSQL connection may also fail with KL_E_DECLINED instead of waiting for a row
+     * lock. It has then had no effect and must be sent again. */
     bool forwarded;
     int64_t max_staleness_ms; /* in a cluster, how far reads may lag behind the latest commit; -1 means no limit */
     bool has_uploads;         /* true if the request includes files that kl_engine_upload has stored */

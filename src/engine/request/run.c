@@ -41,6 +41,7 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     x->run = r;
     x->session.actor = x->session.user;
     x->session.actor_role = x->session.role;
+    r->locker = (struct kl__locker){.locks = r->e->locks, .is_limited = x->session.role <= KL_ROLE_USER};
     return r;
 }
 
@@ -77,6 +78,7 @@ static void end_run(struct kl__run *r, enum kl_rc rc) {
         r->l->plans_counted = plans;
     }
     kl__counters_release(&r->counters);
+    kl__locks_release(&r->locker);
     if (r->piece_results != NULL) {
         kl__pieces_end(r, false);
     }
@@ -165,6 +167,7 @@ void kl__run_begin_statement(struct kl__run *r, size_t i) {
     r->i = i;
     r->fallback_cost = 0;
     r->ctx.session = &s->session;
+    r->ctx.locker = r->open != NULL ? &r->open->locker : &r->locker;
     if (s->step_index == 0 && s->piece == 0) {
         /* If a statement was split into several internal statements, all of them use the timestamp of the first. */
         r->ctx.statement_us = kl_clock_wall_us();
@@ -197,6 +200,7 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
         .steps = &r->ctx.steps,
         .until_change_us = r->turns_us,
         .reads = r->reads,
+        .row_locker = r->row_locker,
     };
     if (r->e->o.random_path_seed != 0) {
         r->random_state = r->random_state != 0 ? r->random_state : (r->e->o.random_path_seed << 32) + r->e->statements;

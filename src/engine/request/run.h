@@ -45,6 +45,14 @@ struct kl__stmt {
 /* maximum number of retries for a statement whose table keeps changing between binding and execution */
 #define KL__STALE_RETRIES 50
 
+/* The state of a request that is waiting for a row lock (lock_wait.c). */
+struct kl__lock_wait {
+    struct kl_task granted;
+    struct kl_delayed timer;
+    int64_t since_ms;
+    void (*then)(struct kl__run *r);
+};
+
 /* A running request, allocated in the request's arena. One thread owns it at a time, and gives up ownership by posting
  * it to another thread. */
 struct kl__run {
@@ -86,6 +94,9 @@ struct kl__run {
     void (*send)(struct kl__run *r), (*sent)(struct kl__run *r); /* callbacks passed to kl__run_send */
     /* state of the current statement */
     struct kl__context ctx;
+    struct kl__locker locker; /* owns the statement's row locks unless it runs in an open transaction */
+    struct kl__lock_wait lock_wait;
+    struct kl_row_locker *row_locker; /* passed to struct kl_eval while a statement takes locks for FOR UPDATE */
     int64_t started_ns;
     unsigned retries;        /* number of times the statement was retried because the schema changed */
     struct kl_slice message; /* the statement's result message, set together with rc; otherwise empty */
@@ -171,6 +182,17 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
     "each request."
 /* Logs the statement that has just ended if it exceeded the slow statement threshold. Defined in slow_log.c. */
 void kl__slow_check(struct kl__run *r, const struct kl__stmt *s, enum kl_rc rc);
+
+/* ---- row locks (lock_wait.c, lock_rows.c) ---- */
+/* Waits for the lock that made the current statement fail with KL_E_LOCKED, and then calls `then` on the event loop.
+ * r->rc is KL_OK if the lock was granted, and otherwise the error that the statement must fail with. */
+void kl__run_wait_for_lock(struct kl__run *r, void (*then)(struct kl__run *r));
+/* Works like kl__run_wait_for_lock, for an open transaction that is still in a lock's queue after KL_E_DECLINED. */
+void kl__run_resume_lock_wait(struct kl__run *r, void (*then)(struct kl__run *r));
+/* Returns true if a query, or the query inside a write, has a locking clause such as FOR UPDATE. */
+bool kl__plan_locks_rows(const struct kl_plan *p);
+/* Returns true if the statement locks the individual rows of such a query, which requires a transaction. */
+bool kl__statement_takes_locks(const struct kl__stmt *s);
 
 /* ---- splitting and binding statements (bind.c) ---- */
 /* Checks the request's SQL texts and parameters against the configured limits. */
@@ -332,17 +354,14 @@ void kl__optimistic_end(struct kl__run *r);
 void kl__txn_start(struct kl__run *r);
 /* Runs all statements of a request that has no BEGIN as one transaction, and then calls r->resume. */
 void kl__txn_start_whole(struct kl__run *r);
-/* Runs the steps of the data-modifying WITH statement that starts at r->i as one transaction, and then calls
- * r->resume. */
+/* Runs the statement at r->i as a transaction of its own, and then calls r->resume. A statement with a data-modifying
+ * WITH includes all of its steps. */
 void kl__txn_start_steps(struct kl__run *r);
 
 /* ---- transactions that outlive a request (txn_keep.c, txn_open.c) ---- */
 /* Prepares a statement to run in the caller's transaction block: rejects a write in a read-only block, and opens
  * r->open if the statement needs it. Defined in block.c. */
 enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s);
-enum kl__row_locking { KL__LOCKS_NONE, KL__LOCKS_WAIT, KL__LOCKS_NOWAIT };
-/* Returns the locking mode that a SELECT requests with FOR UPDATE or FOR SHARE. */
-enum kl__row_locking kl__row_locking(const struct kl__stmt *s);
 /* Acquires the open transaction that the request names, if any, and stores it in r->open. */
 enum kl_rc kl__run_acquire_open(struct kl__run *r);
 /* Detaches r->open at the end of the request. The transaction stays open if keep_transaction is set, and is rolled back

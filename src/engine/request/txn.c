@@ -79,6 +79,9 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
         return KL_OK;
     }
     KL_TRY(rc);
+    if (r->open != NULL) { /* optimistic.c has taken the locks of any other workspace */
+        KL_TRY(kl__workspace_lock(x->ws, w, r->ctx.locker));
+    }
     if (x->stage == KL__STAGE_OPTIMISTIC) {
         KL_TRY(kl__workspace_commit(x->ws, w, err));
         x->change = kl__workspace_change(x->ws);
@@ -198,14 +201,28 @@ static void start_optimistic(struct kl__txn *x) {
     kl__optimistic_start(x->run, &x->optimistic);
 }
 
-/* Handles the result of running the transaction on the writer thread, and restarts it optimistically if it was too
- * slow. Called on the event loop. */
-static void short_done(struct kl_task *t) {
+/* Posts the transaction's writer command again after a wait for a row lock. */
+static void repost_after_wait(struct kl__run *r) {
+    kl_err_clear(&r->txn->command.cmd.err);
+    enum kl_rc rc = r->rc == KL_OK ? kl__txn_command_post(&r->txn->command) : r->rc;
+    if (rc != KL_OK) { /* access the request only on failure, because on success the writer thread now owns it */
+        r->rc = rc;
+        end_transaction(r);
+    }
+}
+
+/* Handles the result of the transaction's writer command. Repeats the command if it needs a row lock, and restarts a
+ * short transaction optimistically if it was too slow. Called on the event loop. */
+static void command_done(struct kl_task *t) {
     struct kl__txn_command *c = KL_CONTAINER_OF(KL_CONTAINER_OF(t, struct kl__cmd, task), struct kl__txn_command, cmd);
     struct kl__txn *x = KL_CONTAINER_OF(c, struct kl__txn, command);
     struct kl__run *r = x->run;
     r->rc = c->cmd.rc;
-    if (r->rc == KL_E_COSTLY || r->rc == KL_E_ARCHIVED) {
+    if (r->rc == KL_E_LOCKED) {
+        kl__run_wait_for_lock(r, repost_after_wait);
+        return;
+    }
+    if (x->stage == KL__STAGE_SHORT && (r->rc == KL_E_COSTLY || r->rc == KL_E_ARCHIVED)) {
         start_optimistic(x);
         return;
     }
@@ -216,7 +233,7 @@ static void short_done(struct kl_task *t) {
 }
 
 static enum kl_rc post_short(struct kl__txn *x) {
-    x->command = (struct kl__txn_command){.cmd = {.engine = x->run->e, .loop = x->run->l->loop, .finish = short_done},
+    x->command = (struct kl__txn_command){.cmd = {.engine = x->run->e, .loop = x->run->l->loop, .finish = command_done},
         .shards = x->shards,
         .n_shards = x->n_shards,
         .run = run_short,
@@ -289,7 +306,7 @@ static bool may_be_short(const struct kl__txn *x) {
         const struct kl_plan *p = x->run->stmts[i].bound.plan;
         bool joins = p->kind == KL_PLAN_DUCK || (p->kind == KL_PLAN_SELECT && (p->n_steps > 0 || p->query != NULL));
         if (x->run->stmts[i].step != NULL || joins || p->kind == KL_PLAN_SET_CONSTRAINTS || p->kind == KL_PLAN_UNDO ||
-            p->kind == KL_PLAN_SHOW_CHANGE || (kl__is_dml(p) && p->write->query != NULL)) {
+            p->kind == KL_PLAN_SHOW_CHANGE || (kl__is_dml(p) && p->write->query != NULL) || kl__plan_locks_rows(p)) {
             return false;
         }
     }
@@ -307,6 +324,7 @@ struct kl__txn *kl__txn_new(struct kl__run *r, size_t from, size_t to) {
     x->from = from;
     x->to = to;
     x->shards = shards;
+    x->row_locker.lock = kl__txn_lock_row;
     kl__results_init(&x->results, r->x);
     kl_uuid_v7(r->e->o.ids, uuid);
     kl_uuid_format(uuid, x->id);
@@ -348,13 +366,14 @@ static void begin_transaction(struct kl__txn *x, size_t at) {
 }
 
 /* Starts the statements from `from` up to `to` as one transaction without a BEGIN. */
-static void start_implicit(struct kl__run *r, size_t from, size_t to) {
+static void start_implicit(struct kl__run *r, size_t from, size_t to, bool read_committed) {
     struct kl__txn *x = kl__txn_new(r, from, to);
     if (x == NULL) {
         fail_without_memory(r);
         return;
     }
     x->implicit = true;
+    x->read_committed = read_committed;
     enum kl_rc rc = kl__txn_check(x);
     if (rc != KL_OK) {
         fail_here(r, rc);
@@ -384,23 +403,17 @@ void kl__txn_start_whole(struct kl__run *r) {
     if (one_by_one && !ends && r->idempotency == NULL) {
         kl__open_start_whole(r);
     } else {
-        start_implicit(r, 0, r->n);
+        start_implicit(r, 0, r->n, false);
     }
 }
 
-void kl__txn_start_steps(struct kl__run *r) { start_implicit(r, r->i, r->i + KL_MAX(r->stmts[r->i].n_steps, 1u)); }
+/* Like any single statement, one with FOR UPDATE depends only on the rows that it writes or locks. */
+void kl__txn_start_steps(struct kl__run *r) {
+    const struct kl__stmt *s = &r->stmts[r->i];
+    start_implicit(r, r->i, r->i + KL_MAX(s->n_steps, 1u), s->step == NULL || r->x->block.read_committed);
+}
 
 /* ---- committing a transaction that outlives its request ---- */
-
-static void open_done(struct kl_task *t) {
-    struct kl__txn_command *c = KL_CONTAINER_OF(KL_CONTAINER_OF(t, struct kl__cmd, task), struct kl__txn_command, cmd);
-    struct kl__run *r = KL_CONTAINER_OF(c, struct kl__txn, command)->run;
-    r->rc = c->cmd.rc;
-    if (r->rc != KL_OK) {
-        *r->err = c->cmd.err;
-    }
-    end_transaction(r);
-}
 
 static bool open_is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
     return kl__workspace_is_closed(KL_CONTAINER_OF(c, const struct kl__txn, command)->ws, ret_shard);
@@ -436,7 +449,7 @@ static enum kl_rc drop_temporary(struct kl__run *r, struct kl__workspace *ws, st
  * if it is an error, the transaction ends with it instead. */
 static void post_open(struct kl__run *r, enum kl_rc rc) {
     struct kl__txn *x = r->txn;
-    x->command = (struct kl__txn_command){.cmd = {.engine = r->e, .loop = r->l->loop, .finish = open_done},
+    x->command = (struct kl__txn_command){.cmd = {.engine = r->e, .loop = r->l->loop, .finish = command_done},
         .shards = x->shards,
         .n_shards = x->n_shards,
         .alone = kl__workspace_is_large(x->ws),

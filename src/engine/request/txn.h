@@ -36,6 +36,9 @@ struct kl__txn {
     /* true if there is no BEGIN and COMMIT, as for a whole request or one statement with a data-modifying WITH */
     bool implicit;
     bool writes, rollback, read_only;
+    /* true if the transaction depends only on the rows that it writes or locks, and not on those that it reads */
+    bool read_committed;
+    struct kl_row_locker row_locker; /* locks the rows of queries with FOR UPDATE */
     char id[40];
     struct kl__txn_shard *shards;
     size_t n_shards;
@@ -60,6 +63,10 @@ void kl__txn_add_record_shards(struct kl__txn *x); /* Adds the shards that store
  * read-only transaction. Returns KL_E_END for ROLLBACK, and KL_E_COSTLY or KL_E_ARCHIVED if the work would block the
  * writer thread for too long. */
 enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worker *q, struct kl_err *err);
+/* Implements kl_row_locker.lock for the `row_locker` member of a transaction that has a workspace. Returns KL_E_LOCKED
+ * if the statement must be rolled back and wait. Defined in lock_rows.c. */
+enum kl_rc kl__txn_lock_row(struct kl_row_locker *locker, const struct kl_row_lock *clause, int64_t seq,
+    struct kl_eval *ev, bool *ret_skipped, struct kl_err *err);
 /* Returns true for DDL that a transaction can roll back, which is the kind of DDL that migrations contain. */
 bool kl__is_transactional_ddl(const struct kl_plan *p);
 bool kl__table_is_transactional(

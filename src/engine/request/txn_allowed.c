@@ -186,6 +186,12 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
         }
         return KL_E_EXEC;
     }
+    if (kl__statement_takes_locks(s) && !x->read_only) {
+        if (x->run->e->follows) {
+            return kl__fail_not_leader(x->run->e, err);
+        }
+        x->writes = true; /* the locks need a workspace */
+    }
     x->writes = x->writes || dml;
     return add_tables(x, s, p, err);
 }

@@ -81,6 +81,7 @@ enum kl_rc kl__run_acquire_open(struct kl__run *r) {
 void kl__run_end_open(struct kl__run *r) {
     kl__open_end(r->open);
     r->open = NULL;
+    r->ctx.locker = &r->locker;
     r->x->transaction_id = KL_SLICE_NONE;
 }
 
@@ -98,8 +99,7 @@ enum kl_rc kl__run_detach_open(struct kl__run *r, enum kl_rc rc) {
     if (rc != KL_OK && rc != KL_E_DECLINED) {
         /* KL_E_DECLINED does not fail the transaction: the statement is only waiting for a row lock, and will be sent
          * again. */
-        t->state = KL__OPEN_FAILED;
-        t->entry.state = KL__TXN_FAILED;
+        kl__open_fail(t);
     }
     if (rc == KL_E_CONFLICT) { /* the read set has changed, so no savepoint can recover the transaction */
         kl__open_drop_changes(t);

@@ -5,6 +5,9 @@
  * It fails with KL_E_CONFLICT at the next statement or at COMMIT, and the client must restart it. COMMIT follows the
  * same path as for other transactions (txn.c).
  *
+ * At READ COMMITTED, the transaction avoids such conflicts by locking the rows that it changes (shard/locks.h). A
+ * statement runs again if it had to wait for a lock, or if a row changed between its snapshot and taking the lock.
+ *
  * An error rolls back only the statement that failed. The transaction then accepts only ROLLBACK TO a savepoint, or a
  * statement that ends it. */
 #include "engine/request/migration.h"
@@ -18,7 +21,7 @@ static const char conflict_message[] = "could not serialize access: another tran
 
 void kl__open_start(struct kl__run *r) {
     struct kl_exec *x = r->x;
-    r->rc = kl__open_begin(r->e, x->session.actor, false, &r->open, r->err);
+    r->rc = kl__open_begin(r->e, &x->session, &r->open, r->err);
     if (r->rc == KL_OK) {
         r->open->read_only = r->stmts[r->i].bound.plan->read_only;
         x->transaction_id = kl_arena_dup(x->arena, kl_slice_str(r->open->id));
@@ -34,7 +37,7 @@ void kl__open_start(struct kl__run *r) {
 /* Opens a transaction for a request that has no BEGIN. Resumes the request with KL_E_STALE_PLAN, so that its first
  * statement is bound again and run inside the transaction. */
 void kl__open_start_whole(struct kl__run *r) {
-    r->rc = kl__open_begin(r->e, r->x->session.actor, false, &r->open, r->err);
+    r->rc = kl__open_begin(r->e, &r->x->session, &r->open, r->err);
     r->rc = r->rc == KL_OK ? KL_E_STALE_PLAN : r->rc;
     kl__run_resume(r);
 }
@@ -50,16 +53,20 @@ static enum kl_rc to_conflict(enum kl_rc rc, struct kl_err *err) {
     return err->msg[0] == '\0' ? kl_fail(err, KL_E_CONFLICT, "%s", conflict_message) : KL_E_CONFLICT;
 }
 
-/* Runs `step` in the open transaction at the newest snapshot, and rolls back its changes if it fails. If `locks` is
- * true, also locks the rows that it changed. */
-static enum kl_rc run_step(struct kl__run *r, kl__step_in_open *step, bool locks, struct kl_err *err) {
+/* Runs `step` in the open transaction at the newest snapshot, and rolls back its changes if it fails. Also rolls them
+ * back, and sets *ret_outdated, if a row had already changed when the step locked it. */
+static enum kl_rc attempt_step(struct kl__run *r, kl__step_in_open *step, bool *ret_outdated, struct kl_err *err) {
     struct kl__workspace *ws = r->open->ws;
+    struct kl__locker *locker = &r->open->locker;
+    uint64_t n_acquired = locker->n_acquired;
+    *ret_outdated = false;
     kl_err_clear(err);
     /* If the transaction cannot move to the newest snapshot, it cannot continue. */
     KL_TRY(to_conflict(kl__workspace_begin(ws, err), err));
     struct kl__savepoint before = kl__workspace_save(ws);
+    struct kl__writer *w = r->writer = kl__workspace_enter(ws);
+    struct kl__key_read *read_set = w->read_set;
     r->snap = kl__workspace_snapshot(ws);
-    r->writer = kl__workspace_enter(ws);
     r->open->charge.refused = 0; /* Forget any memory failure of an earlier statement, which ROLLBACK TO has undone. */
     enum kl_rc rc = step(r, ws, err);
     rc = kl__workspace_error(ws, rc, err);
@@ -67,14 +74,13 @@ static enum kl_rc run_step(struct kl__run *r, kl__step_in_open *step, bool locks
     kl__workspace_leave(ws);
     kl__workspace_mark(ws, false);
     r->snap = NULL;
-    rc = rc == KL_OK && locks ? kl__lock_changes(&r->open->locker, ws, err) : rc;
-    if (rc == KL_E_DECLINED && locks) {
-        kl__locks_retract(&r->open->locker, ws);
-    } else if (locks) {
-        kl__locks_end_wait(&r->open->locker);
+    *ret_outdated = rc == KL_OK && kl__workspace_is_outdated(ws, locker, locker->n_acquired != n_acquired);
+    if (rc == KL_E_LOCKED || *ret_outdated) {
+        w->read_set = read_set; /* the client never sees the results of this attempt */
+    } else if (rc == KL_OK) {
+        rc = kl__open_charge(r->open, err);
     }
-    rc = rc == KL_OK ? kl__open_charge(r->open, err) : rc;
-    if (rc == KL_OK) {
+    if (rc == KL_OK && !*ret_outdated) {
         kl__workspace_forget(ws, &before);
     } else {
         kl__workspace_restore(ws, &before);
@@ -84,7 +90,14 @@ static enum kl_rc run_step(struct kl__run *r, kl__step_in_open *step, bool locks
 }
 
 enum kl_rc kl__open_step(struct kl__run *r, kl__step_in_open *step, struct kl_err *err) {
-    return run_step(r, step, false, err);
+    for (;;) {
+        bool is_outdated;
+        KL_TRY(attempt_step(r, step, &is_outdated, err));
+        if (!is_outdated) {
+            return KL_OK;
+        }
+        KL_TRY(kl_deadline_check(&r->ctx.until, err));
+    }
 }
 
 static enum kl_rc run_statement(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
@@ -99,6 +112,15 @@ static enum kl_rc run_statement(struct kl__run *r, struct kl__workspace *ws, str
 }
 
 static void statement_done(struct kl__run *r);
+static void run_in_pool(struct kl__run *r);
+
+static void run_after_wait(struct kl__run *r) {
+    enum kl_rc rc = r->rc == KL_OK ? kl__run_to_pool(r, run_in_pool) : r->rc;
+    if (rc != KL_OK) {
+        r->rc = rc;
+        statement_done(r);
+    }
+}
 
 static void run_in_pool(struct kl__run *r) {
     r->rc = KL_OK;
@@ -106,9 +128,16 @@ static void run_in_pool(struct kl__run *r) {
         r->rc = kl__migration_check(r, &r->stmts[i], r->err);
     }
     if (r->rc == KL_OK) {
-        r->rc = run_step(r, run_statement, r->open->read_committed, r->err);
+        r->ctx.holds_locks = r->open->read_committed;
+        r->rc = kl__open_step(r, run_statement, r->err);
+        r->ctx.holds_locks = false;
     }
-    kl__run_to_loop(r, statement_done);
+    if (r->rc == KL_E_LOCKED) {
+        kl__run_wait_for_lock(r, run_after_wait);
+    } else {
+        kl__locks_end_statement(&r->open->locker);
+        kl__run_to_loop(r, statement_done);
+    }
 }
 
 /* ---- on the event loop ---- */
@@ -142,7 +171,6 @@ static void statement_done(struct kl__run *r) {
 
 /* Checks the statement and posts it to the query pool, which owns the request's state if the result is KL_OK. */
 static enum kl_rc start_in_pool(struct kl__run *r) {
-    KL_TRY(kl__locks_begin(&r->open->locker, r->open->ws));
     size_t n = KL_MAX(r->stmts[r->i].n_steps, 1u);
     struct kl__txn *x = kl__txn_new(r, r->i, r->i + n);
     if (x == NULL) {
@@ -151,9 +179,14 @@ static enum kl_rc start_in_pool(struct kl__run *r) {
     memcpy(x->id, r->open->id, sizeof(x->id));
     x->implicit = true;
     x->read_only = r->open->read_only;
+    x->read_committed = r->open->read_committed;
     x->ws = r->open->ws;
     KL_TRY(kl__txn_check(x));
     r->i = x->from;
+    if (kl__lock_is_waiting(&r->open->locker)) { /* a forwarded statement has been sent again */
+        kl__run_resume_lock_wait(r, run_after_wait);
+        return KL_OK;
+    }
     for (size_t i = x->from; i < x->to && r->retries == 0; i++) {
         kl__run_audit(r, &r->stmts[i]);
     }

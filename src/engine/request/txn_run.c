@@ -12,19 +12,15 @@
 
 /* ---- recording the read set ---- */
 
-static bool is_read_committed(const struct kl__txn *x) { return x->run->open != NULL && x->run->open->read_committed; }
+/* Returns true if the rows that the statement reads belong in the read set. At READ COMMITTED, that is the case only
+ * for a locking clause that takes no locks on individual rows, because DuckDB runs the query. */
+static bool depends_on_reads(const struct kl__txn *x, const struct kl__stmt *s) {
+    return x->ws != NULL &&
+           (!x->read_committed || (kl__plan_locks_rows(s->bound.plan) && !kl__statement_takes_locks(s)));
+}
 
 static bool reads_by_key(const struct kl_plan *p) {
     return p->access.pk != NULL && kl__table_is_transactional(p->table);
-}
-
-/* Takes the row lock for SELECT .. FOR UPDATE. `key` is NULL if the query may match any row. Only a caller who may
- * change every row of the table takes locks, so that less privileged users cannot block others. */
-static enum kl_rc lock_read(struct kl__txn *x, const struct kl_table *t, const struct kl_val *key, struct kl_err *err) {
-    const struct kl_session *s = x->run->ctx.session;
-    bool locks = is_read_committed(x) && kl__table_is_transactional(t) && !kl_auth_has_policy_filter(s, t) &&
-                 kl_auth_may_write(kl_auth_role_for_table(s, t), t, NULL) == KL_OK;
-    return locks ? kl__lock_row(&x->run->open->locker, t, s->user, key, err) : KL_OK;
 }
 
 static enum kl_rc note_key(struct kl__txn *x, const struct kl_bound *b, struct kl_arena *scratch, struct kl_err *err) {
@@ -34,9 +30,6 @@ static enum kl_rc note_key(struct kl__txn *x, const struct kl_bound *b, struct k
     bool none;
     kl__eval_init(x->run, b, scratch, &ev);
     KL_TRY(kl_sql_point_key(p->access.pk, p->table, &ev, key, &none, err));
-    if (!none) {
-        KL_TRY(lock_read(x, p->table, key, err));
-    }
     enum kl_rc rc = none ? KL_OK : kl__workspace_reads_key(x->ws, p->table, x->run->ctx.session->user, key, err);
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
@@ -56,7 +49,6 @@ static enum kl_rc note_read(struct kl__txn *x, const struct kl_bound *b, struct 
     if (b->plan->kind == KL_PLAN_SELECT && reads_by_key(b->plan)) {
         return note_key(x, b, scratch, err);
     }
-    KL_TRY(lock_read(x, b->plan->table, NULL, err));
     note_query(x, b->plan);
     return KL_OK;
 }
@@ -119,7 +111,7 @@ static enum kl_rc run_write(
          * this writer. */
         rc = kl_fail(err, KL_E_INTERNAL, "unexpected write conflict between statements of the same transaction");
     }
-    if (rc == KL_OK && x->ws != NULL && !is_read_committed(x)) {
+    if (rc == KL_OK && depends_on_reads(x, s)) {
         rc = note_write(x, &write, &w->scratch, err);
     }
     rc = rc == KL_OK ? send_write_result(x, s, &write, err) : rc;
@@ -130,14 +122,8 @@ static enum kl_rc run_write(
 
 static enum kl_rc run_read(struct kl__txn *x, struct kl__stmt *s, struct kl__worker *q, struct kl_err *err) {
     KL_TRY(kl__read(x->run, &s->bound, x->run->x->sink, q, err));
-    enum kl__row_locking locking = is_read_committed(x) ? kl__row_locking(s) : KL__LOCKS_NONE;
-    bool counts = x->ws != NULL && (!is_read_committed(x) || locking != KL__LOCKS_NONE);
-    enum kl_rc rc = counts ? note_read(x, &s->bound, &q->scratch, err) : KL_OK;
+    enum kl_rc rc = depends_on_reads(x, s) ? note_read(x, &s->bound, &q->scratch, err) : KL_OK;
     kl_arena_reset(&q->scratch);
-    if (rc == KL_E_DECLINED && locking == KL__LOCKS_NOWAIT && x->run->open->locker.awaited != 0) {
-        return kl_fail_state(err, KL_E_EXEC, KL_STATE_LOCK_NOT_AVAILABLE,
-            "could not obtain lock on row in relation \"%s\"", s->bound.plan->table->name);
-    }
     return rc;
 }
 
@@ -183,7 +169,9 @@ static enum kl_rc run_timed(
     struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
     struct kl__run *r = x->run;
     r->started_ns = kl_clock_mono_ns();
+    r->row_locker = x->ws != NULL && !x->read_only && kl__statement_takes_locks(s) ? &x->row_locker : NULL;
     enum kl_rc rc = run_statement(x, s, w, q, err);
+    r->row_locker = NULL;
     kl__slow_check(r, s, rc);
     r->started_ns = kl_clock_mono_ns();
     x->entry.active_ns = r->started_ns;

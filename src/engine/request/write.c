@@ -265,6 +265,14 @@ static void prepare_stream_write(struct kl__run *r) {
     }
 }
 
+static void repost_after_wait(struct kl__run *r) {
+    enum kl_rc rc = r->rc == KL_OK ? kl__cmd_post(&r->write.cmd) : r->rc;
+    if (rc != KL_OK) {
+        r->rc = rc;
+        end_write(r);
+    }
+}
+
 /* Handles the result of the writer command on the event loop. If the write was too slow for the writer thread, retries
  * it with the slow work in the query pool. */
 static void write_done(struct kl_task *t) {
@@ -274,6 +282,10 @@ static void write_done(struct kl_task *t) {
     r->rc = c->rc;
     if (r->rc == KL_OK) {
         finish_write(r);
+        return;
+    }
+    if (r->rc == KL_E_LOCKED) {
+        kl__run_wait_for_lock(r, repost_after_wait);
         return;
     }
     bool takes_long = r->rc == KL_E_COSTLY || r->rc == KL_E_ARCHIVED;

@@ -137,6 +137,7 @@ struct kl_engine_options {
     int64_t remote_connect_timeout_ms, remote_stall_timeout_ms;
     int64_t statement_timeout_ms;   /* time limit for one statement; 0 disables it */
     int64_t transaction_idle_ms;    /* idle time after which a transaction that spans several requests is rolled back */
+    int64_t row_lock_idle_ms;       /* idle time after which such a transaction loses its row locks */
     unsigned max_open_transactions; /* per-user limit on transactions that span several requests */
     /* time limit for write transactions, which delay their writer thread; 0 disables it */
     int64_t transaction_timeout_ms;

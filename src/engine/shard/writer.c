@@ -470,12 +470,14 @@ static void shrink_change_lists(struct kl__writer *w) {
     }
 }
 
-/* Ends the key changes of a batch, reports its row changes to watches and the listener, and resets the writer. */
+/* Ends the key changes and row locks of a batch, reports its row changes to watches and the listener, and resets the
+ * writer. */
 static void end_batch(struct kl__writer *w, bool all) {
     for (size_t i = 0; i < w->n_changing; i++) {
         kl__key_change_end(w->engine->key_stamps, w->changing[i]);
     }
     w->n_changing = 0;
+    kl__batch_unlock(&w->locks);
     if (w->engine->n_watches > 0) {
         kl__watch_record(w->engine, w->changes, w->n_changes);
     }
@@ -771,12 +773,14 @@ void kl__writer_buffers_deinit(struct kl__writer *w) {
     free(w->changing);
     free(w->changes);
     free(w->quota.all);
+    free(w->commit_locks);
 }
 
 static enum kl_rc writer_start(struct kl_engine *e, unsigned index, struct kl_err *err) {
     struct kl__writer *w = &e->writers[index];
     w->engine = e;
     w->index = index;
+    w->locks.locker.locks = e->locks;
     kl_mailbox_init(&w->box, KL__WRITER_BOX);
     kl__writer_buffers_init(w);
     w->commits = kl_xcalloc(e->n_shards, sizeof(*w->commits));

@@ -5,6 +5,7 @@
 #include "blob/blob.h"
 #include "cluster/cluster.h"
 #include "duck/duck.h"
+#include "engine/shard/locks.h"
 #include "engine/shard/shard.h"
 #include "log/log.h"
 #include "topic/topic.h"
@@ -115,6 +116,13 @@ struct kl__writer {
      * must still exist at commit, or is NULL. */
     enum kl_rc (*record_foreign_key_read)(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
         const struct kl__parent_entry *entry, struct kl_err *err);
+    /* KL__PRIVATE only. Records that the transaction has locked a row version without replacing it, so that a
+     * conflicting change to the row fails the transaction. */
+    enum kl_rc (*record_locked_row)(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
+        const struct kl_row_head *head, enum kl_lock_mode mode, struct kl_err *err);
+    struct kl__lock *commit_locks; /* KL__PRIVATE only: the row locks that the commit needs */
+    size_t n_commit_locks, cap_commit_locks;
+    struct kl__batch_locks locks; /* KL__ON_WRITER only: the row locks of the pending batch */
     struct kl__deferred deferred;
     bool cat_is_ahead; /* KL__PRIVATE only: `cat` may have indexes whose entries are missing from the snapshot */
     /* sequence counters used by the current statement, or by the whole transaction if KL__PRIVATE */
@@ -352,6 +360,7 @@ struct kl_engine {
     /* rows written by running agent calls, counted against their token's MAX_WRITES (dml/allowance.h) */
     struct kl__meters *meters;
     struct kl__running_list *txns;
+    struct kl__locks *locks;
     struct kl__open_list *open_txns; /* transactions that span several requests (txn/open.h) */
     struct kl__running_list *queries;
     struct kl__connections *connections;

@@ -20,6 +20,7 @@ struct kl__txn_partition {
     int64_t horizon;   /* highest _seq up to which tombstones may have been purged, as of the last validation */
     bool read;         /* true if the whole partition is in the read set */
     bool written;      /* true if a completed statement has changed rows in the partition */
+    bool locked;       /* true if the transaction has locked rows of the partition without changing them */
     /* fields used by foreign_keys.c */
     bool related; /* true if a foreign key check has read rows of the partition */
     /* primary key and unique index entries of parent rows whose children the transaction has written */
@@ -28,13 +29,21 @@ struct kl__txn_partition {
     bool unique_in_doubt;
 };
 /* Returns true if writes of other transactions to the partition can cause a conflict. */
-static inline bool kl__txn_depends_on(const struct kl__txn_partition *p) { return p->read || p->written || p->related; }
+static inline bool kl__txn_depends_on(const struct kl__txn_partition *p) {
+    return p->read || p->written || p->locked || p->related;
+}
 
 /* A hash set of _seq values. It holds the row versions that the transaction has replaced or deleted, and the first
  * versions of those rows. */
 struct kl__seq_set {
     int64_t *slots; /* hash table of _seq values; 0 marks a free slot */
     size_t cap, n;  /* cap is a power of two, or 0 */
+};
+
+/* A row version that a transaction has locked but not replaced. */
+struct kl__locked_row {
+    int64_t seq, origin_seq;
+    bool is_key_share; /* true if only a deletion of the row is a conflict */
 };
 
 struct kl__workspace {
@@ -54,6 +63,11 @@ struct kl__workspace {
     struct kl__txn_partition *partitions;
     struct kl__seq_set replaced; /* row versions replaced by the transaction's first n_noted row changes */
     size_t n_noted;
+    struct kl__locked_row *locked_rows;
+    size_t n_locked_rows, cap_locked_rows;
+    /* the versions in the first n_noted_locks of locked_rows that must not change, and that must not be deleted */
+    struct kl__seq_set locked, key_shared;
+    size_t n_noted_locks;
     /* number of row changes when the transaction last stopped running statements (kl__workspace_leave) */
     size_t n_left;
     bool prepared;                  /* true if nothing has been written since kl__workspace_prepare */
@@ -104,8 +118,14 @@ bool kl__txn_has_replaced(const struct kl__workspace *ws, int64_t seq);
  * and the pending batches are read instead. *ret_new receives the number of new rows from other transactions. Returns
  * KL_E_CONFLICT on a conflict, or KL_E_STALE_PLAN if a table has changed. */
 enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, size_t *ret_new, struct kl_err *err);
-/* Records the row versions that the transaction has replaced so far, for use in later validations. */
+/* Records the row versions that the transaction has replaced or locked so far, for use in later validations. */
 void kl__txn_note_replaced(struct kl__workspace *ws);
+
+/* ---- locked_rows.c ---- */
+/* Makes the transaction depend on a row version that it has locked. This is the private writer's record_locked_row
+ * callback. */
+enum kl_rc kl__txn_record_locked_row(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
+    const struct kl_row_head *head, enum kl_lock_mode mode, struct kl_err *err);
 
 /* ---- foreign_keys.c ---- */
 /* Records that a foreign key check has read a partition of t, and which parent index entry it needs, if any. This is

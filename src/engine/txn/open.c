@@ -9,14 +9,12 @@
 struct kl__open_list {
     pthread_mutex_t lock;
     struct kl_map users; /* maps each user ID to a list of that user's struct kl__open_txn; protected by lock */
-    struct kl__locks *row_locks;
 };
 
 struct kl__open_list *kl__open_list_new(void) {
     struct kl__open_list *l = kl_xcalloc(1, sizeof(*l));
     pthread_mutex_init(&l->lock, NULL);
     kl_map_init(&l->users);
-    l->row_locks = kl__locks_new();
     return l;
 }
 
@@ -68,7 +66,6 @@ void kl__open_list_free(struct kl__open_list *l) {
         free_all(user->value);
     }
     kl_map_deinit(&l->users);
-    kl__locks_free(l->row_locks);
     pthread_mutex_destroy(&l->lock);
     free(l);
 }
@@ -135,7 +132,9 @@ bool kl__open_began_elsewhere(const struct kl_engine *e, struct kl_slice id) {
 }
 
 enum kl_rc kl__open_begin(
-    struct kl_engine *e, struct kl_slice actor, bool of_connection, struct kl__open_txn **ret, struct kl_err *err) {
+    struct kl_engine *e, const struct kl_session *session, struct kl__open_txn **ret, struct kl_err *err) {
+    struct kl_slice actor = session->actor;
+    bool of_connection = session->connection != NULL;
     struct kl__open_list *l = e->open_txns;
     struct kl__open_txn *t = kl_xcalloc(1, sizeof(*t)), *old = NULL;
     uint8_t uuid[16];
@@ -143,7 +142,7 @@ enum kl_rc kl__open_begin(
     t->in_use = true;
     t->of_connection = of_connection;
     t->started_us = kl_clock_wall_us();
-    t->locker.locks = l->row_locks;
+    t->locker = (struct kl__locker){.locks = e->locks, .is_open = true, .is_limited = session->actor_role <= KL_ROLE_USER};
     t->actor = kl_xcalloc(1, actor.len + 1);
     memcpy(t->actor, actor.ptr, actor.len);
     kl_uuid_v7(e->o.ids, uuid);
@@ -229,8 +228,14 @@ void kl__open_detach(struct kl__open_txn *t) {
 
 /* ---- operations on an acquired transaction ---- */
 
+void kl__open_fail(struct kl__open_txn *t) {
+    t->state = KL__OPEN_FAILED;
+    t->entry.state = KL__TXN_FAILED;
+    kl__locks_release_after(&t->locker, t->savepoints != NULL ? t->savepoints->n_locks : 0);
+}
+
 enum kl_rc kl__open_charge(struct kl__open_txn *t, struct kl_err *err) {
-    size_t now = kl__workspace_bytes(t->ws);
+    size_t written = kl__workspace_bytes(t->ws), now = written + t->locker.n_locks * KL__LOCK_BYTES;
     if (now > t->batch_bytes && !kl_charge_add(&t->charge, now - t->batch_bytes)) {
         kl_fail(err, KL_E_TOO_LARGE, "the transaction's changes exceed the memory available for uncommitted changes");
         kl_err_hint(err, "Change fewer rows in one transaction.");
@@ -240,7 +245,7 @@ enum kl_rc kl__open_charge(struct kl__open_txn *t, struct kl_err *err) {
         kl_charge_sub(&t->charge, t->batch_bytes - now);
     }
     t->batch_bytes = now;
-    t->entry.bytes = now;
+    t->entry.bytes = written;
     t->entry.state = kl__workspace_writes(t->ws) ? KL__TXN_OPEN_WRITE : KL__TXN_OPEN_READ;
     return KL_OK;
 }
@@ -269,6 +274,7 @@ enum kl_rc kl__open_savepoint(struct kl__open_txn *t, struct kl_slice name, stru
     memcpy(s->name, name.ptr, name.len);
     s->at = kl__workspace_save(t->ws);
     s->n_uses = t->uses.n;
+    s->n_locks = t->locker.n_locks;
     s->below = t->savepoints;
     t->savepoints = s;
     return KL_OK;
@@ -298,7 +304,7 @@ enum kl_rc kl__open_rollback_to(struct kl__open_txn *t, struct kl_slice name, st
     drop_savepoints(t, to);
     to->at = kl__workspace_save(t->ws);
     t->state = KL__OPEN;
-    kl__locks_end_wait(&t->locker); /* the statement that was waiting for a lock has failed */
+    kl__locks_release_after(&t->locker, to->n_locks);
     return kl__open_charge(t, err);
 }
 

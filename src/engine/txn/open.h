@@ -1,7 +1,7 @@
 /* Open transactions, which outlive a request: BEGIN arrives in one request and COMMIT in another.
  *
  * Between requests, such a transaction is a paused workspace (txn.h) in a per-user list. It holds memory but no
- * snapshot, mutex or thread, so a slow or vanished client does not block the server.
+ * snapshot, mutex or thread, so a slow or vanished client does not block the server. Its row locks expire (shard/locks.h).
  *
  *              a statement fails
  *        OPEN ──────────────────> FAILED     accepts ROLLBACK, and ROLLBACK TO while it still has its changes
@@ -16,7 +16,7 @@
 #define KL_ENGINE_TXN_OPEN_H
 
 #include "engine/jobs/running.h"
-#include "engine/txn/locks.h"
+#include "engine/txn/txn.h"
 
 #define KL__SAVEPOINTS_MAX 1000 /* maximum number of savepoints in one transaction */
 
@@ -37,7 +37,7 @@ struct kl__table_uses {
 struct kl__open_savepoint {
     struct kl__open_savepoint *below;
     struct kl__savepoint at;
-    size_t n_uses;
+    size_t n_uses, n_locks;
     char *name;
 };
 
@@ -58,14 +58,14 @@ struct kl__open_txn {
     bool of_connection;
     /* true if the read set contains only the rows that the transaction writes or locks, not those that it reads */
     bool read_committed;
-    struct kl__locker locker; /* row lock state, used at READ COMMITTED */
+    struct kl__locker locker;
     int64_t idle_since_ns;
     int64_t started_us;             /* wall-clock start time, which is the value of now() */
     struct kl__open_txn *timed_out; /* link in the temporary list that kl__open_sweep builds */
     /* the transaction's uncommitted changes and read set; NULL if its changes have been discarded */
     struct kl__workspace *ws;
     struct kl_charge charge; /* accounts for the memory of `ws` */
-    size_t batch_bytes;      /* number of bytes in `charge` that are for the transaction's uncommitted write batches */
+    size_t batch_bytes;      /* number of bytes in `charge` that are for its write batches and row locks */
     struct kl__open_savepoint *savepoints;
     uint32_t dropped[32]; /* IDs of the tables that were created with ON COMMIT DROP */
     size_t n_dropped;
@@ -78,11 +78,11 @@ struct kl__open_list;
 struct kl__open_list *kl__open_list_new(void);
 void kl__open_list_free(struct kl__open_list *l); /* Rolls back all transactions and frees the list. Accepts NULL. */
 
-/* Begins a transaction for `actor` and returns it already acquired. Returns KL_E_RATE_LIMIT if the user has too many
+/* Begins a transaction for the session's actor and returns it already acquired. Returns KL_E_RATE_LIMIT if the user has too many
  * open transactions. Transactions of connections do not count, because a connection has at most one and connections are
  * limited separately. */
 enum kl_rc kl__open_begin(
-    struct kl_engine *e, struct kl_slice actor, bool of_connection, struct kl__open_txn **ret, struct kl_err *err);
+    struct kl_engine *e, const struct kl_session *session, struct kl__open_txn **ret, struct kl_err *err);
 /* Acquires the actor's transaction with this ID for a request. Returns KL_E_NOT_FOUND if it has ended or belongs to
  * another user, KL_E_EXEC if it was idle for too long, and KL_E_OVERLOADED if another request is using it. */
 enum kl_rc kl__open_acquire(
@@ -100,6 +100,8 @@ void kl__open_end(struct kl__open_txn *t);
 /* Discards the transaction's changes, savepoints and locks, and frees their memory. The transaction stays in the list
  * so that later requests can be informed of the failure. */
 void kl__open_drop_changes(struct kl__open_txn *t);
+/* Marks the transaction as failed, and releases the locks that it has taken since its newest savepoint. */
+void kl__open_fail(struct kl__open_txn *t);
 /* Charges for the memory of the transaction's changes, and updates its entry in system.transactions. Returns
  * KL_E_TOO_LARGE if the memory budget is exhausted. */
 enum kl_rc kl__open_charge(struct kl__open_txn *t, struct kl_err *err);

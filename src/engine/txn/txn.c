@@ -30,6 +30,7 @@ struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *c
     ws->writer.kind = KL__PRIVATE;
     ws->writer.record_policy_read = add_policy_read;
     ws->writer.record_foreign_key_read = kl__txn_relate;
+    ws->writer.record_locked_row = kl__txn_record_locked_row;
     ws->writer.own = ws->shards = kl_xcalloc(e->n_shards, sizeof(*ws->shards));
     kl_arena_init(&ws->arena, PARTITION_BYTES);
     kl__writer_buffers_init(&ws->writer);
@@ -57,6 +58,9 @@ static void free_workspace(struct kl__workspace *ws) {
     kl_catalog_close(ws->own);
     free(ws->shards);
     free(ws->replaced.slots);
+    free(ws->locked.slots);
+    free(ws->key_shared.slots);
+    free(ws->locked_rows);
     free(ws);
 }
 
@@ -182,7 +186,8 @@ struct kl__savepoint kl__workspace_save(struct kl__workspace *ws) {
     }
     w->quota.n_saved = w->quota.n;
     return (struct kl__savepoint){w->n_changes, kl_publisher_count(w->publisher), w->n_own, w->deferred, w->journal,
-        ws->own != NULL ? kl_catalog_save(ws->own) : (struct kl_catalog_state){0}, w->quota.n};
+        ws->own != NULL ? kl_catalog_save(ws->own) : (struct kl_catalog_state){0}, w->quota.n, w->n_commit_locks,
+        ws->n_locked_rows};
 }
 
 void kl__workspace_forget(struct kl__workspace *ws, struct kl__savepoint *s) {
@@ -218,8 +223,10 @@ void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
     w->deferred = s->deferred;
     w->journal = s->journal;
     w->quota.n = w->quota.n_saved = s->n_quota_changes;
-    /* Force a rebuild of the set of replaced row versions, because rolled-back changes cannot conflict. */
-    ws->n_noted = 0;
+    w->n_commit_locks = s->n_commit_locks;
+    ws->n_locked_rows = s->n_locked_rows;
+    /* Force a rebuild of the sets of row versions, because rolled-back changes and locks cannot conflict. */
+    ws->n_noted = ws->n_noted_locks = 0;
     ws->n_left = KL_MIN(ws->n_left, s->n_changes);
     kl_publisher_truncate(w->publisher, s->n_topic_ops);
     find_written(ws);

@@ -19,7 +19,7 @@
  * a new workspace. KL_E_STALE_PLAN means that a table that it wrote to has changed, so its statements must be bound
  * again before it restarts.
  *
- * Between kl__workspace_pause and the next kl__workspace_begin, a workspace holds memory but no snapshot or lock. It
+ * Between kl__workspace_pause and the next kl__workspace_begin, a workspace holds memory but no snapshot. It
  * can wait for its client indefinitely without delaying any writer, flush, cleanup or erasure. Each kl__workspace_begin
  * validates it and moves it to the newest snapshot. A serializable transaction cannot observe this, because nothing
  * that it has read has changed.
@@ -73,7 +73,7 @@ struct kl__savepoint {
     struct kl__deferred deferred;
     struct kl__journal *journal;
     struct kl_catalog_state definitions; /* state of the private catalog; zero if the transaction had none */
-    size_t n_quota_changes;
+    size_t n_quota_changes, n_commit_locks, n_locked_rows;
 };
 /* Returns a savepoint for the transaction's current state. The caller must later restore or forget it. */
 struct kl__savepoint kl__workspace_save(struct kl__workspace *ws);
@@ -118,6 +118,15 @@ bool kl__txn_has_written(struct kl__writer *w, const struct kl_table *t, struct 
 /* Adds the row with this primary key, or its absence, to the read set. `vals` holds the values of the key columns. */
 enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user,
     const struct kl_val *vals, struct kl_err *err);
+
+/* ---- row locks (locked_rows.c) ---- */
+/* Returns true if a row that the latest statement locked had changed since the snapshot, so that the statement must be
+ * rolled back and run again. If the result is false, its rows can no longer change. Called in the query pool after
+ * kl__workspace_leave. It may wait for a writer thread's commit. */
+bool kl__workspace_is_outdated(struct kl__workspace *ws, struct kl__locker *locker, bool has_new_locks);
+/* Acquires the locks on the transaction's changes for the writer thread w, before kl__workspace_commit. Returns
+ * KL_E_LOCKED if `locker` must wait. The workspace can then be committed later. */
+enum kl_rc kl__workspace_lock(struct kl__workspace *ws, struct kl__writer *w, struct kl__locker *locker);
 
 /* ---- committing ---- */
 /* Does the part of the commit that can be done before the writer thread takes over. Called in the query pool after the

@@ -6,6 +6,7 @@
  *   new since the last validation                                          conflict
  *   any row                                                                if the whole partition is in the read set
  *   a row whose first or previous version the transaction replaced         always
+ *   a row whose first or previous version the transaction locked           unless FOR KEY SHARE allows the change
  *   a live row with a primary key or unique value the transaction wrote    always
  *   a different value for a key in the read set                            always
  *   a child row, or the removal of a parent row                            if it leaves an orphan (foreign_keys.c)
@@ -54,8 +55,26 @@ static void empty_set(struct kl__seq_set *s, size_t n) {
     *s = (struct kl__seq_set){.slots = kl_xcalloc(cap, sizeof(*s->slots)), .cap = cap};
 }
 
+/* Adds the new entries of ws->locked_rows to the sets that validation searches. */
+static void note_locked(struct kl__workspace *ws) {
+    if (ws->n_locked_rows == 0) {
+        ws->locked.n = ws->key_shared.n = 0;
+    } else if (ws->n_noted_locks == 0 || ws->locked.cap < 4 * ws->n_locked_rows) {
+        empty_set(&ws->locked, 2 * ws->n_locked_rows);
+        empty_set(&ws->key_shared, 2 * ws->n_locked_rows);
+        ws->n_noted_locks = 0;
+    }
+    for (; ws->n_noted_locks < ws->n_locked_rows; ws->n_noted_locks++) {
+        const struct kl__locked_row *row = &ws->locked_rows[ws->n_noted_locks];
+        struct kl__seq_set *set = row->is_key_share ? &ws->key_shared : &ws->locked;
+        add_seq(set, row->seq);
+        add_seq(set, row->origin_seq);
+    }
+}
+
 void kl__txn_note_replaced(struct kl__workspace *ws) {
     const struct kl__writer *w = &ws->writer;
+    note_locked(ws);
     if (ws->n_noted == 0 || ws->replaced.cap < 4 * w->n_changes) {
         empty_set(&ws->replaced, 2 * w->n_changes);
         ws->n_noted = 0;
@@ -130,6 +149,11 @@ static enum kl_rc validate_unique_values(struct validation *l, const struct kl__
     return KL_OK;
 }
 
+/* Returns true if the row is a later version of one in the set. */
+static bool succeeds_any(const struct kl_row_head *row, const struct kl__seq_set *s) {
+    return has_seq(s, row->origin_seq) || has_seq(s, row->prev_seq);
+}
+
 /* Checks one row or tombstone that another transaction has written, and returns KL_E_CONFLICT if it conflicts with this
  * one. */
 static enum kl_rc validate_row(
@@ -144,7 +168,8 @@ static enum kl_rc validate_row(
         return kl_fail(err, rc != KL_OK ? rc : KL_E_NOMEM, "row %lld of table %s cannot be read", (long long)seq,
             p->table->qualified.ptr);
     }
-    if (has_seq(&l->ws->replaced, view.head.origin_seq) || has_seq(&l->ws->replaced, view.head.prev_seq)) {
+    if (succeeds_any(&view.head, &l->ws->replaced) || succeeds_any(&view.head, &l->ws->locked) ||
+        (view.head.tombstone && succeeds_any(&view.head, &l->ws->key_shared))) {
         return KL_E_CONFLICT;
     }
     if (!view.head.tombstone) {

@@ -64,6 +64,7 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
         KL_TRY(kl_row_head(v->bytes, v->seq, &head));
     }
     if (replaces) {
+        KL_TRY(kl__dml_lock_row(d, &head, t->a, KL_LOCK_NO_KEY_UPDATE));
         KL_TRY(kl__dml_remove_version(d, r->current.seq));
     }
     if (d->t->n_pk > 0) {

@@ -59,16 +59,12 @@ static enum kl_rc open_scope(struct kl_planner *p, const struct kl_select_scope 
 
 /* ---- queries in FROM ---- */
 
-static bool is_window(const PgQuery__Node *n) {
-    return n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL && n->func_call->over != NULL;
-}
-
 /* Returns true if the SELECT combines rows, by using GROUP BY, HAVING, DISTINCT, aggregates or window functions. */
 static bool combines_rows(const PgQuery__SelectStmt *s) {
     bool does = s->n_group_clause > 0 || s->n_distinct_clause > 0 || s->having_clause != NULL;
     for (size_t i = 0; !does && i < s->n_target_list; i++) {
         const PgQuery__Node *val = s->target_list[i]->res_target->val;
-        does = kl_sql__has_aggregate(val) || kl_pg__any(val, is_window);
+        does = kl_sql__has_aggregate(val) || kl_pg__any(val, kl_pg__is_window_call);
     }
     return does;
 }
@@ -103,6 +99,9 @@ static enum kl_rc add_query_item(
         to->q->select.order = q->select.order;
         to->q->select.n_order = q->select.n_order;
         KL_TRY(kl_query__merge(p, to->q, q));
+        for (size_t i = 0; i < inner->n_items; i++) {
+            item.lockable |= inner->items[i].lockable;
+        }
         return kl_from__add_names(to->s, &item, n);
     }
     KL_TRY(kl_planner__new_relation(p, NULL, q, &r));
@@ -170,7 +169,7 @@ static enum kl_rc bind_self_reference(
  * each reference can use its own conditions and indexes. */
 static bool should_materialize(const struct kl_query_block *q, const struct kl_scope_with *w, bool is_recursive) {
     bool may = w->item->ctematerialized != PG_QUERY__CTEMATERIALIZE__CTEMaterializeNever;
-    bool must = q->is_volatile || w->item->ctematerialized == PG_QUERY__CTEMATERIALIZE__CTEMaterializeAlways;
+    bool must = q->is_volatile || q->select.n_locks > 0 || w->item->ctematerialized == PG_QUERY__CTEMATERIALIZE__CTEMaterializeAlways;
     return must || (may && (is_recursive || !kl_query__is_plain(q)) && w->use->n_named > 1u + is_recursive);
 }
 

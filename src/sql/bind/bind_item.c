@@ -20,6 +20,7 @@ enum kl_rc kl_from__add_names(struct kl_select_scope *s, struct kl_scope_item *i
     item->name = n->alias != NULL ? n->alias->aliasname : n->name;
     item->table = n->alias != NULL ? NULL : item->table;
     if (n->with != NULL) {
+        item->lockable = 0;
         KL_TRY(rename_columns(s->p, item, n->with->aliascolnames, n->with->n_aliascolnames));
     }
     if (n->alias != NULL) {
@@ -79,6 +80,7 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
         KL_TRY(kl_planner__variable(p, r, i, c->is_system ? c->result_col.type : t->cols[i].type, nullable, &c->expr));
     }
     item.marker = to->is_optional ? item.columns[t->n_cols].expr : NULL;
+    item.lockable = r->provides;
     KL_TRY(add_relation(to, r, n));
     return kl_from__add_names(to->s, &item, n);
 }
@@ -139,6 +141,7 @@ enum kl_rc kl_from__add_query(
         KL_TRY(
             kl_planner__variable(p, r, r->list != NULL ? r->list->width : item->n_columns, type, true, &item->marker));
     }
+    item->lockable = r->provides;
     KL_TRY(add_relation(to, r, n));
     return kl_from__add_names(to->s, item, n);
 }

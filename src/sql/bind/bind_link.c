@@ -31,7 +31,7 @@ struct link {
 static enum kl_rc strip_for_exists(struct kl_planner *p, struct kl_query_block *q) {
     struct kl_select *sel = &q->select;
     struct kl_expr *zero, *some;
-    if (sel->n_aggs > 0 || sel->stages != NULL || sel->offset != NULL) {
+    if (sel->n_aggs > 0 || sel->stages != NULL || sel->offset != NULL || sel->n_locks > 0) {
         return KL_OK;
     }
     if (sel->limit != NULL) {

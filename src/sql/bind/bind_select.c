@@ -369,7 +369,7 @@ enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *s
     if (!b->tombstones) {
         /* a query for deleted rows cannot use the primary key or an index, whose entries refer only to live rows */
         KL_TRY(kl_sql__choose_access(&in, &b->plan->access, err));
-        if (sel->stages == NULL) {
+        if (sel->stages == NULL && sel->n_locks == 0) {
             KL_TRY(kl_sql__choose_nearest(&in, NULL, &b->plan->access, err));
         }
     }
@@ -398,7 +398,11 @@ enum kl_rc kl_sql__bind_results(
         KL_TRY(bind_order(b, s, &o, sel, err));
     }
     KL_TRY(kl_sql__bind_stages(b, sel, err));
-    if (sel->n_order == 0 && kl_sql__preserves_rows(sel) && (!b->in->unordered || s->limit_count || s->limit_offset)) {
+    KL_TRY(kl_sql__bind_locks(b, s, sel, err));
+    /* A query that claims a few rows with FOR UPDATE does not paginate, and must not sort all of the candidates. */
+    bool has_limit = s->limit_count != NULL || s->limit_offset != NULL;
+    bool needs_key_order = has_limit ? sel->n_locks == 0 || s->limit_offset != NULL : !b->in->unordered;
+    if (sel->n_order == 0 && kl_sql__preserves_rows(sel) && needs_key_order) {
         KL_TRY(key_order(b, sel, err));
     }
     KL_TRY(bind_count(b, s->limit_count, "LIMIT", &sel->limit, err));

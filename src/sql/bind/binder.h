@@ -255,6 +255,13 @@ enum kl_rc kl_sql__bind_defaults(struct kl_binder *b, struct kl_plan_write *writ
 enum kl_rc kl_sql__bind_default(
     const char *select, bool plain, struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err);
 
+/* ---- bind_lock.c ---- */
+/* Fails if a locking clause of s, such as FOR UPDATE, is not allowed in that query or names an unknown relation. */
+enum kl_rc kl_sql__check_locking(const PgQuery__SelectStmt *s, struct kl_err *err);
+/* Binds the locking clauses of s into `sel`, whose outputs and stages must already be bound. */
+enum kl_rc kl_sql__bind_locks(
+    struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_select *sel, struct kl_err *err);
+
 /* ---- bind_policy.c ---- */
 struct kl_policy_use {
     unsigned command; /* the operation to authorize, an enum kl_policy_command */
@@ -318,6 +325,10 @@ enum kl_rc kl_sql__star_columns(struct kl_binder *b, const struct kl_withs *w, c
     const PgQuery__ColumnRef *star, struct kl_columns *out, struct kl_err *err);
 /* Returns true if two identifiers are equal, ignoring case. */
 bool kl_pg__same_name(const char *a, const char *b);
+/* Returns true if the FROM item n, or an item that it joins, has this alias or name. */
+bool kl_pg__has_item(const PgQuery__Node *n, const char *name);
+/* Returns true if n is a function call with an OVER clause. */
+bool kl_pg__is_window_call(const PgQuery__Node *n);
 
 /* ---- bind_func.c ---- */
 /* Returns the arguments of a call in positional order. Only make_interval accepts named arguments; for other functions

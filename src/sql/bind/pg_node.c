@@ -335,3 +335,32 @@ void kl_sql__order_direction(const PgQuery__SortBy *sort, bool *ret_descending, 
                            ? *ret_descending
                            : sort->sortby_nulls == PG_QUERY__SORT_BY_NULLS__SORTBY_NULLS_FIRST;
 }
+
+/* Returns the alias or name of a FROM item, or NULL if it has none or is a join. */
+static const char *item_name(const PgQuery__Node *n) {
+    switch (n->node_case) {
+    case PG_QUERY__NODE__NODE_RANGE_VAR:
+        return n->range_var->alias ? n->range_var->alias->aliasname : n->range_var->relname;
+    case PG_QUERY__NODE__NODE_RANGE_SUBSELECT:
+        return n->range_subselect->alias ? n->range_subselect->alias->aliasname : NULL;
+    case PG_QUERY__NODE__NODE_RANGE_FUNCTION:
+        return n->range_function->alias ? n->range_function->alias->aliasname : NULL;
+    default:
+        return NULL;
+    }
+}
+
+bool kl_pg__has_item(const PgQuery__Node *n, const char *name) {
+    while (n && n->node_case == PG_QUERY__NODE__NODE_JOIN_EXPR) {
+        if (n->join_expr->rarg && kl_pg__has_item(n->join_expr->rarg, name)) {
+            return true;
+        }
+        n = n->join_expr->larg;
+    }
+    const char *item = n ? item_name(n) : NULL;
+    return item && kl_pg__same_name(item, name);
+}
+
+bool kl_pg__is_window_call(const PgQuery__Node *n) {
+    return n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL && n->func_call->over != NULL;
+}

@@ -277,6 +277,18 @@ static enum kl_rc map_stages(struct kl_mapping *m, const struct kl_stages **stag
     return kl_mapping__expr(m, &s->having);
 }
 
+static enum kl_rc map_locks(struct kl_mapping *m, struct kl_select *s) {
+    struct kl_row_lock *locks = copy_array(m, s->locks, s->n_locks, sizeof(*locks));
+    if (locks == NULL) {
+        return kl_sql__no_memory(m->p->err);
+    }
+    for (size_t i = 0; i < s->n_locks; i++) {
+        KL_TRY(kl_mapping__expr(m, &locks[i].seq));
+    }
+    s->locks = locks;
+    return KL_OK;
+}
+
 enum kl_rc kl_mapping__select(struct kl_mapping *m, struct kl_select *s) {
     const struct kl_order_key *order = s->order;
     KL_TRY(map_keys(m, &order, s->n_order));
@@ -291,6 +303,9 @@ enum kl_rc kl_mapping__select(struct kl_mapping *m, struct kl_select *s) {
     }
     if (s->stages != NULL) {
         KL_TRY(map_stages(m, &s->stages));
+    }
+    if (s->n_locks > 0) {
+        KL_TRY(map_locks(m, s));
     }
     KL_TRY(kl_mapping__expr(m, &s->limit));
     return kl_mapping__expr(m, &s->offset);

@@ -138,11 +138,11 @@ enum kl_rc kl_query__merge(struct kl_planner *p, struct kl_query_block *q, const
 static inline bool kl_query__is_left(const struct kl_query_block *q, const struct kl_relation *r) {
     return q->left >> r->number & 1;
 }
-/* Returns true if the query has no aggregates, grouping, windows, DISTINCT, LIMIT or OFFSET, so that every row from
- * FROM and WHERE becomes one result row. */
+/* Returns true if the query has no aggregates, grouping, windows, DISTINCT, LIMIT, OFFSET or locking clause, so that
+ * every row from FROM and WHERE becomes one result row. */
 static inline bool kl_query__is_plain(const struct kl_query_block *q) {
     const struct kl_select *s = &q->select;
-    return s->n_aggs == 0 && s->stages == NULL && s->limit == NULL && s->offset == NULL;
+    return s->n_aggs == 0 && s->stages == NULL && s->limit == NULL && s->offset == NULL && s->n_locks == 0;
 }
 
 /* Returns true if the query aggregates without GROUP BY, and therefore returns at most one row. */

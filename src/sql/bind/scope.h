@@ -22,6 +22,7 @@ struct kl_scope_item {
     const struct kl_scope_column *value;
     /* expression that is NULL exactly when a LEFT JOIN found no row; a NULL pointer if the item is not outer-joined */
     struct kl_expr *marker;
+    kl_relation_set lockable; /* the relations that a locking clause for this item applies to; none for a WITH item */
 };
 /* State of a WITH RECURSIVE item while its query is being bound. */
 struct kl_scope_recursion {

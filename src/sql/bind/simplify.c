@@ -176,7 +176,8 @@ static enum kl_rc limit_first(struct kl_planner *p, struct kl_query_block *q) {
     struct kl_query_block *first, rest = {.select = *sel};
     struct kl_relation *r;
     bool has_work = false, may_multiply = false;
-    if (sel->limit == NULL || sel->n_order == 0 || sel->n_aggs > 0 || sel->stages != NULL || q->is_volatile) {
+    if (sel->limit == NULL || sel->n_order == 0 || sel->n_aggs > 0 || sel->stages != NULL || sel->n_locks > 0 ||
+        q->is_volatile) {
         return KL_OK;
     }
     KL_TRY(kl_planner__new_query(p, q, &first));

@@ -467,6 +467,8 @@ static enum kl_rc select_in_scope(struct kl_dp *p, PgQuery__SelectStmt *s) {
     if (s->into_clause) {
         return kl_dp__refuse(p, -1, "SELECT INTO");
     }
+    KL_TRY(kl_sql__check_locking(s, p->err));
+    p->plan->uses |= s->n_locking_clause > 0 ? KL_USES_LOCKS : 0;
     struct kl_dp_cte **ctes = NULL;
     bool want = p->want_cols;
     p->want_cols = false;

@@ -43,6 +43,31 @@ struct kl_order_key {
     const struct kl_expr *expr;
     bool descending, nulls_first;
 };
+
+/* PostgreSQL's row lock modes, from weakest to strongest. */
+enum kl_lock_mode { KL_LOCK_KEY_SHARE, KL_LOCK_SHARE, KL_LOCK_NO_KEY_UPDATE, KL_LOCK_UPDATE };
+/* Returns true if two transactions cannot lock one row in these modes. The sum reproduces PostgreSQL's table of
+ * conflicting row locks. */
+static inline bool kl_lock_modes_conflict(enum kl_lock_mode a, enum kl_lock_mode b) { return a + b >= KL_LOCK_UPDATE; }
+/* The action for a row that another transaction has locked, in order of precedence among several clauses. */
+enum kl_lock_wait { KL_LOCK_WAIT, KL_LOCK_SKIP, KL_LOCK_NOWAIT };
+/* A locking clause, such as FOR UPDATE, for one table of a query. */
+struct kl_row_lock {
+    struct kl_table *table;
+    const struct kl_expr *seq; /* the _seq of the table's row; NULL if an outer join found no row */
+    enum kl_lock_mode mode;
+    enum kl_lock_wait wait;
+    /* selects the rows that the caller may update; NULL if the table's policies do not apply to the caller */
+    const struct kl_policy_filter *update_policy_filter;
+};
+/* The engine's interface for locking rows. */
+struct kl_row_locker {
+    /* Locks the row version `seq`. If another transaction has locked it, sets *ret_skipped for KL_LOCK_SKIP, and
+     * otherwise returns an error. */
+    enum kl_rc (*lock)(struct kl_row_locker *locker, const struct kl_row_lock *clause, int64_t seq, struct kl_eval *ev,
+        bool *ret_skipped, struct kl_err *err);
+};
+
 struct kl_select {
     /* The columns that the source must deliver: slot i of a row holds table column slots[i], which may also be
      * KL_COL_SEQ or KL_COL_DELETED. */
@@ -73,6 +98,10 @@ struct kl_select {
     /* LIMIT and OFFSET, or NULL if absent. Neither reads a row. A NULL value means no limit, and a negative value fails
      * with KL_E_EXEC. */
     const struct kl_expr *limit, *offset;
+    /* Locks that are taken for each row after sorting, and before OFFSET and LIMIT count it. A query with locks has no
+     * aggregates or stages. */
+    const struct kl_row_lock *locks;
+    size_t n_locks;
     /* In a plan with join steps (plan/step.h), the steps fill the row. Then n_slots is their total, `slots` is NULL,
      * and lazy filling applies to the slots of the last step. A query without FROM has no steps. */
     const struct kl_step *steps;

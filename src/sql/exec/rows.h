@@ -37,8 +37,8 @@ struct kl_sort_row {
     size_t size;          /* bytes accounted for this row, including allocation overhead */
     struct kl_val vals[]; /* sort keys, then output values, followed by the bytes that they borrow */
 };
-/* Initializes a sorter for the ORDER BY keys and output columns of sel. Memory is limited to max_bytes and accounted to
- * `charge`, which may be NULL. */
+/* Initializes a sorter for the ORDER BY keys and output columns of sel, which are followed by one _seq per lock. Memory
+ * is limited to max_bytes and accounted to `charge`, which may be NULL. */
 void kl_sorter__init(
     struct kl_sorter *s, const struct kl_select *sel, uint64_t bound, size_t max_bytes, struct kl_charge *charge);
 /* Frees the sorter's rows. */

@@ -65,9 +65,15 @@ static enum kl_rc eval_count(const struct run *r, const struct kl_expr *e, const
     return KL_OK;
 }
 
-/* Returns the number of leading rows that the result needs: OFFSET + LIMIT, or UINT64_MAX for all. */
+/* Returns the number of leading rows that the result needs: OFFSET + LIMIT, or UINT64_MAX for all. SKIP LOCKED may need
+ * any number of rows. */
 static uint64_t rows_needed(const struct run *r) {
     uint64_t n;
+    for (size_t i = 0; i < r->sel->n_locks && r->ev->row_locker != NULL; i++) {
+        if (r->sel->locks[i].wait == KL_LOCK_SKIP) {
+            return UINT64_MAX;
+        }
+    }
     return r->limit == UINT64_MAX || __builtin_add_overflow(r->limit, r->offset, &n) ? UINT64_MAX : n;
 }
 
@@ -147,6 +153,27 @@ static enum kl_rc fill(struct run *r, size_t from, size_t to, struct kl_err *err
     return r->src->fill(r->src, from, to, r->row, err);
 }
 
+/* Evaluates the _seq of each row to lock, and stores these values after the output columns in r->out. */
+static enum kl_rc project_seqs(struct run *r, struct kl_err *err) {
+    for (size_t i = 0; i < r->sel->n_locks; i++) {
+        KL_TRY(kl_expr_eval(r->sel->locks[i].seq, r->ev, &r->out[r->sel->n_output + i], err));
+    }
+    return KL_OK;
+}
+
+/* Locks the table rows of a result row, whose values are `out`. Sets *ret_skipped if SKIP LOCKED omits the row. */
+static enum kl_rc lock_row(struct run *r, const struct kl_val *out, bool *ret_skipped, struct kl_err *err) {
+    struct kl_row_locker *locker = r->ev->row_locker;
+    *ret_skipped = false;
+    for (size_t i = 0; i < r->sel->n_locks && locker != NULL && !*ret_skipped; i++) {
+        const struct kl_val *seq = &out[r->sel->n_output + i];
+        if (!seq->null) {
+            KL_TRY(locker->lock(locker, &r->sel->locks[i], seq->i, r->ev, ret_skipped, err));
+        }
+    }
+    return KL_OK;
+}
+
 static enum kl_rc project(struct run *r, struct kl_err *err) {
     for (size_t i = 0; i < r->sel->n_output; i++) {
         KL_TRY(kl_expr_eval(r->sel->output[i], r->ev, &r->out[i], err));
@@ -183,11 +210,16 @@ static enum kl_rc run_stream(struct run *r, struct kl_err *err) {
     uint64_t skipped = 0;
     enum kl_rc rc = KL_OK;
     while (r->sent < r->limit && (rc = next_match(r, err)) == KL_OK) {
-        if (skipped < r->offset) {
-            skipped++;
+        bool is_locked = false;
+        if (skipped >= r->offset || r->sel->n_locks > 0) {
+            KL_TRY(fill(r, r->sel->n_filter_slots, r->sel->n_slots, err));
+            KL_TRY(project_seqs(r, err));
+            KL_TRY(lock_row(r, r->out, &is_locked, err));
+        }
+        if (is_locked || skipped < r->offset) {
+            skipped += !is_locked;
             continue;
         }
-        KL_TRY(fill(r, r->sel->n_filter_slots, r->sel->n_slots, err));
         KL_TRY(project(r, err));
         KL_TRY(send(r, r->out, err));
     }
@@ -239,6 +271,7 @@ static enum kl_rc fill_sorter(struct run *r, struct kl_sorter *s, struct kl_err 
         }
         KL_TRY(fill(r, r->sel->n_order_slots, r->sel->n_slots, err));
         KL_TRY(project(r, err));
+        KL_TRY(project_seqs(r, err));
         KL_TRY(kl_sorter__add(s, r->keys, r->out, err));
         if (ordered && r->sel->n_presorted == 0) {
             /* With presorted input, narrowing the source's range would hide the row that ends the scan. */
@@ -254,11 +287,18 @@ static enum kl_rc send_sorted(struct run *r, struct kl_sorter *s, struct kl_err 
         narrow_reads(r, s->n_keys > 0 ? s->rows[s->n - 1]->vals : NULL);
     }
     KL_TRY(begin(r, err));
-    for (uint64_t i = r->offset; i < s->n && r->sent < r->limit; i++) {
-        if (r->sent % CHECK_EVERY == 0) {
+    for (uint64_t i = 0, skipped = 0; i < s->n && r->sent < r->limit; i++) {
+        const struct kl_val *out = s->rows[i]->vals + s->n_keys;
+        bool is_locked;
+        if (i % CHECK_EVERY == 0) {
             KL_TRY(kl_deadline_check(&r->limits->until, err));
         }
-        KL_TRY(send(r, s->rows[i]->vals + s->n_keys, err));
+        KL_TRY(lock_row(r, out, &is_locked, err));
+        if (is_locked || skipped < r->offset) {
+            skipped += !is_locked;
+            continue;
+        }
+        KL_TRY(send(r, out, err));
     }
     r->sink->end(r->sink, r->sent);
     return KL_OK;
@@ -282,7 +322,7 @@ static enum kl_rc run_sorted(struct run *r, struct kl_err *err) {
 
 static enum kl_rc run_rows(struct run *r, struct kl_err *err) {
     uint64_t skipped = 0;
-    if (r->sel->n_order == 0 && r->offset > 0 && r->limit > 0 && r->src->skip != NULL) {
+    if (r->sel->n_order == 0 && r->offset > 0 && r->limit > 0 && r->src->skip != NULL && r->sel->n_locks == 0) {
         KL_TRY(r->src->skip(r->src, r->offset, &skipped, err));
         r->offset -= skipped;
     }
@@ -397,7 +437,7 @@ static enum kl_rc run_query(struct run *r, struct kl_err *err) {
         eval_count(r, sel->offset, "OFFSET", KL_STATE_INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, 0, &r->offset, err));
     r->row = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, row_width(sel) + 1);
     r->keys = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, sel->n_order + 1);
-    r->out = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, sel->n_output + 1);
+    r->out = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, sel->n_output + sel->n_locks + 1);
     if (!r->row || !r->keys || !r->out) {
         return kl_sql__no_memory(err);
     }

@@ -15,7 +15,7 @@ void kl_sorter__init(
     *s = (struct kl_sorter){
         .order = sel->order,
         .n_keys = sel->n_order,
-        .n_out = sel->n_output,
+        .n_out = sel->n_output + sel->n_locks,
         .bound = bound,
         .max_bytes = max_bytes,
         .in_order = true,

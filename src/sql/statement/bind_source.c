@@ -357,31 +357,6 @@ static enum kl_rc assigned_output(
     return *ret ? KL_OK : kl_sql__no_memory(err);
 }
 
-/* Returns the alias or name of a FROM item, or NULL if it has none or is a join. */
-static const char *item_name(const PgQuery__Node *n) {
-    switch (n->node_case) {
-    case PG_QUERY__NODE__NODE_RANGE_VAR:
-        return n->range_var->alias ? n->range_var->alias->aliasname : n->range_var->relname;
-    case PG_QUERY__NODE__NODE_RANGE_SUBSELECT:
-        return n->range_subselect->alias ? n->range_subselect->alias->aliasname : NULL;
-    case PG_QUERY__NODE__NODE_RANGE_FUNCTION:
-        return n->range_function->alias ? n->range_function->alias->aliasname : NULL;
-    default:
-        return NULL;
-    }
-}
-
-static bool has_name(const PgQuery__Node *n, const char *name) {
-    while (n && n->node_case == PG_QUERY__NODE__NODE_JOIN_EXPR) {
-        if (n->join_expr->rarg && has_name(n->join_expr->rarg, name)) {
-            return true;
-        }
-        n = n->join_expr->larg;
-    }
-    const char *item = n ? item_name(n) : NULL;
-    return item && kl_pg__same_name(item, name);
-}
-
 enum kl_rc kl_sql__change_source(struct kl_binder *b, const struct kl_change_parts *parts, const uint16_t *set_cols,
     PgQuery__SelectStmt **ret, struct kl_err *err) {
     PgQuery__SelectStmt *s = KL_ARENA_NEW(b->eb.arena, PgQuery__SelectStmt);
@@ -399,7 +374,7 @@ enum kl_rc kl_sql__change_source(struct kl_binder *b, const struct kl_change_par
         return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < parts->n_from; i++) {
-        if (has_name(parts->from[i], rel)) {
+        if (kl_pg__has_item(parts->from[i], rel)) {
             return kl_fail_state(
                 err, KL_E_INVALID_SQL, KL_STATE_DUPLICATE_ALIAS, "table name \"%s\" specified more than once", rel);
         }

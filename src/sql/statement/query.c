@@ -39,11 +39,11 @@ static enum kl_rc bind_duck(const struct kl_sql_ctx *ctx, const struct kl_query_
 }
 
 /* Attaches a DuckDB plan as a fallback to a native plan with joins, subqueries or grouping, which may turn out to
- * process many rows. If DuckDB cannot run the query, the plan has no fallback. */
+ * process many rows. If DuckDB cannot run the query or would have to lock rows, the plan has no fallback. */
 static void add_duck_fallback(
     const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s, struct kl_plan *plan) {
     bool wanted = plan->n_steps > 0 || (plan->table != NULL && plan->select->stages != NULL);
-    if (!wanted || ctx->executor != KL_EXECUTOR_AUTO || in->internal || in->inferred != NULL) {
+    if (!wanted || plan->uses & KL_USES_LOCKS || ctx->executor != KL_EXECUTOR_AUTO || in->internal || in->inferred != NULL) {
         return;
     }
     struct kl_err ignored = {0};
@@ -83,7 +83,6 @@ enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_que
     if (kl_sql__is_vector_search(s)) {
         return kl_sql__plan_vector_search(ctx, in, s, plan, err);
     }
-    /* FOR UPDATE and FOR SHARE are ignored, because serializable transactions already provide their guarantees. */
     kl_sql__binder_init(&b, ctx, in, plan);
     if (kl_sql__selects_deleted(s) && !in->internal) {
         /* The query requests deleted rows that are still retained. Only the native executor can read them. */

@@ -194,6 +194,7 @@ static inline enum kl_rc h_open(struct harness *h, struct kl_err *err) {
         .max_param_bytes = 1 << 19,
         .deletion_grace_days = 30,
         .transaction_idle_ms = 300000,
+        .row_lock_idle_ms = 10000,
         .max_open_transactions = 32,
         .passwords = {8, 72, false, 4},
         .stream_max_rows = 10000,

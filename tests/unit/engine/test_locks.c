@@ -1,40 +1,148 @@
-/* Tests the limit on how long a transaction can keep other transactions waiting for a row lock. */
+/* Tests the row lock table: conflicts, queue order, deadlocks, time limits, and the locks of writer threads. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "engine/txn/internal.h"
-#include "engine/txn/locks.h"
+#include "engine/shard/locks.h"
+
+#define IDLE_MS 30000
 
 static int64_t now_ms = 100000;
+static struct kl__locks *locks;
+static struct kl__locker a, b, c; /* open transactions */
 
 static int64_t mono_ns(void *ctx) { return now_ms * 1000000; }
 
-/* Runs a statement that locks one row, and returns whether it acquired the lock. */
-static bool try_lock(struct kl__locker *me) {
-    static const struct kl__workspace ws;
-    static const struct kl_table table = {.id = 1, .type = KL_TABLE_SHARED};
+static int setup(void **state) {
+    locks = kl__locks_new(IDLE_MS);
+    a = b = c = (struct kl__locker){.locks = locks, .is_open = true};
+    return 0;
+}
+
+static int teardown(void **state) {
+    kl__locks_release(&a);
+    kl__locks_release(&b);
+    kl__locks_release(&c);
+    kl__locks_free(locks);
+    return 0;
+}
+
+static struct kl__lock row(uint64_t id, enum kl_lock_mode mode) { return (struct kl__lock){.id = id, .mode = mode}; }
+
+static bool acquires(struct kl__locker *me, uint64_t id, enum kl_lock_mode mode) {
+    return kl__lock_acquire(me, row(id, mode)) == KL_OK;
+}
+
+static bool is_granted(struct kl__locker *me) { return kl__lock_poll(me, NULL, NULL); }
+
+/* Requests a lock that is not available, and joins its queue. */
+static void wait_for(struct kl__locker *me, uint64_t id, enum kl_lock_mode mode) {
     struct kl_err err;
-    return kl__locks_begin(me, &ws) == KL_OK && kl__lock_row(me, &table, KL_SLICE_NONE, NULL, &err) == KL_OK;
+    assert_false(acquires(me, id, mode));
+    assert_int_equal(kl__lock_enqueue(me, &err), KL_OK);
+    assert_false(is_granted(me));
+}
+
+static void modes_conflict_as_in_postgresql(void **state) {
+    static const char *const table[] = {"...X", "..XX", ".XXX", "XXXX"};
+    for (enum kl_lock_mode held = KL_LOCK_KEY_SHARE; held <= KL_LOCK_UPDATE; held++) {
+        for (enum kl_lock_mode wanted = KL_LOCK_KEY_SHARE; wanted <= KL_LOCK_UPDATE; wanted++) {
+            assert_true(acquires(&a, 1, held));
+            assert_int_equal(acquires(&b, 1, wanted), table[held][wanted] == '.');
+            kl__locks_release(&a);
+            kl__locks_release(&b);
+        }
+    }
+}
+
+static void waiters_are_served_in_order(void **state) {
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
+    wait_for(&b, 1, KL_LOCK_UPDATE);
+    wait_for(&c, 1, KL_LOCK_UPDATE);
+    kl__locks_release(&a);
+    assert_false(acquires(&a, 1, KL_LOCK_UPDATE));
+    assert_false(is_granted(&c));
+    assert_true(is_granted(&b));
+    kl__locks_release(&b);
+    assert_true(is_granted(&c));
+}
+
+static void a_holder_passes_the_queue_but_a_newcomer_does_not(void **state) {
+    assert_true(acquires(&a, 1, KL_LOCK_SHARE));
+    wait_for(&b, 1, KL_LOCK_UPDATE);
+    assert_false(acquires(&c, 1, KL_LOCK_SHARE));
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
+}
+
+static void a_cycle_through_the_queue_order_is_resolved(void **state) {
+    assert_true(acquires(&a, 1, KL_LOCK_SHARE));
+    assert_true(acquires(&c, 2, KL_LOCK_UPDATE));
+    wait_for(&b, 1, KL_LOCK_UPDATE);
+    wait_for(&c, 1, KL_LOCK_SHARE);
+    wait_for(&a, 2, KL_LOCK_UPDATE);
+    now_ms += 1001;
+    assert_true(is_granted(&c));
+}
+
+static void a_deadlock_fails_the_transaction_that_completes_it(void **state) {
+    struct kl_err err;
+    assert_true(acquires(&a, 1, KL_LOCK_SHARE));
+    assert_true(acquires(&b, 1, KL_LOCK_SHARE));
+    assert_true(acquires(&c, 2, KL_LOCK_UPDATE));
+    wait_for(&c, 1, KL_LOCK_UPDATE);
+    assert_false(acquires(&b, 2, KL_LOCK_SHARE));
+    assert_int_equal(kl__lock_enqueue(&b, &err), KL_E_CONFLICT);
+    assert_string_equal(kl_err_sqlstate(&err, KL_E_CONFLICT), "40P01");
+}
+
+static void a_statement_outside_a_transaction_yields_in_a_deadlock(void **state) {
+    b.is_open = false;
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
+    assert_true(acquires(&b, 2, KL_LOCK_UPDATE));
+    wait_for(&b, 1, KL_LOCK_UPDATE);
+    wait_for(&a, 2, KL_LOCK_UPDATE);
+    now_ms += 1001;
+    assert_false(is_granted(&b));
+    assert_true(is_granted(&a));
+}
+
+static void a_savepoint_releases_only_later_locks(void **state) {
+    assert_true(acquires(&a, 1, KL_LOCK_SHARE));
+    size_t saved = a.n_locks;
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
+    assert_true(acquires(&a, 2, KL_LOCK_UPDATE));
+    kl__locks_release_after(&a, saved);
+    assert_true(acquires(&b, 2, KL_LOCK_UPDATE));
+    assert_true(acquires(&b, 1, KL_LOCK_SHARE));
+    assert_false(acquires(&b, 1, KL_LOCK_UPDATE));
+}
+
+static void an_idle_holder_loses_its_lock_permanently(void **state) {
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
+    a.idle_since_ns = mono_ns(NULL);
+    now_ms += IDLE_MS;
+    assert_false(acquires(&b, 1, KL_LOCK_UPDATE));
+    now_ms++;
+    assert_true(acquires(&b, 1, KL_LOCK_UPDATE));
+    a.idle_since_ns = 0;
+    assert_false(acquires(&a, 1, KL_LOCK_UPDATE));
 }
 
 /* Returns whether a transaction keeps its row lock after another has waited for longer than KL__LOCK_CONTENDED_MS. */
 static bool keeps_contended_lock(bool is_limited) {
-    struct kl__locks *locks = kl__locks_new();
-    struct kl__locker holder = {.locks = locks, .is_limited = is_limited},
-                      waiter = {.locks = locks, .is_limited = true};
-    assert_true(try_lock(&holder));
+    a.is_limited = is_limited;
+    b.is_limited = true;
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
     now_ms += 60000; /* the time limit for holding the lock runs only while another transaction is waiting */
-    assert_false(try_lock(&waiter));
+    wait_for(&b, 1, KL_LOCK_UPDATE);
     now_ms += KL__LOCK_CONTENDED_MS;
-    assert_false(try_lock(&waiter));
+    assert_false(is_granted(&b));
     now_ms++;
-    bool keeps = !try_lock(&waiter);
-    kl__locks_release(&holder);
-    kl__locks_release(&waiter);
-    kl__locks_free(locks);
+    bool keeps = !is_granted(&b);
+    kl__locks_release(&a);
+    kl__locks_release(&b);
     return keeps;
 }
 
@@ -44,25 +152,78 @@ static void only_a_user_loses_a_contended_lock(void **state) {
 }
 
 static void users_cannot_pass_a_lock_around(void **state) {
-    struct kl__locks *locks = kl__locks_new();
-    struct kl__locker first = {.locks = locks, .is_limited = true}, second = first, service = {.locks = locks};
-    assert_true(try_lock(&first));
-    assert_false(try_lock(&service));
+    a.is_limited = b.is_limited = true;
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
+    wait_for(&b, 1, KL_LOCK_UPDATE);
+    wait_for(&c, 1, KL_LOCK_UPDATE);
     now_ms += KL__LOCK_CONTENDED_MS - 1;
-    kl__locks_release(&first);
-    assert_true(try_lock(&second));
-    assert_false(try_lock(&service));
+    kl__locks_release(&a);
+    assert_true(is_granted(&b));
+    assert_false(is_granted(&c));
     now_ms += 2;
-    assert_true(try_lock(&service));
-    kl__locks_release(&second);
-    kl__locks_release(&service);
-    kl__locks_free(locks);
+    assert_true(is_granted(&c));
 }
+
+static void a_transaction_waits_for_a_batch_that_took_no_locks(void **state) {
+    struct kl__batch_locks batch = {.locker.locks = locks};
+    uint16_t shard = 0;
+    assert_false(kl__batch_needs_locks(&batch, 7));
+    assert_int_equal(kl__lock_acquire(&a, (struct kl__lock){.id = 1, .stripe = 7, .shard = 3}), KL_OK);
+    assert_true(kl__locks_next_unsettled(&a, &shard));
+    assert_int_equal(shard, 3);
+    assert_false(kl__locks_next_unsettled(&a, &shard));
+    assert_true(kl__batch_needs_locks(&batch, 7));
+    kl__batch_unlock(&batch);
+    assert_true(kl__batch_needs_locks(&batch, 7));
+    assert_int_equal(kl__lock_acquire(&b, (struct kl__lock){.id = 2, .stripe = 7, .shard = 3}), KL_OK);
+    assert_false(kl__locks_next_unsettled(&b, &shard));
+    kl__batch_unlock(&batch);
+}
+
+static void writes_outside_transactions_share_a_lock(void **state) {
+    struct kl__batch_locks batch = {.locker.locks = locks};
+    struct kl_err err;
+    b.is_open = c.is_open = false;
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
+    for (struct kl__locker *me = &b; me != NULL; me = me == &b ? &c : NULL) {
+        assert_int_equal(kl__batch_lock(&batch, me, row(1, KL_LOCK_UPDATE)), KL_E_LOCKED);
+        assert_int_equal(kl__lock_enqueue(me, &err), KL_OK);
+    }
+    kl__locks_release(&a);
+    assert_true(is_granted(&b) && is_granted(&c));
+    assert_int_equal(kl__batch_lock(&batch, &b, row(2, KL_LOCK_UPDATE)), KL_OK);
+    assert_int_equal(kl__batch_lock(&batch, &c, row(2, KL_LOCK_UPDATE)), KL_OK);
+    assert_false(acquires(&a, 2, KL_LOCK_SHARE));
+    kl__batch_unlock(&batch);
+    assert_true(acquires(&a, 2, KL_LOCK_SHARE));
+}
+
+static void a_locker_at_its_limit_still_respects_other_locks(void **state) {
+    for (uint64_t id = 1; id <= KL__LOCKS_MAX + 1; id++) {
+        assert_true(acquires(&a, id, KL_LOCK_UPDATE));
+    }
+    assert_int_equal(a.n_locks, KL__LOCKS_MAX);
+    assert_true(acquires(&b, 0, KL_LOCK_UPDATE));
+    wait_for(&a, 0, KL_LOCK_UPDATE);
+}
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(only_a_user_loses_a_contended_lock),
-        cmocka_unit_test(users_cannot_pass_a_lock_around),
+        TEST(modes_conflict_as_in_postgresql),
+        TEST(waiters_are_served_in_order),
+        TEST(a_holder_passes_the_queue_but_a_newcomer_does_not),
+        TEST(a_cycle_through_the_queue_order_is_resolved),
+        TEST(a_deadlock_fails_the_transaction_that_completes_it),
+        TEST(a_statement_outside_a_transaction_yields_in_a_deadlock),
+        TEST(a_savepoint_releases_only_later_locks),
+        TEST(an_idle_holder_loses_its_lock_permanently),
+        TEST(only_a_user_loses_a_contended_lock),
+        TEST(users_cannot_pass_a_lock_around),
+        TEST(a_transaction_waits_for_a_batch_that_took_no_locks),
+        TEST(writes_outside_transactions_share_a_lock),
+        TEST(a_locker_at_its_limit_still_respects_other_locks),
     };
     kl_clock_set_ops(&(struct kl_clock_ops){.mono_ns = mono_ns});
     return cmocka_run_group_tests(tests, NULL, NULL);

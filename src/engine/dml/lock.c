@@ -1,0 +1,69 @@
+/* Takes the row locks (shard/locks.h) of INSERT, UPDATE and DELETE. When a lock is acquired depends on the statement:
+ *
+ *   on a writer thread                        immediately, until the batch has been committed
+ *   in an open READ COMMITTED transaction     immediately, until the transaction ends
+ *   in any other workspace                    when the workspace is committed */
+#include "engine/dml/dml.h"
+
+enum kl_rc kl__row_lock_key(const struct kl_table *t, const struct kl_scope *scope, const struct kl_row_head *head,
+    const struct kl_val *row, struct kl_buf *tmp, enum kl_cf *ret_cf, struct kl_key *ret, struct kl_err *err) {
+    struct kl_val pk[KL_PK_COLS_MAX];
+    if (t->n_pk == 0) {
+        *ret_cf = KL_CF_ROW;
+        kl_key_row(ret, scope, t->id, head->origin_seq != 0 ? head->origin_seq : head->seq);
+        return KL_OK;
+    }
+    for (size_t i = 0; i < t->n_pk; i++) {
+        pk[i] = row[t->pk[i]];
+    }
+    kl_buf_clear(tmp);
+    KL_TRY(kl_pk_encode(pk, t->n_pk, tmp, err));
+    *ret_cf = KL_CF_PK;
+    kl_key_pk(ret, scope, t->id, kl_buf_view(tmp));
+    return KL_OK;
+}
+
+/* Returns false if the statement can write to the table without locks. */
+static bool needs_locks(const struct kl__dml *d, const struct kl_table *t) {
+    if (d->cmd->ctx->locker == NULL || t->type == KL_TABLE_STREAM) {
+        return false;
+    }
+    return d->w->kind == KL__PRIVATE || kl__batch_needs_locks(&d->w->locks, kl__lock_stripe(&d->scope, t->id));
+}
+
+enum kl_rc kl__dml_lock(
+    struct kl__dml *d, const struct kl_table *t, enum kl_cf cf, const struct kl_key *key, enum kl_lock_mode mode) {
+    const struct kl__context *ctx = d->cmd->ctx;
+    struct kl__writer *w = d->w;
+    if (!needs_locks(d, t)) {
+        return KL_OK;
+    }
+    struct kl__lock lock = kl__lock_of(w->engine->locks, &d->scope, t->id, cf, kl_key_view(key), mode);
+    if (w->kind == KL__ON_WRITER) {
+        return kl__batch_lock(&w->locks, ctx->locker, lock);
+    }
+    /* The commit also checks a lock that is acquired now, because the transaction may lose it. */
+    KL_GROW(w->commit_locks, w->cap_commit_locks, w->n_commit_locks + 1);
+    w->commit_locks[w->n_commit_locks++] = lock;
+    return ctx->holds_locks ? kl__lock_acquire(ctx->locker, lock) : KL_OK;
+}
+
+enum kl_rc kl__dml_lock_row(
+    struct kl__dml *d, const struct kl_row_head *head, const struct kl_val *row, enum kl_lock_mode mode) {
+    struct kl_key key;
+    enum kl_cf cf;
+    if (!needs_locks(d, d->t)) {
+        return KL_OK;
+    }
+    KL_TRY(kl__row_lock_key(d->t, &d->scope, head, row, &d->w->pk, &cf, &key, d->err));
+    /* A row without a primary key that this transaction inserted is invisible to others. */
+    bool is_own = cf == KL_CF_ROW && head->origin_seq >= KL_PROVISIONAL_SEQ;
+    return is_own ? KL_OK : kl__dml_lock(d, d->t, cf, &key, mode);
+}
+
+enum kl_rc kl__dml_keep_row(struct kl__dml *d, const struct kl_row_head *head) {
+    if (!d->cmd->ctx->holds_locks) {
+        return KL_OK;
+    }
+    return d->w->record_locked_row(d->w, d->t, d->user, head, KL_LOCK_NO_KEY_UPDATE, d->err);
+}

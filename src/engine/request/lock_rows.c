@@ -1,0 +1,100 @@
+/* Locks the rows that a query with FOR UPDATE or FOR SHARE returns. The executor calls this code for each row, after
+ * sorting and before LIMIT counts the row. */
+#include "engine/request/txn.h"
+#include "engine/scan/tiers.h"
+
+struct locking {
+    struct kl__txn *x;
+    const struct kl_row_lock *clause;
+    struct kl_eval *ev;
+    struct kl_scope scope;
+    bool is_skipped;
+};
+
+bool kl__plan_locks_rows(const struct kl_plan *p) {
+    const struct kl_plan *query = kl__is_dml(p) ? p->write->query : p;
+    return query != NULL && query->uses & KL_USES_LOCKS;
+}
+
+bool kl__statement_takes_locks(const struct kl__stmt *s) {
+    const struct kl_plan *p = s->bound.plan, *query = kl__is_dml(p) ? p->write->query : p;
+    /* An agent's reads must not delay writers, and its writes are serializable without locks. */
+    return kl__plan_locks_rows(p) && query->kind == KL_PLAN_SELECT && s->bound.explain == KL_EXPLAIN_NONE &&
+           s->bound.as_of_us == 0 && s->session.agent == NULL;
+}
+
+/* Sets *ret to whether the caller may update the row. Other callers must not be able to block its writers. */
+static enum kl_rc may_update(const struct locking *l, const struct kl_val *row, bool *ret, struct kl_err *err) {
+    const struct kl__run *r = l->x->run;
+    const struct kl_table *t = l->clause->table;
+    if (l->clause->update_policy_filter == NULL) {
+        *ret = kl_auth_may_write(kl_auth_role_for_table(r->ctx.session, t), t, NULL) == KL_OK;
+        return KL_OK;
+    }
+    struct kl_eval ev = *l->ev;
+    ev.row = row;
+    ev.subqueries = &r->policy_state->subqueries;
+    return kl_policy_filter_test(l->clause->update_policy_filter, &ev, ret, err);
+}
+
+/* Decodes the columns of a row that its lock and the UPDATE policies need, into an array in the arena. */
+static enum kl_rc decode_row(
+    const struct locking *l, const struct kl_row_view *view, struct kl_val **ret, struct kl_err *err) {
+    const struct kl_table *t = l->clause->table;
+    struct kl_val *row = *ret = KL_ARENA_ARRAY(l->ev->arena, struct kl_val, t->n_cols + 1);
+    if (row == NULL) {
+        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
+    }
+    for (unsigned i = 0; i < t->n_cols; i++) {
+        if (t->cols[i].pk_pos != 0 || l->clause->update_policy_filter != NULL) {
+            KL_TRY(kl_table_get(t, view, i, l->ev->arena, &row[i]));
+        }
+    }
+    return KL_OK;
+}
+
+/* Locks a stored row, and makes the transaction depend on this version of it. If the caller may not update the row, it
+ * is not locked, so a concurrent change fails the transaction instead. */
+static enum kl_rc lock_stored_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
+    struct locking *l = ctx;
+    struct kl__run *r = l->x->run;
+    struct kl_table *t = l->clause->table;
+    struct kl_row_view view;
+    struct kl_val *row;
+    struct kl_key key;
+    enum kl_cf cf;
+    bool may_lock;
+    if (kl_table_open_row(t, bytes, seq, &view) != KL_OK) {
+        return kl_fail(err, KL_E_CORRUPT, "row %lld of table \"%s\" is corrupt", (long long)seq, t->qualified.ptr);
+    }
+    KL_TRY(decode_row(l, &view, &row, err));
+    KL_TRY(may_update(l, row, &may_lock, err));
+    KL_TRY(kl__row_lock_key(t, &l->scope, &view.head, row, &r->writer->pk, &cf, &key, err));
+    struct kl__lock lock = kl__lock_of(r->e->locks, &l->scope, t->id, cf, kl_key_view(&key), l->clause->mode);
+    enum kl_rc rc = may_lock ? kl__lock_acquire(r->ctx.locker, lock) : KL_OK;
+    if (rc == KL_OK) {
+        return r->writer->record_locked_row(r->writer, t, r->ctx.session->user, &view.head, l->clause->mode, err);
+    }
+    if (l->clause->wait == KL_LOCK_NOWAIT) {
+        return kl_fail_state(
+            err, KL_E_EXEC, KL_STATE_LOCK_NOT_AVAILABLE, "could not obtain lock on row in relation \"%s\"", t->name);
+    }
+    l->is_skipped = l->clause->wait == KL_LOCK_SKIP;
+    return l->is_skipped ? KL_OK : rc;
+}
+
+enum kl_rc kl__txn_lock_row(struct kl_row_locker *locker, const struct kl_row_lock *clause, int64_t seq,
+    struct kl_eval *ev, bool *ret_skipped, struct kl_err *err) {
+    struct kl__txn *x = KL_CONTAINER_OF(locker, struct kl__txn, row_locker);
+    const struct kl__run *r = x->run;
+    struct locking l = {x, clause, ev, kl_table_scope(clause->table, r->ctx.session->user, r->e->user_shards), false};
+    const struct kl__partition at = {
+        .engine = r->e, .table = clause->table, .scope = l.scope, .snap = r->snap, .until = &r->ctx.until};
+    struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+    if (seq < KL_PROVISIONAL_SEQ) { /* a row that the transaction has written was locked by that write */
+        KL_TRY(kl__visit_row_at(&at, seq, lock_stored_row, &l, err));
+    }
+    kl_arena_rewind(ev->arena, mark);
+    *ret_skipped = l.is_skipped;
+    return KL_OK;
+}

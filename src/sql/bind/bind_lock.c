@@ -1,0 +1,170 @@
+/* Binds the locking clauses of a SELECT: FOR UPDATE, FOR NO KEY UPDATE, FOR SHARE and FOR KEY SHARE. */
+#include "sql/bind/scope.h"
+#include "sql/exec/stages.h"
+
+static const char *const clause_names[] = {
+    [KL_LOCK_KEY_SHARE] = "FOR KEY SHARE",
+    [KL_LOCK_SHARE] = "FOR SHARE",
+    [KL_LOCK_NO_KEY_UPDATE] = "FOR NO KEY UPDATE",
+    [KL_LOCK_UPDATE] = "FOR UPDATE",
+};
+
+static enum kl_lock_mode mode_of(const PgQuery__LockingClause *c) {
+    switch (c->strength) {
+    case PG_QUERY__LOCK_CLAUSE_STRENGTH__LCS_FORKEYSHARE:
+        return KL_LOCK_KEY_SHARE;
+    case PG_QUERY__LOCK_CLAUSE_STRENGTH__LCS_FORSHARE:
+        return KL_LOCK_SHARE;
+    case PG_QUERY__LOCK_CLAUSE_STRENGTH__LCS_FORNOKEYUPDATE:
+        return KL_LOCK_NO_KEY_UPDATE;
+    default:
+        return KL_LOCK_UPDATE;
+    }
+}
+
+static enum kl_lock_wait wait_of(const PgQuery__LockingClause *c) {
+    switch (c->wait_policy) {
+    case PG_QUERY__LOCK_WAIT_POLICY__LockWaitSkip:
+        return KL_LOCK_SKIP;
+    case PG_QUERY__LOCK_WAIT_POLICY__LockWaitError:
+        return KL_LOCK_NOWAIT;
+    default:
+        return KL_LOCK_WAIT;
+    }
+}
+
+/* Returns the construct because of which the result rows of s do not correspond to table rows, or NULL. */
+static const char *find_combining(const PgQuery__SelectStmt *s) {
+    if (s->larg != NULL) {
+        return "UNION/INTERSECT/EXCEPT";
+    }
+    if (s->n_distinct_clause > 0) {
+        return "DISTINCT clause";
+    }
+    if (s->n_group_clause > 0 || s->having_clause != NULL) {
+        return s->n_group_clause > 0 ? "GROUP BY clause" : "HAVING clause";
+    }
+    for (size_t i = 0; i < s->n_target_list; i++) {
+        const PgQuery__Node *val = s->target_list[i]->res_target->val;
+        if (kl_pg__any(val, kl_pg__is_window_call)) {
+            return "window functions";
+        }
+        if (kl_sql__has_aggregate(val)) {
+            return "aggregate functions";
+        }
+    }
+    return NULL;
+}
+
+enum kl_rc kl_sql__check_locking(const PgQuery__SelectStmt *s, struct kl_err *err) {
+    for (size_t i = 0; i < s->n_locking_clause; i++) {
+        const PgQuery__LockingClause *c = s->locking_clause[i]->locking_clause;
+        const char *clause = clause_names[mode_of(c)], *combining = find_combining(s);
+        if (combining != NULL) {
+            return kl_fail(err, KL_E_UNSUPPORTED, "%s is not allowed with %s", clause, combining);
+        }
+        for (size_t k = 0; k < c->n_locked_rels; k++) {
+            const char *name = c->locked_rels[k]->range_var->relname;
+            size_t item = 0;
+            while (item < s->n_from_clause && !kl_pg__has_item(s->from_clause[item], name)) {
+                item++;
+            }
+            if (item == s->n_from_clause) {
+                return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_UNDEFINED_TABLE,
+                    "relation \"%s\" in %s clause not found in FROM clause", name, clause);
+            }
+        }
+    }
+    return KL_OK;
+}
+
+/* Sets the mode and wait policy in *ret from the clauses that apply to the FROM item `name`. As in PostgreSQL, the
+ * strictest of each wins. Returns false if no clause applies. */
+static bool merge_clauses(const PgQuery__SelectStmt *s, const char *name, struct kl_row_lock *ret) {
+    bool is_locked = false;
+    *ret = (struct kl_row_lock){0};
+    for (size_t i = 0; i < s->n_locking_clause; i++) {
+        const PgQuery__LockingClause *c = s->locking_clause[i]->locking_clause;
+        bool applies = c->n_locked_rels == 0;
+        for (size_t k = 0; name != NULL && k < c->n_locked_rels; k++) {
+            applies |= kl_pg__same_name(c->locked_rels[k]->range_var->relname, name);
+        }
+        if (applies) {
+            is_locked = true;
+            ret->mode = KL_MAX(ret->mode, mode_of(c));
+            ret->wait = KL_MAX(ret->wait, wait_of(c));
+        }
+    }
+    return is_locked;
+}
+
+static bool has_lockable_rows(const struct kl_table *t) {
+    return t != NULL && (t->type == KL_TABLE_USER || t->type == KL_TABLE_SHARED) && t->id < KL_ROWS_TABLE_BASE;
+}
+
+/* Appends a lock to `sel`, and binds the UPDATE policies of its table. */
+static enum kl_rc add_lock(struct kl_binder *b, struct kl_row_lock lock, struct kl_select *sel, struct kl_err *err) {
+    struct kl_row_lock *locks = KL_ARENA_ARRAY(b->eb.arena, struct kl_row_lock, sel->n_locks + 1);
+    if (locks == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    KL_TRY(kl_sql__bind_policy_filter(b->ctx, b->plan, lock.table, (struct kl_policy_use){KL_POLICY_UPDATE, false},
+        &lock.update_policy_filter, err));
+    for (size_t i = 0; i < sel->n_locks; i++) {
+        locks[i] = sel->locks[i];
+    }
+    locks[sel->n_locks++] = lock;
+    sel->locks = locks;
+    b->uses |= KL_USES_LOCKS;
+    return KL_OK;
+}
+
+/* Adds a lock for each table that a FROM item reads, which may be a flattened view or derived table. */
+static enum kl_rc lock_item(
+    struct kl_select_scope *s, const struct kl_scope_item *item, struct kl_row_lock lock, struct kl_select *sel) {
+    struct kl_planner *p = s->p;
+    for (unsigned i = 0; i < p->n_relations; i++) {
+        const struct kl_relation *r = p->relations[i];
+        struct kl_expr *seq;
+        if (!(item->lockable >> i & 1) || r->is_join || r->list != NULL) {
+            continue;
+        }
+        if (r->table == NULL) {
+            return kl_planner__decline(p, "locking the rows of this subquery");
+        }
+        if (has_lockable_rows(r->table)) {
+            KL_TRY(kl_planner__variable(p, r, r->table->n_cols, KL_TYPE(BIGINT), true, &seq));
+            lock.table = r->table;
+            lock.seq = seq;
+            KL_TRY(add_lock(&s->b, lock, sel, p->err));
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__bind_locks(
+    struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_select *sel, struct kl_err *err) {
+    struct kl_row_lock lock;
+    struct kl_expr *seq;
+    if (s->n_locking_clause == 0 || b->tombstones) {
+        return KL_OK;
+    }
+    KL_TRY(kl_sql__check_locking(s, err));
+    if (!kl_sql__preserves_rows(sel) || sel->stages != NULL) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "FOR UPDATE is not allowed with aggregate or window functions");
+    }
+    for (size_t i = 0; b->scope != NULL && i < b->scope->n_items; i++) {
+        if (merge_clauses(s, b->scope->items[i].name, &lock)) {
+            KL_TRY(lock_item(b->scope, &b->scope->items[i], lock, sel));
+        }
+    }
+    if (b->scope != NULL || !has_lockable_rows(b->table)) {
+        return KL_OK;
+    }
+    const PgQuery__RangeVar *v = s->from_clause[0]->range_var;
+    merge_clauses(s, v->alias != NULL ? v->alias->aliasname : v->relname, &lock);
+    KL_TRY(kl_sql__bind_slot(b, KL_COL_SEQ, &seq, err));
+    lock.table = b->table;
+    lock.seq = seq;
+    return add_lock(b, lock, sel, err);
+}
