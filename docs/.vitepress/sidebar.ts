@@ -12,7 +12,8 @@ const statements = readdirSync(join(root, 'docs/reference/sql'))
 const sections: [string, string, string[]][] = [
   ['Getting started', 'start', ['install', 'macos-windows', 'first-live-query', 'tutorial']],
   ['Concepts', 'concepts', [
-    'table-types', 'users-and-roles', 'live-queries', 'consistency', 'storage-tiers', 'limits', 'benchmarks',
+    'table-types', 'users-and-roles', 'live-queries', 'consistency', 'row-locks', 'storage-tiers', 'limits',
+    'benchmarks',
     'status',
   ]],
   ['Build applications', 'guides', [

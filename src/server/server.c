@@ -203,6 +203,7 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .transaction_timeout_ms = c->execution_transaction_timeout_ms,
         .transaction_idle_ms = c->execution_transaction_idle_ms,
         .row_lock_idle_ms = c->execution_row_lock_idle_ms,
+        .snapshot_max_age_ms = c->execution_snapshot_max_age_ms,
         .max_open_transactions = (unsigned)c->execution_max_open_transactions,
         .slow_statement_ms = c->logging_slow_statement_ms,
         .log_requests = (enum kl_log_requests)c->logging_requests,

@@ -182,6 +182,10 @@ void kl_store__reclaim_ranges(struct kl_store *s) {
 
 uint64_t kl_store_last_position(struct kl_store *s) { return rocksdb_get_latest_sequence_number(s->db); }
 
+void kl_store_recall_snapshots(struct kl_store *s) { s->snapshot_recalls++; }
+
+uint64_t kl_store_snapshot_recalls(struct kl_store *s) { return s->snapshot_recalls; }
+
 uint64_t kl_store_oldest_snapshot(struct kl_store *s) {
     uint64_t now =
         /* Read before the oldest snapshot, so that a snapshot taken in between cannot be older than the result. */

@@ -35,6 +35,7 @@ struct kl_store {
     _Atomic uint64_t range_position[KL_CF_COUNT]; /* position of the last range deletion that was counted */
     /* the last number assigned to a large commit (one that ingests table files); see bulk.c */
     _Atomic uint64_t last_bulk;
+    _Atomic uint64_t snapshot_recalls;
     /* false if the last call of kl_store_trim_log reported that the write-ahead log has no reader */
     atomic_bool log_has_reader;
     pthread_mutex_t retained_lock;

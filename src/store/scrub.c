@@ -115,6 +115,7 @@ static enum kl_rc pause_ms(int64_t ms, const _Atomic bool *stop, struct kl_err *
 
 static enum kl_rc wait_for_snapshots(struct kl_store *s, const _Atomic bool *stop, struct kl_err *err) {
     uint64_t position = kl_store_last_position(s);
+    kl_store_recall_snapshots(s);
     for (int64_t ms = 0; kl_store_oldest_snapshot(s) < position; ms += POLL_MS) {
         if (ms >= TIMEOUT_MS) {
             return kl_fail(err, KL_E_TIMEOUT, "timed out waiting for readers of the deleted data");

@@ -392,6 +392,11 @@ uint64_t kl_store_last_position(struct kl_store *s);
 /* Returns the position (RocksDB sequence number) of the oldest snapshot, or the last committed position if there is no
  * snapshot. */
 uint64_t kl_store_oldest_snapshot(struct kl_store *s);
+/* Requests the release of the long-lived snapshots that exist now, because deleted data must become unreadable. */
+void kl_store_recall_snapshots(struct kl_store *s);
+/* Returns the number of calls to kl_store_recall_snapshots. The holder of a long-lived snapshot reads it before taking
+ * the snapshot, and releases the snapshot soon after the number has changed. */
+uint64_t kl_store_snapshot_recalls(struct kl_store *s);
 
 /* ---- reading commits from the write-ahead log (tail.c) ---- */
 /* Returns the position that the next committed operation will have. Operations are numbered consecutively in commit

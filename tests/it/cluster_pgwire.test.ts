@@ -106,6 +106,25 @@ test('COPY, cursors and LISTEN work on a follower', async () => {
   [wire, other].forEach((w) => w.close());
 });
 
+test('statements that followers forward wait for row locks', async () => {
+  const wires = await Promise.all(Array.from({ length: 9 }, (_, i) => connect(nodes[i % nodes.length])));
+  const add = 'UPDATE contended SET n = n + 1';
+  await wires[0].rows('CREATE TABLE contended (id INT PRIMARY KEY, n INT); INSERT INTO contended VALUES (1, 0)');
+  await Promise.all(wires.map(async (wire, i) => {
+    for (let round = 0; round < 5; round++) {
+      await wire.rows(i % 2 ? add : `BEGIN; SELECT n FROM contended FOR UPDATE; ${add}; COMMIT`);
+    }
+  }));
+  const [holder, waiter] = await Promise.all(followers.map(connect));
+  assert.equal(await holder.value('BEGIN; SELECT n FROM contended FOR UPDATE'), '45');
+  await waiter.rows('SET lock_timeout = 30');
+  assert.deepEqual(await waiter.exec(add), ['E 55P03', 'Z I']);
+  assert.deepEqual((await waiter.exec(`BEGIN; SAVEPOINT s; ${add}`)).slice(-2), ['E 55P03', 'Z E']);
+  await holder.rows('COMMIT');
+  await waiter.rows(`ROLLBACK TO s; ${add}; COMMIT; DROP TABLE contended`);
+  [...wires, holder, waiter].forEach((w) => w.close());
+});
+
 test('an advisory lock has at most one holder in the cluster, even if the leader fails', async () => {
   const [atLeader, holder, other] = await Promise.all([leader, ...followers].map(connect));
   const tryLock = (wire: Wire, key: number) => wire.value(`SELECT pg_try_advisory_xact_lock(${key})`);

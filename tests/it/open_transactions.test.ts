@@ -141,6 +141,7 @@ test('a conflict with the read set is detected at the next statement or at COMMI
   assert.deepEqual(await c.rows('SELECT v FROM t.pool WHERE id = 50'), [['1']]);
   // Changes a row that is not in the transaction's read set.
   await root.message('UPDATE t.pool SET v = 7 WHERE id = 51');
+  await c.all('INSERT INTO t.pool VALUES (53, 0)');
   assert.deepEqual(await c.rows('SELECT v FROM t.pool WHERE id = 51'), [['7']]);
   await root.message(add);
   await c.fails('SELECT 1', '40001');

@@ -101,13 +101,6 @@ test('READ COMMITTED sees each commit; REPEATABLE READ fails if its read set cha
   assert.deepEqual(await a.exec(add(1)), ['E 40001', 'Z E']);
 });
 
-test('a statement outside a transaction waits for no lock, and is not overwritten', async () => {
-  await a.rows(`BEGIN; ${add(1)}`);
-  await b.rows(add(1, 10));
-  assert.deepEqual(await a.exec('COMMIT'), ['E 40001', 'Z I']);
-  assert.deepEqual(await a.rows(counters), [['10'], ['0']]);
-});
-
 test('transactions that update the same row wait for each other', async () => {
   const clients = await Promise.all(Array.from({ length: 40 }, () => connect()));
   await Promise.all(clients.map(async (wire, i) => {

@@ -34,7 +34,7 @@ struct kl__query {
     const _Atomic uint64_t *rows; /* number of rows that the request has produced so far */
     const _Atomic int *percent;   /* progress; NULL or -1 if unknown */
     _Atomic bool *cancelled;      /* flag that cancels the request */
-    _Atomic bool waits;           /* the request is waiting for a thread */
+    _Atomic bool waits;           /* the request is waiting for a thread or a row lock */
     _Atomic bool killed;
 };
 /* Cancels all requests of the user. */

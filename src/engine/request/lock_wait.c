@@ -38,9 +38,11 @@ static void check_wait(struct kl__run *r) {
     if (kl__lock_poll(r->ctx.locker, r->l->loop, r->rc == KL_OK ? &w->granted : NULL)) {
         r->rc = r->rc == KL_E_DECLINED ? KL_OK : r->rc;
     } else if (r->rc == KL_OK) {
+        r->query.waits = true;
         kl_loop_post_later(r->l->loop, &w->timer, POLL_MS);
         return;
     }
+    r->query.waits = false;
     w->then(r);
 }
 

@@ -383,8 +383,8 @@ void kl__open_commit(struct kl__run *r);
 bool kl__open_accepts_ddl(const struct kl__run *r, const struct kl__stmt *s);
 /* A unit of work that kl__open_step runs in the workspace of an open transaction. */
 typedef enum kl_rc kl__step_in_open(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err);
-/* Runs `step` inside r->open at the newest snapshot, and rolls back its changes if it fails. Called in the query
- * pool. */
+/* Runs `step`, which belongs to statement r->i, inside r->open, and rolls back its changes if it fails. Called in the
+ * query pool. */
 enum kl_rc kl__open_step(struct kl__run *r, kl__step_in_open *step, struct kl_err *err);
 
 #endif

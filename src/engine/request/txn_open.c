@@ -5,6 +5,8 @@
  * It fails with KL_E_CONFLICT at the next statement or at COMMIT, and the client must restart it. COMMIT follows the
  * same path as for other transactions (txn.c).
  *
+ * Until a serializable transaction writes or locks a row, it keeps its first snapshot instead, and cannot conflict.
+ *
  * At READ COMMITTED, the transaction avoids such conflicts by locking the rows that it changes (shard/locks.h). A
  * statement runs again if it had to wait for a lock, or if a row changed between its snapshot and taking the lock.
  *
@@ -53,7 +55,37 @@ static enum kl_rc to_conflict(enum kl_rc rc, struct kl_err *err) {
     return err->msg[0] == '\0' ? kl_fail(err, KL_E_CONFLICT, "%s", conflict_message) : KL_E_CONFLICT;
 }
 
-/* Runs `step` in the open transaction at the newest snapshot, and rolls back its changes if it fails. Also rolls them
+/* Returns true if the current statement can run at the snapshot of an earlier one. */
+static bool shares_snapshot(const struct kl__run *r) {
+    const struct kl__stmt *s = &r->stmts[r->i];
+    const struct kl_plan *p = s->bound.plan;
+    bool is_query = (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK) && !kl__statement_takes_locks(s);
+    return !r->open->read_committed && s->step == NULL && !kl__workspace_writes(r->open->ws) &&
+           (is_query || p->kind == KL_PLAN_LOCK || p->kind == KL_PLAN_SET_CONSTRAINTS);
+}
+
+/* Provides the snapshot for a statement: the earlier one if `shares` is true and it still exists, or else the newest.
+ * If the transaction cannot move to the newest snapshot, it cannot continue. */
+static enum kl_rc choose_snapshot(struct kl__run *r, bool shares, struct kl_err *err) {
+    struct kl__open_txn *t = r->open;
+    kl__open_expire_snapshot(t);
+    if (t->has_lost_snapshot && t->needs_snapshot) {
+        kl_fail_state(err, KL_E_EXEC, KL_STATE_SNAPSHOT_TOO_OLD,
+            "snapshot too old: it has exceeded its maximum age, or data in it has been erased");
+        kl_err_hint(err, "Run the transaction again. execution.snapshot_max_age_ms sets the maximum age.");
+        return KL_E_EXEC;
+    }
+    t->needs_snapshot = shares && (t->read_only || r->x->block.read_only);
+    t->has_lost_snapshot = false;
+    if (shares && kl__workspace_snapshot(t->ws) != NULL) {
+        return KL_OK;
+    }
+    kl__workspace_pause(t->ws);
+    kl__open_time_snapshot(t);
+    return to_conflict(kl__workspace_begin(t->ws, err), err);
+}
+
+/* Runs `step` in the open transaction, and rolls back its changes if it fails. Also rolls them
  * back, and sets *ret_outdated, if a row had already changed when the step locked it. */
 static enum kl_rc attempt_step(struct kl__run *r, kl__step_in_open *step, bool *ret_outdated, struct kl_err *err) {
     struct kl__workspace *ws = r->open->ws;
@@ -61,8 +93,8 @@ static enum kl_rc attempt_step(struct kl__run *r, kl__step_in_open *step, bool *
     uint64_t n_acquired = locker->n_acquired;
     *ret_outdated = false;
     kl_err_clear(err);
-    /* If the transaction cannot move to the newest snapshot, it cannot continue. */
-    KL_TRY(to_conflict(kl__workspace_begin(ws, err), err));
+    bool shares = shares_snapshot(r);
+    KL_TRY(choose_snapshot(r, shares, err));
     struct kl__savepoint before = kl__workspace_save(ws);
     struct kl__writer *w = r->writer = kl__workspace_enter(ws);
     struct kl__key_read *read_set = w->read_set;
@@ -85,7 +117,10 @@ static enum kl_rc attempt_step(struct kl__run *r, kl__step_in_open *step, bool *
     } else {
         kl__workspace_restore(ws, &before);
     }
-    kl__workspace_pause(ws);
+    /* A stale plan needs a newer snapshot, because its table or index has changed since this one. */
+    if (!shares || rc == KL_E_STALE_PLAN || kl__workspace_writes(ws)) {
+        kl__workspace_pause(ws);
+    }
     return rc;
 }
 

@@ -36,9 +36,18 @@ static void make_record(const struct kl__shard *s, const char *storage_id, const
     memcpy(ret->key + 3, &hash, 8);
 }
 
+/* Forgets when a garbage record was listed, because the record is being replaced or deleted. */
+static void forget_listing(struct kl_slice key) {
+    struct kl__cold *c = kl__writer_current()->engine->cold;
+    pthread_mutex_lock(&c->removed_lock);
+    kl_map_del(&c->listed, key);
+    pthread_mutex_unlock(&c->removed_lock);
+}
+
 void kl__garbage_put(struct kl__shard *s, const char *storage_id, const char *path) {
     struct record r;
     make_record(s, storage_id, path, &r);
+    forget_listing(kl_slice(r.key, sizeof(r.key)));
     kl_batch_put(s->batch, KL_CF_META, kl_slice(r.key, sizeof(r.key)), kl_buf_view(&r.value));
     kl_buf_deinit(&r.value);
 }
@@ -46,6 +55,7 @@ void kl__garbage_put(struct kl__shard *s, const char *storage_id, const char *pa
 void kl__garbage_drop(struct kl__shard *s, const char *storage_id, const char *path) {
     struct record r;
     make_record(s, storage_id, path, &r);
+    forget_listing(kl_slice(r.key, sizeof(r.key)));
     kl_batch_del(s->batch, KL_CF_META, kl_slice(r.key, sizeof(r.key)));
     kl_buf_deinit(&r.value);
 }
@@ -209,8 +219,9 @@ struct delete_record {
 };
 
 static enum kl_rc apply_delete_record(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    (void)w;
-    kl_batch_del(s->batch, KL_CF_META, KL_CONTAINER_OF(c, struct delete_record, awaited.cmd)->key);
+    struct kl_slice key = KL_CONTAINER_OF(c, struct delete_record, awaited.cmd)->key;
+    forget_listing(key);
+    kl_batch_del(s->batch, KL_CF_META, key);
     return KL_OK;
 }
 
@@ -294,6 +305,32 @@ static enum kl_rc remove_files(struct sweep *s, struct file *files, struct kl_er
     return rc;
 }
 
+/* Returns those of the files that no snapshot can read, because an earlier sweep listed them before the oldest snapshot
+ * was taken. Records the position `listed` for the new ones. Without this, overlapping long transactions would prevent
+ * the removal of any file. */
+static struct file *select_unreadable(struct kl_engine *e, struct file *files, uint64_t listed) {
+    struct kl__cold *c = e->cold;
+    uint64_t oldest = kl_store_oldest_snapshot(e->o.store);
+    struct file *unreadable = NULL;
+    pthread_mutex_lock(&c->removed_lock);
+    if (c->listed_first_id != e->first_id) { /* another leader may have replaced the records */
+        kl_map_clear(&c->listed);
+        c->listed_first_id = e->first_id;
+    }
+    for (struct file *f = files, *next; f != NULL; f = next) {
+        uint64_t first = (uintptr_t)kl_map_get(&c->listed, f->key);
+        next = f->next;
+        if (first != 0 && first <= oldest) {
+            f->next = unreadable;
+            unreadable = f;
+        } else if (first == 0 && c->listed.count < REMOVED_MAX) {
+            kl_map_put(&c->listed, f->key, (void *)(uintptr_t)listed);
+        }
+    }
+    pthread_mutex_unlock(&c->removed_lock);
+    return unreadable;
+}
+
 /* Lists the garbage files of one storage, or of all if storage_id is NULL. Then waits until no node has a snapshot that
  * could read them, and removes them. */
 static enum kl_rc clear_garbage(
@@ -308,11 +345,17 @@ static enum kl_rc clear_garbage(
     enum kl_rc rc = list_files(&s, &arena, &files, err);
     uint64_t listed = kl_store_last_position(e->o.store), index = e->cluster != NULL ? kl__stored_index(e) : 0;
     bool in_use = files != NULL && kl_store_oldest_snapshot(e->o.store) < listed;
-    for (int64_t waited = 0; in_use && waited < timeout_ms && !e->stopping; waited += POLL_MS) {
+    struct file *earlier = in_use && !wait ? select_unreadable(e, files, listed) : NULL;
+    if (in_use && wait) {
+        kl_store_recall_snapshots(e->o.store);
+    }
+    for (int64_t waited = 0; in_use && earlier == NULL && waited < timeout_ms && !e->stopping; waited += POLL_MS) {
         nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
         in_use = kl_store_oldest_snapshot(e->o.store) < listed;
     }
-    if (rc == KL_OK && in_use) {
+    if (earlier != NULL) {
+        files = earlier;
+    } else if (rc == KL_OK && in_use) {
         rc = kl_fail(err, KL_E_TIMEOUT, "timed out waiting for queries that still read obsolete files");
     }
     rc = rc == KL_OK && files != NULL ? kl__replicas_wait_for_readers(e, index, timeout_ms, err) : rc;

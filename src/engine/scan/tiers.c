@@ -66,6 +66,7 @@ void kl__cold_free(struct kl_engine *e) {
             pthread_rwlock_destroy(&e->cold->move_locks[i]);
         }
         kl_map_deinit(&e->cold->removed);
+        kl_map_deinit(&e->cold->listed);
         pthread_mutex_destroy(&e->cold->removed_lock);
         free(e->cold);
     }

@@ -53,6 +53,10 @@ struct kl__cold {                      /* an engine's state for archived rows */
     /* for each file that awaits deletion, maps its garbage record's key to the nodes that have removed it; protected by
      * removed_lock */
     struct kl_map removed;
+    /* for each file that a snapshot may still read, maps its garbage record's key to the store position at which a
+     * sweep first listed it; protected by removed_lock, like the next field */
+    struct kl_map listed;
+    int64_t listed_first_id; /* the engine's first_id when `listed` was filled, which changes with each leadership */
 };
 /* Creates e->cold and loads the set of tables that have segments. Called when the engine starts. */
 enum kl_rc kl__cold_start(struct kl_engine *e, struct kl_err *err);

@@ -138,6 +138,7 @@ struct kl_engine_options {
     int64_t statement_timeout_ms;   /* time limit for one statement; 0 disables it */
     int64_t transaction_idle_ms;    /* idle time after which a transaction that spans several requests is rolled back */
     int64_t row_lock_idle_ms;       /* idle time after which such a transaction loses its row locks */
+    int64_t snapshot_max_age_ms;    /* time for which such a transaction keeps its snapshot while it only reads */
     unsigned max_open_transactions; /* per-user limit on transactions that span several requests */
     /* time limit for write transactions, which delay their writer thread; 0 disables it */
     int64_t transaction_timeout_ms;

@@ -5,6 +5,7 @@
 
 /* how long a timed-out transaction stays listed, so that its client can learn why it ended */
 #define TIMED_OUT_NS ((int64_t)3600 * 1000000000)
+#define USER_SNAPSHOT_MS 60000 /* maximum age of a snapshot of the role `user` */
 
 struct kl__open_list {
     pthread_mutex_t lock;
@@ -228,6 +229,22 @@ void kl__open_detach(struct kl__open_txn *t) {
 
 /* ---- operations on an acquired transaction ---- */
 
+void kl__open_time_snapshot(struct kl__open_txn *t) {
+    int64_t ms = t->e->o.snapshot_max_age_ms;
+    t->snapshot_until_ns = kl_clock_mono_ns() + (t->locker.is_limited ? KL_MIN(ms, USER_SNAPSHOT_MS) : ms) * 1000000;
+    t->snapshot_recalls = kl_store_snapshot_recalls(t->e->o.store);
+}
+
+void kl__open_expire_snapshot(struct kl__open_txn *t) {
+    if (t->ws == NULL || kl__workspace_snapshot(t->ws) == NULL) {
+        return;
+    }
+    if (kl_clock_mono_ns() > t->snapshot_until_ns || t->snapshot_recalls != kl_store_snapshot_recalls(t->e->o.store)) {
+        kl__workspace_pause(t->ws);
+        t->has_lost_snapshot = true;
+    }
+}
+
 void kl__open_fail(struct kl__open_txn *t) {
     t->state = KL__OPEN_FAILED;
     t->entry.state = KL__TXN_FAILED;
@@ -354,7 +371,13 @@ static bool is_of_user(struct kl__open_txn *t, const void *arg) {
         t->must_end |= of;
         return false;
     }
-    return of || (x->rows && t->ws != NULL && kl__workspace_touches_user(t->ws, x->user));
+    bool has_user_rows = x->rows && t->ws != NULL && kl__workspace_touches_user(t->ws, x->user);
+    if (!of && has_user_rows && t->needs_snapshot) { /* It can neither read nor write the rows without its snapshot. */
+        kl__workspace_pause(t->ws);
+        t->has_lost_snapshot = true;
+        return false;
+    }
+    return of || has_user_rows;
 }
 
 void kl__open_end_user(struct kl_engine *e, struct kl_slice user, bool rows) {
@@ -379,6 +402,7 @@ static bool is_forgotten(struct kl__open_txn *t, const void *arg) {
     if (t->in_use || t->state == KL__OPEN_TIMED_OUT) {
         return !t->in_use && idle_ns > TIMED_OUT_NS;
     }
+    kl__open_expire_snapshot(t);
     if (idle_ns > t->e->o.transaction_idle_ms * 1000000 || kl_charge_is_evicted(&t->charge)) {
         t->state = KL__OPEN_TIMED_OUT;
         t->in_use = true; /* the sweep owns the transaction until it has discarded the changes */

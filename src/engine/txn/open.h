@@ -1,7 +1,8 @@
 /* Open transactions, which outlive a request: BEGIN arrives in one request and COMMIT in another.
  *
- * Between requests, such a transaction is a paused workspace (txn.h) in a per-user list. It holds memory but no
- * snapshot, mutex or thread, so a slow or vanished client does not block the server. Its row locks expire (shard/locks.h).
+ * Between requests, such a transaction is a workspace (txn.h) in a per-user list. It holds no mutex or thread, so a
+ * slow or vanished client does not block the server. Its row locks expire (shard/locks.h). A serializable transaction
+ * keeps its snapshot until it first writes or locks a row, for a limited time (ADR 095).
  *
  *              a statement fails
  *        OPEN ──────────────────> FAILED     accepts ROLLBACK, and ROLLBACK TO while it still has its changes
@@ -59,6 +60,11 @@ struct kl__open_txn {
     /* true if the read set contains only the rows that the transaction writes or locks, not those that it reads */
     bool read_committed;
     struct kl__locker locker;
+    /* monotonic time at which the workspace's snapshot expires, and kl_store_snapshot_recalls before it was taken */
+    int64_t snapshot_until_ns;
+    uint64_t snapshot_recalls;
+    bool needs_snapshot; /* true if the transaction is READ ONLY, and so cannot continue at a newer snapshot */
+    bool has_lost_snapshot; /* true if the snapshot has expired or was recalled */
     int64_t idle_since_ns;
     int64_t started_us;             /* wall-clock start time, which is the value of now() */
     struct kl__open_txn *timed_out; /* link in the temporary list that kl__open_sweep builds */
@@ -100,6 +106,10 @@ void kl__open_end(struct kl__open_txn *t);
 /* Discards the transaction's changes, savepoints and locks, and frees their memory. The transaction stays in the list
  * so that later requests can be informed of the failure. */
 void kl__open_drop_changes(struct kl__open_txn *t);
+/* Starts the time limit of the snapshot that the workspace is about to take. */
+void kl__open_time_snapshot(struct kl__open_txn *t);
+/* Releases the workspace's snapshot if it has expired or was recalled, and sets has_lost_snapshot. */
+void kl__open_expire_snapshot(struct kl__open_txn *t);
 /* Marks the transaction as failed, and releases the locks that it has taken since its newest savepoint. */
 void kl__open_fail(struct kl__open_txn *t);
 /* Charges for the memory of the transaction's changes, and updates its entry in system.transactions. Returns
@@ -123,7 +133,7 @@ enum kl_rc kl__open_drop_on_commit(struct kl__open_txn *t, uint32_t table, struc
 void kl__open_end_user(struct kl_engine *e, struct kl_slice user, bool rows);
 /* Rolls back all open transactions. Called when this node loses leadership. */
 void kl__open_end_all(struct kl_engine *e);
-/* Times out the transactions that have been idle for too long. Called by a timer. */
+/* Times out the transactions that have been idle for too long, and releases expired snapshots. Called by a timer. */
 void kl__open_sweep(struct kl_engine *e);
 
 #endif

@@ -195,6 +195,7 @@ static inline enum kl_rc h_open(struct harness *h, struct kl_err *err) {
         .deletion_grace_days = 30,
         .transaction_idle_ms = 300000,
         .row_lock_idle_ms = 10000,
+        .snapshot_max_age_ms = 3600000,
         .max_open_transactions = 32,
         .passwords = {8, 72, false, 4},
         .stream_max_rows = 10000,

@@ -1,0 +1,294 @@
+// Tests row locks: which statements wait for each other, SKIP LOCKED, and contended workloads that must not fail.
+import assert from 'node:assert/strict';
+import { after, afterEach, before, beforeEach, describe, test } from 'node:test';
+import { flush } from './lib/cold.js';
+import { eventually, scaled } from './lib/random.js';
+import { Server } from './lib/server.js';
+import { OpenTransaction } from './lib/transaction.js';
+import { Wire } from './lib/wire.js';
+
+let server: Server;
+let a: Wire, b: Wire, c: Wire;
+const opened: Wire[] = [];
+async function connect(user = 'admin', to = server): Promise<Wire> {
+  const wire = await Wire.connect(to, { user });
+  opened.push(wire);
+  return wire;
+}
+const column = async (wire: Wire, sql: string) => (await wire.rows(sql)).map(([value]) => value).join();
+const isLocked = async (sql: string) => (await c.exec(`${sql} NOWAIT`)).includes('E 55P03');
+
+/** Returns once `n` statements are waiting. The pending results are wrapped, so that they are not awaited. */
+async function waiting<T>(result: Promise<T>, n = 1): Promise<{ result: Promise<T> }> {
+  const count = "SELECT count(*) FROM system.queries WHERE state = 'waiting' AND age_ms >= 5";
+  await eventually(async () => assert.deepEqual(await server.root().rows(count), [[`${n}`]]));
+  return { result };
+}
+
+before(async () => {
+  server = await Server.start({ config: { 'postgres.max_connections_per_user': 0 } });
+  await Promise.all([server.createUser('admin', 'dba'), server.createUser('alice'), server.createUser('bob')]);
+  await server.root().all(`CREATE TABLE jobs (id INT PRIMARY KEY, state TEXT, code TEXT UNIQUE, n INT);
+    CREATE INDEX ON jobs (state, id);
+    CREATE TABLE steps (id SERIAL PRIMARY KEY, job INT REFERENCES jobs ON DELETE CASCADE);
+    CREATE TABLE keyless (name TEXT, n INT);
+    CREATE VIEW new_jobs AS SELECT id, n FROM jobs WHERE state = 'new'`);
+});
+beforeEach(async () => {
+  [a, b, c] = await Promise.all([connect(), connect(), connect()]);
+  await a.rows(`DELETE FROM jobs; DELETE FROM keyless; INSERT INTO keyless VALUES ('x', 0), ('y', 0);
+    INSERT INTO jobs SELECT g, 'new', 'c' || g, 0 FROM generate_series(1, 5) g`);
+});
+afterEach(async () => {
+  opened.splice(0).forEach((wire) => wire.close());
+  await eventually(async () => assert.deepEqual(await server.root().rows('SELECT 1 FROM system.transactions'), []));
+});
+after(() => server.stop());
+
+describe('a locking clause', () => {
+  test('locks only the rows that the query returns, whatever the condition', async () => {
+    await a.rows('INSERT INTO steps (job) VALUES (2)');
+    for (const [sql, expected] of [
+      ["SELECT 1 FROM jobs WHERE code = 'c2' FOR UPDATE", '2'],
+      ['SELECT 1 FROM jobs WHERE id % 2 = 0 FOR UPDATE', '2,4'],
+      ['SELECT 1 FROM jobs ORDER BY -id LIMIT 1 OFFSET 1 FOR UPDATE', '4,5'],
+      ['SELECT 1 FROM jobs ORDER BY id LIMIT 1 OFFSET 1 FOR SHARE', '1,2'],
+      ['SELECT 1 FROM jobs j JOIN steps s ON s.job = j.id FOR UPDATE', '2'],
+      ['SELECT 1 FROM jobs j JOIN steps s ON s.job = j.id FOR UPDATE OF s', ''],
+      ['SELECT 1 FROM jobs j LEFT JOIN steps s ON s.job = j.id ORDER BY j.id LIMIT 1 FOR UPDATE OF j', '1'],
+      ['SELECT 1 FROM new_jobs WHERE id = 3 FOR UPDATE', '3'],
+      ['SELECT count(*) FROM (SELECT id FROM jobs WHERE id > 3 FOR UPDATE) j', '4,5'],
+      ['SELECT 1 WHERE EXISTS (SELECT FROM jobs WHERE id = 3 FOR UPDATE)', '3'],
+      ['SELECT 1 FROM steps WHERE job IN (SELECT id FROM jobs) FOR UPDATE', ''],
+      ['WITH j AS (SELECT id FROM jobs) SELECT 1 FROM j FOR UPDATE', ''],
+    ]) {
+      await a.rows(`BEGIN; ${sql}`);
+      const free = (await b.rows('SELECT id FROM jobs FOR UPDATE SKIP LOCKED')).flat();
+      assert.equal(['1', '2', '3', '4', '5'].filter((id) => !free.includes(id)).join(), expected, sql);
+      await a.rows('COMMIT');
+    }
+  });
+
+  test('does not make its transaction depend on other rows', async () => {
+    await a.rows("BEGIN; SELECT 1 FROM jobs WHERE code = 'c1' FOR UPDATE");
+    await b.rows("UPDATE jobs SET n = 1 WHERE id = 2; INSERT INTO jobs VALUES (6, 'new')");
+    await a.rows('UPDATE jobs SET n = 2 WHERE id = 1; COMMIT');
+  });
+
+  test('with SKIP LOCKED omits rows before OFFSET and LIMIT count them', async () => {
+    await a.rows('BEGIN; UPDATE jobs SET n = 1 WHERE id IN (1, 3)');
+    for (const order of ['id', 'id + 0']) {
+      const sql = `SELECT id FROM jobs WHERE state = 'new' ORDER BY ${order}`;
+      assert.equal(await column(b, `${sql} LIMIT 2 FOR UPDATE SKIP LOCKED`), '2,4');
+      assert.equal(await column(b, `${sql} LIMIT 1 OFFSET 2 FOR UPDATE SKIP LOCKED`), '5');
+      assert.deepEqual(await server.root().rows(`${sql} LIMIT 1 FOR UPDATE SKIP LOCKED`), [[2]]);
+    }
+  });
+
+  test('sees the committed row after a wait, or omits it if it no longer matches', async () => {
+    await a.rows("BEGIN; UPDATE jobs SET state = 'done' WHERE id = 1; UPDATE jobs SET n = 7 WHERE id = 2");
+    const { result } = await waiting(b.rows("SELECT id, n FROM jobs WHERE state = 'new' AND id < 3 FOR UPDATE"));
+    await a.rows('COMMIT');
+    assert.deepEqual(await result, [['2', '7']]);
+  });
+
+  test('locks archived rows, and rows without a primary key', async () => {
+    await flush(server.root(), 'default.jobs');
+    await a.rows("UPDATE keyless SET n = 1; BEGIN; SELECT 1 FROM jobs, keyless WHERE id = 2 AND name = 'x' FOR UPDATE");
+    assert.equal(await column(b, 'SELECT name FROM keyless FOR UPDATE SKIP LOCKED'), 'y');
+    const { result } = await waiting(b.exec('DELETE FROM jobs WHERE id = 2'));
+    await a.rows('UPDATE jobs SET n = 1 WHERE id = 2; COMMIT');
+    assert.deepEqual(await result, ['C DELETE 1', 'Z I']);
+  });
+
+  test('is rejected where PostgreSQL rejects it', async () => {
+    for (const sql of ['SELECT count(*) FROM jobs', 'SELECT DISTINCT n FROM jobs', 'SELECT n FROM jobs GROUP BY n',
+      'SELECT rank() OVER (ORDER BY n) FROM jobs', 'SELECT n FROM jobs UNION SELECT 1']) {
+      assert.deepEqual(await a.exec(`${sql} FOR UPDATE`), ['E 0A000', 'Z I'], sql);
+    }
+    assert.deepEqual(await a.exec('SELECT 1 FROM jobs j FOR SHARE OF jobs'), ['E 42P01', 'Z I']);
+  });
+
+  test('locks only rows that the policies allow the caller to update', async () => {
+    await a.rows(`CREATE TABLE rooms (id INT PRIMARY KEY, title TEXT); CREATE TABLE owners (room INT, name TEXT);
+      INSERT INTO rooms VALUES (1, ''), (2, ''); INSERT INTO owners VALUES (1, 'alice');
+      CREATE POLICY r ON rooms FOR SELECT USING (true);
+      CREATE POLICY w ON rooms FOR UPDATE USING (id IN (SELECT room FROM owners WHERE name = current_user))`);
+    const alice = await connect('alice');
+    assert.equal(await column(alice, 'BEGIN; SELECT id FROM rooms FOR UPDATE'), '1,2');
+    assert.equal(await column(b, 'SELECT id FROM rooms FOR UPDATE SKIP LOCKED'), '2');
+    await b.rows("UPDATE rooms SET title = 'changed' WHERE id = 2");
+    assert.deepEqual(await alice.exec("UPDATE rooms SET title = 'mine' WHERE id = 1"), ['E 40001', 'Z E']);
+  });
+
+  test("does not affect another user's partition", async () => {
+    await a.rows("CREATE TABLE notes (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
+    const [alice, bob] = await Promise.all([connect('alice'), connect('bob')]);
+    await alice.rows('BEGIN; INSERT INTO notes VALUES (1)');
+    assert.equal(await column(bob, 'INSERT INTO notes VALUES (1); SELECT id FROM notes FOR UPDATE NOWAIT'), '1');
+  });
+});
+
+describe('a write', () => {
+  const add = 'UPDATE jobs SET n = n + 1 WHERE id = 1';
+  const writers: Record<string, () => Promise<unknown>> = {
+    'outside a transaction': () => b.rows(add),
+    'over HTTP': () => server.root().all(add),
+    'with a subquery': () => b.rows('UPDATE jobs SET n = n + 1 WHERE id IN (SELECT min(id) FROM jobs)'),
+    'in WITH': () => b.rows(`WITH u AS (${add} RETURNING id) SELECT id FROM u`),
+    'in an upsert': () => b.rows("INSERT INTO jobs (id, code) VALUES (9, 'c1') ON CONFLICT (code) " +
+      'DO UPDATE SET n = jobs.n + 1'),
+    'in a transaction of one request': () => server.root().all(`BEGIN; ${add}; COMMIT`),
+  };
+  for (const [name, write] of Object.entries(writers)) {
+    test(`${name} waits for a row lock`, async () => {
+      await a.rows('BEGIN; SELECT n FROM jobs WHERE id = 1 FOR SHARE');
+      const { result } = await waiting(write());
+      await a.rows('UPDATE jobs SET n = 10 WHERE id = 1; COMMIT');
+      await result;
+      assert.equal(await a.value('SELECT n FROM jobs WHERE id = 1'), '11');
+    });
+  }
+
+  test('in a serializable transaction waits at the commit', async () => {
+    for (const end of ['ROLLBACK', 'COMMIT']) {
+      const open = await OpenTransaction.begin(server.root(), `BEGIN; ${add}`);
+      await a.rows(`BEGIN; ${add}`);
+      const { result } = await waiting(open.send('COMMIT'));
+      await a.rows(end);
+      assert.equal((await result).error?.sqlstate, end === 'COMMIT' ? '40001' : undefined);
+    }
+    assert.equal(await a.value('SELECT n FROM jobs WHERE id = 1'), '2');
+  });
+
+  test('that changes nothing still locks its row', async () => {
+    await a.rows('BEGIN; UPDATE jobs SET n = n WHERE id = 1');
+    assert.ok(await isLocked('SELECT 1 FROM jobs WHERE id = 1 FOR SHARE'));
+    assert.ok(!(await isLocked('SELECT 1 FROM jobs WHERE id = 1 FOR KEY SHARE')));
+  });
+
+  test('waits for a unique value that another transaction is adding or removing', async () => {
+    for (const [first, end, code, expected] of [
+      ["INSERT INTO jobs (id, code) VALUES (6, 'new')", 'ROLLBACK', 'new', 'C INSERT 0 1'],
+      ["INSERT INTO jobs (id, code) VALUES (6, 'new')", 'COMMIT', 'new', 'E 23505'],
+      ["UPDATE jobs SET code = 'other' WHERE id = 1", 'COMMIT', 'c1', 'C INSERT 0 1'],
+      ['DELETE FROM jobs WHERE id = 2', 'ROLLBACK', 'c2', 'E 23505'],
+    ]) {
+      await Promise.all([a.rows(`BEGIN; ${first}`), b.rows('BEGIN')]);
+      const { result } = await waiting(b.exec(`INSERT INTO jobs (id, code) VALUES (7, '${code}')`));
+      await a.rows(end);
+      assert.equal((await result)[0], expected, first);
+      await b.rows('ROLLBACK');
+    }
+  });
+
+  test('of a child row blocks the deletion of its parent, but not an update', async () => {
+    await a.rows('BEGIN; INSERT INTO steps (job) VALUES (1)');
+    await b.rows(add);
+    const { result } = await waiting(b.rows('DELETE FROM jobs WHERE id = 1'));
+    await a.rows('COMMIT');
+    await result;
+    assert.equal(await a.value('SELECT count(*) FROM steps'), '0');
+    await a.rows('BEGIN; DELETE FROM jobs WHERE id = 2');
+    const orphan = await waiting(b.exec('INSERT INTO steps (job) VALUES (2)'));
+    await a.rows('COMMIT');
+    assert.deepEqual(await orphan.result, ['E 23503', 'Z I']);
+  });
+
+  test('outside a transaction is subject to lock_timeout and statement_timeout', async () => {
+    await a.rows(`BEGIN; ${add}`);
+    await b.rows('SET lock_timeout = 20');
+    assert.deepEqual(await b.exec(add), ['E 55P03', 'Z I']);
+    assert.equal((await server.root().fail(`SET statement_timeout = 20; ${add}`)).sqlstate, '57014');
+    await a.rows('COMMIT');
+    assert.ok(!(await isLocked('SELECT 1 FROM jobs FOR UPDATE')));
+  });
+});
+
+test('waiting transactions receive a lock in the order of their arrival', async () => {
+  await a.rows('BEGIN; SELECT 1 FROM jobs WHERE id = 1 FOR UPDATE');
+  const results = [];
+  for (let i = 1; i <= 4; i++) {
+    const sql = `BEGIN; UPDATE jobs SET n = n * 10 + ${i} WHERE id = 1; COMMIT`;
+    results.push((await waiting((await connect()).rows(sql), i)).result);
+  }
+  await Promise.all([a.rows('COMMIT'), ...results]);
+  assert.equal(await a.value('SELECT n FROM jobs WHERE id = 1'), '1234');
+});
+
+test('ROLLBACK TO and an error release the locks taken since the savepoint', async () => {
+  const free = () => column(b, 'SELECT id FROM jobs WHERE id <= 2 FOR UPDATE SKIP LOCKED');
+  await a.rows('BEGIN; DELETE FROM jobs WHERE id = 1; SAVEPOINT s; SELECT 1 FROM jobs WHERE id = 2 FOR UPDATE');
+  assert.equal(await free(), '');
+  await a.rows('ROLLBACK TO s');
+  assert.equal(await free(), '2');
+  await assert.rejects(a.rows('UPDATE jobs SET n = 1 / n WHERE id = 2'), /22012/);
+  assert.equal(await free(), '2');
+  await b.rows('UPDATE jobs SET n = 1 WHERE id = 2');
+  await a.rows('ROLLBACK TO s; COMMIT');
+});
+
+test('a transaction that has lost a lock cannot overwrite the new holder', async () => {
+  const own = await Server.start({ config: { 'execution.row_lock_idle_ms': 100 } });
+  await own.createUser('admin', 'dba');
+  const [idle, other] = await Promise.all([connect('admin', own), connect('admin', own)]);
+  await idle.rows('CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 0), (2, 0)');
+  await idle.rows('BEGIN; SELECT n FROM t WHERE n = 0 FOR UPDATE');
+  await other.rows('UPDATE t SET n = n + 1 WHERE id = 1');
+  await other.rows('UPDATE t SET n = n + 1 WHERE id = 1');
+  assert.deepEqual(await idle.exec('UPDATE t SET n = 5 WHERE id = 2'), ['E 40001', 'Z E']);
+  assert.deepEqual(await other.rows('SELECT n FROM t'), [['2'], ['0']]);
+  await own.stop();
+});
+
+describe('with 12 connections at READ COMMITTED, no transaction fails', () => {
+  const CLIENTS = 12, ROUNDS = scaled(25);
+  async function concurrently(work: (wire: Wire, client: number, round: number) => Promise<unknown>): Promise<void> {
+    await Promise.all(Array.from({ length: CLIENTS }, async (_, client) => {
+      const wire = await connect();
+      for (let round = 0; round < ROUNDS; round++) await work(wire, client, round);
+    }));
+  }
+
+  test('in a job queue, which hands out each job once', async () => {
+    const next = "SELECT id FROM jobs WHERE state = 'new' ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED";
+    const finish = "UPDATE jobs SET state = 'done', n = n + 1";
+    const claims = [
+      async (wire: Wire) => wire.rows(`${finish} WHERE id = ${await wire.value(`BEGIN; ${next}`)}; COMMIT`),
+      (wire: Wire) => wire.rows(`${finish} WHERE id = (${next})`),
+      (wire: Wire) => wire.rows(`BEGIN; ${finish} WHERE id IN (${next}); COMMIT`),
+      (wire: Wire) => wire.rows(`WITH j AS (${next}) ${finish} FROM j WHERE jobs.id = j.id`),
+    ];
+    await a.rows("INSERT INTO jobs SELECT g, 'new', NULL, 0 FROM generate_series(6, 99) g");
+    await concurrently(async (wire, client, round) => {
+      await wire.rows(`INSERT INTO jobs VALUES (${100 + round * CLIENTS + client}, 'new', NULL, 0)`);
+      await claims[client % claims.length](wire);
+    });
+    assert.deepEqual(await a.rows('SELECT n, count(*) FROM jobs GROUP BY n ORDER BY n'),
+      [['0', '99'], ['1', `${CLIENTS * ROUNDS}`]]);
+  });
+
+  test('in upserts on a unique column', async () => {
+    await a.rows('CREATE TABLE visitors (id SERIAL PRIMARY KEY, email TEXT UNIQUE, visits INT)');
+    await concurrently(async (wire, client, round) => {
+      const upsert = `INSERT INTO visitors (email, visits) VALUES ('${round}', 1)
+        ON CONFLICT (email) DO UPDATE SET visits = visitors.visits + 1`;
+      for (const sql of client % 3 ? ['BEGIN', upsert, 'COMMIT'] : [upsert]) await wire.rows(sql);
+    });
+    assert.deepEqual(await a.rows('SELECT visits, count(*) FROM visitors GROUP BY 1'), [[`${CLIENTS}`, `${ROUNDS}`]]);
+  });
+
+  // A single transaction at a time makes the writer thread alternate between taking locks and omitting them.
+  for (const [table, row] of [['jobs', "code = 'c1'"], ['keyless', "name = 'x'"]]) {
+    for (const transactions of [1, CLIENTS / 2]) {
+      test(`when ${transactions} of them read and then write a row of ${table} that the others update`, async () => {
+        await concurrently(async (wire, client) => {
+          if (client >= transactions) return wire.rows(`UPDATE ${table} SET n = n + 1 WHERE ${row}`);
+          const n = await wire.value(`BEGIN; SELECT n FROM ${table} WHERE ${row} FOR UPDATE`);
+          return wire.rows(`UPDATE ${table} SET n = ${n} + 1 WHERE ${row}; COMMIT`);
+        });
+        assert.equal(await a.value(`SELECT n FROM ${table} WHERE ${row}`), `${CLIENTS * ROUNDS}`);
+      });
+    }
+  }
+});
