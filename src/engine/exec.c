@@ -360,6 +360,8 @@ static void run_statements(struct kl__run *r) {
             return;
         }
         kl__run_begin_statement(r, r->i);
+        r->is_repeatable =
+            (kl__is_dml(s->bound.plan) || s->bound.plan->kind == KL_PLAN_SELECT) && r->piece_results == NULL;
         if (r->retries == 0) {
             r->started_ns = kl_clock_mono_ns();
         }

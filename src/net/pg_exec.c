@@ -47,12 +47,17 @@ static void try_again(struct kl_net__pg *c, int64_t delay_ms) {
     kl_loop_post_later(c->loop->loop, &c->later, delay_ms);
 }
 
+/* Retries a statement that could not get a lock, at growing intervals, until lock_timeout or statement_timeout
+ * expires. */
 static void wait_for_lock(struct kl_net__pg *c) {
     struct kl_pg_request *r = c->request;
     int64_t now_ms = kl_clock_mono_ms();
     c->locked_ms = c->locked_ms != 0 ? c->locked_ms : now_ms;
     int64_t waited_ms = now_ms - c->locked_ms;
     save_transaction_id(c);
+    if (r->x.block.started_us == 0) { /* lets the leader measure the statement's total waiting time */
+        r->x.block.started_us = kl_clock_wall_us();
+    }
     if (r->x.lock_timeout_ms > 0 && waited_ms >= r->x.lock_timeout_ms) {
         fail(c, kl_fail_state(
                     &r->x.err, KL_E_TIMEOUT, KL_STATE_LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));

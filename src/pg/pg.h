@@ -40,7 +40,7 @@ struct kl_pg_request {
     /* Set if the request only commits or rolls back a transaction. A rollback runs even if the login is no longer
      * valid. */
     bool commits, rolls_back;
-    char sqlstate[6];        /* out: SQLSTATE of an error that another node reported; otherwise empty */
+    char sqlstate[6]; /* out: SQLSTATE of an error that another node reported; otherwise empty */
 };
 
 /* ---- requests forwarded to the leader of a cluster (relay.c); callable from any thread ---- */

@@ -94,7 +94,8 @@ describe('a locking clause', () => {
 
   test('locks archived rows, and rows without a primary key', async () => {
     await flush(server.root(), 'default.jobs');
-    await a.rows("UPDATE keyless SET n = 1; BEGIN; SELECT 1 FROM jobs, keyless WHERE id = 2 AND name = 'x' FOR UPDATE");
+    await a.rows('UPDATE keyless SET n = 1');
+    await a.rows("BEGIN; SELECT 1 FROM jobs, keyless WHERE id = 2 AND name = 'x' FOR UPDATE");
     assert.equal(await column(b, 'SELECT name FROM keyless FOR UPDATE SKIP LOCKED'), 'y');
     const { result } = await waiting(b.exec('DELETE FROM jobs WHERE id = 2'));
     await a.rows('UPDATE jobs SET n = 1 WHERE id = 2; COMMIT');
@@ -165,6 +166,8 @@ describe('a write', () => {
     await a.rows('BEGIN; UPDATE jobs SET n = n WHERE id = 1');
     assert.ok(await isLocked('SELECT 1 FROM jobs WHERE id = 1 FOR SHARE'));
     assert.ok(!(await isLocked('SELECT 1 FROM jobs WHERE id = 1 FOR KEY SHARE')));
+    await a.rows(`${add}; SELECT 1 FROM jobs WHERE id = 1 FOR UPDATE`);
+    assert.ok(await isLocked('SELECT 1 FROM jobs WHERE id = 1 FOR KEY SHARE'));
   });
 
   test('waits for a unique value that another transaction is adding or removing', async () => {
@@ -228,6 +231,17 @@ test('ROLLBACK TO and an error release the locks taken since the savepoint', asy
   await a.rows('ROLLBACK TO s; COMMIT');
 });
 
+test('a rolled-back child row and a deadlock leave the transaction usable', async () => {
+  await a.rows('BEGIN; UPDATE jobs SET n = 1 WHERE id = 2; SAVEPOINT s; INSERT INTO steps (job) VALUES (1)');
+  await a.rows('ROLLBACK TO s');
+  await b.rows('DELETE FROM jobs WHERE id = 1');
+  await b.rows('BEGIN; UPDATE jobs SET n = 1 WHERE id = 3');
+  const { result } = await waiting(b.rows('UPDATE jobs SET n = n + 1 WHERE id = 2; COMMIT'));
+  await assert.rejects(a.rows('DELETE FROM jobs WHERE id = 3'), /40P01/);
+  await Promise.all([a.rows('ROLLBACK TO s; COMMIT'), result]);
+  assert.equal(await column(a, 'SELECT n FROM jobs WHERE id <= 3'), '2,1');
+});
+
 test('a transaction that has lost a lock cannot overwrite the new holder', async () => {
   const own = await Server.start({ config: { 'execution.row_lock_idle_ms': 100 } });
   await own.createUser('admin', 'dba');
@@ -238,6 +252,13 @@ test('a transaction that has lost a lock cannot overwrite the new holder', async
   await other.rows('UPDATE t SET n = n + 1 WHERE id = 1');
   assert.deepEqual(await idle.exec('UPDATE t SET n = 5 WHERE id = 2'), ['E 40001', 'Z E']);
   assert.deepEqual(await other.rows('SELECT n FROM t'), [['2'], ['0']]);
+  await idle.rows('ROLLBACK; BEGIN; SELECT n FROM t FOR UPDATE');
+  await other.rows('DELETE FROM t WHERE id = 1');
+  assert.deepEqual(await idle.exec('COMMIT'), ['E 40001', 'Z I']);
+  await idle.rows('BEGIN; UPDATE t SET n = 5');
+  await other.rows('BEGIN; UPDATE t SET n = 6');
+  const [late] = await Promise.all([idle.exec('COMMIT'), other.rows('COMMIT')]);
+  assert.deepEqual([late, await other.value('SELECT n FROM t')], [['E 40001', 'Z I'], '6']);
   await own.stop();
 });
 
@@ -258,6 +279,8 @@ describe('with 12 connections at READ COMMITTED, no transaction fails', () => {
       (wire: Wire) => wire.rows(`${finish} WHERE id = (${next})`),
       (wire: Wire) => wire.rows(`BEGIN; ${finish} WHERE id IN (${next}); COMMIT`),
       (wire: Wire) => wire.rows(`WITH j AS (${next}) ${finish} FROM j WHERE jobs.id = j.id`),
+      async (wire: Wire) => assert.equal(await wire.value(`WITH j AS (${next}),
+        u AS (${finish} FROM j WHERE jobs.id = j.id RETURNING jobs.id) SELECT j.id = u.id FROM j, u`), 't'),
     ];
     await a.rows("INSERT INTO jobs SELECT g, 'new', NULL, 0 FROM generate_series(6, 99) g");
     await concurrently(async (wire, client, round) => {
@@ -266,6 +289,16 @@ describe('with 12 connections at READ COMMITTED, no transaction fails', () => {
     });
     assert.deepEqual(await a.rows('SELECT n, count(*) FROM jobs GROUP BY n ORDER BY n'),
       [['0', '99'], ['1', `${CLIENTS * ROUNDS}`]]);
+  });
+
+  test('while one statement updates all rows that they lock', async () => {
+    await a.rows("INSERT INTO jobs SELECT g, 'new', NULL, 0 FROM generate_series(6, 3000) g");
+    await concurrently(async (wire, client, round) => {
+      if (client === 0) return round < 3 && wire.rows('UPDATE jobs SET n = n + 1');
+      await wire.rows(`BEGIN; UPDATE jobs SET n = n + 1 WHERE id = ${1 + (client * 263 + round * 97) % 3000}`);
+      return wire.rows('COMMIT');
+    });
+    assert.equal(await a.value('SELECT sum(n) FROM jobs'), `${3 * 3000 + (CLIENTS - 1) * ROUNDS}`);
   });
 
   test('in upserts on a unique column', async () => {

@@ -21,8 +21,8 @@ struct kl__context {
     struct kl_last_ids *last_ids; /* the client's latest sequence values, or NULL */
     /* owner of the statement's row locks; if NULL, its writes ignore the locks of others */
     struct kl__locker *locker;
-    bool holds_locks; /* writes lock their rows until the transaction ends, and not only for its commit */
-    struct kl_steps steps;        /* limit on the work that evaluating expressions may do */
+    bool holds_locks;      /* writes lock their rows until the transaction ends, and not only for its commit */
+    struct kl_steps steps; /* limit on the work that evaluating expressions may do */
 };
 
 /* The input rows that an INSERT rejected as invalid and skipped, as COPY allows. */
@@ -146,6 +146,11 @@ enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const s
     const struct kl_val *old_vals, struct kl_val *vals);
 
 /* ---- lock.c ---- */
+/* Returns true for an uncommitted row without a primary key. It needs no lock, because no other transaction can refer
+ * to it. */
+static inline bool kl__row_is_private(const struct kl_table *t, const struct kl_row_head *head) {
+    return t->n_pk == 0 && head->origin_seq >= KL_PROVISIONAL_SEQ;
+}
 /* Builds the store key whose lock represents a stored row. `row` must hold its primary key columns. */
 enum kl_rc kl__row_lock_key(const struct kl_table *t, const struct kl_scope *scope, const struct kl_row_head *head,
     const struct kl_val *row, struct kl_buf *tmp, enum kl_cf *ret_cf, struct kl_key *ret, struct kl_err *err);

@@ -2,7 +2,7 @@
  *
  *   on a writer thread                        immediately, until the batch has been committed
  *   in an open READ COMMITTED transaction     immediately, until the transaction ends
- *   in any other workspace                    when the workspace is committed */
+ *   in any other workspace, unless it waited  when the workspace is committed */
 #include "engine/dml/dml.h"
 
 enum kl_rc kl__row_lock_key(const struct kl_table *t, const struct kl_scope *scope, const struct kl_row_head *head,
@@ -31,6 +31,24 @@ static bool needs_locks(const struct kl__dml *d, const struct kl_table *t) {
     return d->w->kind == KL__PRIVATE || kl__batch_needs_locks(&d->w->locks, kl__lock_stripe(&d->scope, t->id));
 }
 
+/* Adds a lock to those that the commit of the workspace must acquire. */
+static enum kl_rc defer_lock(struct kl__dml *d, struct kl__lock lock) {
+    struct kl__writer *w = d->w;
+    if (w->n_commit_locks == w->cap_commit_locks) {
+        size_t cap = 2 * w->cap_commit_locks + 16;
+        struct kl__lock *locks = kl_arena_alloc(&w->drain, cap * sizeof(*locks));
+        if (locks == NULL) {
+            return kl_fail(
+                d->err, KL_E_TOO_LARGE, "the transaction exceeds its memory limit, because it locks too many rows");
+        }
+        w->commit_locks =
+            w->n_commit_locks > 0 ? memcpy(locks, w->commit_locks, w->n_commit_locks * sizeof(*locks)) : locks;
+        w->cap_commit_locks = cap;
+    }
+    w->commit_locks[w->n_commit_locks++] = lock;
+    return KL_OK;
+}
+
 enum kl_rc kl__dml_lock(
     struct kl__dml *d, const struct kl_table *t, enum kl_cf cf, const struct kl_key *key, enum kl_lock_mode mode) {
     const struct kl__context *ctx = d->cmd->ctx;
@@ -42,10 +60,10 @@ enum kl_rc kl__dml_lock(
     if (w->kind == KL__ON_WRITER) {
         return kl__batch_lock(&w->locks, ctx->locker, lock);
     }
-    /* The commit also checks a lock that is acquired now, because the transaction may lose it. */
-    KL_GROW(w->commit_locks, w->cap_commit_locks, w->n_commit_locks + 1);
-    w->commit_locks[w->n_commit_locks++] = lock;
-    return ctx->holds_locks ? kl__lock_acquire(ctx->locker, lock) : KL_OK;
+    if (ctx->holds_locks) {
+        KL_TRY(kl__lock_acquire(ctx->locker, lock));
+    }
+    return ctx->holds_locks && ctx->locker->n_locks < KL__LOCKS_MAX ? KL_OK : defer_lock(d, lock);
 }
 
 enum kl_rc kl__dml_lock_row(
@@ -56,9 +74,7 @@ enum kl_rc kl__dml_lock_row(
         return KL_OK;
     }
     KL_TRY(kl__row_lock_key(d->t, &d->scope, head, row, &d->w->pk, &cf, &key, d->err));
-    /* A row without a primary key that this transaction inserted is invisible to others. */
-    bool is_own = cf == KL_CF_ROW && head->origin_seq >= KL_PROVISIONAL_SEQ;
-    return is_own ? KL_OK : kl__dml_lock(d, d->t, cf, &key, mode);
+    return kl__row_is_private(d->t, head) ? KL_OK : kl__dml_lock(d, d->t, cf, &key, mode);
 }
 
 enum kl_rc kl__dml_keep_row(struct kl__dml *d, const struct kl_row_head *head) {

@@ -50,6 +50,9 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
         return kl_fail_state(r->err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
             "cannot execute SELECT FOR UPDATE in a read-only transaction");
     }
+    if (r->open != NULL) {
+        kl__open_expire_snapshot(r->open); /* the sweep cannot do this while requests keep the transaction busy */
+    }
     if (r->open != NULL && kl__lock_is_waiting(&r->open->locker) && !kl__is_dml(p) && !is_query(p)) {
         /* A forwarded statement was waiting for a row lock, but has not been sent again. */
         kl__locks_release_after(&r->open->locker, r->open->locker.n_locks - 1);

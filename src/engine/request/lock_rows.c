@@ -16,11 +16,20 @@ bool kl__plan_locks_rows(const struct kl_plan *p) {
     return query != NULL && query->uses & KL_USES_LOCKS;
 }
 
+/* Returns true if the plan uses a STREAM table, and so cannot run in a transaction. */
+static bool uses_stream(const struct kl_plan *p) {
+    const struct kl_table *t;
+    size_t i = 0;
+    while ((t = kl_plan_next_table(p, &i)) != NULL && t->type != KL_TABLE_STREAM) {
+    }
+    return t != NULL;
+}
+
 bool kl__statement_takes_locks(const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan, *query = kl__is_dml(p) ? p->write->query : p;
     /* An agent's reads must not delay writers, and its writes are serializable without locks. */
     return kl__plan_locks_rows(p) && query->kind == KL_PLAN_SELECT && s->bound.explain == KL_EXPLAIN_NONE &&
-           s->bound.as_of_us == 0 && s->session.agent == NULL;
+           s->bound.as_of_us == 0 && s->session.agent == NULL && !uses_stream(p) && !uses_stream(query);
 }
 
 /* Sets *ret to whether the caller may update the row. Other callers must not be able to block its writers. */
@@ -71,7 +80,7 @@ static enum kl_rc lock_stored_row(void *ctx, struct kl_slice bytes, int64_t seq,
     KL_TRY(may_update(l, row, &may_lock, err));
     KL_TRY(kl__row_lock_key(t, &l->scope, &view.head, row, &r->writer->pk, &cf, &key, err));
     struct kl__lock lock = kl__lock_of(r->e->locks, &l->scope, t->id, cf, kl_key_view(&key), l->clause->mode);
-    enum kl_rc rc = may_lock ? kl__lock_acquire(r->ctx.locker, lock) : KL_OK;
+    enum kl_rc rc = may_lock && !kl__row_is_private(t, &view.head) ? kl__lock_acquire(r->ctx.locker, lock) : KL_OK;
     if (rc == KL_OK) {
         return r->writer->record_locked_row(r->writer, t, r->ctx.session->user, &view.head, l->clause->mode, err);
     }
@@ -83,6 +92,19 @@ static enum kl_rc lock_stored_row(void *ctx, struct kl_slice bytes, int64_t seq,
     return l->is_skipped ? KL_OK : rc;
 }
 
+/* Locks a row that the transaction has written, which may need a stronger lock than that write has taken. */
+static enum kl_rc lock_own_row(struct locking *l, int64_t seq, struct kl_err *err) {
+    struct kl__writer *w = l->x->run->writer;
+    struct kl_key key;
+    kl_key_row(&key, &l->scope, l->clause->table->id, seq);
+    enum kl_rc rc =
+        kl_batch_get(kl__writer_shard(w, l->scope.shard)->batch, KL_CF_ROW, kl_key_view(&key), &w->old, err);
+    if (rc == KL_E_NOT_FOUND) { /* an earlier step of the same statement has replaced the row */
+        return KL_OK;
+    }
+    return rc == KL_OK ? lock_stored_row(l, kl_buf_view(&w->old), seq, err) : rc;
+}
+
 enum kl_rc kl__txn_lock_row(struct kl_row_locker *locker, const struct kl_row_lock *clause, int64_t seq,
     struct kl_eval *ev, bool *ret_skipped, struct kl_err *err) {
     struct kl__txn *x = KL_CONTAINER_OF(locker, struct kl__txn, row_locker);
@@ -90,9 +112,17 @@ enum kl_rc kl__txn_lock_row(struct kl_row_locker *locker, const struct kl_row_lo
     struct locking l = {x, clause, ev, kl_table_scope(clause->table, r->ctx.session->user, r->e->user_shards), false};
     const struct kl__partition at = {
         .engine = r->e, .table = clause->table, .scope = l.scope, .snap = r->snap, .until = &r->ctx.until};
+    const struct kl_slice version = kl_slice(&seq, sizeof(seq));
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
-    if (seq < KL_PROVISIONAL_SEQ) { /* a row that the transaction has written was locked by that write */
+    if (clause->wait == KL_LOCK_SKIP && kl_map_get(&x->skipped, version) != NULL) {
+        l.is_skipped = true;
+    } else if (seq < KL_PROVISIONAL_SEQ) {
         KL_TRY(kl__visit_row_at(&at, seq, lock_stored_row, &l, err));
+    } else {
+        KL_TRY(lock_own_row(&l, seq, err));
+    }
+    if (l.is_skipped && r->stmts[r->i].step != NULL) {
+        kl_map_put(&x->skipped, version, x);
     }
     kl_arena_rewind(ev->arena, mark);
     *ret_skipped = l.is_skipped;

@@ -4,7 +4,8 @@
  *   pool: run in a workspace over a snapshot, validate ──> writer: validate again, commit ──> event loop
  *    ^──────────────── conflict: retry at a new snapshot ────────────────┘
  *
- * The write also restarts after it has waited for a row lock, which it needs for its commit or for FOR UPDATE.
+ * The write also restarts after it has waited for a row lock, which it needs for its commit or for FOR UPDATE. From
+ * then on, it locks its rows as it changes them, because otherwise each attempt could find another one locked.
  *
  * After HOLD_AFTER conflicts, the write closes its partitions to other commits (txn/hold.c) until it ends or
  * execution.transaction_timeout_ms has passed. For the role `user`, that time is at most KL__LOCK_CONTENDED_MS. */
@@ -34,6 +35,9 @@ static void on_hold_acquired(void *run) {
     if (r->x->session.actor_role <= KL_ROLE_USER && (limit_ms == 0 || limit_ms > KL__LOCK_CONTENDED_MS)) {
         limit_ms = KL__LOCK_CONTENDED_MS;
     }
+    /* A write that cannot lock all of its rows might never finish if it kept waiting for others. */
+    b->ignores_locks = r->locker.n_locks >= KL__LOCKS_MAX;
+    r->ctx.holds_locks &= !b->ignores_locks;
     int64_t until_ns = kl_clock_mono_ns() + limit_ms * 1000000;
     b->original_deadline_ns = r->ctx.until.deadline_ns;
     b->deadline_shortened = limit_ms > 0 && (b->original_deadline_ns == 0 || until_ns < b->original_deadline_ns);
@@ -53,8 +57,8 @@ static void retry_after_wait(struct kl__run *r) {
     r->optimistic->done(r);
 }
 
-/* Retries after a conflict or a wait for a row lock, or else reports the result through the `done` callback. Called on the event loop after each
- * attempt. */
+/* Retries after a conflict or a wait for a row lock, or else reports the result through the `done` callback. Called on
+ * the event loop after each attempt. */
 static void finish_attempt(struct kl__run *r) {
     struct kl__optimistic *b = r->optimistic;
     if (b->rc == KL_E_CONFLICT && ++b->conflicts <= CONFLICTS_MAX) {
@@ -73,6 +77,7 @@ static void finish_attempt(struct kl__run *r) {
         kl__txn_hold_end(b->hold); /* the lock's holder may need to commit to one of the closed partitions */
         b->hold = NULL;
         b->deadline_shortened = false;
+        r->ctx.holds_locks = true;
         kl__run_wait_for_lock(r, retry_after_wait);
         return;
     }
@@ -96,7 +101,9 @@ static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
 
 static enum kl_rc run_commit(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
     struct kl__optimistic *b = from_command(c);
-    KL_TRY(kl__workspace_lock(b->ws, w, b->run->ctx.locker));
+    if (!b->ignores_locks) {
+        KL_TRY(kl__workspace_lock(b->ws, w, b->run->ctx.locker));
+    }
     enum kl_rc rc = b->commit != NULL ? b->commit(b->run, w, err) : kl__workspace_commit(b->ws, w, err);
     if (rc == KL_OK) {
         /* Unblock other commits to the write's partitions now, so that other users do not wait for standing queries,
@@ -159,6 +166,7 @@ void kl__optimistic_start(struct kl__run *r, struct kl__optimistic *b) {
     b->ws = NULL;
     b->hold = NULL;
     b->conflicts = 0;
+    b->ignores_locks = false;
     b->deadline_shortened = false;
     b->charge = (struct kl_charge){0};
     kl_err_clear(&b->err);
@@ -179,6 +187,7 @@ void kl__optimistic_end(struct kl__run *r) {
         r->optimistic = NULL;
         kl__txn_hold_end(b->hold);
         kl__locks_release(&r->locker);
+        r->ctx.holds_locks = false;
         kl__workspace_free(b->ws);
         kl_charge_end(&b->charge);
     }

@@ -77,9 +77,9 @@ struct kl_exec {
     struct kl_feed *feed; /* input data for the request's only statement, which must be a COPY; NULL if there is none */
     struct kl_exec_commit_hook *commit_hook; /* optional commit hook; requires `transaction` and at least one write */
     struct kl_exec_block block;
-    struct kl_slice role; /* if not empty, every statement runs as this user, as if it were inside EXECUTE AS USER */
-    bool sets_timeout;    /* true if timeout_ms overrides the server's statement timeout */
-    int64_t timeout_ms;   /* statement timeout if sets_timeout is true; 0 means no timeout */
+    struct kl_slice role;    /* if not empty, every statement runs as this user, as if it were inside EXECUTE AS USER */
+    bool sets_timeout;       /* true if timeout_ms overrides the server's statement timeout */
+    int64_t timeout_ms;      /* statement timeout if sets_timeout is true; 0 means no timeout */
     int64_t lock_timeout_ms; /* limit on each wait for a row lock; if 0, only the statement timeout applies */
     /* The Idempotency-Key, or empty. A request that is sent again with the same key within a day receives the first
      * response instead of running again. A key requires get_response and set_response, which may be called on any

@@ -18,6 +18,7 @@ struct kl__data_files;
 struct kl__ddl;
 struct kl__idempotency;
 struct kl__open_txn;
+struct kl__run;
 struct kl__txn;
 
 /* One statement of a request. */
@@ -96,6 +97,7 @@ struct kl__run {
     struct kl__context ctx;
     struct kl__locker locker; /* owns the statement's row locks unless it runs in an open transaction */
     struct kl__lock_wait lock_wait;
+    bool is_repeatable;               /* true if the statement can be sent again after it has been rolled back */
     struct kl_row_locker *row_locker; /* passed to struct kl_eval while a statement takes locks for FOR UPDATE */
     int64_t started_ns;
     unsigned retries;        /* number of times the statement was retried because the schema changed */
@@ -339,6 +341,7 @@ struct kl__optimistic {
     bool deadline_shortened;
     int64_t original_deadline_ns; /* the statement's deadline before it was shortened */
     unsigned conflicts;
+    bool ignores_locks; /* true if the commit does not wait for the row locks of other transactions */
 };
 /* Starts the optimistic execution b, which ends with a call of b->done. Called on the event loop. */
 void kl__optimistic_start(struct kl__run *r, struct kl__optimistic *b);

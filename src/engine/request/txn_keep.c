@@ -101,7 +101,8 @@ enum kl_rc kl__run_detach_open(struct kl__run *r, enum kl_rc rc) {
          * again. */
         kl__open_fail(t);
     }
-    if (rc == KL_E_CONFLICT) { /* the read set has changed, so no savepoint can recover the transaction */
+    if (rc == KL_E_CONFLICT && r->err->state != KL_STATE_DEADLOCK_DETECTED) {
+        /* The read set has changed, so no savepoint can recover the transaction. */
         kl__open_drop_changes(t);
     }
     r->open = NULL;

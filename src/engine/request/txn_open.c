@@ -23,7 +23,11 @@ static const char conflict_message[] = "could not serialize access: another tran
 
 void kl__open_start(struct kl__run *r) {
     struct kl_exec *x = r->x;
-    r->rc = kl__open_begin(r->e, &x->session, &r->open, r->err);
+    if (r->e->follows && x->keep_transaction) { /* a snapshot on a follower would delay the leader's file removal */
+        r->rc = kl__fail_not_leader(r->e, r->err);
+    } else {
+        r->rc = kl__open_begin(r->e, &x->session, &r->open, r->err);
+    }
     if (r->rc == KL_OK) {
         r->open->read_only = r->stmts[r->i].bound.plan->read_only;
         x->transaction_id = kl_arena_dup(x->arena, kl_slice_str(r->open->id));
@@ -61,7 +65,20 @@ static bool shares_snapshot(const struct kl__run *r) {
     const struct kl_plan *p = s->bound.plan;
     bool is_query = (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK) && !kl__statement_takes_locks(s);
     return !r->open->read_committed && s->step == NULL && !kl__workspace_writes(r->open->ws) &&
+           r->open->locker.n_locks == 0 && kl__run_catalog(r) == r->e->o.catalog &&
            (is_query || p->kind == KL_PLAN_LOCK || p->kind == KL_PLAN_SET_CONSTRAINTS);
+}
+
+/* Moves the transaction to the newest snapshot. Sets *ret_matches to false if its catalog may be newer than the
+ * snapshot, because a later statement could then use an index whose entries the snapshot lacks. */
+static enum kl_rc move_to_newest(struct kl__open_txn *t, bool *ret_matches, struct kl_err *err) {
+    struct kl_cat *before = kl_catalog_acquire(t->e->o.catalog);
+    kl__workspace_pause(t->ws);
+    kl__open_time_snapshot(t);
+    enum kl_rc rc = kl__workspace_begin(t->ws, err);
+    *ret_matches = kl__workspace_cat(t->ws) == before;
+    kl_cat_release(before);
+    return to_conflict(rc, err);
 }
 
 /* Provides the snapshot for a statement: the earlier one if `shares` is true and it still exists, or else the newest.
@@ -80,9 +97,15 @@ static enum kl_rc choose_snapshot(struct kl__run *r, bool shares, struct kl_err 
     if (shares && kl__workspace_snapshot(t->ws) != NULL) {
         return KL_OK;
     }
-    kl__workspace_pause(t->ws);
-    kl__open_time_snapshot(t);
-    return to_conflict(kl__workspace_begin(t->ws, err), err);
+    for (;;) {
+        bool matches;
+        KL_TRY(move_to_newest(t, &matches, err));
+        if (matches || !shares) {
+            return KL_OK;
+        }
+        kl__workspace_pause(t->ws);
+        KL_TRY(kl_deadline_check(&r->ctx.until, err));
+    }
 }
 
 /* Runs `step` in the open transaction, and rolls back its changes if it fails. Also rolls them
@@ -106,7 +129,7 @@ static enum kl_rc attempt_step(struct kl__run *r, kl__step_in_open *step, bool *
     kl__workspace_leave(ws);
     kl__workspace_mark(ws, false);
     r->snap = NULL;
-    *ret_outdated = rc == KL_OK && kl__workspace_is_outdated(ws, locker, locker->n_acquired != n_acquired);
+    *ret_outdated = rc == KL_OK && !shares && kl__workspace_is_outdated(ws, locker, locker->n_acquired != n_acquired);
     if (rc == KL_E_LOCKED || *ret_outdated) {
         w->read_set = read_set; /* the client never sees the results of this attempt */
     } else if (rc == KL_OK) {
@@ -115,7 +138,7 @@ static enum kl_rc attempt_step(struct kl__run *r, kl__step_in_open *step, bool *
     if (rc == KL_OK && !*ret_outdated) {
         kl__workspace_forget(ws, &before);
     } else {
-        kl__workspace_restore(ws, &before);
+        kl__open_restore(r->open, &before);
     }
     /* A stale plan needs a newer snapshot, because its table or index has changed since this one. */
     if (!shares || rc == KL_E_STALE_PLAN || kl__workspace_writes(ws)) {
@@ -125,7 +148,7 @@ static enum kl_rc attempt_step(struct kl__run *r, kl__step_in_open *step, bool *
 }
 
 enum kl_rc kl__open_step(struct kl__run *r, kl__step_in_open *step, struct kl_err *err) {
-    for (;;) {
+    for (size_t i = r->i;; r->i = i) {
         bool is_outdated;
         KL_TRY(attempt_step(r, step, &is_outdated, err));
         if (!is_outdated) {
@@ -157,6 +180,8 @@ static void run_after_wait(struct kl__run *r) {
     }
 }
 
+/* Runs the current statement on a pool thread. Then waits for the row lock that it needs, if any, or continues on the
+ * event loop. */
 static void run_in_pool(struct kl__run *r) {
     r->rc = KL_OK;
     for (size_t i = r->txn->from; i < r->txn->to && r->rc == KL_OK; i++) {
@@ -257,7 +282,8 @@ void kl__open_commit(struct kl__run *r) {
         kl__run_resume(r);
         return;
     }
-    if (kl__workspace_writes(t->ws)) {
+    /* A transaction that has only locked rows is validated too, because it may have lost its locks. */
+    if (kl__workspace_writes(t->ws) || (t->read_committed && kl__workspace_has_locked_rows(t->ws))) {
         t->entry.state = KL__TXN_COMMITTING;
         if (kl__workspace_has_ddl(t->ws)) {
             r->defined = kl_catalog_save(kl__workspace_catalog(t->ws));

@@ -209,6 +209,7 @@ static void begin_step(struct kl__txn *x, const struct kl__stmt *s) {
     bool of_many = s->step != NULL;
     if (x->ws != NULL && (of_many ? s->step_index == 0 : x->unseen_seq > 0)) {
         kl__workspace_mark(x->ws, of_many);
+        kl_map_clear(&x->skipped);
         x->unseen_seq = of_many ? kl__writer_first_seq(x->run->writer) : 0;
     }
 }
@@ -286,6 +287,7 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
     r->writer = w;
     enum kl_rc rc = run_all(x, w, q, err);
     r->txn_started_us = 0;
+    kl_map_clear(&x->skipped);
     r->writer = NULL;
     r->x->sink = to;
     r->ctx.until.deadline_ns = deadline;

@@ -126,7 +126,7 @@ static enum kl_rc source_next(struct kl_source *source, struct kl_val *row, stru
     const struct kl_val *vals = kl__rows_next(s->rows, &s->pos);
     (void)err;
     for (size_t i = 0; vals != NULL && i < s->n_slots; i++) {
-        row[i] = vals[s->slots[i]];
+        row[i] = s->slots[i] == KL_COL_SEQ ? kl_val_i64(0) : vals[s->slots[i]];
     }
     return vals != NULL ? KL_OK : KL_E_END;
 }

@@ -202,8 +202,8 @@ void kl__rows_clear(struct kl__rows *r);
 /* Sends the buffered result to another sink by calling its begin, row and end callbacks. */
 enum kl_rc kl__rows_send(const struct kl__rows *r, struct kl_sink *to, struct kl_err *err);
 
-/* Returns a source over the buffered rows, from which `slots` selects the columns. The buffer must outlive the
- * source. */
+/* Returns a source over the buffered rows, from which `slots` selects the columns. KL_COL_SEQ yields 0. The buffer
+ * must outlive the source. */
 struct kl_source *kl__rows_source(const struct kl__rows *r, const int16_t *slots, size_t n_slots);
 
 /* Iteration position in a row buffer; zero-initialize it to start at the first row. */

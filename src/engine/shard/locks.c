@@ -140,6 +140,7 @@ static void revoke_lapsed(struct kl__lock_request *queue, const struct kl__locke
     for (struct kl__lock_request *q = queue; q != NULL; q = q->next) {
         if (q->state == GRANTED && conflicts(q, me, lock)) {
             q->state = LOST;
+            q->owner->has_lost_locks = true;
         }
     }
 }
@@ -289,8 +290,7 @@ void kl__locks_release_after(struct kl__locker *me, size_t n) {
             remove_newest(me);
         }
         if (l->queues.count == 0 && l->queues.cap > KEPT_SLOTS) {
-            kl_map_deinit(&l->queues);
-            kl_map_init(&l->queues);
+            kl_map_clear(&l->queues);
         }
         pthread_mutex_unlock(&l->mutex);
     }
@@ -300,6 +300,7 @@ void kl__locks_release_after(struct kl__locker *me, size_t n) {
 void kl__locks_release(struct kl__locker *me) {
     kl__locks_release_after(me, 0);
     me->contended_since_ns = 0;
+    me->has_lost_locks = false;
     for (size_t i = 0; i < me->n_interests; i++) {
         me->locks->stripes[me->interests[i].stripe].lockers--;
     }
@@ -332,6 +333,21 @@ enum kl_rc kl__batch_lock(struct kl__batch_locks *b, struct kl__locker *owner, s
     return rc;
 }
 
+enum kl_rc kl__batch_lock_lost(struct kl__batch_locks *b, struct kl__locker *owner) {
+    enum kl_rc rc = KL_OK;
+    if (!owner->has_lost_locks) {
+        return KL_OK;
+    }
+    pthread_mutex_lock(&owner->locks->mutex);
+    for (const struct kl__lock_request *q = owner->newest; rc == KL_OK && q != NULL; q = q->older) {
+        struct kl__lock lock = q->lock;
+        lock.for_commit = true;
+        rc = q->state == LOST ? acquire(&b->locker, owner, &lock) : KL_OK;
+    }
+    pthread_mutex_unlock(&owner->locks->mutex);
+    return rc;
+}
+
 void kl__batch_unlock(struct kl__batch_locks *b) {
     kl__locks_release(&b->locker);
     for (size_t i = 0; i < KL_LEN(b->unlocked); i++) {
@@ -343,7 +359,7 @@ void kl__batch_unlock(struct kl__batch_locks *b) {
 
 /* ---- waiting ---- */
 
-enum kl_rc kl__lock_enqueue(struct kl__locker *me, struct kl_err *err) {
+enum kl_rc kl__lock_enqueue(struct kl__locker *me, int64_t waited_ms, struct kl_err *err) {
     struct kl__locks *l = me->locks;
     pthread_mutex_lock(&l->mutex);
     KL_ASSERT(me->awaited == NULL);
@@ -352,7 +368,9 @@ enum kl_rc kl__lock_enqueue(struct kl__locker *me, struct kl_err *err) {
     if (!is_deadlock) {
         me->awaited = add_request(queue_of(l, &me->blocked), me, &me->blocked);
         me->awaited_since_ns = kl_clock_mono_ns();
-        me->stalled_since_ns = me->stalled_since_ns != 0 ? me->stalled_since_ns : me->awaited_since_ns;
+        if (me->stalled_since_ns == 0) {
+            me->stalled_since_ns = me->awaited_since_ns - KL_MIN(waited_ms, KL__LOCK_CONTENDED_MS) * 1000000;
+        }
     }
     pthread_mutex_unlock(&l->mutex);
     if (is_deadlock) {

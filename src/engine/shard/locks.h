@@ -67,6 +67,7 @@ struct kl__locker {
     /* The remaining fields are private to locks.c. */
     struct kl__lock_request *newest;
     struct kl__lock_request *_Atomic awaited;
+    _Atomic bool has_lost_locks;
     int64_t contended_since_ns; /* when another locker first waited for this one, or 0 */
     int64_t stalled_since_ns;   /* when the current statement first waited, or 0 */
     int64_t awaited_since_ns;
@@ -104,13 +105,15 @@ bool kl__batch_needs_locks(struct kl__batch_locks *b, uint16_t stripe);
 /* Acquires a lock until the batch has been committed, for a write of the request or transaction `owner`. Returns
  * KL_E_LOCKED and sets owner->blocked if that is not possible. */
 enum kl_rc kl__batch_lock(struct kl__batch_locks *b, struct kl__locker *owner, struct kl__lock lock);
+/* Calls kl__batch_lock for each lock that `owner` has lost, so that its commit cannot overtake the new holder. */
+enum kl_rc kl__batch_lock_lost(struct kl__batch_locks *b, struct kl__locker *owner);
 /* Releases the batch's locks. Called when its commit is visible or has failed. */
 void kl__batch_unlock(struct kl__batch_locks *b);
 
 /* ---- waiting ---- */
 /* Joins the queue of me->blocked. Returns KL_E_CONFLICT instead if that would complete a deadlock cycle of open
- * transactions. */
-enum kl_rc kl__lock_enqueue(struct kl__locker *me, struct kl_err *err);
+ * transactions. waited_ms is the time for which the statement has waited in earlier requests. */
+enum kl_rc kl__lock_enqueue(struct kl__locker *me, int64_t waited_ms, struct kl_err *err);
 /* Returns true if `me` is in the queue of a lock. */
 static inline bool kl__lock_is_waiting(const struct kl__locker *me) { return me->awaited != NULL; }
 /* Returns true if the awaited lock has been granted. Otherwise, if `wake` is not NULL, arranges for that task to be

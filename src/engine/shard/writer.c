@@ -773,7 +773,6 @@ void kl__writer_buffers_deinit(struct kl__writer *w) {
     free(w->changing);
     free(w->changes);
     free(w->quota.all);
-    free(w->commit_locks);
 }
 
 static enum kl_rc writer_start(struct kl_engine *e, unsigned index, struct kl_err *err) {

@@ -120,7 +120,7 @@ struct kl__writer {
      * conflicting change to the row fails the transaction. */
     enum kl_rc (*record_locked_row)(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
         const struct kl_row_head *head, enum kl_lock_mode mode, struct kl_err *err);
-    struct kl__lock *commit_locks; /* KL__PRIVATE only: the row locks that the commit needs */
+    struct kl__lock *commit_locks; /* KL__PRIVATE only: the row locks that the commit needs; in `drain` */
     size_t n_commit_locks, cap_commit_locks;
     struct kl__batch_locks locks; /* KL__ON_WRITER only: the row locks of the pending batch */
     struct kl__deferred deferred;

@@ -21,14 +21,33 @@ enum kl_rc kl__txn_relate(struct kl__writer *w, struct kl_table *t, struct kl_sl
         return KL_OK; /* a parent row that the transaction wrote itself is already validated as a write */
     }
     struct kl_map *needed = entry->cf == KL_CF_PK ? &p->needed_keys : &p->needed_unique;
-    bool is_new = kl_map_put(needed, kl_key_view(&entry->key), p) == NULL;
-    if (is_new && kl_arena_alloc(&w->drain, entry->key.len) == NULL) {
+    if (kl_map_get(needed, kl_key_view(&entry->key)) != NULL) {
+        return KL_OK;
+    }
+    kl_map_put(needed, kl_key_view(&entry->key), (void *)++ws->n_parents);
+    if (kl_arena_alloc(&w->drain, entry->key.len) == NULL) {
         /* The map of referenced parent rows has no memory limit, so the size of each new key is charged to the arena
          * instead. */
         return kl_fail(err, KL_E_TOO_LARGE,
             "the transaction exceeds its memory limit, because it references too many rows through foreign keys");
     }
     return KL_OK;
+}
+
+static void forget_after(struct kl_map *needed, size_t n) {
+    const struct kl_map_entry *e;
+    for (size_t it = 0; (e = kl_map_next(needed, &it)) != NULL;) {
+        if ((size_t)e->value > n) {
+            kl_map_del(needed, kl_slice(e->key, e->key_len));
+        }
+    }
+}
+
+void kl__workspace_forget_parents(struct kl__workspace *ws, const struct kl__savepoint *s) {
+    for (struct kl__txn_partition *p = ws->partitions; p != NULL && ws->n_parents > s->n_parents; p = p->next) {
+        forget_after(&p->needed_keys, s->n_parents);
+        forget_after(&p->needed_unique, s->n_parents);
+    }
 }
 
 /* ---- rows written by other transactions ---- */

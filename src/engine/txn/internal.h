@@ -23,7 +23,8 @@ struct kl__txn_partition {
     bool locked;       /* true if the transaction has locked rows of the partition without changing them */
     /* fields used by foreign_keys.c */
     bool related; /* true if a foreign key check has read rows of the partition */
-    /* primary key and unique index entries of parent rows whose children the transaction has written */
+    /* Primary key and unique index entries of parent rows whose children the transaction has written. Each maps to the
+     * workspace's n_parents after it was added. */
     struct kl_map needed_keys, needed_unique;
     /* true if other transactions have replaced rows since the entries in needed_unique were read */
     bool unique_in_doubt;
@@ -50,6 +51,7 @@ struct kl__workspace {
     struct kl_engine *e;
     int64_t begun_ns;
     struct kl_snapshot *snap; /* current snapshot; NULL between kl__workspace_pause and the next kl__workspace_begin */
+    int64_t snap_ns;          /* monotonic time at which `snap` was taken */
     struct kl_cat *cat;
     struct kl_catalog *own; /* private catalog with the transaction's DDL changes; NULL if there are none */
     /* the engine's first_id when the transaction began; that value changes with each new leadership */
@@ -68,6 +70,7 @@ struct kl__workspace {
     /* the versions in the first n_noted_locks of locked_rows that must not change, and that must not be deleted */
     struct kl__seq_set locked, key_shared;
     size_t n_noted_locks;
+    size_t n_parents; /* number of entries ever added to the partitions' needed_keys and needed_unique */
     /* number of row changes when the transaction last stopped running statements (kl__workspace_leave) */
     size_t n_left;
     bool prepared;                  /* true if nothing has been written since kl__workspace_prepare */

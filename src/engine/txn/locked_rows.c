@@ -54,5 +54,7 @@ enum kl_rc kl__workspace_lock(struct kl__workspace *ws, struct kl__writer *w, st
             KL_TRY(kl__batch_lock(&w->locks, locker, *lock));
         }
     }
-    return KL_OK;
+    return kl__batch_lock_lost(&w->locks, locker);
 }
+
+bool kl__workspace_has_locked_rows(const struct kl__workspace *ws) { return ws->n_locked_rows > 0; }

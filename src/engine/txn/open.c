@@ -143,7 +143,8 @@ enum kl_rc kl__open_begin(
     t->in_use = true;
     t->of_connection = of_connection;
     t->started_us = kl_clock_wall_us();
-    t->locker = (struct kl__locker){.locks = e->locks, .is_open = true, .is_limited = session->actor_role <= KL_ROLE_USER};
+    t->locker =
+        (struct kl__locker){.locks = e->locks, .is_open = true, .is_limited = session->actor_role <= KL_ROLE_USER};
     t->actor = kl_xcalloc(1, actor.len + 1);
     memcpy(t->actor, actor.ptr, actor.len);
     kl_uuid_v7(e->o.ids, uuid);
@@ -217,6 +218,7 @@ void kl__open_end(struct kl__open_txn *t) {
 
 void kl__open_detach(struct kl__open_txn *t) {
     struct kl__open_list *l = t->e->open_txns;
+    kl__open_expire_snapshot(t);
     pthread_mutex_lock(&l->lock);
     bool must_end = t->must_end;
     t->in_use = must_end;
@@ -243,6 +245,13 @@ void kl__open_expire_snapshot(struct kl__open_txn *t) {
         kl__workspace_pause(t->ws);
         t->has_lost_snapshot = true;
     }
+}
+
+void kl__open_restore(struct kl__open_txn *t, struct kl__savepoint *s) {
+    if (t->read_committed) { /* a serializable transaction depends on everything that it has read */
+        kl__workspace_forget_parents(t->ws, s);
+    }
+    kl__workspace_restore(t->ws, s);
 }
 
 void kl__open_fail(struct kl__open_txn *t) {
@@ -316,7 +325,7 @@ enum kl_rc kl__open_rollback_to(struct kl__open_txn *t, struct kl_slice name, st
         /* Later savepoints are discarded rather than restored, because each restore scans all changes. */
         kl__workspace_forget(t->ws, &s->at);
     }
-    kl__workspace_restore(t->ws, &to->at);
+    kl__open_restore(t, &to->at);
     t->uses.n = to->n_uses;
     drop_savepoints(t, to);
     to->at = kl__workspace_save(t->ws);
@@ -361,6 +370,8 @@ struct ending {
     bool rows;
 };
 
+/* Returns true if the transaction must end now because of the user in `arg`. A transaction that only reads that user's
+ * rows loses its snapshot instead. */
 static bool is_of_user(struct kl__open_txn *t, const void *arg) {
     const struct ending *x = arg;
     bool of = kl_slice_eq_str(x->user, t->actor);

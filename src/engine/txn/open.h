@@ -63,7 +63,7 @@ struct kl__open_txn {
     /* monotonic time at which the workspace's snapshot expires, and kl_store_snapshot_recalls before it was taken */
     int64_t snapshot_until_ns;
     uint64_t snapshot_recalls;
-    bool needs_snapshot; /* true if the transaction is READ ONLY, and so cannot continue at a newer snapshot */
+    bool needs_snapshot;    /* true if the transaction is READ ONLY, and so cannot continue at a newer snapshot */
     bool has_lost_snapshot; /* true if the snapshot has expired or was recalled */
     int64_t idle_since_ns;
     int64_t started_us;             /* wall-clock start time, which is the value of now() */
@@ -84,9 +84,9 @@ struct kl__open_list;
 struct kl__open_list *kl__open_list_new(void);
 void kl__open_list_free(struct kl__open_list *l); /* Rolls back all transactions and frees the list. Accepts NULL. */
 
-/* Begins a transaction for the session's actor and returns it already acquired. Returns KL_E_RATE_LIMIT if the user has too many
- * open transactions. Transactions of connections do not count, because a connection has at most one and connections are
- * limited separately. */
+/* Begins a transaction for the session's actor and returns it already acquired. Returns KL_E_RATE_LIMIT if the user has
+ * too many open transactions. Transactions of connections do not count, because a connection has at most one and
+ * connections are limited separately. */
 enum kl_rc kl__open_begin(
     struct kl_engine *e, const struct kl_session *session, struct kl__open_txn **ret, struct kl_err *err);
 /* Acquires the actor's transaction with this ID for a request. Returns KL_E_NOT_FOUND if it has ended or belongs to
@@ -110,6 +110,8 @@ void kl__open_drop_changes(struct kl__open_txn *t);
 void kl__open_time_snapshot(struct kl__open_txn *t);
 /* Releases the workspace's snapshot if it has expired or was recalled, and sets has_lost_snapshot. */
 void kl__open_expire_snapshot(struct kl__open_txn *t);
+/* Rolls the transaction's workspace back to s, which is invalid afterwards. Its locks are kept. */
+void kl__open_restore(struct kl__open_txn *t, struct kl__savepoint *s);
 /* Marks the transaction as failed, and releases the locks that it has taken since its newest savepoint. */
 void kl__open_fail(struct kl__open_txn *t);
 /* Charges for the memory of the transaction's changes, and updates its entry in system.transactions. Returns

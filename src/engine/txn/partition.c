@@ -4,6 +4,7 @@
 
 /* maximum number of the current request's changes to search; with more, every partition is assumed to be written */
 #define MAX_SEARCHED_CHANGES 4096
+#define OLD_SNAPSHOT_NS ((int64_t)60 * 1000000000)
 
 struct kl__partition kl__txn_partition(
     const struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl_snapshot *snap) {
@@ -73,6 +74,9 @@ enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, stru
     *p = (struct kl__txn_partition){
         .next = ws->partitions, .table = now, .user = owner, .scope = kl_table_scope(now, owner, ws->e->user_shards)};
     KL_TRY(kl__txn_sync_partition(ws, p, ws->snap, err));
+    if (kl_clock_mono_ns() - ws->snap_ns > OLD_SNAPSHOT_NS) {
+        p->horizon = 0; /* makes validation check whether tombstones newer than the snapshot have been removed */
+    }
     kl_table_ref(now);
     p->committed_table = ws->own != NULL ? kl_cat_table_by_id(kl_catalog_base(ws->own), t->id) : now;
     if (p->committed_table != NULL) {

@@ -138,6 +138,7 @@ enum kl_rc kl__workspace_begin(struct kl__workspace *ws, struct kl_err *err) {
         return rc;
     }
     ws->snap = snap;
+    ws->snap_ns = kl_clock_mono_ns();
     ws->writer.cat_is_ahead = kl_cat_version(ws->own != NULL ? kl_catalog_base(ws->own) : ws->cat) != version;
     ws->validated_ms = first ? kl_clock_wall_ms() : ws->validated_ms;
     return KL_OK;
@@ -187,7 +188,7 @@ struct kl__savepoint kl__workspace_save(struct kl__workspace *ws) {
     w->quota.n_saved = w->quota.n;
     return (struct kl__savepoint){w->n_changes, kl_publisher_count(w->publisher), w->n_own, w->deferred, w->journal,
         ws->own != NULL ? kl_catalog_save(ws->own) : (struct kl_catalog_state){0}, w->quota.n, w->n_commit_locks,
-        ws->n_locked_rows};
+        ws->n_locked_rows, ws->n_parents};
 }
 
 void kl__workspace_forget(struct kl__workspace *ws, struct kl__savepoint *s) {

@@ -73,12 +73,14 @@ struct kl__savepoint {
     struct kl__deferred deferred;
     struct kl__journal *journal;
     struct kl_catalog_state definitions; /* state of the private catalog; zero if the transaction had none */
-    size_t n_quota_changes, n_commit_locks, n_locked_rows;
+    size_t n_quota_changes, n_commit_locks, n_locked_rows, n_parents;
 };
 /* Returns a savepoint for the transaction's current state. The caller must later restore or forget it. */
 struct kl__savepoint kl__workspace_save(struct kl__workspace *ws);
 /* Rolls the transaction back to the savepoint, which is invalid afterwards. */
 void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s);
+/* Stops depending on the parent rows that foreign key checks have found since the savepoint. */
+void kl__workspace_forget_parents(struct kl__workspace *ws, const struct kl__savepoint *s);
 /* Discards the savepoint and keeps the changes made since. */
 void kl__workspace_forget(struct kl__workspace *ws, struct kl__savepoint *s);
 
@@ -124,6 +126,8 @@ enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_tab
  * rolled back and run again. If the result is false, its rows can no longer change. Called in the query pool after
  * kl__workspace_leave. It may wait for a writer thread's commit. */
 bool kl__workspace_is_outdated(struct kl__workspace *ws, struct kl__locker *locker, bool has_new_locks);
+/* Returns true if the transaction has locked rows without changing them. */
+bool kl__workspace_has_locked_rows(const struct kl__workspace *ws);
 /* Acquires the locks on the transaction's changes for the writer thread w, before kl__workspace_commit. Returns
  * KL_E_LOCKED if `locker` must wait. The workspace can then be committed later. */
 enum kl_rc kl__workspace_lock(struct kl__workspace *ws, struct kl__writer *w, struct kl__locker *locker);

@@ -61,8 +61,8 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
     struct kl_planner *p = to->s->p;
     struct kl_scope_item item = {.table = t, .n_columns = t->n_cols + 2};
     struct kl_relation *r;
-    bool is_read = (kl_table_is_stored(t) || t->type == KL_TABLE_STREAM) && t->id < KL_ROWS_TABLE_BASE;
-    if (!is_read) {
+    bool is_with_item = t->id >= KL_ROWS_TABLE_BASE; /* the RETURNING rows of a data-modifying WITH item */
+    if (!kl_table_is_stored(t) && t->type != KL_TABLE_STREAM && !is_with_item) {
         return kl_planner__decline(p, "a join with this kind of table");
     }
     KL_TRY(kl_planner__new_relation(p, t, NULL, &r));
@@ -81,6 +81,7 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
     }
     item.marker = to->is_optional ? item.columns[t->n_cols].expr : NULL;
     item.lockable = r->provides;
+    item.n_columns = is_with_item ? t->n_cols : item.n_columns; /* its _seq serves only as the marker */
     KL_TRY(add_relation(to, r, n));
     return kl_from__add_names(to->s, &item, n);
 }

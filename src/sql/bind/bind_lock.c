@@ -1,4 +1,5 @@
 /* Binds the locking clauses of a SELECT: FOR UPDATE, FOR NO KEY UPDATE, FOR SHARE and FOR KEY SHARE. */
+#include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
 #include "sql/exec/stages.h"
 
@@ -108,8 +109,8 @@ static enum kl_rc add_lock(struct kl_binder *b, struct kl_row_lock lock, struct 
     if (locks == NULL) {
         return kl_sql__no_memory(err);
     }
-    KL_TRY(kl_sql__bind_policy_filter(b->ctx, b->plan, lock.table, (struct kl_policy_use){KL_POLICY_UPDATE, false},
-        &lock.update_policy_filter, err));
+    KL_TRY(kl_sql__bind_policy_filter(
+        b->ctx, b->plan, lock.table, (struct kl_policy_use){KL_POLICY_UPDATE, false}, &lock.update_policy_filter, err));
     for (size_t i = 0; i < sel->n_locks; i++) {
         locks[i] = sel->locks[i];
     }

@@ -459,7 +459,7 @@ static enum kl_rc use_single_table(struct kl_planner *p, struct kl_select *sel) 
 static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, bool is_statement,
     struct variables *outer_params, struct kl_select **ret) {
     struct kl_join_order *orders = KL_ARENA_ARRAY(&p->scratch, struct kl_join_order, KL_JOIN_ORDERS_MAX);
-    struct kl_select *last = NULL, *sel;
+    struct kl_select *last = NULL, *sel = NULL;
     struct kl_query_block *simple;
     size_t n;
     if (orders == NULL) {

@@ -281,6 +281,8 @@ static enum kl_rc fill_sorter(struct run *r, struct kl_sorter *s, struct kl_err 
     return rc == KL_E_END ? KL_OK : rc;
 }
 
+/* Sends the sorted rows within OFFSET and LIMIT, and locks them if the query has a locking clause. Rows that
+ * SKIP LOCKED omits count toward neither. */
 static enum kl_rc send_sorted(struct run *r, struct kl_sorter *s, struct kl_err *err) {
     kl_sorter__finish(s);
     if (s->n > 0 && s->n == s->bound) {

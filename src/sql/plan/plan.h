@@ -402,7 +402,7 @@ enum kl_plan_uses {
     KL_USES_RANDOM = 2 /* random() and functions that generate IDs */,
     KL_USES_SESSION = 4,
     KL_USES_SETS = 8,
-    KL_USES_CLAIMS = 16,  /* token claims, which may differ between logins of one user; set with KL_USES_SESSION */
+    KL_USES_CLAIMS = 16,   /* token claims, which may differ between logins of one user; set with KL_USES_SESSION */
     KL_USES_SEQUENCE = 32, /* advances a sequence, which only the leader can do; set with KL_USES_RANDOM */
     KL_USES_LOCKS = 64     /* not a function: the query has a locking clause such as FOR UPDATE */
 };

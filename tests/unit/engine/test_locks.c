@@ -41,7 +41,7 @@ static bool is_granted(struct kl__locker *me) { return kl__lock_poll(me, NULL, N
 static void wait_for(struct kl__locker *me, uint64_t id, enum kl_lock_mode mode) {
     struct kl_err err;
     assert_false(acquires(me, id, mode));
-    assert_int_equal(kl__lock_enqueue(me, &err), KL_OK);
+    assert_int_equal(kl__lock_enqueue(me, 0, &err), KL_OK);
     assert_false(is_granted(me));
 }
 
@@ -93,7 +93,7 @@ static void a_deadlock_fails_the_transaction_that_completes_it(void **state) {
     assert_true(acquires(&c, 2, KL_LOCK_UPDATE));
     wait_for(&c, 1, KL_LOCK_UPDATE);
     assert_false(acquires(&b, 2, KL_LOCK_SHARE));
-    assert_int_equal(kl__lock_enqueue(&b, &err), KL_E_CONFLICT);
+    assert_int_equal(kl__lock_enqueue(&b, 0, &err), KL_E_CONFLICT);
     assert_string_equal(kl_err_sqlstate(&err, KL_E_CONFLICT), "40P01");
 }
 
@@ -180,6 +180,7 @@ static void a_transaction_waits_for_a_batch_that_took_no_locks(void **state) {
     kl__batch_unlock(&batch);
 }
 
+/* Waiting writes outside transactions are granted a lock together, because the writer thread orders them. */
 static void writes_outside_transactions_share_a_lock(void **state) {
     struct kl__batch_locks batch = {.locker.locks = locks};
     struct kl_err err;
@@ -187,7 +188,7 @@ static void writes_outside_transactions_share_a_lock(void **state) {
     assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
     for (struct kl__locker *me = &b; me != NULL; me = me == &b ? &c : NULL) {
         assert_int_equal(kl__batch_lock(&batch, me, row(1, KL_LOCK_UPDATE)), KL_E_LOCKED);
-        assert_int_equal(kl__lock_enqueue(me, &err), KL_OK);
+        assert_int_equal(kl__lock_enqueue(me, 0, &err), KL_OK);
     }
     kl__locks_release(&a);
     assert_true(is_granted(&b) && is_granted(&c));
