@@ -463,6 +463,7 @@ const catalog: Record<string, Trigger> = {
   UNCHANGED: { never: 'used only inside the server' },
   DECLINED: { never: 'used only inside the server' },
   END: { never: 'used only inside the server' },
+  LOCKED: { never: 'used only inside the server' },
 };
 
 let server: Server;
