@@ -56,6 +56,20 @@ test('a transaction can read a table that was created after its snapshot', async
   await open.all('COMMIT');
 });
 
+test('a snapshot does not preserve a revoked membership', async () => {
+  await root.all(`CREATE TABLE members (name TEXT PRIMARY KEY, room INT); INSERT INTO members VALUES ('bob', 1);
+    CREATE TABLE posts (id INT PRIMARY KEY, room INT); INSERT INTO posts VALUES (1, 1);
+    CREATE POLICY member ON posts USING (room IN (SELECT room FROM members WHERE name = CURRENT_USER))`);
+  const bob = await server.createUser('bob');
+  const unread = await OpenTransaction.begin(bob, 'BEGIN READ ONLY; SELECT id FROM notes');
+  const reading = await OpenTransaction.begin(bob, 'BEGIN READ ONLY');
+  assert.deepEqual(await reading.rows('SELECT id FROM posts'), [[1]]);
+  await root.all("DELETE FROM members WHERE name = 'bob'");
+  assert.deepEqual(await unread.rows('SELECT id FROM posts'), []);
+  await reading.fails('SELECT id FROM posts', '40001');
+  await Promise.all([unread.all('COMMIT'), reading.all('ROLLBACK')]);
+});
+
 test('obsolete archive files are kept for a snapshot, and removed although newer snapshots exist', async () => {
   const files = () => readdirSync(server.dataDir, { recursive: true }).filter((f) => `${f}`.endsWith('.parquet'));
   const count = 'SELECT count(*)::INT FROM events';

@@ -94,7 +94,8 @@ static enum kl_rc choose_snapshot(struct kl__run *r, bool shares, struct kl_err 
     }
     t->needs_snapshot = shares && (t->read_only || r->x->block.read_only);
     t->has_lost_snapshot = false;
-    if (shares && kl__workspace_snapshot(t->ws) != NULL) {
+    /* The subqueries of a policy must read current rows, because revoking a membership takes effect immediately. */
+    if (shares && kl__workspace_snapshot(t->ws) != NULL && r->stmts[r->i].bound.plan->n_subqueries == 0) {
         return KL_OK;
     }
     for (;;) {
