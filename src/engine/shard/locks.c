@@ -96,7 +96,8 @@ static bool has_lapsed(const struct kl__lock_request *q, const struct kl__locker
     if (!other->is_limited) {
         return false;
     }
-    bool has_total_limit = !waiter->is_limited || !waiter->is_open;
+    /* Users get an exclusive lock in turn, but overlapping holders of a shared lock could keep it forever. */
+    bool has_total_limit = !waiter->is_limited || !waiter->is_open || q->lock.mode <= KL_LOCK_SHARE;
     return has_lasted(other->contended_since_ns, KL__LOCK_CONTENDED_MS) ||
            (has_total_limit && has_lasted(waiter->stalled_since_ns, KL__LOCK_CONTENDED_MS));
 }
@@ -203,13 +204,14 @@ static void remove_newest(struct kl__locker *me) {
 }
 
 /* Returns true if a wait of `from` for `lock` would be, directly or through other open transactions, a wait for
- * `target`. */
+ * `target`. A cycle through the role `user` is not a deadlock for other roles, because they can take its locks. */
 static bool leads_to(
     const struct kl__locker *from, const struct kl__lock *lock, const struct kl__locker *target, unsigned depth) {
     struct kl__locks *l = from->locks;
     for (const struct kl__lock_request *q = queue_of(l, lock); q != NULL; q = q->next) {
         struct kl__locker *holder = q->owner;
-        if (q->state != GRANTED || !conflicts(q, from, lock) || holder->search == l->n_searches) {
+        if (q->state != GRANTED || !conflicts(q, from, lock) || holder->search == l->n_searches ||
+            (holder->is_limited && !target->is_limited)) {
             continue;
         }
         holder->search = l->n_searches;
@@ -359,14 +361,25 @@ void kl__batch_unlock(struct kl__batch_locks *b) {
 
 /* ---- waiting ---- */
 
+/* Returns the number of requests that are waiting in a queue. The mutex must be held. */
+static size_t count_waiters(const struct kl__lock_request *queue) {
+    size_t n = 0;
+    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        n += q->state == WAITING;
+    }
+    return n;
+}
+
 enum kl_rc kl__lock_enqueue(struct kl__locker *me, int64_t waited_ms, struct kl_err *err) {
     struct kl__locks *l = me->locks;
     pthread_mutex_lock(&l->mutex);
     KL_ASSERT(me->awaited == NULL);
     l->n_searches++;
     bool is_deadlock = me->is_open && leads_to(me, &me->blocked, me, 0);
-    if (!is_deadlock) {
-        me->awaited = add_request(queue_of(l, &me->blocked), me, &me->blocked);
+    struct kl__lock_request *queue = queue_of(l, &me->blocked);
+    bool is_full = me->is_limited && count_waiters(queue) >= KL__LOCK_WAITERS_MAX;
+    if (!is_deadlock && !is_full) {
+        me->awaited = add_request(queue, me, &me->blocked);
         me->awaited_since_ns = kl_clock_mono_ns();
         if (me->stalled_since_ns == 0) {
             me->stalled_since_ns = me->awaited_since_ns - KL_MIN(waited_ms, KL__LOCK_CONTENDED_MS) * 1000000;
@@ -376,6 +389,10 @@ enum kl_rc kl__lock_enqueue(struct kl__locker *me, int64_t waited_ms, struct kl_
     if (is_deadlock) {
         return kl_fail_state(err, KL_E_CONFLICT, KL_STATE_DEADLOCK_DETECTED,
             "deadlock detected: transactions are waiting for each other's row locks");
+    }
+    if (is_full) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_LOCK_NOT_AVAILABLE,
+            "could not obtain a row lock, because %d statements are already waiting for it", KL__LOCK_WAITERS_MAX);
     }
     return KL_OK;
 }

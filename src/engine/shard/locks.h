@@ -14,9 +14,9 @@
  * can therefore lose its locks to a waiter:
  *
  *   - after it has been idle for execution.row_lock_idle_ms;
- *   - if it has the role `user`, KL__LOCK_CONTENDED_MS after another request first waited for it. Except in an open
- *     transaction of that role, a statement also waits at most that long for all such holders together, so that
- *     several connections cannot block it by taking turns.
+ *   - if it has the role `user`, KL__LOCK_CONTENDED_MS after another request first waited for it. A statement also
+ *     waits at most that long for all such holders together, so that several connections cannot block it by taking
+ *     turns. Only an open transaction of that role waits for each exclusive holder separately.
  *
  * The lock table may be used from any thread. A locker is used by one thread at a time. */
 #ifndef KL_ENGINE_SHARD_LOCKS_H
@@ -29,6 +29,8 @@
 #define KL__LOCK_CONTENDED_MS 10000
 /* Maximum number of locks that one locker holds. Beyond it, a locker still waits for the locks of others. */
 #define KL__LOCKS_MAX 100000
+/* Maximum length of a queue that the role `user` may join. The work for each waiter grows with that length. */
+#define KL__LOCK_WAITERS_MAX 256
 #define KL__LOCK_BYTES 160    /* approximate memory of one held lock */
 #define KL__LOCK_STRIPES 4096 /* number of groups into which partitions are hashed */
 
@@ -112,7 +114,8 @@ void kl__batch_unlock(struct kl__batch_locks *b);
 
 /* ---- waiting ---- */
 /* Joins the queue of me->blocked. Returns KL_E_CONFLICT instead if that would complete a deadlock cycle of open
- * transactions. waited_ms is the time for which the statement has waited in earlier requests. */
+ * transactions, and KL_E_EXEC if the queue is full. waited_ms is the time for which the statement has waited in earlier
+ * requests. */
 enum kl_rc kl__lock_enqueue(struct kl__locker *me, int64_t waited_ms, struct kl_err *err);
 /* Returns true if `me` is in the queue of a lock. */
 static inline bool kl__lock_is_waiting(const struct kl__locker *me) { return me->awaited != NULL; }

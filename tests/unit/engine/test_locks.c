@@ -164,6 +164,48 @@ static void users_cannot_pass_a_lock_around(void **state) {
     assert_true(is_granted(&c));
 }
 
+static void users_cannot_pass_a_shared_lock_around(void **state) {
+    a.is_limited = b.is_limited = c.is_limited = true;
+    assert_true(acquires(&a, 1, KL_LOCK_KEY_SHARE));
+    wait_for(&c, 1, KL_LOCK_UPDATE);
+    wait_for(&b, 1, KL_LOCK_KEY_SHARE);
+    now_ms += KL__LOCK_CONTENDED_MS - 1;
+    assert_true(is_granted(&b));
+    kl__locks_release(&a);
+    assert_false(is_granted(&c));
+    now_ms += 2;
+    assert_true(is_granted(&c));
+}
+
+static void a_user_cannot_make_another_role_the_victim_of_a_deadlock(void **state) {
+    a.is_limited = true;
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
+    assert_true(acquires(&b, 2, KL_LOCK_UPDATE));
+    wait_for(&a, 2, KL_LOCK_KEY_SHARE);
+    wait_for(&b, 1, KL_LOCK_UPDATE);
+    now_ms += KL__LOCK_CONTENDED_MS + 1;
+    assert_true(is_granted(&b));
+}
+
+/* A full queue rejects the role `user`, but not other roles. */
+static void users_cannot_join_a_full_queue(void **state) {
+    static struct kl__locker waiters[KL__LOCK_WAITERS_MAX];
+    struct kl_err err;
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE));
+    for (size_t i = 0; i < KL_LEN(waiters); i++) {
+        waiters[i] = (struct kl__locker){.locks = locks, .is_limited = true};
+        wait_for(&waiters[i], 1, KL_LOCK_UPDATE);
+    }
+    b.is_limited = true;
+    assert_false(acquires(&b, 1, KL_LOCK_UPDATE));
+    assert_int_equal(kl__lock_enqueue(&b, 0, &err), KL_E_EXEC);
+    assert_string_equal(kl_err_sqlstate(&err, KL_E_EXEC), "55P03");
+    wait_for(&c, 1, KL_LOCK_UPDATE);
+    for (size_t i = 0; i < KL_LEN(waiters); i++) {
+        kl__locks_release(&waiters[i]);
+    }
+}
+
 static void a_transaction_waits_for_a_batch_that_took_no_locks(void **state) {
     struct kl__batch_locks batch = {.locker.locks = locks};
     uint16_t shard = 0;
@@ -222,6 +264,9 @@ int main(void) {
         TEST(an_idle_holder_loses_its_lock_permanently),
         TEST(only_a_user_loses_a_contended_lock),
         TEST(users_cannot_pass_a_lock_around),
+        TEST(users_cannot_pass_a_shared_lock_around),
+        TEST(a_user_cannot_make_another_role_the_victim_of_a_deadlock),
+        TEST(users_cannot_join_a_full_queue),
         TEST(a_transaction_waits_for_a_batch_that_took_no_locks),
         TEST(writes_outside_transactions_share_a_lock),
         TEST(a_locker_at_its_limit_still_respects_other_locks),
