@@ -60,13 +60,13 @@ static enum kl_rc apply_merge(struct kl__cmd *c, struct kl__writer *w, struct kl
         kl_batch_del(s->batch, KL_CF_SEG, kl_key_view(&key));
     }
     /* The merged segment's record reuses the key of the last old segment. */
-    kl__segment_build_put(&g->m, s, g->m.covers_to);
+    kl__segment_build_put(&g->m, w, s, g->m.covers_to);
     for (size_t i = 0; i < g->n_old; i++) {
         const struct kl_segment *old = &g->old[i];
         const struct kl__garbage_segments one = {.scope = g->m.scope, .list = old, .n = 1};
         if (old->rows > 0 && g->m.segment.path != NULL && kl__segments_share_dir(old, &g->m.segment)) {
             /* Remove only the old segment's file, because the new segment shares its directory and manifest. */
-            kl__garbage_put(s, old->storage_id, old->path);
+            kl__garbage_put(w, s, old->storage_id, old->path);
         } else {
             kl__garbage_segments(w, s, &one);
         }

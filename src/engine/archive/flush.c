@@ -81,7 +81,7 @@ static enum kl_rc apply_commit(struct kl__cmd *c, struct kl__writer *w, struct k
     struct kl__segment_build *m = KL__SEGMENT_BUILD_OF(c);
     char table[KL__COLD_KEY_BYTES];
     KL_TRY(kl__segment_build_may_commit(m, w, &c->err));
-    kl__segment_build_put(m, s, m->segment.last_seq);
+    kl__segment_build_put(m, w, s, m->segment.last_seq);
     kl_batch_put(s->batch, KL_CF_META, kl__cold_table_key(m->table->id, m->scope.shard, table), KL_S("\x01"));
     return KL_OK;
 }

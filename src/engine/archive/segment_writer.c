@@ -88,17 +88,17 @@ enum kl_rc kl__segment_build_may_commit(
                  : kl_fail(err, KL_E_NOT_FOUND, "storage \"%s\" was dropped concurrently", m->segment.storage_id);
 }
 
-void kl__segment_build_put(struct kl__segment_build *m, struct kl__shard *s, int64_t last_seq) {
+void kl__segment_build_put(struct kl__segment_build *m, struct kl__writer *w, struct kl__shard *s, int64_t last_seq) {
     char manifest[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)];
     struct kl_key key;
     kl_key_row(&key, &m->scope, m->table->id, last_seq);
     kl_batch_put(s->batch, KL_CF_SEG, kl_key_view(&key), kl_buf_view(&m->record));
     if (m->segment.path != NULL) {
-        kl__garbage_drop(s, m->segment.storage_id, m->segment.path);
+        kl__garbage_drop(w, s, m->segment.storage_id, m->segment.path);
         /* Take the manifest off the list of files awaiting deletion, because dropping a table with the same name may
          * have put it there. */
         kl__manifest_path(m->segment.path, manifest);
-        kl__garbage_drop(s, m->segment.storage_id, manifest);
+        kl__garbage_drop(w, s, m->segment.storage_id, manifest);
     }
 }
 
@@ -106,7 +106,7 @@ void kl__segment_build_put(struct kl__segment_build *m, struct kl__shard *s, int
 static enum kl_rc apply_announce(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct kl__segment_build *m = KL__SEGMENT_BUILD_OF(c);
     m->first_id = w->engine->first_id;
-    kl__garbage_put(s, m->segment.storage_id, m->segment.path);
+    kl__garbage_put(w, s, m->segment.storage_id, m->segment.path);
     return KL_OK;
 }
 

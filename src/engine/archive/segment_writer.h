@@ -51,7 +51,7 @@ enum kl_rc kl__segment_build_may_commit(
     const struct kl__segment_build *m, const struct kl__writer *w, struct kl_err *err);
 /* Adds the segment's record to the batch under the key last_seq, and takes its file off the list of files awaiting
  * deletion. */
-void kl__segment_build_put(struct kl__segment_build *m, struct kl__shard *s, int64_t last_seq);
+void kl__segment_build_put(struct kl__segment_build *m, struct kl__writer *w, struct kl__shard *s, int64_t last_seq);
 /* Sets up a scan of the partition with the columns that a segment needs. The caller sets the _seq range. */
 enum kl_rc kl__segment_build_scan(struct kl__segment_build *m, struct kl_snapshot *snap, struct kl_arena *values,
     struct kl_scan *ret, struct kl_err *err);

@@ -70,7 +70,7 @@ enum kl_rc kl__file_forget(struct kl__writer *w, struct kl__shard *s, const stru
         if (storage == NULL || path == NULL) {
             return kl_fail(err, KL_E_NOMEM, "out of memory");
         }
-        kl__garbage_put(s, storage, path);
+        kl__garbage_put(w, s, storage, path);
     }
     return KL_OK;
 }

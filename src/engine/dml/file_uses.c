@@ -134,8 +134,8 @@ static enum kl_rc share_content(struct kl__dml *d, struct kl_file *f) {
     if (rc == KL_OK && id != 0 && id != f->id) {
         rc = find_file(d, id, &other);
         if (rc == KL_OK && !kl_slice_eq(other.path, f->path)) {
-            kl__garbage_put(
-                d->shard, kl_arena_dup(&d->w->scratch, f->storage_id).ptr, kl_arena_dup(&d->w->scratch, f->path).ptr);
+            kl__garbage_put(d->w, d->shard, kl_arena_dup(&d->w->scratch, f->storage_id).ptr,
+                kl_arena_dup(&d->w->scratch, f->path).ptr);
             f->storage_id = other.storage_id;
             f->path = other.path;
         }

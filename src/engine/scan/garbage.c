@@ -37,25 +37,24 @@ static void make_record(const struct kl__shard *s, const char *storage_id, const
 }
 
 /* Forgets when a garbage record was listed, because the record is being replaced or deleted. */
-static void forget_listing(struct kl_slice key) {
-    struct kl__cold *c = kl__writer_current()->engine->cold;
+static void forget_listing(struct kl__cold *c, struct kl_slice key) {
     pthread_mutex_lock(&c->removed_lock);
     kl_map_del(&c->listed, key);
     pthread_mutex_unlock(&c->removed_lock);
 }
 
-void kl__garbage_put(struct kl__shard *s, const char *storage_id, const char *path) {
+void kl__garbage_put(struct kl__writer *w, struct kl__shard *s, const char *storage_id, const char *path) {
     struct record r;
     make_record(s, storage_id, path, &r);
-    forget_listing(kl_slice(r.key, sizeof(r.key)));
+    forget_listing(w->engine->cold, kl_slice(r.key, sizeof(r.key)));
     kl_batch_put(s->batch, KL_CF_META, kl_slice(r.key, sizeof(r.key)), kl_buf_view(&r.value));
     kl_buf_deinit(&r.value);
 }
 
-void kl__garbage_drop(struct kl__shard *s, const char *storage_id, const char *path) {
+void kl__garbage_drop(struct kl__writer *w, struct kl__shard *s, const char *storage_id, const char *path) {
     struct record r;
     make_record(s, storage_id, path, &r);
-    forget_listing(kl_slice(r.key, sizeof(r.key)));
+    forget_listing(w->engine->cold, kl_slice(r.key, sizeof(r.key)));
     kl_batch_del(s->batch, KL_CF_META, kl_slice(r.key, sizeof(r.key)));
     kl_buf_deinit(&r.value);
 }
@@ -107,10 +106,10 @@ void kl__garbage_segments(struct kl__writer *w, struct kl__shard *s, const struc
         if (x->rows == 0) {
             continue;
         }
-        kl__garbage_put(s, x->storage_id, x->path);
+        kl__garbage_put(w, s, x->storage_id, x->path);
         if ((last == NULL || !kl__segments_share_dir(x, last)) && !dir_is_in_use(w, s, g, x)) {
             kl__manifest_path(x->path, manifest);
-            kl__garbage_put(s, x->storage_id, manifest);
+            kl__garbage_put(w, s, x->storage_id, manifest);
         }
         last = x;
     }
@@ -220,7 +219,7 @@ struct delete_record {
 
 static enum kl_rc apply_delete_record(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct kl_slice key = KL_CONTAINER_OF(c, struct delete_record, awaited.cmd)->key;
-    forget_listing(key);
+    forget_listing(w->engine->cold, key);
     kl_batch_del(s->batch, KL_CF_META, key);
     return KL_OK;
 }

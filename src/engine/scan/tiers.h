@@ -178,10 +178,10 @@ enum kl_rc kl__scan_tiers(struct kl_engine *e, const struct kl_scan *scan, struc
 /* ---- unreferenced files (garbage.c) ---- */
 /* Adds a garbage record, which schedules a file for deletion, to the shard's batch. Call it on the shard's writer
  * thread, either in the commit that removes the last reference to the file, or before the file is written. */
-void kl__garbage_put(struct kl__shard *s, const char *storage_id, const char *path);
+void kl__garbage_put(struct kl__writer *w, struct kl__shard *s, const char *storage_id, const char *path);
 /* Deletes a file's garbage record, so that the file is kept. Call it on the shard's writer thread, in the commit that
  * references the file. */
-void kl__garbage_drop(struct kl__shard *s, const char *storage_id, const char *path);
+void kl__garbage_drop(struct kl__writer *w, struct kl__shard *s, const char *storage_id, const char *path);
 /* Describes the segments that a commit removes from one scope. */
 struct kl__garbage_segments {
     struct kl_scope scope;

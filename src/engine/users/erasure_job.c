@@ -276,10 +276,9 @@ static enum kl_rc count_all(struct erase *x, struct kl_err *err) {
 static enum kl_rc apply_garbage(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct kl_segment *segment = KL_CONTAINER_OF(c, struct step, awaited.cmd)->segment;
     char manifest[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)];
-    (void)w;
     kl__manifest_path(segment->path, manifest);
-    kl__garbage_put(s, segment->storage_id, segment->path);
-    kl__garbage_put(s, segment->storage_id, manifest);
+    kl__garbage_put(w, s, segment->storage_id, segment->path);
+    kl__garbage_put(w, s, segment->storage_id, manifest);
     return KL_OK;
 }
 

@@ -331,7 +331,8 @@ static void follower_deletes_no_files(void **state) {
     struct kl_batch *b = kl_batch_new(H.store);
     FILE *f = fopen(path, "we");
     assert_true(f != NULL && fclose(f) == 0);
-    kl__garbage_put(&(struct kl__shard){.id = KL_SHARD_META, .batch = b}, "local", "unnamed");
+    kl__garbage_put(&(struct kl__writer){.engine = H.engine}, &(struct kl__shard){.id = KL_SHARD_META, .batch = b},
+        "local", "unnamed");
     assert_int_equal(kl_store_commit(H.store, &b, 1, true, &err), KL_OK);
     kl_batch_free(b);
     H.engine->follows = true;
