@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import type { Client } from './lib/http.js';
 import { eventually, sleep } from './lib/random.js';
-import { Server } from './lib/server.js';
+import { Server, underTsan } from './lib/server.js';
 
 // Abbreviations of column types. In the lists below, ! marks NOT NULL and * marks a primary key column.
 const types: Record<string, string> = {
@@ -141,10 +141,11 @@ after(async () => {
   await server.stop();
 });
 
-// Returns a query that runs long enough to be observed, but does not slow down the test much.
+// Returns a query that runs long enough to be observed, but does not slow down the test much. ThreadSanitizer makes
+// each row about 20 times more expensive.
 const slow = (literal: string, n: number): string =>
-  `SELECT COUNT(*) FROM s.t a, s.t b, s.t c WHERE a.id < ${n} AND b.id < 300 AND c.id < 300 AND a.v || b.v || ` +
-  `c.v = '${literal}'`;
+  `SELECT COUNT(*) FROM s.t a, s.t b, s.t c WHERE a.id < ${n} AND b.id < 300 AND c.id < ${underTsan ? 30 : 300} ` +
+  `AND a.v || b.v || c.v = '${literal}'`;
 
 describe('columns', () => {
   for (const [relation, columns] of Object.entries(expected)) {
