@@ -1,4 +1,4 @@
-/* Point reads, flushes, reclaiming disk space, and statistics. The functions can be called from any thread. */
+/* Point reads, flushes and statistics. The functions can be called from any thread. */
 #include "store/internal.h"
 #include "os/os.h"
 #include <dirent.h>
@@ -7,8 +7,6 @@
 #include <sys/statvfs.h>
 
 #define PERSISTED_TIER 2 /* RocksDB read tier that ignores data that exists only in memory */
-#define LEVELS 7         /* number of levels in RocksDB's LSM tree; level 0 has the newest files */
-#define RECLAIM_MIN_BYTES ((uint64_t)8 << 20)
 
 enum kl_rc kl_store__error(char *rocks_error, const char *doing, struct kl_err *err) {
     enum kl_rc rc = KL_E_IO;
@@ -87,7 +85,7 @@ enum kl_rc kl_store__check_not_failed(struct kl_store *s, struct kl_err *err) {
     return KL_OK;
 }
 
-static uint64_t property(struct kl_store *s, rocksdb_column_family_handle_t *cf, const char *name) {
+uint64_t kl_store__property(struct kl_store *s, rocksdb_column_family_handle_t *cf, const char *name) {
     uint64_t value = 0;
     return rocksdb_property_int_cf(s->db, cf, name, &value) == 0 ? value : 0;
 }
@@ -135,51 +133,6 @@ uint64_t kl_store_range_bytes(struct kl_store *s, enum kl_cf cf, struct kl_slice
     return error ? 0 : bytes;
 }
 
-static bool has_files_below_level0(struct kl_store *s, enum kl_cf cf) {
-    bool found = false;
-    for (int level = 1; !found && level < LEVELS; level++) {
-        char name[] = "rocksdb.num-files-at-level0", *files;
-        name[sizeof(name) - 2] = (char)('0' + level);
-        files = rocksdb_property_value_cf(s->db, s->cf[cf], name);
-        found = files != NULL && strcmp(files, "0") != 0;
-        rocksdb_free(files);
-    }
-    return found;
-}
-
-/* Deletions free no space until they are flushed and then compacted with the data that they delete. RocksDB ignores a
- * suggested compaction if all files are in level 0, so that case needs a blocking compaction. */
-enum kl_rc kl_store_reclaim(struct kl_store *s, enum kl_cf cf, uint64_t more, struct kl_err *err) {
-    uint64_t deleted = atomic_fetch_add(&s->deleted_bytes[cf], more) + more;
-    if (deleted < RECLAIM_MIN_BYTES || deleted < property(s, s->cf[cf], "rocksdb.live-sst-files-size") / 4) {
-        return KL_OK;
-    }
-    KL_TRY(kl_store__check_not_failed(s, err));
-    atomic_store(&s->deleted_bytes[cf], 0);
-    char *error = flush_family(s, cf);
-    if (!error && !has_files_below_level0(s, cf)) {
-        rocksdb_compact_range_cf(s->db, s->cf[cf], NULL, 0, NULL, 0);
-    } else if (!error) {
-        rocksdb_suggest_compact_range_cf(s->db, s->cf[cf], NULL, 0, NULL, 0, &error);
-    }
-    return error ? kl_store__error(error, "cannot free disk space", err) : KL_OK;
-}
-
-/* Starts the compactions explicitly, because a full disk accepts no new rows that would trigger them. A column family
- * is left for a later call while a snapshot can see its deleted rows, because the compaction would copy those rows
- * instead of dropping them. */
-void kl_store__reclaim_ranges(struct kl_store *s) {
-    for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
-        uint64_t bytes = s->deleted_range_bytes[cf];
-        if (bytes < RECLAIM_MIN_BYTES || kl_store_oldest_snapshot(s) < s->range_position[cf]) {
-            continue;
-        }
-        if (kl_store_reclaim(s, cf, UINT64_MAX / 2, NULL) == KL_OK) {
-            s->deleted_range_bytes[cf] -= bytes;
-        }
-    }
-}
-
 uint64_t kl_store_last_position(struct kl_store *s) { return rocksdb_get_latest_sequence_number(s->db); }
 
 void kl_store_recall_snapshots(struct kl_store *s) { s->snapshot_recalls++; }
@@ -190,7 +143,7 @@ uint64_t kl_store_oldest_snapshot(struct kl_store *s) {
     uint64_t now =
         /* Read before the oldest snapshot, so that a snapshot taken in between cannot be older than the result. */
         kl_store_last_position(s);
-    uint64_t oldest = property(s, s->cf_default, "rocksdb.oldest-snapshot-sequence");
+    uint64_t oldest = kl_store__property(s, s->cf_default, "rocksdb.oldest-snapshot-sequence");
     return oldest ? KL_MIN(oldest, now) : now;
 }
 
@@ -224,13 +177,13 @@ void kl_store_disk(const struct kl_store *s, uint64_t *ret_free_bytes, uint64_t 
 void kl_store_stats(struct kl_store *s, struct kl_store_stats *ret) {
     *ret = (struct kl_store_stats){
         .disk_bytes = directory_bytes(s->path),
-        .memtable_bytes = property(s, s->cf_default, "rocksdb.size-all-mem-tables"),
+        .memtable_bytes = kl_store__property(s, s->cf_default, "rocksdb.size-all-mem-tables"),
         .cache_bytes = rocksdb_cache_get_usage(s->cache),
     };
     kl_store_disk(s, &ret->disk_free_bytes, &ret->disk_total_bytes);
     for (int i = 0; i < KL_CF_COUNT; i++) {
-        ret->memtable_bytes += property(s, s->cf[i], "rocksdb.size-all-mem-tables");
-        ret->cache_bytes += property(s, s->cf[i], "rocksdb.estimate-table-readers-mem");
-        ret->keys_estimate[i] = property(s, s->cf[i], "rocksdb.estimate-num-keys");
+        ret->memtable_bytes += kl_store__property(s, s->cf[i], "rocksdb.size-all-mem-tables");
+        ret->cache_bytes += kl_store__property(s, s->cf[i], "rocksdb.estimate-table-readers-mem");
+        ret->keys_estimate[i] = kl_store__property(s, s->cf[i], "rocksdb.estimate-num-keys");
     }
 }

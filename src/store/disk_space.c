@@ -80,8 +80,8 @@ void kl_store_poll_disk(struct kl_store *s) {
     if (!s->has_reserve) {
         s->has_reserve = kl_store__create_reserve(s->path, s->headroom_bytes);
     }
-    if (s->no_log && !kl_store_is_writable(s) && !kl_store_is_full(s)) {
-        kl_store__reclaim_ranges(s);
+    if (!kl_store_is_full(s)) {
+        kl_store__reclaim_ranges(s, !kl_store_is_writable(s));
     }
     if (!atomic_load(&s->is_stalled) || kl_store_check_commit(s, 0, NULL) != KL_OK) {
         return;

@@ -4,6 +4,7 @@
 #define KL_STORE_INTERNAL_H
 
 #include "store/store.h"
+#include "os/os.h"
 #include <rocksdb/c.h>
 #include <pthread.h>
 #include <stdatomic.h>
@@ -30,9 +31,17 @@ struct kl_store {
     atomic_bool is_stalled; /* RocksDB rejected a write because it ran out of disk space for a table file */
     atomic_bool failed;     /* a write has failed and the store is read-only; set by any thread, never cleared */
     _Atomic uint64_t deleted_bytes[KL_CF_COUNT]; /* bytes that were deleted but may still occupy disk space */
-    /* bytes removed by range deletions that may still occupy disk space; counted only without a write-ahead log */
-    _Atomic uint64_t deleted_range_bytes[KL_CF_COUNT];
-    _Atomic uint64_t range_position[KL_CF_COUNT]; /* position of the last range deletion that was counted */
+    /* range deletions whose disk space has not been reclaimed yet; see reclaim.c */
+    struct kl_store__deleted_ranges {
+        _Atomic uint64_t bytes;    /* approximate size of the deleted data */
+        _Atomic uint64_t position; /* position of the latest range deletion */
+        uint64_t polled_bytes;     /* value of `bytes` at the previous poll; used only by kl_store_poll_disk */
+    } deleted_ranges[KL_CF_COUNT];
+    struct kl_pool *reclaimer; /* the thread that compacts deleted ranges, started on first use */
+    atomic_bool is_reclaiming; /* reclaim_task is queued or running, and owns the next three fields */
+    struct kl_task reclaim_task;
+    enum kl_cf reclaim_cf;  /* the column family that reclaim_task compacts */
+    uint64_t reclaim_bytes; /* the amount of deleted data that reclaim_task will remove */
     /* the last number assigned to a large commit (one that ingests table files); see bulk.c */
     _Atomic uint64_t last_bulk;
     _Atomic uint64_t snapshot_recalls;
@@ -94,9 +103,15 @@ static inline void kl_store__disable_counters(void) {
 char *kl_store__flush_atomically(struct kl_store *s);
 /* Returns KL_E_IO if an earlier write has failed. Called before anything is written. */
 enum kl_rc kl_store__check_not_failed(struct kl_store *s, struct kl_err *err);
+/* Returns an integer property of a column family, or 0 if RocksDB does not have that property. */
+uint64_t kl_store__property(struct kl_store *s, rocksdb_column_family_handle_t *cf, const char *name);
 
-/* Compacts the column families that have large range deletions, regardless of the cost, to free disk space. */
-void kl_store__reclaim_ranges(struct kl_store *s);
+/* ---- reclaiming disk space (reclaim.c) ---- */
+/* Records the approximate size of the ranges that the batches delete. Call it after they are committed. Any thread. */
+void kl_store__count_ranges(struct kl_store *s, struct kl_batch *const *batches, size_t n);
+/* Starts a background compaction if range deletions have removed a quarter of a column family. If `is_urgent` is true,
+ * a few megabytes are enough. One thread calls it periodically. */
+void kl_store__reclaim_ranges(struct kl_store *s, bool is_urgent);
 
 /* ---- the reserve file (reserve.c) ---- */
 /* Releases space from the reserve file, which holds disk space for startup, if the disk is too full to start. Call it

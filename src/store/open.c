@@ -111,6 +111,7 @@ enum kl_rc kl_store_open(const struct kl_store_options *options, struct kl_store
     pthread_mutex_init(&s->retained_lock, NULL);
     init_commit_lock(&s->commits);
     s->no_log = options->no_log;
+    s->reclaimer = kl_pool_new(&(struct kl_pool_options){.name = "reclaim", .threads = 1, .capacity = 1});
     s->cache = create_cache(options->block_cache_bytes ? options->block_cache_bytes : DEFAULT_CACHE_BYTES);
     struct open_task o = {.s = s, .options = options, .err = err};
     enum kl_rc rc = open_lowered(&o);
@@ -151,6 +152,10 @@ static void close_db(struct kl_store *s) {
         rocksdb_flush_wal(s->db, 1, &error);
         rocksdb_free(error);
     }
+    if (s->is_reclaiming) {
+        rocksdb_cancel_all_background_work(s->db, 0); /* aborts the compaction, which could take minutes */
+    }
+    kl_pool_stop(s->reclaimer);
     for (int i = 0; i < KL_CF_COUNT; i++) {
         rocksdb_column_family_handle_destroy(s->cf[i]);
     }
@@ -171,6 +176,7 @@ void kl_store_close(struct kl_store *s) {
         rocksdb_writeoptions_destroy(s->write_ranges);
         rocksdb_writeoptions_destroy(s->write_unsynced);
     }
+    kl_pool_free(s->reclaimer);
     rocksdb_cache_destroy(s->cache);
     pthread_rwlock_destroy(&s->commits);
     pthread_mutex_destroy(&s->before_lock);

@@ -364,8 +364,8 @@ bool kl_store_is_full(struct kl_store *s); /* Returns true if the disk is too fu
  * without a write-ahead log. Returns false if there was nothing left to release. */
 bool kl_store_release_reserve(struct kl_store *s);
 /* Resumes writes if a full disk has space again, and creates the file that reserves space for startup (reserve.c). One
- * thread calls it about once a second. If a store without a write-ahead log is low on space, it also reclaims the space
- * of deleted ranges, which can block like kl_store_reclaim. */
+ * thread calls it about once a second. It also starts the background compactions that reclaim the space of deleted
+ * ranges (reclaim.c). */
 void kl_store_poll_disk(struct kl_store *s);
 /* Flushes the memtables of a column family, so that reads use sorted files. This is useful after many keys were
  * inserted out of order. */

@@ -76,20 +76,6 @@ static enum kl_rc write_merged(struct kl_store *s, struct kl_batch *const *batch
     return rc;
 }
 
-/* Adds the approximate size of the batches' range deletions to the counters that kl_store__reclaim_ranges uses. */
-static void count_ranges(struct kl_store *s, struct kl_batch *const *batches, size_t n) {
-    struct kl_op op;
-    for (size_t i = 0; i < n; i++) {
-        for (size_t k = 0; kl_batch__has_range(batches[i]) && k < kl_batch_count(batches[i]); k++) {
-            kl_batch_op(batches[i], k, &op);
-            if (op.kind == KL_OP_RANGE) {
-                s->range_position[op.cf] = kl_store_last_position(s);
-                s->deleted_range_bytes[op.cf] += kl_store_range_bytes(s, op.cf, op.key, op.value);
-            }
-        }
-    }
-}
-
 /* Checks the disk space and writes the batches as one atomic write. Does nothing if all of them are empty. The caller
  * holds the commits lock. */
 static enum kl_rc commit(struct kl_store *s, struct kl_batch *const *batches, size_t n, bool sync, struct kl_err *err) {
@@ -122,8 +108,8 @@ static enum kl_rc commit(struct kl_store *s, struct kl_batch *const *batches, si
     } else {
         KL_TRY(write_merged(s, batches, n, options, err));
     }
-    if (ranges && s->no_log) {
-        count_ranges(s, batches, n);
+    if (ranges) {
+        kl_store__count_ranges(s, batches, n);
     }
     return kl_fault_check("store.committed", err);
 }

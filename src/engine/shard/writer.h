@@ -323,8 +323,6 @@ struct kl_engine {
     struct kl__standing *standing; /* registry of standing queries (standing/standing.h) */
     /* callbacks from the writer threads to standing queries (standing_ops.h) */
     const struct kl__standing_ops *standing_ops;
-    /* bytes of deleted topic messages whose disk space has not been reclaimed yet */
-    _Atomic uint64_t removed_topic_bytes;
     struct kl_pool *pool;
     unsigned n_shards, n_writers, user_shards;
     /* id generated when this server last started or became leader; lower ids were issued earlier */

@@ -152,9 +152,7 @@ static enum kl_rc commit_ops(void *ctx, const struct kl_topic_op *ops, size_t n,
 }
 
 static enum kl_rc delete_range(void *ctx, enum kl_cf cf, struct kl_slice from, struct kl_slice to, struct kl_err *err) {
-    struct kl_engine *e = ctx;
-    e->removed_topic_bytes += kl_store_range_bytes(e->o.store, cf, from, to);
-    return kl__remove_ranges(e, KL_SHARD_META, &(struct kl__range){cf, from, to}, 1, err);
+    return kl__remove_ranges(ctx, KL_SHARD_META, &(struct kl__range){cf, from, to}, 1, err);
 }
 
 static void relay_leases(void *ctx, const struct kl_buf *record) {
@@ -176,8 +174,6 @@ void kl__topics_open(struct kl_engine *e) {
 void kl__topics_sweep(struct kl_engine *e) {
     struct kl_err err;
     enum kl_rc rc = kl_topics_sweep(e->topics, e->o.catalog, kl_clock_wall_ms(), &err);
-    uint64_t removed = atomic_exchange(&e->removed_topic_bytes, 0);
-    rc = rc == KL_OK && removed > 0 ? kl_store_reclaim(e->o.store, KL_CF_LOG, removed, &err) : rc;
     if (rc != KL_OK && !e->stopping) {
         kl_log_warn("topic", "old messages could not be removed: %s", err.msg);
     }

@@ -363,12 +363,13 @@ static uint64_t disk_bytes(struct kl_store *s) {
     return stats.disk_bytes;
 }
 
-/* Checks that the space of a deleted range is reclaimed even if a snapshot could still see it at the first attempt. */
-static void test_range_is_reclaimed_after_its_last_snapshot(void **state) {
+/* Checks that the space of a deleted range is reclaimed on a disk with ample space, even if a snapshot could still see
+ * the range at the first attempts. Closes the store. */
+static void check_range_is_reclaimed(struct kl_store *s) {
     enum { ROWS = 12, ROW_BYTES = 1 << 20 };
     static char value[ROW_BYTES];
     unsigned seed = 1;
-    struct kl_store *s = open_without_log(store_dir);
+    s->has_reserve = true; /* prevents the polls from creating a reserve file outside the test directory */
     struct kl_batch *b = kl_batch_new(s);
     for (char key = 'a'; key < 'a' + ROWS; key++) {
         for (size_t i = 0; i < sizeof(value); i++) {
@@ -384,12 +385,25 @@ static void test_range_is_reclaimed_after_its_last_snapshot(void **state) {
     assert_int_equal(kl_store_commit(s, &b, 1, true, NULL), KL_OK);
     kl_batch_free(b);
 
-    kl_store__reclaim_ranges(s);
+    for (int i = 0; i < 3; i++) {
+        kl_store_poll_disk(s);
+        assert_false(s->is_reclaiming);
+    }
     assert_true(disk_bytes(s) > ROWS * ROW_BYTES);
     kl_snapshot_release(s, snap);
-    kl_store__reclaim_ranges(s);
-    WAIT_FOR(disk_bytes(s) < ROW_BYTES); /* RocksDB deletes obsolete files in the background */
+    kl_store_poll_disk(s);
+    WAIT_FOR(disk_bytes(s) < ROW_BYTES);
     kl_store_close(s);
+}
+
+static void test_range_is_reclaimed_without_a_log(void **state) {
+    check_range_is_reclaimed(open_without_log(store_dir));
+}
+
+static void test_range_is_reclaimed_with_a_log(void **state) {
+    struct kl_store *s = NULL;
+    assert_int_equal(kl_store_open(&(struct kl_store_options){.path = store_dir}, &s, NULL), KL_OK);
+    check_range_is_reclaimed(s);
 }
 
 static int clean_up(void **state) {
@@ -410,7 +424,8 @@ int main(int argc, char **argv) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_teardown(test_kill_during_commits, clean_up),
         cmocka_unit_test_teardown(test_torn_end_of_log, clean_up),
-        cmocka_unit_test_teardown(test_range_is_reclaimed_after_its_last_snapshot, clean_up),
+        cmocka_unit_test_teardown(test_range_is_reclaimed_without_a_log, clean_up),
+        cmocka_unit_test_teardown(test_range_is_reclaimed_with_a_log, clean_up),
         cmocka_unit_test_teardown(test_torn_commit_of_several_batches, clean_up),
         cmocka_unit_test_teardown(test_zeros_after_the_log, clean_up),
         cmocka_unit_test_teardown(test_corruption_inside_the_log_is_rejected, clean_up),

@@ -1,0 +1,95 @@
+/* Reclaims the disk space of deleted data.
+ *
+ * A deletion frees no space until it is flushed and then compacted with the data that it deletes. RocksDB starts
+ * compactions in response to new data, so an idle server, or one whose disk is full, would keep a dropped table
+ * indefinitely. Each commit therefore records the size of the ranges that it deletes, and the store's "reclaim" thread
+ * compacts a column family when enough of it has been deleted. The sizes are not preserved across a restart. */
+#include "store/internal.h"
+
+#define LEVELS 7 /* number of levels in RocksDB's LSM tree; level 0 has the newest files */
+#define MIN_BYTES ((uint64_t)8 << 20) /* a smaller amount of deleted data never causes a compaction */
+
+static bool is_worth_compacting(struct kl_store *s, enum kl_cf cf, uint64_t deleted_bytes) {
+    return deleted_bytes >= MIN_BYTES &&
+           deleted_bytes >= kl_store__property(s, s->cf[cf], "rocksdb.live-sst-files-size") / 4;
+}
+
+static bool has_files_below_level0(struct kl_store *s, enum kl_cf cf) {
+    bool found = false;
+    for (int level = 1; !found && level < LEVELS; level++) {
+        char name[] = "rocksdb.num-files-at-level0", *files;
+        name[sizeof(name) - 2] = (char)('0' + level);
+        files = rocksdb_property_value_cf(s->db, s->cf[cf], name);
+        found = files != NULL && strcmp(files, "0") != 0;
+        rocksdb_free(files);
+    }
+    return found;
+}
+
+/* RocksDB ignores a suggested compaction if all files are in level 0, so that case needs a blocking compaction. */
+enum kl_rc kl_store_reclaim(struct kl_store *s, enum kl_cf cf, uint64_t more, struct kl_err *err) {
+    char *error = NULL;
+    if (!is_worth_compacting(s, cf, s->deleted_bytes[cf] += more)) {
+        return KL_OK;
+    }
+    s->deleted_bytes[cf] = 0;
+    KL_TRY(kl_store_flush(s, cf, err));
+    if (has_files_below_level0(s, cf)) {
+        rocksdb_suggest_compact_range_cf(s->db, s->cf[cf], NULL, 0, NULL, 0, &error);
+    } else {
+        rocksdb_compact_range_cf(s->db, s->cf[cf], NULL, 0, NULL, 0);
+    }
+    return error ? kl_store__error(error, "cannot free disk space", err) : KL_OK;
+}
+
+/* ---- range deletions ---- */
+
+void kl_store__count_ranges(struct kl_store *s, struct kl_batch *const *batches, size_t n) {
+    struct kl_op op;
+    for (size_t i = 0; i < n; i++) {
+        for (size_t k = 0; kl_batch__has_range(batches[i]) && k < kl_batch_count(batches[i]); k++) {
+            kl_batch_op(batches[i], k, &op);
+            if (op.kind == KL_OP_RANGE) {
+                s->deleted_ranges[op.cf].position = kl_store_last_position(s);
+                s->deleted_ranges[op.cf].bytes += kl_store_range_bytes(s, op.cf, op.key, op.value);
+            }
+        }
+    }
+}
+
+/* Compacts the column family s->reclaim_cf through all levels, because a suggested compaction would move the range
+ * deletions down by only one level. A failed flush is retried by a later poll. A failed compaction is not, because each
+ * attempt could fill the disk again. Runs on the reclaim thread. */
+static void run_reclaim(struct kl_task *task) {
+    struct kl_store *s = KL_CONTAINER_OF(task, struct kl_store, reclaim_task);
+    if (kl_store_flush(s, s->reclaim_cf, NULL) == KL_OK) {
+        rocksdb_compactoptions_t *o = rocksdb_compactoptions_create();
+        rocksdb_compactoptions_set_exclusive_manual_compaction(o, 0);
+        rocksdb_compact_range_cf_opt(s->db, s->cf[s->reclaim_cf], o, NULL, 0, NULL, 0);
+        rocksdb_compactoptions_destroy(o);
+        s->deleted_ranges[s->reclaim_cf].bytes -= s->reclaim_bytes;
+    }
+    s->is_reclaiming = false;
+}
+
+void kl_store__reclaim_ranges(struct kl_store *s, bool is_urgent) {
+    for (enum kl_cf cf = 0; cf < KL_CF_COUNT && !s->is_reclaiming; cf++) {
+        struct kl_store__deleted_ranges *d = &s->deleted_ranges[cf];
+        uint64_t bytes = d->bytes;
+        /* A job that deletes many ranges should cause one compaction, so wait until the size has stopped growing. */
+        bool is_settled = bytes == d->polled_bytes;
+        d->polled_bytes = bytes;
+        bool is_due = is_urgent ? bytes >= MIN_BYTES : is_settled && is_worth_compacting(s, cf, bytes);
+        /* A compaction would copy the rows that a snapshot can still see, instead of dropping them. */
+        if (!is_due || kl_store_oldest_snapshot(s) < d->position) {
+            continue;
+        }
+        s->reclaim_task.run = run_reclaim;
+        s->reclaim_cf = cf;
+        s->reclaim_bytes = bytes;
+        s->is_reclaiming = true;
+        if (kl_pool_post(s->reclaimer, &s->reclaim_task) != KL_OK) {
+            s->is_reclaiming = false;
+        }
+    }
+}
