@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { after, afterEach, before, describe, test } from 'node:test';
-import { findLeader } from './lib/cluster.js';
+import { assertSameData, findLeader } from './lib/cluster.js';
 import { lowFreeBytes, mib, startOnSmallDisks, withoutSmallDisks, type SmallDisk } from './lib/disks.js';
 import { filesBelow } from './lib/files.js';
 import { Inserts } from './lib/inserts.js';
@@ -176,8 +176,14 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
     inserts = new Inserts(nodes, 'default.big', 500_000);
     await eventually(() => assert.ok(inserts!.rejected.size > 10 && nodes.every((n) => stored(n) > 16 * mib)), 60_000);
     await inserts.check();
-    // fill the space that log truncation has freed in the meantime
-    await Promise.all(disks.map((disk) => disk.fill(lowFreeBytes)));
+    // A node with a full disk would not receive the DROP TABLE. Let all nodes catch up, and then leave each of them low
+    // on space.
+    disks.forEach((disk) => disk.removeFiller());
+    await assertSameData(nodes);
+    await soon(async () => {
+      await Promise.all(disks.map((disk) => disk.fill(lowFreeBytes)));
+      await assertDiskFull(nodes[0]);
+    });
     await soon(() => nodes[0].root().ok('DROP TABLE IF EXISTS default.big'));
     await eventually(() => assert.deepEqual(nodes.map(stored).filter((bytes) => bytes > 8 * mib), []), 120_000);
   });
