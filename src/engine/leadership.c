@@ -239,8 +239,16 @@ static void on_role(void *ctx, bool leads, uint64_t term) {
 
 /* ---- disk and clock ---- */
 
-static enum kl_disk_space get_disk_space(void *ctx) {
-    struct kl_store *s = ((struct kl_engine *)ctx)->o.store;
+/* Returns the free space level of the store. Also restarts the node if the store is deadlocked, because the cluster
+ * thread calls this at every tick, even while the writer thread and its timers are blocked. */
+static enum kl_disk_space poll_disk_space(void *ctx) {
+    struct kl_engine *e = ctx;
+    struct kl_store *s = e->o.store;
+    if (!e->requested_restart && kl_store_is_deadlocked(s)) {
+        kl_log_error(TARGET, "restarting because RocksDB did not resume writes after the disk was full");
+        e->requested_restart = true;
+        kill(getpid(), KL_ENGINE_RESTART_NOW);
+    }
     if (kl_store_is_writable(s)) {
         return KL_SPACE_AMPLE;
     }
@@ -345,7 +353,7 @@ static void run_join(struct kl_shard_call *call) {
     static const struct kl_cluster_ops ops = {.committed = on_committed,
         .role = on_role,
         .failed = on_failed,
-        .disk_space = get_disk_space,
+        .disk_space = poll_disk_space,
         .clock_went_back = on_clock,
         .snapshot_received = on_snapshot_received,
         .checkpoint = create_checkpoint};

@@ -33,6 +33,7 @@ static sigset_t handled_signals(void) {
     sigset_t set = stop_signals();
     sigaddset(&set, SIGHUP);
     sigaddset(&set, KL_ENGINE_RESTART);
+    sigaddset(&set, KL_ENGINE_RESTART_NOW);
     return set;
 }
 
@@ -51,7 +52,16 @@ static bool ends_with_terminal(void) {
     return sigaction(SIGHUP, NULL, &hangup) == 0 && hangup.sa_handler != SIG_IGN && has_terminal();
 }
 
+static int report_error(const struct kl_err *err, int code) {
+    fprintf(stderr, "kalamdb-server: %s\n", err->msg);
+    if (err->hint[0] != '\0') {
+        fprintf(stderr, "HINT: %s\n", err->hint);
+    }
+    return code;
+}
+
 struct signal_wait {
+    char **argv;
     struct kl_server *server;
     const struct kl_config_source *source;
     bool ends_with_terminal;
@@ -71,7 +81,7 @@ static void *wait_for_signals(void *arg) {
             kl_server_reload(w->server, w->source);
         }
     }
-    w->restarts = signo == KL_ENGINE_RESTART;
+    w->restarts = signo == KL_ENGINE_RESTART || signo == KL_ENGINE_RESTART_NOW;
     if (w->restarts) {
         /* Stop signals stay blocked, so the restarted server receives any that arrive in the meantime. */
         kl_net_keep_listeners(w->server->net, &w->listeners);
@@ -81,6 +91,10 @@ static void *wait_for_signals(void *arg) {
         pthread_sigmask(SIG_UNBLOCK, &stop, NULL);
         kl_log_info("server", "stopping");
         kl_server_notify("STOPPING=1");
+    }
+    struct kl_err err = {0};
+    if (signo == KL_ENGINE_RESTART_NOW && kl_server_exec(w->argv, w->listeners.data, &err) != KL_OK) {
+        _exit(report_error(&err, 1));
     }
     kl_server_stop(w->server);
     return NULL;
@@ -111,18 +125,11 @@ static void print_ready(const struct kl_server *s) {
     fflush(stdout);
 }
 
-static int report_error(const struct kl_err *err, int code) {
-    fprintf(stderr, "kalamdb-server: %s\n", err->msg);
-    if (err->hint[0] != '\0') {
-        fprintf(stderr, "HINT: %s\n", err->hint);
-    }
-    return code;
-}
-
 /* Starts the server and runs it until it is stopped or restarts itself. Returns the exit status. */
 static int serve(const struct kl_config *config, const struct kl_config_source *source, char **argv) {
     struct kl_server server;
-    struct signal_wait wait = {.server = &server, .source = source, .ends_with_terminal = ends_with_terminal()};
+    struct signal_wait wait = {
+        .argv = argv, .server = &server, .source = source, .ends_with_terminal = ends_with_terminal()};
     struct kl_err err = {0};
     pthread_t signals;
     if (open_log(config, &err) != KL_OK || kl_server_start(&server, config, &err) != KL_OK) {

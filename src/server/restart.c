@@ -1,6 +1,6 @@
-/* Restarts the server with exec after it has received a snapshot transfer. Restarting avoids replacing the store under
- * running queries, and reusing the process means that a supervisor sees no exit. The listening sockets stay open, so
- * connections that arrive during the restart wait. */
+/* Restarts a cluster node with exec, after it has received a snapshot transfer or its store has deadlocked. Restarting
+ * avoids replacing the store under running queries, and reusing the process means that a supervisor sees no exit. The
+ * listening sockets stay open, so connections that arrive during the restart wait. */
 #include "server/server.h"
 
 #include <errno.h>

@@ -90,6 +90,14 @@ uint64_t kl_store__property(struct kl_store *s, rocksdb_column_family_handle_t *
     return rocksdb_property_int_cf(s->db, cf, name, &value) == 0 ? value : 0;
 }
 
+uint64_t kl_store__background_errors(struct kl_store *s) {
+    return kl_store__property(s, s->cf_default, "rocksdb.background-errors");
+}
+
+bool kl_store__is_flushing(struct kl_store *s, rocksdb_column_family_handle_t *cf) {
+    return kl_store__property(s, cf, "rocksdb.num-immutable-mem-table") > 0;
+}
+
 /* Creates and deletes a temporary checkpoint, because a checkpoint flushes all column families before it links their
  * files. rocksdb_flush_cf() flushes only one column family, even if atomic flushes are enabled. */
 char *kl_store__flush_atomically(struct kl_store *s) {

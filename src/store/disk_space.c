@@ -20,6 +20,8 @@
 #include <sys/statvfs.h>
 
 #define SMALL_DISK_DIVISOR 8
+/* time after which a stalled store is considered deadlocked; twice the interval at which RocksDB retries */
+#define DEADLOCK_NS ((int64_t)10 * 1000000000)
 
 struct disk_space {
     uint64_t free, headroom;
@@ -74,6 +76,27 @@ bool kl_store_is_writable(struct kl_store *s) {
 bool kl_store_is_full(struct kl_store *s) {
     struct disk_space r = measure_disk(s);
     return atomic_load(&s->is_stalled) || r.free < r.headroom;
+}
+
+/* If an atomic flush completes after a compaction has run out of space, RocksDB 7.8 neither installs its files nor
+ * rolls it back, and its recovery waits for that flush forever (ADR 096). The symptom is a flush that neither completes
+ * nor fails, although the disk has space. */
+bool kl_store_is_deadlocked(struct kl_store *s) {
+    bool is_flushing = false;
+    for (int cf = 0; s->is_stalled && cf < KL_CF_COUNT; cf++) {
+        is_flushing |= kl_store__is_flushing(s, s->cf[cf]);
+    }
+    if (!is_flushing || kl_store_check_commit(s, 0, NULL) != KL_OK) {
+        s->suspect_since_ns = 0;
+        return false;
+    }
+    int64_t now_ns = kl_clock_mono_ns();
+    uint64_t errors = kl_store__background_errors(s);
+    if (s->suspect_since_ns == 0 || errors != s->suspect_errors) {
+        s->suspect_since_ns = now_ns;
+        s->suspect_errors = errors;
+    }
+    return now_ns - s->suspect_since_ns >= DEADLOCK_NS;
 }
 
 void kl_store_poll_disk(struct kl_store *s) {

@@ -30,6 +30,9 @@ struct kl_store {
     atomic_bool is_low;     /* free disk space was below twice headroom_bytes at the last check */
     atomic_bool is_stalled; /* RocksDB rejected a write because it ran out of disk space for a table file */
     atomic_bool failed;     /* a write has failed and the store is read-only; set by any thread, never cleared */
+    /* The next two fields are used only by kl_store_is_deadlocked. */
+    int64_t suspect_since_ns; /* time at which a flush was first suspected of being deadlocked, or 0 */
+    uint64_t suspect_errors;  /* number of background errors at that time */
     _Atomic uint64_t deleted_bytes[KL_CF_COUNT]; /* bytes that were deleted but may still occupy disk space */
     /* range deletions whose disk space has not been reclaimed yet; see reclaim.c */
     struct kl_store__deleted_ranges {
@@ -105,6 +108,10 @@ char *kl_store__flush_atomically(struct kl_store *s);
 enum kl_rc kl_store__check_not_failed(struct kl_store *s, struct kl_err *err);
 /* Returns an integer property of a column family, or 0 if RocksDB does not have that property. */
 uint64_t kl_store__property(struct kl_store *s, rocksdb_column_family_handle_t *cf, const char *name);
+/* Returns the number of flushes and compactions that have failed since the store was opened. */
+uint64_t kl_store__background_errors(struct kl_store *s);
+/* Returns true if a flush of the column family has been requested and has not completed. */
+bool kl_store__is_flushing(struct kl_store *s, rocksdb_column_family_handle_t *cf);
 
 /* ---- reclaiming disk space (reclaim.c) ---- */
 /* Records the approximate size of the ranges that the batches delete. Call it after they are committed. Any thread. */

@@ -6,7 +6,7 @@
  * compacts a column family when enough of it has been deleted. The sizes are not preserved across a restart. */
 #include "store/internal.h"
 
-#define LEVELS 7 /* number of levels in RocksDB's LSM tree; level 0 has the newest files */
+#define LEVELS 7                      /* number of levels in RocksDB's LSM tree; level 0 has the newest files */
 #define MIN_BYTES ((uint64_t)8 << 20) /* a smaller amount of deleted data never causes a compaction */
 
 static bool is_worth_compacting(struct kl_store *s, enum kl_cf cf, uint64_t deleted_bytes) {

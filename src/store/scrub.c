@@ -136,14 +136,7 @@ static enum kl_rc flush_all(struct kl_store *s, struct kl_err *err) {
     return error ? kl_store__error(error, "cannot flush the store", err) : KL_OK;
 }
 
-/* Returns the number of background errors, such as failed compactions, since the store was opened. */
-static uint64_t count_failures(struct kl_store *s) {
-    uint64_t n = 0;
-    rocksdb_property_int(s->db, "rocksdb.background-errors", &n);
-    return n;
-}
-
-/* Compacts a key range, including the bottommost level. Errors are not reported; use count_failures to detect them. */
+/* Compacts a key range, including the bottommost level. Errors are not reported; use kl_store__background_errors to detect them. */
 static void compact(struct kl_store *s, rocksdb_column_family_handle_t *cf, struct kl_slice from, struct kl_slice to) {
     rocksdb_compactoptions_t *o = rocksdb_compactoptions_create();
     rocksdb_compactoptions_set_bottommost_level_compaction(o, FORCE);
@@ -216,7 +209,7 @@ static enum kl_rc scrub(struct kl_store *s, struct kl_slice from, struct kl_slic
     for (int i = KL_CF_META + 1; i < KL_CF_LOG; i++) {
         add_tables(old, s, kl_store__family_name(i), from, to);
     }
-    uint64_t failures = count_failures(s);
+    uint64_t failures = kl_store__background_errors(s);
     for (size_t i = 0; i < KL_LEN(whole); i++) {
         compact(s, s->cf[whole[i]], KL_SLICE_NONE, KL_SLICE_NONE);
     }
@@ -226,7 +219,7 @@ static enum kl_rc scrub(struct kl_store *s, struct kl_slice from, struct kl_slic
         }
         compact(s, s->cf[i], from, to);
     }
-    if (count_failures(s) != failures) {
+    if (kl_store__background_errors(s) != failures) {
         return kl_fail(err, KL_E_IO, "cannot rewrite the files of the store that contain deleted data");
     }
     drop_spanning_tables(old, s, from, to);
