@@ -64,10 +64,13 @@ function selectJobs(all: Job[]): Job[] {
 const total = { passed: 0, failed: 0, skipped: 0, cpuSeconds: 0, jobs: 0 };
 const failures: string[] = [];
 
-// Returns the beginning of Node's report of failed tests, for a reader who sees only the end of the run.
-function firstError(output: string): string {
-  const lines = output.split('failing tests:')[1]?.split('\n').filter((line) => line.trim() !== '') ?? [];
-  return lines.slice(0, SUMMARY_LINES).map((line) => `\n    ${line.slice(0, 200)}`).join('');
+// Returns a few lines about a failed job, for a reader who sees only the end of the run. They are the beginning of
+// Node's report of failed tests, or the end of the output if there is no such report, as after a timeout.
+function excerpt(output: string): string {
+  const report: string | undefined = output.split('failing tests:')[1];
+  const lines = (report ?? output).split('\n').filter((line) => line.trim() !== '');
+  const shown = report === undefined ? lines.slice(-SUMMARY_LINES) : lines.slice(0, SUMMARY_LINES);
+  return shown.map((line) => `\n    ${line.slice(0, 200)}`).join('');
 }
 
 // Adds a job to the totals and prints its line. A job that exits with an error or runs no test counts as at least one
@@ -95,7 +98,7 @@ function report(job: Job, outcome: Outcome, jobCount: number): void {
   const progress = `${total.jobs}/${jobCount}`.padStart(7);
   console.log(`${progress} ${problem ? 'FAIL' : 'ok  '} ${job.name.padEnd(32)} ${times}  ${notes.join(', ')}`);
   if (problem !== undefined) {
-    failures.push(`${job.name}: ${problem}${firstError(outcome.output)}`);
+    failures.push(`${job.name}: ${problem}${excerpt(outcome.output)}`);
     console.log(outcome.output.slice(-SHOWN_BYTES));
   }
 }
