@@ -362,8 +362,14 @@ void kl_batch_append_bulk(struct kl_batch *to, struct kl_bulk *from) {
 
 /* ---- committing ---- */
 
+/* Moves table files into a column family. */
 static enum kl_rc ingest_tables(
     struct kl_store *s, enum kl_cf cf, const char *const *paths, size_t n, struct kl_err *err) {
+    /* After it has recovered from a full disk, RocksDB 7.8 assigns no file numbers to ingested files, and aborts the
+     * process. Failing here makes the commit replay its operations file instead. */
+    if (kl_store__background_errors(s) > 0) {
+        return kl_fail(err, KL_E_IO, "cannot ingest files after a failed flush or compaction");
+    }
     rocksdb_ingestexternalfileoptions_t *o = rocksdb_ingestexternalfileoptions_create();
     char *error = NULL;
     rocksdb_ingestexternalfileoptions_set_move_files(o, 1);

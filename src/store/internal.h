@@ -102,8 +102,8 @@ static inline void kl_store__disable_counters(void) {
 }
 
 #define KL_STORE__MANIFEST_BYTES ((size_t)1 << 20) /* size at which RocksDB starts a new MANIFEST (its list of files) */
-/* Flushes all column families atomically. Returns RocksDB's error string, which the caller frees, or NULL. */
-char *kl_store__flush_atomically(struct kl_store *s);
+/* Flushes all column families and waits for the result. The flush is atomic if the store has no write-ahead log. */
+enum kl_rc kl_store__flush_all(struct kl_store *s, struct kl_err *err);
 /* Returns KL_E_IO if an earlier write has failed. Called before anything is written. */
 enum kl_rc kl_store__check_not_failed(struct kl_store *s, struct kl_err *err);
 /* Returns an integer property of a column family, or 0 if RocksDB does not have that property. */

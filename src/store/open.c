@@ -153,7 +153,9 @@ static void close_db(struct kl_store *s) {
         rocksdb_free(error);
     }
     if (s->is_reclaiming) {
-        rocksdb_cancel_all_background_work(s->db, 0); /* aborts the compaction, which could take minutes */
+        /* Abort the compaction, which could take minutes, and any wait for a flush. */
+        rocksdb_cancel_all_background_work(s->db, 0);
+        s->failed = true;
     }
     kl_pool_stop(s->reclaimer);
     for (int i = 0; i < KL_CF_COUNT; i++) {

@@ -125,18 +125,8 @@ static enum kl_rc wait_for_snapshots(struct kl_store *s, const _Atomic bool *sto
     return KL_OK;
 }
 
-static enum kl_rc flush_all(struct kl_store *s, struct kl_err *err) {
-    rocksdb_flushoptions_t *o = rocksdb_flushoptions_create();
-    char *error = s->no_log ? kl_store__flush_atomically(s) : NULL;
-    rocksdb_flushoptions_set_wait(o, 1);
-    for (int i = 0; i <= KL_CF_COUNT && !error && !s->no_log; i++) {
-        rocksdb_flush_cf(s->db, o, i < KL_CF_COUNT ? s->cf[i] : s->cf_default, &error);
-    }
-    rocksdb_flushoptions_destroy(o);
-    return error ? kl_store__error(error, "cannot flush the store", err) : KL_OK;
-}
-
-/* Compacts a key range, including the bottommost level. Errors are not reported; use kl_store__background_errors to detect them. */
+/* Compacts a key range, including the bottommost level. Errors are not reported; use kl_store__background_errors to
+ * detect them. */
 static void compact(struct kl_store *s, rocksdb_column_family_handle_t *cf, struct kl_slice from, struct kl_slice to) {
     rocksdb_compactoptions_t *o = rocksdb_compactoptions_create();
     rocksdb_compactoptions_set_bottommost_level_compaction(o, FORCE);
@@ -162,11 +152,11 @@ static enum kl_rc put_large_key(struct kl_store *s, bool present, struct kl_err 
 static enum kl_rc renew_manifest(struct kl_store *s, struct kl_err *err) {
     char *error = NULL;
     KL_TRY(put_large_key(s, true, err));
-    KL_TRY(flush_all(s, err));
+    KL_TRY(kl_store__flush_all(s, err));
     KL_TRY(put_large_key(s, false, err));
     compact(s, s->cf_default, KL_SLICE_NONE, KL_SLICE_NONE);
     rocksdb_put_cf(s->db, s->write_unsynced, s->cf_default, "manifest", 8, "", 0, &error);
-    return error ? kl_store__error(error, "cannot write to the store", err) : flush_all(s, err);
+    return error ? kl_store__error(error, "cannot write to the store", err) : kl_store__flush_all(s, err);
 }
 
 /* Makes RocksDB delete unused files now instead of at its next periodic cleanup. */
@@ -200,7 +190,7 @@ static enum kl_rc wait_for_files(
 static enum kl_rc scrub(struct kl_store *s, struct kl_slice from, struct kl_slice to, struct files *old,
     const _Atomic bool *stop, struct kl_err *err) {
     KL_TRY(wait_for_snapshots(s, stop, err));
-    KL_TRY(flush_all(s, err));
+    KL_TRY(kl_store__flush_all(s, err));
     /* these column families are rewritten entirely, because their keys are not grouped by user */
     static const enum kl_cf whole[] = {KL_CF_META, KL_CF_LOG};
     for (size_t i = 0; i < KL_LEN(whole); i++) {

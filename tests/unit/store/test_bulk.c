@@ -1,9 +1,12 @@
 /* Tests bulk commits, which ingest files instead of writing a batch. They must produce the same contents as an ordinary
  * commit, and must be atomic both for concurrent readers and across a crash at any point. */
 #include "store_test.h"
+#include "../wait.h"
 #include <dirent.h>
+#include <errno.h>
 #include <pthread.h>
 #include <signal.h>
+#include <sys/syscall.h>
 #include <sys/wait.h>
 
 #define KEYS 10500 /* keys in each of two column families; enough for a bulk commit */
@@ -467,6 +470,64 @@ static void test_failures(void **state) {
     assert_int_equal(expect_complete_version(4), 5);
 }
 
+/* Replaces the C library's function for RocksDB, so that the fault point test.table_sync can fail a table file. */
+__attribute__((visibility("default"))) int fdatasync(int fd) {
+    char link[32], path[4096] = "";
+    snprintf(link, sizeof(link), "/proc/self/fd/%d", fd);
+    if (readlink(link, path, sizeof(path) - 1) > 0 && strstr(path, ".sst") && kl_fault("test.table_sync")) {
+        errno = ENOSPC;
+        return -1;
+    }
+    return (int)syscall(SYS_fdatasync, fd);
+}
+
+/* Makes one flush fail for lack of space, and waits until RocksDB has recovered. */
+static void fail_one_flush(struct kl_store *s) {
+    struct kl_batch *b = kl_batch_new(s);
+    kl_batch_put(b, KL_CF_META, KL_S("key"), KL_S("value"));
+    assert_ok(kl_store_commit(s, &b, 1, true, NULL));
+    kl_fault_set("test.table_sync:1");
+    assert_int_equal(kl_store_flush(s, KL_CF_META, NULL), KL_E_DISK_FULL);
+    kl_fault_set(NULL);
+    WAIT_FOR(kl_store_commit(s, &b, 1, true, NULL) == KL_OK);
+    kl_batch_free(b);
+}
+
+static void test_bulk_commits_after_a_failed_flush(void **state) {
+    struct kl_store *s = open_store(store_dir);
+    fail_one_flush(s);
+    for (uint32_t version = 1; version <= 5; version++) {
+        assert_ok(commit_version(s, version, NULL));
+        assert_int_equal(scan_version(s, NULL, KL_CF_ROW), version);
+        assert_int_equal(scan_version(s, NULL, KL_CF_PK), version);
+    }
+    kl_store_close(s);
+    assert_int_equal(expect_complete_version(5), 5);
+}
+
+/* Checks that a commit is durable when kl_store_flush returns, after RocksDB has recovered from a full disk. */
+static void test_flush_waits_after_a_failed_flush(void **state) {
+    struct kl_store *s = NULL;
+    assert_ok(kl_store_open(&(struct kl_store_options){.path = store_dir, .no_log = true}, &s, NULL));
+    fail_one_flush(s);
+    struct kl_batch *b = kl_batch_new(s);
+    struct kl_key key;
+    for (char round = 'a'; round < 'e'; round++) {
+        struct kl_pinned p = {0};
+        kl_batch_clear(b);
+        for (unsigned i = 0; i < KEYS; i++) {
+            kl_batch_put(b, KL_CF_ROW, key_of(KL_CF_ROW, i, &key), KL_S("a value that makes the flush slower"));
+        }
+        kl_batch_put(b, KL_CF_META, kl_slice(&round, 1), KL_S("value"));
+        assert_ok(kl_store_commit(s, &b, 1, true, NULL));
+        assert_ok(kl_store_flush(s, KL_CF_META, NULL));
+        assert_ok(kl_store_get_durable(s, KL_CF_META, kl_slice(&round, 1), &p, NULL));
+        kl_pinned_release(&p);
+    }
+    kl_batch_free(b);
+    kl_store_close(s);
+}
+
 static int clean_up(void **state) {
     kl_dir_remove(store_dir);
     return 0;
@@ -486,6 +547,8 @@ int main(int argc, char **argv) {
         cmocka_unit_test_teardown(test_bulk_numbers_are_not_reused, clean_up),
         cmocka_unit_test_teardown(test_few_wide_values_are_large, clean_up),
         cmocka_unit_test_teardown(test_failures, clean_up),
+        cmocka_unit_test_teardown(test_bulk_commits_after_a_failed_flush, clean_up),
+        cmocka_unit_test_teardown(test_flush_waits_after_a_failed_flush, clean_up),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
