@@ -104,7 +104,9 @@ void kl_store_poll_disk(struct kl_store *s) {
         s->has_reserve = kl_store__create_reserve(s->path, s->headroom_bytes);
     }
     if (!kl_store_is_full(s)) {
-        kl_store__reclaim_ranges(s, !kl_store_is_writable(s));
+        /* A compaction can use up the last free space. A store with a write-ahead log does not risk that for a small
+         * gain, because a failed write to its log makes it read-only. */
+        kl_store__reclaim_ranges(s, s->no_log && !kl_store_is_writable(s));
     }
     if (!atomic_load(&s->is_stalled) || kl_store_check_commit(s, 0, NULL) != KL_OK) {
         return;

@@ -26,14 +26,15 @@ static bool has_files_below_level0(struct kl_store *s, enum kl_cf cf) {
     return found;
 }
 
-/* RocksDB ignores a suggested compaction if all files are in level 0, so that case needs a blocking compaction. */
 enum kl_rc kl_store_reclaim(struct kl_store *s, enum kl_cf cf, uint64_t more, struct kl_err *err) {
     char *error = NULL;
     if (!is_worth_compacting(s, cf, s->deleted_bytes[cf] += more)) {
         return KL_OK;
     }
     s->deleted_bytes[cf] = 0;
+    s->deleted_ranges[cf].bytes = 0; /* this compaction also covers the deleted ranges */
     KL_TRY(kl_store_flush(s, cf, err));
+    /* RocksDB ignores a suggested compaction if all files are in level 0. */
     if (has_files_below_level0(s, cf)) {
         rocksdb_suggest_compact_range_cf(s->db, s->cf[cf], NULL, 0, NULL, 0, &error);
     } else {
@@ -49,9 +50,10 @@ void kl_store__count_ranges(struct kl_store *s, struct kl_batch *const *batches,
     for (size_t i = 0; i < n; i++) {
         for (size_t k = 0; kl_batch__has_range(batches[i]) && k < kl_batch_count(batches[i]); k++) {
             kl_batch_op(batches[i], k, &op);
-            if (op.kind == KL_OP_RANGE) {
+            uint64_t bytes = op.kind == KL_OP_RANGE ? kl_store_range_bytes(s, op.cf, op.key, op.value) : 0;
+            if (bytes > 0) {
                 s->deleted_ranges[op.cf].position = kl_store_last_position(s);
-                s->deleted_ranges[op.cf].bytes += kl_store_range_bytes(s, op.cf, op.key, op.value);
+                s->deleted_ranges[op.cf].bytes += bytes;
             }
         }
     }
@@ -67,7 +69,8 @@ static void run_reclaim(struct kl_task *task) {
         rocksdb_compactoptions_set_exclusive_manual_compaction(o, 0);
         rocksdb_compact_range_cf_opt(s->db, s->cf[s->reclaim_cf], o, NULL, 0, NULL, 0);
         rocksdb_compactoptions_destroy(o);
-        s->deleted_ranges[s->reclaim_cf].bytes -= s->reclaim_bytes;
+    } else {
+        s->deleted_ranges[s->reclaim_cf].bytes += s->reclaim_bytes;
     }
     s->is_reclaiming = false;
 }
@@ -81,7 +84,8 @@ void kl_store__reclaim_ranges(struct kl_store *s, bool is_urgent) {
         d->polled_bytes = bytes;
         bool is_due = is_urgent ? bytes >= MIN_BYTES : is_settled && is_worth_compacting(s, cf, bytes);
         /* A compaction would copy the rows that a snapshot can still see, instead of dropping them. */
-        if (!is_due || kl_store_oldest_snapshot(s) < d->position) {
+        if (!is_due || kl_store_oldest_snapshot(s) < d->position ||
+            !atomic_compare_exchange_strong(&d->bytes, &bytes, 0)) {
             continue;
         }
         s->reclaim_task.run = run_reclaim;
@@ -89,6 +93,7 @@ void kl_store__reclaim_ranges(struct kl_store *s, bool is_urgent) {
         s->reclaim_bytes = bytes;
         s->is_reclaiming = true;
         if (kl_pool_post(s->reclaimer, &s->reclaim_task) != KL_OK) {
+            d->bytes += bytes;
             s->is_reclaiming = false;
         }
     }
