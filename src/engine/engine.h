@@ -57,11 +57,8 @@ enum kl_rc kl_engine_join(struct kl_engine *e, const struct kl_cluster_options *
 /* Returns the engine's cluster, or NULL on a standalone server. */
 struct kl_cluster *kl_engine_cluster(const struct kl_engine *e);
 /* The signal that the engine sends to its own process to request a restart, when a received snapshot is ready for
- * kl_cluster_install_snapshot. */
+ * kl_cluster_install_snapshot or the store is deadlocked. */
 #define KL_ENGINE_RESTART SIGRTMIN
-/* The signal that requests a restart without a shutdown, because the store is deadlocked and cannot be closed. The node
- * then recovers from its Raft log, as after a crash. */
-#define KL_ENGINE_RESTART_NOW (SIGRTMIN + 1)
 /* Returns true if this server has the STREAM rows that were written before the last kl_cluster_read_barrier began. They
  * are replicated outside the log. */
 bool kl_engine_has_streams(const struct kl_engine *e);

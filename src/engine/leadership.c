@@ -240,14 +240,14 @@ static void on_role(void *ctx, bool leads, uint64_t term) {
 /* ---- disk and clock ---- */
 
 /* Returns the free space level of the store. Also restarts the node if the store is deadlocked, because the cluster
- * thread calls this at every tick, even while the writer thread and its timers are blocked. */
+ * thread calls this periodically, even while the writer thread and its timers are blocked. */
 static enum kl_disk_space poll_disk_space(void *ctx) {
     struct kl_engine *e = ctx;
     struct kl_store *s = e->o.store;
     if (!e->requested_restart && kl_store_is_deadlocked(s)) {
         kl_log_error(TARGET, "restarting because RocksDB did not resume writes after the disk was full");
         e->requested_restart = true;
-        kill(getpid(), KL_ENGINE_RESTART_NOW);
+        kill(getpid(), KL_ENGINE_RESTART);
     }
     if (kl_store_is_writable(s)) {
         return KL_SPACE_AMPLE;

@@ -33,7 +33,6 @@ static sigset_t handled_signals(void) {
     sigset_t set = stop_signals();
     sigaddset(&set, SIGHUP);
     sigaddset(&set, KL_ENGINE_RESTART);
-    sigaddset(&set, KL_ENGINE_RESTART_NOW);
     return set;
 }
 
@@ -69,6 +68,21 @@ struct signal_wait {
     struct kl_buf listeners; /* listening sockets to keep open across a restart */
 };
 
+/* Restarts or exits without a shutdown. A cluster node does this if its store is stalled, because closing such a store
+ * saves nothing and can block forever (ADR 096). The next start recovers from the Raft log. */
+static _Noreturn void stop_immediately(const struct signal_wait *w) {
+    struct kl_err err = {0};
+    int code = kl_engine_left_cluster(w->server->engine) ? 1 : 0;
+    if (w->restarts && kl_server_exec(w->argv, w->listeners.data, &err) != KL_OK) {
+        code = report_error(&err, 1);
+    }
+    if (w->server->has_root_token) {
+        kl_root_token_remove(w->server->port);
+    }
+    kl_log_warn("server", "stopped without closing the store, because RocksDB ran out of disk space");
+    _exit(code);
+}
+
 /* Signal thread: reloads the configuration on each SIGHUP until a stop or restart signal arrives, and then stops the
  * server. SIGHUP also stops the server if it was sent because the server's terminal was closed. */
 static void *wait_for_signals(void *arg) {
@@ -81,7 +95,7 @@ static void *wait_for_signals(void *arg) {
             kl_server_reload(w->server, w->source);
         }
     }
-    w->restarts = signo == KL_ENGINE_RESTART || signo == KL_ENGINE_RESTART_NOW;
+    w->restarts = signo == KL_ENGINE_RESTART;
     if (w->restarts) {
         /* Stop signals stay blocked, so the restarted server receives any that arrive in the meantime. */
         kl_net_keep_listeners(w->server->net, &w->listeners);
@@ -92,9 +106,8 @@ static void *wait_for_signals(void *arg) {
         kl_log_info("server", "stopping");
         kl_server_notify("STOPPING=1");
     }
-    struct kl_err err = {0};
-    if (signo == KL_ENGINE_RESTART_NOW && kl_server_exec(w->argv, w->listeners.data, &err) != KL_OK) {
-        _exit(report_error(&err, 1));
+    if (kl_engine_cluster(w->server->engine) != NULL && kl_store_is_stalled(w->server->store)) {
+        stop_immediately(w);
     }
     kl_server_stop(w->server);
     return NULL;

@@ -152,7 +152,11 @@ enum kl_rc kl_store__flush_all(struct kl_store *s, struct kl_err *err) {
     uint64_t errors = kl_store__background_errors(s);
     char *error = s->no_log ? flush_atomically(s) : NULL;
     if (error) {
-        return kl_store__error(error, "cannot flush the store", err);
+        enum kl_rc rc = kl_store__error(error, "cannot flush the store", err);
+        if (rc == KL_E_DISK_FULL) {
+            s->is_stalled = true; /* kl_store_poll_disk clears this as soon as RocksDB accepts a write */
+        }
+        return rc;
     }
     for (int i = 0; i <= KL_CF_COUNT; i++) {
         rocksdb_column_family_handle_t *cf = i < KL_CF_COUNT ? s->cf[i] : s->cf_default;

@@ -78,9 +78,11 @@ bool kl_store_is_full(struct kl_store *s) {
     return atomic_load(&s->is_stalled) || r.free < r.headroom;
 }
 
-/* If an atomic flush completes after a compaction has run out of space, RocksDB 7.8 neither installs its files nor
- * rolls it back, and its recovery waits for that flush forever (ADR 096). The symptom is a flush that neither completes
- * nor fails, although the disk has space. */
+bool kl_store_is_stalled(struct kl_store *s) { return s->is_stalled; }
+
+/* Looks for a flush that does not complete although the disk has space. If an atomic flush finishes after a compaction
+ * has run out of space, RocksDB 7.8 neither installs its files nor rolls it back, and its recovery waits for that flush
+ * forever (ADR 096). */
 bool kl_store_is_deadlocked(struct kl_store *s) {
     bool is_flushing = false;
     for (int cf = 0; s->is_stalled && cf < KL_CF_COUNT; cf++) {
@@ -91,10 +93,8 @@ bool kl_store_is_deadlocked(struct kl_store *s) {
         return false;
     }
     int64_t now_ns = kl_clock_mono_ns();
-    uint64_t errors = kl_store__background_errors(s);
-    if (s->suspect_since_ns == 0 || errors != s->suspect_errors) {
+    if (s->suspect_since_ns == 0) {
         s->suspect_since_ns = now_ns;
-        s->suspect_errors = errors;
     }
     return now_ns - s->suspect_since_ns >= DEADLOCK_NS;
 }

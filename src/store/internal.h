@@ -30,9 +30,8 @@ struct kl_store {
     atomic_bool is_low;     /* free disk space was below twice headroom_bytes at the last check */
     atomic_bool is_stalled; /* RocksDB rejected a write because it ran out of disk space for a table file */
     atomic_bool failed;     /* a write has failed and the store is read-only; set by any thread, never cleared */
-    /* The next two fields are used only by kl_store_is_deadlocked. */
-    int64_t suspect_since_ns; /* time at which a flush was first suspected of being deadlocked, or 0 */
-    uint64_t suspect_errors;  /* number of background errors at that time */
+    /* time since which a deadlock has been suspected, or 0; used only by kl_store_is_deadlocked */
+    int64_t suspect_since_ns;
     _Atomic uint64_t deleted_bytes[KL_CF_COUNT]; /* bytes that were deleted but may still occupy disk space */
     /* range deletions whose disk space has not been reclaimed yet; see reclaim.c */
     struct kl_store__deleted_ranges {

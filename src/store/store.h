@@ -360,6 +360,8 @@ bool kl_store_is_writable(struct kl_store *s);
  * deletions too. A store without a write-ahead log commits to memory, so it leaves this check to the caller. */
 enum kl_rc kl_store_check_commit(struct kl_store *s, size_t bytes, struct kl_err *err);
 bool kl_store_is_full(struct kl_store *s); /* Returns true if the disk is too full even for a deletion. */
+/* Returns true if RocksDB rejects writes because it ran out of disk space for a table file. */
+bool kl_store_is_stalled(struct kl_store *s);
 /* Returns true if RocksDB appears to have deadlocked while recovering from a full disk. Such a store accepts no writes
  * and cannot be closed, so the process must restart. One thread must call this several times per second. */
 bool kl_store_is_deadlocked(struct kl_store *s);

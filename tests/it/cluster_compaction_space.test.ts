@@ -5,8 +5,12 @@ import { test } from 'node:test';
 import { assertSameData, findLeader, untilHealthy } from './lib/cluster.js';
 import { mib, startOnSmallDisks, withoutSmallDisks } from './lib/disks.js';
 import { eventually } from './lib/random.js';
+import type { Server } from './lib/server.js';
 
-test('a node resumes after a compaction has run out of space', { skip: withoutSmallDisks() }, async () => {
+const skip = withoutSmallDisks();
+
+/** Makes a follower's compaction fail, frees its disk, calls `intervene`, and checks that the follower catches up. */
+async function checkRecovery(intervene?: (node: Server) => Promise<void>): Promise<void> {
   const { nodes, disks } = await startOnSmallDisks(256);
   const leader = await findLeader(nodes);
   const follower = nodes.findIndex((node) => node !== leader);
@@ -33,8 +37,14 @@ test('a node resumes after a compaction has run out of space', { skip: withoutSm
   await write();
 
   disks[follower].removeFiller();
+  await intervene?.(nodes[follower]);
   await assertSameData(nodes);
   await untilHealthy(nodes);
   assert.equal(await nodes[follower].root().value('SELECT count(*) FROM default.kept'), '63');
   await Promise.all(nodes.map((node) => node.stop()));
-});
+}
+
+test('a node resumes after a compaction has run out of space', { skip }, () => checkRecovery());
+
+test('a node stops on request after a compaction has run out of space', { skip },
+  () => checkRecovery((node) => node.restart()));

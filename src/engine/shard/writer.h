@@ -392,7 +392,7 @@ struct kl_engine {
     struct kl__relay_out *relay_out;
     struct kl__relay_in *relay_in;
     struct kl__peer_pools *peer_pools; /* thread pools for work that waits for other nodes (peer_requests.h) */
-    bool requested_restart;            /* KL_ENGINE_RESTART_NOW has been sent; used only by the cluster thread */
+    bool requested_restart;            /* the store was found deadlocked; used only by the cluster thread */
     struct kl_pool *building;          /* builds indexes one at a time */
     _Atomic unsigned n_building;       /* number of index builds that have not finished */
     _Atomic bool has_unbuilt_index;    /* an index build has failed and will be retried; see ddl/index_build.c */
