@@ -30,15 +30,10 @@ static enum kl_rc read_record(const char *path, struct kl_slice key, struct kl_b
 
 enum kl_rc kl_store_checkpoint(
     struct kl_store *s, const char *path, struct kl_slice key, struct kl_buf *out, struct kl_err *err) {
-    char *error = NULL;
     KL_TRY(kl_store__check_not_failed(s, err));
     if (kl_store__background_errors(s) > 0) {
-        KL_TRY(kl_store__flush_all(s, err)); /* RocksDB may not wait for the checkpoint's own flush; see db.c */
+        KL_TRY(kl_store__flush_all(s, err)); /* RocksDB may not wait for the checkpoint's own flush; see flush.c */
     }
-    rocksdb_checkpoint_t *c = rocksdb_checkpoint_object_create(s->db, &error);
-    if (c) {
-        rocksdb_checkpoint_create(c, path, 0, &error);
-        rocksdb_checkpoint_object_destroy(c);
-    }
+    char *error = kl_store__create_checkpoint(s, path);
     return error ? kl_store__error(error, "cannot create a checkpoint", err) : read_record(path, key, out, err);
 }

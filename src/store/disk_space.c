@@ -98,21 +98,3 @@ bool kl_store_is_deadlocked(struct kl_store *s) {
     }
     return now_ns - s->suspect_since_ns >= DEADLOCK_NS;
 }
-
-void kl_store_poll_disk(struct kl_store *s) {
-    if (!s->has_reserve) {
-        s->has_reserve = kl_store__create_reserve(s->path, s->headroom_bytes);
-    }
-    if (!kl_store_is_full(s)) {
-        /* A compaction can use up the last free space. A store with a write-ahead log does not risk that for a small
-         * gain, because a failed write to its log makes it read-only. */
-        kl_store__reclaim_ranges(s, s->no_log && !kl_store_is_writable(s));
-    }
-    if (!atomic_load(&s->is_stalled) || kl_store_check_commit(s, 0, NULL) != KL_OK) {
-        return;
-    }
-    char *error = NULL;
-    /* test whether RocksDB accepts writes again by deleting a key that does not exist */
-    rocksdb_delete_cf(s->db, s->write_unsynced, s->cf_default, "room", 4, &error);
-    atomic_store(&s->is_stalled, kl_store__end_write(s, error, "cannot write", NULL) == KL_E_DISK_FULL);
-}

@@ -57,6 +57,7 @@ struct kl_store {
     size_t n_retained, cap_retained;
     /* Ordinary commits hold this lock in shared mode. A large commit, which ingests files, holds it exclusively. */
     pthread_rwlock_t commits;
+    atomic_uint manual_flushes; /* number of calls in progress that may flush; see kl_store__begin_manual_flush */
     /* a counter that is odd while a large commit ingests its files; reads of the latest state then use the snapshot
      * `before` */
     _Atomic uint64_t epoch;
@@ -101,6 +102,22 @@ static inline void kl_store__disable_counters(void) {
 }
 
 #define KL_STORE__MANIFEST_BYTES ((size_t)1 << 20) /* size at which RocksDB starts a new MANIFEST (its list of files) */
+/* Makes every commit write to all column families, until kl_store__end_manual_flush. Must enclose each call of RocksDB
+ * that can flush, including checkpoints and manual compactions. Does nothing if the store has a write-ahead log.
+ *
+ * RocksDB 7.8 selects the nonempty column families for an atomic flush before it blocks writers (RocksDB pull request
+ * 11148). A commit in between could otherwise have its log position flushed, but not its keys in a column family that
+ * was empty, and a crash would lose those keys. Any thread; the caller must not hold the commits lock. */
+void kl_store__begin_manual_flush(struct kl_store *s);
+/* Ends the effect of one call of kl_store__begin_manual_flush. */
+void kl_store__end_manual_flush(struct kl_store *s);
+/* Creates a checkpoint in the new directory `path`. Returns RocksDB's error string, which the caller frees, or NULL. */
+char *kl_store__create_checkpoint(struct kl_store *s, const char *path);
+/* Compacts a key range through all levels, or the whole column family if the bounds are KL_SLICE_NONE. Files that are
+ * already in the last level are rewritten only if newer data overlaps them, or if `force` is true. Errors are not
+ * reported; use kl_store__background_errors to detect them. */
+void kl_store__compact(
+    struct kl_store *s, rocksdb_column_family_handle_t *cf, struct kl_slice from, struct kl_slice to, bool force);
 /* Flushes all column families and waits for the result. The flush is atomic if the store has no write-ahead log. */
 enum kl_rc kl_store__flush_all(struct kl_store *s, struct kl_err *err);
 /* Returns KL_E_IO if an earlier write has failed. Called before anything is written. */
@@ -111,13 +128,6 @@ uint64_t kl_store__property(struct kl_store *s, rocksdb_column_family_handle_t *
 uint64_t kl_store__background_errors(struct kl_store *s);
 /* Returns true if a flush of the column family has been requested and has not completed. */
 bool kl_store__is_flushing(struct kl_store *s, rocksdb_column_family_handle_t *cf);
-
-/* ---- reclaiming disk space (reclaim.c) ---- */
-/* Records the approximate size of the ranges that the batches delete. Call it after they are committed. Any thread. */
-void kl_store__count_ranges(struct kl_store *s, struct kl_batch *const *batches, size_t n);
-/* Starts a background compaction if range deletions have removed a quarter of a column family. If `is_urgent` is true,
- * a few megabytes are enough. One thread calls it periodically. */
-void kl_store__reclaim_ranges(struct kl_store *s, bool is_urgent);
 
 /* ---- the reserve file (reserve.c) ---- */
 /* Releases space from the reserve file, which holds disk space for startup, if the disk is too full to start. Call it

@@ -1,4 +1,4 @@
-/* Reclaims the disk space of deleted data.
+/* Reclaims the disk space of deleted data, and resumes writes when a full disk has space again.
  *
  * A deletion frees no space until it is flushed and then compacted with the data that it deletes. RocksDB starts
  * compactions in response to new data, so an idle server, or one whose disk is full, would keep a dropped table
@@ -28,7 +28,7 @@ static bool has_files_below_level0(struct kl_store *s, enum kl_cf cf) {
 
 enum kl_rc kl_store_reclaim(struct kl_store *s, enum kl_cf cf, uint64_t more, struct kl_err *err) {
     char *error = NULL;
-    if (!is_worth_compacting(s, cf, s->deleted_bytes[cf] += more)) {
+    if (!is_worth_compacting(s, cf, atomic_fetch_add(&s->deleted_bytes[cf], more) + more)) {
         return KL_OK;
     }
     s->deleted_bytes[cf] = 0;
@@ -38,26 +38,12 @@ enum kl_rc kl_store_reclaim(struct kl_store *s, enum kl_cf cf, uint64_t more, st
     if (has_files_below_level0(s, cf)) {
         rocksdb_suggest_compact_range_cf(s->db, s->cf[cf], NULL, 0, NULL, 0, &error);
     } else {
-        rocksdb_compact_range_cf(s->db, s->cf[cf], NULL, 0, NULL, 0);
+        kl_store__compact(s, s->cf[cf], KL_SLICE_NONE, KL_SLICE_NONE, false);
     }
     return error ? kl_store__error(error, "cannot free disk space", err) : KL_OK;
 }
 
 /* ---- range deletions ---- */
-
-void kl_store__count_ranges(struct kl_store *s, struct kl_batch *const *batches, size_t n) {
-    struct kl_op op;
-    for (size_t i = 0; i < n; i++) {
-        for (size_t k = 0; kl_batch__has_range(batches[i]) && k < kl_batch_count(batches[i]); k++) {
-            kl_batch_op(batches[i], k, &op);
-            uint64_t bytes = op.kind == KL_OP_RANGE ? kl_store_range_bytes(s, op.cf, op.key, op.value) : 0;
-            if (bytes > 0) {
-                s->deleted_ranges[op.cf].position = kl_store_last_position(s);
-                s->deleted_ranges[op.cf].bytes += bytes;
-            }
-        }
-    }
-}
 
 /* Compacts the column family s->reclaim_cf through all levels, because a suggested compaction would move the range
  * deletions down by only one level. A failed flush is retried by a later poll. A failed compaction is not, because each
@@ -65,17 +51,16 @@ void kl_store__count_ranges(struct kl_store *s, struct kl_batch *const *batches,
 static void run_reclaim(struct kl_task *task) {
     struct kl_store *s = KL_CONTAINER_OF(task, struct kl_store, reclaim_task);
     if (kl_store_flush(s, s->reclaim_cf, NULL) == KL_OK) {
-        rocksdb_compactoptions_t *o = rocksdb_compactoptions_create();
-        rocksdb_compactoptions_set_exclusive_manual_compaction(o, 0);
-        rocksdb_compact_range_cf_opt(s->db, s->cf[s->reclaim_cf], o, NULL, 0, NULL, 0);
-        rocksdb_compactoptions_destroy(o);
+        kl_store__compact(s, s->cf[s->reclaim_cf], KL_SLICE_NONE, KL_SLICE_NONE, false);
     } else {
         s->deleted_ranges[s->reclaim_cf].bytes += s->reclaim_bytes;
     }
     s->is_reclaiming = false;
 }
 
-void kl_store__reclaim_ranges(struct kl_store *s, bool is_urgent) {
+/* Starts a background compaction if range deletions have removed a quarter of a column family. If `is_urgent` is true,
+ * MIN_BYTES are enough. */
+static void reclaim_ranges(struct kl_store *s, bool is_urgent) {
     for (enum kl_cf cf = 0; cf < KL_CF_COUNT && !s->is_reclaiming; cf++) {
         struct kl_store__deleted_ranges *d = &s->deleted_ranges[cf];
         uint64_t bytes = d->bytes;
@@ -97,4 +82,22 @@ void kl_store__reclaim_ranges(struct kl_store *s, bool is_urgent) {
             s->is_reclaiming = false;
         }
     }
+}
+
+void kl_store_poll_disk(struct kl_store *s) {
+    if (!s->has_reserve) {
+        s->has_reserve = kl_store__create_reserve(s->path, s->headroom_bytes);
+    }
+    if (!kl_store_is_full(s)) {
+        /* A compaction can use up the last free space. A store with a write-ahead log does not risk that for a small
+         * gain, because a failed write to its log makes it read-only. */
+        reclaim_ranges(s, s->no_log && !kl_store_is_writable(s));
+    }
+    if (!atomic_load(&s->is_stalled) || kl_store_check_commit(s, 0, NULL) != KL_OK) {
+        return;
+    }
+    char *error = NULL;
+    /* test whether RocksDB accepts writes again by deleting a key that does not exist */
+    rocksdb_delete_cf(s->db, s->write_unsynced, s->cf_default, "room", 4, &error);
+    atomic_store(&s->is_stalled, kl_store__end_write(s, error, "cannot write", NULL) == KL_E_DISK_FULL);
 }

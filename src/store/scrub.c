@@ -21,7 +21,6 @@
 #define POLL_MS 20
 #define RETRY_MS 1000    /* interval between attempts to make RocksDB delete the old files */
 #define TIMEOUT_MS 60000 /* maximum time to wait for readers of the deleted data */
-#define FORCE 2          /* RocksDB compaction option that also rewrites the bottommost level */
 
 /* Paths of the files that may contain deleted data. */
 struct files {
@@ -125,15 +124,6 @@ static enum kl_rc wait_for_snapshots(struct kl_store *s, const _Atomic bool *sto
     return KL_OK;
 }
 
-/* Compacts a key range, including the bottommost level. Errors are not reported; use kl_store__background_errors to
- * detect them. */
-static void compact(struct kl_store *s, rocksdb_column_family_handle_t *cf, struct kl_slice from, struct kl_slice to) {
-    rocksdb_compactoptions_t *o = rocksdb_compactoptions_create();
-    rocksdb_compactoptions_set_bottommost_level_compaction(o, FORCE);
-    rocksdb_compact_range_cf_opt(s->db, cf, o, from.ptr, from.len, to.ptr, to.len);
-    rocksdb_compactoptions_destroy(o);
-}
-
 /* Writes the key that pushes the MANIFEST over its size limit, or deletes that key if `present` is false. */
 static enum kl_rc put_large_key(struct kl_store *s, bool present, struct kl_err *err) {
     size_t len = KL_STORE__MANIFEST_BYTES / 2;
@@ -154,7 +144,7 @@ static enum kl_rc renew_manifest(struct kl_store *s, struct kl_err *err) {
     KL_TRY(put_large_key(s, true, err));
     KL_TRY(kl_store__flush_all(s, err));
     KL_TRY(put_large_key(s, false, err));
-    compact(s, s->cf_default, KL_SLICE_NONE, KL_SLICE_NONE);
+    kl_store__compact(s, s->cf_default, KL_SLICE_NONE, KL_SLICE_NONE, true);
     rocksdb_put_cf(s->db, s->write_unsynced, s->cf_default, "manifest", 8, "", 0, &error);
     return error ? kl_store__error(error, "cannot write to the store", err) : kl_store__flush_all(s, err);
 }
@@ -201,13 +191,13 @@ static enum kl_rc scrub(struct kl_store *s, struct kl_slice from, struct kl_slic
     }
     uint64_t failures = kl_store__background_errors(s);
     for (size_t i = 0; i < KL_LEN(whole); i++) {
-        compact(s, s->cf[whole[i]], KL_SLICE_NONE, KL_SLICE_NONE);
+        kl_store__compact(s, s->cf[whole[i]], KL_SLICE_NONE, KL_SLICE_NONE, true);
     }
     for (int i = KL_CF_META + 1; i < KL_CF_LOG; i++) {
         if (stop && *stop) {
             return kl_fail(err, KL_E_CANCELLED, "stopped");
         }
-        compact(s, s->cf[i], from, to);
+        kl_store__compact(s, s->cf[i], from, to, true);
     }
     if (kl_store__background_errors(s) != failures) {
         return kl_fail(err, KL_E_IO, "cannot rewrite the files of the store that contain deleted data");

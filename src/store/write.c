@@ -10,6 +10,7 @@
  *
  * The functions can be called from any thread. */
 #include "store/internal.h"
+#include <stdlib.h>
 
 /* Makes the store read-only and stops RocksDB's background work. Otherwise, RocksDB would try to recover once there is
  * space again, using files that it must no longer write to. The next startup has to read what is actually on disk. */
@@ -76,6 +77,60 @@ static enum kl_rc write_merged(struct kl_store *s, struct kl_batch *const *batch
     return rc;
 }
 
+/* Records the approximate size of the ranges that committed batches have deleted, for reclaim.c. */
+static void count_ranges(struct kl_store *s, struct kl_batch *const *batches, size_t n) {
+    struct kl_op op;
+    for (size_t i = 0; i < n; i++) {
+        for (size_t k = 0; kl_batch__has_range(batches[i]) && k < kl_batch_count(batches[i]); k++) {
+            kl_batch_op(batches[i], k, &op);
+            uint64_t bytes = op.kind == KL_OP_RANGE ? kl_store_range_bytes(s, op.cf, op.key, op.value) : 0;
+            if (bytes > 0) {
+                s->deleted_ranges[op.cf].position = kl_store_last_position(s);
+                s->deleted_ranges[op.cf].bytes += bytes;
+            }
+        }
+    }
+}
+
+/* Commits the batches together with a deletion of the empty key, which is never used, in every column family. The
+ * deletions come first, and the one in the meta column family is the last of them. Therefore, if the meta memtable is
+ * not empty, no other memtable is. */
+static enum kl_rc write_to_all_families(struct kl_store *s, struct kl_batch *const *batches, size_t n,
+    const rocksdb_writeoptions_t *options, struct kl_err *err) {
+    _Static_assert(KL_CF_META == 0, "the meta column family must be written last");
+    struct kl_batch **all = kl_xcalloc(n + 1, sizeof(struct kl_batch *));
+    all[0] = kl_batch_new(s);
+    for (int cf = KL_CF_COUNT - 1; cf >= 0; cf--) {
+        kl_batch_del(all[0], cf, KL_S(""));
+    }
+    for (size_t i = 0; i < n; i++) {
+        all[i + 1] = batches[i];
+    }
+    enum kl_rc rc = write_merged(s, all, n + 1, options, err);
+    kl_batch_free(all[0]);
+    free(all);
+    return rc;
+}
+
+void kl_store__begin_manual_flush(struct kl_store *s) {
+    if (!s->no_log) {
+        return;
+    }
+    pthread_rwlock_wrlock(&s->commits);
+    s->manual_flushes++;
+    if (!kl_store_failed(s)) {
+        /* If RocksDB rejects this write, it rejects all commits too, until it has flushed every column family. */
+        (void)write_to_all_families(s, NULL, 0, s->write_unsynced, NULL);
+    }
+    pthread_rwlock_unlock(&s->commits);
+}
+
+void kl_store__end_manual_flush(struct kl_store *s) {
+    if (s->no_log) {
+        s->manual_flushes--;
+    }
+}
+
 /* Checks the disk space and writes the batches as one atomic write. Does nothing if all of them are empty. The caller
  * holds the commits lock. */
 static enum kl_rc commit(struct kl_store *s, struct kl_batch *const *batches, size_t n, bool sync, struct kl_err *err) {
@@ -103,13 +158,15 @@ static enum kl_rc commit(struct kl_store *s, struct kl_batch *const *batches, si
     if (sync) {
         options = ranges ? s->write_ranges : s->write_synced;
     }
-    if (dirty == 1) {
+    if (s->manual_flushes > 0) {
+        KL_TRY(write_to_all_families(s, batches, n, options, err));
+    } else if (dirty == 1) {
         KL_TRY(kl_store__write(s, kl_batch__rep(last), options, err));
     } else {
         KL_TRY(write_merged(s, batches, n, options, err));
     }
     if (ranges) {
-        kl_store__count_ranges(s, batches, n);
+        count_ranges(s, batches, n);
     }
     return kl_fault_check("store.committed", err);
 }

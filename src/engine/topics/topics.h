@@ -6,8 +6,7 @@
 
 void kl__topics_open(struct kl_engine *e); /* Opens the engine's topics. Call after the commit log has been opened. */
 
-/* Removes messages that are past their retention or belong to dropped topics. Runs on
- * the background thread. */
+/* Removes messages that are past their retention or belong to dropped topics. Runs on the background thread. */
 void kl__topics_sweep(struct kl_engine *e);
 
 /* Removes messages that have reached max_deliveries from their groups, and sends them to the dead-letter topic if there

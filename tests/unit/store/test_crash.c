@@ -357,6 +357,34 @@ static void test_flush_without_a_log_is_atomic(void **state) {
     }
 }
 
+static int count_nonempty_memtables(struct kl_store *s) {
+    int n = 0;
+    for (int cf = 0; cf < KL_CF_COUNT; cf++) {
+        n += kl_store__property(s, s->cf[cf], "rocksdb.num-entries-active-mem-table") > 0;
+    }
+    return n;
+}
+
+/* Checks that RocksDB finds no empty column family to omit from a manual flush, even if another flush comes first. */
+static void test_manual_flush_includes_every_family(void **state) {
+    struct kl_store *s = open_without_log(store_dir);
+    struct kl_batch *b = kl_batch_new(s);
+    kl_batch_put(b, KL_CF_META, KL_S("position"), KL_S("1"));
+    kl_store__begin_manual_flush(s);
+    assert_int_equal(count_nonempty_memtables(s), KL_CF_COUNT);
+    assert_int_equal(kl_store_flush(s, KL_CF_META, NULL), KL_OK);
+    assert_int_equal(count_nonempty_memtables(s), 0);
+    assert_int_equal(kl_store_commit(s, &b, 1, true, NULL), KL_OK);
+    assert_int_equal(count_nonempty_memtables(s), KL_CF_COUNT);
+    kl_store__end_manual_flush(s);
+
+    assert_int_equal(kl_store_flush(s, KL_CF_META, NULL), KL_OK);
+    assert_int_equal(kl_store_commit(s, &b, 1, true, NULL), KL_OK);
+    assert_int_equal(count_nonempty_memtables(s), 1);
+    kl_batch_free(b);
+    kl_store_close(s);
+}
+
 static uint64_t disk_bytes(struct kl_store *s) {
     struct kl_store_stats stats;
     kl_store_stats(s, &stats);
@@ -430,6 +458,7 @@ int main(int argc, char **argv) {
         cmocka_unit_test_teardown(test_zeros_after_the_log, clean_up),
         cmocka_unit_test_teardown(test_corruption_inside_the_log_is_rejected, clean_up),
         cmocka_unit_test_teardown(test_flush_without_a_log_is_atomic, clean_up),
+        cmocka_unit_test_teardown(test_manual_flush_includes_every_family, clean_up),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
