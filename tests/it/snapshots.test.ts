@@ -88,6 +88,7 @@ test('obsolete archive files are kept for a snapshot, and removed although newer
   await first.all('COMMIT');
   await root.all('INSERT INTO events VALUES (5)');
   await flush(root, 'default.events');
+  await root.all('STORAGE COMPACT TABLE default.events'); // a compaction ends by removing obsolete files
   await eventually(async () => assert.ok(!files().includes(obsolete[0])));
   assert.deepEqual(await second.rows(count), [[3]]);
   await second.all('COMMIT');
