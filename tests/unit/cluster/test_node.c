@@ -403,8 +403,10 @@ static void leader_fails_over_and_restarted_nodes_catch_up(void **state) {
     assert_same_entries();
 }
 
+/* Checks that a node that is far behind knows the commit index as soon as it knows the leader. */
 static void a_restarted_node_learns_the_commit_index(void **state) {
     struct kl_cluster_state s;
+    election_ms = 600;
     start_all();
     write_some(1);
     struct engine *l = leader(), *stopped = l == &engines[0] ? &engines[1] : &engines[0];
