@@ -136,7 +136,8 @@ describe('catalog queries of tools give the same results as in PostgreSQL', { sk
   for (const program of ['dbeaver', 'pgadmin', 'metabase', 'grafana', 'superset', 'datagrip']) {
     for (const entry of read(program).split(/^-- name: /m).slice(1)) {
       const [name, sql] = [entry.slice(0, entry.indexOf('\n')), entry.slice(entry.indexOf('\n'))];
-      const ignored = sql.match(/^-- ignore: (.*)/m)?.[1].split(' ') ?? [];
+      // The contents of pg_attribute.attoptions depend on the minor version of PostgreSQL.
+      const ignored = ['attoptions', ...sql.match(/^-- ignore: (.*)/m)?.[1].split(' ') ?? []];
       const rows = sql.match(/^-- rows: (.*)/m)?.[1];
       test(`${program}: ${name}`, async () => {
         const [got, expected] = [await ours.run(sql, ignored), await theirs.run(sql, ignored)];
