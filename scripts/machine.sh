@@ -29,7 +29,11 @@ create_debian() {
     echo 'APT::Get::Assume-Yes "true";' >"$debian/etc/apt/apt.conf.d/90yes" # confirm all prompts
     printf '127.0.0.1 localhost db\n::1 localhost\n' >"$debian/etc/hosts"
     echo db >"$debian/etc/hostname"
+    # debootstrap configures only the main repository, but an ordinary installation also receives updates.
+    printf 'deb http://deb.debian.org/%s main\n' 'debian bookworm-updates' 'debian-security bookworm-security' \
+        >>"$debian/etc/apt/sources.list"
     chroot "$debian" apt-get update -q >/dev/null
+    DEBIAN_FRONTEND=noninteractive chroot "$debian" apt-get upgrade -q >/dev/null
     touch "$debian/made"
 }
 
