@@ -50,7 +50,7 @@ test-sanitize: ## run the unit tests and a rotating share of the others under AS
 	@scripts/test-sanitize.sh $(ONLY)
 
 sdk: ## build the SDK's npm packages in build/sdk, ready for npm pack
-	@scripts/setup.sh test
+	@scripts/setup.sh sdk
 	@node_modules/.bin/tsx sdk/build.ts
 
 generate: ## regenerate the SDK's types, the OpenAPI description, the reference pages and the benchmarks page

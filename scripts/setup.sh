@@ -10,6 +10,8 @@
 #   docs/node_modules    the generator of the documentation site, if LIST includes "docs"; a link into build/deps
 #   node_modules         the npm packages of the tests, if LIST includes "test"; a link into build/deps
 #
+# `setup.sh sdk` installs only Node and the part of node_modules that builds the SDK and runs the examples.
+#
 # Every npm package must match the hash in its lock file, and no package's install scripts run. A stamp in build/deps
 # records the hash of each pin, so a run with nothing to do is fast. Files are replaced and never modified, because
 # several checkouts may share them through hard links.
@@ -49,12 +51,12 @@ install_debian_packages() {
     mark_done "packages${*:+-$*}" "${lists[@]}"
 }
 
-# npm_install FROM TO: installs the packages that FROM/package-lock.json pins into TO/node_modules.
+# npm_install FROM TO [OPTION...]: installs the packages that FROM/package-lock.json pins into TO/node_modules.
 npm_install() {
     rm -rf "$2/node_modules" "$2/package.json" "$2/package-lock.json"
     mkdir -p "$2"
     cp "$1/package.json" "$1/package-lock.json" "$2/"
-    npm ci --prefix "$2" --ignore-scripts --no-audit --no-fund --loglevel=error
+    npm ci --prefix "$2" --ignore-scripts --no-audit --no-fund --loglevel=error "${@:3}"
 }
 
 # Installs the pinned Node and npm, and links them from build/deps/bin. The machine's own npm only downloads them.
@@ -125,15 +127,17 @@ install_raft() {
     mark_done raft scripts/raft/*
 }
 
-install_test_packages() {
-    is_done npm package-lock.json && [ -e node_modules/.bin/tsx ] && return
+# install_root_packages STAMP [OPTION...]: installs node_modules. The stamp "npm" marks a complete installation.
+install_root_packages() {
+    is_done "$1" package-lock.json && [ -e node_modules/.bin/tsx ] && return
     if [ -e node_modules ] && [ ! -L node_modules ]; then
         echo "./node_modules is a directory, but must be a link to $deps/node_modules: remove it" >&2
         exit 1
     fi
-    npm_install . "$deps"
+    rm -f "$deps"/stamp-npm*
+    npm_install . "$deps" "${@:2}"
     ln -sfn "$deps/node_modules" node_modules
-    mark_done npm package-lock.json
+    mark_done "$1" package-lock.json
 }
 
 install_ui_packages() {
@@ -150,6 +154,17 @@ install_docs_packages() {
     mark_done docs docs/package-lock.json
 }
 
+if [ "$*" = sdk ]; then
+    install_node
+    export PATH=$PWD/$deps/bin:$PATH
+    if [ -e "$deps/stamp-npm" ]; then # Do not remove the packages of the tests.
+        install_root_packages npm
+    else
+        install_root_packages npm-sdk --omit=dev
+    fi
+    exit
+fi
+
 install_debian_packages "$@"
 install_node
 export PATH=$PWD/$deps/bin:$PATH
@@ -157,5 +172,5 @@ install_duckdb
 install_usearch
 install_raft
 install_ui_packages
-case " $* " in *" test "*) install_test_packages ;; esac
+case " $* " in *" test "*) install_root_packages npm ;; esac
 case " $* " in *" docs "*) install_docs_packages ;; esac

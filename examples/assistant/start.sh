@@ -30,7 +30,7 @@ start_model() {
     wait_for curl --fail "http://127.0.0.1:$port/health"
 }
 
-[ -n "${KALAMDB_BUILD:-}" ] || { scripts/setup.sh test && make build; }
+[ -n "${KALAMDB_BUILD:-}" ] || make build
 if [ -z "${KALAMDB_URL:-}" ] && ! "$build/kalam" -c 'SELECT 1' >/dev/null 2>&1; then
     "$build/kalamdb-server" --data data &
     wait_for "$build/kalam" -c 'SELECT 1'
@@ -45,4 +45,4 @@ new_token() {
 }
 ASSISTANT_TOKEN=$(new_token assistant)
 CHAT_TOKEN=$(new_token chat)
-ASSISTANT_TOKEN=$ASSISTANT_TOKEN CHAT_TOKEN=$CHAT_TOKEN npx tsx examples/assistant/start.ts
+ASSISTANT_TOKEN=$ASSISTANT_TOKEN CHAT_TOKEN=$CHAT_TOKEN examples/run.sh examples/assistant/start.ts

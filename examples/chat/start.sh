@@ -4,4 +4,4 @@ cd "$(dirname "$0")/../.." || exit 1
 export KALAMDB_URL="${KALAMDB_URL:-http://127.0.0.1:8080}"
 kalam="${KALAMDB_BUILD:-build/release}/kalam"
 "$kalam" -c 'DESCRIBE team.typing' >/dev/null 2>&1 || "$kalam" -f examples/chat/chat.sql || exit 1
-exec npx tsx examples/chat/start.ts
+exec examples/run.sh examples/chat/start.ts

@@ -1,0 +1,26 @@
+// Tests that the SDK and the examples need only the packages that `scripts/setup.sh sdk` installs. The other tests
+// cannot detect a missing package, because they run with all of them.
+import assert from 'node:assert/strict';
+import { readdirSync, readFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { test } from 'node:test';
+
+const root = resolve(import.meta.dirname, '../..');
+const read = (path: string) => readFileSync(join(root, path), 'utf8');
+const list = (dir: string, pattern: RegExp) => readdirSync(join(root, dir), { recursive: true, encoding: 'utf8' })
+  .filter((file) => pattern.test(file)).map((file) => join(dir, file));
+
+test('the SDK and the examples import no package that only the tests install', () => {
+  const { dependencies } = JSON.parse(read('package.json')) as { dependencies: object };
+  for (const file of [...list('examples', /\.tsx?$/), ...list('sdk', /^(?!test\/).*\.tsx?$/)]) {
+    for (const [, name] of read(file).matchAll(/ from '(?!@kalamdb)((?:@[\w-]+\/)?[\w-]+)['/]/g)) {
+      assert.ok(name in dependencies, `${file} imports ${name}`);
+    }
+  }
+});
+
+test('every example starts through the script that installs the pinned tools', () => {
+  for (const file of list('examples', /start\.sh$/)) {
+    assert.match(read(file), /examples\/run\.sh/, file);
+  }
+});
