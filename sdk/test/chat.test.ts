@@ -31,6 +31,19 @@ test('the chat example stays short, and its documentation page has the same SQL'
   assert.deepEqual(statements(blocks('docs/guides/group-chat.md', 'sql')), statements(all(/\.sql$/)));
 });
 
+test('the users in the README can log in to a server with the default settings', async (t) => {
+  const server = await Server.start();
+  const example = await startExample('chat', server);
+  t.after(async () => {
+    example.stop();
+    await server.stop();
+  });
+  for (const email of ['maya@example.org', 'theo@example.org']) {
+    const { user } = await createClient({ url: server.url }).login({ email, password: 'Change-Me-7!' });
+    assert.equal(user.role, 'user');
+  }
+});
+
 /**
  * Signs up a user in a new page. The page's script contains the URL of the server `named`, which is rewritten so that
  * the page connects to `node`.
