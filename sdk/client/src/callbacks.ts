@@ -104,7 +104,7 @@ export function createLiveCalls(source: LiveSource): LiveCalls {
       await subscription.ready;
     } catch (cause) {
       const { code, message } = cause as KalamError;
-      throw new KalamError(code, `subscription failed (${code}): ${message}`, { ...(cause as KalamError), cause });
+      throw new KalamError(code, `Subscription failed (${code}): ${message}`, { ...(cause as KalamError), cause });
     }
     return stop;
   }
