@@ -208,13 +208,13 @@ test('once() applies its writes exactly once, despite a killed worker and a serv
     topic: 'work.once',
     onConnectionRetry: ({ error }) => retried.push(error),
     async onChange(context, { user, data }) {
-      const [row] = await context.asUser(user).sql<Job>`SELECT id, room FROM work.jobs WHERE id = ${data.id}`;
+      const [row] = await context.asUser(user).sql<Job>`SELECT id, room FROM work.jobs WHERE id = ${data.id} -- one`;
       assert.equal(row!.room, 'a');
       if (data.id === '201') {
         restarted ??= server.restart();
       }
       await context.once((tx) => {
-        tx.asUser(user).sql`INSERT INTO work.done VALUES (${data.id}, ${context.runKey})`;
+        tx.asUser(user).sql`INSERT INTO work.done VALUES (${data.id}, ${context.runKey}); -- a comment`;
       });
     },
     onError: () => undefined, // ignore errors, because a leased message is delivered again after the restart

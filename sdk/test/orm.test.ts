@@ -178,6 +178,10 @@ test('executeAsUser runs a Drizzle query as another user', async () => {
   const notes =
     kTable.user('shop.notes', { id: int64('id').primaryKey(), body: text('body') }, { systemColumns: true });
   await executeAsUser(client, db.insert(notes).values({ id: '1', body: "it's" }), 'ann');
+  for (const text of ['SELECT 1;', 'SELECT 1 -- a comment', 'SELECT 1; -- a comment']) {
+    await executeAsUser(client, text, 'ann');
+    await client.executeAsUser(text, 'ann');
+  }
   const { results: [result] } = await executeAsUser(client, db.select().from(notes).orderBy(desc(notes.id)), 'ann');
   assert.deepEqual([result!.row_count, result!.as_user], [1, 'ann']);
   assert.equal((await db.select().from(notes)).length, 0);

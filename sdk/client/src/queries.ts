@@ -173,11 +173,10 @@ export function createQueryCalls<S extends Tables<S>>(
     wrapRow: <T extends object>(row: T | RowData, table: string) => new KalamRow<T>(row, contextOf(table)),
 
     async executeAsUser(sql, user, params, more) {
-      const statement = sql.trim().replace(/[;\s]+$/, '');
-      if (!statement || !user.trim()) {
+      if (!/[^;\s]/.test(sql) || !user.trim()) {
         throw new TypeError('executeAsUser needs a statement and a user');
       }
-      return query(`EXECUTE AS USER '${user.trim().replaceAll("'", "''")}' (${statement})`, params, more);
+      return query(`EXECUTE AS USER '${user.trim().replaceAll("'", "''")}' (${sql}\n)`, params, more);
     },
 
     insert: async (table, row, more) => write('insert', table, row, {}, more),

@@ -94,6 +94,5 @@ export function executeAsUser(
   client: Queryable, query: string | { toSQL(): { sql: string; params: unknown[] } }, user: string):
   Promise<{ results: SqlResult[] }> {
   const { sql, params } = typeof query === 'string' ? { sql: query, params: [] } : query.toSQL();
-  return client.query(`EXECUTE AS USER $${params.length + 1} (${splitNames(sql).replace(/[\s;]+$/, '')})`,
-    [...params, user]);
+  return client.query(`EXECUTE AS USER $${params.length + 1} (${splitNames(sql)}\n)`, [...params, user]);
 }
