@@ -117,6 +117,23 @@ test('watched rows stay visible when an anonymous user signs up', async (t) => {
   await eventually(() => assert.deepEqual([client.currentUser(), watch.getSnapshot().rows], [null, []]));
 });
 
+test('loginAnonymously() reuses a session, also while offline, and replaces one that is rejected', async (t) => {
+  const config = { 'auth.allow_anonymous': true };
+  const first = await Server.start({ config });
+  const options = { url: first.url, storage: createStorage() };
+  const logIn = async () => (await connect(t, options).loginAnonymously()).user.id;
+  const id = await logIn();
+  const online = await logIn();
+  await first.stop();
+  assert.deepEqual([online, await logIn()], [id, id]);
+
+  const reset = await Server.start({ config, port: first.port });
+  t.after(() => reset.stop());
+  const newId = await logIn();
+  assert.notEqual(newId, id);
+  assert.equal(await me(connect(t, options)), newId);
+});
+
 test('a session is restored from storage, and refreshed when its token is rejected', async (t) => {
   const storage = createStorage();
   await connect(t, { storage }).login(ann);

@@ -44,7 +44,7 @@ export interface AccountCalls {
    * automatically.
    */
   login(account?: { email: string; password: string } | { user: string; password: string }): Promise<LoginResponse>;
-  /** Creates an anonymous user and logs in. If a user is already logged in, returns that session instead. */
+  /** Creates an anonymous user and logs in. Returns the current session instead, unless the server rejects it. */
   loginAnonymously(): Promise<LoginResponse>;
   /** Completes a sign-up with the token from the confirmation email, sets the password, and logs in. */
   confirmEmail(token: string, password: string): Promise<LoginResponse>;
@@ -188,8 +188,16 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
         return response;
       },
       login: async (account) => enter(await postAuth('login', account ?? {}, { repeatable: servers.others > 0 })),
-      loginAnonymously: async () => current() ?? (anonymousLogin ??= postAuth('anonymous')
-        .then((created) => current() ?? enter(created)).finally(() => (anonymousLogin = undefined))),
+      async loginAnonymously() {
+        if (current()) {
+          // This request removes the session if the server rejects it. After any other failure the session remains,
+          // because it is the only access to an anonymous account. The timeout lets an offline application start.
+          await request('/v1/api/sql', { sql: 'SELECT 1' }, { signal: AbortSignal.timeout(3000) })
+            .catch(() => undefined);
+        }
+        return current() ?? (anonymousLogin ??= postAuth('anonymous')
+          .then((created) => current() ?? enter(created)).finally(() => (anonymousLogin = undefined)));
+      },
       confirmEmail: async (token, password) => enter(await postAsGuest('confirm', { token, password })),
       forgotPassword: async (email) => void (await postAuth('recover', { email }, { repeatable: servers.others > 0 })),
       resetPassword: async (token, password) => enter(await postAuth('reset', { token, password })),
