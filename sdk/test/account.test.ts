@@ -5,7 +5,7 @@ import { after, before, test, type TestContext } from 'node:test';
 import { Auth, createClient, type Client, type ClientOptions, type User, type Watch } from '@kalamdb/client';
 import type { WriteQueue } from '@kalamdb/client/offline';
 import type { Page } from 'playwright-core';
-import { eventually } from '../../tests/it/lib/random.js';
+import { eventually, sleep } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { lastToken } from '../../tests/it/lib/signup.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
@@ -89,6 +89,19 @@ test('logout clears the rows of a watch that has failed', async (t) => {
   await eventually(() => assert.deepEqual([watch.getSnapshot().status, watch.getSnapshot().rows.length], ['error', 1]));
   await client.logout();
   assert.deepEqual(watch.getSnapshot().rows, []);
+});
+
+test('a watch logs its error unless a listener reads it or the client has disconnected', async (t) => {
+  const logged: string[] = [];
+  const client = connect(t, { logLevel: undefined, logListener: ({ message }) => logged.push(message) });
+  await client.login(ann);
+  const watches = ['handled', 'ignored', 'notes'].map((table) => client.watch(table));
+  watches[0].subscribe(({ error }) => error);
+  watches[1].subscribe(({ rows }) => rows);
+  await Promise.all(watches.map((watch) => watch.ready()));
+  await client.disconnect();
+  await sleep(10); // errors are logged by timers without a delay, which run before this one
+  assert.match(logged.join('\n'), /^SELECT .*ignored.*: .*NOT_FOUND.*$/);
 });
 
 test('watched rows stay visible when an anonymous user signs up', async (t) => {

@@ -38,7 +38,7 @@ export function createClient<S extends Tables<S> = AnyTables>(initial: ClientOpt
     ...createOlderLiveCalls(live, queries.wrapRow),
     ...createSessionCalls(server, options),
     ...(account?.calls ?? withoutAccount(server)),
-    ...createWatches<S>({ ...server, bigint: options.bigint }, account?.calls.onUser),
+    ...createWatches<S>({ ...server, options }, account?.calls.onUser),
     [core]: server,
   };
 }

@@ -6,6 +6,7 @@ import type { Tokens } from './auth.js';
 import { KalamError, notify, unreadable } from './errors.js';
 import { encode, newKey, type RequestOptions } from './http.js';
 import type { LiveEvent, LiveSource, LiveSubscription } from './live.js';
+import { log, LogLevel, type LogOptions } from './log.js';
 import type { Column, Row, SqlRequest, SqlResponse, SubscriptionAck } from './messages.js';
 import { createOverlay } from './overlay.js';
 import { batchOf, createRows, idOf, keysOf } from './rows.js';
@@ -88,12 +89,13 @@ export interface CachedRows extends Preloaded {
   readonly at: number;
 }
 
-export interface WatchSource extends PlainOptions {
+export interface WatchSource {
   readonly live: LiveSource;
   readonly tokens: Pick<Tokens, 'session' | 'me'>;
   /** The default namespace for unqualified table names. */
   readonly namespace?: string;
   readonly device?: Device;
+  readonly options: LogOptions & PlainOptions;
   run(statement: SqlRequest, options?: RequestOptions): Promise<SqlResponse>;
 }
 
@@ -119,12 +121,10 @@ function reversed(ack: SubscriptionAck): SubscriptionAck {
   return { ...ack, ...(order && { order }) };
 }
 
-const isSystem = (name: string) => name === '_seq' || name === '_deleted';
-
 export function createWatch<T>(
   source: WatchSource, writes: Writes, spec: WatchSpec, initial?: Preloaded): Watch<T> {
   const { sql, params, reverse, table, cells } = spec;
-  const { live, tokens, device, bigint } = source;
+  const { live, tokens, device, options } = source;
   const name = encode({ sql, params });
   const readers = new WeakMap<readonly Column[], (row: Row) => object>();
   const listeners = new Set<(snapshot: Snapshot<T>) => void>();
@@ -141,9 +141,12 @@ export function createWatch<T>(
   let ack: SubscriptionAck | undefined;
   let saveTimer: ReturnType<typeof setTimeout> | undefined;
   let unfollow: (() => void) | undefined;
+  /** the latest error of the subscription, and the timer that logs it unless the application reads it first */
+  let failure: KalamError | undefined;
+  let logTimer: ReturnType<typeof setTimeout> | undefined;
 
   function show(row: Row, schema: readonly Column[], $key: string, $pending = false): Watched<T> {
-    const read = readers.get(schema) ?? (cells ? wrapper(schema) : plain<object>(schema, { bigint }));
+    const read = readers.get(schema) ?? (cells ? wrapper(schema) : plain<object>(schema, options));
     readers.set(schema, read);
     return Object.defineProperties(read(row), { $key: { value: $key }, $pending: { value: $pending } }) as Watched<T>;
   }
@@ -160,11 +163,18 @@ export function createWatch<T>(
   const first = { status: initial ? 'live' : 'loading', rows: overlay.list() } as Snapshot<T>;
   let snapshot = first;
 
-  function refresh(status: Snapshot<T>['status'] = snapshot.status, error = snapshot.error): void {
+  function refresh(status: Snapshot<T>['status'] = snapshot.status): void {
+    const error = failure;
     const list = overlay.list();
-    if (status !== snapshot.status || error !== snapshot.error || list !== snapshot.rows) {
-      snapshot = { status, rows: list, ...(status === 'error' ? { error } : status === 'reconnecting' && { asOf }) } as
-        Snapshot<T>;
+    if (status !== snapshot.status || list !== snapshot.rows) {
+      snapshot = (status === 'error' ? {
+        status,
+        rows: list,
+        get error() {
+          clearTimeout(logTimer);
+          return error;
+        },
+      } : { status, rows: list, ...(status === 'reconnecting' && { asOf }) }) as Snapshot<T>;
       listeners.forEach((listener) => notify(listener, snapshot));
     }
   }
@@ -206,13 +216,17 @@ export function createWatch<T>(
     take(resync ? { ...event, resync } : event);
     overlay.settle();
     if (event.type === 'error') {
+      failure = event.error;
       stop();
       clearIfUserChanged();
-      if (event.error.sqlstate === '42501') { // the user may no longer read the table
+      if (failure.sqlstate === '42501') { // the user may no longer read the table
         empty();
         device?.save(name).catch(() => undefined);
       }
-      refresh('error', event.error);
+      if (failure.code !== 'DISCONNECTED') {
+        logTimer = setTimeout(() => log(options, LogLevel.Error, `${sql}: ${failure}`));
+      }
+      refresh('error');
     } else if (event.type === 'reconnecting') {
       refresh(stale());
       scheduleSave(0);
@@ -348,7 +362,7 @@ export function createWatch<T>(
       throw new KalamError('INVALID_INPUT', `${kind} requires the key columns of ${table}`);
     }
     const values: Row = Object.fromEntries(Object.entries(toColumnValues(input)).filter(([name]) =>
-      !isSystem(name) && !(kind === 'update' && rows.keys.includes(name))));
+      name !== '_seq' && name !== '_deleted' && !(kind === 'update' && rows.keys.includes(name))));
     const id = newKey();
     const shown = ($key === undefined ? undefined : overlay.find($key)?.shown) ?? target;
 

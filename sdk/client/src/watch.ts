@@ -31,7 +31,7 @@ export interface WatchCalls<S extends Tables<S> = AnyTables> {
    *     client.watch('chat.messages', { where: { room }, orderBy: 'created_at', last: 50 });
    *
    * If `source` is null, the watch is idle and sends nothing. Throws a `TypeError` if the table name or `query` is
-   * invalid. Errors from the server appear in the snapshot.
+   * invalid. Errors from the server appear in the snapshot, and are logged unless the application reads its `error`.
    */
   watch<T = Record<string, unknown>, Text extends string = string>(
     source: SqlText<S, Text> | null, query?: WatchQuery, options?: WatchOptions): Watch<T>;

@@ -51,6 +51,8 @@ function useWatch<T>(sql: string | null, query?: Query, options: LiveQueryOption
   }
   return useMemo(() => {
     const { insert, update, remove, refetch } = watch;
-    return { ...snapshot, insert, update, remove, refetch };
+    // Spreading the snapshot would read `error`, which marks the error as handled.
+    const properties = Object.getOwnPropertyDescriptors(snapshot);
+    return Object.defineProperties({ insert, update, remove, refetch }, properties) as LiveQueryResult<T>;
   }, [watch, snapshot]);
 }

@@ -11,6 +11,7 @@ type Step = () => void;
 type RejectRule = (kind: string, values: Row, keys: Row) => boolean;
 
 export class Table implements WatchSource {
+  readonly options = {};
   readonly rows: Row[] = [];
   readonly schema: Column[];
   /** `open` is the current number of subscriptions, and `opened` is the total number that have been created. */
