@@ -287,7 +287,8 @@ static void full_line(struct watch *w, const json_t *row) {
     }
 }
 
-/* Appends the primary key and the changed columns of an updated row, or all columns if the old values are unknown. */
+/* Appends the primary key and the changed columns of an updated row. Appends all columns if the old values are unknown,
+ * or if no key is shown that would identify the row. */
 static void update_line(struct watch *w, const json_t *row, const json_t *old) {
     size_t c;
     json_t *column;
@@ -295,13 +296,15 @@ static void update_line(struct watch *w, const json_t *row, const json_t *old) {
         full_line(w, row);
         return;
     }
+    bool has_key = false;
+    json_array_foreach(w->schema, c, column) { has_key = has_key || has_flag(column, "pk"); }
     json_array_foreach(w->schema, c, column) {
         const char *name = json_string_value(json_object_get(column, "name"));
         const json_t *before = json_object_get(old, name), *now = json_object_get(row, name);
         bool changed = before != NULL && now != NULL && !json_equal(before, now);
         if (changed && strcmp(name, "_seq") != 0) {
             put_column(w, column, before, now);
-        } else if (has_flag(column, "pk") || strcmp(name, "_seq") == 0) {
+        } else if (!has_key || has_flag(column, "pk") || strcmp(name, "_seq") == 0) {
             put_column(w, column, NULL, now ? now : before);
         }
     }

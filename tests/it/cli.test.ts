@@ -237,6 +237,20 @@ describe('interactive use and live queries', () => {
     assert.equal(kalam([...subscribe, '1']).status, 0);
     assert.ok(performance.now() - start > 990, 'the subscription ended before its timeout');
   });
+  test('an update identifies its row in a result without a primary key', async (t) => {
+    const insert = () => server.root().ok("INSERT INTO c.visits VALUES ('general')");
+    await server.root().ok('CREATE TABLE c.visits (room TEXT)');
+    await insert();
+    const sql = 'SELECT room, count(*) AS n FROM c.visits GROUP BY room';
+    const child = spawn(cliBinary, ['-p', String(server.port), '--subscribe', sql], { env: cleanEnv(server.dir) });
+    t.after(() => child.kill());
+    let out = '';
+    child.stdout.on('data', (d) => (out += d));
+    await eventually(() => assert.match(out, /general/));
+    await insert();
+    await eventually(() => assert.match(out, /~ +room=general +n=1 → 2/));
+    await server.root().ok('DROP TABLE c.visits');
+  });
   test('a terminal shows changes in long strings and warns about typed input', { timeout: 30_000 }, async (t) => {
     const root = server.root();
     const start = 'A somewhat longer answer that is written word by word and soon wider than a line';
