@@ -50,7 +50,11 @@ export default defineConfig({
       { text: 'Operating', link: '/docs/operating/README' },
     ],
     outline: [2, 3],
-    search: { provider: 'local' },
+    search: {
+      provider: 'local',
+      // Design decisions are not indexed, because they would rank above the guides for the same terms.
+      options: { _render: (text, env, md) => (env.relativePath.includes('/adr/') ? '' : md.render(text, env)) },
+    },
   },
   buildEnd({ outDir }) {
     for (const file of attachments) cpSync(join(root, file), join(outDir, file), { recursive: true });
