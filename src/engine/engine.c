@@ -79,6 +79,35 @@ static enum kl_rc fix_id_counter(struct kl_engine *e, struct kl_err *err) {
     return rc;
 }
 
+/* Adds root's configured password to the initial records of a new cluster node. The first leader replicates its initial
+ * records as the first log entry, so no node can serve a login before the password exists. */
+static enum kl_rc init_root_password(struct kl_engine *e, struct kl_err *err) {
+    struct kl__shard *s = &e->shards[KL_SHARD_META];
+    const struct kl_commit commit = {.shard = KL_SHARD_META, .batch = s->batch, .last_seq = s->last_seq};
+    struct kl_position applied;
+    enum kl_rc rc = kl_commit_log_applied(e->o.store, &applied, err);
+    if (rc != KL_OK || applied.index > 0) {
+        /* a store without an applied log position holds the data of a former standalone server */
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+
+    char hash[KL_PASSWORD_HASH_MAX];
+    KL_TRY(kl_password_hash(e->o.passwords.bcrypt_cost, e->o.root_password, hash, err));
+
+    struct kl_arena arena;
+    struct kl_user root;
+    kl_arena_init(&arena, 0);
+    rc = kl_user_get(e->o.store, KL_S("root"), &arena, &root, err);
+    if (rc == KL_OK) {
+        root.password_hash = kl_slice_str(hash);
+        kl_user_put(s->batch, &root);
+        rc = kl_commit_log_apply(e->log, &applied, &commit, 1, err);
+    }
+    kl_batch_clear(s->batch);
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
 /* Starts the components that need the store, in dependency order. */
 static enum kl_rc start_components(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(kl__cold_start(e, err));
@@ -86,6 +115,8 @@ static enum kl_rc start_components(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(create_shards(e, err));
     if (!e->follows) {
         KL_TRY(fix_id_counter(e, err));
+    } else if (e->o.root_password.len > 0) {
+        KL_TRY(init_root_password(e, err));
     }
     e->first_id = kl_snowflake_next(e->o.ids);
     kl__admins_changed(e);
