@@ -272,6 +272,7 @@ static void on_loaded(struct kl_live__load *ld) {
     } else if (s->state != KL_LIVE__ENDED) {
         if (ld->group->policy_sets != NULL) {
             replace_sets(&ld->group->policy_sets->sent, ld->sets);
+            ld->group->policy_sets->was_interrupted = ld->phase != KL_LIVE__DONE;
         }
         if (ld->phase == KL_LIVE__DONE) {
             finish_load(s, ld);

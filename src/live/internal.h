@@ -509,6 +509,8 @@ struct kl_live__policy_sets {
     struct kl_sets *read; /* event loop: policy subquery results read from the subscription's latest snapshot */
     /* event loop: policy subquery results under which the client's rows are correct at its cursor; NULL if unknown */
     struct kl_sets *sent;
+    /* event loop: the latest load was interrupted, so the client may have rows that are outdated at its cursor */
+    bool was_interrupted;
     /* event loop: the pending writer thread call validates policy subquery results that were just read */
     bool is_rereading;
     struct kl_live__group watchers[]; /* one for each policy subquery, to detect changes to its result */
@@ -561,6 +563,7 @@ struct kl_live__sync_point {
     /* output: _seq of the last UPDATE that may have changed a column read by the policy filter (rows_changed_seq) or by
      * a policy subquery (sets_changed_seq) */
     int64_t rows_changed_seq, sets_changed_seq;
+    int64_t filter_changed_seq; /* output: the corresponding _seq for the columns of the query's own filter */
     void (*done)(struct kl_live__sync_point *p);
 };
 /* Requests a sync point: between two commits, the writer thread adds `s` to its group and optionally takes a snapshot.

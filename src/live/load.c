@@ -220,6 +220,8 @@ void kl_live__load_start(
     ld->old_sets = s->group->policy_sets != NULL ? kl_sets_ref(s->group->policy_sets->sent) : NULL;
     ld->rows_changed_seq = p->rows_changed_seq;
     ld->sets_changed_seq = p->sets_changed_seq;
+    ld->filter_is_stable =
+        ld->old_sets != NULL && !s->group->policy_sets->was_interrupted && p->filter_changed_seq <= from;
     if (s->flags & KL_LIVE__SUB_NEW_COLUMNS || (s->remainder != NULL && ld->sets != ld->old_sets)) {
         announce_columns(ld, s);
     } else if (s->remainder != NULL) {

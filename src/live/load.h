@@ -69,6 +69,9 @@ struct kl_live__load {
     /* _seq of the last UPDATE that may have changed a column read by the policy filter (rows_changed_seq) or by a
      * policy subquery (sets_changed_seq) */
     int64_t rows_changed_seq, sets_changed_seq;
+    /* True if the query's filter gives the same result for a row's newest version as for the client's version. Only a
+     * catch-up may use this: in a resume, a forged cursor could probe the values of deleted rows. */
+    bool filter_is_stable;
     struct kl_live__index_lookup index_lookup;
     struct kl_live__frames page; /* messages that have been read but not yet queued for the client */
     size_t page_bytes;

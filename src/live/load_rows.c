@@ -241,6 +241,9 @@ static enum kl_rc read_changes(struct kl_live__load *ld, struct kl_live__reader 
         if (known) {
             KL_TRY(kl_live__load_was_visible(ld, &r->row, &known));
         }
+        if (known && !match && ld->filter_is_stable) {
+            KL_TRY(kl_live__reader_test(ld, r, &known)); /* a tombstone has the values of the row that it deleted */
+        }
         KL_TRY(kl_live__load_add_change(ld, &ld->page, &r->row, caught_up_change(ld, r, match, known)));
         ld->cursor = r->row.seq;
         if (kl_live__load_page_full(ld)) {

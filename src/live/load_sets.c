@@ -137,7 +137,7 @@ static enum kl_rc add_visibility_change(struct kl_live__load *ld, const struct k
     struct kl_live__row row = r->row;
     bool entered = ld->phase == KL_LIVE__ENTERED, visible_in_both, match = true;
     KL_TRY(is_visible(ld, entered ? ld->old_sets : ld->sets, row.vals, &visible_in_both));
-    if (!visible_in_both && ld->phase != KL_LIVE__LEFT_CHANGED) {
+    if (!visible_in_both && r->origin <= ld->from && (ld->phase != KL_LIVE__LEFT_CHANGED || ld->filter_is_stable)) {
         KL_TRY(kl_live__reader_test(ld, r, &match));
     }
     if (visible_in_both || !match || r->origin > ld->from) {

@@ -11,6 +11,7 @@
  * policies read has changed, the visibility of a row is unchanged. Otherwise the client receives all its rows again. A
  * table's history starts with the first subscription whose policies read that table. */
 #include "live/registry.h"
+#include "sql/expr/node.h"
 
 struct history {
     uint32_t version; /* schema version of the table */
@@ -60,6 +61,20 @@ static int64_t last_change(struct kl_live__registry *r, const struct kl_table *t
     return last;
 }
 
+/* Returns the latest _seq at which a column that the filter expression `e` reads may have changed in any row. */
+static int64_t last_filter_change(struct kl_live__registry *r, const struct kl_plan *plan, const struct kl_expr *e) {
+    if (e->kind == KL_EXPR_KIND_SLOT) {
+        const int16_t *col = &plan->live->slots[e->index];
+        return *col < 0 ? INT64_MAX : last_change(r, plan->table, col, 1); /* system columns have no history */
+    }
+    int64_t last = 0;
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        int64_t of_arg = last_filter_change(r, plan, e->args[i]);
+        last = KL_MAX(last, of_arg);
+    }
+    return last;
+}
+
 /* ---- at a sync point ---- */
 
 void kl_live__policies_sync(struct kl_live__registry *r, struct kl_live__group *g, struct kl_live__sync_point *p) {
@@ -67,6 +82,7 @@ void kl_live__policies_sync(struct kl_live__registry *r, struct kl_live__group *
     struct kl_live__policy_sets *x = g->policy_sets;
     if (kl_table_is_stored(plan->table)) {
         p->rows_changed_seq = last_change(r, plan->table, plan->policy_filter->cols, plan->policy_filter->n_cols);
+        p->filter_changed_seq = plan->live->filter != NULL ? last_filter_change(r, plan, plan->live->filter) : 0;
     }
     for (size_t i = 0; i < plan->n_subqueries; i++) {
         const struct kl_subquery *q = plan->subqueries[i];

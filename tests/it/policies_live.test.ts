@@ -99,6 +99,30 @@ test('gaining or losing a membership is delivered as ordinary inserts and delete
   copies.forEach((copy) => copy.disconnect());
 });
 
+test('a membership change sends no delete for a row that the filter has always excluded', async () => {
+  const root = server.root();
+  await createTables(root);
+  await root.all(`INSERT INTO t.members (user_id, room) VALUES ('alice', 1), ('alice', 2);
+    INSERT INTO t.messages (id, room, sender) VALUES (1, 1, 'a'), (2, 1, 'a'), (3, 1, 'a'),
+      (4, 2, 'b'), (5, 2, 'b'), (6, 2, 'b')`);
+  const copies = await Promise.all(['room = 1', "sender = 'a'"]
+    .map((filter) => watch(users[0], `SELECT * FROM t.messages WHERE ${filter}`)));
+  const commit = async (sql: string) => {
+    await root.all(`BEGIN; ${sql}; COMMIT`);
+    return await Promise.all(copies.map(newEvents));
+  };
+  const join = (room: number) => `INSERT INTO t.members (user_id, room) VALUES ('alice', ${room})`;
+  const edit = "UPDATE t.messages SET body = concat(body, 'x') WHERE id IN (1, 4)";
+
+  assert.deepEqual(await commit(`${join(3)}; ${edit}; DELETE FROM t.messages WHERE id IN (2, 5)`),
+    copies.map(() => ['update 1', 'delete 2']));
+  assert.deepEqual(await commit(`${join(4)}; UPDATE t.messages SET sender = 'b' WHERE id = 3`),
+    [['update 3'], ['delete 3']]);
+  assert.deepEqual(await commit(`${edit}; DELETE FROM t.messages WHERE id = 6; DELETE FROM t.members WHERE TRUE`),
+    [['delete 1', 'delete 3'], ['delete 1']]);
+  copies.forEach((copy) => copy.disconnect());
+});
+
 test('a row with an expensive policy check does not end a subscription, whether visible or hidden', async () => {
   const root = server.root();
   const crowded = '(SELECT count(*) FROM members m WHERE m.room = messages.room) > 1';
@@ -292,6 +316,23 @@ test('subscribed rows match a SELECT under random writes, membership changes and
   for (const policy of policies) {
     await runRandom(r, server.root(), users, policy, scaled(5));
   }
+});
+
+test('no event names a row that the client lacks while members join and leave', async () => {
+  const [r, root] = [seeded('joining and leaving'), server.root()];
+  await createTables(root);
+  const copies = await Promise.all(users.flatMap((user) => queries.slice(0, 2).map(([sql]) => watch(user, sql))));
+  await Promise.all(Array.from({ length: 4 }, async () => {
+    for (let i = 0; i < scaled(150); i++) {
+      const sql = statement(r);
+      if (!sql.includes('SET room')) { // a catch-up cannot know the previous room of a message that has moved
+        await root.ok(sql);
+      }
+    }
+  }));
+  const wrong = await differences(copies);
+  copies.forEach((copy) => copy.disconnect());
+  assert.deepEqual([...wrong, ...copies.flatMap(({ sql, anomalies }) => anomalies.map((a) => `${sql}: ${a}`))], []);
 });
 
 test('subscribed rows match a SELECT on each node of a three-node cluster', async () => {
