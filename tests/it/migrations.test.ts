@@ -83,6 +83,40 @@ test('ADD PRIMARY KEY and LOCK conflict with concurrent writes', async () => {
   a.close();
 });
 
+test('a migration that replaces a table or column does not discard concurrent writes', async () => {
+  const [migration, app] = [await connect(), await connect()];
+  const reset = () => app.rows(`DROP SCHEMA IF EXISTS m CASCADE; DROP TABLE IF EXISTS copied; CREATE SCHEMA m;
+    CREATE TABLE m.t (id INT PRIMARY KEY, body TEXT); INSERT INTO m.t VALUES (0, 'old'), (1, ''), (2, '')`);
+  const copy = (from: string) => `CREATE TABLE copied (id INT, body TEXT); INSERT INTO copied SELECT * FROM ${from}`;
+  const fill = 'ALTER TABLE m.t ADD content TEXT; UPDATE m.t SET content = body WHERE id = 0'; // locks only that row
+  const insert = "INSERT INTO m.t VALUES (3, 'new')";
+  for (const [first, last] of [
+    [copy('m.t'), 'DROP TABLE m.t'],
+    [copy('m.t'), 'DROP SCHEMA m CASCADE'],
+    [`${copy('m.t')}; DROP TABLE m.t`, 'SELECT 1'],
+    [`ALTER TABLE m.t RENAME TO previous; ${copy('m.previous')}`, 'SELECT 1'],
+    [fill, 'ALTER TABLE m.t DROP body; ALTER TABLE m.t RENAME content TO body'],
+    [fill, 'ALTER TABLE m.t RENAME body TO previous'],
+  ]) {
+    await reset();
+    for (const write of [insert, "UPDATE m.t SET body = 'new' WHERE id = 2", 'DELETE FROM m.t WHERE id = 1']) {
+      await migration.rows(`BEGIN; ${first}`);
+      await app.rows(write);
+      await assert.rejects(migration.rows(`${last}; COMMIT`), state('40001'), `${first}; ${write}; ${last}`);
+      await migration.rows('ROLLBACK');
+    }
+    assert.deepEqual(await app.rows('SELECT body FROM m.t ORDER BY id'), [['old'], ['new'], ['new']]);
+    await migration.rows(`BEGIN; ${first}; ${last}; COMMIT`);
+  }
+  for (const harmless of [fill, 'ALTER TABLE m.t DROP body', `${fill}; SAVEPOINT s; DROP TABLE m.t; ROLLBACK TO s`]) {
+    await reset();
+    await migration.rows(`BEGIN; ${harmless}`);
+    await app.rows(insert);
+    await migration.rows('COMMIT');
+  }
+  [migration, app].forEach((wire) => wire.close());
+});
+
 test('a temporary table is visible only to its own connection', async () => {
   const [a, b] = [await connect(), await connect()];
   const listed = "SELECT namespace_id FROM system.tables WHERE table_name = 'same'";

@@ -215,6 +215,7 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     KL_TRY(kl__txn_validate(ws, NULL, &n, err));
     KL_TRY(kl__txn_validate_watched(ws, &n, err));
     if (kl__workspace_has_ddl(ws)) {
+        KL_TRY(kl__txn_validate_migration(ws, err));
         KL_TRY(kl_catalog_merge(ws->e->o.catalog, ws->own, err));
     }
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {

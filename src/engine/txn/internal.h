@@ -21,6 +21,8 @@ struct kl__txn_partition {
     bool read;         /* true if the whole partition is in the read set */
     bool written;      /* true if a completed statement has changed rows in the partition */
     bool locked;       /* true if the transaction has locked rows of the partition without changing them */
+    /* `seen`, `horizon` and the time of the snapshot when the transaction first used the partition */
+    int64_t first_seen, first_horizon, first_ms;
     /* fields used by foreign_keys.c */
     bool related; /* true if a foreign key check has read rows of the partition */
     /* Primary key and unique index entries of parent rows whose children the transaction has written. Each maps to the
@@ -121,6 +123,9 @@ bool kl__txn_has_replaced(const struct kl__workspace *ws, int64_t seq);
  * and the pending batches are read instead. *ret_new receives the number of new rows from other transactions. Returns
  * KL_E_CONFLICT on a conflict, or KL_E_STALE_PLAN if a table has changed. */
 enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, size_t *ret_new, struct kl_err *err);
+/* Returns KL_E_CONFLICT if the transaction drops or renames a table or column, and another one has written to that
+ * table since this one first used its rows. Called on the writer thread while the other writers are paused. */
+enum kl_rc kl__txn_validate_migration(const struct kl__workspace *ws, struct kl_err *err);
 /* Records the row versions that the transaction has replaced or locked so far, for use in later validations. */
 void kl__txn_note_replaced(struct kl__workspace *ws);
 

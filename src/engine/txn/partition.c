@@ -77,6 +77,9 @@ enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, stru
     if (kl_clock_mono_ns() - ws->snap_ns > OLD_SNAPSHOT_NS) {
         p->horizon = 0; /* makes validation check whether tombstones newer than the snapshot have been removed */
     }
+    p->first_seen = p->seen;
+    p->first_horizon = p->horizon;
+    p->first_ms = ws->validated_ms;
     kl_table_ref(now);
     p->committed_table = ws->own != NULL ? kl_cat_table_by_id(kl_catalog_base(ws->own), t->id) : now;
     if (p->committed_table != NULL) {

@@ -279,6 +279,46 @@ static enum kl_rc validate_keys(struct validation *l, struct kl_snapshot *snap, 
     return KL_OK;
 }
 
+/* ---- migrations ---- */
+
+/* Returns true if `after`, which is NULL for a dropped table, has the name and all the columns of `before`. */
+static bool keeps_names(const struct kl_table *before, const struct kl_table *after) {
+    if (after == NULL || !kl_slice_eq(before->qualified, after->qualified)) {
+        return false;
+    }
+    for (size_t i = 0; after != before && i < before->n_cols; i++) {
+        int col = kl_table_col(after, kl_slice_str(before->cols[i].name));
+        if (col < 0 || after->cols[col].id != before->cols[i].id) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* The transaction may have copied the rows to a table or column that replaces the old one. Later writes are missing
+ * from that copy, and at READ COMMITTED the read set does not cover them. */
+enum kl_rc kl__txn_validate_migration(const struct kl__workspace *ws, struct kl_err *err) {
+    for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        const struct kl_table *t = p->committed_table;
+        if (t == NULL || keeps_names(t, kl_cat_table_by_id(ws->cat, t->id))) {
+            continue;
+        }
+
+        struct kl__partition now = kl__txn_partition(ws, p, NULL);
+        now.batch = kl__shard(ws->e, p->scope.shard)->batch;
+        int64_t newest, horizon = kl__gc_horizon(ws->e, t->id);
+        KL_TRY(kl__newest_seq(&now, &newest, err));
+        bool swept = horizon != p->first_horizon && horizon > kl_snowflake_floor(p->first_ms - CLOCK_MS);
+        if (newest > p->first_seen || swept) {
+            return kl_fail(err, KL_E_CONFLICT,
+                "could not serialize access: another transaction has written to table %s, and this one drops or "
+                "renames that table or one of its columns; retry the transaction",
+                t->qualified.ptr);
+        }
+    }
+    return KL_OK;
+}
+
 /* ---- the whole validation ---- */
 
 /* Returns KL_E_STALE_PLAN if a table that the transaction depends on has a new definition, because its new rows cannot
