@@ -242,7 +242,7 @@ test('a rolled-back child row and a deadlock leave the transaction usable', asyn
   assert.equal(await column(a, 'SELECT n FROM jobs WHERE id <= 3'), '2,1');
 });
 
-test('a transaction that has lost a lock cannot overwrite the new holder', async () => {
+test('a transaction that has lost a lock fails', async () => {
   const own = await Server.start({ config: { 'execution.row_lock_idle_ms': 100 } });
   await own.createUser('admin', 'dba');
   const [idle, other] = await Promise.all([connect('admin', own), connect('admin', own)]);
@@ -259,6 +259,20 @@ test('a transaction that has lost a lock cannot overwrite the new holder', async
   await other.rows('BEGIN; UPDATE t SET n = 6');
   const [late] = await Promise.all([idle.exec('COMMIT'), other.rows('COMMIT')]);
   assert.deepEqual([late, await other.value('SELECT n FROM t')], [['E 40001', 'Z I'], '6']);
+
+  // The lock protects other rows, so its loss matters even if the locked row does not change.
+  const lock = 'SELECT n FROM t WHERE id = 2 FOR UPDATE', insert = 'INSERT INTO t VALUES (3, 0)';
+  for (const [first, last] of [[`BEGIN; ${lock}`, insert], [`BEGIN; ${lock}; ${insert}`, 'COMMIT'],
+    [`BEGIN ISOLATION LEVEL SERIALIZABLE; ${lock}`, 'COMMIT']]) {
+    await idle.rows(first);
+    await other.rows(lock);
+    await assert.rejects(idle.rows(last), /40001.*row lock/, first);
+    await idle.rows('ROLLBACK');
+  }
+  await idle.rows(`BEGIN; ${insert}; SAVEPOINT s; ${lock}`);
+  await other.rows(lock);
+  await idle.rows('ROLLBACK TO s; COMMIT');
+  assert.equal(await column(other, 'SELECT id FROM t ORDER BY id'), '2,3');
   await own.stop();
 });
 

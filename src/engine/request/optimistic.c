@@ -102,7 +102,7 @@ static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
 static enum kl_rc run_commit(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
     struct kl__optimistic *b = from_command(c);
     if (!b->ignores_locks) {
-        KL_TRY(kl__workspace_lock(b->ws, w, b->run->ctx.locker));
+        KL_TRY(kl__workspace_lock(b->ws, w, b->run->ctx.locker, err));
     }
     enum kl_rc rc = b->commit != NULL ? b->commit(b->run, w, err) : kl__workspace_commit(b->ws, w, err);
     if (rc == KL_OK) {
@@ -149,6 +149,7 @@ static enum kl_rc run_write(struct kl__run *r, struct kl_err *err) {
 static void run_in_pool(struct kl__run *r) {
     struct kl__optimistic *b = r->optimistic;
     kl_err_clear(&b->err);
+    kl__locks_forget_lost(&r->locker);
     kl__workspace_free(b->ws);
     kl_charge_end(&b->charge);
     kl_charge_begin(&b->charge, r->e->long_writes, r->x->session.actor);

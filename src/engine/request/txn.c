@@ -80,7 +80,7 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
     }
     KL_TRY(rc);
     if (r->open != NULL) { /* optimistic.c has taken the locks of any other workspace */
-        KL_TRY(kl__workspace_lock(x->ws, w, r->ctx.locker));
+        KL_TRY(kl__workspace_lock(x->ws, w, r->ctx.locker, err));
     }
     if (x->stage == KL__STAGE_OPTIMISTIC) {
         KL_TRY(kl__workspace_commit(x->ws, w, err));

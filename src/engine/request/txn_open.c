@@ -117,6 +117,7 @@ static enum kl_rc attempt_step(struct kl__run *r, kl__step_in_open *step, bool *
     uint64_t n_acquired = locker->n_acquired;
     *ret_outdated = false;
     kl_err_clear(err);
+    KL_TRY(kl__locks_check(locker, err));
     bool shares = shares_snapshot(r);
     KL_TRY(choose_snapshot(r, shares, err));
     struct kl__savepoint before = kl__workspace_save(ws);
@@ -277,13 +278,17 @@ void kl__open_commit(struct kl__run *r) {
     char id[sizeof(t->id)];
     memcpy(id, t->id, sizeof(id));
     if (t->state == KL__OPEN_FAILED) {
-        kl__run_end_open(r);
         r->rc = kl_fail_state(r->err, KL_E_EXEC, KL_STATE_IN_FAILED_SQL_TRANSACTION,
             "the transaction had failed and was rolled back; nothing was committed");
+    } else {
+        r->rc = kl__locks_check(&t->locker, r->err);
+    }
+    if (r->rc != KL_OK) {
+        kl__run_end_open(r);
         kl__run_resume(r);
         return;
     }
-    /* A transaction that has only locked rows is validated too, because it may have lost its locks. */
+    /* A transaction that has only locked rows is validated too, because some writes do not wait for locks. */
     if (kl__workspace_writes(t->ws) || (t->read_committed && kl__workspace_has_locked_rows(t->ws))) {
         t->entry.state = KL__TXN_COMMITTING;
         if (kl__workspace_has_ddl(t->ws)) {

@@ -24,6 +24,7 @@ struct kl__lock_request {
     struct kl__locker *owner;
     struct kl__lock lock;
     enum { WAITING, GRANTED, LOST } state;
+    bool prevents_commit; /* true if the request counts in its owner's n_lost */
 };
 
 struct kl__lock_interest {
@@ -86,6 +87,9 @@ static bool has_lasted(int64_t since_ns, int64_t ms) {
 /* Returns true if `waiter` need not wait for request q any longer. */
 static bool has_lapsed(const struct kl__lock_request *q, const struct kl__locker *waiter) {
     const struct kl__locker *other = q->owner;
+    if (other->batch != NULL && other->batch->number == other->batch_number) {
+        return false;
+    }
     if (has_lasted(other->idle_since_ns, other->locks->idle_ms)) {
         return true;
     }
@@ -141,7 +145,8 @@ static void revoke_lapsed(struct kl__lock_request *queue, const struct kl__locke
     for (struct kl__lock_request *q = queue; q != NULL; q = q->next) {
         if (q->state == GRANTED && conflicts(q, me, lock)) {
             q->state = LOST;
-            q->owner->has_lost_locks = true;
+            q->prevents_commit = !q->lock.for_commit; /* the commit acquires its own locks again */
+            q->owner->n_lost += q->prevents_commit;
         }
     }
 }
@@ -195,6 +200,7 @@ static void remove_newest(struct kl__locker *me) {
     me->awaited = NULL;
     me->newest = r->older;
     me->n_locks--;
+    me->n_lost -= r->prevents_commit;
     free(r);
     for (struct kl__lock_request *q = queue; q != NULL; q = q->next) {
         if (q->state == WAITING) {
@@ -279,6 +285,27 @@ bool kl__locks_next_unsettled(struct kl__locker *me, uint16_t *ret_shard) {
     return found;
 }
 
+enum kl_rc kl__locks_check(const struct kl__locker *me, struct kl_err *err) {
+    if (me->n_lost == 0) {
+        return KL_OK;
+    }
+    return kl_fail(err, KL_E_CONFLICT,
+        "could not serialize access: a row lock of this transaction expired and was granted to another one; retry the "
+        "transaction");
+}
+
+void kl__locks_forget_lost(struct kl__locker *me) {
+    if (me->n_lost == 0) {
+        return;
+    }
+    pthread_mutex_lock(&me->locks->mutex);
+    for (struct kl__lock_request *q = me->newest; q != NULL; q = q->older) {
+        q->prevents_commit = false;
+    }
+    me->n_lost = 0;
+    pthread_mutex_unlock(&me->locks->mutex);
+}
+
 void kl__locks_end_statement(struct kl__locker *me) {
     KL_ASSERT(me->awaited == NULL); /* other threads read stalled_since_ns only while `me` is waiting */
     me->stalled_since_ns = 0;
@@ -302,7 +329,7 @@ void kl__locks_release_after(struct kl__locker *me, size_t n) {
 void kl__locks_release(struct kl__locker *me) {
     kl__locks_release_after(me, 0);
     me->contended_since_ns = 0;
-    me->has_lost_locks = false;
+    me->batch = NULL;
     for (size_t i = 0; i < me->n_interests; i++) {
         me->locks->stripes[me->interests[i].stripe].lockers--;
     }
@@ -335,22 +362,22 @@ enum kl_rc kl__batch_lock(struct kl__batch_locks *b, struct kl__locker *owner, s
     return rc;
 }
 
-enum kl_rc kl__batch_lock_lost(struct kl__batch_locks *b, struct kl__locker *owner) {
-    enum kl_rc rc = KL_OK;
-    if (!owner->has_lost_locks) {
+enum kl_rc kl__batch_pin_locks(const struct kl__batch_locks *b, struct kl__locker *owner, struct kl_err *err) {
+    if (owner->n_locks == 0) {
         return KL_OK;
     }
     pthread_mutex_lock(&owner->locks->mutex);
-    for (const struct kl__lock_request *q = owner->newest; rc == KL_OK && q != NULL; q = q->older) {
-        struct kl__lock lock = q->lock;
-        lock.for_commit = true;
-        rc = q->state == LOST ? acquire(&b->locker, owner, &lock) : KL_OK;
+    enum kl_rc rc = kl__locks_check(owner, err);
+    if (rc == KL_OK) {
+        owner->batch = b;
+        owner->batch_number = b->number;
     }
     pthread_mutex_unlock(&owner->locks->mutex);
     return rc;
 }
 
 void kl__batch_unlock(struct kl__batch_locks *b) {
+    b->number++;
     kl__locks_release(&b->locker);
     for (size_t i = 0; i < KL_LEN(b->unlocked); i++) {
         for (; b->unlocked[i] != 0; b->unlocked[i] &= b->unlocked[i] - 1) {

@@ -10,11 +10,11 @@
  * No thread blocks on a lock. Acquiring one fails with KL_E_LOCKED, the statement is rolled back, and its request joins
  * the lock's queue (request/lock_wait.c). The statement runs again once the lock has been granted.
  *
- * Locks prevent conflicts, but correctness does not depend on them, because every commit is still validated. A holder
- * can therefore lose its locks to a waiter:
+ * A holder can lose a lock to a waiter. It then cannot commit, because the application may rely on the lock to protect
+ * other rows. A lock can be lost:
  *
- *   - after it has been idle for execution.row_lock_idle_ms;
- *   - if it has the role `user`, KL__LOCK_CONTENDED_MS after another request first waited for it. A statement also
+ *   - after its holder has been idle for execution.row_lock_idle_ms;
+ *   - if its holder has the role `user`, KL__LOCK_CONTENDED_MS after the first wait for it began. A statement also
  *     waits at most that long for all such holders together, so that several connections cannot block it by taking
  *     turns. Only an open transaction of that role waits for each exclusive holder separately.
  *
@@ -69,7 +69,10 @@ struct kl__locker {
     /* The remaining fields are private to locks.c. */
     struct kl__lock_request *newest;
     struct kl__lock_request *_Atomic awaited;
-    _Atomic bool has_lost_locks;
+    _Atomic size_t n_lost; /* number of lost locks that prevent the commit */
+    /* No lock can be lost while batch->number equals batch_number, because that batch contains the locker's commit. */
+    const struct kl__batch_locks *batch;
+    uint64_t batch_number;
     int64_t contended_since_ns; /* when another locker first waited for this one, or 0 */
     int64_t stalled_since_ns;   /* when the current statement first waited, or 0 */
     int64_t awaited_since_ns;
@@ -89,6 +92,10 @@ enum kl_rc kl__lock_acquire(struct kl__locker *me, struct kl__lock lock);
 /* Returns true, and a shard in *ret_shard, if that shard's pending batch may change a key that `me` has locked. Each
  * shard is returned once, so the caller must wait until the batch has been committed. */
 bool kl__locks_next_unsettled(struct kl__locker *me, uint16_t *ret_shard);
+/* Returns KL_E_CONFLICT if `me` has lost a lock that it has not released since. */
+enum kl_rc kl__locks_check(const struct kl__locker *me, struct kl_err *err);
+/* Forgets the locks that `me` has lost. Called before all of its work runs again and acquires its locks. */
+void kl__locks_forget_lost(struct kl__locker *me);
 /* Releases the locks that were requested after me->n_locks had the value n, and ends any wait. */
 void kl__locks_release_after(struct kl__locker *me, size_t n);
 /* Releases all locks and frees the locker's memory. The locker can be used again. If it has committed changes, they
@@ -99,6 +106,7 @@ void kl__locks_release(struct kl__locker *me);
 /* The locks of a writer thread's pending batch. To initialize it, zero it and set locker.locks. */
 struct kl__batch_locks {
     struct kl__locker locker;
+    _Atomic uint64_t number;                  /* increases whenever a batch ends */
     uint64_t unlocked[KL__LOCK_STRIPES / 64]; /* bitmap of the stripes that the batch writes without locks */
 };
 /* Returns true if a write to a partition of this stripe needs kl__batch_lock. Usually no transaction has locks there,
@@ -107,8 +115,8 @@ bool kl__batch_needs_locks(struct kl__batch_locks *b, uint16_t stripe);
 /* Acquires a lock until the batch has been committed, for a write of the request or transaction `owner`. Returns
  * KL_E_LOCKED and sets owner->blocked if that is not possible. */
 enum kl_rc kl__batch_lock(struct kl__batch_locks *b, struct kl__locker *owner, struct kl__lock lock);
-/* Calls kl__batch_lock for each lock that `owner` has lost, so that its commit cannot overtake the new holder. */
-enum kl_rc kl__batch_lock_lost(struct kl__batch_locks *b, struct kl__locker *owner);
+/* Calls kl__locks_check. If that succeeds, `owner` cannot lose a lock until the batch has been committed. */
+enum kl_rc kl__batch_pin_locks(const struct kl__batch_locks *b, struct kl__locker *owner, struct kl_err *err);
 /* Releases the batch's locks. Called when its commit is visible or has failed. */
 void kl__batch_unlock(struct kl__batch_locks *b);
 

@@ -47,14 +47,15 @@ bool kl__workspace_is_outdated(struct kl__workspace *ws, struct kl__locker *lock
     return rc == KL_E_CONFLICT;
 }
 
-enum kl_rc kl__workspace_lock(struct kl__workspace *ws, struct kl__writer *w, struct kl__locker *locker) {
+enum kl_rc kl__workspace_lock(
+    struct kl__workspace *ws, struct kl__writer *w, struct kl__locker *locker, struct kl_err *err) {
     for (size_t i = 0; i < ws->writer.n_commit_locks; i++) {
         const struct kl__lock *lock = &ws->writer.commit_locks[i];
         if (kl__batch_needs_locks(&w->locks, lock->stripe)) {
             KL_TRY(kl__batch_lock(&w->locks, locker, *lock));
         }
     }
-    return kl__batch_lock_lost(&w->locks, locker);
+    return kl__batch_pin_locks(&w->locks, locker, err);
 }
 
 bool kl__workspace_has_locked_rows(const struct kl__workspace *ws) { return ws->n_locked_rows > 0; }

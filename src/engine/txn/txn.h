@@ -129,8 +129,10 @@ bool kl__workspace_is_outdated(struct kl__workspace *ws, struct kl__locker *lock
 /* Returns true if the transaction has locked rows without changing them. */
 bool kl__workspace_has_locked_rows(const struct kl__workspace *ws);
 /* Acquires the locks on the transaction's changes for the writer thread w, before kl__workspace_commit. Returns
- * KL_E_LOCKED if `locker` must wait. The workspace can then be committed later. */
-enum kl_rc kl__workspace_lock(struct kl__workspace *ws, struct kl__writer *w, struct kl__locker *locker);
+ * KL_E_LOCKED if `locker` must wait. The workspace can then be committed later. Returns KL_E_CONFLICT if `locker`
+ * has lost a lock. */
+enum kl_rc kl__workspace_lock(
+    struct kl__workspace *ws, struct kl__writer *w, struct kl__locker *locker, struct kl_err *err);
 
 /* ---- committing ---- */
 /* Does the part of the commit that can be done before the writer thread takes over. Called in the query pool after the
