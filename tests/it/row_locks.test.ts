@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, beforeEach, describe, test } from 'node:test';
 import { flush } from './lib/cold.js';
+import { Agent } from './lib/mcp.js';
 import { eventually, scaled } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { OpenTransaction } from './lib/transaction.js';
@@ -110,6 +111,19 @@ describe('a locking clause', () => {
     assert.deepEqual(await a.exec('SELECT 1 FROM jobs j FOR SHARE OF jobs'), ['E 42P01', 'Z I']);
   });
 
+  test('is rejected if the statement cannot lock rows', async () => {
+    await a.rows("CREATE TABLE typing (id INT PRIMARY KEY) WITH (TYPE = 'STREAM', TTL_SECONDS = 30)");
+    const native = 'SELECT id FROM jobs FOR UPDATE', duck = 'SELECT id FROM jobs WHERE log2(id) = 1 FOR UPDATE';
+    for (const sql of [duck, `DELETE FROM jobs WHERE id IN (${duck} SKIP LOCKED)`, `SELECT log2(id) FROM (${native}) j`,
+      `WITH d AS (DELETE FROM jobs WHERE id IN (${duck}) RETURNING id) SELECT * FROM d`,
+      `CREATE TABLE copied AS ${native}`, `COPY (${native}) TO STORAGE 'local' 'jobs.csv'`,
+      `INSERT INTO typing ${native}`, 'SELECT id FROM typing FOR SHARE', 'SELECT 1 FROM system.tables FOR SHARE',
+      'SELECT id FROM jobs WHERE _deleted = TRUE FOR UPDATE']) {
+      await assert.rejects(a.rows(sql), /0A000.*FOR UPDATE/, sql);
+    }
+    assert.equal((await server.root().fail(`BEGIN READ ONLY; ${native}; COMMIT`)).sqlstate, '25006');
+  });
+
   test('locks only rows that the policies allow the caller to update', async () => {
     await a.rows(`CREATE TABLE rooms (id INT PRIMARY KEY, title TEXT); CREATE TABLE owners (room INT, name TEXT);
       INSERT INTO rooms VALUES (1, ''), (2, ''); INSERT INTO owners VALUES (1, 'alice');
@@ -120,6 +134,16 @@ describe('a locking clause', () => {
     assert.equal(await column(b, 'SELECT id FROM rooms FOR UPDATE SKIP LOCKED'), '2');
     await b.rows("UPDATE rooms SET title = 'changed' WHERE id = 2");
     assert.deepEqual(await alice.exec("UPDATE rooms SET title = 'mine' WHERE id = 1"), ['E 40001', 'Z E']);
+  });
+
+  test('applies to the writes of an agent', async () => {
+    await a.rows("CREATE TABLE tasks (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
+    const alice = await connect('alice'), agent = await Agent.create(await server.login('alice'));
+    await alice.rows('INSERT INTO tasks VALUES (1), (2)');
+    await alice.rows('BEGIN; SELECT id FROM tasks WHERE id = 1 FOR UPDATE');
+    const sql = 'DELETE FROM tasks WHERE id IN (SELECT id FROM tasks FOR UPDATE SKIP LOCKED)';
+    await agent.write(sql);
+    assert.equal(await column(alice, 'SELECT id FROM tasks'), '1');
   });
 
   test("does not affect another user's partition", async () => {

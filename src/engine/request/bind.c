@@ -226,6 +226,11 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         shift_position(r, s);
         return rc;
     }
+    rc = kl__check_locking_clause(s, r->err);
+    if (rc != KL_OK) {
+        kl_bound_release(&s->bound);
+        return rc;
+    }
     s->is_bound = true;
     kl_log_debug("sql", "request %.*s: statement %zu has plan kind %d (%s)", KL_FMT(s->session.request_id), s->number,
         (int)s->bound.plan->kind, kl_plan_kind_name(s->bound.plan->kind));

@@ -26,16 +26,45 @@ static bool uses_stream(const struct kl_plan *p) {
 }
 
 bool kl__statement_takes_locks(const struct kl__stmt *s) {
+    return kl__plan_locks_rows(s->bound.plan) && s->bound.explain == KL_EXPLAIN_NONE;
+}
+
+enum kl_rc kl__check_locking_clause(const struct kl__stmt *s, struct kl_err *err) {
     const struct kl_plan *p = s->bound.plan, *query = kl__is_dml(p) ? p->write->query : p;
-    /* An agent's reads must not delay writers, and its writes are serializable without locks. */
-    return kl__plan_locks_rows(p) && query->kind == KL_PLAN_SELECT && s->bound.explain == KL_EXPLAIN_NONE &&
-           s->bound.as_of_us == 0 && s->session.agent == NULL && !uses_stream(p) && !uses_stream(query);
+    bool copies = p->kind == KL_PLAN_CREATE_TABLE_AS || p->kind == KL_PLAN_COPY_TO;
+    if (copies) {
+        query = p->query;
+    }
+    if (query == NULL || !(query->uses & KL_USES_LOCKS)) {
+        return KL_OK;
+    }
+
+    const char *where = NULL;
+    if (copies) {
+        where = "in CREATE TABLE AS or COPY TO STORAGE";
+    } else if (s->bound.as_of_us != 0) {
+        where = "with AS OF";
+    } else if (uses_stream(p) || uses_stream(query)) {
+        where = "in a statement that uses a STREAM table";
+    } else if (query->kind == KL_PLAN_DUCK) {
+        where = "in a query that only DuckDB can run";
+    } else {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_UNSUPPORTED, "FOR UPDATE and FOR SHARE are not supported %s", where);
+    kl_err_hint(err, "Lock the rows with a separate, simpler query in the same transaction.");
+    return KL_E_UNSUPPORTED;
 }
 
 /* Sets *ret to whether the caller may update the row. Other callers must not be able to block its writers. */
 static enum kl_rc may_update(const struct locking *l, const struct kl_val *row, bool *ret, struct kl_err *err) {
     const struct kl__run *r = l->x->run;
     const struct kl_table *t = l->clause->table;
+    const struct kl_agent *agent = r->ctx.session->agent;
+    if (agent != NULL && !(agent->scopes & (t->type == KL_TABLE_SHARED ? KL_AGENT_WRITE_SHARED : KL_AGENT_WRITE))) {
+        *ret = false;
+        return KL_OK;
+    }
     if (l->clause->update_policy_filter == NULL) {
         *ret = kl_auth_may_write(kl_auth_role_for_table(r->ctx.session, t), t, NULL) == KL_OK;
         return KL_OK;

@@ -195,6 +195,8 @@ void kl__run_resume_lock_wait(struct kl__run *r, void (*then)(struct kl__run *r)
 bool kl__plan_locks_rows(const struct kl_plan *p);
 /* Returns true if the statement locks the individual rows of such a query, which requires a transaction. */
 bool kl__statement_takes_locks(const struct kl__stmt *s);
+/* Returns KL_E_UNSUPPORTED if the statement has a locking clause, but cannot lock rows. */
+enum kl_rc kl__check_locking_clause(const struct kl__stmt *s, struct kl_err *err);
 
 /* ---- splitting and binding statements (bind.c) ---- */
 /* Checks the request's SQL texts and parameters against the configured limits. */

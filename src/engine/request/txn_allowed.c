@@ -186,7 +186,11 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
         }
         return KL_E_EXEC;
     }
-    if (kl__statement_takes_locks(s) && !x->read_only) {
+    if (kl__statement_takes_locks(s)) {
+        if (x->read_only) {
+            return kl_fail_state(err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
+                "cannot execute SELECT FOR UPDATE in a read-only transaction");
+        }
         if (x->run->e->follows) {
             return kl__fail_not_leader(x->run->e, err);
         }

@@ -12,12 +12,8 @@
 
 /* ---- recording the read set ---- */
 
-/* Returns true if the rows that the statement reads belong in the read set. At READ COMMITTED, that is the case only
- * for a locking clause that takes no locks on individual rows, because DuckDB runs the query. */
-static bool depends_on_reads(const struct kl__txn *x, const struct kl__stmt *s) {
-    return x->ws != NULL &&
-           (!x->read_committed || (kl__plan_locks_rows(s->bound.plan) && !kl__statement_takes_locks(s)));
-}
+/* Returns true if the rows that a statement reads belong in the read set. */
+static bool depends_on_reads(const struct kl__txn *x) { return x->ws != NULL && !x->read_committed; }
 
 static bool reads_by_key(const struct kl_plan *p) {
     return p->access.pk != NULL && kl__table_is_transactional(p->table);
@@ -111,7 +107,7 @@ static enum kl_rc run_write(
          * this writer. */
         rc = kl_fail(err, KL_E_INTERNAL, "unexpected write conflict between statements of the same transaction");
     }
-    if (rc == KL_OK && depends_on_reads(x, s)) {
+    if (rc == KL_OK && depends_on_reads(x)) {
         rc = note_write(x, &write, &w->scratch, err);
     }
     rc = rc == KL_OK ? send_write_result(x, s, &write, err) : rc;
@@ -122,7 +118,7 @@ static enum kl_rc run_write(
 
 static enum kl_rc run_read(struct kl__txn *x, struct kl__stmt *s, struct kl__worker *q, struct kl_err *err) {
     KL_TRY(kl__read(x->run, &s->bound, x->run->x->sink, q, err));
-    enum kl_rc rc = depends_on_reads(x, s) ? note_read(x, &s->bound, &q->scratch, err) : KL_OK;
+    enum kl_rc rc = depends_on_reads(x) ? note_read(x, &s->bound, &q->scratch, err) : KL_OK;
     kl_arena_reset(&q->scratch);
     return rc;
 }
@@ -169,7 +165,7 @@ static enum kl_rc run_timed(
     struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
     struct kl__run *r = x->run;
     r->started_ns = kl_clock_mono_ns();
-    r->row_locker = x->ws != NULL && !x->read_only && kl__statement_takes_locks(s) ? &x->row_locker : NULL;
+    r->row_locker = x->ws != NULL && kl__statement_takes_locks(s) ? &x->row_locker : NULL;
     enum kl_rc rc = run_statement(x, s, w, q, err);
     r->row_locker = NULL;
     kl__slow_check(r, s, rc);

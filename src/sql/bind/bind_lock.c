@@ -99,8 +99,15 @@ static bool merge_clauses(const PgQuery__SelectStmt *s, const char *name, struct
     return is_locked;
 }
 
-static bool has_lockable_rows(const struct kl_table *t) {
-    return t != NULL && (t->type == KL_TABLE_USER || t->type == KL_TABLE_SHARED) && t->id < KL_ROWS_TABLE_BASE;
+/* Returns false for the result of a data-modifying WITH query, to which a locking clause does not apply. */
+static bool is_table(const struct kl_table *t) { return t != NULL && t->id < KL_ROWS_TABLE_BASE; }
+
+static enum kl_rc check_lockable(const struct kl_table *t, struct kl_err *err) {
+    if (t->type != KL_TABLE_USER && t->type != KL_TABLE_SHARED) {
+        return kl_fail(
+            err, KL_E_UNSUPPORTED, "cannot lock rows in %s, which is not a USER or SHARED table", t->qualified.ptr);
+    }
+    return KL_OK;
 }
 
 /* Appends a lock to `sel`, and binds the UPDATE policies of its table. */
@@ -133,7 +140,8 @@ static enum kl_rc lock_item(
         if (r->table == NULL) {
             return kl_planner__decline(p, "locking the rows of this subquery");
         }
-        if (has_lockable_rows(r->table)) {
+        if (is_table(r->table)) {
+            KL_TRY(check_lockable(r->table, p->err));
             KL_TRY(kl_planner__variable(p, r, r->table->n_cols, KL_TYPE(BIGINT), true, &seq));
             lock.table = r->table;
             lock.seq = seq;
@@ -147,8 +155,11 @@ enum kl_rc kl_sql__bind_locks(
     struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_select *sel, struct kl_err *err) {
     struct kl_row_lock lock;
     struct kl_expr *seq;
-    if (s->n_locking_clause == 0 || b->tombstones) {
+    if (s->n_locking_clause == 0) {
         return KL_OK;
+    }
+    if (b->tombstones) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "FOR UPDATE and FOR SHARE are not supported with deleted rows");
     }
     KL_TRY(kl_sql__check_locking(s, err));
     if (!kl_sql__preserves_rows(sel) || sel->stages != NULL) {
@@ -159,9 +170,10 @@ enum kl_rc kl_sql__bind_locks(
             KL_TRY(lock_item(b->scope, &b->scope->items[i], lock, sel));
         }
     }
-    if (b->scope != NULL || !has_lockable_rows(b->table)) {
+    if (b->scope != NULL || !is_table(b->table)) {
         return KL_OK;
     }
+    KL_TRY(check_lockable(b->table, err));
     const PgQuery__RangeVar *v = s->from_clause[0]->range_var;
     merge_clauses(s, v->alias != NULL ? v->alias->aliasname : v->relname, &lock);
     KL_TRY(kl_sql__bind_slot(b, KL_COL_SEQ, &seq, err));

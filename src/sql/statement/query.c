@@ -75,6 +75,21 @@ static enum kl_rc bind_joins(const struct kl_sql_ctx *ctx, const struct kl_query
     return rc == KL_OK || ctx->executor == KL_EXECUTOR_NATIVE ? rc : KL_E_UNSUPPORTED;
 }
 
+/* Plans a query for which DuckDB was requested. The request does not apply to a query with a locking clause, because
+ * only the native executor locks rows. */
+static enum kl_rc bind_requested_duck(const struct kl_sql_ctx *ctx, const struct kl_query_input *in,
+    PgQuery__SelectStmt *s, struct kl_plan *plan, struct kl_err *err) {
+    kl_err_clear(err);
+    KL_TRY(bind_duck(ctx, in, s, plan, err));
+    if (!(plan->uses & KL_USES_LOCKS)) {
+        return KL_OK;
+    }
+    struct kl_sql_ctx automatic = *ctx;
+    automatic.executor = KL_EXECUTOR_AUTO;
+    kl_sql__plan_reset(plan, KL_PLAN_SELECT);
+    return kl_sql__plan_select(&automatic, in, s, plan, err);
+}
+
 enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan *plan, struct kl_err *err) {
     struct kl_binder b;
@@ -108,8 +123,8 @@ enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_que
     if (rc == KL_E_UNSUPPORTED && !duck && !in->internal) {
         rc = bind_joins(ctx, in, s, plan, err);
     }
-    if (rc == KL_OK && duck) { /* the native binder has validated the query, but DuckDB was requested to run it */
-        return bind_duck(ctx, in, s, plan, err);
+    if (duck && (rc == KL_OK || rc == KL_E_UNSUPPORTED)) {
+        return bind_requested_duck(ctx, in, s, plan, err);
     }
     if (rc == KL_OK) {
         add_duck_fallback(ctx, in, s, plan);

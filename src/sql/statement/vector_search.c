@@ -181,7 +181,7 @@ static enum kl_rc put_select(
             "vector_search(table_id, column_name, query_vector[, top_k]) expects 3 or 4 literal arguments");
     }
     if (from->where_clause || from->n_sort_clause > 0 || from->limit_count || from->limit_offset ||
-        from->n_group_clause > 0 || from->n_distinct_clause > 0 || from->with_clause) {
+        from->n_group_clause > 0 || from->n_distinct_clause > 0 || from->with_clause || from->n_locking_clause > 0) {
         kl_fail(s->err, KL_E_UNSUPPORTED,
             "vector_search cannot be combined with other clauses; use SELECT row_id, score FROM vector_search(...)");
         kl_err_hint(s->err, "For conditions and joins, use SELECT ... ORDER BY column <=> query LIMIT n.");
