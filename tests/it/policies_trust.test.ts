@@ -45,6 +45,23 @@ test('the hint names a missing setting as a cause of a failed policy', async () 
   assert.match(hint!, /current_setting\(\)/);
 });
 
+test('with row_security off, a statement fails instead of omitting rows', async () => {
+  const query = await createTable('exported', "tenant = 'acme'");
+  await root.ok(`CREATE VIEW t.exported_ids AS ${query}`);
+  const wire = await Wire.connect(server, { user: 'backend' });
+  await wire.rows('SET row_security = false');
+  assert.equal(await ids(wire, query), '1,2');
+  await root.ok('ALTER TABLE t.exported FORCE ROW LEVEL SECURITY');
+  assert.equal(await ids(wire, `BEGIN; SET LOCAL row_security = true; ${query}; COMMIT`), '1');
+  for (const sql of [query, 'COPY t.exported TO STDOUT', 'COPY t.exported FROM STDIN', 'SELECT * FROM t.exported_ids',
+    'SELECT log2(id) FROM t.exported', `SELECT EXISTS (${query})`, `CREATE TABLE t.copied AS ${query}`,
+    "INSERT INTO t.exported VALUES (3, 'acme')", "UPDATE t.exported SET tenant = 'acme'",
+    'WITH d AS (DELETE FROM t.exported RETURNING id) SELECT * FROM d']) {
+    await assert.rejects(wire.rows(sql), /42501.*would be affected by row-level security/, sql);
+  }
+  wire.close();
+});
+
 test('a policy sees the settings of trusted logins only', async () => {
   await root.ok('CREATE TABLE t.tenants (name TEXT PRIMARY KEY)');
   await root.ok("INSERT INTO t.tenants VALUES ('acme'), ('globex')");

@@ -10,6 +10,7 @@
 #include "engine/txn/open.h"
 #include "engine/users/users.h"
 #include "sql/plan/plan_cache.h"
+#include "sql/settings/settings.h"
 
 #define BIND_ON_LOOP_BYTES 32768 /* longer SQL text is bound in the query pool */
 #define BIND_ON_LOOP_STMTS 16
@@ -157,18 +158,39 @@ static struct kl_cat *newest_catalog(struct kl_engine_loop *l) {
     return l->cat;
 }
 
-/* Returns true if the plan, or a query inside it, names a table whose policies apply to the session. */
-static bool is_under_policy(const struct kl_session *s, const struct kl_plan *p) {
+/* Returns a table of the plan, or of a query inside it, whose policies apply to the session, or NULL. */
+static const struct kl_table *find_policy_table(const struct kl_session *s, const struct kl_plan *p) {
     const struct kl_table *t;
     if (p == NULL || kl_role_is_admin(s->role)) {
-        return false;
+        return NULL;
     }
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
         if (kl_auth_has_policy_filter(s, t)) {
-            return true;
+            return t;
         }
     }
-    return is_under_policy(s, p->query) || (p->write != NULL && is_under_policy(s, p->write->query));
+    t = find_policy_table(s, p->query);
+    return t == NULL && p->write != NULL ? find_policy_table(s, p->write->query) : t;
+}
+
+/* Fails if the session has set row_security to off, and the statement accesses rows. `t` is a table of the statement
+ * whose policies apply. */
+static enum kl_rc check_row_security(struct kl__run *r, const struct kl__stmt *s, const struct kl_table *t) {
+    const struct kl_plan *p = s->bound.plan;
+    bool accesses_rows = kl__is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK ||
+                         p->kind == KL_PLAN_COPY || p->kind == KL_PLAN_COPY_TO || p->kind == KL_PLAN_CREATE_TABLE_AS;
+    if (!accesses_rows || s->session.connection == NULL) {
+        return KL_OK;
+    }
+    struct kl_slice value;
+    KL_TRY(kl_settings_get(s->session.connection->settings, KL_S("row_security"), r->x->arena, &value, r->err));
+    if (kl_slice_eq_str(value, "on")) {
+        return KL_OK;
+    }
+    kl_fail(r->err, KL_E_PERMISSION_DENIED, "query would be affected by row-level security policy for table \"%s\"",
+        t->name);
+    kl_err_hint(r->err, "Use a dba account to access all rows, or set row_security to on.");
+    return KL_E_PERMISSION_DENIED;
 }
 
 enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache) {
@@ -226,7 +248,11 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         shift_position(r, s);
         return rc;
     }
+    const struct kl_table *policy_table = find_policy_table(&s->session, s->bound.plan);
     rc = kl__check_locking_clause(s, r->err);
+    if (rc == KL_OK && policy_table != NULL) {
+        rc = check_row_security(r, s, policy_table);
+    }
     if (rc != KL_OK) {
         kl_bound_release(&s->bound);
         return rc;
@@ -234,7 +260,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     s->is_bound = true;
     kl_log_debug("sql", "request %.*s: statement %zu has plan kind %d (%s)", KL_FMT(s->session.request_id), s->number,
         (int)s->bound.plan->kind, kl_plan_kind_name(s->bound.plan->kind));
-    r->x->under_policy |= is_under_policy(&s->session, s->bound.plan);
+    r->x->under_policy |= policy_table != NULL;
     s->bound.as_user = s->session.user;
     if (s->session.agent != NULL && is_topic_statement(s->bound.plan)) {
         /* a topic statement runs with the role of the token's user; the binder has already checked what the agent token

@@ -54,7 +54,7 @@ const struct kl_setting_def kl_setting_list[] = {
     {"password_encryption", "scram-sha-256", ENUM, 0, "scram-sha-256",
         "The algorithm that is used to verify passwords."},
     {"role", "none", TEXT, 0, NULL, "The user that statements run as, as with EXECUTE AS USER."},
-    {"row_security", "on", BOOL, 0, NULL, "Has no effect: row-level security policies are always enforced."},
+    {"row_security", "on", BOOL, 0, NULL, "If off, a statement fails if row-level security policies apply to it."},
     {"search_path", "\"$user\", public", TEXT, KL_SETTING_NAMES, NULL,
         "Unqualified names refer to the first of these namespaces that exists."},
     {"server_encoding", "UTF8", TEXT, REPORTED | FIXED, NULL, "The server's character set."},
