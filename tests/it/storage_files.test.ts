@@ -186,7 +186,7 @@ describe('files in storages', { concurrency: false }, () => {
     await dba.ok(read);
     await dba.ok(copy);
     await root.fail(`CREATE VIEW s.v AS ${read}`, 'INVALID_SQL', /a view cannot read files/);
-    await root.fail(`SUBSCRIBE TO ${read}`, undefined, /subscription cannot have read_csv/);
+    await root.fail(`SUBSCRIBE TO ${read}`, undefined, /read_csv is not allowed in a subscription/);
   });
 
   test("DuckDB's other file functions are not available", async () => {

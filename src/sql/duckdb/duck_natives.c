@@ -107,7 +107,7 @@ static enum kl_rc run(const struct kl_duck_native *f, const struct kl_duck_query
 static enum kl_rc run_catalog(const struct kl_duck_native *f, const struct kl_duck_query *query,
     const struct kl_val *args, size_t n, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     return query && query->call_catalog ? query->call_catalog(query->ctx, args, n, arena, ret, err)
-                                        : kl_fail(err, KL_E_UNSUPPORTED, "pg_catalog cannot be read here");
+                                        : kl_fail(err, KL_E_UNSUPPORTED, "pg_catalog cannot be read in this context");
 }
 
 /* ---- making ---- */

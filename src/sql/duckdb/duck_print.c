@@ -426,7 +426,7 @@ static enum kl_rc with_clause(struct kl_dp *p, PgQuery__WithClause *w, struct kl
     kl_dp__puts(p, w->recursive ? "WITH RECURSIVE " : "WITH ");
     for (size_t i = 0; i < w->n_ctes; i++) {
         if (w->ctes[i]->node_case != PG_QUERY__NODE__NODE_COMMON_TABLE_EXPR) {
-            return kl_dp__refuse(p, w->location, "this WITH");
+            return kl_dp__refuse(p, w->location, "this form of WITH");
         }
         if (!ctes || !(ctes[i] = new_cte(p, w->ctes[i]->common_table_expr))) {
             return kl_dp__nomem(p);

@@ -173,7 +173,7 @@ enum kl_rc kl_dp__call_extreme(struct kl_dp *p, PgQuery__FuncCall *f, const char
 enum kl_rc kl_dp__call_percentile_cont(struct kl_dp *p, PgQuery__FuncCall *f, const char *name) {
     if (!f->agg_within_group || f->n_args != 1 || f->n_agg_order != 1) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_dp__pos(f->location),
-            "%s needs one fraction and WITHIN GROUP (ORDER BY one value)", name);
+            "%s requires one fraction and WITHIN GROUP with one ORDER BY expression", name);
     }
     PgQuery__SortBy *by = f->agg_order[0]->sort_by;
     uint8_t t = kl_dp__infer(p, by->node).id;

@@ -70,7 +70,7 @@ enum kl_rc kl_dp__operand(struct kl_dp *p, PgQuery__SelectStmt *s) {
 
 enum kl_rc kl_dp__subquery(struct kl_dp *p, PgQuery__Node *n) {
     if (!n || n->node_case != PG_QUERY__NODE__NODE_SELECT_STMT) {
-        return kl_dp__refuse(p, n ? kl_pg__location(n) : -1, "a data-changing statement inside a query");
+        return kl_dp__refuse(p, n ? kl_pg__location(n) : -1, "a data-modifying statement inside a query");
     }
     return kl_dp__operand(p, n->select_stmt);
 }

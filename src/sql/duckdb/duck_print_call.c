@@ -106,7 +106,9 @@ enum kl_rc kl_dp__check_aggregate(struct kl_dp *p, PgQuery__FuncCall *f, const c
     }
     if (ordered_set != (bool)f->agg_within_group) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_dp__pos(f->location),
-            ordered_set ? "%s needs WITHIN GROUP" : "%s has no WITHIN GROUP", name);
+            ordered_set ? "%s needs WITHIN GROUP"
+                        : "%s is not an ordered-set aggregate, so it cannot have WITHIN GROUP",
+            name);
     }
     if (window && !f->over) {
         return kl_fail_at(

@@ -46,7 +46,7 @@ static enum kl_rc expand_bounded(struct kl_dp *p, const struct kl_pg_function *f
     bool repeats = repeats_argument(fn->template);
     if (repeats && p->doubled == KL_DP_MAX_DOUBLED) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_dp__pos(f->location),
-            "%s() and its like are nested too deeply (at most %d levels)", fn->name, KL_DP_MAX_DOUBLED);
+            "catalog functions such as %s() are nested too deeply (at most %d levels)", fn->name, KL_DP_MAX_DOUBLED);
     }
     p->doubled += repeats;
     enum kl_rc rc = kl_dp__expand(p, f, fn->template);

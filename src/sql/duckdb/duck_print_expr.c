@@ -78,7 +78,7 @@ static enum kl_rc boolean_test(struct kl_dp *p, PgQuery__BooleanTest *t) {
     case PG_QUERY__BOOL_TEST_TYPE__IS_NOT_UNKNOWN:
         return suffix(p, t->arg, "IS NOT NULL");
     default:
-        return kl_dp__refuse(p, t->location, "this test");
+        return kl_dp__refuse(p, t->location, "this form of IS test");
     }
 }
 
@@ -287,12 +287,13 @@ enum kl_rc kl_dp__node(struct kl_dp *p, PgQuery__Node *n) {
     case PG_QUERY__NODE__NODE_GROUPING_FUNC:
         return wrapped_list(p, "grouping(", n->grouping_func->args, n->grouping_func->n_args, ")");
     case PG_QUERY__NODE__NODE_COLLATE_CLAUSE:
-        return kl_sql__is_byte_order(n->collate_clause) ? kl_dp__expr(p, n->collate_clause->arg)
-                                                        : kl_dp__refuse(p, n->collate_clause->location, "this COLLATE");
+        return kl_sql__is_byte_order(n->collate_clause)
+                   ? kl_dp__expr(p, n->collate_clause->arg)
+                   : kl_dp__refuse(p, n->collate_clause->location, "this form of COLLATE");
     case PG_QUERY__NODE__NODE_NAMED_ARG_EXPR:
         return kl_dp__refuse(p, n->named_arg_expr->location, "a named argument");
     case PG_QUERY__NODE__NODE_SET_TO_DEFAULT:
-        return kl_dp__refuse(p, -1, "DEFAULT in this place");
+        return kl_dp__refuse(p, -1, "DEFAULT in this context");
     case PG_QUERY__NODE__NODE_XML_EXPR:
     case PG_QUERY__NODE__NODE_XML_SERIALIZE:
         return kl_dp__refuse(p, kl_pg__location(n), "XML");

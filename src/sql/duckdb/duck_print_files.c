@@ -29,14 +29,14 @@ static enum kl_rc take_path(struct kl_dp *p, const PgQuery__Node *n, struct kl_p
     int number = n->node_case == PG_QUERY__NODE__NODE_PARAM_REF ? n->param_ref->number : 0;
     if (number < 1 || (size_t)number > p->n_params) {
         return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_dp__pos(kl_pg__location(n)),
-            "the path of a file is a text in quotes, or a parameter");
+            "the file path must be a string literal or a parameter");
     }
     file->path_value = (unsigned)number;
     return KL_OK;
 }
 
 static enum kl_rc bad_option(struct kl_dp *p, const PgQuery__NamedArgExpr *a, const char *wants) {
-    return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_dp__pos(a->location), "%s => %s", a->name, wants);
+    return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_dp__pos(a->location), "argument %s %s", a->name, wants);
 }
 
 static enum kl_rc take_option(struct kl_dp *p, const PgQuery__Node *n, struct kl_plan_file *file) {
@@ -48,14 +48,14 @@ static enum kl_rc take_option(struct kl_dp *p, const PgQuery__Node *n, struct kl
     if (!known) {
         return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_dp__pos(a ? a->location : kl_pg__location(n)),
             file->format == KL_DATA_CSV
-                ? "read_csv takes header => true, delimiter => ';' and all_text => true behind the path"
-            : file->format == KL_DATA_JSON ? "read_json takes all_text => true behind the path"
-                                           : "nothing can follow the path here");
+                ? "read_csv accepts only the named arguments header, delimiter and all_text after the path"
+            : file->format == KL_DATA_JSON ? "read_json accepts only the named argument all_text after the path"
+                                           : "read_parquet accepts no arguments after the path");
     }
     if (header || all_text) {
         const PgQuery__AConst *c = a->arg->node_case == PG_QUERY__NODE__NODE_A_CONST ? a->arg->a_const : NULL;
         if (!c || c->val_case != PG_QUERY__A__CONST__VAL_BOOLVAL) {
-            return bad_option(p, a, "is true or false");
+            return bad_option(p, a, "must be true or false");
         }
         bool yes = c->boolval && c->boolval->boolval;
         file->all_text = all_text ? yes : file->all_text;
@@ -71,11 +71,11 @@ static enum kl_rc check_place(struct kl_dp *p, const PgQuery__FuncCall *f, const
     int at = kl_dp__pos(f->location);
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_STORAGE_FILES, p->err));
     if (p->ctx->live) {
-        return kl_fail_at(
-            p->err, KL_E_INVALID_SQL, at, "a subscription cannot have %s: nobody hears of new files", name);
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
+            "%s is not allowed in a subscription, because changes to files cannot be detected", name);
     }
     if (p->views > 0) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a view cannot have %s", name);
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "%s is not allowed in a view", name);
     }
     return p->n_files < KL_PLAN_FILES_MAX ? KL_OK
                                           : kl_fail_at(p->err, KL_E_INVALID_SQL, at,
@@ -91,8 +91,8 @@ enum kl_rc kl_dp__files(struct kl_dp *p, const PgQuery__FuncCall *f, const char 
     *file = (struct kl_plan_file){.format = format};
     const char *id = f->n_args >= 2 ? storage_id(f->args[0]) : NULL;
     if (!id) {
-        return kl_fail_at(
-            p->err, KL_E_INVALID_SQL, kl_dp__pos(f->location), "write %s(STORAGE 'id', 'path')", *ret_name);
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_dp__pos(f->location),
+            "%s requires the arguments (STORAGE 'id', 'path')", *ret_name);
     }
     KL_TRY(dup_text(p, id, &file->storage));
     KL_TRY(take_path(p, f->args[1], file));

@@ -117,7 +117,7 @@ static enum kl_rc scan_table(
     struct kl_dp *p, struct kl_table *t, const char *name, const PgQuery__Alias *alias, int32_t location) {
     p->changed_us = KL_MAX(p->changed_us, t->versions[t->n_versions - 1].created_us);
     if (p->n_scans == KL_DUCK_MAX_SCANS) {
-        return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_dp__pos(location), "a statement can name at most %d tables",
+        return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_dp__pos(location), "a statement can reference at most %d tables",
             KL_DUCK_MAX_SCANS);
     }
     if (alias && alias->n_colnames > t->n_cols) { /* DuckDB would rename _seq, which then could not be tracked */
@@ -142,7 +142,7 @@ static enum kl_rc range_var(struct kl_dp *p, PgQuery__RangeVar *r) {
     bool qualified = r->schemaname && *r->schemaname;
     struct kl_dp_cte *cte = qualified ? NULL : find_cte(p, r->relname);
     if (cte && !cte->begun) {
-        return kl_dp__refuse(p, r->location, "a query of WITH that reads a later one");
+        return kl_dp__refuse(p, r->location, "a forward reference to a WITH query");
     }
     if (cte) {
         cte->refs += !p->trying;
@@ -284,7 +284,7 @@ static enum kl_rc range_function(struct kl_dp *p, PgQuery__RangeFunction *r) {
     /* Each function is a list of the call and its column definitions. */
     PgQuery__Node *n = r->n_functions > 1 ? merged_unnests(p, r) : r->functions[0];
     if (!n || (r->is_rowsfrom && r->n_functions == 1)) {
-        return kl_dp__refuse(p, -1, "ROWS FROM of anything but several unnest()");
+        return kl_dp__refuse(p, -1, "ROWS FROM with functions other than unnest()");
     }
     if (n->node_case == PG_QUERY__NODE__NODE_LIST && n->list->n_items > 0) {
         n = n->list->items[0];
@@ -372,7 +372,7 @@ static size_t shared_columns(
 static enum kl_rc natural_condition(struct kl_dp *p, const struct kl_dp_rel *left, const struct kl_dp_rel *before) {
     for (const struct kl_dp_rel *r = p->scope->rels; r != before; r = r->next) {
         if (r->cols ? !kl_dp__is_counted(r->cols) : !r->table || r->renamed) {
-            return kl_dp__refuse(p, -1, "NATURAL JOIN of what has columns that are not known here (USING names them)");
+            return kl_dp__refuse(p, -1, "NATURAL JOIN of a relation with unknown columns");
         }
     }
     kl_dp__puts(p, shared_columns(p, left, left, before) ? ")" : " ON TRUE");
@@ -493,7 +493,7 @@ static enum kl_rc item_at_depth(struct kl_dp *p, PgQuery__Node *n, bool nested) 
     case PG_QUERY__NODE__NODE_RANGE_TABLE_SAMPLE:
         return kl_dp__refuse(p, n->range_table_sample->location, "TABLESAMPLE");
     default:
-        return kl_dp__refuse(p, kl_pg__location(n), "this item of FROM");
+        return kl_dp__refuse(p, kl_pg__location(n), "this kind of FROM item");
     }
 }
 

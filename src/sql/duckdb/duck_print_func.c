@@ -242,7 +242,7 @@ enum kl_rc kl_dp__table_func(struct kl_dp *p, PgQuery__FuncCall *f, bool ordinal
         return series_rows(p, f, ordinality);
     }
     if (ordinality) {
-        return kl_dp__refuse(p, f->location, "WITH ORDINALITY of this function");
+        return kl_dp__refuse(p, f->location, "WITH ORDINALITY for this function");
     }
     kl_dp__puts(p, "(SELECT ");
     KL_TRY(kl_dp__func(p, f));

@@ -45,7 +45,7 @@ enum kl_rc kl_dp__call_json_get(struct kl_dp *p, PgQuery__FuncCall *f, const cha
 }
 
 enum kl_rc kl_dp__call_json_each(struct kl_dp *p, PgQuery__FuncCall *f, const char *name) {
-    return kl_dp__refuse(p, f->location, "this function anywhere but in FROM");
+    return kl_dp__refuse(p, f->location, "calling this function outside FROM");
 }
 
 /* json_get_str(j, k1, k2): the keys but the last step down, one at a time. */

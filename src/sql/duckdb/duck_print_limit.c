@@ -30,7 +30,7 @@ static enum kl_rc row_count(struct kl_dp *p, PgQuery__Node *n, bool is_limit) {
     }
     bool param = n->node_case == PG_QUERY__NODE__NODE_PARAM_REF;
     if (!p->plain && !p->scope->outer && !param) {
-        return kl_dp__refuse(p, kl_pg__location(n), "a computed or lifted row count");
+        return kl_dp__refuse(p, kl_pg__location(n), "a computed LIMIT or OFFSET in a parameterized plan");
     }
     if (param && !p->scope->outer) {
         *(is_limit ? &p->limit : &p->offset) = (unsigned)n->param_ref->number;
@@ -65,8 +65,8 @@ enum kl_rc kl_dp__numbered_start(struct kl_dp *p, const PgQuery__SelectStmt *s) 
     if (s->op > PG_QUERY__SET_OPERATION__SETOP_NONE || s->n_values_lists || s->n_distinct_clause ||
         s->limit_option == PG_QUERY__LIMIT_OPTION__LIMIT_OPTION_WITH_TIES) {
         kl_dp__refuse(p, kl_pg__location(s->limit_count ? s->limit_count : s->limit_offset),
-            "a LIMIT or OFFSET that is no number, after DISTINCT, VALUES or a set operation in a subquery,");
-        kl_err_hint(p->err, "write SELECT * FROM (..) AS q ORDER BY .. LIMIT .. around it");
+            "a non-constant LIMIT or OFFSET in a subquery with DISTINCT, VALUES, WITH TIES or a set operation");
+        kl_err_hint(p->err, "Move the clause to an outer query: SELECT * FROM (...) AS q ORDER BY ... LIMIT n.");
         return KL_E_UNSUPPORTED;
     }
     p->scope->numbered = p->scope->windows = true;
@@ -109,7 +109,7 @@ enum kl_rc kl_dp__row_number(struct kl_dp *p, const PgQuery__SelectStmt *s) {
         sorts[i].node = sorted_by(s, sorts[i].node);
         if (!sorts[i].node) {
             return kl_dp__refuse(p, kl_pg__location(s->sort_clause[i]->sort_by->node),
-                "ORDER BY the place of a column of * before a LIMIT or OFFSET that is no number");
+                "combining SELECT *, an ORDER BY position and a non-constant LIMIT or OFFSET");
         }
     }
     kl_dp__puts(p, ", row_number() OVER (");

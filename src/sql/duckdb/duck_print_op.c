@@ -523,7 +523,7 @@ static enum kl_rc similar(struct kl_dp *p, PgQuery__AExpr *e) {
     PgQuery__FuncCall *f =
         e->rexpr && e->rexpr->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? e->rexpr->func_call : NULL;
     if (!f || f->n_args < 1 || f->n_args > 2) {
-        return kl_dp__refuse(p, e->location, "this SIMILAR TO");
+        return kl_dp__refuse(p, e->location, "this form of SIMILAR TO");
     }
     PgQuery__Node *args[3] = {e->lexpr, f->args[0], f->n_args > 1 ? f->args[1] : NULL};
     kl_dp__puts(p, is_negated(e) ? "(NOT " : "(");
@@ -549,7 +549,7 @@ static enum kl_rc in_values(struct kl_dp *p, PgQuery__Node *x, PgQuery__Node **v
 
 static enum kl_rc in_list(struct kl_dp *p, PgQuery__AExpr *e) {
     if (e->rexpr->node_case != PG_QUERY__NODE__NODE_LIST) {
-        return kl_dp__refuse(p, e->location, "this IN");
+        return kl_dp__refuse(p, e->location, "this form of IN");
     }
     return in_values(p, e->lexpr, e->rexpr->list->items, e->rexpr->list->n_items, is_negated(e));
 }
@@ -574,7 +574,7 @@ static enum kl_rc between_pair(struct kl_dp *p, PgQuery__Node *x, PgQuery__Node 
 
 static enum kl_rc between(struct kl_dp *p, PgQuery__AExpr *e, bool negate, bool symmetric) {
     if (e->rexpr->node_case != PG_QUERY__NODE__NODE_LIST || e->rexpr->list->n_items != 2) {
-        return kl_dp__refuse(p, e->location, "this BETWEEN");
+        return kl_dp__refuse(p, e->location, "this form of BETWEEN");
     }
     PgQuery__Node **bounds = e->rexpr->list->items;
     kl_dp__puts(p, negate ? "(NOT (" : "((");

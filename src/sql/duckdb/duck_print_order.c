@@ -42,7 +42,7 @@ enum kl_rc kl_dp__order_by(struct kl_dp *p, PgQuery__Node **items, size_t n, boo
     for (size_t i = 0; i < n; i++) {
         kl_dp__puts(p, i ? ", " : " ORDER BY ");
         if (items[i]->node_case != PG_QUERY__NODE__NODE_SORT_BY) {
-            return kl_dp__refuse(p, -1, "this ORDER BY");
+            return kl_dp__refuse(p, -1, "this form of ORDER BY");
         }
         KL_TRY(sort_by(p, items[i]->sort_by, positions));
     }
@@ -74,7 +74,7 @@ static enum kl_rc grouping_set(struct kl_dp *p, PgQuery__GroupingSet *g) {
         kl_dp__puts(p, "GROUPING SETS (");
         break;
     default:
-        return kl_dp__refuse(p, g->location, "this GROUP BY");
+        return kl_dp__refuse(p, g->location, "this form of GROUP BY");
     }
     KL_TRY(kl_dp__group_items(p, g->content, g->n_content, true));
     kl_dp__puts(p, ")");

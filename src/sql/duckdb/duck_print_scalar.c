@@ -136,7 +136,7 @@ enum kl_rc kl_dp__call_div(struct kl_dp *p, PgQuery__FuncCall *f, const char *na
 enum kl_rc kl_dp__call_scale(struct kl_dp *p, PgQuery__FuncCall *f, const char *name) {
     struct kl_type t = kl_dp__infer(p, f->args[0]);
     if (t.id != KL_T_DECIMAL) {
-        return kl_dp__refuse(p, f->location, "scale() of what is not known to be a decimal");
+        return kl_dp__refuse(p, f->location, "scale() of an argument whose type is not DECIMAL");
     }
     kl_buf_printf(p->out, "(CASE WHEN ");
     KL_TRY(kl_dp__expr(p, f->args[0]));
@@ -188,7 +188,7 @@ enum kl_rc kl_dp__call_date_trunc(struct kl_dp *p, PgQuery__FuncCall *f, const c
 
 enum kl_rc kl_dp__call_date_part(struct kl_dp *p, PgQuery__FuncCall *f, const char *name) {
     if (!p->plain && kl_dp__open_param(p, f->args[0])) {
-        return kl_dp__refuse(p, f->location, "a parameter as a field");
+        return kl_dp__refuse(p, f->location, "a parameter as a date or time field name");
     }
     kl_dp__puts(p, "CAST(");
     KL_TRY(kl_pg__text_const(f->args[0]) ? kl_dp__call_extract(p, f, name) : kl_dp__expand(p, f, "date_part($1, $2)"));
@@ -241,7 +241,7 @@ enum kl_rc kl_dp__call_timezone(struct kl_dp *p, PgQuery__FuncCall *f, const cha
         return kl_dp__expand(p, f, "timezone($1, $2)");
     }
     if (!p->plain && kl_dp__open_param(p, f->args[0])) {
-        return kl_dp__refuse(p, f->location, "a lifted time zone");
+        return kl_dp__refuse(p, f->location, "a parameter as a time zone");
     }
     /* Which of them it is, is known row by row. */
     KL_TRY(kl_dp__expand(p, f, "CASE WHEN left($1, 1) IN ('+', '-') OR lower($1) IN ('z', 'ut', 'zulu') THEN "));

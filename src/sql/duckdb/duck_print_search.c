@@ -41,7 +41,7 @@ enum kl_rc kl_dp__call_hybrid(struct kl_dp *p, PgQuery__FuncCall *f, const char 
     }
     if (!found || !(kl_type_is_number(t.id) || t.id == KL_T_NULL)) {
         return kl_fail_at(p->err, KL_E_TYPE, kl_dp__pos(f->location),
-            "HYBRID() takes a search and a distance: HYBRID(text @@ 'words', embedding <=> vector)");
+            "HYBRID() requires a text search and a distance, as in HYBRID(text @@ 'words', embedding <=> vector)");
     }
     KL_TRY(kl_dp__print(p, "(-(CASE WHEN %e THEN 1e0 / (60 + rank() OVER (ORDER BY ", found));
     KL_TRY(kl_dp__search(p, "rank", found->a_expr->lexpr, found->a_expr->rexpr, f->location));

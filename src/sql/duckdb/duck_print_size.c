@@ -23,7 +23,7 @@ enum kl_rc kl_dp__grow(struct kl_dp *p, uint64_t n, uint64_t size) {
         return KL_OK;
     }
     kl_fail(p->err, KL_E_TOO_LARGE, "query is too large: it expands to more than %d nodes", KL_DP_MAX_SIZE);
-    kl_err_hint(p->err, "Stars, views, WITH queries, aliases and grouping sets multiply when they are nested. Name "
+    kl_err_hint(p->err, "Wildcards, views, WITH queries, aliases and grouping sets multiply when they are nested. Name "
                         "only the columns that you need, or split the query.");
     return KL_E_TOO_LARGE;
 }

@@ -129,7 +129,7 @@ enum kl_rc kl_dp__view(struct kl_dp *p, const struct kl_table *view, int positio
     PgQuery__Node *n = tree->n_stmts == 1 ? tree->stmts[0]->stmt : NULL;
     enum kl_rc rc = n && n->node_case == PG_QUERY__NODE__NODE_SELECT_STMT
                         ? in_its_world(p, view, n->select_stmt, ret)
-                        : kl_fail(p->err, KL_E_CORRUPT, "its text is no SELECT");
+                        : kl_fail(p->err, KL_E_CORRUPT, "the definition is not a SELECT statement");
     pg_query__parse_result__free_unpacked(tree, NULL);
     if (rc != KL_OK && p->err) {
         p->err->position = position;

@@ -95,7 +95,7 @@ const struct kl_dp_rel *kl_dp__row_of(const struct kl_dp *p, const PgQuery__Colu
 enum kl_rc kl_dp__row_start(struct kl_dp *p, const struct kl_dp_rel *r, int32_t location) {
     bool stored = r && r->scan > 0 && r->table->type != KL_TABLE_SYSTEM;
     if (!r || !is_known(r) || (r->optional && !stored)) {
-        return kl_dp__refuse(p, location, "a whole row of this as a value");
+        return kl_dp__refuse(p, location, "a whole-row reference to this relation");
     }
     if (r->optional) { /* without a partner it is NULL, not a row of NULLs */
         kl_dp__puts(p, "CASE WHEN ");

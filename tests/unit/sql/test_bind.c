@@ -150,7 +150,8 @@ static void executors(void **state) {
     FAILS("WITH x AS (SELECT id FROM app.public WHERE _deleted = true) SELECT * FROM x", KL_E_UNSUPPORTED, "_deleted");
     FAILS("SELECT * FROM read_csv('/etc/passwd')", KL_E_PERMISSION_DENIED, "files in storages");
     db_as("root", KL_ROLE_SYSTEM);
-    FAILS("SELECT * FROM read_csv('/etc/passwd')", KL_E_INVALID_SQL, "write read_csv(STORAGE 'id', 'path')");
+    FAILS("SELECT * FROM read_csv('/etc/passwd')", KL_E_INVALID_SQL,
+        "read_csv requires the arguments (STORAGE 'id', 'path')");
     const struct kl_plan *files = plan("SELECT a FROM read_csv(STORAGE 'x', 'y/*.csv', header => false)");
     assert_int_equal(files->kind, KL_PLAN_DUCK);
     assert_int_equal(files->duck->n_files, 1);

@@ -319,7 +319,7 @@ static void rejected(void **state) {
     live_fails("SELECT id FROM app.messages FOR UPDATE", KL_E_UNSUPPORTED, "FOR UPDATE");
     live_fails("SELECT id INTO x FROM app.messages", KL_E_UNSUPPORTED, "INTO");
     live_fails("DELETE FROM app.messages WHERE true", KL_E_INVALID_SQL, "a single SELECT");
-    live_fails("WITH d AS (DELETE FROM app.messages RETURNING id) SELECT * FROM d", KL_E_UNSUPPORTED, "data-changing");
+    live_fails("WITH d AS (DELETE FROM app.messages RETURNING id) SELECT * FROM d", KL_E_UNSUPPORTED, "data-modifying");
     live_fails("SELECT id FROM app.messages; SELECT 1", KL_E_INVALID_SQL, "one statement");
     live_fails("", KL_E_INVALID_SQL, "one SELECT");
     live_fails("SUBSCRIBE", KL_E_INVALID_SQL, "syntax error");
