@@ -8,6 +8,7 @@
  *
  * - kl_div and kl_mod raise "division by zero" where DuckDB returns NULL. kl_nonzero(x) does the same if the operand
  *   types are unknown. functions_decimal.c has the decimal variants, such as kl_div_2 and kl_mod_2 for DECIMAL(38,2).
+ * - kl_add, kl_sub, kl_mul and kl_div report floating-point overflow and underflow.
  * - kl_round rounds halves to even.
  * - kl_years rejects dates and timestamps outside the years 1 to 9999.
  * - kl_limit rejects negative row counts.
@@ -101,6 +102,8 @@ static void ulid(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector 
     }
 }
 
+/* NOLINTBEGIN(bugprone-macro-parentheses): the argument `ctype` is a type */
+
 /* Defines a function that returns its single argument unchanged, or fails if is_invalid(argument) is true. */
 #define CHECKED(name, ctype, is_invalid, rc, state, message)                                                           \
     static void name(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector out) {                             \
@@ -192,22 +195,44 @@ INTEGERS(i32, int32_t, INT32_MIN, "integer")
 INTEGERS(i64, int64_t, INT64_MIN, "bigint")
 #undef INTEGERS
 
+/* Returns an error message if the result of an operation on a and b is out of range, and otherwise NULL. */
+static const char *check_float(double result, double a, double b, bool may_be_zero) {
+    if (isinf(result) && !isinf(a) && !isinf(b)) {
+        return "value out of range: overflow";
+    }
+    return result == 0 && !may_be_zero ? "value out of range: underflow" : NULL;
+}
+
 #define FLOATS(name, ctype)                                                                                            \
+    static const char *add_step_##name(ctype a, ctype b, ctype *ret) {                                                 \
+        *ret = a + b;                                                                                                  \
+        return check_float(*ret, a, b, true);                                                                          \
+    }                                                                                                                  \
+    static const char *sub_step_##name(ctype a, ctype b, ctype *ret) {                                                 \
+        *ret = a - b;                                                                                                  \
+        return check_float(*ret, a, b, true);                                                                          \
+    }                                                                                                                  \
+    static const char *mul_step_##name(ctype a, ctype b, ctype *ret) {                                                 \
+        *ret = a * b;                                                                                                  \
+        return check_float(*ret, a, b, a == 0 || b == 0);                                                              \
+    }                                                                                                                  \
     static const char *div_step_##name(ctype a, ctype b, ctype *ret) {                                                 \
-        if (b == 0) {                                                                                                  \
+        if (b == 0 && !isnan(a)) {                                                                                     \
             return zero_divisor;                                                                                       \
         }                                                                                                              \
         *ret = a / b;                                                                                                  \
-        if (isinf(*ret) && !isinf(a)) {                                                                                \
-            return "value out of range: overflow";                                                                     \
-        }                                                                                                              \
-        return *ret == 0 && a != 0 && !isinf(b) ? "value out of range: underflow" : NULL;                              \
+        return check_float(*ret, a, b, a == 0 || isinf(b));                                                            \
     }                                                                                                                  \
+    BINARY(add_##name, ctype, add_step_##name)                                                                         \
+    BINARY(sub_##name, ctype, sub_step_##name)                                                                         \
+    BINARY(mul_##name, ctype, mul_step_##name)                                                                         \
     BINARY(div_##name, ctype, div_step_##name)
+/* Defines the checked arithmetic operators for both floating-point types. */
 FLOATS(f32, float)
 FLOATS(f64, double)
 #undef FLOATS
 #undef BINARY
+/* NOLINTEND(bugprone-macro-parentheses) */
 
 /* Implements kl_round, which rounds a double to the nearest integer and halves to even. */
 static void round_even(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector out) {
@@ -391,7 +416,7 @@ static duckdb_state register_set(
     return state;
 }
 
-/* Registers kl_nonzero, kl_years, kl_div, kl_mod, kl_round and kl_limit. */
+/* Registers kl_nonzero, kl_years, the arithmetic operators, kl_round and kl_limit. */
 static duckdb_state register_arithmetic(struct kl_duck *d) {
     static const struct variant nonzero[] = {
         {DUCKDB_TYPE_SMALLINT, nonzero_i16},
@@ -401,6 +426,9 @@ static duckdb_state register_arithmetic(struct kl_duck *d) {
         {DUCKDB_TYPE_FLOAT, nonzero_f32},
         {DUCKDB_TYPE_DOUBLE, nonzero_f64},
     };
+    static const struct variant adds[] = {{DUCKDB_TYPE_FLOAT, add_f32}, {DUCKDB_TYPE_DOUBLE, add_f64}};
+    static const struct variant subs[] = {{DUCKDB_TYPE_FLOAT, sub_f32}, {DUCKDB_TYPE_DOUBLE, sub_f64}};
+    static const struct variant muls[] = {{DUCKDB_TYPE_FLOAT, mul_f32}, {DUCKDB_TYPE_DOUBLE, mul_f64}};
     static const struct variant divs[] = {
         {DUCKDB_TYPE_SMALLINT, div_i16},
         {DUCKDB_TYPE_INTEGER, div_i32},
@@ -420,6 +448,9 @@ static duckdb_state register_arithmetic(struct kl_duck *d) {
     };
     bool ok = register_set(d, "kl_nonzero", 1, nonzero, KL_LEN(nonzero)) == DuckDBSuccess &&
               register_set(d, "kl_years", 1, years, KL_LEN(years)) == DuckDBSuccess &&
+              register_set(d, "kl_add", 2, adds, KL_LEN(adds)) == DuckDBSuccess &&
+              register_set(d, "kl_sub", 2, subs, KL_LEN(subs)) == DuckDBSuccess &&
+              register_set(d, "kl_mul", 2, muls, KL_LEN(muls)) == DuckDBSuccess &&
               register_set(d, "kl_div", 2, divs, KL_LEN(divs)) == DuckDBSuccess &&
               register_set(d, "kl_mod", 2, mods, KL_LEN(mods)) == DuckDBSuccess;
     if (!ok) {

@@ -88,6 +88,7 @@ static enum kl_rc as_decimal(struct kl_dp *p, PgQuery__Node *n, struct kl_type t
 }
 
 static enum kl_rc case_plain(struct kl_dp *p, PgQuery__CaseExpr *c, struct kl_type t) {
+    struct kl_type arg_type = kl_dp__infer(p, c->arg);
     kl_dp__puts(p, "CASE");
     if (c->arg) {
         kl_dp__puts(p, " ");
@@ -95,7 +96,8 @@ static enum kl_rc case_plain(struct kl_dp *p, PgQuery__CaseExpr *c, struct kl_ty
     }
     for (size_t i = 0; i < c->n_args; i++) {
         PgQuery__CaseWhen *w = c->args[i]->case_when;
-        KL_TRY(kl_dp__print(p, " WHEN %e THEN ", w->expr));
+        bool widens = kl_dp__needs_double(p, w->expr, arg_type);
+        KL_TRY(kl_dp__print(p, widens ? " WHEN CAST(%e AS DOUBLE) THEN " : " WHEN %e THEN ", w->expr));
         KL_TRY(as_decimal(p, w->result, t));
     }
     if (c->defresult) {

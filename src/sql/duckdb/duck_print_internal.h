@@ -403,6 +403,9 @@ enum kl_rc kl_dp__side(struct kl_dp *p, PgQuery__Node *n, PgQuery__Node *beside)
 bool kl_dp__is_uid(const PgQuery__Node *n);
 enum kl_rc kl_dp__uid_as_uuid(struct kl_dp *p, PgQuery__Node *n);
 enum kl_rc kl_dp__binary(struct kl_dp *p, PgQuery__Node *l, const char *op, PgQuery__Node *r); /* (l op r) */
+/* Returns true if n must be cast to DOUBLE for a comparison with the type `other`, because one is REAL and the other an
+ * exact number. The binder compares them as DOUBLE, whereas DuckDB would round the exact number to REAL. */
+bool kl_dp__needs_double(const struct kl_dp *p, const PgQuery__Node *n, struct kl_type other);
 bool kl_dp__is_row_pair(const PgQuery__Node *l, const PgQuery__Node *r);
 /* l <op> r, field by field; op: = <> < <= > >= */
 enum kl_rc kl_dp__rows(struct kl_dp *p, PgQuery__RowExpr *l, const char *op, PgQuery__RowExpr *r);

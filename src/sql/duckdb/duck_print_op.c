@@ -27,7 +27,7 @@ operators[] = {
     {"%", DIVISION, "%"},
     {"||", INFIX, "||"},
     {"^@", CALL, "starts_with"},
-    {"^", CALL, "pow"},
+    {"^", NATIVE, "power"},
     {"~", REGEX, ""},
     {"!~", NOT_REGEX, ""},
     {"~*", REGEX_I, ""},
@@ -56,11 +56,30 @@ static const struct operator unary[] = {
     {"||/", CALL, "cbrt"},
 };
 
+static bool is_exact(struct kl_type t) { return t.id == KL_T_DECIMAL || kl_type_is_integer(t.id); }
+
+static bool is_float(struct kl_type t) { return t.id == KL_T_FLOAT || t.id == KL_T_DOUBLE; }
+
+bool kl_dp__needs_double(const struct kl_dp *p, const PgQuery__Node *n, struct kl_type other) {
+    if (other.id == KL_T_FLOAT) {
+        return is_exact(kl_dp__infer(p, n));
+    }
+    return is_exact(other) && kl_dp__infer(p, n).id == KL_T_FLOAT;
+}
+
+/* Prints the right operand n of an operator whose left operand has the type left_type. */
+static enum kl_rc right_operand(struct kl_dp *p, PgQuery__Node *n, PgQuery__Node *left, struct kl_type left_type) {
+    if (kl_dp__needs_double(p, n, left_type)) {
+        return kl_dp__as(p, n, KL_TYPE(DOUBLE));
+    }
+    return kl_dp__side(p, n, left);
+}
+
 enum kl_rc kl_dp__binary(struct kl_dp *p, PgQuery__Node *l, const char *op, PgQuery__Node *r) {
     kl_dp__puts(p, "(");
     KL_TRY(kl_dp__side(p, l, r));
     kl_buf_printf(p->out, " %s ", op);
-    KL_TRY(kl_dp__side(p, r, l));
+    KL_TRY(right_operand(p, r, l, kl_dp__infer(p, l)));
     kl_dp__puts(p, ")");
     return KL_OK;
 }
@@ -88,8 +107,6 @@ static enum kl_rc plus(struct kl_dp *p, PgQuery__AExpr *e, const char *op, struc
 }
 
 /* ---- arithmetic ---- */
-
-static bool is_exact(struct kl_type t) { return t.id == KL_T_DECIMAL || kl_type_is_integer(t.id); }
 
 static enum kl_rc call_with(
     struct kl_dp *p, const char *name, PgQuery__AExpr *e, struct kl_type args, struct kl_type result) {
@@ -122,10 +139,10 @@ static enum kl_rc division(struct kl_dp *p, PgQuery__AExpr *e, const char *op) {
         snprintf(name, sizeof(name), div ? "kl_div_%u" : "kl_mod_%u", wide.scale);
         return call_with(p, name, e, wide, t);
     }
-    if (constant) {
+    if (constant && !is_float(t)) {
         return kl_dp__binary(p, e->lexpr, op, e->rexpr);
     }
-    if (kl_type_is_integer(t.id) || (div && (t.id == KL_T_DOUBLE || t.id == KL_T_FLOAT))) {
+    if (kl_type_is_integer(t.id) || (div && is_float(t))) {
         return call_with(p, div ? "kl_div" : "kl_mod", e, t, t);
     }
     return kl_dp__print(p, "(%e %s kl_nonzero(%e))", e->lexpr, op, e->rexpr);
@@ -287,6 +304,10 @@ static enum kl_rc arithmetic(struct kl_dp *p, PgQuery__AExpr *e, const char *op)
     struct kl_type t = kl_dp__infer_op(p, e);
     if (t.id == KL_T_DECIMAL && is_exact(kl_dp__infer(p, e->lexpr)) && is_exact(kl_dp__infer(p, e->rexpr))) {
         return decimals(p, e, op, t);
+    }
+    if (is_float(t)) { /* DuckDB's operators do not report overflow or underflow */
+        const char *additive = op[0] == '+' ? "kl_add" : "kl_sub";
+        return call_with(p, op[0] == '*' ? "kl_mul" : additive, e, t, t);
     }
     return op[0] == '*' ? kl_dp__binary(p, e->lexpr, op, e->rexpr) : plus(p, e, op, t);
 }
@@ -457,6 +478,8 @@ static enum kl_rc op(struct kl_dp *p, PgQuery__AExpr *e) {
             return arithmetic(p, e, o->print);
         case DIVISION:
             return division(p, e, o->print);
+        case NATIVE:
+            return kl_dp__native(p, o->print, (PgQuery__Node *[]){e->lexpr, e->rexpr}, 2, e->location);
         case JSON:
             return json(p, e, o->name);
         case VECTORS:
@@ -537,11 +560,12 @@ static enum kl_rc in_values(struct kl_dp *p, PgQuery__Node *x, PgQuery__Node **v
         return kl_dp__each(p, x, negate ? "<>" : "=", values, n, negate);
     }
     kl_dp__puts(p, "(");
+    struct kl_type t = kl_dp__infer(p, x);
     KL_TRY(kl_dp__repeated(p, x, n));
     kl_dp__puts(p, negate ? " NOT IN (" : " IN (");
     for (size_t i = 0; i < n; i++) {
         kl_dp__puts(p, i ? ", " : "");
-        KL_TRY(kl_dp__side(p, values[i], x));
+        KL_TRY(right_operand(p, values[i], x, t));
     }
     kl_dp__puts(p, "))");
     return KL_OK;
@@ -563,11 +587,12 @@ static enum kl_rc between_pair(struct kl_dp *p, PgQuery__Node *x, PgQuery__Node 
         kl_dp__puts(p, ")");
         return KL_OK;
     }
+    struct kl_type t = kl_dp__infer(p, x);
     KL_TRY(kl_dp__repeated(p, x, 2));
     kl_dp__puts(p, " BETWEEN ");
-    KL_TRY(kl_dp__side(p, lo, x));
+    KL_TRY(right_operand(p, lo, x, t));
     kl_dp__puts(p, " AND ");
-    KL_TRY(kl_dp__side(p, hi, x));
+    KL_TRY(right_operand(p, hi, x, t));
     kl_dp__puts(p, ")");
     return KL_OK;
 }
@@ -689,8 +714,9 @@ static enum kl_rc nullif(struct kl_dp *p, PgQuery__AExpr *e) {
     enum kl_rc rc = kl_dp__expr(p, e->lexpr);
     p->nullifs--;
     KL_TRY(rc);
-    KL_TRY(kl_dp__print(
-        p, "%s%e%s", once ? "], lambda kl_x: kl_x IS DISTINCT FROM (" : ", ", e->rexpr, once ? ")), 1)" : ")"));
+    kl_dp__puts(p, once ? "], lambda kl_x: kl_x IS DISTINCT FROM (" : ", ");
+    KL_TRY(right_operand(p, e->rexpr, e->lexpr, kl_dp__infer(p, e->lexpr)));
+    kl_dp__puts(p, once ? ")), 1)" : ")");
     if (decimal) {
         kl_dp__close_cast(p, t);
     }

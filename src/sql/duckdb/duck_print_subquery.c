@@ -222,7 +222,13 @@ static enum kl_rc compared(struct kl_dp *p, PgQuery__SubLink *s, const char *op,
     }
     kl_dp__puts(p, "(");
     bool uuid = kl_dp__is_uid(s->testexpr) && kl_dp__is_counted(cols) && cols->cols[0].type.id == KL_T_UUID;
-    KL_TRY(uuid ? kl_dp__uid_as_uuid(p, s->testexpr) : tested(p, items, n, row, met));
+    if (uuid) {
+        KL_TRY(kl_dp__uid_as_uuid(p, s->testexpr));
+    } else if (!row && kl_dp__is_counted(cols) && kl_dp__needs_double(p, s->testexpr, cols->cols[0].type)) {
+        KL_TRY(kl_dp__as(p, s->testexpr, KL_TYPE(DOUBLE)));
+    } else {
+        KL_TRY(tested(p, items, n, row, met));
+    }
     kl_buf_printf(p->out, s->n_oper_name || all ? " %s %s" : " IN ", op, all ? "ALL" : "ANY");
     if (kl_dp__any_cramped(met)) {
         kl_dp__widened(p, query, met);

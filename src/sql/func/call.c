@@ -1,5 +1,5 @@
 /* Function calls: overload resolution, argument coercion and evaluation. The functions are listed in func.def. A few
- * names (COALESCE, NULLIF, GREATEST, LEAST, MOD, POWER) do not build an ordinary call, and are listed in this file.
+ * names (COALESCE, NULLIF, GREATEST, LEAST, MOD) do not build an ordinary call, and are listed in this file.
  *
  * A function is strict unless it has KL_FUNC_CALLED_ON_NULL: all arguments are evaluated, and the result is NULL if any
  * argument is NULL. */
@@ -375,11 +375,6 @@ static enum kl_rc build_mod(struct kl_expr_builder *b, const struct kl_func *f, 
     return kl_expr__arith(b, KL_OP_MOD, args[0], args[1], position, ret, err);
 }
 
-static enum kl_rc build_power(struct kl_expr_builder *b, const struct kl_func *f, struct kl_expr *const *args, size_t n,
-    int position, struct kl_expr **ret, struct kl_err *err) {
-    return kl_expr__arith(b, KL_OP_POW, args[0], args[1], position, ret, err);
-}
-
 static const struct {
     struct kl_func func;
     size_t least, most;
@@ -391,8 +386,6 @@ static const struct {
     {{.name = "least"}, 1, MAX_ARGS, build_unified},
     {{.name = "nullif"}, 2, 2, build_nullif},
     {{.name = "mod"}, 2, 2, build_mod},
-    {{.name = "power"}, 2, 2, build_power},
-    {{.name = "pow"}, 2, 2, build_power},
 };
 
 /* ---- lookup by name ---- */

@@ -67,6 +67,13 @@ enum kl_rc kl_func__sqrt(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
+enum kl_rc kl_func__power(KL_FUNC_ARGS) {
+    double v;
+    KL_TRY(kl_expr__pow(kl_expr__to_double(&args[0]), kl_expr__to_double(&args[1]), &v, err));
+    *ret = kl_val_double(v);
+    return KL_OK;
+}
+
 enum kl_rc kl_func__exp(KL_FUNC_ARGS) {
     double d = kl_expr__to_double(&args[0]), v = exp(d);
     if ((isinf(v) && isfinite(d)) || (v == 0 && isfinite(d))) {

@@ -1,0 +1,50 @@
+// Tests that the native executor and DuckDB agree on unusual strings and floating-point values.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { Server } from './lib/server.js';
+import { Wire } from './lib/wire.js';
+
+const NEEDS_DUCKDB = 'AND log2(2) = 1';
+const STRINGS = ['x\u00a0', '\u3000x ', '\tx\n', 'Stra\u00dfe', '\u0130\u01c5\u03a3', 'e\u0301a', 'a\r\n', ''];
+const NUMBERS = [['0.1', '0.1'], ['16777216', '1e308'], ['3e38', '-1e308'], ['1e-30', '5e-324'], ['0', '0'],
+  ['-8', '-1000'], ['NaN', 'NaN'], ['Infinity', '-Infinity']];
+let server: Server, wire: Wire;
+
+before(async () => {
+  server = await Server.start();
+  wire = await Wire.connect(server, { user: 'token', password: server.rootToken() });
+  const rows = NUMBERS.map(([r, d], id) => `(${id}, '${STRINGS[id]}', '${r}', '${d}', 16777217)`);
+  await wire.rows(`CREATE TABLE t (id INT PRIMARY KEY, s TEXT, r REAL, d DOUBLE PRECISION, i INT);
+    INSERT INTO t VALUES ${rows.join()}`);
+});
+after(() => server.stop());
+
+/** Returns the rows of a query, or its SQLSTATE. */
+const outcome = (sql: string) => wire.rows(sql).then(String, (e: { fields: { C: string } }) => e.fields.C);
+
+for (const expression of [
+  'lower(s)', 'upper(s)', 'trim(s)', 'ltrim(s)', 'rtrim(s)', "btrim(s, 'xe')", 'reverse(s)', 'length(s)', 'left(s, 1)',
+  'right(s, -1)', 'substr(s, 2, 1)',
+  'exp(d)', 'power(d, 2)', 'pow(r, 0.5)', 'd ^ -1', 'sqrt(d)', 'ln(d)', 'log(d)',
+  'r + 1', 'r - i', 'r * 0.1', 'r / 3', 'r + r', 'r * r', 'd + d', '-d - d', 'd * d', 'd / 3', 'd / (i - i)',
+  'r = 0.1', "r = '0.1'", 'i > r', 'r IS DISTINCT FROM i', 'r BETWEEN 0 AND 0.1', 'i BETWEEN 0 AND r', 'r IN (0.1)',
+  'r IN (0.1, 2)', 'r IN (i, 2)', 'i IN (r, 2)', 'r = ANY (ARRAY[0.1, 2])', 'nullif(r, 0.1)',
+  'CASE r WHEN 0.1 THEN 1 END', 'r IN (SELECT i FROM t)',
+]) {
+  test(`both executors agree on ${expression}`, async () => {
+    const native = [], duck = [];
+    for (const id of NUMBERS.keys()) {
+      const sql = `SELECT ${expression} FROM t WHERE id = ${id}`;
+      native.push(await outcome(sql));
+      duck.push(await outcome(`${sql} ${NEEDS_DUCKDB}`));
+    }
+    assert.deepEqual(duck, native);
+    assert.doesNotMatch(native[0], /^(42...|0A000)$/);
+  });
+}
+
+test('a condition that needs DuckDB does not change which rows are deleted', async () => {
+  for (const extra of ['', NEEDS_DUCKDB]) {
+    assert.deepEqual(await wire.exec(`DELETE FROM t WHERE trim(s) = 'x' ${extra}`), ['C DELETE 0', 'Z I']);
+  }
+});
