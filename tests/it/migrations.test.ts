@@ -117,6 +117,15 @@ test('a migration that replaces a table or column does not discard concurrent wr
   [migration, app].forEach((wire) => wire.close());
 });
 
+test('a serializable transaction can add a constraint after a query', async () => {
+  const a = await connect();
+  await a.rows('CREATE TABLE inspected (n INT)');
+  await a.rows('BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT n FROM inspected');
+  await a.rows('ALTER TABLE inspected ALTER n SET NOT NULL; COMMIT');
+  await assert.rejects(a.rows('INSERT INTO inspected VALUES (NULL)'), state('23502'));
+  a.close();
+});
+
 test('a temporary table is visible only to its own connection', async () => {
   const [a, b] = [await connect(), await connect()];
   const listed = "SELECT namespace_id FROM system.tables WHERE table_name = 'same'";

@@ -36,7 +36,8 @@ static void run_begin(struct kl_shard_call *call) {
 }
 
 enum kl_rc kl__workspace_watch(struct kl__workspace *ws, uint32_t table, bool none, struct kl_err *err) {
-    KL_ASSERT(ws->snap == NULL);
+    /* A transaction that has only read still has its first snapshot. The statement needs one that follows the watch. */
+    kl__workspace_pause(ws);
     for (struct kl__txn_watch *x = ws->watches; x != NULL; x = x->next) {
         if (x->watch.table == table) {
             x->none |= none;
