@@ -171,6 +171,26 @@ describe('files in storages', { concurrency: false }, () => {
     assert.notEqual(schema![0].data_type, 'Text');
   });
 
+  test('a pattern reads 1,000 JSON files, and nested values are unchanged', async () => {
+    const nested = [{ a: { at: '2024-01-02T03:04:05Z' } }, { b: [{ x: 1 }, { y: null }], c: '"#,\t\n\\' }, {}, null];
+    const rows = nested.map((o, id) => ({ id, o }));
+    mkdirSync(join(lake, 'days'));
+    writeFileSync(join(lake, 'days/0.json'), JSON.stringify(rows, null, '\t'));
+    writeFileSync(join(lake, 'days/1.json'), '[]');
+    for (let i = 2; i < 1000; i++) {
+      writeFileSync(join(lake, `days/${i}.jsonl`),
+        JSON.stringify({ id: i + 2, last: i === 999 ? '"#,\t' : undefined }));
+    }
+    const from = (name: string) => `FROM read_json(STORAGE 'lake', 'days/${name}')`;
+    for (const name of ['0.json', '*']) {
+      const read = await root.rows(`SELECT o::TEXT, o IS NULL ${from(name)} WHERE id < 4 ORDER BY id`);
+      assert.deepEqual(read.map(([o, isNull]) => [JSON.parse(String(o)), isNull]), nested.map((o) => [o, o === null]));
+    }
+    assert.deepEqual(await root.rows(`SELECT count(*), max(id), max(last) ${from('*')}`), [['1002', '1001', '"#,\t']]);
+    writeFileSync(join(lake, 'days/1.json'), '[{"id": oops}]');
+    await root.fail(`SELECT * ${from('*')}`, undefined, /days\/1.json/);
+  });
+
   test('only dba and system roles can access files, and not through EXECUTE AS USER', async () => {
     const read = "SELECT * FROM read_csv(STORAGE 'lake', 'o/a.csv')";
     const copy = "COPY (SELECT 1 AS a) TO STORAGE 'lake' 'role.csv'";

@@ -4,12 +4,12 @@
  * that can round are first read once as text. If a value would lose digits, the column is read as text in the query as
  * well, and cast to DOUBLE or DECIMAL if that is exact. Lists, structs and maps become JSON.
  *
- * DuckDB parses JSON numbers as DOUBLE even for a text column. The text of a member therefore comes from the unparsed
- * objects (read_json_objects), which are joined to the parsed rows by position. */
+ * DuckDB parses JSON numbers as DOUBLE even for a text column, and converts all nested values of a column to one type,
+ * which adds keys and reformats dates. Text and nested values therefore come from the unparsed objects
+ * (read_json_objects), which are joined to the parsed rows by position. */
 #include "engine/request/data_columns.h"
 #include "copy/copy.h"
 
-#include <ctype.h>
 #include <stdlib.h>
 
 /* Size of DuckDB's CSV buffer. DuckDB detects a file's dialect from its first lines, or from this many bytes of an
@@ -24,7 +24,7 @@ struct column {
      * KL_T_NULL */
     uint8_t inferred;
     bool as_text;    /* true if the column is read as text */
-    bool is_rounded; /* true if DuckDB's inferred type would round a value */
+    bool is_rounded; /* true if DuckDB's inferred type would round a value, or may change a nested one */
     bool exceeds_double, exceeds_decimal;
     int64_t whole, scale; /* maximum number of digits before and after the decimal point */
 };
@@ -40,14 +40,29 @@ static enum kl_rc ignore_begin(struct kl_sink *s, const struct kl_sink_col *cols
     return KL_OK;
 }
 
+static enum kl_rc ignore_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) { return KL_OK; }
+
 static void ignore_end(struct kl_sink *s, uint64_t n) {}
 
 /* ---- SQL ---- */
+
+/* Returns true if the files are parsed from one concatenated copy. DuckDB keeps a buffer of 32 MiB for each JSON file
+ * from which it infers types. */
+static bool is_concatenated(const struct kl__data_reader *r) {
+    return r->has_several && r->file->format == KL_DATA_JSON;
+}
 
 /* Appends a call such as read_csv(['..'], delim = ';'). */
 static void put_reader(const struct kl__data_reader *r, const struct columns *c, struct kl_buf *out) {
     static const char *const readers[] = {"read_parquet", "read_csv", "read_json"};
     const struct kl_plan_file *file = r->file;
+    if (is_concatenated(r)) {
+        kl_buf_puts(out, "read_json(");
+        kl_text_to_sql(kl_slice_str(r->temp_path), out);
+        kl_buf_puts(out, ", hive_partitioning = false, format = 'newline_delimited', compression = 'zstd', "
+                         "sample_size = -1)");
+        return;
+    }
     kl_buf_printf(out, "%s(%.*s, hive_partitioning = false%s", readers[file->format], KL_FMT(r->files),
         r->has_several ? ", union_by_name = true" : "");
     if (file->format == KL_DATA_CSV) { /* a quoted empty cell is an empty string, and an unquoted one is NULL */
@@ -94,17 +109,18 @@ static void put_value(
     if (!col->as_text || r->file->format != KL_DATA_JSON) {
         kl_buf_puts(out, "kl_rows.");
         kl_name_to_sql(col->name, out);
-        /* DuckDB puts JSON values that are not objects into a single column named "json". */
-    } else if (c->n == 1 && kl_slice_eq_str(col->name, "json")) {
-        kl_buf_puts(out, "coalesce(kl_n_json_as_text_tt(kl_objects.json, 'json'), "
-                         "nullif(CAST(kl_objects.json AS VARCHAR), 'null'))");
-    } else {
-        kl_buf_puts(
-            out, col->inferred == KL_T_JSON && !r->file->all_text ? "kl_n_json_get_tt" : "kl_n_json_as_text_tt");
-        kl_buf_puts(out, "(kl_objects.json, ");
-        kl_text_to_sql(col->name, out);
-        kl_buf_putc(out, ')');
+        return;
     }
+    bool is_json = col->inferred == KL_T_JSON && !r->file->all_text;
+    kl_buf_puts(out, is_json ? "nullif(coalesce(kl_n_json_get_tt" : "coalesce(kl_n_json_as_text_tt");
+    kl_buf_puts(out, "(kl_objects.json, ");
+    kl_text_to_sql(col->name, out);
+    kl_buf_putc(out, ')');
+    if (c->n == 1 && kl_slice_eq_str(col->name, "json")) {
+        /* DuckDB puts JSON values that are not objects into a single column named "json". */
+        kl_buf_puts(out, ", nullif(CAST(kl_objects.json AS VARCHAR), 'null')");
+    }
+    kl_buf_puts(out, is_json ? "), 'null')" : ")");
 }
 
 /* Appends an entry of the final select list. */
@@ -135,6 +151,20 @@ static enum kl_rc run_query(
                                 : kl_duck_run(r->duck, &q, &c->sink, err);
     kl_buf_deinit(sql);
     return rc;
+}
+
+/* Writes the values of all JSON files to r->temp_path, one on each line. In valid JSON, tabs and line breaks occur only
+ * as whitespace. */
+static enum kl_rc concatenate(const struct kl__data_reader *r, struct columns *c, struct kl_err *err) {
+    struct kl_buf sql = {0};
+    kl_buf_printf(&sql,
+        "COPY (SELECT replace(replace(replace(coalesce(CAST(json AS VARCHAR), 'null'), chr(9), ''), chr(10), ''), "
+        "chr(13), '') FROM read_json_objects(%.*s)) TO ",
+        KL_FMT(r->files));
+    kl_text_to_sql(kl_slice_str(r->temp_path), &sql);
+    kl_buf_puts(&sql, " (FORMAT csv, HEADER false, DELIMITER '\t', QUOTE '', ESCAPE '', COMPRESSION zstd)");
+    c->sink.row = ignore_row;
+    return run_query(r, 0, &sql, c, err);
 }
 
 /* ---- DuckDB's types ---- */
@@ -173,6 +203,9 @@ static enum kl_rc add_column(struct kl_sink *s, const struct kl_val *vals, struc
 
 static enum kl_rc describe(const struct kl__data_reader *r, struct columns *c, struct kl_err *err) {
     struct kl_buf sql = {0};
+    if (is_concatenated(r)) {
+        KL_TRY(concatenate(r, c, err));
+    }
     kl_buf_puts(&sql, "DESCRIBE SELECT * FROM ");
     put_reader(r, c, &sql);
     c->sink.row = add_column;
@@ -181,25 +214,11 @@ static enum kl_rc describe(const struct kl__data_reader *r, struct columns *c, s
 
 /* ---- finding values that would be rounded ---- */
 
-/* Returns true if a JSON text contains a number that a DOUBLE would round. Digits inside strings count too. */
-static bool has_long_number(struct kl_slice json) {
-    for (size_t i = 0, end; i < json.len; i = end + 1) {
-        for (end = i; end < json.len &&
-                      (isdigit((unsigned char)json.ptr[end]) || (end > i && memchr(".eE+-", json.ptr[end], 5)));) {
-            end++;
-        }
-        if (end > i && !kl_copy_keeps_digits(KL_T_DOUBLE, kl_slice(json.ptr + i, end - i))) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* Records how many digits one value needs, and whether the column's inferred type would round it. */
 static void measure(struct column *col, struct kl_slice text) {
     int64_t whole, scale;
     if (col->inferred == KL_T_JSON) {
-        col->is_rounded = col->is_rounded || has_long_number(text);
+        col->is_rounded = true;
         return;
     }
     col->is_rounded |= !kl_copy_keeps_digits(col->inferred, text);

@@ -11,6 +11,7 @@ struct kl__data_reader {
     const struct kl_plan_file *file;
     struct kl_slice files; /* paths of the files, written as an SQL list */
     bool has_several;      /* true if there are several files; their columns are then matched by name */
+    const char *temp_path; /* unused path for a file that the caller removes after the statement */
     uint64_t plan_id;      /* plan ID that no other query on the DuckDB instance uses */
     struct kl_deadline until;
 };

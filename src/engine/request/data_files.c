@@ -47,10 +47,12 @@ static enum kl_rc describe_files(
     struct kl__data_files *f, const struct kl_plan_file *file, size_t from, struct kl_buf *out, struct kl_err *err) {
     struct kl_buf files = {0};
     put_files(f, from, &files);
+    kl_autofree char *temp_path = kl_xprintf("%s/all-%zu", f->dir, from);
     const struct kl__data_reader reader = {.duck = f->duck,
         .file = file,
         .files = kl_buf_view(&files),
         .has_several = f->list.n - from > 1,
+        .temp_path = temp_path,
         .plan_id = ++f->last_plan_id,
         .until = f->run->ctx.until};
     enum kl_rc rc = KL_OK;
