@@ -96,6 +96,19 @@ test('every kind of write is limited, and a rejected one writes nothing', async 
   assert.equal(await kb(ann), 90);
 });
 
+test('history is charged for the net change of a transaction', async () => {
+  const client = await createLimitedUser('editor');
+  const edit = (letter: string) => `UPDATE drafts SET body = repeat('${letter}', 10000) WHERE id = 1;`;
+  const edits = [...'abcde'].map(edit).join(' ');
+  await client.ok(insert('drafts', 1, 10));
+  await client.all(`BEGIN; ${edits} ${insert('drafts', 2, 5)}; DELETE FROM drafts WHERE id = 2; COMMIT`);
+  assert.equal(await kb(client, 'history_bytes'), 30);
+  // The query makes this transaction run optimistically.
+  await client.all(`BEGIN; INSERT INTO drafts SELECT 2, body FROM drafts; SAVEPOINT s; ${edit('z')} ROLLBACK TO s;
+    ${edits} DELETE FROM drafts WHERE TRUE; COMMIT`);
+  assert.equal(await kb(client, 'history_bytes'), 40);
+});
+
 test('an agent has the quota of its user, and its history counts', async () => {
   const amy = await createLimitedUser('amy');
   const agent = await Agent.create(amy);

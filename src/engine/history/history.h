@@ -129,6 +129,8 @@ static inline bool kl__keeps_history(const struct kl_table *t, const struct kl_s
 /* Marks the current commit as one that records history on behalf of this session. Call before passing kl__writer_change
  * a row that needs history. Returns KL_E_TOO_LARGE if memory runs out. */
 enum kl_rc kl__journal_begin(struct kl__writer *w, const struct kl_session *s, struct kl_err *err);
+/* Returns true if the current commit wrote the row version `seq` of a table whose history it records. */
+bool kl__journal_has_version(const struct kl__writer *w, int64_t seq);
 /* Marks the transaction's commit as this session's undo of the change `id` in the scope. Call once for each reverted
  * change, when no savepoint is open. The change is marked as undone only if the commit writes rows in that scope. */
 enum kl_rc kl__journal_mark_undo(

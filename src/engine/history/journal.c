@@ -94,6 +94,13 @@ enum kl_rc kl__journal_begin(struct kl__writer *w, const struct kl_session *s, s
     return has_other_reason ? copy_text(w, s->reason, &w->journal->record.reason, err) : KL_OK;
 }
 
+bool kl__journal_has_version(const struct kl__writer *w, int64_t seq) {
+    if (w->kind == KL__PRIVATE) {
+        return seq >= KL_PROVISIONAL_SEQ;
+    }
+    return w->journal != NULL && w->journal->first < w->n_changes && seq >= w->changes[w->journal->first].seq;
+}
+
 enum kl_rc kl__journal_mark_undo(
     struct kl__writer *w, const struct kl_session *s, const struct kl_scope *scope, int64_t id, struct kl_err *err) {
     KL_ASSERT(w->kind == KL__PRIVATE);

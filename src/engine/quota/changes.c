@@ -128,10 +128,12 @@ enum kl_rc kl__quota_count_row(
         .is_shared = c->table->type == KL_TABLE_SHARED,
         .is_enforced = w->quota.is_enforced && c->op != KL_CHANGE_DELETE,
         .bytes[KL__USAGE_ROWS] = after - before};
+    /* History holds only the last version that a commit writes, so the charge for an earlier one is refunded. */
+    int64_t history = kl__journal_has_version(w, c->prev_seq) ? after - before : after + before;
     if (w->quota.is_undo) { /* UNDO writes history even in tables that normally keep none */
-        d.bytes[KL__USAGE_UNDO_HISTORY] = before + after;
+        d.bytes[KL__USAGE_UNDO_HISTORY] = history;
     } else if (kl__keeps_history(c->table, s) && s->role != KL_ROLE_SYSTEM) {
-        d.bytes[s->agent != NULL ? KL__USAGE_AGENT_HISTORY : KL__USAGE_HISTORY] = before + after;
+        d.bytes[s->agent != NULL ? KL__USAGE_AGENT_HISTORY : KL__USAGE_HISTORY] = history;
     }
     return add_delta(w, &d, err);
 }
