@@ -194,9 +194,10 @@ enum kl_rc kl_mail_token_put(
  * the arena. Returns KL_E_NOT_FOUND, without setting a message, if the token is wrong, used or expired. */
 enum kl_rc kl_mail_token_check(struct kl_store *s, struct kl_batch *b, struct kl_slice token, struct kl_arena *arena,
     struct kl_mail_token *t, struct kl_err *err);
-/* Returns KL_OK if a token with the purpose, address and existing user of `t` is pending, or else KL_E_NOT_FOUND. */
+/* Returns KL_OK if a token with the purpose, address and existing user of `t` is pending, or else KL_E_NOT_FOUND.
+ * On success, sets t->password_hash to that of the latest request. Reads from `b`, or from `s` if `b` is NULL. */
 enum kl_rc kl_mail_token_requested(
-    struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_err *err);
+    struct kl_store *s, struct kl_batch *b, struct kl_mail_token *t, struct kl_arena *arena, struct kl_err *err);
 /* Removes a token that kl_mail_token_check has returned. */
 void kl_mail_token_remove(struct kl_batch *b, const struct kl_mail_token *t);
 /* Removes the email tokens that have expired, and those for the account or address of the user `erased`, which may be

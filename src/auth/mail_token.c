@@ -16,7 +16,7 @@
  *
  * A token's account is the existing account that it is bound to, together with the token epoch, or none. A request is
  * therefore dropped only if an equivalent token has just been sent, and a request never invalidates a token. Using a
- * token removes the first two records.
+ * token removes the first two records. A dropped request still updates the password hash of the latest request.
  *
  * Before format 4, both keys end after the digest, so there is one record, and a new token replaces the previous one.
  * Such records are still read. Any thread may read; only the owner of the batch may write. */
@@ -67,6 +67,22 @@ static struct kl_auth__key request_key(const struct kl_mail_token *t) {
     }
     SHA256((const unsigned char *)account.data, account.len, hash);
     return with_suffix(address_key_of(t), 'r', hash);
+}
+
+/* Appends the record of a token whose secret has the SHA-256 `hash`. */
+static void encode_token(const struct kl_mail_token *t, const void *hash, struct kl_buf *record) {
+    kl_buf_u8(record, KL_AUTH_RECORD_FORMAT);
+    kl_buf_append(record, hash, SHA256_DIGEST_LENGTH);
+    /* If the email address has no account, the record omits the address; only its digest is stored, as part of the
+     * key. */
+    kl_buf_lstr(record, t->user.len > 0 ? t->email : KL_SLICE_NONE);
+    kl_buf_lstr(record, t->user);
+    kl_buf_lstr(record, t->password_hash);
+    kl_buf_le32(record, t->token_epoch);
+    kl_buf_u8(record, t->user_exists);
+    kl_buf_le64(record, (uint64_t)t->sent_us);
+    kl_buf_le64(record, (uint64_t)t->expires_us);
+    KL_ASSERT(!record->failed); /* encoding the record cannot fail, because every field has a small size limit */
 }
 
 /* Decodes a token record. The strings in *ret and the secret's hash in *ret_hash point into `record`. */
@@ -132,26 +148,38 @@ static enum kl_rc claim_slot(struct kl_batch *b, const struct kl_mail_token *t, 
     return rc;
 }
 
+/* Combines `t` with the pending request under `key`, so that both have the latest password that an anonymous user has
+ * given. Writes the record even if it is unchanged, so that the timing does not reveal the kind of the request. */
+static enum kl_rc merge_request(struct kl_batch *b, const struct kl_auth__key *key, struct kl_mail_token *t,
+    struct kl_arena *arena, struct kl_err *err) {
+    struct kl_mail_token before;
+    struct kl_slice hash;
+    struct kl_buf record = {0};
+    enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(key), arena, &before, &hash, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    if (t->user_exists && kl_slice_eq(before.user, t->user) && t->sent_us < before.expires_us) {
+        before.password_hash = t->password_hash.len > 0 ? t->password_hash : before.password_hash;
+        t->password_hash = before.password_hash;
+    }
+    encode_token(&before, hash.ptr, &record);
+    kl_batch_put(b, KL_CF_META, kl_auth__key_view(key), kl_buf_view(&record));
+    kl_buf_deinit(&record);
+    return KL_OK;
+}
+
 enum kl_rc kl_mail_token_put(
     struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err) {
     const struct kl_auth__key key = request_key(t);
+    struct kl_mail_token request = *t;
+    KL_TRY(merge_request(b, &key, &request, arena, err));
     KL_TRY(check_pause(b, &key, t->sent_us, arena, err));
     unsigned char secret[SECRET_BYTES], hash[SHA256_DIGEST_LENGTH];
     struct kl_buf record = {0};
     kl_random_bytes(secret, sizeof(secret));
     SHA256(secret, sizeof(secret), hash);
-    kl_buf_u8(&record, KL_AUTH_RECORD_FORMAT);
-    kl_buf_append(&record, hash, sizeof(hash));
-    /* If the email address has no account, the record omits the address; only its digest is stored, as part of the
-     * key. */
-    kl_buf_lstr(&record, t->user.len > 0 ? t->email : KL_SLICE_NONE);
-    kl_buf_lstr(&record, t->user);
-    kl_buf_lstr(&record, t->password_hash);
-    kl_buf_le32(&record, t->token_epoch);
-    kl_buf_u8(&record, t->user_exists);
-    kl_buf_le64(&record, (uint64_t)t->sent_us);
-    kl_buf_le64(&record, (uint64_t)t->expires_us);
-    KL_ASSERT(!record.failed); /* encoding the record cannot fail, because every field has a small size limit */
+    encode_token(&request, hash, &record);
     kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
     enum kl_rc rc = KL_OK;
     if (kl_format() >= KL_FORMAT_LIMITS) {
@@ -195,12 +223,16 @@ enum kl_rc kl_mail_token_check(struct kl_store *s, struct kl_batch *b, struct kl
 }
 
 enum kl_rc kl_mail_token_requested(
-    struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_store *s, struct kl_batch *b, struct kl_mail_token *t, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_auth__key key = request_key(t);
     struct kl_mail_token found;
     struct kl_slice hash;
-    KL_TRY(read_token(NULL, b, kl_auth__key_view(&key), arena, &found, &hash, err));
-    return kl_slice_eq(found.user, t->user) && kl_clock_wall_us() < found.expires_us ? KL_OK : KL_E_NOT_FOUND;
+    KL_TRY(read_token(s, b, kl_auth__key_view(&key), arena, &found, &hash, err));
+    if (!kl_slice_eq(found.user, t->user) || kl_clock_wall_us() >= found.expires_us) {
+        return KL_E_NOT_FOUND;
+    }
+    t->password_hash = found.password_hash;
+    return KL_OK;
 }
 
 void kl_mail_token_remove(struct kl_batch *b, const struct kl_mail_token *t) {

@@ -123,6 +123,18 @@ describe('with email confirmation', () => {
     assert.equal(await confirm(wrong, bearer(owner.access_token)), owner.user.id);
   });
 
+  test('an anonymous user who repeats a sign-up confirms any of the emails with the latest password', async () => {
+    for (const [minutes, opened] of [[0, 0], [2, 0], [2, 2]]) {
+      const [guest, email] = [await authOk(server, 'anonymous'), `repeat-${minutes}-${opened}@example.org`];
+      for (const given of [another, password, undefined]) {
+        await authOk(server, 'signup', { email, password: given }, bearer(guest.access_token));
+        advanceMinutes(minutes);
+      }
+      const { token } = (await mailsTo(server, email))[opened];
+      assert.equal((await authOk(server, 'confirm', { token, password })).user.id, guest.user.id, email);
+    }
+  });
+
   test('many anonymous accounts can neither flood a mailbox nor block its owner', async () => {
     const email = 'flooded@example.org';
     let owner!: Session;

@@ -22,9 +22,10 @@ struct signup {
     struct kl__hash_job job;
     struct kl_signup_op *op;
     char hash[KL_PASSWORD_HASH_MAX]; /* hash of the new password */
-    struct kl_slice
-        signup_hash;       /* for CONFIRM, the hash of the password that an anonymous user gave at sign-up, or empty */
-    bool repeats_password; /* for CONFIRM, true if the new password matches signup_hash */
+    /* For CONFIRM, the hashes of the passwords that an anonymous user gave in the token's sign-up and in the latest
+     * one. Each may be empty. */
+    struct kl_slice signup_hashes[2];
+    bool repeats_password; /* for CONFIRM, true if the new password matches one of signup_hashes */
     char new_id[37];       /* id for the account, if the operation creates one */
     struct kl_slice user;  /* id of the account that the operation has created or changed */
     bool changes_user;     /* true if the operation has changed an existing account */
@@ -182,9 +183,9 @@ static enum kl_rc find_signup(struct signup *x, struct kl__writer *w, struct kl_
     if (x->op->user.len > 0) {
         /* The caller may have signed up with this address too, but opened the confirmation email of a different
          * sign-up. In that case, complete the caller's own sign-up. */
-        const struct kl_mail_token own = {
+        struct kl_mail_token own = {
             .purpose = KL_MAIL_CONFIRM, .email = t->email, .user = x->op->user, .user_exists = true};
-        enum kl_rc rc = kl_mail_token_requested(s->batch, &own, &w->scratch, &x->cmd.err);
+        enum kl_rc rc = kl_mail_token_requested(NULL, s->batch, &own, &w->scratch, &x->cmd.err);
         if (rc == KL_OK) {
             *t = own;
         }
@@ -307,12 +308,16 @@ static void fail_signup(struct signup *x, enum kl_rc rc) {
 
 /* ---- before the commit ---- */
 
+/* Compares the password with those of the sign-up, hashes it, and submits the commit. Runs in the hashing pool. */
 static void hash_password(struct kl__hash_job *j) {
     struct signup *x = KL_CONTAINER_OF(j, struct signup, job);
     int cost = x->cmd.engine->o.passwords.bcrypt_cost;
     enum kl_rc rc = j->rc;
     if (rc == KL_OK) {
-        x->repeats_password = x->signup_hash.len > 0 && kl_password_verify(x->signup_hash, x->op->password, cost);
+        for (size_t i = 0; i < KL_LEN(x->signup_hashes) && !x->repeats_password; i++) {
+            struct kl_slice hash = x->signup_hashes[i];
+            x->repeats_password = hash.len > 0 && kl_password_verify(hash, x->op->password, cost);
+        }
         rc = kl_password_hash(cost, x->op->password, x->hash, &x->cmd.err);
     }
     rc = rc == KL_OK ? kl__cmd_post(&x->cmd) : rc;
@@ -351,7 +356,12 @@ static enum kl_rc check_signup(struct signup *x) {
             return reject_token(x);
         }
         KL_TRY(rc);
-        x->signup_hash = t.user_exists ? t.password_hash : KL_SLICE_NONE;
+        if (t.user_exists) {
+            x->signup_hashes[0] = t.password_hash;
+            rc = kl_mail_token_requested(o->store, NULL, &t, op->arena, &x->cmd.err);
+            x->signup_hashes[1] = kl_slice_eq(t.password_hash, x->signup_hashes[0]) ? KL_SLICE_NONE : t.password_hash;
+            return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        }
     }
     return KL_OK;
 }
