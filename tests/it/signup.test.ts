@@ -17,9 +17,10 @@ const open = { 'auth.allow_signup': true, 'auth.allow_anonymous': true };
 const UUID = /^[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/;
 const NOTES = "CREATE TABLE default.notes (id INT PRIMARY KEY) WITH (TYPE = 'USER')";
 
-async function runJob(root: Client, sql: string): Promise<void> {
+async function runJob(root: Client, sql: string): Promise<string> {
   const job = await awaitJob(root, jobOf(await root.message(sql))!);
   assert.equal(job.status, 'completed', JSON.stringify(job));
+  return JSON.stringify(job);
 }
 
 test('sign-up is disabled by default, and login by email address works', async (t) => {
@@ -343,8 +344,10 @@ describe('without email confirmation', () => {
     const guest = await authOk(server, 'anonymous');
     await runJob(root, "BACKUP DATABASE TO 'backups/all'");
     await root.ok("ALTER USER $1 SET EMAIL 'since@example.org'", [id]);
-    await signUp('cem@example.org');
-    await runJob(root, "RESTORE DATABASE FROM 'backups/all'");
+    const newer = await signUp('cem@example.org');
+    assert.match(await runJob(root, "RESTORE DATABASE FROM 'backups/all'"),
+      new RegExp(`; 1 account.s. lost their email address.*${newer.user.id}`));
+    assert.equal(await clientOf(server, newer).value('SELECT auth.email()'), null);
     assert.deepEqual([await idOf('cem@example.org'), await idOf('since@example.org')], [id, undefined]);
     const target = await Server.start();
     t.after(() => target.stop());

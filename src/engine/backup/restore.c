@@ -16,6 +16,9 @@ struct job {
     struct kl__restore_list topics, queries, schedules;
     struct kl__restore_list query_keys; /* keys of the standing queries that were restored */
     struct kl__restore_list changed;    /* users who must log in again because their role or credentials changed */
+    struct kl__restore_list displaced;  /* users whose email address was given to a restored account */
+    size_t n_lost_addresses;            /* number of those users who are left without an address */
+    struct kl_slice first_lost_address; /* the first such user */
 };
 
 /* ---- definitions ---- */
@@ -143,7 +146,7 @@ static bool same_rights(const struct kl_user *a, const struct kl_user *b) {
  * address, the restored account takes it over. */
 static enum kl_rc put_user(
     struct job *j, struct kl_batch *batch, const struct kl__restore_item *x, struct kl_err *err) {
-    struct kl_user u, old;
+    struct kl_user u, old, holder;
     KL_TRY(kl_user_decode(x->name, x->record, &u, err));
     enum kl_rc rc = kl_user_get_in_batch(batch, x->name, &j->run.arena, &old, err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
@@ -164,9 +167,36 @@ static enum kl_rc put_user(
     }
     struct kl_arena scratch;
     kl_arena_init(&scratch, 0);
-    rc = kl_user_change(batch, &u, KL_EMAIL_REASSIGN, &scratch, err);
+    rc = kl_user_by_email(NULL, batch, u.email, &scratch, &holder, err);
+    if (rc == KL_OK && !kl_slice_eq(holder.id, u.id)) {
+        rc = kl__restore_list_add(&j->run, &j->displaced, holder.id, KL_S(""), err);
+    }
+    if (rc == KL_OK || rc == KL_E_NOT_FOUND) {
+        rc = kl_user_change(batch, &u, KL_EMAIL_REASSIGN, &scratch, err);
+    }
     kl_arena_deinit(&scratch);
     return rc;
+}
+
+/* Removes the user's email address if it now belongs to another account. Call after all accounts are restored, because
+ * the backup may have a different address for this user. */
+static enum kl_rc remove_duplicate_address(
+    struct job *j, struct kl_batch *batch, struct kl_slice user, struct kl_err *err) {
+    struct kl_user u, holder;
+    KL_TRY(kl_user_get_in_batch(batch, user, &j->run.arena, &u, err));
+    enum kl_rc rc = kl_user_by_email(NULL, batch, u.email, &j->run.arena, &holder, err);
+    if (rc != KL_OK || kl_slice_eq(holder.id, user) || u.deleted_us != 0 || u.auth_type == KL_AUTH_OAUTH) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    kl_log_warn("backup", "the restore moves the email address of user \"%.*s\" to user \"%.*s\"", KL_FMT(user),
+        KL_FMT(holder.id));
+    if (j->n_lost_addresses++ == 0) {
+        j->first_lost_address = user;
+    }
+    u.email = KL_SLICE_NONE;
+    u.updated_us = kl_clock_wall_us();
+    KL_TRY(kl_user_change(batch, &u, KL_EMAIL_REJECT, &j->run.arena, err));
+    return kl__restore_list_add(&j->run, &j->changed, user, KL_S(""), err);
 }
 
 /* Restores the backup schedules that do not exist on this server. They start paused, because the original server may
@@ -220,6 +250,9 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
         if (!kl__restore_skips_account(&j->run, j->run.users.items[i].name)) {
             KL_TRY(put_user(j, c->batch, &j->run.users.items[i], err));
         }
+    }
+    for (size_t i = 0; i < j->displaced.n; i++) {
+        KL_TRY(remove_duplicate_address(j, c->batch, j->displaced.items[i].name, err));
     }
     KL_TRY(kl__restore_tokens(&j->run, c->batch, err));
     kl__restore_mark(&j->run, c->batch, KL_SLICE_NONE, j->run.files > 0);
@@ -292,6 +325,10 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
         kl__job_set_message(
             run->job, "Restored %zu table(s) and view(s) in %zu namespace(s)", run->n_tables, run->namespaces.n);
     }
+    if (j->n_lost_addresses > 0) {
+        kl__job_add_message(run->job, "%zu account(s) lost their email address to a restored account, including '%.*s'",
+            j->n_lost_addresses, KL_FMT(j->first_lost_address));
+    }
     return KL_OK;
 }
 
@@ -305,6 +342,7 @@ static enum kl_rc run_restore(struct kl_engine *e, struct kl__job *job, struct k
     free(j.query_keys.items);
     free(j.schedules.items);
     free(j.changed.items);
+    free(j.displaced.items);
     return rc;
 }
 

@@ -213,6 +213,19 @@ void kl__job_set_message(struct kl__job *job, const char *fmt, ...) {
     va_end(ap);
 }
 
+void kl__job_add_message(struct kl__job *job, const char *fmt, ...) {
+    va_list ap;
+    va_start(ap, fmt);
+    pthread_mutex_lock(&job->jobs->lock);
+    size_t len = strlen(job->message) + 2;
+    if (len < sizeof(job->message)) {
+        memcpy(job->message + len - 2, "; ", 3);
+        vsnprintf(job->message + len, sizeof(job->message) - len, fmt, ap);
+    }
+    pthread_mutex_unlock(&job->jobs->lock);
+    va_end(ap);
+}
+
 void kl__job_progress(struct kl__job *job, double done) {
     job->permille = (unsigned)(1000 * KL_MAX(0.0, KL_MIN(1.0, done)));
 }

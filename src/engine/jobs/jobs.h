@@ -90,6 +90,8 @@ const _Atomic bool *kl__job_stop(const struct kl__job *job);
 bool kl__job_last_step(struct kl__job *job);
 /* Sets the job's status message. The last one is kept as the message of a completed or skipped job. */
 void kl__job_set_message(struct kl__job *job, const char *fmt, ...) KL_PRINTF(2, 3);
+/* Appends a semicolon and a remark to the job's status message, which is truncated if it becomes too long. */
+void kl__job_add_message(struct kl__job *job, const char *fmt, ...) KL_PRINTF(2, 3);
 /* Sets the job's progress, from 0 to 1. Costs one atomic store. */
 void kl__job_progress(struct kl__job *job, double done);
 /* Tracks a job's progress as rows done out of a known total. */
