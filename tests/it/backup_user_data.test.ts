@@ -118,6 +118,34 @@ test('restoring a tenant fails if the target table lacks one of its columns', as
   assert.deepEqual(await notesOf(await newServer.login('acme-1')), [[2, 'two']]);
 });
 
+test('RESTORE USER follows a renamed table, reports a dropped one, and rejects an ambiguous one', async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const [root, ada] = [server.root(), await server.createUser('ada')];
+  const create = (name: string, type = 'USER') => `CREATE TABLE ${name} (id INT PRIMARY KEY) WITH (TYPE = '${type}');`;
+  const restore = (user = 'ada') => `RESTORE USER '${user}' FROM '${backups}/renamed'`;
+  await root.all(create('chats') + create('drafts'));
+  await ada.ok('INSERT INTO chats VALUES (1)');
+  await run(server, `BACKUP DATABASE TO '${backups}/renamed'`);
+  await root.all('ALTER TABLE chats RENAME TO talks; DROP TABLE drafts');
+  for (const user of ['ada', 'a%']) {
+    await ada.ok('DELETE FROM talks WHERE TRUE');
+    assert.match(await run(server, restore(user)), /skipped the missing table default.drafts/);
+    assert.deepEqual(await ada.rows('SELECT id FROM talks'), [[1]]);
+  }
+  for (const [ddl, error] of [
+    [create('chats'), /since it was renamed to default.talks/],
+    [`DROP TABLE chats; ${create('drafts', 'SHARED')}`, /is a USER table, unlike/],
+    ['DROP TABLE drafts; ALTER TABLE talks RENAME TO drafts', /also corresponds to default.drafts/],
+  ] as const) {
+    await root.all(ddl);
+    assert.match(await run(server, restore(), 'failed'), error);
+  }
+  await run(server, `RESTORE DATABASE FROM '${backups}/renamed'`);
+  await root.ok('ALTER TABLE chats RENAME TO talks');
+  assert.match(await run(server, restore(), 'failed'), /may have been renamed to default.talks/);
+});
+
 test('a restore that resumes after a crash does not repeat the users that it has finished', async (t) => {
   const newServer = await Server.start({ env });
   t.after(() => newServer.stop());

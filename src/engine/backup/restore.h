@@ -33,6 +33,7 @@ struct kl__restore_table {
     bool with_history;
     /* the rows are copied into an existing table, so this one is not added to the catalog; set before the load */
     bool in_place;
+    uint32_t target_id; /* id of that existing table */
     /* start of the table's history and time of its last rewrite (history/history.h); 0 if not set */
     int64_t history_start_us, rewritten_us;
 };
@@ -63,6 +64,7 @@ struct kl__restore_run {
     struct kl__restore_table *tables;
     size_t n_tables, cap_tables;
     struct kl__restore_list storages;
+    struct kl__restore_list dropped; /* USER tables of the backup that are skipped because they no longer exist */
     /* definitions collected by the `visit` callback of kl__restore_find */
     struct kl__restore_list namespaces, users, tokens;
     /* Accounts that the restore creates; maps each user to its token_epoch in the backup plus 1. */
@@ -213,15 +215,22 @@ enum kl_rc kl__restore_changes(struct kl__restore_run *run, bool is_final, struc
  * has done so. `position` is the user's index in the backup; a job must pass ascending positions. */
 enum kl_rc kl__restore_activity(struct kl__restore_run *run, struct kl_slice user, size_t position, struct kl_err *err);
 
+/* ---- matching the tables of a backup with existing tables (restore_match.c) ---- */
+/* Returns true if the definition `now` is `before` or was created by altering it. */
+bool kl__restore_has_evolved(const struct kl_table *now, const struct kl_table *before);
+/* Sets in_place and target_id for run->tables, which must be all USER tables of the backup. Tables that no longer exist
+ * move to run->dropped, unless `keeps_missing` is set. Returns KL_E_EXEC if a table has no unambiguous target. */
+enum kl_rc kl__restore_match_tables(struct kl__restore_run *run, bool keeps_missing, struct kl_err *err);
+
 /* ---- restoring into existing tables (restore_in_place.c) ---- */
 struct kl__in_place {
-    struct kl_table *const *loaded;
+    const struct kl__restore_table *const *loaded;
     size_t n;
     struct kl_slice user; /* the user whose rows are replaced; empty for SHARED tables */
     /* whether the commit marks the whole job, its tables or its user as restored; see kl__restore_mark */
     enum { KL__MARK_JOB, KL__MARK_TABLES, KL__MARK_USER } mark;
 };
-/* Replaces the user's rows in the existing tables with those of the loaded tables of the same names, in one commit.
+/* Replaces the user's rows in the existing tables with those of the loaded tables, in one commit.
  * Sets *ret_rows to the number of inserted rows. Retries on conflicts, and returns KL_E_CONFLICT or KL_E_STALE_PLAN if
  * they persist. */
 enum kl_rc kl__restore_in_place(

@@ -21,8 +21,9 @@
 struct replace {
     struct kl__restore_run *run;
     const struct kl__in_place *request;
-    struct kl_table *loaded; /* the table that was loaded from the backup and whose rows are being copied */
-    uint64_t rows;           /* number of rows inserted */
+    const struct kl__restore_table *source; /* the table of the backup whose rows are being copied */
+    struct kl_table *loaded;                /* source->table */
+    uint64_t rows;                          /* number of rows inserted */
     struct kl__write write;
     struct kl__context ctx;
     struct kl__txn_command command;
@@ -46,15 +47,6 @@ struct replace {
 };
 
 /* ---- the plans ---- */
-
-static bool has_evolved_from(const struct kl_table *now, const struct kl_table *before) {
-    bool same = now->n_versions >= before->n_versions;
-    for (size_t i = 0; same && i < before->n_versions; i++) {
-        same = now->versions[i].version == before->versions[i].version &&
-               now->versions[i].created_us == before->versions[i].created_us;
-    }
-    return same;
-}
 
 /* Builds the column mapping and the statement INSERT INTO table (columns) SELECT of typed NULLs. The plan of that
  * statement is then fed with the loaded rows. */
@@ -102,10 +94,10 @@ static enum kl_rc check_has_columns(const struct kl_table *t, const struct kl_ta
     return KL_OK;
 }
 
-/* Finds the existing table with the name of r->loaded, checks that it is compatible, and binds the DELETE and INSERT
+/* Finds the existing table for r->source, checks that it is compatible, and binds the DELETE and INSERT
  * statements for it. */
 static enum kl_rc bind_plans(struct replace *r, struct kl_cat *cat, struct kl_err *err) {
-    struct kl_table *t = kl_cat_table(cat, kl_slice_str(r->loaded->ns), kl_slice_str(r->loaded->name));
+    struct kl_table *t = kl_cat_table_by_id(cat, r->source->target_id);
     struct kl_slice insert;
     if (t == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "the table was dropped while its rows were being restored");
@@ -114,7 +106,7 @@ static enum kl_rc bind_plans(struct replace *r, struct kl_cat *cat, struct kl_er
         return kl_fail(err, KL_E_EXEC, "%s is a %s table, but it was a %s table when the backup was taken",
             t->qualified.ptr, kl_table_type_name(t->type), kl_table_type_name(r->loaded->type));
     }
-    r->table = has_evolved_from(t, r->loaded) ? t : r->loaded;
+    r->table = kl__restore_has_evolved(t, r->loaded) ? t : r->loaded;
     if (r->table != t && kl_backup_info(r->run->backup)->users != NULL) {
         KL_TRY(check_has_columns(t, r->loaded, err));
     }
@@ -304,7 +296,8 @@ static enum kl_rc run_in_workspace(struct replace *r, struct kl_err *err) {
     r->w = kl__workspace_enter(r->ws);
     r->rows = 0;
     for (size_t i = 0; rc == KL_OK && i < r->request->n; i++) {
-        r->loaded = r->request->loaded[i];
+        r->source = r->request->loaded[i];
+        r->loaded = r->source->table;
         rc = replace_table(r, err);
     }
     rc = rc == KL_OK ? kl__keys_check_deferred(r->w, &r->ctx, true, err) : rc;
@@ -391,7 +384,7 @@ enum kl_rc kl__restore_in_place(
         struct replace *r = kl_xcalloc(1, sizeof(*r));
         r->run = run;
         r->request = request;
-        r->loaded = request->loaded[0];
+        r->loaded = request->loaded[0]->table;
         rc = try_once(r, err);
         *ret_rows = r->rows;
         free(r);

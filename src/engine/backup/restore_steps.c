@@ -415,6 +415,7 @@ static void run_deinit(struct kl__restore_run *run) {
     kl_backup_close(run->backup);
     free(run->tables);
     free(run->storages.items);
+    free(run->dropped.items);
     free(run->namespaces.items);
     free(run->users.items);
     free(run->tokens.items);
@@ -469,6 +470,9 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
         rc = read_activity_mark(run, err);
         rc = rc == KL_OK ? open_backup(run, stage, err) : rc;
         rc = rc == KL_OK ? steps(run, err) : rc;
+    }
+    for (size_t i = 0; rc == KL_OK && i < run->dropped.n; i++) {
+        kl__job_add_message(job, "skipped the missing table %.*s", KL_FMT(run->dropped.items[i].name));
     }
     run_deinit(run);
     kl_dir_remove(stage);

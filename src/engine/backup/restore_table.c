@@ -57,18 +57,13 @@ static void read_subject(struct job *j, const char *at) {
 
 /* ---- selecting the tables ---- */
 
-/* Returns true for the table that the job names. For RESTORE USER, returns true for every USER table that still
- * exists. */
+/* Returns true for the table that the job names. For RESTORE USER, returns true for every USER table. */
 static bool is_wanted(const struct kl__restore_run *run, const struct kl_table *t) {
     const struct job *j = KL_CONTAINER_OF(run, const struct job, run);
     if (j->name.len > 0) {
         return kl_slice_ieq_str(j->ns, t->ns) && kl_slice_ieq_str(j->name, t->name);
     }
-    struct kl_cat *cat = kl_catalog_acquire(run->engine->o.catalog);
-    const struct kl_table *now = kl_cat_table(cat, kl_slice_str(t->ns), kl_slice_str(t->name));
-    bool wanted = t->type == KL_TABLE_USER && now != NULL && now->type == KL_TABLE_USER;
-    kl_cat_release(cat);
-    return wanted;
+    return t->type == KL_TABLE_USER;
 }
 
 /* Checks that the backup has the requested table, and that the table can have the requested rows. */
@@ -153,16 +148,24 @@ static enum kl_rc put_new_table(struct job *j, struct kl_err *err) {
 
 /* ---- restoring in place ---- */
 
-static bool is_in_place(const struct job *j) {
+/* Decides which tables are restored in place, and into which existing tables. */
+static enum kl_rc find_targets(struct job *j, struct kl_err *err) {
+    if (j->name.len == 0) {
+        return kl__restore_match_tables(&j->run, false, err);
+    }
     struct kl_cat *cat = kl_catalog_acquire(j->run.engine->o.catalog);
-    bool exists = j->name.len == 0 || kl_cat_table(cat, j->ns, j->name) != NULL;
+    const struct kl_table *target = kl_cat_table(cat, j->ns, j->name);
+    if (target != NULL && j->into_name.len == 0 && j->run.n_tables > 0) {
+        j->run.tables[0].in_place = true;
+        j->run.tables[0].target_id = target->id;
+    }
     kl_cat_release(cat);
-    return j->into_name.len == 0 && exists;
+    return KL_OK;
 }
 
-static bool has_foreign_keys_now(const struct job *j, const struct kl_table *loaded) {
+static bool has_foreign_keys_now(const struct job *j, const struct kl__restore_table *loaded) {
     struct kl_cat *cat = kl_catalog_acquire(j->run.engine->o.catalog);
-    const struct kl_table *t = kl_cat_table(cat, kl_slice_str(loaded->ns), kl_slice_str(loaded->name));
+    const struct kl_table *t = kl_cat_table_by_id(cat, loaded->target_id);
     bool has = t != NULL && (t->n_foreign_keys > 0 || t->n_children > 0);
     kl_cat_release(cat);
     return has;
@@ -173,7 +176,8 @@ static bool has_foreign_keys_now(const struct job *j, const struct kl_table *loa
  * requested. */
 static enum kl_rc put_in_place(struct job *j, struct kl_err *err) {
     unsigned long long rows = 0;
-    struct kl_table **related = KL_ARENA_ARRAY(&j->run.arena, struct kl_table *, j->run.n_tables);
+    const struct kl__restore_table **related =
+        KL_ARENA_ARRAY(&j->run.arena, const struct kl__restore_table *, j->run.n_tables);
     size_t n_related = 0;
     uint64_t n = 0;
     struct kl__in_place request = {.user = j->run.user, .mark = j->name.len == 0 ? KL__MARK_TABLES : KL__MARK_JOB};
@@ -181,8 +185,8 @@ static enum kl_rc put_in_place(struct job *j, struct kl_err *err) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     for (size_t i = 0; i < j->run.n_tables; i++) {
-        struct kl_table *t = j->run.tables[i].table;
-        struct kl_slice part = j->name.len == 0 ? t->qualified : KL_SLICE_NONE;
+        const struct kl__restore_table *t = &j->run.tables[i];
+        struct kl_slice part = j->name.len == 0 ? t->table->qualified : KL_SLICE_NONE;
         bool done = false;
         if (part.len > 0) {
             KL_TRY(kl__restore_was_done(&j->run, part, &done, err));
@@ -190,7 +194,7 @@ static enum kl_rc put_in_place(struct job *j, struct kl_err *err) {
         if (!done && has_foreign_keys_now(j, t)) {
             related[n_related++] = t;
         } else if (!done) {
-            kl__job_set_message(j->run.job, "Replacing the rows of %s", t->qualified.ptr);
+            kl__job_set_message(j->run.job, "Replacing the rows of %s", t->table->qualified.ptr);
             request.loaded = &t;
             request.n = 1;
             KL_TRY(kl__restore_in_place(&j->run, &request, &n, err));
@@ -246,11 +250,12 @@ static enum kl_rc restore_table(struct kl__restore_run *run, struct kl_err *err)
         }
     }
     KL_TRY(kl__restore_find(run, is_wanted, NULL, err));
+    KL_TRY(find_targets(j, err));
     KL_TRY(check_found(j, err));
-    run->tables[0].with_history = j->into_name.len == 0 && !is_in_place(j);
+    run->tables[0].with_history = j->into_name.len == 0 && !run->tables[0].in_place;
     KL_TRY(kl__restore_load(run, err));
     KL_TRY(check_loaded(j, err));
-    if (is_in_place(j)) {
+    if (run->tables[0].in_place) {
         KL_TRY(put_in_place(j, err));
     } else {
         KL_TRY(put_new_table(j, err));

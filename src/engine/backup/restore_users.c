@@ -15,19 +15,7 @@
 
 static bool creates_missing(const struct kl__restore_run *run) { return kl_backup_info(run->backup)->users != NULL; }
 
-/* Returns true if a table with this name currently exists. Sets *ret_is_user to true if it is a USER table. */
-static bool exists_now(const struct kl__restore_run *run, const struct kl_table *t, bool *ret_is_user) {
-    struct kl_cat *cat = kl_catalog_acquire(run->engine->o.catalog);
-    const struct kl_table *now = kl_cat_table(cat, kl_slice_str(t->ns), kl_slice_str(t->name));
-    *ret_is_user = now != NULL && now->type == KL_TABLE_USER;
-    kl_cat_release(cat);
-    return now != NULL;
-}
-
-static bool is_wanted(const struct kl__restore_run *run, const struct kl_table *t) {
-    bool is_user;
-    return t->type == KL_TABLE_USER && (exists_now(run, t, &is_user) ? is_user : creates_missing(run));
-}
+static bool is_wanted(const struct kl__restore_run *run, const struct kl_table *t) { return t->type == KL_TABLE_USER; }
 
 static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
     struct kl__restore_run *run = ctx;
@@ -146,7 +134,9 @@ enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
     run->with_activity = true;
     KL_TRY(kl__restore_find(run, is_wanted, add_definition, err));
     KL_TRY(choose_users(run, err));
-    struct kl_table **existing = KL_ARENA_ARRAY(&run->arena, struct kl_table *, run->n_tables + 1);
+    KL_TRY(kl__restore_match_tables(run, creates_missing(run), err));
+    const struct kl__restore_table **existing =
+        KL_ARENA_ARRAY(&run->arena, const struct kl__restore_table *, run->n_tables + 1);
     if (existing == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
@@ -154,12 +144,11 @@ enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
         char part[PART_BYTES];
         /* Do not replace the rows of a table that an earlier run of the job created, because users may have written to
          * it since. */
-        bool is_user, was_created;
+        bool was_created;
         KL_TRY(kl__restore_was_done(run, created_part(t->table, part), &was_created, err));
-        t->in_place = !creates_missing(run) || exists_now(run, t->table, &is_user);
         t->with_history = !t->in_place;
         if (t->in_place && !was_created) {
-            existing[request.n++] = t->table;
+            existing[request.n++] = t;
         }
     }
     request.loaded = existing;
