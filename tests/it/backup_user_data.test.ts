@@ -146,6 +146,27 @@ test('RESTORE USER follows a renamed table, reports a dropped one, and rejects a
   assert.match(await run(server, restore(), 'failed'), /may have been renamed to default.talks/);
 });
 
+test('a restore into an existing table advances its sequences durably, and never moves them back', async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const [root, ada] = [server.root(), await server.createUser('ada')];
+  const restore = () => run(server, `RESTORE USER 'ada' FROM '${backups}/serial'`);
+  const next = (column: string) => ada.value(`INSERT INTO bills (note) VALUES ('') RETURNING ${column}`);
+  await root.ok("CREATE TABLE bills (n SERIAL, note TEXT) WITH (TYPE = 'USER')");
+  await ada.all("INSERT INTO bills (note) VALUES ('a'), ('b'); DELETE FROM bills WHERE n = 2");
+  await run(server, `BACKUP USER 'ada' TO '${backups}/serial'`);
+  await root.ok('ALTER TABLE bills RENAME n TO m');
+  await ada.ok("SELECT setval(pg_get_serial_sequence('bills', 'm'), 1)");
+  for (const expected of [3, 4]) {
+    await restore();
+    assert.equal(await next('m'), expected);
+  }
+  await root.all("DROP TABLE bills; CREATE TABLE bills (note TEXT, n SERIAL) WITH (TYPE = 'USER')");
+  await restore();
+  await server.restart();
+  assert.equal(await next('n'), 3);
+});
+
 test('a restore that resumes after a crash does not repeat the users that it has finished', async (t) => {
   const newServer = await Server.start({ env });
   t.after(() => newServer.stop());

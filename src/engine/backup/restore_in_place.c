@@ -8,6 +8,7 @@
  * If the table has been recreated since, or was restored and then altered differently, columns are matched by name. */
 #include "engine/backup/restore.h"
 #include "engine/dml/foreign_keys.h"
+#include "engine/shard/sequence.h"
 #include "engine/txn/txn.h"
 #include "engine/users/erasure.h"
 
@@ -220,11 +221,29 @@ static enum kl_rc copy_row(void *ctx, struct kl_slice bytes, int64_t seq, struct
     return r->write.input_rows->n < ROWS_AT_ONCE ? KL_OK : insert_rows(r, err);
 }
 
+/* Advances the partition's sequences to their positions in the backup, so that restored values are not assigned
+ * again. */
+static enum kl_rc raise_sequences(struct replace *r, const struct kl_scope *scope, struct kl_err *err) {
+    const struct kl_table *t = r->insert.plan->table;
+    for (const struct kl_column *old = r->loaded->cols; old < r->loaded->cols + r->loaded->n_cols; old++) {
+        for (size_t i = 0; old->def.kind == KL_DEFAULT_SEQUENCE && i < t->n_cols; i++) {
+            const struct kl_column *c = &t->cols[i];
+            bool matches = r->table == t ? c->id == old->id : kl_slice_ieq_str(kl_slice_str(c->name), old->name);
+            if (matches && c->def.kind == KL_DEFAULT_SEQUENCE) {
+                const struct kl__counter_ref to = {t, c, *scope}, from = {r->loaded, old, *scope};
+                KL_TRY(kl__counter_raise(r->run->engine, &to, &from, &r->w->counters, err));
+            }
+        }
+    }
+    return KL_OK;
+}
+
 /* Deletes the partition's rows, transfers the loaded files, inserts the loaded rows, and adds the completion marker. */
 static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
     const struct kl_table *t = r->loaded;
     const struct kl_scope scope = kl_table_scope(t, r->request->user, r->run->engine->user_shards);
     const struct kl__partition_at loaded = {.table = r->loaded, .scope = &scope};
+    KL_TRY(raise_sequences(r, &scope, err));
     KL_TRY(run_write(r, &r->remove, err));
     if (t->has_files) {
         KL_TRY(each_loaded_file(r, move_file, err));

@@ -222,6 +222,23 @@ enum kl_rc kl__counter_set(struct kl_engine *e, const struct kl__counter_ref *re
     return move(e, ref, own, held, &(struct position){value, is_taken}, &value, err);
 }
 
+enum kl_rc kl__counter_raise(struct kl_engine *e, const struct kl__counter_ref *ref, const struct kl__counter_ref *from,
+    struct kl__held_counters *held, struct kl_err *err) {
+    struct kl__held_counters read = {0};
+    struct kl__counter *c, *source;
+    pthread_mutex_lock(&e->counters->lock);
+    enum kl_rc rc = open_counter(e, from, &read, &source, err);
+    if (rc == KL_OK) {
+        rc = open_counter(e, ref, held, &c, err);
+    }
+    if (rc == KL_OK && (source->at.value > c->at.value || (source->at.value == c->at.value && source->at.is_taken))) {
+        c->at = source->at;
+    }
+    pthread_mutex_unlock(&e->counters->lock);
+    kl__counters_release(&read);
+    return rc;
+}
+
 enum kl_rc kl__counter_restart(struct kl_engine *e, const struct kl__counter_ref *ref, struct kl_batch *own,
     struct kl__held_counters *held, struct kl_err *err) {
     struct kl__counter *c;
