@@ -4,8 +4,9 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
-import { checkData, awaitJob, jobOf } from './lib/cold.js';
+import { checkData, awaitJob, flush, jobOf } from './lib/cold.js';
 import { CLOSE, Streams } from './lib/durable.js';
+import { uploadOk } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { Agent } from './lib/mcp.js';
 import { eventually } from './lib/random.js';
@@ -167,6 +168,42 @@ test('a restore into an existing table advances its sequences durably, and never
   assert.equal(await next('n'), 3);
 });
 
+test('a tenant keeps its history on a server that already has its tables, with other columns', async (t) => {
+  const [from, to] = await Promise.all([Server.start(), Server.start()]);
+  t.after(() => Promise.all([from.stop(), to.stop()]));
+  const create = (name: string, columns: string) =>
+    `CREATE TABLE ${name} (${columns}) WITH (TYPE = 'USER', HISTORY = '1 day');`;
+  const common = create('tags', 'tag TEXT') + create('docs', 'id INT PRIMARY KEY, f FILE');
+  await from.root().all(create('notes', 'id SMALLINT PRIMARY KEY, body TEXT') + common + create('odd', 'n INT'));
+  await to.root().all(common +
+    create('notes', 'body TEXT, n INT NOT NULL DEFAULT 7, id INT PRIMARY KEY') + create('odd', 'n INT NOT NULL'));
+  let ada = await from.createUser('ada');
+  await ada.all('INSERT INTO odd VALUES (NULL); DELETE FROM odd WHERE TRUE');
+  await uploadOk(ada, 'INSERT INTO docs VALUES (1, FILE("f"))', { f: 'content' });
+  const state = (asOf = '') => Promise.all(['id, body FROM notes', 'tag FROM tags', 'id, f FROM docs']
+    .map((query) => ada.rows(`SELECT ${query} ORDER BY 1 ${asOf}`)));
+  const steps = [];
+  for (const sql of ["INSERT INTO notes VALUES (1, 'a'), (2, 'b'), (3, 'c'); INSERT INTO tags VALUES ('x'), ('y')",
+    "UPDATE notes SET body = 'B' WHERE id = 2; UPDATE tags SET tag = 'z' WHERE tag = 'y'",
+    'DELETE FROM notes WHERE id = 1; DELETE FROM docs WHERE id = 1']) {
+    const [before, time] = [await state(), await ada.value('SELECT clock_timestamp()::TEXT')];
+    await ada.all(`BEGIN; ${sql}; COMMIT`);
+    steps.unshift({ before, time, change: await ada.value('SELECT max(change_id) FROM system.changes') });
+  }
+  await flush(from.root(), 'default.tags');
+  await run(from, `BACKUP USER 'ada' TO '${backups}/history'`);
+  assert.match(await run(to, `RESTORE USER 'ada' FROM '${backups}/history'`), /omitted 2 row change/);
+  await to.restart();
+  ada = await to.login('ada');
+  for (const { before, time, change } of steps) {
+    assert.deepEqual(await state(`AS OF '${time}'`), before);
+    await ada.ok(`UNDO ${change}`);
+    assert.deepEqual(await state(), before);
+  }
+  await to.stop();
+  assert.match(checkData(to.dataDir), /: no problems found$/);
+});
+
 test('a restore that resumes after a crash does not repeat the users that it has finished', async (t) => {
   const newServer = await Server.start({ env });
   t.after(() => newServer.stop());
@@ -280,6 +317,15 @@ test('a restore erases the rows and the history of an erased user in SHARED tabl
     await crashDuring(first, restore, 'restore.erase:1!');
     await resumeRestore(first);
     await assertErased(`${target} after a crash`);
+  }
+  // An empty table receives the history of the backup.
+  await root.all(`DROP TABLE chat.posts;
+    CREATE TABLE chat.posts (id INT PRIMARY KEY, author TEXT) WITH (OWNER_COLUMN = 'author', HISTORY = '1 day')`);
+  await run(first, `RESTORE TABLE chat.posts FROM '${backups}/chat'`);
+  const changes = await root.rows("SELECT change_id FROM system.changes WHERE tables = 'chat.posts'");
+  assert.equal(changes.length, 3);
+  for (const [id] of changes) {
+    assert.doesNotMatch(JSON.stringify(await root.rows(`SHOW CHANGE ${id}`)), /gone/);
   }
   await first.stop();
 });

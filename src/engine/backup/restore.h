@@ -28,8 +28,7 @@ struct kl__restore_table {
     struct kl_table *base;
     uint32_t old_id; /* the table's id in the data directory that was backed up; 0 if unknown */
     uint32_t file;   /* number of the table's row file; 0 if there is none */
-    /* also restore the table's history; set before the load, for a table that is added to the catalog under its own
-     * name */
+    /* also load the table's history; set before the load, unless the table is restored with INTO */
     bool with_history;
     /* the rows are copied into an existing table, so this one is not added to the catalog; set before the load */
     bool in_place;
@@ -78,6 +77,7 @@ struct kl__restore_run {
     uint64_t token;          /* random number that makes the names of restored files unique */
     uint64_t files;          /* number of segment files restored so far */
     uint64_t partitions;     /* number of partitions loaded so far */
+    uint64_t lost_versions;  /* number of history entries that did not fit the definition of an existing table */
     bool begun, published;
     bool was_done; /* an earlier run of the job has committed the completion marker */
     /* earlier runs of the job have restored the durable streams and agent calls of the users before this position in
@@ -211,9 +211,30 @@ enum kl_rc kl__restore_record(
 /* Adds the history's change records that were loaded from the backup to the history of their scopes. Call once before
  * the tables become visible, and once with `is_final` when the job ends, whatever its outcome. */
 enum kl_rc kl__restore_changes(struct kl__restore_run *run, bool is_final, struct kl_err *err);
+/* Builds the key prefix of a scope's records of the kind `id` in the staging area. */
+void kl__restore_staged_key(
+    struct kl_key *k, const struct kl__restore_run *run, const struct kl_scope *scope, uint32_t id);
+struct kl__change_record;
+/* Adds a loaded change record to the transaction `w`, or adds its tables to the existing record of that change. */
+enum kl_rc kl__restore_put_change(const struct kl__restore_run *run, struct kl__writer *w, const struct kl_scope *scope,
+    struct kl__change_record *c, struct kl_err *err);
 /* Replaces the user's durable streams and adds the missing agent calls in one commit, unless an earlier run of the job
  * has done so. `position` is the user's index in the backup; a job must pass ascending positions. */
 enum kl_rc kl__restore_activity(struct kl__restore_run *run, struct kl_slice user, size_t position, struct kl_err *err);
+
+/* ---- copying history into an existing table (restore_history.c) ---- */
+struct kl__history_copy {
+    struct kl__restore_run *run;
+    const struct kl__restore_table *source;
+    const struct kl_table *decoder; /* definition for decoding the loaded rows: `target`, or that of the backup */
+    const struct kl_table *target;
+    const struct kl_scope *scope;
+    struct kl__writer *writer;  /* the transaction that replaces the rows */
+    uint64_t n_changes, n_lost; /* out: numbers of copied changes, and of their entries that do not fit `target` */
+};
+/* Adds the loaded history of a partition to the transaction, unless the target partition has a history of its own. The
+ * target partition must have no rows. */
+enum kl_rc kl__restore_history(struct kl__history_copy *copy, struct kl_err *err);
 
 /* ---- matching the tables of a backup with existing tables (restore_match.c) ---- */
 /* Returns true if the definition `now` is `before` or was created by altering it. */

@@ -25,6 +25,8 @@ struct replace {
     const struct kl__restore_table *source; /* the table of the backup whose rows are being copied */
     struct kl_table *loaded;                /* source->table */
     uint64_t rows;                          /* number of rows inserted */
+    uint64_t lost_versions;                 /* number of history entries that do not fit their table */
+    struct kl_row_head heads[ROWS_AT_ONCE]; /* the headers that write.input_rows had in the backup */
     struct kl__write write;
     struct kl__context ctx;
     struct kl__txn_command command;
@@ -217,6 +219,7 @@ static enum kl_rc copy_row(void *ctx, struct kl_slice bytes, int64_t seq, struct
     if (rc != KL_OK) {
         return kl_fail(err, KL_E_CORRUPT, "row %lld of the backup cannot be read", (long long)seq);
     }
+    r->heads[r->write.input_rows->n] = view.head;
     KL_TRY(r->write.input_rows->sink.row(&r->write.input_rows->sink, r->vals, err));
     return r->write.input_rows->n < ROWS_AT_ONCE ? KL_OK : insert_rows(r, err);
 }
@@ -238,13 +241,25 @@ static enum kl_rc raise_sequences(struct replace *r, const struct kl_scope *scop
     return KL_OK;
 }
 
-/* Deletes the partition's rows, transfers the loaded files, inserts the loaded rows, and adds the completion marker. */
+/* Deletes the partition's rows, transfers the loaded files, inserts the loaded rows, and adds the completion marker.
+ * An empty partition also receives the loaded history. */
 static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
     const struct kl_table *t = r->loaded;
     const struct kl_scope scope = kl_table_scope(t, r->request->user, r->run->engine->user_shards);
     const struct kl__partition_at loaded = {.table = r->loaded, .scope = &scope};
     KL_TRY(raise_sequences(r, &scope, err));
     KL_TRY(run_write(r, &r->remove, err));
+    if (r->write.affected == 0) {
+        struct kl__history_copy history = {.run = r->run,
+            .source = r->source,
+            .decoder = r->table,
+            .target = r->insert.plan->table,
+            .scope = &scope,
+            .writer = r->w};
+        KL_TRY(kl__restore_history(&history, err));
+        r->write.restored_heads = history.n_changes > 0 ? r->heads : NULL;
+        r->lost_versions += history.n_lost;
+    }
     if (t->has_files) {
         KL_TRY(each_loaded_file(r, move_file, err));
         KL_TRY(each_loaded_file(r, disown_file, err));
@@ -313,7 +328,7 @@ static enum kl_rc run_in_workspace(struct replace *r, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     KL_TRY(kl__workspace_begin(r->ws, err));
     r->w = kl__workspace_enter(r->ws);
-    r->rows = 0;
+    r->rows = r->lost_versions = 0;
     for (size_t i = 0; rc == KL_OK && i < r->request->n; i++) {
         r->source = r->request->loaded[i];
         r->loaded = r->source->table;
@@ -406,6 +421,7 @@ enum kl_rc kl__restore_in_place(
         r->loaded = request->loaded[0]->table;
         rc = try_once(r, err);
         *ret_rows = r->rows;
+        run->lost_versions += rc == KL_OK ? r->lost_versions : 0;
         free(r);
     }
     return rc == KL_E_STALE_PLAN ? kl_fail(err, rc, "the table's definition kept changing; repeat the restore") : rc;

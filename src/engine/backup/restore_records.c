@@ -11,7 +11,7 @@
  *
  *   changes   are copied before the tables are published, which is safe because readers ignore unknown tables.
  *             If this server already has a change record, the new tables are added to it, and a final pass
- *             removes the tables that are not in the catalog.
+ *             removes the tables that are not in the catalog. For existing tables, see restore_history.c.
  *   calls     are copied afterwards. They are added to the existing calls, because a restore must not erase
  *             what agents have done since the backup.
  *   streams   are copied in the same commit as the calls, and replace the user's existing streams. */
@@ -33,7 +33,8 @@ static bool has_activity(const struct kl__restore_run *run) {
     return run->with_activity && info->has_user_records && info->only_namespace == NULL;
 }
 
-static void staged_key(struct kl_key *k, const struct kl__restore_run *run, const struct kl_scope *scope, uint32_t id) {
+void kl__restore_staged_key(
+    struct kl_key *k, const struct kl__restore_run *run, const struct kl_scope *scope, uint32_t id) {
     uint8_t kind = (uint8_t)id;
     kl_key_pk(k, scope, run->staging_id, kl_slice(&kind, 1));
 }
@@ -99,7 +100,7 @@ enum kl_rc kl__restore_record(
     }
     bool is_activity = x->id == KL_CALLS_ID || x->id == KL_STREAMS_ID;
     if ((x->id == KL_CHANGES_ID && run->histories.count > 0) || (is_activity && has_activity(run))) {
-        staged_key(&prefix, run, &scope, x->id);
+        kl__restore_staged_key(&prefix, run, &scope, x->id);
         return load_under(out, scope.shard, &prefix, 0, x->op, err);
     }
     return KL_OK;
@@ -155,7 +156,7 @@ struct merge {
 static enum kl_rc copy_mark(
     const struct merge *m, struct kl__writer *w, struct kl_batch *b, int64_t id, struct kl_err *err) {
     struct kl_key staged, key;
-    staged_key(&staged, m->run, m->scope, KL_CHANGES_ID);
+    kl__restore_staged_key(&staged, m->run, m->scope, KL_CHANGES_ID);
     size_t scope_bytes = staged.len - 1;
     kl__mark_key(&key, m->scope, id);
     kl_key_append(&staged, kl_slice_from(kl_key_view(&key), scope_bytes));
@@ -238,16 +239,32 @@ static enum kl_rc update_change(const struct merge *m, struct kl__writer *w, str
     return m->is_final && m->run->published ? copy_mark(m, w, b, c.id, err) : KL_OK;
 }
 
+static enum kl_rc put_change(
+    const struct merge *m, struct kl__writer *w, struct kl__shard *s, struct kl__change_record *c, struct kl_err *err) {
+    struct kl_key key;
+    kl__record_key(&key, m->scope, c->id);
+    enum kl_rc rc = kl_batch_get(s->batch, KL_CF_DEAD, kl_key_view(&key), &w->old, err);
+    if (rc == KL_E_NOT_FOUND) {
+        return m->is_final ? KL_OK : add_change(m, w, s, c, err);
+    }
+    return rc == KL_OK ? update_change(m, w, s->batch, c, err) : rc;
+}
+
+enum kl_rc kl__restore_put_change(const struct kl__restore_run *run, struct kl__writer *w, const struct kl_scope *scope,
+    struct kl__change_record *c, struct kl_err *err) {
+    const struct merge m = {.run = run, .cat = w->cat, .scope = scope};
+    return put_change(&m, w, kl__writer_shard(w, scope->shard), c, err);
+}
+
 /* Merges one change record from the staging area into the history, if it concerns a restored table. */
 static enum kl_rc merge_change(
     const struct merge *m, struct kl__writer *w, struct kl__shard *s, struct kl_iter *it, struct kl_err *err) {
     struct kl__change_record c;
-    struct kl_key key;
     size_t n = 0;
     KL_TRY(kl__record_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &w->scratch, &c, err));
     for (size_t i = 0; i < c.n_tables; i++) {
         const struct kl__restore_table *t = table_of(m->run, c.tables[i].id);
-        if (t != NULL) {
+        if (t != NULL && !t->in_place) {
             c.tables[n] = c.tables[i];
             c.tables[n++].id = t->table->id;
         }
@@ -256,12 +273,7 @@ static enum kl_rc merge_change(
     if (n == 0) {
         return KL_OK;
     }
-    kl__record_key(&key, m->scope, c.id);
-    enum kl_rc rc = kl_batch_get(s->batch, KL_CF_DEAD, kl_key_view(&key), &w->old, err);
-    if (rc == KL_E_NOT_FOUND) {
-        return m->is_final ? KL_OK : add_change(m, w, s, &c, err);
-    }
-    return rc == KL_OK ? update_change(m, w, s->batch, &c, err) : rc;
+    return put_change(m, w, s, &c, err);
 }
 
 /* Merges the next change records of m->scope from the staging area into the history. */
@@ -270,7 +282,7 @@ static enum kl_rc apply_merge(struct kl__cmd *cmd, struct kl__writer *w, struct 
     struct kl_key prefix, from;
     enum kl_rc rc = KL_OK;
     size_t n = 0;
-    staged_key(&prefix, m->run, m->scope, KL_CHANGES_ID);
+    kl__restore_staged_key(&prefix, m->run, m->scope, KL_CHANGES_ID);
     from = prefix;
     kl_key_append_be64(&from, (uint64_t)m->next_id);
     m->next_id = 0;
@@ -334,7 +346,7 @@ static enum kl_rc copy_staged(
     const struct kl_scope *scope = &a->streams.scope;
     struct kl_key prefix;
     enum kl_rc rc = KL_OK;
-    staged_key(&prefix, a->run, scope, id);
+    kl__restore_staged_key(&prefix, a->run, scope, id);
     struct kl_iter *it = open_prefix(w->engine, &prefix);
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         const struct kl_op record = {.key = kl_slice_from(kl_iter_key(it), prefix.len), .value = kl_iter_value(it)};

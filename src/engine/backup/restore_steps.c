@@ -471,6 +471,10 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
         rc = rc == KL_OK ? open_backup(run, stage, err) : rc;
         rc = rc == KL_OK ? steps(run, err) : rc;
     }
+    if (rc == KL_OK && run->lost_versions > 0) {
+        kl__job_add_message(job, "omitted %llu row change(s) from the history that do not fit the current columns",
+            (unsigned long long)run->lost_versions);
+    }
     for (size_t i = 0; rc == KL_OK && i < run->dropped.n; i++) {
         kl__job_add_message(job, "skipped the missing table %.*s", KL_FMT(run->dropped.items[i].name));
     }

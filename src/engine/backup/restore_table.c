@@ -252,7 +252,9 @@ static enum kl_rc restore_table(struct kl__restore_run *run, struct kl_err *err)
     KL_TRY(kl__restore_find(run, is_wanted, NULL, err));
     KL_TRY(find_targets(j, err));
     KL_TRY(check_found(j, err));
-    run->tables[0].with_history = j->into_name.len == 0 && !run->tables[0].in_place;
+    for (size_t i = 0; i < run->n_tables; i++) {
+        run->tables[i].with_history = j->into_name.len == 0;
+    }
     KL_TRY(kl__restore_load(run, err));
     KL_TRY(check_loaded(j, err));
     if (run->tables[0].in_place) {

@@ -2,8 +2,7 @@
  * restore of a backup made by BACKUP USER. restore.h describes the steps. Runs on the job's thread.
  *
  * In existing tables, each user's rows are replaced in one commit. If the backup was made by BACKUP USER, missing
- * accounts and tables are created first, so that a tenant can move to another server. Those tables are restored with
- * their history. */
+ * accounts and tables are created first, so that a tenant can move to another server. */
 #include "engine/backup/restore.h"
 #include "engine/ddl/ddl.h"
 #include "engine/users/erasure.h"
@@ -146,7 +145,7 @@ enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
          * it since. */
         bool was_created;
         KL_TRY(kl__restore_was_done(run, created_part(t->table, part), &was_created, err));
-        t->with_history = !t->in_place;
+        t->with_history = true;
         if (t->in_place && !was_created) {
             existing[request.n++] = t;
         }

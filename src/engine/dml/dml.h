@@ -62,6 +62,9 @@ struct kl__write {
     /* Results of all policy subqueries, computed in the query pool and owned by this struct. If NULL, the writer thread
      * evaluates the subqueries itself. */
     struct kl_sets *sets;
+    /* For a restore that continues the history of input_rows, the header that each row had in the backup; otherwise
+     * NULL. Borrowed. */
+    const struct kl_row_head *restored_heads;
     enum kl__keys_time keys;
     uint64_t affected, unchanged; /* out: numbers of rows written, and of rows that an update left unchanged */
     /* if true, the statement's result includes a notice that other users' rows were not affected

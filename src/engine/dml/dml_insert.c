@@ -1,5 +1,6 @@
 /* INSERT of rows from VALUES or from a query, including ON CONFLICT. */
 #include "engine/dml/foreign_keys.h"
+#include "engine/history/history.h"
 
 #include <stdlib.h>
 
@@ -192,8 +193,12 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
         return violation;
     }
     KL_TRY(kl__dml_check_files(d, NULL, in->vals));
-    KL_TRY(kl__dml_put_row(d, in->key, in->vals, 0, 0));
+    const struct kl_row_head *restored = d->cmd->restored_heads != NULL ? &d->cmd->restored_heads[in->row] : NULL;
+    KL_TRY(kl__dml_put_row(d, in->key, in->vals, restored != NULL ? restored->origin_seq : 0, 0));
     seq = in->vals[d->t->n_cols].i;
+    if (restored != NULL && kl__keeps_history(d->t, d->cmd->ctx->session)) {
+        KL_TRY(kl__journal_mark_restored(d->w, d->cmd->ctx->session, seq, restored->seq, d->err));
+    }
     KL_TRY(kl__index_row_added(d, in->vals, seq));
     if (d->keys != NULL) {
         KL_TRY(kl__keys_row(d, NULL, in->vals));

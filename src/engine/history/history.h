@@ -139,6 +139,10 @@ enum kl_rc kl__journal_mark_undo(
  * history restarts at this commit. */
 enum kl_rc kl__journal_mark_rewrite(
     struct kl__writer *w, const struct kl_session *s, uint32_t table, struct kl_err *err);
+/* Records that the inserted row `seq` is a copy of the version `former_seq` in a restored history. Its entry becomes an
+ * update of that version, which AS OF then finds. Call in _seq order, when no savepoint is open. */
+enum kl_rc kl__journal_mark_restored(
+    struct kl__writer *w, const struct kl_session *s, int64_t seq, int64_t former_seq, struct kl_err *err);
 /* Adds the commit's history entries to the batches of `w`. Call after the last statement, if w->journal is set. Returns
  * KL_E_TOO_LARGE if an agent's commit exceeds its limits or memory runs out. */
 enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err);

@@ -24,6 +24,10 @@ struct rewritten_table {
     struct rewritten_table *next;
     uint32_t id;
 };
+struct restored_row {
+    struct restored_row *next;
+    int64_t seq, former_seq;
+};
 struct kl__journal {
     /* the fields that are common to the commit's change records in all scopes; in an optimistic transaction, the _seq
      * values are provisional */
@@ -32,6 +36,7 @@ struct kl__journal {
     struct journal_scope *scopes; /* the scopes in which the commit has history entries */
     struct undone_change *undone;
     struct rewritten_table *rewritten;
+    struct restored_row *restored; /* in descending _seq order */
 };
 
 static enum kl_rc fail_out_of_memory(struct kl_err *err) {
@@ -128,6 +133,19 @@ enum kl_rc kl__journal_mark_rewrite(
     }
     *t = (struct rewritten_table){w->journal->rewritten, table};
     w->journal->rewritten = t;
+    return KL_OK;
+}
+
+enum kl_rc kl__journal_mark_restored(
+    struct kl__writer *w, const struct kl_session *s, int64_t seq, int64_t former_seq, struct kl_err *err) {
+    KL_ASSERT(w->kind == KL__PRIVATE);
+    KL_TRY(kl__journal_begin(w, s, err));
+    struct restored_row *r = KL_ARENA_NEW(&w->drain, struct restored_row);
+    if (r == NULL) {
+        return fail_out_of_memory(err);
+    }
+    *r = (struct restored_row){w->journal->restored, seq, former_seq};
+    w->journal->restored = r;
     return KL_OK;
 }
 
@@ -236,6 +254,36 @@ static void link_versions(const struct kl_change **recorded, const struct kl_cha
     }
 }
 
+/* Replaces the first change of each restored row, which is an INSERT, with an UPDATE of its former version. */
+static enum kl_rc link_restored(struct kl__writer *w, const struct kl_change **firsts, size_t n, struct kl_err *err) {
+    const struct restored_row *r = w->journal->restored;
+    for (size_t i = n; r != NULL && i-- > 0;) {
+        struct kl_row_head head;
+        struct kl_slice body;
+        if (firsts[i] == NULL || firsts[i]->seq != r->seq) {
+            continue;
+        }
+        KL_TRY(kl_row_split(firsts[i]->new_row, r->seq, &head, &body));
+        head.seq = r->former_seq;
+        kl_buf_clear(&w->old);
+        kl_row_put_head(&head, &w->old);
+        kl_buf_slice(&w->old, body);
+
+        struct kl_slice former = kl_arena_dup(&w->drain, kl_buf_view(&w->old));
+        struct kl_change *update = KL_ARENA_NEW(&w->drain, struct kl_change);
+        if (w->old.failed || former.ptr == NULL || update == NULL) {
+            return fail_out_of_memory(err);
+        }
+        *update = *firsts[i];
+        update->op = KL_CHANGE_UPDATE;
+        update->prev_seq = r->former_seq;
+        update->old_row = former;
+        firsts[i] = update;
+        r = r->next;
+    }
+    return KL_OK;
+}
+
 /* Rejects a commit of an agent that UNDO might be unable to roll back. An undo itself is exempt. */
 static enum kl_rc check_undoable(const struct kl__journal *j, const struct kl_change **recorded,
     const struct kl_change **firsts, size_t n, struct kl_err *err) {
@@ -286,6 +334,7 @@ enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err) {
         }
     }
     link_versions(recorded, firsts, n);
+    KL_TRY(link_restored(w, firsts, n, err));
     KL_TRY(check_undoable(j, recorded, firsts, n, err));
     j->scopes = NULL;
     j->record.id = n > 0 ? recorded[0]->seq : 0;
