@@ -20,9 +20,6 @@ target_link_libraries(bare_vectors PRIVATE kl_bench kl_types)
 add_executable(bare_hnsw bare_hnsw.c)
 target_link_libraries(bare_hnsw PRIVATE kl_bench kl_engine_index)
 
-add_executable(bare_h2o bare_h2o.c)
-target_link_libraries(bare_h2o PRIVATE kl_bench PkgConfig::H2O PkgConfig::UV Threads::Threads)
-
 # Loads the pinned DuckDB library from the same location as the server.
 target_link_libraries(duckdb_group PRIVATE ${CMAKE_DL_LIBS})
 target_include_directories(duckdb_group SYSTEM PRIVATE ${KL_DUCKDB_DIR})

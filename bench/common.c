@@ -72,13 +72,6 @@ char *kl_bench_read_line(const char *path) {
     return first;
 }
 
-void kl_bench_write_file(const char *path, const void *data, size_t len) {
-    FILE *f = fopen(path, "we");
-    if (f == NULL || fwrite(data, 1, len, f) != len || fclose(f) != 0) {
-        kl_bench_die("%s: %s", path, strerror(errno));
-    }
-}
-
 uint64_t kl_bench_number(const char *option, const char *text, uint64_t min, uint64_t max) {
     char *end;
     errno = 0;

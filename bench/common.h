@@ -17,8 +17,6 @@ void *kl_bench_alloc(size_t size); /* Returns zeroed memory, or exits if the all
 char *kl_bench_read_line(const char *path);
 /* Returns all nonempty lines of a file, and exits if there are none. The caller frees each line and the array. */
 char **kl_bench_read_lines(const char *path, size_t *ret_count);
-/* Writes `data` to a file, replacing its contents. Exits on failure. */
-void kl_bench_write_file(const char *path, const void *data, size_t len);
 
 /* Parses the value of a command-line option as an unsigned integer. Exits unless it is between `min` and `max`. */
 uint64_t kl_bench_number(const char *option, const char *text, uint64_t min, uint64_t max);

@@ -38,7 +38,7 @@ struct config {
     uint64_t stride, requests; /* requests is the limit per connection, or 0 for a timed run */
     char **tokens;
     size_t n_tokens;
-    const char *table, *sql, *row, *body, *path, *expect, *save, *json;
+    const char *table, *sql, *row, *body, *path, *expect, *json;
 };
 
 struct conn {
@@ -144,10 +144,6 @@ static void record_response(struct conn *c, const struct kl_bench_response *r, u
     } else if (c->sent_ns >= measure_from_ns) {
         kl_bench_samples_add(&samples, now - c->sent_ns);
         responses++;
-    }
-    if (cfg.save != NULL) {
-        kl_bench_write_file(cfg.save, body, r->body_len);
-        cfg.save = NULL;
     }
     last_head_len = r->head_len;
     last_body_len = r->body_len;
@@ -267,9 +263,9 @@ int main(int argc, char **argv) {
         KL_BENCH_NUMBER("first-id", &cfg.first_id, 1, 1000000000000000000ULL),
         KL_BENCH_LINES("tokens", &cfg.tokens, &cfg.n_tokens), KL_BENCH_TEXT("table", &cfg.table),
         KL_BENCH_TEXT("body", &cfg.body), KL_BENCH_TEXT("path", &cfg.path), KL_BENCH_TEXT("expect", &cfg.expect),
-        KL_BENCH_TEXT("save-response", &cfg.save), KL_BENCH_TEXT("json", &cfg.json),
-        KL_BENCH_INT("pid", &cfg.pid, 1, 1 << 30), KL_BENCH_INT("while", &cfg.while_pid, 1, 1 << 30),
-        KL_BENCH_TEXT("sql", &cfg.sql), KL_BENCH_TEXT("row", &cfg.row), KL_BENCH_INT("repeat", &cfg.repeat, 1, 100000),
+        KL_BENCH_TEXT("json", &cfg.json), KL_BENCH_INT("pid", &cfg.pid, 1, 1 << 30),
+        KL_BENCH_INT("while", &cfg.while_pid, 1, 1 << 30), KL_BENCH_TEXT("sql", &cfg.sql),
+        KL_BENCH_TEXT("row", &cfg.row), KL_BENCH_INT("repeat", &cfg.repeat, 1, 100000),
         KL_BENCH_NUMBER("stride", &cfg.stride, 0, 1000000000000ULL),
         KL_BENCH_NUMBER("requests", &cfg.requests, 1, 1000000000), {0}};
     kl_bench_options(argc, argv, options);

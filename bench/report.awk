@@ -58,7 +58,6 @@ function table(    c) {
         if (!has(m ".kalamdb")) continue
         printf "\nSELECT by primary key, %d rows, %s\n", row_count, labels[c]
         speed("KalamDB, SQL text over HTTP", m ".kalamdb")
-        speed("bare h2o, the same response", m ".bare-h2o")
         speed("PostgreSQL, prepared", m ".postgresql")
     }
     sql_table()
@@ -359,7 +358,6 @@ function targets_table() {
     print "\nTargets"
     if (has("insert64.kalamdb")) target("INSERT, 64 clients: throughput vs. PostgreSQL", median("insert64.kalamdb", "throughput") / median("insert64.postgresql", "throughput"), ">=", 1.3, "x")
     if (has("insert1.kalamdb")) target("INSERT, 1 client: p50 vs. PostgreSQL", median("insert1.kalamdb", "p50_us") / median("insert1.postgresql", "p50_us"), "<=", 2, "x")
-    if (has("select64.kalamdb")) target("SELECT, 64 clients: throughput vs. bare h2o", median("select64.kalamdb", "throughput") / median("select64.bare-h2o", "throughput"), ">=", 0.75, "x")
     if (has("select1core.kalamdb")) target("SELECT, 1 client, one core: p50 vs. PostgreSQL", ratio("select1core.kalamdb", "select1core.postgresql", "p50_us"), "<=", 2, "x")
     sql_targets()
     live_targets()

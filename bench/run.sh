@@ -61,7 +61,7 @@ server=$build/kalamdb-server
 
 for program in "$server" "$build/kalam" "$build/tests/unit/unit" \
     "$bin"/{kl_load,kl_live_bench,kl_fanout,kl_idle,kl_subs,kl_snapshot,kl_startup,kl_bench_setup} \
-    "$bin"/{redis_live,bare_h2o,bare_fanout,duckdb_group,kl_chat,store_compact}; do
+    "$bin"/{redis_live,bare_fanout,duckdb_group,kl_chat,store_compact}; do
     if [ ! -x "$program" ]; then
         echo "$program is missing: run make bench to build it" >&2
         exit 1
@@ -229,7 +229,7 @@ insert_kalamdb() { # CLIENTS SECONDS
 # pin_to_cores CORES: restricts the servers, PostgreSQL's future processes and this script's children to these cores.
 pin_to_cores() {
     local pid
-    for pid in "$server_pid" "$bare_pid" "$(head -1 "$pg_dir/data/postmaster.pid")" $$; do
+    for pid in "$server_pid" "$(head -1 "$pg_dir/data/postmaster.pid")" $$; do
         taskset -acp "$1" "$pid" >/dev/null
     done
 }
@@ -316,11 +316,6 @@ if want insert; then
 fi
 
 if want select; then
-    # The bare server returns exactly the same response as KalamDB.
-    load_select --port "$port" --connections 1 --duration-ms 100 --save-response "$work/response" >/dev/null
-    "$bin/bare_h2o" --answer "$work/response" --loops "$cores" >"$work/bare" &
-    bare_pid=$!
-    wait_for_bare
     # Warm up KalamDB, which caches a row when it is read. PostgreSQL has had the table in its buffers since loading it.
     load_select --port "$port" --connections 64 --duration-ms $((rows / 10)) >/dev/null
     all_cores=$(taskset -cp $$ | sed 's/.*: //')
@@ -331,17 +326,12 @@ if want select; then
         progress "SELECT by primary key, $clients client(s)$([ "$kind" = "$clients" ] || echo ', all on one core')"
         [ "$kind" = "$clients" ] || pin_to_cores 0
         kalamdb() { select_from kalamdb "$port" "$server_pid" "$kind" "$time"; }
-        peers() {
-            select_from bare-h2o "$bare_port" "$bare_pid" "$kind" "$time"
-            run "select$kind.postgresql" measure_postgres select "$clients" -T "$time"
-        }
+        peers() { run "select$kind.postgresql" measure_postgres select "$clients" -T "$time"; }
         for round in $(seq "$rounds"); do
             alternate "$round" kalamdb peers
         done
     done
     pin_to_cores "$all_cores"
-    stop_process "$bare_pid"
-    bare_pid=
 fi
 
 if want page || want join; then

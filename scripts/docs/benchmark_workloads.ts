@@ -49,7 +49,6 @@ const tail: Metric = { key: 'p99_us', unit: 'µs', label: 'p99 latency', better:
 
 export const KALAMDB: System = { id: 'kalamdb', label: 'KalamDB' };
 const postgresql: System = { id: 'postgresql', label: 'PostgreSQL' };
-const h2o: System = { id: 'bare-h2o', label: 'HTTP server only', reference: true };
 const writers: System[] = [
   postgresql, { id: 'redis-set', label: 'Redis SET' }, { id: 'redis-xadd', label: 'Redis XADD' },
 ];
@@ -105,17 +104,17 @@ export const SECTIONS: Record<string, Workload[]> = {
   Reads: [
     {
       run: 'sql', part: 'select64', title: 'Key lookup with 64 clients', metrics: [statements],
-      baselines: [postgresql, h2o],
+      baselines: [postgresql],
       description: 'Each client selects one of 100,000 rows at a time, by a random primary key.',
-      caveat: "Both servers read from memory. The reference is KalamDB's HTTP library with a constant response.",
+      caveat: 'Both servers read from memory.',
     },
     {
-      run: 'sql', part: 'select1', title: 'Key lookup with one client', metrics: [median], baselines: [postgresql, h2o],
+      run: 'sql', part: 'select1', title: 'Key lookup with one client', metrics: [median], baselines: [postgresql],
       description: 'One client selects one of 100,000 rows at a time, by a random primary key.',
       caveat: 'Waking an idle core can take longer than the query, so this result depends on the scheduler.',
     },
     {
-      run: 'sql', part: 'select1core', title: 'Key lookup on one core', metrics: [median], baselines: [postgresql, h2o],
+      run: 'sql', part: 'select1core', title: 'Key lookup on one core', metrics: [median], baselines: [postgresql],
       description: 'This is the previous workload with the client and the server pinned to the same core.',
     },
     {
