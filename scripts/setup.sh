@@ -5,7 +5,8 @@
 #   build/deps/bin       Node and npm, pinned by scripts/nodes; they build the console and run the tests
 #   build/deps/duckdb    DuckDB's library and header, pinned by scripts/duckdb
 #   build/deps/usearch   the vector index library, compiled from the source that scripts/usearch pins
-#   build/deps/raft      libraft, pinned by scripts/raft
+#   build/deps/raft      libraft, a static library from the release that scripts/debian.sources names
+#   build/deps/llhttp    llhttp, a static library from the same release
 #   ui/node_modules      the console's build tools; a link into build/deps
 #   docs/node_modules    the generator of the documentation site, if LIST includes "docs"; a link into build/deps
 #   node_modules         the npm packages of the tests, if LIST includes "test"; a link into build/deps
@@ -101,30 +102,29 @@ install_usearch() {
     mark_done usearch scripts/usearch/package-lock.json
 }
 
-# get_raft DIRECTORY: downloads and unpacks the pinned libraft-dev there. It does not modify the system or need root.
-get_raft() {
-    local get=(apt-get -qq -o Acquire::Retries=3 -o APT::Sandbox::User=root -o Dir::State::status=/var/lib/dpkg/status
-        -o "Dir::Etc::SourceList=$PWD/scripts/raft/debian.sources" -o Dir::Etc::SourceParts=-
-        -o "Dir::State=$PWD/$1" -o "Dir::Cache=$PWD/$1")
-    mkdir -p "$1/lists/partial" "$1/archives/partial"
-    "${get[@]}" update
-    (cd "$1" && "${get[@]}" download libraft-dev)
-    (cd "$1" && sha256sum --quiet --ignore-missing --check "$OLDPWD/scripts/raft/sha256")
-    dpkg-deb --extract "$1"/libraft-dev_*.deb "$1"
-}
-
-install_raft() {
-    local new=$deps/raft-package
-    is_done raft scripts/raft/* && [ -e "$deps/raft/libraft.a" ] && return
-    rm -rf "$new" "$deps/raft"
-    mkdir -p "$new" "$deps/raft"
-    case "$(dpkg-query -W -f '${Version}' libraft-dev 2>/dev/null)" in
-    0.22.1-*) ln -s /usr "$new/usr" ;; # Debian 13 ships this version
-    *) get_raft "$new" ;;
-    esac
-    cp "$new"/usr/include/raft.h "$new"/usr/lib/*/libraft.a "$new"/usr/share/doc/libraft-dev/copyright "$deps/raft/"
+# Downloads and unpacks libraft and llhttp, without modifying the system. apt verifies them with Debian's signature. A
+# hash would stop matching when Debian publishes a fix, so only the release is pinned, which fixes their interfaces.
+install_static_libraries() {
+    local name new=$PWD/$deps/debian-packages
+    local get=(apt-get -qq -o Acquire::Retries=3 -o Acquire::Languages=none -o APT::Sandbox::User=root
+        -o "Dir::Etc::SourceList=$PWD/scripts/debian.sources" -o Dir::Etc::SourceParts=-
+        -o "Dir::State=$new" -o "Dir::State::status=$new/status" -o "Dir::Cache=$new")
+    is_done static scripts/debian.sources && [ -e "$deps/raft/libraft.a" ] && [ -e "$deps/llhttp/libllhttp.a" ] &&
+        return
     rm -rf "$new"
-    mark_done raft scripts/raft/*
+    mkdir -p "$new/lists/partial" "$new/archives/partial"
+    touch "$new/status"
+    "${get[@]}" update
+    (cd "$new" && "${get[@]}" download libraft-dev libllhttp-dev)
+    for name in raft llhttp; do
+        dpkg-deb --extract "$new/lib$name-dev"_*.deb "$new"
+        rm -rf "${deps:?}/$name"
+        mkdir "$deps/$name"
+        cp "$new/usr/include/$name.h" "$new"/usr/lib/*/"lib$name.a" "$new/usr/share/doc/lib$name-dev/copyright" \
+            "$deps/$name/"
+    done
+    rm -rf "$new"
+    mark_done static scripts/debian.sources
 }
 
 # install_root_packages STAMP [OPTION...]: installs node_modules. The stamp "npm" marks a complete installation.
@@ -170,7 +170,7 @@ install_node
 export PATH=$PWD/$deps/bin:$PATH
 install_duckdb
 install_usearch
-install_raft
+install_static_libraries
 install_ui_packages
 case " $* " in *" test "*) install_root_packages npm ;; esac
 case " $* " in *" docs "*) install_docs_packages ;; esac
