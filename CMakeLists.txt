@@ -28,7 +28,6 @@ endif()
 
 include(cmake/kalamdb.cmake)
 find_package(PkgConfig REQUIRED)
-pkg_check_modules(H2O REQUIRED IMPORTED_TARGET libh2o)
 pkg_check_modules(UV REQUIRED IMPORTED_TARGET libuv)
 pkg_check_modules(JANSSON REQUIRED IMPORTED_TARGET jansson)
 pkg_check_modules(CURL REQUIRED libcurl)
@@ -38,12 +37,14 @@ find_package(OpenSSL 3 REQUIRED)
 find_package(ZLIB REQUIRED)
 find_package(Threads REQUIRED)
 
-# The pinned DuckDB header and library. scripts/setup.sh installs these and the next two dependencies.
+# The pinned DuckDB header and library. scripts/setup.sh installs these and the next three dependencies.
 set(KL_DUCKDB_DIR "${CMAKE_SOURCE_DIR}/build/deps/duckdb" CACHE PATH "Directory that contains duckdb.h and libduckdb.so")
 # The vector index library, which the server loads on first use.
 set(KL_USEARCH_DIR "${CMAKE_SOURCE_DIR}/build/deps/usearch" CACHE PATH "Directory that contains libusearch.so")
 # The Raft state machine, which is linked into every program that uses src/cluster/.
 set(KL_RAFT_DIR "${CMAKE_SOURCE_DIR}/build/deps/raft" CACHE PATH "Directory that contains raft.h and libraft.a")
+# The parser of HTTP requests.
+set(KL_LLHTTP_DIR "${CMAKE_SOURCE_DIR}/build/deps/llhttp" CACHE PATH "Directory that contains llhttp.h and libllhttp.a")
 # Programs in the build directory load DuckDB and usearch from here. Installed programs have their own directory.
 set(CMAKE_BUILD_RPATH "${KL_DUCKDB_DIR};${KL_USEARCH_DIR}")
 

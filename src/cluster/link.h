@@ -10,7 +10,7 @@
 
 #include <openssl/ssl.h>
 
-#define KL__PROTOCOL 1
+#define KL__PROTOCOL 2    /* version 1 forwarded HTTP requests without TLS */
 #define KL__NODE_MAX 1023 /* highest node id; also the mask that extracts the node id from a Raft id */
 #define KL__PEERS_MAX 8
 #define KL__ADDRESS_MAX 255

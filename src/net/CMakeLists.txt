@@ -2,7 +2,7 @@
 # all of them. scripts/layers.ts enforces this.
 set(folders parts)
 
-# The code that does not need h2o. Unit tests and fuzz targets link only this library.
+# The code that needs no server. Unit tests and fuzz targets link only this library.
 file(GLOB parts CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/parts/*.c)
 add_library(kl_net_parts STATIC ${parts})
 target_include_directories(kl_net_parts PUBLIC ${CMAKE_SOURCE_DIR}/src)
@@ -31,4 +31,4 @@ set_source_files_properties(openapi.c PROPERTIES COMPILE_DEFINITIONS KL_OPENAPI=
     OBJECT_DEPENDS ${CMAKE_SOURCE_DIR}/api/openapi.json)
 target_include_directories(kl_net PUBLIC ${CMAKE_SOURCE_DIR}/src)
 target_link_libraries(kl_net PUBLIC kl_net_parts kl_pg kl_mcp kl_live kl_engine kl_oidc kl_auth kl_websocket kl_http kl_messages kl_types kl_os kl_base
-    PkgConfig::H2O PkgConfig::UV ZLIB::ZLIB OpenSSL::SSL)
+    PkgConfig::UV ZLIB::ZLIB OpenSSL::SSL)

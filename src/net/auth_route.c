@@ -314,7 +314,7 @@ void kl_net__auth_me(struct kl_net__request *r) {
  * and DNS rebinding can point any host name there. A local request must therefore use an IP address or "localhost" as
  * its host. */
 static bool is_same_origin(const struct kl_net__request *r) {
-    struct kl_slice origin = r->headers.origin, host = kl_net__slice(r->req->authority);
+    struct kl_slice origin = r->headers.origin, host = r->head.host;
     const char *const known = r->loop->net->o.public_origin;
     const char *sep = origin.len ? memmem(origin.ptr, origin.len, "://", 3) : NULL;
     struct kl_ip ip;

@@ -261,8 +261,7 @@ enum kl_rc kl_net__check_caller(struct kl_exec *x) {
     if (r->session.agent) {
         return kl_agent_check(r->loop->net->o.tokens, r->session.agent, &x->err);
     }
-    /* The token can no longer be checked, because it was stored in h2o's request, which has been released. */
-    if (!r->req) {
+    if (!r->conn) {
         return kl_fail(&x->err, KL_E_CANCELLED, "the request was canceled");
     }
     return r->token.ptr ? kl_net__check_token(r->loop, r->token, r->local, &r->arena, &identity, &x->err) : KL_OK;
@@ -316,7 +315,7 @@ static void reject_agent(struct kl_net__request *r, enum kl_rc rc) {
 /* Cancels the reading of an agent's body if its token has been dropped. A partly received body is charged to the user,
  * who must be able to reclaim that memory with DROP TOKEN. */
 static void watch_body(struct kl_net__request *r, int64_t now_ns) {
-    if (r->req && kl_net__conn_of(r)->body.reader == r &&
+    if (r->body.out &&
         kl_rc_http_status(kl_agent_check(r->loop->net->o.tokens, r->session.agent, &r->exec.err)) == 401) {
         r->on_watch = NULL;
         kl_net__add_challenge(r, 0);

@@ -1,6 +1,6 @@
 /* POST /v1/api/copy?sql=COPY…: the statement is in the URL, and the body, which may have any length, holds the rows.
  *
- * The body is read in pieces, as fast as the engine consumes it (body.c). A compressed or short body is held in memory
+ * The body is read in pieces, as fast as the engine consumes it. A compressed or short body is held in memory
  * as a whole. The caller's login is checked for every piece, because the transfer may outlast the token. */
 #include "net/internal.h"
 
@@ -15,7 +15,7 @@ struct copying {
     bool is_streamed;
 };
 
-static struct copying *of_feed(struct kl_feed *f) { return H2O_STRUCT_FROM_MEMBER(struct copying, feed, f); }
+static struct copying *of_feed(struct kl_feed *f) { return KL_CONTAINER_OF(f, struct copying, feed); }
 
 static enum kl_rc check_login(struct copying *c, struct kl_err *err) {
     if (!c->login) {
@@ -33,7 +33,7 @@ static enum kl_rc check_login(struct copying *c, struct kl_err *err) {
 static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
     struct copying *c = of_feed(r->exec.feed);
     struct kl_err err = {0};
-    const struct kl_net__body *body = &kl_net__conn_of(r)->body;
+    const struct kl_net__body *body = &r->body;
     bool last = rc == KL_OK && !body->has_more;
     if (c->length > 0) {
         atomic_store(&c->feed.percent, (int)((c->length - body->left) * 100 / c->length));
@@ -50,7 +50,7 @@ static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
 static void read_text(struct kl_feed *f, struct kl_buf *out) {
     struct copying *c = of_feed(f);
     struct kl_err err = {0};
-    if (!c->r->req) {
+    if (!c->r->conn) {
         f->take(f, false, kl_fail(&err, KL_E_CANCELLED, "the client has disconnected"), &err);
     } else if (c->is_streamed && c->r->loop->phase != KL_NET_SERVING) {
         /* abort a streamed COPY at shutdown; a client that sent an Idempotency-Key can resume it after the restart */
@@ -66,12 +66,7 @@ static void read_text(struct kl_feed *f, struct kl_buf *out) {
     }
 }
 
-static void stop_text(struct kl_feed *f) {
-    struct copying *c = of_feed(f);
-    if (c->r->req) {
-        kl_net__body_stop(c->r);
-    }
-}
+static void stop_text(struct kl_feed *f) { kl_net__body_stop(of_feed(f)->r); }
 
 static void on_copied(struct kl_exec *x) {
     struct copying *c = of_feed(x->feed);
@@ -105,8 +100,8 @@ static enum kl_rc prepare(struct copying *c, struct kl_err *err) {
         return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"percent\" must be an integer from 0 to 100");
     }
     KL_TRY(kl_net__use_namespace(r, text_param(r, "namespace_id"), err));
-    c->is_streamed = kl_net__conn_of(r)->body.has_more;
-    c->length = c->is_streamed && !percent.ptr ? kl_net__conn_of(r)->body.left : 0;
+    c->is_streamed = r->body.has_more;
+    c->length = c->is_streamed && !percent.ptr ? r->body.left : 0;
     int initial_percent = -1;
     if (percent.ptr) {
         initial_percent = (int)client_percent;

@@ -3,7 +3,7 @@
  * Reading may block on a disk or a network. A query pool thread therefore reads one chunk, the event loop sends it, and
  * the next chunk is read once the previous one has been written:
  *
- *   loop: authenticate -> pool: open, read -> loop: send -> (h2o: proceed) -> pool: read -> loop: send ...
+ *   loop: authenticate -> pool: open, read -> loop: send -> (written) -> pool: read -> loop: send ...
  *
  * The request is held while a pool thread reads. If the client disconnects in the meantime, the loop notices it
  * afterward.
@@ -57,17 +57,16 @@ static void post_read(struct kl_net__download *d, void (*run)(struct kl_task *t)
 
 static void send_chunk(struct kl_net__download *d) {
     struct kl_net__request *r = d->r;
-    h2o_iovec_t body = h2o_iovec_init(r->out.data, r->out.len);
     bool last = d->at == d->end || !d->wants_body;
     if (last) {
         close_source(d);
     }
-    h2o_send(r->req, &body, body.len > 0 && d->wants_body, last ? H2O_SEND_STATE_FINAL : H2O_SEND_STATE_IN_PROGRESS);
+    kl_net__send(r, kl_buf_view(&r->out), last);
 }
 
 /* Releases the request after a pool task. Returns false if the client has disconnected; `d` has then been freed. */
 static bool release_download(struct kl_net__download *d) {
-    if (!d->r->req) {
+    if (!d->r->conn) {
         close_source(d);
     }
     return kl_net__request_release(d->r);
@@ -84,7 +83,7 @@ static void on_chunk(struct kl_task *t) {
         /* Abort the response. A client that is still connected detects the truncation from Content-Length. */
         kl_log_warn("net", "request %s: a download ended early: %s", d->r->id, d->r->exec.err.msg);
         close_source(d);
-        h2o_send(d->r->req, NULL, 0, H2O_SEND_STATE_ERROR);
+        kl_net__conn_abort(d->r->conn);
     }
 }
 
@@ -95,16 +94,11 @@ static void run_chunk(struct kl_task *t) {
     kl_loop_post(d->r->loop->loop, t);
 }
 
-static void proceed(h2o_generator_t *g, h2o_req_t *req) {
-    (void)req;
-    post_read(KL_CONTAINER_OF(g, struct kl_net__download, generator), run_chunk);
-}
+static void on_sent(struct kl_net__request *r) { post_read(r->download, run_chunk); }
 
-static void stop(h2o_generator_t *g, h2o_req_t *req) {
-    struct kl_net__download *d = KL_CONTAINER_OF(g, struct kl_net__download, generator);
-    (void)req;
-    if (!d->r->busy) { /* if a pool task is running, release_download closes the source later */
-        close_source(d);
+static void on_undelivered(struct kl_net__request *r) {
+    if (!r->busy) { /* if a pool task is running, release_download closes the source later */
+        close_source(r->download);
     }
 }
 
@@ -127,8 +121,10 @@ static void start_sending(struct kl_net__download *d) {
         return;
     }
     const char *type = d->source->describe(d);
-    d->generator = (h2o_generator_t){proceed, stop};
-    kl_net__start_response(r, d->is_partial ? 206 : 200, type, d->end - first, &d->generator);
+    r->download = d;
+    r->on_sent = on_sent;
+    r->on_undelivered = on_undelivered;
+    kl_net__start_response(r, d->is_partial ? 206 : 200, type, d->end - first);
     send_chunk(d);
 }
 

@@ -1,5 +1,5 @@
 /* Forwarding of requests that only the cluster's leader can run. The request is sent unchanged, and the leader's
- * response is relayed to the client.
+ * response is relayed to the client. The connection between the nodes always uses TLS (tls.c).
  *
  * The node that receives the request applies the limits of the client's address. The leader checks the credentials,
  * because this node may not know the latest ones yet. The X-Kalam-Forwarded header identifies the client. It is signed
@@ -21,6 +21,7 @@
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 #define RETRY_MS 50
 #define WATCH_MS 250
@@ -51,9 +52,6 @@ void kl_net__forward_init(struct kl_net *n) {
     if (!kl_engine_cluster(n->o.engine)) {
         return;
     }
-    n->tls = SSL_CTX_new(TLS_client_method());
-    KL_ASSERT(n->tls && SSL_CTX_set_default_verify_paths(n->tls) == 1);
-    SSL_CTX_set_verify(n->tls, SSL_VERIFY_PEER, NULL);
     static const char purpose[] = "kalamdb requests between members";
     unsigned len = 32;
     for (size_t i = 0; i < KL_LEN(n->member_keys); i++) {
@@ -76,8 +74,8 @@ static void sign(const struct kl_net__request *r, const uint8_t key[32], struct 
     struct kl_slice credentials = uses_root_token(r) ? KL_SLICE_NONE : r->headers.authorization;
     struct kl_buf text = {0};
     unsigned len = 32;
-    kl_buf_printf(&text, "%.*s\n%.*s %.*s\n%.*s\n%.*s", KL_FMT(claim), KL_FMT(kl_net__slice(r->req->method)),
-        KL_FMT(kl_net__slice(r->req->path)), KL_FMT(credentials), KL_FMT(kl_net__header(r, "cookie")));
+    kl_buf_printf(&text, "%.*s\n%.*s %.*s\n%.*s\n%.*s", KL_FMT(claim), KL_FMT(r->head.method), KL_FMT(r->head.target),
+        KL_FMT(credentials), KL_FMT(kl_net__header(r, "cookie")));
     KL_ASSERT(
         !text.failed && HMAC(EVP_sha256(), key, 32, (const unsigned char *)text.data, text.len, ret, &len) != NULL);
     kl_buf_deinit(&text);
@@ -137,7 +135,7 @@ bool kl_net__verify_forwarded(struct kl_net__request *r) {
 static bool is_forwarded_header(struct kl_slice name) {
     static const char *const own[] = {"connection", "keep-alive", "content-length", "transfer-encoding", "expect", "te",
         "trailer", "upgrade", "accept-encoding", "forwarded", "x-forwarded-for", "x-forwarded-proto", "x-real-ip",
-        "x-request-id", "x-kalam-forwarded", "x-kalam-length", "x-kalam-transfers"};
+        "x-request-id", "x-kalam-forwarded", "host"};
     for (size_t i = 0; i < KL_LEN(own); i++) {
         if (kl_slice_ieq_str(name, own[i])) {
             return false;
@@ -150,18 +148,17 @@ static bool is_forwarded_header(struct kl_slice name) {
  * the body. */
 static void put_head(struct kl_net__forward *f) {
     const struct kl_net__request *r = f->r;
-    const h2o_headers_t *all = &r->req->headers;
     kl_buf_clear(&f->head);
-    kl_buf_printf(&f->head, "%.*s %.*s HTTP/1.1\r\nhost: %.*s\r\nx-request-id: %s\r\nx-kalam-forwarded: ",
-        KL_FMT(kl_net__slice(r->req->method)), KL_FMT(kl_net__slice(r->req->path)),
-        KL_FMT(kl_net__slice(r->req->authority)), r->id);
+    kl_buf_printf(&f->head,
+        "%.*s %.*s HTTP/1.1\r\nhost: %.*s\r\nx-request-id: %s\r\nx-kalam-forwarded: ", KL_FMT(r->head.method),
+        KL_FMT(r->head.target), KL_FMT(r->head.host), r->id);
     put_claim(r, &f->head);
-    for (size_t i = 0; i < all->size; i++) {
-        struct kl_slice name = kl_net__slice(*all->entries[i].name);
+    for (size_t i = 0; i < r->head.n_headers; i++) {
+        struct kl_slice name = r->head.headers[i].name;
         bool left_out = (r->forward_body.ptr && kl_slice_ieq_str(name, "content-encoding")) ||
                         (uses_root_token(r) && kl_slice_ieq_str(name, "authorization"));
         if (is_forwarded_header(name) && !left_out) {
-            kl_buf_printf(&f->head, "\r\n%.*s: %.*s", KL_FMT(name), KL_FMT(kl_net__slice(all->entries[i].value)));
+            kl_buf_printf(&f->head, "\r\n%.*s: %.*s", KL_FMT(name), KL_FMT(r->head.headers[i].value));
         }
     }
     if (f->call.more) {
@@ -175,9 +172,7 @@ static void put_head(struct kl_net__forward *f) {
  * read is stopped first, because on_piece uses this state. */
 static bool end(struct kl_net__forward *f) {
     struct kl_net__request *r = f->r;
-    if (r->req) {
-        kl_net__body_stop(r);
-    }
+    kl_net__body_stop(r);
     kl_buf_deinit(&f->head);
     kl_buf_deinit(&f->piece);
     kl_loop_cancel(r->loop->loop, &f->again);
@@ -205,7 +200,7 @@ static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
         fail_forward(f, rc, &err);
         return;
     }
-    bool last = !kl_net__conn_of(r)->body.has_more;
+    bool last = !r->body.has_more;
     size_t n = f->piece.len - CHUNK_HEAD;
     if (n == 0) {
         kl_buf_clear(&f->piece);
@@ -220,7 +215,7 @@ static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
 }
 
 static void send_more(struct kl_net__call *c) {
-    struct kl_net__forward *f = H2O_STRUCT_FROM_MEMBER(struct kl_net__forward, call, c);
+    struct kl_net__forward *f = KL_CONTAINER_OF(c, struct kl_net__forward, call);
     f->begun = true;
     kl_buf_clear(&f->piece);
     kl_buf_append(&f->piece, "00000000\r\n", CHUNK_HEAD);
@@ -255,17 +250,18 @@ static bool is_gone(const struct kl_cluster_state *s, uint16_t node) {
 /* Periodically abandons the forwarding attempts whose target node is gone (see is_gone). They complete through the
  * f->again timer, because the list of held requests must not change during the iteration. */
 static void watch(struct kl_task *t) {
-    struct kl_net__loop *l = H2O_STRUCT_FROM_MEMBER(struct kl_net__loop, forward_watch.task, t);
+    struct kl_net__loop *l = KL_CONTAINER_OF(t, struct kl_net__loop, forward_watch.task);
     struct kl_cluster_state s;
     kl_cluster_state(kl_engine_cluster(l->net->o.engine), &s);
     l->watches_forwards = false;
     for (struct kl_net__link *at = l->held.next; at != &l->held; at = at->next) {
-        struct kl_net__forward *f = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, link, at)->forward;
+        struct kl_net__forward *f = KL_CONTAINER_OF(at, struct kl_net__request, link)->forward;
         if (!f || !f->target || f->cancelled) {
             continue;
         }
         l->watches_forwards = true;
         if (is_gone(&s, f->target)) {
+            kl_net__body_stop(f->r);
             kl_net__call_cancel(&f->call);
             kl_loop_cancel(l->loop, &f->again);
             kl_loop_post_later(l->loop, &f->again, 0);
@@ -284,8 +280,7 @@ static void start_watch(struct kl_net__loop *l) {
     }
 }
 
-/* Sends the request to the leader or to the named node. Retries later if no leader is known, and refuses to send a
- * password or root privileges over an unencrypted network connection. */
+/* Sends the request to the leader or to the named node. Retries later if no leader is known. */
 static void send_to_leader(struct kl_net__forward *f) {
     struct kl_cluster_state s;
     struct kl_err err = {0};
@@ -309,24 +304,6 @@ static void send_to_leader(struct kl_net__forward *f) {
     enum kl_rc rc = kl_url_parse(kl_slice_str(leader->api_addr), &f->call.url, &err);
     if (rc != KL_OK) {
         fail_forward(f, KL_E_INTERNAL, &err);
-        return;
-    }
-    bool unencrypted = !f->call.url.tls && !kl_url_is_local(&f->call.url);
-    if (unencrypted && kl_auth_scheme(f->r->headers.authorization, "Basic").ptr) {
-        rc = kl_fail(&err, KL_E_INVALID_CREDENTIALS,
-            "cannot forward a password to another machine without TLS; log in and send the token instead");
-        fail_forward(f, rc, &err);
-        return;
-    }
-    if (unencrypted &&
-        /* Never forward a request with the root token unencrypted, because an eavesdropper could use its signature to
-         * act as root for a minute. */
-        uses_root_token(f->r)) {
-        rc = kl_fail(&err, KL_E_INVALID_CREDENTIALS,
-            "cannot forward a request with the local root token to another machine without TLS; log in as a user, or "
-            "send the request on the leader's machine, %s",
-            leader->api_addr);
-        fail_forward(f, rc, &err);
         return;
     }
     put_head(f);
@@ -397,7 +374,7 @@ static bool is_idempotent(const struct kl_net__request *r) {
     if (!kl_slice_starts_with(r->path, KL_NET__STREAMS)) {
         return r->headers.idempotency_key.len > 0;
     }
-    const struct kl_slice method = kl_net__slice(r->req->method);
+    const struct kl_slice method = r->head.method;
     return kl_slice_eq_str(method, "PUT") ||
            (kl_slice_eq_str(method, "POST") && kl_net__header(r, "producer-id").len > 0);
 }
@@ -405,7 +382,7 @@ static bool is_idempotent(const struct kl_net__request *r) {
 /* Completes one attempt: retries the request if that is safe, and otherwise relays the response or reports the
  * failure. */
 static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *problem) {
-    struct kl_net__forward *f = H2O_STRUCT_FROM_MEMBER(struct kl_net__forward, call, c);
+    struct kl_net__forward *f = KL_CONTAINER_OF(c, struct kl_net__forward, call);
     bool consumer = kl_slice_starts_with(f->r->path, KL_S("/v1/api/topics/")) &&
                     !kl_slice_eq_str(f->r->path, "/v1/api/topics/publish");
     bool refused = rc == KL_OK && (is_error(c->response, KL_E_NOT_LEADER) || (consumer && c->response->status == 503));
@@ -444,7 +421,7 @@ static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *
 }
 
 static void on_again(struct kl_task *t) {
-    struct kl_net__forward *f = H2O_STRUCT_FROM_MEMBER(struct kl_net__forward, again.task, t);
+    struct kl_net__forward *f = KL_CONTAINER_OF(t, struct kl_net__forward, again.task);
     struct kl_err err = {0};
     if (f->cancelled) {
         fail_forward(f, kl_fail(&err, KL_E_CANCELLED, "the request was canceled"), &err);
@@ -493,8 +470,8 @@ static void forward_to(struct kl_net__request *r, uint16_t named) {
         .again.task.run = on_again,
         .until_ms = kl_clock_mono_ms() + r->loop->net->o.leader_timeout_ms,
         .call = {.loop = r->loop,
-            .body = r->forward_body.ptr ? r->forward_body : kl_net__slice(r->req->entity),
-            .more = kl_net__conn_of(r)->body.has_more ? send_more : NULL,
+            .body = r->forward_body.ptr ? r->forward_body : kl_buf_view(&r->short_body),
+            .more = r->body.has_more ? send_more : NULL,
             .done = on_done}};
     r->forward = f;
     r->on_cancel = on_cancel;

@@ -1,21 +1,19 @@
 /* Declarations shared within net/: the server, its event loops, HTTP requests and WebSockets. Functions are grouped by
- * file, lowest layer first, and a file calls only the files above it. (ws.c, ws_messages.c and ws_timer.c call each
- * other.)
+ * file, lowest layer first, and a file calls only the files above it. (request.c, waiting.c and connection.c call each
+ * other, and so do ws.c, ws_messages.c and ws_timer.c.)
  *
  * Everything here belongs to one event loop's thread unless a field is documented otherwise. */
 #ifndef KL_NET_INTERNAL_H
 #define KL_NET_INTERNAL_H
 
-#define H2O_USE_LIBUV 1
-#include "http/http.h"
+#include "http/request.h"
 #include "messages/messages.h"
 #include "net/net.h"
 #include "net/parts/parts.h"
+#include "net/transport.h"
 #include "oidc/oidc.h"
 #include "websocket/websocket.h"
 
-#include <h2o.h>
-#include <h2o/http1.h>
 #include <uv.h>
 
 struct kl_net__loop;
@@ -43,36 +41,53 @@ static inline void kl_net__list_del(struct kl_net__link *l) {
     l->prev = l->next = l;
 }
 
-/* Returns a slice that borrows the bytes of an h2o string. */
-static inline struct kl_slice kl_net__slice(h2o_iovec_t v) { return kl_slice(v.base, v.len); }
+#define KL_NET__OUTPUT_PARTS 3 /* one write has headers or a chunk size, content, and the end of a chunk */
 
-/* State of a request body that is hidden from h2o and read by body.c. */
-struct kl_net__body {
-    bool has_more; /* part of the body has not been read yet */
-    bool whole;    /* the endpoint needs the complete body in memory */
-    bool chunked, expects_continue;
-    uint64_t left; /* bytes still to be read; not used for chunked bodies */
-    size_t head_len;
-    size_t piece_start; /* length of the destination buffer before the current piece of the body was appended */
-    struct kl_chunked chunks;
-    h2o_buffer_t *head; /* h2o's buffer with the request headers, while the socket reads into another buffer; or NULL */
-    struct kl_net__request *reader; /* request that is waiting for body bytes, or NULL */
-};
-
-/* A TCP connection that carries HTTP. */
+/* A TCP connection that carries HTTP (connection.c). */
 struct kl_net__conn {
-    struct kl_net__link link;      /* entry in loop->conns */
-    struct kl_net__link responded; /* entry in loop->responded */
-    h2o_socket_cb read;            /* h2o's original read callback, which the server's callback wraps */
-    h2o_socket_cb first_read; /* read callback to install once the first byte has identified the protocol as HTTP */
-    struct kl_net__body body;
-    int linger; /* duplicate descriptor for a lingering close after the last response, or -1 */
+    struct kl_net__transport transport;
     struct kl_net__loop *loop;
-    h2o_socket_t *sock;
-    struct kl_ip ip; /* address of the TCP peer */
+    struct kl_net__link link;      /* entry in loop->conns */
+    struct kl_net__link scheduled; /* entry in loop->scheduled */
+    struct kl_net__link timeout;   /* entry in loop->reading or loop->lingering */
+    uint64_t deadline_ms;          /* time of the event loop at which that timeout expires */
+    enum {
+        KL_CONN_NEW, /* the protocol is not known yet */
+        KL_CONN_IDLE,
+        KL_CONN_HEAD,
+        KL_CONN_SHORT_BODY,
+        KL_CONN_HANDLING,
+        KL_CONN_LINGERING,
+    } state;
+    struct kl_net__request *request; /* NULL between requests */
+    struct kl_buf unread;            /* input that has been received; consumed up to unread_at */
+    size_t unread_at;
+    bool input_ended;
+    enum { KL_CONN_NO_OUTPUT, KL_CONN_SENDING, KL_CONN_SENT, KL_CONN_SEND_FAILED } output;
+    struct iovec unsent[KL_NET__OUTPUT_PARTS]; /* borrowed from the request */
+    bool is_last_output;                       /* the current write completes the response */
+    struct kl_ip ip;                           /* address of the TCP peer */
     bool loopback;
     char ip_text[KL_IP_TEXT_MAX];
     _Atomic uint32_t *same_address; /* connection counter of the peer's address; NULL if the address has no limit */
+};
+
+/* Connections that have the same timeout, so that the order of insertion is the order of their deadlines. */
+struct kl_net__timeouts {
+    struct kl_net__link conns;
+    uv_timer_t timer;
+    uint64_t timeout_ms;
+};
+
+/* Callbacks through which a connection reaches the layers above it. */
+struct kl_net__handlers {
+    /* returns true, and sets r->body.whole, if the endpoint reads a long or chunked body after authentication */
+    bool (*accept_long_body)(struct kl_net__request *r);
+    void (*route)(struct kl_net__request *r); /* handles a request whose body is either complete or long */
+    void (*reject)(struct kl_net__request *r, int status, const char *code, const char *message);
+    void (*reject_body_size)(struct kl_net__request *r, size_t max_bytes);
+    /* takes over a connection that begins with the PostgreSQL protocol */
+    void (*postgres)(struct kl_net__conn *c, struct kl_slice input);
 };
 
 /* Counters of one event loop. Only that loop writes them; any thread may read them. */
@@ -99,20 +114,22 @@ struct kl_net__loop {
     struct kl_loop *loop;
     uv_loop_t *uv;
     struct kl_engine_loop *engine;
-    h2o_context_t ctx;
-    h2o_accept_ctx_t accept;
-    uv_tcp_t listener;
-    bool listening, ctx_ready;
+    const struct kl_net__handlers *handlers;
+    int listener; /* listening socket; like `accepting`, valid while `listening` is set */
+    uv_poll_t accepting;
+    struct kl_delayed accept_again; /* resumes `accepting` after the process has run out of descriptors */
+    bool listening;
     enum kl_net__phase phase;
     struct kl_net__link conns, held;
-    struct kl_net__link responded; /* connections that have sent a response and wait for their next request (body.c) */
-    struct kl_net__link upstreams; /* idle connections to other nodes */
-    struct kl_net__link calls;     /* outgoing requests that wait for a connection to another node */
-    unsigned connecting;           /* number of connections to other nodes that are being established */
-    struct kl_net__link lingering; /* closed connections whose client was still sending a body */
-    uv_prepare_t prepare;
-    struct kl_net__link sending;           /* requests whose large response is being sent */
-    struct kl_net__transports *transports; /* epoll state of long-lived connections (transport.c) */
+    struct kl_net__link scheduled;     /* connections that `scheduler` advances in the next iteration (connection.c) */
+    struct kl_net__link scheduled_end; /* marks the end of the current iteration in that list */
+    uv_idle_t scheduler;
+    struct kl_net__timeouts reading, lingering;
+    struct kl_net__link upstreams;         /* idle connections to other nodes */
+    struct kl_net__link calls;             /* outgoing requests that wait for a connection to another node */
+    unsigned connecting;                   /* number of connections to other nodes that are being established */
+    struct kl_net__link sending;           /* requests whose response waits for space in the socket */
+    struct kl_net__transports *transports; /* epoll state of all connections (transport.c) */
     struct kl_net__wheel *wheel;           /* timer wheel that holds every WebSocket (ws_timer.c) */
     struct kl_map consumers;               /* maps a WebSocket to its first topic consumer (ws_consume.c) */
     uv_timer_t watch;                      /* timer that detects disconnected and stalled clients (waiting.c) */
@@ -169,8 +186,6 @@ void kl_net__ui_deinit(struct kl_net__ui *ui);
 struct kl_net {
     struct kl_net_options o;
     struct kl_cidr *proxies; /* parsed ranges of trusted proxies; o.n_trusted_proxies entries */
-    h2o_globalconf_t config;
-    h2o_hostconf_t *host;
     struct kl_net__loop *loops;
     unsigned n_loops;
     int port;
@@ -180,7 +195,7 @@ struct kl_net {
     struct kl_login_codes *codes;
     struct kl_budget *staging;  /* budget for the bytes of files that are being uploaded; usable from any thread */
     uint8_t basic_key[32];      /* HMAC key for the digests of Basic credentials */
-    SSL_CTX *tls;               /* client context for nodes that are reached over HTTPS; NULL without a cluster */
+    struct kl_net__tls *tls;    /* NULL if the server has neither a certificate nor a cluster (tls.c) */
     uint8_t member_keys[2][32]; /* keys for forwarded requests: the first one signs, and both are accepted */
     int64_t started_ns;
     int64_t move_ms;   /* time that clients get to move to another server; written before move_task is posted */
@@ -199,12 +214,21 @@ struct kl_net {
     struct kl_pool *provisions; /* threads that wait for the creation of OIDC accounts (oidc_resolve.c) */
     struct kl_net__ui ui;
     struct kl_mcp *mcp;
-    struct kl_net__advisory *advisory;       /* advisory lock table and its thread pool (pg_locks.c) */
-    struct kl_net__certificate *certificate; /* TLS certificate for PostgreSQL clients (pg_tls.c), or NULL */
+    struct kl_net__advisory *advisory; /* advisory lock table and its thread pool (pg_locks.c) */
     /* state for forwarding PostgreSQL statements (pg_relay.c); NULL without a cluster */
     struct kl_net__pg_relay *relay;
     struct kl_limiter *prepares; /* rate limiter for Parse messages; separate from `queries`, with the same rate */
 };
+
+/* Returns true if `peer` is in one of the configured ranges of trusted proxies. */
+static inline bool kl_net__trusted_proxy(const struct kl_net *n, const struct kl_ip *peer) {
+    for (size_t i = 0; i < n->o.n_trusted_proxies; i++) {
+        if (kl_cidr_match(&n->proxies[i], peer)) {
+            return true;
+        }
+    }
+    return false;
+}
 
 /* ==== stats.c ==== */
 /* Increments *count and raises *peak if the new value exceeds it. May be called from any thread. */
@@ -225,35 +249,56 @@ struct kl_net__deliveries {
     struct kl_delivery *items; /* array with space for the request's message limit; NULL if the request has no group */
     size_t n;
 };
-/* An HTTP request. It lives until h2o has released it and no asynchronous operation holds it. */
+/* Progress of reading a request's body. */
+struct kl_net__body {
+    bool has_more; /* part of the body has not been read yet */
+    bool whole;    /* the endpoint needs the complete body in memory */
+    bool canceled;
+    uint64_t left;      /* bytes still to be read; 0 for a chunked body */
+    struct kl_buf *out; /* destination of the pending kl_net__body_next, or NULL */
+    size_t piece_start; /* length of `out` before the current piece */
+    void (*next)(struct kl_net__request *r, enum kl_rc rc);
+};
+/* An HTTP request. It lives until its connection has released it and no asynchronous operation holds it. */
 struct kl_net__request {
-    struct kl_net__link link; /* entry in loop->held while the request is busy */
+    /* The memory of the request, which is emptied and reused by later requests. */
     struct kl_net__loop *loop;
+    struct kl_http_parser *parser;
+    struct kl_arena arena;
+    struct kl_buf short_body;       /* request body, if it was read before the request was routed */
+    struct kl_buf whole;            /* request body, if it was long or compressed */
+    struct kl_buf response_headers; /* lines of kl_net__add_header */
+    struct kl_buf framing;          /* status line, headers and chunk size that precede the content being sent */
+    struct kl_buf out;              /* response body */
+    struct kl_charge charge;        /* charges `arena`, `out` and `whole` to the user, once the user is known */
+
+    /* All fields from `conn` on are zeroed for each request, so that nothing leaks from an earlier one. */
+    struct kl_net__conn *conn;    /* NULL once the response has been sent or has failed */
+    struct kl_net__link link;     /* entry in loop->held while the request is busy */
     struct kl_net__request *next; /* next object in the loop's free list */
-    h2o_req_t *req;               /* h2o's request; NULL once h2o has released it */
-    bool busy;                    /* an asynchronous operation holds the request, and its callback is pending */
-    bool local;                   /* the client is on this machine, and the request did not come through a proxy */
-    bool https;                   /* a trusted proxy reports that the client used HTTPS */
-    bool auth_envelope;           /* errors use the format of /v1/api/auth */
-    bool stopped;                 /* the request was canceled by the server's shutdown rather than by the client */
-    bool waited;                  /* the request waits for new data, so it is left out of the latency histogram */
-    bool forwarded;               /* another node of the cluster forwarded this request */
-    bool caught_up;               /* the request has passed the cluster's read barrier */
-    struct kl_ip ip;              /* address of the client */
+    struct kl_http_head head;     /* empty if the request is malformed */
+    struct kl_net__body body;
+    bool has_sent_head; /* `framing` has been passed to the connection */
+    bool sends_chunks;  /* the response has the chunked transfer coding */
+    bool busy;          /* an asynchronous operation holds the request, and its callback is pending */
+    bool local;         /* the client is on this machine, and the request did not come through a proxy */
+    bool https;         /* the client used HTTPS, to this server or to a trusted proxy */
+    bool auth_envelope; /* errors use the format of /v1/api/auth */
+    bool stopped;       /* the request was canceled by the server's shutdown rather than by the client */
+    bool waited;        /* the request waits for new data, so it is left out of the latency histogram */
+    bool forwarded;     /* another node of the cluster forwarded this request */
+    bool caught_up;     /* the request has passed the cluster's read barrier */
+    struct kl_ip ip;    /* address of the client */
     char ip_text[KL_IP_TEXT_MAX];
     char id[65];
-    int64_t start_ns;
-    int64_t end_ns; /* time at which the result was ready, or 0 if not recorded */
+    int64_t start_ns; /* 0 until the request is routed or rejected */
+    int64_t end_ns;   /* time at which the result was ready, or 0 if not recorded */
     struct kl_slice path, query;
     struct kl_net__headers headers;
-    struct kl_arena arena;
-    struct kl_buf out;           /* response body */
-    struct kl_buf whole;         /* request body, if it was long or compressed */
-    struct kl_net__link sending; /* entry in loop->sending while a large response is being sent */
+    struct kl_net__link sending; /* entry in loop->sending */
     /* bytes that the client had acknowledged at the last check; acked_ns is when that number last changed */
     uint64_t acked;
     int64_t acked_ns;
-    struct kl_charge charge; /* charges `arena`, `out` and `whole` to the user, once the user is known */
     struct kl_sink sink;
     size_t n_rows, n_cols;
     int json_col; /* index of the column that is written as JSON rather than as a string, or -1 */
@@ -272,13 +317,14 @@ struct kl_net__request {
     struct kl_exec exec;
     struct kl_auth_op auth;
     struct kl_topic_request topic;
-    struct kl_net__upload *upload; /* state of a multipart request; allocated in the arena */
-    struct kl_buf *body_out;       /* buffer to which kl_net__body_next appends body bytes before it calls body_next */
-    void (*body_next)(struct kl_net__request *r, enum kl_rc rc);
+    struct kl_net__upload *upload;     /* state of a multipart request; allocated in the arena */
+    struct kl_net__download *download; /* state of a download; allocated in the arena */
     struct kl_net__deliveries deliveries;
-    /* h2o generator with which kl_net__respond_watched detects a failed delivery and calls on_undelivered. */
-    h2o_generator_t watched;
+    /* called when the content of a kl_net__send that was not the last one has been written */
+    void (*on_sent)(struct kl_net__request *r);
+    /* called if the connection breaks before the whole response has been written; may be NULL */
     void (*on_undelivered)(struct kl_net__request *r);
+    void (*on_detach)(struct kl_net__request *r); /* called when the connection releases the request; may be NULL */
     /* pool task and callbacks of kl_net__in_pool; the task is also used by /metrics and by streams */
     struct kl_fair_task turn;
     void (*work)(struct kl_net__request *r), (*work_done)(struct kl_net__request *r);
@@ -289,7 +335,7 @@ struct kl_net__request {
     struct kl_net__forward *forward; /* forwarding state while another node handles the request, else NULL */
     /* cancels the operation that currently holds the request; may be NULL */
     void (*on_cancel)(struct kl_net__request *r);
-    struct kl_net__mcp *mcp;       /* state of an MCP request (mcp_route.c); undefined for other paths */
+    struct kl_net__mcp *mcp;       /* state of an MCP request (mcp_route.c); NULL for other paths */
     struct kl_net__stream *stream; /* state of a durable stream request (stream.h); NULL for other paths */
     /* Called four times per second while an asynchronous operation holds the request, unless NULL. It must not release
      * the request. */
@@ -298,28 +344,26 @@ struct kl_net__request {
     uint64_t term;    /* Raft term seen by kl_net__may_forward; 0 if this node is the leader or there is no cluster */
     unsigned retry_s; /* value of Retry-After in a rejection, in seconds; 0 means one second */
 };
-/* Returns a request object for `req`, with its path, headers, client address and id filled in. The object is recycled
- * automatically once h2o has released `req` and the request is not held. */
-struct kl_net__request *kl_net__request_new(struct kl_net__loop *l, h2o_req_t *req);
-/* Returns the request to the loop's free list, or frees it. Neither h2o nor an asynchronous operation may still hold
- * it. */
+/* Returns an empty request object for the connection, which releases it with kl_net__request_detach. */
+struct kl_net__request *kl_net__request_new(struct kl_net__conn *c);
+/* Fills in r->path, r->query and r->headers from r->head. */
+void kl_net__request_read_head(struct kl_net__request *r);
+/* Counts the request, and sets its start time, client address and id. Called before it is routed or rejected. */
+void kl_net__request_begin(struct kl_net__request *r);
+/* Releases the connection's reference. Cancels the request if it is held, and recycles it otherwise. */
+void kl_net__request_detach(struct kl_net__request *r);
+/* Returns the request to the loop's free list, or frees it. Neither its connection nor an asynchronous operation may
+ * still hold it. */
 void kl_net__recycle(struct kl_net__request *r);
 /* Frees the request objects in the loop's free list. */
 void kl_net__request_free_idle(struct kl_net__loop *l);
 /* Frees the response buffer if it has grown large. */
 void kl_net__trim_out(struct kl_net__request *r);
-/* Returns the length of the empty line that h2o skips before a request, or 0 if `in` does not start with one. */
-size_t kl_net__empty_line_len(struct kl_slice in);
-/* Returns true if the request declares the length of its body more than once. A proxy in front of the server may have
- * split such bytes into different requests (request smuggling). */
-bool kl_net__is_ambiguous(const struct kl_net__request *r);
 bool kl_net__is_read_method(const struct kl_net__request *r); /* Returns true if the method is GET or HEAD. */
 #define KL_NET__STREAMS KL_S("/v1/streams/") /* path prefix of the Durable Streams protocol (stream.h) */
-/* Returns true if `peer` is in one of the configured ranges of trusted proxies. */
-bool kl_net__trusted_proxy(const struct kl_net *n, const struct kl_ip *peer);
 /* Returns true if `token` is the local root token. The caller must check separately that the client is local. */
 bool kl_net__is_root_token(const struct kl_net *n, struct kl_slice token);
-/* Returns the value of any request header, or an absent slice. The value is borrowed from h2o's request. */
+/* Returns the value of any request header, or an absent slice. The value is borrowed from the request. */
 struct kl_slice kl_net__header(const struct kl_net__request *r, const char *lower_name);
 /* Removes the next path segment from the front of *rest and stores it in *ret, percent-decoded into the request's
  * arena. rest->ptr is NULL after the last segment. Returns false if the segment is empty or malformed. */
@@ -359,24 +403,32 @@ void kl_net__loop_hold(struct kl_net__loop *l);
 void kl_net__loop_release(struct kl_net__loop *l);
 /* Returns true if the client has closed its connection. */
 bool kl_net__is_abandoned(const struct kl_net__request *r);
-/* Starts watching for a stalled client if the response that begins now, of `bytes` bytes, is large. */
-void kl_net__watch_send(struct kl_net__request *r, size_t bytes);
+/* Starts or stops watching for a stalled client, depending on whether the response waits for space in the socket. */
+void kl_net__watch_send(struct kl_net__request *r, bool is_blocked);
 /* Notifies kl_net_stop that this stopping loop has no operations left. Idempotent. */
 void kl_net__mark_drained(struct kl_net__loop *l);
 
-/* ==== body.c: request bodies that are read incrementally ==== */
-/* Initializes the loop's state for incremental bodies. */
-void kl_net__body_init(struct kl_net__loop *l);
-/* Starts inspecting the requests of a new connection for long bodies, which must not be buffered by h2o. Call it after
- * h2o has begun to read from the socket. */
-void kl_net__body_watch(struct kl_net__conn *c);
-/* Schedules the check of the connection's next request for a long body. Called when a response is complete. */
-void kl_net__body_rearm(struct kl_net__conn *c);
-/* Returns the request's connection. r->req must not be NULL. */
-struct kl_net__conn *kl_net__conn_of(const struct kl_net__request *r);
-#define KL_NET__SHORT_BODY ((uint64_t)64 << 10) /* largest body that h2o buffers before authentication */
+/* ==== connection.c: HTTP connections, and request bodies that are read incrementally ==== */
+/* Initializes the loop's list of connections and their timers. */
+void kl_net__conns_init(struct kl_net__loop *l);
+/* Closes the timers. The loop must have no HTTP connections. */
+void kl_net__conns_deinit(struct kl_net__loop *l);
+/* Makes each HTTP connection of the loop close after its current response, or immediately if `force` is true. */
+void kl_net__conns_hang_up(struct kl_net__loop *l, bool force);
+/* Starts to serve an accepted socket. Takes ownership of `fd` and of its count in `same_address`, even if it returns
+ * false because the kernel has no resources. */
+bool kl_net__conn_open(struct kl_net__loop *l, int fd, const struct kl_ip *ip, _Atomic uint32_t *same_address);
+/* Moves the connection to another protocol's transport, and frees `c` with its request. Appends the input that has not
+ * been consumed to `unread`, unless that is NULL. Must be called from r->on_sent or from the `postgres` handler. */
+void kl_net__conn_hand_over(struct kl_net__conn *c, struct kl_net__transport *to, struct kl_buf *unread);
+/* Writes the parts, which must stay valid until then. Afterward, ends the request if `is_last` is true, and calls its
+ * on_sent otherwise. Only one write may be in progress. */
+void kl_net__conn_send(struct kl_net__conn *c, const struct kl_slice parts[KL_NET__OUTPUT_PARTS], bool is_last);
+/* Closes the connection in the middle of a response, as if a write had failed. */
+void kl_net__conn_abort(struct kl_net__conn *c);
+#define KL_NET__SHORT_BODY ((uint64_t)64 << 10) /* largest body that is buffered before authentication */
 /* Appends the next piece of the body to `out`, then calls `next` on the event loop. More pieces follow while
- * conn->body.has_more is set. `next` receives KL_E_CANCELLED if the client has disconnected, KL_E_TIMEOUT if the client
+ * r->body.has_more is set. `next` receives KL_E_CANCELLED if the client has disconnected, KL_E_TIMEOUT if the client
  * sends too slowly, and KL_E_INVALID_INPUT if the chunked encoding is invalid. */
 void kl_net__body_next(
     struct kl_net__request *r, struct kl_buf *out, void (*next)(struct kl_net__request *r, enum kl_rc rc));
@@ -385,14 +437,6 @@ enum kl_rc kl_net__body_error(enum kl_rc rc, struct kl_err *err);
 void kl_net__body_stop(struct kl_net__request *r); /* Stops a pending kl_net__body_next without running its callback. */
 /* Makes a pending kl_net__body_next fail as if the client had disconnected. */
 void kl_net__body_cancel(struct kl_net__request *r);
-/* Discards the unread part of the body when a response begins. If there is such a part, the connection closes after the
- * response. */
-void kl_net__body_abandon(struct kl_net__request *r);
-/* Closes a socket gradually: discards its input for a while, so that a client that is still sending can read the last
- * response. Takes ownership of `fd`. */
-void kl_net__linger(struct kl_net__loop *l, int fd);
-/* Closes all lingering sockets of the loop immediately. */
-void kl_net__linger_end(struct kl_net__loop *l);
 
 /* ==== whole_body.c: work on long bodies in the query pool ==== */
 /* Holds the request, runs `work` in the query pool, and then runs `work_done` on the event loop unless the client has
@@ -401,7 +445,7 @@ void kl_net__in_pool(
     struct kl_net__request *r, void (*work)(struct kl_net__request *r), void (*work_done)(struct kl_net__request *r));
 
 /* ==== response.c ==== */
-/* Adds a response header. The value is copied, but the name must outlive the response. */
+/* Adds a response header. The name and the value are copied, and line breaks in the value become spaces. */
 void kl_net__add_header(struct kl_net__request *r, const char *lower_name, struct kl_slice value);
 void kl_net__add_retry(struct kl_net__request *r); /* Adds a Retry-After header with the value of r->retry_s. */
 /* Sends the response with r->out as its body, or without a body if content_type is NULL. The request must not be used
@@ -412,10 +456,13 @@ void kl_net__respond_json(struct kl_net__request *r, int status);
 /* Sends r->out as a JSON response with status 200. Calls `on_undelivered` if the response cannot be delivered, for
  * example because the client disconnects before or during the transfer. */
 void kl_net__respond_watched(struct kl_net__request *r, void (*on_undelivered)(struct kl_net__request *r));
-/* Starts a response by setting its status and headers. The caller then sends the body of `length` bytes through
- * `generator`. */
-void kl_net__start_response(
-    struct kl_net__request *r, int status, const char *content_type, size_t length, h2o_generator_t *generator);
+#define KL_NET__UNKNOWN_LENGTH SIZE_MAX
+/* Starts a response by setting its status and headers. The caller then sends the body of `length` bytes with
+ * kl_net__send. If the request's body has not been read completely, the connection closes after the response. */
+void kl_net__start_response(struct kl_net__request *r, int status, const char *content_type, size_t length);
+/* Sends part of the response body, which is omitted for HEAD. `content` must stay valid until r->on_sent is called for
+ * the next part, or until the request ends if `is_last` is true. */
+void kl_net__send(struct kl_net__request *r, struct kl_slice content, bool is_last);
 bool kl_net__wants_body(const struct kl_net__request *r); /* Returns true unless the method is HEAD. */
 /* Responds with an error_response of api/messages.def. */
 void kl_net__respond_error(struct kl_net__request *r, int status, const char *code, const char *message);
@@ -438,8 +485,8 @@ static inline void kl_net__count_error(struct kl_net__request *r, enum kl_rc rc)
 bool kl_net__origin_allowed(const struct kl_net *n, struct kl_slice origin);
 /* Responds to a CORS preflight (OPTIONS) request. */
 void kl_net__preflight(struct kl_net__request *r);
-/* Installs a filter that rewrites the errors that h2o generates into this server's JSON format. */
-void kl_net__install_error_filter(h2o_pathconf_t *path);
+/* Responds with status 413, because the request's body exceeds the endpoint's limit of `max_bytes`. */
+void kl_net__respond_body_too_large(struct kl_net__request *r, size_t max_bytes);
 
 /* ==== whole_body.c ==== */
 /* Continues a request after authentication. Reads and decompresses the whole body, unless the endpoint reads it in
@@ -557,7 +604,6 @@ struct kl_net__source {
     void (*fail)(struct kl_net__download *d, enum kl_rc rc, const struct kl_err *err);
 };
 struct kl_net__download {
-    h2o_generator_t generator;
     struct kl_fair_task turn;
     struct kl_net__request *r;
     const struct kl_net__source *source;
@@ -600,7 +646,7 @@ void kl_net__call_cancel(struct kl_net__call *c);
 void kl_net__upstreams_close(struct kl_net__loop *l);
 
 /* ==== forward.c: requests that only the leader of the cluster can run ==== */
-/* Creates the TLS context and derives the signing keys for forwarding. Does nothing without a cluster. */
+/* Derives n->member_keys from the secrets of the cluster. Does nothing without a cluster. */
 void kl_net__forward_init(struct kl_net *n);
 /* Returns true if the request can be forwarded: this node is not the leader, the method is not GET or HEAD, and no
  * other node has forwarded the request. Records the current term in r->term. */
@@ -637,52 +683,6 @@ void kl_net__describe_cluster(const struct kl_net *n, struct kl_net__cluster *re
 /* Responds with an error and returns true if the client has seen a later incarnation of the cluster, that is, a
  * disaster recovery that this node has missed. */
 bool kl_net__reject_if_outdated(struct kl_net__request *r);
-
-/* ==== transport.c: byte transport for connections that no longer use HTTP ==== */
-struct kl_net__transport;
-/* Callbacks of the protocol that runs on a long-lived connection (struct kl_net__transport). Each callback may close
- * the transport. */
-struct kl_net__transport_ops {
-    /* bytes have arrived; they are valid only during the call */
-    void (*input)(struct kl_net__transport *w, const char *bytes, size_t n);
-    /* more bytes can be sent; may be called even if the protocol is not waiting for it */
-    void (*writable)(struct kl_net__transport *w);
-    void (*gone)(struct kl_net__transport *w); /* called when the connection is closed or broken in both directions */
-    /* true if the protocol responds to each request; the response then carries the TCP acknowledgment, so no immediate
-     * ACK is needed */
-    bool request_response;
-};
-struct kl_net__transport {
-    struct kl_net__loop *loop; /* must be set, like `ops`, before the transport is opened */
-    const struct kl_net__transport_ops *ops;
-    struct kl_net__relay *relay; /* state for I/O through h2o; NULL if the transport owns the descriptor */
-    int fd;
-    bool waiting, paused;
-};
-/* Creates the loop's epoll instance and read buffer for transports. Fails with KL_E_NOMEM if no descriptor is
- * available. */
-enum kl_rc kl_net__transports_new(struct kl_net__loop *l, struct kl_err *err);
-/* Closes the loop's epoll instance. The caller frees l->transports after the loop has been freed. */
-void kl_net__transports_close(struct kl_net__loop *l);
-/* Takes ownership of the socket. The caller must handle any input that the socket has already buffered. */
-void kl_net__transport_open(struct kl_net__transport *w, h2o_socket_t *sock);
-/* Opens the transport on a duplicate of the socket's descriptor. h2o keeps the socket and must close it next. Returns
- * false if no descriptor is available. */
-bool kl_net__transport_share(struct kl_net__transport *w, h2o_socket_t *sock);
-/* Pauses or resumes calls to `input`. Only for a transport that was opened with kl_net__transport_share. */
-void kl_net__transport_read(struct kl_net__transport *w, bool read);
-/* Closes the connection and discards its pending events. Does not free `w`. */
-void kl_net__transport_close(struct kl_net__transport *w);
-/* Sends as many bytes as possible without blocking. Returns their number, which may be 0, or -1 if the connection is
- * broken. */
-ssize_t kl_net__transport_send(struct kl_net__transport *w, struct iovec *iov, size_t n);
-/* Sets whether `writable` is called when the socket can accept more bytes. */
-void kl_net__transport_wait(struct kl_net__transport *w, bool wait);
-/* Returns true if the transport is waiting to become writable, or if h2o is still writing for it. */
-bool kl_net__transport_busy(const struct kl_net__transport *w);
-/* Shuts down the sending direction after all output has been sent. Returns true on success; `gone` is then called when
- * the peer closes its side. */
-bool kl_net__transport_end(struct kl_net__transport *w);
 
 /* ==== ws_send.c: WebSocket output ==== */
 struct kl_net__ws {
@@ -795,9 +795,8 @@ void kl_net__ws_hang_up(struct kl_net__loop *l); /* Destroys the loop's WebSocke
 void kl_net__ws_free_all(struct kl_net__loop *l);
 
 /* ==== pg_connection.c: PostgreSQL protocol connections; see net/pg.h for the rest ==== */
-/* Takes over a connection, with the bytes that h2o has already read, as a PostgreSQL session. h2o must close its socket
- * next. */
-void kl_net__pg_open(struct kl_net__conn *from);
+/* Takes over a connection as a PostgreSQL session whose first bytes are `input`, and frees `from`. */
+void kl_net__pg_open(struct kl_net__conn *from, struct kl_slice input);
 /* Runs the periodic checks of the loop's sessions, and ends those that have timed out or must close for shutdown. */
 void kl_net__pg_check_all(struct kl_net__loop *l);
 /* Closes all PostgreSQL connections of a loop that has stopped, and frees those that have no operation pending. */
@@ -903,8 +902,9 @@ void kl_net__openapi(struct kl_net__request *r); /* Handles GET /openapi.json (o
 void kl_net__ui(struct kl_net__request *r);      /* Handles GET /ui/... (ui.c). */
 
 /* ==== routes.c: mapping of paths to endpoints ==== */
-/* Creates the request object, applies the common checks and dispatches to the endpoint. This is h2o's handler for every
- * path, and always returns 0. */
-int kl_net__route(h2o_handler_t *handler, h2o_req_t *req);
+/* Returns true if the request's endpoint accepts a long body. Implements kl_net__handlers.accept_long_body. */
+bool kl_net__accept_long_body(struct kl_net__request *r);
+/* Applies the common checks and dispatches the request to its endpoint. Implements kl_net__handlers.route. */
+void kl_net__route(struct kl_net__request *r);
 
 #endif

@@ -27,7 +27,7 @@ enum kl_rc kl_net__client_error(const struct kl_net__request *r, enum kl_rc rc, 
 
 /* Sends the delayed 429 response to a request that exceeded the rate limit of its address. */
 static void respond_rate_limited(struct kl_task *t) {
-    struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, later.task, t);
+    struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, later.task);
     if (!kl_net__request_release(r)) {
         return;
     }

@@ -12,8 +12,8 @@ struct kl_net__mcp {
     struct kl_mcp_request request;
     struct kl_net__request *r;
     enum kl_mcp_need need;
-    h2o_generator_t generator; /* this and the following fields are used only for event streams */
-    char *events;              /* events that are being sent; allocated in the arena */
+    /* The following fields are used only for event streams. */
+    char *events; /* events that are being sent; allocated in the arena */
     bool streams, is_sending, has_ended;
 };
 
@@ -28,18 +28,12 @@ static void respond_error(struct kl_net__request *r, enum kl_rc rc, const char *
 
 static void return_messages(struct kl_net__request *r) { kl_mcp_undelivered(&r->mcp->request); }
 
-static void send_last_event(struct kl_net__request *r) {
-    h2o_iovec_t last = h2o_iovec_init(r->out.data, r->out.len);
-    r->req->http1_is_persistent &= r->loop->phase == KL_NET_SERVING;
-    h2o_send(r->req, &last, 1, H2O_SEND_STATE_FINAL);
-}
+static void send_last_event(struct kl_net__request *r) { kl_net__send(r, kl_buf_view(&r->out), true); }
 
-static void on_events_sent(h2o_generator_t *g, h2o_req_t *req) {
-    struct kl_net__mcp *d = KL_CONTAINER_OF(g, struct kl_net__mcp, generator);
-    d->is_sending = false;
-    kl_net__list_del(&d->r->sending);
-    if (d->has_ended) {
-        send_last_event(d->r);
+static void on_events_sent(struct kl_net__request *r) {
+    r->mcp->is_sending = false;
+    if (r->mcp->has_ended) {
+        send_last_event(r);
     }
 }
 
@@ -48,24 +42,21 @@ static void on_events_sent(h2o_generator_t *g, h2o_req_t *req) {
 static bool send_events(struct kl_mcp_request *m, struct kl_slice events) {
     struct kl_net__mcp *d = mcp_of(m);
     struct kl_net__request *r = d->r;
-    if (!r->req || d->is_sending || (!d->events && !(d->events = kl_arena_alloc(&r->arena, KL_MCP_EVENTS_MAX)))) {
+    if (!r->conn || d->is_sending || (!d->events && !(d->events = kl_arena_alloc(&r->arena, KL_MCP_EVENTS_MAX)))) {
         return false;
     }
     KL_ASSERT(events.len <= KL_MCP_EVENTS_MAX);
-    h2o_iovec_t copy = h2o_iovec_init(memcpy(d->events, events.ptr, events.len), events.len);
+    memcpy(d->events, events.ptr, events.len);
     if (!d->streams) {
         d->streams = true;
-        d->generator = (h2o_generator_t){on_events_sent, NULL};
+        r->on_sent = on_events_sent;
         kl_net__add_header(r, "cache-control", KL_S("no-store"));
         kl_net__add_header(r, "x-accel-buffering", KL_S("no")); /* disables response buffering in nginx */
         kl_net__log_request(r, 200, "", "");
-        kl_net__start_response(r, 200, "text/event-stream", SIZE_MAX, &d->generator);
-    } else {
-        /* watch for a stalled client, because even short events can block on a full socket */
-        kl_net__watch_send(r, SIZE_MAX);
+        kl_net__start_response(r, 200, "text/event-stream", KL_NET__UNKNOWN_LENGTH);
     }
     d->is_sending = true;
-    h2o_send(r->req, &copy, 1, H2O_SEND_STATE_IN_PROGRESS);
+    kl_net__send(r, kl_slice(d->events, events.len), false);
     return true;
 }
 
@@ -95,7 +86,7 @@ static void on_done(struct kl_mcp_request *m) {
     struct kl_net__mcp *d = mcp_of(m);
     struct kl_net__request *r = d->r;
     r->on_cancel = NULL;
-    if (!r->req) {
+    if (!r->conn) {
         return_messages(r);
     }
     if (!kl_net__request_release(r)) {

@@ -1,6 +1,6 @@
-/* Server for HTTP, WebSocket and the PostgreSQL protocol. This is the only directory that includes h2o.h.
+/* Server for HTTP, WebSocket and the PostgreSQL protocol.
  *
- * One struct kl_net serves all event loops. Each loop has its own listener (SO_REUSEPORT), h2o context and
+ * One struct kl_net serves all event loops. Each loop has its own listener (SO_REUSEPORT), connections and
  * authentication cache. The rate limiters are shared. */
 #ifndef KL_NET_H
 #define KL_NET_H
@@ -18,8 +18,7 @@ struct kl_net_cors {
 };
 struct kl_net_postgres {
     bool enabled;
-    const char *tls_cert, *tls_key; /* file paths; empty to disable TLS */
-    bool require_tls;               /* require TLS from clients on other machines */
+    bool require_tls; /* require TLS from clients on other machines */
     uint32_t auth_timeout_s;
     uint32_t max_connections_per_user; /* 0 means no limit */
     int64_t statement_timeout_ms;      /* like max_params and max_sql_bytes, a copy of the engine's limit */
@@ -34,7 +33,9 @@ struct kl_net_options {
     struct kl_store *store;
     struct kl_budget *budget; /* budget for the memory that the server holds on behalf of users */
     const char *host;
-    int port; /* 0 selects a free port */
+    int port;                       /* 0 selects a free port */
+    const char *tls_cert, *tls_key; /* file paths; empty if clients cannot use TLS */
+    bool require_tls;               /* require TLS from clients on other machines, in every protocol */
     /* Listening sockets inherited across an exec, as written by kl_net_keep_listeners; may be NULL. */
     const char *listeners;
     unsigned loops;

@@ -16,7 +16,7 @@
 #define ARENA_BYTES ((size_t)1 << 20)
 
 static struct kl_net__oidc_task *oidc_task_of(struct kl_task *t) {
-    return H2O_STRUCT_FROM_MEMBER(struct kl_net__oidc_task, job.done, t);
+    return KL_CONTAINER_OF(t, struct kl_net__oidc_task, job.done);
 }
 
 static void finish_task(struct kl_task *t) {

@@ -63,9 +63,9 @@ void kl_net__respond_page(struct kl_net__request *r, int status, const struct kl
 
 /* Returns true if the host contains only safe characters. It is used in headers and in commands that users copy into a
  * shell. */
-static bool is_plain_host(h2o_iovec_t host) {
+static bool is_plain_host(struct kl_slice host) {
     for (size_t i = 0; i < host.len; i++) {
-        char c = host.base[i];
+        char c = host.ptr[i];
         bool plain =
             (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || (c && strchr(".-:[]", c));
         if (!plain) {
@@ -77,7 +77,7 @@ static bool is_plain_host(h2o_iovec_t host) {
 
 struct kl_slice kl_net__base_url(struct kl_net__request *r) {
     const struct kl_net *n = r->loop->net;
-    h2o_iovec_t host = r->req->authority;
+    struct kl_slice host = r->head.host;
     if (n->o.public_origin) {
         struct kl_slice origin = kl_slice_str(n->o.public_origin);
         return kl_slice(origin.ptr, origin.len - (origin.len > 0 && origin.ptr[origin.len - 1] == '/'));
@@ -85,5 +85,5 @@ struct kl_slice kl_net__base_url(struct kl_net__request *r) {
     if (!is_plain_host(host)) {
         return kl_slice_str(kl_arena_printf(&r->arena, "http://127.0.0.1:%d", n->port));
     }
-    return kl_slice_str(kl_arena_printf(&r->arena, "%s://%.*s", r->https ? "https" : "http", (int)host.len, host.base));
+    return kl_slice_str(kl_arena_printf(&r->arena, "%s://%.*s", r->https ? "https" : "http", (int)host.len, host.ptr));
 }

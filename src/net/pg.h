@@ -8,34 +8,12 @@
 #include "net/internal.h"
 #include "pg/pg.h"
 
-/* ==== pg_tls.c: TLS on memory buffers ==== */
-struct kl_net__tls;
-/* Loads the configured certificate and key into *ret, which is left unchanged if none is configured. The caller must
- * free *ret even after an error. */
-enum kl_rc kl_net__certificate_new(
-    const struct kl_net_options *o, struct kl_net__certificate **ret, struct kl_err *err);
-void kl_net__certificate_free(struct kl_net__certificate *c); /* Frees the certificate. Accepts NULL. */
-/* Creates the TLS state of a connection. Its output starts with the 'S' that accepts the client's SSLRequest. */
-struct kl_net__tls *kl_net__tls_new(struct kl_net__certificate *c);
-void kl_net__tls_free(struct kl_net__tls *t); /* Frees the TLS state. Accepts NULL. */
-/* Decrypts received bytes and passes the plaintext to the session. Returns false if the connection must be closed. */
-bool kl_net__tls_input(struct kl_net__tls *t, struct kl_slice bytes, struct kl_pg *to);
-/* Returns the encrypted bytes to send, borrowed until the next call. Once they have all been sent, the next call
- * encrypts more of the session's output. */
-struct kl_slice kl_net__tls_output(struct kl_net__tls *t, struct kl_pg *from);
-/* Records that the first `bytes` bytes returned by kl_net__tls_output have been sent. */
-void kl_net__tls_sent(struct kl_net__tls *t, size_t bytes);
-/* Returns the certificate hash for tls-server-end-point channel binding (RFC 5929), stored in `buffer`. The result is
- * empty if the RFC defines no hash for this certificate. */
-struct kl_slice kl_net__tls_binding(const struct kl_net__tls *t, uint8_t buffer[64]);
-
 /* ==== state of a PostgreSQL connection ==== */
 struct kl_net__pg {
     struct kl_net__transport transport;
     struct kl_net__link link; /* entry in loop->pgs */
     struct kl_net__loop *loop;
     struct kl_pg *session;
-    struct kl_net__tls *tls; /* NULL for an unencrypted connection */
     struct kl_ip ip;
     char ip_text[KL_IP_TEXT_MAX];
     bool local;

@@ -38,7 +38,6 @@ static void destroy(struct kl_net__pg *c) {
     kl_net__pg_feeds_free(c);
     kl_net__pg_locks_free(c);
     kl_net__pg_login_free(c);
-    kl_net__tls_free(c->tls);
     free(c->login);
     free(c);
 }
@@ -50,18 +49,14 @@ static void destroy(struct kl_net__pg *c) {
 static size_t send_output(struct kl_net__pg *c) {
     size_t all = 0;
     while (!c->closed) {
-        struct kl_slice out = c->tls != NULL ? kl_net__tls_output(c->tls, c->session) : kl_pg_output(c->session);
+        struct kl_slice out = kl_pg_output(c->session);
         ssize_t n =
             out.len > 0 ? kl_net__transport_send(&c->transport, &(struct iovec){(void *)out.ptr, out.len}, 1) : 0;
         if (n < 0) {
             close_transport(c);
             return all + 1;
         }
-        if (c->tls != NULL) {
-            kl_net__tls_sent(c->tls, (size_t)n);
-        } else {
-            kl_pg_sent(c->session, (size_t)n);
-        }
+        kl_pg_sent(c->session, (size_t)n);
         all += (size_t)n;
         bool is_full = (size_t)n < out.len;
         if (is_full || out.len == 0) {
@@ -112,12 +107,7 @@ static void on_turn(struct kl_task *t) {
 
 static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
     struct kl_net__pg *c = connection_of(w);
-    if (c->tls == NULL) {
-        kl_pg_input(c->session, kl_slice(bytes, n));
-    } else if (!kl_net__tls_input(c->tls, kl_slice(bytes, n), c->session)) {
-        send_output(c); /* sends the TLS alert */
-        close_transport(c);
-    }
+    kl_pg_input(c->session, kl_slice(bytes, n));
     advance(c);
 }
 
@@ -130,11 +120,15 @@ static void on_gone(struct kl_net__transport *w) {
 
 /* ---- callbacks of the session ---- */
 
+/* Accepts an SSLRequest. The socket has space for the response, because at most one byte has been sent before. */
 static bool start_tls(void *ctx) {
     struct kl_net__pg *c = ctx;
-    struct kl_net__certificate *certificate = c->loop->net->certificate;
-    c->tls = certificate != NULL ? kl_net__tls_new(certificate) : NULL;
-    return c->tls != NULL;
+    if (c->closed || c->transport.tls != NULL || c->loop->net->o.tls_cert[0] == '\0' ||
+        kl_net__transport_send(&c->transport, &(struct iovec){"S", 1}, 1) != 1) {
+        return false;
+    }
+    kl_net__transport_start_tls(&c->transport);
+    return true;
 }
 
 static struct kl_catalog *catalog_of(const struct kl_net__pg *c) { return kl_engine_catalog(c->loop->net->o.engine); }
@@ -224,7 +218,7 @@ static struct kl_pg *new_session(struct kl_net__pg *c) {
         .statement_timeout_ms = o->postgres.statement_timeout_ms});
 }
 
-void kl_net__pg_open(struct kl_net__conn *from) {
+void kl_net__pg_open(struct kl_net__conn *from, struct kl_slice input) {
     static const struct kl_net__transport_ops ops = {
         .input = on_input, .writable = on_writable, .gone = on_gone, .request_response = true};
     struct kl_net__loop *l = from->loop;
@@ -236,14 +230,10 @@ void kl_net__pg_open(struct kl_net__conn *from) {
         .local = from->loopback,
         .opened_ms = kl_clock_mono_ms(),
         .turn.run = on_turn};
-    if (!kl_net__transport_share(&c->transport, from->sock)) {
-        kl_count(&l->counts.refused, 1);
-        free(c);
-        return;
-    }
     memcpy(c->ip_text, from->ip_text, sizeof c->ip_text);
     c->same_address = from->same_address;
     from->same_address = NULL;
+    kl_net__conn_hand_over(from, &c->transport, NULL);
     c->session = new_session(c);
     kl_net__list_add(&l->pgs, &c->link);
     atomic_fetch_add_explicit(&n->n_postgres, 1, memory_order_relaxed);
@@ -256,7 +246,7 @@ void kl_net__pg_open(struct kl_net__conn *from) {
         !kl_limiter_take(n->requests, kl_ip_limit_key(&c->ip), kl_clock_mono_ns())) {
         kl_pg_end(c->session, "53300", "too many new connections from this address; try again");
     }
-    on_input(&c->transport, from->sock->input->bytes, from->sock->input->size);
+    on_input(&c->transport, input.ptr, input.len);
 }
 
 /* The engine has stopped, so a session that is still waiting will never complete. Its memory is left until the process

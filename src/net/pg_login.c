@@ -42,7 +42,7 @@ static void reject(struct kl_net__pg *c, enum kl_rc rc, const struct kl_err *err
 static void challenge(struct kl_net__pg *c, const struct kl_scram *verifier) {
     struct kl_net__loop *l = c->loop;
     uint8_t buffer[64];
-    kl_pg_challenge(c->session, verifier, c->tls != NULL ? kl_net__tls_binding(c->tls, buffer) : KL_SLICE_NONE);
+    kl_pg_challenge(c->session, verifier, kl_net__tls_binding(c->transport.tls, buffer));
     kl_net__loop_release(l);
 }
 
@@ -89,14 +89,15 @@ static void choose_challenge(struct kl_task *t) {
     struct kl_scram verifier;
     struct kl_user u;
     struct kl_err err;
-    bool is_private = c->tls != NULL || c->local, by_token = kl_slice_eq_str(in->credentials.user, TOKEN_USER);
+    bool is_private = c->transport.tls != NULL || c->local,
+         by_token = kl_slice_eq_str(in->credentials.user, TOKEN_USER);
     if (!in->caught_up) {
         reject(c, kl_engine_read_barrier_error(o->engine, false, &err), &err);
         return;
     }
     if (by_token && !is_private) {
         kl_fail(&err, KL_E_REMOTE_ACCESS_DENIED, "token authentication over a network requires TLS");
-        kl_err_hint(&err, "Connect with TLS. The server must have postgres.tls_cert and postgres.tls_key set.");
+        kl_err_hint(&err, "Connect with TLS. The server must have server.tls_cert and server.tls_key set.");
         reject(c, KL_E_REMOTE_ACCESS_DENIED, &err);
         return;
     }
@@ -119,7 +120,7 @@ void kl_net__pg_find_account(void *ctx, struct kl_slice user) {
     in->credentials.user = user;
     in->task.run = choose_challenge;
     kl_net__loop_hold(c->loop);
-    if (o->postgres.require_tls && c->tls == NULL && !c->local) {
+    if ((o->require_tls || o->postgres.require_tls) && c->transport.tls == NULL && !c->local) {
         reject(c, kl_fail(&err, KL_E_REMOTE_ACCESS_DENIED, "this server requires TLS: use sslmode=require"), &err);
     } else if (!kl_engine_is_ready(o->engine)) {
         reject(c, kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "the database system is starting up"), &err);

@@ -16,7 +16,7 @@ bool kl_net__is_caught_up(const struct kl_net__request *r) {
 }
 
 static void on_barrier_done(struct kl_task *t) {
-    struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, barrier_task, t);
+    struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, barrier_task);
     struct kl_err err = {0};
     if (!kl_net__request_release(r)) {
         return;

@@ -1,8 +1,8 @@
 /* Request objects: creation, recycling, and access to the headers, the client address and the body.
  *
- * Both h2o's request and an asynchronous operation can hold the object. h2o's reference is a shared chunk in its memory
- * pool, whose dispose hook runs when the response has been sent or the connection has closed. From then on `req` is
- * NULL, and a later response is dropped. When neither holds the object, it returns to the loop's free list. */
+ * Both the connection and an asynchronous operation can hold the object. The connection releases it when the response
+ * has been sent or has failed. From then on `conn` is NULL, and a later response is dropped. When neither holds the
+ * object, it returns to the loop's free list. */
 #include "net/internal.h"
 
 #include <openssl/crypto.h>
@@ -10,6 +10,7 @@
 
 #define IDLE_MAX 256
 #define KEEP_OUT_BYTES (64u << 10)
+#define KEEP_SMALL_BYTES (4u << 10)
 #define ARENA_MIN (64u << 20)
 
 void kl_net__trim_out(struct kl_net__request *r) {
@@ -18,17 +19,40 @@ void kl_net__trim_out(struct kl_net__request *r) {
     }
 }
 
+static void empty_buffer(struct kl_buf *b, size_t keep_bytes) {
+    if (b->cap > keep_bytes) {
+        kl_buf_deinit(b);
+    }
+    kl_buf_clear(b);
+}
+
+static void request_free(struct kl_net__request *r) {
+    kl_http_parser_free(r->parser);
+    kl_arena_deinit(&r->arena);
+    kl_buf_deinit(&r->short_body);
+    kl_buf_deinit(&r->response_headers);
+    kl_buf_deinit(&r->framing);
+    kl_buf_deinit(&r->out);
+    free(r);
+}
+
 void kl_net__recycle(struct kl_net__request *r) {
     struct kl_net__loop *l = r->loop;
-    kl_count(&l->counts.ended, 1);
+    if (r->start_ns != 0) {
+        kl_count(&l->counts.ended, 1);
+    }
+
+    kl_http_parser_reset(r->parser);
     kl_arena_reset(&r->arena);
-    kl_net__trim_out(r);
     kl_buf_deinit(&r->whole);
+    empty_buffer(&r->short_body, KEEP_SMALL_BYTES);
+    empty_buffer(&r->response_headers, KEEP_SMALL_BYTES);
+    empty_buffer(&r->framing, KEEP_SMALL_BYTES);
+    empty_buffer(&r->out, KEEP_OUT_BYTES);
     kl_charge_end(&r->charge);
+
     if (l->n_idle >= IDLE_MAX) {
-        kl_arena_deinit(&r->arena);
-        kl_buf_deinit(&r->out);
-        free(r);
+        request_free(r);
         return;
     }
     r->next = l->idle;
@@ -50,15 +74,11 @@ void kl_net__cancel(struct kl_net__request *r) {
     kl_engine_topic_cancelled(&r->topic);
 }
 
-/* Releases h2o's reference. Called when h2o clears the request's memory pool, after the response was sent or the
- * connection broke. */
-static void on_request_gone(void *chunk) {
-    struct kl_net__request *r = *(struct kl_net__request **)chunk;
-    h2o_conn_t *conn = r->req->conn;
-    if (conn->callbacks->get_socket(conn)) {
-        kl_net__body_rearm(kl_net__conn_of(r));
+void kl_net__request_detach(struct kl_net__request *r) {
+    if (r->on_detach) {
+        r->on_detach(r);
     }
-    r->req = NULL;
+    r->conn = NULL;
     kl_net__list_del(&r->sending);
     if (r->busy) {
         kl_net__cancel(r);
@@ -68,26 +88,21 @@ static void on_request_gone(void *chunk) {
 }
 
 struct kl_slice kl_net__header(const struct kl_net__request *r, const char *lower_name) {
-    ssize_t at = h2o_find_header_by_str(&r->req->headers, lower_name, strlen(lower_name), -1);
-    return at < 0 ? KL_SLICE_NONE : kl_net__slice(r->req->headers.entries[at].value);
+    const struct kl_slice name = kl_slice_str(lower_name);
+    for (size_t i = 0; i < r->head.n_headers; i++) {
+        if (kl_slice_eq(r->head.headers[i].name, name)) {
+            return r->head.headers[i].value;
+        }
+    }
+    return KL_SLICE_NONE;
 }
 
 bool kl_net__is_read_method(const struct kl_net__request *r) {
-    const struct kl_slice method = kl_net__slice(r->req->method);
+    const struct kl_slice method = r->head.method;
     return kl_slice_eq(method, KL_S("GET")) || kl_slice_eq(method, KL_S("HEAD"));
 }
 
-bool kl_net__trusted_proxy(const struct kl_net *n, const struct kl_ip *peer) {
-    for (size_t i = 0; i < n->o.n_trusted_proxies; i++) {
-        if (kl_cidr_match(&n->proxies[i], peer)) {
-            return true;
-        }
-    }
-    return false;
-}
-
-/* Returns the field of `h` for a header name, or NULL if the header is not collected. h2o has already converted names
- * to lowercase. */
+/* Returns the field of `h` for a lowercase header name, or NULL if the header is not collected. */
 static struct kl_slice *header_field(struct kl_net__headers *h, struct kl_slice name) {
     switch (name.len) {
     case 6:
@@ -123,12 +138,10 @@ static struct kl_slice *header_field(struct kl_net__headers *h, struct kl_slice 
 
 /* Fills in r->headers. If a header is repeated, its first value is used. */
 static void find_headers(struct kl_net__request *r) {
-    const h2o_headers_t *all = &r->req->headers;
-    r->headers = (struct kl_net__headers){0};
-    for (size_t i = 0; i < all->size; i++) {
-        struct kl_slice *field = header_field(&r->headers, kl_net__slice(*all->entries[i].name));
+    for (size_t i = 0; i < r->head.n_headers; i++) {
+        struct kl_slice *field = header_field(&r->headers, r->head.headers[i].name);
         if (field && !field->ptr) {
-            *field = kl_net__slice(all->entries[i].value);
+            *field = r->head.headers[i].value;
         }
     }
 }
@@ -137,7 +150,6 @@ static void find_headers(struct kl_net__request *r) {
  * read from its end, so the last header is processed first. */
 static void find_forwarded(struct kl_net__request *r) {
     const struct kl_net *n = r->loop->net;
-    const h2o_headers_t *all = &r->req->headers;
     struct kl_ip real;
     if (!r->headers.forwarded_for.ptr) {
         if (kl_ip_parse(r->headers.real_ip, &real) && !kl_ip_is_loopback(&real)) {
@@ -145,9 +157,9 @@ static void find_forwarded(struct kl_net__request *r) {
         }
         return;
     }
-    for (size_t i = all->size; i-- > 0;) {
-        if (kl_slice_eq(kl_net__slice(*all->entries[i].name), KL_S("x-forwarded-for")) &&
-            !kl_forwarded_for(kl_net__slice(all->entries[i].value), n->proxies, n->o.n_trusted_proxies, &r->ip)) {
+    for (size_t i = r->head.n_headers; i-- > 0;) {
+        if (kl_slice_eq(r->head.headers[i].name, KL_S("x-forwarded-for")) &&
+            !kl_forwarded_for(r->head.headers[i].value, n->proxies, n->o.n_trusted_proxies, &r->ip)) {
             return;
         }
     }
@@ -156,14 +168,16 @@ static void find_forwarded(struct kl_net__request *r) {
 /* Determines the client's address and whether the client is local. A proxied request is never local, even if the proxy
  * is on this machine. */
 static void find_client(struct kl_net__request *r) {
-    const struct kl_net__conn *c = kl_net__conn_of(r);
+    const struct kl_net__conn *c = r->conn;
     const struct kl_net__headers *h = &r->headers;
     r->ip = c->ip;
     r->local = c->loopback && !h->forwarded_for.len && !h->real_ip.len && !h->forwarded.len;
-    r->https = false;
+    r->https = c->transport.tls != NULL;
     if (r->loop->net->o.n_trusted_proxies && kl_net__trusted_proxy(r->loop->net, &c->ip)) {
         find_forwarded(r);
-        r->https = kl_slice_ieq_str(h->forwarded_proto, "https");
+        if (h->forwarded_proto.ptr) {
+            r->https = kl_slice_ieq_str(h->forwarded_proto, "https");
+        }
         kl_ip_format(&r->ip, r->ip_text);
     } else {
         memcpy(r->ip_text, c->ip_text, sizeof r->ip_text);
@@ -195,11 +209,12 @@ static struct kl_net__request *acquire_request(struct kl_net__loop *l) {
     }
     r = kl_xcalloc(1, sizeof *r);
     r->loop = l;
+    r->parser = kl_http_parser_new();
+    kl_buf_init(&r->short_body, KL_MIN(l->net->o.max_body_bytes, KL_NET__SHORT_BODY));
     kl_arena_init(&r->arena, KL_MAX((size_t)ARENA_MIN, 4 * l->net->o.max_body_bytes));
     kl_buf_init(&r->out, l->net->o.max_result_bytes);
     kl_buf_init(&r->whole, l->net->o.max_body_bytes);
     r->arena.charge = r->out.charge = r->whole.charge = &r->charge;
-    kl_net__list_init(&r->sending);
     return r;
 }
 
@@ -212,40 +227,32 @@ static size_t skip_origin(struct kl_slice target) {
     return path ? (size_t)(path - target.ptr) : 0;
 }
 
-struct kl_net__request *kl_net__request_new(struct kl_net__loop *l, h2o_req_t *req) {
-    struct kl_net__request *r = acquire_request(l);
-    struct kl_net__request **chunk = h2o_mem_alloc_shared(&req->pool, sizeof *chunk, on_request_gone);
-    *chunk = r;
-    r->req = req;
-    r->busy = false;
-    r->auth_envelope = r->stopped = r->waited = r->forwarded = false;
-    r->forward = NULL;
-    r->caught_up = false;
-    r->token = KL_SLICE_NONE;
-    r->on_cancel = r->on_resolved = NULL;
-    r->on_watch = NULL;
-    r->stream = NULL;
-    r->forward_body = KL_SLICE_NONE;
-    r->sql = (struct kl_msg_sql_request){0};
-    r->term = 0;
-    r->start_ns = kl_clock_mono_ns();
-    r->end_ns = 0;
-    r->retry_s = 0;
-    /* Error responses include these fields even before authentication, so they must not keep an earlier request's
-     * values. */
-    r->session.actor = r->auth.user = r->exec.transaction_id = KL_SLICE_NONE;
-    r->session.actor_role = KL_ROLE_ANONYMOUS;
-    r->exec.parts = NULL;
-    kl_buf_clear(&r->out);
-    size_t path_len = req->query_at != SIZE_MAX ? req->query_at : req->path.len;
-    r->path = kl_slice_from(kl_slice(req->path.base, path_len), skip_origin(kl_slice(req->path.base, path_len)));
-    r->query = path_len < req->path.len ? kl_slice(req->path.base + path_len + 1, req->path.len - path_len - 1)
-                                        : KL_SLICE_NONE;
+struct kl_net__request *kl_net__request_new(struct kl_net__conn *c) {
+    struct kl_net__request *r = acquire_request(c->loop);
+    const size_t reused = offsetof(struct kl_net__request, conn);
+    memset((char *)r + reused, 0, sizeof *r - reused);
+    r->conn = c;
+    r->session.role = r->session.actor_role = KL_ROLE_ANONYMOUS;
+    kl_net__list_init(&r->sending);
+    return r;
+}
+
+void kl_net__request_read_head(struct kl_net__request *r) {
+    struct kl_slice target = r->head.target;
+    const char *mark = memchr(target.ptr, '?', target.len);
+    if (mark) {
+        target.len = (size_t)(mark - target.ptr);
+        r->query = kl_slice_from(r->head.target, target.len + 1);
+    }
+    r->path = kl_slice_from(target, skip_origin(target));
     find_headers(r);
+}
+
+void kl_net__request_begin(struct kl_net__request *r) {
+    r->start_ns = kl_clock_mono_ns();
     find_client(r);
     choose_id(r);
-    kl_count(&l->counts.requests, 1);
-    return r;
+    kl_count(&r->loop->counts.requests, 1);
 }
 
 bool kl_net__path_part(struct kl_net__request *r, struct kl_slice *rest, struct kl_slice *ret) {
@@ -257,45 +264,6 @@ bool kl_net__path_part(struct kl_net__request *r, struct kl_slice *rest, struct 
     *rest = slash ? kl_slice_from(*rest, part.len + 1) : KL_SLICE_NONE;
     kl_buf_deinit(&text);
     return ret->len > 0;
-}
-
-static bool frames_body(const char *line, size_t len) {
-    static const char *const names[] = {"content-length:", "transfer-encoding:"};
-    for (size_t i = 0; i < KL_LEN(names); i++) {
-        size_t n = strlen(names[i]);
-        if (len >= n && strncasecmp(line, names[i], n) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
-size_t kl_net__empty_line_len(struct kl_slice in) {
-    if (kl_slice_starts_with(in, KL_S("\r\n"))) {
-        return 2;
-    }
-    return kl_slice_starts_with(in, KL_S("\n")) ? 1 : 0;
-}
-
-/* h2o removes the framing headers from its header list, so they are counted in the socket's buffer, which still holds
- * the request from its first line. */
-bool kl_net__is_ambiguous(const struct kl_net__request *r) {
-    h2o_conn_t *conn = r->req->conn;
-    const h2o_buffer_t *input = conn->callbacks->get_socket(conn)->input;
-    struct kl_slice in = kl_slice(input->bytes, input->size);
-    in = kl_slice_from(in, kl_net__empty_line_len(in));
-    const char *at = in.ptr, *end = at + in.len;
-    unsigned found = 0;
-    if (!r->req->entity.base) {
-        return false;
-    }
-    if (!kl_slice_starts_with(in, kl_net__slice(r->req->method))) {
-        return true; /* the buffer does not start with this request, so its headers cannot be checked */
-    }
-    while ((at = memchr(at, '\n', (size_t)(end - at))) && ++at < end && *at != '\r' && *at != '\n') {
-        found += frames_body(at, (size_t)(end - at));
-    }
-    return found > 1;
 }
 
 bool kl_net__is_gzipped(const struct kl_net__request *r) {
@@ -315,7 +283,7 @@ enum kl_rc kl_net__gunzip_error(enum kl_rc rc, size_t max, struct kl_err *err) {
 
 enum kl_rc kl_net__body(struct kl_net__request *r, size_t max, struct kl_slice *ret, struct kl_err *err) {
     struct kl_slice encoding = r->headers.content_encoding;
-    struct kl_slice body = r->whole.data ? kl_buf_view(&r->whole) : kl_net__slice(r->req->entity);
+    struct kl_slice body = r->whole.data ? kl_buf_view(&r->whole) : kl_buf_view(&r->short_body);
     struct kl_buf plain;
     if (!encoding.len || kl_slice_ieq_str(encoding, "identity")) {
         *ret = body;
@@ -357,9 +325,7 @@ void kl_net__request_free_idle(struct kl_net__loop *l) {
     while (l->idle) {
         struct kl_net__request *r = l->idle;
         l->idle = r->next;
-        kl_arena_deinit(&r->arena);
-        kl_buf_deinit(&r->out);
-        free(r);
+        request_free(r);
     }
     l->n_idle = 0;
 }

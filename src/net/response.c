@@ -3,6 +3,7 @@
 #include "net/internal.h"
 
 #include <stdio.h>
+#include <time.h>
 
 /* The Durable Streams protocol needs these CORS headers, regardless of the security.cors settings. */
 #define STREAM_HEADERS_IN                                                                                              \
@@ -15,12 +16,14 @@
 /* ---- headers ---- */
 
 void kl_net__add_header(struct kl_net__request *r, const char *lower_name, struct kl_slice value) {
-    h2o_req_t *req = r->req;
-    char *copy = h2o_mem_alloc_pool(&req->pool, value.len + 1);
-    if (value.len) {
-        memcpy(copy, value.ptr, value.len);
+    struct kl_buf *lines = &r->response_headers;
+    kl_buf_puts(lines, lower_name);
+    kl_buf_slice(lines, KL_S(": "));
+    for (size_t i = 0; i < value.len; i++) {
+        char c = value.ptr[i];
+        kl_buf_putc(lines, c == '\r' || c == '\n' || c == '\0' ? ' ' : c);
     }
-    h2o_add_header_by_str(&req->pool, &req->res.headers, lower_name, strlen(lower_name), 1, NULL, copy, value.len);
+    kl_buf_slice(lines, KL_S("\r\n"));
 }
 
 static void add_header_str(struct kl_net__request *r, const char *name, const char *value) {
@@ -90,13 +93,14 @@ static const char *reason_of(int status) {
     static const struct {
         int status;
         const char *reason;
-    } reasons[] = {{200, "OK"}, {201, "Created"}, {202, "Accepted"}, {204, "No Content"}, {206, "Partial Content"},
-        {302, "Found"}, {303, "See Other"}, {304, "Not Modified"}, {308, "Permanent Redirect"}, {400, "Bad Request"},
-        {401, "Unauthorized"}, {403, "Forbidden"}, {404, "Not Found"}, {405, "Method Not Allowed"}, {409, "Conflict"},
-        {410, "Gone"}, {413, "Payload Too Large"}, {415, "Unsupported Media Type"}, {416, "Range Not Satisfiable"},
-        {422, "Unprocessable Content"}, {426, "Upgrade Required"}, {428, "Precondition Required"},
-        {429, "Too Many Requests"}, {500, "Internal Server Error"}, {501, "Not Implemented"}, {502, "Bad Gateway"},
-        {503, "Service Unavailable"}, {507, "Insufficient Storage"}};
+    } reasons[] = {{200, "OK"}, {101, "Switching Protocols"}, {201, "Created"}, {202, "Accepted"}, {204, "No Content"},
+        {206, "Partial Content"}, {302, "Found"}, {303, "See Other"}, {304, "Not Modified"},
+        {308, "Permanent Redirect"}, {400, "Bad Request"}, {401, "Unauthorized"}, {403, "Forbidden"},
+        {404, "Not Found"}, {405, "Method Not Allowed"}, {409, "Conflict"}, {410, "Gone"}, {413, "Payload Too Large"},
+        {415, "Unsupported Media Type"}, {416, "Range Not Satisfiable"}, {422, "Unprocessable Content"},
+        {426, "Upgrade Required"}, {428, "Precondition Required"}, {429, "Too Many Requests"},
+        {431, "Request Header Fields Too Large"}, {500, "Internal Server Error"}, {501, "Not Implemented"},
+        {502, "Bad Gateway"}, {503, "Service Unavailable"}, {507, "Insufficient Storage"}};
     for (size_t i = 0; i < sizeof reasons / sizeof reasons[0]; i++) {
         if (reasons[i].status == status) {
             return reasons[i].reason;
@@ -110,43 +114,99 @@ static void count_response(struct kl_net__request *r, int status) {
     struct kl_net__counts *counts = &r->loop->counts;
     int64_t end_ns = r->end_ns ? r->end_ns : kl_clock_mono_ns();
     kl_count(&counts->responses[status / 100 - 1], 1);
-    if (!r->waited) {
+    if (!r->waited && status != 101) {
         kl_histogram_ns(&counts->duration_ns, end_ns - r->start_ns);
     }
 }
 
-void kl_net__start_response(
-    struct kl_net__request *r, int status, const char *content_type, size_t length, h2o_generator_t *generator) {
-    h2o_req_t *req = r->req;
-    kl_net__body_abandon(r);
-    count_response(r, status);
-    req->res.status = status;
-    req->res.reason = reason_of(status);
-    if (status != 204 && status != 304) {
-        req->res.content_length = length;
+/* Returns the value of the Date header, which is formatted once per second and thread. */
+static struct kl_slice current_date(void) {
+    static _Thread_local char text[40];
+    static _Thread_local size_t len;
+    static _Thread_local time_t formatted_s;
+    time_t now_s = time(NULL);
+    if (now_s != formatted_s) {
+        struct kl_buf date = kl_buf_on(text, sizeof text);
+        kl_http_date(&date, now_s * KL_US_PER_SEC);
+        len = date.len;
+        formatted_s = now_s;
     }
-    if (content_type) {
-        h2o_add_header(&req->pool, &req->res.headers, H2O_TOKEN_CONTENT_TYPE, NULL, content_type, strlen(content_type));
-    }
-    h2o_add_header_by_str(&req->pool, &req->res.headers, H2O_STRLIT("x-request-id"), 0, NULL, r->id,
-        strlen(r->id)); /* the id is not copied, because r outlives the response */
-    add_cors(r);
-    if (r->loop->phase != KL_NET_SERVING) {
-        req->http1_is_persistent = 0;
-    }
-    kl_net__watch_send(r, length);
-    h2o_start_response(req, generator);
+    return kl_slice(text, len);
 }
 
-bool kl_net__wants_body(const struct kl_net__request *r) {
-    return !h2o_memis(r->req->method.base, r->req->method.len, H2O_STRLIT("HEAD"));
+void kl_net__start_response(struct kl_net__request *r, int status, const char *content_type, size_t length) {
+    struct kl_buf *head = &r->framing;
+    kl_net__body_stop(r);
+    count_response(r, status);
+
+    /* HTTP/1.0 has no chunks, so only the end of the connection can delimit a body of unknown length. */
+    r->sends_chunks = length == KL_NET__UNKNOWN_LENGTH && r->head.is_http_1_1;
+    if (r->body.has_more || r->loop->phase != KL_NET_SERVING ||
+        (length == KL_NET__UNKNOWN_LENGTH && !r->sends_chunks)) {
+        r->head.keep_alive = false;
+    }
+
+    kl_buf_slice(head, KL_S("HTTP/1.1 "));
+    kl_buf_i64(head, status);
+    kl_buf_putc(head, ' ');
+    kl_buf_puts(head, reason_of(status));
+    kl_buf_slice(head, KL_S("\r\nDate: "));
+    kl_buf_slice(head, current_date());
+    kl_buf_slice(head, KL_S("\r\nServer: kalamdb\r\nConnection: "));
+    if (status == 101) {
+        kl_buf_slice(head, KL_S("upgrade"));
+    } else {
+        kl_buf_puts(head, r->head.keep_alive ? "keep-alive" : "close");
+    }
+    if (r->sends_chunks) {
+        kl_buf_slice(head, KL_S("\r\nTransfer-Encoding: chunked"));
+    } else if (length != KL_NET__UNKNOWN_LENGTH && status != 101 && status != 204 && status != 304) {
+        kl_buf_slice(head, KL_S("\r\nContent-Length: "));
+        kl_buf_u64(head, length);
+    }
+    kl_buf_slice(head, KL_S("\r\n"));
+
+    if (content_type) {
+        add_header_str(r, "content-type", content_type);
+    }
+    add_header_str(r, "x-request-id", r->id);
+    add_cors(r);
+    kl_buf_slice(head, kl_buf_view(&r->response_headers));
+    kl_buf_slice(head, KL_S("\r\n"));
+}
+
+bool kl_net__wants_body(const struct kl_net__request *r) { return !kl_slice_eq(r->head.method, KL_S("HEAD")); }
+
+void kl_net__send(struct kl_net__request *r, struct kl_slice content, bool is_last) {
+    struct kl_slice chunk_end = KL_SLICE_NONE;
+    if (r->has_sent_head) {
+        kl_buf_clear(&r->framing);
+    }
+    r->has_sent_head = true;
+
+    if (!kl_net__wants_body(r)) {
+        content = KL_SLICE_NONE;
+    } else if (r->sends_chunks && content.len > 0) {
+        kl_buf_printf(&r->framing, "%zx\r\n", content.len);
+        chunk_end = is_last ? KL_S("\r\n0\r\n\r\n") : KL_S("\r\n");
+    } else if (r->sends_chunks && is_last) {
+        chunk_end = KL_S("0\r\n\r\n");
+    }
+
+    if (r->loop->phase != KL_NET_SERVING) {
+        r->head.keep_alive = false; /* the shutdown may have begun after the headers were sent */
+    }
+    if (r->framing.failed || r->response_headers.failed) {
+        kl_net__conn_abort(r->conn);
+    } else {
+        kl_net__conn_send(r->conn, (struct kl_slice[]){kl_buf_view(&r->framing), content, chunk_end}, is_last);
+    }
 }
 
 void kl_net__respond(struct kl_net__request *r, int status, const char *content_type) {
-    static h2o_generator_t generator = {NULL, NULL};
-    h2o_iovec_t body = h2o_iovec_init(r->out.data, content_type ? r->out.len : 0);
-    kl_net__start_response(r, status, content_type, body.len, &generator);
-    h2o_send(r->req, &body, body.len > 0 && kl_net__wants_body(r), H2O_SEND_STATE_FINAL);
+    struct kl_slice body = content_type ? kl_buf_view(&r->out) : KL_SLICE_NONE;
+    kl_net__start_response(r, status, content_type, body.len);
+    kl_net__send(r, body, true);
 }
 
 void kl_net__respond_json(struct kl_net__request *r, int status) {
@@ -159,28 +219,13 @@ void kl_net__respond_json(struct kl_net__request *r, int status) {
     kl_net__respond(r, status, "application/json");
 }
 
-static void on_written(h2o_generator_t *g, h2o_req_t *req) {
-    (void)g;
-    h2o_send(req, NULL, 0, H2O_SEND_STATE_FINAL);
-}
-
-static void on_broken(h2o_generator_t *g, h2o_req_t *req) {
-    struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, watched, g);
-    (void)req;
-    r->on_undelivered(r);
-}
-
 void kl_net__respond_watched(struct kl_net__request *r, void (*on_undelivered)(struct kl_net__request *r)) {
     if (r->out.failed || kl_net__is_abandoned(r)) {
         on_undelivered(r);
-        kl_net__respond_json(r, 200);
-        return;
+    } else {
+        r->on_undelivered = on_undelivered;
     }
-    h2o_iovec_t body = h2o_iovec_init(r->out.data, r->out.len);
-    r->watched = (h2o_generator_t){on_written, on_broken};
-    r->on_undelivered = on_undelivered;
-    kl_net__start_response(r, 200, "application/json", body.len, &r->watched);
-    h2o_send(r->req, &body, 1, H2O_SEND_STATE_IN_PROGRESS);
+    kl_net__respond_json(r, 200);
 }
 
 /* Returns the duration of a request as reported to its client. Under a policy it is rounded up, because the exact time
@@ -292,63 +337,14 @@ void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const str
     kl_net__respond_json(r, status);
 }
 
-/* ---- errors that h2o generates ---- */
-
-struct error_stream {
-    h2o_ostream_t super;
-    h2o_iovec_t body;
-};
-
-static void send_error_body(h2o_ostream_t *self, h2o_req_t *req, h2o_iovec_t *bufs, size_t n, h2o_send_state_t state) {
-    struct error_stream *s = (void *)self;
-    (void)bufs;
-    (void)n;
-    h2o_ostream_send_next(self, req, &s->body, 1, state);
-}
-
-/* Returns the JSON body for an error that h2o generated, allocated in the pool of `req`. */
-static h2o_iovec_t error_body(h2o_req_t *req) {
-    struct kl_msg_error_response m = {.error = KL_S("BAD_REQUEST"), .message = KL_S("invalid HTTP request")};
-    const struct kl_net__loop *l = H2O_STRUCT_FROM_MEMBER(struct kl_net__loop, ctx, req->conn->ctx);
-    ssize_t at = h2o_find_header(&req->headers, H2O_TOKEN_CONTENT_LENGTH, -1);
-    if (req->res.status == 413) {
-        m = (struct kl_msg_error_response){.error = KL_S("BODY_TOO_LARGE"),
-            .message = KL_S("request body is too large"),
-            .max_bytes = (int64_t)l->net->o.max_body_bytes};
-        if (at >= 0) {
-            kl_parse_i64(kl_net__slice(req->headers.entries[at].value), &m.size_bytes);
-        }
-        if (m.size_bytes <= m.max_bytes) {
-            /* the body is within the server's general limit, so report the lower limit of the endpoints that accept
-             * only short bodies */
-            m.max_bytes = (int64_t)req->conn->ctx->globalconf->max_request_entity_size;
-        }
+void kl_net__respond_body_too_large(struct kl_net__request *r, size_t max_bytes) {
+    /* Report the server's general limit if the body exceeds that too, because no other endpoint would accept it. */
+    if (r->head.content_length > r->loop->net->o.max_body_bytes) {
+        max_bytes = r->loop->net->o.max_body_bytes;
     }
-    char *buffer = h2o_mem_alloc_pool(&req->pool, 256);
-    struct kl_buf body = kl_buf_on(buffer, 256);
-    kl_msg_put_error_response(&body, &m);
-    return h2o_iovec_init(body.data, body.len);
-}
-
-/* Replaces the body of an h2o error response with JSON, and counts the response. */
-static void on_setup_ostream(h2o_filter_t *self, h2o_req_t *req, h2o_ostream_t **slot) {
-    (void)self;
-    if (req->res.status >= 400) {
-        struct kl_net__loop *l = H2O_STRUCT_FROM_MEMBER(struct kl_net__loop, ctx, req->conn->ctx);
-        kl_count(&l->counts.requests, 1); /* the request never reached kl_net__request_new, which normally counts it */
-        kl_count(&l->counts.ended, 1);
-        kl_count(&l->counts.responses[req->res.status / 100 - 1], 1);
-        struct error_stream *s = (void *)h2o_add_ostream(req, sizeof *s, slot);
-        s->super.do_send = send_error_body;
-        s->body = error_body(req);
-        req->res.content_length = s->body.len;
-        h2o_set_header(&req->pool, &req->res.headers, H2O_TOKEN_CONTENT_TYPE, H2O_STRLIT("application/json"), 1);
-        slot = &s->super.next;
-    }
-    h2o_setup_next_ostream(req, slot);
-}
-
-void kl_net__install_error_filter(h2o_pathconf_t *path) {
-    h2o_filter_t *filter = h2o_create_filter(path, sizeof *filter);
-    filter->on_setup_ostream = on_setup_ostream;
+    kl_msg_put_error_response(&r->out, &(struct kl_msg_error_response){.error = KL_S("BODY_TOO_LARGE"),
+                                           .message = KL_S("request body is too large"),
+                                           .max_bytes = (int64_t)max_bytes,
+                                           .size_bytes = (int64_t)KL_MIN(r->head.content_length, (uint64_t)INT64_MAX)});
+    kl_net__respond_json(r, 413);
 }

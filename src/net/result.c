@@ -3,9 +3,7 @@
  * of api/messages.def. */
 #include "net/internal.h"
 
-static struct kl_net__request *owner(struct kl_sink *s) {
-    return H2O_STRUCT_FROM_MEMBER(struct kl_net__request, sink, s);
-}
+static struct kl_net__request *owner(struct kl_sink *s) { return KL_CONTAINER_OF(s, struct kl_net__request, sink); }
 
 static void begin_result(struct kl_net__request *r) {
     if (r->any_result) {

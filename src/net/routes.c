@@ -1,4 +1,4 @@
-/* Maps paths to endpoints. One h2o handler serves every path, because the table is short and all paths need the same
+/* Maps paths to endpoints. One function serves every path, because the table is short and all paths need the same
  * checks in the same order: limits, preflight, method. */
 #include "net/internal.h"
 #include "net/oauth.h"
@@ -14,38 +14,52 @@ struct route {
 /* Route flags:
  *
  *     AUTH_ENVELOPE   errors are sent as an error_response
- *     UNLIMITED       exempt from the per-address rate limit; used for probes
+ *     UNLIMITED       exempt from the per-address rate limit and from server.require_tls; used for probes
  *     LEADER          in a cluster, forwarded to the leader unless the method is GET or HEAD
  *     STORE           forwarded to the leader while this node awaits a snapshot transfer
  *     STORE_HERE      rejected in that state, because the response is too long to be forwarded
  *     NODE_HEADER     X-Kalam-Node may select the node that responds
  *     EXACT           the path ends in '/' but is not a prefix
+ *     LONG_BODY       the body may exceed KL_NET__SHORT_BODY, and is then read after authentication
+ *     STREAMS_BODY    the endpoint reads an uncompressed long body in pieces
+ *     STREAMS_FORM    the endpoint reads an uncompressed long body in pieces if it is multipart/form-data
  *
  * LEADER and STORE_HERE routes also wait for the read barrier. */
-enum { AUTH_ENVELOPE = 1, UNLIMITED = 2, LEADER = 4, STORE = 8, STORE_HERE = 16, NODE_HEADER = 32, EXACT = 64 };
+enum {
+    AUTH_ENVELOPE = 1,
+    UNLIMITED = 2,
+    LEADER = 4,
+    STORE = 8,
+    STORE_HERE = 16,
+    NODE_HEADER = 32,
+    EXACT = 64,
+    LONG_BODY = 128,
+    STREAMS_BODY = 256,
+    STREAMS_FORM = 512,
+};
 
 static const struct route routes[] = {
     {"/", GET, kl_net__welcome, 0},
     {"/openapi.json", GET, kl_net__openapi, 0},
     {"/ui", GET, kl_net__ui, 0},
     {"/ui/", GET, kl_net__ui, 0},
-    {"/v1/api/sql", POST, kl_net__sql, NODE_HEADER},
-    {"/api/sql", POST, kl_net__sql, NODE_HEADER},
-    {"/api/v1/query", POST, kl_net__sql, NODE_HEADER},
-    {"/v1/api/copy", POST, kl_net__copy, LEADER},
-    {"/mcp", POST, kl_net__mcp, 0},
-    {"/mcp/", POST, kl_net__mcp, EXACT},
+    {"/v1/api/sql", POST, kl_net__sql, NODE_HEADER | LONG_BODY | STREAMS_FORM},
+    {"/api/sql", POST, kl_net__sql, NODE_HEADER | LONG_BODY | STREAMS_FORM},
+    {"/api/v1/query", POST, kl_net__sql, NODE_HEADER | LONG_BODY | STREAMS_FORM},
+    {"/v1/api/copy", POST, kl_net__copy, LEADER | LONG_BODY | STREAMS_BODY},
+    {"/mcp", POST, kl_net__mcp, LONG_BODY},
+    {"/mcp/", POST, kl_net__mcp, EXACT | LONG_BODY},
     {"/v1/ws", GET, kl_net__ws_upgrade, STORE_HERE},
     {"/ws", GET, kl_net__ws_upgrade, STORE_HERE},
     {"/v1/exports/", GET, kl_net__export, STORE_HERE},
     {"/v1/files/", GET, kl_net__file, STORE_HERE},
     {"/api/v1/files/", GET, kl_net__file, STORE_HERE},
-    {"/v1/api/topics/consume", POST, kl_net__topic_consume, LEADER},
-    {"/v1/api/topics/ack", POST, kl_net__topic_ack, LEADER},
-    {"/v1/api/topics/nack", POST, kl_net__topic_nack, LEADER},
-    {"/v1/api/topics/renew", POST, kl_net__topic_renew, LEADER},
-    {"/v1/api/topics/publish", POST, kl_net__topic_publish, LEADER},
-    {"/v1/streams/", GET | POST | PUT | DELETE, kl_net__stream, LEADER | STORE_HERE},
+    {"/v1/api/topics/consume", POST, kl_net__topic_consume, LEADER | LONG_BODY},
+    {"/v1/api/topics/ack", POST, kl_net__topic_ack, LEADER | LONG_BODY},
+    {"/v1/api/topics/nack", POST, kl_net__topic_nack, LEADER | LONG_BODY},
+    {"/v1/api/topics/renew", POST, kl_net__topic_renew, LEADER | LONG_BODY},
+    {"/v1/api/topics/publish", POST, kl_net__topic_publish, LEADER | LONG_BODY},
+    {"/v1/streams/", GET | POST | PUT | DELETE, kl_net__stream, LEADER | STORE_HERE | LONG_BODY},
     {"/metrics", GET, kl_net__metrics, AUTH_ENVELOPE | NODE_HEADER},
     {"/health", GET, kl_net__health, UNLIMITED},
     {"/health/live", GET, kl_net__health_live, UNLIMITED},
@@ -78,8 +92,8 @@ static const struct route routes[] = {
     {"/oauth/token", POST, kl_net__oauth_token, AUTH_ENVELOPE | LEADER},
 };
 
-static unsigned method_of(const h2o_req_t *req) {
-    struct kl_slice m = kl_slice(req->method.base, req->method.len);
+static unsigned method_of(const struct kl_net__request *r) {
+    struct kl_slice m = r->head.method;
     if (kl_slice_eq(m, KL_S("POST"))) {
         return POST;
     }
@@ -127,32 +141,46 @@ static void run_route(const struct route *route, struct kl_net__request *r) {
 
 static void run_again(struct kl_net__request *r) { run_route(find_route(r->path), r); }
 
-int kl_net__route(h2o_handler_t *handler, h2o_req_t *req) {
-    (void)handler;
-    struct kl_net__loop *l = H2O_STRUCT_FROM_MEMBER(struct kl_net__loop, ctx, req->conn->ctx);
-    struct kl_net__request *r = kl_net__request_new(l, req);
-    if (kl_net__is_ambiguous(r)) {
-        req->http1_is_persistent = 0;
-        kl_net__respond_error(r, 400, "BAD_REQUEST", "the request declares its body length more than once");
-        return 0;
+bool kl_net__accept_long_body(struct kl_net__request *r) {
+    const struct route *route = find_route(r->path);
+    if (!route || !(route->flags & LONG_BODY) || !(method_of(r) & route->methods & (POST | PUT))) {
+        return false;
     }
+    const struct kl_slice encoding = r->headers.content_encoding;
+    bool is_form = kl_media_type_is(r->headers.content_type, "multipart/form-data");
+    bool streams = route->flags & STREAMS_BODY || (route->flags & STREAMS_FORM && is_form);
+    r->body.whole = !streams || (encoding.len > 0 && !kl_slice_ieq_str(encoding, "identity"));
+    return true;
+}
+
+/* Returns true if server.require_tls rejects the request. The node that forwards a request has checked its client. */
+static bool lacks_tls(const struct kl_net__request *r) {
+    return r->loop->net->o.require_tls && !r->https && !r->local && !r->forwarded;
+}
+
+void kl_net__route(struct kl_net__request *r) {
     if (r->headers.kalam_forwarded.len && !kl_net__verify_forwarded(r)) {
         kl_net__respond_error(r, 403, "forbidden",
             "X-Kalam-Forwarded is not signed by a node of this cluster; check that auth.jwt_secret and the clocks "
             "match");
-        return 0;
+        return;
     }
     const struct route *route = find_route(r->path);
-    if (!(route && route->flags & UNLIMITED) && !kl_net__admit(r)) {
-        return 0;
+    bool is_probe = route && route->flags & UNLIMITED;
+    if (!is_probe && !kl_net__admit(r)) {
+        return;
     }
-    if (h2o_memis(req->method.base, req->method.len, H2O_STRLIT("OPTIONS"))) {
+    if (!is_probe && lacks_tls(r)) {
+        kl_net__respond_error(r, 403, "forbidden", "this server requires TLS; use an https:// or wss:// URL");
+        return;
+    }
+    if (kl_slice_eq(r->head.method, KL_S("OPTIONS"))) {
         kl_net__preflight(r);
-        return 0;
+        return;
     }
     if (!route) {
         respond_not_found(r);
-    } else if (!(method_of(req) & route->methods)) {
+    } else if (!(method_of(r) & route->methods)) {
         struct kl_slice allowed = KL_S("GET, OPTIONS");
         if (route->methods & PUT) {
             allowed = KL_S("GET, HEAD, POST, PUT, DELETE, OPTIONS");
@@ -167,5 +195,4 @@ int kl_net__route(h2o_handler_t *handler, h2o_req_t *req) {
             run_route(route, r);
         }
     }
-    return 0;
 }

@@ -1,8 +1,7 @@
 /* Listeners and event loops, and their startup and shutdown.
  *
  * Each loop has its own listening socket on the same address (SO_REUSEPORT), so the kernel distributes connections and
- * each connection stays on one loop. h2o parses HTTP/1. Its global configuration is shared, and immutable once the
- * loops run.
+ * each connection stays on one loop.
  *
  * Shutdown has these steps: stop closes the listeners and WebSockets and disables keep-alive; the engine completes the
  * accepted requests and their responses are sent; finish closes idle connections and ends each loop when it has no
@@ -21,6 +20,8 @@
 #include <xxhash.h>
 
 #define FINISH_POLL_MS 20
+#define ACCEPT_BATCH 64 /* maximum number of connections accepted before the open ones are served */
+#define ACCEPT_RETRY_MS 100
 /* Time allowed per client for moving to another server. The total grows with the number of clients, because they would
  * time out at the new server if they all connected at once. */
 #define MOVE_EACH_MS 5
@@ -31,13 +32,10 @@
 #define SCRAPES_MAX 16 /* maximum number of queued /metrics requests */
 
 #ifdef __SANITIZE_ADDRESS__
-/* h2o keeps buffers for reuse in thread-local lists and has no function that frees them. DuckDB leaks a few bytes of
- * some aggregate states when a query fails. */
+/* DuckDB leaks a few bytes of some aggregate states when a query fails. */
 const char *__lsan_default_suppressions(void);
 /* Returns the known leaks that LeakSanitizer should ignore. */
-const char *__lsan_default_suppressions(void) {
-    return "leak:h2o_mem_alloc_recycle\nleak:duckdb::LinkedList\nleak:duckdb::AggregateExecutor";
-}
+const char *__lsan_default_suppressions(void) { return "leak:duckdb::LinkedList\nleak:duckdb::AggregateExecutor"; }
 #endif
 
 /* ---- connections ---- */
@@ -64,87 +62,42 @@ static bool count_address(struct kl_net *n, const struct kl_ip *ip, _Atomic uint
     return true;
 }
 
-static void on_conn_closed(void *data) {
-    struct kl_net__conn *c = data;
-    if (c->linger >= 0) {
-        kl_net__linger(c->loop, c->linger);
-    }
-    kl_net__uncount_address(c->same_address);
-    kl_net__list_del(&c->responded);
-    kl_net__list_del(&c->link);
-    atomic_fetch_sub_explicit(&c->loop->net->connections, 1, memory_order_relaxed);
-    free(c);
-}
-
-static void on_tcp_closed(uv_handle_t *handle) { free(handle); }
-
-static bool peer_of(uv_tcp_t *tcp, struct kl_ip *ret) {
-    struct sockaddr_storage sa;
-    int len = sizeof sa;
-    return uv_tcp_getpeername(tcp, (struct sockaddr *)&sa, &len) == 0 &&
-           kl_ip_from_sockaddr((struct sockaddr *)&sa, ret);
-}
-
-/* Detects the protocol from the first byte. A PostgreSQL startup message begins with its length, whose first byte is 0.
- * For such a connection, an error is passed to h2o so that it closes its own socket. */
-static void on_first_read(h2o_socket_t *sock, const char *err) {
-    struct kl_net__conn *c = sock->on_close.data;
-    if (!err && sock->input->size == 0) {
-        return;
-    }
-    sock->_cb.read = c->first_read;
-    if (!err && sock->input->bytes[0] == '\0' && c->loop->net->o.postgres.enabled) {
-        kl_net__pg_open(c);
-        err = h2o_socket_error_closed;
-    }
-    sock->_cb.read(sock, err);
-}
-
-/* Accepts a connection and passes it to h2o, or closes it immediately if a connection or descriptor limit has been
- * reached. */
-static void on_connection(uv_stream_t *listener, int status) {
-    struct kl_net__loop *l = listener->data;
+/* Serves an accepted socket. Closes it and returns false if a connection or descriptor limit has been reached. */
+static bool admit_connection(struct kl_net__loop *l, int fd, const struct sockaddr *peer) {
     struct kl_net *n = l->net;
-    if (status != 0) {
-        return;
-    }
-    uv_tcp_t *tcp = kl_xmalloc(sizeof *tcp);
     struct kl_ip ip;
-    uv_os_fd_t fd;
     _Atomic uint32_t *same_address;
-    uv_tcp_init(l->uv, tcp);
-    if (uv_accept(listener, (uv_stream_t *)tcp) != 0 || !peer_of(tcp, &ip) || uv_fileno((uv_handle_t *)tcp, &fd) != 0 ||
-        kl_process_fd_is_reserved(fd) ||
+    if (!kl_ip_from_sockaddr(peer, &ip) || kl_process_fd_is_reserved(fd) ||
         atomic_load_explicit(&n->connections, memory_order_relaxed) >= n->o.max_connections ||
         !count_address(n, &ip, &same_address)) {
-        kl_count(&l->counts.refused, 1);
-        uv_close((uv_handle_t *)tcp, on_tcp_closed);
-        return;
+        close(fd);
+        return false;
     }
-    uv_tcp_nodelay(tcp, 1);
-    struct kl_net__conn *c = kl_xmalloc(sizeof *c);
-    h2o_socket_t *sock = h2o_uv_socket_create((uv_stream_t *)tcp, on_tcp_closed);
-    *c = (struct kl_net__conn){.loop = l,
-        .sock = sock,
-        .ip = ip,
-        .loopback = kl_ip_is_loopback(&ip),
-        .linger = -1,
-        .same_address = same_address};
-    kl_net__list_init(&c->responded);
-    kl_ip_format(&ip, c->ip_text);
-    sock->on_close.cb = on_conn_closed;
-    sock->on_close.data = c;
-    kl_net__list_add(&l->conns, &c->link);
-    kl_count(&l->counts.accepted, 1);
-    kl_net__count_up(&n->connections, &n->connections_peak);
-    struct timeval now;
-    uint64_t ms = uv_now(l->uv);
-    now.tv_sec = (time_t)(ms / 1000);
-    now.tv_usec = (suseconds_t)(ms % 1000 * 1000);
-    h2o_http1_accept(&l->accept, sock, now);
-    kl_net__body_watch(c);
-    c->first_read = sock->_cb.read;
-    sock->_cb.read = on_first_read;
+    return kl_net__conn_open(l, fd, &ip, same_address);
+}
+
+/* Accepts a batch of connections. Pauses if resources are exhausted, because the listener would stay readable. */
+static void on_connections(uv_poll_t *poll, int status, int events) {
+    struct kl_net__loop *l = KL_CONTAINER_OF(poll, struct kl_net__loop, accepting);
+    for (int i = 0; i < ACCEPT_BATCH; i++) {
+        struct sockaddr_storage peer;
+        socklen_t len = sizeof peer;
+        int fd = accept4(l->listener, (struct sockaddr *)&peer, &len, SOCK_NONBLOCK | SOCK_CLOEXEC);
+        if (fd < 0) {
+            if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM) {
+                uv_poll_stop(poll);
+                kl_loop_post_later(l->loop, &l->accept_again, ACCEPT_RETRY_MS);
+            }
+            return;
+        }
+        bool is_admitted = admit_connection(l, fd, (struct sockaddr *)&peer);
+        kl_count(is_admitted ? &l->counts.accepted : &l->counts.refused, 1);
+    }
+}
+
+static void resume_accepting(struct kl_task *t) {
+    struct kl_net__loop *l = KL_CONTAINER_OF(t, struct kl_net__loop, accept_again.task);
+    uv_poll_start(&l->accepting, UV_READABLE, on_connections);
 }
 
 /* ---- listening ---- */
@@ -199,24 +152,32 @@ static int open_listener(const struct addrinfo *ai, int port, bool first, struct
 }
 
 static enum kl_rc listen_on(struct kl_net__loop *l, int fd, struct kl_err *err) {
-    int rc = uv_tcp_init(l->uv, &l->listener);
-    if (rc == 0) {
-        l->listener.data = l;
-        l->listening = true;
-        rc = uv_tcp_open(&l->listener, fd);
-    }
+    int rc =
+        listen(fd, l->net->o.backlog) == 0 ? uv_poll_init(l->uv, &l->accepting, fd) : uv_translate_sys_error(errno);
     if (rc != 0) {
         close(fd);
-        return kl_fail(err, KL_E_IO, "cannot listen: %s", uv_strerror(rc));
+        return kl_fail(err, KL_E_IO, "cannot listen on port %d: %s", l->net->port, uv_strerror(rc));
     }
-    rc = uv_listen((uv_stream_t *)&l->listener, l->net->o.backlog, on_connection);
-    return rc == 0 ? KL_OK : kl_fail(err, KL_E_IO, "cannot listen on port %d: %s", l->net->port, uv_strerror(rc));
+    l->listener = fd;
+    l->listening = true;
+    l->accept_again.task.run = resume_accepting;
+    uv_poll_start(&l->accepting, UV_READABLE, on_connections);
+    return KL_OK;
+}
+
+static void stop_listening(struct kl_net__loop *l) {
+    if (l->listening) {
+        l->listening = false;
+        kl_loop_cancel(l->loop, &l->accept_again);
+        uv_close((uv_handle_t *)&l->accepting, NULL);
+        close(l->listener);
+    }
 }
 
 void kl_net_keep_listeners(struct kl_net *n, struct kl_buf *out) {
     for (unsigned i = 0; i < n->n_loops; i++) {
-        uv_os_fd_t fd;
-        if (uv_fileno((uv_handle_t *)&n->loops[i].listener, &fd) == 0 && (fd = dup(fd)) >= 0) {
+        int fd = dup(n->loops[i].listener);
+        if (fd >= 0) {
             kl_buf_printf(out, "%d ", fd);
         }
     }
@@ -288,25 +249,17 @@ static enum kl_rc parse_proxies(struct kl_net *n, struct kl_err *err) {
     return KL_OK;
 }
 
-static void init_config(struct kl_net *n) {
-    h2o_config_init(&n->config);
-    n->config.server_name = h2o_iovec_init(H2O_STRLIT("kalamdb"));
-    n->config.max_request_entity_size = KL_MIN(n->o.max_body_bytes, KL_NET__SHORT_BODY);
-    /* One timeout covers the idle time, the headers and the body, so a slow sender is disconnected. */
-    n->config.http1.req_timeout = (uint64_t)n->o.keepalive_s * 1000;
-    n->config.http1.upgrade_to_http2 = 0;
-    n->host = h2o_config_register_host(&n->config, h2o_iovec_init(H2O_STRLIT("default")), 65535);
-    h2o_pathconf_t *path = h2o_config_register_path(n->host, "/", 0);
-    h2o_handler_t *handler = h2o_create_handler(path, sizeof *handler);
-    handler->on_req = kl_net__route;
-    kl_net__install_error_filter(&n->host->fallback_path);
-}
+static const struct kl_net__handlers handlers = {.accept_long_body = kl_net__accept_long_body,
+    .route = kl_net__route,
+    .reject = kl_net__respond_error,
+    .reject_body_size = kl_net__respond_body_too_large,
+    .postgres = kl_net__pg_open};
 
-/* Creates event loop `i` with its h2o context, caches and timers. */
+/* Creates event loop `i` with its caches and timers. */
 static enum kl_rc init_loop(struct kl_net *n, unsigned i, struct kl_err *err) {
     struct kl_net__loop *l = &n->loops[i];
     l->net = n;
-    kl_net__list_init(&l->conns);
+    l->handlers = &handlers;
     kl_net__list_init(&l->held);
     kl_net__list_init(&l->sending);
     kl_net__list_init(&l->upstreams);
@@ -322,10 +275,7 @@ static enum kl_rc init_loop(struct kl_net *n, unsigned i, struct kl_err *err) {
     l->wheel = kl_net__wheel_new();
     l->sessions = kl_session_cache_new();
     l->schemas = kl_schema_cache_new();
-    h2o_context_init(&l->ctx, l->uv, &n->config);
-    l->ctx_ready = true;
-    l->accept = (h2o_accept_ctx_t){.ctx = &l->ctx, .hosts = n->config.hosts};
-    kl_net__body_init(l);
+    kl_net__conns_init(l);
     uv_timer_init(l->uv, &l->tick);
     uv_timer_init(l->uv, &l->watch);
     uv_timer_init(l->uv, &l->finish);
@@ -364,10 +314,9 @@ enum kl_rc kl_net_start(const struct kl_net_options *o, struct kl_net **ret, int
     n->provisions = kl_pool_new(&(struct kl_pool_options){.name = "accounts", .threads = 8, .capacity = 4096});
     n->scraper = kl_pool_new(&(struct kl_pool_options){.name = "metrics", .threads = 1, .capacity = SCRAPES_MAX});
     kl_net_set_root_token(n, o->root_token);
-    init_config(n);
     enum kl_rc rc = parse_proxies(n, err);
-    if (rc == KL_OK && o->postgres.enabled) {
-        rc = kl_net__certificate_new(&n->o, &n->certificate, err);
+    if (rc == KL_OK) {
+        rc = kl_net__tls_init(n, err);
     }
     if (rc == KL_OK && o->ui) {
         rc = kl_net__ui_init(&n->ui, o->ui_path, err);
@@ -413,13 +362,11 @@ void kl_net_run(struct kl_net *n) {
 
 /* Starts the shutdown of one loop: stops listening and begins to close its long-lived connections. */
 static void on_stop(struct kl_task *t) {
-    struct kl_net__loop *l = H2O_STRUCT_FROM_MEMBER(struct kl_net__loop, stop_task, t);
+    struct kl_net__loop *l = KL_CONTAINER_OF(t, struct kl_net__loop, stop_task);
     if (l->phase == KL_NET_SERVING) {
         l->phase = KL_NET_STOPPING;
         l->stopping_ns = kl_clock_mono_ns();
-        l->ctx.shutdown_requested = 1;
-        l->listening = false;
-        uv_close((uv_handle_t *)&l->listener, NULL);
+        stop_listening(l);
         kl_net__ws_stop_all(l);
         kl_net__pg_check_all(l);
         kl_net__upstreams_close(l);
@@ -430,7 +377,7 @@ static void on_stop(struct kl_task *t) {
 }
 
 static void on_move(struct kl_task *t) {
-    struct kl_net__loop *l = H2O_STRUCT_FROM_MEMBER(struct kl_net__loop, move_task, t);
+    struct kl_net__loop *l = KL_CONTAINER_OF(t, struct kl_net__loop, move_task);
     kl_net__ws_move(l, (struct kl_net__move){.stride = 1, .within_ms = l->net->move_ms});
 }
 
@@ -482,12 +429,8 @@ static void on_finish_timer(uv_timer_t *timer) {
     struct kl_net__loop *l = timer->data;
     bool late = kl_clock_mono_ms() >= l->finish_at_ms;
     kl_net__ws_hang_up(l);
+    kl_net__conns_hang_up(l, late);
     if ((l->conns.next != &l->conns || l->n_websockets || l->pgs.next != &l->pgs) && !late) {
-        /* Shut down the input of all HTTP connections. h2o closes an idle connection when it reads the end of file. */
-        for (struct kl_net__link *at = l->conns.next; at != &l->conns; at = at->next) {
-            struct kl_net__conn *c = H2O_STRUCT_FROM_MEMBER(struct kl_net__conn, link, at);
-            shutdown(h2o_socket_get_fd(c->sock), SHUT_RD);
-        }
         return;
     }
     uv_timer_stop(timer);
@@ -496,7 +439,7 @@ static void on_finish_timer(uv_timer_t *timer) {
 }
 
 static void on_finish(struct kl_task *t) {
-    struct kl_net__loop *l = H2O_STRUCT_FROM_MEMBER(struct kl_net__loop, finish_task, t);
+    struct kl_net__loop *l = KL_CONTAINER_OF(t, struct kl_net__loop, finish_task);
     l->phase = KL_NET_FINISHING;
     l->finish_at_ms = kl_clock_mono_ms() + l->net->finish_ms;
     l->finish.data = l;
@@ -518,20 +461,14 @@ static void free_loop(struct kl_net__loop *l) {
     }
     kl_net__ws_free_all(l);
     kl_net__pg_free_all(l);
-    if (l->listening) {
-        uv_close((uv_handle_t *)&l->listener, NULL);
-    }
+    stop_listening(l);
     if (l->finish_ready) {
-        uv_close((uv_handle_t *)&l->prepare, NULL);
-        kl_net__linger_end(l);
+        kl_net__conns_deinit(l);
         uv_close((uv_handle_t *)&l->tick, NULL);
         uv_close((uv_handle_t *)&l->watch, NULL);
         uv_close((uv_handle_t *)&l->finish, NULL);
     }
     kl_net__transports_close(l);
-    if (l->ctx_ready) {
-        h2o_context_dispose(&l->ctx);
-    }
     kl_loop_free(l->loop); /* runs the close callbacks, which still use the handles in this struct */
     kl_engine_loop_free(l->engine);
     free(l->transports);
@@ -554,9 +491,7 @@ void kl_net_free(struct kl_net *n) {
     for (unsigned i = 0; i < n->n_loops; i++) {
         free_loop(&n->loops[i]);
     }
-    h2o_config_dispose(&n->config);
-    SSL_CTX_free(n->tls);
-    kl_net__certificate_free(n->certificate);
+    kl_net__tls_deinit(n);
     kl_login_codes_free(n->codes);
     kl_budget_free(n->staging);
     kl_limiter_free(n->requests);

@@ -29,7 +29,7 @@ static bool can_forward(const struct kl_net__request *r) {
 void kl_net__sql_done(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
     int64_t now_ns = kl_clock_mono_ns();
-    if (!r->req || x->rc != KL_OK) {
+    if (!r->conn || x->rc != KL_OK) {
         return_messages(r);
     }
     if (!kl_net__request_release(r)) {

@@ -1,7 +1,7 @@
 /* GET and HEAD of a durable stream. A read returns one page from an offset, either immediately or when data is
  * available (live=long-poll), or it returns successive pages as server-sent events (live=sse).
  *
- *   read_page ─ on the loop or in the pool ─> on_page ─> response, or events ─ written by h2o ─> read_page
+ *   read_page ─ on the loop or in the pool ─> on_page ─> response, or events ─ written ─> read_page
  *       ^                                        │ no new data
  *       └── commit, timeout or token change ─── wait
  *
@@ -27,7 +27,6 @@ struct kl_net__stream_reader {
     struct kl_durable_read read;
     struct kl_durable_waiter waiter;
     enum kl_rc rc;
-    h2o_generator_t generator;
     bool has_begun;            /* in EVENTS mode, the response headers have been sent */
     uint64_t cursor;           /* lowest cursor value that the response may contain */
     int64_t checked_ns;        /* time of the last token check */
@@ -212,10 +211,8 @@ static void put_events(struct kl_net__stream_reader *d) {
     kl_buf_printf(out, "%s}\nid:%s\n\n", is_at_tail(x) ? ",\"upToDate\":true" : "", offset);
 }
 
-static void on_sent(h2o_generator_t *g, h2o_req_t *req) {
-    struct kl_net__stream_reader *d = KL_CONTAINER_OF(g, struct kl_net__stream_reader, generator);
-    (void)req;
-    kl_net__list_del(&d->r->sending);
+static void on_sent(struct kl_net__request *r) {
+    struct kl_net__stream_reader *d = r->stream->reader;
     if (is_at_tail(&d->read) && !must_end(d->r)) {
         wait_for_data(d);
     } else {
@@ -226,22 +223,18 @@ static void on_sent(h2o_generator_t *g, h2o_req_t *req) {
 static void begin_events(struct kl_net__stream_reader *d) {
     struct kl_net__request *r = d->r;
     d->has_begun = true;
-    d->generator = (h2o_generator_t){on_sent, NULL};
+    r->on_sent = on_sent;
     kl_net__stream_security_headers(r, true);
     kl_net__add_header(r, "x-accel-buffering", KL_S("no")); /* disables response buffering in nginx */
     if (!kl_durable_is_text(d->read.stream.content_type)) {
         kl_net__add_header(r, "stream-sse-data-encoding", KL_S("base64"));
     }
     kl_net__log_request(r, 200, "", "");
-    kl_net__start_response(r, 200, "text/event-stream", SIZE_MAX, &d->generator);
-    kl_net__list_del(&r->sending);
+    kl_net__start_response(r, 200, "text/event-stream", KL_NET__UNKNOWN_LENGTH);
 }
 
 /* Ends the event stream. The client reconnects from its offset, and receives any error in the new response. */
-static void end_events(struct kl_net__request *r) {
-    r->req->http1_is_persistent &= r->loop->phase == KL_NET_SERVING;
-    h2o_send(r->req, NULL, 0, H2O_SEND_STATE_FINAL);
-}
+static void end_events(struct kl_net__request *r) { kl_net__send(r, KL_SLICE_NONE, true); }
 
 static void fail_reader(struct kl_net__stream_reader *d, enum kl_rc rc) {
     if (d->has_begun) {
@@ -257,11 +250,7 @@ static void send_events(struct kl_net__stream_reader *d) {
         begin_events(d);
     }
     restart_quiet(d);
-    h2o_iovec_t events = h2o_iovec_init(r->out.data, r->out.len);
-    bool is_last = is_at_tail(&d->read) && d->read.stream.closed;
-    kl_net__watch_send(
-        r, SIZE_MAX); /* watch for a stalled client, because even short events can block on a full socket */
-    h2o_send(r->req, &events, 1, is_last ? H2O_SEND_STATE_FINAL : H2O_SEND_STATE_IN_PROGRESS);
+    kl_net__send(r, kl_buf_view(&r->out), is_at_tail(&d->read) && d->read.stream.closed);
 }
 
 /* ---- reading ---- */
@@ -410,27 +399,16 @@ static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice qu
     return KL_OK;
 }
 
-/* A long-poll or SSE reader's entry in its user's count of such readers. It lasts as long as h2o's request. */
-struct reader_registration {
-    struct kl_engine *engine;
-    size_t len;
-    char user[KL_USER_ID_MAX];
-};
+static void uncount_reader(struct kl_net__request *r) { kl_durable_leave(engine_of(r), r->session.user); }
 
-static void uncount_reader(void *chunk) {
-    const struct reader_registration *c = chunk;
-    kl_durable_leave(c->engine, kl_slice(c->user, c->len));
-}
-
+/* Adds a long-poll or SSE reader to its user's count of such readers, until the response ends. */
 static enum kl_rc count_reader(struct kl_net__request *r, struct kl_err *err) {
     if (!kl_durable_enter(engine_of(r), r->session.user)) {
         return kl_fail(err, KL_E_RATE_LIMIT,
             "a user can have at most %u live readers per server (durable_streams.max_user_readers)",
             kl_durable_options(engine_of(r))->max_user_readers);
     }
-    struct reader_registration *c = h2o_mem_alloc_shared(&r->req->pool, sizeof *c, uncount_reader);
-    *c = (struct reader_registration){.engine = engine_of(r), .len = r->session.user.len};
-    memcpy(c->user, r->session.user.ptr, c->len);
+    r->on_detach = uncount_reader;
     r->waited = true;
     r->on_cancel = on_cancel;
     r->on_watch = on_watch;

@@ -281,7 +281,7 @@ static void on_row_written(struct kl_exec *x) {
 }
 
 static void on_content(struct kl_task *t) {
-    struct kl_net__stream_write *w = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, turn.task, t)->stream->write;
+    struct kl_net__stream_write *w = KL_CONTAINER_OF(t, struct kl_net__request, turn.task)->stream->write;
     if (w->x.rc == KL_OK) {
         write_row(w, &w->row.update);
     } else {
@@ -291,7 +291,7 @@ static void on_content(struct kl_task *t) {
 
 /* Loads the content of a closing stream, to be stored in its table row. Runs in the query pool. */
 static void read_content(struct kl_task *t) {
-    struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, turn.task, t);
+    struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, turn.task);
     struct kl_net__stream_write *w = r->stream->write;
     w->x.rc = kl_durable_row_load(r->loop->net->o.engine, &w->row, &r->arena);
     t->run = on_content;
@@ -399,7 +399,7 @@ static void find_messages(struct kl_net__request *r) {
 }
 
 void kl_net__stream_write(struct kl_net__request *r) {
-    const struct kl_slice method = kl_net__slice(r->req->method);
+    const struct kl_slice method = r->head.method;
     struct kl_net__stream_write *w = r->stream->write = KL_ARENA_NEW(&r->arena, struct kl_net__stream_write);
     if (!w) {
         kl_net__respond_error(r, 500, "internal_error", "out of memory");

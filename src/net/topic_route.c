@@ -103,7 +103,7 @@ static void respond(struct kl_net__request *r, const struct kl_topic_request *x)
 /* Completes a topic request. If the client has disconnected, its messages are returned to the consumer group. */
 static void on_done(struct kl_topic_request *x) {
     struct kl_net__request *r = x->ctx;
-    if (r->req == NULL && x->rc == KL_OK && r->deliveries.n > 0) {
+    if (r->conn == NULL && x->rc == KL_OK && r->deliveries.n > 0) {
         return_messages(r);
     }
     r->waited = x->waited;

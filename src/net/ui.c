@@ -81,7 +81,6 @@ static bool inflate_file(const struct kl_net__ui_file *file, struct kl_buf *out)
 /* Sends a UI file with its caching headers, compressed if the client accepts gzip, or status 304 if the client's copy
  * is current. */
 static void send_file(struct kl_net__request *r, const struct kl_net__ui_file *file) {
-    static h2o_generator_t generator = {NULL, NULL};
     struct kl_slice if_none_match = kl_net__header(r, "if-none-match");
     /* asset names contain a hash of their content */
     bool is_immutable = kl_slice_starts_with(kl_slice_str(file->path), KL_S("assets/"));
@@ -101,10 +100,9 @@ static void send_file(struct kl_net__request *r, const struct kl_net__ui_file *f
         kl_net__respond(r, 200, file->type);
         return;
     }
-    h2o_iovec_t body = h2o_iovec_init(file->gzip, file->gzip_len);
     kl_net__add_header(r, "content-encoding", KL_S("gzip"));
-    kl_net__start_response(r, 200, file->type, body.len, &generator);
-    h2o_send(r->req, &body, kl_net__wants_body(r), H2O_SEND_STATE_FINAL);
+    kl_net__start_response(r, 200, file->type, file->gzip_len);
+    kl_net__send(r, kl_slice(file->gzip, file->gzip_len), true);
 }
 
 /* Redirects a page path from an earlier version of the Admin UI to the current page. Returns false for any other

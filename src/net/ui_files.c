@@ -2,6 +2,7 @@
  * Each file is compressed once and is constant while the server runs. */
 #include "net/internal.h"
 
+#include <stdlib.h>
 #include <dirent.h>
 #include <stdio.h>
 #include <sys/stat.h>

@@ -255,7 +255,7 @@ static void on_piece(struct kl_net__request *r, enum kl_rc rc);
 static void on_piece_processed(struct kl_task *t) {
     struct kl_net__upload *u = KL_CONTAINER_OF(t, struct kl_net__upload, turn.task);
     struct kl_net__request *r = u->r;
-    if (r->exec.rc != KL_OK || !r->req) {
+    if (r->exec.rc != KL_OK || !r->conn) {
         end_upload(u);
     } else if (u->last) {
         run_statement(u);
@@ -273,7 +273,7 @@ static void run_piece(struct kl_task *t) {
 
 static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
     struct kl_net__upload *u = r->upload;
-    u->last = !kl_net__conn_of(r)->body.has_more;
+    u->last = !r->body.has_more;
     if (rc == KL_OK) {
         to_pool(u, run_piece);
         return;
@@ -289,13 +289,13 @@ static enum kl_rc begin(struct kl_net__upload *u, struct kl_slice body, struct k
     struct kl_slice type = kl_arena_dup(&u->r->arena, u->r->headers.content_type);
     u->text.limit = u->r->loop->net->o.max_body_bytes;
     u->piece.limit = KL_MAX(u->text.limit, PIECE_MAX);
-    u->last = !kl_net__conn_of(u->r)->body.has_more;
+    u->last = !u->r->body.has_more;
     u->text.charge = u->piece.charge = &u->r->charge;
     if (u->r->whole.data) {
         u->piece = u->r->whole;
         u->r->whole = (struct kl_buf){.limit = u->piece.limit, .charge = u->piece.charge};
     } else {
-        kl_buf_slice(&u->piece, body); /* copied, because h2o frees its buffer if the client disconnects */
+        kl_buf_slice(&u->piece, body);
     }
     kl_charge_begin(&u->staged, u->r->loop->net->staging, u->r->session.user);
     return u->piece.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")

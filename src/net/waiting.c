@@ -1,7 +1,7 @@
 /* Monitoring of long-running requests: those that wait for an asynchronous operation, and those whose large response is
  * being sent.
  *
- * h2o does not read from a connection while it handles a request, so it does not notice a disconnect. One timer per
+ * A connection may pause its input while it handles a request, so it may not notice a disconnect. One timer per
  * loop therefore polls the sockets. It cancels requests whose client has disconnected, and disconnects clients that
  * have acknowledged none of a large response for performance.write_timeout seconds. Responses that fit into the
  * kernel's buffers are not watched. The timer also ends requests that wait for their client if the server is low on
@@ -14,7 +14,6 @@
 #define WATCH_MS 250
 #define WATCH_BATCH 64
 #define STOP_GRACE_NS 10000000000LL /* requests that still run this long after the shutdown began are canceled */
-#define LARGE_BYTES ((size_t)64 << 10)
 
 /* ---- disconnected clients ---- */
 
@@ -29,10 +28,7 @@ static void cancel_abandoned(struct kl_net__request **batch, struct pollfd *fds,
     }
 }
 
-static int fd_of(const struct kl_net__request *r) {
-    h2o_conn_t *conn = r->req->conn;
-    return h2o_socket_get_fd(conn->callbacks->get_socket(conn));
-}
+static int fd_of(const struct kl_net__request *r) { return r->conn->transport.fd; }
 
 bool kl_net__is_abandoned(const struct kl_net__request *r) {
     struct pollfd fd = {.fd = fd_of(r), .events = POLLRDHUP};
@@ -47,7 +43,7 @@ static void watch_held(struct kl_net__loop *l, int64_t now) {
     bool out_of_time = l->phase != KL_NET_SERVING && now - l->stopping_ns > STOP_GRACE_NS;
     nfds_t n = 0;
     for (struct kl_net__link *at = l->held.next; at != &l->held; at = at->next) {
-        struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, link, at);
+        struct kl_net__request *r = KL_CONTAINER_OF(at, struct kl_net__request, link);
         if (r->on_watch) {
             r->on_watch(r, now);
         }
@@ -55,10 +51,9 @@ static void watch_held(struct kl_net__loop *l, int64_t now) {
             /* during shutdown, cancel requests that may wait for a long time, such as topic requests, at once */
             r->stopped = true;
             kl_net__cancel(r);
-        } else if (r->req && kl_net__conn_of(r)->body.reader == r && r->body_out == &r->whole &&
-                   kl_charge_is_evicted(&r->charge)) {
+        } else if (r->body.out == &r->whole && kl_charge_is_evicted(&r->charge)) {
             kl_net__cancel(r);
-        } else if (r->req && now - r->start_ns > WATCH_MS * 1000000LL) {
+        } else if (r->conn && now - r->start_ns > WATCH_MS * 1000000LL) {
             batch[n] = r;
             fds[n++] = (struct pollfd){.fd = fd_of(r), .events = POLLRDHUP};
         }
@@ -72,7 +67,7 @@ static void watch_held(struct kl_net__loop *l, int64_t now) {
 
 /* ---- stalled clients ---- */
 
-/* Resets the connection. Its next write fails, and h2o then releases the request as usual. */
+/* Resets the connection. Its next write fails, which releases the request as usual. */
 static void disconnect_client(struct kl_net__request *r) {
     int fd = fd_of(r);
     const struct linger no_linger = {.l_onoff = 1};
@@ -87,7 +82,7 @@ static void disconnect_client(struct kl_net__request *r) {
 static void disconnect_stalled(struct kl_net__loop *l, int64_t now) {
     int64_t timeout_ns = l->net->o.write_timeout_s * 1000000000LL;
     for (struct kl_net__link *at = l->sending.next, *next; at != &l->sending; at = next) {
-        struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, sending, at);
+        struct kl_net__request *r = KL_CONTAINER_OF(at, struct kl_net__request, sending);
         next = at->next;
         uint64_t acked = kl_net__tcp_bytes_acked(fd_of(r));
         if (!r->busy && kl_charge_is_evicted(&r->charge)) {
@@ -122,8 +117,10 @@ static void start_watch(struct kl_net__loop *l) {
     }
 }
 
-void kl_net__watch_send(struct kl_net__request *r, size_t bytes) {
-    if (bytes > LARGE_BYTES) {
+void kl_net__watch_send(struct kl_net__request *r, bool is_blocked) {
+    if (!is_blocked) {
+        kl_net__list_del(&r->sending);
+    } else if (r->sending.next == &r->sending) {
         r->acked = 0;
         r->acked_ns = kl_clock_mono_ns();
         kl_net__list_add(&r->loop->sending, &r->sending);
@@ -157,7 +154,7 @@ void kl_net__loop_release(struct kl_net__loop *l) {
 
 void kl_net__request_hold(struct kl_net__request *r) {
     struct kl_net__loop *l = r->loop;
-    KL_ASSERT(!r->busy && r->req);
+    KL_ASSERT(!r->busy && r->conn);
     r->busy = true;
     kl_net__loop_hold(l);
     kl_net__list_add(&l->held, &r->link);
@@ -169,7 +166,7 @@ bool kl_net__request_release(struct kl_net__request *r) {
     r->busy = false;
     kl_net__list_del(&r->link);
     kl_net__loop_release(r->loop);
-    if (!r->req) {
+    if (!r->conn) {
         kl_net__recycle(r);
         return false;
     }

@@ -6,14 +6,14 @@
 /* ---- work on long bodies ---- */
 
 static void on_work_done(struct kl_task *t) {
-    struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, turn.task, t);
+    struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, turn.task);
     if (kl_net__request_release(r)) {
         r->work_done(r);
     }
 }
 
 static void on_turn(struct kl_task *t) {
-    struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, turn.task, t);
+    struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, turn.task);
     r->work(r);
     t->run = on_work_done;
     kl_loop_post(r->loop->loop, t);
@@ -32,7 +32,8 @@ void kl_net__in_pool(
 
 static void decompress(struct kl_net__request *r) {
     struct kl_buf plain = {.limit = r->whole.limit, .charge = r->whole.charge};
-    r->gunzip_rc = kl_buf_reserve(&plain, 1) ? kl_gunzip(kl_buf_view(&r->whole), &plain) : KL_E_NOMEM;
+    const struct kl_buf *compressed = r->whole.data ? &r->whole : &r->short_body;
+    r->gunzip_rc = kl_buf_reserve(&plain, 1) ? kl_gunzip(kl_buf_view(compressed), &plain) : KL_E_NOMEM;
     kl_buf_deinit(&r->whole);
     r->whole = plain;
 }
@@ -56,10 +57,6 @@ static void begin(struct kl_net__request *r) {
         return;
     }
     kl_net__charge(r);
-    if (!r->whole.data) {
-        /* copy the body, because h2o frees its buffer if the client disconnects */
-        kl_buf_slice(&r->whole, kl_net__slice(r->req->entity));
-    }
     kl_net__in_pool(r, decompress, on_decompressed);
 }
 
@@ -72,19 +69,14 @@ static void reject_body(struct kl_net__request *r, enum kl_rc rc) {
         /* the agent's token was revoked during the read (see authenticate.c) */
         kl_net__respond_failure(r, r->exec.err.rc, &r->exec.err);
     } else if (r->whole.failed && r->charge.refused == 0) {
-        kl_msg_put_error_response(
-            &r->out, &(struct kl_msg_error_response){.error = KL_S("BODY_TOO_LARGE"),
-                         .message = KL_S("request body is too large"),
-                         .max_bytes = (int64_t)r->whole.limit,
-                         .size_bytes = (int64_t)KL_MIN(kl_net__conn_of(r)->body.left, (uint64_t)INT64_MAX)});
-        kl_net__respond_json(r, 413);
+        kl_net__respond_body_too_large(r, r->whole.limit);
     } else {
         kl_net__respond_failure(r, kl_net__body_error(rc, &err), &err);
     }
 }
 
 static void on_whole(struct kl_net__request *r, enum kl_rc rc) {
-    if (rc == KL_OK && kl_net__conn_of(r)->body.has_more) {
+    if (rc == KL_OK && r->body.has_more) {
         kl_net__body_next(r, &r->whole, on_whole);
     } else if (kl_net__request_release(r)) {
         if (rc != KL_OK) {
@@ -97,7 +89,7 @@ static void on_whole(struct kl_net__request *r, enum kl_rc rc) {
 }
 
 void kl_net__body_begin(struct kl_net__request *r) {
-    const struct kl_net__body *b = &kl_net__conn_of(r)->body;
+    const struct kl_net__body *b = &r->body;
     if (!b->has_more || !b->whole) {
         begin(r);
         return;

@@ -19,15 +19,6 @@ _Static_assert(sizeof(struct kl_net__ws) <= 128, "keep struct kl_net__ws small: 
 
 #define ANONYMOUS_BYTES ((size_t)16 << 10) /* maximum message size before authentication */
 
-struct upgrade { /* state kept from the handshake request until its response has been sent */
-    struct kl_net__loop *loop;
-    struct kl_ip ip;
-    bool local, gzip, no_gzip, proxied;
-    bool authenticate; /* the handshake request included credentials */
-    size_t token_len;
-    char token[];
-};
-
 uint32_t kl_net__now_s(const struct kl_net__loop *l) {
     return (uint32_t)((kl_clock_mono_ns() - l->net->started_ns) / 1000000000LL);
 }
@@ -43,7 +34,7 @@ struct partial_message {
 
 static void drop_parser(struct kl_net__ws *ws) {
     if (ws->parser) {
-        struct partial_message *b = H2O_STRUCT_FROM_MEMBER(struct partial_message, parser, ws->parser);
+        struct partial_message *b = KL_CONTAINER_OF(ws->parser, struct partial_message, parser);
         kl_ws_parser_deinit(&b->parser);
         kl_charge_end(&b->charge);
         free(b);
@@ -52,12 +43,11 @@ static void drop_parser(struct kl_net__ws *ws) {
 }
 
 bool kl_net__ws_holds_memory(const struct kl_net__ws *ws) {
-    return ws->parser && H2O_STRUCT_FROM_MEMBER(struct partial_message, parser, ws->parser)->charge.taken > 0;
+    return ws->parser && KL_CONTAINER_OF(ws->parser, struct partial_message, parser)->charge.taken > 0;
 }
 
 bool kl_net__ws_is_evicted(struct kl_net__ws *ws) {
-    return ws->parser &&
-           kl_charge_is_evicted(&H2O_STRUCT_FROM_MEMBER(struct partial_message, parser, ws->parser)->charge);
+    return ws->parser && kl_charge_is_evicted(&KL_CONTAINER_OF(ws->parser, struct partial_message, parser)->charge);
 }
 
 static void destroy(struct kl_net__ws *ws) {
@@ -78,7 +68,7 @@ static void destroy(struct kl_net__ws *ws) {
 void kl_net__ws_finish_event(struct kl_net__ws *ws) {
     kl_net__ws_flush(ws);
     kl_net__ws_feed_consumers(ws);
-    bool is_finished = ws->closing && ws->peer_closed && !ws->out && !kl_net__transport_busy(&ws->transport);
+    bool is_finished = ws->closing && ws->peer_closed && !ws->out && !ws->transport.waiting;
     if (is_finished && !ws->ended && !ws->dead) {
         /* Only shut down the output, because closing the socket could reset the connection and lose the last frame. */
         ws->ended = true;
@@ -139,7 +129,7 @@ static void on_event(struct kl_net__ws *ws, const struct kl_ws_parser *parser, e
 }
 
 static void charge_message(struct kl_net__ws *ws) {
-    struct partial_message *b = H2O_STRUCT_FROM_MEMBER(struct partial_message, parser, ws->parser);
+    struct partial_message *b = KL_CONTAINER_OF(ws->parser, struct partial_message, parser);
     if (!b->charge.budget) {
         struct kl_slice user = kl_net__login_user(ws->login);
         memcpy(b->user, user.ptr, user.len);
@@ -194,7 +184,7 @@ static void consume(struct kl_net__ws *ws, struct kl_slice in) {
 }
 
 static struct kl_net__ws *ws_of(struct kl_net__transport *w) {
-    return H2O_STRUCT_FROM_MEMBER(struct kl_net__ws, transport, w);
+    return KL_CONTAINER_OF(w, struct kl_net__ws, transport);
 }
 
 static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
@@ -252,7 +242,7 @@ static void close_for_shutdown(struct kl_net__ws *ws) {
 void kl_net__ws_stop_all(struct kl_net__loop *l) { kl_net__ws_each(l, close_for_shutdown); }
 
 static void hang_up(struct kl_net__ws *ws) {
-    ws->dead = ws->dead || !kl_net__transport_busy(&ws->transport);
+    ws->dead = ws->dead || !ws->transport.waiting;
     kl_net__ws_finish_event(ws);
 }
 
@@ -261,48 +251,6 @@ void kl_net__ws_hang_up(struct kl_net__loop *l) { kl_net__ws_each(l, hang_up); }
 void kl_net__ws_free_all(struct kl_net__loop *l) { kl_net__ws_each(l, destroy); }
 
 /* ---- upgrade ---- */
-
-/* Creates a WebSocket that takes over the socket, and schedules its first check. */
-static struct kl_net__ws *ws_new(const struct upgrade *u, h2o_socket_t *sock) {
-    struct kl_net__loop *l = u->loop;
-    struct kl_net__ws *ws = kl_xcalloc(1, sizeof *ws);
-    ws->transport.loop = l;
-    ws->transport.ops = &transport_ops;
-    ws->ip = u->ip;
-    ws->local = u->local;
-    ws->gzip = u->gzip;
-    ws->no_gzip = u->no_gzip;
-    ws->proxied = u->proxied;
-    ws->since_s = ws->received_s = ws->pinged_s = kl_net__now_s(l);
-    l->n_websockets++;
-    kl_net__count_up(&l->net->n_websockets, &l->net->websockets_peak);
-    kl_net__transport_open(&ws->transport, sock);
-    kl_net__list_init(&ws->link);
-    kl_net__ws_start_timer(l);
-    kl_net__ws_schedule(ws);
-    return ws;
-}
-
-/* Starts the WebSocket once h2o has sent the handshake response, and frees the upgrade state. `sock` is NULL if the
- * upgrade failed. */
-static void on_upgraded(void *data, h2o_socket_t *sock, size_t request_bytes) {
-    struct upgrade *u = data;
-    if (sock) {
-        h2o_buffer_consume(&sock->input, request_bytes);
-        h2o_buffer_t *early = sock->input; /* frames that arrived together with the handshake request */
-        h2o_buffer_init(&sock->input, &h2o_socket_buffer_prototype);
-        struct kl_net__ws *ws = ws_new(u, sock);
-        if (u->loop->phase != KL_NET_SERVING) {
-            kl_net__ws_close(ws, 1001, "Server shutting down");
-        } else if (u->authenticate) {
-            kl_net__ws_authenticate(ws, kl_slice(u->token, u->token_len));
-        }
-        consume(ws, kl_slice(early->bytes, early->size));
-        h2o_buffer_dispose(&early);
-        kl_net__ws_finish_event(ws);
-    }
-    free(u);
-}
 
 /* Copies the token from the Authorization header or the `token` parameter into *ret. Returns true if the request has
  * either. A header with a scheme other than Bearer yields an empty token, which fails authentication. */
@@ -317,48 +265,64 @@ static bool find_token(const struct kl_net__request *r, struct kl_buf *ret) {
     return header.len || raw.ptr;
 }
 
-/* Copies the client details, options and token of the handshake request, which the WebSocket needs after the request
- * has been freed. */
-static struct upgrade *upgrade_new(const struct kl_net__request *r) {
-    struct kl_buf token = {0};
+/* Creates a WebSocket with the client details and options of the handshake request, and schedules its first check. */
+static struct kl_net__ws *ws_new(const struct kl_net__request *r) {
+    struct kl_net__loop *l = r->loop;
     struct kl_slice compress = kl_query_get(r->query, "compress"), compression = kl_query_get(r->query, "compression");
-    bool authenticate = find_token(r, &token);
-    struct upgrade *u = kl_xmalloc(sizeof *u + token.len);
-    *u = (struct upgrade){.loop = r->loop,
-        .ip = r->ip,
-        .local = r->local,
-        .proxied = r->headers.forwarded_for.len || r->headers.real_ip.len || r->headers.forwarded.len,
-        .gzip = kl_slice_eq_str(compress, "true") || kl_slice_eq_str(compression, "gzip"),
-        .no_gzip = kl_slice_eq_str(compress, "false") || kl_slice_eq_str(compression, "none"),
-        .authenticate = authenticate,
-        .token_len = token.len};
-    if (token.len) {
-        memcpy(u->token, token.data, token.len);
-    }
-    kl_buf_deinit(&token);
-    return u;
+    struct kl_net__ws *ws = kl_xcalloc(1, sizeof *ws);
+    ws->transport.loop = l;
+    ws->transport.ops = &transport_ops;
+    ws->ip = r->ip;
+    ws->local = r->local;
+    ws->gzip = kl_slice_eq_str(compress, "true") || kl_slice_eq_str(compression, "gzip");
+    ws->no_gzip = kl_slice_eq_str(compress, "false") || kl_slice_eq_str(compression, "none");
+    ws->proxied = r->headers.forwarded_for.len || r->headers.real_ip.len || r->headers.forwarded.len;
+    ws->since_s = ws->received_s = ws->pinged_s = kl_net__now_s(l);
+
+    l->n_websockets++;
+    kl_net__count_up(&l->net->n_websockets, &l->net->websockets_peak);
+    kl_net__list_init(&ws->link);
+    kl_net__ws_start_timer(l);
+    kl_net__ws_schedule(ws);
+    return ws;
 }
 
-/* Returns the trimmed value of a header, or an absent slice if the header is repeated. */
+/* Starts the WebSocket once the handshake response has been sent, and ends the request. */
+static void on_upgraded(struct kl_net__request *r) {
+    struct kl_buf token = {0}, early_frames = {0};
+    bool has_token = find_token(r, &token);
+    struct kl_net__ws *ws = ws_new(r);
+    kl_net__conn_hand_over(r->conn, &ws->transport, &early_frames);
+    ws->dead = early_frames.failed;
+
+    if (ws->transport.loop->phase != KL_NET_SERVING) {
+        kl_net__ws_close(ws, 1001, "Server shutting down");
+    } else if (has_token) {
+        kl_net__ws_authenticate(ws, token.len > 0 ? kl_buf_view(&token) : KL_S(""));
+    }
+    consume(ws, kl_buf_view(&early_frames));
+    kl_buf_deinit(&early_frames);
+    kl_buf_deinit(&token);
+    kl_net__ws_finish_event(ws);
+}
+
+/* Returns the value of a header, or an absent slice if the header is repeated. */
 static struct kl_slice unique_header(const struct kl_net__request *r, const char *name) {
-    const h2o_headers_t *all = &r->req->headers;
-    ssize_t at = h2o_find_header_by_str(all, name, strlen(name), -1);
-    bool again = at >= 0 && h2o_find_header_by_str(all, name, strlen(name), at) >= 0;
-    return again ? KL_SLICE_NONE : kl_slice_trim(kl_net__header(r, name));
+    unsigned count = 0;
+    for (size_t i = 0; i < r->head.n_headers; i++) {
+        count += kl_slice_eq_str(r->head.headers[i].name, name);
+    }
+    return count == 1 ? kl_net__header(r, name) : KL_SLICE_NONE;
 }
 
 /* Validates the handshake and computes the `accept` key. Returns NULL if it is valid, and otherwise an error message,
  * with the HTTP status in *status. */
 static const char *handshake_problem(const struct kl_net__request *r, char accept[29], int *status) {
-    const h2o_req_t *req = r->req;
     *status = 400;
-    if (req->version < 0x101 || !h2o_memis(req->method.base, req->method.len, H2O_STRLIT("GET"))) {
+    if (!r->head.is_http_1_1 || !kl_slice_eq(r->head.method, KL_S("GET"))) {
         return "a WebSocket handshake requires GET and HTTP/1.1";
     }
-    if (req->input.authority.base == r->loop->net->host->authority.hostport.base) {
-        return "the Host header is missing"; /* h2o substitutes its configured host if the header is missing */
-    }
-    if (!kl_header_has_token(kl_slice(req->upgrade.base, req->upgrade.len), "websocket")) {
+    if (!r->head.upgrade || !kl_header_has_token(kl_net__header(r, "upgrade"), "websocket")) {
         *status = 426;
         return "this path requires a WebSocket upgrade; send Upgrade: websocket and Connection: Upgrade";
     }
@@ -394,12 +358,9 @@ void kl_net__ws_upgrade(struct kl_net__request *r) {
         kl_net__respond_error(r, status, "bad_handshake", problem);
         return;
     }
-    kl_count(&r->loop->counts.responses[0], 1); /* counted here, because h2o sends the 101 response itself */
-    h2o_req_t *req = r->req;
-    req->res.status = 101;
-    req->res.reason = "Switching Protocols";
-    h2o_add_header(&req->pool, &req->res.headers, H2O_TOKEN_UPGRADE, NULL, H2O_STRLIT("websocket"));
+    kl_net__add_header(r, "upgrade", KL_S("websocket"));
     kl_net__add_header(r, "sec-websocket-accept", kl_slice(accept, 28));
-    kl_net__add_header(r, "x-request-id", kl_slice_str(r->id));
-    h2o_http1_upgrade(req, NULL, 0, on_upgraded, upgrade_new(r));
+    r->on_sent = on_upgraded;
+    kl_net__start_response(r, 101, NULL, 0);
+    kl_net__send(r, KL_SLICE_NONE, false);
 }

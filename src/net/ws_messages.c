@@ -525,7 +525,7 @@ static void start_barrier(struct kl_net__ws_queue *q) {
 }
 
 static void retry_barrier(struct kl_task *t) {
-    struct kl_net__ws_queue *q = H2O_STRUCT_FROM_MEMBER(struct kl_net__ws_queue, retry.task, t);
+    struct kl_net__ws_queue *q = KL_CONTAINER_OF(t, struct kl_net__ws_queue, retry.task);
     q->retry_pending = false;
     start_barrier(q);
 }
@@ -549,7 +549,7 @@ static void handle_covered(struct kl_net__ws_queue *q) {
 /* Handles the messages that were queued before the completed read barrier started. Then starts another barrier for the
  * remaining ones, schedules a retry, or frees the queue. */
 static void on_barrier_done(struct kl_task *t) {
-    struct kl_net__ws_queue *q = H2O_STRUCT_FROM_MEMBER(struct kl_net__ws_queue, barrier, t);
+    struct kl_net__ws_queue *q = KL_CONTAINER_OF(t, struct kl_net__ws_queue, barrier);
     struct kl_net__ws *ws = q->ws;
     if (ws && q->caught_up && !ws->closing && q->covered_len > 0) {
         handle_covered(q);

@@ -128,7 +128,7 @@ static size_t each_of(struct kl_net__link *list, void (*visit)(struct kl_net__ws
         struct kl_net__link *first = all.next;
         kl_net__list_del(first);
         kl_net__list_add(list, first);
-        visit(H2O_STRUCT_FROM_MEMBER(struct kl_net__ws, link, first));
+        visit(KL_CONTAINER_OF(first, struct kl_net__ws, link));
     }
     return n;
 }

@@ -1,7 +1,6 @@
-/* Fuzzes the multipart parser with the boundary "XX", with and without chunked transfer encoding. The output must not
- * depend on how the input is split into pieces.
+/* Fuzzes the multipart parser with the boundary "XX". The output must not depend on how the input is split into pieces.
  *
- * Input: u8 piece size (0 means a single piece) | u8 chunked encoding if odd | body. */
+ * Input: u8 piece size (0 means a single piece) | body. */
 #include "net/parts/parts.h"
 
 #include <stdlib.h>
@@ -24,28 +23,24 @@ static enum kl_rc on_end(void *ctx, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Feeds one piece to the parser and returns false on error. Works on a heap copy, because chunked encoding is decoded
- * in place. */
-static bool feed(struct kl_multipart *m, struct kl_chunked *chunks, struct kl_slice piece, struct kl_err *err) {
-    char *copy = malloc(piece.len + 1);
-    size_t taken = piece.len, len = piece.len;
+/* Feeds one piece to the parser and returns false on error. Works on a heap copy, so that a read past its end is
+ * detected. */
+static bool feed(struct kl_multipart *m, struct kl_slice piece, struct kl_err *err) {
+    char *copy = malloc(piece.len);
     memcpy(copy, piece.ptr, piece.len);
-    bool ok = chunks == NULL || kl_chunked_decode(chunks, copy, piece.len, &taken, &len);
-    KL_ASSERT(!ok || (taken <= piece.len && len <= taken));
-    ok = ok && kl_multipart_feed(m, kl_slice(copy, len), err) == KL_OK;
+    bool ok = kl_multipart_feed(m, kl_slice(copy, piece.len), err) == KL_OK;
     free(copy);
     return ok;
 }
 
-static bool parse_body(struct kl_slice body, size_t step, bool chunked, struct kl_buf *out) {
+static bool parse_body(struct kl_slice body, size_t step, struct kl_buf *out) {
     static const struct kl_multipart_ops ops = {on_part, on_data, on_end};
-    struct kl_chunked chunks = {0};
     struct kl_multipart m;
     struct kl_err err;
     bool ok = kl_multipart_init(&m, KL_S("XX"), &ops, out, &err) == KL_OK;
     while (ok && body.len > 0) {
         size_t n = KL_MIN(step, body.len);
-        ok = feed(&m, chunked ? &chunks : NULL, kl_slice(body.ptr, n), &err);
+        ok = feed(&m, kl_slice(body.ptr, n), &err);
         body = kl_slice_from(body, n);
     }
     ok = ok && kl_multipart_end(&m, &err) == KL_OK;
@@ -55,16 +50,14 @@ static bool parse_body(struct kl_slice body, size_t step, bool chunked, struct k
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct kl_buf whole = {0}, pieces = {0};
-    if (size < 2) {
+    if (size < 1) {
         return 0;
     }
-    const struct kl_slice body = kl_slice(data + 2, size - 2);
-    bool ok = parse_body(body, SIZE_MAX, data[1] & 1, &whole);
-    bool again = parse_body(body, data[0] > 0 ? data[0] : SIZE_MAX, data[1] & 1, &pieces);
-    /* With chunked encoding, the whole and the split input need not both succeed, because an invalid chunk after the
-     * final boundary is detected only if the parser reads that far. */
-    KL_ASSERT((data[1] & 1) || ok == again);
-    KL_ASSERT(!ok || !again || kl_slice_eq(kl_buf_view(&whole), kl_buf_view(&pieces)));
+    const struct kl_slice body = kl_slice(data + 1, size - 1);
+    bool ok = parse_body(body, SIZE_MAX, &whole);
+    bool again = parse_body(body, data[0] > 0 ? data[0] : SIZE_MAX, &pieces);
+    KL_ASSERT(ok == again);
+    KL_ASSERT(!ok || kl_slice_eq(kl_buf_view(&whole), kl_buf_view(&pieces)));
     kl_buf_deinit(&whole);
     kl_buf_deinit(&pieces);
     return 0;

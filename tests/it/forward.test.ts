@@ -1,35 +1,27 @@
 // Tests request forwarding: every node of a cluster accepts every request, so clients need not know the leader. The
-// nodes connect to each other over HTTPS, each behind a TLS proxy. The nodes in cluster.test.ts use plain HTTP.
+// nodes connect to each other over HTTPS, each behind a TLS proxy. The nodes in cluster.test.ts connect directly.
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
-import { connect } from 'node:net';
-import { join } from 'node:path';
+import { connect, createServer as createTcpServer } from 'node:net';
 import { after, before, describe, test } from 'node:test';
 import { createServer, type Server as Proxy } from 'node:tls';
 import { gzipSync } from 'node:zlib';
 import type { ClusterHealth } from '../../sdk/client/src/messages.js';
+import { createCertificate, type Certificate } from './lib/certificate.js';
 import { findLeader, startCluster } from './lib/cluster.js';
 import { Client } from './lib/http.js';
 import { startS3 } from './lib/objectstores.js';
 import { listen } from './lib/ports.js';
 import { eventually } from './lib/random.js';
-import { makeTempDir, type Server } from './lib/server.js';
+import type { Server } from './lib/server.js';
+import { PASSWORD, Wire } from './lib/wire.js';
 import { Socket } from './lib/ws.js';
 
 const proxies: Proxy[] = [];
 let nodes: Server[];
 
-function createCertificate(): { key: string; cert: string } {
-  const [key, cert] = ['key', 'cert'].map((name) => join(makeTempDir(), `${name}.pem`)) as [string, string];
-  execFileSync('openssl', ['req', '-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1', '-nodes',
-    '-subj', '/CN=localhost', '-addext', 'subjectAltName=DNS:localhost', '-keyout', key, '-out', cert],
-  { stdio: 'ignore' });
-  return { key, cert };
-}
-
 /** Starts a TLS proxy for the server on `port` and returns the proxy's URL. */
-async function startProxy(port: number, { key, cert }: ReturnType<typeof createCertificate>): Promise<string> {
+async function startProxy(port: number, { key, cert }: Certificate): Promise<string> {
   const proxy = createServer({ key: readFileSync(key), cert: readFileSync(cert) }, (downstream) => {
     const upstream = connect(port, '127.0.0.1');
     downstream.pipe(upstream).pipe(downstream);
@@ -214,12 +206,56 @@ describe('a follower', { concurrency: false }, () => {
   });
 });
 
-test('a request with the local root token is not forwarded unencrypted to another machine', async () => {
-  const servers = await startCluster({}, async () => 'http://192.0.2.1:8080');
-  const first = await findLeader(servers);
-  const rejected = await servers.find((n) => n !== first)!.root().sql('CREATE NAMESPACE n');
-  assert.equal(rejected.http, 401);
-  assert.match(JSON.stringify(rejected), /without TLS; log in .* http:\/\/192\.0\.2\.1:8080/);
-  await first.root().ok('CREATE NAMESPACE n');
-  await Promise.all(servers.map((n) => n.stop()));
+test('the traffic between nodes contains no password, token or statement', async (t) => {
+  const recorded = { api: [] as Buffer[], rpc: [] as Buffer[] };
+  async function record(port: number, into: Buffer[]): Promise<string> {
+    const tap = createTcpServer((downstream) => {
+      const upstream = connect(port, '127.0.0.1');
+      for (const [from, to] of [[downstream, upstream], [upstream, downstream]]) {
+        from.on('data', (bytes) => into.push(bytes)).on('error', () => to.destroy()).pipe(to);
+      }
+    });
+    t.after(() => tap.close());
+    return `127.0.0.1:${await listen(tap)}`;
+  }
+  const servers = await startCluster({}, async (port) => `http://${await record(port, recorded.api)}`,
+    { address: (_from, _to, port) => record(port, recorded.rpc) });
+  t.after(() => Promise.all(servers.map((n) => n.stop())));
+  const leader = await findLeader(servers), follower = servers.find((n) => n !== leader)!;
+
+  const ann = await follower.createUser('ann', 'dba'), basic = btoa(`ann:${PASSWORD}`);
+  await ann.ok('CREATE NAMESPACE confidential');
+  assert.equal((await ann.post('/v1/api/sql', { sql: 'SELECT 1' }, { authorization: `Basic ${basic}` })).status, 200);
+  const wire = await Wire.connect(follower, { user: 'ann' });
+  await wire.rows(`CREATE USER 'bob' WITH PASSWORD '${PASSWORD}' ROLE user`);
+  wire.close();
+  await follower.login('bob');
+
+  for (const traffic of [Buffer.concat(recorded.api), Buffer.concat(recorded.rpc)]) {
+    assert.ok(traffic.length > 2000);
+    assert.deepEqual([PASSWORD, basic, ann.token, 'confidential'].filter((secret) => traffic.includes(secret)), []);
+  }
+});
+
+test("a request is not forwarded to a peer without the cluster's secret or a valid certificate", async (t) => {
+  const trusted = createCertificate();
+  const impostors = [
+    { files: createCertificate(), url: 'https://localhost', reason: /self-signed certificate/ },
+    { files: trusted, url: 'https://127.0.0.1', reason: /IP address mismatch/ },
+    { files: trusted, url: 'http://localhost', reason: /not a node with the same auth\.jwt_secret/ },
+  ];
+  const unused = [...impostors];
+  const servers = await startCluster({ env: { SSL_CERT_FILE: trusted.cert } }, async (port) => {
+    const { files, url } = unused.shift()!;
+    return (await startProxy(port, files)).replace('https://localhost', url);
+  });
+  t.after(() => Promise.all([...servers.map((n) => n.stop()), ...proxies.map((proxy) => proxy.close())]));
+  await findLeader(servers);
+  for (const [i, { reason }] of impostors.entries()) {
+    await eventually(async () => {
+      const sender = servers[(i + 1) % 3].root();
+      const reply = await sender.post('/v1/api/sql', { sql: 'SELECT 1' }, { 'x-kalam-node': String(i + 1) });
+      assert.match(await reply.text(), reason);
+    });
+  }
 });

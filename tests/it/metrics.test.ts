@@ -93,11 +93,11 @@ describe('metric values', { concurrency: false }, () => {
       assert.equal((await fetch(`${server.url}/nowhere`)).status, 404);
       assert.equal((await fetch(`${server.url}/v1/api/sql`)).status, 405);
       assert.match(await raw('POST /v1/api/auth/login HTTP/1.1\r\nhost: x\r\ncontent-length: 99999999\r\n\r\n'),
-        /^HTTP\/1.1 413 /); // The HTTP library (h2o) sends the 413 response itself.
+        /^HTTP\/1.1 413 /); // This request is rejected before it is routed.
     });
     // The two requests to /metrics count too: the first adds to the response count, and the second to the request
     // count.
-    assert.deepEqual(Object.values(rose), [9, 6, 3, 8]);
+    assert.deepEqual(Object.values(rose), [9, 6, 3, 9]);
   });
 
   test('a long poll on a topic is excluded from the request durations', async () => {

@@ -1,11 +1,12 @@
 // Tests authentication over the PostgreSQL protocol: who can log in, by which method, and when a session ends.
 import assert from 'node:assert/strict';
-import { execFileSync, spawnSync } from 'node:child_process';
+import { spawnSync } from 'node:child_process';
 import { createHmac } from 'node:crypto';
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import type { TLSSocket } from 'node:tls';
+import { createCertificate } from './lib/certificate.js';
 import { adjustableClock } from './lib/clock.js';
 import { SECRET } from './lib/cluster.js';
 import { eventually } from './lib/random.js';
@@ -16,8 +17,7 @@ import {
 
 const dir = makeTempDir();
 const [cert, key] = [join(dir, 'cert.pem'), join(dir, 'key.pem')];
-const certify = (name: string) => execFileSync('openssl', ['req', '-x509', '-newkey', 'ec', '-pkeyopt',
-  'ec_paramgen_curve:P-256', '-nodes', '-keyout', key, '-out', cert, '-subj', `/CN=${name}`], { stdio: 'ignore' });
+const certify = (name: string) => createCertificate(name, dir);
 const PSQL = '/usr/lib/postgresql/15/bin/psql';
 const remote = { skip: remoteAddress ? false : 'this machine has no address but loopback' };
 

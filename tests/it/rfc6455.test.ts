@@ -16,10 +16,7 @@ const subscribe = (id: string) => JSON.stringify({ type: 'subscribe', subscripti
 let server: Server;
 let user: Client;
 before(async () => {
-  // The fault point makes the h2o HTTP library keep doing the socket I/O after the upgrade, as it does for TLS
-  // connections. Clients must see the same behavior.
-  server = await Server.start(
-    { config: { 'security.max_ws_message_size': limit }, env: { KALAMDB_FAULT: 'net.take_over:1+' } });
+  server = await Server.start({ config: { 'security.max_ws_message_size': limit } });
   await server.root().all("CREATE NAMESPACE r; CREATE TABLE r.t (id INT PRIMARY KEY, v TEXT) WITH (TYPE='USER')");
   user = await server.createUser('rita');
 });

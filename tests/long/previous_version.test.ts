@@ -1,5 +1,5 @@
 // Tests upgrades from a real earlier version, which scripts/build-previous.sh builds: opening its data directory,
-// restoring its backup, and a rolling upgrade of a cluster. The earlier version writes the data and defines the
+// restoring its backup, and upgrading a whole cluster. The earlier version writes the data and defines the
 // expected values.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
@@ -129,13 +129,12 @@ test("an earlier version's backup is restored with the same values", async () =>
   await server.stop();
 });
 
-test('a cluster is upgraded one node at a time, and a node can become leader or be downgraded meanwhile', async (t) => {
+test('a cluster is upgraded and downgraded by restarting all nodes, and a mixed cluster is reported', async (t) => {
   const nodes = await startCluster({ binary: previous });
   t.after(() => Promise.all(nodes.map((node) => node.kill())));
   await untilHealthy(nodes);
   await makeLeader(nodes[0]);
   await fill(nodes[0]);
-  await nodes[0].root().ok('INSERT INTO app.typing VALUES (1)');
   const expected = await contents(nodes[0]), acknowledged: number[] = [];
   let done = false, erased = 0;
   t.after(() => (done = true));
@@ -164,12 +163,18 @@ test('a cluster is upgraded one node at a time, and a node can become leader or 
       assert.deepEqual(await eventually(() => node.root().rows('SELECT id FROM app.typing')), [[1]], `round ${erased}`);
     }
   }
-  for (const [i, binary] of [[0, serverBinary], [0, previous], [0, serverBinary], [1, serverBinary],
-    [2, serverBinary]] as const) {
-    await nodes[i].stop();
-    nodes[i].binary = binary;
-    await nodes[i].start();
+
+  await nodes[2].stop();
+  nodes[2].binary = serverBinary;
+  await nodes[2].start();
+  await eventually(() => assert.match(nodes[2].log(), /uses cluster protocol version 1, .* upgrade the older node/));
+
+  for (const [i, binary] of [serverBinary, previous, serverBinary].entries()) {
+    await Promise.all(nodes.map((node) => node.stop()));
+    nodes.forEach((node) => (node.binary = binary));
+    await Promise.all(nodes.map((node) => node.start()));
     await untilHealthy(nodes);
+    await nodes[0].root().ok('INSERT INTO app.typing VALUES (1)'); // STREAM rows do not survive a full restart
     // The earlier version transfers leadership without waiting for a restarted node to receive the STREAM rows, so wait
     // for them here.
     await eventually(async () => {

@@ -1,5 +1,5 @@
 /* Components of the server that work without a running server: parsers for peer input, the rate limiter and two caches.
- * They do not use h2o, and only tcp_acked.c uses sockets, so they are unit-tested and fuzzed on their own. */
+ * Only tcp_acked.c uses sockets, so they are unit-tested and fuzzed on their own. */
 #ifndef KL_NET_PARTS_H
 #define KL_NET_PARTS_H
 
@@ -112,28 +112,6 @@ void kl_multipart_deinit(struct kl_multipart *m);
 enum kl_rc kl_multipart_feed(struct kl_multipart *m, struct kl_slice bytes, struct kl_err *err);
 /* Checks, at the end of the input, that the body was complete. */
 enum kl_rc kl_multipart_end(const struct kl_multipart *m, struct kl_err *err);
-
-/* ==== chunked.c: Transfer-Encoding: chunked ==== */
-struct kl_chunked {
-    enum {
-        KL_CHUNKED_SIZE,
-        KL_CHUNKED_EXTENSION,
-        KL_CHUNKED_SIZE_LF,
-        KL_CHUNKED_DATA,
-        KL_CHUNKED_DATA_CR,
-        KL_CHUNKED_DATA_LF,
-        KL_CHUNKED_TRAILER,
-        KL_CHUNKED_TRAILER_LF,
-        KL_CHUNKED_END_LF,
-        KL_CHUNKED_ENDED
-    } state;
-    uint64_t left; /* bytes remaining in the current chunk */
-    unsigned n;
-}; /* a zeroed struct is the initial state */
-/* Decodes chunked data in place, moving the content to the front of `bytes`. *ret_len is the length of that content.
- * *ret_taken is the number of input bytes consumed, which may be less than `len` once the body has ended. Returns false
- * if the encoding is invalid. */
-bool kl_chunked_decode(struct kl_chunked *d, char *bytes, size_t len, size_t *ret_taken, size_t *ret_len);
 
 /* ==== limiter.c: rate limiter per key, such as an address or a user; uses fixed memory and is thread-safe ==== */
 struct kl_limiter;

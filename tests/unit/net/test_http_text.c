@@ -313,52 +313,6 @@ static void broken_multipart(void **state) {
     kl_buf_deinit(&out);
 }
 
-/* Decodes a chunked body, `step` bytes at a time, into `out`. Appends "!" if the body is invalid, or "?" if it is
- * incomplete. */
-static void unchunk(const char *body, size_t step, struct kl_buf *out) {
-    struct kl_chunked d = {0};
-    char piece[256];
-    kl_buf_clear(out);
-    for (size_t at = 0, taken, len; d.state != KL_CHUNKED_ENDED; at += taken) {
-        size_t n = KL_MIN(step, strlen(body + at));
-        memcpy(piece, body + at, n);
-        bool ok = n > 0 && kl_chunked_decode(&d, piece, n, &taken, &len);
-        if (!ok) {
-            kl_buf_putc(out, n > 0 ? '!' : '?');
-            return;
-        }
-        kl_buf_append(out, piece, len);
-    }
-}
-
-/* Checks valid, invalid and incomplete chunked bodies for every piece size. */
-static void chunks(void **state) {
-    static const char *const cases[][2] = {
-        {"3\r\nabc\r\n0\r\n\r\nnext", "abc"},
-        {"A;x=\"1\"\r\n0123456789\r\n01 \r\n\r\r\n0\r\nTrailer: 1\r\nB: 2\r\n\r\n", "0123456789\r"},
-        {"0\r\n\r\n", ""},
-        {"3\r\nabc", "abc?"},
-        {"3\r\nabcd\r\n0\r\n\r\n", "!"},
-        {"\r\n", "!"},
-        {"-1\r\n", "!"},
-        {"3\nabc\r\n", "!"},
-        {"fffffffffffff\r\n", "!"},
-        {"0\r\n\r\r", "!"},
-    };
-    struct kl_buf out = {0};
-    for (size_t i = 0; i < KL_LEN(cases); i++) {
-        for (size_t step = 1; step < 60; step++) {
-            unchunk(cases[i][0], step, &out);
-            struct kl_slice got = kl_buf_view(&out);
-            /* for an invalid body, compare only the trailing "!", because data before the error may already have been
-             * output */
-            bool bad = cases[i][1][0] == '!';
-            assert_slice_eq(bad && got.len ? kl_slice_from(got, got.len - 1) : got, cases[i][1]);
-        }
-    }
-    kl_buf_deinit(&out);
-}
-
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(cookies),
@@ -375,7 +329,6 @@ int main(void) {
         cmocka_unit_test(queries),
         cmocka_unit_test(multipart),
         cmocka_unit_test(broken_multipart),
-        cmocka_unit_test(chunks),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

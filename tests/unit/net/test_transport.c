@@ -1,5 +1,4 @@
-/* Tests the transport for connections that no longer speak HTTP, over real sockets. Each test runs twice: with the
- * socket taken over from h2o, and with h2o relaying the data. */
+/* Tests the byte transport over real sockets. tests/it/https.test.ts covers TLS. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -11,7 +10,6 @@
 #include <arpa/inet.h>
 #include <errno.h>
 #include <stdlib.h>
-#include <sys/resource.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -69,10 +67,8 @@ static void on_gone(struct kl_net__transport *w) {
 
 static const struct kl_net__transport_ops ops = {.input = on_input, .writable = on_writable, .gone = on_gone};
 
-static void free_tcp(uv_handle_t *tcp) { free(tcp); }
-
-/* Creates a loopback connection. Stores the client end in `peer`, and returns the server end as an h2o socket. */
-static h2o_socket_t *connected(int *peer) {
+/* Creates a loopback connection. Stores the client end in `peer`, and returns the server end. */
+static int connected(int *peer) {
     struct sockaddr_in sa = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
     socklen_t len = sizeof sa;
     int listener = socket(AF_INET, SOCK_STREAM, 0);
@@ -83,26 +79,14 @@ static h2o_socket_t *connected(int *peer) {
     assert_int_equal(connect(*peer, (struct sockaddr *)&sa, sizeof sa), 0);
     struct timeval timeout = {.tv_sec = 10};
     setsockopt(*peer, SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof timeout);
-    uv_tcp_t *tcp = kl_xmalloc(sizeof *tcp);
-    uv_tcp_init(loop.uv, tcp);
-    assert_int_equal(uv_tcp_open(tcp, accept(listener, NULL, NULL)), 0);
+    int fd = accept4(listener, NULL, NULL, SOCK_NONBLOCK);
     close(listener);
-    return h2o_uv_socket_create((uv_stream_t *)tcp, free_tcp);
+    return fd;
 }
 
-/* Opens a connection and its transport. To force relay mode, temporarily sets the file descriptor limit to 0, so that
- * the socket has to stay with h2o. */
-static void open_side(struct side *s, bool relay) {
-    struct rlimit before, none;
+static void open_side(struct side *s) {
     *s = (struct side){.transport = {.loop = &loop, .ops = &ops}};
-    h2o_socket_t *sock = connected(&s->peer);
-    getrlimit(RLIMIT_NOFILE, &before);
-    none = before;
-    none.rlim_cur = relay ? 0 : before.rlim_cur;
-    setrlimit(RLIMIT_NOFILE, &none);
-    kl_net__transport_open(&s->transport, sock);
-    setrlimit(RLIMIT_NOFILE, &before);
-    assert_int_equal(s->transport.relay != NULL, relay);
+    assert_true(kl_net__transport_accept(&s->transport, connected(&s->peer)));
 }
 
 static ssize_t send_text(struct side *s, const char *text) {
@@ -118,26 +102,25 @@ static void expect_received(struct side *s, const char *text) {
     assert_memory_equal(in, text, (size_t)n);
 }
 
-static void send_and_receive(bool relay) {
+static void send_and_receive(void **state) {
     struct side s;
-    open_side(&s, relay);
+    open_side(&s);
     assert_int_equal(send(s.peer, "hello", 5, 0), 5);
     UNTIL(s.n_got == 5);
     assert_memory_equal(s.got, "hello", 5);
     assert_int_equal(send_text(&s, "answer"), 6);
     expect_received(&s, "answer");
-    UNTIL(!kl_net__transport_busy(&s.transport));
     close(s.peer);
     UNTIL(s.gone);
 }
 
 /* Sends until the socket buffers are full, and checks that the `writable` callback runs only after the peer has read
  * the data. */
-static void blocked(bool relay) {
+static void blocked(void **state) {
     struct side s;
     size_t size = 8u << 20, sent = 0, read = 0;
     char *big = calloc(1, size), *in = malloc(size);
-    open_side(&s, relay);
+    open_side(&s);
     for (ssize_t n = 1; n > 0; sent += (size_t)n) {
         struct iovec iov = {big, size};
         n = kl_net__transport_send(&s.transport, &iov, 1);
@@ -145,7 +128,7 @@ static void blocked(bool relay) {
     }
     assert_true(sent > 0);
     kl_net__transport_wait(&s.transport, true);
-    assert_true(kl_net__transport_busy(&s.transport));
+    assert_true(s.transport.waiting);
     for (int i = 0; i < 20; i++) {
         run_loop_once();
     }
@@ -157,7 +140,7 @@ static void blocked(bool relay) {
     }
     UNTIL(s.n_writable > 0);
     kl_net__transport_wait(&s.transport, false);
-    assert_false(kl_net__transport_busy(&s.transport));
+    assert_false(s.transport.waiting);
     size_t before = s.n_writable;
     for (int i = 0; i < 20; i++) {
         run_loop_once();
@@ -169,20 +152,20 @@ static void blocked(bool relay) {
     free(in);
 }
 
-static void reset_by_peer(bool relay) {
+static void reset_by_peer(void **state) {
     struct side s;
     struct linger no_linger = {.l_onoff = 1};
-    open_side(&s, relay);
+    open_side(&s);
     setsockopt(s.peer, SOL_SOCKET, SO_LINGER, &no_linger, sizeof no_linger);
     close(s.peer);
     UNTIL(s.gone);
 }
 
 /* Checks that an input callback can close another connection that has pending input in the same loop iteration. */
-static void closes_another(bool relay) {
+static void closes_another(void **state) {
     struct side a, b;
-    open_side(&a, relay);
-    open_side(&b, relay);
+    open_side(&a);
+    open_side(&b);
     a.closes = &b;
     b.closes = &a;
     assert_int_equal(send(a.peer, "x", 1, 0), 1);
@@ -197,35 +180,18 @@ static void closes_another(bool relay) {
     close(b.peer);
 }
 
-/* Checks half-closing a connection, which is possible only if the socket was taken over from h2o. */
-static void half_close(bool relay) {
+static void half_close(void **state) {
     struct side s;
-    open_side(&s, relay);
+    open_side(&s);
     assert_int_equal(send_text(&s, "last"), 4);
-    UNTIL(!kl_net__transport_busy(&s.transport));
-    bool half_closed = kl_net__transport_end(&s.transport);
-    assert_int_equal(half_closed, !relay);
+    assert_true(kl_net__transport_end(&s.transport));
     expect_received(&s, "last");
-    if (half_closed) {
-        expect_received(&s, ""); /* the peer sees EOF rather than a reset, and can still send */
-        assert_int_equal(send(s.peer, "bye", 3, 0), 3);
-        UNTIL(s.n_got == 3);
-        close(s.peer);
-        UNTIL(s.gone);
-    } else {
-        close_side(&s);
-        close(s.peer);
-    }
+    expect_received(&s, ""); /* the peer sees EOF rather than a reset, and can still send */
+    assert_int_equal(send(s.peer, "bye", 3, 0), 3);
+    UNTIL(s.n_got == 3);
+    close(s.peer);
+    UNTIL(s.gone);
 }
-
-#define BOTH(test)                                                                                                     \
-    static void test##_taken_over(void **state) { test(false); }                                                       \
-    static void test##_left_with_h2o(void **state) { test(true); }
-BOTH(send_and_receive)
-BOTH(blocked)
-BOTH(reset_by_peer)
-BOTH(closes_another)
-BOTH(half_close)
 
 static int setup(void **state) {
     struct kl_err err = {0};
@@ -244,8 +210,7 @@ static int teardown(void **state) {
 }
 
 int main(void) {
-#define CASES(test) cmocka_unit_test(test##_taken_over), cmocka_unit_test(test##_left_with_h2o)
-    const struct CMUnitTest tests[] = {
-        CASES(send_and_receive), CASES(blocked), CASES(reset_by_peer), CASES(closes_another), CASES(half_close)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(send_and_receive), cmocka_unit_test(blocked),
+        cmocka_unit_test(reset_by_peer), cmocka_unit_test(closes_another), cmocka_unit_test(half_close)};
     return cmocka_run_group_tests(tests, setup, teardown);
 }

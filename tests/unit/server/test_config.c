@@ -232,14 +232,14 @@ static void test_ignored(void **state) {
     char *env[] = {"KALAMDB_PG_AUTH_TOKEN=x", "KALAMDB_JWT_SECRT=x", "KALAMDB_URL=http://x", NULL};
     load_ok("transaction_timeout_secs = 1\n[storage.rocksdb]\nsync_writes = "
             "true\n[storage.rocksdb.cf_profiles.raft]\nwrite_buffer_size = 1\n"
-            "[logging.targets]\n\"h2o.http\" = 'debug'\n[oauth.providers.azure]\ntenant = "
+            "[logging.targets]\n\"net.http\" = 'debug'\n[oauth.providers.azure]\ntenant = "
             "'x'\n[cluster]\nuser_shards = 8\n"
             "[user_management]\ncleanup_job_schedule = '0 2 * * *'\n[logging]\nformat = 'pretty'\n",
         env, &c);
     assert_true(warned(&c, "test_config.toml:1: transaction_timeout_secs has no effect"));
     assert_true(warned(&c, "storage.rocksdb.sync_writes has no effect: use storage.durability instead"));
     assert_true(warned(&c, "storage.rocksdb.cf_profiles.raft.write_buffer_size"));
-    assert_true(warned(&c, "logging.targets.h2o.http"));
+    assert_true(warned(&c, "logging.targets.net.http"));
     assert_true(warned(&c, "oauth.providers.azure.tenant"));
     assert_true(warned(&c, "cluster.user_shards has no effect"));
     assert_true(warned(&c, "KALAMDB_PG_AUTH_TOKEN has no effect"));
