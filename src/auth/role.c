@@ -18,7 +18,7 @@
  *
  * The role user may not run DDL, because all users share the table definitions, and one tenant could otherwise drop a
  * column for all tenants. For the same reason, a service account that is restricted with FOR may not create, alter,
- * flush or compact tables (sql/command/bound_account.c). */
+ * flush or compact tables (api/statements.def). */
 #include "auth/internal.h"
 
 static const char *const names[] = {"anonymous", "user", "service", "dba", "system"};

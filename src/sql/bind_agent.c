@@ -1,7 +1,7 @@
 /* Restricts the statements that an agent's token may run. Every statement of an agent session is checked here at bind
  * time.
  *
- * The check uses the plan, never the text, and rejects any kind of plan that is not listed. A plan can write only to
+ * The check uses the plan, never the text, and rejects the kinds that have no scope in api/statements.def. A plan can write only to
  * its `table`: the parts of a WITH are bound separately, views are not writable, and a foreign key never leads from a
  * USER table to a SHARED table. Functions with wider effects (file_url, setval, pg_cancel_backend) reject agents when
  * they are evaluated.
@@ -138,60 +138,21 @@ static enum kl_rc check_addition(const struct kl_session *s, const struct kl_pla
 
 /* ---- allowed kinds of plans ---- */
 
-/* Returns the scope that lets an agent run this kind of plan with the role of the token's user, or 0 if no scope
- * does. */
-static unsigned scope_for_role(enum kl_plan_kind kind) {
-    switch (kind) {
-    case KL_PLAN_CREATE_TABLE:
-    case KL_PLAN_CREATE_VIEW:
-    case KL_PLAN_CREATE_INDEX:
-    case KL_PLAN_ALTER_TABLE:
-        return KL_AGENT_DEFINE;
-    case KL_PLAN_CONSUME:
-    case KL_PLAN_ACK:
-    case KL_PLAN_NACK:
-    case KL_PLAN_PUBLISH:
-        return KL_AGENT_TOPIC;
-    default:
-        return 0;
-    }
-}
-
-/* Returns an error unless the agent's token allows the plan. Kinds of plans that are not listed are always rejected. */
+/* Returns an error unless the agent's token allows the plan. */
 static enum kl_rc check_plan(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
+    const struct kl_statement_info *info = kl_statement_info(p->kind);
     char action[60];
-    snprintf(action, sizeof(action), "'%s'", kl_plan_kind_name(p->kind));
-    unsigned scope = scope_for_role(p->kind);
-    if (scope != 0) {
-        KL_TRY(kl_agent_require_scope(s, scope, action, err));
+    snprintf(action, sizeof(action), "'%s'", info->name);
+    if (info->agent_scope == 0) {
+        return kl_agent_reject(s, action, err);
     }
+    if (p->kind == KL_PLAN_INSERT || p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE) {
+        return check_write(s, p, err); /* the scope depends on the table */
+    }
+    KL_TRY(
+        kl_agent_require_scope(s, info->agent_scope, p->kind == KL_PLAN_STANDING ? "a standing query" : action, err));
+
     switch (p->kind) {
-    case KL_PLAN_SELECT:
-    case KL_PLAN_DUCK:
-    case KL_PLAN_SUBSCRIBE:
-    case KL_PLAN_DESCRIBE:
-    case KL_PLAN_DESCRIBE_HISTORY:
-    case KL_PLAN_SHOW_STATS:
-    case KL_PLAN_SHOW_CHANGE:
-    case KL_PLAN_BEGIN:
-    case KL_PLAN_COMMIT:
-    case KL_PLAN_ROLLBACK:
-    case KL_PLAN_SAVEPOINT:
-    case KL_PLAN_ROLLBACK_TO:
-    case KL_PLAN_RELEASE:
-    case KL_PLAN_SET_CONSTRAINTS:
-        return kl_agent_require_scope(s, KL_AGENT_READ, action, err);
-    case KL_PLAN_INSERT:
-    case KL_PLAN_UPDATE:
-    case KL_PLAN_DELETE:
-        return check_write(s, p, err);
-    /* The write scope suffices, because an agent can undo only its own changes and a token's scopes never change. */
-    case KL_PLAN_UNDO:
-        return kl_agent_require_scope(s, KL_AGENT_WRITE, action, err);
-    /* The scope alone is enough, because the role `user` can create a standing query only for the caller's own user,
-     * and only on a topic that allows standing queries. */
-    case KL_PLAN_STANDING:
-        return kl_agent_require_scope(s, KL_AGENT_TOPIC, "a standing query", err);
     case KL_PLAN_CREATE_TABLE:
         return check_new_table(s, p->create, err);
     case KL_PLAN_CREATE_VIEW:
@@ -199,13 +160,8 @@ static enum kl_rc check_plan(const struct kl_session *s, const struct kl_plan *p
     case KL_PLAN_CREATE_INDEX:
     case KL_PLAN_ALTER_TABLE:
         return check_addition(s, p, err);
-    case KL_PLAN_CONSUME:
-    case KL_PLAN_ACK:
-    case KL_PLAN_NACK:
-    case KL_PLAN_PUBLISH:
-        return KL_OK;
     default:
-        return kl_agent_reject(s, action, err);
+        return KL_OK;
     }
 }
 
@@ -227,7 +183,7 @@ static enum kl_rc bind_with_role(const struct kl_sql_ctx *ctx, struct kl_slice s
     }
     if (rc == KL_OK) {
         rc = check_plan(ctx->session, plan, &other);
-        if (rc == KL_OK && scope_for_role(plan->kind) != 0) {
+        if (rc == KL_OK && kl_statement_has(plan->kind, KL_STATEMENT_ELEVATES)) {
             *ret = (struct kl_bound){.plan = plan};
             kl_err_clear(err);
             return KL_OK;

@@ -6,7 +6,7 @@
 //   - both servers must send the same response (infer);
 //   - the victim's data must stay as it was (change).
 //
-// A new `enum kl_plan_kind` value or route fails this test until it has a probe below. A new operation also needs a row
+// A new kind of statement or a new route fails this test until it has a probe below. A new operation also needs a row
 // in SECURITY.md.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -288,8 +288,7 @@ const ROUTES_WITHOUT_PROBE = new RegExp('^/($|openapi|ui|health|oauth/|\\.well-k
   '|v1/api/(auth/|healthcheck$|cluster/health$))');
 
 const source = (path: string) => readFileSync(new URL(`../../${path}`, import.meta.url), 'utf8');
-const KINDS = [.../^enum kl_plan_kind \{([^]*?)^\};/m.exec(source('src/sql/plan/plan.h'))![1]
-  .matchAll(/^ {4}KL_PLAN_(\w+)/gm)].map((m) => m[1]);
+const KINDS = [...source('api/statements.def').matchAll(/^KL_STATEMENT\((\w+)/gm)].map((m) => m[1]);
 
 /** Returns the permitted callers for each operation of the table in SECURITY.md. */
 function readPermissions(): Map<string, Caller[]> {

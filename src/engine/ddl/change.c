@@ -59,21 +59,6 @@ enum kl_rc kl__ddl_change(struct kl__ddl_change *c, struct kl_err *err) {
 
 /* ---- DDL statements ---- */
 
-/* Returns true for statements that every writer must see immediately. This includes view changes, because live queries
- * read views. */
-static bool changes_a_table(enum kl_plan_kind k) {
-    return k == KL_PLAN_ALTER_TABLE || k == KL_PLAN_DROP_TABLE || k == KL_PLAN_DROP_NAMESPACE || k == KL_PLAN_COMMENT ||
-           k == KL_PLAN_CREATE_VIEW || k == KL_PLAN_DROP_VIEW || k == KL_PLAN_ALTER_TYPE || k == KL_PLAN_DROP_TYPE ||
-           k == KL_PLAN_ALTER_TOPIC || k == KL_PLAN_CREATE_INDEX || k == KL_PLAN_DROP_INDEX;
-}
-
-/* Returns true if the other writers must be paused during the change. DROP STORAGE needs this so that no file is
- * committed while it checks that the storage is empty, and CREATE TOPIC because the topic's standing query is stored in
- * the shard of the SHARED tables. */
-static bool needs_pause(enum kl_plan_kind k) {
-    return changes_a_table(k) || k == KL_PLAN_DROP_STORAGE || k == KL_PLAN_CREATE_TOPIC;
-}
-
 int64_t kl__ddl_now_us(struct kl_engine *e) {
     return KL_MAX(kl_clock_wall_us(), kl_snowflake_ms(kl_snowflake_next(e->o.ids)) * 1000);
 }
@@ -149,7 +134,7 @@ void kl__ddl_to_writer(struct kl__ddl *d, kl__ddl_op *op) {
         kl__ddl_finish(d, run_op_in_transaction(d, op, d->run->err));
         return;
     }
-    prepare_change(d, op, needs_pause(d->stmt->bound.plan->kind));
+    prepare_change(d, op, kl_statement_has(d->stmt->bound.plan->kind, KL_STATEMENT_PAUSES));
     enum kl_rc rc = kl_engine_call(d->run->e, &d->call);
     if (rc != KL_OK) {
         kl__ddl_finish(d, rc);

@@ -51,24 +51,14 @@ static void put_words(struct kl_slice text, struct kl_buf *out) {
 /* Returns the tag prefix of a statement whose tag includes a row count, or NULL for other statements. */
 static const char *counted_tag(const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
-    switch (s->is_bound && s->bound.explain == KL_EXPLAIN_NONE ? p->kind : KL_PLAN_SET) {
-    case KL_PLAN_SELECT:
-    case KL_PLAN_DUCK:
-        return kl_sql_is_command(s->inner) ? NULL : "SELECT";
-    case KL_PLAN_CREATE_TABLE_AS:
-        return p->with_data ? "SELECT" : NULL;
-    case KL_PLAN_INSERT:
-        return "INSERT 0";
-    case KL_PLAN_UPDATE:
-        return "UPDATE";
-    case KL_PLAN_DELETE:
-        return p->truncate ? NULL : "DELETE";
-    case KL_PLAN_COPY:
-    case KL_PLAN_COPY_TO:
-        return "COPY";
-    default:
+    if (!s->is_bound || s->bound.explain != KL_EXPLAIN_NONE) {
         return NULL;
     }
+    bool is_show = (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK) && kl_sql_is_command(s->inner);
+    if (is_show || p->truncate || (p->kind == KL_PLAN_CREATE_TABLE_AS && !p->with_data)) {
+        return NULL;
+    }
+    return kl_statement_info(p->kind)->counted_tag;
 }
 
 void kl_engine_command_tag(const struct kl_exec *x, uint64_t row_count, struct kl_buf *out) {

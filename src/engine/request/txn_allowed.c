@@ -83,33 +83,11 @@ static enum kl_rc add_tables(struct kl__txn *x, const struct kl__stmt *s, const 
     return kl__is_dml(p) && p->write->query != NULL ? add_tables(x, s, p->write->query, err) : KL_OK;
 }
 
-/* These are the statements that migrations use. Other DDL cannot be rolled back, or concerns server administration. */
 bool kl__is_transactional_ddl(const struct kl_plan *p) {
-    switch (p->kind) {
-    case KL_PLAN_CREATE_NAMESPACE:
-    case KL_PLAN_ALTER_NAMESPACE:
-    case KL_PLAN_DROP_NAMESPACE:
-    case KL_PLAN_CREATE_TABLE:
-    case KL_PLAN_CREATE_TABLE_AS:
-    case KL_PLAN_ALTER_TABLE:
-    case KL_PLAN_DROP_TABLE:
-    case KL_PLAN_CREATE_INDEX:
-    case KL_PLAN_DROP_INDEX:
-    case KL_PLAN_CREATE_VIEW:
-    case KL_PLAN_DROP_VIEW:
-    case KL_PLAN_CREATE_TYPE:
-    case KL_PLAN_ALTER_TYPE:
-    case KL_PLAN_DROP_TYPE:
-    case KL_PLAN_COMMENT:
-    case KL_PLAN_LOCK:
-    case KL_PLAN_CREATE_TOPIC:
-    case KL_PLAN_DROP_TOPIC:
-        return true;
-    case KL_PLAN_ALTER_TOPIC:
-        return p->topic->change < KL_TOPIC_SET_GROUP;
-    default:
-        return false;
+    if (p->kind == KL_PLAN_ALTER_TOPIC && p->topic->change >= KL_TOPIC_SET_GROUP) {
+        return false; /* consumer groups are not part of the catalog */
     }
+    return kl_statement_has(p->kind, KL_STATEMENT_TXN_DDL);
 }
 
 /* Requires UNDO to be the only statement of its transaction. Other writes in the same commit would appear to be part of
@@ -164,8 +142,7 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
         kl_err_hint(err, "Consume messages before BEGIN, and acknowledge them inside the transaction.");
         return KL_E_EXEC;
     }
-    if (!dml && p->kind != KL_PLAN_SELECT && p->kind != KL_PLAN_DUCK && p->kind != KL_PLAN_USE &&
-        p->kind != KL_PLAN_SET_CONSTRAINTS) {
+    if (!kl_statement_has(p->kind, KL_STATEMENT_IN_TXN)) {
         if (kl_plan_is_write(p)) {
             bool is_ddl = kl__is_transactional_ddl(p);
             kl_fail(err, KL_E_EXEC,

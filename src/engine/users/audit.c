@@ -282,55 +282,6 @@ void kl__audit_post(struct kl_engine *e, const struct kl__audit_entry *entry) {
 
 /* ---- entries for statements ---- */
 
-static const char *const actions[] = {
-    [KL_PLAN_CREATE_NAMESPACE] = "CREATE_NAMESPACE",
-    [KL_PLAN_ALTER_NAMESPACE] = "ALTER_NAMESPACE",
-    [KL_PLAN_DROP_NAMESPACE] = "DROP_NAMESPACE",
-    [KL_PLAN_CREATE_TABLE] = "CREATE_TABLE",
-    [KL_PLAN_CREATE_TABLE_AS] = "CREATE_TABLE",
-    [KL_PLAN_ALTER_TABLE] = "ALTER_TABLE",
-    [KL_PLAN_COMMENT] = "ALTER_TABLE",
-    [KL_PLAN_DROP_TABLE] = "DROP_TABLE",
-    [KL_PLAN_CREATE_VIEW] = "CREATE_VIEW",
-    [KL_PLAN_DROP_VIEW] = "DROP_VIEW",
-    [KL_PLAN_CREATE_TYPE] = "CREATE_TYPE",
-    [KL_PLAN_ALTER_TYPE] = "ALTER_TYPE",
-    [KL_PLAN_DROP_TYPE] = "DROP_TYPE",
-    [KL_PLAN_CREATE_INDEX] = "CREATE_INDEX",
-    [KL_PLAN_DROP_INDEX] = "DROP_INDEX",
-    [KL_PLAN_CREATE_STORAGE] = "CREATE_STORAGE",
-    [KL_PLAN_ALTER_STORAGE] = "ALTER_STORAGE",
-    [KL_PLAN_DROP_STORAGE] = "DROP_STORAGE",
-    [KL_PLAN_CREATE_TOPIC] = "CREATE_TOPIC",
-    [KL_PLAN_ALTER_TOPIC] = "ALTER_TOPIC",
-    [KL_PLAN_STANDING] = "ALTER_TOPIC",
-    [KL_PLAN_DROP_TOPIC] = "DROP_TOPIC",
-    [KL_PLAN_CLEAR_TOPIC] = "CLEAR_TOPIC",
-    [KL_PLAN_CREATE_USER] = "CREATE_USER",
-    [KL_PLAN_ALTER_USER] = "ALTER_USER",
-    [KL_PLAN_DROP_USER] = "DROP_USER",
-    [KL_PLAN_RESTORE_USER] = "RESTORE_USER",
-    [KL_PLAN_CREATE_TOKEN] = "CREATE_TOKEN",
-    [KL_PLAN_ALTER_TOKEN] = "ALTER_TOKEN",
-    [KL_PLAN_DROP_TOKEN] = "DROP_TOKEN",
-    [KL_PLAN_KILL_LIVE] = "KILL_LIVE_QUERY",
-    [KL_PLAN_KILL_JOB] = "KILL_JOB",
-    [KL_PLAN_KILL_QUERY] = "KILL_QUERY",
-    [KL_PLAN_KILL_SESSION] = "KILL_SESSION",
-    [KL_PLAN_CREATE_BACKUP_SCHEDULE] = "CREATE_BACKUP_SCHEDULE",
-    [KL_PLAN_ALTER_BACKUP_SCHEDULE] = "ALTER_BACKUP_SCHEDULE",
-    [KL_PLAN_DROP_BACKUP_SCHEDULE] = "DROP_BACKUP_SCHEDULE",
-    [KL_PLAN_BACKUP] = "BACKUP_DATABASE",
-    [KL_PLAN_RESTORE] = "RESTORE_DATABASE",
-    [KL_PLAN_COPY_TO] = "COPY_TO_STORAGE",
-    [KL_PLAN_RESTORE_TABLE] = "RESTORE_TABLE",
-    [KL_PLAN_CLUSTER] = "CLUSTER",
-    [KL_PLAN_SHOW_STATS] = "SHOW",
-    [KL_PLAN_DESCRIBE] = "DESCRIBE",
-    [KL_PLAN_DESCRIBE_HISTORY] = "DESCRIBE",
-    [KL_PLAN_SUBSCRIBE] = "SUBSCRIBE",
-};
-
 static struct kl_slice print_target(struct kl_arena *arena, const char *prefix, struct kl_slice name) {
     const char *s = kl_arena_printf(arena, "%s%.*s", prefix, KL_FMT(name));
     return s != NULL ? kl_slice_str(s) : name;
@@ -408,7 +359,7 @@ static struct kl_slice actor_of(const struct kl_session *s) { return s->actor.le
 
 bool kl__audit_of(
     const struct kl_plan *p, const struct kl_session *s, struct kl_arena *arena, struct kl__audit_entry *ret) {
-    const char *action = (size_t)p->kind < KL_LEN(actions) ? actions[p->kind] : NULL;
+    const char *action = kl_statement_info(p->kind)->audit_action;
     if (action == NULL) {
         return false;
     }

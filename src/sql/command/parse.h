@@ -273,9 +273,6 @@ enum kl_rc kl_sql__bad_table(struct kl_parser *p, int position, const char *fmt,
 /* Fails if `name` starts with an underscore, as system columns such as _seq do. `verb` names the attempted operation in
  * the message, for example "drop". */
 enum kl_rc kl_sql__reject_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at);
-/* Rejects the plan if the caller is a service account that is restricted to some users, and the statement concerns all
- * users (bound_account.c). */
-enum kl_rc kl_sql__check_bound_account(const struct kl_parser *p);
 /* Fails unless the caller may change the table's definition or its indexes (ddl_policy.c). */
 enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t);
 

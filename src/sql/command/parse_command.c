@@ -242,7 +242,8 @@ enum kl_rc kl_sql__bind_command(const struct kl_sql_ctx *ctx, struct kl_slice st
         KL_ASSERT(rc != KL_OK);
     }
     /* A missing privilege takes precedence over other errors in the statement. */
-    if (rc != KL_E_PERMISSION_DENIED && kl_sql__check_bound_account(&p) != KL_OK) {
+    if (rc != KL_E_PERMISSION_DENIED && !kl_statement_has(p.plan->kind, KL_STATEMENT_TENANT) &&
+        kl_auth_reject_bound(ctx->session, kl_plan_kind_name(p.plan->kind), err) != KL_OK) {
         rc = KL_E_PERMISSION_DENIED;
     }
     if (rc == KL_E_INVALID_SQL) {

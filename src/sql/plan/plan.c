@@ -1,4 +1,5 @@
 /* Creation, reference counting and inspection of plans. */
+#include "auth/agent.h"
 #include "sql/plan/policy_filter.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/plan/step.h"
@@ -129,119 +130,25 @@ void kl_bound_release(struct kl_bound *b) {
     b->plan = NULL;
 }
 
-bool kl_plan_is_write(const struct kl_plan *p) {
-    switch (p->kind) {
-    case KL_PLAN_SELECT:
-    case KL_PLAN_DUCK:
-    case KL_PLAN_SUBSCRIBE:
-    case KL_PLAN_USE:
-    case KL_PLAN_DESCRIBE:
-    case KL_PLAN_SHOW_STATS:
-    case KL_PLAN_KILL_LIVE:
-    case KL_PLAN_BEGIN:
-    case KL_PLAN_COMMIT:
-    case KL_PLAN_ROLLBACK:
-    case KL_PLAN_SAVEPOINT:
-    case KL_PLAN_ROLLBACK_TO:
-    case KL_PLAN_RELEASE:
-    case KL_PLAN_CHECK_STORAGE:
-    case KL_PLAN_FLUSH:
-    case KL_PLAN_COMPACT:
-    case KL_PLAN_KILL_JOB:
-    case KL_PLAN_KILL_QUERY:
-    case KL_PLAN_BACKUP:
-    case KL_PLAN_RESTORE:
-    case KL_PLAN_RESTORE_TABLE:
-    case KL_PLAN_EXPORT:
-    case KL_PLAN_DESCRIBE_HISTORY:
-    case KL_PLAN_SET:
-    case KL_PLAN_SET_CONSTRAINTS:
-    case KL_PLAN_LOCK:
-    case KL_PLAN_NO_OP:
-    case KL_PLAN_COPY_TO:
-    case KL_PLAN_CLUSTER:
-    case KL_PLAN_SHOW_CHANGE:
-        return false;
-    default:
-        return true;
-    }
+const struct kl_statement_info *kl_statement_info(enum kl_plan_kind kind) {
+    enum {
+        KL_AGENT_NEVER = 0,
+        WRITES = KL_STATEMENT_WRITES,
+        IN_TXN = KL_STATEMENT_IN_TXN,
+        TXN_DDL = KL_STATEMENT_TXN_DDL,
+        PAUSES = KL_STATEMENT_PAUSES,
+        TENANT = KL_STATEMENT_TENANT,
+        ELEVATES = KL_STATEMENT_ELEVATES,
+    };
+    static const struct kl_statement_info statements[] = {
+#define KL_STATEMENT(kind, name, tag, audit, scope, flags) {name, tag, audit, KL_AGENT_##scope, flags},
+#include "../../../api/statements.def"
+#undef KL_STATEMENT
+    };
+    KL_ASSERT((size_t)kind < KL_LEN(statements));
+    return &statements[kind];
 }
 
-const char *kl_plan_kind_name(enum kl_plan_kind k) {
-    static const char *const names[] = {
-        [KL_PLAN_SELECT] = "select",
-        [KL_PLAN_DUCK] = "select (analytical)",
-        [KL_PLAN_INSERT] = "insert",
-        [KL_PLAN_UPDATE] = "update",
-        [KL_PLAN_DELETE] = "delete",
-        [KL_PLAN_SUBSCRIBE] = "subscribe",
-        [KL_PLAN_USE] = "use",
-        [KL_PLAN_SET_CONSTRAINTS] = "set constraints",
-        [KL_PLAN_CREATE_TOPIC] = "create topic",
-        [KL_PLAN_ALTER_TOPIC] = "alter topic",
-        [KL_PLAN_DROP_TOPIC] = "drop topic",
-        [KL_PLAN_CLEAR_TOPIC] = "clear topic",
-        [KL_PLAN_CONSUME] = "consume",
-        [KL_PLAN_ACK] = "ack",
-        [KL_PLAN_NACK] = "nack",
-        [KL_PLAN_PUBLISH] = "publish",
-        [KL_PLAN_CREATE_NAMESPACE] = "create namespace",
-        [KL_PLAN_ALTER_NAMESPACE] = "alter namespace",
-        [KL_PLAN_DROP_NAMESPACE] = "drop namespace",
-        [KL_PLAN_CREATE_TABLE] = "create table",
-        [KL_PLAN_ALTER_TABLE] = "alter table",
-        [KL_PLAN_DROP_TABLE] = "drop table",
-        [KL_PLAN_CREATE_USER] = "create user",
-        [KL_PLAN_ALTER_USER] = "alter user",
-        [KL_PLAN_DROP_USER] = "drop user",
-        [KL_PLAN_RESTORE_USER] = "restore user",
-        [KL_PLAN_DESCRIBE] = "describe",
-        [KL_PLAN_SHOW_STATS] = "show stats",
-        [KL_PLAN_KILL_LIVE] = "kill live query",
-        [KL_PLAN_BEGIN] = "begin",
-        [KL_PLAN_COMMIT] = "commit",
-        [KL_PLAN_ROLLBACK] = "rollback",
-        [KL_PLAN_SAVEPOINT] = "savepoint",
-        [KL_PLAN_ROLLBACK_TO] = "rollback to savepoint",
-        [KL_PLAN_RELEASE] = "release savepoint",
-        [KL_PLAN_CREATE_INDEX] = "create index",
-        [KL_PLAN_DROP_INDEX] = "drop index",
-        [KL_PLAN_CREATE_VIEW] = "create view",
-        [KL_PLAN_DROP_VIEW] = "drop view",
-        [KL_PLAN_CREATE_TYPE] = "create type",
-        [KL_PLAN_ALTER_TYPE] = "alter type",
-        [KL_PLAN_DROP_TYPE] = "drop type",
-        [KL_PLAN_CREATE_TABLE_AS] = "create table as",
-        [KL_PLAN_COMMENT] = "comment",
-        [KL_PLAN_CREATE_STORAGE] = "create storage",
-        [KL_PLAN_ALTER_STORAGE] = "alter storage",
-        [KL_PLAN_DROP_STORAGE] = "drop storage",
-        [KL_PLAN_CHECK_STORAGE] = "storage check",
-        [KL_PLAN_FLUSH] = "storage flush",
-        [KL_PLAN_COMPACT] = "storage compact",
-        [KL_PLAN_KILL_QUERY] = "kill query",
-        [KL_PLAN_COPY_TO] = "copy to storage",
-        [KL_PLAN_KILL_JOB] = "kill job",
-        [KL_PLAN_KILL_SESSION] = "kill session",
-        [KL_PLAN_BACKUP] = "backup",
-        [KL_PLAN_RESTORE] = "restore",
-        [KL_PLAN_RESTORE_TABLE] = "restore table",
-        [KL_PLAN_EXPORT] = "export user data",
-        [KL_PLAN_CREATE_BACKUP_SCHEDULE] = "create backup schedule",
-        [KL_PLAN_ALTER_BACKUP_SCHEDULE] = "alter backup schedule",
-        [KL_PLAN_DROP_BACKUP_SCHEDULE] = "drop backup schedule",
-        [KL_PLAN_DESCRIBE_HISTORY] = "describe history",
-        [KL_PLAN_SET] = "set",
-        [KL_PLAN_LOCK] = "lock table",
-        [KL_PLAN_CREATE_TOKEN] = "create token",
-        [KL_PLAN_ALTER_TOKEN] = "alter token",
-        [KL_PLAN_DROP_TOKEN] = "drop token",
-        [KL_PLAN_UNDO] = "undo",
-        [KL_PLAN_SHOW_CHANGE] = "show change",
-        [KL_PLAN_STANDING] = "alter topic",
-        [KL_PLAN_NO_OP] = "this statement",
-        [KL_PLAN_COPY] = "copy",
-        [KL_PLAN_CLUSTER] = "cluster",
-    };
-    return (size_t)k < KL_LEN(names) && names[k] ? names[k] : "unknown";
-}
+bool kl_plan_is_write(const struct kl_plan *p) { return kl_statement_has(p->kind, KL_STATEMENT_WRITES); }
+
+const char *kl_plan_kind_name(enum kl_plan_kind k) { return kl_statement_info(k)->name; }

@@ -12,96 +12,31 @@ struct kl_policy_filter; /* defined in sql/plan/policy_filter.h */
 struct kl_subquery;      /* defined in sql/plan/policy_filter.h */
 struct kl_step;          /* defined in sql/plan/step.h */
 
-/* The kinds of plans. Each comment names the fields of struct kl_plan that the kind uses. */
+/* The kinds of plans. api/statements.def describes each, and names the fields of struct kl_plan that it uses. */
 enum kl_plan_kind {
-    KL_PLAN_SELECT, /* native query; uses the field `select`, and either `table` and `access`, or `steps` */
-    KL_PLAN_DUCK,   /* query that runs in DuckDB; uses the field `duck` */
-    KL_PLAN_INSERT, /* uses the fields `insert` and `table` */
-    KL_PLAN_UPDATE, /* uses the fields `dml`, `table` and `access` */
-    KL_PLAN_DELETE, /* uses the fields `dml`, `table` and `access` */
-    /* A subscription that is maintained row by row uses the fields `live` and `table`. One that is re-run on changes
-     * uses `query` and `row_key`, and `live` is NULL. Over HTTP, the statement only describes the subscription. */
-    KL_PLAN_SUBSCRIBE,
-    KL_PLAN_USE, /* the field `name` is the namespace to switch to */
-    KL_PLAN_CREATE_NAMESPACE,
-    KL_PLAN_ALTER_NAMESPACE,
-    KL_PLAN_DROP_NAMESPACE,
-    KL_PLAN_CREATE_TABLE,
-    KL_PLAN_DROP_TABLE,
-    /* ALTER TABLE uses the fields `alter` and `table`; `table` is NULL if IF EXISTS found no table. if_exists and
-     * if_not_exists refer to the column or constraint. `text` is the SQL for the value that every row gets in the added
-     * or altered column, or empty. */
-    KL_PLAN_ALTER_TABLE,
-    KL_PLAN_CREATE_USER,
-    KL_PLAN_ALTER_USER,
-    KL_PLAN_DROP_USER,
-    KL_PLAN_RESTORE_USER,
-    KL_PLAN_DESCRIBE,   /* uses the field `table`; kl_sql_describe produces the result */
-    KL_PLAN_SHOW_STATS, /* uses the field `table` */
-    KL_PLAN_KILL_LIVE,  /* the field `name` is the ID of the live query to end */
-    KL_PLAN_BEGIN,      /* uses the field `read_only` */
-    KL_PLAN_COMMIT,
-    KL_PLAN_ROLLBACK,
-    KL_PLAN_SAVEPOINT,   /* the field `name` is the savepoint's name */
-    KL_PLAN_ROLLBACK_TO, /* the field `name` is the savepoint's name */
-    KL_PLAN_RELEASE,     /* the field `name` is the savepoint's name */
-    /* CREATE INDEX or ALTER TABLE ... ADD UNIQUE. Uses index and table; text is the success message, or empty. */
-    KL_PLAN_CREATE_INDEX,
-    /* DROP INDEX uses the fields `table` and `index_id`; `text` is the success message, or empty. If IF EXISTS found no
-     * index, `table` is NULL and `name` is the name of the missing index. */
-    KL_PLAN_DROP_INDEX,
-    /* CREATE VIEW uses the fields `query`, `replace`, `columns`, create->view_sql and create->view_ns. create->cols is
-     * filled in when the query runs. */
-    KL_PLAN_CREATE_VIEW,
-    KL_PLAN_DROP_VIEW, /* `table` is the view; if IF EXISTS found none, it is NULL and `name` is the missing view */
-    KL_PLAN_CREATE_TABLE_AS, /* uses `create` (with columns from the query), `query`, `columns` and `with_data` */
-    KL_PLAN_COMMENT,         /* uses the fields `table` and `alter` (with the COMMENT operation) */
-    KL_PLAN_CREATE_STORAGE,
-    KL_PLAN_ALTER_STORAGE, /* uses the field `storage`, in which unspecified options are NULL */
-    KL_PLAN_DROP_STORAGE,  /* the field `name` identifies the storage */
-    KL_PLAN_CHECK_STORAGE, /* the field `name` identifies the storage; also uses `extended` */
-    KL_PLAN_FLUSH,
-    KL_PLAN_COMPACT,      /* compacts `table`, or all tables of the namespace `name` */
-    KL_PLAN_KILL_JOB,     /* the field `name` identifies the job */
-    KL_PLAN_KILL_QUERY,   /* the field `name` identifies the query */
-    KL_PLAN_KILL_SESSION, /* the field `name` identifies the session */
-    KL_PLAN_BACKUP,       /* `text` is the backup's path; `user` holds the pattern of BACKUP USER, or is NULL */
-    KL_PLAN_RESTORE, /* `text` is the backup's path; `name` is a namespace, or empty for all; uses restore_time_us */
-    KL_PLAN_RESTORE_TABLE,          /* `text` is the backup's path; uses the field `restore_table` */
-    KL_PLAN_CREATE_BACKUP_SCHEDULE, /* uses the fields `schedule` and `if_not_exists` */
-    KL_PLAN_ALTER_BACKUP_SCHEDULE,  /* uses the fields `name` and `schedule_change` */
-    KL_PLAN_DROP_BACKUP_SCHEDULE,   /* uses the fields `name` and `if_exists` */
-    KL_PLAN_EXPORT,                 /* exports the calling user's data */
-    KL_PLAN_DESCRIBE_HISTORY, /* uses `table`; kl_sql_describe_history returns a row per column and schema version */
-    /* CREATE TOPIC uses the fields `topic` and `if_not_exists`; `text` is the FROM QUERY clause, or empty. The topic
-     * statements below also use `topic`. */
-    KL_PLAN_CREATE_TOPIC,
-    KL_PLAN_ALTER_TOPIC,
-    KL_PLAN_DROP_TOPIC, /* uses the fields `topic` and `if_exists` */
-    KL_PLAN_CLEAR_TOPIC,
-    KL_PLAN_CONSUME,
-    KL_PLAN_ACK,
-    KL_PLAN_NACK,
-    KL_PLAN_PUBLISH,
-    KL_PLAN_COPY, /* uses `copy` and `table`; `query` is an INSERT whose rows the client sends after the request */
-    /* Sets the setting `name` to `text` for the rest of the request. For statement_timeout, text is in milliseconds, or
-     * empty to restore the default. Any other setting has only one possible value, so there is nothing to do. */
-    KL_PLAN_SET,
-    KL_PLAN_COPY_TO,     /* writes the result of `query` to `file` */
-    KL_PLAN_CLUSTER,     /* uses the field `cluster`; `name` is the action as it appears in the response */
-    KL_PLAN_CREATE_TYPE, /* uses the field `enum_change`, as do ALTER TYPE and DROP TYPE; `name` is the type's name */
-    KL_PLAN_ALTER_TYPE,  /* the field `if_not_exists` applies to the enum label, not to the type */
-    KL_PLAN_DROP_TYPE,   /* uses the fields `enum_change` and `if_exists` */
-    KL_PLAN_SET_CONSTRAINTS, /* uses the field `constraints` */
-    KL_PLAN_LOCK,            /* adds all rows of `table` to the transaction's read set */
-    KL_PLAN_NO_OP,        /* statement that is accepted but ignored; `name` names it, and `notice` gives the reason */
-    KL_PLAN_CREATE_TOKEN, /* uses the field `token`, as do ALTER TOKEN and DROP TOKEN */
-    KL_PLAN_ALTER_TOKEN,
-    KL_PLAN_DROP_TOKEN,  /* uses the fields `token` and `if_exists` */
-    KL_PLAN_UNDO,        /* uses the field `undo` */
-    KL_PLAN_SHOW_CHANGE, /* shows the rows changed by the history entry that the field `undo` identifies */
-    KL_PLAN_STANDING,    /* adds or drops a standing query, which feeds a topic; uses the field `standing` */
+#define KL_STATEMENT(kind, ...) KL_PLAN_##kind,
+#include "../../../api/statements.def"
+#undef KL_STATEMENT
 };
+/* The flags and the row of a kind in api/statements.def, which explains them. */
+enum kl_statement_flag {
+    KL_STATEMENT_WRITES = 1,
+    KL_STATEMENT_IN_TXN = 2,
+    KL_STATEMENT_TXN_DDL = 4,
+    KL_STATEMENT_PAUSES = 8,
+    KL_STATEMENT_TENANT = 16,
+    KL_STATEMENT_ELEVATES = 32,
+};
+struct kl_statement_info {
+    const char *name, *counted_tag, *audit_action;
+    unsigned agent_scope, flags;
+};
+/* Returns the static description of a kind of statement. */
+const struct kl_statement_info *kl_statement_info(enum kl_plan_kind kind);
+/* Returns true if statements of this kind have the flag. */
+static inline bool kl_statement_has(enum kl_plan_kind kind, enum kl_statement_flag flag) {
+    return (kl_statement_info(kind)->flags & flag) != 0;
+}
 
 /* A predicate range is the range or set of values that a filter allows for one column. Scans use it to skip segments,
  * and live queries use it to find the subscriptions that a change may affect. It may cover too many rows, but never too
