@@ -1,10 +1,10 @@
 /* Restricts the statements that an agent's token may run. Every statement of an agent session is checked here at bind
  * time.
  *
- * The check uses the plan, never the text, and rejects the kinds that have no scope in api/statements.def. A plan can write only to
- * its `table`: the parts of a WITH are bound separately, views are not writable, and a foreign key never leads from a
- * USER table to a SHARED table. Functions with wider effects (file_url, setval, pg_cancel_backend) reject agents when
- * they are evaluated.
+ * The check uses the plan, never the text, and rejects the kinds that have no scope in api/statements.def. A plan can
+ * write only to its `table`: the parts of a WITH are bound separately, views are not writable, and a foreign key never
+ * leads from a USER table to a SHARED table. Functions with wider effects (file_url, setval, pg_cancel_backend) reject
+ * agents when they are evaluated.
  *
  * An agent has the role `user`. A statement that is denied to this role is bound again with the role of the token's
  * user. The second plan is accepted only if the scope `define` or `topic` covers its kind. */
