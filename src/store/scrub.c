@@ -154,7 +154,11 @@ static enum kl_rc delete_unused_files(struct kl_store *s, struct kl_err *err) {
     char *error = NULL;
     rocksdb_disable_file_deletions(s->db, &error);
     if (!error) {
-        rocksdb_enable_file_deletions(s->db, 0, &error);
+#if ROCKSDB_MAJOR >= 9
+        rocksdb_enable_file_deletions(s->db, &error);
+#else
+        rocksdb_enable_file_deletions(s->db, /* force */ 0, &error);
+#endif
     }
     return error ? kl_store__error(error, "cannot remove old files of the store", err) : KL_OK;
 }
