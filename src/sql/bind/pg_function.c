@@ -1,6 +1,7 @@
 /* SQL support for the pg_catalog relations and functions: the entries of pg_functions.def, the list of keywords, and
  * the column names in a stored expression. */
 #include "sql/bind/binder.h"
+#include "sql/bind/pg_dialect.h"
 
 #include <ctype.h>
 
@@ -45,8 +46,10 @@ void kl_sql_each_keyword(void (*visit)(void *ctx, struct kl_slice word, char cat
     PgQuery__ScanResult *scan = pg_query__scan_result__unpack(NULL, r.pbuf.len, (const uint8_t *)r.pbuf.data);
     for (size_t i = 0; scan && i < scan->n_tokens; i++) {
         const PgQuery__ScanToken *t = scan->tokens[i];
-        if (t->keyword_kind != PG_QUERY__KEYWORD_KIND__NO_KEYWORD && (int)t->token == tokens->values[i].value) {
-            visit(ctx, kl_slice(words.data + t->start, (size_t)(t->end - t->start)), " UCTR"[t->keyword_kind]);
+        struct kl_slice word = kl_slice(words.data + t->start, (size_t)(t->end - t->start));
+        if (t->keyword_kind != PG_QUERY__KEYWORD_KIND__NO_KEYWORD && (int)t->token == tokens->values[i].value &&
+            !kl_pg__is_new_keyword(word)) {
+            visit(ctx, word, " UCTR"[t->keyword_kind]);
         }
     }
     pg_query__scan_result__free_unpacked(scan, NULL);

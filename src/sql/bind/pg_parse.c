@@ -2,14 +2,16 @@
  *
  * The parser reads a copy of the text in which TRY_CAST is replaced with CAST, padded with spaces to preserve all
  * positions. The casts at those positions are then marked in the tree by setting the %TYPE flag of their type name,
- * which is otherwise never set in a cast. */
+ * which is otherwise never set in a cast.
+ *
+ * The grammar is that of PostgreSQL 15, even if the library is newer. See pg_dialect.h. */
+#include "sql/bind/pg_dialect.h"
 #include "sql/bind/scope.h"
 
 #include <protobuf-c/protobuf-c.h>
 #include <stdlib.h>
 
 #define WORD "TRY_CAST"
-#define MAX_WALK 4096 /* maximum nesting of protobuf messages to traverse; PostgreSQL's own limit is lower */
 
 /* Returns a copy of the text with CAST in place of every TRY_CAST, or NULL if there is no TRY_CAST. The caller frees
  * the copy. */
@@ -37,17 +39,18 @@ static bool was_try_cast(const char *text, size_t len, int cast) {
     return cast >= 4 && (size_t)cast + 4 <= len && strncasecmp(text + cast - 4, WORD, 8) == 0;
 }
 
-/* A traversal that calls `visit` for every protobuf message of one type in a parse tree. */
+/* A traversal that calls `visit` for every protobuf message of one type in a parse tree. The depth of the
+ * recursion is bounded by kl_sql__check_depth. */
 struct walk {
-    const ProtobufCMessageDescriptor *kind;
+    const ProtobufCMessageDescriptor *kind; /* NULL selects all types */
     void (*visit)(void *ctx, ProtobufCMessage *m);
     void *ctx;
 };
 
-static void walk_message(ProtobufCMessage *m, const struct walk *w, unsigned depth);
+static void walk_message(ProtobufCMessage *m, const struct walk *w);
 
 /* Traverses the messages in one field of message m. Scalar fields and inactive members of a oneof are skipped. */
-static void walk_field(ProtobufCMessage *m, const ProtobufCFieldDescriptor *f, const struct walk *w, unsigned depth) {
+static void walk_field(ProtobufCMessage *m, const ProtobufCFieldDescriptor *f, const struct walk *w) {
     char *base = (char *)m + f->offset;
     if (f->type != PROTOBUF_C_TYPE_MESSAGE) {
         return;
@@ -56,25 +59,34 @@ static void walk_field(ProtobufCMessage *m, const ProtobufCFieldDescriptor *f, c
         size_t n = *(size_t *)((char *)m + f->quantifier_offset);
         ProtobufCMessage **items = *(ProtobufCMessage ***)base;
         for (size_t i = 0; i < n; i++) {
-            walk_message(items[i], w, depth + 1);
+            walk_message(items[i], w);
         }
         return;
     }
     bool one_of = f->flags & PROTOBUF_C_FIELD_FLAG_ONEOF;
     if (!one_of || *(uint32_t *)((char *)m + f->quantifier_offset) == f->id) {
-        walk_message(*(ProtobufCMessage **)base, w, depth + 1);
+        walk_message(*(ProtobufCMessage **)base, w);
     }
 }
 
-static void walk_message(ProtobufCMessage *m, const struct walk *w, unsigned depth) {
-    if (!m || depth > MAX_WALK) {
+/* Visits m, which can be NULL, and its descendants. */
+static void walk_message(ProtobufCMessage *m, const struct walk *w) {
+    if (!m) {
         return;
     }
-    if (m->descriptor == w->kind) {
+    if (!w->kind || m->descriptor == w->kind) {
         w->visit(w->ctx, m);
     }
+    if (m->descriptor == &pg_query__node__descriptor) { /* only one of its hundreds of fields is set */
+        const ProtobufCFieldDescriptor *field =
+            protobuf_c_message_descriptor_get_field(m->descriptor, ((PgQuery__Node *)m)->node_case);
+        if (field) {
+            walk_field(m, field, w);
+        }
+        return;
+    }
     for (unsigned i = 0; i < m->descriptor->n_fields; i++) {
-        walk_field(m, &m->descriptor->fields[i], w, depth);
+        walk_field(m, &m->descriptor->fields[i], w);
     }
 }
 
@@ -101,7 +113,7 @@ static void count_name(void *ctx, ProtobufCMessage *m) {
 
 void kl_pg__count_with_names(const PgQuery__SelectStmt *s, unsigned *counts) {
     struct naming n = {s->with_clause, counts};
-    walk_message((ProtobufCMessage *)&s->base, &(struct walk){&pg_query__range_var__descriptor, count_name, &n}, 0);
+    walk_message((ProtobufCMessage *)&s->base, &(struct walk){&pg_query__range_var__descriptor, count_name, &n});
 }
 
 /* Converts a 1-based character position, as the parser reports it, to a 1-based byte position. */
@@ -115,28 +127,105 @@ static int byte_position(const char *text, int chars) {
     return (int)at + 1;
 }
 
-enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret, struct kl_err *err) {
-    KL_TRY(kl_sql__check_depth(kl_slice_str(text), err));
-    char *copy = replace_try_cast(text);
-    PgQueryProtobufParseResult r = pg_query_parse_protobuf(copy ? copy : text);
-    enum kl_rc rc = KL_OK;
-    if (r.error) {
-        int at = plain && r.error->cursorpos > 0 ? byte_position(text, r.error->cursorpos) : 0;
-        /* libpg_query does not return the SQLSTATE, only the name of the function that raised the error. */
-        bool is_encoding = r.error->funcname && strcmp(r.error->funcname, "report_invalid_encoding") == 0;
-        enum kl_sqlstate state = is_encoding ? KL_STATE_CHARACTER_NOT_IN_REPERTOIRE : KL_STATE_DEFAULT;
-        kl_fail_state_at(err, KL_E_INVALID_SQL, state, at, "%s", r.error->message);
-        rc = kl_err_mark_syntax(err);
-    } else {
-        *ret = pg_query__parse_result__unpack(NULL, r.parse_tree.len, (const uint8_t *)r.parse_tree.data);
-        if (!*ret) {
-            rc = kl_fail(err, KL_E_INTERNAL, "could not decode the parse tree of the statement");
-        } else if (copy) {
-            struct kl_slice written = kl_slice_str(text);
-            walk_message(&(*ret)->base, &(struct walk){&pg_query__type_cast__descriptor, mark_cast, &written}, 0);
+/* Converts the parser's error. Its position and the token that it cites are those of the original text. */
+static enum kl_rc syntax_error(
+    const PgQueryError *error, const char *text, const struct kl_pg_quoted *quoted, bool plain, struct kl_err *err) {
+    int offset = byte_position(quoted->text ? quoted->text : text, error->cursorpos) - 1;
+    offset = kl_pg__original_offset(quoted, offset);
+    int position = plain && error->cursorpos > 0 ? offset + 1 : 0;
+
+    const char *cited = strstr(error->message, " at or near \"\"");
+    if (quoted->text && cited) {
+        struct kl_lexer lexer;
+        struct kl_tok token;
+        kl_sql__scan_init(&lexer, kl_slice_str(text + offset));
+        kl_sql__scan(&lexer, &token);
+        kl_fail_at(err, KL_E_INVALID_SQL, position, "%.*s at or near \"%.*s\"", (int)(cited - error->message),
+            error->message, KL_FMT(token.text));
+        return kl_err_mark_syntax(err);
+    }
+
+    /* libpg_query does not return the SQLSTATE, only the name of the function that raised the error. */
+    bool is_encoding = error->funcname && strcmp(error->funcname, "report_invalid_encoding") == 0;
+    enum kl_sqlstate state = is_encoding ? KL_STATE_CHARACTER_NOT_IN_REPERTOIRE : KL_STATE_DEFAULT;
+    kl_fail_state_at(err, KL_E_INVALID_SQL, state, position, "%s", error->message);
+    return kl_err_mark_syntax(err);
+}
+
+static void restore_location(void *ctx, ProtobufCMessage *m) {
+    const ProtobufCFieldDescriptor *field = protobuf_c_message_descriptor_get_field_by_name(m->descriptor, "location");
+    if (field && field->type == PROTOBUF_C_TYPE_INT32) {
+        int32_t *location = (int32_t *)((char *)m + field->offset);
+        *location = kl_pg__original_offset(ctx, *location);
+    }
+}
+
+/* Detects the syntax of PostgreSQL 16 and 17 that needs no new keyword, and stores the error message of PostgreSQL 15
+ * in *ctx. The new forms of numbers have already been rejected by kl_sql__check_depth. */
+static void find_new_syntax(void *ctx, ProtobufCMessage *m) {
+    const char **message = ctx;
+    if (m->descriptor == &pg_query__range_subselect__descriptor) {
+        const PgQuery__RangeSubselect *item = (PgQuery__RangeSubselect *)m;
+        if (!item->alias) {
+            bool is_values = item->subquery->select_stmt->n_values_lists > 0;
+            *message = is_values ? "VALUES in FROM must have an alias" : "subquery in FROM must have an alias";
+        }
+    } else if (m->descriptor == &pg_query__func_call__descriptor) {
+        const PgQuery__FuncCall *call = (PgQuery__FuncCall *)m;
+        if (call->funcformat == PG_QUERY__COERCION_FORM__COERCE_SQL_SYNTAX && call->n_args == 1 &&
+            strcmp(kl_pg__string(call->funcname[call->n_funcname - 1]), "timezone") == 0) {
+            *message = "syntax error at or near \"LOCAL\"";
         }
     }
-    pg_query_free_protobuf_parse_result(r);
+}
+
+/* Decodes the parser's output into the tree that PostgreSQL 15 would return for the original text. */
+static enum kl_rc unpack_tree(
+    PgQueryProtobuf packed, struct kl_pg_quoted *quoted, PgQuery__ParseResult **ret, struct kl_err *err) {
+    PgQuery__ParseResult *tree = pg_query__parse_result__unpack(NULL, packed.len, (const uint8_t *)packed.data);
+    if (!tree) {
+        return kl_fail(err, KL_E_INTERNAL, "could not decode the parse tree of the statement");
+    }
+
+    const char *message = NULL;
+    if (PG_VERSION_NUM >= 160000) {
+        walk_message(&tree->base, &(struct walk){NULL, find_new_syntax, (void *)&message});
+    }
+    if (message) {
+        pg_query__parse_result__free_unpacked(tree, NULL);
+        kl_fail(err, KL_E_INVALID_SQL, "%s", message);
+        return kl_err_mark_syntax(err);
+    }
+
+    if (quoted->text) {
+        walk_message(&tree->base, &(struct walk){NULL, restore_location, quoted});
+    }
+    *ret = tree;
+    return KL_OK;
+}
+
+enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret, struct kl_err *err) {
+    struct kl_slice written = kl_slice_str(text);
+    KL_TRY(kl_sql__check_depth(written, err));
+
+    char *copy = replace_try_cast(text);
+    const char *standard = copy ? copy : text;
+    struct kl_pg_quoted quoted;
+    kl_pg__quoted_init(&quoted, standard);
+
+    PgQueryProtobufParseResult result = pg_query_parse_protobuf(quoted.text ? quoted.text : standard);
+    enum kl_rc rc;
+    if (result.error) {
+        rc = syntax_error(result.error, text, &quoted, plain, err);
+    } else {
+        rc = unpack_tree(result.parse_tree, &quoted, ret, err);
+    }
+    if (rc == KL_OK && copy) {
+        walk_message(&(*ret)->base, &(struct walk){&pg_query__type_cast__descriptor, mark_cast, &written});
+    }
+
+    pg_query_free_protobuf_parse_result(result);
+    kl_pg__quoted_deinit(&quoted);
     free(copy);
     return rc;
 }
@@ -166,8 +255,8 @@ static enum kl_rc visit_relations(const char *query, struct relations *r, struct
     PgQuery__ParseResult *tree;
     KL_TRY(kl_pg__parse(query, false, &tree, err));
     kl_map_init(&r->ctes);
-    walk_message(&tree->base, &(struct walk){&pg_query__common_table_expr__descriptor, note_cte, r}, 0);
-    walk_message(&tree->base, &(struct walk){&pg_query__range_var__descriptor, note_relation, r}, 0);
+    walk_message(&tree->base, &(struct walk){&pg_query__common_table_expr__descriptor, note_cte, r});
+    walk_message(&tree->base, &(struct walk){&pg_query__range_var__descriptor, note_relation, r});
     kl_map_deinit(&r->ctes);
     pg_query__parse_result__free_unpacked(tree, NULL);
     return KL_OK;

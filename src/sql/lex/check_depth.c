@@ -94,16 +94,25 @@ static void nesting_word(struct nesting *g, struct kl_slice w) {
 }
 
 /* Rejects a token at which PostgreSQL's scanner could disagree about where quoted text begins, because the depth of
- * the rest would not be counted. These are backticks, and dollar quotes with a very long tag or after a number. */
+ * the rest would not be counted. These are backticks, and dollar quotes with a very long tag or after a number.
+ * Also rejects 1_000, 0x1F and $1_0, which newer versions of that scanner accept, but the lexer does not. */
 static enum kl_rc check_token(const struct kl_lexer *s, const struct kl_tok *t, struct kl_err *err) {
-    bool ambiguous = t->text.ptr[0] == '`';
-    if (t->kind == KL_TOK_BAD && t->flags == 0) {
-        ambiguous = kl_slice_eq_str(t->text, "$") || memchr(t->text.ptr + 1, '$', t->text.len - 1) != NULL;
+    const char first = t->text.ptr[0], *problem = NULL;
+    if (first == '`') {
+        problem = "syntax error";
+    } else if (t->kind == KL_TOK_BAD && t->flags == 0) {
+        if (kl_slice_eq_str(t->text, "$") || memchr(t->text.ptr + 1, '$', t->text.len - 1) != NULL) {
+            problem = "syntax error";
+        } else if (first == '$') {
+            problem = "trailing junk after parameter";
+        } else if (first == '.' || (first >= '0' && first <= '9')) {
+            problem = "trailing junk after numeric literal";
+        }
     }
-    if (!ambiguous) {
+    if (problem == NULL) {
         return KL_OK;
     }
-    kl_fail_at(err, KL_E_INVALID_SQL, kl_sql__tok_pos(s, t), "syntax error at or near \"%.*s\"",
+    kl_fail_at(err, KL_E_INVALID_SQL, kl_sql__tok_pos(s, t), "%s at or near \"%.*s\"", problem,
         KL_FMT(kl_utf8_cut(t->text, 60)));
     return kl_err_mark_syntax(err);
 }
