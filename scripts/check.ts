@@ -26,6 +26,7 @@ const read = (file: string) => readFileSync(file, "utf8");
 interface Result {
     summary: string; // printed if there are no faults
     faults: string[];
+    skipped?: boolean;
 }
 
 // A line of a matching file violates the rule if it matches `pattern` and does not match `unless`.
@@ -156,6 +157,16 @@ async function run(summary: string, command: string, ...args: string[]): Promise
     return { summary: summary || (lines.at(-1) ?? ""), faults };
 }
 
+// The versions in Debian 12. Other versions format some code differently, and have other warnings.
+const toolVersions = { "clang-format": "14", "clang-tidy": "14", shellcheck: "0.9" };
+
+// Runs a check only if the installed tool has the version that the sources conform to.
+async function withTool(tool: keyof typeof toolVersions, check: () => Promise<Result>): Promise<Result> {
+    const version = /version:? ([\d.]+)/.exec(execFileSync(tool, ["--version"], { encoding: "utf8" }))?.[1];
+    if (version?.startsWith(`${toolVersions[tool]}.`)) return await check();
+    return { summary: `needs ${tool} ${toolVersions[tool]}, but ${version} is installed`, faults: [], skipped: true };
+}
+
 async function checkFormat(): Promise<Result> {
     const { summary, faults } = await run("clang-format", "scripts/fmt.sh", "--check");
     return { summary, faults: [...new Set(faults.flatMap((line) => /^([^:]+:\d+):/.exec(line)?.[1] ?? []))] };
@@ -181,7 +192,7 @@ async function checkChanged(): Promise<Result> {
 // The shell scripts to check. The other scripts in bench/ are left out, because bench/run.sh sources them.
 const scripts = matching(/\.sh$|^\.ci\/run$/).filter((f) => !/^bench\/(?!run)/.test(f));
 const parts: Record<string, () => Result | Promise<Result>> = {
-    format: checkFormat,
+    format: () => withTool("clang-format", checkFormat),
     lines: checkLines,
     calls: () => checkRules(banned),
     config: checkConfig,
@@ -191,9 +202,9 @@ const parts: Record<string, () => Result | Promise<Result>> = {
     ui: () => run("tsc", "node_modules/.bin/tsc", "--noEmit", "-p", "ui"),
     current: () => run("generated files", "node_modules/.bin/tsx", "scripts/generate.ts", "--check"),
     prose: () => run("", "node_modules/.bin/tsx", "scripts/prose/main.ts"),
-    shell: () =>
-        run(`${scripts.length} scripts`, "shellcheck", "-x", "-P", "bench", "-S", "warning", "-f", "gcc", ...scripts),
-    tidy: checkChanged,
+    shell: () => withTool("shellcheck", () =>
+        run(`${scripts.length} scripts`, "shellcheck", "-x", "-P", "bench", "-S", "warning", "-f", "gcc", ...scripts)),
+    tidy: () => withTool("clang-tidy", checkChanged),
 };
 const advice: Record<string, string> = {
     format: "`make fmt` formats them",
@@ -204,15 +215,21 @@ const advice: Record<string, string> = {
 };
 
 const chosen = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(parts);
+let passed = 0;
 let failed = 0;
 const running = chosen.map((name) => [name, Promise.resolve().then(parts[name])] as const);
 for (const [name, result] of running) {
-    const { summary, faults } = await result;
+    const { summary, faults, skipped } = await result;
+    if (skipped) {
+        console.log(`skip   ${name.padEnd(8)}${summary}`);
+        continue;
+    }
     const bad = faults.length > 0;
     console.log(`${bad ? "FAILED" : "ok    "} ${name.padEnd(8)}${bad ? (advice[name] ?? "") : summary}`);
     for (const fault of faults.slice(0, SHOWN)) console.log(`       ${fault}`);
     if (faults.length > SHOWN) console.log(`       and ${faults.length - SHOWN} more`);
+    passed += Number(!bad);
     failed += Number(bad);
 }
-console.log(`${chosen.length - failed} passed, ${failed} failed`);
+console.log(`${passed} passed, ${failed} failed`);
 process.exit(failed > 0 ? 1 : 0);
