@@ -1,15 +1,24 @@
 # shellcheck shell=bash
-# Provides new Debian 12 machines for tests, which source this file as root. A machine is a systemd instance in its own
-# namespaces, on an overlay of a Debian tree that debootstrap creates once in build/package/debian. It shares the host's
-# network.
+# Provides new Debian machines for tests, which source this file as root. A machine is a systemd instance in its own
+# namespaces, on an overlay of a Debian tree that debootstrap creates once in build/package. It shares the host's
+# network. DEBIAN selects the release: 12 (the default) or 13.
 #
 #   start_machine           starts a new machine, which replaces the previous one
 #   on_machine COMMAND...   runs a command on the machine, as in a new login session of root
 #   script_on_machine       runs the script from standard input in the same environment
 #   $machine                the path of the machine's root directory on the host
 
+case "${DEBIAN:-12}" in
+12) suite=bookworm ;;
+13) suite=trixie ;;
+*)
+    echo "DEBIAN must be 12 or 13" >&2
+    exit 2
+    ;;
+esac
+
 machine=
-debian=$PWD/build/package/debian
+debian=$PWD/build/package/debian-$suite
 work=$(mktemp -d -p "$PWD/build/package")
 cgroup=$(findmnt -n -t cgroup2 -o TARGET | head -n 1)/$(basename "$work")
 starter=
@@ -25,12 +34,12 @@ trap 'stop_machine; rmdir "$work"' EXIT
 create_debian() {
     [ ! -e "$debian/made" ] || return 0
     rm -rf "$debian"
-    debootstrap --variant=minbase --include=systemd-sysv,dbus,sudo,curl,ca-certificates bookworm "$debian" >/dev/null
+    debootstrap --variant=minbase --include=systemd-sysv,dbus,sudo,curl,ca-certificates "$suite" "$debian" >/dev/null
     echo 'APT::Get::Assume-Yes "true";' >"$debian/etc/apt/apt.conf.d/90yes" # confirm all prompts
     printf '127.0.0.1 localhost db\n::1 localhost\n' >"$debian/etc/hosts"
     echo db >"$debian/etc/hostname"
     # debootstrap configures only the main repository, but an ordinary installation also receives updates.
-    printf 'deb http://deb.debian.org/%s main\n' 'debian bookworm-updates' 'debian-security bookworm-security' \
+    printf 'deb http://deb.debian.org/%s main\n' "debian $suite-updates" "debian-security $suite-security" \
         >>"$debian/etc/apt/sources.list"
     chroot "$debian" apt-get update -q >/dev/null
     DEBIAN_FRONTEND=noninteractive chroot "$debian" apt-get upgrade -q >/dev/null

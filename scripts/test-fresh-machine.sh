@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # test-fresh-machine.sh [root] [user]: checks that `make run` and `make test` work in a clone of HEAD on a minimal
-# Debian 12 that has only git and make: as root in root's home directory, and as an ordinary user with sudo. Each
+# Debian that has only git and make: as root in root's home directory, and as an ordinary user with sudo. Each
 # account gets a new machine. The script needs root, and about 6 GB in build/package.
+# DEBIAN=13 selects Debian 13 instead of 12.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-[ "$(id -u)" -eq 0 ] || exec sudo "$PWD/scripts/test-fresh-machine.sh" "$@"
+[ "$(id -u)" -eq 0 ] || exec sudo env "DEBIAN=${DEBIAN:-12}" "$PWD/scripts/test-fresh-machine.sh" "$@"
 scripts/install-packages.sh scripts/packages-package.txt
 mkdir -p build/package
 # shellcheck source=scripts/machine.sh
