@@ -12,7 +12,7 @@ import { loadavg } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { Agent } from '../tests/it/lib/mcp.js';
-import { Postgres } from '../tests/it/lib/pg.js';
+import { Postgres, pgBin } from '../tests/it/lib/pg.js';
 import { Server, build, makeTempDir } from '../tests/it/lib/server.js';
 
 const seconds = Number(process.env.KL_BENCH_SECONDS ?? 2);
@@ -105,7 +105,7 @@ async function load(clients: number, sql: string, tokens = allTokens): Promise<n
   return 1e6 / Number(/throughput=([\d.]+)/.exec(text)![1]);
 }
 async function pgbench(clients: number, sql: string): Promise<number> {
-  const text = await run('/usr/lib/postgresql/15/bin/pgbench', '-n', '-M', 'prepared', '-h', pg.dir, '-U', 'postgres',
+  const text = await run(`${pgBin}/pgbench`, '-n', '-M', 'prepared', '-h', pg.dir, '-U', 'postgres',
     '-c', String(clients), '-T', String(seconds), '-f', file('pg.sql', [`\\set id random(0, ${ROWS - 1})`, sql]),
     'postgres');
   return 1e6 / Number(/tps = ([\d.]+)/.exec(text)![1]);

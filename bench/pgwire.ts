@@ -11,7 +11,7 @@ import { execFile } from 'node:child_process';
 import { loadavg } from 'node:os';
 import { promisify } from 'node:util';
 import { flush } from '../tests/it/lib/cold.js';
-import { Postgres } from '../tests/it/lib/pg.js';
+import { Postgres, pgBin } from '../tests/it/lib/pg.js';
 import { freePort } from '../tests/it/lib/ports.js';
 import { Server } from '../tests/it/lib/server.js';
 import { PASSWORD, Wire } from '../tests/it/lib/wire.js';
@@ -35,7 +35,7 @@ const tables = [
 ];
 
 async function pgbench(port: number, script: string): Promise<number> {
-  const { stdout } = await promisify(execFile)('/usr/lib/postgresql/15/bin/pgbench',
+  const { stdout } = await promisify(execFile)(`${pgBin}/pgbench`,
     ['-n', script, '-M', 'prepared', '-c', `${CLIENTS}`, '-j', '2', '-T', `${seconds}`, '-h', '127.0.0.1', '-p',
       `${port}`,
       '-U', 'postgres', 'postgres'], { env: { PGPASSWORD: PASSWORD, PGSSLMODE: 'disable' } });

@@ -10,7 +10,7 @@ import { writeFileSync } from 'node:fs';
 import { loadavg } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { Postgres } from '../tests/it/lib/pg.js';
+import { Postgres, pgBin } from '../tests/it/lib/pg.js';
 import { Server, build, makeTempDir } from '../tests/it/lib/server.js';
 import { Socket } from '../tests/it/lib/ws.js';
 
@@ -40,7 +40,7 @@ const load = (token: string, sql: string, expect: string) => measure('kl_load', 
 
 /** Runs the statement on PostgreSQL with pgbench, and returns its mean latency in microseconds. */
 async function pgbench(sql: string): Promise<number> {
-  const text = await run('/usr/lib/postgresql/15/bin/pgbench', '-n', '-M', 'prepared', '-h', pg.dir, '-U', 'u0',
+  const text = await run(`${pgBin}/pgbench`, '-n', '-M', 'prepared', '-h', pg.dir, '-U', 'u0',
     '-T', String(seconds), '-f', file('pg.sql', ['\\set room random(0, 49)', sql]), 'postgres');
   return 1e6 / Number(/tps = ([\d.]+)/.exec(text)![1]);
 }

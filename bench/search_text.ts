@@ -10,7 +10,7 @@ import { writeFileSync } from 'node:fs';
 import { loadavg } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { Postgres } from '../tests/it/lib/pg.js';
+import { Postgres, pgBin } from '../tests/it/lib/pg.js';
 import { eventually } from '../tests/it/lib/random.js';
 import { Server, build, makeTempDir } from '../tests/it/lib/server.js';
 
@@ -40,7 +40,7 @@ function pgbench(pg: Postgres, script: string): number {
   const file = join(dir, 'search.sql');
   writeFileSync(file, script);
   const args = ['-n', '-M', 'prepared', '-h', pg.dir, '-U', 'postgres', '-T', String(seconds), '-f', file, 'postgres'];
-  const text = execFileSync('/usr/lib/postgresql/15/bin/pgbench', args, { encoding: 'utf8', stdio: 'pipe' });
+  const text = execFileSync(`${pgBin}/pgbench`, args, { encoding: 'utf8', stdio: 'pipe' });
   return 1000 * Number(/latency average = ([\d.]+) ms/.exec(text)![1]);
 }
 

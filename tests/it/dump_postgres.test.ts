@@ -3,11 +3,10 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
-import { Postgres } from './lib/pg.js';
+import { Postgres, pgBin } from './lib/pg.js';
 import { Server, cleanEnv, cliBinary } from './lib/server.js';
 
 const skip = Postgres.missing();
-const bin = '/usr/lib/postgresql/15/bin';
 let server: Server;
 before(async () => {
   server = await Server.start();
@@ -51,7 +50,7 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
   const dump = run(cliBinary, '-p', String(server.port), 'dump', '--postgres', '-o', 'all.sql');
   assert.equal(dump.status, 0, dump.stderr);
   const postgres = await Postgres.start();
-  const load = run(join(bin, 'psql'), '-Xq', '-h', postgres.dir, '-U', 'postgres', '-f', 'all.sql');
+  const load = run(join(pgBin, 'psql'), '-Xq', '-h', postgres.dir, '-U', 'postgres', '-f', 'all.sql');
   assert.equal(load.status, 0, load.stderr);
   assert.deepEqual(load.stderr.match(/ERROR: .*/g), ['ERROR:  function ulid() does not exist']);
 
@@ -82,6 +81,6 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
 });
 
 test('pg_dump gets an error that recommends kalam dump --postgres', { skip }, () => {
-  const r = run(join(bin, 'pg_dump'), '-h', '127.0.0.1', '-p', String(server.port), '-U', 'ann', '-w', 'kalam');
+  const r = run(join(pgBin, 'pg_dump'), '-h', '127.0.0.1', '-p', String(server.port), '-U', 'ann', '-w', 'kalam');
   assert.match(r.stderr, /kalam dump --postgres/);
 });

@@ -12,7 +12,7 @@ import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
 import { promisify } from 'node:util';
-import { Postgres } from './lib/pg.js';
+import { Postgres, pgBin } from './lib/pg.js';
 import { Server } from './lib/server.js';
 import { PASSWORD, Wire, columnsOf, fieldsOf, query, rowOf } from './lib/wire.js';
 
@@ -77,7 +77,7 @@ class Side {
   }
 
   async psql(command: string): Promise<string> {
-    const { stdout, stderr } = await promisify(execFile)('/usr/lib/postgresql/15/bin/psql',
+    const { stdout, stderr } = await promisify(execFile)(`${pgBin}/psql`,
       ['-X', '-A', '-d', this.psqlTarget, '-c', command], { env: { PGPASSWORD: PASSWORD } }).catch((e) => e);
     const lines = (stdout + stderr).replace(/\|(dba|pg_database_owner)\b/g, '|postgres').replace(/\s+FROM/g, ' FROM');
     return lines.replace(/,\n +/g, ', ').replace(/^(system\||dba\||\(\d+ rows?\)).*\n/gm, '');

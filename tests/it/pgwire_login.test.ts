@@ -9,6 +9,7 @@ import type { TLSSocket } from 'node:tls';
 import { createCertificate } from './lib/certificate.js';
 import { adjustableClock } from './lib/clock.js';
 import { SECRET } from './lib/cluster.js';
+import { pgBin } from './lib/pg.js';
 import { eventually } from './lib/random.js';
 import { Server, makeTempDir } from './lib/server.js';
 import {
@@ -18,7 +19,7 @@ import {
 const dir = makeTempDir();
 const [cert, key] = [join(dir, 'cert.pem'), join(dir, 'key.pem')];
 const certify = (name: string) => createCertificate(name, dir);
-const PSQL = '/usr/lib/postgresql/15/bin/psql';
+const PSQL = `${pgBin}/psql`;
 const remote = { skip: remoteAddress ? false : 'this machine has no address but loopback' };
 
 const clock = adjustableClock();

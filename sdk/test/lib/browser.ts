@@ -1,5 +1,5 @@
-// Starts Debian's headless Chromium, and serves test pages with a strict Content-Security-Policy.
-import { accessSync, constants } from 'node:fs';
+// Starts a headless Chromium, and serves test pages with a strict Content-Security-Policy.
+import { existsSync } from 'node:fs';
 import { createServer, type Server as HttpServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join, resolve } from 'node:path';
@@ -8,18 +8,15 @@ import { chromium, type Browser, type Page } from 'playwright-core';
 
 const root = resolve(import.meta.dirname, '../../..');
 
-// Returns the path of Chromium's headless shell, which has no user interface and starts much faster than the browser.
+// Returns the path of Chromium. Prefers the headless shell, which starts much faster than the full browser.
 function findChromium(): string {
-  for (const dir of (process.env.PATH ?? '').split(':')) {
-    const path = join(dir, 'chromium-headless-shell');
-    try {
-      accessSync(path, constants.X_OK);
-      return path;
-    } catch {
-      // Chromium is not in this directory, so try the next one in PATH.
-    }
+  const names = ['chromium-headless-shell', 'chromium', 'chromium-browser', 'google-chrome'];
+  const dirs = (process.env.PATH ?? '').split(':');
+  const path = names.flatMap((name) => dirs.map((dir) => join(dir, name))).find((file) => existsSync(file));
+  if (path === undefined) {
+    throw new Error(`the browser tests need one of these programs on PATH: ${names.join(', ')}`);
   }
-  throw new Error('chromium-headless-shell is not on PATH; install it with scripts/setup.sh test');
+  return path;
 }
 
 export async function openBrowser(): Promise<Browser> {

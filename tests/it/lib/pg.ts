@@ -1,10 +1,19 @@
-// Runs PostgreSQL as a reference for comparisons: a private instance of Debian's package in a temporary directory. The
-// client connects over a Unix socket and uses only the simple query protocol.
+// Runs PostgreSQL as a reference for comparisons: a private instance of the installed version in a temporary directory.
+// The client connects over a Unix socket and uses only the simple query protocol.
 import { spawn, spawnSync, type ChildProcess } from 'node:child_process';
 import { chownSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { createConnection, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { sleep } from './random.js';
+
+const installations = '/usr/lib/postgresql';
+const versions = (existsSync(installations) ? readdirSync(installations) : [])
+  .filter((version) => existsSync(join(installations, version, 'bin/initdb'))).map(Number);
+// The major version of the reference server, or 0 if none is installed. KalamDB follows version 15, so the closest one
+// is the best reference.
+export const pgVersion = versions.filter((version) => version >= 15).sort((a, b) => a - b)[0] ?? 0;
+// The directory of its programs, such as psql and pgbench.
+export const pgBin = join(installations, String(pgVersion), 'bin');
 
 export interface PgError {
   code: string; // SQLSTATE
@@ -147,8 +156,8 @@ export class Postgres {
 
   // Returns the reason why PostgreSQL cannot run here, or undefined if it can. `make test` installs it.
   static missing(): string | undefined {
-    if (binaries() === undefined) {
-      return 'PostgreSQL 15 is not installed in /usr/lib/postgresql/15 (apt-get install postgresql-15)';
+    if (pgVersion === 0) {
+      return `PostgreSQL 15 or later is not installed in ${installations} (apt-get install postgresql)`;
     }
     return process.getuid!() === 0 && owner() === undefined ?
       'root may not run PostgreSQL, and there is no user "postgres"' :
@@ -158,7 +167,6 @@ export class Postgres {
   // Starts an instance with the additional settings in `more`. As in KalamDB, strings compare bytewise and lower()
   // supports Unicode. Durability is disabled.
   static async start(more: string[] = []): Promise<Postgres> {
-    const bin = binaries()!;
     const runAs = process.getuid!() === 0 ? owner() : undefined;
     // The path must be short, because the length of a socket path is limited.
     const dir = mkdtempSync('/tmp/kalamdb-pg-');
@@ -167,7 +175,7 @@ export class Postgres {
     }
     const options = { ...runAs, cwd: dir, env: { PATH: process.env.PATH, HOME: dir, LC_ALL: 'C.UTF-8' } };
     const data = join(dir, 'data');
-    const made = spawnSync(join(bin, 'initdb'),
+    const made = spawnSync(join(pgBin, 'initdb'),
       ['-D', data, '-A', 'trust', '-U', 'postgres', '-E', 'UTF8', '--locale=C', '--lc-ctype=C.UTF-8', '--no-sync'],
       { ...options, encoding: 'utf8' });
     if (made.status !== 0) {
@@ -178,7 +186,7 @@ export class Postgres {
       'listen_addresses=', `unix_socket_directories=${dir}`, 'fsync=off', 'timezone=UTC', 'statement_timeout=20s',
       'jit=off', 'max_parallel_workers_per_gather=0', ...more
     ];
-    const child = spawn(join(bin, 'postgres'), ['-D', data, ...settings.flatMap((s) => ['-c', s])],
+    const child = spawn(join(pgBin, 'postgres'), ['-D', data, ...settings.flatMap((s) => ['-c', s])],
       { ...options, stdio: ['ignore', 'ignore', 'pipe'] });
     const version = readFileSync(join(data, 'PG_VERSION'), 'utf8').trim();
     const instance = new Postgres(dir, child, version, more.find((s) => s.startsWith('port='))?.slice(5) ?? '5432');
@@ -224,10 +232,6 @@ export class Postgres {
   }
 }
 
-function binaries(): string | undefined {
-  const found = existsSync('/usr/lib/postgresql') ? readdirSync('/usr/lib/postgresql') : [];
-  return found.includes('15') ? '/usr/lib/postgresql/15/bin' : undefined;
-}
 function owner(): { uid: number; gid: number } | undefined {
   const line = readFileSync('/etc/passwd', 'utf8').split('\n').find((l) => l.startsWith('postgres:'));
   return line === undefined ? undefined : { uid: Number(line.split(':')[2]), gid: Number(line.split(':')[3]) };
