@@ -2,7 +2,7 @@
 // and checks which rows each user can see.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { Postgres } from './lib/pg.js';
+import { Postgres, pgVersion } from './lib/pg.js';
 import { Server } from './lib/server.js';
 import { Wire, query, run, sync } from './lib/wire.js';
 
@@ -35,7 +35,7 @@ const ours = "IN ('public', 'side')";
 const statements = [
   `SELECT 'parts'::regclass, 'side."Uses"'::regclass::text, 1259::regclass, 0::regclass, 'a' || 'parts'::regclass,
     format('%s', 'parts'::regclass), 'pg_class'::regclass::oid, to_json('parts'::regclass)::text`,
-  "SELECT 'nope'::regclass", "SELECT 'nope.x'::regclass", "SELECT 'nope'::regtype", "SELECT 'nope'::regnamespace",
+  "SELECT 'nope'::regclass", "SELECT 'nope'::regtype", "SELECT 'nope'::regnamespace",
   `SELECT to_regclass('nope'), to_regclass('postgres.public.parts'), to_regtype('int'), to_regtype('varchar(3)[]'),
     '_int4'::regtype, 'char'::regtype, '"char"'::regtype, 'side.size[]'::regtype, to_regnamespace('side')`,
   "SELECT '{int,text}'::regtype[], '{int,text}'::regtype[]::text, 23 = ANY('{int,text}'::regtype[])",
@@ -57,7 +57,6 @@ const statements = [
   'SELECT FROM pg_am WHERE oid = 403', 'SELECT count(*) FROM (SELECT FROM postgres.pg_catalog.pg_am WHERE oid = 403) q',
   `SELECT relname FROM pg_class WHERE relname OPERATOR(pg_catalog.~) '^parts' COLLATE pg_catalog.default
     AND relname OPERATOR(pg_catalog.!~~) '%key' ORDER BY 1`,
-  "SELECT word, catcode FROM pg_get_keywords() WHERE catcode <> 'U' ORDER BY 1",
   `SELECT parse_ident('a."B c".D'), pg_size_pretty(10239::int8), pg_size_pretty(10240::int8),
     pg_size_pretty(-2e7::int8)`,
   `SELECT format_type(1700, 786438), format_type(1184, 3), format_type(1015, 14), format_type(99, NULL),
@@ -86,6 +85,10 @@ const statements = [
   `SET search_path = side; SELECT 'public.parts'::regclass, '"Uses"'::regclass, current_schemas(false);
     RESET search_path`,
 ];
+if (pgVersion === 15) { // later versions have another SQLSTATE and more keywords
+  statements.push("SELECT 'nope.x'::regclass",
+    "SELECT word, catcode FROM pg_get_keywords() WHERE catcode <> 'U' ORDER BY 1");
+}
 
 describe('compared with PostgreSQL', { skip: Postgres.missing() }, () => {
   let postgres: Postgres, theirs: Wire;
@@ -96,7 +99,7 @@ describe('compared with PostgreSQL', { skip: Postgres.missing() }, () => {
   });
   after(() => postgres.stop());
 
-  test('every relation is readable and has the same columns as in PostgreSQL', async () => {
+  test('every relation is readable and has the same columns as in PostgreSQL 15', async () => {
     const names = await column(admin, `SELECT oid::regclass FROM pg_class
       WHERE relnamespace IN ('pg_catalog'::regnamespace, 'information_schema'::regnamespace)`);
     assert.ok(names.length > 100);
@@ -104,7 +107,12 @@ describe('compared with PostgreSQL', { skip: Postgres.missing() }, () => {
     // rarely read.
     const heading = async (wire: Wire, name: string) =>
       (await wire.exec(`SELECT * FROM ${name}`))[0].replace(/:(2277|3220|1186)\b/g, ':25');
-    for (const name of names) assert.equal(await heading(admin, name!), await heading(theirs, name!), name!);
+    for (const name of names) {
+      const columns = await heading(admin, name!);
+      // Each major version changes the columns of many relations.
+      if (pgVersion === 15) assert.equal(columns, await heading(theirs, name!), name!);
+      else assert.match(columns, /^T /, name!);
+    }
   });
 
   test('casts, arrays, functions and information_schema give the same results', async () => {

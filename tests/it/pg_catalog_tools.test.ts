@@ -1,4 +1,4 @@
-// Runs the catalog queries of psql and of graphical tools on the same schema in KalamDB and in PostgreSQL 15. Column
+// Runs the catalog queries of psql and of graphical tools on the same schema in KalamDB and in PostgreSQL. Column
 // names, column types and rows must be equal, except for OIDs, owners and objects that only one server has.
 //
 // The queries are in pg_catalog/*.sql. {name} is replaced by the OID of that object. Comment lines above a query
@@ -7,12 +7,13 @@
 //     -- ignore: a b                    these columns are not compared
 //     -- rows: some of PostgreSQL's     a list of built-in objects, of which KalamDB has a subset
 //     -- rows: not compared             the rows describe the server itself
+//     -- reference: only 15             later versions have another result; with them, the query only has to succeed
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
 import { promisify } from 'node:util';
-import { Postgres, pgBin } from './lib/pg.js';
+import { Postgres, pgBin, pgVersion } from './lib/pg.js';
 import { Server } from './lib/server.js';
 import { PASSWORD, Wire, columnsOf, fieldsOf, query, rowOf } from './lib/wire.js';
 
@@ -93,8 +94,8 @@ const commands = [
 ];
 // These commands describe the server itself, so the test compares only the headings and checks for one expected line.
 const serverCommands: [string, RegExp][] = [
-  ['\\l', /^postgres\|postgres\|UTF8\|C\|/m], ['\\l+', /\|\d+ bytes\|pg_default\|/],
-  ['\\du', /^admin\|Superuser.*\{dba\}/m],
+  ['\\l', /^postgres\|postgres\|UTF8\|(libc\|)?C\|/m], ['\\l+', /\|\d+ bytes\|pg_default\|/],
+  ['\\du', pgVersion === 15 ? /^admin\|Superuser.*\{dba\}/m : /^admin\|Superuser/m], // psql 16 omits memberships
   ['\\dt+', /^public\|orders\|table\|.*\|What was bought$/m], ['\\dn+', /^shop\|/m], ['\\db', /^pg_default\|/m],
   ['\\dx', /^Name/m], ['\\dA', /^btree\|Index/m], ['\\dconfig search_path', /"\$user", public/],
   ['\\d pg_enum', /^enumsortorder\|real\|\|not null/m],
@@ -114,7 +115,12 @@ describe('catalog queries of tools give the same results as in PostgreSQL', { sk
   after(() => Promise.all([server.stop(), postgres.stop()]));
 
   for (const command of commands) {
-    test(`psql ${command}`, async () => assert.equal(await ours.psql(command), await theirs.psql(command)));
+    test(`psql ${command}`, async () => {
+      let output = await ours.psql(command);
+      // PostgreSQL 16 and later do not qualify the columns of a view that reads one table.
+      if (pgVersion > 15 && command.endsWith('large_orders')) output = output.replaceAll(' orders.', ' ');
+      assert.equal(output, await theirs.psql(command));
+    });
   }
   test('psql describes a table that has a policy', async () => {
     const create = `CREATE TABLE guarded (id INT PRIMARY KEY); ALTER TABLE guarded ENABLE ROW LEVEL SECURITY;
@@ -140,7 +146,9 @@ describe('catalog queries of tools give the same results as in PostgreSQL', { sk
       const ignored = ['attoptions', ...sql.match(/^-- ignore: (.*)/m)?.[1].split(' ') ?? []];
       const rows = sql.match(/^-- rows: (.*)/m)?.[1];
       test(`${program}: ${name}`, async () => {
-        const [got, expected] = [await ours.run(sql, ignored), await theirs.run(sql, ignored)];
+        const got = await ours.run(sql, ignored);
+        if (pgVersion > 15 && /^-- reference: only 15$/m.test(sql)) return;
+        const expected = await theirs.run(sql, ignored);
         const extra = got.rows.filter((row) => !expected.rows.includes(row));
         assert.deepEqual(got.columns, expected.columns);
         if (rows === undefined) assert.deepEqual(got.rows, expected.rows);

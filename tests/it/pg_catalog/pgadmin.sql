@@ -62,6 +62,7 @@ db.oid > 16383::OID OR db.datname IN ('postgres', 'edb')
 ORDER BY datname;
 
 -- name: databases/properties
+-- reference: only 15
 -- ignore: comments
 SELECT
 db.oid AS did, db.oid, db.datname AS name, db.dattablespace AS spcoid,
@@ -617,6 +618,7 @@ AND att.attisdropped IS FALSE
 ORDER BY att.attnum
 
 -- name: columns/properties
+-- reference: only 15
 WITH INH_TABLES AS
 (SELECT
 at.attname AS name, ph.inhparent AS inheritedid, ph.inhseqno,
@@ -682,6 +684,7 @@ AND att.attisdropped IS FALSE
 ORDER BY att.attnum;
 
 -- name: columns/properties of customers
+-- reference: only 15
 WITH INH_TABLES AS
 (SELECT
 at.attname AS name, ph.inhparent AS inheritedid, ph.inhseqno,
@@ -883,6 +886,7 @@ AND cls.oid = {orders_by_customer}::OID
 ORDER BY cls.relname;
 
 -- name: indexes/column_details
+-- reference: only 15
 SELECT
 i.indexrelid,
 CASE i.indoption[i.attnum - 1]
@@ -1171,6 +1175,7 @@ ORDER BY
 c.relname
 
 -- name: views/properties
+-- reference: only 15
 -- ignore: xmin
 SELECT
 c.oid,
@@ -1856,6 +1861,7 @@ JOIN pg_catalog.pg_namespace s_c ON s_c.oid = t_c.relnamespace
 WHERE fk.contype = 'f' AND s_p.nspname IN ('public')
 
 -- name: sqlautocomplete/keywords
+-- reference: only 15
 SELECT word FROM pg_get_keywords()
 
 -- name: sqlautocomplete/functions
