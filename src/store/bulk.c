@@ -10,7 +10,7 @@
  *   kl_store_commit   1. Blocks other commits, and directs reads of the latest state to a snapshot (latest.c).
  *                     2. Writes and syncs the few remaining operations and a record that names the large commit.
  *                        This is the commit point.
- *                     3. Ingests the table files, one column family at a time.
+ *                     3. Ingests the table files, one at a time.
  *                     4. Deletes the record with a synced write, and makes everything visible at once.
  *   kl_store_open     Finds the record after a crash between steps 2 and 4, and replays the operations file.
  *                     Replaying operations that were already ingested is harmless, because nothing was committed
@@ -362,9 +362,9 @@ void kl_batch_append_bulk(struct kl_batch *to, struct kl_bulk *from) {
 
 /* ---- committing ---- */
 
-/* Moves table files into a column family. */
-static enum kl_rc ingest_tables(
-    struct kl_store *s, enum kl_cf cf, const char *const *paths, size_t n, struct kl_err *err) {
+/* Moves a table file into a column family. Files are ingested separately, because RocksDB 9 treats the files of one
+ * call as one key range, and fails an assertion if a compaction is writing to a gap between them. */
+static enum kl_rc ingest_table(struct kl_store *s, enum kl_cf cf, const char *path, struct kl_err *err) {
     /* After it has recovered from a full disk, RocksDB 7.8 assigns no file numbers to ingested files, and aborts the
      * process. Failing here makes the commit replay its operations file instead. */
     if (kl_store__background_errors(s) > 0) {
@@ -373,25 +373,20 @@ static enum kl_rc ingest_tables(
     rocksdb_ingestexternalfileoptions_t *o = rocksdb_ingestexternalfileoptions_create();
     char *error = NULL;
     rocksdb_ingestexternalfileoptions_set_move_files(o, 1);
-    rocksdb_ingest_external_file_cf(s->db, s->cf[cf], paths, n, o, &error);
+    rocksdb_ingest_external_file_cf(s->db, s->cf[cf], &path, 1, o, &error);
     rocksdb_ingestexternalfileoptions_destroy(o);
     return error ? kl_store__error(error, "cannot ingest the staging files of a large commit", err) : KL_OK;
 }
 
 static enum kl_rc ingest_family(
     struct kl_store *s, enum kl_cf cf, struct kl_batch *const *batches, size_t n, struct kl_err *err) {
-    const char **paths = NULL;
-    size_t n_paths = 0, cap = 0;
     for (size_t i = 0; i < n; i++) {
         const struct kl_bulk *b = kl_batch__bulk(batches[i]);
         for (size_t k = 0; b && k < b->tables[cf].n; k++) {
-            KL_GROW(paths, cap, n_paths + 1);
-            paths[n_paths++] = b->tables[cf].paths[k];
+            KL_TRY(ingest_table(s, cf, b->tables[cf].paths[k], err));
         }
     }
-    enum kl_rc rc = n_paths > 0 ? ingest_tables(s, cf, paths, n_paths, err) : KL_OK;
-    free(paths);
-    return rc;
+    return KL_OK;
 }
 
 static enum kl_rc ingest_families(struct kl_store *s, struct kl_batch *const *batches, size_t n, struct kl_err *err) {
