@@ -434,7 +434,7 @@ static enum kl_rc bind_explain(struct binding *b) {
 static enum kl_rc bind_any(struct binding *b) {
     switch (form_of(b->stmt)) {
     case FORM_FINGERPRINT:
-        return bind_as_of(b, b->ctx->inferred ? bind_plain : bind_by_fingerprint);
+        return bind_as_of(b, b->ctx->inferred || b->ctx->step ? bind_plain : bind_by_fingerprint);
     case FORM_PLAIN:
         return bind_as_of(b, bind_plain);
     case FORM_WRAPPED:

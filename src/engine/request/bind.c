@@ -130,12 +130,7 @@ static enum kl_rc list_step_results(struct kl__run *r, const struct kl__stmt *s,
 static enum kl_rc create_result_table(struct kl__run *r, struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
     kl_table_unref(s->result_table);
-    s->result_table = NULL;
-    if (s->step == NULL || s->step->name.len == 0 || p->write == NULL || p->write->n_returning == 0) {
-        return KL_OK;
-    }
-    return kl_sql_cte_result_table(
-        s->step, p->write, KL_ROWS_TABLE_BASE + (uint32_t)(s - r->stmts), &s->result_table, r->err);
+    return kl_sql_cte_result_table(s->step, p, KL_ROWS_TABLE_BASE + (uint32_t)(s - r->stmts), &s->result_table, r->err);
 }
 
 struct kl_catalog *kl__run_catalog(const struct kl__run *r) {
@@ -233,7 +228,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     };
     enum kl_rc rc = KL_OK;
     if (s->step != NULL) {
-        s->inner = s->step->text;
+        ctx.step = s->step;
         rc = list_step_results(r, s, &ctx);
     }
     rc = rc != KL_OK ? rc : kl_sql_bind(&ctx, s->inner, params.vals, params.n, r->x->arena, &s->bound, r->err);
@@ -363,7 +358,9 @@ static enum kl_rc add_text(struct kl__run *r, struct kl__stmt s) {
                 : KL_SLICE_NONE;
     }
     if ((c == 'e' || c == 'w') && inner.len > 0) {
-        KL_TRY(kl_sql_steps(inner, r->x->arena, &steps, &n, r->err));
+        struct kl_sql_budget in_pool = kl__run_pool_budget(r);
+        struct kl_sql_budget *budget = kl_pool_thread_state() != NULL ? &in_pool : &r->binding;
+        KL_TRY(kl_sql_steps(inner, budget, r->x->arena, &steps, &n, r->err));
     }
     s.n_steps = n;
     for (size_t i = 0; i < n; i++) {

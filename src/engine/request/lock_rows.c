@@ -141,17 +141,11 @@ enum kl_rc kl__txn_lock_row(struct kl_row_locker *locker, const struct kl_row_lo
     struct locking l = {x, clause, ev, kl_table_scope(clause->table, r->ctx.session->user, r->e->user_shards), false};
     const struct kl__partition at = {
         .engine = r->e, .table = clause->table, .scope = l.scope, .snap = r->snap, .until = &r->ctx.until};
-    const struct kl_slice version = kl_slice(&seq, sizeof(seq));
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
-    if (clause->wait == KL_LOCK_SKIP && kl_map_get(&x->skipped, version) != NULL) {
-        l.is_skipped = true;
-    } else if (seq < KL_PROVISIONAL_SEQ) {
+    if (seq < KL_PROVISIONAL_SEQ) {
         KL_TRY(kl__visit_row_at(&at, seq, lock_stored_row, &l, err));
     } else {
         KL_TRY(lock_own_row(&l, seq, err));
-    }
-    if (l.is_skipped && r->stmts[r->i].step != NULL) {
-        kl_map_put(&x->skipped, version, x);
     }
     kl_arena_rewind(ev->arena, mark);
     *ret_skipped = l.is_skipped;

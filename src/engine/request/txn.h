@@ -39,9 +39,6 @@ struct kl__txn {
     /* true if the transaction depends only on the rows that it writes or locks, and not on those that it reads */
     bool read_committed;
     struct kl_row_locker row_locker; /* locks the rows of queries with FOR UPDATE */
-    /* The _seq of the rows that SKIP LOCKED has skipped in a statement with a data-modifying WITH. Each of its steps
-     * evaluates the other WITH items again, and must get the same rows. */
-    struct kl_map skipped;
     char id[40];
     struct kl__txn_shard *shards;
     size_t n_shards;

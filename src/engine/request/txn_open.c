@@ -343,7 +343,7 @@ bool kl__open_includes(const struct kl__run *r, const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
     bool is_independent = p->kind == KL_PLAN_USE || p->kind == KL_PLAN_SET || p->kind == KL_PLAN_NO_OP ||
                           p->kind == KL_PLAN_DESCRIBE || s->bound.explain == KL_EXPLAIN_PLAN ||
-                          (s->bound.explain == KL_EXPLAIN_NONE && reads_system(p));
+                          (s->bound.explain == KL_EXPLAIN_NONE && s->step == NULL && reads_system(p));
     return !is_independent || r->open->state == KL__OPEN_FAILED;
 }
 

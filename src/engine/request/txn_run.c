@@ -116,8 +116,18 @@ static enum kl_rc run_write(
     return rc;
 }
 
+/* Runs a query and records its read set. The rows of a WITH item are stored for the later steps instead of sent. */
 static enum kl_rc run_read(struct kl__txn *x, struct kl__stmt *s, struct kl__worker *q, struct kl_err *err) {
-    KL_TRY(kl__read(x->run, &s->bound, x->run->x->sink, q, err));
+    struct kl_sink *sink = x->run->x->sink;
+    if (s->step != NULL && s->step->name.len > 0) {
+        if (s->result_table == NULL) {
+            return KL_OK; /* each step that reads the item evaluates it */
+        }
+        kl__rows_free(s->rows);
+        s->rows = kl__rows_new(x->run->ctx.charge);
+        sink = &s->rows->sink;
+    }
+    KL_TRY(kl__read(x->run, &s->bound, sink, q, err));
     enum kl_rc rc = depends_on_reads(x) ? note_read(x, &s->bound, &q->scratch, err) : KL_OK;
     kl_arena_reset(&q->scratch);
     return rc;
@@ -205,7 +215,6 @@ static void begin_step(struct kl__txn *x, const struct kl__stmt *s) {
     bool of_many = s->step != NULL;
     if (x->ws != NULL && (of_many ? s->step_index == 0 : x->unseen_seq > 0)) {
         kl__workspace_mark(x->ws, of_many);
-        kl_map_clear(&x->skipped);
         x->unseen_seq = of_many ? kl__writer_first_seq(x->run->writer) : 0;
     }
 }
@@ -283,7 +292,6 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
     r->writer = w;
     enum kl_rc rc = run_all(x, w, q, err);
     r->txn_started_us = 0;
-    kl_map_clear(&x->skipped);
     r->writer = NULL;
     r->x->sink = to;
     r->ctx.until.deadline_ns = deadline;

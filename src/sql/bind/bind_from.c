@@ -488,7 +488,7 @@ static enum kl_rc add_withs(struct kl_select_scope *s, struct kl_scope_with_use 
         return kl_sql__no_memory(s->p->err);
     }
     if (s->depth == 0) {
-        kl_pg__count_with_names(s->stmt, n_named);
+        kl_pg__count_with_names(&s->stmt->base, with, n_named);
     }
     for (size_t i = 0; i < with->n_ctes; i++) {
         const PgQuery__CommonTableExpr *item = with->ctes[i]->common_table_expr;

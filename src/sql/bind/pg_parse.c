@@ -111,9 +111,9 @@ static void count_name(void *ctx, ProtobufCMessage *m) {
     }
 }
 
-void kl_pg__count_with_names(const PgQuery__SelectStmt *s, unsigned *counts) {
-    struct naming n = {s->with_clause, counts};
-    walk_message((ProtobufCMessage *)&s->base, &(struct walk){&pg_query__range_var__descriptor, count_name, &n});
+void kl_pg__count_with_names(const ProtobufCMessage *tree, const PgQuery__WithClause *with, unsigned *counts) {
+    struct naming n = {with, counts};
+    walk_message((ProtobufCMessage *)tree, &(struct walk){&pg_query__range_var__descriptor, count_name, &n});
 }
 
 /* Converts a 1-based character position, as the parser reports it, to a 1-based byte position. */

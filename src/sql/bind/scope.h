@@ -123,8 +123,8 @@ const struct kl_list_function *kl_sql__list_function(const PgQuery__Node *n);
 enum kl_rc kl_sql__bind_list_call(struct kl_select_scope *s, const PgQuery__Node *call, struct kl_list *ret);
 
 /* ---- pg_parse.c ---- */
-/* Adds to counts[i] the number of unqualified references, anywhere in s, to the name of its i-th WITH item. */
-void kl_pg__count_with_names(const PgQuery__SelectStmt *s, unsigned *counts);
+/* Adds to counts[i] the number of unqualified relation names in `tree` that equal the name of item i of `with`. */
+void kl_pg__count_with_names(const ProtobufCMessage *tree, const PgQuery__WithClause *with, unsigned *counts);
 
 /* ---- bind_from.c ---- */
 /* Binds a SELECT that can refer to the names of the scope `outer`, which is NULL for the statement's top-level query.

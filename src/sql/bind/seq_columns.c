@@ -479,9 +479,9 @@ static struct columns relation_columns(struct pass *p, const struct scope *s, co
     for (size_t k = 0; is_bare && k < p->ctx->n_cte_results; k++) {
         const struct kl_cte_result *g = &p->ctx->cte_results[k];
         if (kl_slice_eq_str(g->name, v->relname)) {
-            const struct kl_plan_write *w = g->plan->write;
+            const struct kl_sink_col *cols = g->plan->write != NULL ? g->plan->write->ret_cols : g->plan->select->cols;
             for (size_t i = 0; i < g->table->n_cols; i++) {
-                bool seq = kl_plan_output_is_seq(g->plan, w->ret_cols, w->n_returning, i);
+                bool seq = kl_plan_output_is_seq(g->plan, cols, g->table->n_cols, i);
                 add(p, &list, (struct column){.name = g->table->cols[i].name, .is_seq = seq});
             }
             return list;

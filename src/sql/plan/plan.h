@@ -553,7 +553,8 @@ struct kl_cte_result {
 struct kl_sql_ctx {
     const struct kl_cte_result *cte_results;
     size_t n_cte_results;
-    struct kl_plan_cache *cache; /* plan cache, or NULL; must be NULL if there are cte_results */
+    const struct kl_sql_step *step; /* the part of a data-modifying WITH to bind, or NULL for a whole statement */
+    struct kl_plan_cache *cache;    /* plan cache, or NULL; must be NULL if there are cte_results */
     struct kl_cat *cat;
     const struct kl_session *session;
     /* With NATIVE, a statement that needs DuckDB fails with KL_E_UNSUPPORTED. With DUCKDB, every SELECT runs in

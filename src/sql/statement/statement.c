@@ -46,8 +46,7 @@ static enum kl_rc keep_seq_outputs(
     return KL_OK;
 }
 
-/* Binds the statement, and records which of its result columns hold a _seq. */
-static enum kl_rc bind_statement(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__Node *n,
+enum kl_rc kl_sql__bind_statement(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__Node *n,
     struct kl_plan *plan, struct kl_err *err) {
     struct kl_seq_outputs seq;
     struct kl_arena scratch;
@@ -71,9 +70,14 @@ enum kl_rc kl_sql__bind_query(
     PgQuery__ParseResult *tree;
     KL_TRY(kl_pg__parse(in->text, in->plain, &tree, err));
     struct kl_plan *plan = kl_sql__plan_new(KL_PLAN_SELECT, ctx);
-    enum kl_rc rc = tree->n_stmts == 1 && tree->stmts[0]->stmt
-                        ? bind_statement(ctx, in, tree->stmts[0]->stmt, plan, err)
-                        : kl_fail(err, KL_E_INVALID_SQL, "expected one statement, got %zu", tree->n_stmts);
+    enum kl_rc rc;
+    if (tree->n_stmts != 1 || tree->stmts[0]->stmt == NULL) {
+        rc = kl_fail(err, KL_E_INVALID_SQL, "expected one statement, got %zu", tree->n_stmts);
+    } else if (ctx->step != NULL) {
+        rc = kl_sql__bind_step(ctx, in, tree->stmts[0]->stmt, plan, err);
+    } else {
+        rc = kl_sql__bind_statement(ctx, in, tree->stmts[0]->stmt, plan, err);
+    }
     pg_query__parse_result__free_unpacked(tree, NULL);
     if (rc == KL_OK) {
         /* fail if the time or memory budget ran out during binding, because optional parts of the plan may then be

@@ -92,4 +92,11 @@ bool kl_sql__is_vector_search(const PgQuery__SelectStmt *s);
 enum kl_rc kl_sql__plan_vector_search(const struct kl_sql_ctx *ctx, const struct kl_query_input *in,
     const PgQuery__SelectStmt *s, struct kl_plan *plan, struct kl_err *err);
 
+/* Binds a parsed statement, and records which of its result columns hold a _seq (statement.c). */
+enum kl_rc kl_sql__bind_statement(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__Node *n,
+    struct kl_plan *plan, struct kl_err *err);
+/* Binds the part ctx->step of a parsed statement with a data-modifying WITH (data_cte.c). */
+enum kl_rc kl_sql__bind_step(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__Node *statement,
+    struct kl_plan *plan, struct kl_err *err);
+
 #endif
