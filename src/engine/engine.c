@@ -154,6 +154,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->jobs = kl__jobs_new(e);
     e->erased = kl__erased_new();
     e->durable = kl__durable_new();
+    e->channels = kl__channels_new();
     e->counters = kl__counters_new();
     e->quotas = kl__quotas_new(kl__durable_bytes);
     e->meters = kl__meters_new();
@@ -268,6 +269,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl__jobs_free(e->jobs);
     kl__erased_free(e->erased);
     kl__durable_free(e->durable);
+    kl__channels_free(e->channels);
     kl__counters_free(e->counters);
     kl__quotas_free(e->quotas);
     kl__meters_free(e->meters);

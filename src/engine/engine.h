@@ -25,6 +25,7 @@
 #include "engine/jobs/connections.h"
 #include "engine/request/request.h"
 #include "engine/scan/policy_state.h"
+#include "engine/shard/channels.h"
 #include "engine/system/system.h"
 #include "engine/topics/topic_request.h"
 #include "engine/users/users.h"

@@ -305,13 +305,13 @@ static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
 }
 
 /* Starts a transaction for work that must be atomic: all statements of a transactional request, the parts of a
- * statement with data-modifying CTEs, a statement with FOR UPDATE, UNDO or SHOW CHANGE. Returns false, without starting
- * anything, in every other case. */
+ * statement with data-modifying CTEs, a statement with FOR UPDATE or pg_notify(), UNDO or SHOW CHANGE. Returns false,
+ * without starting anything, in every other case. */
 static bool start_atomic(struct kl__run *r, const struct kl__stmt *s) {
     bool whole = r->x->transaction && r->i == 0 && r->open == NULL && s->bound.plan->kind != KL_PLAN_BEGIN;
     enum kl_plan_kind kind = s->bound.plan->kind;
     if (!whole && s->step == NULL && kind != KL_PLAN_UNDO && kind != KL_PLAN_SHOW_CHANGE &&
-        !kl__statement_takes_locks(s)) {
+        !kl__statement_takes_locks(s) && !kl__statement_notifies(s)) {
         return false;
     }
     kl__run_enter(r);
@@ -601,6 +601,7 @@ void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x) {
         return;
     }
     r->sequences.call = kl__sequence_call;
+    r->sequences.notify = kl__notify;
     if (!can_skip_read_barrier(l->engine->cluster, x) && !is_status_query(r)) {
         kl__run_after_read_barrier(r, after_read_barrier);
     } else {

@@ -1,5 +1,5 @@
 /* The message feeds behind SUBSCRIBE and LISTEN on a PostgreSQL connection. Each feed is a live query client, with the
- * same bounded queue and the same rules. Topic messages are added to that queue too.
+ * same bounded queue and the same rules. Topic messages and notifications are added to that queue too.
  *
  * A topic is read from its end, without a consumer group. Each partition has one consume request, which is renewed as
  * long as the queue has space. A slow client therefore misses only the messages that the topic's retention removes in
@@ -38,6 +38,8 @@ struct kl_net__pg_feeds {
     struct kl_frame *current[KL_PG_FEEDS];
     struct listener *listeners;
     size_t n_partitions;
+    struct kl_channel_listener *notifications;
+    struct kl_map channels; /* set of the channels on which the connection listens */
 };
 
 /* ---- topics ---- */
@@ -90,12 +92,12 @@ static void request_messages(struct partition *p) {
     }
 }
 
-static void queue_message(const struct listener *l, const char *type, struct kl_slice payloads) {
+static void queue_message(struct kl_net__pg *c, struct kl_slice channel, const char *type, struct kl_slice payloads) {
     struct kl_buf json = {0};
     kl_buf_printf(&json, "{\"type\":\"%s\",\"subscription_id\":", type);
-    kl_json_str(&json, kl_slice_str(l->channel));
+    kl_json_str(&json, channel);
     kl_buf_printf(&json, ",\"payloads\":[%.*s]}", KL_FMT(payloads));
-    kl_live_client_send(l->c->feeds->clients[KL_PG_NOTIFICATIONS], kl_buf_view(&json));
+    kl_live_client_send(c->feeds->clients[KL_PG_NOTIFICATIONS], kl_buf_view(&json));
     kl_buf_deinit(&json);
 }
 
@@ -108,10 +110,10 @@ static void on_messages(struct kl_topic_request *x) {
     p->in_progress = false;
     if (l->c != NULL && x->rc == KL_OK) {
         if (!p->has_begun && ++l->n_begun == l->n) {
-            queue_message(l, "subscription_ack", KL_S(""));
+            queue_message(l->c, kl_slice_str(l->channel), "subscription_ack", KL_S(""));
         }
         if (p->payloads.len > 0) {
-            queue_message(l, "topic_messages", kl_buf_view(&p->payloads));
+            queue_message(l->c, kl_slice_str(l->channel), "topic_messages", kl_buf_view(&p->payloads));
         }
         p->has_begun = true;
     } else if (l->c != NULL && !kl_rc_retryable(x->rc)) {
@@ -193,6 +195,58 @@ static void add_listener(struct kl_net__pg *c, struct kl_slice channel, const st
     kl_net__pg_feeds_poll(c);
 }
 
+/* ---- channels with arbitrary names ---- */
+
+/* Queues a transaction's notifications for the connection's channels. They cannot be read again later, so a full queue
+ * ends the connection instead of losing them silently. */
+static void on_notifications(void *ctx, struct kl_slice notifications) {
+    struct kl_net__pg *c = ctx;
+    struct kl_slice channel, payload;
+    bool has_space = kl_live_client_has_space(c->feeds->clients[KL_PG_NOTIFICATIONS]);
+    for (bool more = kl_next_notification(&notifications, &channel, &payload); more;) {
+        struct kl_slice current = channel;
+        if (kl_map_get(&c->feeds->channels, current) == NULL) {
+            more = kl_next_notification(&notifications, &channel, &payload);
+            continue;
+        }
+        if (!has_space) {
+            kl_pg_end(c->session, "53200", "terminating connection: too many notifications are waiting to be read");
+            kl_pg_wake(c->session);
+            return;
+        }
+
+        struct kl_buf payloads = {0};
+        while (more && kl_slice_eq(channel, current) && payloads.len < BATCH_BYTES) {
+            kl_buf_puts(&payloads, payloads.len > 0 ? "," : "");
+            kl_json_str(&payloads, payload);
+            more = kl_next_notification(&notifications, &channel, &payload);
+        }
+        queue_message(c, current, "notifications", kl_buf_view(&payloads));
+        kl_buf_deinit(&payloads);
+    }
+}
+
+static void add_channel(struct kl_net__pg *c, struct kl_slice channel) {
+    const struct kl_session account = {
+        .actor = kl_net__login_user(c->login), .actor_role = (enum kl_role)c->login->grant.role};
+    if (c->feeds->notifications == NULL) {
+        c->feeds->notifications =
+            kl_engine_listen(c->loop->net->o.engine, &account, c->loop->loop, on_notifications, c);
+    }
+    kl_map_put(&c->feeds->channels, channel, c);
+}
+
+/* Stops receiving notifications on a channel, or on all channels if channel.ptr is NULL. */
+static void remove_channel(struct kl_net__pg_feeds *f, struct kl_slice channel) {
+    if (channel.ptr != NULL) {
+        kl_map_del(&f->channels, channel);
+        return;
+    }
+    kl_map_clear(&f->channels);
+    kl_engine_unlisten(f->notifications);
+    f->notifications = NULL;
+}
+
 /* ---- callbacks of the session ---- */
 
 static void on_ready(void *ctx) {
@@ -219,6 +273,9 @@ void kl_net__pg_subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_su
     struct kl_net__pg *c = ctx;
     struct kl_live_client *client = client_of(c, feed);
     struct kl_topic *topic = find_topic(c, u->topic);
+    if (feed == KL_PG_NOTIFICATIONS) {
+        add_channel(c, u->id);
+    }
     if (topic != NULL && c->feeds->n_partitions + topic->options.partitions > PARTITIONS_MAX) {
         kl_live_client_error(
             client, u->id, "SUBSCRIPTION_LIMIT_EXCEEDED", KL_S("a connection can listen on at most 1024 partitions"));
@@ -253,6 +310,7 @@ void kl_net__pg_unsubscribe(void *ctx, enum kl_pg_feed feed, struct kl_slice id)
     }
     if (feed == KL_PG_NOTIFICATIONS) {
         end_listeners(f, id);
+        remove_channel(f, id);
     }
     if (id.ptr != NULL) {
         kl_live_unsubscribe(f->clients[feed], id);

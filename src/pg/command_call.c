@@ -1,4 +1,4 @@
-/* Runs SELECT statements that call the session-level functions: the advisory lock functions and pg_notify.
+/* Runs SELECT statements that call the advisory lock functions.
  *
  * The engine may evaluate an expression twice or on another node, and cannot wait in the middle of one. It therefore
  * computes only the arguments, as the select list of a generated query, and the session then makes each call exactly
@@ -8,7 +8,7 @@
 
 #define CALLS_MAX 100
 
-enum action { LOCK, TRY, UNLOCK, UNLOCK_ALL, NOTIFY };
+enum action { LOCK, TRY, UNLOCK, UNLOCK_ALL };
 static const struct function {
     const char *name;
     enum action action;
@@ -25,7 +25,6 @@ static const struct function {
     {"pg_advisory_unlock", UNLOCK, false, false},
     {"pg_advisory_unlock_shared", UNLOCK, true, false},
     {"pg_advisory_unlock_all", UNLOCK_ALL, false, false},
-    {"pg_notify", NOTIFY, false, false},
 };
 
 struct call {
@@ -46,7 +45,7 @@ static bool returns_boolean(const struct function *f) { return f->action == TRY 
 
 /* ---- parsing ---- */
 
-/* Consumes the name of an advisory lock function or pg_notify, and its opening parenthesis. Returns NULL, and consumes
+/* Consumes the name of an advisory lock function, and its opening parenthesis. Returns NULL, and consumes
  * nothing, if the next tokens are not such a call. */
 static const struct function *accept_function(struct kl_wire__parser *w) {
     if (w->tok.text.len < 3 || w->tok.text.ptr[2] != '_' || w->tok.kind != KL_TOK_WORD) {
@@ -104,7 +103,7 @@ bool kl_wire__is_call(struct kl_wire__parser *w) {
 }
 
 static enum kl_rc fail_unsupported_form(struct kl_pg *s) {
-    kl_wire__fail(s, "0A000", "advisory lock functions and pg_notify must be top-level items of a select list");
+    kl_wire__fail(s, "0A000", "advisory lock functions must be top-level items of a select list");
     kl_err_hint(kl_wire__err(s), "Write SELECT pg_try_advisory_lock($1). An argument may be any expression or a "
                                  "subquery, and a FROM clause must return exactly one row.");
     return s->rc;
@@ -123,8 +122,6 @@ static enum kl_rc parse_arguments(struct kl_wire__parser *w, struct call *c) {
     size_t max_args = 2;
     if (c->f->action == UNLOCK_ALL) {
         min_args = max_args = 0;
-    } else if (c->f->action == NOTIFY) {
-        min_args = 2;
     }
     if (c->n_args < min_args || c->n_args > max_args) {
         return kl_wire__fail(w->s, "42883", "function %s with %zu arguments does not exist", c->f->name, c->n_args);
@@ -156,10 +153,7 @@ static enum kl_rc write_query(struct kl_pg *s, struct calls *k, struct kl_arena 
     size_t n = 0;
     kl_buf_slice(&text, k->with);
     for (const struct call *c = k->all; c < k->all + k->n; c++) {
-        const char *type = "text";
-        if (c->f->action != NOTIFY) {
-            type = c->n_args == 1 ? "bigint" : "integer";
-        }
+        const char *type = c->n_args == 1 ? "bigint" : "integer";
         for (size_t i = 0; i < c->n_args; i++) {
             kl_buf_printf(&text, "%sCAST(%.*s AS %s)", n++ == 0 ? "SELECT " : ", ", KL_FMT(c->args[i]), type);
         }
@@ -170,7 +164,7 @@ static enum kl_rc write_query(struct kl_pg *s, struct calls *k, struct kl_arena 
     return text.len > 0 ? kl_wire__save_text(s, &text, arena, &k->query) : KL_OK;
 }
 
-/* Parses a SELECT that calls advisory lock functions or pg_notify, and generates the query that computes their
+/* Parses a SELECT that calls advisory lock functions, and generates the query that computes their
  * arguments. */
 static enum kl_rc parse_calls(struct kl_wire__parser *w, struct kl_arena *arena, struct calls *ret) {
     size_t max_calls = KL_MIN(count_calls(*w), (size_t)CALLS_MAX);
@@ -187,8 +181,8 @@ static enum kl_rc parse_calls(struct kl_wire__parser *w, struct kl_arena *arena,
     }
     do {
         if (ret->n == CALLS_MAX) {
-            return kl_wire__fail(w->s, "54000",
-                "a SELECT can contain at most %d calls of advisory lock functions and pg_notify", CALLS_MAX);
+            return kl_wire__fail(
+                w->s, "54000", "a SELECT can contain at most %d calls of advisory lock functions", CALLS_MAX);
         }
         const struct function *f = ret->n < max_calls ? accept_function(w) : NULL;
         if (f == NULL) {
@@ -244,9 +238,7 @@ static bool read_lock(const struct call *c, struct kl_advisory_lock *ret) {
 static void make_call(struct kl_pg *s, const struct call *c, struct kl_val *ret) {
     struct kl_advisory_lock lock;
     *ret = kl_val_text(KL_S(""));
-    if (c->f->action == NOTIFY) {
-        kl_wire__notify(s, c->args[0], c->args[1]);
-    } else if (c->f->action == UNLOCK_ALL) {
+    if (c->f->action == UNLOCK_ALL) {
         kl_wire__unlock_session(s);
     } else if (!read_lock(c, &lock)) {
         *ret = kl_val_null(KL_T_TEXT);

@@ -1,10 +1,10 @@
 /* Implements LISTEN, UNLISTEN, NOTIFY and SUBSCRIBE.
  *
- * In PostgreSQL, a channel is an arbitrary name, and any user can receive any other user's notifications. Here a
- * channel must name an object with access control: a topic, a table or a query. NOTIFY publishes to a topic. */
+ * In PostgreSQL, any user can receive any other user's notifications. Here a channel belongs to the account that logged
+ * in (engine/shard/channels.h). It may also name an object with access control: a topic, a table or a query. */
+#include "engine/shard/channels.h"
 #include "pg/internal.h"
 
-#define CHANNEL_BYTES_MAX 255
 #define CHANNELS_MAX 100
 
 /* Parses a channel name: one identifier, or two separated by a dot. */
@@ -17,8 +17,8 @@ static enum kl_rc parse_channel(struct kl_wire__parser *w, struct kl_arena *aren
         kl_buf_printf(&both, "%.*s.%.*s", KL_FMT(*ret), KL_FMT(second));
         KL_TRY(kl_wire__save_text(w->s, &both, arena, ret));
     }
-    if (ret->len > CHANNEL_BYTES_MAX) {
-        return kl_wire__fail(w->s, "42622", "channel name exceeds the limit of %d bytes", CHANNEL_BYTES_MAX);
+    if (ret->len > KL_CHANNEL_BYTES_MAX) {
+        return kl_wire__fail(w->s, "42622", "channel name exceeds the limit of %d bytes", KL_CHANNEL_BYTES_MAX);
     }
     return KL_OK;
 }
@@ -53,27 +53,15 @@ void kl_wire__run_unlisten(struct kl_wire__parser *w, struct kl_wire__portal *p)
     }
 }
 
-void kl_wire__notify(struct kl_pg *s, struct kl_slice channel, struct kl_slice payload) {
-    const char *dot = channel.len > 0 ? memchr(channel.ptr, '.', channel.len) : NULL;
-    struct kl_val *value = KL_ARENA_NEW(&s->portal->arena, struct kl_val);
-    struct kl_buf text = {0};
-    struct kl_slice sql;
-    if (dot == NULL) {
-        kl_wire__fail(s, "42P01", "channel \"%.*s\" is not a topic", KL_FMT(kl_utf8_cut(channel, 100)));
-        kl_err_hint(kl_wire__err(s), "NOTIFY publishes to a topic: CREATE TOPIC app.events; NOTIFY \"app.events\", "
-                                     "'hello'. Listeners on a table are notified of its changes automatically.");
+static void notify(struct kl_pg *s, struct kl_slice channel, struct kl_slice payload) {
+    struct kl_val *args = KL_ARENA_ARRAY(&s->portal->arena, struct kl_val, 2);
+    if (args == NULL) {
+        kl_wire__no_memory(s);
         return;
     }
-    kl_buf_puts(&text, "PUBLISH TO ");
-    kl_wire__put_name(&text, kl_slice(channel.ptr, (size_t)(dot - channel.ptr)));
-    kl_buf_putc(&text, '.');
-    kl_wire__put_name(&text, kl_slice_from(channel, (size_t)(dot - channel.ptr) + 1));
-    kl_buf_puts(&text, " VALUE $1");
-    text.failed |= value == NULL;
-    if (kl_wire__save_text(s, &text, &s->portal->arena, &sql) == KL_OK) {
-        *value = kl_val_text(payload.len > 0 ? payload : KL_S(""));
-        kl_wire__exec_inner(s, kl_wire__inner_portal(s, sql, value, 1));
-    }
+    args[0] = kl_val_text(channel);
+    args[1] = kl_val_text(payload.len > 0 ? payload : KL_S(""));
+    kl_wire__exec_inner(s, kl_wire__inner_portal(s, KL_S("SELECT pg_notify($1, $2)"), args, 2));
 }
 
 void kl_wire__run_notify(struct kl_wire__parser *w, struct kl_wire__portal *p) {
@@ -81,7 +69,7 @@ void kl_wire__run_notify(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     if (parse_channel(w, &p->arena, &channel) == KL_OK &&
         (!kl_wire__accept_char(w, ',') || kl_wire__parse_string(w, &p->arena, &payload) == KL_OK) &&
         kl_wire__expect_end(w) == KL_OK) {
-        kl_wire__notify(w->s, channel, payload);
+        notify(w->s, channel, payload);
     }
 }
 

@@ -246,6 +246,19 @@ static void put_notifications(struct kl_pg *s, struct kl_slice channel, struct k
     }
 }
 
+/* Returns true if the response to LISTEN means that the channel is only a name, and not also a table. A channel that is
+ * evidently a query keeps its errors. */
+static bool names_no_table(struct kl_slice channel, struct kl_slice message) {
+    struct kl_slice state = member(message, "sqlstate");
+    for (size_t i = 0; i < channel.len; i++) {
+        struct kl_slice word = kl_slice_head(kl_slice_from(channel, i), 7);
+        if (kl_slice_ieq_str(word, "select ") || kl_slice_ieq_str(word, " where ")) {
+            return false;
+        }
+    }
+    return is(state, "42P01") || is(state, "42601") || is(state, "0A000");
+}
+
 /* Processes one queued message for the session's LISTEN channels, and returns false if there is none. Sets
  * *ret_is_response if the message is the acknowledgment or error for the channel `awaited`. */
 static bool process_notification(struct kl_pg *s, struct kl_slice awaited, bool *ret_is_response) {
@@ -256,6 +269,10 @@ static bool process_notification(struct kl_pg *s, struct kl_slice awaited, bool 
     if (channel.len == 0 || kl_map_get(&s->channels, channel) == NULL) {
         /* Ignore a message for a channel that UNLISTEN has removed since the message was queued. */
         return message.len > 0;
+    }
+    if (kl_slice_eq(channel, awaited) && names_no_table(channel, message)) {
+        *ret_is_response = true;
+        return true;
     }
     bool has_failed = handle_error_message(s, message);
     *ret_is_response = kl_slice_eq(channel, awaited) && (has_failed || is(member(message, "type"), "subscription_ack"));
@@ -302,7 +319,6 @@ static void await_channel(struct kl_pg *s) {
     }
     if (s->rc != KL_OK) {
         kl_wire__unlisten(s, *channel);
-        kl_err_hint(kl_wire__err(s), "%s", is_response ? KL_WIRE__CHANNEL_HINT : "");
     } else if (!is_response) {
         kl_wire__push_step(s, await_channel);
     }

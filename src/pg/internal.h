@@ -366,9 +366,6 @@ const bool *kl_wire__all_binary(struct kl_arena *arena, size_t n);
 bool kl_wire__has_stopped(struct kl_pg *s);
 
 /* ==== events.c: live queries and topics ==== */
-#define KL_WIRE__CHANNEL_HINT                                                                                          \
-    "A channel must be a table, a query or, for service accounts, a topic: LISTEN \"app.todos\", "                     \
-    "LISTEN \"SELECT * FROM app.todos WHERE done\"."
 /* Starts the SUBSCRIBE statement of portal `p`, which becomes s->live. */
 void kl_wire__subscribe(struct kl_pg *s, struct kl_wire__portal *p);
 /* Replaces the rows of the SUBSCRIBE portal s->live, which must all have been sent, with the rows of the subscription's
@@ -430,10 +427,8 @@ kl_wire__find_query kl_wire__query_of_declare, kl_wire__query_of_copy, kl_wire__
     kl_wire__query_of_call;
 /* Returns whether the session runs this COPY statement, which it does unless the source or target is a STORAGE. */
 bool kl_wire__is_copy(struct kl_wire__parser *w);
-/* Returns whether this query calls an advisory lock function or pg_notify. */
+/* Returns whether this query calls an advisory lock function. */
 bool kl_wire__is_call(struct kl_wire__parser *w);
-/* Publishes `payload` to the topic named by `channel`. Both must stay valid until the engine request completes. */
-void kl_wire__notify(struct kl_pg *s, struct kl_slice channel, struct kl_slice payload);
 
 /* ==== command.c: dispatching a statement to the session or the engine ==== */
 /* Returns the handler for `sql` if the session runs the statement itself, or NULL if the engine runs it. */

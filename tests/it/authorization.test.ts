@@ -89,6 +89,7 @@ const PROBES: Record<string, Probe[]> = {
     sql('UPDATE', `UPDATE app.posts SET secret = 'x' WHERE secret = ${GUESS}`),
     sql('DELETE', 'DELETE FROM app.posts WHERE TRUE RETURNING secret'),
     sql('DELETE', 'TRUNCATE app.notes CASCADE'),
+    sql('SELECT', "SELECT pg_notify('jobs', 'x')"),
     sql('UNDO', 'UNDO {change}', { fails: MISSING }),
     sql('SHOW_CHANGE', 'SHOW CHANGE {change}', { fails: MISSING }),
   ],

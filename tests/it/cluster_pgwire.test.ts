@@ -100,6 +100,9 @@ test('COPY, cursors and LISTEN work on a follower', async () => {
   assert.match(brief((await other.until('A'))[0]), /^A copied WHERE id = 4999 {"change":"insert"/);
   await wire.rows("NOTIFY \"default.news\", 'hello'");
   assert.equal(brief((await other.until('A'))[0]), 'A default.news hello');
+  await other.rows('LISTEN "jobs:insert"');
+  await wire.rows("NOTIFY \"jobs:insert\", '7'");
+  assert.equal(brief((await other.until('A'))[0]), 'A jobs:insert 7');
   await wire.rows('BEGIN; DELETE FROM copied WHERE id > 1; DECLARE c CURSOR FOR SELECT id FROM copied ORDER BY id');
   assert.deepEqual(await wire.rows('FETCH ALL c'), [['0'], ['1']]);
   assert.deepEqual((await wire.exec('COPY copied TO STDOUT; ROLLBACK')).slice(-3), ['C COPY 2', 'C ROLLBACK', 'Z I']);

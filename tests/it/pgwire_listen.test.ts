@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { scrape } from './lib/metrics.js';
+import { Postgres } from './lib/pg.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
 import {
@@ -127,7 +128,7 @@ test('LISTEN on a table or query delivers changes between transactions, subject 
   await wire.rows('UNLISTEN "app.posts"');
   await admin.rows("INSERT INTO app.posts VALUES (4, 'alice')");
   assert.equal((await notification(wire))[0], channel);
-  assert.deepEqual(await wire.exec('LISTEN nothing'), ['E 42P01', 'Z I']);
+  assert.deepEqual(await wire.exec('LISTEN "SELECT * FROM missing"'), ['E 42P01', 'Z I']);
   await admin.rows('DROP TABLE app.posts');
   assert.match(fieldsOf((await wire.until('E')).at(-1)!).M, /^terminating connection: channel "SELECT id/);
 });
@@ -149,8 +150,52 @@ test('NOTIFY publishes to a topic when its transaction commits, and requires acc
   assert.deepEqual(got.sort(), sent.sort());
 
   assert.deepEqual(await alice.exec('LISTEN app.events'), await alice.exec('LISTEN app.unknown'));
-  assert.deepEqual(await alice.exec("NOTIFY app.events, 'x'"), ['E 42501', 'Z I']);
-  assert.deepEqual(await admin.exec('NOTIFY free_name'), ['E 42P01', 'Z I']);
+  await alice.rows("UNLISTEN *; NOTIFY app.events, 'private'");
+  assert.doesNotMatch(JSON.stringify(await admin.rows('CONSUME FROM app.events FROM EARLIEST LIMIT 100')), /private/);
+});
+
+test('channels with arbitrary names behave as in PostgreSQL', { skip: Postgres.missing() }, async (t) => {
+  const postgres = await Postgres.start();
+  t.after(() => postgres.stop());
+  const transcript = async (open: () => Promise<Wire>) => {
+    const [listener, sender] = [await open(), await open()];
+    const lines = await listener.exec('LISTEN "jobs:insert"; LISTEN c; LISTEN "a b"; LISTEN "x.y.z"; LISTEN "end"');
+    for (const sql of ['CREATE TABLE sent (id INT PRIMARY KEY)', `NOTIFY "jobs:insert", 'é"'`, 'NOTIFY other',
+      'NOTIFY "a b"; NOTIFY "x.y.z"; NOTIFY "a b"', "BEGIN; NOTIFY c, 'lost'; ROLLBACK", "NOTIFY c, 'x'; SELECT 1 / 0",
+      "BEGIN; NOTIFY c, '1'; SAVEPOINT s; NOTIFY c, '2'; NOTIFY c, '3'; ROLLBACK TO s; NOTIFY c, '3'; COMMIT",
+      "INSERT INTO sent VALUES (1), (2) RETURNING pg_notify('c', 'row ' || id)",
+      "SELECT pg_notify('c', id::text) FROM sent WHERE id > 1", "SELECT pg_notify('c', NULL)::text AS a",
+      "SELECT pg_notify('c', (SELECT count(*) FROM sent)::text)::text AS a",
+      "WITH d AS (DELETE FROM sent WHERE id = 1 RETURNING id) SELECT pg_notify('c', 'gone ' || id) FROM d",
+      "SELECT pg_notify('', 'x')", "SELECT pg_notify('c', repeat('x', 8000))", 'NOTIFY "end"']) {
+      const replies = await sender.exec(sql);
+      lines.push(sql, replies.find((reply) => reply.startsWith('E')) ?? replies.join());
+    }
+    while (lines.at(-1) !== 'end,') lines.push((await notification(listener)).join());
+    [listener, sender].forEach((wire) => wire.close());
+    return lines;
+  };
+  assert.deepEqual(await transcript(() => connect('admin')),
+    await transcript(() => Wire.connect(postgres.socket, { user: 'postgres', parameters: { database: 'postgres' } })));
+});
+
+test('a channel belongs to the account that logged in, also over HTTP', async () => {
+  const [ofAlice, ofAdmin] = await Promise.all(['alice', 'admin'].map(connect));
+  await Promise.all([ofAlice, ofAdmin].map((wire) => wire.rows('LISTEN own')));
+  await bob.rows("NOTIFY own, 'bob'");
+  await server.root().fail("BEGIN; SELECT pg_notify('own', 'failed'); SELECT 1 / (random() * 0)::int; COMMIT");
+  await server.root().value("EXECUTE AS USER 'alice' (SELECT pg_notify('own', 'root'))");
+  await alice.rows("NOTIFY own, 'alice'");
+  assert.deepEqual([await notification(ofAlice), await notification(ofAdmin)], [['own', 'alice'], ['own', 'root']]);
+});
+
+test('notifications are limited for each transaction and each listener', async () => {
+  const wire = await connect('alice');
+  const flood = (n: number) => `SELECT pg_notify('flood', i || repeat('x', 7000)) FROM generate_series(1, ${n}) g(i)`;
+  await wire.rows('LISTEN flood; BEGIN');
+  await assert.rejects(alice.rows(flood(200)), /54000/);
+  for (let i = 0; i < 6; i++) await alice.rows(flood(140));
+  assert.equal(fieldsOf((await wire.until('E')).at(-1)!).C, '53200');
 });
 
 test('a new LISTEN never delivers rows of the previous role', async () => {

@@ -17,7 +17,7 @@ static bool needs_open(const struct kl_exec_block *b, const struct kl__stmt *s) 
         return false;
     }
     if (is_query(p) && s->step == NULL) {
-        return !b->read_committed || kl__plan_locks_rows(p);
+        return !b->read_committed || kl__plan_locks_rows(p) || kl__statement_notifies(s);
     }
     if (p->kind == KL_PLAN_SET_CONSTRAINTS) {
         /* SET CONSTRAINTS affects only later writes, so a read-only block needs no transaction for it. */

@@ -314,6 +314,12 @@ void kl__topic_start(struct kl__run *r);
  * workspace. */
 enum kl_rc kl__topic_in_transaction(
     struct kl__run *r, const struct kl_plan *plan, struct kl__writer *w, struct kl_err *err);
+/* Implements pg_notify(): adds a topic message or a notification to the transaction in which the expression is
+ * evaluated. Returns KL_E_COSTLY on a writer thread, so that the statement runs again in a workspace. */
+enum kl_rc kl__notify(struct kl_sequence_calls *calls, const struct kl_session *s, struct kl_slice channel,
+    struct kl_slice payload, struct kl_err *err);
+/* Returns true if a query, or the query inside a write, calls pg_notify(), which requires a transaction. */
+bool kl__statement_notifies(const struct kl__stmt *s);
 
 /* ---- optimistic execution (optimistic.c) ---- */
 /* State of a write that is too slow for the writer thread, and therefore runs optimistically in the query pool. It must

@@ -1,6 +1,8 @@
 /* Runs the topic statements CONSUME, ACK, NACK, PUBLISH, and ALTER TOPIC .. SET GROUP or DROP GROUP. */
 #include "engine/request/run.h"
 #include "engine/topics/topics.h"
+#include "engine/shard/channels.h"
+#include "auth/agent.h"
 
 /* Checks that the session may use the topic and, for CONSUME, ACK and NACK, that it may consume in the statement's
  * group. */
@@ -326,4 +328,44 @@ enum kl_rc kl__topic_in_transaction(
     kl__run_message(r, 1, plan->kind == KL_PLAN_ACK ? "Acknowledged offset %llu" : "Published 1 message",
         (unsigned long long)op.offset);
     return KL_OK;
+}
+
+/* ---- pg_notify() ---- */
+
+bool kl__statement_notifies(const struct kl__stmt *s) {
+    const struct kl_plan *p = s->bound.plan, *query = kl__is_dml(p) ? p->write->query : p;
+    return query != NULL && query->uses & KL_USES_NOTIFY && s->bound.explain == KL_EXPLAIN_NONE;
+}
+
+/* Returns the topic that a channel names, or NULL. A role without access to topics cannot learn whether one exists. */
+static struct kl_topic *topic_of_channel(const struct kl_cat *cat, const struct kl_session *s, struct kl_slice name) {
+    const char *dot = name.len > 0 ? memchr(name.ptr, '.', name.len) : NULL;
+    if (dot == NULL || kl_auth_may(s->role, KL_MAY_CONSUME, NULL) != KL_OK) {
+        return NULL;
+    }
+    struct kl_slice ns = kl_slice(name.ptr, (size_t)(dot - name.ptr));
+    return kl_cat_topic(cat, kl_cat_resolve_namespace(cat, ns), kl_slice_from(name, ns.len + 1));
+}
+
+enum kl_rc kl__notify(struct kl_sequence_calls *calls, const struct kl_session *s, struct kl_slice channel,
+    struct kl_slice payload, struct kl_err *err) {
+    struct kl__run *r = KL_CONTAINER_OF(calls, struct kl__run, sequences);
+    struct kl__writer *w = r->writer != NULL ? r->writer : kl__writer_current();
+    if (r->no_rows) {
+        return KL_OK; /* the query runs only to describe its columns */
+    }
+    KL_TRY(kl_agent_require_scope(s, KL_AGENT_WRITE, "pg_notify()", err));
+    if (w == NULL) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "pg_notify() cannot be called in this statement");
+    }
+    if (w->kind != KL__PRIVATE) {
+        return KL_E_COSTLY;
+    }
+
+    struct kl_topic *topic = topic_of_channel(w->cat, s, channel);
+    if (topic == NULL) {
+        return kl__notification_add(w, s, channel, payload, err);
+    }
+    KL_TRY(kl__topic_may_use(r->e, s, kl_slice_str(topic->ns), kl_slice_str(topic->name), err));
+    return kl__topic_add(w, &(struct kl_topic_op){.kind = KL_TOPIC_PUBLISH, .topic = topic, .value = payload}, err);
 }

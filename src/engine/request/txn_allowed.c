@@ -173,6 +173,13 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
         }
         x->writes = true; /* the locks need a workspace */
     }
+    if (kl__statement_notifies(s)) {
+        if (x->read_only || x->run->x->block.read_only) {
+            return kl_fail_state(
+                err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION, "cannot execute NOTIFY in a read-only transaction");
+        }
+        x->writes = true;
+    }
     x->writes = x->writes || dml;
     return add_tables(x, s, p, err);
 }

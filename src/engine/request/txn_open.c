@@ -63,7 +63,8 @@ static enum kl_rc to_conflict(enum kl_rc rc, struct kl_err *err) {
 static bool shares_snapshot(const struct kl__run *r) {
     const struct kl__stmt *s = &r->stmts[r->i];
     const struct kl_plan *p = s->bound.plan;
-    bool is_query = (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK) && !kl__statement_takes_locks(s);
+    bool is_query = (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK) && !kl__statement_takes_locks(s) &&
+                    !kl__statement_notifies(s);
     return !r->open->read_committed && s->step == NULL && !kl__workspace_writes(r->open->ws) &&
            r->open->locker.n_locks == 0 && kl__run_catalog(r) == r->e->o.catalog &&
            (is_query || p->kind == KL_PLAN_LOCK || p->kind == KL_PLAN_SET_CONSTRAINTS);

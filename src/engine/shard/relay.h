@@ -33,6 +33,7 @@ enum kl__relay_kind {
     KL__RELAY_LEASES,    /* leases on topic messages; see topic/leases.c */
     KL__RELAY_COPY_DONE, /* marks the end of the full copy that starts a session; has no body */
     KL__RELAY_CLEAR,     /* all rows of a STREAM partition were deleted (stream_relay.c); added in format 4 */
+    KL__RELAY_NOTIFY,    /* committed notifications (channels.h); older versions ignore the record */
 };
 struct kl__relay_record {
     uint8_t kind;
@@ -84,6 +85,12 @@ bool kl__relay_is_current(const struct kl_engine *e);
 /* Waits up to one second until kl__relay_is_current would return true. On timeout, returns KL_E_NOT_LEADER, because the
  * leader can serve the read. Call from a pool thread. */
 enum kl_rc kl__relay_wait(struct kl_engine *e, struct kl_err *err);
+
+/* ---- channels.c ---- */
+
+/* Sets the function that relays committed notifications. The writer calls it through a pointer, because the relay in
+ * turn depends on the writer. Call before this node first leads. */
+void kl__channels_set_relay(struct kl_engine *e, void (*relay)(struct kl_engine *e, const struct kl_buf *batches));
 
 /* ---- stream_relay.c; writer thread only ---- */
 

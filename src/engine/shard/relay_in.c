@@ -4,6 +4,7 @@
 #include "base/fault.h"
 #include "cluster/bulk.h"
 #include "engine/shard/relay.h"
+#include "engine/shard/channels.h"
 
 #include <stdlib.h>
 #include <unistd.h>
@@ -68,6 +69,10 @@ static bool next_record(struct kl_slice *bytes, struct kl__relay_record *ret) {
 
 static enum kl_rc apply_record(struct session *s, const struct kl__relay_record *r) {
     s->copy_done = s->copy_done || r->kind == KL__RELAY_COPY_DONE;
+    if (r->kind == KL__RELAY_NOTIFY) {
+        kl__notifications_deliver(s->in->engine, r->body);
+        return KL_OK;
+    }
     if (r->kind == KL__RELAY_LEASES) {
         return kl_topics_follow_leases(s->in->engine->topics, r->body, s->clock_ns, &s->err);
     }

@@ -349,7 +349,12 @@ void kl__relay_drain(struct kl_engine *e) {
     pthread_cond_broadcast(&o->changed);
 }
 
+static void send_notifications(struct kl_engine *e, const struct kl_buf *batches) {
+    kl__relay_send(e, KL__RELAY_NOTIFY, KL_SHARD_META, batches);
+}
+
 struct kl__relay_out *kl__relay_out_new(struct kl_engine *e, struct kl_cluster *c) {
+    kl__channels_set_relay(e, send_notifications);
     struct kl__relay_out *o = kl_xcalloc(1, sizeof(*o));
     o->engine = e;
     o->cluster = c;

@@ -16,6 +16,7 @@
  * valid while the change is made. */
 #include "engine/shard/writer.h"
 #include "engine/shard/standing_ops.h"
+#include "engine/shard/channels.h"
 
 #include <stdio.h>
 
@@ -527,6 +528,7 @@ static void flush_batch(struct kl__writer *w, bool all) {
         w->first->committed(w->first, w, rc == KL_OK);
     }
     end_batch(w, all);
+    kl__notifications_end(w, rc == KL_OK);
     finish_commands(w);
 }
 
@@ -770,6 +772,7 @@ void kl__writer_buffers_deinit(struct kl__writer *w) {
     kl_buf_deinit(&w->old);
     kl_buf_deinit(&w->idx);
     kl_buf_deinit(&w->value);
+    kl_buf_deinit(&w->notifications);
     free(w->changing);
     free(w->changes);
     free(w->quota.all);

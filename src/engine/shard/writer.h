@@ -127,6 +127,8 @@ struct kl__writer {
     bool cat_is_ahead; /* KL__PRIVATE only: `cat` may have indexes whose entries are missing from the snapshot */
     /* sequence counters used by the current statement, or by the whole transaction if KL__PRIVATE */
     struct kl__held_counters counters;
+    /* length-prefixed batches of notifications in the pending commit, or a single batch if KL__PRIVATE (channels.h) */
+    struct kl_buf notifications;
     unsigned index;
     pthread_t thread;
     struct kl_mailbox box;
@@ -353,6 +355,7 @@ struct kl_engine {
     struct kl__jobs *jobs;
     struct kl__erased *erased;
     struct kl__durable *durable;   /* readers of durable streams: durable/readers.c */
+    struct kl__channels *channels; /* listeners for notifications (channels.h) */
     struct kl__counters *counters; /* counters of SERIAL and identity columns (sequence.h) */
     struct kl__quotas *quotas;     /* storage quotas (quota/quota.h) */
     /* rows written by running agent calls, counted against their token's MAX_WRITES (dml/allowance.h) */

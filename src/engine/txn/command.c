@@ -56,7 +56,7 @@ static enum kl_rc run_with_ddl(struct kl__txn_command *c, struct kl__writer *w, 
 
 /* Runs the command atomically: afterwards, either all of its changes are in the batches of its shards, or none is. */
 static enum kl_rc run_command(struct kl__txn_command *c, struct kl__writer *w) {
-    size_t changes = w->n_changes, topic_ops = kl_publisher_count(w->publisher);
+    size_t changes = w->n_changes, topic_ops = kl_publisher_count(w->publisher), notified = w->notifications.len;
     w->earlier_changes = changes;
     begin_shards(c);
     enum kl_rc rc;
@@ -74,8 +74,9 @@ static enum kl_rc run_command(struct kl__txn_command *c, struct kl__writer *w) {
     w->quota.n = 0;
     if (rc != KL_OK) {
         w->n_changes = changes;
+        w->notifications.len = notified;
         kl_publisher_truncate(w->publisher, topic_ops);
-    } else if (kl_publisher_count(w->publisher) != topic_ops) {
+    } else if (kl_publisher_count(w->publisher) != topic_ops || w->notifications.len != notified) {
         c->cmd.durable = true;
     }
     return rc;

@@ -15,6 +15,7 @@
 #include "engine/shard/standing_ops.h"
 #include "engine/txn/internal.h"
 #include "engine/topics/topics.h"
+#include "engine/shard/channels.h"
 
 #include <stdlib.h>
 
@@ -226,6 +227,7 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     for (size_t i = 0; i < kl_publisher_count(own->publisher); i++) {
         KL_TRY(kl__topic_add(w, kl_publisher_op(own->publisher, i), err));
     }
+    KL_TRY(kl__notifications_commit(w, own, err));
     const struct kl_cat *cat = kl__workspace_has_ddl(ws) ? kl_catalog_draft(ws->e->o.catalog) : w->cat;
     KL_TRY(kl__quota_apply(w, &own->quota, cat, err));
     commit_counters(ws, cat);

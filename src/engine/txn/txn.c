@@ -188,7 +188,7 @@ struct kl__savepoint kl__workspace_save(struct kl__workspace *ws) {
     w->quota.n_saved = w->quota.n;
     return (struct kl__savepoint){w->n_changes, kl_publisher_count(w->publisher), w->n_own, w->deferred, w->journal,
         ws->own != NULL ? kl_catalog_save(ws->own) : (struct kl_catalog_state){0}, w->quota.n, w->n_commit_locks,
-        ws->n_locked_rows, ws->n_parents};
+        ws->n_locked_rows, ws->n_parents, w->notifications.len};
 }
 
 void kl__workspace_forget(struct kl__workspace *ws, struct kl__savepoint *s) {
@@ -222,6 +222,7 @@ void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
     }
     w->n_changes = s->n_changes;
     w->deferred = s->deferred;
+    w->notifications.len = s->notification_bytes;
     w->journal = s->journal;
     w->quota.n = w->quota.n_saved = s->n_quota_changes;
     w->n_commit_locks = s->n_commit_locks;
@@ -274,7 +275,7 @@ bool kl__workspace_has_deferred_checks(const struct kl__workspace *ws) { return 
 
 bool kl__workspace_writes(const struct kl__workspace *ws) {
     return ws->writer.n_changes > 0 || ws->writer.counters.n > 0 || kl_publisher_count(ws->writer.publisher) > 0 ||
-           kl__workspace_has_ddl(ws);
+           ws->writer.notifications.len > 0 || kl__workspace_has_ddl(ws);
 }
 
 bool kl__workspace_shard(const struct kl__workspace *ws, size_t i, uint16_t *ret) {

@@ -73,7 +73,7 @@ struct kl__savepoint {
     struct kl__deferred deferred;
     struct kl__journal *journal;
     struct kl_catalog_state definitions; /* state of the private catalog; zero if the transaction had none */
-    size_t n_quota_changes, n_commit_locks, n_locked_rows, n_parents;
+    size_t n_quota_changes, n_commit_locks, n_locked_rows, n_parents, notification_bytes;
 };
 /* Returns a savepoint for the transaction's current state. The caller must later restore or forget it. */
 struct kl__savepoint kl__workspace_save(struct kl__workspace *ws);
@@ -148,7 +148,8 @@ bool kl__workspace_try_fast_prepare(struct kl__workspace *ws);
 enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err);
 /* Returns true if deferred foreign key checks are pending. */
 bool kl__workspace_has_deferred_checks(const struct kl__workspace *ws);
-/* Returns true if the transaction has changed any rows, sequence counters, topics or definitions. */
+/* Returns true if the transaction has changed any rows, sequence counters, topics or definitions, or has
+ * notifications to deliver. */
 bool kl__workspace_writes(const struct kl__workspace *ws);
 /* Stores in *ret the ID of the i-th shard, counting from 0, that the transaction has read or written. Returns false if
  * there is no such shard. */

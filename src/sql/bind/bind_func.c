@@ -123,10 +123,13 @@ enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, str
 
 /* Derives the KL_USES_* flags of a function from func.def, in which a stable function reads either the session or the
  * clock. */
-uint8_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
-    uint8_t uses = kl_slice_eq_str(name, "kdb_current_user") ? KL_USES_SESSION : 0;
+uint16_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
+    uint16_t uses = kl_slice_eq_str(name, "kdb_current_user") ? KL_USES_SESSION : 0;
     if (kl_slice_eq_str(name, "nextval") || kl_slice_eq_str(name, "setval")) {
         return KL_USES_RANDOM | KL_USES_SEQUENCE;
+    }
+    if (kl_slice_eq_str(name, "pg_notify")) {
+        return KL_USES_RANDOM | KL_USES_SEQUENCE | KL_USES_NOTIFY;
     }
     for (size_t i = 0; i < kl_func__count; i++) {
         const struct kl_func *f = &kl_func__table[i];

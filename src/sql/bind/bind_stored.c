@@ -22,7 +22,7 @@ static const PgQuery__Node *only_output(const PgQuery__ParseResult *tree) {
 /* Binds a parsed CHECK condition over a row whose value i is the table's column i. Aggregates, system columns and
  * volatile functions are rejected. *ret_uses receives the enum kl_plan_uses flags. */
 static enum kl_rc bind_tree(const struct kl_table *t, const PgQuery__Node *n, struct kl_arena *arena,
-    struct kl_expr **ret, uint8_t *ret_uses, struct kl_err *err) {
+    struct kl_expr **ret, uint16_t *ret_uses, struct kl_err *err) {
     struct kl_binder b = {.table = (struct kl_table *)t, .eb = {.arena = arena}};
     if (!n) {
         return kl_fail(err, KL_E_INVALID_SQL, "a check constraint must be a single condition");
@@ -68,7 +68,7 @@ enum kl_rc kl_sql__parse_stored(struct kl_slice expr, struct kl_arena *arena, Pg
 }
 
 static enum kl_rc bind_text(const struct kl_table *t, struct kl_slice expr, struct kl_arena *arena,
-    struct kl_expr **ret, uint8_t *ret_uses, struct kl_err *err) {
+    struct kl_expr **ret, uint16_t *ret_uses, struct kl_err *err) {
     PgQuery__ParseResult *tree;
     const PgQuery__Node *n;
     KL_TRY(kl_sql__parse_stored(expr, arena, &tree, &n, err));
@@ -79,14 +79,14 @@ static enum kl_rc bind_text(const struct kl_table *t, struct kl_slice expr, stru
 
 enum kl_rc kl_sql_bind_check(
     const struct kl_table *t, struct kl_slice expr, struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err) {
-    uint8_t uses;
+    uint16_t uses;
     return bind_text(t, expr, arena, ret, &uses, err);
 }
 
 enum kl_rc kl_sql__check_filter(
     const struct kl_table *t, struct kl_slice expr, struct kl_arena *arena, struct kl_err *err) {
     struct kl_expr *e;
-    uint8_t uses;
+    uint16_t uses;
     KL_TRY(bind_text(t, expr, arena, &e, &uses, err));
     if (uses & KL_USES_SESSION) {
         return kl_fail(

@@ -42,7 +42,7 @@ struct kl_binder {
     bool collect_aggs;
     /* set while binding the clauses of a SELECT that may call aggregates and window functions (bind_group.h) */
     struct kl_stage_binder *stages;
-    uint8_t uses;               /* enum kl_plan_uses flags of the expressions bound so far */
+    uint16_t uses;              /* enum kl_plan_uses flags of the expressions bound so far */
     const PgQuery__Node *where; /* WHERE clause of the current SELECT; RANK() uses the text search in it */
     /* Set only when inferring the type of an expression without a relation in scope (duck_print_infer.c). Returns the
      * type of a column, or KL_T_NULL if it is unknown. Expressions that are bound in this mode are never evaluated. */
@@ -176,7 +176,7 @@ enum kl_rc kl_sql__bind_value_function(
 /* Returns true if the expression calls a native aggregate. Subqueries and non-native constructs are not searched. */
 bool kl_sql__has_aggregate(const PgQuery__Node *n);
 /* Returns the enum kl_plan_uses flags for a call of the named function with n_args arguments. */
-uint8_t kl_sql__func_uses(struct kl_slice name, size_t n_args);
+uint16_t kl_sql__func_uses(struct kl_slice name, size_t n_args);
 
 /* ---- pg_function.c: the entries of func/pg_functions.def ---- */
 struct kl_pg_function {

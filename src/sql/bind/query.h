@@ -101,7 +101,7 @@ struct kl_planner {
         *policy_filters[KL_RELATIONS_MAX]; /* policy filter of each relation, indexed by relation number */
     size_t work;                           /* number of nodes visited while planning; limited by kl_planner__charge */
     size_t repeated; /* number of expression nodes that have been substituted for column references */
-    uint8_t uses;    /* enum kl_plan_uses flags of the statement */
+    uint16_t uses;   /* enum kl_plan_uses flags of the statement */
     unsigned n_shared;
     bool has_series;
     const char *stack; /* stack frame address when planning started, used to limit the recursion depth */

@@ -29,6 +29,9 @@ struct kl_sequence_call {
 };
 struct kl_sequence_calls {
     enum kl_rc (*call)(struct kl_sequence_calls *s, struct kl_sequence_call *c, struct kl_err *err);
+    /* Implements pg_notify(), which also needs the state of the request. */
+    enum kl_rc (*notify)(struct kl_sequence_calls *s, const struct kl_session *session, struct kl_slice channel,
+        struct kl_slice payload, struct kl_err *err);
 };
 
 /* The cost that a statement may spend on one execution strategy before it restarts with another. The units are defined

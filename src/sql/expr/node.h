@@ -299,6 +299,7 @@ typedef enum kl_rc kl_func_fn(
  *
  * `ret` is a type letter or one of these:
  *
+ *     -  void
  *     x  decimal with scale 6
  *     0  decimal with scale 0
  *     e  decimal like the first argument

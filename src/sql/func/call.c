@@ -83,6 +83,8 @@ size_t kl_func__min_args(const char *args) {
 
 struct kl_type kl_func__type(char letter) {
     switch (letter) {
+    case '-':
+        return kl_pg_type(KL_PG_VOID);
     case 'V':
         return (struct kl_type){.id = KL_T_TEXT, .precision = KL_FORM_TSVECTOR};
     case 'Q':

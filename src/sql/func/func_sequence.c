@@ -1,5 +1,5 @@
 /* Sequence functions such as nextval(). They parse the name in their first argument, and delegate the operation to the
- * session's sequence callback. */
+ * session's sequence callback. pg_notify() reaches the request through the same interface. */
 #include "sql/func/family.h"
 
 /* Splits [[database.]namespace.]name into c->ns and c->name. Each part may be in double quotes. */
@@ -53,4 +53,15 @@ enum kl_rc kl_func__serial_sequence(KL_FUNC_ARGS) {
     enum kl_rc rc = call(ev, &args[0], c, ret, err);
     *ret = kl_val_null(KL_T_TEXT);
     return text.len > 0 ? kl_func__return_buf(ev, &text, KL_T_TEXT, ret, err) : rc;
+}
+
+enum kl_rc kl_func__pg_notify(KL_FUNC_ARGS) {
+    struct kl_sequence_calls *request = ev->session != NULL ? ev->session->sequences : NULL;
+    if (request == NULL || request->notify == NULL) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "pg_notify() cannot be called in this statement");
+    }
+    struct kl_slice channel = args[0].null ? KL_S("") : kl_val_slice(&args[0]);
+    struct kl_slice payload = args[1].null ? KL_S("") : kl_val_slice(&args[1]);
+    *ret = kl_val_text(KL_S(""));
+    return request->notify(request, ev->session, channel, payload, err);
 }

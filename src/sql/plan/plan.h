@@ -339,6 +339,7 @@ enum kl_plan_uses {
     KL_USES_SETS = 8,
     KL_USES_CLAIMS = 16,   /* token claims, which may differ between logins of one user; set with KL_USES_SESSION */
     KL_USES_SEQUENCE = 32, /* advances a sequence, which only the leader can do; set with KL_USES_RANDOM */
+    KL_USES_NOTIFY = 256,  /* calls pg_notify(); set with KL_USES_SEQUENCE, because it must not restart either */
     KL_USES_LOCKS = 64     /* not a function: the query has a locking clause such as FOR UPDATE */
 };
 
@@ -432,7 +433,7 @@ struct kl_plan {
     uint64_t id; /* unique within the process; other modules use it as the key of prepared statements */
     uint64_t catalog_version;
     bool volatile_;         /* whether the plan must not be cached */
-    uint8_t uses;           /* bit mask of enum kl_plan_uses: the kinds of functions that the plan calls */
+    uint16_t uses;          /* bit mask of enum kl_plan_uses: the kinds of functions that the plan calls */
     struct kl_table *table; /* the statement's only target table, or NULL; the plan holds a reference to it */
     bool if_exists, if_not_exists;
     bool only_empty; /* for DROP NAMESPACE: fail if it contains tables, views or topics */

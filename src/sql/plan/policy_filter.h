@@ -56,7 +56,7 @@ struct kl_policy_filter {
     size_t n_parts;
     const int16_t *cols; /* columns that the filter reads */
     size_t n_cols;
-    uint8_t uses; /* bit mask of enum kl_plan_uses: the kinds of functions that the filter calls */
+    uint16_t uses; /* bit mask of enum kl_plan_uses: the kinds of functions that the filter calls */
     const struct kl_policy_filter *next; /* filter of another command that the row must also pass, or NULL */
 };
 
