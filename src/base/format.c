@@ -3,12 +3,13 @@
  *   1   the first version that supported clusters
  *   2   foreign keys, enums, sequences, declared types and names of primary keys in the catalog; SCRAM verifiers
  *   3   agent tokens and agent call logs; row history; durable streams; standing queries
- *   4   FORCE ROW LEVEL SECURITY; storage quotas; the index of changes by user */
+ *   4   FORCE ROW LEVEL SECURITY; storage quotas; the index of changes by user
+ *   5   standalone sequences */
 #include "base/format.h"
 
 #include <stdatomic.h>
 
-#define NEWEST KL_FORMAT_LIMITS
+#define NEWEST KL_FORMAT_ROUTINES
 
 static _Atomic unsigned in_use = NEWEST;
 

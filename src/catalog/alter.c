@@ -3,6 +3,7 @@
  *
  * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"
+#include "catalog/sequence.h"
 
 /* The schema version under construction: a copy of the current columns, modified in place. Borrows from the table. */
 struct next_version {
@@ -212,6 +213,7 @@ bool kl_default_fits(enum kl_default_kind kind, struct kl_type t) {
     case KL_DEFAULT_SNOWFLAKE:
         return t.id == KL_T_BIGINT || t.id == KL_T_TEXT;
     case KL_DEFAULT_SEQUENCE:
+    case KL_DEFAULT_NEXTVAL:
         return kl_type_is_integer(t.id);
     case KL_DEFAULT_UUID_V7:
         return t.id == KL_T_UUID || t.id == KL_T_TEXT;
@@ -332,7 +334,7 @@ static bool same_default(const struct kl_default *a, const struct kl_default *b)
     if (a->kind == KL_DEFAULT_SEQUENCE) {
         return false; /* setting sequence options always counts as a change */
     }
-    bool has_value = a->kind == KL_DEFAULT_LITERAL || a->kind == KL_DEFAULT_EXPR;
+    bool has_value = a->kind == KL_DEFAULT_LITERAL || a->kind == KL_DEFAULT_EXPR || a->kind == KL_DEFAULT_NEXTVAL;
     if (a->kind != b->kind || !has_value) {
         return a->kind == b->kind;
     }
@@ -639,7 +641,12 @@ enum kl_rc kl_cat_alter_table(struct kl_catalog *c, struct kl_slice ns, struct k
         rc = apply(&n, alter, err);
     }
     if (rc == KL_OK && n.changed) {
+        kl_table_ref(t);
         rc = store_version(c, &n, now_us, err);
+        if (rc == KL_OK) {
+            rc = kl_cat_link_sequences(c, t->id, t, false, err);
+        }
+        kl_table_unref(t);
         version += !n.same_version;
     }
     kl_arena_deinit(&arena);

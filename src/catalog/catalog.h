@@ -81,17 +81,26 @@ enum kl_default_kind {
     KL_DEFAULT_CURRENT_USER,
     KL_DEFAULT_EXPR,
     KL_DEFAULT_SEQUENCE,
+    KL_DEFAULT_NEXTVAL, /* nextval() of a standalone sequence (sequence.h); the value is "namespace.name" as TEXT */
 };
 /* Sequence parameters of a SERIAL or identity column. Each partition has its own counter (engine/shard/sequence.h). */
 struct kl_sequence {
     /* The numeric values are stored on disk. */
-    enum kl_sequence_kind { KL_SEQUENCE_SERIAL, KL_SEQUENCE_BY_DEFAULT, KL_SEQUENCE_ALWAYS } kind;
+    enum kl_sequence_kind {
+        KL_SEQUENCE_SERIAL,
+        KL_SEQUENCE_BY_DEFAULT,
+        KL_SEQUENCE_ALWAYS,
+        KL_SEQUENCE_STANDALONE
+    } kind;
     int64_t start, step, min;
     int64_t max;   /* upper bound; INT64_MAX means the maximum of the column's type */
     int64_t first; /* initial value of each counter: `start`, or the value set by RESTART WITH */
     /* Time at which the sequence was defined or last restarted. A partition's counter is reset if its stored timestamp
      * differs from this one. */
     int64_t since_us;
+    /* OWNED BY of a standalone sequence: a table in the same namespace and a column ID, which is 0 for NONE */
+    const char *owner;
+    uint32_t owner_column;
 };
 /* Returns the highest value that the sequence can produce in a column of type `t`. */
 int64_t kl_sequence_max(const struct kl_sequence *s, struct kl_type t);

@@ -201,12 +201,26 @@ static enum kl_rc check_first_format(const struct kl_table *t, struct kl_err *er
     return kl_catalog__check_name_case(kl_slice_str(t->name), err);
 }
 
+static bool has_standalone_sequence(const struct kl_table *t) {
+    for (const struct kl_table_version *v = t->versions; v < t->versions + t->n_versions; v++) {
+        for (const struct kl_column *c = v->cols; c < v->cols + v->n_cols; c++) {
+            if (c->def.kind == KL_DEFAULT_NEXTVAL || c->def.sequence.kind == KL_SEQUENCE_STANDALONE) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
 enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *spec, struct kl_err *err) {
     struct kl_buf rec;
     struct kl_table *t, spelled = kl_catalog__spec(spec);
     spelled.ns = kl_cat_namespace(kl_catalog__base(c), kl_slice_str(spec->ns))->name;
     if (kl_format() < KL_FORMAT_POSTGRES) {
         KL_TRY(check_first_format(spec, err));
+    }
+    if (kl_format() < KL_FORMAT_ROUTINES && has_standalone_sequence(spec)) {
+        KL_TRY(kl_format_require(KL_FORMAT_ROUTINES, "a sequence", err));
     }
     if (spec->options.history_seconds > 0 && !kl_table_is_stored(spec)) {
         return kl_fail(err, KL_E_INVALID_SQL, "HISTORY is only supported for USER and SHARED tables");
@@ -233,7 +247,7 @@ enum kl_rc kl_catalog__default_fit(
     const struct kl_column_def *def, struct kl_arena *arena, struct kl_default *ret, struct kl_err *err) {
     *ret =
         (struct kl_default){.kind = def->def.kind, .value = kl_val_null(def->type.id), .sequence = def->def.sequence};
-    if (def->def.kind == KL_DEFAULT_EXPR) {
+    if (def->def.kind == KL_DEFAULT_EXPR || def->def.kind == KL_DEFAULT_NEXTVAL) {
         return kl_val_dup(arena, &def->def.value, &ret->value) ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     if (def->def.kind != KL_DEFAULT_LITERAL) {

@@ -6,6 +6,7 @@
  *
  * The metadata shard's writer modifies a snapshot while it is a draft. A published snapshot is immutable. */
 #include "catalog/internal.h"
+#include "catalog/sequence.h"
 #include <stdlib.h>
 
 /* private snapshots, such as a transaction's, have versions above this */
@@ -167,6 +168,11 @@ const struct kl_index *kl_cat_index(
 
 const struct kl_column *kl_cat_sequence(
     const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, struct kl_table **ret_table) {
+    struct kl_table *standalone = kl_cat_table(cat, ns, name);
+    if (standalone != NULL && kl_table_is_sequence(standalone)) {
+        *ret_table = standalone;
+        return &standalone->cols[0];
+    }
     bool found;
     for (size_t i = find_table(cat, ns, KL_SLICE_NONE, &found);
          i < cat->n_tables && kl_slice_ieq_str(ns, cat->tables[i]->ns); i++) {

@@ -14,7 +14,8 @@
  *           v ID (ascending) | u8 flags (1 nullable, 2 has comment, 8 declared, 32 enum; or only 4: unchanged from
  *           the previous version, and nothing follows) | v ordinal (ascending) | s name | u8 type | u8 precision
  *           | u8 scale | u16 dim | u8 position in the primary key | u8 default kind | [LITERAL: value; EXPR: s;
- *           SEQUENCE: u8 kind | i64 start, step, min, max, first, since] | value (`missing`) | [s comment]
+ *           NEXTVAL: s; SEQUENCE: u8 kind | i64 start, step, min, max, first, since | if STANDALONE: v owner column ID
+ *           | s owner table] | value (`missing`) | [s comment]
  *           | [u8 declared name | v modifier + 1, or 0] | [enum type: see enum_record.c]
  *   | v indexes, each:
  *       u32 ID | s name | u8 flags (1 unique, 2 constraint, 4 has method) | u8 state | i64 created
@@ -89,7 +90,7 @@ static void encode_column(struct kl_buf *out, const struct kl_column *c) {
     kl_buf_u8(out, (uint8_t)c->def.kind);
     if (c->def.kind == KL_DEFAULT_LITERAL) {
         encode_value(out, &c->def.value);
-    } else if (c->def.kind == KL_DEFAULT_EXPR) {
+    } else if (c->def.kind == KL_DEFAULT_EXPR || c->def.kind == KL_DEFAULT_NEXTVAL) {
         kl_buf_lstr(out, kl_val_slice(&c->def.value));
     } else if (c->def.kind == KL_DEFAULT_SEQUENCE) {
         const struct kl_sequence *s = &c->def.sequence;
@@ -97,6 +98,10 @@ static void encode_column(struct kl_buf *out, const struct kl_column *c) {
         kl_buf_u8(out, (uint8_t)s->kind);
         for (size_t i = 0; i < KL_LEN(numbers); i++) {
             kl_buf_le64(out, (uint64_t)numbers[i]);
+        }
+        if (s->kind == KL_SEQUENCE_STANDALONE) {
+            kl_buf_varint(out, s->owner_column);
+            kl_buf_lstr(out, kl_slice_str(s->owner_column != 0 ? s->owner : ""));
         }
     }
     encode_value(out, &c->missing);
@@ -319,14 +324,21 @@ static bool column_type_valid(const struct decoder *d, struct kl_type t) {
     return type_valid(t) || (d->t->type == KL_TABLE_VIEW && interval);
 }
 
+/* Decodes the parameters of a sequence and derives its name. Returns false if they are invalid. */
 static bool decode_sequence(struct decoder *d, struct kl_column *c) {
     struct kl_sequence *s = &c->def.sequence;
     int64_t *numbers[] = {&s->start, &s->step, &s->min, &s->max, &s->first, &s->since_us};
-    s->kind = (enum kl_sequence_kind)decode_number(d, 0, KL_SEQUENCE_ALWAYS);
+    s->kind = (enum kl_sequence_kind)decode_number(d, 0, KL_SEQUENCE_STANDALONE);
     for (size_t i = 0; i < KL_LEN(numbers); i++) {
         *numbers[i] = (int64_t)kl_read_le64(&d->r);
     }
-    const char *name = kl_catalog__compose_name(d->t->name, kl_slice_str(c->name), "seq", 0, d->arena);
+    const char *name = d->t->name;
+    if (s->kind == KL_SEQUENCE_STANDALONE) {
+        s->owner_column = (uint32_t)decode_number(d, 0, UINT32_MAX);
+        s->owner = decode_text(d, 64);
+    } else {
+        name = kl_catalog__compose_name(d->t->name, kl_slice_str(c->name), "seq", 0, d->arena);
+    }
     d->full = d->full || !name;
     c->def.value = kl_val_text(kl_slice_str(name ? name : ""));
     return kl_type_is_integer(c->type.id) && s->step > 0 && kl_table_is_stored(d->t);
@@ -343,7 +355,7 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
     c->type.dim = kl_read_le16(&d->r);
     c->pk_pos = kl_read_u8(&d->r);
     uint8_t kind = kl_read_u8(&d->r);
-    if (d->r.failed || d->full || !column_type_valid(d, c->type) || c->name[0] == 0 || kind > KL_DEFAULT_SEQUENCE ||
+    if (d->r.failed || d->full || !column_type_valid(d, c->type) || c->name[0] == 0 || kind > KL_DEFAULT_NEXTVAL ||
         c->pk_pos > KL_PK_COLS_MAX || (c->pk_pos && c->nullable)) {
         return false;
     }
@@ -352,7 +364,7 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
     if (kind == KL_DEFAULT_LITERAL && !decode_value(&d->r, c->type, d->arena, &c->def.value)) {
         return false;
     }
-    if (kind == KL_DEFAULT_EXPR) {
+    if (kind == KL_DEFAULT_EXPR || kind == KL_DEFAULT_NEXTVAL) {
         const char *text = decode_text(d, KL_CATALOG_RECORD_MAX);
         c->def.value = kl_val_text(kl_slice_str(text ? text : ""));
     }

@@ -16,6 +16,7 @@ static const char *function_name(enum kl_default_kind kind) {
     case KL_DEFAULT_CURRENT_USER:
         return "CURRENT_USER";
     case KL_DEFAULT_SEQUENCE:
+    case KL_DEFAULT_NEXTVAL:
         return "NEXTVAL";
     case KL_DEFAULT_NONE:
     case KL_DEFAULT_LITERAL:
@@ -47,6 +48,10 @@ void kl_default_text(const struct kl_default *d, struct kl_buf *out) {
     }
     if (d->kind == KL_DEFAULT_EXPR) {
         kl_buf_slice(out, kl_val_slice(&d->value));
+        return;
+    }
+    if (d->kind == KL_DEFAULT_NEXTVAL) {
+        kl_buf_printf(out, "nextval('%.*s')", KL_FMT(kl_val_slice(&d->value)));
         return;
     }
     if (d->kind == KL_DEFAULT_SEQUENCE) {

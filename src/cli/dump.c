@@ -50,18 +50,6 @@ static void put_users(struct kl_dump *d) {
     }
 }
 
-static bool has_quotas(const struct kl_dump *d) {
-    size_t i;
-    json_t *row;
-    KL_DUMP_EACH_ROW(&d->tables, i, row) {
-        if (strcmp(kl_dump__text(&d->tables, row, "namespace_id"), "system") == 0 &&
-            strcmp(kl_dump__text(&d->tables, row, "table_name"), "quotas") == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* Writes the users' storage quotas, unless the server is too old to support quotas. A quota that an account has by
  * default is written too, because CREATE USER would create the account without one. The quotas are written after the
  * rows, because a user's rows may already exceed the quota. */
@@ -69,7 +57,7 @@ static enum kl_rc put_storage_limits(struct kl_dump *d, struct kl_err *err) {
     struct kl_reply reply = {0};
     size_t i;
     json_t *row;
-    if (!has_quotas(d)) {
+    if (!kl_dump__has_system_table(d, "quotas")) {
         return KL_OK;
     }
     enum kl_rc rc = kl_dump__query(
@@ -390,6 +378,7 @@ static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
         d->only_namespace ? " " : "", d->only_namespace ? d->only_namespace : "");
     put_users(d);
     KL_TRY(kl_dump__namespaces(d, err));
+    KL_TRY(kl_dump__sequences(d, err));
     KL_TRY(put_tables(d, false, err));
     kl_buf_puts(&d->out, d->deferred.len > 0 ? "\n" : "");
     kl_buf_slice(&d->out, kl_buf_view(&d->deferred));

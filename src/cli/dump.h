@@ -37,6 +37,10 @@ enum kl_rc kl_dump__namespaces(struct kl_dump *d, struct kl_err *err);
 /* Appends the qualified name of an object as SQL. In a dump for PostgreSQL, the namespace "default" becomes
  * "public". */
 void kl_dump__name(const struct kl_dump *d, const char *space, const char *name, struct kl_buf *out);
+/* Returns true if the server is new enough to have this system table. */
+bool kl_dump__has_system_table(const struct kl_dump *d, const char *name);
+/* Writes the standalone sequences with their positions, and saves their OWNED BY clauses in d->deferred. */
+enum kl_rc kl_dump__sequences(struct kl_dump *d, struct kl_err *err);
 
 /* ---- dump_postgres.c ---- */
 /* Writes the whole dump as a script for psql. The caller must have loaded d->users, d->tables and d->topics. */

@@ -187,6 +187,7 @@ enum kl_rc kl_dump__postgres(struct kl_dump *d, struct kl_err *err) {
     kl_buf_init(&expressions, (size_t)1 << 30);
     kl_buf_puts(&d->out, head);
     enum kl_rc rc = kl_dump__namespaces(d, err);
+    rc = rc == KL_OK ? kl_dump__sequences(d, err) : rc;
     rc = rc == KL_OK ? put_tables(d, false, &expressions, err) : rc;
     rc = rc == KL_OK ? put_tables(d, true, &expressions, err) : rc;
     kl_buf_printf(&d->out, "\n%.*sCOMMIT;\n", KL_FMT(kl_buf_view(&d->deferred)));

@@ -54,6 +54,7 @@ const scratch = { setup: 'CREATE USER TABLE app.{n} (id INT PRIMARY KEY, v INT);
 const topic = { setup: 'CREATE TOPIC IF NOT EXISTS app.{n}' };
 const storage = { setup: "CREATE STORAGE {n} TYPE filesystem BASE_DIRECTORY '{dir}/{n}'" };
 const schedule = { setup: "CREATE BACKUP SCHEDULE {n} TO '{dir}/{n}' EVERY '1 day'" };
+const sequence = { setup: 'CREATE SEQUENCE app.{n}' };
 const enumType = { setup: "CREATE TYPE app.{n} AS ENUM ('a')" };
 // Statements on data files may fail with an error about "the server's own files", which occurs if the test's temporary
 // directory is below /dev or /run.
@@ -138,6 +139,8 @@ const PROBES: Record<string, Probe[]> = {
   'Read and write SHARED tables without policies': [
     sql('SELECT', 'SELECT * FROM app.plain'),
     sql('INSERT', 'INSERT INTO app.plain VALUES (1)'),
+    sql('SELECT', "SELECT nextval('app.{n}')", sequence),
+    sql('SELECT', "SELECT sequence_state('app.{n}')", sequence),
     sql('DESCRIBE', 'DESCRIBE app.plain', { rejects: MISSING }),
     sql('SELECT', 'SHOW INDEXES FROM app.plain', { rejects: MISSING }),
   ],
@@ -207,6 +210,9 @@ const PROBES: Record<string, Probe[]> = {
     sql('CREATE_TABLE_AS', 'CREATE USER TABLE app.{n} AS SELECT * FROM app.plain'),
     sql('CREATE_TABLE_AS', 'CREATE USER TABLE app.{n} AS SELECT * FROM app.notes', { fails: /cannot combine/ }),
     { wire: 'CREATE TEMPORARY TABLE {n} (id INT)' },
+    sql('CREATE_SEQUENCE', 'CREATE SEQUENCE app.{n}'),
+    sql('ALTER_TABLE', 'ALTER SEQUENCE app.{n} RESTART', sequence),
+    sql('CREATE_TABLE', "CREATE USER TABLE app.{n}_t (id INT DEFAULT nextval('app.{n}'))", sequence),
     sql('COMMENT', "COMMENT ON TABLE app.notes IS 'x'"),
     sql('CREATE_TYPE', "CREATE TYPE app.{n} AS ENUM ('a')"),
     sql('ALTER_TYPE', "ALTER TYPE app.{n} RENAME VALUE 'a' TO 'b'", enumType),
@@ -232,6 +238,7 @@ const PROBES: Record<string, Probe[]> = {
     sql('ALTER_TABLE', 'ALTER TABLE app.invoices NO FORCE ROW LEVEL SECURITY'),
   ],
   'Drop tables and views; manage namespaces and topics': [
+    sql('DROP_SEQUENCE', 'DROP SEQUENCE app.{n}', sequence),
     sql('DROP_TABLE', 'DROP TABLE app.{n}', scratch),
     sql('DROP_VIEW', 'DROP VIEW app.{n}', { setup: 'CREATE VIEW app.{n} AS SELECT 1 AS one' }),
     sql('CREATE_NAMESPACE', 'CREATE NAMESPACE {n}'),

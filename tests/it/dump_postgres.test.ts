@@ -44,6 +44,8 @@ const schema = `CREATE TYPE "Mood" AS ENUM ('sad', 'it''s fine');
 test('PostgreSQL loads the dump and has the same rows, constraints and policies', { skip }, async () => {
   const root = server.root();
   await root.all(schema);
+  await root.all(`CREATE SEQUENCE tens INCREMENT 10; CREATE SHARED TABLE tenth (id INT DEFAULT nextval('tens'));
+    ALTER SEQUENCE tens OWNED BY tenth.id; INSERT INTO tenth VALUES (DEFAULT), (DEFAULT)`);
   for (const user of [root, await server.createUser('ann'), await server.createUser('bob')]) {
     await user.all("INSERT INTO app.lists (name) VALUES ('a'), ('b'); INSERT INTO app.items (list) VALUES (1), (2)");
   }
@@ -61,6 +63,7 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
   const all = `SELECT ${columns.map((c) => `${c}::text`).join(', ')} FROM all_types ORDER BY mood, all_types.id`;
   assert.deepEqual(await rows(all), await root.rows(all));
   assert.deepEqual(await rows('SELECT vec FROM all_types WHERE id = 5'), [['{0.1,-2,3.5}']]);
+  assert.deepEqual(await rows('INSERT INTO tenth DEFAULT VALUES RETURNING id'), [['21']]);
   const added = await rows('INSERT INTO all_types DEFAULT VALUES RETURNING id, ok, mood');
   assert.deepEqual(added, [['9007199254740994', 't', 'sad']]);
   assert.deepEqual(await rows("SELECT count(*) FROM pg_indexes WHERE indexname = 'words'"), [['1']]);

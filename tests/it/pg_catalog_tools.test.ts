@@ -122,6 +122,11 @@ describe('catalog queries of tools give the same results as in PostgreSQL', { sk
       assert.equal(output, await theirs.psql(command));
     });
   }
+  test('psql describes a sequence and the table that owns it', async () => {
+    const commands = [`CREATE SEQUENCE tens AS INT INCREMENT 10; CREATE TABLE tenth (id INT DEFAULT nextval('tens'));
+      ALTER SEQUENCE tens OWNED BY tenth.id`, '\\d tens', '\\d tenth', 'DROP TABLE tenth'];
+    for (const command of commands) assert.equal(await ours.psql(command), await theirs.psql(command));
+  });
   test('psql describes a table that has a policy', async () => {
     const create = `CREATE TABLE guarded (id INT PRIMARY KEY); ALTER TABLE guarded ENABLE ROW LEVEL SECURITY;
       CREATE POLICY few ON guarded FOR SELECT USING (id < 3)`;

@@ -59,6 +59,16 @@ enum kl_rc kl__ddl_change(struct kl__ddl_change *c, struct kl_err *err) {
 
 /* ---- DDL statements ---- */
 
+/* A new table affects no other writer, unless it converts a sequence to one counter per user. */
+static bool needs_pause(const struct kl_plan *p) {
+    for (size_t i = 0; p->kind == KL_PLAN_CREATE_TABLE && i < p->create->n_cols; i++) {
+        if (p->create->cols[i].def.kind == KL_DEFAULT_NEXTVAL) {
+            return true;
+        }
+    }
+    return kl_statement_has(p->kind, KL_STATEMENT_PAUSES);
+}
+
 int64_t kl__ddl_now_us(struct kl_engine *e) {
     return KL_MAX(kl_clock_wall_us(), kl_snowflake_ms(kl_snowflake_next(e->o.ids)) * 1000);
 }
@@ -134,7 +144,7 @@ void kl__ddl_to_writer(struct kl__ddl *d, kl__ddl_op *op) {
         kl__ddl_finish(d, run_op_in_transaction(d, op, d->run->err));
         return;
     }
-    prepare_change(d, op, kl_statement_has(d->stmt->bound.plan->kind, KL_STATEMENT_PAUSES));
+    prepare_change(d, op, needs_pause(d->stmt->bound.plan));
     enum kl_rc rc = kl_engine_call(d->run->e, &d->call);
     if (rc != KL_OK) {
         kl__ddl_finish(d, rc);

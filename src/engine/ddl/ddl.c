@@ -16,6 +16,10 @@ static kl__ddl_op *operation_of(enum kl_plan_kind k) {
         return kl__ddl_drop_namespace;
     case KL_PLAN_CREATE_TABLE:
         return kl__ddl_create_table;
+    case KL_PLAN_CREATE_SEQUENCE:
+        return kl__ddl_create_sequence;
+    case KL_PLAN_DROP_SEQUENCE:
+        return kl__ddl_drop_sequence;
     case KL_PLAN_COMMENT:
         return kl__ddl_comment;
     case KL_PLAN_DROP_TABLE:

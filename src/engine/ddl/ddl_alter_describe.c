@@ -1,10 +1,14 @@
 /* Describes an ALTER TABLE operation for the result message and the audit log. May be used from any thread. */
 #include "engine/ddl/ddl_internal.h"
+#include "catalog/sequence.h"
 
 /* Returns the SQL keyword for the object that a COMMENT statement applies to. */
 static const char *comment_target(const struct kl_table *t, const struct kl_alter *a) {
     if (a->column.len > 0) {
         return "COLUMN";
+    }
+    if (kl_table_is_sequence(t)) {
+        return "SEQUENCE";
     }
     return t->type == KL_TABLE_VIEW ? "VIEW" : "TABLE";
 }

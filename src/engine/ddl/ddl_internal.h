@@ -8,6 +8,8 @@
 kl__ddl_op kl__ddl_create_namespace, kl__ddl_alter_namespace, kl__ddl_drop_namespace;
 /* kl__ddl_create_table also handles CREATE TABLE AS, using the columns in d->def */
 kl__ddl_op kl__ddl_create_table, kl__ddl_drop_table;
+enum kl_rc kl__ddl_create_sequence(struct kl__ddl *d, struct kl_err *err); /* Applies CREATE SEQUENCE. */
+enum kl_rc kl__ddl_drop_sequence(struct kl__ddl *d, struct kl_err *err);   /* Applies DROP SEQUENCE. */
 
 /* ---- temporary.c ---- */
 /* Creates the namespace for a connection's temporary tables if it does not exist. Returns KL_E_TOO_LARGE if the

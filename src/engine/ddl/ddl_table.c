@@ -1,5 +1,6 @@
 /* CREATE, ALTER and DROP NAMESPACE, and CREATE and DROP TABLE. */
 #include "engine/archive/archive.h"
+#include "catalog/sequence.h"
 #include "engine/ddl/ddl_internal.h"
 #include "engine/txn/open.h"
 
@@ -100,6 +101,7 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
+    KL_TRY(kl_cat_link_sequences(d->catalog, id, NULL, false, err));
     KL_TRY(kl__ddl_check_expressions(d, def->ns, def->name, err));
     if (!kl_role_is_admin(d->stmt->session.role) && def->type == KL_TABLE_SHARED) {
         KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
@@ -166,9 +168,48 @@ enum kl_rc kl__ddl_drop_table(struct kl__ddl *d, struct kl_err *err) {
     kl__ddl_set_message(d, "Table %s dropped successfully. Cleanup job%s: %s", t->qualified.ptr,
         d->ws != NULL ? " after the commit" : "", job);
     KL_TRY(kl_cat_drop_table(d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), err));
+    KL_TRY(kl_cat_link_sequences(d->catalog, t->id, t, p->cascade, err));
     if (p->cascade) {
         KL_TRY(kl__ddl_drop_dependents(d, t, err));
     }
     KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
+    return kl__ddl_audit(d, "");
+}
+
+/* ---- sequences ---- */
+
+enum kl_rc kl__ddl_create_sequence(struct kl__ddl *d, struct kl_err *err) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    struct kl_table *t;
+    uint32_t id;
+    enum kl_rc rc;
+    if (kl_cat_sequence(kl__writer_current()->cat, p->create->ns, p->create->name, &t) != NULL) {
+        rc = kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_TABLE, "sequence %.*s already exists", KL_FMT(p->name));
+    } else {
+        rc = kl_cat_create_table(d->catalog, p->create, kl__ddl_now_us(d->run->e), &id, err);
+    }
+    if (rc == KL_E_EXISTS && p->if_not_exists) {
+        kl__ddl_set_message(d, "Sequence %.*s already exists (skipped)", KL_FMT(p->name));
+        return KL_E_UNCHANGED;
+    }
+    KL_TRY(rc);
+    KL_TRY(kl_cat_link_sequences(d->catalog, id, NULL, false, err));
+    kl__ddl_set_message(d, "Sequence %.*s created successfully", KL_FMT(p->name));
+    return kl__ddl_audit(d, "");
+}
+
+enum kl_rc kl__ddl_drop_sequence(struct kl__ddl *d, struct kl_err *err) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    if (p->table == NULL) {
+        kl__ddl_set_message(d, "Sequence %.*s does not exist (skipped)", KL_FMT(p->name));
+        return KL_E_UNCHANGED;
+    }
+    struct kl_table *t = kl_cat_table_by_id(kl__writer_current()->cat, p->table->id);
+    if (t == NULL) {
+        return KL_E_STALE_PLAN;
+    }
+    KL_TRY(kl_cat_drop_table(d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), err));
+    KL_TRY(kl_cat_link_sequences(d->catalog, t->id, t, p->cascade, err));
+    kl__ddl_set_message(d, "Sequence %s dropped successfully", t->qualified.ptr);
     return kl__ddl_audit(d, "");
 }

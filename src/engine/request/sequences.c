@@ -4,6 +4,7 @@
  * A sequence name refers to the counter of the caller's own partition. Changed counters are committed with the open
  * transaction if there is one, and otherwise before the response is sent. */
 #include "auth/agent.h"
+#include "catalog/sequence.h"
 #include "engine/request/run.h"
 #include "engine/shard/sequence.h"
 #include "engine/txn/open.h"
@@ -24,10 +25,17 @@ static enum kl_rc name_sequence(
         return kl_fail_state(
             err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, "column \"%.*s\" does not exist", KL_FMT(c->column));
     }
-    if (t->cols[col].def.kind == KL_DEFAULT_SEQUENCE) {
+    const struct kl_default *def = &t->cols[col].def;
+    const struct kl_table *owned;
+    for (size_t i = 0; def->kind != KL_DEFAULT_SEQUENCE && (owned = kl_cat_next_owned_sequence(cat, t, &i)) != NULL;) {
+        if (owned->cols[0].def.sequence.owner_column == t->cols[col].id) {
+            def = &owned->cols[0].def;
+        }
+    }
+    if (def->kind == KL_DEFAULT_SEQUENCE) {
         kl_name_print(kl_cat_schema_name(cat, t->ns), c->text);
         kl_buf_putc(c->text, '.');
-        kl_name_print(kl_val_slice(&t->cols[col].def.value).ptr, c->text);
+        kl_name_print(kl_val_slice(&def->value).ptr, c->text);
     }
     return KL_OK;
 }
@@ -58,6 +66,13 @@ static enum kl_rc may_change_counter(const struct kl_session *s, const struct kl
     return kl_auth_may_write(kl_auth_role_for_table(s, t), t, err);
 }
 
+/* Returns true if the calling thread is writing the current statement's rows to this shard. */
+static bool writes_to_shard(const struct kl__run *r, const struct kl_session *s, uint16_t shard) {
+    const struct kl_plan *p = r->i < r->n ? r->stmts[r->i].bound.plan : NULL;
+    return kl__writer_current() != NULL && p != NULL && kl__is_dml(p) && p->write->query == NULL &&
+           kl_table_is_stored(p->table) && kl_table_scope(p->table, s->user, r->e->user_shards).shard == shard;
+}
+
 /* Implements nextval() and setval(): checks permissions and bounds, changes the counter, and records the value for
  * currval(). */
 static enum kl_rc change_counter(struct kl__run *r, struct kl_table *t, const struct kl__counter_ref *ref,
@@ -85,6 +100,8 @@ static enum kl_rc change_counter(struct kl__run *r, struct kl_table *t, const st
         KL_TRY(kl__workspace_open(r->open->ws, t, c->session->user, err));
         own = kl__writer_shard(r->writer, ref->scope.shard)->batch;
         held = &r->writer->counters;
+    } else if (writes_to_shard(r, c->session, ref->scope.shard)) {
+        held = &kl__writer_current()->counters; /* commit the position together with the rows that contain its values */
     }
     if (c->op == KL_SETVAL) {
         KL_TRY(kl__counter_set(r->e, ref, own, held, c->value, c->is_called, err));
@@ -115,6 +132,10 @@ static enum kl_rc call(struct kl__run *r, const struct kl_cat *cat, struct kl_se
         return KL_E_NOT_FOUND;
     }
     const struct kl__counter_ref ref = {t, column, kl_table_scope(t, c->session->user, r->e->user_shards)};
+    if (c->op == KL_SEQUENCE_STATE) {
+        KL_TRY(may_change_counter(c->session, t, err));
+        return kl__counter_get(r->e, &ref, &c->value, &c->is_called, err);
+    }
     return c->op == KL_CURRVAL ? find_last(r->ctx.last_ids, &ref, &c->value, err) : change_counter(r, t, &ref, c, err);
 }
 

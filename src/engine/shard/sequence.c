@@ -222,6 +222,21 @@ enum kl_rc kl__counter_set(struct kl_engine *e, const struct kl__counter_ref *re
     return move(e, ref, own, held, &(struct position){value, is_taken}, &value, err);
 }
 
+enum kl_rc kl__counter_get(
+    struct kl_engine *e, const struct kl__counter_ref *ref, int64_t *ret, bool *ret_is_taken, struct kl_err *err) {
+    struct kl__held_counters read = {0};
+    struct kl__counter *c;
+    pthread_mutex_lock(&e->counters->lock);
+    enum kl_rc rc = open_counter(e, ref, &read, &c, err);
+    if (rc == KL_OK) {
+        *ret = c->at.value;
+        *ret_is_taken = c->at.is_taken;
+    }
+    pthread_mutex_unlock(&e->counters->lock);
+    kl__counters_release(&read);
+    return rc;
+}
+
 enum kl_rc kl__counter_raise(struct kl_engine *e, const struct kl__counter_ref *ref, const struct kl__counter_ref *from,
     struct kl__held_counters *held, struct kl_err *err) {
     struct kl__held_counters read = {0};

@@ -2,6 +2,7 @@
  * policies, storages and types. Listings such as SHOW TABLES read these tables too and are open to every role, so each
  * function omits whatever the session's role may not see. */
 #include "engine/archive/archive.h"
+#include "catalog/sequence.h"
 #include "engine/system/system_internal.h"
 
 /* Counts the tables of a namespace that the session may query. */
@@ -43,6 +44,33 @@ static void put_enums(struct kl__sys *r) {
         }
     }
     kl_buf_deinit(&labels);
+}
+
+/* ---- sequences ---- */
+
+/* Fills system.sequences. */
+static void put_sequences(struct kl__sys *r) {
+    for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
+        struct kl_table *t = kl_cat_table_at(r->cat, i), *owner;
+        if (!kl_table_is_sequence(t)) {
+            continue;
+        }
+        const struct kl_sequence *s = &t->cols[0].def.sequence;
+        const struct kl_column *column = kl_cat_sequence_owner(r->cat, t, &owner);
+        struct kl_buf options = {0};
+        kl_buf_puts(&options, "AS ");
+        kl_type_sql_name(t->cols[0].type, &options);
+        kl_buf_printf(&options, " INCREMENT BY %lld MINVALUE %lld MAXVALUE %lld START WITH %lld", (long long)s->step,
+            (long long)s->min, (long long)kl_sequence_max(s, t->cols[0].type), (long long)s->start);
+
+        kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->ns));
+        kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->name));
+        kl__sys_bool(r, t->type == KL_TABLE_USER);
+        kl__sys_buf(r, KL_T_TEXT, &options);
+        kl__sys_optional(r, KL_T_TEXT, column != NULL ? kl_slice_str(owner->name) : KL_SLICE_NONE);
+        kl__sys_optional(r, KL_T_TEXT, column != NULL ? kl_slice_str(column->name) : KL_SLICE_NONE);
+        kl_buf_deinit(&options);
+    }
 }
 
 /* ---- tables ---- */
@@ -265,6 +293,9 @@ enum kl_rc kl__sys_catalog(struct kl__sys *r, uint32_t relation, struct kl_err *
         return KL_OK;
     case KL_SYS_COLUMNS:
         kl__sys_each_column(r, column_row);
+        return KL_OK;
+    case KL_SYS_SEQUENCES:
+        put_sequences(r);
         return KL_OK;
     case KL_SYS_INDEXES:
         put_indexes(r);

@@ -1,5 +1,6 @@
 /* Implements the row builder for system tables, and the helpers that list tables and columns. */
 #include "engine/system/system_internal.h"
+#include "catalog/sequence.h"
 
 /* Returns the next cell to write, starting a new row and growing the array if necessary. If the arena is full, sets
  * r->failed and returns a dummy cell. */
@@ -99,7 +100,7 @@ void kl__sys_default(struct kl__sys *r, const struct kl_default *d) {
 const struct kl_table *kl__sys_next_table(const struct kl__sys *r, size_t *position) {
     while (*position < kl_cat_n_tables(r->cat)) {
         const struct kl_table *t = kl_cat_table_at(r->cat, (*position)++);
-        if (kl_auth_may_query(r->session, t)) {
+        if (!kl_table_is_sequence(t) && kl_auth_may_query(r->session, t)) {
             return t;
         }
     }

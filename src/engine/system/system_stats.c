@@ -1,6 +1,7 @@
 /* Generates system.stats: the metrics of the engine and the store, followed by those that the server supplies through a
  * callback. */
 #include "engine/jobs/jobs.h"
+#include "catalog/sequence.h"
 #include "engine/system/system_internal.h"
 
 #include <stdio.h>
@@ -88,7 +89,7 @@ enum kl_rc kl__sys_stats(struct kl__sys *r, struct kl_err *err) {
     KL_TRY(kl_user_each(r->engine->o.store, count_user, &users, err));
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(r->cat, i);
-        tables += kl__sys_is_user_defined(t) && t->type != KL_TABLE_VIEW;
+        tables += kl__sys_is_user_defined(t) && t->type != KL_TABLE_VIEW && !kl_table_is_sequence(t);
         views += t->type == KL_TABLE_VIEW;
         indexes += t->n_indexes;
     }

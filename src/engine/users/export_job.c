@@ -15,6 +15,7 @@
  * of rows. An empty table appears only in the manifest. The zip file is moved into place only when it is complete, so a
  * crash leaves only a temporary file, and the job starts over. */
 #include "engine/agents/call_log.h"
+#include "catalog/sequence.h"
 #include "engine/durable/internal.h"
 #include "engine/history/list.h"
 #include "engine/scan/replicas.h"
@@ -427,7 +428,7 @@ static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
         struct kl_table *t = kl_cat_table_at(cat, i);
         x->owner_col = kl_table_owner_col(t);
-        if (t->type == KL_TABLE_USER || kl__owner_value(t, x->user, &owners, &x->owner)) {
+        if ((t->type == KL_TABLE_USER && !kl_table_is_sequence(t)) || kl__owner_value(t, x->user, &owners, &x->owner)) {
             kl_map_deinit(&x->files);
             kl_map_init(&x->files);
             rc = export_table(x, t, err);

@@ -125,7 +125,8 @@ enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, str
  * clock. */
 uint16_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
     uint16_t uses = kl_slice_eq_str(name, "kdb_current_user") ? KL_USES_SESSION : 0;
-    if (kl_slice_eq_str(name, "nextval") || kl_slice_eq_str(name, "setval")) {
+    if (kl_slice_eq_str(name, "nextval") || kl_slice_eq_str(name, "setval") ||
+        kl_slice_eq_str(name, "sequence_state")) {
         return KL_USES_RANDOM | KL_USES_SEQUENCE;
     }
     if (kl_slice_eq_str(name, "pg_notify")) {

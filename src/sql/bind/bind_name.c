@@ -1,6 +1,7 @@
 /* Resolves relation and column names, and derives the names of result columns. A name that was created in quotes
  * preserves its case, but lookups are case-insensitive. */
 #include "catalog/pg_relations.h"
+#include "catalog/sequence.h"
 #include "sql/bind/binder.h"
 #include "sql/bind/search_path.h"
 
@@ -145,6 +146,13 @@ enum kl_rc kl_sql__find_table(
     }
     if (!t) {
         return fail_no_table(ctx, name, ns, err);
+    }
+    if (kl_table_is_sequence(t) && !ctx->restores) {
+        if (!kl_auth_may_query(ctx->session, t)) {
+            return fail_no_table(ctx, name, ns, err);
+        }
+        return kl_fail_state_at(err, KL_E_EXEC, KL_STATE_WRONG_OBJECT_TYPE, name->position,
+            "\"%s\" is a sequence, not a table", t->qualified.ptr);
     }
     *ret = t;
     return KL_OK;

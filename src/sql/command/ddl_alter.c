@@ -32,7 +32,7 @@ static enum kl_rc missing_value(
         KL_TRY(kl_sql_bind_default(&as_column, p->arena, &e, p->err));
     }
     if (kind == KL_DEFAULT_SNOWFLAKE || kind == KL_DEFAULT_UUID_V7 || kind == KL_DEFAULT_ULID ||
-        kind == KL_DEFAULT_SEQUENCE || (e && kl_expr_volatile(e))) {
+        kind == KL_DEFAULT_SEQUENCE || kind == KL_DEFAULT_NEXTVAL || (e && kl_expr_volatile(e))) {
         p->plan->text = KL_S("DEFAULT");
         if (kl_table_is_stored(t)) {
             return KL_OK;

@@ -1,7 +1,9 @@
-/* Parses AS IDENTITY with its options, the identity operations of ALTER COLUMN, and ALTER SEQUENCE.
+/* Parses AS IDENTITY with its options, the identity operations of ALTER COLUMN, and the statements about sequences.
  *
- * A sequence is not a separate object but is stored as the DEFAULT of its column. Every change to a sequence is
- * therefore planned as SET DEFAULT. */
+ * A sequence is stored as the DEFAULT of a column, even a standalone one (catalog/sequence.h). A change to its options
+ * is therefore planned as SET DEFAULT. */
+#include "auth/agent.h"
+#include "catalog/sequence.h"
 #include "sql/command/parse.h"
 
 struct kl_default kl_sql__new_sequence(enum kl_sequence_kind kind) {
@@ -30,10 +32,64 @@ struct options {
     struct kl_sequence *s;
     struct kl_type type;
     bool has_start, restarts, has_first;
+    /* for a standalone sequence */
+    struct kl_slice ns;
+    bool is_new, is_per_user;
 };
 
 static enum kl_rc take_number(struct kl_parser *p, const char *label, int64_t *ret) {
     return kl_sql__take_count(p, label, -INT64_MAX, INT64_MAX, ret);
+}
+
+/* Consumes NONE or [namespace.]table.column after OWNED BY. */
+static enum kl_rc take_owner(struct kl_parser *p, struct options *o) {
+    struct kl_table_name name = {.position = kl_sql__here(p)};
+    struct kl_slice column;
+    struct kl_table *t;
+    o->s->owner_column = 0;
+    if (kl_sql__take(p, "none")) {
+        return KL_OK;
+    }
+    KL_TRY(kl_sql__take_spelled_name(p, &name.name));
+    KL_TRY(kl_sql__need_punct(p, '.'));
+    KL_TRY(kl_sql__take_spelled_name(p, &column));
+    if (kl_sql__take_punct(p, '.')) {
+        name.ns = name.name;
+        name.name = column;
+        KL_TRY(kl_sql__take_spelled_name(p, &column));
+    }
+
+    KL_TRY(kl_sql__lookup_table(p, &name, &t));
+    KL_TRY(kl_sql__may_alter(p, t));
+    if (!kl_slice_ieq_str(o->ns, t->ns)) {
+        return kl_fail_state(p->err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "sequence must be in the same namespace as the table that owns it");
+    }
+    int col = kl_table_col(t, column);
+    if (col < 0) {
+        return kl_fail_state(
+            p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_COLUMN, "column \"%.*s\" does not exist", KL_FMT(column));
+    }
+    o->s->owner_column = t->cols[col].id;
+    o->s->owner = kl_arena_printf(p->arena, "%s", t->name);
+    return o->s->owner != NULL ? KL_OK : kl_sql__no_memory(p->err);
+}
+
+/* Consumes the type after AS. It is ignored for the sequence of a column, which always has the column's type. */
+static enum kl_rc take_type(struct kl_parser *p, struct options *o) {
+    struct kl_declared declared;
+    struct kl_type type;
+    bool serial;
+    KL_TRY(kl_sql__take_type(p, &type, &declared, &serial));
+    if (!kl_type_is_integer(type.id)) {
+        return kl_fail(p->err, KL_E_INVALID_INPUT, "sequence type must be smallint, integer or bigint");
+    }
+    if (o->is_new) {
+        o->type = type;
+    } else if (o->s->kind == KL_SEQUENCE_STANDALONE && type.id != o->type.id) {
+        return kl_sql__unsupported_here(p, "changing the type of a sequence", "Create a new sequence.");
+    }
+    return KL_OK;
 }
 
 /* Consumes one sequence option. Returns KL_E_DECLINED if none is next. */
@@ -65,12 +121,13 @@ static enum kl_rc take_option(struct kl_parser *p, struct options *o) {
     } else if (kl_sql__take(p, "cache")) {
         /* CACHE is ignored, because the counter of every sequence is already kept in memory */
         return kl_sql__take_count(p, "CACHE", 1, INT64_MAX, &cache);
-    } else if (kl_sql__take(p, "as")) { /* the type is ignored, because a sequence always has its column's type */
-        struct kl_declared declared;
-        struct kl_type type;
-        bool serial;
-        return kl_sql__take_type(p, &type, &declared, &serial);
-    } else if (kl_sql__take(p, "sequence name")) {
+    } else if (kl_sql__take(p, "as")) {
+        return take_type(p, o);
+    } else if (s->kind == KL_SEQUENCE_STANDALONE && kl_sql__take(p, "owned by")) {
+        return take_owner(p, o);
+    } else if (o->is_new && kl_sql__take(p, "per user")) {
+        o->is_per_user = true;
+    } else if (s->kind != KL_SEQUENCE_STANDALONE && kl_sql__take(p, "sequence name")) {
         struct kl_table_name name;
         p->plan->notice = "a sequence is named after its table and column";
         return kl_sql__take_table(p, &name);
@@ -176,6 +233,17 @@ enum kl_rc kl_sql__alter_identity(
     return has_sequence ? end_options(p, &o) : not_identity(p, c);
 }
 
+/* Reports that a name is not that of a sequence. */
+static enum kl_rc fail_no_sequence(struct kl_parser *p, const struct kl_table_name *name) {
+    const struct kl_table *t = kl_cat_table(p->ctx->cat, name->ns, name->name);
+    if (t != NULL && kl_auth_may_query(p->ctx->session, t)) {
+        return kl_fail_state_at(p->err, KL_E_EXEC, KL_STATE_WRONG_OBJECT_TYPE, name->position,
+            "\"%s\" is not a sequence", t->qualified.ptr);
+    }
+    return kl_fail_state_at(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, name->position,
+        "Table not found: there is no sequence %.*s.%.*s", KL_FMT(name->ns), KL_FMT(name->name));
+}
+
 enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_table *t;
@@ -192,18 +260,122 @@ enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p) {
     KL_TRY(kl_sql__table_label(p, &name, &p->plan->name));
     const struct kl_column *c = kl_cat_sequence(p->ctx->cat, name.ns, name.name, &t);
     if (!c) {
-        if (if_exists) {
-            return KL_OK;
-        }
-        return kl_fail_state_at(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, name.position,
-            "Table not found: there is no sequence %.*s", KL_FMT(p->plan->name));
+        return if_exists ? KL_OK : fail_no_sequence(p, &name);
     }
     KL_TRY(kl_sql__may_alter(p, t));
-    *a = (struct kl_alter){.op = KL_ALTER_SET_DEFAULT, .column = kl_slice_str(c->name), .def = c->def};
-    struct options o = {.s = &a->def.sequence, .type = c->type};
-    KL_TRY(take_options(p, &o));
-    KL_TRY(kl_sql__need_end(p));
     kl_sql__plan_set_table(p->plan, t);
     p->plan->alter = a;
+    if (kl_table_is_sequence(t) && kl_sql__take(p, "rename to")) {
+        a->op = KL_ALTER_RENAME_TABLE;
+        KL_TRY(kl_sql__take_spelled_name(p, &a->new_name));
+        return kl_sql__need_end(p);
+    }
+    *a = (struct kl_alter){.op = KL_ALTER_SET_DEFAULT, .column = kl_slice_str(c->name), .def = c->def};
+    struct options o = {.s = &a->def.sequence, .type = c->type, .ns = name.ns};
+    KL_TRY(take_options(p, &o));
+    KL_TRY(kl_sql__need_end(p));
     return end_options(p, &o);
+}
+
+/* ---- standalone sequences ---- */
+
+enum kl_rc kl_sql__parse_create_sequence(struct kl_parser *p) {
+    struct kl_table_name name;
+    struct kl_table_def *def = KL_ARENA_NEW(p->arena, struct kl_table_def);
+    struct kl_column_def *column = KL_ARENA_NEW(p->arena, struct kl_column_def);
+    if (def == NULL || column == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    if (p->ctx->session->role < KL_ROLE_SERVICE) {
+        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "insufficient privileges to create a sequence");
+    }
+    kl_sql__start_plan(p, KL_PLAN_CREATE_SEQUENCE);
+    p->plan->if_not_exists = kl_sql__take(p, "if not exists");
+    KL_TRY(kl_sql__take_new_table(p, &name));
+    KL_TRY(kl_auth_may_use_namespace(p->ctx->session->role, name.ns, p->err));
+    KL_TRY(kl_sql__table_label(p, &name, &p->plan->name));
+
+    *column = (struct kl_column_def){.name = KL_S("last_value"), .def = kl_sql__new_sequence(KL_SEQUENCE_STANDALONE)};
+    struct options o = {
+        .s = &column->def.sequence, .type = KL_TYPE(BIGINT), .restarts = true, .ns = name.ns, .is_new = true};
+    if (p->tok.kind == KL_TOK_WORD) {
+        KL_TRY(take_options(p, &o));
+    }
+    KL_TRY(kl_sql__need_end(p));
+    o.s->start = o.has_start ? o.s->start : o.s->min;
+    column->type = o.type;
+    *def = (struct kl_table_def){.ns = name.ns,
+        .name = name.name,
+        .type = o.is_per_user ? KL_TABLE_USER : KL_TABLE_SHARED,
+        .cols = column,
+        .n_cols = 1};
+    p->plan->create = def;
+    return end_options(p, &o);
+}
+
+enum kl_rc kl_sql__parse_drop_sequence(struct kl_parser *p) {
+    struct kl_table_name name;
+    struct kl_table *t;
+    if (!kl_role_is_admin(p->ctx->session->role)) {
+        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "insufficient privileges to drop a sequence");
+    }
+    KL_TRY(kl_sql__take_drop_target(p, KL_PLAN_DROP_SEQUENCE, "DROP SEQUENCE of several sequences", &name));
+    const struct kl_column *c = kl_cat_sequence(p->ctx->cat, name.ns, name.name, &t);
+    if (c == NULL) {
+        bool is_missing = kl_cat_table(p->ctx->cat, name.ns, name.name) == NULL;
+        return p->plan->if_exists && is_missing ? KL_OK : fail_no_sequence(p, &name);
+    }
+    kl_sql__plan_set_table(p->plan, t);
+    if (kl_table_is_sequence(t)) {
+        return KL_OK;
+    }
+
+    if (!p->plan->cascade || c->def.sequence.kind != KL_SEQUENCE_SERIAL) {
+        return kl_fail_state(p->err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
+            "cannot drop sequence %.*s because column %s of table %s requires it", KL_FMT(name.name), c->name, t->name);
+    }
+    /* The sequence of a SERIAL column exists only as its default. */
+    kl_sql__start_plan(p, KL_PLAN_ALTER_TABLE);
+    p->plan->alter = KL_ARENA_NEW(p->arena, struct kl_alter);
+    if (p->plan->alter == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    *p->plan->alter = (struct kl_alter){.op = KL_ALTER_DROP_DEFAULT, .column = kl_slice_str(c->name)};
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__take_nextval(struct kl_parser *p, struct kl_default *ret) {
+    struct kl_slice text;
+    int at = kl_sql__here(p);
+    if (p->ctx->session->role < KL_ROLE_SERVICE) {
+        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "insufficient privileges to use a sequence as a default");
+    }
+    KL_TRY(kl_agent_reject(p->ctx->session, "DEFAULT nextval(), which affects the other users of a sequence,", p->err));
+    KL_TRY(kl_sql__need_punct(p, '('));
+    KL_TRY(kl_sql__take_string(p, &text));
+    if (kl_sql__take_op(p, "::")) {
+        KL_TRY(kl_sql__need(p, "regclass"));
+    }
+    KL_TRY(kl_sql__need_punct(p, ')'));
+
+    struct kl_parser inner;
+    struct kl_table_name name;
+    struct kl_table *t;
+    kl_sql__parser_init(&inner, p->ctx, text, p->err);
+    inner.plan = p->plan;
+    inner.arena = p->arena;
+    if (kl_sql__take_table(&inner, &name) != KL_OK || inner.tok.kind != KL_TOK_END) {
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "invalid name of a sequence");
+    }
+    name.position = at;
+    if (kl_cat_sequence(p->ctx->cat, name.ns, name.name, &t) == NULL || !kl_auth_may_query(p->ctx->session, t)) {
+        return fail_no_sequence(p, &name);
+    }
+    if (!kl_table_is_sequence(t)) {
+        return kl_sql__unsupported_here(
+            p, "DEFAULT nextval() of a serial or identity column", "Use CREATE SEQUENCE to share a sequence.");
+    }
+    KL_TRY(kl_sql__plan_dup(p->plan, t->qualified, &text, p->err));
+    *ret = (struct kl_default){.kind = KL_DEFAULT_NEXTVAL, .value = kl_val_text(text)};
+    return KL_OK;
 }

@@ -289,6 +289,10 @@ enum kl_rc kl_sql__alter_identity(
 /* Replaces a sequence default with SNOWFLAKE_ID(), makes the column a BIGINT and sets a notice. Other columns are left
  * unchanged. This is for STREAM tables, which do not support sequences. */
 void kl_sql__replace_sequence(struct kl_parser *p, struct kl_column_def *c);
+/* Consumes the parenthesized argument of DEFAULT nextval, which must name a standalone sequence. */
+enum kl_rc kl_sql__take_nextval(struct kl_parser *p, struct kl_default *ret);
+enum kl_rc kl_sql__parse_create_sequence(struct kl_parser *p); /* Parses the rest of CREATE SEQUENCE. */
+enum kl_rc kl_sql__parse_drop_sequence(struct kl_parser *p);   /* Parses the rest of DROP SEQUENCE. */
 /* Parses ALTER SEQUENCE, which is planned as a change to the default of the column that owns the sequence. */
 enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p);
 

@@ -24,6 +24,9 @@ static enum kl_rc parse_create(struct kl_parser *p) {
     if (replace || kl_sql__take(p, "view")) {
         return kl_sql__parse_create_view(p, replace);
     }
+    if (kl_sql__take(p, "sequence")) {
+        return kl_sql__parse_create_sequence(p);
+    }
     bool unique = kl_sql__take(p, "unique index");
     if (unique || kl_sql__take(p, "index")) {
         return kl_sql__parse_create_index(p, unique);
@@ -72,7 +75,8 @@ static enum kl_rc dispatch(struct kl_parser *p) {
         {"drop user", kl_sql__parse_drop_user}, {"cluster", kl_sql__parse_cluster},
         {"alter view", kl_sql__parse_alter_table}, {"alter index", kl_sql__parse_alter_index},
         {"alter sequence", kl_sql__parse_alter_sequence}, {"vacuum", kl_sql__parse_vacuum},
-        {"analyze", kl_sql__parse_analyze}, {"lock", kl_sql__parse_lock}};
+        {"analyze", kl_sql__parse_analyze}, {"lock", kl_sql__parse_lock},
+        {"drop sequence", kl_sql__parse_drop_sequence}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_sql__take(p, known[i].word)) {
             return known[i].parse(p);
@@ -113,7 +117,6 @@ static enum kl_rc reject_statement(const char *name, struct kl_err *err) {
     static const struct {
         const char *name, *hint;
     } alternatives[] = {{"CREATE DATABASE", database}, {"DROP DATABASE", database},
-        {"CREATE SEQUENCE", "Use a SERIAL or identity column, which has its own sequence."},
         {"CREATE FUNCTION", "In a policy, use the function's subquery directly; it bypasses the policies of the tables "
                             "that it reads. To group several statements, use a transaction."},
         {"CREATE TRIGGER", "Use CREATE TOPIC to deliver each committed change to your own worker."}, {"GRANT", rights},

@@ -1,6 +1,7 @@
 /* The parser's primitives, which consume keywords, punctuation, names and values from the token stream and report
  * syntax errors. See parse.h. */
 #include "sql/command/parse.h"
+#include "catalog/sequence.h"
 #include <stdarg.h>
 #include <stdio.h>
 
@@ -247,6 +248,10 @@ enum kl_rc kl_sql__take_param(struct kl_parser *p, struct kl_slice *ret) {
 }
 
 enum kl_rc kl_sql__need_table(struct kl_parser *p, const struct kl_table *t, int position) {
+    if (kl_table_is_sequence(t)) {
+        return kl_fail_state_at(p->err, KL_E_EXEC, KL_STATE_WRONG_OBJECT_TYPE, position,
+            "\"%s\" is a sequence, not a table", t->qualified.ptr);
+    }
     if (t->type != KL_TABLE_VIEW) {
         return KL_OK;
     }

@@ -5,6 +5,7 @@
  * A USER table becomes a single table for all users. An additional last column, _user, holds the owner of each row and
  * is the first column of every key and index. The namespace `default` becomes the schema `public`. */
 #include "sql/command/parse.h"
+#include "catalog/sequence.h"
 #include "types/pg_type.h"
 
 /* name of the added owner column; it cannot collide, because user-defined column names never start with an
@@ -126,13 +127,17 @@ static void put_literal(struct kl_buf *out, const struct kl_val *v) {
 
 /* Prints the column's identity or DEFAULT clause. Defaults that are arbitrary expressions are printed by
  * put_expressions instead. */
-static void put_default(struct kl_buf *out, const struct kl_column *c) {
+static void put_default(struct kl_buf *out, const struct kl_table *t, const struct kl_column *c) {
     enum kl_default_kind kind = c->def.kind;
     if (is_identity(c)) {
         put_identity(out, c);
     } else if (kind == KL_DEFAULT_LITERAL && !c->def.value.null) {
         kl_buf_puts(out, " DEFAULT ");
         put_literal(out, &c->def.value);
+    } else if (kind == KL_DEFAULT_NEXTVAL) {
+        kl_buf_puts(out, " DEFAULT nextval('");
+        put_schema(out, t->ns);
+        kl_buf_printf(out, ".\"%.*s\"')", KL_FMT(kl_default_sequence_name(&c->def)));
     } else if (kind == KL_DEFAULT_NOW) {
         kl_buf_puts(out, c->type.id == KL_T_DATETIME ? " DEFAULT now()" : " DEFAULT (now() AT TIME ZONE 'UTC')");
     } else if (kind == KL_DEFAULT_CURRENT_USER) {
@@ -174,7 +179,7 @@ static void put_definition(struct kl_buf *out, const struct kl_table *t) {
         kl_buf_putc(out, ' ');
         put_type(out, &t->cols[i]);
         kl_buf_puts(out, t->cols[i].nullable ? "" : " NOT NULL");
-        put_default(out, &t->cols[i]);
+        put_default(out, t, &t->cols[i]);
     }
     kl_buf_puts(out, has_owners(t) ? ",\n  " OWNER " text NOT NULL DEFAULT current_user\n);\n" : "\n);\n");
 }

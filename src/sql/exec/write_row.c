@@ -78,6 +78,7 @@ enum kl_rc kl_sql_eval_default(
         *ret = kl_val_i64(kl_snowflake_next(ev->ids));
         break;
     case KL_DEFAULT_SEQUENCE:
+    case KL_DEFAULT_NEXTVAL:
         *ret = kl_val_int(c->type.id, 0);
         return ev->serials->next(ev->serials, c, &ret->i, err);
     case KL_DEFAULT_UUID_V7:

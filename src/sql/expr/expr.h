@@ -18,12 +18,12 @@ struct kl_serials {
 /* The arguments and result of a sequence function such as nextval(), setval() or currval(). The call goes through
  * kl_session.sequences, and may be made from any thread. */
 struct kl_sequence_call {
-    enum { KL_NEXTVAL, KL_SETVAL, KL_CURRVAL, KL_LASTVAL, KL_SEQUENCE_OF } op;
+    enum { KL_NEXTVAL, KL_SETVAL, KL_CURRVAL, KL_LASTVAL, KL_SEQUENCE_OF, KL_SEQUENCE_STATE } op;
     const struct kl_session *session;
     struct kl_slice ns, name; /* name of the sequence, or of a table for KL_SEQUENCE_OF; ns may be empty */
     struct kl_slice column;   /* column name for KL_SEQUENCE_OF */
     int64_t value;            /* input for KL_SETVAL; otherwise the result */
-    bool is_called;           /* for KL_SETVAL: whether the value counts as already used */
+    bool is_called;           /* for KL_SETVAL and KL_SEQUENCE_STATE: whether the value counts as already used */
     /* for KL_SEQUENCE_OF: receives the sequence's name, or nothing if the column has no sequence */
     struct kl_buf *text;
 };

@@ -26,6 +26,12 @@ static enum kl_rc call(
     }
     c.session = ev->session;
     KL_TRY(ev->session->sequences->call(ev->session->sequences, &c, err));
+    if (c.op == KL_SEQUENCE_STATE) {
+        struct kl_buf json = {0};
+        kl_buf_printf(
+            &json, "{\"is_called\": %s, \"last_value\": %lld}", c.is_called ? "true" : "false", (long long)c.value);
+        return kl_func__return_buf(ev, &json, KL_T_JSON, ret, err);
+    }
     *ret = kl_val_i64(c.value);
     return KL_OK;
 }
@@ -45,6 +51,10 @@ enum kl_rc kl_func__currval(KL_FUNC_ARGS) {
 
 enum kl_rc kl_func__lastval(KL_FUNC_ARGS) {
     return call(ev, NULL, (struct kl_sequence_call){.op = KL_LASTVAL}, ret, err);
+}
+
+enum kl_rc kl_func__sequence_state(KL_FUNC_ARGS) {
+    return call(ev, &args[0], (struct kl_sequence_call){.op = KL_SEQUENCE_STATE}, ret, err);
 }
 
 enum kl_rc kl_func__serial_sequence(KL_FUNC_ARGS) {

@@ -561,8 +561,9 @@ struct kl_sql_ctx {
     /* With NATIVE, a statement that needs DuckDB fails with KL_E_UNSUPPORTED. With DUCKDB, every SELECT runs in
      * DuckDB. */
     enum kl_executor executor;
-    bool live;  /* set by kl_sql_bind_live: the query is bound for a subscription */
-    bool as_of; /* the query reads past rows (AS OF), so indexes cannot be used to order or count them */
+    bool live;     /* set by kl_sql_bind_live: the query is bound for a subscription */
+    bool restores; /* the statement belongs to a restore, which treats a sequence as a table without rows */
+    bool as_of;    /* the query reads past rows (AS OF), so indexes cannot be used to order or count them */
     /* An optional array with one type per parameter. Each KL_T_NULL element receives the type that the parameter's
      * context implies, if any. A plan that is bound this way must not be executed. */
     struct kl_type *inferred;

@@ -1,6 +1,7 @@
 /* Formats defaults, indexes, constraints and views as SQL. The layout follows PostgreSQL's, because tools parse it with
  * regular expressions. Expressions are shown as the user wrote them, whereas PostgreSQL deparses its parse tree. */
 #include "engine/system/pg_catalog/internal.h"
+#include "catalog/sequence.h"
 
 static void write_literal(const struct kl__pg_catalog *c, const struct kl_column *col, struct kl_buf *out) {
     const struct kl_val *v = &col->def.value;
@@ -34,6 +35,13 @@ void kl__pg_write_default(const struct kl__pg_catalog *c, const struct kl__pg_ob
         write_literal(c, o->column, out);
     } else if (d->kind == KL_DEFAULT_SEQUENCE) {
         write_nextval(c, kl__pg_by_name(c, KL__PG_CLASS, o->relation->schema, kl_val_slice(&d->value)), out);
+    } else if (d->kind == KL_DEFAULT_NEXTVAL) {
+        const struct kl__pg_object *visible = kl__pg_by_name(c, KL__PG_CLASS, o->schema, kl_default_sequence_name(d));
+        if (visible != NULL) {
+            write_nextval(c, visible, out);
+        } else {
+            kl_default_text(d, out);
+        }
     } else if (d->kind == KL_DEFAULT_CURRENT_USER) {
         kl_buf_puts(out, "CURRENT_USER");
     } else {

@@ -128,7 +128,8 @@ static inline int kl__pg_attnum(const struct kl_table *t, const struct kl_column
 const struct kl_column *kl__pg_column_at(const struct kl_table *t, int64_t attnum);
 /* Returns true for an identity column. A SERIAL column is not one. */
 static inline bool kl__pg_is_identity(const struct kl_column *col) {
-    return col->def.kind == KL_DEFAULT_SEQUENCE && col->def.sequence.kind != KL_SEQUENCE_SERIAL;
+    return col->def.kind == KL_DEFAULT_SEQUENCE && col->def.sequence.kind != KL_SEQUENCE_SERIAL &&
+           col->def.sequence.kind != KL_SEQUENCE_STANDALONE;
 }
 
 /* Returns true if the column has a default in PostgreSQL's sense, which excludes identity columns and DEFAULT NULL. */

@@ -9,6 +9,7 @@
  * OIDs therefore need no storage, and are the same after a restart and on every node of a cluster. If an OID is already
  * in use, the object gets the next free one. */
 #include "engine/system/pg_catalog/internal.h"
+#include "catalog/sequence.h"
 #include "sql/bind/search_path.h"
 
 #include <xxhash.h>
@@ -309,6 +310,11 @@ static void add_table(struct kl__pg_catalog *c, struct kl_table *t) {
     if (t->type == KL_TABLE_SYSTEM) {
         ADD(c, CLASS, .oid = OID_SYSTEM + 1 + (t->id - KL_SYS_TABLE_BASE), .letter = 'v', .name = t->name,
             .schema = schema, .table = t);
+        return;
+    }
+    if (kl_table_is_sequence(t)) {
+        ADD(c, CLASS, .oid = oid_of_id(t->id, ITSELF), .letter = 'S', .name = t->name, .schema = schema, .table = t,
+            .column = &t->cols[0]);
         return;
     }
     struct kl__pg_object *o = ADD(c, CLASS, .oid = oid_of_id(t->id, ITSELF),

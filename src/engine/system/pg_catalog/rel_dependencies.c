@@ -1,6 +1,7 @@
 /* Fills pg_depend. Tools use it to find the column that owns a sequence, the index that implements a constraint, and
  * the views that depend on a table. */
 #include "engine/system/pg_catalog/internal.h"
+#include "catalog/sequence.h"
 
 /* Appends a row that records that `o` depends on `on`. `dep_type` is 'n' (normal: dropping `on` requires CASCADE), 'a'
  * (automatic: `o` is dropped with `on`) or 'i' (internal: `o` is part of `on`). */
@@ -53,7 +54,14 @@ static void add_class_dependencies(struct kl__pg_rows *r, const struct kl__pg_ob
             SET(r, COL(objsubid, kl__pg_attnum(o->table, col)));
         }
     }
-    if (o->letter == 'S') {
+    if (o->letter == 'S' && kl_table_is_sequence(o->table)) {
+        struct kl_table *t;
+        const struct kl_column *column = kl_cat_sequence_owner(r->c->cat, o->table, &t);
+        const struct kl__pg_object *owner = column != NULL ? kl__pg_object_of(r->c, t) : NULL;
+        if (owner != NULL) {
+            add_dependency(r, o, owner, kl__pg_attnum(t, column), 'a');
+        }
+    } else if (o->letter == 'S') {
         add_dependency(
             r, o, o->relation, kl__pg_attnum(o->table, o->column), kl__pg_is_identity(o->column) ? 'i' : 'a');
     }
@@ -65,6 +73,11 @@ static void add_default_dependencies(struct kl__pg_rows *r, const struct kl__pg_
     add_dependency(r, o, o->relation, kl__pg_attnum(o->table, o->column), 'a');
     if (d->kind == KL_DEFAULT_SEQUENCE) {
         add_dependency(r, o, kl__pg_by_name(r->c, KL__PG_CLASS, o->schema, kl_val_slice(&d->value)), 0, 'n');
+    } else if (d->kind == KL_DEFAULT_NEXTVAL) {
+        const struct kl__pg_object *s = kl__pg_by_name(r->c, KL__PG_CLASS, o->schema, kl_default_sequence_name(d));
+        if (s != NULL) {
+            add_dependency(r, o, s, 0, 'n');
+        }
     }
 }
 

@@ -1,0 +1,190 @@
+/* Maintains the references between standalone sequences and the tables that use or own them. See sequence.h.
+ *
+ * The references are names within one namespace, because a restore assigns new table IDs. */
+#include "catalog/sequence.h"
+#include "catalog/internal.h"
+
+static const struct kl_column *column_by_id(const struct kl_table *t, uint32_t id) {
+    for (size_t i = 0; t != NULL && i < t->n_cols; i++) {
+        if (t->cols[i].id == id) {
+            return &t->cols[i];
+        }
+    }
+    return NULL;
+}
+
+struct kl_slice kl_default_sequence_name(const struct kl_default *d) {
+    struct kl_slice text = kl_val_slice(&d->value);
+    const char *dot = memchr(text.ptr, '.', text.len);
+    return dot != NULL ? kl_slice_from(text, (size_t)(dot - text.ptr) + 1) : text;
+}
+
+static bool uses(const struct kl_column *col, const struct kl_table *sequence) {
+    return col->def.kind == KL_DEFAULT_NEXTVAL && kl_slice_ieq(kl_val_slice(&col->def.value), sequence->qualified);
+}
+
+/* Finds the sequence that a default of table t names, whatever its type. */
+static enum kl_rc find_sequence(const struct kl_cat *cat, const struct kl_table *t, const struct kl_default *d,
+    struct kl_table **ret, struct kl_err *err) {
+    *ret = kl_cat_table(cat, kl_slice_str(t->ns), kl_default_sequence_name(d));
+    if (*ret == NULL || !kl_table_is_sequence(*ret) || !kl_slice_ieq((*ret)->qualified, kl_val_slice(&d->value))) {
+        kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE,
+            "sequence %.*s does not exist in the namespace of table %s", KL_FMT(kl_val_slice(&d->value)),
+            t->qualified.ptr);
+        return KL_E_NOT_FOUND;
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fail_type(const struct kl_table *sequence, const struct kl_table *t, struct kl_err *err) {
+    kl_fail(err, KL_E_UNSUPPORTED, "%s table %s cannot use sequence %s, which counts for %s tables",
+        kl_table_type_name(t->type), t->qualified.ptr, sequence->qualified.ptr, kl_table_type_name(sequence->type));
+    kl_err_hint(err, "USER tables and SHARED tables need separate sequences.");
+    return KL_E_UNSUPPORTED;
+}
+
+enum kl_rc kl_cat_default_sequence(const struct kl_cat *cat, const struct kl_table *t, const struct kl_default *d,
+    struct kl_table **ret, struct kl_err *err) {
+    KL_TRY(find_sequence(cat, t, d, ret, err));
+    return (*ret)->type == t->type ? KL_OK : fail_type(*ret, t, err);
+}
+
+const struct kl_column *kl_cat_sequence_owner(
+    const struct kl_cat *cat, const struct kl_table *sequence, struct kl_table **ret_table) {
+    const struct kl_sequence *s = &sequence->cols[0].def.sequence;
+    *ret_table = s->owner_column != 0 ? kl_cat_table(cat, kl_slice_str(sequence->ns), kl_slice_str(s->owner)) : NULL;
+    return column_by_id(*ret_table, s->owner_column);
+}
+
+struct kl_table *kl_cat_next_owned_sequence(const struct kl_cat *cat, const struct kl_table *t, size_t *position) {
+    while (*position < kl_cat_n_tables(cat)) {
+        struct kl_table *s = kl_cat_table_at(cat, (*position)++);
+        if (kl_table_is_sequence(s) && s->type == t->type && s->cols[0].def.sequence.owner_column != 0 &&
+            strcmp(s->ns, t->ns) == 0 && strcmp(s->cols[0].def.sequence.owner, t->name) == 0) {
+            return s;
+        }
+    }
+    return NULL;
+}
+
+/* ---- changes ---- */
+
+/* Returns a column whose default is the sequence, in a table of the same type, or NULL. */
+static const struct kl_column *find_use(
+    const struct kl_cat *cat, const struct kl_table *sequence, struct kl_table **ret_table) {
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        struct kl_table *t = *ret_table = kl_cat_table_at(cat, i);
+        for (size_t k = 0; t->type == sequence->type && k < t->n_cols; k++) {
+            if (uses(&t->cols[k], sequence)) {
+                return &t->cols[k];
+            }
+        }
+    }
+    return NULL;
+}
+
+static enum kl_rc set_default(
+    struct kl_catalog *c, const struct kl_table *t, const char *column, struct kl_default def, struct kl_err *err) {
+    const struct kl_alter alter = {.op = KL_ALTER_SET_DEFAULT, .column = kl_slice_str(column), .def = def};
+    uint32_t version;
+    return kl_cat_alter_table(c, kl_slice_str(t->ns), kl_slice_str(t->name), &alter, kl_clock_wall_us(), &version, err);
+}
+
+/* Lets table t use or own a sequence. The first USER table converts it to one counter per user. The converted sequence
+ * gets a new ID, so that the shared counter is deleted. */
+static enum kl_rc attach(
+    struct kl_catalog *c, struct kl_table *sequence, const struct kl_table *t, struct kl_err *err) {
+    struct kl_table *other;
+    if (sequence->type == t->type) {
+        return KL_OK;
+    }
+    if (t->type != KL_TABLE_USER || find_use(kl_catalog__base(c), sequence, &other) != NULL ||
+        (kl_cat_sequence_owner(kl_catalog__base(c), sequence, &other) != NULL && other->type != KL_TABLE_USER)) {
+        return fail_type(sequence, t, err);
+    }
+
+    struct kl_table spec = kl_catalog__spec(sequence);
+    spec.type = KL_TABLE_USER;
+    KL_TRY(kl_cat_allocate_ids(c, 1, &spec.id, err));
+    kl_table_ref(sequence);
+    enum kl_rc rc = kl_catalog__drop_table(c, sequence, err);
+    if (rc == KL_OK) {
+        rc = kl_catalog__store_spec(c, &spec, err);
+    }
+    kl_table_unref(sequence);
+    return rc;
+}
+
+/* Updates the defaults that use a sequence, after it was renamed to `now`, or dropped if that is NULL. */
+static enum kl_rc update_uses(
+    struct kl_catalog *c, const struct kl_table *before, const struct kl_table *now, bool cascade, struct kl_err *err) {
+    struct kl_default def = {0};
+    struct kl_table *t;
+    if (now != NULL) {
+        def = (struct kl_default){.kind = KL_DEFAULT_NEXTVAL, .value = kl_val_text(now->qualified)};
+    }
+    for (const struct kl_column *col; (col = find_use(kl_catalog__base(c), before, &t)) != NULL;) {
+        if (now == NULL && !cascade) {
+            kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
+                "cannot drop sequence %s because the default of column %s of table %s depends on it", before->name,
+                col->name, t->name);
+            kl_err_hint(err, "Use DROP SEQUENCE ... CASCADE to drop the default too.");
+            return KL_E_EXEC;
+        }
+        KL_TRY(set_default(c, t, col->name, def, err));
+    }
+    return KL_OK;
+}
+
+/* Drops the sequences whose owning column no longer exists, and updates the others if their table was renamed. */
+static enum kl_rc update_owned(
+    struct kl_catalog *c, const struct kl_table *before, const struct kl_table *now, bool cascade, struct kl_err *err) {
+    struct kl_table *sequence;
+    for (size_t i = 0; (sequence = kl_cat_next_owned_sequence(kl_catalog__base(c), before, &i)) != NULL;) {
+        struct kl_default def = sequence->cols[0].def;
+        if (now == NULL || column_by_id(now, def.sequence.owner_column) == NULL) {
+            KL_TRY(update_uses(c, sequence, NULL, cascade, err));
+            KL_TRY(kl_catalog__drop_table(c, sequence, err));
+            i--;
+        } else if (strcmp(now->name, before->name) != 0) {
+            def.sequence.owner = now->name;
+            KL_TRY(set_default(c, sequence, sequence->cols[0].name, def, err));
+        }
+    }
+    return KL_OK;
+}
+
+/* Attaches the sequences that the new or changed defaults of a table use. */
+static enum kl_rc attach_defaults(
+    struct kl_catalog *c, const struct kl_table *before, const struct kl_table *now, struct kl_err *err) {
+    for (const struct kl_column *col = now->cols; col < now->cols + now->n_cols; col++) {
+        if (col->def.kind != KL_DEFAULT_NEXTVAL) {
+            continue;
+        }
+        const struct kl_column *old = column_by_id(before, col->id);
+        if (old == NULL || old->def.kind != KL_DEFAULT_NEXTVAL ||
+            !kl_slice_eq(kl_val_slice(&old->def.value), kl_val_slice(&col->def.value))) {
+            struct kl_table *sequence;
+            KL_TRY(find_sequence(kl_catalog__base(c), now, &col->def, &sequence, err));
+            KL_TRY(attach(c, sequence, now, err));
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_cat_link_sequences(
+    struct kl_catalog *c, uint32_t id, const struct kl_table *before, bool cascade, struct kl_err *err) {
+    struct kl_table *now = kl_cat_table_by_id(kl_catalog__base(c), id), *owner;
+    if (before != NULL && !kl_table_is_sequence(before)) {
+        KL_TRY(update_owned(c, before, now, cascade, err));
+    } else if (before != NULL && (now == NULL || !kl_slice_ieq(now->qualified, before->qualified))) {
+        KL_TRY(update_uses(c, before, now, cascade, err));
+    }
+    if (now == NULL) {
+        return KL_OK;
+    }
+    if (!kl_table_is_sequence(now)) {
+        return attach_defaults(c, before, now, err);
+    }
+    return kl_cat_sequence_owner(kl_catalog__base(c), now, &owner) != NULL ? attach(c, now, owner, err) : KL_OK;
+}
