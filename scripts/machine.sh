@@ -72,7 +72,7 @@ start_machine() {
     ) 2>/dev/null &
     starter=$!
     # The state can be "degraded" because the machine has no console.
-    until on_machine systemctl is-system-running 2>/dev/null | grep -q -e running -e degraded; do
+    until [[ $(on_machine systemctl is-system-running 2>/dev/null) =~ running|degraded ]]; do
         kill -0 "$starter"
         sleep 0.2
     done
