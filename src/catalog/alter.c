@@ -121,6 +121,14 @@ static enum kl_rc reject_if_used(
             return KL_E_EXEC;
         }
     }
+    for (size_t i = 0; i < t->n_triggers; i++) {
+        const struct kl_trigger *trigger = &t->triggers[i];
+        if (kl_trigger_lists_column(trigger, c->id) ||
+            kl_catalog__expr_uses_column(trigger->when, kl_slice_str(c->name))) {
+            return kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
+                "column \"%s\" is used by trigger \"%s\" and cannot %s", c->name, trigger->name, action);
+        }
+    }
     return kl_catalog__reject_if_in_topic_filter(n->catalog, t, kl_slice_str(c->name), action, err);
 }
 
@@ -163,6 +171,7 @@ static enum kl_rc drop_column(struct next_version *n, const struct kl_alter *alt
     return KL_OK;
 }
 
+/* Renames a column in CHECK constraints and in the WHEN conditions of triggers. */
 static enum kl_rc rename_in_checks(
     struct next_version *n, struct kl_slice from, struct kl_slice to, struct kl_err *err) {
     KL_TRY(kl_catalog__reserve(&n->spec, 0, 0, n->arena, err));
@@ -175,6 +184,20 @@ static enum kl_rc rename_in_checks(
             }
         }
     }
+    struct kl_trigger *triggers = KL_ARENA_ARRAY(n->arena, struct kl_trigger, n->spec.n_triggers + 1);
+    if (!triggers) {
+        return kl_catalog__too_large(err);
+    }
+    for (size_t i = 0; i < n->spec.n_triggers; i++) {
+        triggers[i] = n->spec.triggers[i];
+        if (kl_catalog__expr_uses_column(triggers[i].when, from)) {
+            triggers[i].when = kl_catalog__expr_rename_column(triggers[i].when, from, to, n->arena);
+        }
+        if (!triggers[i].when) {
+            return kl_catalog__too_large(err);
+        }
+    }
+    n->spec.triggers = triggers;
     return KL_OK;
 }
 
@@ -571,6 +594,9 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
     case KL_ALTER_POLICY:
         n->changed = true;
         return kl_catalog__change_policy(&n->spec, alter, n->arena, err);
+    case KL_ALTER_TRIGGER:
+        n->changed = true;
+        return kl_catalog__change_trigger(&n->spec, alter, n->arena, err);
     case KL_ALTER_OWNER:
         return set_owner(n, alter, err);
     case KL_ALTER_HISTORY:

@@ -292,6 +292,8 @@ struct kl_table {
     size_t n_checks;
     const struct kl_policy *policies; /* row-level security policies, sorted by name */
     size_t n_policies;
+    const struct kl_trigger *triggers; /* triggers (routine.h), sorted by name */
+    size_t n_triggers;
     struct kl_foreign_key *foreign_keys; /* foreign keys that this table declares, oldest first */
     size_t n_foreign_keys;
     const struct kl_qualified *children; /* tables whose foreign keys reference this table; may include itself */
@@ -387,7 +389,8 @@ struct kl_namespace {
     const char *options_json; /* namespace options as a JSON object, or NULL */
     int64_t created_us;
     uint32_t n_tables;
-    struct kl_enums *enums; /* enum types of the namespace, or NULL if it has none */
+    struct kl_enums *enums;         /* enum types of the namespace, or NULL if it has none */
+    struct kl_functions *functions; /* functions of the namespace (routine.h), or NULL if it has none */
 };
 
 /* ---- row change events, for live queries and topics ---- */
@@ -567,6 +570,7 @@ enum kl_alter_op {
     KL_ALTER_DROP_KEY,
     KL_ALTER_RENAME_CONSTRAINT, /* renames the constraint or index `column` to `new_name` */
     KL_ALTER_HISTORY,           /* sets the retention period of earlier row versions to `history_seconds` */
+    KL_ALTER_TRIGGER,           /* removes the trigger named `column`, if any, and adds `trigger` unless it is NULL */
 };
 struct kl_alter {
     enum kl_alter_op op;
@@ -594,6 +598,7 @@ struct kl_alter {
     const struct kl_enum *old_enum;
     const char *old_policy;
     const struct kl_policy *policy;
+    const struct kl_trigger *trigger;
     enum kl_row_security row_security;
     bool force;
     uint32_t history_seconds;

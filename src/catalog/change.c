@@ -100,7 +100,7 @@ enum kl_rc kl_cat_set_namespace_options(
             err, KL_E_TOO_LARGE, "namespace options exceed the limit of %u bytes", KL_CATALOG_NS_OPTIONS_MAX);
     }
     kl_catalog__store_namespace(
-        c, kl_catalog__ns_with_enums(
+        c, kl_catalog__ns_with_objects(
                kl_catalog__ns_new(kl_slice_str(old->name), kl_buf_view(&text), old->created_us, old->n_tables), old));
     kl_buf_deinit(&text);
     return KL_OK;
@@ -163,6 +163,8 @@ struct kl_table kl_catalog__spec(const struct kl_table *t) {
         .n_checks = t->n_checks,
         .policies = t->policies,
         .n_policies = t->n_policies,
+        .triggers = t->triggers,
+        .n_triggers = t->n_triggers,
         .foreign_keys = t->foreign_keys,
         .n_foreign_keys = t->n_foreign_keys,
         .children = t->children,

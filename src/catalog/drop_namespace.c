@@ -17,6 +17,7 @@ enum kl_rc kl_cat_empty_namespace(struct kl_catalog *c, struct kl_slice name, st
             kl_cat_drop_topic(c, draft->topics[i]);
         }
     }
+    kl_catalog__store_functions(c, name, NULL);
     return kl_catalog__drop_enums(c, name, err);
 }
 

@@ -29,6 +29,7 @@ static enum kl_rc fail_changed(const struct merge *m, const char *kind, const ch
 
 static bool same_namespace(const struct kl_namespace *a, const struct kl_namespace *b) {
     return a == b || (a != NULL && b != NULL && a->created_us == b->created_us && a->enums == b->enums &&
+                         a->functions == b->functions &&
                          kl_slice_eq(kl_slice_str(a->options_json), kl_slice_str(b->options_json)));
 }
 
@@ -59,8 +60,8 @@ static enum kl_rc merge_namespace(const struct merge *m, struct kl_slice name) {
         return KL_OK;
     }
     kl_catalog__cat_put_ns(m->onto,
-        kl_catalog__ns_with_enums(kl_catalog__ns_new(kl_slice_str(after->name), kl_slice_str(after->options_json),
-                                      after->created_us, latest != NULL ? latest->n_tables : 0),
+        kl_catalog__ns_with_objects(kl_catalog__ns_new(kl_slice_str(after->name), kl_slice_str(after->options_json),
+                                        after->created_us, latest != NULL ? latest->n_tables : 0),
             after));
     return KL_OK;
 }

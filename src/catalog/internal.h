@@ -3,6 +3,7 @@
 #define KL_CATALOG_INTERNAL_H
 
 #include "catalog/catalog.h"
+#include "catalog/routine.h"
 #include <pthread.h>
 
 #define KL_CATALOG_FORMAT 1                   /* format version of the data directory, stored in KL_META_IDENTITY */
@@ -163,8 +164,8 @@ enum kl_rc kl_catalog__name_decode(struct kl_reader *r, struct kl_arena *arena, 
 /* Creates a namespace object with copies of the strings. The caller owns its only reference. */
 struct kl_catalog__ns *kl_catalog__ns_new(
     struct kl_slice name, struct kl_slice options_json, int64_t created_us, uint32_t n_tables);
-/* Makes the newly created `ns` share the enum types of `source`, and returns `ns`. */
-struct kl_catalog__ns *kl_catalog__ns_with_enums(struct kl_catalog__ns *ns, const struct kl_namespace *source);
+/* Makes the newly created `ns` share the enum types and functions of `source`, and returns `ns`. */
+struct kl_catalog__ns *kl_catalog__ns_with_objects(struct kl_catalog__ns *ns, const struct kl_namespace *source);
 /* Releases a reference to the namespace. Accepts NULL. */
 void kl_catalog__ns_unref(struct kl_catalog__ns *ns);
 /* Creates an empty snapshot with version 1. The caller owns its only reference. */

@@ -7,6 +7,7 @@
  *
  * namespace, key 02 name
  *   u8 format 1 | i64 created | s options (JSON object, or empty) | [enum types: see enum_record.c]
+ *   A namespace with functions has format 2, in which `s functions` (see routine_record.c) follows the options.
  *
  * storage, key 0b id
  *   u8 format 1 | u8 flags (1 description, 2 credentials, 4 config) | i64 created | i64 updated | s name | s type
@@ -20,6 +21,7 @@
 #include <stdlib.h>
 
 #define FORMAT 1
+#define FORMAT_FUNCTIONS 2
 
 /* ---- keys ---- */
 
@@ -71,9 +73,12 @@ enum kl_rc kl_catalog__identity_decode(struct kl_slice rec, struct kl_catalog__i
 }
 
 void kl_catalog__ns_encode(struct kl_buf *out, const struct kl_namespace *ns) {
-    kl_buf_u8(out, FORMAT);
+    kl_buf_u8(out, ns->functions ? FORMAT_FUNCTIONS : FORMAT);
     kl_buf_le64(out, (uint64_t)ns->created_us);
     kl_buf_lstr(out, kl_slice_str(ns->options_json));
+    if (ns->functions) {
+        kl_buf_lstr(out, ns->functions->record);
+    }
     if (ns->enums) {
         kl_buf_slice(out, ns->enums->record);
     }
@@ -88,12 +93,17 @@ enum kl_rc kl_catalog__ns_decode(
     struct kl_slice options = kl_read_lstr(&r);
     bool fits = options.len <= KL_CATALOG_NS_OPTIONS_MAX && !(options.len && memchr(options.ptr, 0, options.len));
     struct kl_enums *enums = NULL;
-    if (r.failed || format != FORMAT || !fits || name.len == 0 || name.len > 64 || memchr(name.ptr, 0, name.len) ||
+    struct kl_functions *functions = NULL;
+    bool is_valid = format == FORMAT ||
+                    (format == FORMAT_FUNCTIONS && kl_catalog__functions_decode(kl_read_lstr(&r), &functions) == KL_OK);
+    if (r.failed || !is_valid || !fits || name.len == 0 || name.len > 64 || memchr(name.ptr, 0, name.len) ||
         (r.ptr != r.end && kl_catalog__enums_decode(kl_slice(r.ptr, (size_t)(r.end - r.ptr)), &enums) != KL_OK)) {
+        kl_catalog__functions_unref(functions);
         return kl_fail(err, KL_E_CORRUPT, "a namespace record in the catalog is corrupt");
     }
     *ret = kl_catalog__ns_new(name, options, created_us, 0);
     (*ret)->pub.enums = enums;
+    (*ret)->pub.functions = functions;
     return KL_OK;
 }
 

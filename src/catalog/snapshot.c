@@ -28,8 +28,9 @@ struct kl_catalog__ns *kl_catalog__ns_new(
     return ns;
 }
 
-struct kl_catalog__ns *kl_catalog__ns_with_enums(struct kl_catalog__ns *ns, const struct kl_namespace *source) {
+struct kl_catalog__ns *kl_catalog__ns_with_objects(struct kl_catalog__ns *ns, const struct kl_namespace *source) {
     ns->pub.enums = source->enums;
+    ns->pub.functions = kl_catalog__functions_ref(source->functions);
     if (source->enums) {
         atomic_fetch_add_explicit(&source->enums->refs, 1, memory_order_relaxed);
     }
@@ -39,6 +40,7 @@ struct kl_catalog__ns *kl_catalog__ns_with_enums(struct kl_catalog__ns *ns, cons
 void kl_catalog__ns_unref(struct kl_catalog__ns *ns) {
     if (ns && atomic_fetch_sub_explicit(&ns->refs, 1, memory_order_acq_rel) == 1) {
         kl_catalog__enums_unref(ns->pub.enums);
+        kl_catalog__functions_unref(ns->pub.functions);
         free(ns);
     }
 }
@@ -362,8 +364,8 @@ static void count_table(struct kl_cat *cat, const char *ns_name, int by) {
     const struct kl_namespace *old = &cat->ns[i]->pub;
     KL_ASSERT(by > 0 || old->n_tables > 0);
     kl_catalog__cat_put_ns(
-        cat, kl_catalog__ns_with_enums(kl_catalog__ns_new(kl_slice_str(old->name), kl_slice_str(old->options_json),
-                                           old->created_us, old->n_tables + (uint32_t)by),
+        cat, kl_catalog__ns_with_objects(kl_catalog__ns_new(kl_slice_str(old->name), kl_slice_str(old->options_json),
+                                             old->created_us, old->n_tables + (uint32_t)by),
                  old));
 }
 

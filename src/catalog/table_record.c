@@ -4,7 +4,7 @@
  *   u8 format 3 (format 1 ends before the indexes; 1 and 2 cannot mark columns as unchanged) | u8 type | s namespace
  *   | s name | i64 created | i64 updated | u8 access
  *   | u8 flags (1 use_user_storage, 2 has comment, 4 shared scope, 8 has owner column, 16 has primary key name,
- *   32 has history, 64 has foreign keys) | u32 ttl_seconds | u32 max_buffer | u32 flush_rows
+ *   32 has history, 64 has foreign keys, 128 has triggers) | u32 ttl_seconds | u32 max_buffer | u32 flush_rows
  *   | u32 flush_interval_s | u32 deleted_retention_hours | s storage | [s comment]
  *   | [v owner column ID | u8 on erase] | [s primary key name] | [v history_seconds]
  *   | v system ordinal | v next ordinal | v next column ID
@@ -22,6 +22,7 @@
  *       | v columns, each: v column ID | [u8 method | s method options]
  *   | v checks, each: s name | s condition
  *   | [foreign keys, with flag 64: see foreign_key_record.c]
+ *   | [triggers, with flag 128: see routine_record.c]
  *   | VIEW: s query | s namespace of its unqualified names
  *   | [u8 row security | v policies, each: s name | u8 commands | u8 roles | u8 restrictive | s USING | s WITH CHECK];
  *     omitted if the table has no row security options or policies. The first byte is an enum kl_row_security, plus 4
@@ -44,7 +45,8 @@ enum table_flag {
     TABLE_OWNER = 8,
     TABLE_KEY_NAME = 16,
     TABLE_HISTORY = 32,
-    TABLE_KEYS = 64
+    TABLE_KEYS = 64,
+    TABLE_TRIGGERS = 128
 };
 enum column_flag {
     COLUMN_NULLABLE = 1,
@@ -171,8 +173,8 @@ static void encode_options(struct kl_buf *out, const struct kl_table *t) {
     kl_buf_u8(out, (uint8_t)o->access);
     kl_buf_u8(out, (o->use_user_storage ? TABLE_USER_STORAGE : 0) | (t->comment ? TABLE_COMMENT : 0) |
                        (o->shared_scope ? TABLE_SHARED_SCOPE : 0) | (o->owner_column != 0 ? TABLE_OWNER : 0) |
-                       (has_keys(t) ? TABLE_KEYS : 0) | (t->has_pk_name ? TABLE_KEY_NAME : 0) |
-                       (o->history_seconds > 0 ? TABLE_HISTORY : 0));
+                       (has_keys(t) ? TABLE_KEYS : 0) | (t->n_triggers > 0 ? TABLE_TRIGGERS : 0) |
+                       (t->has_pk_name ? TABLE_KEY_NAME : 0) | (o->history_seconds > 0 ? TABLE_HISTORY : 0));
     kl_buf_le32(out, o->ttl_seconds);
     kl_buf_le32(out, o->max_buffer);
     kl_buf_le32(out, o->flush_rows);
@@ -241,6 +243,9 @@ static void encode_rest(struct kl_buf *out, const struct kl_table *t) {
     if (has_keys(t)) {
         kl_catalog__foreign_keys_encode(out, t);
     }
+    if (t->n_triggers > 0) {
+        kl_catalog__triggers_encode(out, t);
+    }
     if (t->type == KL_TABLE_VIEW) {
         kl_buf_lstr(out, kl_slice_str(t->view_sql));
         kl_buf_lstr(out, kl_slice_str(t->view_ns));
@@ -275,7 +280,7 @@ struct decoder {
     struct kl_table *t;
     struct kl_arena *arena; /* points to t->arena */
     uint8_t format;         /* format version of the record being decoded */
-    bool has_keys;
+    bool has_keys, has_triggers;
     bool full; /* decoding failed because the arena is exhausted, not because the record is corrupt */
     /* Columns of the most recently decoded version, in an array that may have spare capacity. */
     struct kl_column *cols;
@@ -567,13 +572,15 @@ static bool decode_options(struct decoder *d) {
         o->on_erase = (enum kl_on_erase)decode_number(d, 0, KL_ON_ERASE_KEEP);
     }
     d->has_keys = flags & TABLE_KEYS;
+    d->has_triggers = flags & TABLE_TRIGGERS;
     d->t->has_pk_name = flags & TABLE_KEY_NAME;
     d->t->pk_name = d->t->has_pk_name ? decode_text(d, 64)
                                       : kl_catalog__compose_name(d->t->name, KL_SLICE_NONE, "pkey", 0, d->arena);
     d->full = d->full || (!d->t->pk_name && !d->r.failed);
     o->history_seconds = flags & TABLE_HISTORY ? (uint32_t)decode_number(d, 1, UINT32_MAX) : 0;
-    unsigned known = (kl_table_is_stored(d->t) ? TABLE_HISTORY : 0) | TABLE_USER_STORAGE | TABLE_KEY_NAME | TABLE_KEYS |
-                     TABLE_COMMENT | (d->t->type == KL_TABLE_STREAM ? TABLE_SHARED_SCOPE : 0) |
+    unsigned known = (kl_table_is_stored(d->t) ? TABLE_HISTORY | TABLE_TRIGGERS : 0) | TABLE_USER_STORAGE |
+                     TABLE_KEY_NAME | TABLE_KEYS | TABLE_COMMENT |
+                     (d->t->type == KL_TABLE_STREAM ? TABLE_SHARED_SCOPE : 0) |
                      (d->t->type == KL_TABLE_SHARED ? TABLE_OWNER : 0);
     return !d->r.failed && !d->full && access >= KL_ACCESS_PUBLIC && access <= KL_ACCESS_DBA && !(flags & ~known);
 }
@@ -711,6 +718,9 @@ static bool decode_rest(struct decoder *d) {
         return false;
     }
     enum kl_rc rc = d->has_keys ? kl_catalog__foreign_keys_decode(&d->r, d->t) : KL_OK;
+    if (rc == KL_OK && d->has_triggers) {
+        rc = kl_catalog__triggers_decode(&d->r, d->t);
+    }
     d->full = d->full || rc == KL_E_TOO_LARGE;
     d->r.failed = d->r.failed || rc != KL_OK;
     if (d->t->type == KL_TABLE_VIEW) {
@@ -785,6 +795,9 @@ enum kl_rc kl_catalog__table_build(
     const struct kl_table *spec, struct kl_buf *rec, struct kl_table **ret, struct kl_err *err) {
     if (spec->options.force_row_security) {
         KL_TRY(kl_format_require(KL_FORMAT_LIMITS, "FORCE ROW LEVEL SECURITY", err));
+    }
+    if (spec->n_triggers > 0) {
+        KL_TRY(kl_format_require(KL_FORMAT_ROUTINES, "a trigger", err));
     }
     kl_buf_init(rec, KL_CATALOG_RECORD_MAX);
     kl_catalog__table_encode(rec, spec);

@@ -383,6 +383,7 @@ static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
     kl_buf_puts(&d->out, d->deferred.len > 0 ? "\n" : "");
     kl_buf_slice(&d->out, kl_buf_view(&d->deferred));
     d->out.failed |= d->deferred.failed;
+    KL_TRY(kl_dump__routines(d, err));
     KL_TRY(put_tables(d, true, err));
     put_topics(d);
     KL_TRY(put_queries(d, err));

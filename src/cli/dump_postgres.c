@@ -191,6 +191,7 @@ enum kl_rc kl_dump__postgres(struct kl_dump *d, struct kl_err *err) {
     rc = rc == KL_OK ? put_tables(d, false, &expressions, err) : rc;
     rc = rc == KL_OK ? put_tables(d, true, &expressions, err) : rc;
     kl_buf_printf(&d->out, "\n%.*sCOMMIT;\n", KL_FMT(kl_buf_view(&d->deferred)));
+    rc = rc == KL_OK ? kl_dump__routines(d, err) : rc;
     if (expressions.len > 0) {
         put_expressions(d, &expressions);
     }

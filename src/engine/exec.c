@@ -11,6 +11,7 @@
 #include "engine/request/describe.h"
 #include "engine/request/other_nodes.h"
 #include "engine/request/idempotency.h"
+#include "engine/request/do_block.h"
 
 /* ---- steps that run in the query pool ---- */
 
@@ -235,6 +236,15 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
 
 /* ---- running statements in sequence ---- */
 
+/* Ends the request with the error of statement r->i, or passes the error to the DO block that ran the statement. */
+static void fail_statement(struct kl__run *r, enum kl_rc rc) {
+    if (r->do_block != NULL) {
+        kl__do_continue(r, rc);
+    } else {
+        kl__run_fail(r, rc);
+    }
+}
+
 /* Finishes statement r->i and advances to the next one. Returns false if the caller must stop: either the statement
  * failed, which ends the request, or it was the last part of a split statement (such as DROP TABLE a, b) and the commit
  * of all parts has started. */
@@ -242,7 +252,7 @@ static bool end_statement(struct kl__run *r) {
     kl__slow_check(r, &r->stmts[r->i], r->rc);
     kl__locks_release(&r->locker);
     if (r->rc != KL_OK) {
-        kl__run_fail(r, r->rc);
+        fail_statement(r, r->rc);
         return false;
     }
     if (r->message.len > 0) {
@@ -267,6 +277,9 @@ static bool end_statement(struct kl__run *r) {
 static void run_statements(struct kl__run *r);
 
 static void set_binding_deadline(struct kl__run *r) {
+    if (r->do_block != NULL) {
+        return;
+    }
     r->ctx.until.deadline_ns = r->timeout_ms > 0 ? kl_clock_mono_ns() + r->timeout_ms * 1000000 : 0;
 }
 
@@ -274,7 +287,7 @@ static void end_binding_ahead(struct kl__run *r) {
     r->bound_until = r->bind_until;
     r->bind_until = 0;
     if (r->rc != KL_OK) {
-        kl__run_fail(r, r->rc);
+        fail_statement(r, r->rc);
         return;
     }
     run_statements(r);
@@ -291,7 +304,7 @@ static void start_binding_ahead(struct kl__run *r) {
     kl_err_clear(r->err);
     set_binding_deadline(r);
     if (start_in_pool(r, bind_ahead_in_pool)) {
-        kl__run_fail(r, r->rc);
+        fail_statement(r, r->rc);
     }
 }
 
@@ -299,8 +312,8 @@ static void start_binding_ahead(struct kl__run *r) {
  * its own transaction, and opens that transaction if none is open. If the whole request is one transaction, that
  * transaction must begin first. */
 static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
-    bool begins = r->piece_results == NULL &&
-                  (s->n_pieces > 0 || kl__ddl_alters_each_row(s->bound.plan) || s->bound.plan->drop_on_commit);
+    bool begins = r->piece_results == NULL && (s->n_pieces > 0 || kl__ddl_alters_each_row(s->bound.plan) ||
+                                                  s->bound.plan->drop_on_commit || s->bound.plan->kind == KL_PLAN_DO);
     return begins && (r->open != NULL || !r->x->transaction || r->i > 0) ? kl__pieces_begin(r) : KL_OK;
 }
 
@@ -323,6 +336,7 @@ static bool start_atomic(struct kl__run *r, const struct kl__stmt *s) {
     return true;
 }
 
+/* Starts a statement inside the open transaction. */
 static void start_in_open_txn(struct kl__run *r, struct kl__stmt *s) {
     if (!kl__open_accepts_ddl(r, s)) {
         kl__open_run(r);
@@ -333,7 +347,11 @@ static void start_in_open_txn(struct kl__run *r, struct kl__stmt *s) {
     if (r->retries == 0) {
         kl__run_audit(r, s);
     }
-    kl__ddl_start(r, s);
+    if (s->bound.plan->kind == KL_PLAN_DO) {
+        kl__do_start(r, run_statements);
+    } else {
+        kl__ddl_start(r, s);
+    }
 }
 
 /* Runs statements from r->i onward, until one continues asynchronously or the request ends. */
@@ -356,12 +374,12 @@ static void run_statements(struct kl__run *r) {
         rc = rc == KL_OK ? kl__block_enter(r, s) : rc;
         rc = rc == KL_OK ? begin_pieces(r, s) : rc;
         if (rc != KL_OK) {
-            kl__run_fail(r, rc);
+            fail_statement(r, rc);
             return;
         }
         kl__run_begin_statement(r, r->i);
-        r->is_repeatable =
-            (kl__is_dml(s->bound.plan) || s->bound.plan->kind == KL_PLAN_SELECT) && r->piece_results == NULL;
+        r->is_repeatable = (kl__is_dml(s->bound.plan) || s->bound.plan->kind == KL_PLAN_SELECT) &&
+                           r->piece_results == NULL && r->do_block == NULL;
         if (r->retries == 0) {
             r->started_ns = kl_clock_mono_ns();
         }
@@ -369,7 +387,9 @@ static void run_statements(struct kl__run *r) {
             turn_end_ns = r->started_ns + KL__TURN_NS;
         }
         bool limited = r->timeout_ms > 0 && (r->timeout_is_explicit || s->bound.plan->kind != KL_PLAN_COPY_TO);
-        r->ctx.until.deadline_ns = limited ? r->started_ns + r->timeout_ms * 1000000 : 0;
+        if (r->do_block == NULL) { /* the statements of a DO block share its deadline */
+            r->ctx.until.deadline_ns = limited ? r->started_ns + r->timeout_ms * 1000000 : 0;
+        }
         if (r->open != NULL && kl__open_includes(r, s)) {
             start_in_open_txn(r, s);
             return;
@@ -386,6 +406,10 @@ static void run_statements(struct kl__run *r) {
         if (!end_statement(r)) {
             return;
         }
+    }
+    if (r->do_block != NULL) {
+        kl__do_continue(r, KL_OK);
+        return;
     }
     if (r->open != NULL && r->x->transaction && r->stmts[0].bound.plan->kind != KL_PLAN_BEGIN) {
         r->i--;

@@ -27,7 +27,7 @@ struct kl_wire__copy_in {
     size_t charged;
     bool has_begun, has_ended; /* whether the header and the end marker of the data have been read */
     /* rows inserted so far; line number of the last row read (its row number in the binary format) */
-    uint64_t n_rows, line;
+    uint64_t n_rows, n_inserted, line;
     /* The batch of rows for the next INSERT */
     struct kl_arena arena;
     struct kl_val *vals;
@@ -234,6 +234,12 @@ static void on_inserted(struct kl_pg *s) {
             "`kalam import`, which commits in batches.",
             (unsigned long long)c->n_rows);
     }
+    /* The count comes from the INSERT's command tag, because triggers may skip rows. */
+    const char *count = s->rc == KL_OK ? strrchr(s->helper->result.tag, ' ') : NULL;
+    int64_t inserted;
+    if (count != NULL && kl_parse_i64(kl_slice_str(count + 1), &inserted)) {
+        c->n_inserted += (uint64_t)inserted;
+    }
     c->n_rows += c->n_batch;
     c->n_batch = c->batch_bytes = 0;
     kl_arena_reset(&c->arena);
@@ -313,7 +319,7 @@ void kl_wire__copy_message(struct kl_pg *s, char type, struct kl_reader *body) {
 
 static void end_copy(struct kl_pg *s) {
     struct kl_pg_result *r = &s->portal->result;
-    snprintf(r->tag, sizeof r->tag, "COPY %llu", (unsigned long long)s->copy_in->n_rows);
+    snprintf(r->tag, sizeof r->tag, "COPY %llu", (unsigned long long)s->copy_in->n_inserted);
     kl_wire__copy_in_free(s);
 }
 

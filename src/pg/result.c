@@ -84,6 +84,9 @@ static bool needs_notice(const char *tag, struct kl_slice message) {
     if (kl_slice_eq_str(verb, "UPDATE") || kl_slice_eq_str(verb, "DELETE") || kl_slice_eq_str(verb, "TRUNCATE")) {
         return contains(message, " Notice: ");
     }
+    if (kl_slice_eq_str(verb, "DO")) {
+        return !kl_slice_eq(message, verb);
+    }
     for (size_t i = 0; i < KL_LEN(plain); i++) {
         if (kl_slice_eq_str(verb, plain[i])) {
             return false;

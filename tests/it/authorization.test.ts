@@ -55,6 +55,7 @@ const topic = { setup: 'CREATE TOPIC IF NOT EXISTS app.{n}' };
 const storage = { setup: "CREATE STORAGE {n} TYPE filesystem BASE_DIRECTORY '{dir}/{n}'" };
 const schedule = { setup: "CREATE BACKUP SCHEDULE {n} TO '{dir}/{n}' EVERY '1 day'" };
 const sequence = { setup: 'CREATE SEQUENCE app.{n}' };
+const routine = { setup: "CREATE FUNCTION app.{n}() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW;END'" };
 const enumType = { setup: "CREATE TYPE app.{n} AS ENUM ('a')" };
 // Statements on data files may fail with an error about "the server's own files", which occurs if the test's temporary
 // directory is below /dev or /run.
@@ -120,6 +121,7 @@ const PROBES: Record<string, Probe[]> = {
     sql('USE', 'USE app'),
     sql('LOCK', 'BEGIN; LOCK TABLE app.notes; COMMIT'),
     sql('ROLLBACK', 'BEGIN; DELETE FROM app.notes WHERE TRUE; ROLLBACK', { rejects: /rollback is not allowed/ }),
+    sql('DO', 'DO $$ BEGIN UPDATE app.notes SET secret = secret WHERE TRUE;END $$'),
     sql('NO_OP', 'CREATE EXTENSION vector'),
     sql('DELETE', 'TRUNCATE app.notes RESTART IDENTITY'),
     sql('SELECT', "SELECT setval('app.notes_id_seq', 500)"),
@@ -236,6 +238,14 @@ const PROBES: Record<string, Probe[]> = {
     sql('ALTER_TABLE', 'CREATE POLICY {n} ON app.plain USING (EXISTS (SELECT 1 FROM app.invoices))'),
     sql('ALTER_TABLE', 'CREATE POLICY {n} ON app.invoices USING (TRUE)'),
     sql('ALTER_TABLE', 'ALTER TABLE app.invoices NO FORCE ROW LEVEL SECURITY'),
+  ],
+  'Define functions and triggers': [
+    sql('CREATE_FUNCTION', routine.setup),
+    sql('DO', `DO $$ BEGIN ${routine.setup};END $$`),
+    sql('ALTER_FUNCTION', 'ALTER FUNCTION app.{n} RENAME TO {n}_new', routine),
+    sql('DROP_FUNCTION', 'DROP FUNCTION app.{n}', routine),
+    sql('CREATE_TRIGGER', 'CREATE TRIGGER {n} BEFORE INSERT ON app.wide FOR ROW EXECUTE FUNCTION app.{n}()', routine),
+    sql('DROP_TRIGGER', 'DROP TRIGGER IF EXISTS {n} ON app.wide'),
   ],
   'Drop tables and views; manage namespaces and topics': [
     sql('DROP_SEQUENCE', 'DROP SEQUENCE app.{n}', sequence),

@@ -48,6 +48,18 @@ test('a follower forwards writes and write transactions, and serves reads locall
   assert.equal(await other.value('SET ROLE alice; SELECT current_user'), 'alice');
 });
 
+test('a follower forwards DO, and functions and triggers are replicated', async () => {
+  const [wire, other] = await Promise.all(followers.map(connect));
+  await wire.rows(`DO $$ BEGIN CREATE TABLE doubled (n INT);
+    CREATE FUNCTION twice(n INT) RETURNS INT LANGUAGE sql AS 'SELECT n * 2';
+    CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.n = twice(NEW.n); RETURN NEW; END';
+    CREATE TRIGGER f BEFORE INSERT ON doubled FOR EACH ROW EXECUTE FUNCTION f(); END $$`);
+  await other.rows('INSERT INTO doubled VALUES (1)');
+  assert.equal(await other.value('SELECT twice(n) FROM doubled'), '4');
+  assert.equal(await other.value('SELECT count(*) FROM system.routines'), '3');
+  assert.deepEqual(await other.exec("DO $$ BEGIN RAISE 'x'; END $$"), ['E P0001', 'Z I']);
+});
+
 test('on a follower, now() is the same before and after the transaction moves to the leader', async () => {
   const wire = await connect(followers[0]);
   await wire.rows('BEGIN');

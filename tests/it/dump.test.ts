@@ -29,6 +29,8 @@ test('a dump loads into an empty server, which then produces the same dump', asy
     CREATE TYPE d.size AS ENUM ('s', 'it''s'); CREATE TABLE d.first (id INT PRIMARY KEY, size d.size, next INT);
     CREATE TABLE d.second (id INT PRIMARY KEY); INSERT INTO d.second VALUES (1); INSERT INTO d.first VALUES (1, 's', 1);
     ALTER TABLE d.first ADD FOREIGN KEY (next) REFERENCES d.second ON DELETE CASCADE;
+    CREATE FUNCTION d.stop() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'fired'; END $$;
+    CREATE TRIGGER stop BEFORE INSERT OR UPDATE OF id ON d.second FOR ROW WHEN (NEW.id > 0) EXECUTE FUNCTION d.stop();
     CREATE INDEX own_n ON d.own (n); COMMENT ON TABLE d.own IS 'it''s';
     CREATE TABLE odd."order" ("group" INT); INSERT INTO odd."order" VALUES (1);
     CREATE TABLE d.live (n INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60);
@@ -51,6 +53,7 @@ test('a dump loads into an empty server, which then produces the same dump', asy
   assert.equal(await again.value('SELECT limit_bytes FROM system.quotas'), '1024');
   assert.deepEqual(await two.root().rows('SELECT * FROM d.a'), [[7]]);
   assert.equal(await two.root().value("SELECT messages FROM system.topics WHERE topic_id = 'd.work'"), '0');
+  assert.equal((await two.root().sql('INSERT INTO d.second VALUES (2)')).error?.message, 'fired');
 
   const part = kalam(one, 'dump', 'd', '-o', '-');
   assert.ok(part.includes('d.own') && !part.includes('odd'));

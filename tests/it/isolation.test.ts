@@ -266,7 +266,7 @@ describe('isolation', { concurrency: false }, () => {
       'CALL pragma_version()',
       "EXPORT DATABASE '/tmp/x'",
       'CHECKPOINT',
-      'DO $$ BEGIN END $$',
+      'DO $$ BEGIN DROP TABLE iso.t; END $$',
       'CREATE FUNCTION f() RETURNS INT AS $$ SELECT 1 $$ LANGUAGE sql',
       'CREATE MACRO m() AS 1',
       "CREATE SECRET s (TYPE S3)",

@@ -41,6 +41,7 @@ class Side {
       UNION ALL SELECT oid, 'constraint ' || conname FROM pg_constraint
       UNION ALL SELECT oid, 'default ' || adrelid::regclass || adnum FROM pg_attrdef
       UNION ALL SELECT oid, 'rule ' || ev_class::regclass FROM pg_rewrite
+      UNION ALL SELECT oid, 'language ' || lanname FROM pg_language
       UNION ALL SELECT oid, 'label ' || enumlabel FROM pg_enum`);
     for (const [oid, name] of objects) {
       side.oids.set(name!, oid!);

@@ -28,6 +28,13 @@ static kl__ddl_op *operation_of(enum kl_plan_kind k) {
     case KL_PLAN_ALTER_TYPE:
     case KL_PLAN_DROP_TYPE:
         return kl__ddl_change_type;
+    case KL_PLAN_CREATE_FUNCTION:
+    case KL_PLAN_ALTER_FUNCTION:
+    case KL_PLAN_DROP_FUNCTION:
+        return kl__ddl_change_function;
+    case KL_PLAN_CREATE_TRIGGER:
+    case KL_PLAN_DROP_TRIGGER:
+        return kl__ddl_change_trigger;
     case KL_PLAN_DROP_VIEW:
         return kl__ddl_drop_view;
     case KL_PLAN_CREATE_INDEX:

@@ -67,6 +67,7 @@ void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a,
         kl_buf_printf(out, "ADD FOREIGN KEY to %.*s", KL_FMT(a->foreign_key->parent));
         return;
     case KL_ALTER_ENUM:
+    case KL_ALTER_TRIGGER:
         return;
     case KL_ALTER_VALIDATE:
         kl_buf_printf(out, "VALIDATE CONSTRAINT %.*s", KL_FMT(a->column));

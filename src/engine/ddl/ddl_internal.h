@@ -123,4 +123,7 @@ enum kl_rc kl__ddl_topic_query(struct kl__ddl *d, uint32_t topic, struct kl_err 
 /* Starts CREATE, ALTER or DROP STORAGE, or STORAGE CHECK, in the query pool. */
 void kl__ddl_storage_start(struct kl__ddl *d);
 
+/* ---- ddl_routine.c ---- */
+kl__ddl_op kl__ddl_change_function, kl__ddl_change_trigger;
+
 #endif

@@ -3,6 +3,7 @@
 #include "catalog/sequence.h"
 #include "engine/ddl/ddl_internal.h"
 #include "engine/txn/open.h"
+#include "catalog/routine.h"
 
 #include <stdio.h>
 
@@ -29,10 +30,11 @@ enum kl_rc kl__ddl_alter_namespace(struct kl__ddl *d, struct kl_err *err) {
     return kl__ddl_audit(d, "");
 }
 
-/* Returns KL_E_EXEC if the namespace contains any tables, views, types or topics. */
+/* Returns KL_E_EXEC if the namespace contains any tables, views, types, functions or topics. */
 static enum kl_rc check_is_empty(const struct kl_cat *cat, struct kl_slice ns, struct kl_err *err) {
     const struct kl_namespace *space = kl_cat_namespace(cat, ns);
     size_t n = space != NULL && space->enums != NULL ? space->enums->n : 0;
+    n += space != NULL && space->functions != NULL ? space->functions->n : 0;
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         n += kl_slice_eq_str(ns, kl_cat_table_at(cat, i)->ns);
     }
@@ -69,6 +71,8 @@ enum kl_rc kl__ddl_drop_namespace(struct kl__ddl *d, struct kl_err *err) {
     }
     KL_TRY(rc);
     KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
+    const char *stored_name = kl_cat_namespace(kl__writer_current()->cat, p->name)->name;
+    KL_TRY(kl_cat_drop_triggers_using(d->catalog, stored_name, kl__ddl_now_us(d->run->e), err));
     kl__ddl_set_message(d, "Namespace '%.*s' dropped successfully", KL_FMT(p->name));
     return kl__ddl_audit(d, "");
 }

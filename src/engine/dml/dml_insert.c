@@ -1,6 +1,7 @@
 /* INSERT of rows from VALUES or from a query, including ON CONFLICT. */
 #include "engine/dml/foreign_keys.h"
 #include "engine/history/history.h"
+#include "sql/exec/routine.h"
 
 #include <stdlib.h>
 
@@ -47,7 +48,8 @@ static enum kl_rc find_key(struct inserting *in, int64_t *ret_seq) {
     struct kl__dml *d = in->d;
     KL_TRY(kl__dml_key(d, in->vals, in->key));
     enum kl_rc rc = kl__dml_find_key(d, in->key, ret_seq);
-    int col = rc == KL_OK ? generated_part(in) : -1;
+    /* A trigger may have chosen the key or derived other values from it, so it cannot be generated again. */
+    int col = rc == KL_OK && d->cmd->bound->plan->write->before_insert == NULL ? generated_part(in) : -1;
     if (col < 0) {
         return rc;
     }
@@ -115,6 +117,13 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
     KL_TRY(kl_policy_filter_check(d->cmd->bound->plan->policy_filter, true, &ev, d->err));
     KL_TRY(kl__dml_lock_row(d, &view.head, in->wide, KL_LOCK_NO_KEY_UPDATE));
     KL_TRY(kl_sql_conflict_row(d->cmd->bound, &ev, in->vals, &chosen, &changed, d->err));
+    const struct kl_bound_trigger *triggers = d->cmd->bound->plan->write->before_update;
+    if (chosen && triggers != NULL) {
+        struct kl_trigger_row fired = {.old_values = in->wide, .new_values = in->vals};
+        KL_TRY(kl_sql_fire_triggers(triggers, d->t, &ev, &fired, d->err));
+        chosen = !fired.is_skipped;
+        changed = fired.is_changed;
+    }
     if (chosen && changed) {
         KL_TRY(kl__dml_replace(d, bytes, &view, in->wide, in->vals));
         return kl__dml_return(d, in->vals);
@@ -208,7 +217,16 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
     return kl__dml_return(d, in->vals);
 }
 
+/* Fires the triggers for row r, and checks and inserts it unless they skip it. */
 static enum kl_rc insert_row(struct inserting *in, size_t r) {
+    const struct kl_bound_trigger *triggers = in->d->cmd->bound->plan->write->before_insert;
+    if (triggers != NULL) {
+        struct kl_trigger_row fired = {.new_values = in->vals};
+        KL_TRY(kl_sql_fire_triggers(triggers, in->d->t, &in->d->ev, &fired, in->d->err));
+        if (fired.is_skipped) {
+            return KL_OK;
+        }
+    }
     in->row = r;
     in->vals[in->d->t->n_cols] = kl_val_null(KL_T_BIGINT);
     KL_TRY(kl__dml_check_row(in->d, in->d->cmd->bound->plan->write->insert_policy_filter, in->vals));

@@ -12,6 +12,7 @@
 #include "engine/scan/tiers.h"
 #include "engine/shard/standing_ops.h"
 #include "sql/expr/node.h"
+#include "sql/exec/routine.h"
 
 #include <stdlib.h>
 
@@ -105,8 +106,9 @@ static bool has_listeners(const struct kl__dml *d) {
 static bool can_delete_unread(const struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound->plan;
     return d->w->kind == KL__ON_WRITER && p->kind == KL_PLAN_DELETE && p->access.key_only &&
-           p->write->n_returning == 0 && d->t->n_indexes == 0 && !d->t->has_files && d->t->n_children == 0 &&
-           !d->w->quota.is_tracked && !has_listeners(d) && !kl__keeps_history(d->t, d->cmd->ctx->session);
+           p->write->before_delete == NULL && p->write->n_returning == 0 && d->t->n_indexes == 0 && !d->t->has_files &&
+           d->t->n_children == 0 && !d->w->quota.is_tracked && !has_listeners(d) &&
+           !kl__keeps_history(d->t, d->cmd->ctx->session);
 }
 
 /* Tests the WHERE clause on an archived row without reading it. `row` holds the primary key; its other columns are set
@@ -276,6 +278,15 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
     } else {
         KL_TRY(kl_sql_update_row(d->cmd->bound, &d->ev, vals, &changed, d->err));
     }
+    const struct kl_bound_trigger *triggers = d->cmd->bound->plan->write->before_update;
+    if (triggers != NULL) {
+        struct kl_trigger_row fired = {.old_values = row, .new_values = vals};
+        KL_TRY(kl_sql_fire_triggers(triggers, d->t, &d->ev, &fired, d->err));
+        if (fired.is_skipped) {
+            return kl__dml_keep_row(d, &view.head);
+        }
+        changed = fired.is_changed;
+    }
     if (changed) {
         KL_TRY(kl__dml_replace(d, x->bytes, &view, row, vals));
     } else {
@@ -354,6 +365,30 @@ enum kl_rc kl__dml_delete(struct kl__dml *d, struct kl_slice bytes, int64_t seq,
     return delete_one(d, &(struct match){.seq = seq, .bytes = bytes}, row);
 }
 
+/* Fires the BEFORE DELETE triggers, and removes the rows that they skip from the matches. */
+static enum kl_rc fire_before_delete(struct kl__dml *d, struct matches *m, struct kl_val *row) {
+    const struct kl_bound_trigger *triggers = d->cmd->bound->plan->write->before_delete;
+    size_t i = 0;
+    for (struct match **link = &m->first; triggers != NULL && *link != NULL;) {
+        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        struct kl_trigger_row fired = {.old_values = row};
+        struct kl_row_view view;
+        KL_TRY(kl__dml_check_stop(d, i++));
+        KL_TRY(kl__dml_open_row(d, (*link)->bytes, (*link)->seq, &view, row));
+        KL_TRY(kl__dml_lock_row(d, &view.head, row, KL_LOCK_UPDATE));
+        KL_TRY(kl_sql_fire_triggers(triggers, d->t, &d->ev, &fired, d->err));
+        if (fired.is_skipped) {
+            KL_TRY(kl__dml_keep_row(d, &view.head));
+            *link = (*link)->next;
+            m->n--;
+        } else {
+            link = &(*link)->next;
+        }
+        kl_arena_rewind(&d->w->scratch, mark);
+    }
+    return KL_OK;
+}
+
 static enum kl_rc return_deleted(struct kl__dml *d, const struct matches *m, struct kl_val *row) {
     struct kl_row_view view;
     if (d->cmd->returning == NULL) {
@@ -413,6 +448,7 @@ enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
         KL_TRY(kl__allowance_reserve(d->cmd->ctx->session->allowance, m.n, d->err));
     }
     if (plan->kind == KL_PLAN_DELETE) {
+        KL_TRY(fire_before_delete(d, &m, row));
         KL_TRY(return_deleted(d, &m, row));
     }
     d->cmd->affected += no_listeners ? m.n : 0;

@@ -4,6 +4,7 @@
  * Actions use the code of UPDATE and DELETE, so indexes, files, live queries and topics are maintained as usual. Their
  * rows count toward the statement's work limit, so on a writer thread it fails with KL_E_COSTLY if there are many. */
 #include "engine/dml/foreign_keys.h"
+#include "sql/bind/routine.h"
 
 #include <stdlib.h>
 
@@ -22,6 +23,8 @@ struct link {
      * to a parent row again */
     struct values restricts;
     struct values unchecked;
+    const struct kl_bound_trigger *before_update, *before_delete; /* triggers that the actions fire */
+    bool has_bound_triggers;
     bool emptied; /* TRUNCATE ... CASCADE has emptied the child table */
 };
 
@@ -355,6 +358,34 @@ static enum kl_rc set_columns(
     return KL_OK;
 }
 
+/* Fires the child table's BEFORE triggers for a referential action. `vals` is NULL for a deletion. PostgreSQL lets a
+ * trigger cancel the action and leave an orphan; here that is a violation of the key. */
+static enum kl_rc fire_triggers(struct acting *a, const struct kl_val *row, struct kl_val *vals) {
+    struct kl__dml *d = &a->child;
+    struct link *l;
+    if (d->t->n_triggers == 0 || !a->d->cmd->bound->plan->write->fires_triggers) {
+        return KL_OK;
+    }
+    KL_TRY(find_link(d, d->t, a->r->key, &l));
+    if (!l->has_bound_triggers) {
+        if (!kl__writer_may_wait(d->w)) {
+            return KL_E_COSTLY; /* compiling functions can be too slow for a writer thread */
+        }
+        const struct kl_sql_ctx ctx = {.cat = d->w->cat, .session = d->cmd->ctx->session};
+        struct kl_trigger_event event = {d->t, KL_TRIGGER_UPDATE, a->r->cols, a->r->key->n_cols};
+        KL_TRY(kl_sql_bind_triggers(&ctx, &event, &d->keys->arena, &l->before_update, d->err));
+        event.type = KL_TRIGGER_DELETE;
+        KL_TRY(kl_sql_bind_triggers(&ctx, &event, &d->keys->arena, &l->before_delete, d->err));
+        l->has_bound_triggers = true;
+    }
+    struct kl_trigger_row fired = {.old_values = row, .new_values = vals};
+    KL_TRY(kl_sql_fire_triggers(vals != NULL ? l->before_update : l->before_delete, d->t, &d->ev, &fired, d->err));
+    if (fired.is_skipped || (vals != NULL && !key_changes(a->r, a->r->cols, row, vals))) {
+        return kl__fail_has_children(a->r, NULL, d->err);
+    }
+    return KL_OK;
+}
+
 /* Applies the referential action to one child row, by deleting or updating it. */
 static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     struct kl__dml *d = &a->child;
@@ -373,6 +404,10 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
         return fail_too_large(d);
     }
     if (action == KL_KEY_CASCADE && (x->value->new_vals == NULL || d->cmd->ctx->is_erasure)) {
+        if (d->t->n_triggers > 0) {
+            KL_TRY(kl__dml_open_row(d, bytes, x->seq, &view, row));
+            KL_TRY(fire_triggers(a, row, NULL));
+        }
         return kl__dml_delete(d, bytes, x->seq, row);
     }
     if (!a->is_bound) {
@@ -382,7 +417,11 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     KL_TRY(kl__dml_lock_row(d, &view.head, row, KL_LOCK_NO_KEY_UPDATE));
     memcpy(vals, row, width * sizeof(*row));
     KL_TRY(set_columns(a, action, x->value, vals));
-    return key_changes(a->r, a->r->cols, row, vals) ? kl__dml_replace(d, bytes, &view, row, vals) : KL_OK;
+    if (!key_changes(a->r, a->r->cols, row, vals)) {
+        return KL_OK;
+    }
+    KL_TRY(fire_triggers(a, row, vals));
+    return kl__dml_replace(d, bytes, &view, row, vals);
 }
 
 /* Finds the child rows that have one of the values, and then applies the referential action to each. */

@@ -406,7 +406,7 @@ static enum kl_rc charge_plan(struct kl__run *r, struct plans *all, const struct
 
 enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     struct kl_slice ns = r->x->session.ns;
-    bool ddl_before = false, altered_before = false, type_before = false,
+    bool ddl_before = false, altered_before = false, defers_all = false,
          in_transaction = r->open != NULL || r->x->transaction;
     KL_TRY(kl__run_split(r, r->x->parts, r->x->n_parts));
     for (size_t i = 0; i < r->x->n_parts && r->x->session.connection == NULL; i++) {
@@ -419,7 +419,7 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
         struct kl__stmt *s = &r->stmts[i];
         rc = kl__run_bind(r, s, cache);
         if (rc != KL_OK && ddl_before &&
-            may_defer_error(rc, altered_before, in_transaction || type_before || s->piece > 0)) {
+            may_defer_error(rc, altered_before, in_transaction || defers_all || s->piece > 0)) {
             rc = KL_OK;
             continue;
         }
@@ -440,8 +440,9 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
         ddl_before = ddl_before || changes_definitions(s->bound.plan);
         altered_before = altered_before || (changes_definitions(s->bound.plan) && s->bound.plan->table != NULL) ||
                          s->bound.plan->kind == KL_PLAN_DROP_NAMESPACE || s->bound.plan->replace;
-        type_before |= s->bound.plan->kind == KL_PLAN_CREATE_TYPE || s->bound.plan->kind == KL_PLAN_ALTER_TYPE;
+        defers_all |= s->bound.plan->kind == KL_PLAN_CREATE_TYPE || s->bound.plan->kind == KL_PLAN_ALTER_TYPE;
         enum kl_plan_kind kind = s->bound.plan->kind;
+        defers_all |= kind == KL_PLAN_DO || kind == KL_PLAN_CREATE_FUNCTION || kind == KL_PLAN_ALTER_FUNCTION;
         in_transaction =
             kind == KL_PLAN_BEGIN || (in_transaction && kind != KL_PLAN_COMMIT && kind != KL_PLAN_ROLLBACK);
     }

@@ -168,7 +168,7 @@ void kl__run_begin_statement(struct kl__run *r, size_t i) {
     r->fallback_cost = 0;
     r->ctx.session = &s->session;
     r->ctx.locker = r->open != NULL ? &r->open->locker : &r->locker;
-    if (s->step_index == 0 && s->piece == 0) {
+    if (s->step_index == 0 && s->piece == 0 && r->do_block == NULL) {
         /* If a statement was split into several internal statements, all of them use the timestamp of the first. */
         r->ctx.statement_us = kl_clock_wall_us();
     }

@@ -86,7 +86,8 @@ struct kl__run {
     struct kl_last_ids last_ids;       /* values for currval() and lastval() if the request has no connection */
     /* collects the results of the actions of a multi-action statement, such as DROP TABLE a, b; otherwise NULL */
     struct kl__piece_results *piece_results;
-    int64_t txn_started_us; /* the value of now() while kl__txn_run is running; otherwise 0 */
+    struct kl__do_block *do_block; /* the running DO statement, whose current SQL is in `stmts`; otherwise NULL */
+    int64_t txn_started_us;        /* the value of now() while kl__txn_run is running; otherwise 0 */
     /* limit on the binding work that the request may do before it yields the event loop */
     struct kl_sql_budget binding;
     size_t bind_until; /* if not 0, the statements from i up to this index must be bound in the query pool */

@@ -4,6 +4,7 @@
 #include "engine/archive/archive.h"
 #include "catalog/sequence.h"
 #include "engine/system/system_internal.h"
+#include "catalog/routine.h"
 
 /* Counts the tables of a namespace that the session may query. */
 static int64_t count_tables(const struct kl__sys *r, const struct kl_namespace *n) {
@@ -71,6 +72,36 @@ static void put_sequences(struct kl__sys *r) {
         kl__sys_optional(r, KL_T_TEXT, column != NULL ? kl_slice_str(column->name) : KL_SLICE_NONE);
         kl_buf_deinit(&options);
     }
+}
+
+/* ---- functions and triggers ---- */
+
+static void write_name(const char *name, struct kl_buf *out) { kl_name_to_sql(kl_slice_str(name), out); }
+
+/* Lists the functions, and then the triggers. */
+static void put_routines(struct kl__sys *r) {
+    struct kl_buf text = {0};
+    for (size_t i = 0; i < kl_cat_n_namespaces(r->cat); i++) {
+        const struct kl_namespace *ns = kl_cat_namespace_at(r->cat, i);
+        for (size_t k = 0; ns->functions != NULL && k < ns->functions->n; k++) {
+            kl__sys_copy(r, KL_T_TEXT, kl_slice_str(ns->name));
+            kl__sys_copy(r, KL_T_TEXT, kl_slice_str(ns->functions->all[k].name));
+            kl__sys_null(r, KL_T_TEXT);
+            kl_function_text(r->cat, ns->name, &ns->functions->all[k], write_name, &text);
+            kl__sys_buf(r, KL_T_TEXT, &text);
+        }
+    }
+    for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(r->cat, i);
+        for (size_t k = 0; k < t->n_triggers; k++) {
+            kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->ns));
+            kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->triggers[k].name));
+            kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->name));
+            kl_trigger_text(r->cat, t, &t->triggers[k], write_name, &text);
+            kl__sys_buf(r, KL_T_TEXT, &text);
+        }
+    }
+    kl_buf_deinit(&text);
 }
 
 /* ---- tables ---- */
@@ -302,6 +333,9 @@ enum kl_rc kl__sys_catalog(struct kl__sys *r, uint32_t relation, struct kl_err *
         return KL_OK;
     case KL_SYS_ENUMS:
         put_enums(r);
+        return KL_OK;
+    case KL_SYS_ROUTINES:
+        put_routines(r);
         return KL_OK;
     case KL_SYS_POLICIES:
         put_policies(r);

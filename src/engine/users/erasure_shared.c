@@ -199,7 +199,8 @@ static enum kl_rc write_chunk(
  * table was altered or dropped since the scan. */
 static enum kl_rc bind_write(struct erasing *x, struct kl_bound *ret, struct kl_err *err) {
     const struct kl_table *t = x->table;
-    const struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(x->engine->o.catalog), .session = &x->session};
+    const struct kl_sql_ctx ctx = {
+        .cat = kl_catalog_acquire(x->engine->o.catalog), .session = &x->session, .skips_triggers = true};
     const struct kl_table *now = kl_cat_table_by_id(ctx.cat, t->id);
     kl_autofree char *sql = t->options.on_erase == KL_ON_ERASE_DELETE
                                 ? kl_xprintf("DELETE FROM \"%s\".\"%s\" WHERE _seq = 0", t->ns, t->name)

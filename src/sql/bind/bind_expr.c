@@ -372,6 +372,27 @@ PgQuery__AExprKind kl_sql__operator_kind(const char *op) {
     return like[2] == '*' ? PG_QUERY__A__EXPR__KIND__AEXPR_ILIKE : PG_QUERY__A__EXPR__KIND__AEXPR_LIKE;
 }
 
+/* Binds IS [NOT] DISTINCT FROM between two row constructors, field by field. */
+static enum kl_rc bind_distinct_rows(
+    struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **ret, struct kl_err *err) {
+    const PgQuery__RowExpr *left = e->lexpr->row_expr, *right = e->rexpr->row_expr;
+    bool negate = e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_NOT_DISTINCT;
+    int at = kl_sql__at(b, e->location);
+    if (left->n_args != right->n_args || left->n_args == 0) {
+        return unsupported(b, e->location, err, "this row comparison");
+    }
+    struct kl_expr **fields = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, left->n_args), *pair[2];
+    if (fields == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    for (size_t i = 0; i < left->n_args; i++) {
+        KL_TRY(kl_sql__bind_expr(b, left->args[i], &pair[0], err));
+        KL_TRY(kl_sql__bind_expr(b, right->args[i], &pair[1], err));
+        KL_TRY(kl_expr_distinct(&b->eb, negate, pair[0], pair[1], at, &fields[i], err));
+    }
+    return kl_sql__combine_conditions(&b->eb, negate ? KL_EXPR_AND : KL_EXPR_OR, fields, left->n_args, ret, err);
+}
+
 static enum kl_rc bind_a_expr(struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **ret, struct kl_err *err);
 
 /* Expands ANY or ALL over an array constructor into OR or AND. For example, x LIKE ANY (ARRAY[a, b]) becomes x LIKE a
@@ -559,6 +580,9 @@ static enum kl_rc bind_a_expr(struct kl_binder *b, const PgQuery__AExpr *e, stru
         return bind_any(b, e, true, ret, err);
     case PG_QUERY__A__EXPR__KIND__AEXPR_DISTINCT:
     case PG_QUERY__A__EXPR__KIND__AEXPR_NOT_DISTINCT:
+        if (kl_sql__is_row(e->lexpr) && kl_sql__is_row(e->rexpr)) {
+            return bind_distinct_rows(b, e, ret, err);
+        }
         KL_TRY(bind_pair(b, e, pair, err));
         return kl_expr_distinct(
             &b->eb, e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_NOT_DISTINCT, pair[0], pair[1], at, ret, err);

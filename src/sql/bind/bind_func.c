@@ -2,6 +2,7 @@
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
 #include "sql/func/func.h"
+#include "sql/bind/routine_compiler.h"
 
 /* ---- whole rows and arrays as arguments of JSON constructors ---- */
 
@@ -285,6 +286,12 @@ enum kl_rc kl_sql__bind_call(
     }
     bool plain = !f->over && !f->agg_filter && f->n_agg_order == 0 && !f->agg_distinct;
     bool window = f->over && !b->column_type;
+    if (plain && !aggregate && !f->agg_star && !f->func_variadic && (name.len == 0 || !kl_expr_has_function(name))) {
+        KL_TRY(kl_sql__bind_routine_call(b, kl_sql__bind_expr, f, ret, err));
+        if (*ret != NULL) {
+            return KL_OK;
+        }
+    }
     if (!(plain || aggregate || window) || (f->agg_within_group && !aggregate) || f->func_variadic || name.len == 0) {
         return kl_fail_at(err, KL_E_UNSUPPORTED, at, "this form of function call is not supported here");
     }
@@ -304,7 +311,7 @@ enum kl_rc kl_sql__bind_call(
         /* Fail before binding the arguments, which would be misinterpreted if the function is an aggregate. */
         kl_fail_at(err, KL_E_UNSUPPORTED, at, "function %.*s() is not supported here", KL_FMT(name));
         kl_err_hint(err, "The function does not exist, or can be used only in queries. User-defined functions are not "
-                         "supported: in a policy, use a subquery instead.");
+                         "supported in defaults, constraints and policies: in a policy, use a subquery instead.");
         return KL_E_UNSUPPORTED;
     }
     b->uses |= kl_sql__func_uses(name, f->n_args);

@@ -2,6 +2,7 @@
  * They are stored as the original SQL, so every plan that writes to the table binds them again. DDL binds them first to
  * decide whether they are valid. */
 #include "sql/bind/binder.h"
+#include "sql/bind/routine_compiler.h"
 
 /* Returns the expression if the tree is exactly `SELECT (expression)`, and otherwise NULL. This prevents the stored
  * text from escaping the parentheses. */
@@ -11,10 +12,7 @@ static const PgQuery__Node *only_output(const PgQuery__ParseResult *tree) {
         return NULL;
     }
     const PgQuery__SelectStmt *s = n->select_stmt;
-    bool bare = s->op == PG_QUERY__SET_OPERATION__SETOP_NONE && s->n_target_list == 1 && s->n_from_clause == 0 &&
-                !s->where_clause && !s->having_clause && !s->with_clause && !s->into_clause && s->n_group_clause == 0 &&
-                s->n_distinct_clause == 0 && s->n_sort_clause == 0 && s->n_window_clause == 0 &&
-                s->n_locking_clause == 0 && !s->limit_count && !s->limit_offset;
+    bool bare = kl_pg__is_bare_select(n) && s->n_target_list == 1;
     const PgQuery__ResTarget *out = bare ? s->target_list[0]->res_target : NULL;
     return out && !(out->name && out->name[0]) && out->n_indirection == 0 ? out->val : NULL;
 }

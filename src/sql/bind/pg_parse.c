@@ -7,6 +7,7 @@
  * The grammar is that of PostgreSQL 15, even if the library is newer. See pg_dialect.h. */
 #include "sql/bind/pg_dialect.h"
 #include "sql/bind/scope.h"
+#include "sql/bind/routine_compiler.h"
 
 #include <protobuf-c/protobuf-c.h>
 #include <stdlib.h>
@@ -88,6 +89,19 @@ static void walk_message(ProtobufCMessage *m, const struct walk *w) {
     for (unsigned i = 0; i < m->descriptor->n_fields; i++) {
         walk_field(m, &m->descriptor->fields[i], w);
     }
+}
+
+void kl_pg__each(PgQuery__ParseResult *tree, const ProtobufCMessageDescriptor *kind,
+    void (*visit)(void *ctx, ProtobufCMessage *m), void *ctx) {
+    walk_message(&tree->base, &(struct walk){kind, visit, ctx});
+}
+
+bool kl_pg__is_bare_select(const PgQuery__Node *n) {
+    const PgQuery__SelectStmt *s = n->node_case == PG_QUERY__NODE__NODE_SELECT_STMT ? n->select_stmt : NULL;
+    return s != NULL && s->op == PG_QUERY__SET_OPERATION__SETOP_NONE && s->n_target_list > 0 && s->n_from_clause == 0 &&
+           !s->where_clause && !s->having_clause && !s->with_clause && !s->into_clause && s->n_group_clause == 0 &&
+           s->n_distinct_clause == 0 && s->n_sort_clause == 0 && s->n_window_clause == 0 && s->n_locking_clause == 0 &&
+           !s->limit_count && !s->limit_offset;
 }
 
 static void mark_cast(void *ctx, ProtobufCMessage *m) {

@@ -201,6 +201,18 @@ enum kl_rc kl_sql__parse_alter_schedule(struct kl_parser *p);
 enum kl_rc kl_sql__parse_drop_schedule(struct kl_parser *p);
 /* Parses COMMENT ON TABLE, VIEW or COLUMN. */
 enum kl_rc kl_sql__parse_comment(struct kl_parser *p);
+/* Parses DO. */
+enum kl_rc kl_sql__parse_do(struct kl_parser *p);
+/* Parses CREATE FUNCTION. */
+enum kl_rc kl_sql__parse_create_function(struct kl_parser *p);
+/* Parses ALTER FUNCTION. */
+enum kl_rc kl_sql__parse_alter_function(struct kl_parser *p);
+/* Parses DROP FUNCTION. */
+enum kl_rc kl_sql__parse_drop_function(struct kl_parser *p);
+/* Parses CREATE TRIGGER. */
+enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p);
+/* Parses DROP TRIGGER. */
+enum kl_rc kl_sql__parse_drop_trigger(struct kl_parser *p);
 /* Parses CREATE TOPIC. */
 enum kl_rc kl_sql__parse_create_topic(struct kl_parser *p);
 /* Parses ALTER TOPIC, which changes a topic's options, sources, consumer groups or standing queries. */

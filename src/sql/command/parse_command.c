@@ -4,7 +4,7 @@
 #include "sql/command/parse.h"
 #include "sql/command/parse_undo.h"
 
-/* Parses CREATE of a table, view, index or user. Returns KL_E_DECLINED for any other kind of object. */
+/* Parses CREATE of a table, view, index, function, trigger or user. Returns KL_E_DECLINED for other objects. */
 static enum kl_rc parse_create(struct kl_parser *p) {
     static const struct {
         const char *words;
@@ -20,9 +20,18 @@ static enum kl_rc parse_create(struct kl_parser *p) {
         kl_sql__take(p, "local temporary table")) {
         return kl_sql__parse_create_temporary(p);
     }
-    bool replace = kl_sql__take(p, "or replace view");
-    if (replace || kl_sql__take(p, "view")) {
-        return kl_sql__parse_create_view(p, replace);
+    p->plan->replace = kl_sql__take(p, "or replace");
+    if (kl_sql__take(p, "view")) {
+        return kl_sql__parse_create_view(p, p->plan->replace);
+    }
+    if (kl_sql__take(p, "function")) {
+        return kl_sql__parse_create_function(p);
+    }
+    if (kl_sql__take(p, "trigger")) {
+        return kl_sql__parse_create_trigger(p);
+    }
+    if (p->plan->replace) {
+        return KL_E_DECLINED;
     }
     if (kl_sql__take(p, "sequence")) {
         return kl_sql__parse_create_sequence(p);
@@ -75,8 +84,9 @@ static enum kl_rc dispatch(struct kl_parser *p) {
         {"drop user", kl_sql__parse_drop_user}, {"cluster", kl_sql__parse_cluster},
         {"alter view", kl_sql__parse_alter_table}, {"alter index", kl_sql__parse_alter_index},
         {"alter sequence", kl_sql__parse_alter_sequence}, {"vacuum", kl_sql__parse_vacuum},
-        {"analyze", kl_sql__parse_analyze}, {"lock", kl_sql__parse_lock},
-        {"drop sequence", kl_sql__parse_drop_sequence}};
+        {"analyze", kl_sql__parse_analyze}, {"lock", kl_sql__parse_lock}, {"do", kl_sql__parse_do},
+        {"alter function", kl_sql__parse_alter_function}, {"drop function", kl_sql__parse_drop_function},
+        {"drop trigger", kl_sql__parse_drop_trigger}, {"drop sequence", kl_sql__parse_drop_sequence}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_sql__take(p, known[i].word)) {
             return known[i].parse(p);
@@ -112,19 +122,14 @@ static enum kl_rc reject_statement(const char *name, struct kl_err *err) {
         database[] =
             "Use CREATE NAMESPACE instead. For `prisma migrate dev`, set shadowDatabaseUrl to a second server.",
         feed[] = "Live queries work on every table without a publication. Omit this statement.",
-        account[] = "Manage accounts with CREATE USER, ALTER USER and DROP USER.",
-        none[] = "Objects of this kind do not exist in KalamDB. Omit this statement.";
+        account[] = "Manage accounts with CREATE USER, ALTER USER and DROP USER.";
     static const struct {
         const char *name, *hint;
-    } alternatives[] = {{"CREATE DATABASE", database}, {"DROP DATABASE", database},
-        {"CREATE FUNCTION", "In a policy, use the function's subquery directly; it bypasses the policies of the tables "
-                            "that it reads. To group several statements, use a transaction."},
-        {"CREATE TRIGGER", "Use CREATE TOPIC to deliver each committed change to your own worker."}, {"GRANT", rights},
+    } alternatives[] = {{"CREATE DATABASE", database}, {"DROP DATABASE", database}, {"GRANT", rights},
         {"REVOKE", rights}, {"CREATE PUBLICATION", feed}, {"ALTER PUBLICATION", feed}, {"CREATE ROLE", account},
-        {"ALTER ROLE", account}, {"DROP ROLE", account}, {"DROP FUNCTION", none}, {"DROP TRIGGER", none},
+        {"ALTER ROLE", account}, {"DROP ROLE", account},
         {"CREATE DOMAIN", "Declare the base type and a CHECK constraint on each column."},
-        {"MERGE", "Use INSERT .. ON CONFLICT DO UPDATE, or UPDATE .. FROM."},
-        {"DO", "Send the statements individually. Most DDL statements accept IF NOT EXISTS or IF EXISTS."}};
+        {"MERGE", "Use INSERT .. ON CONFLICT DO UPDATE, or UPDATE .. FROM."}};
     enum kl_rc rc = kl_sql__unavailable(err, name);
     for (size_t i = 0; i < KL_LEN(alternatives); i++) {
         if (strcmp(name, alternatives[i].name) == 0) {
@@ -135,7 +140,7 @@ static enum kl_rc reject_statement(const char *name, struct kl_err *err) {
 }
 
 /* Rejects a statement that PostgreSQL accepts but KalamDB does not support. The error names it by its first words in
- * uppercase, for example "CREATE FUNCTION". */
+ * uppercase, for example "CREATE DOMAIN". */
 static enum kl_rc reject_by_name(struct kl_parser *p) {
     char name[80];
     size_t n = 0;

@@ -1,7 +1,14 @@
 /* What calls of all kinds have in common: arguments, aggregates, windows. */
 #include "sql/duckdb/duck_print_internal.h"
+#include "sql/bind/routine.h"
 
 enum kl_rc kl_dp__unknown_function(struct kl_dp *p, PgQuery__FuncCall *f) {
+    struct kl_qualified own = {
+        f->n_funcname > 1 ? kl_pg__string(f->funcname[0]) : NULL, kl_pg__string(f->funcname[f->n_funcname - 1])};
+    if (kl_sql__find_function(p->ctx, &own) != NULL) {
+        return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_dp__pos(f->location),
+            "user-defined function %s() is not supported in a query that needs DuckDB", own.name);
+    }
     struct kl_buf name;
     kl_buf_init(&name, 1024);
     for (size_t i = 0; i < f->n_funcname; i++) {

@@ -138,7 +138,9 @@ static enum kl_rc complete_row(const struct kl_plan *plan, const bool *has_value
                 t->cols[col].name);
         }
         KL_TRY(rc);
-        KL_TRY(check_not_null(&t->cols[col], &vals[col], number, err));
+        if (plan->write->before_insert == NULL) { /* otherwise checked after the triggers */
+            KL_TRY(check_not_null(&t->cols[col], &vals[col], number, err));
+        }
         KL_TRY(fit_declared(&t->cols[col], &vals[col], err));
     }
     return KL_OK;
@@ -248,7 +250,13 @@ static enum kl_rc assign_all(const struct kl_plan *plan, const struct assignment
         } else {
             KL_TRY(kl_expr_eval(a->exprs[i], ev, &v, err));
         }
-        KL_TRY(kl_sql_assign(c, ev, v, &vals[a->cols[i]], &changed, err));
+        if (plan->write->before_update != NULL) { /* constraints are checked after the triggers */
+            KL_TRY(to_column(c, ev, &v, err));
+            KL_TRY(fit_declared(c, &v, err));
+            vals[a->cols[i]] = v;
+        } else {
+            KL_TRY(kl_sql_assign(c, ev, v, &vals[a->cols[i]], &changed, err));
+        }
     }
     *ret_changed = changed;
     return KL_OK;

@@ -204,6 +204,9 @@ struct kl_plan_write {
     /* The policy filter that selects the rows whose files the user may reference in a written row. It is set along with
      * insert_policy_filter or update_policy_filter if the table has FILE columns. */
     const struct kl_policy_filter *file_policy_filter;
+    /* The BEFORE triggers (exec/routine.h) that the statement fires for each kind of write, or NULL. */
+    const struct kl_bound_trigger *before_insert, *before_update, *before_delete;
+    bool fires_triggers; /* true if the statement's foreign key actions fire triggers */
 };
 /* The ON CONFLICT clause of an INSERT. */
 struct kl_plan_conflict {
@@ -339,8 +342,9 @@ enum kl_plan_uses {
     KL_USES_SETS = 8,
     KL_USES_CLAIMS = 16,   /* token claims, which may differ between logins of one user; set with KL_USES_SESSION */
     KL_USES_SEQUENCE = 32, /* advances a sequence, which only the leader can do; set with KL_USES_RANDOM */
+    KL_USES_LOCKS = 64,    /* not a function: the query has a locking clause such as FOR UPDATE */
+    KL_USES_ROUTINE = 128, /* a user-defined function, which DuckDB cannot call; set with KL_USES_RANDOM */
     KL_USES_NOTIFY = 256,  /* calls pg_notify(); set with KL_USES_SEQUENCE, because it must not restart either */
-    KL_USES_LOCKS = 64     /* not a function: the query has a locking clause such as FOR UPDATE */
 };
 
 /* The types below describe statements about topics. Options that were not specified are zero. */
@@ -499,6 +503,8 @@ struct kl_plan {
         struct kl_plan_token *token;       /* defined in sql/plan/token.h */
         struct kl_plan_undo *undo;         /* defined in sql/plan/undo.h */
         struct kl_plan_standing *standing; /* defined in sql/plan/standing.h */
+        struct kl_plan_routine *routine;   /* defined in sql/exec/routine.h */
+        const struct kl_routine *block;    /* defined in sql/exec/routine.h */
         enum kl_schedule_change schedule_change;
     };
     /* The numbers of values that an execution needs: n_values literals and parameters, followed by n_derived values
@@ -561,9 +567,10 @@ struct kl_sql_ctx {
     /* With NATIVE, a statement that needs DuckDB fails with KL_E_UNSUPPORTED. With DUCKDB, every SELECT runs in
      * DuckDB. */
     enum kl_executor executor;
-    bool live;     /* set by kl_sql_bind_live: the query is bound for a subscription */
-    bool restores; /* the statement belongs to a restore, which treats a sequence as a table without rows */
-    bool as_of;    /* the query reads past rows (AS OF), so indexes cannot be used to order or count them */
+    bool live;           /* set by kl_sql_bind_live: the query is bound for a subscription */
+    bool restores;       /* the statement belongs to a restore, which treats a sequence as a table without rows */
+    bool as_of;          /* the query reads past rows (AS OF), so indexes cannot be used to order or count them */
+    bool skips_triggers; /* set for the writes of restores, erasure and ALTER TABLE */
     /* An optional array with one type per parameter. Each KL_T_NULL element receives the type that the parameter's
      * context implies, if any. A plan that is bound this way must not be executed. */
     struct kl_type *inferred;

@@ -1,5 +1,6 @@
 /* Parses a statement with PostgreSQL's parser, and dispatches it to the binder for its kind. */
 #include "sql/statement/write.h"
+#include "sql/bind/routine.h"
 
 /* Calls the binder for the statement's kind. For a subscription, only SELECT is accepted. */
 static enum kl_rc bind_node(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__Node *n,
@@ -54,6 +55,9 @@ enum kl_rc kl_sql__bind_statement(const struct kl_sql_ctx *ctx, const struct kl_
     enum kl_rc rc = kl_sql__track_seq(ctx, in, n, &scratch, &seq, err);
     if (rc == KL_OK) {
         rc = bind_node(ctx, in, n, plan, err);
+    }
+    if (rc == KL_OK && plan->write != NULL) {
+        rc = kl_sql__bind_write_triggers(ctx, plan, err);
     }
     if (rc == KL_OK) {
         rc = keep_seq_outputs(plan, seq.result, seq.n_result, err);

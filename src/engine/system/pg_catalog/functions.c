@@ -174,7 +174,11 @@ enum kl_rc kl__pg_call_ruledef(struct kl__pg_call *f) {
 enum kl_rc kl__pg_call_function_result(struct kl__pg_call *f) {
     const struct kl__pg_object *o;
     KL_TRY(kl__pg_argument(f, 0, KL__PG_FUNCTION, &o));
-    const struct kl__pg_object *type = o != NULL ? kl__pg_by_oid(f->c, KL__PG_TYPE, o->returns) : NULL;
+    uint32_t oid = 0;
+    if (o != NULL) {
+        oid = o->function != NULL ? kl__pg_type_named(f->c, o->function->result) : o->returns;
+    }
+    const struct kl__pg_object *type = kl__pg_by_oid(f->c, KL__PG_TYPE, oid);
     f->is_null = type == NULL;
     if (type != NULL) {
         kl__pg_write_type(f->c, type, -1, &f->out);

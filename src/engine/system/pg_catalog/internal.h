@@ -7,6 +7,7 @@
 #include "engine/system/pg_catalog/pg_catalog.h"
 #include "sql/sql.h"
 #include "types/pg_type.h"
+#include "catalog/routine.h"
 
 /* Well-known OIDs. They match PostgreSQL's wherever it has an equivalent object. */
 enum {
@@ -14,6 +15,11 @@ enum {
     KL__OID_OWNER = 10, /* the role dba, which is reported as the owner of every object */
     KL__OID_PG_CATALOG = 11,
     KL__OID_HEAP = 2,
+    KL__OID_SQL = 14,
+    KL__OID_PLPGSQL = 13900,
+    KL__OID_PLPGSQL_CALL = 13901,
+    KL__OID_PLPGSQL_INLINE = 13902,
+    KL__OID_PLPGSQL_VALIDATOR = 13903,
     KL__OID_BTREE = 403,
     KL__OID_TEXT_SEARCH = 8020,
     KL__OID_HNSW = 8021,
@@ -36,6 +42,7 @@ enum kl__pg_kind {
     KL__PG_CONSTRAINT,
     KL__PG_DEFAULT,
     KL__PG_POLICY,
+    KL__PG_TRIGGER,
     KL__PG_RULE,  /* the rewrite rule that holds a view's query */
     KL__PG_LABEL, /* a label of an enum type */
     KL__PG_KINDS
@@ -56,11 +63,13 @@ struct kl__pg_object {
     struct kl_table *table; /* catalog definition of this table or view, or of the one to which this object belongs */
     const uint16_t *cols;   /* columns of an index or constraint, as indexes into table->cols */
     size_t n_cols;
+    const struct kl_function *function; /* definition of a user-defined function */
     union {
         const struct kl_index *index; /* definition of an index; NULL for the primary key */
         const struct kl_check *check;
         const struct kl_reference *reference; /* resolved definition of a foreign key */
         const struct kl_policy *policy;
+        const struct kl_trigger *trigger;
         const struct kl_column *column; /* column to which a default or sequence belongs */
         uint8_t builtin;                /* for a base type or pseudo-type, its index in kl_pg_types */
         size_t position;                /* position of a label in its enum, starting at 1 */
@@ -275,6 +284,13 @@ struct kl__pg_filler {
 extern const struct kl__pg_filler kl__pg_table_fillers[], kl__pg_type_fillers[], kl__pg_server_fillers[],
     kl__pg_information_schema_fillers[];
 kl__pg_fill kl__pg_fill_depend;
+
+/* ---- rel_routines.c ---- */
+kl__pg_fill kl__pg_fill_trigger;
+/* Returns the OID of the type with this SQL name, or 0 if there is none. */
+uint32_t kl__pg_type_named(struct kl__pg_catalog *c, const char *name);
+/* Sets the columns of the last row of pg_proc that depend on a function's definition. */
+enum kl_rc kl__pg_describe_function(struct kl__pg_rows *r, const struct kl_function *function, struct kl_err *err);
 
 /* ---- rel_types.c ---- */
 struct kl__pg_storage {

@@ -235,6 +235,15 @@ static void add_enums(struct kl__pg_catalog *c, const struct kl_namespace *ns) {
     }
 }
 
+static void add_functions(struct kl__pg_catalog *c, const struct kl_namespace *ns) {
+    const struct kl__pg_object *schema = schema_of(c, kl_cat_schema_name(c->cat, ns->name));
+    for (size_t i = 0; schema != NULL && ns->functions != NULL && i < ns->functions->n; i++) {
+        const struct kl_function *f = &ns->functions->all[i];
+        ADD(c, FUNCTION, .oid = oid_of_name(KL__PG_FUNCTION, schema->oid, kl_slice_str(f->name)), .name = f->name,
+            .schema = schema, .function = f);
+    }
+}
+
 static void add_index(struct kl__pg_catalog *c, struct kl__pg_object index, uint32_t constraint_oid, char contype) {
     struct kl__pg_object constraint = index, *added;
     index.kind = KL__PG_CLASS;
@@ -291,6 +300,9 @@ static void add_parts(struct kl__pg_catalog *c, const struct kl__pg_object *tabl
                 .name = checked_name(c, kl_arena_dup(&c->arena, kl_val_slice(&col->def.value)).ptr), .relation = table,
                 .column = col);
         }
+    }
+    for (size_t i = 0; i < t->n_triggers; i++) {
+        ADD(c, TRIGGER, .name = t->triggers[i].name, .relation = table, .trigger = &t->triggers[i]);
     }
     for (size_t i = 0; i < t->n_policies; i++) {
         ADD(c, POLICY, .name = t->policies[i].name, .relation = table, .policy = &t->policies[i]);
@@ -370,6 +382,12 @@ enum kl_rc kl__pg_list_objects(struct kl__pg_catalog *c, struct kl_err *err) {
     c->listed = true;
     add_schemas(c);
     add_builtin_types(c);
+    ADD(c, FUNCTION, .oid = KL__OID_PLPGSQL_VALIDATOR, .name = "plpgsql_validator",
+        .schema = schema_of(c, "pg_catalog"), .returns = kl_pg_types[KL_PG_VOID].oid);
+    ADD(c, FUNCTION, .oid = KL__OID_PLPGSQL_CALL, .name = "plpgsql_call_handler", .schema = schema_of(c, "pg_catalog"),
+        .returns = kl_pg_types[KL_PG_VOID].oid);
+    ADD(c, FUNCTION, .oid = KL__OID_PLPGSQL_INLINE, .name = "plpgsql_inline_handler",
+        .schema = schema_of(c, "pg_catalog"), .returns = kl_pg_types[KL_PG_VOID].oid);
     for (size_t i = 0; i < kl_pg_n_relations(); i++) {
         struct kl_pg_relation *r = kl_pg_relation_at(i);
         if (r->kind != 0) {
@@ -379,6 +397,7 @@ enum kl_rc kl__pg_list_objects(struct kl__pg_catalog *c, struct kl_err *err) {
     }
     for (size_t i = 0; i < kl_cat_n_namespaces(c->cat); i++) {
         add_enums(c, kl_cat_namespace_at(c->cat, i));
+        add_functions(c, kl_cat_namespace_at(c->cat, i));
     }
     for (size_t i = 0; i < kl_cat_n_tables(c->cat) && !c->failed; i++) {
         add_table(c, kl_cat_table_at(c->cat, i));

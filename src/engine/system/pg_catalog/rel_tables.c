@@ -14,9 +14,9 @@ static enum kl_rc fill_namespace(struct kl__pg_rows *r, struct kl_err *err) {
 
 static bool has_index(const struct kl_table *t) { return t->type != KL_TABLE_SYSTEM && t->n_pk + t->n_indexes > 0; }
 
-/* Returns true if the table is on either side of a foreign key. PostgreSQL enforces foreign keys with triggers, so psql
- * queries the foreign keys only of tables that report triggers. */
-static bool has_triggers(const struct kl_table *t) { return t->n_foreign_keys + t->n_children > 0; }
+/* Returns true if the table has triggers or is on either side of a foreign key. PostgreSQL enforces foreign keys
+ * with triggers, so psql queries the foreign keys only of tables that report triggers. */
+static bool has_triggers(const struct kl_table *t) { return t->n_foreign_keys + t->n_children + t->n_triggers > 0; }
 
 static enum kl_rc set_table(struct kl__pg_rows *r, const struct kl__pg_object *o, struct kl_err *err) {
     struct kl_table *t = o->table;
@@ -252,7 +252,10 @@ static enum kl_rc fill_rewrite(struct kl__pg_rows *r, struct kl_err *err) {
 
 /* ---- comments ---- */
 
+/* Lists the comments on tables and columns, and the description of PL/pgSQL. */
 static enum kl_rc fill_description(struct kl__pg_rows *r, struct kl_err *err) {
+    ROW(r, COL(objoid, KL__OID_PLPGSQL), COL(classoid, kl__pg_oid_of_relation("pg_language")),
+        COL(description, "PL/pgSQL procedural language"));
     uint32_t pg_class = kl__pg_oid_of_relation("pg_class");
     KL__PG_EACH(o, r->c, KL__PG_CLASS) {
         for (size_t i = 0; kl__pg_is_table(o) && i <= o->table->n_cols; i++) {

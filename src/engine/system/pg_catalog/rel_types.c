@@ -123,6 +123,9 @@ static enum kl_rc fill_proc(struct kl__pg_rows *r, struct kl_err *err) {
             COL(prolang, OID_INTERNAL), COL(procost, 1), COL(prokind, 'f'), COL(proisstrict, true),
             COL(provolatile, 'i'), COL(proparallel, 's'), COL(prorettype, o->returns), COL(proargtypes, "[]"),
             COL(prosrc, o->name));
+        if (o->function != NULL) {
+            KL_TRY(kl__pg_describe_function(r, o->function, err));
+        }
     }
     return KL_OK;
 }
@@ -180,6 +183,10 @@ static enum kl_rc fill_collation(struct kl__pg_rows *r, struct kl_err *err) {
 
 static enum kl_rc fill_language(struct kl__pg_rows *r, struct kl_err *err) {
     ROW(r, COL(oid, OID_INTERNAL), COL(lanname, "internal"), COL(lanowner, KL__OID_OWNER));
+    ROW(r, COL(oid, KL__OID_SQL), COL(lanname, "sql"), COL(lanowner, KL__OID_OWNER), COL(lanpltrusted, true));
+    ROW(r, COL(oid, KL__OID_PLPGSQL), COL(lanname, "plpgsql"), COL(lanispl, true),
+        COL(lanplcallfoid, KL__OID_PLPGSQL_CALL), COL(laninline, KL__OID_PLPGSQL_INLINE),
+        COL(lanvalidator, KL__OID_PLPGSQL_VALIDATOR), COL(lanowner, KL__OID_OWNER), COL(lanpltrusted, true));
     return KL_OK;
 }
 
@@ -202,5 +209,5 @@ static enum kl_rc fill_keywords(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 const struct kl__pg_filler kl__pg_type_fillers[] = {{"pg_type", fill_type}, {"pg_enum", fill_enum},
-    {"pg_proc", fill_proc}, {"pg_opclass", fill_opclass}, {"pg_am", fill_am}, {"pg_collation", fill_collation},
-    {"pg_language", fill_language}, {"pg_get_keywords", fill_keywords}, {NULL}};
+    {"pg_proc", fill_proc}, {"pg_trigger", kl__pg_fill_trigger}, {"pg_opclass", fill_opclass}, {"pg_am", fill_am},
+    {"pg_collation", fill_collation}, {"pg_language", fill_language}, {"pg_get_keywords", fill_keywords}, {NULL}};

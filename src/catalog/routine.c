@@ -1,0 +1,61 @@
+/* Looks up functions, and formats functions and triggers as SQL. Any thread. */
+#include "catalog/routine.h"
+
+const struct kl_function *kl_cat_function(const struct kl_cat *cat, struct kl_qualified name) {
+    const struct kl_namespace *ns = kl_cat_namespace(cat, kl_slice_str(name.ns));
+    for (size_t i = 0; ns != NULL && ns->functions != NULL && i < ns->functions->n; i++) {
+        if (strcmp(ns->functions->all[i].name, name.name) == 0) {
+            return &ns->functions->all[i];
+        }
+    }
+    return NULL;
+}
+
+/* ---- definitions as SQL ---- */
+
+static void put_qualified(
+    const struct kl_cat *cat, struct kl_qualified name, kl_write_name *write_name, struct kl_buf *out) {
+    if (name.ns != NULL) {
+        write_name(kl_cat_schema_name(cat, name.ns), out);
+        kl_buf_putc(out, '.');
+    }
+    write_name(name.name, out);
+}
+
+void kl_function_text(const struct kl_cat *cat, const char *ns, const struct kl_function *f, kl_write_name *write_name,
+    struct kl_buf *out) {
+    kl_buf_puts(out, "CREATE OR REPLACE FUNCTION ");
+    put_qualified(cat, (struct kl_qualified){ns, f->name}, write_name, out);
+    kl_buf_puts(out, f->definition);
+}
+
+void kl_trigger_text(const struct kl_cat *cat, const struct kl_table *t, const struct kl_trigger *trigger,
+    kl_write_name *write_name, struct kl_buf *out) {
+    static const char *const events[] = {"INSERT", "DELETE", "UPDATE"};
+    const char *separator = " BEFORE ";
+    kl_buf_puts(out, "CREATE TRIGGER ");
+    write_name(trigger->name, out);
+    for (size_t i = 0; i < KL_LEN(events); i++) {
+        if (trigger->type & (unsigned)KL_TRIGGER_INSERT << i) {
+            kl_buf_printf(out, "%s%s", separator, events[i]);
+            separator = " OR ";
+        }
+    }
+    separator = " OF ";
+    for (size_t i = 0; i < t->n_cols; i++) {
+        if (kl_trigger_lists_column(trigger, t->cols[i].id)) {
+            kl_buf_puts(out, separator);
+            write_name(t->cols[i].name, out);
+            separator = ", ";
+        }
+    }
+    kl_buf_puts(out, " ON ");
+    put_qualified(cat, (struct kl_qualified){t->ns, t->name}, write_name, out);
+    kl_buf_puts(out, " FOR EACH ROW");
+    if (trigger->when[0] != '\0') {
+        kl_buf_printf(out, " WHEN (%s%s)", trigger->when, strstr(trigger->when, "--") != NULL ? "\n" : "");
+    }
+    kl_buf_puts(out, " EXECUTE FUNCTION ");
+    put_qualified(cat, trigger->function, write_name, out);
+    kl_buf_puts(out, "()");
+}

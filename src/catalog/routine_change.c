@@ -1,0 +1,95 @@
+/* Creates, replaces and drops functions, and updates the triggers that call them. Runs between kl_catalog_begin and
+ * publish or abort. routine_record.c describes the records. */
+#include "base/format.h"
+#include "catalog/internal.h"
+
+#define FUNCTIONS_BYTES (KL_CATALOG_RECORD_MAX / 4)
+
+/* Makes the triggers of the function `from` call `to`. If `to` is NULL, drops them, which requires `cascade`. A NULL
+ * from.name matches every function of the namespace. */
+static enum kl_rc redirect_triggers(
+    struct kl_catalog *c, struct kl_qualified from, const char *to, bool cascade, int64_t now_us, struct kl_err *err) {
+    enum kl_rc rc = KL_OK;
+    for (size_t i = 0; rc == KL_OK && i < kl_catalog__base(c)->n_tables; i++) {
+        struct kl_table *t = kl_catalog__base(c)->tables[i];
+        kl_table_ref(t); /* altering the table releases the snapshot's reference */
+        for (size_t k = 0; rc == KL_OK && k < t->n_triggers; k++) {
+            struct kl_trigger trigger = t->triggers[k];
+            if (strcmp(trigger.function.ns, from.ns) != 0 ||
+                (from.name != NULL && strcmp(trigger.function.name, from.name) != 0)) {
+                continue;
+            }
+            if (to == NULL && !cascade) {
+                rc = kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
+                    "cannot drop function %s() because trigger %s on table %s depends on it", trigger.function.name,
+                    trigger.name, t->qualified.ptr);
+                kl_err_hint(err, "Use DROP ... CASCADE to drop the dependent objects too.");
+                break;
+            }
+            trigger.function.name = to;
+            const struct kl_alter alter = {
+                .op = KL_ALTER_TRIGGER, .column = kl_slice_str(trigger.name), .trigger = to != NULL ? &trigger : NULL};
+            uint32_t version;
+            rc = kl_cat_alter_table(c, kl_slice_str(t->ns), kl_slice_str(t->name), &alter, now_us, &version, err);
+        }
+        kl_table_unref(t);
+    }
+    return rc;
+}
+
+enum kl_rc kl_cat_drop_triggers_using(struct kl_catalog *c, const char *ns, int64_t now_us, struct kl_err *err) {
+    return redirect_triggers(c, (struct kl_qualified){.ns = ns}, NULL, true, now_us, err);
+}
+
+static void encode_function(struct kl_buf *out, const struct kl_function *f) {
+    kl_buf_lstr(out, kl_slice_str(f->name));
+    kl_buf_lstr(out, kl_slice_str(f->signature));
+    kl_buf_lstr(out, kl_slice_str(f->result));
+    kl_buf_lstr(out, kl_slice_str(f->definition));
+}
+
+void kl_catalog__store_functions(struct kl_catalog *c, struct kl_slice ns, struct kl_functions *list) {
+    const struct kl_namespace *old = kl_cat_namespace(kl_catalog__base(c), ns);
+    if (old->functions == list) {
+        return;
+    }
+    struct kl_catalog__ns *next =
+        kl_catalog__ns_new(kl_slice_str(old->name), kl_slice_str(old->options_json), old->created_us, old->n_tables);
+    kl_catalog__ns_with_objects(next, &(struct kl_namespace){.enums = old->enums});
+    next->pub.functions = list;
+    kl_catalog__store_namespace(c, next);
+}
+
+enum kl_rc kl_cat_change_function(struct kl_catalog *c, struct kl_qualified name, const struct kl_function *function,
+    bool cascade, int64_t now_us, struct kl_err *err) {
+    KL_TRY(kl_format_require(KL_FORMAT_ROUTINES, "a function", err));
+    if (function == NULL || strcmp(function->name, name.name) != 0) {
+        KL_TRY(redirect_triggers(c, name, function != NULL ? function->name : NULL, cascade, now_us, err));
+    }
+
+    const struct kl_namespace *ns;
+    KL_TRY(kl_catalog__find_namespace(c, kl_slice_str(name.ns), &ns, err));
+    const struct kl_function *old = kl_cat_function(kl_catalog__base(c), name);
+    size_t n_old = ns->functions != NULL ? ns->functions->n : 0, n = n_old - (old != NULL) + (function != NULL);
+    struct kl_buf record;
+    kl_buf_init(&record, FUNCTIONS_BYTES);
+    kl_buf_varint(&record, n);
+    for (size_t i = 0; i < n_old; i++) {
+        if (&ns->functions->all[i] != old) {
+            encode_function(&record, &ns->functions->all[i]);
+        }
+    }
+    if (function != NULL) {
+        encode_function(&record, function);
+    }
+
+    struct kl_functions *list = NULL;
+    bool fits = !record.failed && (n == 0 || kl_catalog__functions_decode(kl_buf_view(&record), &list) == KL_OK);
+    kl_buf_deinit(&record);
+    if (!fits) {
+        return kl_fail(err, KL_E_TOO_LARGE, "a namespace can have at most %d functions, with a total size of %u MiB",
+            KL_FUNCTIONS_MAX, FUNCTIONS_BYTES >> 20);
+    }
+    kl_catalog__store_functions(c, kl_slice_str(name.ns), list);
+    return KL_OK;
+}

@@ -1,0 +1,140 @@
+/* Encodes and decodes functions and triggers. See routine.h. The notation is defined in record.c.
+ *
+ *   functions:  v count, each: s name | s signature | s result | s definition
+ *   triggers:   v count, each: s name | v type | s function's namespace | s function's name | s WHEN
+ *               | v columns, each: u32 column ID
+ *
+ * Any thread. */
+#include "catalog/routine.h"
+#include "catalog/internal.h"
+#include <stdlib.h>
+
+static enum kl_rc decode_text(struct kl_reader *r, struct kl_arena *arena, const char **ret) {
+    struct kl_slice text = kl_read_lstr(r);
+    if (r->failed || (text.len > 0 && memchr(text.ptr, 0, text.len) != NULL)) {
+        return KL_E_CORRUPT;
+    }
+    *ret = kl_arena_dup(arena, text).ptr;
+    return *ret != NULL ? KL_OK : KL_E_TOO_LARGE;
+}
+
+/* ---- triggers ---- */
+
+const struct kl_trigger *kl_table_trigger(const struct kl_table *t, const char *name) {
+    for (size_t i = 0; i < t->n_triggers; i++) {
+        if (strcmp(t->triggers[i].name, name) == 0) {
+            return &t->triggers[i];
+        }
+    }
+    return NULL;
+}
+
+bool kl_trigger_lists_column(const struct kl_trigger *trigger, uint32_t column_id) {
+    for (size_t i = 0; i < trigger->n_columns; i++) {
+        if (trigger->column_ids[i] == column_id) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void kl_catalog__triggers_encode(struct kl_buf *out, const struct kl_table *t) {
+    kl_buf_varint(out, t->n_triggers);
+    for (size_t i = 0; i < t->n_triggers; i++) {
+        const struct kl_trigger *trigger = &t->triggers[i];
+        kl_buf_lstr(out, kl_slice_str(trigger->name));
+        kl_buf_varint(out, trigger->type);
+        kl_buf_lstr(out, kl_slice_str(trigger->function.ns));
+        kl_buf_lstr(out, kl_slice_str(trigger->function.name));
+        kl_buf_lstr(out, kl_slice_str(trigger->when));
+        kl_buf_varint(out, trigger->n_columns);
+        for (size_t k = 0; k < trigger->n_columns; k++) {
+            kl_buf_le32(out, trigger->column_ids[k]);
+        }
+    }
+}
+
+enum kl_rc kl_catalog__triggers_decode(struct kl_reader *r, struct kl_table *t) {
+    const uint64_t events = KL_TRIGGER_INSERT | KL_TRIGGER_DELETE | KL_TRIGGER_UPDATE;
+    uint64_t n = kl_read_varint(r);
+    if (n == 0 || n > KL_TRIGGERS_MAX || !kl_table_is_stored(t)) {
+        return KL_E_CORRUPT;
+    }
+    struct kl_trigger *list = KL_ARENA_ARRAY(&t->arena, struct kl_trigger, n);
+    if (list == NULL) {
+        return KL_E_TOO_LARGE;
+    }
+    for (struct kl_trigger *trigger = list; trigger < list + n; trigger++) {
+        KL_TRY(kl_catalog__name_decode(r, &t->arena, &trigger->name));
+        uint64_t type = kl_read_varint(r);
+        KL_TRY(kl_catalog__name_decode(r, &t->arena, &trigger->function.ns));
+        KL_TRY(kl_catalog__name_decode(r, &t->arena, &trigger->function.name));
+        KL_TRY(decode_text(r, &t->arena, &trigger->when));
+        trigger->n_columns = kl_read_varint(r);
+        if ((type & ~events) != (KL_TRIGGER_ROW | KL_TRIGGER_BEFORE) || trigger->n_columns > t->n_cols) {
+            return KL_E_CORRUPT;
+        }
+        trigger->type = (unsigned)type;
+        trigger->column_ids = KL_ARENA_ARRAY(&t->arena, uint32_t, trigger->n_columns + 1);
+        if (trigger->column_ids == NULL) {
+            return KL_E_TOO_LARGE;
+        }
+        for (size_t k = 0; k < trigger->n_columns; k++) {
+            trigger->column_ids[k] = kl_read_le32(r);
+        }
+    }
+    t->triggers = list;
+    t->n_triggers = n;
+    return r->failed ? KL_E_CORRUPT : KL_OK;
+}
+
+/* ---- functions ---- */
+
+struct kl_functions *kl_catalog__functions_ref(struct kl_functions *list) {
+    if (list != NULL) {
+        atomic_fetch_add_explicit(&list->refs, 1, memory_order_relaxed);
+    }
+    return list;
+}
+
+void kl_catalog__functions_unref(struct kl_functions *list) {
+    if (list != NULL && atomic_fetch_sub_explicit(&list->refs, 1, memory_order_acq_rel) == 1) {
+        kl_arena_deinit(&list->arena);
+        free(list);
+    }
+}
+
+/* Decodes list->record into list->all. */
+static enum kl_rc decode_functions(struct kl_functions *list) {
+    struct kl_reader r;
+    kl_reader_init(&r, list->record);
+    list->n = kl_read_varint(&r);
+    if (list->n == 0 || list->n > KL_FUNCTIONS_MAX) {
+        return KL_E_CORRUPT;
+    }
+    list->all = KL_ARENA_ARRAY(&list->arena, struct kl_function, list->n);
+    if (list->all == NULL) {
+        return KL_E_TOO_LARGE;
+    }
+    for (struct kl_function *f = list->all; f < list->all + list->n; f++) {
+        KL_TRY(kl_catalog__name_decode(&r, &list->arena, &f->name));
+        KL_TRY(decode_text(&r, &list->arena, &f->signature));
+        KL_TRY(decode_text(&r, &list->arena, &f->result));
+        KL_TRY(decode_text(&r, &list->arena, &f->definition));
+    }
+    return r.ptr == r.end ? KL_OK : KL_E_CORRUPT;
+}
+
+enum kl_rc kl_catalog__functions_decode(struct kl_slice record, struct kl_functions **ret) {
+    struct kl_functions *list = kl_xcalloc(1, sizeof(*list));
+    atomic_init(&list->refs, 1);
+    kl_arena_init(&list->arena, KL_CATALOG_RECORD_MAX);
+    list->record = kl_arena_dup(&list->arena, record);
+    enum kl_rc rc = list->record.ptr != NULL ? decode_functions(list) : KL_E_TOO_LARGE;
+    if (rc != KL_OK) {
+        kl_catalog__functions_unref(list);
+        return rc;
+    }
+    *ret = list;
+    return KL_OK;
+}

@@ -1,0 +1,328 @@
+/* Compiles functions into the plans that call them, directly or through a trigger. See routine.h.
+ *
+ * As in PostgreSQL, an error in a body is raised only when execution reaches it, so one trigger function can serve
+ * tables with different columns. */
+#include "sql/bind/routine_compiler.h"
+#include "sql/bind/search_path.h"
+#include "sql/expr/node.h"
+
+#define CALL_DEPTH_MAX 16
+
+/* The functions that this thread is compiling, outermost first. */
+static _Thread_local const struct kl_function *callers[CALL_DEPTH_MAX];
+static _Thread_local size_t n_callers;
+
+/* ---- the clauses of CREATE FUNCTION ---- */
+
+/* Returns a type's name without modifiers, which functions ignore, or NULL if the arena is full. */
+static const char *type_text(const PgQuery__TypeName *type, struct kl_arena *arena) {
+    const char *text = "";
+    for (size_t i = 0; text != NULL && i < type->n_names; i++) {
+        const char *part = kl_pg__string(type->names[i]);
+        const char *quote = part[strspn(part, "abcdefghijklmnopqrstuvwxyz0123456789_")] != '\0' ? "\"" : "";
+        if (strcmp(part, "pg_catalog") != 0) {
+            text = kl_arena_printf(arena, "%s%s%s%s%s", text, text[0] != '\0' ? "." : "", quote, part, quote);
+        }
+    }
+    return text != NULL && type->n_array_bounds > 0 ? kl_arena_printf(arena, "%s[]", text) : text;
+}
+
+static enum kl_rc copy_text(const char *text, struct kl_arena *arena, const char **ret, struct kl_err *err) {
+    *ret = kl_arena_dup(arena, kl_pg__slice(text)).ptr;
+    return *ret != NULL ? KL_OK : kl_sql__no_memory(err);
+}
+
+/* Reads one option of CREATE FUNCTION. COST, ROWS, PARALLEL and LEAKPROOF only advise PostgreSQL's planner. */
+static enum kl_rc read_option(
+    const PgQuery__DefElem *option, struct kl_arena *arena, struct kl_function_header *h, struct kl_err *err) {
+    const char *name = option->defname;
+    if (strcmp(name, "as") == 0) {
+        KL_TRY(copy_text(kl_pg__string(option->arg->list->items[0]), arena, &h->body, err));
+    } else if (strcmp(name, "language") == 0) {
+        KL_TRY(copy_text(kl_pg__string(option->arg), arena, &h->language, err));
+    } else if (strcmp(name, "volatility") == 0) {
+        h->volatility = kl_pg__string(option->arg)[0];
+    } else if (strcmp(name, "strict") == 0) {
+        h->is_strict = option->arg->boolean->boolval;
+    } else if (strcmp(name, "security") == 0) {
+        h->is_security_definer = option->arg->boolean->boolval;
+    } else if (strcmp(name, "window") == 0 || strcmp(name, "transform") == 0) {
+        h->unsupported = "WINDOW or TRANSFORM";
+    } else if (strcmp(name, "set") == 0) {
+        const PgQuery__VariableSetStmt *set = option->arg->variable_set_stmt;
+        size_t n = 0;
+        h->search_path = "pg_catalog";
+        for (size_t i = 0; i < set->n_args; i++) {
+            const char *schema = kl_pg__text_const(set->args[i]);
+            if (schema != NULL && schema[0] != '\0' && strcmp(schema, "pg_catalog") != 0 &&
+                strcmp(schema, "pg_temp") != 0) {
+                KL_TRY(copy_text(schema, arena, &h->search_path, err));
+                n++;
+            }
+        }
+        if (strcmp(set->name, "search_path") != 0 || set->n_args == 0 || n > 1) {
+            h->unsupported = "a SET clause other than a search_path with one schema";
+        }
+    }
+    return KL_OK;
+}
+
+/* Copies the arguments, result type and options of a parsed CREATE FUNCTION into *h. */
+static enum kl_rc read_header(
+    const PgQuery__CreateFunctionStmt *s, struct kl_arena *arena, struct kl_function_header *h, struct kl_err *err) {
+    if (s->n_parameters > KL_ROUTINE_ARGUMENTS_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "a function can have at most %d arguments", KL_ROUTINE_ARGUMENTS_MAX);
+    }
+    if (s->sql_body != NULL) {
+        return kl_sql__unavailable(err, "a function body that is not a string");
+    }
+    for (size_t i = 0; i < s->n_parameters; i++) {
+        const PgQuery__FunctionParameter *p = s->parameters[i]->function_parameter;
+        if (p->mode != PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_IN &&
+            p->mode != PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_DEFAULT) {
+            h->unsupported = "an OUT, INOUT or VARIADIC argument";
+            h->result = "record";
+        } else if (p->defexpr != NULL) {
+            h->unsupported = "an argument with a default";
+        }
+        if (p->mode == PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_OUT ||
+            p->mode == PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_TABLE) {
+            continue;
+        }
+        const char *type = type_text(p->arg_type, arena);
+        h->signature =
+            type != NULL ? kl_arena_printf(arena, "%s%s%s", h->signature, h->n_arguments > 0 ? ", " : "", type) : NULL;
+        if (h->signature == NULL) {
+            return kl_sql__no_memory(err);
+        }
+        h->types[h->n_arguments] = type;
+        KL_TRY(copy_text(p->name, arena, &h->names[h->n_arguments++], err));
+    }
+    for (size_t i = 0; i < s->n_options; i++) {
+        KL_TRY(read_option(s->options[i]->def_elem, arena, h, err));
+    }
+    if (s->return_type != NULL) {
+        h->returns_set = s->return_type->setof;
+        h->result = type_text(s->return_type, arena);
+        if (h->result == NULL) {
+            return kl_sql__no_memory(err);
+        }
+    }
+    if (h->returns_set || h->is_security_definer) {
+        h->unsupported = h->returns_set ? "RETURNS SETOF or TABLE" : "SECURITY DEFINER";
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_sql_function_header(
+    const char *definition, struct kl_arena *arena, struct kl_function_header *ret, struct kl_err *err) {
+    const char *text = kl_arena_printf(arena, "CREATE FUNCTION f %s", definition);
+    PgQuery__ParseResult *tree;
+    *ret = (struct kl_function_header){.signature = "", .volatility = 'v'};
+    if (text == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    KL_TRY(kl_pg__parse(text, false, &tree, err));
+    enum kl_rc rc = read_header(tree->stmts[0]->stmt->create_function_stmt, arena, ret, err);
+    pg_query__parse_result__free_unpacked(tree, NULL);
+    return rc;
+}
+
+const struct kl_function *kl_sql__find_function(const struct kl_sql_ctx *ctx, struct kl_qualified *name) {
+    struct kl_search_path path = {0};
+    struct kl_slice first = name->ns != NULL ? kl_slice_str(name->ns) : ctx->session->ns;
+    if (name->ns == NULL) {
+        kl_sql_search_path(ctx->cat, ctx->session, &path);
+    }
+    for (size_t i = 0; i <= path.n; i++) {
+        struct kl_slice written = i == 0 ? first : kl_slice_str(path.names[i - 1]);
+        const struct kl_namespace *ns = kl_cat_namespace(ctx->cat, kl_cat_resolve_namespace(ctx->cat, written));
+        const struct kl_function *f =
+            ns != NULL ? kl_cat_function(ctx->cat, (struct kl_qualified){ns->name, name->name}) : NULL;
+        if (f != NULL) {
+            name->ns = ns->name;
+            return f;
+        }
+    }
+    return NULL;
+}
+
+/* ---- bodies ---- */
+
+enum kl_rc kl_compiler__begin(struct kl_compiler *c) {
+    c->routine = KL_ARENA_NEW(c->arena, struct kl_routine);
+    c->end = KL_ARENA_NEW(c->arena, struct kl_instruction);
+    if (c->routine == NULL || c->end == NULL) {
+        kl_sql__no_memory(c->err);
+        return KL_E_TOO_LARGE;
+    }
+    c->routine->first = c->end;
+    return KL_OK;
+}
+
+enum kl_rc kl_compiler__body(struct kl_compiler *c) {
+    const struct kl_function_header *h = c->header;
+    struct kl_variable variable;
+    struct kl_instruction *in;
+    size_t index;
+    if (h->result == NULL || h->language == NULL || h->body == NULL) {
+        return kl_fail_state(c->err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
+            "a function must have a result type, a language and a body");
+    }
+    if (h->unsupported != NULL) {
+        return kl_sql__unavailable(c->err, h->unsupported);
+    }
+    for (size_t i = 0; i < h->n_arguments; i++) {
+        KL_TRY(kl_compiler__typed(c, h->names[i], h->types[i], &variable));
+        KL_TRY(kl_compiler__declare(c, variable, &index));
+    }
+    bool is_void = strcmp(h->result, "void") == 0;
+    if (is_void || c->is_trigger) {
+        KL_TRY(kl_compiler__declare_value(c, "", kl_val_text(KL_S("")), &c->routine->result));
+    } else {
+        KL_TRY(kl_compiler__typed(c, "", h->result, &variable));
+        if (variable.column.declared.enum_type != NULL) {
+            return kl_sql__unavailable(c->err, "a function that returns an enum");
+        }
+        KL_TRY(kl_compiler__declare(c, variable, &c->routine->result));
+    }
+
+    if (strcmp(h->language, "sql") == 0 && !c->is_trigger && !is_void) {
+        KL_TRY(kl_compiler__emit(c, KL_DO_RETURN, &in));
+        return kl_compiler__sql(c, in, "", h->body);
+    }
+    if (strcmp(h->language, "plpgsql") != 0) {
+        return kl_fail(c->err, KL_E_UNSUPPORTED, "language \"%s\" is not supported for the result type %s", h->language,
+            h->result);
+    }
+    KL_TRY(kl_compiler__declare_value(c, "found", kl_val_bool(false), &c->routine->found));
+    KL_TRY(kl_compiler__plpgsql(c));
+    KL_TRY(kl_compiler__emit(c, KL_DO_RETURN, &in));
+    if (is_void) {
+        return KL_OK;
+    }
+    kl_fail_state(c->err, KL_E_EXEC, KL_STATE_FUNCTION_EXECUTED_NO_RETURN_STATEMENT,
+        "control reached end of function without RETURN");
+    return kl_compiler__defer(c, in, KL_E_EXEC);
+}
+
+enum kl_rc kl_compiler__function(
+    struct kl_compiler *c, const struct kl_function *f, struct kl_function_header *header) {
+    c->name = f->name;
+    c->header = header;
+    KL_TRY(kl_sql_function_header(f->definition, c->arena, header, c->err));
+    for (size_t i = 0; i < n_callers; i++) {
+        if (callers[i] == f) {
+            return kl_sql__unavailable(c->err, "recursion");
+        }
+    }
+    if (n_callers == CALL_DEPTH_MAX) {
+        return kl_fail(c->err, KL_E_TOO_LARGE, "function calls can be nested at most %d levels deep", CALL_DEPTH_MAX);
+    }
+    const struct kl_sql_ctx *outer = c->ctx;
+    struct kl_session session = *outer->session;
+    const struct kl_sql_ctx ctx = {.cat = outer->cat, .session = &session};
+    if (header->search_path != NULL) {
+        session.ns = kl_slice_str(header->search_path);
+        session.connection = NULL;
+    }
+    c->ctx = &ctx;
+    callers[n_callers++] = f;
+    enum kl_rc rc = kl_compiler__body(c);
+    n_callers--;
+    c->ctx = outer;
+    return rc;
+}
+
+/* ---- calls ---- */
+
+struct call {
+    struct kl_func func;
+    const struct kl_routine *routine;
+    bool is_strict;
+};
+
+/* Evaluates the arguments of a call, and runs the function. */
+static enum kl_rc eval_call(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    const struct call *call = (const struct call *)e->func;
+    struct kl_frame frame;
+    bool has_null = false;
+    KL_TRY(kl_routine_start(&frame, call->routine, ev->arena, err));
+    for (size_t i = 0; i < e->n_args; i++) {
+        struct kl_val value;
+        KL_TRY(kl_expr_eval(e->args[i], ev, &value, err));
+        KL_TRY(kl_routine_assign(&frame, i, value, err));
+        has_null |= value.null;
+    }
+    if (has_null && call->is_strict) {
+        *ret = kl_val_null(e->type.id);
+        return KL_OK;
+    }
+    KL_TRY(kl_routine_eval(&frame, ev, err));
+    *ret = frame.values[call->routine->result];
+    return KL_OK;
+}
+
+/* Returns true if an argument is converted implicitly. Integers may narrow, because HTTP literals are BIGINT. */
+static bool accepts_argument(struct kl_type from, struct kl_type to) {
+    struct kl_type common;
+    return from.id == KL_T_NULL || from.id == to.id || (kl_type_is_integer(from.id) && kl_type_is_number(to.id)) ||
+           (from.id == KL_T_DECIMAL && kl_type_is_float(to.id)) ||
+           (kl_type_common(from, to, &common) && common.id == to.id);
+}
+
+/* Errors do not use KL_E_UNSUPPORTED, which would pass the query to DuckDB. Every call is volatile, because a function
+ * can be replaced at any time, and stored conditions must not depend on it. */
+enum kl_rc kl_sql__bind_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
+    struct kl_expr **ret, struct kl_err *err) {
+    struct kl_qualified name = {.name = kl_pg__string(call->funcname[call->n_funcname - 1])};
+    name.ns = call->n_funcname == 2 ? kl_pg__string(call->funcname[0]) : NULL;
+    bool has_catalog =
+        b->ctx != NULL && b->ctx->cat != NULL && !b->eb.in_policy && b->column_type == NULL && err != NULL;
+    const struct kl_function *f = has_catalog && call->n_funcname <= 2 ? kl_sql__find_function(b->ctx, &name) : NULL;
+    *ret = NULL;
+    if (f == NULL) {
+        return KL_OK;
+    }
+    if (strcmp(name.ns, "dba") == 0 && !kl_role_is_admin(b->ctx->session->role)) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for function %s", f->name);
+    }
+    if (strcmp(f->result, "trigger") == 0) {
+        return kl_fail_state(
+            err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED, "trigger functions can only be called as triggers");
+    }
+    struct kl_function_header header;
+    struct kl_compiler c = {.ctx = b->ctx, .bind_expr = bind_expr, .arena = b->eb.arena, .err = err};
+    KL_TRY(kl_compiler__begin(&c));
+    enum kl_rc rc = kl_compiler__function(&c, f, &header);
+    if (rc == KL_E_UNSUPPORTED && n_callers == 0) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED, "function %s(): %s", f->name, err->msg);
+    }
+    KL_TRY(rc);
+
+    struct kl_expr *args[KL_ROUTINE_ARGUMENTS_MAX];
+    bool matches = call->n_args == header.n_arguments;
+    for (size_t i = 0; matches && i < call->n_args; i++) {
+        KL_TRY(bind_expr(b, call->args[i], &args[i], err));
+        kl_expr_expect(&b->eb, args[i], c.routine->variables[i].column.type);
+        matches = accepts_argument(args[i]->type, c.routine->variables[i].column.type);
+    }
+    if (!matches) {
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION,
+            "function %s(%s) does not accept these arguments", f->name, f->signature);
+    }
+
+    struct call *bound = KL_ARENA_NEW(c.arena, struct call);
+    const char *label = kl_arena_printf(c.arena, "%s.%s", name.ns, f->name);
+    if (bound == NULL || label == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    *bound = (struct call){{.name = label, .flags = KL_FUNC_VOLATILE}, c.routine, header.is_strict};
+    KL_TRY(kl_expr__node(
+        &b->eb, KL_EXPR_KIND_CALL, c.routine->variables[c.routine->result].column.type, args, call->n_args, ret, err));
+    (*ret)->func = &bound->func;
+    (*ret)->eval = eval_call;
+    (*ret)->flags |= KL_EXPR_VOLATILE | KL_EXPR_NULLABLE;
+    b->uses |= c.uses | KL_USES_RANDOM | KL_USES_ROUTINE;
+    return KL_OK;
+}

@@ -1,0 +1,47 @@
+/* Compiles DO blocks, functions and triggers for the interpreter of exec/routine.h. Results are allocated in the given
+ * arena and do not borrow from the catalog snapshot, except for a trigger's table. Any thread. */
+#ifndef KL_SQL_BIND_ROUTINE_H
+#define KL_SQL_BIND_ROUTINE_H
+
+#include "sql/exec/routine.h"
+
+#define KL_ROUTINE_ARGUMENTS_MAX 64
+
+/* The clauses of CREATE FUNCTION. */
+struct kl_function_header {
+    const char *language, *body, *signature, *result;
+    const char *search_path; /* the namespace of SET search_path, or NULL */
+    const char *unsupported; /* a clause that prevents calls of the function, or NULL */
+    const char *names[KL_ROUTINE_ARGUMENTS_MAX], *types[KL_ROUTINE_ARGUMENTS_MAX]; /* input arguments */
+    size_t n_arguments;
+    char volatility; /* as in pg_proc.provolatile */
+    bool is_strict, is_security_definer, returns_set;
+};
+/* Parses the text of CREATE FUNCTION that follows the name. Clauses that are absent are NULL. */
+enum kl_rc kl_sql_function_header(
+    const char *definition, struct kl_arena *arena, struct kl_function_header *ret, struct kl_err *err);
+/* Finds a function, and sets name->ns to its namespace. If name->ns is NULL, uses the session's search path. */
+const struct kl_function *kl_sql__find_function(const struct kl_sql_ctx *ctx, struct kl_qualified *name);
+/* Checks the body of a new function. *ret_notice describes a construct that is not supported, or is NULL. */
+enum kl_rc kl_sql__check_function(const struct kl_sql_ctx *ctx, const struct kl_function_header *header,
+    struct kl_arena *arena, const char **ret_notice, struct kl_err *err);
+/* Checks the WHEN condition of a new trigger. */
+enum kl_rc kl_sql__check_trigger(const struct kl_sql_ctx *ctx, const struct kl_table *t,
+    const struct kl_trigger *trigger, struct kl_arena *arena, struct kl_err *err);
+/* Compiles the body of a DO statement. */
+enum kl_rc kl_sql__compile_do(const struct kl_sql_ctx *ctx, const char *body, struct kl_arena *arena,
+    const struct kl_routine **ret, struct kl_err *err);
+
+struct kl_trigger_event {
+    const struct kl_table *table;
+    enum kl_trigger_type type; /* INSERT, UPDATE or DELETE */
+    const uint16_t *columns;   /* the columns that an UPDATE assigns */
+    size_t n_columns;
+};
+/* Compiles the BEFORE triggers that an event fires. *ret is NULL if there are none. */
+enum kl_rc kl_sql_bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_trigger_event *event,
+    struct kl_arena *arena, const struct kl_bound_trigger **ret, struct kl_err *err);
+/* Adds the triggers of its table to the finished plan of an INSERT, UPDATE or DELETE. */
+enum kl_rc kl_sql__bind_write_triggers(const struct kl_sql_ctx *ctx, struct kl_plan *plan, struct kl_err *err);
+
+#endif

@@ -1,0 +1,74 @@
+/* The state of the routine compiler, which the routine*.c files share. */
+#ifndef KL_SQL_BIND_ROUTINE_COMPILER_H
+#define KL_SQL_BIND_ROUTINE_COMPILER_H
+
+#include "base/json.h"
+#include "sql/bind/binder.h"
+#include "sql/bind/routine.h"
+
+/* The variables that are in scope, innermost first. */
+struct kl_visible_variable {
+    const struct kl_visible_variable *next;
+    size_t variable;
+};
+
+struct kl_compiler {
+    const struct kl_sql_ctx *ctx;
+    struct kl_arena *arena;
+    struct kl_err *err;
+    kl_sql__bind_fn *bind_expr;              /* the expression binder, which in turn calls this compiler */
+    const char *name;                        /* name of the function, or NULL */
+    const struct kl_function_header *header; /* NULL for a WHEN condition */
+    const struct kl_table *table;            /* table of a trigger; NULL while its function is only checked */
+    enum kl_trigger_type event;
+    bool is_trigger;
+    bool runs_statements; /* true if the driver binds and runs the SQL, so that it may access tables */
+    struct kl_routine *routine;
+    size_t capacity;            /* capacity of routine->variables */
+    struct kl_instruction *end; /* the empty instruction that kl_compiler__emit fills next, for use as a jump target */
+    const struct kl_visible_variable *visible;
+    const struct kl_instruction *handler,
+        *caught;                      /* KL_DO_CATCH of the enclosing block, and of the enclosing handler */
+    struct kl_slice datums;           /* JSON array of all PL/pgSQL variables */
+    struct kl_json_walk declarations; /* the datums that no block has declared yet */
+    unsigned depth;
+    uint8_t uses; /* enum kl_plan_uses flags of the bound expressions */
+    bool has_notices;
+};
+
+/* ---- routine.c ---- */
+/* Allocates an empty c->routine. */
+enum kl_rc kl_compiler__begin(struct kl_compiler *c);
+/* Declares the arguments and the result, and compiles the body of c->header. */
+enum kl_rc kl_compiler__body(struct kl_compiler *c);
+/* Compiles a stored function with its own search path, if it has one. Fills *header, which c->header then borrows. */
+enum kl_rc kl_compiler__function(struct kl_compiler *c, const struct kl_function *f, struct kl_function_header *header);
+
+/* ---- routine_sql.c ---- */
+/* Appends an instruction. */
+enum kl_rc kl_compiler__emit(struct kl_compiler *c, enum kl_instruction_op op, struct kl_instruction **ret);
+/* Stores c->err in the instruction, to be raised when it is reached. Returns rc if the error cannot be deferred. */
+enum kl_rc kl_compiler__defer(struct kl_compiler *c, struct kl_instruction *in, enum kl_rc rc);
+/* Adds a variable and brings it into scope. */
+enum kl_rc kl_compiler__declare(struct kl_compiler *c, struct kl_variable variable, size_t *ret);
+/* Adds a variable whose type and initial value are those of `value`. */
+enum kl_rc kl_compiler__declare_value(struct kl_compiler *c, const char *name, struct kl_val value, size_t *ret);
+/* Describes a nullable variable of the type that the SQL text names. */
+enum kl_rc kl_compiler__typed(struct kl_compiler *c, const char *name, const char *type, struct kl_variable *ret);
+/* Finds a variable or a field of NEW or OLD. `qualifier` may be NULL. Sets *ret to SIZE_MAX if there is none. */
+enum kl_rc kl_compiler__lookup(struct kl_compiler *c, const char *qualifier, const char *name, size_t *ret);
+/* Sets the SQL of an instruction to `prefix` and `text`, with parameters in place of variables. */
+enum kl_rc kl_compiler__sql(struct kl_compiler *c, struct kl_instruction *in, const char *prefix, const char *text);
+
+/* Compiles the PL/pgSQL body of c->header. Defined in routine_plpgsql.c. */
+enum kl_rc kl_compiler__plpgsql(struct kl_compiler *c);
+/* Binds a call of a user-defined function. Sets *ret to NULL if the call names none. Defined in routine.c. */
+enum kl_rc kl_sql__bind_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
+    struct kl_expr **ret, struct kl_err *err);
+/* Calls `visit` for each message of one type in a parse tree. Defined in pg_parse.c. */
+void kl_pg__each(PgQuery__ParseResult *tree, const ProtobufCMessageDescriptor *kind,
+    void (*visit)(void *ctx, ProtobufCMessage *m), void *ctx);
+/* Returns true for a SELECT that has only a select list. Defined in pg_parse.c. */
+bool kl_pg__is_bare_select(const PgQuery__Node *n);
+
+#endif

@@ -1,0 +1,375 @@
+/* Compiles the variables of a routine and the SQL inside it. See routine_compiler.h.
+ *
+ * PostgreSQL's parser locates the column references of a statement. Those that name a variable are replaced with
+ * parameters in the text, so the binder and both executors need no knowledge of variables. */
+#include "sql/bind/bind_enum.h"
+#include "sql/bind/routine_compiler.h"
+
+#define VARIABLES_MAX 4096
+
+enum kl_rc kl_compiler__emit(struct kl_compiler *c, enum kl_instruction_op op, struct kl_instruction **ret) {
+    struct kl_instruction *next = KL_ARENA_NEW(c->arena, struct kl_instruction);
+    *ret = c->end;
+    if (next == NULL) {
+        return kl_sql__no_memory(c->err);
+    }
+    **ret = (struct kl_instruction){.op = op, .next = next, .handler = c->handler};
+    c->end = next;
+    return kl_sql__work(KL_SQL_NODE_STEPS, c->err);
+}
+
+enum kl_rc kl_compiler__defer(struct kl_compiler *c, struct kl_instruction *in, enum kl_rc rc) {
+    if (rc == KL_OK || rc == KL_E_TOO_LARGE || c->runs_statements) {
+        return rc;
+    }
+    KL_TRY(kl_sql__work(0, c->err));
+    struct kl_err *copy = KL_ARENA_NEW(c->arena, struct kl_err);
+    if (copy == NULL) {
+        return kl_sql__no_memory(c->err);
+    }
+    *copy = *c->err;
+    copy->rc = rc;
+    copy->position = 0;
+    if (c->name != NULL) {
+        kl_err_prefix(copy, "function %s()", c->name);
+    }
+    in->error = copy;
+    kl_err_clear(c->err);
+    return KL_OK;
+}
+
+/* ---- variables ---- */
+
+enum kl_rc kl_compiler__declare(struct kl_compiler *c, struct kl_variable variable, size_t *ret) {
+    struct kl_routine *routine = c->routine;
+    *ret = routine->n_variables;
+    if (routine->n_variables == VARIABLES_MAX) {
+        return kl_fail(c->err, KL_E_TOO_LARGE, "a function or DO block can have at most %d variables", VARIABLES_MAX);
+    }
+    if (routine->n_variables == c->capacity) {
+        c->capacity = c->capacity * 2 + 8;
+        struct kl_variable *grown = KL_ARENA_ARRAY(c->arena, struct kl_variable, c->capacity);
+        if (grown == NULL) {
+            return kl_sql__no_memory(c->err);
+        }
+        for (size_t i = 0; i < routine->n_variables; i++) {
+            grown[i] = routine->variables[i];
+        }
+        routine->variables = grown;
+    }
+    routine->variables[routine->n_variables++] = variable;
+    if (variable.source != KL_VARIABLE_LOCAL) {
+        return KL_OK;
+    }
+    struct kl_visible_variable *visible = KL_ARENA_NEW(c->arena, struct kl_visible_variable);
+    if (visible == NULL) {
+        return kl_sql__no_memory(c->err);
+    }
+    *visible = (struct kl_visible_variable){c->visible, *ret};
+    c->visible = visible;
+    return KL_OK;
+}
+
+enum kl_rc kl_compiler__declare_value(struct kl_compiler *c, const char *name, struct kl_val value, size_t *ret) {
+    const struct kl_variable variable = {
+        .column = {.name = name, .type.id = value.type, .nullable = true}, .initial = value};
+    return kl_compiler__declare(c, variable, ret);
+}
+
+/* Sets the type of a variable, including its length limit or enum labels. */
+static enum kl_rc resolve_type(struct kl_compiler *c, const PgQuery__TypeName *type, struct kl_variable *ret) {
+    struct kl_binder b = {.ctx = c->ctx, .eb.arena = c->arena};
+    const struct kl_enum_scope enums = kl_sql__enum_scope(&b);
+    const struct kl_enum *labels = kl_sql__enum_of_type(&enums, type);
+    struct kl_column *column = &ret->column;
+    if (kl_sql__bind_type(&b, type, &column->type, c->err) != KL_OK || kl_pg_is_reg(column->type)) {
+        return kl_fail(c->err, KL_E_UNSUPPORTED, "type %s is not supported in functions and DO blocks", ret->cast);
+    }
+    uint8_t id = column->type.id;
+    ret->initial = kl_val_null(id);
+    if (labels != NULL) {
+        column->declared.enum_type = kl_enum_dup(labels, c->arena);
+        return column->declared.enum_type != NULL ? KL_OK : kl_sql__no_memory(c->err);
+    }
+    if (id == KL_T_DECIMAL && type->n_typmods == 0) {
+        column->type = KL_TYPE(DECIMAL); /* each value keeps its own scale */
+    } else if ((id == KL_T_TEXT || kl_type_is_temporal(id)) && type->n_typmods == 1 &&
+               kl_pg__is_integer(type->typmods[0])) {
+        column->type.dim = 0;
+        column->declared.name = id == KL_T_TEXT ? KL_DECLARED_VARCHAR : KL_DECLARED_PLAIN;
+        column->declared.has_modifier = true;
+        column->declared.modifier = (uint32_t)type->typmods[0]->a_const->ival->ival;
+        if (id != KL_T_TEXT) {
+            column->declared.modifier = KL_MIN(column->declared.modifier, 6u);
+        }
+    }
+    ret->cast = NULL; /* the parameter already has this type */
+    return KL_OK;
+}
+
+enum kl_rc kl_compiler__typed(struct kl_compiler *c, const char *name, const char *type, struct kl_variable *ret) {
+    const char *text = kl_arena_printf(c->arena, "SELECT CAST(NULL AS %s\n)", type);
+    PgQuery__ParseResult *tree;
+    *ret = (struct kl_variable){.column = {.name = name, .nullable = true}, .cast = type};
+    if (text == NULL) {
+        return kl_sql__no_memory(c->err);
+    }
+    KL_TRY(kl_pg__parse(text, false, &tree, c->err));
+    const PgQuery__Node *select = tree->stmts[0]->stmt;
+    const PgQuery__Node *n =
+        kl_pg__is_bare_select(select) ? select->select_stmt->target_list[0]->res_target->val : NULL;
+    enum kl_rc rc;
+    if (n != NULL && n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST) {
+        rc = resolve_type(c, n->type_cast->type_name, ret);
+    } else {
+        rc = kl_fail(c->err, KL_E_INVALID_SQL, "invalid type name \"%s\"", type);
+    }
+    pg_query__parse_result__free_unpacked(tree, NULL);
+    return rc;
+}
+
+static bool is_record(const struct kl_compiler *c, const char *name) {
+    return c->is_trigger && name != NULL && (strcmp(name, "new") == 0 || strcmp(name, "old") == 0);
+}
+
+/* Finds the variable for a field of NEW or OLD, and adds it on first use. */
+static enum kl_rc lookup_field(struct kl_compiler *c, const char *record, const char *name, size_t *ret) {
+    enum kl_variable_source source = strcmp(record, "new") == 0 ? KL_VARIABLE_NEW : KL_VARIABLE_OLD;
+    int position = c->table != NULL ? kl_table_col(c->table, kl_slice_str(name)) : -1;
+    if (position < 0) {
+        return kl_fail_state(
+            c->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_COLUMN, "record \"%s\" has no field \"%s\"", record, name);
+    }
+    for (*ret = 0; *ret < c->routine->n_variables; ++*ret) {
+        if (c->routine->variables[*ret].source == source && c->routine->variables[*ret].position == (size_t)position) {
+            return KL_OK;
+        }
+    }
+    struct kl_variable field = {.column = c->table->cols[position], .source = source, .position = (size_t)position};
+    const struct kl_enum *labels = field.column.declared.enum_type;
+    field.column.nullable = true;
+    field.initial = kl_val_null(field.column.type.id);
+    if (labels != NULL) {
+        field.cast = kl_arena_printf(c->arena, "\"%s\".\"%s\"", labels->ns, labels->name);
+        if (field.cast == NULL) {
+            return kl_sql__no_memory(c->err);
+        }
+    }
+    return kl_compiler__declare(c, field, ret);
+}
+
+enum kl_rc kl_compiler__lookup(struct kl_compiler *c, const char *qualifier, const char *name, size_t *ret) {
+    *ret = SIZE_MAX;
+    KL_TRY(kl_sql__work(10 * c->routine->n_variables, c->err));
+    if (is_record(c, qualifier)) {
+        return lookup_field(c, qualifier, name, ret);
+    }
+    bool is_argument = qualifier != NULL && c->name != NULL && strcmp(qualifier, c->name) == 0;
+    for (const struct kl_visible_variable *v = c->visible; v != NULL && *ret == SIZE_MAX; v = v->next) {
+        if ((qualifier == NULL || (is_argument && v->variable < c->header->n_arguments)) &&
+            strcmp(c->routine->variables[v->variable].column.name, name) == 0) {
+            *ret = v->variable;
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- SQL ---- */
+
+static void put_parameter(const struct kl_compiler *c, size_t variable, struct kl_buf *out) {
+    const char *cast = c->routine->variables[variable].cast;
+    if (cast != NULL) {
+        kl_buf_printf(out, " CAST($%zu AS %s\n)", variable + 1, cast);
+    } else {
+        kl_buf_printf(out, " ($%zu)", variable + 1);
+    }
+}
+
+static bool is_whole_row(const struct kl_compiler *c, const PgQuery__ColumnRef *ref) {
+    return is_record(c, kl_pg__string(ref->fields[0])) && (ref->n_fields == 1 || kl_pg__string(ref->fields[1]) == NULL);
+}
+
+/* Counts the references to all of NEW or OLD that are not operands of IS [NOT] DISTINCT FROM. Elsewhere, the row
+ * constructor that replaces them would treat NULL fields differently from a record. */
+struct whole_rows {
+    const struct kl_compiler *compiler;
+    int n;
+};
+
+static void add_whole_row(void *ctx, ProtobufCMessage *m) {
+    struct whole_rows *rows = ctx;
+    rows->n += is_whole_row(rows->compiler, (const PgQuery__ColumnRef *)m);
+}
+
+static void subtract_compared_rows(void *ctx, ProtobufCMessage *m) {
+    struct whole_rows *rows = ctx;
+    const PgQuery__AExpr *e = (const PgQuery__AExpr *)m;
+    if ((e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_DISTINCT ||
+            e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_NOT_DISTINCT) &&
+        e->lexpr->node_case == PG_QUERY__NODE__NODE_COLUMN_REF &&
+        e->rexpr->node_case == PG_QUERY__NODE__NODE_COLUMN_REF) {
+        rows->n -=
+            is_whole_row(rows->compiler, e->lexpr->column_ref) + is_whole_row(rows->compiler, e->rexpr->column_ref);
+    }
+}
+
+/* Appends the replacement of a column reference, or nothing if it does not name a variable. */
+static enum kl_rc put_reference(struct kl_compiler *c, const PgQuery__ColumnRef *ref, struct kl_buf *out) {
+    const char *first = kl_pg__string(ref->fields[0]), *last = kl_pg__string(ref->fields[ref->n_fields - 1]);
+    size_t variable = SIZE_MAX;
+    if (c->table != NULL && is_whole_row(c, ref)) {
+        for (size_t i = 0; i < c->table->n_cols; i++) {
+            KL_TRY(kl_compiler__lookup(c, first, c->table->cols[i].name, &variable));
+            kl_buf_puts(out, i == 0 ? " ROW(" : ",");
+            put_parameter(c, variable, out);
+        }
+        kl_buf_putc(out, ')');
+        return KL_OK;
+    }
+    if (last != NULL) {
+        KL_TRY(kl_compiler__lookup(c, ref->n_fields == 2 ? first : NULL, last, &variable));
+    }
+    if (variable != SIZE_MAX) {
+        put_parameter(c, variable, out);
+    }
+    return KL_OK;
+}
+
+static void note_reference(void *ctx, ProtobufCMessage *m) {
+    const PgQuery__ColumnRef **by_offset = ctx, *ref = (const PgQuery__ColumnRef *)m;
+    if (ref->location >= 0 && ref->n_fields <= 2) {
+        by_offset[ref->location] = ref;
+    }
+}
+
+/* Writes in->sql to `out` with parameters in place of variables, and records the replacements in in->uses. */
+static enum kl_rc replace_variables(
+    struct kl_compiler *c, struct kl_instruction *in, PgQuery__ParseResult *tree, struct kl_buf *out) {
+    struct kl_slice text = kl_slice_str(in->sql);
+    kl_autofree const PgQuery__ColumnRef **by_offset = kl_xcalloc(text.len + 1, sizeof(*by_offset));
+    const char *copied = text.ptr;
+    struct kl_lexer lexer;
+    struct kl_tok token;
+    kl_pg__each(tree, &pg_query__column_ref__descriptor, note_reference, by_offset);
+    kl_sql__scan_init(&lexer, text);
+    for (kl_sql__scan(&lexer, &token); token.kind != KL_TOK_END; kl_sql__scan(&lexer, &token)) {
+        const PgQuery__ColumnRef *ref = by_offset[token.text.ptr - text.ptr];
+        if (ref == NULL) {
+            continue;
+        }
+        kl_buf_slice(out, kl_slice(copied, (size_t)(token.text.ptr - copied)));
+        copied = token.text.ptr;
+        size_t from = out->len;
+        KL_TRY(put_reference(c, ref, out));
+        if (out->len == from) {
+            continue;
+        }
+        for (size_t i = 1; i < 2 * ref->n_fields - 1; i++) {
+            kl_sql__scan(&lexer, &token);
+        }
+        struct kl_variable_use *use = KL_ARENA_NEW(c->arena, struct kl_variable_use);
+        if (use == NULL) {
+            return kl_sql__no_memory(c->err);
+        }
+        *use = (struct kl_variable_use){
+            in->uses, from, out->len, kl_slice(copied, (size_t)(token.text.ptr - copied) + token.text.len)};
+        in->uses = use;
+        copied += use->name.len;
+    }
+    kl_buf_puts(out, copied);
+    in->sql = out->failed ? NULL : kl_arena_dup(c->arena, kl_buf_view(out)).ptr;
+    return in->sql != NULL ? KL_OK : kl_sql__no_memory(c->err);
+}
+
+static void note_subquery(void *ctx, ProtobufCMessage *m) { *(bool *)ctx = m != NULL; }
+
+/* Checks that the routine may contain the statement, and replaces its variables if it accepts parameters. */
+static enum kl_rc prepare_statement(struct kl_compiler *c, struct kl_instruction *in, PgQuery__ParseResult *tree) {
+    if (tree->n_stmts != 1) {
+        return kl_sql__unavailable(c->err, "an SQL function that does not have exactly one statement");
+    }
+    const PgQuery__Node *n = tree->stmts[0]->stmt;
+    bool uses_tables = !kl_pg__is_bare_select(n);
+    kl_pg__each(tree, &pg_query__sub_link__descriptor, note_subquery, &uses_tables);
+    if (uses_tables && !c->runs_statements) {
+        return kl_sql__unavailable(c->err, "a subquery or a statement that accesses tables in a function or trigger");
+    }
+    switch (n->node_case) {
+    case PG_QUERY__NODE__NODE_TRANSACTION_STMT:
+        return kl_sql__unavailable(c->err, "transaction control in PL/pgSQL");
+    case PG_QUERY__NODE__NODE_VARIABLE_SET_STMT:
+        return kl_sql__unavailable(c->err, "SET in PL/pgSQL");
+    case PG_QUERY__NODE__NODE_COPY_STMT:
+        return kl_sql__unavailable(c->err, "COPY in PL/pgSQL");
+    case PG_QUERY__NODE__NODE_DO_STMT:
+    case PG_QUERY__NODE__NODE_EXECUTE_STMT:
+        return kl_sql__unavailable(c->err, "DO or EXECUTE in PL/pgSQL");
+    case PG_QUERY__NODE__NODE_INSERT_STMT:
+    case PG_QUERY__NODE__NODE_UPDATE_STMT:
+    case PG_QUERY__NODE__NODE_DELETE_STMT:
+        in->rejects_many_rows = in->n_targets > 0;
+        break;
+    case PG_QUERY__NODE__NODE_SELECT_STMT:
+        break;
+    default:
+        return KL_OK;
+    }
+    in->sets_found = true;
+    size_t highest = kl_sql_count_params(kl_slice_str(in->sql));
+    if (highest > (c->header != NULL ? c->header->n_arguments : 0)) {
+        return kl_fail_state(c->err, KL_E_EXEC, KL_STATE_UNDEFINED_PARAMETER, "there is no parameter $%zu", highest);
+    }
+    struct whole_rows rows = {c, 0};
+    kl_pg__each(tree, &pg_query__column_ref__descriptor, add_whole_row, &rows);
+    kl_pg__each(tree, &pg_query__a__expr__descriptor, subtract_compared_rows, &rows);
+    if (rows.n > 0) {
+        return kl_sql__unavailable(c->err, "NEW or OLD as a whole, except with IS DISTINCT FROM,");
+    }
+    struct kl_buf out = {0};
+    enum kl_rc rc = replace_variables(c, in, tree, &out);
+    kl_buf_deinit(&out);
+    if (!uses_tables) {
+        in->uses = NULL;
+    }
+    return rc;
+}
+
+/* Binds the select list of an instruction, with the routine's variables as parameters. */
+static enum kl_rc bind_outputs(struct kl_compiler *c, struct kl_instruction *in, const PgQuery__SelectStmt *select) {
+    size_t n = c->routine->n_variables;
+    kl_autofree struct kl_type *types = kl_xcalloc(n + 1, sizeof(*types));
+    for (size_t i = 0; i < n; i++) {
+        types[i] = c->routine->variables[i].column.type;
+    }
+    struct kl_binder b = {.ctx = c->ctx, .eb.arena = c->arena, .types = types, .n_types = (unsigned)n, .narrow = true};
+    in->n_exprs = select->n_target_list;
+    in->exprs = KL_ARENA_ARRAY(c->arena, struct kl_expr *, in->n_exprs + 1);
+    if (in->exprs == NULL) {
+        return kl_sql__no_memory(c->err);
+    }
+    for (size_t i = 0; i < in->n_exprs; i++) {
+        KL_TRY(c->bind_expr(&b, select->target_list[i]->res_target->val, &in->exprs[i], c->err));
+    }
+    if (b.uses & KL_USES_SEQUENCE) {
+        return kl_sql__unavailable(c->err, "pg_notify() or advancing a sequence in a function or trigger");
+    }
+    c->uses |= b.uses;
+    return KL_OK;
+}
+
+enum kl_rc kl_compiler__sql(struct kl_compiler *c, struct kl_instruction *in, const char *prefix, const char *text) {
+    PgQuery__ParseResult *tree;
+    in->sql = text != NULL ? kl_arena_printf(c->arena, "%s%s", prefix, text) : NULL;
+    if (in->sql == NULL) {
+        return kl_sql__no_memory(c->err);
+    }
+    KL_TRY(kl_pg__parse(in->sql, false, &tree, c->err));
+    enum kl_rc rc = prepare_statement(c, in, tree);
+    pg_query__parse_result__free_unpacked(tree, NULL);
+    if (rc == KL_OK && !c->runs_statements) {
+        KL_TRY(kl_pg__parse(in->sql, false, &tree, c->err));
+        rc = bind_outputs(c, in, tree->stmts[0]->stmt->select_stmt);
+        pg_query__parse_result__free_unpacked(tree, NULL);
+    }
+    return kl_compiler__defer(c, in, rc);
+}

@@ -1,0 +1,156 @@
+/* Compiles the routines that a statement defines or fires: DO blocks, new functions, and triggers. See routine.h. */
+#include "sql/bind/routine_compiler.h"
+
+enum kl_rc kl_sql__compile_do(const struct kl_sql_ctx *ctx, const char *body, struct kl_arena *arena,
+    const struct kl_routine **ret, struct kl_err *err) {
+    const struct kl_function_header header = {.language = "plpgsql", .result = "void", .body = body};
+    struct kl_compiler c = {.ctx = ctx,
+        .bind_expr = kl_sql__bind_expr,
+        .arena = arena,
+        .err = err,
+        .header = &header,
+        .runs_statements = true};
+    KL_TRY(kl_compiler__begin(&c));
+    *ret = c.routine;
+    return kl_compiler__body(&c);
+}
+
+enum kl_rc kl_sql__check_function(const struct kl_sql_ctx *ctx, const struct kl_function_header *header,
+    struct kl_arena *arena, const char **ret_notice, struct kl_err *err) {
+    struct kl_compiler c = {.ctx = ctx, .bind_expr = kl_sql__bind_expr, .arena = arena, .err = err, .header = header};
+    c.is_trigger = header->result != NULL && strcmp(header->result, "trigger") == 0;
+    KL_TRY(kl_compiler__begin(&c));
+    enum kl_rc rc = kl_compiler__body(&c);
+    if (rc != KL_OK && rc != KL_E_UNSUPPORTED) {
+        return rc;
+    }
+    const struct kl_err *problem = rc != KL_OK ? err : NULL;
+    for (const struct kl_instruction *in = c.routine->first; problem == NULL && in != NULL; in = in->next) {
+        problem = in->error != NULL && in->error->rc == KL_E_UNSUPPORTED ? in->error : NULL;
+    }
+    *ret_notice = c.has_notices ? "the notices that a function raises are not sent to clients" : NULL;
+    if (problem != NULL) {
+        *ret_notice = kl_arena_printf(arena, "calls of the function will fail: %s", problem->msg);
+    }
+    kl_err_clear(err);
+    return KL_OK;
+}
+
+/* ---- triggers ---- */
+
+static enum kl_rc compile_when(struct kl_compiler *c, const struct kl_trigger *trigger) {
+    struct kl_instruction *in;
+    KL_TRY(kl_compiler__begin(c));
+    KL_TRY(kl_compiler__declare_value(c, "", kl_val_bool(false), &c->routine->result));
+    KL_TRY(kl_compiler__emit(c, KL_DO_RETURN, &in));
+    return kl_compiler__sql(c, in, "SELECT ", kl_arena_printf(c->arena, "(%s\n) IS TRUE", trigger->when));
+}
+
+enum kl_rc kl_sql__check_trigger(const struct kl_sql_ctx *ctx, const struct kl_table *t,
+    const struct kl_trigger *trigger, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_compiler c = {
+        .ctx = ctx, .bind_expr = kl_sql__bind_expr, .arena = arena, .err = err, .table = t, .is_trigger = true};
+    KL_TRY(compile_when(&c, trigger));
+    if (c.routine->first->error != NULL) {
+        *err = *c.routine->first->error;
+        return err->rc;
+    }
+    if (c.uses & KL_USES_ROUTINE) {
+        return kl_sql__unavailable(err, "a user-defined function in a WHEN condition");
+    }
+    for (size_t i = 0; i < c.routine->n_variables; i++) {
+        enum kl_variable_source source = c.routine->variables[i].source;
+        if ((source == KL_VARIABLE_OLD && trigger->type & KL_TRIGGER_INSERT) ||
+            (source == KL_VARIABLE_NEW && trigger->type & KL_TRIGGER_DELETE)) {
+            return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_OBJECT_DEFINITION,
+                "a WHEN condition cannot reference OLD in an INSERT trigger, or NEW in a DELETE trigger");
+        }
+    }
+    return KL_OK;
+}
+
+/* Compiles a trigger's function for c->event. If that fails, the routine raises the error when the trigger fires. */
+static enum kl_rc compile_trigger(struct kl_compiler *c, const struct kl_trigger *trigger) {
+    static const char *const operations[] = {
+        [KL_TRIGGER_INSERT] = "INSERT", [KL_TRIGGER_DELETE] = "DELETE", [KL_TRIGGER_UPDATE] = "UPDATE"};
+    const char *const variables[][2] = {{"tg_op", operations[c->event]}, {"tg_name", trigger->name},
+        {"tg_when", "BEFORE"}, {"tg_level", "ROW"}, {"tg_table_name", c->table->name},
+        {"tg_table_schema", kl_cat_schema_name(c->ctx->cat, c->table->ns)}};
+    KL_TRY(kl_compiler__begin(c));
+    struct kl_instruction *first = c->end;
+    for (size_t i = 0, index; i < KL_LEN(variables); i++) {
+        KL_TRY(kl_compiler__declare_value(c, variables[i][0], kl_val_text(kl_slice_str(variables[i][1])), &index));
+    }
+    const struct kl_function *f = kl_cat_function(c->ctx->cat, trigger->function);
+    struct kl_function_header header;
+    enum kl_rc rc;
+    if (f != NULL && strcmp(f->result, "trigger") == 0) {
+        rc = kl_compiler__function(c, f, &header);
+        c->header = NULL;
+    } else {
+        rc = kl_fail_state(c->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_FUNCTION,
+            "function %s.%s() of trigger \"%s\" does not exist", trigger->function.ns, trigger->function.name,
+            trigger->name);
+    }
+    return kl_compiler__defer(c, first, rc);
+}
+
+enum kl_rc kl_sql_bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_trigger_event *event,
+    struct kl_arena *arena, const struct kl_bound_trigger **ret, struct kl_err *err) {
+    const struct kl_table *t = event->table;
+    *ret = NULL;
+    for (size_t i = t->n_triggers; i-- > 0;) {
+        const struct kl_trigger *trigger = &t->triggers[i];
+        bool has_column = event->type != KL_TRIGGER_UPDATE || trigger->n_columns == 0;
+        for (size_t k = 0; !has_column && k < event->n_columns; k++) {
+            has_column = kl_trigger_lists_column(trigger, t->cols[event->columns[k]].id);
+        }
+        if (!(trigger->type & event->type) || !has_column) {
+            continue;
+        }
+        struct kl_compiler body = {.ctx = ctx,
+            .bind_expr = kl_sql__bind_expr,
+            .arena = arena,
+            .err = err,
+            .table = t,
+            .event = event->type,
+            .is_trigger = true};
+        struct kl_compiler when = body;
+        struct kl_bound_trigger *bound = KL_ARENA_NEW(arena, struct kl_bound_trigger);
+        if (bound == NULL) {
+            return kl_sql__no_memory(err);
+        }
+        if (trigger->when[0] != '\0') {
+            KL_TRY(compile_when(&when, trigger));
+        }
+        KL_TRY(compile_trigger(&body, trigger));
+        *bound = (struct kl_bound_trigger){*ret, when.routine, body.routine};
+        *ret = bound;
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__bind_write_triggers(const struct kl_sql_ctx *ctx, struct kl_plan *plan, struct kl_err *err) {
+    struct kl_plan_write *write = plan->write;
+    struct kl_trigger_event event = {.table = plan->table};
+    write->fires_triggers = !ctx->skips_triggers && !plan->truncate;
+    if (!write->fires_triggers) {
+        return KL_OK;
+    }
+    if (plan->kind == KL_PLAN_DELETE) {
+        event.type = KL_TRIGGER_DELETE;
+        return kl_sql_bind_triggers(ctx, &event, &plan->arena, &write->before_delete, err);
+    }
+    if (plan->kind == KL_PLAN_INSERT) {
+        const struct kl_plan_conflict *conflict = plan->insert->conflict;
+        event.type = KL_TRIGGER_INSERT;
+        KL_TRY(kl_sql_bind_triggers(ctx, &event, &plan->arena, &write->before_insert, err));
+        if (conflict == NULL || !conflict->update) {
+            return KL_OK;
+        }
+        event = (struct kl_trigger_event){plan->table, KL_TRIGGER_UPDATE, conflict->set_cols, conflict->n_set};
+    } else {
+        event = (struct kl_trigger_event){plan->table, KL_TRIGGER_UPDATE, plan->dml->set_cols, plan->dml->n_set};
+    }
+    return kl_sql_bind_triggers(ctx, &event, &plan->arena, &write->before_update, err);
+}

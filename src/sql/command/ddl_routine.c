@@ -1,0 +1,285 @@
+/* Parses DO, and the statements that create, alter and drop functions and triggers. Only administrators may define
+ * these objects, because their code runs inside the statements of other users. */
+#include "sql/bind/routine.h"
+#include "sql/command/parse.h"
+#include "catalog/sequence.h"
+
+#define NAME_BYTES 63
+#define WHEN_BYTES 65536
+
+enum kl_rc kl_sql__parse_do(struct kl_parser *p) {
+    struct kl_slice language = KL_S("plpgsql"), body;
+    kl_sql__start_plan(p, KL_PLAN_DO);
+    bool has_language = kl_sql__take(p, "language");
+    if (has_language) {
+        KL_TRY(kl_sql__take_text(p, &language));
+    }
+    if (p->tok.kind != KL_TOK_STRING) {
+        return kl_sql__syntax_error(p);
+    }
+    KL_TRY(kl_sql__take_string(p, &body));
+    if (!has_language && kl_sql__take(p, "language")) {
+        KL_TRY(kl_sql__take_text(p, &language));
+    }
+    KL_TRY(kl_sql__need_end(p));
+    if (!kl_slice_ieq_str(language, "plpgsql")) {
+        return kl_sql__unavailable(p->err, "DO in a language other than plpgsql");
+    }
+    KL_TRY(kl_sql__plan_dup(p->plan, body, &body, p->err));
+    return kl_sql__compile_do(p->ctx, body.ptr, p->arena, &p->plan->block, p->err);
+}
+
+static enum kl_rc begin_definition(struct kl_parser *p, enum kl_plan_kind kind) {
+    kl_sql__start_plan(p, kind);
+    if (!kl_role_is_admin(p->ctx->session->role)) {
+        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "%s requires the dba or system role", kl_plan_kind_name(kind));
+    }
+    p->plan->routine = KL_ARENA_NEW(p->arena, struct kl_plan_routine);
+    return p->plan->routine != NULL ? KL_OK : kl_sql__no_memory(p->err);
+}
+
+static enum kl_rc store_text(struct kl_parser *p, struct kl_slice text, const char **ret) {
+    *ret = kl_arena_dup(p->arena, text).ptr;
+    return *ret != NULL ? KL_OK : kl_sql__no_memory(p->err);
+}
+
+/* Consumes a name, and truncates it as PostgreSQL's parser does. */
+static enum kl_rc take_name(struct kl_parser *p, const char **ret) {
+    struct kl_slice name;
+    KL_TRY(kl_sql__take_spelled_name(p, &name));
+    return name.len > 0 ? store_text(p, kl_utf8_cut(name, NAME_BYTES), ret) : kl_sql__syntax_error(p);
+}
+
+/* Consumes a function's name and resolves its namespace. The function need not exist. */
+static enum kl_rc take_function(struct kl_parser *p, struct kl_qualified *ret) {
+    KL_TRY(take_name(p, &ret->name));
+    if (kl_sql__take_punct(p, '.')) {
+        ret->ns = ret->name;
+        KL_TRY(take_name(p, &ret->name));
+    }
+    if (p->plan->kind != KL_PLAN_CREATE_FUNCTION) {
+        kl_sql__find_function(p->ctx, ret);
+    }
+    struct kl_slice ns = ret->ns != NULL ? kl_slice_str(ret->ns) : p->ctx->session->ns;
+    if (kl_slice_eq_str(ns, "pg_temp") || kl_temporary_number(ns) != 0) {
+        return kl_sql__unavailable(p->err, "a temporary function");
+    }
+    KL_TRY(store_text(p, kl_cat_resolve_namespace(p->ctx->cat, ns), &ret->ns));
+    p->plan->name = kl_slice_str(kl_arena_printf(p->arena, "%s.%s", ret->ns, ret->name));
+    return KL_OK;
+}
+
+/* Consumes the rest of the statement, and returns it without trailing comments. */
+static enum kl_rc take_rest(struct kl_parser *p, const char **ret) {
+    const char *from = p->tok.text.ptr, *to = from;
+    while (p->tok.kind != KL_TOK_END && p->tok.kind != KL_TOK_BAD && p->tok.punct != ';') {
+        to = p->tok.text.ptr + p->tok.text.len;
+        kl_sql__advance(p);
+    }
+    KL_TRY(kl_sql__need_end(p));
+    return store_text(p, kl_slice(from, (size_t)(to - from)), ret);
+}
+
+/* ---- functions ---- */
+
+enum kl_rc kl_sql__parse_create_function(struct kl_parser *p) {
+    KL_TRY(begin_definition(p, KL_PLAN_CREATE_FUNCTION));
+    struct kl_plan_routine *routine = p->plan->routine;
+    struct kl_function_header header;
+    const char *definition;
+    KL_TRY(take_function(p, &routine->name));
+    if (p->tok.punct != '(') {
+        return kl_sql__syntax_error(p);
+    }
+    KL_TRY(take_rest(p, &definition));
+    KL_TRY(kl_sql_function_header(definition, p->arena, &header, p->err));
+    KL_TRY(kl_sql__check_function(p->ctx, &header, p->arena, &p->plan->notice, p->err));
+    if (strcmp(header.result, "trigger") == 0 && header.n_arguments > 0) {
+        return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
+            "trigger functions cannot have declared arguments");
+    }
+    routine->function = (struct kl_function){routine->name.name, header.signature, header.result, definition};
+    return KL_OK;
+}
+
+/* Consumes a function's name and its optional argument list. */
+static enum kl_rc take_signature(struct kl_parser *p) {
+    struct kl_function_header header;
+    const char *list;
+    KL_TRY(take_function(p, &p->plan->routine->name));
+    if (p->tok.punct != '(') {
+        return KL_OK;
+    }
+    const char *from = p->tok.text.ptr, *to;
+    int depth = 0;
+    do {
+        if (p->tok.kind == KL_TOK_END || p->tok.kind == KL_TOK_BAD) {
+            return kl_sql__syntax_error(p);
+        }
+        depth += (p->tok.punct == '(') - (p->tok.punct == ')');
+        to = p->tok.text.ptr + p->tok.text.len;
+        kl_sql__advance(p);
+    } while (depth > 0);
+    KL_TRY(store_text(p, kl_slice(from, (size_t)(to - from)), &list));
+    KL_TRY(kl_sql_function_header(list, p->arena, &header, p->err));
+    p->plan->routine->function.signature = header.signature;
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__parse_alter_function(struct kl_parser *p) {
+    KL_TRY(begin_definition(p, KL_PLAN_ALTER_FUNCTION));
+    KL_TRY(take_signature(p));
+    struct kl_function *function = &p->plan->routine->function;
+    if (kl_sql__take(p, "rename to")) {
+        KL_TRY(take_name(p, &function->name));
+        return kl_sql__need_end(p);
+    }
+    struct kl_parser ahead = *p;
+    if (!kl_sql__take(&ahead, "set search_path") || !(kl_sql__take(&ahead, "to") || kl_sql__take_op(&ahead, "="))) {
+        return kl_sql__unavailable(p->err, "ALTER FUNCTION other than RENAME TO and SET search_path");
+    }
+    do {
+        kl_sql__advance(&ahead);
+    } while (kl_sql__take_punct(&ahead, ','));
+    KL_TRY(kl_sql__need_end(&ahead));
+    KL_TRY(take_rest(p, &function->definition));
+
+    struct kl_function_header header;
+    const char *clause = kl_arena_printf(p->arena, "() %s", function->definition);
+    if (clause == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    KL_TRY(kl_sql_function_header(clause, p->arena, &header, p->err));
+    return header.unsupported != NULL ? kl_sql__unavailable(p->err, header.unsupported) : KL_OK;
+}
+
+enum kl_rc kl_sql__parse_drop_function(struct kl_parser *p) {
+    KL_TRY(begin_definition(p, KL_PLAN_DROP_FUNCTION));
+    p->plan->if_exists = kl_sql__take(p, "if exists");
+    KL_TRY(take_signature(p));
+    if (p->tok.punct == ',') {
+        return kl_sql__unavailable(p->err, "DROP FUNCTION with several functions");
+    }
+    kl_sql__take_cascade(p);
+    return kl_sql__need_end(p);
+}
+
+/* ---- triggers ---- */
+
+/* Consumes ON and a table's name. With IF EXISTS, a missing table leaves the plan without one. */
+static enum kl_rc take_trigger_table(struct kl_parser *p) {
+    struct kl_table_name name;
+    struct kl_table *t;
+    KL_TRY(kl_sql__need(p, "on"));
+    KL_TRY(kl_sql__take_table(p, &name));
+    enum kl_rc rc = kl_sql__lookup_table(p, &name, &t);
+    if (rc == KL_E_NOT_FOUND && p->plan->if_exists) {
+        kl_err_clear(p->err);
+        return KL_OK;
+    }
+    KL_TRY(rc);
+    kl_sql__plan_set_table(p->plan, t);
+    return kl_auth_may_alter(p->ctx->session->role, t, p->err);
+}
+
+/* Consumes the columns after UPDATE OF. Stores their IDs if the plan's table is already known. */
+static enum kl_rc take_columns(struct kl_parser *p, struct kl_trigger *trigger) {
+    const struct kl_table *t = p->plan->table;
+    do {
+        struct kl_slice name;
+        KL_TRY(kl_sql__take_name(p, &name));
+        if (t == NULL) {
+            continue;
+        }
+        int col = kl_table_col(t, name);
+        if (col < 0) {
+            return kl_fail_state(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_COLUMN,
+                "column \"%.*s\" of relation \"%s\" does not exist", KL_FMT(name), t->name);
+        }
+        if (kl_trigger_lists_column(trigger, t->cols[col].id)) {
+            return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_DUPLICATE_COLUMN,
+                "column \"%.*s\" specified more than once", KL_FMT(name));
+        }
+        trigger->column_ids[trigger->n_columns++] = t->cols[col].id;
+    } while (kl_sql__take_punct(p, ','));
+    return KL_OK;
+}
+
+/* Consumes a trigger's events and its table. */
+static enum kl_rc take_events(struct kl_parser *p, struct kl_trigger *trigger) {
+    struct kl_parser columns = {0};
+    do {
+        unsigned event = KL_TRIGGER_UPDATE;
+        if (kl_sql__take(p, "insert")) {
+            event = KL_TRIGGER_INSERT;
+        } else if (kl_sql__take(p, "delete")) {
+            event = KL_TRIGGER_DELETE;
+        } else if (kl_sql__take(p, "truncate")) {
+            return kl_sql__unavailable(p->err, "a TRUNCATE trigger");
+        } else if (kl_sql__take(p, "update of")) {
+            columns = *p;
+            KL_TRY(take_columns(p, trigger));
+        } else {
+            KL_TRY(kl_sql__need(p, "update"));
+        }
+        if (trigger->type & event) {
+            return kl_fail(p->err, KL_E_INVALID_SQL, "duplicate trigger events specified");
+        }
+        trigger->type |= event;
+    } while (kl_sql__take(p, "or"));
+
+    KL_TRY(take_trigger_table(p));
+    if (!kl_table_is_stored(p->plan->table) || kl_table_is_sequence(p->plan->table)) {
+        return kl_fail_state(
+            p->err, KL_E_EXEC, KL_STATE_WRONG_OBJECT_TYPE, "only USER and SHARED tables can have triggers");
+    }
+    trigger->column_ids = KL_ARENA_ARRAY(p->arena, uint32_t, p->plan->table->n_cols + 1);
+    if (trigger->column_ids == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    return columns.plan != NULL ? take_columns(&columns, trigger) : KL_OK;
+}
+
+enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p) {
+    KL_TRY(begin_definition(p, KL_PLAN_CREATE_TRIGGER));
+    struct kl_trigger *trigger = &p->plan->routine->trigger;
+    *trigger = (struct kl_trigger){.type = KL_TRIGGER_BEFORE | KL_TRIGGER_ROW, .when = ""};
+    KL_TRY(take_name(p, &trigger->name));
+    if (kl_sql__at_word(p, "after") || kl_sql__at_word(p, "instead")) {
+        kl_sql__unavailable(p->err, kl_sql__at_word(p, "after") ? "an AFTER trigger" : "an INSTEAD OF trigger");
+        kl_err_hint(p->err, "Use CREATE TOPIC to deliver each committed change to your own worker.");
+        return KL_E_UNSUPPORTED;
+    }
+    KL_TRY(kl_sql__need(p, "before"));
+    KL_TRY(take_events(p, trigger));
+    if (!kl_sql__take(p, "for each row") && !kl_sql__take(p, "for row")) {
+        return kl_sql__unavailable(p->err, "a trigger without FOR EACH ROW");
+    }
+    if (kl_sql__take(p, "when")) {
+        struct kl_slice condition;
+        KL_TRY(kl_sql__take_check(p, &condition));
+        if (condition.len > WHEN_BYTES) {
+            return kl_fail(p->err, KL_E_TOO_LARGE, "a WHEN condition can have at most %d bytes", WHEN_BYTES);
+        }
+        trigger->when = condition.ptr;
+        KL_TRY(kl_sql__check_trigger(p->ctx, p->plan->table, trigger, p->arena, p->err));
+    }
+    if (!kl_sql__take(p, "execute procedure")) {
+        KL_TRY(kl_sql__need(p, "execute function"));
+    }
+    KL_TRY(take_function(p, &trigger->function));
+    KL_TRY(kl_sql__need_punct(p, '('));
+    if (!kl_sql__take_punct(p, ')')) {
+        return kl_sql__unavailable(p->err, "a trigger with arguments");
+    }
+    return kl_sql__need_end(p);
+}
+
+enum kl_rc kl_sql__parse_drop_trigger(struct kl_parser *p) {
+    KL_TRY(begin_definition(p, KL_PLAN_DROP_TRIGGER));
+    p->plan->if_exists = kl_sql__take(p, "if exists");
+    KL_TRY(take_name(p, &p->plan->routine->trigger.name));
+    KL_TRY(take_trigger_table(p));
+    kl_sql__take_cascade(p);
+    return kl_sql__need_end(p);
+}

@@ -1,0 +1,303 @@
+/* Executes the instructions of DO blocks, functions and triggers. See routine.h. Any thread. */
+#include "sql/exec/routine.h"
+#include "sql/exec/exec.h"
+
+#define INSTRUCTION_STEPS 50
+#define NOTICES_BYTES 8000
+
+const char *kl_routine_condition(struct kl_slice name) {
+    static const char *const conditions[][2] = {
+#define KL_SQLSTATE(name, code) {#name, code},
+#include "../../../api/sqlstates.def"
+#undef KL_SQLSTATE
+    };
+    for (size_t i = 0; i < KL_LEN(conditions); i++) {
+        if (kl_slice_ieq_str(name, conditions[i][0])) {
+            return conditions[i][1];
+        }
+    }
+    return NULL;
+}
+
+enum kl_rc kl_routine_start(
+    struct kl_frame *f, const struct kl_routine *routine, struct kl_arena *arena, struct kl_err *err) {
+    *f = (struct kl_frame){.routine = routine, .at = routine->first, .arena = arena};
+    f->values = KL_ARENA_ARRAY(arena, struct kl_val, routine->n_variables + 1);
+    if (f->values == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    for (size_t i = 0; i < routine->n_variables; i++) {
+        f->values[i] = routine->variables[i].initial;
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_routine_assign(struct kl_frame *f, size_t variable, struct kl_val value, struct kl_err *err) {
+    const struct kl_column *column = &f->routine->variables[variable].column;
+    struct kl_val converted;
+    if (value.null && !column->nullable) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_NULL_VALUE_NOT_ALLOWED,
+            "null value cannot be assigned to variable \"%s\" declared NOT NULL", column->name);
+    }
+    KL_TRY(kl_val_cast(&value, column->type, KL_CAST_EXPLICIT, f->arena, &converted, err));
+    if (column->declared.has_modifier || column->declared.enum_type != NULL) {
+        KL_TRY(kl_declared_fit(&column->declared, &converted, err));
+    }
+    f->values[variable] = converted;
+    return KL_OK;
+}
+
+/* Appends the message of a RAISE statement, in which each % stands for the next argument. */
+static void format_message(const char *format, const struct kl_routine_result *result, struct kl_buf *out) {
+    size_t next = KL_RAISE_ARGUMENTS;
+    for (const char *c = format; *c != '\0'; c++) {
+        if (*c != '%' || c[1] == '%' || next == result->n_columns) {
+            kl_buf_putc(out, *c);
+            c += *c == '%' && c[1] == '%';
+            continue;
+        }
+        const struct kl_val *value = &result->first_row[next++];
+        if (value->null) {
+            kl_buf_puts(out, "<NULL>");
+        } else if (value->type == KL_T_BOOLEAN) {
+            kl_buf_putc(out, value->b ? 't' : 'f');
+        } else {
+            kl_val_to_text(value, out);
+        }
+    }
+}
+
+/* Executes RAISE, which either fails or records a notice. */
+static enum kl_rc raise_message(struct kl_frame *f, const struct kl_routine_result *result, struct kl_err *err) {
+    KL_ASSERT(result->n_columns >= KL_RAISE_ARGUMENTS);
+    const struct kl_val *values = result->first_row, *hint = &values[KL_RAISE_HINT], *detail = &values[KL_RAISE_DETAIL];
+    struct kl_slice condition =
+        values[KL_RAISE_CONDITION].null ? KL_S("P0001") : kl_val_slice(&values[KL_RAISE_CONDITION]);
+    const char *code = kl_routine_condition(condition);
+    enum kl_sqlstate state = kl_sqlstate_parse(code != NULL ? kl_slice_str(code) : condition);
+    if (f->at->level != KL_RAISE_ERROR &&
+        (f->at->level == KL_RAISE_LOG || f->notices == NULL || f->notices->len >= NOTICES_BYTES)) {
+        return KL_OK;
+    }
+
+    struct kl_buf text;
+    kl_buf_init(&text, (size_t)1 << 20);
+    if (f->at->text != NULL) {
+        format_message(f->at->text, result, &text);
+    } else {
+        kl_buf_slice(&text, values[KL_RAISE_MESSAGE].null ? condition : kl_val_slice(&values[KL_RAISE_MESSAGE]));
+    }
+    struct kl_slice message = text.len > 0 ? kl_utf8_cut(kl_buf_view(&text), NOTICES_BYTES) : KL_S("");
+    enum kl_rc rc = KL_OK;
+    if (f->at->level == KL_RAISE_NOTICE) {
+        kl_buf_printf(f->notices, "%s%.*s", f->notices->len > 0 ? "\n" : "", KL_FMT(message));
+    } else if (state == KL_STATE_DEFAULT) {
+        rc = kl_fail(err, KL_E_UNSUPPORTED, "RAISE with the condition \"%.*s\" is not supported: %.*s",
+            KL_FMT(condition), KL_FMT(message));
+    } else {
+        struct kl_slice first = detail->null ? KL_S("") : kl_val_slice(detail),
+                        second = hint->null ? KL_S("") : kl_val_slice(hint);
+        rc = kl_fail_state(err, KL_E_EXEC, state, "%.*s", KL_FMT(message));
+        kl_err_hint(err, "%.*s%s%.*s", KL_FMT(first), first.len > 0 && second.len > 0 ? " " : "", KL_FMT(second));
+    }
+    kl_buf_deinit(&text);
+    return rc;
+}
+
+/* Checks the result of an SQL statement, and stores it in the INTO variables and in FOUND. */
+static enum kl_rc finish_statement(struct kl_frame *f, const struct kl_routine_result *result, struct kl_err *err) {
+    const struct kl_instruction *in = f->at;
+    if (result->returns_rows && in->n_targets == 0 && !in->discards_rows) {
+        return kl_fail(err, KL_E_INVALID_SQL, "query has no destination for result data");
+    }
+    if (!result->returns_rows && in->n_targets > 0) {
+        return kl_fail(err, KL_E_INVALID_SQL, "INTO used with a command that cannot return data");
+    }
+    f->row_count = result->n_rows;
+    if (in->sets_found) {
+        f->values[f->routine->found] = kl_val_bool(result->n_rows > 0);
+    }
+    if (in->needs_row && result->n_rows == 0) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_NO_DATA_FOUND, "query returned no rows");
+    }
+    if (in->rejects_many_rows && result->n_rows > 1) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_TOO_MANY_ROWS, "query returned more than one row");
+    }
+    for (size_t i = 0; i < in->n_targets; i++) {
+        bool exists = result->n_rows > 0 && i < result->n_columns;
+        KL_TRY(kl_routine_assign(f, in->targets[i], exists ? result->first_row[i] : kl_val_null(KL_T_NULL), err));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_routine_step(struct kl_frame *f, const struct kl_routine_result *result, struct kl_err *err) {
+    const struct kl_instruction *in = f->at, *next = in->next;
+    struct kl_val value = result->n_rows > 0 && result->n_columns > 0 ? result->first_row[0] : kl_val_null(KL_T_NULL),
+                  test;
+    if (in->op != KL_DO_STATEMENT && (result->n_rows > 1 || (in->op == KL_DO_RAISE && result->n_rows == 0))) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_CARDINALITY_VIOLATION, "query did not return exactly one row");
+    }
+    if (in->op != KL_DO_STATEMENT && in->op != KL_DO_RAISE && result->n_columns > 1) {
+        return kl_fail(err, KL_E_INVALID_SQL, "query returned %zu columns", result->n_columns);
+    }
+    switch (in->op) {
+    case KL_DO_ASSIGN:
+        KL_TRY(kl_routine_assign(f, in->variable, value, err));
+        break;
+    case KL_DO_STATEMENT:
+        KL_TRY(finish_statement(f, result, err));
+        break;
+    case KL_DO_ROW_COUNT:
+        KL_TRY(kl_routine_assign(f, in->variable, kl_val_i64((int64_t)f->row_count), err));
+        break;
+    case KL_DO_JUMP:
+    case KL_DO_END_TRY:
+        next = in->jump;
+        break;
+    case KL_DO_JUMP_UNLESS:
+        KL_TRY(kl_val_cast(&value, KL_TYPE(BOOLEAN), KL_CAST_EXPLICIT, f->arena, &test, err));
+        if (test.null || !test.b) {
+            next = in->jump;
+        }
+        break;
+    case KL_DO_RAISE:
+        KL_TRY(raise_message(f, result, err));
+        break;
+    case KL_DO_RETURN:
+        if (in->sql != NULL) {
+            KL_TRY(kl_routine_assign(f, f->routine->result, value, err));
+        }
+        f->row = in->row;
+        next = NULL;
+        break;
+    case KL_DO_MATCH:
+        if (strncmp(f->values[in->variable].s, in->text, strlen(in->text)) == 0) {
+            next = in->jump;
+        }
+        break;
+    case KL_DO_RERAISE:
+        memcpy(err, f->values[in->variable + 2].s, sizeof(*err));
+        return err->rc;
+    case KL_DO_TRY:
+    case KL_DO_CATCH:
+        break;
+    }
+    f->at = next;
+    return KL_OK;
+}
+
+/* Only errors that the statement itself caused can be caught. A handler must not hide a limit, a conflict, a request to
+ * restart the statement, or a feature that PostgreSQL would have executed. */
+bool kl_routine_catch(struct kl_frame *f, enum kl_rc rc, const struct kl_err *err) {
+    bool is_catchable = rc == KL_E_EXEC || rc == KL_E_NOT_FOUND || rc == KL_E_EXISTS || rc == KL_E_CONSTRAINT ||
+                        rc == KL_E_TYPE || rc == KL_E_INVALID_SQL || rc == KL_E_INVALID_INPUT ||
+                        rc == KL_E_PERMISSION_DENIED;
+    struct kl_err *copy = is_catchable && f->at->handler != NULL ? KL_ARENA_NEW(f->arena, struct kl_err) : NULL;
+    if (copy == NULL) {
+        return false;
+    }
+    *copy = *err;
+    copy->rc = rc;
+    f->at = f->at->handler;
+    struct kl_val *values = &f->values[f->at->variable];
+    values[0] = kl_val_text(kl_slice_str(kl_err_sqlstate(copy, rc)));
+    values[1] = kl_val_text(kl_slice_str(copy->msg));
+    values[2] = kl_val_text(kl_slice(copy, 0)); /* the length is 0, so that SQL cannot read the struct */
+    return true;
+}
+
+/* Evaluates the expressions of the current instruction, and executes it. */
+static enum kl_rc eval_instruction(struct kl_frame *f, struct kl_eval *ev, struct kl_err *err) {
+    const struct kl_instruction *in = f->at;
+    struct kl_val single;
+    struct kl_routine_result result = {&single, in->n_exprs, 1, true};
+    KL_TRY(kl_eval_charge(ev, INSTRUCTION_STEPS, err));
+    if (in->error != NULL) {
+        *err = *in->error;
+        return err->rc;
+    }
+    if (in->n_exprs > 1) {
+        result.first_row = KL_ARENA_ARRAY(f->arena, struct kl_val, in->n_exprs);
+    }
+    if (result.first_row == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    for (size_t i = 0; i < in->n_exprs; i++) {
+        KL_TRY(kl_expr_eval(in->exprs[i], ev, &result.first_row[i], err));
+    }
+    return kl_routine_step(f, &result, err);
+}
+
+enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, struct kl_err *err) {
+    struct kl_err own; /* handlers need the error even if the caller does not */
+    struct kl_eval ev = *caller;
+    ev.params = f->values;
+    ev.n_params = f->routine->n_variables;
+    ev.sets = NULL; /* unlike a statement's parameters, variables change, so IN lists must not be cached */
+    while (f->at != NULL) {
+        kl_err_clear(&own);
+        enum kl_rc rc = eval_instruction(f, &ev, &own);
+        if (rc != KL_OK && !kl_routine_catch(f, rc, &own)) {
+            if (err != NULL) {
+                *err = own;
+            }
+            return rc;
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- triggers ---- */
+
+/* Runs a trigger's condition or function with the fields of NEW and OLD that it uses. */
+static enum kl_rc eval_for_row(struct kl_frame *f, const struct kl_routine *routine, const struct kl_trigger_row *row,
+    struct kl_eval *ev, struct kl_err *err) {
+    KL_TRY(kl_routine_start(f, routine, ev->arena, err));
+    for (size_t i = 0; i < routine->n_variables; i++) {
+        const struct kl_variable *v = &routine->variables[i];
+        const struct kl_val *values = v->source == KL_VARIABLE_NEW ? row->new_values : row->old_values;
+        if (v->source != KL_VARIABLE_LOCAL && values != NULL) {
+            f->values[i] = values[v->position];
+        }
+    }
+    return kl_routine_eval(f, ev, err);
+}
+
+enum kl_rc kl_sql_fire_triggers(const struct kl_bound_trigger *list, const struct kl_table *t, struct kl_eval *ev,
+    struct kl_trigger_row *row, struct kl_err *err) {
+    for (const struct kl_bound_trigger *trigger = list; trigger != NULL; trigger = trigger->next) {
+        struct kl_frame f;
+        if (trigger->when != NULL) {
+            KL_TRY(eval_for_row(&f, trigger->when, row, ev, err));
+            const struct kl_val *test = &f.values[trigger->when->result];
+            if (test->null || !test->b) {
+                continue;
+            }
+        }
+        KL_TRY(eval_for_row(&f, trigger->body, row, ev, err));
+
+        bool is_old = f.row == KL_RETURN_OLD || (f.row == KL_RETURN_NEW_OR_OLD && row->new_values == NULL);
+        if (f.row == KL_RETURN_NULL || (is_old ? row->old_values : row->new_values) == NULL) {
+            row->is_skipped = true;
+            return KL_OK;
+        }
+        if (row->new_values == NULL) {
+            continue;
+        }
+        if (is_old) {
+            memcpy(row->new_values, row->old_values, t->n_cols * sizeof(*row->new_values));
+        }
+        for (size_t i = 0; i < f.routine->n_variables; i++) {
+            if (f.routine->variables[i].source == (is_old ? KL_VARIABLE_OLD : KL_VARIABLE_NEW)) {
+                row->new_values[f.routine->variables[i].position] = f.values[i];
+            }
+        }
+    }
+
+    for (size_t i = 0; row->new_values != NULL && i < t->n_cols; i++) {
+        struct kl_val value = row->old_values != NULL ? row->old_values[i] : row->new_values[i];
+        KL_TRY(kl_sql_assign(&t->cols[i], ev, row->new_values[i], &value, &row->is_changed, err));
+        row->new_values[i] = value;
+    }
+    return KL_OK;
+}

@@ -1,0 +1,127 @@
+/* The interpreter for DO blocks, functions and triggers.
+ *
+ * A body is compiled (bind/routine.h) into a flat list of instructions, whose jumps all lead forward. An instruction
+ * has at most one SQL statement, in which variable i appears as the parameter $(i + 1). The interpreter executes no SQL
+ * itself: a driver computes the result of the current instruction and passes it to kl_routine_step, so execution can
+ * pause and change threads between instructions. There are two drivers:
+ *
+ * - kl_routine_eval evaluates bound expressions, for functions and BEFORE triggers.
+ * - engine/request/do_block.c runs each statement in the request's transaction.
+ *
+ * A compiled routine is immutable. A frame is used by one thread at a time. */
+#ifndef KL_SQL_EXEC_ROUTINE_H
+#define KL_SQL_EXEC_ROUTINE_H
+
+#include "catalog/routine.h"
+#include "sql/plan/plan.h"
+
+struct kl_variable {
+    struct kl_column column; /* name, type and nullability */
+    const char *cast;        /* SQL type to which references are cast, or NULL */
+    bool is_constant;
+    enum kl_variable_source { KL_VARIABLE_LOCAL, KL_VARIABLE_NEW, KL_VARIABLE_OLD } source;
+    size_t position; /* for a field of NEW or OLD, the index of the table's column */
+    struct kl_val initial;
+};
+
+/* A reference to a variable in an instruction's SQL. */
+struct kl_variable_use {
+    const struct kl_variable_use *next;
+    size_t from, to;      /* byte range of the parameter that replaces the name */
+    struct kl_slice name; /* the reference as it was written */
+};
+
+enum kl_instruction_op {
+    KL_DO_ASSIGN,      /* stores the value, or NULL if there is no SQL, in `variable` */
+    KL_DO_STATEMENT,   /* stores the first row in `targets`, and sets FOUND */
+    KL_DO_ROW_COUNT,   /* stores the last statement's row count in `variable` */
+    KL_DO_JUMP,        /* continues at `jump` */
+    KL_DO_JUMP_UNLESS, /* continues at `jump` unless the value is true */
+    KL_DO_RAISE,       /* the values are the condition, message, detail and hint, and the arguments of `text` */
+    KL_DO_RETURN,
+    KL_DO_TRY,     /* begins a block with exception handlers; a driver that writes sets a savepoint */
+    KL_DO_END_TRY, /* ends that block, and continues at `jump` */
+    KL_DO_CATCH,   /* starts the handlers; three variables from `variable` on receive SQLSTATE, SQLERRM and the error */
+    KL_DO_MATCH,   /* continues at `jump` if the SQLSTATE in `variable` starts with `text` */
+    KL_DO_RERAISE, /* raises the error that was caught into `variable` again */
+};
+enum { KL_RAISE_CONDITION, KL_RAISE_MESSAGE, KL_RAISE_DETAIL, KL_RAISE_HINT, KL_RAISE_ARGUMENTS };
+enum kl_returned_row { KL_RETURN_NULL, KL_RETURN_NEW, KL_RETURN_OLD, KL_RETURN_NEW_OR_OLD };
+
+struct kl_instruction {
+    enum kl_instruction_op op;
+    const struct kl_instruction *next, *jump;
+    const struct kl_instruction *handler; /* KL_DO_CATCH of the innermost enclosing block that has one, or NULL */
+    const char *sql;
+    const struct kl_variable_use *uses; /* references that could also be column names */
+    struct kl_expr **exprs;             /* the bound select list of `sql`; not set in a DO block */
+    size_t n_exprs;
+    const struct kl_err *error; /* a binding error, which is raised only if the instruction is reached */
+    size_t variable, *targets, n_targets;
+    const char *text;
+    enum kl_raise_level { KL_RAISE_LOG, KL_RAISE_NOTICE, KL_RAISE_ERROR } level;
+    enum kl_returned_row row;
+    bool sets_found, discards_rows, needs_row, rejects_many_rows;
+};
+
+struct kl_routine {
+    const struct kl_instruction *first;
+    struct kl_variable *variables; /* the arguments come first */
+    size_t n_variables;
+    size_t found, result; /* indexes of FOUND and of the variable that holds the return value */
+};
+
+/* One execution of a routine. */
+struct kl_frame {
+    const struct kl_routine *routine;
+    const struct kl_instruction *at; /* the current instruction, or NULL after RETURN */
+    struct kl_val *values;           /* values of the variables */
+    struct kl_arena *arena;
+    uint64_t row_count;
+    enum kl_returned_row row;
+    struct kl_buf *notices; /* receives the messages of RAISE NOTICE; may be NULL */
+};
+/* The result of an instruction's SQL. The values must remain valid as long as the frame. */
+struct kl_routine_result {
+    struct kl_val *first_row;
+    size_t n_columns;
+    uint64_t n_rows;
+    bool returns_rows;
+};
+
+/* Initializes a frame at the first instruction. Its memory is allocated in `arena`. */
+enum kl_rc kl_routine_start(
+    struct kl_frame *f, const struct kl_routine *routine, struct kl_arena *arena, struct kl_err *err);
+/* Completes the current instruction and advances the frame. After an error, the frame stays at the instruction. */
+enum kl_rc kl_routine_step(struct kl_frame *f, const struct kl_routine_result *result, struct kl_err *err);
+/* Moves the frame to the handlers for an error of the current instruction. Returns false if there are none. */
+bool kl_routine_catch(struct kl_frame *f, enum kl_rc rc, const struct kl_err *err);
+/* Converts a value to the variable's type and stores it. */
+enum kl_rc kl_routine_assign(struct kl_frame *f, size_t variable, struct kl_val value, struct kl_err *err);
+/* Runs a routine with bound expressions to its end, on the budget of the calling statement. */
+enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, struct kl_err *err);
+/* Returns the SQLSTATE for the name of a condition in api/sqlstates.def, or NULL. */
+const char *kl_routine_condition(struct kl_slice name);
+
+/* A trigger that is compiled for one event. The list is in firing order. */
+struct kl_bound_trigger {
+    const struct kl_bound_trigger *next;
+    const struct kl_routine *when, *body; /* `when` is NULL if there is no condition */
+};
+struct kl_trigger_row {
+    const struct kl_val *old_values; /* NULL for INSERT */
+    struct kl_val *new_values;       /* NULL for DELETE; the triggers modify the values */
+    bool is_skipped, is_changed;     /* outputs: a trigger returned NULL; the new values differ from the old ones */
+};
+/* Fires BEFORE triggers for one row, and then checks NOT NULL constraints and that the primary key is unchanged. */
+enum kl_rc kl_sql_fire_triggers(const struct kl_bound_trigger *list, const struct kl_table *t, struct kl_eval *ev,
+    struct kl_trigger_row *row, struct kl_err *err);
+
+/* The plan of a statement that creates, alters or drops a function or trigger. */
+struct kl_plan_routine {
+    struct kl_qualified name;    /* name of the function */
+    struct kl_function function; /* the new function; for ALTER and DROP, only the parts that the statement specifies */
+    struct kl_trigger trigger;
+};
+
+#endif
