@@ -1,9 +1,11 @@
 // Nodes whose data directory is an old copy or is corrupt, and failures while a follower forwards a request.
 import assert from 'node:assert/strict';
 import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { createServer, request } from 'node:http';
+import { request } from 'node:http';
+import { createServer } from 'node:https';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
+import { createCertificate } from './lib/certificate.js';
 import { findLeader, recover, startCluster, untilHealthy } from './lib/cluster.js';
 import { listen } from './lib/ports.js';
 import { eventually } from './lib/random.js';
@@ -36,9 +38,10 @@ async function assertRetires(node: Server, explanation: RegExp): Promise<void> {
 
 /** Bodies of 503 responses that replace the leader's responses to the next forwarded requests. */
 const injected: object[] = [];
+const { cert, key } = createCertificate();
 
 async function startProxy(port: number): Promise<string> {
-  const proxy = createServer((from, to) => {
+  const proxy = createServer({ cert: readFileSync(cert), key: readFileSync(key) }, (from, to) => {
     const body = injected.shift();
     if (body) {
       to.writeHead(503, { 'content-type': 'application/json' });
@@ -49,13 +52,13 @@ async function startProxy(port: number): Promise<string> {
     from.pipe(request(options, (reply) => reply.pipe(to.writeHead(reply.statusCode!, reply.headers)))
       .on('error', () => to.destroy()));
   });
-  return `http://127.0.0.1:${await listen(proxy)}`;
+  return `https://localhost:${await listen(proxy)}`;
 }
 
 before(async () => {
   // The long election timeout keeps the leader in place on a loaded machine.
   const config = { 'cluster.replace_after_ms': 1000, 'cluster.election_timeout_ms': 1500 };
-  nodes = await startCluster({ config, env: { KALAMDB_FAULT: 'net.lookup:1' } }, startProxy);
+  nodes = await startCluster({ config, env: { KALAMDB_FAULT: 'net.lookup:1', SSL_CERT_FILE: cert } }, startProxy);
   await (await findLeader(nodes)).root().ok("CREATE TABLE t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
   await untilHealthy(nodes);
 });
