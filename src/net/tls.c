@@ -41,6 +41,11 @@ static SSL_CTX *context_new(struct kl_net *n, const SSL_METHOD *method) {
     SSL_CTX *ctx = SSL_CTX_new(method);
     KL_ASSERT(ctx != NULL && SSL_CTX_set_app_data(ctx, n) == 1);
     SSL_CTX_set_min_proto_version(ctx, TLS1_2_VERSION);
+    KL_ASSERT(SSL_CTX_set_cipher_list(ctx, "ECDHE+AESGCM:ECDHE+CHACHA20") == 1); /* applies to TLS 1.2 */
+#if !OPENSSL_VERSION_PREREQ(3, 5)
+    /* Older defaults include ffdhe8192, with which one handshake occupies the event loop for over 100 ms. */
+    KL_ASSERT(SSL_CTX_set1_groups_list(ctx, "X25519:P-256:P-384") == 1);
+#endif
     /* A missing close_notify is not an error, because the protocols delimit their own messages. */
     SSL_CTX_set_options(ctx,
         SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_TICKET | SSL_OP_CIPHER_SERVER_PREFERENCE | SSL_OP_IGNORE_UNEXPECTED_EOF);
@@ -117,10 +122,11 @@ SSL *kl_net__tls_connect(struct kl_net *n, const struct kl_url *url) {
 
 /* ---- the certificate ---- */
 
+/* Returns a fingerprint of a file, which also changes if its permissions do. */
 static uint64_t stamp_of(const char *path) {
     struct stat st = {0};
     (void)stat(path, &st);
-    const int64_t facts[] = {(int64_t)st.st_ino, st.st_size, st.st_mtim.tv_sec, st.st_mtim.tv_nsec};
+    const int64_t facts[] = {(int64_t)st.st_ino, st.st_size, st.st_ctim.tv_sec, st.st_ctim.tv_nsec};
     return kl_slice_hash(kl_slice(facts, sizeof facts));
 }
 
