@@ -17,12 +17,13 @@
 
 /* ---- disconnected clients ---- */
 
+/* Cancels the requests whose clients have disconnected. A TLS client can end its input without closing its socket. */
 static void cancel_abandoned(struct kl_net__request **batch, struct pollfd *fds, nfds_t n) {
-    if (poll(fds, n, 0) <= 0) {
+    if (poll(fds, n, 0) < 0) {
         return;
     }
     for (nfds_t i = 0; i < n; i++) {
-        if (fds[i].revents & (POLLRDHUP | POLLHUP | POLLERR)) {
+        if (batch[i]->conn->input_ended || fds[i].revents & (POLLRDHUP | POLLHUP | POLLERR)) {
             kl_net__cancel(batch[i]);
         }
     }
@@ -32,7 +33,7 @@ static int fd_of(const struct kl_net__request *r) { return r->conn->transport.fd
 
 bool kl_net__is_abandoned(const struct kl_net__request *r) {
     struct pollfd fd = {.fd = fd_of(r), .events = POLLRDHUP};
-    return poll(&fd, 1, 0) > 0 && (fd.revents & (POLLRDHUP | POLLHUP | POLLERR));
+    return r->conn->input_ended || (poll(&fd, 1, 0) > 0 && fd.revents & (POLLRDHUP | POLLHUP | POLLERR));
 }
 
 /* Checks all requests that wait for an asynchronous operation, and runs their on_watch callbacks. Cancels a request if

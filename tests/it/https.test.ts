@@ -4,6 +4,7 @@ import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { connect as connectTcp } from 'node:net';
+import { Duplex } from 'node:stream';
 import { after, before, test } from 'node:test';
 import { connect, type ConnectionOptions, type TLSSocket } from 'node:tls';
 import { promisify } from 'node:util';
@@ -18,7 +19,8 @@ const remote = { skip: remoteAddress ? false : 'this machine has no address but 
 let server: Server, ann: Client, url: string;
 before(async () => {
   server = await Server.start({ config: { 'server.tls_cert': cert, 'server.tls_key': key, 'server.require_tls': true,
-    'rate_limit.enable_connection_protection': true, 'rate_limit.max_requests_per_ip_per_sec': 10 } });
+    'rate_limit.enable_connection_protection': true, 'rate_limit.max_requests_per_ip_per_sec': 10 },
+  env: { OPENSSL_CONF: '/dev/null' } }); // the machine's configuration could hide an unsafe default
   url = `https://localhost:${server.port}`;
   await server.root().all("CREATE NAMESPACE n; CREATE TABLE n.t (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')");
   ann = await server.createUser('ann');
@@ -92,6 +94,23 @@ test('ALPN selects HTTP/1.1 or the PostgreSQL protocol, and rejects other protoc
   assert.match(String(await once(direct, 'data')), /^R.*SCRAM-SHA-256-PLUS/s);
   direct.destroy();
   await assert.rejects(handshake({ ALPNProtocols: ['imap'] }), /no application protocol/);
+});
+
+test('a key exchange that would stall the event loop is rejected', async () => {
+  await assert.rejects(handshake({ minVersion: 'TLSv1.3', ecdhCurve: 'ffdhe8192' }), /handshake failure/);
+});
+
+test('a request is canceled if its client ends TLS but keeps the socket open', { timeout: 15_000 }, async () => {
+  await server.root().ok('CREATE TOPIC n.jobs');
+  const tcp = connectTcp(server.port, '127.0.0.1');
+  const withoutFin = new Duplex({ read() {}, write: (bytes, _, done) => void tcp.write(bytes, done) });
+  tcp.on('data', (bytes) => withoutFin.push(bytes));
+  const socket = connect({ socket: withoutFin, servername: 'localhost', ca: readFileSync(cert) });
+  const body = JSON.stringify({ topic_id: 'n.jobs', group_id: 'g', timeout_seconds: 20 });
+  socket.end(`POST /v1/api/topics/consume HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${server.root().token}\r\n` +
+    `Content-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`);
+  assert.match(String(await once(socket, 'data')), /^HTTP\/1.1 200 .*\r\nContent-Length: 0\r\n/s);
+  tcp.destroy();
 });
 
 test('server.require_tls rejects unencrypted clients on other machines, except for health checks', remote, async () => {
