@@ -205,7 +205,9 @@ static void end_piece(struct kl_net__request *r, enum kl_rc rc) {
 /* Continues the pending kl_net__body_next, and calls its callback if the piece is complete or cannot be read. */
 static void read_piece(struct kl_net__request *r, struct kl_slice *in) {
     enum kl_rc rc = r->body.canceled ? KL_E_CANCELLED : read_body(r, in, r->body.out);
-    if (rc != KL_OK || !r->body.has_more || piece_len(r) >= PIECE_BYTES) {
+    /* A forwarded body is passed on as it arrives, because the other node applies the same timeout. */
+    size_t enough = r->forward != NULL ? 1 : PIECE_BYTES;
+    if (rc != KL_OK || !r->body.has_more || piece_len(r) >= enough) {
         end_piece(r, rc);
     } else if (r->conn->input_ended) {
         end_piece(r, KL_E_CANCELLED);

@@ -68,14 +68,19 @@ static bool uses_root_token(const struct kl_net__request *r) {
            kl_net__is_root_token(r->loop->net, kl_auth_scheme(r->headers.authorization, "Bearer"));
 }
 
+/* Returns the method of the forwarded request. HEAD becomes GET, and this node omits the body of the response. */
+static struct kl_slice forwarded_method(const struct kl_net__request *r) {
+    return kl_net__wants_body(r) ? r->head.method : KL_S("GET");
+}
+
 /* Computes the signature of a forwarded request. It covers the method, path and credentials, and `claim`: the
  * timestamp, flags and client address in X-Kalam-Forwarded, which expire after a minute. */
 static void sign(const struct kl_net__request *r, const uint8_t key[32], struct kl_slice claim, uint8_t ret[32]) {
     struct kl_slice credentials = uses_root_token(r) ? KL_SLICE_NONE : r->headers.authorization;
     struct kl_buf text = {0};
     unsigned len = 32;
-    kl_buf_printf(&text, "%.*s\n%.*s %.*s\n%.*s\n%.*s", KL_FMT(claim), KL_FMT(r->head.method), KL_FMT(r->head.target),
-        KL_FMT(credentials), KL_FMT(kl_net__header(r, "cookie")));
+    kl_buf_printf(&text, "%.*s\n%.*s %.*s\n%.*s\n%.*s", KL_FMT(claim), KL_FMT(forwarded_method(r)),
+        KL_FMT(r->head.target), KL_FMT(credentials), KL_FMT(kl_net__header(r, "cookie")));
     KL_ASSERT(
         !text.failed && HMAC(EVP_sha256(), key, 32, (const unsigned char *)text.data, text.len, ret, &len) != NULL);
     kl_buf_deinit(&text);
@@ -150,7 +155,7 @@ static void put_head(struct kl_net__forward *f) {
     const struct kl_net__request *r = f->r;
     kl_buf_clear(&f->head);
     kl_buf_printf(&f->head,
-        "%.*s %.*s HTTP/1.1\r\nhost: %.*s\r\nx-request-id: %s\r\nx-kalam-forwarded: ", KL_FMT(r->head.method),
+        "%.*s %.*s HTTP/1.1\r\nhost: %.*s\r\nx-request-id: %s\r\nx-kalam-forwarded: ", KL_FMT(forwarded_method(r)),
         KL_FMT(r->head.target), KL_FMT(r->head.host), r->id);
     put_claim(r, &f->head);
     for (size_t i = 0; i < r->head.n_headers; i++) {
@@ -449,6 +454,7 @@ static void on_cancel(struct kl_net__request *r) {
     struct kl_net__forward *f = r->forward;
     if (f && !f->cancelled) {
         f->cancelled = true;
+        kl_net__body_stop(r);
         kl_net__call_cancel(&f->call);
         kl_loop_cancel(r->loop->loop, &f->again);
         /* complete the attempt from a timer, because the caller is iterating over the loop's busy requests */

@@ -78,6 +78,7 @@ void kl_net__request_detach(struct kl_net__request *r) {
     if (r->on_detach) {
         r->on_detach(r);
     }
+    kl_net__body_stop(r);
     r->conn = NULL;
     kl_net__list_del(&r->sending);
     if (r->busy) {

@@ -18,13 +18,14 @@ import { PASSWORD, Wire } from './lib/wire.js';
 import { Socket } from './lib/ws.js';
 
 const proxies: Proxy[] = [];
+let proxiedBytes = 0;
 let nodes: Server[];
 
 /** Starts a TLS proxy for the server on `port` and returns the proxy's URL. */
 async function startProxy(port: number, { key, cert }: Certificate): Promise<string> {
   const proxy = createServer({ key: readFileSync(key), cert: readFileSync(cert) }, (downstream) => {
     const upstream = connect(port, '127.0.0.1');
-    downstream.pipe(upstream).pipe(downstream);
+    downstream.on('data', (bytes) => (proxiedBytes += bytes.length)).pipe(upstream).pipe(downstream);
     downstream.on('error', () => upstream.destroy()).on('close', () => upstream.destroy());
     upstream.on('error', () => downstream.destroy()).on('close', () => downstream.destroy());
   });
@@ -94,6 +95,15 @@ describe('a follower', { concurrency: false }, () => {
     assert.equal(((await polled.json()) as { messages: unknown[] }).messages.length, 1);
   });
 
+  test('forwards a slow body as it arrives', { timeout: 30_000 }, async () => {
+    const socket = connect(follower.port, '127.0.0.1'), half = ' '.repeat(100_000);
+    const before = proxiedBytes;
+    socket.write(`POST /v1/api/topics/publish HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${root.token}\r\n` +
+      `Content-Type: application/json\r\nContent-Length: ${2 * half.length}\r\n\r\n${half}`);
+    await eventually(() => assert.ok(proxiedBytes - before > half.length));
+    socket.destroy();
+  });
+
   test('forwards a streamed file upload', async () => {
     const store = await startS3();
     await root.ok(`CREATE STORAGE away TYPE s3 BUCKET '${store.bucket}' ` +
@@ -152,6 +162,13 @@ describe('a follower', { concurrency: false }, () => {
       assert.deepEqual(all.filter((n) => n.is_self).map((n) => [n.node_id, n.is_leader]), [[node_id, isLeader]]);
       assert.equal(all.filter((n) => n.is_leader).length, 1);
     }
+  });
+
+  test('forwards HEAD to the node that the request names', async () => {
+    const node = String(await first.root().value('SELECT node_id FROM system.cluster WHERE is_self'));
+    const reply = await fetch(`${follower.url}/metrics`, { method: 'HEAD', headers: { 'x-kalam-node': node } });
+    assert.equal(reply.status, 200);
+    assert.ok(Number(reply.headers.get('content-length')) > 1000);
   });
 
   test('rejects a forged forwarding header', async () => {
