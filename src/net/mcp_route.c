@@ -1,8 +1,7 @@
 /* POST /mcp: the HTTP transport of the Model Context Protocol (src/mcp/). It checks the origin and the token, forwards
  * writes to the leader, and streams events to listeners.
  *
- * The request is held from kl_mcp_start until `done`. It owns copies of the body and the headers, because other threads
- * read them even after the connection has closed. */
+ * The request is held from kl_mcp_start until `done`. */
 #include "net/oauth.h"
 
 #include "auth/agent.h"
@@ -131,11 +130,6 @@ static void start_message(struct kl_net__request *r) {
     }
 }
 
-static struct kl_slice copy_header(struct kl_net__request *r, const char *name) {
-    struct kl_slice value = kl_net__header(r, name);
-    return value.ptr ? kl_arena_dup(&r->arena, value) : value;
-}
-
 /* Creates the MCP request from an authenticated HTTP request, parses its body and starts it. A long body is parsed in
  * the query pool. */
 static void handle_request(struct kl_net__request *r) {
@@ -162,9 +156,9 @@ static void handle_request(struct kl_net__request *r) {
     }
     r->mcp->r = r;
     r->mcp->request = (struct kl_mcp_request){.body = body,
-        .version_header = copy_header(r, "mcp-protocol-version"),
-        .method_header = copy_header(r, "mcp-method"),
-        .name_header = copy_header(r, "mcp-name"),
+        .version_header = kl_net__header(r, "mcp-protocol-version"),
+        .method_header = kl_net__header(r, "mcp-method"),
+        .name_header = kl_net__header(r, "mcp-name"),
         .session = r->session,
         .arena = &r->arena,
         .out = &r->out,
