@@ -90,7 +90,9 @@ static enum kl_rc connect_with_hint(struct kl_cli *cli, struct kl_err *err) {
     enum kl_rc rc = kl_client_connect(cli->client, err);
     const struct kl_url *url = kl_client_url(cli->client);
     if (rc == KL_E_IO && url->tls) {
-        kl_err_hint(err, "If the server does not use TLS, connect with -u http://%.120s", url->authority);
+        kl_err_hint(err,
+            "SSL_CERT_FILE names a certificate to trust. If the server does not use TLS, connect with -u http://%.120s",
+            url->authority);
     } else if (rc == KL_E_IO || rc == KL_E_TIMEOUT) {
         kl_err_hint(err, "Is the server running? Start kalamdb-server, or specify another address with -u, -H or -p.");
     }

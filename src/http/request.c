@@ -201,6 +201,9 @@ enum kl_rc kl_http_parse_head(
     if (status == HPE_CB_HEADER_VALUE_COMPLETE) {
         return kl_fail(err, KL_E_TOO_LARGE, "the request has more than %d headers", KL_HTTP_MAX_HEADERS);
     }
+    if (status == HPE_PAUSED_H2_UPGRADE) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "HTTP/2 is not supported; use HTTP/1.1");
+    }
     if (status != HPE_OK && status != HPE_PAUSED) {
         return kl_fail(err, KL_E_INVALID_INPUT, "invalid HTTP request: %s", llhttp_get_error_reason(&p->llhttp));
     }

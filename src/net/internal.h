@@ -331,7 +331,7 @@ struct kl_net__request {
     enum kl_rc gunzip_rc;     /* result of decompressing the body */
     struct kl_slice sql_text; /* body of a /v1/api/sql request; `sql` is its parsed form */
     struct kl_msg_sql_request sql;
-    struct kl_delayed later;         /* timer for a delayed rejection, or for the timeout of a body read */
+    struct kl_delayed later;         /* timer for a delayed rejection */
     struct kl_net__forward *forward; /* forwarding state while another node handles the request, else NULL */
     /* cancels the operation that currently holds the request; may be NULL */
     void (*on_cancel)(struct kl_net__request *r);

@@ -194,7 +194,7 @@ static void on_connect_failed(struct kl_net__upstream *u) {
     }
 
     struct kl_err err = {0};
-    const char *reason = "the peer is not a node with the same auth.jwt_secret";
+    const char *reason = "the peer is an HTTP proxy, or is not a node with the same auth.jwt_secret";
     if (u->url.tls && SSL_get_verify_result(tls) != X509_V_OK) {
         reason = X509_verify_cert_error_string(SSL_get_verify_result(tls));
     }
