@@ -32,7 +32,7 @@ void kl_function_text(const struct kl_cat *cat, const char *ns, const struct kl_
 void kl_trigger_text(const struct kl_cat *cat, const struct kl_table *t, const struct kl_trigger *trigger,
     kl_write_name *write_name, struct kl_buf *out) {
     static const char *const events[] = {"INSERT", "DELETE", "UPDATE"};
-    const char *separator = " BEFORE ";
+    const char *separator = trigger->type & KL_TRIGGER_BEFORE ? " BEFORE " : " AFTER ";
     kl_buf_puts(out, "CREATE TRIGGER ");
     write_name(trigger->name, out);
     for (size_t i = 0; i < KL_LEN(events); i++) {
@@ -51,7 +51,7 @@ void kl_trigger_text(const struct kl_cat *cat, const struct kl_table *t, const s
     }
     kl_buf_puts(out, " ON ");
     put_qualified(cat, (struct kl_qualified){t->ns, t->name}, write_name, out);
-    kl_buf_puts(out, " FOR EACH ROW");
+    kl_buf_puts(out, trigger->type & KL_TRIGGER_ROW ? " FOR EACH ROW" : " FOR EACH STATEMENT");
     if (trigger->when[0] != '\0') {
         kl_buf_printf(out, " WHEN (%s%s)", trigger->when, strstr(trigger->when, "--") != NULL ? "\n" : "");
     }

@@ -71,7 +71,9 @@ enum kl_rc kl_catalog__triggers_decode(struct kl_reader *r, struct kl_table *t) 
         KL_TRY(kl_catalog__name_decode(r, &t->arena, &trigger->function.name));
         KL_TRY(decode_text(r, &t->arena, &trigger->when));
         trigger->n_columns = kl_read_varint(r);
-        if ((type & ~events) != (KL_TRIGGER_ROW | KL_TRIGGER_BEFORE) || trigger->n_columns > t->n_cols) {
+        uint64_t timing = type & ~events;
+        if (timing > (KL_TRIGGER_ROW | KL_TRIGGER_BEFORE) || timing == KL_TRIGGER_BEFORE ||
+            trigger->n_columns > t->n_cols) {
             return KL_E_CORRUPT;
         }
         trigger->type = (unsigned)type;

@@ -34,7 +34,7 @@ struct kl_wire__copy_in {
     size_t n_batch, batch_rows, batch_bytes;
     uint64_t first_line;
     struct kl_buf insert;
-    size_t insert_rows; /* number of rows that the SQL text in `insert` was generated for */
+    size_t insert_rows; /* number of rows that the SQL text in `insert` can be reused for, or 0 */
 };
 
 void kl_wire__copy_in_free(struct kl_pg *s) {
@@ -201,7 +201,7 @@ static enum kl_rc fill_batch(struct kl_pg *s, struct kl_wire__copy_in *c) {
 static void write_insert(struct kl_wire__copy_in *c) {
     struct kl_buf *text = &c->insert;
     kl_buf_clear(text);
-    kl_buf_printf(text, "INSERT INTO %.*s ", KL_FMT(c->o->table));
+    kl_buf_printf(text, "%s INTO %.*s ", c->n_rows > 0 ? KL_CONTINUED_COPY : "INSERT", KL_FMT(c->o->table));
     for (size_t i = 0; i < c->n_cols; i++) {
         kl_buf_putc(text, i == 0 ? '(' : ',');
         kl_wire__put_name(text, c->cols[i].name);
@@ -215,7 +215,13 @@ static void write_insert(struct kl_wire__copy_in *c) {
         kl_buf_u64(text, i + 1);
     }
     kl_buf_putc(text, ')');
-    c->insert_rows = c->n_batch;
+    if (c->n_batch == 0) { /* an empty COPY still fires statement-level triggers */
+        for (size_t i = 0; i < c->n_cols; i++) {
+            kl_buf_puts(text, i == 0 ? " OVERRIDING SYSTEM VALUE SELECT NULL" : ",NULL");
+        }
+        kl_buf_puts(text, " WHERE false");
+    }
+    c->insert_rows = c->n_rows > 0 ? c->n_batch : 0;
 }
 
 static void process_input(struct kl_pg *s);
@@ -247,7 +253,7 @@ static void on_inserted(struct kl_pg *s) {
 }
 
 static void insert_batch(struct kl_pg *s, struct kl_wire__copy_in *c) {
-    if (c->insert_rows != c->n_batch) {
+    if (c->insert_rows == 0 || c->insert_rows != c->n_batch) {
         write_insert(c);
     }
     if (c->insert.failed) {
@@ -273,7 +279,7 @@ static void process_input(struct kl_pg *s) {
         if (s->error_context[0] == '\0') {
             set_error_context(s, c, SIZE_MAX);
         }
-    } else if (rc != KL_E_AGAIN && c->n_batch > 0) {
+    } else if (rc != KL_E_AGAIN && (c->n_batch > 0 || c->insert.len == 0)) {
         insert_batch(s, c);
     } else {
         s->reads_copy = !c->in.ended;

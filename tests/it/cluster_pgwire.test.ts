@@ -5,6 +5,7 @@ import { findLeader, makeLeader, startCluster, untilHealthy } from './lib/cluste
 import { scrape } from './lib/metrics.js';
 import { eventually } from './lib/random.js';
 import type { Server } from './lib/server.js';
+import { assertUnreadCount, unreadSchema } from './lib/trigger_guide.js';
 import { ENDLESS, Wire, bind, brief, copyData, copyDone, describe, execute, int32, parse, run,
     sync } from './lib/wire.js';
 
@@ -58,6 +59,15 @@ test('a follower forwards DO, and functions and triggers are replicated', async 
   assert.equal(await other.value('SELECT twice(n) FROM doubled'), '4');
   assert.equal(await other.value('SELECT count(*) FROM system.routines'), '3');
   assert.deepEqual(await other.exec("DO $$ BEGIN RAISE 'x'; END $$"), ['E P0001', 'Z I']);
+});
+
+test('an AFTER trigger fires once per write, also after a leader change', async () => {
+  await leader.root().all(unreadSchema);
+  const reader = await followers[0].createUser('reader');
+  await assertUnreadCount(reader, 1);
+  await makeLeader(followers[1]);
+  await findRoles();
+  await assertUnreadCount(reader, 2);
 });
 
 test('on a follower, now() is the same before and after the transaction moves to the leader', async () => {

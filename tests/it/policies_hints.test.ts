@@ -9,7 +9,6 @@ const asAnn = (sql: string) => `EXECUTE AS USER 'ann' (${sql})`;
 const mistakes: [sql: string, hint: RegExp][] = [
   ['CREATE TABLE b.t (tags TEXT[])', /JSON column/],
   ['CREATE TYPE pair AS (a INT, b INT)', /JSON column/],
-  ['CREATE TRIGGER t AFTER INSERT ON b.cards FOR EACH ROW EXECUTE FUNCTION f()', /CREATE TOPIC/],
   ['GRANT SELECT ON b.cards TO authenticated', /CREATE POLICY/],
   ['ALTER PUBLICATION p ADD TABLE b.cards', /Live queries/],
   ['SET ROLE authenticated', /EXECUTE AS USER/],

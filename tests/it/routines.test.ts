@@ -6,6 +6,7 @@ import { awaitJob, jobOf } from './lib/cold.js';
 import type { Client } from './lib/http.js';
 import { Postgres } from './lib/pg.js';
 import { Server } from './lib/server.js';
+import { assertUnreadCount, unreadSchema } from './lib/trigger_guide.js';
 import { ENDLESS, Wire, brief, copyData, copyDone, fieldsOf, query, run, sync } from './lib/wire.js';
 
 let server: Server;
@@ -17,6 +18,7 @@ before(async () => {
 after(() => server.stop());
 
 const connect = () => Wire.connect(server, { user: 'token', password: server.rootToken() });
+const job = async (sql: string) => await awaitJob(root, jobOf(await root.message(sql))!);
 const state = async (sql: string, client = root) => (await client.sql(sql)).error?.sqlstate;
 
 /** Returns the rows, command tags, SQLSTATE, raised message and transaction status that `sql` produces. */
@@ -69,7 +71,6 @@ test('DO sends notices, works in the extended protocol, and obeys the statement 
 });
 
 test('routines run as the caller, and survive a restart and a restore', async () => {
-  const job = async (sql: string) => await awaitJob(root, jobOf(await root.message(sql))!);
   await root.all(`CREATE NAMESPACE app; CREATE USER TABLE app.notes (id INT PRIMARY KEY, v TEXT);
     CREATE FUNCTION app.sign() RETURNS trigger LANGUAGE plpgsql
       AS 'BEGIN NEW.v = NEW.v || current_user; RETURN NEW; END';
@@ -95,4 +96,86 @@ test('routines run as the caller, and survive a restart and a restore', async ()
   await ann.ok("INSERT INTO app.notes VALUES (2, '+')");
   assert.deepEqual(await ann.rows('SELECT v FROM app.notes ORDER BY id'), [['-ann'], ['+ann']]);
   assert.deepEqual(await bob.rows('SELECT v FROM app.notes'), [['-bob']]);
+});
+
+const defineFunction = (name: string, body: string) => root.ok(
+  `CREATE OR REPLACE FUNCTION ${name}() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN ${body}; RETURN NULL; END $$`);
+
+test("the guide's unread count is live, stays in its partition, and survives a restore", async () => {
+  await root.all(unreadSchema);
+  const [cat, dan] = [await server.createUser('cat'), await server.createUser('dan')];
+  const unread = (client: Client) => client.rows('SELECT unread FROM chat.conversations');
+  const insert = 'INSERT INTO chat.messages (conversation_id) VALUES (1)';
+  await assertUnreadCount(cat, 1);
+  await Promise.all(Array.from({ length: 20 }, () => dan.ok(insert)));
+  await dan.all(`BEGIN; ${insert}; COMMIT; BEGIN; ${insert}; ROLLBACK`);
+  await root.ok(`EXECUTE AS USER 'dan' (${insert})`);
+  assert.equal((await dan.post('/v1/api/copy?sql=COPY chat.messages (conversation_id) FROM STDIN', '1\n1\n')).status,
+    200);
+  assert.deepEqual(await Promise.all([cat, dan, root].map(unread)), [[[1]], [[24]], []]);
+
+  await job("BACKUP DATABASE chat TO 'b/chat'");
+  await root.ok('DROP NAMESPACE chat');
+  await job("RESTORE DATABASE chat FROM 'b/chat'");
+  await job("RESTORE TABLE chat.messages FOR USER 'cat' FROM 'b/chat'");
+  await server.restart();
+  await assertUnreadCount(cat, 2);
+
+  await root.ok('CREATE SHARED TABLE chat.secrets (n INT)');
+  for (const [body, sqlstate] of [
+    ["EXECUTE AS USER 'dan' (DELETE FROM chat.conversations WHERE true)", '0A000'], ['SET ROLE dan', '0A000'],
+    ['INSERT INTO chat.secrets VALUES (1)', '42501'], ['PERFORM * FROM system.routines', '42501'],
+    ['UPDATE chat.conversations SET unread = (SELECT count(*) FROM chat.messages) WHERE true', undefined],
+  ] as const) {
+    await defineFunction('chat.count_unread', body);
+    assert.equal(await state(insert, cat), sqlstate, body);
+  }
+  assert.deepEqual(await Promise.all([cat, dan].map(unread)), [[[3]], [[24]]]);
+});
+
+test('AFTER triggers span shards, notify, and reject what they cannot do', async () => {
+  await defineFunction('fire', "INSERT INTO fired VALUES (1); NOTIFY done; PERFORM pg_notify('done', TG_OP)");
+  await root.all(`CREATE USER TABLE owner (id INT PRIMARY KEY); CREATE SHARED TABLE fired (n INT);
+    CREATE USER TABLE source (id INT REFERENCES owner ON DELETE CASCADE); INSERT INTO owner VALUES (1), (2);
+    CREATE STREAM TABLE typing (n INT) WITH (TTL_SECONDS = 10);
+    CREATE TRIGGER fire AFTER INSERT OR DELETE ON source EXECUTE FUNCTION fire()`);
+  const [wire, listener] = [await connect(), await connect()];
+  await listener.rows('LISTEN done');
+  await root.ok('DELETE FROM owner WHERE id = 2');
+  await listener.until('A');
+  assert.match((await listener.until('A')).at(-1)!.body.toString(), /DELETE/);
+  for (const [rows, result] of [[0, 'C COPY 0'], [2000, 'C COPY 2000'], [4000, 'E 0A000']] as const) {
+    wire.send(query('COPY source FROM STDIN'), copyData('1\n'.repeat(rows)), copyDone);
+    assert.equal((await wire.until()).map(brief).at(-2), result);
+  }
+  for (const [body, message] of [
+    ['INSERT INTO source VALUES (1)', /16 levels/], ['DROP TABLE fired', /other than SELECT/],
+    ['INSERT INTO typing VALUES (1)', /STREAM/], ['PERFORM 1 FROM pg_class', /system table/],
+    ['WITH x AS (DELETE FROM fired RETURNING n) INSERT INTO fired SELECT n FROM x', /data-modifying WITH/],
+  ] as const) {
+    await defineFunction('fire', `INSERT INTO fired VALUES (1); ${body}; RETURN NULL; EXCEPTION WHEN OTHERS THEN NULL`);
+    assert.match((await root.sql('INSERT INTO source VALUES (1)')).error?.message ?? body, message);
+  }
+  await defineFunction('fire', `PERFORM (${ENDLESS})`);
+  await listener.rows('UNLISTEN *; SET statement_timeout = 100');
+  assert.deepEqual((await listener.exec('INSERT INTO source VALUES (1)')).slice(-2), ['E 57014', 'Z I']);
+  assert.deepEqual(await wire.rows('SELECT count(*), (SELECT count(*) FROM source) FROM fired'), [['3', '2000']]);
+});
+
+test("a trigger's statement waits for a row lock, and loses no update", async () => {
+  await defineFunction('add_one', 'BEGIN UPDATE total SET n = n + 1 WHERE id = 1; EXCEPTION WHEN OTHERS THEN END');
+  await root.all(`CREATE TABLE total (id INT PRIMARY KEY, n INT); INSERT INTO total VALUES (1, 0);
+    CREATE TYPE size AS ENUM ('s'); CREATE TABLE added (id INT GENERATED ALWAYS AS IDENTITY PRIMARY KEY, s size,
+      j JSONB, u UUID, e VECTOR(2), b BYTEA, f FILE, at TIMESTAMPTZ NOT NULL DEFAULT now(), ok BOOLEAN);
+    CREATE TRIGGER add_one AFTER INSERT ON added EXECUTE FUNCTION add_one()`);
+  await Promise.all([0, 1, 2, 3].map(async (i) => {
+    const wire = await connect();
+    const insert = 'INSERT INTO added DEFAULT VALUES';
+    for (const sql of i % 2 ? ['BEGIN', insert, insert, 'COMMIT'] : [insert, insert]) {
+      await wire.rows(sql);
+    }
+    wire.send(query('COPY added FROM STDIN'), copyDone);
+    assert.equal((await wire.until()).map(brief).at(-2), 'C COPY 0');
+  }));
+  assert.equal(await root.value('SELECT n FROM total'), 12);
 });

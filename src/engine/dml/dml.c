@@ -8,6 +8,7 @@
  * and deletes the old version and the entries that point to it. A row has one primary key entry (this file) and one
  * entry in each secondary index (index_entries.c). */
 #include "engine/dml/foreign_keys.h"
+#include "engine/dml/trigger_queue.h"
 #include "engine/dml/work_limit.h"
 #include "engine/history/history.h"
 #include "engine/quota/quota.h"
@@ -295,6 +296,7 @@ enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const s
     KL_TRY(kl__dml_put_row(d, &k, vals, old->head.origin_seq, old_seq));
     KL_TRY(kl__index_row_changed(d, old_vals, old_seq, vals, vals[seq_slot].i));
     KL_TRY(kl__dml_record_change(d, KL_CHANGE_UPDATE, vals[seq_slot].i, old_seq, kl_buf_view(&d->w->row), old_bytes));
+    KL_TRY(kl__triggers_queue_row(d, old_vals, vals));
     d->cmd->affected++;
     return d->keys != NULL ? kl__keys_row(d, old_vals, vals) : KL_OK;
 }

@@ -66,6 +66,8 @@ struct kl__write {
      * NULL. Borrowed. */
     const struct kl_row_head *restored_heads;
     enum kl__keys_time keys;
+    /* Receives the events for AFTER triggers, which the caller must fire. If NULL, a write that has any fails. */
+    struct kl__trigger_queue *triggers;
     uint64_t affected, unchanged; /* out: numbers of rows written, and of rows that an update left unchanged */
     /* if true, the statement's result includes a notice that other users' rows were not affected
      * (request/migration.h) */
@@ -103,6 +105,7 @@ struct kl__dml {
     size_t plan_bytes; /* size of the plan, as an estimate of the cost of evaluating its expressions per row */
     /* foreign key state (foreign_keys.c); NULL if the table has no foreign keys and is not referenced */
     struct kl__keys *keys;
+    const struct kl_bound_trigger *after_insert, *after_update, *after_delete; /* AFTER triggers of `t`, or NULL */
     bool hides_values; /* omit values from errors, because a foreign key led to rows that the caller may not read */
     struct kl_err *err;
 };

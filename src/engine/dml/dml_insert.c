@@ -1,5 +1,6 @@
 /* INSERT of rows from VALUES or from a query, including ON CONFLICT. */
 #include "engine/dml/foreign_keys.h"
+#include "engine/dml/trigger_queue.h"
 #include "engine/history/history.h"
 #include "sql/exec/routine.h"
 
@@ -133,6 +134,7 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
         return KL_OK;
     }
     d->cmd->unchanged++;
+    KL_TRY(kl__triggers_queue_row(d, in->wide, in->vals));
     KL_TRY(kl_policy_filter_check(d->cmd->bound->plan->write->update_policy_filter, false, &ev, d->err));
     return kl__dml_return(d, in->vals);
 }
@@ -213,6 +215,7 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
         KL_TRY(kl__keys_row(d, NULL, in->vals));
     }
     KL_TRY(kl__dml_record_change(d, KL_CHANGE_INSERT, seq, 0, kl_buf_view(&d->w->row), KL_SLICE_NONE));
+    KL_TRY(kl__triggers_queue_row(d, NULL, in->vals));
     d->cmd->affected++;
     return kl__dml_return(d, in->vals);
 }

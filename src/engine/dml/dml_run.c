@@ -1,6 +1,7 @@
 /* Runs one INSERT, UPDATE or DELETE: checks that its plan is still valid, and sets up its policies and foreign keys. */
 #include "engine/dml/allowance.h"
 #include "engine/dml/foreign_keys.h"
+#include "engine/dml/trigger_queue.h"
 #include "sql/expr/node.h"
 #include "engine/dml/work_limit.h"
 #include "engine/history/history.h"
@@ -48,7 +49,13 @@ static bool subqueries_are_current(const struct kl_plan *plan, const struct kl_c
 }
 
 static enum kl_rc write_rows(struct kl__dml *d) {
-    return d->cmd->bound->plan->kind == KL_PLAN_INSERT ? kl__dml_insert(d) : kl__dml_update_delete(d);
+    KL_TRY(kl__triggers_begin(d));
+    if (d->cmd->bound->plan->kind == KL_PLAN_INSERT) {
+        KL_TRY(kl__dml_insert(d));
+    } else {
+        KL_TRY(kl__dml_update_delete(d));
+    }
+    return kl__triggers_queue_statement(d);
 }
 
 /* Writes the rows under the plan's policies, which must see the tables as they were before the statement. New rows are
@@ -124,6 +131,9 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
         .scope = kl_table_scope(t, x->ctx->session->user, w->engine->user_shards),
         .user = x->ctx->session->user,
         .first_seq = kl__writer_first_seq(w),
+        .after_insert = plan->write->after_insert,
+        .after_update = plan->write->after_update,
+        .after_delete = plan->write->after_delete,
         .serials = {kl__dml_next_id},
         .ev = {.params = x->bound->vals,
             .n_params = x->bound->n_vals,

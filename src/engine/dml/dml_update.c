@@ -7,6 +7,7 @@
  * and the query runs again. */
 #include "engine/dml/allowance.h"
 #include "engine/dml/foreign_keys.h"
+#include "engine/dml/trigger_queue.h"
 #include "engine/history/history.h"
 #include "engine/quota/quota.h"
 #include "engine/scan/tiers.h"
@@ -291,6 +292,7 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
         KL_TRY(kl__dml_replace(d, x->bytes, &view, row, vals));
     } else {
         d->cmd->unchanged++;
+        KL_TRY(kl__triggers_queue_row(d, row, vals));
         KL_TRY(kl__dml_keep_row(d, &view.head));
         KL_TRY(kl_policy_filter_check(d->cmd->bound->plan->write->update_policy_filter, false, &d->ev, d->err));
     }
@@ -333,6 +335,7 @@ static enum kl_rc delete_stored(struct kl__dml *d, const struct match *x, const 
     if (d->keys != NULL) {
         KL_TRY(kl__keys_row(d, row, NULL));
     }
+    KL_TRY(kl__triggers_queue_row(d, row, NULL));
     return kl__index_row_removed(d, row, x->seq);
 }
 

@@ -4,6 +4,7 @@
  * Actions use the code of UPDATE and DELETE, so indexes, files, live queries and topics are maintained as usual. Their
  * rows count toward the statement's work limit, so on a writer thread it fails with KL_E_COSTLY if there are many. */
 #include "engine/dml/foreign_keys.h"
+#include "engine/dml/trigger_queue.h"
 #include "sql/bind/routine.h"
 
 #include <stdlib.h>
@@ -23,7 +24,8 @@ struct link {
      * to a parent row again */
     struct values restricts;
     struct values unchecked;
-    const struct kl_bound_trigger *before_update, *before_delete; /* triggers that the actions fire */
+    /* triggers that the actions fire */
+    const struct kl_bound_trigger *before_update, *before_delete, *after_update, *after_delete;
     bool has_bound_triggers;
     bool emptied; /* TRUNCATE ... CASCADE has emptied the child table */
 };
@@ -291,6 +293,7 @@ struct acting {
         const struct kl__key_value *value;
         int64_t seq;
     } * first, **end;
+    const struct link *triggers; /* holds the child table's compiled triggers; NULL if none can fire */
     struct kl__dml child;
     struct kl__write write;
     struct kl_bound bound;
@@ -358,25 +361,49 @@ static enum kl_rc set_columns(
     return KL_OK;
 }
 
+/* Compiles the child table's triggers if the actions for `values` can fire any. Statement-level triggers fire even if
+ * there is no child row. */
+static enum kl_rc bind_triggers(struct acting *a, const struct kl__key_value *values) {
+    struct kl__dml *d = &a->child;
+    struct link *l;
+    bool fires = false;
+    for (size_t i = 0; values != NULL && i < d->t->n_triggers; i++) {
+        fires |= a->first != NULL || !(d->t->triggers[i].type & KL_TRIGGER_ROW);
+    }
+    if (!fires || !a->d->cmd->bound->plan->write->fires_triggers) {
+        return KL_OK;
+    }
+    if (!kl__writer_may_wait(d->w)) {
+        return KL_E_COSTLY; /* compiling functions can be too slow for a writer thread */
+    }
+    KL_TRY(find_link(d, d->t, a->r->key, &l));
+    if (!l->has_bound_triggers) {
+        struct kl_arena *arena = d->cmd->triggers != NULL ? &d->cmd->triggers->arena : &d->keys->arena;
+        const struct kl_sql_ctx ctx = {.cat = d->w->cat, .session = d->cmd->ctx->session};
+        struct kl_trigger_event event = {d->t, KL_TRIGGER_UPDATE, a->r->cols, a->r->key->n_cols};
+        KL_TRY(kl_sql_bind_triggers(&ctx, &event, arena, &l->before_update, &l->after_update, d->err));
+        event.type = KL_TRIGGER_DELETE;
+        KL_TRY(kl_sql_bind_triggers(&ctx, &event, arena, &l->before_delete, &l->after_delete, d->err));
+        l->has_bound_triggers = true;
+    }
+    a->triggers = l;
+    for (const struct kl__key_value *v = values; v != NULL; v = v->next) {
+        if (v->new_vals == NULL && action_of(a->d, a->r, v) == KL_KEY_CASCADE) {
+            d->after_delete = l->after_delete;
+        } else {
+            d->after_update = l->after_update;
+        }
+    }
+    return kl__triggers_begin(d);
+}
+
 /* Fires the child table's BEFORE triggers for a referential action. `vals` is NULL for a deletion. PostgreSQL lets a
  * trigger cancel the action and leave an orphan; here that is a violation of the key. */
 static enum kl_rc fire_triggers(struct acting *a, const struct kl_val *row, struct kl_val *vals) {
     struct kl__dml *d = &a->child;
-    struct link *l;
-    if (d->t->n_triggers == 0 || !a->d->cmd->bound->plan->write->fires_triggers) {
+    const struct link *l = a->triggers;
+    if (l == NULL) {
         return KL_OK;
-    }
-    KL_TRY(find_link(d, d->t, a->r->key, &l));
-    if (!l->has_bound_triggers) {
-        if (!kl__writer_may_wait(d->w)) {
-            return KL_E_COSTLY; /* compiling functions can be too slow for a writer thread */
-        }
-        const struct kl_sql_ctx ctx = {.cat = d->w->cat, .session = d->cmd->ctx->session};
-        struct kl_trigger_event event = {d->t, KL_TRIGGER_UPDATE, a->r->cols, a->r->key->n_cols};
-        KL_TRY(kl_sql_bind_triggers(&ctx, &event, &d->keys->arena, &l->before_update, d->err));
-        event.type = KL_TRIGGER_DELETE;
-        KL_TRY(kl_sql_bind_triggers(&ctx, &event, &d->keys->arena, &l->before_delete, d->err));
-        l->has_bound_triggers = true;
     }
     struct kl_trigger_row fired = {.old_values = row, .new_values = vals};
     KL_TRY(kl_sql_fire_triggers(vals != NULL ? l->before_update : l->before_delete, d->t, &d->ev, &fired, d->err));
@@ -418,7 +445,7 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     memcpy(vals, row, width * sizeof(*row));
     KL_TRY(set_columns(a, action, x->value, vals));
     if (!key_changes(a->r, a->r->cols, row, vals)) {
-        return KL_OK;
+        return kl__triggers_queue_row(d, row, vals);
     }
     KL_TRY(fire_triggers(a, row, vals));
     return kl__dml_replace(d, bytes, &view, row, vals);
@@ -437,7 +464,8 @@ static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r
     }
     a.plan = (struct kl_plan){.kind = KL_PLAN_UPDATE, .table = r->child, .write = &a.checks};
     a.bound.plan = &a.plan;
-    a.write = (struct kl__write){.ctx = d->cmd->ctx, .bound = &a.bound, .keys = d->cmd->keys};
+    a.write =
+        (struct kl__write){.ctx = d->cmd->ctx, .bound = &a.bound, .keys = d->cmd->keys, .triggers = d->cmd->triggers};
     a.child = (struct kl__dml){.cmd = &a.write,
         .w = d->w,
         .shard = d->shard,
@@ -452,6 +480,7 @@ static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r
         .hides_values = is_hidden(d, r->child),
         .err = d->err};
     a.child.ev.serials = &a.child.serials;
+    KL_TRY(bind_triggers(&a, values));
     for (const struct child_row *x = a.first; x != NULL; x = x->next) {
         struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
         KL_TRY(kl__dml_check_stop(d, ++d->keys->rows));
@@ -459,7 +488,7 @@ static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r
         kl_arena_rewind(&d->w->scratch, mark);
     }
     d->bytes = a.child.bytes;
-    return KL_OK;
+    return kl__triggers_queue_statement(&a.child);
 }
 
 /* Runs the referential action for each removed key value, or queues the value for a later check. */

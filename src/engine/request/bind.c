@@ -170,21 +170,21 @@ static const struct kl_table *find_policy_table(const struct kl_session *s, cons
 
 /* Fails if the session has set row_security to off, and the statement accesses rows. `t` is a table of the statement
  * whose policies apply. */
-static enum kl_rc check_row_security(struct kl__run *r, const struct kl__stmt *s, const struct kl_table *t) {
-    const struct kl_plan *p = s->bound.plan;
+static enum kl_rc check_row_security(const struct kl_session *s, const struct kl_plan *p, const struct kl_table *t,
+    struct kl_arena *arena, struct kl_err *err) {
     bool accesses_rows = kl__is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK ||
                          p->kind == KL_PLAN_COPY || p->kind == KL_PLAN_COPY_TO || p->kind == KL_PLAN_CREATE_TABLE_AS;
-    if (!accesses_rows || s->session.connection == NULL) {
+    if (!accesses_rows || s->connection == NULL) {
         return KL_OK;
     }
     struct kl_slice value;
-    KL_TRY(kl_settings_get(s->session.connection->settings, KL_S("row_security"), r->x->arena, &value, r->err));
+    KL_TRY(kl_settings_get(s->connection->settings, KL_S("row_security"), arena, &value, err));
     if (kl_slice_eq_str(value, "on")) {
         return KL_OK;
     }
-    kl_fail(r->err, KL_E_PERMISSION_DENIED, "query would be affected by row-level security policy for table \"%s\"",
-        t->name);
-    kl_err_hint(r->err, "Use a dba account to access all rows, or set row_security to on.");
+    kl_fail(
+        err, KL_E_PERMISSION_DENIED, "query would be affected by row-level security policy for table \"%s\"", t->name);
+    kl_err_hint(err, "Use a dba account to access all rows, or set row_security to on.");
     return KL_E_PERMISSION_DENIED;
 }
 
@@ -246,7 +246,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     const struct kl_table *policy_table = find_policy_table(&s->session, s->bound.plan);
     rc = kl__check_locking_clause(s, r->err);
     if (rc == KL_OK && policy_table != NULL) {
-        rc = check_row_security(r, s, policy_table);
+        rc = check_row_security(&s->session, s->bound.plan, policy_table, r->x->arena, r->err);
     }
     if (rc != KL_OK) {
         kl_bound_release(&s->bound);
@@ -263,6 +263,28 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         s->session.role = s->session.agent->user_role;
     }
     return s->step != NULL ? create_result_table(r, s) : KL_OK;
+}
+
+enum kl_rc kl__run_bind_nested(struct kl__run *r, const struct kl_exec_part *sql, struct kl_arena *arena,
+    struct kl_bound *ret, struct kl_err *err) {
+    struct kl__worker *worker = kl_pool_thread_state();
+    struct kl_sql_budget budget = kl__run_pool_budget(r);
+    const struct kl_sql_ctx ctx = {
+        .cache = kl__run_catalog(r) == r->e->o.catalog ? worker->cache : NULL,
+        .cat = r->writer->cat,
+        .session = r->ctx.session,
+        .executor = r->executor,
+        .budget = &budget,
+    };
+    KL_TRY(kl_deadline_check(&r->ctx.until, err));
+    KL_TRY(kl_sql_bind(&ctx, sql->sql, sql->params, sql->n_params, arena, ret, err));
+    const struct kl_table *policy_table = find_policy_table(ctx.session, ret->plan);
+    r->x->under_policy |= policy_table != NULL;
+    enum kl_rc rc = policy_table != NULL ? check_row_security(ctx.session, ret->plan, policy_table, arena, err) : KL_OK;
+    if (rc != KL_OK) {
+        kl_bound_release(ret);
+    }
+    return rc;
 }
 
 enum kl_rc kl__run_bind_if_stale(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache) {

@@ -44,7 +44,6 @@ struct kl__copy {
     bool claimed; /* true once the Idempotency-Key has been claimed */
     /* fields owned by the thread that is writing the batch while writing_now is true */
     struct kl__optimistic optimistic;
-    struct kl__txn_shard shard;
     struct kl__rejected_rows refusals;
     struct kl__import_position position;
     bool contended; /* true if other writes were also waiting for the writer thread during this batch's commit */
@@ -314,9 +313,7 @@ static void write_batch(struct kl__copy *c) {
         kl__cmd_post_always(&r->write.cmd);
         return;
     }
-    c->shard.shard = kl__shard(r->e, shard);
-    c->optimistic = (struct kl__optimistic){
-        .shards = &c->shard, .n_shards = 1, .write = run_batch, .commit = commit_batch, .done = batch_done};
+    c->optimistic = (struct kl__optimistic){.write = run_batch, .commit = commit_batch, .done = batch_done};
     kl__optimistic_start(r, &c->optimistic);
 }
 

@@ -64,37 +64,27 @@ static void count_rows(struct kl_sink *s, uint64_t row_count, struct kl_slice me
 
 /* ---- in the query pool ---- */
 
-/* Fails if the name of a variable also resolves to a column, which is so if the statement binds with the name in place
- * of the parameter. Otherwise `WHERE id = id` would match every row. */
+static enum kl_rc probe_statement(void *ctx, struct kl_slice sql, struct kl_err *err) {
+    struct kl__run *r = ctx;
+    struct kl__worker *worker = kl_pool_thread_state();
+    struct kl__stmt probe = {.text.text = sql, .part = &r->do_block->part};
+    KL_TRY(kl_deadline_check(&r->ctx.until, err));
+    enum kl_rc rc = kl__run_bind(r, &probe, worker->cache);
+    if (probe.is_bound) {
+        kl_bound_release(&probe.bound);
+    }
+    return rc;
+}
+
 static enum kl_rc check_ambiguity(struct kl__run *r, const struct kl_instruction *in) {
     struct kl__worker *worker = kl_pool_thread_state();
     if (in->uses != NULL && r->stmts[0].step != NULL) {
         return kl_fail(r->err, KL_E_UNSUPPORTED, "variables are not supported in a data-modifying WITH statement");
     }
-    if (in->uses != NULL) { /* after this, a type error can only come from a column of another type */
+    if (in->uses != NULL) {
         KL_TRY(kl__run_bind(r, &r->stmts[0], worker->cache));
     }
-    for (const struct kl_variable_use *use = in->uses; use != NULL; use = use->next) {
-        kl_autofree char *sql = kl_xprintf("%.*s%.*s%s", (int)use->from, in->sql, KL_FMT(use->name), in->sql + use->to);
-        struct kl__stmt probe = {.text.text = kl_slice_str(sql), .part = &r->do_block->part};
-        enum kl_rc rc = kl__run_bind(r, &probe, worker->cache);
-        if (probe.is_bound) {
-            kl_bound_release(&probe.bound);
-        }
-        if (rc == KL_OK || rc == KL_E_TYPE || r->err->state == KL_STATE_GROUPING_ERROR ||
-            r->err->state == KL_STATE_AMBIGUOUS_COLUMN) {
-            kl_fail_state(r->err, KL_E_EXEC, KL_STATE_AMBIGUOUS_COLUMN, "column reference \"%.*s\" is ambiguous",
-                KL_FMT(use->name));
-            kl_err_hint(r->err, "It could refer to either a PL/pgSQL variable or a table column.");
-            return KL_E_EXEC;
-        }
-        if (rc == KL_E_TOO_LARGE) {
-            return rc;
-        }
-        KL_TRY(kl_deadline_check(&r->ctx.until, r->err));
-    }
-    kl_err_clear(r->err);
-    return KL_OK;
+    return kl_routine_check_ambiguity(in, probe_statement, r, r->err);
 }
 
 static enum kl_rc release_savepoint(struct kl__run *r) {

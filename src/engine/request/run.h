@@ -212,6 +212,10 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache);
 /* Binds or rebinds a statement against the newest catalog, in the request's current namespace. On the event loop, the
  * work is charged to r->binding, and the result is KL_E_COSTLY when that budget is exhausted. */
 enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache);
+/* Binds a statement of a trigger for the current session, against the catalog of r->writer. The values are allocated in
+ * `arena`. Called in the query pool. */
+enum kl_rc kl__run_bind_nested(struct kl__run *r, const struct kl_exec_part *sql, struct kl_arena *arena,
+    struct kl_bound *ret, struct kl_err *err);
 /* Binds the statement if it has no plan, or if the catalog has changed since it was bound. */
 enum kl_rc kl__run_bind_if_stale(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache);
 /* Calls kl__run_bind_if_stale for the statements from r->i up to r->bind_until. On an error, r->i is the statement that
@@ -273,17 +277,21 @@ enum kl_rc kl__describe_subscription(struct kl__run *r, const struct kl__stmt *s
 /* Runs SHOW STATS FOR TABLE for the caller's partition. Called in the query pool. */
 enum kl_rc kl__show_stats(struct kl__run *r, struct kl_table *t, struct kl_err *err);
 
-/* ---- writing (write.c) ---- */
+/* ---- writing (write.c, write_input.c) ---- */
 /* Initializes x for the write statement b, which may run on its own or inside a transaction. */
 void kl__write_init(struct kl__run *r, const struct kl_bound *b, struct kl__write *x);
-/* Runs the query inside a write statement, and stores its rows in x as the input of the write. */
-enum kl_rc kl__write_query(struct kl__run *r, struct kl__write *x, struct kl__worker *w, struct kl_err *err);
+/* Runs the query inside a write statement, and stores its rows in x as the input of the write. The query's
+ * parameters are allocated in `arena`. */
+enum kl_rc kl__write_query(
+    struct kl__run *r, struct kl__write *x, struct kl__worker *w, struct kl_arena *arena, struct kl_err *err);
+/* Fails if rows that may be stored contain the _seq of an uncommitted row, which is only provisional. */
+enum kl_rc kl__check_stored_seqs(const struct kl_plan *query, const struct kl__rows *rows, struct kl_err *err);
 /* Sends the result of a write: its RETURNING rows or the number of changed rows. ws is the workspace of the committed
  * optimistic transaction in which x ran, or NULL. */
 enum kl_rc kl__write_send_result(
     struct kl__run *r, const struct kl__write *x, const struct kl__workspace *ws, struct kl_err *err);
-/* Applies the write x inside the private workspace of an optimistic transaction. Does not run the query inside the
- * statement. Called in the query pool. */
+/* Applies the write x and its AFTER triggers in the workspace of r->optimistic, and sets the shards of its commit. Does
+ * not run the query inside the statement. Called in the query pool. */
 enum kl_rc kl__write_in_workspace(struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl_err *err);
 /* Starts an INSERT, UPDATE or DELETE, and calls r->resume when it has finished. Called on the event loop. */
 void kl__write_start(struct kl__run *r);

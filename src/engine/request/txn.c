@@ -144,20 +144,9 @@ static void run_reads(struct kl__run *r) {
     kl__run_to_loop(r, end_transaction);
 }
 
-static enum kl_rc open_tables(
-    struct kl__workspace *ws, const struct kl__stmt *s, const struct kl_plan *p, struct kl_err *err) {
-    struct kl_table *t;
-    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
-        if (kl__table_is_transactional(t)) {
-            KL_TRY(kl__workspace_open(ws, t, s->session.user, err));
-        }
-    }
-    return kl__is_dml(p) && p->write->query != NULL ? open_tables(ws, s, p->write->query, err) : KL_OK;
-}
-
 enum kl_rc kl__txn_open_tables(struct kl__txn *x, struct kl_err *err) {
     for (size_t i = x->from; i < x->to; i++) {
-        KL_TRY(open_tables(x->ws, &x->run->stmts[i], x->run->stmts[i].bound.plan, err));
+        KL_TRY(kl__txn_open_plan(x->ws, x->run->stmts[i].session.user, x->run->stmts[i].bound.plan, err));
     }
     return KL_OK;
 }

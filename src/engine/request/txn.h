@@ -47,7 +47,8 @@ struct kl__txn {
     struct kl__workspace *ws;
     /* while a statement with a data-modifying WITH runs, the rows that it writes have a _seq at or above this value */
     int64_t unseen_seq;
-    int64_t change;   /* ID of the commit in the history; 0 if there is none */
+    struct kl__trigger_queue *triggers; /* pending AFTER triggers of the current statement; NULL without `ws` */
+    int64_t change;                     /* ID of the commit in the history; 0 if there is none */
     uint64_t matched; /* number of rows that the writes changed or found to have the new values already */
     int64_t read_ns;  /* time spent on reads while running on the writer thread */
     /* evaluation steps spent on the expressions of INSERT statements while running on the writer thread */
@@ -71,6 +72,18 @@ enum kl_rc kl__txn_lock_row(struct kl_row_locker *locker, const struct kl_row_lo
 bool kl__is_transactional_ddl(const struct kl_plan *p);
 bool kl__table_is_transactional(
     const struct kl_table *t); /* Returns true if t is a USER or SHARED table. Accepts NULL. */
+
+/* Opens in `ws` the user's partitions of all tables that a plan uses. Defined in txn_reads.c, like the next two. */
+enum kl_rc kl__txn_open_plan(
+    struct kl__workspace *ws, struct kl_slice user, const struct kl_plan *p, struct kl_err *err);
+/* Adds what a query has read to the read set, if the transaction depends on its reads. */
+enum kl_rc kl__txn_note_read(struct kl__txn *x, const struct kl_bound *b, struct kl_arena *scratch, struct kl_err *err);
+/* Works like kl__txn_note_read, for a write that has run. */
+enum kl_rc kl__txn_note_write(
+    struct kl__txn *x, const struct kl__write *w, struct kl_arena *scratch, struct kl_err *err);
+/* Fires the triggers in x->triggers through the workspace's writer, and empties the queue. After an error, the caller
+ * must roll back the statement. Defined in after_triggers.c. */
+enum kl_rc kl__txn_fire_triggers(struct kl__txn *x, struct kl_err *err);
 
 /* Creates a transaction for the statements from `from` up to `to`, and stores it in r->txn. Returns NULL if the
  * request's memory is exhausted. */

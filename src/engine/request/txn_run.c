@@ -1,6 +1,7 @@
 /* Runs the statements of a transaction in order, either on a writer thread or in the query pool, where the
  * transaction's workspace records its read set. */
 #include "engine/dml/foreign_keys.h"
+#include "engine/dml/trigger_queue.h"
 #include "engine/request/migration.h"
 #include "engine/request/txn.h"
 #include "engine/txn/open.h"
@@ -9,63 +10,6 @@
 /* limit on expression evaluation steps plus bytes written, for a transaction's INSERT statements on a writer thread */
 #define SHORT_STEPS ((uint64_t)4 << 20)
 #define MAX_BYTES ((size_t)100 << 20) /* maximum number of bytes that one transaction may write */
-
-/* ---- recording the read set ---- */
-
-/* Returns true if the rows that a statement reads belong in the read set. */
-static bool depends_on_reads(const struct kl__txn *x) { return x->ws != NULL && !x->read_committed; }
-
-static bool reads_by_key(const struct kl_plan *p) {
-    return p->access.pk != NULL && kl__table_is_transactional(p->table);
-}
-
-static enum kl_rc note_key(struct kl__txn *x, const struct kl_bound *b, struct kl_arena *scratch, struct kl_err *err) {
-    const struct kl_plan *p = b->plan;
-    struct kl_val key[KL_PK_COLS_MAX];
-    struct kl_eval ev;
-    bool none;
-    kl__eval_init(x->run, b, scratch, &ev);
-    KL_TRY(kl_sql_point_key(p->access.pk, p->table, &ev, key, &none, err));
-    enum kl_rc rc = none ? KL_OK : kl__workspace_reads_key(x->ws, p->table, x->run->ctx.session->user, key, err);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
-}
-
-/* Adds the caller's whole partition of every table that a query reads to the read set. */
-static void note_query(struct kl__txn *x, const struct kl_plan *p) {
-    struct kl_slice user = x->run->ctx.session->user;
-    struct kl_table *t;
-    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
-        if (kl__table_is_transactional(t)) {
-            kl__workspace_reads(x->ws, t, user);
-        }
-    }
-}
-
-static enum kl_rc note_read(struct kl__txn *x, const struct kl_bound *b, struct kl_arena *scratch, struct kl_err *err) {
-    if (b->plan->kind == KL_PLAN_SELECT && reads_by_key(b->plan)) {
-        return note_key(x, b, scratch, err);
-    }
-    note_query(x, b->plan);
-    return KL_OK;
-}
-
-/* Adds what a write has read to the read set. The rows that it changes are validated individually at commit, but a
- * write also depends on the rows that it searched or left unchanged. */
-static enum kl_rc note_write(
-    struct kl__txn *x, const struct kl__write *w, struct kl_arena *scratch, struct kl_err *err) {
-    const struct kl_plan *p = w->bound->plan;
-    if (p->write->query == NULL && p->kind != KL_PLAN_INSERT && reads_by_key(p)) {
-        return note_key(x, w->bound, scratch, err);
-    }
-    uint64_t n_input_rows = w->input_rows != NULL ? w->input_rows->n : w->bound->n_rows;
-    if (p->write->query != NULL) {
-        note_query(x, p->write->query);
-    }
-    if (p->kind != KL_PLAN_INSERT || w->affected < n_input_rows) {
-        kl__workspace_reads(x->ws, p->table, x->run->ctx.session->user);
-    }
-    return KL_OK;
-}
 
 /* ---- running one statement ---- */
 
@@ -87,16 +31,32 @@ static enum kl_rc send_write_result(
     return KL_OK;
 }
 
+/* Fails if the statement continues a COPY whose first batch has already fired statement-level triggers. */
+static enum kl_rc check_continued_copy(const struct kl__stmt *s, struct kl_err *err) {
+    const struct kl_slice prefix = KL_S(KL_CONTINUED_COPY);
+    for (const struct kl_bound_trigger *t = s->bound.plan->write->after_insert; t != NULL; t = t->next) {
+        if (!t->is_per_row && kl_slice_eq(kl_slice(s->inner.ptr, KL_MIN(s->inner.len, prefix.len)), prefix)) {
+            kl_fail(err, KL_E_UNSUPPORTED,
+                "COPY of several batches is not supported for a table with a statement-level trigger");
+            kl_err_hint(err, "Send fewer rows per COPY, or use `kalam import`.");
+            return KL_E_UNSUPPORTED;
+        }
+    }
+    return KL_OK;
+}
+
 /* Runs an INSERT, UPDATE or DELETE through the writer w, records its read set, and sends its result. */
 static enum kl_rc run_write(
     struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
     struct kl__run *r = x->run;
     struct kl__write write;
     struct kl_scope scope = kl_table_scope(s->bound.plan->table, s->session.user, r->e->user_shards);
+    KL_TRY(check_continued_copy(s, err));
     kl__write_init(r, &s->bound, &write);
+    write.triggers = x->triggers;
     write.unseen_seq = x->unseen_seq;
     write.keys = s->step != NULL || s->n_pieces > 0 ? KL__KEYS_LATER : KL__KEYS_AS_DECLARED;
-    enum kl_rc rc = s->bound.plan->write->query != NULL ? kl__write_query(r, &write, q, err) : KL_OK;
+    enum kl_rc rc = s->bound.plan->write->query != NULL ? kl__write_query(r, &write, q, r->x->arena, err) : KL_OK;
     if (rc == KL_OK) {
         rc = kl__dml_run(&write, w, kl__writer_shard(w, scope.shard), err);
     }
@@ -107,8 +67,8 @@ static enum kl_rc run_write(
          * this writer. */
         rc = kl_fail(err, KL_E_INTERNAL, "unexpected write conflict between statements of the same transaction");
     }
-    if (rc == KL_OK && depends_on_reads(x)) {
-        rc = note_write(x, &write, &w->scratch, err);
+    if (rc == KL_OK) {
+        rc = kl__txn_note_write(x, &write, &w->scratch, err);
     }
     rc = rc == KL_OK ? send_write_result(x, s, &write, err) : rc;
     kl__write_deinit(&write);
@@ -128,7 +88,7 @@ static enum kl_rc run_read(struct kl__txn *x, struct kl__stmt *s, struct kl__wor
         sink = &s->rows->sink;
     }
     KL_TRY(kl__read(x->run, &s->bound, sink, q, err));
-    enum kl_rc rc = depends_on_reads(x) ? note_read(x, &s->bound, &q->scratch, err) : KL_OK;
+    enum kl_rc rc = kl__txn_note_read(x, &s->bound, &q->scratch, err);
     kl_arena_reset(&q->scratch);
     return rc;
 }
@@ -253,6 +213,9 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
             kl__workspace_mark(x->ws, false);
             KL_TRY(kl__keys_check_deferred(w, &r->ctx, false, err));
         }
+        if (x->triggers != NULL && s->step_index + 1 >= s->n_steps) {
+            KL_TRY(kl__txn_fire_triggers(x, err));
+        }
         x->entry.bytes = w != NULL ? bytes_written(x) - before : 0;
         /* UNDO is exempt from the transaction size limit, because it must be able to revert any commit. Its memory is
          * still limited. */
@@ -290,7 +253,12 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
     x->entry.bytes = 0;
     r->x->sink = &x->results.sink;
     r->writer = w;
+    struct kl__trigger_queue triggers;
+    kl__trigger_queue_init(&triggers, w->scratch.charge);
+    x->triggers = x->ws != NULL ? &triggers : NULL;
     enum kl_rc rc = run_all(x, w, q, err);
+    x->triggers = NULL;
+    kl__trigger_queue_clear(&triggers);
     r->txn_started_us = 0;
     r->writer = NULL;
     r->x->sink = to;

@@ -2,7 +2,7 @@
  *
  *   loop ── writer (dml.c) ── loop: result
  *             └ many rows, archived rows or a slow expression ┐
- *   loop ── statement contains a query ─────────────────────> optimistic execution (optimistic.c) ── loop: result
+ *   loop ── a query or AFTER triggers ──────────────────────> optimistic execution (optimistic.c) ── loop: result
  *
  * A write that contains a query therefore sees what it would see in PostgreSQL's READ COMMITTED, and never overwrites a
  * row version that it has not seen.
@@ -10,48 +10,11 @@
  * Rows of STREAM tables are stored in the writer thread's own memory, so no other thread can write them. For such a
  * table, the nested query runs in the query pool and its rows are passed to the writer. Policy subqueries that the
  * writer cannot evaluate immediately, and the slow filter of a DELETE, are also evaluated in the pool. */
-#include "engine/request/results.h"
+#include "engine/dml/foreign_keys.h"
+#include "engine/dml/trigger_queue.h"
+#include "engine/request/txn.h"
 #include "engine/request/migration.h"
 #include "sql/expr/node.h"
-
-void kl__write_init(struct kl__run *r, const struct kl_bound *b, struct kl__write *x) {
-    *x = (struct kl__write){.ctx = &r->ctx, .bound = b};
-}
-
-/* Fails if the query of an INSERT has returned the _seq of an uncommitted row, which is only provisional. */
-static enum kl_rc check_stored_seqs(const struct kl_plan *query, const struct kl__rows *rows, struct kl_err *err) {
-    for (size_t i = 0; i < rows->n_cols; i++) {
-        struct kl__rows_pos pos = {0};
-        const struct kl_val *vals;
-        bool is_seq = kl_plan_output_is_seq(query, rows->cols, rows->n_cols, i);
-        while (is_seq && (vals = kl__rows_next(rows, &pos)) != NULL) {
-            if (!vals[i].null) {
-                KL_TRY(kl_check_committed_seq(vals[i].i, err));
-            }
-        }
-    }
-    return KL_OK;
-}
-
-enum kl_rc kl__write_query(struct kl__run *r, struct kl__write *x, struct kl__worker *w, struct kl_err *err) {
-    struct kl_bound q;
-    if (x->input_rows == NULL) {
-        x->input_rows = kl__rows_new(r->ctx.charge);
-    }
-    kl__rows_clear(x->input_rows);
-    KL_TRY(kl_sql_query_values(x->bound, x->bound->plan->write->query, r->x->arena, &q, err));
-    KL_TRY(kl__read(r, &q, &x->input_rows->sink, w, err));
-    const struct kl_plan *p = x->bound->plan;
-    if (p->kind == KL_PLAN_INSERT && x->input_rows->n_cols != p->insert->n_targets) {
-        /* with SELECT * over data files, the number of columns is known only now */
-        kl_fail(err, KL_E_INVALID_SQL, "the query returns %zu columns, but INSERT expects %zu for table %s",
-            x->input_rows->n_cols, p->insert->n_targets, p->table->qualified.ptr);
-        kl_err_hint(err, "List the columns explicitly, as in INSERT INTO %s (a, b) SELECT x, y FROM ...",
-            p->table->qualified.ptr);
-        return KL_E_INVALID_SQL;
-    }
-    return check_stored_seqs(q.plan, x->input_rows, err);
-}
 
 enum kl_rc kl__write_send_result(
     struct kl__run *r, const struct kl__write *x, const struct kl__workspace *ws, struct kl_err *err) {
@@ -119,17 +82,52 @@ static void finish_write(struct kl__run *r) {
 
 /* ---- optimistic execution ---- */
 
+/* Runs a write that is a transaction of its own, then its AFTER triggers, and then the deferred foreign key checks. */
+static enum kl_rc write_with_triggers(
+    struct kl__txn *txn, struct kl__write *x, struct kl__writer *w, struct kl_err *err) {
+    const struct kl_table *t = x->bound->plan->table;
+    const struct kl_scope scope = kl_table_scope(t, x->ctx->session->user, w->engine->user_shards);
+    if (x->rejected_rows == NULL && (t->n_triggers > 0 || t->n_children > 0)) {
+        x->keys = KL__KEYS_AS_DECLARED; /* a trigger may still satisfy a deferred foreign key */
+    }
+    KL_TRY(kl__dml_run(x, w, kl__writer_shard(w, scope.shard), err));
+    txn->run->writer = w;
+    enum kl_rc rc = kl__txn_fire_triggers(txn, err);
+    txn->run->writer = NULL;
+    KL_TRY(rc);
+    return kl__keys_check_deferred(w, x->ctx, true, err);
+}
+
 enum kl_rc kl__write_in_workspace(
     struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl_err *err) {
     struct kl_slice user = x->ctx->session->user;
     KL_TRY(kl__workspace_open(ws, x->bound->plan->table, user, err));
     struct kl__writer *w = kl__workspace_enter(ws);
-    const struct kl_scope scope = kl_table_scope(x->bound->plan->table, user, r->e->user_shards);
-    enum kl_rc rc = kl__dml_run(x, w, kl__writer_shard(w, scope.shard), err);
+    struct kl__trigger_queue triggers;
+    struct kl__txn txn = {
+        .run = r, .ws = ws, .read_committed = true, .row_locker.lock = kl__txn_lock_row, .triggers = &triggers};
+    kl__trigger_queue_init(&triggers, w->scratch.charge);
+    x->triggers = &triggers;
+    enum kl_rc rc = write_with_triggers(&txn, x, w, err);
+    x->triggers = NULL;
+    kl__trigger_queue_clear(&triggers);
     kl__workspace_leave(ws);
-    return rc != KL_E_CONFLICT ? rc
-                               : kl_fail(err, KL_E_INTERNAL,
-                                     "unexpected write conflict in a statement that runs on a private snapshot");
+    if (rc == KL_E_CONFLICT) {
+        return kl_fail(err, KL_E_INTERNAL, "unexpected write conflict in a statement that runs on a private snapshot");
+    }
+    KL_TRY(rc);
+
+    /* The shards are known only now, because triggers can use both USER and SHARED tables. */
+    struct kl__optimistic *b = r->optimistic;
+    b->shards = KL_ARENA_ARRAY(&w->drain, struct kl__txn_shard, w->n_own);
+    if (b->shards == NULL) {
+        return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+    }
+    b->n_shards = 0;
+    for (uint16_t shard; kl__workspace_shard(ws, b->n_shards, &shard);) {
+        b->shards[b->n_shards++].shard = kl__shard(r->e, shard);
+    }
+    return KL_OK;
 }
 
 static enum kl_rc run_optimistic(
@@ -138,7 +136,7 @@ static enum kl_rc run_optimistic(
         return KL_E_STALE_PLAN;
     }
     if (r->write.bound->plan->write->query != NULL) {
-        KL_TRY(kl__write_query(r, &r->write, q, err));
+        KL_TRY(kl__write_query(r, &r->write, q, r->x->arena, err));
     }
     return kl__write_in_workspace(r, ws, &r->write, err);
 }
@@ -153,23 +151,15 @@ static void optimistic_done(struct kl__run *r) {
     end_write(r);
 }
 
-/* Optimistic execution state of a single write statement, whose commit changes exactly one shard. */
-struct optimistic_write {
-    struct kl__optimistic optimistic;
-    struct kl__txn_shard shard;
-};
-
 static void start_optimistic(struct kl__run *r) {
-    struct optimistic_write *b = KL_ARENA_NEW(r->x->arena, struct optimistic_write);
+    struct kl__optimistic *b = KL_ARENA_NEW(r->x->arena, struct kl__optimistic);
     if (b == NULL) {
         r->rc = kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
         kl__run_to_loop(r, end_write);
         return;
     }
-    b->shard.shard = kl__shard(r->e, r->write.cmd.shard);
-    b->optimistic =
-        (struct kl__optimistic){.shards = &b->shard, .n_shards = 1, .write = run_optimistic, .done = optimistic_done};
-    kl__optimistic_start(r, &b->optimistic);
+    *b = (struct kl__optimistic){.write = run_optimistic, .done = optimistic_done};
+    kl__optimistic_start(r, b);
 }
 
 /* ---- on the writer thread ---- */
@@ -317,7 +307,7 @@ static void write_done(struct kl_task *t) {
 /* Runs the nested query of a write to a STREAM table in the query pool, and posts the command. The writer thread then
  * owns the request's state. */
 static void run_stream_query(struct kl__run *r) {
-    enum kl_rc rc = kl__write_query(r, &r->write, kl_pool_thread_state(), r->err);
+    enum kl_rc rc = kl__write_query(r, &r->write, kl_pool_thread_state(), r->x->arena, r->err);
     rc = rc == KL_OK ? kl__cmd_post(&r->write.cmd) : rc;
     if (rc != KL_OK) {
         r->rc = rc;
@@ -337,7 +327,9 @@ void kl__write_start(struct kl__run *r) {
         .apply = kl__dml_apply,
         .reads_batch = b->plan->table->type != KL_TABLE_STREAM,
         .finish = write_done};
-    if (has_query && b->plan->table->type != KL_TABLE_STREAM) {
+    const struct kl_plan_write *write = b->plan->write;
+    bool has_triggers = write->after_insert != NULL || write->after_update != NULL || write->after_delete != NULL;
+    if (has_triggers || (has_query && b->plan->table->type != KL_TABLE_STREAM)) {
         start_optimistic(r);
         return;
     }

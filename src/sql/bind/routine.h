@@ -38,9 +38,10 @@ struct kl_trigger_event {
     const uint16_t *columns;   /* the columns that an UPDATE assigns */
     size_t n_columns;
 };
-/* Compiles the BEFORE triggers that an event fires. *ret is NULL if there are none. */
+/* Compiles the BEFORE and AFTER triggers that an event fires. An empty list is NULL. */
 enum kl_rc kl_sql_bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_trigger_event *event,
-    struct kl_arena *arena, const struct kl_bound_trigger **ret, struct kl_err *err);
+    struct kl_arena *arena, const struct kl_bound_trigger **ret_before, const struct kl_bound_trigger **ret_after,
+    struct kl_err *err);
 /* Adds the triggers of its table to the finished plan of an INSERT, UPDATE or DELETE. */
 enum kl_rc kl_sql__bind_write_triggers(const struct kl_sql_ctx *ctx, struct kl_plan *plan, struct kl_err *err);
 

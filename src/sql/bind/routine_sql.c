@@ -19,7 +19,7 @@ enum kl_rc kl_compiler__emit(struct kl_compiler *c, enum kl_instruction_op op, s
 }
 
 enum kl_rc kl_compiler__defer(struct kl_compiler *c, struct kl_instruction *in, enum kl_rc rc) {
-    if (rc == KL_OK || rc == KL_E_TOO_LARGE || c->runs_statements) {
+    if (rc == KL_OK || rc == KL_E_TOO_LARGE || (c->runs_statements && !c->is_trigger)) {
         return rc;
     }
     KL_TRY(kl_sql__work(0, c->err));
@@ -242,6 +242,13 @@ static void note_reference(void *ctx, ProtobufCMessage *m) {
     }
 }
 
+/* Sets the flag at `ctx` if a table or alias has the name of a trigger's record. */
+static void note_record_name(void *ctx, ProtobufCMessage *m) {
+    const char *name = m->descriptor == &pg_query__alias__descriptor ? ((PgQuery__Alias *)m)->aliasname
+                                                                     : ((PgQuery__RangeVar *)m)->relname;
+    *(bool *)ctx |= strcmp(name, "new") == 0 || strcmp(name, "old") == 0;
+}
+
 /* Writes in->sql to `out` with parameters in place of variables, and records the replacements in in->uses. */
 static enum kl_rc replace_variables(
     struct kl_compiler *c, struct kl_instruction *in, PgQuery__ParseResult *tree, struct kl_buf *out) {
@@ -251,6 +258,9 @@ static enum kl_rc replace_variables(
     struct kl_lexer lexer;
     struct kl_tok token;
     kl_pg__each(tree, &pg_query__column_ref__descriptor, note_reference, by_offset);
+    bool names_record = false;
+    kl_pg__each(tree, &pg_query__alias__descriptor, note_record_name, &names_record);
+    kl_pg__each(tree, &pg_query__range_var__descriptor, note_record_name, &names_record);
     kl_sql__scan_init(&lexer, text);
     for (kl_sql__scan(&lexer, &token); token.kind != KL_TOK_END; kl_sql__scan(&lexer, &token)) {
         const PgQuery__ColumnRef *ref = by_offset[token.text.ptr - text.ptr];
@@ -273,7 +283,9 @@ static enum kl_rc replace_variables(
         }
         *use = (struct kl_variable_use){
             in->uses, from, out->len, kl_slice(copied, (size_t)(token.text.ptr - copied) + token.text.len)};
-        in->uses = use;
+        if (names_record || !is_record(c, kl_pg__string(ref->fields[0]))) {
+            in->uses = use;
+        }
         copied += use->name.len;
     }
     kl_buf_puts(out, copied);
@@ -282,6 +294,24 @@ static enum kl_rc replace_variables(
 }
 
 static void note_subquery(void *ctx, ProtobufCMessage *m) { *(bool *)ctx = m != NULL; }
+
+static void note_writing_cte(void *ctx, ProtobufCMessage *m) {
+    *(bool *)ctx |= ((PgQuery__CommonTableExpr *)m)->ctequery->node_case != PG_QUERY__NODE__NODE_SELECT_STMT;
+}
+
+/* Replaces a NOTIFY statement with a call of pg_notify(). */
+static enum kl_rc prepare_notify(struct kl_compiler *c, struct kl_instruction *in, const PgQuery__NotifyStmt *s) {
+    struct kl_buf sql = {0};
+    kl_buf_puts(&sql, "SELECT pg_notify(");
+    kl_text_to_sql(kl_pg__slice(s->conditionname), &sql);
+    kl_buf_putc(&sql, ',');
+    kl_text_to_sql(kl_pg__slice(s->payload), &sql);
+    kl_buf_putc(&sql, ')');
+    in->sql = sql.failed ? NULL : kl_arena_dup(c->arena, kl_buf_view(&sql)).ptr;
+    in->discards_rows = true;
+    kl_buf_deinit(&sql);
+    return in->sql != NULL ? KL_OK : kl_sql__no_memory(c->err);
+}
 
 /* Checks that the routine may contain the statement, and replaces its variables if it accepts parameters. */
 static enum kl_rc prepare_statement(struct kl_compiler *c, struct kl_instruction *in, PgQuery__ParseResult *tree) {
@@ -292,7 +322,8 @@ static enum kl_rc prepare_statement(struct kl_compiler *c, struct kl_instruction
     bool uses_tables = !kl_pg__is_bare_select(n);
     kl_pg__each(tree, &pg_query__sub_link__descriptor, note_subquery, &uses_tables);
     if (uses_tables && !c->runs_statements) {
-        return kl_sql__unavailable(c->err, "a subquery or a statement that accesses tables in a function or trigger");
+        return kl_sql__unavailable(
+            c->err, "a subquery or a statement that accesses tables in a function or BEFORE trigger");
     }
     switch (n->node_case) {
     case PG_QUERY__NODE__NODE_TRANSACTION_STMT:
@@ -311,8 +342,19 @@ static enum kl_rc prepare_statement(struct kl_compiler *c, struct kl_instruction
         break;
     case PG_QUERY__NODE__NODE_SELECT_STMT:
         break;
+    case PG_QUERY__NODE__NODE_NOTIFY_STMT:
+        return prepare_notify(c, in, n->notify_stmt);
     default:
+        if (c->is_trigger) {
+            return kl_sql__unavailable(
+                c->err, "a statement other than SELECT, INSERT, UPDATE, DELETE or NOTIFY in a trigger");
+        }
         return KL_OK;
+    }
+    bool has_writing_cte = false;
+    kl_pg__each(tree, &pg_query__common_table_expr__descriptor, note_writing_cte, &has_writing_cte);
+    if (has_writing_cte && c->is_trigger) {
+        return kl_sql__unavailable(c->err, "a data-modifying WITH in a trigger");
     }
     in->sets_found = true;
     size_t highest = kl_sql_count_params(kl_slice_str(in->sql));
@@ -351,7 +393,7 @@ static enum kl_rc bind_outputs(struct kl_compiler *c, struct kl_instruction *in,
         KL_TRY(c->bind_expr(&b, select->target_list[i]->res_target->val, &in->exprs[i], c->err));
     }
     if (b.uses & KL_USES_SEQUENCE) {
-        return kl_sql__unavailable(c->err, "pg_notify() or advancing a sequence in a function or trigger");
+        return kl_sql__unavailable(c->err, "pg_notify() or advancing a sequence in a function or BEFORE trigger");
     }
     c->uses |= b.uses;
     return KL_OK;

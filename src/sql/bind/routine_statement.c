@@ -19,6 +19,7 @@ enum kl_rc kl_sql__check_function(const struct kl_sql_ctx *ctx, const struct kl_
     struct kl_arena *arena, const char **ret_notice, struct kl_err *err) {
     struct kl_compiler c = {.ctx = ctx, .bind_expr = kl_sql__bind_expr, .arena = arena, .err = err, .header = header};
     c.is_trigger = header->result != NULL && strcmp(header->result, "trigger") == 0;
+    c.runs_statements = c.is_trigger;
     KL_TRY(kl_compiler__begin(&c));
     enum kl_rc rc = kl_compiler__body(&c);
     if (rc != KL_OK && rc != KL_E_UNSUPPORTED) {
@@ -60,6 +61,10 @@ enum kl_rc kl_sql__check_trigger(const struct kl_sql_ctx *ctx, const struct kl_t
     }
     for (size_t i = 0; i < c.routine->n_variables; i++) {
         enum kl_variable_source source = c.routine->variables[i].source;
+        if (source != KL_VARIABLE_LOCAL && !(trigger->type & KL_TRIGGER_ROW)) {
+            return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_OBJECT_DEFINITION,
+                "the WHEN condition of a statement-level trigger cannot reference NEW or OLD");
+        }
         if ((source == KL_VARIABLE_OLD && trigger->type & KL_TRIGGER_INSERT) ||
             (source == KL_VARIABLE_NEW && trigger->type & KL_TRIGGER_DELETE)) {
             return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_OBJECT_DEFINITION,
@@ -70,11 +75,13 @@ enum kl_rc kl_sql__check_trigger(const struct kl_sql_ctx *ctx, const struct kl_t
 }
 
 /* Compiles a trigger's function for c->event. If that fails, the routine raises the error when the trigger fires. */
-static enum kl_rc compile_trigger(struct kl_compiler *c, const struct kl_trigger *trigger) {
+static enum kl_rc compile_trigger(
+    struct kl_compiler *c, const struct kl_trigger *trigger, const char **ret_search_path) {
     static const char *const operations[] = {
         [KL_TRIGGER_INSERT] = "INSERT", [KL_TRIGGER_DELETE] = "DELETE", [KL_TRIGGER_UPDATE] = "UPDATE"};
     const char *const variables[][2] = {{"tg_op", operations[c->event]}, {"tg_name", trigger->name},
-        {"tg_when", "BEFORE"}, {"tg_level", "ROW"}, {"tg_table_name", c->table->name},
+        {"tg_when", trigger->type & KL_TRIGGER_BEFORE ? "BEFORE" : "AFTER"},
+        {"tg_level", trigger->type & KL_TRIGGER_ROW ? "ROW" : "STATEMENT"}, {"tg_table_name", c->table->name},
         {"tg_table_schema", kl_cat_schema_name(c->ctx->cat, c->table->ns)}};
     KL_TRY(kl_compiler__begin(c));
     struct kl_instruction *first = c->end;
@@ -87,6 +94,7 @@ static enum kl_rc compile_trigger(struct kl_compiler *c, const struct kl_trigger
     if (f != NULL && strcmp(f->result, "trigger") == 0) {
         rc = kl_compiler__function(c, f, &header);
         c->header = NULL;
+        *ret_search_path = header.search_path;
     } else {
         rc = kl_fail_state(c->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_FUNCTION,
             "function %s.%s() of trigger \"%s\" does not exist", trigger->function.ns, trigger->function.name,
@@ -96,9 +104,10 @@ static enum kl_rc compile_trigger(struct kl_compiler *c, const struct kl_trigger
 }
 
 enum kl_rc kl_sql_bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_trigger_event *event,
-    struct kl_arena *arena, const struct kl_bound_trigger **ret, struct kl_err *err) {
+    struct kl_arena *arena, const struct kl_bound_trigger **ret_before, const struct kl_bound_trigger **ret_after,
+    struct kl_err *err) {
     const struct kl_table *t = event->table;
-    *ret = NULL;
+    *ret_before = *ret_after = NULL;
     for (size_t i = t->n_triggers; i-- > 0;) {
         const struct kl_trigger *trigger = &t->triggers[i];
         bool has_column = event->type != KL_TRIGGER_UPDATE || trigger->n_columns == 0;
@@ -123,9 +132,13 @@ enum kl_rc kl_sql_bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_tr
         if (trigger->when[0] != '\0') {
             KL_TRY(compile_when(&when, trigger));
         }
-        KL_TRY(compile_trigger(&body, trigger));
-        *bound = (struct kl_bound_trigger){*ret, when.routine, body.routine};
-        *ret = bound;
+        body.runs_statements = !(trigger->type & KL_TRIGGER_BEFORE);
+        const struct kl_bound_trigger **list = body.runs_statements ? ret_after : ret_before;
+        const char *search_path = NULL;
+        KL_TRY(compile_trigger(&body, trigger, &search_path));
+        *bound =
+            (struct kl_bound_trigger){*list, when.routine, body.routine, search_path, trigger->type & KL_TRIGGER_ROW};
+        *list = bound;
     }
     return KL_OK;
 }
@@ -139,12 +152,12 @@ enum kl_rc kl_sql__bind_write_triggers(const struct kl_sql_ctx *ctx, struct kl_p
     }
     if (plan->kind == KL_PLAN_DELETE) {
         event.type = KL_TRIGGER_DELETE;
-        return kl_sql_bind_triggers(ctx, &event, &plan->arena, &write->before_delete, err);
+        return kl_sql_bind_triggers(ctx, &event, &plan->arena, &write->before_delete, &write->after_delete, err);
     }
     if (plan->kind == KL_PLAN_INSERT) {
         const struct kl_plan_conflict *conflict = plan->insert->conflict;
         event.type = KL_TRIGGER_INSERT;
-        KL_TRY(kl_sql_bind_triggers(ctx, &event, &plan->arena, &write->before_insert, err));
+        KL_TRY(kl_sql_bind_triggers(ctx, &event, &plan->arena, &write->before_insert, &write->after_insert, err));
         if (conflict == NULL || !conflict->update) {
             return KL_OK;
         }
@@ -152,5 +165,5 @@ enum kl_rc kl_sql__bind_write_triggers(const struct kl_sql_ctx *ctx, struct kl_p
     } else {
         event = (struct kl_trigger_event){plan->table, KL_TRIGGER_UPDATE, plan->dml->set_cols, plan->dml->n_set};
     }
-    return kl_sql_bind_triggers(ctx, &event, &plan->arena, &write->before_update, err);
+    return kl_sql_bind_triggers(ctx, &event, &plan->arena, &write->before_update, &write->after_update, err);
 }

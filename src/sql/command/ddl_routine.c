@@ -243,17 +243,28 @@ static enum kl_rc take_events(struct kl_parser *p, struct kl_trigger *trigger) {
 enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p) {
     KL_TRY(begin_definition(p, KL_PLAN_CREATE_TRIGGER));
     struct kl_trigger *trigger = &p->plan->routine->trigger;
-    *trigger = (struct kl_trigger){.type = KL_TRIGGER_BEFORE | KL_TRIGGER_ROW, .when = ""};
+    *trigger = (struct kl_trigger){.when = ""};
     KL_TRY(take_name(p, &trigger->name));
-    if (kl_sql__at_word(p, "after") || kl_sql__at_word(p, "instead")) {
-        kl_sql__unavailable(p->err, kl_sql__at_word(p, "after") ? "an AFTER trigger" : "an INSTEAD OF trigger");
-        kl_err_hint(p->err, "Use CREATE TOPIC to deliver each committed change to your own worker.");
-        return KL_E_UNSUPPORTED;
+    if (kl_sql__at_word(p, "instead")) {
+        return kl_sql__unavailable(p->err, "an INSTEAD OF trigger");
     }
-    KL_TRY(kl_sql__need(p, "before"));
+    if (!kl_sql__take(p, "after")) {
+        KL_TRY(kl_sql__need(p, "before"));
+        trigger->type = KL_TRIGGER_BEFORE;
+    }
     KL_TRY(take_events(p, trigger));
-    if (!kl_sql__take(p, "for each row") && !kl_sql__take(p, "for row")) {
-        return kl_sql__unavailable(p->err, "a trigger without FOR EACH ROW");
+    if (!(trigger->type & KL_TRIGGER_BEFORE) && strcmp(p->plan->table->ns, "dba") == 0) {
+        return kl_sql__unavailable(p->err, "an AFTER trigger in the namespace dba"); /* the server writes there */
+    }
+    if (kl_sql__at_word(p, "referencing")) {
+        return kl_sql__unavailable(p->err, "a trigger with REFERENCING");
+    }
+    if (kl_sql__take(p, "for each row") || kl_sql__take(p, "for row")) {
+        trigger->type |= KL_TRIGGER_ROW;
+    } else if (trigger->type & KL_TRIGGER_BEFORE) {
+        return kl_sql__unavailable(p->err, "a BEFORE trigger without FOR EACH ROW");
+    } else if (!kl_sql__take(p, "for each statement")) {
+        kl_sql__take(p, "for statement");
     }
     if (kl_sql__take(p, "when")) {
         struct kl_slice condition;

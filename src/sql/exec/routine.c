@@ -247,12 +247,33 @@ enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, str
     return KL_OK;
 }
 
+/* A name resolves to a column if the statement binds with the name in place of the parameter. A type error can only
+ * come from a column of another type. Without this check, `WHERE id = id` would match every row. */
+enum kl_rc kl_routine_check_ambiguity(
+    const struct kl_instruction *in, kl_routine_probe *probe, void *ctx, struct kl_err *err) {
+    for (const struct kl_variable_use *use = in->uses; use != NULL; use = use->next) {
+        kl_autofree char *sql = kl_xprintf("%.*s%.*s%s", (int)use->from, in->sql, KL_FMT(use->name), in->sql + use->to);
+        enum kl_rc rc = probe(ctx, kl_slice_str(sql), err);
+        if (rc == KL_OK || rc == KL_E_TYPE || err->state == KL_STATE_GROUPING_ERROR ||
+            err->state == KL_STATE_AMBIGUOUS_COLUMN) {
+            kl_fail_state(
+                err, KL_E_EXEC, KL_STATE_AMBIGUOUS_COLUMN, "column reference \"%.*s\" is ambiguous", KL_FMT(use->name));
+            kl_err_hint(err, "It could refer to either a PL/pgSQL variable or a table column.");
+            return KL_E_EXEC;
+        }
+        if (rc == KL_E_TOO_LARGE || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED) {
+            return rc;
+        }
+        kl_err_clear(err);
+    }
+    return KL_OK;
+}
+
 /* ---- triggers ---- */
 
-/* Runs a trigger's condition or function with the fields of NEW and OLD that it uses. */
-static enum kl_rc eval_for_row(struct kl_frame *f, const struct kl_routine *routine, const struct kl_trigger_row *row,
-    struct kl_eval *ev, struct kl_err *err) {
-    KL_TRY(kl_routine_start(f, routine, ev->arena, err));
+enum kl_rc kl_routine_start_trigger(struct kl_frame *f, const struct kl_routine *routine,
+    const struct kl_trigger_row *row, struct kl_arena *arena, struct kl_err *err) {
+    KL_TRY(kl_routine_start(f, routine, arena, err));
     for (size_t i = 0; i < routine->n_variables; i++) {
         const struct kl_variable *v = &routine->variables[i];
         const struct kl_val *values = v->source == KL_VARIABLE_NEW ? row->new_values : row->old_values;
@@ -260,21 +281,33 @@ static enum kl_rc eval_for_row(struct kl_frame *f, const struct kl_routine *rout
             f->values[i] = values[v->position];
         }
     }
-    return kl_routine_eval(f, ev, err);
+    return KL_OK;
+}
+
+enum kl_rc kl_sql_test_trigger(const struct kl_bound_trigger *trigger, const struct kl_trigger_row *row,
+    struct kl_eval *ev, bool *ret, struct kl_err *err) {
+    struct kl_frame f;
+    *ret = true;
+    if (trigger->when != NULL) {
+        KL_TRY(kl_routine_start_trigger(&f, trigger->when, row, ev->arena, err));
+        KL_TRY(kl_routine_eval(&f, ev, err));
+        const struct kl_val *test = &f.values[trigger->when->result];
+        *ret = !test->null && test->b;
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_sql_fire_triggers(const struct kl_bound_trigger *list, const struct kl_table *t, struct kl_eval *ev,
     struct kl_trigger_row *row, struct kl_err *err) {
     for (const struct kl_bound_trigger *trigger = list; trigger != NULL; trigger = trigger->next) {
         struct kl_frame f;
-        if (trigger->when != NULL) {
-            KL_TRY(eval_for_row(&f, trigger->when, row, ev, err));
-            const struct kl_val *test = &f.values[trigger->when->result];
-            if (test->null || !test->b) {
-                continue;
-            }
+        bool applies;
+        KL_TRY(kl_sql_test_trigger(trigger, row, ev, &applies, err));
+        if (!applies) {
+            continue;
         }
-        KL_TRY(eval_for_row(&f, trigger->body, row, ev, err));
+        KL_TRY(kl_routine_start_trigger(&f, trigger->body, row, ev->arena, err));
+        KL_TRY(kl_routine_eval(&f, ev, err));
 
         bool is_old = f.row == KL_RETURN_OLD || (f.row == KL_RETURN_NEW_OR_OLD && row->new_values == NULL);
         if (f.row == KL_RETURN_NULL || (is_old ? row->old_values : row->new_values) == NULL) {

@@ -3,10 +3,11 @@
  * A body is compiled (bind/routine.h) into a flat list of instructions, whose jumps all lead forward. An instruction
  * has at most one SQL statement, in which variable i appears as the parameter $(i + 1). The interpreter executes no SQL
  * itself: a driver computes the result of the current instruction and passes it to kl_routine_step, so execution can
- * pause and change threads between instructions. There are two drivers:
+ * pause and change threads between instructions. There are three drivers:
  *
  * - kl_routine_eval evaluates bound expressions, for functions and BEFORE triggers.
  * - engine/request/do_block.c runs each statement in the request's transaction.
+ * - engine/request/after_triggers.c runs each statement in the workspace of the write that fired the trigger.
  *
  * A compiled routine is immutable. A frame is used by one thread at a time. */
 #ifndef KL_SQL_EXEC_ROUTINE_H
@@ -54,7 +55,7 @@ struct kl_instruction {
     const struct kl_instruction *handler; /* KL_DO_CATCH of the innermost enclosing block that has one, or NULL */
     const char *sql;
     const struct kl_variable_use *uses; /* references that could also be column names */
-    struct kl_expr **exprs;             /* the bound select list of `sql`; not set in a DO block */
+    struct kl_expr **exprs;             /* the bound select list of `sql`; only for kl_routine_eval */
     size_t n_exprs;
     const struct kl_err *error; /* a binding error, which is raised only if the instruction is reached */
     size_t variable, *targets, n_targets;
@@ -100,6 +101,12 @@ bool kl_routine_catch(struct kl_frame *f, enum kl_rc rc, const struct kl_err *er
 enum kl_rc kl_routine_assign(struct kl_frame *f, size_t variable, struct kl_val value, struct kl_err *err);
 /* Runs a routine with bound expressions to its end, on the budget of the calling statement. */
 enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, struct kl_err *err);
+/* Binds `sql` with the frame's variables as parameters, and discards the plan. */
+typedef enum kl_rc kl_routine_probe(void *ctx, struct kl_slice sql, struct kl_err *err);
+/* Fails if the name of a variable in the instruction also resolves to a column. The instruction's own SQL must have
+ * been bound successfully. */
+enum kl_rc kl_routine_check_ambiguity(
+    const struct kl_instruction *in, kl_routine_probe *probe, void *ctx, struct kl_err *err);
 /* Returns the SQLSTATE for the name of a condition in api/sqlstates.def, or NULL. */
 const char *kl_routine_condition(struct kl_slice name);
 
@@ -107,12 +114,20 @@ const char *kl_routine_condition(struct kl_slice name);
 struct kl_bound_trigger {
     const struct kl_bound_trigger *next;
     const struct kl_routine *when, *body; /* `when` is NULL if there is no condition */
+    const char *search_path;              /* the namespace of the function's SET search_path, or NULL */
+    bool is_per_row;
 };
 struct kl_trigger_row {
     const struct kl_val *old_values; /* NULL for INSERT */
     struct kl_val *new_values;       /* NULL for DELETE; the triggers modify the values */
     bool is_skipped, is_changed;     /* outputs: a trigger returned NULL; the new values differ from the old ones */
 };
+/* Initializes a frame for a trigger's condition or function, with the fields of NEW and OLD that it uses. */
+enum kl_rc kl_routine_start_trigger(struct kl_frame *f, const struct kl_routine *routine,
+    const struct kl_trigger_row *row, struct kl_arena *arena, struct kl_err *err);
+/* Sets *ret to true if the trigger has no WHEN condition, or the row satisfies it. */
+enum kl_rc kl_sql_test_trigger(const struct kl_bound_trigger *trigger, const struct kl_trigger_row *row,
+    struct kl_eval *ev, bool *ret, struct kl_err *err);
 /* Fires BEFORE triggers for one row, and then checks NOT NULL constraints and that the primary key is unchanged. */
 enum kl_rc kl_sql_fire_triggers(const struct kl_bound_trigger *list, const struct kl_table *t, struct kl_eval *ev,
     struct kl_trigger_row *row, struct kl_err *err);

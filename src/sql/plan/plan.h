@@ -206,6 +206,7 @@ struct kl_plan_write {
     const struct kl_policy_filter *file_policy_filter;
     /* The BEFORE triggers (exec/routine.h) that the statement fires for each kind of write, or NULL. */
     const struct kl_bound_trigger *before_insert, *before_update, *before_delete;
+    const struct kl_bound_trigger *after_insert, *after_update, *after_delete; /* the AFTER triggers, or NULL */
     bool fires_triggers; /* true if the statement's foreign key actions fire triggers */
 };
 /* The ON CONFLICT clause of an INSERT. */
