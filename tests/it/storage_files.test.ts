@@ -171,6 +171,21 @@ describe('files in storages', { concurrency: false }, () => {
     assert.notEqual(schema![0].data_type, 'Text');
   });
 
+  test('read_json returns NULL only for a null or missing value', async () => {
+    const read = async (lines: string[], options = '') => {
+      writeFileSync(join(lake, 'odd.json'), lines.join('\n'));
+      return (await root.rows(`SELECT * FROM read_json(STORAGE 'lake', 'odd.json'${options})`)).flat();
+    };
+    for (const values of [['{"x":1}', '{"x":NaN}'], ['[1]', '[2,]'], ['[1]', 'NaN']]) {
+      const lines = [...values, 'null'].map((value) => `{"a/b":${value}}`);
+      await assert.rejects(read(lines), /a\/b.* contains invalid JSON/);
+      assert.deepEqual(await read(lines, ', all_text => true'), [...values, null]);
+    }
+    assert.deepEqual(await read(['{"a":1.5}', '{"a":NaN}', '{"a":Infinity}']), [1.5, 'NaN', 'Infinity']);
+    assert.deepEqual(await read(['{"json":[1]}', '{"json":null}', '{}']), ['[1]', null, null]);
+    assert.deepEqual(await read(['{"json":1}', '[1]', '{}']), ['{"json":1}', '[1]', '{}']);
+  });
+
   test('a pattern reads 1,000 JSON files, and nested values are unchanged', async () => {
     const nested = [{ a: { at: '2024-01-02T03:04:05Z' } }, { b: [{ x: 1 }, { y: null }], c: '"#,\t\n\\' }, {}, null];
     const rows = nested.map((o, id) => ({ id, o }));

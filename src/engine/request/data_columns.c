@@ -34,6 +34,7 @@ struct columns {
     struct kl_arena arena; /* holds the column names */
     struct column *at;
     size_t n, cap;
+    bool is_whole_value; /* true if the only column holds each top-level JSON value instead of one of its members */
 };
 
 static enum kl_rc ignore_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
@@ -103,6 +104,13 @@ static void put_from(const struct kl__data_reader *r, const struct columns *c, b
     }
 }
 
+/* Appends a call of a native JSON function with the unparsed object and the column's key. */
+static void put_member_call(const char *function, const struct column *col, struct kl_buf *out) {
+    kl_buf_printf(out, "kl_n_%s_tt(kl_objects.json, ", function);
+    kl_text_to_sql(col->name, out);
+    kl_buf_putc(out, ')');
+}
+
 /* Appends the expression for a column's value, which yields text if the column is read as text. */
 static void put_value(
     const struct kl__data_reader *r, const struct columns *c, const struct column *col, struct kl_buf *out) {
@@ -111,16 +119,26 @@ static void put_value(
         kl_name_to_sql(col->name, out);
         return;
     }
-    bool is_json = col->inferred == KL_T_JSON && !r->file->all_text;
-    kl_buf_puts(out, is_json ? "nullif(coalesce(kl_n_json_get_tt" : "coalesce(kl_n_json_as_text_tt");
-    kl_buf_puts(out, "(kl_objects.json, ");
-    kl_text_to_sql(col->name, out);
-    kl_buf_putc(out, ')');
-    if (c->n == 1 && kl_slice_eq_str(col->name, "json")) {
-        /* DuckDB puts JSON values that are not objects into a single column named "json". */
-        kl_buf_puts(out, ", nullif(CAST(kl_objects.json AS VARCHAR), 'null')");
+    if (c->is_whole_value) {
+        kl_buf_puts(out, "nullif(CAST(kl_objects.json AS VARCHAR), 'null')");
+        return;
     }
-    kl_buf_puts(out, is_json ? "), 'null')" : ")");
+    bool is_json = col->inferred == KL_T_JSON && !r->file->all_text;
+    kl_buf_puts(out, is_json ? "nullif(coalesce(" : "coalesce(");
+    put_member_call(is_json ? "json_get" : "json_as_text", col, out);
+
+    /* DuckDB accepts NaN, Infinity and trailing commas, for which the native functions return NULL. */
+    kl_buf_puts(out, ", CASE WHEN ");
+    put_member_call("json_contains", col, out);
+    if (is_json) {
+        kl_buf_puts(out, " THEN error('column \"' || ");
+        kl_text_to_sql(col->name, out);
+        kl_buf_puts(out, " || '\" contains invalid JSON, such as NaN or a trailing comma') END), 'null')");
+    } else {
+        kl_buf_puts(out, " THEN json_extract_string(kl_objects.json, '/' || replace(replace(");
+        kl_text_to_sql(col->name, out);
+        kl_buf_puts(out, ", '~', '~0'), '/', '~1')) END)");
+    }
 }
 
 /* Appends an entry of the final select list. */
@@ -201,6 +219,12 @@ static enum kl_rc add_column(struct kl_sink *s, const struct kl_val *vals, struc
     return KL_OK;
 }
 
+static enum kl_rc set_whole_value(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+    KL_CONTAINER_OF(s, struct columns, sink)->is_whole_value = true;
+    return KL_OK;
+}
+
+/* Finds the names and inferred types of the columns. */
 static enum kl_rc describe(const struct kl__data_reader *r, struct columns *c, struct kl_err *err) {
     struct kl_buf sql = {0};
     if (is_concatenated(r)) {
@@ -209,7 +233,19 @@ static enum kl_rc describe(const struct kl__data_reader *r, struct columns *c, s
     kl_buf_puts(&sql, "DESCRIBE SELECT * FROM ");
     put_reader(r, c, &sql);
     c->sink.row = add_column;
-    return run_query(r, 0, &sql, c, err);
+    KL_TRY(run_query(r, 0, &sql, c, err));
+    if (r->file->format != KL_DATA_JSON || c->n != 1 || !kl_slice_eq_str(c->at[0].name, "json")) {
+        return KL_OK;
+    }
+
+    /* DuckDB puts values that are not records into a single column named "json", but that may also be the only key. */
+    struct kl_buf probe = {0};
+    kl_buf_printf(&probe,
+        "SELECT 1 FROM read_json_objects(%.*s) HAVING max(len(json_keys(json))) = 0 OR "
+        "bool_or(json_type(json) NOT IN ('OBJECT', 'NULL') OR json_keys(json) NOT IN ([], ['json']))",
+        KL_FMT(r->files));
+    c->sink.row = set_whole_value;
+    return run_query(r, 0, &probe, c, err);
 }
 
 /* ---- finding values that would be rounded ---- */
