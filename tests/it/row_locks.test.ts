@@ -124,17 +124,59 @@ describe('a locking clause', () => {
     assert.equal((await server.root().fail(`BEGIN READ ONLY; ${native}; COMMIT`)).sqlstate, '25006');
   });
 
-  test('locks only rows that the policies allow the caller to update', async () => {
+  test('returns and locks only rows that the policies allow the caller to update', async () => {
     await a.rows(`CREATE TABLE rooms (id INT PRIMARY KEY, title TEXT); CREATE TABLE owners (room INT, name TEXT);
       INSERT INTO rooms VALUES (1, ''), (2, ''); INSERT INTO owners VALUES (1, 'alice');
       CREATE POLICY r ON rooms FOR SELECT USING (true);
       CREATE POLICY w ON rooms FOR UPDATE USING (id IN (SELECT room FROM owners WHERE name = current_user))`);
     const alice = await connect('alice');
-    assert.equal(await column(alice, 'BEGIN; SELECT id FROM rooms FOR UPDATE'), '1,2');
+    await alice.rows('BEGIN');
+    for (const [sql, expected] of [
+      ['SELECT id FROM rooms FOR UPDATE', '1'],
+      ['SELECT id FROM rooms WHERE id = 2 FOR KEY SHARE', ''],
+      ['SELECT id FROM rooms ORDER BY -id LIMIT 1 FOR SHARE', '1'],
+      ['SELECT id FROM (SELECT * FROM rooms) r FOR UPDATE', '1'],
+      ['SELECT x.id * 10 + y.id FROM rooms x, rooms y ORDER BY 1 FOR UPDATE OF y', '11,21'],
+      ['SELECT x.id * 10 + y.id FROM (SELECT id FROM rooms FOR UPDATE) x, rooms y ORDER BY 1', '11,12'],
+      ['SELECT (SELECT id FROM rooms WHERE id = r.id FOR UPDATE) FROM rooms r ORDER BY r.id', '1,'],
+    ]) {
+      assert.equal(await column(alice, sql), expected, sql);
+    }
     assert.equal(await column(b, 'SELECT id FROM rooms FOR UPDATE SKIP LOCKED'), '2');
     await b.rows("UPDATE rooms SET title = 'changed' WHERE id = 2");
-    assert.deepEqual(await alice.exec("UPDATE rooms SET title = 'mine' WHERE id = 1"), ['E 40001', 'Z E']);
+    assert.deepEqual(await alice.exec("UPDATE rooms SET title = 'mine' WHERE id = 1"), ['C UPDATE 1', 'Z T']);
+
+    await alice.rows('COMMIT');
+    await a.rows('DROP POLICY w ON rooms');
+    assert.equal(await column(alice, 'SELECT id FROM rooms FOR UPDATE'), '');
   });
+
+  test('requires the right to write to the table', async () => {
+    await a.rows(`CREATE TABLE prices (id INT PRIMARY KEY) WITH (ACCESS_LEVEL = 'PUBLIC');
+      CREATE TABLE cart (id INT PRIMARY KEY) WITH (TYPE = 'USER'); INSERT INTO prices VALUES (1)`);
+    const alice = await connect('alice'), join = 'SELECT id FROM cart JOIN prices USING (id) FOR UPDATE';
+    assert.equal(await column(alice, `INSERT INTO cart VALUES (1); ${join} OF cart`), '1');
+    await assert.rejects(alice.rows(join), /42501/);
+    await assert.rejects(alice.rows('SELECT id FROM prices FOR SHARE SKIP LOCKED'), /42501/);
+
+    await a.rows('CREATE POLICY p ON prices USING (true)');
+    const agent = await Agent.create(await server.login('alice'), 'shopper');
+    const sql = 'DELETE FROM cart WHERE id IN (SELECT id FROM prices FOR UPDATE)';
+    await assert.rejects(agent.write(sql), /locking these rows requires the scope/);
+  });
+
+  for (const change of [
+    "UPDATE jobs SET state = 'running' FROM x WHERE jobs.id = x.id RETURNING jobs.id",
+    "UPDATE jobs SET state = 'running' WHERE id IN (SELECT id FROM x) RETURNING id",
+    'INSERT INTO jobs (id, n) SELECT id + 100, id FROM x RETURNING n',
+    'DELETE FROM jobs USING x WHERE jobs.id = x.id RETURNING jobs.id',
+  ]) {
+    test(`claims a row for the WITH query ${change}`, async () => {
+      const claim = `BEGIN; WITH x AS (SELECT id FROM jobs ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED),
+        y AS (${change}) SELECT * FROM y`;
+      assert.deepEqual([await column(a, claim), await column(b, claim)], ['1', '2']);
+    });
+  }
 
   test('applies to the writes of an agent', async () => {
     await a.rows("CREATE TABLE tasks (id INT PRIMARY KEY) WITH (TYPE = 'USER')");

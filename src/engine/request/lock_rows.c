@@ -1,5 +1,6 @@
 /* Locks the rows that a query with FOR UPDATE or FOR SHARE returns. The executor calls this code for each row, after
  * sorting and before LIMIT counts the row. */
+#include "auth/agent.h"
 #include "engine/request/txn.h"
 #include "engine/scan/tiers.h"
 
@@ -56,26 +57,19 @@ enum kl_rc kl__check_locking_clause(const struct kl__stmt *s, struct kl_err *err
     return KL_E_UNSUPPORTED;
 }
 
-/* Sets *ret to whether the caller may update the row. Other callers must not be able to block its writers. */
-static enum kl_rc may_update(const struct locking *l, const struct kl_val *row, bool *ret, struct kl_err *err) {
-    const struct kl__run *r = l->x->run;
-    const struct kl_table *t = l->clause->table;
-    const struct kl_agent *agent = r->ctx.session->agent;
-    if (agent != NULL && !(agent->scopes & (t->type == KL_TABLE_SHARED ? KL_AGENT_WRITE_SHARED : KL_AGENT_WRITE))) {
-        *ret = false;
+/* Fails unless the caller may update the clause's table, because a reader must not be able to block writers. If
+ * policies apply, the scan has already omitted the rows that the caller may not update. */
+static enum kl_rc check_privilege(const struct kl_session *s, const struct kl_row_lock *clause, struct kl_err *err) {
+    const struct kl_table *t = clause->table;
+    KL_TRY(kl_agent_require_scope(
+        s, kl_table_is_shared(t) ? KL_AGENT_WRITE_SHARED : KL_AGENT_WRITE, "locking these rows", err));
+    if (clause->update_policy_filter != NULL) {
         return KL_OK;
     }
-    if (l->clause->update_policy_filter == NULL) {
-        *ret = kl_auth_may_write(kl_auth_role_for_table(r->ctx.session, t), t, NULL) == KL_OK;
-        return KL_OK;
-    }
-    struct kl_eval ev = *l->ev;
-    ev.row = row;
-    ev.subqueries = &r->policy_state->subqueries;
-    return kl_policy_filter_test(l->clause->update_policy_filter, &ev, ret, err);
+    return kl_auth_may_write(kl_auth_role_for_table(s, t), t, err);
 }
 
-/* Decodes the columns of a row that its lock and the UPDATE policies need, into an array in the arena. */
+/* Decodes the primary key columns of a row into an array in the arena. */
 static enum kl_rc decode_row(
     const struct locking *l, const struct kl_row_view *view, struct kl_val **ret, struct kl_err *err) {
     const struct kl_table *t = l->clause->table;
@@ -84,15 +78,14 @@ static enum kl_rc decode_row(
         return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
     for (unsigned i = 0; i < t->n_cols; i++) {
-        if (t->cols[i].pk_pos != 0 || l->clause->update_policy_filter != NULL) {
+        if (t->cols[i].pk_pos != 0) {
             KL_TRY(kl_table_get(t, view, i, l->ev->arena, &row[i]));
         }
     }
     return KL_OK;
 }
 
-/* Locks a stored row, and makes the transaction depend on this version of it. If the caller may not update the row, it
- * is not locked, so a concurrent change fails the transaction instead. */
+/* Locks a stored row, and makes the transaction depend on this version of it. */
 static enum kl_rc lock_stored_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
     struct locking *l = ctx;
     struct kl__run *r = l->x->run;
@@ -101,15 +94,13 @@ static enum kl_rc lock_stored_row(void *ctx, struct kl_slice bytes, int64_t seq,
     struct kl_val *row;
     struct kl_key key;
     enum kl_cf cf;
-    bool may_lock;
     if (kl_table_open_row(t, bytes, seq, &view) != KL_OK) {
         return kl_fail(err, KL_E_CORRUPT, "row %lld of table \"%s\" is corrupt", (long long)seq, t->qualified.ptr);
     }
     KL_TRY(decode_row(l, &view, &row, err));
-    KL_TRY(may_update(l, row, &may_lock, err));
     KL_TRY(kl__row_lock_key(t, &l->scope, &view.head, row, &r->writer->pk, &cf, &key, err));
     struct kl__lock lock = kl__lock_of(r->e->locks, &l->scope, t->id, cf, kl_key_view(&key), l->clause->mode);
-    enum kl_rc rc = may_lock && !kl__row_is_private(t, &view.head) ? kl__lock_acquire(r->ctx.locker, lock) : KL_OK;
+    enum kl_rc rc = !kl__row_is_private(t, &view.head) ? kl__lock_acquire(r->ctx.locker, lock) : KL_OK;
     if (rc == KL_OK) {
         return r->writer->record_locked_row(r->writer, t, r->ctx.session->user, &view.head, l->clause->mode, err);
     }
@@ -142,6 +133,7 @@ enum kl_rc kl__txn_lock_row(struct kl_row_locker *locker, const struct kl_row_lo
     const struct kl__partition at = {
         .engine = r->e, .table = clause->table, .scope = l.scope, .snap = r->snap, .until = &r->ctx.until};
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+    KL_TRY(check_privilege(r->ctx.session, clause, err));
     if (seq < KL_PROVISIONAL_SEQ) {
         KL_TRY(kl__visit_row_at(&at, seq, lock_stored_row, &l, err));
     } else {

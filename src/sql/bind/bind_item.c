@@ -47,7 +47,11 @@ static enum kl_rc add_relation(const struct kl_from_side *to, struct kl_relation
 static enum kl_rc bind_policy_filter(struct kl_planner *p, const struct kl_relation *r) {
     for (unsigned i = 0; i < r->number; i++) {
         if (p->relations[i]->table == r->table) {
-            p->policy_filters[r->number] = p->policy_filters[i];
+            const struct kl_policy_filter *filter = p->policy_filters[i];
+            while (filter != NULL && filter->command == KL_POLICY_UPDATE) { /* added by that relation's FOR UPDATE */
+                filter = filter->next;
+            }
+            p->policy_filters[r->number] = filter;
             return KL_OK;
         }
     }

@@ -110,14 +110,21 @@ static enum kl_rc check_lockable(const struct kl_table *t, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Appends a lock to `sel`, and binds the UPDATE policies of its table. */
-static enum kl_rc add_lock(struct kl_binder *b, struct kl_row_lock lock, struct kl_select *sel, struct kl_err *err) {
+/* Appends a lock to `sel`, and adds the UPDATE policies of its table to *scan_filter. As in PostgreSQL, the query then
+ * reads only rows that the caller may update. */
+static enum kl_rc add_lock(struct kl_binder *b, struct kl_row_lock lock, const struct kl_policy_filter **scan_filter,
+    struct kl_select *sel, struct kl_err *err) {
     struct kl_row_lock *locks = KL_ARENA_ARRAY(b->eb.arena, struct kl_row_lock, sel->n_locks + 1);
     if (locks == NULL) {
         return kl_sql__no_memory(err);
     }
     KL_TRY(kl_sql__bind_policy_filter(
-        b->ctx, b->plan, lock.table, (struct kl_policy_use){KL_POLICY_UPDATE, false}, &lock.update_policy_filter, err));
+        b->ctx, b->plan, lock.table, (struct kl_policy_use){KL_POLICY_UPDATE, false}, scan_filter, err));
+    lock.update_policy_filter = *scan_filter;
+    if (*scan_filter != NULL) {
+        b->uses |= (*scan_filter)->uses;
+    }
+
     for (size_t i = 0; i < sel->n_locks; i++) {
         locks[i] = sel->locks[i];
     }
@@ -145,7 +152,7 @@ static enum kl_rc lock_item(
             KL_TRY(kl_planner__variable(p, r, r->table->n_cols, KL_TYPE(BIGINT), true, &seq));
             lock.table = r->table;
             lock.seq = seq;
-            KL_TRY(add_lock(&s->b, lock, sel, p->err));
+            KL_TRY(add_lock(&s->b, lock, &p->policy_filters[r->number], sel, p->err));
         }
     }
     return KL_OK;
@@ -179,5 +186,5 @@ enum kl_rc kl_sql__bind_locks(
     KL_TRY(kl_sql__bind_slot(b, KL_COL_SEQ, &seq, err));
     lock.table = b->table;
     lock.seq = seq;
-    return add_lock(b, lock, sel, err);
+    return add_lock(b, lock, &b->plan->policy_filter, sel, err);
 }
