@@ -54,7 +54,10 @@ static struct kl_type common_number(struct kl_type a, struct kl_type b) {
     }
     bool exact =
         (kl_type_is_integer(a.id) || a.id == KL_T_DECIMAL) && (kl_type_is_integer(b.id) || b.id == KL_T_DECIMAL);
-    return exact ? common_decimal(a, b) : KL_TYPE(DOUBLE);
+    if (exact) {
+        return common_decimal(a, b);
+    }
+    return a.id == KL_T_DOUBLE || b.id == KL_T_DOUBLE ? KL_TYPE(DOUBLE) : KL_TYPE(FLOAT);
 }
 
 static bool common_same(struct kl_type a, struct kl_type b, struct kl_type *ret) {

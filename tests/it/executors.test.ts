@@ -43,8 +43,30 @@ for (const expression of [
   });
 }
 
+test('REAL is combined with exact numbers as in PostgreSQL', async () => {
+  for (const condition of [
+    'r IN (0.1, 0.2)', '-r IN (-0.1, -2)', 'r NOT IN (0.1)', 'r <> ALL (ARRAY[0.1, 0.2])',
+    "r <> ALL ('{0.1,0.2}'::numeric[])", 'r IN (0.1, 1, 2, 3, 4, 5, 6, 7, 8, 9, NULL)', 'least(r, 0.1) <> 0.1',
+    'coalesce(nullif(r, r), 0.1) = r', 'greatest(r, i) = 16777216', "nullif(r, 0.1)::text = '0.1'",
+    'CASE WHEN id = 0 THEN 0.1 ELSE r END = r', "greatest(r, 0.7654321) = '0.7654321'",
+    '(SELECT count(*) FROM (SELECT r FROM t WHERE id = 0 UNION SELECT 0.1) u) = 1',
+  ]) {
+    for (const extra of ['', NEEDS_DUCKDB]) {
+      const sql = `SELECT ${condition} FROM t WHERE id = 0 AND ${condition} ${extra}`;
+      assert.equal(await outcome(sql), 't', sql);
+    }
+  }
+});
+
 test('a condition that needs DuckDB does not change which rows are deleted', async () => {
   for (const extra of ['', NEEDS_DUCKDB]) {
     assert.deepEqual(await wire.exec(`DELETE FROM t WHERE trim(s) = 'x' ${extra}`), ['C DELETE 0', 'Z I']);
   }
+});
+
+test('a view runs natively if its query now returns REAL for a DOUBLE column', async () => {
+  await wire.rows('CREATE TABLE m (x DOUBLE PRECISION); INSERT INTO m VALUES (0.5)');
+  await wire.rows('CREATE VIEW v AS SELECT coalesce(x, 0) AS x FROM m');
+  await wire.rows('ALTER TABLE m ALTER COLUMN x TYPE REAL');
+  assert.equal(await outcome('SELECT x FROM v FOR UPDATE'), '0.5');
 });

@@ -1,6 +1,7 @@
 /* Converts scalar expressions of PostgreSQL's parse tree to native expressions. An expression without a native
  * implementation fails with KL_E_UNSUPPORTED, and the caller then falls back to DuckDB or rejects the statement. The
  * recursion depth is bounded by the check that runs before the parser (check_depth.c). */
+#include "sql/bind/in_list.h"
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
@@ -352,6 +353,24 @@ static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct k
     return kl_expr_op(&b->eb, op_name(e), l, r, kl_sql__at(b, e->location), ret, err);
 }
 
+bool kl_sql__is_in_constants(const PgQuery__AExpr *e) {
+    if (e->kind != PG_QUERY__A__EXPR__KIND__AEXPR_IN) {
+        return false;
+    }
+    const PgQuery__List *list = e->rexpr->list;
+    for (size_t i = 0; i < list->n_items; i++) {
+        const PgQuery__Node *item = list->items[i];
+        if (item->node_case == PG_QUERY__NODE__NODE_A_EXPR && item->a_expr->lexpr == NULL) { /* a sign */
+            item = item->a_expr->rexpr;
+        }
+        if (item->node_case != PG_QUERY__NODE__NODE_A_CONST && item->node_case != PG_QUERY__NODE__NODE_PARAM_REF) {
+            return false;
+        }
+    }
+    return list->n_items > 1;
+}
+
+/* Binds the left operand of e as IN or NOT IN the n items. */
 static enum kl_rc bind_in(struct kl_binder *b, const PgQuery__AExpr *e, PgQuery__Node *const *items, size_t n,
     struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *arg, **list;
@@ -361,6 +380,12 @@ static enum kl_rc bind_in(struct kl_binder *b, const PgQuery__AExpr *e, PgQuery_
     }
     KL_TRY(kl_sql__bind_expr(b, e->lexpr, &arg, err));
     KL_TRY(bind_list(b, items, n, &list, err));
+    bool rounds = arg->type.id == KL_T_FLOAT && kl_sql__is_in_constants(e);
+    for (size_t i = 0; rounds && i < n; i++) {
+        if (list[i]->type.id == KL_T_DECIMAL || kl_type_is_integer(list[i]->type.id)) {
+            KL_TRY(kl_expr_cast(&b->eb, list[i], arg->type, kl_sql__at(b, e->location), &list[i], err));
+        }
+    }
     return kl_expr_in(&b->eb, negate, arg, list, n, kl_sql__at(b, e->location), ret, err);
 }
 

@@ -1,5 +1,6 @@
 /* Operators, and what PostgreSQL's parser makes of LIKE, IN, BETWEEN and ANY. Each is printed in parentheses, so the
  * tree's shape survives whatever DuckDB's precedence is. */
+#include "sql/bind/in_list.h"
 #include "sql/duckdb/duck_print_internal.h"
 #include "sql/expr/node.h"
 
@@ -555,17 +556,24 @@ static enum kl_rc similar(struct kl_dp *p, PgQuery__AExpr *e) {
     return KL_OK;
 }
 
-static enum kl_rc in_values(struct kl_dp *p, PgQuery__Node *x, PgQuery__Node **values, size_t n, bool negate) {
+/* Prints the left operand of e as IN or NOT IN the n values. */
+static enum kl_rc in_values(struct kl_dp *p, PgQuery__AExpr *e, PgQuery__Node **values, size_t n, bool negate) {
+    PgQuery__Node *x = e->lexpr;
     if (kl_dp__is_row_pair(x, values[0]) || kl_dp__is_uid(x)) {
         return kl_dp__each(p, x, negate ? "<>" : "=", values, n, negate);
     }
     kl_dp__puts(p, "(");
     struct kl_type t = kl_dp__infer(p, x);
+    bool rounds = t.id == KL_T_FLOAT && kl_sql__is_in_constants(e);
     KL_TRY(kl_dp__repeated(p, x, n));
     kl_dp__puts(p, negate ? " NOT IN (" : " IN (");
     for (size_t i = 0; i < n; i++) {
         kl_dp__puts(p, i ? ", " : "");
-        KL_TRY(right_operand(p, values[i], x, t));
+        if (rounds && is_exact(kl_dp__infer(p, values[i]))) { /* DuckDB's direct cast of a decimal is less accurate */
+            KL_TRY(kl_dp__print(p, "CAST(CAST(%e AS DOUBLE) AS FLOAT)", values[i]));
+        } else {
+            KL_TRY(right_operand(p, values[i], x, t));
+        }
     }
     kl_dp__puts(p, "))");
     return KL_OK;
@@ -575,7 +583,7 @@ static enum kl_rc in_list(struct kl_dp *p, PgQuery__AExpr *e) {
     if (e->rexpr->node_case != PG_QUERY__NODE__NODE_LIST) {
         return kl_dp__refuse(p, e->location, "this form of IN");
     }
-    return in_values(p, e->lexpr, e->rexpr->list->items, e->rexpr->list->n_items, is_negated(e));
+    return in_values(p, e, e->rexpr->list->items, e->rexpr->list->n_items, is_negated(e));
 }
 
 static enum kl_rc between_pair(struct kl_dp *p, PgQuery__Node *x, PgQuery__Node *lo, PgQuery__Node *hi) {
@@ -673,7 +681,7 @@ static enum kl_rc any_array(struct kl_dp *p, PgQuery__AExpr *e, const char *word
     }
     if (listed) {
         PgQuery__AArrayExpr *a = e->rexpr->a_array_expr;
-        return in ? in_values(p, e->lexpr, a->elements, a->n_elements, all)
+        return in ? in_values(p, e, a->elements, a->n_elements, all)
                   : kl_dp__each(p, e->lexpr, cmp, a->elements, a->n_elements, all);
     }
     bool open = kl_dp__is_open(p, e->rexpr) || kl_dp__infer(p, e->rexpr).id == KL_T_JSON;

@@ -359,6 +359,11 @@ static enum kl_rc build_nullif(struct kl_expr_builder *b, const struct kl_func *
     struct kl_expr *args[2] = {inputs[0], inputs[1]}, *e;
     kl_expr_cmp_fn *cmp;
     KL_TRY(kl_expr__cmp_resolve(b, KL_OP_EQ, &args[0], &args[1], position, &cmp, err));
+    for (size_t i = 0; i < 2; i++) { /* an exact number is compared with a REAL as DOUBLE */
+        if (args[1 - i]->type.id == KL_T_FLOAT && !same_kind(args[i]->type.id, KL_T_FLOAT)) {
+            KL_TRY(kl_expr__coerce(b, args[i], KL_TYPE(DOUBLE), position, &args[i], err));
+        }
+    }
     if (!same_kind(args[0]->type.id, args[1]->type.id)) {
         /* As in PostgreSQL, different kinds of numbers are compared in their common type, which is also the result
          * type. */

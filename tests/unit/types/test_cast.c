@@ -291,7 +291,7 @@ static void test_common(void **state) {
     expect_common_type(KL_TYPE(NULL), KL_TYPE(NULL), KL_TYPE(NULL));
     expect_common_type(KL_TYPE(SMALLINT), KL_TYPE(BIGINT), KL_TYPE(BIGINT));
     expect_common_type(KL_TYPE(SMALLINT), KL_TYPE(INT), KL_TYPE(INT));
-    expect_common_type(KL_TYPE(FLOAT), KL_TYPE(INT), KL_TYPE(DOUBLE));
+    expect_common_type(KL_TYPE(FLOAT), KL_TYPE(INT), KL_TYPE(FLOAT));
     expect_common_type(KL_TYPE(FLOAT), KL_TYPE(DOUBLE), KL_TYPE(DOUBLE));
     expect_common_type(dec(10, 2), KL_TYPE(DOUBLE), KL_TYPE(DOUBLE));
     expect_common_type(dec(10, 2), KL_TYPE(INT), dec(12, 2));
