@@ -97,6 +97,8 @@ test('a migration that replaces a table or column does not discard concurrent wr
     [`ALTER TABLE m.t RENAME TO previous; ${copy('m.previous')}`, 'SELECT 1'],
     [fill, 'ALTER TABLE m.t DROP body; ALTER TABLE m.t RENAME content TO body'],
     [fill, 'ALTER TABLE m.t RENAME body TO previous'],
+    [fill, 'ALTER TABLE m.t ALTER body TYPE TEXT USING content; ALTER TABLE m.t DROP content'],
+    [copy('m.t'), 'TRUNCATE m.t; INSERT INTO m.t SELECT * FROM copied; DROP TABLE copied'],
   ]) {
     await reset();
     for (const write of [insert, "UPDATE m.t SET body = 'new' WHERE id = 2", 'DELETE FROM m.t WHERE id = 1']) {
@@ -108,7 +110,14 @@ test('a migration that replaces a table or column does not discard concurrent wr
     assert.deepEqual(await app.rows('SELECT body FROM m.t ORDER BY id'), [['old'], ['new'], ['new']]);
     await migration.rows(`BEGIN; ${first}; ${last}; COMMIT`);
   }
-  for (const harmless of [fill, 'ALTER TABLE m.t DROP body', `${fill}; SAVEPOINT s; DROP TABLE m.t; ROLLBACK TO s`]) {
+  await reset();
+  await app.rows(`CREATE TABLE m.child (id INT REFERENCES m.t, body TEXT)`);
+  await migration.rows(`BEGIN; ${copy('m.child')}`);
+  await app.rows("INSERT INTO m.child VALUES (1, 'new')");
+  await assert.rejects(migration.rows('TRUNCATE m.t CASCADE'), state('40001'));
+  await migration.rows('ROLLBACK');
+  for (const harmless of [fill, 'ALTER TABLE m.t DROP body', `${fill}; SAVEPOINT s; DROP TABLE m.t; ROLLBACK TO s`,
+    `${copy('m.t')}; TRUNCATE m.t`]) {
     await reset();
     await migration.rows(`BEGIN; ${harmless}`);
     await app.rows(insert);

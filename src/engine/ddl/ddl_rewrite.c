@@ -7,6 +7,7 @@
  * type. */
 #include "engine/ddl/ddl_internal.h"
 #include "engine/history/history.h"
+#include "engine/txn/validate.h"
 
 #define TEMP_COLUMN "new value of USING"
 
@@ -157,6 +158,7 @@ enum kl_rc kl__ddl_rewrite(struct kl__ddl *d, struct kl_err *err) {
     d->ctx = &x;
     if (a->op == KL_ALTER_TYPE) {
         KL_TRY(change_type(&x, a, p->text, err));
+        KL_TRY(kl__workspace_check_overwrite(d->ws, x.t->id, err));
     } else if (p->if_not_exists && kl_table_col(x.t, a->add.name) >= 0) {
         kl__ddl_set_message(
             d, "Table %s unchanged: column %.*s already exists", x.t->qualified.ptr, KL_FMT(a->add.name));

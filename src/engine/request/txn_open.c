@@ -15,6 +15,7 @@
 #include "engine/request/migration.h"
 #include "engine/request/txn.h"
 #include "engine/txn/open.h"
+#include "engine/txn/validate.h"
 
 static const char conflict_message[] = "could not serialize access: another transaction has changed data that this "
                                        "transaction depends on; retry the transaction";
@@ -140,6 +141,7 @@ static enum kl_rc attempt_step(struct kl__run *r, kl__step_in_open *step, bool *
     }
     if (rc == KL_OK && !*ret_outdated) {
         kl__workspace_forget(ws, &before);
+        kl__workspace_note_used(ws);
     } else {
         kl__open_restore(r->open, &before);
     }

@@ -5,6 +5,7 @@
 #include "engine/request/migration.h"
 #include "engine/request/txn.h"
 #include "engine/txn/open.h"
+#include "engine/txn/validate.h"
 #include "engine/undo/undo.h"
 
 /* limit on expression evaluation steps plus bytes written, for a transaction's INSERT statements on a writer thread */
@@ -66,6 +67,9 @@ static enum kl_rc run_write(
         /* Report an internal error: a conflict should be impossible here, because no other transaction writes through
          * this writer. */
         rc = kl_fail(err, KL_E_INTERNAL, "unexpected write conflict between statements of the same transaction");
+    }
+    if (rc == KL_OK && x->ws != NULL && x->read_committed && s->bound.plan->truncate) {
+        rc = kl__workspace_check_overwrite(x->ws, s->bound.plan->table->id, err);
     }
     if (rc == KL_OK) {
         rc = kl__txn_note_write(x, &write, &w->scratch, err);

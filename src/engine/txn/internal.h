@@ -23,6 +23,7 @@ struct kl__txn_partition {
     bool locked;       /* true if the transaction has locked rows of the partition without changing them */
     /* `seen`, `horizon` and the time of the snapshot when the transaction first used the partition */
     int64_t first_seen, first_horizon, first_ms;
+    bool used; /* true if a statement has completed since the partition was opened */
     /* fields used by foreign_keys.c */
     bool related; /* true if a foreign key check has read rows of the partition */
     /* Primary key and unique index entries of parent rows whose children the transaction has written. Each maps to the

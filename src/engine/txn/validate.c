@@ -13,6 +13,8 @@
  *   a watermark or tombstone horizon beyond the last validation            always, as new rows may have been missed
  *
  * tests/unit/engine/test_workspace.c has a case for each rule, which fails if that rule is removed. */
+#include "engine/txn/validate.h"
+
 #include "engine/txn/internal.h"
 
 #include <stdlib.h>
@@ -295,6 +297,39 @@ static bool keeps_names(const struct kl_table *before, const struct kl_table *af
     return true;
 }
 
+/* Returns true if the partition, whose newest _seq is `newest`, may have been written since its first use. */
+static bool changed_since_first_use(const struct kl__workspace *ws, const struct kl__txn_partition *p, int64_t newest) {
+    int64_t horizon = kl__gc_horizon(ws->e, p->table->id);
+    bool swept = horizon != p->first_horizon && horizon > kl_snowflake_floor(p->first_ms - CLOCK_MS);
+    return newest > p->first_seen || swept;
+}
+
+void kl__workspace_note_used(struct kl__workspace *ws) {
+    for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        p->used = true;
+    }
+}
+
+/* Writes after the statement's snapshot need no check here, because they either survive or fail validation. */
+enum kl_rc kl__workspace_check_overwrite(const struct kl__workspace *ws, uint32_t table, struct kl_err *err) {
+    for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        if (!p->used || !changed_since_first_use(ws, p, p->seen)) {
+            continue;
+        }
+        bool is_overwritten = p->table->id == table;
+        for (size_t i = ws->n_left; !is_overwritten && i < ws->writer.n_changes; i++) {
+            is_overwritten = ws->writer.changes[i].table->id == p->table->id;
+        }
+        if (is_overwritten) {
+            return kl_fail(err, KL_E_CONFLICT,
+                "could not serialize access: another transaction has written to table %s, and this one truncates or "
+                "rewrites that table; retry the transaction",
+                p->table->qualified.ptr);
+        }
+    }
+    return KL_OK;
+}
+
 /* The transaction may have copied the rows to a table or column that replaces the old one. Later writes are missing
  * from that copy, and at READ COMMITTED the read set does not cover them. */
 enum kl_rc kl__txn_validate_migration(const struct kl__workspace *ws, struct kl_err *err) {
@@ -306,10 +341,9 @@ enum kl_rc kl__txn_validate_migration(const struct kl__workspace *ws, struct kl_
 
         struct kl__partition now = kl__txn_partition(ws, p, NULL);
         now.batch = kl__shard(ws->e, p->scope.shard)->batch;
-        int64_t newest, horizon = kl__gc_horizon(ws->e, t->id);
+        int64_t newest;
         KL_TRY(kl__newest_seq(&now, &newest, err));
-        bool swept = horizon != p->first_horizon && horizon > kl_snowflake_floor(p->first_ms - CLOCK_MS);
-        if (newest > p->first_seen || swept) {
+        if (changed_since_first_use(ws, p, newest)) {
             return kl_fail(err, KL_E_CONFLICT,
                 "could not serialize access: another transaction has written to table %s, and this one drops or "
                 "renames that table or one of its columns; retry the transaction",
