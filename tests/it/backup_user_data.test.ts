@@ -145,6 +145,8 @@ test('RESTORE USER follows a renamed table, reports a dropped one, and rejects a
   await run(server, `RESTORE DATABASE FROM '${backups}/renamed'`);
   await root.ok('ALTER TABLE chats RENAME TO talks');
   assert.match(await run(server, restore(), 'failed'), /may have been renamed to default.talks/);
+  await root.all(create('chats'));
+  assert.match(await run(server, restore(), 'failed'), /may have been renamed to default.talks/);
 });
 
 test('a restore into an existing table advances its sequences durably, and never moves them back', async (t) => {

@@ -54,8 +54,8 @@ static enum kl_rc find_target(
     return KL_OK;
 }
 
-/* Fails if a table without a target may still exist. A table that was restored and then renamed has a new id, so it
- * cannot be distinguished from a copy that was restored with INTO. */
+/* Fails if a table that has no target, or one that matches only by name, may still exist. A table that was restored and
+ * then renamed has a new id, so it cannot be distinguished from a copy that was restored with INTO. */
 static enum kl_rc check_missing(
     const struct kl_cat *cat, const struct kl_table *t, struct kl_map *targets, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
@@ -76,8 +76,9 @@ enum kl_rc kl__restore_match_tables(struct kl__restore_run *run, bool keeps_miss
         rc = find_target(cat, &run->tables[i], &targets, err);
     }
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
-        if (!run->tables[i].in_place) {
-            rc = check_missing(cat, run->tables[i].table, &targets, err);
+        const struct kl__restore_table *t = &run->tables[i];
+        if (!t->in_place || !has_same_origin(kl_cat_table_by_id(cat, t->target_id), t->table)) {
+            rc = check_missing(cat, t->table, &targets, err);
         }
     }
     kl_map_deinit(&targets);
