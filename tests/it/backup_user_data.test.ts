@@ -125,13 +125,13 @@ test('RESTORE USER follows a renamed table, reports a dropped one, and rejects a
   const [root, ada] = [server.root(), await server.createUser('ada')];
   const create = (name: string, type = 'USER') => `CREATE TABLE ${name} (id INT PRIMARY KEY) WITH (TYPE = '${type}');`;
   const restore = (user = 'ada') => `RESTORE USER '${user}' FROM '${backups}/renamed'`;
-  await root.all(create('chats') + create('drafts'));
+  await root.all(create('chats') + create('drafts') + create('extras'));
   await ada.ok('INSERT INTO chats VALUES (1)');
   await run(server, `BACKUP DATABASE TO '${backups}/renamed'`);
-  await root.all('ALTER TABLE chats RENAME TO talks; DROP TABLE drafts');
+  await root.all('ALTER TABLE chats RENAME TO talks; DROP TABLE drafts, extras');
   for (const user of ['ada', 'a%']) {
     await ada.ok('DELETE FROM talks WHERE TRUE');
-    assert.match(await run(server, restore(user)), /skipped the missing table default.drafts/);
+    assert.match(await run(server, restore(user)), /skipped the missing table default.drafts and 1 more/);
     assert.deepEqual(await ada.rows('SELECT id FROM talks'), [[1]]);
   }
   for (const [ddl, error] of [

@@ -452,6 +452,16 @@ enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
     return rc;
 }
 
+/* Logs the skipped tables. The job's message has a limited length, so it names the first one and counts the others. */
+static void report_dropped(const struct kl__restore_run *run) {
+    for (size_t i = 0; i < run->dropped.n; i++) {
+        kl_log_warn("backup", "the restore skipped the missing table %.*s", KL_FMT(run->dropped.items[i].name));
+    }
+    kl_autofree char *more = kl_xprintf(" and %zu more (see the server log)", run->dropped.n - 1);
+    kl__job_add_message(run->job, "skipped the missing table %.*s%s", KL_FMT(run->dropped.items[0].name),
+        run->dropped.n > 1 ? more : "");
+}
+
 enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__restore_run *run,
     enum kl_rc (*steps)(struct kl__restore_run *run, struct kl_err *err), struct kl_err *err) {
     char stage[KL_BACKUP_PATH_MAX];
@@ -475,8 +485,8 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
         kl__job_add_message(job, "omitted %llu row change(s) from the history that do not fit the current columns",
             (unsigned long long)run->lost_versions);
     }
-    for (size_t i = 0; rc == KL_OK && i < run->dropped.n; i++) {
-        kl__job_add_message(job, "skipped the missing table %.*s", KL_FMT(run->dropped.items[i].name));
+    if (rc == KL_OK && run->dropped.n > 0) {
+        report_dropped(run);
     }
     run_deinit(run);
     kl_dir_remove(stage);
