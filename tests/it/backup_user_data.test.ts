@@ -206,6 +206,28 @@ test('a tenant keeps its history on a server that already has its tables, with o
   assert.match(checkData(to.dataDir), /: no problems found$/);
 });
 
+test('UNDO reports the rows of a change whose history was not restored', async (t) => {
+  const [from, to] = await Promise.all([Server.start(), Server.start()]);
+  t.after(() => Promise.all([from.stop(), to.stop()]));
+  const create = (name: string, history = ", HISTORY = '1 day'") =>
+    `CREATE TABLE ${name} (id INT PRIMARY KEY) WITH (TYPE = 'USER'${history});`;
+  await from.root().all(create('existing') + create('created') + create('bare'));
+  await to.root().all(create('existing') + create('bare', ''));
+  let ada = await from.createUser('ada');
+  const changes = [['existing', 'bare'], ['created', 'bare'], ['existing', 'created'], ['existing', 'created', 'bare']];
+  for (const [i, tables] of changes.entries()) {
+    await ada.all(`BEGIN; ${tables.map((table) => `INSERT INTO ${table} VALUES (${i});`).join('')} COMMIT`);
+  }
+  const ids = await ada.rows('SELECT change_id FROM system.changes ORDER BY 1');
+  await run(from, `BACKUP USER 'ada' TO '${backups}/partial'`);
+  await run(to, `RESTORE USER 'ada' FROM '${backups}/partial'`);
+  ada = await to.login('ada');
+  for (const [i, tables] of changes.entries()) {
+    assert.deepEqual((await ada.rows(`UNDO ${ids[i][0]}`)).map(([, , outcome, detail]) => detail ?? outcome),
+      tables.map((table) => table === 'bare' ? '1 row(s): the history of their table was not restored' : 'removed'));
+  }
+});
+
 test('a restore that resumes after a crash does not repeat the users that it has finished', async (t) => {
   const newServer = await Server.start({ env });
   t.after(() => newServer.stop());

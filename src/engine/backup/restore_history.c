@@ -111,12 +111,13 @@ static enum kl_rc copy_change(struct copying *c, int64_t id, struct kl_slice rec
         return kl_fail(err, KL_E_CANCELLED, "the restore was stopped");
     }
     KL_TRY(kl__record_decode(record, id, scratch, &change, err));
-    while (change.n_tables > 0 && change.tables->id != copy->source->old_id) {
-        change.tables++;
-        change.n_tables--;
+    uint64_t n_rows = 0;
+    for (struct kl__change_table *t = change.tables; t < change.tables + change.n_tables; t++) {
+        t->id = t->id == copy->source->old_id ? copy->target->id : 0;
+        n_rows += t->id != 0 ? t->inserted + t->updated + t->deleted : 0;
     }
     int64_t expired_us = kl_clock_wall_us() - kl__history_keep_us(copy->target, change.covers_all_tables);
-    if (change.n_tables == 0 || change.at_us <= expired_us || change.at_us < copy->source->rewritten_us) {
+    if (n_rows == 0 || change.at_us <= expired_us || change.at_us < copy->source->rewritten_us) {
         return KL_OK;
     }
 
@@ -129,8 +130,6 @@ static enum kl_rc copy_change(struct copying *c, int64_t id, struct kl_slice rec
     }
     KL_TRY(kl_iter_status(c->entries, err));
 
-    change.n_tables = 1;
-    change.tables->id = copy->target->id;
     copy->n_changes++;
     return kl__restore_put_change(copy->run, copy->writer, copy->scope, &change, err);
 }

@@ -12,6 +12,7 @@
  *   changes   are copied before the tables are published, which is safe because readers ignore unknown tables.
  *             If this server already has a change record, the new tables are added to it, and a final pass
  *             removes the tables that are not in the catalog. For existing tables, see restore_history.c.
+ *             A table whose history is not restored stays in the record with id 0, which UNDO reports.
  *   calls     are copied afterwards. They are added to the existing calls, because a restore must not erase
  *             what agents have done since the backup.
  *   streams   are copied in the same commit as the calls, and replace the user's existing streams. */
@@ -202,6 +203,23 @@ static enum kl_rc add_change(
     return copy_mark(m, w, s->batch, c->id, err);
 }
 
+static uint64_t count_rows(const struct kl__change_record *c) {
+    uint64_t n = 0;
+    for (size_t i = 0; i < c->n_tables; i++) {
+        n += c->tables[i].inserted + c->tables[i].updated + c->tables[i].deleted;
+    }
+    return n;
+}
+
+/* Appends a table with id 0 for the rows of the change `whole` that the tables of `c` do not account for, so that UNDO
+ * reports them as skipped. c->tables must have space for it. */
+static void add_omitted_rows(struct kl__change_record *c, const struct kl__change_record *whole) {
+    uint64_t n_listed = count_rows(c), n_all = count_rows(whole);
+    if (n_listed < n_all) {
+        c->tables[c->n_tables++] = (struct kl__change_table){.updated = n_all - n_listed};
+    }
+}
+
 /* Updates the table list of an existing change record: keeps the tables that are in the catalog, and in the first pass
  * adds the restored ones. Deletes the record if no table remains. */
 static enum kl_rc update_change(const struct merge *m, struct kl__writer *w, struct kl_batch *b,
@@ -210,7 +228,7 @@ static enum kl_rc update_change(const struct merge *m, struct kl__writer *w, str
     struct kl_key key;
     KL_TRY(kl__record_decode(kl_buf_view(&w->old), restored->id, &w->scratch, &c, err));
     struct kl__change_table *tables =
-        KL_ARENA_ARRAY(&w->scratch, struct kl__change_table, c.n_tables + restored->n_tables);
+        KL_ARENA_ARRAY(&w->scratch, struct kl__change_table, c.n_tables + restored->n_tables + 1);
     size_t n = 0;
     if (tables == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
@@ -221,7 +239,9 @@ static enum kl_rc update_change(const struct merge *m, struct kl__writer *w, str
         }
     }
     for (size_t i = 0; !m->is_final && i < restored->n_tables; i++) {
-        tables[n++] = restored->tables[i];
+        if (restored->tables[i].id != 0) {
+            tables[n++] = restored->tables[i];
+        }
     }
     bool differs = !m->is_final || n != c.n_tables;
     c.tables = tables;
@@ -234,6 +254,7 @@ static enum kl_rc update_change(const struct merge *m, struct kl__writer *w, str
         return KL_OK;
     }
     if (differs) {
+        add_omitted_rows(&c, restored);
         kl__change_record_put(b, m->scope, &c, &w->value);
     }
     return m->is_final && m->run->published ? copy_mark(m, w, b, c.id, err) : KL_OK;
@@ -264,12 +285,9 @@ static enum kl_rc merge_change(
     KL_TRY(kl__record_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &w->scratch, &c, err));
     for (size_t i = 0; i < c.n_tables; i++) {
         const struct kl__restore_table *t = table_of(m->run, c.tables[i].id);
-        if (t != NULL && !t->in_place) {
-            c.tables[n] = c.tables[i];
-            c.tables[n++].id = t->table->id;
-        }
+        c.tables[i].id = t != NULL && !t->in_place ? t->table->id : 0;
+        n += c.tables[i].id != 0;
     }
-    c.n_tables = n;
     if (n == 0) {
         return KL_OK;
     }

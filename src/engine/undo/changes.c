@@ -198,7 +198,7 @@ enum kl_rc kl__undo_table(struct kl__undo *u, uint32_t id, struct kl__undo_table
     t->id = id;
     t->table = kl_cat_table_by_id(u->cat, id);
     if (t->table == NULL) {
-        t->skip_reason = "the table was dropped";
+        t->skip_reason = id != 0 ? "the table was dropped" : "the history of their table was not restored";
         return KL_OK;
     }
     t->a = KL_ARENA_ARRAY(&u->arena, struct kl_val, 2 * (t->table->n_cols + 1));
