@@ -228,6 +228,42 @@ test('UNDO reports the rows of a change whose history was not restored', async (
   }
 });
 
+test('AS OF fails before the start of a restored history, and if the history was omitted', async (t) => {
+  const [from, to] =
+    await Promise.all([Server.start(), Server.start({ env: { KALAMDB_FAULT: 'restore.history_size:2' } })]);
+  t.after(() => Promise.all([from.stop(), to.stop()]));
+  const create = (name: string, extra = '', history = ", HISTORY = '1 day'") =>
+    `CREATE TABLE ${name} (id INT PRIMARY KEY, n INT${extra}) WITH (TYPE = 'USER'${history});`;
+  await to.root().all(create('big') + create('late') + create('rewritten') +
+    create('stamped', ', stamp TIMESTAMP DEFAULT now()'));
+  await from.root().all(create('big') + create('late', '', '') + create('rewritten') + create('stamped'));
+  const [omitted, copied] = [['big', 'stamped'], ['late', 'rewritten']];
+  const tables = [...omitted, ...copied];
+  const other = await to.createUser('other');
+  let ada = await from.createUser('ada');
+  await ada.all(tables.map((table) => `INSERT INTO ${table} VALUES (1, 1)`).join(';'));
+  const early = await ada.value('SELECT clock_timestamp()::TEXT');
+  await from.root().ok("ALTER TABLE late SET (HISTORY = '1 day')");
+  await from.root().ok('ALTER TABLE rewritten ALTER n TYPE INT USING n * 10');
+  const later = await ada.value('SELECT clock_timestamp()::TEXT');
+  await ada.all(tables.map((table) => `UPDATE ${table} SET n = 2 WHERE id = 1`).join(';'));
+  await run(from, `BACKUP USER 'ada' TO '${backups}/start'`);
+  assert.match(await run(to, `RESTORE USER 'ada' FROM '${backups}/start'`), /omitted 4 row change/);
+  ada = await to.login('ada');
+  const now = await ada.value('SELECT clock_timestamp()::TEXT');
+  for (const table of tables) {
+    const asOf = (time: unknown) => `SELECT n FROM ${table} AS OF '${time}'`;
+    assert.equal((await ada.fail(asOf(omitted.includes(table) ? later : early))).sqlstate, '72000');
+    assert.deepEqual(await ada.rows(asOf(now)), [[2]]);
+    assert.deepEqual(await other.rows(asOf(early)), []);
+    if (copied.includes(table)) {
+      assert.deepEqual(await ada.rows(asOf(later)), [[table === 'late' ? 1 : 10]]);
+    }
+  }
+  await to.stop();
+  assert.match(checkData(to.dataDir), /: no problems found$/);
+});
+
 test('a restore that resumes after a crash does not repeat the users that it has finished', async (t) => {
   const newServer = await Server.start({ env });
   t.after(() => newServer.stop());

@@ -77,7 +77,7 @@ struct kl__restore_run {
     uint64_t token;          /* random number that makes the names of restored files unique */
     uint64_t files;          /* number of segment files restored so far */
     uint64_t partitions;     /* number of partitions loaded so far */
-    uint64_t lost_versions;  /* number of history entries that did not fit the definition of an existing table */
+    uint64_t lost_versions;  /* number of history entries that could not be copied into an existing table */
     bool begun, published;
     bool was_done; /* an earlier run of the job has committed the completion marker */
     /* earlier runs of the job have restored the durable streams and agent calls of the users before this position in
@@ -230,7 +230,8 @@ struct kl__history_copy {
     const struct kl_table *target;
     const struct kl_scope *scope;
     struct kl__writer *writer;  /* the transaction that replaces the rows */
-    uint64_t n_changes, n_lost; /* out: numbers of copied changes, and of their entries that do not fit `target` */
+    uint64_t n_changes, n_lost; /* out: numbers of copied changes, and of omitted entries */
+    int64_t start_us; /* out: time from which the history is complete; 0 if the partition keeps its own history */
 };
 /* Adds the loaded history of a partition to the transaction, unless the target partition has a history of its own. The
  * target partition must have no rows. */

@@ -8,6 +8,7 @@
  * If the table has been recreated since, or was restored and then altered differently, columns are matched by name. */
 #include "engine/backup/restore.h"
 #include "engine/dml/foreign_keys.h"
+#include "engine/history/internal.h"
 #include "engine/shard/sequence.h"
 #include "engine/txn/txn.h"
 #include "engine/users/erasure.h"
@@ -25,7 +26,7 @@ struct replace {
     const struct kl__restore_table *source; /* the table of the backup whose rows are being copied */
     struct kl_table *loaded;                /* source->table */
     uint64_t rows;                          /* number of rows inserted */
-    uint64_t lost_versions;                 /* number of history entries that do not fit their table */
+    uint64_t lost_versions;                 /* number of history entries that were omitted */
     struct kl_row_head heads[ROWS_AT_ONCE]; /* the headers that write.input_rows had in the backup */
     struct kl__write write;
     struct kl__context ctx;
@@ -250,13 +251,14 @@ static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
     const struct kl__partition_at loaded = {.table = r->loaded, .scope = &scope};
     KL_TRY(raise_sequences(r, &scope, err));
     KL_TRY(run_write(r, &r->remove, err));
+    uint64_t rows_before = r->rows;
+    struct kl__history_copy history = {.run = r->run,
+        .source = r->source,
+        .decoder = r->table,
+        .target = r->insert.plan->table,
+        .scope = &scope,
+        .writer = r->w};
     if (r->write.affected == 0) {
-        struct kl__history_copy history = {.run = r->run,
-            .source = r->source,
-            .decoder = r->table,
-            .target = r->insert.plan->table,
-            .scope = &scope,
-            .writer = r->w};
         KL_TRY(kl__restore_history(&history, err));
         r->write.restored_heads = history.n_changes > 0 ? r->heads : NULL;
         r->lost_versions += history.n_lost;
@@ -269,6 +271,11 @@ static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
     KL_TRY(insert_rows(r, err));
     KL_TRY(kl__each_row(r->run->engine, &loaded, copy_row, r, err));
     KL_TRY(insert_rows(r, err));
+
+    bool is_restored = r->rows > rows_before || history.n_changes > 0 || history.n_lost > 0;
+    if (is_restored && history.start_us != 0 && history.target->options.history_seconds > 0) {
+        kl__history_put_partition_start(r->shard->batch, &scope, history.target->id, history.start_us);
+    }
     const struct kl_slice parts[] = {
         [KL__MARK_JOB] = KL_SLICE_NONE, [KL__MARK_TABLES] = t->qualified, [KL__MARK_USER] = r->request->user};
     kl__restore_mark(r->run, r->shard->batch, parts[r->request->mark], false);

@@ -482,7 +482,8 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
         rc = rc == KL_OK ? steps(run, err) : rc;
     }
     if (rc == KL_OK && run->lost_versions > 0) {
-        kl__job_add_message(job, "omitted %llu row change(s) from the history that do not fit the current columns",
+        kl__job_add_message(job,
+            "omitted %llu row change(s) of history that is too large or does not fit the current columns",
             (unsigned long long)run->lost_versions);
     }
     if (rc == KL_OK && run->dropped.n > 0) {

@@ -36,6 +36,15 @@ void kl__as_of_free(struct kl__as_of *a) { free(a); }
 
 /* ---- checking that the history covers the timestamp ---- */
 
+static enum kl_rc fail_too_old(const struct kl_table *t, int64_t start_us, struct kl_err *err) {
+    struct kl_buf start = {0};
+    kl_rfc3339(&start, start_us);
+    kl_fail_state(err, KL_E_EXEC, KL_STATE_SNAPSHOT_TOO_OLD, "snapshot too old: the history of table %s begins at %.*s",
+        t->qualified.ptr, KL_FMT(kl_buf_view(&start)));
+    kl_buf_deinit(&start);
+    return KL_E_EXEC;
+}
+
 enum kl_rc kl__as_of_check(
     struct kl__as_of *a, const struct kl_table *t, struct kl_snapshot *snap, struct kl_err *err) {
     int64_t start_us, retained_from_us = kl_clock_wall_us() - kl__history_keep_us(t, false);
@@ -53,12 +62,7 @@ enum kl_rc kl__as_of_check(
     if (a->timestamp_us >= start_us && a->timestamp_us >= retained_from_us - SLACK_US) {
         return KL_OK;
     }
-    struct kl_buf start = {0};
-    kl_rfc3339(&start, KL_MAX(start_us, retained_from_us));
-    kl_fail_state(err, KL_E_EXEC, KL_STATE_SNAPSHOT_TOO_OLD, "snapshot too old: the history of table %s begins at %.*s",
-        t->qualified.ptr, KL_FMT(kl_buf_view(&start)));
-    kl_buf_deinit(&start);
-    return KL_E_EXEC;
+    return fail_too_old(t, KL_MAX(start_us, retained_from_us), err);
 }
 
 /* ---- reading the rows ---- */
@@ -156,6 +160,12 @@ enum kl_rc kl__as_of_open(struct kl__as_of *a, const struct kl_scan *scan, const
     const struct kl_scope scope = kl_table_scope(scan->table, scan->user, a->engine->user_shards);
     struct kl_key prefix;
     KL_ASSERT(scan->snap != NULL && !scan->tombstones && path->n_ends == 0);
+    int64_t start_us;
+    KL_TRY(kl__history_partition_start(a->engine, scan->snap, &scope, scan->table->id, &start_us, err));
+    if (a->timestamp_us < start_us) {
+        return fail_too_old(scan->table, start_us, err);
+    }
+
     if (a->upto[scope.kind] == 0) {
         KL_TRY(find_boundary(a, &scope, scan->snap, err));
     }

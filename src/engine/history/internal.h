@@ -39,6 +39,15 @@ enum kl_rc kl__history_start_decode(struct kl_slice value, int64_t *ret_us, stru
  * KL_E_NOT_FOUND if the table keeps no history. */
 enum kl_rc kl__history_start(
     struct kl_engine *e, struct kl_snapshot *snap, uint32_t table, int64_t *ret_us, struct kl_err *err);
+/* Adds to the batch the time from which one partition's restored history is complete. It is stored under the key of a
+ * hold for the unused file id 0, so that it is backed up, dropped and erased with the partition's history:
+ *
+ *   scope | KL_HISTORY_ID u32 | table u32 | 0 i64 | 0 i64   -> i64 le time */
+void kl__history_put_partition_start(
+    struct kl_batch *b, const struct kl_scope *scope, uint32_t table, int64_t start_us);
+/* Sets *ret_us to that time, or to 0 if the partition has none. If `snap` is NULL, reads the latest state. */
+enum kl_rc kl__history_partition_start(struct kl_engine *e, struct kl_snapshot *snap, const struct kl_scope *scope,
+    uint32_t table, int64_t *ret_us, struct kl_err *err);
 
 /* ---- files.c ---- */
 /* Adds a record that prevents deletion (a hold) for each file that the old row of `before` references. `seq` identifies

@@ -76,6 +76,22 @@ enum kl_rc kl__history_start(
     return read_time(e, snap, &key, ret_us, err);
 }
 
+void kl__history_put_partition_start(
+    struct kl_batch *b, const struct kl_scope *scope, uint32_t table, int64_t start_us) {
+    struct kl_key key;
+    kl__hold_key(&key, scope, table, 0);
+    put_time(b, &key, start_us);
+}
+
+enum kl_rc kl__history_partition_start(struct kl_engine *e, struct kl_snapshot *snap, const struct kl_scope *scope,
+    uint32_t table, int64_t *ret_us, struct kl_err *err) {
+    struct kl_key key;
+    kl__hold_key(&key, scope, table, 0);
+    *ret_us = 0;
+    enum kl_rc rc = read_time(e, snap, &key, ret_us, err);
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
 enum kl_rc kl__history_rewritten_at(
     struct kl_engine *e, struct kl_snapshot *snap, uint32_t table, int64_t *ret_us, struct kl_err *err) {
     struct kl_key key;
