@@ -136,6 +136,19 @@ describe('with email confirmation', () => {
     }
   });
 
+  test("the latest password of another anonymous user does not unlock the first user's account", async () => {
+    for (const minutes of [0, 2]) {
+      const email = `rival-${minutes}@example.org`;
+      const [guest, rival] = [await authOk(server, 'anonymous'), await authOk(server, 'anonymous')];
+      await authOk(server, 'signup', { email, password: another }, bearer(guest.access_token));
+      const token = await lastToken(server, email);
+      advanceMinutes(minutes);
+      await authOk(server, 'signup', { email, password }, bearer(rival.access_token));
+      const { user } = await authOk(server, 'confirm', { token, password });
+      assert.ok(![guest.user.id, rival.user.id].includes(user.id), email);
+    }
+  });
+
   test('many anonymous accounts can neither flood a mailbox nor block its owner', async () => {
     const email = 'flooded@example.org';
     let owner!: Session;
