@@ -97,6 +97,8 @@ test('a migration that replaces a table or column does not discard concurrent wr
     [`ALTER TABLE m.t RENAME TO previous; ${copy('m.previous')}`, 'SELECT 1'],
     [fill, 'ALTER TABLE m.t DROP body; ALTER TABLE m.t RENAME content TO body'],
     [fill, 'ALTER TABLE m.t RENAME body TO previous'],
+    ['SELECT * FROM m.t; ALTER TABLE m.t RENAME TO previous; CREATE TABLE m.t (id INT)', 'DROP TABLE m.previous'],
+    ['SELECT * FROM m.t; DROP TABLE m.t', 'CREATE TABLE copied (id INT); INSERT INTO copied VALUES (0)'],
     [fill, 'ALTER TABLE m.t ALTER body TYPE TEXT USING content; ALTER TABLE m.t DROP content'],
     [copy('m.t'), 'TRUNCATE m.t; INSERT INTO m.t SELECT * FROM copied; DROP TABLE copied'],
   ]) {
@@ -111,6 +113,10 @@ test('a migration that replaces a table or column does not discard concurrent wr
     await migration.rows(`BEGIN; ${first}; ${last}; COMMIT`);
   }
   await reset();
+  await migration.rows(`BEGIN; ${fill}`);
+  await app.rows(insert);
+  await assert.rejects(migration.rows('UPDATE m.t SET body = NULL WHERE TRUE'), state('40001'));
+  await migration.rows('ROLLBACK');
   await app.rows(`CREATE TABLE m.child (id INT REFERENCES m.t, body TEXT)`);
   await migration.rows(`BEGIN; ${copy('m.child')}`);
   await app.rows("INSERT INTO m.child VALUES (1, 'new')");

@@ -3,6 +3,7 @@
 #include "engine/ddl/ddl_internal.h"
 #include "engine/request/migration.h"
 #include "engine/txn/open.h"
+#include "engine/txn/validate.h"
 
 /* Returns the function that applies a statement's catalog change, or NULL if the statement must first be prepared in
  * the query pool. */
@@ -107,6 +108,10 @@ static enum kl_rc change_in_transaction(struct kl__run *r, struct kl__workspace 
             "Table %s locked: the transaction will fail if another transaction writes to the table first",
             p->table->qualified.ptr);
         return KL_OK;
+    }
+    bool changes_table = (kind == KL_PLAN_ALTER_TABLE || kind == KL_PLAN_DROP_TABLE) && p->table != NULL;
+    if (changes_table && r->open->read_committed && kl_table_is_stored(p->table)) {
+        KL_TRY(kl__workspace_note_ddl(ws, p->table, d->stmt->session.user, err));
     }
     d->ws = ws;
     if (kind == KL_PLAN_ALTER_TABLE && p->table != NULL && p->text.len > 0) {

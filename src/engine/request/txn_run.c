@@ -70,6 +70,8 @@ static enum kl_rc run_write(
     }
     if (rc == KL_OK && x->ws != NULL && x->read_committed && s->bound.plan->truncate) {
         rc = kl__workspace_check_overwrite(x->ws, s->bound.plan->table->id, err);
+    } else if (rc == KL_OK && x->ws != NULL && x->read_committed) {
+        rc = kl__workspace_check_altered(x->ws, err);
     }
     if (rc == KL_OK) {
         rc = kl__txn_note_write(x, &write, &w->scratch, err);

@@ -23,7 +23,8 @@ struct kl__txn_partition {
     bool locked;       /* true if the transaction has locked rows of the partition without changing them */
     /* `seen`, `horizon` and the time of the snapshot when the transaction first used the partition */
     int64_t first_seen, first_horizon, first_ms;
-    bool used; /* true if a statement has completed since the partition was opened */
+    bool used;     /* true if a statement has completed since the partition's rows were first used */
+    bool ddl_only; /* true if the transaction has altered or dropped the table, but has not used its rows */
     /* fields used by foreign_keys.c */
     bool related; /* true if a foreign key check has read rows of the partition */
     /* Primary key and unique index entries of parent rows whose children the transaction has written. Each maps to the

@@ -1,6 +1,7 @@
 /* Tracks the partitions that a transaction reads or writes, its read set in each, and its private copies of their
  * shards. */
 #include "engine/txn/internal.h"
+#include "engine/txn/validate.h"
 
 /* maximum number of the current request's changes to search; with more, every partition is assumed to be written */
 #define MAX_SEARCHED_CHANGES 4096
@@ -59,13 +60,15 @@ struct kl__shard *kl__txn_open_shard(struct kl__workspace *ws, uint16_t id) {
 enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, struct kl_slice user, struct kl_err *err) {
     KL_ASSERT(ws->snap != NULL);
     struct kl_table *now = kl_cat_table_by_id(ws->cat, t->id);
-    if (find_partition(ws, t->id, user) != NULL) {
+    struct kl__txn_partition *p = find_partition(ws, t->id, user);
+    if (p != NULL) {
+        p->ddl_only = false;
         return KL_OK;
     }
     if (now == NULL) {
         return KL_E_STALE_PLAN;
     }
-    struct kl__txn_partition *p = KL_ARENA_NEW(&ws->arena, struct kl__txn_partition);
+    p = KL_ARENA_NEW(&ws->arena, struct kl__txn_partition);
     struct kl_slice owner = kl_arena_dup(&ws->arena, user);
     if (p == NULL || (owner.ptr == NULL && user.len > 0)) {
         return kl_fail(err, KL_E_TOO_LARGE,
@@ -87,6 +90,15 @@ enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, stru
     }
     ws->partitions = p;
     kl__txn_open_shard(ws, p->scope.shard);
+    return KL_OK;
+}
+
+enum kl_rc kl__workspace_note_ddl(
+    struct kl__workspace *ws, struct kl_table *t, struct kl_slice user, struct kl_err *err) {
+    if (find_partition(ws, t->id, user) == NULL) {
+        KL_TRY(kl__workspace_open(ws, t, user, err));
+        ws->partitions->ddl_only = true;
+    }
     return KL_OK;
 }
 

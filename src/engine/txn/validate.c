@@ -306,7 +306,7 @@ static bool changed_since_first_use(const struct kl__workspace *ws, const struct
 
 void kl__workspace_note_used(struct kl__workspace *ws) {
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
-        p->used = true;
+        p->used = !p->ddl_only;
     }
 }
 
@@ -330,12 +330,33 @@ enum kl_rc kl__workspace_check_overwrite(const struct kl__workspace *ws, uint32_
     return KL_OK;
 }
 
+enum kl_rc kl__workspace_check_altered(const struct kl__workspace *ws, struct kl_err *err) {
+    struct kl__txn_partition *p = NULL;
+    for (size_t i = ws->n_left; ws->own != NULL && i < ws->writer.n_changes; i++) {
+        const struct kl_change *c = &ws->writer.changes[i];
+        p = kl__txn_partition_of(ws, c, p);
+        if (p->used && p->table != p->committed_table && c->prev_seq > p->first_seen &&
+            c->prev_seq < KL_PROVISIONAL_SEQ) {
+            return kl_fail(err, KL_E_CONFLICT,
+                "could not serialize access: another transaction has written a row of table %s, and this one alters "
+                "that table and overwrites the row; retry the transaction",
+                p->table->qualified.ptr);
+        }
+    }
+    return KL_OK;
+}
+
 /* The transaction may have copied the rows to a table or column that replaces the old one. Later writes are missing
  * from that copy, and at READ COMMITTED the read set does not cover them. */
 enum kl_rc kl__txn_validate_migration(const struct kl__workspace *ws, struct kl_err *err) {
     for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         const struct kl_table *t = p->committed_table;
         if (t == NULL || keeps_names(t, kl_cat_table_by_id(ws->cat, t->id))) {
+            continue;
+        }
+        /* Without a use of the rows, only a table that loses its name can have a copy, which the client has written. */
+        const struct kl_table *named = kl_cat_table(ws->cat, kl_slice_str(t->ns), kl_slice_str(t->name));
+        if (p->ddl_only && (named != NULL ? named->id == t->id : ws->writer.n_changes == 0)) {
             continue;
         }
 
