@@ -264,6 +264,20 @@ test('AS OF fails before the start of a restored history, and if the history was
   assert.match(checkData(to.dataDir), /: no problems found$/);
 });
 
+test('a restore of the history does not increase the quota usage', async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const [root, ada] = [server.root(), await server.createUser('ada')];
+  const create = "CREATE TABLE notes (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER', HISTORY = '1 day')";
+  await root.ok(create);
+  await ada.ok("INSERT INTO notes VALUES (1, repeat('x', 30000))");
+  await run(server, `BACKUP USER 'ada' TO '${backups}/quota'`);
+  await root.all(`DROP TABLE notes; ${create}`);
+  await run(server, `RESTORE USER 'ada' FROM '${backups}/quota'`);
+  await root.ok("ALTER USER ada SET STORAGE LIMIT '1 MB'"); // the usage is measured when a limit is set
+  assert.equal(Math.round(Number(await ada.value('SELECT history_bytes FROM system.quotas')) / 1000), 30);
+});
+
 test('a restore that resumes after a crash does not repeat the users that it has finished', async (t) => {
   const newServer = await Server.start({ env });
   t.after(() => newServer.stop());

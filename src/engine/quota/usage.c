@@ -115,24 +115,38 @@ struct history_sum {
     struct kl__ledger *found;
     const struct kl_deadline *until;
     enum kl__usage_kind kind;
+    /* Remaining bytes of updates without effect that are not charged. A restore records one for each row. The amount is
+     * limited, because a user can write such updates too. */
+    int64_t free_bytes;
 };
 
+static bool keeps_values(const struct kl__change_row *row) {
+    struct kl_row_head head;
+    struct kl_slice before, after;
+    return row->op == KL_CHANGE_UPDATE && kl_row_split(row->before, row->before_seq, &head, &before) == KL_OK &&
+           kl_row_split(row->after, row->seq, &head, &after) == KL_OK && kl_slice_eq(before, after);
+}
+
 static enum kl_rc add_changed_row(void *ctx, const struct kl__change_row *row, struct kl_err *err) {
-    const struct history_sum *sum = ctx;
-    kl__ledger_add(sum->found, row->table->id, sum->kind, kl__row_cost(row->before) + kl__row_cost(row->after));
+    struct history_sum *sum = ctx;
+    int64_t bytes = kl__row_cost(row->before) + kl__row_cost(row->after);
+    int64_t waived = keeps_values(row) ? KL_MIN(bytes, sum->free_bytes) : 0;
+    sum->free_bytes -= waived;
+    kl__ledger_add(sum->found, row->table->id, sum->kind, bytes - waived);
     return kl_deadline_check(sum->until, err);
 }
 
-/* Adds the history rows of one change to `found`, dated at the time of that change. */
-static enum kl_rc measure_change(struct kl__ledger *found, struct kl__history_reader *h,
-    const struct kl__change_record *c, const struct kl_deadline *until, struct kl_err *err) {
-    struct history_sum sum = {found, until, c->covers_all_tables ? KL__USAGE_AGENT_HISTORY : KL__USAGE_HISTORY};
+/* Adds the history rows of one change to sum->found, dated at the time of that change. */
+static enum kl_rc measure_change(
+    struct history_sum *sum, struct kl__history_reader *h, const struct kl__change_record *c, struct kl_err *err) {
+    struct kl__ledger *found = sum->found;
+    sum->kind = c->covers_all_tables ? KL__USAGE_AGENT_HISTORY : KL__USAGE_HISTORY;
     int64_t now_s = found->now_s;
     if (c->is_undo) {
-        sum.kind = KL__USAGE_UNDO_HISTORY;
+        sum->kind = KL__USAGE_UNDO_HISTORY;
     }
     found->now_s = c->at_us / KL_US_PER_SEC;
-    enum kl_rc rc = kl__change_rows(h, c, add_changed_row, &sum, err);
+    enum kl_rc rc = kl__change_rows(h, c, add_changed_row, sum, err);
     found->now_s = now_s;
     if (rc != KL_E_EXEC) {
         return rc;
@@ -146,12 +160,15 @@ static enum kl_rc measure_history(struct kl__ledger *found, const struct kl_dead
     struct kl_engine *e = found->engine;
     struct kl__history_reader h = {
         .engine = e, .cat = found->cat, .scope = kl__user_scope(e, found->user), .snap = kl_snapshot_take(e->o.store)};
+    struct kl__usage live = {0};
+    kl__ledger_sum(found, &live);
+    struct history_sum sum = {.found = found, .until = until, .free_bytes = 2 * (int64_t)live.rows};
     struct kl__change_record c = {0};
     struct kl_arena arena;
     enum kl_rc rc = KL_OK;
     kl_arena_init(&arena, CHANGE_BYTES);
     while (rc == KL_OK && (rc = kl__change_next(&h, c.id, &arena, &c, err)) == KL_OK) {
-        rc = measure_change(found, &h, &c, until, err);
+        rc = measure_change(&sum, &h, &c, err);
         kl_arena_reset(&arena);
     }
     kl_arena_deinit(&arena);
