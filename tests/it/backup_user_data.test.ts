@@ -134,6 +134,9 @@ test('RESTORE USER follows a renamed table, reports a dropped one, and rejects a
     assert.match(await run(server, restore(user)), /skipped the missing table default.drafts and 1 more/);
     assert.deepEqual(await ada.rows('SELECT id FROM talks'), [[1]]);
   }
+  await run(server, `RESTORE TABLE chats FOR USER 'ada' FROM '${backups}/renamed'`);
+  assert.match(await run(server, restore(), 'failed'), /since it was renamed to default.talks/);
+  await root.ok('DROP TABLE chats');
   for (const [ddl, error] of [
     [create('chats'), /since it was renamed to default.talks/],
     [`DROP TABLE chats; ${create('drafts', 'SHARED')}`, /is a USER table, unlike/],

@@ -26,12 +26,24 @@ static enum kl_rc fail_match(
         t->qualified.ptr, reason, other->qualified.ptr);
 }
 
+static bool is_in_backup(const struct kl__restore_run *run, const struct kl_table *now) {
+    for (size_t i = 0; i < run->n_tables; i++) {
+        if (kl_slice_eq(run->tables[i].table->qualified, now->qualified)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Sets the target of one table if it has one. `targets` maps the ids of the targets so far to the backup's tables. */
-static enum kl_rc find_target(
-    const struct kl_cat *cat, struct kl__restore_table *t, struct kl_map *targets, struct kl_err *err) {
+static enum kl_rc find_target(const struct kl__restore_run *run, const struct kl_cat *cat, struct kl__restore_table *t,
+    struct kl_map *targets, struct kl_err *err) {
     const struct kl_table *target = kl_cat_table(cat, kl_slice_str(t->table->ns), kl_slice_str(t->table->name));
     const struct kl_table *by_id = kl_cat_table_by_id(cat, t->old_id);
-    if (!has_same_origin(target, t->table) && has_same_origin(by_id, t->table)) {
+    /* Both have the table's origin if an earlier restore has created a copy after a rename. They also do if tables with
+     * one creation time have received each other's ids on another server, and then the names decide. */
+    if (target != by_id && has_same_origin(by_id, t->table) &&
+        (!has_same_origin(target, t->table) || !is_in_backup(run, by_id))) {
         if (target != NULL && target->type == KL_TABLE_USER) {
             return fail_match(t->table, "another table has its name since it was renamed to", by_id, err);
         }
@@ -73,7 +85,7 @@ enum kl_rc kl__restore_match_tables(struct kl__restore_run *run, bool keeps_miss
     size_t n = run->n_tables;
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
-        rc = find_target(cat, &run->tables[i], &targets, err);
+        rc = find_target(run, cat, &run->tables[i], &targets, err);
     }
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
         const struct kl__restore_table *t = &run->tables[i];
