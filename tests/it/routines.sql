@@ -181,3 +181,16 @@ INSERT INTO c VALUES (21)
 INSERT INTO c VALUES (22)
 INSERT INTO c VALUES (23)
 INSERT INTO c VALUES (24)
+-- NEW and OLD as JSON
+CREATE TABLE doc (id int PRIMARY KEY, v text, m mood, j jsonb, ok boolean, day date);
+  CREATE TABLE audit (id serial PRIMARY KEY, was jsonb, now json);
+  CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+  INSERT INTO audit (was, now) VALUES (to_jsonb(OLD), row_to_json(NEW.*)); RETURN NULL; END $$;
+  CREATE FUNCTION label() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+  NEW.m = 'sad'; NEW.v = to_json(NEW)->>'m'; RETURN NEW; END $$;
+  CREATE TRIGGER r AFTER INSERT OR UPDATE OR DELETE ON doc FOR EACH ROW EXECUTE FUNCTION audit();
+  CREATE TRIGGER s AFTER UPDATE ON doc EXECUTE FUNCTION audit();
+  CREATE TRIGGER l BEFORE UPDATE ON doc FOR EACH ROW WHEN (to_jsonb(OLD) <> to_jsonb(NEW)) EXECUTE FUNCTION label()
+INSERT INTO doc VALUES (1, '"1"', NULL, '{"a":[1]}', true, '2020-01-02'); UPDATE doc SET ok = NULL WHERE true
+DELETE FROM doc WHERE true; SELECT was IS NULL, was->>'v', was->'j'->'a'->>0, replace(now::text, ' ', '')
+  FROM audit ORDER BY id

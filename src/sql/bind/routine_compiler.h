@@ -21,7 +21,7 @@ struct kl_compiler {
     const struct kl_function_header *header; /* NULL for a WHEN condition */
     const struct kl_table *table;            /* table of a trigger; NULL while its function is only checked */
     enum kl_trigger_type event;
-    bool is_trigger;
+    bool is_trigger, is_per_statement;
     bool runs_statements; /* true if the driver binds and runs the SQL, so that it may access tables */
     struct kl_routine *routine;
     size_t capacity;            /* capacity of routine->variables */

@@ -4,8 +4,10 @@
  * parameters in the text, so the binder and both executors need no knowledge of variables. */
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/routine_compiler.h"
+#include "sql/func/func.h"
 
 #define VARIABLES_MAX 4096
+#define JSON_FIELDS_MAX (KL_FUNC_MAX_ARGS / 2) /* fields per call of json_build_object */
 
 enum kl_rc kl_compiler__emit(struct kl_compiler *c, enum kl_instruction_op op, struct kl_instruction **ret) {
     struct kl_instruction *next = KL_ARENA_NEW(c->arena, struct kl_instruction);
@@ -189,8 +191,8 @@ static bool is_whole_row(const struct kl_compiler *c, const PgQuery__ColumnRef *
     return is_record(c, kl_pg__string(ref->fields[0])) && (ref->n_fields == 1 || kl_pg__string(ref->fields[1]) == NULL);
 }
 
-/* Counts the references to all of NEW or OLD that are not operands of IS [NOT] DISTINCT FROM. Elsewhere, the row
- * constructor that replaces them would treat NULL fields differently from a record. */
+/* Counts the references to all of NEW or OLD that are neither converted to JSON nor operands of IS [NOT] DISTINCT
+ * FROM. Elsewhere, the row constructor that replaces them would treat NULL fields differently from a record. */
 struct whole_rows {
     const struct kl_compiler *compiler;
     int n;
@@ -211,6 +213,56 @@ static void subtract_compared_rows(void *ctx, ProtobufCMessage *m) {
         rows->n -=
             is_whole_row(rows->compiler, e->lexpr->column_ref) + is_whole_row(rows->compiler, e->rexpr->column_ref);
     }
+}
+
+/* Returns the argument of to_json, to_jsonb or row_to_json if it is all of NEW or OLD, and otherwise NULL. */
+static const PgQuery__ColumnRef *json_row(const struct kl_compiler *c, const PgQuery__FuncCall *f) {
+    const char *name = kl_pg__string(f->funcname[0]);
+    bool converts = strcmp(name, "to_json") == 0 || strcmp(name, "to_jsonb") == 0 || strcmp(name, "row_to_json") == 0;
+    if (!converts || f->n_funcname != 1 || f->n_args != 1 || f->args[0]->node_case != PG_QUERY__NODE__NODE_COLUMN_REF) {
+        return NULL;
+    }
+    return is_whole_row(c, f->args[0]->column_ref) ? f->args[0]->column_ref : NULL;
+}
+
+static void subtract_json_row(void *ctx, ProtobufCMessage *m) {
+    struct whole_rows *rows = ctx;
+    rows->n -= json_row(rows->compiler, (const PgQuery__FuncCall *)m) != NULL;
+}
+
+struct json_rows {
+    const struct kl_compiler *compiler;
+    bool *at; /* true at the offsets of each such argument, and of the name row_to_json before it */
+};
+
+static void note_json_row(void *ctx, ProtobufCMessage *m) {
+    const struct json_rows *rows = ctx;
+    const PgQuery__FuncCall *f = (const PgQuery__FuncCall *)m;
+    const PgQuery__ColumnRef *ref = json_row(rows->compiler, f);
+    if (ref != NULL && rows->compiler->table != NULL) {
+        rows->at[ref->location] = true;
+        rows->at[f->location] = strcmp(kl_pg__string(f->funcname[0]), "row_to_json") == 0;
+    }
+}
+
+/* Appends NEW or OLD as a JSON object, or NULL if the event has no such row. */
+static enum kl_rc put_json_row(struct kl_compiler *c, const char *record, struct kl_buf *out) {
+    if (c->is_per_statement || c->event == (strcmp(record, "new") == 0 ? KL_TRIGGER_DELETE : KL_TRIGGER_INSERT)) {
+        kl_buf_puts(out, " NULL::json");
+        return KL_OK;
+    }
+    kl_buf_puts(out, c->table->n_cols > JSON_FIELDS_MAX ? " jsonb_build_object(" : " json_build_object(");
+    for (size_t i = 0, variable; i < c->table->n_cols; i++) {
+        KL_TRY(kl_compiler__lookup(c, record, c->table->cols[i].name, &variable));
+        if (i > 0) {
+            kl_buf_puts(out, i % JSON_FIELDS_MAX == 0 ? ") || jsonb_build_object(" : ",");
+        }
+        kl_text_to_sql(kl_slice_str(c->table->cols[i].name), out);
+        kl_buf_putc(out, ',');
+        put_parameter(c, variable, out);
+    }
+    kl_buf_putc(out, ')');
+    return KL_OK;
 }
 
 /* Appends the replacement of a column reference, or nothing if it does not name a variable. */
@@ -258,19 +310,27 @@ static enum kl_rc replace_variables(
     struct kl_lexer lexer;
     struct kl_tok token;
     kl_pg__each(tree, &pg_query__column_ref__descriptor, note_reference, by_offset);
+    kl_autofree bool *is_json = kl_xcalloc(text.len + 1, sizeof(*is_json));
+    kl_pg__each(tree, &pg_query__func_call__descriptor, note_json_row, &(struct json_rows){c, is_json});
     bool names_record = false;
     kl_pg__each(tree, &pg_query__alias__descriptor, note_record_name, &names_record);
     kl_pg__each(tree, &pg_query__range_var__descriptor, note_record_name, &names_record);
     kl_sql__scan_init(&lexer, text);
     for (kl_sql__scan(&lexer, &token); token.kind != KL_TOK_END; kl_sql__scan(&lexer, &token)) {
         const PgQuery__ColumnRef *ref = by_offset[token.text.ptr - text.ptr];
-        if (ref == NULL) {
+        bool as_json = is_json[token.text.ptr - text.ptr];
+        if (ref == NULL && !as_json) {
             continue;
         }
         kl_buf_slice(out, kl_slice(copied, (size_t)(token.text.ptr - copied)));
         copied = token.text.ptr;
+        if (ref == NULL) { /* row_to_json accepts only rows */
+            kl_buf_puts(out, " to_json");
+            copied += token.text.len;
+            continue;
+        }
         size_t from = out->len;
-        KL_TRY(put_reference(c, ref, out));
+        KL_TRY(as_json ? put_json_row(c, kl_pg__string(ref->fields[0]), out) : put_reference(c, ref, out));
         if (out->len == from) {
             continue;
         }
@@ -364,8 +424,9 @@ static enum kl_rc prepare_statement(struct kl_compiler *c, struct kl_instruction
     struct whole_rows rows = {c, 0};
     kl_pg__each(tree, &pg_query__column_ref__descriptor, add_whole_row, &rows);
     kl_pg__each(tree, &pg_query__a__expr__descriptor, subtract_compared_rows, &rows);
+    kl_pg__each(tree, &pg_query__func_call__descriptor, subtract_json_row, &rows);
     if (rows.n > 0) {
-        return kl_sql__unavailable(c->err, "NEW or OLD as a whole, except with IS DISTINCT FROM,");
+        return kl_sql__unavailable(c->err, "NEW or OLD as a whole, except with IS DISTINCT FROM or to_jsonb(),");
     }
     struct kl_buf out = {0};
     enum kl_rc rc = replace_variables(c, in, tree, &out);

@@ -123,6 +123,7 @@ enum kl_rc kl_sql_bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_tr
             .err = err,
             .table = t,
             .event = event->type,
+            .is_per_statement = !(trigger->type & KL_TRIGGER_ROW),
             .is_trigger = true};
         struct kl_compiler when = body;
         struct kl_bound_trigger *bound = KL_ARENA_NEW(arena, struct kl_bound_trigger);
