@@ -120,6 +120,14 @@ test('reads and writes with an idempotency key are retried after a 503, but othe
   close();
 });
 
+test('a function call is not retried, because it can write', async () => {
+  const { calls, client, close } = await scripted([[503, overloaded], [503, overloaded]]);
+  await assert.rejects(client.query('SELECT app.pay(1)'), { code: 'OVERLOADED' });
+  await assert.rejects(client.query('select * from "pay" (1)'), { code: 'OVERLOADED' });
+  assert.equal(calls.length, 2);
+  close();
+});
+
 test('after disconnect(), neither the old token nor a pending token request is reused', async () => {
   await server.createUser('eve'); // use a new user, because an earlier test changes ann's role
   let name = 'eve';

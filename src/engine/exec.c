@@ -12,6 +12,8 @@
 #include "engine/request/other_nodes.h"
 #include "engine/request/idempotency.h"
 #include "engine/request/do_block.h"
+#include "engine/request/function_call.h"
+#include "engine/txn/open.h"
 
 /* ---- steps that run in the query pool ---- */
 
@@ -312,8 +314,9 @@ static void start_binding_ahead(struct kl__run *r) {
  * its own transaction, and opens that transaction if none is open. If the whole request is one transaction, that
  * transaction must begin first. */
 static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
-    bool begins = r->piece_results == NULL && (s->n_pieces > 0 || kl__ddl_alters_each_row(s->bound.plan) ||
-                                                  s->bound.plan->drop_on_commit || s->bound.plan->kind == KL_PLAN_DO);
+    bool begins = r->piece_results == NULL &&
+                  (s->n_pieces > 0 || kl__ddl_alters_each_row(s->bound.plan) || s->bound.plan->drop_on_commit ||
+                      s->bound.plan->kind == KL_PLAN_DO || kl__is_function_call(s));
     return begins && (r->open != NULL || !r->x->transaction || r->i > 0) ? kl__pieces_begin(r) : KL_OK;
 }
 
@@ -338,7 +341,8 @@ static bool start_atomic(struct kl__run *r, const struct kl__stmt *s) {
 
 /* Starts a statement inside the open transaction. */
 static void start_in_open_txn(struct kl__run *r, struct kl__stmt *s) {
-    if (!kl__open_accepts_ddl(r, s)) {
+    bool is_call = kl__is_function_call(s) && r->open->state == KL__OPEN && r->idempotency == NULL;
+    if (!is_call && !kl__open_accepts_ddl(r, s)) {
         kl__open_run(r);
         return;
     }
@@ -347,7 +351,7 @@ static void start_in_open_txn(struct kl__run *r, struct kl__stmt *s) {
     if (r->retries == 0) {
         kl__run_audit(r, s);
     }
-    if (s->bound.plan->kind == KL_PLAN_DO) {
+    if (is_call || s->bound.plan->kind == KL_PLAN_DO) {
         kl__do_start(r, run_statements);
     } else {
         kl__ddl_start(r, s);

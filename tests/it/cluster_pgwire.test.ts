@@ -59,6 +59,11 @@ test('a follower forwards DO, and functions and triggers are replicated', async 
   assert.equal(await other.value('SELECT twice(n) FROM doubled'), '4');
   assert.equal(await other.value('SELECT count(*) FROM system.routines'), '3');
   assert.deepEqual(await other.exec("DO $$ BEGIN RAISE 'x'; END $$"), ['E P0001', 'Z I']);
+  await wire.rows("CREATE FUNCTION put(INT) RETURNS INT LANGUAGE sql AS 'INSERT INTO doubled VALUES ($1) RETURNING n'");
+  assert.equal(await other.value('SELECT put(2)'), '4');
+  assert.equal(await followers[0].root().value('SELECT * FROM put(3)'), 6);
+  await other.rows('BEGIN; SELECT put(4); ROLLBACK');
+  assert.equal(await other.value('SELECT sum(n) FROM doubled'), '12');
 });
 
 test('an AFTER trigger fires once per write, also after a leader change', async () => {

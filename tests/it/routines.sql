@@ -194,3 +194,50 @@ CREATE TABLE doc (id int PRIMARY KEY, v text, m mood, j jsonb, ok boolean, day d
 INSERT INTO doc VALUES (1, '"1"', NULL, '{"a":[1]}', true, '2020-01-02'); UPDATE doc SET ok = NULL WHERE true
 DELETE FROM doc WHERE true; SELECT was IS NULL, was->>'v', was->'j'->'a'->>0, replace(now::text, ' ', '')
   FROM audit ORDER BY id
+-- Calls that access tables
+CREATE TABLE item (id int PRIMARY KEY, v text, x numeric(5, 2), up int REFERENCES item DEFERRABLE INITIALLY DEFERRED);
+  CREATE FUNCTION put(k int, parent int) RETURNS int STRICT LANGUAGE plpgsql AS $$ BEGIN
+  INSERT INTO item VALUES (k, 'v' || k, k * 1.25, parent); IF k = 8 THEN RAISE 'eight'; END IF;
+  IF k <> 9 THEN RETURN (SELECT count(*) FROM item); END IF;
+  EXCEPTION WHEN unique_violation OR division_by_zero THEN RETURN -1; END $$; SELECT put(1, 1)
+SELECT * FROM put(2, '1') AS p
+SELECT put(1, 1); SELECT put(3, NULL)
+SELECT put(1 / 0, 1)
+SELECT put(8, 1)
+SELECT put(9, 1)
+SELECT put(7, 1); SELECT 1 / 0
+BEGIN READ ONLY; SELECT put(7, 1)
+SELECT put(7, 1)
+ROLLBACK; BEGIN; SELECT put(7, 1); ROLLBACK
+CREATE FUNCTION put_both(k int) RETURNS int LANGUAGE plpgsql SET search_path = public
+  AS 'BEGIN PERFORM put(k, 1); RETURN put(k + 1, 2); END'
+DO $$ DECLARE k int; BEGIN k := put_both(5); PERFORM put_both(7); EXCEPTION WHEN raise_exception THEN
+  INSERT INTO item (id, v) VALUES (10, k); END $$
+SET search_path = pg_catalog; SELECT public.put_both(3); RESET search_path
+CREATE FUNCTION migrate() RETURNS void LANGUAGE plpgsql AS 'BEGIN CREATE TABLE made (n serial); END'
+SELECT migrate(); SELECT * FROM made
+CREATE FUNCTION refill(int) RETURNS int LANGUAGE sql
+  AS 'DELETE FROM made WHERE true; INSERT INTO made VALUES ($1), (0) RETURNING n'; SELECT refill(4)
+CREATE FUNCTION total() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT sum(n) FROM made); END'
+BEGIN READ ONLY; SELECT total(); COMMIT
+SELECT * FROM item ORDER BY id
+-- Inlined functions
+CREATE FUNCTION child_of(id int) RETURNS int LANGUAGE sql STABLE
+  AS 'SELECT id FROM item WHERE up = child_of.id ORDER BY id DESC; -- the last one';
+  CREATE FUNCTION below(int) RETURNS int LANGUAGE sql STABLE STRICT AS 'SELECT count(*) FROM item WHERE id < $1';
+  CREATE FUNCTION cost(k text, f numeric) RETURNS numeric LANGUAGE sql STABLE AS 'SELECT x * f FROM item WHERE v = k';
+  CREATE FUNCTION scaled(k int) RETURNS bigint LANGUAGE sql STABLE AS 'SELECT sum(k) FROM item';
+  CREATE FUNCTION second(k int) RETURNS text LANGUAGE sql STABLE SET search_path = public
+  AS 'SELECT below(id) FROM item WHERE id > k ORDER BY id DESC LIMIT 3 OFFSET 1'
+SELECT child_of(1); SELECT * FROM below(NULL); SELECT below(twice(2)); SELECT scaled(2)
+SELECT id, child_of(id), below(up), below(child_of(up)), second(id) FROM item ORDER BY id
+SELECT cost('v1', 2), cost(v, 1.5), cost(v, x) FROM item ORDER BY id
+SELECT id FROM item WHERE id = child_of(up) ORDER BY below(id) DESC
+SELECT below(up), sum(below(id)) FROM item GROUP BY up ORDER BY up
+WITH item AS (SELECT 3 AS id) SELECT below(id) FROM item
+SELECT n, below(id) FROM made LEFT JOIN item ON id = n ORDER BY n
+INSERT INTO made VALUES (below(3)) RETURNING n
+UPDATE made SET n = below(n) WHERE n > child_of(1) RETURNING n
+DELETE FROM made WHERE n = below(1)
+CREATE VIEW counted AS SELECT below(n) FROM made; SELECT * FROM counted ORDER BY 1
+SET search_path = pg_catalog; SELECT 1, public.second(1); RESET search_path

@@ -4,6 +4,7 @@ import { readFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
 import { awaitJob, jobOf } from './lib/cold.js';
 import type { Client } from './lib/http.js';
+import { Agent } from './lib/mcp.js';
 import { Postgres } from './lib/pg.js';
 import { Server } from './lib/server.js';
 import { assertUnreadCount, unreadSchema } from './lib/trigger_guide.js';
@@ -56,8 +57,9 @@ test('unsupported constructs are rejected by name, and handlers cannot hide them
   assert.equal(await state('USE never'), '3F000');
   for (const [body, name] of [['RETURN (SELECT 1);', /subquery/], ['RETURN later();', /recursion/]] as const) {
     await root.ok(`CREATE OR REPLACE FUNCTION later() RETURNS int LANGUAGE plpgsql AS 'BEGIN ${body} END'`);
-    assert.match((await root.sql('SELECT later()')).error!.message, name);
+    assert.match((await root.sql('SELECT later() + 1')).error!.message, name);
   }
+  assert.match((await root.sql('SELECT later()')).error!.message, /recursion/);
   assert.match((await root.sql('SELECT later() FROM pg_class')).error!.message, /needs DuckDB/);
   assert.equal(await state(`DO $$ ${'BEGIN '.repeat(100)}${'END; '.repeat(100)} $$`), '54000');
 });
@@ -96,6 +98,43 @@ test('routines run as the caller, and survive a restart and a restore', async ()
   await ann.ok("INSERT INTO app.notes VALUES (2, '+')");
   assert.deepEqual(await ann.rows('SELECT v FROM app.notes ORDER BY id'), [['-ann'], ['+ann']]);
   assert.deepEqual(await bob.rows('SELECT v FROM app.notes'), [['-bob']]);
+});
+
+test('a function accesses tables atomically, and only as its caller may', async () => {
+  await root.all(`CREATE NAMESPACE fn; CREATE SHARED TABLE fn.secret (n INT);
+    CREATE USER TABLE fn.t (n INT PRIMARY KEY, up INT REFERENCES fn.t DEFERRABLE INITIALLY DEFERRED);
+    CREATE FUNCTION fn.size() RETURNS int LANGUAGE sql AS 'SELECT count(*) FROM fn.t';
+    CREATE FUNCTION fn.peek() RETURNS int LANGUAGE sql AS 'SELECT count(*) FROM system.routines';
+    CREATE FUNCTION fn.wipe() RETURNS void LANGUAGE sql AS 'DROP TABLE fn.secret';
+    CREATE FUNCTION fn.add(k int) RETURNS int LANGUAGE plpgsql SET search_path = fn
+      AS 'BEGIN INSERT INTO t VALUES (k, 1); RETURN size(); END';
+    CREATE USER tenant WITH PASSWORD 'Long-Enough-7!' ROLE service FOR 'e%'`);
+  const [eve, tenant, wire] = [await server.createUser('eve'), await server.login('tenant'), await connect()];
+  assert.equal(await state('SELECT fn.add(2)', eve), '23503');
+  assert.deepEqual((await wire.exec('SELECT fn.add(2)')).filter((m) => /^[CE]/.test(m)), ['E 23503']);
+  assert.deepEqual(await eve.objects('SELECT * FROM fn.add($1) AS n', [1]), [{ n: 1 }]);
+  await eve.all('BEGIN; SELECT fn.add(2); COMMIT; BEGIN; SELECT fn.add(3); ROLLBACK');
+  await eve.post('/v1/api/sql', { sql: 'SELECT fn.add(4); SELECT 1 / 0', transaction: true });
+  assert.match((await wire.exec(run('SELECT fn.add($1)', '1'), sync)).join('|'), /D 1\|C SELECT 1\|Z I/);
+  assert.equal(await state('BEGIN READ ONLY; SELECT fn.add(5); COMMIT', eve), '25006');
+  for (const client of [eve, tenant]) {
+    assert.equal(await state('SELECT fn.wipe()', client), '42501');
+    assert.equal(await state('SELECT fn.peek()', client), '42501');
+    assert.ok(await state('SELECT fn.peek() + 1', client));
+  }
+  for (const sql of ['SELECT fn.add(5), 1', 'SELECT fn.add(5) FROM fn.t', 'EXPLAIN ANALYZE SELECT fn.add(5)',
+    "EXECUTE AS USER 'eve' (SELECT fn.add(5))", 'CREATE TABLE fn.copy AS SELECT fn.add(5)']) {
+    assert.match((await root.sql(sql)).error?.message ?? sql, /function add\(\).*not supported/);
+  }
+  assert.equal((await eve.post('/v1/api/sql', { sql: 'SELECT fn.add(5)' }, { 'idempotency-key': 'k' })).status, 400);
+  assert.ok(await state('SUBSCRIBE TO (SELECT n, fn.size() FROM fn.t)', eve));
+  await root.ok("CREATE FUNCTION fn.roll() RETURNS float8 LANGUAGE sql AS 'SELECT random() FROM fn.t'");
+  assert.deepEqual([await state('SELECT fn.roll()'), await state('SELECT fn.roll() FROM fn.t')], [undefined, '0A000']);
+  assert.equal(await state('SELECT fn.add((SELECT 5))'), '0A000');
+  const agent = await Agent.create(eve);
+  assert.match(await agent.fails('query', { sql: 'SELECT fn.add(5)' }), /not supported in this call/);
+  assert.deepEqual(await agent.rows('SELECT fn.size()'), [[2]]);
+  assert.deepEqual(await Promise.all([eve, root].map((client) => client.value('SELECT fn.size()'))), [2, 1]);
 });
 
 const defineFunction = (name: string, body: string) => root.ok(

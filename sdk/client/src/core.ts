@@ -76,8 +76,8 @@ export interface Core {
   logout(): Promise<void>;
 }
 
-/** Matches a single read-only statement. */
-const READS = /^\s*(select|show|describe|values)\b[^;]*;?\s*$/i;
+/** Matches a single read-only statement. `SELECT f(…)` and `SELECT * FROM f(…)` can write, and do not match. */
+const READS = /^\s*(select|show|describe|values)\b(?!\W*(from\s*)?\S*\s*\([^*])[^;]*;?\s*$/i;
 /** The maximum number of statements that are remembered as not accepting an idempotency key. */
 const KEYLESS_MAX = 100;
 // Matches a single statement that changes rows.
@@ -111,7 +111,7 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
   }
 
   /** The SQL of writes that do not accept an idempotency key, because their target is a STREAM table. */
-  const keyless = new Set<string | undefined>();
+  const keyless = new Set<string>();
   async function run(statements: SqlRequest, more?: RequestOptions): Promise<SqlResponse> {
     const { sql = '' } = statements;
     const body = { namespace_id: namespace, max_staleness_ms: more?.maxStalenessMs, ...(await withParams(statements)) };
@@ -120,7 +120,7 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
       { repeatable: READS.test(sql) || undefined, ...more, idempotencyKey });
     try {
       const key = ownKey ? newKey() : more?.idempotencyKey;
-      return await send(keyless.has(statements.sql) ? undefined : key);
+      return await send(keyless.has(sql) ? undefined : key);
     } catch (cause) {
       const error = cause as KalamError;
       if (isKeyless(error)) {
@@ -129,7 +129,7 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
           // costs one extra request, in which the server rejects the key again.
           keyless.clear();
         }
-        keyless.add(statements.sql);
+        keyless.add(sql);
       } else if (!ownKey || !(error.message + error.hint).includes('Idempotency-Key')) {
         // The request is retried without its idempotency key only if the client generated the key and the key caused
         // the error. This happens if the response is too large to store, or if the statement reads a system table.

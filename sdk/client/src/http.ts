@@ -23,7 +23,7 @@ export interface RequestOptions {
 }
 
 /** Returns a random idempotency key. crypto.randomUUID is not used because pages without HTTPS lack it. */
-export const newKey = () => Array.from({ length: 3 }, () => Math.random().toString(36).slice(2)).join('');
+export const newKey = () => [1, 2, 3].map(() => Math.random().toString(36).slice(2)).join('');
 
 export interface PostOptions extends RequestOptions {
   token?: string;
@@ -65,7 +65,7 @@ export function pause(ms: number, signal?: AbortSignal): Promise<void> {
  */
 function isOpaque(part: unknown): boolean {
   const prototype = typeof part === 'object' && part && Object.getPrototypeOf(part);
-  return prototype && Object.getPrototypeOf(prototype) && !Array.isArray(part) && Object.keys(part!).length === 0;
+  return prototype && Object.getPrototypeOf(prototype) && !Array.isArray(part) && !Object.keys(part!).length;
 }
 
 /**
@@ -83,7 +83,7 @@ export function encode(value: unknown): string {
       return [...(raw as Uint8Array)];
     }
     const isNumber = typeof raw === 'number' || raw instanceof Date;
-    if (/^(function|symbol)$/.test(typeof raw) || (isNumber && !Number.isFinite(+raw)) || isOpaque(part)) {
+    if (/^(function|symbol)$/.test(typeof raw) || (isNumber && !isFinite(+raw)) || isOpaque(part)) {
       throw new KalamError('INVALID_INPUT', `not a JSON value: ${String(raw).slice(0, 50)}`);
     }
     return part;
@@ -103,14 +103,14 @@ export const toParams = (params: readonly unknown[]): Promise<unknown[]> => Prom
     return { type: 'Buffer', data: new Uint8Array(await new Blob([value as Blob]).arrayBuffer()) };
   }
   // NaN and the infinities are sent as strings, which is how the server writes them.
-  return typeof value === 'number' && !Number.isFinite(value) ? String(value) : value;
+  return typeof value === 'number' && !isFinite(value) ? String(value) : value;
 }));
 
 /** Returns a copy of the request in which the parameters of all statements are ready for `encode`. */
 export const withParams = async ({ params, statements, ...more }: SqlRequest): Promise<SqlRequest> => ({
   ...more,
-  ...(params && { params: await toParams(params) }),
-  ...(statements && { statements: (await Promise.all(statements.map(withParams))) as SqlStatement[] }),
+  params: params && (await toParams(params)),
+  statements: statements && ((await Promise.all(statements.map(withParams))) as SqlStatement[]),
 });
 
 /** Returns true if a write was rejected because its table is a STREAM, which does not accept idempotency keys. */
@@ -129,9 +129,8 @@ const isUnsent = ({ cause }: KalamError): boolean =>
  */
 export async function post<T>(
   servers: Servers, path: string, body: unknown, options: PostOptions = {}): Promise<T> {
-  const { others } = servers;
   for (let repeat = 0; ; repeat++) {
-    const { url } = servers;
+    const { url, others } = servers;
     try {
       return await send<T>(url + path + servers.query, body, options);
     } catch (cause) {

@@ -92,7 +92,7 @@ export function writeRow(
   const params = [...Object.values(values), ...Object.values(keys)];
   // NaN and the infinities are sent as strings. The cast to DOUBLE keeps a JSON column from storing them as strings.
   const marks = params.map((value, i) =>
-    `$${i + 1}${typeof value === 'number' && !Number.isFinite(value) ? '::DOUBLE' : ''}`);
+    `$${i + 1}${typeof value === 'number' && !isFinite(value) ? '::DOUBLE' : ''}`);
   const equal = (columns: object) => Object.keys(columns).map((name) => `${quote(name)} = ${marks.shift()}`);
   const target = quoteTable(table);
   if (kind === 'insert') {

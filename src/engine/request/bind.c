@@ -6,6 +6,7 @@
  *
  * Binding starts on the event loop with a budget. If the budget is exceeded, engine/exec.c repeats it in the query
  * pool. */
+#include "engine/request/function_call.h"
 #include "engine/request/run.h"
 #include "engine/txn/open.h"
 #include "engine/users/users.h"
@@ -465,6 +466,9 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
         defers_all |= s->bound.plan->kind == KL_PLAN_CREATE_TYPE || s->bound.plan->kind == KL_PLAN_ALTER_TYPE;
         enum kl_plan_kind kind = s->bound.plan->kind;
         defers_all |= kind == KL_PLAN_DO || kind == KL_PLAN_CREATE_FUNCTION || kind == KL_PLAN_ALTER_FUNCTION;
+        if (kl__is_function_call(s)) { /* the function may run DDL */
+            ddl_before = defers_all = true;
+        }
         in_transaction =
             kind == KL_PLAN_BEGIN || (in_transaction && kind != KL_PLAN_COMMIT && kind != KL_PLAN_ROLLBACK);
     }

@@ -1,5 +1,6 @@
 /* Handles statements in a transaction block that the caller has started itself (struct kl_exec_block). The engine opens
  * its own transaction (txn/open.h) when the first statement needs one. */
+#include "engine/request/function_call.h"
 #include "engine/request/txn.h"
 #include "engine/txn/open.h"
 
@@ -17,7 +18,7 @@ static bool needs_open(const struct kl_exec_block *b, const struct kl__stmt *s) 
         return false;
     }
     if (is_query(p) && s->step == NULL) {
-        return !b->read_committed || kl__plan_locks_rows(p) || kl__statement_notifies(s);
+        return !b->read_committed || kl__plan_locks_rows(p) || kl__statement_notifies(s) || kl__is_function_call(s);
     }
     if (p->kind == KL_PLAN_SET_CONSTRAINTS) {
         /* SET CONSTRAINTS affects only later writes, so a read-only block needs no transaction for it. */

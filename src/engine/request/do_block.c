@@ -1,16 +1,20 @@
-/* Drives the interpreter (sql/exec/routine.h) for a DO statement.
+/* Drives the interpreter (sql/exec/routine.h) for a DO statement, or a SELECT that only calls a function.
  *
  * While the block runs, the request's statement list is replaced with the SQL of the current instruction, and its sink
  * with one that keeps the first row. The SQL is therefore authorized, audited and executed exactly as if the client had
  * sent it in a transaction. The interpreter itself advances in the query pool. */
 #include "engine/request/do_block.h"
 #include "engine/txn/open.h"
-#include "sql/exec/routine.h"
+#include "sql/bind/routine_call.h"
 #include "types/pg_type.h"
 
+#define DEPTH_MAX 16
 #define SAVEPOINT KL_S("") /* a name that SQL cannot specify */
 
 struct kl__do_block {
+    const struct kl_bound *call; /* the statement that calls the function; NULL for DO */
+    bool needs_arguments;
+    unsigned depth;
     struct kl_frame frame;
     struct kl_sink sink;
     struct kl_routine_result result;
@@ -25,7 +29,10 @@ struct kl__do_block {
         int64_t started_ns;
         struct kl_sink *sink;
         struct kl__piece_results *piece_results;
-    } outer; /* the request's own state */
+        struct kl__do_block *block;
+        struct kl_slice ns;
+        bool in_view;
+    } outer; /* the state of the request or of the calling block */
 };
 
 /* ---- the sink ---- */
@@ -98,6 +105,10 @@ static enum kl_rc start_instruction(struct kl__run *r) {
     const struct kl_instruction *in = block->frame.at;
     block->result = (struct kl_routine_result){0};
     KL_TRY(kl_deadline_check(&r->ctx.until, r->err));
+    if (in->error != NULL) {
+        *r->err = *in->error;
+        return r->err->rc;
+    }
     if (in->sql != NULL) {
         block->part =
             (struct kl_exec_part){kl_slice_str(in->sql), block->frame.values, block->frame.routine->n_variables};
@@ -117,17 +128,34 @@ static enum kl_rc start_instruction(struct kl__run *r) {
     } else if (in->op == KL_DO_END_TRY) {
         KL_TRY(release_savepoint(r));
     }
-    while (in->op == KL_DO_RETURN && block->n_savepoints > 0) {
-        KL_TRY(release_savepoint(r));
-    }
     return kl_routine_step(&block->frame, &block->result, r->err);
+}
+
+/* Evaluates the arguments of the call. An error ends the frame, because the function's handlers must not catch it. */
+static void pass_arguments(struct kl__run *r, struct kl__do_block *block) {
+    struct kl_eval ev;
+    kl__eval_init(r, block->call, block->frame.arena, &ev);
+    block->needs_arguments = false;
+    r->rc = kl_sql_pass_arguments(block->call->plan->select->output[0], &ev, &block->frame, r->err);
+    if (r->rc != KL_OK) {
+        block->frame.at = NULL;
+    }
+}
+
+static enum kl_rc send_return_value(const struct kl__do_block *block, struct kl_sink *to, struct kl_err *err) {
+    KL_TRY(to->begin(to, block->call->plan->select->cols, 1, err));
+    KL_TRY(to->row(to, &block->frame.values[block->frame.routine->result], err));
+    to->end(to, 1);
+    return KL_OK;
 }
 
 /* Restores the request's own statements, and resumes it with r->rc. Runs on the event loop. */
 static void finish(struct kl__run *r) {
     struct kl__do_block *block = r->do_block;
     kl__run_release_statements(r);
-    r->do_block = NULL;
+    r->do_block = block->outer.block;
+    r->x->session.ns = block->outer.ns;
+    r->x->session.in_view = block->outer.in_view;
     r->stmts = block->outer.stmts;
     r->n = block->outer.n;
     r->cap = block->outer.cap;
@@ -139,7 +167,9 @@ static void finish(struct kl__run *r) {
     if (r->rc == KL_E_STALE_PLAN) { /* the block must not run again, because it may have written rows */
         r->rc = kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing; try again");
     }
-    if (r->rc == KL_OK) {
+    if (r->rc == KL_OK && block->call != NULL) {
+        r->rc = send_return_value(block, r->x->sink, r->err);
+    } else if (r->rc == KL_OK) {
         r->x->sink->message(r->x->sink, 0, block->notices.len > 0 ? kl_buf_view(&block->notices) : KL_S("DO"));
     }
     kl_buf_deinit(&block->notices);
@@ -149,6 +179,9 @@ static void finish(struct kl__run *r) {
 /* Runs instructions until one needs the result of its SQL, or the block ends. */
 static void advance(struct kl__run *r) {
     struct kl__do_block *block = r->do_block;
+    if (block->needs_arguments) {
+        pass_arguments(r, block);
+    }
     if (block->awaits_result && r->rc == KL_OK) {
         r->rc = kl_routine_step(&block->frame, &block->result, r->err);
     }
@@ -157,6 +190,9 @@ static void advance(struct kl__run *r) {
            (r->rc == KL_OK || kl_routine_catch(&block->frame, r->rc, r->err))) {
         kl_err_clear(r->err);
         r->rc = start_instruction(r);
+    }
+    while (block->frame.at == NULL && r->rc == KL_OK && block->n_savepoints > 0) {
+        r->rc = release_savepoint(r);
     }
     if (block->awaits_result) {
         kl__run_to_loop(r, block->run);
@@ -186,16 +222,26 @@ void kl__do_continue(struct kl__run *r, enum kl_rc rc) {
 
 void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
     const struct kl__stmt *s = &r->stmts[r->i];
+    const struct kl_routine_call *call = kl_sql_statement_call(s->bound.plan);
+    unsigned depth = (r->do_block != NULL ? r->do_block->depth : 0) + (call != NULL);
     struct kl__do_block *block = KL_ARENA_NEW(r->x->arena, struct kl__do_block);
     if (block == NULL) {
         r->rc = kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+    } else if (depth > DEPTH_MAX) {
+        r->rc =
+            kl_fail(r->err, KL_E_TOO_LARGE, "nested function calls and recursion are limited to %d levels", DEPTH_MAX);
     } else if (s->inner.ptr != s->text.text.ptr) {
         r->rc = kl_fail(r->err, KL_E_UNSUPPORTED, "EXECUTE AS USER cannot wrap DO");
     } else {
         *block = (struct kl__do_block){.sink = {begin_rows, add_row, end_rows, count_rows},
+            .call = call != NULL ? &s->bound : NULL,
+            .needs_arguments = call != NULL,
+            .depth = depth,
             .run = run,
-            .outer = {r->stmts, r->n, r->cap, r->i, r->started_ns, r->x->sink, r->piece_results}};
-        r->rc = kl_routine_start(&block->frame, s->bound.plan->block, r->x->arena, r->err);
+            .outer = {r->stmts, r->n, r->cap, r->i, r->started_ns, r->x->sink, r->piece_results, r->do_block,
+                r->x->session.ns, r->x->session.in_view}};
+        r->rc = kl_routine_start(
+            &block->frame, call != NULL ? call->statements : s->bound.plan->block, r->x->arena, r->err);
     }
     if (block == NULL || r->rc != KL_OK) {
         kl__run_resume(r);
@@ -203,6 +249,10 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
     }
     if (r->piece_results != NULL && kl__pieces_must_commit(r)) {
         r->open->read_committed = r->x->block.read_committed;
+    }
+    if (call != NULL && call->search_path != NULL) {
+        r->x->session.ns = kl_slice_str(call->search_path);
+        r->x->session.in_view = true; /* ignores the connection's search path and temporary tables */
     }
     block->frame.notices = &block->notices;
     r->do_block = block;

@@ -5,7 +5,7 @@
 
 #include "engine/request/run.h"
 
-/* Starts the DO statement at r->i, inside r->open. */
+/* Starts the DO statement or function call (function_call.h) at r->i, inside r->open. */
 void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r));
 /* Continues r->do_block after its current SQL statement has ended with the result rc. */
 void kl__do_continue(struct kl__run *r, enum kl_rc rc);

@@ -23,6 +23,7 @@
  *   Value: version u8 (1) | commit time in microseconds, i64 le | SHA-256 of the request | response
  *          version 2, for a commit that recorded history: the same fields, followed by the change ID, i64 be */
 #include "engine/request/idempotency.h"
+#include "engine/request/function_call.h"
 
 #include "engine/shard/writer.h"
 #include "engine/scan/user_records.h"
@@ -191,7 +192,7 @@ size_t kl__idempotency_shards(const struct kl__run *r, struct kl__shard *ret[KL_
 
 static bool only_reads(const struct kl__run *r) {
     size_t i = 0;
-    while (i < r->n && r->stmts[i].is_bound &&
+    while (i < r->n && r->stmts[i].is_bound && !kl__is_function_call(&r->stmts[i]) &&
            (r->stmts[i].bound.plan->kind == KL_PLAN_SELECT || r->stmts[i].bound.plan->kind == KL_PLAN_DUCK ||
                r->stmts[i].bound.plan->kind == KL_PLAN_SHOW_CHANGE)) {
         i++;

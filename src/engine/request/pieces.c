@@ -9,11 +9,11 @@
 #define MESSAGE_BYTES 2000
 
 /* A sink that replaces the request's sink and combines the result messages of the actions of a multi-action statement.
- * No action returns rows. */
+ * Only a function call returns rows, which are forwarded immediately, as in any open transaction. */
 struct kl__piece_results {
     struct kl_sink sink;
     struct kl_sink *to;
-    bool has_own_transaction;
+    bool has_own_transaction, has_rows;
     uint64_t rows;
     struct kl_buf messages;
 };
@@ -26,6 +26,23 @@ static void collect_message(struct kl_sink *s, uint64_t row_count, struct kl_sli
     }
 }
 
+static enum kl_rc forward_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    struct kl_sink *to = KL_CONTAINER_OF(s, struct kl__piece_results, sink)->to;
+    return to->begin(to, cols, n, err);
+}
+
+static enum kl_rc forward_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+    struct kl_sink *to = KL_CONTAINER_OF(s, struct kl__piece_results, sink)->to;
+    return to->row(to, vals, err);
+}
+
+/* Postpones the end of the result until the statement has committed. */
+static void collect_end(struct kl_sink *s, uint64_t row_count) {
+    struct kl__piece_results *g = KL_CONTAINER_OF(s, struct kl__piece_results, sink);
+    g->rows = row_count;
+    g->has_rows = true;
+}
+
 enum kl_rc kl__pieces_begin(struct kl__run *r) {
     struct kl__piece_results *g = KL_ARENA_NEW(r->x->arena, struct kl__piece_results);
     if (g == NULL) {
@@ -34,8 +51,9 @@ enum kl_rc kl__pieces_begin(struct kl__run *r) {
     if (r->e->follows) {
         return kl__fail_not_leader(r->e, r->err);
     }
-    *g = (struct kl__piece_results){
-        .sink.message = collect_message, .to = r->x->sink, .has_own_transaction = r->open == NULL};
+    *g = (struct kl__piece_results){.sink = {forward_begin, forward_row, collect_end, collect_message},
+        .to = r->x->sink,
+        .has_own_transaction = r->open == NULL};
     if (r->open == NULL) {
         KL_TRY(kl__open_begin(r->e, &r->x->session, &r->open, r->err));
     }
@@ -52,7 +70,9 @@ void kl__pieces_end(struct kl__run *r, bool done) {
     struct kl__piece_results *g = r->piece_results;
     r->piece_results = NULL;
     r->x->sink = g->to;
-    if (done) {
+    if (done && g->has_rows) {
+        g->to->end(g->to, g->rows);
+    } else if (done) {
         g->to->message(g->to, g->rows, kl_buf_view(&g->messages));
     } else if (g->has_own_transaction && r->open != NULL) {
         kl__run_end_open(r);

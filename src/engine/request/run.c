@@ -2,6 +2,7 @@
  * the request's event loop, the query pool and the writer threads, and ends with one response.
  *
  * engine/exec.c decides which statement runs next, and statements return to it through r->resume. */
+#include "engine/request/function_call.h"
 #include "engine/request/idempotency.h"
 #include "engine/shard/sequence.h"
 #include "engine/txn/open.h"
@@ -112,8 +113,8 @@ static bool has_changed_something(const struct kl__run *r) {
         enum kl_plan_kind kind = s->is_bound ? s->bound.plan->kind : KL_PLAN_SELECT;
         has_begun = has_begun || kind == KL_PLAN_BEGIN;
         if (s->is_bound && s->bound.explain != KL_EXPLAIN_PLAN &&
-            (kl_plan_is_write(s->bound.plan) || kind == KL_PLAN_CLUSTER || kind == KL_PLAN_RESTORE ||
-                kind == KL_PLAN_RESTORE_TABLE || (kind == KL_PLAN_COMMIT && !has_begun))) {
+            (kl_plan_is_write(s->bound.plan) || kl__is_function_call(s) || kind == KL_PLAN_CLUSTER ||
+                kind == KL_PLAN_RESTORE || kind == KL_PLAN_RESTORE_TABLE || (kind == KL_PLAN_COMMIT && !has_begun))) {
             return true;
         }
     }

@@ -23,6 +23,7 @@
 #include "engine/dml/foreign_keys.h"
 #include "engine/history/history.h"
 #include "engine/quota/quota.h"
+#include "engine/request/function_call.h"
 #include "engine/request/idempotency.h"
 #include "engine/request/txn.h"
 #include "engine/txn/open.h"
@@ -381,7 +382,7 @@ static bool ends_transaction(const struct kl__stmt *s) {
 static bool needs_open_transaction(const struct kl__stmt *s) {
     enum kl_plan_kind kind = s->is_bound ? s->bound.plan->kind : KL_PLAN_SAVEPOINT;
     return (kind >= KL_PLAN_SAVEPOINT && kind <= KL_PLAN_RELEASE) || kl__is_transactional_ddl(s->bound.plan) ||
-           kind == KL_PLAN_NO_OP || s->n_pieces > 0;
+           kind == KL_PLAN_NO_OP || s->n_pieces > 0 || kl__is_function_call(s);
 }
 
 void kl__txn_start_whole(struct kl__run *r) {

@@ -2,6 +2,7 @@
  *
  * As in PostgreSQL, an error in a body is raised only when execution reaches it, so one trigger function can serve
  * tables with different columns. */
+#include "sql/bind/routine_call.h"
 #include "sql/bind/routine_compiler.h"
 #include "sql/bind/search_path.h"
 #include "sql/expr/node.h"
@@ -160,6 +161,26 @@ enum kl_rc kl_compiler__begin(struct kl_compiler *c) {
     return KL_OK;
 }
 
+/* Compiles the statements of an SQL function. The result is the first row of the last one. */
+static enum kl_rc compile_sql_body(struct kl_compiler *c, bool is_void) {
+    struct kl_stmt_text *texts;
+    struct kl_instruction *in;
+    size_t n;
+    enum kl_rc rc = kl_sql_split(kl_slice_str(c->header->body), c->arena, &texts, &n, c->err);
+    if (rc != KL_OK) {
+        return rc == KL_E_EMPTY_SQL ? kl_sql__unavailable(c->err, "an SQL function without statements") : rc;
+    }
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(kl_compiler__emit(c, KL_DO_STATEMENT, &in));
+        KL_TRY(kl_compiler__sql(c, in, "", kl_arena_dup(c->arena, texts[i].text).ptr));
+        in->sets_found = false;
+        in->discards_rows = is_void || i + 1 < n;
+        in->targets = &c->routine->result;
+        in->n_targets = in->discards_rows ? 0 : 1;
+    }
+    return kl_compiler__emit(c, KL_DO_RETURN, &in);
+}
+
 enum kl_rc kl_compiler__body(struct kl_compiler *c) {
     const struct kl_function_header *h = c->header;
     struct kl_variable variable;
@@ -187,9 +208,8 @@ enum kl_rc kl_compiler__body(struct kl_compiler *c) {
         KL_TRY(kl_compiler__declare(c, variable, &c->routine->result));
     }
 
-    if (strcmp(h->language, "sql") == 0 && !c->is_trigger && !is_void) {
-        KL_TRY(kl_compiler__emit(c, KL_DO_RETURN, &in));
-        return kl_compiler__sql(c, in, "", h->body);
+    if (strcmp(h->language, "sql") == 0 && !c->is_trigger) {
+        return compile_sql_body(c, is_void);
     }
     if (strcmp(h->language, "plpgsql") != 0) {
         return kl_fail(c->err, KL_E_UNSUPPORTED, "language \"%s\" is not supported for the result type %s", h->language,
@@ -236,31 +256,44 @@ enum kl_rc kl_compiler__function(
 
 /* ---- calls ---- */
 
-struct call {
-    struct kl_func func;
-    const struct kl_routine *routine;
-    bool is_strict;
-};
-
-/* Evaluates the arguments of a call, and runs the function. */
-static enum kl_rc eval_call(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
-    const struct call *call = (const struct call *)e->func;
-    struct kl_frame frame;
-    bool has_null = false;
-    KL_TRY(kl_routine_start(&frame, call->routine, ev->arena, err));
+enum kl_rc kl_sql_pass_arguments(const struct kl_expr *e, struct kl_eval *ev, struct kl_frame *f, struct kl_err *err) {
     for (size_t i = 0; i < e->n_args; i++) {
         struct kl_val value;
         KL_TRY(kl_expr_eval(e->args[i], ev, &value, err));
-        KL_TRY(kl_routine_assign(&frame, i, value, err));
-        has_null |= value.null;
+        KL_TRY(kl_routine_assign(f, i, value, err));
+        if (value.null && ((const struct kl_routine_call *)e->func)->is_strict) {
+            f->values[f->routine->result] = kl_val_null(e->type.id);
+            f->at = NULL;
+        }
     }
-    if (has_null && call->is_strict) {
-        *ret = kl_val_null(e->type.id);
-        return KL_OK;
-    }
+    return KL_OK;
+}
+
+/* Evaluates the arguments of a call, and runs the function. */
+static enum kl_rc eval_call(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    const struct kl_routine_call *call = (const struct kl_routine_call *)e->func;
+    struct kl_frame frame;
+    KL_TRY(kl_routine_start(&frame, call->routine, ev->arena, err));
+    KL_TRY(kl_sql_pass_arguments(e, ev, &frame, err));
     KL_TRY(kl_routine_eval(&frame, ev, err));
     *ret = frame.values[call->routine->result];
     return KL_OK;
+}
+
+/* Returns the call of a user-defined function that `e` is, if kl_routine_eval cannot run all of it. */
+static struct kl_routine_call *incomplete_call(const struct kl_expr *e) {
+    struct kl_routine_call *call = e->eval == eval_call ? (struct kl_routine_call *)e->func : NULL;
+    return call != NULL && call->needs_statements ? call : NULL;
+}
+
+static bool needs_statements(const struct kl_routine *routine) {
+    for (const struct kl_instruction *in = routine->first; in != NULL; in = in->next) {
+        if (in->error != NULL ? in->error->rc == KL_E_UNSUPPORTED
+                              : in->n_exprs == 1 && incomplete_call(in->exprs[0]) != NULL) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* Returns true if an argument is converted implicitly. Integers may narrow, because HTTP literals are BIGINT. */
@@ -273,8 +306,8 @@ static bool accepts_argument(struct kl_type from, struct kl_type to) {
 
 /* Errors do not use KL_E_UNSUPPORTED, which would pass the query to DuckDB. Every call is volatile, because a function
  * can be replaced at any time, and stored conditions must not depend on it. */
-enum kl_rc kl_sql__bind_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
-    struct kl_expr **ret, struct kl_err *err) {
+static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
+    bool may_inline, struct kl_expr **ret, struct kl_err *err) {
     struct kl_qualified name = {.name = kl_pg__string(call->funcname[call->n_funcname - 1])};
     name.ns = call->n_funcname == 2 ? kl_pg__string(call->funcname[0]) : NULL;
     bool has_catalog =
@@ -312,17 +345,86 @@ enum kl_rc kl_sql__bind_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_
             "function %s(%s) does not accept these arguments", f->name, f->signature);
     }
 
-    struct call *bound = KL_ARENA_NEW(c.arena, struct call);
+    b->uses |= c.uses | KL_USES_RANDOM | KL_USES_ROUTINE;
+    bool is_incomplete = needs_statements(c.routine);
+    if (is_incomplete && may_inline) {
+        KL_TRY(kl_compiler__inline(&c, b, args, ret));
+        if (*ret != NULL) {
+            return KL_OK;
+        }
+    }
+
+    struct kl_routine_call *bound = KL_ARENA_NEW(c.arena, struct kl_routine_call);
     const char *label = kl_arena_printf(c.arena, "%s.%s", name.ns, f->name);
     if (bound == NULL || label == NULL) {
         return kl_sql__no_memory(err);
     }
-    *bound = (struct call){{.name = label, .flags = KL_FUNC_VOLATILE}, c.routine, header.is_strict};
+    *bound = (struct kl_routine_call){.func = {.name = label, .flags = KL_FUNC_VOLATILE},
+        .routine = c.routine,
+        .search_path = header.search_path,
+        .is_strict = header.is_strict,
+        .needs_statements = is_incomplete};
     KL_TRY(kl_expr__node(
         &b->eb, KL_EXPR_KIND_CALL, c.routine->variables[c.routine->result].column.type, args, call->n_args, ret, err));
     (*ret)->func = &bound->func;
     (*ret)->eval = eval_call;
     (*ret)->flags |= KL_EXPR_VOLATILE | KL_EXPR_NULLABLE;
-    b->uses |= c.uses | KL_USES_RANDOM | KL_USES_ROUTINE;
     return KL_OK;
+}
+
+enum kl_rc kl_sql__bind_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
+    struct kl_expr **ret, struct kl_err *err) {
+    return bind_call(b, bind_expr, call, true, ret, err);
+}
+
+/* ---- calls that are whole statements ---- */
+
+enum kl_rc kl_sql__plan_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
+    const char *name, struct kl_err *err) {
+    struct kl_select *select = KL_ARENA_NEW(b->eb.arena, struct kl_select);
+    struct kl_sink_col *column = KL_ARENA_NEW(b->eb.arena, struct kl_sink_col);
+    struct kl_expr **output = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, 1);
+    if (select == NULL || column == NULL || output == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    KL_TRY(bind_call(b, bind_expr, call, false, output, err));
+    if (*output == NULL) {
+        return kl_sql__unavailable(err, "this function call");
+    }
+    column->type = (*output)->type;
+    *select = (struct kl_select){.output = (const struct kl_expr **)output, .cols = column, .n_output = 1};
+    b->plan->select = select;
+    b->plan->uses = b->uses;
+    return kl_sql__plan_dup(b->plan, kl_slice_str(name), &column->name, err);
+}
+
+/* Returns the incomplete call that is a plan's only output, if its arguments can be evaluated on their own. */
+static struct kl_routine_call *only_call(const struct kl_plan *p) {
+    if (p->kind != KL_PLAN_SELECT || !(p->uses & KL_USES_ROUTINE) || p->uses & KL_USES_SEQUENCE || p->n_steps > 0 ||
+        p->n_queries > 0 || p->select->n_output != 1 || p->select->n_aggs > 0 || p->select->stages != NULL) {
+        return NULL;
+    }
+    return incomplete_call(p->select->output[0]);
+}
+
+enum kl_rc kl_sql__attach_statements(
+    const struct kl_sql_ctx *ctx, const struct kl_function *f, struct kl_plan *plan, struct kl_err *err) {
+    struct kl_routine_call *call = only_call(plan);
+    struct kl_compiler c = {.ctx = ctx, .arena = &plan->arena, .err = err, .runs_statements = true};
+    struct kl_function_header header;
+    if (call == NULL) {
+        return KL_OK;
+    }
+    KL_TRY(kl_compiler__begin(&c));
+    call->statements = c.routine;
+    enum kl_rc rc = kl_compiler__function(&c, f, &header);
+    if (rc != KL_OK) {
+        kl_err_prefix(err, "function %s()", f->name);
+    }
+    return rc;
+}
+
+const struct kl_routine_call *kl_sql_statement_call(const struct kl_plan *plan) {
+    const struct kl_routine_call *call = only_call(plan);
+    return call != NULL && call->statements != NULL ? call : NULL;
 }

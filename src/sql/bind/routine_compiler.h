@@ -44,6 +44,17 @@ enum kl_rc kl_compiler__body(struct kl_compiler *c);
 /* Compiles a stored function with its own search path, if it has one. Fills *header, which c->header then borrows. */
 enum kl_rc kl_compiler__function(struct kl_compiler *c, const struct kl_function *f, struct kl_function_header *header);
 
+/* Plans a statement that only calls a function, without inlining it. `name` is the name of the result column. */
+enum kl_rc kl_sql__plan_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
+    const char *name, struct kl_err *err);
+/* Attaches the statements of `f` to the plan of a statement that only calls it, if the call needs them. */
+enum kl_rc kl_sql__attach_statements(
+    const struct kl_sql_ctx *ctx, const struct kl_function *f, struct kl_plan *plan, struct kl_err *err);
+
+/* ---- routine_inline.c ---- */
+/* Binds a call of the compiled function as a subquery. Leaves *ret unchanged if the body is not one plain query. */
+enum kl_rc kl_compiler__inline(struct kl_compiler *c, struct kl_binder *b, struct kl_expr **args, struct kl_expr **ret);
+
 /* ---- routine_sql.c ---- */
 /* Appends an instruction. */
 enum kl_rc kl_compiler__emit(struct kl_compiler *c, enum kl_instruction_op op, struct kl_instruction **ret);

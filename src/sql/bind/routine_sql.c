@@ -21,7 +21,7 @@ enum kl_rc kl_compiler__emit(struct kl_compiler *c, enum kl_instruction_op op, s
 }
 
 enum kl_rc kl_compiler__defer(struct kl_compiler *c, struct kl_instruction *in, enum kl_rc rc) {
-    if (rc == KL_OK || rc == KL_E_TOO_LARGE || (c->runs_statements && !c->is_trigger)) {
+    if (rc == KL_OK || rc == KL_E_TOO_LARGE || (c->runs_statements && !c->is_trigger && rc != KL_E_EXEC)) {
         return rc;
     }
     KL_TRY(kl_sql__work(0, c->err));
@@ -382,8 +382,11 @@ static enum kl_rc prepare_statement(struct kl_compiler *c, struct kl_instruction
     bool uses_tables = !kl_pg__is_bare_select(n);
     kl_pg__each(tree, &pg_query__sub_link__descriptor, note_subquery, &uses_tables);
     if (uses_tables && !c->runs_statements) {
-        return kl_sql__unavailable(
-            c->err, "a subquery or a statement that accesses tables in a function or BEFORE trigger");
+        kl_fail(c->err, KL_E_UNSUPPORTED, "a subquery or a statement that accesses tables is not supported in %s",
+            c->is_trigger ? "a BEFORE trigger or WHEN condition" : "this call");
+        kl_err_hint(c->err, "Use an AFTER trigger, or call the function as a whole statement: SELECT f(..). Such a "
+                            "call cannot use an agent's token, an Idempotency-Key or EXECUTE AS USER.");
+        return KL_E_UNSUPPORTED;
     }
     switch (n->node_case) {
     case PG_QUERY__NODE__NODE_TRANSACTION_STMT:

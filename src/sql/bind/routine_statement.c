@@ -19,7 +19,7 @@ enum kl_rc kl_sql__check_function(const struct kl_sql_ctx *ctx, const struct kl_
     struct kl_arena *arena, const char **ret_notice, struct kl_err *err) {
     struct kl_compiler c = {.ctx = ctx, .bind_expr = kl_sql__bind_expr, .arena = arena, .err = err, .header = header};
     c.is_trigger = header->result != NULL && strcmp(header->result, "trigger") == 0;
-    c.runs_statements = c.is_trigger;
+    c.runs_statements = true;
     KL_TRY(kl_compiler__begin(&c));
     enum kl_rc rc = kl_compiler__body(&c);
     if (rc != KL_OK && rc != KL_E_UNSUPPORTED) {

@@ -110,6 +110,10 @@ static enum kl_rc finish_statement(struct kl_frame *f, const struct kl_routine_r
     if (result->returns_rows && in->n_targets == 0 && !in->discards_rows) {
         return kl_fail(err, KL_E_INVALID_SQL, "query has no destination for result data");
     }
+    if (in->n_targets > 0 && in->targets[0] == f->routine->result && result->n_columns != 1) {
+        return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
+            "the last statement of an SQL function must return exactly one column");
+    }
     if (!result->returns_rows && in->n_targets > 0) {
         return kl_fail(err, KL_E_INVALID_SQL, "INTO used with a command that cannot return data");
     }

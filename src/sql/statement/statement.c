@@ -1,6 +1,71 @@
 /* Parses a statement with PostgreSQL's parser, and dispatches it to the binder for its kind. */
 #include "sql/statement/write.h"
-#include "sql/bind/routine.h"
+#include "sql/bind/bind_group.h"
+#include "sql/bind/routine_compiler.h"
+#include "sql/bind/scope.h"
+
+/* Returns the function that `n` calls, or NULL if it is not a plain call of a user-defined function. */
+static const struct kl_function *called_function(const struct kl_sql_ctx *ctx, const PgQuery__Node *n) {
+    const PgQuery__FuncCall *f = n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? n->func_call : NULL;
+    enum kl_agg_kind kind;
+    if (f == NULL || ctx->cat == NULL || f->n_funcname > 2 || f->over || f->agg_filter || f->n_agg_order > 0 ||
+        f->agg_distinct || f->agg_star || f->func_variadic || kl_sql__aggregate_kind(f, &kind) ||
+        kl_sql__list_function(n) != NULL) {
+        return NULL;
+    }
+    struct kl_slice builtin = kl_sql__func_name(f);
+    struct kl_qualified name = {
+        f->n_funcname > 1 ? kl_pg__string(f->funcname[0]) : NULL, kl_pg__string(f->funcname[f->n_funcname - 1])};
+    return builtin.len > 0 && kl_expr_has_function(builtin) ? NULL : kl_sql__find_function(ctx, &name);
+}
+
+/* Replaces the `*` of SELECT * FROM f(..) with the call. Returns false if `target` or `from` has another form. */
+static bool select_from_function(const PgQuery__Node *from, PgQuery__ResTarget *target) {
+    if (from->node_case != PG_QUERY__NODE__NODE_RANGE_FUNCTION ||
+        target->val->node_case != PG_QUERY__NODE__NODE_COLUMN_REF ||
+        kl_pg__string(target->val->column_ref->fields[0]) != NULL) {
+        return false;
+    }
+    const PgQuery__RangeFunction *f = from->range_function;
+    if (f->ordinality || f->is_rowsfrom || f->n_coldeflist > 0 || (f->alias != NULL && f->alias->n_colnames > 1)) {
+        return false;
+    }
+    target->val = f->functions[0]->list->items[0];
+    if (f->alias != NULL) {
+        target->name = f->alias->n_colnames > 0 ? (char *)kl_pg__string(f->alias->colnames[0]) : f->alias->aliasname;
+    }
+    return true;
+}
+
+/* Plans a SELECT statement, which may consist of a call of a user-defined function (bind/routine_call.h). */
+static enum kl_rc bind_select(struct kl_binder *b, PgQuery__Node *n, struct kl_err *err) {
+    PgQuery__SelectStmt *s = n->select_stmt, bare = *s;
+    PgQuery__Node bare_node = *n;
+    bare_node.select_stmt = &bare;
+    bare.n_from_clause = 0;
+    if (s->n_target_list != 1 || s->n_from_clause > 1 || !kl_pg__is_bare_select(&bare_node)) {
+        return kl_sql__plan_select(b->ctx, b->in, s, b->plan, err);
+    }
+    PgQuery__Node item = *s->target_list[0], *list = &item;
+    PgQuery__ResTarget target = *item.res_target;
+    item.res_target = &target;
+    bare.target_list = &list;
+    bool is_bare = s->n_from_clause == 0 || select_from_function(s->from_clause[0], &target);
+    const struct kl_function *f = is_bare ? called_function(b->ctx, target.val) : NULL;
+    if (f == NULL) {
+        return kl_sql__plan_select(b->ctx, b->in, s, b->plan, err);
+    }
+
+    enum kl_rc rc = kl_sql__plan_select(b->ctx, b->in, &bare, b->plan, err);
+    if (rc == KL_E_UNSUPPORTED) { /* the function could not be inlined */
+        kl_err_clear(err);
+        kl_sql__plan_reset(b->plan, KL_PLAN_SELECT);
+        kl_sql__binder_init(b, b->ctx, b->in, b->plan);
+        rc = kl_sql__plan_routine_call(b, kl_sql__bind_expr, target.val->func_call,
+            kl_pg__slice(target.name).len > 0 ? target.name : f->name, err);
+    }
+    return rc == KL_OK ? kl_sql__attach_statements(b->ctx, f, b->plan, err) : rc;
+}
 
 /* Calls the binder for the statement's kind. For a subscription, only SELECT is accepted. */
 static enum kl_rc bind_node(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__Node *n,
@@ -15,7 +80,7 @@ static enum kl_rc bind_node(const struct kl_sql_ctx *ctx, const struct kl_query_
     kl_sql__binder_init(&b, ctx, in, plan);
     switch (n->node_case) {
     case PG_QUERY__NODE__NODE_SELECT_STMT:
-        return kl_sql__plan_select(ctx, in, n->select_stmt, plan, err);
+        return bind_select(&b, n, err);
     case PG_QUERY__NODE__NODE_INSERT_STMT:
         return kl_sql__bind_insert(&b, n->insert_stmt, err);
     case PG_QUERY__NODE__NODE_UPDATE_STMT:

@@ -75,7 +75,7 @@ export class KalamCellValue {
   /** Returns the value truncated to an integer. A BIGINT above 2^53 is rounded, so use `asBigInt` for those. */
   asInt(): number | null {
     const n = this.asFloat();
-    return n === null || !Number.isFinite(n) ? null : Math.trunc(n);
+    return n === null || !isFinite(n) ? null : Math.trunc(n);
   }
   asFloat(): number | null {
     return toNumber(this.isBool() ? Number(this.value) : this.value);

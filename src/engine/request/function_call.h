@@ -1,0 +1,14 @@
+/* Identifies the SELECT statements that call a function which runs like a DO block (do_block.h). */
+#ifndef KL_ENGINE_REQUEST_FUNCTION_CALL_H
+#define KL_ENGINE_REQUEST_FUNCTION_CALL_H
+
+#include "engine/request/run.h"
+#include "sql/bind/routine_call.h"
+
+/* Returns true for such a statement. In the excluded cases, the call is an expression and cannot access tables. */
+static inline bool kl__is_function_call(const struct kl__stmt *s) {
+    return s->is_bound && kl_sql_statement_call(s->bound.plan) != NULL && s->bound.explain == KL_EXPLAIN_NONE &&
+           s->bound.as_of_us == 0 && s->step == NULL && s->session.agent == NULL && s->inner.ptr == s->text.text.ptr;
+}
+
+#endif
