@@ -2,6 +2,7 @@
 // changes that scan the whole table show a warning.
 import { useState } from 'preact/hooks';
 import { go, href } from '../../app/route.js';
+import { isAdmin } from '../../app/session.js';
 import { fullName, quoteName, quoteText, tables, type Table as DataTable } from '../../data/catalog.js';
 import { types } from '../../data/functions.js';
 import { useSql } from '../../data/load.js';
@@ -14,6 +15,7 @@ import { States } from '../../parts/States.js';
 import { Table } from '../../parts/Table.js';
 import { Timestamp } from '../../parts/Time.js';
 import { histories } from './NewTable.js';
+import { Routines } from './Routines.js';
 import { nameOf } from './url.js';
 import { hasVersions } from './select.js';
 
@@ -319,6 +321,7 @@ function Constraints({ table, start }: { table: DataTable; start: (step: Step) =
           )}
         </States>
       </section>
+      {isAdmin() && <Routines table={table} />}
       <section>
         <header><h2>Schema versions</h2></header>
         <States of={versions}>{(all) => <Versions of={all} />}</States>
