@@ -358,6 +358,15 @@ static void start_in_open_txn(struct kl__run *r, struct kl__stmt *s) {
     }
 }
 
+static void end_after_counters(struct kl__run *r) {
+    if (r->rc == KL_OK) {
+        kl__run_end(r, KL_OK);
+    } else {
+        r->i = r->n - 1;
+        kl__run_fail(r, r->rc);
+    }
+}
+
 /* Runs statements from r->i onward, until one continues asynchronously or the request ends. */
 static void run_statements(struct kl__run *r) {
     int64_t turn_end_ns = 0;
@@ -421,7 +430,8 @@ static void run_statements(struct kl__run *r) {
         return;
     }
     if (r->counters.n > 0) {
-        kl__run_store_counters(r);
+        kl__run_enter(r);
+        kl__run_store_counters(r, end_after_counters);
         return;
     }
     kl__run_end(r, KL_OK);

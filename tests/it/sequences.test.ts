@@ -86,3 +86,16 @@ test('each user has a counter for USER tables, and all counters survive a crash,
   assert.equal(await other.root().value("SELECT pg_get_serial_sequence('app.notes', 'id')"), 'app.own');
   await other.stop();
 });
+
+test('values in committed rows are not reissued if the request then fails and the server crashes', async () => {
+  await server.root().all('CREATE NAMESPACE kept; CREATE USER TABLE kept.own (id INT); CREATE TABLE kept.t (id INT)');
+  const writes = ['INSERT INTO kept.t SELECT # FROM generate_series(1, 2)', 'INSERT INTO kept.own VALUES (#), (#)',
+    'BEGIN; INSERT INTO kept.own VALUES (#); INSERT INTO kept.t SELECT #; COMMIT'];
+  for (const [i, write] of writes.entries()) {
+    await server.root().ok(`CREATE SEQUENCE kept.s${i}`);
+    await server.root().fail(`${write.replaceAll('#', `nextval('kept.s${i}')`)}; SELECT 1 / (random() * 0)::int`);
+  }
+  await server.kill();
+  await server.start();
+  assert.deepEqual(await Promise.all(writes.map((_, i) => server.root().value(next(`kept.s${i}`)))), ['3', '3', '3']);
+});

@@ -133,6 +133,22 @@ static enum kl_rc post_commit(struct kl__run *r) {
     return kl__txn_command_post(&b->command);
 }
 
+static void commit_after_counters(struct kl__run *r) {
+    enum kl_rc rc = r->rc;
+    if (rc == KL_OK) {
+        rc = post_commit(r);
+    } else {
+        r->optimistic->err = *r->err;
+    }
+    if (rc != KL_OK) {
+        r->optimistic->rc = rc;
+        finish_attempt(r);
+    }
+}
+
+/* Commits the sequences that the write has advanced before its rows, so that a crash cannot reissue their values. */
+static void store_counters(struct kl__run *r) { kl__run_store_counters(r, commit_after_counters); }
+
 /* ---- in the query pool ---- */
 
 static enum kl_rc run_write(struct kl__run *r, struct kl_err *err) {
@@ -146,6 +162,7 @@ static enum kl_rc run_write(struct kl__run *r, struct kl_err *err) {
     return kl__workspace_error(b->ws, rc, err);
 }
 
+/* Runs one attempt of the write in a new workspace, and starts its commit. */
 static void run_in_pool(struct kl__run *r) {
     struct kl__optimistic *b = r->optimistic;
     kl_err_clear(&b->err);
@@ -155,6 +172,10 @@ static void run_in_pool(struct kl__run *r) {
     kl_charge_begin(&b->charge, r->e->long_writes, r->x->session.actor);
     b->ws = kl__workspace_new(r->e, &b->charge);
     enum kl_rc rc = run_write(r, &b->err);
+    if (rc == KL_OK && r->counters.n > 0) {
+        kl__run_to_loop(r, store_counters);
+        return;
+    }
     rc = rc == KL_OK ? post_commit(r) : rc;
     if (rc != KL_OK) { /* access the request only on failure, because on success the writer thread now owns it */
         b->rc = rc;

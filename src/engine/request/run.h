@@ -300,9 +300,9 @@ void kl__write_start(struct kl__run *r);
 /* Evaluates one call of a sequence function, such as nextval(), for the request whose state contains s. May be called
  * on any thread that evaluates the request's expressions. */
 enum kl_rc kl__sequence_call(struct kl_sequence_calls *s, struct kl_sequence_call *c, struct kl_err *err);
-/* Commits the sequence counters in r->counters and ends the request. Called on the event loop after the last
- * statement. */
-void kl__run_store_counters(struct kl__run *r);
+/* Commits the sequence counters in r->counters, which must not be empty, and calls `done` with the result in r->rc.
+ * Called on the event loop. */
+void kl__run_store_counters(struct kl__run *r, void (*done)(struct kl__run *r));
 
 /* ---- statements that are split into pieces (pieces.c); called on the event loop ---- */
 /* Starts collecting the results of the actions of a multi-action statement, such as DROP TABLE a, b, and begins a

@@ -2,7 +2,7 @@
  * evaluates the expression.
  *
  * A sequence name refers to the counter of the caller's own partition. Changed counters are committed with the open
- * transaction if there is one, and otherwise before the response is sent. */
+ * transaction if there is one, and otherwise with or before the statement's rows, or before the response is sent. */
 #include "auth/agent.h"
 #include "catalog/sequence.h"
 #include "engine/request/run.h"
@@ -66,11 +66,12 @@ static enum kl_rc may_change_counter(const struct kl_session *s, const struct kl
     return kl_auth_may_write(kl_auth_role_for_table(s, t), t, err);
 }
 
-/* Returns true if the calling thread is writing the current statement's rows to this shard. */
-static bool writes_to_shard(const struct kl__run *r, const struct kl_session *s, uint16_t shard) {
+/* Returns the stored table whose rows the calling writer thread is writing for the current statement, or NULL. */
+static const struct kl_table *table_on_writer(const struct kl__run *r) {
     const struct kl_plan *p = r->i < r->n ? r->stmts[r->i].bound.plan : NULL;
-    return kl__writer_current() != NULL && p != NULL && kl__is_dml(p) && p->write->query == NULL &&
-           kl_table_is_stored(p->table) && kl_table_scope(p->table, s->user, r->e->user_shards).shard == shard;
+    const struct kl__writer *w = kl__writer_current();
+    bool is_writing = w != NULL && w->kind == KL__ON_WRITER && p != NULL && kl__is_dml(p);
+    return is_writing && kl_table_is_stored(p->table) ? p->table : NULL;
 }
 
 /* Implements nextval() and setval(): checks permissions and bounds, changes the counter, and records the value for
@@ -96,11 +97,16 @@ static enum kl_rc change_counter(struct kl__run *r, struct kl_table *t, const st
             "setval: value %lld is out of bounds for sequence \"%.*s\" (%lld..%lld)", (long long)c->value,
             KL_FMT(c->name), (long long)s->min, (long long)max);
     }
+    const struct kl_table *target = table_on_writer(r);
     if (r->open != NULL && r->writer != NULL) {
         KL_TRY(kl__workspace_open(r->open->ws, t, c->session->user, err));
         own = kl__writer_shard(r->writer, ref->scope.shard)->batch;
         held = &r->writer->counters;
-    } else if (writes_to_shard(r, c->session, ref->scope.shard)) {
+    } else if (target != NULL) {
+        if (r->stmts[r->i].bound.plan->write->query != NULL ||
+            kl_table_scope(target, c->session->user, r->e->user_shards).shard != ref->scope.shard) {
+            return KL_E_COSTLY; /* optimistic execution commits the counter before the rows */
+        }
         held = &kl__writer_current()->counters; /* commit the position together with the rows that contain its values */
     }
     if (c->op == KL_SETVAL) {
@@ -152,6 +158,7 @@ enum kl_rc kl__sequence_call(struct kl_sequence_calls *s, struct kl_sequence_cal
 struct storing {
     struct kl__cmd cmd;
     struct kl__run *run;
+    void (*done)(struct kl__run *r);
     size_t next; /* index of the next entry of run->counters to commit */
 };
 
@@ -168,13 +175,15 @@ static void stored(struct kl_task *t) {
     struct kl__run *r = x->run;
     if (x->cmd.rc == KL_OK && ++x->next < r->counters.n) {
         post_next(x);
-    } else if (x->cmd.rc == KL_OK) {
-        kl__run_end(r, KL_OK);
+        return;
+    }
+    r->rc = x->cmd.rc;
+    if (r->rc == KL_OK) {
+        kl__counters_release(&r->counters);
     } else {
         *r->err = x->cmd.err;
-        r->i = r->n - 1;
-        kl__run_fail(r, x->cmd.rc);
     }
+    x->done(r);
 }
 
 static void post_next(struct storing *x) {
@@ -186,18 +195,19 @@ static void post_next(struct storing *x) {
         .finish = stored};
     enum kl_rc rc = kl__cmd_post(&x->cmd);
     if (rc != KL_OK) {
-        r->i = r->n - 1;
-        kl__run_fail(r, rc);
+        r->rc = rc;
+        x->done(r);
     }
 }
 
-void kl__run_store_counters(struct kl__run *r) {
+void kl__run_store_counters(struct kl__run *r, void (*done)(struct kl__run *r)) {
     struct storing *x = KL_ARENA_NEW(r->x->arena, struct storing);
     if (x == NULL) {
-        kl__run_end(r, kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit"));
+        r->rc = kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        done(r);
         return;
     }
     x->run = r;
-    kl__run_enter(r);
+    x->done = done;
     post_next(x);
 }
