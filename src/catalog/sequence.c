@@ -90,6 +90,24 @@ static enum kl_rc set_default(
     return kl_cat_alter_table(c, kl_slice_str(t->ns), kl_slice_str(t->name), &alter, kl_clock_wall_us(), &version, err);
 }
 
+/* Fails if the single counter of a sequence has been stored, because discarding it would repeat its values. */
+static enum kl_rc check_unused(struct kl_catalog *c, const struct kl_table *sequence, struct kl_err *err) {
+    const struct kl_scope shared = kl_table_scope(sequence, KL_SLICE_NONE, 1);
+    struct kl_key prefix;
+    kl_key_partition(&prefix, &shared, sequence->id);
+    struct kl_iter *it =
+        kl_iter_new(c->store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix)});
+    kl_iter_seek_first(it);
+    enum kl_rc rc = kl_iter_status(it, err);
+    if (kl_iter_valid(it)) {
+        rc = kl_fail(err, KL_E_UNSUPPORTED, "a USER table cannot use sequence %s, whose single counter is in use",
+            sequence->qualified.ptr);
+        kl_err_hint(err, "Create a separate sequence for the USER table.");
+    }
+    kl_iter_free(it);
+    return rc;
+}
+
 /* Lets table t use or own a sequence. The first USER table converts it to one counter per user. The converted sequence
  * gets a new ID, so that the shared counter is deleted. */
 static enum kl_rc attach(
@@ -102,6 +120,7 @@ static enum kl_rc attach(
         (kl_cat_sequence_owner(kl_catalog__base(c), sequence, &other) != NULL && other->type != KL_TABLE_USER)) {
         return fail_type(sequence, t, err);
     }
+    KL_TRY(check_unused(c, sequence, err));
 
     struct kl_table spec = kl_catalog__spec(sequence);
     spec.type = KL_TABLE_USER;

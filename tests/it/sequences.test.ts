@@ -99,3 +99,12 @@ test('values in committed rows are not reissued if the request then fails and th
   await server.start();
   assert.deepEqual(await Promise.all(writes.map((_, i) => server.root().value(next(`kept.s${i}`)))), ['3', '3', '3']);
 });
+
+test("a service can reset neither a counter that is in use, nor the sequence of a dba's table", async () => {
+  const service = await server.createUser('worker', 'service');
+  await server.root().all(`CREATE NAMESPACE bills; CREATE SEQUENCE bills.used; SELECT setval('bills.used', 500);
+    CREATE TABLE bills.t (id INT) WITH (ACCESS_LEVEL = 'DBA'); CREATE SEQUENCE bills.owned OWNED BY bills.t.id`);
+  await service.fail("CREATE USER TABLE bills.u (id INT DEFAULT nextval('bills.used'))", undefined, /is in use/);
+  await service.fail("SELECT setval('bills.owned', 1)", 'PERMISSION_DENIED');
+  await service.fail('ALTER SEQUENCE bills.owned RESTART', 'PERMISSION_DENIED');
+});

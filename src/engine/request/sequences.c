@@ -138,6 +138,10 @@ static enum kl_rc call(struct kl__run *r, const struct kl_cat *cat, struct kl_se
         return KL_E_NOT_FOUND;
     }
     const struct kl__counter_ref ref = {t, column, kl_table_scope(t, c->session->user, r->e->user_shards)};
+    struct kl_table *owner;
+    if (c->op != KL_CURRVAL && kl_table_is_sequence(t) && kl_cat_sequence_owner(cat, t, &owner) != NULL) {
+        KL_TRY(may_change_counter(c->session, owner, err));
+    }
     if (c->op == KL_SEQUENCE_STATE) {
         KL_TRY(may_change_counter(c->session, t, err));
         return kl__counter_get(r->e, &ref, &c->value, &c->is_called, err);

@@ -263,6 +263,10 @@ enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p) {
         return if_exists ? KL_OK : fail_no_sequence(p, &name);
     }
     KL_TRY(kl_sql__may_alter(p, t));
+    struct kl_table *owner;
+    if (kl_table_is_sequence(t) && kl_cat_sequence_owner(p->ctx->cat, t, &owner) != NULL) {
+        KL_TRY(kl_sql__may_alter(p, owner));
+    }
     kl_sql__plan_set_table(p->plan, t);
     p->plan->alter = a;
     if (kl_table_is_sequence(t) && kl_sql__take(p, "rename to")) {
