@@ -64,6 +64,18 @@ test('unsupported constructs are rejected by name, and handlers cannot hide them
   assert.equal(await state(`DO $$ ${'BEGIN '.repeat(100)}${'END; '.repeat(100)} $$`), '54000');
 });
 
+test('a user cannot bypass a DELETE trigger with TRUNCATE', async () => {
+  await root.all(`CREATE NAMESPACE books; CREATE USER TABLE books.accounts (id INT PRIMARY KEY);
+    CREATE USER TABLE books.ledger (id INT REFERENCES books.accounts);
+    CREATE FUNCTION books.keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'append only'; END $$;
+    CREATE TRIGGER keep BEFORE DELETE ON books.ledger FOR EACH ROW EXECUTE FUNCTION books.keep()`);
+  const user = await server.createUser('clerk');
+  await user.all('INSERT INTO books.accounts VALUES (1); INSERT INTO books.ledger VALUES (1)');
+  for (const sql of ['TRUNCATE books.ledger', 'TRUNCATE books.accounts CASCADE']) {
+    assert.deepEqual([await state(sql, user), await state(sql)], ['42501', undefined]);
+  }
+});
+
 test('DO sends notices, works in the extended protocol, and obeys the statement timeout', async () => {
   const wire = await connect();
   assert.match((await wire.exec(run("DO $$ BEGIN RAISE NOTICE 'hi'; END $$"), sync)).join('|'), /N 00000\|C DO\|Z I/);

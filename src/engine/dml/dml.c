@@ -300,3 +300,14 @@ enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const s
     d->cmd->affected++;
     return d->keys != NULL ? kl__keys_row(d, old_vals, vals) : KL_OK;
 }
+
+enum kl_rc kl__dml_check_truncate(const struct kl__dml *d, const struct kl_table *t) {
+    for (size_t i = 0; d->cmd->ctx->session->role < KL_ROLE_SERVICE && i < t->n_triggers; i++) {
+        if (t->triggers[i].type & KL_TRIGGER_DELETE) {
+            kl_fail(d->err, KL_E_PERMISSION_DENIED, "permission denied to truncate table %s", t->qualified.ptr);
+            kl_err_hint(d->err, "Use DELETE .. WHERE TRUE, which fires the table's triggers.");
+            return KL_E_PERMISSION_DENIED;
+        }
+    }
+    return KL_OK;
+}

@@ -173,6 +173,8 @@ enum kl_rc kl__dml_keep_row(struct kl__dml *d, const struct kl_row_head *head);
 /* ---- serials.c ---- */
 /* Returns the next value of a SERIAL or identity column. s must be the `serials` member of a struct kl__dml. */
 enum kl_rc kl__dml_next_id(struct kl_serials *s, const struct kl_column *c, int64_t *ret, struct kl_err *err);
+/* Returns KL_E_PERMISSION_DENIED if TRUNCATE would let the role `user` bypass a DELETE trigger of the table. */
+enum kl_rc kl__dml_check_truncate(const struct kl__dml *d, const struct kl_table *t);
 /* Finishes the statement's use of SERIAL and identity counters, given the result rc of writing its rows. On a writer
  * thread, the counters' records are added to the batch; in an optimistic transaction, they are held until the
  * commit. */

@@ -148,6 +148,9 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
             .sets = plan->kind != KL_PLAN_INSERT ? &sets : NULL,
             .steps = &x->ctx->steps},
     };
+    if (plan->truncate) {
+        KL_TRY(kl__dml_check_truncate(&d, t));
+    }
     x->affected = x->unchanged = 0;
     w->engine->writes++;
     bool has_policy = plan->policy_filter != NULL || plan->write->insert_policy_filter != NULL;

@@ -535,6 +535,7 @@ static enum kl_rc empty_children(struct kl__dml *d) {
                 return kl_fail(d->err, KL_E_PERMISSION_DENIED, "permission denied to truncate table \"%s\"",
                     l->r.child->qualified.ptr);
             }
+            KL_TRY(kl__dml_check_truncate(d, l->r.child));
             more = l->emptied = true;
             KL_TRY(find_links(d, l->r.child, &t));
             KL_TRY(write_children(d, &l->r, &every_row));
