@@ -76,6 +76,26 @@ test('a user cannot bypass a DELETE trigger with TRUNCATE', async () => {
   }
 });
 
+test('the compilation of a routine is bounded', { timeout: 60_000 }, async () => {
+  const variables = Array.from({ length: 2001 }, (_, i) => `v${i} int;`).join('');
+  await root.fail(`DO $$ DECLARE ${variables} BEGIN END $$`, undefined, /at most 2000 declarations/);
+
+  const define = (i: number, result: string) => root.ok(
+    `CREATE OR REPLACE FUNCTION deep.f${i}() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN ${result}; END'`);
+  await root.all(`CREATE NAMESPACE deep; CREATE TABLE deep.parents (id INT PRIMARY KEY);
+    CREATE TABLE deep.children (id INT REFERENCES deep.parents ON DELETE CASCADE);
+    INSERT INTO deep.parents VALUES (1); INSERT INTO deep.children VALUES (1);
+    CREATE FUNCTION deep.t() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM deep.f0(); RETURN OLD; END';
+    CREATE TRIGGER t BEFORE DELETE ON deep.children FOR EACH ROW EXECUTE FUNCTION deep.t()`);
+  for (let i = 0; i <= 12; i++) {
+    await define(i, i < 12 ? Array(5).fill(`deep.f${i + 1}()`).join(' + ') : '1');
+  }
+  const wire = await connect();
+  await wire.rows('SET statement_timeout = 100');
+  assert.match((await outcome(wire, 'DELETE FROM deep.parents WHERE id = 1')).text, /57014/);
+  await root.ok('DROP NAMESPACE deep CASCADE');
+});
+
 test('DO sends notices, works in the extended protocol, and obeys the statement timeout', async () => {
   const wire = await connect();
   assert.match((await wire.exec(run("DO $$ BEGIN RAISE NOTICE 'hi'; END $$"), sync)).join('|'), /N 00000\|C DO\|Z I/);

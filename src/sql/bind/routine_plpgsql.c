@@ -5,6 +5,7 @@
  * not on an earlier line. Variables are resolved by name, because their numbers depend on libpg_query's version. */
 #include "sql/bind/routine_compiler.h"
 
+#define BODY_STATEMENTS 2000 /* libpg_query cannot be interrupted, and takes quadratic time for declarations */
 #define BODY_BYTES 262144
 #define DEPTH_MAX 64
 enum { LEVEL_INFO = 17, LEVEL_ERROR = 21 }; /* PostgreSQL's message levels */
@@ -428,6 +429,7 @@ static enum kl_rc copy_body(struct kl_compiler *c, struct kl_buf *out) {
     struct kl_lexer lexer;
     struct kl_tok token, next, previous = {.text = KL_S(";")};
     bool declares = false;
+    size_t n_statements = 0;
     kl_sql__scan_init(&lexer, kl_slice_str(copied));
     for (kl_sql__scan(&lexer, &token); token.kind != KL_TOK_END; previous = token, token = next) {
         const char *construct = NULL;
@@ -447,6 +449,10 @@ static enum kl_rc copy_body(struct kl_compiler *c, struct kl_buf *out) {
         }
         if (construct != NULL) {
             return reject(c, construct);
+        }
+        if (kl_slice_eq_str(token.text, ";") && ++n_statements > BODY_STATEMENTS) {
+            return kl_fail(c->err, KL_E_TOO_LARGE, "a PL/pgSQL body can have at most %d declarations and statements",
+                BODY_STATEMENTS);
         }
         declares |= starts && FIND_WORD(&token, "declare");
         if (FIND_WORD(&token, "begin")) {

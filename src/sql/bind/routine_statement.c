@@ -103,7 +103,8 @@ static enum kl_rc compile_trigger(
     return kl_compiler__defer(c, first, rc);
 }
 
-enum kl_rc kl_sql_bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_trigger_event *event,
+/* Implements kl_sql_bind_triggers within the thread's current budget. */
+static enum kl_rc bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_trigger_event *event,
     struct kl_arena *arena, const struct kl_bound_trigger **ret_before, const struct kl_bound_trigger **ret_after,
     struct kl_err *err) {
     const struct kl_table *t = event->table;
@@ -144,6 +145,13 @@ enum kl_rc kl_sql_bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_tr
     return KL_OK;
 }
 
+enum kl_rc kl_sql_bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_trigger_event *event,
+    struct kl_arena *arena, const struct kl_bound_trigger **ret_before, const struct kl_bound_trigger **ret_after,
+    struct kl_err *err) {
+    struct kl_sql_budget *previous = kl_sql__budget_enter(ctx->budget);
+    return kl_sql__budget_leave(previous, bind_triggers(ctx, event, arena, ret_before, ret_after, err), err);
+}
+
 enum kl_rc kl_sql__bind_write_triggers(const struct kl_sql_ctx *ctx, struct kl_plan *plan, struct kl_err *err) {
     struct kl_plan_write *write = plan->write;
     struct kl_trigger_event event = {.table = plan->table};
@@ -153,12 +161,12 @@ enum kl_rc kl_sql__bind_write_triggers(const struct kl_sql_ctx *ctx, struct kl_p
     }
     if (plan->kind == KL_PLAN_DELETE) {
         event.type = KL_TRIGGER_DELETE;
-        return kl_sql_bind_triggers(ctx, &event, &plan->arena, &write->before_delete, &write->after_delete, err);
+        return bind_triggers(ctx, &event, &plan->arena, &write->before_delete, &write->after_delete, err);
     }
     if (plan->kind == KL_PLAN_INSERT) {
         const struct kl_plan_conflict *conflict = plan->insert->conflict;
         event.type = KL_TRIGGER_INSERT;
-        KL_TRY(kl_sql_bind_triggers(ctx, &event, &plan->arena, &write->before_insert, &write->after_insert, err));
+        KL_TRY(bind_triggers(ctx, &event, &plan->arena, &write->before_insert, &write->after_insert, err));
         if (conflict == NULL || !conflict->update) {
             return KL_OK;
         }
@@ -166,5 +174,5 @@ enum kl_rc kl_sql__bind_write_triggers(const struct kl_sql_ctx *ctx, struct kl_p
     } else {
         event = (struct kl_trigger_event){plan->table, KL_TRIGGER_UPDATE, plan->dml->set_cols, plan->dml->n_set};
     }
-    return kl_sql_bind_triggers(ctx, &event, &plan->arena, &write->before_update, &write->after_update, err);
+    return bind_triggers(ctx, &event, &plan->arena, &write->before_update, &write->after_update, err);
 }
