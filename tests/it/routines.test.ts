@@ -48,7 +48,7 @@ test('unsupported constructs are rejected by name, and handlers cannot hide them
   for (const [body, name] of [
     ['LOOP END LOOP;', 'LOOP'], ["EXECUTE 'SELECT 1';", 'EXECUTE'], ['COMMIT;', 'COMMIT'],
     ['SAVEPOINT s;', 'transaction control'], ['DECLARE r record; BEGIN END;', 'RECORD'], ['GRANT a TO b;', 'GRANT'],
-    ["RAISE '%', ARRAY[1];", 'array'],
+    ["RAISE '%', ARRAY[1];", 'array'], ["PERFORM set_config('role', 'ann', true);", 'set_config'],
   ]) {
     const { error } = await root.sql(`DO $$ BEGIN CREATE SCHEMA never; ${body} EXCEPTION WHEN OTHERS THEN END $$`);
     assert.equal(error?.sqlstate, '0A000', body);

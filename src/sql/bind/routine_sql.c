@@ -359,6 +359,11 @@ static void note_writing_cte(void *ctx, ProtobufCMessage *m) {
     *(bool *)ctx |= ((PgQuery__CommonTableExpr *)m)->ctequery->node_case != PG_QUERY__NODE__NODE_SELECT_STMT;
 }
 
+static void note_set_config(void *ctx, ProtobufCMessage *m) {
+    const PgQuery__FuncCall *call = (const PgQuery__FuncCall *)m;
+    *(bool *)ctx |= kl_slice_ieq_str(kl_pg__slice(kl_pg__string(call->funcname[call->n_funcname - 1])), "set_config");
+}
+
 /* Replaces a NOTIFY statement with a call of pg_notify(). */
 static enum kl_rc prepare_notify(struct kl_compiler *c, struct kl_instruction *in, const PgQuery__NotifyStmt *s) {
     struct kl_buf sql = {0};
@@ -387,6 +392,11 @@ static enum kl_rc prepare_statement(struct kl_compiler *c, struct kl_instruction
         kl_err_hint(c->err, "Use an AFTER trigger, or call the function as a whole statement: SELECT f(..). Such a "
                             "call cannot use an agent's token, an Idempotency-Key or EXECUTE AS USER.");
         return KL_E_UNSUPPORTED;
+    }
+    bool changes_settings = false;
+    kl_pg__each(tree, &pg_query__func_call__descriptor, note_set_config, &changes_settings);
+    if (changes_settings) {
+        return kl_sql__unavailable(c->err, "set_config() in a function or DO block");
     }
     switch (n->node_case) {
     case PG_QUERY__NODE__NODE_TRANSACTION_STMT:
