@@ -96,6 +96,11 @@ test('the compilation of a routine is bounded', { timeout: 60_000 }, async () =>
   await root.ok('DROP NAMESPACE deep CASCADE');
 });
 
+test('a variable gives its name to an output column', async () => {
+  await root.fail(`DO $$ DECLARE n int = 5; j text; BEGIN
+    SELECT row_to_json(s) INTO j FROM (SELECT n) s; RAISE '%', j; END $$`, undefined, /\{"n":5\}/);
+});
+
 test('DO sends notices, works in the extended protocol, and obeys the statement timeout', async () => {
   const wire = await connect();
   assert.match((await wire.exec(run("DO $$ BEGIN RAISE NOTICE 'hi'; END $$"), sync)).join('|'), /N 00000\|C DO\|Z I/);

@@ -294,6 +294,15 @@ static void note_reference(void *ctx, ProtobufCMessage *m) {
     }
 }
 
+/* Marks the offset of a column reference that is a whole output column without an alias. */
+static void note_output(void *ctx, ProtobufCMessage *m) {
+    const PgQuery__ResTarget *t = (const PgQuery__ResTarget *)m;
+    if (kl_pg__slice(t->name).len == 0 && t->val != NULL && t->val->node_case == PG_QUERY__NODE__NODE_COLUMN_REF &&
+        t->location >= 0 && t->location == t->val->column_ref->location) {
+        ((bool *)ctx)[t->location] = true;
+    }
+}
+
 /* Sets the flag at `ctx` if a table or alias has the name of a trigger's record. */
 static void note_record_name(void *ctx, ProtobufCMessage *m) {
     const char *name = m->descriptor == &pg_query__alias__descriptor ? ((PgQuery__Alias *)m)->aliasname
@@ -312,6 +321,8 @@ static enum kl_rc replace_variables(
     kl_pg__each(tree, &pg_query__column_ref__descriptor, note_reference, by_offset);
     kl_autofree bool *is_json = kl_xcalloc(text.len + 1, sizeof(*is_json));
     kl_pg__each(tree, &pg_query__func_call__descriptor, note_json_row, &(struct json_rows){c, is_json});
+    kl_autofree bool *is_output = kl_xcalloc(text.len + 1, sizeof(*is_output));
+    kl_pg__each(tree, &pg_query__res_target__descriptor, note_output, is_output);
     bool names_record = false;
     kl_pg__each(tree, &pg_query__alias__descriptor, note_record_name, &names_record);
     kl_pg__each(tree, &pg_query__range_var__descriptor, note_record_name, &names_record);
@@ -336,6 +347,9 @@ static enum kl_rc replace_variables(
         }
         for (size_t i = 1; i < 2 * ref->n_fields - 1; i++) {
             kl_sql__scan(&lexer, &token);
+        }
+        if (is_output[ref->location]) { /* the column keeps the name of the variable */
+            kl_buf_printf(out, " AS %.*s", KL_FMT(token.text));
         }
         struct kl_variable_use *use = KL_ARENA_NEW(c->arena, struct kl_variable_use);
         if (use == NULL) {
