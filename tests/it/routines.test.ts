@@ -101,6 +101,14 @@ test('a variable gives its name to an output column', async () => {
     SELECT row_to_json(s) INTO j FROM (SELECT n) s; RAISE '%', j; END $$`, undefined, /\{"n":5\}/);
 });
 
+test('the result of a data-modifying WITH item hides no table outside its scope', async () => {
+  await root.all('CREATE TABLE hidden (id INT); INSERT INTO hidden VALUES (100); CREATE TABLE other (id INT)');
+  await root.ok('CREATE VIEW shown AS SELECT id FROM hidden');
+  const item = 'hidden AS (INSERT INTO other VALUES (1) RETURNING id)';
+  assert.equal(await root.value(`WITH ${item} SELECT * FROM shown`), 100);
+  assert.equal(await state(`WITH r AS (SELECT id FROM hidden), ${item} SELECT * FROM r`), '0A000');
+});
+
 test('DO sends notices, works in the extended protocol, and obeys the statement timeout', async () => {
   const wire = await connect();
   assert.match((await wire.exec(run("DO $$ BEGIN RAISE NOTICE 'hi'; END $$"), sync)).join('|'), /N 00000\|C DO\|Z I/);

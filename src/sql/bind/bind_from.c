@@ -124,6 +124,7 @@ static enum kl_rc bind_view_text(
     KL_TRY(open_scope(to->s->p, to->s, NULL, text, &inner));
     session.ns = kl_slice_str(n->view->view_ns);
     session.in_view = true;
+    ctx.n_cte_results = 0;
     ctx.session = &session;
     inner->withs = NULL;
     inner->b.ctx = &ctx;

@@ -90,6 +90,7 @@ static enum kl_rc in_its_world(
     struct kl_dp_link *links = NULL; /* its tree does not outlive this */
     session.ns = kl_slice_str(view->view_ns);
     session.in_view = true;
+    ctx.n_cte_results = 0;
     ctx.session = &session;
     p->ctx = &ctx;
     p->n_params = 0;

@@ -96,6 +96,13 @@ static enum kl_rc find_references(
     }
     kl_pg__count_with_names(&query->base, with, counts);
 
+    /* A read-only item is evaluated in later steps, where the result of a later item would hide the table. */
+    for (size_t k = i + 1; !with->recursive && target == NULL && k < list->n; k++) {
+        if (counts[k] > 0) {
+            return kl_fail(err, KL_E_UNSUPPORTED,
+                "WITH query \"%s\" has the name of a table that an earlier item reads", item_at(with, k)->ctename);
+        }
+    }
     for (size_t k = 0; k < (with->recursive ? list->n : i); k++) {
         const char *name = item_at(with, k)->ctename;
         if (k < i && i < list->n && strcmp(name, item_at(with, i)->ctename) == 0) {
