@@ -35,7 +35,11 @@ test('rows, command tags and SQLSTATEs match PostgreSQL', { skip: Postgres.missi
   t.after(() => postgres.stop());
   const [ours, theirs] = [await connect(), await Wire.connect(postgres.socket, { user: 'postgres' })];
   const differences = [];
-  for (const sql of readFileSync(new URL('routines.sql', import.meta.url), 'utf8').trim().split(/\n(?! )/)) {
+  const listings = [`SELECT event_object_table, trigger_name, event_manipulation, action_orientation, action_timing
+    FROM information_schema.triggers ORDER BY 1, 2, 3`,
+  "SELECT routine_name, routine_type FROM information_schema.routines WHERE routine_schema = 'public' ORDER BY 1"];
+  const statements = readFileSync(new URL('routines.sql', import.meta.url), 'utf8').trim().split(/\n(?! )/);
+  for (const sql of [...statements, ...listings]) {
     const [actual, expected] = [await outcome(ours, sql), await outcome(theirs, sql)];
     if (actual.text !== expected.text) {
       differences.push(`${sql}\n  ${actual.text} (${actual.message})\n  expected ${expected.text}`);

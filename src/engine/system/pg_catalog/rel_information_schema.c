@@ -259,6 +259,38 @@ static enum kl_rc fill_checks(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
+/* ---- triggers and functions ---- */
+
+/* Fills `triggers` with one row for each event of each trigger. */
+static enum kl_rc fill_triggers(struct kl__pg_rows *r, struct kl_err *err) {
+    static const char *const events[] = {"INSERT", "DELETE", "UPDATE"}; /* in the order of enum kl_trigger_type */
+    KL__PG_EACH(o, r->c, KL__PG_TRIGGER) {
+        const char *schema = o->relation->schema->name;
+        const char *orientation = o->trigger->type & KL_TRIGGER_ROW ? "ROW" : "STATEMENT";
+        const char *timing = o->trigger->type & KL_TRIGGER_BEFORE ? "BEFORE" : "AFTER";
+        for (size_t i = 0; i < KL_LEN(events); i++) {
+            if (o->trigger->type & KL_TRIGGER_INSERT << i) {
+                ROW(r, COL(trigger_catalog, r->c->database), COL(trigger_schema, schema), COL(trigger_name, o->name),
+                    COL(event_manipulation, events[i]), COL(event_object_catalog, r->c->database),
+                    COL(event_object_schema, schema), COL(event_object_table, o->relation->name),
+                    COL(action_orientation, orientation), COL(action_timing, timing));
+            }
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_routines(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_FUNCTION) {
+        if (o->function != NULL) {
+            ROW(r, COL(specific_catalog, r->c->database), COL(specific_schema, o->schema->name),
+                COL(specific_name, o->name), COL(routine_catalog, r->c->database), COL(routine_schema, o->schema->name),
+                COL(routine_name, o->name), COL(routine_type, "FUNCTION"));
+        }
+    }
+    return KL_OK;
+}
+
 /* ---- privileges and character sets ---- */
 
 /* Fills table_privileges and role_table_grants with the privileges that the caller has on each table. */
@@ -309,5 +341,5 @@ const struct kl__pg_filler kl__pg_information_schema_fillers[] = {
     {"key_column_usage", fill_key_columns}, {"constraint_column_usage", fill_used_columns},
     {"constraint_table_usage", fill_used_tables}, {"referential_constraints", fill_references},
     {"sequences", fill_sequences}, {"check_constraints", fill_checks}, {"table_privileges", fill_privileges},
-    {"role_table_grants", fill_privileges}, {"enabled_roles", fill_enabled_roles},
-    {"character_sets", fill_character_sets}, {"collations", fill_collations}, {NULL}};
+    {"role_table_grants", fill_privileges}, {"enabled_roles", fill_enabled_roles}, {"triggers", fill_triggers},
+    {"routines", fill_routines}, {"character_sets", fill_character_sets}, {"collations", fill_collations}, {NULL}};
