@@ -32,10 +32,13 @@
 #define SCRAPES_MAX 16 /* maximum number of queued /metrics requests */
 
 #ifdef __SANITIZE_ADDRESS__
-/* DuckDB leaks a few bytes of some aggregate states when a query fails. */
+/* DuckDB leaks a few bytes of some aggregate states when a query fails, and libpg_query leaks an empty string when
+ * a PL/pgSQL body has a syntax error. */
 const char *__lsan_default_suppressions(void);
 /* Returns the known leaks that LeakSanitizer should ignore. */
-const char *__lsan_default_suppressions(void) { return "leak:duckdb::LinkedList\nleak:duckdb::AggregateExecutor"; }
+const char *__lsan_default_suppressions(void) {
+    return "leak:duckdb::LinkedList\nleak:duckdb::AggregateExecutor\nleak:pg_query_raw_parse";
+}
 #endif
 
 /* ---- connections ---- */
