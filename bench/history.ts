@@ -14,32 +14,18 @@ import { promisify } from 'node:util';
 import { Agent } from '../tests/it/lib/mcp.js';
 import { Postgres, pgBin } from '../tests/it/lib/pg.js';
 import { Server, build, makeTempDir } from '../tests/it/lib/server.js';
+import { compare } from './compare.js';
 
 const seconds = Number(process.env.KL_BENCH_SECONDS ?? 2);
-const rounds = Number(process.env.KL_BENCH_ROUNDS ?? 5);
 const large = Number(process.env.KL_BENCH_ROWS ?? 100_000);
 const [USERS, ROWS] = [64, 1000]; // ROWS is the number of rows per user
 const TEXT = 'The quick brown fox jumps over the lazy dog while the database keeps every word it is given.';
 const dir = makeTempDir();
 const run = async (program: string, ...args: string[]) => (await promisify(execFile)(program, args)).stdout;
-const median = (values: number[]) => values.toSorted((a, b) => a - b)[values.length >> 1]!;
 
 function file(name: string, lines: string[]): string {
   writeFileSync(join(dir, name), lines.join('\n') + '\n');
   return join(dir, name);
-}
-
-/** Runs each variant, which returns microseconds, and prints its median and the ratio to the first variant. */
-async function compare(title: string, parts: Record<string, () => Promise<number>>): Promise<void> {
-  const times = Object.values(parts).map((): number[] => []);
-  for (let round = 0; round < rounds; round++) {
-    for (const [i, part] of Object.values(parts).entries()) {
-      times[i]!.push(await part());
-    }
-  }
-  console.log(title);
-  Object.keys(parts).forEach((name, i) => console.log(`  ${name.padEnd(56)} ` +
-    `${median(times[i]!).toFixed(1).padStart(9)} us  ${(median(times[i]!) / median(times[0]!)).toFixed(2)}`));
 }
 
 console.log(`load average before the run: ${loadavg()[0]!.toFixed(1)}`);
