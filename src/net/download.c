@@ -163,6 +163,6 @@ void kl_net__download(struct kl_net__request *r, struct kl_net__download *d, con
     kl_charge_begin(&r->charge, r->loop->net->o.budget, d->payer);
     d->wants_body = kl_net__wants_body(r);
     /* The Range header applies only to GET, so ignore it for HEAD. */
-    d->range = d->wants_body ? kl_arena_dup(&r->arena, kl_net__header(r, "range")) : KL_SLICE_NONE;
+    d->range = d->wants_body ? kl_net__header(r, "range") : KL_SLICE_NONE;
     post_read(d, run_open);
 }

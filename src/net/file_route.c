@@ -149,8 +149,8 @@ static void open_address(
     } else if (!read(r, &f->address)) {
         kl_net__respond_failure(r, kl_fail(&err, KL_E_INVALID_INPUT, "Invalid file path"), &err);
     } else if (kl_net__check_serving(r)) {
-        f->if_none_match = kl_arena_dup(&r->arena, kl_net__header(r, "if-none-match"));
-        f->if_range = kl_arena_dup(&r->arena, kl_net__header(r, "if-range"));
+        f->if_none_match = kl_net__header(r, "if-none-match");
+        f->if_range = kl_net__header(r, "if-range");
         /* the memory for a download through a signed link is charged to the user who created the link */
         f->download.payer = f->address.session ? KL_SLICE_NONE : f->address.user;
         kl_net__download(r, &f->download, &source);

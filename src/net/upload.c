@@ -286,7 +286,7 @@ static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
  * parse. */
 static enum kl_rc begin(struct kl_net__upload *u, struct kl_slice body, struct kl_err *err) {
     static const struct kl_multipart_ops ops = {begin_part, add_bytes, end_part};
-    struct kl_slice type = kl_arena_dup(&u->r->arena, u->r->headers.content_type);
+    struct kl_slice type = u->r->headers.content_type;
     u->text.limit = u->r->loop->net->o.max_body_bytes;
     u->piece.limit = KL_MAX(u->text.limit, PIECE_MAX);
     u->last = !u->r->body.has_more;
