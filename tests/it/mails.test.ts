@@ -1,6 +1,6 @@
 // Tests examples/mails, the worker that sends account emails, against an SMTP server that rejects some attempts.
 import assert from 'node:assert/strict';
-import { execFileSync, spawn } from 'node:child_process';
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import type { AddressInfo, Socket } from 'node:net';
@@ -8,6 +8,7 @@ import { join, resolve } from 'node:path';
 import { createInterface } from 'node:readline';
 import { test } from 'node:test';
 import { createServer } from 'node:tls';
+import { createCertificate } from './lib/certificate.js';
 import { eventually } from './lib/random.js';
 import { Server, cleanEnv } from './lib/server.js';
 import { authOk } from './lib/signup.js';
@@ -61,9 +62,7 @@ test('the links in emails confirm an address and reset a password', async (t) =>
   const server = await Server.start({ config: { 'auth.allow_signup': true } });
   t.after(() => server.stop());
   await server.createUser('mailer', 'service', password);
-  const [key, cert] = [join(server.dir, 'smtp.key'), join(server.dir, 'smtp.crt')];
-  execFileSync('openssl', ['req', '-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes',
-    '-subj', '/CN=localhost', '-keyout', key, '-out', cert], { stdio: 'ignore' });
+  const { key, cert } = createCertificate();
   const smtp = createServer({ key: readFileSync(key), cert: readFileSync(cert) }, serveSmtp).listen(0, 'localhost');
   t.after(() => void smtp.close());
   await once(smtp, 'listening');
