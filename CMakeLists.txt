@@ -13,6 +13,8 @@ set(KL_SANITIZE "" CACHE STRING "Value of -fsanitize, e.g. address,undefined or 
 add_compile_options(-Wall -Wextra -Wshadow -Wstrict-prototypes -Wmissing-prototypes -Wvla
     -Wno-unused-parameter -Werror=implicit-function-declaration -Werror=return-type
     -Werror=incompatible-pointer-types -Werror=int-conversion -fno-strict-aliasing -fno-omit-frame-pointer)
+# The programs and libkalamdb.so share their objects. For a program, the linker removes the cost of -fPIC.
+add_compile_options(-fPIC -fno-semantic-interposition)
 # Keep the build machine's paths out of the released binaries.
 add_compile_options(-fmacro-prefix-map=${CMAKE_SOURCE_DIR}/=)
 add_compile_definitions(_GNU_SOURCE KL_VERSION="${PROJECT_VERSION}")
