@@ -72,7 +72,7 @@ static json_t *as_arrays(const json_t *schema, const json_t *rows) {
     return all;
 }
 
-static const char *event_name(enum kl_live_kind kind) {
+static const char *event_name(enum kl_watch_kind kind) {
     static const char *const names[] = {"schema", "row", "insert", "update", "delete", "lost"};
     return names[kind];
 }
@@ -114,17 +114,17 @@ static void put_rows(struct watch *w, const char *key, json_t *rows) {
 }
 
 /* Appends an event as one line of JSON. */
-static void json_event(struct watch *w, const struct kl_live_event *e) {
+static void json_event(struct watch *w, const struct kl_watch_event *e) {
     kl_buf_printf(&w->out, "{\"event\":\"%s\",\"time\":\"", event_name(e->kind));
     kl_rfc3339(&w->out, kl_clock_wall_us());
     kl_buf_putc(&w->out, '"');
     put_rows(w, "rows", e->rows);
     put_rows(w, "old_values", e->old_values);
-    if (e->kind == KL_LIVE_ACK) {
+    if (e->kind == KL_WATCH_ACK) {
         put_columns(w, e->schema);
         kl_buf_printf(&w->out, ",\"resync\":%s", e->resync ? "true" : "false");
     }
-    if (e->kind == KL_LIVE_ROWS) {
+    if (e->kind == KL_WATCH_ROWS) {
         kl_buf_printf(&w->out, ",\"ready\":%s", e->ready ? "true" : "false");
     }
     if (e->message != NULL) {
@@ -136,7 +136,7 @@ static void json_event(struct watch *w, const struct kl_live_event *e) {
 
 /* Appends one CSV line for each row of an event, preceded by the event name and time. The first call also writes the
  * header line. */
-static void csv_event(struct watch *w, const struct kl_live_event *e) {
+static void csv_event(struct watch *w, const struct kl_watch_event *e) {
     size_t i, c;
     json_t *column, *row;
     if (!w->csv_header) {
@@ -149,7 +149,7 @@ static void csv_event(struct watch *w, const struct kl_live_event *e) {
         kl_buf_puts(&w->out, "\n");
         w->csv_header = true;
     }
-    const json_t *rows = e->kind == KL_LIVE_DELETE ? e->old_values : e->rows;
+    const json_t *rows = e->kind == KL_WATCH_DELETE ? e->old_values : e->rows;
     struct kl_buf cell = {0};
     json_array_foreach(rows, i, row) {
         kl_buf_printf(&w->out, "%s,", event_name(e->kind));
@@ -311,15 +311,15 @@ static void update_line(struct watch *w, const json_t *row, const json_t *old) {
 }
 
 /* Appends one line for each row of an insert, update or delete event. */
-static void line_event(struct watch *w, const struct kl_live_event *e) {
-    const json_t *rows = e->kind == KL_LIVE_DELETE ? e->old_values : e->rows;
+static void line_event(struct watch *w, const struct kl_watch_event *e) {
+    const json_t *rows = e->kind == KL_WATCH_DELETE ? e->old_values : e->rows;
     size_t i;
     json_t *row;
     json_array_foreach(rows, i, row) {
-        if (e->kind == KL_LIVE_INSERT) {
+        if (e->kind == KL_WATCH_INSERT) {
             put_stamp(w, '+', "\x1b[32m");
             full_line(w, row);
-        } else if (e->kind == KL_LIVE_DELETE) {
+        } else if (e->kind == KL_WATCH_DELETE) {
             put_stamp(w, '-', "\x1b[31m");
             full_line(w, row);
         } else {
@@ -332,7 +332,7 @@ static void line_event(struct watch *w, const struct kl_live_event *e) {
 
 /* Returns a new reference to the initial rows that can be shown now. Rows of a sorted query are buffered until the last
  * batch arrives. */
-static json_t *rows_to_show(struct watch *w, const struct kl_live_event *e) {
+static json_t *rows_to_show(struct watch *w, const struct kl_watch_event *e) {
     if (w->order == NULL) {
         return json_incref(e->rows);
     }
@@ -346,7 +346,7 @@ static json_t *rows_to_show(struct watch *w, const struct kl_live_event *e) {
 }
 
 /* Appends a batch of initial rows as a table, and the total row count after the last batch. */
-static void rows_event(struct watch *w, const struct kl_live_event *e) {
+static void rows_event(struct watch *w, const struct kl_watch_event *e) {
     json_t *shown = rows_to_show(w, e);
     w->first_rows += json_array_size(e->rows);
     if (json_array_size(shown) > 0) {
@@ -371,17 +371,17 @@ static void rows_event(struct watch *w, const struct kl_live_event *e) {
 }
 
 /* Formats an event for the table format. A lost connection is reported on standard error. */
-static void table_event(struct watch *w, const struct kl_live_event *e) {
+static void table_event(struct watch *w, const struct kl_watch_event *e) {
     switch (e->kind) {
-    case KL_LIVE_ACK:
+    case KL_WATCH_ACK:
         if (e->resync) {
             kl_buf_puts(&w->out, "The missed changes are no longer available. Reloading the current rows:\n");
         }
         break;
-    case KL_LIVE_ROWS:
+    case KL_WATCH_ROWS:
         rows_event(w, e);
         break;
-    case KL_LIVE_LOST:
+    case KL_WATCH_LOST:
         fprintf(stderr, "kalam: %s; reconnecting\n", e->message);
         break;
     default:
@@ -391,8 +391,8 @@ static void table_event(struct watch *w, const struct kl_live_event *e) {
 
 /* Prints a live query event in the current output format. A subscription acknowledgment also replaces the stored schema
  * and sort order. */
-static void show_event(struct watch *w, const struct kl_live_event *e) {
-    if (e->kind == KL_LIVE_ACK) {
+static void show_event(struct watch *w, const struct kl_watch_event *e) {
+    if (e->kind == KL_WATCH_ACK) {
         json_decref(w->schema);
         json_decref(w->all);
         json_decref(w->order);
@@ -405,7 +405,7 @@ static void show_event(struct watch *w, const struct kl_live_event *e) {
         json_event(w, e);
     } else if (w->cli->format == KL_CLI_TABLE) {
         table_event(w, e);
-    } else if (e->kind == KL_LIVE_LOST) {
+    } else if (e->kind == KL_WATCH_LOST) {
         fprintf(stderr, "kalam: %s; reconnecting\n", e->message);
     } else {
         csv_event(w, e);
@@ -430,13 +430,13 @@ static void discard_typed_input(struct watch *w) {
 
 /* Prints events until the subscription timeout expires or standard output fails, and then returns KL_OK. Returns
  * KL_E_CANCELLED on Ctrl+C, or the error that ended the live query. */
-static enum kl_rc follow(struct watch *w, struct kl_live *live, struct kl_err *err) {
+static enum kl_rc follow(struct watch *w, struct kl_watch *live, struct kl_err *err) {
     int limit = w->cli->o.subscription_timeout_ms;
     int64_t end = limit > 0 ? kl_clock_mono_ms() + limit : INT64_MAX;
     while (!w->cli->out_failed && kl_clock_mono_ms() < end) {
-        struct kl_live_event event;
+        struct kl_watch_event event;
         int64_t left = KL_MAX(end - kl_clock_mono_ms(), 0), max_wait_ms = w->cli->interactive ? LISTEN_MS : INT32_MAX;
-        enum kl_rc rc = kl_live_next(live, (int)KL_MIN(left, max_wait_ms), &event, err);
+        enum kl_rc rc = kl_watch_next(live, (int)KL_MIN(left, max_wait_ms), &event, err);
         if (rc == KL_OK) {
             show_event(w, &event);
         } else if (rc != KL_E_TIMEOUT) {
@@ -450,14 +450,14 @@ static enum kl_rc follow(struct watch *w, struct kl_live *live, struct kl_err *e
 bool kl_cli__watch(struct kl_cli *cli, const char *sql, const char *id, json_t *options) {
     struct watch w = {.cli = cli, .sql = sql, .schema = json_array(), .first = json_array()};
     struct kl_err err = {0};
-    struct kl_live *live = NULL;
-    struct kl_live_options live_options = {.id = id, .sql = sql, .options = options};
+    struct kl_watch *live = NULL;
+    struct kl_watch_options live_options = {.id = id, .sql = sql, .options = options};
     kl_buf_init(&w.out, (size_t)1 << 30);
-    enum kl_rc rc = kl_live_start(cli->client, &live_options, &live, &err);
+    enum kl_rc rc = kl_watch_start(cli->client, &live_options, &live, &err);
     if (rc == KL_OK) {
         rc = follow(&w, live, &err);
     }
-    kl_live_free(live);
+    kl_watch_free(live);
     kl_buf_deinit(&w.out);
     json_decref(w.schema);
     json_decref(w.all);

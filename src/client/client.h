@@ -185,43 +185,43 @@ enum kl_rc kl_ws_send(struct kl_ws *ws, struct kl_slice text, struct kl_err *err
 enum kl_rc kl_ws_recv(struct kl_ws *ws, int timeout_ms, struct kl_slice *ret, struct kl_err *err);
 
 /* ---- live queries that reconnect automatically ---- */
-struct kl_live_options {
+struct kl_watch_options {
     const char *id; /* subscription id; NULL to generate one */
     const char *sql;
     json_t *options; /* borrowed subscription options (batch_size, last_rows, from); NULL to load all rows first */
 };
 
-enum kl_live_kind {
+enum kl_watch_kind {
     /* The subscription was accepted; the event has `schema`, and `resync` is set if all earlier rows must be
      * discarded. */
-    KL_LIVE_ACK,
+    KL_WATCH_ACK,
     /* initial rows, or rows changed since the _seq in the `from` option; `ready` is set on the last batch */
-    KL_LIVE_ROWS,
-    KL_LIVE_INSERT, /* `rows` holds the inserted rows */
-    KL_LIVE_UPDATE, /* `rows` holds the new values, and `old_values` the previous ones */
-    KL_LIVE_DELETE, /* `old_values` holds the deleted rows */
-    KL_LIVE_LOST,   /* the connection was lost and will be reopened; `message` has the reason */
+    KL_WATCH_ROWS,
+    KL_WATCH_INSERT, /* `rows` holds the inserted rows */
+    KL_WATCH_UPDATE, /* `rows` holds the new values, and `old_values` the previous ones */
+    KL_WATCH_DELETE, /* `old_values` holds the deleted rows */
+    KL_WATCH_LOST,   /* the connection was lost and will be reopened; `message` has the reason */
 };
 
 /* An event of a live query. Its pointers are valid until the next call on the live query. */
-struct kl_live_event {
-    enum kl_live_kind kind;
+struct kl_watch_event {
+    enum kl_watch_kind kind;
     json_t *schema, *rows, *old_values;
-    json_t *order; /* for KL_LIVE_ACK, the sort keys as sent by the server; NULL if unsorted */
+    json_t *order; /* for KL_WATCH_ACK, the sort keys as sent by the server; NULL if unsorted */
     bool ready, resync;
     const char *message;
 };
 
-struct kl_live;
+struct kl_watch;
 
 /* Opens a WebSocket connection and subscribes. The client must outlive the live query, which the caller frees with
- * kl_live_free. */
-enum kl_rc kl_live_start(
-    struct kl_client *client, const struct kl_live_options *options, struct kl_live **ret, struct kl_err *err);
+ * kl_watch_free. */
+enum kl_rc kl_watch_start(
+    struct kl_client *client, const struct kl_watch_options *options, struct kl_watch **ret, struct kl_err *err);
 /* Waits for the next event. Returns KL_E_TIMEOUT if none arrives within timeout_ms; a negative value waits
  * indefinitely. Any other error ends the live query. */
-enum kl_rc kl_live_next(struct kl_live *live, int timeout_ms, struct kl_live_event *ret, struct kl_err *err);
+enum kl_rc kl_watch_next(struct kl_watch *live, int timeout_ms, struct kl_watch_event *ret, struct kl_err *err);
 /* Unsubscribes, closes the connection and frees the live query. Accepts NULL. */
-void kl_live_free(struct kl_live *live);
+void kl_watch_free(struct kl_watch *live);
 
 #endif

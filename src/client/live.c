@@ -5,7 +5,7 @@
  * load if that is higher. Each new subscription requests the changes after `seen`. If nothing has been seen yet, the
  * original options are sent again.
  *
- * Reconnection is retried for as long as the caller keeps calling kl_live_next, with a delay that doubles from
+ * Reconnection is retried for as long as the caller keeps calling kl_watch_next, with a delay that doubles from
  * RETRY_FIRST_MS to RETRY_LAST_MS. A rejected token ends the query unless it can be renewed. */
 #include "client/internal.h"
 
@@ -16,7 +16,7 @@
 #define RETRY_FIRST_MS 100
 #define RETRY_LAST_MS 10000
 
-struct kl_live {
+struct kl_watch {
     struct kl_client *client;
     struct kl_ws *ws; /* NULL while disconnected */
     char *id, *sql;
@@ -28,7 +28,7 @@ struct kl_live {
     struct kl_err lost;
 };
 
-static enum kl_rc send_json(struct kl_live *live, json_t *message, struct kl_err *err) {
+static enum kl_rc send_json(struct kl_watch *live, json_t *message, struct kl_err *err) {
     char *text = json_dumps(message, JSON_COMPACT);
     enum kl_rc rc = text ? kl_ws_send(live->ws, kl_slice_str(text), err)
                          : kl_fail(err, KL_E_INVALID_INPUT, "the live query is not valid UTF-8");
@@ -36,7 +36,7 @@ static enum kl_rc send_json(struct kl_live *live, json_t *message, struct kl_err
     return rc;
 }
 
-static enum kl_rc send_subscribe(struct kl_live *live, struct kl_err *err) {
+static enum kl_rc send_subscribe(struct kl_watch *live, struct kl_err *err) {
     json_t *options = live->options ? json_copy(live->options) : json_object();
     if (live->seen >= 0) {
         json_object_set_new(options, "from", json_sprintf("%lld", (long long)live->seen));
@@ -52,7 +52,7 @@ static enum kl_rc send_subscribe(struct kl_live *live, struct kl_err *err) {
     return rc;
 }
 
-static enum kl_rc open_ws(struct kl_live *live, struct kl_err *err) {
+static enum kl_rc open_ws(struct kl_watch *live, struct kl_err *err) {
     enum kl_rc rc = kl_ws_open(live->client, &live->ws, err);
     if (rc == KL_E_INVALID_CREDENTIALS && kl_client__renew(live->client, true)) {
         rc = kl_ws_open(live->client, &live->ws, err);
@@ -60,9 +60,9 @@ static enum kl_rc open_ws(struct kl_live *live, struct kl_err *err) {
     return rc == KL_OK ? send_subscribe(live, err) : rc;
 }
 
-enum kl_rc kl_live_start(
-    struct kl_client *client, const struct kl_live_options *options, struct kl_live **ret, struct kl_err *err) {
-    struct kl_live *live = kl_xcalloc(1, sizeof(*live));
+enum kl_rc kl_watch_start(
+    struct kl_client *client, const struct kl_watch_options *options, struct kl_watch **ret, struct kl_err *err) {
+    struct kl_watch *live = kl_xcalloc(1, sizeof(*live));
     live->client = client;
     live->id = options->id ? kl_xstrdup(options->id) : kl_xprintf("sub-%016llx", (unsigned long long)kl_random_u64());
     live->sql = kl_xstrdup(options->sql);
@@ -71,14 +71,14 @@ enum kl_rc kl_live_start(
     live->retry_ms = RETRY_FIRST_MS;
     enum kl_rc rc = open_ws(live, err);
     if (rc != KL_OK) {
-        kl_live_free(live);
+        kl_watch_free(live);
         return rc;
     }
     *ret = live;
     return KL_OK;
 }
 
-void kl_live_free(struct kl_live *live) {
+void kl_watch_free(struct kl_watch *live) {
     if (live == NULL) {
         return;
     }
@@ -108,7 +108,7 @@ static int64_t as_seq(const json_t *value) {
     return json_is_integer(value) ? json_integer_value(value) : -1;
 }
 
-static void advance_seen(struct kl_live *live, const json_t *rows) {
+static void advance_seen(struct kl_watch *live, const json_t *rows) {
     size_t i;
     json_t *row;
     json_array_foreach(rows, i, row) { live->seen = KL_MAX(live->seen, as_seq(json_object_get(row, "_seq"))); }
@@ -138,7 +138,7 @@ static enum kl_rc bad_message(struct kl_err *err) {
 }
 
 /* Converts a subscription_ack message to an event, and resets the reconnection delay. */
-static enum kl_rc handle_ack(struct kl_live *live, struct kl_live_event *ret, struct kl_err *err) {
+static enum kl_rc handle_ack(struct kl_watch *live, struct kl_watch_event *ret, struct kl_err *err) {
     json_t *schema = json_object_get(live->message, "schema"), *column;
     size_t i;
     json_array_foreach(schema, i, column) {
@@ -150,7 +150,7 @@ static enum kl_rc handle_ack(struct kl_live *live, struct kl_live_event *ret, st
         return bad_message(err);
     }
     live->retry_ms = RETRY_FIRST_MS;
-    ret->kind = KL_LIVE_ACK;
+    ret->kind = KL_WATCH_ACK;
     ret->schema = schema;
     ret->order = json_object_get(live->message, "order");
     ret->resync = json_is_true(json_object_get(live->message, "resync"));
@@ -164,9 +164,9 @@ static enum kl_rc handle_ack(struct kl_live *live, struct kl_live_event *ret, st
 }
 
 /* Converts an initial_data_batch message to an event, and requests the next batch unless this is the last. */
-static enum kl_rc handle_batch(struct kl_live *live, struct kl_live_event *ret, struct kl_err *err) {
+static enum kl_rc handle_batch(struct kl_watch *live, struct kl_watch_event *ret, struct kl_err *err) {
     json_t *control = json_object_get(live->message, "batch_control");
-    ret->kind = KL_LIVE_ROWS;
+    ret->kind = KL_WATCH_ROWS;
     ret->rows = json_object_get(live->message, "rows");
     if (!rows_ok(ret->rows, true)) {
         return bad_message(err);
@@ -189,7 +189,7 @@ static enum kl_rc handle_batch(struct kl_live *live, struct kl_live_event *ret, 
 }
 
 /* Converts a change message to an insert, update or delete event, and advances `seen`, the _seq to resume after. */
-static enum kl_rc handle_change(struct kl_live *live, struct kl_live_event *ret, struct kl_err *err) {
+static enum kl_rc handle_change(struct kl_watch *live, struct kl_watch_event *ret, struct kl_err *err) {
     const char *type = json_string_value(json_object_get(live->message, "change_type"));
     ret->rows = json_object_get(live->message, "rows");
     ret->old_values = json_object_get(live->message, "old_values");
@@ -197,15 +197,15 @@ static enum kl_rc handle_change(struct kl_live *live, struct kl_live_event *ret,
         return bad_message(err);
     }
     if (strcmp(type, "insert") == 0) {
-        ret->kind = KL_LIVE_INSERT;
+        ret->kind = KL_WATCH_INSERT;
     } else if (strcmp(type, "update") == 0) {
-        ret->kind = KL_LIVE_UPDATE;
+        ret->kind = KL_WATCH_UPDATE;
     } else if (strcmp(type, "delete") == 0) {
-        ret->kind = KL_LIVE_DELETE;
+        ret->kind = KL_WATCH_DELETE;
     } else {
         return bad_message(err);
     }
-    bool is_delete = ret->kind == KL_LIVE_DELETE;
+    bool is_delete = ret->kind == KL_WATCH_DELETE;
     if (!rows_ok(ret->rows, !is_delete) || !rows_ok(ret->old_values, is_delete)) {
         return bad_message(err);
     }
@@ -214,7 +214,7 @@ static enum kl_rc handle_change(struct kl_live *live, struct kl_live_event *ret,
     return KL_OK;
 }
 
-static enum kl_rc handle_error(struct kl_live *live, struct kl_err *err) {
+static enum kl_rc handle_error(struct kl_watch *live, struct kl_err *err) {
     const char *code = json_string_value(json_object_get(live->message, "code"));
     const char *message = json_string_value(json_object_get(live->message, "message"));
     return kl_fail(err, KL_E_EXEC, "%s: %s", code ? code : "error", message ? message : "no reason given");
@@ -223,7 +223,7 @@ static enum kl_rc handle_error(struct kl_live *live, struct kl_err *err) {
 /* Parses one server message, and sets *ret_event if it produces an event in *ret. Messages of unknown types or for
  * other subscriptions are ignored. */
 static enum kl_rc handle_message(
-    struct kl_live *live, struct kl_slice text, struct kl_live_event *ret, bool *ret_event, struct kl_err *err) {
+    struct kl_watch *live, struct kl_slice text, struct kl_watch_event *ret, bool *ret_event, struct kl_err *err) {
     json_decref(live->message);
     live->message = json_loadb(text.ptr ? text.ptr : "", text.len, JSON_ALLOW_NUL, NULL);
     const char *type = json_string_value(json_object_get(live->message, "type"));
@@ -237,7 +237,7 @@ static enum kl_rc handle_message(
     if (id == NULL || strcmp(id, live->id) != 0) {
         return KL_OK;
     }
-    *ret = (struct kl_live_event){0};
+    *ret = (struct kl_watch_event){0};
     *ret_event = true;
     if (strcmp(type, "subscription_ack") == 0) {
         return handle_ack(live, ret, err);
@@ -252,17 +252,17 @@ static enum kl_rc handle_message(
     return KL_OK;
 }
 
-static void handle_disconnect(struct kl_live *live, struct kl_live_event *ret) {
+static void handle_disconnect(struct kl_watch *live, struct kl_watch_event *ret) {
     kl_ws_free(live->ws);
     live->ws = NULL;
     kl_client__fail_over(live->client);
     live->retry_at_ms = kl_clock_mono_ms() + live->retry_ms;
     live->retry_ms = KL_MIN(live->retry_ms * 2, RETRY_LAST_MS);
-    *ret = (struct kl_live_event){.kind = KL_LIVE_LOST, .message = live->lost.msg};
+    *ret = (struct kl_watch_event){.kind = KL_WATCH_LOST, .message = live->lost.msg};
 }
 
 /* Sleeps until the monotonic time `until`. Returns KL_E_CANCELLED early if the cancel descriptor becomes readable. */
-static enum kl_rc sleep_until(struct kl_live *live, int64_t until, struct kl_err *err) {
+static enum kl_rc sleep_until(struct kl_watch *live, int64_t until, struct kl_err *err) {
     for (;;) {
         int64_t left = until - kl_clock_mono_ms();
         struct pollfd p = {.fd = live->client->options.cancel_fd, .events = POLLIN};
@@ -280,7 +280,7 @@ static bool is_disconnect(enum kl_rc rc) { return rc == KL_E_IO || rc == KL_E_EN
 
 /* Reconnects and subscribes again, with exponential backoff. Returns KL_E_TIMEOUT if the time `end` is reached
  * first. */
-static enum kl_rc reopen(struct kl_live *live, int64_t end, struct kl_err *err) {
+static enum kl_rc reopen(struct kl_watch *live, int64_t end, struct kl_err *err) {
     while (live->ws == NULL) {
         KL_TRY(sleep_until(live, KL_MIN(end, live->retry_at_ms), err));
         if (kl_clock_mono_ms() < live->retry_at_ms) {
@@ -293,13 +293,13 @@ static enum kl_rc reopen(struct kl_live *live, int64_t end, struct kl_err *err) 
         if (!is_disconnect(rc) && rc != KL_E_TIMEOUT) {
             return rc;
         }
-        struct kl_live_event unused;
+        struct kl_watch_event unused;
         handle_disconnect(live, &unused);
     }
     return KL_OK;
 }
 
-enum kl_rc kl_live_next(struct kl_live *live, int timeout_ms, struct kl_live_event *ret, struct kl_err *err) {
+enum kl_rc kl_watch_next(struct kl_watch *live, int timeout_ms, struct kl_watch_event *ret, struct kl_err *err) {
     int64_t end = timeout_ms < 0 ? INT64_MAX : kl_clock_mono_ms() + timeout_ms;
     for (;;) {
         if (live->ws == NULL) {

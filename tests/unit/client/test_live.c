@@ -159,9 +159,9 @@ static struct kl_client *client_for(const struct fake_server *server, const char
     return client;
 }
 
-static void expect(struct kl_live *live, enum kl_live_kind kind, struct kl_live_event *event) {
+static void expect(struct kl_watch *live, enum kl_watch_kind kind, struct kl_watch_event *event) {
     struct kl_err err = {0};
-    enum kl_rc rc = kl_live_next(live, 5000, event, &err);
+    enum kl_rc rc = kl_watch_next(live, 5000, event, &err);
     if (rc != KL_OK || event->kind != kind) {
         fail_msg("%s %s: kind %d, not %d", kl_rc_name(rc), err.msg, event->kind, kind);
     }
@@ -172,32 +172,32 @@ static void subscription_lifecycle(void **state) {
     struct fake_server server = fake_start(scripted_server);
     struct kl_client *client = client_for(&server, "good");
     json_t *options = json_pack("{s:i}", "last_rows", 7);
-    struct kl_live_options live_options = {.id = "s1", .sql = "SELECT * FROM a.b", .options = options};
-    struct kl_live *live = NULL;
-    struct kl_live_event e = {0};
+    struct kl_watch_options live_options = {.id = "s1", .sql = "SELECT * FROM a.b", .options = options};
+    struct kl_watch *live = NULL;
+    struct kl_watch_event e = {0};
     struct kl_err err = {0};
-    if (kl_live_start(client, &live_options, &live, &err) != KL_OK) {
+    if (kl_watch_start(client, &live_options, &live, &err) != KL_OK) {
         fail_msg("%s", err.msg);
     }
     json_decref(options);
-    expect(live, KL_LIVE_ACK, &e);
+    expect(live, KL_WATCH_ACK, &e);
     assert_int_equal(json_array_size(e.schema), 2);
-    expect(live, KL_LIVE_ROWS, &e);
+    expect(live, KL_WATCH_ROWS, &e);
     assert_false(e.ready);
     assert_int_equal(json_array_size(e.rows), 1);
-    expect(live, KL_LIVE_ROWS, &e);
+    expect(live, KL_WATCH_ROWS, &e);
     assert_true(e.ready);
-    expect(live, KL_LIVE_UPDATE, &e);
+    expect(live, KL_WATCH_UPDATE, &e);
     assert_int_equal(json_array_size(e.old_values), 1);
-    expect(live, KL_LIVE_LOST, &e);
+    expect(live, KL_WATCH_LOST, &e);
     assert_true(e.message[0] != '\0');
-    expect(live, KL_LIVE_ACK, &e);
+    expect(live, KL_WATCH_ACK, &e);
     /* The fake server returns the client's `from` resume option as the deleted row's id. */
-    expect(live, KL_LIVE_DELETE, &e);
+    expect(live, KL_WATCH_DELETE, &e);
     assert_string_equal(json_string_value(json_object_get(json_array_get(e.old_values, 0), "id")), "200");
-    assert_int_equal(kl_live_next(live, 5000, &e, &err), KL_E_EXEC);
+    assert_int_equal(kl_watch_next(live, 5000, &e, &err), KL_E_EXEC);
     assert_non_null(strstr(err.msg, "SCHEMA_CHANGED"));
-    kl_live_free(live);
+    kl_watch_free(live);
     kl_client_free(client);
     fake_stop(&server);
 }
@@ -205,10 +205,10 @@ static void subscription_lifecycle(void **state) {
 static void a_wrong_token_fails_the_subscription(void **state) {
     struct fake_server server = fake_start(scripted_server);
     struct kl_client *client = client_for(&server, "bad");
-    struct kl_live_options options = {.sql = "SELECT 1"};
-    struct kl_live *live = NULL;
+    struct kl_watch_options options = {.sql = "SELECT 1"};
+    struct kl_watch *live = NULL;
     struct kl_err err = {0};
-    assert_int_equal(kl_live_start(client, &options, &live, &err), KL_E_INVALID_CREDENTIALS);
+    assert_int_equal(kl_watch_start(client, &options, &live, &err), KL_E_INVALID_CREDENTIALS);
     assert_null(live);
     kl_client_free(client);
     fake_stop(&server);
@@ -254,17 +254,17 @@ static void hostile_messages_are_errors(void **state) {
     struct fake_server server = fake_start(hostile_server);
     struct kl_client *client = client_for(&server, "good");
     for (size_t i = 0; i < KL_LEN(hostile); i++) {
-        struct kl_live_options options = {.id = "s1", .sql = "SELECT 1"};
-        struct kl_live *live = NULL;
-        struct kl_live_event e;
+        struct kl_watch_options options = {.id = "s1", .sql = "SELECT 1"};
+        struct kl_watch *live = NULL;
+        struct kl_watch_event e;
         struct kl_err err = {0};
-        assert_int_equal(kl_live_start(client, &options, &live, &err), KL_OK);
-        enum kl_rc rc = kl_live_next(live, 2000, &e, &err);
+        assert_int_equal(kl_watch_start(client, &options, &live, &err), KL_OK);
+        enum kl_rc rc = kl_watch_next(live, 2000, &e, &err);
         if (rc != KL_E_CORRUPT) {
             fail_msg("%zu: %s %s", i, kl_rc_name(rc), err.msg);
         }
         assert_true(err.msg[0] != '\0');
-        kl_live_free(live);
+        kl_watch_free(live);
     }
     kl_client_free(client);
     fake_stop(&server);
@@ -283,13 +283,13 @@ static bool quiet_server(int fd, const char *request, const char *body) {
 static void silence_is_a_timeout(void **state) {
     struct fake_server server = fake_start(quiet_server);
     struct kl_client *client = client_for(&server, "good");
-    struct kl_live_options options = {.sql = "SELECT 1"};
-    struct kl_live *live = NULL;
-    struct kl_live_event e;
-    assert_int_equal(kl_live_start(client, &options, &live, NULL), KL_OK);
-    assert_int_equal(kl_live_next(live, 0, &e, NULL), KL_E_TIMEOUT);
-    assert_int_equal(kl_live_next(live, 50, &e, NULL), KL_E_TIMEOUT);
-    kl_live_free(live);
+    struct kl_watch_options options = {.sql = "SELECT 1"};
+    struct kl_watch *live = NULL;
+    struct kl_watch_event e;
+    assert_int_equal(kl_watch_start(client, &options, &live, NULL), KL_OK);
+    assert_int_equal(kl_watch_next(live, 0, &e, NULL), KL_E_TIMEOUT);
+    assert_int_equal(kl_watch_next(live, 50, &e, NULL), KL_E_TIMEOUT);
+    kl_watch_free(live);
     kl_client_free(client);
     fake_stop(&server);
 }
@@ -305,10 +305,10 @@ static void the_next_address_is_used(void **state) {
     struct kl_client *client =
         kl_client_new(&(struct kl_client_options){.url = urls[0], .others = &urls[1], .n_others = 1, .cancel_fd = -1});
     kl_client_set_token(client, "good");
-    struct kl_live *live = NULL;
-    assert_int_equal(kl_live_start(client, &(struct kl_live_options){.sql = "SELECT 1"}, &live, NULL), KL_OK);
+    struct kl_watch *live = NULL;
+    assert_int_equal(kl_watch_start(client, &(struct kl_watch_options){.sql = "SELECT 1"}, &live, NULL), KL_OK);
     assert_int_equal(kl_client_url(client)->port, second.port);
-    kl_live_free(live);
+    kl_watch_free(live);
     kl_client_free(client);
     fake_stop(&first);
     fake_stop(&second);
