@@ -2,9 +2,11 @@
 #include "os/internal.h"
 
 #include <errno.h>
+#include <locale.h>
 #include <sched.h>
 #include <signal.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
@@ -15,6 +17,24 @@
 static size_t stack_bytes;
 static _Atomic uint64_t mapped_bytes; /* total size of the stacks from map_stack */
 
+struct entry {
+    void *(*main)(void *);
+    void *arg;
+};
+
+/* Runs a thread in the C locale, because an application that embeds the server may use a decimal comma. */
+static void *run(void *arg) {
+    struct entry entry = *(struct entry *)arg;
+    free(arg);
+    locale_t c = newlocale(LC_ALL_MASK, "C", (locale_t)0);
+    KL_ASSERT(c != (locale_t)0);
+    uselocale(c);
+    void *result = entry.main(entry.arg);
+    freelocale(uselocale(LC_GLOBAL_LOCALE));
+    return result;
+}
+
+/* Starts a thread that receives no signals except its own faults. Returns 0 or an errno value. */
 static int start(pthread_t *ret_thread, const pthread_attr_t *attr, void *(*main)(void *), void *arg) {
     static const int own_faults[] = {SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGABRT, SIGTRAP, SIGSYS, SIGPROF};
     sigset_t masked, before;
@@ -22,11 +42,16 @@ static int start(pthread_t *ret_thread, const pthread_attr_t *attr, void *(*main
     for (size_t i = 0; i < KL_LEN(own_faults); i++) {
         sigdelset(&masked, own_faults[i]);
     }
+    struct entry *entry = kl_xmalloc(sizeof *entry);
+    *entry = (struct entry){main, arg};
     /* Block the signals before creating the thread. It inherits the signal mask, so there is no window in which it
      * could receive a signal. */
     pthread_sigmask(SIG_SETMASK, &masked, &before);
-    int rc = pthread_create(ret_thread, attr, main, arg);
+    int rc = pthread_create(ret_thread, attr, run, entry);
     pthread_sigmask(SIG_SETMASK, &before, NULL);
+    if (rc != 0) {
+        free(entry);
+    }
     return rc;
 }
 
