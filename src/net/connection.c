@@ -394,7 +394,8 @@ static void time_out(struct kl_net__conn *c) {
     }
 }
 
-bool kl_net__conn_open(struct kl_net__loop *l, int fd, const struct kl_ip *ip, _Atomic uint32_t *same_address) {
+struct kl_net__conn *kl_net__conn_open(
+    struct kl_net__loop *l, int fd, const struct kl_ip *ip, _Atomic uint32_t *same_address) {
     static const struct kl_net__transport_ops ops = {.input = on_input,
         .writable = on_writable,
         .gone = on_gone,
@@ -413,10 +414,10 @@ bool kl_net__conn_open(struct kl_net__loop *l, int fd, const struct kl_ip *ip, _
     kl_net__list_add(&l->conns, &c->link);
     if (!kl_net__transport_accept(&c->transport, fd)) {
         conn_free(c);
-        return false;
+        return NULL;
     }
     start_timeout(c, &l->reading);
-    return true;
+    return c;
 }
 
 /* ---- per-loop state ---- */

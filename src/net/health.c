@@ -84,8 +84,8 @@ static struct kl_slice api_address(struct kl_net__request *r) {
     if (n->o.public_origin && *n->o.public_origin) {
         return kl_slice_str(n->o.public_origin);
     }
-    bool is_ipv6 = strchr(n->o.host, ':') != NULL;
-    return kl_slice_str(kl_arena_printf(&r->arena, is_ipv6 ? "http://[%s]:%d" : "http://%s:%d", n->o.host, n->port));
+    bool is_ipv6 = strchr(n->host, ':') != NULL;
+    return kl_slice_str(kl_arena_printf(&r->arena, is_ipv6 ? "http://[%s]:%d" : "http://%s:%d", n->host, n->port));
 }
 
 /* Fills in the status and process metrics of this node. *ret points into the buffers `host` and `uptime`. */

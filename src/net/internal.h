@@ -68,6 +68,7 @@ struct kl_net__conn {
     bool is_last_output;                       /* the current write completes the response */
     struct kl_ip ip;                           /* address of the TCP peer */
     bool loopback;
+    bool in_process; /* opened by kl_net_connect */
     char ip_text[KL_IP_TEXT_MAX];
     _Atomic uint32_t *same_address; /* connection counter of the peer's address; NULL if the address has no limit */
 };
@@ -115,10 +116,10 @@ struct kl_net__loop {
     uv_loop_t *uv;
     struct kl_engine_loop *engine;
     const struct kl_net__handlers *handlers;
-    int listener; /* listening socket; like `accepting`, valid while `listening` is set */
+    int listener; /* listening socket, or -1 */
     uv_poll_t accepting;
     struct kl_delayed accept_again; /* resumes `accepting` after the process has run out of descriptors */
-    bool listening;
+    bool listening;                 /* true if `accepting` is initialized */
     enum kl_net__phase phase;
     struct kl_net__link conns, held;
     struct kl_net__link scheduled;     /* connections that `scheduler` advances in the next iteration (connection.c) */
@@ -188,10 +189,12 @@ struct kl_net {
     struct kl_cidr *proxies; /* parsed ranges of trusted proxies; o.n_trusted_proxies entries */
     struct kl_net__loop *loops;
     unsigned n_loops;
-    int port;
+    const char *_Atomic host; /* like `port`, the address of kl_net_listen */
+    _Atomic int port;
+    _Atomic unsigned n_in_process; /* number of calls of kl_net_connect, which selects the next loop */
     struct kl_limiter *requests, *auths, *signups, *queries; /* rate limiters; usable from any thread */
-    char root_token[128];                                    /* local root token; constant once the loops run */
-    size_t root_token_len;
+    char root_token[128];                                    /* local root token; constant once its length is set */
+    _Atomic size_t root_token_len;
     struct kl_login_codes *codes;
     struct kl_budget *staging;  /* budget for the bytes of files that are being uploaded; usable from any thread */
     uint8_t basic_key[32];      /* HMAC key for the digests of Basic credentials */
@@ -416,8 +419,9 @@ void kl_net__conns_deinit(struct kl_net__loop *l);
 /* Makes each HTTP connection of the loop close after its current response, or immediately if `force` is true. */
 void kl_net__conns_hang_up(struct kl_net__loop *l, bool force);
 /* Starts to serve an accepted socket. Takes ownership of `fd` and of its count in `same_address`, even if it returns
- * false because the kernel has no resources. */
-bool kl_net__conn_open(struct kl_net__loop *l, int fd, const struct kl_ip *ip, _Atomic uint32_t *same_address);
+ * NULL because the kernel has no resources. */
+struct kl_net__conn *kl_net__conn_open(
+    struct kl_net__loop *l, int fd, const struct kl_ip *ip, _Atomic uint32_t *same_address);
 /* Moves the connection to another protocol's transport, and frees `c` with its request. Appends the input that has not
  * been consumed to `unread`, unless that is NULL. Must be called from r->on_sent or from the `postgres` handler. */
 void kl_net__conn_hand_over(struct kl_net__conn *c, struct kl_net__transport *to, struct kl_buf *unread);

@@ -31,9 +31,7 @@ struct kl_net_options {
     struct kl_oidc *oidc; /* identity providers, or NULL */
     bool auto_provision;  /* create an account for each new user that an identity provider authenticates */
     struct kl_store *store;
-    struct kl_budget *budget; /* budget for the memory that the server holds on behalf of users */
-    const char *host;
-    int port;                       /* 0 selects a free port */
+    struct kl_budget *budget;       /* budget for the memory that the server holds on behalf of users */
     const char *tls_cert, *tls_key; /* file paths; empty if clients cannot use TLS */
     bool require_tls;               /* require TLS from clients on other machines, in every protocol */
     /* Listening sockets inherited across an exec, as written by kl_net_keep_listeners; may be NULL. */
@@ -65,12 +63,16 @@ struct kl_net_options {
     const char *cluster_id;
     struct kl_slice cluster_secrets[2];
     int64_t leader_timeout_ms;
-    struct kl_slice root_token; /* bearer token for root, accepted only over loopback; empty to disable it */
 };
-/* Creates the server, binds its sockets and starts listening. Connections are served once kl_net_run is called.
- * *ret_port receives the port that was bound. The caller frees *ret with kl_net_free. */
-enum kl_rc kl_net_start(const struct kl_net_options *o, struct kl_net **ret, int *ret_port, struct kl_err *err);
-/* Sets the local root token, which is copied. Must be called before the loops run. */
+/* Creates the server. Connections are served once kl_net_run is called. The caller frees *ret with kl_net_free. */
+enum kl_rc kl_net_start(const struct kl_net_options *o, struct kl_net **ret, struct kl_err *err);
+/* Starts listening. Port 0 selects a free port, and *ret_port receives the port that was bound. `host` must outlive
+ * the server. May be called from any thread before kl_net_stop, until it has succeeded once. */
+enum kl_rc kl_net_listen(struct kl_net *n, const char *host, int port, int *ret_port, struct kl_err *err);
+/* Opens a connection from this process, and stores the client's nonblocking socket in *ret_fd. The caller closes it.
+ * The connection counts as local, and its queries have no rate limit. Any thread may call this before kl_net_stop. */
+enum kl_rc kl_net_connect(struct kl_net *n, int *ret_fd, struct kl_err *err);
+/* Sets the bearer token for root, which is copied and is accepted only over loopback. Call it at most once. */
 void kl_net_set_root_token(struct kl_net *n, struct kl_slice token);
 bool kl_net_has_ui(const struct kl_net *n); /* Returns true if the Admin UI is enabled and has files to serve at /ui. */
 /* Starts the event loops and blocks until they have ended, which happens after kl_net_finish. */

@@ -76,7 +76,7 @@ static bool admit_connection(struct kl_net__loop *l, int fd, const struct sockad
         close(fd);
         return false;
     }
-    return kl_net__conn_open(l, fd, &ip, same_address);
+    return kl_net__conn_open(l, fd, &ip, same_address) != NULL;
 }
 
 /* Accepts a batch of connections. Pauses if resources are exhausted, because the listener would stay readable. */
@@ -98,9 +98,44 @@ static void on_connections(uv_poll_t *poll, int status, int events) {
     }
 }
 
-static void resume_accepting(struct kl_task *t) {
+static void start_accepting(struct kl_task *t) {
     struct kl_net__loop *l = KL_CONTAINER_OF(t, struct kl_net__loop, accept_again.task);
-    uv_poll_start(&l->accepting, UV_READABLE, on_connections);
+    l->listening = l->listening || uv_poll_init(l->uv, &l->accepting, l->listener) == 0;
+    if (l->listening) {
+        uv_poll_start(&l->accepting, UV_READABLE, on_connections);
+    } else {
+        kl_loop_post_later(l->loop, &l->accept_again, ACCEPT_RETRY_MS);
+    }
+}
+
+/* The server's end of a connection from this process, on its way to an event loop. */
+struct handover {
+    struct kl_task task;
+    struct kl_net__loop *loop;
+    int fd;
+};
+
+static void on_handover(struct kl_task *t) {
+    struct handover *h = KL_CONTAINER_OF(t, struct handover, task);
+    struct kl_ip loopback;
+    KL_ASSERT(kl_ip_parse(KL_S("127.0.0.1"), &loopback));
+    struct kl_net__conn *c = kl_net__conn_open(h->loop, h->fd, &loopback, NULL);
+    if (c != NULL) {
+        c->in_process = true;
+    }
+    free(h);
+}
+
+enum kl_rc kl_net_connect(struct kl_net *n, int *ret_fd, struct kl_err *err) {
+    int fds[2];
+    if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, fds) != 0) {
+        return kl_fail(err, KL_E_IO, "cannot create a socket pair: %s", strerror(errno));
+    }
+    struct handover *h = kl_xmalloc(sizeof *h);
+    *h = (struct handover){.task.run = on_handover, .loop = &n->loops[n->n_in_process++ % n->n_loops], .fd = fds[0]};
+    kl_loop_post(h->loop->loop, &h->task);
+    *ret_fd = fds[1];
+    return KL_OK;
 }
 
 /* ---- listening ---- */
@@ -154,26 +189,15 @@ static int open_listener(const struct addrinfo *ai, int port, bool first, struct
     return -1;
 }
 
-static enum kl_rc listen_on(struct kl_net__loop *l, int fd, struct kl_err *err) {
-    int rc =
-        listen(fd, l->net->o.backlog) == 0 ? uv_poll_init(l->uv, &l->accepting, fd) : uv_translate_sys_error(errno);
-    if (rc != 0) {
-        close(fd);
-        return kl_fail(err, KL_E_IO, "cannot listen on port %d: %s", l->net->port, uv_strerror(rc));
-    }
-    l->listener = fd;
-    l->listening = true;
-    l->accept_again.task.run = resume_accepting;
-    uv_poll_start(&l->accepting, UV_READABLE, on_connections);
-    return KL_OK;
-}
-
 static void stop_listening(struct kl_net__loop *l) {
     if (l->listening) {
         l->listening = false;
-        kl_loop_cancel(l->loop, &l->accept_again);
         uv_close((uv_handle_t *)&l->accepting, NULL);
+    }
+    if (l->listener >= 0) {
+        kl_loop_cancel(l->loop, &l->accept_again);
         close(l->listener);
+        l->listener = -1;
     }
 }
 
@@ -188,7 +212,7 @@ void kl_net_keep_listeners(struct kl_net *n, struct kl_buf *out) {
 
 /* Stores in `fds` the sockets inherited from before an exec that still match the configuration, and closes the others.
  * Returns the number of sockets stored. */
-static unsigned inherit_listeners(struct kl_net *n, const struct addrinfo *ai, int *fds) {
+static unsigned inherit_listeners(struct kl_net *n, const struct addrinfo *ai, int port, int *fds) {
     unsigned count = 0;
     char *end;
     for (const char *at = n->o.listeners; at && *at; at = end) {
@@ -198,11 +222,10 @@ static unsigned inherit_listeners(struct kl_net *n, const struct addrinfo *ai, i
         if (end == at || getsockname(fd, (struct sockaddr *)&sa, &len) != 0) {
             break;
         }
-        set_port(ai->ai_addr, n->o.port ? n->o.port : port_of(fd));
+        set_port(ai->ai_addr, port ? port : port_of(fd));
         if (count < n->n_loops && len == ai->ai_addrlen && memcmp(&sa, ai->ai_addr, len) == 0 &&
             fcntl(fd, F_SETFD, FD_CLOEXEC) == 0) {
             fds[count++] = fd;
-            n->port = port_of(fd);
         } else {
             close(fd);
         }
@@ -210,33 +233,38 @@ static unsigned inherit_listeners(struct kl_net *n, const struct addrinfo *ai, i
     return count;
 }
 
-/* Gives each loop a listening socket, reusing inherited sockets first, and sets n->port. */
-static enum kl_rc open_listeners(struct kl_net *n, struct kl_err *err) {
+/* Gives each loop a listening socket, reusing inherited sockets first. */
+enum kl_rc kl_net_listen(struct kl_net *n, const char *host, int port, int *ret_port, struct kl_err *err) {
     struct addrinfo *ai = NULL;
     int fds[256];
-    enum kl_rc rc = resolve(n->o.host, &ai, err);
-    if (rc != KL_OK) {
-        return rc;
-    }
-    unsigned opened = inherit_listeners(n, ai, fds);
+    KL_TRY(resolve(host, &ai, err));
+    enum kl_rc rc = KL_OK;
+    unsigned opened = inherit_listeners(n, ai, port, fds);
     for (; rc == KL_OK && opened < n->n_loops; opened += rc == KL_OK) {
-        int fd = open_listener(ai, opened ? n->port : n->o.port, opened == 0, err);
-        if (fd < 0) {
-            rc = KL_E_IO;
-        } else {
-            fds[opened] = fd;
-            n->port = opened ? n->port : port_of(fd);
-        }
+        fds[opened] = open_listener(ai, opened ? port_of(fds[0]) : port, opened == 0, err);
+        rc = fds[opened] < 0 ? KL_E_IO : KL_OK;
     }
     freeaddrinfo(ai);
-    for (unsigned i = 0; i < opened; i++) {
-        if (rc == KL_OK) {
-            rc = listen_on(&n->loops[i], fds[i], err);
-        } else {
-            close(fds[i]);
+    for (unsigned i = 0; rc == KL_OK && i < opened; i++) {
+        if (listen(fds[i], n->o.backlog) != 0) {
+            rc = kl_fail(err, KL_E_IO, "cannot listen on port %d: %s", port, strerror(errno));
         }
     }
-    return rc;
+    if (rc != KL_OK) {
+        for (unsigned i = 0; i < opened; i++) {
+            close(fds[i]);
+        }
+        return rc;
+    }
+    n->host = host;
+    n->port = *ret_port = port_of(fds[0]);
+    for (unsigned i = 0; i < opened; i++) {
+        struct kl_net__loop *l = &n->loops[i];
+        l->listener = fds[i];
+        l->accept_again.task.run = start_accepting;
+        kl_loop_post(l->loop, &l->accept_again.task);
+    }
+    return KL_OK;
 }
 
 /* ---- start ---- */
@@ -262,6 +290,7 @@ static const struct kl_net__handlers handlers = {.accept_long_body = kl_net__acc
 static enum kl_rc init_loop(struct kl_net *n, unsigned i, struct kl_err *err) {
     struct kl_net__loop *l = &n->loops[i];
     l->net = n;
+    l->listener = -1;
     l->handlers = &handlers;
     kl_net__list_init(&l->held);
     kl_net__list_init(&l->sending);
@@ -297,9 +326,10 @@ static struct kl_budget *staging_budget(const struct kl_file_rules *rules) {
     return kl_budget_new(any, rules->user_bytes ? (size_t)KL_MAX(rules->user_bytes, rules->max_bytes) : any);
 }
 
-enum kl_rc kl_net_start(const struct kl_net_options *o, struct kl_net **ret, int *ret_port, struct kl_err *err) {
+enum kl_rc kl_net_start(const struct kl_net_options *o, struct kl_net **ret, struct kl_err *err) {
     struct kl_net *n = kl_xcalloc(1, sizeof *n);
     n->o = *o;
+    n->host = "localhost";
     n->n_loops = KL_MIN(KL_MAX(o->loops, 1u), 256u);
     n->loops = kl_xcalloc(n->n_loops, sizeof *n->loops);
     n->started_ns = kl_clock_mono_ns();
@@ -316,7 +346,6 @@ enum kl_rc kl_net_start(const struct kl_net_options *o, struct kl_net **ret, int
     n->prepares = limiter(o->max_queries_per_sec);
     n->provisions = kl_pool_new(&(struct kl_pool_options){.name = "accounts", .threads = 8, .capacity = 4096});
     n->scraper = kl_pool_new(&(struct kl_pool_options){.name = "metrics", .threads = 1, .capacity = SCRAPES_MAX});
-    kl_net_set_root_token(n, o->root_token);
     enum kl_rc rc = parse_proxies(n, err);
     if (rc == KL_OK) {
         rc = kl_net__tls_init(n, err);
@@ -327,22 +356,18 @@ enum kl_rc kl_net_start(const struct kl_net_options *o, struct kl_net **ret, int
     for (unsigned i = 0; rc == KL_OK && i < n->n_loops; i++) {
         rc = init_loop(n, i, err);
     }
-    rc = rc == KL_OK ? open_listeners(n, err) : rc;
     if (rc != KL_OK) {
         kl_net_free(n);
         return rc;
     }
-    *ret_port = n->port;
     *ret = n;
     return KL_OK;
 }
 
 void kl_net_set_root_token(struct kl_net *n, struct kl_slice token) {
     KL_ASSERT(token.len <= sizeof n->root_token);
+    memcpy(n->root_token, token.ptr, token.len);
     n->root_token_len = token.len;
-    if (token.len) {
-        memcpy(n->root_token, token.ptr, token.len);
-    }
 }
 
 bool kl_net_has_ui(const struct kl_net *n) { return n->o.ui && n->ui.n_files > 0; }

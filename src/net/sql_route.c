@@ -88,7 +88,7 @@ bool kl_net__check_query_rate(struct kl_net__request *r) {
         agents[key.len] = '\0';
         key = kl_slice(agents, key.len + 1);
     }
-    if (kl_limiter_take(r->loop->net->queries, key, r->start_ns)) {
+    if ((r->conn != NULL && r->conn->in_process) || kl_limiter_take(r->loop->net->queries, key, r->start_ns)) {
         return true;
     }
     respond_rate_limited(r);

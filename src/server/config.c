@@ -104,6 +104,13 @@ static enum kl_rc read_file(const char *path, struct kl_buf *out, struct kl_err 
     return out->failed ? kl_fail(err, KL_E_TOO_LARGE, "%s: is longer than %u bytes", path, KL_TOML_MAX_BYTES) : KL_OK;
 }
 
+/* Applies the values of a TOML document. Errors call the document l->config->file. */
+static enum kl_rc load_toml(struct kl_config_loader *l, struct kl_slice text) {
+    struct kl_err syntax = {0}; /* for parser errors only; load_member reports its own errors with file and line */
+    enum kl_rc rc = kl_toml_parse(text, load_member, l, &syntax);
+    return syntax.rc != KL_OK ? kl_fail(l->err, rc, "%s: %s", l->config->file, syntax.msg) : rc;
+}
+
 /* Reads the TOML file and applies its values. */
 static enum kl_rc load_file(struct kl_config_loader *l, const char *path) {
     l->config->file = kl_arena_dup(&l->config->arena, kl_slice_str(path)).ptr;
@@ -113,13 +120,7 @@ static enum kl_rc load_file(struct kl_config_loader *l, const char *path) {
     struct kl_buf text;
     kl_buf_init(&text, KL_TOML_MAX_BYTES);
     enum kl_rc rc = read_file(path, &text, l->err);
-    if (rc == KL_OK) {
-        struct kl_err syntax = {0}; /* for parser errors only; load_member reports its own errors with file and line */
-        rc = kl_toml_parse(kl_buf_view(&text), load_member, l, &syntax);
-        if (syntax.rc != KL_OK) {
-            kl_fail(l->err, rc, "%s: %s", path, syntax.msg);
-        }
-    }
+    rc = rc == KL_OK ? load_toml(l, kl_buf_view(&text)) : rc;
     if (text.data != NULL) {
         explicit_bzero(text.data, text.cap); /* the file may contain secrets */
     }
@@ -272,6 +273,9 @@ static enum kl_rc load_layers(struct kl_config_loader *l, const struct kl_config
     if (source->file != NULL) {
         KL_TRY(load_file(l, source->file));
         warn_if_readable(l);
+    } else if (source->text != NULL) {
+        l->config->file = "configuration";
+        KL_TRY(load_toml(l, kl_slice_str(source->text)));
     }
     KL_TRY(load_env(l, source->env));
     if (source->data_dir != NULL) {

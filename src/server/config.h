@@ -45,6 +45,7 @@ struct kl_config {
 
 struct kl_config_source {
     const char *file;     /* path of the TOML file, or NULL */
+    const char *text;     /* TOML text that is used if there is no file, or NULL */
     char *const *env;     /* environment in the format of environ, or NULL */
     const char *data_dir; /* value of --data, or NULL */
     const char *listen;   /* value of --listen (HOST:PORT), or NULL */

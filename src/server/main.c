@@ -121,14 +121,6 @@ static void raise_file_limit(void) {
     }
 }
 
-static enum kl_rc open_log(const struct kl_config *c, struct kl_err *err) {
-    KL_TRY(kl_server_open_log(c, err));
-    for (size_t i = 0; i < c->warnings.count; i++) {
-        kl_log_warn("config", "%s", c->warnings.items[i]);
-    }
-    return KL_OK;
-}
-
 static void print_ready(const struct kl_server *s) {
     const char *host = s->config->server_host;
     printf(strchr(host, ':') ? "listening on http://[%s]:%d\n" : "listening on http://%s:%d\n", host, s->port);
@@ -145,7 +137,7 @@ static int serve(const struct kl_config *config, const struct kl_config_source *
         .argv = argv, .server = &server, .source = source, .ends_with_terminal = ends_with_terminal()};
     struct kl_err err = {0};
     pthread_t signals;
-    if (open_log(config, &err) != KL_OK || kl_server_start(&server, config, &err) != KL_OK) {
+    if (kl_server_start(&server, config, KL_SERVER_PROGRAM, &err) != KL_OK) {
         return report_error(&err, 1);
     }
     if (!kl_server_inherited()) {

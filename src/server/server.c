@@ -154,10 +154,12 @@ static enum kl_executor executor_of(const struct kl_config *c) {
     return KL_EXECUTOR_AUTO;
 }
 
-/* Returns true if the server can be reached only from this machine, and no proxy is configured. */
-static bool is_private(const struct kl_config *c) {
-    return kl_config_is_loopback(c->server_host) && c->server_public_origin[0] == '\0' &&
-           c->security_trusted_proxy_ranges.count == 0;
+/* Returns true if the server can be reached only from this machine, and no proxy is configured. An embedded server
+ * may listen at any address later. */
+static bool is_private(const struct kl_server *s) {
+    const struct kl_config *c = s->config;
+    return s->mode == KL_SERVER_PROGRAM && kl_config_is_loopback(c->server_host) &&
+           c->server_public_origin[0] == '\0' && c->security_trusted_proxy_ranges.count == 0;
 }
 
 static void start_file_links(struct kl_server *s) {
@@ -229,7 +231,7 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
             .n_types = c->files_allowed_mime_types.count,
             .staging_dir = s->staging_dir},
         .passwords = {.min_len = c->auth_min_password_length > 0 ? (unsigned)c->auth_min_password_length : MIN_PASSWORD,
-            .allows_short = c->auth_min_password_length == 0 && is_private(c),
+            .allows_short = c->auth_min_password_length == 0 && is_private(s),
             .max_len = (unsigned)c->auth_max_password_length,
             .complexity = c->auth_enforce_password_complexity,
             .bcrypt_cost = (int)c->auth_bcrypt_cost},
@@ -301,7 +303,7 @@ static struct kl_net_cors cors_of(struct kl_server *s) {
     };
 }
 
-/* Starts the network layer, which opens the listening sockets, and stores the actual port in s->port. */
+/* Starts the network layer, without listening. */
 static enum kl_rc start_net(struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
     struct kl_net_options o = {
@@ -312,8 +314,6 @@ static enum kl_rc start_net(struct kl_server *s, struct kl_err *err) {
         .auto_provision = c->oauth_auto_provision,
         .store = s->store,
         .budget = s->budget,
-        .host = c->server_host,
-        .port = (int)c->server_port,
         .listeners = kl_server_inherited(),
         .loops = c->server_workers ? (unsigned)c->server_workers : kl_cpu_count(),
         .backlog = (int)c->performance_backlog,
@@ -357,8 +357,8 @@ static enum kl_rc start_net(struct kl_server *s, struct kl_err *err) {
         .leader_timeout_ms = c->cluster_replication_timeout_ms,
     };
     struct kl_net *net;
-    KL_TRY(kl_net_start(&o, &net, &s->port, err));
-    __atomic_store_n(&s->net, net, __ATOMIC_RELEASE); /* the release store also publishes s->port; see server_info.c */
+    KL_TRY(kl_net_start(&o, &net, err));
+    __atomic_store_n(&s->net, net, __ATOMIC_RELEASE); /* background work reads it; see server_info.c */
     return KL_OK;
 }
 
@@ -391,11 +391,26 @@ static void write_root_token(struct kl_server *s) {
     kl_net_set_root_token(s->net, kl_slice_str(token));
 }
 
+enum kl_rc kl_server_listen(struct kl_server *s, const char *host, int port, struct kl_err *err) {
+    KL_TRY(kl_net_listen(s->net, host, port, &port, err));
+    s->host = host;
+    s->port = port;
+    if (!kl_server_inherited() || !reuse_root_token(s)) {
+        write_root_token(s);
+    }
+    return KL_OK;
+}
+
 /* ---- startup ---- */
 
 /* Starts all components in dependency order. After a failure, the caller frees those that were started. */
 static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
-    KL_TRY(kl_server_check_peers(s->config, err));
+    const struct kl_config *c = s->config;
+    KL_TRY(kl_server_open_log(c, err));
+    for (size_t i = 0; i < c->warnings.count; i++) {
+        kl_log_warn("config", "%s", c->warnings.items[i]);
+    }
+    KL_TRY(kl_server_check_peers(c, err));
     KL_TRY(open_data_dir(s, err));
     KL_TRY(open_store(s, err));
     KL_TRY(kl_server_check_store(s, err));
@@ -407,14 +422,13 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
     start_file_links(s);
     KL_TRY(start_engine(s, err));
     KL_TRY(start_net(s, err));
-    if (!kl_server_inherited() || !reuse_root_token(s)) {
-        write_root_token(s);
-    }
-    return KL_OK;
+    return s->mode == KL_SERVER_PROGRAM ? kl_server_listen(s, c->server_host, (int)c->server_port, err) : KL_OK;
 }
 
-enum kl_rc kl_server_start(struct kl_server *s, const struct kl_config *config, struct kl_err *err) {
-    *s = (struct kl_server){.config = config, .lock_fd = -1, .started_us = kl_clock_wall_us()};
+enum kl_rc kl_server_start(
+    struct kl_server *s, const struct kl_config *config, enum kl_server_mode mode, struct kl_err *err) {
+    *s = (struct kl_server){
+        .mode = mode, .config = config, .host = config->server_host, .lock_fd = -1, .started_us = kl_clock_wall_us()};
     kl_snowflake_init(&s->ids, (unsigned)config->cluster_node_id);
     pthread_mutex_init(&s->cpu_lock, NULL);
     pthread_mutex_init(&s->reload_lock, NULL);

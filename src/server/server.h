@@ -8,7 +8,13 @@
 
 #include <pthread.h>
 
+enum kl_server_mode {
+    KL_SERVER_PROGRAM,  /* listens at the configured address */
+    KL_SERVER_EMBEDDED, /* listens only after kl_server_listen */
+};
+
 struct kl_server {
+    enum kl_server_mode mode;
     const struct kl_config *config; /* borrowed from the caller of kl_server_start */
     int lock_fd;                    /* descriptor that holds the data directory's lock, or -1 */
     char *temp_dir, *staging_dir, *storage_dir, *cache_dir, *exports_dir;
@@ -23,7 +29,8 @@ struct kl_server {
     struct kl_engine *engine;
     struct kl_net *net;
     char *cors_methods, *cors_headers, *cors_expose;
-    int port;
+    const char *_Atomic host;
+    _Atomic int port;    /* 0 until the server listens */
     bool has_root_token; /* true if the local root token file exists and must be removed on exit */
     int64_t started_us;
     /* most recent CPU usage sample; protected by cpu_lock */
@@ -36,9 +43,13 @@ struct kl_server {
     struct kl_config reloaded;
 };
 
-/* Starts all components, opens the listening sockets and writes the local root token. Connections are not served until
- * kl_server_run. Blocks. On failure, releases everything that it acquired. */
-enum kl_rc kl_server_start(struct kl_server *s, const struct kl_config *config, struct kl_err *err);
+/* Opens the log and starts all components. Connections are not served until kl_server_run. Blocks. On failure, releases
+ * everything that it acquired. */
+enum kl_rc kl_server_start(
+    struct kl_server *s, const struct kl_config *config, enum kl_server_mode mode, struct kl_err *err);
+/* Opens the listening sockets and writes the local root token. `host` must outlive the server. May be called from any
+ * thread before kl_server_stop, if the server is not listening yet. */
+enum kl_rc kl_server_listen(struct kl_server *s, const char *host, int port, struct kl_err *err);
 /* Serves connections, and blocks the calling thread until kl_server_stop has completed the shutdown. */
 void kl_server_run(struct kl_server *s);
 /* Finishes the accepted requests, sends their responses, and makes kl_server_run return. Call it only once, and not on

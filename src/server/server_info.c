@@ -112,8 +112,8 @@ void kl_server_address(const struct kl_server *s, char *out, size_t size) {
         snprintf(out, size, "%s", configured);
         return;
     }
-    snprintf(out, size, strchr(c->server_host, ':') ? "%s://[%s]:%d" : "%s://%s:%d",
-        c->server_require_tls ? "https" : "http", c->server_host, running_net(s) ? s->port : (int)c->server_port);
+    snprintf(out, size, strchr(s->host, ':') ? "%s://[%s]:%d" : "%s://%s:%d", c->server_require_tls ? "https" : "http",
+        s->host, s->port != 0 ? s->port : (int)c->server_port);
 }
 
 /* Calls `visit` for each metric whose value is a string or a fraction. */
