@@ -111,6 +111,7 @@ make_rootfs() {
     rm -rf "$root"
     mkdir -p "$root"/{data,secret,etc/ssl/certs,tmp,run,lib64}
     install_bundle "$root/usr"
+    rm -r "${root:?}"/usr/{include,lib/pkgconfig,lib/libkalamdb.so*}
     loader=$(ldd /bin/true | awk '/ld-linux/ { print $1 }')
     install -D "$loader" "$root$loader"
     mkdir -p "$root/usr/lib/$machine-linux-gnu"

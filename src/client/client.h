@@ -40,6 +40,10 @@ struct kl_client_options {
      * token. */
     bool (*renew)(struct kl_client *client, void *ctx);
     void *renew_ctx;
+    /* Optional callback that connects to a server in this process, instead of to `url`. It stores a nonblocking socket
+     * in *ret_fd, which the client then owns. */
+    enum kl_rc (*connect)(void *ctx, int *ret_fd, struct kl_err *err);
+    void *connect_ctx;
 };
 
 /* Creates a client without connecting. The caller frees it with kl_client_free. */

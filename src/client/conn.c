@@ -191,6 +191,9 @@ enum kl_rc kl_conn__open(struct kl_conn *c, const struct kl_client_options *opti
     }
     int64_t deadline = kl_clock_mono_ms() + timeout;
     *c = (struct kl_conn){.fd = -1, .cancel_fd = options->cancel_fd};
+    if (options->connect != NULL) {
+        return options->connect(options->connect_ctx, &c->fd, err);
+    }
     enum kl_rc rc = connect_any(c, url, deadline, err);
     if (rc == KL_OK && url->tls) {
         rc = tls_start(c, url->host, tls, deadline, err);

@@ -66,10 +66,10 @@ static enum kl_rc send_upgrade(
     struct kl_buf out;
     kl_buf_init(&out, 64 * 1024);
     kl_buf_printf(&out,
-        "GET /v1/ws?compress=true HTTP/1.1\r\nHost: %s\r\nUser-Agent: kalam/%s\r\nUpgrade: "
+        "GET /v1/ws%s HTTP/1.1\r\nHost: %s\r\nUser-Agent: kalam/%s\r\nUpgrade: "
         "websocket\r\nConnection: Upgrade\r\n"
         "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: %s\r\n",
-        client->options.url.authority, KL_VERSION, key);
+        client->options.connect == NULL ? "?compress=true" : "", client->options.url.authority, KL_VERSION, key);
     for (const char *p = client->token; p && *p; p++) {
         if (*p <= ' ' || *p > '~') {
             kl_buf_deinit(&out);

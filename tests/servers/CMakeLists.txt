@@ -17,3 +17,9 @@ foreach(function kl_format_newest kl_commit_log_entry kl_entry_open kl__frame_he
         kl__job_decode)
     target_link_options(test-server-next PRIVATE LINKER:--wrap=${function})
 endforeach()
+
+# An application that embeds the server.
+add_executable(embedding-host embedding_host.c)
+target_include_directories(embedding-host PRIVATE ${CMAKE_BINARY_DIR}/include)
+target_link_libraries(embedding-host PRIVATE libkalamdb)
+set_target_properties(embedding-host PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)

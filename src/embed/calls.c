@@ -1,0 +1,183 @@
+/* Requests and subscriptions of an embedded database, which run on the application's threads.
+ *
+ * Each call is an ordinary client on one end of a socket pair, with an access token that the library issues for the
+ * user. It is therefore subject to the same privileges, policies and limits as a client on the network. */
+#include "embed/internal.h"
+
+#include <stdlib.h>
+
+/* An idle connection is reused only for this long, so that a request never meets the server's keep-alive timeout. */
+#define REUSE_MS 500
+#define RENEW_MS (20 * 60 * 1000) /* a subscription renews its token this often; tokens last at least an hour */
+#define USER_ARENA_BYTES ((size_t)1 << 20)
+
+/* Holds the lock, so that the event loop receives the connection before kalam_close stops it. */
+static enum kl_rc connect_to_server(void *ctx, int *ret_fd, struct kl_err *err) {
+    kalam *db = ctx;
+    pthread_mutex_lock(&db->lock);
+    enum kl_rc rc = db->state == KL_EMBED__OPEN ? kl_net_connect(db->server.net, ret_fd, err)
+                                                : kl_fail(err, KL_E_CANCELLED, "the database is closed");
+    pthread_mutex_unlock(&db->lock);
+    return rc;
+}
+
+/* Registers a call, and returns its client. The caller passes the client to end_call. */
+static struct kl_client *begin_call(kalam *db) {
+    pthread_mutex_lock(&db->lock);
+    db->n_calls++;
+    struct kl_embed__idle idle = db->n_idle > 0 ? db->idle[--db->n_idle] : (struct kl_embed__idle){0};
+    bool is_open = db->state == KL_EMBED__OPEN;
+    pthread_mutex_unlock(&db->lock);
+    if (idle.client == NULL) {
+        struct kl_client_options options = {.cancel_fd = -1, .connect = connect_to_server, .connect_ctx = db};
+        KL_ASSERT(kl_url_parse(KL_S("http://localhost"), &options.url, NULL) == KL_OK);
+        return kl_client_new(&options);
+    }
+    if (!is_open || kl_clock_mono_ms() - idle.since_ms > REUSE_MS) {
+        kl_client_disconnect(idle.client);
+    }
+    return idle.client;
+}
+
+/* Ends a call, and returns its public result. Another thread may free the database as soon as this returns. */
+static int end_call(kalam *db, struct kl_client *client, bool has_succeeded) {
+    pthread_mutex_lock(&db->lock);
+    if (db->n_idle < KL_EMBED__IDLE_MAX) {
+        db->idle[db->n_idle++] = (struct kl_embed__idle){client, kl_clock_mono_ms()};
+    } else {
+        kl_client_free(client);
+    }
+    int failure = db->state == KL_EMBED__OPEN ? KALAM_ERROR : KALAM_CLOSED;
+    db->n_calls--;
+    pthread_cond_broadcast(&db->changed);
+    pthread_mutex_unlock(&db->lock);
+    return has_succeeded ? KALAM_OK : failure;
+}
+
+/* Appends a new access token of the user `id`, or of root if it is NULL, to `out`. */
+static enum kl_rc put_token(kalam *db, const char *id, struct kl_buf *out, struct kl_err *err) {
+    struct kl_slice name = kl_slice_str(id != NULL ? id : "root");
+    KL_TRY(kl_user_id_check(name, err));
+    struct kl_arena arena;
+    struct kl_user user;
+    kl_arena_init(&arena, USER_ARENA_BYTES);
+    enum kl_rc rc = kl_user_get(db->server.store, name, &arena, &user, err);
+    if (rc == KL_E_NOT_FOUND || (rc == KL_OK && user.deleted_us != 0)) {
+        rc = kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" does not exist", KL_FMT(name));
+    } else if (rc == KL_OK) {
+        struct kl_token_claims claims = {
+            .subject = user.id, .email = user.email, .role = user.role, .epoch = user.token_epoch};
+        memcpy(claims.session, db->session, sizeof claims.session);
+        if (kl_tokens_issue(db->server.tokens, &claims, out) != KL_OK) {
+            rc = kl_fail(err, KL_E_INTERNAL, "cannot issue a token");
+        }
+    }
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
+static enum kl_rc log_in(kalam *db, struct kl_client *client, const char *user, struct kl_err *err) {
+    struct kl_buf token = {0};
+    enum kl_rc rc = put_token(db, user, &token, err);
+    kl_buf_putc(&token, '\0');
+    kl_client_set_token(client, rc == KL_OK ? token.data : NULL);
+    kl_buf_deinit(&token);
+    return rc;
+}
+
+/* Returns the JSON members "code" and "message" of an error between `head` and `tail`. The caller frees the string. */
+static char *error_json(const char *head, enum kl_rc rc, const struct kl_err *err, const char *tail) {
+    struct kl_buf out = {0};
+    kl_buf_printf(&out, "%s\"code\":\"%s\",\"message\":", head, kl_rc_wire(rc));
+    kl_json_str(&out, kl_slice_str(err->msg));
+    char *json = kl_xprintf("%.*s%s", KL_FMT(kl_buf_view(&out)), tail);
+    kl_buf_deinit(&out);
+    return json;
+}
+
+int kalam_exec(kalam *db, const char *user, const char *request, char **response) {
+    struct kl_client *client = begin_call(db);
+    struct kl_client_response http = {0};
+    struct kl_err err = {0};
+    enum kl_rc rc = log_in(db, client, user, &err);
+    if (rc == KL_OK) {
+        rc = kl_client_request(client, "POST", "/v1/api/sql", kl_slice_str(request ? request : ""), &http, &err);
+    }
+    if (response != NULL) {
+        *response = rc == KL_OK ? kl_xprintf("%.*s", KL_FMT(http.body))
+                                : error_json("{\"status\":\"error\",\"results\":[],\"error\":{", rc, &err, "}}");
+    }
+    return end_call(db, client, rc == KL_OK && http.status == 200);
+}
+
+/* ---- subscriptions ---- */
+
+struct subscription {
+    kalam *db;
+    const char *user;
+    struct kl_ws *ws;
+    int64_t renew_at_ms; /* a kl_clock_wall_ms value, because tokens also expire while the machine is suspended */
+};
+
+static enum kl_rc subscribe(struct subscription *s, struct kl_client *client, const char *json, struct kl_err *err) {
+    KL_TRY(log_in(s->db, client, s->user, err));
+    KL_TRY(kl_ws_open(client, &s->ws, err));
+    char *message = kl_xprintf("{\"type\":\"subscribe\",\"subscription\":%s}", json != NULL ? json : "null");
+    enum kl_rc rc = kl_ws_send(s->ws, kl_slice_str(message), err);
+    free(message);
+    return rc;
+}
+
+static enum kl_rc renew_token(struct subscription *s, struct kl_err *err) {
+    struct kl_buf message = {0};
+    kl_buf_puts(&message, "{\"type\":\"authenticate\",\"method\":\"jwt\",\"token\":\"");
+    enum kl_rc rc = put_token(s->db, s->user, &message, err);
+    kl_buf_puts(&message, "\"}");
+    rc = rc == KL_OK ? kl_ws_send(s->ws, kl_buf_view(&message), err) : rc;
+    kl_buf_deinit(&message);
+    s->renew_at_ms = kl_clock_wall_ms() + RENEW_MS;
+    return rc;
+}
+
+/* Waits for the next message that concerns the application. The server writes "type" first in every message. */
+static enum kl_rc next_event(struct subscription *s, struct kl_slice *ret, struct kl_err *err) {
+    for (;;) {
+        if (kl_clock_wall_ms() >= s->renew_at_ms) {
+            KL_TRY(renew_token(s, err));
+        }
+        enum kl_rc rc = kl_ws_recv(s->ws, RENEW_MS, ret, err);
+        if (rc == KL_OK ? !kl_slice_starts_with(*ret, KL_S("{\"type\":\"auth_success\"")) : rc != KL_E_TIMEOUT) {
+            return rc;
+        }
+    }
+}
+
+static bool is_closing(kalam *db) {
+    pthread_mutex_lock(&db->lock);
+    bool closing = db->state == KL_EMBED__CLOSING;
+    pthread_mutex_unlock(&db->lock);
+    return closing;
+}
+
+int kalam_subscribe(
+    kalam *db, const char *user, const char *subscription, int (*event)(void *ctx, const char *json), void *ctx) {
+    struct kl_client *client = begin_call(db);
+    struct subscription s = {.db = db, .user = user, .renew_at_ms = kl_clock_wall_ms() + RENEW_MS};
+    struct kl_err err = {0};
+    struct kl_slice message;
+    bool has_failed = false, is_done = false;
+    enum kl_rc rc = subscribe(&s, client, subscription, &err);
+    while (rc == KL_OK && !is_done && (rc = next_event(&s, &message, &err)) == KL_OK) {
+        char *json = kl_xprintf("%.*s", KL_FMT(message));
+        has_failed = kl_slice_starts_with(message, KL_S("{\"type\":\"error\""));
+        is_done = event(ctx, json) != 0 || has_failed;
+        free(json);
+    }
+    kl_ws_free(s.ws);
+    if (rc != KL_OK && !is_closing(db)) {
+        char *json = error_json("{\"type\":\"error\",", rc, &err, "}");
+        event(ctx, json);
+        free(json);
+    }
+    return end_call(db, client, rc == KL_OK && !has_failed);
+}
