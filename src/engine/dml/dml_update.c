@@ -194,7 +194,7 @@ static enum kl_rc collect_stored(struct kl__dml *d, struct kl_val *row, struct m
 }
 
 static enum kl_rc stream_rows(struct kl__dml *d, struct kl__stream_row **ret, size_t *ret_n) {
-    return kl__stream_read(d->shard->streams, d->t->id, d->scope.user, 0, 0, true, &d->w->scratch, ret, ret_n, d->err);
+    return kl__stream_read(d->shard->streams, d->t->id, d->scope.user, &d->w->scratch, ret, ret_n, d->err);
 }
 
 static enum kl_rc collect_stream(struct kl__dml *d, struct matches *m) {

@@ -173,7 +173,7 @@ uint64_t kl__groups_budget(struct kl__run *r, const struct kl_plan *p, struct kl
 static bool may_read_on_loop(const struct kl_table *t) {
     if (t->type == KL_TABLE_STREAM) {
         /* A shared STREAM table is too large to read on the event loop: it holds the rows of all users, and a scan
-         * copies all of them. */
+         * may have to test all of them against a policy. */
         return !kl_table_is_shared(t);
     }
     /* system.queries is the only system table that is read on the event loop, because it must stay available while the

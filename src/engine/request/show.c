@@ -3,6 +3,7 @@
 #include "engine/request/run.h"
 #include "engine/scan/tiers.h"
 #include "engine/system/system.h"
+#include "engine/shard/stream_cursor.h"
 
 #include <stdio.h>
 
@@ -56,16 +57,18 @@ enum kl_rc kl__describe_subscription(struct kl__run *r, const struct kl__stmt *s
 /* Counts the rows and bytes in the caller's partition of a STREAM table. */
 static enum kl_rc measure_stream(struct kl__run *r, struct kl_table *t, struct kl_slice user, uint64_t *ret_rows,
     uint64_t *ret_bytes, struct kl_err *err) {
-    struct kl__stream_row *rows;
-    size_t n;
     const struct kl_scope scope = kl_table_scope(t, user, r->e->user_shards);
-    KL_TRY(kl__stream_read(
-        kl__shard(r->e, scope.shard)->streams, t->id, scope.user, 0, 0, true, r->x->arena, &rows, &n, err));
-    *ret_rows = n;
-    for (size_t i = 0; i < n; i++) {
-        *ret_bytes += rows[i].bytes.len;
+    struct kl__stream_cursor *cursor =
+        kl__stream_cursor_new(kl__shard(r->e, scope.shard)->streams, t->id, scope.user, (struct kl__stream_range){0});
+    struct kl_slice row;
+    int64_t seq;
+    enum kl_rc rc;
+    while ((rc = kl__stream_cursor_next(cursor, &row, &seq, err)) == KL_OK) {
+        ++*ret_rows;
+        *ret_bytes += row.len;
     }
-    return KL_OK;
+    kl__stream_cursor_free(cursor);
+    return rc == KL_E_END ? KL_OK : rc;
 }
 
 /* Runs in the query pool, because it reads the caller's whole partition. */

@@ -7,6 +7,7 @@
  *   scan_ends.c    the first row of each of several paths, for MIN and MAX */
 #include "engine/scan/scan_internal.h"
 #include "engine/scan/tiers.h"
+#include "engine/shard/stream_cursor.h"
 
 #include <stdlib.h>
 
@@ -14,52 +15,47 @@
 
 struct stream_scan {
     struct kl__row_source base;
-    const struct kl__stream_row *rows;
-    size_t n_rows, i;
-    bool newest_first;
+    struct kl__stream_cursor *cursor;
     int16_t slots[];
 };
+
+/* Returns true if the row was written with a newer schema version than the plan knows. This can happen because STREAM
+ * partitions are not part of the statement's snapshot, so rows may have been added since the query began. */
+static bool has_newer_schema(const struct kl_table *t, struct kl_slice bytes, int64_t seq) {
+    struct kl_row_head head;
+    return kl_row_head(bytes, seq, &head) == KL_OK && head.schema_version > t->version;
+}
 
 static enum kl_rc stream_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct stream_scan *s = KL_CONTAINER_OF(source, struct stream_scan, base.source);
     enum kl_rc rc = KL_E_DECLINED;
-    for (; rc == KL_E_DECLINED && s->i < s->n_rows; s->i++) {
-        const struct kl__stream_row *r = &s->rows[s->newest_first ? s->n_rows - 1 - s->i : s->i];
-        rc = kl__row_source_decode(&s->base, r->bytes, r->seq, true, row, err);
+    while (rc == KL_E_DECLINED) {
+        struct kl_slice bytes;
+        int64_t seq;
+        KL_TRY(kl__stream_cursor_next(s->cursor, &bytes, &seq, err));
+        if (!has_newer_schema(s->base.table, bytes, seq)) {
+            rc = kl__row_source_decode(&s->base, bytes, seq, true, row, err);
+        }
     }
-    return rc == KL_E_DECLINED ? KL_E_END : rc;
+    return rc;
 }
 
-static void stream_close(struct kl_source *source) { free(KL_CONTAINER_OF(source, struct stream_scan, base.source)); }
-
-/* Returns true if the row was written with a newer schema version than the plan knows. This can happen because STREAM
- * partitions have no snapshots, so rows may have been added since the query began. */
-static bool has_newer_schema(const struct kl_table *t, const struct kl__stream_row *r) {
-    struct kl_row_head head;
-    return kl_row_head(r->bytes, r->seq, &head) == KL_OK && head.schema_version > t->version;
+static void stream_close(struct kl_source *source) {
+    struct stream_scan *s = KL_CONTAINER_OF(source, struct stream_scan, base.source);
+    kl__stream_cursor_free(s->cursor);
+    free(s);
 }
 
-/* Opens a source over the rows that a STREAM partition currently holds, omitting trailing rows that have a newer
- * schema. */
-static enum kl_rc open_stream_scan(
-    struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
+/* Opens a source over the rows that a STREAM partition currently holds, omitting rows that have a newer schema. */
+static struct kl_source *open_stream_scan(struct kl_engine *e, const struct kl_scan *scan) {
     struct kl_scope scope = kl_table_scope(scan->table, scan->user, e->user_shards);
-    struct kl__stream_row *rows;
-    size_t n;
-    KL_TRY(kl__stream_read(kl__shard(e, scope.shard)->streams, scan->table->id, scope.user, scan->after_seq,
-        scan->upto_seq, false, scan->arena, &rows, &n, err));
-    while (n > 0 && has_newer_schema(scan->table, &rows[n - 1])) {
-        n--;
-    }
+    const struct kl__stream_range range = {scan->after_seq, scan->upto_seq, scan->newest_first};
     struct stream_scan *s = kl_xcalloc(1, sizeof(*s) + scan->n_slots * sizeof(int16_t));
     kl__row_source_init(&s->base, scan, scan->table, s->slots);
     s->base.source.next = stream_next;
     s->base.source.close = stream_close;
-    s->rows = rows;
-    s->n_rows = n;
-    s->newest_first = scan->newest_first;
-    *ret = &s->base.source;
-    return KL_OK;
+    s->cursor = kl__stream_cursor_new(kl__shard(e, scope.shard)->streams, scan->table->id, scope.user, range);
+    return &s->base.source;
 }
 
 /* ---- choosing the source ---- */
@@ -70,7 +66,8 @@ enum kl_rc kl_engine_scan(struct kl_engine *e, const struct kl_scan *scan, struc
     case KL_TABLE_SHARED:
         return kl__scan_tiers(e, scan, ret, err);
     case KL_TABLE_STREAM:
-        return open_stream_scan(e, scan, ret, err);
+        *ret = open_stream_scan(e, scan);
+        return KL_OK;
     case KL_TABLE_SYSTEM:
     case KL_TABLE_VIEW:
         break;

@@ -17,7 +17,7 @@
  * full, and rows of the largest holders are evicted afterwards (stream_evict.c).
  *
  * In a cluster, only the leader expires and evicts rows, and the followers apply its changes (stream_relay.c). */
-#include "engine/shard/stream.h"
+#include "engine/shard/stream_cursor.h"
 #include "base/format.h"
 
 #include <stdlib.h>
@@ -42,25 +42,10 @@ struct kl__streams *kl__streams_new(struct kl_engine *e, uint16_t shard) {
     s->engine = e;
     s->shard = shard;
     pthread_rwlock_init(&s->lock, NULL);
+    pthread_mutex_init(&s->cursors_lock, NULL);
     kl_map_init(&s->parts);
     s->gc_horizon = kl_snowflake_next(e->o.ids); /* all rows from before this startup are lost */
     return s;
-}
-
-static void part_free(struct kl__ring *p) {
-    for (size_t i = 0; i < p->count; i++) {
-        free(kl__ring_at(p, i)->bytes);
-    }
-    struct kl_map_entry *en;
-    for (size_t it = 0; (en = kl_map_next(&p->shares, &it)) != NULL;) {
-        free(en->value);
-    }
-    kl_table_unref(p->table);
-    kl_map_deinit(&p->shares);
-    kl_map_deinit(&p->keys);
-    free(p->rows);
-    free(p->user);
-    free(p);
 }
 
 void kl__streams_free(struct kl__streams *s) {
@@ -69,7 +54,7 @@ void kl__streams_free(struct kl__streams *s) {
     }
     struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(&s->parts, &it)) != NULL;) {
-        part_free(en->value);
+        kl__ring_unref(en->value);
     }
     for (size_t it = 0; (en = kl_map_next(&s->holders, &it)) != NULL;) {
         free(en->value);
@@ -78,6 +63,7 @@ void kl__streams_free(struct kl__streams *s) {
     kl_map_deinit(&s->parts);
     free(s->heap);
     pthread_rwlock_destroy(&s->lock);
+    pthread_mutex_destroy(&s->cursors_lock);
     free(s);
 }
 
@@ -132,26 +118,13 @@ static void heap_remove(struct kl__streams *s, struct kl__ring *p) {
 
 /* ---- partitions ---- */
 
-static struct kl_slice part_key(uint32_t table, struct kl_slice user, char key[4 + KL_USER_ID_MAX]) {
-    KL_ASSERT(user.len <= KL_USER_ID_MAX);
-    memcpy(key, &table, 4);
-    if (user.len > 0) {
-        memcpy(key + 4, user.ptr, user.len);
-    }
-    return kl_slice(key, 4 + user.len);
-}
-
-struct kl__ring *kl__ring_find(struct kl__streams *s, uint32_t table, struct kl_slice user) {
-    char key[4 + KL_USER_ID_MAX];
-    return kl_map_get(&s->parts, part_key(table, user, key));
-}
-
 /* Finds or creates the partition, and sets its table version to t. The caller holds the write lock. */
 static struct kl__ring *part_get_or_create(struct kl__streams *s, struct kl_table *t, struct kl_slice user) {
     char key[4 + KL_USER_ID_MAX];
     struct kl__ring *p = kl__ring_find(s, t->id, user);
     if (p == NULL) {
         p = kl_xcalloc(1, sizeof(*p));
+        p->refs = 1;
         p->table_id = t->id;
         p->user = kl_xmalloc(user.len + 1);
         if (user.len > 0) {
@@ -161,7 +134,7 @@ static struct kl__ring *part_get_or_create(struct kl__streams *s, struct kl_tabl
         p->gc_horizon = s->gc_horizon;
         kl_map_init(&p->keys);
         kl_map_init(&p->shares);
-        kl_map_put(&s->parts, part_key(t->id, user, key), p);
+        kl_map_put(&s->parts, kl__ring_map_key(t->id, user, key), p);
         heap_add(s, p);
     }
     if (p->table != t) {
@@ -206,12 +179,12 @@ static void part_detach(struct kl__streams *s, struct kl__ring *p) {
         count_held(s, kl_slice(en->key, en->key_len), -((const struct share *)en->value)->bytes);
     }
     heap_remove(s, p);
-    kl_map_del(&s->parts, part_key(p->table_id, kl_slice(p->user, p->user_len), key));
+    kl_map_del(&s->parts, kl__ring_map_key(p->table_id, kl_slice(p->user, p->user_len), key));
 }
 
 static void part_remove(struct kl__streams *s, struct kl__ring *p) {
     part_detach(s, p);
-    part_free(p);
+    kl__ring_unref(p);
 }
 
 struct freeing {
@@ -223,7 +196,7 @@ static void run_freeing(struct kl_task *t) {
     struct freeing *f = KL_CONTAINER_OF(t, struct freeing, task);
     for (struct kl__ring *p = f->parts, *next; p != NULL; p = next) {
         next = p->next_removed;
-        part_free(p);
+        kl__ring_unref(p);
     }
     free(f);
 }
@@ -309,23 +282,9 @@ static void record_eviction(
     }
 }
 
-/* Returns the position of the first entry whose _seq is at least `seq`. */
-static size_t first_from(const struct kl__ring *p, int64_t seq) {
-    size_t lo = 0, hi = p->count;
-    while (lo < hi) {
-        size_t mid = (lo + hi) / 2;
-        if (kl__ring_at(p, mid)->seq < seq) {
-            lo = mid + 1;
-        } else {
-            hi = mid;
-        }
-    }
-    return lo;
-}
-
 /* Returns the row with the given _seq, or NULL if it has been removed. */
 static struct kl__ring_row *find_row(struct kl__ring *p, int64_t seq) {
-    size_t at = first_from(p, seq);
+    size_t at = kl__ring_first_from(p, seq);
     struct kl__ring_row *r = at < p->count ? kl__ring_at(p, at) : NULL;
     return r != NULL && r->seq == seq && r->bytes != NULL ? r : NULL;
 }
@@ -350,6 +309,7 @@ static void close_gaps(struct kl__ring *p) {
 /* Removes a row from the partition. The caller holds the write lock, and must fix the partition's heap position. */
 static void drop_row(struct kl__streams *s, struct kl__ring *p, struct kl__ring_row *r) {
     p->gc_horizon = KL_MAX(p->gc_horizon, r->seq);
+    kl__stream_cursors_retain(p, r);
     count_row(s, p, r, -1);
     if (r->key_len > 0) {
         kl_map_del(&p->keys, kl__ring_key(r));
@@ -484,7 +444,7 @@ static struct kl__ring_row *oldest_of(struct kl__ring *p, struct kl_slice author
         return kl__ring_at(p, 0);
     }
     struct share *share = kl_map_get(&p->shares, author);
-    for (size_t i = first_from(p, share->from_seq); i < p->count; i++) {
+    for (size_t i = kl__ring_first_from(p, share->from_seq); i < p->count; i++) {
         struct kl__ring_row *r = kl__ring_at(p, i);
         if (r->bytes != NULL && kl_slice_eq(kl__ring_author(r), author)) {
             share->from_seq = r->seq;
@@ -577,32 +537,23 @@ bool kl__stream_find(
     return true;
 }
 
-enum kl_rc kl__stream_read(struct kl__streams *s, uint32_t table, struct kl_slice user, int64_t after, int64_t upto,
-    bool borrow, struct kl_arena *arena, struct kl__stream_row **ret, size_t *ret_n, struct kl_err *err) {
+enum kl_rc kl__stream_read(struct kl__streams *s, uint32_t table, struct kl_slice user, struct kl_arena *arena,
+    struct kl__stream_row **ret, size_t *ret_n, struct kl_err *err) {
     int64_t now = kl_clock_mono_ns();
-    size_t n = 0;
-    struct kl__stream_row *out = NULL;
-    pthread_rwlock_rdlock(&s->lock);
-    struct kl__ring *p = kl__ring_find(s, table, user);
-    size_t count = p != NULL ? p->count : 0;
-    out = KL_ARENA_ARRAY(arena, struct kl__stream_row, count + 1);
-    for (size_t i = 0; out != NULL && i < count; i++) {
-        struct kl__ring_row *r = kl__ring_at(p, i);
-        if (r->bytes == NULL || r->seq <= after || r->deadline_ns <= now || (upto > 0 && r->seq > upto)) {
-            continue;
-        }
-        struct kl_slice bytes = kl_slice(r->bytes, r->len);
-        out[n] = (struct kl__stream_row){
-            .seq = r->seq, .deadline_ns = r->deadline_ns, .bytes = borrow ? bytes : kl_arena_dup(arena, bytes)};
-        if (out[n++].bytes.ptr == NULL) {
-            out = NULL;
-        }
-    }
-    pthread_rwlock_unlock(&s->lock);
+    const struct kl__ring *p = kl__ring_find(s, table, user);
+    size_t n = 0, count = p != NULL ? p->count : 0;
+    struct kl__stream_row *out = KL_ARENA_ARRAY(arena, struct kl__stream_row, count + 1);
     if (out == NULL) {
-        kl_fail(err, KL_E_TOO_LARGE, "stream partition exceeds the memory limit of a query");
-        kl_err_hint(err, "A query can read 64 MB of one partition. Lower MAX_BUFFER or TTL_SECONDS of the table.");
+        kl_fail(err, KL_E_TOO_LARGE, "stream partition exceeds the memory limit of a statement");
+        kl_err_hint(err, "Lower MAX_BUFFER or TTL_SECONDS of the table.");
         return KL_E_TOO_LARGE;
+    }
+    for (size_t i = 0; i < count; i++) {
+        const struct kl__ring_row *r = kl__ring_at(p, i);
+        if (r->bytes != NULL && r->deadline_ns > now) {
+            out[n++] = (struct kl__stream_row){
+                .seq = r->seq, .deadline_ns = r->deadline_ns, .bytes = kl_slice(r->bytes, r->len)};
+        }
     }
     *ret = out;
     *ret_n = n;

@@ -5,6 +5,8 @@
 
 #include "engine/shard/relay.h"
 
+#include <sys/queue.h>
+
 #define KL__STREAM_STEP_ROWS 2000 /* maximum number of rows removed individually before other commands may run */
 
 struct kl__ring_row {
@@ -35,10 +37,12 @@ struct kl__ring {
     struct kl_map keys;                 /* encoded primary key -> _seq of its row */
     /* in a shared stream: author -> that author's row and byte counts (struct share in stream.c); owns the values */
     struct kl_map shares;
-    uint64_t bytes;                /* memory used by the rows, as counted against stream_max_bytes */
-    int64_t gc_horizon;            /* highest _seq of any removed row */
-    size_t heap_at;                /* position in the expiry heap */
-    struct kl__ring *next_removed; /* next in the list of detached partitions that are waiting to be freed */
+    uint64_t bytes;                         /* memory used by the rows, as counted against stream_max_bytes */
+    int64_t gc_horizon;                     /* highest _seq of any removed row */
+    size_t heap_at;                         /* position in the expiry heap */
+    struct kl__ring *next_removed;          /* next in the list of detached partitions that are waiting to be freed */
+    LIST_HEAD(, kl__stream_cursor) cursors; /* open cursors; see stream_cursor.c */
+    _Atomic unsigned refs;                  /* one for the shard, and one for each cursor */
 };
 /* The memory of one user's rows in all partitions of a shard. */
 struct kl__stream_holder {
@@ -59,6 +63,7 @@ struct kl__streams {
     /* Notified of STREAM changes; NULL unless this node is a cluster leader; writer thread only. */
     const struct kl__stream_listener *listener;
     pthread_rwlock_t lock;
+    pthread_mutex_t cursors_lock; /* leaf lock, acquired after `lock`; serializes changes to the lists of cursors */
     /* Maps a table id (u32) followed by a user id to the partition (struct kl__ring); protected by lock. */
     struct kl_map parts;
     /* maps a user to that user's memory usage (struct kl__stream_holder, owned); protected by lock */
@@ -73,6 +78,17 @@ struct kl__streams {
 static inline struct kl__ring_row *kl__ring_at(const struct kl__ring *p, size_t i) {
     return &p->rows[(p->head + i) % p->cap];
 }
+
+/* ---- stream_ring.c ---- */
+
+/* Builds a partition's key for kl__streams.parts in `key`, and returns it. */
+struct kl_slice kl__ring_map_key(uint32_t table, struct kl_slice user, char key[4 + KL_USER_ID_MAX]);
+/* Returns the partition, or NULL if it does not exist. Threads other than the writer thread must hold the lock. */
+struct kl__ring *kl__ring_find(struct kl__streams *s, uint32_t table, struct kl_slice user);
+/* Returns the position of the first entry whose _seq is at least `seq`. */
+size_t kl__ring_first_from(const struct kl__ring *p, int64_t seq);
+/* Releases a reference, and frees the partition if it was the last one. Any thread. */
+void kl__ring_unref(struct kl__ring *p);
 
 /* The functions below run on the writer thread. A struct kl_change identifies a partition by table, shard and user. */
 
@@ -92,8 +108,6 @@ void kl__streams_start_eviction(struct kl_engine *e);
 
 /* ---- stream.c: changes replicated from the leader ---- */
 
-/* Returns the partition, or NULL if it does not exist. Threads other than the writer thread must hold the lock. */
-struct kl__ring *kl__ring_find(struct kl__streams *s, uint32_t table, struct kl_slice user);
 /* Appends rows without checking any limits, and records the changes for the engine's listener. */
 enum kl_rc kl__stream_apply_rows(struct kl__streams *s, struct kl__writer *w, const struct kl_change *of,
     const struct kl__stream_row *rows, size_t n, struct kl_err *err);

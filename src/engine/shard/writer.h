@@ -523,11 +523,10 @@ enum kl_rc kl__stream_append(
  * changes. Writer thread only. */
 bool kl__stream_find(
     struct kl__streams *s, uint32_t table, struct kl_slice user, struct kl_slice key, struct kl__stream_row *ret);
-/* Returns the unexpired rows with after < _seq <= upto in ascending order, allocated in the arena. An upto of 0 means
- * no upper bound. Any thread. If `borrow` is true, the row bytes are not copied, so only the writer thread may read
- * them, and only until the partition changes. */
-enum kl_rc kl__stream_read(struct kl__streams *s, uint32_t table, struct kl_slice user, int64_t after, int64_t upto,
-    bool borrow, struct kl_arena *arena, struct kl__stream_row **ret, size_t *ret_n, struct kl_err *err);
+/* Returns the unexpired rows in _seq order, in an array in the arena. The row bytes are borrowed until the partition
+ * changes. Writer thread only; other threads use a cursor (stream_cursor.h). */
+enum kl_rc kl__stream_read(struct kl__streams *s, uint32_t table, struct kl_slice user, struct kl_arena *arena,
+    struct kl__stream_row **ret, size_t *ret_n, struct kl_err *err);
 /* Removes the row with the given _seq, if it exists. Writer thread only. */
 void kl__stream_remove(struct kl__streams *s, uint32_t table, struct kl_slice user, int64_t seq);
 /* Removes all rows of a large partition in one step, and notifies the listener with one summary change
