@@ -9,6 +9,7 @@
  *
  * The first load runs on the main thread before any other thread starts. The result is immutable. */
 #include "server/config_internal.h"
+#include "os/os.h"
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -236,6 +237,21 @@ static enum kl_rc load_defaults(struct kl_config_loader *l) {
         KL_TRY(kl_config__set_text(l, &keys[i], keys[i].def, &origin));
     }
     return KL_OK;
+}
+
+uint32_t kl_config_max_connections(const struct kl_config *c, uint64_t memory_bytes) {
+    if (c->performance_max_connections > 0) {
+        return (uint32_t)c->performance_max_connections;
+    }
+    const uint64_t connection_bytes = 32 << 10; /* an idle connection, including TLS and the kernel's socket */
+    const uint64_t limits[] = {memory_bytes / connection_bytes, kl_process_file_limit()};
+    uint64_t n = 4000000;
+    for (size_t i = 0; i < KL_LEN(limits); i++) {
+        if (limits[i] > 0) { /* 0 means that the limit is unknown */
+            n = KL_MIN(n, limits[i]);
+        }
+    }
+    return (uint32_t)n;
 }
 
 /* Scales the memory budgets that were not set explicitly. The defaults assume a memory limit of 4 GiB. With less

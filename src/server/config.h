@@ -53,6 +53,10 @@ struct kl_config_source {
     uint64_t memory_bytes;
 };
 
+/* Returns performance.max_connections or, if it is 0, the number that fits into `memory_bytes` and the process's limit
+ * on open files. */
+uint32_t kl_config_max_connections(const struct kl_config *c, uint64_t memory_bytes);
+
 /* Loads the configuration: the defaults first, then the file, the environment and the command line, each overriding the
  * previous ones. Then validates the values together. An error names the origin (file and line, variable or option), the
  * key, the value and the allowed values, but never shows a secret. On failure, *ret is unchanged. Reads a file, so do

@@ -317,7 +317,7 @@ static enum kl_rc start_net(struct kl_server *s, struct kl_err *err) {
         .listeners = kl_server_inherited(),
         .loops = c->server_workers ? (unsigned)c->server_workers : kl_cpu_count(),
         .backlog = (int)c->performance_backlog,
-        .max_connections = (uint32_t)c->performance_max_connections,
+        .max_connections = kl_config_max_connections(c, kl_process_memory_limit()),
         .keepalive_s = (uint32_t)c->performance_keepalive_timeout,
         .write_timeout_s = (uint32_t)c->performance_write_timeout,
         .max_body_bytes = (size_t)c->rate_limit_request_body_limit_bytes,

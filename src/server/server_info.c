@@ -182,7 +182,7 @@ static enum kl_rc visit_network_metrics(struct kl_server *s, visit_stat *visit, 
     const struct metric all[] = {
         {"server_workers_configured", (uint64_t)c->server_workers},
         {"server_workers_effective", loops},
-        {"max_connections", (uint64_t)c->performance_max_connections},
+        {"max_connections", kl_config_max_connections(c, kl_process_memory_limit())},
         {"max_connections_configured", (uint64_t)c->performance_max_connections},
         {"connection_backlog", (uint64_t)c->performance_backlog},
         {"active_connections", net.connections},

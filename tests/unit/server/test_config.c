@@ -12,6 +12,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 #include <sys/stat.h>
+#include "os/os.h"
 #include "server/config.h"
 
 #define FILE_PATH KL_TEST_TMP "/test_config.toml"
@@ -106,10 +107,14 @@ static void test_little_memory(void **state) {
     assert_int_equal(kl_config_load(&source, &c, &err), KL_OK);
     /* Scaling to the available memory stops at this setting's minimum. */
     assert_int_equal(c.execution_query_memory_bytes, 32 << 20);
+    assert_int_equal(
+        kl_config_max_connections(&c, source.memory_bytes), KL_MIN(kl_process_file_limit(), (uint64_t)2048));
     kl_config_deinit(&c);
     source.memory_bytes = (uint64_t)64 << 30;
     assert_int_equal(kl_config_load(&source, &c, &err), KL_OK);
     assert_int_equal(c.storage_resident_bytes, (int64_t)8 << 30);
+    assert_int_equal(
+        kl_config_max_connections(&c, source.memory_bytes), KL_MIN(kl_process_file_limit(), (uint64_t)2 << 20));
     assert_int_equal(c.execution_query_memory_bytes, 512 << 20);
     kl_config_deinit(&c);
 }
