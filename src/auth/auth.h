@@ -355,15 +355,14 @@ enum kl_rc kl_tokens_verify(
 /* Revokes the token's session, and with it all tokens of that session. The revocation is added to the batch and takes
  * effect in memory immediately. Also purges expired entries from the revocation list. */
 void kl_tokens_revoke(struct kl_tokens *t, struct kl_batch *b, const struct kl_token_claims *claims);
-/* Returns a counter that every revocation and every call of kl_tokens_touch increments. Authentication results that
- * were cached under an earlier value are stale. */
+/* Returns a counter that every revocation and every change of a user increments. A cache reads it before it verifies
+ * a credential, and later compares it with kl_tokens_changed_at (changes.h). */
 uint64_t kl_tokens_generation(const struct kl_tokens *t);
 /* Updates the in-memory state from a revocation record or signing secret that another node has written to the meta
  * column family. value.ptr is NULL if the record was deleted. Runs on the metadata writer thread. */
 enum kl_rc kl_tokens_apply_replicated(
     struct kl_tokens *t, struct kl_slice key, struct kl_slice value, struct kl_err *err);
-/* Increments the counter that kl_tokens_generation returns, which invalidates cached authentication results. Call it
- * after changing a user. */
+/* Invalidates the cached authentication results of all users. For one user, call kl_tokens_touch_user. */
 void kl_tokens_touch(struct kl_tokens *t);
 /* Authenticates a request by its JWT. In addition to the checks of kl_tokens_verify, the token must be of the given
  * kind, and its user must exist, not be dropped, and still have the token's role and epoch. Returns the claims and the

@@ -2,7 +2,7 @@
 #ifndef KL_AUTH_INTERNAL_H
 #define KL_AUTH_INTERNAL_H
 
-#include "auth/auth.h"
+#include "auth/changes.h"
 #include <openssl/evp.h>
 #include <pthread.h>
 
@@ -20,7 +20,8 @@ struct kl_tokens {
     EVP_MAC_CTX *previous_mac;   /* HMAC context for the previous secret, or NULL; constant */
     char *trusted_issuers;       /* comma-separated list of issuers, or NULL; constant */
     int64_t access_s, refresh_s; /* token lifetimes in seconds; constant */
-    _Atomic uint64_t generation;
+    /* the current generation, and those of the latest change to all users and to each slot; written under lock */
+    _Atomic uint64_t generation, all_changed_at, changed_at[KL_USER_SLOTS];
     _Atomic size_t n_revoked; /* number of revoked sessions; lets verification skip the lock while there are none */
     pthread_mutex_t lock;     /* leaf lock: no other lock is acquired while it is held */
     struct kl_map revoked; /* maps the id of a revoked session to its expiration time in seconds; protected by lock */

@@ -158,7 +158,7 @@ void kl_tokens_revoke(struct kl_tokens *t, struct kl_batch *b, const struct kl_t
     struct record rec = {.format = FORMAT_ENDED, .expires_s = KL_MAX(claims->expires_s, now_s() + t->refresh_s)};
     add(t, b, kl_slice_str(claims->session), &rec);
     kl_auth__login_remove(b, claims->subject, claims->session);
-    kl_tokens_touch(t);
+    kl_tokens_touch_user(t, claims->subject);
 }
 
 enum kl_rc kl_refresh_use(struct kl_tokens *t, struct kl_batch *b, const struct kl_token_claims *claims,

@@ -84,6 +84,7 @@ enum kl_rc kl_tokens_new(
     t->refresh_s = t->access_s * 7;
     t->trusted_issuers = kl_xprintf("%.*s", KL_FMT(o->trusted_issuers));
     atomic_init(&t->generation, 1);
+    atomic_init(&t->all_changed_at, 1);
     pthread_mutex_init(&t->lock, NULL);
     kl_map_init(&t->revoked);
     kl_map_init(&t->used);
@@ -141,8 +142,11 @@ enum kl_rc kl_tokens_apply_replicated(
     struct kl_tokens *t, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     if (key.ptr[0] == KL_META_REVOKED) {
-        rc = kl_auth__revoked_apply_replicated(t, kl_slice_from(key, 1), value, err);
-    } else if (value.ptr && !t->configured) {
+        /* A revocation does not name its user. The same commit deletes the session's record, which does, and the
+         * caller then calls kl_tokens_touch_user. */
+        return kl_auth__revoked_apply_replicated(t, kl_slice_from(key, 1), value, err);
+    }
+    if (value.ptr && !t->configured) {
         rc = replace_secret(t, value, err);
     }
     kl_tokens_touch(t);
@@ -155,7 +159,25 @@ uint64_t kl_tokens_generation(const struct kl_tokens *t) {
     return atomic_load_explicit(&t->generation, memory_order_acquire);
 }
 
-void kl_tokens_touch(struct kl_tokens *t) { atomic_fetch_add_explicit(&t->generation, 1, memory_order_acq_rel); }
+/* Starts a new generation. It is published last, so a thread that reads it also finds the change that started it. */
+static void record_change(struct kl_tokens *t, _Atomic uint64_t *changed_at) {
+    pthread_mutex_lock(&t->lock);
+    uint64_t next = t->generation + 1;
+    *changed_at = next;
+    t->generation = next;
+    pthread_mutex_unlock(&t->lock);
+}
+
+void kl_tokens_touch(struct kl_tokens *t) { record_change(t, &t->all_changed_at); }
+
+void kl_tokens_touch_user(struct kl_tokens *t, struct kl_slice user) {
+    record_change(t, &t->changed_at[kl_user_slot(user)]);
+}
+
+uint64_t kl_tokens_slot_changed_at(const struct kl_tokens *t, size_t slot) {
+    uint64_t all = t->all_changed_at, own = t->changed_at[slot];
+    return KL_MAX(all, own);
+}
 
 /* ---- signing ---- */
 

@@ -18,6 +18,7 @@
  * which the commit removes, so old versions are read before the commit. */
 #include "engine/engine.h"
 #include "engine/follow.h"
+#include "auth/changes.h"
 #include "engine/archive/archive.h"
 #include "engine/ddl/upgrade.h"
 #include "engine/durable/internal.h"
@@ -42,10 +43,10 @@ struct follow {
     const struct kl_cat *cat; /* the catalog including this entry's changes; used when the entry's rows are read */
     struct kl_batch *batch;
     int64_t last_seq;
-    unsigned format;     /* the cluster's new data format, or 0 if the entry does not change it */
-    bool drafting;       /* true while this entry's catalog changes are in a draft that is not published yet */
-    bool keys_deleted;   /* true if a range of primary keys was deleted, so any cached row may be stale */
-    bool claims_changed; /* true if the token claims or quota changed for a user whose sessions remain valid */
+    unsigned format;       /* the cluster's new data format, or 0 if the entry does not change it */
+    bool drafting;         /* true while this entry's catalog changes are in a draft that is not published yet */
+    bool keys_deleted;     /* true if a range of primary keys was deleted, so any cached row may be stale */
+    struct kl_map touched; /* users whose cached authentication results are invalid after this entry */
     /* true if an account became or ceased to be a usable administrator, which determines whether the server needs
      * setup */
     bool admins_changed;
@@ -93,9 +94,19 @@ static enum kl_rc follow_user(struct follow *f, const struct kl_op *op, struct k
     f->admins_changed |= (rc == KL_OK && kl__is_usable_admin(&old)) != kl__is_usable_admin(&now);
     if (rc == KL_OK && (op->value.ptr == NULL || now.token_epoch != old.token_epoch)) {
         kl_map_put(&f->users, id, f);
+        kl_map_put(&f->touched, id, f);
     } else if (rc == KL_OK && (now.auth_type != old.auth_type || !kl_slice_eq(now.email, old.email) ||
                                   kl__quota_limit(f->engine, &now) != kl__quota_limit(f->engine, &old))) {
-        f->claims_changed = true;
+        kl_map_put(&f->touched, id, f);
+    }
+    return KL_OK;
+}
+
+/* Records the user of a deleted session, which may have been revoked. */
+static enum kl_rc follow_login(struct follow *f, const struct kl_op *op, struct kl_err *err) {
+    (void)err;
+    if (op->value.ptr == NULL) {
+        kl_map_put(&f->touched, kl_slice(op->key.ptr + 1, strnlen(op->key.ptr + 1, op->key.len - 1)), f);
     }
     return KL_OK;
 }
@@ -423,8 +434,8 @@ static void notify_flushes_and_erasures(struct follow *f) {
 static void end_sessions(struct follow *f) {
     const struct kl_engine_listener *l = &f->engine->o.listener;
     const struct kl_map_entry *en;
-    if (f->claims_changed || f->users.count > 0) {
-        kl_tokens_touch(f->engine->o.tokens);
+    for (size_t it = 0; (en = kl_map_next(&f->touched, &it)) != NULL;) {
+        kl_tokens_touch_user(f->engine->o.tokens, kl_slice(en->key, en->key_len));
     }
     for (size_t it = 0; (en = kl_map_next(&f->users, &it)) != NULL;) {
         if (l->user_changed != NULL) {
@@ -530,7 +541,7 @@ static enum kl_rc apply_entry(
 enum kl_rc kl__follow(struct kl__writer *w, struct kl_slice entry, const struct kl_position *at, struct kl_err *err) {
     struct follow f = {.writer = w, .engine = w->engine, .batch = w->engine->shards[KL_SHARD_META].batch};
     struct kl_map *const maps[] = {
-        &f.catalog, &f.users, &f.erased, &f.flushes, &f.topics, &f.streams, &f.queries, &f.files, &f.rows};
+        &f.catalog, &f.users, &f.touched, &f.erased, &f.flushes, &f.topics, &f.streams, &f.queries, &f.files, &f.rows};
     KL_ASSERT(w->engine->n_writers == 1 && w->n_changes == 0 && kl_batch_count(f.batch) == 0);
     enum kl_rc rc = apply_entry(&f, entry, at, err);
     if (f.drafting) {

@@ -1,7 +1,7 @@
 /* Authentication of HTTP requests with bearer tokens, the local root token or Basic credentials.
  *
- * Each event loop caches a verified token until it expires or until users or revocations change (which advances the
- * token generation). A repeated request therefore costs one hash and one comparison. Basic credentials need a password
+ * Each event loop caches a verified token until it expires or until its user changes or logs out
+ * (auth/changes.h). A repeated request therefore costs one hash and one comparison. Basic credentials need a password
  * hash and are checked in the pool; a success is cached for five minutes under a keyed digest. The root token and Basic
  * credentials are accepted only over loopback, because they must not cross a network in plaintext.
  *
@@ -11,6 +11,7 @@
 #include "net/page.h"
 
 #include "auth/agent.h"
+#include "auth/changes.h"
 
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
@@ -20,6 +21,12 @@
 #define BASIC_MAX 1024 /* maximum length of the base64-encoded credentials */
 
 static int64_t now_s(void) { return kl_clock_wall_us() / KL_US_PER_SEC; }
+
+/* Finds a credential in the loop's cache. Returns false if its user has changed since it was verified. */
+static bool find_cached(struct kl_net__loop *l, struct kl_slice key, struct kl_cached_session *ret) {
+    return kl_session_cache_get(l->sessions, key, now_s(), ret) &&
+           kl_tokens_changed_at(l->net->o.tokens, ret->user) <= ret->generation;
+}
 
 static enum kl_rc from_cached(
     const struct kl_cached_session *s, struct kl_arena *arena, struct kl_net__identity *ret, struct kl_err *err) {
@@ -100,7 +107,7 @@ enum kl_rc kl_net__check_token(struct kl_net__loop *l, struct kl_slice token, bo
     }
     /* read the generation before verifying, so that a concurrent revocation invalidates the cache entry */
     uint64_t generation = kl_tokens_generation(l->net->o.tokens);
-    if (kl_session_cache_get(l->sessions, token, generation, now_s(), &cached)) {
+    if (find_cached(l, token, &cached)) {
         if (cached.first_in_minute) {
             kl_login_used(l->net->o.tokens, &cached.grant);
         }
@@ -155,7 +162,7 @@ static void on_login(struct kl_auth_op *op) {
     if (op->rc == KL_OK) {
         op->rc = kl_user_claims(&op->record, &r->arena, &identity.claims, &op->err);
     }
-    if (op->rc == KL_OK && b->generation == kl_tokens_generation(l->net->o.tokens)) {
+    if (op->rc == KL_OK) {
         kl_session_cache_put(l->sessions, kl_slice(b->digest, sizeof b->digest),
             &(struct kl_cached_session){.user = identity.user,
                 .claims = identity.claims,
@@ -204,7 +211,7 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
     b->r = r;
     b->generation = kl_tokens_generation(l->net->o.tokens);
     basic_digest(l->net, text, b->digest);
-    if (kl_session_cache_get(l->sessions, kl_slice(b->digest, sizeof b->digest), b->generation, now_s(), &cached)) {
+    if (find_cached(l, kl_slice(b->digest, sizeof b->digest), &cached)) {
         struct kl_net__identity identity = {0};
         struct kl_err err = {0};
         enum kl_rc rc = from_cached(&cached, &r->arena, &identity, &err);

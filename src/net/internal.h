@@ -14,6 +14,7 @@
 #include "oidc/oidc.h"
 #include "websocket/websocket.h"
 
+#include <sys/queue.h>
 #include <uv.h>
 
 struct kl_net__loop;
@@ -570,7 +571,8 @@ enum kl_rc kl_net__check_token(struct kl_net__loop *l, struct kl_slice token, bo
 
 /* ==== login.c: the authenticated user of a long-lived connection ==== */
 struct kl_net__login {
-    int64_t expires_s; /* expiry in seconds since 1970; INT64_MAX (never) marks the local root token */
+    LIST_ENTRY(kl_net__ws) by_user; /* for a WebSocket: its entry in the loop's index by user */
+    int64_t expires_s;              /* expiry in seconds since 1970; INT64_MAX (never) marks the local root token */
     /* value of kl_tokens_generation, which counts user changes and revocations, when the login was last found valid */
     uint64_t generation;
     uint64_t claims_generation; /* value of kl_tokens_generation when a WebSocket last refreshed the claims */
@@ -753,6 +755,8 @@ void kl_net__ws_feed_consumers(struct kl_net__ws *ws);
 struct kl_net__wheel *kl_net__wheel_new(void); /* Creates an empty timer wheel. The caller frees it with free(). */
 /* Starts the loop's WebSocket timer unless it is already running. */
 void kl_net__ws_start_timer(struct kl_net__loop *l);
+/* Frees the connection's login, takes ownership of `login`, which may be NULL, and updates the index by user. */
+void kl_net__ws_replace_login(struct kl_net__ws *ws, struct kl_net__login *login);
 /* Schedules the connection's next timeout check in the timer wheel. Call it after every change that brings a deadline
  * forward. */
 void kl_net__ws_schedule(struct kl_net__ws *ws);

@@ -1,11 +1,12 @@
 /* The authenticated user of a long-lived connection.
  *
  * A connection presents its token once. The login stores the user id, the claims and a grant, but not the token. It is
- * checked again whenever the token generation changes, which happens when users or revocations change.
+ * checked again whenever its user changes or one of the user's sessions is revoked.
  *
  *     token --new--> HOLDS --role or password changed--> STALE: a newer token of the same user is needed
  *                       \---revoked, user dropped------> ENDED */
 #include "net/internal.h"
+#include "auth/changes.h"
 
 #include <stdlib.h>
 
@@ -62,7 +63,8 @@ struct kl_slice kl_net__login_claims(const struct kl_net__login *login) {
 enum kl_grant_state kl_net__login_check(struct kl_net__loop *l, struct kl_net__login *login) {
     const struct kl_net_options *o = &l->net->o;
     uint64_t generation = kl_tokens_generation(o->tokens);
-    if (login->generation == generation || login->expires_s == INT64_MAX) {
+    if (kl_tokens_changed_at(o->tokens, kl_net__login_user(login)) <= login->generation ||
+        login->expires_s == INT64_MAX) {
         return KL_GRANT_VALID;
     }
     enum kl_grant_state state = kl_grant_check(o->tokens, o->store, kl_net__login_user(login), &login->grant);

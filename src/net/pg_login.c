@@ -144,7 +144,7 @@ static void on_checked(struct kl_auth_op *op) {
         .expires_s = INT64_MAX - 1};
     enum kl_rc rc = op->rc == KL_OK ? kl_user_claims(u, &in->arena, &identity.claims, &op->err) : op->rc;
     if (rc == KL_OK) {
-        c->login = kl_net__login_of(&identity, UINT64_MAX);
+        c->login = kl_net__login_of(&identity, 0);
         rc = kl_net__login_check(c->loop, c->login) == KL_GRANT_VALID ? KL_OK : KL_E_INVALID_CREDENTIALS;
     }
     if (rc == KL_OK) {

@@ -12,6 +12,7 @@
  * An agent's request is one row of the call log. Each append counts as one row read, and a page is sent only after its
  * count has been committed. */
 #include "net/stream.h"
+#include "auth/changes.h"
 
 #include <stdio.h>
 
@@ -61,15 +62,20 @@ static bool has_expired(const struct kl_net__request *r) {
     return kl_clock_wall_us() / KL_US_PER_SEC >= r->session_expires_s;
 }
 
-/* Checks that the caller's token is still valid. The full check is skipped if no user or revocation has changed
- * (kl_tokens_generation), except for an agent that has waited for data. */
+static bool has_user_changed(const struct kl_net__request *r) {
+    return kl_tokens_changed_at(r->loop->net->o.tokens, r->session.actor) > r->stream->generation ||
+           kl_tokens_changed_at(r->loop->net->o.tokens, r->session.user) > r->stream->generation;
+}
+
+/* Checks that the caller's token is still valid. The full check is skipped if the user has not changed or logged out,
+ * except for an agent that has waited for data. */
 static enum kl_rc check_token(struct kl_net__request *r) {
     uint64_t generation = kl_tokens_generation(r->loop->net->o.tokens);
     if (r->waited && has_expired(r)) {
         return kl_fail(&r->exec.err, KL_E_TOKEN_EXPIRED, "the token has expired");
     }
     r->stream->reader->checked_ns = kl_clock_mono_ns();
-    if (generation == r->stream->generation && !(r->session.agent && r->waited)) {
+    if (!has_user_changed(r) && !(r->session.agent && r->waited)) {
         /* the token is still valid; an agent that has waited needs the full check, because DROP TOKEN does not advance
          * kl_tokens_generation */
         return KL_OK;
@@ -93,7 +99,7 @@ static void on_cancel(struct kl_net__request *r) { kl_durable_interrupt(engine_o
 static void on_watch(struct kl_net__request *r, int64_t now_ns) {
     const struct kl_net__stream_reader *d = r->stream->reader;
     if (now_ns >= d->quiet_until_ns || has_expired(r) || (r->session.agent && now_ns - d->checked_ns > NS_PER_SEC) ||
-        r->stream->generation != kl_tokens_generation(r->loop->net->o.tokens)) {
+        has_user_changed(r)) {
         on_cancel(r);
     }
 }

@@ -61,7 +61,7 @@ static void destroy(struct kl_net__ws *ws) {
     atomic_fetch_sub_explicit(&l->net->n_moving, ws->moves, memory_order_relaxed);
     atomic_fetch_sub_explicit(&l->net->n_websockets, 1, memory_order_relaxed);
     kl_net__transport_close(&ws->transport);
-    free(ws->login);
+    kl_net__ws_replace_login(ws, NULL);
     free(ws);
 }
 

@@ -92,8 +92,7 @@ static void set_login(struct kl_net__ws *ws, struct kl_net__login *login) {
         /* a change of the role, or of the right to act for all users, ends the connection's live queries */
         kl_net__ws_drop_client(ws);
     }
-    free(ws->login);
-    ws->login = login;
+    kl_net__ws_replace_login(ws, login);
     if (!ws->client) {
         ws->client = client_new(ws);
     }

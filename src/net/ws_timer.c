@@ -2,12 +2,13 @@
  *
  * A timer wheel has one list for each tenth of a second of the next minute. Each connection is in the list at which its
  * next check is due, at most a minute ahead. Checks that are due in the same second are spread over its ten lists. When
- * users or revocations change, all connections are checked within a second. To reduce wakeups, the lists of half a
+ * a user changes, that user's connections are checked within a second. To reduce wakeups, the lists of half a
  * second are processed together unless they are long.
  *
  * The kernel detects dead peers (transport.c). Pings are sent only if the server is configured to, or if the client is
  * behind a proxy: the kernel then sees only the proxy, and proxies close idle connections. */
 #include "net/internal.h"
+#include "auth/changes.h"
 
 #include <stdlib.h>
 
@@ -22,11 +23,12 @@
 
 struct kl_net__wheel {
     struct kl_net__link at[WHEEL_S * TICKS_PER_S];
-    uint32_t tick; /* next tick of the timer wheel to process */
-    /* After a user is changed or a token is revoked, the login of every connection is checked again, one slot of the
-     * timer wheel at a time, in descending order. This is the number of slots that remain. */
+    uint32_t tick;                                  /* next tick of the timer wheel to process */
+    LIST_HEAD(, kl_net__ws) by_user[KL_USER_SLOTS]; /* connections that have a login, by kl_user_slot */
+    /* A sweep checks the slots of by_user that changed after the generation `swept`. It began at the generation
+     * `sweeping`, and has `unswept` slots left. */
+    uint64_t swept, sweeping;
     uint32_t unswept;
-    uint64_t generation; /* value of the revocation counter (kl_tokens_generation) at the last timer run */
 };
 
 struct kl_net__wheel *kl_net__wheel_new(void) {
@@ -139,24 +141,54 @@ void kl_net__ws_each(struct kl_net__loop *l, void (*visit)(struct kl_net__ws *ws
     }
 }
 
-/* Checks the connections that are due, and continues checking all connections if users or revocations have changed.
+void kl_net__ws_replace_login(struct kl_net__ws *ws, struct kl_net__login *login) {
+    if (ws->login != NULL) {
+        LIST_REMOVE(ws, login->by_user);
+        free(ws->login);
+    }
+    ws->login = login;
+    if (login != NULL) {
+        size_t slot = kl_user_slot(kl_net__login_user(login));
+        LIST_INSERT_HEAD(&ws->transport.loop->wheel->by_user[slot], ws, login->by_user);
+    }
+}
+
+/* Checks the connections of changed users. If many have changed, stops after a tenth of the loop's connections, and
+ * continues in the next call. */
+static void check_changed_users(struct kl_net__loop *l) {
+    struct kl_net__wheel *w = l->wheel;
+    uint64_t generation = kl_tokens_generation(l->net->o.tokens);
+    if (w->unswept == 0 && w->sweeping != generation) {
+        w->swept = w->sweeping;
+        w->sweeping = generation;
+        w->unswept = KL_USER_SLOTS;
+    }
+
+    size_t limit = CHECKS_MAX + l->n_websockets / TICKS_PER_S;
+    for (size_t n = 0; w->unswept > 0 && n < limit;) {
+        size_t slot = --w->unswept;
+        struct kl_net__ws *ws = LIST_FIRST(&w->by_user[slot]);
+        if (ws == NULL || kl_tokens_slot_changed_at(l->net->o.tokens, slot) <= w->swept) {
+            continue;
+        }
+        for (struct kl_net__ws *next; ws != NULL; ws = next, n++) {
+            next = LIST_NEXT(ws, login->by_user); /* the check may destroy the connection */
+            check_connection(ws);
+        }
+    }
+}
+
+/* Checks the connections that are due, and those whose users have changed.
  * Then sends any due requests that clients move to other servers, and restarts the timer. */
 static void on_tick(uv_timer_t *timer) {
     struct kl_net__loop *l = timer->data;
     struct kl_net__wheel *w = l->wheel;
-    uint64_t generation = kl_tokens_generation(l->net->o.tokens);
     uint32_t now = now_tick(l);
     size_t size = KL_LEN(w->at), n_checked = 0;
     while (w->tick <= now && n_checked < CHECKS_MAX) {
         n_checked += each_of(&w->at[w->tick++ % size], check_connection);
     }
-    if (w->generation != generation) {
-        w->generation = generation;
-        w->unswept = (uint32_t)size;
-    }
-    for (size_t i = 0; i < size / TICKS_PER_S && w->unswept; i++) {
-        each_of(&w->at[--w->unswept], check_connection);
-    }
+    check_changed_users(l);
     kl_net__ws_move(l, kl_net__due_move(l));
     l->ticking = l->n_websockets > 0;
     if (l->ticking) {

@@ -10,6 +10,7 @@ import { Client } from './lib/http.js';
 import { scrape } from './lib/metrics.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
+import { authOk, bearer } from './lib/signup.js';
 import { Socket } from './lib/ws.js';
 
 const OUTCOME = ['action', 'group_id', 'success', 'error', 'snapshot_index', 'target_node_id', 'upto', 'snapshots_dir'];
@@ -51,6 +52,18 @@ describe('three nodes', { concurrency: false }, () => {
   });
   after(async () => {
     await Promise.all(nodes.map((n) => n.stop()));
+  });
+
+  test('end a session on every node after a logout', async () => {
+    const { token } = await nodes[0].createUser('leaver');
+    const clients = nodes.map((node) => new Client(() => node.url, () => token, 'leaver'));
+    await eventually(() => Promise.all(clients.map((client) => client.ok('SELECT 1'))));
+    const sockets = await Promise.all(clients.map((client) => Socket.open(client)));
+    await authOk(nodes[0], 'logout', {}, bearer(token));
+    for (const [i, socket] of sockets.entries()) {
+      assert.equal((await socket.waitClosed()).code, 1008);
+      assert.equal((await clients[i].post('/v1/api/sql', { sql: 'SELECT 1' })).status, 401);
+    }
   });
 
   test('report one leader and client-usable addresses in system.cluster', async () => {

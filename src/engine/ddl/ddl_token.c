@@ -5,6 +5,7 @@
 #include "engine/users/audit.h"
 #include "engine/users/users.h"
 #include "sql/plan/token.h"
+#include "auth/changes.h"
 
 /* Maximum lifetime of a token created by an ordinary user, so that a stolen login cannot be turned into permanent
  * access. Services and administrators are exempt. */
@@ -240,7 +241,7 @@ static enum kl_rc check_login(struct token_stmt *x) {
     struct kl_user actor;
     KL_TRY(kl_user_get(r->e->o.store, x->stmt->session.actor, r->x->arena, &actor, r->err));
     x->actor_epoch = actor.token_epoch;
-    kl_tokens_touch(r->e->o.tokens);
+    kl_tokens_touch_user(r->e->o.tokens, actor.id);
     return r->x->check_caller != NULL ? r->x->check_caller(r->x) : KL_OK;
 }
 

@@ -7,6 +7,7 @@
 #include "engine/users/erasure.h"
 #include "engine/users/hashing.h"
 #include "engine/users/users.h"
+#include "auth/changes.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -352,7 +353,7 @@ static void user_done(struct kl_task *t) {
             kl__erasure_reread(r->e, u->erasure.user);
         }
     } else {
-        kl_tokens_touch(r->e->o.tokens);
+        kl_tokens_touch_user(r->e->o.tokens, u->stmt->bound.plan->user->id);
         if (u->was_admin != u->is_admin) {
             kl__admins_changed(r->e);
         }

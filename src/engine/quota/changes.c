@@ -5,6 +5,7 @@
 #include "base/format.h"
 #include "engine/history/history.h"
 #include "engine/quota/ledger.h"
+#include "auth/changes.h"
 
 /* number of recent usage deltas searched for one of the same table; cascades alternate between a few tables */
 #define MERGE_WINDOW 8
@@ -47,7 +48,7 @@ static void account_deinit(struct account *a) {
  * value that the slot holds if this user is cached. */
 static _Atomic uint64_t *untracked_slot(struct kl_engine *e, struct kl_slice user, uint64_t *ret_stamp) {
     uint64_t hash = kl_slice_hash(user);
-    *ret_stamp = hash + kl_tokens_generation(e->o.tokens);
+    *ret_stamp = hash + kl_tokens_changed_at(e->o.tokens, user);
     return &e->quotas->untracked[hash % KL__UNTRACKED_SLOTS];
 }
 

@@ -88,7 +88,7 @@ enum kl_rc kl__usage_sum(const struct kl__ledger *own, const struct kl__ledger *
 struct kl__quotas {
     kl__stream_bytes *stream_bytes;
     /* A cache of the users who have neither a limit nor a ledger, which saves two reads per statement. Each slot holds
-     * the hash of a user id plus kl_tokens_generation, which increases when an account changes. Accessed from any
+     * the hash of a user id plus kl_tokens_changed_at, which increases when the account changes. Accessed from any
      * thread. */
     _Atomic uint64_t untracked[KL__UNTRACKED_SLOTS];
     /* Pending requests of kl__ledger_request_recount, indexed by the hash of the user id. A collision only postpones a

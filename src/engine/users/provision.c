@@ -8,6 +8,7 @@
 #include "engine/users/audit.h"
 #include "engine/users/erasure.h"
 #include "engine/users/provision.h"
+#include "auth/changes.h"
 
 struct provision {
     struct kl__awaited awaited;
@@ -71,7 +72,7 @@ static enum kl_rc handle_provision(
     KL_TRY(kl__awaited_end(&p.awaited, kl__cmd_post(&p.awaited.cmd), err));
     if (p.updated) {
         /* Invalidate cached sessions, because their claims include the old email address. */
-        kl_tokens_touch(e->o.tokens);
+        kl_tokens_touch_user(e->o.tokens, p.user.id);
     }
     return KL_OK;
 }

@@ -16,6 +16,7 @@
 #include "engine/txn/open.h"
 #include "engine/users/audit.h"
 #include "engine/users/hashing.h"
+#include "auth/changes.h"
 
 struct signup {
     struct kl__cmd cmd;
@@ -285,7 +286,7 @@ static void finish_signup(struct kl_task *task) {
     op->rc = x->cmd.rc;
     op->err = x->cmd.err;
     if (op->rc == KL_OK && x->changes_user) {
-        kl_tokens_touch(e->o.tokens);
+        kl_tokens_touch_user(e->o.tokens, x->user);
     }
     if (op->rc == KL_OK && op->kind == KL_SIGNUP_RESET) {
         kl__open_end_user(e, x->user, false);

@@ -141,7 +141,7 @@ struct kl_cached_session {
     struct kl_slice user, claims;
     struct kl_grant grant; /* for Basic credentials, only the role and acts_for_all are set */
     int64_t expires_s;     /* expiry in seconds since 1970; the entry is not used from then on */
-    /* revocation counter (kl_tokens_generation) at verification; the entry is stale once the counter changes */
+    /* revocation counter (kl_tokens_generation) at verification; the entry is stale if its user changed later */
     uint64_t generation;
     bool first_in_minute; /* set by kl_session_cache_get on the entry's first hit in each minute */
 };
@@ -149,10 +149,10 @@ struct kl_cached_session {
 struct kl_session_cache *kl_session_cache_new(void);
 /* Frees the cache and wipes its keys from memory. Accepts NULL. */
 void kl_session_cache_free(struct kl_session_cache *c);
-/* Looks up a credential. Returns false if it is absent or expired, or if the revocation counter `generation` has
- * changed since it was cached. The strings in *ret are borrowed until the next kl_session_cache_put. */
+/* Looks up a credential. Returns false if it is absent or expired. The caller must check ret->generation. The strings
+ * in *ret are borrowed until the next kl_session_cache_put. */
 bool kl_session_cache_get(
-    struct kl_session_cache *c, struct kl_slice key, uint64_t generation, int64_t now_s, struct kl_cached_session *ret);
+    struct kl_session_cache *c, struct kl_slice key, int64_t now_s, struct kl_cached_session *ret);
 /* Stores a copy of the session under `key`, replacing any entry in the same slot. Very long keys are not cached. */
 void kl_session_cache_put(struct kl_session_cache *c, struct kl_slice key, const struct kl_cached_session *s);
 

@@ -59,12 +59,11 @@ void kl_session_cache_free(struct kl_session_cache *c) {
     free(c);
 }
 
-bool kl_session_cache_get(struct kl_session_cache *c, struct kl_slice key, uint64_t generation, int64_t now_s,
-    struct kl_cached_session *ret) {
+bool kl_session_cache_get(
+    struct kl_session_cache *c, struct kl_slice key, int64_t now_s, struct kl_cached_session *ret) {
     uint64_t hash = kl_slice_hash(key);
     struct entry *e = c->slots[hash % SLOTS];
-    if (!e || e->hash != hash || e->generation != generation || now_s >= e->expires_s || e->key_len != key.len ||
-        !same(e->bytes, key.ptr, key.len)) {
+    if (!e || e->hash != hash || now_s >= e->expires_s || e->key_len != key.len || !same(e->bytes, key.ptr, key.len)) {
         return false;
     }
     *ret = (struct kl_cached_session){.user = kl_slice(e->bytes + e->key_len, e->user_len),

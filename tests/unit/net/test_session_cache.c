@@ -19,7 +19,7 @@ static void put(struct kl_session_cache *c, const char *key, const char *user, u
 
 static bool found(struct kl_session_cache *c, const char *key, const char *user, uint64_t generation, int64_t now) {
     struct kl_cached_session s;
-    if (!kl_session_cache_get(c, kl_slice_str(key), generation, now, &s)) {
+    if (!kl_session_cache_get(c, kl_slice_str(key), now, &s) || s.generation != generation) {
         return false;
     }
     assert_true(kl_slice_eq_str(s.user, user));
@@ -36,7 +36,7 @@ static void caches_and_invalidates(void **state) {
     put(c, "t", "u", 1);
     assert_true(found(c, "t", "u", 1, 999));
     assert_false(found(c, "t", "u", 1, 1000)); /* the entry has expired */
-    /* A new generation, which starts when any user is revoked or changed, invalidates the entry. */
+    /* The entry reports the generation at which it was verified. */
     assert_false(found(c, "t", "u", 2, 999));
     assert_false(found(c, "t2", "u", 1, 999));
     assert_false(found(c, "", "u", 1, 999));
