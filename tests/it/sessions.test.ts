@@ -104,3 +104,13 @@ test('a password change, a role change and DROP USER end sessions, but a restart
   await root.ok("DROP USER 'eve'");
   assert.deepEqual(await ids(root, "user_id = 'eve'"), []);
 });
+
+test("KILL SESSION FOR USER searches only that user's sessions", async () => {
+  await root.ok(`CREATE USER 'fay' WITH PASSWORD '${password}' ROLE 'user'`);
+  const [fay, gus] = [await logIn('fay'), await server.createUser('gus')];
+  await root.fail(`KILL SESSION '${fay.id}' FOR USER 'gus'`, undefined, /not found/);
+  await gus.fail(`KILL SESSION '${fay.id}' FOR USER 'fay'`, undefined, /not found/);
+  await root.fail(`KILL SESSION '${fay.id}' FOR USER '${'x'.repeat(200)}'`, undefined, /too long/);
+  await root.ok(`KILL SESSION '${fay.id}' FOR USER 'fay'`);
+  assert.deepEqual(await ids(root, "user_id = 'fay'"), []);
+});

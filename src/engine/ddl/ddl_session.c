@@ -39,8 +39,12 @@ void kl__ddl_kill_session(struct kl__ddl *d) {
     enum kl_rc rc = x ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
     if (rc == KL_OK) {
         *x = (struct session_search){.id = id, .arena = d->run->x->arena};
-        rc = kl_login_each(
-            d->run->e->o.tokens, kl_role_is_admin(s->role) ? KL_SLICE_NONE : s->user, match_login, x, err);
+        struct kl_slice user = d->stmt->bound.plan->text;
+        if (kl_role_is_admin(s->role)) {
+            rc = kl_login_each(d->run->e->o.tokens, user, match_login, x, err);
+        } else if (user.len == 0 || kl_slice_eq(user, s->user)) {
+            rc = kl_login_each(d->run->e->o.tokens, s->user, match_login, x, err);
+        }
     }
     if (rc != KL_E_END) {
         kl__ddl_finish(d, rc != KL_OK ? rc : kl_fail(err, KL_E_NOT_FOUND, "session \"%.*s\" not found", KL_FMT(id)));

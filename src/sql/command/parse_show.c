@@ -317,6 +317,10 @@ enum kl_rc kl_sql__parse_kill(struct kl_parser *p) {
     kl_sql__start_plan(p, kind);
     if (p->tok.kind == KL_TOK_STRING || p->tok.kind == KL_TOK_IDENT || p->tok.kind == KL_TOK_PARAM) {
         KL_TRY(kl_sql__take_text(p, &p->plan->name));
+        if (kind == KL_PLAN_KILL_SESSION && kl_sql__take(p, "for user")) {
+            KL_TRY(kl_sql__take_text(p, &p->plan->text));
+            KL_TRY(kl_user_id_check(p->plan->text, p->err));
+        }
         return kl_sql__need_end(p);
     }
     /* An unquoted ID may contain hyphens, so the rest of the statement is read as the ID. */

@@ -46,8 +46,8 @@ export function Sessions({ id }: { id: string }) {
       {ending && (
         <Action
           title={ending.length === 1 ? 'End session' : `End ${ending.length} sessions`} danger
-          sql={ending.map((one) => `KILL SESSION ${quoteText(one.session_id)}`).join(';\n')} done={found.again}
-          close={() => end(undefined)}
+          sql={ending.map((one) => `KILL SESSION ${quoteText(one.session_id)} FOR USER ${quoteText(id)}`).join(';\n')}
+          done={found.again} close={() => end(undefined)}
         >
           <p>{id} is logged out immediately, but can log in again.</p>
         </Action>
