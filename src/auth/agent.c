@@ -17,7 +17,7 @@
 
 #define FORMAT 1
 #define BY_ID 1
-#define BY_USER 2
+#define BY_USER KL_AGENT_BY_USER
 #define PREFIX_BYTES (sizeof(KL_AGENT_PREFIX) - 1)
 /* an expired token is retained for as long as the writes made with it can be undone */
 #define EXPIRED_RETENTION_US (7 * KL_US_PER_DAY)
@@ -281,18 +281,24 @@ static struct kl_iter *tokens_of(struct kl_store *s, struct kl_batch *b, struct 
     return b != NULL ? kl_batch_iter(b, &o) : kl_iter_new(s, &o);
 }
 
+enum kl_rc kl_agent_token_read(struct kl_tokens *t, struct kl_batch *b, struct kl_slice key, struct kl_slice record,
+    struct kl_agent_token *ret, struct kl_err *err) {
+    KL_TRY(kl_agent_token_decode(key, record, ret, err));
+    KL_TRY(apply_invalidation(t->store, b, ret, err));
+    pthread_mutex_lock(&t->lock);
+    ret->used_us = last_use_us(&t->in_use, ret);
+    pthread_mutex_unlock(&t->lock);
+    return KL_OK;
+}
+
 enum kl_rc kl_agent_token_each(struct kl_tokens *t, struct kl_batch *b, struct kl_slice user,
     enum kl_rc (*visit)(void *ctx, const struct kl_agent_token *token), void *ctx, struct kl_err *err) {
     struct kl_iter *it = tokens_of(t->store, b, user);
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_agent_token token;
-        rc = kl_agent_token_decode(kl_iter_key(it), kl_iter_value(it), &token, err);
-        rc = rc == KL_OK ? apply_invalidation(t->store, b, &token, err) : rc;
+        rc = kl_agent_token_read(t, b, kl_iter_key(it), kl_iter_value(it), &token, err);
         if (rc == KL_OK) {
-            pthread_mutex_lock(&t->lock);
-            token.used_us = last_use_us(&t->in_use, &token);
-            pthread_mutex_unlock(&t->lock);
             rc = visit(ctx, &token);
         }
     }

@@ -87,6 +87,12 @@ static inline bool kl_agent_is_expired(const struct kl_agent *a, int64_t now_us)
  * without setting a message, if there is no such token. */
 enum kl_rc kl_agent_token_get(struct kl_store *s, struct kl_batch *b, struct kl_slice id, struct kl_arena *arena,
     struct kl_agent_token *ret, struct kl_err *err);
+/* The second byte of the keys of token records, which the user id follows. */
+#define KL_AGENT_BY_USER 2
+/* Decodes a token record like kl_agent_token_decode, and applies its time of last use and changes of its user. `b` may
+ * be NULL. */
+enum kl_rc kl_agent_token_read(struct kl_tokens *t, struct kl_batch *b, struct kl_slice key, struct kl_slice record,
+    struct kl_agent_token *ret, struct kl_err *err);
 /* Calls `visit` for each token of `user`, or of all users if `user` is empty. The token's strings are valid only during
  * the callback, which must not write to the batch. Stops at the first result other than KL_OK and returns it. `b` may
  * be NULL. */

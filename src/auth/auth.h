@@ -410,6 +410,10 @@ void kl_logins_encode_used(struct kl_tokens *t, struct kl_buf *out);
 /* Marks the sessions listed by a follower's kl_logins_encode_used as used. Called on the leader, whose kl_logins_sweep
  * then stores their times of last use. */
 void kl_logins_merge_used(struct kl_tokens *t, struct kl_slice used);
+/* Decodes a session record, and adds its time of last use. The strings in *ret point into `key` and `record`. Returns
+ * KL_E_NOT_FOUND if the session has ended. */
+enum kl_rc kl_login_read(
+    struct kl_tokens *t, struct kl_slice key, struct kl_slice record, struct kl_login *ret, struct kl_err *err);
 /* Calls `visit` for each active session of `user`, or of all users if `user` is empty. The strings are valid only
  * during the callback. Stops at the first result other than KL_OK and returns it. */
 enum kl_rc kl_login_each(struct kl_tokens *t, struct kl_slice user,

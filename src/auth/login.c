@@ -154,21 +154,32 @@ static int64_t used_us(const struct kl_map *in_use, const struct kl_login *l) {
 
 /* ---- reading ---- */
 
+enum kl_rc kl_login_read(
+    struct kl_tokens *t, struct kl_slice key, struct kl_slice record, struct kl_login *ret, struct kl_err *err) {
+    KL_TRY(decode(key, record, ret, err));
+    if (ret->expires_us <= kl_clock_wall_us() ||
+        kl_grant_check(t, t->store, ret->user, &ret->grant) != KL_GRANT_VALID) {
+        return KL_E_NOT_FOUND;
+    }
+    pthread_mutex_lock(&t->lock);
+    ret->used_us = used_us(&t->in_use, ret);
+    pthread_mutex_unlock(&t->lock);
+    return KL_OK;
+}
+
 enum kl_rc kl_login_each(struct kl_tokens *t, struct kl_slice user,
     enum kl_rc (*visit)(void *ctx, const struct kl_login *l), void *ctx, struct kl_err *err) {
     struct key prefix;
     make_prefix(&prefix, user);
     struct kl_iter *it = kl_iter_new(t->store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = view(&prefix)});
-    int64_t now_us = kl_clock_wall_us();
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_login l;
-        rc = decode(kl_iter_key(it), kl_iter_value(it), &l, err);
-        if (rc == KL_OK && l.expires_us > now_us && kl_grant_check(t, t->store, l.user, &l.grant) == KL_GRANT_VALID) {
-            pthread_mutex_lock(&t->lock);
-            l.used_us = used_us(&t->in_use, &l);
-            pthread_mutex_unlock(&t->lock);
+        rc = kl_login_read(t, kl_iter_key(it), kl_iter_value(it), &l, err);
+        if (rc == KL_OK) {
             rc = visit(ctx, &l);
+        } else if (rc == KL_E_NOT_FOUND) {
+            rc = KL_OK;
         }
     }
     return kl_iter_end(it, rc, err);

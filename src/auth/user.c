@@ -10,6 +10,7 @@
  * Integers are little-endian, and `s` is a string (LEB128 length, then bytes). The last two strings are omitted if they
  * are empty and no later field follows. Times are microseconds since 1970, with 0 meaning never. */
 #include "auth/internal.h"
+#include "auth/directory.h"
 
 #define CREATE_ROLE (UINT32_C(1) << 31)
 #define SIGNED_UP (UINT32_C(1) << 30)
@@ -184,6 +185,7 @@ void kl_user_put(struct kl_batch *b, const struct kl_user *u) {
     encode(&rec, u);
     /* Encoding cannot fail: all fields came from one request, which is far smaller than the buffer's size limit. */
     KL_ASSERT(!rec.failed);
+    kl_auth__directory_update(b, u->id, u);
     kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&rec));
     kl_buf_deinit(&rec);
 }
@@ -191,6 +193,7 @@ void kl_user_put(struct kl_batch *b, const struct kl_user *u) {
 void kl_user_remove(struct kl_batch *b, struct kl_slice id) {
     struct kl_auth__key key;
     kl_auth__key(&key, KL_META_USER, id);
+    kl_auth__directory_update(b, id, NULL);
     kl_batch_del(b, KL_CF_META, kl_auth__key_view(&key));
 }
 

@@ -153,18 +153,21 @@ static bool confirm_drop(struct kl_cli *cli, struct kl_slice sql) {
     if (name.len == 0) {
         return true;
     }
-    kl_buf_puts(&text, "SELECT count(*) AS tables, coalesce(sum(rows), 0)::BIGINT AS rows FROM system.table_stats "
-                       "WHERE lower(namespace_id) = lower(btrim(");
+    kl_buf_puts(&text, "SELECT count(*) AS tables, coalesce(sum(rows), 0)::BIGINT AS rows, "
+                       "CASE WHEN bool_or(is_estimate) THEN ' (estimated from a sample)' END AS note "
+                       "FROM system.table_stats WHERE lower(namespace_id) = lower(btrim(");
     kl_text_to_sql(name, &text);
     kl_buf_puts(&text, ", '\"'))");
     if (kl_cli__query(cli, kl_buf_view(&text), &reply, &err) == KL_OK && !reply.failed) {
         const json_t *result = json_array_get(reply.results, 0);
         const char *tables = json_string_value(kl_cli__cell(result, "tables"));
         const char *rows = json_string_value(kl_cli__cell(result, "rows"));
+        const char *note = json_string_value(kl_cli__cell(result, "note"));
         if (tables != NULL && rows != NULL && strcmp(tables, "0") != 0) {
-            char *prompt =
-                kl_xprintf("Namespace %.*s contains %s table%s with about %s row%s across all users. Drop everything?",
-                    KL_FMT(name), tables, strcmp(tables, "1") == 0 ? "" : "s", rows, strcmp(rows, "1") == 0 ? "" : "s");
+            char *prompt = kl_xprintf(
+                "Namespace %.*s contains %s table%s with about %s row%s across all users%s. Drop everything?",
+                KL_FMT(name), tables, strcmp(tables, "1") == 0 ? "" : "s", rows, strcmp(rows, "1") == 0 ? "" : "s",
+                note != NULL ? note : "");
             confirmed = kl_cli__confirm(prompt, false);
             free(prompt);
         }

@@ -55,7 +55,7 @@ const expected: Record<string, string> = {
   'system.settings': 'name T!, value T!, description T!, category T!, default_value T!, variable T',
   'system.table_stats':
     'namespace_id* T!, table_name* T!, partitions B!, rows B!, hot_bytes B!, cold_bytes B!, cold_files B!, ' +
-    'uploads B!, upload_bytes B!',
+    'uploads B!, upload_bytes B!, is_estimate Bo!',
   'system.user_stats':
     'user_id* T!, namespace_id* T!, table_name* T!, rows B!, hot_bytes B!, cold_bytes B!, cold_files B!, ' +
     'uploads B!, upload_bytes B!',

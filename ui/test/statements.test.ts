@@ -51,7 +51,8 @@ test('a count query is built for a destructive statement, unless the count would
     'SELECT count(*) FROM  t  WHERE c IN (1)');
   assert.equal(counting('TRUNCATE TABLE a.b'), 'SELECT count(*) FROM a.b');
   assert.equal(counting('DROP TABLE b'), 'SELECT count(*) FROM b');
-  const sumRows = 'SELECT coalesce(sum(rows), 0) FROM system.table_stats WHERE lower(namespace_id) =';
+  const sumRows = 'SELECT coalesce(sum(rows), 0), bool_or(is_estimate) FROM system.table_stats ' +
+    'WHERE lower(namespace_id) =';
   assert.equal(counting('DROP TABLE IF EXISTS A."B\'s"'), `${sumRows} 'a' AND lower(table_name) = 'b''s'`);
   assert.equal(counting('DROP NAMESPACE IF EXISTS a CASCADE'), `${sumRows} 'a'`);
   assert.equal(counting('DROP SCHEMA "A b"'), `${sumRows} 'a b'`);

@@ -1,8 +1,9 @@
 /* Creates the objects that user accounts need, when a server starts accepting writes: the topic auth.mails if sign-up
- * is enabled, and the index of email addresses if the store predates that index. Usually both exist and nothing is
- * committed. */
+ * is enabled, and the index of email addresses and the user directory if the store predates them. Usually all exist
+ * and nothing is committed. */
 #include "engine/ddl/ddl.h"
 #include "engine/topics/topics.h"
+#include "auth/directory.h"
 
 #define MAILS_RETENTION_S 86400 /* kept short because the messages contain email addresses and tokens */
 #define MAILS_RETENTION_BYTES (UINT64_C(1) << 30)
@@ -20,6 +21,10 @@ static enum kl_rc build_email_index(struct kl__ddl_change *c, struct kl_err *err
     size_t n;
     KL_TRY(kl_email_index_build(c->engine->o.store, c->batch, &n, err));
     return n > 0 ? KL_OK : KL_E_UNCHANGED;
+}
+
+static enum kl_rc build_directory(struct kl__ddl_change *c, struct kl_err *err) {
+    return kl_directory_build(c->engine->o.store, c->batch, c->ctx, err);
 }
 
 static enum kl_rc create_namespace(struct kl__ddl_change *c, struct kl_err *err) {
@@ -43,6 +48,9 @@ static enum kl_rc prepare_accounts(struct kl_engine *e, struct kl_err *err) {
     if (e->o.signup.allow_signup) {
         KL_TRY(kl__ddl_change(&(struct kl__ddl_change){.engine = e, .op = create_namespace}, err));
         KL_TRY(kl__ddl_change(&(struct kl__ddl_change){.engine = e, .op = create_topic}, err));
+    }
+    for (struct kl_directory_build build = {0}; !build.done;) {
+        KL_TRY(kl__ddl_change(&(struct kl__ddl_change){.engine = e, .op = build_directory, .ctx = &build}, err));
     }
     kl_err_clear(err);
     return KL_OK;

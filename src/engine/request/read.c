@@ -86,8 +86,8 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
     scan->until = &r->ctx.until;
     if (t->type == KL_TABLE_SYSTEM) {
         scan->filter_ranges = kl__path_ranges(r->e, t, path, ev, NULL);
-        return kl__system_scan(
-            &(struct kl__system_reader){r->e, kl__run_catalog(r), r->ctx.session, r->remote_rows}, scan, ret, err);
+        return kl__system_scan(&(struct kl__system_reader){r->e, kl__run_catalog(r), r->ctx.session, r->remote_rows},
+            scan, path, ev, ret, err);
     }
     scan->user = r->ctx.session->user;
     bool plan_checked = scan->plan_checked;

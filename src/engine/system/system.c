@@ -16,16 +16,22 @@ static enum kl_rc fill_relation(struct kl__sys *r, uint32_t relation, struct kl_
     return kl_fail(err, KL_E_UNSUPPORTED, "this relation is not available in this version");
 }
 
-enum kl_rc kl__system_scan(
-    const struct kl__system_reader *reader, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
+enum kl_rc kl__system_scan(const struct kl__system_reader *reader, const struct kl_scan *scan,
+    const struct kl_access_path *path, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     const struct kl_table *t = scan->table;
     struct kl__sys r = {.engine = reader->engine,
         .session = reader->session,
-        .cat = kl_cat_without_temporary(kl_catalog_acquire(reader->catalog), kl_session_temporary(reader->session)),
         .until = scan->until,
         .ranges = scan->filter_ranges,
         .arena = scan->arena,
         .width = t->n_cols};
+    kl__sys_users_init(&r.users, path, ev);
+    *ret = kl__sys_open_records(&r, scan);
+    if (*ret != NULL) {
+        return KL_OK;
+    }
+
+    r.cat = kl_cat_without_temporary(kl_catalog_acquire(reader->catalog), kl_session_temporary(reader->session));
     enum kl_rc rc = fill_relation(&r, t->id, err);
     if (rc == KL_OK) {
         kl__sys_remote_rows(&r, t, reader->remote_rows);

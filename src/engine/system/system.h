@@ -130,9 +130,9 @@ struct kl__system_reader {
     const struct kl__remote_rows
         *remote_rows; /* rows fetched from other nodes (remote.h); NULL to show only this node's */
 };
-/* Generates all rows of the system table scan->table in scan->arena, and sets *ret to a source that returns them. The
- * caller closes the source. Returns KL_E_TOO_LARGE if the rows do not fit in the arena. */
-enum kl_rc kl__system_scan(
-    const struct kl__system_reader *by, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err);
+/* Opens a source over the system table scan->table, which omits most rows that `path` excludes. The caller closes it.
+ * Returns KL_E_TOO_LARGE if the table's rows are generated in advance and do not fit in scan->arena. */
+enum kl_rc kl__system_scan(const struct kl__system_reader *by, const struct kl_scan *scan,
+    const struct kl_access_path *path, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
 
 #endif

@@ -8,6 +8,19 @@
 #include "engine/shard/writer.h"
 #include "engine/system/system.h"
 
+/* The users whose rows a query needs. A table may return the rows of other users too. Zero selects all users. */
+struct kl__sys_users {
+    bool by_email; /* the strings below are addresses (kl_directory_fold) instead of user ids */
+    bool is_list;
+    struct kl_slice *list; /* if is_list: the distinct values in ascending order */
+    size_t n;
+    struct kl_slice from, upto, prefix; /* otherwise: inclusive bounds and a common prefix; empty if unrestricted */
+};
+/* Evaluates the access path of a system table. The result is allocated in ev->arena. */
+void kl__sys_users_init(struct kl__sys_users *users, const struct kl_access_path *path, struct kl_eval *ev);
+/* Returns false if the users are a list that does not contain `id`. */
+bool kl__sys_users_has(const struct kl__sys_users *users, struct kl_slice id);
+
 /* A row builder that allocates from the request's arena. The caller appends values one at a time, in column order, and
  * a new row starts automatically after the last column. After an allocation failure, further appends do nothing. */
 struct kl__sys {
@@ -17,6 +30,7 @@ struct kl__sys {
     const struct kl_deadline *until; /* the statement's deadline; may be NULL */
     /* value ranges from the query's filter; rows outside them may be omitted; may be NULL */
     const struct kl_range_values *ranges;
+    struct kl__sys_users users;
     struct kl_arena *arena;
     struct kl_val *vals;
     size_t width, n, cap;
@@ -105,28 +119,27 @@ enum kl_rc kl__sys_requests(struct kl__sys *r);
 enum kl_rc kl__sys_problems(struct kl__sys *r);
 /* Fills system.digests. Blocks until every node has hashed its entire store or has failed. */
 enum kl_rc kl__sys_digests(struct kl__sys *r, struct kl_err *err);
-/* Fills system.quotas with the session's user, or with all users for an administrator. */
-enum kl_rc kl__sys_quotas(struct kl__sys *r, struct kl_err *err);
 /* Fills system.table_stats from the size cache, which it refreshes if necessary. */
 enum kl_rc kl__sys_table_stats(struct kl__sys *r, struct kl_err *err);
-/* Fills system.user_stats: from the size cache for an administrator, and otherwise by measuring the user's
- * partitions. */
+/* Fills system.user_stats: from the size cache if the query needs all users, and otherwise by measuring. */
 enum kl_rc kl__sys_user_stats(struct kl__sys *r, struct kl_err *err);
-/* Fills system.sessions with the user's own logins, or with all logins for an administrator. */
-enum kl_rc kl__sys_sessions(struct kl__sys *r, struct kl_err *err);
-/* Fills system.tokens with the user's own agent tokens, or with all tokens for an administrator. */
-enum kl_rc kl__sys_tokens(struct kl__sys *r, struct kl_err *err);
 /* Fills system.streams with the durable streams of the session's user. */
 enum kl_rc kl__sys_streams(struct kl__sys *r, struct kl_err *err);
 /* Fills system.changes, reading only the change ids that r->ranges allows. */
 enum kl_rc kl__sys_changes(struct kl__sys *r, struct kl_err *err);
 /* Fills system.exports with the user's own exports, or with all exports for an administrator. */
 enum kl_rc kl__sys_exports(struct kl__sys *r);
-/* Fills system.erasures. */
-enum kl_rc kl__sys_erasures(struct kl__sys *r, struct kl_err *err);
 /* Fills system.backup_schedules. */
 enum kl_rc kl__sys_backup_schedules(struct kl__sys *r, struct kl_err *err);
 /* Fills system.manifest. */
 enum kl_rc kl__sys_manifest(struct kl__sys *r, struct kl_err *err);
+
+/* ---- tables that have one row for each record of the store (system_records.c) ---- */
+
+/* Opens a source that builds one row at a time, or returns NULL if scan->table is not such a table. */
+struct kl_source *kl__sys_open_records(const struct kl__sys *r, const struct kl_scan *scan);
+/* Appends the row for a record, or nothing if the record is not shown. r->cat is not available. */
+typedef enum kl_rc kl__sys_record(struct kl__sys *r, struct kl_slice key, struct kl_slice value, struct kl_err *err);
+kl__sys_record kl__sys_user, kl__sys_session, kl__sys_token, kl__sys_quota, kl__sys_erasure, kl__sys_audit_entry;
 
 #endif

@@ -31,19 +31,15 @@ static void put_row(const struct listing *l, const struct kl_manifest *m, struct
     kl__sys_buf(r, KL_T_JSON, text);
 }
 
-/* Reads a partition's segments, and appends its row if the session may see it and any segment contains rows. */
+/* Reads a partition's segments, and appends its row if any segment contains rows. */
 static enum kl_rc visit_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     const struct listing *l = ctx;
-    const struct kl_session *session = l->r->session;
     struct kl__partition p = {.engine = l->r->engine, .table = l->table, .scope = *scope};
     struct kl_manifest m = {.table = l->table, .user = scope->user};
     struct kl_segment *list;
     struct kl_arena arena;
     struct kl_buf text = {0};
     size_t n;
-    if (session->role < KL_ROLE_DBA && scope->user.len > 0 && !kl_slice_eq(scope->user, session->user)) {
-        return KL_OK;
-    }
     kl_arena_init(&arena, (size_t)64 << 20);
     enum kl_rc rc = kl__segments(&p, &arena, &list, &n, err);
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
@@ -61,12 +57,32 @@ static enum kl_rc visit_partition(void *ctx, const struct kl_scope *scope, struc
     return rc;
 }
 
+static enum kl_rc visit_user(struct listing *l, struct kl_slice user, struct kl_err *err) {
+    const struct kl_scope scope = kl_table_scope(l->table, user, l->r->engine->user_shards);
+    return visit_partition(l, &scope, err);
+}
+
+/* Visits the partitions of a table that the session may see and the query needs. */
+static enum kl_rc visit_table(struct listing *l, struct kl_err *err) {
+    const struct kl__sys *r = l->r;
+    if (kl_table_is_shared(l->table) || !kl_role_is_admin(r->session->role)) {
+        return visit_user(l, r->session->user, err);
+    }
+    if (!r->users.is_list) {
+        return kl__each_partition_in(r->engine, KL_CF_SEG, l->table->id, visit_partition, l, err);
+    }
+    for (size_t i = 0; i < r->users.n; i++) {
+        KL_TRY(visit_user(l, r->users.list[i], err));
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl__sys_manifest(struct kl__sys *r, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
         struct listing l = {r, kl_cat_table_at(r->cat, i)};
         if (kl_table_is_stored(l.table) && kl__may_have_segments(r->engine, l.table->id) &&
             kl_auth_may_read(kl_auth_role_for_table(r->session, l.table), l.table, NULL) == KL_OK) {
-            KL_TRY(kl__each_partition_in(r->engine, KL_CF_SEG, l.table->id, visit_partition, &l, err));
+            KL_TRY(visit_table(&l, err));
         }
     }
     return kl__sys_rc(r);

@@ -11,12 +11,11 @@
 /* ---- users ---- */
 
 /* Appends the row of system.users for one account, with its password hash masked. */
-static enum kl_rc user_row(void *ctx, const struct kl_user *u) {
+static enum kl_rc user_row(struct kl__sys *r, const struct kl_user *u) {
     static const char *const types[] = {[KL_AUTH_PASSWORD] = "password",
         [KL_AUTH_OAUTH] = "oauth",
         [KL_AUTH_INTERNAL] = "internal",
         [KL_AUTH_ANONYMOUS] = "anonymous"};
-    struct kl__sys *r = ctx;
     kl__sys_copy(r, KL_T_TEXT, u->id);
     kl__sys_text(r, u->password_hash.len > 0 ? "***" : "");
     kl__sys_text(r, kl_role_name(u->role));
@@ -37,10 +36,20 @@ static enum kl_rc user_row(void *ctx, const struct kl_user *u) {
     return kl__sys_rc(r);
 }
 
+enum kl_rc kl__sys_user(struct kl__sys *r, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
+    struct kl_user user;
+    KL_TRY(kl_user_decode(kl_slice_from(key, 1), value, &user, err));
+    return user_row(r, &user);
+}
+
 /* ---- activity ---- */
 
 static enum kl_rc live_row(void *ctx, const struct kl_val *vals) {
     struct kl__sys *r = ctx;
+    int user = kl_table_col(kl_cat_table_by_id(r->cat, KL_SYS_LIVE), KL_S("user_id"));
+    if (!kl__sys_users_has(&r->users, kl_val_slice(&vals[user]))) {
+        return KL_OK;
+    }
     for (size_t i = 0; i < r->width; i++) {
         struct kl_val copy = kl_val_null(KL_T_TEXT);
         r->failed = r->failed || !kl_val_dup(r->arena, &vals[i], &copy);
@@ -49,10 +58,10 @@ static enum kl_rc live_row(void *ctx, const struct kl_val *vals) {
     return kl__sys_rc(r);
 }
 
-static enum kl_rc audit_row(void *ctx, const struct kl__audit_entry *e, struct kl_err *err) {
-    struct kl__sys *r = ctx;
+enum kl_rc kl__sys_audit_entry(struct kl__sys *r, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
+    struct kl__audit_entry entry, *e = &entry;
     char id[KL__AUDIT_ID_BYTES];
-    (void)err;
+    KL_TRY(kl__audit_decode(key, value, e, err));
     kl__sys_copy(r, KL_T_TEXT, kl__audit_id(e, id));
     kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, e->us));
     kl__sys_copy(r, KL_T_TEXT, e->actor);
@@ -223,12 +232,8 @@ static enum kl_rc log_row(void *ctx, const struct kl_log_line *l) {
 enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *err) {
     struct kl_engine *e = r->engine;
     switch (relation) {
-    case KL_SYS_USERS:
-        return kl_user_each(e->o.store, user_row, r, err);
     case KL_SYS_LIVE:
         return e->o.listener.live_rows != NULL ? e->o.listener.live_rows(e->o.listener.ctx, live_row, r, err) : KL_OK;
-    case KL_SYS_AUDIT_LOG:
-        return kl__audit_each(e, audit_row, r, err);
     case KL_SYS_CALLS:
         return kl__calls_each(e, r->session->user, NULL, kl__sys_copy_row, r, err);
     case KL_SYS_JOBS:
@@ -239,8 +244,6 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
         return list_job_nodes(r);
     case KL_SYS_EXPORTS:
         return kl__sys_exports(r);
-    case KL_SYS_ERASURES:
-        return kl__sys_erasures(r, err);
     case KL_SYS_BACKUP_SCHEDULES:
         return kl__sys_backup_schedules(r, err);
     case KL_SYS_QUERIES:
@@ -249,12 +252,6 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
         return kl__running_each(e->txns, transaction_row, r);
     case KL_SYS_STREAMS:
         return kl__sys_streams(r, err);
-    case KL_SYS_SESSIONS:
-        return kl__sys_sessions(r, err);
-    case KL_SYS_TOKENS:
-        return kl__sys_tokens(r, err);
-    case KL_SYS_QUOTAS:
-        return kl__sys_quotas(r, err);
     case KL_SYS_TABLE_STATS:
         return kl__sys_table_stats(r, err);
     case KL_SYS_USER_STATS:

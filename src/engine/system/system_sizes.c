@@ -7,18 +7,23 @@
  * are exact, but include rows that were deleted after they were archived.
  *
  * The sizes of all partitions are measured on demand and cached. The cache is valid for ten seconds or for twenty times
- * the duration of the measurement, whichever is longer, and retains only the largest partitions. For a user who is not
- * an administrator, the user's own partitions are measured in every query.
+ * the duration of the measurement, whichever is longer, and retains only the largest partitions. A query about
+ * specific users measures their partitions instead.
+ *
+ * With more than SAMPLE_USERS users, system.table_stats has a separate cache, for which only the partitions of evenly
+ * chosen users are measured. Choosing them reads the accounts once, which is much cheaper than visiting their rows.
  *
  * Runs in the query pool. Only one thread refreshes the cache at a time. Other threads use the previous result, or wait
  * if there is none yet. */
 #include "engine/scan/tiers.h"
 #include "engine/system/system_internal.h"
+#include "auth/directory.h"
 
 #include <stdlib.h>
 
 #define STEP 500 /* number of rows to read between checks of whether the sample is large enough */
 #define SAMPLE_BYTES (512 << 10)
+#define SAMPLE_USERS 2000
 #define MIN_TTL_NS 10000000000LL
 #define TTL_FACTOR 20
 /* Maximum number of partitions whose sizes are cached; a refresh may temporarily hold twice as many. */
@@ -37,9 +42,10 @@ struct size {
 struct table_size {
     struct size all;
     uint64_t partitions;
+    bool is_estimate;
 };
 
-struct kl__size_cache {
+struct survey {
     pthread_mutex_t refresh_lock; /* held during a refresh */
     pthread_mutex_t lock;         /* protects the fields below; acquired after refresh_lock */
     struct size *parts;
@@ -48,10 +54,19 @@ struct kl__size_cache {
     int64_t expires_ns; /* monotonic time when the cache expires; 0 if it has never been filled */
 };
 
-struct kl__size_cache *kl__size_cache_new(void) {
-    struct kl__size_cache *s = kl_xcalloc(1, sizeof *s);
+struct kl__size_cache {
+    struct survey all, sampled;
+};
+
+static void survey_init(struct survey *s) {
     pthread_mutex_init(&s->refresh_lock, NULL);
     pthread_mutex_init(&s->lock, NULL);
+}
+
+struct kl__size_cache *kl__size_cache_new(void) {
+    struct kl__size_cache *s = kl_xcalloc(1, sizeof *s);
+    survey_init(&s->all);
+    survey_init(&s->sampled);
     return s;
 }
 
@@ -61,17 +76,22 @@ static void free_parts(struct size *parts, size_t from, size_t n) {
     }
 }
 
-static void clear(struct kl__size_cache *s) {
+static void clear(struct survey *s) {
     free_parts(s->parts, 0, s->n_parts);
     free(s->parts);
     free(s->tables);
 }
 
+static void survey_deinit(struct survey *s) {
+    clear(s);
+    pthread_mutex_destroy(&s->refresh_lock);
+    pthread_mutex_destroy(&s->lock);
+}
+
 void kl__size_cache_free(struct kl__size_cache *s) {
     if (s) {
-        clear(s);
-        pthread_mutex_destroy(&s->refresh_lock);
-        pthread_mutex_destroy(&s->lock);
+        survey_deinit(&s->all);
+        survey_deinit(&s->sampled);
         free(s);
     }
 }
@@ -161,10 +181,19 @@ enum kl_rc kl__partition_measure(
 
 /* ---- the size cache ---- */
 
+struct sampled_user {
+    char id[KL_USER_ID_MAX];
+    size_t len;
+    uint64_t weight; /* number of users that this one represents */
+};
+
 struct refresh_state {
+    struct sampled_user *sample; /* has space for SAMPLE_USERS; NULL if all users are measured */
+    size_t n_sampled;
+    uint64_t stride; /* one of this many users is sampled */
     struct kl_engine *engine;
     struct kl_table *table;
-    struct kl__size_cache new;
+    struct survey new;
 };
 
 static int larger_first(const void *a, const void *b) {
@@ -174,31 +203,78 @@ static int larger_first(const void *a, const void *b) {
     return (x_bytes < y_bytes) - (x_bytes > y_bytes);
 }
 
-static void keep_largest(struct kl__size_cache *s) {
+static void keep_largest(struct survey *s) {
     qsort(s->parts, s->n_parts, sizeof *s->parts, larger_first);
     free_parts(s->parts, KL_MIN(s->n_parts, (size_t)PARTITIONS_MAX), s->n_parts);
     s->n_parts = KL_MIN(s->n_parts, (size_t)PARTITIONS_MAX);
 }
 
+static void add_size(struct table_size *t, const struct size *one, uint64_t weight) {
+    t->partitions += weight;
+    t->all.rows += one->rows * weight;
+    t->all.seen += one->seen * weight;
+    t->all.estimated += one->estimated * (double)weight;
+    t->all.hot_bytes += one->hot_bytes * weight;
+    t->all.cold_bytes += one->cold_bytes * weight;
+    t->all.cold_files += one->cold_files * weight;
+    t->all.uploads += one->uploads * weight;
+    t->all.upload_bytes += one->upload_bytes * weight;
+}
+
+static bool is_empty(const struct size *s) { return s->hot_bytes + s->cold_bytes + s->upload_bytes == 0; }
+
+/* Adds a user to the sample, or to the weight of the last sampled user. If the sample is full, drops every other user
+ * and doubles the stride. */
+static enum kl_rc sample_user(void *ctx, const struct kl_user *u) {
+    struct refresh_state *x = ctx;
+    if (x->n_sampled > 0 && x->sample[x->n_sampled - 1].weight < x->stride) {
+        x->sample[x->n_sampled - 1].weight++;
+        return KL_OK;
+    }
+    if (x->n_sampled == SAMPLE_USERS) {
+        x->n_sampled /= 2;
+        x->stride *= 2;
+        for (size_t i = 0; i < x->n_sampled; i++) {
+            x->sample[i] = x->sample[2 * i];
+            x->sample[i].weight = x->stride;
+        }
+    }
+    struct sampled_user *next = &x->sample[x->n_sampled++];
+    *next = (struct sampled_user){.len = u->id.len, .weight = 1};
+    memcpy(next->id, u->id.ptr, u->id.len);
+    return KL_OK;
+}
+
+/* Estimates a USER table's totals from the sampled users, or measures the only partition of a SHARED table. */
+static enum kl_rc add_sample(struct refresh_state *x, struct kl_err *err) {
+    struct table_size *t = &x->new.tables[x->new.n_tables - 1];
+    t->is_estimate = x->table->type == KL_TABLE_USER;
+    for (size_t i = 0; i < (t->is_estimate ? x->n_sampled : 1); i++) {
+        const struct sampled_user *user = &x->sample[i];
+        const struct kl_scope scope = kl_table_scope(x->table, kl_slice(user->id, user->len), x->engine->user_shards);
+        struct size one;
+        if (x->engine->stopping) {
+            return kl_fail(err, KL_E_CANCELLED, "the server is stopping");
+        }
+        KL_TRY(measure(x->engine, x->table, &scope, &one, err));
+        if (!is_empty(&one)) {
+            add_size(t, &one, t->is_estimate ? user->weight : 1);
+        }
+    }
+    return KL_OK;
+}
+
 /* Measures a partition and adds it to its table's totals. A user's partition is also recorded individually. */
 static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct refresh_state *x = ctx;
-    struct kl__size_cache *s = &x->new;
+    struct survey *s = &x->new;
     struct table_size *t = &s->tables[s->n_tables - 1];
     struct size one;
     if (x->engine->stopping) {
         return kl_fail(err, KL_E_CANCELLED, "the server is stopping");
     }
     KL_TRY(measure(x->engine, x->table, scope, &one, err));
-    t->partitions++;
-    t->all.rows += one.rows;
-    t->all.seen += one.seen;
-    t->all.estimated += one.estimated;
-    t->all.hot_bytes += one.hot_bytes;
-    t->all.cold_bytes += one.cold_bytes;
-    t->all.cold_files += one.cold_files;
-    t->all.uploads += one.uploads;
-    t->all.upload_bytes += one.upload_bytes;
+    add_size(t, &one, 1);
     if (scope->user.len > 0) {
         one.user = kl_xprintf("%.*s", KL_FMT(scope->user));
         KL_GROW(s->parts, s->cap_parts, s->n_parts + 1);
@@ -212,7 +288,7 @@ static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct 
 
 /* Scales the extrapolated row counts to match the store's estimate of its total rows, and adds them to `rows`. */
 static void scale_estimates(struct refresh_state *x) {
-    struct kl__size_cache *s = &x->new;
+    struct survey *s = &x->new;
     struct kl_store_stats store;
     double seen = 0, estimated = 0;
     kl_store_stats(x->engine->o.store, &store);
@@ -232,13 +308,21 @@ static void scale_estimates(struct refresh_state *x) {
     }
 }
 
+/* Measures all stored tables into x->new. */
 static enum kl_rc measure_all(struct kl__sys *r, struct refresh_state *x, struct kl_err *err) {
+    if (x->sample != NULL) {
+        KL_TRY(kl_user_each(x->engine->o.store, sample_user, x, err));
+    }
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
         x->table = kl_cat_table_at(r->cat, i);
         if (kl_table_is_stored(x->table)) {
             KL_GROW(x->new.tables, x->new.cap_tables, x->new.n_tables + 1);
             x->new.tables[x->new.n_tables++] = (struct table_size){.all.table = x->table->id};
-            KL_TRY(kl__each_partition(x->engine, x->table->id, add_partition, x, err));
+            if (x->sample != NULL) {
+                KL_TRY(add_sample(x, err));
+            } else {
+                KL_TRY(kl__each_partition(x->engine, x->table->id, add_partition, x, err));
+            }
         }
     }
     keep_largest(&x->new);
@@ -246,7 +330,7 @@ static enum kl_rc measure_all(struct kl__sys *r, struct refresh_state *x, struct
     return KL_OK;
 }
 
-static int64_t expiry_time(struct kl__size_cache *s) {
+static int64_t expiry_time(struct survey *s) {
     pthread_mutex_lock(&s->lock);
     int64_t ns = s->expires_ns;
     pthread_mutex_unlock(&s->lock);
@@ -255,11 +339,14 @@ static int64_t expiry_time(struct kl__size_cache *s) {
 
 /* Measures all partitions and replaces the cache's contents. Leaves the cache unchanged on failure. The caller holds
  * refresh_lock. */
-static enum kl_rc refresh(struct kl__sys *r, struct kl_err *err) {
-    struct kl__size_cache *s = r->engine->survey;
-    struct refresh_state x = {.engine = r->engine};
+static enum kl_rc refresh(struct kl__sys *r, struct survey *s, struct kl_err *err) {
+    struct refresh_state x = {.engine = r->engine, .stride = 1};
+    if (s == &r->engine->survey->sampled) {
+        x.sample = kl_xcalloc(SAMPLE_USERS, sizeof(*x.sample));
+    }
     int64_t start = kl_clock_mono_ns();
     enum kl_rc rc = measure_all(r, &x, err);
+    free(x.sample);
     if (rc != KL_OK) {
         clear(&x.new);
         return rc;
@@ -278,8 +365,7 @@ static enum kl_rc refresh(struct kl__sys *r, struct kl_err *err) {
 
 /* Refreshes the cache if it has expired. On KL_OK the cache has contents, which may be stale if another thread is
  * refreshing it. */
-static enum kl_rc refresh_if_expired(struct kl__sys *r, struct kl_err *err) {
-    struct kl__size_cache *s = r->engine->survey;
+static enum kl_rc refresh_if_expired(struct kl__sys *r, struct survey *s, struct kl_err *err) {
     int64_t until = expiry_time(s);
     if (until > kl_clock_mono_ns()) {
         return KL_OK;
@@ -289,7 +375,7 @@ static enum kl_rc refresh_if_expired(struct kl__sys *r, struct kl_err *err) {
     } else if (pthread_mutex_trylock(&s->refresh_lock) != 0) {
         return KL_OK;
     }
-    enum kl_rc rc = expiry_time(s) > kl_clock_mono_ns() ? KL_OK : refresh(r, err);
+    enum kl_rc rc = expiry_time(s) > kl_clock_mono_ns() ? KL_OK : refresh(r, s, err);
     pthread_mutex_unlock(&s->refresh_lock);
     return rc;
 }
@@ -311,8 +397,10 @@ static void put_table(struct kl__sys *r, const struct kl_table *t) {
 }
 
 enum kl_rc kl__sys_table_stats(struct kl__sys *r, struct kl_err *err) {
-    struct kl__size_cache *s = r->engine->survey;
-    KL_TRY(refresh_if_expired(r, err));
+    uint64_t users;
+    KL_TRY(kl_directory_count(r->engine->o.store, &users, err));
+    struct survey *s = users > SAMPLE_USERS ? &r->engine->survey->sampled : &r->engine->survey->all;
+    KL_TRY(refresh_if_expired(r, s, err));
     pthread_mutex_lock(&s->lock);
     for (size_t i = 0; i < s->n_tables; i++) {
         const struct kl_table *t = kl_cat_table_by_id(r->cat, s->tables[i].all.table);
@@ -320,24 +408,25 @@ enum kl_rc kl__sys_table_stats(struct kl__sys *r, struct kl_err *err) {
             put_table(r, t);
             kl__sys_i64(r, (int64_t)s->tables[i].partitions);
             put_sizes(r, &s->tables[i].all);
+            kl__sys_bool(r, s->tables[i].is_estimate);
         }
     }
     pthread_mutex_unlock(&s->lock);
     return kl__sys_rc(r);
 }
 
-/* Measures the session user's partition of each USER table, and appends a row for each one that is not empty. */
-static enum kl_rc put_own_partitions(struct kl__sys *r, struct kl_err *err) {
+/* Measures a user's partition of each USER table, and appends a row for each one that is not empty. */
+static enum kl_rc put_partitions(struct kl__sys *r, struct kl_slice user, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
         struct kl_table *t = kl_cat_table_at(r->cat, i);
         struct size own = {0};
         if (t->type == KL_TABLE_USER) {
-            struct kl_scope scope = kl_table_scope(t, r->session->user, r->engine->user_shards);
+            struct kl_scope scope = kl_table_scope(t, user, r->engine->user_shards);
             KL_TRY(measure(r->engine, t, &scope, &own, err));
         }
         own.rows += (uint64_t)own.estimated;
-        if (own.hot_bytes + own.cold_bytes + own.upload_bytes > 0) {
-            kl__sys_copy(r, KL_T_TEXT, r->session->user);
+        if (!is_empty(&own)) {
+            kl__sys_copy(r, KL_T_TEXT, user);
             put_table(r, t);
             put_sizes(r, &own);
         }
@@ -346,11 +435,19 @@ static enum kl_rc put_own_partitions(struct kl__sys *r, struct kl_err *err) {
 }
 
 enum kl_rc kl__sys_user_stats(struct kl__sys *r, struct kl_err *err) {
-    struct kl__size_cache *s = r->engine->survey;
+    struct survey *s = &r->engine->survey->all;
     if (!kl_role_is_admin(r->session->role)) {
-        return put_own_partitions(r, err);
+        return put_partitions(r, r->session->user, err);
     }
-    KL_TRY(refresh_if_expired(r, err));
+    if (r->users.is_list) {
+        for (size_t i = 0; i < r->users.n; i++) {
+            KL_TRY(kl_deadline_check(r->until, err));
+            KL_TRY(put_partitions(r, r->users.list[i], err));
+        }
+        return KL_OK;
+    }
+
+    KL_TRY(refresh_if_expired(r, s, err));
     pthread_mutex_lock(&s->lock);
     for (size_t i = 0; i < s->n_parts; i++) {
         const struct kl_table *t = kl_cat_table_by_id(r->cat, s->parts[i].table);

@@ -3,6 +3,7 @@
 #include "engine/jobs/jobs.h"
 #include "catalog/sequence.h"
 #include "engine/system/system_internal.h"
+#include "auth/directory.h"
 
 #include <stdio.h>
 
@@ -24,11 +25,6 @@ static void put_metrics(struct kl__sys *r, const struct metric *f, size_t n) {
         snprintf(text, sizeof(text), "%llu", (unsigned long long)f[i].value);
         (void)stat_row(r, f[i].name, text);
     }
-}
-
-static enum kl_rc count_user(void *ctx, const struct kl_user *u) {
-    *(uint64_t *)ctx += u->deleted_us == 0;
-    return KL_OK;
 }
 
 static uint64_t mean(const struct kl_histogram_sum *h) { return h->count > 0 ? h->sum / h->count : 0; }
@@ -86,7 +82,7 @@ enum kl_rc kl__sys_stats(struct kl__sys *r, struct kl_err *err) {
     (void)stat_row(r, "store_state", state);
     (void)stat_row(r, "cluster_mode", r->engine->cluster != NULL ? "true" : "false");
     uint64_t users = 0, tables = 0, views = 0, indexes = 0;
-    KL_TRY(kl_user_each(r->engine->o.store, count_user, &users, err));
+    KL_TRY(kl_directory_count(r->engine->o.store, &users, err));
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(r->cat, i);
         tables += kl__sys_is_user_defined(t) && t->type != KL_TABLE_VIEW && !kl_table_is_sequence(t);

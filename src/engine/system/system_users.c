@@ -8,8 +8,7 @@
 /* ---- sessions ---- */
 
 /* Appends the row of system.sessions for one login. */
-static enum kl_rc session_row(void *ctx, const struct kl_login *l) {
-    struct kl__sys *r = ctx;
+static enum kl_rc session_row(struct kl__sys *r, const struct kl_login *l) {
     struct kl_buf id = {0};
     kl_hex_encode(&id, kl_slice(l->grant.session, sizeof l->grant.session));
     kl__sys_buf(r, KL_T_TEXT, &id);
@@ -31,9 +30,13 @@ static enum kl_rc session_row(void *ctx, const struct kl_login *l) {
     return kl__sys_rc(r);
 }
 
-enum kl_rc kl__sys_sessions(struct kl__sys *r, struct kl_err *err) {
-    struct kl_slice user = kl_role_is_admin(r->session->role) ? KL_SLICE_NONE : r->session->user;
-    return kl_login_each(r->engine->o.tokens, user, session_row, r, err);
+enum kl_rc kl__sys_session(struct kl__sys *r, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
+    struct kl_login login;
+    enum kl_rc rc = kl_login_read(r->engine->o.tokens, key, value, &login, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    return session_row(r, &login);
 }
 
 /* ---- agent tokens ---- */
@@ -43,8 +46,7 @@ static void put_limit(struct kl__sys *r, uint64_t rows) {
 }
 
 /* Appends the row of system.tokens for one agent token. */
-static enum kl_rc token_row(void *ctx, const struct kl_agent_token *t) {
-    struct kl__sys *r = ctx;
+static enum kl_rc token_row(struct kl__sys *r, const struct kl_agent_token *t) {
     struct kl_buf scopes = {0};
     kl_agent_scopes_format(t->agent.scopes, ", ", &scopes);
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->agent.id));
@@ -63,28 +65,22 @@ static enum kl_rc token_row(void *ctx, const struct kl_agent_token *t) {
     return kl__sys_rc(r);
 }
 
-enum kl_rc kl__sys_tokens(struct kl__sys *r, struct kl_err *err) {
-    struct kl_slice user = kl_role_is_admin(r->session->role) ? KL_SLICE_NONE : r->session->user;
-    return kl_agent_token_each(r->engine->o.tokens, NULL, user, token_row, r, err);
+enum kl_rc kl__sys_token(struct kl__sys *r, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
+    struct kl_agent_token token;
+    KL_TRY(kl_agent_token_read(r->engine->o.tokens, NULL, key, value, &token, err));
+    return token_row(r, &token);
 }
 
 /* ---- quotas ---- */
 
-struct quotas {
-    struct kl__sys *r;
-    struct kl_err *err;
-};
-
 /* Adds the row of an account that has a quota. */
-static enum kl_rc quota_row(void *ctx, const struct kl_user *u) {
-    const struct quotas *x = ctx;
-    struct kl__sys *r = x->r;
+static enum kl_rc quota_row(struct kl__sys *r, const struct kl_user *u, struct kl_err *err) {
     struct kl__usage usage;
     uint64_t limit = kl__quota_limit(r->engine, u);
     if (limit == 0) {
         return KL_OK;
     }
-    KL_TRY(kl__quota_usage(r->engine, u->id, r->until, &usage, x->err));
+    KL_TRY(kl__quota_usage(r->engine, u->id, r->until, &usage, err));
     const uint64_t bytes[] = {limit, kl__usage_total(&usage, limit), usage.rows, usage.shared, usage.history,
         usage.streams, usage.files, usage.deleted};
     kl__sys_copy(r, KL_T_TEXT, u->id);
@@ -94,14 +90,10 @@ static enum kl_rc quota_row(void *ctx, const struct kl_user *u) {
     return kl__sys_rc(r);
 }
 
-enum kl_rc kl__sys_quotas(struct kl__sys *r, struct kl_err *err) {
-    struct quotas x = {r, err};
-    struct kl_user own;
-    if (kl_role_is_admin(r->session->role)) {
-        return kl_user_each(r->engine->o.store, quota_row, &x, err);
-    }
-    KL_TRY(kl_user_get(r->engine->o.store, r->session->user, r->arena, &own, err));
-    return quota_row(&x, &own);
+enum kl_rc kl__sys_quota(struct kl__sys *r, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
+    struct kl_user user;
+    KL_TRY(kl_user_decode(kl_slice_from(key, 1), value, &user, err));
+    return quota_row(r, &user, err);
 }
 
 /* ---- exports ----
@@ -181,8 +173,7 @@ enum kl_rc kl__sys_exports(struct kl__sys *r) {
 /* ---- erasures ---- */
 
 /* Appends the row of system.erasures for one erasure. */
-static enum kl_rc erasure_row(void *ctx, const struct kl__erasure *x) {
-    struct kl__sys *r = ctx;
+static enum kl_rc erasure_row(struct kl__sys *r, const struct kl__erasure *x) {
     struct kl_buf hex = {0};
     char job[KL__JOB_ID_BYTES];
     for (size_t i = 0; x->state != KL__ERASURE_REQUESTED && i < sizeof(x->digest); i++) {
@@ -202,6 +193,8 @@ static enum kl_rc erasure_row(void *ctx, const struct kl__erasure *x) {
     return kl__sys_rc(r);
 }
 
-enum kl_rc kl__sys_erasures(struct kl__sys *r, struct kl_err *err) {
-    return kl__erasures_each(r->engine, erasure_row, r, err);
+enum kl_rc kl__sys_erasure(struct kl__sys *r, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
+    struct kl__erasure erasure;
+    KL_TRY(kl__erasure_decode(key, value, &erasure, err));
+    return erasure_row(r, &erasure);
 }

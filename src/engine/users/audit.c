@@ -80,10 +80,7 @@ static struct kl_slice get_optional(struct kl_reader *r, bool is_present) {
     return is_present ? kl_read_lstr(r) : KL_SLICE_NONE;
 }
 
-/* Decodes an audit record. The strings in *ret point into `rec`. Returns KL_E_CORRUPT if the key or value is
- * malformed. */
-static enum kl_rc decode_record(
-    struct kl_slice key, struct kl_slice rec, struct kl__audit_entry *ret, struct kl_err *err) {
+enum kl_rc kl__audit_decode(struct kl_slice key, struct kl_slice rec, struct kl__audit_entry *ret, struct kl_err *err) {
     struct kl_reader k, v;
     kl_reader_init(&k, kl_slice_from(key, 1));
     kl_reader_init(&v, rec);
@@ -115,7 +112,7 @@ enum kl_rc kl__audit_each(struct kl_engine *e, kl__audit_visit *visit, void *ctx
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl__audit_entry entry;
-        rc = decode_record(kl_iter_key(it), kl_iter_value(it), &entry, err);
+        rc = kl__audit_decode(kl_iter_key(it), kl_iter_value(it), &entry, err);
         if (rc == KL_OK) {
             rc = visit(ctx, &entry, err);
         }

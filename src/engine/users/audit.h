@@ -31,6 +31,8 @@ extern const struct kl_peer_source
     kl__audit_peer_source; /* receives the entries that followers forward to the leader */
 /* Records an entry and blocks until the metadata writer thread has committed it. */
 enum kl_rc kl__audit_sync(struct kl_engine *e, const struct kl__audit_entry *entry, struct kl_err *err);
+/* Decodes an audit record. The strings in *ret point into `rec`. Returns KL_E_CORRUPT if it is malformed. */
+enum kl_rc kl__audit_decode(struct kl_slice key, struct kl_slice rec, struct kl__audit_entry *ret, struct kl_err *err);
 /* Callback for kl__audit_each. The entry's strings are valid only during the call. */
 typedef enum kl_rc kl__audit_visit(void *ctx, const struct kl__audit_entry *e, struct kl_err *err);
 /* Calls `visit` for each entry in chronological order, reading from one snapshot. Stops at the first result other than

@@ -62,6 +62,8 @@ void kl__erasure_job_id(const struct kl__erasure *x, char ret[KL__JOB_ID_BYTES])
 void kl__erasures_sweep(struct kl_engine *e);
 /* Returns true if an erasure was ever requested for this user id. Also returns true if the store cannot be read. */
 bool kl__was_erased(struct kl_engine *e, struct kl_slice user);
+/* Decodes an erasure record. The strings in *ret point into `key` and `rec`. */
+enum kl_rc kl__erasure_decode(struct kl_slice key, struct kl_slice rec, struct kl__erasure *ret, struct kl_err *err);
 /* Callback for kl__erasures_each. The record's strings are valid only during the call. */
 typedef enum kl_rc kl__erasure_visit(void *ctx, const struct kl__erasure *x);
 /* Calls `visit` for each erasure record, ordered by user and then by time. Stops at the first result other than KL_OK

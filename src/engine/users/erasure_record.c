@@ -69,8 +69,7 @@ void kl__erasure_put(struct kl_batch *batch, const struct kl__erasure *x) {
     kl_buf_deinit(&rec);
 }
 
-/* Decodes an erasure record. The strings in *ret point into `key` and `rec`. */
-static enum kl_rc decode_record(struct kl_slice key, struct kl_slice rec, struct kl__erasure *ret, struct kl_err *err) {
+enum kl_rc kl__erasure_decode(struct kl_slice key, struct kl_slice rec, struct kl__erasure *ret, struct kl_err *err) {
     struct kl_reader k, v;
     /* length of the user id: the key without the kind byte, the NUL and the timestamp */
     size_t user = key.len > 10 ? key.len - 10 : 0;
@@ -101,7 +100,7 @@ enum kl_rc kl__erasures_each(struct kl_engine *e, kl__erasure_visit *visit, void
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl__erasure x;
-        rc = decode_record(kl_iter_key(it), kl_iter_value(it), &x, err);
+        rc = kl__erasure_decode(kl_iter_key(it), kl_iter_value(it), &x, err);
         rc = rc == KL_OK ? visit(ctx, &x) : rc;
     }
     return kl_iter_end(it, rc, err);
@@ -110,7 +109,7 @@ enum kl_rc kl__erasures_each(struct kl_engine *e, kl__erasure_visit *visit, void
 enum kl_rc kl__erasure_apply_replicated(
     struct kl_engine *e, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     struct kl__erasure x;
-    KL_TRY(decode_record(key, value, &x, err));
+    KL_TRY(kl__erasure_decode(key, value, &x, err));
     if (x.state != KL__ERASURE_DONE || kl__is_erased(e, x.user)) {
         /* a later user with the same id must not see the old STREAM rows */
         kl__streams_drop_user(e->shards[kl_shard_of_user(x.user, e->user_shards)].streams, x.user);
@@ -144,7 +143,7 @@ enum kl_rc kl__erasure_read(
     put_key(ret, &key);
     enum kl_rc rc = kl_store_get(e->o.store, NULL, KL_CF_META, kl_buf_view(&key), &p, err);
     if (rc == KL_OK) {
-        rc = decode_record(kl_buf_view(&key), p.value, ret, err);
+        rc = kl__erasure_decode(kl_buf_view(&key), p.value, ret, err);
         ret->user = user;
         ret->outstanding = kl_arena_dup(arena, ret->outstanding);
         kl_pinned_release(&p);

@@ -705,7 +705,10 @@ enum kl_rc kl_sql__choose_access(const struct kl_access_input *in, struct kl_acc
     if (in->table->id == KL_SYS_CHANGES) {
         return choose_ranges(in, ret, err);
     }
-    if (in->table->type == KL_TABLE_SYSTEM || in->table->type == KL_TABLE_VIEW) {
+    if (in->table->type == KL_TABLE_SYSTEM) {
+        return kl_sql__choose_system_access(in, ret, err);
+    }
+    if (in->table->type == KL_TABLE_VIEW) {
         return KL_OK;
     }
     struct kl_access_input input = *in;

@@ -3,6 +3,7 @@
  *   access_conds.c    splits the filter and the policy filter into conditions on single columns
  *   access_order.c    determines how much of ORDER BY a key or index provides
  *   access.c          builds candidate paths from the conditions and the order, and ranks them
+ *   access_system.c   restricts a system table to some users
  *   access_ranges.c   derives predicate ranges, which are used to skip files and to match subscriptions */
 #ifndef KL_SQL_BIND_ACCESS_H
 #define KL_SQL_BIND_ACCESS_H
@@ -94,6 +95,11 @@ void kl_chooser__order(
 /* Returns true if reading rows in _seq order satisfies ORDER BY, and then sets *ret_backward if the order is
  * descending. */
 bool kl_chooser__seq_order(const struct kl_chooser *c, bool *ret_backward);
+
+/* ---- access_system.c ---- */
+/* Sets the conditions and the order that a system table's source can apply. Leaves *ret unchanged if there are none. */
+enum kl_rc kl_sql__choose_system_access(
+    const struct kl_access_input *in, struct kl_access_path *ret, struct kl_err *err);
 
 /* ---- access_ranges.c ---- */
 /* Returns in *ret the range of possible values for each column that the filter's conditions outside any OR restrict.

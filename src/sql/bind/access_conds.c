@@ -196,9 +196,11 @@ static enum kl_rc add_test(struct kl_chooser *c, struct kl_conds *to, const stru
 /* Adds a LIKE condition, which restricts the column to the range of the pattern's prefix. The filter checks the rest of
  * the pattern. */
 static void add_pattern(const struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e) {
-    struct kl_cond cond = cond_of(column_of(c, e->args[0], e->args[1]), KL_OP_LIKE, &e->args[1]);
+    struct kl_cond cond =
+        cond_of(column_of(c, e->args[0], e->args[1]), e->fold ? KL_OP_ILIKE : KL_OP_LIKE, &e->args[1]);
+    bool is_usable = !e->fold || c->in->table->id == KL_SYS_USERS; /* only the index of addresses ignores case */
     cond.is_weak = cond.only_path = true;
-    if (cond.col >= 0 && col_type(c, cond.col).id == KL_T_TEXT && !e->negate && !e->fold && e->n_args == 2) {
+    if (cond.col >= 0 && col_type(c, cond.col).id == KL_T_TEXT && !e->negate && is_usable && e->n_args == 2) {
         add_cond(to, cond);
     }
     to->is_complete = false;

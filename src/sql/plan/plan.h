@@ -106,6 +106,8 @@ struct kl_access_path {
     bool key_only;             /* in a point lookup: the filter reads no columns outside the primary key */
     uint32_t index_id;         /* ID of the index to read, which must be in state READY; 0 for none */
     bool by_key;               /* if index_id is 0, whether the path reads ranges of the primary key */
+    /* For a system table, `in`, `in_set` and `bounds` restrict the user id, or the email address if this is set. */
+    bool by_email;
 
     /* The ranges to read from the key or index. Its columns are constrained in this order: equalities, an IN list, more
      * equalities, and bounds. Each part is optional. */

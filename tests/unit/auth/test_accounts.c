@@ -1,4 +1,5 @@
 /* Tests user claims, building the email index in a store that predates the index, and the lifetime of email tokens. */
+#include "auth/directory.h"
 #include "base/format.h"
 #include "helper.h"
 
@@ -48,6 +49,36 @@ static void email_index_is_built_for_an_older_store(void **state) {
     kl_user_put(world.batch, &u);
     commit();
     assert_int_equal(find("ann@x.org", &u), KL_E_NOT_FOUND);
+}
+
+/* Checks that the directory is built in steps after an upgrade, and is maintained from then on. */
+static void directory_is_built_for_an_older_store(void **state) {
+    uint64_t scanned, stored;
+    size_t steps = 0;
+    kl_format_use(KL_FORMAT_LIMITS);
+    for (int i = 0; i < 5000; i++) {
+        struct kl_slice id = kl_slice_str(kl_arena_printf(&world.arena, "u%d", i));
+        kl_user_put(
+            world.batch, &(struct kl_user){.id = id, .auth_type = KL_AUTH_OAUTH, .email = id, .deleted_us = i % 2});
+    }
+    commit();
+    assert_int_equal(
+        kl_directory_build(world.store, world.batch, &(struct kl_directory_build){0}, NULL), KL_E_UNCHANGED);
+    OK(kl_directory_count(world.store, &scanned, &world.err));
+
+    kl_format_use(kl_format_newest());
+    for (struct kl_directory_build build = {0}; !build.done; steps++) {
+        assert_false(kl_directory_is_complete(world.store));
+        OK(kl_directory_build(world.store, world.batch, &build, &world.err));
+        commit();
+    }
+    assert_int_equal(steps, 2);
+    assert_true(kl_directory_is_complete(world.store));
+    kl_user_remove(world.batch, KL_S("u0"));
+    kl_user_remove(world.batch, KL_S("u1"));
+    commit();
+    OK(kl_directory_count(world.store, &stored, &world.err));
+    assert_int_equal(stored, scanned - 1);
 }
 
 static struct kl_slice put_token(const char *email, const char *user, int64_t lifetime_s) {
@@ -101,7 +132,7 @@ static void tokens_survive_the_upgrade(void **state) {
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {
-        CASE(claims), CASE(email_index_is_built_for_an_older_store), CASE(sweep), CASE(tokens_survive_the_upgrade)};
+    const struct CMUnitTest tests[] = {CASE(claims), CASE(email_index_is_built_for_an_older_store),
+        CASE(directory_is_built_for_an_older_store), CASE(sweep), CASE(tokens_survive_the_upgrade)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

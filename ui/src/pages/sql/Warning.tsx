@@ -14,9 +14,11 @@ export const needConfirmation = (statements: Statement[]) =>
 function AffectedRows({ statement, params }: { statement: Statement; params: readonly string[] }) {
   const { sql } = statement;
   const count = countSql(statement);
-  const { value: rows, error } = useLoad(async (signal) =>
-    count && (await client.query(count, params.slice(0, statement.params), { signal })).results[0]!.rows![0]![0], []);
-  const affected = rows ? counted(Number(rows), 'row') : 'counting…';
+  const { value, error } = useLoad(async (signal) =>
+    count && (await client.query(count, params.slice(0, statement.params), { signal })).results[0]!.rows![0]!, []);
+  const [rows, isEstimate] = value || [];
+  const note = isEstimate ? ', estimated from a sample of users' : '';
+  const affected = rows ? counted(Number(rows), 'row') + note : 'counting…';
   return (
     <li>
       <code>{sql.length > 300 ? `${sql.slice(0, 300)}…` : sql}</code>

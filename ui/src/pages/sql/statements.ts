@@ -162,7 +162,8 @@ function countDroppedSql(sql: string): string | undefined {
   const exists = '(?:IF\\s+EXISTS\\s+)?';
   const [, space] = new RegExp(`^DROP\\s+(?:NAMESPACE|SCHEMA)\\s+${exists}${name}`, 'i').exec(sql) ?? [];
   const [, of, table] = new RegExp(`^DROP\\s+TABLE\\s+${exists}${name}\\.${name}`, 'i').exec(sql) ?? [];
-  const rows = 'SELECT coalesce(sum(rows), 0) FROM system.table_stats WHERE lower(namespace_id) =';
+  const rows = 'SELECT coalesce(sum(rows), 0), bool_or(is_estimate) FROM system.table_stats ' +
+    'WHERE lower(namespace_id) =';
   if (space) {
     return `${rows} ${literal(space)}`;
   }
