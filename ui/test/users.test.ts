@@ -4,8 +4,9 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { assertAccessible, logIn, startServer } from './lib/ui.js';
 import { longTest } from '../../tests/it/lib/long.js';
+import { authOk } from '../../tests/it/lib/signup.js';
 
-const server = await startServer();
+const server = await startServer({ config: { 'auth.allow_anonymous': true } });
 
 test('an account is created, changed, dropped, restored and erased', async () => {
   const { page, check } = await logIn(server, 'users');
@@ -62,5 +63,25 @@ longTest('an administrator ends the session of another user', async () => {
   await page.getByRole('dialog').getByRole('button', { name: 'End session' }).click();
   await page.getByText('No active sessions').waitFor();
   assert.equal((await gina.post('/v1/api/sql', { sql: 'SELECT 1' })).status, 401);
+  check();
+});
+
+test('the list has pages, and finds users on any of them', async () => {
+  await server.createUser('zed');
+  await server.root().ok("ALTER USER 'zed' SET EMAIL 'Last_one@example.org'");
+  for (let i = 0; i < 110; i++) {
+    await authOk(server, 'anonymous', {});
+  }
+  const { page, check } = await logIn(server, 'users/zed');
+  await page.getByRole('complementary', { name: 'zed' }).waitFor();
+  const zed = page.getByRole('table', { name: 'Users' }).getByRole('link', { name: 'zed' });
+  await page.getByRole('button', { name: 'Next' }).click();
+  await zed.waitFor();
+  await page.getByRole('button', { name: 'Previous' }).click();
+  await zed.waitFor({ state: 'detached' });
+  for (const [typed, state] of [['ze', 'visible'], ['z_', 'detached'], ['last_', 'visible']] as const) {
+    await page.getByLabel('Start of name or email').fill(typed);
+    await zed.waitFor({ state });
+  }
   check();
 });

@@ -56,11 +56,16 @@ export const useUsers = (): Account[] => useSql<Account>(isAdmin()
   ? 'SELECT user_id, email FROM system.users WHERE deleted_at IS NULL ORDER BY user_id LIMIT 1000'
   : 'SELECT current_user() AS user_id').value ?? [];
 
+/** Escapes the wildcards of a LIKE pattern. */
+export const escapeLike = (text: string) => text.replace(/[\\%_]/g, '\\$&');
+
+const BY_NAME = `SELECT user_id FROM system.users WHERE user_id = $1
+  UNION SELECT user_id FROM system.users WHERE email ILIKE $2`;
+
 /** Resolves a user ID or email address to an ID. An ID takes precedence, and an unknown name is returned unchanged. */
 async function findUserId(name: string, signal: AbortSignal): Promise<string> {
   const found = isAdmin()
-    ? await client.sql<Account>('SELECT user_id FROM system.users WHERE user_id = $1 OR lower(email) = lower($1)',
-      [name], { signal })
+    ? await client.sql<Account>(BY_NAME, [name, escapeLike(name)], { signal })
     : [ownAccount()!].filter((own) => own.email?.toLowerCase() === name.toLowerCase());
   if (found.length === 0 || found.some((one) => one.user_id === name)) {
     return name;

@@ -12,7 +12,7 @@ import { States } from '../../parts/States.js';
 import { Properties, Panel, Table } from '../../parts/Table.js';
 import { Ago, Timestamp } from '../../parts/Time.js';
 import { actionsFor, useGraceDays, useStorages } from './actions.js';
-import type { User } from './index.js';
+import type { User } from './list.js';
 import { Sessions } from './Sessions.js';
 
 interface Usage {

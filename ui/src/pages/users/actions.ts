@@ -6,7 +6,7 @@ import { quoteText as text } from '../../data/catalog.js';
 import { useSql } from '../../data/load.js';
 import type { StepValues, StepField, Step } from '../../parts/StepForm.js';
 import { named } from '../../parts/controls.js';
-import type { User } from './index.js';
+import type { User } from './list.js';
 
 const roles = {
   user: 'user: own rows only', service: 'service: writes shared tables, acts as users', dba: 'dba: full access',

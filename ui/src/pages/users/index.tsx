@@ -1,8 +1,8 @@
-// The Users page, which lists all accounts.
+// The Users page, which lists the accounts one page at a time.
 import { useState } from 'preact/hooks';
 import { nameOfAccount } from '../../app/account.js';
 import { href, route } from '../../app/route.js';
-import { useSql } from '../../data/load.js';
+import { useLoad } from '../../data/load.js';
 import { useUserId } from '../../data/users.js';
 import { count } from '../../data/format.js';
 import { Page } from '../../frame/Page.js';
@@ -13,26 +13,7 @@ import { Filter, Table } from '../../parts/Table.js';
 import { Ago } from '../../parts/Time.js';
 import { newUser } from './actions.js';
 import { Detail } from './Detail.js';
-
-export interface User {
-  user_id: string;
-  role: string;
-  email: string | null;
-  last_login_at: Date | null;
-  created_at: Date;
-  deleted_at: Date | null;
-  storage_id: string | null;
-  /** Number of active sessions (`sessions`) and of active live queries (`follows`). */
-  sessions: string;
-  follows: string;
-}
-
-const ROWS_MAX = 500;
-const listSql = `SELECT u.user_id, u.role, u.email, u.last_login_at, u.created_at, u.deleted_at, u.storage_id,
-  (SELECT count(*) FROM system.sessions AS s WHERE s.user_id = u.user_id) AS sessions,
-  (SELECT count(*) FROM system.live AS l WHERE l.user_id = u.user_id) AS follows
-FROM system.users AS u WHERE strpos(lower(u.user_id || ' ' || coalesce(u.email, '')), lower($1)) > 0
-ORDER BY u.user_id LIMIT ${ROWS_MAX + 1}`;
+import { loadPage, loadUser, PAGE_ROWS, search, type User } from './list.js';
 
 /** Returns the address of an account unless it is already shown as its name. */
 const otherEmail = (user: User) => (nameOfAccount(user) === user.email ? null : user.email);
@@ -40,25 +21,38 @@ const otherEmail = (user: User) => (nameOfAccount(user) === user.email ? null : 
 export default function Users() {
   const [typed, setTyped] = useState('');
   const [step, setStep] = useState<Step | undefined>(() => (route.value.query.has('new') ? newUser : undefined));
-  const users = useSql<User>(listSql, [typed], { live: true });
+  // The first ID of each page after the first, up to the current page.
+  const [starts, setStarts] = useState<string[]>([]);
+  const from = starts.at(-1) ?? '';
+  const prefix = typed.trim();
+  const users = useLoad((signal) => (prefix ? search(prefix, signal) : loadPage(from, signal)), [prefix, from],
+    { live: true });
   const { id } = useUserId(route.value.rest[0] ?? '');
-  const open = users.value?.find((user) => user.user_id === id);
-  const isTruncated = (users.value?.length ?? 0) > ROWS_MAX;
+  const open = useLoad((signal) => loadUser(id, signal), [id], { live: true }).value;
+  const next = users.value?.[PAGE_ROWS]?.user_id;
 
   return (
     <Page
       title="Users" follows actions={<Button icon="plus" onClick={() => setStep(newUser)}>New user</Button>}
       tools={(
         <>
-          <Filter label="Name or email" value={typed} set={setTyped} />
-          {isTruncated && <span class="quiet">Showing the first {count(ROWS_MAX)}. Search to find others.</span>}
+          <Filter label="Start of name or email" value={typed} set={setTyped} />
+          {prefix && next && <span class="quiet">Showing the first {count(PAGE_ROWS)} matches</span>}
+          {!prefix && (next || from) && (
+            <>
+              <span class="grow" />
+              <span class="quiet">Page {count(starts.length + 1)}</span>
+              <Button disabled={!from} onClick={() => setStarts(starts.slice(0, -1))}>Previous</Button>
+              <Button disabled={!next} onClick={() => next !== from && setStarts([...starts, next!])}>Next</Button>
+            </>
+          )}
         </>
       )}
     >
       <States of={users} empty={<Empty title="No matching users" />}>
         {(all) => (
           <Table
-            label="Users" rows={all.slice(0, ROWS_MAX)} keyOf={(user) => user.user_id} open={id}
+            label="Users" rows={all.slice(0, PAGE_ROWS)} keyOf={(user) => user.user_id} open={id}
             hrefOf={(user) => href('users', user.user_id)}
             columns={[
               { title: 'Name', show: nameOfAccount, sort: nameOfAccount },
@@ -87,7 +81,7 @@ export default function Users() {
           />
         )}
       </States>
-      {open && <Detail user={open} act={setStep} />}
+      {open?.user_id === id && <Detail user={open} act={setStep} />}
       {step && <StepForm step={step} close={() => setStep(undefined)} />}
     </Page>
   );
