@@ -317,6 +317,9 @@ struct kl_token_claims {
 /* Adds the root user and a generated signing secret to the batch, unless they exist already. Every data directory
  * starts with both. */
 enum kl_rc kl_auth_init_store(struct kl_batch *b, struct kl_err *err);
+/* Appends the random secret that was generated with the data directory. All nodes of a cluster have the same one, and
+ * backups omit it. Returns KL_E_CORRUPT if it is missing. */
+enum kl_rc kl_auth_secret_load(struct kl_store *s, struct kl_buf *ret, struct kl_err *err);
 struct kl_tokens; /* holds the signing key and the revocation list; may be used from any thread */
 struct kl_tokens_options {
     struct kl_slice secret; /* signing secret; if empty, the generated secret in the store is used */
@@ -449,6 +452,7 @@ enum kl_action {
     KL_MAY_JOBS,
     KL_MAY_CLUSTER,
     KL_MAY_TOPIC_DDL,
+    KL_MAY_CONNECTOR_DDL,
     KL_MAY_BACKUP,
     KL_MAY_RESTORE,
     KL_MAY_EXPLAIN,

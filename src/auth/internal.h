@@ -47,9 +47,6 @@ static inline struct kl_slice kl_auth__key_view(const struct kl_auth__key *k) { 
 bool kl_auth__role_exact(struct kl_slice s, enum kl_role *ret);
 
 /* ---- secret.c ---- */
-/* Reads the generated signing secret from the store and appends it to `ret`. Returns KL_E_CORRUPT if it is missing or
- * malformed. */
-enum kl_rc kl_auth__secret_load(struct kl_store *s, struct kl_buf *ret, struct kl_err *err);
 /* Decodes the record of the signing secret and appends the secret to `ret`. Returns KL_E_CORRUPT if the record is
  * malformed. */
 enum kl_rc kl_auth__secret_decode(struct kl_slice record, struct kl_buf *ret, struct kl_err *err);

@@ -75,6 +75,7 @@ enum kl_rc kl_auth_may(enum kl_role role, enum kl_action action, struct kl_err *
         [KL_MAY_JOBS] = {KL_ROLE_DBA, "job management", NULL},
         [KL_MAY_CLUSTER] = {KL_ROLE_DBA, "cluster operations", NULL},
         [KL_MAY_TOPIC_DDL] = {KL_ROLE_DBA, "topic management", NULL},
+        [KL_MAY_CONNECTOR_DDL] = {KL_ROLE_DBA, "connector management", NULL},
         [KL_MAY_BACKUP] = {KL_ROLE_DBA, "backup operations", NULL},
         [KL_MAY_RESTORE] = {KL_ROLE_DBA, "restore operations", NULL},
         [KL_MAY_EXPLAIN] = {KL_ROLE_DBA, "EXPLAIN commands", NULL},

@@ -20,7 +20,7 @@ enum kl_rc kl_auth__secret_decode(struct kl_slice rec, struct kl_buf *ret, struc
     return KL_OK;
 }
 
-enum kl_rc kl_auth__secret_load(struct kl_store *s, struct kl_buf *ret, struct kl_err *err) {
+enum kl_rc kl_auth_secret_load(struct kl_store *s, struct kl_buf *ret, struct kl_err *err) {
     struct kl_auth__key key;
     struct kl_pinned pinned;
     kl_auth__key(&key, KL_META_SECRET, KL_S(SECRET_NAME));

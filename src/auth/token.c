@@ -59,7 +59,7 @@ static enum kl_rc set_keys(
     if (t->configured) {
         kl_buf_slice(&secret, configured);
     } else {
-        rc = kl_auth__secret_load(t->store, &secret, err);
+        rc = kl_auth_secret_load(t->store, &secret, err);
     }
     if (rc == KL_OK) {
         t->mac = keyed_mac(kl_buf_view(&secret));

@@ -4,7 +4,7 @@
  *   2   foreign keys, enums, sequences, declared types and names of primary keys in the catalog; SCRAM verifiers
  *   3   agent tokens and agent call logs; row history; durable streams; standing queries
  *   4   FORCE ROW LEVEL SECURITY; storage quotas; the index of changes by user
- *   5   standalone sequences, functions and triggers */
+ *   5   standalone sequences, functions and triggers; connectors and the topic payload 'both' */
 #include "base/format.h"
 
 #include <stdatomic.h>

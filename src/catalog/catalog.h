@@ -694,7 +694,12 @@ size_t kl_cat_storage_tables(const struct kl_cat *cat, struct kl_slice id);
 enum kl_rc kl_cat_drop_storage(struct kl_catalog *c, struct kl_slice id, struct kl_err *err);
 
 /* ---- topics (topic.c) ---- */
-enum kl_payload { KL_PAYLOAD_FULL, KL_PAYLOAD_KEY, KL_PAYLOAD_DIFF }; /* the values are stored on disk */
+enum kl_payload {
+    KL_PAYLOAD_FULL,
+    KL_PAYLOAD_KEY,
+    KL_PAYLOAD_DIFF,
+    KL_PAYLOAD_BOTH
+};                                              /* the values are stored on disk */
 const char *kl_payload_name(enum kl_payload p); /* Returns the name of a payload mode, such as "full". */
 /* A topic source: one kind of change to one table, which the topic publishes as messages. */
 struct kl_topic_source {
@@ -712,6 +717,9 @@ struct kl_topic_options {
     const char *dead_letter;
     uint32_t user_queries; /* number of standing queries that each user may add to the topic */
 };
+#define KL_TOPIC_DEFAULTS                                                                                              \
+    ((struct kl_topic_options){                                                                                        \
+        .partitions = 1, .retention_seconds = 604800, .retention_bytes = 1u << 30, .visibility_seconds = 60})
 #define KL_TOPIC_USER_QUERIES_MAX 100
 #define KL_TOPIC_PARTITIONS_MAX 1024
 #define KL_TOPIC_SOURCES_MAX 64
@@ -734,6 +742,8 @@ void kl_topic_unref(struct kl_topic *t);
 /* Returns the topic with this name, borrowed from the snapshot, or NULL. A topic and a table can have the same name,
  * such as chat.messages. */
 struct kl_topic *kl_cat_topic(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name);
+/* Returns the topic with the name "namespace.topic", borrowed from the snapshot, or NULL. Accepts a NULL name. */
+struct kl_topic *kl_cat_topic_named(const struct kl_cat *cat, const char *qualified);
 /* Returns the topic with this ID, borrowed from the snapshot, or NULL. */
 struct kl_topic *kl_cat_topic_by_id(const struct kl_cat *cat, uint32_t id);
 /* Returns the number of topics. */

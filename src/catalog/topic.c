@@ -16,6 +16,11 @@ enum kl_rc kl_catalog__store_topic(struct kl_catalog *c, const struct kl_topic *
     if (spec->options.user_queries > 0) {
         KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "the option user_queries", err));
     }
+    for (size_t i = 0; i < spec->n_sources; i++) {
+        if (spec->sources[i].payload == KL_PAYLOAD_BOTH) {
+            KL_TRY(kl_format_require(KL_FORMAT_ROUTINES, "payload = 'both'", err));
+        }
+    }
     kl_buf_init(&rec, KL_CATALOG_RECORD_MAX);
     kl_catalog__topic_encode(&rec, spec);
     enum kl_rc rc =
@@ -35,6 +40,15 @@ static void split_name(const char *qualified, struct kl_slice *ret_ns, struct kl
     const char *dot = strchr(qualified, '.');
     *ret_ns = kl_slice(qualified, dot ? (size_t)(dot - qualified) : 0);
     *ret_name = kl_slice_from(kl_slice_str(qualified), dot ? ret_ns->len + 1 : 0);
+}
+
+struct kl_topic *kl_cat_topic_named(const struct kl_cat *cat, const char *qualified) {
+    struct kl_slice ns, name;
+    if (qualified == NULL) {
+        return NULL;
+    }
+    split_name(qualified, &ns, &name);
+    return kl_cat_topic(cat, ns, name);
 }
 
 /* Returns true if the chain of dead-letter topics that starts at `dead_letter` leads back to the topic `ns`.`name`, so

@@ -16,7 +16,7 @@ const char *kl_change_op_name(enum kl_change_op op) {
 }
 
 const char *kl_payload_name(enum kl_payload p) {
-    static const char *const names[] = {"full", "key", "diff"};
+    static const char *const names[] = {"full", "key", "diff", "both"};
     KL_ASSERT(p < KL_LEN(names));
     return names[p];
 }
@@ -83,7 +83,7 @@ static void read_sources(struct kl_reader *r, struct kl_topic *t) {
         s->op = kl_read_u8(r);
         s->payload = kl_read_u8(r);
         s->filter = read_text(r, &t->arena);
-        r->failed |= s->op > KL_CHANGE_DELETE || s->payload > KL_PAYLOAD_DIFF;
+        r->failed |= s->op > KL_CHANGE_DELETE || s->payload > KL_PAYLOAD_BOTH;
     }
     t->sources = sources;
     t->n_sources = n;

@@ -48,7 +48,8 @@ static bool history_path(char *ret, size_t size) {
 static bool has_secret(struct kl_slice text) {
     for (size_t i = 0; i + 8 <= text.len; i++) {
         if (kl_slice_ieq_str(kl_slice(text.ptr + i, 8), "password") ||
-            kl_slice_ieq_str(kl_slice(text.ptr + i, 8), "credenti")) {
+            kl_slice_ieq_str(kl_slice(text.ptr + i, 8), "credenti") ||
+            kl_slice_ieq_str(kl_slice(text.ptr + i, 8), "connecto")) {
             return true;
         }
     }

@@ -17,7 +17,7 @@
 #include "engine/shard/relay.h"
 #include "engine/shard/sequence.h"
 #include "engine/standing/standing.h"
-#include "engine/topics/topics.h"
+#include "engine/topics/connectors.h"
 #include "engine/txn/open.h"
 #include "engine/users/erasure.h"
 #include "engine/users/hashing.h"
@@ -112,6 +112,7 @@ static enum kl_rc init_root_password(struct kl_engine *e, struct kl_err *err) {
 static enum kl_rc start_components(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(kl__cold_start(e, err));
     kl__topics_open(e);
+    kl__connectors_open(e);
     KL_TRY(create_shards(e, err));
     if (!e->follows) {
         KL_TRY(fix_id_counter(e, err));
@@ -188,11 +189,16 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     return KL_OK;
 }
 
+struct kl_connectors *kl_engine_connectors(const struct kl_engine *e) {
+    return e->connectors;
+}
+
 /* ---- stop ---- */
 
 void kl_engine_stop(struct kl_engine *e) {
     e->stopping = true;
     kl__jobs_stop(e->jobs); /* jobs and the background thread wait for writer threads, so they stop first */
+    kl_connectors_stop(e->connectors);
     kl__repair_stop(e->repair);
     kl_pool_stop(e->background);
     kl_pool_stop(e->log_reader);
@@ -246,6 +252,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl__retention_free(e);
     kl__flush_policy_free(e);
     kl_map_deinit(&e->files_seen);
+    kl_connectors_free(e->connectors);
     kl_topics_close(e->topics);
     kl_commit_log_free(e->log);
     kl__text_indexing_free(e->text_indexing);

@@ -42,6 +42,8 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
 void kl_engine_stop(struct kl_engine *e);
 /* Frees the engine. Call it after kl_engine_stop and after the event loops have ended. Accepts NULL. */
 void kl_engine_free(struct kl_engine *e);
+/* Returns the engine's connectors (connector/connector.h). */
+struct kl_connectors *kl_engine_connectors(const struct kl_engine *e);
 
 /* ---- replicating another server (follow.c) ---- */
 /* Applies an entry of another server's log (log/entry.c), whose position in that log is `at`. Requires the option

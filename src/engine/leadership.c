@@ -8,6 +8,7 @@
  * Each node initializes its store with its own records. The first leader replicates its records as the first log entry,
  * and they replace those of the other nodes. The data of a former standalone server is in no log entry, so the other
  * nodes receive it by snapshot transfer. */
+#include "connector/connector.h"
 #include "cluster/history.h"
 #include "engine/agents/call_log.h"
 #include "engine/archive/archive.h"
@@ -43,6 +44,7 @@ enum kl_rc kl__resume_leader_work(struct kl_engine *e, struct kl_err *err) {
     if (e->o.root_password.len > 0) {
         kl_engine_set_root_password(e, e->o.root_password);
     }
+    kl_connectors_refresh(e->connectors);
     kl__storages_mark(e);
     /* Take a snapshot before jobs resume, and read the cleanup records (pending deletions of table or index data) from
      * it. A resumed restore writes new cleanup records for the data that it is loading, and executing those would

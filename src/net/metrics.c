@@ -6,6 +6,7 @@
  * Some values require reading directories (the store's files and, on older systems, the open descriptors), which can be
  * slow. A dedicated thread therefore writes the text, and the event loop only sends it. That thread has no other work,
  * so metrics stay available when the server is overloaded, which is when they are needed most. */
+#include "connector/connector.h"
 #include "duck/duck.h"
 #include "net/internal.h"
 
@@ -27,7 +28,8 @@ struct scrape {
     uint64_t uptime_s, writable, max_files, topic_bytes;
     struct kl_buf lags; /* formatted lines of topic_lag_messages */
     size_t n_lags;
-    uint64_t other_lag; /* total lag of the groups beyond LAGS_MAX */
+    uint64_t other_lag;       /* total lag of the groups beyond LAGS_MAX */
+    struct kl_buf connectors; /* formatted lines of all connector metrics */
     uint64_t problems[KL_PROBLEM_KINDS];
     bool clustered; /* the server is in a cluster; if false, `cluster` and `cluster_stats` are unset */
     struct kl_cluster_state cluster;
@@ -139,6 +141,33 @@ static void add_lag(void *ctx, struct kl_slice topic, struct kl_slice group, uin
 static void put_lags(struct kl_buf *b, const char *name, const struct scrape *f) {
     kl_buf_slice(b, kl_buf_view(&f->lags));
     put_value(b, name, "{topic=\"\",group=\"\"}", f->other_lag);
+}
+
+/* Formats the metrics of one connector. Its name contains no characters that need escaping. */
+static void add_connector(void *ctx, const struct kl_connector_report *c) {
+    struct kl_buf *lines = &((struct scrape *)ctx)->connectors;
+    char labels[KL_GROUP_NAME_MAX + 64];
+    snprintf(labels, sizeof(labels), "{connector=\"%s\",state=\"%s\"}", c->connector->name,
+        kl_connector_state_name(c->state));
+    put_value(lines, "connector_state", labels, 1);
+    snprintf(labels, sizeof(labels), "{connector=\"%s\"}", c->connector->name);
+    put_value(lines, "connector_lag_messages", labels, c->lag);
+    put_value(lines, "connector_lag_seconds", labels, c->lag_seconds);
+    put_value(lines, "connector_done_total", labels, c->status.done);
+    put_value(lines, "connector_given_up_total", labels, c->status.given_up);
+    put_value(lines, "connector_lost_total", labels, c->status.lost);
+}
+
+/* Writes the lines of one connector metric. */
+static void put_connectors(struct kl_buf *b, const char *name, const struct scrape *f) {
+    struct kl_slice rest = kl_buf_view(&f->connectors);
+    for (const char *end; rest.len > 0 && (end = memchr(rest.ptr, '\n', rest.len)) != NULL;) {
+        struct kl_slice line = kl_slice(rest.ptr, (size_t)(end + 1 - rest.ptr));
+        if (kl_slice_starts_with(kl_slice_from(line, strlen("kalamdb_")), kl_slice_str(name))) {
+            kl_buf_slice(b, line);
+        }
+        rest = kl_slice_from(rest, line.len);
+    }
 }
 
 static void add_problem(void *ctx, const struct kl_problem *p) { ((struct scrape *)ctx)->problems[p->kind]++; }
@@ -276,6 +305,16 @@ static const struct metric metrics[] = {
         AT(engine.last_backup_s)},
     {"backup_schedules_failing", GAUGE, "Backup schedules whose last run failed: see system.backup_schedules.",
         AT(engine.failing_schedules)},
+
+    {"connector_state", GAUGE, "Always 1; the labels give the state of each connector.", BY(put_connectors)},
+    {"connector_lag_messages", GAUGE, "Messages that await delivery by a connector.", BY(put_connectors)},
+    {"connector_lag_seconds", GAUGE, "Age of the oldest message that awaits delivery by a connector.",
+        BY(put_connectors)},
+    {"connector_done_total", COUNTER, "Messages that a connector has delivered.", BY(put_connectors)},
+    {"connector_given_up_total", COUNTER, "Messages that a connector has moved to its dead-letter topic.",
+        BY(put_connectors)},
+    {"connector_lost_total", COUNTER, "Messages that were deleted before a connector delivered them.",
+        BY(put_connectors)},
 
     {"topic_published_total", COUNTER, "Messages written to topics.", AT(engine.topic_published)},
     {"topic_consumed_total", COUNTER, "Messages delivered to consumer groups, including redeliveries.",
@@ -422,6 +461,7 @@ static void collect_metrics(struct kl_net *n, struct scrape *ret) {
     kl_process_stats(&ret->process);
     kl_budget_stats(n->o.budget, &ret->budget);
     kl_engine_problems(n->o.engine, add_problem, ret);
+    (void)kl_connectors_report(kl_engine_connectors(n->o.engine), add_connector, ret, &(struct kl_err){0});
     ret->topic_bytes = kl_engine_topic_lags(n->o.engine, add_lag, ret);
 }
 
@@ -455,6 +495,7 @@ static void write_text(struct kl_task *t) {
         }
     }
     kl_buf_deinit(&f.lags);
+    kl_buf_deinit(&f.connectors);
     t->run = send_metrics;
     kl_loop_post(r->loop->loop, t);
 }

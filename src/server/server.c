@@ -199,6 +199,8 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .deletion_grace_days = (uint32_t)c->user_management_deletion_grace_period_days,
         .cold_cache_bytes = (size_t)c->storage_cold_cache_bytes,
         .credentials_secret = c->storage_credentials_secret,
+        .connectors_proxy = c->connectors_proxy,
+        .connectors_allow_private = c->connectors_allow_private,
         .remote_connect_timeout_ms = c->storage_remote_timeouts_connect_timeout_secs * 1000,
         .remote_stall_timeout_ms = c->storage_remote_timeouts_request_timeout_secs * 1000,
         .statement_timeout_ms = c->execution_statement_timeout_ms,

@@ -10,6 +10,7 @@
  *
  * All group records of a topic are loaded when the first one is needed. A group that is not in memory after that is
  * new. */
+#include "topic/export.h"
 #include "topic/internal.h"
 
 #include <stdio.h>
@@ -194,8 +195,7 @@ enum kl_rc kl_topic__find_or_create_group(struct kl_topics *ts, struct kl_topic_
 
 /* ---- acknowledgments ---- */
 
-/* Acquires state_lock and finds the group that an operation refers to. The lock remains held only on success. */
-static enum kl_rc lock_group(struct kl_topics *ts, const struct kl_topic_op *op, struct kl_topic__state **ret_s,
+enum kl_rc kl_topic__lock_group(struct kl_topics *ts, const struct kl_topic_op *op, struct kl_topic__state **ret_s,
     struct kl_progress **ret, struct kl_err *err) {
     KL_TRY(kl_topic__check_partition(op->topic, op->partition, err));
     KL_TRY(kl_topic__check_group(op->group, err));
@@ -223,7 +223,7 @@ enum kl_rc kl_topic_check(struct kl_topics *ts, const struct kl_topic_op *op, st
         KL_TRY(kl_topic__check_partition(op->topic, op->partition, err));
         return kl_topic__check_group(op->group, err);
     }
-    KL_TRY(lock_group(ts, op, &s, &p, err));
+    KL_TRY(kl_topic__lock_group(ts, op, &s, &p, err));
     enum kl_rc rc = KL_OK;
     if (op->kind == KL_TOPIC_ACK) {
         rc = kl_progress_check(p, op->consumer, op->offset, now, err);
@@ -238,7 +238,7 @@ enum kl_rc kl_topic_check(struct kl_topics *ts, const struct kl_topic_op *op, st
 enum kl_rc kl_topic_claim(struct kl_topics *ts, const struct kl_topic_op *op, struct kl_err *err) {
     struct kl_topic__state *s;
     struct kl_progress *p;
-    KL_TRY(lock_group(ts, op, &s, &p, err));
+    KL_TRY(kl_topic__lock_group(ts, op, &s, &p, err));
     enum kl_rc rc = kl_progress_claim(p, op->offset, err);
     pthread_mutex_unlock(&ts->state_lock);
     return rc;
@@ -248,7 +248,7 @@ void kl_topic__unclaim(struct kl_topics *ts, const struct kl_topic_op *op) {
     struct kl_topic__state *s;
     struct kl_progress *p;
     struct kl_err err;
-    if (lock_group(ts, op, &s, &p, &err) == KL_OK) {
+    if (kl_topic__lock_group(ts, op, &s, &p, &err) == KL_OK) {
         if (kl_progress_unclaim(p, op->offset)) {
             kl_topic__wake(s, (int)op->partition);
         }
@@ -260,7 +260,7 @@ enum kl_rc kl_topic_nack(struct kl_topics *ts, const struct kl_topic_op *op, int
     struct kl_topic__state *s;
     struct kl_progress *p;
     int64_t now = kl_clock_mono_ns();
-    KL_TRY(lock_group(ts, op, &s, &p, err));
+    KL_TRY(kl_topic__lock_group(ts, op, &s, &p, err));
     enum kl_rc rc = kl_progress_check(p, op->consumer, op->offset, now, err);
     if (rc == KL_OK) {
         kl_progress_nack(p, op->offset, now + delay_ns);
@@ -291,7 +291,7 @@ enum kl_rc kl_topic_renew(struct kl_topics *ts, struct kl_topic *t, struct kl_sl
         const struct kl_topic_op op = {.topic = t, .group = group, .partition = messages[i].partition};
         struct kl_topic__state *s;
         struct kl_progress *p;
-        KL_TRY(lock_group(ts, &op, &s, &p, err));
+        KL_TRY(kl_topic__lock_group(ts, &op, &s, &p, err));
         if (!kl_progress_renew(p, consumer, messages[i].offset, until)) {
             messages[lost++] = messages[i];
         }
@@ -332,7 +332,10 @@ void kl_topic_return(struct kl_topics *ts, struct kl_topic *t, struct kl_slice g
 /* Applies an operation to a group's progress. Returns the number of messages that it acknowledged. */
 static size_t apply_op(struct kl_progress *p, const struct kl_topic_op *op) {
     switch (op->kind) {
+    case KL_TOPIC_ACK_CURSOR:
+        return op->consumer == p->epoch && kl_progress_ack_one(p, op->offset);
     case KL_TOPIC_ACK:
+        p->epoch = 0; /* the owner of a cursor must stop retrying a message that an operator has skipped */
         return kl_progress_ack_one(p, op->offset);
     case KL_TOPIC_ACK_UPTO:
         return kl_progress_ack_upto(p, op->consumer, op->offset);
@@ -347,7 +350,9 @@ static size_t apply_op(struct kl_progress *p, const struct kl_topic_op *op) {
 /* Returns true if operation `b` will write the same group record as `a`. A record lists all out-of-order
  * acknowledgments, so writing it for each of a thousand acknowledgments would be expensive. */
 static bool writes_same_record(const struct kl_topic_op *a, const struct kl_topic_op *b) {
-    return b != NULL && (b->kind == KL_TOPIC_ACK || b->kind == KL_TOPIC_ACK_UPTO || b->kind == KL_TOPIC_KEEP) &&
+    return b != NULL &&
+           (b->kind == KL_TOPIC_ACK || b->kind == KL_TOPIC_ACK_UPTO || b->kind == KL_TOPIC_ACK_CURSOR ||
+               b->kind == KL_TOPIC_KEEP) &&
            a->topic->id == b->topic->id && a->partition == b->partition && kl_slice_eq(a->group, b->group);
 }
 
@@ -437,6 +442,7 @@ static enum kl_rc measure_group(
         g->acknowledged = p->floor;
         g->next = p->next;
         g->lag = n.open + (end > p->next ? end - p->next : 0);
+        g->trimmed = p->trimmed;
         g->in_flight = n.in_flight;
         g->consumers = n.consumers;
         g->deliveries = kl_progress_deliveries(p, p->floor);
@@ -457,6 +463,12 @@ static enum kl_rc find_oldest(struct kl_topics *ts, uint32_t topic, struct kl_to
     return kl_topic__is_unreadable(rc) ? KL_OK : rc;
 }
 
+enum kl_rc kl_topic_measure_group(
+    struct kl_topics *ts, const struct kl_topic *t, struct kl_topic_group *g, struct kl_err *err) {
+    KL_TRY(measure_group(ts, t, g, err));
+    return find_oldest(ts, t->id, g, err);
+}
+
 /* Groups that were dropped concurrently, or whose record is corrupt, are skipped. */
 enum kl_rc kl_topic_groups(struct kl_topics *ts, struct kl_topic *t,
     void (*visit)(void *ctx, const struct kl_topic_group *g), void *ctx, struct kl_err *err) {
@@ -470,12 +482,11 @@ enum kl_rc kl_topic_groups(struct kl_topics *ts, struct kl_topic *t,
         kl_reader_init(&record, kl_iter_value(it));
         kl_read_u8(&record);
         g.changed_us = (int64_t)kl_read_le64(&record);
-        rc = measure_group(ts, t, &g, err);
+        rc = kl_topic_measure_group(ts, t, &g, err);
         if (rc == KL_E_NOT_FOUND || rc == KL_E_CORRUPT) {
             rc = KL_OK;
             continue;
         }
-        rc = rc == KL_OK ? find_oldest(ts, t->id, &g, err) : rc;
         if (rc == KL_OK) {
             visit(ctx, &g);
         }

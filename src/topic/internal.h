@@ -85,6 +85,9 @@ enum kl_rc kl_topic__read_groups(struct kl_topics *ts, struct kl_topic__state *s
  * its record is corrupt. Requires state_lock. */
 enum kl_rc kl_topic__find_group(struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition,
     struct kl_slice name, struct kl_progress **ret, struct kl_err *err);
+/* Acquires state_lock and finds the group that an operation refers to. The lock remains held only on success. */
+enum kl_rc kl_topic__lock_group(struct kl_topics *ts, const struct kl_topic_op *op, struct kl_topic__state **ret_s,
+    struct kl_progress **ret, struct kl_err *err);
 /* Finds the consumer's group in a partition, or creates it at the requested start. Sets c->began if the group is not
  * stored yet. Requires state_lock. */
 enum kl_rc kl_topic__find_or_create_group(struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition,
@@ -148,6 +151,17 @@ enum kl_rc kl_topic__head_decode(struct kl_slice record, struct kl_topic__head *
  * schema. */
 bool kl_topic__schema_of(
     const struct kl_topic__head *head, struct kl_slice rest, uint32_t *ret_table, uint32_t *ret_version);
+/* A decoded table row, which may be absent. */
+struct kl_topic__row {
+    const struct kl_table *table;
+    struct kl_row_view view;
+    bool exists;
+};
+/* Opens the new and the previous row of a message that contains a row. */
+enum kl_rc kl_topic__open_rows(struct kl_slice rest, const struct kl_table *table, struct kl_topic__row *ret_now,
+    struct kl_topic__row *ret_before);
+/* Appends the message key: the text of a single-column primary key, or a JSON object for a composite key. */
+enum kl_rc kl_topic__put_key(struct kl_buf *out, const struct kl_topic__row *r, struct kl_arena *arena);
 /* Decodes a message into `ret`. A row's key and payload are rendered into `text`, which must be empty. `table` is the
  * schema from kl_topic__schema, or NULL if the message needs none. */
 enum kl_rc kl_topic__decode(const struct kl_topic__head *head, struct kl_slice rest, const struct kl_table *table,

@@ -6,13 +6,14 @@
  *
  * The rest depends on the kind of message:
  *
- *     row with payload full or diff   varint table id | varint schema version | _seq u64 le | s row | s previous row
+ *     payload full, diff or both      varint table id | varint schema version | _seq u64 le | s row | s previous row
  *     payload key, or published       has key u8 | s key | s value | for a standing query: s types, unless empty
  *     erased                          nothing
  *
  * The writer thread thus only copies row bytes that it already has. The JSON payload of a row contains:
  *
  *     full   every column, _seq, _deleted and _table ("ns:table")
+ *     both   the members of full, and for an update _old with every column of the previous row
  *     key    the primary key columns
  *     diff   the primary key columns, _seq, _deleted, _table, and for the changed columns
  *            _changes: {"column": {"old": .., "new": ..}} */
@@ -38,25 +39,18 @@ enum kl_rc kl_topic__head_decode(struct kl_slice record, struct kl_topic__head *
     ret->timestamp_ms = (int64_t)kl_read_varint(&r);
     ret->user = kl_read_lstr(&r);
     *ret_rest = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
-    bool bad = r.failed || format != FORMAT || ret->op > KL_TOPIC__ERASED || ret->payload > KL_PAYLOAD_DIFF;
+    bool bad = r.failed || format != FORMAT || ret->op > KL_TOPIC__ERASED || ret->payload > KL_PAYLOAD_BOTH;
     return bad ? KL_E_CORRUPT : KL_OK;
 }
 
 /* ---- rows as JSON ---- */
 
-/* A decoded table row, which may be absent. */
-struct row {
-    const struct kl_table *table;
-    struct kl_row_view view;
-    bool exists;
-};
-
-static enum kl_rc open_row(const struct kl_table *t, struct kl_slice bytes, int64_t seq, struct row *ret) {
-    *ret = (struct row){.table = t, .exists = bytes.len > 0};
+static enum kl_rc open_row(const struct kl_table *t, struct kl_slice bytes, int64_t seq, struct kl_topic__row *ret) {
+    *ret = (struct kl_topic__row){.table = t, .exists = bytes.len > 0};
     return ret->exists ? kl_table_open_row(t, bytes, seq, &ret->view) : KL_OK;
 }
 
-static enum kl_rc put_cell(struct kl_buf *out, const struct row *r, size_t col, struct kl_arena *arena) {
+static enum kl_rc put_cell(struct kl_buf *out, const struct kl_topic__row *r, size_t col, struct kl_arena *arena) {
     struct kl_val v;
     KL_TRY(kl_table_get(r->table, &r->view, (unsigned)col, arena, &v));
     kl_val_to_json(&v, out);
@@ -72,7 +66,8 @@ static void put_name(struct kl_buf *out, const char *name, bool *first) {
     kl_buf_putc(out, ':');
 }
 
-static enum kl_rc put_key_cells(struct kl_buf *out, const struct row *r, struct kl_arena *arena, bool *first) {
+static enum kl_rc put_key_cells(
+    struct kl_buf *out, const struct kl_topic__row *r, struct kl_arena *arena, bool *first) {
     for (size_t i = 0; i < r->table->n_pk; i++) {
         put_name(out, r->table->cols[r->table->pk[i]].name, first);
         KL_TRY(put_cell(out, r, r->table->pk[i], arena));
@@ -80,8 +75,7 @@ static enum kl_rc put_key_cells(struct kl_buf *out, const struct row *r, struct 
     return KL_OK;
 }
 
-/* Appends the message key: the text of a single-column primary key, or a JSON object for a composite key. */
-static enum kl_rc put_key(struct kl_buf *out, const struct row *r, struct kl_arena *arena) {
+enum kl_rc kl_topic__put_key(struct kl_buf *out, const struct kl_topic__row *r, struct kl_arena *arena) {
     if (r->table->n_pk == 1) {
         struct kl_val v;
         KL_TRY(kl_table_get(r->table, &r->view, r->table->pk[0], arena, &v));
@@ -95,7 +89,7 @@ static enum kl_rc put_key(struct kl_buf *out, const struct row *r, struct kl_are
     return KL_OK;
 }
 
-static void put_system_cells(struct kl_buf *out, const struct row *r, bool deleted, bool *first) {
+static void put_system_cells(struct kl_buf *out, const struct kl_topic__row *r, bool deleted, bool *first) {
     put_name(out, "_seq", first);
     kl_buf_putc(out, '"');
     kl_buf_i64(out, r->view.head.seq);
@@ -107,7 +101,8 @@ static void put_system_cells(struct kl_buf *out, const struct row *r, bool delet
     kl_buf_putc(out, '"');
 }
 
-static enum kl_rc put_all_cells(struct kl_buf *out, const struct row *r, struct kl_arena *arena, bool *first) {
+static enum kl_rc put_all_cells(
+    struct kl_buf *out, const struct kl_topic__row *r, struct kl_arena *arena, bool *first) {
     for (size_t i = 0; i < r->table->n_cols; i++) {
         put_name(out, r->table->cols[i].name, first);
         KL_TRY(put_cell(out, r, i, arena));
@@ -118,7 +113,7 @@ static enum kl_rc put_all_cells(struct kl_buf *out, const struct row *r, struct 
 /* Appends the "_changes" object with the old and new value of each changed column. Values are compared by their JSON
  * representation. */
 static enum kl_rc put_changes(
-    struct kl_buf *out, const struct row *now, const struct row *before, struct kl_arena *arena) {
+    struct kl_buf *out, const struct kl_topic__row *now, const struct kl_topic__row *before, struct kl_arena *arena) {
     struct kl_buf a = {0}, b = {0};
     enum kl_rc rc = KL_OK;
     bool first = true;
@@ -180,11 +175,11 @@ void kl_message_add_type(struct kl_buf *out, struct kl_slice column, struct kl_t
 
 /* Appends the body of a KL_PAYLOAD_KEY message: the key as text, and the primary key columns as a JSON object. */
 static enum kl_rc put_key_message(struct kl_buf *out, const struct kl_change *c, struct kl_arena *arena) {
-    struct row r;
+    struct kl_topic__row r;
     struct kl_buf key = {0}, value = {0};
     bool first = true;
     enum kl_rc rc = open_row(c->table, c->new_row, c->seq, &r);
-    rc = rc == KL_OK ? put_key(&key, &r, arena) : rc;
+    rc = rc == KL_OK ? kl_topic__put_key(&key, &r, arena) : rc;
     kl_buf_putc(&value, '{');
     rc = rc == KL_OK ? put_key_cells(&value, &r, arena, &first) : rc;
     kl_buf_putc(&value, '}');
@@ -214,7 +209,7 @@ enum kl_rc kl_topic__encode_row(
     kl_buf_varint(out, c->table->version);
     kl_buf_le64(out, (uint64_t)c->seq);
     kl_buf_lstr(out, c->new_row);
-    kl_buf_lstr(out, head->payload == KL_PAYLOAD_DIFF ? c->old_row : KL_SLICE_NONE);
+    kl_buf_lstr(out, head->payload != KL_PAYLOAD_FULL ? c->old_row : KL_SLICE_NONE);
     return KL_OK;
 }
 
@@ -248,12 +243,9 @@ bool kl_topic__schema_of(
     return !r.failed;
 }
 
-/* Renders a row message into `text`: first the key, whose length is returned in *ret_key_len, then the JSON payload. */
-static enum kl_rc decode_row(const struct kl_topic__head *head, struct kl_slice rest, const struct kl_table *table,
-    struct kl_buf *text, size_t *ret_key_len, struct kl_arena *arena) {
+enum kl_rc kl_topic__open_rows(struct kl_slice rest, const struct kl_table *table, struct kl_topic__row *ret_now,
+    struct kl_topic__row *ret_before) {
     struct kl_reader r;
-    struct row now, before;
-    bool first = true;
     kl_reader_init(&r, rest);
     kl_read_varint(&r);
     kl_read_varint(&r);
@@ -262,20 +254,34 @@ static enum kl_rc decode_row(const struct kl_topic__head *head, struct kl_slice 
     if (r.failed || new_row.len == 0) {
         return KL_E_CORRUPT;
     }
-    KL_TRY(open_row(table, new_row, seq, &now));
-    KL_TRY(open_row(table, old_row, now.view.head.prev_seq, &before));
-    KL_TRY(put_key(text, &now, arena));
+    KL_TRY(open_row(table, new_row, seq, ret_now));
+    return open_row(table, old_row, ret_now->view.head.prev_seq, ret_before);
+}
+
+/* Renders a row message into `text`: first the key, whose length is returned in *ret_key_len, then the JSON payload. */
+static enum kl_rc decode_row(const struct kl_topic__head *head, struct kl_slice rest, const struct kl_table *table,
+    struct kl_buf *text, size_t *ret_key_len, struct kl_arena *arena) {
+    struct kl_topic__row now, before;
+    bool first = true;
+    KL_TRY(kl_topic__open_rows(rest, table, &now, &before));
+    KL_TRY(kl_topic__put_key(text, &now, arena));
     *ret_key_len = text->len;
     kl_buf_putc(text, '{');
     bool deleted = head->op == KL_CHANGE_DELETE;
-    if (head->payload == KL_PAYLOAD_FULL) {
-        KL_TRY(put_all_cells(text, &now, arena, &first));
+    if (head->payload != KL_PAYLOAD_DIFF) {
+        KL_TRY(put_all_cells(text, deleted && before.exists ? &before : &now, arena, &first));
         put_system_cells(text, &now, deleted, &first);
+        if (!deleted && before.exists) {
+            first = true;
+            kl_buf_puts(text, ",\"_old\":{");
+            KL_TRY(put_all_cells(text, &before, arena, &first));
+            kl_buf_putc(text, '}');
+        }
     } else {
         KL_TRY(put_key_cells(text, &now, arena, &first));
         put_system_cells(text, &now, deleted, &first);
         /* For a deletion, the stored row holds the deleted values, which are reported as the old ones. */
-        struct row previous = deleted ? now : before;
+        struct kl_topic__row previous = deleted ? now : before;
         now.exists = !deleted;
         KL_TRY(put_changes(text, &now, &previous, arena));
     }

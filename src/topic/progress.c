@@ -168,6 +168,10 @@ struct kl_progress_count kl_progress_count(const struct kl_progress *p, int64_t 
     return n;
 }
 
+bool kl_progress_is_done(const struct kl_progress *p, uint64_t offset) {
+    return offset < p->floor || (offset < p->next && slot_at(p, offset)->acked);
+}
+
 uint32_t kl_progress_deliveries(const struct kl_progress *p, uint64_t offset) {
     return offset >= p->floor && offset < p->next ? slot_at(p, offset)->deliveries : 0;
 }
@@ -350,19 +354,21 @@ void kl_progress_untake(struct kl_progress *p, uint64_t consumer, const struct k
 
 void kl_progress_seek(struct kl_progress *p, uint64_t offset) {
     bool stored = p->stored;
+    uint64_t trimmed = p->trimmed;
     kl_progress_deinit(p);
     kl_progress_init(p, offset);
     p->stored = stored;
+    p->trimmed = trimmed;
 }
 
 void kl_progress_trim(struct kl_progress *p, uint64_t first) {
-    if (first > p->next) {
-        uint64_t forgotten = p->untracked_end;
-        kl_progress_seek(p, first);
-        p->untracked_end = forgotten;
-    }
-    while (p->floor < first) {
+    while (p->floor < KL_MIN(first, p->next)) {
+        p->trimmed += !slot_at(p, p->floor)->acked;
         pop_slot(p);
+    }
+    if (first > p->next) {
+        p->trimmed += first - p->next;
+        p->floor = p->next = first;
     }
     pop_acked(p);
 }

@@ -38,8 +38,10 @@ struct kl_progress {
     uint32_t reasons;  /* number of slots that have a nack reason */
     /* set by the caller: offsets below this may have been delivered before the group was loaded from disk */
     uint64_t untracked_end;
-    bool stored;  /* set by the caller: the group has a record on disk */
-    bool corrupt; /* set by the caller: the stored record could not be decoded */
+    uint64_t epoch;   /* set by the caller, and reset to 0 by a seek; see struct kl_topic_cursor */
+    uint64_t trimmed; /* number of unacknowledged messages that kl_progress_trim has skipped */
+    bool stored;      /* set by the caller: the group has a record on disk */
+    bool corrupt;     /* set by the caller: the stored record could not be decoded */
 };
 /* Initializes the progress of a group whose first message to deliver is at offset `floor`. */
 void kl_progress_init(struct kl_progress *p, uint64_t floor);
@@ -73,6 +75,8 @@ struct kl_progress_count {
 };
 /* Counts the unacknowledged messages, active leases and consumers at the time `now`. */
 struct kl_progress_count kl_progress_count(const struct kl_progress *p, int64_t now);
+/* Returns true if the message is acknowledged or was skipped. */
+bool kl_progress_is_done(const struct kl_progress *p, uint64_t offset);
 /* Returns how often a message has been delivered, or 0 if its offset is outside [p->floor, p->next). */
 uint32_t kl_progress_deliveries(const struct kl_progress *p, uint64_t offset);
 /* Returns the number of messages on which a consumer holds an active lease. */

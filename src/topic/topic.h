@@ -81,6 +81,9 @@ struct kl_topic_op {
         KL_TOPIC_ACK,     /* acknowledges one message; uses group, partition and offset */
         /* acknowledges a consumer's messages up to an offset; uses consumer, group, partition and offset */
         KL_TOPIC_ACK_UPTO,
+        /* acknowledges a message that a cursor returned (export.h), unless the group has moved since; uses group,
+         * partition and offset, and `consumer` is the cursor's epoch */
+        KL_TOPIC_ACK_CURSOR,
         KL_TOPIC_KEEP,    /* persists a group's position and counts of failed deliveries; uses group and partition */
         KL_TOPIC_SEEK,    /* moves a group to an offset; uses group, partition and offset */
         KL_TOPIC_FORGET,  /* deletes a group; uses group and partition */
@@ -229,10 +232,11 @@ struct kl_topic_group {
     uint32_t partition;
     int64_t changed_us; /* time at which the group was created, was last repositioned, or last acknowledged a message */
     int64_t oldest_ms;  /* timestamp of the oldest unacknowledged message; 0 if there is none */
-    uint64_t acknowledged, next;           /* first unacknowledged offset, and first undelivered offset */
-    uint64_t lag, in_flight;               /* number of unacknowledged messages, and how many of them are leased */
-    uint32_t consumers;                    /* number of consumers that hold a lease */
-    uint32_t deliveries;                   /* delivery count of the first unacknowledged message */
+    uint64_t acknowledged, next; /* first unacknowledged offset, and first undelivered offset */
+    uint64_t lag, in_flight;     /* number of unacknowledged messages, and how many of them are leased */
+    uint64_t trimmed;            /* unacknowledged messages that were removed, and that no cursor has reported */
+    uint32_t consumers;          /* number of consumers that hold a lease */
+    uint32_t deliveries;         /* delivery count of the first unacknowledged message */
     char reason[KL_PROGRESS_REASON_BYTES]; /* reason for that message's last nack, or empty */
 };
 /* Calls `visit` for every group of a topic, ordered by partition and name. Blocks. */

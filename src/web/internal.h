@@ -1,4 +1,4 @@
-/* The table of libcurl functions, which is loaded at first use. Only send.c makes requests with it. */
+/* The table of libcurl functions, which is loaded at first use. */
 #ifndef KL_WEB_INTERNAL_H
 #define KL_WEB_INTERNAL_H
 
@@ -21,7 +21,13 @@
     X(multi_perform)                                                                                                   \
     X(multi_poll)                                                                                                      \
     X(multi_info_read)                                                                                                 \
-    X(multi_cleanup)
+    X(multi_setopt)                                                                                                    \
+    X(multi_cleanup)                                                                                                   \
+    X(url)                                                                                                             \
+    X(url_set)                                                                                                         \
+    X(url_get)                                                                                                         \
+    X(url_cleanup)                                                                                                     \
+    X(free)
 
 struct kl_curl {
 #define X(fn) __typeof__(&curl_##fn) fn;
@@ -32,5 +38,9 @@ extern struct kl_curl kl_curl; /* valid after kl_web__load_curl has returned KL_
 /* Loads and initializes libcurl unless it is already loaded. Thread-safe. Returns KL_E_UNSUPPORTED if the library is
  * missing or too old. */
 enum kl_rc kl_web__load_curl(struct kl_err *err);
+/* Builds libcurl's list of request headers, which the caller frees. Returns NULL if memory runs out. */
+struct curl_slist *kl_web__headers(const struct kl_web_header *headers, size_t n);
+/* Checks that a request to an untrusted URL may connect to a numeric IP address. */
+enum kl_rc kl_web__check_address(const char *address, bool allow_private, struct kl_err *err);
 
 #endif

@@ -1,4 +1,4 @@
-/* Performs one HTTP request with libcurl. No other file makes requests with libcurl.
+/* Performs one HTTP request with libcurl.
  *
  * Idle connections are pooled with their libcurl handles, so that consecutive requests reuse a connection and two
  * threads never share one. The transfer runs in the calling thread, which checks every 100 ms for the deadline, for
@@ -151,11 +151,11 @@ static size_t on_header(char *data, size_t size, size_t n, void *ctx) {
 
 /* ---- one transfer ---- */
 
-static struct curl_slist *headers_of(const struct kl_web_request *r) {
+struct curl_slist *kl_web__headers(const struct kl_web_header *headers, size_t n) {
     /* An empty Expect header keeps libcurl from waiting for "100 Continue". */
     struct curl_slist *list = kl_curl.slist_append(NULL, "Expect:");
-    for (size_t i = 0; i < r->n_headers && list; i++) {
-        char *line = kl_xprintf("%s: %s", r->headers[i].name, r->headers[i].value);
+    for (size_t i = 0; i < n && list; i++) {
+        char *line = kl_xprintf("%s: %s", headers[i].name, headers[i].value);
         struct curl_slist *longer = kl_curl.slist_append(list, line);
         free(line);
         if (!longer) {
@@ -278,7 +278,7 @@ enum kl_rc kl_web_send(struct kl_web *w, const struct kl_web_request *r, int *re
     *ret_status = 0;
     KL_TRY(kl_web__load_curl(err));
     struct connection *l = acquire_connection(w);
-    struct curl_slist *headers = headers_of(r);
+    struct curl_slist *headers = kl_web__headers(r->headers, r->n_headers);
     struct exchange x = {.r = r, .last_activity_ns = kl_clock_mono_ns(), .err = err};
     CURLcode code = CURLE_OUT_OF_MEMORY;
     enum kl_rc rc = KL_OK;

@@ -54,6 +54,7 @@ const scratch = { setup: 'CREATE USER TABLE app.{n} (id INT PRIMARY KEY, v INT);
 const topic = { setup: 'CREATE TOPIC IF NOT EXISTS app.{n}' };
 const storage = { setup: "CREATE STORAGE {n} TYPE filesystem BASE_DIRECTORY '{dir}/{n}'" };
 const schedule = { setup: "CREATE BACKUP SCHEDULE {n} TO '{dir}/{n}' EVERY '1 day'" };
+const connector = { setup: "CREATE CONNECTOR app.{n} FROM TOPIC auth.erasures TO WEBHOOK 'https://a.localhost'" };
 const sequence = { setup: 'CREATE SEQUENCE app.{n}' };
 const routine = { setup: "CREATE FUNCTION app.{n}() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW;END'" };
 const enumType = { setup: "CREATE TYPE app.{n} AS ENUM ('a')" };
@@ -247,7 +248,7 @@ const PROBES: Record<string, Probe[]> = {
     sql('CREATE_TRIGGER', 'CREATE TRIGGER {n} BEFORE INSERT ON app.wide FOR ROW EXECUTE FUNCTION app.{n}()', routine),
     sql('DROP_TRIGGER', 'DROP TRIGGER IF EXISTS {n} ON app.wide'),
   ],
-  'Drop tables and views; manage namespaces and topics': [
+  'Drop tables and views; manage namespaces, topics and connectors': [
     sql('DROP_SEQUENCE', 'DROP SEQUENCE app.{n}', sequence),
     sql('DROP_TABLE', 'DROP TABLE app.{n}', scratch),
     sql('DROP_VIEW', 'DROP VIEW app.{n}', { setup: 'CREATE VIEW app.{n} AS SELECT 1 AS one' }),
@@ -258,6 +259,9 @@ const PROBES: Record<string, Probe[]> = {
     sql('ALTER_TOPIC', 'ALTER TOPIC app.{n} ADD SOURCE app.notes ON INSERT', topic),
     sql('CLEAR_TOPIC', 'CLEAR TOPIC app.events'),
     sql('DROP_TOPIC', 'DROP TOPIC app.{n}', topic),
+    sql('CREATE_CONNECTOR', connector.setup),
+    sql('ALTER_CONNECTOR', 'ALTER CONNECTOR app.{n} PAUSE', connector),
+    sql('DROP_CONNECTOR', 'DROP CONNECTOR app.{n}', connector),
   ],
   'Manage any account, session, live query, job or export': [
     sql('ALTER_USER', `ALTER USER '${VICTIM}' SET EMAIL '{n}@example.org'`),

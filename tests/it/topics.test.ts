@@ -87,7 +87,7 @@ test('invalid topic statements return specific errors', async () => {
     'ALTER TOPIC chat.tasks ADD SOURCE chat.nothing ON INSERT': 'Table not found: chat.nothing',
     'ALTER TOPIC chat.tasks ADD SOURCE chat.messages ON INSERT WHERE colour = 1': 'column "colour" does not exist',
     "ALTER TOPIC chat.tasks ADD SOURCE chat.messages ON INSERT WITH (payload = 'all')":
-      `payload must be 'key', 'full' or 'diff', not "all"`,
+      `payload must be 'key', 'full', 'diff' or 'both', not "all"`,
     "CONSUME FROM chat.gone GROUP 'g'": "Topic 'chat.gone' does not exist",
     "ACK chat.tasks GROUP 'stranger' UPTO OFFSET 3": 'group "stranger" has not consumed any messages yet',
     "ACK chat.tasks GROUP 'g' OFFSET 99": 'offset 99 was not handed out yet',

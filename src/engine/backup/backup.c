@@ -4,6 +4,7 @@
  *
  * While the job runs, its snapshot protects the data that it reads, including rows that are replaced and segment files
  * that are merged or dropped in the meantime (garbage.c). */
+#include "connector/connector.h"
 #include "base/format.h"
 #include "cluster/history.h"
 #include "engine/backup/backup_queries.h"
@@ -182,6 +183,17 @@ static enum kl_rc write_schedule(void *ctx, const struct kl_backup_schedule *s, 
     return put_record(j, err);
 }
 
+static enum kl_rc write_connector(void *ctx, const struct kl_connector *c, struct kl_err *err) {
+    struct job *j = ctx;
+    if (j->subject.ns.len > 0 && !kl_slice_ieq(j->subject.ns, kl_connector_namespace(kl_slice_str(c->name)))) {
+        return KL_OK;
+    }
+    kl_buf_u8(&j->record, KL__BACKUP_CONNECTOR);
+    kl_buf_lstr(&j->record, kl_slice_str(c->name));
+    kl_connector_encode(c, &j->record);
+    return put_record(j, err);
+}
+
 /* Writes the last file of the backup, which contains the definitions, and adds the namespaces and ids to `info`. */
 static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, struct kl_err *err) {
     uint32_t file;
@@ -200,6 +212,7 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
     }
     if (j->subject.users.len == 0) {
         KL_TRY(write_topics(j, info, err));
+        KL_TRY(kl_connectors_each(j->run.engine->o.store, j->run.snap, write_connector, j, err));
         KL_TRY(kl__backup_queries(&j->run, j->cat, j->subject.ns, j->out, err));
     }
     if (j->subject.ns.len == 0) {

@@ -16,6 +16,7 @@
  *   'o'  s namespace | topic record (messages are not included)
  *   'q'  s namespace | s topic name | s key | standing query record (its published result is not included)
  *   'b'  s name | backup schedule record (its state and list of backups are not included)
+ *   'c'  s qualified name | connector record (secrets are encrypted; counters and positions are not included)
  *   'a'  s key without its kind byte | agent token record (auth/agent.c)
  *   'h'  u32 number of the user records file
  * Each row file contains:
@@ -47,6 +48,7 @@ enum kl__backup_kind {
     KL__BACKUP_TABLE = 't',
     KL__BACKUP_TOPIC = 'o',
     KL__BACKUP_SCHEDULE = 'b',
+    KL__BACKUP_CONNECTOR = 'c',
     KL__BACKUP_QUERY = 'q',
     KL__BACKUP_TOKEN = 'a',
     KL__BACKUP_USER_RECORDS = 'h',

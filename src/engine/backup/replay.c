@@ -59,6 +59,7 @@ static const enum kl__backup_kind definitions[] = {
     [KL_META_TABLE] = KL__BACKUP_TABLE,
     [KL_META_TOPIC] = KL__BACKUP_TOPIC,
     [KL_META_BACKUP_SCHEDULE] = KL__BACKUP_SCHEDULE,
+    [KL_META_CONNECTOR] = KL__BACKUP_CONNECTOR,
     [KL_META_AGENT_TOKEN] = KL__BACKUP_TOKEN,
 };
 

@@ -5,7 +5,7 @@
 #include "engine/backup/restore.h"
 #include "engine/backup/backup_queries.h"
 #include "engine/backup/schedule.h"
-#include "engine/ddl/ddl.h"
+#include "engine/ddl/ddl_connector.h"
 #include "engine/users/users.h"
 
 #include <stdlib.h>
@@ -13,7 +13,7 @@
 struct job {
     struct kl__restore_run run;
     struct kl_slice ns; /* namespace to restore; empty means the whole database */
-    struct kl__restore_list topics, queries, schedules;
+    struct kl__restore_list topics, queries, schedules, connectors;
     struct kl__restore_list query_keys; /* keys of the standing queries that were restored */
     struct kl__restore_list changed;    /* users who must log in again because their role or credentials changed */
     struct kl__restore_list displaced;  /* users whose email address was given to a restored account */
@@ -53,6 +53,10 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
     case KL__BACKUP_TOKEN:
         list = &j->run.tokens;
         wanted = all;
+        break;
+    case KL__BACKUP_CONNECTOR:
+        list = &j->connectors;
+        wanted = all || kl_slice_ieq(kl_connector_namespace(d->name), j->ns);
         break;
     case KL__BACKUP_SCHEDULE:
         list = &j->schedules;
@@ -245,6 +249,11 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
     for (size_t i = 0; i < j->queries.n; i++) {
         KL_TRY(kl__restore_query(&j->run, &j->queries.items[i], &j->query_keys, err));
     }
+    KL_TRY(kl__connectors_drop_orphans(c, err));
+    for (size_t i = 0; i < j->connectors.n; i++) {
+        const struct kl__restore_item *x = &j->connectors.items[i];
+        KL_TRY(kl__connector_restore(c, x->name, x->record, &j->run.arena, err));
+    }
     KL_TRY(put_schedules(j, c->batch, err));
     for (size_t i = 0; i < j->run.users.n; i++) {
         if (!kl__restore_skips_account(&j->run, j->run.users.items[i].name)) {
@@ -341,6 +350,7 @@ static enum kl_rc run_restore(struct kl_engine *e, struct kl__job *job, struct k
     free(j.queries.items);
     free(j.query_keys.items);
     free(j.schedules.items);
+    free(j.connectors.items);
     free(j.changed.items);
     free(j.displaced.items);
     return rc;

@@ -1,5 +1,6 @@
 /* Implements kalamdb-server --verify-backup. It checks every file against its checksum, and then decodes every record
  * as a restore would. It writes nothing and needs no running server. */
+#include "connector/connector.h"
 #include "engine/agents/call_log.h"
 #include "engine/backup/backup.h"
 #include "engine/backup/backup_queries.h"
@@ -242,6 +243,8 @@ static enum kl_rc verify_definition(void *ctx, const struct kl__backup_definitio
     case KL__BACKUP_USER:
         v->accounts++;
         return kl_user_decode(d->name, d->record, &u, err);
+    case KL__BACKUP_CONNECTOR:
+        return kl_connector_decode(d->name, d->record, &v->arena, &(struct kl_connector){0}, err);
     case KL__BACKUP_SCHEDULE:
         v->schedules++;
         return kl_backup_schedule_decode(d->name, d->record, &v->arena, &s, err);

@@ -20,6 +20,7 @@ static enum kl_rc commit_change(struct kl__ddl_change *c, struct kl__writer *w, 
     enum kl_rc rc = c->op(c, err);
     if (rc == KL_OK) {
         kl__catalog_record(w);
+        rc = kl_publish(w->publisher, NULL, 0, meta->batch, err); /* the operation may have changed consumer groups */
     }
     size_t n = 0;
     for (const struct kl__shard *s = meta; s < meta + (c->pause ? e->n_shards : 1); s++) {
@@ -28,7 +29,12 @@ static enum kl_rc commit_change(struct kl__ddl_change *c, struct kl__writer *w, 
         }
     }
     rc = rc == KL_OK ? kl__replicate(e, w->commits, n, err) : rc;
+    if (rc == KL_OK && kl_publisher_count(w->publisher) > 0) {
+        /* Otherwise the topic sweep could find a new topic's group before the topic, and delete the group. */
+        kl_catalog_announce(e->o.catalog);
+    }
     rc = rc == KL_OK ? kl__commit(e, w->commits, n, err) : rc;
+    kl_publish_end(w->publisher, rc == KL_OK);
     for (size_t i = 0; i < n; i++) {
         kl_batch_clear(w->commits[i].batch);
     }

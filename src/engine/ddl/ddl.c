@@ -1,5 +1,6 @@
 /* Dispatches DDL statements, and statements that start background work, to their implementations. Some statements
  * prepare their change in the query pool first. */
+#include "engine/ddl/ddl_connector.h"
 #include "engine/ddl/ddl_internal.h"
 #include "engine/request/migration.h"
 #include "engine/txn/open.h"
@@ -67,6 +68,10 @@ static void (*preparation_of(enum kl_plan_kind k))(struct kl__ddl *d) {
     case KL_PLAN_DROP_STORAGE:
     case KL_PLAN_CHECK_STORAGE:
         return kl__ddl_storage_start;
+    case KL_PLAN_CREATE_CONNECTOR:
+    case KL_PLAN_ALTER_CONNECTOR:
+    case KL_PLAN_DROP_CONNECTOR:
+        return kl__ddl_connector_start;
     case KL_PLAN_CLEAR_TOPIC:
         return kl__ddl_clear_topic;
     case KL_PLAN_STANDING:

@@ -1,4 +1,5 @@
 /* CREATE, ALTER and DROP NAMESPACE, and CREATE and DROP TABLE. */
+#include "engine/ddl/ddl_connector.h"
 #include "engine/archive/archive.h"
 #include "catalog/sequence.h"
 #include "engine/ddl/ddl_internal.h"
@@ -71,6 +72,7 @@ enum kl_rc kl__ddl_drop_namespace(struct kl__ddl *d, struct kl_err *err) {
     }
     KL_TRY(rc);
     KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
+    KL_TRY(kl__connectors_after_drop(d, p->name, !p->only_empty, err));
     const char *stored_name = kl_cat_namespace(kl__writer_current()->cat, p->name)->name;
     KL_TRY(kl_cat_drop_triggers_using(d->catalog, stored_name, kl__ddl_now_us(d->run->e), err));
     kl__ddl_set_message(d, "Namespace '%.*s' dropped successfully", KL_FMT(p->name));

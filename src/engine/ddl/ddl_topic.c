@@ -1,4 +1,5 @@
 /* CREATE, ALTER, DROP and CLEAR TOPIC. */
+#include "engine/ddl/ddl_connector.h"
 #include "engine/ddl/ddl_internal.h"
 #include "engine/topics/topics.h"
 
@@ -106,6 +107,7 @@ enum kl_rc kl__ddl_drop_topic(struct kl__ddl *d, struct kl_err *err) {
     KL_TRY(kl_cat_check_dead_letters(kl__writer_current()->cat, p->topic->ns, p->topic->name, err));
     kl__ddl_set_message(d, "Dropped topic '%.*s'", KL_FMT(topic->qualified));
     kl_cat_drop_topic(d->catalog, topic);
+    KL_TRY(kl__connectors_after_drop(d, KL_SLICE_NONE, false, err));
     return kl__ddl_audit(d, "");
 }
 

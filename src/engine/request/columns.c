@@ -21,6 +21,7 @@ static const struct kl_sink_col ack[] = {
 static const struct kl_sink_col publish[] = {COLUMN("partition_id", INT), COLUMN("offset", BIGINT)};
 static const struct kl_sink_col token[] = {COLUMN("token_id", TEXT), COLUMN("user_id", TEXT), COLUMN("name", TEXT),
     COLUMN("scope", TEXT), COLUMN("expires_at", TIMESTAMP), COLUMN("secret", TEXT)};
+static const struct kl_sink_col connector[] = {COLUMN("name", TEXT), COLUMN("secret", TEXT)};
 static const struct kl_sink_col cluster[] = {COLUMN("action", TEXT), COLUMN("group_id", TEXT),
     COLUMN("success", BOOLEAN), COLUMN("error", TEXT), COLUMN("snapshot_index", BIGINT),
     COLUMN("target_node_id", BIGINT), COLUMN("upto", BIGINT), COLUMN("snapshots_dir", TEXT)};
@@ -72,6 +73,8 @@ struct kl__columns kl__fixed_columns(const struct kl_bound *b) {
         return COLUMNS(publish);
     case KL_PLAN_CREATE_TOKEN:
         return COLUMNS(token);
+    case KL_PLAN_CREATE_CONNECTOR:
+        return COLUMNS(connector);
     case KL_PLAN_UNDO:
         return COLUMNS(undo);
     case KL_PLAN_SHOW_CHANGE:

@@ -322,6 +322,7 @@ struct kl_engine {
     struct kl_engine_options o;
     struct kl_commit_log *log;
     struct kl_topics *topics;
+    struct kl_connectors *connectors;
     struct kl__standing *standing; /* registry of standing queries (standing/standing.h) */
     /* callbacks from the writer threads to standing queries (standing_ops.h) */
     const struct kl__standing_ops *standing_ops;

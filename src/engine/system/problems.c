@@ -3,6 +3,7 @@
  *
  * Problems are computed on demand from records and metrics that the server maintains anyway. The exception is the
  * reachability of storages, which the background thread probes in advance (scan/storage_health.c). */
+#include "connector/connector.h"
 #include "base/json.h"
 #include "cluster/members.h"
 #include "engine/jobs/jobs.h"
@@ -71,6 +72,11 @@ static const struct {
     [KL_PROBLEM_QUERY_BROKEN] = {"query_broken", true,
         "Restore the table or columns that the query reads, and it will catch up. Alternatively, drop the query and "
         "add one that matches the table."},
+    [KL_PROBLEM_CONNECTOR_STOPPED] = {"connector_stopped", true, "Fix the cause, then run ALTER CONNECTOR … RESUME."},
+    [KL_PROBLEM_CONNECTOR_RETRYING] = {"connector_retrying", false,
+        "Check the receiver. The connector retries automatically."},
+    [KL_PROBLEM_CONNECTOR_LOST] = {"connector_lost", true,
+        "Resynchronize the receiver, and increase the retention of the connector's topic."},
 };
 
 const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
@@ -181,7 +187,8 @@ static void add_group(void *ctx, const struct kl_topic_group *g) {
 /* Reports at most one problem for a group. A stalled partition takes precedence over a large lag. */
 static void report_group(struct checker *l, struct kl_slice name, const struct backlog *b) {
     struct kl_slice topic = l->topic->qualified;
-    unsigned long long stalled = b->stalled_lag;
+    /* check_connector reports a stalled connector, with the cause. */
+    unsigned long long stalled = kl_slice_starts_with(name, KL_S(KL_CONNECTOR_GROUP_PREFIX)) ? 0 : b->stalled_lag;
     enum kl_problem_kind kind;
     if (stalled == 0 && b->lag < BEHIND_MESSAGES) {
         return;
@@ -484,6 +491,33 @@ static void check_servers(struct checker *l) {
     }
 }
 
+/* ---- connectors ---- */
+
+static void report_connector(struct checker *l, enum kl_problem_kind kind, const char *name, int64_t since_us) {
+    kl_buf_puts(&l->page, "connectors");
+    kl_buf_puts(&l->sql, "SELECT * FROM system.connectors WHERE namespace_id || '.' || name = ");
+    kl_text_to_sql(kl_slice_str(name), &l->sql);
+    report(l, kind, kl_slice_str(name), since_us);
+}
+
+/* Reports a connector that has stopped, is retrying a message older than a minute, or lost messages in the last day. */
+static void check_connector(void *ctx, const struct kl_connector_report *c) {
+    struct checker *l = ctx;
+    const char *name = c->connector->name;
+    if (c->needs_operator) {
+        kl_buf_printf(&l->message, "Connector %s has stopped: %s", name, c->error);
+        report_connector(l, KL_PROBLEM_CONNECTOR_STOPPED, name, 0);
+    } else if (c->state == KL_CONNECTOR_RETRYING && c->lag_seconds >= 60) {
+        kl_buf_printf(&l->message, "Connector %s is retrying: %s", name, c->error);
+        report_connector(l, KL_PROBLEM_CONNECTOR_RETRYING, name, c->status.retrying_us);
+    }
+    if (c->status.lost_us > l->now_us - KL_US_PER_DAY) {
+        kl_buf_printf(&l->message, "Messages were deleted before connector %s sent them (%llu in total)", name,
+            (unsigned long long)c->status.lost);
+        report_connector(l, KL_PROBLEM_CONNECTOR_LOST, name, c->status.lost_us);
+    }
+}
+
 /* ---- clients ---- */
 
 static enum kl_rc read_stalled_count(void *ctx, const char *name, const char *value) {
@@ -513,6 +547,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
     check_store(&l);
     kl__storage_failures_each(e, report_storage, &l);
     check_topics(&l);
+    (void)kl_connectors_report(e->connectors, check_connector, &l, &(struct kl_err){0});
     check_backups(&l, check_jobs(&l));
     check_majority(&l);
     check_servers(&l);

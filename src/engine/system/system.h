@@ -77,6 +77,9 @@ enum kl_problem_kind {
     KL_PROBLEM_SETTINGS_DIFFER,
     KL_PROBLEM_CLIENTS_BEHIND,
     KL_PROBLEM_QUERY_BROKEN,
+    KL_PROBLEM_CONNECTOR_STOPPED,
+    KL_PROBLEM_CONNECTOR_RETRYING,
+    KL_PROBLEM_CONNECTOR_LOST,
     KL_PROBLEM_KINDS
 };
 /* Returns the static name of a problem kind, such as "disk_full". */

@@ -129,6 +129,8 @@ enum kl_rc kl__sys_streams(struct kl__sys *r, struct kl_err *err);
 enum kl_rc kl__sys_changes(struct kl__sys *r, struct kl_err *err);
 /* Fills system.exports with the user's own exports, or with all exports for an administrator. */
 enum kl_rc kl__sys_exports(struct kl__sys *r);
+/* Fills system.connectors. */
+enum kl_rc kl__sys_connectors(struct kl__sys *r, struct kl_err *err);
 /* Fills system.backup_schedules. */
 enum kl_rc kl__sys_backup_schedules(struct kl__sys *r, struct kl_err *err);
 /* Fills system.manifest. */

@@ -244,6 +244,8 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
         return list_job_nodes(r);
     case KL_SYS_EXPORTS:
         return kl__sys_exports(r);
+    case KL_SYS_CONNECTORS:
+        return kl__sys_connectors(r, err);
     case KL_SYS_BACKUP_SCHEDULES:
         return kl__sys_backup_schedules(r, err);
     case KL_SYS_QUERIES:

@@ -2,7 +2,7 @@
 #include "auth/agent.h"
 #include "engine/shard/relay.h"
 #include "engine/shard/standing_ops.h"
-#include "engine/topics/topics.h"
+#include "engine/topics/connectors.h"
 
 #include <stdlib.h>
 #include <xxhash.h>
@@ -39,17 +39,19 @@ enum kl_rc kl__topic_may_use(
     struct kl_engine *e, const struct kl_session *s, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
     struct kl_arena arena;
     struct kl_slice acts_for;
-    if (!kl_slice_ieq_str(ns, KL__MAILS_NAMESPACE) || !kl_slice_ieq_str(name, KL__MAILS_TOPIC)) {
+    /* A forged message in auth.erasures would make other systems delete the data of another tenant's user. */
+    bool is_mails = kl_slice_ieq_str(name, KL__MAILS_TOPIC);
+    if (!kl_slice_ieq_str(ns, KL__MAILS_NAMESPACE) || !(is_mails || kl_slice_ieq_str(name, "erasures"))) {
         return KL_OK;
     }
-    KL_TRY(kl_agent_reject(s, "access to topic auth.mails", err));
+    KL_TRY(kl_agent_reject(s, is_mails ? "access to topic auth.mails" : "access to topic auth.erasures", err));
     kl_arena_init(&arena, 0);
     enum kl_rc rc = kl_acts_for(e->o.store, s, &arena, &acts_for, err);
     if (rc == KL_OK && !kl_slice_eq_str(acts_for, "") && !kl_slice_eq_str(acts_for, "%")) {
         rc = kl_fail(err, KL_E_PERMISSION_DENIED,
-            "permission denied for topic auth.mails: it contains the emails of all users, but service account \"%.*s\" "
+            "permission denied for topic auth.%.*s: it contains the %s of all users, but service account \"%.*s\" "
             "may act only for \"%.*s\"",
-            KL_FMT(s->user), KL_FMT(acts_for));
+            KL_FMT(name), is_mails ? "emails" : "erasures", KL_FMT(s->user), KL_FMT(acts_for));
         kl_err_hint(err, "Use a service account without FOR.");
     }
     kl_arena_deinit(&arena);
@@ -64,6 +66,7 @@ static bool is_own_group(struct kl_slice group, struct kl_slice user) {
 
 enum kl_rc kl__topic_may_consume(struct kl_engine *e, const struct kl_session *s, struct kl_slice group,
     struct kl_arena *arena, struct kl_slice *ret_acts_for, struct kl_err *err) {
+    KL_TRY(kl__reject_connector_group(e, group, err));
     KL_TRY(kl_acts_for(e->o.store, s, arena, ret_acts_for, err));
     if (ret_acts_for->len == 0 || is_own_group(group, s->user)) {
         return KL_OK;
@@ -315,8 +318,7 @@ static enum kl_rc take_batch(struct follow_up *f, struct kl_consume *c, bool *re
 /* Returns true if `from` is `to`, or if its chain of dead-letter topics leads to `to`. */
 static bool leads_to(const struct kl_cat *cat, const struct kl_topic *from, const struct kl_topic *to) {
     for (size_t steps = 0; from != NULL && from->id != to->id && steps < kl_cat_n_topics(cat); steps++) {
-        const char *name = from->options.dead_letter, *dot = name != NULL ? strchr(name, '.') : NULL;
-        from = dot != NULL ? kl_cat_topic(cat, kl_slice(name, (size_t)(dot - name)), kl_slice_str(dot + 1)) : NULL;
+        from = kl_cat_topic_named(cat, from->options.dead_letter);
     }
     return from != NULL && from->id == to->id;
 }
@@ -347,6 +349,50 @@ static const struct kl_table *find_policy_source(
     return NULL;
 }
 
+/* The topics whose messages can reach a consumer as dead letters of connectors, starting with the consumer's topic. */
+struct upstream {
+    const struct kl_cat *cat;
+    const struct kl_topic **topics;
+    size_t n, cap, current;
+};
+
+static enum kl_rc add_upstream(void *ctx, const struct kl_connector *c, struct kl_err *err) {
+    struct upstream *u = ctx;
+    const struct kl_topic *from = kl_cat_topic_named(u->cat, c->topic);
+    bool is_new = from != NULL && leads_to(u->cat, kl_connector_dead_letter(c, u->cat), u->topics[u->current]);
+    for (size_t i = 0; is_new && i < u->n; i++) {
+        is_new = u->topics[i]->id != from->id;
+    }
+    if (is_new) {
+        KL_GROW(u->topics, u->cap, u->n + 1);
+        u->topics[u->n++] = from;
+    }
+    return KL_OK;
+}
+
+/* Sets *ret like find_policy_source, but also follows the dead letters of connectors. */
+static enum kl_rc find_upstream_policy_source(struct kl_engine *e, const struct kl_cat *cat,
+    const struct kl_topic *topic, const struct kl_session *consumer, const struct kl_table **ret, struct kl_err *err) {
+    bool has_policies = false;
+    *ret = NULL;
+    for (size_t i = 0; !has_policies && i < kl_cat_n_tables(cat); i++) {
+        has_policies = kl_auth_role_for_table(consumer, kl_cat_table_at(cat, i)) != consumer->role;
+    }
+    if (!has_policies) {
+        return KL_OK;
+    }
+
+    struct upstream u = {.cat = cat, .topics = kl_xmalloc(sizeof(*u.topics)), .n = 1, .cap = 1};
+    enum kl_rc rc = KL_OK;
+    u.topics[0] = topic;
+    for (; rc == KL_OK && *ret == NULL && u.current < u.n; u.current++) {
+        *ret = find_policy_source(e, cat, u.topics[u.current], consumer);
+        rc = kl_connectors_each(e->o.store, NULL, add_upstream, &u, err);
+    }
+    free(u.topics);
+    return rc;
+}
+
 /* Rejects a consumer to whom the policies of a source table apply, because messages are not filtered by policies. */
 static enum kl_rc check_sources(
     struct kl_engine *e, const struct kl_topic *topic, struct kl__consumer by, struct kl_err *err) {
@@ -356,8 +402,8 @@ static enum kl_rc check_sources(
     const struct kl_session consumer = {.role = KL_ROLE_SERVICE,
         .acts_for_all = kl_user_acts_for_all(&(struct kl_user){.role = by.role, .acts_for = by.acts_for})};
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
-    const struct kl_table *t = find_policy_source(e, cat, topic, &consumer);
-    enum kl_rc rc = KL_OK;
+    const struct kl_table *t;
+    enum kl_rc rc = find_upstream_policy_source(e, cat, topic, &consumer, &t, err);
     if (t != NULL) {
         rc = kl_fail(err, KL_E_PERMISSION_DENIED,
             "permission denied for topic %s: it receives rows of %s, which has policies that apply to this account",
@@ -491,6 +537,7 @@ enum kl_rc kl__topic_seek(struct kl_engine *e, const struct kl__seek *s, struct 
 }
 
 enum kl_rc kl__topic_drop_group(struct kl_engine *e, struct kl_topic *t, struct kl_slice group, struct kl_err *err) {
+    KL_TRY(kl__reject_connector_group(e, group, err));
     struct kl_consume c = {.topic = t, .group = group, .consumer = 1};
     struct follow_up f = {.c = &c};
     enum kl_rc rc = KL_OK;

@@ -26,8 +26,8 @@ enum kl_rc kl__topic_find(
 /* The topic for account emails. Its messages contain tokens that give access to any user's account. */
 #define KL__MAILS_NAMESPACE "auth"
 #define KL__MAILS_TOPIC "mails"
-/* Checks that the caller may use the topic. Access to auth.mails is denied to agents, and to service accounts that act
- * for only some users. */
+/* Checks that the caller may use the topic. Access to auth.mails and auth.erasures is denied to agents, and to service
+ * accounts that act for only some users. */
 enum kl_rc kl__topic_may_use(
     struct kl_engine *e, const struct kl_session *s, struct kl_slice ns, struct kl_slice name, struct kl_err *err);
 /* Checks that the caller may consume as the consumer group. A service account that acts for only some users must use

@@ -3,7 +3,7 @@
  * snapshots. */
 #include "engine/archive/archive.h"
 #include "engine/history/history.h"
-#include "engine/topics/topics.h"
+#include "engine/topics/connectors.h"
 #include "engine/txn/txn.h"
 
 /* Calls `visit` with the ID of each dropped table and index, whose rows or entries must be cleaned up. Views are
@@ -54,6 +54,7 @@ void kl__catalog_publish(struct kl__writer *w, bool all, int64_t seq) {
         kl__timer_run_now(e, kl__topics_sweep);
     }
     kl_cat_release(after);
+    kl_connectors_refresh(e->connectors);
     for (unsigned i = 0; i < (all ? e->n_writers : 1); i++) {
         kl__writer_refresh(&e->writers[i]);
     }

@@ -323,6 +323,10 @@ static struct kl_slice target_of(const struct kl_plan *p, struct kl_arena *arena
         return print_qualified(arena, p->topic->ns, p->topic->name);
     case KL_PLAN_STANDING:
         return print_qualified(arena, p->standing->ns, p->standing->topic);
+    case KL_PLAN_CREATE_CONNECTOR:
+    case KL_PLAN_ALTER_CONNECTOR:
+    case KL_PLAN_DROP_CONNECTOR:
+        return print_target(arena, "connector:", p->name);
     case KL_PLAN_KILL_LIVE:
         return print_target(arena, "live:", p->name);
     case KL_PLAN_KILL_JOB:

@@ -29,6 +29,7 @@
 #include "engine/scan/storages.h"
 #include "engine/shard/peers.h"
 #include "engine/standing/standing.h"
+#include "engine/topics/connectors.h"
 #include "engine/txn/open.h"
 #include "engine/users/audit.h"
 #include "engine/users/erasure.h"
@@ -335,9 +336,11 @@ static enum kl_rc empty_store(struct erase *x, struct kl_err *err) {
 /* ---- step 4: account ---- */
 
 /* Replaces the user's record with a minimal one without personal data, and deletes the user's email tokens, agent
- * tokens and sessions. Runs on the metadata writer thread. */
+ * tokens and sessions. Also publishes the erasure, now that the topics have no data of the user. Runs on the
+ * metadata writer thread. */
 static enum kl_rc apply_strip_account(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct erase *x = KL_CONTAINER_OF(c, struct step, awaited.cmd)->erase;
+    KL_TRY(kl__publish_erasure(w, x->scope.user, &c->err));
     struct kl_user old;
     enum kl_rc rc = kl_user_get_in_batch(s->batch, x->scope.user, &w->scratch, &old, &c->err);
     if (rc != KL_OK) {

@@ -199,6 +199,12 @@ enum kl_rc kl_sql__parse_create_schedule(struct kl_parser *p); /* Parses CREATE 
 enum kl_rc kl_sql__parse_alter_schedule(struct kl_parser *p);
 /* Parses DROP BACKUP SCHEDULE. */
 enum kl_rc kl_sql__parse_drop_schedule(struct kl_parser *p);
+/* Parses CREATE CONNECTOR. */
+enum kl_rc kl_sql__parse_create_connector(struct kl_parser *p);
+/* Parses ALTER CONNECTOR. */
+enum kl_rc kl_sql__parse_alter_connector(struct kl_parser *p);
+/* Parses DROP CONNECTOR. */
+enum kl_rc kl_sql__parse_drop_connector(struct kl_parser *p);
 /* Parses COMMENT ON TABLE, VIEW or COLUMN. */
 enum kl_rc kl_sql__parse_comment(struct kl_parser *p);
 /* Parses DO. */

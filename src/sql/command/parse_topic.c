@@ -3,7 +3,7 @@
  *   CREATE TOPIC [IF NOT EXISTS] ns.t [PARTITIONS n] [WITH (retention_seconds = 3600, ...)] [FROM QUERY (SELECT ...)]
  *   ALTER TOPIC ns.t ADD QUERY [IF NOT EXISTS] name (SELECT ...) [FOR USER 'u' | FOR CURRENT_USER]
  *   ALTER TOPIC ns.t DROP QUERY [IF EXISTS] name [FOR USER 'u' | FOR CURRENT_USER]
- *   ALTER TOPIC ns.t ADD SOURCE table ON INSERT|UPDATE|DELETE [WHERE condition] [WITH (payload = 'key'|'full'|'diff')]
+ *   ALTER TOPIC ns.t ADD SOURCE table ON INSERT|UPDATE|DELETE [WHERE condition] [WITH (payload = 'full')]
  *   ALTER TOPIC ns.t DROP SOURCE table [ON operation]
  *   ALTER TOPIC ns.t SET (retention_seconds = 3600, ...)
  *   ALTER TOPIC ns.t SET GROUP 'g' OFFSET n | EARLIEST | LATEST | TIMESTAMP '...' [PARTITION p]
@@ -17,9 +17,6 @@
 #include "sql/command/parse.h"
 #include "sql/plan/standing.h"
 
-#define DEFAULT_RETENTION_S 604800
-#define DEFAULT_RETENTION_BYTES (1ll << 30)
-#define DEFAULT_VISIBILITY_S 60
 #define DEFAULT_LIMIT 100
 #define MAX_LIMIT 1000
 #define MAX_DELAY_S 604800
@@ -137,9 +134,7 @@ enum kl_rc kl_sql__parse_create_topic(struct kl_parser *p) {
     int64_t partitions = 1;
     KL_TRY(start_topic_plan(p, KL_PLAN_CREATE_TOPIC, KL_MAY_TOPIC_DDL));
     struct kl_plan_topic *t = p->plan->topic;
-    t->options = (struct kl_topic_options){.retention_seconds = DEFAULT_RETENTION_S,
-        .retention_bytes = DEFAULT_RETENTION_BYTES,
-        .visibility_seconds = DEFAULT_VISIBILITY_S};
+    t->options = KL_TOPIC_DEFAULTS;
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
     KL_TRY(take_topic_name(p));
     if (kl_sql__take(p, "partitions")) {
@@ -188,7 +183,7 @@ static enum kl_rc take_filter(struct kl_parser *p, const struct kl_table *table,
     return *ret ? KL_OK : kl_sql__no_memory(p->err);
 }
 
-/* Consumes (payload = 'key' | 'full' | 'diff'), which follows WITH in ADD SOURCE. */
+/* Consumes (payload = 'key' | 'full' | 'diff' | 'both'), which follows WITH in ADD SOURCE. */
 static enum kl_rc take_payload(struct kl_parser *p, enum kl_payload *ret) {
     struct kl_slice mode;
     KL_TRY(kl_sql__need_punct(p, '('));
@@ -196,13 +191,13 @@ static enum kl_rc take_payload(struct kl_parser *p, enum kl_payload *ret) {
     KL_TRY(kl_sql__need_op(p, "="));
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_text(p, &mode));
-    for (int i = KL_PAYLOAD_FULL; i <= KL_PAYLOAD_DIFF; i++) {
+    for (int i = KL_PAYLOAD_FULL; i <= KL_PAYLOAD_BOTH; i++) {
         if (kl_slice_ieq_str(mode, kl_payload_name((enum kl_payload)i))) {
             *ret = (enum kl_payload)i;
             return kl_sql__need_punct(p, ')');
         }
     }
-    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "payload must be 'key', 'full' or 'diff', not \"%.*s\"",
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "payload must be 'key', 'full', 'diff' or 'both', not \"%.*s\"",
         KL_FMT(kl_slice_head(mode, 40)));
 }
 

@@ -21,6 +21,11 @@ static bool is_word(const struct kl_tok *t, const char *word) {
 
 static bool is_secret_keyword(const struct kl_tok *t) { return is_word(t, "password") || is_word(t, "credentials"); }
 
+/* Returns true for CREATE CONNECTOR and ALTER CONNECTOR, in which the value of any option may be a secret. */
+static bool begins_connector(const struct kl_tok *before, const struct kl_tok *t) {
+    return is_word(t, "connector") && (is_word(before, "create") || is_word(before, "alter"));
+}
+
 static bool is_one_of(const struct kl_tok *t, const char *const *words, size_t n) {
     while (n > 0 && !is_word(t, words[n - 1])) {
         n--;
@@ -98,7 +103,7 @@ void kl_sql_redact(struct kl_slice stmt, size_t max, struct kl_buf *out) {
     /* True while the tokens belong to a secret, such as x in PASSWORD x or PASSWORD = x; any kind of token is then
      * redacted. */
     bool secret = false;
-    bool values = false;
+    bool values = false, connector = false;
     kl_sql__scan_init(&s, stmt);
     for (kl_sql__scan(&s, &t); t.kind != KL_TOK_END; kl_sql__scan(&s, &t)) {
         bool first = before.text.ptr == NULL, value = is_value(&t);
@@ -117,7 +122,8 @@ void kl_sql_redact(struct kl_slice stmt, size_t max, struct kl_buf *out) {
         } else {
             kl_buf_slice(out, t.text);
         }
-        secret = secret || is_secret_keyword(&t);
+        connector = connector || begins_connector(&before, &t);
+        secret = secret || is_secret_keyword(&t) || (connector && t.kind == KL_TOK_OP);
         before = t;
     }
 }
@@ -125,10 +131,14 @@ void kl_sql_redact(struct kl_slice stmt, size_t max, struct kl_buf *out) {
 /* Text that cannot be tokenized is assumed to contain a secret, because a stray quote swaps strings and code. */
 bool kl_sql_has_secret(struct kl_slice stmt) {
     struct kl_lexer s;
-    struct kl_tok t;
+    struct kl_tok t = {0};
     kl_sql__scan_init(&s, stmt);
     do {
+        const struct kl_tok before = t;
         kl_sql__scan(&s, &t);
+        if (begins_connector(&before, &t)) {
+            return true;
+        }
     } while (t.kind != KL_TOK_END && t.kind != KL_TOK_BAD && !is_secret_keyword(&t));
     return t.kind != KL_TOK_END;
 }

@@ -503,11 +503,12 @@ struct kl_plan {
         struct kl_plan_cluster *cluster;
         struct kl_enum_change *enum_change;
         struct kl_plan_constraints *constraints;
-        struct kl_plan_token *token;       /* defined in sql/plan/token.h */
-        struct kl_plan_undo *undo;         /* defined in sql/plan/undo.h */
-        struct kl_plan_standing *standing; /* defined in sql/plan/standing.h */
-        struct kl_plan_routine *routine;   /* defined in sql/exec/routine.h */
-        const struct kl_routine *block;    /* defined in sql/exec/routine.h */
+        struct kl_plan_token *token;         /* defined in sql/plan/token.h */
+        struct kl_plan_undo *undo;           /* defined in sql/plan/undo.h */
+        struct kl_plan_standing *standing;   /* defined in sql/plan/standing.h */
+        struct kl_plan_connector *connector; /* defined in sql/plan/connector.h */
+        struct kl_plan_routine *routine;     /* defined in sql/exec/routine.h */
+        const struct kl_routine *block;      /* defined in sql/exec/routine.h */
         enum kl_schedule_change schedule_change;
     };
     /* The numbers of values that an execution needs: n_values literals and parameters, followed by n_derived values

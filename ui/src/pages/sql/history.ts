@@ -8,7 +8,7 @@ export interface HistoryEntry {
 }
 
 const LIMIT = 500;
-const isSecret = (sql: string) => /password|secret|credential|token/i.test(sql);
+const isSecret = (sql: string) => /password|secret|credential|token|connector\b/i.test(sql);
 
 export const history = stored<HistoryEntry[]>('sql.history', []);
 

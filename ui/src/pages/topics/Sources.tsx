@@ -10,7 +10,8 @@ import { Properties, Table } from '../../parts/Table.js';
 import { Queries } from './Queries.js';
 import type { Source, Topic } from './topics.js';
 
-export const payloads: Record<string, string> = { full: 'full row', diff: 'changed columns', key: 'key only' };
+export const payloads: Record<string, string> =
+  { full: 'full row', both: 'new and old row', diff: 'changed columns', key: 'key only' };
 
 function AddSource({ topic, done, close }: { topic: Topic; done: () => void; close: () => void }) {
   const [table, setTable] = useState('');

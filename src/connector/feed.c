@@ -1,0 +1,354 @@
+/* Selects the messages that an outgoing connector sends next. Connector thread only.
+ *
+ *     topic -> [waits for its key -> ready] -> held by the kind -> finished -> committed
+ *                                     ^-- delayed <--'
+ *
+ * A delivery holds only an offset, and the message is read for each attempt. The backlog therefore needs little memory,
+ * and the message of a user who was erased in the meantime is not sent.
+ *
+ * The next message with the same key becomes ready only when the acknowledgment is durable. After a crash, a receiver
+ * may thus get a row's latest message again, but never an earlier one. */
+#include "connector/internal.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include <xxhash.h>
+
+#define DELIVERIES_MAX KL_PROGRESS_WINDOW_MAX
+#define READS_PER_STEP 512 /* lets the other connectors run */
+#define PENDING_OPS_MAX 4096
+#define PENDING_BYTES_MAX ((size_t)2 << 20)
+#define SCAN_INTERVAL_NS (KL_CONNECTOR__SECOND_NS / 20) /* minimum time between scans of the delayed messages */
+#define SCRATCH_BYTES ((size_t)256 << 20)
+
+struct queue {
+    struct kl_connector__delivery *first, *last;
+};
+
+struct kl_connector__feed {
+    struct kl_connector__run *run;
+    struct kl_topic *topic; /* holds a reference */
+    char group[KL_GROUP_NAME_MAX + 1];
+    struct kl_topic_cursor *cursors; /* one for each partition */
+    uint32_t partition;              /* partition that was read last */
+    bool orders_by_key;
+    struct kl_topic_waiter waiter;
+    _Atomic bool has_more; /* a cursor may be able to advance; writer threads set it */
+    struct queue ready, delayed, finished, unused;
+    struct kl_map last_of_key; /* key hash -> the newest delivery with that key */
+    size_t n_deliveries, n_retrying;
+    unsigned reads_left;
+    int64_t scan_ns, poll_ns; /* when to scan the delayed messages, and when to poll the cursors */
+    struct kl_arena scratch;  /* holds the current event */
+};
+
+static void push(struct queue *q, struct kl_connector__delivery *d) {
+    d->next = NULL;
+    if (q->first == NULL) {
+        q->first = d;
+    } else {
+        q->last->next = d;
+    }
+    q->last = d;
+}
+
+static struct kl_connector__delivery *pop(struct queue *q) {
+    struct kl_connector__delivery *d = q->first;
+    if (d != NULL) {
+        q->first = d->next;
+    }
+    return d;
+}
+
+static struct kl_slice key_of(const struct kl_connector__delivery *d) { return kl_slice(&d->key, sizeof(d->key)); }
+
+static void add_op(struct kl_connector__feed *feed, struct kl_topic_op op) {
+    struct kl_connector_commit *pending = &feed->run->pending;
+    kl_topic_ref(op.topic);
+    KL_GROW(pending->ops, pending->cap_ops, pending->n_ops + 1);
+    pending->ops[pending->n_ops++] = op;
+}
+
+/* ---- outcomes ---- */
+
+static void acknowledge(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
+    const struct kl_topic_cursor *cursor = &feed->cursors[d->partition];
+    add_op(feed, (struct kl_topic_op){.kind = KL_TOPIC_ACK_CURSOR,
+                     .topic = feed->topic,
+                     .group = cursor->group,
+                     .consumer = cursor->epoch,
+                     .partition = d->partition,
+                     .offset = d->offset});
+    feed->n_retrying -= d->due_ns != 0;
+    push(&feed->finished, d);
+}
+
+void kl_connector__delivered(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
+    feed->run->pending.status.done++;
+    acknowledge(feed, d);
+}
+
+void kl_connector__retry(struct kl_connector__feed *feed, struct kl_connector__delivery *d, int64_t delay_ns) {
+    feed->n_retrying += d->due_ns == 0;
+    d->due_ns = kl_clock_mono_ns() + delay_ns;
+    feed->scan_ns = KL_MIN(feed->scan_ns, d->due_ns);
+    push(&feed->delayed, d);
+}
+
+static enum kl_rc read_event(struct kl_connector__feed *feed, const struct kl_connector__delivery *d,
+    struct kl_topic_event *ret, struct kl_err *err) {
+    kl_arena_reset(&feed->scratch);
+    *ret = (struct kl_topic_event){0};
+    return kl_topic_read_event(
+        feed->run->host->topics, &feed->cursors[d->partition], d->offset, &feed->scratch, ret, err);
+}
+
+/* Adds a dead letter and the message's acknowledgment to the next commit. */
+static void move_to_dead_letters(struct kl_connector__feed *feed, struct kl_connector__delivery *d,
+    const struct kl_connector__failure *failure, struct kl_topic *to) {
+    struct kl_connector_commit *pending = &feed->run->pending;
+    struct kl_topic_event event;
+    struct kl_err err;
+    enum kl_rc rc = read_event(feed, d, &event, &err);
+    if (rc == KL_E_NOT_FOUND) {
+        acknowledge(feed, d);
+        return;
+    }
+
+    struct kl_buf json;
+    kl_buf_init(&json, KL_MESSAGE_MAX);
+    kl_connector__dead_letter_json(&feed->cursors[d->partition], d, failure, rc == KL_OK ? &event : NULL, &json);
+    if (json.failed) {
+        kl_buf_clear(&json);
+        kl_connector__dead_letter_json(&feed->cursors[d->partition], d, failure, NULL, &json);
+    }
+    const struct kl_topic_op op = {.kind = KL_TOPIC_PUBLISH,
+        .topic = to,
+        .key = event.key.ptr != NULL ? kl_arena_dup(&pending->texts, event.key) : KL_SLICE_NONE,
+        .user = kl_arena_dup(&pending->texts, event.user),
+        .value = kl_arena_dup(&pending->texts, kl_buf_view(&json))};
+    if (json.failed || op.user.ptr == NULL || op.value.ptr == NULL) {
+        kl_connector__retry(feed, d, KL_CONNECTOR__SECOND_NS);
+    } else {
+        add_op(feed, op);
+        pending->status.given_up++;
+        acknowledge(feed, d);
+    }
+    kl_buf_deinit(&json);
+}
+
+void kl_connector__give_up(
+    struct kl_connector__feed *feed, struct kl_connector__delivery *d, const struct kl_connector__failure *failure) {
+    struct kl_connector__run *run = feed->run;
+    struct kl_cat *cat = kl_catalog_acquire(run->host->catalog);
+    struct kl_topic *to = kl_connector_dead_letter(&run->connector, cat);
+    if (to != NULL) {
+        kl_connector__set_error(run, failure->reason);
+        move_to_dead_letters(feed, d, failure, to);
+    } else {
+        kl_autofree char *error =
+            kl_xprintf("could not deliver offset %" PRIu64
+                       " of partition %u: %s; fix the cause or set dead_letter, then run ALTER CONNECTOR %s RESUME",
+                d->offset, d->partition, failure->reason, run->connector.name);
+        kl_connector__halt(run, KL_CONNECTOR_PAUSED, error);
+    }
+    kl_cat_release(cat);
+}
+
+void kl_connector__feed_committed(struct kl_connector__feed *feed, const struct kl_connector_commit *commit) {
+    for (size_t i = 0; i < commit->n_ops; i++) {
+        if (commit->ops[i].kind != KL_TOPIC_ACK_CURSOR) {
+            continue;
+        }
+        struct kl_connector__delivery *d = pop(&feed->finished);
+        KL_ASSERT(d != NULL);
+        if (d->successor != NULL) {
+            push(&feed->ready, d->successor);
+        } else {
+            kl_map_del(&feed->last_of_key, key_of(d));
+        }
+        push(&feed->unused, d);
+        feed->n_deliveries--;
+    }
+    feed->has_more = true; /* the group's window may have advanced */
+}
+
+/* ---- reading ---- */
+
+/* Returns true if the cursor is at a message. Also counts lost messages, and ends the run if the group has moved. */
+static bool peek(struct kl_connector__feed *feed, struct kl_topic_cursor *cursor) {
+    struct kl_connector__run *run = feed->run;
+    enum kl_topic_peek found;
+    struct kl_err err;
+    if (kl_topic_peek(run->host->topics, cursor, &found, &err) != KL_OK) {
+        kl_connector__halt(run, KL_CONNECTOR_FAILED, err.msg);
+        return false;
+    }
+    if (cursor->trimmed > 0) {
+        run->pending.status.lost += cursor->trimmed;
+        run->pending.status.lost_us = kl_clock_wall_us();
+        cursor->trimmed = 0;
+        /* Store the new position, so that these messages are not counted again after a restart. */
+        add_op(feed,
+            (struct kl_topic_op){
+                .kind = KL_TOPIC_KEEP, .topic = feed->topic, .group = cursor->group, .partition = cursor->partition});
+    }
+    run->must_restart |= found == KL_PEEK_MOVED;
+    return found == KL_PEEK_MESSAGE;
+}
+
+static void on_published(struct kl_topic_waiter *waiter) {
+    struct kl_connector__feed *feed = KL_CONTAINER_OF(waiter, struct kl_connector__feed, waiter);
+    feed->has_more = true;
+    kl_connector__wake(feed->run->all);
+}
+
+/* Creates a delivery for the next unread message, visiting the partitions in turn. Returns NULL if there is none. */
+static struct kl_connector__delivery *take_new(struct kl_connector__feed *feed) {
+    struct kl_connector__run *run = feed->run;
+    if (feed->n_deliveries == DELIVERIES_MAX || !atomic_exchange(&feed->has_more, false)) {
+        return NULL;
+    }
+    /* Register first, so that no commit is missed. */
+    kl_topic_unwait(run->host->topics, &feed->waiter);
+    kl_topic_wait(run->host->topics, feed->topic, &feed->waiter);
+    for (uint32_t i = 0; i < feed->topic->options.partitions; i++) {
+        feed->partition = (feed->partition + 1) % feed->topic->options.partitions;
+        struct kl_topic_cursor *cursor = &feed->cursors[feed->partition];
+        if (!peek(feed, cursor)) {
+            continue;
+        }
+        feed->has_more = true;
+        if (run->all->is_stale) {
+            return NULL; /* the message may have been written after ALTER CONNECTOR returned */
+        }
+        struct kl_connector__delivery *d = pop(&feed->unused);
+        if (d == NULL) {
+            d = KL_ARENA_NEW(&run->arena, struct kl_connector__delivery);
+        }
+        if (d != NULL) {
+            *d = (struct kl_connector__delivery){.partition = cursor->partition, .offset = cursor->offset++};
+            feed->n_deliveries++;
+        }
+        return d;
+    }
+    return NULL;
+}
+
+/* Appends a new delivery to the chain of its key. Returns true if it must wait for an earlier one. All of a user's rows
+ * without a primary key share one chain. */
+static bool wait_for_key(
+    struct kl_connector__feed *feed, struct kl_connector__delivery *d, const struct kl_topic_event *event) {
+    if (!feed->orders_by_key || (event->key.ptr == NULL && event->row.ptr == NULL)) {
+        return false;
+    }
+    d->key = XXH3_64bits_withSeed(event->key.ptr, event->key.len, XXH3_64bits(event->user.ptr, event->user.len)) | 1;
+    struct kl_connector__delivery *previous = kl_map_put(&feed->last_of_key, key_of(d), d);
+    if (previous != NULL) {
+        previous->successor = d;
+    }
+    return previous != NULL;
+}
+
+struct kl_connector__delivery *kl_connector__next(struct kl_connector__feed *feed, struct kl_topic_event *ret) {
+    struct kl_connector__run *run = feed->run;
+    const struct kl_connector_commit *pending = &run->pending;
+    while (pending->state == KL_CONNECTOR_RUNNING && !run->must_restart && pending->n_ops < PENDING_OPS_MAX &&
+           pending->texts.used < PENDING_BYTES_MAX) {
+        if (feed->reads_left == 0) {
+            kl_connector__wake(run->all);
+            break;
+        }
+        feed->reads_left--;
+        bool is_new = feed->ready.first == NULL;
+        struct kl_connector__delivery *d = is_new ? take_new(feed) : pop(&feed->ready);
+        if (d == NULL) {
+            break;
+        }
+
+        struct kl_err err;
+        enum kl_rc rc = read_event(feed, d, ret, &err);
+        if (rc == KL_E_NOT_FOUND) {
+            acknowledge(feed, d);
+        } else if (rc == KL_E_CORRUPT || rc == KL_E_TOO_LARGE) {
+            kl_connector__give_up(feed, d, &(struct kl_connector__failure){.reason = err.msg});
+        } else if (rc != KL_OK) {
+            kl_connector__halt(run, KL_CONNECTOR_FAILED, err.msg);
+        } else if (!is_new || !wait_for_key(feed, d, ret)) {
+            return d;
+        }
+    }
+    return NULL;
+}
+
+/* ---- lifecycle ---- */
+
+int64_t kl_connector__feed_tick(struct kl_connector__feed *feed, int64_t now_ns) {
+    feed->reads_left = READS_PER_STEP;
+    kl_arena_reset(&feed->scratch);
+    if (now_ns >= feed->poll_ns) {
+        feed->poll_ns = now_ns + KL_CONNECTOR__SECOND_NS;
+        for (uint32_t i = 0; i < feed->topic->options.partitions; i++) {
+            if (peek(feed, &feed->cursors[i])) {
+                feed->has_more = true;
+            }
+        }
+    }
+    if (now_ns >= feed->scan_ns) {
+        struct queue delayed = feed->delayed;
+        feed->delayed = (struct queue){0};
+        feed->scan_ns = INT64_MAX;
+        for (struct kl_connector__delivery *d; (d = pop(&delayed)) != NULL;) {
+            if (d->due_ns <= now_ns) {
+                push(&feed->ready, d);
+            } else {
+                push(&feed->delayed, d);
+                feed->scan_ns = KL_MIN(feed->scan_ns, d->due_ns);
+            }
+        }
+        feed->scan_ns = KL_MAX(feed->scan_ns, now_ns + SCAN_INTERVAL_NS);
+    }
+    return feed->scan_ns;
+}
+
+bool kl_connector__feed_is_retrying(const struct kl_connector__feed *feed) { return feed->n_retrying > 0; }
+
+enum kl_rc kl_connector__feed_open(struct kl_connector__run *run, bool orders_by_key, struct kl_err *err) {
+    struct kl_cat *cat = kl_catalog_acquire(run->host->catalog);
+    struct kl_topic *topic = kl_cat_topic_by_id(cat, run->connector.topic_id);
+    if (topic != NULL) {
+        kl_topic_ref(topic);
+    }
+    kl_cat_release(cat);
+    if (topic == NULL) {
+        return kl_fail(err, KL_E_NOT_FOUND, "topic \"%s\" was dropped; drop the connector and create it again",
+            run->connector.topic);
+    }
+
+    struct kl_connector__feed *feed = kl_xmalloc(sizeof(*feed));
+    *feed = (struct kl_connector__feed){.run = run,
+        .topic = topic,
+        .cursors = kl_xcalloc(topic->options.partitions, sizeof(*feed->cursors)),
+        .orders_by_key = orders_by_key,
+        .waiter = {.wake = on_published, .partition = -1},
+        .has_more = true};
+    kl_arena_init(&feed->scratch, SCRATCH_BYTES);
+    struct kl_slice group = kl_connector_group(&run->connector, feed->group);
+    for (uint32_t i = 0; i < topic->options.partitions; i++) {
+        feed->cursors[i] = (struct kl_topic_cursor){.topic = topic, .group = group, .partition = i};
+    }
+    run->feed = feed;
+    return KL_OK;
+}
+
+void kl_connector__feed_close(struct kl_connector__feed *feed) {
+    if (feed == NULL) {
+        return;
+    }
+    kl_topic_unwait(feed->run->host->topics, &feed->waiter);
+    kl_topic_unref(feed->topic);
+    kl_map_deinit(&feed->last_of_key);
+    kl_arena_deinit(&feed->scratch);
+    free(feed->cursors);
+    free(feed);
+}

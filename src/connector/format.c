@@ -1,0 +1,84 @@
+/* The ids and JSON bodies of outgoing messages, and of their dead letters. Any thread. */
+#include "connector/internal.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+void kl_connector__message_id(
+    const struct kl_connector *c, const struct kl_connector__delivery *d, char out[KL_CONNECTOR__ID_BYTES]) {
+    snprintf(out, KL_CONNECTOR__ID_BYTES, "msg_%016" PRIx64 "_%u_%" PRIu64, c->id, d->partition, d->offset);
+}
+
+/* Appends a member whose value is a string or null. Bytes that are not UTF-8 become the member NAME_base64. */
+static void put_string(struct kl_buf *out, const char *name, struct kl_slice bytes) {
+    if (bytes.ptr == NULL) {
+        kl_buf_printf(out, "\"%s\":null", name);
+    } else if (kl_utf8_valid(bytes)) {
+        kl_buf_printf(out, "\"%s\":", name);
+        kl_json_str(out, bytes);
+    } else {
+        kl_buf_printf(out, "\"%s_base64\":\"", name);
+        kl_base64_encode(out, bytes, false);
+        kl_buf_putc(out, '"');
+    }
+}
+
+void kl_connector__event_json(const struct kl_topic_event *event, struct kl_buf *out) {
+    const struct kl_val time = kl_val_int(KL_T_TIMESTAMP, event->timestamp_ms * 1000);
+    kl_buf_printf(out, "{\"type\":\"%.*s.%s\",\"timestamp\":", KL_FMT(event->source), event->op);
+    kl_topic_export_value(&time, out);
+    kl_buf_puts(out, ",\"data\":{");
+    if (event->user.len > 0) {
+        put_string(out, "user", event->user);
+        kl_buf_putc(out, ',');
+    }
+    if (event->row.ptr != NULL) {
+        kl_buf_puts(out, "\"row\":");
+        kl_buf_slice(out, event->row);
+    } else {
+        put_string(out, "key", event->key);
+        kl_buf_putc(out, ',');
+        if (kl_json_valid(event->value)) {
+            kl_buf_puts(out, "\"value\":");
+            kl_buf_slice(out, event->value);
+        } else {
+            put_string(out, "value", event->value);
+        }
+    }
+    if (event->old.ptr != NULL) {
+        kl_buf_puts(out, ",\"old\":");
+        kl_buf_slice(out, event->old);
+    }
+    kl_buf_puts(out, "}}");
+}
+
+/* Returns the text without its last character if that was truncated. */
+static struct kl_slice whole_characters(struct kl_slice text) {
+    for (size_t cut = 0; cut < 4 && cut < text.len; cut++) {
+        if (kl_utf8_valid(kl_slice_head(text, text.len - cut))) {
+            return kl_slice_head(text, text.len - cut);
+        }
+    }
+    return text;
+}
+
+void kl_connector__dead_letter_json(const struct kl_topic_cursor *cursor, const struct kl_connector__delivery *d,
+    const struct kl_connector__failure *failure, const struct kl_topic_event *event, struct kl_buf *out) {
+    kl_buf_putc(out, '{');
+    put_string(out, "topic_id", cursor->topic->qualified);
+    kl_buf_printf(out, ",\"partition_id\":%u,\"offset\":%" PRIu64 ",", d->partition, d->offset);
+    put_string(out, "group_id", cursor->group);
+    kl_buf_printf(out, ",\"deliveries\":%u,", d->failures);
+    put_string(out, "reason", kl_slice_str(failure->reason));
+    if (failure->status != 0) {
+        kl_buf_printf(out, ",\"status\":%d,", failure->status);
+        put_string(out, "response", whole_characters(failure->response));
+    }
+    kl_buf_puts(out, ",\"payload\":");
+    if (event != NULL) {
+        kl_connector__event_json(event, out);
+    } else {
+        kl_buf_puts(out, "null");
+    }
+    kl_buf_putc(out, '}');
+}
