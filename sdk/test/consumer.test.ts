@@ -77,6 +77,7 @@ test('a row in a message has the same values as in a query result', async () => 
       ok BOOLEAN, nothing DATE);
     ALTER TOPIC work.values ADD SOURCE work.all_types ON INSERT;
     ALTER TOPIC work.values ADD SOURCE work.all_types ON UPDATE WITH (payload = 'diff');
+    CREATE TOPIC work.pairs; ALTER TOPIC work.pairs ADD SOURCE work.all_types ON UPDATE WITH (payload = 'both');
     INSERT INTO work.all_types VALUES (1, '2026-01-31 10:00', '2026-01-31', '10:00', '2026-01-31 10:00+02', '{"a":[1]}',
       '\\x0102', 'NaN', 1.5, '00000000-0000-0000-0000-000000000001', TRUE, NULL)`);
   const admin = createConsumerClient({ url: server.url, auth: Auth.jwt(server.rootToken()) });
@@ -85,11 +86,13 @@ test('a row in a message has the same values as in a query result', async () => 
   const { messages: [inserted, updated] } = await admin.consumeBatch({
     topic: 'work.values', group_id: 'g', start: 'earliest',
   });
+  const { messages: [pair] } = await admin.consumeBatch({ topic: 'work.pairs', group_id: 'g', start: 'earliest' });
   await admin.disconnect();
   const { _table, ...row } = inserted!.payload;
   assert.ok(before!.at instanceof Date);
   assert.deepEqual(row, before);
   assert.deepEqual(updated!.payload._changes, { at: { old: before!.at, new: new Date(0) } });
+  assert.deepEqual((pair!.payload._old as typeof before)!.at, before!.at);
 });
 
 test('consumer().run() acknowledges automatically, and stop() aborts a long poll immediately', async () => {

@@ -77,15 +77,17 @@ export function readMessage<T>(group_id: string, message: TopicMessage): Consume
 
 interface Row {
   [column: string]: unknown;
+  _old?: Record<string, unknown>;
   _changes?: Record<string, Record<string, unknown>>;
 }
 
 /**
- * Converts a row's values in place to the types that a query returns, including the old and new values in `_changes`.
+ * Converts a row's values in place to the types that a query returns, including those in `_old` and `_changes`.
  */
 function convert(row: Row, types: Record<string, DataType>): void {
   for (const [name, type] of Object.entries(types)) {
-    for (const [values, key] of [[row, name], [row._changes?.[name], 'old'], [row._changes?.[name], 'new']] as const) {
+    const change = row._changes?.[name];
+    for (const [values, key] of [[row, name], [row._old, name], [change, 'old'], [change, 'new']] as const) {
       if (values && key in values) {
         values[key] = plainValue(values[key], type);
       }
