@@ -17,6 +17,17 @@ export default defineConfig({
     assetsInlineLimit: 0,
     modulePreload: { polyfill: false },
     reportCompressedSize: false,
+    // The small modules that several pages share compress much better as one file.
+    rolldownOptions: {
+      output: {
+        codeSplitting: {
+          groups: [
+            { name: 'start', tags: ['$initial'] },
+            { name: 'shared', test: /ui\/src\/(parts|data)\/\w+\.tsx?$/, minShareCount: 2 },
+          ],
+        },
+      },
+    },
   },
   // `npm run dev` reloads the page after every edit, and forwards API requests to a running server.
   server: {

@@ -494,7 +494,7 @@ static void check_servers(struct checker *l) {
 /* ---- connectors ---- */
 
 static void report_connector(struct checker *l, enum kl_problem_kind kind, const char *name, int64_t since_us) {
-    kl_buf_puts(&l->page, "connectors");
+    kl_buf_printf(&l->page, "connectors/%s", name);
     kl_buf_puts(&l->sql, "SELECT * FROM system.connectors WHERE namespace_id || '.' || name = ");
     kl_text_to_sql(kl_slice_str(name), &l->sql);
     report(l, kind, kl_slice_str(name), since_us);

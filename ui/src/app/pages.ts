@@ -33,6 +33,10 @@ export const pages: PageInfo[] = [
     load: () => import('../pages/topics/index.js'),
   },
   {
+    path: 'connectors', title: 'Connectors', icon: 'connectors', key: 'w', admin: true,
+    load: () => import('../pages/connectors.js'),
+  },
+  {
     path: 'jobs', title: 'Jobs', icon: 'jobs', key: 'j', apart: true, admin: true,
     load: () => import('../pages/jobs/index.js'),
   },

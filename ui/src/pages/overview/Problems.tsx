@@ -7,7 +7,7 @@ import { Since } from '../../parts/Time.js';
 const linkLabels: Record<string, string> = {
   topics: 'Open topic', jobs: 'Open job', backups: 'Open backups', storage: 'Open storage',
   logs: 'Open server log', live: 'Open live queries',
-  cluster: 'Open cluster',
+  cluster: 'Open cluster', connectors: 'Open connector',
 };
 
 export function Problems({ of: problems }: { of: readonly Problem[] }) {

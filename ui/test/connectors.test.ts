@@ -1,0 +1,37 @@
+// Tests the Connectors page, and its link from the Overview page.
+import { test } from 'node:test';
+import { Receiver, untilConnector, verify } from '../../tests/it/lib/webhooks.js';
+import { assertAccessible, logIn, startServer } from './lib/ui.js';
+
+test('a webhook is created, reported when it stops, resumed and dropped', async (t) => {
+  const [server, receiver] = [await startServer(), await Receiver.start(t)];
+  await server.root().all('CREATE NAMESPACE shop; CREATE TABLE shop.orders (id INT PRIMARY KEY)');
+  const { page, check } = await logIn(server, 'connectors');
+  const press = (name: string) => page.getByRole('button', { name, exact: true }).click();
+
+  await press('New webhook');
+  for (const [label, value] of Object.entries({ Name: 'shop.hook', Source: 'shop.orders', URL: receiver.url })) {
+    await page.getByLabel(label, { exact: true }).fill(value);
+  }
+  await page.getByText('Allow HTTP').click();
+  await press('Create webhook');
+  const secret = await page.getByText(/^whsec_/).textContent();
+  await press('Done');
+
+  receiver.respond = () => 410;
+  await server.root().ok('INSERT INTO shop.orders VALUES (1)');
+  await untilConnector(server.root(), 'shop.hook', { state: 'paused' });
+  await page.getByRole('navigation', { name: 'Pages' }).getByRole('link', { name: 'Overview' }).last().click();
+  await page.getByRole('link', { name: 'Open connector' }).click();
+  await page.getByText(/Last error: .*410/).waitFor();
+  await assertAccessible(page);
+
+  receiver.respond = () => 200;
+  await press('Resume');
+  await press('Resume connector');
+  verify(secret, (await receiver.until(1))[0]!);
+  await press('Drop');
+  await press('Drop connector');
+  await page.getByText('No connectors').waitFor();
+  check();
+});
