@@ -107,7 +107,11 @@ describe('documentation examples', { concurrency: false }, () => {
   test('documented metrics exist and their help texts match', async () => {
     const nodes = await startCluster({}); // a cluster exports a superset of a single server's metrics
     try {
-      const { url } = await findLeader(nodes);
+      const leader = await findLeader(nodes);
+      const { url } = leader;
+      // The metrics of connectors have one sample for each connector.
+      await eventually(() => leader.root().ok(
+        "CREATE CONNECTOR IF NOT EXISTS default.hook FROM TOPIC auth.erasures TO WEBHOOK 'https://a.invalid'"));
       // kalamdb_cluster_files_missing has no sample until the server has counted its files once.
       const counted = /^kalamdb_cluster_files_missing /m;
       await eventually(async () => assert.match(await (await fetch(`${url}/metrics`)).text(), counted));
