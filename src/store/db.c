@@ -43,6 +43,7 @@ static rocksdb_pinnableslice_t *get_latest(struct kl_store *s, enum kl_cf cf, st
 enum kl_rc kl_store_get(struct kl_store *s, struct kl_snapshot *snap, enum kl_cf cf, struct kl_slice key,
     struct kl_pinned *ret, struct kl_err *err) {
     kl_store__disable_counters();
+    atomic_fetch_add_explicit(&s->keys_visited, 1, memory_order_relaxed);
     char *error = NULL;
     rocksdb_pinnableslice_t *pin = snap ? rocksdb_get_pinned_cf(s->db, snap->read, s->cf[cf], key.ptr, key.len, &error)
                                         : get_latest(s, cf, key, &error);

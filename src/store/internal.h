@@ -63,6 +63,7 @@ struct kl_store {
     _Atomic uint64_t epoch;
     pthread_mutex_t before_lock;
     struct kl_snapshot *before; /* snapshot taken just before the large commit in progress; protected by before_lock */
+    _Atomic uint64_t keys_visited; /* see counters.h */
 };
 
 /* A reference-counted RocksDB snapshot. It includes read options that are bound to the snapshot, so that a point read

@@ -6,6 +6,7 @@
  *
  * An iterator belongs to one thread. */
 #include "store/internal.h"
+#include "store/counters.h"
 #include <stdlib.h>
 #include <sys/time.h>
 
@@ -21,6 +22,7 @@ struct kl_iter {
      * reference */
     struct kl_snapshot *latest;
     struct kl_key prefix, lower, upper; /* the read options point into these buffers */
+    uint64_t moves;                     /* seeks and steps so far */
     bool failed;                        /* fault injection has simulated an error */
 };
 
@@ -100,6 +102,7 @@ void kl_iter_free(struct kl_iter *it) {
     if (!it) {
         return;
     }
+    atomic_fetch_add_explicit(&it->store->keys_visited, it->moves, memory_order_relaxed);
     kl_overlay__free(it->overlay);
     rocksdb_iter_destroy(it->it);
     rocksdb_readoptions_destroy(it->read);
@@ -118,6 +121,7 @@ void kl_iter_narrow(struct kl_iter *it, struct kl_slice from, struct kl_slice to
 }
 
 void kl_iter_seek(struct kl_iter *it, struct kl_slice key) {
+    it->moves++;
     struct kl_slice first = kl_key_view(&it->prefix);
     struct kl_slice to = kl_slice_cmp(key, first) < 0 ? first : key;
     if (it->overlay) {
@@ -130,6 +134,7 @@ void kl_iter_seek(struct kl_iter *it, struct kl_slice key) {
 void kl_iter_seek_first(struct kl_iter *it) { kl_iter_seek(it, kl_key_view(&it->prefix)); }
 
 void kl_iter_seek_last(struct kl_iter *it) {
+    it->moves++;
     if (it->overlay) {
         kl_overlay__seek_last(it->overlay);
     } else {
@@ -138,6 +143,7 @@ void kl_iter_seek_last(struct kl_iter *it) {
 }
 
 void kl_iter_next(struct kl_iter *it) {
+    it->moves++;
     KL_ASSERT(kl_iter_valid(it));
     if (it->overlay) {
         kl_overlay__next(it->overlay);
@@ -147,6 +153,7 @@ void kl_iter_next(struct kl_iter *it) {
 }
 
 void kl_iter_prev(struct kl_iter *it) {
+    it->moves++;
     KL_ASSERT(kl_iter_valid(it));
     if (it->overlay) {
         kl_overlay__prev(it->overlay);
@@ -199,3 +206,5 @@ enum kl_rc kl_store_has(struct kl_store *s, const struct kl_iter_options *option
     KL_TRY(kl_iter_end(it, KL_OK, err));
     return any ? KL_OK : KL_E_NOT_FOUND;
 }
+
+uint64_t kl_store_keys_visited(struct kl_store *s) { return s->keys_visited; }

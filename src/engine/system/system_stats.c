@@ -4,6 +4,7 @@
 #include "catalog/sequence.h"
 #include "engine/system/system_internal.h"
 #include "auth/directory.h"
+#include "store/counters.h"
 
 #include <stdio.h>
 
@@ -114,6 +115,7 @@ enum kl_rc kl__sys_runtime_metrics(struct kl__sys *r) {
         {"store_disk_bytes", store.disk_bytes},
         {"store_memtable_bytes", store.memtable_bytes},
         {"store_cache_bytes", store.cache_bytes},
+        {"store_keys_visited_total", kl_store_keys_visited(r->engine->o.store)},
         {"disk_total_bytes", store.disk_total_bytes},
         {"disk_free_bytes", store.disk_free_bytes},
     };
