@@ -8,9 +8,10 @@
  *
  * Integers are little-endian, `s` is a length-prefixed string, and times are microseconds since 1970. Using a token
  * does not write to the store. The time of use is recorded in memory under the token's id, as it is for login sessions,
- * and the sweep in login.c stores it later. */
+ * and kl_logins_save stores it later. */
 #include "auth/agent.h"
 #include "auth/internal.h"
+#include "auth/expiry.h"
 
 #include <openssl/crypto.h>
 #include <openssl/sha.h>
@@ -233,9 +234,7 @@ enum kl_rc kl_agent_verify(
     ret->role = ret->actor_role = KL_ROLE_USER;
     ret->ns = token->ns;
     ret->agent = &token->agent;
-    pthread_mutex_lock(&t->lock);
-    kl_map_put(&t->in_use, kl_slice_str(token->agent.id), (void *)(intptr_t)(kl_clock_wall_us() / KL_US_PER_SEC));
-    pthread_mutex_unlock(&t->lock);
+    kl_auth__record_use(t, token->user, token->agent.id);
     return KL_OK;
 }
 
@@ -320,30 +319,70 @@ enum kl_rc kl_agent_tokens_erase(struct kl_batch *b, struct kl_slice user, struc
     return rc;
 }
 
-/* ---- sweep ---- */
-
-enum kl_rc kl_auth__agent_sweep_record(struct kl_store *s, const struct kl_map *in_use, struct kl_slice key,
-    struct kl_slice record, int64_t *ret_used_us, struct kl_err *err) {
+void kl_auth__agent_save_use(struct kl_batch *b, struct kl_slice user, struct kl_slice id, int64_t used_us) {
+    struct key key_buf;
+    struct kl_buf record = {0};
     struct kl_agent_token t;
-    if (!kl_agent_is_record_key(key)) {
-        return KL_E_UNCHANGED;
-    }
-    KL_TRY(kl_agent_token_decode(key, record, &t, err));
-    KL_TRY(apply_invalidation(s, NULL, &t, err));
-    bool should_delete = kl_agent_is_expired(&t.agent, kl_clock_wall_us() - EXPIRED_RETENTION_US);
-    *ret_used_us = should_delete ? 0 : last_use_us(in_use, &t);
-    return should_delete || *ret_used_us != t.used_us ? KL_OK : KL_E_UNCHANGED;
-}
-
-void kl_auth__agent_apply_change(struct kl_batch *b, struct kl_slice key, struct kl_slice record, int64_t used_us) {
-    struct kl_agent_token t;
-    if (kl_agent_token_decode(key, record, &t, NULL) != KL_OK) {
-        return;
-    }
-    t.used_us = KL_MAX(t.used_us, used_us);
-    if (used_us == 0) {
-        kl_agent_token_remove(b, &t);
-    } else {
+    struct kl_slice key = make_key(&key_buf, BY_USER, user, id);
+    if (kl_batch_get(b, KL_CF_META, key, &record, NULL) == KL_OK &&
+        kl_agent_token_decode(key, kl_buf_view(&record), &t, NULL) == KL_OK && used_us > t.used_us) {
+        t.used_us = KL_MAX(used_us, t.created_us);
         kl_agent_token_put(b, &t);
     }
+    kl_buf_deinit(&record);
+}
+
+/* ---- expiry ---- */
+
+static int64_t retention_end_s(int64_t expires_us) {
+    return expires_us != 0 ? expires_us / KL_US_PER_SEC + EXPIRED_RETENTION_US / KL_US_PER_SEC + 1 : 0;
+}
+
+int64_t kl_agent_tokens_expiry(struct kl_slice key, struct kl_slice record, struct kl_slice *ret_subject) {
+    struct kl_agent_token t;
+    struct kl_user u;
+    if (key.ptr[0] == KL_META_AGENT_TOKEN && kl_agent_is_record_key(key) &&
+        kl_agent_token_decode(key, record, &t, NULL) == KL_OK) {
+        *ret_subject = t.user;
+        return retention_end_s(t.agent.expires_us);
+    }
+    if (key.ptr[0] == KL_META_USER && kl_user_decode(kl_slice_from(key, 1), record, &u, NULL) == KL_OK &&
+        u.updated_us != u.created_us) {
+        *ret_subject = kl_slice_from(key, 1);
+        return retention_end_s(u.updated_us);
+    }
+    return 0;
+}
+
+struct expiry {
+    struct kl_buf ids; /* the tokens to delete */
+    int64_t next_s;
+};
+
+static enum kl_rc collect_expired(void *ctx, const struct kl_agent_token *t) {
+    struct expiry *x = ctx;
+    int64_t end_s = retention_end_s(t->agent.expires_us);
+    if (kl_agent_is_expired(&t->agent, kl_clock_wall_us() - EXPIRED_RETENTION_US)) {
+        kl_buf_append(&x->ids, t->agent.id, KL_AGENT_ID_BYTES);
+    } else if (end_s != 0) {
+        x->next_s = KL_MIN(x->next_s, end_s);
+    }
+    return x->ids.failed ? KL_E_NOMEM : KL_OK;
+}
+
+enum kl_rc kl_agent_tokens_expire(
+    struct kl_tokens *t, struct kl_batch *b, struct kl_slice user, int64_t *ret_next_s, struct kl_err *err) {
+    struct expiry x = {.next_s = INT64_MAX};
+    if (user.len == 0 || user.len > KL_USER_ID_MAX) {
+        return KL_OK;
+    }
+    enum kl_rc rc = kl_agent_token_each(t, b, user, collect_expired, &x, err);
+    for (size_t at = 0; rc == KL_OK && at < x.ids.len; at += KL_AGENT_ID_BYTES) {
+        remove_keys(b, user, kl_slice(x.ids.data + at, KL_AGENT_ID_BYTES));
+    }
+    if (x.next_s != INT64_MAX) {
+        *ret_next_s = x.next_s;
+    }
+    kl_buf_deinit(&x.ids);
+    return rc;
 }

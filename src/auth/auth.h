@@ -406,11 +406,11 @@ struct kl_login {
 enum kl_rc kl_login_put(struct kl_tokens *t, struct kl_batch *b, const struct kl_login *now, struct kl_err *err);
 /* Records in memory that a request has used the session. May be called from any thread; one call per minute is
  * enough. */
-void kl_login_used(struct kl_tokens *t, const struct kl_grant *g);
+void kl_login_used(struct kl_tokens *t, struct kl_slice user, const struct kl_grant *g);
 /* Appends the ids of the sessions used since the previous call to `out`, and forgets the sessions that have long been
- * unused. Called on followers, because only the leader stores times of last use (kl_logins_sweep). */
+ * unused. Called on followers, because only the leader stores times of last use (kl_logins_save). */
 void kl_logins_encode_used(struct kl_tokens *t, struct kl_buf *out);
-/* Marks the sessions listed by a follower's kl_logins_encode_used as used. Called on the leader, whose kl_logins_sweep
+/* Marks the sessions listed by a follower's kl_logins_encode_used as used. Called on the leader, whose kl_logins_save
  * then stores their times of last use. */
 void kl_logins_merge_used(struct kl_tokens *t, struct kl_slice used);
 /* Decodes a session record, and adds its time of last use. The strings in *ret point into `key` and `record`. Returns
@@ -421,13 +421,13 @@ enum kl_rc kl_login_read(
  * during the callback. Stops at the first result other than KL_OK and returns it. */
 enum kl_rc kl_login_each(struct kl_tokens *t, struct kl_slice user,
     enum kl_rc (*visit)(void *ctx, const struct kl_login *l), void *ctx, struct kl_err *err);
-/* Callback that commits a set of changes from kl_logins_sweep. It must have the metadata writer thread pass `changes`
+/* Callback that commits a set of changes from kl_logins_save. It must have the metadata writer thread pass `changes`
  * to kl_logins_apply_changes. */
 typedef enum kl_rc kl_logins_commit(void *ctx, struct kl_slice changes, struct kl_err *err);
-/* Deletes the records of ended sessions and agent tokens, and stores the time of last use in the other records. Passes
- * the changes to `commit` in chunks, and returns the first error. */
-enum kl_rc kl_logins_sweep(struct kl_tokens *t, kl_logins_commit *commit, void *ctx, struct kl_err *err);
-/* Applies a chunk of changes from kl_logins_sweep to the batch. Runs on the metadata writer thread. */
+/* Stores the time of last use of the sessions and agent tokens that were used since the previous call. Passes the
+ * changes to `commit` in chunks, and returns the first error. */
+enum kl_rc kl_logins_save(struct kl_tokens *t, kl_logins_commit *commit, void *ctx, struct kl_err *err);
+/* Applies a chunk of changes from kl_logins_save to the batch. Runs on the metadata writer thread. */
 void kl_logins_apply_changes(struct kl_batch *b, struct kl_slice changes);
 /* Deletes all session records of a user who is being erased, in the batch. */
 enum kl_rc kl_logins_erase(struct kl_tokens *t, struct kl_batch *b, struct kl_slice user, struct kl_err *err);

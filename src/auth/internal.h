@@ -25,12 +25,12 @@ struct kl_tokens {
     _Atomic size_t n_revoked; /* number of revoked sessions; lets verification skip the lock while there are none */
     pthread_mutex_t lock;     /* leaf lock: no other lock is acquired while it is held */
     struct kl_map revoked; /* maps the id of a revoked session to its expiration time in seconds; protected by lock */
-    struct kl_map used; /* maps the id of a used refresh token to its expiration time in seconds; protected by lock */
-    /* maps each session or agent token used since the last kl_logins_sweep to its time of last use in seconds;
+    /* maps each session or agent token used since the last kl_logins_save to its time of last use in seconds;
      * protected by lock */
     struct kl_map in_use;
-    int64_t reported_used_s; /* time of the last call of kl_logins_encode_used; protected by lock */
-    /* earliest time at which expired entries are next purged from `revoked` and `used`; protected by lock */
+    /* set of id | user for the entries of in_use that have not been stored or reported yet; protected by lock */
+    struct kl_map unsaved;
+    /* earliest time at which expired entries are next purged from `revoked`; protected by lock */
     int64_t next_purge_s;
 };
 
@@ -61,21 +61,20 @@ void kl_auth__email_digest(struct kl_slice email, char ret[KL_AUTH_EMAIL_DIGEST]
 enum kl_rc kl_auth__get(
     struct kl_store *s, struct kl_batch *b, struct kl_slice key, struct kl_buf *out, struct kl_err *err);
 
+/* ---- last_use.c ---- */
+/* Records in memory that the session or agent token with this 16-byte id was used. `user` is empty if unknown. */
+void kl_auth__record_use(struct kl_tokens *t, struct kl_slice user, const void *id);
+
 /* ---- login.c ---- */
 /* Deletes a session's record, in the batch. `session` is the session id in hex. */
 void kl_auth__login_remove(struct kl_batch *b, struct kl_slice user, const char session[33]);
 
-/* ---- agent.c: the part of kl_logins_sweep that handles agent tokens ---- */
-/* Determines how kl_logins_sweep must update an agent token's record. Sets *ret_used_us to the time of last use to
- * store, or to 0 if the token should be deleted. Returns KL_E_UNCHANGED if the record needs no change. */
-enum kl_rc kl_auth__agent_sweep_record(struct kl_store *s, const struct kl_map *in_use, struct kl_slice key,
-    struct kl_slice record, int64_t *ret_used_us, struct kl_err *err);
-/* Applies an update from kl_logins_sweep to an agent token: deletes the token if used_us is 0, and otherwise advances
- * its time of last use. Ignores a corrupt record. */
-void kl_auth__agent_apply_change(struct kl_batch *b, struct kl_slice key, struct kl_slice record, int64_t used_us);
+/* ---- agent.c: the part of kl_logins_save that handles agent tokens ---- */
+/* Advances the time of last use of an agent token, in the batch. Ignores a missing or corrupt record. */
+void kl_auth__agent_save_use(struct kl_batch *b, struct kl_slice user, struct kl_slice id, int64_t used_us);
 
 /* ---- revoked.c ---- */
-/* Loads the revoked sessions and used refresh tokens from the store into memory. Called while `t` is being created. */
+/* Loads the revoked sessions from the store into memory. Called while `t` is being created. */
 enum kl_rc kl_auth__revoked_load(struct kl_tokens *t, struct kl_err *err);
 /* Applies a revocation record that another node has written, or deleted if value.ptr is NULL, to the in-memory lists.
  * Returns KL_E_CORRUPT if the record is malformed. */

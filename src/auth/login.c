@@ -5,20 +5,19 @@
  *
  * Times are microseconds since 1970. The role and epoch are those of the session's newest tokens. A session's validity
  * depends on its tokens, not on its record. The next refresh therefore recreates a missing record, and the record of a
- * session that was invalidated (by a new password or role) is hidden and later removed by a periodic sweep.
+ * session that was invalidated (by a new password or role) is hidden, and removed when it expires.
  *
- * A request does not write to the store when it uses a session. The time of use is kept in memory, and the next sweep
+ * A request does not write to the store when it uses a session. The time of use is kept in memory, and kl_logins_save
  * stores it in the record.
  *
  * A function that takes a write batch must be called on the thread that owns that batch. The other functions may be
  * called from any thread. */
 #include "auth/internal.h"
+#include "auth/expiry.h"
 
 #define FORMAT 1
 #define SESSION_BYTES 16
-/* a follower forgets a session's last use after this long, because the leader has stored it by then */
-#define KEEP_USED_S 3600
-#define CHANGES_PER_BATCH 1000 /* maximum changes per batch, so that the sweep does not hold up the writer thread */
+#define CHANGES_PER_BATCH 1000 /* maximum changes per batch, to avoid holding up the writer thread */
 
 _Static_assert(KL_AGENT_ID_BYTES == SESSION_BYTES, "agent token ids and session ids are both keys of in_use");
 
@@ -116,37 +115,6 @@ enum kl_rc kl_logins_erase(struct kl_tokens *t, struct kl_batch *b, struct kl_sl
 
 /* ---- time of last use ---- */
 
-void kl_login_used(struct kl_tokens *t, const struct kl_grant *g) {
-    struct kl_slice session = kl_slice(g->session, SESSION_BYTES);
-    int64_t now_s = kl_clock_wall_us() / 1000000;
-    pthread_mutex_lock(&t->lock);
-    kl_map_put(&t->in_use, session, (void *)(intptr_t)now_s);
-    pthread_mutex_unlock(&t->lock);
-}
-
-void kl_logins_encode_used(struct kl_tokens *t, struct kl_buf *out) {
-    int64_t now_s = kl_clock_wall_us() / 1000000;
-    struct kl_map_entry *e;
-    pthread_mutex_lock(&t->lock);
-    for (size_t it = 0; (e = kl_map_next(&t->in_use, &it)) != NULL;) {
-        int64_t used_s = (int64_t)(intptr_t)e->value;
-        if (used_s >= t->reported_used_s) {
-            kl_buf_append(out, e->key, SESSION_BYTES);
-        } else if (now_s - used_s > KEEP_USED_S) {
-            kl_map_del(&t->in_use, kl_slice(e->key, e->key_len));
-        }
-    }
-    t->reported_used_s = now_s;
-    pthread_mutex_unlock(&t->lock);
-}
-
-void kl_logins_merge_used(struct kl_tokens *t, struct kl_slice used) {
-    for (struct kl_grant g; used.len >= SESSION_BYTES; used = kl_slice_from(used, SESSION_BYTES)) {
-        memcpy(g.session, used.ptr, SESSION_BYTES);
-        kl_login_used(t, &g);
-    }
-}
-
 static int64_t used_us(const struct kl_map *in_use, const struct kl_login *l) {
     int64_t s = (int64_t)(intptr_t)kl_map_get(in_use, kl_slice(l->grant.session, SESSION_BYTES));
     return KL_MAX(l->used_us, s * 1000000);
@@ -185,91 +153,83 @@ enum kl_rc kl_login_each(struct kl_tokens *t, struct kl_slice user,
     return kl_iter_end(it, rc, err);
 }
 
-/* ---- sweep ---- */
+/* ---- storing times of last use ---- */
 
-/* Applies the updates from kl_logins_sweep. Each is encoded as an i64 time of last use (0 deletes the record), followed
- * by the length-prefixed key of a session or agent token. */
+/* Each change is encoded as an i64 time of last use, followed by a length-prefixed key of `unsaved`. */
 void kl_logins_apply_changes(struct kl_batch *b, struct kl_slice changes) {
     struct kl_reader r;
     struct kl_buf bytes = {0};
-    struct kl_login l;
     for (kl_reader_init(&r, changes); r.ptr != r.end;) {
         int64_t used = (int64_t)kl_read_le64(&r);
-        struct kl_slice key = kl_read_lstr(&r);
+        const struct kl_slice use = kl_read_lstr(&r), user = kl_slice_from(use, SESSION_BYTES);
+        struct kl_login l;
+        struct key key;
         KL_ASSERT(!r.failed);
-        if (kl_batch_get(b, KL_CF_META, key, &bytes, NULL) != KL_OK) {
-            /* The record has been deleted since kl_logins_sweep read it. */
-            continue;
-        }
-        if (key.ptr[0] == KL_META_AGENT_TOKEN) {
-            kl_auth__agent_apply_change(b, key, kl_buf_view(&bytes), used);
-        } else if (used == 0) {
-            kl_batch_del(b, KL_CF_META, key);
-        } else if (decode(key, kl_buf_view(&bytes), &l, NULL) == KL_OK) {
-            l.used_us = KL_MAX(l.used_us, used);
-            put(b, key, &l);
+        make_key(&key, user, (const uint8_t *)use.ptr);
+        if (kl_batch_get(b, KL_CF_META, view(&key), &bytes, NULL) != KL_OK) {
+            kl_auth__agent_save_use(b, user, kl_slice_head(use, SESSION_BYTES), used);
+        } else if (decode(view(&key), kl_buf_view(&bytes), &l, NULL) == KL_OK && used > l.used_us) {
+            l.used_us = used;
+            put(b, view(&key), &l);
         }
     }
     kl_buf_deinit(&bytes);
 }
 
-/* Determines how kl_logins_sweep must update the session or agent token at the iterator. Sets *ret_used_us to the time
- * of last use to store, or to 0 if the record should be deleted. Returns KL_E_UNCHANGED if the record needs no
- * change. */
-static enum kl_rc sweep_record(
-    struct kl_tokens *t, const struct kl_map *in_use, struct kl_iter *it, int64_t *ret_used_us, struct kl_err *err) {
-    /* sessions that expired before this time can no longer be refreshed */
-    int64_t cutoff_us = kl_clock_wall_us() - 2 * KL_AUTH_LEEWAY_S * 1000000LL;
-    struct kl_login l;
-    if (kl_iter_key(it).ptr[0] == KL_META_AGENT_TOKEN) {
-        return kl_auth__agent_sweep_record(t->store, in_use, kl_iter_key(it), kl_iter_value(it), ret_used_us, err);
-    }
-    KL_TRY(decode(kl_iter_key(it), kl_iter_value(it), &l, err));
-    bool ended = l.expires_us < cutoff_us || kl_grant_check(t, t->store, l.user, &l.grant) != KL_GRANT_VALID;
-    *ret_used_us = ended ? 0 : used_us(in_use, &l);
-    return *ret_used_us != l.used_us ? KL_OK : KL_E_UNCHANGED;
-}
+enum kl_rc kl_logins_save(struct kl_tokens *t, kl_logins_commit *commit, void *ctx, struct kl_err *err) {
+    pthread_mutex_lock(&t->lock);
+    struct kl_map in_use = t->in_use, unsaved = t->unsaved;
+    kl_map_init(&t->in_use);
+    kl_map_init(&t->unsaved);
+    pthread_mutex_unlock(&t->lock);
 
-/* Finds the records of one kind (sessions or agent tokens) that must be deleted or have a new time of last use, and
- * passes these changes to `commit` in chunks of CHANGES_PER_BATCH. */
-static enum kl_rc sweep_kind(struct kl_tokens *t, char kind, const struct kl_map *in_use, kl_logins_commit *commit,
-    void *ctx, struct kl_err *err) {
-    struct kl_iter *it =
-        kl_iter_new(t->store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = kl_slice(&kind, 1)});
     struct kl_buf changes = {0};
+    const struct kl_map_entry *e;
     enum kl_rc rc = KL_OK;
-    size_t n = 0;
-    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        int64_t used = 0;
-        rc = sweep_record(t, in_use, it, &used, err);
-        if (rc == KL_OK) {
-            kl_buf_le64(&changes, (uint64_t)used);
-            kl_buf_lstr(&changes, kl_iter_key(it));
-            n++;
-        }
-        rc = rc == KL_E_UNCHANGED ? KL_OK : rc;
-        if (n == CHANGES_PER_BATCH) {
+    for (size_t it = 0, n = 1; rc == KL_OK && (e = kl_map_next(&unsaved, &it)) != NULL; n++) {
+        kl_buf_le64(&changes, (uint64_t)(intptr_t)e->value * KL_US_PER_SEC);
+        kl_buf_lstr(&changes, kl_slice(e->key, e->key_len));
+        if (n % CHANGES_PER_BATCH == 0 || n == unsaved.count) {
             rc = commit(ctx, kl_buf_view(&changes), err);
             kl_buf_clear(&changes);
-            n = 0;
         }
     }
-    rc = rc == KL_OK ? kl_iter_status(it, err) : rc;
-    rc = rc == KL_OK && n > 0 ? commit(ctx, kl_buf_view(&changes), err) : rc;
-    kl_iter_free(it);
     kl_buf_deinit(&changes);
+    kl_map_deinit(&in_use);
+    kl_map_deinit(&unsaved);
     return rc;
 }
 
-enum kl_rc kl_logins_sweep(struct kl_tokens *t, kl_logins_commit *commit, void *ctx, struct kl_err *err) {
-    pthread_mutex_lock(&t->lock);
-    /* Take over the map of times of last use. Entries for sessions and tokens that have no stored record are discarded
-     * with it. */
-    struct kl_map in_use = t->in_use;
-    kl_map_init(&t->in_use);
-    pthread_mutex_unlock(&t->lock);
-    enum kl_rc rc = sweep_kind(t, KL_META_LOGIN, &in_use, commit, ctx, err);
-    rc = rc == KL_OK ? sweep_kind(t, KL_META_AGENT_TOKEN, &in_use, commit, ctx, err) : rc;
-    kl_map_deinit(&in_use);
-    return rc;
+/* ---- expiry ---- */
+
+static int64_t end_s(const struct kl_login *l) { return l->expires_us / KL_US_PER_SEC + 2 * KL_AUTH_LEEWAY_S + 1; }
+
+int64_t kl_login_expiry(struct kl_slice key, struct kl_slice record, struct kl_slice *ret_subject) {
+    struct kl_login l;
+    if (key.ptr[0] != KL_META_LOGIN || decode(key, record, &l, NULL) != KL_OK) {
+        return 0;
+    }
+    *ret_subject = kl_slice_from(key, 1);
+    return end_s(&l);
+}
+
+enum kl_rc kl_login_expire(
+    struct kl_tokens *t, struct kl_batch *b, struct kl_slice subject, int64_t *ret_next_s, struct kl_err *err) {
+    struct key key = {.data = {KL_META_LOGIN}, .len = 1 + subject.len};
+    struct kl_buf bytes = {0};
+    struct kl_login l;
+    if (key.len > sizeof(key.data)) {
+        return KL_OK;
+    }
+    memcpy(key.data + 1, subject.ptr, subject.len);
+    enum kl_rc rc = kl_batch_get(b, KL_CF_META, view(&key), &bytes, err);
+    rc = rc == KL_OK ? decode(view(&key), kl_buf_view(&bytes), &l, err) : rc;
+    if (rc == KL_OK && end_s(&l) > kl_clock_wall_us() / KL_US_PER_SEC &&
+        kl_grant_check(t, t->store, l.user, &l.grant) == KL_GRANT_VALID) {
+        *ret_next_s = end_s(&l);
+    } else if (rc == KL_OK) {
+        kl_batch_del(b, KL_CF_META, view(&key));
+    }
+    kl_buf_deinit(&bytes);
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }

@@ -1,13 +1,14 @@
 /* The revocation list: revoked sessions and used refresh tokens, which invalidate a token even though its signature is
- * correct. The list is kept in memory, indexed by id, and in the meta column family so that it survives a restart.
+ * correct. Both are stored in the meta column family, and revoked sessions are also kept in memory.
  *
  *   key 06 id (32 hex digits)
  *     u8 1 | i64 expiry              a revoked session, all of whose tokens are invalid
  *     u8 2 | i64 expiry | i64 used   a refresh token and the time of its first use
+ *   key 0d "used " id                the second record from KL_FORMAT_DUE on, so that startup does not read it
  *
  * Times are seconds since 1970. An entry is needed only until its tokens have expired, so the list is bounded by the
- * number of tokens that can be issued in one refresh lifetime. Expired entries are purged when a new entry is added, at
- * most once a minute.
+ * number of tokens that can be issued in one refresh lifetime. Expired sessions are purged when another one is revoked,
+ * at most once a minute. Used tokens are purged through the due list (expiry.h).
  *
  * A refresh token is single-use. It may be presented again within a minute, for example from a second browser tab or
  * because the response was lost, and then yields the same new tokens. A later reuse means that the token was copied.
@@ -16,20 +17,28 @@
  * Only the owner of the batch may revoke or use a token; the other functions may be called from any thread. */
 #include "auth/internal.h"
 #include "auth/single_use.h"
+#include "auth/expiry.h"
+#include "base/format.h"
 
 #define PURGE_EVERY_S 60
 #define REUSE_GRACE_S 60
 #define FORMAT_ENDED 1
 #define FORMAT_USED 2
+#define ID_BYTES 32
+
+static const char used_prefix[] = {KL_META_MARK, 'u', 's', 'e', 'd', ' '};
 
 static int64_t now_s(void) { return kl_clock_wall_us() / 1000000; }
 
 static bool is_expired(int64_t expires_s, int64_t now) { return expires_s < now - KL_AUTH_LEEWAY_S; }
 
-/* Adds an id to the in-memory map of revoked sessions or of used refresh tokens, depending on `format`. The map stores
+/* Adds an id to the in-memory map of revoked sessions, unless it identifies a used token. The map stores
  * the expiration time in place of a pointer; the time is positive, so the value is never NULL. */
 static void remember(struct kl_tokens *t, uint8_t format, struct kl_slice id, int64_t expires_s) {
-    kl_map_put(format == FORMAT_USED ? &t->used : &t->revoked, id, (void *)(intptr_t)KL_MAX(expires_s, 1));
+    if (format == FORMAT_USED) {
+        return;
+    }
+    kl_map_put(&t->revoked, id, (void *)(intptr_t)KL_MAX(expires_s, 1));
     atomic_store_explicit(&t->n_revoked, t->revoked.count, memory_order_release);
 }
 
@@ -63,10 +72,33 @@ static enum kl_rc decode(struct kl_slice id, struct kl_slice rec, struct record 
     return KL_OK;
 }
 
+static struct kl_slice used_key(struct kl_auth__key *key, struct kl_slice id) {
+    KL_ASSERT(is_token_id(id));
+    memcpy(key->data, used_prefix, sizeof(used_prefix));
+    memcpy(key->data + sizeof(used_prefix), id.ptr, id.len);
+    key->len = sizeof(used_prefix) + id.len;
+    return kl_auth__key_view(key);
+}
+
+/* Reads the record of a token under either of its keys. Returns KL_E_NOT_FOUND if the token has not been used. */
+static enum kl_rc get_use(struct kl_batch *b, struct kl_slice id, struct kl_buf *out, struct kl_err *err) {
+    struct kl_auth__key key;
+    enum kl_rc rc = kl_batch_get(b, KL_CF_META, used_key(&key, id), out, err);
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    kl_auth__key(&key, KL_META_REVOKED, id);
+    return kl_batch_get(b, KL_CF_META, kl_auth__key_view(&key), out, err);
+}
+
+/* Adds the record of a revoked session or a used token to the batch. */
 static void put_record(struct kl_batch *b, struct kl_slice id, const struct record *rec) {
     struct kl_auth__key key;
     struct kl_buf bytes = {0};
     kl_auth__key(&key, KL_META_REVOKED, id);
+    if (rec->format == FORMAT_USED && kl_format() >= KL_FORMAT_DUE) {
+        used_key(&key, id);
+    }
     kl_buf_u8(&bytes, rec->format);
     kl_buf_le64(&bytes, (uint64_t)rec->expires_s);
     if (rec->format == FORMAT_USED) {
@@ -103,7 +135,6 @@ enum kl_rc kl_auth__revoked_apply_replicated(
         remember(t, rec.format, id, rec.expires_s);
     } else {
         kl_map_del(&t->revoked, id);
-        kl_map_del(&t->used, id);
     }
     pthread_mutex_unlock(&t->lock);
     return KL_OK;
@@ -146,7 +177,6 @@ static void add(struct kl_tokens *t, struct kl_batch *b, struct kl_slice id, con
     if (now >= t->next_purge_s) {
         t->next_purge_s = now + PURGE_EVERY_S;
         purge_map(&t->revoked, b, now);
-        purge_map(&t->used, b, now);
     }
     remember(t, rec->format, id, rec->expires_s);
     pthread_mutex_unlock(&t->lock);
@@ -163,17 +193,15 @@ void kl_tokens_revoke(struct kl_tokens *t, struct kl_batch *b, const struct kl_t
 
 enum kl_rc kl_refresh_use(struct kl_tokens *t, struct kl_batch *b, const struct kl_token_claims *claims,
     int64_t *ret_used_s, struct kl_err *err) {
-    struct kl_auth__key key;
     struct kl_buf bytes = {0};
     struct kl_slice id = kl_slice_str(claims->id);
     struct record rec = {.format = FORMAT_USED, .expires_s = claims->expires_s, .used_s = now_s()};
     if (kl_auth__is_revoked(t, kl_slice_str(claims->session))) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
     }
-    kl_auth__key(&key, KL_META_REVOKED, id);
-    enum kl_rc rc = kl_batch_get(b, KL_CF_META, kl_auth__key_view(&key), &bytes, err);
+    enum kl_rc rc = get_use(b, id, &bytes, err);
     if (rc == KL_E_NOT_FOUND) {
-        add(t, b, id, &rec);
+        put_record(b, id, &rec);
         rc = KL_OK;
     } else if (rc == KL_OK) {
         int64_t now = rec.used_s;
@@ -191,14 +219,36 @@ enum kl_rc kl_refresh_use(struct kl_tokens *t, struct kl_batch *b, const struct 
 
 enum kl_rc kl_tokens_use_once(
     struct kl_tokens *t, struct kl_batch *b, struct kl_slice id, int64_t expires_s, struct kl_err *err) {
-    struct kl_auth__key key;
     struct kl_buf bytes = {0};
-    kl_auth__key(&key, KL_META_REVOKED, id);
-    enum kl_rc rc = kl_batch_get(b, KL_CF_META, kl_auth__key_view(&key), &bytes, err);
+    enum kl_rc rc = get_use(b, id, &bytes, err);
     kl_buf_deinit(&bytes);
     if (rc != KL_E_NOT_FOUND) {
         return rc == KL_OK ? KL_E_EXISTS : rc;
     }
-    add(t, b, id, &(struct record){.format = FORMAT_USED, .expires_s = expires_s, .used_s = now_s()});
+    put_record(b, id, &(struct record){.format = FORMAT_USED, .expires_s = expires_s, .used_s = now_s()});
     return KL_OK;
+}
+
+int64_t kl_used_token_expiry(struct kl_slice key, struct kl_slice record, struct kl_slice *ret_subject) {
+    struct record rec;
+    if (key.len <= ID_BYTES ||
+        (key.ptr[0] != KL_META_REVOKED && !kl_slice_starts_with(key, kl_slice(used_prefix, sizeof(used_prefix)))) ||
+        decode(kl_slice_from(key, key.len - ID_BYTES), record, &rec, NULL) != KL_OK || rec.format != FORMAT_USED) {
+        return 0;
+    }
+    *ret_subject = key;
+    return KL_MIN(rec.expires_s, INT64_MAX / 2) + KL_AUTH_LEEWAY_S + 1;
+}
+
+enum kl_rc kl_used_token_expire(struct kl_batch *b, struct kl_slice key, int64_t *ret_next_s, struct kl_err *err) {
+    struct kl_buf bytes = {0};
+    enum kl_rc rc = kl_batch_get(b, KL_CF_META, key, &bytes, err);
+    int64_t end_s = rc == KL_OK ? kl_used_token_expiry(key, kl_buf_view(&bytes), &key) : 0;
+    if (end_s > now_s()) {
+        *ret_next_s = end_s;
+    } else if (end_s != 0) {
+        kl_batch_del(b, KL_CF_META, key);
+    }
+    kl_buf_deinit(&bytes);
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }

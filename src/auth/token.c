@@ -87,7 +87,7 @@ enum kl_rc kl_tokens_new(
     atomic_init(&t->all_changed_at, 1);
     pthread_mutex_init(&t->lock, NULL);
     kl_map_init(&t->revoked);
-    kl_map_init(&t->used);
+    kl_map_init(&t->unsaved);
     kl_map_init(&t->in_use);
     enum kl_rc rc = set_keys(t, o->secret, o->previous_secret, err);
     if (rc == KL_OK) {
@@ -114,7 +114,7 @@ void kl_tokens_free(struct kl_tokens *t) {
     }
     kl_buf_deinit(&t->old_macs);
     kl_map_deinit(&t->revoked);
-    kl_map_deinit(&t->used);
+    kl_map_deinit(&t->unsaved);
     kl_map_deinit(&t->in_use);
     pthread_mutex_destroy(&t->lock);
     free(t->trusted_issuers);

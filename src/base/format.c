@@ -4,12 +4,13 @@
  *   2   foreign keys, enums, sequences, declared types and names of primary keys in the catalog; SCRAM verifiers
  *   3   agent tokens and agent call logs; row history; durable streams; standing queries
  *   4   FORCE ROW LEVEL SECURITY; storage quotas; the index of changes by user
- *   5   standalone sequences, functions and triggers; connectors and the topic payload 'both' */
+ *   5   standalone sequences, functions and triggers; connectors and the topic payload 'both'
+ *   6   every leader maintains the due list; used refresh tokens have their own key range */
 #include "base/format.h"
 
 #include <stdatomic.h>
 
-#define NEWEST KL_FORMAT_ROUTINES
+#define NEWEST KL_FORMAT_DUE
 
 static _Atomic unsigned in_use = NEWEST;
 

@@ -22,6 +22,7 @@
 #include "engine/users/erasure.h"
 #include "engine/users/hashing.h"
 #include "engine/users/users.h"
+#include "engine/shard/due.h"
 
 #include <stdlib.h>
 
@@ -174,8 +175,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->survey = kl__size_cache_new();
     e->digests = kl__digests_new();
     kl_map_init(&e->gc_horizons);
-    kl_map_init(&e->flush_checked_seqs);
-    kl_map_init(&e->files_seen);
+    kl__flush_policy_init(e);
     kl_store_poll_disk(o->store); /* reserves disk space that the next startup may need */
     kl__pools_start(e);
     kl__housekeeping_start(e);
@@ -251,8 +251,8 @@ void kl_engine_free(struct kl_engine *e) {
     kl_pool_free(e->loading);
     kl__retention_free(e);
     kl__flush_policy_free(e);
-    kl_map_deinit(&e->files_seen);
     kl_connectors_free(e->connectors);
+    kl__due_free(e);
     kl_topics_close(e->topics);
     kl_commit_log_free(e->log);
     kl__text_indexing_free(e->text_indexing);

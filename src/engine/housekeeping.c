@@ -1,5 +1,5 @@
 /* Registers the kinds of background jobs and the periodic maintenance tasks. Periodic tasks run on the background
- * thread, one at a time. */
+ * thread, one at a time. They must not visit all users: work for a single user belongs on the due list. */
 #include "engine/agents/call_log.h"
 #include "engine/archive/archive.h"
 #include "engine/backup/schedule.h"
@@ -21,9 +21,11 @@
 #include "engine/users/signup.h"
 #include "engine/users/export_files.h"
 #include "engine/users/users.h"
+#include "engine/shard/due.h"
 
 #define TEMPORARY_MS 2000
 #define SWEEP_MS (600 * 1000)
+#define DUE_MS 1000
 #define LOGINS_MS 2000
 /* interval for deleting expired topic messages; shorter than for other data because topics grow quickly */
 #define TOPICS_MS (60 * 1000)
@@ -62,12 +64,33 @@ static const struct kl__job_kind *const kinds[] = {&kl__cleanup_kind, &kl__flush
     &kl__export_kind, &kl__erasure_kind, &kl__backup_kind, &kl__backup_cleanup_kind, &kl__restore_kind,
     &kl__restore_table_kind};
 
+extern const struct kl__due_task kl__flush_task, kl__tombstones_task, kl__history_task, kl__file_columns_task,
+    kl__files_task, kl__idempotency_task, kl__calls_task, kl__streams_task, kl__session_task, kl__agent_tokens_task,
+    kl__used_token_task, kl__dropped_user_task, kl__standing_task;
+
+static const struct kl__due_task *const tasks[KL__DUE_KINDS] = {
+    [KL__DUE_FLUSH] = &kl__flush_task,
+    [KL__DUE_TOMBSTONES] = &kl__tombstones_task,
+    [KL__DUE_HISTORY] = &kl__history_task,
+    [KL__DUE_FILE_COLUMNS] = &kl__file_columns_task,
+    [KL__DUE_FILES] = &kl__files_task,
+    [KL__DUE_IDEMPOTENCY] = &kl__idempotency_task,
+    [KL__DUE_CALLS] = &kl__calls_task,
+    [KL__DUE_STREAMS] = &kl__streams_task,
+    [KL__DUE_SESSION] = &kl__session_task,
+    [KL__DUE_AGENT_TOKENS] = &kl__agent_tokens_task,
+    [KL__DUE_USED_TOKEN] = &kl__used_token_task,
+    [KL__DUE_DROPPED_USER] = &kl__dropped_user_task,
+    [KL__DUE_STANDING] = &kl__standing_task,
+};
+
 void kl__housekeeping_start(struct kl_engine *e) {
+    kl__due_init(e, tasks);
     for (size_t i = 0; i < KL_LEN(kinds); i++) {
         kl__job_register(e->jobs, kinds[i]);
     }
-    void (*const sweeps[])(struct kl_engine *) = {kl__retention_sweep, kl__audit_sweep, kl__jobs_sweep,
-        kl__garbage_tick, kl__erasures_sweep, kl__idempotency_sweep, kl__logins_sweep, kl__mail_tokens_sweep};
+    void (*const sweeps[])(struct kl_engine *) = {kl__retention_advance, kl__audit_sweep, kl__jobs_sweep,
+        kl__garbage_tick, kl__erasures_retry, kl__logins_save, kl__mail_tokens_sweep};
     for (size_t i = 0; i < KL_LEN(sweeps); i++) {
         kl__timer_add(e, sweeps[i], SWEEP_MS, SWEEP_MS, false);
     }
@@ -75,12 +98,10 @@ void kl__housekeeping_start(struct kl_engine *e) {
     kl__timer_add(e, kl__exports_sweep, SWEEP_MS, SWEEP_MS, true);
     kl__timer_add(e, kl__temporary_sweep, TEMPORARY_MS, TEMPORARY_MS, false);
     kl__timer_add(e, kl__erasures_retry_waiting, MEMBERS_MS, MEMBERS_MS, false);
-    /* Register the history sweep before the sweep of unreferenced files, because expiring a change allows the files
-     * that it references to be deleted. */
-    kl__timer_add(e, kl__history_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
-    kl__timer_add(e, kl__files_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
-    kl__timer_add(e, kl__calls_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
-    kl__timer_add(e, kl__durable_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
+    kl__timer_add(e, kl__due_scan, DUE_MS, DUE_MS, false);
+    kl__timer_add(e, kl__due_run, DUE_MS, DUE_MS, false);
+    kl__timer_add(e, kl__history_complete_index, FIRST_SAMPLE_MS, SWEEP_MS, false);
+    kl__timer_add(e, kl__files_collect_garbage, FIRST_SAMPLE_MS, SWEEP_MS, false);
     kl__timer_add(e, kl__topics_sweep, TOPICS_MS, TOPICS_MS, false);
     kl__timer_add(e, kl__storages_mark, STORAGES_MS, STORAGES_MS, false);
     kl__timer_add(e, kl__stats_history_sample, FIRST_SAMPLE_MS, KL__STATS_HISTORY_MS, true);

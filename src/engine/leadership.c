@@ -31,6 +31,7 @@
 #include "engine/shard/stream.h"
 #include "engine/users/erasure.h"
 #include "engine/users/provision.h"
+#include "engine/shard/due.h"
 
 #include <signal.h>
 #include <stdlib.h>
@@ -58,6 +59,7 @@ enum kl_rc kl__resume_leader_work(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(kl__dba_create_tables(e, err));
     kl__prepare_accounts(e);
     kl__index_resume(e);
+    kl__due_scan(e);
     return KL_OK;
 }
 

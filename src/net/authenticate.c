@@ -45,7 +45,7 @@ static enum kl_rc verify_local_token(struct kl_net__loop *l, struct kl_slice tok
     KL_TRY(kl_auth_token(l->net->o.tokens, l->net->o.store, token, KL_TOKEN_ACCESS, arena, &claims, &user, err));
     *ret = (struct kl_net__identity){.user = user.id, .grant = kl_grant_of(&claims), .expires_s = claims.expires_s};
     ret->grant.acts_for_all = kl_user_acts_for_all(&user);
-    kl_login_used(l->net->o.tokens, &ret->grant);
+    kl_login_used(l->net->o.tokens, user.id, &ret->grant);
     return kl_session_claims(&user, &claims, arena, &ret->claims, err);
 }
 
@@ -109,7 +109,7 @@ enum kl_rc kl_net__check_token(struct kl_net__loop *l, struct kl_slice token, bo
     uint64_t generation = kl_tokens_generation(l->net->o.tokens);
     if (find_cached(l, token, &cached)) {
         if (cached.first_in_minute) {
-            kl_login_used(l->net->o.tokens, &cached.grant);
+            kl_login_used(l->net->o.tokens, cached.user, &cached.grant);
         }
         return from_cached(&cached, arena, ret, err);
     }

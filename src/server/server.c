@@ -213,6 +213,8 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .log_requests = (enum kl_log_requests)c->logging_requests,
         .flush_check_ms = c->flush_check_interval_seconds * 1000,
         .flush_rows = (uint32_t)c->flush_default_row_limit,
+        .flush_min_bytes = (uint32_t)c->flush_min_bytes,
+        .flush_keep_rows = (uint32_t)c->flush_keep_rows,
         .flush_interval_s = (uint32_t)c->flush_default_time_interval,
         .topic_visibility_s = (uint32_t)c->topics_visibility_timeout_secs,
         .dba_stats = c->retention_enable_dba_stats,

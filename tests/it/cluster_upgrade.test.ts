@@ -72,13 +72,13 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
   });
 
   test('keeps its format while a node runs the old version or is down', async () => {
-    await expectUpgradeResult(/already uses format 5, the newest that its nodes support/);
+    await expectUpgradeResult(/already uses format 6, the newest that its nodes support/);
     await restart(nodes[0], newBinary);
     await expectUpgradeResult(
-      /cannot upgrade the cluster from format 5: node [23] runs an older version, .*; node [23] runs an older version/);
+      /cannot upgrade the cluster from format 6: node [23] runs an older version, .*; node [23] runs an older version/);
     await restart(nodes[1], newBinary);
     await nodes[2].stop();
-    await expectUpgradeResult(/cannot upgrade the cluster from format 5: node 3 is not responding$/);
+    await expectUpgradeResult(/cannot upgrade the cluster from format 6: node 3 is not responding$/);
     await restart(nodes[2], newBinary);
   });
 
@@ -93,11 +93,11 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
 
   test('writes the new format after CLUSTER UPGRADE', async () => {
     await roll(newBinary);
-    await expectUpgradeResult(/upgraded from format 5 to 6|already uses format 6/);
+    await expectUpgradeResult(/upgraded from format 6 to 7|already uses format 7/);
     await runJob();
     await waitForWrites();
     await eventually(() => assert.deepEqual(nodes.map(hasNewFormat), [true, true, true]));
-    await expectUpgradeResult(/already uses format 6, the newest/);
+    await expectUpgradeResult(/already uses format 7, the newest/);
   });
 
   test('rejects the old version after the upgrade, with or without data', async () => {
@@ -105,11 +105,11 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
     await eventually(() => node.root().rows('SELECT COUNT(*) FROM u.t'), 30_000);
     await node.kill();
     node.binary = oldBinary;
-    await assert.rejects(node.start(), /upgraded to format 6, but this server supports only formats up to 5 and must/);
+    await assert.rejects(node.start(), /upgraded to format 7, but this server supports only formats up to 6 and must/);
     rmSync(node.dataDir, { recursive: true });
     await node.start();
     await eventually(() =>
-      assert.match(node.log(), /upgraded to format 6, but node 3 supports formats only up to 5/), 30_000);
+      assert.match(node.log(), /upgraded to format 7, but node 3 supports formats only up to 6/), 30_000);
   });
 
   test('sends a snapshot to a node with the new version and no data', async () => {

@@ -14,6 +14,7 @@
 
 #include "engine/agents/calls.h"
 #include "store/key.h"
+#include "engine/shard/due.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -25,6 +26,7 @@
 #define ROW_BYTES 256      /* overhead charged for each call: its key, and its values in system.calls */
 #define EXCERPT_BYTES 8192 /* bytes of the arguments that are stored for a call that is rejected as too large */
 #define ERROR_MAX 720
+#define STEP_S 3600 /* calls that expire within this time are removed together */
 #define DROP_BATCH 1088
 
 _Static_assert(DROP_BATCH *ROW_BYTES > KL_CALL_ARGUMENTS_MAX + 4096, "one step must free the space of any call");
@@ -330,8 +332,8 @@ enum kl_rc kl__calls_each(struct kl_engine *e, struct kl_slice user, struct kl_s
 
 struct sweep {
     struct kl__awaited awaited;
-    struct kl_engine *engine;
     struct kl_slice user;
+    int64_t next_id; /* id of the oldest remaining call, or 0 */
     bool more;
 };
 
@@ -357,14 +359,20 @@ static enum kl_rc remove_usage(struct log *l, struct kl_err *err) {
     return rc;
 }
 
+/* Removes one batch of expired calls, and the expired usage records after the last batch. */
 static enum kl_rc remove_expired(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct sweep *sweep = KL_CONTAINER_OF(c, struct sweep, awaited.cmd);
     struct trim x = {.before_ms = kl_clock_wall_ms() - KEEP_MS};
     struct kl_key k;
     struct log l;
+    if (kl__is_erased(w->engine, sweep->user)) {
+        sweep->more = false;
+        return KL_OK;
+    }
     KL_TRY(open_log(&l, sweep->user, w, s, &c->err));
     KL_TRY(trim_oldest(&l, &x, &c->err));
     sweep->more = x.n == DROP_BATCH;
+    sweep->next_id = x.next_id;
     if (x.next_id != 0) {
         close_log(&l);
     } else {
@@ -373,22 +381,23 @@ static enum kl_rc remove_expired(struct kl__cmd *c, struct kl__writer *w, struct
     return sweep->more ? KL_OK : remove_usage(&l, &c->err);
 }
 
-static enum kl_rc sweep_user(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    struct sweep *sweep = ctx;
-    struct kl_key prefix;
-    const struct kl_iter_options o = {.cf = KL_CF_DEAD, .prefix = make_key(&prefix, scope, 'c', KL_SLICE_NONE)};
-    struct kl_iter *it = kl_iter_new(sweep->engine->o.store, &o);
-    kl_iter_seek_first(it);
-    sweep->user = scope->user;
-    sweep->more = kl_iter_valid(it) && kl_snowflake_ms(kl_key_row_seq(kl_iter_key(it))) < kl_clock_wall_ms() - KEEP_MS;
-    KL_TRY(kl_iter_end(it, KL_OK, err));
-    while (sweep->more && !sweep->engine->stopping) {
-        kl__awaited_init(&sweep->awaited, sweep->engine, scope->shard, remove_expired);
-        KL_TRY(kl__awaited_end(&sweep->awaited, kl__cmd_post(&sweep->awaited.cmd), err));
+static int64_t expiry_s(int64_t id) { return kl__due_round(kl_snowflake_ms(id) + KEEP_MS, STEP_S); }
+
+static enum kl_rc expire_calls(struct kl__due_work *work, struct kl_err *err) {
+    struct sweep sweep = {.user = work->scope.user, .more = true};
+    while (sweep.more && !work->engine->stopping) {
+        kl__awaited_init(&sweep.awaited, work->engine, work->scope.shard, remove_expired);
+        KL_TRY(kl__awaited_end(&sweep.awaited, kl__cmd_post(&sweep.awaited.cmd), err));
     }
+    work->next_s = sweep.next_id != 0 ? expiry_s(sweep.next_id) : 0;
     return KL_OK;
 }
 
-void kl__calls_sweep(struct kl_engine *e) {
-    kl__sweep_records(e, KL_CALLS_ID, "old calls", sweep_user, &(struct sweep){.engine = e});
+static void schedule_call(const struct kl__due_record *record, struct kl__due_key *key) {
+    if (record->id == KL_CALLS_ID && kl__is_call_key(record->rest)) {
+        key->at_s = expiry_s(kl_key_row_seq(record->key));
+    }
 }
+
+const struct kl__due_task kl__calls_task = {
+    .action = "remove old calls", .cf = KL_CF_DEAD, .schedule = schedule_call, .run = expire_calls};

@@ -52,7 +52,5 @@ enum kl_rc kl__call_restore(
  * state. */
 enum kl_rc kl__calls_each(struct kl_engine *e, struct kl_slice user, struct kl_snapshot *snap, kl__visit_values *visit,
     void *ctx, struct kl_err *err);
-/* Removes calls that are older than 30 days. Runs on the background thread. */
-void kl__calls_sweep(struct kl_engine *e);
 
 #endif

@@ -31,8 +31,8 @@ enum kl_rc kl__retention_load(struct kl_engine *e, struct kl_err *err);
 enum kl_rc kl__gc_horizon_read(struct kl_engine *e, struct kl_slice key, struct kl_slice value, struct kl_err *err);
 /* Frees the in-memory garbage-collection horizons of all tables. */
 void kl__retention_free(struct kl_engine *e);
-/* Removes tombstones whose retention period has passed. Runs on the background thread. */
-void kl__retention_sweep(struct kl_engine *e);
+/* Raises each table's horizon to the start of its retention period. Runs on the background thread. */
+void kl__retention_advance(struct kl_engine *e);
 /* Returns the table's garbage-collection horizon. Tombstones at or below this _seq may have been removed. */
 int64_t kl__gc_horizon(struct kl_engine *e, uint32_t table);
 /* Returns the _seq at or below which the table's tombstones have outlived their retention period. */
@@ -46,10 +46,15 @@ void kl__gc_horizon_raise(struct kl_engine *e, struct kl_batch *b, uint32_t tabl
 void kl__table_options_json(const struct kl_engine *e, const struct kl_table *t, struct kl_buf *out);
 /* Starts a flush job for each table that is due. Runs on the background thread. */
 void kl__flush_check(struct kl_engine *e);
-/* Sets *ret to whether the partition is due for a flush under its table's flush policy. */
+/* Sets *ret_upto to the _seq up to which the flush policy archives the partition now, or to 0 if it is not due. */
 enum kl_rc kl__flush_due(
-    struct kl_engine *e, struct kl_table *t, const struct kl_scope *scope, bool *ret, struct kl_err *err);
-/* Frees the per-table state of the flush checks. */
+    struct kl_engine *e, struct kl_table *t, const struct kl_scope *scope, int64_t *ret_upto, struct kl_err *err);
+/* Calls `visit` for each partition of the table that the last kl__flush_check found due. Any thread. */
+enum kl_rc kl__flush_each_due(struct kl_engine *e, uint32_t table,
+    enum kl_rc (*visit)(void *ctx, const struct kl_scope *scope, struct kl_err *err), void *ctx, struct kl_err *err);
+/* Creates the state of the flush checks. */
+void kl__flush_policy_init(struct kl_engine *e);
+/* Frees the state of the flush checks. */
 void kl__flush_policy_free(struct kl_engine *e);
 
 #endif

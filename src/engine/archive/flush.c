@@ -52,6 +52,7 @@ struct flush {
     struct kl__segment_build m;
     struct flushes *all;
     int64_t watermark, upto;
+    int64_t limit;      /* the flush policy keeps the rows above this _seq hot */
     size_t n;           /* number of rows in the current segment */
     const int64_t *few; /* _seq values of the archived rows that the writer deletes from the hot store next */
     size_t n_few;
@@ -67,6 +68,7 @@ static enum kl_rc apply_begin(struct kl__cmd *c, struct kl__writer *w, struct kl
     struct flush *f = flush_of(c);
     (void)w;
     f->upto = kl__flushing_begin(s, f->m.table->id, f->m.scope.user);
+    f->upto = KL_MIN(f->upto, f->limit);
     return KL_OK;
 }
 
@@ -212,6 +214,9 @@ static enum kl_rc flush_segment(struct flush *f, struct kl_err *err) {
             &f->watermark, err));
         KL_TRY(delete_copies(f, err));
     }
+    if (f->limit <= f->watermark) {
+        return KL_E_END;
+    }
     KL_TRY(kl_fault_check("flush.begin", err));
     KL_TRY(kl__segment_build_step(&f->m, apply_begin, err));
     kl_arena_init(&values, VALUES_BYTES);
@@ -231,11 +236,18 @@ static enum kl_rc flush_segment(struct flush *f, struct kl_err *err) {
     return rc == KL_OK ? kl__compact_partition(&f->m, false, NULL, &f->merged, err) : rc;
 }
 
-/* Flushes all hot rows of a partition, one segment at a time. */
+/* Flushes the hot rows of a partition, or those that its policy selects, one segment at a time. */
 static enum kl_rc flush_partition(struct flush *f, const struct kl_scope *scope, struct kl_err *err) {
     enum kl_rc rc;
     f->m.scope = *scope;
     f->first = 0;
+    f->limit = KL_SEQ_MAX;
+    if (f->all->only_due) {
+        KL_TRY(kl__flush_due(f->m.engine, f->m.table, scope, &f->limit, err));
+    }
+    if (f->limit == 0) {
+        return KL_OK;
+    }
     do {
         kl_arena_reset(&f->m.arena);
         f->n = 0;
@@ -332,19 +344,21 @@ static void list_partition(struct flushes *all, const struct kl_scope *scope) {
     all->listed++;
 }
 
-static enum kl_rc is_due(const struct flushes *all, const struct kl_scope *scope, bool *ret, struct kl_err *err) {
-    *ret = true;
+static enum kl_rc each_partition(struct flushes *all, kl__visit_partition *visit, struct kl_err *err) {
     if (all->only_due) {
-        KL_TRY(kl__flush_due(all->m.engine, all->m.table, scope, ret, err));
+        return kl__flush_each_due(all->m.engine, all->m.table->id, visit, all, err);
     }
+    return kl__each_partition_in(all->m.engine, KL_CF_ROW, all->m.table->id, visit, all, err);
+}
+
+static enum kl_rc check_stop(const struct flushes *all, struct kl_err *err) {
     return *all->m.stop ? kl_fail(err, KL_E_CANCELLED, "the flush was stopped") : KL_OK;
 }
 
 static enum kl_rc find_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct flushes *all = ctx;
-    bool due;
-    KL_TRY(is_due(all, scope, &due, err));
-    if (due && all->partitions++ < LISTED_MAX) {
+    KL_TRY(check_stop(all, err));
+    if (all->partitions++ < LISTED_MAX) {
         list_partition(all, scope);
     }
     return KL_OK;
@@ -352,11 +366,8 @@ static enum kl_rc find_partition(void *ctx, const struct kl_scope *scope, struct
 
 static enum kl_rc find_and_flush(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct flushes *all = ctx;
-    bool due;
-    KL_TRY(is_due(all, scope, &due, err));
-    if (due) {
-        list_partition(all, scope);
-    }
+    KL_TRY(check_stop(all, err));
+    list_partition(all, scope);
     return all->listed == LISTED_MAX ? flush_listed(all, err) : KL_OK;
 }
 
@@ -364,11 +375,10 @@ static enum kl_rc find_and_flush(void *ctx, const struct kl_scope *scope, struct
  * row, so the list from the first scan is used directly unless it exceeds LISTED_MAX. In that case, a second scan
  * flushes them in groups. */
 static enum kl_rc flush_partitions(struct flushes *all, struct kl_err *err) {
-    struct kl_engine *e = all->m.engine;
-    enum kl_rc rc = kl__each_partition_in(e, KL_CF_ROW, all->m.table->id, find_partition, all, err);
+    enum kl_rc rc = each_partition(all, find_partition, err);
     if (rc == KL_OK && all->partitions > LISTED_MAX) {
         free_list(all);
-        rc = kl__each_partition_in(e, KL_CF_ROW, all->m.table->id, find_and_flush, all, err);
+        rc = each_partition(all, find_and_flush, err);
     }
     rc = rc == KL_OK ? flush_listed(all, err) : rc;
     free_list(all);

@@ -1,17 +1,18 @@
 /* Removes tombstones whose retention period has passed. Runs on the background thread.
  *
  * Each table has a garbage-collection horizon: a _seq at or below which tombstones may have been removed. It is stored
- * together with the _seq up to which the table has been swept:
+ * together with the _seq up to which its tombstones have expired:
  *
  *   key     KL_META_GC_HORIZON u8 | table id u32 be
  *   value   version u8 (2) | horizon i64 le | swept i64 le       version 1 has one number for both
  *
- * A sweep raises both values to the current time minus the retention period, and commits them. Only then does it remove
- * the tombstones above the previous sweep's position. A subscriber that resumes from below the horizon therefore always
+ * Both values are raised to the current time minus the retention period, and committed. Only then does the due list
+ * remove a partition's tombstones below them. A subscriber that resumes from below the horizon therefore always
  * gets a full snapshot, even if the clock has changed. The horizon of a restored table is the time of the restore,
  * although its tombstones are kept for their full retention period. */
 #include "engine/archive/archive.h"
 #include "engine/scan/scan.h"
+#include "engine/shard/due.h"
 
 #include <stdlib.h>
 
@@ -130,53 +131,11 @@ static enum kl_rc run_step(struct kl_engine *e, uint16_t shard, struct step *st,
     return kl__awaited_end(&st->wait, kl__cmd_post(&st->wait.cmd), err);
 }
 
-/* ---- the sweep ---- */
+/* ---- removing tombstones ---- */
 
-struct table_sweep {
-    struct kl_engine *engine;
-    uint32_t table;
-    int64_t after, upto;
-};
-
-/* Removes a partition's tombstones with after < _seq <= upto, in commands of up to KEYS_PER_COMMAND keys. */
-static enum kl_rc sweep_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    struct table_sweep *t = ctx;
-    struct kl_key part, start;
-    struct kl_key *keys = kl_xmalloc(KEYS_PER_COMMAND * sizeof(*keys));
-    enum kl_rc rc = KL_OK;
-    size_t n = 0;
-    kl_key_partition(&part, scope, t->table);
-    kl_key_row(&start, scope, t->table, t->after + 1);
-    struct kl_iter_options o = {.cf = KL_CF_ROW, .prefix = kl_key_view(&part), .snap = NULL};
-    struct kl_iter *it = kl_iter_new(t->engine->o.store, &o);
-    for (kl_iter_seek(it, kl_key_view(&start)); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        struct kl_row_head head;
-        int64_t seq = kl_key_row_seq(kl_iter_key(it));
-        if (seq > t->upto || t->engine->stopping) {
-            break;
-        }
-        if (kl_row_head(kl_iter_value(it), seq, &head) == KL_OK && head.tombstone) {
-            kl_key_row(&keys[n++], scope, t->table, seq);
-        }
-        if (n == KEYS_PER_COMMAND) {
-            struct step st = {.del = keys, .n_del = n};
-            rc = run_step(t->engine, scope->shard, &st, err);
-            n = 0;
-        }
-    }
-    rc = kl_iter_end(it, rc, err);
-    if (rc == KL_OK && n > 0) {
-        struct step st = {.del = keys, .n_del = n};
-        rc = run_step(t->engine, scope->shard, &st, err);
-    }
-    free(keys);
-    return rc;
-}
-
-static enum kl_rc sweep_table(struct kl_engine *e, const struct kl_table *t, struct kl_err *err) {
+static enum kl_rc advance_table(struct kl_engine *e, const struct kl_table *t, struct kl_err *err) {
     int64_t upto = kl_snowflake_floor(kl_clock_wall_ms() - kl_table_retention_ms(t));
-    struct table_sweep s = {e, t->id, kl__gc_swept(e, t->id), upto};
-    if (upto <= s.after) {
+    if (upto <= kl__gc_swept(e, t->id)) {
         return KL_OK;
     }
     char key[KL_TABLE_KEY_BYTES], value[VALUE_BYTES];
@@ -184,10 +143,76 @@ static enum kl_rc sweep_table(struct kl_engine *e, const struct kl_table *t, str
     struct step raise = {.put_key = kl_table_key(KL_META_GC_HORIZON, t->id, key), .put_value = horizon_value(h, value)};
     KL_TRY(run_step(e, KL_SHARD_META, &raise, err));
     raise_horizon(e, t->id, h);
-    return kl__each_partition_in(e, KL_CF_ROW, t->id, sweep_partition, &s, err);
+    return KL_OK;
 }
 
-void kl__retention_sweep(struct kl_engine *e) {
+static int64_t expiry_s(const struct kl_table *t, int64_t seq) {
+    return kl__due_round(kl_snowflake_ms(seq) + kl_table_retention_ms(t), kl_table_retention_ms(t) / 10000);
+}
+
+static bool is_tombstone(struct kl_slice key, struct kl_slice row) {
+    struct kl_row_head head;
+    return kl_row_head(row, kl_key_row_seq(key), &head) == KL_OK && head.tombstone;
+}
+
+static void schedule_tombstone(const struct kl__due_record *record, struct kl__due_key *key) {
+    if (is_tombstone(record->key, record->value)) {
+        const struct kl_table *t = kl_cat_table_by_id(record->cat, record->id);
+        key->at_s = t != NULL ? expiry_s(t, kl_key_row_seq(record->key)) : record->now_s;
+    }
+}
+
+static enum kl_rc delete_keys(struct kl__due_work *work, const struct kl_key *keys, size_t n, struct kl_err *err) {
+    if (kl_key_row_seq(kl_key_view(&keys[n - 1])) > kl__gc_swept(work->engine, work->table->id)) {
+        KL_TRY(advance_table(work->engine, work->table, err));
+    }
+    if (kl_key_row_seq(kl_key_view(&keys[n - 1])) > kl__gc_swept(work->engine, work->table->id)) {
+        return kl_fail(err, KL_E_AGAIN, "the clock was set back");
+    }
+    return run_step(work->engine, work->scope.shard, &(struct step){.del = keys, .n_del = n}, err);
+}
+
+/* Removes a partition's expired tombstones, in commands of up to KEYS_PER_COMMAND keys. */
+static enum kl_rc remove_tombstones(struct kl__due_work *work, struct kl_err *err) {
+    const struct kl_table *t = work->table;
+    int64_t upto = kl_snowflake_floor(kl_clock_wall_ms() - kl_table_retention_ms(t));
+    struct kl_key part;
+    struct kl_key *keys = kl_xmalloc(KEYS_PER_COMMAND * sizeof(*keys));
+    enum kl_rc rc = KL_OK;
+    size_t n = 0;
+    kl_key_partition(&part, &work->scope, t->id);
+    struct kl_iter_options o = {.cf = KL_CF_ROW, .prefix = kl_key_view(&part)};
+    struct kl_iter *it = kl_iter_new(work->engine->o.store, &o);
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it) && !work->engine->stopping; kl_iter_next(it)) {
+        int64_t seq = kl_key_row_seq(kl_iter_key(it));
+        if (!is_tombstone(kl_iter_key(it), kl_iter_value(it))) {
+            continue;
+        }
+        if (seq > upto) {
+            work->next_s = expiry_s(t, seq);
+            break;
+        }
+        kl_key_row(&keys[n++], &work->scope, t->id, seq);
+        if (n == KEYS_PER_COMMAND) {
+            rc = delete_keys(work, keys, n, err);
+            n = 0;
+        }
+    }
+    rc = kl_iter_end(it, rc, err);
+    if (rc == KL_OK && n > 0) {
+        rc = delete_keys(work, keys, n, err);
+    }
+    free(keys);
+    return rc;
+}
+
+const struct kl__due_task kl__tombstones_task = {.action = "remove old tombstones",
+    .cf = KL_CF_ROW,
+    .schedule = schedule_tombstone,
+    .needs_table = true,
+    .run = remove_tombstones};
+
+void kl__retention_advance(struct kl_engine *e) {
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     struct kl_err err;
     enum kl_rc rc = KL_OK;
@@ -195,11 +220,11 @@ void kl__retention_sweep(struct kl_engine *e) {
     for (size_t i = 0; rc == KL_OK && i < kl_cat_n_tables(cat) && !e->stopping; i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         if (kl_table_is_stored(t)) {
-            rc = sweep_table(e, t, &err);
+            rc = advance_table(e, t, &err);
         }
     }
     if (rc != KL_OK) {
-        kl_log_error(TARGET, "could not remove old tombstones: %s", err.msg);
+        kl_log_error(TARGET, "could not advance the retention horizon: %s", err.msg);
     }
     kl_cat_release(cat);
 }

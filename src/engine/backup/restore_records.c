@@ -344,7 +344,7 @@ enum kl_rc kl__restore_changes(struct kl__restore_run *run, bool is_final, struc
     enum kl_rc rc = kl__each_partition_in(run->engine, KL_CF_DEAD, run->staging_id, merge_scope, &m, err);
     kl_cat_release(cat);
     if (is_final) {
-        kl__timer_run_now(run->engine, kl__history_sweep);
+        kl__timer_run_now(run->engine, kl__history_complete_index);
     }
     return rc;
 }

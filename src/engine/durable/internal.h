@@ -94,7 +94,6 @@ enum kl_rc kl__durable_remove(
 void kl__durable_record_use(const struct kl__durable_scope *in, const char *path, const struct kl_durable_stream *s);
 /* handler for the notifications that other nodes send to the leader when a durable stream is read */
 extern const struct kl_peer_source kl__durable_notifications;
-void kl__durable_sweep(struct kl_engine *e); /* Removes expired streams. Runs on the background thread. */
 
 /* ---- readers.c ---- */
 /* Creates the registry of waiting readers, which must be freed with kl__durable_free. */

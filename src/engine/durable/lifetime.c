@@ -5,15 +5,17 @@
  * stream's lifetime is extended by the same amount, so it never expires early.
  *
  * An expired stream immediately becomes invisible to clients. Its records are deleted when its path is reused, or by
- * the sweep. */
+ * the due list. */
 #include "engine/durable/internal.h"
 #include "engine/scan/tiers.h"
 #include "engine/scan/user_records.h"
+#include "engine/shard/due.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
 #define SLACK_MAX_US (3600 * KL_US_PER_SEC)
+#define STEP_MAX_S 600 /* longest time for which an expired stream waits to be removed with others */
 #define SWEEP_BATCH 16 /* maximum number of streams removed per command, to avoid blocking the writer thread */
 
 static int64_t slack_us(const struct kl_durable_stream *s) {
@@ -141,10 +143,11 @@ void kl__durable_record_use(const struct kl__durable_scope *in, const char *path
     kl_buf_deinit(&notification);
 }
 
-/* ---- the sweep ---- */
+/* ---- removing expired streams ---- */
 
 struct sweep {
     struct kl__awaited awaited;
+    struct kl__due_work *work;
     struct kl__durable_scope in;
     char paths[SWEEP_BATCH][KL_DURABLE_PATH_MAX + 1];
     size_t n;
@@ -176,24 +179,40 @@ static enum kl_rc commit_expired(struct sweep *x, struct kl_err *err) {
     return rc;
 }
 
+/* Returns the due time for removing the stream, or 0 if it has forks or never expires. */
+static int64_t removal_s(const struct kl_durable_stream *s) {
+    int64_t end_us = s->deleted ? s->used_us : kl__durable_end_us(s);
+    if (s->forks > 0 || end_us == 0) {
+        return 0;
+    }
+    return kl__due_round(end_us / 1000, KL_MIN((end_us - s->used_us) / KL_US_PER_SEC / 10, (int64_t)STEP_MAX_S));
+}
+
 /* Collects a stream for removal if it is deleted or expired and has no forks. A stream that has forks is removed
  * together with the last of them. */
 static enum kl_rc collect_expired(void *ctx, const char *path, const struct kl_durable_stream *s, struct kl_err *err) {
     struct sweep *x = ctx;
     if (s->forks == 0 && kl__durable_has_ended(s, kl_clock_wall_us())) {
         snprintf(x->paths[x->n++], sizeof(x->paths[0]), "%s", path);
+    } else if (removal_s(s) != 0) {
+        kl__due_again(x->work, removal_s(s));
     }
     return x->n == SWEEP_BATCH ? commit_expired(x, err) : KL_OK;
 }
 
-static enum kl_rc sweep_user(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    struct sweep *x = ctx;
-    x->in.scope = *scope;
-    x->n = 0; /* discard paths left over from a previous user whose records were corrupt */
-    KL_TRY(kl__durable_each(&x->in, collect_expired, x, err));
-    return x->n > 0 ? commit_expired(x, err) : KL_OK;
+static enum kl_rc expire_streams(struct kl__due_work *work, struct kl_err *err) {
+    struct sweep x = {.work = work, .in = {.engine = work->engine, .scope = work->scope}};
+    KL_TRY(kl__durable_each(&x.in, collect_expired, &x, err));
+    return x.n > 0 ? commit_expired(&x, err) : KL_OK;
 }
 
-void kl__durable_sweep(struct kl_engine *e) {
-    kl__sweep_records(e, KL_STREAMS_ID, "expired streams", sweep_user, &(struct sweep){.in.engine = e});
+static void schedule_stream(const struct kl__due_record *record, struct kl__due_key *key) {
+    struct kl_durable_stream s;
+    if (record->id == KL_STREAMS_ID && kl__durable_is_stream_key(record->rest) &&
+        kl__durable_decode(record->value, &s)) {
+        key->at_s = removal_s(&s);
+    }
 }
+
+const struct kl__due_task kl__streams_task = {
+    .action = "remove expired streams", .cf = KL_CF_DEAD, .schedule = schedule_stream, .run = expire_streams};

@@ -69,9 +69,8 @@ enum kl_rc kl_engine_file_read(struct kl_open_file *f, uint64_t offset, size_t l
 void kl_engine_file_close(struct kl_engine *e, struct kl_open_file *f);
 
 /* ---- removing unused files (unused.c) ---- */
-/* Removes files that have been unreferenced for longer than their table's retention period for deleted rows, and files
- * of uploads that a shutdown or crash interrupted. Runs on the background thread. */
-void kl__files_sweep(struct kl_engine *e);
+/* Deletes the contents of removed files from their storages. Runs on the background thread. */
+void kl__files_collect_garbage(struct kl_engine *e);
 
 /* Translates a storage error for the client and returns the new code. An I/O error or timeout of any storage other than
  * `local` is logged in detail and becomes the retryable KL_E_OVERLOADED. Rejected storage credentials become KL_E_IO.

@@ -4,21 +4,22 @@
  * A partition that a long-running write holds exclusively is skipped, because the write may reference a file that no
  * committed row references yet.
  *
- * Dropping a column does not modify rows, so its file references remain in the index. They are searched for once per
- * schema version of the table, and once after each startup. */
+ * Dropping a column does not modify rows, so its file references remain in the index. The scan that follows
+ * such a change (shard/due_scan.c) schedules their removal. */
 #include "engine/files/files.h"
 
 #include "engine/dml/dml.h"
 #include "engine/history/files.h"
 #include "engine/scan/storages.h"
+#include "engine/shard/due.h"
 
 #include <stdlib.h>
 
 #define TARGET "files"
+#define STEP_S 60 /* files that are due within this time are checked together */
 #define BATCH_SIZE 500
 #define HELD_MS (3600 * 1000) /* delay before rechecking a file that only earlier row versions reference */
-/* how long the garbage sweep waits for running queries to finish; waiting is worthwhile because sweeps are
- * infrequent */
+/* how long the garbage sweep waits for running queries to finish */
 #define QUERY_WAIT_MS 1000
 
 struct due_files {
@@ -29,13 +30,6 @@ struct due_files {
     struct {
         int64_t ms, id;
     } due[BATCH_SIZE];
-};
-struct sweep {
-    struct kl_engine *engine;
-    const struct kl_table *table;
-    /* the table has not been swept since its schema changed or the server started, so dropped columns may still have
-     * file references */
-    bool changed;
 };
 
 /* ---- on the writer thread ---- */
@@ -63,7 +57,7 @@ static enum kl_rc apply_due_files(struct kl__cmd *c, struct kl__writer *w, struc
 
 struct drop {
     struct kl__awaited awaited;
-    const struct sweep *sweep;
+    const struct kl__due_work *work;
     const struct kl_scope *scope;
     size_t n;
     struct kl_key uses[BATCH_SIZE];
@@ -73,7 +67,7 @@ struct drop {
  * retention period. */
 static enum kl_rc apply_drop(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct drop *d = KL_CONTAINER_OF(c, struct drop, awaited.cmd);
-    const struct kl_table *t = d->sweep->table;
+    const struct kl_table *t = d->work->table;
     int64_t due_ms = kl_clock_wall_ms() + kl_table_retention_ms(t);
     (void)w;
     for (size_t i = 0; i < d->n; i++) {
@@ -99,18 +93,18 @@ static bool is_file_column(const struct kl_table *t, uint32_t id) {
 
 /* Collects up to BATCH_SIZE file references of the partition whose column is no longer a FILE column of the table. */
 static enum kl_rc next_dropped(struct drop *d, struct kl_err *err) {
-    const struct sweep *s = d->sweep;
+    const struct kl__due_work *work = d->work;
     struct kl_key k;
-    kl_file_key_uses(&k, d->scope, s->table->id, -1);
+    kl_file_key_uses(&k, d->scope, work->table->id, -1);
     struct kl_iter *it =
-        kl_iter_new(s->engine->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
+        kl_iter_new(work->engine->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
     d->n = 0;
     for (kl_iter_seek_first(it); kl_iter_valid(it) && d->n < BATCH_SIZE; kl_iter_next(it)) {
         struct kl_slice key = kl_iter_key(it);
         int64_t id;
         uint32_t column;
         kl_file_key_parse_use(key, &id, &column);
-        if (!is_file_column(s->table, column)) {
+        if (!is_file_column(work->table, column)) {
             memcpy(d->uses[d->n].data, key.ptr, key.len);
             d->uses[d->n++].len = (uint16_t)key.len;
         }
@@ -118,21 +112,37 @@ static enum kl_rc next_dropped(struct drop *d, struct kl_err *err) {
     return kl_iter_end(it, KL_OK, err);
 }
 
-static enum kl_rc drop_uses(const struct sweep *s, const struct kl_scope *scope, struct kl_err *err) {
+static enum kl_rc drop_uses(struct kl__due_work *work, struct kl_err *err) {
     struct drop *d = kl_xcalloc(1, sizeof(*d));
     enum kl_rc rc = KL_OK;
-    d->sweep = s;
-    d->scope = scope;
+    d->work = work;
+    d->scope = &work->scope;
     do {
         rc = next_dropped(d, err);
         if (rc == KL_OK && d->n > 0) {
-            kl__awaited_init(&d->awaited, s->engine, scope->shard, apply_drop);
+            kl__awaited_init(&d->awaited, work->engine, work->scope.shard, apply_drop);
             rc = kl__awaited_end(&d->awaited, kl__cmd_post(&d->awaited.cmd), err);
         }
     } while (rc == KL_OK && d->n > 0);
     free(d);
     return rc;
 }
+
+static void schedule_use(const struct kl__due_record *record, struct kl__due_key *key) {
+    int64_t id;
+    uint32_t column;
+    if (record->rest.len == 1 + sizeof(id) + sizeof(column) + sizeof(int64_t) && record->rest.ptr[0] == 'u') {
+        const struct kl_table *t = kl_cat_table_by_id(record->cat, record->id);
+        kl_file_key_parse_use(record->key, &id, &column);
+        key->at_s = t == NULL || !is_file_column(t, column) ? record->now_s : 0;
+    }
+}
+
+const struct kl__due_task kl__file_columns_task = {.action = "release the files of a dropped column",
+    .cf = KL_CF_IDX,
+    .schedule = schedule_use,
+    .needs_table = true,
+    .run = drop_uses};
 
 /* ---- files that are due ---- */
 
@@ -145,7 +155,8 @@ static bool is_due(const struct kl_engine *e, int64_t ms, int64_t id) {
 static int64_t time_of(struct kl_slice key) { return kl_file_key_last(kl_slice(key.ptr, key.len - 8)); }
 
 /* Collects into l->due up to BATCH_SIZE files of the partition that are due to be checked for references. */
-static enum kl_rc next_due(struct kl_engine *e, struct due_files *l, struct kl_err *err) {
+static enum kl_rc next_due(struct kl__due_work *work, struct due_files *l, struct kl_err *err) {
+    struct kl_engine *e = work->engine;
     struct kl_key k;
     kl_file_key_due(&k, l->scope, l->table, -1, -1);
     struct kl_iter *it = kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
@@ -156,64 +167,46 @@ static enum kl_rc next_due(struct kl_engine *e, struct due_files *l, struct kl_e
             l->due[l->n].ms = ms;
             l->due[l->n++].id = id;
         } else if (ms != KL_FILE_DUE_AT_START) {
+            kl__due_again(work, kl__due_round(ms, STEP_S));
             break;
+        } else {
+            /* The key must outlast the upload in case of a crash. Its delay grows with the upload's age. */
+            int64_t now_ms = work->now_s * 1000;
+            kl__due_again(
+                work, kl__due_round(now_ms + KL_MIN((now_ms - kl_snowflake_ms(id)) / 2, (int64_t)HELD_MS), 1));
         }
     }
     return kl_iter_end(it, KL_OK, err);
 }
 
-static enum kl_rc sweep_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    const struct sweep *s = ctx;
-    struct due_files l = {.scope = scope, .table = s->table->id};
-    if (s->changed) {
-        KL_TRY(drop_uses(s, scope, err));
-    }
+static enum kl_rc check_files(struct kl__due_work *work, struct kl_err *err) {
+    struct due_files l = {.scope = &work->scope, .table = work->table->id};
     do {
-        KL_TRY(next_due(s->engine, &l, err));
+        KL_TRY(next_due(work, &l, err));
         if (l.n > 0) {
-            kl__awaited_init(&l.awaited, s->engine, scope->shard, apply_due_files);
+            kl__awaited_init(&l.awaited, work->engine, work->scope.shard, apply_due_files);
             KL_TRY(kl__awaited_end(&l.awaited, kl__cmd_post(&l.awaited.cmd), err));
+            kl__timer_run_now(work->engine, kl__files_collect_garbage);
         }
-    } while (l.n > 0 && !s->engine->stopping);
-    return s->engine->stopping ? KL_E_SHUTTING_DOWN : KL_OK;
-}
-
-/* Returns true if any schema version of the table has a FILE column. Older versions matter because a dropped column
- * leaves its files behind. */
-static bool has_had_files(const struct kl_table *t) {
-    for (size_t v = 0; v < t->n_versions; v++) {
-        for (size_t i = 0; i < t->versions[v].n_cols; i++) {
-            if (t->versions[v].cols[i].type.id == KL_T_FILE) {
-                return true;
-            }
-        }
-    }
-    return false;
-}
-
-static enum kl_rc sweep_table(struct kl_engine *e, const struct kl_table *t, struct kl_err *err) {
-    struct kl_slice key = kl_slice(&t->id, sizeof(t->id));
-    void *version = (void *)(uintptr_t)t->version;
-    struct sweep s = {e, t, kl_map_get(&e->files_seen, key) != version};
-    KL_TRY(kl__each_partition_in(e, KL_CF_IDX, t->id, sweep_partition, &s, err));
-    kl_map_put(&e->files_seen, key, version);
+    } while (l.n > 0 && !work->engine->stopping);
     return KL_OK;
 }
 
-void kl__files_sweep(struct kl_engine *e) {
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
-    struct kl_err err;
-    enum kl_rc rc = KL_OK;
-    kl_err_clear(&err);
-    for (size_t i = 0; rc == KL_OK && i < kl_cat_n_tables(cat); i++) {
-        const struct kl_table *t = kl_cat_table_at(cat, i);
-        if (kl_table_is_stored(t) && has_had_files(t)) {
-            rc = sweep_table(e, t, &err);
-        }
+static void schedule_check(const struct kl__due_record *record, struct kl__due_key *key) {
+    if (record->rest.len != 1 + 2 * sizeof(int64_t) || record->rest.ptr[0] != 'd') {
+        return;
     }
-    if (rc != KL_OK && !e->stopping) {
-        kl_log_warn(TARGET, "could not remove unreferenced files; will retry later: %s", err.msg);
+    int64_t ms = time_of(record->key);
+    if (ms == KL__FILE_DUE_ERASED) {
+        ms = record->now_s * 1000 + HELD_MS; /* the erasure normally removes the file itself */
     }
-    kl_cat_release(cat);
-    kl__garbage_sweep(e, QUERY_WAIT_MS);
+    key->at_s = ms == KL_FILE_DUE_AT_START ? record->now_s + 1 : kl__due_round(ms, STEP_S);
 }
+
+const struct kl__due_task kl__files_task = {.action = "remove unreferenced files",
+    .cf = KL_CF_IDX,
+    .schedule = schedule_check,
+    .needs_table = true,
+    .run = check_files};
+
+void kl__files_collect_garbage(struct kl_engine *e) { kl__garbage_sweep(e, QUERY_WAIT_MS); }

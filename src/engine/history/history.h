@@ -181,8 +181,8 @@ enum kl_rc kl__as_of_open(struct kl__as_of *a, const struct kl_scan *scan, const
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
 
 /* ---- removing history (sweep.c); these functions wait for the writer threads ---- */
-/* Removes expired history entries and change records, and completes the index of changes by user. Called by a timer. */
-void kl__history_sweep(struct kl_engine *e);
+/* Adds the shared scope's changes that the per-user index lacks to that index. Runs on the background thread. */
+void kl__history_complete_index(struct kl_engine *e);
 /* Removes from all scopes a dropped table's history entries and the records that retain their files. Returns
  * KL_E_CANCELLED if *stop becomes true. */
 enum kl_rc kl__history_drop_table(struct kl_engine *e, uint32_t table, const _Atomic bool *stop, struct kl_err *err);

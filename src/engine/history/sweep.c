@@ -7,12 +7,14 @@
 #include "engine/history/internal.h"
 #include "engine/scan/user_records.h"
 #include "store/key.h"
+#include "engine/shard/due.h"
 
 #include <stdlib.h>
 
 #define TARGET "history"
 /* delete up to this many keys individually, because each range deletion slows reads until it is compacted */
 #define SINGLE_KEYS 64
+#define STEP_MAX_S 600 /* longest time for which expired history waits to be removed with later history */
 #define OPS_AT_ONCE 1000
 #define BYTES_AT_ONCE ((size_t)1 << 20)
 /* maximum number of erasure notes (records of rows that an erasure changed) per pass over a table's history */
@@ -27,7 +29,9 @@ struct sweep {
     uint16_t shard;         /* the shard to which the keys in `batch` belong */
     struct kl_arena arena;
     int64_t now_us;
-    uint32_t table; /* the dropped table whose entire history is being removed */
+    int64_t table_next_s;      /* time at which more of the current table's entries may expire */
+    struct kl__due_work *work; /* set while expired history is being removed */
+    uint32_t table;            /* the dropped table whose entire history is being removed */
 };
 
 static void sweep_init(struct sweep *s, struct kl_engine *e, const _Atomic bool *stop) {
@@ -39,9 +43,23 @@ static void sweep_init(struct sweep *s, struct kl_engine *e, const _Atomic bool 
     kl_arena_init(&s->arena, ARENA_BYTES);
 }
 
+/* Applies the collected operations. For a dropped table, also schedules the removal of each scope's change records. */
 static enum kl_rc apply_batch(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
-    (void)w;
-    kl_batch_append(shard->batch, KL_CONTAINER_OF(c, struct sweep, awaited.cmd)->batch, NULL);
+    const struct sweep *s = KL_CONTAINER_OF(c, struct sweep, awaited.cmd);
+    struct kl__due_key records = {.shard = shard->id, .at_s = s->now_us / KL_US_PER_SEC, .kind = KL__DUE_HISTORY};
+    kl_batch_append(shard->batch, s->batch, NULL);
+    for (size_t i = 0; s->table != 0 && i < kl_batch_count(s->batch); i++) {
+        struct kl_op op;
+        struct kl_scope scope;
+        struct kl_slice rest;
+        uint32_t id;
+        kl_batch_op(s->batch, i, &op);
+        if (kl_key_parse(op.key, &scope, &id, &rest) == KL_OK &&
+            (i == 0 || !kl_slice_eq(scope.user, records.subject))) {
+            records.subject = scope.user;
+            kl__due_put(w->engine, &records);
+        }
+    }
     return KL_OK;
 }
 
@@ -128,6 +146,10 @@ enum kl_rc kl__history_drop_table(struct kl_engine *e, uint32_t table, const _At
 
 /* ---- expired history ---- */
 
+static int64_t expiry_s(int64_t at_ms, int64_t keep_us) {
+    return kl__due_round(at_ms + keep_us / 1000, KL_MIN(keep_us / KL_US_PER_SEC / 10, (int64_t)STEP_MAX_S));
+}
+
 struct raising {
     struct kl__awaited awaited;
     uint32_t table;
@@ -182,7 +204,9 @@ static enum kl_rc find_expired(struct sweep *s, struct kl__history_reader *h, co
         kl_arena_reset(&s->arena);
         KL_TRY(kl__record_decode(kl_iter_value(h->records), id, &s->arena, &c, err));
         bool has_entries = has_table(&c, t->id);
-        if (c.at_us > s->now_us - kl__history_keep_us(t, has_entries && c.covers_all_tables)) {
+        int64_t keep_us = kl__history_keep_us(t, has_entries && c.covers_all_tables);
+        if (c.at_us > s->now_us - keep_us) {
+            s->table_next_s = expiry_s(c.at_us / 1000, keep_us);
             break;
         }
         *ret_upto = has_entries ? c.last_seq : *ret_upto;
@@ -209,6 +233,7 @@ static enum kl_rc sweep_table(
     struct kl_key from, to, end;
     int64_t upto = 0;
     *ret_first = INT64_MAX;
+    s->table_next_s = s->work->now_s + KL__DUE_RETRY_S;
     enum kl_rc rc = t == NULL ? find_cleanup(h, table, err) : KL_OK;
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? remove_table(s, h->entries, &h->scope, table, err) : rc;
@@ -278,6 +303,9 @@ static enum kl_rc sweep_tables(struct sweep *s, struct kl__history_reader *h, st
         int64_t first;
         KL_TRY(kl__entry_key_table(kl_iter_key(h->entries), &h->scope, &table, err));
         KL_TRY(sweep_table(s, h, table, &first, err));
+        if (first != INT64_MAX) {
+            kl__due_again(s->work, s->table_next_s);
+        }
         oldest = KL_MIN(oldest, first);
         kl__entries_key(&next_table, &h->scope, table);
         (void)kl_key_next_prefix(&next_table);
@@ -287,8 +315,7 @@ static enum kl_rc sweep_tables(struct sweep *s, struct kl__history_reader *h, st
 }
 
 /* Removes the expired history of one scope, reading it at a new snapshot. */
-static enum kl_rc sweep_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    struct sweep *s = ctx;
+static enum kl_rc sweep_scope(struct sweep *s, const struct kl_scope *scope, struct kl_err *err) {
     struct kl_engine *e = s->engine;
     struct kl_key prefix;
     KL_TRY(prepare_batch(s, scope->shard, err));
@@ -306,14 +333,35 @@ static enum kl_rc sweep_scope(void *ctx, const struct kl_scope *scope, struct kl
     return rc;
 }
 
-void kl__history_sweep(struct kl_engine *e) {
-    struct kl_err err = {0};
+static enum kl_rc expire_history(struct kl__due_work *work, struct kl_err *err) {
     struct sweep s;
-    sweep_init(&s, e, &e->stopping);
-    kl__sweep_records(e, KL_CHANGES_ID, "old changes", sweep_scope, &s);
-    if (sweep_end(&s, KL_OK, &err) != KL_OK && !e->stopping) {
-        kl_log_warn(TARGET, "could not remove expired changes: %s", err.msg);
+    sweep_init(&s, work->engine, &work->engine->stopping);
+    s.work = work;
+    return sweep_end(&s, sweep_scope(&s, &work->scope, err), err);
+}
+
+/* Schedules the expiry of an entry, or of a change record in case it has no entries. */
+static void schedule_history(const struct kl__due_record *record, struct kl__due_key *key) {
+    const int64_t agent_us = KL__AGENT_HISTORY_SECONDS * KL_US_PER_SEC;
+    struct kl_reader r;
+    kl_reader_init(&r, record->rest);
+    if (record->id == KL_CHANGES_ID) {
+        key->at_s = expiry_s(kl_snowflake_ms((int64_t)kl_read_be64(&r)), agent_us);
+    } else if (record->id == KL_HISTORY_ID && record->rest.len == sizeof(uint32_t) + sizeof(int64_t)) {
+        const struct kl_table *t = kl_cat_table_by_id(record->cat, kl_read_be32(&r));
+        key->at_s = record->now_s;
+        if (t != NULL && !record->is_scan) {
+            int64_t keep_us = kl__history_keep_us(t, t->options.history_seconds == 0);
+            key->at_s = expiry_s(kl_snowflake_ms((int64_t)kl_read_be64(&r)), keep_us);
+        }
     }
+}
+
+const struct kl__due_task kl__history_task = {
+    .action = "remove expired changes", .cf = KL_CF_DEAD, .schedule = schedule_history, .run = expire_history};
+
+void kl__history_complete_index(struct kl_engine *e) {
+    struct kl_err err = {0};
     if (kl__by_user_backfill(e, &err) != KL_OK && !e->stopping) {
         kl_log_warn(TARGET, "could not index changes by user: %s", err.msg);
     }

@@ -27,6 +27,7 @@
 
 #include "engine/shard/writer.h"
 #include "engine/scan/user_records.h"
+#include "engine/shard/due.h"
 
 #include <openssl/evp.h>
 
@@ -379,19 +380,29 @@ static enum kl_rc remove_keys(struct old_keys *o, uint16_t shard, struct kl_err 
     return rc;
 }
 
+static int64_t expiry_s(struct kl_slice record) {
+    struct kl_reader r;
+    kl_reader_init(&r, record);
+    kl_read_u8(&r);
+    return kl__due_round((int64_t)kl_read_le64(&r) / 1000 + KEEP_US / 1000, KEEP_US / KL_US_PER_SEC / 10);
+}
+
 /* Removes the expired records of one user's scope, in batches of SWEEP_BATCH. */
-static enum kl_rc sweep_user(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    struct old_keys *o = ctx;
+static enum kl_rc expire_records(struct kl__due_work *work, struct kl_err *err) {
+    const struct kl_scope *scope = &work->scope;
+    kl_autofree struct old_keys *o = kl_xmalloc(sizeof(*o));
     struct kl_key prefix;
     struct kl_slice digest, response;
     enum kl_rc rc = KL_OK;
-    o->n = 0; /* an error in the previous scope may have left keys in the list */
+    o->engine = work->engine;
+    o->n = 0;
     kl_key_partition(&prefix, scope, KL_IDEMPOTENCY_ID);
     struct kl_iter *it =
         kl_iter_new(o->engine->o.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(&prefix)});
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_slice key = kl_iter_key(it);
         if (kl__idempotency_decode(kl_iter_value(it), &digest, &response)) {
+            kl__due_again(work, expiry_s(kl_iter_value(it)));
             continue;
         }
         o->keys[o->n].len = (uint16_t)key.len;
@@ -402,9 +413,13 @@ static enum kl_rc sweep_user(void *ctx, const struct kl_scope *scope, struct kl_
     return rc == KL_OK ? remove_keys(o, scope->shard, err) : rc;
 }
 
-void kl__idempotency_sweep(struct kl_engine *e) {
-    struct old_keys *o = kl_xcalloc(1, sizeof(*o));
-    o->engine = e;
-    kl__sweep_records(e, KL_IDEMPOTENCY_ID, "expired idempotency records", sweep_user, o);
-    free(o);
+static void schedule_record(const struct kl__due_record *record, struct kl__due_key *key) {
+    if (record->id == KL_IDEMPOTENCY_ID) {
+        key->at_s = expiry_s(record->value);
+    }
 }
+
+const struct kl__due_task kl__idempotency_task = {.action = "remove expired idempotency records",
+    .cf = KL_CF_DEAD,
+    .schedule = schedule_record,
+    .run = expire_records};

@@ -45,7 +45,4 @@ bool kl__idempotency_decode(struct kl_slice rec, struct kl_slice *ret_digest, st
  * KL_E_KEY_REUSED if a different request has the key. Waits for a commit, so it must be called in the query pool. */
 enum kl_rc kl__idempotency_claim(const struct kl__run *r, struct kl_slice user, struct kl_err *err);
 
-/* Removes idempotency records that are older than one day. Called on the background thread. */
-void kl__idempotency_sweep(struct kl_engine *e);
-
 #endif

@@ -21,9 +21,4 @@ static inline struct kl_val kl__text_or_null(struct kl_slice s) {
     return s.len > 0 ? kl_val_text(s) : kl_val_null(KL_T_TEXT);
 }
 
-/* Calls `visit` for each scope that has records under `id`, for timers that remove old records. Scopes with corrupt
- * records are skipped. Any other error, or the engine's shutdown, ends the sweep. Errors are logged as "could not
- * remove <subject>". */
-void kl__sweep_records(struct kl_engine *e, uint32_t id, const char *subject, kl__visit_partition *visit, void *ctx);
-
 #endif

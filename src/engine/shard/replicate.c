@@ -1,6 +1,7 @@
 /* Commits in a cluster. A commit is first appended to the Raft log, and then written to the store, which has no
  * write-ahead log of its own. Runs on the writer thread; a cluster node has only one. */
 #include "engine/shard/writer.h"
+#include "engine/shard/due.h"
 
 #include <signal.h>
 #include <time.h>
@@ -25,6 +26,7 @@ void kl__release_disk_reserve(struct kl_engine *e) {
 
 enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     struct kl_buf entry;
+    kl__due_before_commit(e, commits, n);
     if (e->cluster == NULL) {
         return KL_OK;
     }
@@ -70,11 +72,14 @@ int64_t kl_engine_cursor(struct kl_engine *e, enum kl_table_type type) {
 
 enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     if (e->cluster == NULL) {
-        return kl_commit_log_commit(e->log, commits, n, err);
+        KL_TRY(kl_commit_log_commit(e->log, commits, n, err));
+        kl__due_after_commit(e, commits, n);
+        return KL_OK;
     }
     enum kl_rc rc = kl_fault("cluster.store") ? kl_fail(err, KL_E_IO, "fault point cluster.store")
                                               : kl__apply_commits(e, commits, n, err);
     if (rc == KL_OK) {
+        kl__due_after_commit(e, commits, n);
         kl_cluster_applied(e->cluster, e->applied);
         return KL_OK;
     }

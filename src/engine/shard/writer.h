@@ -417,11 +417,9 @@ struct kl_engine {
     struct kl_pool *background;
     struct kl__timer timers[56];
     size_t n_timers;
-    bool disk_is_full; /* result of the last periodic disk space check; used only by that timer */
-    /* table id -> _seq as of the table's last flush policy check (flush_policy.c); background thread only */
-    struct kl_map flush_checked_seqs;
-    /* table id -> table version at the last sweep for unused files (files/unused.c); background thread only */
-    struct kl_map files_seen;
+    bool disk_is_full;                     /* result of the last periodic disk space check; used only by that timer */
+    struct kl__due *due;                   /* state of the due list (due.h) */
+    struct kl__flush_checks *flush_checks; /* partitions that may need a flush (archive/flush_policy.c) */
     pthread_mutex_t gc_horizons_lock;
     /* table id -> _seq up to which tombstones may have been removed (struct horizon in retention.c); protected by
      * gc_horizons_lock */

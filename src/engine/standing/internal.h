@@ -382,4 +382,10 @@ void kl__standing_store(struct kl_engine *e, struct kl__standing_query *q);
 /* Removes the stored result entries and timers of dropped queries from the scope. Blocks. */
 enum kl_rc kl__standing_clean(struct kl_engine *e, const struct kl_scope *scope, struct kl_err *err);
 
+/* ---- scopes with standing queries (record.c) ---- */
+/* Calls `visit` for each scope that may have records of standing queries at `snap`, which may be NULL. These records
+ * are result entries if `has_entries` is true, and otherwise definitions, timers or markers. */
+enum kl_rc kl__standing_each_scope(struct kl_engine *e, struct kl_snapshot *snap, bool has_entries,
+    enum kl_rc (*visit)(void *ctx, const struct kl_scope *scope, struct kl_err *err), void *ctx, struct kl_err *err);
+
 #endif

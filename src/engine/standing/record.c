@@ -17,6 +17,7 @@
 #include "engine/scan/user_records.h"
 #include "engine/standing/internal.h"
 #include "sql/plan/standing.h"
+#include "engine/shard/due.h"
 
 #define FORMAT 1
 enum { FLAG_LIMITED = 1, FLAG_FAILED = 2 };
@@ -147,6 +148,25 @@ enum kl_rc kl__standing_definition_get(
     return ret->id == q->d.id ? KL_OK : KL_E_NOT_FOUND;
 }
 
+/* Lists the record's scope on the due list, under the id 1 for result entries and 0 for the other records. */
+static void list_scope(const struct kl__due_record *record, struct kl__due_key *key) {
+    if (record->id == KL_QUERIES_ID && record->rest.len > 0) {
+        key->at_s = KL__DUE_NEVER;
+        key->id = record->rest.ptr[0] == KL__STANDING_STATE;
+    }
+}
+
+const struct kl__due_task kl__standing_task = {.cf = KL_CF_DEAD, .schedule = list_scope};
+
+enum kl_rc kl__standing_each_scope(struct kl_engine *e, struct kl_snapshot *snap, bool has_entries,
+    kl__visit_partition *visit, void *ctx, struct kl_err *err) {
+    if (!kl__due_is_complete(e, snap)) {
+        return kl__each_partition_at(e, &(struct kl__keys_at){KL_CF_DEAD, KL_QUERIES_ID, snap}, visit, ctx, err);
+    }
+    return kl__due_each_listed(
+        e, snap, (struct kl__due_key){.kind = KL__DUE_STANDING, .id = has_entries}, visit, ctx, err);
+}
+
 struct walk {
     struct kl_engine *engine;
     struct kl_snapshot *snap;
@@ -169,8 +189,7 @@ static enum kl_rc walk_scope(void *ctx, const struct kl_scope *scope, struct kl_
 
 enum kl_rc kl__standing_each_record(
     struct kl_engine *e, struct kl_snapshot *snap, kl__visit_standing *visit, void *ctx, struct kl_err *err) {
-    const struct kl__keys_at at = {KL_CF_DEAD, KL_QUERIES_ID, snap};
-    return kl__each_partition_at(e, &at, walk_scope, &(struct walk){e, snap, visit, ctx}, err);
+    return kl__standing_each_scope(e, snap, false, walk_scope, &(struct walk){e, snap, visit, ctx}, err);
 }
 
 /* ---- entries ---- */

@@ -79,7 +79,7 @@ static enum kl_rc load_scope(void *ctx, const struct kl_scope *scope, struct kl_
 }
 
 enum kl_rc kl__standing_markers_load(struct kl_engine *e, struct kl_err *err) {
-    return kl__each_partition_in(e, KL_CF_DEAD, KL_QUERIES_ID, load_scope, e, err);
+    return kl__standing_each_scope(e, NULL, false, load_scope, e, err);
 }
 
 /* ---- deleting markers ---- */

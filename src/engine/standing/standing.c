@@ -62,7 +62,7 @@ static void clean_scopes(struct kl__standing *s) {
     s->needs_cleanup = (struct kl_map){0};
     s->all_need_cleanup = false;
     pthread_rwlock_unlock(&s->lock);
-    enum kl_rc rc = all ? kl__each_partition_in(e, KL_CF_DEAD, KL_QUERIES_ID, clean_scope, e, &err) : KL_OK;
+    enum kl_rc rc = all ? kl__standing_each_scope(e, NULL, true, clean_scope, e, &err) : KL_OK;
     for (size_t it = 0; !all && rc == KL_OK && (en = kl_map_next(&users, &it)) != NULL;) {
         const struct kl_scope scope = kl__standing_scope(e, kl_slice(en->key, en->key_len));
         rc = kl__standing_clean(e, &scope, &err);

@@ -5,6 +5,7 @@
 #include "engine/history/history.h"
 #include "engine/topics/connectors.h"
 #include "engine/txn/txn.h"
+#include "engine/shard/due.h"
 
 /* Calls `visit` with the ID of each dropped table and index, whose rows or entries must be cleaned up. Views are
  * skipped. */
@@ -30,6 +31,7 @@ static void record_removed(void *batch, uint32_t id) { kl__cleanup_record(batch,
 void kl__catalog_record(struct kl__writer *w) {
     struct kl_engine *e = w->engine;
     each_removed(w->cat, kl_catalog_draft(e->o.catalog), record_removed, kl__shard(e, KL_SHARD_META)->batch);
+    kl__due_on_catalog_change(e, w->cat, kl_catalog_draft(e->o.catalog));
     kl__history_on_catalog_change(e, w->cat, kl_catalog_draft(e->o.catalog));
 }
 

@@ -16,6 +16,7 @@
 #include "engine/txn/internal.h"
 #include "engine/topics/topics.h"
 #include "engine/shard/channels.h"
+#include "engine/shard/due.h"
 
 #include <stdlib.h>
 
@@ -249,6 +250,11 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
             continue;
         }
         s->last_seq = own->n_seqs > 0 ? kl_snowflake_at(&ws->seqs, own->n_seqs - 1) : s->last_seq;
+    }
+    for (const struct kl__txn_partition *p = ws->partitions; written && p != NULL; p = p->next) {
+        if (p->written) {
+            kl__due_put_partition(ws->e, &p->scope, p->table);
+        }
     }
     ws->change = own->journal != NULL ? kl__journal_put_records(own, &ws->seqs) : 0;
     if (written && !wanted) {

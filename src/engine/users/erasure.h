@@ -57,9 +57,8 @@ void kl__erasure_reread(struct kl_engine *e, struct kl_slice user);
 void kl__erasure_queue_job(struct kl_engine *e, const struct kl__erasure *x);
 /* Writes the id of the erasure's job ("UC-" and 12 hex digits) to `ret` as a C string. */
 void kl__erasure_job_id(const struct kl__erasure *x, char ret[KL__JOB_ID_BYTES]);
-/* Requests the erasure of dropped users whose grace period has ended, and queues failed erasure jobs again. Runs on the
- * background thread. */
-void kl__erasures_sweep(struct kl_engine *e);
+/* Queues the jobs of unfinished erasures again. Runs on the background thread. */
+void kl__erasures_retry(struct kl_engine *e);
 /* Returns true if an erasure was ever requested for this user id. Also returns true if the store cannot be read. */
 bool kl__was_erased(struct kl_engine *e, struct kl_slice user);
 /* Decodes an erasure record. The strings in *ret point into `key` and `rec`. */

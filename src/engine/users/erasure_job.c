@@ -34,6 +34,7 @@
 #include "engine/users/audit.h"
 #include "engine/users/erasure.h"
 #include "engine/users/export_files.h"
+#include "engine/shard/due.h"
 
 #include <inttypes.h>
 #include <openssl/evp.h>
@@ -508,6 +509,7 @@ static enum kl_rc erase_locally(struct erase *x, struct kl_err *err) {
     kl__job_progress(x->job, 0.3);
     KL_TRY(kl__exports_remove(x->engine, x->scope.user, err));
     KL_TRY(run_step(x, KL_SHARD_META, apply_strip_account, NULL, err));
+    KL_TRY(kl__due_erase_user(x->engine, x->scope.user, err));
     KL_TRY(kl__audit_redact_user(x->engine, x->scope.user, err));
     KL_TRY(kl_store_scrub(x->engine->o.store, kl_key_view(&scope), kl__job_stop(x->job), err));
     /* end the user's transactions again, because some were still in use by requests the first time */

@@ -8,6 +8,7 @@
 #include "engine/jobs/running.h"
 #include "engine/shard/relay.h"
 #include "engine/users/erasure.h"
+#include "engine/shard/due.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -251,64 +252,67 @@ enum kl_rc kl__erasures_start(struct kl_engine *e, struct kl_err *err) {
 
 /* ---- grace period ---- */
 
-struct due {
+/* minimum time for restoring a user whose grace period is already over, as after a RESTORE or a change of the period */
+#define NOTICE_S 600
+
+struct expiry {
     struct kl__awaited awaited;
-    struct kl_engine *engine;
-    struct kl_arena arena;
-    struct kl_slice *users;
-    size_t n, cap;
-    int64_t before_us;
+    struct kl__due_work *work;
+    struct kl__erasure erasure;
+    bool is_requested;
 };
 
-static bool is_due(const struct due *d, const struct kl_user *u) {
-    return u->deleted_us != 0 && u->deleted_us <= d->before_us && !kl__is_erased(d->engine, u->id);
+static int64_t grace_end_s(const struct kl_engine *e, const struct kl_user *u) {
+    return kl__due_round((u->deleted_us + e->o.deletion_grace_days * KL_US_PER_DAY) / 1000, 1);
 }
 
-static enum kl_rc collect_due(void *ctx, const struct kl_user *u) {
-    struct due *d = ctx;
-    if (is_due(d, u)) {
-        KL_GROW(d->users, d->cap, d->n + 1);
-        d->users[d->n] = kl_arena_dup(&d->arena, u->id);
-        d->n += d->users[d->n].ptr != NULL;
+/* Requests the erasure, unless the user has been restored or was dropped again later. */
+static enum kl_rc apply_expiry(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct expiry *x = KL_CONTAINER_OF(c, struct expiry, awaited.cmd);
+    struct kl_user u;
+    enum kl_rc rc = kl_user_get_in_batch(s->batch, x->work->key.subject, &w->scratch, &u, &c->err);
+    if (rc != KL_OK || u.deleted_us == 0 || kl__is_erased(w->engine, u.id)) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
+    if (grace_end_s(w->engine, &u) > x->work->now_s) {
+        x->work->next_s = grace_end_s(w->engine, &u);
+        return KL_OK;
+    }
+    kl__erasure_request(w->engine, s->batch, x->work->key.subject, &x->erasure);
+    x->is_requested = true;
     return KL_OK;
 }
 
-/* Requests an erasure for each collected user. Checks each user again, because the account may have been restored since
- * the scan. */
-static enum kl_rc apply_due(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    struct due *d = KL_CONTAINER_OF(c, struct due, awaited.cmd);
-    for (size_t i = 0; i < d->n; i++) {
-        struct kl__erasure x;
-        struct kl_user u;
-        if (kl_user_get_in_batch(s->batch, d->users[i], &w->scratch, &u, NULL) == KL_OK && is_due(d, &u)) {
-            kl__erasure_request(d->engine, s->batch, u.id, &x);
-        }
+static enum kl_rc end_grace_period(struct kl__due_work *work, struct kl_err *err) {
+    struct expiry x = {.work = work};
+    kl__awaited_init(&x.awaited, work->engine, KL_SHARD_META, apply_expiry);
+    x.awaited.cmd.reads_batch = true;
+    enum kl_rc rc = kl__awaited_end(&x.awaited, kl__cmd_post(&x.awaited.cmd), err);
+    if (x.is_requested && rc == KL_OK) {
+        kl__erasure_queue_job(work->engine, &x.erasure);
+    } else if (x.is_requested) {
+        kl__erasure_reread(work->engine, work->key.subject);
     }
-    return KL_OK;
+    return rc;
 }
 
-void kl__erasures_sweep(struct kl_engine *e) {
-    struct due d = {.engine = e, .before_us = kl_clock_wall_us() - e->o.deletion_grace_days * KL_US_PER_DAY};
-    struct kl_err err;
+static void schedule_user(const struct kl__due_record *record, struct kl__due_key *key) {
+    struct kl_user u;
+    if (record->id == KL_META_USER && kl_user_decode(record->rest, record->value, &u, NULL) == KL_OK &&
+        u.deleted_us != 0) {
+        key->subject = record->rest;
+        key->at_s = KL_MAX(grace_end_s(record->engine, &u), record->now_s + NOTICE_S);
+    }
+}
+
+const struct kl__due_task kl__dropped_user_task = {
+    .action = "start erasing a dropped user", .cf = KL_CF_META, .schedule = schedule_user, .run = end_grace_period};
+
+void kl__erasures_retry(struct kl_engine *e) {
+    struct kl_err err = {0};
     /* discard the erasures that finished before the oldest running request began */
     kl__erased_forget(e, kl__running_oldest(e->queries));
-    kl_err_clear(&err);
-    kl_arena_init(&d.arena, (size_t)64 << 20);
-    enum kl_rc rc = kl_user_each(e->o.store, collect_due, &d, &err);
-    if (rc == KL_OK && d.n > 0) {
-        kl__awaited_init(&d.awaited, e, KL_SHARD_META, apply_due);
-        rc = kl__awaited_end(&d.awaited, kl__cmd_post(&d.awaited.cmd), &err);
-        for (size_t i = 0; rc != KL_OK && i < d.n; i++) {
-            kl__erasure_reread(e, d.users[i]);
-        }
+    if (kl__erasures_start(e, &err) != KL_OK) {
+        kl_log_error(TARGET, "could not resume unfinished erasures: %s", err.msg);
     }
-    if (rc == KL_OK) {
-        rc = kl__erasures_each(e, resume_erasure, e, &err);
-    }
-    if (rc != KL_OK) {
-        kl_log_error(TARGET, "could not start erasing dropped users: %s", err.msg);
-    }
-    free(d.users);
-    kl_arena_deinit(&d.arena);
 }

@@ -489,11 +489,11 @@ static enum kl_rc commit_swept(void *ctx, struct kl_slice changes, struct kl_err
     return kl__awaited_end(&x->awaited, kl__cmd_post(&x->awaited.cmd), err);
 }
 
-void kl__logins_sweep(struct kl_engine *e) {
+void kl__logins_save(struct kl_engine *e) {
     struct swept x = {.engine = e};
     struct kl_err err = {0};
-    if (kl_logins_sweep(e->o.tokens, commit_swept, &x, &err) != KL_OK) {
-        kl_log_warn("auth", "could not remove ended sessions: %s", err.msg);
+    if (kl_logins_save(e->o.tokens, commit_swept, &x, &err) != KL_OK) {
+        kl_log_warn("auth", "could not store the times at which sessions were last used: %s", err.msg);
     }
 }
 

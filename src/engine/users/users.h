@@ -66,9 +66,8 @@ bool kl_engine_is_ready(struct kl_engine *e);
  * so do not call it on an event loop. */
 enum kl_rc kl_engine_export_file(struct kl_engine *e, struct kl_slice user, struct kl_slice id, struct kl_buf *out);
 
-/* Removes ended sessions from system.sessions and stores the time of last use of the others. Runs on the background
- * thread. */
-void kl__logins_sweep(struct kl_engine *e);
+/* Stores the times at which sessions and agent tokens were last used. Runs on the background thread. */
+void kl__logins_save(struct kl_engine *e);
 /* Reports the sessions used on this follower to the leader. Runs on the background thread. */
 void kl__logins_report_used(struct kl_engine *e);
 extern const struct kl_peer_source kl__login_peer_source;

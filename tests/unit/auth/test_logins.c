@@ -1,6 +1,7 @@
 /* Tests the records of active login sessions: their contents, and when they are deleted. */
 #include "auth/agent.h"
 #include "helper.h"
+#include "auth/expiry.h"
 
 #define SECOND 1000000LL
 
@@ -45,9 +46,23 @@ static enum kl_rc apply_changes(void *ctx, struct kl_slice changes, struct kl_er
     return KL_OK;
 }
 
+static void expire_records(void) {
+    int64_t next_s = 0;
+    struct kl_iter *it = kl_record_iter(world.store, KL_META_LOGIN, NULL);
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl_slice subject;
+        assert_true(kl_login_expiry(kl_iter_key(it), kl_iter_value(it), &subject) > 0);
+        OK(kl_login_expire(tokens, world.batch, subject, &next_s, &world.err));
+    }
+    kl_iter_free(it);
+    OK(kl_agent_tokens_expire(tokens, world.batch, KL_S("ann"), &next_s, &world.err));
+    commit();
+}
+
 static int records_after_a_sweep(void) {
     char prefix = KL_META_LOGIN;
-    OK(kl_logins_sweep(tokens, apply_changes, NULL, &world.err));
+    OK(kl_logins_save(tokens, apply_changes, NULL, &world.err));
+    expire_records();
     struct kl_iter *it = kl_iter_new(world.store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = {&prefix, 1}});
     n_records = 0;
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
@@ -81,7 +96,7 @@ static void sweep_persists_last_use(void **state) {
     struct kl_token_claims c = log_in("ann", 0);
     struct kl_grant g = kl_grant_of(&c);
     world.now_us += 100 * SECOND;
-    kl_login_used(tokens, &g);
+    kl_login_used(tokens, KL_S("ann"), &g);
     assert_int_equal(count_logins("ann"), 1);
     assert_int_equal(used_us, start + 100 * SECOND);
     assert_int_equal(records_after_a_sweep(), 1);

@@ -73,25 +73,8 @@ static void test_each_inconsistency_is_reported(void **state) {
     assert_found("stream list: a record of a durable stream is corrupt or missing;");
 }
 
-static enum kl_rc fail_scope(void *ctx, const struct kl_scope *scope, struct kl_err *error) {
-    ++*(int *)ctx;
-    return kl_fail(error, kl_slice_eq_str(scope->user, "ann") ? KL_E_CORRUPT : KL_E_IO, "planted");
-}
-
-static void test_sweep_continues_only_after_corruption(void **state) {
-    int visited = 0;
-    in.scope.user = KL_S("bob");
-    kl__durable_put(&in, "source", &source);
-    in.scope.user = KL_S("eve");
-    kl__durable_put(&in, "source", &source);
-    assert_int_equal(kl_store_commit(engine.o.store, &in.batch, 1, false, &err), KL_OK);
-    kl__sweep_records(&engine, KL_STREAMS_ID, "streams", fail_scope, &visited);
-    assert_int_equal(visited, 2);
-}
-
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(test_each_inconsistency_is_reported, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_sweep_continues_only_after_corruption, setup, teardown)};
+        cmocka_unit_test_setup_teardown(test_each_inconsistency_is_reported, setup, teardown)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

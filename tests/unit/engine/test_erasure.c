@@ -8,6 +8,7 @@
 #include "engine/users/erasure.h"
 #include "harness.h"
 #include "../wait.h"
+#include "engine/shard/due_internal.h"
 
 #include <cmocka.h>
 #include <string.h>
@@ -55,25 +56,44 @@ static void create_ann(void) {
     assert_int_equal(a.rc, KL_OK);
 }
 
+static int count_due_keys(const char *user) {
+    int n = 0;
+    for (unsigned shard = 0; shard < h.engine->n_shards; shard++) {
+        struct kl_iter *it = kl__due_iter(h.engine, (uint16_t)shard);
+        for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+            n += memmem(kl_iter_key(it).ptr, kl_iter_key(it).len, user, strlen(user)) != NULL;
+        }
+        kl_iter_free(it);
+    }
+    return n;
+}
+
 /* Checks that a dropped user can be restored after 29 days, and that the user's rows are erased after 31 days. */
 static void grace_period(void **state) {
     create_ann();
     assert_string_equal(run("root", "DROP USER 'ann'"), "User 'ann' dropped (soft delete)\n");
     days = 29;
-    kl__erasures_sweep(h.engine);
+    kl__due_run_all(h.engine);
     assert_string_equal(run("root", "SELECT count(*) FROM system.erasures"), "0\n");
     assert_string_equal(run("root", "RESTORE USER 'ann'"), "User 'ann' restored\n");
     days = 31;
-    kl__erasures_sweep(h.engine);
+    kl__due_run_all(h.engine);
     assert_string_equal(run("ann", "SELECT count(*) FROM e.t"), "2\n");
     run("root", "DROP USER 'ann'");
+    run("root", "ALTER TABLE e.t ADD COLUMN n INT");
+    run("root", "ALTER TABLE e.t SET (HISTORY = '90 days')");
+    assert_int_equal(a.rc, KL_OK);
+    run("ann", "UPDATE e.t SET n = 1 WHERE id = 1"); /* its history expires long after the erasure */
+    assert_int_equal(a.rc, KL_OK);
+    assert_true(count_due_keys("ann") >= 2);
     days = 62;
-    kl__erasures_sweep(h.engine);
+    kl__due_run_all(h.engine);
     const char *error = run("root", "RESTORE USER 'ann'"); /* the erasure may or may not have finished */
     assert_true(strstr(error, "user \"ann\" is being erased") || strstr(error, "User 'ann' not found"));
     assert_int_not_equal(a.rc, KL_OK);
     wait_for_receipt();
     assert_string_equal(run("root", "SELECT rows, files FROM system.erasures"), "2|0\n");
+    assert_int_equal(count_due_keys("ann"), 0);
     assert_string_equal(run("ann", "SELECT count(*) FROM e.t"), "0\n");
 }
 

@@ -7,6 +7,7 @@
 
 #include "engine/request/idempotency.h"
 #include "harness.h"
+#include "engine/shard/due.h"
 
 #define DAY_US ((int64_t)24 * 3600 * 1000000)
 
@@ -104,13 +105,14 @@ static void keys_expire_after_a_day(void **state) {
     run_large("large", true);
     ahead_us = DAY_US / 2;
     run("ann", "later", "INSERT INTO o.t VALUES (1)", "Inserted 1 row(s)\n", false);
-    kl__idempotency_sweep(H.engine);
+    kl__due_run_all(H.engine);
     assert_int_equal(count_records(), 602);
     ahead_us = DAY_US + 1000000;
     /* the key has expired, so the statement runs again */
     run("ann", "1", "INSERT INTO o.t VALUES (1)", "Inserted 1 row(s)\n", false);
     run("ann", "1", "INSERT INTO o.t VALUES (1)", "Inserted 1 row(s)\n", true);
-    kl__idempotency_sweep(H.engine);
+    ahead_us += DAY_US / 10; /* due times are rounded up */
+    kl__due_run_all(H.engine);
     assert_int_equal(count_records(), 2);
     run("ann", "later", "INSERT INTO o.t VALUES (1)", "Inserted 1 row(s)\n", true);
 }

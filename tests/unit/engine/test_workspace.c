@@ -13,6 +13,7 @@
 #include "engine/txn/open.h"
 #include "harness.h"
 #include "../wait.h"
+#include "engine/shard/due.h"
 
 #include <malloc.h>
 
@@ -195,7 +196,7 @@ static void tombstone_swept_before_commit(void **state) {
     assert_int_equal(kl__workspace_prepare(ws, &err), KL_OK);
     sql("DELETE FROM w.t WHERE id = 1");
     ahead_us = WEEK_US;
-    kl__retention_sweep(H.engine);
+    kl__due_run_all(H.engine);
     assert_string_equal(sql("SELECT count(*) FROM w.t WHERE _deleted"), "0\n");
     assert_int_equal(commit(false), KL_E_CONFLICT);
     kl__workspace_free(ws);
