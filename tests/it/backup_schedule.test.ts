@@ -1,9 +1,9 @@
 // Tests scheduled backups. The calculation of run times is tested in tests/unit/engine/test_backup_schedule.c.
 import assert from 'node:assert/strict';
-import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { awaitJob, jobOf } from './lib/cold.js';
+import { awaitJob, flush, jobOf } from './lib/cold.js';
 import type { Client, Row } from './lib/http.js';
 import { eventually } from './lib/random.js';
 import { makeTempDir, Server } from './lib/server.js';
@@ -124,4 +124,40 @@ describe('backup schedules', { concurrency: false }, () => {
     await user.fail("CREATE BACKUP SCHEDULE bad TO 'x' EVERY '1 day'", 'PERMISSION_DENIED', /backup operations/);
     assert.equal((await root.rows('SHOW BACKUP SCHEDULES')).length, 3);
   });
+});
+
+test('a schedule reuses the archived files of its previous backup, unless they are corrupt', async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const root = server.root();
+  await root.all('CREATE NAMESPACE r; CREATE USER TABLE r.t (id INT); INSERT INTO r.t VALUES (1), (2)');
+  await flush(root, 'r.t');
+  await root.ok("CREATE BACKUP SCHEDULE daily FOR DATABASE r TO 'all' EVERY '1 day'");
+  const seen: unknown[] = [null];
+  const next = async () => {
+    if (seen.length > 1) {
+      await root.ok('ALTER BACKUP SCHEDULE daily RUN');
+    }
+    return eventually(async () => {
+      const path = await root.value('SELECT last_backup FROM system.backup_schedules');
+      assert.ok(!seen.includes(path));
+      seen.push(path);
+      return join(server.dir, String(path));
+    }, 30_000);
+  };
+  const linked = (backup: string) => readdirSync(join(backup, 'data')).map((name) => join(backup, 'data', name))
+    .filter((file) => statSync(file).nlink > 1);
+
+  await next();
+  const shared = linked(await next());
+  assert.equal(shared.length, 1);
+  writeFileSync(shared[0], 'corrupt', { flag: 'r+' });
+  const third = await next();
+  assert.deepEqual(linked(third), []);
+  assert.equal(linked(await next()).length, 1);
+
+  rmSync(third, { recursive: true });
+  await root.ok('DROP NAMESPACE r CASCADE');
+  await awaitJob(root, jobOf(await root.message(`RESTORE DATABASE FROM '${seen.at(-1)}'`))!);
+  assert.equal(await root.value('SELECT sum(id) FROM r.t'), '3');
 });

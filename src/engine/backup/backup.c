@@ -19,6 +19,7 @@ struct job {
     struct kl__backup_run run;
     struct kl__job *job;
     struct kl__backup_subject subject;
+    const struct kl_backup_rules *rules;
     struct kl_cat *cat;    /* the catalog as of the snapshot */
     uint32_t *files;       /* number of each table's row file, indexed by the table's position in the catalog */
     uint32_t records_file; /* number of the user records file; 0 if there is none */
@@ -321,6 +322,20 @@ static enum kl_rc find_position(struct job *j, struct kl_err *err) {
     return KL_OK;
 }
 
+/* If the job is the schedule's current run, lets it reuse the files of the last successful run and returns KL_E_END. */
+static enum kl_rc find_previous(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
+    const struct job *j = ctx;
+    char path[KL_BACKUP_PATH_MAX];
+    if (s->run_us == 0 || kl__schedule_path(j->run.engine, j->rules, s, s->run_us, path, err) != KL_OK ||
+        strcmp(path, j->subject.path) != 0) {
+        return KL_OK;
+    }
+    bool exists =
+        s->success_us != 0 && kl__schedule_path(j->run.engine, j->rules, s, s->success_us, path, err) == KL_OK;
+    kl_backup_set_previous(j->run.backup, j->rules, exists ? path : NULL);
+    return KL_E_END;
+}
+
 /* Runs a backup job. A backup to a remote location is written to a staging directory first, and then uploaded. */
 static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct job j = {.run = {.engine = e, .stop = kl__job_stop(job)}, .job = job, .subject = kl__backup_subject(job)};
@@ -337,6 +352,11 @@ static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl
     if (rc == KL_OK && !completed) {
         rc = kl_backup_create(remote ? &staged : &location->rules, remote ? stage : j.subject.path, &j.run.backup, err);
         rc = rc == KL_OK ? find_position(&j, err) : rc;
+    }
+    if (rc == KL_OK && !completed && !remote) {
+        struct kl_err ignored = {0}; /* without a previous backup, all files are copied */
+        j.rules = &location->rules;
+        kl_backup_schedules_each(e->o.store, NULL, &j.arena, find_previous, &j, &ignored);
     }
     if (rc == KL_OK && !completed) {
         j.run.snap = kl_snapshot_take(e->o.store);

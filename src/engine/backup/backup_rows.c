@@ -58,6 +58,10 @@ static enum kl_rc copy_file(struct dump *d, const struct original *s, uint32_t *
     char path[KL_BACKUP_FILE_PATH_BYTES];
     struct kl__open_storage *o;
     KL_TRY(kl_backup_reserve(d->run->backup, ret_file, err));
+    kl_autofree char *source = kl_xprintf("%s/%s", s->storage_id, s->path);
+    if (kl_backup_reuse_file(d->run->backup, *ret_file, source, s->bytes, s->checksum)) {
+        return *d->run->stop ? kl_fail(err, KL_E_CANCELLED, "the backup was stopped") : KL_OK;
+    }
     kl_backup_file_path(d->run->backup, *ret_file, path);
     const struct kl__stored_file file = {s->storage_id, s->path, s->bytes, s->checksum};
     KL_TRY(kl__replica_ensure(d->run->engine, &file, &until, err));

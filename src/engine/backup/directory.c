@@ -280,6 +280,8 @@ void kl_backup_close(struct kl_backup *b) {
         close(b->dir_fd);
     }
     free(b->files);
+    kl_backup_close(b->previous);
+    kl_map_deinit(&b->reusable);
     kl_arena_deinit(&b->arena);
     free(b);
 }

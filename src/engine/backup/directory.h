@@ -115,6 +115,13 @@ enum kl_rc kl_backup_reserve(struct kl_backup *b, uint32_t *ret_number, struct k
 enum kl_rc kl_backup_finish_file(
     struct kl_backup *b, uint32_t number, uint64_t bytes, uint64_t checksum, struct kl_err *err);
 
+/* Lets a new backup reuse files of the backup at `path`, and makes its own files reusable. If `path` is NULL or cannot
+ * be read, there is nothing to reuse. */
+void kl_backup_set_previous(struct kl_backup *b, const struct kl_backup_rules *r, const char *path);
+/* Completes a reserved file with a hard link, if the previous backup has an intact copy of the same `source` with this
+ * size and checksum. Returns false if the caller must write the file. */
+bool kl_backup_reuse_file(struct kl_backup *b, uint32_t number, const char *source, uint64_t bytes, uint64_t checksum);
+
 /* Checks a file's size and checksum against the manifest. Returns KL_E_CORRUPT if they differ or the file is missing,
  * or KL_E_CANCELLED if *stop becomes true. `stop` may be NULL. */
 enum kl_rc kl_backup_verify(struct kl_backup *b, uint32_t number, const _Atomic bool *stop, struct kl_err *err);

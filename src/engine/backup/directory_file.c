@@ -5,6 +5,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <openssl/sha.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -136,11 +137,52 @@ enum kl_rc kl_backup_finish_file(
     enum kl_rc rc = kl_backup__sync(fd, b->path, err);
     if (rc == KL_OK) {
         posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED); /* drop the cached pages, so that the check reads from disk */
-        *f = (struct kl_backup__entry){bytes, checksum, true};
+        *f = (struct kl_backup__entry){bytes, checksum, true, f->source};
         rc = compare_checksum(b, number, fd, f, NULL, err);
     }
     close(fd);
     return rc;
+}
+
+void kl_backup_set_previous(struct kl_backup *b, const struct kl_backup_rules *r, const char *path) {
+    struct kl_backup *previous;
+    struct kl_err ignored = {0};
+    b->records_sources = true;
+    if (path == NULL || kl_backup_open(r, path, &previous, &ignored) != KL_OK) {
+        return;
+    }
+    b->previous = previous;
+    for (size_t i = 0; i < previous->n_files; i++) {
+        kl_map_put(&b->reusable, kl_slice(&previous->files[i].source, sizeof(uint64_t)), &previous->files[i]);
+    }
+}
+
+/* The checksum alone must not identify a file, because a user could upload one with the XXH3 of another user's file. */
+bool kl_backup_reuse_file(struct kl_backup *b, uint32_t number, const char *source, uint64_t bytes, uint64_t checksum) {
+    struct kl_backup__entry *f = &b->files[number - 1];
+    unsigned char digest[SHA256_DIGEST_LENGTH];
+    if (!b->records_sources) {
+        return false;
+    }
+    SHA256((const unsigned char *)source, strlen(source), digest);
+    memcpy(&f->source, digest, sizeof(f->source));
+    const struct kl_backup__entry *old = kl_map_get(&b->reusable, kl_slice(&f->source, sizeof(f->source)));
+    if (old == NULL || old->bytes != bytes || old->checksum != checksum) {
+        return false;
+    }
+
+    char from[KL_BACKUP__NAME_BYTES], to[KL_BACKUP__NAME_BYTES];
+    struct kl_err ignored = {0};
+    name_of((uint32_t)(old - b->previous->files) + 1, from);
+    name_of(number, to);
+    if (linkat(b->previous->data_fd, from, b->data_fd, to, 0) != 0) {
+        return false;
+    }
+    f->is_complete = kl_backup_finish_file(b, number, bytes, checksum, &ignored) == KL_OK;
+    if (!f->is_complete) {
+        unlinkat(b->data_fd, to, 0);
+    }
+    return f->is_complete;
 }
 
 struct kl_backup_out {

@@ -13,6 +13,7 @@
 struct kl_backup__entry {
     uint64_t bytes, checksum;
     bool is_complete;
+    uint64_t source; /* start of the SHA-256 of the name of the file that this one is a copy of, or 0 */
 };
 struct kl_backup {
     char path[KL_BACKUP_PATH_MAX]; /* the backup's location, for use in messages */
@@ -21,6 +22,9 @@ struct kl_backup {
     int partial_fd;      /* locked descriptor of backup.json.partial while the backup is being written; otherwise -1 */
     struct kl_backup__entry *files;
     size_t n_files, cap_files;
+    bool records_sources;       /* kl_backup_set_previous has been called */
+    struct kl_backup *previous; /* the backup whose files can be reused, or NULL; owned */
+    struct kl_map reusable;     /* source -> entry of previous->files */
     struct kl_backup_info info;
     struct kl_arena arena; /* owns the strings and arrays in `info` */
 };

@@ -9,6 +9,7 @@
  *     "position": 1234, "ids": [7, 9],    see struct kl_backup_info; optional
  *     "log": 5678,                     id of the cluster's log; written only in a cluster
  *     "files": [ {"bytes": 1234, "xxh3": "0123456789abcdef"}, ... ],    data/000001 ...
+ *                                      a file may also have a "source"; see struct kl_backup__entry
  *     "xxh3": "0123456789abcdef" }     checksum of all bytes before this member
  *
  * The text from the last member on has a fixed length, so that the checksum can be located from the end of the file. */
@@ -72,8 +73,12 @@ void kl_backup__manifest_encode(const struct kl_backup *b, const struct kl_backu
     }
     kl_buf_puts(out, "\"files\": [");
     for (size_t i = 0; i < b->n_files; i++) {
-        kl_buf_printf(out, "%s\n{\"bytes\": %" PRIu64 ", \"xxh3\": \"%016" PRIx64 "\"}", i > 0 ? "," : "",
+        kl_buf_printf(out, "%s\n{\"bytes\": %" PRIu64 ", \"xxh3\": \"%016" PRIx64 "\"", i > 0 ? "," : "",
             b->files[i].bytes, b->files[i].checksum);
+        if (b->files[i].source != 0) {
+            kl_buf_printf(out, ", \"source\": \"%016" PRIx64 "\"", b->files[i].source);
+        }
+        kl_buf_putc(out, '}');
     }
     kl_buf_puts(out, "\n],\n");
     if (!out->failed) {
@@ -103,8 +108,10 @@ static bool read_files(struct kl_backup *b, struct kl_slice files) {
             sscanf(hash.ptr, "%16" SCNx64 "%c", &checksum, &end) != 1) {
             return false;
         }
+        struct kl_slice source = kl_json_text(file, "source", &b->arena);
+        b->files[i] = (struct kl_backup__entry){
+            (uint64_t)bytes, checksum, true, source.len == 16 ? strtoull(source.ptr, NULL, 16) : 0};
         kl_arena_rewind(&b->arena, mark);
-        b->files[i] = (struct kl_backup__entry){(uint64_t)bytes, checksum, true};
     }
     b->n_files = (size_t)n;
     return true;
