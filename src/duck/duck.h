@@ -85,6 +85,7 @@ struct kl_duck_query {
     struct kl_slice sql;
     const struct kl_duck_scan *scans;
     size_t n_scans;
+    size_t row_groups; /* estimated number of row groups in the Parquet files that `sql` names */
     /* Opens scan number `scan` for this execution. Slot i of each row is column needed[i] of the scan; only the columns
      * that the query reads are requested. A recursive statement may open the same scan several times. Every source is
      * closed before kl_duck_run returns. */

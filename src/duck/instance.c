@@ -20,12 +20,10 @@ static enum kl_rc set_option(duckdb_config config, const char *name, const char 
 /* Sets the options that must be in place before the database is opened. */
 static enum kl_rc fill_config(struct kl_duck *d, duckdb_config config, struct kl_err *err) {
     static const char *const fixed[][2] = {
-        {"threads", "1"},
-        {"integer_division", "true"},
-        {"default_null_order", "nulls_last_on_asc_first_on_desc"},
-        {"autoinstall_known_extensions", "false"},
-        {"autoload_known_extensions", "false"},
+        {"threads", "1"}, {"integer_division", "true"}, {"default_null_order", "nulls_last_on_asc_first_on_desc"},
+        {"autoinstall_known_extensions", "false"}, {"autoload_known_extensions", "false"},
         {"allow_community_extensions", "false"},
+        {"enable_external_file_cache", "false"}, /* all files are local, so the operating system caches them */
     };
     for (size_t i = 0; i < KL_LEN(fixed); i++) {
         KL_TRY(set_option(config, fixed[i][0], fixed[i][1], err));

@@ -138,6 +138,7 @@ struct kl_duck {
     struct kl_duck_slot slots[KL_DUCK_MAX_SCANS];
     /* Number of registered scan functions, which equals the largest number of scans in any statement so far. */
     size_t n_slots;
+    size_t cached_row_groups;            /* upper estimate of the row groups in DuckDB's cache of Parquet footers */
     struct kl_duck_native_slot *natives; /* one element per registered native function; owned */
     /* Arena for the values of a native function call. It is stored here because a DuckDB exception may skip the end of
      * the call. */

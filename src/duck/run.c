@@ -259,12 +259,29 @@ static enum kl_rc run_query(
     return rc;
 }
 
+#define CACHED_ROW_GROUPS 1024 /* their metadata takes about 8 MB for a table of ten columns */
+
+/* DuckDB never evicts the footer of a Parquet file from its cache, even if the file was deleted. This function has a
+ * full instance recreated before it prepares another statement over files. */
+static void limit_footer_cache(struct kl_duck *d, const struct kl_duck_query *q) {
+    if (q->row_groups == 0 || kl_map_get(&d->plans, kl_slice(&q->plan_id, sizeof(q->plan_id))) != NULL) {
+        return;
+    }
+    /* Several statements over one large table share their footers, and must not evict each other. */
+    if (d->cached_row_groups > KL_MAX((size_t)CACHED_ROW_GROUPS, 4 * q->row_groups)) {
+        d->broken = true;
+        d->cached_row_groups = 0;
+    }
+    d->cached_row_groups += q->row_groups;
+}
+
 enum kl_rc kl_duck_run(struct kl_duck *d, const struct kl_duck_query *q, struct kl_sink *sink, struct kl_err *err) {
     KL_ASSERT(!d->query);
     KL_ASSERT(q->plan_id || q->n_params == 0);
     if (q->n_scans > KL_DUCK_MAX_SCANS) {
         return kl_fail(err, KL_E_UNSUPPORTED, "a statement can read at most %d tables", KL_DUCK_MAX_SCANS);
     }
+    limit_footer_cache(d, q);
     KL_TRY(kl_duck__reopen_if_broken(d, err));
     KL_TRY(kl_duck__ensure_scans(d, q->n_scans, err));
     kl_err_clear(&d->failure);

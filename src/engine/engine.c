@@ -13,6 +13,7 @@
 #include "engine/repair.h"
 #include "engine/scan/storages.h"
 #include "engine/scan/tiers.h"
+#include "engine/shard/duck_pool.h"
 #include "engine/shard/peer_requests.h"
 #include "engine/shard/relay.h"
 #include "engine/shard/sequence.h"
@@ -247,7 +248,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl__log_readers_free(e->log_readers);
     kl_pool_free(e->building);
     kl_pool_free(e->pool);
-    kl_duck_free(e->spare_duck);
+    kl__duck_pool_free(e->duck_pool);
     kl_pool_free(e->loading);
     kl__retention_free(e);
     kl__flush_policy_free(e);

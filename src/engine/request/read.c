@@ -10,7 +10,7 @@
 #include "engine/request/read_parquet.h"
 #include "engine/request/read_steps.h"
 #include "engine/request/row_limit.h"
-#include "engine/shard/spare_duck.h"
+#include "engine/shard/duck_pool.h"
 #include "engine/system/pg_catalog/pg_catalog.h"
 #include "engine/txn/txn.h"
 #include "sql/exec/reads.h"
@@ -394,32 +394,24 @@ static bool joins_many(const struct kl_plan_duck *p) {
 
 static bool is_large(const struct kl_plan_duck *p) { return joins_many(p) || p->depth > DEEP; }
 
-/* Returns in *ret the worker's DuckDB instance for this kind of plan, creating it on first use. Queries that read files
- * use a separate instance, so that the ordinary one has no file access. */
-static enum kl_rc worker_duck(
-    struct kl__worker *w, bool files, const struct kl_plan_duck *p, struct kl_duck **ret, struct kl_err *err) {
-    bool many = joins_many(p);
-    struct kl_duck **d = &w->duck;
-    if (many) {
-        d = &w->duck_joins;
-    } else if (is_large(p)) {
-        d = &w->duck_deep;
-    } else if (files) {
-        d = &w->duck_files;
-    } else if (*d == NULL) {
-        KL_TRY(kl__spare_duck_take(w->engine, d, err));
+/* Runs a query on an instance from the pool that suits its plan, or on a new one. */
+static enum kl_rc run_pooled(struct kl_engine *e, const struct kl_plan_duck *p, const struct kl_duck_query *q,
+    struct kl_sink *to, struct kl_err *err) {
+    enum kl__duck_kind kind = q->row_groups > 0 ? KL__DUCK_FILES : KL__DUCK_REGULAR;
+    if (is_large(p)) {
+        kind = joins_many(p) ? KL__DUCK_JOINS : KL__DUCK_DEEP;
     }
-    if (*d == NULL) {
-        struct kl_duck_options o = kl__duck_options(w->engine);
-        o.joins_as_written = many;
-        o.deep_expressions = is_large(p);
-        if (files) {
-            o.directories = kl__cold_dirs(w->engine, &o.n_directories);
+    struct kl_duck *duck = kl__duck_pool_take(e->duck_pool, kind);
+    if (duck == NULL) {
+        struct kl_duck_options o = kl__duck_options(e, kind);
+        if (kind == KL__DUCK_FILES) {
+            o.directories = kl__cold_dirs(e, &o.n_directories);
         }
-        KL_TRY(kl_duck_new(&o, d, err));
+        KL_TRY(kl_duck_new(&o, &duck, err));
     }
-    *ret = *d;
-    return KL_OK;
+    enum kl_rc rc = kl_duck_run(duck, q, to, err);
+    kl__duck_pool_put(e->duck_pool, kind, duck);
+    return rc;
 }
 
 /* Rewrites scans of many archived rows so that DuckDB reads their files directly, if the statement permits that. */
@@ -458,7 +450,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
     static const struct kl_sink_col seq[] = {{KL_S("_seq"), KL_TYPE(BIGINT), KL_COL_NOT_NULL}};
     const struct kl_plan_duck *p = d->b->plan->duck;
     struct kl__run *r = d->r;
-    struct kl_duck *duck;
+    struct kl_duck *duck = NULL;
     KL_TRY(check_plan(r, d->b->plan));
     KL_TRY(check_as_of(r, d->b->plan, err));
     for (size_t i = 0; i < p->n_scans; i++) {
@@ -467,11 +459,9 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
     KL_TRY(read_directly(d, w, err));
     bool direct = d->direct.sql.len > 0;
     struct kl_slice sql = direct ? d->direct.sql : p->sql;
-    uint64_t id = direct ? d->direct.plan_id : text_id(p);
+    uint64_t id = (text_id(p) ^ d->direct.files_hash) | 1;
     if (d->files != NULL) {
         KL_TRY(kl__data_files_rewrite_sql(d->files, &w->scratch, &sql, &duck, &id, err));
-    } else {
-        KL_TRY(worker_duck(w, direct, p, &duck, err));
     }
     struct kl_duck_scan *scans = KL_ARENA_ARRAY(&w->scratch, struct kl_duck_scan, d->direct.n_scans + 1);
     if (scans == NULL) {
@@ -486,6 +476,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
         .sql = sql,
         .scans = scans,
         .n_scans = d->direct.n_scans,
+        .row_groups = d->direct.row_groups,
         .open = duck_open,
         .call_catalog = d->catalog != NULL ? duck_call_catalog : NULL,
         .ctx = d,
@@ -507,10 +498,11 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
         .no_columns = p->no_columns,
         .columns_only = r->no_rows,
     };
-    enum kl_rc rc = kl_duck_run(duck, &q, d->catalog != NULL ? kl__pg_catalog_result(d->catalog, to) : to, err);
+    to = d->catalog != NULL ? kl__pg_catalog_result(d->catalog, to) : to;
     if (d->files != NULL) {
-        return kl__data_files_translate_error(d->files, rc, err);
+        return kl__data_files_translate_error(d->files, kl_duck_run(duck, &q, to, err), err);
     }
+    enum kl_rc rc = run_pooled(r->e, p, &q, to, err);
     if (direct && rc == KL_E_IO) {
         return kl_fail(err, KL_E_CORRUPT, "could not read an archived file; STORAGE CHECK shows which one");
     }
@@ -578,9 +570,8 @@ static enum kl_rc read_fallback(
 static enum kl_rc read_select(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     struct kl_eval ev;
-    if (b->plan->query != NULL && w->duck == NULL) {
-        /* Request a spare DuckDB instance, because a later execution may need it. */
-        kl__spare_duck_prepare(r->e);
+    if (b->plan->query != NULL) {
+        kl__duck_pool_prepare(r->e->duck_pool); /* a later execution may need DuckDB */
     }
     kl__eval_init(r, b, &w->scratch, &ev);
     r->fallback_cost = kl__groups_budget(r, b->plan, &ev) == 0 ? KL__IMMEDIATE_FALLBACK : 0;

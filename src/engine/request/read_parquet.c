@@ -210,13 +210,13 @@ static enum kl_rc replace_scan(struct rewrite *w, size_t n, struct kl_err *err) 
     }
     for (size_t i = 0; i < n_files; i++) {
         kl__rows_missed(&p, list[i].rows);
+        w->d->row_groups += list[i].rows / KL_COLD_GROUP_ROWS + 1;
     }
     w->d->scans[n].watermark = watermark;
     if (marked) {
         snprintf(name, sizeof(name), "kl_scan_%zu()", w->d->n_scans);
         w->d->scans[w->d->n_scans++] = (struct kl__direct_scan){.watermark = watermark, .dead_rows_of = (int64_t)n};
     }
-    w->hash ^= marked ? n + 1 : 0;
     enum kl_rc rc = put_files(w, &p, list, n_files, marked ? name : NULL, &text, err);
     put_hot(s->table, n, &text);
     w->relation[n] = kl_arena_dup(w->in->arena, kl_buf_view(&text));
@@ -264,7 +264,7 @@ void kl__replace_names(
 }
 
 enum kl_rc kl__direct(const struct kl__direct_input *in, struct kl__direct *ret, struct kl_err *err) {
-    struct rewrite w = {.in = in, .d = ret, .hash = in->plan->id};
+    struct rewrite w = {.in = in, .d = ret};
     struct kl_buf text = {0};
     *ret = (struct kl__direct){.n_scans = in->plan->duck->n_scans};
     for (size_t i = 0; i < KL_DUCK_MAX_SCANS; i++) {
@@ -278,7 +278,7 @@ enum kl_rc kl__direct(const struct kl__direct_input *in, struct kl__direct *ret,
     }
     kl__replace_names(in->plan->duck->sql, "kl_scan_", w.relation, KL_LEN(w.relation), &text);
     ret->sql = kl_arena_dup(in->arena, kl_buf_view(&text));
-    ret->plan_id = XXH3_64bits_withSeed(&in->plan->id, sizeof(in->plan->id), w.hash) | 1;
+    ret->files_hash = XXH3_64bits_withSeed(text.data, text.len, w.hash);
     bool ok = !text.failed && ret->sql.ptr != NULL;
     kl_buf_deinit(&text);
     return ok ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");

@@ -11,7 +11,8 @@
 /* The result of rewriting a statement's scans to read Parquet files directly. */
 struct kl__direct {
     struct kl_slice sql; /* the statement with its scan names replaced by file reads; empty if no scan was replaced */
-    uint64_t plan_id;
+    uint64_t files_hash; /* identifies `sql` and the contents of its files; 0 if no scan was replaced */
+    size_t row_groups;   /* estimated number of row groups in the files */
     struct kl__direct_scan {
         int64_t watermark; /* the scan returns only rows with a _seq above this value; 0 for an ordinary scan */
         /* for a scan that lists deleted or replaced archived rows, the index of the scan whose table it covers;

@@ -1,6 +1,6 @@
 /* The engine's threads other than the writers: the query pool and the background thread with its timers. Also manages
  * the private state of each event loop and query thread. */
-#include "engine/shard/spare_duck.h"
+#include "engine/shard/duck_pool.h"
 
 #include <stdlib.h>
 
@@ -26,10 +26,6 @@ void kl__worker_free(struct kl__worker *w) {
     if (w == NULL) {
         return;
     }
-    kl__spare_duck_put(w->engine, w->duck);
-    kl_duck_free(w->duck_files);
-    kl_duck_free(w->duck_joins);
-    kl_duck_free(w->duck_deep);
     kl_plan_cache_free(w->cache);
     kl_plan_cache_free(w->duck_plans);
     kl_arena_deinit(&w->scratch);
@@ -49,6 +45,7 @@ static void worker_deinit(void *state) { kl__worker_free(state); }
 #define QUERY_LOWERED 5
 
 void kl__pools_start(struct kl_engine *e) {
+    e->duck_pool = kl__duck_pool_new(e);
     unsigned threads = e->o.query_threads > 0 ? e->o.query_threads : kl_cpu_count();
     struct kl_pool_options query = {.name = "query",
         .threads = threads,

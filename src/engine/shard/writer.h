@@ -410,9 +410,7 @@ struct kl_engine {
     /* maps each backup schedule to the time up to which the log has been archived with its backups; protected by
      * logged_lock */
     struct kl_map logged;
-    /* DuckDB instance that was created in advance for the next query (spare_duck.h) */
-    _Atomic(struct kl_duck *) spare_duck;
-    _Atomic bool creating_spare_duck;
+    struct kl__duck_pool *duck_pool;
     /* Background work, which runs on a single thread. */
     struct kl_pool *background;
     struct kl__timer timers[56];
@@ -577,10 +575,6 @@ struct kl__worker {
     struct kl_engine *engine;
     struct kl_plan_cache *cache;
     struct kl_plan_cache *duck_plans; /* DuckDB plans for SELECTs that would run natively but read many archived rows */
-    struct kl_duck *duck;             /* created on first use */
-    struct kl_duck *duck_files;       /* DuckDB instance that may read archived files; created on first use */
-    struct kl_duck *duck_joins;       /* DuckDB instance for statements with many tables */
-    struct kl_duck *duck_deep;        /* DuckDB instance for statements with deeply nested expressions */
     struct kl_arena scratch;
 };
 /* Registers a timer that calls `run` on the background thread after first_ms, and then every interval_ms. Timers do not
@@ -599,7 +593,7 @@ struct kl__worker *kl__worker_new(struct kl_engine *e);
 void kl__worker_begin(struct kl__worker *w, struct kl_charge *charge);
 /* Resets the worker's scratch memory and stops charging for it. */
 void kl__worker_end(struct kl__worker *w);
-/* Frees the worker, keeping its regular DuckDB instance as the engine's spare one (spare_duck.h). Accepts NULL. */
+/* Frees the worker. Accepts NULL. */
 void kl__worker_free(struct kl__worker *w);
 
 #endif
