@@ -16,13 +16,15 @@ prepare() {
 case "$name" in
 sql) prepare && bench/run.sh "${arguments[@]}" ;;
 live | cold) prepare && bench/run.sh "--$name" "${arguments[@]}" ;;
-history | pgwire | policies | standing | topics | triggers) prepare && tsx "bench/$name.ts" "${arguments[@]}" ;;
+history | memory | million | pgwire | policies | standing | topics | triggers)
+    prepare && tsx "bench/$name.ts" "${arguments[@]}"
+    ;;
 streams) prepare durable-streams && tsx bench/streams.ts "${arguments[@]}" ;;
 search) prepare && tsx bench/search.ts && tsx bench/search_text.ts ;;
 queries) prepare prisma && tsx bench/queries/main.ts "${arguments[@]}" ;;
 *)
-    echo "unknown benchmark \"$name\": the names are" \
-        "sql, live, cold, history, pgwire, policies, queries, search, standing, streams, topics and triggers" >&2
+    echo "unknown benchmark \"$name\": the names are sql, live, cold," \
+        "history, memory, million, pgwire, policies, queries, search, standing, streams, topics and triggers" >&2
     exit 2
     ;;
 esac
