@@ -8,9 +8,7 @@ import { authOk, bearer } from './lib/signup.js';
 
 test('startup and idle work do not depend on the number of users', async (t) => {
   const flushes = { 'flush.check_interval_seconds': 1, 'flush.default_time_interval': 3600 };
-  // If root has no password, startup searches the accounts for another administrator.
-  const config = { ...populationConfig, ...flushes, 'auth.root_password': 'Long-Enough-7!' };
-  const server = await Server.start({ config });
+  const server = await Server.start({ config: { ...populationConfig, ...flushes } });
   t.after(() => server.stop());
   await server.root().all(`CREATE NAMESPACE a;
     CREATE TABLE a.t (id INT PRIMARY KEY, f FILE) WITH (TYPE = 'USER', HISTORY = '1 day')`);

@@ -45,6 +45,7 @@ const requests: Record<string, (session: Session) => Promise<unknown>> = {
   read: (one) => clientOf(server, one).ok('SELECT * FROM notes ORDER BY _seq DESC LIMIT 50'),
   insert: (one) => clientOf(server, one).ok('INSERT INTO notes VALUES (3)'),
   signup: () => authOk(server, 'anonymous'),
+  'a change of administrators': () => root.all("ALTER USER 'ann' SET ROLE dba; ALTER USER 'ann' SET ROLE user"),
   logout: (one) => authOk(server, 'logout', {}, bearer(one.access_token)),
   status: async () => await (await fetch(`${server.url}/v1/api/auth/status`)).text(),
   metrics: () => scrape(server.url),
@@ -95,4 +96,16 @@ test('system.table_stats samples more than 2,000 users, and system.user_stats do
   assert.ok(Math.abs(Number(stats.partitions) - 2300) < 25, `${stats.partitions} partitions`);
   assert.ok(Math.abs(Number(stats.rows) - 4610) < 60, `${stats.rows} rows`);
   assert.equal(await root.value('SELECT count(*) FROM system.user_stats'), '2300');
+});
+
+test('the sample of system.table_stats does not grow with the number of users', async () => {
+  const sample = async () => {
+    await server.restart(); // empties the cache
+    root = server.root();
+    return (await workOf(server, () => root.ok('SELECT * FROM system.table_stats'))).keys;
+  };
+  const few = await sample();
+  await addUsers(1000);
+  const many = await sample();
+  assert.ok(many < few + 500, `${few} and ${many} keys`);
 });

@@ -10,8 +10,8 @@
  * the duration of the measurement, whichever is longer, and retains only the largest partitions. A query about
  * specific users measures their partitions instead.
  *
- * With more than SAMPLE_USERS users, system.table_stats has a separate cache, for which only the partitions of evenly
- * chosen users are measured. Choosing them reads the accounts once, which is much cheaper than visiting their rows.
+ * With more than SAMPLE_USERS users, system.table_stats has a separate cache, for which only the partitions of the
+ * user directory's sample are measured.
  *
  * Runs in the query pool. Only one thread refreshes the cache at a time. Other threads use the previous result, or wait
  * if there is none yet. */
@@ -184,13 +184,12 @@ enum kl_rc kl__partition_measure(
 struct sampled_user {
     char id[KL_USER_ID_MAX];
     size_t len;
-    uint64_t weight; /* number of users that this one represents */
 };
 
 struct refresh_state {
     struct sampled_user *sample; /* has space for SAMPLE_USERS; NULL if all users are measured */
     size_t n_sampled;
-    uint64_t stride; /* one of this many users is sampled */
+    double weight; /* number of accounts that each sampled user represents */
     struct kl_engine *engine;
     struct kl_table *table;
     struct survey new;
@@ -209,40 +208,34 @@ static void keep_largest(struct survey *s) {
     s->n_parts = KL_MIN(s->n_parts, (size_t)PARTITIONS_MAX);
 }
 
-static void add_size(struct table_size *t, const struct size *one, uint64_t weight) {
-    t->partitions += weight;
-    t->all.rows += one->rows * weight;
-    t->all.seen += one->seen * weight;
-    t->all.estimated += one->estimated * (double)weight;
-    t->all.hot_bytes += one->hot_bytes * weight;
-    t->all.cold_bytes += one->cold_bytes * weight;
-    t->all.cold_files += one->cold_files * weight;
-    t->all.uploads += one->uploads * weight;
-    t->all.upload_bytes += one->upload_bytes * weight;
+static void add_size(struct table_size *t, const struct size *one) {
+    t->partitions++;
+    t->all.rows += one->rows;
+    t->all.seen += one->seen;
+    t->all.estimated += one->estimated;
+    t->all.hot_bytes += one->hot_bytes;
+    t->all.cold_bytes += one->cold_bytes;
+    t->all.cold_files += one->cold_files;
+    t->all.uploads += one->uploads;
+    t->all.upload_bytes += one->upload_bytes;
+}
+
+static void extrapolate(struct table_size *t, double weight) {
+    uint64_t *const totals[] = {&t->partitions, &t->all.rows, &t->all.seen, &t->all.hot_bytes, &t->all.cold_bytes,
+        &t->all.cold_files, &t->all.uploads, &t->all.upload_bytes};
+    for (size_t i = 0; i < KL_LEN(totals); i++) {
+        *totals[i] = (uint64_t)((double)*totals[i] * weight);
+    }
+    t->all.estimated *= weight;
 }
 
 static bool is_empty(const struct size *s) { return s->hot_bytes + s->cold_bytes + s->upload_bytes == 0; }
 
-/* Adds a user to the sample, or to the weight of the last sampled user. If the sample is full, drops every other user
- * and doubles the stride. */
-static enum kl_rc sample_user(void *ctx, const struct kl_user *u) {
+static void sample_user(void *ctx, struct kl_slice id) {
     struct refresh_state *x = ctx;
-    if (x->n_sampled > 0 && x->sample[x->n_sampled - 1].weight < x->stride) {
-        x->sample[x->n_sampled - 1].weight++;
-        return KL_OK;
-    }
-    if (x->n_sampled == SAMPLE_USERS) {
-        x->n_sampled /= 2;
-        x->stride *= 2;
-        for (size_t i = 0; i < x->n_sampled; i++) {
-            x->sample[i] = x->sample[2 * i];
-            x->sample[i].weight = x->stride;
-        }
-    }
     struct sampled_user *next = &x->sample[x->n_sampled++];
-    *next = (struct sampled_user){.len = u->id.len, .weight = 1};
-    memcpy(next->id, u->id.ptr, u->id.len);
-    return KL_OK;
+    next->len = id.len;
+    memcpy(next->id, id.ptr, id.len);
 }
 
 /* Estimates a USER table's totals from the sampled users, or measures the only partition of a SHARED table. */
@@ -258,8 +251,11 @@ static enum kl_rc add_sample(struct refresh_state *x, struct kl_err *err) {
         }
         KL_TRY(measure(x->engine, x->table, &scope, &one, err));
         if (!is_empty(&one)) {
-            add_size(t, &one, t->is_estimate ? user->weight : 1);
+            add_size(t, &one);
         }
+    }
+    if (t->is_estimate) {
+        extrapolate(t, x->weight);
     }
     return KL_OK;
 }
@@ -274,7 +270,7 @@ static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct 
         return kl_fail(err, KL_E_CANCELLED, "the server is stopping");
     }
     KL_TRY(measure(x->engine, x->table, scope, &one, err));
-    add_size(t, &one, 1);
+    add_size(t, &one);
     if (scope->user.len > 0) {
         one.user = kl_xprintf("%.*s", KL_FMT(scope->user));
         KL_GROW(s->parts, s->cap_parts, s->n_parts + 1);
@@ -311,7 +307,10 @@ static void scale_estimates(struct refresh_state *x) {
 /* Measures all stored tables into x->new. */
 static enum kl_rc measure_all(struct kl__sys *r, struct refresh_state *x, struct kl_err *err) {
     if (x->sample != NULL) {
-        KL_TRY(kl_user_each(x->engine->o.store, sample_user, x, err));
+        struct kl_directory_counts count;
+        KL_TRY(kl_directory_count(x->engine->o.store, &count, err));
+        KL_TRY(kl_directory_sample(x->engine->o.store, SAMPLE_USERS, sample_user, x, err));
+        x->weight = (double)count.accounts / (double)KL_MAX(x->n_sampled, (size_t)1);
     }
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
         x->table = kl_cat_table_at(r->cat, i);
@@ -340,7 +339,7 @@ static int64_t expiry_time(struct survey *s) {
 /* Measures all partitions and replaces the cache's contents. Leaves the cache unchanged on failure. The caller holds
  * refresh_lock. */
 static enum kl_rc refresh(struct kl__sys *r, struct survey *s, struct kl_err *err) {
-    struct refresh_state x = {.engine = r->engine, .stride = 1};
+    struct refresh_state x = {.engine = r->engine};
     if (s == &r->engine->survey->sampled) {
         x.sample = kl_xcalloc(SAMPLE_USERS, sizeof(*x.sample));
     }
@@ -397,9 +396,11 @@ static void put_table(struct kl__sys *r, const struct kl_table *t) {
 }
 
 enum kl_rc kl__sys_table_stats(struct kl__sys *r, struct kl_err *err) {
-    uint64_t users;
-    KL_TRY(kl_directory_count(r->engine->o.store, &users, err));
-    struct survey *s = users > SAMPLE_USERS ? &r->engine->survey->sampled : &r->engine->survey->all;
+    struct kl_directory_counts count = {0};
+    if (kl_directory_is_complete(r->engine->o.store)) {
+        KL_TRY(kl_directory_count(r->engine->o.store, &count, err));
+    }
+    struct survey *s = count.accounts > SAMPLE_USERS ? &r->engine->survey->sampled : &r->engine->survey->all;
     KL_TRY(refresh_if_expired(r, s, err));
     pthread_mutex_lock(&s->lock);
     for (size_t i = 0; i < s->n_tables; i++) {

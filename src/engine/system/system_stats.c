@@ -82,8 +82,9 @@ enum kl_rc kl__sys_stats(struct kl__sys *r, struct kl_err *err) {
     }
     (void)stat_row(r, "store_state", state);
     (void)stat_row(r, "cluster_mode", r->engine->cluster != NULL ? "true" : "false");
-    uint64_t users = 0, tables = 0, views = 0, indexes = 0;
-    KL_TRY(kl_directory_count(r->engine->o.store, &users, err));
+    struct kl_directory_counts count;
+    uint64_t tables = 0, views = 0, indexes = 0;
+    KL_TRY(kl_directory_count(r->engine->o.store, &count, err));
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(r->cat, i);
         tables += kl__sys_is_user_defined(t) && t->type != KL_TABLE_VIEW && !kl_table_is_sequence(t);
@@ -91,7 +92,7 @@ enum kl_rc kl__sys_stats(struct kl__sys *r, struct kl_err *err) {
         indexes += t->n_indexes;
     }
     const struct metric all[] = {
-        {"total_users", users},
+        {"total_users", count.users},
         {"total_namespaces", kl_cat_n_namespaces(r->cat)},
         {"total_tables", tables},
         {"total_views", views},

@@ -3,6 +3,7 @@
  * Passwords are hashed in a dedicated pool (hashing.c), changes to a user's record go through the metadata writer
  * thread, and tokens are issued at the end, on the event loop. An unknown user costs the same bcrypt work and gets the
  * same response as a wrong password. Wrong passwords delay further attempts from the same address. */
+#include "auth/directory.h"
 #include "auth/agent.h"
 #include "engine/shard/peer_requests.h"
 #include "engine/shard/writer.h"
@@ -522,14 +523,7 @@ void kl__logins_report_used(struct kl_engine *e) {
 
 /* ---- root ---- */
 
-bool kl__is_usable_admin(const struct kl_user *u) {
-    return u->deleted_us == 0 && kl_role_is_admin(u->role) && u->password_hash.len > 0;
-}
-
-static enum kl_rc find_admin(void *ctx, const struct kl_user *u) {
-    (void)ctx;
-    return kl__is_usable_admin(u) ? KL_E_END : KL_OK;
-}
+bool kl__is_usable_admin(const struct kl_user *u) { return kl_directory_is_admin(u); }
 
 static bool root_has_password(struct kl_engine *e) {
     struct kl_arena arena;
@@ -541,9 +535,10 @@ static bool root_has_password(struct kl_engine *e) {
 }
 
 void kl__admins_changed(struct kl_engine *e) {
-    struct kl_err err;
+    struct kl_directory_counts count;
     pthread_mutex_lock(&e->admins_lock);
-    e->lacks_admin = !root_has_password(e) && kl_user_each(e->o.store, find_admin, NULL, &err) == KL_OK;
+    e->lacks_admin =
+        !root_has_password(e) && kl_directory_count(e->o.store, &count, NULL) == KL_OK && count.admins == 0;
     pthread_mutex_unlock(&e->admins_lock);
 }
 

@@ -51,11 +51,13 @@ static void email_index_is_built_for_an_older_store(void **state) {
     assert_int_equal(find("ann@x.org", &u), KL_E_NOT_FOUND);
 }
 
+static void count_sampled(void *ctx, struct kl_slice id) { ++*(size_t *)ctx; }
+
 /* Checks that the directory is built in steps after an upgrade, and is maintained from then on. */
 static void directory_is_built_for_an_older_store(void **state) {
-    uint64_t scanned, stored;
+    struct kl_directory_counts scanned, stored;
     size_t steps = 0;
-    kl_format_use(KL_FORMAT_LIMITS);
+    kl_format_use(KL_FORMAT_ROUTINES);
     for (int i = 0; i < 5000; i++) {
         struct kl_slice id = kl_slice_str(kl_arena_printf(&world.arena, "u%d", i));
         kl_user_put(
@@ -78,7 +80,22 @@ static void directory_is_built_for_an_older_store(void **state) {
     kl_user_remove(world.batch, KL_S("u1"));
     commit();
     OK(kl_directory_count(world.store, &stored, &world.err));
-    assert_int_equal(stored, scanned - 1);
+    assert_int_equal(stored.users, scanned.users - 1);
+    assert_int_equal(stored.accounts, scanned.accounts - 2);
+    size_t sampled = 0;
+    OK(kl_directory_sample(world.store, SIZE_MAX, count_sampled, &sampled, &world.err));
+    assert_int_equal(sampled, stored.accounts);
+
+    for (int dropped = 0; dropped < 2; dropped++) {
+        kl_user_put(world.batch, &(struct kl_user){.id = KL_S("u2"),
+                                     .auth_type = KL_AUTH_PASSWORD,
+                                     .role = KL_ROLE_DBA,
+                                     .password_hash = KL_S("hash"),
+                                     .deleted_us = dropped});
+        commit();
+        OK(kl_directory_count(world.store, &stored, &world.err));
+        assert_int_equal(stored.admins, scanned.admins + !dropped);
+    }
 }
 
 static struct kl_slice put_token(const char *email, const char *user, int64_t lifetime_s) {
