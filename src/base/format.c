@@ -4,8 +4,9 @@
  *   2   foreign keys, enums, sequences, declared types and names of primary keys in the catalog; SCRAM verifiers
  *   3   agent tokens and agent call logs; row history; durable streams; standing queries
  *   4   FORCE ROW LEVEL SECURITY; storage quotas; the index of changes by user
- *   5   standalone sequences, functions and triggers; connectors and the topic payload 'both'
- *   6   every leader maintains the due list; used refresh tokens have their own key range */
+ *   5   standalone sequences, functions and triggers
+ *   6   every leader maintains the due list; used refresh tokens have their own key range; connectors and the
+ *       topic payload 'both' */
 #include "base/format.h"
 
 #include <stdatomic.h>

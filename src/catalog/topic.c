@@ -18,7 +18,7 @@ enum kl_rc kl_catalog__store_topic(struct kl_catalog *c, const struct kl_topic *
     }
     for (size_t i = 0; i < spec->n_sources; i++) {
         if (spec->sources[i].payload == KL_PAYLOAD_BOTH) {
-            KL_TRY(kl_format_require(KL_FORMAT_ROUTINES, "payload = 'both'", err));
+            KL_TRY(kl_format_require(KL_FORMAT_DUE, "payload = 'both'", err));
         }
     }
     kl_buf_init(&rec, KL_CATALOG_RECORD_MAX);

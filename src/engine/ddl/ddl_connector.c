@@ -147,7 +147,7 @@ static enum kl_rc send_secret(struct kl__ddl *d, enum kl_rc rc) {
 static enum kl_rc define_connector(
     const struct kl_plan *plan, struct kl_arena *arena, struct kl_connector *ret, struct kl_err *err) {
     const struct kl_plan_connector *p = plan->connector;
-    KL_TRY(kl_format_require(KL_FORMAT_ROUTINES, "a connector", err));
+    KL_TRY(kl_format_require(KL_FORMAT_DUE, "a connector", err));
     if (plan->name.len > NAME_BYTES_MAX) {
         return kl_fail(
             err, KL_E_INVALID_SQL, "the qualified name of a connector can have at most %zu bytes", NAME_BYTES_MAX);
@@ -338,7 +338,7 @@ enum kl_rc kl__connector_restore(struct kl__ddl_change *change, struct kl_slice 
         return rc;
     }
     kl_err_clear(err);
-    KL_TRY(kl_format_require(KL_FORMAT_ROUTINES, "a connector", err));
+    KL_TRY(kl_format_require(KL_FORMAT_DUE, "a connector", err));
     KL_TRY(kl_connector_decode(name, record, arena, &c, err));
     struct kl_topic *topic = kl_cat_topic_named(kl_catalog_draft(change->engine->o.catalog), c.topic);
     c.id = kl_random_u64();
