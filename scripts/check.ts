@@ -41,6 +41,7 @@ const source = /^src\/.*\.[ch]$/;
 const headers = {
     "rocksdb/c.h": "store", "duckdb.h": "duck", "pg_query.h": "sql", "llhttp.h": "http", "curl/curl.h": "web",
     "histedit.h": "cli", "libstemmer.h": "text", "raft.h": "cluster", "stringprep.h": "auth",
+    "librdkafka/rdkafka.h": "connector",
 };
 
 // The layers of the console, lowest first.

@@ -59,7 +59,7 @@ Architecture: $arch
 Maintainer: KalamDB <maintainers@kalamdb.org>
 Installed-Size: $size
 Depends: $depends, adduser
-Recommends: libcurl4, ca-certificates
+Recommends: libcurl4, librdkafka1, ca-certificates
 Section: database
 Priority: optional
 Description: SQL database for live applications
@@ -85,11 +85,13 @@ copy_libraries() {
 
 # install_bundle ROOT: installs the programs with all their libraries, for systems that provide only glibc.
 install_bundle() {
-    local curl
+    local curl kafka
     install_programs / "$1"
     curl=$(ldconfig -p | awk '/libcurl\.so\.4 / { print $NF; exit }') # loaded when a remote storage is used
-    cp -L "$curl" "$1/lib/kalamdb/"
-    copy_libraries "$1/lib/kalamdb" "$1/bin/kalamdb-server" "$1/bin/kalam" "$1/lib/kalamdb/libduckdb.so" "$curl"
+    kafka=$(ldconfig -p | awk '/librdkafka\.so\.1 / { print $NF; exit }') # loaded by the first Kafka connector
+    cp -L "$curl" "$kafka" "$1/lib/kalamdb/"
+    copy_libraries "$1/lib/kalamdb" "$1/bin/kalamdb-server" "$1/bin/kalam" "$1/lib/kalamdb/libduckdb.so" \
+        "$curl" "$kafka"
     patchelf --set-rpath "\$ORIGIN/../lib/kalamdb" "$1/bin/kalamdb-server" "$1/bin/kalam"
 }
 

@@ -33,6 +33,11 @@ from_maven() {
         -Dartifact="$(cat artifact.txt)" -DoutputDirectory=.
     sha256sum --quiet --check sha256
 }
+from_pom() {
+    mvn --quiet --batch-mode --strict-checksums \
+        org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies \
+        -DincludeScope=runtime -DoutputDirectory=lib
+}
 from_conda() {
     micromamba create --quiet --yes --prefix "$PWD/env" --channel conda-forge --file packages.txt
 }
@@ -53,7 +58,8 @@ install_set() {
     echo "$hash" >"$1/stamp"
 }
 
-[ $# -gt 0 ] || set -- node python mcp mcp-python mcp-python1 durable-streams prisma prisma6 dbt pgx sqlx jdbc psql17
+[ $# -gt 0 ] || set -- node python mcp mcp-python mcp-python1 durable-streams prisma prisma6 dbt pgx sqlx jdbc \
+    psql17 kafka flink
 for name in "$@"; do
     case "$name" in
     node | mcp | durable-streams | prisma | prisma6) install_set "$name" npm from_npm ;;
@@ -61,6 +67,7 @@ for name in "$@"; do
     pgx) install_set pgx go from_go ;;
     sqlx) install_set sqlx cargo from_crates ;;
     jdbc) install_set jdbc mvn from_maven ;;
+    kafka | flink) install_set "$name" mvn from_pom ;;
     psql17) install_set psql17 micromamba from_conda ;;
     *)
         echo "unknown set \"$name\": the sets are the directories in scripts/clients" >&2

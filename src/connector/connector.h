@@ -1,4 +1,4 @@
-/* Connectors deliver the messages of a topic to other systems. This header has their records and the interface of their
+/* Connectors exchange messages with other systems. This header has their records and the interface of their
  * runtime; kind.h has the interface that each kind of peer implements.
  *
  * The records are in the meta column family and are not part of catalog snapshots. Any thread may read them, and the
@@ -9,6 +9,7 @@
 #include "topic/topic.h"
 
 #define KL_CONNECTORS_MAX 1000
+#define KL_CONNECTORS_THREADED_MAX 32 /* connectors other than webhooks, each of which has its own threads */
 #define KL_CONNECTOR_OPTIONS_MAX 16
 #define KL_CONNECTOR_TEXT_MAX 16384 /* maximum size of an address or of an option's value */
 #define KL_CONNECTOR_ERROR_BYTES 640
@@ -24,15 +25,20 @@ enum kl_connector_state { /* the numeric values are stored on disk */
 /* Returns the lowercase name of a state. */
 const char *kl_connector_state_name(enum kl_connector_state state);
 
+enum kl_connector_direction { /* the numeric values are stored on disk */
+    KL_CONNECTOR_OUTGOING,
+    KL_CONNECTOR_TO_TABLE,
+    KL_CONNECTOR_TO_TOPIC
+};
 struct kl_connector_option {
     const char *name, *value;
     bool sealed; /* the value is encrypted */
 };
-/* The definition of a connector. Its strings are in an arena, and are never NULL. */
+/* The definition of a connector. Its strings are in an arena, and are not NULL unless noted. */
 struct kl_connector {
     const char *name; /* "namespace.name" */
     const char *kind, *address;
-    const char *topic; /* qualified name of the topic that the connector reads */
+    const char *topic; /* qualified name of the topic that an outgoing connector reads, or empty */
     uint32_t topic_id;
     bool owns_topic;  /* FROM TABLE created the topic */
     uint64_t id;      /* random; a restored connector gets a new one, because its offsets start over */
@@ -42,12 +48,19 @@ struct kl_connector {
     const char *error; /* reason why the connector stopped, or empty */
     struct kl_connector_option options[KL_CONNECTOR_OPTIONS_MAX];
     size_t n_options;
+    enum kl_connector_direction direction;
+    /* The following fields are NULL for an outgoing connector. */
+    const char *target;        /* qualified name of the table or topic that the connector writes */
+    const char *position;      /* in the kind's own format; it advances without a new version */
+    const char *skip_position; /* position after the message that failed the connector, or empty */
 };
 /* The progress of a connector, which is committed together with its acknowledgments. */
 struct kl_connector_status {
     uint64_t done, given_up, lost;
     int64_t lost_us;     /* time at which `lost` last increased */
     int64_t retrying_us; /* time since which deliveries are being retried, or 0 */
+    uint64_t lag;        /* backlog of an incoming connector */
+    int64_t position_ms; /* timestamp of the message at its position */
     char error[KL_CONNECTOR_ERROR_BYTES];
 };
 
@@ -81,6 +94,19 @@ enum kl_rc kl_connectors_each(
 /* ---- the runtime (runtime.c) ---- */
 struct kl_connectors;
 struct kl_connector_commit;
+struct kl_connector_statement {
+    struct kl_slice sql;
+    const struct kl_val *params;
+    size_t n_params;
+};
+/* Runs the transactions of one incoming connector. */
+struct kl_connector_session_ops {
+    struct kl_connector_session *(*open)(void *ctx); /* returns NULL if resources are exhausted */
+    /* Runs n >= 0 statements as root, and applies the commit in the same transaction. Blocks. */
+    enum kl_rc (*commit)(struct kl_connector_session *session, const struct kl_connector_statement *statements,
+        size_t n, const struct kl_connector_commit *commit, struct kl_err *err);
+    void (*close)(struct kl_connector_session *session);
+};
 /* The services that the engine provides. All pointers are borrowed. */
 struct kl_connector_host {
     struct kl_store *store;
@@ -88,6 +114,7 @@ struct kl_connector_host {
     struct kl_topics *topics;
     const char *credentials_secret, *proxy; /* either may be NULL or empty */
     bool allow_private;
+    const struct kl_connector_session_ops *sessions;
     void *ctx;
     /* Returns a number that identifies this node's period of leadership, or 0 on a follower. */
     int64_t (*term)(void *ctx);
@@ -112,11 +139,13 @@ struct kl_connector_commit {
     size_t n_ops, cap_ops;
     struct kl_arena texts; /* owns the strings of `ops` */
     struct kl_connector_status status;
-    enum kl_connector_state state; /* unless it is RUNNING, the connector stops because of status.error */
+    enum kl_connector_state state;        /* unless it is RUNNING, the connector stops because of status.error */
+    const char *position, *skip_position; /* new values for an incoming connector, or NULL */
 };
-/* Adds the connector's status and state to the batch. Returns KL_E_NOT_FOUND if the connector was dropped. */
-enum kl_rc kl_connector_commit_apply(const struct kl_connector_commit *commit, struct kl_store *store,
-    struct kl_batch *batch, struct kl_arena *scratch, struct kl_err *err);
+/* Adds the connector's status, state and position to the batch. Fails if the connector was dropped, or if an incoming
+ * connector has another version or position than commit->connector. */
+enum kl_rc kl_connector_commit_apply(
+    const struct kl_connector_commit *commit, struct kl_batch *batch, struct kl_arena *scratch, struct kl_err *err);
 /* Reports the outcome of a commit, which the caller must not use afterward. Any thread. */
 void kl_connector_commit_done(struct kl_connector_commit *commit, enum kl_rc rc);
 

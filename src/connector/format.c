@@ -1,4 +1,5 @@
-/* The ids and JSON bodies of outgoing messages, and of their dead letters. Any thread. */
+/* The ids and JSON bodies of outgoing messages, and dead letters. Any thread. */
+#include "connector/incoming.h"
 #include "connector/internal.h"
 
 #include <inttypes.h>
@@ -50,6 +51,73 @@ void kl_connector__event_json(const struct kl_topic_event *event, struct kl_buf 
         kl_buf_slice(out, event->old);
     }
     kl_buf_puts(out, "}}");
+}
+
+/* Appends a JSON object, adding the member _user unless the table is SHARED. An absent object becomes null. */
+static void put_with_user(const struct kl_topic_event *event, struct kl_slice object, struct kl_buf *out) {
+    if (object.ptr == NULL) {
+        kl_buf_puts(out, "null");
+    } else if (event->is_shared) {
+        kl_buf_slice(out, object);
+    } else {
+        kl_buf_puts(out, "{\"_user\":");
+        kl_json_str(out, event->user);
+        kl_buf_puts(out, object.len > 2 ? "," : "");
+        kl_buf_slice(out, kl_slice_from(object, 1));
+    }
+}
+
+bool kl_connector__event_key(const struct kl_topic_event *event, struct kl_buf *out) {
+    if (event->row.ptr == NULL) {
+        kl_buf_slice(out, event->key);
+        return event->key.ptr != NULL;
+    }
+    if (event->primary_key.ptr != NULL) {
+        put_with_user(event, event->primary_key, out);
+        return true;
+    }
+    kl_buf_putc(out, '{');
+    if (event->user.len > 0) {
+        put_string(out, "_user", event->user);
+        kl_buf_putc(out, ',');
+    }
+    put_string(out, "key", event->key);
+    kl_buf_putc(out, '}');
+    return true;
+}
+
+bool kl_connector__event_debezium(const struct kl_topic_event *event, struct kl_buf *out) {
+    int op = event->op[0] == 'i' ? 'c' : event->op[0];
+    if (event->primary_key.ptr == NULL || (op == 'u' && event->old.ptr == NULL)) {
+        return false;
+    }
+    struct kl_slice ns = kl_connector_namespace(event->source);
+    kl_buf_puts(out, "{\"before\":");
+    put_with_user(event, op == 'd' ? event->row : event->old, out);
+    kl_buf_puts(out, ",\"after\":");
+    put_with_user(event, op == 'd' ? KL_SLICE_NONE : event->row, out);
+    kl_buf_printf(out, ",\"op\":\"%c\",\"ts_ms\":%" PRId64 ",", op, event->timestamp_ms);
+    kl_buf_printf(out, "\"source\":{\"connector\":\"kalamdb\",\"ts_ms\":%" PRId64 ",\"schema\":", event->timestamp_ms);
+    kl_json_str(out, ns);
+    kl_buf_puts(out, ",\"table\":");
+    kl_json_str(out, kl_slice_from(event->source, ns.len + 1));
+    kl_buf_puts(out, "}}");
+    return true;
+}
+
+void kl_connector__rejected_json(
+    const struct kl_connector *c, const struct kl_connector__message *message, const char *reason, struct kl_buf *out) {
+    kl_buf_putc(out, '{');
+    put_string(out, "connector", kl_slice_str(c->name));
+    kl_buf_putc(out, ',');
+    put_string(out, "topic_id", kl_slice_str(message->topic));
+    kl_buf_printf(out, ",\"partition_id\":%d,\"offset\":%" PRId64 ",", message->partition, message->offset);
+    put_string(out, "reason", kl_slice_str(reason));
+    kl_buf_putc(out, ',');
+    put_string(out, "key", message->key);
+    kl_buf_putc(out, ',');
+    put_string(out, "payload", message->value);
+    kl_buf_putc(out, '}');
 }
 
 /* Returns the text without its last character if that was truncated. */

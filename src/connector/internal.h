@@ -19,11 +19,14 @@ struct kl_connectors {
     /* Connector thread only. */
     struct kl_map runners; /* qualified name -> struct runner */
     struct kl_web_multi *web;
+    struct kl_pool *cleanup;
 };
 
 /* Reads a connector's status, which is zero if it has no valid record. */
 enum kl_rc kl_connector__status_get(
     struct kl_store *store, const char *name, struct kl_connector_status *ret, struct kl_err *err);
+/* Sets status->error, replacing the bytes that are not printable ASCII. */
+void kl_connector__copy_error(struct kl_connector_status *status, const char *error);
 /* Finds the connector's kind, or returns KL_E_UNSUPPORTED. */
 enum kl_rc kl_connector__find_kind(
     const struct kl_connector *c, const struct kl_connector__kind **ret, struct kl_err *err);

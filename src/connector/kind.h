@@ -1,6 +1,6 @@
 /* The interface between the runtime and a kind of peer, such as webhooks. To add a kind, define a struct
- * kl_connector__kind and list it in options.c. Except for `configure`, everything runs on the connector thread, and
- * must not wait for the peer. */
+ * kl_connector__kind and list it in options.c. Except for `configure` and `receive`, everything runs on the connector
+ * thread, and must not wait for the peer. */
 #ifndef KL_CONNECTOR_KIND_H
 #define KL_CONNECTOR_KIND_H
 
@@ -34,6 +34,9 @@ struct kl_connector__run {
     bool must_restart;
 };
 
+struct kl_connector__incoming;
+struct kl_task;
+
 struct kl_connector__kind {
     const char *name;                                /* lowercase keyword in CREATE CONNECTOR */
     const struct kl_connector__option_spec *options; /* in addition to start and dead_letter; ends with a NULL name */
@@ -49,12 +52,20 @@ struct kl_connector__kind {
     int64_t (*step)(struct kl_connector__run *run, int64_t now_ns);
     /* Aborts the deliveries in progress, without reporting them to the feed. Called only if run->peer is set. */
     void (*close)(struct kl_connector__run *run);
+    /* An incoming kind has this function instead of the previous three. It applies messages (incoming.h) until
+     * in->stopping is set, and is called again after an error. Runs on its own thread, and may block. */
+    enum kl_rc (*receive)(struct kl_connector__incoming *in, struct kl_err *err);
 };
-extern const struct kl_connector__kind kl_connector__webhook;
+extern const struct kl_connector__kind kl_connector__webhook, kl_connector__kafka_producer,
+    kl_connector__kafka_consumer;
 
 /* Sets an option to a borrowed, unencrypted value, or removes it if `value` is NULL. An option that the kind does not
  * list is internal: statements cannot set it, and it is treated as a secret. */
 void kl_connector__set(struct kl_connector *c, const char *name, const char *value);
+/* Returns true if the connector has format = 'debezium'. */
+bool kl_connector__is_debezium(const struct kl_connector *c);
+/* Runs cleanup that may block on another thread. kl_connectors_stop waits for it. */
+void kl_connector__retire(struct kl_connectors *all, struct kl_task *task);
 /* Wakes the connector thread. Any thread. */
 void kl_connector__wake(struct kl_connectors *all);
 /* Records the most recent error, replacing the bytes that are not printable ASCII. */
@@ -97,5 +108,9 @@ void kl_connector__message_id(
     const struct kl_connector *c, const struct kl_connector__delivery *d, char out[KL_CONNECTOR__ID_BYTES]);
 /* Appends the event as a JSON object with the members type, timestamp and data. */
 void kl_connector__event_json(const struct kl_topic_event *event, struct kl_buf *out);
+/* Appends the event as a Debezium envelope. Returns false if it lacks the rows that an envelope requires. */
+bool kl_connector__event_debezium(const struct kl_topic_event *event, struct kl_buf *out);
+/* Appends the key that identifies the event's row, or that it was published with. Returns false if it has none. */
+bool kl_connector__event_key(const struct kl_topic_event *event, struct kl_buf *out);
 
 #endif

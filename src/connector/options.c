@@ -8,19 +8,21 @@
 
 #include <stdlib.h>
 
-static const struct kl_connector__kind *const kinds[] = {&kl_connector__webhook};
+static const struct kl_connector__kind *const kinds[] = {
+    &kl_connector__webhook, &kl_connector__kafka_producer, &kl_connector__kafka_consumer};
 static const struct kl_connector__option_spec common_options[] = {
     {"start", KL_OPTION_PLAIN}, {"dead_letter", KL_OPTION_PLAIN}, {0}};
 
 enum kl_rc kl_connector__find_kind(
     const struct kl_connector *c, const struct kl_connector__kind **ret, struct kl_err *err) {
+    bool is_incoming = c->direction != KL_CONNECTOR_OUTGOING;
     for (size_t i = 0; i < KL_LEN(kinds); i++) {
-        if (strcmp(kinds[i]->name, c->kind) == 0) {
+        if (strcmp(kinds[i]->name, c->kind) == 0 && is_incoming == (kinds[i]->receive != NULL)) {
             *ret = kinds[i];
             return KL_OK;
         }
     }
-    kl_fail(err, KL_E_UNSUPPORTED, "connectors of kind \"%s\" are not supported", c->kind);
+    kl_fail(err, KL_E_UNSUPPORTED, "connectors %s \"%s\" are not supported", is_incoming ? "from" : "to", c->kind);
     return KL_E_UNSUPPORTED;
 }
 
@@ -48,6 +50,10 @@ void kl_connector__set(struct kl_connector *c, const char *name, const char *val
         c->options[n++] = (struct kl_connector_option){.name = name, .value = value};
     }
     c->n_options = n;
+}
+
+bool kl_connector__is_debezium(const struct kl_connector *c) {
+    return strcmp(kl_connector_option(c, "format", ""), "debezium") == 0;
 }
 
 /* ---- secrets ---- */
@@ -114,7 +120,7 @@ static enum kl_rc apply_option(const struct kl_connector__kind *kind, struct kl_
     if (strcmp(spec->name, "start") == 0) {
         if (!change->is_new) {
             kl_fail(err, KL_E_INVALID_SQL, "option start cannot be changed");
-            kl_err_hint(err, "Move the connector's consumer group with ALTER TOPIC ... SET GROUP.");
+            kl_err_hint(err, "Move an outgoing connector's consumer group with ALTER TOPIC ... SET GROUP.");
             return KL_E_INVALID_SQL;
         }
         if (strcmp(option->value, "latest") != 0 && strcmp(option->value, "earliest") != 0) {

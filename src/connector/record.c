@@ -2,7 +2,11 @@
  *
  *   definition  u8 format (1) | u8 state | u8 owns topic | u64 id | v version | i64 created | v topic id | s topic
  *               | s kind | s address | s error | v options, each: s name | u8 sealed | s value
+ *               | if incoming: u8 direction | s target | s position | s skip position
  *   status      u8 format (1) | v done | v given up | v lost | v time of loss | v retrying since | s error
+ *               | if incoming: v lag | v time of the position
+ *
+ * The position is part of the definition, so that a backup has the position that matches its rows.
  *
  * Integers are little-endian, `v` is a varint, and `s` is a string with a varint length. */
 #include "connector/internal.h"
@@ -79,6 +83,12 @@ void kl_connector_encode(const struct kl_connector *c, struct kl_buf *out) {
         kl_buf_u8(out, c->options[i].sealed);
         kl_buf_lstr(out, kl_slice_str(c->options[i].value));
     }
+    if (c->direction != KL_CONNECTOR_OUTGOING) {
+        kl_buf_u8(out, (uint8_t)c->direction);
+        kl_buf_lstr(out, kl_slice_str(c->target));
+        kl_buf_lstr(out, kl_slice_str(c->position));
+        kl_buf_lstr(out, kl_slice_str(c->skip_position));
+    }
 }
 
 static const char *read_text(struct kl_reader *r, struct kl_arena *arena) {
@@ -112,6 +122,13 @@ enum kl_rc kl_connector_decode(struct kl_slice name, struct kl_slice record, str
         c.options[i].name = read_text(&r, arena);
         c.options[i].sealed = kl_read_u8(&r);
         c.options[i].value = read_text(&r, arena);
+    }
+    if (!r.failed && r.ptr != r.end) {
+        c.direction = kl_read_u8(&r);
+        c.target = read_text(&r, arena);
+        c.position = read_text(&r, arena);
+        c.skip_position = read_text(&r, arena);
+        r.failed |= c.direction != KL_CONNECTOR_TO_TABLE && c.direction != KL_CONNECTOR_TO_TOPIC;
     }
     if (r.failed || r.ptr != r.end || format != FORMAT || c.state > KL_CONNECTOR_FAILED) {
         return kl_fail(err, KL_E_CORRUPT, "the record of connector \"%.*s\" is corrupt", KL_FMT(name));
@@ -181,6 +198,15 @@ enum kl_rc kl_connectors_each(
 
 /* ---- status ---- */
 
+void kl_connector__copy_error(struct kl_connector_status *status, const char *error) {
+    snprintf(status->error, sizeof(status->error), "%s", error);
+    for (char *c = status->error; *c != '\0'; c++) {
+        if (*c < ' ' || *c > '~') {
+            *c = '?';
+        }
+    }
+}
+
 enum kl_rc kl_connector__status_get(
     struct kl_store *store, const char *name, struct kl_connector_status *ret, struct kl_err *err) {
     char key[KEY_BYTES];
@@ -201,6 +227,10 @@ enum kl_rc kl_connector__status_get(
     status.retrying_us = (int64_t)kl_read_varint(&r);
     struct kl_slice error = kl_read_lstr(&r);
     snprintf(status.error, sizeof(status.error), "%.*s", KL_FMT(error));
+    if (r.ptr != r.end) {
+        status.lag = kl_read_varint(&r);
+        status.position_ms = (int64_t)kl_read_varint(&r);
+    }
     if (!r.failed && format == FORMAT) {
         *ret = status;
     }
@@ -208,19 +238,43 @@ enum kl_rc kl_connector__status_get(
     return KL_OK;
 }
 
-/* The store has the latest definition, because DDL commits between batches and a connector has one commit at a time. */
-enum kl_rc kl_connector_commit_apply(const struct kl_connector_commit *commit, struct kl_store *store,
-    struct kl_batch *batch, struct kl_arena *scratch, struct kl_err *err) {
+/* Reads the latest definition through the batch, and checks that `c` may still commit. */
+static enum kl_rc read_for_commit(const struct kl_connector *c, struct kl_batch *batch, struct kl_arena *arena,
+    struct kl_connector *ret, struct kl_err *err) {
+    char key[KEY_BYTES];
+    struct kl_buf record = {0};
+    struct kl_slice name = kl_slice_str(c->name);
+    enum kl_rc rc = kl_batch_get(batch, KL_CF_META, key_of(KL_META_CONNECTOR, name, key), &record, err);
+    if (rc == KL_OK) {
+        rc = decode_stored(name, kl_buf_view(&record), arena, ret, err);
+    }
+    kl_buf_deinit(&record);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    if (rc == KL_E_NOT_FOUND || ret->id != c->id ||
+        (c->direction != KL_CONNECTOR_OUTGOING &&
+            (ret->version != c->version || !kl_slice_eq_str(kl_slice_str(ret->position), c->position)))) {
+        kl_fail(err, KL_E_CANCELLED, "connector \"%s\" was changed or dropped", c->name);
+        return KL_E_CANCELLED;
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_connector_commit_apply(
+    const struct kl_connector_commit *commit, struct kl_batch *batch, struct kl_arena *scratch, struct kl_err *err) {
     const struct kl_connector_status *status = &commit->status;
     struct kl_connector stored;
-    KL_TRY(kl_connector_get(store, kl_slice_str(commit->connector->name), scratch, &stored, err));
-    if (stored.id != commit->connector->id) {
-        return kl_fail(err, KL_E_NOT_FOUND, "connector \"%s\" was dropped", stored.name);
+    KL_TRY(read_for_commit(commit->connector, batch, scratch, &stored, err));
+    if (commit->position != NULL) {
+        stored.position = commit->position;
+        kl_connector_put(batch, &stored);
     }
     /* If the connector was altered in the meantime, the reason to stop may no longer apply. */
     if (commit->state != KL_CONNECTOR_RUNNING && stored.version == commit->connector->version) {
         stored.state = commit->state;
         stored.error = status->error;
+        stored.skip_position = commit->skip_position;
         stored.version++;
         kl_connector_put(batch, &stored);
     }
@@ -233,6 +287,10 @@ enum kl_rc kl_connector_commit_apply(const struct kl_connector_commit *commit, s
     kl_buf_varint(&record, (uint64_t)status->lost_us);
     kl_buf_varint(&record, (uint64_t)status->retrying_us);
     kl_buf_lstr(&record, kl_slice_str(status->error));
+    if (stored.direction != KL_CONNECTOR_OUTGOING) {
+        kl_buf_varint(&record, status->lag);
+        kl_buf_varint(&record, (uint64_t)status->position_ms);
+    }
     put_record(batch, KL_META_CONNECTOR_STATUS, stored.name, &record);
     return KL_OK;
 }

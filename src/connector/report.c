@@ -57,6 +57,16 @@ static enum kl_rc report_one(void *ctx, const struct kl_connector *c, struct kl_
         report.state = KL_CONNECTOR_RETRYING;
     }
 
+    if (c->direction != KL_CONNECTOR_OUTGOING) {
+        int64_t now_ms = kl_clock_wall_ms(), position_ms = report.status.position_ms;
+        report.source = report.target;
+        report.target = kl_slice_str(c->target);
+        report.lag = report.status.lag;
+        if (report.lag > 0 && position_ms > 0 && position_ms < now_ms) {
+            report.lag_seconds = (uint64_t)(now_ms - position_ms) / 1000;
+        }
+    }
+
     struct kl_cat *cat = kl_catalog_acquire(r->host->catalog);
     struct kl_topic *topic = kl_cat_topic_by_id(cat, c->topic_id);
     if (topic != NULL) {

@@ -3,7 +3,10 @@
  * Each running connector has a runner, which has at most one commit in progress and collects the next one meanwhile.
  * A runner commits its status once before it contacts the peer. A node that cannot record progress, because its disk is
  * full or it has lost its quorum, therefore does not send the same messages repeatedly. That commit also follows the
- * publication of the catalog change that created the connector. */
+ * publication of the catalog change that created the connector.
+ *
+ * The runner of an incoming connector only starts and stops that connector's thread (incoming.c). */
+#include "connector/incoming.h"
 #include "connector/internal.h"
 #include "os/os.h"
 #include "web/post.h"
@@ -19,6 +22,7 @@
 struct runner {
     struct kl_connector__run run;
     const struct kl_connector__kind *kind;
+    struct kl_connector__incoming *incoming;
     bool is_opened;
     bool is_current;    /* the latest reload found the same definition */
     int64_t restart_ns; /* after a failed commit, the time at which to start over; otherwise 0 */
@@ -35,17 +39,16 @@ void kl_connector__wake(struct kl_connectors *all) {
 }
 
 void kl_connector__set_error(struct kl_connector__run *run, const char *error) {
-    char *stored = run->pending.status.error;
-    if (run->pending.state != KL_CONNECTOR_RUNNING || strcmp(stored, error) == 0) {
-        return;
+    if (run->pending.state == KL_CONNECTOR_RUNNING && strcmp(run->pending.status.error, error) != 0) {
+        kl_connector__copy_error(&run->pending.status, error);
+        run->is_dirty = true;
     }
-    snprintf(stored, KL_CONNECTOR_ERROR_BYTES, "%s", error);
-    for (char *c = stored; *c != '\0'; c++) {
-        if (*c < ' ' || *c > '~') {
-            *c = '?';
-        }
+}
+
+void kl_connector__retire(struct kl_connectors *all, struct kl_task *task) {
+    if (kl_pool_post(all->cleanup, task) != KL_OK) {
+        task->run(task);
     }
-    run->is_dirty = true;
 }
 
 void kl_connector__halt(struct kl_connector__run *run, enum kl_connector_state state, const char *error) {
@@ -131,6 +134,9 @@ static void end_commit(struct runner *r) {
 
 /* Ends a run, after committing the deliveries that have finished. */
 static void runner_free(struct runner *r) {
+    if (r->incoming != NULL) {
+        kl_connector__incoming_stop(r->incoming);
+    }
     if (r->run.peer != NULL) {
         r->kind->close(&r->run);
     }
@@ -173,6 +179,10 @@ static enum kl_rc start_runner(void *ctx, const struct kl_connector *c, struct k
 static enum kl_rc open_runner(struct runner *r, struct kl_err *err) {
     struct kl_connector__run *run = &r->run;
     r->is_opened = true;
+    if (run->connector.direction != KL_CONNECTOR_OUTGOING) {
+        r->incoming = kl_connector__incoming_start(run->all, &run->connector);
+        return r->incoming != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "cannot start the connector's threads");
+    }
     KL_TRY(kl_connector__find_kind(&run->connector, &r->kind, err));
     KL_TRY(kl_connector__unseal(run->host, &run->connector, &run->arena, err));
     KL_TRY(kl_connector__feed_open(run, r->kind->orders_by_key, err));
@@ -195,7 +205,7 @@ static int64_t step_runner(struct runner *r, int64_t now_ns) {
     }
 
     int64_t due_ns = INT64_MAX;
-    if (r->is_opened && run->pending.state == KL_CONNECTOR_RUNNING) {
+    if (run->feed != NULL && run->pending.state == KL_CONNECTOR_RUNNING) {
         int64_t feed_ns = kl_connector__feed_tick(run->feed, now_ns), kind_ns = r->kind->step(run, now_ns);
         due_ns = KL_MIN(feed_ns, kind_ns);
         bool is_retrying = run->is_unreachable || kl_connector__feed_is_retrying(run->feed);
@@ -250,6 +260,8 @@ static void *run_thread(void *arg) {
     int64_t term = 0;
     kl_thread_name("connector");
     all->web = kl_web_multi_new();
+    all->cleanup =
+        kl_pool_new(&(struct kl_pool_options){.name = "conn-close", .threads = 2, .capacity = KL_CONNECTORS_MAX});
     while (!all->stopping) {
         struct kl_err err;
         int64_t new_term = all->host.term(all->host.ctx);
@@ -282,6 +294,7 @@ static void *run_thread(void *arg) {
         }
     }
     sweep_runners(all);
+    kl_pool_free(all->cleanup);
     kl_web_multi_free(all->web);
     return NULL;
 }

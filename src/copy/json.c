@@ -3,8 +3,8 @@
  *
  * A JSON column receives the raw JSON of its value. Every other column receives the value's text, such as 2026-01-31,
  * 12.50 or [0.1,0.2]. */
+#include "copy/json.h"
 #include "base/json.h"
-#include "copy/copy.h"
 
 #include <ctype.h>
 #include <stdio.h>
@@ -164,8 +164,9 @@ static void add_cells(struct kl_copy_reader *r) {
 }
 
 /* Stores the members of an object in the cells of their columns. Returns NULL on success, or an error message. Sets
- * *ret_state if a value cannot be converted. */
-static const char *parse_members(struct kl_copy_reader *r, struct kl_slice object, enum kl_sqlstate *ret_state) {
+ * *ret_state if a value cannot be converted. If `is_lenient` is true, members without a column are ignored. */
+static const char *parse_members(
+    struct kl_copy_reader *r, struct kl_slice object, bool is_lenient, enum kl_sqlstate *ret_state) {
     struct kl_json_walk w;
     struct kl_slice key, value, name;
     struct kl_err err;
@@ -181,6 +182,12 @@ static const char *parse_members(struct kl_copy_reader *r, struct kl_slice objec
             return "JSON key is too long";
         }
         at = find_name(r, name, at);
+        /* An unrelated member such as "ID" must not replace the value of "id". */
+        if (is_lenient && (at == SIZE_MAX || (r->cells[at].kind != KL_COPY_ABSENT &&
+                                                 !kl_slice_eq_str(name, r->names->all[at].name)))) {
+            at = 0;
+            continue;
+        }
         if (at == SIZE_MAX) {
             snprintf(r->reason, sizeof(r->reason), "there is no column \"%.*s\"", KL_FMT(name));
             return r->reason;
@@ -194,6 +201,15 @@ static const char *parse_members(struct kl_copy_reader *r, struct kl_slice objec
         at++;
     }
     return NULL;
+}
+
+enum kl_rc kl_copy_json_object(struct kl_copy_reader *r, struct kl_slice object, struct kl_err *err) {
+    enum kl_sqlstate state = KL_STATE_DEFAULT;
+    kl_arena_reset(&r->arena);
+    r->n_cells = 0;
+    add_cells(r);
+    const char *fault = parse_members(r, object.ptr != NULL ? object : KL_S(""), true, &state);
+    return fault == NULL ? KL_OK : kl_fail_state(err, KL_E_TYPE, state, "%s", fault);
 }
 
 enum kl_rc kl_copy__json_next(struct kl_copy_reader *r, struct kl_copy_row *ret, struct kl_err *err) {
@@ -211,7 +227,7 @@ enum kl_rc kl_copy__json_next(struct kl_copy_reader *r, struct kl_copy_row *ret,
     add_cells(r);
     *ret = (struct kl_copy_row){.line = in->line, .raw = kl_slice_trim(kl_slice(in->data + in->at, end))};
     kl_copy_consume(in, end);
-    ret->fault = parse_members(r, ret->raw, &ret->fault_state);
+    ret->fault = parse_members(r, ret->raw, false, &ret->fault_state);
     ret->cells = r->cells;
     return KL_OK;
 }

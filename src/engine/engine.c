@@ -18,6 +18,7 @@
 #include "engine/shard/relay.h"
 #include "engine/shard/sequence.h"
 #include "engine/standing/standing.h"
+#include "engine/connector_session.h"
 #include "engine/topics/connectors.h"
 #include "engine/txn/open.h"
 #include "engine/users/erasure.h"
@@ -114,7 +115,7 @@ static enum kl_rc init_root_password(struct kl_engine *e, struct kl_err *err) {
 static enum kl_rc start_components(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(kl__cold_start(e, err));
     kl__topics_open(e);
-    kl__connectors_open(e);
+    kl__connectors_open(e, &kl__connector_session_ops);
     KL_TRY(create_shards(e, err));
     if (!e->follows) {
         KL_TRY(fix_id_counter(e, err));

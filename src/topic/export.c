@@ -133,14 +133,16 @@ static enum kl_rc export_text(const struct kl_topic__head *head, struct kl_slice
     return save_text(text, arena, &ret->row);
 }
 
+/* Converts a row, or only its primary key, to a JSON object. */
 static enum kl_rc export_row(
-    const struct kl_topic__row *row, struct kl_arena *arena, struct kl_buf *text, struct kl_slice *ret) {
+    const struct kl_topic__row *row, bool only_key, struct kl_arena *arena, struct kl_buf *text, struct kl_slice *ret) {
     kl_buf_putc(text, '{');
-    for (unsigned i = 0; i < row->table->n_cols; i++) {
+    for (unsigned i = 0; i < (only_key ? row->table->n_pk : row->table->n_cols); i++) {
+        unsigned column = only_key ? row->table->pk[i] : i;
         struct kl_val v;
-        KL_TRY(kl_table_get(row->table, &row->view, i, arena, &v));
+        KL_TRY(kl_table_get(row->table, &row->view, column, arena, &v));
         kl_buf_puts(text, i > 0 ? "," : "");
-        kl_json_str(text, kl_slice_str(row->table->cols[i].name));
+        kl_json_str(text, kl_slice_str(row->table->cols[column].name));
         kl_buf_putc(text, ':');
         kl_topic_export_value(&v, text);
     }
@@ -159,11 +161,13 @@ static enum kl_rc export_change(const struct kl_topic__head *head, struct kl_sli
         KL_TRY(kl_topic__put_key(text, &now, arena));
         KL_TRY(save_text(text, arena, &ret->key));
     }
+    ret->is_shared = kl_table_is_shared(table);
+    KL_TRY(export_row(&now, true, arena, text, &ret->primary_key));
     if (head->op == KL_CHANGE_UPDATE && before.exists) {
-        KL_TRY(export_row(&before, arena, text, &ret->old));
+        KL_TRY(export_row(&before, false, arena, text, &ret->old));
     }
     /* The tombstone of a user who is over quota may lack values that the previous version has. */
-    return export_row(head->op == KL_CHANGE_DELETE && before.exists ? &before : &now, arena, text, &ret->row);
+    return export_row(head->op == KL_CHANGE_DELETE && before.exists ? &before : &now, false, arena, text, &ret->row);
 }
 
 static enum kl_rc find_schema(struct kl_topics *ts, const struct kl_topic *topic, uint32_t id, uint32_t version,

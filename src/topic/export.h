@@ -34,8 +34,10 @@ struct kl_topic_event {
     struct kl_slice source; /* qualified name of the table, or of the topic if the message does not identify a table */
     int64_t timestamp_ms;
     struct kl_slice user, key;
-    struct kl_slice row, old; /* JSON objects; for a delete, `row` is the deleted row */
-    struct kl_slice value;    /* bytes of a published message */
+    struct kl_slice row, old;    /* JSON objects; for a delete, `row` is the deleted row */
+    struct kl_slice primary_key; /* JSON object with the key columns, if the message has the whole row of a table */
+    bool is_shared;              /* that table is a SHARED table */
+    struct kl_slice value;       /* bytes of a published message */
 };
 /* Reads a message of the cursor's partition into the arena. Returns KL_E_NOT_FOUND if it was removed or its user was
  * erased, and KL_E_CORRUPT or KL_E_TOO_LARGE if it cannot be converted. */

@@ -124,6 +124,11 @@ static enum kl_rc record_definition(struct kl__replay *r, const struct kl_op *op
     if (d.kind == KL__BACKUP_TABLE) {
         return store_table(r, c, op->value, err);
     }
+    /* Reuse the memory, because every commit of an incoming connector rewrites its definition. */
+    if (op->value.len > 0 && op->value.len <= c->d.record.len) {
+        c->d.record = kl_slice(memcpy((char *)c->d.record.ptr, op->value.ptr, op->value.len), op->value.len);
+        return KL_OK;
+    }
     c->d.record = kl_arena_dup(&r->arena, op->value);
     return c->d.record.ptr != NULL || op->value.len == 0 ? KL_OK : no_memory(err);
 }

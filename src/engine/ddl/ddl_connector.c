@@ -29,9 +29,17 @@ static enum kl_rc change_group(
 
 /* ---- CREATE ---- */
 
+struct counts {
+    size_t all, threaded;
+};
+
 static enum kl_rc count_connector(void *ctx, const struct kl_connector *c, struct kl_err *err) {
-    size_t *count = ctx;
-    if (++*count >= KL_CONNECTORS_MAX) {
+    struct counts *counts = ctx;
+    if (strcmp(c->kind, "webhook") != 0 && ++counts->threaded > KL_CONNECTORS_THREADED_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "there can be at most %d connectors that are not webhooks",
+            KL_CONNECTORS_THREADED_MAX);
+    }
+    if (++counts->all > KL_CONNECTORS_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "there can be at most %d connectors", KL_CONNECTORS_MAX);
     }
     return KL_OK;
@@ -106,11 +114,13 @@ static enum kl_rc create_connector(struct kl__ddl *d, struct kl_err *err) {
         return rc;
     }
     kl_err_clear(err);
-    KL_TRY(kl_connectors_each(d->run->e->o.store, NULL, count_connector, &(size_t){0}, err));
+    struct counts counts = {0};
+    KL_TRY(count_connector(&counts, c, err));
+    KL_TRY(kl_connectors_each(d->run->e->o.store, NULL, count_connector, &counts, err));
 
     if (c->owns_topic) {
         KL_TRY(create_table_topic(d, c, err));
-    } else {
+    } else if (c->direction == KL_CONNECTOR_OUTGOING) {
         KL_TRY(find_topic(d, c, err));
     }
     const struct kl_cat *cat = kl_catalog_draft(d->catalog);
@@ -120,8 +130,10 @@ static enum kl_rc create_connector(struct kl__ddl *d, struct kl_err *err) {
     }
     KL_TRY(check_dead_letter(cat, c, err));
 
-    bool is_earliest = strcmp(kl_connector_option(c, "start", "latest"), "earliest") == 0;
-    KL_TRY(change_group(c, kl_cat_topic_by_id(cat, c->topic_id), is_earliest ? START_EARLIEST : START_LATEST, err));
+    if (c->direction == KL_CONNECTOR_OUTGOING) {
+        bool is_earliest = strcmp(kl_connector_option(c, "start", "latest"), "earliest") == 0;
+        KL_TRY(change_group(c, kl_cat_topic_by_id(cat, c->topic_id), is_earliest ? START_EARLIEST : START_LATEST, err));
+    }
     kl_connector_put(d->change.batch, c);
     return kl__ddl_audit(d, "");
 }
@@ -163,6 +175,18 @@ static enum kl_rc define_connector(
         .id = kl_random_u64(),
         .created_us = kl_clock_wall_us(),
         .error = ""};
+    if (p->from.type == KL_ENDPOINT_PEER) {
+        /* A namespace is restored as a whole, so the position then still matches the rows. */
+        if (!kl_slice_ieq(p->ns, p->to.ns)) {
+            return kl_fail(err, KL_E_INVALID_SQL, "an incoming connector must be in the same namespace as its target");
+        }
+        ret->direction = p->to.type == KL_ENDPOINT_TABLE ? KL_CONNECTOR_TO_TABLE : KL_CONNECTOR_TO_TOPIC;
+        ret->kind = p->from.kind.ptr;
+        ret->address = p->from.address.ptr;
+        ret->topic = ret->position = ret->skip_position = "";
+        ret->target = kl_arena_printf(arena, "%.*s.%.*s", KL_FMT(p->to.ns), KL_FMT(p->to.name));
+        return ret->target != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
+    }
     if (!ret->owns_topic) {
         ret->topic = kl_arena_printf(arena, "%.*s.%.*s", KL_FMT(p->from.ns), KL_FMT(p->from.name));
     }
@@ -175,20 +199,28 @@ static enum kl_rc define_connector(
 static enum kl_rc alter_connector(struct kl__ddl *d, struct kl_err *err) {
     static const char *const outcomes[] = {[KL_ALTER_CONNECTOR_SET] = "altered",
         [KL_ALTER_CONNECTOR_PAUSE] = "paused",
-        [KL_ALTER_CONNECTOR_RESUME] = "resumed"};
+        [KL_ALTER_CONNECTOR_RESUME] = "resumed",
+        [KL_ALTER_CONNECTOR_SKIP] = "resumed"};
     const struct kl_plan *plan = d->stmt->bound.plan;
     struct kl_connector c;
     KL_TRY(kl_connector_get(d->run->e->o.store, plan->name, d->run->x->arena, &c, err));
+    if (plan->connector->action == KL_ALTER_CONNECTOR_SKIP) {
+        if (c.direction == KL_CONNECTOR_OUTGOING || c.skip_position[0] == '\0') {
+            return kl_fail(err, KL_E_EXEC, "connector \"%s\" has not failed at an incoming message", c.name);
+        }
+        c.position = c.skip_position;
+    }
     if (plan->connector->action == KL_ALTER_CONNECTOR_SET) {
-        const struct kl_connector_change *change = d->ctx;
+        struct kl_connector_change *change = d->ctx;
         if (c.id != change->connector.id || c.version != change->connector.version) {
             return kl_fail(err, KL_E_CONFLICT, "connector \"%s\" was changed concurrently", c.name);
         }
+        change->connector.position = c.position; /* it may have advanced while the options were validated */
         c = change->connector;
         KL_TRY(check_dead_letter(kl_catalog_draft(d->catalog), &c, err));
     } else {
         c.state = plan->connector->action == KL_ALTER_CONNECTOR_PAUSE ? KL_CONNECTOR_PAUSED : KL_CONNECTOR_RUNNING;
-        c.error = "";
+        c.error = c.skip_position = "";
     }
     c.version++;
     kl_connector_put(d->change.batch, &c);
@@ -227,7 +259,8 @@ static enum kl_rc handle_dependent(void *ctx, const struct kl_connector *c, stru
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
             "cannot drop schema %.*s because connector %s depends on it", KL_FMT(ns), c->name);
     }
-    const char *const topics[] = {c->topic, kl_connector_option(c, "dead_letter", NULL)};
+    const char *const topics[] = {
+        c->direction == KL_CONNECTOR_TO_TOPIC ? c->target : c->topic, kl_connector_option(c, "dead_letter", NULL)};
     for (size_t i = 0; i < KL_LEN(topics); i++) {
         if (kl_cat_topic_named(before, topics[i]) != NULL && kl_cat_topic_named(after, topics[i]) == NULL) {
             return kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
@@ -334,7 +367,8 @@ enum kl_rc kl__connector_restore(struct kl__ddl_change *change, struct kl_slice 
     struct kl_arena *arena, struct kl_err *err) {
     struct kl_connector c;
     enum kl_rc rc = kl_connector_get(change->engine->o.store, name, arena, &c, err);
-    if (rc != KL_E_NOT_FOUND) {
+    /* A connector to a table is replaced, because its position must match the restored rows. */
+    if (rc != KL_E_NOT_FOUND && (rc != KL_OK || c.direction != KL_CONNECTOR_TO_TABLE)) {
         return rc;
     }
     kl_err_clear(err);
@@ -344,7 +378,7 @@ enum kl_rc kl__connector_restore(struct kl__ddl_change *change, struct kl_slice 
     c.id = kl_random_u64();
     c.topic_id = topic != NULL ? topic->id : 0;
     c.state = KL_CONNECTOR_PAUSED;
-    c.error = "the connector was restored from a backup; run ALTER CONNECTOR ... RESUME if this server should send";
+    c.error = "the connector was restored from a backup; run ALTER CONNECTOR ... RESUME if it should run here";
     kl_connector_put(change->batch, &c);
     return topic != NULL ? change_group(&c, topic, START_LATEST, err) : KL_OK;
 }

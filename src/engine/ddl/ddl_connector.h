@@ -13,7 +13,8 @@ void kl__ddl_connector_start(struct kl__ddl *d);
 enum kl_rc kl__connectors_after_drop(struct kl__ddl *d, struct kl_slice ns, bool cascade, struct kl_err *err);
 /* Drops the connectors whose namespace a restore has removed. */
 enum kl_rc kl__connectors_drop_orphans(struct kl__ddl_change *change, struct kl_err *err);
-/* Restores a connector in the state `paused`, unless it exists. Call it after the topics are restored. */
+/* Restores a connector in the state `paused`, unless it exists and does not write to a table. Call it after the
+ * topics are restored. */
 enum kl_rc kl__connector_restore(struct kl__ddl_change *change, struct kl_slice name, struct kl_slice record,
     struct kl_arena *arena, struct kl_err *err);
 

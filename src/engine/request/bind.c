@@ -6,6 +6,7 @@
  *
  * Binding starts on the event loop with a budget. If the budget is exceeded, engine/exec.c repeats it in the query
  * pool. */
+#include "engine/request/connector_hook.h"
 #include "engine/request/function_call.h"
 #include "engine/request/run.h"
 #include "engine/txn/open.h"
@@ -42,6 +43,9 @@ static enum kl_rc check_part(struct kl__run *r, const struct kl_exec_part *x) {
 
 enum kl_rc kl__run_check_limits(struct kl__run *r) {
     size_t max = r->e->o.max_sql_bytes, bytes = 0;
+    if (kl__is_connector_request(r->x)) {
+        return KL_OK;
+    }
     for (size_t i = 0; i < r->x->n_parts; i++) {
         bytes += r->x->parts[i].sql.len;
     }

@@ -2,6 +2,7 @@
  * the request's event loop, the query pool and the writer threads, and ends with one response.
  *
  * engine/exec.c decides which statement runs next, and statements return to it through r->resume. */
+#include "engine/request/connector_hook.h"
 #include "engine/request/function_call.h"
 #include "engine/request/idempotency.h"
 #include "engine/shard/sequence.h"
@@ -221,7 +222,7 @@ void kl__run_audit(struct kl__run *r, const struct kl__stmt *s) {
     struct kl__audit_entry e;
     /* true if the statement runs under EXECUTE AS USER */
     bool wrapped = s->inner.ptr != s->text.text.ptr || r->x->role.len > 0;
-    if (wrapped) {
+    if (wrapped && !kl__is_connector_request(r->x)) {
         kl_engine_audit_act_as(r->e, &s->session, s->bound.plan->kind, r->x->arena);
     }
     if (changes_nothing(s->bound.plan->kind) && kl__audit_of(s->bound.plan, &s->session, r->x->arena, &e)) {

@@ -74,7 +74,7 @@ static const struct {
         "add one that matches the table."},
     [KL_PROBLEM_CONNECTOR_STOPPED] = {"connector_stopped", true, "Fix the cause, then run ALTER CONNECTOR … RESUME."},
     [KL_PROBLEM_CONNECTOR_RETRYING] = {"connector_retrying", false,
-        "Check the receiver. The connector retries automatically."},
+        "Check the receiver or broker. The connector retries automatically."},
     [KL_PROBLEM_CONNECTOR_LOST] = {"connector_lost", true,
         "Resynchronize the receiver, and increase the retention of the connector's topic."},
 };

@@ -8,17 +8,20 @@ struct progress_command {
     struct kl_connector_commit *commit;
 };
 
-static enum kl_rc apply_progress(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    const struct kl_connector_commit *commit = KL_CONTAINER_OF(c, struct progress_command, cmd)->commit;
+enum kl_rc kl__connector_apply(struct kl__writer *w, const struct kl_connector_commit *commit, struct kl_err *err) {
     bool has_user_data = strcmp(commit->connector->topic, KL__ERASURES_TOPIC) != 0;
-    KL_TRY(kl_connector_commit_apply(commit, w->engine->o.store, s->batch, &w->scratch, &c->err));
+    KL_TRY(kl_connector_commit_apply(commit, kl__shard(w->engine, KL_SHARD_META)->batch, &w->scratch, err));
     for (size_t i = 0; i < commit->n_ops; i++) {
         /* An erasure in progress may already have passed the dead-letter topic. */
         if (!has_user_data || commit->ops[i].user.len == 0 || !kl__is_erased(w->engine, commit->ops[i].user)) {
-            KL_TRY(kl__topic_add(w, &commit->ops[i], &c->err));
+            KL_TRY(kl__topic_add(w, &commit->ops[i], err));
         }
     }
     return KL_OK;
+}
+
+static enum kl_rc apply_progress(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    return kl__connector_apply(w, KL_CONTAINER_OF(c, struct progress_command, cmd)->commit, &c->err);
 }
 
 static void finish_progress(struct kl_task *task) {
@@ -40,13 +43,14 @@ static int64_t current_term(void *ctx) {
     return e->follows ? 0 : e->first_id;
 }
 
-void kl__connectors_open(struct kl_engine *e) {
+void kl__connectors_open(struct kl_engine *e, const struct kl_connector_session_ops *sessions) {
     const struct kl_connector_host host = {.store = e->o.store,
         .catalog = e->o.catalog,
         .topics = e->topics,
         .credentials_secret = e->o.credentials_secret,
         .proxy = e->o.connectors_proxy,
         .allow_private = e->o.connectors_allow_private,
+        .sessions = sessions,
         .ctx = e,
         .term = current_term,
         .commit = commit_progress};

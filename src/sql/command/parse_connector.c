@@ -1,7 +1,7 @@
 /* Parses the statements that manage connectors:
  *
  *   CREATE CONNECTOR [IF NOT EXISTS] name FROM endpoint TO endpoint [WITH (option = value, ...)]
- *   ALTER CONNECTOR name PAUSE | RESUME | SET (option = value, ...)
+ *   ALTER CONNECTOR name PAUSE | RESUME | SKIP | SET (option = value, ...)
  *   DROP CONNECTOR [IF EXISTS] name [FORCE]
  *
  *   endpoint: TABLE name | TOPIC name | kind 'address' */
@@ -98,14 +98,13 @@ enum kl_rc kl_sql__parse_create_connector(struct kl_parser *p) {
     KL_TRY(kl_name_check("connector", c->name, p->err));
     KL_TRY(kl_sql__need(p, "from"));
     KL_TRY(take_endpoint(p, &c->from));
-    if (c->from.type == KL_ENDPOINT_PEER) {
-        return kl_fail(
-            p->err, KL_E_UNSUPPORTED, "connectors that read from \"%.*s\" are not supported", KL_FMT(c->from.kind));
-    }
     KL_TRY(kl_sql__need(p, "to"));
+    if (kl_sql__at_word(p, "namespace")) {
+        return kl_fail(p->err, KL_E_UNSUPPORTED, "connectors to a namespace are not supported");
+    }
     KL_TRY(take_endpoint(p, &c->to));
-    if (c->to.type != KL_ENDPOINT_PEER) {
-        return kl_fail(p->err, KL_E_INVALID_SQL, "a connector from a table or topic must lead to another system");
+    if ((c->from.type == KL_ENDPOINT_PEER) == (c->to.type == KL_ENDPOINT_PEER)) {
+        return kl_fail(p->err, KL_E_INVALID_SQL, "a connector must connect a table or topic with another system");
     }
     if (kl_sql__take(p, "with")) {
         KL_TRY(take_options(p, c));
@@ -120,6 +119,8 @@ enum kl_rc kl_sql__parse_alter_connector(struct kl_parser *p) {
         c->action = KL_ALTER_CONNECTOR_PAUSE;
     } else if (kl_sql__take(p, "resume")) {
         c->action = KL_ALTER_CONNECTOR_RESUME;
+    } else if (kl_sql__take(p, "skip")) {
+        c->action = KL_ALTER_CONNECTOR_SKIP;
     } else {
         KL_TRY(kl_sql__need(p, "set"));
         KL_TRY(take_options(p, c));
@@ -129,6 +130,6 @@ enum kl_rc kl_sql__parse_alter_connector(struct kl_parser *p) {
 
 enum kl_rc kl_sql__parse_drop_connector(struct kl_parser *p) {
     KL_TRY(take_connector(p, KL_PLAN_DROP_CONNECTOR));
-    kl_sql__take(p, "force"); /* means "even if the peer is unreachable", which holds for every DROP of a webhook */
+    kl_sql__take(p, "force"); /* means "even if the peer is unreachable", which holds for every DROP */
     return kl_sql__need_end(p);
 }

@@ -16,7 +16,12 @@ struct kl_plan_endpoint {
 struct kl_plan_connector {
     struct kl_slice ns, name;
     struct kl_plan_endpoint from, to;
-    enum { KL_ALTER_CONNECTOR_SET, KL_ALTER_CONNECTOR_PAUSE, KL_ALTER_CONNECTOR_RESUME } action;
+    enum {
+        KL_ALTER_CONNECTOR_SET,
+        KL_ALTER_CONNECTOR_PAUSE,
+        KL_ALTER_CONNECTOR_RESUME,
+        KL_ALTER_CONNECTOR_SKIP
+    } action;
     struct {
         struct kl_slice name, value;
     } options[KL_PLAN_CONNECTOR_OPTIONS_MAX];

@@ -1,0 +1,84 @@
+// Kafka for tests of connectors: kcat as the client, and librdkafka's mock cluster as a broker.
+import assert from 'node:assert/strict';
+import { execFile, spawn } from 'node:child_process';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { promisify } from 'node:util';
+import type { Client } from './http.js';
+import { soon, untilConnector } from './webhooks.js';
+
+export interface Message {
+  partition: number;
+  key: string | null;
+  payload: string;
+  headers: string[];
+}
+
+export class Kafka {
+  address = '';
+
+  async kcat(args: string[], input = ''): Promise<string> {
+    const run = promisify(execFile)('kcat', ['-b', this.address, ...args], { maxBuffer: 1 << 28, timeout: 120_000 });
+    run.child.stdin!.end(input || undefined);
+    return (await run).stdout;
+  }
+
+  /** Sends objects as JSON, and strings of the form `key|value`, in which an empty value is NULL. */
+  async produce(topic: string, messages: (object | string)[], ...options: string[]): Promise<void> {
+    const lines =
+      messages.map((message, i) => typeof message === 'string' ? message : `${i}|${JSON.stringify(message)}`);
+    await this.kcat(['-P', '-t', topic, '-K', '|', '-Z', ...options], `${lines.join('\n')}\n`);
+  }
+
+  async consume(topic: string): Promise<Message[]> {
+    const lines = await this.kcat(['-C', '-t', topic, '-e', '-J', '-X', 'fetch.wait.max.ms=10']);
+    return lines.split('\n').filter(Boolean).map((line) => JSON.parse(line));
+  }
+}
+
+export class MockKafka extends Kafka {
+  private child = spawn('python3', [join(import.meta.dirname, 'kafka_mock.py')], { stdio: ['pipe', 'pipe', 'ignore'] });
+  private lines = createInterface(this.child.stdout)[Symbol.asyncIterator]();
+
+  static async start(): Promise<MockKafka> {
+    const kafka = new MockKafka();
+    kafka.address = (await kafka.lines.next()).value;
+    assert.ok(kafka.address, 'the mock broker did not start');
+    return kafka;
+  }
+
+  /** Calls rd_kafka_mock_NAME. */
+  async call(name: string, ...args: (string | number)[]): Promise<void> {
+    this.child.stdin.write(`${JSON.stringify([name, ...args])}\n`);
+    await this.lines.next();
+  }
+
+  stop(): void {
+    this.child.stdin.end();
+  }
+}
+
+/**
+ * Reads the topic `once` into a table without a key, where a repeated message would be a second row. Each disruption
+ * happens while a part of the messages is being applied. Some messages violate a constraint, and become dead letters.
+ */
+export async function assertExactlyOnce(
+  kafka: Kafka, root: () => Client, count: number, disruptions: (() => Promise<unknown>)[]): Promise<void> {
+  await root().all(`CREATE NAMESPACE once; CREATE TOPIC once.dead;
+    CREATE SHARED TABLE once.t (n INT CHECK (n % 100 <> 99));
+    CREATE CONNECTOR once.c FROM KAFKA '${kafka.address}' TO TABLE once.t
+      WITH (topic = 'once', dead_letter = 'once.dead')`);
+  let total = 0;
+  for (const disrupt of disruptions) {
+    const first = total;
+    const sent = kafka.produce('once', Array.from({ length: count }, () => ({ n: total++ })));
+    await soon(async () => assert.ok(Number(await root().value('SELECT max(n) FROM once.t')) > first));
+    await Promise.all([sent, disrupt()]);
+  }
+  await kafka.produce('once', Array.from({ length: 100 }, () => ({ n: total++ })));
+  const rejected = total / 100, done = total - rejected;
+  await untilConnector(root(), 'once.c', { state: 'running', done, given_up: rejected, lag: 0 });
+  const [counts] = await root().rows('SELECT count(*), count(DISTINCT n) FROM once.t');
+  assert.deepEqual(counts!.map(Number), [done, done]);
+  assert.equal((await root().rows('CONSUME FROM once.dead FROM EARLIEST LIMIT 1000')).length, rejected);
+}
