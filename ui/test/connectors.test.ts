@@ -1,5 +1,6 @@
 // Tests the Connectors page, and its link from the Overview page.
 import { test } from 'node:test';
+import { MockKafka } from '../../tests/it/lib/kafka.js';
 import { Receiver, untilConnector, verify } from '../../tests/it/lib/webhooks.js';
 import { assertAccessible, logIn, startServer } from './lib/ui.js';
 
@@ -33,5 +34,22 @@ test('a webhook is created, reported when it stops, resumed and dropped', async 
   await press('Drop');
   await press('Drop connector');
   await page.getByText('No connectors').waitFor();
+  check();
+});
+
+test('a Kafka connector shows the message at which it failed, which can be skipped', async (t) => {
+  const [server, kafka] = [await startServer(), await MockKafka.start()];
+  t.after(() => kafka.stop());
+  await kafka.call('topic_create', 't', 1, 1);
+  await kafka.produce('t', [{ id: 1 }, { id: 'two' }]);
+  await server.root().all(`CREATE SHARED TABLE default.t (id INT);
+    CREATE CONNECTOR default.c FROM KAFKA '${kafka.address}' TO TABLE default.t WITH (topic = 't')`);
+  await untilConnector(server.root(), 'default.c', { state: 'failed' });
+
+  const { page, check } = await logIn(server, 'connectors/default.c');
+  await page.getByText(/Last error: .*offset 1 of partition 0/).waitFor();
+  await page.getByRole('button', { name: 'Skip', exact: true }).click();
+  await page.getByRole('button', { name: 'Skip message' }).click();
+  await untilConnector(server.root(), 'default.c', { state: 'running', done: 1, lag: 0 });
   check();
 });

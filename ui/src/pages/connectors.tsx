@@ -71,7 +71,7 @@ function NewWebhook({ close }: { close: () => void }) {
 }
 
 function Detail({ connector, again }: { connector: Connector; again: () => void }) {
-  const [action, setAction] = useState<'Pause' | 'Resume' | 'Drop'>();
+  const [action, setAction] = useState<'Pause' | 'Resume' | 'Skip' | 'Drop'>();
   const { id, state, last_error: error } = connector;
   const toggle = state === 'paused' || state === 'failed' ? 'Resume' : 'Pause';
   return (
@@ -90,11 +90,13 @@ function Detail({ connector, again }: { connector: Connector; again: () => void 
       />
       <div class="buttons">
         <Button danger onClick={() => setAction('Drop')}>Drop</Button>
+        {state === 'failed' && connector.kind === 'kafka' && <Button onClick={() => setAction('Skip')}>Skip</Button>}
         <Button onClick={() => setAction(toggle)}>{toggle}</Button>
       </div>
       {action && (
         <Action
-          title={`${action} connector`} danger={action === 'Drop'} done={again} close={() => setAction(undefined)}
+          title={action === 'Skip' ? 'Skip message' : `${action} connector`}
+          danger={action === 'Drop' || action === 'Skip'} done={again} close={() => setAction(undefined)}
           sql={action === 'Drop' ? `DROP CONNECTOR ${quotePath(id)}`
             : `ALTER CONNECTOR ${quotePath(id)} ${action.toUpperCase()}`}
         >
@@ -116,7 +118,7 @@ export default function Connectors() {
     >
       <States
         of={connectors}
-        empty={<Empty title="No connectors"><p>A connector sends changes to another system.</p></Empty>}
+        empty={<Empty title="No connectors"><p>A connector calls a webhook, or exchanges data with Kafka.</p></Empty>}
       >
         {(all) => (
           <Table
