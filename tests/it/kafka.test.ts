@@ -14,7 +14,7 @@ const PRODUCE = 0, MESSAGE_TOO_LARGE = 10, TOPIC_AUTHORIZATION_FAILED = 29;
 
 /** Starts a broker with the topic t, and a server with the namespace k and the topic k.dead. */
 async function setUp(t: TestContext, sql: string, partitions = 1) {
-  const [kafka, server] = await Promise.all([MockKafka.start(), Server.start()]);
+  const [kafka, server] = await Promise.all([MockKafka.start(), Server.start({ config: { 'execution.writers': 3 } })]);
   t.after(() => server.stop().finally(() => kafka.stop()));
   const root = server.root();
   await kafka.call('topic_create', 't', partitions, 1);
@@ -114,6 +114,22 @@ describe('Kafka', { concurrency: true }, () => {
     assert.deepEqual(letters.map((letter) => letter.offset), [5, 6, 7, 8, 9, 10]);
     [/not a JSON object/, /Avro/, /names no user/, /"eve" does not exist/, /^id: /, /check constraint/i]
       .forEach((reason, i) => assert.match(letters[i].reason, reason));
+  });
+
+  test('one batch writes for many users, and a user over quota does not affect the others', async (t) => {
+    const { kafka, server, root, create, until, deadLetters } =
+      await setUp(t, 'CREATE USER TABLE k.t (id SERIAL PRIMARY KEY, u TEXT, body TEXT)');
+    const users = await Promise.all([0, 1, 2, 3].map((i) => server.createUser(`u${i}`)));
+    await root.ok("ALTER USER u0 SET STORAGE LIMIT '100 kB'");
+    await users[0]!.ok("INSERT INTO k.t (u) VALUES ('u0')");
+    await kafka.produce('t', Array.from({ length: 1200 }, (_, i) =>
+      ({ u: `u${i % 4}`, body: i === 1100 ? 'x'.repeat(200_000) : '' })));
+    await create('FROM KAFKA TO TABLE k.t', "owner = 'u', dead_letter = 'k.dead'");
+    await until({ done: 1199, given_up: 1 });
+    assert.match((await deadLetters())[0].reason, /quota|storage/);
+    for (const [i, user] of users.entries()) {
+      assert.deepEqual(await user.rows('SELECT u, count(*) FROM k.t GROUP BY u'), [[`u${i}`, '300']]);
+    }
   });
 
   test('a connector without dead letters fails until SKIP, and a restore rewinds it', async (t) => {
