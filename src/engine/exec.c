@@ -367,6 +367,14 @@ static void end_after_counters(struct kl__run *r) {
     }
 }
 
+/* Returns false for the statements that may read the rows of all users without keeping a transaction open. */
+static bool has_default_timeout(const struct kl__run *r, const struct kl_plan *p) {
+    if (p->kind == KL_PLAN_CREATE_INDEX || p->kind == KL_PLAN_ALTER_TABLE) {
+        return r->open != NULL || kl__ddl_alters_each_row(p);
+    }
+    return p->kind != KL_PLAN_COPY_TO;
+}
+
 /* Runs statements from r->i onward, until one continues asynchronously or the request ends. */
 static void run_statements(struct kl__run *r) {
     int64_t turn_end_ns = 0;
@@ -399,7 +407,7 @@ static void run_statements(struct kl__run *r) {
         if (turn_end_ns == 0) {
             turn_end_ns = r->started_ns + KL__TURN_NS;
         }
-        bool limited = r->timeout_ms > 0 && (r->timeout_is_explicit || s->bound.plan->kind != KL_PLAN_COPY_TO);
+        bool limited = r->timeout_ms > 0 && (r->timeout_is_explicit || has_default_timeout(r, s->bound.plan));
         if (r->do_block == NULL) { /* the statements of a DO block share its deadline */
             r->ctx.until.deadline_ns = limited ? r->started_ns + r->timeout_ms * 1000000 : 0;
         }

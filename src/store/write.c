@@ -10,6 +10,7 @@
  *
  * The functions can be called from any thread. */
 #include "store/internal.h"
+#include "store/reclaim.h"
 #include <stdlib.h>
 
 /* Makes the store read-only and stops RocksDB's background work. Otherwise, RocksDB would try to recover once there is
@@ -77,16 +78,21 @@ static enum kl_rc write_merged(struct kl_store *s, struct kl_batch *const *batch
     return rc;
 }
 
+void kl_store_count_deleted(struct kl_store *s, enum kl_cf cf, uint64_t bytes) {
+    if (bytes > 0) {
+        s->deleted_ranges[cf].position = kl_store_last_position(s);
+        s->deleted_ranges[cf].bytes += bytes;
+    }
+}
+
 /* Records the approximate size of the ranges that committed batches have deleted, for reclaim.c. */
 static void count_ranges(struct kl_store *s, struct kl_batch *const *batches, size_t n) {
     struct kl_op op;
     for (size_t i = 0; i < n; i++) {
         for (size_t k = 0; kl_batch__has_range(batches[i]) && k < kl_batch_count(batches[i]); k++) {
             kl_batch_op(batches[i], k, &op);
-            uint64_t bytes = op.kind == KL_OP_RANGE ? kl_store_range_bytes(s, op.cf, op.key, op.value) : 0;
-            if (bytes > 0) {
-                s->deleted_ranges[op.cf].position = kl_store_last_position(s);
-                s->deleted_ranges[op.cf].bytes += bytes;
+            if (op.kind == KL_OP_RANGE) {
+                kl_store_count_deleted(s, op.cf, kl_store_range_bytes(s, op.cf, op.key, op.value));
             }
         }
     }

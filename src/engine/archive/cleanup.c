@@ -4,18 +4,23 @@
  * written in the commit that drops the object, and deleted after the last row or entry is removed, so the job resumes
  * after a crash. Ids are never reused, so leftover rows are invisible and only waste space.
  *
- * All rows of a user form one key range, so a table has one short range per user. The scan moves from scope to scope by
- * seeking, first to scope | table and then past the scope. */
+ * The job is a walk (shard/walk.h). Storage usage needs no update, because ledgers ignore dropped tables. */
 #include "engine/archive/archive.h"
 #include "engine/dml/dml.h"
 #include "engine/history/history.h"
 #include "engine/index/vector.h"
 #include "engine/scan/tiers.h"
+#include "engine/shard/due.h"
+#include "engine/shard/walk.h"
+#include "store/key.h"
+#include "store/reclaim.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
 #define TARGET "cleanup"
+#define INDEX_SUBJECT "index"             /* subject of a job whose id is known to be an index */
+#define FILE_OPERATIONS 8                 /* estimated cost of marking a file as garbage */
 #define SEGMENTS_BYTES ((size_t)64 << 20) /* memory limit for the segment records of one partition */
 
 void kl__cleanup_record(struct kl_batch *b, uint32_t table) {
@@ -26,33 +31,11 @@ void kl__cleanup_record(struct kl_batch *b, uint32_t table) {
 /* ---- the job ---- */
 
 struct removal {
-    struct kl_engine *engine;
+    struct kl__walk walk;
+    struct kl__job *job;
     uint32_t table;
-    const _Atomic bool *stop;
+    uint64_t deleted_bytes[KL_CF_COUNT];
 };
-
-static enum kl_rc remove_range(struct removal *r, enum kl_cf cf, const struct kl_scope *scope, struct kl_err *err) {
-    return *r->stop ? KL_E_CANCELLED : kl__remove_partition(r->engine, cf, scope, r->table, err);
-}
-
-/* Removes a partition's primary key entries and then its rows. The rows are removed last, because a resumed job finds
- * the remaining partitions by scanning for rows. */
-static enum kl_rc remove_rows(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    KL_TRY(remove_range(ctx, KL_CF_PK, scope, err));
-    return remove_range(ctx, KL_CF_ROW, scope, err);
-}
-
-/* Removes the entries of an index, or a table's records of uploaded files, for one user or the shared scope. */
-static enum kl_rc remove_entries(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    const struct removal *r = ctx;
-    KL_TRY(kl__files_forget_all(r->engine, scope, r->table, err));
-    return remove_range(ctx, KL_CF_IDX, scope, err);
-}
-
-/* Removes the temporary records that a restore has loaded under the id that is being cleaned up. */
-static enum kl_rc remove_staged(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    return remove_range(ctx, KL_CF_DEAD, scope, err);
-}
 
 /* Lists the segments in a partition of a table that is no longer in the catalog. */
 static enum kl_rc segments_of(struct kl_engine *e, uint32_t table, const struct kl_scope *scope, struct kl_arena *arena,
@@ -62,45 +45,104 @@ static enum kl_rc segments_of(struct kl_engine *e, uint32_t table, const struct 
     return kl__segments(&p, arena, ret, ret_n, err);
 }
 
-struct forget_files {
-    struct kl__awaited awaited;
-    struct kl__garbage_segments files;
-};
-
-static enum kl_rc apply_forget_files(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    const struct forget_files *f = KL_CONTAINER_OF(c, struct forget_files, awaited.cmd);
-    char key[KL__COLD_KEY_BYTES];
-    kl__garbage_segments(w, s, &f->files);
-    kl_batch_del(s->batch, KL_CF_META, kl__cold_table_key(f->files.dropped_table, s->id, key));
+/* Passes the current key to apply_items. */
+static enum kl_rc add_item(struct kl__walk *walk, struct kl_err *err) {
+    kl_buf_u8(&walk->items, (uint8_t)walk->phases[walk->phase].cf);
+    kl_buf_lstr(&walk->items, kl_iter_key(walk->it));
+    walk->n_operations += FILE_OPERATIONS;
     return KL_OK;
 }
 
-/* Marks a partition's segment files as garbage, and removes its primary keys, dead-row markers and segment records. The
- * records are removed last, because a resumed job finds partitions by them. */
-static enum kl_rc remove_segments(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    struct removal *r = ctx;
-    struct forget_files f = {.files = {.scope = *scope, .dropped_table = r->table}};
+static enum kl_rc delete_keys(struct kl__walk *walk, struct kl_err *err) {
+    struct removal *r = KL_CONTAINER_OF(walk, struct removal, walk);
+    r->deleted_bytes[walk->phases[walk->phase].cf] += kl__walk_delete_partition(walk);
+    return KL_OK;
+}
+
+static enum kl_rc add_item_and_delete(struct kl__walk *walk, struct kl_err *err) {
+    KL_TRY(add_item(walk, err));
+    return delete_keys(walk, err);
+}
+
+/* Marks a partition's segment files as garbage. */
+static enum kl_rc forget_segments(
+    struct kl__writer *w, struct kl__shard *s, const struct kl_scope *scope, uint32_t table, struct kl_err *err) {
+    struct kl__garbage_segments files = {.scope = *scope, .dropped_table = table};
     struct kl_segment *list;
-    struct kl_arena arena;
-    kl_arena_init(&arena, SEGMENTS_BYTES);
-    enum kl_rc rc = segments_of(r->engine, r->table, scope, &arena, &list, &f.files.n, err);
-    if (rc == KL_OK) {
-        f.files.list = list;
-        kl__awaited_init(&f.awaited, r->engine, scope->shard, apply_forget_files);
-        rc = kl__awaited_end(&f.awaited, kl__cmd_post(&f.awaited.cmd), err);
+    char key[KL__COLD_KEY_BYTES];
+    KL_TRY(segments_of(w->engine, table, scope, &w->scratch, &list, &files.n, err));
+    files.list = list;
+    kl__garbage_segments(w, s, &files);
+    kl_batch_del(s->batch, KL_CF_META, kl__cold_table_key(table, s->id, key));
+    return KL_OK;
+}
+
+/* Releases uploaded files and segments, and schedules the removal of the change records of deleted history. */
+static enum kl_rc apply_items(struct kl__walk *walk, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
+    struct kl_reader r;
+    for (kl_reader_init(&r, kl_buf_view(&walk->items)); r.ptr != r.end; kl_arena_reset(&w->scratch)) {
+        enum kl_cf cf = kl_read_u8(&r);
+        struct kl_slice key = kl_read_lstr(&r), rest;
+        struct kl_scope scope;
+        uint32_t id;
+        KL_TRY(kl_key_parse(key, &scope, &id, &rest));
+        if (cf == KL_CF_IDX) {
+            KL_TRY(kl__file_forget(w, s, &scope, id, kl_file_key_last(key), false, err));
+        } else if (cf == KL_CF_SEG) {
+            KL_TRY(forget_segments(w, s, &scope, id, err));
+        } else {
+            kl__due_put(
+                w->engine, &(struct kl__due_key){s->id, kl_clock_wall_ms() / 1000, KL__DUE_HISTORY, 0, scope.user});
+        }
     }
-    kl_arena_deinit(&arena);
-    KL_TRY(rc);
-    KL_TRY(remove_range(r, KL_CF_PK, scope, err));
-    KL_TRY(remove_range(r, KL_CF_DEAD, scope, err));
-    return remove_range(r, KL_CF_SEG, scope, err);
+    return KL_OK;
+}
+
+static enum kl_rc step_with_progress(struct kl__walk *walk, struct kl_err *err) {
+    kl__job_progress(KL_CONTAINER_OF(walk, struct removal, walk)->job, kl__walk_progress(walk));
+    return kl__walk_step(walk, err);
+}
+
+/* Deletes the keys of the table or index in all column families. */
+static enum kl_rc remove_keys(struct kl_engine *e, struct removal *r, struct kl_err *err) {
+    const struct kl_deadline until = {.cancelled = kl__job_stop(r->job)};
+    struct kl_key table = {0};
+    kl_key_append_be32(&table, r->table);
+    struct kl__walk_phase phases[] = {
+        {KL_CF_IDX, r->table, KL_S("f"), .visit_key = add_item}, /* the records of uploaded files */
+        {KL_CF_IDX, r->table, .visit_partition = delete_keys},
+        {KL_CF_PK, r->table, .visit_partition = delete_keys},
+        {KL_CF_ROW, r->table, .visit_partition = delete_keys},
+        {KL_CF_SEG, r->table, .visit_partition = add_item_and_delete},
+        {KL_CF_DEAD, r->table, .visit_partition = delete_keys}, /* deletion marks, or records staged by a restore */
+        {KL_CF_DEAD, KL_HISTORY_ID, kl_key_view(&table), .visit_partition = add_item_and_delete},
+    };
+    r->walk = (struct kl__walk){.engine = e,
+        .kind = KL__WALK_CLEANUP,
+        .number = r->table,
+        .phases = phases,
+        .n_phases = KL_LEN(phases),
+        .until = &until,
+        .step = step_with_progress,
+        .apply = apply_items};
+    if (strcmp(kl__job_subject(r->job), INDEX_SUBJECT) == 0) {
+        phases[0].visit_key = NULL;
+        r->walk.n_phases = 2;
+    }
+
+    enum kl_rc rc = kl__walk_run(&r->walk, err);
+    r->walk = (struct kl__walk){0};
+    for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
+        kl_store_count_deleted(e->o.store, cf, r->deleted_bytes[cf]);
+    }
+    return rc;
 }
 
 /* Removes all data of a table or index; no other object has the same id. The job is skipped unless the cleanup record
  * exists, because a restore whose last commit had an unknown outcome requests the cleanup of tables that may be in
  * use. */
 static enum kl_rc run_cleanup(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
-    struct removal r = {e, kl__job_table(job), kl__job_stop(job)};
+    struct removal r = {.job = job, .table = kl__job_table(job)};
     char key[KL_TABLE_KEY_BYTES];
     struct kl_pinned record;
     enum kl_rc rc =
@@ -111,11 +153,7 @@ static enum kl_rc run_cleanup(struct kl_engine *e, struct kl__job *job, struct k
     KL_TRY(rc);
     kl_pinned_release(&record);
     kl__vector_drop(e, r.table);
-    KL_TRY(kl__each_partition_in(e, KL_CF_ROW, r.table, remove_rows, &r, err));
-    KL_TRY(kl__each_partition_in(e, KL_CF_SEG, r.table, remove_segments, &r, err));
-    KL_TRY(kl__each_partition_in(e, KL_CF_IDX, r.table, remove_entries, &r, err));
-    KL_TRY(kl__each_partition_in(e, KL_CF_DEAD, r.table, remove_staged, &r, err));
-    KL_TRY(kl__history_drop_table(e, r.table, r.stop, err));
+    KL_TRY(remove_keys(e, &r, err));
     kl__garbage_sweep(e, 1000);
     kl__job_set_message(job, "Cleaned up");
     return KL_OK;
@@ -129,6 +167,7 @@ void kl__cleanup_unrecord(struct kl_batch *b, uint32_t table) {
 static void forget_cleanup(struct kl_engine *e, struct kl_batch *batch, const struct kl__job_end *job) {
     (void)e;
     kl__cleanup_unrecord(batch, job->table);
+    kl__walk_forget(batch, KL__WALK_INDEX, job->table); /* an index may be dropped while it is being built */
 }
 
 const struct kl__job_kind kl__cleanup_kind = {"cleanup", "CL", 1, true, run_cleanup, forget_cleanup};
@@ -151,6 +190,11 @@ void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_cat 
     kl__cleanup_job_id(table, id);
     struct kl__job_request r = {
         .kind = "cleanup", .table = table, .parameters = kl_slice_str(parameters), .key = kl_slice_str(key)};
+    for (size_t i = 0; t == NULL && before != NULL && i < kl_cat_n_tables(before); i++) {
+        if (kl_table_index(kl_cat_table_at(before, i), table) != NULL) {
+            r.subject = KL_S(INDEX_SUBJECT);
+        }
+    }
     if (!kl__job_adopt(e->jobs, id, &r)) {
         kl_log_warn(TARGET, "the data of dropped table or index %u will be removed at the next startup", table);
     }

@@ -8,6 +8,7 @@
  * This way no row escapes the check, and the writers are normally paused only while a few rows are checked. */
 #include "engine/ddl/ddl_internal.h"
 #include "engine/scan/tiers.h"
+#include "engine/scan/walk_rows.h"
 
 #include <stdio.h>
 
@@ -175,7 +176,11 @@ static void begin_check(struct row_check *p) {
 
 static enum kl_rc check_all_rows(struct row_check *p, struct kl_err *err) {
     begin_check(p);
-    enum kl_rc rc = kl__each_partition(p->d->run->e, p->t->id, visit_partition, p, err);
+    struct kl__row_walk rows = {.table = p->t, .visit = visit_row, .ctx = p};
+    rows.walk = (struct kl__walk){.engine = p->d->run->e, .until = &p->d->run->ctx.until, .fixed_snap = p->snap};
+    p->scope = &rows.walk.scope;
+    enum kl_rc rc = kl__walk_rows(&rows, err);
+    p->scope = NULL;
     kl_arena_deinit(&p->arena);
     return rc;
 }

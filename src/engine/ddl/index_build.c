@@ -2,41 +2,33 @@
  *
  *   BUILDING   set by a catalog change while the writers are paused; from then on, every writer maintains the index
  *      |       for the rows that it writes
- *      |       A background thread scans one partition at a time and encodes the entries. The shard's writer stores
+ *      |       A background thread walks all partitions (walk.h) and encodes the entries. The shard's writer stores
  *      |       those whose row still exists, one chunk per command, interleaved with other commands.
  *   READY      set by a second catalog change; from then on, plans use the index
  *
  * Only the statement itself waits for the build. An entry may be written twice, by the writer that changed its row and
  * by the build, which is harmless because both entries are identical. The index is dropped again if it is unique and
  * two rows of a partition have the same values, or if the client disconnects. A crash or shutdown leaves it in state
- * BUILDING, and kl__index_resume restarts the build at the next startup.
+ * BUILDING, and kl__index_resume continues from the saved position at the next startup.
  *
  * An index that a transaction has already committed is not dropped because of a transient error, such as a full disk.
  * It stays in state BUILDING, the COMMIT succeeds, and a timer restarts the build. */
 #include "engine/ddl/ddl_internal.h"
 #include "engine/index/vector.h"
 #include "engine/scan/tiers.h"
+#include "engine/scan/walk_rows.h"
 
 #include <stdlib.h>
 
 #define TARGET "index"
-#define CHUNK_ROWS 2048
-#define CHUNK_BYTES ((size_t)1 << 20)
 #define FILE_ENTRIES 10000 /* a build that writes at least this many entries flushes them to an SST file */
 
-/* A group of index entries from one partition, sent to the writer thread as one command. */
-struct chunk {
-    struct kl__cmd cmd;
-    struct build *build;
-    const struct kl_scope *scope;
-    struct kl_arena arena;
-    struct entry {
-        int64_t seq;
-        struct kl_slice key; /* encoded key of the index entry */
-        bool unique;
-    } * entries;
-    size_t n;
+/* An item of the walk, encoded as flags u8 | s row key | s entry key. */
+struct entry {
+    char *flags;
+    struct kl_slice row, key;
 };
+enum { IS_UNIQUE = 1, IS_ARCHIVED = 2, IS_LIVE = 4 };
 
 /* State of one index build, started by a statement or resumed in the background. */
 struct build {
@@ -52,9 +44,9 @@ struct build {
     struct kl_err err;
     struct kl_table *t; /* newest table definition as of the start of the current partition; holds a reference */
     const struct kl_index *ix;
-    int64_t watermark; /* rows of the current partition with a _seq at or below this value are archived */
-    struct chunk chunk;
-    size_t n_entries; /* number of entries sent to the writer so far */
+    struct kl__row_walk rows;
+    struct kl_arena arena; /* memory for the current row */
+    size_t n_entries;      /* number of entries sent to the writer so far */
     struct kl_buf tmp;
     struct kl__wait writer;
 };
@@ -64,14 +56,14 @@ static struct build *build_new(struct kl_engine *e) {
     b->engine = e;
     kl__wait_init(&b->writer);
     kl_buf_init(&b->tmp, 2 * KL_PK_MAX);
-    kl_arena_init(&b->chunk.arena, (size_t)64 << 20);
+    kl_arena_init(&b->arena, (size_t)64 << 20);
     return b;
 }
 
 static void build_free(struct build *b) {
     kl_table_unref(b->t);
     kl_buf_deinit(&b->tmp);
-    kl_arena_deinit(&b->chunk.arena);
+    kl_arena_deinit(&b->arena);
     kl__wait_deinit(&b->writer);
     free(b);
 }
@@ -115,17 +107,48 @@ enum kl_rc kl__index_fail_duplicate(const struct kl_table *t, const struct kl_in
     return KL_E_CONSTRAINT;
 }
 
-/* Returns KL_OK if the row still exists, or KL_E_NOT_FOUND if it was replaced or deleted after it was read. For an
- * archived row, that is the case if it is marked as dead. No rows are archived while their partition is being
- * indexed. */
-static enum kl_rc is_live(struct build *b, struct kl__writer *w, struct kl__shard *s, int64_t seq) {
-    struct kl__partition p = {.engine = b->engine, .table = b->t, .scope = *b->chunk.scope, .batch = s->batch};
-    struct kl_key row;
-    if (seq > b->watermark) {
-        kl_key_row(&row, b->chunk.scope, b->table, seq);
-        return kl_batch_get(s->batch, KL_CF_ROW, kl_key_view(&row), &w->old, &b->err);
+static struct entry read_entry(struct kl_reader *r) {
+    struct entry en = {.flags = (char *)kl_read_bytes(r, 1).ptr};
+    en.row = kl_read_lstr(r);
+    en.key = kl_read_lstr(r);
+    return en;
+}
+
+/* Marks the entries whose hot rows still exist, because one iterator is much cheaper than a lookup for each row. It may
+ * stop early. */
+static void mark_live_entries(struct kl__walk *walk, struct kl__shard *s) {
+    struct kl_iter *it =
+        kl_batch_iter(s->batch, &(struct kl_iter_options){.cf = KL_CF_ROW, .max_deleted = KL__DELETED_MAX});
+    struct kl_reader r;
+    kl_reader_init(&r, kl_buf_view(&walk->items));
+    for (bool is_first = true; r.ptr != r.end && (is_first || kl_iter_valid(it)); is_first = false) {
+        struct entry en = read_entry(&r);
+        if (*en.flags & IS_ARCHIVED) {
+            break;
+        }
+        if (is_first || kl_slice_cmp(kl_iter_key(it), en.row) < 0) {
+            kl_iter_seek(it, en.row);
+        }
+        if (kl_iter_valid(it) && kl_slice_eq(kl_iter_key(it), en.row)) {
+            *en.flags |= IS_LIVE;
+            kl_iter_next(it);
+        }
     }
-    enum kl_rc rc = kl__cold_is_dead(&p, seq, &b->err);
+    kl_iter_free(it);
+}
+
+/* Returns KL_OK if the row still exists, or KL_E_NOT_FOUND if it was replaced or deleted after it was read. For an
+ * archived row, that is the case if it is marked as dead. No rows are archived during a step of the walk. */
+static enum kl_rc is_live(
+    struct build *b, struct kl__writer *w, struct kl__shard *s, const struct entry *en, struct kl_err *err) {
+    if (!(*en->flags & IS_ARCHIVED)) {
+        return *en->flags & IS_LIVE ? KL_OK : kl_batch_get(s->batch, KL_CF_ROW, en->row, &w->old, err);
+    }
+    struct kl__partition p = {.engine = b->engine, .table = b->t, .batch = s->batch};
+    struct kl_slice rest;
+    uint32_t id;
+    KL_TRY(kl_key_parse(en->row, &p.scope, &id, &rest));
+    enum kl_rc rc = kl__cold_is_dead(&p, kl_key_row_seq(en->row), err);
     if (rc == KL_OK) {
         return KL_E_NOT_FOUND;
     }
@@ -133,99 +156,70 @@ static enum kl_rc is_live(struct build *b, struct kl__writer *w, struct kl__shar
 }
 
 /* Writes one index entry if its row still exists. Fails if the entry is unique and its key belongs to another row. */
-static enum kl_rc put_entry(struct build *b, struct kl__writer *w, struct kl__shard *s, const struct entry *en) {
+static enum kl_rc put_entry(
+    struct build *b, struct kl__writer *w, struct kl__shard *s, const struct entry *en, struct kl_err *err) {
     struct kl_key key = {.len = (uint16_t)en->key.len};
-    int64_t owner;
-    enum kl_rc rc = is_live(b, w, s, en->seq);
+    int64_t owner, seq = kl_key_row_seq(en->row);
+    enum kl_rc rc = is_live(b, w, s, en, err);
     if (rc != KL_OK) {
         /* the write that replaced or deleted the row has already updated the index */
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
     memcpy(key.data, en->key.ptr, en->key.len);
-    if (en->unique) {
-        rc = kl__index_owner(s->batch, &key, &w->value, &owner, &b->err);
-        if (rc != KL_E_NOT_FOUND && (rc != KL_OK || owner != en->seq)) {
-            return rc == KL_OK ? kl__index_fail_duplicate(b->t, b->ix, &b->err) : rc;
+    if (*en->flags & IS_UNIQUE) {
+        rc = kl__index_owner(s->batch, &key, &w->value, &owner, err);
+        if (rc != KL_E_NOT_FOUND && (rc != KL_OK || owner != seq)) {
+            return rc == KL_OK ? kl__index_fail_duplicate(b->t, b->ix, err) : rc;
         }
     }
-    kl__index_put(s->batch, &key, en->unique, en->seq);
+    kl__index_put(s->batch, &key, *en->flags & IS_UNIQUE, seq);
     return KL_OK;
 }
 
-static enum kl_rc apply_chunk(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    struct chunk *k = KL_CONTAINER_OF(c, struct chunk, cmd);
-    struct build *b = k->build;
+static enum kl_rc apply_entries(struct kl__walk *walk, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
+    struct build *b = KL_CONTAINER_OF(walk, struct build, rows.walk);
     struct kl_table *t = kl_cat_table_by_id(w->cat, b->table);
+    struct kl_reader r;
     if (t == NULL || kl_table_index(t, b->index) == NULL) {
-        return kl_fail(&b->err, KL_E_NOT_FOUND, "the index or its table was dropped while the index was being built");
+        return kl_fail(err, KL_E_NOT_FOUND, "the index or its table was dropped while the index was being built");
     }
-    for (size_t i = 0; i < k->n; i++) {
-        KL_TRY(put_entry(b, w, s, &k->entries[i]));
+    mark_live_entries(walk, s);
+    for (kl_reader_init(&r, kl_buf_view(&walk->items)); r.ptr != r.end;) {
+        const struct entry en = read_entry(&r);
+        KL_TRY(put_entry(b, w, s, &en, err));
     }
     return KL_OK;
-}
-
-static void chunk_done(struct kl_task *t) {
-    kl__wait_done(&KL_CONTAINER_OF(KL_CONTAINER_OF(t, struct kl__cmd, task), struct chunk, cmd)->build->writer);
 }
 
 /* ---- in the background ---- */
 
-/* Sends the collected index entries to the shard's writer, waits for their commit and empties the buffer. */
-static enum kl_rc send_chunk(struct build *b) {
-    struct chunk *k = &b->chunk;
-    if (k->n == 0) {
-        return KL_OK;
-    }
-    k->cmd =
-        (struct kl__cmd){.engine = b->engine, .shard = k->scope->shard, .apply = apply_chunk, .finish = chunk_done};
-    k->build = b;
-    kl__cmd_post_always(&k->cmd);
-    kl__wait_for(&b->writer);
-    b->n_entries += k->n;
-    k->n = 0;
-    kl_arena_reset(&k->arena);
-    k->entries = NULL;
-    if (k->cmd.rc != KL_OK && b->err.msg[0] == '\0') {
-        b->err = k->cmd.err;
-    }
-    return k->cmd.rc;
-}
-
-/* Encodes and buffers a row's index entry, and sends the buffered entries to the writer if the buffer is full. */
-static enum kl_rc add_row(struct build *b, struct kl_slice bytes, int64_t seq) {
-    struct chunk *k = &b->chunk;
+/* Encodes a row's index entry, and adds it to the walk's next commit. */
+static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
+    struct build *b = ctx;
+    struct kl__walk *walk = &b->rows.walk;
     struct kl_row_view view;
-    struct kl_val *vals;
-    struct kl_key key;
+    struct kl_key row, key;
     bool unique;
-    if (k->entries == NULL) {
-        k->entries = KL_ARENA_ARRAY(&k->arena, struct entry, CHUNK_ROWS);
+    if (b->engine->stopping) {
+        return fail_stopping(err);
     }
-    vals = KL_ARENA_ARRAY(&k->arena, struct kl_val, b->t->n_cols);
-    if (k->entries == NULL || vals == NULL || kl_table_open_row(b->t, bytes, seq, &view) != KL_OK) {
-        return kl_fail(
-            &b->err, KL_E_CORRUPT, "row %lld of table %s cannot be read", (long long)seq, b->t->qualified.ptr);
+    kl_arena_reset(&b->arena);
+    struct kl_val *vals = KL_ARENA_ARRAY(&b->arena, struct kl_val, b->t->n_cols);
+    if (vals == NULL || kl_table_open_row(b->t, bytes, seq, &view) != KL_OK) {
+        return kl_fail(err, KL_E_CORRUPT, "row %lld of table %s cannot be read", (long long)seq, b->t->qualified.ptr);
     }
     for (size_t i = 0; i < b->ix->n_cols; i++) {
-        KL_TRY(kl_table_get(b->t, &view, b->ix->cols[i], &k->arena, &vals[b->ix->cols[i]]));
+        KL_TRY(kl_table_get(b->t, &view, b->ix->cols[i], &b->arena, &vals[b->ix->cols[i]]));
     }
-    KL_TRY(kl__index_key(b->ix, k->scope, vals, seq, &b->tmp, &key, &unique, &b->err));
-    k->entries[k->n++] = (struct entry){seq, kl_arena_dup(&k->arena, kl_key_view(&key)), unique};
-    if (k->entries[k->n - 1].key.ptr == NULL) {
-        return kl_fail(&b->err, KL_E_NOMEM, "out of memory");
-    }
-    return k->n == CHUNK_ROWS || k->arena.used > CHUNK_BYTES ? send_chunk(b) : KL_OK;
-}
+    KL_TRY(kl__index_key(b->ix, &walk->scope, vals, seq, &b->tmp, &key, &unique, err));
 
-/* Fails if the statement was canceled or has timed out. Called before each group of index entries. */
-static enum kl_rc check_stop(struct build *b) {
-    enum kl_rc rc = kl_deadline_check(&b->ddl->run->ctx.until, &b->err);
-    if (rc == KL_E_TIMEOUT) {
-        kl_err_hint(&b->err, "Indexing a large table takes longer. Use SET statement_timeout in the same request; 0 "
-                             "disables the timeout.");
-    }
-    return rc;
+    kl_key_row(&row, &walk->scope, b->table, seq);
+    kl_buf_u8(&walk->items, (unique ? IS_UNIQUE : 0) | (seq <= b->rows.watermark ? IS_ARCHIVED : 0));
+    kl_buf_lstr(&walk->items, kl_key_view(&row));
+    kl_buf_lstr(&walk->items, kl_key_view(&key));
+    walk->n_operations++;
+    b->n_entries++;
+    return KL_OK;
 }
 
 /* Switches the build to the newest table definition, because rows may have been written under it. Returns
@@ -237,7 +231,7 @@ static enum kl_rc refresh_table(struct build *b) {
     if (ix != NULL) {
         kl_table_ref(t);
         kl_table_unref(b->t);
-        b->t = t;
+        b->t = b->rows.table = t;
         b->ix = ix;
     }
     kl_cat_release(cat);
@@ -247,39 +241,35 @@ static enum kl_rc refresh_table(struct build *b) {
     return KL_OK;
 }
 
-static enum kl_rc visit_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
-    struct build *b = ctx;
-    (void)err; /* errors are stored in b->err */
-    if (b->engine->stopping) {
-        return fail_stopping(&b->err);
-    }
-    if (b->ddl != NULL && b->chunk.n == 0) {
-        KL_TRY(check_stop(b));
-    }
-    return add_row(b, bytes, seq);
+static enum kl_rc enter_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    return refresh_table(ctx);
 }
 
-/* Indexes all rows of one partition from a snapshot, while preventing the table's rows from being archived. */
-static enum kl_rc build_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    struct build *b = ctx;
+/* Runs a step of the walk while preventing the table's rows from being archived. */
+static enum kl_rc step_with_lock(struct kl__walk *walk, struct kl_err *err) {
+    struct build *b = KL_CONTAINER_OF(walk, struct build, rows.walk);
+    if (b->engine->stopping) {
+        return fail_stopping(err);
+    }
     kl__cold_lock_exclusive(b->engine, b->table);
-    struct kl__partition_at at = {.scope = scope, .snap = kl_snapshot_take(b->engine->o.store)};
-    /* Reload the table definition after taking the snapshot, so that every row in the snapshot was written under this
-     * definition or an older one. */
-    enum kl_rc rc = refresh_table(b);
-    if (rc == KL_OK) {
-        struct kl__partition p = {.engine = b->engine, .table = at.table = b->t, .scope = *scope, .snap = at.snap};
-        rc = kl__watermark(&p, &b->watermark, &b->err);
-    }
-    b->chunk.scope = scope;
-    if (rc == KL_OK) {
-        rc = kl__each_row(b->engine, &at, visit_row, b, &b->err);
-    }
-    kl_snapshot_release(b->engine->o.store, at.snap);
-    rc = rc == KL_OK ? send_chunk(b) : rc;
+    enum kl_rc rc = kl__walk_step(walk, err);
     kl__cold_unlock(b->engine, b->table);
-    if (rc != KL_OK && err != NULL) {
-        *err = b->err;
+    return rc;
+}
+
+/* Writes the entries of all rows, starting at the position of an interrupted build if there is one. */
+static enum kl_rc build_entries(struct build *b) {
+    b->rows = (struct kl__row_walk){.table = b->t, .enter = enter_partition, .visit = add_row, .ctx = b};
+    b->rows.walk = (struct kl__walk){.engine = b->engine,
+        .kind = KL__WALK_INDEX,
+        .number = b->index,
+        .until = b->ddl != NULL ? &b->ddl->run->ctx.until : NULL,
+        .step = step_with_lock,
+        .apply = apply_entries};
+    enum kl_rc rc = kl__walk_rows(&b->rows, &b->err);
+    if (rc == KL_E_TIMEOUT) {
+        kl_err_hint(&b->err, "Indexing a large table takes longer. Use SET statement_timeout in the same request; 0 "
+                             "disables the timeout.");
     }
     return rc;
 }
@@ -341,11 +331,12 @@ static void run_build(struct kl_task *t) {
         b->rc = kl_fail(&b->err, KL_E_NOT_FOUND, "the table was dropped before the index was built");
     } else {
         kl_table_ref(b->t);
-        kl__visit_partition *visit = b->ix->method == KL_INDEX_HNSW ? build_graph : build_partition;
         b->rc = b->ix->method == KL_INDEX_HNSW ? kl__vector_available(&b->err) : kl_fault_check("index.fill", &b->err);
         /* Skip a text index, because searches populate it on demand. */
-        if (b->rc == KL_OK && b->ix->method != KL_INDEX_TEXT) {
-            b->rc = kl__each_partition(b->engine, b->table, visit, b, &b->err);
+        if (b->rc == KL_OK && b->ix->method == KL_INDEX_HNSW) {
+            b->rc = kl__each_partition(b->engine, b->table, build_graph, b, &b->err);
+        } else if (b->rc == KL_OK && b->ix->method != KL_INDEX_TEXT) {
+            b->rc = build_entries(b);
         }
     }
     if (b->rc == KL_OK && b->n_entries >= FILE_ENTRIES) {

@@ -183,9 +183,6 @@ enum kl_rc kl__as_of_open(struct kl__as_of *a, const struct kl_scan *scan, const
 /* ---- removing history (sweep.c); these functions wait for the writer threads ---- */
 /* Adds the shared scope's changes that the per-user index lacks to that index. Runs on the background thread. */
 void kl__history_complete_index(struct kl_engine *e);
-/* Removes from all scopes a dropped table's history entries and the records that retain their files. Returns
- * KL_E_CANCELLED if *stop becomes true. */
-enum kl_rc kl__history_drop_table(struct kl_engine *e, uint32_t table, const _Atomic bool *stop, struct kl_err *err);
 /* Erases from the shared scope's history the row versions of `t` that have the value `owner` in the owner column. `t`
  * must have been acquired after the snapshot was taken. */
 enum kl_rc kl__history_erase_rows(struct kl_engine *e, struct kl_table *t, struct kl_snapshot *snap,

@@ -31,7 +31,6 @@ struct sweep {
     int64_t now_us;
     int64_t table_next_s;      /* time at which more of the current table's entries may expire */
     struct kl__due_work *work; /* set while expired history is being removed */
-    uint32_t table;            /* the dropped table whose entire history is being removed */
 };
 
 static void sweep_init(struct sweep *s, struct kl_engine *e, const _Atomic bool *stop) {
@@ -43,23 +42,9 @@ static void sweep_init(struct sweep *s, struct kl_engine *e, const _Atomic bool 
     kl_arena_init(&s->arena, ARENA_BYTES);
 }
 
-/* Applies the collected operations. For a dropped table, also schedules the removal of each scope's change records. */
 static enum kl_rc apply_batch(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
     const struct sweep *s = KL_CONTAINER_OF(c, struct sweep, awaited.cmd);
-    struct kl__due_key records = {.shard = shard->id, .at_s = s->now_us / KL_US_PER_SEC, .kind = KL__DUE_HISTORY};
     kl_batch_append(shard->batch, s->batch, NULL);
-    for (size_t i = 0; s->table != 0 && i < kl_batch_count(s->batch); i++) {
-        struct kl_op op;
-        struct kl_scope scope;
-        struct kl_slice rest;
-        uint32_t id;
-        kl_batch_op(s->batch, i, &op);
-        if (kl_key_parse(op.key, &scope, &id, &rest) == KL_OK &&
-            (i == 0 || !kl_slice_eq(scope.user, records.subject))) {
-            records.subject = scope.user;
-            kl__due_put(w->engine, &records);
-        }
-    }
     return KL_OK;
 }
 
@@ -126,22 +111,6 @@ static enum kl_rc remove_table(
     kl__entries_key(&from, scope, table);
     kl__entry_key(&to, scope, table, INT64_MAX);
     return remove_keys(s, it, &from, &to, err);
-}
-
-static enum kl_rc drop_in_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    struct sweep *s = ctx;
-    struct kl_key prefix;
-    KL_TRY(prepare_batch(s, scope->shard, err));
-    kl__entries_key(&prefix, scope, s->table);
-    struct kl_iter *it = entries_iter(s->engine, &prefix, NULL);
-    return kl_iter_end(it, remove_table(s, it, scope, s->table, err), err);
-}
-
-enum kl_rc kl__history_drop_table(struct kl_engine *e, uint32_t table, const _Atomic bool *stop, struct kl_err *err) {
-    struct sweep s;
-    sweep_init(&s, e, stop);
-    s.table = table;
-    return sweep_end(&s, kl__each_partition_in(e, KL_CF_DEAD, KL_HISTORY_ID, drop_in_scope, &s, err), err);
 }
 
 /* ---- expired history ---- */

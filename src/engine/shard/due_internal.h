@@ -4,6 +4,7 @@
 
 #include "engine/shard/due.h"
 #include "store/key.h"
+#include "engine/shard/walk.h"
 
 #define KL__DUE_SLICE_MS 100 /* time after which a timer of the due list yields the background thread */
 
@@ -30,6 +31,7 @@ struct kl__due {
         bool is_running, has_failed;
         struct kl_key request; /* key of the request for one table, or empty in a scan of all records */
         uint32_t table;
+        struct kl__walk walk; /* the position in a scan of one table */
         size_t family;        /* index of the column family that is being scanned */
         struct kl_key cursor; /* the position in that column family */
     } scan;

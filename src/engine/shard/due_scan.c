@@ -6,7 +6,8 @@
  * All records are scanned if the first record is missing or the settings have changed. Before KL_FORMAT_DUE, the record
  * is not written and every new leader scans, because the previous leader may have run a version without the list.
  *
- * A scan runs on the background thread in short steps. Its position is in memory, so it starts over after a restart. */
+ * A scan runs on the background thread in short steps. The scan of a table is a walk (walk.h), which resumes after a
+ * restart. The scan of all records also covers keys outside partitions, and starts over. */
 #include "engine/shard/due_internal.h"
 #include "log/format_record.h"
 
@@ -15,6 +16,7 @@
 static const enum kl_cf families[] = {KL_CF_META, KL_CF_DEAD, KL_CF_IDX, KL_CF_ROW};
 
 struct step {
+    struct kl__walk walk;
     struct kl__awaited awaited;
     struct kl__due_deriver deriver;
     uint16_t shard; /* the shard of all collected keys */
@@ -111,7 +113,10 @@ static enum kl_rc begin_scan(struct kl_engine *e, struct kl__due_scan *scan, str
         if (kl_iter_valid(it) && kl_iter_key(it).len <= sizeof(scan->request.data)) {
             kl_key_append(&scan->request, kl_iter_key(it));
             scan->table = (uint32_t)kl_key_row_seq(kl_iter_key(it));
-            scan->family = 1; /* a table has no work in KL_CF_META */
+            scan->walk = (struct kl__walk){.engine = e,
+                .kind = KL__WALK_SCHEDULE,
+                .number = (uint64_t)kl_key_row_seq(kl_slice_head(
+                    kl_iter_key(it), KL_MAX(kl_iter_key(it).len - sizeof(scan->table), sizeof(int64_t))))};
         }
         KL_TRY(kl_iter_end(it, KL_OK, err));
         if (scan->request.len == 0) {
@@ -155,10 +160,9 @@ static void collect_key(struct kl__due_deriver *d, const struct kl__due_key *key
     }
 }
 
-static enum kl_rc apply_keys(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    const struct step *step = KL_CONTAINER_OF(c, struct step, awaited.cmd);
+static enum kl_rc put_keys(const struct step *step, struct kl__writer *w, const struct kl_buf *keys) {
     struct kl_reader r;
-    for (kl_reader_init(&r, kl_buf_view(&step->deriver.keys)); r.ptr != r.end;) {
+    for (kl_reader_init(&r, kl_buf_view(keys)); r.ptr != r.end;) {
         struct kl__due_key key;
         if (kl__due_decode(kl_read_lstr(&r), &key) &&
             !kl__is_erased_since(w->engine, kl__due_user(&key), step->begun_ns)) {
@@ -168,22 +172,56 @@ static enum kl_rc apply_keys(struct kl__cmd *c, struct kl__writer *w, struct kl_
     return KL_OK;
 }
 
+static enum kl_rc apply_keys(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct step *step = KL_CONTAINER_OF(c, struct step, awaited.cmd);
+    return put_keys(step, w, &step->deriver.keys);
+}
+
+static enum kl_rc apply_items(struct kl__walk *walk, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
+    return put_keys(KL_CONTAINER_OF(walk, struct step, walk), w, &walk->items);
+}
+
+static enum kl_rc visit_record(struct kl__walk *walk, struct kl_err *err) {
+    struct kl__due_deriver *d = &KL_CONTAINER_OF(walk, struct step, walk)->deriver;
+    kl__due_derive(d, walk->phases[walk->phase].cf, kl_iter_key(walk->it), kl_iter_value(walk->it));
+    kl_buf_slice(&walk->items, kl_buf_view(&d->keys));
+    walk->n_operations += d->keys.len > 0;
+    kl_buf_clear(&d->keys);
+    return KL_OK;
+}
+
+/* Commits the keys for the next records of the requested table. */
+static enum kl_rc scan_table(struct kl__due_scan *scan, struct step *step, struct kl_err *err) {
+    const struct kl__walk_phase phases[] = {
+        {KL_CF_DEAD, KL_HISTORY_ID, .visit_key = visit_record},
+        {KL_CF_DEAD, scan->table, .visit_key = visit_record},
+        {KL_CF_IDX, scan->table, .visit_key = visit_record},
+        {KL_CF_ROW, scan->table, .visit_key = visit_record},
+    };
+    step->walk = scan->walk;
+    step->walk.phases = phases;
+    step->walk.n_phases = KL_LEN(phases);
+    step->walk.apply = apply_items;
+    enum kl_rc rc = kl__walk_step(&step->walk, err);
+    step->walk.phases = NULL;
+    scan->walk = step->walk;
+    if (rc == KL_E_END) {
+        scan->family = KL_LEN(families);
+        return KL_OK;
+    }
+    return rc;
+}
+
 /* Collects the keys for up to STEP_RECORDS records of one shard, and leaves the iterator at the next record. */
 static void read_records(const struct kl__due_scan *scan, struct step *step, struct kl_iter *it) {
     enum kl_cf cf = families[scan->family];
     for (size_t n = 0; n < STEP_RECORDS && kl_iter_valid(it); n++) {
         struct kl_scope scope;
         struct kl_slice rest;
-        struct kl_key next;
         uint32_t id;
         if (cf != KL_CF_META && kl_key_parse(kl_iter_key(it), &scope, &id, &rest) == KL_OK) {
             if (step->deriver.keys.len > 0 && scope.shard != step->shard) {
                 return;
-            }
-            kl_key_partition(&next, &scope, id);
-            if (scan->table != 0 && id != scan->table && id != KL_HISTORY_ID && kl_key_next_prefix(&next)) {
-                kl_iter_seek(it, kl_key_view(&next));
-                continue;
             }
         }
         kl__due_derive(&step->deriver, cf, kl_iter_key(it), kl_iter_value(it));
@@ -197,6 +235,13 @@ static enum kl_rc scan_records(struct kl_engine *e, struct kl__due_scan *scan, s
     struct step step = {.deriver.emit = collect_key, .begun_ns = kl_clock_mono_ns()};
     step.deriver.record =
         (struct kl__due_record){.engine = e, .cat = cat, .now_s = kl_clock_wall_ms() / 1000, .is_scan = true};
+    if (scan->table != 0) {
+        enum kl_rc rc = scan_table(scan, &step, err);
+        kl_cat_release(cat);
+        kl_buf_deinit(&step.deriver.keys);
+        return rc;
+    }
+
     struct kl_key next = {0};
     struct kl_iter *it = kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = families[scan->family]});
     kl_iter_seek(it, kl_key_view(&scan->cursor));
