@@ -1,6 +1,7 @@
 // Tests that requests about one user, pages of system tables and monitoring do the same work for 200 and 2,000 users.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { flush } from './lib/cold.js';
 import type { Client } from './lib/http.js';
 import { scrape } from './lib/metrics.js';
 import { populate, populationConfig, workOf, type Work } from './lib/population.js';
@@ -42,6 +43,8 @@ const requests: Record<string, (session: Session) => Promise<unknown>> = {
     [sql, (one: Session) => root.ok(sql.replace(':id', one.user.id).replace(':session', sessionId(one)))])),
   'sessions of a page': (one) => root.ok(
     'SELECT user_id, count(*) FROM system.sessions WHERE user_id = ANY($1) GROUP BY user_id', [[one.user.id, 'ann']]),
+  'sessions of subscribers': (one) => root.ok(`SELECT * FROM (VALUES ('x')) AS l(id)
+    LEFT JOIN (SELECT * FROM system.sessions WHERE user_id = ANY($1)) AS s ON s.session_id = l.id`, [[one.user.id]]),
   read: (one) => clientOf(server, one).ok('SELECT * FROM notes ORDER BY _seq DESC LIMIT 50'),
   insert: (one) => clientOf(server, one).ok('INSERT INTO notes VALUES (3)'),
   signup: () => authOk(server, 'anonymous'),
@@ -108,4 +111,23 @@ test('the sample of system.table_stats does not grow with the number of users', 
   await addUsers(1000);
   const many = await sample();
   assert.ok(many < few + 500, `${few} and ${many} keys`);
+});
+
+test('LIMIT ends the scans of partitions and roles', async () => {
+  await root.ok("CREATE TABLE old (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
+  await populate(server, 60, (client) => client.ok('INSERT INTO old VALUES (1)'));
+  await flush(root, 'default.old');
+  await addUsers(3000); // DuckDB reads up to two chunks of 2,048 rows
+  const keys = async (sql: string) => (await workOf(server, () => root.ok(sql))).keys;
+  const leastKeys = async (sql: string) => Math.min(await keys(sql), await keys(sql));
+  for (const select of ['SELECT * FROM system.user_stats #', 'SELECT * FROM system.manifest #',
+    'SELECT rolname FROM pg_roles #',
+    'SELECT user_id, sum(rows) FROM (SELECT * FROM system.user_stats #) AS s GROUP BY 1 ORDER BY 2 DESC']) {
+    const [some, all] = [await leastKeys(select.replace('#', 'LIMIT 2')), await leastKeys(select.replace('#', ''))];
+    assert.ok(some < all * 0.75, `${select}: ${some} and ${all} keys`);
+  }
+  assert.equal(await root.value('SELECT count(*) FROM system.manifest'), '60');
+  assert.equal(await root.value("SELECT count(*) FROM system.user_stats WHERE table_name = 'old' AND rows = 1"), '60');
+  assert.equal(await root.value('SELECT count(*) FROM pg_roles WHERE rolcanlogin AND pg_get_userbyid(oid) = rolname'),
+    await root.value('SELECT count(*) FROM system.users WHERE deleted_at IS NULL'));
 });

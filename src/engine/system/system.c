@@ -2,7 +2,7 @@
  * snapshot, in the column order of catalog/system_tables.def. The system_*.c files fill the individual tables. Scans
  * normally run in the query pool. */
 #include "engine/scan/scan.h"
-#include "engine/system/system_internal.h"
+#include "engine/system/system_partitions.h"
 
 static enum kl_rc fill_relation(struct kl__sys *r, uint32_t relation, struct kl_err *err) {
     static enum kl_rc (*const fillers[])(struct kl__sys * r, uint32_t relation, struct kl_err * err) = {
@@ -32,6 +32,11 @@ enum kl_rc kl__system_scan(const struct kl__system_reader *reader, const struct 
     }
 
     r.cat = kl_cat_without_temporary(kl_catalog_acquire(reader->catalog), kl_session_temporary(reader->session));
+    *ret = kl__sys_open_partitions(&r, scan);
+    if (*ret != NULL) {
+        return KL_OK;
+    }
+
     enum kl_rc rc = fill_relation(&r, t->id, err);
     if (rc == KL_OK) {
         kl__sys_remote_rows(&r, t, reader->remote_rows);

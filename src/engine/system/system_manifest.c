@@ -1,7 +1,7 @@
 /* Generates system.manifest, with one row per partition that has archived files. Administrators see all partitions.
  * Other users see their own and those of the SHARED tables that they may read. */
 #include "engine/scan/tiers.h"
-#include "engine/system/system_internal.h"
+#include "engine/system/system_partitions.h"
 
 struct listing {
     struct kl__sys *r;
@@ -77,11 +77,21 @@ static enum kl_rc visit_table(struct listing *l, struct kl_err *err) {
     return KL_OK;
 }
 
+static bool is_listed(const struct listing *l) {
+    return kl_table_is_stored(l->table) && kl__may_have_segments(l->r->engine, l->table->id) &&
+           kl_auth_may_read(kl_auth_role_for_table(l->r->session, l->table), l->table, NULL) == KL_OK;
+}
+
+enum kl_rc kl__sys_manifest_row(
+    struct kl__sys *r, struct kl_table *t, const struct kl_scope *scope, struct kl_err *err) {
+    struct listing l = {r, t};
+    return is_listed(&l) ? visit_partition(&l, scope, err) : KL_OK;
+}
+
 enum kl_rc kl__sys_manifest(struct kl__sys *r, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
         struct listing l = {r, kl_cat_table_at(r->cat, i)};
-        if (kl_table_is_stored(l.table) && kl__may_have_segments(r->engine, l.table->id) &&
-            kl_auth_may_read(kl_auth_role_for_table(r->session, l.table), l.table, NULL) == KL_OK) {
+        if (is_listed(&l)) {
             KL_TRY(visit_table(&l, err));
         }
     }

@@ -11,12 +11,12 @@
  * specific users measures their partitions instead.
  *
  * With more than SAMPLE_USERS users, system.table_stats has a separate cache, for which only the partitions of the
- * user directory's sample are measured.
+ * user directory's sample are measured, and system.user_stats is not cached (system_partitions.c).
  *
  * Runs in the query pool. Only one thread refreshes the cache at a time. Other threads use the previous result, or wait
  * if there is none yet. */
 #include "engine/scan/tiers.h"
-#include "engine/system/system_internal.h"
+#include "engine/system/system_partitions.h"
 #include "auth/directory.h"
 
 #include <stdlib.h>
@@ -395,12 +395,15 @@ static void put_table(struct kl__sys *r, const struct kl_table *t) {
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->name));
 }
 
+bool kl__sys_has_many_users(const struct kl__sys *r) {
+    struct kl_store *store = r->engine->o.store;
+    struct kl_directory_counts count;
+    return kl_directory_is_complete(store) && kl_directory_count(store, &count, NULL) == KL_OK &&
+           count.accounts > SAMPLE_USERS;
+}
+
 enum kl_rc kl__sys_table_stats(struct kl__sys *r, struct kl_err *err) {
-    struct kl_directory_counts count = {0};
-    if (kl_directory_is_complete(r->engine->o.store)) {
-        KL_TRY(kl_directory_count(r->engine->o.store, &count, err));
-    }
-    struct survey *s = count.accounts > SAMPLE_USERS ? &r->engine->survey->sampled : &r->engine->survey->all;
+    struct survey *s = kl__sys_has_many_users(r) ? &r->engine->survey->sampled : &r->engine->survey->all;
     KL_TRY(refresh_if_expired(r, s, err));
     pthread_mutex_lock(&s->lock);
     for (size_t i = 0; i < s->n_tables; i++) {
@@ -416,20 +419,29 @@ enum kl_rc kl__sys_table_stats(struct kl__sys *r, struct kl_err *err) {
     return kl__sys_rc(r);
 }
 
+enum kl_rc kl__sys_user_stats_row(
+    struct kl__sys *r, struct kl_table *t, const struct kl_scope *scope, struct kl_err *err) {
+    struct size own;
+    if (t->type != KL_TABLE_USER) {
+        return KL_OK;
+    }
+    KL_TRY(measure(r->engine, t, scope, &own, err));
+    own.rows += (uint64_t)own.estimated;
+    if (!is_empty(&own)) {
+        kl__sys_copy(r, KL_T_TEXT, scope->user);
+        put_table(r, t);
+        put_sizes(r, &own);
+    }
+    return KL_OK;
+}
+
 /* Measures a user's partition of each USER table, and appends a row for each one that is not empty. */
 static enum kl_rc put_partitions(struct kl__sys *r, struct kl_slice user, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
         struct kl_table *t = kl_cat_table_at(r->cat, i);
-        struct size own = {0};
         if (t->type == KL_TABLE_USER) {
-            struct kl_scope scope = kl_table_scope(t, user, r->engine->user_shards);
-            KL_TRY(measure(r->engine, t, &scope, &own, err));
-        }
-        own.rows += (uint64_t)own.estimated;
-        if (!is_empty(&own)) {
-            kl__sys_copy(r, KL_T_TEXT, user);
-            put_table(r, t);
-            put_sizes(r, &own);
+            const struct kl_scope scope = kl_table_scope(t, user, r->engine->user_shards);
+            KL_TRY(kl__sys_user_stats_row(r, t, &scope, err));
         }
     }
     return kl__sys_rc(r);

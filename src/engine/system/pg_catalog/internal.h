@@ -110,6 +110,8 @@ enum kl_rc kl__pg_list_objects(struct kl__pg_catalog *c, struct kl_err *err);
 /* Adds all accounts to the list of roles if the caller is an administrator. Otherwise the list contains only the group
  * roles and the caller. */
 enum kl_rc kl__pg_list_accounts(struct kl__pg_catalog *c, struct kl_err *err);
+/* Returns the OID that an account has unless an object or an account with a lower id already uses it. */
+uint32_t kl__pg_account_oid(struct kl_slice id);
 /* Returns the object with this kind and OID, or NULL. */
 const struct kl__pg_object *kl__pg_by_oid(const struct kl__pg_catalog *c, enum kl__pg_kind kind, uint32_t oid);
 /* Returns the object with this kind and name, or NULL. Pass a NULL schema for schemas and roles. For other kinds, a
@@ -230,8 +232,17 @@ struct kl__pg_rows {
     size_t column;      /* index of the column at which the next lookup by column name starts */
     struct kl_buf text; /* scratch buffer for building a text value */
     struct kl_arena arena;
+    struct kl__pg_accounts *accounts; /* produces more rows after `last`; may be NULL */
     bool failed;
 };
+/* Appends the row for a role, or nothing if the relation does not list the role. */
+typedef void kl__pg_role_row(struct kl__pg_rows *r, const struct kl__pg_object *role);
+/* Calls `put_row` now for the roles in the list of objects, and for other visible accounts when the rows are read. */
+enum kl_rc kl__pg_fill_roles(struct kl__pg_rows *r, kl__pg_role_row *put_row);
+/* Replaces the rows, which must all have been read, with the next row of r->accounts. Returns KL_E_END at the end. */
+enum kl_rc kl__pg_accounts_next(struct kl__pg_rows *r, struct kl_err *err);
+/* Ends a scan of the accounts. Accepts NULL. */
+void kl__pg_accounts_free(struct kl__pg_accounts *a);
 struct kl__pg_cell {
     const char *column;
     struct kl_val value;

@@ -29,6 +29,8 @@ static uint32_t oid_of_name(enum kl__pg_kind kind, uint32_t parent, struct kl_sl
     return OID_FIRST_HASHED + (uint32_t)(XXH3_64bits_withSeed(name.ptr, name.len, (uint64_t)parent << 8 | kind) >> 35);
 }
 
+uint32_t kl__pg_account_oid(struct kl_slice id) { return oid_of_name(KL__PG_ROLE, 0, id); }
+
 /* ---- lookup ---- */
 
 /* Builds the key for c->by_name in `key`. Role names are case-sensitive, and all other names are case-insensitive. */

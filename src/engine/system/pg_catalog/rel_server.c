@@ -37,41 +37,35 @@ static bool passes_policies(const struct kl__pg_object *role) {
     return kl_auth_bypasses_policies(&s);
 }
 
-static enum kl_rc fill_roles(struct kl__pg_rows *r, struct kl_err *err) {
-    KL_TRY(kl__pg_list_accounts(r->c, err));
-    KL__PG_EACH(o, r->c, KL__PG_ROLE) {
-        bool admin = kl_role_is_admin(o->account.role);
-        ROW(r, COL(rolname, o->name), COL(rolsuper, admin), COL(rolinherit, true),
-            COL(rolcreaterole, admin || o->account.create_role), COL(rolcreatedb, false),
-            COL(rolcanlogin, o->letter == 'a'), COL(rolreplication, false), COL(rolconnlimit, -1),
-            COL(rolpassword, "********"), COL(rolbypassrls, passes_policies(o)), COL(oid, o->oid));
-    }
-    return KL_OK;
+static void role_row(struct kl__pg_rows *r, const struct kl__pg_object *o) {
+    bool admin = kl_role_is_admin(o->account.role);
+    ROW(r, COL(rolname, o->name), COL(rolsuper, admin), COL(rolinherit, true),
+        COL(rolcreaterole, admin || o->account.create_role), COL(rolcreatedb, false),
+        COL(rolcanlogin, o->letter == 'a'), COL(rolreplication, false), COL(rolconnlimit, -1),
+        COL(rolpassword, "********"), COL(rolbypassrls, passes_policies(o)), COL(oid, o->oid));
 }
 
-static enum kl_rc fill_user(struct kl__pg_rows *r, struct kl_err *err) {
-    KL_TRY(kl__pg_list_accounts(r->c, err));
-    KL__PG_EACH(o, r->c, KL__PG_ROLE) {
-        /* The role that owns all objects is listed too, because tools find a table's owner by an inner join with this
+static enum kl_rc fill_roles(struct kl__pg_rows *r, struct kl_err *err) { return kl__pg_fill_roles(r, role_row); }
+
+static void user_row(struct kl__pg_rows *r, const struct kl__pg_object *o) {
+    /* The role that owns all objects is listed too, because tools find a table's owner by an inner join with this
          * view. */
-        if (o->letter == 'a' || o->oid == KL__OID_OWNER) {
-            ROW(r, COL(usename, o->name), COL(usesysid, o->oid), COL(usecreatedb, false),
-                COL(usesuper, kl_role_is_admin(o->account.role)), COL(userepl, false),
-                COL(usebypassrls, passes_policies(o)), COL(passwd, "********"));
-        }
+    if (o->letter == 'a' || o->oid == KL__OID_OWNER) {
+        ROW(r, COL(usename, o->name), COL(usesysid, o->oid), COL(usecreatedb, false),
+            COL(usesuper, kl_role_is_admin(o->account.role)), COL(userepl, false),
+            COL(usebypassrls, passes_policies(o)), COL(passwd, "********"));
     }
-    return KL_OK;
 }
 
-static enum kl_rc fill_members(struct kl__pg_rows *r, struct kl_err *err) {
-    KL_TRY(kl__pg_list_accounts(r->c, err));
-    KL__PG_EACH(o, r->c, KL__PG_ROLE) {
-        if (o->letter == 'a') {
-            ROW(r, COL(roleid, kl__pg_group_of(r->c, o)->oid), COL(member, o->oid), COL(grantor, KL__OID_OWNER));
-        }
+static enum kl_rc fill_user(struct kl__pg_rows *r, struct kl_err *err) { return kl__pg_fill_roles(r, user_row); }
+
+static void member_row(struct kl__pg_rows *r, const struct kl__pg_object *o) {
+    if (o->letter == 'a') {
+        ROW(r, COL(roleid, kl__pg_group_of(r->c, o)->oid), COL(member, o->oid), COL(grantor, KL__OID_OWNER));
     }
-    return KL_OK;
 }
+
+static enum kl_rc fill_members(struct kl__pg_rows *r, struct kl_err *err) { return kl__pg_fill_roles(r, member_row); }
 
 /* ---- connections and settings ---- */
 

@@ -11,6 +11,9 @@ struct kl__pg_row {
 
 static enum kl_rc next_row(struct kl_source *s, struct kl_val *row, struct kl_err *err) {
     struct kl__pg_rows *r = KL_CONTAINER_OF(s, struct kl__pg_rows, source);
+    if (r->first == NULL && r->accounts != NULL) {
+        KL_TRY(kl__pg_accounts_next(r, err));
+    }
     if (r->first == NULL) {
         return KL_E_END;
     }
@@ -23,6 +26,7 @@ static enum kl_rc next_row(struct kl_source *s, struct kl_val *row, struct kl_er
 
 static void close_rows(struct kl_source *s) {
     struct kl__pg_rows *r = KL_CONTAINER_OF(s, struct kl__pg_rows, source);
+    kl__pg_accounts_free(r->accounts);
     kl_buf_deinit(&r->text);
     kl_arena_deinit(&r->arena);
     free(r->slot_of);
