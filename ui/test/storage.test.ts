@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { uploadOk } from '../../tests/it/lib/files.js';
+import { populate, populationConfig } from '../../tests/it/lib/population.js';
 import { loadSampleData } from './lib/sample.js';
 import { assertAccessible, logIn, startServer } from './lib/ui.js';
 import { longTest } from '../../tests/it/lib/long.js';
@@ -68,5 +69,21 @@ longTest('changed settings are listed first, and each shows its configuration sn
   const detail = page.getByRole('complementary', { name: 'auth.bcrypt_cost' });
   assert.match(await detail.getByLabel('Configuration').innerText(), /^\[auth\]\s+bcrypt_cost = 4$/);
   await assertAccessible(page, 'a setting');
+  check();
+});
+
+test('with many users, the pages read a limited number of partitions', async () => {
+  const large = await startServer({ config: populationConfig });
+  await large.root().all('CREATE NAMESPACE a; CREATE USER TABLE a.t (id INT)');
+  await populate(large, 2000);
+  await (await large.createUser('zoe')).ok('INSERT INTO a.t VALUES (1)');
+  const { page, check } = await logIn(large, 'storage');
+  await page.getByRole('button', { name: 'By user' }).click();
+  await page.getByRole('table', { name: 'Users' }).getByRole('link', { name: 'zoe' }).waitFor();
+  await page.getByText('at most 5,000 partitions are examined').waitFor();
+  await page.goto(`${large.url}/ui/#/data/a.t`);
+  await page.getByRole('table', { name: 'Users with rows' }).getByRole('link', { name: 'zoe' }).waitFor();
+  await page.goto(`${large.url}/ui/#/data/a.t/storage`);
+  await page.getByText('No archived rows').waitFor();
   check();
 });

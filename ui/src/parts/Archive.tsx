@@ -2,13 +2,14 @@
 import type { Cell, DataType } from '@kalamdb/client';
 import { useState } from 'preact/hooks';
 import { quotePath } from '../data/catalog.js';
-import { useSql } from '../data/load.js';
+import { useLoad, useSql } from '../data/load.js';
 import { userName } from '../data/users.js';
 import { toText } from '../data/values.js';
 import { bytes, count, counted } from '../data/format.js';
 import { Action } from './Action.js';
 import { Button } from './controls.js';
 import { Dialog } from './Dialog.js';
+import { LimitNote, readPartitions } from './partitions.js';
 import { States } from './States.js';
 import { Table } from './Table.js';
 import { Ago } from './Time.js';
@@ -86,7 +87,7 @@ function FileValues({ table, file, close }: { table: string; file: File; close: 
 }
 
 export function Archive({ name }: { name: string }) {
-  const found = useSql<File>(files, [name], { live: true });
+  const found = useLoad((signal) => readPartitions<File>(files, [name], signal), [name], { live: true });
   const [act, setAct] = useState<keyof typeof actions>();
   const [file, setFile] = useState<File>();
   const table = quotePath(name);
@@ -124,6 +125,7 @@ export function Archive({ name }: { name: string }) {
           </>
         )}
       </States>
+      <LimitNote />
       {file && <FileValues table={name} file={file} close={() => setFile(undefined)} />}
       {act && (
         <Action

@@ -9,6 +9,7 @@ import { userName } from '../../data/users.js';
 import { counted } from '../../data/format.js';
 import { Button } from '../../parts/controls.js';
 import { Grid } from '../../parts/grid/Grid.js';
+import { LimitNote, readPartitions } from '../../parts/partitions.js';
 import { States } from '../../parts/States.js';
 import { OWNERS, type Owner } from './Owners.js';
 import { toRows } from './rows.js';
@@ -26,7 +27,7 @@ interface Found {
 }
 
 async function readAll({ table }: View, signal: AbortSignal): Promise<Found> {
-  const owners = await client.sql<Owner>(OWNERS, [table.namespace, table.name], { signal });
+  const owners = await readPartitions<Owner>(OWNERS, [table.namespace, table.name], signal);
   if (owners.length === 0) {
     return { columns: [], rows: [], users: 0 };
   }
@@ -61,6 +62,7 @@ export function AllUsers({ view, head }: { view: View; head: ComponentChildren }
                 {counted(rows.length, 'row')} from {counted(users, 'user')}, at most {PER_USER} each. The access is
                 recorded in the audit log.
               </p>
+              <LimitNote />
             </footer>
           </>
         )}

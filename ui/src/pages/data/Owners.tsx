@@ -2,9 +2,10 @@
 import { route } from '../../app/route.js';
 import { isAdmin } from '../../app/session.js';
 import type { Table as DataTable } from '../../data/catalog.js';
-import { useSql } from '../../data/load.js';
+import { useLoad } from '../../data/load.js';
 import { userName } from '../../data/users.js';
 import { count } from '../../data/format.js';
+import { LimitNote, readPartitions } from '../../parts/partitions.js';
 import { States } from '../../parts/States.js';
 import { Table } from '../../parts/Table.js';
 import { nameOf } from './url.js';
@@ -21,9 +22,10 @@ export const OWNERS = `SELECT user_id, rows FROM system.user_stats
 const hrefOf = (table: DataTable, query: string) => `#/data/${encodeURIComponent(nameOf(table))}?${query}`;
 
 export function Owners({ table }: { table: DataTable }) {
-  const owners = useSql<Owner>(OWNERS, [table.namespace, table.name]);
+  const names = [table.namespace, table.name];
+  const owners = useLoad((signal) => readPartitions<Owner>(OWNERS, names, signal), names);
   return !isAdmin() || route.value.rest.length !== 1 ? null : (
-    <States of={owners} empty={<p class="quiet">No user has rows in this table.</p>}>
+    <States of={owners} empty={<><p class="quiet">No user has rows in this table.</p><LimitNote /></>}>
       {(all) => (
         <>
           <Table
@@ -36,6 +38,7 @@ export function Owners({ table }: { table: DataTable }) {
               { title: 'Rows', number: true, show: ({ rows }) => count(Number(rows)) },
             ]}
           />
+          <LimitNote />
           <p><a class="button" href={hrefOf(table, 'everybody')}>Latest rows of all users</a></p>
         </>
       )}

@@ -22,7 +22,9 @@ const METRICS = ['live_clients', 'live_messages_delivered', 'live_event_us_p99',
  */
 const LIST_SQL = `SELECT l.live_id, l.connection_id, l.user_id, l.query, l.options, l.status, l.kind, l.changes,
     l.rows, l.run_us, l.queued_bytes, l.created_at, l.last_update, s.client_addr, s.user_agent
-  FROM system.live AS l LEFT JOIN system.sessions AS s ON s.session_id = l.session_id`;
+  FROM system.live AS l LEFT JOIN (SELECT * FROM system.sessions WHERE user_id = ANY($1)) AS s
+  ON s.session_id = l.session_id`;
+const USERS_SQL = 'SELECT DISTINCT user_id FROM system.live LIMIT 5000';
 const EXAMPLE = `client.live('SELECT * FROM chat.messages',
   (rows) => console.log(rows));`;
 const SHOWN = 500;
@@ -83,7 +85,10 @@ const columnsOf = (by: By): TableColumn<Group>[] => [
 
 export default function LiveQueries() {
   const withRate = useChangeRate();
-  const all = useLoad(async (signal) => withRate(await client.sql(LIST_SQL, [], { signal })), [], { live: true });
+  const all = useLoad(async (signal) => {
+    const users = await client.sql<{ user_id: string }>(USERS_SQL, [], { signal });
+    return withRate(await client.sql(LIST_SQL, [users.map((one) => one.user_id)], { signal }));
+  }, [], { live: true });
   const samples = useHistory(METRICS);
   const [typed, setTyped] = useState('');
   const [by = 'query', key] = route.value.rest as [By?, string?];

@@ -2,13 +2,14 @@
 // and lists the storages.
 import { useState } from 'preact/hooks';
 import { href, route } from '../../app/route.js';
-import { useSql } from '../../data/load.js';
+import { useLoad, useSql } from '../../data/load.js';
 import { userName } from '../../data/users.js';
 import { bytes, count } from '../../data/format.js';
 import { Page } from '../../frame/Page.js';
 import { Archive } from '../../parts/Archive.js';
 import { StepForm, type Step } from '../../parts/StepForm.js';
 import { Button, Choice } from '../../parts/controls.js';
+import { isLimited, LimitNote, readPartitions } from '../../parts/partitions.js';
 import { Empty, States } from '../../parts/States.js';
 import { Panel, Table } from '../../parts/Table.js';
 import { newStorage, StorageDetail, Storages } from './Storages.js';
@@ -82,7 +83,8 @@ function Totals() {
 
 function Tables({ open }: { open?: string }) {
   const [by, setBy] = useState<keyof typeof usageSql>('table');
-  const found = useSql<Usage>(usageSql[by], [], { live: true });
+  const live = by === 'table' || !isLimited.value; // the server does not cache the sizes of many users
+  const found = useLoad((signal) => readPartitions<Usage>(usageSql[by], [], signal), [by], { live });
   const max = Math.max(...(found.value ?? []).map(all));
   const isTable = by === 'table';
   const shownName = ({ name }: Usage) => (isTable ? name : userName(name));
@@ -129,6 +131,7 @@ function Tables({ open }: { open?: string }) {
           />
         )}
       </States>
+      {!isTable && <LimitNote />}
       {found.value?.length === ROWS_MAX && <p class="quiet">Showing the {ROWS_MAX} largest</p>}
     </section>
   );
