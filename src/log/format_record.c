@@ -13,12 +13,12 @@ enum kl_rc kl_format_decode(struct kl_slice record, unsigned *ret, struct kl_err
     kl_reader_init(&r, record);
     unsigned format = kl_read_le16(&r);
     if (r.failed || format < KL_FORMAT_FIRST) {
-        return kl_fail(err, KL_E_CORRUPT, "the cluster's format record is corrupt");
+        return kl_fail(err, KL_E_CORRUPT, "the record of the data format is corrupt");
     }
     if (format > kl_format_newest()) {
         return kl_fail(err, KL_E_UNSUPPORTED,
-            "the cluster was upgraded to format %u, but this server supports only formats up to %u and must be "
-            "upgraded to the KalamDB version of the other nodes",
+            "the database was upgraded to format %u, but this server supports only formats up to %u and must be "
+            "upgraded to a newer KalamDB version",
             format, kl_format_newest());
     }
     *ret = format;

@@ -105,7 +105,8 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
     await eventually(() => node.root().rows('SELECT COUNT(*) FROM u.t'), 30_000);
     await node.kill();
     node.binary = oldBinary;
-    await assert.rejects(node.start(), /upgraded to format 7, but this server supports only formats up to 6 and must/);
+    await assert.rejects(node.start(),
+      /the database was upgraded to format 7, but this server supports only formats up to 6 and must/);
     rmSync(node.dataDir, { recursive: true });
     await node.start();
     await eventually(() =>
