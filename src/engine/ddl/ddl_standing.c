@@ -195,7 +195,10 @@ static enum kl_rc apply_change(struct kl__cmd *cmd, struct kl__writer *w, struct
         }
         kl__standing_definition_put(w->engine, s->batch, q);
     } else {
-        kl_batch_del(s->batch, KL_CF_DEAD, kl__standing_key_view(&c->key));
+        struct kl__standing_definition stored;
+        bool is_valid = kl__standing_definition_decode(
+                            kl__standing_key_view(&c->key), kl_buf_view(&w->value), &stored, NULL) == KL_OK;
+        kl__standing_definition_delete(w->engine, s->batch, is_valid ? &stored : q);
     }
     kl__ddl_set_message(c->ddl, "%s query '%.*s' %s topic '%.*s.%.*s'", adds ? "Added" : "Removed", KL_FMT(q->name),
         adds ? "to" : "from", KL_FMT(p->ns), KL_FMT(p->topic));

@@ -281,6 +281,21 @@ static enum kl_rc apply_only_group(struct kl__cmd *c, struct kl__writer *w, stru
     return kl__standing_work_end(&x, kl__standing_finalize_entry(&x, f->query, KL__STANDING_GROUP, KL_S("")));
 }
 
+static enum kl_rc sweep_user(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    KL_TRY(kl_fault_check("standing.clean", err));
+    return scope->user.len > 0 ? sweep_scope(ctx, scope, err) : KL_OK;
+}
+
+/* Removes a dropped query's entries. A query of the shared scope may have entries for every user. Those are removed
+ * first, so that the records in the shared scope restart an interrupted cleanup. */
+static enum kl_rc sweep_dropped(struct backfill *f, const struct kl_scope *scope, struct kl_err *err) {
+    if (scope->user.len == 0) {
+        KL_TRY(wait_for_writers(f, err));
+        KL_TRY(kl__standing_each_scope(f->engine, NULL, true, sweep_user, f, err));
+    }
+    return sweep_scope(f, scope, err);
+}
+
 enum kl_rc kl__standing_clean(struct kl_engine *e, const struct kl_scope *scope, struct kl_err *err) {
     const struct kl_deadline until = {.cancelled = &e->stopping};
     struct backfill f = {.engine = e, .until = &until};
@@ -297,7 +312,7 @@ enum kl_rc kl__standing_clean(struct kl_engine *e, const struct kl_scope *scope,
             break;
         }
         struct kl__standing_query *q = kl__standing_by_id(e->standing, f.id);
-        rc = q == NULL ? sweep_scope(&f, scope, err) : KL_OK;
+        rc = q == NULL ? sweep_dropped(&f, scope, err) : KL_OK;
         kl__standing_unref(q);
         kl__standing_state_key(&next, scope, f.id + 1, 0, KL_SLICE_NONE);
     }
@@ -321,7 +336,7 @@ static enum kl_rc apply_record_update(struct kl__cmd *c, struct kl__writer *w, s
     struct kl__standing_definition d;
     enum kl_rc rc = q->is_removed ? KL_E_NOT_FOUND : kl__standing_definition_get(w, q, &d, &c->err);
     if (rc == KL_OK && q->topic == NULL) {
-        kl_batch_del(s->batch, KL_CF_DEAD, q->key);
+        kl__standing_definition_delete(w->engine, s->batch, &d);
     } else if (rc == KL_OK && q->is_behind && d.stamp != 0) {
         d.stamp = 0;
         kl__standing_definition_put(w->engine, s->batch, &d);

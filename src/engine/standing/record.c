@@ -10,6 +10,7 @@
  *   's' | query id i64 | 'g' | group keys   u8 1 | stamp u64 | due i64 | varint rows | s key | s published |
  *                                           s current | s values
  *   's' | query id i64 | 'c'                i64: lower bound of the query's clock in this scope
+ *   's' | query id i64 | 'c' | "dropped"    in the shared scope: users may have entries of this dropped query; empty
  *   't' | due i64 | query id | primary key  timer; empty value
  *
  * For a row, `values` holds each slot as u8 0 for NULL, or as u8 1 followed by kl_val_encode. For a group, it holds
@@ -104,6 +105,19 @@ void kl__standing_definition_put(
     kl__standing_definition_key(e, d, &key);
     kl_batch_put(batch, KL_CF_DEAD, kl__standing_key_view(&key), kl_buf_view(&b));
     kl_buf_deinit(&b);
+}
+
+void kl__standing_definition_delete(
+    const struct kl_engine *e, struct kl_batch *batch, const struct kl__standing_definition *d) {
+    struct kl__standing_key key;
+    kl__standing_definition_key(e, d, &key);
+    kl_batch_del(batch, KL_CF_DEAD, kl__standing_key_view(&key));
+    if (d->user.len == 0) {
+        /* The record has the kind of a clock, which a backfill that is still running skips. */
+        const struct kl_scope shared = kl__standing_scope(e, d->user);
+        kl__standing_state_key(&key, &shared, d->id, KL__STANDING_CLOCK, KL_S("dropped"));
+        kl_batch_put(batch, KL_CF_DEAD, kl__standing_key_view(&key), KL_S(""));
+    }
 }
 
 enum kl_rc kl__standing_definition_decode(

@@ -4,6 +4,7 @@
 #include "engine/scan/scan.h"
 #include "engine/shard/standing_ops.h"
 #include "engine/standing/internal.h"
+#include "base/format.h"
 
 #include <stdlib.h>
 
@@ -62,7 +63,8 @@ static void clean_scopes(struct kl__standing *s) {
     s->needs_cleanup = (struct kl_map){0};
     s->all_need_cleanup = false;
     pthread_rwlock_unlock(&s->lock);
-    enum kl_rc rc = all ? kl__standing_each_scope(e, NULL, true, clean_scope, e, &err) : KL_OK;
+    /* Cleanup starts from the scopes of definitions, unless an older leader may have left no record of a drop. */
+    enum kl_rc rc = all ? kl__standing_each_scope(e, NULL, kl_format() < KL_FORMAT_DUE, clean_scope, e, &err) : KL_OK;
     for (size_t it = 0; !all && rc == KL_OK && (en = kl_map_next(&users, &it)) != NULL;) {
         const struct kl_scope scope = kl__standing_scope(e, kl_slice(en->key, en->key_len));
         rc = kl__standing_clean(e, &scope, &err);

@@ -55,6 +55,9 @@ void kl__standing_definition_key(
 /* Writes the definition's record to the batch, which must belong to the shard of the definition's scope. */
 void kl__standing_definition_put(
     const struct kl_engine *e, struct kl_batch *batch, const struct kl__standing_definition *d);
+/* Deletes the definition in that batch, and records that the query's entries need cleanup. */
+void kl__standing_definition_delete(
+    const struct kl_engine *e, struct kl_batch *batch, const struct kl__standing_definition *d);
 /* Decodes a definition, whose slices point into `key` and `record`. Returns KL_E_CORRUPT if either is invalid. */
 enum kl_rc kl__standing_definition_decode(
     struct kl_slice key, struct kl_slice record, struct kl__standing_definition *ret, struct kl_err *err);

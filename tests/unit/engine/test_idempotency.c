@@ -1,4 +1,5 @@
-/* Tests requests with an idempotency key: with several writer threads, and after the key expires a day later. */
+/* Tests requests with an idempotency key: with several writer threads, and after the key expires a day later.
+ * Also tests the removal of other records that are no longer needed. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -6,8 +7,11 @@
 #include <cmocka.h>
 
 #include "engine/request/idempotency.h"
+#include "engine/standing/standing.h"
 #include "harness.h"
 #include "engine/shard/due.h"
+
+#include <unistd.h>
 
 #define DAY_US ((int64_t)24 * 3600 * 1000000)
 
@@ -117,8 +121,55 @@ static void keys_expire_after_a_day(void **state) {
     run("ann", "later", "INSERT INTO o.t VALUES (1)", "Inserted 1 row(s)\n", true);
 }
 
+static enum kl_rc use_token(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct kl_token_claims claims = {.id = "0123456789abcdef0123456789abcdef",
+        .session = "fedcba9876543210fedcba9876543210",
+        .expires_s = (kl_clock_wall_us() + DAY_US) / KL_US_PER_SEC};
+    int64_t used_s;
+    return kl_refresh_use(H.tokens, s->batch, &claims, &used_s, &c->err);
+}
+
+/* Checks that the due list purges a used refresh token, but not while the token could still be accepted. */
+static void used_tokens_are_purged(void **state) {
+    const char prefix[] = {KL_META_MARK, 'u', 's', 'e', 'd', ' '};
+    const struct kl_iter_options used = {.cf = KL_CF_META, .prefix = kl_slice(prefix, sizeof(prefix))};
+    struct kl__awaited use = {0};
+    struct kl_err err = {0};
+    kl__awaited_init(&use, H.engine, KL_SHARD_META, use_token);
+    assert_int_equal(kl__awaited_end(&use, kl__cmd_post(&use.cmd), &err), KL_OK);
+    ahead_us = DAY_US;
+    kl__due_run_all(H.engine);
+    assert_int_equal(kl_store_has(H.store, &used, &err), KL_OK);
+    ahead_us += DAY_US / 24;
+    kl__due_run_all(H.engine);
+    assert_int_equal(kl_store_has(H.store, &used, &err), KL_E_NOT_FOUND);
+}
+
+/* Checks that a restart resumes the removal of the users' entries of a dropped standing query. */
+static void entries_of_a_dropped_query_are_removed(void **state) {
+    static const char *const statements[] = {"CREATE NAMESPACE o", "CREATE USER TABLE o.t (id INT PRIMARY KEY)",
+        "CREATE TOPIC o.topic", "ALTER TOPIC o.topic ADD QUERY q (SELECT id FROM o.t)",
+        "INSERT INTO o.t VALUES (1), (2)", "ALTER TOPIC o.topic DROP QUERY q"};
+    struct kl_err err = {0};
+    kl_fault_set("standing.clean:1+");
+    for (size_t i = 0; i < KL_LEN(statements); i++) {
+        h_exec(&H, "root", KL_ROLE_DBA, statements[i], &A);
+        assert_int_equal(A.rc, KL_OK);
+    }
+    assert_true(count_records() > 2);
+    h_close(&H);
+    kl_fault_set(NULL);
+    assert_int_equal(h_open(&H, &err), KL_OK);
+    for (int i = 0; i < 3000 && count_records() > 0; i++) {
+        kl__standing_schedule_maintenance(H.engine);
+        usleep(10000); /* polling interval */
+    }
+    assert_int_equal(count_records(), 0);
+}
+
 #define CASE(f) cmocka_unit_test_setup_teardown(f, setup, teardown)
 int main(void) {
-    const struct CMUnitTest tests[] = {CASE(several_writers), CASE(keys_expire_after_a_day)};
+    const struct CMUnitTest tests[] = {CASE(several_writers), CASE(keys_expire_after_a_day),
+        CASE(used_tokens_are_purged), CASE(entries_of_a_dropped_query_are_removed)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
