@@ -10,6 +10,7 @@
 
 #define VERSION "2021-08-06"
 #define BLOCKS_MAX 50000
+#define COPY_POLLS_MAX 3600 /* one per second */
 
 /* ---- authentication ---- */
 
@@ -151,7 +152,36 @@ static enum kl_rc azure_put(struct kl_blob *b, const char *path, struct kl_blob_
     return rc;
 }
 
+/* Starts a copy and waits for it. Within one account, a copy has usually finished when the first response arrives. */
+static enum kl_rc azure_copy(
+    struct kl_blob *b, const char *from, const char *to, const struct kl_deadline *until, struct kl_err *err) {
+    struct kl_blob__request source, r;
+    kl_blob__begin(b, &source, "GET", from);
+    kl_blob__begin(b, &r, "PUT", to);
+    kl_blob__header(&r, "x-ms-copy-source", "%s%s%s%s", b->origin, source.path, b->c.token ? "?" : "",
+        b->c.token ? b->c.token : "");
+    kl_arena_deinit(&source.arena);
+
+    for (unsigned polls = 0;; polls++) {
+        struct kl_blob__response a;
+        kl_blob__response_init(&a);
+        enum kl_rc rc = kl_blob__send(b, &r, &a, until, err);
+        bool is_done = strcmp(a.copy_status, "success") == 0, is_pending = strcmp(a.copy_status, "pending") == 0;
+        kl_blob__response_deinit(&a);
+        if (rc != KL_OK || is_done) {
+            return rc;
+        }
+        if (!is_pending || polls == COPY_POLLS_MAX) {
+            return kl_fail(err, KL_E_IO, "the object store could not complete the copy");
+        }
+        nanosleep(&(struct timespec){.tv_sec = 1}, NULL);
+        KL_TRY(kl_blob__check_until(until, err));
+        kl_blob__begin(b, &r, "HEAD", to);
+    }
+}
+
 const struct kl_blob__ops kl_blob__azure = {.put = azure_put,
+    .copy = azure_copy,
     .get = kl_blob__fetch,
     .size = kl_blob__head,
     .list = kl_blob__list_remote,

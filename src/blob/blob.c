@@ -1,5 +1,6 @@
 /* The API of blob.h: opens stores, validates paths, and dispatches to the backend. The functions block, and can be
  * called from any thread. */
+#include "blob/copy.h"
 #include "blob/internal.h"
 #include "os/os.h"
 
@@ -196,6 +197,19 @@ enum kl_rc kl_blob_put_file(
 enum kl_rc kl_blob_move_file(
     struct kl_blob *b, const char *path, const char *file, const struct kl_deadline *until, struct kl_err *err) {
     return put_file(b, path, file, true, until, err);
+}
+
+enum kl_rc kl_blob_copy(struct kl_blob *b, const char *from, const char *to, uint64_t bytes,
+    const struct kl_deadline *until, struct kl_err *err) {
+    uint64_t copied = 0;
+    if (b->ops->copy == NULL) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "a local directory does not support server-side copies");
+    }
+    KL_TRY(check_path(from, false, err));
+    KL_TRY(check_path(to, false, err));
+    KL_TRY(kl_blob__prefix_error(b, "copy", from, b->ops->copy(b, from, to, until, err), err));
+    KL_TRY(kl_blob_size(b, to, &copied, until, err));
+    return copied == bytes ? KL_OK : kl_fail(err, KL_E_CORRUPT, "the copy of \"%s\" has the wrong size", from);
 }
 
 /* ---- reading ---- */

@@ -53,6 +53,7 @@ static void read_content_range(struct kl_blob__response *a, struct kl_slice v) {
     }
 }
 
+/* Stores the response headers that the backends use. */
 static void on_header(void *ctx, struct kl_slice name, struct kl_slice v) {
     struct kl_blob__response *a = ((struct exchange *)ctx)->a;
     uint64_t number;
@@ -60,6 +61,8 @@ static void on_header(void *ctx, struct kl_slice name, struct kl_slice v) {
         copy_value(a->etag, sizeof a->etag, v);
     } else if (kl_slice_ieq_str(name, "x-ms-error-code")) {
         copy_value(a->code, sizeof a->code, v);
+    } else if (kl_slice_ieq_str(name, "x-ms-copy-status")) {
+        copy_value(a->copy_status, sizeof a->copy_status, v);
     } else if (kl_slice_ieq_str(name, "content-range")) {
         read_content_range(a, v);
     } else if (kl_slice_ieq_str(name, "content-length") && kl_parse_u64(v, &number)) {

@@ -73,7 +73,8 @@ struct kl_blob__response {
     uint64_t range_from, range_to;
     int64_t retry_after_ms;
     char etag[200];
-    char code[80]; /* error code from Azure's x-ms-error-code header */
+    char code[80];        /* error code from Azure's x-ms-error-code header */
+    char copy_status[16]; /* value of Azure's x-ms-copy-status header */
     struct kl_buf text;
 };
 /* Initializes a request for the object at path `object`, or for the bucket itself if `object` is NULL. */
@@ -114,6 +115,9 @@ struct kl_blob__ops {
     enum kl_rc (*list)(struct kl_blob *b, const char *prefix, const struct kl_blob_visitor *v,
         const struct kl_deadline *until, struct kl_err *err);
     enum kl_rc (*remove)(struct kl_blob *b, const char *path, const struct kl_deadline *until, struct kl_err *err);
+    /* Copies an object within the bucket. NULL for a local directory. */
+    enum kl_rc (*copy)(
+        struct kl_blob *b, const char *from, const char *to, const struct kl_deadline *until, struct kl_err *err);
     /* Opens an object as a local file. NULL for remote backends. */
     enum kl_rc (*open)(struct kl_blob *b, const char *path, int *ret_fd, struct kl_err *err);
     /* Deletes the leftovers of interrupted writes. NULL if the backend has nothing to clean up. */

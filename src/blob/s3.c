@@ -159,13 +159,37 @@ static enum kl_rc s3_put(struct kl_blob *b, const char *path, struct kl_blob__so
     return rc;
 }
 
+/* Copies an object with one request. A response with status 200 can still contain an error. */
+static enum kl_rc s3_copy(
+    struct kl_blob *b, const char *from, const char *to, const struct kl_deadline *until, struct kl_err *err) {
+    struct kl_blob__request r;
+    struct kl_blob__response a;
+    struct kl_buf key = {0};
+    kl_percent_encode(&key, kl_slice_str(b->key_prefix), "/");
+    kl_percent_encode(&key, kl_slice_str(from), "/");
+    kl_blob__begin(b, &r, "PUT", to);
+    kl_blob__header(&r, b->c.type == KL_BLOB_GCS ? "x-goog-copy-source" : "x-amz-copy-source", "/%s/%.*s", b->bucket,
+        KL_FMT(kl_buf_view(&key)));
+    kl_buf_deinit(&key);
+
+    kl_blob__response_init(&a);
+    enum kl_rc rc = kl_blob__send(b, &r, &a, until, err);
+    if (rc == KL_OK && a.text.len > 0 && memmem(a.text.data, a.text.len, "<Error>", 7)) {
+        rc = kl_fail(err, KL_E_IO, "the object store could not complete the copy");
+    }
+    kl_blob__response_deinit(&a);
+    return rc;
+}
+
 const struct kl_blob__ops kl_blob__s3 = {.put = s3_put,
+    .copy = s3_copy,
     .get = kl_blob__fetch,
     .size = kl_blob__head,
     .list = kl_blob__list_remote,
     .remove = kl_blob__delete_remote,
     .sign = kl_blob__s3_sign};
 const struct kl_blob__ops kl_blob__gcs = {.put = s3_put,
+    .copy = s3_copy,
     .get = kl_blob__fetch,
     .size = kl_blob__head,
     .list = kl_blob__list_remote,

@@ -27,7 +27,8 @@ static const char *header(const struct kl_blob__request *r, const char *name) {
 }
 
 /* The headers that are signed, sorted by name. */
-static const char *const signed_names[] = {"host", "x-amz-content-sha256", "x-amz-date", "x-amz-security-token"};
+static const char *const signed_names[] = {
+    "host", "x-amz-content-sha256", "x-amz-copy-source", "x-amz-date", "x-amz-security-token"};
 
 static void put_names(const struct kl_blob__request *r, struct kl_buf *out) {
     for (size_t i = 0; i < KL_LEN(signed_names); i++) {

@@ -5,6 +5,8 @@ import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { awaitJob, flush, jobOf } from './lib/cold.js';
 import type { Client, Row } from './lib/http.js';
+import type { Gcs } from './lib/gcs.js';
+import { type ObjectStore, startAzure, startGcs, startS3 } from './lib/objectstores.js';
 import { eventually } from './lib/random.js';
 import { makeTempDir, Server } from './lib/server.js';
 
@@ -161,3 +163,39 @@ test('a schedule reuses the archived files of its previous backup, unless they a
   await awaitJob(root, jobOf(await root.message(`RESTORE DATABASE FROM '${seen.at(-1)}'`))!);
   assert.equal(await root.value('SELECT sum(id) FROM r.t'), '3');
 });
+
+for (const [name, start] of Object.entries({ S3: startS3, GCS: startGcs, Azure: startAzure })) {
+  test(`a schedule in ${name} copies archived files from its previous backup`, async (t) => {
+    const store: ObjectStore & { gcs?: Gcs } = await start();
+    const server = await Server.start({ config: { 'storage.credentials_secret': 'secret of this test'.repeat(2) } });
+    t.after(() => server.stop().finally(() => store.stop()));
+    const root = server.root();
+    await root.all(`CREATE STORAGE far TYPE ${store.type} BUCKET '${store.bucket}'
+      CREDENTIALS '${JSON.stringify(store.credentials)}' CONFIG '${JSON.stringify(store.config)}';
+      CREATE NAMESPACE r; CREATE USER TABLE r.t (id INT); INSERT INTO r.t VALUES (1), (2)`);
+    await flush(root, 'r.t');
+    let last: unknown = null;
+    const backUp = async (sql: string) => {
+      await root.ok(sql);
+      last = await eventually(async () => {
+        const path = await root.value('SELECT last_backup FROM system.backup_schedules');
+        assert.notEqual(path, last);
+        return path;
+      }, 30_000);
+    };
+    await backUp("CREATE BACKUP SCHEDULE daily FOR DATABASE r TO 'storage://far/all' EVERY '1 day'");
+    if (store.gcs) { // a truncated file is not reused
+      store.gcs.objects.forEach((data, key, all) => key.includes('/data/') && all.set(key, data.subarray(1)));
+      await backUp('ALTER BACKUP SCHEDULE daily RUN');
+    }
+
+    // Without the original, the next backup can succeed only with a copy.
+    const files = readdirSync(server.dir, { recursive: true }).map(String).filter((file) => file.endsWith('.parquet'));
+    assert.equal(files.length, 1);
+    rmSync(join(server.dir, files[0]));
+    await backUp('ALTER BACKUP SCHEDULE daily RUN');
+    await root.ok('DROP NAMESPACE r CASCADE');
+    await awaitJob(root, jobOf(await root.message(`RESTORE DATABASE FROM '${last}'`))!);
+    assert.equal(await root.value('SELECT sum(id) FROM r.t'), '3');
+  });
+}

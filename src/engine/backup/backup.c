@@ -7,6 +7,7 @@
 #include "connector/connector.h"
 #include "base/format.h"
 #include "cluster/history.h"
+#include "engine/backup/bucket_reuse.h"
 #include "engine/backup/backup_queries.h"
 #include "engine/backup/schedule.h"
 
@@ -332,7 +333,11 @@ static enum kl_rc find_previous(void *ctx, const struct kl_backup_schedule *s, s
     }
     bool exists =
         s->success_us != 0 && kl__schedule_path(j->run.engine, j->rules, s, s->success_us, path, err) == KL_OK;
-    kl_backup_set_previous(j->run.backup, j->rules, exists ? path : NULL);
+    bool remote = kl__backup_is_remote(j->subject.path);
+    kl_backup_set_previous(j->run.backup, j->rules, exists && !remote ? path : NULL);
+    if (exists && remote) {
+        KL_TRY(kl__backup_reuse_begin(j->run.engine, j->job, j->run.backup, j->subject.path, path, err));
+    }
     return KL_E_END;
 }
 
@@ -353,7 +358,7 @@ static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl
         rc = kl_backup_create(remote ? &staged : &location->rules, remote ? stage : j.subject.path, &j.run.backup, err);
         rc = rc == KL_OK ? find_position(&j, err) : rc;
     }
-    if (rc == KL_OK && !completed && !remote) {
+    if (rc == KL_OK && !completed) {
         struct kl_err ignored = {0}; /* without a previous backup, all files are copied */
         j.rules = &location->rules;
         kl_backup_schedules_each(e->o.store, NULL, &j.arena, find_previous, &j, &ignored);
@@ -366,6 +371,7 @@ static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl
         kl_snapshot_release(e->o.store, j.run.snap);
     }
     kl_backup_out_abort(j.out);
+    kl__backup_reuse_end(j.run.backup);
     kl_backup_close(j.run.backup);
     kl_dir_remove(stage);
     kl_cat_release(j.cat);

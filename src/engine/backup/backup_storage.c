@@ -6,9 +6,10 @@
  * the job ends, or at the next server startup.
  *
  * In this file, a location is an absolute local path or "storage://id/path". */
-#include "engine/backup/backup.h"
+#include "engine/backup/bucket_reuse.h"
 #include "engine/backup/directory_internal.h"
 #include "engine/backup/peer.h"
+#include "blob/copy.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -199,14 +200,35 @@ struct kl_backup_rules kl__backup_stage(const struct kl_engine *e, const char *i
 
 /* ---- upload ---- */
 
-/* Clears the remote location, writes the marker object for an unfinished upload, and uploads all files except the
- * manifest. */
+struct kl_backup__bucket {
+    struct remote remote;
+    char *previous; /* path of the previous backup within the storage */
+    bool needs_cleanup;
+};
+
+/* Clears the remote location, and writes the marker object for an unfinished upload. */
+static enum kl_rc begin_upload(struct remote *r, struct kl_err *err) {
+    char object[OBJECT_BYTES];
+    KL_TRY(kl_blob_delete_prefix(r->blob, object_of(r, "", object), NULL, &r->until, err));
+    return kl_blob_put(r->blob, object_of(r, PARTIAL, object), KL_S("{}"), &r->until, err);
+}
+
+/* Uploads all files of the staging directory except the manifest. */
 static enum kl_rc upload_files(struct remote *r, struct kl__job *job, struct kl_backup *b, struct kl_err *err) {
     char object[OBJECT_BYTES], name[24], file[KL_BACKUP_FILE_PATH_BYTES];
-    uint64_t deleted;
-    KL_TRY(kl_blob_delete_prefix(r->blob, object_of(r, "", object), &deleted, &r->until, err));
-    KL_TRY(kl_blob_put(r->blob, object_of(r, PARTIAL, object), KL_S("{}"), &r->until, err));
+    bool has_begun = false;
+    if (b->bucket == NULL) {
+        KL_TRY(begin_upload(r, err));
+    } else {
+        KL_TRY(object_exists(r, PARTIAL, &has_begun, err));
+        if (!has_begun) {
+            return kl_fail(err, KL_E_IO, "the unfinished backup was removed from its storage");
+        }
+    }
     for (uint32_t i = 1, n = kl_backup_n_files(b); i <= n; i++) {
+        if (b->files[i - 1].is_uploaded) {
+            continue;
+        }
         kl__job_set_message(job, "Uploading file %u of %u", i, n);
         snprintf(name, sizeof(name), "data/%06u", i);
         kl_backup_file_path(b, i, file);
@@ -263,6 +285,9 @@ enum kl_rc kl__backup_upload(
     struct kl_engine *e, struct kl__job *job, struct kl_backup *b, const char *location, struct kl_err *err) {
     struct remote r;
     KL_TRY(open_remote(e, location, kl__job_stop(job), &r, err));
+    if (b->bucket != NULL) {
+        b->bucket->needs_cleanup = false;
+    }
     enum kl_rc rc = check_empty(&r, location, err);
     if (rc == KL_OK) {
         rc = upload_files(&r, job, b, err);
@@ -339,4 +364,57 @@ enum kl_rc kl__backup_open(struct kl_engine *e, const struct kl_backup_rules *ru
     enum kl_rc rc = download_manifest(&r, location, stage, err);
     kl__archive_close(e, r.storage);
     return rc == KL_OK ? kl_backup_open(&unrestricted, stage, ret, err) : rc;
+}
+
+/* ---- reusing the files of the previous backup ----
+ * A file is copied as soon as the backup needs it, so that the original can still be read if the copy fails. */
+
+static bool copy_previous(struct kl_backup *b, uint32_t from, uint32_t to, uint64_t bytes) {
+    const struct remote *r = &b->bucket->remote;
+    struct kl_err ignored = {0};
+    kl_autofree char *source = kl_xprintf("%s/data/%06u", b->bucket->previous, from);
+    kl_autofree char *target = kl_xprintf("%s/data/%06u", r->path, to);
+    return kl_blob_copy(r->blob, source, target, bytes, &r->until, &ignored) == KL_OK;
+}
+
+enum kl_rc kl__backup_reuse_begin(struct kl_engine *e, struct kl__job *job, struct kl_backup *b, const char *location,
+    const char *previous, struct kl_err *err) {
+    struct remote r;
+    KL_TRY(open_remote(e, location, kl__job_stop(job), &r, err));
+    size_t storage_len = (size_t)(r.path - location);
+    kl_autofree char *stage = kl_xprintf("%s/backup-%s-previous", e->o.temp_dir, kl__job_id(job));
+    struct remote old = r;
+    enum kl_rc rc;
+    if (strncmp(location, previous, storage_len) == 0) {
+        old.path = previous + storage_len;
+        rc = download_manifest(&old, previous, stage, err);
+    } else {
+        rc = kl_fail(err, KL_E_NOT_FOUND, "the previous backup is in another storage");
+    }
+    rc = rc == KL_OK ? check_empty(&r, location, err) : rc;
+    rc = rc == KL_OK ? begin_upload(&r, err) : rc;
+
+    if (rc == KL_OK) {
+        kl_backup_set_previous(b, &unrestricted, stage);
+        b->copy = copy_previous;
+        b->bucket = kl_xmalloc(sizeof(*b->bucket));
+        *b->bucket = (struct kl_backup__bucket){r, kl_xprintf("%s", old.path), true};
+    } else {
+        kl__archive_close(e, r.storage);
+    }
+    kl_dir_remove(stage);
+    return rc;
+}
+
+void kl__backup_reuse_end(struct kl_backup *b) {
+    if (b == NULL || b->bucket == NULL) {
+        return;
+    }
+    if (b->bucket->needs_cleanup) {
+        clean_up_upload(&b->bucket->remote, false);
+    }
+    kl__archive_close(b->bucket->remote.engine, b->bucket->remote.storage);
+    free(b->bucket->previous);
+    free(b->bucket);
+    b->bucket = NULL;
 }

@@ -137,7 +137,7 @@ enum kl_rc kl_backup_finish_file(
     enum kl_rc rc = kl_backup__sync(fd, b->path, err);
     if (rc == KL_OK) {
         posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED); /* drop the cached pages, so that the check reads from disk */
-        *f = (struct kl_backup__entry){bytes, checksum, true, f->source};
+        *f = (struct kl_backup__entry){bytes, checksum, true, f->source, false};
         rc = compare_checksum(b, number, fd, f, NULL, err);
     }
     close(fd);
@@ -171,9 +171,16 @@ bool kl_backup_reuse_file(struct kl_backup *b, uint32_t number, const char *sour
         return false;
     }
 
+    uint32_t old_number = (uint32_t)(old - b->previous->files) + 1;
+    if (b->copy != NULL) {
+        bool copied = b->copy(b, old_number, number, bytes);
+        *f = (struct kl_backup__entry){bytes, checksum, copied, f->source, copied};
+        return copied;
+    }
+
     char from[KL_BACKUP__NAME_BYTES], to[KL_BACKUP__NAME_BYTES];
     struct kl_err ignored = {0};
-    name_of((uint32_t)(old - b->previous->files) + 1, from);
+    name_of(old_number, from);
     name_of(number, to);
     if (linkat(b->previous->data_fd, from, b->data_fd, to, 0) != 0) {
         return false;

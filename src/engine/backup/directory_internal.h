@@ -13,7 +13,8 @@
 struct kl_backup__entry {
     uint64_t bytes, checksum;
     bool is_complete;
-    uint64_t source; /* start of the SHA-256 of the name of the file that this one is a copy of, or 0 */
+    uint64_t source;  /* start of the SHA-256 of the name of the file that this one is a copy of, or 0 */
+    bool is_uploaded; /* the file was copied within the bucket, and is not in the staging directory */
 };
 struct kl_backup {
     char path[KL_BACKUP_PATH_MAX]; /* the backup's location, for use in messages */
@@ -25,6 +26,9 @@ struct kl_backup {
     bool records_sources;       /* kl_backup_set_previous has been called */
     struct kl_backup *previous; /* the backup whose files can be reused, or NULL; owned */
     struct kl_map reusable;     /* source -> entry of previous->files */
+    /* If set, reuses a file of `previous` instead of a hard link. Returns false on failure. */
+    bool (*copy)(struct kl_backup *b, uint32_t from, uint32_t to, uint64_t bytes);
+    struct kl_backup__bucket *bucket; /* state of `copy`; NULL unless the upload has begun early */
     struct kl_backup_info info;
     struct kl_arena arena; /* owns the strings and arrays in `info` */
 };

@@ -110,7 +110,7 @@ static bool read_files(struct kl_backup *b, struct kl_slice files) {
         }
         struct kl_slice source = kl_json_text(file, "source", &b->arena);
         b->files[i] = (struct kl_backup__entry){
-            (uint64_t)bytes, checksum, true, source.len == 16 ? strtoull(source.ptr, NULL, 16) : 0};
+            (uint64_t)bytes, checksum, true, source.len == 16 ? strtoull(source.ptr, NULL, 16) : 0, false};
         kl_arena_rewind(&b->arena, mark);
     }
     b->n_files = (size_t)n;

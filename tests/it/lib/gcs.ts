@@ -160,6 +160,16 @@ export class Gcs {
 
   private write(
     request: IncomingMessage, key: string, query: URLSearchParams, body: Buffer, response: ServerResponse): void {
+    const source = request.headers['x-goog-copy-source'];
+    if (source !== undefined) {
+      const content = this.objects.get(decodeURIComponent(String(source)).slice(`/${this.bucket}/`.length));
+      if (content === undefined) {
+        throw new GcsError(404, 'NoSuchKey', 'The specified key does not exist.');
+      }
+      this.objects.set(key, content);
+      response.end('<CopyObjectResult></CopyObjectResult>');
+      return;
+    }
     const id = query.get('uploadId') ?? '';
     const md5 = createHash('md5').update(body);
     if (request.method === 'POST' && query.has('uploads')) {
