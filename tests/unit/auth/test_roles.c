@@ -77,6 +77,7 @@ static void actions(void **state) {
         {KL_MAY_JOBS, "dy", "Admin privileges (DBA or System role) required for job management"},
         {KL_MAY_CLUSTER, "dy", "Admin privileges (DBA or System role) required for cluster operations"},
         {KL_MAY_TOPIC_DDL, "dy", "Admin privileges (DBA or System role) required for topic management"},
+        {KL_MAY_CONNECTOR_DDL, "dy", "Admin privileges (DBA or System role) required for connector management"},
         {KL_MAY_BACKUP, "dy", "Admin privileges (DBA or System role) required for backup operations"},
         {KL_MAY_RESTORE, "dy", "Admin privileges (DBA or System role) required for restore operations"},
         {KL_MAY_EXPLAIN, "dy", "Admin privileges (DBA or System role) required for EXPLAIN commands"},
