@@ -157,6 +157,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     pthread_mutex_init(&e->logged_lock, NULL);
     e->jobs = kl__jobs_new(e);
     e->erased = kl__erased_new();
+    e->erasure_queue = kl__erasure_queue_new();
     e->durable = kl__durable_new();
     e->channels = kl__channels_new();
     e->counters = kl__counters_new();
@@ -277,6 +278,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl_map_deinit(&e->logged);
     kl__jobs_free(e->jobs);
     kl__erased_free(e->erased);
+    kl__erasure_queue_free(e->erasure_queue);
     kl__durable_free(e->durable);
     kl__channels_free(e->channels);
     kl__counters_free(e->counters);

@@ -3,7 +3,8 @@
 #include "store/internal.h"
 #include <time.h>
 
-#define FORCE_BOTTOMMOST 2 /* RocksDB compaction option that also rewrites the last level */
+/* RocksDB's kForceOptimized: also rewrites the last level, except for the files that the same compaction created */
+#define FORCE_BOTTOMMOST 3
 #define FLUSH_POLL_MS 2
 #define FLUSH_TIMEOUT_MS 60000
 

@@ -13,6 +13,7 @@
  * last key. The key is written to the "default" column family, which holds no user data. */
 #include "store/internal.h"
 #include "os/os.h"
+#include "store/key.h"
 
 #include <dirent.h>
 #include <stdlib.h>
@@ -26,6 +27,15 @@
 struct files {
     char **paths;
     size_t n, cap;
+};
+
+/* The key ranges to scrub, in ascending order. */
+struct ranges {
+    struct range {
+        struct kl_slice from;
+        struct kl_key to;
+    } * all;
+    size_t n;
 };
 
 static void add_file(struct files *f, const struct kl_store *s, const char *name) {
@@ -55,21 +65,59 @@ static void live_bounds(const rocksdb_livefiles_t *live, int i, struct kl_slice 
     ret_last->ptr = rocksdb_livefiles_largestkey(live, i, &ret_last->len);
 }
 
-/* Adds to `f` the table files of a column family that may have keys in [from, to), or all of them if `from` is empty. A
- * file whose last key equals `from` is skipped: no real key is that short, so it can only be the exclusive end of a
- * range deletion. */
-static void add_tables(
-    struct files *f, const struct kl_store *s, const char *family, struct kl_slice from, struct kl_slice to) {
+/* Returns true if a live file may have keys in the range. A file whose last key equals `from` has none: no real key is
+ * that short, so it can only be the exclusive end of a range deletion. */
+static bool touches(const rocksdb_livefiles_t *live, int i, const struct range *r) {
+    struct kl_slice first, last;
+    live_bounds(live, i, &first, &last);
+    return kl_slice_cmp(first, kl_key_view(&r->to)) < 0 && kl_slice_cmp(last, r->from) > 0;
+}
+
+static bool is_in_family(const rocksdb_livefiles_t *live, int i, enum kl_cf cf) {
+    return strcmp(rocksdb_livefiles_column_family_name(live, i), kl_store__family_name(cf)) == 0;
+}
+
+/* Returns true if a column family is rewritten entirely, because its keys are not grouped by user. */
+static bool is_scrubbed_entirely(enum kl_cf cf) { return cf == KL_CF_META || cf == KL_CF_LOG; }
+
+/* Adds to `f` the table files of a column family that may have deleted data. */
+static void add_tables(struct files *f, const struct kl_store *s, enum kl_cf cf, const struct ranges *ranges) {
     const rocksdb_livefiles_t *live = rocksdb_livefiles(s->db);
     for (int i = 0; i < rocksdb_livefiles_count(live); i++) {
-        struct kl_slice first, last;
-        live_bounds(live, i, &first, &last);
-        bool touches = from.len == 0 || (kl_slice_cmp(first, to) < 0 && kl_slice_cmp(last, from) > 0);
-        if (touches && strcmp(rocksdb_livefiles_column_family_name(live, i), family) == 0) {
+        if (!is_in_family(live, i, cf)) {
+            continue;
+        }
+        bool is_affected = is_scrubbed_entirely(cf);
+        for (size_t k = 0; !is_affected && k < ranges->n; k++) {
+            is_affected = touches(live, i, &ranges->all[k]);
+        }
+        if (is_affected) {
             add_file(f, s, rocksdb_livefiles_name(live, i));
         }
     }
     rocksdb_livefiles_destroy(live);
+}
+
+/* Returns the last of the consecutive ranges from `first` on that are linked by common files. Compacting them
+ * separately would rewrite those files again for each. Level 0 counts only if there is no other level, because its
+ * files span nearly all keys, and the first compaction moves them down. */
+static size_t end_of_group(const struct kl_store *s, enum kl_cf cf, const struct ranges *ranges, size_t first) {
+    const rocksdb_livefiles_t *live = rocksdb_livefiles(s->db);
+    size_t last = first;
+    for (; last + 1 < ranges->n; last++) {
+        bool has_levels = false, is_linked = false;
+        for (int i = 0; !is_linked && i < rocksdb_livefiles_count(live); i++) {
+            if (rocksdb_livefiles_level(live, i) > 0 && is_in_family(live, i, cf)) {
+                has_levels = true;
+                is_linked = touches(live, i, &ranges->all[last]) && touches(live, i, &ranges->all[last + 1]);
+            }
+        }
+        if (has_levels && !is_linked) {
+            break;
+        }
+    }
+    rocksdb_livefiles_destroy(live);
+    return last;
 }
 
 static void drop_file(struct files *f, const struct kl_store *s, const char *name) {
@@ -82,15 +130,18 @@ static void drop_file(struct files *f, const struct kl_store *s, const char *nam
     }
 }
 
-/* Removes from the list the live files that span the whole range. Called after the range was compacted, when such files
- * cannot contain any of its keys. */
-static void drop_spanning_tables(struct files *f, const struct kl_store *s, struct kl_slice from, struct kl_slice to) {
+/* Removes from the list the live files that span a whole range. Called after the ranges were compacted, when such files
+ * cannot contain any of their keys. */
+static void drop_spanning_tables(struct files *f, const struct kl_store *s, const struct ranges *ranges) {
     const rocksdb_livefiles_t *live = rocksdb_livefiles(s->db);
     for (int i = 0; i < rocksdb_livefiles_count(live); i++) {
         struct kl_slice first, last;
         live_bounds(live, i, &first, &last);
-        if (kl_slice_cmp(first, from) < 0 && kl_slice_cmp(last, to) >= 0) {
-            drop_file(f, s, rocksdb_livefiles_name(live, i));
+        for (const struct range *r = ranges->all; r < ranges->all + ranges->n; r++) {
+            if (kl_slice_cmp(first, r->from) < 0 && kl_slice_cmp(last, kl_key_view(&r->to)) >= 0) {
+                drop_file(f, s, rocksdb_livefiles_name(live, i));
+                break;
+            }
         }
     }
     rocksdb_livefiles_destroy(live);
@@ -179,34 +230,37 @@ static enum kl_rc wait_for_files(
     return KL_OK;
 }
 
-/* Rewrites all files that may contain deleted data from [from, to) or from the meta and log column families, and waits
+static enum kl_rc compact_family(
+    struct kl_store *s, enum kl_cf cf, const struct ranges *ranges, const _Atomic bool *stop, struct kl_err *err) {
+    if (is_scrubbed_entirely(cf)) {
+        kl_store__compact(s, s->cf[cf], KL_SLICE_NONE, KL_SLICE_NONE, true);
+        return KL_OK;
+    }
+    for (size_t first = 0, last; first < ranges->n; first = last + 1) {
+        KL_TRY(pause_ms(0, stop, err));
+        last = end_of_group(s, cf, ranges, first);
+        kl_store__compact(s, s->cf[cf], ranges->all[first].from, kl_key_view(&ranges->all[last].to), true);
+    }
+    return KL_OK;
+}
+
+/* Rewrites all files that may contain deleted data from the ranges or from the meta and log column families, and waits
  * until the old files, which it lists in `old`, are deleted. */
-static enum kl_rc scrub(struct kl_store *s, struct kl_slice from, struct kl_slice to, struct files *old,
-    const _Atomic bool *stop, struct kl_err *err) {
+static enum kl_rc scrub(
+    struct kl_store *s, const struct ranges *ranges, struct files *old, const _Atomic bool *stop, struct kl_err *err) {
     KL_TRY(wait_for_snapshots(s, stop, err));
     KL_TRY(kl_store__flush_all(s, err));
-    /* these column families are rewritten entirely, because their keys are not grouped by user */
-    static const enum kl_cf whole[] = {KL_CF_META, KL_CF_LOG};
-    for (size_t i = 0; i < KL_LEN(whole); i++) {
-        add_tables(old, s, kl_store__family_name(whole[i]), KL_SLICE_NONE, KL_SLICE_NONE);
-    }
-    for (int i = KL_CF_META + 1; i < KL_CF_LOG; i++) {
-        add_tables(old, s, kl_store__family_name(i), from, to);
+    for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
+        add_tables(old, s, cf, ranges);
     }
     uint64_t failures = kl_store__background_errors(s);
-    for (size_t i = 0; i < KL_LEN(whole); i++) {
-        kl_store__compact(s, s->cf[whole[i]], KL_SLICE_NONE, KL_SLICE_NONE, true);
-    }
-    for (int i = KL_CF_META + 1; i < KL_CF_LOG; i++) {
-        if (stop && *stop) {
-            return kl_fail(err, KL_E_CANCELLED, "stopped");
-        }
-        kl_store__compact(s, s->cf[i], from, to, true);
+    for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
+        KL_TRY(compact_family(s, cf, ranges, stop, err));
     }
     if (kl_store__background_errors(s) != failures) {
         return kl_fail(err, KL_E_IO, "cannot rewrite the files of the store that contain deleted data");
     }
-    drop_spanning_tables(old, s, from, to);
+    drop_spanning_tables(old, s, ranges);
     add_logs(old, s);
     KL_TRY(renew_manifest(s, err));
     KL_TRY(wait_for_files(s, old, stop, err));
@@ -215,15 +269,25 @@ static enum kl_rc scrub(struct kl_store *s, struct kl_slice from, struct kl_slic
     return KL_OK;
 }
 
-enum kl_rc kl_store_scrub(struct kl_store *s, struct kl_slice prefix, const _Atomic bool *stop, struct kl_err *err) {
-    struct files old = {0};
-    struct kl_key to = {.len = (uint16_t)prefix.len};
-    KL_ASSERT(prefix.len > 0 && prefix.len <= sizeof(to.data));
-    memcpy(to.data, prefix.ptr, prefix.len);
-    bool bounded = kl_key_next_prefix(&to);
-    KL_ASSERT(bounded);
+static int compare_ranges(const void *a, const void *b) {
+    return kl_slice_cmp(((const struct range *)a)->from, ((const struct range *)b)->from);
+}
+
+enum kl_rc kl_store_scrub(
+    struct kl_store *s, const struct kl_slice *prefixes, size_t n, const _Atomic bool *stop, struct kl_err *err) {
     KL_TRY(kl_store_check_commit(s, KL_STORE__MANIFEST_BYTES, err));
-    enum kl_rc rc = scrub(s, prefix, kl_key_view(&to), &old, stop, err);
+    struct files old = {0};
+    const struct ranges ranges = {kl_xcalloc(n + 1, sizeof(struct range)), n};
+    for (size_t i = 0; i < n; i++) {
+        ranges.all[i].from = prefixes[i];
+        kl_key_append(&ranges.all[i].to, prefixes[i]);
+        bool bounded = kl_key_next_prefix(&ranges.all[i].to);
+        KL_ASSERT(bounded);
+    }
+    qsort(ranges.all, n, sizeof(struct range), compare_ranges);
+
+    enum kl_rc rc = scrub(s, &ranges, &old, stop, err);
+    free(ranges.all);
     for (size_t i = 0; i < old.n; i++) {
         free(old.paths[i]);
     }

@@ -386,11 +386,15 @@ uint64_t kl_store_range_bytes(struct kl_store *s, enum kl_cf cf, struct kl_slice
  * is not worth its cost. `more` is the approximate number of bytes deleted since the last call. Flushes the memtables
  * and starts a compaction, but waits for the compaction only if the column family is small. */
 enum kl_rc kl_store_reclaim(struct kl_store *s, enum kl_cf cf, uint64_t more, struct kl_err *err);
+/* Records that committed deletions have removed about `bytes`, so that kl_store_poll_disk reclaims their space. Range
+ * deletions are counted automatically. */
+void kl_store_count_deleted(struct kl_store *s, enum kl_cf cf, uint64_t bytes);
 /* Physically removes previously deleted data from all files of the store. It covers the meta and log column families,
- * and the keys with this prefix in the others. It waits for snapshots that can still see the data and rewrites many
+ * and the keys with the n prefixes in the others. It waits for snapshots that can still see the data and rewrites many
  * files, so call it only from background jobs. Returns KL_E_TIMEOUT if a reader holds the data for more than a minute,
  * and KL_E_CANCELLED if *stop is set. `stop` may be NULL. */
-enum kl_rc kl_store_scrub(struct kl_store *s, struct kl_slice prefix, const _Atomic bool *stop, struct kl_err *err);
+enum kl_rc kl_store_scrub(
+    struct kl_store *s, const struct kl_slice *prefixes, size_t n, const _Atomic bool *stop, struct kl_err *err);
 /* Returns the position (RocksDB sequence number) of the last committed operation. Once kl_store_oldest_snapshot()
  * reaches this position, no snapshot can see data that was deleted or replaced before the call. */
 uint64_t kl_store_last_position(struct kl_store *s);

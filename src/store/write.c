@@ -10,7 +10,6 @@
  *
  * The functions can be called from any thread. */
 #include "store/internal.h"
-#include "store/reclaim.h"
 #include <stdlib.h>
 
 /* Makes the store read-only and stops RocksDB's background work. Otherwise, RocksDB would try to recover once there is

@@ -216,13 +216,13 @@ enum kl_rc kl_topics_sweep(struct kl_topics *ts, struct kl_catalog *catalog, int
 /* A batch of operations that replace a user's messages with empty placeholders in one commit. */
 struct erasure {
     struct kl_topics *ts;
-    struct kl_slice user;
+    const struct kl_map *users;
     struct kl_topic_op ops[ERASE_MAX];
     size_t n;
     struct kl_arena texts;
 };
 
-/* Queues a placeholder for the record if it is a message of the user being erased. */
+/* Queues a placeholder for the record if it is a message of a user being erased. */
 static enum kl_rc add_erased(
     struct erasure *e, struct kl_topic *t, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
     struct kl_topic__head head;
@@ -230,7 +230,7 @@ static enum kl_rc add_erased(
     struct kl_buf erased = {0};
     struct kl_reader at;
     if (!kl_topic__is_message(key) || kl_topic__head_decode(record, &head, &rest) != KL_OK ||
-        !kl_slice_eq(head.user, e->user)) {
+        kl_map_get(e->users, head.user) == NULL) {
         return KL_OK;
     }
     kl_reader_init(&at, kl_slice_from(key, 4));
@@ -265,13 +265,13 @@ static enum kl_rc erase_in_topic(struct erasure *e, struct kl_topic *t, const _A
     return rc == KL_OK ? commit_erased(e, err) : rc;
 }
 
-enum kl_rc kl_topics_erase_user(struct kl_topics *ts, struct kl_catalog *catalog, struct kl_slice user,
+enum kl_rc kl_topics_erase_users(struct kl_topics *ts, struct kl_catalog *catalog, const struct kl_map *users,
     const _Atomic bool *stop, struct kl_err *err) {
     struct erasure *e = kl_xcalloc(1, sizeof(*e));
     struct kl_cat *cat = kl_catalog_acquire(catalog);
     enum kl_rc rc = KL_OK;
     e->ts = ts;
-    e->user = user;
+    e->users = users;
     kl_arena_init(&e->texts, 0);
     for (size_t i = 0; rc == KL_OK && i < kl_cat_n_topics(cat); i++) {
         rc = erase_in_topic(e, kl_cat_topic_at(cat, i), stop, err);

@@ -284,9 +284,9 @@ void kl_topics_wake_all(struct kl_topics *ts);
 /* Removes the messages below an offset, for all groups. Blocks. */
 enum kl_rc kl_topic_trim(
     struct kl_topics *ts, struct kl_topic *t, uint32_t partition, uint64_t offset, struct kl_err *err);
-/* Replaces every message that contains a user's data with an empty placeholder, in all topics. Offsets do not change.
- * Scans all messages, and blocks. */
-enum kl_rc kl_topics_erase_user(struct kl_topics *ts, struct kl_catalog *catalog, struct kl_slice user,
+/* Replaces every message that contains the data of a user in the map with an empty placeholder, in all topics.
+ * Offsets do not change. Scans all messages, and blocks. */
+enum kl_rc kl_topics_erase_users(struct kl_topics *ts, struct kl_catalog *catalog, const struct kl_map *users,
     const _Atomic bool *stop, struct kl_err *err);
 /* Removes the messages that exceed their topic's retention limits, and all data of dropped topics. Blocks; call this on
  * a background thread. */

@@ -110,6 +110,12 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
     assert.deepEqual(nodes.map(graphs), [[], [], []]);
   });
 
+  test('removes several users together', async () => {
+    const users = [await plantCanary('one'), await plantCanary('two')];
+    await nodes[0].root().all('DROP USER one IMMEDIATELY; DROP USER two IMMEDIATELY');
+    for (const user of users) await assertErased(user);
+  });
+
   test('removes rows and files from SHARED tables on every node, and notifies subscribers', async () => {
     const root = (await findLeader(nodes)).root(), dan = new Canary('dan', await nodes[0].createUser('dan'));
     await root.all(`CREATE TABLE e.posts (id INT PRIMARY KEY, sender TEXT DEFAULT CURRENT_USER(), doc FILE)

@@ -336,3 +336,35 @@ describe('a server that is killed during an erasure', { concurrency: false }, ()
     }
   });
 });
+
+describe('a burst of erasures', { concurrency: true, timeout: 120_000 }, () => {
+  // The first fault would stop the server in a second pass.
+  for (const fault of ['erasure.pass:2!', 'erasure.pass:1!', 'erasure.scrub:1!', 'erasure.finish:1!']) {
+    const crashes = fault.endsWith(':1!');
+    test(crashes ? `survives a crash at ${fault}` : 'shares one pass', async (t) => {
+      const env = { KALAMDB_FAULT: fault }, server = await Server.start({ env }), root = server.root();
+      t.after(() => server.stop());
+      await setUp(root);
+      await root.all(`CREATE TOPIC e.log; ALTER TOPIC e.log ADD SOURCE e.notes ON INSERT WITH (payload = 'full');
+        CREATE TABLE e.posts (author TEXT) WITH (TYPE = 'SHARED', OWNER_COLUMN = 'author');
+        CREATE TABLE e.pins (author TEXT CHECK (author IS NOT NULL))
+          WITH (TYPE = 'SHARED', OWNER_COLUMN = 'author', ON_ERASE = 'SET NULL');
+        CREATE USER pinned; INSERT INTO e.posts VALUES ('stays'); INSERT INTO e.pins VALUES ('pinned')`);
+      const users = Array.from({ length: 10 }, (_, i) => `u${i}`), c = canary();
+      for (const user of users) {
+        await root.all(`CREATE USER ${user}; INSERT INTO e.posts VALUES ('${user}')`);
+        await root.ok(`EXECUTE AS USER '${user}' (INSERT INTO e.notes VALUES ('${c.word}', '', ${literal(c)}, 0))`);
+      }
+      await root.all(['pinned', ...users].map((user) => `DROP USER ${user} IMMEDIATELY`).join(';'));
+      if (crashes) {
+        assert.equal((await server.wait()).signal, 'SIGKILL');
+        env.KALAMDB_FAULT = '';
+        await server.start();
+      }
+      for (const user of users) await waitForErasure(root, user);
+      assert.deepEqual(filesWithCanary(server.dataDir, c), []);
+      assert.deepEqual(await root.rows('SELECT author FROM e.posts ORDER BY 1'), [['stays']]);
+      assert.deepEqual(await root.rows('SELECT user_id FROM system.erasures WHERE done_at IS NULL'), [['pinned']]);
+    });
+  }
+});

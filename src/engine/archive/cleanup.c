@@ -13,7 +13,6 @@
 #include "engine/shard/due.h"
 #include "engine/shard/walk.h"
 #include "store/key.h"
-#include "store/reclaim.h"
 
 #include <stdio.h>
 #include <stdlib.h>

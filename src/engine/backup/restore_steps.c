@@ -431,6 +431,7 @@ enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
     const struct kl_map_entry *e;
     enum kl_rc rc = kl_fault_check("restore.erase", err);
     uint64_t rows = 0;
+    struct kl_map users = {0};
     struct kl_cat *cat = kl_catalog_acquire(run->engine->o.catalog);
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
@@ -442,9 +443,13 @@ enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
     for (size_t at = 0; rc == KL_OK && tables.count > 0 && (e = kl_map_next(&run->erased, &at)) != NULL;) {
         struct kl_slice user = kl_slice(e->key, e->key_len);
         if (kl__restore_skips_account(run, user)) {
-            rc = kl__erase_shared(run->engine, user, &tables, run->stop, &rows, err);
+            kl_map_put(&users, user, &rows);
         }
     }
+    if (users.count > 0) {
+        rc = kl__erase_shared(run->engine, &users, &tables, run->stop, err);
+    }
+    kl_map_deinit(&users);
     kl_map_deinit(&tables);
     if (rc != KL_OK) {
         kl_err_prefix(err, "restored the tables, but could not remove the rows of erased users from them");

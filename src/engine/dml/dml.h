@@ -261,10 +261,10 @@ enum kl_rc kl__file_forget(struct kl__writer *w, struct kl__shard *s, const stru
 enum kl_rc kl__files_forget_all(struct kl_engine *e, const struct kl_scope *scope, uint32_t table, struct kl_err *err);
 /* time at which an erasure schedules files to be checked for deletion ('d' entries in file/file.h); far in the past */
 #define KL__FILE_DUE_ERASED 1
-/* Handles the files of an erased user in a SHARED table: those that the user uploaded, and those that erased rows
- * referenced. Deletes the files that no row references, and removes the user as uploader from the rest. Blocks until
+/* Handles the files of the erased `users` in a SHARED table: those that they uploaded, and those that erased rows
+ * referenced. Deletes the files that no row references, and removes the users as uploaders from the rest. Blocks until
  * the commits are done. */
-enum kl_rc kl__files_disown(struct kl_engine *e, uint32_t table, struct kl_slice user, struct kl_err *err);
+enum kl_rc kl__files_disown(struct kl_engine *e, uint32_t table, const struct kl_map *users, struct kl_err *err);
 /* Returns true if any row references the file. Also returns true if the lookup fails. */
 bool kl__file_is_referenced(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, int64_t id);
 

@@ -81,7 +81,7 @@ struct forget {
     struct kl__awaited awaited;
     const struct kl_scope *scope;
     uint32_t table;
-    struct kl_slice uploader; /* the user being erased, or empty */
+    const struct kl_map *users; /* the users being erased, or NULL */
     size_t n;
     int64_t ids[FILES_PER_COMMIT];
 };
@@ -116,7 +116,7 @@ enum kl_rc kl__files_forget_all(struct kl_engine *e, const struct kl_scope *scop
 
 /* ---- files of an erased user in a shared table ---- */
 
-/* Deletes the file if no row references it. Otherwise, clears its uploader if that is the erased user. */
+/* Deletes the file if no row references it. Otherwise, clears its uploader if that is an erased user. */
 static enum kl_rc disown_file(
     const struct forget *x, struct kl__writer *w, struct kl__shard *s, int64_t id, struct kl_err *err) {
     struct kl_file f;
@@ -127,7 +127,7 @@ static enum kl_rc disown_file(
         return kl__file_forget(w, s, x->scope, x->table, id, false, err);
     }
     enum kl_rc rc = read_record(w, s, x->scope, x->table, id, &f, err);
-    if (rc != KL_OK || !kl_slice_eq(f.uploader, x->uploader)) {
+    if (rc != KL_OK || kl_map_get(x->users, f.uploader) == NULL) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
     KL_TRY(kl__files_count(s, x->scope, x->table, &f, -1, err));
@@ -162,9 +162,9 @@ static enum kl_rc disown_below(
         kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(prefix)});
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        struct kl_file f = {.id = kl_file_key_last(kl_iter_key(it)), .uploader = x->uploader};
+        struct kl_file f = {.id = kl_file_key_last(kl_iter_key(it))};
         rc = records ? kl_file_decode(kl_iter_value(it), f.id, &f, err) : KL_OK;
-        if (rc == KL_OK && kl_slice_eq(f.uploader, x->uploader)) {
+        if (rc == KL_OK && (!records || kl_map_get(x->users, f.uploader) != NULL)) {
             x->ids[x->n++] = f.id;
             rc = x->n == FILES_PER_COMMIT ? commit_disown(e, x, err) : KL_OK;
         }
@@ -173,9 +173,9 @@ static enum kl_rc disown_below(
     return x->n > 0 ? commit_disown(e, x, err) : KL_OK;
 }
 
-enum kl_rc kl__files_disown(struct kl_engine *e, uint32_t table, struct kl_slice user, struct kl_err *err) {
+enum kl_rc kl__files_disown(struct kl_engine *e, uint32_t table, const struct kl_map *users, struct kl_err *err) {
     const struct kl_scope scope = {.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED};
-    struct forget x = {.scope = &scope, .table = table, .uploader = user};
+    struct forget x = {.scope = &scope, .table = table, .users = users};
     struct kl_key k;
     kl_file_key_due(&k, &scope, table, KL__FILE_DUE_ERASED, -1);
     KL_TRY(disown_below(e, &x, &k, false, err));

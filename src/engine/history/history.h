@@ -183,10 +183,22 @@ enum kl_rc kl__as_of_open(struct kl__as_of *a, const struct kl_scan *scan, const
 /* ---- removing history (sweep.c); these functions wait for the writer threads ---- */
 /* Adds the shared scope's changes that the per-user index lacks to that index. Runs on the background thread. */
 void kl__history_complete_index(struct kl_engine *e);
-/* Erases from the shared scope's history the row versions of `t` that have the value `owner` in the owner column. `t`
+/* The values that identify erased users in a table's owner column. */
+struct kl__owners {
+    struct kl__owner {
+        struct kl_val value;
+        uint64_t *rows; /* the user's count of erased rows */
+    } * all;
+    size_t n;
+};
+/* Sorts the owners, as the following functions require. */
+void kl__owners_sort(struct kl__owners *owners);
+/* Returns the owner with this non-null value, or NULL. */
+const struct kl__owner *kl__owners_find(const struct kl__owners *owners, const struct kl_val *value);
+/* Erases from the shared scope's history the row versions of `t` that have one of `owners` in the owner column. `t`
  * must have been acquired after the snapshot was taken. */
 enum kl_rc kl__history_erase_rows(struct kl_engine *e, struct kl_table *t, struct kl_snapshot *snap,
-    const struct kl_val *owner, const _Atomic bool *stop, struct kl_err *err);
+    const struct kl__owners *owners, const _Atomic bool *stop, struct kl_err *err);
 /* Adds an erasure note, which marks a row's earlier versions for removal, for each row that an erasure's transaction
  * has changed, including cascades. Call with the transaction's `w` after the last statement. Does not wait. */
 enum kl_rc kl__history_note_erased(struct kl__writer *w, struct kl_err *err);
@@ -197,9 +209,9 @@ typedef enum kl_rc kl__remove_tombstones(
  * it passes the tombstones of those rows to `remove_tombstones`. */
 enum kl_rc kl__history_erase_noted(
     struct kl_engine *e, kl__remove_tombstones *remove_tombstones, const _Atomic bool *stop, struct kl_err *err);
-/* Removes the user's name, token and reason from the user's change records in the shared scope, and deletes the user's
+/* Removes the name, token and reason from the change records of `users` in the shared scope, and deletes their
  * keys in the per-user index. */
-enum kl_rc kl__history_erase_actor(
-    struct kl_engine *e, struct kl_slice user, const _Atomic bool *stop, struct kl_err *err);
+enum kl_rc kl__history_erase_actors(
+    struct kl_engine *e, const struct kl_map *users, const _Atomic bool *stop, struct kl_err *err);
 
 #endif

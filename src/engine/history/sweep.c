@@ -338,10 +338,20 @@ void kl__history_complete_index(struct kl_engine *e) {
 
 /* ---- erasing a user's row versions in the shared scope ---- */
 
+static int compare_owners(const void *a, const void *b) {
+    return kl_val_cmp(&((const struct kl__owner *)a)->value, &((const struct kl__owner *)b)->value);
+}
+
+void kl__owners_sort(struct kl__owners *owners) { qsort(owners->all, owners->n, sizeof(*owners->all), compare_owners); }
+
+const struct kl__owner *kl__owners_find(const struct kl__owners *owners, const struct kl_val *value) {
+    return bsearch(&(struct kl__owner){.value = *value}, owners->all, owners->n, sizeof(*owners->all), compare_owners);
+}
+
 struct erasing {
     struct sweep sweep;
     struct kl_table *table;
-    const struct kl_val *owner;
+    const struct kl__owners *owners;
     /* Set of the _seq values of ownerless row versions that were erased along with the user's later version. */
     struct kl_map unowned;
     struct kl_buf after, value;
@@ -361,7 +371,7 @@ static enum owner owner_of(struct erasing *x, struct kl_slice row, int64_t seq) 
     if (!has || v.null) {
         return OWNER_NONE;
     }
-    return kl_val_cmp(&v, x->owner) == 0 ? OWNER_ERASED : OWNER_OTHER;
+    return kl__owners_find(x->owners, &v) != NULL ? OWNER_ERASED : OWNER_OTHER;
 }
 
 /* Removes the erased user's row versions from one history entry. Entries must be passed from the newest to the oldest,
@@ -392,8 +402,8 @@ static enum kl_rc erase_entry(struct erasing *x, struct kl_slice key, struct kl_
 }
 
 enum kl_rc kl__history_erase_rows(struct kl_engine *e, struct kl_table *t, struct kl_snapshot *snap,
-    const struct kl_val *owner, const _Atomic bool *stop, struct kl_err *err) {
-    struct erasing x = {.table = t, .owner = owner};
+    const struct kl__owners *owners, const _Atomic bool *stop, struct kl_err *err) {
+    struct erasing x = {.table = t, .owners = owners};
     struct kl_key prefix, first;
     enum kl_rc rc = KL_OK;
     sweep_init(&x.sweep, e, stop);
@@ -587,15 +597,15 @@ enum kl_rc kl__history_erase_noted(
 /* Removes the user's name, token and reason from one change record. The record itself is kept, because AS OF needs its
  * time. */
 static enum kl_rc erase_record(
-    struct sweep *s, struct kl_iter *it, int64_t id, struct kl_slice user, struct kl_err *err) {
+    struct sweep *s, struct kl_iter *it, int64_t id, const struct kl_map *users, struct kl_err *err) {
     struct kl__change_record c;
     struct kl_buf value = {0};
     kl_arena_reset(&s->arena);
     KL_TRY(prepare_batch(s, KL_SHARD_SHARED, err));
     KL_TRY(kl__record_decode(kl_iter_value(it), id, &s->arena, &c, err));
-    if (kl_slice_eq(c.user, user) || kl_slice_eq(c.actor, user)) {
-        c.user = kl_slice_eq(c.user, user) ? KL_SLICE_NONE : c.user;
-        c.actor = kl_slice_eq(c.actor, user) ? KL_SLICE_NONE : c.actor;
+    if (kl_map_get(users, c.user) != NULL || kl_map_get(users, c.actor) != NULL) {
+        c.user = kl_map_get(users, c.user) != NULL ? KL_SLICE_NONE : c.user;
+        c.actor = kl_map_get(users, c.actor) != NULL ? KL_SLICE_NONE : c.actor;
         c.token_id = c.token_name = c.reason = KL_SLICE_NONE;
         kl__record_encode(&c, &value);
         kl_batch_put(s->batch, KL_CF_DEAD, kl_iter_key(it), kl_buf_view(&value));
@@ -616,16 +626,21 @@ static enum kl_rc erase_index_keys(struct sweep *s, struct kl_slice user, struct
     return kl_iter_end(it, remove_keys(s, it, &from, &to, err), err);
 }
 
-enum kl_rc kl__history_erase_actor(
-    struct kl_engine *e, struct kl_slice user, const _Atomic bool *stop, struct kl_err *err) {
+enum kl_rc kl__history_erase_actors(
+    struct kl_engine *e, const struct kl_map *users, const _Atomic bool *stop, struct kl_err *err) {
     struct kl__history_reader h = {.engine = e, .scope = KL__SHARED_SCOPE};
     struct sweep s;
     int64_t id = 0;
     enum kl_rc rc = KL_OK;
     sweep_init(&s, e, stop);
     while (rc == KL_OK && (rc = kl__record_from(&h, id + 1, &id, err)) == KL_OK) {
-        rc = erase_record(&s, h.records, id, user, err);
+        rc = erase_record(&s, h.records, id, users, err);
     }
     kl__history_reader_deinit(&h);
-    return sweep_end(&s, rc == KL_E_NOT_FOUND ? erase_index_keys(&s, user, err) : rc, err);
+    rc = rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    const struct kl_map_entry *en;
+    for (size_t it = 0; rc == KL_OK && (en = kl_map_next(users, &it)) != NULL;) {
+        rc = erase_index_keys(&s, kl_slice(en->key, en->key_len), err);
+    }
+    return sweep_end(&s, rc, err);
 }

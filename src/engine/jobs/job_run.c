@@ -75,7 +75,7 @@ static void update_status(
         job->finished_us = job->updated_us;
         return;
     }
-    if (rc != KL_OK && rc != KL_E_UNCHANGED && will_resume) {
+    if ((rc == KL_OK && job->is_deferred) || (rc != KL_OK && rc != KL_E_UNCHANGED && will_resume)) {
         job->status = KL__JOB_QUEUED;
         return;
     }
@@ -129,6 +129,7 @@ static void run_job(struct kl__jobs *j, struct kl__job *job) {
     kl_err_clear(&err);
     known->running++;
     job->busy = true;
+    job->is_deferred = false;
     job->status = KL__JOB_RUNNING;
     job->node = j->engine->cluster != NULL ? (uint16_t)j->engine->o.server_info.node_id : 0;
     job->started_us = job->updated_us = kl_clock_wall_us();
@@ -202,6 +203,24 @@ bool kl__job_last_step(struct kl__job *job) {
     job->last_step = may_continue;
     pthread_mutex_unlock(&job->jobs->lock);
     return may_continue;
+}
+
+void kl__job_defer(struct kl__job *job, int64_t delay_ms) {
+    pthread_mutex_lock(&job->jobs->lock);
+    job->is_deferred = true;
+    job->due_ns = kl_clock_mono_ns() + delay_ms * 1000000;
+    pthread_mutex_unlock(&job->jobs->lock);
+}
+
+void kl__job_wake_deferred(struct kl__job *job) {
+    pthread_mutex_lock(&job->jobs->lock);
+    for (struct kl__job *other = job->jobs->newest; other != NULL; other = other->next) {
+        if (other->is_deferred && strcmp(other->type, job->type) == 0) {
+            other->due_ns = 0;
+        }
+    }
+    kl__jobs_wake(job->jobs);
+    pthread_mutex_unlock(&job->jobs->lock);
 }
 
 void kl__job_set_message(struct kl__job *job, const char *fmt, ...) {

@@ -88,6 +88,10 @@ const _Atomic bool *kl__job_stop(const struct kl__job *job);
 /* Marks the start of a final step that makes the job's work take effect. Returns false if the job has been asked to
  * stop. Otherwise, the job can no longer be cancelled, so the status "cancelled" always means that it had no effect. */
 bool kl__job_last_step(struct kl__job *job);
+/* Queues the job again if `run` returns KL_OK, to run after the delay. This does not count as a retry. */
+void kl__job_defer(struct kl__job *job, int64_t delay_ms);
+/* Ends the delay of all deferred jobs of this job's kind. */
+void kl__job_wake_deferred(struct kl__job *job);
 /* Sets the job's status message. The last one is kept as the message of a completed or skipped job. */
 void kl__job_set_message(struct kl__job *job, const char *fmt, ...) KL_PRINTF(2, 3);
 /* Appends a semicolon and a remark to the job's status message, which is truncated if it becomes too long. */

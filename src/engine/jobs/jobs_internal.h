@@ -22,7 +22,8 @@ struct kl__job {
     /* Fields protected by jobs.lock. */
     struct kl__job *next; /* next older job */
     enum kl__job_status status;
-    bool busy; /* a thread is running the job, or waiting for its first record to commit */
+    bool busy;        /* a thread is running the job, or waiting for its first record to commit */
+    bool is_deferred; /* the latest run has called kl__job_defer */
     uint8_t retries;
     uint8_t crashes; /* number of consecutive runs that were interrupted by a crash */
     uint16_t node;   /* cluster node that last ran the job; 0 on a standalone server or if it has not run yet */

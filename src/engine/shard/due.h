@@ -117,8 +117,8 @@ void kl__due_run(struct kl_engine *e);
 void kl__due_run_all(struct kl_engine *e);
 /* Continues the pending scan, if there is one, and yields like kl__due_run. */
 void kl__due_scan(struct kl_engine *e);
-/* Deletes the keys of a user who is being erased. Reads the whole list of two shards. */
-enum kl_rc kl__due_erase_user(struct kl_engine *e, struct kl_slice user, struct kl_err *err);
+/* Deletes the keys of the users in the map, who are being erased. Reads the whole list. */
+enum kl_rc kl__due_erase_users(struct kl_engine *e, const struct kl_map *users, struct kl_err *err);
 /* Returns true if every record at `snap` has its keys, which is not the case right after an upgrade. */
 bool kl__due_is_complete(struct kl_engine *e, struct kl_snapshot *snap);
 /* Calls `visit` for the scope of each key with the time KL__DUE_NEVER and with the kind and id of `like`. */

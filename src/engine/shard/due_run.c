@@ -230,14 +230,14 @@ static enum kl_rc apply_deletion(struct kl__cmd *c, struct kl__writer *w, struct
     return KL_OK;
 }
 
-/* Deletes the user's keys from the list of one shard. */
-static enum kl_rc erase_in_shard(struct kl_engine *e, uint16_t shard, struct kl_slice user, struct kl_err *err) {
+/* Deletes the users' keys from the list of one shard. */
+static enum kl_rc erase_in_shard(struct kl_engine *e, uint16_t shard, const struct kl_map *users, struct kl_err *err) {
     struct deletion x = {0};
     enum kl_rc rc = KL_OK;
     struct kl_iter *it = kl__due_iter(e, shard);
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it);) {
         struct kl__due_key key;
-        if (kl__due_decode(kl_iter_key(it), &key) && kl_slice_eq(kl__due_user(&key), user)) {
+        if (kl__due_decode(kl_iter_key(it), &key) && kl_map_get(users, kl__due_user(&key)) != NULL) {
             kl_buf_lstr(&x.keys, kl_iter_key(it));
             KL_ASSERT(!x.keys.failed);
         }
@@ -252,7 +252,9 @@ static enum kl_rc erase_in_shard(struct kl_engine *e, uint16_t shard, struct kl_
     return kl_iter_end(it, rc, err);
 }
 
-enum kl_rc kl__due_erase_user(struct kl_engine *e, struct kl_slice user, struct kl_err *err) {
-    KL_TRY(erase_in_shard(e, KL_SHARD_META, user, err));
-    return erase_in_shard(e, kl_shard_of_user(user, e->user_shards), user, err);
+enum kl_rc kl__due_erase_users(struct kl_engine *e, const struct kl_map *users, struct kl_err *err) {
+    for (unsigned shard = 0; shard < e->n_shards; shard++) {
+        KL_TRY(erase_in_shard(e, (uint16_t)shard, users, err));
+    }
+    return KL_OK;
 }

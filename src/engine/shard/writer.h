@@ -355,10 +355,11 @@ struct kl_engine {
     _Atomic int64_t files_missing;
     struct kl__jobs *jobs;
     struct kl__erased *erased;
-    struct kl__durable *durable;   /* readers of durable streams: durable/readers.c */
-    struct kl__channels *channels; /* listeners for notifications (channels.h) */
-    struct kl__counters *counters; /* counters of SERIAL and identity columns (sequence.h) */
-    struct kl__quotas *quotas;     /* storage quotas (quota/quota.h) */
+    struct kl__erasure_queue *erasure_queue; /* used only by the running user_cleanup job */
+    struct kl__durable *durable;             /* readers of durable streams: durable/readers.c */
+    struct kl__channels *channels;           /* listeners for notifications (channels.h) */
+    struct kl__counters *counters;           /* counters of SERIAL and identity columns (sequence.h) */
+    struct kl__quotas *quotas;               /* storage quotas (quota/quota.h) */
     /* rows written by running agent calls, counted against their token's MAX_WRITES (dml/allowance.h) */
     struct kl__meters *meters;
     struct kl__running_list *txns;

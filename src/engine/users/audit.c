@@ -401,26 +401,26 @@ void kl__audit_denied(struct kl_engine *e, const struct kl_session *s, struct kl
 
 struct redaction {
     struct kl__awaited awaited;
-    struct kl_slice user;
+    const struct kl_map *users;
     struct kl__audit_entry *entries;
     size_t n, cap;
     struct kl_arena arena;
 };
 
-/* Collects a copy of the entry without its IP address and details, if its actor is the erased user and it has either
+/* Collects a copy of the entry without its IP address and details, if its actor is an erased user and it has either
  * field. */
 static enum kl_rc collect_redacted(void *ctx, const struct kl__audit_entry *e, struct kl_err *err) {
     struct redaction *f = ctx;
-    if (!kl_slice_eq(e->actor, f->user) || (e->ip.len == 0 && e->details.len == 0)) {
+    if (kl_map_get(f->users, e->actor) == NULL || (e->ip.len == 0 && e->details.len == 0)) {
         return KL_OK;
     }
     struct kl__audit_entry redacted = {.us = e->us,
         .number = e->number,
-        .actor = f->user,
+        .actor = kl_arena_dup(&f->arena, e->actor),
         .action = kl_arena_dup(&f->arena, e->action),
         .target = kl_arena_dup(&f->arena, e->target),
         .subject = kl_arena_dup(&f->arena, e->subject)};
-    if (redacted.action.ptr == NULL || redacted.target.ptr == NULL ||
+    if (redacted.actor.ptr == NULL || redacted.action.ptr == NULL || redacted.target.ptr == NULL ||
         (e->subject.len > 0 && redacted.subject.ptr == NULL)) {
         return kl_fail(err, KL_E_TOO_LARGE, "the user's audit log entries are too large to redact in memory");
     }
@@ -438,8 +438,8 @@ static enum kl_rc apply_redaction(struct kl__cmd *c, struct kl__writer *w, struc
     return KL_OK;
 }
 
-enum kl_rc kl__audit_redact_user(struct kl_engine *e, struct kl_slice user, struct kl_err *err) {
-    struct redaction f = {.user = user};
+enum kl_rc kl__audit_redact_users(struct kl_engine *e, const struct kl_map *users, struct kl_err *err) {
+    struct redaction f = {.users = users};
     kl_arena_init(&f.arena, (size_t)KEEP_ENTRIES * 2 * KL__AUDIT_TEXT_MAX);
     enum kl_rc rc = kl__audit_each(e, collect_redacted, &f, err);
     if (rc == KL_OK && f.n > 0) {

@@ -47,9 +47,9 @@ bool kl__audit_of(
 /* Records asynchronously that the session's actor was denied EXECUTE AS USER for `target`. */
 void kl__audit_denied(struct kl_engine *e, const struct kl_session *s, struct kl_slice target, struct kl_arena *arena);
 
-/* Removes the IP address and details from all entries whose actor is `user`. The entries themselves remain. Blocks
+/* Removes the IP address and details from all entries whose actor is in `users`. The entries themselves remain. Blocks
  * until the metadata writer thread has committed the change. */
-enum kl_rc kl__audit_redact_user(struct kl_engine *e, struct kl_slice user, struct kl_err *err);
+enum kl_rc kl__audit_redact_users(struct kl_engine *e, const struct kl_map *users, struct kl_err *err);
 
 /* Removes the entries that exceed the log's limits on age and count. Runs on the background thread. */
 void kl__audit_sweep(struct kl_engine *e);

@@ -80,8 +80,8 @@ void kl__erasure_drop_caches(struct kl_engine *e, struct kl_slice user);
 struct kl__erasure_step {
     /* The numeric values are part of the protocol between nodes. */
     enum { KL__ERASE_STORE = 1, KL__ERASE_LOG = 2 } kind;
-    struct kl_slice user;
-    uint64_t index; /* index of the last Raft log entry that may contain the user's data */
+    const struct kl_map *users; /* its keys are the users */
+    uint64_t index;             /* index of the last Raft log entry that may contain the user's data */
     const _Atomic bool *stop;
 };
 /* Runs an erasure step on every node, including this one, and appends the nodes that did not complete it to the list
@@ -89,6 +89,10 @@ struct kl__erasure_step {
  * or another log entry. */
 enum kl_rc kl__erasure_run_on_members(
     struct kl_engine *e, const struct kl__erasure_step *q, struct kl_buf *missing, struct kl_err *err);
+/* Scrubs this node's store for the users that are the keys of the map, and then ends their remaining transactions and
+ * drops their cached data. Blocks. */
+enum kl_rc kl__erasure_scrub(
+    struct kl_engine *e, const struct kl_map *users, const _Atomic bool *stop, struct kl_err *err);
 /* Registers the handler that runs erasure steps requested by other nodes. Call it once. */
 void kl__erasures_serve(struct kl_engine *e);
 /* Returns true if an item of kl__erasure.outstanding names a cluster node rather than a storage. */
@@ -106,13 +110,26 @@ void kl__erasures_retry_waiting(struct kl_engine *e);
 /* Converts the user id to a value of the table's owner column. The value may point into `user` or the arena. Returns
  * false if the table has no owner column or the conversion fails, as for a UUID column and an id that is not a UUID. */
 bool kl__owner_value(const struct kl_table *t, struct kl_slice user, struct kl_arena *arena, struct kl_val *ret);
-/* Applies ON_ERASE to the user's rows in SHARED tables, removes the user's files there, and adds the number of deleted
- * or updated rows to *rows. If `only` is not NULL, its keys are the ids of the tables to process, and change records
- * keep the user's name. Blocks. */
-enum kl_rc kl__erase_shared(struct kl_engine *e, struct kl_slice user, const struct kl_map *only,
-    const _Atomic bool *stop, uint64_t *rows, struct kl_err *err);
+/* Applies ON_ERASE to the users' rows in SHARED tables, and removes their files there. `users` maps each user to a
+ * uint64_t, to which the number of deleted or updated rows is added. If `only` is not NULL, its keys are the ids of the
+ * tables to process, and change records keep the users' names. Blocks. */
+enum kl_rc kl__erase_shared(struct kl_engine *e, const struct kl_map *users, const struct kl_map *only,
+    const _Atomic bool *stop, struct kl_err *err);
 
-/* ---- the job (erasure_job.c) ---- */
+/* ---- the job (erasure_pass.c) ---- */
+/* A pass starts without delay for this many users, so that waiting erasures cannot fill the job queue. */
+#define KL__ERASURE_USERS_MAX (KL__JOBS_WAITING_MAX / 2)
+/* Times of the monotonic clock that determine the start of the next pass. */
+struct kl__erasure_times {
+    int64_t first_arrival_ms, last_arrival_ms; /* arrivals of the waiting erasures */
+    int64_t pass_end_ms, pass_ms;              /* end and duration of the previous pass, or 0 */
+};
+/* Returns the time at which the next pass starts. */
+int64_t kl__erasure_pass_due_ms(const struct kl__erasure_times *t);
+/* Creates the state of the erasures that wait for a pass. */
+struct kl__erasure_queue *kl__erasure_queue_new(void);
+/* Frees that state, after the jobs have stopped. Accepts NULL. */
+void kl__erasure_queue_free(struct kl__erasure_queue *queue);
 extern const struct kl__job_kind kl__erasure_kind;
 /* Reads the erasure record named by a job's subject string. The strings in *ret point into `subject` and the arena. */
 enum kl_rc kl__erasure_read(

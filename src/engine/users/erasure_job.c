@@ -1,15 +1,17 @@
-/* The job that erases a user. Every step is idempotent, so the job simply starts over after a crash.
+/* The steps that erase a user. Every step is idempotent, so an erasure simply starts over after a crash. Steps 5 and 7
+ * cost as much for one user as for many, so erasure_pass.c runs them once for all pending erasures.
  *
  *   1  stop writes   The user's writer thread rejects writes (dml.c), including those that began earlier and commit
  *                    later. Writes that it has already accepted are committed, and the user's requests and any running
- *                    export are ended. Then the user's rows and files in SHARED tables are erased (erasure_shared.c).
- *                    If that fails, the other steps still run, and later runs of the job retry it.
+ *                    export are ended.
  *   2  count         The numbers of row versions, files and bytes, and a digest of their list, go into the record.
  *   3  hot store     File names are added to the garbage list, and then the user's key range is deleted in every
- *                    column family, while no rows move between tiers. Topic messages about those rows are emptied.
- *   4  account       Exports are removed, as is the personal data in the user's record and in the audit log. The
- *                    user id stays reserved, so that it cannot be reused yet.
- *   5  scrub         The store rewrites its files that contained any of this data (kl_store_scrub).
+ *                    column family, while no rows move between tiers.
+ *   4  account       Exports are removed, as is the personal data in the user's record.
+ *                    The user id stays reserved, so that it cannot be reused yet.
+ *   5  scrub         The user is removed from SHARED tables (erasure_shared.c), topics, the due list and the audit log.
+ *                    If a SHARED table fails, the other steps still run, and later runs of the job retry it.
+ *                    The store then rewrites its files that contained any of this data (kl_store_scrub).
  *   6  files         The files of FILE columns and segments, their cached copies, and anything else in the user's
  *                    directories are removed. A failing storage does not block the others: the record names it, and
  *                    later runs repeat only this step. The store is then scrubbed again, to remove the file names.
@@ -27,14 +29,10 @@
 #include "engine/jobs/running.h"
 #include "engine/quota/quota.h"
 #include "engine/scan/storages.h"
-#include "engine/shard/peers.h"
 #include "engine/standing/standing.h"
-#include "engine/topics/connectors.h"
 #include "engine/txn/open.h"
-#include "engine/users/audit.h"
-#include "engine/users/erasure.h"
+#include "engine/users/erasure_job.h"
 #include "engine/users/export_files.h"
-#include "engine/shard/due.h"
 
 #include <inttypes.h>
 #include <openssl/evp.h>
@@ -44,31 +42,18 @@
 #define SEGMENT_BYTES ((size_t)16 << 20) /* memory limit for decoding one segment record */
 #define READERS_MS 60000                 /* how long to wait for readers of the files to finish */
 #define POLL_MS 20
-#define RECORD_BYTES ((size_t)1 << 20)
-#define LOG_TRIES 4
 
-struct erase {
-    struct kl_engine *engine;
-    struct kl__job *job;
-    struct kl__erasure record;
-    struct kl_scope scope;
-    EVP_MD_CTX *digest;
-    struct kl_arena arena; /* holds the strings of the erasure record */
-    uint64_t shared_rows;  /* number of rows that this run has deleted or updated in SHARED tables */
-    /* the list of files to delete (garbage list) is not empty, because another node has yet to remove those files */
-    bool garbage_remains;
-};
 struct step {
     struct kl__awaited awaited;
-    struct erase *erase;
+    struct kl__erase *erase;
     const struct kl_segment *segment;
 };
 
-static enum kl_rc check_stop(const struct erase *x, struct kl_err *err) {
-    return *kl__job_stop(x->job) ? kl_fail(err, KL_E_CANCELLED, "the erasure was canceled") : KL_OK;
+static enum kl_rc check_stop(const struct kl__erase *x, struct kl_err *err) {
+    return *x->stop ? kl_fail(err, KL_E_CANCELLED, "the erasure was canceled") : KL_OK;
 }
 
-static enum kl_rc run_step(struct erase *x, uint16_t shard,
+static enum kl_rc run_step(struct kl__erase *x, uint16_t shard,
     enum kl_rc (*apply)(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s), const struct kl_segment *segment,
     struct kl_err *err) {
     struct step st = {.erase = x, .segment = segment};
@@ -92,7 +77,7 @@ static enum kl_rc apply_barrier(struct kl__cmd *c, struct kl__writer *w, struct 
 }
 
 static enum kl_rc find_export(void *ctx, const struct kl__job_view *job) {
-    const struct erase *x = ctx;
+    const struct kl__erase *x = ctx;
     size_t prefix = strlen(KL__EXPORT_KEY);
     bool is_running = job->status == KL__JOB_RUNNING || (job->status == KL__JOB_CANCELLED && job->finished_us == 0);
     bool mine = strncmp(job->key, KL__EXPORT_KEY, prefix) == 0 && kl_slice_eq_str(x->scope.user, job->key + prefix);
@@ -101,13 +86,13 @@ static enum kl_rc find_export(void *ctx, const struct kl__job_view *job) {
 
 /* ---- step 2: count ---- */
 
-static void count_removed(struct erase *x, uint64_t rows, uint64_t files, uint64_t bytes) {
+static void count_removed(struct kl__erase *x, uint64_t rows, uint64_t files, uint64_t bytes) {
     x->record.rows += rows;
     x->record.files += files;
     x->record.bytes += bytes;
 }
 
-static void KL_PRINTF(2, 3) digest_line(struct erase *x, const char *fmt, ...) {
+static void KL_PRINTF(2, 3) digest_line(struct kl__erase *x, const char *fmt, ...) {
     char line[KL__SEGMENT_PATH_BYTES];
     va_list ap;
     va_start(ap, fmt);
@@ -116,9 +101,9 @@ static void KL_PRINTF(2, 3) digest_line(struct erase *x, const char *fmt, ...) {
     EVP_DigestUpdate(x->digest, line, KL_MIN((size_t)n, sizeof(line) - 1));
 }
 
-typedef enum kl_rc visit_key(struct erase *x, struct kl_slice key, struct kl_slice value, struct kl_err *err);
+typedef enum kl_rc visit_key(struct kl__erase *x, struct kl_slice key, struct kl_slice value, struct kl_err *err);
 
-static enum kl_rc each_key(struct erase *x, enum kl_cf cf, visit_key *visit, struct kl_err *err) {
+static enum kl_rc each_key(struct kl__erase *x, enum kl_cf cf, visit_key *visit, struct kl_err *err) {
     struct kl_key scope;
     kl_key_scope(&scope, &x->scope);
     struct kl_iter_options o = {.cf = cf, .prefix = kl_key_view(&scope)};
@@ -138,7 +123,7 @@ static enum kl_rc parse_key(struct kl_slice key, uint32_t *ret_table, struct kl_
     return rc == KL_OK ? KL_OK : kl_fail(err, rc, "a key in the store is corrupt");
 }
 
-static enum kl_rc count_row(struct erase *x, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
+static enum kl_rc count_row(struct kl__erase *x, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     uint32_t table;
     KL_TRY(parse_key(key, &table, err));
     count_removed(x, 1, 0, key.len + value.len);
@@ -155,10 +140,10 @@ static bool list_has(struct kl_slice list, struct kl_slice id) {
     return false;
 }
 
-typedef enum kl_rc visit_segment(struct erase *x, const struct kl_segment *s, struct kl_err *err);
+typedef enum kl_rc visit_segment(struct kl__erase *x, const struct kl_segment *s, struct kl_err *err);
 
 static enum kl_rc with_segment(
-    struct erase *x, struct kl_slice key, struct kl_slice value, visit_segment *visit, struct kl_err *err) {
+    struct kl__erase *x, struct kl_slice key, struct kl_slice value, visit_segment *visit, struct kl_err *err) {
     struct kl_arena arena;
     struct kl_segment s;
     if (kl_slice_eq(value, KL__NO_SEGMENT)) {
@@ -173,7 +158,7 @@ static enum kl_rc with_segment(
 
 /* Adds a storage to the record's outstanding list, where it stays until its files are removed. If the storage is
  * dropped before that, the receipt names it. */
-static enum kl_rc add_outstanding_storage(struct erase *x, const char *id, struct kl_err *err) {
+static enum kl_rc add_outstanding_storage(struct kl__erase *x, const char *id, struct kl_err *err) {
     struct kl_slice known = x->record.outstanding;
     if (list_has(known, kl_slice_str(id))) {
         return KL_OK;
@@ -184,20 +169,20 @@ static enum kl_rc add_outstanding_storage(struct erase *x, const char *id, struc
     return list != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
-static enum kl_rc count_file(struct erase *x, const struct kl_segment *s, struct kl_err *err) {
+static enum kl_rc count_file(struct kl__erase *x, const struct kl_segment *s, struct kl_err *err) {
     KL_TRY(add_outstanding_storage(x, s->storage_id, err));
     count_removed(x, s->rows, 1, s->bytes);
     digest_line(x, "file %s %s %" PRIu64 " %016" PRIx64 "\n", s->storage_id, s->path, s->bytes, s->checksum);
     return KL_OK;
 }
 
-static enum kl_rc count_segment(struct erase *x, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
+static enum kl_rc count_segment(struct kl__erase *x, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     return with_segment(x, key, value, count_file, err);
 }
 
 /* Calls `visit` for each table in which the user has index entries or file records. */
-static enum kl_rc each_indexed_table(
-    struct erase *x, enum kl_rc (*visit)(struct erase *x, uint32_t table, struct kl_err *err), struct kl_err *err) {
+static enum kl_rc each_indexed_table(struct kl__erase *x,
+    enum kl_rc (*visit)(struct kl__erase *x, uint32_t table, struct kl_err *err), struct kl_err *err) {
     struct kl_key scope, next;
     kl_key_scope(&scope, &x->scope);
     struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&scope)};
@@ -215,7 +200,7 @@ static enum kl_rc each_indexed_table(
     return kl_iter_end(it, rc, err);
 }
 
-static enum kl_rc count_upload(struct erase *x, const struct kl_file *f, struct kl_err *err) {
+static enum kl_rc count_upload(struct kl__erase *x, const struct kl_file *f, struct kl_err *err) {
     const char *storage_id = kl_arena_dup(&x->arena, f->storage_id).ptr;
     if (storage_id == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
@@ -227,7 +212,7 @@ static enum kl_rc count_upload(struct erase *x, const struct kl_file *f, struct 
     return KL_OK;
 }
 
-static enum kl_rc count_uploads(struct erase *x, uint32_t table, struct kl_err *err) {
+static enum kl_rc count_uploads(struct kl__erase *x, uint32_t table, struct kl_err *err) {
     struct kl_key files;
     kl_file_key(&files, &x->scope, table, -1);
     struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&files)};
@@ -242,7 +227,7 @@ static enum kl_rc count_uploads(struct erase *x, uint32_t table, struct kl_err *
 }
 
 static enum kl_rc count_export(void *ctx, const struct kl__export_file *f) {
-    struct erase *x = ctx;
+    struct kl__erase *x = ctx;
     count_removed(x, 0, 1, f->bytes);
     digest_line(x, "export %s %" PRIu64 "\n", f->stamp, f->bytes);
     return KL_OK;
@@ -256,7 +241,7 @@ static enum kl_rc apply_record(struct kl__cmd *c, struct kl__writer *w, struct k
 
 /* Counts the user's rows, files and exports, and commits the totals and their digest to the erasure record. Does
  * nothing if an earlier run has already counted them. */
-static enum kl_rc count_all(struct erase *x, struct kl_err *err) {
+static enum kl_rc count_all(struct kl__erase *x, struct kl_err *err) {
     if (x->record.state != KL__ERASURE_REQUESTED) {
         return KL_OK;
     }
@@ -284,15 +269,15 @@ static enum kl_rc apply_garbage(struct kl__cmd *c, struct kl__writer *w, struct 
     return KL_OK;
 }
 
-static enum kl_rc drop_file(struct erase *x, const struct kl_segment *s, struct kl_err *err) {
+static enum kl_rc drop_file(struct kl__erase *x, const struct kl_segment *s, struct kl_err *err) {
     return run_step(x, x->scope.shard, apply_garbage, s, err);
 }
 
-static enum kl_rc drop_segment(struct erase *x, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
+static enum kl_rc drop_segment(struct kl__erase *x, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     return with_segment(x, key, value, drop_file, err);
 }
 
-static enum kl_rc drop_uploads(struct erase *x, uint32_t table, struct kl_err *err) {
+static enum kl_rc drop_uploads(struct kl__erase *x, uint32_t table, struct kl_err *err) {
     return kl__files_forget_all(x->engine, &x->scope, table, err);
 }
 
@@ -303,7 +288,7 @@ static enum kl_rc apply_delete_usage(struct kl__cmd *c, struct kl__writer *w, st
 
 /* Adds the user's files to the list of files to delete (garbage list), and deletes all of the user's keys. The keys are
  * deleted twice, because a concurrent index build may have added entries for rows that it could still see. */
-static enum kl_rc remove_keys(struct erase *x, struct kl_err *err) {
+static enum kl_rc remove_keys(struct kl__erase *x, struct kl_err *err) {
     KL_TRY(each_key(x, KL_CF_SEG, drop_segment, err));
     KL_TRY(each_indexed_table(x, drop_uploads, err));
     KL_TRY(run_step(x, KL_SHARD_SHARED, apply_delete_usage, NULL, err));
@@ -326,7 +311,7 @@ void kl__erasure_drop_caches(struct kl_engine *e, struct kl_slice user) {
     kl__keys_invalidate_all(e->key_stamps);
 }
 
-static enum kl_rc empty_store(struct erase *x, struct kl_err *err) {
+static enum kl_rc empty_store(struct kl__erase *x, struct kl_err *err) {
     kl__cold_lock_all(x->engine);
     enum kl_rc rc = remove_keys(x, err);
     kl__cold_unlock_all(x->engine);
@@ -337,11 +322,9 @@ static enum kl_rc empty_store(struct erase *x, struct kl_err *err) {
 /* ---- step 4: account ---- */
 
 /* Replaces the user's record with a minimal one without personal data, and deletes the user's email tokens, agent
- * tokens and sessions. Also publishes the erasure, now that the topics have no data of the user. Runs on the
- * metadata writer thread. */
+ * tokens and sessions. Runs on the metadata writer thread. */
 static enum kl_rc apply_strip_account(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    const struct erase *x = KL_CONTAINER_OF(c, struct step, awaited.cmd)->erase;
-    KL_TRY(kl__publish_erasure(w, x->scope.user, &c->err));
+    const struct kl__erase *x = KL_CONTAINER_OF(c, struct step, awaited.cmd)->erase;
     struct kl_user old;
     enum kl_rc rc = kl_user_get_in_batch(s->batch, x->scope.user, &w->scratch, &old, &c->err);
     if (rc != KL_OK) {
@@ -375,8 +358,8 @@ static void drop_copy(void *ctx, const char *storage_id, const char *path) {
     }
 }
 
-static enum kl_rc empty_storage(struct erase *x, const struct kl_storage *s, struct kl_err *err) {
-    const struct kl_deadline until = {.cancelled = kl__job_stop(x->job)};
+static enum kl_rc empty_storage(struct kl__erase *x, const struct kl_storage *s, struct kl_err *err) {
+    const struct kl_deadline until = {.cancelled = x->stop};
     struct copies copies = {x->engine, s->id};
     struct kl_err ignored;
     KL_TRY(check_stop(x, err));
@@ -397,7 +380,7 @@ static void append_storage(struct kl_buf *list, struct kl_slice id) {
 }
 
 /* Appends to `list` the outstanding storages that have since been dropped, whose files can no longer be removed. */
-static void append_dropped_storages(const struct erase *x, struct kl_buf *list) {
+static void append_dropped_storages(const struct kl__erase *x, struct kl_buf *list) {
     struct kl_cat *cat = kl_catalog_acquire(x->engine->o.catalog);
     struct kl_slice rest = x->record.outstanding;
     while (rest.len > 0) {
@@ -411,7 +394,8 @@ static void append_dropped_storages(const struct erase *x, struct kl_buf *list) 
 
 /* Removes the user's files from every storage, appends the storages that fail to `left`, and returns the first error.
  * Filesystem storages come first, because they cannot delay the others. */
-static enum kl_rc empty_storages(struct erase *x, const struct kl_cat *cat, struct kl_buf *left, struct kl_err *err) {
+static enum kl_rc empty_storages(
+    struct kl__erase *x, const struct kl_cat *cat, struct kl_buf *left, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     for (int remote = 0; remote < 2; remote++) {
         for (size_t i = 0; i < kl_cat_n_storages(cat); i++) {
@@ -431,60 +415,20 @@ static enum kl_rc empty_storages(struct erase *x, const struct kl_cat *cat, stru
     return rc;
 }
 
-static enum kl_rc commit_outstanding(struct erase *x, const struct kl_buf *left, struct kl_err *err) {
-    x->record.state = KL__ERASURE_REMAINING;
-    x->record.outstanding = kl_buf_view(left);
-    enum kl_rc rc = run_step(x, KL_SHARD_META, apply_record, NULL, err);
-    x->record.outstanding = KL_SLICE_NONE;
-    return rc;
-}
-
-/* ---- step 7: cluster nodes ---- */
-
-/* Has every node erase the user from its store and then from its log, and appends the nodes that have not finished to
- * `left`. A log always keeps its last entry, so the erasure record is committed before each attempt to provide a
- * harmless last entry. */
-static enum kl_rc erase_members(struct erase *x, struct kl_buf *left, struct kl_err *err) {
-    struct kl__erasure_step q = {KL__ERASE_STORE, x->scope.user, kl__stored_index(x->engine), kl__job_stop(x->job)};
-    size_t storages = left->len;
-    KL_TRY(kl__erasure_run_on_members(x->engine, &q, left, err));
-    enum kl_rc rc = KL_E_TIMEOUT;
-    q.kind = KL__ERASE_LOG;
-    for (int i = 0; rc == KL_E_TIMEOUT && i < LOG_TRIES; i++) {
-        KL_TRY(commit_outstanding(x, left, err));
-        left->len = storages;
-        rc = kl__erasure_run_on_members(x->engine, &q, left, err);
-    }
-    return rc == KL_OK && x->garbage_remains
-               ? kl_fail(err, KL_E_IO, "a node was offline while files were being removed")
-               : rc;
-}
-
-/* Removes the user's files and runs the erasure on every node (steps 6 and 7), and stores the storages and nodes that
- * are still outstanding in the erasure record. Returns the first error. */
-static enum kl_rc remove_files(struct erase *x, struct kl_err *err) {
+enum kl_rc kl__erase_files(struct kl__erase *x, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(x->engine->o.catalog);
-    struct kl_buf left = {0};
-    struct kl_err later;
-    enum kl_rc rc = empty_storages(x, cat, &left, err);
+    kl_buf_clear(&x->left);
+    x->garbage_remains = false;
+    kl_store_recall_snapshots(x->engine->o.store);
+    enum kl_rc rc = empty_storages(x, cat, &x->left, err);
     kl_cat_release(cat);
-    append_dropped_storages(x, &left);
-    bool changed = x->engine->cluster != NULL || !kl_slice_eq(kl_buf_view(&left), x->record.outstanding);
-    if (x->engine->cluster != NULL) {
-        enum kl_rc members = erase_members(x, &left, rc == KL_OK ? err : &later);
-        rc = rc == KL_OK ? members : rc;
-    }
-    if (changed && !*kl__job_stop(x->job)) {
-        enum kl_rc commit_rc = commit_outstanding(x, &left, rc == KL_OK ? err : &later);
-        rc = rc == KL_OK ? commit_rc : rc;
-    }
-    kl_buf_deinit(&left);
+    append_dropped_storages(x, &x->left);
     return rc;
 }
 
-/* ---- running the job ---- */
+/* ---- steps 1 to 4 ---- */
 
-static enum kl_rc stop_writes(struct erase *x, struct kl_err *err) {
+static enum kl_rc stop_writes(struct kl__erase *x, struct kl_err *err) {
     kl__query_kill_user(x->engine->queries, x->scope.user);
     kl__open_end_user(x->engine, x->scope.user, true);
     KL_TRY(run_step(x, x->scope.shard, apply_barrier, NULL, err));
@@ -497,81 +441,13 @@ static enum kl_rc stop_writes(struct erase *x, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Counts the user's data, deletes it and the account's personal data, and scrubs the store on this node (steps 2 to
- * 5). */
-static enum kl_rc erase_locally(struct erase *x, struct kl_err *err) {
-    struct kl_key scope;
-    kl_key_scope(&scope, &x->scope);
-    KL_TRY(count_all(x, err));
-    kl__job_progress(x->job, 0.1);
+enum kl_rc kl__erase_own_data(struct kl__erase *x, struct kl_err *err) {
+    KL_TRY(stop_writes(x, err));
+    enum kl_rc rc = count_all(x, err);
+    EVP_MD_CTX_free(x->digest);
+    x->digest = NULL;
+    KL_TRY(rc);
     KL_TRY(empty_store(x, err));
-    KL_TRY(kl_topics_erase_user(x->engine->topics, x->engine->o.catalog, x->scope.user, kl__job_stop(x->job), err));
-    kl__job_progress(x->job, 0.3);
     KL_TRY(kl__exports_remove(x->engine, x->scope.user, err));
-    KL_TRY(run_step(x, KL_SHARD_META, apply_strip_account, NULL, err));
-    KL_TRY(kl__due_erase_user(x->engine, x->scope.user, err));
-    KL_TRY(kl__audit_redact_user(x->engine, x->scope.user, err));
-    KL_TRY(kl_store_scrub(x->engine->o.store, kl_key_view(&scope), kl__job_stop(x->job), err));
-    /* end the user's transactions again, because some were still in use by requests the first time */
-    kl__open_end_user(x->engine, x->scope.user, true);
-    /* The user's requests have all ended, so none can repopulate the caches. */
-    kl__erasure_drop_caches(x->engine, x->scope.user);
-    kl__job_progress(x->job, 0.7);
-    return KL_OK;
+    return run_step(x, KL_SHARD_META, apply_strip_account, NULL, err);
 }
-
-static enum kl_rc erase_own(struct erase *x, struct kl_err *err) {
-    if (x->record.state != KL__ERASURE_REMAINING) {
-        KL_TRY(erase_locally(x, err));
-    }
-    KL_TRY(remove_files(x, err));
-    if (x->record.files == 0 || x->engine->cluster != NULL) {
-        return KL_OK;
-    }
-    /* Scrub the store again, because the garbage records that were just deleted contained the paths of uploaded files,
-     * which include the user's file names. */
-    struct kl_key scope;
-    kl_key_scope(&scope, &x->scope);
-    return kl_store_scrub(x->engine->o.store, kl_key_view(&scope), kl__job_stop(x->job), err);
-}
-
-/* Erases the user's rows in SHARED tables, and then the user's own data. The second step runs even if the first
- * fails. */
-static enum kl_rc erase_user(struct erase *x, struct kl_err *err) {
-    struct kl_err shared_err;
-    if (kl__erasure_is_waiting(x->engine, &x->record)) {
-        return kl__erasure_fail_waiting(x->record.outstanding, err);
-    }
-    if (x->record.state != KL__ERASURE_REMAINING) {
-        KL_TRY(stop_writes(x, err));
-    }
-    kl_err_clear(&shared_err);
-    enum kl_rc shared =
-        kl__erase_shared(x->engine, x->scope.user, NULL, kl__job_stop(x->job), &x->shared_rows, &shared_err);
-    KL_TRY(erase_own(x, err));
-    if (shared != KL_OK) {
-        *err = shared_err;
-    }
-    return shared;
-}
-
-/* Runs a user_cleanup job: reads its erasure record, performs the remaining steps, and sets the job's result
- * message. */
-static enum kl_rc run_erasure(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
-    struct erase x = {.engine = e, .job = job};
-    kl_arena_init(&x.arena, RECORD_BYTES);
-    enum kl_rc rc = kl__erasure_read(e, kl__job_subject(job), &x.arena, &x.record, err);
-    if (rc == KL_OK && x.record.state != KL__ERASURE_DONE) {
-        x.scope = (struct kl_scope){
-            .shard = kl_shard_of_user(x.record.user, e->user_shards), .kind = KL_SCOPE_USER, .user = x.record.user};
-        rc = erase_user(&x, err);
-    }
-    EVP_MD_CTX_free(x.digest);
-    kl_arena_deinit(&x.arena);
-    kl_autofree char *more = kl_xprintf(", and %" PRIu64 " rows in SHARED tables", x.shared_rows);
-    kl__job_set_message(job, "Erased %" PRIu64 " rows and %" PRIu64 " files (%" PRIu64 " bytes)%s", x.record.rows,
-        x.record.files, x.record.bytes, x.shared_rows > 0 ? more : "");
-    return rc;
-}
-
-const struct kl__job_kind kl__erasure_kind = {"user_cleanup", "UC", 1, true, run_erasure, kl__erasure_complete};

@@ -8,15 +8,19 @@
  * The second step starts only after all nodes have finished the first. Compacting the log while a node is offline would
  * force a snapshot transfer of the whole store to that node, and the rows would still be on its disk anyway.
  *
- *   request "erasure/"   step u8 | last entry with the user's data u64 le | entry to wait for u64 le | user */
+ *   request "erasure/"   step u8 | last entry with the user's data u64 le | entry to wait for u64 le | users
+ *
+ * The users are separated by NUL bytes. Before KL_FORMAT_DUE, a request has only one. */
 #include "engine/jobs/running.h"
 #include "engine/scan/storages.h"
 #include "engine/shard/peers.h"
 #include "engine/txn/open.h"
 #include "engine/users/erasure.h"
 #include "engine/users/export_files.h"
+#include "engine/scan/user_records.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 
 #define STORED_MS 10000
 #define LOG_MS 3000
@@ -25,10 +29,16 @@
 
 /* ---- on every node ---- */
 
-/* Returns KL_E_NOT_FOUND unless the user is currently being erased. A request from a deposed leader may name a user id
+/* Returns KL_E_NOT_FOUND unless all users are being erased. A request from a deposed leader may name a user id
  * that has since been reused. */
 static enum kl_rc check_in_progress(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
-    return kl__is_erased(e, q->user) ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "no erasure of this user is in progress");
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(q->users, &it)) != NULL;) {
+        if (!kl__is_erased(e, kl_slice(en->key, en->key_len))) {
+            return kl_fail(err, KL_E_NOT_FOUND, "no erasure of this user is in progress");
+        }
+    }
+    return KL_OK;
 }
 
 static void drop_copy(void *ctx, const char *storage_id, const char *path) {
@@ -55,21 +65,54 @@ static enum kl_rc empty_local_storages(
     return rc;
 }
 
-/* Erases the user's data from this node's caches, exports, store files and storage directories. Filesystem storages are
+enum kl_rc kl__erasure_scrub(
+    struct kl_engine *e, const struct kl_map *users, const _Atomic bool *stop, struct kl_err *err) {
+    struct kl_key *keys = kl_xcalloc(users->count, sizeof(*keys));
+    struct kl_slice *prefixes = kl_xcalloc(users->count, sizeof(*prefixes));
+    size_t n = 0;
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(users, &it)) != NULL;) {
+        const struct kl_scope scope = kl__user_scope(e, kl_slice(en->key, en->key_len));
+        kl_key_scope(&keys[n], &scope);
+        prefixes[n] = kl_key_view(&keys[n]);
+        n++;
+    }
+    enum kl_rc rc = kl_store_scrub(e->o.store, prefixes, n, stop, err);
+    free(prefixes);
+    free(keys);
+    KL_TRY(rc);
+
+    /* The users' requests have all ended, so none can still use a transaction or repopulate the caches. */
+    for (size_t it = 0; (en = kl_map_next(users, &it)) != NULL;) {
+        kl__open_end_user(e, kl_slice(en->key, en->key_len), true);
+        kl__erasure_drop_caches(e, kl_slice(en->key, en->key_len));
+    }
+    return KL_OK;
+}
+
+/* Erases the users' data from this node's caches, exports, store files and storage directories. Filesystem storages are
  * handled last, so that an unavailable disk does not delay the other work. */
 static enum kl_rc erase_store(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
-    const struct kl_scope user = {kl_shard_of_user(q->user, e->user_shards), KL_SCOPE_USER, q->user};
-    struct kl_key prefix;
-    kl_key_scope(&prefix, &user);
-    kl__query_kill_user(e->queries, q->user);
-    kl__open_end_user(e, q->user, true);
-    KL_TRY(kl__exports_remove(e, q->user, err));
-    KL_TRY(kl_store_scrub(e->o.store, kl_key_view(&prefix), q->stop, err));
-    kl__erasure_drop_caches(e, q->user); /* the user's requests have all ended, so none can repopulate the caches */
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(q->users, &it)) != NULL;) {
+        struct kl_slice user = kl_slice(en->key, en->key_len);
+        kl__query_kill_user(e->queries, user);
+        kl__open_end_user(e, user, true);
+        KL_TRY(kl__exports_remove(e, user, err));
+    }
+    KL_TRY(kl__erasure_scrub(e, q->users, q->stop, err));
     KL_TRY(kl__garbage_each(e, drop_copy, e, err));
     kl_cluster_scrub_begin(e->cluster, q->index);
     KL_TRY(check_in_progress(e, q, err));
-    return empty_local_storages(e, &user, q->stop, err);
+
+    enum kl_rc rc = KL_OK;
+    for (size_t it = 0; (en = kl_map_next(q->users, &it)) != NULL;) {
+        const struct kl_scope user = kl__user_scope(e, kl_slice(en->key, en->key_len));
+        struct kl_err later;
+        enum kl_rc one = empty_local_storages(e, &user, q->stop, rc == KL_OK ? err : &later);
+        rc = rc == KL_OK ? one : rc;
+    }
+    return rc;
 }
 
 static enum kl_rc erase_log(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
@@ -87,26 +130,42 @@ static enum kl_rc run_step(struct kl_engine *e, const struct kl__erasure_step *q
     return q->kind == KL__ERASE_STORE ? erase_store(e, q, err) : erase_log(e, q, err);
 }
 
+static enum kl_rc decode_users(struct kl_slice list, struct kl_map *users, struct kl_err *err) {
+    for (size_t at = 0; at <= list.len;) {
+        struct kl_slice user = kl_slice(list.ptr + at, strnlen(list.ptr + at, list.len - at));
+        KL_TRY(kl_user_id_check(user, err));
+        if (users->count == KL__ERASURE_USERS_MAX) {
+            return kl_fail(err, KL_E_TOO_LARGE, "erasure request exceeds the limit of %d users", KL__ERASURE_USERS_MAX);
+        }
+        kl_map_put(users, user, users);
+        at += user.len + 1;
+    }
+    return KL_OK;
+}
+
 /* Handles the leader's request to run an erasure step: decodes and validates the request, and runs the step on this
  * node. Blocks. */
 static enum kl_rc handle_step(
     void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl_engine *e = ctx;
-    struct kl__erasure_step q = {.stop = &e->stopping};
+    struct kl_map users = {0};
+    struct kl__erasure_step q = {.users = &users, .stop = &e->stopping};
     struct kl_reader r;
     (void)from, (void)rest, (void)response;
     kl_reader_init(&r, request);
     q.kind = kl_read_u8(&r);
     q.index = kl_read_le64(&r);
     uint64_t stored = kl_read_le64(&r);
-    q.user = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
     if (r.failed || (q.kind != KL__ERASE_STORE && q.kind != KL__ERASE_LOG) || q.index > stored) {
         return kl_fail(err, KL_E_INVALID_INPUT, "malformed erasure request");
     }
-    KL_TRY(kl_user_id_check(q.user, err));
-    kl_pool_wait_begin();
-    enum kl_rc rc = run_step(e, &q, stored, err);
-    kl_pool_wait_end();
+    enum kl_rc rc = decode_users(kl_slice(r.ptr, (size_t)(r.end - r.ptr)), &users, err);
+    if (rc == KL_OK) {
+        kl_pool_wait_begin();
+        rc = run_step(e, &q, stored, err);
+        kl_pool_wait_end();
+    }
+    kl_map_deinit(&users);
     return rc;
 }
 
@@ -132,7 +191,12 @@ enum kl_rc kl__erasure_run_on_members(
     kl_buf_u8(&request, (uint8_t)q->kind);
     kl_buf_le64(&request, q->index);
     kl_buf_le64(&request, stored);
-    kl_buf_slice(&request, q->user);
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(q->users, &it)) != NULL;) {
+        kl_buf_append(&request, en->key, en->key_len + 1);
+    }
+    KL_ASSERT(!request.failed);
+    request.len--; /* no separator follows the last user */
     kl__peers_status(e, &p);
     for (size_t i = 0; i <= p.n; i++) {
         unsigned node = i < p.n ? p.list[i].node : e->o.server_info.node_id;

@@ -1,4 +1,4 @@
-/* Erases a user from SHARED tables: the rows whose OWNER_COLUMN names the user, and the files that the user has
+/* Erases users from SHARED tables: the rows whose OWNER_COLUMN names one of them, and the files that they have
  * uploaded. Runs on the job's thread. The remaining work is derived from the tables themselves, so the erasure can
  * restart at any point.
  *
@@ -31,7 +31,8 @@ struct seqs {
 };
 struct erasing {
     struct kl_engine *engine;
-    struct kl_slice user;
+    const struct kl_map *users;
+    struct kl__owners owners;  /* the users who can own rows in the current table */
     const struct kl_map *only; /* ids of the tables to process, or NULL for all tables */
     uint32_t table_id;
     /* counted reference to the table as of the latest scan; NULL if the table no longer exists */
@@ -39,8 +40,10 @@ struct erasing {
     struct kl_session session;
     struct kl__context ctx;
     struct kl_arena arena;
-    struct seqs live, deleted;
-    uint64_t rows;
+    struct seqs *live; /* one list for each owner */
+    size_t n_live;     /* total length of those lists */
+    struct seqs deleted;
+    uint64_t *rows; /* the counter of the owner whose rows are being written */
 };
 
 bool kl__owner_value(const struct kl_table *t, struct kl_slice user, struct kl_arena *arena, struct kl_val *ret) {
@@ -51,19 +54,36 @@ bool kl__owner_value(const struct kl_table *t, struct kl_slice user, struct kl_a
 
 /* ---- finding the user's rows ---- */
 
-/* Collects the _seq values of the rows that belong to `owner` in x->live, and those of their tombstones in x->deleted.
+/* Sets x->owners for a table, which may be NULL. Returns false if none of its rows can need erasing. */
+static bool find_owners(struct erasing *x, const struct kl_table *t) {
+    const struct kl_map_entry *en;
+    x->owners.n = 0;
+    if (t == NULL || t->options.on_erase == KL_ON_ERASE_KEEP) {
+        return false;
+    }
+    for (size_t it = 0; (en = kl_map_next(x->users, &it)) != NULL;) {
+        struct kl__owner *owner = &x->owners.all[x->owners.n];
+        owner->rows = en->value;
+        x->owners.n += kl__owner_value(t, kl_slice(en->key, en->key_len), &x->arena, &owner->value);
+    }
+    kl__owners_sort(&x->owners);
+    return x->owners.n > 0;
+}
+
+/* Collects the _seq values of the rows of x->owners in x->live, and those of their tombstones in x->deleted.
  * Returns KL_E_END at the end of the source, or KL_OK after FOUND_MAX live rows. */
-static enum kl_rc collect_rows(
-    struct erasing *x, struct kl_source *source, const struct kl_val *owner, struct kl_err *err) {
+static enum kl_rc collect_rows(struct erasing *x, struct kl_source *source, struct kl_err *err) {
     const struct kl_arena_mark mark = kl_arena_mark(&x->arena);
-    for (uint64_t i = 0; x->live.n < FOUND_MAX; i++) {
+    for (uint64_t i = 0; x->n_live < FOUND_MAX; i++) {
         struct kl_val row[3];
         if (i % 1024 == 0) {
             KL_TRY(kl_deadline_check(&x->ctx.until, err));
         }
         KL_TRY(source->next(source, row, err));
-        if (!row[0].null && kl_val_cmp(&row[0], owner) == 0) {
-            struct seqs *list = row[2].i ? &x->deleted : &x->live;
+        const struct kl__owner *owner = row[0].null ? NULL : kl__owners_find(&x->owners, &row[0]);
+        if (owner != NULL) {
+            struct seqs *list = row[2].i ? &x->deleted : &x->live[owner - x->owners.all];
+            x->n_live += !row[2].i;
             KL_GROW(list->at, list->cap, list->n + 1);
             list->at[list->n++] = row[1].i;
         }
@@ -76,9 +96,7 @@ static enum kl_rc collect_rows(
  * ON_ERASE option keeps the rows, or the user cannot own rows in it. */
 static enum kl_rc read_table(struct erasing *x, struct kl_snapshot *snap, struct kl_err *err) {
     struct kl_source *source;
-    struct kl_val owner;
-    if (x->table == NULL || x->table->options.on_erase == KL_ON_ERASE_KEEP ||
-        !kl__owner_value(x->table, x->user, &x->arena, &owner)) {
+    if (!find_owners(x, x->table)) {
         return KL_OK;
     }
     const int16_t slots[] = {(int16_t)kl_table_owner_col(x->table), KL_COL_SEQ, KL_COL_DELETED};
@@ -91,14 +109,17 @@ static enum kl_rc read_table(struct erasing *x, struct kl_snapshot *snap, struct
         .arena = &x->arena,
         .bypass_policies = true};
     KL_TRY(kl_engine_scan(x->engine, &scan, &source, err));
-    enum kl_rc rc = collect_rows(x, source, &owner, err);
+    enum kl_rc rc = collect_rows(x, source, err);
     source->close(source);
     return rc == KL_E_END ? KL_OK : rc;
 }
 
 static enum kl_rc find_rows(struct erasing *x, struct kl_err *err) {
     struct kl_snapshot *snap = kl_snapshot_take(x->engine->o.store);
-    x->live.n = x->deleted.n = 0;
+    x->n_live = x->deleted.n = 0;
+    for (size_t i = 0; i < x->users->count; i++) {
+        x->live[i].n = 0;
+    }
     kl_arena_reset(&x->arena);
     kl_table_unref(x->table);
     /* The table definition is fetched after the snapshot, so that it can decode every row in the snapshot. */
@@ -188,7 +209,7 @@ static enum kl_rc write_chunk(
     struct kl__workspace *ws = kl__workspace_new(x->engine, &charge);
     enum kl_rc rc = emit_rows(x, seqs, n, &write.input_rows->sink, err);
     rc = kl__workspace_error(ws, rc == KL_OK ? write_in_workspace(x, ws, &write, err) : rc, err);
-    x->rows += rc == KL_OK ? write.affected : 0;
+    *x->rows += rc == KL_OK ? write.affected : 0;
     kl__workspace_free(ws);
     kl_charge_end(&charge);
     kl__write_deinit(&write);
@@ -218,9 +239,13 @@ static enum kl_rc bind_write(struct erasing *x, struct kl_bound *ret, struct kl_
 static enum kl_rc write_rows(struct erasing *x, struct kl_err *err) {
     struct kl_bound b = {0};
     enum kl_rc rc = bind_write(x, &b, err);
-    for (size_t i = 0; rc == KL_OK && i < x->live.n; i += ROWS_PER_COMMIT) {
-        rc = write_chunk(x, &b, x->live.at + i, KL_MIN(x->live.n - i, (size_t)ROWS_PER_COMMIT), err);
-        rc = rc == KL_E_CONFLICT ? KL_OK : rc;
+    for (size_t k = 0; k < x->owners.n; k++) {
+        const struct seqs *live = &x->live[k];
+        x->rows = x->owners.all[k].rows;
+        for (size_t i = 0; rc == KL_OK && i < live->n; i += ROWS_PER_COMMIT) {
+            rc = write_chunk(x, &b, live->at + i, KL_MIN(live->n - i, (size_t)ROWS_PER_COMMIT), err);
+            rc = rc == KL_E_CONFLICT ? KL_OK : rc;
+        }
     }
     kl_bound_release(&b);
     return rc == KL_E_STALE_PLAN ? KL_OK : rc;
@@ -274,10 +299,8 @@ static enum kl_rc erase_history(struct erasing *x, struct kl_err *err) {
     struct kl_engine *e = x->engine;
     struct kl_snapshot *snap = kl_snapshot_take(e->o.store);
     struct kl_table *t = kl_catalog_table(e->o.catalog, x->table_id);
-    struct kl_val owner;
-    bool erases =
-        t != NULL && t->options.on_erase != KL_ON_ERASE_KEEP && kl__owner_value(t, x->user, &x->arena, &owner);
-    enum kl_rc rc = erases ? kl__history_erase_rows(e, t, snap, &owner, x->ctx.until.cancelled, err) : KL_OK;
+    enum kl_rc rc =
+        find_owners(x, t) ? kl__history_erase_rows(e, t, snap, &x->owners, x->ctx.until.cancelled, err) : KL_OK;
     kl_table_unref(t);
     kl_snapshot_release(e->o.store, snap);
     return rc;
@@ -287,15 +310,15 @@ static enum kl_rc erase_history(struct erasing *x, struct kl_err *err) {
 
 static enum kl_rc erase_rows(struct erasing *x, struct kl_err *err) {
     size_t before = SIZE_MAX;
-    for (int stalled = 0; stalled < STALLED_SCANS_MAX; before = KL_MIN(before, x->live.n)) {
+    for (int stalled = 0; stalled < STALLED_SCANS_MAX; before = KL_MIN(before, x->n_live)) {
         KL_TRY(find_rows(x, err));
-        if (x->live.n == 0) {
+        if (x->n_live == 0) {
             if (x->deleted.n > 0) {
                 KL_TRY(remove_tombstones(x->engine, x->table_id, x->deleted.at, x->deleted.n, err));
             }
             return erase_history(x, err);
         }
-        stalled += x->live.n >= before && x->live.n < FOUND_MAX;
+        stalled += x->n_live >= before && x->n_live < FOUND_MAX;
         KL_TRY(write_rows(x, err));
     }
     return kl_fail(err, KL_E_CONFLICT, "could not erase the user's rows, because other transactions keep writing them");
@@ -307,7 +330,7 @@ static enum kl_rc erase_owned(struct erasing *x, const struct kl_table *t, struc
 }
 
 static enum kl_rc erase_files(struct erasing *x, const struct kl_table *t, struct kl_err *err) {
-    return t->type == KL_TABLE_SHARED ? kl__files_disown(x->engine, t->id, x->user, err) : KL_OK;
+    return t->type == KL_TABLE_SHARED ? kl__files_disown(x->engine, t->id, x->users, err) : KL_OK;
 }
 
 /* Runs a step for every table, even if it fails for some. Returns `rc` if that is already an error, and otherwise the
@@ -332,10 +355,12 @@ static enum kl_rc each_table(struct erasing *x, const struct kl_cat *cat,
     return rc;
 }
 
-enum kl_rc kl__erase_shared(struct kl_engine *e, struct kl_slice user, const struct kl_map *only,
-    const _Atomic bool *stop, uint64_t *rows, struct kl_err *err) {
+enum kl_rc kl__erase_shared(struct kl_engine *e, const struct kl_map *users, const struct kl_map *only,
+    const _Atomic bool *stop, struct kl_err *err) {
     struct erasing x = {.engine = e,
-        .user = user,
+        .users = users,
+        .owners.all = kl_xcalloc(users->count, sizeof(struct kl__owner)),
+        .live = kl_xcalloc(users->count, sizeof(struct seqs)),
         .only = only,
         .session = {.user = KL_S("root"), .role = KL_ROLE_SYSTEM, .actor = KL_S("root"), .actor_role = KL_ROLE_SYSTEM}};
     x.ctx = (struct kl__context){
@@ -348,12 +373,15 @@ enum kl_rc kl__erase_shared(struct kl_engine *e, struct kl_slice user, const str
     rc = each_table(&x, cat, erase_files, rc == KL_OK ? history_rc : rc, err);
     kl_cat_release(cat);
     if (rc == KL_OK && only == NULL) {
-        rc = kl__history_erase_actor(e, user, stop, err);
+        rc = kl__history_erase_actors(e, users, stop, err);
     }
-    *rows += x.rows;
     kl_table_unref(x.table);
     kl_arena_deinit(&x.arena);
-    free(x.live.at);
+    for (size_t i = 0; i < users->count; i++) {
+        free(x.live[i].at);
+    }
+    free(x.live);
+    free(x.owners.all);
     free(x.deleted.at);
     return rc;
 }

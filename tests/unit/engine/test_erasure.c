@@ -109,8 +109,17 @@ static void writes_after_drop_are_rejected(void **state) {
     assert_string_equal(run("bob", "INSERT INTO e.t VALUES (3)"), "Inserted 1 row(s)\n");
 }
 
+static void pass_schedule(void **state) {
+    assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 700, 0, 0}), 1700);
+    assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 700, 50, 500}), 1700);
+    assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 700, 50, 5000}), 100050);
+    assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 700, 50, 500000}), 3600100);
+    assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 3600000, 0, 0}), 3600100);
+}
+
 int main(void) {
-    const struct CMUnitTest tests[] = {cmocka_unit_test_setup_teardown(grace_period, setup, teardown),
+    const struct CMUnitTest tests[] = {cmocka_unit_test(pass_schedule),
+        cmocka_unit_test_setup_teardown(grace_period, setup, teardown),
         cmocka_unit_test_setup_teardown(writes_after_drop_are_rejected, setup, teardown)};
     kl_clock_set_ops(&(struct kl_clock_ops){.wall_us = wall_us});
     return cmocka_run_group_tests(tests, NULL, NULL);

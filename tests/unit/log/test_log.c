@@ -259,7 +259,7 @@ static void gap_is_reported(void **state) {
     struct kl_commit_at at;
     uint64_t position = kl_store_next_position(store);
     commit_random();
-    assert_int_equal(kl_store_scrub(store, KL_S("none"), NULL, NULL), KL_OK); /* removes the old log files */
+    assert_int_equal(kl_store_scrub(store, NULL, 0, NULL, NULL), KL_OK); /* removes the old log files */
     commit_random();
     struct kl_tail *tail = kl_tail_new(store, position);
     assert_int_equal(kl_tail_next(tail, &at, NULL), KL_E_NOT_FOUND);

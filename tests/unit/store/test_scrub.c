@@ -98,7 +98,7 @@ static void scrub_removes_deleted_data(void **state) {
         assert_true(files_with_secret() > 0);
         delete_secrets();
         assert_true(files_with_secret() > 0);
-        assert_int_equal(kl_store_scrub(store, KL_S("u"), NULL, &err), KL_OK);
+        assert_int_equal(kl_store_scrub(store, &KL_S("u"), 1, NULL, &err), KL_OK);
         assert_int_equal(files_with_secret(), 0);
     }
     struct kl_pinned p;
@@ -112,10 +112,10 @@ static void waits_for_readers(void **state) {
     write_secrets();
     struct kl_snapshot *snap = kl_snapshot_take(store);
     delete_secrets();
-    assert_int_equal(kl_store_scrub(store, KL_S("u"), &stop, &err), KL_E_CANCELLED);
+    assert_int_equal(kl_store_scrub(store, &KL_S("u"), 1, &stop, &err), KL_E_CANCELLED);
     kl_snapshot_release(store, snap);
     stop = false;
-    assert_int_equal(kl_store_scrub(store, KL_S("u"), &stop, &err), KL_OK);
+    assert_int_equal(kl_store_scrub(store, &KL_S("u"), 1, &stop, &err), KL_OK);
     assert_int_equal(files_with_secret(), 0);
 }
 
@@ -127,14 +127,33 @@ static void file_spanning_the_range(void **state) {
     commit(KL_CF_ROW, KL_S("v1"), KL_S("stays"), false);
     remove_secrets();
     for (int i = 0; i < 2; i++) {
-        assert_int_equal(kl_store_scrub(store, KL_S("u"), NULL, &err), KL_OK);
+        assert_int_equal(kl_store_scrub(store, &KL_S("u"), 1, NULL, &err), KL_OK);
         assert_int_equal(files_with_secret(), 0);
     }
+}
+
+/* Checks a scrub of unsorted ranges, some of which share a file. */
+static void many_ranges(void **state) {
+    const struct kl_slice prefixes[] = {KL_S("x"), KL_S("b"), KL_S("m"), KL_S("c")};
+    for (int deletes = 0; deletes <= 1; deletes++) {
+        for (size_t i = 0; i < KL_LEN(prefixes); i++) {
+            char key[SECRET_BYTES + 1] = {prefixes[i].ptr[0]};
+            memcpy(key + 1, secret, sizeof(secret));
+            commit(KL_CF_PK, kl_slice(key, sizeof(key)), KL_S("x"), deletes);
+            if (!deletes && i != 1 && i != 2) {
+                assert_ok(kl_store_scrub(store, &prefixes[i], 1, NULL, NULL)); /* creates a file in the last level */
+            }
+        }
+    }
+    assert_true(files_with_secret() > 0);
+    assert_ok(kl_store_scrub(store, prefixes, KL_LEN(prefixes), NULL, NULL));
+    assert_int_equal(files_with_secret(), 0);
 }
 
 int main(void) {
     seed_from_env();
     const struct CMUnitTest tests[] = {cmocka_unit_test_setup_teardown(scrub_removes_deleted_data, setup, teardown),
+        cmocka_unit_test_setup_teardown(many_ranges, setup, teardown),
         cmocka_unit_test_setup_teardown(waits_for_readers, setup, teardown),
         cmocka_unit_test_setup_teardown(file_spanning_the_range, setup, teardown)};
     return cmocka_run_group_tests(tests, NULL, NULL);

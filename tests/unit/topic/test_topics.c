@@ -712,7 +712,10 @@ static void an_erased_user_leaves_no_message(void **state) {
     write_row(t, KL_CHANGE_INSERT, "ann", 1, "secret", NULL);
     write_row(t, KL_CHANGE_INSERT, "bob", 2, "x", NULL);
     kl_table_unref(t);
-    OK(kl_topics_erase_user(topics, world.catalog, KL_S("ann"), NULL, &world.err));
+    struct kl_map users = {0};
+    kl_map_put(&users, KL_S("ann"), &users);
+    OK(kl_topics_erase_users(topics, world.catalog, &users, NULL, &world.err));
+    kl_map_deinit(&users);
     consume_as("events", "g", 1, 10);
     assert_non_null(strstr(seen.data, "0:1:1 insert bob 2"));
     assert_null(strstr(seen.data, "ann"));
