@@ -108,8 +108,16 @@ static inline void kl_store__disable_counters(void) {
  *
  * RocksDB 7.8 selects the nonempty column families for an atomic flush before it blocks writers (RocksDB pull request
  * 11148). A commit in between could otherwise have its log position flushed, but not its keys in a column family that
- * was empty, and a crash would lose those keys. Any thread; the caller must not hold the commits lock. */
+ * was empty, and a crash would lose those keys.
+ *
+ * Overlapping flushes must also select the same column families, including the default one. RocksDB 7.8 stores the
+ * reason for a flush in each column family, and aborts if a later request changes it for only some column families of
+ * a queued request (RocksDB pull request 11111).
+ *
+ * Any thread; the caller must not hold the commits lock. */
 void kl_store__begin_manual_flush(struct kl_store *s);
+/* Puts or deletes a key in the default column family, without a sync. It is safe during another thread's flush. */
+enum kl_rc kl_store__write_default(struct kl_store *s, struct kl_slice key, bool is_present, struct kl_err *err);
 /* Ends the effect of one call of kl_store__begin_manual_flush. */
 void kl_store__end_manual_flush(struct kl_store *s);
 /* Creates a checkpoint in the new directory `path`. Returns RocksDB's error string, which the caller frees, or NULL. */

@@ -178,26 +178,19 @@ static enum kl_rc wait_for_snapshots(struct kl_store *s, const _Atomic bool *sto
 /* Writes the key that pushes the MANIFEST over its size limit, or deletes that key if `present` is false. */
 static enum kl_rc put_large_key(struct kl_store *s, bool present, struct kl_err *err) {
     size_t len = KL_STORE__MANIFEST_BYTES / 2;
-    char *error = NULL, *key = kl_xcalloc(1, len);
-    if (present) {
-        rocksdb_put_cf(s->db, s->write_unsynced, s->cf_default, key, len, "", 0, &error);
-    } else {
-        rocksdb_delete_cf(s->db, s->write_unsynced, s->cf_default, key, len, &error);
-    }
-    free(key);
-    return error ? kl_store__error(error, "cannot write to the store", err) : KL_OK;
+    kl_autofree char *key = kl_xcalloc(1, len);
+    return kl_store__write_default(s, kl_slice(key, len), present, err);
 }
 
 /* Forces a new MANIFEST by changing the set of files three times. The first change makes the MANIFEST too large, the
  * second starts a new one that still lists the file with the large key, and the third starts one without that file. */
 static enum kl_rc renew_manifest(struct kl_store *s, struct kl_err *err) {
-    char *error = NULL;
     KL_TRY(put_large_key(s, true, err));
     KL_TRY(kl_store__flush_all(s, err));
     KL_TRY(put_large_key(s, false, err));
     kl_store__compact(s, s->cf_default, KL_SLICE_NONE, KL_SLICE_NONE, true);
-    rocksdb_put_cf(s->db, s->write_unsynced, s->cf_default, "manifest", 8, "", 0, &error);
-    return error ? kl_store__error(error, "cannot write to the store", err) : kl_store__flush_all(s, err);
+    KL_TRY(kl_store__write_default(s, KL_S("manifest"), true, err));
+    return kl_store__flush_all(s, err);
 }
 
 /* Makes RocksDB delete unused files now instead of at its next periodic cleanup. */

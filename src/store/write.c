@@ -105,7 +105,7 @@ static enum kl_rc write_to_all_families(struct kl_store *s, struct kl_batch *con
     _Static_assert(KL_CF_META == 0, "the meta column family must be written last");
     struct kl_batch **all = kl_xcalloc(n + 1, sizeof(struct kl_batch *));
     all[0] = kl_batch_new(s);
-    for (int cf = KL_CF_COUNT - 1; cf >= 0; cf--) {
+    for (int cf = KL_CF_COUNT; cf >= 0; cf--) { /* KL_CF_COUNT is the default column family */
         kl_batch_del(all[0], cf, KL_S(""));
     }
     for (size_t i = 0; i < n; i++) {
@@ -114,6 +114,19 @@ static enum kl_rc write_to_all_families(struct kl_store *s, struct kl_batch *con
     enum kl_rc rc = write_merged(s, all, n + 1, options, err);
     kl_batch_free(all[0]);
     free(all);
+    return rc;
+}
+
+enum kl_rc kl_store__write_default(struct kl_store *s, struct kl_slice key, bool is_present, struct kl_err *err) {
+    struct kl_batch *b = kl_batch_new(s);
+    if (is_present) {
+        kl_batch_put(b, KL_CF_COUNT, key, KL_SLICE_NONE);
+    } else {
+        kl_batch_del(b, KL_CF_COUNT, key);
+    }
+    enum kl_rc rc = s->no_log ? write_to_all_families(s, &b, 1, s->write_unsynced, err)
+                              : kl_store__write(s, kl_batch__rep(b), s->write_unsynced, err);
+    kl_batch_free(b);
     return rc;
 }
 

@@ -1,5 +1,6 @@
 /* Tests that scrubbing removes deleted keys and values from every file of the store, including the write-ahead log. */
 #include "store_test.h"
+#include "store/internal.h"
 
 #include <dirent.h>
 
@@ -150,10 +151,33 @@ static void many_ranges(void **state) {
     assert_int_equal(files_with_secret(), 0);
 }
 
+static int count_nonempty_memtables(void) {
+    int n = 0;
+    for (int i = 0; i <= KL_CF_COUNT; i++) {
+        n += kl_store__property(
+                 store, i < KL_CF_COUNT ? store->cf[i] : store->cf_default, "rocksdb.num-entries-active-mem-table") > 0;
+    }
+    return n;
+}
+
+/* Checks that overlapping atomic flushes would select the same column families; see kl_store__begin_manual_flush. */
+static void flushes_select_all_families(void **state) {
+    kl_store_close(store);
+    assert_ok(kl_store_open(&(struct kl_store_options){.path = store_dir, .no_log = true}, &store, NULL));
+    kl_store__begin_manual_flush(store);
+    assert_int_equal(count_nonempty_memtables(), KL_CF_COUNT + 1);
+    assert_ok(kl_store_scrub(store, NULL, 0, NULL, NULL));
+    assert_int_equal(count_nonempty_memtables(), 0);
+    assert_ok(kl_store__write_default(store, KL_S("manifest"), true, NULL));
+    assert_int_equal(count_nonempty_memtables(), KL_CF_COUNT + 1);
+    kl_store__end_manual_flush(store);
+}
+
 int main(void) {
     seed_from_env();
     const struct CMUnitTest tests[] = {cmocka_unit_test_setup_teardown(scrub_removes_deleted_data, setup, teardown),
         cmocka_unit_test_setup_teardown(many_ranges, setup, teardown),
+        cmocka_unit_test_setup_teardown(flushes_select_all_families, setup, teardown),
         cmocka_unit_test_setup_teardown(waits_for_readers, setup, teardown),
         cmocka_unit_test_setup_teardown(file_spanning_the_range, setup, teardown)};
     return cmocka_run_group_tests(tests, NULL, NULL);
