@@ -87,6 +87,19 @@ describe('the due list', { concurrency: true, timeout: 120_000 }, () => {
     await until(() => archived(server.root(), 'd.usual'), 2);
   });
 
+  test('the scan of one table survives a crash', async (t) => {
+    const { server, clock, restart } = await start(t, {}, 'walk.commit:1!');
+    await server.root().all(`CREATE USER TABLE d.logged (id INT PRIMARY KEY) WITH (HISTORY = '90 days');
+      INSERT INTO d.logged VALUES (1)`);
+    const changes = () => server.root().value('SELECT count(*) FROM system.changes');
+    assert.equal(await changes(), '1');
+    await server.root().ok(`ALTER TABLE d.logged SET (HISTORY = '1 hour')`).catch(() => undefined);
+    assert.equal((await server.wait()).signal, 'SIGKILL');
+    await restart();
+    clock.set(40 * 24);
+    await until(changes, '0');
+  });
+
   test('restored rows have due work', async (t) => {
     const { server, clock } = await start(t);
     const run = async (sql: string) => awaitJob(server.root(), jobOf(await server.root().message(sql))!);

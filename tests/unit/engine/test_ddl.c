@@ -197,7 +197,16 @@ static void dropping_leaves_nothing(void **state) {
     WAIT_FOR(count_entries(KL_CF_IDX, 0) <= 3);
     assert_int_equal(count_entries(KL_CF_IDX, 0), 3);
     user("bob", "INSERT INTO a.t VALUES (2, 5, 'x')", NULL);
+
+    /* This partition needs a range deletion. The cleanup is interrupted, and resumes after a restart. */
+    user("bob", "INSERT INTO a.t SELECT i, i, 'z' FROM generate_series(3, 5000) g(i)", NULL);
+    kl_fault_set("walk.commit:2+");
     ok("DROP TABLE a.t", NULL);
+    WAIT_FOR(count_entries(KL_CF_PK, 0) + count_entries(KL_CF_IDX, 0) < 10004);
+    assert_int_equal(count_entries(KL_CF_ROW, 0), 5002);
+    h_close(&H);
+    kl_fault_set("");
+    assert_int_equal(h_open(&H, &(struct kl_err){0}), KL_OK);
     wait_until_empty(KL_CF_IDX, 0);
     wait_until_empty(KL_CF_ROW, 0);
     wait_until_empty(KL_CF_PK, 0);
