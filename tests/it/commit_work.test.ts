@@ -120,14 +120,12 @@ test('an INSERT that exceeds the buffer of a STREAM table is rejected before its
   await ann.fail(`INSERT INTO ring SELECT NULL::INT ${series(11)}`, undefined, /11 rows do not fit in the buffer/);
 });
 
-test('a STREAM partition that is too large for a query can be measured and reduced', async () => {
+test('a STREAM partition that exceeds the memory of a query can be read, measured and reduced', async () => {
   await root.ok("CREATE TABLE wide (id INT NOT NULL, v TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600)");
   for (let id = 0; id < 140; id++) {
     await ann.ok('INSERT INTO wide VALUES ($1, $2)', [id, 'x'.repeat(500_000)]);
   }
-  const { error } = await ann.sql('SELECT count(*) FROM wide');
-  assert.equal(error?.sqlstate, '54000');
-  assert.match(error.hint!, /MAX_BUFFER/);
+  assert.deepEqual(await ann.rows('SELECT count(*), sum(length(v)) FROM wide'), [['140', '70000000']]);
   assert.equal((await ann.objects('SHOW STATS FOR TABLE wide'))[0].logical_rows, '140');
   await ann.ok('DELETE FROM wide WHERE id >= 60');
   assert.equal(await ann.value('SELECT count(*) FROM wide'), '60');
