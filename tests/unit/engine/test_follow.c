@@ -323,8 +323,9 @@ static void test_flush(void **state) {
     feed();
     compare_query("root", "SELECT * FROM m.u ORDER BY id");
     run_on_leader("STORAGE FLUSH TABLE m.u");
-    WAIT_FOR(
-        (run_on_leader("SELECT status FROM system.jobs WHERE job_type = 'flush'"), strcmp(a.text, "completed\n") == 0));
+    /* Poll the follower, because the leader shows a job's status before it has committed the job's record. */
+    const char *status = "SELECT status FROM system.jobs WHERE job_type = 'flush'";
+    WAIT_FOR((feed(), h_exec(&follower, "root", KL_ROLE_SYSTEM, status, &b), strcmp(b.text, "completed\n") == 0));
     check_all();
     compare_query("root", "SELECT * FROM m.u ORDER BY id");
     compare_query("root", "SELECT job_id, status, message FROM system.jobs ORDER BY job_id");
