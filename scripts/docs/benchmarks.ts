@@ -3,6 +3,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join, relative } from 'node:path';
 import { type Bar, barChart } from './bar_chart.js';
 import { DATA_FILE, type Published, type Run, valueOf } from './benchmark_data.js';
+import { SCALE_FILE, type Scale, scaleSection } from './benchmark_users.js';
 import { COSTS, KALAMDB, type Metric, SECTIONS, type System, type Workload } from './benchmark_workloads.js';
 import { slugify } from './markdown.js';
 import { table } from './reference.js';
@@ -133,7 +134,7 @@ function describeWorkload(data: Published, workload: Workload): string[] {
 }
 
 /** Returns the paragraphs of the page. */
-function page(data: Published, comparisons: Comparison[]): string[] {
+function page(data: Published, comparisons: Comparison[], scale: string[]): string[] {
   return [
     '# Benchmarks',
     `<!-- Generated from ${DATA_FILE} by \`make generate\`. Do not edit. -->`,
@@ -148,6 +149,7 @@ function page(data: Published, comparisons: Comparison[]): string[] {
     'These measurements have no baseline, and lower is better.',
     table(['Measurement', 'KalamDB'], COSTS.map(({ run, part, key, scale = 1, unit, label }) =>
       [label, `${format(valueOf(data.runs, run, `${part}.${KALAMDB.id}`, key) * scale)} ${unit}`])),
+    ...scale,
     '## Reproduce the results',
     'Run these commands in the source directory, on an idle Debian 12 machine. The first command also installs ' +
       'PostgreSQL and Redis. Each benchmark takes 8 to 15 minutes, and prints a report with further measurements.',
@@ -164,11 +166,13 @@ function page(data: Published, comparisons: Comparison[]): string[] {
 }
 
 /** Returns the page, followed by its charts, with paths relative to the repository. Throws if a value is missing. */
-export function renderBenchmarks(data: Published): { path: string; text: string }[] {
+export function renderBenchmarks(data: Published, scale?: Scale): { path: string; text: string }[] {
   const comparisons = Object.values(SECTIONS).flat().flatMap((workload) => compare(data, workload));
+  const { paragraphs = [], charts = [] } = scale ? scaleSection(scale) : {};
   return [
-    { path: PAGE, text: `${page(data, comparisons).join('\n\n')}\n` },
+    { path: PAGE, text: `${page(data, comparisons, paragraphs).join('\n\n')}\n` },
     ...comparisons.map((c) => ({ path: chartPath(c), text: barChart(captionOf(c.metric), barsOf(c)) })),
+    ...charts,
   ];
 }
 
@@ -176,5 +180,6 @@ export function renderBenchmarks(data: Published): { path: string; text: string 
 export function benchmarkFiles(root: string): { path: string; text: string }[] {
   if (!existsSync(join(root, DATA_FILE))) throw new Error(`${DATA_FILE} does not exist: run make bench-page`);
   const data = JSON.parse(readFileSync(join(root, DATA_FILE), 'utf8')) as Published;
-  return renderBenchmarks(data).map(({ path, text }) => ({ path: join(root, path), text }));
+  const scale = JSON.parse(readFileSync(join(root, SCALE_FILE), 'utf8')) as Scale;
+  return renderBenchmarks(data, scale).map(({ path, text }) => ({ path: join(root, path), text }));
 }
