@@ -95,6 +95,10 @@ static inline uint64_t kl_session_temporary(const struct kl_session *s) {
 /* ---- users ---- */
 #define KL_EMAIL_MAX 254 /* maximum length of an email address in bytes */
 enum kl_auth_type { KL_AUTH_PASSWORD = 1, KL_AUTH_OAUTH = 2, KL_AUTH_INTERNAL = 3, KL_AUTH_ANONYMOUS = 4 };
+/* The permission of a service account to use EXECUTE AS ALL USERS. The values are stored on disk. */
+enum kl_all_users { KL_ALL_USERS_NONE, KL_ALL_USERS_READ, KL_ALL_USERS_WRITE };
+/* Returns "none", "read" or "write". */
+const char *kl_all_users_name(enum kl_all_users permission);
 struct kl_user {
     struct kl_slice id;
     enum kl_role role;
@@ -112,6 +116,7 @@ struct kl_user {
     uint32_t token_epoch; /* incremented to invalidate all of the user's tokens */
     /* CREATEROLE: the service account may create and drop users that match acts_for and have the role user */
     bool create_role;
+    enum kl_all_users all_users;
     /* true if the account was created by a sign-up or an anonymous login while format version 4 or later was in use;
      * such accounts have a default storage quota */
     bool signed_up;
@@ -126,6 +131,9 @@ enum kl_rc kl_user_id_check(struct kl_slice id, struct kl_err *err);
  * nonzero deleted_us. Returns KL_E_NOT_FOUND if there is no record. */
 enum kl_rc kl_user_get(
     struct kl_store *s, struct kl_slice id, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err);
+/* Reads a user's role at a snapshot. Returns KL_E_NOT_FOUND, without a message, for an unknown or dropped user. */
+enum kl_rc kl_user_role_at(
+    struct kl_store *s, struct kl_snapshot *snap, struct kl_slice id, enum kl_role *ret, struct kl_err *err);
 /* Reads a user's record like kl_user_get, but through the batch, so that uncommitted changes are visible. */
 enum kl_rc kl_user_get_in_batch(
     struct kl_batch *b, struct kl_slice id, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err);

@@ -2,7 +2,8 @@
  *
  *   key 05 id
  *     u8 format 1 | u8 role | u8 auth type | s password hash | s email | s auth data
- *     | u32 flags: bit 31 CREATEROLE, bit 30 signed up, bit 29 has a storage limit; other bits are ignored
+ *     | u32 flags: bit 31 CREATEROLE, bit 30 signed up, bit 29 has a storage limit,
+ *       bits 27 and 28 enum kl_all_users; other bits are ignored
  *     | u64 storage limit, ignored unless bit 29 is set
  *     | i64 last login | i64 created | i64 updated | i64 deleted
  *     | u32 token epoch | s storage | s acts for
@@ -15,6 +16,12 @@
 #define CREATE_ROLE (UINT32_C(1) << 31)
 #define SIGNED_UP (UINT32_C(1) << 30)
 #define HAS_STORAGE_LIMIT (UINT32_C(1) << 29)
+#define ALL_USERS_SHIFT 27
+
+const char *kl_all_users_name(enum kl_all_users permission) {
+    static const char *const names[] = {"none", "read", "write"};
+    return names[permission];
+}
 
 static bool is_bad_byte(unsigned char c) { return c < 0x20 || c == 0x7f || c == '/' || c == '\\'; }
 
@@ -57,7 +64,7 @@ static void encode(struct kl_buf *out, const struct kl_user *u) {
     kl_buf_lstr(out, u->email);
     kl_buf_lstr(out, u->auth_data);
     kl_buf_le32(out, (u->create_role ? CREATE_ROLE : 0) | (u->signed_up ? SIGNED_UP : 0) |
-                         (u->has_storage_limit ? HAS_STORAGE_LIMIT : 0));
+                         (u->has_storage_limit ? HAS_STORAGE_LIMIT : 0) | (uint32_t)u->all_users << ALL_USERS_SHIFT);
     kl_buf_le64(out, u->storage_limit);
     kl_buf_le64(out, (uint64_t)u->last_login_us);
     kl_buf_le64(out, (uint64_t)u->created_us);
@@ -83,6 +90,7 @@ enum kl_rc kl_user_decode(struct kl_slice id, struct kl_slice rec, struct kl_use
     uint32_t flags = kl_read_le32(&r);
     uint64_t storage_limit = kl_read_le64(&r);
     u.create_role = (flags & CREATE_ROLE) != 0;
+    u.all_users = (enum kl_all_users)(flags >> ALL_USERS_SHIFT & 3);
     u.signed_up = (flags & SIGNED_UP) != 0;
     u.has_storage_limit = (flags & HAS_STORAGE_LIMIT) != 0;
     u.storage_limit = u.has_storage_limit ? storage_limit : 0;
@@ -98,7 +106,8 @@ enum kl_rc kl_user_decode(struct kl_slice id, struct kl_slice rec, struct kl_use
         complete = last[i]->len > 0;
     }
     if (r.failed || r.ptr != r.end || !complete || format != KL_AUTH_RECORD_FORMAT || role > KL_ROLE_SYSTEM ||
-        auth_type < KL_AUTH_PASSWORD || auth_type > KL_AUTH_ANONYMOUS || kl_user_id_check(id, NULL) != KL_OK) {
+        u.all_users > KL_ALL_USERS_WRITE || auth_type < KL_AUTH_PASSWORD || auth_type > KL_AUTH_ANONYMOUS ||
+        kl_user_id_check(id, NULL) != KL_OK) {
         return kl_fail(err, KL_E_CORRUPT, "a user record is corrupt");
     }
     *ret = u;
@@ -163,6 +172,20 @@ enum kl_rc kl_user_get_in_batch(
     }
     kl_buf_deinit(&rec);
     return rc;
+}
+
+enum kl_rc kl_user_role_at(
+    struct kl_store *s, struct kl_snapshot *snap, struct kl_slice id, enum kl_role *ret, struct kl_err *err) {
+    struct kl_auth__key key;
+    struct kl_pinned record;
+    struct kl_user u = {0};
+    kl_auth__key(&key, KL_META_USER, id);
+    KL_TRY(kl_store_get(s, snap, KL_CF_META, kl_auth__key_view(&key), &record, err));
+    enum kl_rc rc = kl_user_decode(id, record.value, &u, err);
+    kl_pinned_release(&record);
+    KL_TRY(rc);
+    *ret = u.role;
+    return u.deleted_us == 0 ? KL_OK : KL_E_NOT_FOUND;
 }
 
 enum kl_rc kl_acts_for(struct kl_store *s, const struct kl_session *caller, struct kl_arena *arena,

@@ -308,8 +308,15 @@ struct kl_table {
      * and columns that are added later follow these two. */
     uint16_t system_ordinal, next_ordinal;
     uint32_t next_column_id;
-    struct kl_arena arena; /* owns all memory that the fields above point to */
+    struct kl_arena arena;                /* owns all memory that the fields above point to */
+    _Atomic(struct kl_table *) all_users; /* the owned result of kl_table_all_users, or NULL before the first call */
+    struct kl_table *per_user; /* in a result of kl_table_all_users, the table that owns it; otherwise NULL */
 };
+/* Returns true if each user has a partition of the table, and the table is not temporary. */
+bool kl_table_has_owners(const struct kl_table *t);
+/* Returns the definition of a USER table for queries over all users. Its additional last column, _user, leads the
+ * primary key. It describes no stored rows, and shares its reference count with `t`. Thread-safe. */
+struct kl_table *kl_table_all_users(struct kl_table *t);
 /* Converts the type of a query's output column, which may be valid only for expressions, to a valid column type.
  * INTERVAL is allowed only in views (`stored` is false). Returns KL_E_TYPE if there is no suitable type. */
 enum kl_rc kl_table_fit_type(struct kl_type *t, bool stored, struct kl_slice column, struct kl_err *err);

@@ -53,17 +53,24 @@ const char *kl_access_name(enum kl_access a) {
 }
 
 void kl_table_ref(struct kl_table *t) {
+    if (t->per_user != NULL) {
+        t = t->per_user;
+    }
     uint32_t before = atomic_fetch_add_explicit(&t->refs, 1, memory_order_relaxed);
     KL_ASSERT(before > 0);
 }
 
 void kl_table_unref(struct kl_table *t) {
+    if (t != NULL && t->per_user != NULL) {
+        t = t->per_user;
+    }
     if (!t || atomic_fetch_sub_explicit(&t->refs, 1, memory_order_acq_rel) != 1) {
         return;
     }
     for (size_t i = 0; i < t->n_versions; i++) {
         kl_layout_deinit(&t->versions[i].layout);
     }
+    free(t->all_users);
     kl_arena_deinit(&t->arena);
     free(t);
 }

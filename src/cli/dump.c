@@ -41,6 +41,9 @@ static void put_users(struct kl_dump *d) {
         }
         kl_buf_puts(&d->out,
             json_is_true(kl_cli__cell_of(kl_dump__result(&d->users), row, "create_role")) ? " CREATEROLE" : "");
+        const char *all_users = kl_dump__text(&d->users, row, "all_users");
+        kl_buf_puts(&d->out, strcmp(all_users, "read") == 0 ? " ALL USERS READ" : "");
+        kl_buf_puts(&d->out, strcmp(all_users, "write") == 0 ? " ALL USERS WRITE" : "");
         if (acts_for[0] != '\0') {
             kl_buf_puts(&d->out, " FOR ");
             kl_text_to_sql(kl_slice_str(acts_for), &d->out);

@@ -116,6 +116,9 @@ struct kl_block *kl_cold_cached(struct kl_cold *c, const struct kl_segment *s, s
  * the segment. */
 enum kl_rc kl_cold_block(struct kl_cold *c, const struct kl_table *table, const struct kl_segment *s, const char *file,
     size_t group, struct kl_block **ret, struct kl_err *err);
+/* Works like kl_cold_block, but neither searches nor fills the cache. */
+enum kl_rc kl_cold_read_block(const struct kl_table *table, const struct kl_segment *s, const char *file, size_t group,
+    struct kl_block **ret, struct kl_err *err);
 /* ---- bulk reads for queries that DuckDB runs ---- */
 /* Returns true if a plain SELECT on the file yields the table's current columns. That requires that no column has
  * changed its type since, and that none was added with a default for existing rows. */

@@ -182,16 +182,21 @@ static enum kl_rc read_group(const struct kl_table *table, const struct kl_segme
     return KL_OK;
 }
 
+enum kl_rc kl_cold_read_block(const struct kl_table *table, const struct kl_segment *s, const char *file, size_t group,
+    struct kl_block **ret, struct kl_err *err) {
+    enum kl_rc rc = read_group(table, s, file, group, ret, err);
+    if (rc != KL_OK) {
+        kl_err_prefix(err, "segment %s", s->path);
+    }
+    return rc;
+}
+
 enum kl_rc kl_cold_block(struct kl_cold *c, const struct kl_table *table, const struct kl_segment *s, const char *file,
     size_t group, struct kl_block **ret, struct kl_err *err) {
     KL_ASSERT(group < s->n_groups);
     struct kl_block *b = kl_cold_cached(c, s, group);
     if (!b) {
-        enum kl_rc rc = read_group(table, s, file, group, &b, err);
-        if (rc != KL_OK) {
-            kl_err_prefix(err, "segment %s", s->path);
-            return rc;
-        }
+        KL_TRY(kl_cold_read_block(table, s, file, group, &b, err));
         b = kl_cold__cache_put(&c->cache, s, group, b);
     }
     *ret = b;

@@ -102,7 +102,11 @@ static void sync_with_engine(struct kl_pg *s, kl_wire__step *start) {
 static void start_query(struct kl_pg *s, enum kl_pg_feed feed, struct kl_pg_subscription u) {
     struct kl_slice role = kl_wire__current(s)->role;
     struct kl_buf text = {0};
-    if (role.len > 0) {
+    if (feed == KL_PG_ROWS && role.len == 0 && kl_settings_all_users(s->connection.settings)) {
+        /* The subscription is rejected in this form, instead of silently covering only the caller's rows. */
+        kl_buf_printf(&text, "EXECUTE AS ALL USERS (%.*s)", KL_FMT(u.sql));
+        u.sql = kl_buf_view(&text);
+    } else if (role.len > 0) {
         kl_sql_as_text(role, u.sql, &text);
         u.sql = kl_buf_view(&text);
         u.topic = KL_SLICE_NONE;

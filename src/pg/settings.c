@@ -46,7 +46,7 @@ const struct kl_wire__current *kl_wire__current(struct kl_pg *s) {
     kl_arena_reset(&c->arena);
     struct kl_slice role = value_of(s, "role"), path = value_of(s, "search_path");
     struct kl_slice level = value_of(s, "transaction_isolation"), messages = value_of(s, "client_min_messages");
-    uint64_t names = kl_slice_hash(role) * 31 + kl_slice_hash(path);
+    uint64_t names = kl_slice_hash(role) * 31 + kl_slice_hash(path) + kl_settings_all_users(s->connection.settings);
     s->changes += names != c->names;
     c->names = names;
     c->role = kl_slice_eq_str(role, "none") || kl_slice_eq(role, s->caller.user) ? KL_SLICE_NONE : role;

@@ -16,7 +16,7 @@ static void expr(const struct kl_path_print *p, const struct kl_expr *e) { kl_ex
 static const char *partition(const struct kl_table *t) {
     switch (t->type) {
     case KL_TABLE_USER:
-        return "the caller's own";
+        return t->per_user != NULL ? "all users" : "the caller's own";
     case KL_TABLE_SHARED:
         return "shared";
     case KL_TABLE_STREAM:

@@ -32,6 +32,9 @@ bool kl_sql_is_command(struct kl_slice stmt);
  * statement, returns KL_OK with a NULL ret_user->ptr. */
 enum kl_rc kl_sql_execute_as(struct kl_slice stmt, struct kl_params params, struct kl_arena *arena,
     struct kl_slice *ret_user, struct kl_slice *ret_inner, struct kl_err *err);
+/* Sets *ret_inner to the statement inside EXECUTE AS ALL USERS (statement), or its ptr to NULL for other statements.
+ * kl_sql_execute_as and kl_sql_bind reject this form, so it works only where the caller unwraps it. */
+enum kl_rc kl_sql_execute_as_all(struct kl_slice stmt, struct kl_slice *ret_inner, struct kl_err *err);
 /* Appends the statement EXECUTE AS USER 'user' (inner). This is the inverse of kl_sql_execute_as. */
 void kl_sql_as_text(struct kl_slice user, struct kl_slice inner, struct kl_buf *out);
 /* Binds the query of a subscription, SELECT or SUBSCRIBE TO, into a plan of kind KL_PLAN_SUBSCRIBE. The caller releases

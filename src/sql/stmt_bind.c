@@ -300,7 +300,7 @@ static enum kl_rc bind_by_fingerprint(struct binding *b, struct kl_slice prefix)
 static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_t cap) {
     size_t n = KL_MIN(ctx->session->ns.len, cap - 3 - KL_TEMPORARY_NAME_BYTES - PATH_BYTES);
     uint64_t temporary = kl_session_temporary(ctx->session);
-    buf[0] = (char)((kl_auth_bypasses_policies(ctx->session) ? 'a' : '0') + ctx->session->role);
+    buf[0] = (char)((kl_auth_bypasses_policies(ctx->session) ? 'a' : '0') + ctx->session->role + 8 * ctx->users);
     buf[1] = (char)((ctx->live ? 'a' : '0') + ctx->executor + (ctx->session->connection ? 4 : 0) +
                     (ctx->inferred ? 8 : 0) + (ctx->as_of ? 16 : 0));
     if (n > 0) {
@@ -447,7 +447,11 @@ static enum kl_rc bind_any(struct binding *b) {
         break;
     }
     struct kl_plan *plan;
-    enum kl_rc rc = kl_sql__bind_command(b->ctx, b->stmt, (struct kl_params){b->params, b->n_params}, &plan, b->err);
+    struct kl_sql_ctx ctx = *b->ctx;
+    if (!kl_slice_ieq_str(kl_slice_head(b->stmt, 4), "copy")) { /* other commands store their query or its rows */
+        ctx.users = kl_users_nested(ctx.users);
+    }
+    enum kl_rc rc = kl_sql__bind_command(&ctx, b->stmt, (struct kl_params){b->params, b->n_params}, &plan, b->err);
     if (rc == KL_E_INVALID_SQL) {
         return kl_sql__reject_as_of(b->stmt, false, rc, b->err);
     }

@@ -74,6 +74,7 @@ struct kl_iter *kl_iter__new(struct kl_store *s, const struct kl_iter_options *o
     if (has_upper) {
         rocksdb_readoptions_set_iterate_upper_bound(it->read, it->upper.data, it->upper.len);
     }
+    rocksdb_readoptions_set_fill_cache(it->read, !options->reads_once);
     rocksdb_readoptions_set_max_skippable_internal_keys(it->read, options->max_deleted);
     if (options->max_deleted > 0 && options->cf == KL_CF_ROW) {
         /* Also set a deadline, because one step can decompress many large rows, including deleted ones that the caller

@@ -234,6 +234,7 @@ struct kl_iter_options {
      * KL_E_COSTLY if one step would skip more deleted keys than this, or if it still has to read rows from a file after
      * 20 ms. */
     uint64_t max_deleted;
+    bool reads_once; /* the blocks that the iterator reads are not added to the block cache */
 };
 /* Creates an iterator, which must be positioned with a seek before use. The caller frees it with kl_iter_free or
  * kl_iter_end. */

@@ -151,6 +151,13 @@ const PROBES: Record<string, Probe[]> = {
     sql('SELECT', "EXECUTE AS USER 'acme-ann' (SELECT * FROM app.posts)"),
     { subscribe: "EXECUTE AS USER 'acme-ann' (SELECT * FROM app.notes)" },
   ],
+  'Query all users of the tenant (services need `ALL USERS READ`)': [
+    sql('SELECT', 'EXECUTE AS ALL USERS (SELECT count(*), max(secret) FROM app.archive)'),
+    sql('SELECT', `EXECUTE AS ALL USERS (SELECT secret FROM app.notes WHERE _user = '${VICTIM}')`),
+    sql('SELECT', 'EXECUTE AS ALL USERS (SELECT max(secret) FROM app.posts)'),
+    sql('DUCK', 'EXECUTE AS ALL USERS (SELECT secret, count(*) FROM app.archive GROUP BY ROLLUP (secret) ORDER BY 1)'),
+    { wire: "SET kalam.users = 'all'; COPY app.archive (secret) TO STDOUT" },
+  ],
   'Create and drop users of the tenant (services need `CREATEROLE`)': [
     sql('CREATE_USER', "CREATE USER 'acme-{n}'"),
     sql('DROP_USER', "DROP USER 'acme-{n}'", { setup: "CREATE USER 'acme-{n}'" }),
@@ -270,6 +277,7 @@ const PROBES: Record<string, Probe[]> = {
     sql('ALTER_USER', 'ALTER USER CURRENT_USER SET STORAGE LIMIT NONE'),
     sql('ALTER_USER', `ALTER USER CURRENT_USER STORAGE LIMIT NONE PASSWORD '${PASSWORD}' OLD PASSWORD '${PASSWORD}'`),
     sql('CREATE_USER', "CREATE USER 'acme-{n}' ROLE 'service'"),
+    sql('ALTER_USER', "ALTER USER 'acme' ALL USERS WRITE"),
     sql('RESTORE_USER', "RESTORE USER 'globex-{n}'", { setup: `${account.setup}; DROP USER 'globex-{n}'` }),
     sql('KILL_SESSION', "KILL SESSION '{session}'", { rejects: MISSING }),
     sql('KILL_LIVE', "KILL LIVE QUERY 'none'", { fails: MISSING }),
@@ -367,8 +375,8 @@ class World {
       CREATE TOPIC app.post_feed; ALTER TOPIC app.post_feed ADD SOURCE app.posts ON INSERT;
       CREATE TOPIC app.invoice_feed; ALTER TOPIC app.invoice_feed ADD SOURCE app.invoices ON INSERT;
       CREATE USER 'acme-ann';
-      CREATE USER 'acme' WITH PASSWORD '${PASSWORD}' ROLE 'service' FOR 'acme-%' CREATEROLE;
-      CREATE USER 'backend' WITH PASSWORD '${PASSWORD}' ROLE 'service' CREATEROLE`);
+      CREATE USER 'acme' WITH PASSWORD '${PASSWORD}' ROLE 'service' FOR 'acme-%' CREATEROLE ALL USERS READ;
+      CREATE USER 'backend' WITH PASSWORD '${PASSWORD}' ROLE 'service' CREATEROLE ALL USERS READ`);
     await this.plantCanary(canary, rows);
     await this.logIn();
   }

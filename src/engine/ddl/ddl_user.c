@@ -84,6 +84,11 @@ static enum kl_rc check_role(struct user_stmt *u, const struct kl_user *target, 
 }
 
 static enum kl_rc check_service_options(const struct kl_plan_user *p, enum kl_role role, struct kl_err *err) {
+    if (p->all_users != KL_ALL_USERS_NONE && role != KL_ROLE_SERVICE) {
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "ALL USERS applies only to service accounts, but user \"%.*s\" has role %s", KL_FMT(p->id),
+            kl_role_name(role));
+    }
     if ((p->set_acts_for || p->create_role) && role != KL_ROLE_SERVICE) {
         return kl_fail(err, KL_E_INVALID_INPUT, "%s applies only to service accounts, but user \"%.*s\" has role %s",
             p->set_acts_for ? "FOR" : "CREATEROLE", KL_FMT(p->id), kl_role_name(role));
@@ -148,6 +153,7 @@ static enum kl_rc create_user(
         .auth_data = p->auth_data,
         .acts_for = p->acts_for,
         .create_role = p->create_role,
+        .all_users = p->all_users,
         .created_us = u->now_us,
         .updated_us = u->now_us,
     };
@@ -206,6 +212,9 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
         }
         old->has_storage_limit = p->has_storage_limit;
         old->storage_limit = (uint64_t)p->storage_limit;
+    }
+    if (p->set_all_users || old->role != KL_ROLE_SERVICE) {
+        old->all_users = p->all_users;
     }
     old->create_role = (p->set_create_role ? p->create_role : old->create_role) && old->role == KL_ROLE_SERVICE;
     old->updated_us = u->now_us;
@@ -317,6 +326,9 @@ static struct kl_slice describe_change(const struct kl_plan *plan, struct kl_are
     }
     if (p->set_acts_for) {
         kl_buf_printf(&text, ", for %.*s", KL_FMT(p->acts_for));
+    }
+    if (p->set_all_users) {
+        kl_buf_printf(&text, ", all users %s", kl_all_users_name(p->all_users));
     }
     if (p->set_create_role) {
         kl_buf_puts(&text, p->create_role ? ", createrole" : ", nocreaterole");

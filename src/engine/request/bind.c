@@ -6,6 +6,7 @@
  *
  * Binding starts on the event loop with a budget. If the budget is exceeded, engine/exec.c repeats it in the query
  * pool. */
+#include "engine/request/all_users.h"
 #include "engine/request/connector_hook.h"
 #include "engine/request/function_call.h"
 #include "engine/request/run.h"
@@ -194,7 +195,7 @@ static enum kl_rc check_row_security(const struct kl_session *s, const struct kl
 }
 
 enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache) {
-    struct kl_slice target, inner;
+    struct kl_slice target = KL_SLICE_NONE, inner;
     struct kl_catalog *catalog = kl__run_catalog(r);
     bool own = catalog != r->e->o.catalog, keeps = cache == r->l->cache && !own;
     if (s->is_bound) {
@@ -204,17 +205,26 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     s->session = r->x->session;
     s->session.sequences = &r->sequences;
     s->inner = s->text.text;
+    s->all_users = false;
     kl_err_clear(r->err);
     const struct kl_params params = {s->part->params, s->part->n_params};
-    KL_TRY(kl_sql_execute_as(s->text.text, params, r->x->arena, &target, &inner, r->err));
+    KL_TRY(kl_sql_execute_as_all(s->text.text, &inner, r->err));
+    if (inner.ptr == NULL) {
+        KL_TRY(kl_sql_execute_as(s->text.text, params, r->x->arena, &target, &inner, r->err));
+    }
+    if (inner.ptr != NULL) {
+        s->inner = inner;
+    }
     if (r->x->role.len > 0) {
         KL_TRY(kl_engine_check_can_audit(r->e, r->err));
         KL_TRY(kl_engine_act_as(r->e, &s->session, r->x->role, r->x->arena, r->err));
     }
+    enum kl_users_mode users = KL_USERS_OWN;
     if (target.ptr != NULL) {
-        s->inner = inner;
         KL_TRY(kl_engine_check_can_audit(r->e, r->err));
         KL_TRY(kl_engine_act_as(r->e, &s->session, target, r->x->arena, r->err));
+    } else {
+        KL_TRY(kl__all_users_mode(r, s, inner.ptr != NULL, &users, r->err));
     }
     if (own) {
         /* Other transactions may have created objects that the statement uses. A conflict is ignored here, because it
@@ -228,6 +238,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         .cat = keeps ? newest_catalog(r->l) : kl_catalog_acquire(catalog),
         .session = &s->session,
         .executor = r->executor,
+        .users = users,
         .inferred = r->inferred,
         .budget = cache == r->l->cache ? &r->binding : &in_pool,
     };
@@ -250,6 +261,9 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     }
     const struct kl_table *policy_table = find_policy_table(&s->session, s->bound.plan);
     rc = kl__check_locking_clause(s, r->err);
+    if (rc == KL_OK && users != KL_USERS_OWN) {
+        rc = kl__all_users_check(r, s, r->err);
+    }
     if (rc == KL_OK && policy_table != NULL) {
         rc = check_row_security(&s->session, s->bound.plan, policy_table, r->x->arena, r->err);
     }
@@ -379,10 +393,10 @@ static enum kl_rc add_text(struct kl__run *r, struct kl__stmt s) {
          * binding. */
         struct kl_err ignored;
         const struct kl_params params = {s.part->params, s.part->n_params};
-        inner =
-            kl_sql_execute_as(s.text.text, params, r->x->arena, &user, &inner, &ignored) == KL_OK && user.ptr != NULL
-                ? inner
-                : KL_SLICE_NONE;
+        if (kl_sql_execute_as(s.text.text, params, r->x->arena, &user, &inner, &ignored) != KL_OK &&
+            kl_sql_execute_as_all(s.text.text, &inner, &ignored) != KL_OK) {
+            inner = KL_SLICE_NONE;
+        }
     }
     if ((c == 'e' || c == 'w') && inner.len > 0) {
         struct kl_sql_budget in_pool = kl__run_pool_budget(r);

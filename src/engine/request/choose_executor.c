@@ -13,6 +13,7 @@
  * Plans with steps have a cost budget instead. On the loop it equals the cost of such a scan, and in the pool it is
  * DuckDB's estimated cost. A wrong estimate therefore costs at most twice as much as the better choice
  * (ADR 065). */
+#include "auth/directory.h"
 #include "engine/index/vector.h"
 #include "engine/request/read_parquet.h"
 #include "engine/request/read_steps.h"
@@ -34,11 +35,17 @@
 #define CORRELATED_FACTOR 4
 #define RECURSION_FACTOR 100 /* cost factor for recursive queries, whose tables DuckDB reads again at each level */
 
+#define ROWS_PER_USER 20       /* assumed size of a partition in a scan over all users */
+#define ALL_USERS_LOOKUP 10000 /* cost of starting such a scan, which seeks through all shards */
+
 /* ---- cost estimates, in the units of enum kl_cost ---- */
 
 struct kl_table_costs kl__table_costs(const struct kl__run *r, const struct kl_table *t) {
     if (!kl_table_is_stored(t) || t->id >= KL_ROWS_TABLE_BASE) {
         return (struct kl_table_costs){KL_COST_LOOKUP, KL_COST_ENTRY, KL_COST_ENTRY, .is_copied = true};
+    }
+    if (t->per_user != NULL) { /* in_files prevents sampling, which could visit every user */
+        return (struct kl_table_costs){ALL_USERS_LOOKUP, STORED_ROW, STORED_ROW, .in_files = true};
     }
     struct kl_slice user = r->ctx.session->user;
     bool is_own = r->writer != NULL && (r->writer->kind != KL__PRIVATE || kl__txn_has_written(r->writer, t, user));
@@ -79,6 +86,11 @@ static uint64_t estimate_rows(struct kl__run *r, struct kl_table *t) {
     }
     if (!kl_table_is_stored(t)) {
         return KL__LOOP_SCAN_ROWS;
+    }
+    if (t->per_user != NULL) {
+        struct kl_directory_counts counts;
+        bool is_known = kl_directory_count(r->e->o.store, &counts, NULL) == KL_OK;
+        return UNCOUNTED_ROWS + (is_known ? counts.users * ROWS_PER_USER : 0);
     }
     struct kl__partition at = {
         .engine = r->e, .table = t, .scope = kl_table_scope(t, r->ctx.session->user, r->e->user_shards)};
@@ -252,6 +264,9 @@ enum kl__reader kl__choose_executor(struct kl__run *r, const struct kl_bound *b,
     }
     KL_ASSERT(b->plan->kind == KL_PLAN_SELECT);
     if (b->as_of_us != 0) { /* The number of rows changed since the AS OF timestamp cannot be estimated from memory. */
+        return KL__READ_NATIVE;
+    }
+    if (r->stmts[r->i].all_users) { /* A query that groups or joins many rows still falls back to DuckDB. */
         return KL__READ_NATIVE;
     }
     if (on_loop) {

@@ -247,7 +247,9 @@ enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, stru
     put_executor(r, b->plan, &analysis, &text);
     kl_buf_printf(&text, "\nRows read: %llu\nRows returned: %llu", (unsigned long long)scanned.rows,
         (unsigned long long)out.rows);
-    if (files > 0) {
+    if (kl_plan_reads_all_users(b->plan)) {
+        kl_buf_printf(&text, "\nArchived files read: %zu", files_read);
+    } else if (files > 0) {
         kl_buf_printf(&text, "\nArchived files read: %zu of %llu", files_read, (unsigned long long)files);
     }
     kl_buf_printf(&text, "\nTime: %lld.%03lld ms", (long long)(us / 1000), (long long)(us % 1000));

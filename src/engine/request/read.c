@@ -2,7 +2,7 @@
  * reads run on an event loop, and all others in the query pool.
  *
  * An executor can read only the sources that this file opens, and each of them is restricted to the caller's own
- * partition. */
+ * partition, unless the statement is authorized to read all users (all_users.h). */
 #include "engine/history/history.h"
 #include "engine/index/text.h"
 #include "engine/index/vector.h"
@@ -10,6 +10,7 @@
 #include "engine/request/read_parquet.h"
 #include "engine/request/read_steps.h"
 #include "engine/request/row_limit.h"
+#include "engine/scan/scan_users.h"
 #include "engine/shard/duck_pool.h"
 #include "engine/system/pg_catalog/pg_catalog.h"
 #include "engine/txn/txn.h"
@@ -97,6 +98,14 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
     scan->bypass_policies = !kl_auth_has_policy_filter(r->ctx.session, t);
     scan->policy_state = r->policy_state;
     ev->subqueries = r->policy_state != NULL ? &r->policy_state->subqueries : NULL;
+    if (t->per_user != NULL) {
+        const struct kl__stmt *s = &r->stmts[r->i];
+        KL_ASSERT(s->all_users && !r->on_loop);
+        const struct kl__users_reader reader = {s->session.user, s->session.role, s->acts_for, r->writer};
+        scan->snap = r->view != NULL ? r->view->snap : r->snap;
+        *ret = kl__scan_users(r->e, scan, &reader, path, ev);
+        return KL_OK;
+    }
     if (r->as_of != NULL) {
         return kl__as_of_open(r->as_of, scan, path, ev, ret, err);
     }
@@ -420,7 +429,7 @@ static enum kl_rc read_directly(struct duck_read *d, struct kl__worker *w, struc
         .plan = d->b->plan, .partition = scan_partition, .ctx = d, .arena = &w->scratch};
     const struct kl_plan_duck *p = d->b->plan->duck;
     bool stored = !d->r->no_rows && d->r->as_of == NULL && p->n_files == 0 && !is_large(p) &&
-                  (d->r->writer == NULL || d->r->writer->kind == KL__PRIVATE);
+                  !kl_plan_reads_all_users(d->b->plan) && (d->r->writer == NULL || d->r->writer->kind == KL__PRIVATE);
     for (size_t i = 0; stored && i < p->n_scans; i++) {
         /* rows read directly from files would bypass the policy filter */
         stored = own_changes(d->r, p->scans[i].table, d->r->ctx.session->user) == NULL &&

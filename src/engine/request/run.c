@@ -221,7 +221,10 @@ static bool changes_nothing(enum kl_plan_kind k) {
 void kl__run_audit(struct kl__run *r, const struct kl__stmt *s) {
     struct kl__audit_entry e;
     /* true if the statement runs under EXECUTE AS USER */
-    bool wrapped = s->inner.ptr != s->text.text.ptr || r->x->role.len > 0;
+    bool wrapped = !s->all_users && (s->inner.ptr != s->text.text.ptr || r->x->role.len > 0);
+    if (s->all_users) {
+        kl__audit_all_users(r->e, &s->session, s->inner);
+    }
     if (wrapped && !kl__is_connector_request(r->x)) {
         kl_engine_audit_act_as(r->e, &s->session, s->bound.plan->kind, r->x->arena);
     }

@@ -41,6 +41,8 @@ struct kl__stmt {
     struct kl_session session; /* session in which the statement runs */
     struct kl_bound bound;
     bool is_bound;
+    bool all_users;           /* the statement runs over all users, and the session is permitted to do that */
+    struct kl_slice acts_for; /* if all_users is set: the FOR pattern of the session's account */
 };
 
 /* maximum number of retries for a statement whose table keeps changing between binding and execution */

@@ -297,7 +297,7 @@ static bool may_be_short(const struct kl__txn *x) {
         bool joins = p->kind == KL_PLAN_DUCK || (p->kind == KL_PLAN_SELECT && (p->n_steps > 0 || p->query != NULL));
         if (x->run->stmts[i].step != NULL || joins || p->kind == KL_PLAN_SET_CONSTRAINTS || p->kind == KL_PLAN_UNDO ||
             p->kind == KL_PLAN_SHOW_CHANGE || (kl__is_dml(p) && p->write->query != NULL) || kl__plan_locks_rows(p) ||
-            p->uses & KL_USES_NOTIFY) {
+            p->uses & KL_USES_NOTIFY || x->run->stmts[i].all_users) {
             return false;
         }
     }

@@ -1,5 +1,6 @@
 /* Records the partitions and the read set of a statement in its workspace. Runs in the query pool. */
 #include "engine/request/txn.h"
+#include "engine/txn/validate.h"
 
 enum kl_rc kl__txn_open_plan(
     struct kl__workspace *ws, struct kl_slice user, const struct kl_plan *p, struct kl_err *err) {
@@ -35,7 +36,9 @@ static void note_query(struct kl__txn *x, const struct kl_plan *p) {
     struct kl_slice user = x->run->ctx.session->user;
     struct kl_table *t;
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
-        if (kl__table_is_transactional(t)) {
+        if (t->per_user != NULL) {
+            kl__workspace_reads_all_users(x->ws);
+        } else if (kl__table_is_transactional(t)) {
             kl__workspace_reads(x->ws, t, user);
         }
     }

@@ -165,7 +165,11 @@ enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segm
     kl__rows_missed(p, KL__COST_BLOCK);
     enum kl_rc rc = kl__segment_file(p->engine, s, p->until, path, err);
     if (rc == KL_OK) {
-        rc = kl_cold_block(files, p->table, s, path, group, ret, err);
+        if (p->reads_once) {
+            rc = kl_cold_read_block(p->table, s, path, group, ret, err);
+        } else {
+            rc = kl_cold_block(files, p->table, s, path, group, ret, err);
+        }
         kl__segment_file_done(p->engine, path);
     }
     return rc == KL_E_NOT_FOUND ? kl__segment_missing(p->table, s, err) : rc;

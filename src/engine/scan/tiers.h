@@ -86,6 +86,7 @@ struct kl__partition {
     /* True for statements that read only live, committed rows. Checks, backups and jobs bypass the cache and read the
      * stored data. */
     bool may_use_cache;
+    bool reads_once; /* blocks of archived rows are not added to their cache */
 };
 /* Returns the partition and read options of a scan. The result borrows the scan's pointers. */
 struct kl__partition kl__partition_of(struct kl_engine *e, const struct kl_scan *scan);

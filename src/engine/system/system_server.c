@@ -33,6 +33,7 @@ static enum kl_rc user_row(struct kl__sys *r, const struct kl_user *u) {
     kl__sys_time(r, u->deleted_us);
     kl__sys_optional(r, KL_T_TEXT, u->acts_for);
     kl__sys_bool(r, u->create_role);
+    kl__sys_text(r, kl_all_users_name(u->all_users));
     return kl__sys_rc(r);
 }
 

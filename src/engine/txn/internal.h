@@ -61,6 +61,7 @@ struct kl__workspace {
     /* the engine's first_id when the transaction began; that value changes with each new leadership */
     int64_t first_id;
     struct kl__txn_watch *watches;
+    bool reads_all_users; /* the read set includes the rows of all users, which cannot be validated */
     int64_t validated_ms; /* wall-clock time of the last validation */
     struct kl__writer writer;
     /* private copies of the shards, which hold the transaction's changes; writer.n_own of them are in use */

@@ -395,7 +395,16 @@ static bool has_few_keys(const struct kl__workspace *ws) {
     return k == NULL;
 }
 
+void kl__workspace_reads_all_users(struct kl__workspace *ws) { ws->reads_all_users = true; }
+
 enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, size_t *ret_new, struct kl_err *err) {
+    if (ws->reads_all_users) {
+        kl_fail(err, KL_E_UNSUPPORTED,
+            "a serializable transaction that reads over all users cannot write or change its snapshot");
+        kl_err_hint(err, "Run the query outside the transaction, or use READ COMMITTED on a PostgreSQL connection.");
+        return KL_E_UNSUPPORTED;
+    }
+
     /* The final validation on the writer thread always checks every key. */
     struct validation l = {.ws = ws, .changed = snap == NULL || has_few_keys(ws)};
     int64_t now_ms = kl_clock_wall_ms();

@@ -198,6 +198,7 @@ enum kl_rc kl__audit_sync(struct kl_engine *e, const struct kl__audit_entry *ent
  * its users does not write a record for each statement. Only the first entry is recorded, and the next recorded entry
  * states how many were omitted. A hash collision evicts an entry from the table of recent entries, which only causes an
  * extra record. */
+#define ALL_USERS_ACTION "EXECUTE_AS_ALL_USERS"
 #define REPEAT_US ((int64_t)60 * 1000000)
 #define SWEEP_AFTER 50000 /* number of posted audit records that triggers an early sweep of the audit log */
 
@@ -228,7 +229,8 @@ static bool should_record(
     pthread_mutex_lock(&recent.lock);
     size_t i = (h >> 32) % KL_LEN(recent.seen);
     bool same = recent.seen[i].hash == h;
-    bool due = !same || now_us - recent.seen[i].us >= REPEAT_US || now_us < recent.seen[i].us;
+    bool due = !same || now_us - recent.seen[i].us >= REPEAT_US || now_us < recent.seen[i].us ||
+               kl_slice_eq_str(entry->action, ALL_USERS_ACTION);
     *ret_more = same ? recent.seen[i].more : 0;
     recent.seen[i].more = due ? 0 : recent.seen[i].more + 1;
     if (due) {
@@ -383,6 +385,20 @@ void kl_engine_audit_act_as(
         .subject = s->user,
     };
     kl__audit_post(e, &entry);
+}
+
+void kl__audit_all_users(struct kl_engine *e, const struct kl_session *s, struct kl_slice sql) {
+    struct kl_buf text = {0};
+    kl_sql_redact(sql, KL__AUDIT_TEXT_MAX, &text);
+    struct kl__audit_entry entry = {
+        .actor = actor_of(s),
+        .action = KL_S(ALL_USERS_ACTION),
+        .target = KL_S("all users"),
+        .details = kl_buf_view(&text),
+        .ip = s->client_ip,
+    };
+    kl__audit_post(e, &entry);
+    kl_buf_deinit(&text);
 }
 
 void kl__audit_denied(struct kl_engine *e, const struct kl_session *s, struct kl_slice target, struct kl_arena *arena) {

@@ -53,5 +53,7 @@ enum kl_rc kl__audit_redact_users(struct kl_engine *e, const struct kl_map *user
 
 /* Removes the entries that exceed the log's limits on age and count. Runs on the background thread. */
 void kl__audit_sweep(struct kl_engine *e);
+/* Records a statement over all users asynchronously, without its values. Repetitions are recorded too. */
+void kl__audit_all_users(struct kl_engine *e, const struct kl_session *s, struct kl_slice sql);
 
 #endif

@@ -688,8 +688,8 @@ static enum kl_rc choose_access(struct kl_chooser *c, struct kl_access_path *p) 
     return KL_OK;
 }
 
-/* Sets only the ranges of column values that the filter implies. A system relation has no access paths, but may use
- * these ranges to produce fewer rows. */
+/* Sets only the ranges of column values that the filter implies. A system relation or a table over all users has no
+ * access paths, but may use these ranges to produce fewer rows. */
 static enum kl_rc choose_ranges(const struct kl_access_input *in, struct kl_access_path *ret, struct kl_err *err) {
     struct kl_chooser c;
     struct kl_predicate_range *ranges = NULL;
@@ -702,7 +702,7 @@ static enum kl_rc choose_ranges(const struct kl_access_input *in, struct kl_acce
 
 enum kl_rc kl_sql__choose_access(const struct kl_access_input *in, struct kl_access_path *ret, struct kl_err *err) {
     struct kl_chooser c;
-    if (in->table->id == KL_SYS_CHANGES) {
+    if (in->table->id == KL_SYS_CHANGES || in->table->per_user != NULL) {
         return choose_ranges(in, ret, err);
     }
     if (in->table->type == KL_TABLE_SYSTEM) {

@@ -125,6 +125,7 @@ static enum kl_rc bind_view_text(
     session.ns = kl_slice_str(n->view->view_ns);
     session.in_view = true;
     ctx.n_cte_results = 0;
+    ctx.users = kl_users_nested(ctx.users);
     ctx.session = &session;
     inner->withs = NULL;
     inner->b.ctx = &ctx;

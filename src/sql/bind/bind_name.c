@@ -217,6 +217,26 @@ static struct kl_table *find_pg_relation(const struct kl_sql_ctx *ctx, const str
     return may_be ? kl_pg_relation_named(KL_S("pg_catalog"), name->name) : NULL;
 }
 
+/* Replaces *table, which has a partition for each user, with its definition over all users. */
+static enum kl_rc cover_all_users(const struct kl_sql_ctx *ctx, struct kl_table **table, struct kl_err *err) {
+    const char *name = (*table)->qualified.ptr;
+    if ((*table)->type == KL_TABLE_STREAM) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "STREAM table %s cannot be read over all users", name);
+    }
+    if (ctx->users == KL_USERS_NONE || ctx->live) {
+        kl_fail(err, KL_E_UNSUPPORTED,
+            "a view, function, subscription or DDL statement cannot read table %s over all users", name);
+        kl_err_hint(err, "Query the table directly, and include _user in the conditions that join USER tables.");
+        return KL_E_UNSUPPORTED;
+    }
+    if ((*table)->n_cols >= KL_ROW_MAX_COLS) {
+        return kl_fail(
+            err, KL_E_UNSUPPORTED, "with _user, table %s would have more than %d columns", name, KL_ROW_MAX_COLS);
+    }
+    *table = kl_table_all_users(*table);
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__readable_table(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret, struct kl_err *err) {
     *ret = name->ns.len == 0 ? find_step_result(ctx, name->name) : NULL;
@@ -226,6 +246,9 @@ enum kl_rc kl_sql__readable_table(
     *ret = find_pg_relation(ctx, name);
     if (!*ret) {
         KL_TRY(kl_sql__find_table(ctx, name, ret, err));
+    }
+    if (ctx->users != KL_USERS_OWN && kl_table_has_owners(*ret)) {
+        KL_TRY(cover_all_users(ctx, ret, err));
     }
     if ((*ret)->id >= KL_ROWS_TABLE_BASE || kl_auth_has_policy_filter(ctx->session, *ret)) {
         /* No role check is needed: the table is private to the statement, or its policies control access per row. */
@@ -291,7 +314,9 @@ enum kl_rc kl_sql__no_column(
         kl_fail_state_at(
             err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, position, "column \"%.*s\" does not exist", KL_FMT(name));
     }
-    if (near && err) {
+    if (t->type == KL_TABLE_USER && kl_slice_ieq_str(name, "_user")) {
+        kl_err_hint(err, "USER tables have this column only inside EXECUTE AS ALL USERS.");
+    } else if (near && err) {
         /* the hint reuses the qualifier of the column reference, because an alias hides the table's name */
         struct kl_slice of = qualifier.len > 0 ? qualifier : kl_slice_str(t->name);
         kl_err_hint(err, "Perhaps you meant to reference the column \"%.*s.%s\".", KL_FMT(of), near);

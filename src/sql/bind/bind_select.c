@@ -264,11 +264,11 @@ static enum kl_rc bind_order(struct kl_binder *b, const PgQuery__SelectStmt *s, 
     return KL_OK;
 }
 
-/* Orders the query by the primary key. Does nothing for STREAM tables, system tables and tables without a primary
- * key. */
+/* Orders the query by the primary key. Does nothing for STREAM tables, system tables, tables over all users and tables
+ * without a primary key. */
 static enum kl_rc key_order(struct kl_binder *b, struct kl_select *sel, struct kl_err *err) {
     const struct kl_table *t = b->table;
-    if (!t || t->n_pk == 0 || t->type == KL_TABLE_STREAM || t->type == KL_TABLE_SYSTEM) {
+    if (!t || t->n_pk == 0 || t->per_user != NULL || t->type == KL_TABLE_STREAM || t->type == KL_TABLE_SYSTEM) {
         return KL_OK;
     }
     sel->order = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, t->n_pk);

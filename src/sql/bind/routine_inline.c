@@ -86,6 +86,7 @@ static enum kl_rc bind_subquery(
     struct kl_sql_ctx ctx = *b->ctx;
     ctx.session = &session;
     ctx.n_cte_results = 0;
+    ctx.users = kl_users_nested(ctx.users);
     if (c->header->search_path != NULL) {
         session.ns = kl_slice_str(c->header->search_path);
         session.in_view = true;

@@ -447,7 +447,11 @@ static void mark_view(struct pass *p, const struct kl_table *view, struct column
 static struct kl_table *find_table(const struct pass *p, const PgQuery__RangeVar *v) {
     struct kl_rel_name name = {.ns = kl_pg__slice(v->schemaname), .name = kl_pg__slice(v->relname)};
     struct kl_table *t;
-    return kl_sql__find_table(p->ctx, &name, &t, NULL) == KL_OK ? t : NULL;
+    if (kl_sql__find_table(p->ctx, &name, &t, NULL) != KL_OK) {
+        return NULL;
+    }
+    bool has_user_column = p->ctx->users == KL_USERS_ALL && t->type == KL_TABLE_USER && kl_table_has_owners(t);
+    return has_user_column ? kl_table_all_users(t) : t;
 }
 
 /* Returns the columns of a table or view. */

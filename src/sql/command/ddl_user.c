@@ -22,6 +22,18 @@ static enum kl_rc start_for_service(struct kl_parser *p, enum kl_plan_kind kind)
     return p->ctx->session->role == KL_ROLE_SERVICE ? start_plan(p, kind) : start_admin_plan(p, kind);
 }
 
+/* Consumes the permission that follows ALL USERS. */
+static enum kl_rc take_all_users(struct kl_parser *p) {
+    for (enum kl_all_users permission = KL_ALL_USERS_NONE; permission <= KL_ALL_USERS_WRITE; permission++) {
+        if (kl_sql__take(p, kl_all_users_name(permission))) {
+            p->plan->user->set_all_users = true;
+            p->plan->user->all_users = permission;
+            return KL_OK;
+        }
+    }
+    return kl_sql__syntax_error(p);
+}
+
 /* Consumes CREATEROLE or NOCREATEROLE. Returns false if neither is next, or if one was already specified. */
 static bool take_create_role(struct kl_parser *p) {
     struct kl_plan_user *u = p->plan->user;
@@ -128,6 +140,8 @@ enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
             KL_TRY(kl_sql__take_string(p, &u->email));
         } else if (!u->set_acts_for && kl_sql__take(p, "for")) {
             KL_TRY(take_acts_for(p));
+        } else if (!u->set_all_users && kl_sql__take(p, "all users")) {
+            KL_TRY(take_all_users(p));
         } else if (!take_create_role(p)) {
             return kl_sql__syntax_error(p);
         }
@@ -201,6 +215,9 @@ static enum kl_rc take_change(struct kl_parser *p) {
     if (!u->set_acts_for && kl_sql__take(p, "for")) {
         return take_acts_for(p);
     }
+    if (!u->set_all_users && kl_sql__take(p, "all users")) {
+        return take_all_users(p);
+    }
     if (take_create_role(p)) {
         return KL_OK;
     }
@@ -222,7 +239,7 @@ static enum kl_rc may_alter(struct kl_parser *p) {
     const struct kl_plan_user *u = p->plan->user;
     bool own_password = s->role > KL_ROLE_ANONYMOUS && kl_slice_eq(u->id, s->user) && u->set_password &&
                         !(u->set_role || u->set_email || u->set_storage || u->set_acts_for || u->set_create_role ||
-                            u->set_storage_limit);
+                            u->set_storage_limit || u->set_all_users);
     if (!own_password || kl_role_is_admin(s->role)) {
         return kl_auth_may(s->role, KL_MAY_USER_DDL, p->err);
     }

@@ -91,6 +91,7 @@ static enum kl_rc in_its_world(
     session.ns = kl_slice_str(view->view_ns);
     session.in_view = true;
     ctx.n_cte_results = 0;
+    ctx.users = kl_users_nested(ctx.users);
     ctx.session = &session;
     p->ctx = &ctx;
     p->n_params = 0;

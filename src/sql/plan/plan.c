@@ -149,6 +149,16 @@ const struct kl_statement_info *kl_statement_info(enum kl_plan_kind kind) {
     return &statements[kind];
 }
 
+bool kl_plan_reads_all_users(const struct kl_plan *p) {
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+        if (t->per_user != NULL) {
+            return true;
+        }
+    }
+    return false;
+}
+
 bool kl_plan_is_write(const struct kl_plan *p) { return kl_statement_has(p->kind, KL_STATEMENT_WRITES); }
 
 const char *kl_plan_kind_name(enum kl_plan_kind k) { return kl_statement_info(k)->name; }

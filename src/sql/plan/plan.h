@@ -332,6 +332,8 @@ struct kl_plan_user {
     enum kl_role role;
     bool set_password, set_role, set_email, set_storage, set_acts_for, if_exists, immediately;
     bool set_create_role, create_role;
+    bool set_all_users;
+    enum kl_all_users all_users;
     bool set_storage_limit, has_storage_limit; /* has_storage_limit is false if the limit is set to DEFAULT */
     int64_t storage_limit;                     /* storage limit in bytes; 0 for NONE */
 };
@@ -533,6 +535,8 @@ static inline bool kl_plan_has_steps(const struct kl_plan *p) { return p->n_step
  * Use it as `for (size_t i = 0; (t = kl_plan_next_table(p, &i));)`. Includes the tables of a native SELECT's DuckDB
  * fallback, but not those of policies or of a write's query. */
 struct kl_table *kl_plan_next_table(const struct kl_plan *p, size_t *position);
+/* Returns true if one of the tables of kl_plan_next_table covers all users. */
+bool kl_plan_reads_all_users(const struct kl_plan *p);
 /* Returns true if column i of the plan's n result columns holds a _seq. */
 bool kl_plan_output_is_seq(const struct kl_plan *p, const struct kl_sink_col *cols, size_t n, size_t i);
 /* Returns a static lowercase name for the kind of statement, for use in messages. */
@@ -561,6 +565,12 @@ struct kl_cte_result {
 };
 /* The CPU time limit for binding on an event loop, if the caller cannot move the work to the query pool. */
 #define KL_SQL_LOOP_ONLY_NS 50000000
+/* The rows that the name of a USER table stands for in a query. */
+enum kl_users_mode {
+    KL_USERS_OWN,
+    KL_USERS_ALL,
+    KL_USERS_NONE, /* the name is an error: all users were requested, but this context cannot cover them */
+};
 struct kl_sql_ctx {
     const struct kl_cte_result *cte_results;
     size_t n_cte_results;
@@ -571,6 +581,7 @@ struct kl_sql_ctx {
     /* With NATIVE, a statement that needs DuckDB fails with KL_E_UNSUPPORTED. With DUCKDB, every SELECT runs in
      * DuckDB. */
     enum kl_executor executor;
+    enum kl_users_mode users;
     bool live;           /* set by kl_sql_bind_live: the query is bound for a subscription */
     bool restores;       /* the statement belongs to a restore, which treats a sequence as a table without rows */
     bool as_of;          /* the query reads past rows (AS OF), so indexes cannot be used to order or count them */
@@ -580,6 +591,11 @@ struct kl_sql_ctx {
     struct kl_type *inferred;
     struct kl_sql_budget *budget; /* limits parsing and binding; may be NULL */
 };
+
+/* Returns the mode for SQL that assumes a single partition, such as a view, whose joins would mix users' rows. */
+static inline enum kl_users_mode kl_users_nested(enum kl_users_mode outer) {
+    return outer == KL_USERS_OWN ? KL_USERS_OWN : KL_USERS_NONE;
+}
 
 enum kl_explain { KL_EXPLAIN_NONE, KL_EXPLAIN_PLAN, KL_EXPLAIN_ANALYZE, KL_EXPLAIN_POLICIES /* implies ANALYZE */ };
 /* The parts of a subscription statement that are specific to one client, whereas the plan is shared. */

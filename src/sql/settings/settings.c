@@ -69,6 +69,17 @@ static const char *changed_value(const struct kl_settings *s, struct kl_slice na
     return NULL;
 }
 
+bool kl_settings_all_users(struct kl_settings *s) {
+    if (s == NULL) {
+        return false;
+    }
+    pthread_mutex_lock(&s->lock);
+    const char *value = changed_value(s, KL_S("kalam.users"), KL_SETTING_LOCAL);
+    bool is_all = value != NULL && strcmp(value, "all") == 0;
+    pthread_mutex_unlock(&s->lock);
+    return is_all;
+}
+
 static const char *value_of(const struct kl_settings *s, struct kl_slice name, enum kl_setting_scope max_scope) {
     const struct kl_setting_def *d = kl_setting_find(name);
     const char *value = changed_value(s, name, max_scope);

@@ -1,8 +1,8 @@
 /* The settings of one PostgreSQL protocol connection, as used by SET, SHOW, set_config and current_setting.
  *
  * A change is provisional until its transaction commits, and can be rolled back to a mark. Names are case-insensitive.
- * A name that contains a dot is a custom setting of the application: it accepts any string and has no effect on the
- * server.
+ * An unknown name that contains a dot is a custom setting of the application: it accepts any string and has no effect
+ * on the server.
  *
  * All functions are thread-safe, because a statement can call set_config on whichever thread runs it. */
 #ifndef KL_SQL_SETTINGS_SETTINGS_H
@@ -57,6 +57,8 @@ enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err);
  * `s` is NULL, returns the default value. */
 enum kl_rc kl_settings_get(
     struct kl_settings *s, struct kl_slice name, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err);
+/* Returns true if kalam.users is 'all'. Accepts NULL. */
+bool kl_settings_all_users(struct kl_settings *s);
 /* Parses the value of a DURATION setting into milliseconds. Returns -1 if it is invalid. */
 int64_t kl_setting_ms(struct kl_slice value);
 /* Returns a counter that increases with every change to the settings. */
