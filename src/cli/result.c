@@ -69,6 +69,12 @@ static void table_result(struct kl_cli *cli, const json_t *result, double elapse
         kl_buf_printf(out, "(%zu row%s", n, n == 1 ? "" : "s");
         put_timing(cli, result, elapsed_ms, out);
         kl_buf_puts(out, ")\n");
+        const char *notice = json_string_value(json_object_get(result, "notice"));
+        if (notice != NULL) {
+            kl_buf_puts(out, "Notice: ");
+            kl_cli__sanitize(out, kl_slice_str(notice));
+            kl_buf_putc(out, '\n');
+        }
         return;
     }
     const char *message = json_string_value(json_object_get(result, "message"));

@@ -12,11 +12,13 @@
 #include "engine/request/other_nodes.h"
 #include "engine/request/idempotency.h"
 #include "engine/request/do_block.h"
+#include "engine/request/empty_result.h"
 #include "engine/request/function_call.h"
 #include "engine/txn/open.h"
 
 /* ---- steps that run in the query pool ---- */
 
+/* Runs a query, after binding it again if DuckDB is the better executor. */
 static void read_in_pool(struct kl__run *r) {
     struct kl__stmt *s = &r->stmts[r->i];
     struct kl__worker *w = kl_pool_thread_state();
@@ -26,7 +28,15 @@ static void read_in_pool(struct kl__run *r) {
         r->rc = kl__run_bind(r, s, w->duck_plans);
         r->executor = r->e->o.executor;
     }
-    r->rc = r->rc == KL_OK ? kl__read(r, &s->bound, r->x->sink, w, r->err) : r->rc;
+    if (r->rc == KL_OK) {
+        struct kl__empty_watch watch;
+        kl__empty_watch_start(r, &watch);
+        r->rc = kl__read(r, &s->bound, r->x->sink, w, r->err);
+        if (kl__empty_watch_stop(r, &watch)) {
+            kl__empty_result_end(r);
+            return;
+        }
+    }
     kl__run_resume(r);
 }
 
@@ -146,9 +156,19 @@ static bool start_in_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
     return rc != KL_OK;
 }
 
+/* Runs a query on the event loop if it is short, and otherwise in the query pool. */
 static bool start_read(struct kl__run *r, const struct kl_bound *b) {
     if (kl__choose_executor(r, b, NULL) == KL__READ_ON_LOOP) {
+        struct kl__empty_watch watch;
+        kl__empty_watch_start(r, &watch);
         r->rc = kl__read_on_loop(r, b, r->err);
+        if (kl__empty_watch_stop(r, &watch)) {
+            kl__run_enter(r);
+            if (kl__run_to_pool(r, kl__empty_result_end) == KL_OK) {
+                return false;
+            }
+            r->x->sink->end(r->x->sink, 0); /* a full pool only suppresses the notice */
+        }
         if (r->rc != KL_E_COSTLY && r->rc != KL_E_ARCHIVED) {
             return true;
         }

@@ -84,7 +84,8 @@ static void sink_end(struct kl_sink *s, uint64_t row_count) {
     struct kl_net__request *r = owner(s);
     r->exec.rows = row_count;
     kl_msg_put_rows_result_after_rows(
-        &r->out, &(struct kl_msg_rows_result){.row_count = (int64_t)row_count, .as_user = user_of(&r->exec)});
+        &r->out, &(struct kl_msg_rows_result){
+                     .row_count = (int64_t)row_count, .as_user = user_of(&r->exec), .notice = r->exec.notice});
 }
 
 static void sink_message(struct kl_sink *s, uint64_t row_count, struct kl_slice message) {

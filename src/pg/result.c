@@ -101,16 +101,28 @@ static bool needs_notice(const char *tag, struct kl_slice message) {
     return true;
 }
 
+static void set_notice(struct kl_pg_result *r, struct kl_slice text) {
+    r->notice = kl_arena_dup(r->arena, text);
+    r->notice.len = r->notice.ptr != NULL ? r->notice.len : 0;
+}
+
+static void end_rows(struct kl_sink *sink, uint64_t row_count) {
+    struct kl_pg_result *r = result_of(sink);
+    set_tag(sink, row_count);
+    if (r->x->notice.len > 0) {
+        set_notice(r, r->x->notice);
+    }
+}
+
 static void on_message(struct kl_sink *sink, uint64_t row_count, struct kl_slice message) {
     struct kl_pg_result *r = result_of(sink);
     set_tag(sink, row_count);
     if (needs_notice(r->tag, message)) {
-        r->notice = kl_arena_dup(r->arena, message);
-        r->notice.len = r->notice.ptr != NULL ? r->notice.len : 0;
+        set_notice(r, message);
     }
 }
 
 void kl_wire__result_init(struct kl_pg_result *r, struct kl_arena *arena) {
-    *r = (struct kl_pg_result){.sink = {begin_rows, put_row, set_tag, on_message}, .arena = arena, .rows = r->rows};
+    *r = (struct kl_pg_result){.sink = {begin_rows, put_row, end_rows, on_message}, .arena = arena, .rows = r->rows};
     kl_buf_clear(&r->rows);
 }

@@ -205,3 +205,16 @@ test('a transaction reads its snapshot and its own changes', async () => {
   assert.equal(await wire.value(all(`${COUNT} WHERE _user = 'acme-'`)), '5');
   await wire.rows('COMMIT');
 });
+
+test("an administrator's empty result has a notice if other users have rows", async () => {
+  const notice = async (sql: string) => (await root.ok(sql) as { notice?: string }).notice;
+  for (const sql of ['SELECT * FROM app.log', 'SELECT chat FROM app.messages GROUP BY chat, ROLLUP (id)']) {
+    assert.match(await notice(sql) ?? '', /is a USER table.*EXECUTE AS ALL USERS/);
+  }
+  await root.ok('CREATE USER TABLE app.unused (id INT PRIMARY KEY)');
+  const none = 'SELECT * FROM app.messages WHERE n = 99';
+  for (const sql of ['SELECT * FROM app.unused', all(none), `EXECUTE AS USER 'a' (${none})`]) {
+    assert.equal(await notice(sql), undefined);
+  }
+  assert.deepEqual((await (await connect()).exec(none)).map((message) => message[0]), ['T', 'N', 'C', 'Z']);
+});

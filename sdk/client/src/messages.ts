@@ -109,6 +109,8 @@ export interface RowsResult {
   row_count: number;
   /** The user whose rows were read. */
   as_user: string;
+  /** Advice for an administrator whose query returned no rows of a USER table in which other users have rows. */
+  notice?: string;
 }
 
 /** The result of a statement that returns no rows. */

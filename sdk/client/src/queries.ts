@@ -25,6 +25,8 @@ export interface QueryResult {
   message?: string;
   /** The user whose rows were read, or as whom the statement ran. */
   as_user?: string;
+  /** Advice for an administrator whose query found no rows in a USER table, although other users have rows. */
+  notice?: string;
 }
 
 export interface QueryResponse {

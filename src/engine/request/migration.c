@@ -241,7 +241,5 @@ bool kl__write_may_need_notice(const struct kl__write *x) {
 }
 
 void kl__write_find_notice(struct kl_engine *e, struct kl__write *x) {
-    /* the statement has succeeded, so a read error only suppresses the notice about other users' rows */
-    struct kl_err ignored = {0};
-    (void)kl__table_has_other_users(e, x->bound->plan->table, x->ctx->session->user, &x->skipped_other_users, &ignored);
+    x->skipped_other_users = kl__table_probe_other_users(e, x->bound->plan->table, x->ctx->session->user);
 }

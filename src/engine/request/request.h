@@ -109,6 +109,7 @@ struct kl_exec {
     void *ctx;
     /* output fields that are valid while a sink callback runs */
     struct kl_slice as_user; /* user of the statement whose result is being written */
+    struct kl_slice notice;  /* notice for the result set that is ending; otherwise empty */
     size_t statement;        /* zero-based index of the statement whose result is being written */
     uint64_t rows; /* row count of the latest result or message; set by the sink implementation, which may leave it 0 */
     _Atomic uint64_t rows_so_far; /* number of rows in the current result so far; set by the sink implementation */

@@ -6,6 +6,8 @@
 
 #include <string.h>
 
+#define PROBED_USERS 2000
+
 /* Seeks to the table's keys in one scope, and sets *ret to whether there are any. */
 static enum kl_rc seek_table(
     struct kl_iter *it, const struct kl_scope *scope, uint32_t table, bool *ret, struct kl_err *err) {
@@ -24,6 +26,7 @@ struct walk {
     struct kl_snapshot *snap; /* snapshot to read, or NULL for the latest state */
     kl__visit_partition *visit;
     void *ctx;
+    size_t *scopes_left; /* the walk returns KL_E_END when this counter is used up; NULL means no limit */
 };
 
 /* Calls the visitor for each scope in the shard that has keys under walk->id. */
@@ -40,6 +43,10 @@ static enum kl_rc walk_shard(const struct walk *walk, uint16_t shard, struct kl_
         char user[KL_USER_ID_MAX];
         uint32_t at;
         bool has_keys;
+        if (walk->scopes_left != NULL && (*walk->scopes_left)-- == 0) {
+            rc = KL_E_END;
+            break;
+        }
         rc = kl_key_parse(kl_iter_key(it), &found, &at, &rest);
         if (rc != KL_OK) {
             kl_fail(err, rc, "a key in the store is corrupt");
@@ -154,4 +161,32 @@ enum kl_rc kl__table_has_other_users(
     }
     *ret = a.found;
     return KL_OK;
+}
+
+/* Searches the partition's primary key entries, which exist for exactly the live rows, including archived ones. A table
+ * without a primary key needs its rows to be read. */
+static enum kl_rc probe_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct row_search *a = ctx;
+    if (a->table->n_pk == 0) {
+        return check_partition(ctx, scope, err);
+    }
+    a->found = !kl_slice_eq(scope->user, a->except);
+    return a->found ? KL_E_END : KL_OK;
+}
+
+bool kl__table_probe_other_users(struct kl_engine *e, struct kl_table *table, struct kl_slice user) {
+    struct row_search a = {.engine = e, .table = table, .except = user};
+    struct kl_err ignored = {0};
+    size_t scopes_left = PROBED_USERS;
+    struct walk walk = {.engine = e,
+        .cf = table->n_pk > 0 ? KL_CF_PK : KL_CF_ROW,
+        .id = table->id,
+        .visit = probe_partition,
+        .ctx = &a,
+        .scopes_left = &scopes_left};
+    if (walk_shards(&walk, &ignored) == KL_OK && table->n_pk == 0) {
+        walk.cf = KL_CF_SEG;
+        (void)walk_shards(&walk, &ignored);
+    }
+    return a.found;
 }

@@ -104,6 +104,9 @@ enum kl_rc kl__table_any_row(struct kl_engine *e, struct kl_table *table, bool *
 /* Sets *ret to whether a user other than `user` has a committed row in the USER table. Reads storage. */
 enum kl_rc kl__table_has_other_users(
     struct kl_engine *e, struct kl_table *table, struct kl_slice user, bool *ret, struct kl_err *err);
+/* Returns true if one of the first 2,000 users, other than `user`, has a row in the table. It is meant
+ * for notices, and returns false after an error. */
+bool kl__table_probe_other_users(struct kl_engine *e, struct kl_table *table, struct kl_slice user);
 
 /* Statistics about the data that a statement has read. */
 struct kl__scanned {
