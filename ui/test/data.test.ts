@@ -505,11 +505,19 @@ longTest('an administrator lists the users of a USER table, and reads the rows o
   const all = page.getByRole('grid', { name: 'Rows of all users' });
   await all.getByRole('gridcell', { name: 'of ida' }).waitFor();
   await all.getByRole('gridcell', { name: 'of jon' }).waitFor();
-  const audited = `SELECT DISTINCT subject_user_id FROM system.audit_log
-    WHERE action = 'EXECUTE_AS_USER' AND subject_user_id IN ('ida', 'jon') ORDER BY 1`;
-  await eventually(async () => assert.deepEqual((await root.rows(audited)).flat(), ['ida', 'jon']));
+  const audited = `SELECT action FROM system.audit_log
+    WHERE target = 'all users' AND details LIKE '%whose%notes%'`;
+  await eventually(async () => assert.deepEqual((await root.rows(audited)).flat(), ['EXECUTE_AS_ALL_USERS']));
   await page.goBack();
   await page.getByRole('link', { name: 'jon' }).click();
   await page.getByRole('gridcell', { name: 'of jon' }).waitFor();
+
+  await page.goto(page.url().replace(/#.*/, '#/sql'));
+  await page.getByRole('textbox', { name: 'SQL' }).fill('SELECT * FROM whose.notes');
+  await page.keyboard.press('Control+Enter');
+  await page.getByText('did not read the rows of other users').waitFor();
+  await page.getByRole('switch', { name: 'All users' }).click();
+  await page.getByRole('button', { name: /^Run/ }).click();
+  await page.getByRole('gridcell', { name: 'of ida' }).waitFor();
   check();
 });

@@ -10,13 +10,13 @@ import { States } from '../../parts/States.js';
 import { Table } from '../../parts/Table.js';
 import { nameOf } from './url.js';
 
-export interface Owner {
+interface Owner {
   user_id: string;
   rows: string;
 }
 
 /** Selects the users with the most rows in a table. The counts come from `system.user_stats` and are approximate. */
-export const OWNERS = `SELECT user_id, rows FROM system.user_stats
+const OWNERS = `SELECT user_id, rows FROM system.user_stats
   WHERE namespace_id = $1 AND table_name = $2 AND rows > 0 ORDER BY rows DESC, user_id LIMIT 100`;
 
 const hrefOf = (table: DataTable, query: string) => `#/data/${encodeURIComponent(nameOf(table))}?${query}`;

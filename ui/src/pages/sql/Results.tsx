@@ -38,7 +38,7 @@ function Elapsed({ since }: { since: number }) {
 }
 
 function Rows({ outcome }: { outcome: Outcome }) {
-  const { sql, columns, places, rows, cut, took, asUser } = outcome;
+  const { sql, columns, places, rows, cut, took, asUser, message } = outcome;
   const result = {
     sql, columns: columns!, rows: rows!.length, cell: (row: number, column: number) => rows![row]![places![column]!],
   };
@@ -53,6 +53,7 @@ function Rows({ outcome }: { outcome: Outcome }) {
           {isPlan ? 'Plan' : rowCount}
         </strong>
         <span class="quiet num">{duration(took!)}</span>
+        {message && <span class="quiet">{message}</span>}
         {cut && (
           <span class="quiet">
             For more, add a LIMIT or <button

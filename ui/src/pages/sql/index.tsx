@@ -201,6 +201,9 @@ export default function Studio() {
               : <Button main keys="Ctrl+Enter" onClick={() => run()}>Run</Button>}
             {statements.length > 1 && !running && <Button onClick={runAll}>Run all</Button>}
             <Switch on={following !== undefined} set={setLive} title="Keep the result up to date">Live</Switch>
+            {(!isUser() || tab.allUsers) && (
+              <Switch on={tab.allUsers ?? false} set={(allUsers) => studio.change({ allUsers })}>All users</Switch>
+            )}
             <Params count={params} run={() => run()} />
             <span class="grow" />
             {!studio.limited.value && (

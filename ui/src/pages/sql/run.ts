@@ -7,6 +7,8 @@ import { group, isLimited, isQuery, limitOffset, type Statement } from './statem
 
 /** Row limit for a SELECT without its own LIMIT. */
 export const ROWS_MAX = 10_000;
+const AS_ALL = 'EXECUTE AS ALL USERS (';
+export const asAllUsers = (sql: string) => `${AS_ALL}${sql}\n)`;
 
 export interface Outcome {
   sql: string;
@@ -15,7 +17,7 @@ export interface Outcome {
   /** Index of each displayed column within a row. */
   places?: number[];
   rows?: readonly unknown[][];
-  /** The server's message for a statement that returns no rows. */
+  /** The server's message for a statement that returns no rows, or its notice about a result. */
   message?: string;
   asUser?: string;
   /** Execution time on the server, in milliseconds. */
@@ -33,6 +35,8 @@ export interface RunOptions {
   offset: number;
   /** If true, adds a LIMIT to queries that have none. */
   limited: boolean;
+  /** If true, runs the statements over all users. */
+  allUsers?: boolean;
   signal: AbortSignal;
   /** Called whenever the state of a statement changes. */
   onUpdate: (outcomes: Outcome[]) => void;
@@ -47,7 +51,7 @@ export function shownColumns(columns: readonly Column[], sql: string): Column[] 
 }
 
 function toOutcome(sql: string, result: QueryResult, took: number, limited: boolean): Outcome {
-  const { schema, rows, message, as_user: asUser } = result as QueryResult & { message?: string };
+  const { schema, rows, message, notice, as_user: asUser } = result as QueryResult & { message?: string };
   if (!schema) {
     const text = message?.replace(/\b1 row\(s\)/, '1 row').replace('row(s)', 'rows');
     return { sql, state: 'done', message: text, asUser, took };
@@ -56,12 +60,12 @@ function toOutcome(sql: string, result: QueryResult, took: number, limited: bool
   const cut = limited && rows!.length > ROWS_MAX;
   return {
     sql, state: 'done', columns, places: columns.map((column) => schema.indexOf(column)),
-    rows: cut ? rows!.slice(0, ROWS_MAX) : rows, asUser, took, cut,
+    rows: cut ? rows!.slice(0, ROWS_MAX) : rows, asUser, took, cut, message: notice,
   };
 }
 
 export async function run(statements: Statement[], options: RunOptions): Promise<Outcome[]> {
-  const { params, offset, signal, onUpdate } = options;
+  const { params, offset, allUsers, signal, onUpdate } = options;
   const outcomes: Outcome[] = statements.map(({ sql }) => ({ sql, state: 'waiting' }));
   let at = 0;
   for (const batch of group(statements)) {
@@ -81,11 +85,13 @@ export async function run(statements: Statement[], options: RunOptions): Promise
     set((one) => ({ sql: one.sql, state: 'running' }));
     try {
       const paramCount = Math.max(...batch.map((one) => one.params));
-      const { results, took } = await client.query(sql, params.slice(0, paramCount), { signal });
+      const { results, took } =
+        await client.query(allUsers ? asAllUsers(sql) : sql, params.slice(0, paramCount), { signal });
       set((one, i) => toOutcome(one.sql, results[i]!, took, limited));
     } catch (reason) {
       const error = reason as KalamError;
-      let place = error.position && offset + first!.from + offsetOfByte(sql, error.position);
+      const prefix = allUsers ? AS_ALL.length : 0;
+      let place = error.position && offset + first!.from + offsetOfByte(sql, error.position - prefix);
       const end = offset + first!.from + cut;
       // The error is in the AS OF clause, which the inserted LIMIT has shifted.
       if (cut < written.length && place && place >= end + limit.length) {

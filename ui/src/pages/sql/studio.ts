@@ -6,7 +6,7 @@ import { newId, stored } from '../../app/settings.js';
 import { readCatalog } from '../../data/catalog.js';
 import { follow, type LiveState, type LiveHandle } from '../../data/follow.js';
 import { remember } from './history.js';
-import { run, type Outcome } from './run.js';
+import { asAllUsers, run, type Outcome } from './run.js';
 import { changesCatalog, isWrite, split, takeOptions, type Statement } from './statements.js';
 
 export interface Tab {
@@ -15,6 +15,8 @@ export interface Tab {
   text: string;
   /** Values of the parameters `$1`, `$2` and so on. */
   params: string[];
+  /** If true, the statements run over all users. */
+  allUsers?: boolean;
 }
 
 export interface LoggedEvent {
@@ -124,7 +126,7 @@ export const stopAll = () => tabs.value.forEach(({ id }) => stop(id));
  * writes, an active live result stays on screen so that the user can watch their effect.
  */
 export async function execute(statements: Statement[], offset: number): Promise<Outcome | undefined> {
-  const { id, params } = current.value;
+  const { id, params, allUsers } = current.value;
   const keepsLive = Boolean(results.value[id]?.following) && statements.every(isWrite);
   const control = new AbortController();
   const running = { stop: () => control.abort(), since: Date.now() };
@@ -142,7 +144,8 @@ export async function execute(statements: Statement[], offset: number): Promise<
     const at = Math.max(0, outcomes.findLastIndex(({ state }) => state !== 'waiting'));
     setResult(id, keepsLive ? { lastWrite: outcomes[at] } : { outcomes, shown: at });
   };
-  const outcomes = await run(statements, { params, offset, limited: limited.value, signal: control.signal, onUpdate });
+  const outcomes = await run(statements,
+    { params, offset, allUsers, limited: limited.value, signal: control.signal, onUpdate });
   if (results.value[id]?.running === running) {
     setResult(id, { running: undefined });
   }
@@ -156,13 +159,13 @@ export async function execute(statements: Statement[], offset: number): Promise<
 const EVENTS_MAX = 500;
 
 export function startLive(statement: Statement): void {
-  const { id, params } = current.value;
+  const { id, params, allUsers } = current.value;
   const { sql, lastRows } = takeOptions(statement.sql);
   stop(id);
   let events: LoggedEvent[] = [];
   const live: LiveResult = { sql, events, columns: [], rows: [], changes: 0, at: 0, state: 'loading' };
   setResult(id, { outcomes: [], lastWrite: undefined, live });
-  const query = { sql, params: params.slice(0, statement.params), lastRows };
+  const query = { sql: allUsers ? asAllUsers(sql) : sql, params: params.slice(0, statement.params), lastRows };
   const following = follow(query, (now) => {
     setResult(id, { live: { ...now, sql, events }, ...(now.error && { following: undefined }) });
   }, (event) => {
