@@ -23,3 +23,8 @@ add_executable(embedding-host embedding_host.c)
 target_include_directories(embedding-host PRIVATE ${CMAKE_BINARY_DIR}/include)
 target_link_libraries(embedding-host PRIVATE libkalamdb)
 set_target_properties(embedding-host PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
+
+# Lets tests/clients/tink.test.ts call the encryption code.
+add_executable(cipher-filter cipher_filter.c)
+target_link_libraries(cipher-filter PRIVATE kl_crypto)
+set_target_properties(cipher-filter PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
