@@ -54,23 +54,26 @@ static enum kl_rc publish(struct attempt *a, const struct kl_connector__message 
 /* Adds a dead letter for message i with the reason in `err`, or fails the connector if it has no such topic. */
 static enum kl_rc reject(struct attempt *a, size_t i, struct kl_slice user, struct kl_err *err) {
     struct kl_connector__message m = a->batch->messages[i];
-    const struct kl_err reason = *err;
-    kl_err_prefix(err, "cannot apply offset %" PRId64 " of partition %d", m.offset, m.partition);
+    kl_autofree char *summary = kl_xprintf("cannot apply offset %" PRId64 " of partition %d", m.offset, m.partition);
     if (a->dead_letter == NULL) {
+        kl_err_prefix(err, "%s", summary);
         kl_autofree char *after = a->batch->position(a->batch, i + 1, &a->commit.status);
         free(a->batch->position(a->batch, i, &a->in->status));
         return kl_connector__incoming_fail(a->in, after, err);
     }
-    kl_connector__copy_error(&a->commit.status, err->msg);
+    /* The reason may quote a value, and an erasure does not clear the status. */
+    kl_connector__copy_error(&a->commit.status, summary);
 
-    struct kl_topic_op op = {.kind = KL_TOPIC_PUBLISH, .topic = a->dead_letter, .user = user};
+    struct kl_topic_op op = {.kind = KL_TOPIC_PUBLISH,
+        .topic = a->dead_letter,
+        .user = kl_connector__dead_letter_user(user, a->rows != NULL)};
     struct kl_buf json;
     kl_buf_init(&json, KL_MESSAGE_MAX);
-    kl_connector__rejected_json(&a->in->connector, &m, reason.msg, &json);
+    kl_connector__rejected_json(&a->in->connector, &m, err->msg, &json);
     if (json.failed) {
         m.key = m.value = KL_SLICE_NONE;
         kl_buf_clear(&json);
-        kl_connector__rejected_json(&a->in->connector, &m, reason.msg, &json);
+        kl_connector__rejected_json(&a->in->connector, &m, err->msg, &json);
     }
     KL_TRY(save_text(a, &json, &op.value, err));
     add_op(a, op);

@@ -72,6 +72,8 @@ struct kl_slice kl_connector_group(const struct kl_connector *c, char buffer[KL_
 const char *kl_connector_option(const struct kl_connector *c, const char *name, const char *absent);
 /* Returns the topic that receives the connector's dead letters, borrowed from the snapshot, or NULL. */
 struct kl_topic *kl_connector_dead_letter(const struct kl_connector *c, const struct kl_cat *cat);
+/* Returns the table that the connector writes, borrowed from the snapshot, or NULL. */
+const struct kl_table *kl_connector_target_table(const struct kl_connector *c, const struct kl_cat *cat);
 /* Appends the connector's record. */
 void kl_connector_encode(const struct kl_connector *c, struct kl_buf *out);
 /* Decodes a record into the arena. Returns KL_E_CORRUPT if it is invalid. */
@@ -127,6 +129,8 @@ struct kl_connectors *kl_connectors_new(const struct kl_connector_host *host);
 /* Has the runtime reload the definitions, and starts its thread if there are any. Call it after a catalog change and
  * after becoming the leader. Any thread. */
 void kl_connectors_refresh(struct kl_connectors *all);
+/* Has the connectors discard their copies of unsent messages. Call it after erasing users from topics. Any thread. */
+void kl_connectors_discard_copies(struct kl_connectors *all);
 /* Aborts the deliveries in progress, commits the finished ones, and joins the thread. Accepts NULL. */
 void kl_connectors_stop(struct kl_connectors *all);
 /* Frees a stopped runtime. Accepts NULL. */

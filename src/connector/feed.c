@@ -19,6 +19,7 @@
 #define PENDING_OPS_MAX 4096
 #define PENDING_BYTES_MAX ((size_t)2 << 20)
 #define SCAN_INTERVAL_NS (KL_CONNECTOR__SECOND_NS / 20) /* minimum time between scans of the delayed messages */
+#define DISK_RETRY_NS (60 * KL_CONNECTOR__SECOND_NS)
 #define SCRATCH_BYTES ((size_t)256 << 20)
 
 struct queue {
@@ -115,6 +116,12 @@ static void move_to_dead_letters(struct kl_connector__feed *feed, struct kl_conn
         return;
     }
 
+    if (kl_store_check_space(feed->run->host->store, &err) != KL_OK) {
+        /* The dead letter would fail the commit, and the other messages of that commit would be sent again. */
+        kl_connector__retry(feed, d, DISK_RETRY_NS);
+        return;
+    }
+
     struct kl_buf json;
     kl_buf_init(&json, KL_MESSAGE_MAX);
     kl_connector__dead_letter_json(&feed->cursors[d->partition], d, failure, rc == KL_OK ? &event : NULL, &json);
@@ -125,7 +132,7 @@ static void move_to_dead_letters(struct kl_connector__feed *feed, struct kl_conn
     const struct kl_topic_op op = {.kind = KL_TOPIC_PUBLISH,
         .topic = to,
         .key = event.key.ptr != NULL ? kl_arena_dup(&pending->texts, event.key) : KL_SLICE_NONE,
-        .user = kl_arena_dup(&pending->texts, event.user),
+        .user = kl_arena_dup(&pending->texts, kl_connector__dead_letter_user(event.user, event.row.ptr != NULL)),
         .value = kl_arena_dup(&pending->texts, kl_buf_view(&json))};
     if (json.failed || op.user.ptr == NULL || op.value.ptr == NULL) {
         kl_connector__retry(feed, d, KL_CONNECTOR__SECOND_NS);
@@ -145,6 +152,10 @@ void kl_connector__give_up(
     if (to != NULL) {
         kl_connector__set_error(run, failure->reason);
         move_to_dead_letters(feed, d, failure, to);
+    } else if (failure->may_skip) {
+        kl_connector__set_error(run, failure->reason);
+        run->pending.status.given_up++;
+        acknowledge(feed, d);
     } else {
         kl_autofree char *error =
             kl_xprintf("could not deliver offset %" PRIu64
@@ -260,8 +271,11 @@ struct kl_connector__delivery *kl_connector__next(struct kl_connector__feed *fee
             break;
         }
         feed->reads_left--;
-        bool is_new = feed->ready.first == NULL;
-        struct kl_connector__delivery *d = is_new ? take_new(feed) : pop(&feed->ready);
+        struct kl_connector__delivery *d = feed->ready.first == NULL || run->is_probing ? take_new(feed) : NULL;
+        bool is_new = d != NULL;
+        if (!is_new) {
+            d = pop(&feed->ready);
+        }
         if (d == NULL) {
             break;
         }

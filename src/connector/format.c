@@ -130,6 +130,10 @@ static struct kl_slice whole_characters(struct kl_slice text) {
     return text;
 }
 
+struct kl_slice kl_connector__dead_letter_user(struct kl_slice user, bool is_row) {
+    return user.len == 0 && is_row ? KL_S("root") : user;
+}
+
 void kl_connector__dead_letter_json(const struct kl_topic_cursor *cursor, const struct kl_connector__delivery *d,
     const struct kl_connector__failure *failure, const struct kl_topic_event *event, struct kl_buf *out) {
     kl_buf_putc(out, '{');

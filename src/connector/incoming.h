@@ -50,8 +50,8 @@ struct kl_connector__rows *kl_connector__rows_new(
     const struct kl_connector__incoming *in, const struct kl_table *table, struct kl_arena *arena);
 /* Frees the list. Accepts NULL. */
 void kl_connector__rows_free(struct kl_connector__rows *rows);
-/* Adds the changes of a message, or fails without adding any. In both cases, sets *ret_user if the message names an
- * account. */
+/* Adds the changes of a message, or fails without adding any. In both cases, sets *ret_user if the message names a
+ * user. */
 enum kl_rc kl_connector__rows_add(struct kl_connector__rows *rows, const struct kl_connector__message *message,
     struct kl_slice *ret_user, struct kl_err *err);
 /* Generates the statements in the arena. */

@@ -12,9 +12,10 @@ struct kl_connectors {
     pthread_cond_t committed;
     bool started;
     pthread_t thread;
-    int wake_fd;           /* eventfd; constant once the thread has started */
-    _Atomic bool is_woken; /* wake_fd has been signaled */
-    _Atomic bool is_stale; /* the definitions may have changed */
+    int wake_fd;               /* eventfd; constant once the thread has started */
+    _Atomic bool is_woken;     /* wake_fd has been signaled */
+    _Atomic bool is_stale;     /* the definitions may have changed */
+    _Atomic bool must_discard; /* see kl_connectors_discard_copies */
     _Atomic bool stopping;
     /* Connector thread only. */
     struct kl_map runners; /* qualified name -> struct runner */
@@ -44,6 +45,9 @@ int64_t kl_connector__feed_tick(struct kl_connector__feed *feed, int64_t now_ns)
 bool kl_connector__feed_is_retrying(const struct kl_connector__feed *feed);
 /* Releases the messages that waited for the acknowledgments of a successful commit. */
 void kl_connector__feed_committed(struct kl_connector__feed *feed, const struct kl_connector_commit *commit);
+/* Returns the user to whom a dead letter belongs. A row without a user is assigned to root, which hides it from service
+ * accounts that are bound to a tenant. */
+struct kl_slice kl_connector__dead_letter_user(struct kl_slice user, bool is_row);
 /* Appends a dead letter, with the members that those of consumer groups have. `event` is NULL to omit the payload. */
 void kl_connector__dead_letter_json(const struct kl_topic_cursor *cursor, const struct kl_connector__delivery *d,
     const struct kl_connector__failure *failure, const struct kl_topic_event *event, struct kl_buf *out);

@@ -130,7 +130,11 @@ static bool encode_next(struct producer *p) {
     if (!p->is_debezium) {
         kl_connector__event_json(&event, &p->text);
     } else if (!kl_connector__event_debezium(&event, &p->text)) {
-        give_up(p, d, "format 'debezium' requires the change of a row with payload = 'both'");
+        /* Any service account may publish, and must not be able to pause the connector. */
+        const struct kl_connector__failure failure = {
+            .reason = "format 'debezium' requires the change of a row with payload = 'both'",
+            .may_skip = event.row.ptr == NULL};
+        kl_connector__give_up(p->run->feed, d, &failure);
         return true;
     }
     if (p->text.failed) {
@@ -190,6 +194,7 @@ static int64_t step(struct kl_connector__run *run, int64_t now_ns) {
             break;
         }
     }
+    run->has_copies = !TAILQ_EMPTY(&p->messages);
     kl_buf_deinit(&p->text);
     kl_buf_init(&p->text, KL_CONNECTOR__JSON_MAX);
 

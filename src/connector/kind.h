@@ -29,6 +29,8 @@ struct kl_connector__run {
     struct kl_connector__feed *feed;
     void *peer;                         /* state of the kind */
     bool is_unreachable;                /* set by the kind while it waits for the peer to recover */
+    bool is_probing;                    /* set by the kind to get new messages before those that it has retried */
+    bool has_copies;                    /* set by the kind while it buffers messages without a time limit */
     struct kl_connector_commit pending; /* progress since the last commit began */
     bool is_dirty;                      /* `pending` must be committed even if it has no operations */
     bool must_restart;
@@ -78,7 +80,8 @@ void kl_connector__halt(struct kl_connector__run *run, enum kl_connector_state s
 struct kl_connector__delivery {
     uint64_t offset;
     uint32_t partition;
-    uint32_t failures; /* number of failed attempts in this run; the kind increments it */
+    uint32_t failures;  /* number of failed attempts in this run; the kind increments it */
+    int64_t backoff_ns; /* for use by the kind; starts at 0 */
     /* Private to the feed. */
     uint64_t key; /* hash of the user and key, or 0 if the order does not matter */
     int64_t due_ns;
@@ -95,6 +98,7 @@ struct kl_connector__failure {
     const char *reason;
     int status; /* status code of the peer, or 0 */
     struct kl_slice response;
+    bool may_skip; /* without a dead-letter topic, the message is discarded */
 };
 /* Moves a message to the dead-letter topic, or pauses the connector if there is none. */
 void kl_connector__give_up(

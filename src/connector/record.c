@@ -41,6 +41,14 @@ const char *kl_connector_option(const struct kl_connector *c, const char *name, 
     return absent;
 }
 
+const struct kl_table *kl_connector_target_table(const struct kl_connector *c, const struct kl_cat *cat) {
+    if (c->direction != KL_CONNECTOR_TO_TABLE) {
+        return NULL;
+    }
+    struct kl_slice target = kl_slice_str(c->target), ns = kl_connector_namespace(target);
+    return kl_cat_table(cat, ns, kl_slice_from(target, ns.len + 1));
+}
+
 struct kl_topic *kl_connector_dead_letter(const struct kl_connector *c, const struct kl_cat *cat) {
     const struct kl_topic *topic = kl_cat_topic_named(cat, c->topic);
     return kl_cat_topic_named(
@@ -286,7 +294,9 @@ enum kl_rc kl_connector_commit_apply(
     kl_buf_varint(&record, status->lost);
     kl_buf_varint(&record, (uint64_t)status->lost_us);
     kl_buf_varint(&record, (uint64_t)status->retrying_us);
-    kl_buf_lstr(&record, kl_slice_str(status->error));
+    /* The reason why an incoming connector stopped may quote a value, so only the definition stores it. */
+    bool has_stopped = stored.direction != KL_CONNECTOR_OUTGOING && commit->state != KL_CONNECTOR_RUNNING;
+    kl_buf_lstr(&record, kl_slice_str(has_stopped ? "" : status->error));
     if (stored.direction != KL_CONNECTOR_OUTGOING) {
         kl_buf_varint(&record, status->lag);
         kl_buf_varint(&record, (uint64_t)status->position_ms);

@@ -46,8 +46,7 @@ enum kl_rc kl_connector__find_target(const struct kl_connector *c, const struct 
         return *ret_topic != NULL ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "topic \"%s\" does not exist", c->target);
     }
 
-    struct kl_slice target = kl_slice_str(c->target), ns = kl_connector_namespace(target);
-    const struct kl_table *table = kl_cat_table(cat, ns, kl_slice_from(target, ns.len + 1));
+    const struct kl_table *table = kl_connector_target_table(c, cat);
     if (table == NULL) {
         return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, "table \"%s\" does not exist", c->target);
     }
@@ -104,7 +103,7 @@ static enum kl_rc save_text(struct kl_connector__rows *rows, struct kl_slice *re
 
 /* ---- parsing ---- */
 
-/* Reads the owner field. Also sets *ret for a dropped account, so that its erasure covers the dead letter. */
+/* Reads the owner field. Sets *ret even if there is no such account, so that the dead letter belongs to that user. */
 static enum kl_rc parse_user(
     struct kl_connector__rows *rows, struct kl_slice object, struct kl_slice *ret, struct kl_err *err) {
     struct kl_slice id = kl_json_member(object, rows->owner);
@@ -114,18 +113,16 @@ static enum kl_rc parse_user(
         return kl_fail(err, KL_E_TYPE, "the message names no user in field \"%.*s\"", KL_FMT(rows->owner));
     }
     KL_TRY(kl_user_id_check(id, err));
+    *ret = id;
     if (!kl_slice_eq(id, rows->known_user)) {
         struct kl_user account;
         enum kl_rc rc = kl_user_get(rows->store, id, rows->arena, &account, err);
-        if (rc == KL_OK) {
-            *ret = id;
-        }
         if (rc == KL_E_NOT_FOUND || (rc == KL_OK && account.deleted_us != 0)) {
             return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" does not exist", KL_FMT(id));
         }
         KL_TRY(rc);
     }
-    *ret = rows->known_user = id;
+    rows->known_user = id;
     return KL_OK;
 }
 
@@ -207,7 +204,7 @@ static struct kl_slice without_schema(struct kl_slice json) {
     return payload.ptr != NULL && kl_json_member(json, KL_S("schema")).ptr != NULL ? payload : json;
 }
 
-/* Parses the key of a message without a value. It is a JSON object, or the text of a single key column. */
+/* Parses the key of a message without a value. It is a JSON object, or a single key column as text or JSON. */
 static enum kl_rc parse_tombstone(
     struct kl_connector__rows *rows, struct kl_slice key, struct change *change, struct kl_err *err) {
     const struct kl_table *table = rows->table;
@@ -222,7 +219,11 @@ static enum kl_rc parse_tombstone(
     kl_buf_putc(&rows->text, '{');
     kl_json_str(&rows->text, kl_slice_str(table->cols[table->pk[0]].name));
     kl_buf_putc(&rows->text, ':');
-    kl_json_str(&rows->text, key);
+    if (kl_json_kind(key) == KL_JSON_STRING && kl_json_valid(key)) {
+        kl_buf_slice(&rows->text, key);
+    } else {
+        kl_json_str(&rows->text, key);
+    }
     kl_buf_putc(&rows->text, '}');
     KL_TRY(save_text(rows, &key, err));
     return parse_row(rows, key, change, err);

@@ -276,11 +276,13 @@ static void *run_thread(void *arg) {
         }
 
         int64_t now_ns = kl_clock_mono_ns(), due_ns = now_ns + KL_CONNECTOR__SECOND_NS;
+        bool must_discard = atomic_exchange(&all->must_discard, false);
         const struct kl_map_entry *entry;
         for (size_t it = 0; (entry = kl_map_next(&all->runners, &it)) != NULL;) {
             struct runner *r = entry->value;
             int64_t runner_ns = step_runner(r, now_ns);
             due_ns = KL_MIN(due_ns, runner_ns);
+            r->run.must_restart |= must_discard && r->run.has_copies;
             if (r->run.must_restart) {
                 all->is_stale = true;
                 due_ns = now_ns;
@@ -326,6 +328,11 @@ void kl_connectors_refresh(struct kl_connectors *all) {
         }
     }
     pthread_mutex_unlock(&all->lock);
+}
+
+void kl_connectors_discard_copies(struct kl_connectors *all) {
+    all->must_discard = true;
+    kl_connectors_refresh(all);
 }
 
 void kl_connectors_stop(struct kl_connectors *all) {

@@ -2,7 +2,10 @@
  * only.
  *
  * If the receiver is unreachable or overloaded, the webhook sends one request at a time, a probe, with exponential
- * backoff. Only a probe ends that state, because other responses belong to requests from before the outage. */
+ * backoff. Only a probe ends that state, because other responses belong to requests from before the outage.
+ *
+ * One message can cause the same symptoms, for example by crashing the receiver. Probes therefore prefer new messages,
+ * and each message also has its own backoff. */
 #include "connector/webhook.h"
 
 #include <inttypes.h>
@@ -88,11 +91,13 @@ static void on_response(void *ctx, const struct kl_web_result *result) {
         kl_connector__halt(run, KL_CONNECTOR_PAUSED, error);
     } else if (is_unavailable(result)) {
         slow_down(hook, request->is_probe, result->retry_after_s);
-        kl_connector__retry(run->feed, d, 0);
+        kl_connector__retry(run->feed, d, d->backoff_ns);
+        d->backoff_ns = KL_MIN(2 * d->backoff_ns + BACKOFF_MIN_NS, BACKOFF_MAX_NS);
     } else if (++d->failures <= hook->settings.n_retries) {
         kl_connector__retry(run->feed, d, with_jitter_ns(hook->settings.retry_s[d->failures - 1]));
     } else {
-        kl_connector__give_up(run->feed, d, &(struct kl_connector__failure){reason, result->status, result->body});
+        kl_connector__give_up(run->feed, d,
+            &(struct kl_connector__failure){.reason = reason, .status = result->status, .response = result->body});
     }
 }
 
@@ -167,6 +172,7 @@ static bool has_capacity(const struct kl_connector__run *run) {
 
 static int64_t step_webhook(struct kl_connector__run *run, int64_t now_ns) {
     struct webhook *hook = run->peer;
+    run->is_probing = hook->backoff_ns != 0;
     while (now_ns >= hook->resume_ns && has_capacity(run)) {
         struct kl_topic_event event;
         struct kl_connector__delivery *d = kl_connector__next(run->feed, &event);

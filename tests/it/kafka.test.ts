@@ -114,6 +114,33 @@ describe('Kafka', { concurrency: true }, () => {
     assert.deepEqual(letters.map((letter) => letter.offset), [5, 6, 7, 8, 9, 10]);
     [/not a JSON object/, /Avro/, /names no user/, /"eve" does not exist/, /^id: /, /check constraint/i]
       .forEach((reason, i) => assert.match(letters[i].reason, reason));
+    await until({ last_error: 'cannot apply offset 10 of partition 0' });
+
+    await root.ok("CREATE USER 'tenant' WITH PASSWORD 'Long-Enough-7!' ROLE 'service' FOR 'an%'");
+    const visible = await (await server.login('tenant')).objects("CONSUME FROM k.dead GROUP 'tenant' FROM EARLIEST");
+    assert.deepEqual(visible.map((message) => JSON.parse(String(message.payload)).offset), [5, 9, 10]);
+  });
+
+  test('dead letters do not bypass the policies of the target table', async (t) => {
+    const { server, create } = await setUp(t, `CREATE SHARED TABLE k.t (id INT PRIMARY KEY);
+      CREATE POLICY p ON k.t USING (false); ALTER TABLE k.t FORCE ROW LEVEL SECURITY`);
+    await create('FROM KAFKA TO TABLE k.t', "dead_letter = 'k.dead'");
+    await (await server.createUser('worker', 'service')).fail('CONSUME FROM k.dead', undefined, /has policies/);
+  });
+
+  test('neither a published message nor the buffered row of an erased user becomes an envelope', async (t) => {
+    const { kafka, server, root, create, until } = await setUp(t, 'CREATE USER TABLE k.t (id INT PRIMARY KEY)');
+    await create('FROM TABLE k.t TO KAFKA', "format = 'debezium'");
+    await kafka.call('broker_set_down', 1);
+    await root.ok(`CREATE CONNECTOR IF NOT EXISTS k.c FROM TABLE k.t TO KAFKA '${kafka.address}' WITH (topic = 't')`);
+    await (await server.createUser('bob')).ok('INSERT INTO k.t VALUES (1)');
+    await root.all("PUBLISH TO k.c VALUE 'x'; INSERT INTO k.t VALUES (2)");
+    await until({ state: 'retrying' });
+    await root.ok("DROP USER 'bob' IMMEDIATELY");
+    await soon(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')));
+    await kafka.call('broker_set_up', 1);
+    await until({ state: 'running', lag: 0, done: 1, given_up: 1 });
+    assert.deepEqual((await kafka.consume('t')).map((message) => message.key), ['{"_user":"root","id":2}']);
   });
 
   test('one batch writes for many users, and a user over quota does not affect the others', async (t) => {
@@ -136,16 +163,17 @@ describe('Kafka', { concurrency: true }, () => {
     const { kafka, root, create, until } =
       await setUp(t, 'CREATE SHARED TABLE k.t (id TEXT PRIMARY KEY, n INT NOT NULL)');
     const ids = async () => (await root.rows('SELECT id FROM k.t ORDER BY id')).join();
+    const backup = join(makeTempDir(), 'backup');
+    const runJob = async (sql: string) => awaitJob(root, /Job ID: (\S+)/.exec(await root.message(sql))![1]!);
+    await runJob(`BACKUP DATABASE k TO '${backup}-early'`);
     await kafka.produce('t', [{ id: 'a', n: 1 }, { id: 'b' }, { id: 'c', n: 1 }, 'a|']);
     await create('FROM KAFKA TO TABLE k.t');
     await until({ state: 'failed', done: 1, lag: 3, last_error: /offset 1 of partition 0.*SKIP/ });
-    await root.ok('ALTER CONNECTOR k.c SKIP');
-    await until({ state: 'running', done: 3, lag: 0 });
+    await root.all('ALTER CONNECTOR k.c PAUSE; ALTER CONNECTOR k.c SKIP');
+    await until({ state: 'running', done: 3, lag: 0, last_error: 'null' });
     await root.fail('ALTER CONNECTOR k.c SKIP', undefined, /has not failed/);
     await root.fail("ALTER CONNECTOR k.c SET (topic = 'other')", undefined, /cannot be changed/);
 
-    const backup = join(makeTempDir(), 'backup');
-    const runJob = async (sql: string) => awaitJob(root, /Job ID: (\S+)/.exec(await root.message(sql))![1]!);
     await runJob(`BACKUP DATABASE k TO '${backup}'`);
     await kafka.produce('t', [{ id: 'd', n: 1 }]);
     await until({ done: 4 });
@@ -154,6 +182,11 @@ describe('Kafka', { concurrency: true }, () => {
     assert.equal(await ids(), 'c');
     await root.ok('ALTER CONNECTOR k.c RESUME');
     await soon(async () => assert.equal(await ids(), 'c,d'));
+    await kafka.produce('t', ['"c"|']);
+    await soon(async () => assert.equal(await ids(), 'd'));
+
+    await runJob(`RESTORE DATABASE k FROM '${backup}-early'`);
+    await until({ state: 'paused', last_error: /backup without this connector/ });
   });
 
   test('a topic receives any bytes, and an offset that Kafka has deleted fails the connector', async (t) => {

@@ -158,6 +158,21 @@ test('an unavailable receiver uses no attempts, and Retry-After is honored', asy
   assert.ok(receiver.requests[2]!.at - receiver.requests[1]!.at >= 990);
 });
 
+test('messages that crash the receiver do not block the others', async (t) => {
+  const { receiver } = await setUp(t);
+  receiver.respond = ({ data }) => data.row.n === 0 ? 502 : 200;
+  await root.ok('INSERT INTO w.t VALUES (1, 0), (2, 0)');
+  await untilHook({ state: 'retrying' });
+  await root.ok('INSERT INTO w.t SELECT i, 1 FROM generate_series(3, 102) AS g(i)');
+  await untilHook({ done: 100, lag: 2 });
+});
+
+test('dead letters cannot form a cycle', async (t) => {
+  await setUp(t, "dead_letter = 'w.dead'");
+  await root.fail("CREATE CONNECTOR w.c FROM TOPIC w.dead TO WEBHOOK 'https://a.invalid' WITH (dead_letter = 'w.hook')",
+    undefined, /would return to topic w.dead/);
+});
+
 test('a receiver that hangs gets `concurrency` requests, and does not delay shutdown', async (t) => {
   const { receiver } = await setUp(t, 'concurrency = 2, timeout_seconds = 60');
   receiver.respond = () => undefined;

@@ -249,7 +249,7 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
     for (size_t i = 0; i < j->queries.n; i++) {
         KL_TRY(kl__restore_query(&j->run, &j->queries.items[i], &j->query_keys, err));
     }
-    KL_TRY(kl__connectors_drop_orphans(c, err));
+    KL_TRY(kl__connectors_handle_orphans(c, err));
     for (size_t i = 0; i < j->connectors.n; i++) {
         const struct kl__restore_item *x = &j->connectors.items[i];
         KL_TRY(kl__connector_restore(c, x->name, x->record, &j->run.arena, err));

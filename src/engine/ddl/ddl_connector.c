@@ -85,17 +85,47 @@ static enum kl_rc find_topic(struct kl__ddl *d, struct kl_connector *c, struct k
     return kl_cat_create_topic(d->catalog, from->ns, from->name, &KL_TOPIC_DEFAULTS, c->created_us, &c->topic_id, err);
 }
 
-/* Validates the option dead_letter against the catalog. */
-static enum kl_rc check_dead_letter(const struct kl_cat *cat, const struct kl_connector *c, struct kl_err *err) {
+/* The topics that a connector's dead letters can reach if other connectors also fail to deliver them. */
+struct downstream {
+    const struct kl_cat *cat;
+    struct kl_map topics; /* qualified name -> topic */
+};
+
+static enum kl_rc add_downstream(void *ctx, const struct kl_connector *c, struct kl_err *err) {
+    struct downstream *x = ctx;
+    struct kl_topic *to = kl_connector_dead_letter(c, x->cat);
+    if (to != NULL && kl_map_get(&x->topics, kl_slice_str(c->topic)) != NULL) {
+        kl_map_put(&x->topics, to->qualified, to);
+    }
+    return KL_OK;
+}
+
+/* Validates the option dead_letter against the catalog and the other connectors. */
+static enum kl_rc check_dead_letter(struct kl__ddl *d, const struct kl_connector *c, struct kl_err *err) {
+    const struct kl_cat *cat = kl_catalog_draft(d->catalog);
     const char *name = kl_connector_option(c, "dead_letter", "");
-    const struct kl_topic *topic = kl_cat_topic_named(cat, name);
+    struct kl_topic *topic = kl_connector_dead_letter(c, cat);
     if (topic == NULL && name[0] != '\0') {
         return kl_fail(err, KL_E_NOT_FOUND, "dead-letter topic \"%.200s\" does not exist", name);
     }
     if (topic != NULL && topic->id == c->topic_id) {
         return kl_fail(err, KL_E_INVALID_SQL, "dead_letter must not be the topic that the connector reads");
     }
-    return KL_OK;
+
+    struct downstream x = {.cat = cat};
+    enum kl_rc rc = KL_OK;
+    if (topic != NULL) {
+        kl_map_put(&x.topics, topic->qualified, topic);
+    }
+    for (size_t known = 0; rc == KL_OK && known < x.topics.count;) {
+        known = x.topics.count;
+        rc = kl_connectors_each(d->run->e->o.store, NULL, add_downstream, &x, err);
+    }
+    if (kl_map_get(&x.topics, kl_slice_str(c->topic)) != NULL) {
+        rc = kl_fail(err, KL_E_INVALID_SQL, "dead letters would return to topic %s through other connectors", c->topic);
+    }
+    kl_map_deinit(&x.topics);
+    return rc;
 }
 
 /* Stores a new connector. The writers are paused, so it receives every change that commits later. */
@@ -128,7 +158,7 @@ static enum kl_rc create_connector(struct kl__ddl *d, struct kl_err *err) {
     if (kl_cat_namespace(cat, ns) == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "namespace \"%.*s\" does not exist", KL_FMT(ns));
     }
-    KL_TRY(check_dead_letter(cat, c, err));
+    KL_TRY(check_dead_letter(d, c, err));
 
     if (c->direction == KL_CONNECTOR_OUTGOING) {
         bool is_earliest = strcmp(kl_connector_option(c, "start", "latest"), "earliest") == 0;
@@ -217,9 +247,12 @@ static enum kl_rc alter_connector(struct kl__ddl *d, struct kl_err *err) {
         }
         change->connector.position = c.position; /* it may have advanced while the options were validated */
         c = change->connector;
-        KL_TRY(check_dead_letter(kl_catalog_draft(d->catalog), &c, err));
+        KL_TRY(check_dead_letter(d, &c, err));
+    } else if (plan->connector->action == KL_ALTER_CONNECTOR_PAUSE) {
+        c.state = KL_CONNECTOR_PAUSED;
+        c.error = "";
     } else {
-        c.state = plan->connector->action == KL_ALTER_CONNECTOR_PAUSE ? KL_CONNECTOR_PAUSED : KL_CONNECTOR_RUNNING;
+        c.state = KL_CONNECTOR_RUNNING;
         c.error = c.skip_position = "";
     }
     c.version++;
@@ -324,6 +357,9 @@ static enum kl_rc configure(struct kl__ddl *d, struct kl_err *err) {
         .is_new = plan->kind == KL_PLAN_CREATE_CONNECTOR,
         .arena = arena};
     d->ctx = change;
+    if (plan->if_not_exists && kl_connector_get(e->o.store, plan->name, arena, &change->connector, NULL) == KL_OK) {
+        return KL_E_UNCHANGED; /* the peer need not be reachable */
+    }
     if (change->is_new) {
         KL_TRY(define_connector(plan, arena, &change->connector, err));
     } else {
@@ -336,10 +372,12 @@ void kl__ddl_connector_start(struct kl__ddl *d) {
     const struct kl_plan *plan = d->stmt->bound.plan;
     bool creates = plan->kind == KL_PLAN_CREATE_CONNECTOR;
     enum kl_rc rc = creates || plan->connector->n_options > 0 ? configure(d, d->run->err) : KL_OK;
-    if (rc != KL_OK) {
-        kl__ddl_finish(d, rc);
-    } else if (creates) {
+    if (creates) {
         d->end = send_secret;
+    }
+    if (rc != KL_OK) {
+        kl__ddl_finish(d, rc == KL_E_UNCHANGED ? KL_OK : rc);
+    } else if (creates) {
         kl__ddl_to_writer(d, create_connector);
     } else if (plan->kind == KL_PLAN_ALTER_CONNECTOR) {
         kl__ddl_to_writer(d, alter_connector);
@@ -350,17 +388,28 @@ void kl__ddl_connector_start(struct kl__ddl *d) {
 
 /* ---- restores ---- */
 
-static enum kl_rc drop_orphan(void *ctx, const struct kl_connector *c, struct kl_err *err) {
+/* Drops or pauses one connector. If the backup has it, kl__connector_restore replaces it afterward. */
+static enum kl_rc handle_orphan(void *ctx, const struct kl_connector *c, struct kl_err *err) {
     struct kl__ddl_change *change = ctx;
     struct kl_catalog *catalog = change->engine->o.catalog;
-    if (kl_cat_namespace(kl_catalog_draft(catalog), kl_connector_namespace(kl_slice_str(c->name))) != NULL) {
-        return KL_OK;
+    if (kl_cat_namespace(kl_catalog_draft(catalog), kl_connector_namespace(kl_slice_str(c->name))) == NULL) {
+        return delete_connector(catalog, change->batch, c, err);
     }
-    return delete_connector(catalog, change->batch, c, err);
+    const struct kl_table *before = kl_connector_target_table(c, kl__writer_current()->cat);
+    const struct kl_table *after = kl_connector_target_table(c, kl_catalog_draft(catalog));
+    if (after != NULL && (before == NULL || before->id != after->id)) {
+        struct kl_connector paused = *c;
+        paused.state = KL_CONNECTOR_PAUSED;
+        paused.error = "the table was restored from a backup without this connector; create the connector again to "
+                       "reapply its messages, or run ALTER CONNECTOR ... RESUME to continue without them";
+        paused.version++;
+        kl_connector_put(change->batch, &paused);
+    }
+    return KL_OK;
 }
 
-enum kl_rc kl__connectors_drop_orphans(struct kl__ddl_change *change, struct kl_err *err) {
-    return kl_connectors_each(change->engine->o.store, NULL, drop_orphan, change, err);
+enum kl_rc kl__connectors_handle_orphans(struct kl__ddl_change *change, struct kl_err *err) {
+    return kl_connectors_each(change->engine->o.store, NULL, handle_orphan, change, err);
 }
 
 enum kl_rc kl__connector_restore(struct kl__ddl_change *change, struct kl_slice name, struct kl_slice record,

@@ -11,8 +11,8 @@ void kl__ddl_connector_start(struct kl__ddl *d);
  * namespace `ns`, which may be empty, or fails if there are any and `cascade` is false. Fails if another connector uses
  * a dropped topic. */
 enum kl_rc kl__connectors_after_drop(struct kl__ddl *d, struct kl_slice ns, bool cascade, struct kl_err *err);
-/* Drops the connectors whose namespace a restore has removed. */
-enum kl_rc kl__connectors_drop_orphans(struct kl__ddl_change *change, struct kl_err *err);
+/* Drops the connectors whose namespace a restore has removed, and pauses those whose table it has replaced. */
+enum kl_rc kl__connectors_handle_orphans(struct kl__ddl_change *change, struct kl_err *err);
 /* Restores a connector in the state `paused`, unless it exists and does not write to a table. Call it after the
  * topics are restored. */
 enum kl_rc kl__connector_restore(struct kl__ddl_change *change, struct kl_slice name, struct kl_slice record,

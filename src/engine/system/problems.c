@@ -500,14 +500,15 @@ static void report_connector(struct checker *l, enum kl_problem_kind kind, const
     report(l, kind, kl_slice_str(name), since_us);
 }
 
-/* Reports a connector that has stopped, is retrying a message older than a minute, or lost messages in the last day. */
+/* Reports a connector that has stopped, has been retrying for a minute, or lost messages in the last day. */
 static void check_connector(void *ctx, const struct kl_connector_report *c) {
     struct checker *l = ctx;
     const char *name = c->connector->name;
+    bool is_overdue = c->lag_seconds >= 60 || l->now_us - c->status.retrying_us >= 60 * KL_US_PER_SEC;
     if (c->needs_operator) {
         kl_buf_printf(&l->message, "Connector %s has stopped: %s", name, c->error);
         report_connector(l, KL_PROBLEM_CONNECTOR_STOPPED, name, 0);
-    } else if (c->state == KL_CONNECTOR_RETRYING && c->lag_seconds >= 60) {
+    } else if (c->state == KL_CONNECTOR_RETRYING && is_overdue) {
         kl_buf_printf(&l->message, "Connector %s is retrying: %s", name, c->error);
         report_connector(l, KL_PROBLEM_CONNECTOR_RETRYING, name, c->status.retrying_us);
     }

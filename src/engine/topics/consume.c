@@ -354,12 +354,22 @@ struct upstream {
     const struct kl_cat *cat;
     const struct kl_topic **topics;
     size_t n, cap, current;
+    const struct kl_session *consumer;
+    const struct kl_table *found; /* a table whose policies apply to the consumer, or NULL */
 };
 
+/* Adds the connector's source, or checks its target table, if its dead letters reach the current topic. */
 static enum kl_rc add_upstream(void *ctx, const struct kl_connector *c, struct kl_err *err) {
     struct upstream *u = ctx;
+    if (!leads_to(u->cat, kl_connector_dead_letter(c, u->cat), u->topics[u->current])) {
+        return KL_OK;
+    }
+    const struct kl_table *target = kl_connector_target_table(c, u->cat);
+    if (target != NULL && kl_auth_role_for_table(u->consumer, target) != u->consumer->role) {
+        u->found = target;
+    }
     const struct kl_topic *from = kl_cat_topic_named(u->cat, c->topic);
-    bool is_new = from != NULL && leads_to(u->cat, kl_connector_dead_letter(c, u->cat), u->topics[u->current]);
+    bool is_new = from != NULL;
     for (size_t i = 0; is_new && i < u->n; i++) {
         is_new = u->topics[i]->id != from->id;
     }
@@ -382,13 +392,14 @@ static enum kl_rc find_upstream_policy_source(struct kl_engine *e, const struct 
         return KL_OK;
     }
 
-    struct upstream u = {.cat = cat, .topics = kl_xmalloc(sizeof(*u.topics)), .n = 1, .cap = 1};
+    struct upstream u = {.cat = cat, .topics = kl_xmalloc(sizeof(*u.topics)), .n = 1, .cap = 1, .consumer = consumer};
     enum kl_rc rc = KL_OK;
     u.topics[0] = topic;
-    for (; rc == KL_OK && *ret == NULL && u.current < u.n; u.current++) {
-        *ret = find_policy_source(e, cat, u.topics[u.current], consumer);
+    for (; rc == KL_OK && u.found == NULL && u.current < u.n; u.current++) {
+        u.found = find_policy_source(e, cat, u.topics[u.current], consumer);
         rc = kl_connectors_each(e->o.store, NULL, add_upstream, &u, err);
     }
+    *ret = u.found;
     free(u.topics);
     return rc;
 }

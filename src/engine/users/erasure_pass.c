@@ -89,6 +89,7 @@ static enum kl_rc apply_publish(struct kl__cmd *c, struct kl__writer *w, struct 
 static enum kl_rc erase_records(struct pass *p, bool has_files, struct kl_err *err) {
     struct kl_engine *e = p->engine;
     KL_TRY(kl_topics_erase_users(e->topics, e->o.catalog, &p->new_users, p->stop, err));
+    kl_connectors_discard_copies(e->connectors);
     KL_TRY(run_command(p, apply_publish, err));
     KL_TRY(kl__due_erase_users(e, &p->new_users, err));
     KL_TRY(kl__audit_redact_users(e, &p->new_users, err));
