@@ -78,6 +78,21 @@ describe('the due list', { concurrency: true, timeout: 120_000 }, () => {
     await until(() => server.root().value('SELECT count(*) FROM system.erasures'), '1');
   });
 
+  test('settings that are reverted before their scan has finished lose no work', async (t) => {
+    const { server, clock, restart } = await start(t);
+    await createWork(server.root());
+    clock.set(8 * 24);
+    await untilDone(server);
+    server.configure({ 'flush.check_interval_seconds': 0 });
+    await restart('due.scan:1+');
+    await eventually(async () => assert.match(server.log(), /could not schedule the background work/), patience);
+    await server.root().ok('INSERT INTO d.aged VALUES (2)');
+    server.configure({ 'flush.check_interval_seconds': 1 });
+    await restart();
+    clock.set(16 * 24);
+    await until(() => archived(server.root(), 'd.aged'), 2);
+  });
+
   test('a changed policy applies to partitions that are not written again', async (t) => {
     const { server, restart } = await start(t);
     await server.root().all(`CREATE USER TABLE d.usual (id INT);

@@ -1,6 +1,6 @@
 /* Writes the due list's keys (due.h) for records that were stored without them or under other rules.
  *
- *   KL_META_MARK u8 | "scanned"                              -> the settings of the last scan of all records
+ *   KL_META_MARK u8 | "scanned"                              -> the settings of the last scan of all records, or empty
  *   KL_META_MARK u8 | "rescan " | id i64 be | table u32 be   -> empty: a request to scan one table
  *
  * All records are scanned if the first record is missing or the settings have changed. Before KL_FORMAT_DUE, the record
@@ -100,6 +100,13 @@ static enum kl_rc run_on_metadata(struct kl_engine *e,
 
 static enum kl_rc apply_barrier(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) { return KL_OK; }
 
+/* Forgets the settings of the last scan, so that returning to them before this scan has finished causes another. */
+static enum kl_rc apply_begin(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct kl_key key;
+    kl_batch_put(s->batch, KL_CF_META, mark_key("scanned", &key), KL_SLICE_NONE);
+    return KL_OK;
+}
+
 /* Starts the next scan. Returns KL_E_END if none is needed. */
 static enum kl_rc begin_scan(struct kl_engine *e, struct kl__due_scan *scan, struct kl_err *err) {
     scan->request.len = scan->cursor.len = 0;
@@ -124,6 +131,8 @@ static enum kl_rc begin_scan(struct kl_engine *e, struct kl__due_scan *scan, str
         }
         /* Wait until the writer thread has published the catalog that it committed with the request. */
         KL_TRY(run_on_metadata(e, apply_barrier, err));
+    } else if (kl__due_is_complete(e, NULL)) {
+        KL_TRY(run_on_metadata(e, apply_begin, err));
     }
     scan->is_running = true;
     return KL_OK;
