@@ -3,8 +3,9 @@
 #include "store/internal.h"
 #include <time.h>
 
-/* RocksDB's kForceOptimized: also rewrites the last level, except for the files that the same compaction created */
-#define FORCE_BOTTOMMOST 3
+/* RocksDB's kForce, which also rewrites the last level. kForceOptimized would skip the output of a concurrent
+ * compaction, which can contain deleted values if it began while a snapshot needed them. */
+#define FORCE_BOTTOMMOST 2
 #define FLUSH_POLL_MS 2
 #define FLUSH_TIMEOUT_MS 60000
 
