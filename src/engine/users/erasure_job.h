@@ -15,6 +15,7 @@ struct kl__erase {
     uint64_t shared_rows; /* number of rows that this attempt has deleted or updated in SHARED tables */
     struct kl_buf left;   /* list of the storages that still have files of the user */
     bool garbage_remains; /* another node has yet to remove some files */
+    bool tried_files;     /* the files were removed before the pass, as far as possible */
     bool is_finished;     /* the pass has run */
     enum kl_rc rc;        /* the first error of the pass for this user */
     struct kl_err err;

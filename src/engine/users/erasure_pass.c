@@ -269,11 +269,16 @@ static enum kl_rc begin_attempt(
     if (queue->n_waiting++ == 0) {
         t->first_arrival_ms = t->last_arrival_ms;
     }
-    /* Files do not wait for a delayed pass. The pass repeats this step, and reports any error. */
-    if (x->record.files > 0 && kl__erasure_pass_due_ms(t) > t->first_arrival_ms + 2 * QUIET_MS) {
+    return KL_OK;
+}
+
+/* Removes the user's files now if the pass is delayed. The pass repeats this step, and reports any error. */
+static void erase_files_early(const struct kl__erasure_times *t, struct kl__erase *x, const _Atomic bool *stop) {
+    if (x->record.files > 0 && !x->tried_files && kl__erasure_pass_due_ms(t) > t->first_arrival_ms + 2 * QUIET_MS) {
+        x->tried_files = true;
+        x->stop = stop;
         (void)kl__erase_files(x, &(struct kl_err){0});
     }
-    return KL_OK;
 }
 
 /* Runs a user_cleanup job until it has to wait for the pass or has its result. */
@@ -299,6 +304,7 @@ static enum kl_rc run_erasure(struct kl_engine *e, struct kl__job *job, struct k
         size_t limit = kl_format() >= KL_FORMAT_DUE ? KL__ERASURE_USERS_MAX : 1;
         int64_t wait_ms = kl__erasure_pass_due_ms(&queue->times) - kl_clock_mono_ms();
         if (wait_ms > 0 && queue->n_waiting < limit) {
+            erase_files_early(&queue->times, x, kl__job_stop(job));
             kl__job_set_message(job, "Waiting for the next scrub of the store");
             kl__job_defer(job, wait_ms);
             return KL_OK;
