@@ -50,6 +50,13 @@ describe('jobs over all partitions', { concurrency: true, timeout: 120_000 }, ()
     await assert.rejects(root.all('SET statement_timeout = 1; CREATE UNIQUE INDEX ON big (v)'));
   });
 
+  test('IF NOT EXISTS does not report a unique index whose build will fail', async (t) => {
+    const { root } = await start(t);
+    await root.all('INSERT INTO m SELECT i, i % 49999 FROM generate_series(1, 50000) g(i)');
+    const create = () => assert.rejects(root.ok('CREATE UNIQUE INDEX IF NOT EXISTS q ON m (v)'), /unique/i);
+    await Promise.all([create(), create()]);
+  });
+
   for (const fault of ['walk.commit:5!', 'walk.finish:1!']) {
     test(`resume after a crash at ${fault}`, async (t) => {
       const { root, restart, crash, untilCleaned } = await start(t);

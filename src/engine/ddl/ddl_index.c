@@ -180,6 +180,15 @@ enum kl_rc kl__ddl_create_index(struct kl__ddl *d, struct kl_err *err) {
     enum kl_rc rc = kl_cat_create_index(
         d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), p->index, kl_clock_wall_us(), &d->index_id, err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {
+        struct kl_table *owner;
+        const struct kl_index *old =
+            kl_cat_index(kl__writer_current()->cat, kl_slice_str(t->ns), p->index->name, &owner);
+        if (old != NULL && old->unique && old->state == KL_INDEX_BUILDING) {
+            kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "unique index \"%s\" is still being built", old->name);
+            kl_err_hint(err, "Run the statement again later. The build drops the index if it finds a duplicate.");
+            return KL_E_EXEC;
+        }
         kl__ddl_set_message(d, "Index '%.*s' already exists (skipped)", KL_FMT(p->index->name));
         return KL_E_UNCHANGED;
     }
