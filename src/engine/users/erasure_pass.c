@@ -17,6 +17,7 @@
 
 #define TARGET "erasure"
 #define QUIET_MS 1000  /* time without a new erasure that ends a burst */
+#define BURST_MS 30000 /* time after which a burst ends in any case */
 #define REST_FACTOR 20 /* minimum pause after a pass, as a multiple of its duration */
 #define CHEAP_MS 2000  /* a shorter pass needs no pause */
 #define WAIT_MAX_MS (3600 * 1000)
@@ -217,7 +218,8 @@ static void run_pass(struct kl_engine *e, struct kl__erasure_queue *queue, const
 
 int64_t kl__erasure_pass_due_ms(const struct kl__erasure_times *t) {
     int64_t rested_ms = t->pass_end_ms + (t->pass_ms < CHEAP_MS ? 0 : REST_FACTOR * t->pass_ms);
-    int64_t due_ms = KL_MAX(rested_ms, t->last_arrival_ms + QUIET_MS);
+    int64_t burst_end_ms = KL_MIN(t->last_arrival_ms + QUIET_MS, t->first_arrival_ms + BURST_MS);
+    int64_t due_ms = KL_MAX(rested_ms, burst_end_ms);
     return KL_MIN(due_ms, t->first_arrival_ms + WAIT_MAX_MS);
 }
 

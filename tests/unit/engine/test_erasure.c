@@ -114,7 +114,7 @@ static void pass_schedule(void **state) {
     assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 700, 50, 500}), 1700);
     assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 700, 50, 5000}), 100050);
     assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 700, 50, 500000}), 3600100);
-    assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 3600000, 0, 0}), 3600100);
+    assert_int_equal(kl__erasure_pass_due_ms(&(struct kl__erasure_times){100, 3600000, 0, 0}), 30100);
 }
 
 int main(void) {
