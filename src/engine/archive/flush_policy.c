@@ -8,7 +8,8 @@
  * would move, because a small file costs more than its rows do in the hot store. Both rules are relaxed after IDLE_MS.
  *
  * A check examines only candidates: the partitions that were written since the last check, and those that the due list
- * has found due. The candidates are in memory, but a partition's key stays on the due list until it is archived. */
+ * has found due. The candidates are in memory. With an interval, a partition's key stays on the due list until it is
+ * archived. Without one, a restart postpones the check until the partition's next write. */
 #include "engine/archive/archive.h"
 #include "engine/scan/storages.h"
 #include "engine/scan/tiers.h"
