@@ -222,6 +222,7 @@ enum kl_rc kl_file_lock(const char *path, int *ret_fd, struct kl_err *err) {
 
 void kl_file_unlock(int fd) {
     if (fd >= 0) {
+        flock(fd, LOCK_UN); /* a child of an embedding application may have inherited the descriptor */
         close(fd);
     }
 }

@@ -170,8 +170,10 @@ static void a_lock_is_exclusive(void **state) {
     assert_int_equal(kl_file_lock(DIR_PATH "/LOCK", &fd, &err), KL_OK);
     assert_int_equal(kl_file_lock(DIR_PATH "/LOCK", &second, &err), KL_E_EXISTS);
     assert_int_equal(second, -1);
+    int inherited = dup(fd);
     kl_file_unlock(fd);
     assert_int_equal(kl_file_lock(DIR_PATH "/LOCK", &fd, &err), KL_OK);
+    close(inherited);
     kl_file_unlock(fd);
     kl_file_unlock(-1);
     assert_int_equal(kl_file_lock(DIR_PATH "/no/LOCK", &fd, &err), KL_E_NOT_FOUND);
