@@ -369,3 +369,14 @@ test('a rejected write is reported and does not block later writes', async () =>
   assert.match(await page.innerText('body'), /^INSERT INTO .* 23502$/);
   await context.close();
 });
+
+test('a write waits for a quota that resets soon, and is rejected if the reset is far away', async () => {
+  await ann.ok("CREATE USER TABLE sdk.rated (n INT) WITH (USER_WRITES = '1 per second, 3 per day')");
+  const context = await browser.newContext();
+  const page = await open(context, await server.createUser('hasty'));
+  const outcomes = await page.evaluate(() =>
+    Promise.all([1, 2, 3, 4].map((n) => run(`INSERT INTO sdk.rated VALUES (${n})`))));
+  assert.match(outcomes.join(), /^done,done,done,.*3 per day/);
+  assert.ok(await page.evaluate(() => queue.refused[0].error!.retryAfterMs! > 3_600_000));
+  await context.close();
+});

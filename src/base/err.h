@@ -41,7 +41,7 @@ struct kl_err {
     enum kl_sqlstate state;
     enum kl_err_mark mark;
     int position;    /* 1-based byte offset in the statement text, 0 when unknown */
-    unsigned detail; /* machine-readable detail, or 0; for KL_E_SCOPE, the missing enum kl_agent_scope */
+    unsigned detail; /* KL_E_SCOPE: the missing enum kl_agent_scope; KL_E_QUOTA: seconds until the reset; or 0 */
     char msg[480];   /* UTF-8, truncated at a character boundary */
     char hint[224];  /* advice for the user; empty if there is none */
     bool is_syntax;  /* the statement could not be parsed; see kl_err_mark_syntax */

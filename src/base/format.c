@@ -6,12 +6,13 @@
  *   4   FORCE ROW LEVEL SECURITY; storage quotas; the index of changes by user
  *   5   standalone sequences, functions and triggers
  *   6   every leader maintains the due list; used refresh tokens have their own key range; connectors and the
- *       topic payload 'both' */
+ *       topic payload 'both'
+ *   7   quotas of tables */
 #include "base/format.h"
 
 #include <stdatomic.h>
 
-#define NEWEST KL_FORMAT_DUE
+#define NEWEST KL_FORMAT_RULES
 
 static _Atomic unsigned in_use = NEWEST;
 

@@ -541,6 +541,21 @@ static enum kl_rc set_owner(struct next_version *n, const struct kl_alter *alter
     return KL_OK;
 }
 
+static void set_quotas(struct next_version *n, const struct kl_alter *alter) {
+    struct kl_table_quotas *q = &n->spec.options.quotas;
+    if (alter->sets_writes && memcmp(q->writes, alter->quotas.writes, sizeof(q->writes)) != 0) {
+        memcpy(q->writes, alter->quotas.writes, sizeof(q->writes));
+        n->changed = true;
+    }
+    if (alter->sets_bytes && q->bytes != alter->quotas.bytes) {
+        if (q->bytes == 0) {
+            q->bytes_since = n->spec.version + 1;
+        }
+        q->bytes = alter->quotas.bytes;
+        n->changed = true;
+    }
+}
+
 /* Applies one ALTER TABLE operation to the schema version under construction. Returns KL_E_STALE_PLAN if an enum type
  * that the operation uses has changed since the statement was planned. */
 static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
@@ -599,6 +614,9 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
         return kl_catalog__change_trigger(&n->spec, alter, n->arena, err);
     case KL_ALTER_OWNER:
         return set_owner(n, alter, err);
+    case KL_ALTER_QUOTAS:
+        set_quotas(n, alter);
+        return KL_OK;
     case KL_ALTER_HISTORY:
         n->changed = n->spec.options.history_seconds != alter->history_seconds;
         n->spec.options.history_seconds = alter->history_seconds;

@@ -235,6 +235,25 @@ const char *kl_on_erase_name(enum kl_on_erase e); /* Returns the SQL name of the
 /* Appends a history retention period as a quoted SQL literal, such as '7 days', or 'off' for 0. */
 void kl_history_text(uint32_t seconds, struct kl_buf *out);
 
+/* The periods of USER_WRITES. The values are stored on disk. */
+enum kl_period { KL_PERIOD_SECOND, KL_PERIOD_MINUTE, KL_PERIOD_HOUR, KL_PERIOD_DAY, KL_PERIODS };
+const char *kl_period_name(enum kl_period p); /* Returns the name of a period, such as "minute". */
+/* The limits that a table sets for each user (engine/quota/). A limit of 0 means that there is none. */
+struct kl_table_quotas {
+    uint32_t writes[KL_PERIODS]; /* USER_WRITES: inserted and updated rows per period */
+    uint64_t bytes;              /* USER_BYTES */
+    uint32_t bytes_since;        /* schema version that turned USER_BYTES on, or 0 if CREATE TABLE did */
+};
+/* Returns true if USER_WRITES is set. */
+static inline bool kl_quotas_limit_writes(const struct kl_table_quotas *q) {
+    return (q->writes[KL_PERIOD_SECOND] | q->writes[KL_PERIOD_MINUTE] | q->writes[KL_PERIOD_HOUR] |
+               q->writes[KL_PERIOD_DAY]) != 0;
+}
+/* Returns true if USER_WRITES or USER_BYTES is set. */
+static inline bool kl_quotas_any(const struct kl_table_quotas *q) { return q->bytes > 0 || kl_quotas_limit_writes(q); }
+/* Appends the selected options as the clause SET (USER_WRITES = '...', USER_BYTES = '...'). */
+void kl_quotas_text(const struct kl_table_quotas *q, bool with_writes, bool with_bytes, struct kl_buf *out);
+
 #define KL_RETENTION_HOURS_DEFAULT 168
 struct kl_table_options {
     enum kl_access access;             /* access level of a SHARED table */
@@ -251,6 +270,7 @@ struct kl_table_options {
     /* Retention period of earlier row versions. If it is 0, history is recorded only for writes made with an agent
      * token. */
     uint32_t history_seconds;
+    struct kl_table_quotas quotas;
     const char *storage_id; /* storage for the archived rows, such as "local" */
     bool use_user_storage;
 };
@@ -411,6 +431,8 @@ enum kl_change_op { /* the numeric values are stored on disk, except KL_CHANGE_M
 };
 /* Returns the operation's name, such as "insert". `op` must not be KL_CHANGE_MANY. */
 const char *kl_change_op_name(enum kl_change_op op);
+/* The reason for a row change. The values are stored on disk. */
+enum kl_cause { KL_CAUSE_WRITE, KL_CAUSE_UNDO, KL_CAUSE_MIGRATION, KL_CAUSES };
 struct kl_change {
     enum kl_change_op op;
     struct kl_table *table; /* table definition that the row was written with; borrowed during the call */
@@ -576,6 +598,7 @@ enum kl_alter_op {
     /* drops the primary key whose name is `column`; the caller deletes the rows' primary key entries */
     KL_ALTER_DROP_KEY,
     KL_ALTER_RENAME_CONSTRAINT, /* renames the constraint or index `column` to `new_name` */
+    KL_ALTER_QUOTAS,            /* sets USER_WRITES, USER_BYTES or both to the values in `quotas` */
     KL_ALTER_HISTORY,           /* sets the retention period of earlier row versions to `history_seconds` */
     KL_ALTER_TRIGGER,           /* removes the trigger named `column`, if any, and adds `trigger` unless it is NULL */
 };
@@ -609,6 +632,8 @@ struct kl_alter {
     enum kl_row_security row_security;
     bool force;
     uint32_t history_seconds;
+    struct kl_table_quotas quotas;
+    bool sets_writes, sets_bytes; /* KL_ALTER_QUOTAS: the options that the statement names */
     enum kl_on_erase on_erase;
 };
 struct kl_index_def {

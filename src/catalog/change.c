@@ -230,6 +230,12 @@ enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *s
     if (spec->options.history_seconds > 0) {
         KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "HISTORY", err));
     }
+    if (kl_quotas_limit_writes(&spec->options.quotas) && !kl_table_is_stored(spec)) {
+        return kl_fail(err, KL_E_INVALID_SQL, "USER_WRITES is only supported for USER and SHARED tables");
+    }
+    if (spec->options.quotas.bytes > 0 && spec->type != KL_TABLE_USER) {
+        return kl_fail(err, KL_E_INVALID_SQL, "USER_BYTES is only supported for USER tables");
+    }
     KL_TRY(kl_catalog__table_build(&spelled, &rec, &t, err));
     enum kl_rc rc = kl_catalog__check_foreign_keys(kl_catalog__base(c), t, err);
     if (rc == KL_OK) {

@@ -2,11 +2,12 @@
  *
  * table, key 03 id (u32 big-endian)
  *   u8 format 3 (format 1 ends before the indexes; 1 and 2 cannot mark columns as unchanged) | u8 type | s namespace
- *   | s name | i64 created | i64 updated | u8 access
+ *   | s name | i64 created | i64 updated | u8 access (plus 64: has quotas, since KL_FORMAT_RULES)
  *   | u8 flags (1 use_user_storage, 2 has comment, 4 shared scope, 8 has owner column, 16 has primary key name,
  *   32 has history, 64 has foreign keys, 128 has triggers) | u32 ttl_seconds | u32 max_buffer | u32 flush_rows
  *   | u32 flush_interval_s | u32 deleted_retention_hours | s storage | [s comment]
  *   | [v owner column ID | u8 on erase] | [s primary key name] | [v history_seconds]
+ *   | [quotas: v writes per second, minute, hour and day | v bytes | v bytes_since]
  *   | v system ordinal | v next ordinal | v next column ID
  *   | v versions, each:
  *       v version (consecutive) | i64 created | v columns | v leading columns unchanged from the previous version
@@ -34,6 +35,7 @@
 #include <stdlib.h>
 
 #define FORMAT 3
+#define ACCESS_HAS_QUOTAS 64
 #define FORMAT_INDEXES 2
 #define ROW_SECURITY_FORCED 4
 #define MEMORY_MAX (16u << 20)
@@ -170,7 +172,7 @@ static bool has_keys(const struct kl_table *t) { return t->n_foreign_keys > 0 ||
 /* Appends the table's access level, flags and options. */
 static void encode_options(struct kl_buf *out, const struct kl_table *t) {
     const struct kl_table_options *o = &t->options;
-    kl_buf_u8(out, (uint8_t)o->access);
+    kl_buf_u8(out, (uint8_t)o->access | (kl_quotas_any(&o->quotas) ? ACCESS_HAS_QUOTAS : 0));
     kl_buf_u8(out, (o->use_user_storage ? TABLE_USER_STORAGE : 0) | (t->comment ? TABLE_COMMENT : 0) |
                        (o->shared_scope ? TABLE_SHARED_SCOPE : 0) | (o->owner_column != 0 ? TABLE_OWNER : 0) |
                        (has_keys(t) ? TABLE_KEYS : 0) | (t->n_triggers > 0 ? TABLE_TRIGGERS : 0) |
@@ -193,6 +195,13 @@ static void encode_options(struct kl_buf *out, const struct kl_table *t) {
     }
     if (o->history_seconds > 0) {
         kl_buf_varint(out, o->history_seconds);
+    }
+    if (kl_quotas_any(&o->quotas)) {
+        for (enum kl_period p = 0; p < KL_PERIODS; p++) {
+            kl_buf_varint(out, o->quotas.writes[p]);
+        }
+        kl_buf_varint(out, o->quotas.bytes);
+        kl_buf_varint(out, o->quotas.bytes_since);
     }
 }
 
@@ -555,6 +564,8 @@ static bool map_primary_key(struct decoder *d) {
 static bool decode_options(struct decoder *d) {
     struct kl_table_options *o = &d->t->options;
     uint8_t access = kl_read_u8(&d->r), flags = kl_read_u8(&d->r);
+    bool has_quotas = access & ACCESS_HAS_QUOTAS;
+    access &= (uint8_t)~ACCESS_HAS_QUOTAS;
     o->access = (enum kl_access)access;
     o->use_user_storage = flags & TABLE_USER_STORAGE;
     o->shared_scope = flags & TABLE_SHARED_SCOPE;
@@ -578,6 +589,14 @@ static bool decode_options(struct decoder *d) {
                                       : kl_catalog__compose_name(d->t->name, KL_SLICE_NONE, "pkey", 0, d->arena);
     d->full = d->full || (!d->t->pk_name && !d->r.failed);
     o->history_seconds = flags & TABLE_HISTORY ? (uint32_t)decode_number(d, 1, UINT32_MAX) : 0;
+    if (has_quotas) {
+        for (enum kl_period p = 0; p < KL_PERIODS; p++) {
+            o->quotas.writes[p] = (uint32_t)decode_number(d, 0, UINT32_MAX);
+        }
+        o->quotas.bytes = decode_number(d, 0, d->t->type == KL_TABLE_USER ? INT64_MAX : 0);
+        o->quotas.bytes_since = (uint32_t)decode_number(d, 0, UINT32_MAX);
+        d->r.failed |= !kl_quotas_any(&o->quotas) || !kl_table_is_stored(d->t);
+    }
     unsigned known = (kl_table_is_stored(d->t) ? TABLE_HISTORY | TABLE_TRIGGERS : 0) | TABLE_USER_STORAGE |
                      TABLE_KEY_NAME | TABLE_KEYS | TABLE_COMMENT |
                      (d->t->type == KL_TABLE_STREAM ? TABLE_SHARED_SCOPE : 0) |
@@ -795,6 +814,9 @@ enum kl_rc kl_catalog__table_build(
     const struct kl_table *spec, struct kl_buf *rec, struct kl_table **ret, struct kl_err *err) {
     if (spec->options.force_row_security) {
         KL_TRY(kl_format_require(KL_FORMAT_LIMITS, "FORCE ROW LEVEL SECURITY", err));
+    }
+    if (kl_quotas_any(&spec->options.quotas)) {
+        KL_TRY(kl_format_require(KL_FORMAT_RULES, "a table quota", err));
     }
     if (spec->n_triggers > 0) {
         KL_TRY(kl_format_require(KL_FORMAT_ROUTINES, "a trigger", err));

@@ -210,6 +210,39 @@ void kl_history_text(uint32_t seconds, struct kl_buf *out) {
     }
 }
 
+const char *kl_period_name(enum kl_period p) {
+    static const char *const names[KL_PERIODS] = {"second", "minute", "hour", "day"};
+    KL_ASSERT(p < KL_PERIODS);
+    return names[p];
+}
+
+static void put_write_limits(const struct kl_table_quotas *q, struct kl_buf *out) {
+    const char *separator = "";
+    for (enum kl_period p = 0; p < KL_PERIODS; p++) {
+        if (q->writes[p] > 0) {
+            kl_buf_printf(out, "%s%u per %s", separator, q->writes[p], kl_period_name(p));
+            separator = ", ";
+        }
+    }
+}
+
+void kl_quotas_text(const struct kl_table_quotas *q, bool with_writes, bool with_bytes, struct kl_buf *out) {
+    static const char *const units[] = {"B", "kB", "MB", "GB", "TB"};
+    kl_buf_puts(out, "SET (");
+    if (with_writes) {
+        kl_buf_puts(out, kl_quotas_limit_writes(q) ? "USER_WRITES = '" : "USER_WRITES = 'off");
+        put_write_limits(q, out);
+        kl_buf_puts(out, with_bytes ? "', " : "'");
+    }
+    if (with_bytes && q->bytes == 0) {
+        kl_buf_puts(out, "USER_BYTES = 'off'");
+    } else if (with_bytes) {
+        size_t unit = KL_MIN((size_t)__builtin_ctzll(q->bytes) / 10, KL_LEN(units) - 1);
+        kl_buf_printf(out, "USER_BYTES = '%llu %s'", (unsigned long long)(q->bytes >> (10 * unit)), units[unit]);
+    }
+    kl_buf_putc(out, ')');
+}
+
 void kl_table_options_json(const struct kl_table *t, const struct kl_table_options *o, struct kl_buf *out) {
     switch (t->type) {
     case KL_TABLE_USER:
@@ -247,6 +280,14 @@ void kl_table_options_json(const struct kl_table *t, const struct kl_table_optio
         put_str(out, t->view_sql);
         kl_buf_putc(out, '}');
         return;
+    }
+    if (kl_quotas_limit_writes(&o->quotas)) {
+        kl_buf_puts(out, ",\"user_writes\":\"");
+        put_write_limits(&o->quotas, out);
+        kl_buf_putc(out, '"');
+    }
+    if (o->quotas.bytes > 0) {
+        kl_buf_printf(out, ",\"user_bytes\":%llu", (unsigned long long)o->quotas.bytes);
     }
     if (o->history_seconds > 0) {
         kl_buf_printf(out, ",\"history_seconds\":%u", o->history_seconds);

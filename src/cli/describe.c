@@ -282,6 +282,14 @@ static void put_options(struct kl_buf *out, const json_t *options) {
         bool days = history % 86400 == 0;
         kl_buf_printf(out, ", history of %lld %s", (long long)(days ? history / 86400 : history), days ? "d" : "s");
     }
+    const char *writes = json_string_value(json_object_get(options, "user_writes"));
+    json_int_t bytes = json_integer_value(json_object_get(options, "user_bytes"));
+    if (writes != NULL) {
+        kl_buf_printf(out, ", writes per user (%s)", writes);
+    }
+    if (bytes > 0) {
+        kl_buf_printf(out, ", %lld bytes per user", (long long)bytes);
+    }
     const json_t *security = json_object_get(options, "row_security");
     if (security != NULL) {
         kl_buf_puts(out,

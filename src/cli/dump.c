@@ -63,8 +63,11 @@ static enum kl_rc put_storage_limits(struct kl_dump *d, struct kl_err *err) {
     if (!kl_dump__has_system_table(d, "quotas")) {
         return KL_OK;
     }
-    enum kl_rc rc = kl_dump__query(
-        d->cli, "SELECT user_id, limit_bytes::TEXT AS bytes FROM system.quotas ORDER BY user_id", &reply, err);
+    /* The condition excludes the quotas of tables. It avoids table_name, because older servers lack that column. */
+    enum kl_rc rc = kl_dump__query(d->cli,
+        "SELECT user_id, limit_bytes::TEXT AS bytes FROM system.quotas "
+        "WHERE stream_bytes IS NOT NULL ORDER BY user_id",
+        &reply, err);
     KL_DUMP_EACH_ROW(&reply, i, row) {
         kl_buf_puts(&d->out, i == 0 ? "\nALTER USER " : "ALTER USER ");
         kl_text_to_sql(kl_slice_str(kl_dump__text(&reply, row, "user_id")), &d->out);
@@ -176,8 +179,8 @@ static enum kl_rc put_partitions(struct kl_dump *d, struct kl_slice table, struc
 
 /* ---- tables and views, in creation order ---- */
 
-/* Returns the offset of the first policy or foreign key statement in a table definition, or the definition's length if
- * there is none. These statements always come last. */
+/* Returns the offset of the first policy, quota or foreign key statement in a table definition, or the definition's
+ * length if there is none. These statements always come last. */
 static size_t find_policies(struct kl_slice definition) {
     struct kl_split_part part;
     size_t pos = 0;
@@ -185,15 +188,17 @@ static size_t find_policies(struct kl_slice definition) {
         kl_cli__split_next(definition, &pos, &part);
         bool is_key = kl_slice_starts_with(part.text, KL_S("ALTER TABLE ")) &&
                       memmem(part.text.ptr, part.text.len, " FOREIGN KEY (", 14) != NULL;
-        if (is_key || kl_slice_starts_with(part.text, KL_S("CREATE POLICY "))) {
+        bool is_quota = kl_slice_starts_with(part.text, KL_S("ALTER TABLE ")) &&
+                        memmem(part.text.ptr, part.text.len, " SET (USER_", 11) != NULL;
+        if (is_key || is_quota || kl_slice_starts_with(part.text, KL_S("CREATE POLICY "))) {
             return part.offset;
         }
     } while (part.kind == KL_SPLIT_STATEMENT);
     return definition.len;
 }
 
-/* Writes the definition of a table or view. Its policies and foreign keys are saved in d->deferred, to be written after
- * all rows. */
+/* Writes the definition of a table or view. Its policies, quotas and foreign keys are saved in d->deferred, to be
+ * written after all rows. */
 static enum kl_rc put_definition(struct kl_dump *d, struct kl_slice table, struct kl_err *err) {
     struct kl_reply reply = {0};
     char *sql = kl_xprintf("SHOW CREATE TABLE %.*s", KL_FMT(table));

@@ -310,6 +310,9 @@ void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const str
     }
     if (status == 503 || rc == KL_E_RATE_LIMIT) {
         kl_net__add_retry(r);
+    } else if (rc == KL_E_QUOTA && err.detail > 0) {
+        r->retry_s = err.detail;
+        kl_net__add_retry(r);
     } else if (rc == KL_E_CONTENT_ENCODING) {
         kl_net__add_header(r, "accept-encoding", KL_S("gzip"));
     }

@@ -41,6 +41,7 @@ test('a dump loads into an empty server, which then produces the same dump', asy
   const uma = await one.createUser('uma');
   await uma.all('INSERT INTO d.own SELECT n, $1 || n FROM generate_series(1, 1234) n', ["uma's "]);
   await root.all("INSERT INTO d.own VALUES (7, 'mine'); ALTER USER uma SET STORAGE LIMIT '1 kB'");
+  await root.ok("ALTER TABLE d.own SET (USER_WRITES = '500 per day, 20 per minute', USER_BYTES = '2048')");
 
   kalam(one, 'dump', '-o', 'all.sql');
   const text = readFileSync(join(one.dir, 'all.sql'), 'utf8');
@@ -50,7 +51,8 @@ test('a dump loads into an empty server, which then produces the same dump', asy
   await two.root().all("ALTER USER 'uma' SET PASSWORD 'Long-Enough-7!'");
   const again = await two.login('uma');
   assert.deepEqual(await again.rows('SELECT count(*), sum(n), min(word) FROM d.own'), [['1234', '761995', "uma's 1"]]);
-  assert.equal(await again.value('SELECT limit_bytes FROM system.quotas'), '1024');
+  assert.deepEqual((await again.rows('SELECT coalesce(limit_bytes, limit_writes) FROM system.quotas')).flat(),
+    ['1024', '2048', '20', '500']);
   assert.deepEqual(await two.root().rows('SELECT * FROM d.a'), [[7]]);
   assert.equal(await two.root().value("SELECT messages FROM system.topics WHERE topic_id = 'd.work'"), '0');
   assert.equal((await two.root().sql('INSERT INTO d.second VALUES (2)')).error?.message, 'fired');

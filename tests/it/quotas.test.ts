@@ -42,7 +42,7 @@ async function createLimitedUser(name: string): Promise<Client> {
   return client;
 }
 const bytes = async (client: Client, column = 'used_bytes') =>
-  Number(await client.value(`SELECT ${column} FROM system.quotas`));
+  Number(await client.value(`SELECT ${column} FROM system.quotas WHERE table_name IS NULL`));
 const kb = async (...of: Parameters<typeof bytes>) => Math.floor(await bytes(...of) / 1000);
 async function runJob(sql: string): Promise<void> {
   assert.equal((await awaitJob(root, jobOf(await root.message(sql))!)).status, 'completed');
@@ -272,11 +272,17 @@ test('a new leader enforces the usage that the old one counted', async (t) => {
   t.after(() => Promise.all(nodes.filter((node) => node.alive()).map((node) => node.stop())));
   const leader = await findLeader(nodes);
   const others = nodes.filter((node) => node !== leader);
-  await leader.root().all(`${table('notes')} ${BOARD}`);
+  await leader.root().all(`${table('notes')} ${BOARD}
+    ${table('rated', "TYPE = 'USER', USER_WRITES = '4 per day'")}`);
+  const session = await authOk(leader, 'anonymous');
+  const replies = await Promise.all(
+    Array.from({ length: 12 }, (_, i) => clientOf(nodes[i % 3], session).sql(insert('rated', i, 0))));
+  assert.equal(replies.filter((reply) => reply.error?.code === QUOTA).length, 8);
   const guest = clientOf(others[0], await authOk(leader, 'anonymous'));
   await guest.all(`${insert('notes', 1, 30)}; ${insert('board', 1, 30)}`);
   await leader.kill();
   await findLeader(others);
   await eventually(() => guest.fail(insert('notes', 2, 60), QUOTA), 30_000);
   assert.equal(await kb(guest), 60);
+  await clientOf(others[1], session).fail(insert('rated', 12, 0), QUOTA, /4 are used/);
 });

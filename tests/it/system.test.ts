@@ -60,8 +60,9 @@ const expected: Record<string, string> = {
     'user_id* T!, namespace_id* T!, table_name* T!, rows B!, hot_bytes B!, cold_bytes B!, cold_files B!, ' +
     'uploads B!, upload_bytes B!',
   'system.quotas':
-    'user_id* T!, limit_bytes B!, used_bytes B!, row_bytes B!, shared_bytes B!, history_bytes B!, stream_bytes B!, ' +
-    'file_bytes B!, deleted_bytes B!',
+    'user_id T!, limit_bytes B, used_bytes B, row_bytes B, shared_bytes B, history_bytes B, stream_bytes B, ' +
+    'file_bytes B, deleted_bytes B, namespace_id T, table_name T, period T, limit_writes B, used_writes B, ' +
+    'resets_at TS',
   'system.server_logs': 'timestamp T!, level T!, thread T, target T, line B, message T!',
   'system.cluster':
     'cluster_id T!, node_id B!, role T!, status T!, rpc_addr T!, api_addr T!, is_self Bo!, is_leader Bo!, ' +

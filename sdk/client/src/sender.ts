@@ -25,10 +25,12 @@ function keyColumns({ results: [result] }: SqlResponse): string[] {
 
 /**
  * Returns true if the error is a permanent rejection by the server. Errors from a proxy or a captive portal do not
- * count, except for 413 (request too large).
+ * count, except for 413 (request too large). Neither does a quota that resets within a minute. A longer wait is
+ * reported, because it would delay all later writes.
  */
-const isPermanent = ({ status, retryable, code }: KalamError) =>
-  status >= 400 && status !== 401 && !retryable && (code !== 'HTTP_ERROR' || status === 413);
+const isPermanent = ({ status, retryable, code, retryAfterMs }: KalamError) =>
+  status >= 400 && status !== 401 && !retryable && !(retryAfterMs! <= 60_000) &&
+  (code !== 'HTTP_ERROR' || status === 413);
 
 /** Returns a copy of `write` with a different row, and the statement that writes this row. */
 const withRow = (write: Stored, row: RowWrite): Stored =>

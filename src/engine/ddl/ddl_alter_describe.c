@@ -94,6 +94,9 @@ void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a,
             kl_buf_printf(out, ", ON_ERASE %s", kl_on_erase_name(a->on_erase));
         }
         return;
+    case KL_ALTER_QUOTAS:
+        kl_quotas_text(&a->quotas, a->sets_writes, a->sets_bytes, out);
+        return;
     case KL_ALTER_HISTORY:
         kl_buf_puts(out, "SET HISTORY ");
         kl_history_text(a->history_seconds, out);

@@ -111,6 +111,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     if (kl_table_is_stored(t)) {
         KL_TRY(
             kl__quota_begin(w, x->ctx->session, adds ? KL__QUOTA_ADD : KL__QUOTA_DELETE, x->ctx->until.cancelled, err));
+        KL_TRY(kl__quota_open_table(w, x->ctx->session->user, t, err));
     }
     /* STREAM rows cannot be rolled back, so they are counted against an agent's write budget in advance. Other rows are
      * counted after their foreign key cascades. */

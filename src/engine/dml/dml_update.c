@@ -108,7 +108,7 @@ static bool can_delete_unread(const struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound->plan;
     return d->w->kind == KL__ON_WRITER && p->kind == KL_PLAN_DELETE && p->access.key_only &&
            p->write->before_delete == NULL && p->write->n_returning == 0 && d->t->n_indexes == 0 && !d->t->has_files &&
-           d->t->n_children == 0 && !d->w->quota.is_tracked && !has_listeners(d) &&
+           d->t->n_children == 0 && !d->w->quota.is_tracked && d->t->options.quotas.bytes == 0 && !has_listeners(d) &&
            !kl__keeps_history(d->t, d->cmd->ctx->session);
 }
 

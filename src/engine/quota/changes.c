@@ -16,7 +16,9 @@ struct kl__quota_delta {
     struct kl_slice user; /* user id, allocated in the writer's `drain` arena */
     uint32_t table;
     bool is_shared;
-    bool is_enforced; /* true if the delta includes a write that the quota may reject */
+    bool is_enforced;           /* true if the delta includes a write that the storage quota may reject */
+    bool adds_rows, adds_files; /* the delta includes rows or files that USER_BYTES may reject */
+    uint64_t writes;            /* rows that count toward USER_WRITES */
     int64_t bytes[KL__USAGE_KINDS];
 };
 
@@ -26,16 +28,22 @@ struct account {
     struct kl__ledger own, shared;
 };
 
-/* Reads the user's quota and usage records for USER and SHARED tables. The caller must call account_deinit, even after
- * an error. */
-static enum kl_rc account_init(
-    struct account *a, struct kl__writer *w, const struct kl_cat *cat, struct kl_slice user, struct kl_err *err) {
-    kl__ledger_init(&a->own, w->engine, cat, user, false);
-    kl__ledger_init(&a->shared, w->engine, cat, user, true);
-    KL_TRY(kl__quota_limit_of(w->engine, user, &a->limit, err));
+static void account_init(struct account *a, struct kl_engine *e, const struct kl_cat *cat, struct kl_slice user) {
+    a->limit = 0;
+    kl__ledger_init(&a->own, e, cat, user, false);
+    kl__ledger_init(&a->shared, e, cat, user, true);
+}
+
+/* Reads the user's quota and usage records for USER and SHARED tables. */
+static enum kl_rc account_read(struct account *a, struct kl__writer *w, struct kl_err *err) {
+    KL_TRY(kl__quota_limit_of(w->engine, a->own.user, &a->limit, err));
     KL_TRY(kl__ledger_read(&a->own, w, err));
     return kl__ledger_read(&a->shared, w, err);
 }
+
+/* Returns true if the user's bytes are counted in all tables. That continues after the limit is removed, so that the
+ * measurement stays valid. */
+static bool is_tracked(const struct account *a) { return a->limit > 0 || a->own.measured_for > 0; }
 
 static void account_deinit(struct account *a) {
     kl__ledger_deinit(&a->own);
@@ -44,7 +52,7 @@ static void account_deinit(struct account *a) {
 
 /* ---- statements ---- */
 
-/* Returns the user's slot in the cache of users who have neither a quota nor a usage record, and sets *ret_stamp to the
+/* Returns the user's slot in the cache of users who have never had a storage quota, and sets *ret_stamp to the
  * value that the slot holds if this user is cached. */
 static _Atomic uint64_t *untracked_slot(struct kl_engine *e, struct kl_slice user, uint64_t *ret_stamp) {
     uint64_t hash = kl_slice_hash(user);
@@ -67,10 +75,14 @@ enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enu
     uint64_t stamp;
     _Atomic uint64_t *slot = untracked_slot(w->engine, s->user, &stamp);
     q->is_tracked = false;
+    q->obeys_table_quotas = kind != KL__QUOTA_DELETE && s->role <= KL_ROLE_USER;
+    q->measured_table = 0;
+    q->cancelled = cancelled;
     if (kl_format() < KL_FORMAT_LIMITS || *slot == stamp) {
         return KL_OK;
     }
-    enum kl_rc rc = account_init(&a, w, w->cat, s->user, err);
+    account_init(&a, w->engine, w->cat, s->user);
+    enum kl_rc rc = account_read(&a, w, err);
     if (rc == KL_OK) {
         /* Restores, erasures and ALTER TABLE write on behalf of a user but with the role `system`, which is exempt from
          * the quota. */
@@ -79,7 +91,7 @@ enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enu
         struct kl__usage usage = {0};
         kl__ledger_sum(&a.own, &usage);
         kl__ledger_sum(&a.shared, &usage);
-        q->is_tracked = a.limit > 0 || a.own.exists;
+        q->is_tracked = is_tracked(&a);
         q->is_undo = kind == KL__QUOTA_UNDO;
         q->is_enforced = adds && !(q->is_undo && has_undo_allowance(&usage, a.limit));
         q->tombstone_space = is_limited ? (int64_t)a.limit - (int64_t)usage.deleted : INT64_MAX;
@@ -102,6 +114,9 @@ static enum kl_rc add_delta(struct kl__writer *w, const struct kl__quota_delta *
         struct kl__quota_delta *d = &q->all[i - 1];
         if (d->table == more->table && kl_slice_eq(d->user, more->user)) {
             d->is_enforced |= more->is_enforced;
+            d->adds_rows |= more->adds_rows;
+            d->adds_files |= more->adds_files;
+            d->writes += more->writes;
             for (size_t kind = 0; kind < KL__USAGE_KINDS; kind++) {
                 d->bytes[kind] += more->bytes[kind];
             }
@@ -120,14 +135,23 @@ static enum kl_rc add_delta(struct kl__writer *w, const struct kl__quota_delta *
 
 enum kl_rc kl__quota_count_row(
     struct kl__writer *w, const struct kl_session *s, const struct kl_change *c, struct kl_err *err) {
-    if (!w->quota.is_tracked || !kl_table_is_stored(c->table)) {
+    const struct kl_table_quotas *quotas = &c->table->options.quotas;
+    if ((!w->quota.is_tracked && !kl_quotas_any(quotas)) || !kl_table_is_stored(c->table)) {
         return KL_OK;
     }
+    /* This is checked for each row, because cascades and UNDO write tables that the statement does not name. */
+    bool is_limited = w->quota.obeys_table_quotas && c->op != KL_CHANGE_DELETE;
+    if (is_limited) {
+        KL_TRY(kl__quota_open_table(w, s->user, c->table, err));
+    }
+
     int64_t before = kl__row_cost(c->old_row), after = c->op != KL_CHANGE_DELETE ? kl__row_cost(c->new_row) : 0;
     struct kl__quota_delta d = {.user = s->user,
         .table = c->table->id,
         .is_shared = c->table->type == KL_TABLE_SHARED,
-        .is_enforced = w->quota.is_enforced && c->op != KL_CHANGE_DELETE,
+        .is_enforced = w->quota.is_tracked && w->quota.is_enforced && c->op != KL_CHANGE_DELETE,
+        .adds_rows = is_limited,
+        .writes = is_limited && kl_quotas_limit_writes(quotas) && s->cause != KL_CAUSE_MIGRATION,
         .bytes[KL__USAGE_ROWS] = after - before};
     /* History holds only the last version that a commit writes, so the charge for an earlier one is refunded. */
     int64_t history = kl__journal_has_version(w, c->prev_seq) ? after - before : after + before;
@@ -164,6 +188,7 @@ enum kl_rc kl__quota_count_file(struct kl__writer *w, const struct kl_scope *sco
         .is_shared = is_shared,
         /* only a restore adds files outside a writer thread, and the quota does not reject it */
         .is_enforced = sign > 0 && on_writer,
+        .adds_files = sign > 0 && on_writer,
         .bytes[KL__USAGE_FILES] = sign * kl__file_cost(f)};
     if (d.user.len == 0) {
         return KL_OK;
@@ -185,14 +210,12 @@ static enum kl_rc fail_quota(const struct account *a, uint64_t used, uint64_t mo
 }
 
 /* Applies n usage deltas to the account's ledgers. Rejects them if they add data and leave the user above the limit. */
-static enum kl_rc apply_deltas(
+static enum kl_rc apply_to_storage(
     struct account *a, struct kl__writer *w, const struct kl__quota_delta *deltas, size_t n, struct kl_err *err) {
     struct kl__usage usage;
-    bool is_enforced = false, writes_own = false, writes_shared = false;
+    bool is_enforced = false;
     for (size_t i = 0; i < n; i++) {
         is_enforced |= deltas[i].is_enforced && a->limit > 0;
-        writes_own |= !deltas[i].is_shared;
-        writes_shared |= deltas[i].is_shared;
     }
     KL_TRY(kl__usage_sum(&a->own, &a->shared, w, &usage, err));
     uint64_t before = kl__usage_total(&usage, a->limit);
@@ -217,6 +240,66 @@ static enum kl_rc apply_deltas(
     if (is_enforced && after > a->limit && after > before) {
         return fail_quota(a, before, after - before, err);
     }
+    return KL_OK;
+}
+
+/* Applies n usage deltas to the quotas of their tables, and checks those. `may_restart` is true if the command can
+ * still move to the query pool. */
+static enum kl_rc apply_to_tables(
+    struct account *a, const struct kl__quota_delta *deltas, size_t n, bool may_restart, struct kl_err *err) {
+    for (const struct kl__quota_delta *d = deltas; d < deltas + n; d++) {
+        const struct kl_table *t = kl_cat_table_by_id(a->own.cat, d->table);
+        if (t == NULL) {
+            continue;
+        }
+        if (may_restart && d->adds_rows && kl__ledger_lacks_table(&a->own, t)) {
+            return KL_E_COSTLY; /* the hint in kl__quotas.measured was out of date */
+        }
+        kl__ledger_add_writes(d->is_shared ? &a->shared : &a->own, t, d->writes);
+        if (t->options.quotas.bytes > 0 && !is_tracked(a)) { /* otherwise apply_to_storage has added the bytes */
+            kl__ledger_add(&a->own, t->id, KL__USAGE_ROWS, d->bytes[KL__USAGE_ROWS]);
+            kl__ledger_add(&a->own, t->id, KL__USAGE_FILES, d->bytes[KL__USAGE_FILES]);
+        }
+    }
+
+    for (const struct kl__quota_delta *d = deltas; d < deltas + n; d++) {
+        const struct kl_table *t = kl_cat_table_by_id(a->own.cat, d->table);
+        if (t != NULL && t->options.quotas.bytes > 0 && (d->adds_rows || d->adds_files)) {
+            KL_TRY(kl__quota_check_bytes(&a->own, t, err));
+        }
+    }
+    return kl__quota_check_writes(&a->own, &a->shared, err);
+}
+
+/* Reads one user's ledgers into the empty account, applies n usage deltas, and stores the ledgers unless a quota is
+ * exceeded. For a user without a storage quota, only the ledgers that change are read. */
+static enum kl_rc apply_deltas(struct account *a, struct kl__writer *w, const struct kl__quota_delta *deltas, size_t n,
+    bool may_restart, struct kl_err *err) {
+    uint64_t stamp;
+    _Atomic uint64_t *slot = untracked_slot(w->engine, a->own.user, &stamp);
+    bool reads_all = *slot != stamp, writes_own = false, writes_shared = false;
+    if (reads_all) {
+        KL_TRY(account_read(a, w, err));
+    }
+    for (const struct kl__quota_delta *d = deltas; d < deltas + n; d++) {
+        const struct kl_table *t = kl_cat_table_by_id(a->own.cat, d->table);
+        if (is_tracked(a) || d->writes > 0 || (t != NULL && t->options.quotas.bytes > 0)) {
+            writes_own |= !d->is_shared;
+            writes_shared |= d->is_shared;
+        }
+    }
+    if (writes_own && !reads_all) {
+        KL_TRY(kl__ledger_read(&a->own, w, err));
+    }
+    if (writes_shared && !reads_all) {
+        KL_TRY(kl__ledger_read(&a->shared, w, err));
+    }
+
+    if (is_tracked(a)) {
+        KL_TRY(apply_to_storage(a, w, deltas, n, err));
+    }
+    KL_TRY(apply_to_tables(a, deltas, n, may_restart, err));
+
     if (writes_own) {
         kl__ledger_write(&a->own);
     }
@@ -235,10 +318,11 @@ enum kl_rc kl__quota_apply(
         while (end < changes->n && kl_slice_eq(changes->all[end].user, user)) {
             end++;
         }
-        enum kl_rc rc = account_init(&a, w, cat, user, err);
-        if (rc == KL_OK && (a.limit > 0 || a.own.exists) && !kl__is_erased(w->engine, user)) {
-            rc = apply_deltas(&a, w, changes->all + first, end - first, err);
+        if (kl__is_erased(w->engine, user)) {
+            continue;
         }
+        account_init(&a, w->engine, cat, user);
+        enum kl_rc rc = apply_deltas(&a, w, changes->all + first, end - first, changes == &w->quota, err);
         account_deinit(&a);
         KL_TRY(rc);
     }
@@ -259,8 +343,9 @@ enum kl_rc kl__quota_check(struct kl__writer *w, struct kl_slice user, uint64_t 
     if (kl_format() < KL_FORMAT_LIMITS || *slot == stamp) {
         return KL_OK;
     }
-    enum kl_rc rc = account_init(&a, w, w->cat, user, err);
-    if (rc == KL_OK && a.limit == 0 && !a.own.exists) {
+    account_init(&a, w->engine, w->cat, user);
+    enum kl_rc rc = account_read(&a, w, err);
+    if (rc == KL_OK && !is_tracked(&a)) {
         *slot = stamp;
     }
     if (rc == KL_OK && a.limit > 0) {

@@ -3,7 +3,9 @@
  *   user's scope | KL_USAGE_ID u32 | 'u'                                         for USER tables
  *   shared scope | KL_USAGE_ID u32 | first 16 bytes of SHA-256 of the user id    for SHARED tables
  *
- *   u8 version 1 | v measured_for | entries: v table | u8 kind | v first_s | v last_s | v bytes       v: varint
+ *   u8 version 1 | v measured_for | entries: v table | u8 kind | v first_s | v last_s | v amount      v: varint
+ *
+ * The kinds from KL__USAGE_MEASURED on are written from format 7 on.
  *
  * For usage that expires, all additions within a quarter of its lifetime share one entry. A table therefore has at most
  * six entries of each kind, and bytes are charged for at most a quarter longer than the data is retained. */
@@ -54,6 +56,12 @@ bool kl__ledger_is_incomplete(const struct kl__ledger *l, uint64_t limit) {
     return l->measured_for != limit || recount_slot(l)->user_hash == kl_slice_hash(l->user);
 }
 
+bool kl__ledger_lacks_table(const struct kl__ledger *l, const struct kl_table *t) {
+    const struct kl_table_quotas *q = &t->options.quotas;
+    return q->bytes > 0 && (kl__ledger_get(l, t->id, KL__USAGE_MEASURED).amount != (uint64_t)q->bytes_since + 1 ||
+                               kl__ledger_is_incomplete(l, l->measured_for));
+}
+
 void kl__ledger_request_recount(const struct kl__ledger *l) {
     struct kl__recount *d = recount_slot(l);
     bool has_altered_table = false;
@@ -96,9 +104,23 @@ static int64_t lifetime_s(const struct kl__ledger *l, uint32_t table, enum kl__u
     }
 }
 
+static const int64_t period_s[KL_PERIODS] = {1, 60, 3600, 86400};
+
+int64_t kl__ledger_reset_s(const struct kl__ledger_entry *en) {
+    return en->first_s + period_s[en->kind - KL__USAGE_WRITES];
+}
+
+/* A period also ends if it lies far in the future, so that correcting a wrong clock does not lock the user out. */
+static bool is_current_period(const struct kl__ledger *l, const struct kl__ledger_entry *en) {
+    return llabs(l->now_s - en->first_s) < period_s[en->kind - KL__USAGE_WRITES];
+}
+
 static bool counts(const struct kl__ledger *l, const struct kl__ledger_entry *en) {
+    if (en->kind >= KL__USAGE_WRITES && !is_current_period(l, en)) {
+        return false;
+    }
     int64_t lifetime = lifetime_s(l, en->table, en->kind);
-    return en->bytes > 0 && lifetime != EXPIRED && (lifetime == FOREVER || l->now_s - en->last_s <= lifetime);
+    return en->amount > 0 && lifetime != EXPIRED && (lifetime == FOREVER || l->now_s - en->last_s <= lifetime);
 }
 
 void kl__ledger_add(struct kl__ledger *l, uint32_t table, enum kl__usage_kind kind, int64_t bytes) {
@@ -109,18 +131,58 @@ void kl__ledger_add(struct kl__ledger *l, uint32_t table, enum kl__usage_kind ki
             continue;
         }
         if (bytes < 0) {
-            uint64_t taken = KL_MIN(en->bytes, (uint64_t)-bytes);
-            en->bytes -= taken;
+            uint64_t taken = KL_MIN(en->amount, (uint64_t)-bytes);
+            en->amount -= taken;
             bytes += (int64_t)taken;
         } else if (lifetime == FOREVER || l->now_s - en->first_s <= lifetime / 4) {
-            en->bytes += (uint64_t)bytes;
+            en->amount += (uint64_t)bytes;
             en->last_s = KL_MAX(en->last_s, l->now_s);
             bytes = 0;
         }
     }
     if (bytes > 0) {
         KL_GROW(l->entries, l->cap, l->n + 1);
-        l->entries[l->n++] = (struct kl__ledger_entry){table, kind, l->now_s, l->now_s, (uint64_t)bytes};
+        l->entries[l->n++] = (struct kl__ledger_entry){table, kind, l->now_s, l->now_s, (uint64_t)bytes, 0};
+    }
+}
+
+/* Returns the table's first entry of this kind, or NULL. Skips the writes of periods that have ended. */
+static struct kl__ledger_entry *find_entry(const struct kl__ledger *l, uint32_t table, enum kl__usage_kind kind) {
+    for (size_t i = 0; i < l->n; i++) {
+        struct kl__ledger_entry *en = &l->entries[i];
+        if (en->table == table && en->kind == kind && (kind < KL__USAGE_WRITES || is_current_period(l, en))) {
+            return en;
+        }
+    }
+    return NULL;
+}
+
+static struct kl__ledger_entry *find_or_add_entry(struct kl__ledger *l, uint32_t table, enum kl__usage_kind kind) {
+    struct kl__ledger_entry *en = find_entry(l, table, kind);
+    if (en == NULL) {
+        KL_GROW(l->entries, l->cap, l->n + 1);
+        en = &l->entries[l->n++];
+        *en = (struct kl__ledger_entry){.table = table, .kind = kind, .first_s = l->now_s};
+    }
+    return en;
+}
+
+struct kl__ledger_entry kl__ledger_get(const struct kl__ledger *l, uint32_t table, enum kl__usage_kind kind) {
+    const struct kl__ledger_entry *en = find_entry(l, table, kind);
+    return en != NULL ? *en : (struct kl__ledger_entry){0};
+}
+
+void kl__ledger_set(struct kl__ledger *l, uint32_t table, enum kl__usage_kind kind, uint64_t amount) {
+    struct kl__ledger_entry *en = find_or_add_entry(l, table, kind);
+    en->amount = amount;
+    en->last_s = l->now_s;
+}
+
+void kl__ledger_add_writes(struct kl__ledger *l, const struct kl_table *t, uint64_t rows) {
+    for (enum kl_period p = 0; rows > 0 && p < KL_PERIODS; p++) {
+        if (t->options.quotas.writes[p] > 0) {
+            find_or_add_entry(l, t->id, KL__USAGE_WRITES + p)->amount += rows;
+        }
     }
 }
 
@@ -135,9 +197,9 @@ void kl__ledger_sum(const struct kl__ledger *l, struct kl__usage *usage) {
     };
     for (size_t i = 0; i < l->n; i++) {
         const struct kl__ledger_entry *en = &l->entries[i];
-        if (counts(l, en)) {
-            *sums[en->kind] += en->bytes;
-            usage->undo_history += en->kind == KL__USAGE_UNDO_HISTORY ? en->bytes : 0;
+        if (en->kind < KL__USAGE_KINDS && counts(l, en)) {
+            *sums[en->kind] += en->amount;
+            usage->undo_history += en->kind == KL__USAGE_UNDO_HISTORY ? en->amount : 0;
         }
     }
 }
@@ -176,15 +238,15 @@ static enum kl_rc decode_ledger(struct kl__ledger *l, struct kl_slice record, st
     struct kl_reader r;
     kl_reader_init(&r, record);
     bool valid = kl_read_u8(&r) == VERSION;
-    l->exists = true;
     l->measured_for = kl_read_varint(&r);
     while (valid && !r.failed && r.ptr != r.end) {
         struct kl__ledger_entry en = {.table = (uint32_t)kl_read_varint(&r)};
         en.kind = (enum kl__usage_kind)kl_read_u8(&r);
         en.first_s = (int64_t)kl_read_varint(&r);
         en.last_s = (int64_t)kl_read_varint(&r);
-        en.bytes = kl_read_varint(&r);
-        valid = en.kind < KL__USAGE_KINDS && en.first_s >= 0 && en.last_s >= 0;
+        en.amount = en.amount_read = kl_read_varint(&r);
+        bool is_for_table = en.kind >= KL__USAGE_MEASURED && en.kind < KL__USAGE_WRITES + KL_PERIODS;
+        valid = (en.kind < KL__USAGE_KINDS || is_for_table) && en.first_s >= 0 && en.last_s >= 0;
         KL_GROW(l->entries, l->cap, l->n + 1);
         l->entries[l->n++] = en;
     }
@@ -207,7 +269,7 @@ enum kl_rc kl__ledger_read(struct kl__ledger *l, const struct kl__writer *w, str
         kl_buf_deinit(&record);
     } else {
         struct kl_pinned record;
-        rc = kl_store_get(l->engine->o.store, NULL, KL_CF_DEAD, kl_key_view(&key), &record, err);
+        rc = kl_store_get(l->engine->o.store, l->snap, KL_CF_DEAD, kl_key_view(&key), &record, err);
         if (rc == KL_OK) {
             rc = decode_ledger(l, record.value, err);
             kl_pinned_release(&record);
@@ -228,7 +290,7 @@ void kl__ledger_write(const struct kl__ledger *l) {
             kl_buf_u8(&record, (uint8_t)en->kind);
             kl_buf_varint(&record, (uint64_t)en->first_s);
             kl_buf_varint(&record, (uint64_t)en->last_s);
-            kl_buf_varint(&record, en->bytes);
+            kl_buf_varint(&record, en->amount);
         }
     }
     KL_ASSERT(!record.failed);

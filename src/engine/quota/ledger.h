@@ -1,5 +1,5 @@
-/* Ledgers, which record how many bytes a user has in each table. For use only within this directory; ledger.c describes
- * the format.
+/* Ledgers, which record a user's bytes and recent writes in each table. For use only within this directory; ledger.c
+ * describes the format.
  *
  * A user has one ledger for USER tables and one for SHARED tables, because different writer threads may own their
  * shards. Entries of dropped tables and expired entries do not count, so DROP TABLE and the sweeps of history and
@@ -18,7 +18,10 @@ enum kl__usage_kind {
     KL__USAGE_AGENT_HISTORY, /* history of agent writes, which counts for at least KL__AGENT_HISTORY_SECONDS */
     KL__USAGE_DELETED,       /* tombstones, which count for the table's DELETED_RETENTION_HOURS */
     KL__USAGE_UNDO_HISTORY,  /* history written by UNDO, which counts as long as KL__USAGE_AGENT_HISTORY */
-    KL__USAGE_KINDS
+    KL__USAGE_KINDS,         /* the number of kinds that count bytes */
+    /* Marks the table's rows and files as measured for USER_BYTES. The amount is the table's bytes_since plus 1. */
+    KL__USAGE_MEASURED = 16,
+    KL__USAGE_WRITES /* plus an enum kl_period: the rows written in the period that began at first_s */
 };
 /* How long rows written to a SHARED table count toward their writer's usage. Such rows do not record who wrote them, so
  * another user's DELETE cannot release their bytes. */
@@ -28,7 +31,8 @@ struct kl__ledger_entry {
     uint32_t table;
     enum kl__usage_kind kind;
     int64_t first_s, last_s; /* times at which bytes were first and last added to this entry */
-    uint64_t bytes;
+    uint64_t amount;
+    uint64_t amount_read; /* the amount when the ledger was read; not stored */
 };
 struct kl__ledger {
     struct kl_engine *engine;
@@ -36,7 +40,7 @@ struct kl__ledger {
     int64_t now_s;
     struct kl_slice user; /* id of the ledger's user; not owned by the ledger */
     bool is_shared;
-    bool exists; /* true if the ledger's record was found in the store */
+    struct kl_snapshot *snap; /* the snapshot that kl__ledger_read uses outside a batch, or NULL; borrowed */
     /* the user's quota when the size of the user's data was measured; 0 if it was never measured */
     uint64_t measured_for;
     struct kl__ledger_entry *entries; /* usage entries, oldest first */
@@ -58,6 +62,16 @@ void kl__ledger_write(const struct kl__ledger *l);
 /* Adds bytes to a table's entry of this kind. A negative amount is subtracted, but the table's usage never drops below
  * zero. */
 void kl__ledger_add(struct kl__ledger *l, uint32_t table, enum kl__usage_kind kind, int64_t bytes);
+/* Counts written rows in each period that the table's USER_WRITES limits. */
+void kl__ledger_add_writes(struct kl__ledger *l, const struct kl_table *t, uint64_t rows);
+/* Returns a copy of the table's unexpired entry of a kind that has at most one, or an entry of zeros. */
+struct kl__ledger_entry kl__ledger_get(const struct kl__ledger *l, uint32_t table, enum kl__usage_kind kind);
+/* Replaces the amount of a kind that never expires. */
+void kl__ledger_set(struct kl__ledger *l, uint32_t table, enum kl__usage_kind kind, uint64_t amount);
+/* Returns the Unix time at which the period of a KL__USAGE_WRITES entry ends. */
+int64_t kl__ledger_reset_s(const struct kl__ledger_entry *en);
+/* Returns true if the table has USER_BYTES, and the user's data in it has to be measured. */
+bool kl__ledger_lacks_table(const struct kl__ledger *l, const struct kl_table *t);
 /* Adds the bytes of the ledger's unexpired entries to `usage`. */
 void kl__ledger_sum(const struct kl__ledger *l, struct kl__usage *usage);
 /* Returns true if the user's data has to be measured, because the ledger is new, the limit has changed, or
@@ -83,14 +97,24 @@ enum kl_rc kl__quota_limit_of(struct kl_engine *e, struct kl_slice user, uint64_
 enum kl_rc kl__usage_sum(const struct kl__ledger *own, const struct kl__ledger *shared, const struct kl__writer *w,
     struct kl__usage *ret, struct kl_err *err);
 
+/* ---- table_limits.c ---- */
+/* Returns KL_E_QUOTA if the table has grown since the ledger was read, and exceeds its USER_BYTES. */
+enum kl_rc kl__quota_check_bytes(const struct kl__ledger *l, const struct kl_table *t, struct kl_err *err);
+/* Returns KL_E_QUOTA if the writes that were added to a user's two ledgers exceed the USER_WRITES of a table. */
+enum kl_rc kl__quota_check_writes(const struct kl__ledger *own, const struct kl__ledger *shared, struct kl_err *err);
+
+#define KL__MEASURED_SLOTS 16384
 #define KL__UNTRACKED_SLOTS 4096
 #define KL__RECOUNT_SLOTS 256
 struct kl__quotas {
     kl__stream_bytes *stream_bytes;
-    /* A cache of the users who have neither a limit nor a ledger, which saves two reads per statement. Each slot holds
+    /* A cache of the users who have never had a storage limit, which saves two reads per statement. Each slot holds
      * the hash of a user id plus kl_tokens_changed_at, which increases when the account changes. Accessed from any
      * thread. */
     _Atomic uint64_t untracked[KL__UNTRACKED_SLOTS];
+    /* Hashes of the partitions that were found to be measured for USER_BYTES, which saves a writer thread one read per
+     * statement. An entry is only a hint, because the commit checks the ledger. */
+    _Atomic uint64_t measured[KL__MEASURED_SLOTS];
     /* Pending requests of kl__ledger_request_recount, indexed by the hash of the user id. A collision only postpones a
      * measurement. */
     struct kl__recount {

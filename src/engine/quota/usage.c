@@ -1,7 +1,8 @@
 /* Computes limits and totals, and measures data that was restored or was written while its user had no quota.
  *
  * A measurement reads one user's partitions in the query pool, before that user's next write. It never delays other
- * users. Writes that add data wait for the measurement, so only a concurrent DELETE can make its result too high. */
+ * users. Writes that add data wait for the measurement, so only a concurrent DELETE can make its result too high. For a
+ * user without a storage quota, only the tables with USER_BYTES are measured. */
 #include "base/format.h"
 #include "engine/history/history.h"
 #include "engine/quota/ledger.h"
@@ -71,6 +72,16 @@ enum kl_rc kl__usage_sum(const struct kl__ledger *own, const struct kl__ledger *
 
 /* ---- measuring ---- */
 
+/* One user's stored usage (ledger), and the measurement of the user's data that completes it. */
+struct measurement {
+    struct kl__awaited awaited;
+    struct kl_cat *cat;
+    /* own: the stored usage; found: the measured usage, whose measured_for is 0 unless all tables were measured. */
+    struct kl__ledger own, found;
+    struct kl__ledger base; /* the stored usage of each table with USER_BYTES, in the snapshot that was measured */
+    int64_t begun_ns;
+};
+
 struct row_sum {
     const struct kl_deadline *until;
     uint64_t rows;
@@ -85,22 +96,20 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
 }
 
 /* Adds the user's hot rows, archived rows and files in one table to `found`. */
-static enum kl_rc measure_table(
-    struct kl__ledger *found, struct kl_table *t, const struct kl_deadline *until, struct kl_err *err) {
+static enum kl_rc measure_partition(struct kl__ledger *found, struct kl_table *t, struct kl_snapshot *snap,
+    const struct kl_deadline *until, struct kl_err *err) {
     struct kl_engine *e = found->engine;
     const struct kl_scope scope = kl__user_scope(e, found->user);
     struct row_sum sum = {.until = until};
-    struct kl_snapshot *snap = kl_snapshot_take(e->o.store);
     enum kl_rc rc =
         kl__each_row(e, &(struct kl__partition_at){.table = t, .scope = &scope, .snap = snap}, add_row, &sum, err);
-    kl_snapshot_release(e->o.store, snap);
     KL_TRY(rc);
     kl__ledger_add(found, t->id, KL__USAGE_ROWS, sum.bytes);
 
     struct kl_key prefix;
     kl_file_key(&prefix, &scope, t->id, -1);
-    struct kl_iter *it =
-        kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix)});
+    struct kl_iter *it = kl_iter_new(
+        e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix), .snap = snap});
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_file f;
         rc = kl_file_decode(kl_iter_value(it), kl_file_key_last(kl_iter_key(it)), &f, err);
@@ -109,6 +118,26 @@ static enum kl_rc measure_table(
         }
     }
     return kl_iter_end(it, rc, err);
+}
+
+/* Measures one table into m->found. If it has USER_BYTES, also marks it as measured and adds it to m->base. */
+static enum kl_rc measure_table(
+    struct measurement *m, struct kl_table *t, const struct kl_deadline *until, struct kl_err *err) {
+    struct kl_engine *e = m->own.engine;
+    struct kl__ledger stored;
+    kl__ledger_init(&stored, e, m->cat, m->own.user, false);
+    stored.snap = kl_snapshot_take(e->o.store);
+    enum kl_rc rc = measure_partition(&m->found, t, stored.snap, until, err);
+    if (rc == KL_OK && t->options.quotas.bytes > 0) {
+        rc = kl__ledger_read(&stored, NULL, err);
+        for (enum kl__usage_kind kind = KL__USAGE_ROWS; kind <= KL__USAGE_FILES; kind++) {
+            kl__ledger_set(&m->base, t->id, kind, kl__ledger_get(&stored, t->id, kind).amount);
+        }
+        kl__ledger_set(&m->found, t->id, KL__USAGE_MEASURED, (uint64_t)t->options.quotas.bytes_since + 1);
+    }
+    kl_snapshot_release(e->o.store, stored.snap);
+    kl__ledger_deinit(&stored);
+    return rc;
 }
 
 struct history_sum {
@@ -177,42 +206,64 @@ static enum kl_rc measure_history(struct kl__ledger *found, const struct kl_dead
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-/* Measures the rows, files and history of all USER tables into `found`. */
-static enum kl_rc measure_all(struct kl__ledger *found, const struct kl_deadline *until, struct kl_err *err) {
-    for (size_t i = 0; i < kl_cat_n_tables(found->cat); i++) {
-        struct kl_table *t = kl_cat_table_at(found->cat, i);
-        if (t->type == KL_TABLE_USER) {
-            KL_TRY(measure_table(found, t, until, err));
-        }
+/* Returns true if a measurement of all tables replaces entries like this one. Deleted rows and writes are not measured,
+ * and merge_table handles the size of a table with USER_BYTES. */
+static bool is_replaced(const struct measurement *m, const struct kl__ledger_entry *en) {
+    if (en->kind <= KL__USAGE_FILES) {
+        return kl__ledger_get(&m->found, en->table, KL__USAGE_MEASURED).amount == 0;
     }
-    return measure_history(found, until, err);
+    return en->kind < KL__USAGE_KINDS && en->kind != KL__USAGE_DELETED;
 }
 
-/* Replaces the entries of the ledger `own` with the measured usage in `found`, except those of deleted rows, which are
- * not measured. */
-static void merge_measured(struct kl__ledger *own, const struct kl__ledger *found) {
+/* Returns true if another measurement of the table was stored, or a restore deleted the ledger, since `m` began. */
+static bool is_superseded(const struct kl__ledger *own, const struct measurement *m, uint32_t table) {
+    const struct kl__ledger_entry now = kl__ledger_get(own, table, KL__USAGE_MEASURED);
+    const struct kl__ledger_entry before = kl__ledger_get(&m->own, table, KL__USAGE_MEASURED);
+    return now.amount != before.amount || now.last_s != before.last_s;
+}
+
+/* Stores the measured size of a table with USER_BYTES in `own`. Changes since the measurement's snapshot are kept,
+ * because a transaction that wrote its rows earlier can commit in between. */
+static void merge_table(struct kl__ledger *own, const struct measurement *m, const struct kl__ledger_entry *mark) {
+    for (enum kl__usage_kind kind = KL__USAGE_ROWS; kind <= KL__USAGE_FILES; kind++) {
+        int64_t found = (int64_t)kl__ledger_get(&m->found, mark->table, kind).amount;
+        kl__ledger_add(own, mark->table, kind, found - (int64_t)kl__ledger_get(&m->base, mark->table, kind).amount);
+    }
+    kl__ledger_set(own, mark->table, KL__USAGE_MEASURED, mark->amount);
+}
+
+/* Copies the parts of a measurement that the ledger `own` still lacks. Returns false if there are none. */
+static bool merge_measured(struct kl__ledger *own, const struct measurement *m) {
+    const struct kl__ledger *found = &m->found;
+    bool has_merged = false;
+    for (size_t i = 0; i < found->n; i++) {
+        const struct kl__ledger_entry *en = &found->entries[i];
+        if (en->kind == KL__USAGE_MEASURED && kl__ledger_lacks_table(own, kl_cat_table_by_id(m->cat, en->table)) &&
+            !is_superseded(own, m, en->table)) {
+            merge_table(own, m, en);
+            has_merged = true;
+        }
+    }
+    if (found->measured_for == 0 || !kl__ledger_is_incomplete(own, found->measured_for)) {
+        return has_merged;
+    }
+
     size_t n = 0;
     for (size_t i = 0; i < own->n; i++) {
-        if (own->entries[i].kind == KL__USAGE_DELETED) {
+        if (!is_replaced(m, &own->entries[i])) {
             own->entries[n++] = own->entries[i];
         }
     }
     KL_GROW(own->entries, own->cap, n + found->n);
     for (size_t i = 0; i < found->n; i++) {
-        own->entries[n++] = found->entries[i];
+        if (is_replaced(m, &found->entries[i])) {
+            own->entries[n++] = found->entries[i];
+        }
     }
     own->n = n;
     own->measured_for = found->measured_for;
+    return true;
 }
-
-/* One user's stored usage (ledger), and the measurement of the user's data that completes it. */
-struct measurement {
-    struct kl__awaited awaited;
-    struct kl_cat *cat;
-    /* own: the stored usage; found: the measured usage, whose measured_for is 0 if nothing had to be measured. */
-    struct kl__ledger own, found;
-    int64_t begun_ns;
-};
 
 /* Reads the user's ledger, and measures the user's data if the ledger is incomplete. The caller must call
  * measurement_deinit, even after an error. */
@@ -222,18 +273,28 @@ static enum kl_rc measurement_init(struct measurement *m, struct kl_engine *e, s
     *m = (struct measurement){.cat = kl_catalog_acquire(e->o.catalog), .begun_ns = kl_clock_mono_ns()};
     kl__ledger_init(&m->own, e, m->cat, user, false);
     kl__ledger_init(&m->found, e, m->cat, user, false);
+    kl__ledger_init(&m->base, e, m->cat, user, false);
     KL_TRY(kl__quota_limit_of(e, user, &limit, err));
     KL_TRY(kl__ledger_read(&m->own, NULL, err));
-    if (limit == 0 || !kl__ledger_is_incomplete(&m->own, limit)) {
+
+    bool measures_all = limit > 0 && kl__ledger_is_incomplete(&m->own, limit);
+    for (size_t i = 0; i < kl_cat_n_tables(m->cat); i++) {
+        struct kl_table *t = kl_cat_table_at(m->cat, i);
+        if (t->type == KL_TABLE_USER && (measures_all || kl__ledger_lacks_table(&m->own, t))) {
+            KL_TRY(measure_table(m, t, until, err));
+        }
+    }
+    if (!measures_all) {
         return KL_OK;
     }
     m->found.measured_for = limit;
-    return measure_all(&m->found, until, err);
+    return measure_history(&m->found, until, err);
 }
 
 static void measurement_deinit(struct measurement *m) {
     kl__ledger_deinit(&m->own);
     kl__ledger_deinit(&m->found);
+    kl__ledger_deinit(&m->base);
     kl_cat_release(m->cat);
 }
 
@@ -255,13 +316,13 @@ static enum kl_rc apply_measurement(struct kl__cmd *c, struct kl__writer *w, str
     const struct measurement *m = KL_CONTAINER_OF(c, struct measurement, awaited.cmd);
     struct kl__ledger own;
     (void)s;
-    if (kl__is_erased_since(w->engine, m->own.user, m->begun_ns) || misses_table(m, w->cat)) {
+    if (kl__is_erased_since(w->engine, m->own.user, m->begun_ns) ||
+        (m->found.measured_for > 0 && misses_table(m, w->cat))) {
         return KL_OK;
     }
     kl__ledger_init(&own, w->engine, w->cat, m->own.user, false);
     enum kl_rc rc = kl__ledger_read(&own, w, &c->err);
-    if (rc == KL_OK && kl__ledger_is_incomplete(&own, m->found.measured_for)) {
-        merge_measured(&own, &m->found);
+    if (rc == KL_OK && merge_measured(&own, m)) {
         kl__ledger_write(&own);
         kl__ledger_clear_recount(&own);
     }
@@ -275,7 +336,7 @@ enum kl_rc kl__quota_prepare(
     struct kl_engine *e, struct kl_slice user, const _Atomic bool *cancelled, struct kl_err *err) {
     struct measurement m;
     enum kl_rc rc = measurement_init(&m, e, user, &(struct kl_deadline){.cancelled = cancelled}, err);
-    if (rc == KL_OK && m.found.measured_for > 0) {
+    if (rc == KL_OK && (m.found.measured_for > 0 || m.found.n > 0)) {
         kl__awaited_init(&m.awaited, e, kl__user_scope(e, user).shard, apply_measurement);
         rc = kl__awaited_end(&m.awaited, kl__cmd_post(&m.awaited.cmd), err);
     }
@@ -283,20 +344,33 @@ enum kl_rc kl__quota_prepare(
     return rc;
 }
 
+static void fill_table_usage(const struct kl__ledger *l, struct kl__table_usage *usage) {
+    uint32_t table = usage->table->id;
+    usage->rows = kl__ledger_get(l, table, KL__USAGE_ROWS).amount;
+    usage->files = kl__ledger_get(l, table, KL__USAGE_FILES).amount;
+    for (enum kl_period p = 0; p < KL_PERIODS; p++) {
+        const struct kl__ledger_entry en = kl__ledger_get(l, table, KL__USAGE_WRITES + p);
+        usage->writes[p] = en.amount;
+        usage->resets_s[p] = en.amount > 0 ? kl__ledger_reset_s(&en) : 0;
+    }
+}
+
 enum kl_rc kl__quota_usage(struct kl_engine *e, struct kl_slice user, const struct kl_deadline *until,
-    struct kl__usage *ret, struct kl_err *err) {
+    struct kl__usage_report *report, struct kl_err *err) {
     struct measurement m;
     struct kl__ledger shared;
     enum kl_rc rc = measurement_init(&m, e, user, until, err);
     kl__ledger_init(&shared, e, m.cat, user, true);
-    if (rc == KL_OK && m.found.measured_for > 0) {
-        merge_measured(&m.own, &m.found);
-    }
     if (rc == KL_OK) {
+        merge_measured(&m.own, &m);
         rc = kl__ledger_read(&shared, NULL, err);
     }
     if (rc == KL_OK) {
-        rc = kl__usage_sum(&m.own, &shared, NULL, ret, err);
+        rc = kl__usage_sum(&m.own, &shared, NULL, &report->storage, err);
+    }
+    for (size_t i = 0; rc == KL_OK && i < report->n_tables; i++) {
+        struct kl__table_usage *usage = &report->tables[i];
+        fill_table_usage(usage->table->type == KL_TABLE_SHARED ? &shared : &m.own, usage);
     }
     kl__ledger_deinit(&shared);
     measurement_deinit(&m);

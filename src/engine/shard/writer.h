@@ -96,6 +96,9 @@ struct kl__quota_changes {
     size_t n_saved;
     /* The following fields are set for each statement by kl__quota_begin. */
     bool is_tracked, is_enforced, is_undo;
+    bool obeys_table_quotas;
+    uint32_t measured_table; /* a table whose size for USER_BYTES is known to be in the user's ledger, or 0 */
+    const _Atomic bool *cancelled;
     /* remaining budget, in bytes, for tombstones that keep the full contents of the deleted row */
     int64_t tombstone_space;
 };

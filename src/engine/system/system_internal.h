@@ -140,7 +140,7 @@ enum kl_rc kl__sys_manifest(struct kl__sys *r, struct kl_err *err);
 
 /* Opens a source that builds one row at a time, or returns NULL if scan->table is not such a table. */
 struct kl_source *kl__sys_open_records(const struct kl__sys *r, const struct kl_scan *scan);
-/* Appends the row for a record, or nothing if the record is not shown. r->cat is not available. */
+/* Appends the rows for a record, or nothing if the record is not shown. r->cat is set only for system.quotas. */
 typedef enum kl_rc kl__sys_record(struct kl__sys *r, struct kl_slice key, struct kl_slice value, struct kl_err *err);
 kl__sys_record kl__sys_user, kl__sys_session, kl__sys_token, kl__sys_quota, kl__sys_erasure, kl__sys_audit_entry;
 

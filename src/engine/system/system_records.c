@@ -135,7 +135,9 @@ static const struct record_table tables[] = {
 struct record_scan {
     struct kl_source source;
     struct kl__sys row;
-    struct kl_arena arena; /* strings of the current row */
+    struct kl_arena arena;  /* strings of the current record's rows */
+    struct kl_val *one_row; /* space for the rows of a record, unless it has several */
+    size_t next_row;        /* position in the current record's rows */
     kl__sys_record *put_row;
     struct kl_slice prefix, own_user;
     struct kl_snapshot *snap;
@@ -204,11 +206,14 @@ static enum kl_rc put_listed_user(struct kl__sys *r, struct kl_slice entry, stru
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-/* Reads records until one of them has a row. */
+/* Returns the current record's next row, or reads records until one of them has a row. */
 static enum kl_rc records_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct record_scan *s = KL_CONTAINER_OF(source, struct record_scan, source);
-    kl_arena_reset(&s->arena);
-    for (s->row.n = 0; s->row.n == 0;) {
+    while (s->next_row == s->row.n) {
+        kl_arena_reset(&s->arena);
+        s->row.vals = s->one_row;
+        s->row.cap = 1;
+        s->row.n = s->next_row = 0;
         KL_TRY(next_key(s, err));
         enum kl_rc rc = s->put_row(&s->row, kl_iter_key(s->it), kl_iter_value(s->it), err);
         if (s->row.failed) {
@@ -216,9 +221,10 @@ static enum kl_rc records_next(struct kl_source *source, struct kl_val *row, str
         }
         KL_TRY(rc);
     }
-    KL_ASSERT(s->row.n == 1 && s->row.at == 0);
+    KL_ASSERT(s->row.at == 0);
+    const struct kl_val *vals = s->row.vals + s->next_row++ * s->row.width;
     for (size_t i = 0; i < s->n_slots; i++) {
-        row[i] = s->slots[i] >= 0 ? s->row.vals[s->slots[i]] : kl_val_null(KL_T_BIGINT);
+        row[i] = s->slots[i] >= 0 ? vals[s->slots[i]] : kl_val_null(KL_T_BIGINT);
     }
     return KL_OK;
 }
@@ -228,7 +234,10 @@ static void records_close(struct kl_source *source) {
     kl_iter_free(s->it);
     kl_snapshot_release(s->row.engine->o.store, s->snap);
     kl_arena_deinit(&s->arena);
-    free(s->row.vals);
+    if (s->row.cat != NULL) {
+        kl_cat_release(s->row.cat);
+    }
+    free(s->one_row);
     free(s);
 }
 
@@ -251,8 +260,12 @@ struct kl_source *kl__sys_open_records(const struct kl__sys *r, const struct kl_
     kl_arena_init(&s->arena, 0);
     s->row = *r;
     s->row.arena = &s->arena;
-    s->row.vals = kl_xcalloc(r->width, sizeof(*r->vals));
-    s->row.cap = 1;
+    s->one_row = kl_xcalloc(r->width, sizeof(*r->vals));
+    s->row.cat = NULL;
+    if (table->table == KL_SYS_QUOTAS) {
+        s->row.cat =
+            kl_cat_without_temporary(kl_catalog_acquire(r->engine->o.catalog), kl_session_temporary(r->session));
+    }
 
     if (table->is_private && !kl_role_is_admin(r->session->role)) {
         s->own_user = r->session->user;

@@ -5,6 +5,8 @@
 #include "engine/users/erasure.h"
 #include "engine/users/export_files.h"
 
+#include <stdlib.h>
+
 /* ---- sessions ---- */
 
 /* Appends the row of system.sessions for one login. */
@@ -73,27 +75,80 @@ enum kl_rc kl__sys_token(struct kl__sys *r, struct kl_slice key, struct kl_slice
 
 /* ---- quotas ---- */
 
-/* Adds the row of an account that has a quota. */
-static enum kl_rc quota_row(struct kl__sys *r, const struct kl_user *u, struct kl_err *err) {
-    struct kl__usage usage;
-    uint64_t limit = kl__quota_limit(r->engine, u);
-    if (limit == 0) {
-        return KL_OK;
+#define BYTE_COLUMNS 8 /* limit_bytes to deleted_bytes */
+#define ABSENT UINT64_MAX
+
+static void put_amount(struct kl__sys *r, uint64_t amount) {
+    kl__sys_put(r, amount == ABSENT ? kl_val_null(KL_T_BIGINT) : kl_val_i64((int64_t)amount));
+}
+
+/* Adds a row of system.quotas. `usage` is NULL for a storage limit. `bytes` is NULL for USER_WRITES, and `period`
+ * applies only then. */
+static void quota_row(struct kl__sys *r, struct kl_slice user, const struct kl__table_usage *usage,
+    const uint64_t *bytes, enum kl_period period) {
+    kl__sys_copy(r, KL_T_TEXT, user);
+    for (size_t i = 0; i < BYTE_COLUMNS; i++) {
+        put_amount(r, bytes != NULL ? bytes[i] : ABSENT);
     }
-    KL_TRY(kl__quota_usage(r->engine, u->id, r->until, &usage, err));
-    const uint64_t bytes[] = {limit, kl__usage_total(&usage, limit), usage.rows, usage.shared, usage.history,
-        usage.streams, usage.files, usage.deleted};
-    kl__sys_copy(r, KL_T_TEXT, u->id);
-    for (size_t i = 0; i < KL_LEN(bytes); i++) {
-        kl__sys_i64(r, (int64_t)bytes[i]);
+    kl__sys_text(r, usage != NULL ? usage->table->ns : NULL);
+    kl__sys_text(r, usage != NULL ? usage->table->name : NULL);
+    if (bytes == NULL) {
+        kl__sys_text(r, kl_period_name(period));
+        put_amount(r, usage->table->options.quotas.writes[period]);
+        put_amount(r, usage->writes[period]);
+        kl__sys_time(r, usage->resets_s[period] * KL_US_PER_SEC);
+    } else {
+        kl__sys_text(r, NULL);
+        put_amount(r, ABSENT);
+        put_amount(r, ABSENT);
+        kl__sys_time(r, 0);
     }
-    return kl__sys_rc(r);
+}
+
+static void table_quota_rows(struct kl__sys *r, struct kl_slice user, const struct kl__table_usage *usage) {
+    const struct kl_table_quotas *q = &usage->table->options.quotas;
+    if (q->bytes > 0) {
+        const uint64_t bytes[BYTE_COLUMNS] = {
+            q->bytes, usage->rows + usage->files, usage->rows, ABSENT, ABSENT, ABSENT, usage->files, ABSENT};
+        quota_row(r, user, usage, bytes, KL_PERIODS);
+    }
+    for (enum kl_period p = 0; p < KL_PERIODS; p++) {
+        if (q->writes[p] > 0) {
+            quota_row(r, user, usage, NULL, p);
+        }
+    }
 }
 
 enum kl_rc kl__sys_quota(struct kl__sys *r, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     struct kl_user user;
     KL_TRY(kl_user_decode(kl_slice_from(key, 1), value, &user, err));
-    return quota_row(r, &user, err);
+
+    struct kl__usage_report report = {0};
+    const struct kl_table *t;
+    size_t position = 0, cap = 0;
+    while (user.role <= KL_ROLE_USER && user.deleted_us == 0 && (t = kl__sys_next_table(r, &position)) != NULL) {
+        if (kl_quotas_any(&t->options.quotas)) {
+            KL_GROW(report.tables, cap, report.n_tables + 1);
+            report.tables[report.n_tables++].table = t;
+        }
+    }
+    uint64_t limit = kl__quota_limit(r->engine, &user);
+    if (limit == 0 && report.tables == NULL) {
+        return KL_OK;
+    }
+
+    enum kl_rc rc = kl__quota_usage(r->engine, user.id, r->until, &report, err);
+    if (rc == KL_OK && limit > 0) {
+        const struct kl__usage *u = &report.storage;
+        const uint64_t bytes[BYTE_COLUMNS] = {
+            limit, kl__usage_total(u, limit), u->rows, u->shared, u->history, u->streams, u->files, u->deleted};
+        quota_row(r, user.id, NULL, bytes, KL_PERIODS);
+    }
+    for (size_t i = 0; rc == KL_OK && i < report.n_tables; i++) {
+        table_quota_rows(r, user.id, &report.tables[i]);
+    }
+    free(report.tables);
+    return rc == KL_OK ? kl__sys_rc(r) : rc;
 }
 
 /* ---- exports ----

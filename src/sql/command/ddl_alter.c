@@ -281,8 +281,8 @@ static enum kl_rc set_owner(struct kl_parser *p, struct kl_table *t, struct kl_a
         enum kl_rc rc = kl_sql__take_owner_option(p, name, &c);
         if (rc == KL_E_DECLINED) {
             return kl_fail_at(p->err, KL_E_UNSUPPORTED, at,
-                "ALTER TABLE ... SET (%.*s) is not available; the supported options are OWNER_COLUMN and ON_ERASE, or "
-                "HISTORY by itself",
+                "ALTER TABLE ... SET (%.*s) is not available; the supported options are OWNER_COLUMN and ON_ERASE, "
+                "USER_WRITES and USER_BYTES, or HISTORY by itself",
                 KL_FMT(kl_slice_head(name, 60)));
         }
         KL_TRY(rc);
@@ -312,7 +312,8 @@ static enum kl_rc set_access(struct kl_parser *p, struct kl_table *t, struct kl_
         KL_TRY(kl_sql__need_op(p, "="));
     } else if (!kl_sql__take(p, "access level")) {
         return kl_sql__unsupported_here(p, "this form of ALTER TABLE ... SET",
-            "Use SET ACCESS LEVEL for a SHARED table. Put HISTORY, OWNER_COLUMN and ON_ERASE in parentheses: SET "
+            "Use SET ACCESS LEVEL for a SHARED table. Put quotas, HISTORY, OWNER_COLUMN and ON_ERASE in parentheses: "
+            "SET "
             "(HISTORY = '7 days'). Other options can only be set in CREATE TABLE.");
     }
     int at = kl_sql__here(p);
@@ -328,9 +329,25 @@ static enum kl_rc set_access(struct kl_parser *p, struct kl_table *t, struct kl_
     return kl_auth_may_create(p->ctx->session->role, KL_TABLE_SHARED, a->access, p->err);
 }
 
+static enum kl_rc set_quotas(struct kl_parser *p, struct kl_alter *a) {
+    struct kl_table_clauses c = {0};
+    do {
+        KL_TRY(kl_sql__take_quota_option(p, &c));
+    } while (kl_sql__take_punct(p, ','));
+    a->op = KL_ALTER_QUOTAS;
+    a->quotas = c.options.quotas;
+    a->sets_writes = c.has_user_writes;
+    a->sets_bytes = c.has_user_bytes;
+    return kl_sql__need_punct(p, ')');
+}
+
+/* Parses what follows ALTER TABLE ... SET. */
 static enum kl_rc parse_set(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     if (!kl_sql__take_punct(p, '(')) {
         return set_access(p, t, a);
+    }
+    if (kl_sql__at_quota_option(p)) {
+        return set_quotas(p, a);
     }
     if (!kl_sql__take(p, "history")) {
         return set_owner(p, t, a);

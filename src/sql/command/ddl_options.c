@@ -8,9 +8,10 @@
 #define MAX_FLUSH_ROWS 999999
 #define MAX_FLUSH_S 86399
 #define MAX_BUFFER_ROWS 10000000
+#define MAX_USER_WRITES 1000000000
 #define KNOWN_OPTIONS                                                                                                  \
     "TYPE, STORAGE_ID, USE_USER_STORAGE, FLUSH_POLICY, DELETED_RETENTION_HOURS, TTL_SECONDS, "                         \
-    "ACCESS_LEVEL, MAX_BUFFER, SCOPE, OWNER_COLUMN, ON_ERASE, HISTORY"
+    "ACCESS_LEVEL, MAX_BUFFER, SCOPE, OWNER_COLUMN, ON_ERASE, HISTORY, USER_WRITES, USER_BYTES"
 
 static enum kl_rc duplicate_option(struct kl_parser *p, int at, const char *label) {
     return kl_sql__bad_table(p, at, "%s is specified more than once", label);
@@ -102,6 +103,78 @@ static enum kl_rc flush_words(struct kl_parser *p, struct kl_table_clauses *c) {
         KL_TRY(set_flush(p, c, rows, n, at));
         any = true;
     }
+}
+
+/* ---- quotas ---- */
+
+struct kl_slice kl_sql__next_item(struct kl_slice *list, char separator) {
+    struct kl_slice text = kl_slice_trim(*list);
+    const char *end = text.len > 0 ? memchr(text.ptr, separator, text.len) : NULL;
+    if (end == NULL) {
+        *list = KL_SLICE_NONE;
+        return text;
+    }
+    *list = kl_slice_from(text, (size_t)(end - text.ptr) + 1);
+    return kl_slice_trim(kl_slice_head(text, (size_t)(end - text.ptr)));
+}
+
+/* Parses a list such as '20 per minute, 500 per day'. Returns false if it is invalid or repeats a period. */
+static bool parse_write_limits(struct kl_slice list, struct kl_table_quotas *q) {
+    do {
+        struct kl_slice words = kl_sql__next_item(&list, ',');
+        int64_t n;
+        if (!kl_parse_i64(kl_sql__next_item(&words, ' '), &n) || n < 1 || n > MAX_USER_WRITES ||
+            !kl_slice_ieq_str(kl_sql__next_item(&words, ' '), "per")) {
+            return false;
+        }
+
+        enum kl_period period = 0;
+        while (period < KL_PERIODS && !kl_slice_ieq_str(kl_slice_trim(words), kl_period_name(period))) {
+            period++;
+        }
+        if (period == KL_PERIODS || q->writes[period] > 0) {
+            return false;
+        }
+        q->writes[period] = (uint32_t)n;
+    } while (list.ptr != NULL);
+    return true;
+}
+
+bool kl_sql__at_quota_option(struct kl_parser *p) {
+    return kl_sql__at_word(p, "user_writes") || kl_sql__at_word(p, "user_bytes");
+}
+
+enum kl_rc kl_sql__take_quota_option(struct kl_parser *p, struct kl_table_clauses *c) {
+    int at = kl_sql__here(p);
+    bool is_writes = kl_sql__take(p, "user_writes");
+    if (!is_writes && !kl_sql__take(p, "user_bytes")) {
+        return kl_sql__unsupported_here(p, "combining a quota with another option", "Use a separate SET (...).");
+    }
+    const char *name = is_writes ? "USER_WRITES" : "USER_BYTES";
+    bool *is_set = is_writes ? &c->has_user_writes : &c->has_user_bytes;
+    if (*is_set) {
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "%s is specified more than once", name);
+    }
+    *is_set = true;
+
+    struct kl_slice text;
+    int64_t bytes;
+    KL_TRY(kl_sql__need_op(p, "="));
+    KL_TRY(kl_sql__take_string(p, &text));
+    if (kl_slice_ieq_str(text, "off") || (is_writes && parse_write_limits(text, &c->options.quotas))) {
+        return KL_OK;
+    }
+    if (!is_writes && kl_sql__parse_size(text, &bytes)) {
+        c->options.quotas.bytes = (uint64_t)bytes;
+        return KL_OK;
+    }
+
+    kl_fail_at(p->err, KL_E_INVALID_SQL, at, "invalid %s \"%.*s\"", name, KL_FMT(kl_utf8_cut(text, 60)));
+    kl_err_hint(p->err, is_writes
+                            ? "Use 'off', or a list such as '20 per minute, 500 per day'. Each of second, minute, "
+                              "hour and day can have one limit, from 1 to 1000000000."
+                            : "Use 'off', or a size such as '200 MB', up to 1024 TB.");
+    return KL_E_INVALID_SQL;
 }
 
 /* ---- Individual options ---- */
@@ -209,6 +282,9 @@ enum kl_rc kl_sql__take_owner_option(struct kl_parser *p, struct kl_slice name, 
 static enum kl_rc take_option(struct kl_parser *p, struct kl_table_clauses *c) {
     struct kl_slice name, text;
     int name_at = kl_sql__here(p);
+    if (kl_sql__at_quota_option(p)) {
+        return kl_sql__take_quota_option(p, c);
+    }
     enum kl_rc rc = kl_sql__take_storage_parameter(p);
     if (rc != KL_E_DECLINED) {
         return rc;

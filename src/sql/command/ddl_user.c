@@ -150,8 +150,7 @@ enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
     return kl_sql__need_end(p);
 }
 
-/* Parses a positive size such as '200 MB'. The units are PostgreSQL's, with a factor of 1024. */
-static bool parse_size(struct kl_slice text, int64_t *ret) {
+bool kl_sql__parse_size(struct kl_slice text, int64_t *ret) {
     static const char *const units[] = {"B", "kB", "MB", "GB", "TB"};
     size_t digits = 0;
     text = kl_slice_trim(text);
@@ -186,7 +185,7 @@ static enum kl_rc storage_limit(struct kl_parser *p) {
     } else {
         KL_TRY(kl_sql__take_string(p, &size));
     }
-    if (!parse_size(size, &u->storage_limit)) {
+    if (!kl_sql__parse_size(size, &u->storage_limit)) {
         kl_fail_at(p->err, KL_E_INVALID_INPUT, at, "invalid storage limit: \"%.*s\"", KL_FMT(kl_utf8_cut(size, 40)));
         kl_err_hint(p->err, "Use NONE, DEFAULT, or a whole number of bytes, kB, MB, GB or TB from 1 byte to 1024 TB, "
                             "such as '200 MB'.");

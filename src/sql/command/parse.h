@@ -277,12 +277,22 @@ struct kl_table_clauses {
     bool has_access, has_ttl, has_flush, has_retention, has_user_storage, has_max_buffer, has_scope, has_on_erase,
         ephemeral, has_on_commit;
     struct kl_slice owner_column;
+    bool has_user_writes, has_user_bytes;
 };
 /* Parses the clauses after the column list, up to the end of the statement or AS. The caller initializes *ret. */
 enum kl_rc kl_sql__parse_table_clauses(struct kl_parser *p, struct kl_table_clauses *ret);
 /* Consumes the value of the option `name` if it is OWNER_COLUMN or ON_ERASE, and returns KL_E_DECLINED otherwise.
  * OWNER_COLUMN = NULL sets c->owner_column to an empty slice with a non-NULL pointer, unlike an omitted option. */
 enum kl_rc kl_sql__take_owner_option(struct kl_parser *p, struct kl_slice name, struct kl_table_clauses *c);
+/* Returns true if the current token is the option name USER_WRITES or USER_BYTES. */
+bool kl_sql__at_quota_option(struct kl_parser *p);
+/* Consumes USER_WRITES = '...' or USER_BYTES = '...' into *c. */
+enum kl_rc kl_sql__take_quota_option(struct kl_parser *p, struct kl_table_clauses *c);
+/* Parses a positive size such as '200 MB'. The units are PostgreSQL's, with a factor of 1024. */
+bool kl_sql__parse_size(struct kl_slice text, int64_t *ret);
+/* Removes the text up to the next separator from *list, and returns it without surrounding spaces. After the last item,
+ * list->ptr is NULL. */
+struct kl_slice kl_sql__next_item(struct kl_slice *list, char separator);
 /* Converts the name of an access level to its enum value, ignoring case. An unknown name is an error at `position`. */
 enum kl_rc kl_sql__access_level(struct kl_parser *p, struct kl_slice text, int position, enum kl_access *ret);
 /* Fails with KL_E_INVALID_SQL and a message that has the prefix "Invalid CREATE TABLE statement: ". */

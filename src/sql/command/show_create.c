@@ -205,6 +205,17 @@ static void put_foreign_keys(struct kl_buf *out, const struct kl_cat *cat, const
     }
 }
 
+/* Prints the quotas as a separate statement, so that a dump can load the rows first. */
+static void put_quotas(struct kl_buf *out, const struct kl_table *t) {
+    const struct kl_table_quotas *q = &t->options.quotas;
+    if (kl_quotas_any(q)) {
+        kl_buf_puts(out, ";\nALTER TABLE ");
+        put_table(out, t);
+        kl_buf_putc(out, ' ');
+        kl_quotas_text(q, kl_quotas_limit_writes(q), q->bytes > 0, out);
+    }
+}
+
 /* Prints the CREATE POLICY statement for one policy. */
 static void put_policy(struct kl_buf *out, const struct kl_table *t, const struct kl_policy *p) {
     kl_buf_puts(out, ";\nCREATE POLICY ");
@@ -278,4 +289,5 @@ void kl_sql__print_create(const struct kl_cat *cat, const struct kl_table *t, st
     put_comments(out, t);
     put_row_security(out, t);
     put_foreign_keys(out, cat, t);
+    put_quotas(out, t);
 }
