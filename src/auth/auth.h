@@ -82,7 +82,8 @@ struct kl_session {
     /* the agent token, or NULL if the user calls directly; with an agent, the effective and the authenticated user both
      * have the role KL_ROLE_USER */
     const struct kl_agent *agent;
-    /* KL_CAUSE_MIGRATION if the statement writes for all users. Such rows do not count toward USER_WRITES. */
+    /* KL_CAUSE_MIGRATION if the statement writes for all users. Such rows do not count toward USER_WRITES, and
+     * their topic messages have this cause. */
     enum kl_cause cause;
     struct kl_slice reason;         /* the caller's stated reason for writing, shown in system.changes; may be empty */
     struct kl_allowance *allowance; /* counts the rows that an agent's call writes; NULL if they are not counted */
@@ -92,6 +93,11 @@ struct kl_session {
  * view. */
 static inline uint64_t kl_session_temporary(const struct kl_session *s) {
     return s->connection != NULL && !s->in_view ? s->connection->temporary : 0;
+}
+
+/* Returns the account that acts on behalf of the session's user, or an empty slice for the user and their agents. */
+static inline struct kl_slice kl_session_delegate(const struct kl_session *s) {
+    return kl_slice_eq(s->actor, s->user) ? KL_SLICE_NONE : s->actor;
 }
 
 /* ---- users ---- */

@@ -433,8 +433,11 @@ enum kl_change_op { /* the numeric values are stored on disk, except KL_CHANGE_M
 const char *kl_change_op_name(enum kl_change_op op);
 /* The reason for a row change. The values are stored on disk. */
 enum kl_cause { KL_CAUSE_WRITE, KL_CAUSE_UNDO, KL_CAUSE_MIGRATION, KL_CAUSES };
+const char *kl_cause_name(enum kl_cause cause); /* Returns the name of a cause, such as "undo". */
 struct kl_change {
     enum kl_change_op op;
+    enum kl_cause cause;
+    struct kl_slice actor;  /* account that wrote on behalf of a user, or empty; valid only until the commit */
     struct kl_table *table; /* table definition that the row was written with; borrowed during the call */
     uint16_t shard;
     struct kl_slice user; /* owner of the partition; empty for a shared table */
@@ -738,7 +741,8 @@ struct kl_topic_source {
     uint32_t table_id;
     enum kl_change_op op;
     enum kl_payload payload;
-    const char *filter; /* SQL condition that selects the rows to publish, or NULL for all rows */
+    unsigned omitted_causes; /* bit 1 << cause is set if changes with that cause are not published */
+    const char *filter;      /* SQL condition that selects the rows to publish, or NULL for all rows */
 };
 struct kl_topic_options {
     uint32_t partitions;

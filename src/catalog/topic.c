@@ -17,6 +17,9 @@ enum kl_rc kl_catalog__store_topic(struct kl_catalog *c, const struct kl_topic *
         KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "the option user_queries", err));
     }
     for (size_t i = 0; i < spec->n_sources; i++) {
+        if (spec->sources[i].omitted_causes != 0) {
+            KL_TRY(kl_format_require(KL_FORMAT_RULES, "the option causes", err));
+        }
         if (spec->sources[i].payload == KL_PAYLOAD_BOTH) {
             KL_TRY(kl_format_require(KL_FORMAT_DUE, "payload = 'both'", err));
         }

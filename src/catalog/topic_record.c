@@ -3,16 +3,25 @@
  *   u8 format (1) | i64 created | i64 updated | s namespace | s name | varint partitions | varint retention seconds
  *   | varint retention bytes | varint visibility seconds | varint maximum deliveries | s dead-letter topic
  *   | varint number of sources | each source: varint table ID | u8 operation | u8 payload | s filter
- *   | [varint standing queries per user, omitted if 0] */
+ *   | [varint standing queries per user, omitted if 0]
+ *
+ * Since KL_FORMAT_RULES, the upper four bits of the payload byte are the causes that the source omits. */
 #include "catalog/internal.h"
 #include <stdlib.h>
 
 #define FORMAT 1
+#define CAUSES_SHIFT 4
 
 const char *kl_change_op_name(enum kl_change_op op) {
     static const char *const names[] = {"insert", "update", "delete"};
     KL_ASSERT(op < KL_LEN(names));
     return names[op];
+}
+
+const char *kl_cause_name(enum kl_cause cause) {
+    static const char *const names[KL_CAUSES] = {"write", "undo", "migration"};
+    KL_ASSERT(cause < KL_CAUSES);
+    return names[cause];
 }
 
 const char *kl_payload_name(enum kl_payload p) {
@@ -50,7 +59,7 @@ void kl_catalog__topic_encode(struct kl_buf *out, const struct kl_topic *t) {
         const struct kl_topic_source *s = &t->sources[i];
         kl_buf_varint(out, s->table_id);
         kl_buf_u8(out, (uint8_t)s->op);
-        kl_buf_u8(out, (uint8_t)s->payload);
+        kl_buf_u8(out, (uint8_t)(s->payload | s->omitted_causes << CAUSES_SHIFT));
         kl_buf_lstr(out, kl_slice_str(s->filter));
     }
     if (o->user_queries > 0) {
@@ -81,9 +90,11 @@ static void read_sources(struct kl_reader *r, struct kl_topic *t) {
         struct kl_topic_source *s = &sources[i];
         s->table_id = (uint32_t)kl_read_varint(r);
         s->op = kl_read_u8(r);
-        s->payload = kl_read_u8(r);
+        uint8_t payload = kl_read_u8(r);
+        s->payload = payload & ((1u << CAUSES_SHIFT) - 1);
+        s->omitted_causes = payload >> CAUSES_SHIFT;
         s->filter = read_text(r, &t->arena);
-        r->failed |= s->op > KL_CHANGE_DELETE || s->payload > KL_PAYLOAD_BOTH;
+        r->failed |= s->op > KL_CHANGE_DELETE || s->payload > KL_PAYLOAD_BOTH || s->omitted_causes >= 1u << KL_CAUSES;
     }
     t->sources = sources;
     t->n_sources = n;

@@ -301,7 +301,9 @@ static void put_sources(struct kl_dump *d, const json_t *row) {
         kl_buf_printf(&d->out, "ALTER TOPIC %s ADD SOURCE %s ON %s", topic,
             json_string_value(json_object_get(route, "table")), json_string_value(json_object_get(route, "op")));
         kl_buf_printf(&d->out, filter != NULL ? " WHERE %s" : "%s", filter != NULL ? filter : "");
-        kl_buf_printf(&d->out, " WITH (payload = '%s');\n", json_string_value(json_object_get(route, "payload")));
+        const char *causes = json_string_value(json_object_get(route, "causes")); /* older servers publish all */
+        kl_buf_printf(&d->out, " WITH (payload = '%s', causes = '%s');\n",
+            json_string_value(json_object_get(route, "payload")), causes != NULL ? causes : "write, undo, migration");
     }
     json_decref(routes);
 }

@@ -33,6 +33,13 @@ void kl_connector__event_json(const struct kl_topic_event *event, struct kl_buf 
         put_string(out, "user", event->user);
         kl_buf_putc(out, ',');
     }
+    if (event->actor.len > 0) {
+        put_string(out, "actor", event->actor);
+        kl_buf_putc(out, ',');
+    }
+    if (event->cause != KL_CAUSE_WRITE) {
+        kl_buf_printf(out, "\"cause\":\"%s\",", kl_cause_name(event->cause));
+    }
     if (event->row.ptr != NULL) {
         kl_buf_puts(out, "\"row\":");
         kl_buf_slice(out, event->row);

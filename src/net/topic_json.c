@@ -21,6 +21,8 @@ enum kl_rc kl_net__put_topic_message(
                                       .key = m->key,
                                       .timestamp_ms = m->timestamp_ms,
                                       .user = m->user,
+                                      .actor = m->actor,
+                                      .cause = m->cause,
                                       .op = kl_slice_str(op),
                                       .delivery_count = m->deliveries});
     if (out->failed) {

@@ -204,7 +204,9 @@ enum kl_rc kl_topic_read_event(struct kl_topics *ts, const struct kl_topic_curso
     *ret = (struct kl_topic_event){.op = head.op == KL_TOPIC__PUBLISHED ? "publish" : kl_change_op_name(head.op),
         .source = cursor->topic->qualified,
         .timestamp_ms = head.timestamp_ms,
-        .user = head.user};
+        .user = head.user,
+        .actor = head.actor,
+        .cause = head.cause};
 
     struct kl_buf text;
     uint32_t id, version;

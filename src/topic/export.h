@@ -33,7 +33,8 @@ struct kl_topic_event {
     const char *op;         /* "insert", "update", "delete" or "publish" */
     struct kl_slice source; /* qualified name of the table, or of the topic if the message does not identify a table */
     int64_t timestamp_ms;
-    struct kl_slice user, key;
+    struct kl_slice user, actor, key;
+    enum kl_cause cause;
     struct kl_slice row, old;    /* JSON objects; for a delete, `row` is the deleted row */
     struct kl_slice primary_key; /* JSON object with the key columns, if the message has the whole row of a table */
     bool is_shared;              /* that table is a SHARED table */

@@ -131,9 +131,14 @@ struct kl_topic__head {
     uint64_t at;     /* total size of the messages written to the partition before this one */
     int64_t timestamp_ms;
     struct kl_slice user;
+    bool has_cause; /* `cause` and `actor` are known */
+    uint8_t cause;  /* enum kl_cause */
+    struct kl_slice actor;
 };
 #define KL_TOPIC__PUBLISHED 3
 #define KL_TOPIC__ERASED 4 /* the message's user was erased; only the header remains, without the user */
+/* Appends the header of a message. */
+void kl_topic__head_encode(struct kl_buf *out, const struct kl_topic__head *h);
 /* Encodes the message for a changed row, or only for its key if the payload is KL_PAYLOAD_KEY. Returns KL_E_CORRUPT if
  * the row cannot be decoded. */
 enum kl_rc kl_topic__encode_row(

@@ -2,7 +2,10 @@
  *
  * Every record starts with this header (s is a length-prefixed string):
  *
- *     format u8 (1) | operation u8 | payload u8 | varint bytes of earlier messages | varint Unix time in ms | s user
+ *     format u8 | operation u8 | payload u8 | varint bytes of earlier messages | varint Unix time in ms | s user
+ *     | in format 2: cause u8 | s actor
+ *
+ * Since KL_FORMAT_RULES, the messages of sources have format 2. All other messages have format 1.
  *
  * The rest depends on the kind of message:
  *
@@ -20,14 +23,19 @@
 #include "topic/internal.h"
 
 #define FORMAT 1
+#define FORMAT_CAUSE 2
 
-static void put_head(struct kl_buf *out, const struct kl_topic__head *h) {
-    kl_buf_u8(out, FORMAT);
+void kl_topic__head_encode(struct kl_buf *out, const struct kl_topic__head *h) {
+    kl_buf_u8(out, h->has_cause ? FORMAT_CAUSE : FORMAT);
     kl_buf_u8(out, h->op);
     kl_buf_u8(out, h->payload);
     kl_buf_varint(out, h->at);
     kl_buf_varint(out, (uint64_t)h->timestamp_ms);
     kl_buf_lstr(out, h->user);
+    if (h->has_cause) {
+        kl_buf_u8(out, h->cause);
+        kl_buf_lstr(out, h->actor);
+    }
 }
 
 enum kl_rc kl_topic__head_decode(struct kl_slice record, struct kl_topic__head *ret, struct kl_slice *ret_rest) {
@@ -38,8 +46,14 @@ enum kl_rc kl_topic__head_decode(struct kl_slice record, struct kl_topic__head *
     ret->at = kl_read_varint(&r);
     ret->timestamp_ms = (int64_t)kl_read_varint(&r);
     ret->user = kl_read_lstr(&r);
+    ret->has_cause = format == FORMAT_CAUSE;
+    if (ret->has_cause) {
+        ret->cause = kl_read_u8(&r);
+        ret->actor = kl_read_lstr(&r);
+    }
     *ret_rest = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
-    bool bad = r.failed || format != FORMAT || ret->op > KL_TOPIC__ERASED || ret->payload > KL_PAYLOAD_BOTH;
+    bool bad = r.failed || (format != FORMAT && !ret->has_cause) || ret->cause >= KL_CAUSES ||
+               ret->op > KL_TOPIC__ERASED || ret->payload > KL_PAYLOAD_BOTH;
     return bad ? KL_E_CORRUPT : KL_OK;
 }
 
@@ -194,7 +208,7 @@ static enum kl_rc put_key_message(struct kl_buf *out, const struct kl_change *c,
 
 enum kl_rc kl_topic__encode_row(
     struct kl_buf *out, const struct kl_topic__head *head, const struct kl_change *c, struct kl_err *err) {
-    put_head(out, head);
+    kl_topic__head_encode(out, head);
     if (head->payload == KL_PAYLOAD_KEY) {
         struct kl_arena arena;
         kl_arena_init(&arena, 0);
@@ -214,12 +228,13 @@ enum kl_rc kl_topic__encode_row(
 }
 
 void kl_topic__encode_erased(struct kl_buf *out, const struct kl_topic__head *head) {
-    put_head(out, &(struct kl_topic__head){.op = KL_TOPIC__ERASED, .at = head->at, .timestamp_ms = head->timestamp_ms});
+    kl_topic__head_encode(
+        out, &(struct kl_topic__head){.op = KL_TOPIC__ERASED, .at = head->at, .timestamp_ms = head->timestamp_ms});
 }
 
 void kl_topic__encode_text(
     struct kl_buf *out, const struct kl_topic__head *head, struct kl_slice key, struct kl_slice value) {
-    put_head(out, head);
+    kl_topic__head_encode(out, head);
     kl_buf_u8(out, key.ptr != NULL);
     kl_buf_lstr(out, key);
     kl_buf_lstr(out, value);
@@ -309,6 +324,8 @@ enum kl_rc kl_topic__decode(const struct kl_topic__head *head, struct kl_slice r
     }
     ret->op = head->op == KL_TOPIC__PUBLISHED ? "publish" : kl_change_op_name((enum kl_change_op)head->op);
     ret->user = head->user;
+    ret->cause = head->has_cause ? kl_slice_str(kl_cause_name(head->cause)) : KL_SLICE_NONE;
+    ret->actor = head->actor.len > 0 ? head->actor : KL_SLICE_NONE;
     ret->timestamp_ms = head->timestamp_ms;
     if (has_row(head)) {
         size_t key_len = 0;

@@ -7,6 +7,7 @@
  * A source's condition is evaluated by the statement that changes the row, within its step budget, so expensive
  * conditions run in the query pool. The commit evaluates only conditions without a cached result: those added since the
  * statement ran, and those for STREAM rows that expire or are evicted. */
+#include "base/format.h"
 #include "topic/internal.h"
 
 #include <stdlib.h>
@@ -182,12 +183,16 @@ static enum kl_change_op op_of(const struct kl_change *c) {
     return c->table->type == KL_TABLE_STREAM && c->op == KL_CHANGE_UPDATE ? KL_CHANGE_INSERT : c->op;
 }
 
+static bool selects(const struct kl_topic_source *s, const struct kl_change *c) {
+    return s->op == op_of(c) && !(s->omitted_causes & 1u << c->cause);
+}
+
 enum kl_rc kl_publisher_test(
     struct kl_publisher *p, struct kl_change *c, struct kl_arena *arena, struct kl_steps *steps, struct kl_err *err) {
     c->verdicts = NULL;
     for (size_t k = find_routes(p, c->table->id); k < p->n_routes && p->routes[k].table->id == c->table->id; k++) {
         const struct route *r = &p->routes[k];
-        if (r->filter == NULL || r->source->op != op_of(c) || r->table->version != c->table->version) {
+        if (r->filter == NULL || !selects(r->source, c) || r->table->version != c->table->version) {
             continue;
         }
         struct kl_steps own = kl_steps_brief();
@@ -290,7 +295,10 @@ static enum kl_rc publish_row(struct kl_publisher *p, const struct route *r, con
         .payload = (uint8_t)r->source->payload,
         .at = s->logs[partition].bytes,
         .timestamp_ms = now_ms,
-        .user = c->user};
+        .user = c->user,
+        .has_cause = kl_format() >= KL_FORMAT_RULES,
+        .cause = (uint8_t)c->cause,
+        .actor = c->actor};
     kl_buf_clear(&p->record);
     KL_TRY(kl_topic__encode_row(&p->record, &head, c, err));
     KL_TRY(kl_topic__put_schema(p->ts, s, c->table, batch, err));
@@ -323,7 +331,7 @@ static void publish_text(
     }
 }
 
-/* Publishes each changed row through every topic source whose operation and condition match it. */
+/* Publishes each changed row through every topic source whose operation, causes and condition match it. */
 static enum kl_rc publish_rows(struct kl_publisher *p, const struct kl_change *changes, size_t n, int64_t now_ms,
     struct kl_batch *batch, struct kl_err *err) {
     for (size_t i = 0; i < n; i++) {
@@ -333,7 +341,7 @@ static enum kl_rc publish_rows(struct kl_publisher *p, const struct kl_change *c
             c.old_row = KL_SLICE_NONE;
         }
         for (size_t k = find_routes(p, c.table->id); k < p->n_routes && p->routes[k].table->id == c.table->id; k++) {
-            if (p->routes[k].source->op == c.op && passes(p, &p->routes[k], &c)) {
+            if (selects(p->routes[k].source, &c) && passes(p, &p->routes[k], &c)) {
                 KL_TRY(publish_row(p, &p->routes[k], &c, now_ms, batch, err));
             }
         }

@@ -211,7 +211,8 @@ enum kl_rc kl_topics_sweep(struct kl_topics *ts, struct kl_catalog *catalog, int
 
 /* ---- erasure of users ---- */
 
-#define ERASE_MAX 1000 /* maximum number of messages replaced in one commit */
+#define ERASE_MAX 1000                /* maximum number of messages replaced in one commit */
+#define ERASE_BYTES ((size_t)4 << 20) /* size of the replacements at which they are committed early */
 
 /* A batch of operations that replace a user's messages with empty placeholders in one commit. */
 struct erasure {
@@ -222,23 +223,33 @@ struct erasure {
     struct kl_arena texts;
 };
 
-/* Queues a placeholder for the record if it is a message of a user being erased. */
+/* Queues a placeholder for the record if it is a message of a user being erased. If that user is only the
+ * actor, queues a copy without the actor. */
 static enum kl_rc add_erased(
     struct erasure *e, struct kl_topic *t, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
     struct kl_topic__head head;
     struct kl_slice rest;
     struct kl_buf erased = {0};
     struct kl_reader at;
-    if (!kl_topic__is_message(key) || kl_topic__head_decode(record, &head, &rest) != KL_OK ||
-        kl_map_get(e->users, head.user) == NULL) {
+    if (!kl_topic__is_message(key) || kl_topic__head_decode(record, &head, &rest) != KL_OK) {
         return KL_OK;
     }
+    if (kl_map_get(e->users, head.user) != NULL) {
+        kl_topic__encode_erased(&erased, &head);
+    } else if (head.actor.len > 0 && kl_map_get(e->users, head.actor) != NULL) {
+        head.actor = KL_SLICE_NONE;
+        kl_buf_init(&erased, 2 * record.len);
+        kl_topic__head_encode(&erased, &head);
+        kl_buf_slice(&erased, rest);
+    } else {
+        return KL_OK;
+    }
+
     kl_reader_init(&at, kl_slice_from(key, 4));
-    kl_topic__encode_erased(&erased, &head);
     struct kl_topic_op *op = &e->ops[e->n++];
     *op = (struct kl_topic_op){.kind = KL_TOPIC_REPLACE, .topic = t, .partition = kl_read_be16(&at)};
     op->offset = kl_read_be64(&at);
-    op->value = kl_arena_dup(&e->texts, kl_buf_view(&erased));
+    op->value = erased.failed ? KL_SLICE_NONE : kl_arena_dup(&e->texts, kl_buf_view(&erased));
     kl_buf_deinit(&erased);
     return op->value.ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
@@ -259,7 +270,7 @@ static enum kl_rc erase_in_topic(struct erasure *e, struct kl_topic *t, const _A
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         rc = add_erased(e, t, kl_iter_key(it), kl_iter_value(it), err);
         rc = rc == KL_OK && stop != NULL && *stop ? kl_fail(err, KL_E_CANCELLED, "stopped") : rc;
-        rc = rc == KL_OK && e->n == ERASE_MAX ? commit_erased(e, err) : rc;
+        rc = rc == KL_OK && (e->n == ERASE_MAX || e->texts.used >= ERASE_BYTES) ? commit_erased(e, err) : rc;
     }
     rc = kl_iter_end(it, rc, err);
     return rc == KL_OK ? commit_erased(e, err) : rc;

@@ -119,6 +119,17 @@ describe('topics in a cluster', { concurrency: false }, () => {
     assert.deepEqual(messages.map((m) => [text(m), m.delivery_count]), [['m3', 2]]);
   });
 
+  test("a follower's WebSocket consumer receives the actor and the cause", { timeout: 120_000 }, async () => {
+    const { leader, others: [home] } = await roles();
+    await leader.root().all(`CREATE USER TABLE q.acted (n INT); CREATE TOPIC q.acts; CREATE USER subject;
+      ALTER TOPIC q.acts ADD SOURCE q.acted ON INSERT; EXECUTE AS USER 'subject' (INSERT INTO q.acted VALUES (1))`);
+    const socket = await Socket.open(at(home));
+    socket.send({ type: 'consume', consume: { id: 'w', topic_id: 'q.acts', group_id: 'g', start: 'Earliest' } });
+    const { messages } = await socket.find((m) => m.type === 'topic_messages', 0, 30_000);
+    assert.match(JSON.stringify(messages), /"actor":"root","cause":"write"/);
+    await socket.close();
+  });
+
   test('SDK workers survive a rolling restart and a killed leader', { timeout: 600_000 }, async () => {
     await nodes[0].root().all(`CREATE TABLE q.jobs (id INT PRIMARY KEY) WITH (TYPE = 'SHARED');
       CREATE TABLE q.done (id INT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC');

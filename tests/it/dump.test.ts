@@ -37,7 +37,7 @@ test('a dump loads into an empty server, which then produces the same dump', asy
     CREATE VIEW d.z AS SELECT n FROM d.own; CREATE VIEW d.a AS SELECT max(n) AS most FROM d.z;
     CREATE TOPIC d.work PARTITIONS 2 WITH (max_deliveries = 3); CREATE TOPIC d.zz_lost;
     ALTER TOPIC d.work SET (dead_letter = 'd.zz_lost');
-    ALTER TOPIC d.work ADD SOURCE d.own ON INSERT WHERE word <> 'it''s' WITH (payload = 'key')`);
+    ALTER TOPIC d.work ADD SOURCE d.own ON INSERT WHERE word <> 'it''s' WITH (payload = 'key', causes = 'undo')`);
   const uma = await one.createUser('uma');
   await uma.all('INSERT INTO d.own SELECT n, $1 || n FROM generate_series(1, 1234) n', ["uma's "]);
   await root.all("INSERT INTO d.own VALUES (7, 'mine'); ALTER USER uma SET STORAGE LIMIT '1 kB'");
@@ -45,6 +45,7 @@ test('a dump loads into an empty server, which then produces the same dump', asy
 
   kalam(one, 'dump', '-o', 'all.sql');
   const text = readFileSync(join(one.dir, 'all.sql'), 'utf8');
+  assert.match(text, /causes = 'undo'/);
   kalam(two, '-f', join(one.dir, 'all.sql'));
   assert.equal(kalam(two, 'dump').replaceAll(' -- had a password', ''), text.replaceAll(' -- had a password', ''));
 

@@ -420,3 +420,26 @@ test('SKIP OFFSET acknowledges one message that a consumer holds', async () => {
   await root.fail("ALTER TOPIC chat.skips SET GROUP 'g' SKIP OFFSET 1", undefined, /not handed out yet/);
   assert.deepEqual((await root.objects("CONSUME FROM chat.skips GROUP 'g'")).map(({ offset }) => offset), ['1']);
 });
+
+test('messages have an actor and a cause, and a source selects its causes', async () => {
+  const [user, backend] = [await server.createUser('buyer'), await server.createUser('backend', 'service')];
+  await root.all(`CREATE USER TABLE chat.orders (id INT PRIMARY KEY) WITH (HISTORY = '1 day');
+    CREATE STREAM TABLE chat.pings (id INT PRIMARY KEY) WITH (TTL_SECONDS = 600);
+    CREATE TOPIC chat.placed; ALTER TOPIC chat.placed ADD SOURCE chat.orders ON INSERT;
+    ALTER TOPIC chat.placed ADD SOURCE chat.pings ON INSERT; CREATE TOPIC chat.mirror;
+    ALTER TOPIC chat.mirror ADD SOURCE chat.orders ON INSERT WITH (causes = 'Undo, write', payload = 'key')`);
+  for (const options of ["causes = ''", "causes = 'write,redo'", "causes = 'undo', causes = 'write'"]) {
+    await root.fail(`ALTER TOPIC chat.mirror ADD SOURCE chat.orders ON DELETE WITH (${options})`, 'INVALID_SQL');
+  }
+  await user.all('INSERT INTO chat.orders VALUES (1); DELETE FROM chat.orders WHERE id = 1');
+  await user.ok(`UNDO ${await user.value('SELECT max(change_id) FROM system.changes')}`);
+  await backend.all(`EXECUTE AS USER 'buyer' (INSERT INTO chat.orders SELECT id + 1 FROM chat.orders);
+    EXECUTE AS USER 'buyer' (INSERT INTO chat.pings VALUES (3)); PUBLISH TO chat.placed KEY '4' VALUE 'x'`);
+
+  const read = async (topic: string) =>
+    (await root.objects(`CONSUME FROM chat.${topic} FROM EARLIEST`)).map((m) => `${m.key} ${m.actor} ${m.cause}`);
+  assert.deepEqual(await read('placed'), ['1 null write', '2 backend write', '3 backend write', '4 null null']);
+  assert.deepEqual(await read('mirror'), ['1 null write', '1 null undo', '2 backend write']);
+  await root.ok('DROP USER backend IMMEDIATELY');
+  await eventually(async () => assert.equal((await read('placed'))[1], '2 null write'), 60_000);
+});

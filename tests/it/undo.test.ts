@@ -142,7 +142,7 @@ describe('undoing one change', () => {
     const t = await table();
     await ann.ok(`INSERT INTO ${t} VALUES (1, 'a')`);
     const id = await change(ann, `UPDATE ${t} SET v = 'b' WHERE TRUE`);
-    await root.all(`CREATE TOPIC u.edits; ALTER TOPIC u.edits ADD SOURCE ${t} ON UPDATE WITH (payload = 'full')`);
+    await root.all(`CREATE TOPIC u.edits; ALTER TOPIC u.edits ADD SOURCE ${t} ON UPDATE WITH (causes = 'undo')`);
     await undo(ann, id);
     const messages = await root.objects('CONSUME FROM u.edits FROM EARLIEST');
     assert.deepEqual(messages.map((m) => JSON.parse(m.payload as string).v), ['a']);

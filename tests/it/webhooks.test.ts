@@ -44,6 +44,17 @@ test('the thread and libcurl are absent until the first connector', async (t) =>
   await soon(() => assert.deepEqual(resources(), [true, true]));
 });
 
+test('a connector delivers the rows of UNDO, with their actor and cause', async (t) => {
+  const { receiver } = await setUp(t);
+  const user = await server.createUser('undoer');
+  await root.all("ALTER TABLE w.t SET (HISTORY = '1 day'); EXECUTE AS USER 'undoer' (INSERT INTO w.t VALUES (1, 1))");
+  await user.ok(`UNDO ${await user.value('SELECT max(change_id) FROM system.changes')}`);
+  await receiver.until(2);
+  const data = { user: 'undoer', row: { id: 1, n: 1 } };
+  assert.deepEqual(receiver.requests.map((request) => JSON.parse(request.body).data),
+    [{ ...data, actor: 'root' }, { ...data, cause: 'undo' }]);
+});
+
 test('requests are signed, and their values are encoded for other systems', async (t) => {
   await root.ok("CREATE TYPE default.mood AS ENUM ('calm')");
   const { receiver, secret } = await setUp(t, `headers = '{"Authorization": "Bearer hidden"}'`, `n BIGINT,

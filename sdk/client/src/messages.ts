@@ -355,6 +355,10 @@ export interface TopicMessage {
   op: string;
   /** The number of times that the message has been delivered to the group, starting at 1. */
   delivery_count: number;
+  /** The account that wrote the row with `EXECUTE AS USER`. */
+  actor?: string;
+  /** Why the row changed: `write`, `undo` or `migration`. Only the messages of a topic's sources have a cause. */
+  cause?: string;
 }
 
 /** Acknowledges messages. */

@@ -32,6 +32,10 @@ export interface ConsumeMessage<T = Record<string, unknown>> {
   timestamp_ms: number;
   /** The user who owns the row. */
   user: string;
+  /** The account that wrote the row with `EXECUTE AS USER`. Absent if the user or the user's agent wrote it. */
+  actor?: string;
+  /** Why the row changed. Absent for published messages and the results of standing queries. */
+  cause?: 'write' | 'undo' | 'migration';
   /**
    * The row, with the same value types as in a query result. For a published message, its content, which is parsed if
    * it is JSON.
@@ -72,7 +76,7 @@ export function readMessage<T>(group_id: string, message: TopicMessage): Consume
   const { topic_id: topic, payload: base64, types = {}, key, user = '', op, ...rest } = message;
   const payload = parse(base64) as T;
   convert(payload as Row, types);
-  return { ...rest, topic, group_id, key: key ?? undefined, user, op: op as 'Insert', payload, value: payload };
+  return { ...rest, topic, group_id, key: key ?? undefined, user, op, payload, value: payload } as ConsumeMessage<T>;
 }
 
 interface Row {

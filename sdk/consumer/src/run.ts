@@ -6,7 +6,7 @@ import type { ConsumeMessage, ConsumeStart } from './messages.js';
 import { backoffMs, isUnavailable, pause, type RetryPolicy } from './retry.js';
 import { createSql, type Sql } from './sql.js';
 
-export interface Change<T> {
+export interface Change<T> extends Pick<ConsumeMessage, 'actor' | 'cause'> {
   /** The row after the change, or the deleted row for a DELETE. */
   data: T;
   op: ConsumeMessage['op'];
@@ -206,6 +206,7 @@ function changeOf<T>(message: ConsumeMessage<T>, data: T): Change<T> {
   return {
     data, message: rest, user: message.user, key: message.key, op: message.op, timestampMs: message.timestamp_ms,
     partitionId: message.partition_id, offset: message.offset, topic: message.topic, groupId: message.group_id,
+    actor: message.actor, cause: message.cause,
   };
 }
 

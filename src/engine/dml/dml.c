@@ -24,8 +24,11 @@ static enum kl_rc count_bytes(struct kl__dml *d, size_t bytes) {
 
 enum kl_rc kl__dml_record_change(struct kl__dml *d, enum kl_change_op op, int64_t seq, int64_t prev,
     struct kl_slice new_row, struct kl_slice old_row) {
+    const struct kl_session *session = d->cmd->ctx->session;
     struct kl_change c = {
         .op = op,
+        .cause = d->is_undo ? KL_CAUSE_UNDO : session->cause,
+        .actor = kl_session_delegate(session),
         .table = d->t,
         .shard = d->shard->id,
         .user = d->scope.user,
@@ -34,7 +37,6 @@ enum kl_rc kl__dml_record_change(struct kl__dml *d, enum kl_change_op op, int64_
         .new_row = new_row,
         .old_row = old_row,
     };
-    const struct kl_session *session = d->cmd->ctx->session;
     if (kl__keeps_history(d->t, session) && !d->cmd->ctx->is_erasure) {
         KL_TRY(kl__journal_begin(d->w, session, d->err));
     }

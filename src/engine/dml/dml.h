@@ -93,6 +93,7 @@ struct kl__dml {
     struct kl_table *t;   /* the table from the writer's catalog; same version as in the plan */
     struct kl_slice user; /* the session's user */
     struct kl_scope scope;
+    bool is_undo;
     struct kl_eval ev;
     struct kl_serials serials;
     struct kl_policy_state *policy_state; /* NULL if the plan has no policy filter */

@@ -347,7 +347,8 @@ enum kl_rc kl__dml_insert(struct kl__dml *d) {
     if (in.vals == NULL || in.wide == NULL || (stream && in.stream == NULL)) {
         return kl_fail(d->err, KL_E_TOO_LARGE, "the inserted rows exceed the memory limit of a single write");
     }
-    struct kl__stream_rows rows = {d->t, d->scope, in.stream, n, d->policy_state != NULL, &d->cmd->ctx->steps};
+    struct kl__stream_rows rows = {
+        d->t, d->scope, in.stream, n, d->policy_state != NULL, &d->cmd->ctx->steps, d->cmd->ctx->session};
     if (stream) {
         KL_TRY(kl__stream_check_count(d->shard->streams, &rows, d->err));
     }

@@ -15,7 +15,8 @@ static const struct kl_sink_col stats[] = {COLUMN("table_name", TEXT), COLUMN("n
     COLUMN("cold_rows", BIGINT), COLUMN("hot_bytes", BIGINT), COLUMN("cold_bytes", BIGINT), COLUMN("options", JSON)};
 static const struct kl_sink_col consume[] = {COLUMN("topic_id", TEXT), COLUMN("partition_id", INT),
     COLUMN("offset", BIGINT), COLUMN("key", TEXT), COLUMN("payload", BYTES), COLUMN("timestamp_ms", BIGINT),
-    COLUMN("user_id", TEXT), COLUMN("op", TEXT), COLUMN("delivery_count", INT)};
+    COLUMN("user_id", TEXT), COLUMN("op", TEXT), COLUMN("delivery_count", INT), COLUMN("actor", TEXT),
+    COLUMN("cause", TEXT)};
 static const struct kl_sink_col ack[] = {
     COLUMN("topic", TEXT), COLUMN("group_id", TEXT), COLUMN("partition", INT), COLUMN("committed_offset", BIGINT)};
 static const struct kl_sink_col publish[] = {COLUMN("partition_id", INT), COLUMN("offset", BIGINT)};

@@ -41,7 +41,8 @@ static enum kl_rc add_message(void *ctx, const struct kl_message *m, struct kl_e
         kl_val_i64((int64_t)m->offset), m->key.ptr ? kl_val_text(m->key) : kl_val_null(KL_T_TEXT),
         kl_val_str(KL_T_BYTES, m->payload), kl_val_i64(m->timestamp_ms),
         m->user.len > 0 ? kl_val_text(m->user) : kl_val_null(KL_T_TEXT), kl_val_text(kl_slice_str(m->op)),
-        kl_val_int(KL_T_INT, m->deliveries)};
+        kl_val_int(KL_T_INT, m->deliveries), m->actor.len > 0 ? kl_val_text(m->actor) : kl_val_null(KL_T_TEXT),
+        m->cause.len > 0 ? kl_val_text(m->cause) : kl_val_null(KL_T_TEXT)};
     return a->rows->sink.row(&a->rows->sink, vals, err);
 }
 

@@ -502,7 +502,11 @@ enum kl_rc kl__stream_append(
     }
     const struct bounds limits = bounds_of(s, x, bytes);
     KL_TRY(check_bounds(s, x, limits, bytes, err));
-    const struct kl_change of = {.table = x->table, .shard = x->scope.shard, .user = x->scope.user};
+    const struct kl_change of = {.table = x->table,
+        .shard = x->scope.shard,
+        .user = x->scope.user,
+        .cause = x->session->cause,
+        .actor = kl_session_delegate(x->session)};
     KL_TRY(record_rows(s, w, of, x, err));
     if (s->listener != NULL) {
         s->listener->rows(s, &of, x->rows, x->n);

@@ -187,7 +187,11 @@ enum kl_rc kl__writer_change(struct kl__writer *w, const struct kl_change *c, st
     struct kl_change copy = *c;
     copy.new_row = kl_arena_dup(&w->drain, c->new_row);
     copy.old_row = kl_arena_dup(&w->drain, c->old_row);
-    if ((copy.new_row.ptr == NULL && c->new_row.len > 0) || (copy.old_row.ptr == NULL && c->old_row.len > 0)) {
+    if (c->actor.len > 0) {
+        copy.actor = kl_arena_dup(&w->drain, c->actor);
+    }
+    if ((copy.new_row.ptr == NULL && c->new_row.len > 0) || (copy.old_row.ptr == NULL && c->old_row.len > 0) ||
+        (copy.actor.ptr == NULL && c->actor.len > 0)) {
         kl_fail(err, KL_E_TOO_LARGE, "the changed rows exceed the memory limit of a single write");
         kl_err_hint(err, "Change fewer rows at a time.");
         return KL_E_TOO_LARGE;

@@ -512,6 +512,7 @@ struct kl__stream_rows {
     size_t n;
     bool has_policy;        /* the author is subject to row-level security policies */
     struct kl_steps *steps; /* the statement's CPU budget, for evaluating the conditions of topic sources */
+    const struct kl_session *session;
 };
 /* Returns KL_E_TOO_LARGE if x->n rows exceed the row limit of a STREAM partition. It does not read x->rows, so a
  * statement can call it before it spends time on the writer thread building them. */

@@ -20,6 +20,15 @@ static void put_routes(struct kl__sys *r, const struct kl_topic *t) {
         kl_buf_puts(&b, b.len > 1 ? ",{\"table\":" : "{\"table\":");
         kl_json_str(&b, table->qualified);
         kl_buf_printf(&b, ",\"op\":\"%s\",\"payload\":\"%s\"", kl_change_op_name(s->op), kl_payload_name(s->payload));
+        const char *separator = "";
+        kl_buf_puts(&b, ",\"causes\":\"");
+        for (enum kl_cause cause = 0; cause < KL_CAUSES; cause++) {
+            if (!(s->omitted_causes & 1u << cause)) {
+                kl_buf_printf(&b, "%s%s", separator, kl_cause_name(cause));
+                separator = ", ";
+            }
+        }
+        kl_buf_putc(&b, '"');
         if (s->filter != NULL) {
             kl_buf_puts(&b, ",\"filter\":");
             kl_json_str(&b, kl_slice_str(s->filter));

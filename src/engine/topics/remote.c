@@ -5,7 +5,7 @@
  *     request      action u8 (RELEASE: the consumer has disconnected) | session | s topic | s group | s consumer |
  *                  s value | partition i32 | start u8 | upto u8 |
  *                  offset, limit, max_held, max_bytes, delay_ms: varints | deliveries
- *     response     any number of: 1 | message
+ *     response     any number of: 1 | message, or since KL_FORMAT_RULES: 2 | message | s cause | s actor
  *                  0 | full u8 | ns until the next retry, ret_partition, ret_offset, count, lease_s: varints |
  *                  deliveries
  *
@@ -13,8 +13,10 @@
  *     message      partition, delivery count, offset, time: varints | s op | s user | has key u8 | s key |
  *                  s payload | s types */
 #include "engine/topics/remote.h"
+#include "base/format.h"
 #include "engine/topics/topics.h"
 
+enum { TAG_MESSAGE = 1, TAG_WITH_CAUSE = 2 };
 #define RELEASE 255
 /* maximum time between retries, because a wakeup can be lost when the leader changes */
 #define RETRY_MAX_NS 2000000000
@@ -64,9 +66,11 @@ static uint8_t read_request(struct kl_reader *r, struct kl_topic_request *x, str
     return action;
 }
 
+/* Appends a message to the response in the buffer `ctx`. */
 static enum kl_rc put_message(void *ctx, const struct kl_message *m, struct kl_err *err) {
     struct kl_buf *b = ctx;
-    kl_buf_u8(b, 1);
+    bool has_cause = m->cause.len > 0 && kl_format() >= KL_FORMAT_RULES;
+    kl_buf_u8(b, has_cause ? TAG_WITH_CAUSE : TAG_MESSAGE);
     kl_buf_varint(b, m->partition);
     kl_buf_varint(b, m->deliveries);
     kl_buf_varint(b, m->offset);
@@ -77,6 +81,10 @@ static enum kl_rc put_message(void *ctx, const struct kl_message *m, struct kl_e
     kl_buf_lstr(b, m->key);
     kl_buf_lstr(b, m->payload);
     kl_buf_lstr(b, m->types);
+    if (has_cause) {
+        kl_buf_lstr(b, m->cause);
+        kl_buf_lstr(b, m->actor);
+    }
     return b->failed ? kl_fail(err, KL_E_TOO_LARGE, "the messages are too large for one response") : KL_OK;
 }
 
@@ -142,7 +150,7 @@ static void put_request(struct kl_buf *b, uint8_t action, const struct kl_topic_
 }
 
 /* Decodes one message of a response and passes it to x->visit. */
-static enum kl_rc read_message(struct kl_reader *r, struct kl_topic_request *x) {
+static enum kl_rc read_message(struct kl_reader *r, bool has_cause, struct kl_topic_request *x) {
     char op[16];
     struct kl_buf name = kl_buf_on(op, sizeof(op));
     struct kl_message m = {.op = op};
@@ -158,6 +166,10 @@ static enum kl_rc read_message(struct kl_reader *r, struct kl_topic_request *x) 
     m.key = has_key ? m.key : KL_SLICE_NONE;
     m.payload = kl_read_lstr(r);
     m.types = kl_read_lstr(r);
+    if (has_cause) {
+        m.cause = kl_read_lstr(r);
+        m.actor = kl_read_lstr(r);
+    }
     r->failed = r->failed || name.failed || name.len == 0;
     KL_TRY(kl__check_read(r, &x->err));
     return x->visit(x->ctx, &m, &x->err);
@@ -167,9 +179,9 @@ static enum kl_rc read_message(struct kl_reader *r, struct kl_topic_request *x) 
 static enum kl_rc read_response(struct kl_slice response, struct kl_topic_request *x, struct kl__topic_wait *ret) {
     struct kl_reader r;
     kl_reader_init(&r, response);
-    for (size_t n = 0; kl_read_u8(&r) == 1; n++) {
+    for (size_t n = 0, tag; (tag = kl_read_u8(&r)) == TAG_MESSAGE || tag == TAG_WITH_CAUSE; n++) {
         r.failed = r.failed || x->action != KL_TOPIC_DO_CONSUME || n == x->limit;
-        KL_TRY(read_message(&r, x));
+        KL_TRY(read_message(&r, tag == TAG_WITH_CAUSE, x));
     }
     ret->full = kl_read_u8(&r);
     uint64_t retry_ns = kl_read_varint(&r);

@@ -164,6 +164,7 @@ static enum kl_rc bind_rules(struct kl__undo *u, struct kl__undo_table *t) {
     t->write = (struct kl__write){.ctx = ctx, .bound = &t->bound};
     t->dml = (struct kl__dml){.cmd = &t->write,
         .w = u->w,
+        .is_undo = true,
         .t = t->table,
         .user = ctx->session->user,
         .scope = kl_table_scope(t->table, ctx->session->user, u->call->engine->user_shards),

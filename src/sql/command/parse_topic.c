@@ -3,7 +3,7 @@
  *   CREATE TOPIC [IF NOT EXISTS] ns.t [PARTITIONS n] [WITH (retention_seconds = 3600, ...)] [FROM QUERY (SELECT ...)]
  *   ALTER TOPIC ns.t ADD QUERY [IF NOT EXISTS] name (SELECT ...) [FOR USER 'u' | FOR CURRENT_USER]
  *   ALTER TOPIC ns.t DROP QUERY [IF EXISTS] name [FOR USER 'u' | FOR CURRENT_USER]
- *   ALTER TOPIC ns.t ADD SOURCE table ON INSERT|UPDATE|DELETE [WHERE condition] [WITH (payload = 'full')]
+ *   ALTER TOPIC ns.t ADD SOURCE table ON INSERT|UPDATE|DELETE [WHERE condition] [WITH (option = 'value', ...)]
  *   ALTER TOPIC ns.t DROP SOURCE table [ON operation]
  *   ALTER TOPIC ns.t SET (retention_seconds = 3600, ...)
  *   ALTER TOPIC ns.t SET GROUP 'g' OFFSET n | EARLIEST | LATEST | TIMESTAMP '...' [PARTITION p]
@@ -14,6 +14,7 @@
  *   ACK ns.t GROUP 'g' [CONSUMER 'c'] [PARTITION p] [UPTO] OFFSET n
  *   NACK ns.t GROUP 'g' [CONSUMER 'c'] [PARTITION p] OFFSET n [DELAY seconds] [REASON 'text']
  *   PUBLISH TO ns.t [KEY 'k'] VALUE 'v' */
+#include "base/format.h"
 #include "sql/command/parse.h"
 #include "sql/plan/standing.h"
 
@@ -183,22 +184,61 @@ static enum kl_rc take_filter(struct kl_parser *p, const struct kl_table *table,
     return *ret ? KL_OK : kl_sql__no_memory(p->err);
 }
 
-/* Consumes (payload = 'key' | 'full' | 'diff' | 'both'), which follows WITH in ADD SOURCE. */
+/* Consumes = 'key' | 'full' | 'diff' | 'both'. */
 static enum kl_rc take_payload(struct kl_parser *p, enum kl_payload *ret) {
     struct kl_slice mode;
-    KL_TRY(kl_sql__need_punct(p, '('));
-    KL_TRY(kl_sql__need(p, "payload"));
     KL_TRY(kl_sql__need_op(p, "="));
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_text(p, &mode));
     for (int i = KL_PAYLOAD_FULL; i <= KL_PAYLOAD_BOTH; i++) {
         if (kl_slice_ieq_str(mode, kl_payload_name((enum kl_payload)i))) {
             *ret = (enum kl_payload)i;
-            return kl_sql__need_punct(p, ')');
+            return KL_OK;
         }
     }
     return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "payload must be 'key', 'full', 'diff' or 'both', not \"%.*s\"",
         KL_FMT(kl_slice_head(mode, 40)));
+}
+
+/* Consumes = 'cause, ...', and sets *ret_omitted to the bit mask of the causes that are not listed. */
+static enum kl_rc take_causes(struct kl_parser *p, unsigned *ret_omitted) {
+    struct kl_slice list;
+    KL_TRY(kl_sql__need_op(p, "="));
+    int at = kl_sql__here(p);
+    KL_TRY(kl_sql__take_string(p, &list));
+
+    *ret_omitted = (1u << KL_CAUSES) - 1;
+    do {
+        struct kl_slice name = kl_sql__next_item(&list, ',');
+        enum kl_cause cause = 0;
+        while (cause < KL_CAUSES && !kl_slice_ieq_str(name, kl_cause_name(cause))) {
+            cause++;
+        }
+        if (cause == KL_CAUSES) {
+            return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a cause must be write, undo or migration, not \"%.*s\"",
+                KL_FMT(kl_utf8_cut(name, 40)));
+        }
+        *ret_omitted &= ~(1u << cause);
+    } while (list.ptr != NULL);
+    return KL_OK;
+}
+
+/* Consumes the parenthesized options that follow WITH in ADD SOURCE. */
+static enum kl_rc take_source_options(struct kl_parser *p, struct kl_topic_source *source) {
+    bool has_payload = false, has_causes = false;
+    KL_TRY(kl_sql__need_punct(p, '('));
+    do {
+        if (!has_payload && kl_sql__take(p, "payload")) {
+            has_payload = true;
+            KL_TRY(take_payload(p, &source->payload));
+        } else if (!has_causes && kl_sql__take(p, "causes")) {
+            has_causes = true;
+            KL_TRY(take_causes(p, &source->omitted_causes));
+        } else {
+            return kl_sql__syntax_error(p);
+        }
+    } while (kl_sql__take_punct(p, ','));
+    return kl_sql__need_punct(p, ')');
 }
 
 static enum kl_rc take_source_table(struct kl_parser *p, struct kl_table **ret) {
@@ -214,6 +254,7 @@ static enum kl_rc take_source_table(struct kl_parser *p, struct kl_table **ret) 
     return KL_OK;
 }
 
+/* Parses what follows ADD SOURCE. */
 static enum kl_rc add_source(struct kl_parser *p) {
     struct kl_plan_topic *t = p->plan->topic;
     struct kl_table *table;
@@ -225,7 +266,10 @@ static enum kl_rc add_source(struct kl_parser *p) {
     if (kl_sql__take(p, "where")) {
         KL_TRY(take_filter(p, table, &t->source.filter));
     }
-    return kl_sql__take(p, "with") ? take_payload(p, &t->source.payload) : KL_OK;
+    if (kl_format() >= KL_FORMAT_RULES) {
+        t->source.omitted_causes = 1u << KL_CAUSE_UNDO | 1u << KL_CAUSE_MIGRATION;
+    }
+    return kl_sql__take(p, "with") ? take_source_options(p, &t->source) : KL_OK;
 }
 
 static enum kl_rc drop_source(struct kl_parser *p) {
