@@ -336,18 +336,18 @@ static void start_binding_ahead(struct kl__run *r) {
 static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
     bool begins = r->piece_results == NULL &&
                   (s->n_pieces > 0 || kl__ddl_alters_each_row(s->bound.plan) || s->bound.plan->drop_on_commit ||
-                      s->bound.plan->kind == KL_PLAN_DO || kl__is_function_call(s));
+                      s->bound.plan->kind == KL_PLAN_DO || kl__is_block_call(r, s));
     return begins && (r->open != NULL || !r->x->transaction || r->i > 0) ? kl__pieces_begin(r) : KL_OK;
 }
 
 /* Starts a transaction for work that must be atomic: all statements of a transactional request, the parts of a
- * statement with data-modifying CTEs, a statement with FOR UPDATE or pg_notify(), UNDO or SHOW CHANGE. Returns false,
- * without starting anything, in every other case. */
+ * statement with data-modifying CTEs, a statement with FOR UPDATE or pg_notify(), a function call, UNDO or SHOW CHANGE.
+ * Returns false, without starting anything, in every other case. */
 static bool start_atomic(struct kl__run *r, const struct kl__stmt *s) {
     bool whole = r->x->transaction && r->i == 0 && r->open == NULL && s->bound.plan->kind != KL_PLAN_BEGIN;
     enum kl_plan_kind kind = s->bound.plan->kind;
     if (!whole && s->step == NULL && kind != KL_PLAN_UNDO && kind != KL_PLAN_SHOW_CHANGE &&
-        !kl__statement_takes_locks(s) && !kl__statement_notifies(s)) {
+        !kl__statement_takes_locks(s) && !kl__statement_notifies(s) && !kl__is_function_call(s)) {
         return false;
     }
     kl__run_enter(r);
@@ -361,7 +361,7 @@ static bool start_atomic(struct kl__run *r, const struct kl__stmt *s) {
 
 /* Starts a statement inside the open transaction. */
 static void start_in_open_txn(struct kl__run *r, struct kl__stmt *s) {
-    bool is_call = kl__is_function_call(s) && r->open->state == KL__OPEN && r->idempotency == NULL;
+    bool is_call = kl__is_block_call(r, s) && r->open->state == KL__OPEN;
     if (!is_call && !kl__open_accepts_ddl(r, s)) {
         kl__open_run(r);
         return;

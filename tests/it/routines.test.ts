@@ -172,18 +172,64 @@ test('a function accesses tables atomically, and only as its caller may', async 
     assert.ok(await state('SELECT fn.peek() + 1', client));
   }
   for (const sql of ['SELECT fn.add(5), 1', 'SELECT fn.add(5) FROM fn.t', 'EXPLAIN ANALYZE SELECT fn.add(5)',
-    "EXECUTE AS USER 'eve' (SELECT fn.add(5))", 'CREATE TABLE fn.copy AS SELECT fn.add(5)']) {
+    'EXECUTE AS ALL USERS (SELECT fn.add(5))', 'CREATE TABLE fn.copy AS SELECT fn.add(5)']) {
     assert.match((await root.sql(sql)).error?.message ?? sql, /function add\(\).*not supported/);
   }
-  assert.equal((await eve.post('/v1/api/sql', { sql: 'SELECT fn.add(5)' }, { 'idempotency-key': 'k' })).status, 400);
   assert.ok(await state('SUBSCRIBE TO (SELECT n, fn.size() FROM fn.t)', eve));
   await root.ok("CREATE FUNCTION fn.roll() RETURNS float8 LANGUAGE sql AS 'SELECT random() FROM fn.t'");
   assert.deepEqual([await state('SELECT fn.roll()'), await state('SELECT fn.roll() FROM fn.t')], [undefined, '0A000']);
   assert.equal(await state('SELECT fn.add((SELECT 5))'), '0A000');
   const agent = await Agent.create(eve);
-  assert.match(await agent.fails('query', { sql: 'SELECT fn.add(5)' }), /not supported in this call/);
+  assert.match(await agent.fails('query', { sql: 'SELECT fn.add(5)' }), /not supported in a read-only transaction/);
   assert.deepEqual(await agent.rows('SELECT fn.size()'), [[2]]);
   assert.deepEqual(await Promise.all([eve, root].map((client) => client.value('SELECT fn.size()'))), [2, 1]);
+});
+
+test('a function writes exactly once with an Idempotency-Key, an agent or EXECUTE AS USER', async () => {
+  const kim = await server.createUser('kim');
+  await root.all(`CREATE NAMESPACE once; CREATE SHARED TABLE once.secret (n INT);
+    CREATE USER TABLE once.t (n INT PRIMARY KEY, body TEXT CHECK (body <> 'bad')) WITH (USER_WRITES = '9 per day');
+    CREATE FUNCTION once.put(k INT, s TEXT) RETURNS INT LANGUAGE sql AS 'INSERT INTO once.t VALUES (k, s) RETURNING n';
+    CREATE FUNCTION once.next(s TEXT) RETURNS INT LANGUAGE plpgsql AS $$ DECLARE k INT; BEGIN
+      IF s = 'nothing' THEN RETURN 0; END IF;
+      SELECT count(*) + 1 INTO k FROM once.t;
+      BEGIN PERFORM once.put(-1, 'undone'); PERFORM once.put(-2, 'bad'); EXCEPTION WHEN check_violation THEN END;
+      k := once.put(s => s, k => k);
+      IF s = 'secret' THEN INSERT INTO once.secret VALUES (1); END IF;
+      IF s = 'ddl' THEN DROP TABLE once.secret; END IF;
+      IF s = 'loop' THEN PERFORM once.next(s); END IF;
+      RETURN k;
+    END $$`);
+  const call = async (key: string, s: string, client = kim, sql = 'SELECT once.next(s => $1)') => {
+    const reply = await client.post('/v1/api/sql', { sql, params: [s] }, { 'idempotency-key': key });
+    const { error, results } = JSON.parse(await reply.text());
+    return String(error?.message ?? results[0].rows);
+  };
+  const results = await Promise.all([...'abcabcabc'].map((key) => call(key, 'x')));
+  assert.deepEqual(results.sort().join(''), '111222333');
+  assert.equal(await call('d', 'nothing'), '0');
+  assert.match(await call('e', 'secret'), /denied/);
+  assert.match(await call('e', 'loop'), /limited to 16 levels/);
+  assert.match(await call('e', 'ddl', root), /not supported in a function call/);
+  for (const args of ["k => 1, 's'", '1, k => 2', "k => 1, z => 's'"]) {
+    await kim.fail(`SELECT once.put(${args})`, undefined, /does not accept these arguments/);
+  }
+
+  const asKim = (s: string) => `EXECUTE AS USER 'kim' (SELECT once.next(${s}))`;
+  assert.deepEqual([await root.value(asKim("'x'")), await root.value(asKim("'nothing'"))], [4, 0]);
+  assert.deepEqual([await call('f', 'x', root, asKim('$1')), await call('f', 'x', root, asKim('$1'))], ['5', '5']);
+  await root.fail(asKim("'secret'"), 'PERMISSION_DENIED');
+  await root.fail(`BEGIN READ ONLY; ${asKim("'x'")}; COMMIT`, undefined, /read-only/);
+  await root.all(`BEGIN; ${asKim("'x'")}; ROLLBACK`);
+  await root.all(`BEGIN; ${asKim("'x'")}; SAVEPOINT s; ${asKim("'x'")}; ROLLBACK TO s; COMMIT`);
+
+  const { change_id } = await (await Agent.create(kim)).write("SELECT once.next('x')", 'test');
+  assert.equal(await kim.value('SELECT max(n) FROM once.t'), 7);
+  await kim.ok(`UNDO ${change_id}`);
+  assert.deepEqual([await call('g', 'x'), await call('h', 'x')], ['7', '8']);
+  assert.match(await call('i', 'x'), /USER_WRITES/);
+  await kim.fail("SELECT once.next('x')", 'QUOTA_EXCEEDED');
+  assert.equal(await root.value('SELECT count(*) FROM once.t'), '0');
 });
 
 const defineFunction = (name: string, body: string) => root.ok(

@@ -1,10 +1,12 @@
-/* Drives the interpreter (sql/exec/routine.h) for AFTER triggers. Runs in the query pool.
+/* Drives the interpreter (sql/exec/routine.h) for AFTER triggers, and for the function calls that cannot run like
+ * a DO block (function_call.h). Runs in the query pool.
  *
  * A trigger runs to its end within the statement that fired it, in the same workspace, with the same user and deadline.
  * Its writes therefore commit, roll back and restart with that statement. Each statement of a trigger has its own queue
  * of events (dml/trigger_queue.h), which fire before the trigger continues. */
 #include "engine/dml/trigger_queue.h"
 #include "engine/request/txn.h"
+#include "sql/bind/routine_call.h"
 #include "types/pg_type.h"
 
 #define DEPTH_MAX 16
@@ -14,10 +16,11 @@ struct handler_savepoint {
     struct kl__savepoint at;
 };
 
-/* The state for firing the events of one queue. */
+/* The state for firing the events of one queue, or for one function call. */
 struct firing {
     struct kl__txn *txn;
     unsigned depth;
+    bool is_function;
     /* instructions that are known to have no ambiguous names, so that the check is not repeated for every row */
     const struct kl_instruction *checked[32];
     size_t n_checked;
@@ -30,8 +33,17 @@ struct firing {
 static enum kl_rc fire_queue(
     struct kl__txn *txn, const struct kl__trigger_queue *queue, unsigned depth, struct kl_err *err);
 
+static enum kl_rc call_function(
+    struct firing *caller, const struct kl_bound *b, struct kl_val *ret, struct kl_err *err);
+
+/* Returns the subject of an error about a restriction. */
+static const char *describe(const struct firing *f) {
+    return f->is_function ? "a function call with an Idempotency-Key, an agent's token or EXECUTE AS USER"
+                          : "a trigger";
+}
+
 static enum kl_rc fail_too_large(struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "a trigger exceeds its memory limit");
+    return kl_fail(err, KL_E_TOO_LARGE, "a trigger or function exceeds its memory limit");
 }
 
 /* ---- binding ---- */
@@ -61,14 +73,15 @@ static enum kl_rc check_ambiguity(struct firing *f, struct kl_err *err) {
     return KL_OK;
 }
 
-static enum kl_rc check_tables(const struct kl_plan *p, struct kl_err *err) {
+static enum kl_rc check_tables(const struct firing *f, const struct kl_plan *p, struct kl_err *err) {
     const struct kl_table *t;
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
         if (!kl__table_is_transactional(t)) {
-            return kl_fail(err, KL_E_UNSUPPORTED, "a trigger cannot use the STREAM or system table \"%s\"", t->name);
+            return kl_fail(
+                err, KL_E_UNSUPPORTED, "%s cannot use the STREAM or system table \"%s\"", describe(f), t->name);
         }
     }
-    return kl__is_dml(p) && p->write->query != NULL ? check_tables(p->write->query, err) : KL_OK;
+    return kl__is_dml(p) && p->write->query != NULL ? check_tables(f, p->write->query, err) : KL_OK;
 }
 
 /* ---- statements ---- */
@@ -136,10 +149,19 @@ static enum kl_rc run_statement(
     struct firing *f, const struct kl_bound *b, struct kl_routine_result *ret, struct kl_err *err) {
     struct kl__run *r = f->txn->run;
     if (!kl__is_dml(b->plan) && b->plan->kind != KL_PLAN_SELECT && b->plan->kind != KL_PLAN_DUCK) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "%s is not supported in a trigger", kl_plan_kind_name(b->plan->kind));
+        return kl_fail(
+            err, KL_E_UNSUPPORTED, "%s is not supported in %s", kl_plan_kind_name(b->plan->kind), describe(f));
+    }
+    if (b->explain != KL_EXPLAIN_NONE) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "EXPLAIN is not supported in %s", describe(f));
     }
     KL_TRY(check_ambiguity(f, err));
-    KL_TRY(check_tables(b->plan, err));
+    if (f->is_function && kl_sql_statement_call(b->plan) != NULL) {
+        *ret = (struct kl_routine_result){
+            .first_row = KL_ARENA_NEW(&f->arena, struct kl_val), .n_columns = 1, .n_rows = 1, .returns_rows = true};
+        return ret->first_row != NULL ? call_function(f, b, ret->first_row, err) : fail_too_large(err);
+    }
+    KL_TRY(check_tables(f, b->plan, err));
     KL_TRY(kl__txn_open_plan(f->txn->ws, r->ctx.session->user, b->plan, err));
     r->row_locker = kl__plan_locks_rows(b->plan) ? &f->txn->row_locker : NULL;
     if (!kl__is_dml(b->plan)) {
@@ -208,18 +230,17 @@ static enum kl_rc run_instruction(struct firing *f, struct kl_err *err) {
     return kl_routine_step(&f->frame, &result, err);
 }
 
-/* Runs a trigger's function for one event, with the function's own search path if it has one. */
-static enum kl_rc call_trigger(
-    struct firing *f, const struct kl_bound_trigger *trigger, const struct kl_trigger_row *row, struct kl_err *err) {
+/* Runs the started frame to its end, with the function's own search path if it has one. */
+static enum kl_rc run_frame(struct firing *f, const char *search_path, struct kl_err *err) {
     struct kl__context *ctx = &f->txn->run->ctx;
     const struct kl_session *caller = ctx->session;
     struct kl_session session = *caller;
-    if (trigger->search_path != NULL) {
-        session.ns = kl_slice_str(trigger->search_path);
+    if (search_path != NULL) {
+        session.ns = kl_slice_str(search_path);
         session.in_view = true; /* ignores the connection's search path and temporary tables */
         ctx->session = &session;
     }
-    enum kl_rc rc = kl_routine_start_trigger(&f->frame, trigger->body, row, &f->arena, err);
+    enum kl_rc rc = KL_OK;
     while (f->frame.at != NULL && (rc == KL_OK || kl_routine_catch(&f->frame, rc, err))) {
         kl_err_clear(err);
         rc = run_instruction(f, err);
@@ -228,6 +249,68 @@ static enum kl_rc call_trigger(
         end_block(f, true);
     }
     ctx->session = caller;
+    return rc;
+}
+
+/* Runs the call that the statement `b` consists of. The result is allocated in the caller's arena. */
+static enum kl_rc call_function(
+    struct firing *caller, const struct kl_bound *b, struct kl_val *ret, struct kl_err *err) {
+    const struct kl_routine_call *call = kl_sql_statement_call(b->plan);
+    if (caller->depth >= DEPTH_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "nested function calls and recursion are limited to %d levels", DEPTH_MAX);
+    }
+    struct firing f = {.txn = caller->txn, .depth = caller->depth + 1, .is_function = true};
+    struct kl_eval ev;
+    kl_arena_init(&f.arena, 0);
+    f.arena.charge = caller->arena.charge;
+    kl__eval_init(f.txn->run, b, &f.arena, &ev);
+
+    enum kl_rc rc = kl_routine_start(&f.frame, call->statements, &f.arena, err);
+    if (rc == KL_OK) {
+        rc = kl_sql_pass_arguments(b->plan->select->output[0], &ev, &f.frame, err);
+    }
+    if (rc == KL_OK) {
+        rc = run_frame(&f, call->search_path, err);
+    }
+    if (rc == KL_OK && !kl_val_dup(&caller->arena, &f.frame.values[call->statements->result], ret)) {
+        rc = fail_too_large(err);
+    }
+    kl_arena_deinit(&f.arena);
+    return rc;
+}
+
+enum kl_rc kl__txn_call_function(struct kl__txn *x, const struct kl_bound *call, struct kl_err *err) {
+    KL_ASSERT(x->ws != NULL && x->triggers != NULL);
+    if (x->run->writer->cat_is_ahead) {
+        return KL_E_STALE_PLAN; /* see fire_queue */
+    }
+    struct kl_sink *to = x->run->x->sink;
+    struct firing client = {.txn = x};
+    struct kl_val result;
+    kl_arena_init(&client.arena, 0);
+    client.arena.charge = x->triggers->arena.charge;
+
+    enum kl_rc rc = call_function(&client, call, &result, err);
+    if (rc == KL_OK) {
+        rc = to->begin(to, call->plan->select->cols, 1, err);
+    }
+    if (rc == KL_OK) {
+        rc = to->row(to, &result, err);
+    }
+    if (rc == KL_OK) {
+        to->end(to, 1);
+    }
+    kl_arena_deinit(&client.arena);
+    return rc;
+}
+
+/* Runs a trigger's function for one event. */
+static enum kl_rc call_trigger(
+    struct firing *f, const struct kl_bound_trigger *trigger, const struct kl_trigger_row *row, struct kl_err *err) {
+    enum kl_rc rc = kl_routine_start_trigger(&f->frame, trigger->body, row, &f->arena, err);
+    if (rc == KL_OK) {
+        rc = run_frame(f, trigger->search_path, err);
+    }
     kl_arena_reset(&f->arena);
     return rc;
 }

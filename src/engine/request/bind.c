@@ -484,7 +484,7 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
         defers_all |= s->bound.plan->kind == KL_PLAN_CREATE_TYPE || s->bound.plan->kind == KL_PLAN_ALTER_TYPE;
         enum kl_plan_kind kind = s->bound.plan->kind;
         defers_all |= kind == KL_PLAN_DO || kind == KL_PLAN_CREATE_FUNCTION || kind == KL_PLAN_ALTER_FUNCTION;
-        if (kl__is_function_call(s)) { /* the function may run DDL */
+        if (kl__is_block_call(r, s)) { /* the function may run DDL */
             ddl_before = defers_all = true;
         }
         in_transaction =

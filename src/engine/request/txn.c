@@ -297,7 +297,7 @@ static bool may_be_short(const struct kl__txn *x) {
         bool joins = p->kind == KL_PLAN_DUCK || (p->kind == KL_PLAN_SELECT && (p->n_steps > 0 || p->query != NULL));
         if (x->run->stmts[i].step != NULL || joins || p->kind == KL_PLAN_SET_CONSTRAINTS || p->kind == KL_PLAN_UNDO ||
             p->kind == KL_PLAN_SHOW_CHANGE || (kl__is_dml(p) && p->write->query != NULL) || kl__plan_locks_rows(p) ||
-            p->uses & KL_USES_NOTIFY || x->run->stmts[i].all_users) {
+            p->uses & KL_USES_NOTIFY || x->run->stmts[i].all_users || kl__is_function_call(&x->run->stmts[i])) {
             return false;
         }
     }
@@ -379,16 +379,16 @@ static bool ends_transaction(const struct kl__stmt *s) {
 
 /* Returns true if the statement requires its transaction to run statement by statement. That applies to savepoints, to
  * DDL that later statements depend on, and to a statement that is not yet bound because it needs such DDL. */
-static bool needs_open_transaction(const struct kl__stmt *s) {
+static bool needs_open_transaction(const struct kl__run *r, const struct kl__stmt *s) {
     enum kl_plan_kind kind = s->is_bound ? s->bound.plan->kind : KL_PLAN_SAVEPOINT;
     return (kind >= KL_PLAN_SAVEPOINT && kind <= KL_PLAN_RELEASE) || kl__is_transactional_ddl(s->bound.plan) ||
-           kind == KL_PLAN_NO_OP || s->n_pieces > 0 || kl__is_function_call(s);
+           kind == KL_PLAN_NO_OP || s->n_pieces > 0 || kl__is_block_call(r, s);
 }
 
 void kl__txn_start_whole(struct kl__run *r) {
     bool one_by_one = false, ends = false;
     for (size_t i = 0; i < r->n; i++) {
-        one_by_one |= needs_open_transaction(&r->stmts[i]);
+        one_by_one |= needs_open_transaction(r, &r->stmts[i]);
         ends |= ends_transaction(&r->stmts[i]);
     }
     if (one_by_one && !ends && r->idempotency == NULL) {
@@ -401,7 +401,8 @@ void kl__txn_start_whole(struct kl__run *r) {
 /* Like any single statement, one with FOR UPDATE depends only on the rows that it writes or locks. */
 void kl__txn_start_steps(struct kl__run *r) {
     const struct kl__stmt *s = &r->stmts[r->i];
-    start_implicit(r, r->i, r->i + KL_MAX(s->n_steps, 1u), s->step == NULL || r->x->block.read_committed);
+    bool is_single = s->step == NULL && !kl__is_function_call(s);
+    start_implicit(r, r->i, r->i + KL_MAX(s->n_steps, 1u), is_single || r->x->block.read_committed);
 }
 
 /* ---- committing a transaction that outlives its request ---- */
@@ -497,7 +498,7 @@ void kl__txn_start(struct kl__run *r) {
     size_t begun = r->i, end = begun + 1;
     bool one_by_one = false;
     while (end < r->n && !ends_transaction(&r->stmts[end])) {
-        one_by_one |= needs_open_transaction(&r->stmts[end]);
+        one_by_one |= needs_open_transaction(r, &r->stmts[end]);
         end++;
     }
     if (one_by_one || (end == r->n && r->x->keep_transaction)) {

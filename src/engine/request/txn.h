@@ -84,6 +84,8 @@ enum kl_rc kl__txn_note_write(
 /* Fires the triggers in x->triggers through the workspace's writer, and empties the queue. After an error, the caller
  * must roll back the statement. Defined in after_triggers.c. */
 enum kl_rc kl__txn_fire_triggers(struct kl__txn *x, struct kl_err *err);
+/* Runs a function call (function_call.h) in the transaction's workspace, and sends its result. */
+enum kl_rc kl__txn_call_function(struct kl__txn *x, const struct kl_bound *call, struct kl_err *err);
 
 /* Creates a transaction for the statements from `from` up to `to`, and stores it in r->txn. Returns NULL if the
  * request's memory is exhausted. */

@@ -1,6 +1,7 @@
 /* Checks which statements and tables a transaction may contain, and collects its shards. Runs on the event loop before
  * the transaction begins. */
 #include "engine/request/connector_hook.h"
+#include "engine/request/function_call.h"
 #include "engine/request/idempotency.h"
 #include "engine/request/txn.h"
 
@@ -178,6 +179,15 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
         if (x->read_only || x->run->x->block.read_only) {
             return kl_fail_state(
                 err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION, "cannot execute NOTIFY in a read-only transaction");
+        }
+        x->writes = true;
+    }
+    if (kl__is_function_call(s)) {
+        if (x->read_only || x->run->x->block.read_only) {
+            return kl_fail(err, KL_E_UNSUPPORTED, "this function call is not supported in a read-only transaction");
+        }
+        if (x->run->e->follows) {
+            return kl__fail_not_leader(x->run->e, err);
         }
         x->writes = true;
     }

@@ -2,6 +2,7 @@
  * transaction's workspace records its read set. */
 #include "engine/dml/foreign_keys.h"
 #include "engine/dml/trigger_queue.h"
+#include "engine/request/function_call.h"
 #include "engine/request/migration.h"
 #include "engine/request/txn.h"
 #include "engine/txn/open.h"
@@ -124,6 +125,9 @@ static enum kl_rc run_statement(
         return KL_OK;
     case KL_PLAN_SELECT:
     case KL_PLAN_DUCK:
+        if (kl__is_function_call(s)) {
+            return kl__txn_call_function(x, &s->bound, err);
+        }
         return run_read(x, s, q, err);
     case KL_PLAN_UNDO:
     case KL_PLAN_SHOW_CHANGE:

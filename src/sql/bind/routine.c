@@ -304,6 +304,38 @@ static bool accepts_argument(struct kl_type from, struct kl_type to) {
            (kl_type_common(from, to, &common) && common.id == to.id);
 }
 
+/* Puts the call's arguments into `ret` in the order of the declaration. Returns false unless each is given exactly
+ * once, and the positional ones precede the named ones. */
+static bool order_arguments(
+    const PgQuery__FuncCall *call, const struct kl_function_header *header, PgQuery__Node **ret) {
+    bool has_named = false;
+    if (call->n_args != header->n_arguments) {
+        return false;
+    }
+    memset(ret, 0, call->n_args * sizeof(PgQuery__Node *));
+    for (size_t i = 0; i < call->n_args; i++) {
+        if (call->args[i]->node_case != PG_QUERY__NODE__NODE_NAMED_ARG_EXPR) {
+            if (has_named) {
+                return false;
+            }
+            ret[i] = call->args[i];
+            continue;
+        }
+
+        const PgQuery__NamedArgExpr *named = call->args[i]->named_arg_expr;
+        size_t at = 0;
+        while (at < call->n_args && (header->names[at] == NULL || strcmp(header->names[at], named->name) != 0)) {
+            at++;
+        }
+        if (at == call->n_args || ret[at] != NULL) {
+            return false;
+        }
+        ret[at] = named->arg;
+        has_named = true;
+    }
+    return true;
+}
+
 /* Errors do not use KL_E_UNSUPPORTED, which would pass the query to DuckDB. Every call is volatile, because a function
  * can be replaced at any time, and stored conditions must not depend on it. */
 static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
@@ -334,9 +366,10 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
     KL_TRY(rc);
 
     struct kl_expr *args[KL_ROUTINE_ARGUMENTS_MAX];
-    bool matches = call->n_args == header.n_arguments;
+    PgQuery__Node *nodes[KL_ROUTINE_ARGUMENTS_MAX];
+    bool matches = order_arguments(call, &header, nodes);
     for (size_t i = 0; matches && i < call->n_args; i++) {
-        KL_TRY(bind_expr(b, call->args[i], &args[i], err));
+        KL_TRY(bind_expr(b, nodes[i], &args[i], err));
         kl_expr_expect(&b->eb, args[i], c.routine->variables[i].column.type);
         matches = accepts_argument(args[i]->type, c.routine->variables[i].column.type);
     }

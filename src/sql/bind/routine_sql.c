@@ -403,8 +403,7 @@ static enum kl_rc prepare_statement(struct kl_compiler *c, struct kl_instruction
     if (uses_tables && !c->runs_statements) {
         kl_fail(c->err, KL_E_UNSUPPORTED, "a subquery or a statement that accesses tables is not supported in %s",
             c->is_trigger ? "a BEFORE trigger or WHEN condition" : "this call");
-        kl_err_hint(c->err, "Use an AFTER trigger, or call the function as a whole statement: SELECT f(..). Such a "
-                            "call cannot use an agent's token, an Idempotency-Key or EXECUTE AS USER.");
+        kl_err_hint(c->err, "Use an AFTER trigger, or call the function as a whole statement: SELECT f(..).");
         return KL_E_UNSUPPORTED;
     }
     bool changes_settings = false;
