@@ -29,6 +29,7 @@ before(async () => {
     CREATE TABLE shop.events (id INT, what TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60);
     CREATE TABLE shop.people (id TEXT PRIMARY KEY, name TEXT NOT NULL) WITH (TYPE = 'SHARED');
     CREATE TABLE shop.people_new (id TEXT PRIMARY KEY) WITH (TYPE = 'SHARED');
+    CREATE FUNCTION shop.buy(item TEXT, n INTEGER) RETURNS BIGINT LANGUAGE sql AS 'SELECT 1';
     CREATE VIEW shop.cheap AS SELECT id, item FROM shop.orders WHERE price < 5`);
 });
 after(async () => {
@@ -119,6 +120,11 @@ await typed.insert('shop.poeple', { id: 'a', name: 'Ann' }); // wrong
 await typed.update('shop.people', 'a', { name: 'Eve' });
 await typed.update('shop.people', 'a', { nmae: 'Eve' }); // wrong
 await typed.delete('shop.poeple', 'a'); // wrong
+const bought: string | null = await typed.call('shop.buy', { item: 'tea', n: 1 });
+await typed.call('shop.buy', { item: 'tea', n: 'one' }); // wrong
+await typed.call('shop.buy', { item: 'tea' }); // wrong
+await typed.call('shop.orders', {}); // wrong
+typed.watch('shop.buy()'); // wrong
 
 // A typed client still accepts any SQL, including computed strings.
 const text: string = ['SELECT id', 'FROM shop.orders'].join(' ');

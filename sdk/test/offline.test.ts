@@ -380,3 +380,19 @@ test('a write waits for a quota that resets soon, and is rejected if the reset i
   assert.ok(await page.evaluate(() => queue.refused[0].error!.retryAfterMs! > 3_600_000));
   await context.close();
 });
+
+test('a function call waits in the queue, and runs once although its response is lost', async () => {
+  await ann.all(`CREATE USER TABLE sdk.calls (body TEXT, at TIMESTAMP);
+    CREATE FUNCTION sdk.note(note TEXT, sent TIMESTAMP) RETURNS TIMESTAMP LANGUAGE sql
+      AS 'INSERT INTO sdk.calls VALUES (note, sent) RETURNING at'`);
+  const context = await browser.newContext();
+  const page = await open(context);
+  await goOffline(page);
+  const result = page.evaluate(() => client.call('sdk.note', { sent: new Date(5000), note: 'hi' }));
+  await page.waitForFunction(() => queue.pending === 1);
+  await page.route('**/v1/api/sql*', (route) => route.fetch().then(() => route.abort()), { times: 1 });
+  await context.setOffline(false);
+  assert.deepEqual(await result, new Date(5000));
+  assert.deepEqual(await ann.rows('SELECT body FROM sdk.calls'), [['hi']]);
+  await context.close();
+});

@@ -138,6 +138,38 @@ static enum kl_rc read_tables(struct work *w, struct kl_err *err) {
     return rc;
 }
 
+/* ---- functions ---- */
+
+/* Fetches the functions that can be called with named arguments. There are none if the account may not read
+ * system.routines, or the server is too old to describe them. */
+static enum kl_rc read_functions(struct work *w, struct kl_err *err) {
+    struct kl_reply reply = {0};
+    size_t i;
+    json_t *row;
+    KL_TRY(kl_cli__query(w->cli, KL_S("SELECT * FROM system.routines ORDER BY namespace_id, name"), &reply, err));
+    enum kl_rc rc = KL_OK;
+    if (reply.failed && strcmp(reply.code, "PERMISSION_DENIED") != 0 && strcmp(reply.code, "NOT_FOUND") != 0) {
+        rc = kl_fail(err, KL_E_EXEC, "%s", reply.message);
+    }
+
+    const json_t *result = json_array_get(reply.results, 0);
+    w->types.functions = json_object();
+    json_array_foreach(json_object_get(result, "rows"), i, row) {
+        const char *ns = json_string_value(kl_cli__cell_of(result, row, "namespace_id"));
+        const char *name = json_string_value(kl_cli__cell_of(result, row, "name"));
+        const char *arguments = json_string_value(kl_cli__cell_of(result, row, "arguments"));
+        const char *type = json_string_value(kl_cli__cell_of(result, row, "result_type"));
+        if (ns && name && arguments && type && strcmp(type, "trigger") != 0 && is_wanted(w->cli, ns)) {
+            char *key = kl_xprintf("%s.%s()", ns, name);
+            json_object_set_new(w->types.functions, key,
+                json_pack("{soss}", "arguments", json_loads(arguments, 0, NULL), "result", type));
+            free(key);
+        }
+    }
+    kl_reply_deinit(&reply);
+    return rc;
+}
+
 /* ---- queries ---- */
 
 static void add_query(void *ctx, struct kl_slice sql, struct kl_slice type, unsigned line) {
@@ -328,6 +360,9 @@ static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err
     const char *path = w->cli->o.types.output;
     struct kl_buf out = {0};
     KL_TRY(read_tables(w, err));
+    if (w->cli->o.types.format == KL_TYPES_TS) {
+        KL_TRY(read_functions(w, err));
+    }
     for (size_t i = 0; i < w->cli->o.types.n_queries; i++) {
         KL_TRY(kl_types__each_file(w->cli->o.types.queries[i], read_file, w, err));
     }
@@ -364,6 +399,7 @@ static enum kl_rc write_once(struct kl_cli *cli, uint64_t *seen, struct kl_err *
     for (size_t i = 0; i < w.types.n_queries; i++) {
         free_query(&w.types.queries[i]);
     }
+    json_decref(w.types.functions);
     free(w.types.tables);
     free(w.types.queries);
     return rc;

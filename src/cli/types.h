@@ -30,6 +30,7 @@ struct kl_types {
     size_t n_tables;
     struct kl_types_query *queries; /* sorted by SQL text */
     size_t n_queries;
+    json_t *functions;  /* maps "ns.name()" to {"arguments": {name: type}, "result": type}; may be NULL */
     const char *bigint; /* TypeScript type for BIGINT: "string", "bigint" or "number" */
 };
 /* Appends TypeScript declarations for the tables and queries. */

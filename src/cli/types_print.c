@@ -170,6 +170,40 @@ static void put_new(const struct kl_types *t, const struct kl_types_table *table
     kl_buf_puts(out, "}\n\n");
 }
 
+/* Returns the TypeScript type for a type name from system.routines. */
+static const char *type_named(const char *name, const char *bigint) {
+    const char *const types[][2] = {{"bool", "boolean"}, {"int2", "number"}, {"int4", "number"}, {"int8", bigint},
+        {"float4", "number"}, {"float8", "number"}, {"timestamp", "Date"}, {"timestamptz", "Date"},
+        {"bytea", "Uint8Array"}, {"text", "string"}, {"varchar", "string"}, {"bpchar", "string"}, {"uuid", "string"},
+        {"numeric", "string"}, {"date", "string"}, {"time", "string"}, {"inet", "string"}};
+    for (size_t i = 0; i < KL_LEN(types); i++) {
+        if (strcmp(name, types[i][0]) == 0) {
+            return types[i][1];
+        }
+    }
+    return "unknown";
+}
+
+/* Appends the members of Schema that describe functions. */
+static void put_functions(const struct kl_types *t, struct kl_buf *out) {
+    const char *key, *name;
+    json_t *function, *type;
+    json_object_foreach(t->functions, key, function) {
+        json_t *arguments = json_object_get(function, "arguments");
+        kl_buf_puts(out, "  ");
+        kl_types__quoted(out, key);
+        kl_buf_printf(
+            out, ": { row: { result: %s | null }; new: {", type_named(text_of(function, "result"), t->bigint));
+        json_object_foreach(arguments, name, type) {
+            kl_buf_putc(out, ' ');
+            kl_types__key(out, name);
+            kl_buf_printf(out, ": %s | null;", type_named(text_of(arguments, name), t->bigint));
+        }
+        kl_buf_puts(out, " } };\n");
+    }
+}
+
+/* Appends the interface Schema. */
 static void put_schema(const struct kl_types *t, struct kl_buf *out) {
     kl_buf_puts(out, "/** The row type and the insert type of each table. */\nexport interface Schema {\n");
     for (size_t i = 0; i < t->n_tables; i++) {
@@ -183,6 +217,7 @@ static void put_schema(const struct kl_types *t, struct kl_buf *out) {
             kl_buf_printf(out, "%s };\n", table->new_type);
         }
     }
+    put_functions(t, out);
     kl_buf_puts(out, "}\n");
 }
 

@@ -1,4 +1,5 @@
 // `createClient`: combines all groups of methods into one client, on top of a shared core.
+import { createWatches, type WatchCalls } from './watch.js'; // first, for a smaller compressed bundle
 import { createAccount, withoutAccount, type Account, type AccountCalls, type AccountOptions } from './account.js';
 import { createLiveCalls, type LiveCalls } from './callbacks.js';
 import { createOlderLiveCalls, type OlderLiveCalls } from './compat/subscribe.js';
@@ -9,7 +10,6 @@ import { createQueryCalls, type QueryCalls } from './queries.js';
 import type { AnyTables, Tables } from './schema.js';
 import { createSessionCalls, type SessionCalls, type SessionOptions } from './session.js';
 import type { PlainOptions } from './values/plain.js';
-import { createWatches, type WatchCalls } from './watch.js';
 
 export interface ClientOptions extends SessionOptions, AccountOptions, PlainOptions {}
 

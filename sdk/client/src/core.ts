@@ -115,7 +115,8 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
   async function run(statements: SqlRequest, more?: RequestOptions): Promise<SqlResponse> {
     const { sql = '' } = statements;
     const body = { namespace_id: namespace, max_staleness_ms: more?.maxStalenessMs, ...(await withParams(statements)) };
-    const ownKey = !more?.idempotencyKey && (options.repeatWrites ?? servers.others) && WRITES.test(sql);
+    const ownKey = !more?.idempotencyKey && (options.repeatWrites ?? servers.others) &&
+      (more?.isCall || WRITES.test(sql));
     const send = (idempotencyKey?: string) => request<SqlResponse>('/v1/api/sql', body,
       { repeatable: READS.test(sql) || undefined, ...more, idempotencyKey });
     try {

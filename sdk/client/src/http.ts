@@ -20,6 +20,8 @@ export interface RequestOptions {
   reason?: string;
   /** The single row that the statement writes. With an offline queue, watches show it optimistically. @internal */
   row?: RowWrite;
+  /** True for a function call, which is treated as a write. @internal */
+  isCall?: boolean;
 }
 
 /** Returns a random idempotency key. crypto.randomUUID is not used because pages without HTTPS lack it. */

@@ -1,4 +1,5 @@
 // The public API of `@kalamdb/client`.
+export * from './values/index.js'; // This comes first, because bundles in that order compress better.
 export type { AccountCalls } from './account.js';
 export {
   Auth, isLikelyTransientAuthProviderError, resolveAuthProviderWithRetry, type AuthCredentials, type AuthProvider,
@@ -31,6 +32,5 @@ export type { AnyTables, Tables } from './schema.js';
 export type { SessionCalls } from './session.js';
 export type { ConnectionError, DisconnectReason } from './socket.js';
 export type { TransactionOptions } from './transaction.js';
-export * from './values/index.js';
 export type * from './watch.js';
 export { SeqId as VersionId } from './values/seq.js';

@@ -145,7 +145,7 @@ function attachQueue(
   async function runQueued(statements: SqlRequest, options: RequestOptions = {}): Promise<SqlResponse> {
     const { signal, row, idempotencyKey: key = row?.id ?? newKey() } = options;
     const tables = tablesOf(statements);
-    if (tables.includes('')) {
+    if (tables.includes('') && !options.isCall) {
       return run(statements, options);
     }
     const sendNow = (more?: RequestOptions) => {

@@ -3,8 +3,8 @@
 import type { Core } from './core.js';
 import { newKey, type RequestOptions } from './http.js';
 import type { Column, SqlError, SqlRequest, SqlResponse, SqlResult } from './messages.js';
-import type { AnyTables, TableName, Tables } from './schema.js';
-import { tableParts } from './statements.js';
+import type { AnyTables, FunctionArguments, FunctionName, FunctionResult, TableName, Tables } from './schema.js';
+import { quote, quoteTable, tableParts } from './statements.js';
 import { inTransaction, type TransactionOptions } from './transaction.js';
 import { toColumnValues, wrapper, type JsonValue, type RowData } from './values/cell.js';
 import { byColumn } from './values/columns.js';
@@ -69,6 +69,9 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
   wrapRow<T extends object = Record<string, JsonValue>>(row: T | RowData, table: string): KalamRow<T>;
   /** Runs one statement as another user. Rejects with a `TypeError` if the statement or the user is empty. */
   executeAsUser(sql: string, user: string, params?: Params, options?: RequestOptions): Promise<Reply>;
+  /** Calls an SQL function with named arguments, and returns its result. It is queued and retried like a write. */
+  call<Name extends FunctionName<S>>(
+    name: Name, args: FunctionArguments<S, Name>, options?: RequestOptions): Promise<FunctionResult<S, Name>>;
   /** Inserts one row. Properties that are undefined are omitted, so their columns get their defaults. */
   insert<Name extends TableName<S>>(table: Name, row: S[Name]['new'], options?: RequestOptions): Promise<Reply>;
   /** Updates the row whose column `id` has this value. Rejects with a `TypeError` if `changes` is empty. */
@@ -145,27 +148,25 @@ export function createQueryCalls<S extends Tables<S>>(
     return send(rowRequest(row, false), { ...more, row });
   }
 
-  /** Runs a query and returns the rows of its first statement, converted by `read`. */
+  /** Returns the rows of a request's first statement, converted by `read`. */
   async function rows<T>(
-    read: (schema: readonly Column[]) => (row: unknown[]) => T, ...call: Parameters<typeof query>): Promise<T[]> {
-    const [result] = (await query(...call)).results;
-    return result?.schema && result.rows ? result.rows.map(read(result.schema)) : [];
+    read: (schema: readonly Column[]) => (row: unknown[]) => T, reply: Promise<Reply>): Promise<T[]> {
+    const [result] = (await reply).results;
+    return result?.rows?.map(read(result.schema!)) ?? [];
   }
-  const queryAll: QueryCalls['queryAll'] = (...call) => rows(wrapper, ...call);
+  const read = <T>(schema: readonly Column[]) => plain<T>(schema, options);
+  const queryAll: QueryCalls['queryAll'] = (...call) => rows(wrapper, query(...call));
 
   function contextOf(table: string) {
     const parts = tableParts(table);
-    return { baseUrl: servers.url, namespace: parts.length > 1 ? parts[0]! : namespace, table: parts.at(-1)! };
+    return { baseUrl: servers.url, namespace: parts.at(-2) ?? namespace, table: parts.at(-1)! };
   }
 
   return {
     query,
-    sql<T>(text: TemplateStringsArray | string, ...values: unknown[]): Promise<T[]> {
-      const read = (schema: readonly Column[]) => plain<T>(schema, options);
-      return typeof text === 'string'
-        ? rows(read, text, ...(values as [Params?, RequestOptions?]))
-        : rows(read, sql(text).sql, values);
-    },
+    sql: <T>(text: TemplateStringsArray | string, ...values: unknown[]) => rows(read<T>, typeof text === 'string'
+      ? query(text, ...(values as [Params?, RequestOptions?]))
+      : query(sql(text).sql, values)),
     queryAll,
     queryOne: async (...call) => (await queryAll(...call))[0] ?? null,
     async queryRows<T extends object>(sql: string, table: string, ...more: [Params?, RequestOptions?]) {
@@ -179,6 +180,13 @@ export function createQueryCalls<S extends Tables<S>>(
         throw new TypeError('executeAsUser needs a statement and a user');
       }
       return query(`EXECUTE AS USER '${user.trim().replaceAll("'", "''")}' (${sql}\n)`, params, more);
+    },
+
+    async call(name, args, more) {
+      const values = toColumnValues(args as object);
+      const sql = `SELECT ${quoteTable(name)}(${Object.keys(values).map((key, i) => `${quote(key)} => $${i + 1}`)}) r`;
+      const request = { sql, params: Object.values(values), json_strings: true };
+      return (await rows(read<{ r: never }>, send(request, { ...more, isCall: true })))[0]!.r;
     },
 
     insert: async (table, row, more) => write('insert', table, row, {}, more),

@@ -3,13 +3,23 @@
 //     import type { Schema } from './kalam.js';
 //     const client = createClient<Schema>({ … });
 
-/** Maps each table name to the type of its rows (`row`) and the type that an INSERT accepts (`new`). */
+/**
+ * Maps each table name to the type of its rows (`row`) and the type that an INSERT accepts (`new`). The key of a
+ * function ends in `()`. Its `new` has the arguments, and its `row` has the member `result`.
+ */
 export type Tables<S> = { [Name in keyof S]: { row: object; new: object } };
 
 /** The schema of a client without a type argument, in which every table name is valid. */
 export type AnyTables = Record<string, { row: Record<string, unknown>; new: object }>;
 
-export type TableName<S> = keyof S & string;
+export type TableName<S> = Exclude<keyof S, `${string}()`> & string;
+
+type WithoutParentheses<Key> = Key extends `${infer Name}()` ? Name : never;
+export type FunctionName<S> = string extends keyof S ? string : WithoutParentheses<keyof S>;
+export type FunctionArguments<S, Name extends string> =
+  S extends Record<`${Name}()`, { new: infer Arguments }> ? Arguments : object;
+export type FunctionResult<S, Name extends string> =
+  S extends Record<`${Name}()`, { row: { result: infer Result } }> ? Result : unknown;
 
 /**
  * A string that can be SQL. If the schema is known, a string without whitespace is excluded, because it would be a

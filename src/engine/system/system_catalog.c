@@ -5,6 +5,7 @@
 #include "catalog/sequence.h"
 #include "engine/system/system_internal.h"
 #include "catalog/routine.h"
+#include "sql/bind/routine.h"
 
 /* Counts the tables of a namespace that the session may query. */
 static int64_t count_tables(const struct kl__sys *r, const struct kl_namespace *n) {
@@ -78,6 +79,30 @@ static void put_sequences(struct kl__sys *r) {
 
 static void write_name(const char *name, struct kl_buf *out) { kl_name_to_sql(kl_slice_str(name), out); }
 
+/* Appends the column `arguments` of a function. */
+static void put_arguments(struct kl__sys *r, const struct kl_function *f) {
+    struct kl_function_header header;
+    struct kl_err ignored;
+    struct kl_buf json = {0};
+    bool has_names = kl_sql_function_header(f->definition, r->arena, &header, &ignored) == KL_OK;
+    kl_buf_putc(&json, '{');
+    for (size_t i = 0; has_names && i < header.n_arguments; i++) {
+        struct kl_slice name = kl_slice_str(header.names[i]);
+        has_names = name.len > 0;
+        kl_buf_puts(&json, i > 0 ? "," : "");
+        kl_json_str(&json, name);
+        kl_buf_putc(&json, ':');
+        kl_json_str(&json, kl_slice_str(header.types[i]));
+    }
+    kl_buf_putc(&json, '}');
+    if (has_names) {
+        kl__sys_buf(r, KL_T_JSON, &json);
+    } else {
+        kl__sys_null(r, KL_T_JSON);
+    }
+    kl_buf_deinit(&json);
+}
+
 /* Lists the functions, and then the triggers. */
 static void put_routines(struct kl__sys *r) {
     struct kl_buf text = {0};
@@ -89,6 +114,8 @@ static void put_routines(struct kl__sys *r) {
             kl__sys_null(r, KL_T_TEXT);
             kl_function_text(r->cat, ns->name, &ns->functions->all[k], write_name, &text);
             kl__sys_buf(r, KL_T_TEXT, &text);
+            put_arguments(r, &ns->functions->all[k]);
+            kl__sys_copy(r, KL_T_TEXT, kl_slice_str(ns->functions->all[k].result));
         }
     }
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
@@ -99,6 +126,8 @@ static void put_routines(struct kl__sys *r) {
             kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->name));
             kl_trigger_text(r->cat, t, &t->triggers[k], write_name, &text);
             kl__sys_buf(r, KL_T_TEXT, &text);
+            kl__sys_null(r, KL_T_JSON);
+            kl__sys_null(r, KL_T_TEXT);
         }
     }
     kl_buf_deinit(&text);
