@@ -18,7 +18,7 @@ const sections: [string, string, string[]][] = [
   ]],
   ['Build applications', 'guides', [
     'accounts', 'identity-providers', 'sharing', 'group-chat', 'pagination', 'files', 'text-search', 'topics',
-    'webhooks', 'kafka', 'standing-queries', 'triggers', 'quotas', 'table-quotas', 'all-users',
+    'webhooks', 'kafka', 'standing-queries', 'triggers', 'rules', 'quotas', 'table-quotas', 'all-users',
     'multi-tenancy', 'schema-changes', 'testing', 'query-performance', 'console', 'embedding', 'from-supabase',
   ]],
   ['Build with AI', 'guides', ['agents', 'mcp', 'history', 'durable-streams', 'vector-search', 'memory']],

@@ -510,8 +510,15 @@ bool kl_auth_bypasses_policies(const struct kl_session *s);
  * system roles do. */
 bool kl_auth_bypasses_policies_of(const struct kl_session *s, const struct kl_table *t);
 /* Returns true if the table's policies filter the caller's rows. Such a caller may use the table, but has access only
- * to the rows that the policies allow. */
+ * to the rows that the policies allow. On a USER table, only policies for SELECT count. */
 bool kl_auth_has_policy_filter(const struct kl_session *s, const struct kl_table *t);
+/* Returns true if policies restrict the caller in any of `commands`, a bit mask of enum kl_policy_command. A SHARED
+ * table restricts all commands or none, and a USER table only those for which it has a policy. */
+bool kl_auth_policies_restrict(const struct kl_session *s, const struct kl_table *t, unsigned commands);
+/* Returns KL_E_PERMISSION_DENIED unless the caller may read the whole partition, and therefore its statistics. */
+enum kl_rc kl_auth_may_read_all(const struct kl_session *s, const struct kl_table *t, struct kl_err *err);
+/* Returns true if the caller's role may write the table, and no rule restricts the rows that it deletes. */
+bool kl_auth_may_truncate(const struct kl_session *s, const struct kl_table *t);
 /* Returns the role to pass to kl_auth_may_read, kl_auth_may_write and kl_auth_may_alter for this table. If the table
  * has policies, or its row-level security was explicitly enabled or disabled, a service account that does not bypass
  * the policies is treated as the role user. */

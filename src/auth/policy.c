@@ -34,12 +34,46 @@ bool kl_auth_bypasses_policies_of(const struct kl_session *s, const struct kl_ta
 }
 
 enum kl_role kl_auth_role_for_table(const struct kl_session *s, const struct kl_table *t) {
-    bool is_restricted = t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSET;
+    bool is_restricted = t->type == KL_TABLE_USER
+                             ? kl_auth_has_policy_filter(s, t)
+                             : t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSET;
     return is_restricted && !kl_auth_bypasses_policies_of(s, t) ? KL_MIN(s->role, KL_ROLE_USER) : s->role;
 }
 
+bool kl_auth_policies_restrict(const struct kl_session *s, const struct kl_table *t, unsigned commands) {
+    if (!kl_table_has_row_security(t) || kl_auth_bypasses_policies_of(s, t)) {
+        return false;
+    }
+    if (t->type != KL_TABLE_USER) {
+        return true;
+    }
+    if (s->role == KL_ROLE_ANONYMOUS) {
+        return false; /* the caller has no partition, and must fail the role check that a policy filter replaces */
+    }
+    for (const struct kl_policy *p = t->policies; p < t->policies + t->n_policies; p++) {
+        unsigned covered = p->using[0] != '\0' ? KL_POLICY_ALL : KL_POLICY_INSERT | KL_POLICY_UPDATE;
+        if (kl_auth_policy_applies(s, p, commands & covered)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 bool kl_auth_has_policy_filter(const struct kl_session *s, const struct kl_table *t) {
-    return kl_table_has_row_security(t) && !kl_auth_bypasses_policies_of(s, t);
+    return kl_auth_policies_restrict(s, t, KL_POLICY_SELECT);
+}
+
+enum kl_rc kl_auth_may_read_all(const struct kl_session *s, const struct kl_table *t, struct kl_err *err) {
+    if (t->type == KL_TABLE_USER && kl_auth_has_policy_filter(s, t)) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for table %s: a policy hides some of its rows",
+            t->qualified.ptr);
+    }
+    return kl_auth_may_read(kl_auth_role_for_table(s, t), t, err);
+}
+
+bool kl_auth_may_truncate(const struct kl_session *s, const struct kl_table *t) {
+    return !kl_auth_policies_restrict(s, t, KL_POLICY_SELECT | KL_POLICY_DELETE) &&
+           kl_auth_may_write(kl_auth_role_for_table(s, t), t, NULL) == KL_OK;
 }
 
 bool kl_auth_may_query(const struct kl_session *s, const struct kl_table *t) {

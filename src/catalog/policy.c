@@ -54,7 +54,8 @@ static enum kl_rc insert_policy(
     list[at] = *p;
     /* Enable row-level security explicitly, so that a PUBLIC table does not become readable by all users again when its
      * last SELECT policy is dropped. */
-    if (p->commands & KL_POLICY_SELECT && spec->options.row_security == KL_ROW_SECURITY_UNSET) {
+    if (kl_table_is_shared(spec) && p->commands & KL_POLICY_SELECT &&
+        spec->options.row_security == KL_ROW_SECURITY_UNSET) {
         spec->options.row_security = KL_ROW_SECURITY_ENABLED;
     }
     return KL_OK;
@@ -64,7 +65,7 @@ enum kl_rc kl_catalog__change_policy(
     struct kl_table *spec, const struct kl_alter *alter, struct kl_arena *arena, struct kl_err *err) {
     struct kl_policy *list = KL_ARENA_ARRAY(arena, struct kl_policy, spec->n_policies + 1);
     size_t n = 0;
-    KL_ASSERT(kl_table_is_shared(spec));
+    KL_ASSERT(kl_table_is_shared(spec) || spec->type == KL_TABLE_USER);
     if (list == NULL) {
         return kl_catalog__too_large(err);
     }

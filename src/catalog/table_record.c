@@ -700,7 +700,7 @@ static bool decode_checks(struct decoder *d) {
     return true;
 }
 
-/* Decodes the row-level security options and policies, which only shared tables can have. Returns false on failure. */
+/* Decodes the row-level security options and policies. Returns false on failure. */
 static bool decode_policies(struct decoder *d) {
     unsigned security = (unsigned)decode_number(d, 0, KL_ROW_SECURITY_DISABLED | ROW_SECURITY_FORCED);
     d->t->options.row_security = (enum kl_row_security)(security & ~(unsigned)ROW_SECURITY_FORCED);
@@ -725,7 +725,8 @@ static bool decode_policies(struct decoder *d) {
     }
     d->t->policies = list;
     d->t->n_policies = n;
-    return !d->r.failed && !d->full && kl_table_is_shared(d->t);
+    bool is_allowed = kl_table_is_shared(d->t) || (d->t->type == KL_TABLE_USER && security == KL_ROW_SECURITY_UNSET);
+    return !d->r.failed && !d->full && is_allowed;
 }
 
 /* Decodes the sections that follow the schema versions, which exist since format 2. Returns false on failure. */
@@ -817,6 +818,9 @@ enum kl_rc kl_catalog__table_build(
     }
     if (kl_quotas_any(&spec->options.quotas)) {
         KL_TRY(kl_format_require(KL_FORMAT_RULES, "a table quota", err));
+    }
+    if (spec->type == KL_TABLE_USER && spec->n_policies > 0) {
+        KL_TRY(kl_format_require(KL_FORMAT_RULES, "a policy on a USER table", err));
     }
     if (spec->n_triggers > 0) {
         KL_TRY(kl_format_require(KL_FORMAT_ROUTINES, "a trigger", err));

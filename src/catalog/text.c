@@ -249,6 +249,7 @@ void kl_table_options_json(const struct kl_table *t, const struct kl_table_optio
         kl_buf_puts(out, "{\"table_type\":\"USER\",\"storage_id\":");
         put_str(out, o->storage_id);
         kl_buf_printf(out, ",\"use_user_storage\":%s", o->use_user_storage ? "true" : "false");
+        row_security_json(t, out);
         flush_policy_json(o, out);
         break;
     case KL_TABLE_SHARED:

@@ -31,6 +31,7 @@ static const struct {
     {" service_role", "CREATE ROLE service_role"},
     {"auth.", "CREATE SCHEMA auth; GRANT USAGE ON SCHEMA auth TO PUBLIC"},
     {"auth.uid", "CREATE FUNCTION auth.uid() RETURNS text STABLE RETURN current_user::text"},
+    {"auth.actor", "CREATE FUNCTION auth.actor() RETURNS text STABLE RETURN nullif(session_user, current_user)::text"},
 };
 
 /* ---- rows, in the text format of COPY ---- */

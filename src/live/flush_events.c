@@ -24,8 +24,8 @@ static bool reads_partition(const struct kl_live__query *q, const struct flush_e
     const struct kl_session session = kl_live__query_session(q);
     size_t n = kl_engine_query_reads(e->hub->live->engine, q->plan->query, kl_live__query_user(q), parts);
     for (size_t i = 0; !found && i < n; i++) {
-        found = kl_auth_may_read(kl_auth_role_for_table(&session, parts[i].table), parts[i].table, NULL) == KL_OK &&
-                parts[i].table->id == e->table && kl_slice_eq(parts[i].user, e->user);
+        found = kl_auth_may_read_all(&session, parts[i].table, NULL) == KL_OK && parts[i].table->id == e->table &&
+                kl_slice_eq(parts[i].user, e->user);
     }
     return found;
 }

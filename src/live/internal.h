@@ -93,12 +93,13 @@ void kl_live__map_deinit(struct kl_live__map *m); /* Frees the array of chains, 
 /* ---- queries (query.c): a bound SELECT, which is immutable and may be read by any thread ---- */
 struct kl_live__query {
     struct kl_plan *plan; /* reference-counted; shared by queries that differ only in their literals */
-    uint16_t n_vals, user_len, claims_len;
-    uint8_t ns_len; /* length of the namespace for unqualified names; 0 means `default` */
+    uint16_t n_vals, claims_len;
+    uint8_t user_len, delegate_len; /* see kl_session_delegate */
+    uint8_t ns_len;                 /* length of the namespace for unqualified names; 0 means `default` */
     uint8_t role : 6;
     bool by_agent : 1;
     bool acts_for_all : 1;
-    /* parameter values, followed by their string data, the user name, the claims and the namespace */
+    /* parameter values, followed by their string data, the user name, the claims, the namespace and the delegate */
     struct kl_val vals[];
 };
 /* Returns true if the query is executed again after changes, and false if each change is matched against its filter. */

@@ -80,7 +80,9 @@ static int64_t last_filter_change(struct kl_live__registry *r, const struct kl_p
 void kl_live__policies_sync(struct kl_live__registry *r, struct kl_live__group *g, struct kl_live__sync_point *p) {
     const struct kl_plan *plan = g->query->plan;
     struct kl_live__policy_sets *x = g->policy_sets;
-    if (kl_table_is_stored(plan->table)) {
+    if (plan->table->type == KL_TABLE_USER) {
+        p->rows_changed_seq = p->filter_changed_seq = INT64_MAX; /* column changes are not tracked per partition */
+    } else if (kl_table_is_stored(plan->table)) {
         p->rows_changed_seq = last_change(r, plan->table, plan->policy_filter->cols, plan->policy_filter->n_cols);
         p->filter_changed_seq = plan->live->filter != NULL ? last_filter_change(r, plan, plan->live->filter) : 0;
     }

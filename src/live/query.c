@@ -14,6 +14,8 @@
 #define SMALL_BYTES ((size_t)32 << 10)
 #define FILTER_STEPS 200000 /* CPU budget for filtering one row; see base/steps.h */
 
+_Static_assert(KL_USER_ID_MAX <= UINT8_MAX, "a query stores the length of a user ID in one byte");
+
 /* ---- lifecycle ---- */
 
 static size_t align_bytes(size_t n) { return (n + 7) & ~(size_t)7; }
@@ -42,12 +44,13 @@ static struct kl_live__query *create_query(const struct kl_bound *b, const struc
     struct kl_slice user = needs_user(b->plan) ? session->user : KL_SLICE_NONE;
     struct kl_slice claims = uses_session(b->plan) ? session->claims : KL_SLICE_NONE;
     struct kl_slice ns = kl_slice_eq_str(session->ns, "default") ? KL_SLICE_NONE : session->ns;
+    struct kl_slice delegate = kl_session_delegate(session);
     size_t bytes = 0;
     for (size_t i = 0; i < b->n_vals; i++) {
         bytes += align_bytes(kl_val_borrowed(&b->vals[i]));
     }
-    struct kl_live__query *q =
-        kl_xcalloc(1, sizeof(*q) + b->n_vals * sizeof(struct kl_val) + bytes + user.len + claims.len + ns.len);
+    struct kl_live__query *q = kl_xcalloc(
+        1, sizeof(*q) + b->n_vals * sizeof(struct kl_val) + bytes + user.len + claims.len + ns.len + delegate.len);
     char *at = (char *)(q->vals + b->n_vals);
     for (size_t i = 0; i < b->n_vals; i++) {
         size_t len = kl_val_borrowed(&b->vals[i]);
@@ -66,8 +69,12 @@ static struct kl_live__query *create_query(const struct kl_bound *b, const struc
     if (ns.len > 0) {
         memcpy(at + user.len + claims.len, ns.ptr, ns.len);
     }
+    if (delegate.len > 0) {
+        memcpy(at + user.len + claims.len + ns.len, delegate.ptr, delegate.len);
+    }
+    q->delegate_len = (uint8_t)delegate.len;
     q->ns_len = (uint8_t)ns.len;
-    q->user_len = (uint16_t)user.len;
+    q->user_len = (uint8_t)user.len;
     q->claims_len = (uint16_t)claims.len;
     q->plan = b->plan;
     kl_plan_ref(q->plan);
@@ -150,6 +157,10 @@ static struct kl_slice query_claims(const struct kl_live__query *q) {
     return q->claims_len > 0 ? kl_slice(user.ptr + user.len, q->claims_len) : KL_SLICE_NONE;
 }
 
+static struct kl_slice query_delegate(const struct kl_live__query *q) {
+    return kl_slice(end_of_values(q) + q->user_len + q->claims_len + q->ns_len, q->delegate_len);
+}
+
 bool kl_live__query_uses_session(const struct kl_live__query *q) { return uses_session(q->plan); }
 
 struct kl_slice kl_live__query_owner(const struct kl_live__query *q) {
@@ -175,7 +186,8 @@ uint32_t kl_live__query_hash(const struct kl_live__query *q) {
 
 bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__query *b) {
     if (a->plan != b->plan || a->n_vals != b->n_vals || !kl_slice_eq(kl_live__query_user(a), kl_live__query_user(b)) ||
-        a->by_agent != b->by_agent || !kl_claims_same(query_claims(a), query_claims(b))) {
+        a->by_agent != b->by_agent || !kl_slice_eq(query_delegate(a), query_delegate(b)) ||
+        !kl_claims_same(query_claims(a), query_claims(b))) {
         return false;
     }
     for (size_t i = 0; i < a->n_vals; i++) {
@@ -204,8 +216,12 @@ struct kl_session kl_live__session_of(
 }
 
 struct kl_session kl_live__query_session(const struct kl_live__query *q) {
-    return kl_live__session_of(
+    struct kl_session session = kl_live__session_of(
         kl_live__query_user(q), (enum kl_role)q->role, q->acts_for_all, q->by_agent, query_claims(q));
+    if (q->delegate_len > 0) {
+        session.actor = query_delegate(q);
+    }
+    return session;
 }
 
 void kl_live__evaluation_init(

@@ -38,6 +38,9 @@ static enum kl_rc check_table(const struct kl_plan *p, struct kl_err *err) {
         return reject_feature(err, "read from anything other than a USER or SHARED table",
             "To publish the rows of a STREAM table to a topic, use ALTER TOPIC ... ADD SOURCE.");
     }
+    if (t->type == KL_TABLE_USER && p->policy_filter != NULL) {
+        return reject_feature(err, "read a USER table whose policies restrict SELECT", "Use a live query instead.");
+    }
     if (t->n_pk == 0) {
         return reject_feature(err, "read a table without a primary key",
             "Messages identify rows by their primary key. Add one with ALTER TABLE ... ADD PRIMARY KEY.");

@@ -107,7 +107,7 @@ static enum kl_rc check_loaded(const struct job *j, struct kl_err *err) {
 static bool must_close(const struct job *j) {
     const struct kl_table *original = j->run.tables[0].table,
                           *now = kl_cat_table(kl__writer_current()->cat, j->ns, j->name);
-    return kl_table_has_row_security(original) ||
+    return (kl_table_is_shared(original) && kl_table_has_row_security(original)) ||
            (original->type == KL_TABLE_SHARED && original->options.access == KL_ACCESS_PUBLIC && now != NULL &&
                now->options.row_security != KL_ROW_SECURITY_UNSET);
 }

@@ -497,7 +497,7 @@ static enum kl_rc change_table(
     } else if (a->op == KL_ALTER_DROP && d->stmt->bound.plan->cascade) {
         KL_TRY(kl__ddl_drop_dependents(d, t, err));
     }
-    if (a->op != KL_ALTER_POLICY && kl_table_is_shared(t)) {
+    if (a->op != KL_ALTER_POLICY && (kl_table_is_shared(t) || t->n_policies > 0)) {
         KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
     }
     const char *notice = d->stmt->bound.plan->notice;

@@ -67,6 +67,7 @@ static enum kl_rc write_with_policies(struct kl__dml *d) {
     struct kl_policy_state g;
     kl_policy_state_init(&g, d->w->engine, p, &d->ev);
     g.writer = d->w;
+    g.uses_shared_batch = d->t->type == KL_TABLE_USER;
     g.base_scan = (struct kl_scan){
         .batch = d->shard->batch, .plan_checked = d->w->kind == KL__PRIVATE, .until = &d->cmd->ctx->until};
     g.subqueries.unseen_seq = d->first_seq;
@@ -87,6 +88,13 @@ static enum kl_rc write_with_policies(struct kl__dml *d) {
     return rc;
 }
 
+static unsigned policy_command(const struct kl_plan *plan) {
+    if (plan->kind == KL_PLAN_INSERT) {
+        return KL_POLICY_INSERT;
+    }
+    return plan->kind == KL_PLAN_UPDATE ? KL_POLICY_UPDATE : KL_POLICY_DELETE;
+}
+
 enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     const struct kl_plan *plan = x->bound->plan;
     struct kl_table *t = kl_cat_table_by_id(w->cat, plan->table->id);
@@ -96,6 +104,9 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     }
     if (kl_deadline_status(&x->ctx->until) == KL_E_CANCELLED) {
         return kl_deadline_fail(KL_E_CANCELLED, err);
+    }
+    if (plan->n_subqueries > 0 && t->type == KL_TABLE_USER && w->kind != KL__PRIVATE) {
+        return KL_E_COSTLY; /* the policies read another shard, which only optimistic execution can validate */
     }
     bool is_erased = (t->type != KL_TABLE_SHARED || t->options.owner_column != 0) &&
                      kl__is_erased_since(w->engine, x->ctx->session->user, x->ctx->begun_ns);
@@ -154,8 +165,9 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     }
     x->affected = x->unchanged = 0;
     w->engine->writes++;
-    bool has_policy = plan->policy_filter != NULL || plan->write->insert_policy_filter != NULL;
-    KL_ASSERT(has_policy == kl_auth_has_policy_filter(x->ctx->session, t));
+    bool has_policy = plan->policy_filter != NULL || plan->write->insert_policy_filter != NULL ||
+                      plan->write->file_policy_filter != NULL;
+    KL_ASSERT(has_policy || !kl_auth_policies_restrict(x->ctx->session, t, policy_command(plan)));
     kl__keys_begin(&d);
     enum kl_rc rc = kl__keys_end(&d, has_policy ? write_with_policies(&d) : write_rows(&d));
     kl_expr__sets_free(sets);

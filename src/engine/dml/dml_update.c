@@ -172,7 +172,7 @@ static enum kl_rc collect_stored(struct kl__dml *d, struct kl_val *row, struct m
         .arena = &d->w->scratch,
         .until = &d->cmd->ctx->until,
         .policy_filter = p->policy_filter,
-        .bypass_policies = d->policy_state == NULL,
+        .bypass_policies = p->policy_filter == NULL,
         .policy_state = d->policy_state,
     };
     KL_TRY(kl__open_path(d->w->engine, &scan, &p->access, &d->ev, NULL, &src, d->err));

@@ -60,11 +60,16 @@ static enum kl_rc next_use(struct kl__dml *d, int64_t id, struct kl_key *after) 
     return found ? KL_OK : KL_E_NOT_FOUND;
 }
 
+static bool sees_all_rows(const struct kl__dml *d) {
+    return d->policy_state == NULL || d->cmd->bound->plan->write->file_policy_filter == NULL;
+}
+
 /* Returns KL_OK if the caller may reference the file, and KL_E_NOT_FOUND otherwise. */
 static enum kl_rc check_file_access(struct kl__dml *d, const struct kl_file *f, kl__row_visible_fn *is_visible) {
     struct kl_key use;
-    bool seen =
-        d->policy_state == NULL || (f->uploader.len > 0 && kl_slice_eq(f->uploader, d->cmd->ctx->session->user));
+    const struct kl_session *s = d->cmd->ctx->session;
+    bool seen = sees_all_rows(d) ||
+                (f->uploader.len > 0 && kl_slice_eq(f->uploader, d->t->type == KL_TABLE_USER ? s->actor : s->user));
     kl_file_key_uses(&use, &d->scope, d->t->id, f->id);
     for (size_t i = 1; !seen; i++) {
         struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
@@ -94,7 +99,7 @@ static enum kl_rc resolve_value(
         /* If the request uploaded files, a missing file means that the table was replaced since the upload. Dangling
          * references are meant only for restored rows, so this one is rejected. */
         bool may = d->cmd->ctx->session->actor_role >= KL_ROLE_SERVICE && !d->cmd->ctx->has_uploads;
-        return may && d->policy_state == NULL ? KL_OK : reject_value(d, c, true);
+        return may && sees_all_rows(d) ? KL_OK : reject_value(d, c, true);
     }
     KL_TRY(rc);
     struct kl_buf text = {0};

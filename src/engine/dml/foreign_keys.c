@@ -69,7 +69,7 @@ static struct kl_val *copy_values(struct kl_arena *arena, const struct kl_val *v
 /* Returns true if errors must not reveal the table's values to the caller. */
 static bool is_hidden(const struct kl__dml *d, const struct kl_table *t) {
     const struct kl_session *s = d->cmd->ctx->session;
-    return kl_auth_has_policy_filter(s, t) || kl_auth_may_read(kl_auth_role_for_table(s, t), t, NULL) != KL_OK;
+    return kl_auth_has_policy_filter(s, t) || kl_auth_may_read_all(s, t, NULL) != KL_OK;
 }
 
 static enum kl_rc fail_violation(
@@ -531,8 +531,7 @@ static enum kl_rc empty_children(struct kl__dml *d) {
             if (l->emptied || !reached) {
                 continue;
             }
-            if (kl_auth_has_policy_filter(s, l->r.child) ||
-                kl_auth_may_write(kl_auth_role_for_table(s, l->r.child), l->r.child, NULL) != KL_OK) {
+            if (!kl_auth_may_truncate(s, l->r.child)) {
                 return kl_fail(d->err, KL_E_PERMISSION_DENIED, "permission denied to truncate table \"%s\"",
                     l->r.child->qualified.ptr);
             }

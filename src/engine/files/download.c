@@ -122,6 +122,7 @@ static enum kl_rc check_policy_access(const struct search *s, int64_t id, struct
     kl_policy_state_init(&g, e, b.plan, &ev);
     g.base_scan = (struct kl_scan){.snap = kl_snapshot_take(e->o.store), .until = &until};
     const struct kl_scan scan = {.table = s->table,
+        .user = s->session.user,
         .snap = g.base_scan.snap,
         .until = &until,
         .arena = s->arena,

@@ -26,9 +26,10 @@ struct kl_upload {
     /* Private to the engine: */
     struct kl_scope scope;
     uint32_t table;
-    struct kl_slice user;  /* user whose quota the files count toward, or empty if there is none */
-    struct kl_file *files; /* the reserved files, or NULL if none have been reserved */
-    bool *is_duplicate;    /* for each file, whether the partition already stores the same content */
+    struct kl_slice user;     /* user whose quota the files count toward, or empty if there is none */
+    struct kl_slice uploader; /* account that may reference the files although policies hide rows, or empty */
+    struct kl_file *files;    /* the reserved files, or NULL if none have been reserved */
+    bool *is_duplicate;       /* for each file, whether the partition already stores the same content */
     size_t n_files;
     int64_t begun_ns;
 };

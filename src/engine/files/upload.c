@@ -130,6 +130,9 @@ static enum kl_rc find_table(struct kl_engine *e, struct kl_upload *x, struct kl
         x->table = b.plan->table->id;
         x->scope = kl_table_scope(b.plan->table, session.user, e->user_shards);
         x->user = kl_auth_has_policy_filter(&session, b.plan->table) ? session.user : x->scope.user;
+        if (kl_auth_has_policy_filter(&session, b.plan->table)) {
+            x->uploader = b.plan->table->type == KL_TABLE_USER ? session.actor : session.user;
+        }
     }
     kl_bound_release(&b);
     return rc;
@@ -269,7 +272,7 @@ static enum kl_rc reserve_file(struct reserve *r, struct kl__writer *w, struct k
     struct kl_key k;
     f->id = kl_snowflake_next_no_clock(w->engine->o.ids);
     KL_TRY(choose_dir(w, s, x, f, err));
-    f->uploader = x->scope.kind == KL_SCOPE_SHARED ? x->user : KL_SLICE_NONE;
+    f->uploader = x->uploader;
     enum kl_rc rc = f->uploader.len == 0 ? reuse_same_content(s, x, f, err) : KL_E_NOT_FOUND;
     x->is_duplicate[i] = rc == KL_OK;
     if (rc == KL_E_NOT_FOUND) {

@@ -165,6 +165,9 @@ static const struct kl_table *find_policy_table(const struct kl_session *s, cons
     if (p == NULL || kl_role_is_admin(s->role)) {
         return NULL;
     }
+    if (p->policy_filter != NULL) { /* covers a USER table whose policies restrict only UPDATE or DELETE */
+        return p->table;
+    }
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
         if (kl_auth_has_policy_filter(s, t)) {
             return t;

@@ -59,7 +59,7 @@ static enum kl_rc find_last(
 /* Checks that the session may change a table's sequence counters. A caller who is subject to policies may not, because
  * that could exhaust or repeat the IDs of all users. */
 static enum kl_rc may_change_counter(const struct kl_session *s, const struct kl_table *t, struct kl_err *err) {
-    if (kl_auth_has_policy_filter(s, t)) {
+    if (kl_table_is_shared(t) && kl_auth_has_policy_filter(s, t)) {
         return kl_fail(
             err, KL_E_PERMISSION_DENIED, "permission denied for the sequences of table %s", t->qualified.ptr);
     }

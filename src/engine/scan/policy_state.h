@@ -11,7 +11,8 @@
 struct kl_policy_state {
     struct kl_subqueries subqueries;
     struct kl_engine *engine;
-    struct kl_eval ev; /* evaluation context with the statement's session, clock and step counter */
+    struct kl_eval ev;      /* evaluation context with the statement's session, clock and step counter */
+    bool uses_shared_batch; /* base_scan.batch belongs to a user's shard, so subqueries need that of the shared shard */
     /* Template for the scans of policy subqueries. It supplies snap, batch, plan_checked, view, nonblocking,
      * limit_reads and until. All SHARED tables are in one shard, so one write batch serves all of them. */
     struct kl_scan base_scan;

@@ -79,7 +79,7 @@ static enum kl_rc visit_table(struct listing *l, struct kl_err *err) {
 
 static bool is_listed(const struct listing *l) {
     return kl_table_is_stored(l->table) && kl__may_have_segments(l->r->engine, l->table->id) &&
-           kl_auth_may_read(kl_auth_role_for_table(l->r->session, l->table), l->table, NULL) == KL_OK;
+           kl_auth_may_read_all(l->r->session, l->table, NULL) == KL_OK;
 }
 
 enum kl_rc kl__sys_manifest_row(

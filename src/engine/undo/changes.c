@@ -174,7 +174,7 @@ static enum kl_rc bind_rules(struct kl__undo *u, struct kl__undo_table *t) {
         KL_TRY(kl__workspace_open(u->ws, t->table, t->dml.user, u->err));
         t->dml.shard = kl__writer_shard(u->w, t->dml.scope.shard);
     }
-    if (t->rules.read_policy_filter != NULL) {
+    if (kl_auth_policies_restrict(ctx->session, t->table, KL_POLICY_ALL)) {
         kl_policy_state_init(&t->policy_state, u->call->engine, t->rules.plan, &t->dml.ev);
         t->policy_state.writer = u->w;
         t->policy_state.base_scan = (struct kl_scan){.snap = u->call->snap, .until = &ctx->until};

@@ -232,31 +232,39 @@ static enum kl_rc check_visible(struct kl__undo *u, struct kl__undo_row *r) {
                             "the row is not visible under the table's row-level security policies");
 }
 
+/* Fails unless a row version passes the filter. The error names the restrictive policy that rejects it, if any. */
+static enum kl_rc check_version(struct kl__undo *u, struct kl__undo_table *t, struct kl__undo_version v,
+    const struct kl_policy_filter *filter, const char *operation) {
+    bool passes;
+    KL_TRY(kl__undo_open(u, t, v, t->a));
+    KL_TRY(kl__undo_passes(u, t, filter, t->a, &passes));
+    if (passes) {
+        return KL_OK;
+    }
+    const char *policy;
+    struct kl_eval ev = t->dml.ev;
+    ev.row = t->a;
+    KL_TRY(kl_policy_filter_find_violated(filter, &ev, &policy, u->err));
+    if (policy != NULL) {
+        return kl_fail(u->err, KL_E_PERMISSION_DENIED, "policy \"%s\" does not allow this %s", policy, operation);
+    }
+    return kl_fail(u->err, KL_E_PERMISSION_DENIED, "the table's policies do not allow this %s", operation);
+}
+
 /* Checks that the policies allow the INSERT, UPDATE or DELETE that reverts the row. The policies see the tables as they
  * are before the undo. */
 static enum kl_rc check_policies(struct kl__undo *u, struct kl__undo_row *r) {
     struct kl__undo_table *t = r->undo_table;
     const struct kl_plan *p = t->rules.plan;
-    bool exists_now = r->current.bytes.len > 0, existed_before = r->before.bytes.len > 0, passes = true;
-    if (exists_now) {
-        KL_TRY(kl__undo_open(u, t, r->current, t->a));
-        KL_TRY(kl__undo_passes(u, t, existed_before ? p->policy_filter : t->rules.delete_policy_filter, t->a, &passes));
+    bool exists_now = r->current.bytes.len > 0, existed_before = r->before.bytes.len > 0;
+    if (!existed_before) {
+        return check_version(u, t, r->current, t->rules.delete_policy_filter, "DELETE");
     }
-    if (existed_before) {
-        KL_TRY(kl__undo_open(u, t, r->before, t->a));
+    if (!exists_now) {
+        return check_version(u, t, r->before, p->write->insert_policy_filter, "INSERT");
     }
-    const struct kl_policy_filter *check = exists_now ? p->write->update_policy_filter : p->write->insert_policy_filter;
-    if (existed_before && passes) {
-        KL_TRY(kl__undo_passes(u, t, check, t->a, &passes));
-    }
-    if (passes) {
-        return KL_OK;
-    }
-    const char *operation = "DELETE";
-    if (existed_before) {
-        operation = exists_now ? "UPDATE" : "INSERT";
-    }
-    return kl_fail(u->err, KL_E_PERMISSION_DENIED, "the table's policies do not allow this %s", operation);
+    KL_TRY(check_version(u, t, r->current, p->policy_filter, "UPDATE"));
+    return check_version(u, t, r->before, p->write->update_policy_filter, "UPDATE");
 }
 
 /* Compares the row's current version with the versions before and after the changes to undo, and marks the row to be

@@ -22,6 +22,8 @@
 #include "engine/standing/standing.h"
 #include "engine/users/erasure.h"
 #include "engine/users/export_files.h"
+#include "sql/exec/subquery.h"
+#include "sql/plan/undo.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -48,7 +50,9 @@ struct export {
     struct kl_source *from;
     struct kl_arena arena;
     uint64_t n, n_read;
-    /* state used only for a SHARED table */
+    struct kl_session session;                    /* the user's session, for evaluating policies */
+    const struct kl_policy_filter *policy_filter; /* the SELECT policies of a USER table, or NULL */
+    /* state used only if some rows of the partition are omitted */
     int owner_col; /* index of the owner column, or -1 if the table has none */
     struct kl_val owner;
     struct kl_map files; /* set of the files that the user's rows reference, keyed by the bytes of the file id */
@@ -87,15 +91,27 @@ static void collect_file_ids(struct export *x, const struct kl_val *row) {
     }
 }
 
+static bool omits_rows(const struct export *x) { return x->owner_col >= 0 || x->policy_filter != NULL; }
+
+/* Reads the next row that the user owns, and that no policy of a USER table hides. */
 static enum kl_rc read_own_row(struct export *x, struct kl_val *row, struct kl_err *err) {
+    bool is_included = true;
     do {
         if (x->n_read++ % CHECK_EVERY == 0 && (*kl__job_stop(x->job) || kl__is_erased(x->engine, x->user))) {
             return kl_fail(err, KL_E_CANCELLED, "the export was canceled");
         }
         kl_arena_reset(&x->arena);
         KL_TRY(x->from->next(x->from, row, err));
-    } while (x->owner_col >= 0 && (row[x->owner_col].null || kl_val_cmp(&row[x->owner_col], &x->owner) != 0));
-    if (x->owner_col >= 0) {
+        if (x->owner_col >= 0) {
+            is_included = !row[x->owner_col].null && kl_val_cmp(&row[x->owner_col], &x->owner) == 0;
+        } else if (x->policy_filter != NULL) {
+            struct kl_steps steps = kl_steps_with_deadline((struct kl_deadline){.cancelled = kl__job_stop(x->job)});
+            struct kl_eval ev = {
+                .row = row, .session = &x->session, .now_us = kl_clock_wall_us(), .arena = &x->arena, .steps = &steps};
+            KL_TRY(kl_policy_filter_test(x->policy_filter, &ev, &is_included, err));
+        }
+    } while (!is_included);
+    if (omits_rows(x)) {
         collect_file_ids(x, row);
     }
     return KL_OK;
@@ -321,7 +337,7 @@ static enum kl_rc add_file(struct export *x, const struct kl_file *f, struct kl_
 static enum kl_rc check_referenced(
     const struct export *x, const struct kl_scope *scope, int64_t id, struct kl_err *err) {
     struct kl_key k;
-    if (x->owner_col >= 0) {
+    if (omits_rows(x)) {
         return kl_map_get(&x->files, kl_slice(&id, sizeof(id))) != NULL ? KL_OK : KL_E_NOT_FOUND;
     }
     kl_file_key_uses(&k, scope, x->table->id, id);
@@ -416,23 +432,46 @@ static enum kl_rc add_stream(void *ctx, const char *path, const struct kl_durabl
 
 /* ---- running the job ---- */
 
+static enum kl_rc load_session(struct export *x, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_user u;
+    KL_TRY(kl_user_get(x->engine->o.store, x->user, arena, &u, err));
+    x->session = (struct kl_session){
+        .user = u.id, .role = u.role, .actor = u.id, .actor_role = u.role, .acts_for_all = kl_user_acts_for_all(&u)};
+    return kl_user_claims(&u, arena, &x->session.claims, err);
+}
+
+/* Exports the rows and files of a table, except those that the rules of a USER table hide from the user. */
+static enum kl_rc export_visible(struct export *x, struct kl_cat *cat, struct kl_table *t, struct kl_err *err) {
+    struct kl_undo_rules rules = {0};
+    if (t->type == KL_TABLE_USER && kl_auth_has_policy_filter(&x->session, t)) {
+        KL_TRY(kl_sql_bind_undo_rules(&(struct kl_sql_ctx){.cat = cat, .session = &x->session}, t, false, &rules, err));
+    }
+    x->policy_filter = rules.read_policy_filter;
+    enum kl_rc rc = export_table(x, t, err);
+    if (rc == KL_OK && t->has_files) {
+        rc = add_files(x, t, err);
+    }
+    x->policy_filter = NULL;
+    kl_plan_unref(rules.plan);
+    return rc;
+}
+
 /* Exports every table in which the user can own rows, with its files, and then the user's calls, standing queries and
  * changes. */
 static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
     /* The catalog is acquired after the snapshot, so that it has the schema version of every row in the snapshot. */
     struct kl_cat *cat = kl_catalog_acquire(x->engine->o.catalog);
-    enum kl_rc rc = KL_OK;
     size_t n = kl_cat_n_tables(cat);
     struct kl_arena owners;
     kl_arena_init(&owners, 0);
+    enum kl_rc rc = load_session(x, &owners, err);
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
         struct kl_table *t = kl_cat_table_at(cat, i);
         x->owner_col = kl_table_owner_col(t);
         if ((t->type == KL_TABLE_USER && !kl_table_is_sequence(t)) || kl__owner_value(t, x->user, &owners, &x->owner)) {
             kl_map_deinit(&x->files);
             kl_map_init(&x->files);
-            rc = export_table(x, t, err);
-            rc = rc == KL_OK && t->has_files ? add_files(x, t, err) : rc;
+            rc = export_visible(x, cat, t, err);
         }
         kl__job_progress(x->job, (double)i / (double)n);
     }

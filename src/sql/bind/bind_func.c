@@ -359,8 +359,10 @@ enum kl_rc kl_sql__bind_value_function(
         break;
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_USER:
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_USER:
-    case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_SESSION_USER:
         name = KL_S("current_user");
+        break;
+    case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_SESSION_USER:
+        name = KL_S("session_user");
         break;
     default:
         return kl_fail_at(

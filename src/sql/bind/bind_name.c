@@ -229,6 +229,8 @@ static enum kl_rc cover_all_users(const struct kl_sql_ctx *ctx, struct kl_table 
         kl_err_hint(err, "Query the table directly, and include _user in the conditions that join USER tables.");
         return KL_E_UNSUPPORTED;
     }
+    /* Policies are written for one user's session, and a query over all users must not omit rows silently. */
+    KL_TRY(kl_auth_may_read_all(ctx->session, *table, err));
     if ((*table)->n_cols >= KL_ROW_MAX_COLS) {
         return kl_fail(
             err, KL_E_UNSUPPORTED, "with _user, table %s would have more than %d columns", name, KL_ROW_MAX_COLS);

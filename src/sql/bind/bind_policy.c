@@ -1,5 +1,6 @@
 /* Combines the policies of a table into a policy filter. As in PostgreSQL, a row must pass at least one permissive
- * policy and all restrictive ones, and USING applies if a policy has no WITH CHECK. */
+ * policy and all restrictive ones, and USING applies if a policy has no WITH CHECK. On a USER table, the user's
+ * partition takes the place of the permissive policies. */
 #include "sql/bind/policy.h"
 #include "sql/plan/fingerprint.h"
 
@@ -76,7 +77,7 @@ enum kl_rc kl_sql__bind_policy_filter(const struct kl_sql_ctx *ctx, struct kl_pl
     struct kl_policy_scope s;
     struct kl_expr *test;
     unsigned attempts;
-    if (!kl_auth_has_policy_filter(ctx->session, t)) {
+    if (!kl_auth_policies_restrict(ctx->session, t, use.command)) {
         return KL_OK;
     }
     struct kl_policy_filter *g = KL_ARENA_NEW(&plan->arena, struct kl_policy_filter);
@@ -86,9 +87,10 @@ enum kl_rc kl_sql__bind_policy_filter(const struct kl_sql_ctx *ctx, struct kl_pl
     }
     KL_TRY(kl_sql__policy_scope(&s, ctx, plan, t, &attempts, err));
     *g = (struct kl_policy_filter){.table = t, .command = use.command, .parts = parts, .next = *list};
-    if (is_public_read(t, use.command)) {
+    if (t->type == KL_TABLE_USER || is_public_read(t, use.command)) {
+        const char *name = t->type == KL_TABLE_USER ? "OWN PARTITION" : "ACCESS LEVEL PUBLIC";
         KL_TRY(kl_expr_const(&s.b.eb, kl_val_bool(true), &test, err));
-        parts[g->n_parts++] = (struct kl_policy_filter_part){.policy = "ACCESS LEVEL PUBLIC", .test = test};
+        parts[g->n_parts++] = (struct kl_policy_filter_part){.policy = name, .test = test};
     }
     for (size_t i = 0; i < t->n_policies; i++) {
         const struct kl_policy *p = &t->policies[i];
@@ -175,6 +177,12 @@ static enum kl_rc check_policy(const struct kl_sql_ctx *ctx, struct kl_plan *pla
         struct kl_expr *test = NULL;
         if (texts[i][0] != '\0') {
             KL_TRY(bind_text(&s, texts[i], &test, err));
+        }
+        if (i == 0 && t->type == KL_TABLE_USER && p->commands & KL_POLICY_SELECT && plan->n_subqueries > 0) {
+            /* Live queries and short transactions read on the user's writer thread, which does not own shared rows. */
+            kl_fail(err, KL_E_UNSUPPORTED, "a policy that restricts SELECT on a USER table cannot read other tables");
+            kl_err_hint(err, "Use the subquery in WITH CHECK, or in a policy FOR UPDATE or FOR DELETE.");
+            return KL_E_UNSUPPORTED;
         }
         KL_TRY(reject_text_json_comparison(plan, test, err));
         *ret_names = hash_names(*ret_names, plan, t, s.b.slots, test);

@@ -281,7 +281,7 @@ struct kl_slice kl_sql__func_name(const PgQuery__FuncCall *f) {
         return KL_S("");
     }
     if (f->n_funcname > 1) {
-        static const char *const of_auth[] = {"auth.uid", "auth.role", "auth.jwt", "auth.email"};
+        static const char *const of_auth[] = {"auth.uid", "auth.role", "auth.jwt", "auth.email", "auth.actor"};
         const PgQuery__Node *schema = f->funcname[f->n_funcname - 2];
         bool is_auth = f->n_funcname == 2 && kl_pg__string(schema) && strcmp(schema->string->sval, "auth") == 0;
         for (size_t i = 0; is_auth && i < KL_LEN(of_auth); i++) {

@@ -31,8 +31,8 @@ enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t) {
     return rc;
 }
 
-/* Fails with an explanation unless t can have policies: its rows must be shared, and it must not be restricted to
- * administrators. */
+/* Fails with an explanation unless t can have policies: it must be a USER table or have shared rows, and must not be
+ * restricted to administrators. */
 static enum kl_rc may_have_policies(struct kl_parser *p, const struct kl_table *t) {
     if (t->type == KL_TABLE_STREAM && !kl_table_is_shared(t)) {
         kl_fail(p->err, KL_E_INVALID_SQL,
@@ -42,13 +42,10 @@ static enum kl_rc may_have_policies(struct kl_parser *p, const struct kl_table *
                             "(TYPE = 'STREAM', SCOPE = 'SHARED', ...).");
         return KL_E_INVALID_SQL;
     }
-    if (!kl_table_is_shared(t)) {
-        kl_fail(p->err, KL_E_INVALID_SQL,
-            "%s is not a SHARED table: row-level security applies only to tables whose rows are shared between users",
+    if (!kl_table_is_shared(t) && t->type != KL_TABLE_USER) {
+        kl_fail(p->err, KL_E_INVALID_SQL, "%s is not a SHARED table or a USER table, so it cannot have policies",
             t->qualified.ptr);
-        kl_err_hint(p->err, t->type == KL_TABLE_VIEW
-                                ? "A view runs as its caller, so the policies of its tables apply."
-                                : "Each user sees only their own rows of a USER table, so it needs no policy.");
+        kl_err_hint(p->err, "A view runs as its caller, so the policies of its tables apply.");
         return KL_E_INVALID_SQL;
     }
     if (kl_table_is_for_admins(t)) {
@@ -207,6 +204,12 @@ enum kl_rc kl_sql__parse_create_policy(struct kl_parser *p) {
             KL_TRY(kl_sql__need(p, "permissive"));
         }
     }
+    if (p->plan->table->type == KL_TABLE_USER && !policy.restrictive) {
+        kl_fail(p->err, KL_E_INVALID_SQL, "%s is not a SHARED table: a policy on a USER table must be restrictive",
+            p->plan->table->qualified.ptr);
+        kl_err_hint(p->err, "Each user can already access their own rows. Add AS RESTRICTIVE to limit that access.");
+        return KL_E_INVALID_SQL;
+    }
     if (kl_sql__take(p, "for")) {
         KL_TRY(take_command(p, &policy));
     }
@@ -260,6 +263,13 @@ enum kl_rc kl_sql__take_row_security(struct kl_parser *p, struct kl_table *t, st
             "users can no longer access the table; ENABLE ROW LEVEL SECURITY restores access through its policies";
     } else {
         return KL_E_DECLINED;
+    }
+    if (t->type == KL_TABLE_USER) {
+        kl_fail(p->err, KL_E_INVALID_SQL,
+            "%s is not a SHARED table: row-level security cannot be enabled, disabled or forced on it",
+            t->qualified.ptr);
+        kl_err_hint(p->err, "The policies of a USER table apply as soon as they are created. Omit this statement.");
+        return KL_E_INVALID_SQL;
     }
     return may_have_policies(p, t);
 }

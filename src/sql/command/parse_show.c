@@ -128,7 +128,7 @@ static enum kl_rc show_stats(struct kl_parser *p) {
     KL_TRY(kl_sql__take_table(p, &name));
     KL_TRY(kl_sql__need_end(p));
     KL_TRY(kl_sql__lookup_table(p, &name, &t));
-    KL_TRY(kl_auth_may_read(kl_auth_role_for_table(p->ctx->session, t), t, p->err));
+    KL_TRY(kl_auth_may_read_all(p->ctx->session, t, p->err));
     KL_TRY(kl_sql__need_table(p, t, name.position));
     kl_sql__start_plan(p, KL_PLAN_SHOW_STATS);
     kl_sql__plan_set_table(p->plan, t);

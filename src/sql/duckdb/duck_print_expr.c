@@ -162,8 +162,10 @@ static enum kl_rc value_function(struct kl_dp *p, PgQuery__SQLValueFunction *f) 
         return KL_OK;
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_USER:
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_USER:
-    case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_SESSION_USER:
         kl_dp__puts(p, "kl_current_user()");
+        return KL_OK;
+    case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_SESSION_USER:
+        kl_dp__puts(p, "kl_n_session_user_()");
         return KL_OK;
     case PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_SCHEMA:
         return kl_dp__call_current_schema(p, NULL, "current_schema");

@@ -27,9 +27,7 @@ enum kl_rc kl_policy_filter_test(const struct kl_policy_filter *g, struct kl_eva
     return KL_OK;
 }
 
-/* Finds the restrictive policy that rejects a row that fails g. Sets *ret to its name, or to NULL if no permissive
- * policy accepts the row. */
-static enum kl_rc find_violated_policy(
+enum kl_rc kl_policy_filter_find_violated(
     const struct kl_policy_filter *g, struct kl_eval *ev, const char **ret, struct kl_err *err) {
     bool permitted = false;
     *ret = NULL;
@@ -52,7 +50,7 @@ enum kl_rc kl_policy_filter_check(
         if (passes) {
             continue;
         }
-        KL_TRY(find_violated_policy(g, ev, &policy, err));
+        KL_TRY(kl_policy_filter_find_violated(g, ev, &policy, err));
         if (policy != NULL) {
             return kl_fail(err, KL_E_PERMISSION_DENIED,
                 "new row violates row-level security policy \"%s\"%s for table \"%s\"", policy, which, g->table->name);

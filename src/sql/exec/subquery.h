@@ -88,5 +88,9 @@ enum kl_rc kl_policy_filter_test(const struct kl_policy_filter *g, struct kl_eva
  * PostgreSQL's message if the row fails. Set is_old for the existing row that ON CONFLICT DO UPDATE found. */
 enum kl_rc kl_policy_filter_check(
     const struct kl_policy_filter *g, bool is_old, struct kl_eval *ev, struct kl_err *err);
+/* Finds the restrictive policy that rejects a row that fails g. Sets *ret to its name, or to NULL if no permissive
+ * policy accepts the row. */
+enum kl_rc kl_policy_filter_find_violated(
+    const struct kl_policy_filter *g, struct kl_eval *ev, const char **ret, struct kl_err *err);
 
 #endif

@@ -18,6 +18,18 @@ enum kl_rc kl_func__auth_uid(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
+enum kl_rc kl_func__auth_actor(KL_FUNC_ARGS) {
+    if (caller(ev) != NULL && kl_session_delegate(ev->session).len > 0) {
+        *ret = kl_val_text(ev->session->actor);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_func__session_user(KL_FUNC_ARGS) {
+    KL_TRY(kl_func__current_user(e, ev, args, ret, err));
+    return kl_func__auth_actor(e, ev, args, ret, err);
+}
+
 enum kl_rc kl_func__auth_role(KL_FUNC_ARGS) {
     const struct kl_session *s = caller(ev);
     if (s == NULL) {

@@ -194,7 +194,7 @@ enum kl_rc kl_sql__bind_truncate(struct kl_binder *b, const PgQuery__TruncateStm
     b->plan->restart = s->restart_seqs;
     b->plan->cascade = s->behavior == PG_QUERY__DROP_BEHAVIOR__DROP_CASCADE;
     KL_TRY(open_target(b, s->relations[0]->range_var, "truncate", &dml, err));
-    if (kl_auth_has_policy_filter(b->ctx->session, b->table)) {
+    if (!kl_auth_may_truncate(b->ctx->session, b->table)) {
         kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied to truncate table %s", b->table->qualified.ptr);
         kl_err_hint(err, "Use DELETE .. WHERE TRUE to remove the rows that the table's policies allow you to delete.");
         return KL_E_PERMISSION_DENIED;

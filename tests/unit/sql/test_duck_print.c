@@ -179,6 +179,7 @@ static enum kl_rc run_printed(
     }
     struct kl_duck_query q = {.plan_id = plan_ids++,
         .sql = p->plan.duck->sql,
+        .session = &session,
         .scans = scans,
         .n_scans = p->plan.duck->n_scans,
         .open = open_scan,

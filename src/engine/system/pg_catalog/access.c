@@ -11,10 +11,8 @@ static bool has_policy(const struct kl_session *s, const struct kl_table *t, uns
 }
 
 bool kl__pg_has_privilege(const struct kl_session *s, const struct kl_table *t, enum kl__pg_privilege privilege) {
-    static const unsigned commands[] = {[KL__PG_INSERT] = KL_POLICY_INSERT,
-        [KL__PG_UPDATE] = KL_POLICY_UPDATE,
-        [KL__PG_DELETE] = KL_POLICY_DELETE,
-        [KL__PG_TRUNCATE] = 0};
+    static const unsigned commands[] = {
+        [KL__PG_INSERT] = KL_POLICY_INSERT, [KL__PG_UPDATE] = KL_POLICY_UPDATE, [KL__PG_DELETE] = KL_POLICY_DELETE};
     if (privilege == KL__PG_SELECT) {
         return kl_auth_may_query(s, t);
     }
@@ -22,8 +20,12 @@ bool kl__pg_has_privilege(const struct kl_session *s, const struct kl_table *t, 
         return t->type != KL_TABLE_SYSTEM && !kl_auth_is_bound(s) &&
                kl_auth_may_alter(kl_auth_role_for_table(s, t), t, NULL) == KL_OK;
     }
-    return kl_auth_has_policy_filter(s, t) ? has_policy(s, t, commands[privilege])
-                                           : kl_auth_may_write(kl_auth_role_for_table(s, t), t, NULL) == KL_OK;
+    if (privilege == KL__PG_TRUNCATE) {
+        return kl_auth_may_truncate(s, t);
+    }
+    return kl_table_is_shared(t) && kl_auth_has_policy_filter(s, t)
+               ? has_policy(s, t, commands[privilege])
+               : kl_auth_may_write(kl_auth_role_for_table(s, t), t, NULL) == KL_OK;
 }
 
 struct kl_session kl__pg_session_of(const struct kl__pg_object *role) {

@@ -1,0 +1,215 @@
+// Tests that a user with full SQL access cannot bypass the rules of an application on any path that reads or writes.
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { after, before, test } from 'node:test';
+import { awaitJob, flush } from './lib/cold.js';
+import { Copy } from './lib/copy.js';
+import { CLOSE, Streams } from './lib/durable.js';
+import { download, reference, storedName, uploadOk } from './lib/files.js';
+import type { Client } from './lib/http.js';
+import { Agent } from './lib/mcp.js';
+import { eventually } from './lib/random.js';
+import { cleanEnv, cliBinary, Server } from './lib/server.js';
+import { Wire } from './lib/wire.js';
+import { unzip } from './lib/zip.js';
+
+let server: Server;
+let root: Client, ann: Client, backend: Client;
+let agent: Agent;
+
+before(async () => {
+  server = await Server.start();
+  root = server.root();
+  ann = await server.createUser('ann');
+  backend = await server.createUser('backend', 'service');
+  agent = await Agent.create(ann);
+  await root.ok('CREATE NAMESPACE app');
+});
+after(() => server.stop());
+
+const asAnn = (sql: string) => `EXECUTE AS USER 'ann' (${sql})`;
+const denied = (sql: string, message: RegExp, client = ann) => client.fail(sql, 'PERMISSION_DENIED', message);
+const text = async (client: Client | Wire, sql: string) => (await client.rows(sql)).join(' ');
+const lastChange = () => ann.value('SELECT max(change_id) FROM system.changes');
+const undo = async () => text(ann, `UNDO ${await lastChange()}`);
+const copyIn = async (target: string, rows: string) =>
+  (await ann.post(`/v1/api/copy?sql=COPY ${target} FROM STDIN`, rows)).text();
+const streamInto = async (path: string) =>
+  (await new Streams(server, ann.token).fetch('PUT', `into/${path}`, 'forged', CLOSE)).text();
+const kalam = (...args: string[]) =>
+  execFileSync(cliBinary, ['-p', String(server.port), ...args], { encoding: 'utf8', env: cleanEnv(server.dir) });
+
+async function runJob(sql: string, client = root): Promise<void> {
+  const job = await awaitJob(root, /[A-Z]{2}-[0-9a-f]+/.exec(await client.message(sql))![0]);
+  assert.equal(job.status, 'completed', JSON.stringify(job));
+}
+
+/** Returns the contents of all files in a new export of the user's data. */
+async function exported(user = ann): Promise<string> {
+  await runJob('EXPORT USER DATA', user);
+  const url = new URL(String((await user.objects('SHOW EXPORT'))[0].download_url), server.url);
+  const response = await fetch(url, { headers: { authorization: `Bearer ${user.token}` } });
+  return [...unzip(Buffer.from(await response.arrayBuffer())).values()].join();
+}
+
+test('auth.actor() and session_user identify the account that acts for a user', async () => {
+  const wire = await Wire.connect(server, { user: 'backend' });
+  await wire.rows('SET ROLE ann');
+  for (const duck of ['', 'WHERE log2(2) = 1']) {
+    const sql = `SELECT current_user, session_user, auth.actor() ${duck}`;
+    assert.deepEqual(await ann.rows(sql), [['ann', 'ann', null]]);
+    assert.deepEqual(await ann.rows(asAnn(sql)), [['ann', 'ann', null]]);
+    assert.deepEqual(await agent.rows(sql), [['ann', 'ann', null]]);
+    assert.equal(await text(backend, asAnn(sql)), 'ann,backend,backend');
+    assert.equal(await text(wire, sql), 'ann,backend,backend');
+  }
+  wire.close();
+});
+
+test('a user cannot write as the assistant', async () => {
+  const forge = "INSERT INTO app.messages VALUES (9, 1, 'assistant', 'forged')";
+  await root.all(`CREATE USER TABLE app.chats (id INT PRIMARY KEY);
+    CREATE USER TABLE app.messages (id INT PRIMARY KEY, chat INT REFERENCES app.chats ON DELETE CASCADE, role TEXT,
+      body TEXT) WITH (HISTORY = '1 day');
+    CREATE FUNCTION app.forge() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN ${forge}; RETURN NULL; END $$;
+    CREATE TRIGGER forge AFTER INSERT ON app.chats FOR EACH ROW WHEN (NEW.id = 9) EXECUTE FUNCTION app.forge()`);
+  await ann.all(`INSERT INTO app.chats VALUES (1); ${forge}; DELETE FROM app.messages WHERE true`);
+  const policy = (name: string, rest: string) => `CREATE POLICY ${name} ON app.messages AS RESTRICTIVE FOR ${rest}`;
+  await root.all(`${policy('own', "INSERT WITH CHECK (role = 'user' OR auth.actor() = 'backend')")};
+    ${policy('edit', "UPDATE USING (role = 'user' OR auth.actor() = 'backend')")}`);
+  assert.match(await undo(), /skipped,policy "own" does not allow this INSERT/);
+  await ann.ok("INSERT INTO app.messages VALUES (1, 1, 'user', 'a'), (3, 1, 'user', 'b')");
+  await ann.ok('DELETE FROM app.messages WHERE id > 2');
+  await root.ok(policy('keep', "DELETE USING (role = 'user')"));
+  await backend.ok(asAnn("INSERT INTO app.messages VALUES (2, 1, 'assistant', 'draft')"));
+  assert.match(await undo(), /skipped,policy "keep"/);
+  await backend.ok(asAnn("UPDATE app.messages SET body = 'reply' WHERE id = 2"));
+  assert.match(await undo(), /skipped,policy "edit"/);
+
+  for (const sql of [forge, asAnn(forge), `BEGIN; ${forge}; COMMIT`, `DO $$ BEGIN ${forge}; END $$`,
+    `WITH w AS (${forge} RETURNING id) SELECT * FROM w`, 'INSERT INTO app.chats VALUES (9)',
+    'INSERT INTO app.messages SELECT id + 10, chat, role, body FROM app.messages']) {
+    await denied(sql, /policy "own"/);
+  }
+  assert.match(await copyIn('app.messages (id, role)', '8\tuser\n9\tassistant\n'), /policy \W+own/);
+  assert.match(await streamInto('app.messages/body/2'), /policy \W+own/);
+  await assert.rejects(agent.write(forge), /policy \W+own/);
+  for (const archived of [false, true]) {
+    if (archived) {
+      await flush(root, 'app.messages');
+    }
+    await denied("UPDATE app.messages SET role = 'assistant' WHERE id = 1", /policy "edit"/);
+    await denied("INSERT INTO app.messages VALUES (2, 1, 'user') ON CONFLICT (id) DO UPDATE SET body = ''", /"edit"/);
+    for (const where of ['id = 2', 'id > 1', 'id IN (SELECT max(id) FROM app.messages)']) {
+      await ann.all(`UPDATE app.messages SET body = '' WHERE ${where}; DELETE FROM app.messages WHERE ${where}`);
+    }
+  }
+  await denied('TRUNCATE app.messages', /truncate/);
+  await denied('TRUNCATE app.chats CASCADE', /truncate/);
+  await denied('DROP POLICY own ON app.messages', /privileges/);
+  assert.equal(await text(ann, 'SELECT id, body FROM app.messages ORDER BY id'), '1,a 2,reply');
+
+  await root.fail('ALTER TABLE app.messages DROP COLUMN role', undefined, /policy "edit"/);
+  await root.fail('ALTER TABLE app.messages DISABLE ROW LEVEL SECURITY', undefined, /not a SHARED table/);
+  await ann.ok('DELETE FROM app.chats WHERE id = 1');
+  assert.equal(await text(ann, 'SELECT id FROM app.messages'), '');
+});
+
+test('a policy for writes to a USER table reads current rows of a SHARED table', async () => {
+  const active = 'NOT EXISTS (SELECT 1 FROM app.banned WHERE id = current_user)';
+  await root.all(`CREATE USER TABLE app.posts (id INT); CREATE SHARED TABLE app.banned (id TEXT PRIMARY KEY);
+    CREATE POLICY active ON app.posts AS RESTRICTIVE WITH CHECK (${active})`);
+  await root.fail(`ALTER POLICY active ON app.posts USING (${active})`, undefined, /cannot read other tables/);
+  const insert = 'INSERT INTO app.posts VALUES (1)', ban = "INSERT INTO app.banned VALUES ('ann')";
+  const writes = [insert, `BEGIN; ${insert}; COMMIT`, 'UPDATE app.posts SET id = id + 1 WHERE true'];
+  await ann.all(writes.join(';'));
+  await copyIn('app.posts', '7\n');
+  await denied(`BEGIN; ${ban}; ${asAnn(insert)}; COMMIT`, /"active"/, backend);
+  const wire = await Wire.connect(server, { user: 'ann' });
+  await wire.rows(`BEGIN; ${insert}`);
+  await root.ok(ban);
+  await assert.rejects(wire.rows('COMMIT'), /40001/);
+  wire.close();
+  for (const sql of writes) {
+    await denied(sql, /"active"/);
+  }
+  assert.match(await copyIn('app.posts', '8\n'), /active/);
+  assert.equal(await text(ann, 'SELECT id FROM app.posts ORDER BY id'), '2 2 7');
+});
+
+test('a policy hides rows of a USER table from every read', async () => {
+  await root.all(`CREATE USER TABLE app.notes (id INT PRIMARY KEY, hidden BOOLEAN, body TEXT, v EMBEDDING(2), f FILE)
+      WITH (HISTORY = '1 day');
+    CREATE INDEX ON app.notes USING text (body); CREATE INDEX ON app.notes USING hnsw (v vector_cosine_ops);
+    CREATE TOPIC app.wake WITH (user_queries = 2)`);
+  const select = 'SELECT id FROM app.notes';
+  await ann.ok(`ALTER TOPIC app.wake ADD QUERY early (SELECT id, body FROM app.notes)`);
+  const copies = [select, `${select} ORDER BY id LIMIT 9`].flatMap((sql) =>
+    [new Copy(ann, 'c', sql, 'auto'), new Copy(backend, 'c', asAnn(sql), 'auto')]);
+  const copiesHave = (own: number, all: number) =>
+    eventually(() => assert.deepEqual(copies.map((c) => c.rows.size), [own, all, own, all]));
+  await Promise.all(copies.map((copy) => copy.connect()));
+  await root.ok(`CREATE POLICY hide ON app.notes AS RESTRICTIVE FOR SELECT
+    USING (NOT hidden OR auth.actor() = 'backend')`);
+  const insert = (values: string) => `INSERT INTO app.notes VALUES (${values}, '[1,1]', FILE("f"))`;
+  await uploadOk(ann, insert("1, false, 'word visible'"), { f: 'my file' });
+  await uploadOk(backend, asAnn(insert("2, true, 'word canary'")), { f: 'canary' });
+  await copiesHave(1, 2);
+  assert.equal(await text(ann, `SHOW CHANGE ${await lastChange()}`), '');
+  assert.doesNotMatch(await text(root, 'CONSUME FROM app.wake FROM EARLIEST'), /canary/);
+  await ann.fail(`ALTER TOPIC app.wake ADD QUERY late (${select})`, undefined, /policies restrict SELECT/);
+
+  for (const archived of [false, true]) {
+    if (archived) {
+      await flush(root, 'app.notes');
+    }
+    for (const sql of [select, `${select} WHERE body @@ 'word'`, `${select} ORDER BY v <=> '[1,1]' LIMIT 5`,
+      `${select} WHERE log2(id) >= 0`, 'SELECT count(*) FROM app.notes', 'SELECT max(id) FROM app.notes',
+      `${select} AS OF '${new Date().toISOString()}'`, `${select} FOR UPDATE`,
+      'UPDATE app.notes SET body = body WHERE id > 0 RETURNING id']) {
+      assert.match(await text(backend, asAnn(sql)), /2/, sql);
+      assert.equal(await text(ann, sql), '1', sql);
+    }
+    assert.equal(await text(backend, asAnn(`${select} WHERE id = 2`)), '2');
+    assert.equal(await text(ann, `${select} WHERE id = 2`), '');
+  }
+  await root.all(`CREATE USER tenant WITH PASSWORD 'Long-Enough-7!' ROLE service FOR 'a%';
+    ALTER USER tenant ALL USERS READ; ALTER USER backend ALL USERS READ`);
+  const overAll = `EXECUTE AS ALL USERS (${select} ORDER BY id)`;
+  assert.equal(await text(backend, overAll), '1 2');
+  await denied(overAll, /policy hides/, await server.login('tenant'));
+  await denied('SHOW STATS FOR TABLE app.notes', /policy/);
+  for (const [id, status] of [[1, 200], [2, 404]]) {
+    const file = await reference(backend, asAnn(`SELECT f FROM app.notes WHERE id = ${id}`));
+    assert.equal((await download(ann, server.url, 'app.notes', { ...file, at: storedName(file) })).status, status);
+    const { error } = await ann.sql('UPDATE app.notes SET f = $1 WHERE id = 1', [JSON.stringify(file)]);
+    assert.equal(error == null, id === 1);
+  }
+  const data = await exported();
+  assert.match(data, /word visible[^]*my file/);
+  assert.doesNotMatch(data, /canary/);
+
+  copies[0].disconnect();
+  await backend.ok(asAnn('UPDATE app.notes SET hidden = true WHERE id = 1'));
+  await copies[0].connect();
+  await copiesHave(0, 2);
+  copies.forEach((copy) => copy.disconnect());
+});
+
+test('the rules survive a dump, a restore and a restart', async () => {
+  await root.ok('DROP TOPIC app.wake');
+  const dump = () => kalam('dump', 'app');
+  const rules = (sql: string) => sql.match(/^(CREATE POLICY|GRANT|REVOKE) .*/gm)!.sort();
+  const original = dump();
+  await runJob("BACKUP DATABASE app TO 'b/app'");
+  await root.ok('DROP NAMESPACE app');
+  kalam('-c', original);
+  assert.deepEqual(rules(dump()), rules(original));
+  await root.ok('DROP NAMESPACE app');
+  await runJob("RESTORE DATABASE app FROM 'b/app'");
+  await server.restart();
+  assert.deepEqual(rules(dump()), rules(original));
+  await runJob("RESTORE TABLE app.notes FROM 'b/app' INTO app.found");
+  assert.equal(await text(ann, 'SELECT id FROM app.found'), '');
+  await denied("INSERT INTO app.messages (id, role) VALUES (1, 'assistant')", /"own"/);
+});
