@@ -1,6 +1,7 @@
 /* Decides which callers are subject to a table's row-level security policies. The functions are stateless and may be
  * called from any thread. */
 #include "auth/internal.h"
+#include "auth/privilege.h"
 
 bool kl_user_acts_for_all(const struct kl_user *u) {
     return u->role == KL_ROLE_SERVICE && (u->acts_for.len == 0 || kl_slice_eq_str(u->acts_for, "%"));
@@ -64,6 +65,7 @@ bool kl_auth_has_policy_filter(const struct kl_session *s, const struct kl_table
 }
 
 enum kl_rc kl_auth_may_read_all(const struct kl_session *s, const struct kl_table *t, struct kl_err *err) {
+    KL_TRY(kl_auth_need_privilege(s, t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE, err));
     if (t->type == KL_TABLE_USER && kl_auth_has_policy_filter(s, t)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for table %s: a policy hides some of its rows",
             t->qualified.ptr);
@@ -73,6 +75,8 @@ enum kl_rc kl_auth_may_read_all(const struct kl_session *s, const struct kl_tabl
 
 bool kl_auth_may_truncate(const struct kl_session *s, const struct kl_table *t) {
     return !kl_auth_policies_restrict(s, t, KL_POLICY_SELECT | KL_POLICY_DELETE) &&
+           kl_auth_has_privilege(s, t, KL_PRIVILEGE_DELETE, KL_WHOLE_TABLE) &&
+           kl_auth_has_privilege(s, t, KL_PRIVILEGE_TRUNCATE, KL_WHOLE_TABLE) &&
            kl_auth_may_write(kl_auth_role_for_table(s, t), t, NULL) == KL_OK;
 }
 
@@ -85,12 +89,5 @@ bool kl_auth_sees_namespace(const struct kl_session *s, const char *ns) {
 }
 
 bool kl_auth_policy_applies(const struct kl_session *s, const struct kl_policy *p, unsigned command) {
-    unsigned role = KL_POLICY_TO_USER;
-    if (s->role == KL_ROLE_ANONYMOUS) {
-        role = KL_POLICY_TO_ANONYMOUS;
-    } else if (kl_auth_bypasses_policies(s)) {
-        /* a caller who normally bypasses policies is subject to them only with FORCE ROW LEVEL SECURITY */
-        role = KL_POLICY_TO_SERVICE;
-    }
-    return p->commands & command && p->roles & role;
+    return p->commands & command && p->roles & kl_auth_policy_role(s);
 }

@@ -7,7 +7,7 @@
  *   5   standalone sequences, functions and triggers
  *   6   every leader maintains the due list; used refresh tokens have their own key range; connectors and the
  *       topic payload 'both'
- *   7   quotas of tables; actors and causes of topic messages; policies on USER tables */
+ *   7   quotas of tables; actors and causes of topic messages; policies on USER tables; privileges */
 #include "base/format.h"
 
 #include <stdatomic.h>

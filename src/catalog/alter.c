@@ -4,6 +4,7 @@
  * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"
 #include "catalog/sequence.h"
+#include "catalog/privilege.h"
 
 /* The schema version under construction: a copy of the current columns, modified in place. Borrows from the table. */
 struct next_version {
@@ -609,6 +610,9 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
     case KL_ALTER_POLICY:
         n->changed = true;
         return kl_catalog__change_policy(&n->spec, alter, n->arena, err);
+    case KL_ALTER_PRIVILEGES:
+        return kl_catalog__change_privileges(kl_cat_table_by_id(kl_catalog__base(n->catalog), n->spec.id),
+            alter->privileges, n->arena, &n->spec.privileges, &n->changed, err);
     case KL_ALTER_TRIGGER:
         n->changed = true;
         return kl_catalog__change_trigger(&n->spec, alter, n->arena, err);

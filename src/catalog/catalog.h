@@ -228,6 +228,24 @@ enum kl_row_security {
     KL_ROW_SECURITY_DISABLED, /* unlike in PostgreSQL, ordinary users have no access to the table */
 };
 
+/* Table privileges (privilege.h). The values are stored on disk. */
+enum kl_privilege {
+    KL_PRIVILEGE_SELECT = 1,
+    KL_PRIVILEGE_INSERT = 2,
+    KL_PRIVILEGE_UPDATE = 4,
+    KL_PRIVILEGE_DELETE = 8,
+    KL_PRIVILEGE_TRUNCATE = 16,
+    KL_PRIVILEGE_ALL = 31
+};
+/* The roles that can lack a table privilege. Grantee g is the bit 1 << g of enum kl_policy_role. */
+enum kl_grantee { KL_GRANTEE_ANONYMOUS, KL_GRANTEE_USER, KL_GRANTEES };
+/* The differences between a table's privileges and the default, in which every role has all of them. */
+struct kl_privileges {
+    uint8_t revoked[KL_GRANTEES];          /* bit masks of enum kl_privilege */
+    const struct kl_column_grant *columns; /* revoked privileges that were granted again for single columns */
+    size_t n_columns;
+};
+
 /* Action for the rows of a SHARED table when their owner is erased. The values are stored on disk. */
 enum kl_on_erase { KL_ON_ERASE_DELETE, KL_ON_ERASE_SET_NULL, KL_ON_ERASE_KEEP };
 const char *kl_on_erase_name(enum kl_on_erase e); /* Returns the SQL name of the action, such as "SET NULL". */
@@ -312,6 +330,7 @@ struct kl_table {
     size_t n_checks;
     const struct kl_policy *policies; /* row-level security policies, sorted by name */
     size_t n_policies;
+    struct kl_privileges privileges;
     const struct kl_trigger *triggers; /* triggers (routine.h), sorted by name */
     size_t n_triggers;
     struct kl_foreign_key *foreign_keys; /* foreign keys that this table declares, oldest first */
@@ -589,6 +608,7 @@ enum kl_alter_op {
     KL_ALTER_COMMENT,
     /* Removes `old_policy` and adds `policy`; either may be NULL. The caller has validated the policy's conditions. */
     KL_ALTER_POLICY,
+    KL_ALTER_PRIVILEGES,         /* applies `privileges` */
     KL_ALTER_ROW_SECURITY,       /* sets the table's row-level security mode to `row_security` */
     KL_ALTER_FORCE_ROW_SECURITY, /* turns FORCE ROW LEVEL SECURITY on or off according to `force` */
     KL_ALTER_ENUM,               /* changes columns of type `old_enum` to `declared.enum_type`; used only by enum.c */
@@ -631,6 +651,7 @@ struct kl_alter {
     const struct kl_enum *old_enum;
     const char *old_policy;
     const struct kl_policy *policy;
+    const struct kl_privilege_change *privileges;
     const struct kl_trigger *trigger;
     enum kl_row_security row_security;
     bool force;

@@ -163,6 +163,7 @@ struct kl_table kl_catalog__spec(const struct kl_table *t) {
         .n_checks = t->n_checks,
         .policies = t->policies,
         .n_policies = t->n_policies,
+        .privileges = t->privileges,
         .triggers = t->triggers,
         .n_triggers = t->n_triggers,
         .foreign_keys = t->foreign_keys,

@@ -66,7 +66,9 @@ enum kl_rc kl_cat_copy_namespace(
         KL_TRY(kl_name_check("namespace", name, err));
     }
     KL_TRY(kl_catalog__ns_decode(old != NULL ? kl_slice_str(old->name) : name, record, &ns, err));
-    if (ns->pub.functions != NULL && kl_format_require(KL_FORMAT_ROUTINES, "a function", err) != KL_OK) {
+    const struct kl_functions *functions = ns->pub.functions;
+    if (functions != NULL && kl_format_require(functions->has_privileges ? KL_FORMAT_RULES : KL_FORMAT_ROUTINES,
+                                 "a function", err) != KL_OK) {
         kl_catalog__ns_unref(ns);
         return KL_E_UNSUPPORTED;
     }

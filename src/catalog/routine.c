@@ -29,6 +29,21 @@ void kl_function_text(const struct kl_cat *cat, const char *ns, const struct kl_
     kl_buf_puts(out, f->definition);
 }
 
+void kl_function_privileges_text(
+    const struct kl_cat *cat, struct kl_qualified name, unsigned roles, kl_write_name *write_name, struct kl_buf *out) {
+    if (roles != KL_POLICY_TO_PUBLIC) {
+        kl_buf_puts(out, ";\nREVOKE EXECUTE ON FUNCTION ");
+        put_qualified(cat, name, write_name, out);
+        kl_buf_puts(out, " FROM public");
+    }
+    if (roles != 0 && (roles != KL_POLICY_TO_PUBLIC || kl_cat_function(cat, name)->granted == roles)) {
+        kl_buf_puts(out, ";\nGRANT EXECUTE ON FUNCTION ");
+        put_qualified(cat, name, write_name, out);
+        kl_buf_puts(out, " TO ");
+        kl_policy_roles_text(roles, ", ", out);
+    }
+}
+
 void kl_trigger_text(const struct kl_cat *cat, const struct kl_table *t, const struct kl_trigger *trigger,
     kl_write_name *write_name, struct kl_buf *out) {
     static const char *const events[] = {"INSERT", "DELETE", "UPDATE"};

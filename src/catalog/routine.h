@@ -16,12 +16,15 @@ struct kl_function {
     const char *signature;  /* normalized types of the input arguments, such as "int4, text" */
     const char *result;     /* normalized result type, such as "trigger" */
     const char *definition; /* text of CREATE FUNCTION after the name */
+    /* Roles (enum kl_policy_role) for which EXECUTE was last granted or revoked. Others have the default. */
+    uint8_t granted, revoked;
 };
 /* Immutable, reference-counted list of a namespace's functions. */
 struct kl_functions {
     _Atomic uint32_t refs;
     struct kl_function *all;
     size_t n;
+    bool has_privileges; /* the record needs KL_FORMAT_RULES */
     struct kl_slice record;
     struct kl_arena arena;
 };
@@ -54,6 +57,10 @@ typedef void kl_write_name(const char *name, struct kl_buf *out);
 /* Appends the statement that creates a function of the namespace `ns`. */
 void kl_function_text(const struct kl_cat *cat, const char *ns, const struct kl_function *f, kl_write_name *write_name,
     struct kl_buf *out);
+/* Appends the statements that restore a function's privileges, each preceded by a semicolon and a newline. `roles` are
+ * those that may call it. */
+void kl_function_privileges_text(
+    const struct kl_cat *cat, struct kl_qualified name, unsigned roles, kl_write_name *write_name, struct kl_buf *out);
 /* Appends the statement that creates a trigger. */
 void kl_trigger_text(const struct kl_cat *cat, const struct kl_table *t, const struct kl_trigger *trigger,
     kl_write_name *write_name, struct kl_buf *out);

@@ -41,11 +41,15 @@ enum kl_rc kl_cat_drop_triggers_using(struct kl_catalog *c, const char *ns, int6
     return redirect_triggers(c, (struct kl_qualified){.ns = ns}, NULL, true, now_us, err);
 }
 
-static void encode_function(struct kl_buf *out, const struct kl_function *f) {
+/* Appends a function to `out`, and its privileges to `privileges`. Returns true if they differ from the default. */
+static bool encode_function(struct kl_buf *out, struct kl_buf *privileges, const struct kl_function *f) {
     kl_buf_lstr(out, kl_slice_str(f->name));
     kl_buf_lstr(out, kl_slice_str(f->signature));
     kl_buf_lstr(out, kl_slice_str(f->result));
     kl_buf_lstr(out, kl_slice_str(f->definition));
+    kl_buf_u8(privileges, f->granted);
+    kl_buf_u8(privileges, f->revoked);
+    return f->granted != 0 || f->revoked != 0;
 }
 
 void kl_catalog__store_functions(struct kl_catalog *c, struct kl_slice ns, struct kl_functions *list) {
@@ -63,6 +67,9 @@ void kl_catalog__store_functions(struct kl_catalog *c, struct kl_slice ns, struc
 enum kl_rc kl_cat_change_function(struct kl_catalog *c, struct kl_qualified name, const struct kl_function *function,
     bool cascade, int64_t now_us, struct kl_err *err) {
     KL_TRY(kl_format_require(KL_FORMAT_ROUTINES, "a function", err));
+    if (function != NULL && (function->granted != 0 || function->revoked != 0)) {
+        KL_TRY(kl_format_require(KL_FORMAT_RULES, "a privilege on a function", err));
+    }
     if (function == NULL || strcmp(function->name, name.name) != 0) {
         KL_TRY(redirect_triggers(c, name, function != NULL ? function->name : NULL, cascade, now_us, err));
     }
@@ -71,17 +78,23 @@ enum kl_rc kl_cat_change_function(struct kl_catalog *c, struct kl_qualified name
     KL_TRY(kl_catalog__find_namespace(c, kl_slice_str(name.ns), &ns, err));
     const struct kl_function *old = kl_cat_function(kl_catalog__base(c), name);
     size_t n_old = ns->functions != NULL ? ns->functions->n : 0, n = n_old - (old != NULL) + (function != NULL);
-    struct kl_buf record;
+    struct kl_buf record, privileges = {0};
+    bool has_privileges = false;
     kl_buf_init(&record, FUNCTIONS_BYTES);
     kl_buf_varint(&record, n);
     for (size_t i = 0; i < n_old; i++) {
         if (&ns->functions->all[i] != old) {
-            encode_function(&record, &ns->functions->all[i]);
+            has_privileges |= encode_function(&record, &privileges, &ns->functions->all[i]);
         }
     }
     if (function != NULL) {
-        encode_function(&record, function);
+        has_privileges |= encode_function(&record, &privileges, function);
     }
+    if (has_privileges) {
+        kl_buf_slice(&record, kl_buf_view(&privileges));
+        record.failed |= privileges.failed;
+    }
+    kl_buf_deinit(&privileges);
 
     struct kl_functions *list = NULL;
     bool fits = !record.failed && (n == 0 || kl_catalog__functions_decode(kl_buf_view(&record), &list) == KL_OK);

@@ -1,6 +1,7 @@
 /* Encodes and decodes functions and triggers. See routine.h. The notation is defined in record.c.
  *
  *   functions:  v count, each: s name | s signature | s result | s definition
+ *               | [for each function: u8 granted roles | u8 revoked roles]; omitted if all are 0
  *   triggers:   v count, each: s name | v type | s function's namespace | s function's name | s WHEN
  *               | v columns, each: u32 column ID
  *
@@ -124,7 +125,13 @@ static enum kl_rc decode_functions(struct kl_functions *list) {
         KL_TRY(decode_text(&r, &list->arena, &f->result));
         KL_TRY(decode_text(&r, &list->arena, &f->definition));
     }
-    return r.ptr == r.end ? KL_OK : KL_E_CORRUPT;
+    list->has_privileges = r.ptr != r.end;
+    for (size_t i = 0; list->has_privileges && i < list->n; i++) {
+        list->all[i].granted = kl_read_u8(&r);
+        list->all[i].revoked = kl_read_u8(&r);
+        r.failed |= (list->all[i].granted | list->all[i].revoked) > KL_POLICY_TO_PUBLIC;
+    }
+    return !r.failed && r.ptr == r.end ? KL_OK : KL_E_CORRUPT;
 }
 
 enum kl_rc kl_catalog__functions_decode(struct kl_slice record, struct kl_functions **ret) {

@@ -26,18 +26,21 @@
  *   | [triggers, with flag 128: see routine_record.c]
  *   | VIEW: s query | s namespace of its unqualified names
  *   | [u8 row security | v policies, each: s name | u8 commands | u8 roles | u8 restrictive | s USING | s WITH CHECK];
- *     omitted if the table has no row security options or policies. The first byte is an enum kl_row_security, plus 4
- *     for FORCE (since KL_FORMAT_LIMITS)
+ *     omitted if it would be all zeros. The first byte is an enum kl_row_security, plus 4 for FORCE (since
+ *     KL_FORMAT_LIMITS), plus 16 if privileges follow (since KL_FORMAT_RULES)
+ *   | [privileges: see privilege_record.c]
  *
  * A value has the column's type. It is encoded as u8 0 for NULL, or as u8 1 followed by the output of kl_val_encode. */
 #include "catalog/internal.h"
 #include "base/format.h"
+#include "catalog/privilege.h"
 #include <stdlib.h>
 
 #define FORMAT 3
 #define ACCESS_HAS_QUOTAS 64
 #define FORMAT_INDEXES 2
 #define ROW_SECURITY_FORCED 4
+#define HAS_PRIVILEGES 16
 #define MEMORY_MAX (16u << 20)
 
 enum table_flag {
@@ -223,8 +226,10 @@ static void encode_index(struct kl_buf *out, const struct kl_index *x) {
     }
 }
 
+/* Appends the row-level security options, policies and privileges. */
 static void encode_policies(struct kl_buf *out, const struct kl_table *t) {
-    kl_buf_u8(out, (uint8_t)(t->options.row_security | (t->options.force_row_security ? ROW_SECURITY_FORCED : 0)));
+    kl_buf_u8(out, (uint8_t)(t->options.row_security | (t->options.force_row_security ? ROW_SECURITY_FORCED : 0) |
+                             (kl_table_has_revoked(t) ? HAS_PRIVILEGES : 0)));
     kl_buf_varint(out, t->n_policies);
     for (size_t i = 0; i < t->n_policies; i++) {
         const struct kl_policy *p = &t->policies[i];
@@ -234,6 +239,9 @@ static void encode_policies(struct kl_buf *out, const struct kl_table *t) {
         kl_buf_u8(out, p->restrictive);
         kl_buf_lstr(out, kl_slice_str(p->using));
         kl_buf_lstr(out, kl_slice_str(p->check));
+    }
+    if (kl_table_has_revoked(t)) {
+        kl_catalog__privileges_encode(out, t);
     }
 }
 
@@ -259,7 +267,8 @@ static void encode_rest(struct kl_buf *out, const struct kl_table *t) {
         kl_buf_lstr(out, kl_slice_str(t->view_sql));
         kl_buf_lstr(out, kl_slice_str(t->view_ns));
     }
-    if (t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSET || t->options.force_row_security) {
+    if (t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSET || t->options.force_row_security ||
+        kl_table_has_revoked(t)) {
         encode_policies(out, t);
     }
 }
@@ -700,15 +709,17 @@ static bool decode_checks(struct decoder *d) {
     return true;
 }
 
-/* Decodes the row-level security options and policies. Returns false on failure. */
+/* Decodes the row-level security options, policies and privileges. Returns false on failure. */
 static bool decode_policies(struct decoder *d) {
-    unsigned security = (unsigned)decode_number(d, 0, KL_ROW_SECURITY_DISABLED | ROW_SECURITY_FORCED);
+    unsigned security = (unsigned)decode_number(d, 0, KL_ROW_SECURITY_DISABLED | ROW_SECURITY_FORCED | HAS_PRIVILEGES);
+    bool has_privileges = security & HAS_PRIVILEGES;
+    security &= ~(unsigned)HAS_PRIVILEGES;
     d->t->options.row_security = (enum kl_row_security)(security & ~(unsigned)ROW_SECURITY_FORCED);
     d->t->options.force_row_security = security & ROW_SECURITY_FORCED;
     if (d->t->options.row_security > KL_ROW_SECURITY_DISABLED) {
         return false;
     }
-    size_t n = (size_t)decode_number(d, security == KL_ROW_SECURITY_UNSET, KL_POLICIES_MAX);
+    size_t n = (size_t)decode_number(d, security == KL_ROW_SECURITY_UNSET && !has_privileges, KL_POLICIES_MAX);
     struct kl_policy *list = KL_ARENA_ARRAY(d->arena, struct kl_policy, n + 1);
     d->full = d->full || !list;
     for (size_t i = 0; list && i < n; i++) {
@@ -725,8 +736,11 @@ static bool decode_policies(struct decoder *d) {
     }
     d->t->policies = list;
     d->t->n_policies = n;
-    bool is_allowed = kl_table_is_shared(d->t) || (d->t->type == KL_TABLE_USER && security == KL_ROW_SECURITY_UNSET);
-    return !d->r.failed && !d->full && is_allowed;
+    enum kl_rc rc = has_privileges ? kl_catalog__privileges_decode(&d->r, d->t) : KL_OK;
+    d->full = d->full || rc == KL_E_TOO_LARGE;
+    bool is_allowed =
+        kl_table_is_shared(d->t) || ((d->t->type == KL_TABLE_USER || n == 0) && security == KL_ROW_SECURITY_UNSET);
+    return !d->r.failed && !d->full && is_allowed && rc == KL_OK;
 }
 
 /* Decodes the sections that follow the schema versions, which exist since format 2. Returns false on failure. */
@@ -821,6 +835,9 @@ enum kl_rc kl_catalog__table_build(
     }
     if (spec->type == KL_TABLE_USER && spec->n_policies > 0) {
         KL_TRY(kl_format_require(KL_FORMAT_RULES, "a policy on a USER table", err));
+    }
+    if (kl_table_has_revoked(spec)) {
+        KL_TRY(kl_format_require(KL_FORMAT_RULES, "REVOKE", err));
     }
     if (spec->n_triggers > 0) {
         KL_TRY(kl_format_require(KL_FORMAT_ROUTINES, "a trigger", err));

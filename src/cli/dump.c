@@ -179,8 +179,8 @@ static enum kl_rc put_partitions(struct kl_dump *d, struct kl_slice table, struc
 
 /* ---- tables and views, in creation order ---- */
 
-/* Returns the offset of the first policy, quota or foreign key statement in a table definition, or the definition's
- * length if there is none. These statements always come last. */
+/* Returns the offset of the first REVOKE, policy, quota or foreign key in a table definition, or its length if
+ * there is none. These statements always come last. */
 static size_t find_policies(struct kl_slice definition) {
     struct kl_split_part part;
     size_t pos = 0;
@@ -190,7 +190,8 @@ static size_t find_policies(struct kl_slice definition) {
                       memmem(part.text.ptr, part.text.len, " FOREIGN KEY (", 14) != NULL;
         bool is_quota = kl_slice_starts_with(part.text, KL_S("ALTER TABLE ")) &&
                         memmem(part.text.ptr, part.text.len, " SET (USER_", 11) != NULL;
-        if (is_key || is_quota || kl_slice_starts_with(part.text, KL_S("CREATE POLICY "))) {
+        if (is_key || is_quota || kl_slice_starts_with(part.text, KL_S("REVOKE ")) ||
+            kl_slice_starts_with(part.text, KL_S("CREATE POLICY "))) {
             return part.offset;
         }
     } while (part.kind == KL_SPLIT_STATEMENT);
@@ -393,7 +394,7 @@ static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
     kl_buf_puts(&d->out, d->deferred.len > 0 ? "\n" : "");
     kl_buf_slice(&d->out, kl_buf_view(&d->deferred));
     d->out.failed |= d->deferred.failed;
-    KL_TRY(kl_dump__routines(d, err));
+    KL_TRY(kl_dump__routines(d, &d->out, err));
     KL_TRY(put_tables(d, true, err));
     put_topics(d);
     KL_TRY(put_queries(d, err));

@@ -35,7 +35,7 @@ bool kl_dump__includes(const struct kl_dump *d, const char *space);
  * namespace does not exist. */
 enum kl_rc kl_dump__namespaces(struct kl_dump *d, struct kl_err *err);
 /* Writes the functions and triggers. They must follow the rows, so that loading the dump fires no trigger. */
-enum kl_rc kl_dump__routines(struct kl_dump *d, struct kl_err *err);
+enum kl_rc kl_dump__routines(struct kl_dump *d, struct kl_buf *out, struct kl_err *err);
 /* Appends the qualified name of an object as SQL. In a dump for PostgreSQL, the namespace "default" becomes
  * "public". */
 void kl_dump__name(const struct kl_dump *d, const char *space, const char *name, struct kl_buf *out);

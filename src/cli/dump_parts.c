@@ -57,14 +57,14 @@ static enum kl_rc put_enums(struct kl_dump *d, struct kl_err *err) {
     return rc;
 }
 
-enum kl_rc kl_dump__routines(struct kl_dump *d, struct kl_err *err) {
+enum kl_rc kl_dump__routines(struct kl_dump *d, struct kl_buf *out, struct kl_err *err) {
     struct kl_reply reply = {0};
     size_t i;
     json_t *row;
     enum kl_rc rc = kl_dump__query(d->cli, "SELECT * FROM system.routines", &reply, err);
     KL_DUMP_EACH_ROW(&reply, i, row) {
         if (kl_dump__includes(d, kl_dump__text(&reply, row, "namespace_id"))) {
-            kl_buf_printf(&d->out, "%s;\n", kl_dump__text(&reply, row, "definition"));
+            kl_buf_printf(out, "%s;\n", kl_dump__text(&reply, row, "definition"));
         }
     }
     kl_reply_deinit(&reply);

@@ -155,20 +155,36 @@ static enum kl_rc put_tables(struct kl_dump *d, bool views, struct kl_buf *expre
     return KL_OK;
 }
 
-static void put_expressions(struct kl_dump *d, const struct kl_buf *expressions) {
-    kl_buf_puts(&d->out,
-        "\n-- Defaults, checks, policies and views are copied verbatim. If PostgreSQL lacks a function or uses a\n"
-        "-- different name, psql reports an error and continues. Fix those statements manually.\n"
-        "\\set ON_ERROR_STOP off\n");
+/* Writes `sql` after the objects that it depends on. */
+static void put_with_needed(struct kl_dump *d, const struct kl_buf *sql) {
     for (size_t i = 0; i < KL_LEN(needed); i++) {
-        if (memmem(expressions->data, expressions->len, needed[i].word, strlen(needed[i].word)) != NULL) {
+        if (memmem(sql->data, sql->len, needed[i].word, strlen(needed[i].word)) != NULL) {
             kl_buf_printf(&d->out,
                 "DO $$ BEGIN %s; EXCEPTION WHEN duplicate_object OR duplicate_schema OR duplicate_function THEN END "
                 "$$;\n",
                 needed[i].sql);
         }
     }
-    kl_buf_slice(&d->out, kl_buf_view(expressions));
+    kl_buf_slice(&d->out, kl_buf_view(sql));
+}
+
+static enum kl_rc put_routines(struct kl_dump *d, struct kl_err *err) {
+    struct kl_buf routines = {0};
+    enum kl_rc rc = kl_dump__routines(d, &routines, err);
+    if (routines.len > 0) {
+        put_with_needed(d, &routines);
+    }
+    d->out.failed |= routines.failed;
+    kl_buf_deinit(&routines);
+    return rc;
+}
+
+static void put_expressions(struct kl_dump *d, const struct kl_buf *expressions) {
+    kl_buf_puts(&d->out,
+        "\n-- Defaults, checks, policies and views are copied verbatim. If PostgreSQL lacks a function or uses a\n"
+        "-- different name, psql reports an error and continues. Fix those statements manually.\n"
+        "\\set ON_ERROR_STOP off\n");
+    put_with_needed(d, expressions);
 }
 
 static void put_topics(struct kl_dump *d) {
@@ -192,7 +208,7 @@ enum kl_rc kl_dump__postgres(struct kl_dump *d, struct kl_err *err) {
     rc = rc == KL_OK ? put_tables(d, false, &expressions, err) : rc;
     rc = rc == KL_OK ? put_tables(d, true, &expressions, err) : rc;
     kl_buf_printf(&d->out, "\n%.*sCOMMIT;\n", KL_FMT(kl_buf_view(&d->deferred)));
-    rc = rc == KL_OK ? kl_dump__routines(d, err) : rc;
+    rc = rc == KL_OK ? put_routines(d, err) : rc;
     if (expressions.len > 0) {
         put_expressions(d, &expressions);
     }

@@ -298,7 +298,7 @@ static enum kl_rc bind_by_fingerprint(struct binding *b, struct kl_slice prefix)
 /* Builds the prefix of the plan cache key in `buf`. It encodes everything that a plan depends on other than the
  * fingerprint and the catalog version. */
 static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_t cap) {
-    size_t n = KL_MIN(ctx->session->ns.len, cap - 3 - KL_TEMPORARY_NAME_BYTES - PATH_BYTES);
+    size_t n = KL_MIN(ctx->session->ns.len, cap - 4 - KL_TEMPORARY_NAME_BYTES - PATH_BYTES);
     uint64_t temporary = kl_session_temporary(ctx->session);
     buf[0] = (char)((kl_auth_bypasses_policies(ctx->session) ? 'a' : '0') + ctx->session->role + 8 * ctx->users);
     buf[1] = (char)((ctx->live ? 'a' : '0') + ctx->executor + (ctx->session->connection ? 4 : 0) +
@@ -320,7 +320,8 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
         n += 1 + len;
     }
     buf[2 + n] = '\0';
-    return kl_slice(buf, n + 3);
+    buf[3 + n] = (char)('0' + (kl_session_delegate(ctx->session).len > 0));
+    return kl_slice(buf, n + 4);
 }
 
 enum kl_rc kl_sql__bind_text(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_arena *arena,

@@ -260,7 +260,7 @@ const catalog: Record<string, Trigger> = {
     { sql: "COPY e.t TO '/tmp/x'", message: /^COPY can only write to a storage/, at: "'/tmp", hint: /kalam export/ },
     { sql: 'SET wibble = 5',
       message: /^SET wibble is not available in this version$/, at: 'wibble', hint: /statement_timeout/ },
-    { sql: 'GRANT SELECT ON e.t TO u', message: /^GRANT is not available in this version$/ },
+    { sql: 'GRANT SELECT ON e.t TO u', message: /^GRANT or REVOKE for an account or a custom role is not avail/ },
     { sql: "UPDATE e.s SET v = 'x' WHERE id = 1", message: /^UPDATE not supported for STREAM tables$/ },
   ],
   TOO_LARGE: [

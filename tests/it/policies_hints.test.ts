@@ -9,7 +9,7 @@ const asAnn = (sql: string) => `EXECUTE AS USER 'ann' (${sql})`;
 const mistakes: [sql: string, hint: RegExp][] = [
   ['CREATE TABLE b.t (tags TEXT[])', /JSON column/],
   ['CREATE TYPE pair AS (a INT, b INT)', /JSON column/],
-  ['GRANT SELECT ON b.cards TO authenticated', /CREATE POLICY/],
+  ['GRANT SELECT ON b.cards TO ann', /CREATE POLICY/],
   ['ALTER PUBLICATION p ADD TABLE b.cards', /Live queries/],
   ['SET ROLE authenticated', /EXECUTE AS USER/],
   ["SET LOCAL request.jwt.claims = '{}'", /EXECUTE AS USER/],

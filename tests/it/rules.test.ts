@@ -11,6 +11,7 @@ import { Agent } from './lib/mcp.js';
 import { eventually } from './lib/random.js';
 import { cleanEnv, cliBinary, Server } from './lib/server.js';
 import { Wire } from './lib/wire.js';
+import { Socket } from './lib/ws.js';
 import { unzip } from './lib/zip.js';
 
 let server: Server;
@@ -196,6 +197,100 @@ test('a policy hides rows of a USER table from every read', async () => {
   copies.forEach((copy) => copy.disconnect());
 });
 
+for (const type of ['user', 'shared']) {
+  test(`privileges restrict users and agents in a ${type} table, but not the backend`, async () => {
+    const t = `app.${type}_plans`;
+    const upgrade = `UPDATE ${t} SET plan = 'pro' WHERE id = 1`;
+    await root.all(`CREATE ${type} TABLE ${t} (id SERIAL PRIMARY KEY, title TEXT, plan TEXT DEFAULT 'free', f FILE)
+      WITH (HISTORY = '1 day'); CREATE VIEW ${t}_view AS SELECT id FROM ${t}`);
+    if (type === 'shared') {
+      assert.match(await root.message(`GRANT ALL ON ${t} TO authenticated`), /also need CREATE POLICY/);
+      await denied(`SELECT * FROM ${t}`, /denied/);
+      await root.ok(`CREATE POLICY everyone ON ${t} USING (true)`);
+    }
+    await ann.ok(upgrade);
+    await root.fail(`REVOKE UPDATE (plan) ON ${t} FROM authenticated`, undefined, /has it on all of table/);
+    await backend.all(`BEGIN; REVOKE INSERT, UPDATE, DELETE ON ${t} FROM authenticated;
+      GRANT INSERT (title, f), UPDATE (title) ON TABLE ${t} TO "authenticated"; COMMIT`);
+    await uploadOk(ann, `INSERT INTO ${t} (title, f) VALUES ('canary', FILE("f"))`, { f: 'canary' });
+    assert.match(await undo(), /skipped.*DELETE privilege/);
+    await ann.ok(`UPDATE ${t} SET title = 'b' WHERE id = 1`);
+    assert.match(await undo(), /restored/);
+    await backend.ok(asAnn(upgrade));
+    const onPlan = /privilege on column \W+plan/;
+    assert.match(await undo(), onPlan);
+
+    for (const sql of [upgrade, asAnn(upgrade), `UPDATE ${t} SET (title, plan) = ('a', 'b') WHERE true`,
+      `UPDATE ${t} SET plan = v FROM (SELECT 'x' AS v) s WHERE true`, `INSERT INTO ${t} (plan) SELECT 'pro'`,
+      `INSERT INTO ${t} (title) VALUES ('') ON CONFLICT (id) DO UPDATE SET plan = DEFAULT`,
+      `WITH w AS (${upgrade} RETURNING id) SELECT * FROM w`, `DO $$ BEGIN ${upgrade}; END $$`]) {
+      await denied(sql, onPlan);
+    }
+    assert.match(await copyIn(`${t} (plan)`, 'pro\n'), onPlan);
+    assert.match(await streamInto(`${t}/plan/1`), onPlan);
+    await assert.rejects(agent.write(upgrade), onPlan);
+    await denied(`DELETE FROM ${t} WHERE true`, /DELETE privilege/);
+    await denied(`TRUNCATE ${t}`, /DELETE privilege/);
+    await denied(`SELECT setval('${t}_id_seq', 7)`, /INSERT privilege/);
+    assert.equal(await text(ann, `SELECT has_table_privilege('${t}', 'update'),
+      has_any_column_privilege('${t}', 'update'), has_column_privilege('${t}', 'title', 'update'),
+      has_column_privilege('${t}', 3, 'update')`), 'false,true,true,false');
+    await root.ok(`ALTER TABLE ${t} RENAME COLUMN title TO name`);
+    assert.equal(await text(root, `SELECT privilege, column_name FROM system.privileges
+      WHERE table_name = '${type}_plans' AND grantee = 'authenticated' ORDER BY 1, 2`),
+    'INSERT,f INSERT,name SELECT, TRUNCATE, UPDATE,name');
+
+    const file = await reference(ann, `SELECT f FROM ${t}`);
+    const reads = [`SELECT id FROM ${t}`, `SELECT count(*) FROM ${t}`, `SELECT * FROM ${t}_view`,
+      `SELECT log2(id) FROM ${t}`];
+    const socket = await Socket.open(ann);
+    for (const [i, sql] of reads.entries()) {
+      await ann.ok(sql);
+      socket.subscribe(`s${i}`, sql);
+      await socket.take(1, `s${i}`);
+    }
+    await root.ok(`REVOKE SELECT ON ${t} FROM PUBLIC`);
+    for (const i of reads.keys()) {
+      await socket.find((m) => m.subscription_id === `s${i}` && m.code === 'UNAUTHORIZED');
+    }
+    await socket.close();
+    for (const sql of [...reads, `UPDATE ${t} SET name = plan WHERE true`, `SHOW STATS FOR TABLE ${t}`,
+      `UPDATE ${t} SET name = '' WHERE true RETURNING *`, `INSERT INTO ${t} DEFAULT VALUES RETURNING id`]) {
+      await denied(sql, /SELECT privilege/);
+    }
+    assert.equal(await text(backend, asAnn(reads[0])), '1');
+    assert.equal(await text(ann, `SHOW CHANGE ${await lastChange()}`), '');
+    assert.equal((await download(ann, server.url, t, { ...file, at: storedName(file) })).status, 403);
+    const other = await server.createUser(`${type}_exporter`);
+    await other.ok(`INSERT INTO ${t} (name) VALUES ('canary')`);
+    assert.doesNotMatch(await exported(other), /canary/);
+    await ann.ok(`INSERT INTO ${t} DEFAULT VALUES`);
+  });
+}
+
+test('the grants of a Supabase script run, and a revocation that cannot be enforced fails', async () => {
+  const create = "CREATE OR REPLACE FUNCTION s.f(n int) RETURNS int LANGUAGE sql AS 'SELECT n'";
+  await root.all(`CREATE USER TABLE s.a (id SERIAL); CREATE STREAM TABLE s.b (id INT) WITH (TTL_SECONDS = 9);
+    CREATE VIEW s.v AS SELECT 1 AS n; ${create};
+    REVOKE ALL ON ALL TABLES IN SCHEMA s FROM anon, authenticated; REVOKE ALL ON FUNCTION s.f(integer) FROM PUBLIC;
+    BEGIN; GRANT ALL ON s.a, s.b TO PUBLIC; ROLLBACK; ${create}`);
+  const uses = ['INSERT INTO s.a VALUES (1)', 'INSERT INTO s.b VALUES (1)', 'SELECT s.f(1)', 'SELECT 1 + s.f(1)'];
+  for (const sql of uses) {
+    await denied(sql, /privilege is required/);
+  }
+  assert.equal(await ann.value("SELECT has_function_privilege('s.f(int)', 'execute')"), false);
+  for (const objects of ['SCHEMA s', 'ALL TABLES IN SCHEMA s', 'ALL ROUTINES IN SCHEMA s', 'ALL SEQUENCES IN SCHEMA s',
+    'SEQUENCE s.a_id_seq', 's.v']) {
+    await root.ok(`GRANT ALL PRIVILEGES ON ${objects} TO postgres, anon, authenticated, service_role`);
+  }
+  await ann.all(uses.join(';'));
+  for (const sql of ['REVOKE USAGE ON SCHEMA s FROM anon', 'REVOKE SELECT ON s.v FROM anon',
+    'REVOKE ALL ON s.a FROM service_role', 'REVOKE ALL ON s.a FROM ann', 'GRANT SELECT (id) ON s.a TO anon',
+    'REVOKE ALL ON SEQUENCE s.a_id_seq FROM anon', 'GRANT ALL ON s.a TO anon WITH GRANT OPTION']) {
+    assert.equal((await root.fail(sql)).sqlstate, '0A000', sql);
+  }
+});
+
 test('the rules survive a dump, a restore and a restart', async () => {
   await root.ok('DROP TOPIC app.wake');
   const dump = () => kalam('dump', 'app');
@@ -212,4 +307,5 @@ test('the rules survive a dump, a restore and a restart', async () => {
   await runJob("RESTORE TABLE app.notes FROM 'b/app' INTO app.found");
   assert.equal(await text(ann, 'SELECT id FROM app.found'), '');
   await denied("INSERT INTO app.messages (id, role) VALUES (1, 'assistant')", /"own"/);
+  await denied("INSERT INTO app.user_plans (name, plan) VALUES ('', '')", /column "plan"/);
 });

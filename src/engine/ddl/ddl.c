@@ -37,6 +37,9 @@ static kl__ddl_op *operation_of(enum kl_plan_kind k) {
     case KL_PLAN_CREATE_TRIGGER:
     case KL_PLAN_DROP_TRIGGER:
         return kl__ddl_change_trigger;
+    case KL_PLAN_GRANT:
+    case KL_PLAN_REVOKE:
+        return kl__ddl_change_privileges;
     case KL_PLAN_DROP_VIEW:
         return kl__ddl_drop_view;
     case KL_PLAN_CREATE_INDEX:

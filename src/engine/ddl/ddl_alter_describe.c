@@ -68,6 +68,7 @@ void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a,
         return;
     case KL_ALTER_ENUM:
     case KL_ALTER_TRIGGER:
+    case KL_ALTER_PRIVILEGES:
         return;
     case KL_ALTER_VALIDATE:
         kl_buf_printf(out, "VALIDATE CONSTRAINT %.*s", KL_FMT(a->column));

@@ -37,6 +37,10 @@ enum kl_rc kl__ddl_change_function(struct kl__ddl *d, struct kl_err *err) {
     const char *verb = "dropped";
     if (p->kind == KL_PLAN_CREATE_FUNCTION) {
         KL_TRY(check_replace(old, &function, p->replace, err));
+        if (old != NULL) {
+            function.granted = old->granted;
+            function.revoked = old->revoked;
+        }
         verb = "created";
     } else if (old == NULL || (written->signature != NULL && strcmp(written->signature, old->signature) != 0)) {
         kl__ddl_set_message(d, "Function %.*s does not exist (skipped)", KL_FMT(p->name));

@@ -2,6 +2,7 @@
  * file must be visible to the caller at the time of the request. An earlier row version also counts if the caller could
  * read it, except for signed links. */
 #include "engine/files/files.h"
+#include "auth/privilege.h"
 
 #include "engine/dml/dml.h"
 #include "engine/history/files.h"
@@ -26,6 +27,7 @@ struct search {
 };
 
 static enum kl_rc may_search(const struct search *s, struct kl_err *err) {
+    KL_TRY(kl_auth_need_privilege(&s->session, s->table, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE, err));
     return kl_auth_has_policy_filter(&s->session, s->table)
                ? KL_OK
                : kl_auth_may_read(kl_auth_role_for_table(&s->session, s->table), s->table, err);

@@ -486,7 +486,8 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
                          s->bound.plan->kind == KL_PLAN_DROP_NAMESPACE || s->bound.plan->replace;
         defers_all |= s->bound.plan->kind == KL_PLAN_CREATE_TYPE || s->bound.plan->kind == KL_PLAN_ALTER_TYPE;
         enum kl_plan_kind kind = s->bound.plan->kind;
-        defers_all |= kind == KL_PLAN_DO || kind == KL_PLAN_CREATE_FUNCTION || kind == KL_PLAN_ALTER_FUNCTION;
+        defers_all |= kind == KL_PLAN_DO || kind == KL_PLAN_CREATE_FUNCTION || kind == KL_PLAN_ALTER_FUNCTION ||
+                      kind == KL_PLAN_GRANT;
         if (kl__is_block_call(r, s)) { /* the function may run DDL */
             ddl_before = defers_all = true;
         }

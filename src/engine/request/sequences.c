@@ -8,6 +8,7 @@
 #include "engine/request/run.h"
 #include "engine/shard/sequence.h"
 #include "engine/txn/open.h"
+#include "auth/privilege.h"
 
 /* ---- sequence functions ---- */
 
@@ -84,6 +85,9 @@ static enum kl_rc change_counter(struct kl__run *r, struct kl_table *t, const st
     struct kl_batch *own = NULL;
     if (c->op == KL_SETVAL) {
         KL_TRY(kl_agent_reject(c->session, "setval(), which cannot be undone,", err));
+        /* setval() chooses the value that the next row gets in the column */
+        KL_TRY(kl_auth_need_privilege(c->session, t, KL_PRIVILEGE_INSERT, KL_WHOLE_TABLE, err));
+        KL_TRY(kl_auth_need_privilege(c->session, t, KL_PRIVILEGE_UPDATE, KL_WHOLE_TABLE, err));
     } else {
         KL_TRY(kl_agent_require_scope(c->session, KL_AGENT_WRITE, "nextval()", err));
     }

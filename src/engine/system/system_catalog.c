@@ -4,7 +4,7 @@
 #include "engine/archive/archive.h"
 #include "catalog/sequence.h"
 #include "engine/system/system_internal.h"
-#include "catalog/routine.h"
+#include "catalog/privilege.h"
 #include "sql/bind/routine.h"
 
 /* Counts the tables of a namespace that the session may query. */
@@ -103,6 +103,18 @@ static void put_arguments(struct kl__sys *r, const struct kl_function *f) {
     kl_buf_deinit(&json);
 }
 
+static void put_function_privileges(
+    const struct kl_cat *cat, const char *ns, const struct kl_function *f, struct kl_buf *out) {
+    struct kl_function_header header;
+    struct kl_arena arena;
+    struct kl_err ignored;
+    kl_arena_init(&arena, 0);
+    out->failed |= kl_sql_function_header(f->definition, &arena, &header, &ignored) != KL_OK;
+    kl_function_privileges_text(
+        cat, (struct kl_qualified){ns, f->name}, kl_sql_function_roles(f, &header), write_name, out);
+    kl_arena_deinit(&arena);
+}
+
 /* Lists the functions, and then the triggers. */
 static void put_routines(struct kl__sys *r) {
     struct kl_buf text = {0};
@@ -113,6 +125,7 @@ static void put_routines(struct kl__sys *r) {
             kl__sys_copy(r, KL_T_TEXT, kl_slice_str(ns->functions->all[k].name));
             kl__sys_null(r, KL_T_TEXT);
             kl_function_text(r->cat, ns->name, &ns->functions->all[k], write_name, &text);
+            put_function_privileges(r->cat, ns->name, &ns->functions->all[k], &text);
             kl__sys_buf(r, KL_T_TEXT, &text);
             put_arguments(r, &ns->functions->all[k]);
             kl__sys_copy(r, KL_T_TEXT, kl_slice_str(ns->functions->all[k].result));
@@ -289,6 +302,34 @@ static void put_policies(struct kl__sys *r) {
     }
 }
 
+/* ---- privileges ---- */
+
+static void privilege_rows(
+    struct kl__sys *r, const struct kl_table *t, struct kl_slice column, unsigned grantee, unsigned privileges) {
+    for (unsigned privilege = 1; privilege < KL_PRIVILEGE_ALL; privilege <<= 1) {
+        if (privileges & privilege) {
+            kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->ns));
+            kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->name));
+            kl__sys_optional(r, KL_T_TEXT, column);
+            kl__sys_text(r, grantee == KL_GRANTEE_USER ? "authenticated" : "anon");
+            kl__sys_text(r, kl_privilege_name(privilege));
+        }
+    }
+}
+
+static void put_privileges(struct kl__sys *r) {
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
+        bool is_listed = t->type != KL_TABLE_SYSTEM && t->type != KL_TABLE_VIEW && !kl_table_is_for_admins(t);
+        for (unsigned g = 0; is_listed && g < KL_GRANTEES; g++) {
+            privilege_rows(r, t, KL_SLICE_NONE, g, ~(unsigned)t->privileges.revoked[g]);
+            for (size_t col = 0; col < t->n_cols; col++) {
+                privilege_rows(r, t, kl_slice_str(t->cols[col].name), g, kl_column_privileges(t, col, g));
+            }
+        }
+    }
+}
+
 /* ---- storages ---- */
 
 static void put_json_or_null(struct kl__sys *r, const char *json) {
@@ -365,6 +406,9 @@ enum kl_rc kl__sys_catalog(struct kl__sys *r, uint32_t relation, struct kl_err *
         return KL_OK;
     case KL_SYS_ROUTINES:
         put_routines(r);
+        return KL_OK;
+    case KL_SYS_PRIVILEGES:
+        put_privileges(r);
         return KL_OK;
     case KL_SYS_POLICIES:
         put_policies(r);

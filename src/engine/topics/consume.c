@@ -3,6 +3,7 @@
 #include "engine/shard/relay.h"
 #include "engine/shard/standing_ops.h"
 #include "engine/topics/connectors.h"
+#include "auth/privilege.h"
 
 #include <stdlib.h>
 #include <xxhash.h>
@@ -323,6 +324,11 @@ static bool leads_to(const struct kl_cat *cat, const struct kl_topic *from, cons
     return from != NULL && from->id == to->id;
 }
 
+static bool is_restricted(const struct kl_session *consumer, const struct kl_table *t) {
+    return kl_auth_role_for_table(consumer, t) != consumer->role ||
+           (kl_table_is_shared(t) && !kl_auth_has_privilege(consumer, t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE));
+}
+
 /* Returns a table whose policies apply to the consumer and whose rows the topic receives, directly or as dead letters
  * of other topics. Returns NULL if there is none. */
 static const struct kl_table *find_policy_source(
@@ -335,13 +341,13 @@ static const struct kl_table *find_policy_source(
         }
         for (size_t k = 0; k < kl_cat_n_tables(cat); k++) {
             const struct kl_table *t = kl_cat_table_at(cat, k);
-            if (kl_auth_role_for_table(consumer, t) != consumer->role && e->standing_ops->feeds(e, t, from->id)) {
+            if (is_restricted(consumer, t) && e->standing_ops->feeds(e, t, from->id)) {
                 return t;
             }
         }
         for (size_t k = 0; k < from->n_sources; k++) {
             const struct kl_table *t = kl_cat_table_by_id(cat, from->sources[k].table_id);
-            if (t != NULL && kl_auth_role_for_table(consumer, t) != consumer->role) {
+            if (t != NULL && is_restricted(consumer, t)) {
                 return t;
             }
         }
@@ -386,7 +392,7 @@ static enum kl_rc find_upstream_policy_source(struct kl_engine *e, const struct 
     bool has_policies = false;
     *ret = NULL;
     for (size_t i = 0; !has_policies && i < kl_cat_n_tables(cat); i++) {
-        has_policies = kl_auth_role_for_table(consumer, kl_cat_table_at(cat, i)) != consumer->role;
+        has_policies = is_restricted(consumer, kl_cat_table_at(cat, i));
     }
     if (!has_policies) {
         return KL_OK;
@@ -415,7 +421,9 @@ static enum kl_rc check_sources(
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     const struct kl_table *t;
     enum kl_rc rc = find_upstream_policy_source(e, cat, topic, &consumer, &t, err);
-    if (t != NULL) {
+    if (t != NULL && kl_auth_role_for_table(&consumer, t) == consumer.role) {
+        rc = kl_auth_need_privilege(&consumer, t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE, err);
+    } else if (t != NULL) {
         rc = kl_fail(err, KL_E_PERMISSION_DENIED,
             "permission denied for topic %s: it receives rows of %s, which has policies that apply to this account",
             topic->qualified.ptr, t->qualified.ptr);

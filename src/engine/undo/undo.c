@@ -13,6 +13,7 @@
 #include "engine/dml/allowance.h"
 #include "engine/quota/quota.h"
 #include "engine/undo/internal.h"
+#include "auth/privilege.h"
 
 #define ARENA_BYTES ((size_t)1 << 30)
 /* limit on the total size of the keys in the result, which must fit in the user's memory budget */
@@ -267,6 +268,28 @@ static enum kl_rc check_policies(struct kl__undo *u, struct kl__undo_row *r) {
     return check_version(u, t, r->before, p->write->update_policy_filter, "UPDATE");
 }
 
+/* Checks the privileges for the statement that reverts the row. It would insert all columns, or update those that
+ * differ. */
+static enum kl_rc check_privileges(struct kl__undo *u, struct kl__undo_row *r) {
+    const struct kl_session *s = u->call->ctx->session;
+    struct kl__undo_table *t = r->undo_table;
+    if (r->before.bytes.len == 0) {
+        return kl_auth_need_privilege(s, t->table, KL_PRIVILEGE_DELETE, KL_WHOLE_TABLE, u->err);
+    }
+    bool updates = r->current.bytes.len > 0;
+    if (updates) {
+        KL_TRY(kl__undo_open(u, t, r->current, t->a));
+        KL_TRY(kl__undo_open(u, t, r->before, t->b));
+    }
+    for (size_t i = 0; i < t->table->n_cols; i++) {
+        if (!updates || !kl_val_same(&t->a[i], &t->b[i])) {
+            KL_TRY(kl_auth_need_privilege(
+                s, t->table, updates ? KL_PRIVILEGE_UPDATE : KL_PRIVILEGE_INSERT, (int)i, u->err));
+        }
+    }
+    return KL_OK;
+}
+
 /* Compares the row's current version with the versions before and after the changes to undo, and marks the row to be
  * reverted or skipped. A row that needs no change gets neither mark. */
 static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
@@ -281,6 +304,9 @@ static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
     KL_TRY(compare_versions(u, r->undo_table, r->current, r->after, &is_untouched));
     KL_TRY(compare_versions(u, r->undo_table, r->current, r->before, &is_reverted));
     if (is_untouched && !is_reverted) {
+        if (kl_table_has_revoked(r->undo_table->table)) {
+            KL_TRY(check_privileges(u, r));
+        }
         if (has_policy) {
             KL_TRY(check_policies(u, r));
         }

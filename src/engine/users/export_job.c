@@ -24,6 +24,7 @@
 #include "engine/users/export_files.h"
 #include "sql/exec/subquery.h"
 #include "sql/plan/undo.h"
+#include "auth/privilege.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -440,9 +441,12 @@ static enum kl_rc load_session(struct export *x, struct kl_arena *arena, struct 
     return kl_user_claims(&u, arena, &x->session.claims, err);
 }
 
-/* Exports the rows and files of a table, except those that the rules of a USER table hide from the user. */
+/* Exports the rows and files of a table, unless a missing privilege or a policy of a USER table hides them. */
 static enum kl_rc export_visible(struct export *x, struct kl_cat *cat, struct kl_table *t, struct kl_err *err) {
     struct kl_undo_rules rules = {0};
+    if (!kl_auth_has_privilege(&x->session, t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE)) {
+        return KL_OK;
+    }
     if (t->type == KL_TABLE_USER && kl_auth_has_policy_filter(&x->session, t)) {
         KL_TRY(kl_sql_bind_undo_rules(&(struct kl_sql_ctx){.cat = cat, .session = &x->session}, t, false, &rules, err));
     }

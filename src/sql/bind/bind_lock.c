@@ -2,6 +2,7 @@
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
 #include "sql/exec/stages.h"
+#include "auth/privilege.h"
 
 static const char *const clause_names[] = {
     [KL_LOCK_KEY_SHARE] = "FOR KEY SHARE",
@@ -118,6 +119,7 @@ static enum kl_rc add_lock(struct kl_binder *b, struct kl_row_lock lock, const s
     if (locks == NULL) {
         return kl_sql__no_memory(err);
     }
+    KL_TRY(kl_auth_need_privilege(b->ctx->session, lock.table, KL_PRIVILEGE_UPDATE, KL_ANY_COLUMN, err));
     KL_TRY(kl_sql__bind_policy_filter(
         b->ctx, b->plan, lock.table, (struct kl_policy_use){KL_POLICY_UPDATE, false}, scan_filter, err));
     lock.update_policy_filter = *scan_filter;

@@ -4,6 +4,7 @@
 #include "catalog/sequence.h"
 #include "sql/bind/binder.h"
 #include "sql/bind/search_path.h"
+#include "auth/privilege.h"
 
 #define MAX_DEPTH 512 /* maximum expression depth that is searched for a result column's name */
 
@@ -249,6 +250,7 @@ enum kl_rc kl_sql__readable_table(
     if (!*ret) {
         KL_TRY(kl_sql__find_table(ctx, name, ret, err));
     }
+    KL_TRY(kl_auth_need_privilege(ctx->session, *ret, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE, err));
     if (ctx->users != KL_USERS_OWN && kl_table_has_owners(*ret)) {
         KL_TRY(cover_all_users(ctx, ret, err));
     }

@@ -6,6 +6,7 @@
 #include "sql/bind/routine_compiler.h"
 #include "sql/bind/search_path.h"
 #include "sql/expr/node.h"
+#include "auth/privilege.h"
 
 #define CALL_DEPTH_MAX 16
 
@@ -360,6 +361,11 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
     struct kl_compiler c = {.ctx = b->ctx, .bind_expr = bind_expr, .arena = b->eb.arena, .err = err};
     KL_TRY(kl_compiler__begin(&c));
     enum kl_rc rc = kl_compiler__function(&c, f, &header);
+    if (!kl_auth_may_execute(b->ctx->session, kl_sql_function_roles(f, &header))) {
+        kl_err_clear(err);
+        return kl_fail(err, KL_E_PERMISSION_DENIED,
+            "permission denied for function %s: the EXECUTE privilege is required", f->name);
+    }
     if (rc == KL_E_UNSUPPORTED && n_callers == 0) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED, "function %s(): %s", f->name, err->msg);
     }

@@ -20,6 +20,10 @@ struct kl_function_header {
 /* Parses the text of CREATE FUNCTION that follows the name. Clauses that are absent are NULL. */
 enum kl_rc kl_sql_function_header(
     const char *definition, struct kl_arena *arena, struct kl_function_header *ret, struct kl_err *err);
+/* Returns the roles (enum kl_policy_role) that may call a function. SECURITY DEFINER requires an explicit grant. */
+static inline unsigned kl_sql_function_roles(const struct kl_function *f, const struct kl_function_header *header) {
+    return header->is_security_definer ? f->granted : KL_POLICY_TO_PUBLIC & ~(unsigned)f->revoked;
+}
 /* Finds a function, and sets name->ns to its namespace. If name->ns is NULL, uses the session's search path. */
 const struct kl_function *kl_sql__find_function(const struct kl_sql_ctx *ctx, struct kl_qualified *name);
 /* Checks the body of a new function. *ret_notice describes a construct that is not supported, or is NULL. */

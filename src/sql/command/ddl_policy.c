@@ -84,30 +84,38 @@ static enum kl_rc take_target(struct kl_parser *p, const char **ret_name, const 
     return KL_OK;
 }
 
-/* Consumes the list of roles after TO, and replaces policy->roles with it. */
-static enum kl_rc take_roles(struct kl_parser *p, struct kl_policy *policy) {
+uint8_t kl_sql__take_policy_role(struct kl_parser *p) {
     static const struct {
         const char *name;
         uint8_t roles;
     } known[] = {{"public", KL_POLICY_TO_PUBLIC}, {"anon", KL_POLICY_TO_ANONYMOUS},
         {"anonymous", KL_POLICY_TO_ANONYMOUS}, {"authenticated", KL_POLICY_TO_USER}, {"user", KL_POLICY_TO_USER},
         {"service_role", KL_POLICY_TO_SERVICE}, {"service", KL_POLICY_TO_SERVICE}};
+    struct kl_slice name = p->tok.kind == KL_TOK_IDENT ? kl_sql__tok_body(&p->tok) : p->tok.text;
+    for (size_t i = 0; i < KL_LEN(known); i++) {
+        if (kl_slice_ieq_str(name, known[i].name)) {
+            kl_sql__advance(p);
+            return known[i].roles;
+        }
+    }
+    return 0;
+}
+
+/* Consumes the list of roles after TO, and replaces policy->roles with it. */
+static enum kl_rc take_roles(struct kl_parser *p, struct kl_policy *policy) {
     policy->roles = 0;
     do {
         struct kl_slice name;
-        size_t i = 0;
         int at = kl_sql__here(p);
-        KL_TRY(kl_sql__take_name(p, &name));
-        while (i < KL_LEN(known) && !kl_slice_ieq_str(name, known[i].name)) {
-            i++;
-        }
-        if (i == KL_LEN(known)) {
+        uint8_t roles = kl_sql__take_policy_role(p);
+        if (roles == 0) {
+            KL_TRY(kl_sql__take_name(p, &name));
             kl_fail_at(p->err, KL_E_NOT_FOUND, at, "role \"%.*s\" does not exist", KL_FMT(kl_slice_head(name, 64)));
             kl_err_hint(p->err, "Use TO PUBLIC, authenticated or anon. To match a single user, compare CURRENT_USER() "
                                 "in the condition.");
             return KL_E_NOT_FOUND;
         }
-        policy->roles |= known[i].roles;
+        policy->roles |= roles;
     } while (kl_sql__take_punct(p, ','));
     return KL_OK;
 }

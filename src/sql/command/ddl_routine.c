@@ -98,15 +98,16 @@ enum kl_rc kl_sql__parse_create_function(struct kl_parser *p) {
         return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
             "trigger functions cannot have declared arguments");
     }
-    routine->function = (struct kl_function){routine->name.name, header.signature, header.result, definition};
+    routine->function = (struct kl_function){
+        .name = routine->name.name, .signature = header.signature, .result = header.result, .definition = definition};
     return KL_OK;
 }
 
 /* Consumes a function's name and its optional argument list. */
-static enum kl_rc take_signature(struct kl_parser *p) {
+static enum kl_rc take_signature(struct kl_parser *p, struct kl_plan_routine *ret) {
     struct kl_function_header header;
     const char *list;
-    KL_TRY(take_function(p, &p->plan->routine->name));
+    KL_TRY(take_function(p, &ret->name));
     if (p->tok.punct != '(') {
         return KL_OK;
     }
@@ -122,13 +123,25 @@ static enum kl_rc take_signature(struct kl_parser *p) {
     } while (depth > 0);
     KL_TRY(store_text(p, kl_slice(from, (size_t)(to - from)), &list));
     KL_TRY(kl_sql_function_header(list, p->arena, &header, p->err));
-    p->plan->routine->function.signature = header.signature;
+    ret->function.signature = header.signature;
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__take_existing_function(struct kl_parser *p, struct kl_qualified *ret) {
+    struct kl_plan_routine routine = {0};
+    KL_TRY(take_signature(p, &routine));
+    const struct kl_function *f = kl_cat_function(p->ctx->cat, routine.name);
+    if (f == NULL || (routine.function.signature != NULL && strcmp(routine.function.signature, f->signature) != 0)) {
+        return kl_fail_state(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_FUNCTION, "function %s.%s does not exist",
+            routine.name.ns, routine.name.name);
+    }
+    *ret = routine.name;
     return KL_OK;
 }
 
 enum kl_rc kl_sql__parse_alter_function(struct kl_parser *p) {
     KL_TRY(begin_definition(p, KL_PLAN_ALTER_FUNCTION));
-    KL_TRY(take_signature(p));
+    KL_TRY(take_signature(p, p->plan->routine));
     struct kl_function *function = &p->plan->routine->function;
     if (kl_sql__take(p, "rename to")) {
         KL_TRY(take_name(p, &function->name));
@@ -156,7 +169,7 @@ enum kl_rc kl_sql__parse_alter_function(struct kl_parser *p) {
 enum kl_rc kl_sql__parse_drop_function(struct kl_parser *p) {
     KL_TRY(begin_definition(p, KL_PLAN_DROP_FUNCTION));
     p->plan->if_exists = kl_sql__take(p, "if exists");
-    KL_TRY(take_signature(p));
+    KL_TRY(take_signature(p, p->plan->routine));
     if (p->tok.punct == ',') {
         return kl_sql__unavailable(p->err, "DROP FUNCTION with several functions");
     }

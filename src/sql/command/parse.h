@@ -118,6 +118,15 @@ enum kl_rc kl_sql__parse_drop_namespace(struct kl_parser *p);
 enum kl_rc kl_sql__parse_drop_schema(struct kl_parser *p);
 /* Parses USE [NAMESPACE] or SET NAMESPACE. Fails if the namespace does not exist. */
 enum kl_rc kl_sql__parse_use(struct kl_parser *p);
+/* Parses GRANT. */
+enum kl_rc kl_sql__parse_grant(struct kl_parser *p);
+/* Parses REVOKE. */
+enum kl_rc kl_sql__parse_revoke(struct kl_parser *p);
+/* Consumes the name of a role and returns its bits of enum kl_policy_role. Returns 0, and consumes nothing, for any
+ * other token. */
+uint8_t kl_sql__take_policy_role(struct kl_parser *p);
+/* Consumes a function's name and optional argument types. Fails with KL_E_NOT_FOUND if there is no such function. */
+enum kl_rc kl_sql__take_existing_function(struct kl_parser *p, struct kl_qualified *ret);
 /* Parses CREATE USER. */
 enum kl_rc kl_sql__parse_create_user(struct kl_parser *p);
 /* Parses ALTER USER, and checks that the caller may make the requested changes. */

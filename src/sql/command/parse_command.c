@@ -88,7 +88,8 @@ static enum kl_rc dispatch(struct kl_parser *p) {
         {"vacuum", kl_sql__parse_vacuum}, {"analyze", kl_sql__parse_analyze}, {"lock", kl_sql__parse_lock},
         {"do", kl_sql__parse_do}, {"alter function", kl_sql__parse_alter_function},
         {"drop function", kl_sql__parse_drop_function}, {"drop trigger", kl_sql__parse_drop_trigger},
-        {"drop sequence", kl_sql__parse_drop_sequence}};
+        {"drop sequence", kl_sql__parse_drop_sequence}, {"grant", kl_sql__parse_grant},
+        {"revoke", kl_sql__parse_revoke}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_sql__take(p, known[i].word)) {
             return known[i].parse(p);
@@ -113,24 +114,21 @@ static const struct {
     {"reindex", "REINDEX", ANYONE},
     {"truncate", "TRUNCATE", ANYONE},
     {"merge", "MERGE", ANYONE},
-    {"grant", "GRANT", ANYONE},
-    {"revoke", "REVOKE", ANYONE},
 };
 
 /* Fails with KL_E_UNSUPPORTED for the named statement, and adds a hint if there is an alternative. */
 static enum kl_rc reject_statement(const char *name, struct kl_err *err) {
     static const char
-        rights[] = "Privileges come from an account's role and from CREATE POLICY. Omit this statement.",
+        rights[] = "A new table has all privileges. Use REVOKE on each table that should have fewer.",
         database[] =
             "Use CREATE NAMESPACE instead. For `prisma migrate dev`, set shadowDatabaseUrl to a second server.",
         feed[] = "Live queries work on every table without a publication. Omit this statement.",
         account[] = "Manage accounts with CREATE USER, ALTER USER and DROP USER.";
     static const struct {
         const char *name, *hint;
-    } alternatives[] = {{"CREATE DATABASE", database}, {"DROP DATABASE", database}, {"GRANT", rights},
-        {"REVOKE", rights}, {"CREATE PUBLICATION", feed}, {"ALTER PUBLICATION", feed}, {"CREATE ROLE", account},
-        {"ALTER ROLE", account}, {"DROP ROLE", account},
-        {"CREATE DOMAIN", "Declare the base type and a CHECK constraint on each column."},
+    } alternatives[] = {{"CREATE DATABASE", database}, {"DROP DATABASE", database}, {"ALTER DEFAULT", rights},
+        {"CREATE PUBLICATION", feed}, {"ALTER PUBLICATION", feed}, {"CREATE ROLE", account}, {"ALTER ROLE", account},
+        {"DROP ROLE", account}, {"CREATE DOMAIN", "Declare the base type and a CHECK constraint on each column."},
         {"MERGE", "Use INSERT .. ON CONFLICT DO UPDATE, or UPDATE .. FROM."}};
     enum kl_rc rc = kl_sql__unavailable(err, name);
     for (size_t i = 0; i < KL_LEN(alternatives); i++) {

@@ -1,6 +1,7 @@
 /* Prints a table or view for SHOW CREATE TABLE, as the statements that recreate it. Names are quoted only where
  * necessary, and default settings are omitted. */
 #include "sql/command/parse.h"
+#include "catalog/privilege.h"
 
 static void put_name(struct kl_buf *out, const char *name) { kl_name_print(name, out); }
 
@@ -259,6 +260,14 @@ static void put_row_security(struct kl_buf *out, const struct kl_table *t) {
     }
 }
 
+static void put_privileges(struct kl_buf *out, const struct kl_table *t) {
+    struct kl_buf name = {0};
+    put_table(&name, t);
+    kl_table_privileges_text(t, kl_buf_view(&name), out);
+    out->failed |= name.failed;
+    kl_buf_deinit(&name);
+}
+
 static void put_view(struct kl_buf *out, const struct kl_table *t) {
     kl_buf_puts(out, "CREATE VIEW ");
     put_table(out, t);
@@ -287,6 +296,7 @@ void kl_sql__print_create(const struct kl_cat *cat, const struct kl_table *t, st
     put_options(out, t);
     put_indexes(out, t);
     put_comments(out, t);
+    put_privileges(out, t);
     put_row_security(out, t);
     put_foreign_keys(out, cat, t);
     put_quotas(out, t);

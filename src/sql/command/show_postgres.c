@@ -7,6 +7,7 @@
 #include "sql/command/parse.h"
 #include "catalog/sequence.h"
 #include "types/pg_type.h"
+#include "catalog/privilege.h"
 
 /* name of the added owner column; it cannot collide, because user-defined column names never start with an
  * underscore */
@@ -386,6 +387,14 @@ static void put_expressions(struct kl_buf *out, const struct kl_table *t) {
     }
 }
 
+static void put_privileges(struct kl_buf *out, const struct kl_table *t) {
+    struct kl_buf name = {0};
+    put_table(&name, "", t);
+    kl_table_privileges_text(t, kl_buf_view(&name), out);
+    out->failed |= name.failed;
+    kl_buf_deinit(&name);
+}
+
 void kl_sql__print_for_postgres(const struct kl_cat *cat, struct kl_table *t, struct kl_buf parts[KL_POSTGRES_PARTS]) {
     struct kl_buf late = {0};
     struct kl_reference r;
@@ -403,9 +412,10 @@ void kl_sql__print_for_postgres(const struct kl_cat *cat, struct kl_table *t, st
     } else {
         put_expressions(&late, t);
     }
-    if (late.len > 0) {
+    if (late.len > 0 || kl_table_has_revoked(t)) {
         kl_buf_puts(&parts[3], "SET search_path = ");
         put_schema(&parts[3], t->type == KL_TABLE_VIEW ? t->view_ns : t->ns);
+        put_privileges(&parts[3], t);
         kl_buf_printf(&parts[3], ";\n%.*s", KL_FMT(kl_buf_view(&late)));
     }
     parts[3].failed |= late.failed;

@@ -510,6 +510,7 @@ struct kl_plan {
         struct kl_plan_standing *standing;   /* defined in sql/plan/standing.h */
         struct kl_plan_connector *connector; /* defined in sql/plan/connector.h */
         struct kl_plan_routine *routine;     /* defined in sql/exec/routine.h */
+        const struct kl_plan_grant *grant;   /* defined in sql/plan/grant.h */
         const struct kl_routine *block;      /* defined in sql/exec/routine.h */
         enum kl_schedule_change schedule_change;
     };

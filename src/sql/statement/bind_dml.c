@@ -2,6 +2,7 @@
  * evaluates them directly on the rows that the access path finds. Otherwise (with FROM, USING, WITH, subqueries or
  * DuckDB functions), a separate query determines the affected rows and their new values; see bind_source.c. */
 #include "sql/statement/write.h"
+#include "auth/privilege.h"
 
 enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char *verb, struct kl_err *err) {
     if (t->type == KL_TABLE_SYSTEM) {
@@ -194,6 +195,8 @@ enum kl_rc kl_sql__bind_truncate(struct kl_binder *b, const PgQuery__TruncateStm
     b->plan->restart = s->restart_seqs;
     b->plan->cascade = s->behavior == PG_QUERY__DROP_BEHAVIOR__DROP_CASCADE;
     KL_TRY(open_target(b, s->relations[0]->range_var, "truncate", &dml, err));
+    KL_TRY(kl_auth_need_privilege(b->ctx->session, b->table, KL_PRIVILEGE_TRUNCATE, KL_WHOLE_TABLE, err));
+    KL_TRY(kl_auth_need_privilege(b->ctx->session, b->table, KL_PRIVILEGE_DELETE, KL_WHOLE_TABLE, err));
     if (!kl_auth_may_truncate(b->ctx->session, b->table)) {
         kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied to truncate table %s", b->table->qualified.ptr);
         kl_err_hint(err, "Use DELETE .. WHERE TRUE to remove the rows that the table's policies allow you to delete.");

@@ -1,6 +1,8 @@
 /* Binds the policies that apply to an INSERT, UPDATE or DELETE. As in PostgreSQL, SELECT policies also apply if the
- * statement reads a column of its table, so that WHERE or RETURNING cannot reveal a row that the caller may not see. */
+ * statement reads a column of its table, so that WHERE or RETURNING cannot reveal a row that the caller may not see.
+ * The same rule applies to the SELECT privilege, so privileges are checked here too. */
 #include "sql/statement/write.h"
+#include "auth/privilege.h"
 
 /* Binds the policy filter for `use` into *ret, combined with the filter for SELECT if `reads` is true. */
 static enum kl_rc bind_with_select(struct kl_binder *b, struct kl_policy_use use, bool reads,
@@ -11,11 +13,41 @@ static enum kl_rc bind_with_select(struct kl_binder *b, struct kl_policy_use use
     return kl_sql__bind_policy_filter(b->ctx, b->plan, b->table, use, ret, err);
 }
 
+static enum kl_rc check_columns(
+    const struct kl_binder *b, enum kl_privilege privilege, const uint16_t *cols, size_t n, struct kl_err *err) {
+    KL_TRY(kl_auth_need_privilege(b->ctx->session, b->table, privilege, KL_ANY_COLUMN, err));
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(kl_auth_need_privilege(b->ctx->session, b->table, privilege, cols[i], err));
+    }
+    return KL_OK;
+}
+
+/* Checks the caller's privileges on the table, and on each column that the statement assigns. */
+static enum kl_rc check_privileges(const struct kl_binder *b, bool reads, struct kl_err *err) {
+    const struct kl_plan *p = b->plan;
+    if (p->kind == KL_PLAN_INSERT) {
+        const struct kl_plan_conflict *conflict = p->insert->conflict;
+        KL_TRY(check_columns(b, KL_PRIVILEGE_INSERT, p->insert->targets, p->insert->n_targets, err));
+        if (conflict != NULL && conflict->update) {
+            KL_TRY(check_columns(b, KL_PRIVILEGE_UPDATE, conflict->set_cols, conflict->n_set, err));
+        }
+    } else if (p->kind == KL_PLAN_UPDATE) {
+        KL_TRY(check_columns(b, KL_PRIVILEGE_UPDATE, p->dml->set_cols, p->dml->n_set, err));
+    } else {
+        KL_TRY(kl_auth_need_privilege(b->ctx->session, b->table, KL_PRIVILEGE_DELETE, KL_WHOLE_TABLE, err));
+    }
+    if (reads) {
+        KL_TRY(kl_auth_need_privilege(b->ctx->session, b->table, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE, err));
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__bind_write_policies(struct kl_binder *b, struct kl_err *err) {
     struct kl_plan *p = b->plan;
     const struct kl_plan_conflict *conflict = p->kind == KL_PLAN_INSERT ? p->insert->conflict : NULL;
     bool reads =
         b->reads_columns || (p->kind == KL_PLAN_INSERT ? conflict != NULL && !conflict->any : p->write->query != NULL);
+    KL_TRY(check_privileges(b, reads, err));
     if (p->kind != KL_PLAN_DELETE && b->table->has_files) {
         KL_TRY(kl_sql__bind_policy_filter(b->ctx, p, b->table, KL_POLICY_USE_READ, &p->write->file_policy_filter, err));
     }

@@ -1,5 +1,6 @@
 /* Maps KalamDB's roles and policies to PostgreSQL's privileges, and determines which table sizes a caller may see. */
 #include "engine/system/pg_catalog/internal.h"
+#include "auth/privilege.h"
 
 static bool has_policy(const struct kl_session *s, const struct kl_table *t, unsigned command) {
     for (size_t i = 0; i < t->n_policies; i++) {
@@ -11,8 +12,20 @@ static bool has_policy(const struct kl_session *s, const struct kl_table *t, uns
 }
 
 bool kl__pg_has_privilege(const struct kl_session *s, const struct kl_table *t, enum kl__pg_privilege privilege) {
+    return kl__pg_has_column_privilege(s, t, privilege, KL_WHOLE_TABLE);
+}
+
+bool kl__pg_has_column_privilege(
+    const struct kl_session *s, const struct kl_table *t, enum kl__pg_privilege privilege, int col) {
+    static const enum kl_privilege needed[] = {[KL__PG_SELECT] = KL_PRIVILEGE_SELECT,
+        [KL__PG_INSERT] = KL_PRIVILEGE_INSERT,
+        [KL__PG_UPDATE] = KL_PRIVILEGE_UPDATE,
+        [KL__PG_DELETE] = KL_PRIVILEGE_DELETE};
     static const unsigned commands[] = {
         [KL__PG_INSERT] = KL_POLICY_INSERT, [KL__PG_UPDATE] = KL_POLICY_UPDATE, [KL__PG_DELETE] = KL_POLICY_DELETE};
+    if (privilege < KL_LEN(needed) && !kl_auth_has_privilege(s, t, needed[privilege], col)) {
+        return false;
+    }
     if (privilege == KL__PG_SELECT) {
         return kl_auth_may_query(s, t);
     }
@@ -45,7 +58,8 @@ const struct kl__pg_object *kl__pg_group_of(const struct kl__pg_catalog *c, cons
 enum kl_rc kl__pg_measure(struct kl__pg_catalog *c, struct kl_table *t, struct kl__pg_size *ret, struct kl_err *err) {
     struct kl__partition_size size;
     *ret = (struct kl__pg_size){-1, -1};
-    if (!kl_table_is_stored(t) || kl_auth_has_policy_filter(c->session, t)) {
+    if (!kl_table_is_stored(t) || kl_auth_has_policy_filter(c->session, t) ||
+        !kl_auth_has_privilege(c->session, t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE)) {
         return KL_OK;
     }
     KL_TRY(kl_deadline_check(c->until, err));

@@ -209,6 +209,9 @@ enum kl__pg_privilege { KL__PG_SELECT, KL__PG_INSERT, KL__PG_UPDATE, KL__PG_DELE
 /* Returns true if the session has the privilege on the table. Where policies apply, a write privilege requires a
  * permissive policy for that command. */
 bool kl__pg_has_privilege(const struct kl_session *s, const struct kl_table *t, enum kl__pg_privilege privilege);
+/* Returns true if the session has the privilege on the table, or on the column `col` (see auth/privilege.h). */
+bool kl__pg_has_column_privilege(
+    const struct kl_session *s, const struct kl_table *t, enum kl__pg_privilege privilege, int col);
 /* Returns a minimal session with the privileges of a role, for use in permission checks. */
 struct kl_session kl__pg_session_of(const struct kl__pg_object *role);
 /* Returns the group role to which a role belongs. The system role belongs to the group dba. */

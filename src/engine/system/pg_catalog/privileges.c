@@ -1,6 +1,8 @@
 /* Implements has_table_privilege() and the related functions. A call with ([role,] object, 'privilege, privilege')
  * returns true if any of the listed privileges is held. The role must be one that the caller can see. */
 #include "engine/system/pg_catalog/internal.h"
+#include "sql/bind/routine.h"
+#include "auth/privilege.h"
 
 struct privilege {
     const char *name; /* name of the privilege; NULL terminates a list */
@@ -21,8 +23,8 @@ static enum kl_rc resolve_role(struct kl__pg_call *f, size_t n, struct kl_sessio
     return KL_OK;
 }
 
-/* Sets the result to true if any privilege named in the last argument is marked as held in the list `known`. KalamDB
- * has no GRANT, so no privilege is held WITH GRANT OPTION. */
+/* Sets the result to true if any privilege named in the last argument is marked as held in the list `known`. No
+ * privilege is held WITH GRANT OPTION. */
 static enum kl_rc holds_any(struct kl__pg_call *f, const struct privilege *known) {
     struct kl_slice rest = kl_val_slice(&f->args[f->n - 1]);
     bool held = false;
@@ -45,8 +47,21 @@ static enum kl_rc holds_any(struct kl__pg_call *f, const struct privilege *known
     return kl__pg_return_bool(f, held);
 }
 
-/* Tests whether a role has any of the named privileges on a table. The table is the nth argument from the end. */
-static enum kl_rc check_table_privilege(struct kl__pg_call *f, size_t n) {
+/* Returns the index of the column with this name or number, or KL_WHOLE_TABLE if there is none, as for _seq. */
+static int find_column(const struct kl_table *t, struct kl_slice name) {
+    int64_t number;
+    bool is_number = kl_parse_i64(name, &number);
+    for (size_t i = 0; i < t->n_cols; i++) {
+        if (is_number ? kl__pg_attnum(t, &t->cols[i]) == number : kl_slice_ieq_str(name, t->cols[i].name)) {
+            return (int)i;
+        }
+    }
+    return KL_WHOLE_TABLE;
+}
+
+/* Tests whether a role has any of the named privileges on a table. The table is the nth argument from the end. If a
+ * column follows it, that column replaces `col`. */
+static enum kl_rc check_table_privilege(struct kl__pg_call *f, size_t n, int col) {
     struct kl_session s;
     const struct kl__pg_object *o;
     KL_TRY(resolve_role(f, n, &s));
@@ -55,19 +70,47 @@ static enum kl_rc check_table_privilege(struct kl__pg_call *f, size_t n) {
         return KL_OK;
     }
     const struct kl_table *t = o->table;
+    if (n == 3) {
+        col = find_column(t, kl_val_slice(&f->args[f->n - 2]));
+    }
     return holds_any(f, (struct privilege[]){{"select", kl__pg_has_privilege(&s, t, KL__PG_SELECT)},
-                            {"insert", kl__pg_has_privilege(&s, t, KL__PG_INSERT)},
-                            {"update", kl__pg_has_privilege(&s, t, KL__PG_UPDATE)},
+                            {"insert", kl__pg_has_column_privilege(&s, t, KL__PG_INSERT, col)},
+                            {"update", kl__pg_has_column_privilege(&s, t, KL__PG_UPDATE, col)},
                             {"delete", kl__pg_has_privilege(&s, t, KL__PG_DELETE)},
                             {"truncate", kl__pg_has_privilege(&s, t, KL__PG_TRUNCATE)},
                             {"references", kl__pg_has_privilege(&s, t, KL__PG_ALTER)}, {"trigger", false},
                             {"rule", false}, {"usage", kl__pg_has_privilege(&s, t, KL__PG_INSERT)}, {NULL}});
 }
 
-enum kl_rc kl__pg_call_table_privilege(struct kl__pg_call *f) { return check_table_privilege(f, 2); }
+enum kl_rc kl__pg_call_table_privilege(struct kl__pg_call *f) { return check_table_privilege(f, 2, KL_WHOLE_TABLE); }
 
-/* Implements has_column_privilege(). Columns have the privileges of their table. */
-enum kl_rc kl__pg_call_column_privilege(struct kl__pg_call *f) { return check_table_privilege(f, 3); }
+enum kl_rc kl__pg_call_any_column_privilege(struct kl__pg_call *f) {
+    return check_table_privilege(f, 2, KL_ANY_COLUMN);
+}
+
+enum kl_rc kl__pg_call_column_privilege(struct kl__pg_call *f) { return check_table_privilege(f, 3, KL_WHOLE_TABLE); }
+
+enum kl_rc kl__pg_call_function_privilege(struct kl__pg_call *f) {
+    struct kl_session s;
+    const struct kl__pg_object *o = NULL;
+    KL_TRY(resolve_role(f, 2, &s));
+    struct kl_slice name = kl_val_slice(&f->args[f->n - 2]);
+    const char *arguments = name.len > 0 ? memchr(name.ptr, '(', name.len) : NULL;
+    if (arguments != NULL) { /* names are not overloaded */
+        KL_TRY(kl__pg_find(
+            f->c, KL__PG_FUNCTION, kl_slice_head(name, (size_t)(arguments - name.ptr)), f->arena, &o, f->err));
+    } else {
+        KL_TRY(kl__pg_argument(f, f->n - 2, KL__PG_FUNCTION, &o));
+    }
+
+    unsigned roles = KL_POLICY_TO_PUBLIC;
+    if (o != NULL && o->function != NULL) {
+        struct kl_function_header header;
+        KL_TRY(kl_sql_function_header(o->function->definition, f->arena, &header, f->err));
+        roles = kl_sql_function_roles(o->function, &header);
+    }
+    return holds_any(f, (struct privilege[]){{"execute", kl_auth_may_execute(&s, roles)}, {NULL}});
+}
 
 enum kl_rc kl__pg_call_schema_privilege(struct kl__pg_call *f) {
     struct kl_session s;

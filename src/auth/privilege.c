@@ -1,0 +1,41 @@
+/* Decides which callers hold a privilege. See privilege.h. */
+#include "auth/privilege.h"
+
+unsigned kl_auth_policy_role(const struct kl_session *s) {
+    if (s->role == KL_ROLE_ANONYMOUS) {
+        return KL_POLICY_TO_ANONYMOUS;
+    }
+    return kl_auth_bypasses_policies(s) ? KL_POLICY_TO_SERVICE : KL_POLICY_TO_USER;
+}
+
+bool kl_auth_has_privilege(const struct kl_session *s, const struct kl_table *t, enum kl_privilege privilege, int col) {
+    unsigned grantee = s->role == KL_ROLE_ANONYMOUS ? KL_GRANTEE_ANONYMOUS : KL_GRANTEE_USER;
+    if (!(t->privileges.revoked[grantee] & privilege) || kl_auth_bypasses_policies(s) ||
+        kl_session_delegate(s).len > 0) {
+        return true;
+    }
+    for (size_t i = 0; col == KL_ANY_COLUMN && i < t->n_cols; i++) {
+        if (kl_column_privileges(t, i, grantee) & privilege) {
+            return true;
+        }
+    }
+    return col >= 0 && kl_column_privileges(t, (size_t)col, grantee) & privilege;
+}
+
+enum kl_rc kl_auth_need_privilege(
+    const struct kl_session *s, const struct kl_table *t, enum kl_privilege privilege, int col, struct kl_err *err) {
+    if (kl_auth_has_privilege(s, t, privilege, col)) {
+        return KL_OK;
+    }
+    if (col >= 0) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED,
+            "permission denied for table %s: the %s privilege on column \"%s\" is required", t->name,
+            kl_privilege_name(privilege), t->cols[col].name);
+    }
+    return kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for table %s: the %s privilege is required", t->name,
+        kl_privilege_name(privilege));
+}
+
+bool kl_auth_may_execute(const struct kl_session *s, unsigned roles) {
+    return kl_role_is_admin(s->role) || roles & kl_auth_policy_role(s);
+}

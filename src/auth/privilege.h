@@ -1,0 +1,23 @@
+/* Checks the privileges of catalog/privilege.h. Table privileges restrict users, their agents, and service accounts
+ * with FOR. They do not restrict an account that acts on behalf of a user. Any thread. */
+#ifndef KL_AUTH_PRIVILEGE_H
+#define KL_AUTH_PRIVILEGE_H
+
+#include "auth/auth.h"
+#include "catalog/privilege.h"
+
+/* Values that can take the place of a column index. */
+#define KL_WHOLE_TABLE (-1)
+#define KL_ANY_COLUMN (-2)
+
+/* Returns the enum kl_policy_role under which policies and grants name the caller. */
+unsigned kl_auth_policy_role(const struct kl_session *s);
+/* Returns true if the caller has the privilege on the whole table, or on the column with index `col`. */
+bool kl_auth_has_privilege(const struct kl_session *s, const struct kl_table *t, enum kl_privilege privilege, int col);
+/* Returns KL_E_PERMISSION_DENIED, with a message that names the privilege, unless kl_auth_has_privilege is true. */
+enum kl_rc kl_auth_need_privilege(
+    const struct kl_session *s, const struct kl_table *t, enum kl_privilege privilege, int col, struct kl_err *err);
+/* Returns true if the caller may call a function on which `roles` have the EXECUTE privilege. */
+bool kl_auth_may_execute(const struct kl_session *s, unsigned roles);
+
+#endif

@@ -1,0 +1,47 @@
+/* The privileges that GRANT and REVOKE change. They are stored in the record of their table, so replication,
+ * transactions and backups cover them. A change creates a schema version, which invalidates plans and live queries.
+ *
+ * A privilege is necessary but not sufficient: the caller's role and the table's policies must allow the access too.
+ * auth/privilege.h decides to whom privileges apply. Any thread. */
+#ifndef KL_CATALOG_PRIVILEGE_H
+#define KL_CATALOG_PRIVILEGE_H
+
+#include "catalog/routine.h"
+
+#define KL_COLUMN_PRIVILEGES (KL_PRIVILEGE_INSERT | KL_PRIVILEGE_UPDATE)
+
+struct kl_column_grant {
+    uint32_t column_id; /* may identify a dropped column, because IDs are never reused */
+    uint8_t granted[KL_GRANTEES];
+};
+
+/* The effect of one GRANT or REVOKE on one object. */
+struct kl_privilege_change {
+    bool revokes;
+    uint8_t roles;       /* bit mask of enum kl_policy_role */
+    uint8_t on_table;    /* bit mask of enum kl_privilege */
+    uint8_t *on_columns; /* one such mask for each column of the table */
+};
+
+/* Returns the name of one privilege, such as "SELECT". */
+const char *kl_privilege_name(unsigned privilege);
+/* Returns true if any role lacks a privilege on the table. */
+static inline bool kl_table_has_revoked(const struct kl_table *t) {
+    return t->privileges.revoked[KL_GRANTEE_ANONYMOUS] != 0 || t->privileges.revoked[KL_GRANTEE_USER] != 0;
+}
+/* Returns the privileges that a grantee has on the column with index `col`, but not on the whole table. */
+unsigned kl_column_privileges(const struct kl_table *t, size_t col, unsigned grantee);
+/* Appends the statements that restore the table's privileges, each preceded by a semicolon and a newline. `name` is the
+ * table's name as SQL. */
+void kl_table_privileges_text(const struct kl_table *t, struct kl_slice name, struct kl_buf *out);
+
+/* ---- internal to catalog/ ---- */
+/* Stores in *ret the privileges of `t` after the change, allocated in `arena`, and reports whether they differ. */
+enum kl_rc kl_catalog__change_privileges(const struct kl_table *t, const struct kl_privilege_change *change,
+    struct kl_arena *arena, struct kl_privileges *ret, bool *ret_changed, struct kl_err *err);
+/* Appends the table's privileges to its record. */
+void kl_catalog__privileges_encode(struct kl_buf *out, const struct kl_table *t);
+/* Decodes the privileges of `t` into its arena. Returns KL_E_CORRUPT or KL_E_TOO_LARGE on failure. */
+enum kl_rc kl_catalog__privileges_decode(struct kl_reader *r, struct kl_table *t);
+
+#endif

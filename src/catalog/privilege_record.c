@@ -1,0 +1,41 @@
+/* Encodes and decodes the privileges of a table. See privilege.h. The notation is defined in record.c.
+ *
+ *   privileges:  u8 revoked from anon | u8 revoked from authenticated
+ *                | v columns, each: u32 column ID | u8 granted to anon | u8 granted to authenticated */
+#include "catalog/privilege.h"
+
+void kl_catalog__privileges_encode(struct kl_buf *out, const struct kl_table *t) {
+    const struct kl_privileges *p = &t->privileges;
+    kl_buf_append(out, p->revoked, KL_GRANTEES);
+    kl_buf_varint(out, p->n_columns);
+    for (size_t i = 0; i < p->n_columns; i++) {
+        kl_buf_le32(out, p->columns[i].column_id);
+        kl_buf_append(out, p->columns[i].granted, KL_GRANTEES);
+    }
+}
+
+static void decode_masks(struct kl_reader *r, unsigned allowed, uint8_t ret[KL_GRANTEES]) {
+    for (unsigned g = 0; g < KL_GRANTEES; g++) {
+        ret[g] = kl_read_u8(r);
+        r->failed |= (ret[g] & ~allowed) != 0;
+    }
+}
+
+enum kl_rc kl_catalog__privileges_decode(struct kl_reader *r, struct kl_table *t) {
+    decode_masks(r, KL_PRIVILEGE_ALL, t->privileges.revoked);
+    uint64_t n = kl_read_varint(r);
+    if (n > KL_ROW_MAX_COLS || !kl_table_has_revoked(t)) {
+        return KL_E_CORRUPT;
+    }
+    struct kl_column_grant *columns = KL_ARENA_ARRAY(&t->arena, struct kl_column_grant, n + 1);
+    if (columns == NULL) {
+        return KL_E_TOO_LARGE;
+    }
+    for (size_t i = 0; i < n; i++) {
+        columns[i].column_id = kl_read_le32(r);
+        decode_masks(r, KL_COLUMN_PRIVILEGES, columns[i].granted);
+    }
+    t->privileges.columns = columns;
+    t->privileges.n_columns = n;
+    return r->failed ? KL_E_CORRUPT : KL_OK;
+}

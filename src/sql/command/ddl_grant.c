@@ -1,0 +1,324 @@
+/* Parses GRANT and REVOKE.
+ *
+ * Only tables and functions store privileges. A GRANT on another object is accepted if it needs no change, so that
+ * scripts for PostgreSQL run. A REVOKE that could not be enforced is rejected. */
+#include "catalog/sequence.h"
+#include "sql/command/parse.h"
+#include "sql/plan/grant.h"
+
+/* Privileges that tables do not store. The values continue those of enum kl_privilege. */
+enum { EXECUTE = 32, USAGE = 64, CREATE = 128, REFERENCES_OR_TRIGGER = 256 };
+#define TABLE_PRIVILEGES (KL_PRIVILEGE_ALL | REFERENCES_OR_TRIGGER)
+#define USER_ROLES (KL_POLICY_TO_ANONYMOUS | KL_POLICY_TO_USER)
+
+struct grant {
+    struct kl_parser *p;
+    struct kl_parser privileges; /* start of the list of privileges, which is parsed again for each object */
+    bool revokes;
+    uint8_t roles;
+    bool names_service; /* service_role is named, and not just implied by PUBLIC */
+};
+
+/* ---- privileges and grantees ---- */
+
+/* Consumes a list of columns after its opening parenthesis, and adds `privilege` to their masks. */
+static enum kl_rc take_columns(struct kl_parser *p, const struct kl_table *t, unsigned privilege, uint8_t *masks) {
+    if (t == NULL || privilege & ~(unsigned)KL_COLUMN_PRIVILEGES) {
+        kl_fail(
+            p->err, KL_E_UNSUPPORTED, "only the INSERT and UPDATE privileges of a table can have a list of columns");
+        kl_err_hint(p->err, "To hide a column, move it to another table.");
+        return KL_E_UNSUPPORTED;
+    }
+    do {
+        struct kl_slice name;
+        int at = kl_sql__here(p);
+        KL_TRY(kl_sql__take_name(p, &name));
+        int col = kl_table_col(t, name);
+        if (col < 0) {
+            return kl_sql__no_column(t, KL_SLICE_NONE, name, at, p->err);
+        }
+        masks[col] |= (uint8_t)privilege;
+    } while (kl_sql__take_punct(p, ','));
+    return kl_sql__need_punct(p, ')');
+}
+
+/* Parses the statement's privileges for an object that has those in `valid`. Stores the privileges on the whole object
+ * in *ret. For a table, also fills `on_columns`. */
+static enum kl_rc read_privileges(
+    const struct grant *g, unsigned valid, const struct kl_table *t, uint8_t *on_columns, unsigned *ret) {
+    static const struct {
+        const char *words;
+        unsigned privileges;
+    } known[] = {{"all privileges", ~0u}, {"all", ~0u}, {"select", KL_PRIVILEGE_SELECT},
+        {"insert", KL_PRIVILEGE_INSERT}, {"update", KL_PRIVILEGE_UPDATE}, {"delete", KL_PRIVILEGE_DELETE},
+        {"truncate", KL_PRIVILEGE_TRUNCATE}, {"references", REFERENCES_OR_TRIGGER}, {"trigger", REFERENCES_OR_TRIGGER},
+        {"execute", EXECUTE}, {"usage", USAGE}, {"create", CREATE}};
+    struct kl_parser p = g->privileges;
+    *ret = 0;
+    do {
+        size_t i = 0;
+        while (i < KL_LEN(known) && !kl_sql__take(&p, known[i].words)) {
+            i++;
+        }
+        if (i == KL_LEN(known)) {
+            return kl_sql__syntax_error(&p);
+        }
+        unsigned privileges = known[i].privileges & valid;
+        if (privileges == 0) {
+            return kl_fail(p.err, KL_E_INVALID_SQL, "invalid privilege type \"%s\" for this object", known[i].words);
+        }
+        if (kl_sql__take_punct(&p, '(')) {
+            KL_TRY(take_columns(&p, t, privileges, on_columns));
+        } else {
+            *ret |= privileges;
+        }
+    } while (kl_sql__take_punct(&p, ','));
+    return kl_sql__need(&p, "on");
+}
+
+/* Consumes the grantees and the rest of the statement. Administrators always have every privilege. */
+static enum kl_rc take_grantees(struct kl_parser *p, struct grant *g) {
+    do {
+        uint8_t roles = kl_sql__take_policy_role(p);
+        g->roles |= roles;
+        g->names_service |= roles == KL_POLICY_TO_SERVICE;
+        if (roles != 0) {
+            continue;
+        }
+        struct kl_slice name;
+        KL_TRY(kl_sql__take_name(p, &name));
+        if (g->revokes ||
+            !(kl_slice_eq_str(name, "postgres") || kl_slice_eq_str(name, "dba") || kl_slice_eq_str(name, "root"))) {
+            enum kl_rc rc = kl_sql__unavailable(p->err, "GRANT or REVOKE for an account or a custom role");
+            kl_err_hint(
+                p->err, "Specify PUBLIC, authenticated, anon or service_role. For single users, use CREATE POLICY.");
+            return rc;
+        }
+    } while (kl_sql__take_punct(p, ','));
+
+    if (kl_sql__at_word(p, "with") || kl_sql__at_word(p, "granted")) {
+        return kl_sql__unavailable(p->err, "WITH GRANT OPTION or GRANTED BY");
+    }
+    if (g->revokes) {
+        kl_sql__take_cascade(p); /* without grant options, no privilege depends on another */
+    }
+    return kl_sql__need_end(p);
+}
+
+/* ---- objects ---- */
+
+static enum kl_rc add_entry(struct grant *g, struct kl_plan_grant entry) {
+    struct kl_plan_grant *copy = KL_ARENA_NEW(g->p->arena, struct kl_plan_grant);
+    entry.name.ns = kl_arena_dup(g->p->arena, kl_slice_str(entry.name.ns)).ptr;
+    entry.name.name = kl_arena_dup(g->p->arena, kl_slice_str(entry.name.name)).ptr;
+    if (copy == NULL || entry.name.ns == NULL || entry.name.name == NULL) {
+        return kl_sql__no_memory(g->p->err);
+    }
+    entry.change.revokes = g->revokes;
+    entry.change.roles = g->roles;
+    entry.next = g->p->plan->grant;
+    *copy = entry;
+    g->p->plan->grant = copy;
+    return KL_OK;
+}
+
+/* Checks that the caller may change the privileges of a table or view, and adds the change to the plan. */
+static enum kl_rc add_table(struct grant *g, const struct kl_table *t) {
+    struct kl_parser *p = g->p;
+    KL_TRY(kl_sql__work(p->stmt.len + t->n_cols, p->err));
+    KL_TRY(kl_sql__may_alter(p, t));
+    uint8_t *on_columns = KL_ARENA_ARRAY(p->arena, uint8_t, t->n_cols);
+    if (on_columns == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    unsigned on_table;
+    KL_TRY(read_privileges(g, TABLE_PRIVILEGES, t, on_columns, &on_table));
+
+    if (g->revokes && g->names_service) {
+        return kl_sql__unavailable(p->err, "REVOKE on a table from service_role");
+    }
+    if (t->type == KL_TABLE_VIEW) {
+        if (!g->revokes) {
+            return KL_OK;
+        }
+        enum kl_rc rc = kl_sql__unavailable(p->err, "REVOKE on a view");
+        kl_err_hint(p->err, "A view runs with its caller's privileges. Revoke the privileges on its tables.");
+        return rc;
+    }
+    if (!g->revokes && g->roles & USER_ROLES) {
+        if (kl_table_is_shared(t) && t->n_policies == 0) {
+            p->plan->notice =
+                "a grant alone does not give users access to a SHARED table; they also need CREATE POLICY";
+        } else if (on_table & REFERENCES_OR_TRIGGER && on_table != TABLE_PRIVILEGES) {
+            p->plan->notice = "REFERENCES and TRIGGER have no effect, because users cannot run DDL";
+        }
+    }
+    return add_entry(g, (struct kl_plan_grant){.name = {t->ns, t->name},
+                            .change = {.on_table = on_table & KL_PRIVILEGE_ALL, .on_columns = on_columns}});
+}
+
+static enum kl_rc take_namespace(struct kl_parser *p, const struct kl_namespace **ret) {
+    struct kl_slice name;
+    KL_TRY(kl_sql__take_namespace(p, &name));
+    *ret = kl_cat_namespace(p->ctx->cat, name);
+    if (*ret == NULL || !kl_auth_sees_namespace(p->ctx->session, (*ret)->name)) {
+        kl_fail_state(
+            p->err, KL_E_NOT_FOUND, KL_STATE_INVALID_SCHEMA_NAME, "schema \"%.*s\" does not exist", KL_FMT(name));
+        return KL_E_NOT_FOUND;
+    }
+    return KL_OK;
+}
+
+static enum kl_rc take_table(struct grant *g) {
+    struct kl_table_name name;
+    struct kl_table *t;
+    KL_TRY(kl_sql__take_table(g->p, &name));
+    KL_TRY(kl_sql__lookup_table(g->p, &name, &t));
+    return add_table(g, t);
+}
+
+static enum kl_rc take_all_tables(struct grant *g) {
+    const struct kl_namespace *ns;
+    KL_TRY(take_namespace(g->p, &ns));
+    for (size_t i = 0; i < kl_cat_n_tables(g->p->ctx->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(g->p->ctx->cat, i);
+        if (strcmp(t->ns, ns->name) == 0 && t->type != KL_TABLE_VIEW && !kl_table_is_sequence(t)) {
+            KL_TRY(add_table(g, t));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc check_function_grant(const struct grant *g) {
+    unsigned privileges;
+    if (!kl_role_is_admin(g->p->ctx->session->role)) {
+        return kl_fail(
+            g->p->err, KL_E_PERMISSION_DENIED, "changing the privileges of a function requires the dba or system role");
+    }
+    return read_privileges(g, EXECUTE, NULL, NULL, &privileges);
+}
+
+static enum kl_rc take_function(struct grant *g) {
+    struct kl_plan_grant entry = {.is_function = true};
+    KL_TRY(check_function_grant(g));
+    KL_TRY(kl_sql__take_existing_function(g->p, &entry.name));
+    return add_entry(g, entry);
+}
+
+static enum kl_rc take_all_functions(struct grant *g) {
+    const struct kl_namespace *ns;
+    KL_TRY(check_function_grant(g));
+    KL_TRY(take_namespace(g->p, &ns));
+    for (size_t i = 0; ns->functions != NULL && i < ns->functions->n; i++) {
+        KL_TRY(
+            add_entry(g, (struct kl_plan_grant){.name = {ns->name, ns->functions->all[i].name}, .is_function = true}));
+    }
+    return KL_OK;
+}
+
+/* Consumes a schema. Every role has USAGE on it, and only service accounts and administrators have CREATE. */
+static enum kl_rc take_schema(struct grant *g) {
+    const struct kl_namespace *ns;
+    unsigned privileges;
+    KL_TRY(take_namespace(g->p, &ns));
+    KL_TRY(read_privileges(g, USAGE | CREATE, NULL, NULL, &privileges));
+    if (g->revokes && (privileges & USAGE || g->names_service)) {
+        enum kl_rc rc = kl_sql__unavailable(g->p->err, "REVOKE on a schema");
+        kl_err_hint(g->p->err, "Use REVOKE ... ON ALL TABLES IN SCHEMA.");
+        return rc;
+    }
+    if (!g->revokes && privileges & CREATE && g->roles & USER_ROLES) {
+        g->p->plan->notice = "CREATE has no effect, because users cannot run DDL";
+    }
+    return KL_OK;
+}
+
+static enum kl_rc check_sequence_grant(const struct grant *g) {
+    unsigned privileges;
+    KL_TRY(read_privileges(g, USAGE | KL_PRIVILEGE_SELECT | KL_PRIVILEGE_UPDATE, NULL, NULL, &privileges));
+    g->p->plan->notice = "privileges on sequences have no effect; the default of a column needs none";
+    return g->revokes ? kl_sql__unavailable(g->p->err, "REVOKE on a sequence") : KL_OK;
+}
+
+static enum kl_rc take_sequence(struct grant *g) {
+    struct kl_table_name name;
+    struct kl_table *t;
+    KL_TRY(kl_sql__take_table(g->p, &name));
+    if (kl_cat_sequence(g->p->ctx->cat, name.ns, name.name, &t) == NULL) {
+        return kl_fail_state(
+            g->p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, "sequence \"%.*s\" does not exist", KL_FMT(name.name));
+    }
+    return check_sequence_grant(g);
+}
+
+static enum kl_rc take_all_sequences(struct grant *g) {
+    const struct kl_namespace *ns;
+    KL_TRY(take_namespace(g->p, &ns));
+    return check_sequence_grant(g);
+}
+
+static enum kl_rc reject_object(struct grant *g) {
+    return kl_sql__unavailable(g->p->err, "GRANT or REVOKE on this kind of object");
+}
+
+/* Consumes the kind of object and the list of names that follow ON. `end` is the keyword after the list. */
+static enum kl_rc take_objects(struct grant *g, const char *end) {
+    static const struct {
+        const char *words;
+        enum kl_rc (*take)(struct grant *g);
+    } kinds[] = {{"table", take_table}, {"all tables in schema", take_all_tables}, {"function", take_function},
+        {"routine", take_function}, {"all functions in schema", take_all_functions},
+        {"all routines in schema", take_all_functions}, {"schema", take_schema}, {"sequence", take_sequence},
+        {"all sequences in schema", take_all_sequences}, {"database", reject_object}, {"type", reject_object},
+        {"language", reject_object}, {"procedure", reject_object}};
+    size_t kind = 0;
+    for (size_t i = 0; i < KL_LEN(kinds); i++) {
+        struct kl_parser ahead = *g->p; /* a table may have the name of a kind */
+        if (kl_sql__take(&ahead, kinds[i].words) && ahead.tok.punct != '.' && ahead.tok.punct != ',' &&
+            !kl_sql__at_word(&ahead, end)) {
+            *g->p = ahead;
+            kind = i;
+            break;
+        }
+    }
+    do {
+        KL_TRY(kinds[kind].take(g));
+    } while (kl_sql__take_punct(g->p, ','));
+    return kl_sql__need(g->p, end);
+}
+
+/* ---- statements ---- */
+
+static void skip_to(struct kl_parser *p, const char *word) {
+    while (p->tok.kind != KL_TOK_END && p->tok.kind != KL_TOK_BAD && !kl_sql__at_word(p, word)) {
+        kl_sql__advance(p);
+    }
+}
+
+/* Parses either statement. The grantees are read first, because the checks of each object depend on them. */
+static enum kl_rc parse(struct kl_parser *p, enum kl_plan_kind kind) {
+    kl_sql__start_plan(p, kind);
+    if (!kl_auth_bypasses_policies(p->ctx->session)) {
+        return kl_fail(p->err, KL_E_PERMISSION_DENIED,
+            "%s requires the dba or system role, or a service account without FOR", kl_plan_kind_name(kind));
+    }
+    struct grant g = {.p = p, .privileges = *p, .revokes = kind == KL_PLAN_REVOKE};
+    skip_to(p, "on");
+    if (!kl_sql__take(p, "on") || kl_sql__at_word(&g.privileges, "grant")) {
+        return kl_sql__unavailable(p->err, "GRANT or REVOKE of a role or a grant option");
+    }
+
+    const char *preposition = g.revokes ? "from" : "to";
+    struct kl_parser grantees = *p;
+    skip_to(&grantees, preposition);
+    const char *from = p->tok.text.ptr, *to = grantees.tok.text.ptr;
+    KL_TRY(kl_sql__need(&grantees, preposition));
+    KL_TRY(take_grantees(&grantees, &g));
+    KL_TRY(take_objects(&g, preposition));
+    KL_TRY(kl_sql__plan_dup(p->plan, kl_slice_trim(kl_slice(from, (size_t)(to - from))), &p->plan->name, p->err));
+    return kl_sql__plan_dup(p->plan, p->stmt, &p->plan->text, p->err);
+}
+
+enum kl_rc kl_sql__parse_grant(struct kl_parser *p) { return parse(p, KL_PLAN_GRANT); }
+
+enum kl_rc kl_sql__parse_revoke(struct kl_parser *p) { return parse(p, KL_PLAN_REVOKE); }

@@ -1,0 +1,15 @@
+/* The plan of GRANT and REVOKE: a list with one entry per table or function. The list is empty if the statement has
+ * nothing to store, and is valid only for the plan's catalog version. */
+#ifndef KL_SQL_PLAN_GRANT_H
+#define KL_SQL_PLAN_GRANT_H
+
+#include "catalog/privilege.h"
+
+struct kl_plan_grant {
+    const struct kl_plan_grant *next;
+    struct kl_qualified name;
+    bool is_function;
+    struct kl_privilege_change change;
+};
+
+#endif
