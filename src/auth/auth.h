@@ -77,6 +77,8 @@ struct kl_session {
     bool acts_for_all; /* true for a service account that may act as any user; false if restricted or unknown */
     const struct kl_connection *connection; /* the PostgreSQL connection, or NULL for HTTP and WebSocket requests */
     bool in_view; /* true while resolving names in a view's definition, which never refer to temporary tables */
+    /* true inside a SECURITY DEFINER function, which bypasses policies and privileges, and may use SHARED tables */
+    bool in_definer;
     /* callback with which the current request runs sequence functions, such as nextval(); NULL outside a request */
     struct kl_sequence_calls *sequences;
     /* the agent token, or NULL if the user calls directly; with an agent, the effective and the authenticated user both

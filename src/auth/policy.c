@@ -31,10 +31,16 @@ enum kl_rc kl_auth_reject_bound(const struct kl_session *s, const char *action, 
 }
 
 bool kl_auth_bypasses_policies_of(const struct kl_session *s, const struct kl_table *t) {
+    if (s->in_definer) {
+        return true; /* only administrators define functions */
+    }
     return t->options.force_row_security ? kl_role_is_admin(s->role) : kl_auth_bypasses_policies(s);
 }
 
 enum kl_role kl_auth_role_for_table(const struct kl_session *s, const struct kl_table *t) {
+    if (s->in_definer && kl_table_is_shared(t)) {
+        return KL_MAX(s->role, KL_ROLE_SERVICE);
+    }
     bool is_restricted = t->type == KL_TABLE_USER
                              ? kl_auth_has_policy_filter(s, t)
                              : t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSET;

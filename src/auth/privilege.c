@@ -10,7 +10,7 @@ unsigned kl_auth_policy_role(const struct kl_session *s) {
 
 bool kl_auth_has_privilege(const struct kl_session *s, const struct kl_table *t, enum kl_privilege privilege, int col) {
     unsigned grantee = s->role == KL_ROLE_ANONYMOUS ? KL_GRANTEE_ANONYMOUS : KL_GRANTEE_USER;
-    if (!(t->privileges.revoked[grantee] & privilege) || kl_auth_bypasses_policies(s) ||
+    if (!(t->privileges.revoked[grantee] & privilege) || kl_auth_bypasses_policies(s) || s->in_definer ||
         kl_session_delegate(s).len > 0) {
         return true;
     }
@@ -37,5 +37,5 @@ enum kl_rc kl_auth_need_privilege(
 }
 
 bool kl_auth_may_execute(const struct kl_session *s, unsigned roles) {
-    return kl_role_is_admin(s->role) || roles & kl_auth_policy_role(s);
+    return kl_role_is_admin(s->role) || s->in_definer || roles & kl_auth_policy_role(s);
 }

@@ -320,7 +320,7 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
         n += 1 + len;
     }
     buf[2 + n] = '\0';
-    buf[3 + n] = (char)('0' + (kl_session_delegate(ctx->session).len > 0));
+    buf[3 + n] = (char)('0' + (kl_session_delegate(ctx->session).len > 0) + 2 * ctx->session->in_definer);
     return kl_slice(buf, n + 4);
 }
 
@@ -391,7 +391,7 @@ static enum kl_rc check_impersonation(struct binding *b) {
     bool dml =
         p->kind == KL_PLAN_INSERT || p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE || p->kind == KL_PLAN_COPY;
     bool as = b->ret->as_user.ptr || (s->actor.ptr && !kl_slice_eq(s->actor, s->user));
-    if (!dml || !as || !kl_table_is_shared(p->table) || kl_table_has_row_security(p->table)) {
+    if (!dml || !as || s->in_definer || !kl_table_is_shared(p->table) || kl_table_has_row_security(p->table)) {
         return KL_OK;
     }
     kl_fail(b->err, KL_E_EXEC, "EXECUTE AS USER is not allowed on SHARED tables (table '%.*s') that have no policies",

@@ -291,6 +291,67 @@ test('the grants of a Supabase script run, and a revocation that cannot be enfor
   }
 });
 
+test("a SECURITY DEFINER function bypasses the rules only while it runs, in the caller's partition", async () => {
+  const insert = "INSERT INTO app.sent (body) VALUES ('x')";
+  await root.all(`CREATE SHARED TABLE app.usage (id TEXT PRIMARY KEY, n INT CHECK (n <= 3));
+    CREATE USER TABLE app.sent (body TEXT NOT NULL); CREATE USER TABLE s.sent (body TEXT);
+    CREATE POLICY never ON app.sent AS RESTRICTIVE WITH CHECK (false); REVOKE INSERT ON app.sent FROM PUBLIC;
+    CREATE FUNCTION app.used() RETURNS int SECURITY DEFINER LANGUAGE sql AS 'SELECT max(n) FROM app.usage';
+    CREATE FUNCTION app.wipe() RETURNS void SECURITY DEFINER LANGUAGE sql AS 'ALTER TABLE app.usage DROP COLUMN n';
+    CREATE FUNCTION app.send(message TEXT) RETURNS int SECURITY DEFINER LANGUAGE sql AS $$
+      INSERT INTO app.usage VALUES (CURRENT_USER(), 1) ON CONFLICT (id) DO UPDATE SET n = usage.n + 1;
+      INSERT INTO sent VALUES (CASE WHEN message <> '' THEN message END);
+      SELECT used();
+    $$`);
+  await denied("SELECT app.send('a')", /EXECUTE privilege/);
+  await root.ok('GRANT EXECUTE ON FUNCTION app.send, app.wipe TO authenticated');
+  await denied("SELECT app.send('a')", /EXECUTE privilege/, backend);
+  assert.deepEqual(await ann.rows('SELECT app.send($1)', ['a'], 's'), [[1]]);
+  await ann.fail("SELECT app.send('')", undefined, /null/i);
+  for (const sql of ['SELECT app.used()', 'SELECT app.send(app.used()::text)', 'SELECT app.wipe()',
+    'SELECT app.send((SELECT id FROM app.usage))', `BEGIN; SELECT app.send('b'); ${insert}; COMMIT`,
+    `DO $$ BEGIN PERFORM app.send('b'); ${insert}; END $$`,
+    `DO $$ BEGIN PERFORM app.send(''); EXCEPTION WHEN OTHERS THEN ${insert}; END $$`]) {
+    assert.match((await ann.fail(sql)).sqlstate!, /42501|0A000/, sql);
+  }
+  assert.equal((await ann.sql('SELECT max(n) FROM app.usage', [], 'app')).error?.sqlstate, '42501');
+  const wire = await Wire.connect(server, { user: 'ann' });
+  assert.equal(await wire.value("SELECT app.send('b')"), '2');
+  await assert.rejects(wire.rows(insert), /42501/);
+  wire.close();
+  await Promise.all(Array.from({ length: 8 }, () => ann.sql("SELECT app.send('c')")));
+  assert.equal(await text(ann, 'SELECT body FROM app.sent ORDER BY 1'), 'a b c');
+  assert.equal(await text(root, 'SELECT id, n FROM app.usage'), 'ann,3');
+
+  await root.all(`CREATE FUNCTION app.reset() RETURNS trigger SECURITY DEFINER LANGUAGE plpgsql
+      AS 'BEGIN DELETE FROM usage WHERE id = current_user; RETURN NULL; END';
+    CREATE TRIGGER a_reset AFTER INSERT ON app.chats FOR EACH ROW EXECUTE FUNCTION app.reset()`);
+  await denied('INSERT INTO app.chats VALUES (9)', /policy "own"/);
+  await ann.ok('INSERT INTO app.chats VALUES (2)');
+  await backend.ok(asAnn('INSERT INTO app.chats VALUES (3)'));
+  assert.equal(await text(root, 'SELECT id FROM app.usage'), '');
+});
+
+test('agents call functions within their scopes and budgets, and the backend calls them for a user', async () => {
+  await root.all(`CREATE FUNCTION app.note() RETURNS text SECURITY DEFINER LANGUAGE sql AS $$
+      INSERT INTO sent VALUES ('note');
+      INSERT INTO sent VALUES ('note') RETURNING concat(current_user, auth.actor()) $$;
+    GRANT EXECUTE ON FUNCTION app.note TO authenticated`);
+  const call = 'SELECT app.note()', count = "SELECT count(*) FROM app.sent WHERE body = 'note'";
+  const results = await backend.all(`${asAnn(call)}; SELECT current_user`);
+  assert.deepEqual(results.map((result) => result.rows), [[['annbackend']], [['backend']]]);
+  await assert.rejects(agent.write("SELECT app.send('a')"), /scope/);
+  await agent.fails('query', { sql: call });
+  const limited = await Agent.create(ann, 'limited', "SCOPE = 'read, write', MAX_WRITES = 7");
+  const { rows, change_id } = await limited.write(call);
+  assert.equal(rows, 2);
+  assert.equal((await limited.write([call, call])).rows, 4);
+  await assert.rejects(limited.write(call), /MAX_WRITES/);
+  assert.equal(await text(ann, count), '8');
+  await ann.ok(`UNDO ${change_id}`);
+  assert.equal(await text(ann, count), '6');
+});
+
 test('the rules survive a dump, a restore and a restart', async () => {
   await root.ok('DROP TOPIC app.wake');
   const dump = () => kalam('dump', 'app');
@@ -308,4 +369,6 @@ test('the rules survive a dump, a restore and a restart', async () => {
   assert.equal(await text(ann, 'SELECT id FROM app.found'), '');
   await denied("INSERT INTO app.messages (id, role) VALUES (1, 'assistant')", /"own"/);
   await denied("INSERT INTO app.user_plans (name, plan) VALUES ('', '')", /column "plan"/);
+  await ann.ok("SELECT app.send('restored')");
+  await denied('SELECT app.used()', /EXECUTE privilege/);
 });

@@ -231,13 +231,14 @@ static enum kl_rc run_instruction(struct firing *f, struct kl_err *err) {
 }
 
 /* Runs the started frame to its end, with the function's own search path if it has one. */
-static enum kl_rc run_frame(struct firing *f, const char *search_path, struct kl_err *err) {
+static enum kl_rc run_frame(struct firing *f, const char *search_path, bool is_definer, struct kl_err *err) {
     struct kl__context *ctx = &f->txn->run->ctx;
     const struct kl_session *caller = ctx->session;
     struct kl_session session = *caller;
     if (search_path != NULL) {
         session.ns = kl_slice_str(search_path);
-        session.in_view = true; /* ignores the connection's search path and temporary tables */
+        session.in_view = true;           /* ignores the connection's search path and temporary tables */
+        session.in_definer |= is_definer; /* such a function always has a search path */
         ctx->session = &session;
     }
     enum kl_rc rc = KL_OK;
@@ -270,7 +271,7 @@ static enum kl_rc call_function(
         rc = kl_sql_pass_arguments(b->plan->select->output[0], &ev, &f.frame, err);
     }
     if (rc == KL_OK) {
-        rc = run_frame(&f, call->search_path, err);
+        rc = run_frame(&f, call->search_path, call->is_definer, err);
     }
     if (rc == KL_OK && !kl_val_dup(&caller->arena, &f.frame.values[call->statements->result], ret)) {
         rc = fail_too_large(err);
@@ -309,7 +310,7 @@ static enum kl_rc call_trigger(
     struct firing *f, const struct kl_bound_trigger *trigger, const struct kl_trigger_row *row, struct kl_err *err) {
     enum kl_rc rc = kl_routine_start_trigger(&f->frame, trigger->body, row, &f->arena, err);
     if (rc == KL_OK) {
-        rc = run_frame(f, trigger->search_path, err);
+        rc = run_frame(f, trigger->search_path, trigger->is_definer, err);
     }
     kl_arena_reset(&f->arena);
     return rc;

@@ -31,7 +31,7 @@ struct kl__do_block {
         struct kl__piece_results *piece_results;
         struct kl__do_block *block;
         struct kl_slice ns;
-        bool in_view;
+        bool in_view, in_definer;
     } outer; /* the state of the request or of the calling block */
 };
 
@@ -156,6 +156,7 @@ static void finish(struct kl__run *r) {
     r->do_block = block->outer.block;
     r->x->session.ns = block->outer.ns;
     r->x->session.in_view = block->outer.in_view;
+    r->x->session.in_definer = block->outer.in_definer;
     r->stmts = block->outer.stmts;
     r->n = block->outer.n;
     r->cap = block->outer.cap;
@@ -239,7 +240,7 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
             .depth = depth,
             .run = run,
             .outer = {r->stmts, r->n, r->cap, r->i, r->started_ns, r->x->sink, r->piece_results, r->do_block,
-                r->x->session.ns, r->x->session.in_view}};
+                r->x->session.ns, r->x->session.in_view, r->x->session.in_definer}};
         r->rc = kl_routine_start(
             &block->frame, call != NULL ? call->statements : s->bound.plan->block, r->x->arena, r->err);
     }
@@ -254,6 +255,7 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
         r->x->session.ns = kl_slice_str(call->search_path);
         r->x->session.in_view = true; /* ignores the connection's search path and temporary tables */
     }
+    r->x->session.in_definer |= call != NULL && call->is_definer;
     block->frame.notices = &block->notices;
     r->do_block = block;
     r->x->sink = &block->sink;

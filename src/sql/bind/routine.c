@@ -110,8 +110,8 @@ static enum kl_rc read_header(
             return kl_sql__no_memory(err);
         }
     }
-    if (h->returns_set || h->is_security_definer) {
-        h->unsupported = h->returns_set ? "RETURNS SETOF or TABLE" : "SECURITY DEFINER";
+    if (h->returns_set) {
+        h->unsupported = "RETURNS SETOF or TABLE";
     }
     return KL_OK;
 }
@@ -173,7 +173,9 @@ static enum kl_rc compile_sql_body(struct kl_compiler *c, bool is_void) {
     }
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_compiler__emit(c, KL_DO_STATEMENT, &in));
-        KL_TRY(kl_compiler__sql(c, in, "", kl_arena_dup(c->arena, texts[i].text).ptr));
+        char *plain; /* in PostgreSQL's syntax, which has no CURRENT_USER() */
+        KL_TRY(kl_sql__plain_text(texts[i].text, c->arena, &plain, c->err));
+        KL_TRY(kl_compiler__sql(c, in, "", plain));
         in->sets_found = false;
         in->discards_rows = is_void || i + 1 < n;
         in->targets = &c->routine->result;
@@ -227,11 +229,25 @@ enum kl_rc kl_compiler__body(struct kl_compiler *c) {
     return kl_compiler__defer(c, in, KL_E_EXEC);
 }
 
+static const char *namespace_of(const struct kl_cat *cat, const struct kl_function *f) {
+    for (size_t i = 0; i < kl_cat_n_namespaces(cat); i++) {
+        const char *ns = kl_cat_namespace_at(cat, i)->name;
+        if (kl_cat_function(cat, (struct kl_qualified){ns, f->name}) == f) {
+            return ns;
+        }
+    }
+    KL_UNREACHABLE();
+}
+
 enum kl_rc kl_compiler__function(
     struct kl_compiler *c, const struct kl_function *f, struct kl_function_header *header) {
     c->name = f->name;
     c->header = header;
     KL_TRY(kl_sql_function_header(f->definition, c->arena, header, c->err));
+    if (header->is_security_definer && header->search_path == NULL) {
+        /* The caller's search path could redirect the function to tables that the caller may not access. */
+        KL_TRY(copy_text(namespace_of(c->ctx->cat, f), c->arena, &header->search_path, c->err));
+    }
     for (size_t i = 0; i < n_callers; i++) {
         if (callers[i] == f) {
             return kl_sql__unavailable(c->err, "recursion");
@@ -247,6 +263,7 @@ enum kl_rc kl_compiler__function(
         session.ns = kl_slice_str(header->search_path);
         session.connection = NULL;
     }
+    session.in_definer |= header->is_security_definer;
     c->ctx = &ctx;
     callers[n_callers++] = f;
     enum kl_rc rc = kl_compiler__body(c);
@@ -386,7 +403,7 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
 
     b->uses |= c.uses | KL_USES_RANDOM | KL_USES_ROUTINE;
     bool is_incomplete = needs_statements(c.routine);
-    if (is_incomplete && may_inline) {
+    if (is_incomplete && may_inline && !header.is_security_definer) { /* a plan has the privileges of one session */
         KL_TRY(kl_compiler__inline(&c, b, args, ret));
         if (*ret != NULL) {
             return KL_OK;
@@ -401,6 +418,7 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
     *bound = (struct kl_routine_call){.func = {.name = label, .flags = KL_FUNC_VOLATILE},
         .routine = c.routine,
         .search_path = header.search_path,
+        .is_definer = header.is_security_definer,
         .is_strict = header.is_strict,
         .needs_statements = is_incomplete};
     KL_TRY(kl_expr__node(

@@ -14,7 +14,7 @@ struct kl_routine_call {
     const struct kl_routine *routine;    /* the body for kl_routine_eval */
     const struct kl_routine *statements; /* the body for a driver that runs SQL, or NULL */
     const char *search_path;             /* the namespace of the function's SET search_path, or NULL */
-    bool is_strict, needs_statements;
+    bool is_definer, is_strict, needs_statements;
 };
 
 /* Returns the call if the plan consists of one whose `statements` are set, and otherwise NULL. */

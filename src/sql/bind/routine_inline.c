@@ -100,7 +100,9 @@ static enum kl_rc bind_subquery(
 
     PgQuery__ParseResult *tree;
     KL_TRY(kl_planner__charge(scope.p, strlen(sql)));
-    KL_TRY(kl_pg__parse(sql, false, &tree, c->err));
+    char *plain;
+    KL_TRY(kl_sql__plain_text(kl_slice_str(sql), c->arena, &plain, c->err));
+    KL_TRY(kl_pg__parse(plain, false, &tree, c->err));
     const PgQuery__Node *link = tree->stmts[0]->stmt->select_stmt->target_list[0]->res_target->val;
     uint16_t outer_uses = scope.p->uses;
     scope.p->uses &= (uint16_t)~KL_USES_RANDOM;

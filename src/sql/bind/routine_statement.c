@@ -76,7 +76,7 @@ enum kl_rc kl_sql__check_trigger(const struct kl_sql_ctx *ctx, const struct kl_t
 
 /* Compiles a trigger's function for c->event. If that fails, the routine raises the error when the trigger fires. */
 static enum kl_rc compile_trigger(
-    struct kl_compiler *c, const struct kl_trigger *trigger, const char **ret_search_path) {
+    struct kl_compiler *c, const struct kl_trigger *trigger, struct kl_bound_trigger *bound) {
     static const char *const operations[] = {
         [KL_TRIGGER_INSERT] = "INSERT", [KL_TRIGGER_DELETE] = "DELETE", [KL_TRIGGER_UPDATE] = "UPDATE"};
     const char *const variables[][2] = {{"tg_op", operations[c->event]}, {"tg_name", trigger->name},
@@ -94,7 +94,8 @@ static enum kl_rc compile_trigger(
     if (f != NULL && strcmp(f->result, "trigger") == 0) {
         rc = kl_compiler__function(c, f, &header);
         c->header = NULL;
-        *ret_search_path = header.search_path;
+        bound->search_path = header.search_path;
+        bound->is_definer = header.is_security_definer;
     } else {
         rc = kl_fail_state(c->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_FUNCTION,
             "function %s.%s() of trigger \"%s\" does not exist", trigger->function.ns, trigger->function.name,
@@ -136,10 +137,10 @@ static enum kl_rc bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_tr
         }
         body.runs_statements = !(trigger->type & KL_TRIGGER_BEFORE);
         const struct kl_bound_trigger **list = body.runs_statements ? ret_after : ret_before;
-        const char *search_path = NULL;
-        KL_TRY(compile_trigger(&body, trigger, &search_path));
-        *bound =
-            (struct kl_bound_trigger){*list, when.routine, body.routine, search_path, trigger->type & KL_TRIGGER_ROW};
+        *bound = (struct kl_bound_trigger){
+            .next = *list, .when = when.routine, .is_per_row = trigger->type & KL_TRIGGER_ROW};
+        KL_TRY(compile_trigger(&body, trigger, bound));
+        bound->body = body.routine;
         *list = bound;
     }
     return KL_OK;

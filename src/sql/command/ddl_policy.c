@@ -24,7 +24,7 @@ static enum kl_rc take_policy_name(struct kl_parser *p, const char **ret) {
  * policies. */
 enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t) {
     const struct kl_session *s = p->ctx->session;
-    enum kl_rc rc = kl_auth_may_alter(kl_auth_role_for_table(s, t), t, p->err);
+    enum kl_rc rc = kl_auth_may_alter(KL_MIN(s->role, kl_auth_role_for_table(s, t)), t, p->err);
     if (rc != KL_OK && t->options.force_row_security && kl_auth_bypasses_policies(s)) {
         kl_err_hint(p->err, "Only a dba can change a table with FORCE ROW LEVEL SECURITY, or its policies.");
     }

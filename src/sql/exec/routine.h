@@ -115,7 +115,7 @@ struct kl_bound_trigger {
     const struct kl_bound_trigger *next;
     const struct kl_routine *when, *body; /* `when` is NULL if there is no condition */
     const char *search_path;              /* the namespace of the function's SET search_path, or NULL */
-    bool is_per_row;
+    bool is_per_row, is_definer;
 };
 struct kl_trigger_row {
     const struct kl_val *old_values; /* NULL for INSERT */
