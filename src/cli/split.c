@@ -140,9 +140,11 @@ struct kl_slice kl_cli__next_token(struct kl_slice all, size_t *pos) {
 /* Skips from the first token of a statement to just after its ';'. Sets s->open if the text ends first. */
 static void skip_statement(struct scan *s) {
     int depth = 0;
+    struct kl_slice previous = KL_SLICE_NONE;
+    bool is_function = false, in_body = false; /* a BEGIN ATOMIC body ends at the first END after a semicolon */
     while (s->p < s->end && s->open == 0) {
         char c = *s->p;
-        if (c == ';' && depth == 0) {
+        if (c == ';' && depth == 0 && !in_body) {
             s->p++;
             return;
         }
@@ -151,7 +153,16 @@ static void skip_statement(struct scan *s) {
         } else if (c == ')' && depth > 0) {
             depth--;
         }
+        const char *start = s->p;
         skip_token(s);
+        struct kl_slice token = kl_slice(start, (size_t)(s->p - start));
+        if (is_word(c) || c == ';') {
+            is_function |= kl_slice_ieq_str(token, "function") &&
+                           (kl_slice_ieq_str(previous, "create") || kl_slice_ieq_str(previous, "replace"));
+            in_body |= is_function && kl_slice_ieq_str(previous, "begin") && kl_slice_ieq_str(token, "atomic");
+            in_body &= !(kl_slice_eq_str(previous, ";") && kl_slice_ieq_str(token, "end"));
+            previous = token;
+        }
     }
     if (s->open == 0) {
         s->open = depth > 0 ? '(' : ';';

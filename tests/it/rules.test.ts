@@ -352,6 +352,17 @@ test('agents call functions within their scopes and budgets, and the backend cal
   assert.equal(await text(ann, count), '6');
 });
 
+test('the server and the CLI keep a BEGIN ATOMIC body in one statement', async () => {
+  const script = `CREATE OR REPLACE FUNCTION s.atomic(k int) RETURNS text SECURITY DEFINER -- a comment
+    BEGIN ATOMIC
+      INSERT INTO s.a VALUES (k);
+      SELECT CASE WHEN max(id) = k THEN 'it''s; end' END FROM s.a; -- the result
+    END; SELECT s.atomic(77)`;
+  assert.deepEqual((await root.all(script))[1].rows, [["it's; end"]]);
+  assert.match(kalam('-c', script), /it's; end/);
+  await root.fail('CREATE FUNCTION s.open() RETURNS int BEGIN ATOMIC SELECT 1; SELECT 2', undefined, /syntax error/);
+});
+
 test('the rules survive a dump, a restore and a restart', async () => {
   await root.ok('DROP TOPIC app.wake');
   const dump = () => kalam('dump', 'app');

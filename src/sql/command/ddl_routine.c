@@ -82,6 +82,58 @@ static enum kl_rc take_rest(struct kl_parser *p, const char **ret) {
 
 /* ---- functions ---- */
 
+/* Consumes the statements and the END that follow BEGIN ATOMIC. Returns them after `clauses` as an equivalent
+ * definition whose body is a string. */
+static enum kl_rc take_atomic_body(struct kl_parser *p, const char *clauses, const char **ret) {
+    const char *from = p->tok.text.ptr, *to;
+    do {
+        while (p->tok.kind != KL_TOK_END && p->tok.kind != KL_TOK_BAD && p->tok.punct != ';') {
+            kl_sql__advance(p);
+        }
+        to = p->tok.text.ptr;
+        KL_TRY(kl_sql__need_punct(p, ';'));
+    } while (!kl_sql__take(p, "end"));
+    KL_TRY(kl_sql__need_end(p));
+
+    struct kl_function_header header;
+    KL_TRY(kl_sql_function_header(clauses, p->arena, &header, p->err));
+    if (header.body != NULL || (header.language != NULL && strcmp(header.language, "sql") != 0)) {
+        return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
+            "BEGIN ATOMIC must be the only body of a function in the language SQL");
+    }
+
+    struct kl_buf text = {0};
+    const struct kl_val body = kl_val_text(kl_slice(from, (size_t)(to - from)));
+    kl_buf_printf(&text, "%s%s", clauses, header.language == NULL ? " LANGUAGE sql" : "");
+    if (header.search_path == NULL) { /* PostgreSQL resolves the names of such a body when the function is created */
+        kl_buf_puts(&text, " SET search_path = ");
+        kl_name_to_sql(kl_slice_eq_str(p->ctx->session->ns, "default")
+                           ? kl_slice_str(kl_cat_schema_name(p->ctx->cat, "default"))
+                           : p->ctx->session->ns,
+            &text);
+    }
+    kl_buf_puts(&text, " AS ");
+    kl_val_to_sql(&body, &text);
+    enum kl_rc rc = text.failed ? kl_sql__no_memory(p->err) : store_text(p, kl_buf_view(&text), ret);
+    kl_buf_deinit(&text);
+    return rc;
+}
+
+/* Consumes the text of CREATE FUNCTION that follows the name. */
+static enum kl_rc take_definition(struct kl_parser *p, const char **ret) {
+    for (struct kl_parser ahead = *p;
+         ahead.tok.kind != KL_TOK_END && ahead.tok.kind != KL_TOK_BAD && ahead.tok.punct != ';';
+         kl_sql__advance(&ahead)) {
+        struct kl_slice clauses = kl_slice(p->tok.text.ptr, (size_t)(ahead.tok.text.ptr - p->tok.text.ptr));
+        if (kl_sql__take(&ahead, "begin atomic")) {
+            *p = ahead;
+            KL_TRY(store_text(p, clauses, ret));
+            return take_atomic_body(p, *ret, ret);
+        }
+    }
+    return take_rest(p, ret);
+}
+
 enum kl_rc kl_sql__parse_create_function(struct kl_parser *p) {
     KL_TRY(begin_definition(p, KL_PLAN_CREATE_FUNCTION));
     struct kl_plan_routine *routine = p->plan->routine;
@@ -91,7 +143,7 @@ enum kl_rc kl_sql__parse_create_function(struct kl_parser *p) {
     if (p->tok.punct != '(') {
         return kl_sql__syntax_error(p);
     }
-    KL_TRY(take_rest(p, &definition));
+    KL_TRY(take_definition(p, &definition));
     KL_TRY(kl_sql_function_header(definition, p->arena, &header, p->err));
     KL_TRY(kl_sql__check_function(p->ctx, &header, p->arena, &p->plan->notice, p->err));
     if (strcmp(header.result, "trigger") == 0 && header.n_arguments > 0) {

@@ -2,7 +2,7 @@
  *
  * A statement extends from its first token to its last. Comments and white space around it are dropped, and those
  * inside it are kept. A semicolon inside the parentheses of EXECUTE AS USER does not end the statement, so that the
- * parser for that statement can report a specific error. */
+ * parser for that statement can report a specific error. Neither does one in the BEGIN ATOMIC body of a function. */
 #include "sql/lex/lex.h"
 
 #define MAX_BYTES 1048576
@@ -38,6 +38,35 @@ static enum kl_rc push(struct splitter *s, const char *from, const char *to, str
     return KL_OK;
 }
 
+/* Continues after CREATE. If the statement is a function with a BEGIN ATOMIC body, advances the lexer to just before
+ * the body's END, which is the first one that follows a semicolon. */
+static void skip_atomic_body(struct kl_lexer *scan) {
+    struct kl_lexer ahead = *scan;
+    struct kl_tok t;
+    do {
+        kl_sql__scan(&ahead, &t);
+    } while (kl_slice_ieq_str(t.text, "or") || kl_slice_ieq_str(t.text, "replace"));
+    if (!kl_slice_ieq_str(t.text, "function")) {
+        return;
+    }
+    for (bool in_body = false; in_body || t.punct != ';';) {
+        const struct kl_tok previous = t;
+        const struct kl_lexer before = ahead;
+        kl_sql__scan(&ahead, &t);
+        if (t.kind == KL_TOK_END || t.kind == KL_TOK_BAD) {
+            return;
+        }
+        if (previous.punct == ';' && kl_slice_ieq_str(t.text, "create")) {
+            return; /* the body cannot contain DDL; stopping here keeps splitting linear */
+        }
+        if (previous.punct == ';' && kl_slice_ieq_str(t.text, "end")) {
+            *scan = before;
+            return;
+        }
+        in_body |= kl_slice_ieq_str(previous.text, "begin") && kl_slice_ieq_str(t.text, "atomic");
+    }
+}
+
 /* Reads all tokens and appends each nonempty statement to the list. Fails at an unterminated quote or comment. */
 static enum kl_rc split(struct splitter *s, struct kl_err *err) {
     struct kl_tok t;
@@ -67,6 +96,9 @@ static enum kl_rc split(struct splitter *s, struct kl_err *err) {
         if (!first) {
             first = t.text.ptr;
             wrapper = t.kind == KL_TOK_WORD && kl_slice_ieq_str(t.text, "execute");
+            if (kl_slice_ieq_str(t.text, "create")) {
+                skip_atomic_body(&s->scan);
+            }
         }
         depth += t.punct == '(';
         depth -= t.punct == ')' && depth > 0;
