@@ -46,7 +46,7 @@ async function measure(tier: string): Promise<void> {
 }
 
 await measure('hot');
-await awaitJob(root, jobOf(await root.message('STORAGE FLUSH TABLE messages'))!, 3_600_000);
+await awaitJob(root, jobOf(await root.message('STORAGE FLUSH TABLE default.messages'))!, 3_600_000);
 await measure('archived');
 peer.close();
 await Promise.all([server.stop(), postgres.stop()]);
