@@ -4,7 +4,7 @@ import { after, before, test } from 'node:test';
 import { awaitJob, jobOf } from './lib/cold.js';
 import type { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
-import { Server } from './lib/server.js';
+import { makeStorageDir, Server } from './lib/server.js';
 import { bind, execute, parse, PASSWORD, sync, Wire } from './lib/wire.js';
 
 let server: Server, root: Client;
@@ -94,6 +94,28 @@ test('conditions narrow the scan, and DuckDB groups its rows', async () => {
   assert.match(await explain(`${COUNT} WHERE id = 2300`), /files read: 1\n/);
   assert.match(await explain("SELECT chat FROM app.messages WHERE _user = 'acme-' GROUP BY 1"),
     /DuckDB[^]*Rows read: 6\n/);
+});
+
+test('COPY TO STORAGE exports the rows of all users', async () => {
+  await root.ok(`CREATE STORAGE lake TYPE filesystem BASE_DIRECTORY '${makeStorageDir()}'`);
+  for (const [i, source] of ['app.chats', '(SELECT * FROM app.chats)'].entries()) {
+    await root.ok(all(`COPY ${source} TO STORAGE 'lake' '${i}.parquet'`));
+    assert.equal(await root.value(`SELECT count(DISTINCT _user) FROM read_parquet(STORAGE 'lake', '${i}.parquet')`),
+      String(users.length));
+  }
+});
+
+test('_user works in searches, whole rows, set operations and LATERAL', async () => {
+  for (const sql of [
+    "SELECT _user FROM app.chats WHERE title @@ 'general' ORDER BY 1",
+    "SELECT row_to_json(c) ->> '_user' FROM app.chats c ORDER BY 1",
+    'SELECT _user FROM app.chats EXCEPT SELECT _user FROM app.messages ORDER BY 1',
+    'SELECT DISTINCT ON (_user) _user, id FROM app.messages ORDER BY _user, id DESC',
+    `SELECT c._user, m.id FROM app.chats c,
+      LATERAL (SELECT id FROM app.messages WHERE _user = c._user ORDER BY id DESC LIMIT 1) m ORDER BY 1, 2`,
+  ]) {
+    assert.deepEqual(await root.rows(all(sql)), await expected(sql), sql);
+  }
 });
 
 test('a service account needs the permission, and reads only the users that it may act as', async () => {
