@@ -1,18 +1,23 @@
 # Each directory of src/ is built as a separate library, so that the link graph reflects the architecture.
 cmake_minimum_required(VERSION 3.25)
-project(kalamdb VERSION 0.1.0 LANGUAGES C)
+project(kalamdb VERSION 0.1.0 LANGUAGES C CXX)
 
 set(CMAKE_C_STANDARD 17)
 set(CMAKE_C_STANDARD_REQUIRED ON)
 set(CMAKE_C_EXTENSIONS ON)
+# The only C++ file uses the flags of the C files, and does not change how programs are linked.
+set(CMAKE_CXX_FLAGS_DEBUG ${CMAKE_C_FLAGS_DEBUG})
+set(CMAKE_CXX_FLAGS_RELWITHDEBINFO ${CMAKE_C_FLAGS_RELWITHDEBINFO})
+set(CMAKE_CXX_LINKER_PREFERENCE_PROPAGATES OFF)
 set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
 
 option(KL_FUZZ "Build the libFuzzer targets (requires clang)" OFF)
 set(KL_SANITIZE "" CACHE STRING "Value of -fsanitize, e.g. address,undefined or thread")
 
-add_compile_options(-Wall -Wextra -Wshadow -Wstrict-prototypes -Wmissing-prototypes -Wvla
-    -Wno-unused-parameter -Werror=implicit-function-declaration -Werror=return-type
-    -Werror=incompatible-pointer-types -Werror=int-conversion -fno-strict-aliasing -fno-omit-frame-pointer)
+add_compile_options(-Wall -Wextra -Wshadow "$<$<COMPILE_LANGUAGE:C>:-Wstrict-prototypes;-Wmissing-prototypes>" -Wvla
+    -Wno-unused-parameter "$<$<COMPILE_LANGUAGE:C>:-Werror=implicit-function-declaration>" -Werror=return-type
+    "$<$<COMPILE_LANGUAGE:C>:-Werror=incompatible-pointer-types;-Werror=int-conversion>" -fno-strict-aliasing
+    -fno-omit-frame-pointer)
 # The programs and libkalamdb.so share their objects. For a program, the linker removes the cost of -fPIC.
 add_compile_options(-fPIC -fno-semantic-interposition)
 # Keep the build machine's paths out of the released binaries.

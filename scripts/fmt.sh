@@ -8,7 +8,7 @@ if [ "${1:-}" = --check ]; then
     shift
 fi
 if [ $# -eq 0 ]; then
-    mapfile -t files < <(git ls-files '*.c' '*.h')
+    mapfile -t files < <(git ls-files '*.c' '*.cc' '*.h')
     set -- "${files[@]}"
 fi
 exec clang-format "${options[@]}" "$@"

@@ -20,6 +20,7 @@
 
 #include "base/base.h"
 
+#define KL_CRYPTO_MAGIC KL_S("KLS1")
 #define KL_CRYPTO_KEY_BYTES 32
 #define KL_CRYPTO_SALT_BYTES 32
 #define KL_CRYPTO_HEADER_BYTES 56
@@ -36,6 +37,11 @@ struct kl_crypto_key {
 };
 /* Generates a key that has a random, nonzero id. */
 void kl_crypto_key_generate(struct kl_crypto_key *ret);
+
+/* Wipes and frees a buffer. */
+void kl_secret_deinit(struct kl_buf *b);
+/* Declares a struct kl_buf that is wiped and freed when it goes out of scope. */
+#define kl_secret __attribute__((cleanup(kl_secret_deinit)))
 
 enum kl_crypto_form {
     KL_CRYPTO_TABLE = 1,  /* chunks of 4 KiB, for random access */
@@ -90,9 +96,9 @@ struct kl_encryptor {
 /* Starts an object, and appends its header. */
 void kl_encryptor_init(
     struct kl_encryptor *e, const struct kl_crypto_key *key, enum kl_crypto_form form, struct kl_buf *out);
-/* Adds plaintext, and appends the chunks that it completes. */
+/* Adds plaintext, and appends the chunks that it completes, or one frame of a log. */
 void kl_encryptor_write(struct kl_encryptor *e, struct kl_slice plain, struct kl_buf *out);
-/* Appends the last chunk. Nothing may be written afterward. */
+/* Appends the last chunk of an object that is not a log. Nothing may be written afterward. */
 void kl_encryptor_finish(struct kl_encryptor *e, struct kl_buf *out);
 /* Frees the encryptor. Accepts a zeroed one. */
 void kl_encryptor_deinit(struct kl_encryptor *e);

@@ -9,7 +9,6 @@
 #include <openssl/kdf.h>
 #include <pthread.h>
 
-#define MAGIC KL_S("KLS1")
 #define LABEL_BYTES 16 /* the part of the header that precedes Tink's */
 #define TINK_HEADER_BYTES 40
 #define TAG_BYTES KL_CRYPTO_TAG_BYTES
@@ -41,8 +40,15 @@ void kl_crypto_key_generate(struct kl_crypto_key *ret) {
     }
 }
 
+void kl_secret_deinit(struct kl_buf *b) {
+    if (b->data != NULL) {
+        explicit_bzero(b->data, b->cap);
+    }
+    kl_buf_deinit(b);
+}
+
 void kl_crypto_header_encode(const struct kl_crypto_header *header, struct kl_buf *out) {
-    kl_buf_slice(out, MAGIC);
+    kl_buf_slice(out, KL_CRYPTO_MAGIC);
     kl_buf_u8(out, (uint8_t)header->form);
     kl_buf_u8(out, 0);
     kl_buf_be16(out, header->key.slot);
@@ -53,11 +59,11 @@ void kl_crypto_header_encode(const struct kl_crypto_header *header, struct kl_bu
 }
 
 enum kl_rc kl_crypto_header_decode(struct kl_slice bytes, struct kl_crypto_header *ret, struct kl_err *err) {
-    if (!kl_slice_starts_with(bytes, MAGIC)) {
+    if (!kl_slice_starts_with(bytes, KL_CRYPTO_MAGIC)) {
         return kl_fail(err, KL_E_CORRUPT, "the data is not encrypted");
     }
     struct kl_reader r;
-    kl_reader_init(&r, kl_slice_from(bytes, MAGIC.len));
+    kl_reader_init(&r, kl_slice_from(bytes, KL_CRYPTO_MAGIC.len));
     uint8_t form = kl_read_u8(&r), reserved = kl_read_u8(&r);
     uint16_t slot = kl_read_be16(&r);
     uint64_t page = kl_read_be64(&r);
@@ -298,6 +304,10 @@ static void encrypt_pending(struct kl_encryptor *e, bool is_last, struct kl_buf 
 
 void kl_encryptor_write(struct kl_encryptor *e, struct kl_slice plain, struct kl_buf *out) {
     enum kl_crypto_form form = e->cipher.header.form;
+    if (form == KL_CRYPTO_LOG) {
+        kl_cipher_encrypt_frame(&e->cipher, e->number++, plain, out);
+        return;
+    }
     while (plain.len > 0 && !out->failed) {
         size_t space = chunk_start(form, e->number + 1) - chunk_start(form, e->number) - e->pending.len;
         struct kl_slice part = kl_slice_head(plain, space);
@@ -313,10 +323,7 @@ void kl_encryptor_write(struct kl_encryptor *e, struct kl_slice plain, struct kl
 void kl_encryptor_finish(struct kl_encryptor *e, struct kl_buf *out) { encrypt_pending(e, true, out); }
 
 void kl_encryptor_deinit(struct kl_encryptor *e) {
-    if (e->pending.data != NULL) {
-        explicit_bzero(e->pending.data, e->pending.cap); /* the plaintext may be a key */
-    }
-    kl_buf_deinit(&e->pending);
+    kl_secret_deinit(&e->pending);
     kl_cipher_deinit(&e->cipher);
 }
 

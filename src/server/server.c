@@ -11,17 +11,20 @@
  * Only one process can use a data directory. An advisory lock, which is released when the process exits, enforces
  * this. */
 #include "server/server.h"
+#include "crypto/master_key.h"
 #include "log/format_record.h"
 #include "oidc/oidc.h"
 
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/resource.h>
 #include <unistd.h>
 
 #define FINISH_MS 5000
 /* Storage quota of accounts created by sign-up, unless limits.user_storage_bytes is set. */
 #define SIGNUP_STORAGE_BYTES ((uint64_t)1 << 30)
+#define KMS_RETRY_MS 60000
 #define MIN_PASSWORD 8
 #define CLUSTER_USER_SHARDS 256
 
@@ -62,9 +65,33 @@ static enum kl_rc open_data_dir(struct kl_server *s, struct kl_err *err) {
     return kl_dir_create(s->staging_dir, 0700, err);
 }
 
+/* Only the test servers define this symbol. */
+extern const bool kl_is_test_server __attribute__((weak));
+
+/* Loads the master key. If there is one, also disables core dumps, which would contain keys and plaintext. */
+static enum kl_rc load_master_key(struct kl_server *s, struct kl_err *err) {
+    const struct kl_config *c = s->config;
+    const struct kl_master_key_options o = {.current = c->encryption_master_key,
+        .previous = c->encryption_previous_master_key,
+        .command = c->encryption_command.items,
+        .n_command = c->encryption_command.count,
+        .data_dir = c->storage_data_path,
+        .retry_ms = KMS_RETRY_MS};
+    if (o.current[0] != '\0' && &kl_is_test_server == NULL) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "encryption at rest is not available yet");
+    }
+    KL_TRY(kl_master_key_new(&o, &s->master_key, err));
+    if (s->master_key != NULL && s->mode == KL_SERVER_PROGRAM) {
+        /* Linux ignores a limit of 0 if dumps are piped to a program, but a limit of 1 prevents both kinds. */
+        setrlimit(RLIMIT_CORE, &(struct rlimit){1, 1});
+    }
+    return KL_OK;
+}
+
 /* Opens the store, initializes it if it is new, and loads the catalog. */
 static enum kl_rc open_store(struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
+    KL_TRY(load_master_key(s, err));
     char *path = kl_xprintf("%s/rocksdb", c->storage_data_path);
     struct kl_store_options o = {
         .path = path,
@@ -73,6 +100,7 @@ static enum kl_rc open_store(struct kl_server *s, struct kl_err *err) {
         .max_open_files = (int)c->storage_rocksdb_max_open_files,
         .background_jobs = (int)c->storage_rocksdb_max_background_jobs,
         .no_log = kl_server_is_clustered(c),
+        .master_key = s->master_key,
     };
     enum kl_rc rc = kl_server_prepare_store(c, &o, err);
     rc = rc == KL_OK ? kl_store_open(&o, &s->store, err) : rc;
@@ -548,6 +576,7 @@ void kl_server_free(struct kl_server *s) {
         kl_catalog_close(s->catalog);
     }
     kl_store_close(s->store);
+    kl_master_key_free(s->master_key);
     kl_budget_free(s->budget);
     kl_memory_trimmer_free(s->trimmer);
     if (s->lock_fd >= 0) {

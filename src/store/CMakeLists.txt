@@ -1,4 +1,6 @@
-kl_library(store DEPS types os base LIBS rocksdb xxhash)
+kl_library(store DEPS types crypto os base LIBS rocksdb xxhash)
+target_sources(kl_store PRIVATE encrypted_env.cc)
+target_compile_features(kl_store PRIVATE cxx_std_17)
 
 # RocksDB defines its version only in a C++ header, which C files cannot include.
 find_file(ROCKSDB_VERSION_HEADER rocksdb/version.h REQUIRED)

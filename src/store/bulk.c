@@ -79,23 +79,17 @@ struct bulk_writer {
     struct kl_bulk *bulk;
     const struct kl_batch *from;
     const struct kl_snowflake_block *seqs;
-    int fd;                 /* descriptor of the operations file */
-    struct kl_batch *piece; /* operations not yet written to the operations file */
+    struct kl_crypto_writer file; /* the operations file */
+    struct kl_batch *piece;       /* operations not yet written to the operations file */
     enum kl_cf cf;
     rocksdb_envoptions_t *env;
     rocksdb_options_t *options; /* options for the table files of column family cf */
     rocksdb_sstfilewriter_t *table;
 };
 
-static enum kl_rc append(int fd, struct kl_slice bytes, struct kl_err *err) {
-    while (bytes.len > 0) {
-        ssize_t n = kl_fault("bulk.write") ? (errno = ENOSPC, -1) : write(fd, bytes.ptr, bytes.len);
-        if (n < 0 && errno != EINTR) {
-            return fail_file("write", err);
-        }
-        bytes = kl_slice_from(bytes, n > 0 ? (size_t)n : 0);
-    }
-    return KL_OK;
+static enum kl_rc append(struct bulk_writer *w, struct kl_slice bytes, struct kl_err *err) {
+    bool ok = kl_fault("bulk.write") ? (errno = ENOSPC, false) : kl_crypto_write(&w->file, bytes);
+    return ok ? KL_OK : fail_file("write", err);
 }
 
 /* Appends the pending operations, if there are any, to the operations file as one batch. */
@@ -109,11 +103,11 @@ static enum kl_rc end_piece(struct bulk_writer *w, struct kl_err *err) {
     }
     kl_buf_le32(&b, (uint32_t)rep.len);
     kl_buf_le64(&b, hash);
-    KL_TRY(append(w->fd, kl_slice(head, sizeof(head)), err));
-    KL_TRY(append(w->fd, rep, err));
+    KL_TRY(append(w, kl_slice(head, sizeof(head)), err));
+    KL_TRY(append(w, rep, err));
     kl_batch_clear(w->piece);
     /* Start writeback now, because a concurrent sync of the write-ahead log may have to wait for all pending writes. */
-    (void)sync_file_range(w->fd, 0, 0, SYNC_FILE_RANGE_WRITE);
+    (void)sync_file_range(w->file.fd, 0, 0, SYNC_FILE_RANGE_WRITE);
     return KL_OK;
 }
 
@@ -214,6 +208,7 @@ static bool is_large_run(const struct kl_store *s, const struct kl_batch__op *op
     return n >= s->bulk_ops / RUN_DIVISOR || bytes >= LARGE_BYTES / RUN_DIVISOR;
 }
 
+/* Writes the large runs to files, adds the others to the remainder, and completes the operations file. */
 static enum kl_rc write_runs(struct bulk_writer *w, struct kl_err *err) {
     size_t n;
     const struct kl_batch__op *op = kl_batch__ops(w->from, &n), *end = op + n;
@@ -227,7 +222,8 @@ static enum kl_rc write_runs(struct bulk_writer *w, struct kl_err *err) {
             kl_batch__append_op(w->bulk->remainder, w->from, op, w->seqs);
         }
     }
-    return end_piece(w, err);
+    KL_TRY(end_piece(w, err));
+    return kl_crypto_writer_finish(&w->file) ? KL_OK : fail_file("write", err);
 }
 
 /* Flushes the column families that will ingest files. If a file's keys overlapped a memtable, the commit would have to
@@ -244,17 +240,19 @@ static enum kl_rc flush_memtables(const struct kl_bulk *b, struct kl_err *err) {
 /* Writes and syncs the table files and the operations file of a large commit, and flushes the affected memtables. */
 static enum kl_rc write_files(struct bulk_writer *w, struct kl_err *err) {
     kl_autofree char *path = ops_file_path(w->bulk->store, w->bulk->number);
-    w->fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
-    if (w->fd < 0) {
+    int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    if (fd < 0) {
         return fail_file("create", err);
     }
+    kl_crypto_writer_init(&w->file, fd, kl_keyset_newest(w->bulk->store->keys, &(struct kl_crypto_key){0}));
     w->env = rocksdb_envoptions_create();
     w->piece = kl_batch_new(w->bulk->store);
     enum kl_rc rc = write_runs(w, err);
-    rc = rc == KL_OK && fdatasync(w->fd) != 0 ? fail_file("sync", err) : rc;
+    rc = rc == KL_OK && fdatasync(fd) != 0 ? fail_file("sync", err) : rc;
     kl_batch_free(w->piece);
     rocksdb_envoptions_destroy(w->env);
-    close(w->fd);
+    kl_crypto_writer_deinit(&w->file);
+    close(fd);
     KL_TRY(rc);
     KL_TRY(kl_file_sync_parent(path, err));
     return flush_memtables(w->bulk, err);
@@ -463,21 +461,22 @@ enum kl_rc kl_store__ingest_bulks(struct kl_store *s, struct kl_batch *const *ba
 enum kl_rc kl_store__pieces_open(
     struct kl_store *s, struct kl_slice number, struct kl_store__pieces *ret, struct kl_err *err) {
     kl_autofree char *path = kl_xprintf("%s/" BULK_DIR "/%.*s.ops", s->path, KL_FMT(number));
-    *ret = (struct kl_store__pieces){.file = fopen(path, "re")};
-    if (ret->file) {
-        return KL_OK;
-    }
-    if (errno == ENOENT) {
+    *ret = (struct kl_store__pieces){0};
+    enum kl_rc rc = kl_keyset_read_file(s->keys, path, KL_CRYPTO_OBJECT, &ret->file, err);
+    if (rc == KL_E_NOT_FOUND) {
         return kl_fail(err, KL_E_NOT_FOUND, "the file that stores the writes of a large commit no longer exists");
     }
-    return fail_file("open", err);
+    if (rc != KL_OK) {
+        kl_err_prefix(err, "cannot open %s", path);
+    }
+    return rc;
 }
 
 enum kl_rc kl_store__pieces_next(struct kl_store__pieces *p, struct kl_slice *ret, struct kl_err *err) {
     char head[PIECE_HEAD];
     struct kl_reader r;
-    size_t n = fread(head, 1, sizeof(head), p->file);
-    if (n == 0 && !ferror(p->file)) {
+    size_t n = 0;
+    if (kl_crypto_read(p->file, sizeof(head), head, &n, NULL) == KL_OK && n == 0) {
         return KL_E_END;
     }
     kl_reader_init(&r, kl_slice(head, n));
@@ -488,7 +487,7 @@ enum kl_rc kl_store__pieces_next(struct kl_store__pieces *p, struct kl_slice *re
     }
     KL_GROW(p->piece, p->cap, len);
     *ret = kl_slice(p->piece, len);
-    if (fread(p->piece, 1, len, p->file) != len || XXH3_64bits(p->piece, len) != hash) {
+    if (kl_crypto_read(p->file, len, p->piece, &n, NULL) != KL_OK || n != len || XXH3_64bits(p->piece, len) != hash) {
         return kl_fail(err, KL_E_CORRUPT, "the file that stores the writes of a large commit is corrupt");
     }
     return KL_OK;
@@ -496,7 +495,7 @@ enum kl_rc kl_store__pieces_next(struct kl_store__pieces *p, struct kl_slice *re
 
 void kl_store__pieces_close(struct kl_store__pieces *p) {
     if (p->file) {
-        fclose(p->file);
+        kl_crypto_reader_free(p->file);
         free(p->piece);
         *p = (struct kl_store__pieces){0};
     }

@@ -4,7 +4,8 @@
 
 /* Appends the value of a meta key in the checkpoint at `path` to `out`. Opens the checkpoint read-only, so that it is
  * not modified. */
-static enum kl_rc read_record(const char *path, struct kl_slice key, struct kl_buf *out, struct kl_err *err) {
+static enum kl_rc read_record(
+    struct kl_store *s, const char *path, struct kl_slice key, struct kl_buf *out, struct kl_err *err) {
     rocksdb_options_t *o = rocksdb_options_create();
     rocksdb_readoptions_t *read = rocksdb_readoptions_create();
     const char *names[] = {"default", kl_store__family_name(KL_CF_META)};
@@ -12,6 +13,7 @@ static enum kl_rc read_record(const char *path, struct kl_slice key, struct kl_b
     rocksdb_column_family_handle_t *handles[KL_LEN(names)];
     char *error = NULL;
     rocksdb_options_set_max_file_opening_threads(o, 1);
+    kl_store__env_select(s->env, o);
     rocksdb_t *db =
         rocksdb_open_for_read_only_column_families(o, path, KL_LEN(names), names, per_family, handles, 0, &error);
     if (!error) {
@@ -35,5 +37,9 @@ enum kl_rc kl_store_checkpoint(
         KL_TRY(kl_store__flush_all(s, err)); /* RocksDB may not wait for the checkpoint's own flush; see flush.c */
     }
     char *error = kl_store__create_checkpoint(s, path);
-    return error ? kl_store__error(error, "cannot create a checkpoint", err) : read_record(path, key, out, err);
+    if (error) {
+        return kl_store__error(error, "cannot create a checkpoint", err);
+    }
+    KL_TRY(kl_store__link_keys(s, path, err));
+    return read_record(s, path, key, out, err);
 }

@@ -4,7 +4,9 @@
 #define KL_STORE_INTERNAL_H
 
 #include "store/store.h"
+#include "crypto/keyset.h"
 #include "os/os.h"
+#include "store/encryption.h"
 #include <rocksdb/c.h>
 #include <pthread.h>
 #include <stdatomic.h>
@@ -22,6 +24,8 @@ struct kl_store {
     /* write_ranges is for synced commits that contain a range deletion */
     rocksdb_writeoptions_t *write_synced, *write_unsynced, *write_ranges;
     char *path;
+    struct kl_keyset *keys; /* NULL without a master key, like `env` */
+    struct kl_store__env *env;
     size_t bulk_ops;         /* number of operations from which a batch is committed by ingesting table files */
     bool no_log;             /* the write-ahead log is disabled, so all column families must be flushed atomically */
     uint64_t headroom_bytes; /* free disk space that commits must leave unused; see disk_space.c */
@@ -157,6 +161,12 @@ enum kl_rc kl_store__end_write(struct kl_store *s, char *error, const char *doin
 enum kl_rc kl_store__write(
     struct kl_store *s, struct kl_slice rep, const rocksdb_writeoptions_t *options, struct kl_err *err);
 
+/* ---- encryption.c ---- */
+/* Sets s->keys and s->env. Fails without changing anything if the store requires another master key. */
+enum kl_rc kl_store__open_keys(struct kl_store *s, const struct kl_master_key *master, struct kl_err *err);
+/* Adds the keyset, if there is one, to the directory of a checkpoint. */
+enum kl_rc kl_store__link_keys(const struct kl_store *s, const char *checkpoint, struct kl_err *err);
+
 /* ---- options.c ---- */
 #define KL_STORE__WRITE_BUFFER_BYTES ((size_t)64 << 20) /* default total size of the write buffers */
 #define KL_STORE__WRITE_BUFFER_MIN ((size_t)1 << 20)
@@ -177,7 +187,7 @@ rocksdb_options_t *kl_store__db_options(const struct kl_store_options *options, 
 /* A reader for the operations file of a large commit: a copy of its operations for recovery, stored as a series of
  * batches ("pieces"). */
 struct kl_store__pieces {
-    FILE *file; /* the operations file, or NULL if it is not open */
+    struct kl_crypto_reader *file; /* the operations file, or NULL if it is not open */
     char *piece;
     size_t cap;
 };

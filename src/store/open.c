@@ -25,8 +25,10 @@ static enum kl_rc open_families(struct kl_store *s, const struct kl_store_option
     size_t write_buffer = options->write_buffer_bytes ? options->write_buffer_bytes : KL_STORE__WRITE_BUFFER_BYTES;
     write_buffer = KL_MAX(write_buffer, KL_STORE__WRITE_BUFFER_MIN);
     s->headroom_bytes = write_buffer;
+    KL_TRY(kl_store__open_keys(s, options->master_key, err));
     KL_TRY(kl_store__use_reserve(s, err));
     rocksdb_options_t *db = kl_store__db_options(options, write_buffer);
+    kl_store__env_select(s->env, db);
     rocksdb_options_t *per_family[KL_CF_COUNT + 1];
     const char *names[KL_CF_COUNT + 1];
     rocksdb_column_family_handle_t *handles[KL_CF_COUNT + 1] = {0};
@@ -180,6 +182,8 @@ void kl_store_close(struct kl_store *s) {
     }
     kl_pool_free(s->reclaimer);
     rocksdb_cache_destroy(s->cache);
+    kl_store__env_free(s->env);
+    kl_keyset_free(s->keys);
     pthread_rwlock_destroy(&s->commits);
     pthread_mutex_destroy(&s->before_lock);
     pthread_mutex_destroy(&s->retained_lock);

@@ -90,6 +90,7 @@ rocksdb_options_t *kl_store__table_options(struct kl_store *s, enum kl_cf cf) {
     rocksdb_options_t *o = kl_store__family_options(cf, s->cache, KL_STORE__WRITE_BUFFER_BYTES);
     /* Use the fast LZ4 compression for ingested files, because a later compaction can compress them better. */
     rocksdb_options_set_bottommost_compression(o, rocksdb_lz4_compression);
+    kl_store__env_select(s->env, o);
     return o;
 }
 

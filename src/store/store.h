@@ -62,12 +62,15 @@ struct kl_store_options {
     /* Disables the write-ahead log, for callers that replay commits from a log of their own. After a crash, all column
      * families are at the same earlier commit. kl_batch_is_large is always false in this mode. */
     bool no_log;
+    const struct kl_master_key *master_key; /* borrowed; NULL if the files are not encrypted */
 };
 /* Opens the store, creating it if necessary, and runs crash recovery. The caller closes *ret with kl_store_close.
  * Returns KL_E_CORRUPT if a database file is corrupt. */
 enum kl_rc kl_store_open(const struct kl_store_options *options, struct kl_store **ret, struct kl_err *err);
 /* Closes the store. All snapshots and iterators must have been released. Accepts NULL. */
 void kl_store_close(struct kl_store *s);
+/* Returns the keys of the store's files (crypto/keyset.h), or NULL if it has no master key. */
+struct kl_keyset *kl_store_keys(const struct kl_store *s);
 
 enum kl_cf { KL_CF_META, KL_CF_ROW, KL_CF_PK, KL_CF_IDX, KL_CF_SEG, KL_CF_DEAD, KL_CF_LOG, KL_CF_COUNT };
 

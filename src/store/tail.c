@@ -11,7 +11,6 @@
 #include "os/os.h"
 
 #include <dirent.h>
-#include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -276,17 +275,18 @@ struct log_files {
     size_t n, cap;
 };
 
-static void inspect_log_file(int dir_fd, const char *name, struct log_file *ret) {
+static void inspect_log_file(struct kl_store *s, const char *name, struct log_file *ret) {
+    kl_autofree char *path = kl_xprintf("%s/" ARCHIVE "/%s", s->path, name);
+    struct kl_crypto_reader *file = NULL;
     char head[RECORD_HEADER + sizeof(ret->first)];
+    size_t n;
     struct stat st;
-    int fd = openat(dir_fd, name, O_RDONLY | O_CLOEXEC);
-    if (fd >= 0 && read(fd, head, sizeof(head)) == (ssize_t)sizeof(head)) {
+    if (kl_keyset_read_file(s->keys, path, KL_CRYPTO_LOG, &file, NULL) == KL_OK &&
+        kl_crypto_read(file, sizeof(head), head, &n, NULL) == KL_OK && n == sizeof(head)) {
         memcpy(&ret->first, head + RECORD_HEADER, sizeof(ret->first));
     }
-    ret->bytes = fd >= 0 && fstat(fd, &st) == 0 ? (uint64_t)st.st_size : 0;
-    if (fd >= 0) {
-        close(fd);
-    }
+    kl_crypto_reader_free(file);
+    ret->bytes = stat(path, &st) == 0 ? (uint64_t)st.st_size : 0;
 }
 
 static int by_number(const void *a, const void *b) {
@@ -294,13 +294,13 @@ static int by_number(const void *a, const void *b) {
     return x->number < y->number ? -1 : x->number > y->number;
 }
 
-static void list_archive(DIR *dir, struct log_files *ret) {
+static void list_archive(struct kl_store *s, DIR *dir, struct log_files *ret) {
     const struct dirent *en;
     while ((en = readdir(dir))) {
         char *end;
         struct log_file f = {.number = strtoull(en->d_name, &end, 10)};
         if (end != en->d_name && strcmp(end, ".log") == 0) {
-            inspect_log_file(dirfd(dir), en->d_name, &f);
+            inspect_log_file(s, en->d_name, &f);
             KL_GROW(ret->all, ret->cap, ret->n + 1);
             ret->all[ret->n++] = f;
         }
@@ -320,7 +320,7 @@ void kl_store_trim_log(struct kl_store *s, uint64_t before) {
     if (!dir) {
         return;
     }
-    list_archive(dir, &f);
+    list_archive(s, dir, &f);
     for (size_t i = 0; i < f.n; i++) {
         bytes += f.all[i].bytes;
     }

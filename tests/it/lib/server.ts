@@ -14,6 +14,7 @@ import { after } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import './assert.js';
 import { assertBodyDescribed } from './described.js';
+import { masterKey } from './encryption.js';
 import { Client, postText } from './http.js';
 import { freePort } from './ports.js';
 
@@ -46,6 +47,7 @@ const testConfig: Config = {
   'retention.enable_dba_stats': false, // avoids background writes that tests do not expect
   'flush.default_row_limit': 0, // disables automatic flushes, so that tests control when rows are archived
   'flush.default_time_interval': 0,
+  ...process.env.KL_IT_ENCRYPT && { 'encryption.master_key': masterKey('a') }, // runs any test with encryption
 };
 
 export function toToml(config: Config): string {
