@@ -72,8 +72,9 @@ struct kl_cluster_options {
     struct kl_cluster_peer self;
     const struct kl_cluster_peer *peers; /* the other nodes, excluding this one */
     size_t n_peers;
-    struct kl_slice secret;            /* shared secret from which the connection key is derived */
-    struct kl_slice previous_secret;   /* also accepted, so that nodes can rotate the secret one by one; may be empty */
+    struct kl_slice secret;          /* shared secret from which the connection key is derived */
+    struct kl_slice previous_secret; /* also accepted, so that nodes can rotate the secret one by one; may be empty */
+    const struct kl_master_key *master_key; /* borrowed; NULL if the data is not encrypted */
     int64_t heartbeat_ms, election_ms; /* heartbeat interval, and minimum time without a leader before an election */
     int64_t commit_timeout_ms;
     bool no_lease; /* disables lease reads: each read waits for a heartbeat round, and so does not depend on clocks */
@@ -101,7 +102,8 @@ void kl_cluster_free(struct kl_cluster *c); /* Stops the node if necessary, and 
 bool kl_cluster_has_pending_snapshot(const char *dir);
 /* Replaces the directory `store` with the received checkpoint. Call this before opening the store. After a failure or a
  * crash the checkpoint is still pending, and the call can be repeated. */
-enum kl_rc kl_cluster_install_snapshot(const char *dir, const char *store, struct kl_err *err);
+enum kl_rc kl_cluster_install_snapshot(
+    const char *dir, const char *store, const struct kl_master_key *master_key, struct kl_err *err);
 
 /* Proposes an entry and blocks until its outcome is known. Writer thread only, one entry at a time. Takes over the
  * memory of `entry`, which must not have failed or be charged to a budget.

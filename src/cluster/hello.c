@@ -12,7 +12,7 @@
  * value. Inside TLS, both nodes send a hello:
  *
  *     node u16 | Raft id u64 | incarnation: number u32, random u64 | s rpc address | s api address |
- *     has data u8 | newest format u16
+ *     has data u8 | newest format u16 | with encryption: fingerprints of the current and previous master key, u64
  *
  * Integers are little-endian, and s is a LEB128 length followed by bytes. Later protocol versions may append fields.
  * The greeting, hello and rejection are identical in every data format (base/format.h), so that an old binary can
@@ -205,6 +205,10 @@ void kl__hello_encode(struct kl_buf *b, const struct kl__hello *h) {
     kl_buf_lstr(b, h->api_addr);
     kl_buf_u8(b, h->has_data);
     kl_buf_le16(b, h->newest_format);
+    if (h->master_key != 0) {
+        kl_buf_le64(b, h->master_key);
+        kl_buf_le64(b, h->previous_master_key);
+    }
 }
 
 enum kl_rc kl__hello_decode(struct kl_slice body, struct kl__hello *ret, struct kl_err *err) {
@@ -225,6 +229,8 @@ enum kl_rc kl__hello_decode(struct kl_slice body, struct kl__hello *ret, struct 
     if (h.rpc_addr.len > KL__ADDRESS_MAX || h.api_addr.len > KL__ADDRESS_MAX) {
         return kl_fail(err, KL_E_INVALID_INPUT, "the peer's address exceeds the limit of %d bytes", KL__ADDRESS_MAX);
     }
+    h.master_key = kl_read_le64(&r);
+    h.previous_master_key = h.master_key != 0 ? kl_read_le64(&r) : 0;
     *ret = h;
     return KL_OK;
 }

@@ -131,8 +131,10 @@ static void ignore_entry(void *ctx, enum kl__entry_type type, struct kl_position
 static void ignore_synced(void *ctx, uint64_t number) {}
 static void note_failure(void *ctx, const struct kl_err *err) { kl_log_error("cluster", "%s", err->msg); }
 
-static enum kl_rc replace_log(const char *dir, const struct kl__raft_log_state *log, struct kl_err *err) {
-    const struct kl__raft_log_options o = {.dir = dir, .synced = ignore_synced, .failed = note_failure};
+static enum kl_rc replace_log(
+    const char *dir, const struct kl_master_key *master_key, const struct kl__raft_log_state *log, struct kl_err *err) {
+    const struct kl__raft_log_options o = {
+        .dir = dir, .synced = ignore_synced, .failed = note_failure, .master_key = master_key};
     struct kl__raft_log_state old;
     struct kl__raft_log *l;
     KL_TRY(remove_segments(dir, err));
@@ -152,12 +154,13 @@ bool kl_cluster_has_pending_snapshot(const char *dir) {
     return kl_path_exists(path);
 }
 
-enum kl_rc kl_cluster_install_snapshot(const char *dir, const char *store, struct kl_err *err) {
+enum kl_rc kl_cluster_install_snapshot(
+    const char *dir, const char *store, const struct kl_master_key *master_key, struct kl_err *err) {
     kl_autofree char *path = mark_path(dir);
     struct kl__raft_log_state log = {0};
     enum kl_rc rc = read_mark(path, &log, err);
     rc = rc == KL_OK ? swap_store(dir, store, err) : rc;
-    rc = rc == KL_OK ? replace_log(dir, &log, err) : rc;
+    rc = rc == KL_OK ? replace_log(dir, master_key, &log, err) : rc;
     kl_buf_deinit(&log.base.members);
     KL_TRY(rc);
     if (kl_fault("fill.unmark") ? (errno = EIO, true) : unlink(path) != 0) {

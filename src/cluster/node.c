@@ -448,8 +448,9 @@ enum kl_rc kl__node_begin(
     return kl__core_start(c->core, kl__now_ms(), err);
 }
 
-enum kl_rc kl__node_open_log(struct kl_cluster *c, struct kl_err *err) {
-    struct kl__raft_log_options o = {.dir = c->dir, .synced = log_synced, .failed = log_failed, .ctx = c};
+enum kl_rc kl__node_open_log(struct kl_cluster *c, const struct kl_master_key *master_key, struct kl_err *err) {
+    struct kl__raft_log_options o = {
+        .dir = c->dir, .synced = log_synced, .failed = log_failed, .ctx = c, .master_key = master_key};
     struct kl__raft_log_state found = {0};
     KL_TRY(kl__raft_log_open(&o, &found, &c->log, err));
     if (c->identity.incarnation.number) {

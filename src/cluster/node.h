@@ -258,7 +258,7 @@ void kl__node_halt(struct kl_cluster *c, const struct kl_err *err);
 void kl__node_init(struct kl_cluster *c);
 /* Opens and replays the log, and starts the core if the node is already a member. Call this before the cluster thread
  * starts. */
-enum kl_rc kl__node_open_log(struct kl_cluster *c, struct kl_err *err);
+enum kl_rc kl__node_open_log(struct kl_cluster *c, const struct kl_master_key *master_key, struct kl_err *err);
 /* Delivers committed entries and updates the role, reads, lease and timer. Call this after each event. */
 void kl__node_after_event(struct kl_cluster *c);
 /* Creates and starts the Raft core for a newly initialized log. `members` is the encoded initial membership (entry 1),

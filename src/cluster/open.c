@@ -2,6 +2,7 @@
  *
  * Opening and closing run on the owner's thread, and everything else on the cluster thread. */
 #include "cluster/snapshot_transfer.h"
+#include "crypto/master_key.h"
 
 #include <stdlib.h>
 #include <sys/resource.h>
@@ -157,7 +158,9 @@ static enum kl_rc open_links(struct kl_cluster *c, const struct kl_cluster_optio
         .rpc_addr = kl_slice_str(c->self.rpc_addr),
         .api_addr = kl_slice_str(c->self.api_addr),
         .has_data = c->has_data && !c->identity.incarnation.number,
-        .newest_format = (uint16_t)kl_format_newest()};
+        .newest_format = (uint16_t)kl_format_newest(),
+        .master_key = kl_master_key_fingerprint(o->master_key, false),
+        .previous_master_key = kl_master_key_fingerprint(o->master_key, true)};
     for (size_t i = 0; i < c->n_peers; i++) {
         peers[i] = (struct kl__link_peer){c->peers[i].node, c->peers[i].rpc_addr};
     }
@@ -223,7 +226,7 @@ enum kl_rc kl_cluster_open(const struct kl_cluster_options *o, struct kl_cluster
     }
     rc = rc == KL_OK ? kl__identity_check_retired(c->dir, err) : rc;
     rc = rc == KL_OK ? open_links(c, o, err) : rc;
-    rc = rc == KL_OK ? kl__node_open_log(c, err) : rc;
+    rc = rc == KL_OK ? kl__node_open_log(c, o->master_key, err) : rc;
     if (rc == KL_OK) {
         kl_loop_post(c->loop, &c->start);
         rc = kl_loop_start(c->loop) == KL_OK ? KL_OK : kl_fail(err, KL_E_NOMEM, "cannot start the cluster thread");

@@ -139,12 +139,13 @@ static void recycle_segment(struct kl__raft_log *l, uint32_t segment) {
 
 /* Buffers one record for the current segment. For an entry, also records its file position in l->extents. */
 static void put(struct kl__raft_log *l, struct kl__record r) {
-    size_t bytes = KL__RECORD_BYTES + r.bytes.len;
     if (l->err.rc != KL_OK) {
         return;
     }
     r.synced = l->synced_to;
-    kl__record_put(&l->out, &r, l->segment);
+    size_t before = l->out.len;
+    kl__segment_put(&l->codec, l->at, &r, &l->out);
+    size_t bytes = l->out.len - before;
     l->at += bytes;
     KL_ASSERT(!l->out.failed);
     if (r.kind == KL__RECORD_ENTRY) {
@@ -178,6 +179,11 @@ static void keep_reserve(struct kl__raft_log *l, int fd, size_t *allocated, size
     l->lacks_reserve = *allocated < bytes + reserve && !allocate(l, fd, allocated, bytes + reserve + reserve / 4);
 }
 
+/* Returns the size of the records that start a segment. */
+static size_t start_bytes(const struct kl__raft_log *l) {
+    return kl__record_overhead(l->keys) + (l->keys != NULL ? KL__KEY_RECORD_BYTES : 0);
+}
+
 /* Preallocates the next segment file, and returns true if it can be started. The first segment after startup needs only
  * an eighth of the usual reserve for a full disk. */
 static bool allocate_next(struct kl__raft_log *l, size_t bytes) {
@@ -189,8 +195,8 @@ static bool allocate_next(struct kl__raft_log *l, size_t bytes) {
         }
         return false;
     }
-    keep_reserve(l, l->next_fd, &l->next_allocated, 2 * KL__RECORD_BYTES + bytes);
-    size_t least = 2 * KL__RECORD_BYTES + l->segment_bytes / RESERVE_PART / 8;
+    keep_reserve(l, l->next_fd, &l->next_allocated, 2 * start_bytes(l) + bytes);
+    size_t least = 2 * start_bytes(l) + l->segment_bytes / RESERVE_PART / 8;
     return !l->lacks_reserve || (l->fd < 0 && allocate(l, l->next_fd, &l->next_allocated, least));
 }
 
@@ -213,7 +219,7 @@ static void begin_segment(struct kl__raft_log *l) {
         (void)!(fstat(l->fd, &st) == 0 && ftruncate(l->fd, st.st_size) == 0);
         close(l->fd);
     }
-    l->segment++;
+    l->codec.segment = ++l->segment;
     l->fd = l->next_fd;
     l->allocated = l->next_allocated;
     l->next_fd = -1;
@@ -227,7 +233,7 @@ static void begin_segment(struct kl__raft_log *l) {
 /* Ensures space for `bytes` of records, starting a new segment if needed. Returns false if fewer than `spare`
  * preallocated bytes would remain. If there is no space for a new segment, the current one keeps growing. */
 static bool reserve_space(struct kl__raft_log *l, size_t bytes, size_t spare) {
-    if (l->fd >= 0 && (l->at + bytes <= l->segment_bytes || l->at <= KL__RECORD_BYTES)) {
+    if (l->fd >= 0 && (l->at + bytes <= l->segment_bytes || l->at <= start_bytes(l))) {
         keep_reserve(l, l->fd, &l->allocated, l->at + bytes);
     } else if (l->err.rc == KL_OK && allocate_next(l, bytes)) {
         begin_segment(l);
@@ -302,11 +308,11 @@ static void seal(struct kl__raft_log *l, uint64_t index) {
     }
 }
 
-static size_t bytes_of_append(const struct job *j) {
+static size_t bytes_of_append(const struct kl__raft_log *l, const struct job *j) {
     /* Reserve space for a truncation record, which the append may also have to write. */
-    size_t bytes = KL__RECORD_BYTES;
+    size_t bytes = kl__record_overhead(l->keys);
     for (unsigned i = 0; i < j->n; i++) {
-        bytes += KL__RECORD_BYTES + j->entries[i]->bytes.len;
+        bytes += kl__record_overhead(l->keys) + j->entries[i]->bytes.len;
     }
     return bytes;
 }
@@ -314,13 +320,13 @@ static size_t bytes_of_append(const struct job *j) {
 /* Writes the pending vote and as many queued appends as fit on the disk. Adds the written appends to `done`. */
 static void put_waiting(struct kl__raft_log *l, struct kl_task **done) {
     size_t for_votes = l->segment_bytes / RESERVE_PART / RESERVE_PART;
-    if (l->vote_waits && reserve_space(l, KL__RECORD_BYTES, 0)) {
+    if (l->vote_waits && reserve_space(l, kl__record_overhead(l->keys), 0)) {
         put(l, (struct kl__record){.kind = KL__RECORD_VOTE, .term = l->term, .index = l->vote});
         l->vote_waits = false;
     }
     while (l->appends && !l->vote_waits) {
         struct job *j = KL_CONTAINER_OF(l->appends, struct job, task);
-        if (!reserve_space(l, bytes_of_append(j), for_votes)) {
+        if (!reserve_space(l, bytes_of_append(l, j), for_votes)) {
             return;
         }
         put_entries(l, j);
@@ -476,10 +482,15 @@ void kl__raft_log_seal(struct kl__raft_log *l, uint64_t index) {
 
 uint64_t kl__raft_log_scrubbed(const struct kl__raft_log *l) { return l->scrubbed; }
 
+/* Returns the bytes that can be read at the offset, which are none after an error. */
+static struct kl_slice read_at(int fd, char *buffer, size_t bytes, size_t offset) {
+    ssize_t n = pread(fd, buffer, bytes, (off_t)offset);
+    return kl_slice(buffer, n > 0 ? (size_t)n : 0);
+}
+
 unsigned kl__raft_log_read(struct kl__raft_log *l, uint64_t index, struct kl__entry **ret_entries, unsigned n) {
     struct kl__extent x;
     struct kl__record r;
-    size_t length;
     unsigned got = 0;
     pthread_mutex_lock(&l->lock);
     bool found = kl__extents_find(&l->extents, index, &x);
@@ -490,17 +501,22 @@ unsigned kl__raft_log_read(struct kl__raft_log *l, uint64_t index, struct kl__en
     uint32_t segment = (uint32_t)(x.from >> 32);
     kl_autofree char *path = kl__segment_path(l->dir, segment), *bytes = kl_xmalloc(x.to - x.from);
     int fd = open(path, O_RDONLY | O_CLOEXEC);
-    ssize_t had = fd >= 0 ? pread(fd, bytes, x.to - x.from, (off_t)(uint32_t)x.from) : 0;
-    struct kl_slice left = kl_slice(bytes, had > 0 ? (size_t)had : 0);
-    while (got < n && index + got <= x.last && (length = kl__record_get(left, segment, &r))) {
+    char start[KL__KEY_RECORD_BYTES];
+    struct kl__segment_codec codec = {.segment = segment, .keys = l->keys};
+    struct kl_slice left = read_at(fd, start, sizeof(start), 0);
+    bool is_open = kl__segment_get(&codec, 0, &left, &r) == KL_OK;
+
+    left = read_at(fd, bytes, x.to - x.from, (uint32_t)x.from);
+    size_t end = (uint32_t)x.from + left.len;
+    while (is_open && got < n && index + got <= x.last && kl__segment_get(&codec, end - left.len, &left, &r) == KL_OK) {
         if (r.kind == KL__RECORD_ENTRY && r.index == index + got) {
             struct kl_buf copy;
             kl_buf_init(&copy, r.bytes.len);
             kl_buf_slice(&copy, r.bytes);
             ret_entries[got++] = kl__entry_new(r.type, (struct kl_position){r.index, r.term}, &copy);
         }
-        left = kl_slice_from(left, length);
     }
+    kl__segment_codec_deinit(&codec);
     if (fd >= 0) {
         close(fd);
     }
@@ -525,6 +541,8 @@ void kl__raft_log_close(struct kl__raft_log *l) {
     pthread_mutex_destroy(&l->lock);
     pthread_cond_destroy(&l->voted);
     kl_buf_deinit(&l->out);
+    kl__segment_codec_deinit(&l->codec);
+    kl_keyset_free(l->keys);
     free(l->extents.items);
     free(l->dir);
     free(l);

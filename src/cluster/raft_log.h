@@ -19,6 +19,7 @@ struct kl__raft_log_options {
      * the log waits for free space. */
     void (*failed)(void *ctx, const struct kl_err *err);
     void *ctx;
+    const struct kl_master_key *master_key; /* borrowed; NULL if the log is not encrypted */
 };
 
 struct kl__raft_log_state {

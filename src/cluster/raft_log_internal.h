@@ -12,6 +12,7 @@
 
 struct kl__raft_log {
     char *dir;
+    struct kl_keyset *keys; /* NULL without a master key */
     size_t segment_bytes;
     void (*synced)(void *ctx, uint64_t number);
     void (*failed)(void *ctx, const struct kl_err *err);
@@ -33,6 +34,7 @@ struct kl__raft_log {
     struct kl_task *appends, **appends_end; /* queue of appends that are waiting for disk space */
     bool vote_waits, lacks_reserve;
     struct kl_buf out;
+    struct kl__segment_codec codec; /* for the current segment */
     uint64_t last, term, vote, synced_to;
     /* Number of the first segment that contains only data written after the entries up to sealed_index. */
     uint32_t sealed_segment;

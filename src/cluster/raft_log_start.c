@@ -44,6 +44,10 @@ static enum kl_rc replay_record(struct kl__raft_log *l, const struct kl__record 
         l->last = r->index;
         each(ctx, r->type, (struct kl_position){r->index, r->term}, r->bytes);
         break;
+    case KL__RECORD_KEY:
+        break;
+    case KL__RECORD_ENCRYPTED:
+        return KL_E_CORRUPT;
     }
     return KL_OK;
 }
@@ -66,18 +70,21 @@ static bool was_synced(struct kl_slice bytes, uint32_t segment, size_t at) {
 static enum kl_rc replay_segment(struct kl__raft_log *l, uint32_t segment, struct kl_slice bytes,
     kl__raft_log_each *each, void *ctx, struct kl_err *err) {
     struct kl__record r;
-    size_t length;
-    for (l->at = 0; (length = kl__record_get(kl_slice_from(bytes, l->at), segment, &r)); l->at += length) {
+    __attribute__((cleanup(kl__segment_codec_deinit))) struct kl__segment_codec codec = {
+        .segment = segment, .keys = l->keys};
+    struct kl_slice left = bytes;
+    enum kl_rc rc;
+    for (l->at = 0; (rc = kl__segment_get(&codec, l->at, &left, &r)) == KL_OK; l->at = bytes.len - left.len) {
         uint64_t from = kl__position(segment, l->at);
         if (l->at == 0 && segment > l->first_segment && r.synced != l->synced_to) {
             return fail_corrupt(l, l->synced_to, err);
         }
-        if (replay_record(l, &r, from, from + length, each, ctx) != KL_OK) {
+        if (replay_record(l, &r, from, kl__position(segment, bytes.len - left.len), each, ctx) != KL_OK) {
             return fail_corrupt(l, from, err);
         }
     }
     uint64_t end = kl__position(segment, l->at);
-    if (was_synced(bytes, segment, l->at)) {
+    if (rc != KL_E_END || was_synced(bytes, segment, l->at)) {
         return fail_corrupt(l, end, err);
     }
     l->synced_to = l->at > 0 || segment < l->segment ? end : l->synced_to;
@@ -138,12 +145,14 @@ static enum kl_rc find_vote(struct kl__raft_log *l, struct kl__raft_log_state *s
     for (uint32_t i = l->segment; rc == KL_OK && state->term == 0 && i >= l->first_segment && i > 0; i--) {
         rc = read_segment(l, i, &file, err);
         struct kl_slice left = kl_buf_view(&file);
-        for (size_t length; rc == KL_OK && (length = kl__record_get(left, i, &r)); left = kl_slice_from(left, length)) {
+        struct kl__segment_codec codec = {.segment = i, .keys = l->keys};
+        while (rc == KL_OK && kl__segment_get(&codec, file.len - left.len, &left, &r) == KL_OK) {
             if (r.kind == KL__RECORD_VOTE) {
                 state->term = r.term;
                 state->vote = r.index;
             }
         }
+        kl__segment_codec_deinit(&codec);
     }
     kl_buf_deinit(&file);
     return rc;
@@ -209,6 +218,9 @@ enum kl_rc kl__raft_log_open(const struct kl__raft_log_options *o, struct kl__ra
     kl_buf_init(&l->out, LARGEST_SEGMENT);
     enum kl_rc rc = l->dir_fd < 0 ? kl_fail(err, KL_E_IO, "cannot open \"%s\": %s", o->dir, strerror(errno)) : KL_OK;
     rc = rc == KL_OK ? find_segments(l, err) : rc;
+    kl_autofree char *sample = l->segment > 0 ? kl__segment_path(l->dir, l->segment) : NULL;
+    rc = rc == KL_OK ? kl_keyset_open(o->master_key, l->dir, sample, &l->keys, err) : rc;
+    l->codec.keys = l->keys;
     rc = rc == KL_OK ? find_base(l, &state.base, err) : rc;
     rc = rc == KL_OK ? find_vote(l, &state, err) : rc;
     if (rc != KL_OK) {

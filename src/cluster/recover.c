@@ -8,6 +8,7 @@
 #include "cluster/channel.h"
 #include "cluster/members.h"
 #include "cluster/node.h"
+#include "crypto/master_key.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -135,7 +136,9 @@ static enum kl_rc check_all_stopped(const struct recovery *r, struct kl_err *err
         .incarnation = r->identity.incarnation,
         .rpc_addr = kl_slice_str(o->self.rpc_addr),
         .api_addr = kl_slice_str(o->self.api_addr),
-        .newest_format = (uint16_t)kl_format_newest()};
+        .newest_format = (uint16_t)kl_format_newest(),
+        .master_key = kl_master_key_fingerprint(r->o->master_key, false),
+        .previous_master_key = kl_master_key_fingerprint(r->o->master_key, true)};
     const _Atomic bool stopped = false;
     struct kl__keys keys;
     SSL_CTX *tls = kl__tls_new();
@@ -173,7 +176,8 @@ static void note_failure(void *ctx, const struct kl_err *err) { ((struct recover
 /* Opens and replays the log, and returns its last position and the payload of its newest nonempty entry in `ret`. Fails
  * if the log has no data. */
 static enum kl_rc read_log(struct recovery *r, struct kl_recovered *ret, struct kl_err *err) {
-    const struct kl__raft_log_options o = {.dir = r->o->dir, .synced = ignore_synced, .failed = note_failure, .ctx = r};
+    const struct kl__raft_log_options o = {
+        .dir = r->o->dir, .synced = ignore_synced, .failed = note_failure, .ctx = r, .master_key = r->o->master_key};
     struct kl__entry *e;
     KL_TRY(kl__raft_log_open(&o, &r->state, &r->log, err));
     KL_TRY(kl__raft_log_replay(r->log, note_entry, r, err));

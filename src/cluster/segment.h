@@ -12,15 +12,26 @@
  *     synced  position up to which the log was synced at the time of writing: segment << 32 | offset
  *     xxh3    checksum of the preceding fields, seeded with the segment number because files are recycled uncleared
  *
- * Every segment starts with the current vote, so that the vote survives the removal of older segments. */
+ * Every segment starts with the current vote, so that the vote survives the removal of older segments.
+ *
+ * An encrypted segment has two other kinds, which set only `synced`. Its first record, of kind 4, holds the header of
+ * an encrypted log (crypto/crypto.h). Each later one, of kind 5, holds an ordinary record as a frame whose number is
+ * the offset in the segment. The outer checksum thus detects torn writes, and a wrong tag is always corruption. */
 #ifndef KL_CLUSTER_SEGMENT_H
 #define KL_CLUSTER_SEGMENT_H
 
 #include "cluster/entry.h"
+#include "crypto/keyset.h"
 
 #define KL__RECORD_BYTES 48 /* size of a record without its payload */
 
-enum kl__record_kind { KL__RECORD_ENTRY = 1, KL__RECORD_VOTE = 2, KL__RECORD_TRUNCATE = 3 };
+enum kl__record_kind {
+    KL__RECORD_ENTRY = 1,
+    KL__RECORD_VOTE = 2,
+    KL__RECORD_TRUNCATE = 3,
+    KL__RECORD_KEY = 4,
+    KL__RECORD_ENCRYPTED = 5
+};
 struct kl__record {
     enum kl__record_kind kind;
     enum kl__entry_type type;
@@ -31,6 +42,26 @@ struct kl__record {
 void kl__record_put(struct kl_buf *out, const struct kl__record *r, uint32_t segment);
 /* Parses the record at the start of `from`. Returns its length, or 0 if it is incomplete or invalid. */
 size_t kl__record_get(struct kl_slice from, uint32_t segment, struct kl__record *ret);
+
+#define KL__KEY_RECORD_BYTES (KL__RECORD_BYTES + KL_CRYPTO_HEADER_BYTES)
+/* Reads or writes the records of one segment, which may be encrypted. Initialize the first two fields. */
+struct kl__segment_codec {
+    uint32_t segment;
+    struct kl_keyset *keys; /* may be NULL */
+    bool is_encrypted;
+    struct kl_cipher cipher;
+    struct kl_buf plain, frame;
+};
+/* Frees the codec's buffers. */
+void kl__segment_codec_deinit(struct kl__segment_codec *c);
+/* Returns the size that a new record has in addition to its payload. */
+size_t kl__record_overhead(const struct kl_keyset *keys);
+/* Appends the record that is stored at `offset`. If that is 0 and there are keys, a key record precedes it. */
+void kl__segment_put(struct kl__segment_codec *c, size_t offset, const struct kl__record *r, struct kl_buf *out);
+/* Parses the record at the start of *from, which is stored at `offset`, and advances *from. The first call must be for
+ * offset 0. *ret is valid until the next call. Returns KL_E_END if the record is incomplete or its checksum is wrong,
+ * and KL_E_CORRUPT if it is not authentic. */
+enum kl_rc kl__segment_get(struct kl__segment_codec *c, size_t offset, struct kl_slice *from, struct kl__record *ret);
 
 /* Combines a segment number and a byte offset into one ordered position. */
 static inline uint64_t kl__position(uint32_t segment, size_t offset) { return (uint64_t)segment << 32 | offset; }

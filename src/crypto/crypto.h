@@ -76,7 +76,7 @@ void kl_cipher_deinit(struct kl_cipher *c);
 
 #define KL_CRYPTO_FRAME_PREFIX_BYTES 8
 #define KL_CRYPTO_FRAME_OVERHEAD (KL_CRYPTO_FRAME_PREFIX_BYTES + KL_CRYPTO_TAG_BYTES)
-#define KL_CRYPTO_FRAME_MAX ((size_t)1 << 30) /* bytes of plaintext */
+#define KL_CRYPTO_FRAME_MAX ((size_t)1025 << 20) /* bytes of plaintext */
 /* Appends a frame. Frames are numbered from 0. Sets out->failed if the plaintext or the number is too large. */
 void kl_cipher_encrypt_frame(const struct kl_cipher *c, uint64_t number, struct kl_slice plain, struct kl_buf *out);
 /* Gets the whole size of the frame at the start of `bytes`. Returns KL_E_END if its prefix is incomplete. */

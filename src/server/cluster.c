@@ -114,7 +114,7 @@ enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_st
     kl_autofree char *raft_dir = kl_xprintf("%s/raft", c->storage_data_path);
     if (kl_cluster_has_pending_snapshot(raft_dir)) {
         KL_TRY(remove_derived(c, err));
-        return kl_cluster_install_snapshot(raft_dir, o->path, err);
+        return kl_cluster_install_snapshot(raft_dir, o->path, o->master_key, err);
     }
     if (o->no_log && !data_dir_has(c, "rocksdb")) {
         /* The node has no store, so it joins the cluster as a new node. Earlier erasures of data did not wait for this
@@ -213,6 +213,7 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
         .cluster_id = c->cluster_cluster_id,
         .self = {(uint16_t)c->cluster_node_id, c->cluster_rpc_addr, address},
         .peers = peers,
+        .master_key = s->master_key,
         .settings = settings,
         .n_settings = KL_LEN(settings),
         .secret = kl_slice_str(c->auth_jwt_secret),
@@ -267,7 +268,8 @@ static void print_recovered(const struct kl_config *c, const struct kl_recovered
     kl_buf_deinit(&time);
 }
 
-enum kl_rc kl_server_recover_cluster(const struct kl_config *c, struct kl_err *err) {
+enum kl_rc kl_server_recover_cluster(const struct kl_server *s, struct kl_err *err) {
+    const struct kl_config *c = s->config;
     struct kl_cluster_peer peers[PEERS_MAX];
     kl_autofree char *raft_dir = kl_xprintf("%s/raft", c->storage_data_path);
     struct kl_buf texts = {0};
@@ -276,6 +278,7 @@ enum kl_rc kl_server_recover_cluster(const struct kl_config *c, struct kl_err *e
         .cluster_id = c->cluster_cluster_id,
         .self = {(uint16_t)c->cluster_node_id, c->cluster_rpc_addr, c->cluster_api_addr},
         .peers = peers,
+        .master_key = s->master_key,
         .secret = kl_slice_str(c->auth_jwt_secret),
         .previous_secret = kl_slice_str(c->auth_jwt_previous_secret)};
     if (!kl_server_is_clustered(c)) {

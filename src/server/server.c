@@ -545,7 +545,8 @@ enum kl_rc kl_server_recover(const struct kl_config *config, struct kl_err *err)
     pthread_mutex_init(&s.cpu_lock, NULL);
     pthread_mutex_init(&s.reload_lock, NULL);
     enum kl_rc rc = open_data_dir(&s, err);
-    rc = rc == KL_OK ? kl_server_recover_cluster(config, err) : rc;
+    rc = rc == KL_OK ? load_master_key(&s, err) : rc;
+    rc = rc == KL_OK ? kl_server_recover_cluster(&s, err) : rc;
     kl_server_free(&s);
     return rc;
 }

@@ -72,7 +72,7 @@ enum kl_rc kl_server_check_store(const struct kl_server *s, struct kl_err *err);
 enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err);
 /* Makes this server the only node of its cluster, for kl_server_recover. The caller must hold the data directory's
  * lock. */
-enum kl_rc kl_server_recover_cluster(const struct kl_config *c, struct kl_err *err);
+enum kl_rc kl_server_recover_cluster(const struct kl_server *s, struct kl_err *err);
 /* Transfers leadership to another node if this node is the leader. Call it before the port is closed, because the other
  * nodes forward their writes to the leader through that port. */
 void kl_server_transfer_leadership(struct kl_server *s);

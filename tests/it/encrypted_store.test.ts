@@ -1,9 +1,11 @@
-// Tests the master key, and the encryption of RocksDB's files.
+// Tests the master key, and the encryption of RocksDB's files and of the Raft log.
 import assert from 'node:assert/strict';
-import { chmodSync, mkdirSync, readFileSync, renameSync, statSync, truncateSync, writeFileSync } from 'node:fs';
+import { chmodSync, mkdirSync, readFileSync, renameSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, test, type TestContext } from 'node:test';
+import { assertSameData, findLeader, startCluster, untilHealthy } from './lib/cluster.js';
 import { digestFiles, filesBelow, filesWith, flipBit, masterKey } from './lib/encryption.js';
+import { eventually } from './lib/random.js';
 import { type Config, makeTempDir, Server } from './lib/server.js';
 
 const CANARY = 'qzvxjcanary';
@@ -86,6 +88,29 @@ describe('an encrypted store', { concurrency: true }, () => {
     assert.equal(await count(), 2);
     await server.kill();
     assert.deepEqual(filesWith(store, 'xkwlater'), []);
+  });
+
+  test('is replicated, and a node with another key is rejected', async (t) => {
+    const nodes = await startCluster({ config: { 'encryption.master_key': masterKey('a') } });
+    t.after(() => Promise.all(nodes.map((node) => node.kill())));
+    const leader = await findLeader(nodes), other = nodes.find((node) => node !== leader)!;
+    await leader.root().all(`CREATE USER TABLE t (v TEXT); INSERT INTO t VALUES ('${CANARY}')`);
+    await assertSameData(nodes);
+    await Promise.all(nodes.map((node) => node.kill()));
+    assert.deepEqual(nodes.flatMap((node) => filesWith(node.dataDir, CANARY)), []);
+
+    other.configure({ 'encryption.master_key': masterKey('b'), 'encryption.previous_master_key': masterKey('a') });
+    await Promise.all(nodes.map((node) => node.start()));
+    await untilHealthy(nodes);
+    assert.equal(await other.root().value('SELECT v FROM t'), CANARY);
+
+    for (const [key, error] of [[masterKey('b'), /has master key \w{16}, but/], ['', /has no master key/]] as const) {
+      await other.kill();
+      rmSync(other.dataDir, { recursive: true });
+      other.configure({ 'encryption.master_key': key, 'encryption.previous_master_key': '' });
+      await other.start();
+      await eventually(async () => assert.match(other.log(), error), 30_000);
+    }
   });
 
   test('requires a private key file outside the data directory', async (t) => {

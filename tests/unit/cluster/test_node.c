@@ -602,7 +602,7 @@ static void start_from_checkpoint(struct engine *e) {
     WAIT_FOR(e->snapshot_received);
     stop(e);
     assert_true(kl_cluster_has_pending_snapshot(e->dir));
-    assert_int_equal(kl_cluster_install_snapshot(e->dir, store, &err), KL_OK);
+    assert_int_equal(kl_cluster_install_snapshot(e->dir, store, NULL, &err), KL_OK);
     assert_false(kl_cluster_has_pending_snapshot(e->dir));
     assert_int_equal(kl_file_read(file, 1 << 20, &b, &err), KL_OK);
     memcpy(&e->applied, b.data, sizeof e->applied);

@@ -19,6 +19,7 @@ static struct kl__raft_log_state found;
 static _Atomic uint64_t synced;
 static uint64_t number;
 static size_t segment_bytes;
+static struct kl_master_key *master_key;
 
 /* The contents of a log: the last index, and the term and value of each entry by index. */
 struct content {
@@ -47,9 +48,13 @@ static void on_entry(void *ctx, enum kl__entry_type type, struct kl_position at,
     memcpy(&replayed.values[at.index], bytes.ptr, sizeof(uint32_t));
 }
 
+/* Opens log_, and replays it into `replayed`. */
 static enum kl_rc open_log(struct kl_err *err) {
-    struct kl__raft_log_options o = {
-        .dir = LOG_DIR, .segment_bytes = segment_bytes, .synced = on_synced, .failed = on_failed};
+    struct kl__raft_log_options o = {.dir = LOG_DIR,
+        .segment_bytes = segment_bytes,
+        .synced = on_synced,
+        .failed = on_failed,
+        .master_key = master_key};
     memset(&replayed, 0, sizeof(replayed));
     synced = number = 0;
     kl_buf_deinit(&found.base.members);
@@ -120,7 +125,8 @@ static void assert_readable(uint64_t first, uint64_t last) {
 static int setup(void **state) {
     (void)state;
     memset(&written, 0, sizeof(written));
-    segment_bytes = 0;
+    segment_bytes = failures = 0;
+    may_fail = false;
     log_ = NULL;
     kl_dir_remove(LOG_DIR);
     reopen();
@@ -377,15 +383,42 @@ static void test_full_disk(void **state) {
     assert_same(1, 3);
 }
 
+/* Checks that a modified record is rejected even if its checksum is repaired, unless the log is not encrypted. */
+static void test_forged_record(void **state) {
+    append(1, 1, 2, 4);
+    sync_log();
+    kl__raft_log_close(log_);
+    load(1);
+    struct kl__record last;
+    struct kl_buf forged = {0};
+    size_t at = segment_data.len - kl__record_overhead(NULL);
+    while (kl__record_get(kl_slice_from(kl_buf_view(&segment_data), at), 1, &last) == 0) {
+        at--;
+    }
+    segment_data.data[segment_data.len - sizeof(uint64_t) - 1] ^= 1;
+    kl__record_put(&forged, &last, 1);
+    memcpy(segment_data.data + at, forged.data, forged.len);
+    kl_buf_deinit(&forged);
+    store(segment_data.len);
+    assert_int_equal(try_log(), master_key != NULL ? KL_E_CORRUPT : KL_OK);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(test_survives_restart, setup, teardown),
         cmocka_unit_test_setup_teardown(test_many_segments, setup, teardown),
         cmocka_unit_test_setup_teardown(test_every_byte, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_forged_record, setup, teardown),
         cmocka_unit_test_setup_teardown(test_lost_segment, setup, teardown),
         cmocka_unit_test_setup_teardown(test_compaction, setup, teardown),
         cmocka_unit_test_setup_teardown(test_failing_disk, setup, teardown),
         cmocka_unit_test_setup_teardown(test_full_disk, setup, teardown),
     };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    int failed = cmocka_run_group_tests_name("plaintext", tests, NULL, NULL);
+    kl_autofree char *key = kl_xprintf("hex:%064d", 1);
+    const struct kl_master_key_options o = {.current = key, .previous = ""};
+    KL_ASSERT(kl_master_key_new(&o, &master_key, NULL) == KL_OK);
+    failed += cmocka_run_group_tests_name("encrypted", tests, NULL, NULL);
+    kl_master_key_free(master_key);
+    return failed;
 }
