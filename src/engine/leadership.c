@@ -22,6 +22,7 @@
 #include "engine/index/text.h"
 #include "engine/repair.h"
 #include "engine/scan/storages.h"
+#include "engine/shard/owner_key.h"
 #include "engine/shard/relay.h"
 #include "engine/standing/standing.h"
 #include "engine/system/remote.h"
@@ -41,7 +42,19 @@
 
 /* ---- work that only the leader or a standalone server does ---- */
 
+/* Assigns the keys of the database and of root. After a failure, such as a full disk, their first use does that. */
+static void assign_first_keys(struct kl_engine *e) {
+    struct kl_crypto_key key;
+    struct kl_err err;
+    if (kl__owner_key(e, KL_S(""), &key, &err) != KL_OK || kl__owner_key(e, KL_S("root"), &key, &err) != KL_OK) {
+        kl_log_warn("encryption", "could not create the database key: %s", err.msg);
+    }
+}
+
 enum kl_rc kl__resume_leader_work(struct kl_engine *e, struct kl_err *err) {
+    if (e->o.user_keys != NULL) {
+        assign_first_keys(e);
+    }
     if (e->o.root_password.len > 0) {
         kl_engine_set_root_password(e, e->o.root_password);
     }

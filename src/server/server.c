@@ -11,7 +11,7 @@
  * Only one process can use a data directory. An advisory lock, which is released when the process exits, enforces
  * this. */
 #include "server/server.h"
-#include "crypto/master_key.h"
+#include "auth/user_keys.h"
 #include "log/format_record.h"
 #include "oidc/oidc.h"
 
@@ -110,6 +110,7 @@ static enum kl_rc open_store(struct kl_server *s, struct kl_err *err) {
     /* A cluster uses many shards, so that they can be distributed over nodes in the future. */
     unsigned shards = o.no_log ? CLUSTER_USER_SHARDS : (unsigned)c->storage_user_shards;
     KL_TRY(kl_engine_init_store(s->store, shards, o.no_log, err));
+    KL_TRY(kl_user_keys_new(s->store, s->master_key, &s->user_keys, err));
     return kl_catalog_open(s->store, &s->catalog, err);
 }
 
@@ -226,6 +227,8 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .export_days = (uint32_t)c->user_management_export_retention_days,
         .deletion_grace_days = (uint32_t)c->user_management_deletion_grace_period_days,
         .cold_cache_bytes = (size_t)c->storage_cold_cache_bytes,
+        .master_key = s->master_key,
+        .user_keys = s->user_keys,
         .credentials_secret = c->storage_credentials_secret,
         .connectors_proxy = c->connectors_proxy,
         .connectors_allow_private = c->connectors_allow_private,
@@ -517,6 +520,8 @@ static enum kl_rc check(struct kl_server *s, struct kl_err *err) {
         .storage_dir = s->storage_dir,
         .cache_dir = s->cache_dir,
         .cache_dir_bytes = (uint64_t)s->config->storage_cache_bytes,
+        .master_key = s->master_key,
+        .user_keys = s->user_keys,
         .credentials_secret = s->config->storage_credentials_secret};
     KL_TRY(kl_engine_check(&o, &r, err));
     KL_TRY(print_digest(s->store, err));
@@ -576,6 +581,7 @@ void kl_server_free(struct kl_server *s) {
     if (s->catalog) {
         kl_catalog_close(s->catalog);
     }
+    kl_user_keys_free(s->user_keys);
     kl_store_close(s->store);
     kl_master_key_free(s->master_key);
     kl_budget_free(s->budget);

@@ -1,6 +1,7 @@
 /* Commits in a cluster. A commit is first appended to the Raft log, and then written to the store, which has no
  * write-ahead log of its own. Runs on the writer thread; a cluster node has only one. */
 #include "engine/shard/writer.h"
+#include "auth/user_keys.h"
 #include "engine/shard/due.h"
 
 #include <signal.h>
@@ -26,6 +27,11 @@ void kl__release_disk_reserve(struct kl_engine *e) {
 
 enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     struct kl_buf entry;
+    for (size_t i = 0; e->o.user_keys != NULL && i < n; i++) {
+        if (commits[i].shard == KL_SHARD_META) {
+            KL_TRY(kl_user_keys_assign_written(e->o.user_keys, commits[i].batch, err));
+        }
+    }
     kl__due_before_commit(e, commits, n);
     if (e->cluster == NULL) {
         return KL_OK;

@@ -133,6 +133,8 @@ struct kl_engine_options {
     uint32_t deletion_grace_days; /* delay between DROP USER and the erasure of the user's data; 0 means immediately */
     /* secret that encrypts storage credentials; NULL or empty disables remote storages */
     const char *credentials_secret;
+    const struct kl_master_key *master_key; /* NULL if encryption is disabled, like user_keys */
+    struct kl_user_keys *user_keys;
     const char *connectors_proxy;  /* proxy for webhook requests; NULL or empty if there is none */
     bool connectors_allow_private; /* webhooks may use the option `private` */
     /* Timeouts for remote storages; 0 selects the default of the object storage layer (blob/). */

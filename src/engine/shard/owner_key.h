@@ -1,0 +1,13 @@
+/* Finds the key for a user's new files (auth/user_keys.h). */
+#ifndef KL_ENGINE_SHARD_OWNER_KEY_H
+#define KL_ENGINE_SHARD_OWNER_KEY_H
+
+#include "auth/user_keys.h"
+#include "engine/shard/writer.h"
+
+/* Gets the user's key, or the database key if `user` is empty. e->o.user_keys must be set. If the account is older than
+ * the master key, first commits a new key, which fails on a follower and during the user's erasure. Blocks, and must
+ * not run on a writer thread. */
+enum kl_rc kl__owner_key(struct kl_engine *e, struct kl_slice user, struct kl_crypto_key *ret, struct kl_err *err);
+
+#endif
