@@ -38,6 +38,7 @@ struct kl_connector__feed {
     struct queue ready, delayed, finished, unused;
     struct kl_map last_of_key; /* key hash -> the newest delivery with that key */
     size_t n_deliveries, n_retrying;
+    size_t n_chained; /* deliveries that wait for an earlier one with their key */
     unsigned reads_left;
     int64_t scan_ns, poll_ns; /* when to scan the delayed messages, and when to poll the cursors */
     struct kl_arena scratch;  /* holds the current event */
@@ -175,6 +176,7 @@ void kl_connector__feed_committed(struct kl_connector__feed *feed, const struct 
         KL_ASSERT(d != NULL);
         if (d->successor != NULL) {
             push(&feed->ready, d->successor);
+            feed->n_chained--;
         } else {
             kl_map_del(&feed->last_of_key, key_of(d));
         }
@@ -257,6 +259,7 @@ static bool wait_for_key(
     struct kl_connector__delivery *previous = kl_map_put(&feed->last_of_key, key_of(d), d);
     if (previous != NULL) {
         previous->successor = d;
+        feed->n_chained++;
     }
     return previous != NULL;
 }
@@ -326,6 +329,10 @@ int64_t kl_connector__feed_tick(struct kl_connector__feed *feed, int64_t now_ns)
 }
 
 bool kl_connector__feed_is_retrying(const struct kl_connector__feed *feed) { return feed->n_retrying > 0; }
+
+bool kl_connector__feed_needs_commit(const struct kl_connector__feed *feed) {
+    return feed->n_chained > 0 || feed->run->pending.n_ops >= PENDING_OPS_MAX / 2;
+}
 
 enum kl_rc kl_connector__feed_open(struct kl_connector__run *run, bool orders_by_key, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(run->host->catalog);

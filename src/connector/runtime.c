@@ -17,6 +17,8 @@
 #include <unistd.h>
 
 #define TARGET "connector"
+/* Acknowledgments are collected for this long, because their syncs would otherwise delay the clients' commits. */
+#define COMMIT_INTERVAL_NS (KL_CONNECTOR__SECOND_NS / 50)
 #define ARENA_BYTES ((size_t)64 << 20)
 
 struct runner {
@@ -26,6 +28,7 @@ struct runner {
     bool is_opened;
     bool is_current;    /* the latest reload found the same definition */
     int64_t restart_ns; /* after a failed commit, the time at which to start over; otherwise 0 */
+    int64_t next_commit_ns;
     bool is_committing;
     struct kl_connector_commit commit;
     _Atomic bool is_commit_done; /* set under kl_connectors.lock */
@@ -90,6 +93,7 @@ static void begin_commit(struct runner *r) {
     if (r->commit.n_ops > 1) {
         qsort(r->commit.ops, r->commit.n_ops, sizeof(*r->commit.ops), compare_partitions);
     }
+    r->next_commit_ns = kl_clock_mono_ns() + COMMIT_INTERVAL_NS;
     r->is_committing = true;
     r->is_commit_done = false;
     run->host->commit(run->host->ctx, &r->commit);
@@ -212,6 +216,9 @@ static int64_t step_runner(struct runner *r, int64_t now_ns) {
         if (is_retrying != (run->pending.status.retrying_us != 0)) {
             run->pending.status.retrying_us = is_retrying ? kl_clock_wall_us() : 0;
             run->is_dirty = true;
+        }
+        if (now_ns < r->next_commit_ns && !run->is_dirty && !kl_connector__feed_needs_commit(run->feed)) {
+            return KL_MIN(due_ns, r->next_commit_ns);
         }
     }
     begin_commit(r);
