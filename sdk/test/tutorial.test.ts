@@ -85,6 +85,13 @@ test('the chat of the tutorial streams replies, isolates users and survives a cr
   assert.deepEqual(await alice.locator('p').allTextContents(), conversation(question));
   assert.deepEqual(await bob.locator('p').allTextContents(), conversation('Hello'));
   assert.deepEqual(site.errors, []);
+
+  const eve = await server.createUser('eve'), insert = 'INSERT INTO chat.messages (role, content)';
+  await eve.fail(`${insert} VALUES ('assistant', 'Forged')`, undefined, /policy "authors"/);
+  await eve.fail("UPDATE chat.messages SET role = 'assistant' WHERE id > 0", undefined, /permission denied/);
+  await eve.fail(`${insert} SELECT 'user', 'Hi' FROM generate_series(1, 41)`, 'QUOTA_EXCEEDED');
+  const [report] = /^EXECUTE AS ALL.*/m.exec(readFileSync(join(root, 'docs/start/tutorial.md'), 'utf8'))!;
+  assert.deepEqual((await server.root().rows(report)).sort(), [['assistant', '2', '2'], ['user', '2', '2']]);
 });
 
 test('the tests of the testing guide pass', async () => {
