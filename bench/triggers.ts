@@ -1,4 +1,4 @@
-// Measures the overhead of triggers on an UPDATE by key.
+// Measures the overhead of triggers on an UPDATE by key, and that of a policy and quotas on an INSERT.
 //
 //   make bench NAME=triggers [ARGS=path/to/another/kalamdb-server]
 //
@@ -69,5 +69,16 @@ for (const clients of [1, USERS]) {
     'BEFORE trigger that sets updated_at (target: 1.10)': () => load(server, clients, update('touched')),
     'AFTER trigger that updates another row': () => load(server, clients, update('counted')),
   });
+}
+
+const COLUMNS = '(id BIGINT PRIMARY KEY, role TEXT, body TEXT)';
+await server.root().all(`CREATE USER TABLE unlimited ${COLUMNS};
+  CREATE USER TABLE limited ${COLUMNS} WITH (USER_WRITES = '1000000000 per day', USER_BYTES = '1 TB');
+  CREATE POLICY authors ON limited AS RESTRICTIVE FOR INSERT WITH CHECK (role = 'user' OR auth.actor() = 'backend')`);
+for (const clients of [1, USERS]) {
+  const insert = (table: string) => () =>
+    load(server, clients, `INSERT INTO ${table} VALUES ({n:12}, 'user', '${'x'.repeat(100)}')`);
+  await compare(`INSERT of one row, ${clients} client(s): time per statement`,
+    { 'without rules': insert('unlimited'), 'with a policy and both quotas (target: 1.10)': insert('limited') });
 }
 await server.stop();
