@@ -57,16 +57,18 @@ describe('an encrypted store', { concurrency: true }, () => {
   });
 
   test('rejects a modified or unencrypted file, but tolerates a torn write', async (t) => {
-    const { server, root, count, newest } = await start(t);
+    const { server, root, store, count, newest } = await start(t);
     await server.restart();
     await root.all(`INSERT INTO t VALUES (1, '${CANARY}')`);
     await root.all(`INSERT INTO t VALUES (2, '${CANARY}')`);
     await server.kill();
     const log = newest(/rocksdb\/\d+\.log$/), contents = readFileSync(log);
-    for (const file of [log, newest(/MANIFEST/), newest(/\.sst$/), newest(/KEYS$/)]) {
-      flipBit(file, -20);
-      await assert.rejects(server.start(), new RegExp(`${file}: the encrypted data was modified`));
-      flipBit(file, -20);
+    // All table files are modified together, because some may be left over from an interrupted compaction.
+    const tables = filesBelow(store).filter((file) => file.endsWith('.sst'));
+    for (const files of [[log], [newest(/MANIFEST/)], tables, [newest(/KEYS$/)]]) {
+      files.forEach((file) => flipBit(file, -20));
+      await assert.rejects(server.start(), new RegExp(`(${files.join('|')}): the encrypted data was modified`));
+      files.forEach((file) => flipBit(file, -20));
     }
     writeFileSync(log, Buffer.alloc(100));
     await assert.rejects(server.start(), /not encrypted/);
