@@ -363,6 +363,35 @@ test('the server and the CLI keep a BEGIN ATOMIC body in one statement', async (
   await root.fail('CREATE FUNCTION s.open() RETURNS int BEGIN ATOMIC SELECT 1; SELECT 2', undefined, /syntax error/);
 });
 
+test('a user cannot take a hidden file by its ID, even through a SECURITY DEFINER function', async () => {
+  await root.all("CREATE SHARED TABLE d.readers (id INT, name TEXT); INSERT INTO d.readers VALUES (2, 'ann')");
+  for (const [name, type, rule, seesSecond] of [
+    ['policy', 'SHARED',
+      'CREATE POLICY p ON @ USING (id IN (SELECT id FROM d.readers WHERE name = current_user))', true],
+    ['private', 'SHARED', '', false],
+    ['hidden', 'USER', 'CREATE POLICY p ON @ AS RESTRICTIVE USING (id = 2 OR auth.actor() IS NOT NULL)', true],
+    ['revoked', 'USER', 'REVOKE SELECT ON @ FROM PUBLIC', false],
+  ] as const) {
+    const t = `d.${name}_files`, inPartition = type === 'USER' ? asAnn : String;
+    await root.all(`CREATE ${type} TABLE ${t} (id INT, f FILE);
+      CREATE FUNCTION ${t}_add(doc FILE) RETURNS void SECURITY DEFINER LANGUAGE sql
+        AS 'INSERT INTO ${t} VALUES (3, doc); UPDATE ${t} SET id = 4 WHERE id = 3';
+      GRANT EXECUTE ON FUNCTION ${t}_add TO authenticated; ${rule.replace('@', t)}`);
+    for (const id of [1, 2]) {
+      await uploadOk(root, inPartition(`INSERT INTO ${t} VALUES (${id}, FILE("f"))`), { f: `file ${id}` });
+      const file = await root.value(inPartition(`SELECT f FROM ${t} WHERE id = ${id}`));
+      if (id === 2 && seesSecond) {
+        await ann.ok(`SELECT ${t}_add($1)`, [file]);
+      } else {
+        await ann.fail(`SELECT ${t}_add($1)`, undefined, /file that is not stored/, [file]);
+        await ann.fail(`INSERT INTO ${t} VALUES (2, $1)`, undefined, /file that is not stored|denied/, [file]);
+      }
+    }
+    await ann.ok(`SELECT ${t}_add(NULL)`);
+  }
+  await uploadOk(ann, 'INSERT INTO d.revoked_files VALUES (5, FILE("f"))', { f: 'file 1' });
+});
+
 test('the rules survive a dump, a restore and a restart', async () => {
   await root.ok('DROP TOPIC app.wake');
   const dump = () => kalam('dump', 'app');

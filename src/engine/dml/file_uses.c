@@ -5,7 +5,7 @@
  * metadata of that file id, so a client cannot change a file's name or type. Service accounts and administrators may
  * write dangling references, because rows restored from elsewhere arrive before their files.
  *
- * A user who is subject to policies can reference only files that the user uploaded or that a visible row references.
+ * A user who cannot read all rows can reference only files that the user uploaded or that a visible row references.
  * Other files appear not to exist. */
 #include "engine/dml/dml.h"
 #include "engine/scan/tiers.h"

@@ -1,6 +1,7 @@
 /* Handles a statement with uploaded files: finds its target table, reserves a record and path for each file, stores the
  * content, and rewrites the statement into plain SQL for the rest of the server. See file/file.h for the life cycle of
  * a file. */
+#include "auth/privilege.h"
 #include "engine/files/files.h"
 
 #include "engine/dml/dml.h"
@@ -129,8 +130,10 @@ static enum kl_rc find_table(struct kl_engine *e, struct kl_upload *x, struct kl
         *ret = kl_cat_table_by_id(cat, b.plan->table->id);
         x->table = b.plan->table->id;
         x->scope = kl_table_scope(b.plan->table, session.user, e->user_shards);
-        x->user = kl_auth_has_policy_filter(&session, b.plan->table) ? session.user : x->scope.user;
-        if (kl_auth_has_policy_filter(&session, b.plan->table)) {
+        x->user = x->scope.user;
+        if (kl_auth_has_policy_filter(&session, b.plan->table) ||
+            !kl_auth_has_privilege(&session, b.plan->table, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE)) {
+            x->user = session.user;
             x->uploader = b.plan->table->type == KL_TABLE_USER ? session.actor : session.user;
         }
     }

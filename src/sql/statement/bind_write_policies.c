@@ -13,6 +13,29 @@ static enum kl_rc bind_with_select(struct kl_binder *b, struct kl_policy_use use
     return kl_sql__bind_policy_filter(b->ctx, b->plan, b->table, use, ret, err);
 }
 
+/* Binds the filter for the rows whose files the statement may reference. These are the rows that the caller can read,
+ * even in a SECURITY DEFINER function, because the caller can put any file ID in an argument. */
+static enum kl_rc bind_file_filter(struct kl_binder *b, const struct kl_policy_filter **ret, struct kl_err *err) {
+    struct kl_session caller = *b->ctx->session;
+    struct kl_sql_ctx ctx = *b->ctx;
+    caller.in_definer = false;
+    ctx.session = &caller;
+    if (kl_auth_may_query(&caller, b->table) &&
+        kl_auth_has_privilege(&caller, b->table, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE)) {
+        return kl_sql__bind_policy_filter(&ctx, b->plan, b->table, KL_POLICY_USE_READ, ret, err);
+    }
+
+    struct kl_expr *never;
+    struct kl_policy_filter *filter = KL_ARENA_NEW(&b->plan->arena, struct kl_policy_filter);
+    if (filter == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    KL_TRY(kl_expr_const(&b->eb, kl_val_bool(false), &never, err));
+    *filter = (struct kl_policy_filter){.table = b->table, .command = KL_POLICY_SELECT, .test = never};
+    *ret = filter;
+    return KL_OK;
+}
+
 static enum kl_rc check_columns(
     const struct kl_binder *b, enum kl_privilege privilege, const uint16_t *cols, size_t n, struct kl_err *err) {
     KL_TRY(kl_auth_need_privilege(b->ctx->session, b->table, privilege, KL_ANY_COLUMN, err));
@@ -49,7 +72,7 @@ enum kl_rc kl_sql__bind_write_policies(struct kl_binder *b, struct kl_err *err) 
         b->reads_columns || (p->kind == KL_PLAN_INSERT ? conflict != NULL && !conflict->any : p->write->query != NULL);
     KL_TRY(check_privileges(b, reads, err));
     if (p->kind != KL_PLAN_DELETE && b->table->has_files) {
-        KL_TRY(kl_sql__bind_policy_filter(b->ctx, p, b->table, KL_POLICY_USE_READ, &p->write->file_policy_filter, err));
+        KL_TRY(bind_file_filter(b, &p->write->file_policy_filter, err));
     }
     if (p->kind == KL_PLAN_INSERT) {
         KL_TRY(bind_with_select(
