@@ -168,16 +168,102 @@ static void put_with_needed(struct kl_dump *d, const struct kl_buf *sql) {
     kl_buf_slice(&d->out, kl_buf_view(sql));
 }
 
-static enum kl_rc put_routines(struct kl_dump *d, struct kl_err *err) {
-    struct kl_buf routines = {0};
-    enum kl_rc rc = kl_dump__routines(d, &routines, err);
-    if (routines.len > 0) {
-        put_with_needed(d, &routines);
+/* ---- functions and triggers ---- */
+
+/* Appends a statement as a comment, after a warning that psql prints. */
+static void put_disabled(struct kl_buf *out, const char *kind, const char *sql) {
+    kl_buf_printf(out,
+        "\\warn WARNING: a %s is commented out, because its SECURITY DEFINER function would access the rows of all "
+        "users\n-- ",
+        kind);
+    for (; *sql != '\0'; sql++) {
+        kl_buf_putc(out, *sql);
+        if (*sql == '\n' || *sql == '\r') {
+            kl_buf_puts(out, "-- ");
+        }
     }
-    d->out.failed |= routines.failed;
-    kl_buf_deinit(&routines);
+    kl_buf_puts(out, ";\n");
+}
+
+/* Appends a SECURITY DEFINER function that only its owner can call. In PostgreSQL, it runs as the owner of the tables,
+ * to whom the policies that separate users do not apply. `sql` ends with a REVOKE, a GRANT, or both in that order. */
+static void put_definer(struct kl_buf *out, struct kl_slice name, const char *sql) {
+    kl_autofree char *marker = kl_xprintf(";\nGRANT EXECUTE ON FUNCTION %.*s TO ", KL_FMT(name));
+    const char *grant = strstr(sql, marker);
+    while (grant != NULL && strchr(grant + strlen(marker), '\n') != NULL) { /* skips matches in the body */
+        grant = strstr(grant + 1, marker);
+    }
+    kl_buf_slice(out, kl_slice(sql, grant != NULL ? (size_t)(grant - sql) : strlen(sql)));
+    /* Supabase grants new functions to the two roles by default. */
+    kl_buf_printf(out, ";\nREVOKE ALL ON FUNCTION %.*s FROM PUBLIC, anon, authenticated;\n", KL_FMT(name));
+
+    /* The search path is the declared one, or else the function's schema. Temporary tables must come last. */
+    kl_buf_puts(out,
+        "SELECT format('ALTER FUNCTION %s SET %s, pg_temp', oid::regprocedure, coalesce(\n"
+        "  (SELECT replace(c, '=\"\"', '=pg_catalog') FROM unnest(proconfig) c WHERE c LIKE 'search_path=%'),\n"
+        "  'search_path=' || pronamespace::regnamespace)) FROM pg_proc WHERE oid = ");
+    kl_text_to_sql(name, out);
+    kl_buf_puts(out, "::regproc \\gexec\n");
+    if (grant != NULL) {
+        put_disabled(out, "grant", grant + strlen(";\n"));
+    }
+}
+
+/* Appends a definition from system.routines. `definers` lists the SECURITY DEFINER functions. */
+static void put_routine(const struct kl_reply *definers, const char *sql, struct kl_buf *out) {
+    size_t i, length = strlen(sql), start = out->len;
+    json_t *row;
+    KL_DUMP_EACH_ROW(definers, i, row) {
+        struct kl_buf name = {0};
+        kl_name_to_sql(kl_slice_str(kl_dump__text(definers, row, "nspname")), &name);
+        kl_buf_putc(&name, '.');
+        kl_name_to_sql(kl_slice_str(kl_dump__text(definers, row, "proname")), &name);
+        kl_autofree char *create = kl_xprintf("CREATE OR REPLACE FUNCTION %.*s(", KL_FMT(kl_buf_view(&name)));
+        kl_autofree char *execute = kl_xprintf(" EXECUTE FUNCTION %.*s()", KL_FMT(kl_buf_view(&name)));
+        if (strncmp(sql, create, strlen(create)) == 0) {
+            put_definer(out, kl_buf_view(&name), sql);
+        } else if (length > strlen(execute) && strcmp(sql + length - strlen(execute), execute) == 0) {
+            put_disabled(out, "trigger", sql); /* a trigger runs its function without the EXECUTE privilege */
+        }
+        out->failed |= name.failed;
+        kl_buf_deinit(&name);
+    }
+    if (out->len == start) {
+        kl_buf_printf(out, "%s;\n", sql);
+    }
+}
+
+/* Writes the functions and triggers in one transaction, so that no function is visible before its REVOKE. */
+static enum kl_rc put_routines(struct kl_dump *d, struct kl_err *err) {
+    struct kl_reply routines = {0}, definers = {0};
+    struct kl_buf sql = {0};
+    size_t i;
+    json_t *row;
+    enum kl_rc rc = kl_dump__query(d->cli, "SELECT * FROM system.routines", &routines, err);
+    if (rc == KL_OK) {
+        rc = kl_dump__query(d->cli,
+            "SELECT nspname, proname FROM pg_catalog.pg_proc "
+            "JOIN pg_catalog.pg_namespace n ON n.oid = pronamespace WHERE prosecdef",
+            &definers, err);
+    }
+    KL_DUMP_EACH_ROW(&routines, i, row) {
+        if (rc == KL_OK && kl_dump__includes(d, kl_dump__text(&routines, row, "namespace_id"))) {
+            put_routine(&definers, kl_dump__text(&routines, row, "definition"), &sql);
+        }
+    }
+    if (sql.len > 0) {
+        kl_buf_puts(&d->out, "BEGIN;\nSET LOCAL check_function_bodies = off;\n");
+        put_with_needed(d, &sql);
+        kl_buf_puts(&d->out, "COMMIT;\n");
+    }
+    d->out.failed |= sql.failed;
+    kl_buf_deinit(&sql);
+    kl_reply_deinit(&routines);
+    kl_reply_deinit(&definers);
     return rc;
 }
+
+/* ---- the script ---- */
 
 static void put_expressions(struct kl_dump *d, const struct kl_buf *expressions) {
     kl_buf_puts(&d->out,
