@@ -40,9 +40,10 @@ const streamInto = async (path: string) =>
 const kalam = (...args: string[]) =>
   execFileSync(cliBinary, ['-p', String(server.port), ...args], { encoding: 'utf8', env: cleanEnv(server.dir) });
 
-async function runJob(sql: string, client = root): Promise<void> {
+async function runJob(sql: string, client = root): Promise<string> {
   const job = await awaitJob(root, /[A-Z]{2}-[0-9a-f]+/.exec(await client.message(sql))![0]);
   assert.equal(job.status, 'completed', JSON.stringify(job));
+  return String(job.message);
 }
 
 /** Returns the contents of all files in a new export of the user's data. */
@@ -392,6 +393,19 @@ test('a user cannot take a hidden file by its ID, even through a SECURITY DEFINE
   await uploadOk(ann, 'INSERT INTO d.revoked_files VALUES (5, FILE("f"))', { f: 'file 1' });
 });
 
+test('a restored copy does not expose rows that newer rules hide', async () => {
+  await root.all(`CREATE USER TABLE r.a (id INT); CREATE USER TABLE r.b (id INT);
+    CREATE SHARED TABLE r.c (id INT) WITH (ACCESS_LEVEL = 'PUBLIC');
+    CREATE SHARED TABLE r.d (id INT) WITH (ACCESS_LEVEL = 'PUBLIC')`);
+  await runJob("BACKUP DATABASE r TO 'b/r'");
+  await root.all(`CREATE POLICY hide ON r.a AS RESTRICTIVE USING (false); REVOKE SELECT ON r.b, r.c FROM PUBLIC;
+    ALTER TABLE r.b RENAME TO renamed; ALTER TABLE r.d SET ACCESS LEVEL PRIVATE`);
+  for (const t of ['r.a', 'r.b', 'r.c', 'r.d']) {
+    assert.match(await runJob(`RESTORE TABLE ${t} FROM 'b/r' INTO ${t}_old`), t === 'r.d' ? /no access/ : /revoked/);
+    await denied(`SELECT * FROM ${t}_old`, /denied/);
+  }
+});
+
 test('the rules survive a dump, a restore and a restart', async () => {
   await root.ok('DROP TOPIC app.wake');
   const dump = () => kalam('dump', 'app');
@@ -406,6 +420,8 @@ test('the rules survive a dump, a restore and a restart', async () => {
   await server.restart();
   assert.deepEqual(rules(dump()), rules(original));
   await runJob("RESTORE TABLE app.notes FROM 'b/app' INTO app.found");
+  await denied('SELECT id FROM app.found', /SELECT privilege/);
+  await root.ok('GRANT SELECT ON app.found TO authenticated');
   assert.equal(await text(ann, 'SELECT id FROM app.found'), '');
   await denied("INSERT INTO app.messages (id, role) VALUES (1, 'assistant')", /"own"/);
   await denied("INSERT INTO app.user_plans (name, plan) VALUES ('', '')", /column "plan"/);

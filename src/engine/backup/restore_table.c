@@ -8,7 +8,7 @@
  *   in place    replaces the partition's rows, and keeps the table's current definition (restore_in_place.c)
  *
  * A new table with row-level security is not accessible to users, because its policies are outdated and the names in
- * them may now refer to other objects.
+ * them may now refer to other objects. For the same reason, users lose all privileges on it if other rules apply.
  *
  * The job's subject has four lines:
  *
@@ -17,6 +17,7 @@
  *   the user, or empty
  *   the backup's location */
 #include "engine/backup/restore.h"
+#include "catalog/privilege.h"
 #include "engine/ddl/ddl.h"
 
 #include <stdlib.h>
@@ -25,7 +26,8 @@ struct job {
     struct kl__restore_run run;
     /* source and target names; if into_name is empty and the table exists, it is restored in place */
     struct kl_slice ns, name, into_ns, into_name;
-    bool is_closed; /* the new table was made inaccessible to users */
+    bool is_closed;  /* row-level security was disabled on the new table, which denies all access to users */
+    bool is_revoked; /* all privileges on the new table were revoked */
 };
 
 /* ---- parsing the job's subject ---- */
@@ -103,13 +105,29 @@ static enum kl_rc check_loaded(const struct job *j, struct kl_err *err) {
 /* ---- restoring as a new table ---- */
 
 /* Returns true if the new table must be inaccessible to users: either it had row-level security in the backup, or it
- * was PUBLIC then and the current table has a row-level security setting. */
-static bool must_close(const struct job *j) {
-    const struct kl_table *original = j->run.tables[0].table,
-                          *now = kl_cat_table(kl__writer_current()->cat, j->ns, j->name);
+ * was PUBLIC then and the current table, which may be NULL, is not PUBLIC or has a row-level security setting. */
+static bool must_close(const struct kl_table *original, const struct kl_table *now) {
     return (kl_table_is_shared(original) && kl_table_has_row_security(original)) ||
            (original->type == KL_TABLE_SHARED && original->options.access == KL_ACCESS_PUBLIC && now != NULL &&
-               now->options.row_security != KL_ROW_SECURITY_UNSET);
+               (now->options.row_security != KL_ROW_SECURITY_UNSET || now->options.access != KL_ACCESS_PUBLIC));
+}
+
+/* Returns true if the table, which may be NULL, has rules that must_close does not cover. */
+static bool has_rules(const struct kl_table *t) {
+    return t != NULL && (kl_table_has_revoked(t) || (t->type == KL_TABLE_USER && t->n_policies > 0));
+}
+
+/* Decides how to block users from the new table. The current table may have been created again, or renamed. */
+static void choose_restrictions(struct job *j) {
+    const struct kl_cat *cat = kl__writer_current()->cat;
+    const struct kl_table *original = j->run.tables[0].table;
+    const struct kl_table *by_name = kl_cat_table(cat, j->ns, j->name);
+    const struct kl_table *by_id = kl_cat_table_by_id(cat, j->run.tables[0].old_id);
+    if (by_id != NULL && by_id->created_us != original->created_us) {
+        by_id = NULL; /* the backup is from another database */
+    }
+    j->is_closed = must_close(original, by_name) || must_close(original, by_id);
+    j->is_revoked = has_rules(original) || has_rules(by_name) || has_rules(by_id);
 }
 
 /* Publishes the loaded table as a new table with the completion marker, and blocks access by users if necessary. */
@@ -123,25 +141,34 @@ static enum kl_rc op_new_table(struct kl__ddl_change *c, struct kl_err *err) {
     kl__restore_mark(&j->run, c->batch, KL_SLICE_NONE, j->run.files > 0);
     bool renamed = j->into_name.len > 0;
     KL_TRY(kl__restore_add_table(c, &j->run.tables[0], renamed ? &as : NULL, err));
-    const struct kl_alter disable = {.op = KL_ALTER_ROW_SECURITY, .row_security = KL_ROW_SECURITY_DISABLED};
-    uint32_t version;
-    j->is_closed = must_close(j);
-    if (!j->is_closed) {
-        return KL_OK;
-    }
+
     struct kl_slice ns = renamed ? j->into_ns : j->ns, name = renamed ? j->into_name : j->name;
-    return kl_cat_alter_table(c->engine->o.catalog, ns, name, &disable, kl_clock_wall_us(), &version, err);
+    uint32_t version;
+    choose_restrictions(j);
+    if (j->is_closed) {
+        const struct kl_alter disable = {.op = KL_ALTER_ROW_SECURITY, .row_security = KL_ROW_SECURITY_DISABLED};
+        KL_TRY(kl_cat_alter_table(c->engine->o.catalog, ns, name, &disable, kl_clock_wall_us(), &version, err));
+    }
+    if (j->is_revoked) {
+        uint8_t on_columns[KL_ROW_MAX_COLS] = {0};
+        const struct kl_privilege_change all = {
+            .revokes = true, .roles = KL_POLICY_TO_PUBLIC, .on_table = KL_PRIVILEGE_ALL, .on_columns = on_columns};
+        const struct kl_alter revoke = {.op = KL_ALTER_PRIVILEGES, .privileges = &all};
+        KL_TRY(kl_cat_alter_table(c->engine->o.catalog, ns, name, &revoke, kl_clock_wall_us(), &version, err));
+    }
+    return KL_OK;
 }
 
 static enum kl_rc put_new_table(struct job *j, struct kl_err *err) {
     bool renamed = j->into_name.len > 0;
     KL_TRY(kl__restore_publish(&j->run, op_new_table, false, err));
     const char *closed = j->is_closed ? "; users have no access until ALTER TABLE .. ENABLE ROW LEVEL SECURITY" : "";
+    const char *revoked = j->is_revoked ? "; all privileges of users are revoked until you GRANT them" : "";
     if (renamed) {
-        kl__job_set_message(j->run.job, "Restored %s as %.*s.%.*s%s", j->run.tables[0].table->qualified.ptr,
-            KL_FMT(j->into_ns), KL_FMT(j->into_name), closed);
+        kl__job_set_message(j->run.job, "Restored %s as %.*s.%.*s%s%s", j->run.tables[0].table->qualified.ptr,
+            KL_FMT(j->into_ns), KL_FMT(j->into_name), closed, revoked);
     } else {
-        kl__job_set_message(j->run.job, "Restored %.*s.%.*s%s", KL_FMT(j->ns), KL_FMT(j->name), closed);
+        kl__job_set_message(j->run.job, "Restored %.*s.%.*s%s%s", KL_FMT(j->ns), KL_FMT(j->name), closed, revoked);
     }
     return KL_OK;
 }
