@@ -406,6 +406,19 @@ test('a restored copy does not expose rows that newer rules hide', async () => {
   }
 });
 
+test('constraint errors in a SECURITY DEFINER function omit the values', async () => {
+  await root.all(`CREATE SHARED TABLE d.keys (k TEXT PRIMARY KEY, u TEXT UNIQUE);
+    CREATE SHARED TABLE d.refs (a TEXT REFERENCES d.keys, b TEXT REFERENCES d.keys DEFERRABLE INITIALLY DEFERRED);
+    INSERT INTO d.keys VALUES ('canary', 'canary2'); INSERT INTO d.refs (a) VALUES ('canary')`);
+  for (const body of ['INSERT INTO keys (k) SELECT k FROM keys', 'INSERT INTO keys SELECT u, u FROM keys',
+    'INSERT INTO refs (a) SELECT u FROM keys', 'INSERT INTO refs (b) SELECT u FROM keys',
+    'DELETE FROM keys WHERE true']) {
+    await root.all(`CREATE OR REPLACE FUNCTION d.violate() RETURNS void SECURITY DEFINER LANGUAGE sql AS '${body}';
+      GRANT EXECUTE ON FUNCTION d.violate TO authenticated`);
+    assert.doesNotMatch(JSON.stringify(await ann.fail('SELECT d.violate()', undefined, /violates/)), /canary/);
+  }
+});
+
 test('the rules survive a dump, a restore and a restart', async () => {
   await root.ok('DROP TOPIC app.wake');
   const dump = () => kalam('dump', 'app');

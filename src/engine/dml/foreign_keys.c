@@ -69,7 +69,7 @@ static struct kl_val *copy_values(struct kl_arena *arena, const struct kl_val *v
 /* Returns true if errors must not reveal the table's values to the caller. */
 static bool is_hidden(const struct kl__dml *d, const struct kl_table *t) {
     const struct kl_session *s = d->cmd->ctx->session;
-    return kl_auth_has_policy_filter(s, t) || kl_auth_may_read_all(s, t, NULL) != KL_OK;
+    return s->in_definer || kl_auth_has_policy_filter(s, t) || kl_auth_may_read_all(s, t, NULL) != KL_OK;
 }
 
 static enum kl_rc fail_violation(

@@ -47,10 +47,10 @@ enum kl_rc kl__index_owner(
 enum kl_rc kl__dml_fail_unique(
     struct kl__dml *d, const char *constraint, const uint16_t *cols, size_t n, const struct kl_val *vals) {
     struct kl_buf names, values;
-    if (d->policy_state != NULL || d->hides_values ||
+    if (d->policy_state != NULL || d->hides_values || d->cmd->ctx->session->in_definer ||
         !kl_auth_has_privilege(d->cmd->ctx->session, d->t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE)) {
-        /* Omit the key values from the error, because an UPDATE may affect rows whose values the caller is not allowed
-         * to read. */
+        /* Omit the key values from the error, because an UPDATE or a SECURITY DEFINER function may write values
+         * that the caller is not allowed to read. */
         return kl_fail_state(d->err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
             "duplicate key value violates unique constraint \"%s\"", constraint);
     }
