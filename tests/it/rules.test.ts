@@ -419,6 +419,19 @@ test('constraint errors in a SECURITY DEFINER function omit the values', async (
   }
 });
 
+test('a user cannot move the sequences of a table with rules', async () => {
+  await root.all(`CREATE SEQUENCE d.numbers; CREATE USER TABLE d.ids (id SERIAL, n INT DEFAULT nextval('d.numbers'));
+    CREATE POLICY keep ON d.ids AS RESTRICTIVE FOR UPDATE USING (false)`);
+  for (const name of ['d.ids_id_seq', 'd.numbers']) {
+    await denied(`SELECT setval('${name}', 2147483647)`, /sequences of table d.ids/);
+    await backend.ok(asAnn(`SELECT setval('${name}', 7)`));
+    assert.equal(await text(ann, `SELECT nextval('${name}')`), '8');
+    await root.ok('REVOKE INSERT ON d.ids FROM PUBLIC');
+    await denied(`SELECT nextval('${name}')`, /INSERT privilege/);
+    await root.ok('GRANT INSERT ON d.ids TO PUBLIC');
+  }
+});
+
 test('the rules survive a dump, a restore and a restart', async () => {
   await root.ok('DROP TOPIC app.wake');
   const dump = () => kalam('dump', 'app');

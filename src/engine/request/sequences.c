@@ -67,6 +67,41 @@ static enum kl_rc may_change_counter(const struct kl_session *s, const struct kl
     return kl_auth_may_write(kl_auth_role_for_table(s, t), t, err);
 }
 
+/* Checks nextval() or setval() against the rules of a table that gets its IDs from the sequence. setval() chooses the
+ * ID of the next row, so a restricted user could use it to make the backend's inserts fail. */
+static enum kl_rc check_table_rules(const struct kl_sequence_call *c, const struct kl_table *t, struct kl_err *err) {
+    const struct kl_session *s = c->session;
+    if (c->op == KL_NEXTVAL) {
+        return kl_auth_need_privilege(s, t, KL_PRIVILEGE_INSERT, KL_ANY_COLUMN, err);
+    }
+    KL_TRY(kl_auth_need_privilege(s, t, KL_PRIVILEGE_INSERT, KL_WHOLE_TABLE, err));
+    KL_TRY(kl_auth_need_privilege(s, t, KL_PRIVILEGE_UPDATE, KL_WHOLE_TABLE, err));
+    if (kl_session_delegate(s).len == 0 && kl_auth_policies_restrict(s, t, KL_POLICY_ALL)) {
+        return kl_fail(
+            err, KL_E_PERMISSION_DENIED, "permission denied for the sequences of table %s", t->qualified.ptr);
+    }
+    return KL_OK;
+}
+
+/* Applies check_table_rules to `t` or, if it is a standalone sequence, to each table that uses it in a default. */
+static enum kl_rc check_rules(
+    const struct kl_cat *cat, const struct kl_sequence_call *c, const struct kl_table *t, struct kl_err *err) {
+    if (!kl_table_is_sequence(t)) {
+        return check_table_rules(c, t, err);
+    }
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *other = kl_cat_table_at(cat, i);
+        bool has_rules = kl_table_has_revoked(other) || (c->op == KL_SETVAL && kl_table_has_row_security(other));
+        for (size_t k = 0; has_rules && k < other->n_cols; k++) {
+            const struct kl_default *def = &other->cols[k].def;
+            if (def->kind == KL_DEFAULT_NEXTVAL && kl_slice_ieq(kl_val_slice(&def->value), t->qualified)) {
+                KL_TRY(check_table_rules(c, other, err));
+            }
+        }
+    }
+    return KL_OK;
+}
+
 /* Returns the stored table whose rows the calling writer thread is writing for the current statement, or NULL. */
 static const struct kl_table *table_on_writer(const struct kl__run *r) {
     const struct kl_plan *p = r->i < r->n ? r->stmts[r->i].bound.plan : NULL;
@@ -85,9 +120,6 @@ static enum kl_rc change_counter(struct kl__run *r, struct kl_table *t, const st
     struct kl_batch *own = NULL;
     if (c->op == KL_SETVAL) {
         KL_TRY(kl_agent_reject(c->session, "setval(), which cannot be undone,", err));
-        /* setval() chooses the value that the next row gets in the column */
-        KL_TRY(kl_auth_need_privilege(c->session, t, KL_PRIVILEGE_INSERT, KL_WHOLE_TABLE, err));
-        KL_TRY(kl_auth_need_privilege(c->session, t, KL_PRIVILEGE_UPDATE, KL_WHOLE_TABLE, err));
     } else {
         KL_TRY(kl_agent_require_scope(c->session, KL_AGENT_WRITE, "nextval()", err));
     }
@@ -150,7 +182,11 @@ static enum kl_rc call(struct kl__run *r, const struct kl_cat *cat, struct kl_se
         KL_TRY(may_change_counter(c->session, t, err));
         return kl__counter_get(r->e, &ref, &c->value, &c->is_called, err);
     }
-    return c->op == KL_CURRVAL ? find_last(r->ctx.last_ids, &ref, &c->value, err) : change_counter(r, t, &ref, c, err);
+    if (c->op == KL_CURRVAL) {
+        return find_last(r->ctx.last_ids, &ref, &c->value, err);
+    }
+    KL_TRY(check_rules(cat, c, t, err));
+    return change_counter(r, t, &ref, c, err);
 }
 
 enum kl_rc kl__sequence_call(struct kl_sequence_calls *s, struct kl_sequence_call *c, struct kl_err *err) {
