@@ -5,6 +5,7 @@
 #include "net/oauth.h"
 #include "net/stream.h"
 
+/* Validates the URL of an authenticated request, and starts the read or the write. */
 static void run_method(struct kl_net__request *r) {
     struct kl_err *err = &r->exec.err;
     if (!kl_net__check_serving(r) || !kl_net__recheck_agent(r) || !kl_net__check_query_rate(r)) {
@@ -12,6 +13,10 @@ static void run_method(struct kl_net__request *r) {
     }
     kl_net__charge(r);
     enum kl_rc rc = kl_net__stream_path(r, r->path, &r->stream->path, err);
+    if (rc == KL_OK && kl_query_get(r->query, "user_id").ptr != NULL) {
+        rc = kl_fail(err, KL_E_INVALID_INPUT,
+            "the parameter user_id is not supported, because a stream belongs to the user of the token");
+    }
     if (rc != KL_OK) {
         kl_net__stream_fail(r, rc, KL_DURABLE_INVALID, err);
     } else if (kl_net__is_read_method(r)) {

@@ -262,7 +262,7 @@ static void write_row(struct kl_net__stream_write *w, const struct kl_exec_part 
  * missing, and restarts the write after a concurrent change. */
 static void on_row_written(struct kl_exec *x) {
     struct kl_net__stream_write *w = ((struct kl_net__request *)x->ctx)->stream->write;
-    bool inserted = x->parts == &w->row.insert;
+    bool inserted = x->parts != &w->row.update;
     if (x->rc == KL_OK) {
         kl_durable_row_committed(w->r->loop->net->o.engine, &w->row);
         w->call.change = x->change;
@@ -271,6 +271,8 @@ static void on_row_written(struct kl_exec *x) {
         write_row(w, &w->row.insert);
     } else if (x->rc == KL_E_UNCHANGED || (inserted && x->rc == KL_E_CONSTRAINT && w->attempts == 1)) {
         submit_write(w); /* retry, because the stream has changed or another client may have inserted the row */
+    } else if (x->parts == &w->row.insert && x->err.state == KL_STATE_UNIQUE_VIOLATION) {
+        write_row(w, &w->row.upsert);
     } else {
         w->x.err = x->err;
         if (kl_rc_http_status(x->rc) < 500) {

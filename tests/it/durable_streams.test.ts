@@ -212,7 +212,7 @@ describe('streams of users and agents', () => {
 
     await bob.create('into/chat.wall/body/post', 'by bob', CLOSE);
     await ann.create('into/chat.wall/body/post', 'by ann');
-    await ann.expect(400, 'POST', 'into/chat.wall/body/post', undefined, CLOSE);
+    assert.match((await ann.expect(403, 'POST', 'into/chat.wall/body/post', undefined, CLOSE)).text, /42501.*policy/);
     assert.deepEqual(await server.root().rows('SELECT owner, body FROM chat.wall'), [['bob', 'by bob']]);
   });
 

@@ -432,6 +432,19 @@ test('a user cannot move the sequences of a table with rules', async () => {
   }
 });
 
+test('a stream names the policy that protects its row, and rejects user_id', async () => {
+  await root.all(`CREATE USER TABLE d.replies (id INT PRIMARY KEY, body TEXT);
+    CREATE POLICY frozen ON d.replies AS RESTRICTIVE FOR UPDATE USING (false)`);
+  await ann.ok("INSERT INTO d.replies VALUES (1, 'reply')");
+  const response = await new Streams(server, ann.token).fetch('PUT', 'into/d.replies/body/1', 'forged', CLOSE);
+  assert.match(await response.text(), /policy \W+frozen/);
+  assert.equal(response.status, 403);
+  assert.equal(await text(ann, 'SELECT body FROM d.replies'), 'reply');
+  for (const method of ['PUT', 'GET', 'DELETE']) {
+    await new Streams(server, backend.token).expect(400, method, 'draft?user_id=ann');
+  }
+});
+
 test('the rules survive a dump, a restore and a restart', async () => {
   await root.ok('DROP TOPIC app.wake');
   const dump = () => kalam('dump', 'app');

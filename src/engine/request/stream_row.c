@@ -49,6 +49,7 @@ static const char *quote_name(const char *name, struct kl_arena *arena) {
     return quoted;
 }
 
+/* Builds the statements of `row` for column `c`. Returns false if the arena is full. */
 static bool write_statements(
     const struct kl_table *t, const struct kl_column *c, struct kl_arena *arena, struct kl_durable_row *row) {
     const char *ns = quote_name(t->ns, arena), *table = quote_name(t->name, arena);
@@ -56,12 +57,15 @@ static bool write_statements(
     if (ns == NULL || table == NULL || column == NULL || key == NULL) {
         return false;
     }
-    row->update = row->insert = (struct kl_exec_part){.params = row->params, .n_params = KL_LEN(row->params)};
+    row->update = row->insert = row->upsert =
+        (struct kl_exec_part){.params = row->params, .n_params = KL_LEN(row->params)};
     row->update.sql =
         kl_slice_str(kl_arena_printf(arena, "UPDATE %s.%s SET %s = $1 WHERE %s = $2", ns, table, column, key));
     row->insert.sql =
         kl_slice_str(kl_arena_printf(arena, "INSERT INTO %s.%s (%s, %s) VALUES ($1, $2)", ns, table, column, key));
-    return row->update.sql.ptr != NULL && row->insert.sql.ptr != NULL;
+    row->upsert.sql = kl_slice_str(kl_arena_printf(
+        arena, "%.*s ON CONFLICT (%s) DO UPDATE SET %s = excluded.%s", KL_FMT(row->insert.sql), key, column, column));
+    return row->update.sql.ptr != NULL && row->insert.sql.ptr != NULL && row->upsert.sql.ptr != NULL;
 }
 
 /* Copies the column properties against which appends to the stream are checked. Returns false if the arena is full. */

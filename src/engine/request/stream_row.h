@@ -10,6 +10,8 @@
  * case the caller tries `insert`, or if the stream has changed in the meantime. */
 struct kl_durable_row {
     struct kl_exec_part update, insert;
+    /* Runs if the row exists although `update` skipped it. It fails with the name of the responsible policy. */
+    struct kl_exec_part upsert;
     struct kl_exec_commit_hook commit_hook;
     bool is_missing, is_stale; /* output: the reason why the commit hook failed */
     /* private fields */
