@@ -445,6 +445,13 @@ test('a stream names the policy that protects its row, and rejects user_id', asy
   }
 });
 
+test('rows that ALTER COLUMN rewrites have the cause migration', async () => {
+  await root.all(`CREATE USER TABLE d.counts (id INT PRIMARY KEY, n INT); INSERT INTO d.counts VALUES (1, 1);
+    CREATE TOPIC d.mirror; ALTER TOPIC d.mirror ADD SOURCE d.counts ON UPDATE WITH (causes = 'write, migration')`);
+  await root.ok('ALTER TABLE d.counts ALTER COLUMN n TYPE INT USING n + 1');
+  assert.deepEqual((await root.objects('CONSUME FROM d.mirror FROM EARLIEST')).map((m) => m.cause), ['migration']);
+});
+
 test('the rules survive a dump, a restore and a restart', async () => {
   await root.ok('DROP TOPIC app.wake');
   const dump = () => kalam('dump', 'app');

@@ -47,6 +47,7 @@ static struct kl_session session_of(const struct rewrite *x, struct kl_slice use
         .role = KL_ROLE_SYSTEM,
         .actor = user,
         .actor_role = KL_ROLE_SYSTEM,
+        .cause = KL_CAUSE_MIGRATION,
         .ns = kl_slice_str(x->t->ns)};
 }
 
