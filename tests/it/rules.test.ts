@@ -452,6 +452,11 @@ test('rows that ALTER COLUMN rewrites have the cause migration', async () => {
   assert.deepEqual((await root.objects('CONSUME FROM d.mirror FROM EARLIEST')).map((m) => m.cause), ['migration']);
 });
 
+test('a SECURITY DEFINER function with BEGIN ATOMIC resolves names in its own namespace', async () => {
+  await root.ok('CREATE FUNCTION d.reader() RETURNS text SECURITY DEFINER BEGIN ATOMIC SELECT name FROM readers; END');
+  assert.equal(await root.value('SELECT d.reader()'), 'ann');
+});
+
 test('the rules survive a dump, a restore and a restart', async () => {
   await root.ok('DROP TOPIC app.wake');
   const dump = () => kalam('dump', 'app');

@@ -105,7 +105,9 @@ static enum kl_rc take_atomic_body(struct kl_parser *p, const char *clauses, con
     struct kl_buf text = {0};
     const struct kl_val body = kl_val_text(kl_slice(from, (size_t)(to - from)));
     kl_buf_printf(&text, "%s%s", clauses, header.language == NULL ? " LANGUAGE sql" : "");
-    if (header.search_path == NULL) { /* PostgreSQL resolves the names of such a body when the function is created */
+    /* PostgreSQL resolves the names of such a body when the function is created. A SECURITY DEFINER function already
+     * has a fixed search path, which is its own namespace. */
+    if (header.search_path == NULL && !header.is_security_definer) {
         kl_buf_puts(&text, " SET search_path = ");
         kl_name_to_sql(kl_slice_eq_str(p->ctx->session->ns, "default")
                            ? kl_slice_str(kl_cat_schema_name(p->ctx->cat, "default"))
