@@ -457,6 +457,14 @@ test('a SECURITY DEFINER function with BEGIN ATOMIC resolves names in its own na
   assert.equal(await root.value('SELECT d.reader()'), 'ann');
 });
 
+test('the error names the Idempotency-Key if it prevents a data-modifying WITH in a function', async () => {
+  await root.ok(`CREATE FUNCTION d.add() RETURNS int LANGUAGE sql
+    AS 'WITH w AS (INSERT INTO d.counts VALUES (2, 5) RETURNING n) SELECT n FROM w'`);
+  const response = await ann.post('/v1/api/sql', { sql: 'SELECT d.add()' }, { 'idempotency-key': 'with' });
+  assert.match(await response.text(), /data-modifying WITH .* Idempotency-Key/);
+  assert.equal(await ann.value('SELECT d.add()'), 5);
+});
+
 test('the rules survive a dump, a restore and a restart', async () => {
   await root.ok('DROP TOPIC app.wake');
   const dump = () => kalam('dump', 'app');

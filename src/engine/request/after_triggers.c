@@ -7,6 +7,7 @@
 #include "engine/dml/trigger_queue.h"
 #include "engine/request/txn.h"
 #include "sql/bind/routine_call.h"
+#include "sql/statement/statement.h"
 #include "types/pg_type.h"
 
 #define DEPTH_MAX 16
@@ -50,6 +51,13 @@ static enum kl_rc fail_too_large(struct kl_err *err) {
 
 static enum kl_rc bind_sql(struct firing *f, struct kl_slice sql, struct kl_bound *ret, struct kl_err *err) {
     const struct kl_exec_part part = {sql, f->frame.values, f->frame.routine->n_variables};
+    struct kl_sql_budget budget = kl__run_pool_budget(f->txn->run);
+    struct kl_sql_step *steps;
+    size_t n_steps;
+    KL_TRY(kl_sql_steps(sql, &budget, &f->arena, &steps, &n_steps, err));
+    if (n_steps > 0) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "a data-modifying WITH is not supported in %s", describe(f));
+    }
     return kl__run_bind_nested(f->txn->run, &part, &f->arena, ret, err);
 }
 
