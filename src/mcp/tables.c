@@ -1,6 +1,7 @@
 /* The tools that read the catalog. `schema` describes tables, and `search` generates the SQL for full-text and vector
  * searches. Runs on the event loop. */
 #include "mcp/internal.h"
+#include "auth/privilege.h"
 #include "catalog/sequence.h"
 
 #include "base/text.h"
@@ -14,7 +15,7 @@
 
 bool kl_mcp__is_listed(const struct kl_session *s, const struct kl_table *t) {
     return t->type != KL_TABLE_SYSTEM && !kl_table_is_sequence(t) && kl_temporary_number(kl_slice_str(t->ns)) == 0 &&
-           kl_auth_may_query(s, t);
+           kl_auth_may_query(s, t) && kl_auth_has_privilege(s, t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE);
 }
 
 /* Looks up the table named by the `table` argument. It binds a trivial query, so that the binder checks existence and

@@ -250,7 +250,10 @@ for (const type of ['user', 'shared']) {
       socket.subscribe(`s${i}`, sql);
       await socket.take(1, `s${i}`);
     }
+    const isListed = async () => JSON.stringify(await agent.ok('schema')).includes(`"${t}"`);
+    assert.ok(await isListed());
     await root.ok(`REVOKE SELECT ON ${t} FROM PUBLIC`);
+    assert.ok(!await isListed());
     for (const i of reads.keys()) {
       await socket.find((m) => m.subscription_id === `s${i}` && m.code === 'UNAUTHORIZED');
     }
