@@ -179,7 +179,7 @@ test('a policy hides rows of a USER table from every read', async () => {
     ALTER USER tenant ALL USERS READ; ALTER USER backend ALL USERS READ`);
   const overAll = `EXECUTE AS ALL USERS (${select} ORDER BY id)`;
   assert.equal(await text(backend, overAll), '1 2');
-  await denied(overAll, /policy hides/, await server.login('tenant'));
+  assert.match(JSON.stringify(await denied(overAll, /policy hides/, await server.login('tenant'))), /without FOR/);
   await denied('SHOW STATS FOR TABLE app.notes', /policy/);
   for (const [id, status] of [[1, 200], [2, 404]]) {
     const file = await reference(backend, asAnn(`SELECT f FROM app.notes WHERE id = ${id}`));

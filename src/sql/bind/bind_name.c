@@ -231,7 +231,11 @@ static enum kl_rc cover_all_users(const struct kl_sql_ctx *ctx, struct kl_table 
         return KL_E_UNSUPPORTED;
     }
     /* Policies are written for one user's session, and a query over all users must not omit rows silently. */
-    KL_TRY(kl_auth_may_read_all(ctx->session, *table, err));
+    enum kl_rc rc = kl_auth_may_read_all(ctx->session, *table, err);
+    if (rc != KL_OK) {
+        kl_err_hint(err, "Use EXECUTE AS USER for each user, a dba account, or a service account without FOR.");
+        return rc;
+    }
     if ((*table)->n_cols >= KL_ROW_MAX_COLS) {
         return kl_fail(
             err, KL_E_UNSUPPORTED, "with _user, table %s would have more than %d columns", name, KL_ROW_MAX_COLS);
@@ -250,9 +254,10 @@ enum kl_rc kl_sql__readable_table(
     if (!*ret) {
         KL_TRY(kl_sql__find_table(ctx, name, ret, err));
     }
-    KL_TRY(kl_auth_need_privilege(ctx->session, *ret, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE, err));
     if (ctx->users != KL_USERS_OWN && kl_table_has_owners(*ret)) {
         KL_TRY(cover_all_users(ctx, ret, err));
+    } else {
+        KL_TRY(kl_auth_need_privilege(ctx->session, *ret, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE, err));
     }
     if ((*ret)->id >= KL_ROWS_TABLE_BASE || kl_auth_has_policy_filter(ctx->session, *ret)) {
         /* No role check is needed: the table is private to the statement, or its policies control access per row. */
