@@ -243,10 +243,8 @@ static enum kl_rc run_frame(struct firing *f, const char *search_path, bool is_d
     struct kl__context *ctx = &f->txn->run->ctx;
     const struct kl_session *caller = ctx->session;
     struct kl_session session = *caller;
-    if (search_path != NULL) {
-        session.ns = kl_slice_str(search_path);
-        session.in_view = true;           /* ignores the connection's search path and temporary tables */
-        session.in_definer |= is_definer; /* such a function always has a search path */
+    if (search_path != NULL) { /* a SECURITY DEFINER function always has one */
+        kl_sql_enter_function(&session, search_path, is_definer);
         ctx->session = &session;
     }
     enum kl_rc rc = KL_OK;

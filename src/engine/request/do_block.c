@@ -251,11 +251,9 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
     if (r->piece_results != NULL && kl__pieces_must_commit(r)) {
         r->open->read_committed = r->x->block.read_committed;
     }
-    if (call != NULL && call->search_path != NULL) {
-        r->x->session.ns = kl_slice_str(call->search_path);
-        r->x->session.in_view = true; /* ignores the connection's search path and temporary tables */
+    if (call != NULL) {
+        kl_sql_enter_function(&r->x->session, call->search_path, call->is_definer);
     }
-    r->x->session.in_definer |= call != NULL && call->is_definer;
     block->frame.notices = &block->notices;
     r->do_block = block;
     r->x->sink = &block->sink;

@@ -239,6 +239,14 @@ static const char *namespace_of(const struct kl_cat *cat, const struct kl_functi
     KL_UNREACHABLE();
 }
 
+void kl_sql_enter_function(struct kl_session *session, const char *search_path, bool is_definer) {
+    if (search_path != NULL) {
+        session->ns = kl_slice_str(search_path);
+        session->in_view = true; /* ignores the connection's search path and temporary tables */
+    }
+    session->in_definer |= is_definer;
+}
+
 enum kl_rc kl_compiler__function(
     struct kl_compiler *c, const struct kl_function *f, struct kl_function_header *header) {
     c->name = f->name;
@@ -260,10 +268,9 @@ enum kl_rc kl_compiler__function(
     struct kl_session session = *outer->session;
     const struct kl_sql_ctx ctx = {.cat = outer->cat, .session = &session};
     if (header->search_path != NULL) {
-        session.ns = kl_slice_str(header->search_path);
         session.connection = NULL;
     }
-    session.in_definer |= header->is_security_definer;
+    kl_sql_enter_function(&session, header->search_path, header->is_security_definer);
     c->ctx = &ctx;
     callers[n_callers++] = f;
     enum kl_rc rc = kl_compiler__body(c);

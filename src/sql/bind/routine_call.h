@@ -17,6 +17,8 @@ struct kl_routine_call {
     bool is_definer, is_strict, needs_statements;
 };
 
+/* Changes a session to the one in which a function's body runs. `search_path` is borrowed, and may be NULL. */
+void kl_sql_enter_function(struct kl_session *session, const char *search_path, bool is_definer);
 /* Returns the call if the plan consists of one whose `statements` are set, and otherwise NULL. */
 const struct kl_routine_call *kl_sql_statement_call(const struct kl_plan *plan);
 /* Evaluates the arguments of the call `e` into a new frame. If a STRICT function receives NULL, ends the frame. */
