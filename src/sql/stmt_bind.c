@@ -293,35 +293,41 @@ static enum kl_rc bind_by_fingerprint(struct binding *b, struct kl_slice prefix)
 }
 
 #define PATH_BYTES (KL_SEARCH_PATH_MAX * (1 + 64))
-#define PREFIX_BYTES (160 + PATH_BYTES)
+#define PREFIX_BYTES (168 + PATH_BYTES)
 
 /* Builds the prefix of the plan cache key in `buf`. It encodes everything that a plan depends on other than the
  * fingerprint and the catalog version. */
 static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_t cap) {
-    size_t n = KL_MIN(ctx->session->ns.len, cap - 4 - KL_TEMPORARY_NAME_BYTES - PATH_BYTES);
-    uint64_t temporary = kl_session_temporary(ctx->session);
-    buf[0] = (char)((kl_auth_bypasses_policies(ctx->session) ? 'a' : '0') + ctx->session->role + 8 * ctx->users);
-    buf[1] = (char)((ctx->live ? 'a' : '0') + ctx->executor + (ctx->session->connection ? 4 : 0) +
-                    (ctx->inferred ? 8 : 0) + (ctx->as_of ? 16 : 0));
-    if (n > 0) {
-        memcpy(buf + 2, ctx->session->ns.ptr, n);
+    const struct kl_session *s = ctx->session;
+    const uint8_t fields[] = {s->role, kl_auth_bypasses_policies(s), kl_session_delegate(s).len > 0, s->in_definer,
+        s->connection != NULL, ctx->users, ctx->executor, (bool)ctx->live, (bool)ctx->inferred, (bool)ctx->as_of};
+    size_t n = 0;
+    for (; n < KL_LEN(fields); n++) {
+        buf[n] = (char)('0' + fields[n]);
     }
+
+    size_t ns_len = KL_MIN(s->ns.len, cap - n - 2 - KL_TEMPORARY_NAME_BYTES - PATH_BYTES);
+    if (ns_len > 0) {
+        memcpy(buf + n, s->ns.ptr, ns_len);
+        n += ns_len;
+    }
+    uint64_t temporary = kl_session_temporary(s);
     if (temporary != 0) {
-        buf[2 + n] = '\1';
-        kl_temporary_name(temporary, buf + 3 + n);
+        buf[n] = '\1';
+        kl_temporary_name(temporary, buf + n + 1);
         n += KL_TEMPORARY_NAME_BYTES;
     }
+
     struct kl_search_path path;
-    kl_sql_search_path(ctx->cat, ctx->session, &path);
+    kl_sql_search_path(ctx->cat, s, &path);
     for (size_t i = 0; i < path.n; i++) {
         size_t len = strnlen(path.names[i], 64);
-        buf[2 + n] = '\2';
-        memcpy(buf + 3 + n, path.names[i], len);
-        n += 1 + len;
+        buf[n++] = '\2';
+        memcpy(buf + n, path.names[i], len);
+        n += len;
     }
-    buf[2 + n] = '\0';
-    buf[3 + n] = (char)('0' + (kl_session_delegate(ctx->session).len > 0) + 2 * ctx->session->in_definer);
-    return kl_slice(buf, n + 4);
+    buf[n++] = '\0';
+    return kl_slice(buf, n);
 }
 
 enum kl_rc kl_sql__bind_text(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_arena *arena,
