@@ -194,11 +194,12 @@ enum kl_rc kl__audit_sync(struct kl_engine *e, const struct kl__audit_entry *ent
 
 /* ---- deduplication of repeated entries ---- */
 
+#define ALL_USERS_ACTION "EXECUTE_AS_ALL_USERS"
+
 /* Interval within which repeated audit entries are suppressed, so that a service that runs every statement as one of
  * its users does not write a record for each statement. Only the first entry is recorded, and the next recorded entry
  * states how many were omitted. A hash collision evicts an entry from the table of recent entries, which only causes an
  * extra record. */
-#define ALL_USERS_ACTION "EXECUTE_AS_ALL_USERS"
 #define REPEAT_US ((int64_t)60 * 1000000)
 #define SWEEP_AFTER 50000 /* number of posted audit records that triggers an early sweep of the audit log */
 
