@@ -1,0 +1,70 @@
+/* Implements request_runner.h. The static functions run on the runner's event loop. */
+#include "engine/request_runner.h"
+
+#define REQUEST_BYTES ((size_t)256 << 20)
+#define POLL_MS 100
+
+static void poll_stop(struct kl_task *task) {
+    struct kl__request_runner *runner = KL_CONTAINER_OF(task, struct kl__request_runner, poll.task);
+    if (*runner->stop) {
+        runner->exec->cancelled = true;
+    }
+    kl_loop_post_later(runner->loop, &runner->poll, POLL_MS);
+}
+
+static void start_request(struct kl_task *task) {
+    struct kl__request_runner *runner = KL_CONTAINER_OF(task, struct kl__request_runner, start);
+    if (runner->stop != NULL) {
+        poll_stop(&runner->poll.task);
+    }
+    kl_engine_exec(runner->engine_loop, runner->exec);
+}
+
+static void finish_request(struct kl_exec *x) {
+    struct kl__request_runner *runner = x->ctx;
+    if (runner->stop != NULL) {
+        kl_loop_cancel(runner->loop, &runner->poll);
+    }
+    kl__wait_done(&runner->wait);
+}
+
+static void ignore_message(struct kl_sink *sink, uint64_t row_count, struct kl_slice message) {}
+
+bool kl__request_runner_init(struct kl__request_runner *runner, struct kl_engine *e, const _Atomic bool *stop) {
+    *runner = (struct kl__request_runner){
+        .loop = kl_loop_new(0), .stop = stop, .start.run = start_request, .poll.task.run = poll_stop};
+    kl__wait_init(&runner->wait);
+    if (runner->loop == NULL) {
+        return false;
+    }
+    runner->engine_loop = kl_engine_loop_new(e, runner->loop);
+    return kl_loop_start(runner->loop) == KL_OK;
+}
+
+void kl__request_runner_deinit(struct kl__request_runner *runner) {
+    kl_loop_free(runner->loop);
+    kl_engine_loop_free(runner->engine_loop);
+    kl__wait_deinit(&runner->wait);
+}
+
+enum kl_rc kl__request_runner_commit(struct kl__request_runner *runner, struct kl_exec *x, struct kl_err *err) {
+    struct kl_sink sink = {.message = ignore_message};
+    struct kl_arena arena;
+    kl_arena_init(&arena, REQUEST_BYTES);
+    x->transaction = true;
+    x->max_staleness_ms = -1;
+    x->sink = &sink;
+    x->arena = &arena;
+    x->done = finish_request;
+    x->ctx = runner;
+    runner->exec = x;
+    kl_loop_post(runner->loop, &runner->start);
+    kl__wait_for(&runner->wait);
+
+    runner->exec = NULL;
+    x->sink = NULL;
+    x->arena = NULL;
+    kl_arena_deinit(&arena);
+    *err = x->err;
+    return x->rc;
+}

@@ -1,0 +1,25 @@
+/* Runs requests that the server generates, on a private event loop for which the calling thread waits. */
+#ifndef KL_ENGINE_REQUEST_RUNNER_H
+#define KL_ENGINE_REQUEST_RUNNER_H
+
+#include "engine/request/request.h"
+#include "engine/shard/writer.h"
+
+struct kl__request_runner {
+    struct kl_loop *loop;
+    struct kl_engine_loop *engine_loop;
+    const _Atomic bool *stop; /* optional flag that cancels the current request */
+    struct kl__wait wait;
+    struct kl_task start;
+    struct kl_delayed poll;
+    struct kl_exec *exec;
+};
+
+/* Starts the event loop, and returns false if that fails. The caller deinitializes the runner in either case. */
+bool kl__request_runner_init(struct kl__request_runner *runner, struct kl_engine *e, const _Atomic bool *stop);
+/* Stops the event loop. */
+void kl__request_runner_deinit(struct kl__request_runner *runner);
+/* Runs the statements of x, which must not return rows, as one transaction. Provides its sink, arena and callback. */
+enum kl_rc kl__request_runner_commit(struct kl__request_runner *runner, struct kl_exec *x, struct kl_err *err);
+
+#endif
