@@ -4,6 +4,7 @@
  * subdirectory's code together with the run (request/run.h). That code returns control through r->resume, which is
  * next_statement. */
 #include "cluster/members.h"
+#include "engine/all_users_job.h"
 #include "engine/backup/backup.h"
 #include "engine/ddl/ddl.h"
 #include "engine/dml/allowance.h"
@@ -208,6 +209,9 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
     case KL_PLAN_INSERT:
     case KL_PLAN_UPDATE:
     case KL_PLAN_DELETE:
+        if (kl__write_reach(s) == KL__REACH_ALL) {
+            return start_in_pool(r, kl__all_users_job_start);
+        }
         kl__write_start(r);
         return false;
     case KL_PLAN_COPY:
@@ -258,8 +262,23 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
 
 /* ---- running statements in sequence ---- */
 
+/* Sets the hint for a statement that has exceeded a limit, if it writes all users' rows in one transaction. */
+static void suggest_batches(const struct kl__stmt *s, struct kl_err *err) {
+    const struct kl_plan *p = s->bound.plan;
+    if (kl__write_reach(s) == KL__REACH_ALL) {
+        kl_err_hint(err,
+            "To commit in batches, run the statement outside a transaction, without RETURNING or an Idempotency-Key.");
+    } else if (kl__ddl_alters_each_row(p) && p->text.len > 0 && kl_table_has_owners(p->table)) {
+        kl_err_hint(err, "Add a column without a default, and fill it with EXECUTE AS ALL USERS (UPDATE ...), which "
+                         "commits in batches outside a transaction.");
+    }
+}
+
 /* Ends the request with the error of statement r->i, or passes the error to the DO block that ran the statement. */
 static void fail_statement(struct kl__run *r, enum kl_rc rc) {
+    if ((rc == KL_E_TOO_LARGE || rc == KL_E_TIMEOUT) && r->stmts[r->i].is_bound) {
+        suggest_batches(&r->stmts[r->i], r->err);
+    }
     if (r->do_block != NULL) {
         kl__do_continue(r, rc);
     } else {
@@ -340,14 +359,21 @@ static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
     return begins && (r->open != NULL || !r->x->transaction || r->i > 0) ? kl__pieces_begin(r) : KL_OK;
 }
 
+/* Returns true for a write to several users' partitions that cannot run as a job. */
+static bool writes_users_atomically(const struct kl__stmt *s) {
+    enum kl__write_reach reach = kl__write_reach(s);
+    return reach == KL__REACH_NAMED || (reach == KL__REACH_ALL && s->bound.plan->write->n_returning > 0);
+}
+
 /* Starts a transaction for work that must be atomic: all statements of a transactional request, the parts of a
  * statement with data-modifying CTEs, a statement with FOR UPDATE or pg_notify(), a function call, UNDO or SHOW CHANGE.
- * Returns false, without starting anything, in every other case. */
+ * Some writes over all users also need one. Returns false, without starting anything, in every other case. */
 static bool start_atomic(struct kl__run *r, const struct kl__stmt *s) {
     bool whole = r->x->transaction && r->i == 0 && r->open == NULL && s->bound.plan->kind != KL_PLAN_BEGIN;
     enum kl_plan_kind kind = s->bound.plan->kind;
     if (!whole && s->step == NULL && kind != KL_PLAN_UNDO && kind != KL_PLAN_SHOW_CHANGE &&
-        !kl__statement_takes_locks(s) && !kl__statement_notifies(s) && !kl__is_function_call(s)) {
+        !kl__statement_takes_locks(s) && !kl__statement_notifies(s) && !kl__is_function_call(s) &&
+        !writes_users_atomically(s)) {
         return false;
     }
     kl__run_enter(r);

@@ -1,6 +1,7 @@
 /* Registers the kinds of background jobs and the periodic maintenance tasks. Periodic tasks run on the background
  * thread, one at a time. They must not visit all users: work for a single user belongs on the due list. */
 #include "engine/agents/call_log.h"
+#include "engine/all_users_job.h"
 #include "engine/archive/archive.h"
 #include "engine/backup/schedule.h"
 #include "engine/ddl/ddl.h"
@@ -62,7 +63,7 @@ static void check_disk(struct kl_engine *e) {
 
 static const struct kl__job_kind *const kinds[] = {&kl__cleanup_kind, &kl__flush_kind, &kl__compact_kind,
     &kl__export_kind, &kl__erasure_kind, &kl__backup_kind, &kl__backup_cleanup_kind, &kl__restore_kind,
-    &kl__restore_table_kind};
+    &kl__restore_table_kind, &kl__all_users_kind};
 
 extern const struct kl__due_task kl__flush_task, kl__tombstones_task, kl__history_task, kl__file_columns_task,
     kl__files_task, kl__idempotency_task, kl__calls_task, kl__streams_task, kl__session_task, kl__agent_tokens_task,
@@ -90,7 +91,7 @@ void kl__housekeeping_start(struct kl_engine *e) {
         kl__job_register(e->jobs, kinds[i]);
     }
     void (*const sweeps[])(struct kl_engine *) = {kl__retention_advance, kl__audit_sweep, kl__jobs_sweep,
-        kl__garbage_tick, kl__erasures_retry, kl__logins_save, kl__mail_tokens_sweep};
+        kl__garbage_tick, kl__erasures_retry, kl__logins_save, kl__mail_tokens_sweep, kl__all_users_sweep};
     for (size_t i = 0; i < KL_LEN(sweeps); i++) {
         kl__timer_add(e, sweeps[i], SWEEP_MS, SWEEP_MS, false);
     }

@@ -167,12 +167,12 @@ test('statements that cannot cover all users are rejected', async () => {
   const wire = await connect();
   await wire.rows("SET kalam.users = 'all'");
   for (const sql of [
-    insert(1, 1),
-    'UPDATE app.messages SET n = 0 WHERE TRUE',
-    'DELETE FROM app.messages m USING app.chats c WHERE c.id = m.chat',
+    'INSERT INTO app.typing VALUES (1)',
+    'DELETE FROM app.messages WHERE _user IN (SELECT user_id FROM system.users)',
+    'DO $$ BEGIN DELETE FROM app.messages WHERE TRUE; END $$',
+    'EXPLAIN DELETE FROM app.messages WHERE TRUE',
     'TRUNCATE app.messages',
     'WITH gone AS (DELETE FROM app.messages WHERE TRUE RETURNING id) SELECT * FROM gone',
-    'INSERT INTO copied.chats SELECT id + 9, title, _user FROM app.chats',
     'CREATE TABLE app.clone AS SELECT id FROM app.messages',
     'CREATE VIEW app.clone AS SELECT id FROM app.messages',
     'SELECT * FROM app.titled',

@@ -158,6 +158,13 @@ const PROBES: Record<string, Probe[]> = {
     sql('DUCK', 'EXECUTE AS ALL USERS (SELECT secret, count(*) FROM app.archive GROUP BY ROLLUP (secret) ORDER BY 1)'),
     { wire: "SET kalam.users = 'all'; COPY app.archive (secret) TO STDOUT" },
   ],
+  'Write for all users of the tenant (services need `ALL USERS WRITE`)': [
+    sql('UPDATE', "EXECUTE AS ALL USERS (UPDATE app.archive SET secret = 'x' WHERE TRUE)"),
+    sql('DELETE', 'EXECUTE AS ALL USERS (DELETE FROM app.archive WHERE id = 2 RETURNING secret)'),
+    sql('INSERT', 'EXECUTE AS ALL USERS (INSERT INTO app.notes (secret) SELECT secret FROM app.archive LIMIT 1)'),
+    sql('INSERT', "EXECUTE AS ALL USERS (INSERT INTO app.notes (_user) VALUES ('acme-ann'))"),
+    { wire: "SET kalam.users = 'all'; UPDATE app.archive SET secret = 'x'" },
+  ],
   'Create and drop users of the tenant (services need `CREATEROLE`)': [
     sql('CREATE_USER', "CREATE USER 'acme-{n}'"),
     sql('DROP_USER', "DROP USER 'acme-{n}'", { setup: "CREATE USER 'acme-{n}'" }),
@@ -381,8 +388,8 @@ class World {
       CREATE TOPIC app.post_feed; ALTER TOPIC app.post_feed ADD SOURCE app.posts ON INSERT;
       CREATE TOPIC app.invoice_feed; ALTER TOPIC app.invoice_feed ADD SOURCE app.invoices ON INSERT;
       CREATE USER 'acme-ann';
-      CREATE USER 'acme' WITH PASSWORD '${PASSWORD}' ROLE 'service' FOR 'acme-%' CREATEROLE ALL USERS READ;
-      CREATE USER 'backend' WITH PASSWORD '${PASSWORD}' ROLE 'service' CREATEROLE ALL USERS READ`);
+      CREATE USER 'acme' WITH PASSWORD '${PASSWORD}' ROLE 'service' FOR 'acme-%' CREATEROLE ALL USERS WRITE;
+      CREATE USER 'backend' WITH PASSWORD '${PASSWORD}' ROLE 'service' CREATEROLE ALL USERS WRITE`);
     await this.plantCanary(canary, rows);
     await this.logIn();
   }

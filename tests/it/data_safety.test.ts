@@ -104,7 +104,8 @@ describe('migrations of a USER table', () => {
 
   test("an administrator's UPDATE or DELETE that matches nothing returns a notice", async () => {
     assert.match(await root.message('UPDATE t SET b = 1 WHERE TRUE'), /^Updated 0 row\(s\)\. Notice: .* USER table/);
-    assert.match((await root.all('BEGIN; DELETE FROM t WHERE TRUE; COMMIT'))[1].message!, /Notice: .* user's rows$/);
+    assert.match((await root.all('BEGIN; DELETE FROM t WHERE TRUE; COMMIT'))[1].message!,
+      /Notice: .* user's rows, or .* ALL USERS for all rows$/);
     assert.deepEqual(await wire.exec('DELETE FROM t'), ['N 00000', 'C DELETE 0', 'Z I']);
     assert.equal(await root.message('DELETE FROM other WHERE TRUE'), 'Deleted 0 row(s)');
     assert.equal(await alice.message('DELETE FROM t WHERE id = 9'), 'Deleted 0 row(s)');

@@ -5,6 +5,7 @@
  *
  * A failure before the commit leaves no record and no new catalog snapshot. */
 #include "engine/ddl/ddl.h"
+#include "engine/jobs/all_users_record.h"
 #include "engine/users/audit.h"
 
 #include <stdio.h>
@@ -18,6 +19,9 @@ static enum kl_rc commit_change(struct kl__ddl_change *c, struct kl__writer *w, 
     c->batch = meta->batch;
     KL_TRY(kl_catalog_begin(e->o.catalog, meta->batch, err));
     enum kl_rc rc = c->op(c, err);
+    if (rc == KL_OK) {
+        rc = kl__all_users_check_catalog(w, err);
+    }
     if (rc == KL_OK) {
         kl__catalog_record(w);
         rc = kl_publish(w->publisher, NULL, 0, meta->batch, err); /* the operation may have changed consumer groups */

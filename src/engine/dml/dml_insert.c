@@ -3,6 +3,7 @@
 #include "engine/dml/trigger_queue.h"
 #include "engine/history/history.h"
 #include "sql/exec/routine.h"
+#include "sql/plan/insert_owners.h"
 
 #include <stdlib.h>
 
@@ -291,6 +292,9 @@ static enum kl_rc insert_values(struct inserting *in) {
     for (size_t r = 0; r < b->n_rows; r++) {
         struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
         KL_TRY(kl__dml_check_stop(d, r));
+        if (kl_insert_owners(b->plan)->rows != NULL && !kl_slice_eq(kl_insert_owner_of(b, r), d->user)) {
+            continue; /* the statement runs once for each user that its rows name */
+        }
         KL_TRY(kl_sql_insert_row(b, r, &d->ev, in->vals, d->err));
         KL_TRY(insert_row(in, r));
         kl_arena_rewind(&d->w->scratch, mark);

@@ -61,10 +61,6 @@ enum kl_rc kl__run_check_limits(struct kl__run *r) {
 
 /* ---- binding one statement ---- */
 
-bool kl__is_dml(const struct kl_plan *p) {
-    return p->kind == KL_PLAN_INSERT || p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE;
-}
-
 static bool is_topic_statement(const struct kl_plan *p) {
     return p->kind == KL_PLAN_CONSUME || p->kind == KL_PLAN_ACK || p->kind == KL_PLAN_NACK ||
            p->kind == KL_PLAN_PUBLISH;

@@ -12,9 +12,13 @@
  * So is filling a new table from it, because a later transaction usually drops the original. If no other user has rows,
  * the table is watched until the commit, which fails if a row arrives in the meantime.
  *
+ * A write of EXECUTE AS ALL USERS that covers every account is accepted. Its tables are watched from before it runs, so
+ * that the commit of such a combination fails if the write has missed a concurrent row.
+ *
  * One request can also contain several transactions. Across them, only the statement that would drop the data is
  * rejected. */
 #include "engine/request/migration.h"
+#include "engine/request/write_reach.h"
 #include "engine/scan/scan.h"
 #include "engine/txn/open.h"
 
@@ -31,7 +35,7 @@ static struct kl_table *committed_user_table(const struct kl_cat *cat, const str
 struct check {
     struct kl__run *run;
     const struct kl_cat *cat;    /* catalog snapshot with the committed definitions */
-    struct kl_slice user;        /* user as whom the statement runs */
+    struct kl_slice user;        /* user as whom the statement runs; empty if it covers all users */
     struct kl__table_uses *uses; /* how the earlier statements used USER tables; NULL if nothing is recorded */
     bool spans_transactions;     /* true if the request's earlier statements were committed in separate transactions */
     struct kl_err *err;
@@ -41,6 +45,10 @@ struct check {
  * names the DDL statement that it is combined with. */
 static enum kl_rc check_other_users(
     const struct check *c, struct kl_table *t, const struct kl__table_use *use, const char *ddl) {
+    if (use->user[0] == '\0') {
+        bool is_atomic = c->run->open != NULL && !c->spans_transactions;
+        return is_atomic ? kl__workspace_watch(c->run->open->ws, t->id, true, c->err) : KL_OK;
+    }
     bool found = false;
     KL_TRY(kl__table_has_other_users(c->run->e, t, kl_slice_str(use->user), &found, c->err));
     if (!found && c->run->open != NULL) {
@@ -63,7 +71,8 @@ static enum kl_rc check_other_users(
         advice = "An update in a separate transaction would also skip other users' rows.";
     }
     kl_err_hint(c->err,
-        "To convert every user's rows, use ALTER TABLE ... ALTER COLUMN name TYPE type USING expression. %s", advice);
+        "To convert every user's rows, use EXECUTE AS ALL USERS as an administrator, or ALTER COLUMN ... USING. %s",
+        advice);
     return KL_E_UNSUPPORTED;
 }
 
@@ -89,6 +98,9 @@ static enum kl_rc add_use(const struct check *c, const struct kl_table *table, e
     }
     struct kl__table_use use = {.table = t->id, .kind = kind};
     memcpy(use.user, c->user.ptr, c->user.len);
+    if (c->user.len == 0 && !c->spans_transactions) {
+        KL_TRY(kl__workspace_watch(c->run->open->ws, t->id, false, c->err));
+    }
     for (size_t i = 0; i < uses->n; i++) {
         const struct kl__table_use *earlier = &uses->list[i];
         if (earlier->table == use.table && earlier->kind == kind && strcmp(earlier->user, use.user) == 0) {
@@ -114,7 +126,7 @@ static enum kl_rc add_sources(const struct check *c, const struct kl_plan *query
     memcpy(copy.user, c->user.ptr, c->user.len);
     for (size_t i = 0; (source = kl_plan_next_table(query, &i)) != NULL;) {
         struct kl_table *t = committed_user_table(c->cat, source);
-        if (t != NULL && fills_new_table) {
+        if (t != NULL && fills_new_table && source->per_user == NULL) {
             KL_TRY(check_other_users(c, t, &copy, "CREATE TABLE"));
         }
         KL_TRY(add_use(c, source, KL__USE_COPY));
@@ -176,6 +188,16 @@ static enum kl_rc add_statement(const struct check *c, const struct kl__stmt *s)
     }
 }
 
+/* Returns the user whose rows the statement uses, or an empty slice if it uses those of every account. A write to a
+ * SHARED table reads like a query, which omits the accounts with a higher role than the caller's. */
+static struct kl_slice covered_user(const struct kl__stmt *s) {
+    bool covers_all = kl__write_reach(s) == KL__REACH_ALL && kl_role_is_admin(s->session.role);
+    if (s->all_users && kl__is_dml(s->bound.plan) && !kl_table_has_owners(s->bound.plan->table)) {
+        covers_all = s->session.role == KL_ROLE_SYSTEM;
+    }
+    return covers_all ? KL_S("") : s->session.user;
+}
+
 /* Returns true for a statement that deletes a table, or deletes or overwrites a column, in every partition. */
 static bool drops_data(const struct kl_plan *p) {
     if (p->kind == KL_PLAN_ALTER_TABLE && p->table != NULL) {
@@ -212,7 +234,7 @@ static enum kl_rc check_request(
     struct kl__table_uses uses = {0};
     enum kl_rc rc = KL_OK;
     for (const struct kl__stmt *x = s; rc == KL_OK && x != NULL; x = previous_write(r, x)) {
-        rc = add_statement(&(struct check){r, cat, x->session.user, &uses, true, err}, x);
+        rc = add_statement(&(struct check){r, cat, covered_user(x), &uses, true, err}, x);
     }
     free(uses.list);
     return rc;
@@ -224,7 +246,7 @@ enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, stru
     }
     struct kl_cat *cat = kl_catalog_acquire(r->e->o.catalog);
     struct kl__table_uses *uses = r->open != NULL ? &r->open->uses : NULL;
-    enum kl_rc rc = add_statement(&(struct check){r, cat, s->session.user, uses, false, err}, s);
+    enum kl_rc rc = add_statement(&(struct check){r, cat, covered_user(s), uses, false, err}, s);
     if (rc == KL_OK && kl__migration_spans_request(r, s)) {
         rc = check_request(r, cat, s, err);
     }

@@ -3,6 +3,7 @@
  *
  * engine/exec.c decides which statement runs next, and statements return to it through r->resume. */
 #include "engine/request/connector_hook.h"
+#include "engine/request/write_reach.h"
 #include "engine/request/function_call.h"
 #include "engine/request/idempotency.h"
 #include "engine/shard/sequence.h"
@@ -222,7 +223,7 @@ void kl__run_audit(struct kl__run *r, const struct kl__stmt *s) {
     struct kl__audit_entry e;
     /* true if the statement runs under EXECUTE AS USER */
     bool wrapped = !s->all_users && (s->inner.ptr != s->text.text.ptr || r->x->role.len > 0);
-    if (s->all_users) {
+    if (s->all_users && kl__user_batch_of(r->x) == NULL) {
         kl__audit_all_users(r->e, &s->session, s->inner);
     }
     if (wrapped && !kl__is_connector_request(r->x)) {

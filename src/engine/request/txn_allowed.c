@@ -1,6 +1,7 @@
 /* Checks which statements and tables a transaction may contain, and collects its shards. Runs on the event loop before
  * the transaction begins. */
 #include "engine/request/connector_hook.h"
+#include "engine/request/write_reach.h"
 #include "engine/request/function_call.h"
 #include "engine/request/idempotency.h"
 #include "engine/request/txn.h"
@@ -225,7 +226,7 @@ enum kl_rc kl__txn_check(struct kl__txn *x) {
     } else if (r->idempotency != NULL && x->writes) {
         kl__txn_add_record_shards(x);
     }
-    if (kl__is_connector_request(r->x)) {
+    if (kl__is_connector_request(r->x) || kl__user_batch_of(r->x) != NULL) {
         kl__txn_add_shard(x, kl__shard(r->e, KL_SHARD_META));
     } else if (r->x->commit_hook != NULL) {
         kl__txn_add_shard(x, kl__shard(r->e, kl_shard_of_user(r->x->session.user, r->e->user_shards)));

@@ -2,6 +2,7 @@
  * transaction's workspace records its read set. */
 #include "engine/dml/foreign_keys.h"
 #include "engine/dml/trigger_queue.h"
+#include "engine/request/each_user.h"
 #include "engine/request/function_call.h"
 #include "engine/request/migration.h"
 #include "engine/request/txn.h"
@@ -136,6 +137,9 @@ static enum kl_rc run_statement(
     case KL_PLAN_PUBLISH:
         return kl__topic_in_transaction(x->run, s->bound.plan, w, err);
     default:
+        if (kl__write_reach(s) != KL__REACH_ONE) {
+            return kl__write_each_user(x, s, err);
+        }
         return run_write(x, s, w, q, err);
     }
 }

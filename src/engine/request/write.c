@@ -33,8 +33,8 @@ enum kl_rc kl__write_send_result(
     if (x->skipped_other_users) {
         kl__run_message(r, 0,
             "%s 0 row(s). Notice: %s is a USER table, so the statement did not apply to the rows of other users. Use "
-            "EXECUTE AS USER for one user's rows%s",
-            verb, p->table->qualified.ptr, p->kind == KL_PLAN_UPDATE ? ", or ALTER COLUMN ... USING for all rows" : "");
+            "EXECUTE AS USER for one user's rows, or EXECUTE AS ALL USERS for all rows",
+            verb, p->table->qualified.ptr);
         return KL_OK;
     }
     kl__run_message(r, n, "%s %llu row(s)", verb, (unsigned long long)n);

@@ -10,6 +10,7 @@
  * future, and the commit advances the generator to them. If the generator has already passed them, the operations are
  * copied after all. */
 #include "engine/history/history.h"
+#include "engine/jobs/all_users_record.h"
 #include "engine/quota/quota.h"
 #include "engine/shard/sequence.h"
 #include "engine/shard/standing_ops.h"
@@ -128,11 +129,10 @@ bool kl__workspace_try_fast_prepare(struct kl__workspace *ws) {
 void kl__txn_mark_archived(
     struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl__shard *s, int64_t upto) {
     const struct kl__partition partition = kl__txn_partition(ws, p, NULL);
-    struct kl__txn_partition *last = NULL;
     for (size_t i = 0; i < ws->writer.n_changes; i++) {
         const struct kl_change *c = &ws->writer.changes[i];
-        last = kl__txn_partition_of(ws, c, last);
-        if (last == p && c->prev_seq > p->watermark && c->prev_seq <= upto) {
+        if (c->prev_seq > p->watermark && c->prev_seq <= upto && c->table->id == p->table->id &&
+            kl_slice_eq(c->user, p->scope.user)) {
             kl__cold_mark_dead(s, &partition, c->prev_seq);
         }
     }
@@ -219,6 +219,7 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     if (kl__workspace_has_ddl(ws)) {
         KL_TRY(kl__txn_validate_migration(ws, err));
         KL_TRY(kl_catalog_merge(ws->e->o.catalog, ws->own, err));
+        KL_TRY(kl__all_users_check_catalog(w, err));
     }
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         if (p->written) {

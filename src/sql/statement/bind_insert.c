@@ -4,6 +4,7 @@
  * query whose columns correspond to the targets (bind_source.c). */
 #include "sql/statement/write.h"
 #include "sql/duckdb/duck_print_internal.h"
+#include "sql/plan/insert_owners.h"
 
 /* Resolves one target column to its index. Rejects system columns and unknown columns. */
 static enum kl_rc bind_target(struct kl_binder *b, const PgQuery__ResTarget *r, uint16_t *ret, struct kl_err *err) {
@@ -180,10 +181,12 @@ static enum kl_rc check_identities(const struct kl_table *t, const struct kl_pla
 enum kl_rc kl_sql__bind_insert(struct kl_binder *b, PgQuery__InsertStmt *s, struct kl_err *err) {
     struct kl_rel_name name = kl_sql__rel_name(b, s->relation);
     struct kl_table *t;
-    struct kl_plan_insert *ins = KL_ARENA_NEW(b->eb.arena, struct kl_plan_insert);
-    if (!ins) {
+    struct kl_insert_owners *owners = KL_ARENA_NEW(b->eb.arena, struct kl_insert_owners);
+    if (!owners) {
         return kl_sql__no_memory(err);
     }
+    struct kl_plan_insert *ins = &owners->insert;
+    owners->selects = s->select_stmt && s->select_stmt->select_stmt->n_values_lists == 0;
     b->plan->kind = KL_PLAN_INSERT;
     b->plan->insert = ins;
     KL_TRY(kl_sql__find_table(b->ctx, &name, &t, err));

@@ -3,6 +3,7 @@
 #include "sql/bind/bind_group.h"
 #include "sql/bind/routine_compiler.h"
 #include "sql/bind/scope.h"
+#include "sql/statement/each_user.h"
 
 /* Returns the function that `n` calls, or NULL if it is not a plain call of a user-defined function. */
 static const struct kl_function *called_function(const struct kl_sql_ctx *ctx, const PgQuery__Node *n) {
@@ -134,6 +135,24 @@ enum kl_rc kl_sql__bind_statement(const struct kl_sql_ctx *ctx, const struct kl_
     return rc;
 }
 
+/* Binds a write of EXECUTE AS ALL USERS for a single partition, because the engine runs it once for each user. */
+static enum kl_rc bind_for_each_user(const struct kl_sql_ctx *ctx, const struct kl_query_input *in,
+    PgQuery__ParseResult *tree, struct kl_plan *plan, struct kl_err *err) {
+    struct kl_sql_ctx one_user = *ctx;
+    struct kl_insert_owner *owners;
+    one_user.users = KL_USERS_OWN;
+    KL_TRY(kl_sql__remove_user_column(&one_user, in, tree, plan, &owners, err));
+    KL_TRY(kl_sql__bind_statement(&one_user, in, tree->stmts[0]->stmt, plan, err));
+    if (owners == NULL) {
+        return KL_OK;
+    }
+    if (plan->write->query != NULL) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "an INSERT of _user requires a plain VALUES list without subqueries");
+    }
+    kl_insert_owners(plan)->rows = owners;
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__bind_query(
     const struct kl_sql_ctx *ctx, const struct kl_query_input *in, struct kl_plan **ret, struct kl_err *err) {
     PgQuery__ParseResult *tree;
@@ -144,6 +163,8 @@ enum kl_rc kl_sql__bind_query(
         rc = kl_fail(err, KL_E_INVALID_SQL, "expected one statement, got %zu", tree->n_stmts);
     } else if (ctx->step != NULL) {
         rc = kl_sql__bind_step(ctx, in, tree->stmts[0]->stmt, plan, err);
+    } else if (ctx->users == KL_USERS_ALL && kl_sql__writes_partitions(ctx, tree->stmts[0]->stmt)) {
+        rc = bind_for_each_user(ctx, in, tree, plan, err);
     } else {
         rc = kl_sql__bind_statement(ctx, in, tree->stmts[0]->stmt, plan, err);
     }

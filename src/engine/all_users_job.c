@@ -1,0 +1,319 @@
+/* Implements all_users_job.h.
+ *
+ * Each batch is an ordinary request with the original statement, so permissions are checked again for it. Its commit
+ * hook (request/each_user.h) limits it to the next users and stores the position. The client's request waits on its
+ * event loop, and the job does not depend on it.
+ *
+ * The statement's record (jobs/all_users_record.h), in which strings have a length prefix:
+ *
+ *   format u8 1 | now() i64 le | account | namespace | reason | SQL | number of parameters u16 le | parameters |
+ *   for a PostgreSQL connection: database | settings
+ *
+ *   parameter: type u8 | is null u8 | scale u8 | flags u8 | unless null: a string, or the 16 bytes of other values */
+#include "engine/all_users_job.h"
+
+#include "base/format.h"
+#include "engine/request_runner.h"
+#include "sql/settings/settings.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define FORMAT 1
+#define BATCH_USERS 256
+#define FAILURES_MAX 8 /* consecutive attempts of a batch */
+#define DEFER_MS 1000
+#define POLL_MAX_MS 100
+
+/* ---- the statement's record ---- */
+
+struct statement {
+    int64_t now_us;
+    struct kl_session session;
+    struct kl_connection connection; /* owns its settings */
+    struct kl_exec_part part;
+    struct kl_val *params; /* owned */
+};
+
+/* Appends the record of the request's current statement. */
+static void encode_statement(const struct kl__run *r, struct kl_buf *out) {
+    const struct kl__stmt *s = &r->stmts[r->i];
+    size_t n_params = KL_MIN(s->part->n_params, kl_sql_count_params(s->text.text));
+    kl_buf_u8(out, FORMAT);
+    kl_buf_le64(out, (uint64_t)r->ctx.now_us);
+    kl_buf_lstr(out, s->session.user);
+    kl_buf_lstr(out, s->session.ns);
+    kl_buf_lstr(out, s->session.reason);
+    kl_buf_lstr(out, s->text.text);
+    kl_buf_le16(out, (uint16_t)n_params);
+    out->failed |= n_params > UINT16_MAX;
+    for (size_t i = 0; i < n_params; i++) {
+        const struct kl_val *v = &s->part->params[i];
+        kl_buf_append(out, (uint8_t[]){v->type, v->null, v->scale, v->flags}, 4);
+        if (!v->null && kl_type_repr(v->type) >= KL_REPR_TEXT) {
+            kl_buf_lstr(out, kl_val_slice(v));
+        } else if (!v->null) {
+            kl_buf_le64(out, v->dec.lo);
+            kl_buf_le64(out, (uint64_t)v->dec.hi);
+        }
+    }
+    if (s->session.connection != NULL) {
+        kl_buf_lstr(out, s->session.connection->database);
+        kl_settings_encode(s->session.connection->settings, out);
+    }
+}
+
+/* Decodes a record into the zeroed *s, which borrows from it and must be freed even after an error. */
+static enum kl_rc decode_statement(struct kl_slice record, struct statement *s, struct kl_err *err) {
+    struct kl_reader r;
+    kl_reader_init(&r, record);
+    bool is_valid = kl_read_u8(&r) == FORMAT;
+    s->now_us = (int64_t)kl_read_le64(&r);
+    s->session.user = kl_read_lstr(&r);
+    s->session.ns = kl_read_lstr(&r);
+    s->session.reason = kl_read_lstr(&r);
+    s->part.sql = kl_read_lstr(&r);
+    s->part.n_params = kl_read_le16(&r);
+    s->part.params = s->params = kl_xcalloc(s->part.n_params + 1, sizeof(*s->params));
+    for (struct kl_val *v = s->params; v < s->params + s->part.n_params; v++) {
+        v->type = kl_read_u8(&r);
+        v->null = kl_read_u8(&r) != 0;
+        v->scale = kl_read_u8(&r);
+        v->flags = kl_read_u8(&r);
+        if (!v->null && kl_type_repr(v->type) >= KL_REPR_TEXT) {
+            struct kl_slice bytes = kl_read_lstr(&r);
+            v->s = bytes.ptr;
+            v->len = (uint32_t)bytes.len;
+        } else if (!v->null) {
+            v->dec.lo = kl_read_le64(&r);
+            v->dec.hi = (int64_t)kl_read_le64(&r);
+        }
+    }
+    if (r.ptr != r.end) {
+        s->session.connection = &s->connection;
+        s->connection.database = kl_read_lstr(&r);
+        s->connection.settings = kl_settings_new();
+        is_valid &= kl_settings_decode(s->connection.settings, kl_read_bytes(&r, (size_t)(r.end - r.ptr)));
+    }
+    if (!is_valid || r.failed) {
+        return kl_fail(err, KL_E_CORRUPT, "the statement of a write over all users is corrupt");
+    }
+    return KL_OK;
+}
+
+/* ---- on the job's thread ---- */
+
+/* Commits one batch with the current role of the statement's account. */
+static enum kl_rc run_batch(
+    struct kl__request_runner *runner, const struct statement *s, struct kl__user_batch *batch, struct kl_err *err) {
+    struct kl_exec request = {.session = s->session,
+        .parts = &s->part,
+        .n_parts = 1,
+        .commit_hook = &batch->hook,
+        .block.started_us = s->now_us};
+    struct kl_user account;
+    struct kl_arena arena;
+    kl_arena_init(&arena, 0);
+    enum kl_rc rc = kl_user_get(runner->engine_loop->engine->o.store, s->session.user, &arena, &account, err);
+    if (rc == KL_OK && account.deleted_us != 0) {
+        rc = kl_fail(err, KL_E_PERMISSION_DENIED, "account \"%.*s\" was dropped", KL_FMT(account.id));
+    } else if (rc == KL_OK) {
+        request.session.role = account.role;
+        request.session.acts_for_all = kl_user_acts_for_all(&account);
+        rc = kl__request_runner_commit(runner, &request, err);
+    }
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
+/* Returns true if the error is caused by the state of the server, so that the job must continue later. */
+static bool is_interruption(enum kl_rc rc) {
+    return rc == KL_E_SHUTTING_DOWN || rc == KL_E_NOT_LEADER || rc == KL_E_COMMIT_UNKNOWN ||
+           rc == KL_E_CLUSTER_UNAVAILABLE || rc == KL_E_OVERLOADED || rc == KL_E_DISK_FULL;
+}
+
+/* Stores the error for the waiting client. The job's own message omits the text, which may quote a user's values. */
+static enum kl_rc fail_job(struct kl_engine *e, struct kl__user_batch *batch, enum kl_rc rc, struct kl_err *err) {
+    batch->from.error = *err;
+    batch->from.error.rc = rc;
+    KL_TRY(kl__all_users_save(e, batch->job_number, &batch->from, KL_SLICE_NONE, err));
+    return kl_fail(err, rc, "error %s at user \"%s\"; the users with _user > '%s' are unchanged", kl_rc_name(rc),
+        batch->to.last_user, batch->from.last_user);
+}
+
+/* Runs batches from the stored position to the last user. */
+static enum kl_rc run_batches(struct kl__request_runner *runner, struct kl__job *job, int64_t number,
+    const struct statement *s, struct kl_err *err) {
+    struct kl_engine *e = runner->engine_loop->engine;
+    struct kl__user_batch batch = kl__user_batch(number, BATCH_USERS);
+    for (unsigned failures = 0;;) {
+        KL_TRY(kl__all_users_load_progress(e, number, &batch.from, err));
+        kl__job_set_message(
+            job, "Wrote %llu row(s), up to user \"%s\"", (unsigned long long)batch.from.affected, batch.from.last_user);
+        if (batch.from.is_complete) {
+            return KL_OK;
+        }
+        enum kl_rc rc = run_batch(runner, s, &batch, err);
+        if (rc == KL_OK) {
+            failures = 0;
+            batch.max_users = KL_MIN(2 * batch.max_users, (size_t)BATCH_USERS);
+            continue;
+        }
+        if (rc == KL_E_CANCELLED || is_interruption(rc)) {
+            return rc;
+        }
+
+        /* KL_E_NOT_FOUND can mean that a user was erased during the batch. */
+        bool exceeds_limit = rc == KL_E_TOO_LARGE || rc == KL_E_TIMEOUT;
+        bool may_succeed = rc == KL_E_CONFLICT || rc == KL_E_NOT_FOUND || (exceeds_limit && batch.max_users > 1);
+        if (!may_succeed || ++failures == FAILURES_MAX) {
+            return fail_job(e, &batch, rc, err);
+        }
+        batch.max_users = 1;
+    }
+}
+
+/* Implements kl__job_kind.run. The job's subject is the number of its records. */
+static enum kl_rc run_job(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
+    int64_t number;
+    struct kl_pinned record;
+    if (!kl_parse_i64(kl_slice_str(kl__job_subject(job)), &number)) {
+        return kl_fail(err, KL_E_CORRUPT, "the job's record is corrupt");
+    }
+    KL_TRY(kl__all_users_load_statement(e, number, &record, err));
+
+    struct statement s = {.session.request_id = kl_slice_str(kl__job_id(job))};
+    struct kl__request_runner runner;
+    enum kl_rc rc = KL_E_OVERLOADED;
+    if (kl__request_runner_init(&runner, e, kl__job_stop(job))) {
+        rc = decode_statement(record.value, &s, err);
+    }
+    if (rc == KL_OK) {
+        rc = run_batches(&runner, job, number, &s, err);
+    }
+    kl__request_runner_deinit(&runner);
+    kl_settings_free(s.connection.settings);
+    free(s.params);
+    kl_pinned_release(&record);
+
+    if (is_interruption(rc)) {
+        kl__job_add_message(job, "paused by error %s", kl_rc_name(rc));
+        kl__job_defer(job, DEFER_MS);
+        return KL_OK;
+    }
+    return rc;
+}
+
+const struct kl__job_kind kl__all_users_kind = {
+    .name = "all_users", .prefix = "AU", .max_concurrent = 1, .run = run_job};
+
+/* ---- the client's request ---- */
+
+struct waiter {
+    struct kl__run *run;
+    struct kl_delayed timer;
+    struct kl_task finish;
+    int64_t number, delay_ms;
+    char id[KL__JOB_ID_BYTES];
+};
+
+/* Reports the result of the job that has ended, and deletes its records. Runs in the query pool. An error is never
+ * retryable, because repeating the statement would apply it twice to some users. */
+static void finish_statement(struct kl_task *task) {
+    const struct waiter *w = KL_CONTAINER_OF(task, struct waiter, finish);
+    struct kl__run *r = w->run;
+    struct kl__all_users_progress progress;
+    if (kl__all_users_load_progress(r->e, w->number, &progress, r->err) != KL_OK) {
+        r->rc = kl_fail(r->err, KL_E_EXEC, "could not read the result of job %s", w->id);
+    } else if (progress.is_complete) {
+        r->rc = KL_OK;
+        kl__each_user_send_count(r, &progress);
+    } else {
+        *r->err = progress.error;
+        r->rc = progress.error.rc;
+        if (r->rc == KL_OK) {
+            r->rc = kl_fail(r->err, KL_E_EXEC, "job %s was stopped", w->id);
+        } else if (kl_rc_retryable(r->rc) || r->rc == KL_E_TOO_LARGE || r->rc == KL_E_TIMEOUT) {
+            r->rc = kl_fail(r->err, KL_E_EXEC, "%s", progress.error.msg);
+        }
+        kl_err_hint(r->err, "%llu row(s) were committed. The users with _user > '%s' are unchanged.",
+            (unsigned long long)progress.affected, progress.last_user);
+    }
+    struct kl_err ignored; /* the sweep deletes the records otherwise */
+    (void)kl__all_users_save(r->e, w->number, NULL, KL_SLICE_NONE, &ignored);
+    kl__run_resume(r);
+}
+
+/* Checks on the event loop whether the job has ended, or the request must stop waiting for it. */
+static void poll_job(struct kl_task *task) {
+    struct waiter *w = KL_CONTAINER_OF(task, struct waiter, timer.task);
+    struct kl__run *r = w->run;
+    if (r->e->stopping || r->e->follows || kl_deadline_status(&r->ctx.until) != KL_OK) {
+        r->rc = kl_fail(r->err, KL_E_EXEC, "the statement was interrupted, but its job %s continues", w->id);
+        kl_err_hint(r->err, "Do not repeat the statement. system.jobs shows the job's status, and KILL JOB stops it.");
+        r->resume(r);
+    } else if (kl__all_users_job_is_active(r->e, w->number) || kl_engine_pool_post(r->e, &w->finish) != KL_OK) {
+        w->delay_ms = KL_MIN(w->delay_ms + 1, (int64_t)POLL_MAX_MS);
+        kl_loop_post_later(r->l->loop, &w->timer, w->delay_ms);
+    }
+}
+
+/* Lists the tables that must not be altered until the job has ended. */
+static enum kl_rc list_tables(const struct kl_plan *p, struct kl__all_users_progress *progress, struct kl_err *err) {
+    const struct kl_table *t;
+    progress->tables[progress->n_tables++] = p->table->id;
+    for (size_t i = 0; p->write->query != NULL && (t = kl_plan_next_table(p->write->query, &i)) != NULL;) {
+        if (progress->n_tables == KL__ALL_USERS_TABLES_MAX) {
+            return kl_fail(
+                err, KL_E_UNSUPPORTED, "a write over all users can use at most %d tables", KL__ALL_USERS_TABLES_MAX);
+        }
+        progress->tables[progress->n_tables++] = t->id;
+    }
+    return KL_OK;
+}
+
+/* Stores the records of the current statement, and queues its job. */
+static enum kl_rc submit_job(struct waiter *w, struct kl_err *err) {
+    const struct kl__run *r = w->run;
+    const struct kl_plan *plan = r->stmts[r->i].bound.plan;
+    struct kl__all_users_progress progress = {0};
+    KL_TRY(kl_deadline_check(&r->ctx.until, err));
+    KL_TRY(kl_format_require(KL_FORMAT_RULES, "a write over all users", err));
+    KL_TRY(list_tables(plan, &progress, err));
+
+    struct kl_buf record = {0};
+    encode_statement(r, &record);
+    enum kl_rc rc = record.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")
+                                  : kl__all_users_save(r->e, w->number, &progress, kl_buf_view(&record), err);
+    kl_buf_deinit(&record);
+    KL_TRY(rc);
+
+    char key[KL__ALL_USERS_KEY_BYTES], subject[24], parameters[256];
+    snprintf(subject, sizeof(subject), "%lld", (long long)w->number);
+    snprintf(parameters, sizeof(parameters), "{\"table_id\":\"%s\"}", plan->table->qualified.ptr);
+    const struct kl__job_request request = {.kind = kl__all_users_kind.name,
+        .subject = kl_slice_str(subject),
+        .parameters = kl_slice_str(parameters),
+        .key = kl__all_users_job_key(w->number, key)};
+    return kl__job_submit(r->e, &request, w->id, err);
+}
+
+void kl__all_users_job_start(struct kl__run *r) {
+    struct waiter *w = KL_ARENA_NEW(r->x->arena, struct waiter);
+    if (w == NULL) {
+        r->rc = kl_fail(r->err, KL_E_NOMEM, "request exceeds its memory limit");
+        kl__run_resume(r);
+        return;
+    }
+    *w = (struct waiter){
+        .run = r, .timer.task.run = poll_job, .finish.run = finish_statement, .number = kl_snowflake_next(r->e->o.ids)};
+    r->rc = submit_job(w, r->err);
+    if (r->rc != KL_OK) {
+        kl__run_resume(r);
+        return;
+    }
+    if (!r->timeout_is_explicit) {
+        r->ctx.until.deadline_ns = 0;
+    }
+    kl_loop_post(r->l->loop, &w->timer.task);
+}

@@ -1,0 +1,12 @@
+/* Runs a write over all users outside a transaction, as a job that commits in batches (ADR 098). */
+#ifndef KL_ENGINE_ALL_USERS_JOB_H
+#define KL_ENGINE_ALL_USERS_JOB_H
+
+#include "engine/request/each_user.h"
+
+extern const struct kl__job_kind kl__all_users_kind;
+
+/* Submits the job for the current statement, and calls r->resume when it has ended. Called in the query pool. */
+void kl__all_users_job_start(struct kl__run *r);
+
+#endif
