@@ -519,5 +519,13 @@ longTest('an administrator lists the users of a USER table, and reads the rows o
   await page.getByRole('switch', { name: 'All users' }).click();
   await page.getByRole('button', { name: /^Run/ }).click();
   await page.getByRole('gridcell', { name: 'of ida' }).waitFor();
+
+  await page.getByRole('textbox', { name: 'SQL' }).fill('DELETE FROM whose.notes WHERE TRUE');
+  for (const result of [/Deleted [1-9]/, /Deleted 0/]) {
+    await page.getByRole('button', { name: /^Run/ }).click();
+    await page.getByRole('dialog').getByText('for all users').waitFor();
+    await page.getByRole('dialog').getByRole('button', { name: 'Run' }).click();
+    await page.getByText(result).first().waitFor();
+  }
   check();
 });

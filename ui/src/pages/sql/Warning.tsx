@@ -1,5 +1,5 @@
 // The confirmation dialog for destructive statements, which shows how many rows each one affects. UPDATE and DELETE
-// need confirmation only once per tab.
+// need confirmation only once per tab, unless they run for all users.
 import { client } from '../../app/server.js';
 import { useLoad } from '../../data/load.js';
 import { counted } from '../../data/format.js';
@@ -11,9 +11,14 @@ import { changesRows, countSql, group, isDestructive, isRolledBack, type Stateme
 export const needConfirmation = (statements: Statement[]) =>
   group(statements).flatMap((together) => (isRolledBack(together) ? [] : together.filter(isDestructive)));
 
-function AffectedRows({ statement, params }: { statement: Statement; params: readonly string[] }) {
+function AffectedRows({ statement, params, allUsers }: {
+  statement: Statement;
+  params: readonly string[];
+  allUsers?: boolean;
+}) {
   const { sql } = statement;
-  const count = countSql(statement);
+  // A write runs once for each user, so a query with its condition could count other rows.
+  const count = allUsers ? undefined : countSql(statement);
   const { value, error } = useLoad(async (signal) =>
     count && (await client.query(count, params.slice(0, statement.params), { signal })).results[0]!.rows![0]!, []);
   const [rows, isEstimate] = value || [];
@@ -23,13 +28,15 @@ function AffectedRows({ statement, params }: { statement: Statement; params: rea
     <li>
       <code>{sql.length > 300 ? `${sql.slice(0, 300)}…` : sql}</code>
       {count && <b>{error ? 'row count unavailable' : affected}</b>}
+      {allUsers && <b>for all users</b>}
     </li>
   );
 }
 
-export function Warning({ statements, params, run, close }: {
+export function Warning({ statements, params, allUsers, run, close }: {
   statements: Statement[];
   params: readonly string[];
+  allUsers?: boolean;
   run: () => void;
   close: () => void;
 }) {
@@ -37,9 +44,13 @@ export function Warning({ statements, params, run, close }: {
     <Dialog title="Confirm destructive query" close={close}>
       <div class="act">
         <ul class="touched">
-          {statements.map((statement) => <AffectedRows key={statement.from} statement={statement} params={params} />)}
+          {statements.map((statement) => (
+            <AffectedRows key={statement.from} statement={statement} params={params} allUsers={allUsers} />
+          ))}
         </ul>
-        {statements.some(changesRows) && <p class="quiet">UPDATE and DELETE are confirmed once per tab.</p>}
+        {!allUsers && statements.some(changesRows) && (
+          <p class="quiet">UPDATE and DELETE are confirmed once per tab.</p>
+        )}
         <div class="buttons">
           <Button autofocus onClick={close}>Cancel</Button>
           <Button

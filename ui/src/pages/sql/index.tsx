@@ -83,7 +83,8 @@ export default function Studio() {
   }
   function run(chosen = editor.current!.chosen()): void {
     const these = split(chosen?.sql ?? '');
-    const destructive = needConfirmation(these).filter((one) => !(warned.has(tab.id) && changesRows(one)));
+    const isConfirmed = warned.has(tab.id) && !tab.allUsers;
+    const destructive = needConfirmation(these).filter((one) => !(isConfirmed && changesRows(one)));
     const go = () => void execute(these, chosen!.from);
     past.current.at = -1;
     if (destructive.length) {
@@ -221,7 +222,9 @@ export default function Studio() {
           {isNew ? <GetStarted /> : <Results />}
         </div>
       </div>
-      {warning && <Warning {...warning} params={tab.params} close={() => setWarning(undefined)} />}
+      {warning && (
+        <Warning allUsers={tab.allUsers} {...warning} params={tab.params} close={() => setWarning(undefined)} />
+      )}
       {dialog === 'shelf' && <QueryLibrary close={() => setDialog(undefined)} />}
       {dialog === 'save' && <Save close={() => setDialog(undefined)} />}
     </Page>
