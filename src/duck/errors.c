@@ -210,6 +210,11 @@ enum kl_rc kl_duck__error(const struct kl_duck *d, const char *text, struct kl_e
     if (d->memory_low) {
         return kl_fail(err, KL_E_MEMORY_LOW, KL_DUCK__MEMORY_LOW);
     }
+    if (d->temp_dir == NULL && !d->options.copy_only && kl_slice_starts_with(line, KL_S("Out of Memory Error: "))) {
+        fail_with_text(KL_E_TOO_LARGE, KL_S(KL_DUCK__TOO_LARGE), err);
+        kl_err_hint(err, "Raise execution.query_memory_bytes, or set encryption.spill_path to allow spilling to disk.");
+        return KL_E_TOO_LARGE;
+    }
     if (d->options.n_directories > 0 && kl_slice_starts_with(line, io)) {
         return translate(KL_E_IO, kl_slice_from(line, io.len), err);
     }

@@ -55,6 +55,11 @@ static enum kl_rc open_data_dir(struct kl_server *s, struct kl_err *err) {
         KL_TRY(kl_dir_remove(s->temp_dir));
     }
     KL_TRY(kl_dir_create(s->temp_dir, 0700, err));
+    if (s->config->encryption_spill_path[0] != '\0') {
+        s->spill_dir = kl_xprintf("%s/kalamdb-spill", s->config->encryption_spill_path);
+        kl_dir_remove(s->spill_dir); /* a crash may have left files */
+        KL_TRY(kl_dir_create(s->spill_dir, 0700, err));
+    }
     const char *staging = s->config->files_staging_path;
     if (!staging[0]) {
         s->staging_dir = kl_xstrdup(s->temp_dir);
@@ -229,6 +234,7 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .cold_cache_bytes = (size_t)c->storage_cold_cache_bytes,
         .master_key = s->master_key,
         .user_keys = s->user_keys,
+        .spill_dir = s->spill_dir,
         .credentials_secret = c->storage_credentials_secret,
         .connectors_proxy = c->connectors_proxy,
         .connectors_allow_private = c->connectors_allow_private,
@@ -589,6 +595,7 @@ void kl_server_free(struct kl_server *s) {
     if (s->lock_fd >= 0) {
         kl_file_unlock(s->lock_fd);
     }
+    free(s->spill_dir);
     free(s->staging_dir);
     free(s->temp_dir);
     free(s->storage_dir);

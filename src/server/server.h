@@ -17,7 +17,7 @@ struct kl_server {
     enum kl_server_mode mode;
     const struct kl_config *config; /* borrowed from the caller of kl_server_start */
     int lock_fd;                    /* descriptor that holds the data directory's lock, or -1 */
-    char *temp_dir, *staging_dir, *storage_dir, *cache_dir, *exports_dir;
+    char *temp_dir, *spill_dir, *staging_dir, *storage_dir, *cache_dir, *exports_dir;
     struct kl_master_key *master_key; /* NULL if encryption is disabled, like user_keys */
     struct kl_user_keys *user_keys;
     struct kl_store *store;

@@ -12,6 +12,7 @@
 #include "engine/request/data_files.h"
 #include "engine/request/data_columns.h"
 #include "engine/request/read_parquet.h"
+#include "engine/shard/duck_pool.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -87,7 +88,7 @@ static enum kl_rc path_of(
 static enum kl_rc open_instance(struct kl__data_files *f, bool reads, struct kl_err *err) {
     const struct kl_engine *e = f->run->e;
     struct kl_duck_options o = {.memory_bytes = e->o.query_memory_bytes,
-        .temp_dir = e->o.temp_dir,
+        .temp_dir = kl__duck_spill_dir(e),
         .directories = f->allowed_dirs,
         .n_directories = 1,
         .groups_by_bytes = true};

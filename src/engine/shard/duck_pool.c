@@ -58,9 +58,13 @@ void kl__duck_pool_free(struct kl__duck_pool *p) {
     free(p);
 }
 
+const char *kl__duck_spill_dir(const struct kl_engine *e) {
+    return e->o.user_keys != NULL ? e->o.spill_dir : e->o.temp_dir;
+}
+
 struct kl_duck_options kl__duck_options(const struct kl_engine *e, enum kl__duck_kind kind) {
     struct kl_duck_options o = {.memory_bytes = e->o.query_memory_bytes,
-        .temp_dir = e->o.temp_dir,
+        .temp_dir = kl__duck_spill_dir(e),
         .max_prepared = kind == KL__DUCK_FILES ? FILE_PLANS : 0,
         .joins_as_written = kind == KL__DUCK_JOINS,
         .deep_expressions = kind == KL__DUCK_JOINS || kind == KL__DUCK_DEEP};

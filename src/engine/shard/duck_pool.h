@@ -22,6 +22,8 @@ struct kl__duck_pool *kl__duck_pool_new(struct kl_engine *e);
 void kl__duck_pool_free(struct kl__duck_pool *p);
 /* Returns the options for an instance of this kind, except for the directories of KL__DUCK_FILES. */
 struct kl_duck_options kl__duck_options(const struct kl_engine *e, enum kl__duck_kind kind);
+/* Returns the directory for DuckDB's spill files, which are never encrypted, or NULL if it must not spill. */
+const char *kl__duck_spill_dir(const struct kl_engine *e);
 /* Creates the first regular instance in the background, because that takes 30 ms or more. Later calls do nothing. */
 void kl__duck_pool_prepare(struct kl__duck_pool *p);
 /* Removes and returns the most recently used instance of this kind, or NULL if none is idle. The caller owns it. */

@@ -135,6 +135,7 @@ struct kl_engine_options {
     const char *credentials_secret;
     const struct kl_master_key *master_key; /* NULL if encryption is disabled, like user_keys */
     struct kl_user_keys *user_keys;
+    const char *spill_dir;         /* directory to which DuckDB may spill although encryption is enabled, or NULL */
     const char *connectors_proxy;  /* proxy for webhook requests; NULL or empty if there is none */
     bool connectors_allow_private; /* webhooks may use the option `private` */
     /* Timeouts for remote storages; 0 selects the default of the object storage layer (blob/). */

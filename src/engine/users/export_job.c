@@ -19,6 +19,7 @@
 #include "engine/durable/internal.h"
 #include "engine/history/list.h"
 #include "engine/scan/replicas.h"
+#include "engine/shard/duck_pool.h"
 #include "engine/standing/standing.h"
 #include "engine/users/erasure.h"
 #include "engine/users/export_files.h"
@@ -493,8 +494,10 @@ static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
 static enum kl_rc write_archive(struct export *x, uint64_t *ret_bytes, struct kl_err *err) {
     const struct kl_engine_options *o = &x->engine->o;
     const char *dirs[] = {o->temp_dir};
-    struct kl_duck_options duck = {
-        .memory_bytes = o->query_memory_bytes, .temp_dir = o->temp_dir, .directories = dirs, .n_directories = 1};
+    struct kl_duck_options duck = {.memory_bytes = o->query_memory_bytes,
+        .temp_dir = kl__duck_spill_dir(x->engine),
+        .directories = dirs,
+        .n_directories = 1};
     int64_t now_us = kl_clock_wall_us();
     const struct kl_zip_options zip = {.now_us = now_us};
     KL_TRY(kl_zip_new(x->zip_path, &zip, &x->zip, err));
