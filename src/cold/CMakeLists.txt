@@ -1,1 +1,1 @@
-kl_library(cold DEPS duck catalog store types os base LIBS xxhash zstd)
+kl_library(cold DEPS duck catalog store types crypto os base LIBS xxhash zstd)

@@ -8,6 +8,7 @@
  * A file has the columns `_seq` BIGINT, `_deleted` BOOLEAN, and `_origin_seq` and `_prev_seq` BIGINT (NULL if the row
  * was never updated), followed by the table's columns under the names that they had at the time of writing. It uses
  * ZSTD compression and row groups of KL_COLD_GROUP_ROWS rows, and any Parquet reader can read it.
+ * If there is a key, the unchanged Parquet file is encrypted as a whole (crypto/object.h).
  *
  * The functions are thread-safe. Those that access files block, so call them only on pool threads, never on an event
  * loop or a writer thread. */
@@ -21,6 +22,11 @@
 /* Maximum length of a text or bytes bound in the statistics. Longer values are truncated, and a truncated upper bound
  * is rounded up. */
 #define KL_COLD_BOUND_BYTES 64
+
+/* Approximate size limit of an encrypted file, which DuckDB writes and reads in memory. */
+#define KL_COLD_ENCRYPTED_BYTES ((uint64_t)64 << 20)
+
+struct kl_crypto_key;
 
 /* ---- segment metadata ---- */
 struct kl_segment_col {
@@ -41,7 +47,7 @@ struct kl_segment {
     uint64_t number;             /* increases with each segment of the partition */
     uint32_t schema_version;     /* version of the table schema with which the file was written */
     uint64_t rows, tombstones;   /* the row count includes the tombstones */
-    uint64_t bytes, checksum;    /* size and 64-bit XXH3 of the whole file */
+    uint64_t bytes, checksum;    /* size and 64-bit XXH3 of the whole file as it is stored */
     int64_t created_us;
     const char *storage_id, *path; /* location of the file; the path is relative to the storage */
     const int64_t *group_ends;     /* highest _seq of each row group */
@@ -50,8 +56,10 @@ struct kl_segment {
     const struct kl_segment_part *parts;
     const struct kl_segment_col *cols;
     size_t n_cols;
+    struct kl_slice header; /* header of an encrypted file, with its key id and salt; empty for a plaintext file */
+    const struct kl_crypto_key *key; /* not stored; the caller sets it before reading an encrypted file */
 };
-/* Appends the metadata record of a segment in format version 1 (see segment.c). The record omits last_seq, which is
+/* Appends the metadata record of a segment (see segment.c). The record omits last_seq, which is
  * part of the key that the caller builds: scope | table | last_seq. */
 void kl_segment_encode(const struct kl_segment *s, struct kl_buf *out);
 /* Decodes a metadata record. The result points into the arena and into `record`. Returns KL_E_CORRUPT if the record is
@@ -83,8 +91,10 @@ struct kl_cold_write {
     /* Rows in ascending _seq order, with the slots _seq, _deleted, origin _seq, previous _seq (0 if none), and then all
      * columns. The caller closes the source. */
     struct kl_source *rows;
-    const char *file;              /* path of the file to create, which must not exist */
-    const _Atomic bool *cancelled; /* optional cancellation flag */
+    const char *file;                /* path of the file to create, which must not exist */
+    const _Atomic bool *cancelled;   /* optional cancellation flag */
+    const struct kl_crypto_key *key; /* encrypts the file, unless it is NULL */
+    bool may_end_early;              /* an encrypted file accepts no more rows once it has KL_COLD_ENCRYPTED_BYTES */
 };
 /* Writes rows to a new Parquet file. On KL_OK, the file is complete and synced, but its directory is not synced. *ret,
  * which points into `arena`, is filled in except for number, storage_id, path and created_us; first_seq is the _seq of

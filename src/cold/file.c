@@ -6,6 +6,7 @@
  * Each row group has a checksum over its pages and its footer entry, so it can be read on its own and verified before
  * any of it is parsed. The functions block, and can be called from any thread. */
 #include "cold/internal.h"
+#include "crypto/object.h"
 
 #include <endian.h>
 #include <errno.h>
@@ -127,15 +128,37 @@ static enum kl_rc describe(int fd, struct kl_arena *arena, struct kl_segment *s,
     return rc;
 }
 
+static enum kl_rc sync_file(int fd, const char *file, struct kl_err *err) {
+    if (kl_fault("cold.sync") ? (errno = EIO, true) : fsync(fd) != 0) {
+        return kl_fail(err, KL_E_IO, "cannot sync \"%s\": %s", file, strerror(errno));
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_cold__seal(const char *file, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err) {
     int fd;
     KL_TRY(open_file(file, &fd, &s->bytes, err));
-    enum kl_rc rc = KL_OK;
-    if (kl_fault("cold.sync") ? (errno = EIO, true) : fsync(fd) != 0) {
-        rc = kl_fail(err, KL_E_IO, "cannot sync \"%s\": %s", file, strerror(errno));
-    } else {
+    enum kl_rc rc = sync_file(fd, file, err);
+    if (rc == KL_OK) {
         rc = describe(fd, arena, s, err);
     }
+    close(fd);
+    return rc;
+}
+
+enum kl_rc kl_cold__encrypt(struct kl_memory_file *plain, const struct kl_cold_write *w, struct kl_arena *arena,
+    struct kl_segment *s, struct kl_err *err) {
+    struct kl_crypto_stored stored;
+    int fd;
+    KL_TRY(kl_crypto_encrypt_file(plain->path, NULL, w->file, w->key, &stored, err));
+    kl_memory_file_deinit(plain); /* many threads may wait for the disk at once */
+    s->checksum = stored.checksum;
+    s->header = kl_arena_dup(arena, kl_slice(stored.header, sizeof(stored.header)));
+    if (s->header.ptr == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    KL_TRY(open_file(w->file, &fd, &s->bytes, err));
+    enum kl_rc rc = sync_file(fd, w->file, err);
     close(fd);
     return rc;
 }
@@ -154,24 +177,37 @@ static enum kl_rc check_sum(uint64_t actual, uint64_t expected, struct kl_err *e
     return actual == expected ? KL_OK : kl_fail(err, KL_E_CORRUPT, "the file is corrupt: checksum mismatch");
 }
 
+static enum kl_rc read_plain(
+    const struct kl_crypto_reader *r, uint64_t from, size_t bytes, char *out, struct kl_err *err) {
+    size_t n;
+    KL_TRY(kl_crypto_read_at(r, (struct kl_crypto_range){from, bytes}, out, &n, err));
+    return n == bytes ? KL_OK : kl_fail(err, KL_E_CORRUPT, "unexpected end of file");
+}
+
 enum kl_rc kl_cold__read_group(
     const struct kl_segment *s, const char *file, size_t group, struct kl_cold__group *ret, struct kl_err *err) {
     const struct kl_segment_part *part = &s->parts[group];
-    uint64_t pages = KL_COLD__MAGIC, entry = s->bytes - END_BYTES - s->parts[s->n_groups].footer_bytes;
+    uint64_t plain_size = s->bytes;
+    KL_ASSERT((s->header.len > 0) == (s->key != NULL));
+    if (s->key != NULL) {
+        KL_TRY(kl_crypto_plain_size(KL_CRYPTO_OBJECT, s->bytes, &plain_size, err));
+    }
+    uint64_t pages = KL_COLD__MAGIC, entry = plain_size - END_BYTES - s->parts[s->n_groups].footer_bytes;
     for (size_t i = 0; i < s->n_groups; i++) {
         pages += i < group ? s->parts[i].bytes : 0;
         entry -= i >= group ? s->parts[i].footer_bytes : 0;
     }
-    int fd;
+    struct kl_crypto_reader *reader;
     uint64_t size;
-    KL_TRY(open_file(file, &fd, &size, err));
+    KL_TRY(kl_crypto_open_file(file, s->key, s->header, &reader, err));
     size_t n = part->bytes + part->footer_bytes;
     char *bytes = kl_xmalloc(n);
-    enum kl_rc rc = check_size(size, s->bytes, err);
-    rc = rc == KL_OK ? read_at(fd, pages, part->bytes, bytes, err) : rc;
-    rc = rc == KL_OK ? read_at(fd, entry, part->footer_bytes, bytes + part->bytes, err) : rc;
+    enum kl_rc rc = kl_crypto_reader_size(reader, &size, err);
+    rc = rc == KL_OK ? check_size(size, plain_size, err) : rc;
+    rc = rc == KL_OK ? read_plain(reader, pages, part->bytes, bytes, err) : rc;
+    rc = rc == KL_OK ? read_plain(reader, entry, part->footer_bytes, bytes + part->bytes, err) : rc;
     rc = rc == KL_OK ? check_sum(XXH3_64bits(bytes, n), part->checksum, err) : rc;
-    close(fd);
+    kl_crypto_reader_free(reader);
     if (rc != KL_OK) {
         free(bytes);
         return rc;

@@ -3,6 +3,7 @@
 #define KL_COLD_INTERNAL_H
 
 #include "cold/cold.h"
+#include "os/memory_file.h"
 #include "os/os.h"
 
 /* ---- cold.c: a pool of DuckDB instances, each borrowed to write one file ---- */
@@ -64,6 +65,9 @@ enum kl_rc kl_cold__read_footer(struct kl_slice footer, uint64_t data_end, struc
 /* Syncs a newly written file, and fills in the fields of *s that derive from its contents: bytes, checksum, group_ends,
  * n_groups and parts. */
 enum kl_rc kl_cold__seal(const char *file, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err);
+/* Encrypts and closes the sealed file `plain`, syncs w->file, and updates the header, bytes and checksum of *s. */
+enum kl_rc kl_cold__encrypt(struct kl_memory_file *plain, const struct kl_cold_write *w, struct kl_arena *arena,
+    struct kl_segment *s, struct kl_err *err);
 /* The pages and the footer entry of one row group, in memory. */
 struct kl_cold__group {
     char *bytes; /* buffer that holds `pages` and `entry`; the caller frees it */

@@ -2,7 +2,7 @@
  * bytes). The decoder is strict: an unknown format, a value out of range, or missing or extra bytes cause KL_E_CORRUPT.
  * The functions can be called from any thread.
  *
- *   u8 format 1 | v last _seq (from the key) minus first _seq | v number | v schema version
+ *   u8 format | v last _seq (from the key) minus first _seq | v number | v schema version
  *   v rows | v tombstones | v file size | u64 file checksum | i64 creation time (microseconds)
  *   s storage | s path
  *   v number of row groups, and for each:
@@ -12,11 +12,14 @@
  *   v number of columns, and for each:
  *     v column id minus that of the previous column | v nulls
  *     u8 type | u8 scale | u8 bounds (1 min, 2 max) | [min] | [max]
+ *   in format 2, the header of the encrypted file; format 1 is for plaintext files
  *
  * The bounds are encoded with kl_val_encode. */
 #include "cold/internal.h"
+#include "crypto/crypto.h"
 
 #define FORMAT 1
+#define FORMAT_ENCRYPTED 2
 #define PATH_MAX_BYTES 4096
 enum { HAS_MIN = 1, HAS_MAX = 2 };
 
@@ -61,7 +64,7 @@ static void encode_cols(struct kl_buf *out, const struct kl_segment *s) {
 
 void kl_segment_encode(const struct kl_segment *s, struct kl_buf *out) {
     KL_ASSERT(s->first_seq >= 0 && s->first_seq <= s->last_seq && s->n_groups > 0);
-    kl_buf_u8(out, FORMAT);
+    kl_buf_u8(out, s->header.len > 0 ? FORMAT_ENCRYPTED : FORMAT);
     kl_buf_varint(out, (uint64_t)(s->last_seq - s->first_seq));
     kl_buf_varint(out, s->number);
     kl_buf_varint(out, s->schema_version);
@@ -74,6 +77,7 @@ void kl_segment_encode(const struct kl_segment *s, struct kl_buf *out) {
     kl_buf_lstr(out, kl_slice_str(s->path));
     encode_parts(out, s);
     encode_cols(out, s);
+    kl_buf_slice(out, s->header);
 }
 
 /* ---- decoding ---- */
@@ -178,8 +182,8 @@ enum kl_rc kl_segment_decode(struct kl_slice record, int64_t last_seq, struct kl
     s.bytes = kl_read_varint(&r);
     s.checksum = kl_read_le64(&r);
     s.created_us = (int64_t)kl_read_le64(&r);
-    if (r.failed || format != FORMAT || last_seq < 0 || range > (uint64_t)last_seq || version > UINT32_MAX ||
-        s.bytes > INT64_MAX || s.rows == 0 || s.tombstones > s.rows) {
+    if (r.failed || (format != FORMAT && format != FORMAT_ENCRYPTED) || last_seq < 0 || range > (uint64_t)last_seq ||
+        version > UINT32_MAX || s.bytes > INT64_MAX || s.rows == 0 || s.tombstones > s.rows) {
         return KL_E_CORRUPT;
     }
     s.first_seq = last_seq - (int64_t)range;
@@ -188,6 +192,9 @@ enum kl_rc kl_segment_decode(struct kl_slice record, int64_t last_seq, struct kl
     KL_TRY(decode_text(&r, arena, PATH_MAX_BYTES, &s.path));
     KL_TRY(decode_parts(&r, arena, &s));
     KL_TRY(decode_cols(&r, arena, &s));
+    if (format == FORMAT_ENCRYPTED) {
+        s.header = kl_read_bytes(&r, KL_CRYPTO_HEADER_BYTES);
+    }
     if (r.failed || r.ptr != r.end) {
         return KL_E_CORRUPT;
     }

@@ -9,7 +9,10 @@
 #include "cold/internal.h"
 
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
+
+#define SIZE_CHECK_ROWS 16 /* rows between two checks of the size of a file in memory */
 
 struct collector {
     struct kl_source base;
@@ -17,7 +20,16 @@ struct collector {
     struct kl_cold__stats *stats; /* one element per column of the table */
     uint64_t rows, tombstones;
     int64_t first_seq, last_seq;
+    struct kl_memory_file memory; /* the plaintext, if the file will be encrypted */
 };
+
+static const char *plain_path(const struct collector *c) { return c->w->key != NULL ? c->memory.path : c->w->file; }
+
+static bool is_full(const struct collector *c) {
+    struct stat st;
+    return c->w->key != NULL && c->w->may_end_early && c->rows % SIZE_CHECK_ROWS == 0 &&
+           fstat(c->memory.fd, &st) == 0 && (uint64_t)st.st_size >= KL_COLD_ENCRYPTED_BYTES;
+}
 
 /* ---- input rows ---- */
 
@@ -37,6 +49,9 @@ static bool normalize_lineage(struct kl_val *row) {
  * statistics. */
 static enum kl_rc next(struct kl_source *base, struct kl_val *row, struct kl_err *err) {
     struct collector *n = (struct collector *)base;
+    if (is_full(n)) {
+        return KL_E_END;
+    }
     KL_TRY(n->w->rows->next(n->w->rows, row, err));
     int64_t seq = row[KL_COLD__SEQ].i;
     if (seq < 0 || (n->rows > 0 && seq <= n->last_seq)) {
@@ -120,9 +135,10 @@ static enum kl_rc copy_rows(struct kl_cold *c, struct collector *collector, stru
     kl_buf_puts(&sql, "COPY (");
     kl_duck_copy_select(cols, KL_COLD__FIRST + t->n_cols, false, &sql);
     kl_buf_puts(&sql, ") TO ");
-    put_file(&sql, collector->w->file);
+    put_file(&sql, plain_path(collector));
+    /* By default, DuckDB would replace the link to a file in memory with a file on disk. */
     kl_buf_puts(&sql, " (FORMAT parquet, PARQUET_VERSION V2, COMPRESSION zstd, COMPRESSION_LEVEL 2, ROW_GROUP_SIZE 1, "
-                      "DICTIONARY_SIZE_LIMIT 0)");
+                      "DICTIONARY_SIZE_LIMIT 0, USE_TMP_FILE false)");
     struct kl_duck_query q = {
         .sql = kl_buf_view(&sql),
         .scans = &(struct kl_duck_scan){cols, KL_COLD__FIRST + t->n_cols},
@@ -169,11 +185,17 @@ static enum kl_rc describe(
 static enum kl_rc write_segment(
     struct kl_cold *c, struct collector *collector, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err) {
     const struct kl_cold_write *w = collector->w;
+    if (w->key != NULL) {
+        KL_TRY(kl_memory_file_init(&collector->memory, w->file, err));
+    }
     KL_TRY(copy_rows(c, collector, err));
     if (collector->rows == 0) {
         return KL_E_END;
     }
-    KL_TRY(kl_cold__seal(w->file, arena, s, err));
+    KL_TRY(kl_cold__seal(plain_path(collector), arena, s, err));
+    if (w->key != NULL) {
+        KL_TRY(kl_cold__encrypt(&collector->memory, w, arena, s, err));
+    }
     KL_TRY(describe(collector, arena, s, err));
     if (s->group_ends[s->n_groups - 1] != s->last_seq) {
         return kl_fail(err, KL_E_INTERNAL,
@@ -197,6 +219,7 @@ enum kl_rc kl_cold_write(struct kl_cold *c, const struct kl_cold_write *w, struc
     }
     struct kl_segment s = {0};
     enum kl_rc rc = write_segment(c, &collector, arena, &s, err);
+    kl_memory_file_deinit(&collector.memory);
     free(collector.stats);
     if (rc == KL_OK) {
         *ret = s;

@@ -1,1 +1,1 @@
-kl_library(crypto DEPS os base LIBS OpenSSL::Crypto)
+kl_library(crypto DEPS os base LIBS OpenSSL::Crypto xxhash)

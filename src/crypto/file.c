@@ -95,6 +95,8 @@ void kl_crypto_reader_free(struct kl_crypto_reader *r) {
     }
 }
 
+const struct kl_crypto_header *kl_crypto_reader_header(const struct kl_crypto_reader *r) { return &r->cipher.header; }
+
 enum kl_rc kl_crypto_read_at(
     const struct kl_crypto_reader *r, struct kl_crypto_range range, char *out, size_t *ret_bytes, struct kl_err *err) {
     if (!r->decrypts) {

@@ -11,6 +11,8 @@ enum kl_rc kl_crypto_reader_new(int fd, const struct kl_crypto_key *key, enum kl
     struct kl_crypto_reader **ret, struct kl_err *err);
 /* Closes the file and frees the reader. Accepts NULL. */
 void kl_crypto_reader_free(struct kl_crypto_reader *r);
+/* Returns the header of an encrypted file. */
+const struct kl_crypto_header *kl_crypto_reader_header(const struct kl_crypto_reader *r);
 /* Gets the size of the plaintext. For an encrypted log, this reads the whole file, but verifies nothing. */
 enum kl_rc kl_crypto_reader_size(const struct kl_crypto_reader *r, uint64_t *ret_bytes, struct kl_err *err);
 /* Reads a range of a file that is not an encrypted log. *ret_bytes is smaller than the range only at the end of the

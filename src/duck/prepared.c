@@ -8,6 +8,7 @@
  * (duckdb/duckdb#21089). A statement is therefore prepared again after MAX_RUNS executions. A statement also retains
  * the hash tables and sorts of its last run, which take megabytes of the instance's memory, so statements are evicted
  * when together they hold a quarter of it. */
+#include "duck/prepared.h"
 #include "duck/internal.h"
 
 #include <stdlib.h>
@@ -62,6 +63,20 @@ void kl_duck__adjust_plan_bytes(struct kl_duck *d, struct kl_duck_plan *p, int64
 void kl_duck__evict_all_plans(struct kl_duck *d) {
     while (d->oldest) {
         kl_duck__evict_plan(d, d->oldest);
+    }
+}
+
+/* The cache entry remains, so that run.c does not count the footers of its files again. */
+void kl_duck_close_files(struct kl_duck *d, const struct kl_duck_query *q) {
+    const uint64_t ids[] = {q->plan_id, ~q->plan_id}; /* the second statement describes the result */
+    kl_duck__memory_enter();
+    for (size_t i = 0; i < KL_LEN(ids); i++) {
+        struct kl_duck_plan *p = kl_map_get(&d->plans, id_key(&ids[i]));
+        if (p && p->stmt) {
+            kl_dk.destroy_prepare(&p->stmt);
+            p->stmt = NULL;
+            kl_duck__adjust_plan_bytes(d, p, -p->held);
+        }
     }
 }
 
@@ -152,7 +167,7 @@ static enum kl_rc prepare_text(
 enum kl_rc kl_duck__prepare(
     struct kl_duck *d, const struct kl_duck_query *q, struct kl_duck_plan **ret, struct kl_err *err) {
     struct kl_duck_plan *p = kl_map_get(&d->plans, id_key(&q->plan_id));
-    if (p && ++p->runs == MAX_RUNS) {
+    if (p && (!p->stmt || ++p->runs == MAX_RUNS)) {
         kl_duck__evict_plan(d, p);
         p = NULL;
     }

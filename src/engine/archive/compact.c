@@ -167,11 +167,13 @@ static uint64_t dead_rows(const struct kl__partition *p, const struct kl_segment
 
 /* Returns the number of newest segments that form a tier: each has at most twice the rows of all newer ones together,
  * and all fit in one segment. */
-static size_t newest_tier(const struct kl_segment *list, size_t n) {
-    uint64_t rows = 0;
+static size_t newest_tier(const struct kl_segment *list, size_t n, uint64_t max_bytes) {
+    uint64_t rows = 0, bytes = 0;
     size_t i = n;
-    while (i > 0 && (i == n || list[i - 1].rows <= 2 * rows) && rows + list[i - 1].rows <= KL__SEGMENT_ROWS) {
+    while (i > 0 && (i == n || list[i - 1].rows <= 2 * rows) && rows + list[i - 1].rows <= KL__SEGMENT_ROWS &&
+           bytes + list[i - 1].bytes <= max_bytes) {
         rows += list[--i].rows;
+        bytes += list[i].bytes;
     }
     return n - i;
 }
@@ -188,9 +190,11 @@ static uint64_t count_rows(const struct kl_segment *list, size_t n) {
  * `home` is the partition's current storage. */
 static size_t next_run(
     const struct kl__partition *p, const char *home, const struct kl_segment *list, size_t n, size_t at) {
-    uint64_t rows = list[at].rows;
+    uint64_t rows = list[at].rows, bytes = list[at].bytes;
     size_t end = at + 1;
-    while (end < n && rows + list[end].rows <= KL__SEGMENT_ROWS) {
+    while (end < n && rows + list[end].rows <= KL__SEGMENT_ROWS &&
+           bytes + list[end].bytes <= kl__segment_max_bytes(p->engine)) {
+        bytes += list[end].bytes;
         rows += list[end++].rows;
     }
     bool is_worthwhile =
@@ -217,7 +221,7 @@ enum kl_rc kl__compact_partition(
     if (rc == KL_OK && thorough) {
         rc = kl__archive_storage(g.m.engine, g.m.table, g.m.scope.user, &arena, &home, err);
     }
-    size_t tier = rc == KL_OK ? newest_tier(list, n) : 0;
+    size_t tier = rc == KL_OK ? newest_tier(list, n, kl__segment_max_bytes(g.m.engine)) : 0;
     for (size_t at = thorough ? 0 : n - tier; rc == KL_OK && at < n;) {
         size_t run = 0;
         if (thorough) {

@@ -257,7 +257,7 @@ static enum kl_rc flush_partition(struct flush *f, const struct kl_scope *scope,
         kl__cold_lock_shared(f->m.engine, f->m.table->id);
         rc = flush_segment(f, err);
         kl__cold_unlock(f->m.engine, f->m.table->id);
-    } while (rc == KL_OK && f->n == KL__SEGMENT_ROWS);
+    } while (rc == KL_OK && (f->n == KL__SEGMENT_ROWS || f->m.segment.bytes >= kl__segment_max_bytes(f->m.engine)));
     return rc == KL_E_END ? KL_OK : rc;
 }
 

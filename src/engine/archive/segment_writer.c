@@ -1,6 +1,7 @@
 /* Segment building, shared by flush and compaction. See segment_writer.h. */
 #include "engine/archive/segment_writer.h"
 #include "engine/scan/replicas.h"
+#include "engine/shard/owner_key.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -159,7 +160,7 @@ static enum kl_rc archive_file(struct kl__segment_build *m, const char *file, st
     KL_TRY(kl__archive_storage(m->engine, m->table, m->scope.user, &m->arena, &m->segment.storage_id, err));
     struct kl_cat *cat = kl_catalog_acquire(m->engine->o.catalog);
     const struct kl_storage *s = kl_cat_storage(cat, kl_slice_str(m->segment.storage_id));
-    enum kl_rc rc = s != NULL ? kl__archive_partition_dir(s, m->table, &m->scope, &dir, err)
+    enum kl_rc rc = s != NULL ? kl__archive_partition_dir(m->engine, s, m->table, &m->scope, &dir, err)
                               : kl_fail(err, KL_E_NOT_FOUND, "Storage '%s' does not exist", m->segment.storage_id);
     kl_cat_release(cat);
     kl_buf_u8(&dir, 0);
@@ -176,7 +177,13 @@ static enum kl_rc archive_file(struct kl__segment_build *m, const char *file, st
 
 enum kl_rc kl__segment_build_write(struct kl__segment_build *m, struct kl_source *rows, struct kl_err *err) {
     char file[KL__SEGMENT_PATH_BYTES];
-    const struct kl_cold_write w = {.table = m->table, .rows = rows, .file = file, .cancelled = m->stop};
+    struct kl_crypto_key key;
+    struct kl_cold_write w = {
+        .table = m->table, .rows = rows, .file = file, .cancelled = m->stop, .may_end_early = m->covers_to == 0};
+    if (m->engine->o.user_keys != NULL) {
+        KL_TRY(kl__owner_key(m->engine, m->scope.user, &key, err));
+        w.key = &key;
+    }
     snprintf(
         file, sizeof(file), "%s/segment-%016llx.parquet", m->engine->o.temp_dir, (unsigned long long)kl_random_u64());
     KL_TRY(kl_cold_write(m->engine->cold->files, &w, &m->arena, &m->segment, err));
@@ -237,6 +244,9 @@ static enum kl_rc put_manifest(
 void kl__manifest_write(const struct kl__partition *p, bool only_local, struct kl_arena *arena) {
     struct kl_buf json = {0};
     struct kl_err err;
+    if (p->engine->o.user_keys != NULL) {
+        return; /* a manifest would reveal the user and the bounds of each column */
+    }
     kl_err_clear(&err);
     if (put_manifest(p, only_local, arena, &json, &err) != KL_OK) {
         kl_log_warn(TARGET, "could not write the manifest of table \"%s\": %s", p->table->qualified.ptr, err.msg);

@@ -31,6 +31,11 @@ struct kl__segment_build_step {
 };
 #define KL__SEGMENT_BUILD_OF(command) (KL_CONTAINER_OF(command, struct kl__segment_build_step, awaited.cmd)->build)
 
+/* Returns the approximate size limit of a segment's file. */
+static inline uint64_t kl__segment_max_bytes(const struct kl_engine *e) {
+    return e->o.user_keys != NULL ? KL_COLD_ENCRYPTED_BYTES : UINT64_MAX;
+}
+
 /* Initializes a build for a table. Returns KL_E_NOT_FOUND if the table no longer exists. Call kl__segment_build_deinit
  * in either case. */
 enum kl_rc kl__segment_build_init(
@@ -56,7 +61,7 @@ void kl__segment_build_put(struct kl__segment_build *m, struct kl__writer *w, st
 enum kl_rc kl__segment_build_scan(struct kl__segment_build *m, struct kl_snapshot *snap, struct kl_arena *values,
     struct kl_scan *ret, struct kl_err *err);
 /* Writes the rows to a file, moves it to the partition's storage, commits the segment and updates the manifest. Returns
- * KL_E_END if there were no rows. */
+ * KL_E_END if there were no rows. Unless m->covers_to is set, stops reading rows at kl__segment_max_bytes. */
 enum kl_rc kl__segment_build_write(struct kl__segment_build *m, struct kl_source *rows, struct kl_err *err);
 /* Rewrites the manifest that is stored next to the segment files. The manifest is only for people and external tools,
  * so a failure is just logged. */

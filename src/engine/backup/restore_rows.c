@@ -122,7 +122,7 @@ enum kl_rc kl__restore_partition_dir(const struct kl__restore_run *run, const st
     struct kl_cat *cat = kl_catalog_acquire(run->engine->o.catalog);
     const struct kl_storage *storage = kl_cat_storage(cat, kl_slice_str(storage_id));
     struct kl_buf dir = {0};
-    enum kl_rc rc = storage != NULL ? kl__archive_partition_dir(storage, t, scope, &dir, err)
+    enum kl_rc rc = storage != NULL ? kl__archive_partition_dir(run->engine, storage, t, scope, &dir, err)
                                     : kl_fail(err, KL_E_NOT_FOUND, "Storage '%s' does not exist", storage_id);
     kl_cat_release(cat);
     if (rc == KL_OK) {

@@ -331,7 +331,7 @@ static enum kl_rc reserve_files(
     }
     KL_TRY(read_other_shard_usage(e, &r, cat, err));
     kl_buf_init(&dir, KL_BLOB_PATH_MAX);
-    enum kl_rc rc = kl__archive_partition_dir(s, t, &x->scope, &dir, err);
+    enum kl_rc rc = kl__archive_partition_dir(e, s, t, &x->scope, &dir, err);
     if (rc == KL_OK) {
         r.dir = kl_buf_view(&dir);
         x->files = files;

@@ -4,6 +4,7 @@
  * An executor can read only the sources that this file opens, and each of them is restricted to the caller's own
  * partition, unless the statement is authorized to read all users (all_users.h). */
 #include "engine/history/history.h"
+#include "duck/prepared.h"
 #include "engine/index/text.h"
 #include "engine/index/vector.h"
 #include "engine/request/data_files.h"
@@ -419,6 +420,9 @@ static enum kl_rc run_pooled(struct kl_engine *e, const struct kl_plan_duck *p, 
         KL_TRY(kl_duck_new(&o, &duck, err));
     }
     enum kl_rc rc = kl_duck_run(duck, q, to, err);
+    if (kind == KL__DUCK_FILES && e->o.user_keys != NULL) {
+        kl_duck_close_files(duck, q); /* a decrypted file occupies memory while it is open */
+    }
     kl__duck_pool_put(e->duck_pool, kind, duck);
     return rc;
 }
@@ -426,7 +430,7 @@ static enum kl_rc run_pooled(struct kl_engine *e, const struct kl_plan_duck *p, 
 /* Rewrites scans of many archived rows so that DuckDB reads their files directly, if the statement permits that. */
 static enum kl_rc read_directly(struct duck_read *d, struct kl__worker *w, struct kl_err *err) {
     const struct kl__direct_input in = {
-        .plan = d->b->plan, .partition = scan_partition, .ctx = d, .arena = &w->scratch};
+        .plan = d->b->plan, .partition = scan_partition, .ctx = d, .arena = &w->scratch, .charge = d->r->ctx.charge};
     const struct kl_plan_duck *p = d->b->plan->duck;
     bool stored = !d->r->no_rows && d->r->as_of == NULL && p->n_files == 0 && !is_large(p) &&
                   !kl_plan_reads_all_users(d->b->plan) && (d->r->writer == NULL || d->r->writer->kind == KL__PRIVATE);

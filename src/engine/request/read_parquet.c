@@ -8,13 +8,19 @@
  *
  * where scan m returns the _seq values of the dead rows and scan n returns the hot rows, all from one snapshot. DuckDB
  * then reads only the columns and row groups that it needs. The SQL text depends on the segments, so the prepared
- * statement is cached under an ID that is derived from them. */
+ * statement is cached under an ID that is derived from them.
+ *
+ * Encrypted files are decrypted into memory for the duration of the statement. If that fails, the scan is left
+ * unchanged. It then reads one row group at a time, and repairs or reports a corrupt file. */
 #include "engine/request/read_parquet.h"
 
+#include "crypto/object.h"
 #include "engine/index/vector.h"
+#include "engine/shard/owner_key.h"
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <xxhash.h>
 
 /* ---- dead rows ---- */
@@ -105,13 +111,78 @@ static void put_hot(const struct kl_table *t, size_t n, struct kl_buf *out) {
     kl_buf_printf(out, "_seq, _deleted FROM kl_scan_%zu())", n);
 }
 
+/* Decrypts a segment's file into `out`, which the caller closes even after an error. */
+static enum kl_rc decrypt_file(
+    const struct kl__partition *p, const struct kl_segment *s, struct kl_memory_file *out, struct kl_err *err) {
+    char path[KL__SEGMENT_PATH_BYTES];
+    struct kl_crypto_key key;
+    struct kl_crypto_reader *reader;
+    KL_TRY(kl_deadline_check(p->until, err));
+    KL_TRY(kl__header_key(p->engine, s->header, &key, err));
+
+    /* DuckDB caches plans and footers by path, so a path must always have the same contents. */
+    XXH128_hash_t id = XXH3_128bits(s->header.ptr, s->header.len);
+    snprintf(path, sizeof(path), "%s/decrypted-%016llx%016llx", p->engine->o.temp_dir, (unsigned long long)id.high64,
+        (unsigned long long)id.low64);
+    KL_TRY(kl_memory_file_init(out, path, err));
+    if (kl_process_fd_is_reserved(out->fd)) {
+        return kl_fail(err, KL_E_OVERLOADED, "too many files are open, try again");
+    }
+
+    KL_TRY(kl__segment_file(p->engine, s, p->until, path, err));
+    enum kl_rc rc = kl_crypto_open_file(path, &key, s->header, &reader, err);
+    if (rc == KL_OK) {
+        rc = kl_crypto_decrypt_to(reader, out->fd, err);
+        kl_crypto_reader_free(reader);
+    }
+    kl__segment_file_done(p->engine, path);
+    futimens(out->fd, (struct timespec[2]){{0}}); /* DuckDB ignores the cached footer of a recently modified file */
+    return rc;
+}
+
+/* Decrypts the encrypted segments, and sets their elements of `files`. Returns false if they do not fit into the
+ * query's memory, or cannot be read. */
+static bool decrypt_files(
+    struct rewrite *w, const struct kl__partition *p, const struct kl_segment *list, size_t n, const char **files) {
+    struct kl__direct *d = w->d;
+    struct kl_err ignored;
+    size_t bytes = 0;
+    for (size_t i = 0; i < n; i++) {
+        bytes += list[i].header.len > 0 ? list[i].bytes : 0;
+    }
+    if (bytes == 0) {
+        return true;
+    }
+    if (d->decrypted_bytes + bytes > p->engine->o.query_memory_bytes) {
+        return false;
+    }
+    if (d->charge != NULL && !kl_charge_add(d->charge, bytes)) {
+        d->charge->refused = 0; /* the statement continues without this memory */
+        return false;
+    }
+    d->decrypted_bytes += bytes;
+
+    for (size_t i = 0; i < n; i++) {
+        struct kl_memory_file memory = {0};
+        if (list[i].header.len == 0) {
+            continue;
+        }
+        struct kl__direct_file *f = KL_ARENA_NEW(w->in->arena, struct kl__direct_file);
+        if (f == NULL || decrypt_file(p, &list[i], &memory, &ignored) != KL_OK) {
+            kl_memory_file_deinit(&memory);
+            return false;
+        }
+        *f = (struct kl__direct_file){.next = d->files, .memory = memory};
+        d->files = f;
+        files[i] = memory.path;
+    }
+    return true;
+}
+
 /* Returns in *ret a local path at which the segment's file can be read until the statement ends. */
 static enum kl_rc acquire_file(struct rewrite *w, const struct kl__partition *p, const struct kl_segment *s,
     const char **ret, struct kl_err *err) {
     struct kl__direct_file *f = KL_ARENA_NEW(w->in->arena, struct kl__direct_file);
-    if (p->scanned != NULL) {
-        kl_map_put(&p->scanned->files, kl_slice_str(s->path), p->scanned);
-    }
     char path[KL__SEGMENT_PATH_BYTES];
     enum kl_rc rc = kl__segment_file_verified(p->engine, s, p->until, path, err);
     if (rc != KL_OK) {
@@ -122,36 +193,48 @@ static enum kl_rc acquire_file(struct rewrite *w, const struct kl__partition *p,
         kl__segment_file_done(p->engine, path);
         return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
-    *f = (struct kl__direct_file){w->d->files, *ret};
+    *f = (struct kl__direct_file){.next = w->d->files, .path = *ret};
     w->d->files = f;
     return KL_OK;
 }
 
 void kl__direct_done(struct kl_engine *e, const struct kl__direct *d) {
-    for (const struct kl__direct_file *f = d->files; f != NULL; f = f->next) {
-        kl__segment_file_done(e, f->path);
+    for (struct kl__direct_file *f = d->files; f != NULL; f = f->next) {
+        if (f->path != NULL) {
+            kl__segment_file_done(e, f->path);
+        }
+        kl_memory_file_deinit(&f->memory);
     }
+    if (d->charge != NULL && d->decrypted_bytes > 0) {
+        kl_charge_sub(d->charge, d->decrypted_bytes);
+    }
+}
+
+/* Sets the elements of `files` for the plaintext segments, and adds all files to the hash. */
+static enum kl_rc acquire_files(struct rewrite *w, const struct kl__partition *p, const struct kl_segment *list,
+    size_t n, const char **files, struct kl_err *err) {
+    for (size_t i = 0; i < n; i++) {
+        if (p->scanned != NULL) {
+            kl_map_put(&p->scanned->files, kl_slice_str(list[i].path), p->scanned);
+        }
+        if (list[i].header.len == 0) {
+            KL_TRY(acquire_file(w, p, &list[i], &files[i], err));
+        }
+        w->hash = XXH3_64bits_withSeed(files[i], strlen(files[i]), w->hash ^ list[i].checksum);
+    }
+    return KL_OK;
 }
 
 /* Appends the SELECTs that read the segments' files, one for each run of consecutive segments with the same schema
  * version. */
-static enum kl_rc put_files(struct rewrite *w, const struct kl__partition *p, const struct kl_segment *list, size_t n,
-    const char *dead, struct kl_buf *out, struct kl_err *err) {
-    const char **files = KL_ARENA_ARRAY(w->in->arena, const char *, n + 1);
-    if (files == NULL) {
-        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
-    }
-    for (size_t i = 0; i < n; i++) {
-        KL_TRY(acquire_file(w, p, &list[i], &files[i], err));
-        w->hash = XXH3_64bits_withSeed(files[i], strlen(files[i]), w->hash ^ list[i].checksum);
-    }
+static void put_files(const struct kl_table *t, const struct kl_segment *list, const char **files, size_t n,
+    const char *dead, struct kl_buf *out) {
     for (size_t from = 0, to; from < n; from = to) {
         for (to = from + 1; to < n && list[to].schema_version == list[from].schema_version; to++) {
         }
         kl_buf_puts(out, from > 0 ? " UNION ALL " : "(");
-        kl_cold_select(p->table, list + from, files + from, to - from, dead, out);
+        kl_cold_select(t, list + from, files + from, to - from, dead, out);
     }
-    return KL_OK;
 }
 
 /* Lists the segments that may contain matching rows. Sets *ret to NULL if an ordinary scan should be used instead: if
@@ -208,6 +291,14 @@ static enum kl_rc replace_scan(struct rewrite *w, size_t n, struct kl_err *err) 
     if (list == NULL || (marked && w->d->n_scans == KL_DUCK_MAX_SCANS)) {
         return KL_OK;
     }
+    const char **files = KL_ARENA_ARRAY(w->in->arena, const char *, n_files + 1);
+    if (files == NULL) {
+        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
+    }
+    if (!decrypt_files(w, &p, list, n_files, files)) {
+        return KL_OK;
+    }
+    KL_TRY(acquire_files(w, &p, list, n_files, files, err));
     for (size_t i = 0; i < n_files; i++) {
         kl__rows_missed(&p, list[i].rows);
         w->d->row_groups += list[i].rows / KL_COLD_GROUP_ROWS + 1;
@@ -217,11 +308,12 @@ static enum kl_rc replace_scan(struct rewrite *w, size_t n, struct kl_err *err) 
         snprintf(name, sizeof(name), "kl_scan_%zu()", w->d->n_scans);
         w->d->scans[w->d->n_scans++] = (struct kl__direct_scan){.watermark = watermark, .dead_rows_of = (int64_t)n};
     }
-    enum kl_rc rc = put_files(w, &p, list, n_files, marked ? name : NULL, &text, err);
+    put_files(s->table, list, files, n_files, marked ? name : NULL, &text);
     put_hot(s->table, n, &text);
     w->relation[n] = kl_arena_dup(w->in->arena, kl_buf_view(&text));
     w->any = true;
-    if (rc == KL_OK && (text.failed || w->relation[n].ptr == NULL)) {
+    enum kl_rc rc = KL_OK;
+    if (text.failed || w->relation[n].ptr == NULL) {
         rc = kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
     kl_buf_deinit(&text);
@@ -266,7 +358,7 @@ void kl__replace_names(
 enum kl_rc kl__direct(const struct kl__direct_input *in, struct kl__direct *ret, struct kl_err *err) {
     struct rewrite w = {.in = in, .d = ret};
     struct kl_buf text = {0};
-    *ret = (struct kl__direct){.n_scans = in->plan->duck->n_scans};
+    *ret = (struct kl__direct){.n_scans = in->plan->duck->n_scans, .charge = in->charge};
     for (size_t i = 0; i < KL_DUCK_MAX_SCANS; i++) {
         ret->scans[i].dead_rows_of = -1;
     }

@@ -3,6 +3,7 @@
 #define KL_ENGINE_REQUEST_READ_PARQUET_H
 
 #include "engine/scan/tiers.h"
+#include "os/memory_file.h"
 
 /* Minimum number of archived rows in a partition for reading its files directly. Fewer rows are read through blocks
  * that stay cached in memory. */
@@ -24,7 +25,10 @@ struct kl__direct {
     struct kl__direct_file {
         struct kl__direct_file *next;
         const char *path;
-    } * files; /* segment files that stay in use until kl__direct_done is called */
+        struct kl_memory_file memory; /* holds the plaintext of an encrypted file */
+    } * files;                        /* segment files that stay in use until kl__direct_done is called */
+    struct kl_charge *charge;         /* accounts for decrypted_bytes; may be NULL */
+    size_t decrypted_bytes;
 };
 /* Input of kl__direct. The `partition` callback returns the partition that a scan reads, at the statement's
  * snapshot. */
@@ -33,6 +37,7 @@ struct kl__direct_input {
     struct kl__partition (*partition)(void *ctx, const struct kl_plan_scan *s);
     void *ctx;
     struct kl_arena *arena;
+    struct kl_charge *charge; /* may be NULL */
 };
 /* Rewrites the plan's SQL so that scans of many archived rows read their Parquet files directly. The result is
  * allocated in in->arena. The caller must call kl__direct_done afterwards. */

@@ -129,6 +129,28 @@ enum kl_rc kl__replica_ensure(
     return rc;
 }
 
+bool kl__replica_replace(struct kl_engine *e, const struct kl__stored_file *f, const struct kl_deadline *until) {
+    const struct kl_deadline stop = {.cancelled = &e->stopping};
+    struct kl__open_storage *s;
+    struct kl_err ignored;
+    bool is_replaced = false;
+    if (e->cluster == NULL || kl__archive_open(e, f->storage_id, &s, &ignored) != KL_OK) {
+        return false;
+    }
+    if (has_replicas(e, s) && kl__archive_claim(e, f->storage_id, f->path, false)) {
+        /* A missing file may have just been removed for good. */
+        is_replaced =
+            !is_missing(s, f->path) && fetch_from_any(e, s, f, until != NULL ? until : &stop, &ignored) == KL_OK;
+        kl__archive_release(e, f->storage_id, f->path);
+    }
+    kl__archive_close(e, s);
+    if (is_replaced) {
+        kl_log_warn("storage", "replaced the corrupt file \"%s\" of storage \"%s\" with another node's copy", f->path,
+            f->storage_id);
+    }
+    return is_replaced;
+}
+
 /* ---- replicating a new file ---- */
 
 /* Requests that voting nodes fetch the file, and returns true once a quorum has it. *has is the bitmask of the nodes

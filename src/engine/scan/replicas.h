@@ -36,6 +36,8 @@ bool kl__replica_is_missing(struct kl_engine *e, const struct kl__stored_file *f
  * and KL_E_OVERLOADED if none of the responding nodes has it. `until` may be NULL. */
 enum kl_rc kl__replica_ensure(
     struct kl_engine *e, const struct kl__stored_file *f, const struct kl_deadline *until, struct kl_err *err);
+/* Replaces this node's corrupt copy of the file with another node's. Returns false if no intact copy is available. */
+bool kl__replica_replace(struct kl_engine *e, const struct kl__stored_file *f, const struct kl_deadline *until);
 
 /* Waits until no other node reads a snapshot older than the log entry `index`. Nodes that lag far behind or have not
  * responded for a minute are ignored. Returns KL_E_TIMEOUT if a reader remains, and KL_E_CLUSTER_UNAVAILABLE if a node

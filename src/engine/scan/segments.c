@@ -1,5 +1,7 @@
 /* Finds a partition's segment records in the KL_CF_SEG column family, and reads the segments' blocks. */
 #include "engine/scan/tiers.h"
+#include "engine/scan/replicas.h"
+#include "engine/shard/owner_key.h"
 
 #include <stdlib.h>
 
@@ -146,15 +148,28 @@ enum kl_rc kl__segment_missing(const struct kl_table *t, const struct kl_segment
         t->qualified.ptr, s->path, s->storage_id);
 }
 
+static enum kl_rc read_block(const struct kl__partition *p, const struct kl_segment *s, size_t group,
+    struct kl_block **ret, struct kl_err *err) {
+    char path[KL__SEGMENT_PATH_BYTES];
+    enum kl_rc rc = kl__segment_file(p->engine, s, p->until, path, err);
+    if (rc == KL_OK) {
+        if (p->reads_once) {
+            rc = kl_cold_read_block(p->table, s, path, group, ret, err);
+        } else {
+            rc = kl_cold_block(p->engine->cold->files, p->table, s, path, group, ret, err);
+        }
+        kl__segment_file_done(p->engine, path);
+    }
+    return rc == KL_E_NOT_FOUND ? kl__segment_missing(p->table, s, err) : rc;
+}
+
 enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segment *s, size_t group,
     struct kl_block **ret, struct kl_err *err) {
     bool may_block = p->batch == NULL ? !p->nonblocking : kl__writer_may_wait(kl__writer_current());
-    struct kl_cold *files = p->engine->cold->files;
-    char path[KL__SEGMENT_PATH_BYTES];
     if (may_block && p->scanned != NULL) {
         kl_map_put(&p->scanned->files, kl_slice_str(s->path), p->scanned);
     }
-    *ret = kl_cold_cached(files, s, group);
+    *ret = kl_cold_cached(p->engine->cold->files, s, group);
     if (*ret != NULL) {
         return KL_OK;
     }
@@ -163,16 +178,21 @@ enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segm
     }
     KL_TRY(kl_fault_check("segment.read", err));
     kl__rows_missed(p, KL__COST_BLOCK);
-    enum kl_rc rc = kl__segment_file(p->engine, s, p->until, path, err);
-    if (rc == KL_OK) {
-        if (p->reads_once) {
-            rc = kl_cold_read_block(p->table, s, path, group, ret, err);
-        } else {
-            rc = kl_cold_block(files, p->table, s, path, group, ret, err);
-        }
-        kl__segment_file_done(p->engine, path);
+    if (s->header.len == 0) {
+        return read_block(p, s, group, ret, err);
     }
-    return rc == KL_E_NOT_FOUND ? kl__segment_missing(p->table, s, err) : rc;
+
+    struct kl_crypto_key key;
+    struct kl_segment encrypted = *s;
+    const struct kl__stored_file file = kl__file_of_segment(s);
+    KL_TRY(kl__header_key(p->engine, s->header, &key, err));
+    encrypted.key = &key;
+    enum kl_rc rc = read_block(p, &encrypted, group, ret, err);
+    if (rc == KL_E_CORRUPT && kl__replica_replace(p->engine, &file, p->until)) {
+        kl_err_clear(err);
+        rc = read_block(p, &encrypted, group, ret, err);
+    }
+    return rc;
 }
 
 size_t kl__segment_group(const struct kl_segment *s, int64_t seq) {

@@ -1,5 +1,6 @@
 /* Manages open storages, computes the paths of a partition's files, and serializes writes and removals of each path. */
 #include "engine/scan/storages.h"
+#include "engine/shard/owner_key.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -245,7 +246,8 @@ void kl__archive_put_user(struct kl_slice user, struct kl_buf *out) {
     }
 }
 
-enum kl_rc kl__archive_partition_dir(const struct kl_storage *s, const struct kl_table *t, const struct kl_scope *scope,
+/* Appends a partition's directory, with scope->user as the value of {userId}. */
+static enum kl_rc expand_template(const struct kl_storage *s, const struct kl_table *t, const struct kl_scope *scope,
     struct kl_buf *out, struct kl_err *err) {
     const char *p = t->type == KL_TABLE_USER ? s->user_template : s->shared_template;
     while (*p != '\0') {
@@ -274,6 +276,21 @@ enum kl_rc kl__archive_partition_dir(const struct kl_storage *s, const struct kl
     return KL_OK;
 }
 
+enum kl_rc kl__archive_partition_dir(struct kl_engine *e, const struct kl_storage *s, const struct kl_table *t,
+    const struct kl_scope *scope, struct kl_buf *out, struct kl_err *err) {
+    char alias[KL__OWNER_ALIAS_BYTES];
+    struct kl_scope named = *scope;
+    if (e->o.user_keys != NULL && t->type == KL_TABLE_USER) {
+        KL_TRY(kl__owner_key(e, scope->user, &(struct kl_crypto_key){0}, err));
+        KL_TRY(kl__owner_alias(e, scope->user, alias, err));
+        if (alias[0] == '\0') {
+            return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(scope->user));
+        }
+        named.user = kl_slice_str(alias);
+    }
+    return expand_template(s, t, &named, out, err);
+}
+
 void kl__manifest_path(const char *path, char ret[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)]) {
     const char *name = strrchr(path, '/');
     snprintf(ret, KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST), "%.*s" KL__MANIFEST,
@@ -299,13 +316,15 @@ struct removal {
     const struct kl_deadline *until;
 };
 
-/* Deletes all objects in the directory that the storage's template yields for this user and table. */
-static enum kl_rc remove_directory(
-    const struct removal *r, const struct kl_storage *s, const struct kl_table *t, struct kl_err *err) {
+/* Deletes all objects in the directory that the storage's template yields for this table and name of the user. */
+static enum kl_rc remove_directory(const struct removal *r, const struct kl_storage *s, const struct kl_table *t,
+    struct kl_slice name, struct kl_err *err) {
     struct kl__open_storage *o;
     struct kl_buf dir = {0};
     uint64_t removed;
-    enum kl_rc rc = kl__archive_partition_dir(s, t, r->user, &dir, err);
+    struct kl_scope named = *r->user;
+    named.user = name;
+    enum kl_rc rc = expand_template(s, t, &named, &dir, err);
     kl_buf_u8(&dir, 0);
     if (rc == KL_OK) {
         rc = kl__archive_open(r->engine, s->id, &o, err);
@@ -335,6 +354,8 @@ static enum kl_rc table_uses_storage(const struct removal *r, const struct kl_ta
 enum kl_rc kl__archive_remove_user(struct kl_engine *e, const struct kl_storage *s, const struct kl_scope *user,
     const struct kl_deadline *until, struct kl_err *err) {
     const struct removal r = {e, s, user, until};
+    char alias[KL__OWNER_ALIAS_BYTES];
+    KL_TRY(kl__owner_alias(e, user->user, alias, err));
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     struct kl_storage effective = *s;
     char *template = user_template(s);
@@ -345,7 +366,10 @@ enum kl_rc kl__archive_remove_user(struct kl_engine *e, const struct kl_storage 
         const struct kl_table *t = kl_cat_table_at(cat, i);
         rc = table_uses_storage(&r, t, &uses_storage, err);
         if (rc == KL_OK && uses_storage) {
-            rc = remove_directory(&r, &effective, t, err);
+            rc = remove_directory(&r, &effective, t, user->user, err);
+            if (rc == KL_OK && alias[0] != '\0') {
+                rc = remove_directory(&r, &effective, t, kl_slice_str(alias), err);
+            }
             done = template != NULL;
         }
     }

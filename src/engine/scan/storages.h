@@ -80,9 +80,10 @@ const char *kl__storage_base(const struct kl_engine *e, const struct kl_storage 
 enum kl_rc kl__archive_storage(struct kl_engine *e, const struct kl_table *t, struct kl_slice user,
     struct kl_arena *arena, const char **ret, struct kl_err *err);
 /* Expands the storage's path template for a partition and appends the directory, with a trailing '/', to `out`. Returns
- * KL_E_TOO_LARGE if the path does not fit. */
-enum kl_rc kl__archive_partition_dir(const struct kl_storage *s, const struct kl_table *t, const struct kl_scope *scope,
-    struct kl_buf *out, struct kl_err *err);
+ * KL_E_TOO_LARGE if the path does not fit. With encryption, {userId} is the user's alias (shard/owner_key.h), for
+ * which a key may have to be committed. */
+enum kl_rc kl__archive_partition_dir(struct kl_engine *e, const struct kl_storage *s, const struct kl_table *t,
+    const struct kl_scope *scope, struct kl_buf *out, struct kl_err *err);
 /* Name of the manifest file in each directory of segment files. */
 #define KL__MANIFEST "manifest.json"
 /* Writes to `ret` the path of the manifest in the same directory as the segment file `path`. */

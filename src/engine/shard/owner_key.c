@@ -1,6 +1,9 @@
 /* Implements owner_key.h. */
 #include "engine/shard/owner_key.h"
 
+#include <inttypes.h>
+#include <stdio.h>
+
 struct assignment {
     struct kl__awaited awaited;
     struct kl_slice user;
@@ -24,4 +27,27 @@ enum kl_rc kl__owner_key(struct kl_engine *e, struct kl_slice user, struct kl_cr
     kl__awaited_init(&a.awaited, e, KL_SHARD_META, apply_assignment);
     KL_TRY(kl__awaited_end(&a.awaited, kl__cmd_post(&a.awaited.cmd), err));
     return kl_user_key_get(e->o.user_keys, user, ret, err);
+}
+
+enum kl_rc kl__header_key(struct kl_engine *e, struct kl_slice header, struct kl_crypto_key *ret, struct kl_err *err) {
+    struct kl_crypto_header decoded;
+    if (e->o.user_keys == NULL) {
+        return kl_fail(err, KL_E_CORRUPT, "the file is encrypted, but encryption.master_key is not set");
+    }
+    KL_TRY(kl_crypto_header_decode(header, &decoded, err));
+    return kl_user_key_by_id(e->o.user_keys, decoded.key, ret, err);
+}
+
+enum kl_rc kl__owner_alias(
+    struct kl_engine *e, struct kl_slice user, char ret[KL__OWNER_ALIAS_BYTES], struct kl_err *err) {
+    struct kl_crypto_key key;
+    ret[0] = '\0';
+    if (e->o.user_keys == NULL) {
+        return KL_OK;
+    }
+    enum kl_rc rc = kl_user_key_get(e->o.user_keys, user, &key, err);
+    if (rc == KL_OK) {
+        snprintf(ret, KL__OWNER_ALIAS_BYTES, "%016" PRIx64 "..%u", key.id.page, key.id.slot);
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
