@@ -14,6 +14,7 @@
 #include "engine/engine.h"
 #include "engine/history/list.h"
 #include "engine/scan/storages.h"
+#include "engine/shard/owner_key.h"
 #include "engine/users/erasure.h"
 
 #include <stdio.h>
@@ -261,9 +262,12 @@ static void check_upload(
         rc = rc == KL_OK ? compute_checksum(kl__archive_blob(o), path, size, &checksum, err) : rc;
         kl__archive_close(&c->engine, o);
     }
+    if (rc == KL_OK && f->header.len > 0) {
+        rc = kl__header_key(&c->engine, f->header, &(struct kl_crypto_key){0}, err);
+    }
     if (rc != KL_OK) {
         report_problem(c, "file %s in storage \"%s\": %s", path, storage_id, err->msg);
-    } else if (size != f->size || checksum != f->checksum) {
+    } else if (size != kl_file_stored_size(f) || checksum != f->checksum) {
         report_problem(c, "file %s in storage \"%s\" does not match its recorded size or checksum", path, storage_id);
     }
     kl_err_clear(err);

@@ -118,7 +118,8 @@ static struct file_reference read_record(
         return (struct file_reference){0};
     }
     const char *storage_id = kl_arena_dup(arena, f.storage_id).ptr, *path = kl_arena_dup(arena, f.path).ptr;
-    return (struct file_reference){{storage_id, storage_id != NULL ? path : NULL, f.size, f.checksum}, f.is_new};
+    return (struct file_reference){
+        {storage_id, storage_id != NULL ? path : NULL, kl_file_stored_size(&f), f.checksum}, f.is_new};
 }
 
 /* Rewrites the manifest of the partition that `key` belongs to. Manifests are derived from the store, so each node

@@ -1,1 +1,1 @@
-kl_library(file DEPS store types os base LIBS OpenSSL::Crypto xxhash)
+kl_library(file DEPS store types crypto os base LIBS OpenSSL::Crypto xxhash)

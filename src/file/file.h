@@ -18,6 +18,8 @@
  *   u8 version | u8 flags (1: not yet referenced by a row) | u64 le size | u64 le XXH3 | SHA-256 |
  *   s subdirectory | s name | s type | s storage id | s path | [s uploader]
  *
+ * Version 2 is for encrypted content, and has the header of the encrypted object (crypto/object.h) after the path.
+ *
  * An upload has four steps. A crash after any of them leaves at most a record without a row. The next startup deletes
  * that record and any object at its path.
  *
@@ -47,9 +49,10 @@ struct kl_file {
     struct kl_slice name; /* file name from the client: UTF-8 without control characters */
     struct kl_slice mime;
     uint64_t size;
-    uint64_t checksum; /* 64-bit XXH3 of the content */
+    uint64_t checksum; /* 64-bit XXH3 of the content as it is stored */
     uint8_t sha256[KL_FILE_SHA_BYTES];
     struct kl_slice storage_id, path; /* location of the content */
+    struct kl_slice header;           /* header of encrypted content, with its key id and salt; empty for plaintext */
     /* user who uploaded the file, if the table's policies apply to that user; if empty, the file's size counts only
      * toward its partition */
     struct kl_slice uploader;
@@ -105,6 +108,7 @@ struct kl_file_rules {
     const char *const *types;
     size_t n_types;
     const char *staging_dir;
+    bool encrypts; /* staging files are encrypted with a temporary key, because their owner is not known yet */
 };
 /* An upload that is written sequentially to a local file. Its functions block, and only one thread may use it at a
  * time. */
@@ -120,6 +124,9 @@ enum kl_rc kl_staged_write(struct kl_staged *s, struct kl_slice bytes, struct kl
 /* Finishes the upload, and determines its digests and media type. Returns KL_E_INVALID_MIME_TYPE if the rules do not
  * allow that type. */
 enum kl_rc kl_staged_end(struct kl_staged *s, struct kl_err *err);
+struct kl_crypto_key;
+/* Encrypts a finished upload with its owner's key, and updates its path, header and checksum. */
+enum kl_rc kl_staged_encrypt(struct kl_staged *s, const struct kl_crypto_key *key, struct kl_err *err);
 /* Returns the file's metadata, which the upload owns. After kl_staged_end, the name, type, size and digests are set,
  * and the caller fills in the rest. */
 struct kl_file *kl_staged_file(struct kl_staged *s);
@@ -127,6 +134,8 @@ struct kl_file *kl_staged_file(struct kl_staged *s);
 const char *kl_staged_path(const struct kl_staged *s);
 
 /* ---- records (record.c) ---- */
+/* Returns the size of the file's object in its storage. */
+uint64_t kl_file_stored_size(const struct kl_file *f);
 /* Appends the stored record of a file. */
 void kl_file_encode(const struct kl_file *f, struct kl_buf *out);
 /* Decodes a file record; the slices in *ret point into `record`. Returns KL_E_CORRUPT if it is malformed. */

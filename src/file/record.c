@@ -1,10 +1,16 @@
 /* Keys and records of files. file.h describes the formats. */
 #include "file/file.h"
+#include "crypto/object.h"
 
 #define IS_NEW 1
+enum { PLAINTEXT = 1, ENCRYPTED = 2 }; /* versions of the record */
+
+uint64_t kl_file_stored_size(const struct kl_file *f) {
+    return f->header.len > 0 ? kl_crypto_object_size(f->size) : f->size;
+}
 
 void kl_file_encode(const struct kl_file *f, struct kl_buf *out) {
-    kl_buf_u8(out, 1);
+    kl_buf_u8(out, f->header.len > 0 ? ENCRYPTED : PLAINTEXT);
     kl_buf_u8(out, f->is_new ? IS_NEW : 0);
     kl_buf_le64(out, f->size);
     kl_buf_le64(out, f->checksum);
@@ -14,6 +20,7 @@ void kl_file_encode(const struct kl_file *f, struct kl_buf *out) {
     kl_buf_lstr(out, f->mime);
     kl_buf_lstr(out, f->storage_id);
     kl_buf_lstr(out, f->path);
+    kl_buf_slice(out, f->header);
     if (f->uploader.len > 0) {
         kl_buf_lstr(out, f->uploader);
     }
@@ -31,11 +38,14 @@ enum kl_rc kl_file_decode(struct kl_slice record, int64_t id, struct kl_file *re
     f.mime = kl_read_lstr(&r);
     f.storage_id = kl_read_lstr(&r);
     f.path = kl_read_lstr(&r);
+    if (version == ENCRYPTED) {
+        f.header = kl_read_bytes(&r, KL_CRYPTO_HEADER_BYTES);
+    }
     if (r.ptr != r.end) {
         f.uploader = kl_read_lstr(&r);
         r.failed = r.failed || f.uploader.len == 0 || f.uploader.len > KL_USER_ID_MAX;
     }
-    if (r.failed || r.ptr != r.end || version != 1) {
+    if (r.failed || r.ptr != r.end || (version != PLAINTEXT && version != ENCRYPTED)) {
         return kl_fail(err, KL_E_CORRUPT, "the record of file %lld is corrupt", (long long)id);
     }
     memcpy(f.sha256, sha.ptr, sizeof(f.sha256));

@@ -1,5 +1,6 @@
 /* Stages an upload in a local file, and determines its size, digests and media type. */
 #include "file/file.h"
+#include "crypto/object.h"
 #include "os/os.h"
 
 #include <errno.h>
@@ -14,6 +15,9 @@ struct kl_staged {
     struct kl_file file;
     char *path, *name, *type; /* `type` is the media type that the client claims */
     int fd;
+    struct kl_crypto_writer writer;
+    struct kl_crypto_key key; /* key of the file at `path`, if the rules require encryption */
+    struct kl_crypto_stored stored;
     EVP_MD_CTX *digest;
     XXH3_state_t *checksum;
     char head[KL_FILE_HEAD_BYTES];
@@ -56,13 +60,17 @@ static enum kl_rc fail_write(const struct kl_staged *s, int error, struct kl_err
         s->name, strerror(error));
 }
 
+static char *new_path(const struct kl_file_rules *rules) {
+    return kl_xprintf("%s/upload-%016llx", rules->staging_dir, (unsigned long long)kl_random_u64());
+}
+
 enum kl_rc kl_staged_new(const struct kl_file_rules *rules, struct kl_slice name, struct kl_slice type,
     struct kl_staged **ret, struct kl_err *err) {
     struct kl_staged *s = kl_xcalloc(1, sizeof(*s));
     s->rules = rules;
     s->name = clean_name(name);
     s->type = kl_xprintf("%.*s", KL_FMT(type));
-    s->path = kl_xprintf("%s/upload-%016llx", rules->staging_dir, (unsigned long long)kl_random_u64());
+    s->path = new_path(rules);
     s->digest = EVP_MD_CTX_new();
     s->checksum = XXH3_createState();
     s->fd = open(s->path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
@@ -80,6 +88,10 @@ enum kl_rc kl_staged_new(const struct kl_file_rules *rules, struct kl_slice name
         kl_staged_free(s);
         return rc;
     }
+    if (rules->encrypts) {
+        kl_crypto_key_generate(&s->key);
+    }
+    kl_crypto_writer_init(&s->writer, s->fd, rules->encrypts ? &s->key : NULL);
     *ret = s;
     return KL_OK;
 }
@@ -92,6 +104,8 @@ void kl_staged_free(struct kl_staged *s) {
         close(s->fd);
     }
     unlink(s->path); /* fails harmlessly if the staging file has already been moved to a storage */
+    kl_crypto_writer_deinit(&s->writer);
+    explicit_bzero(&s->key, sizeof(s->key));
     EVP_MD_CTX_free(s->digest);
     XXH3_freeState(s->checksum);
     free(s->path);
@@ -113,14 +127,10 @@ enum kl_rc kl_staged_write(struct kl_staged *s, struct kl_slice bytes, struct kl
     }
     EVP_DigestUpdate(s->digest, bytes.ptr, bytes.len);
     XXH3_64bits_update(s->checksum, bytes.ptr, bytes.len);
-    while (bytes.len > 0) {
-        ssize_t n = kl_fault("file.stage.write") ? (errno = ENOSPC, -1) : write(s->fd, bytes.ptr, bytes.len);
-        if (n < 0 && errno != EINTR) {
-            return fail_write(s, errno, err);
-        }
-        bytes = kl_slice_from(bytes, (size_t)KL_MAX(n, 0));
+    if (bytes.len > 0 && kl_fault("file.stage.write")) {
+        return fail_write(s, ENOSPC, err);
     }
-    return KL_OK;
+    return kl_crypto_write(&s->writer, bytes) ? KL_OK : fail_write(s, errno, err);
 }
 
 /* ---- finishing ---- */
@@ -149,9 +159,27 @@ enum kl_rc kl_staged_end(struct kl_staged *s, struct kl_err *err) {
         return kl_fail(
             err, KL_E_INVALID_MIME_TYPE, "MIME type '%.*s' not allowed for file '%s'", KL_FMT(f->mime), s->name);
     }
+    if (!kl_crypto_writer_finish(&s->writer)) {
+        return fail_write(s, errno, err);
+    }
+    kl_crypto_writer_deinit(&s->writer);
+    s->writer = (struct kl_crypto_writer){0};
     int fd = s->fd;
     s->fd = -1;
     return close(fd) == 0 ? KL_OK : fail_write(s, errno, err);
+}
+
+enum kl_rc kl_staged_encrypt(struct kl_staged *s, const struct kl_crypto_key *key, struct kl_err *err) {
+    KL_ASSERT(s->rules->encrypts && s->fd < 0);
+    kl_autofree char *path = new_path(s->rules);
+    KL_TRY(kl_crypto_encrypt_file(s->path, &s->key, path, key, &s->stored, err));
+    unlink(s->path);
+    free(s->path);
+    s->path = kl_xstrdup(path);
+    s->key = *key;
+    s->file.header = kl_slice(s->stored.header, sizeof(s->stored.header));
+    s->file.checksum = s->stored.checksum;
+    return KL_OK;
 }
 
 struct kl_file *kl_staged_file(struct kl_staged *s) {

@@ -110,8 +110,8 @@ static enum kl_rc put_file(struct dump *d, int64_t id, struct kl_slice value, st
     uint32_t file = (uint32_t)(uintptr_t)known;
     if (known == NULL) {
         kl_arena_reset(&d->arena);
-        const struct original from = {
-            "file", kl_arena_dup(&d->arena, f.storage_id).ptr, kl_arena_dup(&d->arena, f.path).ptr, f.size, f.checksum};
+        const struct original from = {"file", kl_arena_dup(&d->arena, f.storage_id).ptr,
+            kl_arena_dup(&d->arena, f.path).ptr, kl_file_stored_size(&f), f.checksum};
         KL_TRY(copy_file(d, &from, &file, err));
         kl_map_put(&d->copied, f.path, (void *)(uintptr_t)file);
     }

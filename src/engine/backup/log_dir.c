@@ -1,6 +1,7 @@
 /* Reads and writes the files of a backup's log (see log_dir.h). Files on another node are downloaded to a temporary
  * directory when they are read. */
 #include "engine/backup/directory_internal.h"
+#include "crypto/crypto.h"
 #include "engine/backup/log_dir.h"
 #include "engine/backup/peer.h"
 #include "engine/scan/replicas.h"
@@ -199,10 +200,18 @@ enum kl_rc kl__log_files(
 
 /* ---- contents of FILE columns ---- */
 
+/* Returns the path of a file's content in the log. Encrypted content is named after its salt, because a digest would
+ * identify the plaintext, and equal plaintexts are stored as different bytes. */
 static char *path_of_content(const struct kl__log_dir *f, const struct kl_file *file) {
     char name[2 * KL_FILE_SHA_BYTES + 1];
+    struct kl_crypto_header header;
+    const uint8_t *id = file->sha256;
+    _Static_assert(sizeof(header.salt) == KL_FILE_SHA_BYTES, "both kinds of names have the same length");
+    if (file->header.len > 0 && kl_crypto_header_decode(file->header, &header, NULL) == KL_OK) {
+        id = header.salt;
+    }
     for (size_t i = 0; i < KL_FILE_SHA_BYTES; i++) {
-        snprintf(name + 2 * i, 3, "%02x", file->sha256[i]);
+        snprintf(name + 2 * i, 3, "%02x", id[i]);
     }
     return kl_xprintf("%sfiles/%s", f->prefix, name);
 }
@@ -230,7 +239,7 @@ static enum kl_rc copy_content(struct kl__log_dir *f, const struct kl_file *file
     kl_autofree char *log_path = path_of_content(f, file), *path = kl_xprintf("%.*s", KL_FMT(file->path));
     kl_autofree char *storage = kl_xprintf("%.*s", KL_FMT(file->storage_id));
     struct kl__open_storage *o;
-    const struct kl__stored_file stored = {storage, path, file->size, file->checksum};
+    const struct kl__stored_file stored = {storage, path, kl_file_stored_size(file), file->checksum};
     if (to_storage) {
         KL_TRY(ensure_local(f, log_path, err));
     } else {

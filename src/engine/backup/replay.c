@@ -388,7 +388,8 @@ static enum kl_rc put_file(struct kl__replay *r, const struct target *x, const s
         KL_TRY(commit_all(r, err));
     }
     f.storage_id = kl_arena_dup(&r->due, f.storage_id);
-    if (f.storage_id.ptr == NULL) {
+    f.header = f.header.len > 0 ? kl_arena_dup(&r->due, f.header) : KL_S("");
+    if (f.storage_id.ptr == NULL || f.header.ptr == NULL) {
         return no_memory(err);
     }
     KL_TRY(kl__restore_partition_dir(r->run, x->table, scope, f.storage_id.ptr, &r->due, &dir, err));

@@ -105,7 +105,8 @@ static enum kl_rc verify_segment(struct verify *v, const struct kl__backup_entry
 
 static enum kl_rc verify_upload(struct verify *v, const struct kl__backup_entry *x, struct kl_err *err) {
     struct kl_file f;
-    bool good = kl_file_decode(x->value, x->seq, &f, NULL) == KL_OK && has_file(v, x->file, f.size, f.checksum);
+    bool good = kl_file_decode(x->value, x->seq, &f, NULL) == KL_OK &&
+                has_file(v, x->file, kl_file_stored_size(&f), f.checksum);
     return good ? KL_OK : fail_rows(v, "file", x->seq, err);
 }
 

@@ -143,6 +143,8 @@ static enum kl_rc share_content(struct kl__dml *d, struct kl_file *f) {
                 kl_arena_dup(&d->w->scratch, f->path).ptr);
             f->storage_id = other.storage_id;
             f->path = other.path;
+            f->header = other.header;
+            f->checksum = other.checksum;
         }
     }
     kl_file_key_content(&own, &d->scope, d->t->id, f->sha256, f->id);

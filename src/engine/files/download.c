@@ -6,6 +6,7 @@
 
 #include "engine/dml/dml.h"
 #include "engine/history/files.h"
+#include "engine/scan/encrypted_upload.h"
 #include "engine/scan/replicas.h"
 #include "engine/users/users.h"
 
@@ -190,13 +191,22 @@ static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address 
     return rc == KL_E_FILE_NOT_FOUND ? no_file(err) : rc;
 }
 
+/* Opens the file's storage, and prepares to decrypt the content or to verify its checksum. */
 static enum kl_rc open_content(struct kl_engine *e, struct kl_open_file *f, struct kl_err *err) {
-    const struct kl__stored_file file = {f->about.storage_id.ptr, f->about.path.ptr, f->about.size, f->about.checksum};
+    const struct kl__stored_file file = {
+        f->about.storage_id.ptr, f->about.path.ptr, kl_file_stored_size(&f->about), f->about.checksum};
     enum kl_rc rc = kl__replica_ensure(e, &file, NULL, err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) { /* a missing file is reported when it is read */
         return rc;
     }
     KL_TRY(kl__archive_open(e, f->about.storage_id.ptr, &f->storage, err));
+    if (f->about.header.len > 0) {
+        rc = kl__upload_reader_new(e, f->storage, &f->about, &f->reader, err);
+        if (rc != KL_OK) {
+            kl_engine_file_close(e, f);
+        }
+        return rc;
+    }
     f->digest = XXH3_createState(); /* if this allocation fails, the checksum is not verified */
     if (f->digest != NULL) {
         XXH3_64bits_reset(f->digest);
@@ -285,6 +295,11 @@ enum kl_rc kl_engine_file_read(struct kl_open_file *f, uint64_t offset, size_t l
         return KL_OK;
     }
     kl_pool_wait_begin();
+    if (f->reader != NULL) {
+        enum kl_rc rc = kl__upload_read(f->reader, (struct kl_crypto_range){offset, length}, out, until, err);
+        kl_pool_wait_end();
+        return kl__translate_storage_error(f->about.storage_id.ptr, rc, err);
+    }
     enum kl_rc rc = kl_blob_get(kl__archive_blob(f->storage), f->about.path.ptr, &range, out, until, err);
     kl_pool_wait_end();
     if (rc == KL_E_NOT_FOUND || (rc == KL_OK && out->len - before != length)) {
@@ -296,6 +311,8 @@ enum kl_rc kl_engine_file_read(struct kl_open_file *f, uint64_t offset, size_t l
 }
 
 void kl_engine_file_close(struct kl_engine *e, struct kl_open_file *f) {
+    kl__upload_reader_free(f->reader);
+    f->reader = NULL;
     XXH3_freeState(f->digest);
     f->digest = NULL;
     kl__archive_close(e, f->storage);

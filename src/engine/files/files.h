@@ -54,8 +54,9 @@ struct kl__open_storage;
 struct kl_open_file {
     struct kl_file about;
     struct kl__open_storage *storage;
-    struct XXH3_state_s *digest; /* running checksum of the bytes read sequentially from the start of the file */
-    uint64_t checked;            /* number of bytes included in `digest` */
+    struct kl__upload_reader *reader; /* NULL unless the content is encrypted */
+    struct XXH3_state_s *digest;      /* running checksum of the bytes read sequentially from the start of the file */
+    uint64_t checked;                 /* number of bytes included in `digest` */
 };
 /* Finds a file, checks that the caller may read it and opens it. ret->about is allocated in the arena, and the file
  * must be closed with kl_engine_file_close. Returns KL_E_FILE_NOT_FOUND if the file does not exist or no visible row

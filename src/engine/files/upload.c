@@ -7,6 +7,7 @@
 #include "engine/dml/dml.h"
 #include "engine/quota/quota.h"
 #include "engine/scan/replicas.h"
+#include "engine/shard/owner_key.h"
 #include "engine/users/users.h"
 
 /* ---- the statement ---- */
@@ -174,7 +175,9 @@ static enum kl_rc reuse_same_content(
     if (rc == KL_OK) {
         f->storage_id = kl_arena_dup(x->arena, other.storage_id);
         f->path = kl_arena_dup(x->arena, other.path);
-        rc = f->path.ptr != NULL && f->storage_id.ptr != NULL ? KL_OK : KL_E_NOMEM;
+        f->header = other.header.len > 0 ? kl_arena_dup(x->arena, other.header) : KL_S("");
+        f->checksum = other.checksum;
+        rc = f->path.ptr != NULL && f->storage_id.ptr != NULL && f->header.ptr != NULL ? KL_OK : KL_E_NOMEM;
         kl_file_key_content(&k, &x->scope, x->table, f->sha256, f->id);
         kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE);
     }
@@ -210,7 +213,11 @@ static enum kl_rc choose_path(struct reserve *r, struct kl_file *f, struct kl_er
     kl_buf_slice(&path, r->dir);
     kl_buf_slice(&path, f->sub);
     kl_buf_putc(&path, '/');
-    kl_file_put_stored_name(f, &path);
+    if (f->header.len > 0) {
+        kl_buf_u64(&path, (uint64_t)f->id); /* the original name is user data */
+    } else {
+        kl_file_put_stored_name(f, &path);
+    }
     f->storage_id = kl_slice_str(r->storage_id);
     f->path = path.failed ? KL_SLICE_NONE : kl_arena_dup(x->arena, kl_buf_view(&path));
     kl_buf_deinit(&path);
@@ -324,6 +331,11 @@ static enum kl_rc reserve_files(
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     for (size_t i = 0; i < x->n_parts; i++) {
+        if (e->o.user_keys != NULL) {
+            struct kl_crypto_key key;
+            KL_TRY(kl__owner_key(e, x->scope.user, &key, err));
+            KL_TRY(kl_staged_encrypt(x->parts[i].content, &key, err));
+        }
         files[i] = *kl_staged_file(x->parts[i].content);
     }
     if (x->user.len > 0) {

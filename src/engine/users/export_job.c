@@ -18,6 +18,7 @@
 #include "catalog/sequence.h"
 #include "engine/durable/internal.h"
 #include "engine/history/list.h"
+#include "engine/scan/encrypted_upload.h"
 #include "engine/scan/replicas.h"
 #include "engine/shard/duck_pool.h"
 #include "engine/standing/standing.h"
@@ -33,7 +34,8 @@
 
 /* memory limit for the decoded values of one row that do not point into its stored bytes */
 #define ROW_ARENA_BYTES ((size_t)256 << 20)
-#define CHECK_EVERY 256 /* rows between two checks for cancellation */
+#define STEP_BYTES ((size_t)4 << 20) /* bytes that are decrypted at a time */
+#define CHECK_EVERY 256              /* rows between two checks for cancellation */
 
 struct export {
     struct kl_source source; /* the row source that DuckDB reads from */
@@ -308,8 +310,26 @@ static void put_file_name(const struct kl_file *f, struct kl_buf *out) {
     }
 }
 
-/* Adds an uploaded file to the zip file. The file is first downloaded to the temporary Parquet path, which is unused
- * between tables. */
+/* Writes the plaintext of an encrypted upload to the current entry, and completes the entry. */
+static enum kl_rc decrypt_upload(
+    struct export *x, struct kl__open_storage *o, const struct kl_file *f, struct kl_err *err) {
+    const struct kl_deadline until = {.cancelled = kl__job_stop(x->job)};
+    struct kl__upload_reader *reader = NULL;
+    enum kl_rc rc = kl__upload_reader_new(x->engine, o, f, &reader, err);
+    for (uint64_t at = 0; rc == KL_OK && at < f->size; at += STEP_BYTES) {
+        kl_buf_clear(&x->line);
+        rc = kl__upload_read(
+            reader, (struct kl_crypto_range){at, KL_MIN(f->size - at, STEP_BYTES)}, &x->line, &until, err);
+        if (rc == KL_OK) {
+            rc = kl_zip_write(x->zip, kl_buf_view(&x->line), err);
+        }
+    }
+    kl__upload_reader_free(reader);
+    return rc == KL_OK ? kl_zip_end(x->zip, err) : rc;
+}
+
+/* Adds an uploaded file to the zip file. A plaintext file is first downloaded to the temporary Parquet path, which is
+ * unused between tables. */
 static enum kl_rc add_file(struct export *x, const struct kl_file *f, struct kl_err *err) {
     const struct kl_deadline until = {.cancelled = kl__job_stop(x->job)};
     struct kl__open_storage *o;
@@ -322,10 +342,14 @@ static enum kl_rc add_file(struct export *x, const struct kl_file *f, struct kl_
     kl_buf_u8(&name, 0);
     enum kl_rc rc =
         storage_id == NULL || path == NULL || name.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
-    const struct kl__stored_file file = {storage_id, path, f->size, f->checksum};
+    const struct kl__stored_file file = {storage_id, path, kl_file_stored_size(f), f->checksum};
     rc = rc == KL_OK ? kl__replica_ensure(x->engine, &file, &until, err) : rc;
     rc = rc == KL_OK ? kl__archive_open(x->engine, storage_id, &o, err) : rc;
-    if (rc == KL_OK) {
+    if (rc == KL_OK && f->header.len > 0) {
+        rc = kl_zip_begin(x->zip, name.data, false, err);
+        rc = rc == KL_OK ? decrypt_upload(x, o, f, err) : rc;
+        kl__archive_close(x->engine, o);
+    } else if (rc == KL_OK) {
         rc = kl_blob_get_file(kl__archive_blob(o), path, NULL, x->parquet_path, &until, err);
         kl__archive_close(x->engine, o);
         rc = rc == KL_OK ? kl_zip_add_file(x->zip, name.data, x->parquet_path, err) : rc;
