@@ -1,15 +1,13 @@
 /* GET /v1/exports/{user}/{export}: downloads the archive of a user's export. */
 #include "net/internal.h"
+#include "crypto/file.h"
 
-#include <fcntl.h>
 #include <stdio.h>
-#include <sys/stat.h>
-#include <unistd.h>
 
 struct export {
     struct kl_net__download download;
     struct kl_slice user, id;
-    int fd;
+    struct kl_crypto_reader *reader;
 };
 
 static void fail(struct kl_net__request *r, enum kl_rc rc, const char *message) {
@@ -32,35 +30,20 @@ static struct export *export_of(struct kl_net__download *d) { return KL_CONTAINE
 /* Opens the export and sets d->size. Runs in the query pool. */
 static enum kl_rc open_file(struct kl_net__download *d, struct kl_err *err) {
     struct export *x = export_of(d);
-    struct kl_buf path = {0};
-    struct stat st;
-    enum kl_rc rc = kl_engine_export_file(d->r->loop->net->o.engine, x->user, x->id, &path);
-    x->fd = rc == KL_OK ? open(path.data, O_RDONLY | O_CLOEXEC) : -1;
-    kl_buf_deinit(&path);
-    KL_TRY(rc);
-    if (x->fd >= 0 && fstat(x->fd, &st) != 0) {
-        close(x->fd); /* close the file here, because close_file is called only after a successful open */
-        x->fd = -1;
-    }
-    if (x->fd < 0) {
-        return kl_fail(err, KL_E_NOT_FOUND, "export not found");
-    }
-    d->size = (uint64_t)st.st_size;
-    return KL_OK;
+    return kl_engine_export_open(d->r->loop->net->o.engine, x->user, x->id, &x->reader, &d->size, err);
 }
 
 static enum kl_rc read_file(
     struct kl_net__download *d, uint64_t offset, size_t length, struct kl_buf *out, struct kl_err *err) {
-    (void)err;
     if (!kl_buf_reserve(out, length)) {
         return KL_E_NOMEM;
     }
-    ssize_t n = pread(export_of(d)->fd, out->data, length, (off_t)offset);
-    out->len = (size_t)KL_MAX(n, (ssize_t)0);
-    return n > 0 ? KL_OK : KL_E_IO;
+    KL_TRY(
+        kl_crypto_read_at(export_of(d)->reader, (struct kl_crypto_range){offset, length}, out->data, &out->len, err));
+    return out->len > 0 ? KL_OK : KL_E_IO;
 }
 
-static void close_file(struct kl_net__download *d) { close(export_of(d)->fd); }
+static void close_file(struct kl_net__download *d) { kl_crypto_reader_free(export_of(d)->reader); }
 
 static const char *describe_file(struct kl_net__download *d) {
     struct kl_slice id = export_of(d)->id;
@@ -74,9 +57,12 @@ static const char *describe_file(struct kl_net__download *d) {
 }
 
 static void fail_file(struct kl_net__download *d, enum kl_rc rc, const struct kl_err *err) {
-    (void)err;
     if (rc == KL_E_NOT_FOUND) {
         not_found(d->r);
+    } else if (rc == KL_E_CORRUPT) {
+        struct kl_err named = *err;
+        kl_err_prefix(&named, "%.*s", KL_FMT(export_of(d)->id));
+        kl_net__respond_failure(d->r, rc, &named);
     } else {
         fail(d->r, rc, "could not read the export");
     }

@@ -4,8 +4,11 @@
  *   directory   a copy of each entry's header with its offset, followed by the directory's own offset
  *
  * The size of an entry is known only after it has been written, so its header is written twice. Sizes of 4 GiB and more
- * are stored in the extra field (ZIP64). For smaller entries, the extra field is padding that readers skip. */
-#include "os/os.h"
+ * are stored in the extra field (ZIP64). For smaller entries, the extra field is padding that readers skip.
+ *
+ * A stream has a data descriptor after each entry instead. All of its entries use deflate, if necessary at level 0,
+ * because sequential readers could not find their ends otherwise. */
+#include "os/zip_stream.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -20,6 +23,8 @@
 #define ENTRIES_MAX 65534u
 #define NAME_MAX_BYTES 1024
 #define LIMIT32 UINT32_MAX
+#define FLAG_DESCRIPTOR 0x0008
+#define FLAG_UTF8 0x0800
 #define EXTRA_ZIP64 0x0001
 #define EXTRA_PADDING 0xa220 /* ID of the "growth hint" extra field */
 #define PADDING_MARK 0xa028
@@ -33,6 +38,8 @@ struct entry {
 struct kl_zip {
     char *path;
     int fd;
+    kl_zip_output *output; /* replaces the file, unless it is NULL */
+    void *ctx;
     uint64_t at, big; /* current end of the file, and the size from which ZIP64 is used */
     uint16_t date, time;
     struct entry *entries;
@@ -48,7 +55,12 @@ static enum kl_rc io_failed(const struct kl_zip *z, struct kl_err *err) {
     return kl_fail(err, KL_E_IO, "cannot write \"%s\": %s", z->path, strerror(errno));
 }
 
+/* Writes bytes at an offset, which for a stream must be its end. */
 static enum kl_rc put_at(struct kl_zip *z, uint64_t at, const void *bytes, size_t n, struct kl_err *err) {
+    if (z->output != NULL) {
+        KL_ASSERT(at == z->at);
+        return z->output(z->ctx, kl_slice(bytes, n), err);
+    }
     for (size_t done = 0; done < n;) {
         ssize_t wrote = kl_fault("os.zip.write")
                             ? (errno = ENOSPC, -1)
@@ -67,7 +79,7 @@ static enum kl_rc put(struct kl_zip *z, const void *bytes, size_t n, struct kl_e
     return KL_OK;
 }
 
-enum kl_rc kl_zip_new(const char *path, const struct kl_zip_options *o, struct kl_zip **ret, struct kl_err *err) {
+struct kl_zip *kl_zip_new_stream(const struct kl_zip_options *o, kl_zip_output *output, void *ctx) {
     struct kl_zip *z = kl_xcalloc(1, sizeof *z);
     time_t s = (time_t)(o->now_us / 1000000);
     struct tm t;
@@ -75,6 +87,14 @@ enum kl_rc kl_zip_new(const char *path, const struct kl_zip_options *o, struct k
     z->date = (uint16_t)((t.tm_year - 80) << 9 | (t.tm_mon + 1) << 5 | t.tm_mday);
     z->time = (uint16_t)(t.tm_hour << 11 | t.tm_min << 5 | t.tm_sec / 2);
     z->big = o->zip64_from ? o->zip64_from : LIMIT32;
+    z->fd = -1;
+    z->output = output;
+    z->ctx = ctx;
+    return z;
+}
+
+enum kl_rc kl_zip_new(const char *path, const struct kl_zip_options *o, struct kl_zip **ret, struct kl_err *err) {
+    struct kl_zip *z = kl_zip_new_stream(o, NULL, NULL);
     z->path = kl_xstrdup(path);
     z->fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     if (z->fd < 0) {
@@ -112,7 +132,7 @@ static bool is_big(const struct kl_zip *z, const struct entry *e) { return e->si
 static void put_common_fields(const struct kl_zip *z, const struct entry *e, struct kl_buf *b) {
     bool big = is_big(z, e);
     kl_buf_le16(b, big ? 45 : 20);
-    kl_buf_le16(b, 0x0800); /* flag: names are in UTF-8 */
+    kl_buf_le16(b, FLAG_UTF8 | (z->output != NULL ? FLAG_DESCRIPTOR : 0));
     kl_buf_le16(b, e->deflate ? Z_DEFLATED : 0);
     kl_buf_le16(b, z->time);
     kl_buf_le16(b, z->date);
@@ -138,6 +158,21 @@ static enum kl_rc put_local(struct kl_zip *z, const struct entry *e, struct kl_e
     z->at = KL_MAX(z->at, e->at + b.len);
     kl_buf_deinit(&b);
     return rc;
+}
+
+static enum kl_rc put_descriptor(struct kl_zip *z, const struct entry *e, struct kl_err *err) {
+    char bytes[32];
+    struct kl_buf b = kl_buf_on(bytes, sizeof(bytes));
+    kl_buf_le32(&b, 0x08074b50);
+    kl_buf_le32(&b, e->crc);
+    if (is_big(z, e)) {
+        kl_buf_le64(&b, e->packed);
+        kl_buf_le64(&b, e->size);
+    } else {
+        kl_buf_le32(&b, (uint32_t)e->packed);
+        kl_buf_le32(&b, (uint32_t)e->size);
+    }
+    return put(z, b.data, b.len, err);
 }
 
 /* Appends the central directory header of an entry to b. */
@@ -202,8 +237,9 @@ enum kl_rc kl_zip_begin(struct kl_zip *z, const char *name, bool deflate, struct
         return kl_fail(err, KL_E_TOO_LARGE, "a zip archive is limited to %u files with names of at most %d bytes",
             ENTRIES_MAX, NAME_MAX_BYTES);
     }
-    if (deflate &&
-        deflateInit2(&z->deflate, Z_DEFAULT_COMPRESSION, Z_DEFLATED, -MAX_WBITS, 8, Z_DEFAULT_STRATEGY) != Z_OK) {
+    int level = deflate ? Z_DEFAULT_COMPRESSION : Z_NO_COMPRESSION;
+    deflate = deflate || z->output != NULL;
+    if (deflate && deflateInit2(&z->deflate, level, Z_DEFLATED, -MAX_WBITS, 8, Z_DEFAULT_STRATEGY) != Z_OK) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     KL_GROW(z->entries, z->cap, z->n + 1);
@@ -253,7 +289,11 @@ enum kl_rc kl_zip_end(struct kl_zip *z, struct kl_err *err) {
     }
     z->open = false;
     e->packed = z->at - e->at - 30 - strlen(e->name) - EXTRA_BYTES;
-    return rc == KL_OK ? put_local(z, e, err) : rc;
+    KL_TRY(rc);
+    if (z->output != NULL) {
+        return put_descriptor(z, e, err);
+    }
+    return put_local(z, e, err);
 }
 
 enum kl_rc kl_zip_add_file(struct kl_zip *z, const char *name, const char *path, struct kl_err *err) {
@@ -283,7 +323,7 @@ enum kl_rc kl_zip_finish(struct kl_zip *z, uint64_t *ret_bytes, struct kl_err *e
     put_end(z, b.len, &b);
     enum kl_rc rc = b.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : put(z, b.data, b.len, err);
     kl_buf_deinit(&b);
-    if (rc == KL_OK && fsync(z->fd) != 0) {
+    if (rc == KL_OK && z->fd >= 0 && fsync(z->fd) != 0) {
         rc = io_failed(z, err);
     }
     *ret_bytes = z->at;

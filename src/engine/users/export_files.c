@@ -1,11 +1,14 @@
 /* Names, lists, requests, looks up and removes export files. */
 #include "engine/scan/storages.h"
+#include "crypto/object.h"
+#include "engine/shard/owner_key.h"
 #include "engine/users/export_files.h"
 #include "engine/shard/peers.h"
 #include "engine/users/users.h"
 
 #include <dirent.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -30,12 +33,56 @@ bool kl__export_parse_name(const char *name, struct kl__export_file *ret) {
     return ret->created_us != 0;
 }
 
-/* Appends the path of the user's export directory to `out`, as a C string. */
-static enum kl_rc user_dir(struct kl_engine *e, struct kl_slice user, struct kl_buf *out, struct kl_err *err) {
-    kl_buf_printf(out, "%s/", e->o.exports_dir);
-    kl__archive_put_user(user, out);
-    kl_buf_u8(out, 0);
-    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+/* The directories of a user's exports. Plaintext exports are the older ones. */
+enum { PLAINTEXT, ENCRYPTED };
+struct dirs {
+    char paths[2][PATH_MAX];
+    size_t n;
+};
+
+static enum kl_rc user_dirs(struct kl_engine *e, struct kl_slice user, struct dirs *ret, struct kl_err *err) {
+    char alias[KL__OWNER_ALIAS_BYTES], escaped[3 * KL_USER_ID_MAX + 1];
+    struct kl_buf name = kl_buf_on(escaped, sizeof(escaped));
+    ret->n = 0;
+    if (e->o.exports_dir == NULL || kl_user_id_check(user, NULL) != KL_OK) {
+        return KL_OK;
+    }
+    KL_TRY(kl__owner_alias(e, user, alias, err));
+    kl__archive_put_user(user, &name);
+    snprintf(ret->paths[ret->n++], PATH_MAX, "%s/%.*s", e->o.exports_dir, KL_FMT(kl_buf_view(&name)));
+    if (alias[0] != '\0') {
+        snprintf(ret->paths[ret->n++], PATH_MAX, "%s/%s", e->o.exports_dir, alias);
+    }
+    return KL_OK;
+}
+
+/* Reads the first bytes of a file, or as many as it has. */
+static enum kl_rc read_header(const char *path, char out[KL_CRYPTO_HEADER_BYTES], struct kl_err *err) {
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    enum kl_rc rc = KL_OK;
+    if (fd < 0 || read(fd, out, KL_CRYPTO_HEADER_BYTES) < 0) {
+        rc = kl_fail(err, KL_E_IO, "could not read the export file: %s", strerror(errno));
+    }
+    if (fd >= 0) {
+        close(fd);
+    }
+    return rc;
+}
+
+/* Opens an encrypted export and reads its label. The caller frees *ret even after an error. */
+static enum kl_rc open_encrypted(const char *path, const struct kl_crypto_key *key, struct kl_crypto_reader **ret,
+    char label[KL__EXPORT_LABEL_BYTES], struct kl_err *err) {
+    uint64_t size;
+    size_t n;
+    KL_TRY(kl_crypto_open_file(path, key, KL_SLICE_NONE, ret, err));
+    KL_TRY(kl_crypto_reader_size(*ret, &size, err));
+    if (size < KL__EXPORT_LABEL_BYTES) {
+        return kl_fail(err, KL_E_CORRUPT, "the file is too short");
+    }
+    const struct kl_crypto_range range = {size - KL__EXPORT_LABEL_BYTES, KL__EXPORT_LABEL_BYTES};
+    KL_TRY(kl_crypto_read_at(*ret, range, label, &n, err));
+    label[KL__EXPORT_LABEL_BYTES - 1] = '\0';
+    return KL_OK;
 }
 
 static enum kl_rc visit_file(
@@ -46,26 +93,35 @@ static enum kl_rc visit_file(
     bool ours = kl__export_parse_name(name, &f) && stat(path, &st) == 0;
     f.path = path;
     f.bytes = ours ? (uint64_t)st.st_size : 0;
+    if (f.is_encrypted && kl_crypto_plain_size(KL_CRYPTO_OBJECT, f.bytes, &f.bytes, NULL) == KL_OK) {
+        f.bytes -= KL_MIN(f.bytes, (uint64_t)KL__EXPORT_LABEL_BYTES);
+    }
     enum kl_rc rc = ours ? visit(ctx, &f) : KL_OK;
     free(path);
     return rc;
 }
 
-enum kl_rc kl__exports_each(struct kl_engine *e, struct kl_slice user, kl__export_visit *visit, void *ctx) {
-    const struct kl__export_file base = {.user = user};
-    struct kl_buf dir_path = {0};
+static enum kl_rc each_file(
+    const struct kl__export_file *base, const char *dir_path, kl__export_visit *visit, void *ctx) {
     struct dirent **names = NULL;
-    int n = e->o.exports_dir != NULL && user_dir(e, user, &dir_path, NULL) == KL_OK
-                ? scandir(dir_path.data, &names, NULL, alphasort)
-                : 0;
+    int n = scandir(dir_path, &names, NULL, alphasort);
     enum kl_rc rc = KL_OK;
     for (int i = 0; i < n; i++) {
-        rc = rc == KL_OK ? visit_file(&base, dir_path.data, names[i]->d_name, visit, ctx) : rc;
+        rc = rc == KL_OK ? visit_file(base, dir_path, names[i]->d_name, visit, ctx) : rc;
         free(names[i]);
     }
     free(names);
-    kl_buf_deinit(&dir_path);
     return rc;
+}
+
+enum kl_rc kl__exports_each(struct kl_engine *e, struct kl_slice user, kl__export_visit *visit, void *ctx) {
+    struct dirs dirs;
+    KL_TRY(user_dirs(e, user, &dirs, NULL));
+    for (size_t i = 0; i < dirs.n; i++) {
+        KL_TRY(each_file(
+            &(struct kl__export_file){.user = user, .is_encrypted = i == ENCRYPTED}, dirs.paths[i], visit, ctx));
+    }
+    return KL_OK;
 }
 
 /* ---- exports of all users ---- */
@@ -92,9 +148,31 @@ struct user_visitor {
     void *ctx;
 };
 
-/* Decodes a directory name into a user id, reversing kl__archive_put_user, and visits that user's exports. */
+/* Visits an encrypted export with the user that its label names. Skips a file whose label cannot be decrypted. */
+static enum kl_rc visit_encrypted(void *ctx, const struct kl__export_file *f) {
+    const struct user_visitor *all = ctx;
+    char header[KL_CRYPTO_HEADER_BYTES] = {0}, label[KL__EXPORT_LABEL_BYTES];
+    struct kl_crypto_key key;
+    struct kl_crypto_reader *reader = NULL;
+    bool is_readable = read_header(f->path, header, NULL) == KL_OK &&
+                       kl__header_key(all->engine, kl_slice(header, sizeof(header)), &key, NULL) == KL_OK &&
+                       open_encrypted(f->path, &key, &reader, label, NULL) == KL_OK;
+    kl_crypto_reader_free(reader);
+    if (!is_readable) {
+        return KL_OK;
+    }
+    struct kl__export_file owned = *f;
+    owned.user = kl_slice(label, strcspn(label, "/"));
+    return all->visit(all->ctx, &owned);
+}
+
+/* Visits the exports in one directory, whose name is an alias or the output of kl__archive_put_user. */
 static enum kl_rc visit_user(void *ctx, const char *name) {
     const struct user_visitor *all = ctx;
+    kl_autofree char *dir_path = kl_xprintf("%s/%s", all->engine->o.exports_dir, name);
+    if (strstr(name, "..") != NULL) {
+        return each_file(&(struct kl__export_file){.is_encrypted = true}, dir_path, visit_encrypted, ctx);
+    }
     char user[NAME_MAX + 1];
     size_t len = 0;
     for (const char *p = name; *p != '\0'; p++) {
@@ -102,7 +180,7 @@ static enum kl_rc visit_user(void *ctx, const char *name) {
         p += *p == '%' && sscanf(p + 1, "%2x", &c) == 1 && p[1] != '\0' && p[2] != '\0' ? 2 : 0;
         user[len++] = (char)c;
     }
-    return kl__exports_each(all->engine, kl_slice(user, len), all->visit, all->ctx);
+    return each_file(&(struct kl__export_file){.user = kl_slice(user, len)}, dir_path, all->visit, all->ctx);
 }
 
 enum kl_rc kl__exports_each_all(struct kl_engine *e, kl__export_visit *visit, void *ctx) {
@@ -152,16 +230,34 @@ enum kl_rc kl__export_submit(
     return rc;
 }
 
-char *kl__export_path(const struct kl_engine *e, struct kl_slice user, const char *name) {
-    struct kl_buf dir_path = {0};
-    kl__archive_put_user(user, &dir_path);
-    char *path = kl_xprintf("%s/%.*s/%s", e->o.exports_dir, KL_FMT(kl_buf_view(&dir_path)), name);
-    kl_buf_deinit(&dir_path);
-    return path;
+char *kl__export_find(struct kl_engine *e, struct kl_slice user, const char *name) {
+    struct dirs dirs;
+    if (user_dirs(e, user, &dirs, NULL) != KL_OK) {
+        return NULL;
+    }
+    for (size_t i = 0; i < dirs.n; i++) {
+        char *path = kl_xprintf("%s/%s", dirs.paths[i], name);
+        if (kl_path_exists(path)) {
+            return path;
+        }
+        free(path);
+    }
+    return NULL;
 }
 
-enum kl_rc kl__export_install(const char *file, const char *path, struct kl_err *err) {
-    kl_autofree char *dir_path = kl_xprintf("%.*s", (int)(strrchr(path, '/') - path), path);
+enum kl_rc kl__export_install(struct kl_engine *e, struct kl_slice user, const char *name, const char *file,
+    char **ret_path, struct kl_err *err) {
+    char header[KL_CRYPTO_HEADER_BYTES] = {0};
+    struct dirs dirs;
+    KL_TRY(user_dirs(e, user, &dirs, err));
+    KL_TRY(read_header(file, header, err));
+    size_t kind = kl_slice_starts_with(kl_slice(header, sizeof(header)), KL_CRYPTO_MAGIC) ? ENCRYPTED : PLAINTEXT;
+    if (kind >= dirs.n) {
+        return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" has no encryption key", KL_FMT(user));
+    }
+
+    const char *dir_path = dirs.paths[kind];
+    const char *path = *ret_path = kl_xprintf("%s/%s", dir_path, name);
     KL_TRY(kl_dir_create(dir_path, 0700, err));
     if (rename(file, path) != 0) {
         return kl_fail(err, KL_E_IO, "could not move the export file into place: %s", strerror(errno));
@@ -178,19 +274,46 @@ enum kl_rc kl__export_install(const char *file, const char *path, struct kl_err 
 
 struct lookup {
     const char *stamp;
-    struct kl_buf *path;
+    struct kl__export_file file;
+    char path[PATH_MAX];
 };
 
 static enum kl_rc find_file(void *ctx, const struct kl__export_file *f) {
-    const struct lookup *w = ctx;
+    struct lookup *w = ctx;
     if (strcmp(w->stamp, f->stamp) != 0) {
         return KL_OK;
     }
-    kl_buf_append(w->path, f->path, strlen(f->path) + 1);
+    snprintf(w->path, sizeof(w->path), "%s", f->path);
+    w->file = *f;
+    w->file.path = w->path;
     return KL_E_END;
 }
 
-enum kl_rc kl_engine_export_file(struct kl_engine *e, struct kl_slice user, struct kl_slice id, struct kl_buf *out) {
+/* Opens an export. An encrypted one must have its user's key and its own name in the label. */
+static enum kl_rc open_file(
+    struct kl_engine *e, const struct kl__export_file *f, struct kl_crypto_reader **ret, struct kl_err *err) {
+    char label[KL__EXPORT_LABEL_BYTES];
+    struct kl_crypto_key key;
+    struct kl_crypto_reader *reader = NULL;
+    if (!f->is_encrypted) {
+        return kl_crypto_open_file(f->path, NULL, KL_SLICE_NONE, ret, err);
+    }
+    KL_TRY(kl_user_key_get(e->o.user_keys, f->user, &key, err));
+    kl_autofree char *expected = kl_xprintf("%.*s%s", KL_FMT(f->user), strrchr(f->path, '/'));
+    enum kl_rc rc = open_encrypted(f->path, &key, &reader, label, err);
+    if (rc == KL_OK && strcmp(label, expected) != 0) {
+        rc = kl_fail(err, KL_E_CORRUPT, "the file was replaced with another one");
+    }
+    if (rc != KL_OK) {
+        kl_crypto_reader_free(reader);
+        return rc;
+    }
+    *ret = reader;
+    return KL_OK;
+}
+
+enum kl_rc kl_engine_export_open(struct kl_engine *e, struct kl_slice user, struct kl_slice id,
+    struct kl_crypto_reader **ret, uint64_t *ret_bytes, struct kl_err *err) {
     char prefix[sizeof("export--") + KL_USER_ID_MAX], stamp[KL__EXPORT_STAMP_LEN + 1];
     if (kl_user_id_check(user, NULL) != KL_OK) {
         return KL_E_NOT_FOUND;
@@ -202,7 +325,7 @@ enum kl_rc kl_engine_export_file(struct kl_engine *e, struct kl_slice user, stru
         return KL_E_NOT_FOUND;
     }
     snprintf(stamp, sizeof(stamp), "%.*s", KL_FMT(rest));
-    struct lookup w = {stamp, out};
+    struct lookup w = {.stamp = stamp};
     bool found = kl__exports_each(e, user, find_file, &w) == KL_E_END;
     int64_t deadline_ns = kl__deadline_in(ELECTION_MS);
     for (bool has_all = e->cluster == NULL; !found && !has_all;) {
@@ -212,23 +335,21 @@ enum kl_rc kl_engine_export_file(struct kl_engine *e, struct kl_slice user, stru
             return KL_E_CLUSTER_UNAVAILABLE;
         }
     }
-    return found && !out->failed ? KL_OK : KL_E_NOT_FOUND;
+    *ret_bytes = w.file.bytes;
+    return found ? open_file(e, &w.file, ret, err) : KL_E_NOT_FOUND;
 }
 
 /* ---- removing exports ---- */
 
 enum kl_rc kl__exports_remove(struct kl_engine *e, struct kl_slice user, struct kl_err *err) {
-    struct kl_buf dir_path = {0};
-    if (e->o.exports_dir == NULL) {
-        return KL_OK;
+    struct dirs dirs;
+    KL_TRY(user_dirs(e, user, &dirs, err));
+    for (size_t i = 0; i < dirs.n; i++) {
+        if (kl_path_exists(dirs.paths[i]) && kl_dir_remove(dirs.paths[i]) != KL_OK) {
+            return kl_fail(err, KL_E_IO, "could not remove the user's exports from \"%s\"", dirs.paths[i]);
+        }
     }
-    enum kl_rc rc = user_dir(e, user, &dir_path, err);
-    if (rc == KL_OK && kl_path_exists(dir_path.data)) {
-        rc = kl_dir_remove(dir_path.data);
-        rc = rc == KL_OK ? rc : kl_fail(err, KL_E_IO, "could not remove the user's exports from \"%s\"", dir_path.data);
-    }
-    kl_buf_deinit(&dir_path);
-    return rc;
+    return KL_OK;
 }
 
 /* Removes the expired exports in one user's directory, and then the directory itself if it is empty. */

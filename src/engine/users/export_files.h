@@ -2,6 +2,9 @@
  *
  *   <exports>/<user>/<YYYYMMDD-HHMMSS>.<job id>.zip
  *
+ * An encrypted export is in the directory of the user's alias (shard/owner_key.h). Its plaintext is the zip file
+ * and the label "<user>/<file name>", padded with zero bytes, which identifies the owner and detects swapped files.
+ *
  * These files are the only record of finished exports, and a file appears under its name only when it is complete.
  * Clients refer to an export as export-<user>-<YYYYMMDD-HHMMSS>. export_job.c writes the files. All functions may
  * block, so call them only from pool threads and jobs. */
@@ -11,13 +14,17 @@
 #include "engine/jobs/jobs.h"
 
 #define KL__EXPORT_STAMP_LEN 15 /* length of an export's timestamp, such as 20260131-235959 */
+#define KL__EXPORT_LABEL_BYTES 512
+_Static_assert(KL_USER_ID_MAX + KL__EXPORT_STAMP_LEN + KL__JOB_ID_BYTES + sizeof("/..zip") <= KL__EXPORT_LABEL_BYTES,
+    "a label holds any user and file name");
 
 struct kl__export_file {
     struct kl_slice user;
     char stamp[KL__EXPORT_STAMP_LEN + 1];
     char job[KL__JOB_ID_BYTES];
     int64_t created_us;
-    uint64_t bytes;
+    uint64_t bytes; /* size of the zip file */
+    bool is_encrypted;
     const char *path;
 };
 /* Callback for iterating over exports. A result other than KL_OK stops the iteration. `f` is valid only during the
@@ -38,11 +45,12 @@ extern const struct kl__job_kind kl__export_kind;
 /* Parses an export's file name into the stamp, job and created_us fields of *ret. Returns false if the name does not
  * have that form. */
 bool kl__export_parse_name(const char *name, struct kl__export_file *ret);
-/* Returns the path of the user's export file with this name. The caller frees the result. */
-char *kl__export_path(const struct kl_engine *e, struct kl_slice user, const char *name);
-/* Moves a complete file from the temporary directory to `path`, and syncs the directories so that the move is
- * durable. */
-enum kl_rc kl__export_install(const char *file, const char *path, struct kl_err *err);
+/* Returns the path of the user's export file with this name, or NULL if there is none. The caller frees the result. */
+char *kl__export_find(struct kl_engine *e, struct kl_slice user, const char *name);
+/* Durably moves a complete file from the temporary directory to the user's exports. The caller frees *ret_path, which
+ * may also be set after an error. */
+enum kl_rc kl__export_install(
+    struct kl_engine *e, struct kl_slice user, const char *name, const char *file, char **ret_path, struct kl_err *err);
 
 /* ---- in a cluster (export_replicas.c) ---- */
 /* Registers the handlers that let other nodes list, download and replicate exports. Call it once. */

@@ -13,21 +13,28 @@
  * DuckDB pulls each table's rows to write the Parquet file in the temporary directory, and each row is added to the zip
  * file as JSON while it is being pulled. Each row is therefore read once, and memory use does not grow with the number
  * of rows. An empty table appears only in the manifest. The zip file is moved into place only when it is complete, so a
- * crash leaves only a temporary file, and the job starts over. */
+ * crash leaves only a temporary file, and the job starts over.
+ *
+ * With encryption, DuckDB writes to a pipe, so that neither temporary file contains plaintext. */
 #include "engine/agents/call_log.h"
 #include "catalog/sequence.h"
+#include "crypto/pipe.h"
 #include "engine/durable/internal.h"
 #include "engine/history/list.h"
 #include "engine/scan/encrypted_upload.h"
 #include "engine/scan/replicas.h"
 #include "engine/shard/duck_pool.h"
+#include "engine/shard/owner_key.h"
 #include "engine/standing/standing.h"
 #include "engine/users/erasure.h"
 #include "engine/users/export_files.h"
+#include "os/zip_stream.h"
 #include "sql/exec/subquery.h"
 #include "sql/plan/undo.h"
 #include "auth/privilege.h"
 
+#include <errno.h>
+#include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -44,6 +51,7 @@ struct export {
     struct kl_slice user;
     struct kl_snapshot *snap;
     struct kl_zip *zip;
+    struct kl_crypto_writer encrypted; /* writes the zip file if encryption is enabled; the job owns its descriptor */
     uint64_t streams;
     struct kl_duck *duck;
     char zip_path[KL__SEGMENT_PATH_BYTES], parquet_path[KL__SEGMENT_PATH_BYTES];
@@ -188,7 +196,7 @@ static enum kl_rc copy_rows(struct export *x, struct kl_err *err) {
     kl_duck_copy_select(cols, x->table->n_cols, true, &sql);
     kl_buf_puts(&sql, ") TO ");
     kl_val_to_sql(&file, &sql);
-    kl_buf_puts(&sql, " (FORMAT parquet, COMPRESSION zstd)");
+    kl_buf_puts(&sql, " (FORMAT parquet, COMPRESSION zstd, USE_TMP_FILE false)");
     const struct kl_duck_scan scan = {cols, x->table->n_cols};
     const struct kl_duck_query q = {.sql = kl_buf_view(&sql),
         .scans = &scan,
@@ -224,14 +232,20 @@ static void describe_export(struct export *x) {
     kl_buf_deinit(&type);
 }
 
-static enum kl_rc add_parquet(struct export *x, struct kl_err *err) {
-    char *name = entry_name(x, "parquet");
-    enum kl_rc rc = kl_zip_end(x->zip, err);
-    if (rc == KL_OK) {
-        rc = kl_zip_add_file(x->zip, name, x->parquet_path, err);
+/* Completes the .jsonl entry, and adds the Parquet file, which is read from `reader` unless that is NULL. */
+static enum kl_rc add_parquet(struct export *x, struct kl_crypto_reader *reader, struct kl_err *err) {
+    kl_autofree char *name = entry_name(x, "parquet");
+    KL_TRY(kl_zip_end(x->zip, err));
+    if (reader == NULL) {
+        return kl_zip_add_file(x->zip, name, x->parquet_path, err);
     }
-    free(name);
-    return rc;
+    kl_autofree char *step = kl_xmalloc(STEP_BYTES);
+    KL_TRY(kl_zip_begin(x->zip, name, false, err));
+    for (size_t n = STEP_BYTES; n == STEP_BYTES;) {
+        KL_TRY(kl_crypto_read(reader, STEP_BYTES, step, &n, err));
+        KL_TRY(kl_zip_write(x->zip, kl_slice(step, n), err));
+    }
+    return kl_zip_end(x->zip, err);
 }
 
 /* Opens a scan of the table's hot and archived rows at the snapshot, and writes the user's rows as JSON and Parquet. */
@@ -258,6 +272,25 @@ static enum kl_rc open_table(struct export *x, struct kl_table *t, struct kl_err
     return rc;
 }
 
+/* Writes a table's .jsonl and .parquet entries. The caller removes x->parquet_path. */
+static enum kl_rc add_rows(struct export *x, struct kl_table *t, struct kl_err *err) {
+    struct kl_crypto_pipe *pipe = NULL;
+    struct kl_crypto_reader *reader = NULL;
+    if (x->encrypted.encrypts) {
+        KL_TRY(kl_crypto_pipe_start(x->parquet_path, &pipe, err));
+    }
+    enum kl_rc rc = open_table(x, t, err);
+    if (pipe != NULL) {
+        enum kl_rc stopped = kl_crypto_pipe_stop(pipe, &reader, rc == KL_OK ? err : NULL);
+        rc = rc == KL_OK ? stopped : rc;
+    }
+    if (rc == KL_OK && x->n > 0) {
+        rc = add_parquet(x, reader, err);
+    }
+    kl_crypto_reader_free(reader);
+    return rc;
+}
+
 /* Returns KL_OK if the table's partition for the user has hot or archived rows, and otherwise KL_E_NOT_FOUND. */
 static enum kl_rc has_rows(const struct export *x, const struct kl_table *t, struct kl_err *err) {
     const struct kl_scope scope = kl_table_scope(t, x->user, x->engine->user_shards);
@@ -276,10 +309,7 @@ static enum kl_rc export_table(struct export *x, struct kl_table *t, struct kl_e
     x->n = 0;
     enum kl_rc rc = has_rows(x, t, err);
     if (rc == KL_OK) {
-        rc = open_table(x, t, err);
-        if (rc == KL_OK && x->n > 0) {
-            rc = add_parquet(x, err);
-        }
+        rc = add_rows(x, t, err);
         unlink(x->parquet_path);
         KL_TRY(rc);
     } else if (rc != KL_E_NOT_FOUND) {
@@ -456,6 +486,40 @@ static enum kl_rc add_stream(void *ctx, const char *path, const struct kl_durabl
     return kl_zip_end(x->zip, err);
 }
 
+/* ---- the zip file ---- */
+
+static enum kl_rc fail_write(const struct export *x, struct kl_err *err) {
+    return kl_fail(err, KL_E_IO, "cannot write \"%s\": %s", x->zip_path, strerror(errno));
+}
+
+static enum kl_rc write_encrypted(void *ctx, struct kl_slice bytes, struct kl_err *err) {
+    struct export *x = ctx;
+    return kl_crypto_write(&x->encrypted, bytes) ? KL_OK : fail_write(x, err);
+}
+
+static enum kl_rc create_zip(struct export *x, const struct kl_zip_options *o, struct kl_err *err) {
+    struct kl_crypto_key key;
+    if (x->engine->o.user_keys == NULL) {
+        return kl_zip_new(x->zip_path, o, &x->zip, err);
+    }
+    KL_TRY(kl__owner_key(x->engine, x->user, &key, err));
+    int fd = open(x->zip_path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    if (fd < 0) {
+        return fail_write(x, err);
+    }
+    kl_crypto_writer_init(&x->encrypted, fd, &key);
+    x->zip = kl_zip_new_stream(o, write_encrypted, x);
+    return KL_OK;
+}
+
+/* Appends the label to an encrypted zip file, and syncs it. */
+static enum kl_rc finish_encrypted(struct export *x, const char *name, struct kl_err *err) {
+    char label[KL__EXPORT_LABEL_BYTES] = {0};
+    snprintf(label, sizeof(label), "%.*s/%s", KL_FMT(x->user), name);
+    KL_TRY(write_encrypted(x, kl_slice(label, sizeof(label)), err));
+    return kl_crypto_writer_finish(&x->encrypted) && fsync(x->encrypted.fd) == 0 ? KL_OK : fail_write(x, err);
+}
+
 /* ---- running the job ---- */
 
 static enum kl_rc load_session(struct export *x, struct kl_arena *arena, struct kl_err *err) {
@@ -524,7 +588,7 @@ static enum kl_rc write_archive(struct export *x, uint64_t *ret_bytes, struct kl
         .n_directories = 1};
     int64_t now_us = kl_clock_wall_us();
     const struct kl_zip_options zip = {.now_us = now_us};
-    KL_TRY(kl_zip_new(x->zip_path, &zip, &x->zip, err));
+    KL_TRY(create_zip(x, &zip, err));
     KL_TRY(kl_duck_new(&duck, &x->duck, err));
     x->snap = kl_snapshot_take(x->engine->o.store);
     struct kl_val now = kl_val_int(KL_T_DATETIME, now_us);
@@ -564,12 +628,17 @@ static enum kl_rc run_export(struct kl_engine *e, struct kl__job *job, struct kl
         x.parquet_path, sizeof(x.parquet_path), "%s/export-%016llx.parquet", e->o.temp_dir, (unsigned long long)random);
     kl_arena_init(&x.arena, ROW_ARENA_BYTES);
     enum kl_rc rc = write_archive(&x, &bytes, err);
+    kl_autofree char *name = kl_xprintf("%.*s.%s.zip", KL__EXPORT_STAMP_LEN, kl__job_subject(job), kl__job_id(job));
+    if (x.encrypted.encrypts) {
+        rc = rc == KL_OK ? finish_encrypted(&x, name, err) : rc;
+        close(x.encrypted.fd);
+        kl_crypto_writer_deinit(&x.encrypted);
+    }
     if (rc == KL_OK) {
-        kl_autofree char *name = kl_xprintf("%.*s.%s.zip", KL__EXPORT_STAMP_LEN, kl__job_subject(job), kl__job_id(job));
-        kl_autofree char *path = kl__export_path(e, x.user, name);
+        kl_autofree char *path = kl__export_find(e, x.user, name);
         /* If an earlier run of the job has already installed the export file, keep that file, because other nodes may
          * have copied it. */
-        rc = kl_path_exists(path) ? KL_OK : kl__export_install(x.zip_path, path, err);
+        rc = path != NULL ? KL_OK : kl__export_install(e, x.user, name, x.zip_path, &path, err);
         rc = rc == KL_OK ? kl__export_replicate(e, x.user, path, kl__job_stop(job), err) : rc;
     }
     kl_snapshot_release(x.engine->o.store, x.snap);

@@ -21,7 +21,8 @@
 #define LIST_MS 10000
 
 /* Parses "<user>/<name>" as received from another node. ret->user points into `rest`, and the caller frees the local
- * path in *ret_path. Returns KL_E_NOT_FOUND if `rest` cannot name an export. */
+ * path in *ret_path, which is NULL if this node lacks the file. Returns KL_E_NOT_FOUND if `rest` cannot name an
+ * export. */
 static enum kl_rc parse_export_name(
     struct kl_engine *e, const char *rest, struct kl__export_file *ret, char **ret_path, struct kl_err *err) {
     const char *slash = strrchr(rest, '/');
@@ -30,7 +31,7 @@ static enum kl_rc parse_export_name(
         !kl__export_parse_name(slash + 1, ret)) {
         return kl_fail(err, KL_E_NOT_FOUND, "export not found");
     }
-    *ret_path = kl__export_path(e, ret->user, slash + 1);
+    *ret_path = kl__export_find(e, ret->user, slash + 1);
     return KL_OK;
 }
 
@@ -54,16 +55,16 @@ static enum kl_rc fetch_export(struct kl_engine *e, uint16_t from, const char *r
     kl_autofree char *file = kl_xprintf("%s/export-%016llx.zip", e->o.temp_dir, (unsigned long long)kl_random_u64());
     struct kl__export_file f;
     KL_TRY(parse_export_name(e, rest, &f, &path, err));
-    if (kl_path_exists(path) || !should_retain(e, &f)) {
+    if (path != NULL || !should_retain(e, &f)) {
         return KL_OK;
     }
     if (!kl_store_is_writable(e->o.store)) {
         return kl_fail(err, KL_E_DISK_FULL, "the disk is full");
     }
     KL_TRY(kl_peer_fetch(e->cluster, &(struct kl_peer_fetch){from, name, file, &until, NULL}, err));
-    enum kl_rc rc = kl__export_install(file, path, err);
+    enum kl_rc rc = kl__export_install(e, f.user, strrchr(rest, '/') + 1, file, &path, err);
     unlink(file);
-    if (!should_retain(e, &f)) {
+    if (path != NULL && !should_retain(e, &f)) {
         unlink(path);
     }
     return rc;
@@ -154,6 +155,9 @@ static enum kl_rc open_export(void *ctx, const char *rest, int *ret_fd, struct k
     kl_autofree char *path = NULL;
     struct kl__export_file f;
     KL_TRY(parse_export_name(ctx, rest, &f, &path, err));
+    if (path == NULL) {
+        return kl_fail(err, KL_E_NOT_FOUND, "export not found");
+    }
     *ret_fd = open(path, O_RDONLY | O_CLOEXEC);
     if (*ret_fd < 0) {
         return kl_fail(

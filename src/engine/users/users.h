@@ -61,10 +61,12 @@ void kl_engine_set_root_password(struct kl_engine *e, struct kl_slice password);
 /* Returns false while root's initial password is being set, and true otherwise. May be called from any thread. */
 bool kl_engine_is_ready(struct kl_engine *e);
 
-/* Appends the path of a user's export to `out` as a C string. `id` has the form "export-<user>-<time>". Returns
- * KL_E_NOT_FOUND if there is no such export, or KL_E_CLUSTER_UNAVAILABLE if an unavailable node may have it. May block,
- * so do not call it on an event loop. */
-enum kl_rc kl_engine_export_file(struct kl_engine *e, struct kl_slice user, struct kl_slice id, struct kl_buf *out);
+struct kl_crypto_reader;
+/* Opens a user's export, which is the first *ret_bytes bytes of the reader. The caller frees the reader. `id` has the
+ * form "export-<user>-<time>". Returns KL_E_NOT_FOUND if there is no such export, or KL_E_CLUSTER_UNAVAILABLE if an
+ * unavailable node may have it. May block, so do not call it on an event loop. */
+enum kl_rc kl_engine_export_open(struct kl_engine *e, struct kl_slice user, struct kl_slice id,
+    struct kl_crypto_reader **ret, uint64_t *ret_bytes, struct kl_err *err);
 
 /* Stores the times at which sessions and agent tokens were last used. Runs on the background thread. */
 void kl__logins_save(struct kl_engine *e);
