@@ -6,8 +6,15 @@
  *   | u32 user length | u64 XXH3 of all preceding bytes | "KLGRAPH2"
  *
  * Numbers use the native byte order, because a file never leaves its machine. A file is written under a temporary name
- * and then renamed, without fsync. After a crash, the checksum shows whether it is complete. */
+ * and then renamed, without fsync. After a crash, the checksum shows whether it is complete.
+ *
+ * If the store has a key, the whole file is encrypted with it, and the library accesses a copy in memory. The path then
+ * has the hash of the user's alias, because that of an id would confirm a guess. */
 #include "engine/index/vector_internal.h"
+#include "crypto/keyset.h"
+#include "crypto/object.h"
+#include "engine/shard/owner_key.h"
+#include "os/memory_file.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -34,13 +41,35 @@ static bool vectors_dir(struct kl_engine *e, char out[PATH_BYTES]) {
     return e->o.data_dir != NULL && snprintf(out, PATH_BYTES, "%s/vectors", e->o.data_dir) < PATH_BYTES - 64;
 }
 
-static bool path_of(const struct kl__vector_file *f, char out[PATH_BYTES]) {
-    size_t n = vectors_dir(f->engine, out) ? strlen(out) : 0;
-    if (n > 0) {
-        snprintf(out + n, PATH_BYTES - n, "/%08x-%016llx", f->index,
-            (unsigned long long)XXH3_64bits(f->user.len > 0 ? f->user.ptr : "", f->user.len));
+static unsigned long long hash_of(struct kl_slice name) { return XXH3_64bits(name.len > 0 ? name.ptr : "", name.len); }
+
+/* Returns the hash in the names of the user's new files. */
+static unsigned long long owner_hash(struct kl_engine *e, struct kl_slice user) {
+    char alias[KL__OWNER_ALIAS_BYTES];
+    bool has_alias = user.len > 0 && kl__owner_alias(e, user, alias, NULL) == KL_OK && alias[0] != '\0';
+    return hash_of(has_alias ? kl_slice_str(alias) : user);
+}
+
+/* Gets the path of a graph's file. Moves a file there that was saved before the user had a key. */
+static bool locate_file(const struct kl__vector_file *f, char out[PATH_BYTES]) {
+    if (!vectors_dir(f->engine, out)) {
+        return false;
     }
-    return n > 0;
+    size_t n = strlen(out);
+    kl_autofree char *old = kl_xprintf("%s/%08x-%016llx", out, f->index, hash_of(f->user));
+    snprintf(out + n, PATH_BYTES - n, "/%08x-%016llx", f->index, owner_hash(f->engine, f->user));
+    if (strcmp(old, out) != 0 && rename(old, out) == 0 && *f->dropped) {
+        unlink(out); /* see kl__vector_file_save */
+    }
+    return true;
+}
+
+static enum kl_rc create_copy(struct kl_engine *e, uint64_t bytes, struct kl_memory_file *out, struct kl_err *err) {
+    kl_autofree char *prefix = kl_xprintf("%s/graph", e->o.temp_dir);
+    if (!kl_process_may_grow(bytes)) {
+        return kl_fail(err, KL_E_MEMORY_LOW, "the server is low on memory");
+    }
+    return kl_memory_file_init(out, prefix, err);
 }
 
 /* Computes the XXH3 checksum of the file's first `len` bytes. Returns false on failure. */
@@ -93,18 +122,32 @@ static bool write_footer(
     return ok;
 }
 
+/* Writes a complete file. After a failure, sets either `err` or errno. */
+static bool write_file(const char *path, const struct kl__vector_file *f, const struct kl__graph *g,
+    const struct kl__vector_progress *progress, struct kl_err *err) {
+    __attribute__((cleanup(kl_memory_file_deinit))) struct kl_memory_file copy = {0};
+    struct kl_crypto_key key;
+    struct kl_crypto_stored stored;
+    if (kl_keyset_newest(kl_store_keys(f->engine->o.store), &key) == NULL) {
+        return kl__graph_save(g, path, err) == KL_OK && chmod(path, 0600) == 0 && write_footer(path, f, progress);
+    }
+    unlink(path); /* a crash may have left it */
+    return create_copy(f->engine, kl__graph_bytes(g), &copy, err) == KL_OK &&
+           kl__graph_save(g, copy.path, err) == KL_OK && write_footer(copy.path, f, progress) &&
+           kl_crypto_encrypt_file(copy.path, NULL, path, &key, &stored, err) == KL_OK;
+}
+
 void kl__vector_file_save(
     const struct kl__vector_file *f, const struct kl__graph *g, const struct kl__vector_progress *progress) {
     char dir_path[PATH_BYTES], path[PATH_BYTES], temporary[PATH_BYTES + 8];
     struct kl_err err;
     kl_err_clear(&err);
-    if (!vectors_dir(f->engine, dir_path) || !path_of(f, path)) {
+    if (!vectors_dir(f->engine, dir_path) || !locate_file(f, path)) {
         return;
     }
     snprintf(temporary, sizeof(temporary), "%s.new", path);
-    bool ok = (mkdir(dir_path, 0700) == 0 || errno == EEXIST) && kl__graph_save(g, temporary, &err) == KL_OK &&
-              chmod(temporary, 0600) == 0 && write_footer(temporary, f, progress) && !*f->dropped &&
-              rename(temporary, path) == 0;
+    bool ok = (mkdir(dir_path, 0700) == 0 || errno == EEXIST) && write_file(temporary, f, g, progress, &err) &&
+              !*f->dropped && rename(temporary, path) == 0;
     if (!ok) {
         unlink(temporary);
     }
@@ -135,18 +178,35 @@ static bool read_footer(int fd, const struct kl__vector_file *f, struct footer *
            sum == ret->sum;
 }
 
+static enum kl_rc decrypt_file(struct kl_engine *e, const char *path, struct kl_memory_file *out, struct kl_err *err) {
+    struct kl_crypto_reader *reader;
+    uint64_t bytes;
+    KL_TRY(kl_keyset_read_file(kl_store_keys(e->o.store), path, KL_CRYPTO_OBJECT, &reader, err));
+    enum kl_rc rc = kl_crypto_reader_size(reader, &bytes, err);
+    if (rc == KL_OK) {
+        rc = create_copy(e, 2 * bytes, out, err); /* the graph needs as much memory again */
+    }
+    if (rc == KL_OK) {
+        rc = kl_crypto_decrypt_to(reader, out->fd, err);
+    }
+    kl_crypto_reader_free(reader);
+    return rc;
+}
+
 enum kl_rc kl__vector_file_load(const struct kl__vector_file *f, struct kl__graph *g, struct kl__vector_progress *ret) {
     char path[PATH_BYTES];
     struct footer footer;
     struct kl_err err;
     kl_err_clear(&err);
-    int fd = path_of(f, path) ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+    int fd = locate_file(f, path) ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     if (fd < 0) {
         return KL_E_NOT_FOUND;
     }
-    bool ok = read_footer(fd, f, &footer);
+    __attribute__((cleanup(kl_memory_file_deinit))) struct kl_memory_file copy = {0};
+    bool ok = kl_store_keys(f->engine->o.store) == NULL || decrypt_file(f->engine, path, &copy, &err) == KL_OK;
+    ok = ok && read_footer(copy.path != NULL ? copy.fd : fd, f, &footer);
     close(fd);
-    if (!ok || kl__graph_load(g, path, footer.body, &err) != KL_OK) {
+    if (!ok || kl__graph_load(g, copy.path != NULL ? copy.path : path, footer.body, &err) != KL_OK) {
         kl_log_warn(TARGET, "rebuilding a vector index because its file cannot be used: %s",
             err.msg[0] != '\0' ? err.msg : "checksum mismatch");
         unlink(path);
@@ -178,6 +238,10 @@ void kl__vector_files_drop(struct kl_engine *e, uint32_t index) {
 
 void kl__vector_files_erase(struct kl_engine *e, struct kl_slice user) {
     char text[24];
-    snprintf(text, sizeof(text), "-%016llx", (unsigned long long)XXH3_64bits(user.len > 0 ? user.ptr : "", user.len));
+    snprintf(text, sizeof(text), "-%016llx", hash_of(user));
     remove_files(e, 8, text);
+    if (e->o.user_keys != NULL) {
+        snprintf(text, sizeof(text), "-%016llx", owner_hash(e, user));
+        remove_files(e, 8, text);
+    }
 }
