@@ -2,13 +2,15 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { existsSync, readdirSync } from 'node:fs';
+import { masterKey } from './encryption.js';
 import type { Client, Row } from './http.js';
 import { sleep } from './random.js';
 import { serverBinary } from './server.js';
 
 // Runs `kalamdb-server --check` on the data directory of a stopped server, and returns its report.
-export function checkData(dir: string): string {
-  return spawnSync(serverBinary, ['--check', '--data', dir], { encoding: 'utf8' }).stdout.trim();
+export function checkData(dir: string, more: Record<string, string> = {}): string {
+  const env = { ...process.env, ...process.env.KL_IT_ENCRYPT && { KALAMDB_MASTER_KEY: masterKey('a') }, ...more };
+  return spawnSync(serverBinary, ['--check', '--data', dir], { encoding: 'utf8', env }).stdout.trim();
 }
 
 /**
