@@ -4,14 +4,13 @@
 // The seed selects a few fault points (see src/base/fault.h). With KL_IT_SCALE=10 or more, the test injects a fault at
 // every hit of every point.
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
 import { cpSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { compact, flush, jobOf, objectsIn } from './lib/cold.js';
+import { compact, flush, jobOf, objectsIn, checkData } from './lib/cold.js';
 import type { Client } from './lib/http.js';
 import { eventually, scale, scaled, seeded, sleep } from './lib/random.js';
-import { makeTempDir, Server, serverBinary } from './lib/server.js';
+import { makeTempDir, Server } from './lib/server.js';
 
 // Fault points that both flushes and compactions reach.
 const sharedPoints = [
@@ -150,8 +149,7 @@ describe('fault injection', { concurrency: 2 }, () => {
   }
 
   async function assertRecovers(work: (typeof workloads)[number], dir: string, model: Model): Promise<void> {
-    const checked = spawnSync(serverBinary, ['--check', '--data', join(dir, 'data')], { encoding: 'utf8' });
-    assert.match(checked.stdout, /: no problems found\n$/, checked.stdout + checked.stderr);
+    assert.match(checkData(join(dir, 'data')), /: no problems found$/);
     const server = await Server.start({ dir, config });
     const root = server.root();
     model.check(await root.rows('SELECT id, v FROM f.t'));

@@ -47,8 +47,10 @@ async function assertConsistent(server: Server, acked: Set<number>): Promise<voi
     const file = await download(root, server.url, 'f.docs', { sub: ref.sub, at: ref.id });
     assert.ok((await file.text()).startsWith(`${id} `));
   }
-  const names = rows.map(([, ref]) => `${ref.sub}/${storedName(ref)}`).sort();
-  await eventually(() => assert.deepEqual(filesBelow(join(server.dataDir, 'storage/user/root/f/docs')), names));
+  // With a master key, paths contain neither the user's id nor the file's name.
+  const encrypted = process.env.KL_IT_ENCRYPT, users = join(server.dataDir, 'storage/user');
+  const names = rows.map(([, ref]) => `root/f/docs/${ref.sub}/${encrypted ? ref.id : storedName(ref)}`).sort();
+  await eventually(() => assert.deepEqual(filesBelow(users).map((f) => f.replace(/^\w{16}\.\.\d+/, 'root')), names));
 }
 
 describe('files with fault injection', { concurrency: 2 }, () => {
