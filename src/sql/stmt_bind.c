@@ -397,8 +397,7 @@ static enum kl_rc check_impersonation(struct binding *b) {
     bool dml =
         p->kind == KL_PLAN_INSERT || p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE || p->kind == KL_PLAN_COPY;
     bool as = b->ret->as_user.ptr || (s->actor.ptr && !kl_slice_eq(s->actor, s->user));
-    bool is_trusted = s->in_definer || (s->cause == KL_CAUSE_MIGRATION && kl_auth_bypasses_policies(s));
-    if (!dml || !as || is_trusted || !kl_table_is_shared(p->table) || kl_table_has_row_security(p->table)) {
+    if (!dml || !as || s->in_definer || !kl_table_is_shared(p->table) || kl_table_has_row_security(p->table)) {
         return KL_OK;
     }
     kl_fail(b->err, KL_E_EXEC, "EXECUTE AS USER is not allowed on SHARED tables (table '%.*s') that have no policies",

@@ -100,7 +100,7 @@ test('VALUES writes the named partitions, and a SHARED target is written once', 
 test('triggers, indexes, history, topics and live queries see the writes, but USER_WRITES does not', async () => {
   const ann = await server.createUser('ann'), t = await notes([...few, 'ann']);
   await root.all(`CREATE SHARED TABLE app.log (line TEXT);
-    CREATE FUNCTION app.note() RETURNS trigger LANGUAGE plpgsql AS
+    CREATE FUNCTION app.note() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = app AS
       $$ BEGIN INSERT INTO app.log VALUES (current_user || ' ' || OLD.body); RETURN NEW; END $$;
     CREATE TRIGGER note AFTER UPDATE ON ${t} FOR EACH ROW EXECUTE FUNCTION app.note();
     CREATE POLICY frozen ON ${t} AS RESTRICTIVE FOR UPDATE USING (FALSE);
@@ -122,6 +122,32 @@ test('triggers, indexes, history, topics and live queries see the writes, but US
   assert.equal((await root.rows('CONSUME FROM app.edits FROM EARLIEST')).length, 0);
   await eventually(async () =>
     assert.equal(await root.value("SELECT count(*) FROM system.audit_log WHERE details LIKE '%audited%'"), '1'));
+});
+
+test('triggers have the rights of the user', async () => {
+  const t = await notes(), update = `UPDATE ${t} SET n = n + 1 WHERE id = 1`;
+  const define = (name: string, body: string) =>
+    `CREATE OR REPLACE FUNCTION app.${name}() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN ${body}; RETURN NEW; END $$`;
+  await root.all(`CREATE SHARED TABLE app.secrets (owner TEXT PRIMARY KEY);
+    CREATE POLICY own ON app.secrets USING (owner = current_user); INSERT INTO app.secrets VALUES ('u100'), ('u101');
+    CREATE USER TABLE app.copies (owner TEXT, note INT DEFAULT 1 REFERENCES ${t} ON DELETE CASCADE);
+    CREATE FUNCTION app.secret() RETURNS TEXT LANGUAGE sql AS $$ SELECT 'secret' $$;
+    REVOKE EXECUTE ON FUNCTION app.secret FROM PUBLIC;
+    ${define('stamp', 'NEW.body = auth.role()')};
+    ${define('fetch_own', 'INSERT INTO app.copies (owner) SELECT owner FROM app.secrets')};
+    CREATE TRIGGER a BEFORE UPDATE ON ${t} FOR EACH ROW EXECUTE FUNCTION app.stamp();
+    CREATE TRIGGER b AFTER UPDATE ON ${t} FOR EACH ROW WHEN (auth.role() = 'authenticated')
+      EXECUTE FUNCTION app.fetch_own()`);
+  await root.all(`${all(update)}; BEGIN; ${all(update)}; COMMIT`);
+  assert.deepEqual([await count('app.copies'), await count('app.copies WHERE owner = _user')], [4, 4]);
+  assert.equal(await count(`${t} WHERE body = 'authenticated'`), 3);
+
+  await root.all(`${define('stamp', "IF app.secret() = '' THEN RETURN NULL; END IF")};
+    CREATE TRIGGER a BEFORE DELETE ON app.copies FOR EACH ROW EXECUTE FUNCTION app.stamp()`);
+  for (const sql of [update, `DELETE FROM ${t} WHERE id = 1`]) {
+    await root.fail(as('u100', sql), undefined, /permission denied/);
+    await root.fail(all(sql), undefined, /permission denied/);
+  }
 });
 
 test('serial columns, views and foreign keys stay within each partition', async () => {

@@ -6,6 +6,7 @@
 #include "engine/dml/foreign_keys.h"
 #include "engine/dml/trigger_queue.h"
 #include "sql/bind/routine.h"
+#include "sql/exec/trigger_session.h"
 
 #include <stdlib.h>
 
@@ -380,7 +381,9 @@ static enum kl_rc bind_triggers(struct acting *a, const struct kl__key_value *va
     if (!l->has_bound_triggers) {
         struct kl_arena *arena = d->cmd->triggers != NULL ? &d->cmd->triggers->arena : &d->keys->arena;
         struct kl_sql_budget budget = {.until = d->cmd->ctx->until};
-        const struct kl_sql_ctx ctx = {.cat = d->w->cat, .session = d->cmd->ctx->session, .budget = &budget};
+        struct kl_session session;
+        const struct kl_sql_ctx ctx = {
+            .cat = d->w->cat, .session = kl_trigger_session(d->cmd->ctx->session, d->t, &session), .budget = &budget};
         struct kl_trigger_event event = {d->t, KL_TRIGGER_UPDATE, a->r->cols, a->r->key->n_cols};
         KL_TRY(kl_sql_bind_triggers(&ctx, &event, arena, &l->before_update, &l->after_update, d->err));
         event.type = KL_TRIGGER_DELETE;

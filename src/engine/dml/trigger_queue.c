@@ -1,5 +1,6 @@
 /* Queues the events of AFTER triggers. See trigger_queue.h. */
 #include "engine/dml/trigger_queue.h"
+#include "sql/exec/trigger_session.h"
 
 #define QUEUE_BYTES ((size_t)512 << 20)
 
@@ -45,11 +46,14 @@ static bool copy_row(struct kl__dml *d, const struct kl_val *vals, struct kl_val
 /* Evaluates the WHEN conditions of an event, and appends a copy of it to the queue if any trigger fires. */
 static enum kl_rc add_event(struct kl__dml *d, struct kl__trigger_event event, bool is_row) {
     struct kl__trigger_queue *queue = d->cmd->triggers;
+    struct kl_session session;
+    struct kl_eval ev = d->ev;
+    ev.session = kl_trigger_session(ev.session, d->t, &session);
     unsigned i = 0;
     for (const struct kl_bound_trigger *trigger = event.triggers; trigger != NULL; trigger = trigger->next, i++) {
         bool fires = false;
         if (trigger->is_per_row == is_row) {
-            KL_TRY(kl_sql_test_trigger(trigger, &event.row, &d->ev, &fires, d->err));
+            KL_TRY(kl_sql_test_trigger(trigger, &event.row, &ev, &fires, d->err));
         }
         event.mask |= (uint64_t)fires << i;
     }

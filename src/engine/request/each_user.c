@@ -10,6 +10,7 @@
 #include "engine/scan/tiers.h"
 #include "engine/txn/validate.h"
 #include "engine/users/users.h"
+#include "sql/exec/trigger_session.h"
 #include "sql/plan/insert_owners.h"
 #include "store/key.h"
 
@@ -33,7 +34,17 @@ struct each_user {
 
 /* ---- one user ---- */
 
-/* Runs the write and its triggers in the current session, and adds its result to the totals. */
+/* Fires the queued AFTER triggers with the user's rights. */
+static enum kl_rc fire_triggers(struct each_user *x, struct kl_err *err) {
+    const struct kl_session *outer = x->run->ctx.session;
+    struct kl_session session;
+    x->run->ctx.session = kl_trigger_session(outer, x->plan->table, &session);
+    enum kl_rc rc = kl__txn_fire_triggers(x->txn, err);
+    x->run->ctx.session = outer;
+    return rc;
+}
+
+/* Runs the write and its triggers for the current user, and adds its result to the totals. */
 static enum kl_rc run_write(struct each_user *x, struct kl__write *write, struct kl_err *err) {
     struct kl__run *r = x->run;
     struct kl__writer *w = r->writer;
@@ -44,7 +55,7 @@ static enum kl_rc run_write(struct each_user *x, struct kl__write *write, struct
     }
     KL_TRY(kl__dml_run(write, w, kl__writer_shard(w, kl_shard_of_user(user, r->e->user_shards)), err));
     KL_TRY(kl__txn_note_write(x->txn, write, &x->arena, err));
-    KL_TRY(kl__txn_fire_triggers(x->txn, err));
+    KL_TRY(fire_triggers(x, err));
     if (x->batch != NULL) { /* checked before the commit, so that an error names the user */
         KL_TRY(kl__keys_check_deferred(w, &r->ctx, true, err));
     }

@@ -1,6 +1,7 @@
 /* Executes the instructions of DO blocks, functions and triggers. See routine.h. Any thread. */
 #include "sql/exec/routine.h"
 #include "sql/exec/exec.h"
+#include "sql/exec/trigger_session.h"
 
 #define INSTRUCTION_STEPS 50
 #define NOTICES_BYTES 8000
@@ -303,15 +304,18 @@ enum kl_rc kl_sql_test_trigger(const struct kl_bound_trigger *trigger, const str
 
 enum kl_rc kl_sql_fire_triggers(const struct kl_bound_trigger *list, const struct kl_table *t, struct kl_eval *ev,
     struct kl_trigger_row *row, struct kl_err *err) {
+    struct kl_session session;
+    struct kl_eval in_trigger = *ev;
+    in_trigger.session = kl_trigger_session(ev->session, t, &session);
     for (const struct kl_bound_trigger *trigger = list; trigger != NULL; trigger = trigger->next) {
         struct kl_frame f;
         bool applies;
-        KL_TRY(kl_sql_test_trigger(trigger, row, ev, &applies, err));
+        KL_TRY(kl_sql_test_trigger(trigger, row, &in_trigger, &applies, err));
         if (!applies) {
             continue;
         }
         KL_TRY(kl_routine_start_trigger(&f, trigger->body, row, ev->arena, err));
-        KL_TRY(kl_routine_eval(&f, ev, err));
+        KL_TRY(kl_routine_eval(&f, &in_trigger, err));
 
         bool is_old = f.row == KL_RETURN_OLD || (f.row == KL_RETURN_NEW_OR_OLD && row->new_values == NULL);
         if (f.row == KL_RETURN_NULL || (is_old ? row->old_values : row->new_values) == NULL) {

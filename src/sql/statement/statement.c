@@ -143,6 +143,12 @@ static enum kl_rc bind_for_each_user(const struct kl_sql_ctx *ctx, const struct 
     one_user.users = KL_USERS_OWN;
     KL_TRY(kl_sql__remove_user_column(&one_user, in, tree, plan, &owners, err));
     KL_TRY(kl_sql__bind_statement(&one_user, in, tree->stmts[0]->stmt, plan, err));
+
+    /* The triggers are compiled again, because they may call only the functions that a user may call. */
+    struct kl_session user = *ctx->session;
+    user.role = KL_ROLE_USER;
+    one_user.session = &user;
+    KL_TRY(kl_sql__bind_write_triggers(&one_user, plan, err));
     if (owners == NULL) {
         return KL_OK;
     }
