@@ -197,6 +197,15 @@ test('a migration in a transaction keeps the rows of every account, or fails', a
   assert.equal(await count(`${t} WHERE parts ->> 0 = _user || '.' || id`), 12);
 });
 
+test('a copy into a SHARED table omits dropped users, so its source cannot be dropped', async () => {
+  await root.all(`CREATE USER 'left'; CREATE USER TABLE app.source (id INT PRIMARY KEY, body TEXT);
+    ${as('left', "INSERT INTO app.source VALUES (1, 'a')")}; CREATE SHARED TABLE app.merged (body TEXT)`);
+  await root.ok("DROP USER 'left'");
+  const copy = all('INSERT INTO app.merged SELECT body FROM app.source');
+  await root.fail(`BEGIN; ${copy}; ALTER TABLE app.source DROP COLUMN body; COMMIT`, undefined, /cannot combine/);
+  await root.fail(`${copy}; DROP TABLE app.source`, undefined, /cannot combine/);
+});
+
 test('an error names the user, and rolls back a transaction but not the earlier batches of a job', async () => {
   const t = await notes(users);
   const update = all(`UPDATE ${t} SET n = 1 / (CASE _user WHEN '${last}' THEN 0 ELSE 1 END) WHERE TRUE`);

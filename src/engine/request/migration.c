@@ -64,7 +64,8 @@ static enum kl_rc check_other_users(
         "be %s",
         ddl, use->kind == KL__USE_UPDATE ? "an update of" : "a copy from", t->qualified.ptr,
         use->kind == KL__USE_UPDATE ? "changed" : "copied");
-    const char *advice = "To copy only your own rows, run INSERT ... SELECT in a transaction without DDL.";
+    const char *advice = "A copy into a SHARED table omits dropped users. "
+                         "To copy only your own rows, run INSERT ... SELECT in a transaction without DDL.";
     if (c->spans_transactions) {
         advice = "The earlier statements are committed. To proceed anyway, send this statement in its own request.";
     } else if (use->kind == KL__USE_UPDATE) {
@@ -189,12 +190,9 @@ static enum kl_rc add_statement(const struct check *c, const struct kl__stmt *s)
 }
 
 /* Returns the user whose rows the statement uses, or an empty slice if it uses those of every account. A write to a
- * SHARED table reads like a query, which omits the accounts with a higher role than the caller's. */
+ * SHARED table reads like a query, which omits dropped users who can still be restored. */
 static struct kl_slice covered_user(const struct kl__stmt *s) {
     bool covers_all = kl__write_reach(s) == KL__REACH_ALL && kl_role_is_admin(s->session.role);
-    if (s->all_users && kl__is_dml(s->bound.plan) && !kl_table_has_owners(s->bound.plan->table)) {
-        covers_all = s->session.role == KL_ROLE_SYSTEM;
-    }
     return covers_all ? KL_S("") : s->session.user;
 }
 
