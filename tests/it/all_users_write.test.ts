@@ -59,6 +59,7 @@ test('a write has the same effect as one statement for each user', async () => {
     'INSERT INTO # (id, body) SELECT max(id) + 1, _user FROM # GROUP BY _user',
     'INSERT INTO # SELECT id + 10, NULL, sum(n) FROM # GROUP BY ROLLUP (id) HAVING id = 1',
     "INSERT INTO # AS t (id) SELECT 1 WHERE _user = 'u102' ON CONFLICT (id) DO UPDATE SET n = t.n * 2",
+    'UPDATE # SET n = n + 1 WHERE id = 3 AND _user IN (SELECT DISTINCT _user FROM #)',
     'DELETE FROM # a USING # b WHERE a._user = b._user AND a.id = b.n - 1',
   ]) {
     const own = sql.replaceAll('#', expected).replace(/(\w\.)?_user/g, 'current_user');
@@ -92,6 +93,10 @@ test('VALUES writes the named partitions, and a SHARED target is written once', 
     `DELETE FROM ${t} t USING app.totals s WHERE s._user = t._user`,
     `DELETE FROM ${t} WHERE _user IN (SELECT _user FROM app.totals s(_user))`,
     `DELETE FROM ${t} WHERE EXISTS (SELECT FROM app.totals LEFT JOIN ${t} b ON FALSE WHERE b._user IS NOT NULL)`,
+    `DELETE FROM ${t} WHERE _user IN (SELECT _user FROM ${t} GROUP BY 1 ORDER BY count(*) DESC LIMIT 1)`,
+    `DELETE FROM ${t} WHERE _user IN (SELECT _user FROM ${t} OFFSET 1)`,
+    `DELETE FROM ${t} WHERE _user IN (SELECT DISTINCT ON (id) _user FROM ${t})`,
+    `DELETE FROM ${t} WHERE (_user, 1) IN (SELECT _user, row_number() OVER (ORDER BY id) FROM ${t})`,
   ]) {
     await root.fail(all(sql), undefined, /_user/);
   }

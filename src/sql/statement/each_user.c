@@ -1,7 +1,8 @@
 /* Implements each_user.h. Runs on the thread that binds the statement.
  *
  * All rows that one execution sees have the same owner, so _user is replaced with CURRENT_USER. The statement is
- * rejected if the two could differ: an outer join can make the column NULL, and another column can have its name. */
+ * rejected if the two could differ: an outer join can make the column NULL, and another column can have its name. It
+ * is also rejected with a clause such as LIMIT, which would choose among the users in a query but not in a write. */
 #include "sql/statement/each_user.h"
 
 #include "sql/bind/routine_compiler.h"
@@ -85,7 +86,13 @@ static void replace_reference(void *ctx, ProtobufCMessage *message) {
     x->has_reference = true;
 }
 
-/* Detects the constructs in which _user could be NULL or another column, after the references have been replaced. */
+/* Returns true if the query has LIMIT, OFFSET or DISTINCT ON. A plain DISTINCT is a list of one empty node. */
+static bool chooses_rows(const PgQuery__SelectStmt *s) {
+    return s->limit_count != NULL || s->limit_offset != NULL ||
+           (s->n_distinct_clause > 0 && s->distinct_clause[0]->node_case != PG_QUERY__NODE__NODE__NOT_SET);
+}
+
+/* Detects the constructs in which _user has another meaning than in a query, after its references are replaced. */
 static void check_node(void *ctx, ProtobufCMessage *message) {
     struct rewrite *x = ctx;
     const PgQuery__Node *n = (const void *)message;
@@ -94,13 +101,13 @@ static void check_node(void *ctx, ProtobufCMessage *message) {
         x->may_differ |= n->join_expr->jointype != PG_QUERY__JOIN_TYPE__JOIN_INNER;
         break;
     case PG_QUERY__NODE__NODE_SELECT_STMT:
-        x->may_differ |= n->select_stmt->larg != NULL;
+        x->may_differ |= n->select_stmt->larg != NULL || chooses_rows(n->select_stmt);
         break;
     case PG_QUERY__NODE__NODE_GROUPING_SET:
         x->may_differ = true;
         break;
     case PG_QUERY__NODE__NODE_FUNC_CALL:
-        x->may_differ |= kl_pg__reads_files(n->func_call, NULL);
+        x->may_differ |= n->func_call->over != NULL || kl_pg__reads_files(n->func_call, NULL);
         break;
     case PG_QUERY__NODE__NODE_RANGE_FUNCTION:
         x->may_differ |= n->range_function->alias != NULL && is_user_column(n->range_function->alias->aliasname);
@@ -194,7 +201,7 @@ enum kl_rc kl_sql__remove_user_column(const struct kl_sql_ctx *ctx, const struct
     if (x.has_reference && x.may_differ) {
         kl_fail(err, KL_E_UNSUPPORTED,
             "a write over all users cannot combine _user with an outer join, a set operation, grouping sets, a data "
-            "file or another use of that name");
+            "file, LIMIT, OFFSET, DISTINCT ON, a window function or another use of that name");
         kl_err_hint(err, "Use CURRENT_USER. The statement runs once for each user, so its joins do not need _user.");
         return KL_E_UNSUPPORTED;
     }
