@@ -229,6 +229,21 @@ test('an error names the user, and rolls back a transaction but not the earlier 
   await root.ok(`DROP TABLE ${t}`);
 });
 
+test('a restore cannot undo the batches of a running job', async () => {
+  const t = await notes(users), restore = `RESTORE TABLE ${t} FOR USER 'u100' FROM 'backups/unfilled'`;
+  const run = async (sql: string) => awaitJob(root, jobOf(await root.message(sql))!);
+  assert.equal((await run("BACKUP DATABASE TO 'backups/unfilled'")).status, 'completed');
+  const lock = await lockLast(t), fill = root.ok(all(`UPDATE ${t} SET n = 1 WHERE TRUE`));
+  await firstBatch(t);
+  for (const sql of [restore, "RESTORE USER 'u100' FROM 'backups/unfilled'"]) {
+    assert.match(JSON.stringify(await run(sql)), /cannot restore table .* unfinished write over all users/);
+  }
+  await lock.rows('ROLLBACK');
+  await fill;
+  assert.equal(await count(`${t} WHERE n = 1`), 600);
+  assert.equal((await run(restore)).status, 'completed');
+});
+
 test('KILL JOB stops a job, but a statement timeout only ends the wait', async () => {
   const t = await notes(users), lock = await lockLast(t), update = all(`UPDATE ${t} SET n = n + 1 WHERE TRUE`);
   const killed = root.fail(update, undefined, /was stopped/);

@@ -9,6 +9,7 @@
 #include "engine/backup/restore.h"
 #include "engine/dml/foreign_keys.h"
 #include "engine/history/internal.h"
+#include "engine/jobs/all_users_record.h"
 #include "engine/shard/sequence.h"
 #include "engine/txn/txn.h"
 #include "engine/users/erasure.h"
@@ -285,7 +286,12 @@ static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
 /* ---- one attempt ---- */
 
 static enum kl_rc run_commit(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
-    return kl__workspace_commit(KL_CONTAINER_OF(c, struct replace, command)->ws, w, err);
+    const struct replace *r = KL_CONTAINER_OF(c, struct replace, command);
+    for (size_t i = 0; i < r->request->n; i++) { /* a job may have started since kl__restore_load checked */
+        const struct kl__restore_table *t = r->request->loaded[i];
+        KL_TRY(kl__all_users_check_restore(w->engine, t->target_id, t->table->qualified.ptr, err));
+    }
+    return kl__workspace_commit(r->ws, w, err);
 }
 
 static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {

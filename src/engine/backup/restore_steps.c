@@ -6,6 +6,7 @@
 #include "engine/backup/schedule.h"
 #include "engine/ddl/ddl.h"
 #include "engine/history/history.h"
+#include "engine/jobs/all_users_record.h"
 #include "engine/quota/quota.h"
 #include "engine/users/erasure.h"
 
@@ -214,6 +215,12 @@ static enum kl_rc op_begin(struct kl__ddl_change *c, struct kl_err *err) {
 }
 
 enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
+    for (size_t i = 0; i < run->n_tables; i++) {
+        const struct kl__restore_table *t = &run->tables[i];
+        if (t->in_place) {
+            KL_TRY(kl__all_users_check_restore(run->engine, t->target_id, t->table->qualified.ptr, err));
+        }
+    }
     KL_TRY(change_catalog(run, op_begin, false, err));
     kl__storages_mark(run->engine);
     run->begun = true;

@@ -149,35 +149,58 @@ static int64_t number_at(struct kl_iter *it) {
     return (int64_t)kl_read_be64(&r);
 }
 
-/* Fails if the pending catalog change alters or drops a table of the job with this progress record. */
-static enum kl_rc check_tables(struct kl__writer *w, struct kl_slice record, struct kl_err *err) {
-    struct kl__all_users_progress progress;
-    KL_TRY(decode_progress(record, &progress, err));
-    for (size_t i = 0; i < progress.n_tables && !progress.is_complete; i++) {
-        const struct kl_table *before = kl_cat_table_by_id(w->cat, progress.tables[i]);
-        const struct kl_table *after = kl_cat_table_by_id(kl_catalog_draft(w->engine->o.catalog), progress.tables[i]);
-        if (before != NULL &&
-            (after == NULL || after->version != before->version || !kl_slice_eq(after->qualified, before->qualified))) {
-            kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "cannot alter or drop table %s, because an unfinished write over all users uses it",
-                before->qualified.ptr);
-            kl_err_hint(err, "Wait until system.jobs shows its job as completed, or stop the job with KILL JOB.");
-            return KL_E_EXEC;
+/* Calls `check` for each table of each unfinished job, and returns its first error. */
+static enum kl_rc check_tables(
+    struct kl_engine *e, enum kl_rc (*check)(void *ctx, uint32_t id, struct kl_err *), void *ctx, struct kl_err *err) {
+    struct kl_key prefix;
+    struct kl_iter *it = open_progress(e, &prefix);
+    enum kl_rc rc = KL_OK;
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl__all_users_progress progress = {0};
+        if (kl__all_users_job_is_active(e, number_at(it))) {
+            rc = decode_progress(kl_iter_value(it), &progress, err);
         }
+        for (size_t i = 0; rc == KL_OK && i < progress.n_tables && !progress.is_complete; i++) {
+            rc = check(ctx, progress.tables[i], err);
+        }
+    }
+    return kl_iter_end(it, rc, err);
+}
+
+static enum kl_rc fail_in_use(const char *action, const char *table, struct kl_err *err) {
+    kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+        "cannot %s table %s, because an unfinished write over all users uses it", action, table);
+    kl_err_hint(err, "Wait until system.jobs shows its job as completed, or stop the job with KILL JOB.");
+    return KL_E_EXEC;
+}
+
+static enum kl_rc check_unaltered(void *ctx, uint32_t id, struct kl_err *err) {
+    const struct kl__writer *w = ctx;
+    const struct kl_table *before = kl_cat_table_by_id(w->cat, id);
+    const struct kl_table *after = kl_cat_table_by_id(kl_catalog_draft(w->engine->o.catalog), id);
+    if (before != NULL &&
+        (after == NULL || after->version != before->version || !kl_slice_eq(after->qualified, before->qualified))) {
+        return fail_in_use("alter or drop", before->qualified.ptr, err);
     }
     return KL_OK;
 }
 
 enum kl_rc kl__all_users_check_catalog(struct kl__writer *w, struct kl_err *err) {
-    struct kl_key prefix;
-    struct kl_iter *it = open_progress(w->engine, &prefix);
-    enum kl_rc rc = KL_OK;
-    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        if (kl__all_users_job_is_active(w->engine, number_at(it))) {
-            rc = check_tables(w, kl_iter_value(it), err);
-        }
-    }
-    return kl_iter_end(it, rc, err);
+    return check_tables(w->engine, check_unaltered, w, err);
+}
+
+struct restore_target {
+    uint32_t id;
+    const char *name;
+};
+
+static enum kl_rc check_not_restored(void *ctx, uint32_t id, struct kl_err *err) {
+    const struct restore_target *target = ctx;
+    return id == target->id ? fail_in_use("restore", target->name, err) : KL_OK;
+}
+
+enum kl_rc kl__all_users_check_restore(struct kl_engine *e, uint32_t table, const char *name, struct kl_err *err) {
+    return check_tables(e, check_not_restored, &(struct restore_target){table, name}, err);
 }
 
 /* Errors are ignored, because the next sweep tries again. */

@@ -42,6 +42,8 @@ enum kl_rc kl__all_users_advance(struct kl__writer *w, int64_t number, const str
     const struct kl__all_users_progress *to, struct kl_err *err);
 /* Fails if the pending catalog change alters or drops a table that an unfinished job uses. Called on writer 0. */
 enum kl_rc kl__all_users_check_catalog(struct kl__writer *w, struct kl_err *err);
+/* Fails if an unfinished job uses the table, whose rows a restore would replace. May be called on a writer thread. */
+enum kl_rc kl__all_users_check_restore(struct kl_engine *e, uint32_t table, const char *name, struct kl_err *err);
 /* Deletes the records of the jobs that ended some time ago. */
 void kl__all_users_sweep(struct kl_engine *e);
 
