@@ -102,6 +102,14 @@ test('VALUES writes the named partitions, and a SHARED target is written once', 
   }
 });
 
+test('_user can be part of a conflict target, and can be qualified with a namespace', async () => {
+  const t = await notes(), insert = `INSERT INTO ${t} (_user, id) VALUES ('u100', 1)`;
+  await root.ok(all(`${insert} ON CONFLICT (_user, id) DO UPDATE SET n = 7`));
+  await root.fail(all(`${insert} ON CONFLICT (_user) DO NOTHING`));
+  await root.fail(all(`DELETE FROM ${t} WHERE other${t}._user = 'u100'`));
+  assert.equal(await root.message(all(`DELETE FROM ${t} WHERE ${t}._user = 'u100' AND n = 7`)), 'Deleted 1 row(s)');
+});
+
 test('triggers, indexes, history, topics and live queries see the writes, but USER_WRITES does not', async () => {
   const ann = await server.createUser('ann'), t = await notes([...few, 'ann']);
   await root.all(`CREATE SHARED TABLE app.log (line TEXT);

@@ -18,7 +18,7 @@ struct rewrite {
 static bool is_user_column(const char *name) { return name != NULL && kl_pg__same_name(name, "_user"); }
 
 static bool refers_to_user(const PgQuery__Node *n) {
-    return n != NULL && n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF && n->column_ref->n_fields <= 2 &&
+    return n != NULL && n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF && n->column_ref->n_fields <= 3 &&
            is_user_column(kl_pg__string(n->column_ref->fields[n->column_ref->n_fields - 1]));
 }
 
@@ -49,6 +49,10 @@ static void note_relation(void *ctx, ProtobufCMessage *message) {
     const struct kl_table *t = find_table(x->ctx, v);
     struct kl_map *set = t != NULL && kl_table_has_owners(t) ? &x->user_tables : &x->other_tables;
     kl_map_put(set, kl_pg__slice(v->alias != NULL ? v->alias->aliasname : v->relname), x);
+    if (t != NULL && v->alias == NULL) {
+        kl_autofree char *qualified = kl_xprintf("%s.%s", kl_cat_schema_name(x->ctx->cat, t->ns), v->relname);
+        kl_map_put(set, kl_slice_str(qualified), x);
+    }
     x->may_differ |= t != NULL && kl_table_col(t, KL_S("_user")) >= 0;
 }
 
@@ -70,7 +74,12 @@ static void replace_reference(void *ctx, ProtobufCMessage *message) {
         return;
     }
     struct kl_slice qualifier = kl_pg__slice(kl_pg__string(n->column_ref->fields[0]));
-    if (n->column_ref->n_fields == 2 &&
+    kl_autofree char *qualified = NULL;
+    if (n->column_ref->n_fields == 3) {
+        qualified = kl_xprintf("%.*s.%s", KL_FMT(qualifier), kl_pg__string(n->column_ref->fields[1]));
+        qualifier = kl_slice_str(qualified);
+    }
+    if (n->column_ref->n_fields > 1 &&
         (kl_map_get(&x->user_tables, qualifier) == NULL || kl_map_get(&x->other_tables, qualifier) != NULL)) {
         return;
     }
@@ -126,6 +135,18 @@ static void remove_node(PgQuery__Node **list, size_t *n, size_t at) {
     pg_query__node__free_unpacked(list[at], NULL);
     (*n)--;
     memmove(list + at, list + at + 1, (*n - at) * sizeof(*list));
+}
+
+/* Removes _user from a conflict target that has other columns, because every unique key implicitly includes it. */
+static void remove_conflict_column(void *ctx, ProtobufCMessage *message) {
+    PgQuery__InferClause *target = (void *)message;
+    for (size_t i = target->n_index_elems; i-- > 0 && target->n_index_elems > 1;) {
+        const PgQuery__IndexElem *column = target->index_elems[i]->index_elem;
+        if (is_user_column(column->name) && column->n_collation + column->n_opclass == 0) {
+            remove_node(target->index_elems, &target->n_index_elems, i);
+            ((struct rewrite *)ctx)->has_reference = true;
+        }
+    }
 }
 
 /* Accepts a string or a parameter, optionally with the cast to a string type that some drivers add. */
@@ -193,6 +214,7 @@ enum kl_rc kl_sql__remove_user_column(const struct kl_sql_ctx *ctx, const struct
 
     struct rewrite x = {.ctx = ctx};
     kl_pg__each(tree, &pg_query__range_var__descriptor, note_relation, &x);
+    kl_pg__each(tree, &pg_query__infer_clause__descriptor, remove_conflict_column, &x);
     kl_pg__each(tree, &pg_query__res_target__descriptor, name_output, &x);
     kl_pg__each(tree, &pg_query__node__descriptor, replace_reference, &x);
     kl_pg__each(tree, &pg_query__node__descriptor, check_node, &x);
