@@ -187,6 +187,7 @@ test('a service account needs the permission, and is limited by its pattern, its
   loader = await server.login('loader');
   for (let i = 0; i < 2; i++) assert.equal(await loader.message(update), 'Updated 1 row(s)');
   await loader.fail(all(`INSERT INTO ${t} (_user, id) VALUES ('u100', 9)`), undefined, /not authorized/);
+  await loader.fail(all(`INSERT INTO ${t} (_user, id) VALUES ('u101', 8), ('u101', 9)`), undefined, /USER_WRITES/);
 });
 
 test('a migration in a transaction keeps the rows of every account, or fails', async () => {

@@ -13,6 +13,7 @@
 #include "engine/history/history.h"
 #include "engine/quota/quota.h"
 #include "engine/scan/tiers.h"
+#include "sql/plan/insert_owners.h"
 
 #define PK_VALUE_BYTES 9
 #define MAX_BATCH_BYTES ((size_t)1 << 30)
@@ -20,6 +21,20 @@
 static enum kl_rc count_bytes(struct kl__dml *d, size_t bytes) {
     d->bytes += bytes;
     return kl__dml_check_work_limit(d->w, d->t, 0, d->bytes);
+}
+
+/* Counts a change toward the quotas. A row of VALUES that names its _user counts like an ordinary write, because a
+ * service account with FOR could otherwise avoid USER_WRITES. */
+static enum kl_rc count_quota(struct kl__dml *d, const struct kl_change *c) {
+    const struct kl_session *session = d->cmd->ctx->session;
+    const struct kl_bound *b = d->cmd->bound;
+    if (session->cause == KL_CAUSE_MIGRATION && session->role == KL_ROLE_USER && b->plan->kind == KL_PLAN_INSERT &&
+        kl_insert_owners(b->plan)->rows != NULL) {
+        struct kl_session ordinary = *session;
+        ordinary.cause = KL_CAUSE_WRITE;
+        return kl__quota_count_row(d->w, &ordinary, c, d->err);
+    }
+    return kl__quota_count_row(d->w, session, c, d->err);
 }
 
 enum kl_rc kl__dml_record_change(struct kl__dml *d, enum kl_change_op op, int64_t seq, int64_t prev,
@@ -40,7 +55,7 @@ enum kl_rc kl__dml_record_change(struct kl__dml *d, enum kl_change_op op, int64_
     if (kl__keeps_history(d->t, session) && !d->cmd->ctx->is_erasure) {
         KL_TRY(kl__journal_begin(d->w, session, d->err));
     }
-    KL_TRY(kl__quota_count_row(d->w, session, &c, d->err));
+    KL_TRY(count_quota(d, &c));
     if (d->w->kind == KL__PRIVATE) {
         kl_publisher_load(d->w->publisher, d->w->cat, d->t);
     }
