@@ -11,6 +11,7 @@
  * Integers are little-endian, and `s` is a LEB128 length followed by that many bytes. A key suffix is the part of the
  * key after the current prefix. Keys in the meta and log column families have no prefix, and are stored in full. A
  * shard's state is stored in the section header, not as an operation. */
+#include "log/filter.h"
 #include "log/internal.h"
 
 #define VERSION 1
@@ -243,4 +244,34 @@ enum kl_rc kl_entry_apply(const struct kl_entry *e, const struct kl_op *op, stru
     }
     apply_op(b, op, kl_key_view(&key), op->kind == KL_OP_RANGE ? kl_key_view(&to) : op->value);
     return KL_OK;
+}
+
+/* ---- filtering ---- */
+
+bool kl_op_has_kind(const struct kl_op *op, enum kl_meta_kind kind) {
+    return op->cf == KL_CF_META && op->key.len > 0 && (uint8_t)op->key.ptr[0] == kind;
+}
+
+enum kl_rc kl_entry_omit_kind(struct kl_slice entry, enum kl_meta_kind kind, struct kl_buf *out, struct kl_err *err) {
+    struct kl_entry_writer w;
+    struct kl_entry e;
+    struct kl_op op;
+    enum kl_rc rc;
+    KL_TRY(kl_entry_open(entry, &e, err));
+    kl_entry_begin(&w, out);
+    while ((rc = kl_entry_section(&e, err)) == KL_OK) {
+        begin_section(&w);
+        /* A PREFIX is copied with the operation that follows it, which is never in the meta column family. */
+        for (struct kl_reader before = e.ops; (rc = kl_entry_op(&e, &op, err)) == KL_OK; before = e.ops) {
+            if (!kl_op_has_kind(&op, kind)) {
+                kl_buf_append(out, before.ptr, (size_t)(e.ops.ptr - before.ptr));
+            }
+        }
+        if (rc != KL_E_END) {
+            return rc;
+        }
+        const struct kl__state s = {.shard = e.shard, .last_seq = e.last_seq, .number = e.number, .time_us = e.time_us};
+        KL_TRY(kl__entry_end_section(&w, &s, err));
+    }
+    return rc == KL_E_END ? kl_entry_end(&w, err) : rc;
 }

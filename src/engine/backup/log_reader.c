@@ -16,6 +16,7 @@
 #include "engine/backup/restore.h"
 #include "engine/backup/schedule.h"
 #include "log/log.h"
+#include "log/filter.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -166,11 +167,13 @@ static enum kl_rc append_entry(
     struct kl_entry e;
     struct kl_op op;
     enum kl_rc rc;
+    bool has_keys = false;
     KL_TRY(kl_entry_open(bytes, &e, err));
     while ((rc = kl_entry_section(&e, err)) == KL_OK) {
         r->read_us = KL_MAX(r->read_us, e.time_us);
         while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {
             r->is_due |= p->engine->cluster != NULL && is_erasure(&op);
+            has_keys |= kl_op_has_kind(&op, KL_META_KEYS);
             if (ends_log(&op)) {
                 return kl_fail(err, KL_E_NOT_FOUND, "the database was restored since the last backup");
             }
@@ -182,6 +185,14 @@ static enum kl_rc append_entry(
     }
     if (rc != KL_E_END) {
         return rc;
+    }
+
+    /* An encryption key in a backup would survive the erasure of its user. */
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf filtered = {0};
+    if (has_keys) {
+        kl_buf_init(&filtered, UINT32_MAX);
+        KL_TRY(kl_entry_omit_kind(bytes, KL_META_KEYS, &filtered, err));
+        bytes = kl_buf_view(&filtered);
     }
     kl__log_encode_record(&r->records, next, bytes);
     return r->records.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
