@@ -12,11 +12,12 @@
 #define PAGE_BYTES ((size_t)KL_KEY_PAGE_SLOTS * KL_CRYPTO_KEY_BYTES)
 #define CACHED_ROOTS 2 /* a rotation uses two root keys */
 
-enum tag { ROOT = 'r', PAGE = 'p', OWNER = 'u', NEXT = 'n' };
+enum tag { ROOT = 'r', PAGE = 'p', OWNER = 'u', NEXT = 'n', VERSION = 'v', KEYRING = 'k' };
 
 struct kl_user_keys {
     struct kl_store *store;
     const struct kl_master_key *master;
+    uint64_t process;                         /* random id */
     uint64_t first_root;                      /* id of the root key to store if there is none yet */
     struct kl_buf first_wrapped;              /* that key, wrapped in advance so that no commit waits for a KMS */
     pthread_mutex_t lock;                     /* leaf lock */
@@ -26,6 +27,7 @@ struct next {
     uint64_t root;
     struct kl_crypto_key_id key;
     uint64_t following_page; /* generated in advance, so that it can be copied before any of its keys is used */
+    uint64_t process;
 };
 
 /* ---- records ---- */
@@ -91,6 +93,7 @@ static enum kl_rc get_next(struct kl_user_keys *k, struct kl_batch *b, struct ne
     ret->root = kl_read_be64(&r);
     ret->key = read_id(&r);
     ret->following_page = kl_read_be64(&r);
+    ret->process = r.ptr != r.end ? kl_read_be64(&r) : 0;
     return r.failed ? kl_fail(err, KL_E_CORRUPT, "the record of the next user key is corrupt") : KL_OK;
 }
 
@@ -100,6 +103,7 @@ static void put_next(struct kl_batch *b, const struct next *next) {
     kl_buf_be64(&record, next->root);
     write_id(&record, next->key);
     kl_buf_be64(&record, next->following_page);
+    kl_buf_be64(&record, next->process);
     put(b, name_of(NEXT, KL_S(""), &name), &record);
 }
 
@@ -146,6 +150,7 @@ enum kl_rc kl_user_keys_new(
     }
     struct kl_user_keys *k = kl_xmalloc(sizeof(*k));
     *k = (struct kl_user_keys){.store = store, .master = master, .lock = PTHREAD_MUTEX_INITIALIZER};
+    kl_random_bytes(&k->process, sizeof(k->process));
     struct next next;
     enum kl_rc rc = get_next(k, NULL, &next, err);
     if (rc == KL_OK) {
@@ -173,6 +178,18 @@ void kl_user_keys_free(struct kl_user_keys *k) {
 
 /* ---- pages ---- */
 
+static bool is_destroyed(const char *key) {
+    static const char zeros[KL_CRYPTO_KEY_BYTES];
+    return CRYPTO_memcmp(key, zeros, sizeof(zeros)) == 0;
+}
+
+static enum kl_rc decrypt_page(
+    struct kl_crypto_key root, uint64_t id, struct kl_slice object, struct kl_buf *out, struct kl_err *err) {
+    root.id.page = id;
+    KL_TRY(kl_decrypt(&root, object, out, err));
+    return out->len == PAGE_BYTES ? KL_OK : kl_fail(err, KL_E_CORRUPT, "key page %016" PRIx64 " is corrupt", id);
+}
+
 /* Decrypts the page that has this key into an empty buffer, and gets its root key. */
 static enum kl_rc get_page(struct kl_user_keys *k, struct kl_batch *b, struct kl_crypto_key_id id, struct kl_buf *out,
     struct kl_crypto_key *ret_root, struct kl_err *err) {
@@ -182,10 +199,8 @@ static enum kl_rc get_page(struct kl_user_keys *k, struct kl_batch *b, struct kl
     kl_reader_init(&r, kl_buf_view(&record));
     KL_TRY(get_root(k, b, kl_read_be64(&r), ret_root, err));
 
-    struct kl_crypto_key key = *ret_root;
-    key.id.page = id.page;
-    KL_TRY(kl_decrypt(&key, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), out, err));
-    if (out->len != PAGE_BYTES || id.slot >= KL_KEY_PAGE_SLOTS) {
+    KL_TRY(decrypt_page(*ret_root, id.page, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), out, err));
+    if (id.slot >= KL_KEY_PAGE_SLOTS) {
         return kl_fail(err, KL_E_CORRUPT, "key page %016" PRIx64 " has no slot %u", id.page, id.slot);
     }
     return KL_OK;
@@ -198,14 +213,16 @@ static void put_page(struct kl_batch *b, struct kl_crypto_key root, uint64_t id,
     root.id.page = id;
     kl_encrypt(&root, kl_slice(keys, PAGE_BYTES), &record);
     put(b, numbered(PAGE, id, &name), &record);
+
+    uint64_t version = kl_random_u64();
+    kl_batch_put(b, KL_CF_META, name_of(VERSION, KL_S(""), &name), kl_slice(&version, sizeof(version)));
 }
 
-/* Makes the following page the current one, and generates a new following page. */
-static enum kl_rc turn_page(struct kl_user_keys *k, struct kl_batch *b, struct next *next, struct kl_err *err) {
+static enum kl_rc add_following_page(
+    struct kl_user_keys *k, struct kl_batch *b, struct next *next, struct kl_err *err) {
     struct kl_crypto_key root;
     char keys[PAGE_BYTES];
     KL_TRY(get_root(k, b, next->root, &root, err));
-    next->key = (struct kl_crypto_key_id){.page = next->following_page};
     kl_random_bytes(&next->following_page, sizeof(next->following_page));
     kl_random_bytes(keys, sizeof(keys));
     put_page(b, root, next->following_page, keys);
@@ -217,11 +234,10 @@ static enum kl_rc turn_page(struct kl_user_keys *k, struct kl_batch *b, struct n
 
 enum kl_rc kl_user_key_by_id(
     struct kl_user_keys *k, struct kl_crypto_key_id id, struct kl_crypto_key *ret, struct kl_err *err) {
-    static const char destroyed[KL_CRYPTO_KEY_BYTES];
     kl_secret struct kl_buf page = {0};
     KL_TRY(get_page(k, NULL, id, &page, &(struct kl_crypto_key){0}, err));
     const char *bytes = page.data + (size_t)id.slot * KL_CRYPTO_KEY_BYTES;
-    if (CRYPTO_memcmp(bytes, destroyed, sizeof(destroyed)) == 0) {
+    if (is_destroyed(bytes)) {
         return kl_fail(err, KL_E_NOT_FOUND, "key %016" PRIx64 "/%u was destroyed by an erasure", id.page, id.slot);
     }
     ret->id = id;
@@ -229,8 +245,8 @@ enum kl_rc kl_user_key_by_id(
     return KL_OK;
 }
 
-enum kl_rc kl_user_key_get(
-    struct kl_user_keys *k, struct kl_slice user, struct kl_crypto_key *ret, struct kl_err *err) {
+enum kl_rc kl_user_key_id(
+    struct kl_user_keys *k, struct kl_slice user, struct kl_crypto_key_id *ret, struct kl_err *err) {
     kl_secret struct kl_buf ids = {0};
     struct kl_key name;
     struct kl_reader r;
@@ -240,7 +256,15 @@ enum kl_rc kl_user_key_get(
     }
     KL_TRY(rc);
     kl_reader_init(&r, kl_buf_view(&ids));
-    return kl_user_key_by_id(k, read_id(&r), ret, err);
+    *ret = read_id(&r);
+    return r.failed ? kl_fail(err, KL_E_CORRUPT, "the list of a user's keys is corrupt") : KL_OK;
+}
+
+enum kl_rc kl_user_key_get(
+    struct kl_user_keys *k, struct kl_slice user, struct kl_crypto_key *ret, struct kl_err *err) {
+    struct kl_crypto_key_id id = {0};
+    KL_TRY(kl_user_key_id(k, user, &id, err));
+    return kl_user_key_by_id(k, id, ret, err);
 }
 
 enum kl_rc kl_user_key_assign(struct kl_user_keys *k, struct kl_batch *b, struct kl_slice user, struct kl_err *err) {
@@ -257,8 +281,15 @@ enum kl_rc kl_user_key_assign(struct kl_user_keys *k, struct kl_batch *b, struct
         rc = KL_OK;
     }
     KL_TRY(rc);
-    while (next.key.page == 0 || next.key.slot >= KL_KEY_PAGE_SLOTS) {
-        KL_TRY(turn_page(k, b, &next, err));
+    if (next.process != k->process) {
+        next = (struct next){.root = next.root, .key.slot = KL_KEY_PAGE_SLOTS, .process = k->process};
+    }
+    if (next.following_page == 0 && next.key.slot >= KL_KEY_PAGE_SLOTS / 4) {
+        KL_TRY(add_following_page(k, b, &next, err));
+    }
+    if (next.key.slot >= KL_KEY_PAGE_SLOTS) {
+        next.key = (struct kl_crypto_key_id){.page = next.following_page};
+        next.following_page = 0;
     }
 
     write_id(&ids, next.key);
@@ -281,7 +312,15 @@ enum kl_rc kl_user_keys_assign_written(struct kl_user_keys *k, struct kl_batch *
     return KL_OK;
 }
 
-enum kl_rc kl_user_keys_destroy(struct kl_user_keys *k, struct kl_batch *b, struct kl_slice user, struct kl_err *err) {
+struct changed_page {
+    uint64_t id;
+    struct kl_crypto_key root;
+    struct kl_buf keys;
+};
+
+/* Zeroes a user's keys in `pages`, which maps ids to owned struct changed_page, and adds the pages that it lacks. */
+static enum kl_rc zero_keys(
+    struct kl_user_keys *k, struct kl_batch *b, struct kl_slice user, struct kl_map *pages, struct kl_err *err) {
     kl_secret struct kl_buf ids = {0};
     struct kl_key owner;
     struct kl_reader r;
@@ -291,16 +330,149 @@ enum kl_rc kl_user_keys_destroy(struct kl_user_keys *k, struct kl_batch *b, stru
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
     for (kl_reader_init(&r, kl_buf_view(&ids)); r.ptr != r.end;) {
-        kl_secret struct kl_buf page = {0};
-        struct kl_crypto_key root;
         struct kl_crypto_key_id id = read_id(&r);
-        if (r.failed) {
+        if (r.failed || id.slot >= KL_KEY_PAGE_SLOTS) {
             return kl_fail(err, KL_E_CORRUPT, "the list of a user's keys is corrupt");
         }
-        KL_TRY(get_page(k, b, id, &page, &root, err));
-        memset(page.data + (size_t)id.slot * KL_CRYPTO_KEY_BYTES, 0, KL_CRYPTO_KEY_BYTES);
-        put_page(b, root, id.page, page.data);
+        struct changed_page *page = kl_map_get(pages, kl_slice(&id.page, sizeof(id.page)));
+        if (page == NULL) {
+            page = kl_xcalloc(1, sizeof(*page));
+            page->id = id.page;
+            kl_map_put(pages, kl_slice(&id.page, sizeof(id.page)), page);
+            KL_TRY(get_page(k, b, id, &page->keys, &page->root, err));
+        }
+        memset(page->keys.data + (size_t)id.slot * KL_CRYPTO_KEY_BYTES, 0, KL_CRYPTO_KEY_BYTES);
     }
-    kl_batch_del(b, KL_CF_META, kl_key_view(&owner));
+    return KL_OK;
+}
+
+enum kl_rc kl_user_keys_destroy(
+    struct kl_user_keys *k, struct kl_batch *b, const struct kl_map *users, struct kl_err *err) {
+    struct kl_map pages = {0};
+    const struct kl_map_entry *en;
+    enum kl_rc rc = KL_OK;
+    for (size_t it = 0; rc == KL_OK && (en = kl_map_next(users, &it)) != NULL;) {
+        rc = zero_keys(k, b, kl_slice(en->key, en->key_len), &pages, err);
+    }
+    for (size_t it = 0; (en = kl_map_next(&pages, &it)) != NULL;) {
+        struct changed_page *page = en->value;
+        if (rc == KL_OK) {
+            put_page(b, page->root, page->id, page->keys.data);
+        }
+        kl_secret_deinit(&page->keys);
+        explicit_bzero(page, sizeof(*page));
+        free(page);
+    }
+    kl_map_deinit(&pages);
+    return rc;
+}
+
+void kl_user_keys_forget(struct kl_batch *b, struct kl_slice user) {
+    struct kl_key name;
+    kl_batch_del(b, KL_CF_META, name_of(OWNER, user, &name));
+}
+
+/* ---- copying to and from the keyring ---- */
+
+enum kl_rc kl_keyring_locations_get(struct kl_user_keys *k, struct kl_keyring_locations *ret, struct kl_err *err) {
+    kl_secret struct kl_buf record = {0};
+    struct kl_key name;
+    struct kl_reader r;
+    memset(ret, 0, sizeof(*ret));
+    enum kl_rc rc = get(k, NULL, name_of(KEYRING, KL_S(""), &name), &record, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    kl_reader_init(&r, kl_buf_view(&record));
+    struct kl_slice current = kl_read_lstr(&r), previous = kl_read_lstr(&r);
+    if (r.failed || current.len >= sizeof(ret->current) || previous.len >= sizeof(ret->previous)) {
+        return kl_fail(err, KL_E_CORRUPT, "the record of the keyring's location is corrupt");
+    }
+    memcpy(ret->current, current.ptr, current.len);
+    memcpy(ret->previous, previous.ptr, previous.len);
+    return KL_OK;
+}
+
+void kl_keyring_locations_put(struct kl_batch *b, const struct kl_keyring_locations *locations) {
+    kl_secret struct kl_buf record = {0};
+    struct kl_key name;
+    kl_buf_lstr(&record, kl_slice_str(locations->current));
+    kl_buf_lstr(&record, kl_slice_str(locations->previous));
+    put(b, name_of(KEYRING, KL_S(""), &name), &record);
+}
+
+enum kl_rc kl_root_key_export(struct kl_user_keys *k, uint64_t *ret_id, struct kl_buf *out, struct kl_err *err) {
+    struct next next;
+    KL_TRY(get_next(k, NULL, &next, err));
+    *ret_id = next.root;
+    return get_numbered(k, NULL, ROOT, next.root, out, err);
+}
+
+uint64_t kl_key_pages_version(struct kl_user_keys *k) {
+    kl_secret struct kl_buf record = {0};
+    struct kl_key name;
+    struct kl_reader r;
+    if (get(k, NULL, name_of(VERSION, KL_S(""), &name), &record, &(struct kl_err){0}) != KL_OK) {
+        return 0;
+    }
+    kl_reader_init(&r, kl_buf_view(&record));
+    return kl_read_be64(&r);
+}
+
+enum kl_rc kl_key_pages_list(struct kl_user_keys *k, struct kl_map *out, struct kl_err *err) {
+    struct kl_key name;
+    const struct kl_iter_options o = {.cf = KL_CF_META, .prefix = name_of(PAGE, KL_S(""), &name)};
+    struct kl_iter *it = kl_iter_new(k->store, &o);
+    enum kl_rc rc = KL_OK;
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl_crypto_header header = {0};
+        struct kl_reader key, value;
+        uintptr_t salt;
+        kl_reader_init(&key, kl_slice_from(kl_iter_key(it), o.prefix.len));
+        uint64_t id = kl_read_be64(&key);
+        kl_reader_init(&value, kl_iter_value(it));
+        (void)kl_read_be64(&value); /* the root key's id */
+        rc = kl_crypto_header_decode(kl_read_bytes(&value, KL_CRYPTO_HEADER_BYTES), &header, err);
+        memcpy(&salt, header.salt, sizeof(salt));
+        kl_map_put(out, kl_slice(&id, sizeof(id)), (void *)(salt | 1));
+    }
+    return kl_iter_end(it, rc, err);
+}
+
+enum kl_rc kl_key_page_export(struct kl_user_keys *k, uint64_t id, struct kl_slice current, struct kl_slice other,
+    struct kl_buf *out, struct kl_err *err) {
+    kl_secret struct kl_buf page = {0}, current_keys = {0}, other_keys = {0};
+    struct kl_crypto_key root;
+    KL_TRY(get_page(k, NULL, (struct kl_crypto_key_id){.page = id}, &page, &root, err));
+    bool has_current = current.len > 0 && decrypt_page(root, id, current, &current_keys, NULL) == KL_OK;
+    bool has_other = other.len > 0 && decrypt_page(root, id, other, &other_keys, NULL) == KL_OK;
+    for (size_t at = 0; at < PAGE_BYTES; at += KL_CRYPTO_KEY_BYTES) {
+        if ((has_current && is_destroyed(current_keys.data + at)) ||
+            (has_other && is_destroyed(other_keys.data + at))) {
+            memset(page.data + at, 0, KL_CRYPTO_KEY_BYTES);
+        }
+    }
+
+    if (!has_current || CRYPTO_memcmp(page.data, current_keys.data, PAGE_BYTES) != 0) {
+        root.id.page = id;
+        kl_encrypt(&root, kl_buf_view(&page), out);
+    }
+    return out->failed || current_keys.failed || other_keys.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+}
+
+enum kl_rc kl_key_page_import(
+    struct kl_user_keys *k, struct kl_batch *b, uint64_t id, struct kl_slice object, struct kl_err *err) {
+    kl_secret struct kl_buf record = {0}, page = {0};
+    struct kl_crypto_key root;
+    struct kl_key name;
+    struct next next;
+    enum kl_rc rc = get(k, b, numbered(PAGE, id, &name), &record, err);
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    KL_TRY(get_next(k, b, &next, err));
+    KL_TRY(get_root(k, b, next.root, &root, err));
+    KL_TRY(decrypt_page(root, id, object, &page, err));
+    put_page(b, root, id, page.data);
     return KL_OK;
 }

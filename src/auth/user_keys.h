@@ -7,7 +7,13 @@
  *   'r' | root id u64  ->  32 bytes, wrapped as in crypto/master_key.h
  *   'p' | page id u64  ->  root id u64 | an object (crypto/crypto.h) with 1,024 keys, whose header has the page's id
  *   'u' | user id      ->  for each of the user's keys, oldest first: page id u64 | slot u16
- *   'n'                ->  the next key to assign: root id u64 | page id u64 | slot u16 | id of the following page u64
+ *   'n'                ->  the next key to assign: root id u64 | page id u64 | slot u16 | id of the following page u64,
+ *                          or 0 | random id of the process that generated these pages u64
+ *   'v'                ->  a random u64 that changes with every write of a page
+ *   'k'                ->  the keyring's current and previous location, each preceded by its LEB128 length
+ *
+ * A process assigns keys only from pages that it has generated. After a recovery of the cluster or a return to an older
+ * copy of the data directory, lost commits may have assigned any slot of the other pages.
  *
  * A destroyed key is 32 zero bytes, and its slot is never reused. Each lookup decrypts its page, which takes about 20
  * microseconds, so only root keys are kept in memory. Any thread that may block can read, and the metadata shard's
@@ -31,6 +37,9 @@ void kl_user_keys_free(struct kl_user_keys *k);
 /* Gets the key with which a user's new objects are encrypted, the oldest one. Returns KL_E_NOT_FOUND if there is
  * none. */
 enum kl_rc kl_user_key_get(struct kl_user_keys *k, struct kl_slice user, struct kl_crypto_key *ret, struct kl_err *err);
+/* Gets the id of that key, even if an unfinished erasure has destroyed it. Returns KL_E_NOT_FOUND if there is none. */
+enum kl_rc kl_user_key_id(
+    struct kl_user_keys *k, struct kl_slice user, struct kl_crypto_key_id *ret, struct kl_err *err);
 /* Gets a key by its id. Returns KL_E_NOT_FOUND if it was destroyed, and KL_E_CORRUPT if its page is missing. */
 enum kl_rc kl_user_key_by_id(
     struct kl_user_keys *k, struct kl_crypto_key_id id, struct kl_crypto_key *ret, struct kl_err *err);
@@ -39,7 +48,38 @@ enum kl_rc kl_user_key_by_id(
 enum kl_rc kl_user_key_assign(struct kl_user_keys *k, struct kl_batch *b, struct kl_slice user, struct kl_err *err);
 /* Calls kl_user_key_assign for each account that the batch writes, except for dropped ones. */
 enum kl_rc kl_user_keys_assign_written(struct kl_user_keys *k, struct kl_batch *b, struct kl_err *err);
-/* Destroys all of a user's keys in the batch. They remain in the store's files until the next scrub. */
-enum kl_rc kl_user_keys_destroy(struct kl_user_keys *k, struct kl_batch *b, struct kl_slice user, struct kl_err *err);
+/* Destroys all keys of the users that are the keys of the map, writing each page once. The keys remain in the store's
+ * files until the next scrub. Their ids are kept, because they name the users' directories. */
+enum kl_rc kl_user_keys_destroy(
+    struct kl_user_keys *k, struct kl_batch *b, const struct kl_map *users, struct kl_err *err);
+/* Deletes the ids of a user's destroyed keys, so that a new account with this name gets a new key. */
+void kl_user_keys_forget(struct kl_batch *b, struct kl_slice user);
+
+/* ---- copying to and from the keyring (engine/users/keyring.h) ---- */
+
+#define KL_KEYRING_LOCATION_BYTES 1024
+struct kl_keyring_locations {
+    char current[KL_KEYRING_LOCATION_BYTES];  /* empty if no keyring is set */
+    char previous[KL_KEYRING_LOCATION_BYTES]; /* empty unless an old copy has yet to be deleted */
+};
+/* Reads the keyring's locations. */
+enum kl_rc kl_keyring_locations_get(struct kl_user_keys *k, struct kl_keyring_locations *ret, struct kl_err *err);
+/* Stores the keyring's locations in the batch. */
+void kl_keyring_locations_put(struct kl_batch *b, const struct kl_keyring_locations *locations);
+
+/* Gets the id of the current root key, and reads the wrapped key into an empty buffer. */
+enum kl_rc kl_root_key_export(struct kl_user_keys *k, uint64_t *ret_id, struct kl_buf *out, struct kl_err *err);
+/* Returns a number that changes whenever a page does, or 0 if it cannot be read. */
+uint64_t kl_key_pages_version(struct kl_user_keys *k);
+/* Maps the id of each page, as a native uint64_t, to an opaque value that is not NULL and changes with the page. */
+enum kl_rc kl_key_pages_list(struct kl_user_keys *k, struct kl_map *out, struct kl_err *err);
+/* Appends the encrypted page that must replace the copy `current`, or nothing if that is up to date. It omits the keys
+ * that are destroyed in the store, in `current` or in `other`. A copy that is empty or corrupt is ignored. */
+enum kl_rc kl_key_page_export(struct kl_user_keys *k, uint64_t id, struct kl_slice current, struct kl_slice other,
+    struct kl_buf *out, struct kl_err *err);
+/* Stores an exported page, unless the store has that page. Its unused keys are never assigned. Returns KL_E_CORRUPT if
+ * the current root key does not decrypt it. */
+enum kl_rc kl_key_page_import(
+    struct kl_user_keys *k, struct kl_batch *b, uint64_t id, struct kl_slice object, struct kl_err *err);
 
 #endif

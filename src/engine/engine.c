@@ -23,6 +23,7 @@
 #include "engine/txn/open.h"
 #include "engine/users/erasure.h"
 #include "engine/users/hashing.h"
+#include "engine/users/keyring.h"
 #include "engine/users/users.h"
 #include "engine/shard/due.h"
 
@@ -173,6 +174,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->login_throttle = kl_throttle_new();
     e->history = kl__stats_history_new();
     e->log_readers = kl__log_readers_new(e);
+    e->keyring = kl__keyring_new(e);
     e->requests = kl__request_log_new();
     e->storage_health = kl__storage_health_new();
     e->survey = kl__size_cache_new();
@@ -205,6 +207,7 @@ void kl_engine_stop(struct kl_engine *e) {
     kl__repair_stop(e->repair);
     kl_pool_stop(e->background);
     kl_pool_stop(e->log_reader);
+    kl__keyring_stop(e->keyring);
     kl_pool_stop(e->building);
     kl_pool_stop(e->pool);
     kl_pool_stop(e->loading);
@@ -248,6 +251,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl_pool_free(e->background);
     kl_pool_free(e->log_reader);
     kl__log_readers_free(e->log_readers);
+    kl__keyring_free(e->keyring);
     kl_pool_free(e->building);
     kl_pool_free(e->pool);
     kl__duck_pool_free(e->duck_pool);

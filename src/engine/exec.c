@@ -242,6 +242,9 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
     case KL_PLAN_RESTORE_TABLE:
         kl__backup_start(r, s);
         return false;
+    case KL_PLAN_ALTER_ENCRYPTION:
+        kl__alter_encryption_start(r, s);
+        return false;
     case KL_PLAN_CREATE_BACKUP_SCHEDULE:
     case KL_PLAN_ALTER_BACKUP_SCHEDULE:
     case KL_PLAN_DROP_BACKUP_SCHEDULE:

@@ -19,6 +19,7 @@
 #include "engine/txn/open.h"
 #include "engine/users/audit.h"
 #include "engine/users/erasure.h"
+#include "engine/users/keyring.h"
 #include "engine/users/signup.h"
 #include "engine/users/export_files.h"
 #include "engine/users/users.h"
@@ -36,6 +37,7 @@
 #define STANDING_MS 500
 #define DEAD_LETTER_MS (5 * 1000)
 #define SCHEDULES_MS 1000
+#define KEYRING_MS 1000
 #define OPEN_TXNS_MS 1000
 #define MEMBERS_MS 1000
 #define DISK_MS 1000
@@ -118,6 +120,9 @@ void kl__housekeeping_start(struct kl_engine *e) {
     kl__timer_add(e, kl__standing_schedule_maintenance, STANDING_MS, STANDING_MS, false);
     kl__timer_add(e, kl__index_retry_builds, INDEXES_MS, INDEXES_MS, false);
     kl__timer_add(e, kl__open_sweep, OPEN_TXNS_MS, OPEN_TXNS_MS, true);
+    if (e->o.user_keys != NULL) {
+        kl__timer_add(e, kl__keyring_poll, KEYRING_MS, KEYRING_MS, false);
+    }
     if (e->o.follows) {
         kl__timer_add(e, kl__logins_report_used, LOGINS_MS, LOGINS_MS, true);
     }

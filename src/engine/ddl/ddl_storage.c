@@ -11,6 +11,7 @@
  * directory. */
 #include "engine/ddl/ddl_internal.h"
 #include "engine/scan/storages.h"
+#include "engine/users/keyring.h"
 
 #include <stdio.h>
 #include <time.h>
@@ -313,6 +314,7 @@ static enum kl_rc search_partition(void *ctx, const struct kl_scope *scope, stru
  * names another storage can have segments here if one of its users is or was assigned to this storage. */
 static enum kl_rc check_unused(struct kl_engine *e, const struct kl_cat *cat, struct kl_slice id, struct kl_err *err) {
     struct leftovers users = {.engine = e, .storage_id = id};
+    KL_TRY(kl__keyring_check_storage_unused(e->keyring, id, err));
     KL_TRY(kl_user_each(e->o.store, count_user, &users, err));
     if (users.files > 0) {
         return kl_fail(err, KL_E_EXEC, "Cannot drop storage '%.*s': %llu user(s) still using it", KL_FMT(id),

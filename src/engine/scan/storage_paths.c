@@ -67,7 +67,9 @@ static bool is_reserved_name(const char *path) {
     for (size_t i = 0; i < KL_LEN(names); i++) {
         reserved = reserved || strcmp(name, names[i]) == 0;
     }
-    return reserved;
+    size_t hex = strspn(name, "0123456789abcdef");
+    bool is_keyring = hex >= ID_DIGITS && (strcmp(name + hex, ".keys") == 0 || strcmp(name + hex, ".root") == 0);
+    return reserved || is_keyring;
 }
 
 /* ---- absolute locations ---- */

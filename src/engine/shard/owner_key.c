@@ -40,14 +40,14 @@ enum kl_rc kl__header_key(struct kl_engine *e, struct kl_slice header, struct kl
 
 enum kl_rc kl__owner_alias(
     struct kl_engine *e, struct kl_slice user, char ret[KL__OWNER_ALIAS_BYTES], struct kl_err *err) {
-    struct kl_crypto_key key;
+    struct kl_crypto_key_id id;
     ret[0] = '\0';
     if (e->o.user_keys == NULL) {
         return KL_OK;
     }
-    enum kl_rc rc = kl_user_key_get(e->o.user_keys, user, &key, err);
+    enum kl_rc rc = kl_user_key_id(e->o.user_keys, user, &id, err);
     if (rc == KL_OK) {
-        snprintf(ret, KL__OWNER_ALIAS_BYTES, "%016" PRIx64 "..%u", key.id.page, key.id.slot);
+        snprintf(ret, KL__OWNER_ALIAS_BYTES, "%016" PRIx64 "..%u", id.page, id.slot);
     }
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }

@@ -410,6 +410,7 @@ struct kl_engine {
     void (*load_cache)(struct kl_task *task);
     struct kl_pool *log_reader; /* single thread that archives the log for backup schedules (backup/log_reader.c) */
     struct kl__log_readers *log_readers;
+    struct kl__keyring *keyring; /* NULL without a master key (users/keyring.h) */
     pthread_mutex_t logged_lock;
     /* maps each backup schedule to the time up to which the log has been archived with its backups; protected by
      * logged_lock */

@@ -1,5 +1,9 @@
-/* Generates the rows of system.backup_schedules. */
+/* Generates the rows of system.backup_schedules and system.encryption. */
 #include "engine/system/system_internal.h"
+#include "engine/users/keyring.h"
+
+#include <inttypes.h>
+#include <stdio.h>
 
 #define RECORDS_BYTES ((size_t)64 << 20)
 
@@ -72,4 +76,24 @@ enum kl_rc kl__sys_backup_schedules(struct kl__sys *r, struct kl_err *err) {
     enum kl_rc rc = kl_backup_schedules_each(r->engine->o.store, NULL, &arena, schedule_row, r, err);
     kl_arena_deinit(&arena);
     return rc;
+}
+
+enum kl_rc kl__sys_encryption(struct kl__sys *r, struct kl_err *err) {
+    struct kl_engine *e = r->engine;
+    struct kl__keyring_status status = {.pages_not_copied = -1};
+    char fingerprint[17] = "";
+    if (e->keyring != NULL) {
+        KL_TRY(kl__keyring_status(e->keyring, &status, err));
+        snprintf(fingerprint, sizeof(fingerprint), "%016" PRIx64, kl_master_key_fingerprint(e->o.master_key, false));
+    }
+    kl__sys_i64(r, e->o.server_info.node_id);
+    kl__sys_optional(r, KL_T_TEXT, kl_slice_str(fingerprint));
+    kl__sys_optional(r, KL_T_TEXT, kl_slice_str(status.locations.current));
+    if (status.pages_not_copied >= 0) {
+        kl__sys_i64(r, status.pages_not_copied);
+    } else {
+        kl__sys_null(r, KL_T_BIGINT);
+    }
+    kl__sys_optional(r, KL_T_TEXT, kl_slice_str(status.error.msg));
+    return kl__sys_rc(r);
 }

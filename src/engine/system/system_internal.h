@@ -131,6 +131,8 @@ enum kl_rc kl__sys_changes(struct kl__sys *r, struct kl_err *err);
 enum kl_rc kl__sys_exports(struct kl__sys *r);
 /* Fills system.connectors. */
 enum kl_rc kl__sys_connectors(struct kl__sys *r, struct kl_err *err);
+/* Appends this server's row of system.encryption. */
+enum kl_rc kl__sys_encryption(struct kl__sys *r, struct kl_err *err);
 /* Fills system.backup_schedules. */
 enum kl_rc kl__sys_backup_schedules(struct kl__sys *r, struct kl_err *err);
 /* Fills system.manifest. */

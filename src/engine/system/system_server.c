@@ -247,6 +247,8 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
         return kl__sys_exports(r);
     case KL_SYS_CONNECTORS:
         return kl__sys_connectors(r, err);
+    case KL_SYS_ENCRYPTION:
+        return kl__sys_encryption(r, err);
     case KL_SYS_BACKUP_SCHEDULES:
         return kl__sys_backup_schedules(r, err);
     case KL_SYS_QUERIES:

@@ -243,7 +243,15 @@ static enum kl_rc erasure_row(struct kl__sys *r, const struct kl__erasure *x) {
     kl__sys_i64(r, (int64_t)x->bytes);
     kl__sys_optional(r, KL_T_TEXT, kl_buf_view(&hex));
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(job));
-    kl__sys_optional(r, KL_T_TEXT, x->outstanding);
+
+    struct kl_buf outstanding = {0};
+    kl_buf_slice(&outstanding, x->outstanding);
+    if (r->engine->keyring != NULL && x->state != KL__ERASURE_DONE && x->keys_destroyed_us == 0) {
+        kl_buf_puts(&outstanding, outstanding.len > 0 ? KL__ERASURE_SEPARATOR "keyring" : "keyring");
+    }
+    kl__sys_optional(r, KL_T_TEXT, kl_buf_view(&outstanding));
+    kl__sys_time(r, x->keys_destroyed_us);
+    kl_buf_deinit(&outstanding);
     kl_buf_deinit(&hex);
     return kl__sys_rc(r);
 }

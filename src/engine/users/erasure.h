@@ -36,6 +36,7 @@ struct kl__erasure {
     /* List of the storages whose files are not yet removed, followed by the cluster nodes that have not finished their
      * part (such as "server 2"). A storage that has since been dropped stays in the list permanently. */
     struct kl_slice outstanding;
+    int64_t keys_destroyed_us; /* time since which no node and no keyring has the user's encryption keys, or 0 */
 };
 #define KL__ERASURE_SEPARATOR ", "
 /* Returns the first item of a list joined by KL__ERASURE_SEPARATOR, and advances *rest past it. */

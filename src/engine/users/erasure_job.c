@@ -11,12 +11,14 @@
  *                    The user id stays reserved, so that it cannot be reused yet.
  *   5  scrub         The user is removed from SHARED tables (erasure_shared.c), topics, the due list and the audit log.
  *                    If a SHARED table fails, the other steps still run, and later runs of the job retry it.
+ *                    The user's encryption keys are overwritten with zeros.
  *                    The store then rewrites its files that contained any of this data (kl_store_scrub).
  *   6  files         The files of FILE columns and segments, their cached copies, and anything else in the user's
  *                    directories are removed. A failing storage does not block the others: the record names it, and
  *                    later runs repeat only this step. The store is then scrubbed again, to remove the file names.
  *   7  nodes         In a cluster, each node runs steps 4 to 6 on its own disk and compacts its log
  *                    (erasure_members.c).
+ *   8  keyring       The pages that had the user's encryption keys are replaced in the keyring (keyring.h).
  *
  * The digest is the SHA-256 of one line per item, in key order:
  *

@@ -11,6 +11,7 @@
 #include "engine/topics/connectors.h"
 #include "engine/users/audit.h"
 #include "engine/users/erasure_job.h"
+#include "engine/users/keyring.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -86,7 +87,12 @@ static enum kl_rc apply_publish(struct kl__cmd *c, struct kl__writer *w, struct 
     return KL_OK;
 }
 
-/* Removes the users from the topics, the due list and the audit log, and scrubs the store (step 5). */
+static enum kl_rc apply_destroy_keys(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct pass *p = KL_CONTAINER_OF(c, struct pass, awaited.cmd);
+    return kl_user_keys_destroy(p->engine->o.user_keys, s->batch, &p->new_users, &c->err);
+}
+
+/* Removes the users from the topics, the due list, the audit log and the key pages, and scrubs the store (step 5). */
 static enum kl_rc erase_records(struct pass *p, bool has_files, struct kl_err *err) {
     struct kl_engine *e = p->engine;
     KL_TRY(kl_topics_erase_users(e->topics, e->o.catalog, &p->new_users, p->stop, err));
@@ -94,6 +100,9 @@ static enum kl_rc erase_records(struct pass *p, bool has_files, struct kl_err *e
     KL_TRY(run_command(p, apply_publish, err));
     KL_TRY(kl__due_erase_users(e, &p->new_users, err));
     KL_TRY(kl__audit_redact_users(e, &p->new_users, err));
+    if (e->o.user_keys != NULL) {
+        KL_TRY(run_command(p, apply_destroy_keys, err));
+    }
     KL_TRY(kl_fault_check("erasure.scrub", err));
     /* A cluster's leader also scrubs in step 7, which is early enough unless a storage can delay that step. */
     return e->cluster == NULL || has_files ? kl__erasure_scrub(e, &p->new_users, p->stop, err) : KL_OK;
@@ -111,6 +120,8 @@ static enum kl_rc apply_outstanding(struct kl__cmd *c, struct kl__writer *w, str
         if (p->engine->cluster != NULL || !kl_slice_eq(kl_buf_view(&list), record.outstanding)) {
             record.state = KL__ERASURE_REMAINING;
             record.outstanding = kl_buf_view(&list);
+            kl__erasure_put(s->batch, &record);
+        } else if (record.keys_destroyed_us != 0) {
             kl__erasure_put(s->batch, &record);
         }
         kl_buf_deinit(&list);
@@ -138,7 +149,7 @@ static enum kl_rc erase_members(struct pass *p, struct kl_err *err) {
     return rc;
 }
 
-/* Runs steps 5 to 7. Returns an error that affects all users, and stores other errors in their attempts. */
+/* Runs steps 5 to 8. Returns an error that affects all users, and stores other errors in their attempts. */
 static enum kl_rc run_steps(struct pass *p, struct kl_err *err) {
     struct kl_engine *e = p->engine;
     int64_t start_ms = kl_clock_mono_ms();
@@ -159,9 +170,15 @@ static enum kl_rc run_steps(struct pass *p, struct kl_err *err) {
         removed_files |= rc == KL_OK && p->all[i]->record.files > 0;
     }
     enum kl_rc rc = e->cluster != NULL ? erase_members(p, err) : KL_OK;
+    if (rc == KL_OK && e->keyring != NULL) {
+        rc = kl__keyring_sync(e->keyring, p->stop, err);
+    }
     for (size_t i = 0; i < p->n; i++) {
         struct kl__erase *x = p->all[i];
         set_result(x, rc, err);
+        if (rc == KL_OK && e->keyring != NULL && x->record.keys_destroyed_us == 0) {
+            x->record.keys_destroyed_us = kl_clock_wall_us();
+        }
         if (x->rc == KL_OK && x->garbage_remains) {
             x->rc = kl_fail(&x->err, KL_E_IO, "a node was offline while files were being removed");
         }

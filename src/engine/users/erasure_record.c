@@ -2,9 +2,10 @@
  *
  *   key     KL_META_ERASURE u8 | user id, 0 | time of the request in microseconds u64 be
  *   value   version u8 (1) | state u8 | job u64 | done at i64 | rows u64 | files u64 | bytes u64 | digest, 32 bytes
- *           | s outstanding, omitted if empty
+ *           | s outstanding, omitted if empty and last | keys destroyed at i64, omitted if 0
  *
  * Integers in the value are little-endian, and `s` is a LEB128 length followed by the bytes. */
+#include "auth/user_keys.h"
 #include "engine/jobs/running.h"
 #include "engine/shard/relay.h"
 #include "engine/users/erasure.h"
@@ -62,8 +63,11 @@ void kl__erasure_put(struct kl_batch *batch, const struct kl__erasure *x) {
     kl_buf_le64(&rec, x->files);
     kl_buf_le64(&rec, x->bytes);
     kl_buf_append(&rec, x->digest, sizeof(x->digest));
-    if (x->outstanding.len > 0) {
+    if (x->outstanding.len > 0 || x->keys_destroyed_us != 0) {
         kl_buf_lstr(&rec, x->outstanding);
+    }
+    if (x->keys_destroyed_us != 0) {
+        kl_buf_le64(&rec, (uint64_t)x->keys_destroyed_us);
     }
     kl_batch_put(batch, KL_CF_META, kl_buf_view(&key), kl_buf_view(&rec));
     kl_buf_deinit(&key);
@@ -87,6 +91,9 @@ enum kl_rc kl__erasure_decode(struct kl_slice key, struct kl_slice rec, struct k
     struct kl_slice digest = kl_read_bytes(&v, sizeof(ret->digest));
     if (v.ptr != v.end) {
         ret->outstanding = kl_read_lstr(&v);
+    }
+    if (v.ptr != v.end) {
+        ret->keys_destroyed_us = (int64_t)kl_read_le64(&v);
     }
     if (k.failed || v.failed || v.ptr != v.end || format != FORMAT || ret->user.len == 0 ||
         ret->user.len > KL_USER_ID_MAX) {
@@ -166,6 +173,9 @@ void kl__erasure_complete(struct kl_engine *e, struct kl_batch *batch, const str
     x.done_us = kl_clock_wall_us();
     kl__erasure_put(batch, &x);
     kl_user_remove(batch, x.user);
+    if (e->o.user_keys != NULL) {
+        kl_user_keys_forget(batch, x.user);
+    }
     kl__erased_set(e, x.user, false);
 }
 

@@ -4,6 +4,8 @@
  *   RESTORE TABLE t [FOR USER 'x'] FROM location [TO TIMESTAMP '...'] [INTO t2]
  *   RESTORE USER 'x' FROM location [TO TIMESTAMP '...']
  *
+ * It also parses ALTER ENCRYPTION SET KEYRING TO location [REPLACE].
+ *
  * A location is either 'path' or STORAGE 'id' 'path'. */
 #include "sql/command/parse.h"
 
@@ -94,6 +96,15 @@ enum kl_rc kl_sql__parse_restore(struct kl_parser *p) {
     kl_sql__start_plan(p, KL_PLAN_RESTORE);
     KL_TRY(kl_sql__need(p, "database"));
     return parse_database(p, "from");
+}
+
+enum kl_rc kl_sql__parse_alter_encryption(struct kl_parser *p) {
+    KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_RESTORE, p->err));
+    kl_sql__start_plan(p, KL_PLAN_ALTER_ENCRYPTION);
+    KL_TRY(kl_sql__need(p, "set keyring to"));
+    KL_TRY(kl_sql__take_backup_location(p));
+    p->plan->replace = kl_sql__take(p, "replace");
+    return kl_sql__need_end(p);
 }
 
 static enum kl_rc start_restore_rows(struct kl_parser *p) {

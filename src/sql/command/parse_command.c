@@ -89,7 +89,7 @@ static enum kl_rc dispatch(struct kl_parser *p) {
         {"do", kl_sql__parse_do}, {"alter function", kl_sql__parse_alter_function},
         {"drop function", kl_sql__parse_drop_function}, {"drop trigger", kl_sql__parse_drop_trigger},
         {"drop sequence", kl_sql__parse_drop_sequence}, {"grant", kl_sql__parse_grant},
-        {"revoke", kl_sql__parse_revoke}};
+        {"revoke", kl_sql__parse_revoke}, {"alter encryption", kl_sql__parse_alter_encryption}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_sql__take(p, known[i].word)) {
             return known[i].parse(p);
@@ -224,6 +224,7 @@ static void hint_syntax(const struct kl_parser *p) {
         {KL_PLAN_CREATE_TOPIC, "CREATE TOPIC app.due [PARTITIONS 4] [WITH (..)] [FROM QUERY (SELECT ..)]"},
         {KL_PLAN_STANDING, "ALTER TOPIC app.wake ADD QUERY name (SELECT ..) [FOR USER 'alice'], or DROP QUERY name"},
         {KL_PLAN_ALTER_BACKUP_SCHEDULE, "ALTER BACKUP SCHEDULE nightly PAUSE, RESUME or RUN"},
+        {KL_PLAN_ALTER_ENCRYPTION, "ALTER ENCRYPTION SET KEYRING TO [STORAGE 'offsite'] 'path' [REPLACE]"},
         {KL_PLAN_CREATE_CONNECTOR,
             "CREATE CONNECTOR shop.hook FROM TABLE shop.orders TO WEBHOOK 'https://..' [WITH (..)]"},
         {KL_PLAN_ALTER_CONNECTOR, "ALTER CONNECTOR shop.hook PAUSE, RESUME or SET (concurrency = 16)"},

@@ -29,7 +29,14 @@ static void each_account_has_its_own_key_until_it_is_destroyed(void **state) {
 
     kl_user_keys_free(keys);
     OK(kl_user_keys_new(world.store, master, &keys, &world.err));
-    OK(kl_user_keys_destroy(keys, world.batch, name_of(0), &world.err));
+    struct kl_map erased = {0};
+    kl_map_put(&erased, name_of(0), keys);
+    OK(kl_user_keys_destroy(keys, world.batch, &erased, &world.err));
+    kl_map_deinit(&erased);
+    commit();
+    OK(kl_user_key_id(keys, name_of(0), &key.id, &world.err));
+    assert_int_equal(key.id.page, before[0].id.page);
+    kl_user_keys_forget(world.batch, name_of(0));
     OK(kl_user_key_assign(keys, world.batch, name_of(0), &world.err));
     OK(kl_user_key_assign(keys, world.batch, name_of(1), &world.err));
     commit();

@@ -1,0 +1,52 @@
+/* ALTER ENCRYPTION SET KEYRING, which runs in the query pool. A keyring may be stored wherever a backup may. */
+#include "engine/backup/backup.h"
+#include "engine/backup/directory_internal.h"
+#include "engine/ddl/ddl.h"
+#include "engine/users/keyring.h"
+
+#include <unistd.h>
+
+_Static_assert(KL_BACKUP_PATH_MAX <= KL_KEYRING_LOCATION_BYTES, "a location must not be truncated");
+
+/* Resolves and checks the location, moves the keyring there, and sets the statement's message. */
+static enum kl_rc set_keyring(struct kl__ddl *d, struct kl_err *err) {
+    struct kl_engine *e = d->run->e;
+    const struct kl_plan *plan = d->stmt->bound.plan;
+    if (e->keyring == NULL) {
+        return kl_fail(err, KL_E_EXEC, "cannot set a keyring because encryption.master_key is not set");
+    }
+
+    struct kl__backup_location allowed;
+    char found[KL_BACKUP_PATH_MAX], absolute[KL_BACKUP_PATH_MAX];
+    struct kl__keyring_change change = {.location = found, .replace = plan->replace, .stop = &d->run->x->cancelled};
+    KL_TRY(kl__backup_location(e, &allowed, err));
+    KL_TRY(kl__backup_find_location(e, &allowed.rules, plan->text, found, err));
+    if (!kl__backup_is_remote(found)) {
+        int fd;
+        KL_TRY(kl_backup__absolute(&allowed.rules, found, absolute, err));
+        KL_TRY(kl_backup__open_dir(&allowed.rules, absolute, true, &fd, err));
+        close(fd);
+        change.location = absolute;
+    }
+
+    kl__audit_of(plan, &d->stmt->session, d->run->x->arena, &change.audit);
+    KL_TRY(kl__keyring_set(e->keyring, &change, err));
+    kl__ddl_set_message(d, "Keyring set to '%.300s'%s%s", change.location,
+        change.warning.rc != KL_OK ? ". Warning: " : "", change.warning.msg);
+    return KL_OK;
+}
+
+static void set_in_pool(struct kl__ddl *d) {
+    kl_err_clear(d->run->err);
+    kl_pool_wait_begin();
+    enum kl_rc rc = set_keyring(d, d->run->err);
+    kl_pool_wait_end();
+    kl__ddl_finish(d, rc);
+}
+
+void kl__alter_encryption_start(struct kl__run *r, struct kl__stmt *s) {
+    struct kl__ddl *d = kl__ddl_new(r, s);
+    if (d != NULL) {
+        kl__ddl_to_pool(d, set_in_pool);
+    }
+}
