@@ -39,6 +39,7 @@ struct kl__job *kl__job_new(const char *id, const struct kl__job_request *r) {
 
 void kl__job_free(struct kl__job *job) {
     if (job != NULL) {
+        kl__job_free(job->successor);
         free(job->type);
         free(job->subject);
         free(job->parameters);

@@ -144,6 +144,10 @@ static void run_job(struct kl__jobs *j, struct kl__job *job) {
     }
     pthread_mutex_lock(&j->lock);
     known->running--;
+    if (job->successor != NULL) {
+        kl__job_adopt_successor(j, job);
+        return;
+    }
     update_status(j, k, job, rc, &err);
     /* Save the job only if jobs still run on this node; otherwise another node writes the job's record. */
     if (j->started) {

@@ -246,7 +246,9 @@ enum kl_rc kl__job_submit(
         job->busy = true;
         rc = kl__job_save(j, job, err);
         job->busy = false;
-        if (rc != KL_OK) {
+        if (job->successor != NULL) {
+            kl__job_adopt_successor(j, job);
+        } else if (rc != KL_OK) {
             drop_job(j, job);
         } else if (job->status == KL__JOB_CANCELLED) {
             job->finished_us = job->updated_us;
@@ -438,6 +440,28 @@ bool kl__jobs_are_loaded(struct kl__jobs *j) {
     return known;
 }
 
+/* Puts `job` at the position of `old` in the list, and frees `old`. */
+static void replace_job(struct kl__jobs *j, struct kl__job *old, struct kl__job *job) {
+    struct kl__job **at = &j->newest;
+    while (*at != old) {
+        at = &(*at)->next;
+    }
+    job->jobs = j;
+    job->next = old->next;
+    *at = job;
+    kl__job_free(old);
+}
+
+void kl__job_adopt_successor(struct kl__jobs *j, struct kl__job *job) {
+    struct kl__job *successor = job->successor;
+    job->successor = NULL;
+    replace_job(j, job, successor);
+    if (j->started && successor->status < KL__JOB_COMPLETED) { /* this node has been elected again */
+        successor->status = KL__JOB_QUEUED;
+        kl__jobs_wake(j);
+    }
+}
+
 enum kl_rc kl__job_follow(struct kl__jobs *j, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     struct kl__job *job = NULL;
     if (value.ptr != NULL) {
@@ -449,22 +473,15 @@ enum kl_rc kl__job_follow(struct kl__jobs *j, struct kl_slice key, struct kl_sli
     }
     pthread_mutex_lock(&j->lock);
     struct kl__job *old = find_job(j, id);
-    bool replaced = old != NULL && !old->busy;
-    if (replaced && job != NULL) { /* keep the job's position in the list */
-        job->jobs = j;
-        job->next = old->next;
-        struct kl__job **at = &j->newest;
-        while (*at != old) {
-            at = &(*at)->next;
-        }
-        *at = job;
-        kl__job_free(old);
-    } else if (replaced) {
+    if (old != NULL && old->busy) {
+        kl__job_free(old->successor);
+        old->successor = job;
+    } else if (old != NULL && job != NULL) {
+        replace_job(j, old, job);
+    } else if (old != NULL) {
         drop_job(j, old);
-    } else if (old == NULL && job != NULL) {
+    } else if (job != NULL) {
         add_job(j, job);
-    } else {
-        kl__job_free(job);
     }
     pthread_mutex_unlock(&j->lock);
     return KL_OK;

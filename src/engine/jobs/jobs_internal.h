@@ -21,6 +21,8 @@ struct kl__job {
     _Atomic unsigned permille; /* progress, from 0 to 1000 */
     /* Fields protected by jobs.lock. */
     struct kl__job *next; /* next older job */
+    /* the latest state that another leader has recorded while this job was busy, or NULL; owned by the job */
+    struct kl__job *successor;
     enum kl__job_status status;
     bool busy;        /* a thread is running the job, or waiting for its first record to commit */
     bool is_deferred; /* the latest run has called kl__job_defer */
@@ -67,6 +69,8 @@ static inline bool kl__job_waits(const struct kl__job *job) {
 /* Stores the job's current state. Releases the lock while waiting for the commit. A finished job may have been freed
  * when this returns. */
 enum kl_rc kl__job_save(struct kl__jobs *j, const struct kl__job *job, struct kl_err *err);
+/* Replaces a job that is no longer busy with its successor, and frees it. */
+void kl__job_adopt_successor(struct kl__jobs *j, struct kl__job *job);
 
 /* ---- job_run.c ---- */
 void kl__job_runner_main(
