@@ -13,7 +13,8 @@ import { filesBelow, filesWith, flipBit, masterKey } from './lib/encryption.js';
 import { download, reference, uploadOk } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { startGcs } from './lib/objectstores.js';
-import { eventually, long } from './lib/random.js';
+import { longTest } from './lib/long.js';
+import { eventually } from './lib/random.js';
 import { type Config, makeTempDir, Server } from './lib/server.js';
 import { unzip } from './lib/zip.js';
 
@@ -269,7 +270,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
     assert.deepEqual([await body(get(user, 2)), await body(get(root, 2))], [small, small]);
   });
 
-  test('end a segment at about 64 MiB', { skip: !long }, async (t) => {
+  longTest('end a segment at about 64 MiB', async (t) => {
     const { server, root, user } = await start(t);
     for (let id = 0; id < 400; id++) {
       await user.ok('INSERT INTO t (id, v) VALUES ($1, $2)', [id, randomBytes(256 << 10).toString('base64')]);
