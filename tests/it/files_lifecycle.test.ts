@@ -6,7 +6,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { checkData, awaitJob, flush } from './lib/cold.js';
-import { download, filesBelow, reference, uploadFails, storedName, upload, uploadOk,
+import { download, filesBelow, filesWith, reference, uploadFails, storedName, upload, uploadOk,
   type Reference } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { startS3, type ObjectStore } from './lib/objectstores.js';
@@ -105,10 +105,7 @@ describe('files and their rows', { concurrency: false }, () => {
 
   test("an erasure deletes the user's files, and the receipt counts them", async () => {
     const [content, name] = [randomUUID(), randomUUID()];
-    const filesWithSecret = () => filesBelow(server.dataDir).filter((path) => {
-      const bytes = readFileSync(join(server.dataDir, path));
-      return bytes.includes(content) || bytes.includes(name);
-    });
+    const filesWithSecret = () => filesWith(server.dataDir, (bytes) => bytes.includes(content) || bytes.includes(name));
     await uploadOk(bob, insert, { a: new File([content], name) }, [50]);
     assert.ok(filesWithSecret().length >= 2);
     await root.ok("DROP USER 'bob' IMMEDIATELY");
