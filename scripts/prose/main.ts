@@ -1,4 +1,4 @@
-// Checks the prose of the repository: comments, messages, identifiers, documents and new commit messages.
+// Checks the prose of the repository: comments, error messages, documents and new commit messages.
 //
 //     tsx scripts/prose/main.ts [PATH...]    lists the violations under the paths, or checks everything
 //     tsx scripts/prose/main.ts --record     lowers the counts in allowed.json to the current ones
@@ -8,12 +8,10 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
-import { checkFile, findBannedWords } from './rules.js';
+import { checkFile } from './rules.js';
 
 const ALLOWED = 'scripts/prose/allowed.json';
 const EXEMPT = 'scripts/prose/exempt.txt';
-// These files list the banned words, or hold data that is not prose.
-const SKIPPED = /^scripts\/prose\/(rules\.ts|exempt\.txt)$|^tests\/fuzz\/corpus\/|^tests\/it\/prose\.test\.ts$/;
 const MAX_LINES_WITHOUT_BODY = 20;
 
 const git = (...args: string[]) => execFileSync('git', args, { encoding: 'utf8', stdio: 'pipe' });
@@ -24,7 +22,7 @@ function checkFiles(paths: string[]): Map<string, string[]> {
   const exempt = new Set(linesOf(readFileSync(EXEMPT, 'utf8')).filter((line) => !line.startsWith('#')));
   const byDirectory = new Map<string, string[]>();
   for (const file of linesOf(git('ls-files', '--cached', '--others', '--exclude-standard', '--', ...paths))) {
-    if (SKIPPED.test(file) || !existsSync(file)) continue;
+    if (!existsSync(file)) continue;
     const source = readFileSync(file, 'utf8');
     const lines = checkFile(file, source, exempt)
       .map(({ at, problem }) => `${file}:${source.slice(0, at).split('\n').length}: ${problem}`);
@@ -40,13 +38,10 @@ function checkCommits(): string[] {
   if (isShallow) return []; // The oldest commit of a shallow clone appears to add every file.
   return linesOf(git('rev-list', '--no-merges', ...(hasUpstream ? ['origin/main..HEAD'] : ['-1', 'HEAD'])))
     .flatMap((commit) => {
-      const [subject, body, stat] = git('show', '--numstat', '--format=%s%x00%b%x00', commit).split('\0');
+      const [body, stat] = git('show', '--numstat', '--format=%b%x00', commit).split('\0');
       const changed = [...stat!.matchAll(/^(\d+)\t(\d+)/gm)].reduce((sum, m) => sum + Number(m[1]) + Number(m[2]), 0);
-      const problems = findBannedWords(subject!).map(({ problem }) => problem);
-      if (changed > MAX_LINES_WITHOUT_BODY && body!.trim() === '') {
-        problems.push(`a commit that changes more than ${MAX_LINES_WITHOUT_BODY} lines needs a body`);
-      }
-      return problems.map((problem) => `commit ${commit.slice(0, 8)}: ${problem}`);
+      if (changed <= MAX_LINES_WITHOUT_BODY || body!.trim() !== '') return [];
+      return [`commit ${commit.slice(0, 8)} changes more than ${MAX_LINES_WITHOUT_BODY} lines, and needs a body`];
     });
 }
 

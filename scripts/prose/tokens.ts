@@ -66,12 +66,6 @@ function continuesComment(source: string, last: Token, start: number): boolean {
   return indentation.trim() === '' && /^\n *$/.test(source.slice(endOf(last), start));
 }
 
-/** Returns the blocks of full-line comments that start with `marker`, as in shell scripts and SQL files. */
-export function lineComments(source: string, marker: string): Token[] {
-  const block = new RegExp(`(?<=^ *)${marker}(?: .*)?$(?:\\n *${marker}(?: .*)?$)*`, 'gm');
-  return [...source.matchAll(block)].map((match) => ({ kind: 'comment', start: match.index, text: match[0] }));
-}
-
 export interface CFunction {
   name: string;
   isStatic: boolean;

@@ -10,16 +10,6 @@ const longBody = `{\n${'    step();\n'.repeat(15)}}\n`;
 
 /** Each case has a path, a violation, the expected problem, and an acceptable variant. */
 const cases: [string, string, RegExp, string][] = [
-  ['src/a.c', '/* Fails if nobody\n * waits. */', /"nobody"/, '/* Runs as the user `nobody`. */'],
-  ['src/a.c', '/* It is not used any\n * more. */', /"any +more"/, '/* Reads any further rows. */'],
-  ['src/a.c', 'puts("the value is no number");', /"is no"/, 'puts("there is no number");'],
-  ['a.ts', 'log(`told ${name} twice`);', /"told"/, 'query("SELECT 1 AS told");'],
-  ['a.tsx', 'const a = <p>Ask somebody</p>;', /"somebody"/, 'const a = <p>Ask a user</p>;'],
-  ['a.sh', '# Starts anew.\n', /"anew"/, '# Starts again.\n'],
-  ['src/a.c', '/* What it holds. */', /start with "What"/, '/* Whatever it holds is freed. */'],
-  ['a.ts', '/** False: it failed. */', /start with "False:"/, '// Returns\n// what it holds.'],
-  ['src/a.c', 'int n_told;', /n_told contains "told"/, 'int always, task, gateway;'],
-  ['a.ts', 'const canGoOn = 1;', /contains "go_on"/, 'const goOnline = 1;'],
   ['src/a.c', 'kl_fail(err, KL_E_IO, "Cannot read");', /lowercase/, 'kl_fail(err, KL_E_IO, "SELECT is empty");'],
   ['sdk/a/src/a.ts', "new KalamError('Not found');", /lowercase/, "kl_err_hint('Try again.');"],
   ['src/a.c', 'strstr(err->msg, "timeout");', /by its code/, 'strstr(path, "timeout");'],
@@ -37,7 +27,6 @@ for (const [path, violation, expected, acceptable] of cases) {
   });
 }
 
-test('an exemption for one file does not apply to another', () => {
-  assert.equal(problems('a.ts', 'row.price;', 'a.ts: price'), '');
-  assert.match(problems('b.ts', 'row.price;', 'a.ts: price'), /price/);
+test('an exempt error message may start with a capital letter', () => {
+  assert.equal(problems('src/a.c', 'kl_fail(err, KL_E_IO, "Cannot read");', '"Cannot read"'), '');
 });
