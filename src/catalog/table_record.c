@@ -825,8 +825,24 @@ enum kl_rc kl_catalog__table_decode(uint32_t id, struct kl_slice rec, struct kl_
     return kl_fail(err, KL_E_CORRUPT, "the catalog record of table %u is corrupt", id);
 }
 
+/* Checks the restrictions of a column whose content the server cannot interpret. */
+static enum kl_rc check_opaque_column(const struct kl_table *t, const struct kl_column *c, struct kl_err *err) {
+    if (c->type.id != KL_T_ENCRYPTED) {
+        return KL_OK;
+    }
+    if (c->def.kind != KL_DEFAULT_NONE && !(c->def.kind == KL_DEFAULT_LITERAL && c->def.value.null)) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "column \"%s\" of %s.%s has type %s, and cannot have a default", c->name,
+            t->ns, t->name, kl_type_ops(c->type.id)->name);
+    }
+    return kl_format_require(KL_FORMAT_RULES, "this column type", err);
+}
+
 enum kl_rc kl_catalog__table_build(
     const struct kl_table *spec, struct kl_buf *rec, struct kl_table **ret, struct kl_err *err) {
+    const struct kl_table_version *current = &spec->versions[spec->n_versions - 1];
+    for (size_t i = 0; i < current->n_cols; i++) {
+        KL_TRY(check_opaque_column(spec, &current->cols[i], err));
+    }
     if (spec->options.force_row_security) {
         KL_TRY(kl_format_require(KL_FORMAT_LIMITS, "FORCE ROW LEVEL SECURITY", err));
     }

@@ -1,5 +1,5 @@
 /* Registers the types that DuckDB lacks, such as INET. To DuckDB, each is a VARCHAR or BLOB with an alias such as
- * kl_inet, and is compared, sorted and grouped as that base type. Only the casts to and from text need KalamDB's codec.
+ * kl_inet, and is compared, sorted and grouped as that base type. Only their casts need KalamDB's codec.
  *
  * Everything here runs on the instance's thread. */
 #include "duck/internal.h"
@@ -86,5 +86,6 @@ duckdb_state kl_duck__register_types(struct kl_duck *d) {
         state = state == DuckDBSuccess ? add_cast(d, KL_TYPE(TEXT), type, true) : state;
         state = state == DuckDBSuccess ? add_cast(d, type, KL_TYPE(TEXT), false) : state;
     }
-    return state;
+    state = state == DuckDBSuccess ? add_cast(d, KL_TYPE(BYTES), KL_TYPE(ENCRYPTED), false) : state;
+    return state == DuckDBSuccess ? add_cast(d, KL_TYPE(ENCRYPTED), KL_TYPE(BYTES), false) : state;
 }

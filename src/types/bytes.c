@@ -113,6 +113,10 @@ static enum kl_rc from_json(struct kl_slice json, struct kl_arena *arena, struct
 }
 
 static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
+    if (c->v->type == KL_T_ENCRYPTED) {
+        *ret = kl_val_str(KL_T_BYTES, kl_val_slice(c->v));
+        return KL_OK;
+    }
     return c->v->type == KL_T_JSON ? from_json(kl_val_slice(c->v), c->arena, ret, c->err)
                                    : kl_types__parse_explicit(c, ret);
 }

@@ -22,6 +22,9 @@ uint8_t kl_pg_type_id(struct kl_type t) {
             return pg;
         }
     }
+    if (t.id == KL_T_ENCRYPTED) {
+        return KL_PG_BYTEA;
+    }
     return t.id == KL_T_FILE ? KL_PG_JSONB : KL_PG_TEXT;
 }
 

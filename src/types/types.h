@@ -234,6 +234,8 @@ enum kl_rc kl_val_cast(const struct kl_val *v, struct kl_type to, enum kl_cast m
 bool kl_type_common(struct kl_type a, struct kl_type b, struct kl_type *ret);
 
 /* ---- order and equality ---- */
+/* Returns KL_E_TYPE if SQL must not compare, sort or group values of the type, which is the case for ENCRYPTED. */
+enum kl_rc kl_type_check_comparable(struct kl_type t, struct kl_err *err);
 /* Compares two non-NULL values, and returns a negative number, zero or a positive number. They must have the same type,
  * or both be numbers, or both be points in time. Numbers of different types are compared exactly, without rounding
  * through double. NaN is greater than all numbers and equal to itself. TEXT and JSON are compared bytewise (collation

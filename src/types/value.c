@@ -11,6 +11,7 @@
  *   temporal          from a temporal value that has the required part, or from an integer in the unit
  *                     that results use (microseconds or days)
  *   BYTES, EMBEDDING  from a JSON array, which is how clients send them
+ *   ENCRYPTED         from BYTES and its text and JSON forms (validated), and back to BYTES
  *   UUID, and other types without a cast function: from TEXT
  *
  * Explicit casts also allow strings to any type, any type to TEXT, booleans to and from integers, and EMBEDDING to
@@ -159,7 +160,7 @@ enum kl_rc kl_val_cast(const struct kl_val *v, struct kl_type to, enum kl_cast m
         bool quote = (v->flags & KL_VAL_JSON_STRING) && to.id == KL_T_JSON && mode == KL_CAST_ASSIGN;
         return quote ? cast_by_formatting(&c, kl_val_to_json, ret) : kl_types__parse_text(&c, ret);
     }
-    if (v->type == to.id && to.id != KL_T_DECIMAL && to.id != KL_T_EMBEDDING) {
+    if (v->type == to.id && to.id != KL_T_DECIMAL && to.id != KL_T_EMBEDDING && to.id != KL_T_ENCRYPTED) {
         *ret = *v;
         return KL_OK;
     }

@@ -28,6 +28,7 @@ export type DataType =
   | "Uuid"
   | "Inet"
   | "File"
+  | "Encrypted"
   | { Decimal: { precision: number; scale: number } }
   | { Embedding: number };
 

@@ -84,7 +84,9 @@ static bool is_aggregate(const PgQuery__Node *n) {
 bool kl_sql__has_aggregate(const PgQuery__Node *n) { return kl_pg__any(n, is_aggregate); }
 
 /* Returns false for arrays and embeddings, which the native executor cannot sort or compare. */
-static bool is_comparable(const struct kl_expr *e) { return !kl_expr__is_array(e) && e->type.id != KL_T_EMBEDDING; }
+static bool is_comparable(const struct kl_expr *e) {
+    return !kl_expr__is_array(e) && e->type.id != KL_T_EMBEDDING && e->type.id != KL_T_ENCRYPTED;
+}
 
 /* Binds an ORDER BY item inside an aggregate call or a window. There it is always an expression, never the position or
  * name of an output column. */

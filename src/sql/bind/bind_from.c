@@ -301,7 +301,7 @@ static enum kl_rc bind_recursion(
     for (size_t c = 0; fits && c < a->items[0].n_columns; c++) {
         struct kl_type x = a->items[0].columns[c].expr->type, y = a->items[1].columns[c].expr->type;
         fits = x.id == y.id && x.scale == y.scale && x.precision == y.precision && !kl_pg_is_array(x) &&
-               !kl_pg_is_array(y) && (u->all || x.id != KL_T_EMBEDDING);
+               !kl_pg_is_array(y) && (u->all || (x.id != KL_T_EMBEDDING && x.id != KL_T_ENCRYPTED));
     }
     (*ret)->is_recursive = true;
     (*ret)->is_distinct = !u->all;
@@ -345,7 +345,7 @@ static enum kl_rc unify_arms(struct kl_planner *p, struct arms *a, size_t c, boo
         const struct kl_scope_column *own = &a->items[i].columns[c];
         struct kl_type x = first->result_col.type, y = own->result_col.type;
         bool is_compatible = x.id == y.id || (kl_type_is_number(x.id) && kl_type_is_number(y.id));
-        is_compatible &= y.id != KL_T_EMBEDDING || compares_nothing;
+        is_compatible &= (y.id != KL_T_EMBEDDING && y.id != KL_T_ENCRYPTED) || compares_nothing;
         if (!is_compatible || own->enum_type != NULL || kl_pg_is_array(y)) {
             return kl_planner__decline(p, "this UNION");
         }

@@ -138,6 +138,7 @@ static enum kl_rc bind_key(struct kl_binder *b, const struct kl_select *sel, con
 static enum kl_rc check_keys(const struct kl_grouping *g, bool in_group_by, struct kl_err *err) {
     for (size_t i = 0; i < g->n_keys; i++) {
         const struct kl_expr *e = g->keys[i];
+        KL_TRY(kl_type_check_comparable(e->type, err));
         if (kl_expr_volatile(e) || e->type.id == KL_T_EMBEDDING || (in_group_by && kl_expr_reads_results(e))) {
             return not_native(err, "this GROUP BY or DISTINCT key");
         }

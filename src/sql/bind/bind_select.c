@@ -249,7 +249,7 @@ static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, c
         ret->expr = e;
     }
     kl_sql__order_direction(sort, &ret->descending, &ret->nulls_first);
-    return KL_OK;
+    return kl_type_check_comparable(kl_expr_type(ret->expr), err);
 }
 
 static enum kl_rc bind_order(struct kl_binder *b, const PgQuery__SelectStmt *s, const struct kl_outputs *o,

@@ -187,7 +187,8 @@ static enum kl_rc select_core(struct kl_dp *p, PgQuery__SelectStmt *s, bool want
     }
     uint64_t outputs_size = kl_dp__count_since(p, before).size;
     if (rc == KL_OK) {
-        cols = want || (p->reads_catalog && !p->scope->outer) ? kl_dp__cols_of_targets(p, s) : NULL;
+        cols =
+            want || p->reads_encrypted || (p->reads_catalog && !p->scope->outer) ? kl_dp__cols_of_targets(p, s) : NULL;
         if (!p->scope->outer) {
             kl_dp__flags_of_targets(p, s);
         }
@@ -196,6 +197,7 @@ static enum kl_rc select_core(struct kl_dp *p, PgQuery__SelectStmt *s, bool want
     out->failed |= from.failed;
     kl_buf_deinit(&from);
     KL_TRY(rc);
+    KL_TRY(kl_dp__check_keys(p, s, cols));
     KL_TRY(kl_dp__push_down(p, s->where_clause));
     KL_TRY(kl_dp__push_hybrid(p, s));
     if (s->where_clause) {
@@ -336,6 +338,7 @@ static enum kl_rc set_operation(struct kl_dp *p, PgQuery__SelectStmt *s, bool wa
     }
     bool self = cte && cte->asked > asked;
     const struct kl_dp_cols *met = self ? left : kl_dp__cols_met(p, left, right);
+    KL_TRY(kl_dp__check_keys(p, s, met));
     p->told = want ? met : NULL;
     return counted && !self && !p->out->failed && kl_dp__any_cramped(met)
                ? widen_sides(p, left_at, op_at, right_at, met)

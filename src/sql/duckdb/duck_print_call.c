@@ -60,6 +60,9 @@ static enum kl_rc over(struct kl_dp *p, PgQuery__WindowDef *w) {
 }
 
 enum kl_rc kl_dp__aggregate_tail(struct kl_dp *p, PgQuery__FuncCall *f) {
+    if (f->agg_distinct) {
+        KL_TRY(kl_dp__check_comparable(p, f->args, f->n_args));
+    }
     p->scope->windows |= f->over != NULL;
     p->scope->aggregates |= f->over == NULL;
     if (f->agg_filter) {

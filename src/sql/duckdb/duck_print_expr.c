@@ -89,6 +89,7 @@ static enum kl_rc as_decimal(struct kl_dp *p, PgQuery__Node *n, struct kl_type t
 
 static enum kl_rc case_plain(struct kl_dp *p, PgQuery__CaseExpr *c, struct kl_type t) {
     struct kl_type arg_type = kl_dp__infer(p, c->arg);
+    KL_TRY(kl_type_check_comparable(arg_type, p->err));
     kl_dp__puts(p, "CASE");
     if (c->arg) {
         kl_dp__puts(p, " ");
@@ -238,6 +239,7 @@ static enum kl_rc meeting(struct kl_dp *p, PgQuery__Node *n) {
             return kl_dp__refuse(p, n->min_max_expr->location, "GREATEST or LEAST of intervals in this query");
         }
         bool greatest = n->min_max_expr->op == PG_QUERY__MIN_MAX_OP__IS_GREATEST;
+        KL_TRY(kl_dp__check_comparable(p, n->min_max_expr->args, n->min_max_expr->n_args));
         kl_dp__puts(p, greatest ? "greatest(" : "least(");
         KL_TRY(decimal_list(p, n->min_max_expr->args, n->min_max_expr->n_args, t));
     }

@@ -18,6 +18,9 @@ static enum kl_rc add_rel(
     rel->aliased = a != NULL;
     rel->renamed = a && a->n_colnames > 0;
     rel->table = table;
+    for (size_t i = 0; table != NULL && i < table->n_cols; i++) {
+        p->reads_encrypted |= table->cols[i].type.id == KL_T_ENCRYPTED;
+    }
     rel->cols = cols && a ? kl_dp__cols_renamed(p, cols, a->colnames, a->n_colnames) : cols;
     rel->optional = p->scope->optional > 0;
     rel->extent.width = table ? table->n_cols + 2 : 1;
@@ -467,6 +470,7 @@ static enum kl_rc join(struct kl_dp *p, PgQuery__JoinExpr *j) {
     kl_dp__puts(p, inside ? "LATERAL (SELECT * FROM " : "");
     KL_TRY(item(p, j->rarg, true));
     scope->optional -= right;
+    KL_TRY(kl_dp__check_join_keys(p, j, last_left, before));
     kl_dp__push_join(p, j, last_left, before);
     if (inside) {
         return condition_inside(p, j);

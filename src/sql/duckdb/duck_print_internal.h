@@ -169,6 +169,7 @@ struct kl_dp {
     struct kl_dp_count count;       /* of all that has been printed */
     uint64_t visits;                /* see kl_dp__count_visits */
     bool plain;                     /* literals stand in the text */
+    bool reads_encrypted;           /* a table of the query has an ENCRYPTED column */
     bool reads_catalog, no_columns; /* see struct kl_plan_duck */
     bool trying;                    /* to learn a type: the text is thrown away */
     bool declared, narrow;          /* see struct kl_query_input */
@@ -525,5 +526,17 @@ bool kl_dp__is_numbered(const struct kl_dp *p, const PgQuery__SelectStmt *s);
 enum kl_rc kl_dp__numbered_start(struct kl_dp *p, const PgQuery__SelectStmt *s);
 enum kl_rc kl_dp__row_number(struct kl_dp *p, const PgQuery__SelectStmt *s);
 enum kl_rc kl_dp__numbered_end(struct kl_dp *p, const PgQuery__SelectStmt *s);
+
+/* ---- duck_print_encrypted.c ---- */
+/* Returns KL_E_TYPE if one of the expressions, which may be NULL or rows, has the type ENCRYPTED. */
+enum kl_rc kl_dp__check_comparable(struct kl_dp *p, PgQuery__Node *const *items, size_t n);
+/* Returns KL_E_TYPE if one of the columns has the type ENCRYPTED. Accepts NULL. */
+enum kl_rc kl_dp__check_comparable_cols(struct kl_dp *p, const struct kl_dp_cols *cols);
+/* Returns KL_E_TYPE if the query sorts, groups or removes duplicates by an ENCRYPTED value. `outputs` may be NULL. */
+enum kl_rc kl_dp__check_keys(struct kl_dp *p, const PgQuery__SelectStmt *s, const struct kl_dp_cols *outputs);
+/* Returns KL_E_TYPE if USING or NATURAL joins on an ENCRYPTED column. The join's left side consists of the relations
+ * from `left` up to `before`. */
+enum kl_rc kl_dp__check_join_keys(
+    struct kl_dp *p, const PgQuery__JoinExpr *j, const struct kl_dp_rel *left, const struct kl_dp_rel *before);
 
 #endif

@@ -139,6 +139,9 @@ static enum kl_rc json_of(struct kl_dp *p, PgQuery__Node *n) {
         kl_dp__puts(p, " || '\"')");
         return KL_OK;
     }
+    if (kl_duck_lacks_type(t.id)) {
+        return kl_dp__print(p, "CAST(to_json(CAST(%e AS VARCHAR)) AS VARCHAR)", n);
+    }
     if ((t.id == KL_T_NULL && !open) || t.id == KL_T_EMBEDDING) {
         return kl_dp__print(p, "CAST(to_json(%e) AS VARCHAR)", n);
     }

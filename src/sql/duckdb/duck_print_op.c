@@ -732,6 +732,7 @@ static enum kl_rc nullif(struct kl_dp *p, PgQuery__AExpr *e) {
 }
 
 enum kl_rc kl_dp__a_expr(struct kl_dp *p, PgQuery__AExpr *e) {
+    KL_TRY(kl_dp__check_comparable(p, (PgQuery__Node *[]){e->lexpr, e->rexpr}, 2));
     switch (e->kind) {
     case PG_QUERY__A__EXPR__KIND__AEXPR_OP:
         return op_or_like(p, e);

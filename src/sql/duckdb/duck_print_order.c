@@ -17,6 +17,9 @@ static enum kl_rc sort_by(struct kl_dp *p, PgQuery__SortBy *s, bool positions) {
     if (select || !positions) { /* a set operation is sorted by its output columns alone */
         KL_TRY(kl_sql__enum_sort_key(&enums, positions ? select : NULL, (const PgQuery__Node **)&key, p->err));
     }
+    if (!positions) {
+        KL_TRY(kl_dp__check_comparable(p, &key, 1));
+    }
     KL_TRY(positions ? kl_dp__sort_key(p, key) : kl_dp__expr(p, key));
     switch (s->sortby_dir) {
     case PG_QUERY__SORT_BY_DIR__SORTBY_DEFAULT:
@@ -76,6 +79,7 @@ static enum kl_rc grouping_set(struct kl_dp *p, PgQuery__GroupingSet *g) {
     default:
         return kl_dp__refuse(p, g->location, "this form of GROUP BY");
     }
+    KL_TRY(kl_dp__check_comparable(p, g->content, g->n_content));
     KL_TRY(kl_dp__group_items(p, g->content, g->n_content, true));
     kl_dp__puts(p, ")");
     return KL_OK;
@@ -219,6 +223,7 @@ enum kl_rc kl_dp__window(struct kl_dp *p, PgQuery__WindowDef *w) {
         kl_dp__ident(p, w->refname);
     }
     if (w->n_partition_clause) {
+        KL_TRY(kl_dp__check_comparable(p, w->partition_clause, w->n_partition_clause));
         kl_dp__puts(p, " PARTITION BY ");
         KL_TRY(kl_dp__list(p, w->partition_clause, w->n_partition_clause));
     }

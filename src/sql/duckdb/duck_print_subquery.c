@@ -211,6 +211,7 @@ static enum kl_rc compared(struct kl_dp *p, PgQuery__SubLink *s, const char *op,
     size_t n = row ? s->testexpr->row_expr->n_args : 1;
     const struct kl_dp_cols *met = NULL;
     KL_TRY(check_count(p, s, cols, n));
+    KL_TRY(kl_dp__check_comparable_cols(p, cols));
     if (kl_dp__is_counted(cols)) {
         met = kl_dp__cols_met(p, cols, kl_dp__cols_of_items(p, items, n));
     }

@@ -18,9 +18,9 @@ static enum kl_rc to_embedding(const struct kl_column *c, struct kl_eval *ev, st
 
 static enum kl_rc to_column(const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {
     /* A value that already has the column's type needs no cast, except that a DECIMAL must also match the scale, and an
-     * EMBEDDING the dimension. */
+     * EMBEDDING the dimension. The cast also validates an ENCRYPTED value. */
     bool same = v->type == c->type.id && !v->null && !(v->flags & KL_VAL_UNKNOWN) && v->type != KL_T_DECIMAL &&
-                v->type != KL_T_EMBEDDING;
+                v->type != KL_T_EMBEDDING && v->type != KL_T_ENCRYPTED;
     if (c->type.id == KL_T_EMBEDDING && !v->null) {
         return to_embedding(c, ev, v, err);
     }

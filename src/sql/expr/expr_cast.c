@@ -211,6 +211,9 @@ static bool castable(struct kl_type from, struct kl_type to) {
     if ((f_bool && kl_type_is_integer(t)) || (t_bool && kl_type_is_integer(f))) {
         return true;
     }
+    if ((f == KL_T_BYTES && t == KL_T_ENCRYPTED) || (f == KL_T_ENCRYPTED && t == KL_T_BYTES)) {
+        return true;
+    }
     bool f_point = kl_type_is_point(f), t_point = kl_type_is_point(t);
     if (f_point && (t_point || (t == KL_T_TIME && f != KL_T_DATE))) {
         return true;

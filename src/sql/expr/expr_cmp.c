@@ -50,7 +50,7 @@ kl_expr_cmp_fn *kl_expr__cmp_fn(struct kl_type a, struct kl_type b) {
         bool same_unit = (a.id == KL_T_DATE) == (b.id == KL_T_DATE);
         return same_unit ? cmp_int : kl_val_cmp;
     }
-    if (a.id != b.id) {
+    if (a.id != b.id || a.id == KL_T_ENCRYPTED) {
         return NULL;
     }
     switch (kl_type_repr(a.id)) {
@@ -90,6 +90,8 @@ enum kl_rc kl_expr__cmp_resolve(struct kl_expr_builder *b, enum kl_expr_opcode o
     struct kl_expr **r, int position, kl_expr_cmp_fn **ret, struct kl_err *err) {
     bool l_open = kl_expr__is_unknown(*l), r_open = kl_expr__is_unknown(*r);
     struct kl_type text = KL_TYPE(TEXT);
+    KL_TRY(kl_type_check_comparable((*l)->type, err));
+    KL_TRY(kl_type_check_comparable((*r)->type, err));
     if (l_open) {
         KL_TRY(kl_expr__coerce(b, *l, r_open ? text : (*r)->type, position, l, err));
     }
