@@ -56,6 +56,7 @@ const generators: Record<string, () => unknown> = {
   JSON: json,
   BYTES: () => bytes(random.int(20)),
   ENCRYPTED: () => `\\x01${hex(76)}`,
+  DOCUMENT: () => `5${digits(18)}`,
   'EMBEDDING(3)': () => list(3, float),
   FILE: () => new FileRef(
     { id: digits(18), sub: 'f0001', name: text(), size: random.int(1e9), mime: 'text/plain', sha256: hex(32) }),

@@ -281,6 +281,9 @@ static enum kl_rc cast_column(struct next_version *n, struct kl_column *c, struc
     if (c->pk_pos) {
         return kl_fail(err, KL_E_EXEC, "column \"%s\" is a PRIMARY KEY and its type cannot change", c->name);
     }
+    if (c->type.id == KL_T_DOCUMENT || type.id == KL_T_DOCUMENT) {
+        return kl_fail(err, KL_E_EXEC, "column \"%s\" cannot change its type to or from DOCUMENT", c->name);
+    }
     if (c->type.id == KL_T_FILE || type.id == KL_T_FILE) {
         /* a column cannot change to or from FILE, because a stored file's lifetime is tied to its FILE column */
         kl_fail(err, KL_E_EXEC, "column \"%s\" cannot change its type %s FILE", c->name,

@@ -319,7 +319,7 @@ struct kl_table {
     uint32_t version;
     struct kl_column *cols;
     size_t n_cols;
-    bool has_files; /* the table has at least one FILE column */
+    bool has_files; /* the table has at least one FILE or DOCUMENT column */
     uint16_t *pk;   /* positions of the primary key columns in `cols`, in key order */
     size_t n_pk;
     const char *pk_name; /* name of the primary key constraint; "<table>_pkey" unless has_pk_name is set */

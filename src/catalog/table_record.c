@@ -793,7 +793,7 @@ static bool decode_table(struct decoder *d) {
     t->n_cols = current->n_cols;
     t->layout = &current->layout;
     for (size_t i = 0; i < t->n_cols; i++) {
-        t->has_files = t->has_files || t->cols[i].type.id == KL_T_FILE;
+        t->has_files = t->has_files || kl_type_is_reference(t->cols[i].type.id);
     }
     for (size_t i = 0; i < n; i++) {
         if (!map_from_current(d, &t->versions[i])) {
@@ -827,8 +827,11 @@ enum kl_rc kl_catalog__table_decode(uint32_t id, struct kl_slice rec, struct kl_
 
 /* Checks the restrictions of a column whose content the server cannot interpret. */
 static enum kl_rc check_opaque_column(const struct kl_table *t, const struct kl_column *c, struct kl_err *err) {
-    if (c->type.id != KL_T_ENCRYPTED) {
+    if (c->type.id != KL_T_ENCRYPTED && c->type.id != KL_T_DOCUMENT) {
         return KL_OK;
+    }
+    if (c->type.id == KL_T_DOCUMENT && t->type == KL_TABLE_STREAM) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "a STREAM table cannot have the DOCUMENT column \"%s\"", c->name);
     }
     if (c->def.kind != KL_DEFAULT_NONE && !(c->def.kind == KL_DEFAULT_LITERAL && c->def.value.null)) {
         return kl_fail(err, KL_E_UNSUPPORTED, "column \"%s\" of %s.%s has type %s, and cannot have a default", c->name,

@@ -65,6 +65,7 @@ static const char *function_of(struct kl_type type, const char *bigint, bool *re
         return "timestamp";
     case KL_T_JSON:
         return "jsonb";
+    case KL_T_DOCUMENT:
     case KL_T_ENCRYPTED:
     case KL_T_NULL:
         return "text";

@@ -263,6 +263,15 @@ static void record_stream(struct follow *f, const struct kl_op *op) {
     }
 }
 
+/* Records a changed document, so that its readers are woken after the commit. An index entry with a key of the same
+ * form causes at most a spurious wake-up. */
+static void record_document(struct follow *f, const struct kl_op *op) {
+    if (op->key.len == 1 + sizeof(int64_t) && op->key.ptr[0] == 'D') {
+        uint64_t hash = kl__document_hash(f->entry.id, kl_file_key_last(op->key));
+        kl_map_put(&f->streams, kl_slice(&hash, sizeof(hash)), (void *)(uintptr_t)hash);
+    }
+}
+
 /* Adds an operation to the batch, and records the in-memory updates that it requires. */
 static enum kl_rc apply_op(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     bool by_seq = op->kind == KL_OP_PUT && (op->cf == KL_CF_ROW || op->cf == KL_CF_SEG);
@@ -293,6 +302,9 @@ static enum kl_rc apply_op(struct follow *f, const struct kl_op *op, struct kl_e
         return KL_OK;
     case KL_CF_SEG:
         return op->kind == KL_OP_PUT ? record_segment(f, op, err) : KL_OK;
+    case KL_CF_IDX:
+        record_document(f, op);
+        return KL_OK;
     case KL_CF_DEAD:
         record_stream(f, op);
         return KL_OK;

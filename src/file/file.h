@@ -13,6 +13,12 @@
  *   'b'                                           -> u64 le: total size of all files; recomputed if missing
  *   'b' | uploader                                -> u64 le: total size of that uploader's files; 0 if missing
  *
+ * The documents of DOCUMENT columns have 'u' and 'd' entries too, and therefore the lifetime of a file. Instead of the
+ * other entries, they have:
+ *
+ *   'S' | document id i64                         -> u64 be: the bytes that the document counts toward quotas
+ *   'D' | document id i64 | ...                   -> its durable stream (engine/durable/document.c)
+ *
  * Record format, version 1 (s is a LEB128 length followed by that many bytes):
  *
  *   u8 version | u8 flags (1: not yet referenced by a row) | u64 le size | u64 le XXH3 | SHA-256 |
@@ -163,6 +169,17 @@ void kl_file_key_bytes(struct kl_key *k, const struct kl_scope *scope, uint32_t 
 void kl_file_key_uploaded(struct kl_key *k, const struct kl_scope *scope, uint32_t table, struct kl_slice uploader);
 /* Returns true if `rest`, the part of a key after the table id, is that of a file record. */
 static inline bool kl_file_is_record(struct kl_slice rest) { return rest.len == 1 + 8 && rest.ptr[0] == 'f'; }
+/* Builds the key of a document's size, or the prefix of all such keys if `id` is negative. */
+void kl_file_key_document_size(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t id);
+/* Builds the prefix of the keys of a document's stream. */
+void kl_file_key_document(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t id);
+/* Decodes the stored size of a document. Returns KL_E_CORRUPT if it is malformed. */
+enum kl_rc kl_file_decode_document_size(struct kl_slice record, int64_t *ret, struct kl_err *err);
+/* A snapshot gives a document a new id, which differs from the previous one only in this many low bytes. */
+#define KL_DOCUMENT_VERSION_BYTES 3
+/* Reads the id of the file or document that a value of a column of type `type` references. Returns false if there is
+ * none. */
+bool kl_file_value_id(uint8_t type, const struct kl_val *v, int64_t *ret);
 /* Returns the file id or _seq in the last eight bytes of a key. */
 int64_t kl_file_key_last(struct kl_slice key);
 /* due time that postpones the check for references to a file ('d' key) until after the next startup */

@@ -129,6 +129,24 @@ void kl_file_key_uploaded(struct kl_key *k, const struct kl_scope *scope, uint32
     put_bytes(k, uploader.ptr, uploader.len);
 }
 
+void kl_file_key_document_size(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t id) {
+    begin_key(k, scope, table, 'S');
+    put_number(k, id);
+}
+
+void kl_file_key_document(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t id) {
+    begin_key(k, scope, table, 'D');
+    put_number(k, id);
+}
+
+enum kl_rc kl_file_decode_document_size(struct kl_slice record, int64_t *ret, struct kl_err *err) {
+    if (record.len != sizeof(*ret) || record.ptr[0] != 0) {
+        return kl_fail(err, KL_E_CORRUPT, "the stored size of a document is corrupt");
+    }
+    *ret = kl_file_key_last(record);
+    return KL_OK;
+}
+
 int64_t kl_file_key_last(struct kl_slice key) {
     struct kl_reader r;
     KL_ASSERT(key.len >= 8);

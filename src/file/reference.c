@@ -38,6 +38,16 @@ bool kl_file_reference_id(struct kl_slice json, int64_t *ret) {
     return id.len > 0 && read_id(quoted ? kl_slice(id.ptr + 1, id.len - 2) : id, ret);
 }
 
+bool kl_file_value_id(uint8_t type, const struct kl_val *v, int64_t *ret) {
+    if (!kl_type_is_reference(type) || v->null) {
+        return false;
+    }
+    if (type == KL_T_DOCUMENT) {
+        return kl_document_id(kl_val_slice(v), ret);
+    }
+    return kl_file_reference_id(kl_val_slice(v), ret) && *ret < KL_DOCUMENT_ID_MIN;
+}
+
 /* ---- stored names ---- */
 
 static bool is_alphanumeric(char c) {

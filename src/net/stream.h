@@ -4,6 +4,7 @@
  *   stream_route.c   authentication, path parsing and dispatch by method
  *   stream_write.c   PUT, POST, DELETE
  *   stream_read.c    GET and HEAD: single pages, long polling and server-sent events
+ *   stream_document.c  authorization and writes of documents
  *   stream_text.c    paths, headers and errors */
 #ifndef KL_NET_STREAM_H
 #define KL_NET_STREAM_H
@@ -14,8 +15,9 @@
 
 /* State of a stream request, allocated in the request's arena. */
 struct kl_net__stream {
-    const char *path;    /* decoded path, relative to KL_NET__STREAMS */
-    uint64_t generation; /* value of kl_tokens_generation when the caller's token was last found valid */
+    const char *path;                  /* decoded path, relative to KL_NET__STREAMS */
+    uint64_t generation;               /* value of kl_tokens_generation when the caller's token was last found valid */
+    struct kl_net__document *document; /* NULL unless the path names a document */
     struct kl_net__stream_write *write;
     struct kl_net__stream_reader *reader;
 };
@@ -38,9 +40,23 @@ void kl_net__stream_log(struct kl_net__request *r, const char *action, const cha
 void kl_net__stream_fail(
     struct kl_net__request *r, enum kl_rc rc, enum kl_durable_refusal refusal, const struct kl_err *err);
 
+/* ---- stream_document.c ---- */
+/* Creates r->stream->document for a path under KL_DURABLE_DOCUMENTS. */
+enum kl_rc kl_net__document_new(struct kl_net__request *r, struct kl_err *err);
+/* Reads the document's row as the caller, and calls `then` with the document's current location. If the row is not
+ * visible, responds with an error instead. The request must not be held. */
+void kl_net__document_find(
+    struct kl_net__request *r, void (*then)(struct kl_net__request *r, const struct kl_document *found));
+
+/* ---- stream_write.c ---- */
+/* Sets x->body to the request's body, which must not exceed the limit of an append. */
+enum kl_rc kl_net__stream_body(struct kl_net__request *r, struct kl_durable_write *x, struct kl_err *err);
+
 /* ---- method handlers: each one responds to the request ---- */
 /* Handles PUT (create), POST (append or close) and DELETE for an authenticated request. */
 void kl_net__stream_write(struct kl_net__request *r);
+/* Handles PUT (create or compact) and POST (append) of a document. */
+void kl_net__document_write(struct kl_net__request *r);
 /* Handles GET and HEAD for an authenticated request. */
 void kl_net__stream_read(struct kl_net__request *r);
 

@@ -7,7 +7,8 @@
  *
  * A reader is in one of these steps at a time, and its request is held while it waits or the pool reads. The next page
  * is read only after the previous one has been sent, so a slow client holds one page in memory and a waiting client
- * holds none. The caller's token is checked after each read, before anything is sent.
+ * holds none. The caller's token is checked after each read, before anything is sent. So is the caller's access to the
+ * row of a document.
  *
  * An agent's request is one row of the call log. Each append counts as one row read, and a page is sent only after its
  * count has been committed. */
@@ -35,6 +36,8 @@ struct kl_net__stream_reader {
     struct kl_agent_call call; /* entry in the agent's call log; call.session is NULL if the caller is not an agent */
     bool has_logged_end;       /* the end of the call has been logged; later pages only increase its row count */
     bool is_page_logged;
+    struct kl_document document; /* the version that read.document points to */
+    bool is_page_authorized;
 };
 
 static void read_page(struct kl_net__stream_reader *d);
@@ -43,7 +46,7 @@ static struct kl_engine *engine_of(const struct kl_net__request *r) { return r->
 
 static bool is_at_tail(const struct kl_durable_read *x) { return kl_durable_offset_eq(x->next, x->stream.tail); }
 
-static bool has_new_data(const struct kl_durable_read *x) { return x->next.appends > x->from.appends; }
+static bool has_new_data(const struct kl_durable_read *x) { return x->restarted || x->next.appends > x->from.appends; }
 
 /* Returns the cursor for the response. It only needs to differ from the client's previous cursor, so that the next poll
  * is not served from a cache. */
@@ -152,7 +155,7 @@ static bool add_etag(struct kl_net__request *r, const struct kl_durable_read *x)
 static void respond_page(struct kl_net__stream_reader *d) {
     struct kl_net__request *r = d->r;
     const struct kl_durable_read *x = &d->read;
-    bool is_empty = d->mode == LONG_POLL && !has_new_data(x), cacheable = !x->from_tail && !is_empty;
+    bool is_empty = d->mode == LONG_POLL && !has_new_data(x), cacheable = !x->from_tail && !is_empty && !x->document;
     int status = 200;
     if (is_empty) {
         status = 204;
@@ -167,6 +170,11 @@ static void respond_page(struct kl_net__stream_reader *d) {
         kl_buf_clear(&r->out);
     } else if (is_at_tail(x)) {
         kl_net__add_header(r, "stream-up-to-date", KL_S("true"));
+    }
+    if (x->document != NULL) {
+        char offset[KL_DURABLE_OFFSET_BYTES];
+        kl_net__add_header(r, "document-snapshot-offset", kl_slice_str(kl_durable_offset_text(x->stream.base, offset)));
+        kl_net__add_header(r, "document-restarted", x->restarted ? KL_S("true") : KL_S("false"));
     }
     if (d->mode == LONG_POLL) {
         kl_net__add_number(r, "stream-cursor", next_cursor(d));
@@ -302,11 +310,30 @@ static bool log_page(struct kl_net__stream_reader *d, enum kl_rc rc) {
     return true;
 }
 
+/* Continues with the page if it belongs to the row's current document. Otherwise, reads that document from the same
+ * offset. */
+static void on_document_found(struct kl_net__request *r, const struct kl_document *found) {
+    struct kl_net__stream_reader *d = r->stream->reader;
+    if (found->table == d->document.table && found->id == d->document.id) {
+        d->is_page_authorized = true;
+        on_page(r);
+        return;
+    }
+    d->document = *found;
+    d->read.document = &d->document;
+    d->read.next = d->read.from;
+    read_page(d);
+}
+
 /* Continues after a page has been read: checks the token, logs an agent's read, and then sends the page, waits for data
  * or ends the response. */
 static void on_page(struct kl_net__request *r) {
     struct kl_net__stream_reader *d = r->stream->reader;
     const struct kl_durable_read *x = &d->read;
+    if (x->document != NULL && !d->is_page_authorized) {
+        kl_net__document_find(r, on_document_found);
+        return;
+    }
     enum kl_rc rc = check_token(r);
     rc = rc == KL_OK ? d->rc : rc;
     if (log_page(d, rc)) {
@@ -357,7 +384,7 @@ static void read_page(struct kl_net__stream_reader *d) {
     }
     x->refreshes_ttl = kl_net__wants_body(r) && !has_expired(r);
     x->page_appends = d->call.session ? KL_MAX(d->call.reads_left, (uint64_t)1) : 0;
-    d->is_page_logged = false;
+    d->is_page_logged = d->is_page_authorized = false;
     kl_buf_clear(&r->out);
     fill_page(d, false);
     if (d->rc == KL_E_COSTLY && r->loop->phase == KL_NET_SERVING) {
@@ -384,6 +411,9 @@ static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice qu
     d->read.from_tail = kl_slice_eq_str(offset, "now");
     if (live.ptr && d->mode == IMMEDIATE) {
         return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"live\" must be \"long-poll\" or \"sse\"");
+    }
+    if (d->mode == EVENTS && d->r->stream->document != NULL) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"live\" must be \"long-poll\" for a document");
     }
     bool is_known =
         d->read.from_tail || kl_slice_eq_str(offset, "-1") || kl_durable_offset_parse(offset, &d->read.from);
@@ -453,6 +483,10 @@ void kl_net__stream_read(struct kl_net__request *r) {
     d->read.page_bytes = d->mode == EVENTS ? EVENT_BYTES : PAGE_BYTES;
     d->read.whole_characters = d->mode == EVENTS;
     restart_quiet(d);
+    if (r->stream->document != NULL) {
+        kl_net__document_find(r, on_document_found);
+        return;
+    }
     if (r->session.agent) {
         d->call = (struct kl_agent_call){.done = on_call_begun, .ctx = d};
         kl_net__request_hold(r);

@@ -1,5 +1,5 @@
 /* /v1/streams/<path>: a durable stream of the caller, who is a user or an agent. The path is resolved only within that
- * user's scope, so it cannot name another user's stream.
+ * user's scope, so it cannot name another user's stream. The exception is a document, which belongs to a row.
  *
  * In a cluster, routes.c has already forwarded writes to the leader and made reads wait for the read barrier. */
 #include "net/oauth.h"
@@ -17,10 +17,15 @@ static void run_method(struct kl_net__request *r) {
         rc = kl_fail(err, KL_E_INVALID_INPUT,
             "the parameter user_id is not supported, because a stream belongs to the user of the token");
     }
+    if (rc == KL_OK && kl_slice_starts_with(kl_slice_str(r->stream->path), KL_S(KL_DURABLE_DOCUMENTS))) {
+        rc = kl_net__document_new(r, err);
+    }
     if (rc != KL_OK) {
         kl_net__stream_fail(r, rc, KL_DURABLE_INVALID, err);
     } else if (kl_net__is_read_method(r)) {
         kl_net__stream_read(r);
+    } else if (r->stream->document != NULL) {
+        kl_net__document_write(r);
     } else {
         kl_net__stream_write(r);
     }

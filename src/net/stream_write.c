@@ -124,13 +124,8 @@ static enum kl_rc read_append(struct kl_net__request *r, struct kl_durable_write
     return KL_OK;
 }
 
-/* Reads the body and the headers of a write into `x`, according to x->kind. */
-static enum kl_rc read_request(struct kl_net__request *r, struct kl_durable_write *x, struct kl_err *err) {
+enum kl_rc kl_net__stream_body(struct kl_net__request *r, struct kl_durable_write *x, struct kl_err *err) {
     uint64_t max_bytes = kl_durable_options(r->loop->net->o.engine)->max_append_bytes;
-    struct kl_slice type;
-    if (x->kind == KL_DURABLE_DELETE) {
-        return KL_OK;
-    }
     KL_TRY(kl_net__body(r, r->loop->net->o.max_body_bytes, &x->body, err));
     if (x->body.len > max_bytes) {
         x->refusal = KL_DURABLE_TOO_LARGE;
@@ -141,6 +136,16 @@ static enum kl_rc read_request(struct kl_net__request *r, struct kl_durable_writ
     if (!x->body.ptr) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
+    return KL_OK;
+}
+
+/* Reads the body and the headers of a write into `x`, according to x->kind. */
+static enum kl_rc read_request(struct kl_net__request *r, struct kl_durable_write *x, struct kl_err *err) {
+    struct kl_slice type;
+    if (x->kind == KL_DURABLE_DELETE) {
+        return KL_OK;
+    }
+    KL_TRY(kl_net__stream_body(r, x, err));
     KL_TRY(read_text(r, "content-type", KL_DURABLE_TYPE_MAX, &type, err));
     x->content_type = type.ptr;
     x->close = kl_slice_ieq_str(kl_net__header(r, "stream-closed"), "true");

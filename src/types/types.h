@@ -180,6 +180,13 @@ bool kl_int_fits(uint8_t id, int64_t v); /* Returns true if v is in the range of
  * other types. */
 bool kl_temporal_fits(uint8_t id, int64_t v);
 
+/* Returns true for FILE and DOCUMENT, whose values refer to content that is stored outside the row. */
+static inline bool kl_type_is_reference(uint8_t id) { return id == KL_T_FILE || id == KL_T_DOCUMENT; }
+#define KL_DOCUMENT_ID_MIN (INT64_C(1) << 62) /* documents share an id space with files, whose ids are lower */
+#define KL_DOCUMENT_HINT "Omit the column, and edit the document with @kalamdb/yjs. Set it to NULL to delete it."
+/* Reads the id from a DOCUMENT value. Returns false if the value is malformed. */
+bool kl_document_id(struct kl_slice value, int64_t *ret);
+
 /* ---- names ---- */
 /* Parses a type name with its modifiers as written in DDL or a cast, ignoring case: "varchar(20)", "DOUBLE PRECISION",
  * "timestamp with time zone", "numeric(10,2)", "embedding(384)". See docs/reference/types.md. */

@@ -29,6 +29,15 @@ test('a stream written on one follower can be read on the other, across a leader
     assert.ok((await end()) > first);
   });
 
+  await leader.root().ok('CREATE USER TABLE chat.docs (id INT PRIMARY KEY, content DOCUMENT)');
+  await ann.ok('INSERT INTO chat.docs VALUES (1, NULL)');
+  const [editor, document] = [new Streams(followers[0], ann.token), '_documents/chat.docs/content/1'];
+  const offset = (await editor.fetch('POST', document, 'a')).headers.get('stream-next-offset');
+  const update = reader.fetch('GET', `${document}?offset=${offset}&live=long-poll`);
+  await editor.expect(204, 'PUT', `${document}?snapshot=${offset}`, 'A');
+  await editor.expect(204, 'POST', document, 'b');
+  assert.equal(await (await update).text(), '\0\0\0\x01b');
+
   const path = 'into/chat.messages/body/1';
   const words = Array.from({ length: 20 }, (_, i) => `word${i} `);
   await writer.create(path);

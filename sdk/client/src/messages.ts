@@ -29,6 +29,7 @@ export type DataType =
   | "Inet"
   | "File"
   | "Encrypted"
+  | "Document"
   | { Decimal: { precision: number; scale: number } }
   | { Embedding: number };
 

@@ -12,6 +12,8 @@
 #include "engine/jobs/all_users_record.h"
 #include "engine/shard/sequence.h"
 #include "engine/txn/txn.h"
+#include "engine/dml/documents.h"
+#include "store/key.h"
 #include "engine/users/erasure.h"
 
 #include <stdlib.h>
@@ -177,13 +179,42 @@ static enum kl_rc disown_file(struct replace *r, struct kl_slice key, struct kl_
     return KL_OK;
 }
 
-static enum kl_rc each_loaded_file(struct replace *r,
+/* Copies a document that was loaded from the backup to the existing table, where it replaces any document with its
+ * id. */
+static enum kl_rc copy_document(struct replace *r, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
+    const struct kl_table *t = r->insert.plan->table;
+    const struct kl_scope scope = kl_table_scope(t, r->request->user, r->run->engine->user_shards);
+    const struct kl__document d = {r->w, r->shard, &scope, t->id, kl_file_key_last(key)};
+    struct kl_key from, to;
+    int64_t bytes = 0;
+    KL_TRY(kl_file_decode_document_size(record, &bytes, err));
+    kl_file_key_document_size(&to, &scope, t->id, d.id);
+    KL_TRY(track_key(r, &to, err));
+    KL_TRY(kl__document_resize(&d, scope.user, bytes, err));
+    /* The backup also has replaced versions, which no row will reference. */
+    kl_file_key_due(&to, &scope, t->id, kl_clock_wall_ms() + kl_table_retention_ms(t), d.id);
+    kl_batch_put(r->shard->batch, KL_CF_IDX, kl_key_view(&to), KL_SLICE_NONE);
+
+    kl_file_key_document(&from, &scope, r->loaded->id, d.id);
+    const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&from)};
+    struct kl_iter *it = kl_iter_new(r->run->engine->o.store, &o);
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        kl_file_key_document(&to, &scope, t->id, d.id);
+        kl_key_append(&to, kl_slice_from(kl_iter_key(it), from.len));
+        kl_batch_put(r->shard->batch, KL_CF_IDX, kl_key_view(&to), kl_iter_value(it));
+    }
+    return kl_iter_end(it, KL_OK, err);
+}
+
+/* Calls `visit` for each record of the loaded partition whose key is of the kind that `build_key` builds. */
+static enum kl_rc each_loaded_record(struct replace *r,
+    void (*build_key)(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t id),
     enum kl_rc (*visit)(struct replace *r, struct kl_slice key, struct kl_slice record, struct kl_err *err),
     struct kl_err *err) {
     const struct kl_table *t = r->loaded;
     const struct kl_scope scope = kl_table_scope(t, r->request->user, r->run->engine->user_shards);
     struct kl_key prefix;
-    kl_file_key(&prefix, &scope, t->id, -1);
+    build_key(&prefix, &scope, t->id, -1);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix)};
     struct kl_iter *it = kl_iter_new(r->run->engine->o.store, &o);
     enum kl_rc rc = KL_OK;
@@ -265,8 +296,9 @@ static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
         r->lost_versions += history.n_lost;
     }
     if (t->has_files) {
-        KL_TRY(each_loaded_file(r, move_file, err));
-        KL_TRY(each_loaded_file(r, disown_file, err));
+        KL_TRY(each_loaded_record(r, kl_file_key, move_file, err));
+        KL_TRY(each_loaded_record(r, kl_file_key, disown_file, err));
+        KL_TRY(each_loaded_record(r, kl_file_key_document_size, copy_document, err));
     }
     r->write.input_rows = kl__rows_new(NULL);
     KL_TRY(insert_rows(r, err));
@@ -321,11 +353,13 @@ static enum kl_rc commit(struct replace *r, struct kl_err *err) {
     return r->command.cmd.rc;
 }
 
+/* Binds the statements for the current table, and replaces the user's rows in it. */
 static enum kl_rc replace_table(struct replace *r, struct kl_err *err) {
     kl__write_deinit(&r->write);
     kl_bound_release(&r->remove);
     kl_bound_release(&r->insert);
     kl_map_clear(&r->moved);
+    r->ctx.is_restore = true;
     r->write = (struct kl__write){.ctx = &r->ctx, .bound = &r->insert, .keys = KL__KEYS_NO_ACTIONS};
     KL_TRY(bind_plans(r, r->w->cat, err));
     struct kl_table *t = r->insert.plan->table;

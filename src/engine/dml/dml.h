@@ -14,9 +14,10 @@ struct kl__context {
     int64_t statement_us; /* start time of the statement */
     int64_t begun_ns;     /* when the request was dispatched from its event loop */
     struct kl_deadline until;
-    bool has_uploads; /* the request uploaded files, which belong to the table as it was at upload time */
+    bool has_uploads; /* the request uploaded files or a document, which belong to the table as it was then */
     /* the statement is part of an erasure: it records no history, and its files are due for deletion immediately */
     bool is_erasure;
+    bool is_restore;              /* the statement inserts rows from a backup, which keep their documents */
     struct kl_charge *charge;     /* account charged for rows held in memory, or NULL */
     struct kl_last_ids *last_ids; /* the client's latest sequence values, or NULL */
     /* owner of the statement's row locks; if NULL, its writes ignore the locks of others */

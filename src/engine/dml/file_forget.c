@@ -1,6 +1,6 @@
 /* Deletes file records, and marks their content as garbage unless it is shared. Runs on the shard's writer. See
  * file/file.h for the formats. */
-#include "engine/dml/dml.h"
+#include "engine/dml/documents.h"
 #include "engine/history/files.h"
 #include "engine/scan/tiers.h"
 
@@ -52,6 +52,9 @@ enum kl_rc kl__file_forget(struct kl__writer *w, struct kl__shard *s, const stru
     struct kl_file f;
     struct kl_key k;
     bool shared;
+    if (id >= KL_DOCUMENT_ID_MIN) {
+        return kl__document_forget(&(struct kl__document){w, s, scope, table, id}, err);
+    }
     enum kl_rc rc = read_record(w, s, scope, table, id, &f, err);
     if (rc != KL_OK || (only_new && !f.is_new)) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
@@ -123,6 +126,9 @@ static enum kl_rc disown_file(
     struct kl_key k;
     kl_file_key_due(&k, x->scope, x->table, KL__FILE_DUE_ERASED, id);
     kl_batch_del(s->batch, KL_CF_IDX, kl_key_view(&k));
+    if (id >= KL_DOCUMENT_ID_MIN) {
+        return kl__document_forget_versions(&(struct kl__document){w, s, x->scope, x->table, id}, err);
+    }
     if (!kl__file_is_referenced(s, x->scope, x->table, id)) {
         return kl__file_forget(w, s, x->scope, x->table, id, false, err);
     }

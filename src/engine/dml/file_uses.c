@@ -1,5 +1,5 @@
-/* Validates the values of FILE columns, and maintains the entries that record which rows use which files. Runs on the
- * writer of the rows' shard, in the same batch as the rows. See file/file.h for the formats.
+/* Validates the values of FILE and DOCUMENT columns, and maintains the entries that record which rows use which files.
+ * Runs on the writer of the rows' shard, in the same batch as the rows. See file/file.h for the formats.
  *
  * A row can reference only files in its own partition. A reference sent by a client is replaced with the stored
  * metadata of that file id, so a client cannot change a file's name or type. Service accounts and administrators may
@@ -110,13 +110,45 @@ static enum kl_rc resolve_value(
     return copy.ptr != NULL ? KL_OK : kl_fail(d->err, KL_E_NOMEM, "out of memory");
 }
 
+/* Validates a new DOCUMENT value. The row's policies protect the content, so the id must be unused: a copy of another
+ * row's id would give access to that row's document. Only a snapshot may replace one id with another, so that a client
+ * which writes back an outdated row does not discard the content. */
+static enum kl_rc check_document(struct kl__dml *d, const struct kl_column *c, const struct kl_val *v, bool replaces) {
+    struct kl_key k;
+    int64_t id;
+    if (d->is_undo || d->cmd->ctx->is_restore) {
+        return KL_OK;
+    }
+    if (kl_document_id(kl_val_slice(v), &id) && (!replaces || d->cmd->ctx->has_uploads) &&
+        !kl__file_is_referenced(d->shard, &d->scope, d->t->id, id)) {
+        kl_file_key_document_size(&k, &d->scope, d->t->id, id);
+        enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_IDX, kl_key_view(&k), &d->w->idx, d->err);
+        if (rc == KL_E_NOT_FOUND) {
+            return kl__writer_track_read(d->w, d->shard, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE, d->err);
+        }
+        KL_TRY(rc);
+    }
+    kl_fail(d->err, KL_E_CONSTRAINT, "cannot assign another document to column \"%s\" of table \"%s\"", c->name,
+        d->t->qualified.ptr);
+    kl_err_hint(d->err, KL_DOCUMENT_HINT);
+    return KL_E_CONSTRAINT;
+}
+
 enum kl_rc kl__files_resolve(
     struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals, kl__row_visible_fn *is_visible) {
     for (size_t i = 0; d->t->has_files && i < d->t->n_cols; i++) {
-        bool same = old_vals != NULL && !old_vals[i].null && !vals[i].null && d->t->cols[i].type.id == KL_T_FILE &&
-                    kl_slice_eq(kl_val_slice(&old_vals[i]), kl_val_slice(&vals[i]));
-        if (d->t->cols[i].type.id == KL_T_FILE && !vals[i].null && !same) {
-            KL_TRY(resolve_value(d, &d->t->cols[i], &vals[i], is_visible));
+        const struct kl_column *c = &d->t->cols[i];
+        if (!kl_type_is_reference(c->type.id) || vals[i].null) {
+            continue;
+        }
+        bool replaces = old_vals != NULL && !old_vals[i].null;
+        if (replaces && kl_slice_eq(kl_val_slice(&old_vals[i]), kl_val_slice(&vals[i]))) {
+            continue;
+        }
+        if (c->type.id == KL_T_DOCUMENT) {
+            KL_TRY(check_document(d, c, &vals[i], replaces));
+        } else {
+            KL_TRY(resolve_value(d, c, &vals[i], is_visible));
         }
     }
     return KL_OK;
@@ -171,8 +203,7 @@ static enum kl_rc mark_referenced(struct kl__dml *d, struct kl_file *f) {
 }
 
 static bool references_file(const struct kl__dml *d, size_t col, const struct kl_val *vals, int64_t *ret_id) {
-    return d->t->cols[col].type.id == KL_T_FILE && !vals[col].null &&
-           kl_file_reference_id(kl_val_slice(&vals[col]), ret_id);
+    return kl_file_value_id(d->t->cols[col].type.id, &vals[col], ret_id);
 }
 
 enum kl_rc kl__files_row_added(struct kl__dml *d, const struct kl_val *vals, int64_t seq) {
@@ -183,11 +214,12 @@ enum kl_rc kl__files_row_added(struct kl__dml *d, const struct kl_val *vals, int
         if (!references_file(d, i, vals, &id)) {
             continue;
         }
-        enum kl_rc rc = find_file(d, id, &f);
+        bool is_file = d->t->cols[i].type.id == KL_T_FILE;
+        enum kl_rc rc = is_file ? find_file(d, id, &f) : KL_OK;
         if (rc == KL_OK) {
             kl_file_key_use(&k, &d->scope, d->t->id, id, d->t->cols[i].id, seq);
             kl_batch_put_seq(d->shard->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE, KL_SEQ_IN_KEY);
-            rc = f.is_new ? mark_referenced(d, &f) : KL_OK;
+            rc = is_file && f.is_new ? mark_referenced(d, &f) : KL_OK;
         }
         if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
             return rc;

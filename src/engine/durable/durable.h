@@ -16,6 +16,15 @@
 #define KL_DURABLE_TTL_MAX INT64_C(3153600000) /* maximum time to live in seconds (100 years) */
 /* path prefix of streams whose content is written to a table row when the stream is closed */
 #define KL_DURABLE_INTO "into/"
+/* path prefix of the documents in DOCUMENT columns */
+#define KL_DURABLE_DOCUMENTS "_documents/"
+
+/* The location of a document's stream. */
+struct kl_document {
+    struct kl_scope scope;
+    uint32_t table;
+    int64_t id; /* the value of the row's column, or 0 if that is NULL */
+};
 
 /* A position between two appends. Its text form is both numbers, each padded to 16 digits, separated by '_'. */
 struct kl_durable_offset {
@@ -145,6 +154,8 @@ struct kl_durable_read {
     /* Inputs: */
     const struct kl_session *session;
     const char *path;
+    /* the document to read instead of `path`, or NULL; the caller must check that the session can read its row */
+    const struct kl_document *document;
     uint64_t id; /* ID of the expected stream, or 0 for whichever stream is at the path */
     struct kl_durable_offset from;
     bool from_tail;     /* start at the tail and ignore `from` */
@@ -157,6 +168,8 @@ struct kl_durable_read {
     enum kl_durable_refusal refusal;
     struct kl_durable_stream stream;
     struct kl_durable_offset next; /* offset just after the data that was read */
+    bool restarted;                /* `from` is not an offset of the document, so the page begins at its start */
+    uint64_t hash;                 /* identifies the stream to kl_durable_wait */
     /* the stream's wake-up counter before the read, with which kl_durable_wait detects a commit since then */
     uint64_t stamp;
 };

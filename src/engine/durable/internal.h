@@ -16,6 +16,9 @@ struct kl__durable_scope {
     struct kl_scope scope;
     struct kl_batch *batch;
     struct kl_snapshot *snap;
+    /* If `table` is not 0, the only stream is this document of the partition, and paths are ignored. */
+    uint32_t table;
+    int64_t document;
 };
 /* Returns a scope that reads the latest committed state of the user's streams. */
 struct kl__durable_scope kl__durable_scope(struct kl_engine *e, struct kl_slice user);
@@ -107,6 +110,8 @@ uint64_t kl__durable_stamp(struct kl_engine *e, uint64_t hash);
 void kl__durable_wake(struct kl_engine *e, uint64_t hash);
 
 /* ---- read.c ---- */
+/* Returns true if so little follows the offset that an event loop may read it. */
+bool kl__durable_is_near_tail(const struct kl_durable_stream *s, struct kl_durable_offset from);
 /* Adds an append to a page, with `first` set for the page's first append. For JSON streams, the array's brackets are
  * removed and its messages are joined to the previous ones with a comma. */
 void kl__durable_join(struct kl_buf *out, struct kl_slice append, bool is_json, bool first);
@@ -129,6 +134,22 @@ enum kl_rc kl__durable_check_append(
  * otherwise it is NULL. */
 enum kl_rc kl__durable_apply(
     struct kl_durable_write *x, struct kl__writer *w, const struct kl_durable_stream *in_row, struct kl_err *err);
+
+/* ---- document.c ---- */
+/* Returns the hash that identifies all versions of a document to its waiting readers. */
+uint64_t kl__document_hash(uint32_t table, int64_t id);
+/* Returns a random id for the next version of the document `previous`, or for a new document if that is 0. */
+int64_t kl__document_new_id(int64_t previous);
+/* Implements kl_durable_read for x->document. */
+enum kl_rc kl__document_read(
+    struct kl_engine *e, struct kl_durable_read *x, bool may_wait, struct kl_buf *out, struct kl_err *err);
+/* Passes the whole content of in->document to `take` in pieces, formatted as if it were a single page. */
+enum kl_rc kl__document_content(
+    const struct kl__durable_scope *in, kl__visit_append *take, void *ctx, struct kl_err *err);
+/* Writes x->body to the document `id`, on the writer thread. If x->has_base is set, the body is a snapshot of `current`
+ * up to x->base. Otherwise it is an update, or empty. Returns KL_E_UNCHANGED if no row references `id`. */
+enum kl_rc kl__document_apply(struct kl_durable_write *x, struct kl__writer *w, const struct kl_document *current,
+    int64_t id, struct kl_err *err);
 
 /* ---- check.c ---- */
 /* Checks the consistency of all durable streams for `--check`, and calls `report` for each problem. */

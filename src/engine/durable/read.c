@@ -63,6 +63,10 @@ static enum kl_rc add_to_page(void *ctx, struct kl_slice bytes, struct kl_err *e
     return full && p->whole > p->begin ? KL_E_END : KL_OK;
 }
 
+bool kl__durable_is_near_tail(const struct kl_durable_stream *s, struct kl_durable_offset from) {
+    return from.bytes + LOOP_BYTES >= s->tail.bytes && from.appends + LOOP_APPENDS >= s->tail.appends;
+}
+
 /* Implements kl_durable_read for the snapshot in `in`. */
 static enum kl_rc read_page(const struct kl__durable_scope *in, struct kl_durable_read *x, bool may_wait,
     struct kl_buf *out, struct kl_err *err) {
@@ -73,7 +77,7 @@ static enum kl_rc read_page(const struct kl__durable_scope *in, struct kl_durabl
         return kl_fail(err, KL_E_DECLINED, "stream \"%s\" was deleted", x->path);
     }
     x->next = x->from = x->from_tail ? s->tail : x->from;
-    if (!may_wait && (x->from.bytes + LOOP_BYTES < s->tail.bytes || x->from.appends + LOOP_APPENDS < s->tail.appends)) {
+    if (!may_wait && !kl__durable_is_near_tail(s, x->from)) {
         return KL_E_COSTLY;
     }
     struct page p = {.read = x, .out = out, .is_json = kl_durable_is_json(s->content_type), .at = x->from};
@@ -93,7 +97,11 @@ static enum kl_rc read_page(const struct kl__durable_scope *in, struct kl_durabl
 enum kl_rc kl_durable_read(
     struct kl_engine *e, struct kl_durable_read *x, bool may_wait, struct kl_buf *out, struct kl_err *err) {
     struct kl__durable_scope in = kl__durable_scope(e, x->session->user);
-    x->stamp = kl__durable_stamp(e, kl__durable_hash(in.scope.user, kl_slice_str(x->path)));
+    if (x->document != NULL) {
+        return kl__document_read(e, x, may_wait, out, err);
+    }
+    x->hash = kl__durable_hash(in.scope.user, kl_slice_str(x->path));
+    x->stamp = kl__durable_stamp(e, x->hash);
     in.snap = kl_snapshot_take(e->o.store);
     enum kl_rc rc = read_page(&in, x, may_wait, out, err);
     kl_snapshot_release(e->o.store, in.snap);

@@ -73,7 +73,7 @@ static struct kl_slice key_of(const uint64_t *hash) { return kl_slice(hash, size
 
 void kl_durable_wait(struct kl_engine *e, struct kl_durable_waiter *w, const struct kl_durable_read *read) {
     struct kl__durable *d = e->durable;
-    uint64_t hash = kl__durable_hash(read->session->user, kl_slice_str(read->path));
+    uint64_t hash = read->hash;
     pthread_mutex_lock(&d->lock);
     KL_ASSERT(!w->waits);
     if (kl__durable_stamp(e, hash) != read->stamp) {

@@ -15,8 +15,11 @@
  * Older server versions ignore the progress fields, and drop them when they write the record.
  *
  * A fork does not copy the appends that it inherits. Its own appends continue the source's numbering, so an offset has
- * the same meaning in both streams. The source keeps its path until its last fork has been removed. */
+ * the same meaning in both streams. The source keeps its path until its last fork has been removed.
+ *
+ * The stream of a document has the same records under other keys; see document.c. */
 #include "engine/durable/internal.h"
+#include "file/file.h"
 #include "store/key.h"
 #include "engine/scan/user_records.h"
 
@@ -78,9 +81,23 @@ void kl__durable_stream_key(const struct kl_scope *scope, struct kl_slice path, 
 
 bool kl__durable_is_stream_key(struct kl_slice rest) { return rest.len > 1 && rest.ptr[0] == 'h'; }
 
-static void data_key(const struct kl_scope *scope, uint64_t stream, const char *kind, struct kl_key *ret) {
-    kl_key_pk(ret, scope, KL_STREAMS_ID, KL_S("d"));
-    kl_key_append_be64(ret, stream);
+static enum kl_cf family_of(const struct kl__durable_scope *in) { return in->table != 0 ? KL_CF_IDX : KL_CF_DEAD; }
+
+static void record_key(const struct kl__durable_scope *in, const char *path, struct kl_key *ret) {
+    if (in->table != 0) {
+        kl_file_key_document(ret, &in->scope, in->table, in->document);
+    } else {
+        kl__durable_stream_key(&in->scope, kl_slice_str(path), ret);
+    }
+}
+
+static void data_key(const struct kl__durable_scope *in, uint64_t stream, const char *kind, struct kl_key *ret) {
+    if (in->table != 0) {
+        kl_file_key_document(ret, &in->scope, in->table, in->document);
+    } else {
+        kl_key_pk(ret, &in->scope, KL_STREAMS_ID, KL_S("d"));
+        kl_key_append_be64(ret, stream);
+    }
     kl_key_append(ret, kl_slice_str(kind));
 }
 
@@ -164,9 +181,9 @@ static enum kl_rc get_record(
     const struct kl__durable_scope *in, const struct kl_key *key, struct kl_buf *out, struct kl_err *err) {
     struct kl_pinned stored;
     if (in->batch != NULL) {
-        return kl_batch_get(in->batch, KL_CF_DEAD, kl_key_view(key), out, err);
+        return kl_batch_get(in->batch, family_of(in), kl_key_view(key), out, err);
     }
-    KL_TRY(kl_store_get(in->engine->o.store, in->snap, KL_CF_DEAD, kl_key_view(key), &stored, err));
+    KL_TRY(kl_store_get(in->engine->o.store, in->snap, family_of(in), kl_key_view(key), &stored, err));
     kl_buf_slice(out, stored.value);
     kl_pinned_release(&stored);
     return KL_OK;
@@ -177,7 +194,7 @@ enum kl_rc kl__durable_get(
     char buffer[RECORD_MAX];
     struct kl_buf record = kl_buf_on(buffer, sizeof(buffer));
     struct kl_key key;
-    kl__durable_stream_key(&in->scope, kl_slice_str(path), &key);
+    record_key(in, path, &key);
     KL_TRY(get_record(in, &key, &record, err));
     return kl__durable_decode(kl_buf_view(&record), ret) ? KL_OK : fail_corrupt(err);
 }
@@ -186,10 +203,10 @@ void kl__durable_put(const struct kl__durable_scope *in, const char *path, const
     char buffer[RECORD_MAX];
     struct kl_buf record = kl_buf_on(buffer, sizeof(buffer));
     struct kl_key key;
-    kl__durable_stream_key(&in->scope, kl_slice_str(path), &key);
+    record_key(in, path, &key);
     kl__durable_encode(s, &record);
     KL_ASSERT(!record.failed);
-    kl_batch_put(in->batch, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(&record));
+    kl_batch_put(in->batch, family_of(in), kl_key_view(&key), kl_buf_view(&record));
 }
 
 static enum kl_rc get_pair(const struct kl__durable_scope *in, const struct kl_key *key, uint64_t *ret_first,
@@ -209,13 +226,13 @@ static void put_pair(const struct kl__durable_scope *in, const struct kl_key *ke
     struct kl_buf record = kl_buf_on(buffer, sizeof(buffer));
     kl_buf_varint(&record, first);
     kl_buf_varint(&record, second);
-    kl_batch_put(in->batch, KL_CF_DEAD, kl_key_view(key), kl_buf_view(&record));
+    kl_batch_put(in->batch, family_of(in), kl_key_view(key), kl_buf_view(&record));
 }
 
 enum kl_rc kl__durable_get_producer(
     const struct kl__durable_scope *in, uint64_t stream, struct kl_durable_producer *p, struct kl_err *err) {
     struct kl_key key;
-    data_key(&in->scope, stream, "p", &key);
+    data_key(in, stream, "p", &key);
     kl_key_append(&key, p->id);
     return get_pair(in, &key, &p->epoch, &p->seq, err);
 }
@@ -223,7 +240,7 @@ enum kl_rc kl__durable_get_producer(
 void kl__durable_put_producer(
     const struct kl__durable_scope *in, uint64_t stream, const struct kl_durable_producer *p) {
     struct kl_key key;
-    data_key(&in->scope, stream, "p", &key);
+    data_key(in, stream, "p", &key);
     kl_key_append(&key, p->id);
     put_pair(in, &key, p->epoch, p->seq);
 }
@@ -253,7 +270,7 @@ void kl__durable_put_usage(const struct kl__durable_scope *in, struct kl__durabl
     if (usage.streams > 0) {
         put_pair(in, &key, usage.streams, usage.bytes);
     } else {
-        kl_batch_del(in->batch, KL_CF_DEAD, kl_key_view(&key));
+        kl_batch_del(in->batch, family_of(in), kl_key_view(&key));
     }
 }
 
@@ -261,13 +278,13 @@ enum kl_rc kl__durable_put_append(
     const struct kl__durable_scope *in, struct kl_durable_stream *s, struct kl_slice bytes, struct kl_err *err) {
     struct kl_buf record = {0};
     struct kl_key key;
-    data_key(&in->scope, s->id, "a", &key);
+    data_key(in, s->id, "a", &key);
     kl_key_append_be64(&key, s->tail.appends);
     kl_buf_varint(&record, s->tail.bytes);
     kl_buf_slice(&record, bytes);
     bool failed = record.failed;
     if (!failed) {
-        kl_batch_put(in->batch, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(&record));
+        kl_batch_put(in->batch, family_of(in), kl_key_view(&key), kl_buf_view(&record));
         s->tail = (struct kl_durable_offset){s->tail.appends + 1, s->tail.bytes + bytes.len};
     }
     kl_buf_deinit(&record);
@@ -277,7 +294,7 @@ enum kl_rc kl__durable_put_append(
 /* ---- operations on multiple records ---- */
 
 static struct kl_iter *iterate(const struct kl__durable_scope *in, const struct kl_key *prefix) {
-    const struct kl_iter_options o = {.cf = KL_CF_DEAD, .prefix = kl_key_view(prefix), .snap = in->snap};
+    const struct kl_iter_options o = {.cf = family_of(in), .prefix = kl_key_view(prefix), .snap = in->snap};
     return in->batch != NULL ? kl_batch_iter(in->batch, &o) : kl_iter_new(in->engine->o.store, &o);
 }
 
@@ -291,7 +308,7 @@ static enum kl_rc delete_keys(const struct kl__durable_scope *in, const struct k
     }
     enum kl_rc rc = kl_iter_end(it, keys.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK, err);
     for (kl_reader_init(&r, kl_buf_view(&keys)); rc == KL_OK && r.ptr != r.end;) {
-        kl_batch_del(in->batch, KL_CF_DEAD, kl_read_lstr(&r));
+        kl_batch_del(in->batch, family_of(in), kl_read_lstr(&r));
     }
     kl_buf_deinit(&keys);
     return rc;
@@ -300,12 +317,12 @@ static enum kl_rc delete_keys(const struct kl__durable_scope *in, const struct k
 enum kl_rc kl__durable_erase(
     const struct kl__durable_scope *in, const char *path, const struct kl_durable_stream *s, struct kl_err *err) {
     struct kl_key from, to;
-    kl__durable_stream_key(&in->scope, kl_slice_str(path), &from);
-    kl_batch_del(in->batch, KL_CF_DEAD, kl_key_view(&from));
-    data_key(&in->scope, s->id, "", &from);
+    record_key(in, path, &from);
+    kl_batch_del(in->batch, family_of(in), kl_key_view(&from));
+    data_key(in, s->id, "", &from);
     if (s->tail.appends - s->base.appends + s->producers > ERASED_BY_KEY) {
-        data_key(&in->scope, s->id, "z", &to);
-        kl_batch_del_range(in->batch, KL_CF_DEAD, kl_key_view(&from), kl_key_view(&to));
+        data_key(in, s->id, "z", &to);
+        kl_batch_del_range(in->batch, family_of(in), kl_key_view(&from), kl_key_view(&to));
         return KL_OK;
     }
     return delete_keys(in, &from, err);
@@ -321,7 +338,7 @@ enum kl_rc kl__durable_erase_all(const struct kl__durable_scope *in, struct kl_e
     kl__durable_put_usage(in, (struct kl__durable_usage){0});
     kl_key_pk(&from, &in->scope, KL_STREAMS_ID, KL_S("d"));
     kl_key_pk(&to, &in->scope, KL_STREAMS_ID, KL_S("e"));
-    kl_batch_del_range(in->batch, KL_CF_DEAD, kl_key_view(&from), kl_key_view(&to));
+    kl_batch_del_range(in->batch, family_of(in), kl_key_view(&from), kl_key_view(&to));
     kl__durable_stream_key(&in->scope, KL_SLICE_NONE, &from);
     /* Delete the streams' metadata records key by key, because later commands in the batch would not see a range
      * deletion. */
@@ -342,14 +359,14 @@ enum kl_rc kl__durable_restore(
         return KL_OK;
     }
     if (record->key.len > 1 + sizeof(s.id) && record->key.len <= KL_PK_MAX && record->key.ptr[0] == 'd') {
-        data_key(&in->scope, (uint64_t)kl_key_row_seq(kl_slice_head(record->key, 1 + sizeof(s.id))) ^ salt, "", &key);
+        data_key(in, (uint64_t)kl_key_row_seq(kl_slice_head(record->key, 1 + sizeof(s.id))) ^ salt, "", &key);
         kl_key_append(&key, kl_slice_from(record->key, 1 + sizeof(s.id)));
     } else if (kl_slice_eq(record->key, KL_S("u"))) {
         kl_key_pk(&key, &in->scope, KL_STREAMS_ID, record->key);
     } else {
         return fail_corrupt(err);
     }
-    kl_batch_put(in->batch, KL_CF_DEAD, kl_key_view(&key), record->value);
+    kl_batch_put(in->batch, family_of(in), kl_key_view(&key), record->value);
     return KL_OK;
 }
 
@@ -403,7 +420,7 @@ enum kl_rc kl__durable_each_append(const struct kl__durable_scope *in, const str
         uint64_t id = 0, end = 0;
         struct kl_key key;
         KL_TRY(find_owner(in, s, at.appends, &id, &end, err));
-        data_key(&in->scope, id, "a", &key);
+        data_key(in, id, "a", &key);
         struct kl_iter *it = iterate(in, &key);
         kl_key_append_be64(&key, at.appends);
         for (kl_iter_seek(it, kl_key_view(&key)); rc == KL_OK && at.appends < end; kl_iter_next(it)) {

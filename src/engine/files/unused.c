@@ -85,7 +85,7 @@ static enum kl_rc apply_drop(struct kl__cmd *c, struct kl__writer *w, struct kl_
 static bool is_file_column(const struct kl_table *t, uint32_t id) {
     for (size_t i = 0; i < t->n_cols; i++) {
         if (t->cols[i].id == id) {
-            return t->cols[i].type.id == KL_T_FILE;
+            return kl_type_is_reference(t->cols[i].type.id);
         }
     }
     return false;

@@ -197,6 +197,20 @@ enum kl_rc kl__quota_count_file(struct kl__writer *w, const struct kl_scope *sco
     return on_writer ? kl__quota_end(w, err) : KL_OK;
 }
 
+enum kl_rc kl__quota_count_document(struct kl__writer *w, const struct kl_scope *scope, uint32_t table,
+    struct kl_slice user, int64_t bytes, struct kl_err *err) {
+    bool is_shared = scope->kind == KL_SCOPE_SHARED, on_writer = w->kind == KL__ON_WRITER;
+    bool adds = bytes > 0 && on_writer;
+    struct kl__quota_delta d = {
+        .user = user, .table = table, .is_shared = is_shared, .is_enforced = adds, .adds_files = adds && !is_shared};
+    if (user.len == 0 || bytes == 0) {
+        return KL_OK;
+    }
+    d.bytes[is_shared ? KL__USAGE_ROWS : KL__USAGE_FILES] = bytes;
+    KL_TRY(add_delta(w, &d, err));
+    return on_writer ? kl__quota_end(w, err) : KL_OK;
+}
+
 /* ---- commits ---- */
 
 static enum kl_rc fail_quota(const struct account *a, uint64_t used, uint64_t more, struct kl_err *err) {

@@ -87,6 +87,10 @@ enum kl_rc kl__quota_count_tombstone(struct kl__writer *w, struct kl_slice user,
  * SHARED table. On a writer thread, applies the change immediately and may return KL_E_QUOTA. */
 enum kl_rc kl__quota_count_file(struct kl__writer *w, const struct kl_scope *scope, uint32_t table,
     const struct kl_file *f, int sign, struct kl_err *err);
+/* Counts a change of a document's size for `user`, with the same rules as kl__quota_count_file. A document counts like
+ * a file in a USER table, and like a row in a SHARED table, where it has no single owner. */
+enum kl_rc kl__quota_count_document(struct kl__writer *w, const struct kl_scope *scope, uint32_t table,
+    struct kl_slice user, int64_t bytes, struct kl_err *err);
 
 /* ---- commits (changes.c), on a writer thread; after an error, the caller rolls back its batches ---- */
 /* Adds the usage changes to the users' stored usage records (ledgers). `cat` is the catalog as it will be after the

@@ -117,6 +117,16 @@ static enum kl_rc measure_partition(struct kl__ledger *found, struct kl_table *t
             kl__ledger_add(found, t->id, KL__USAGE_FILES, kl__file_cost(&f));
         }
     }
+    KL_TRY(kl_iter_end(it, rc, err));
+
+    kl_file_key_document_size(&prefix, &scope, t->id, -1);
+    it = kl_iter_new(
+        e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix), .snap = snap});
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        int64_t bytes = 0;
+        rc = kl_file_decode_document_size(kl_iter_value(it), &bytes, err);
+        kl__ledger_add(found, t->id, KL__USAGE_FILES, bytes);
+    }
     return kl_iter_end(it, rc, err);
 }
 

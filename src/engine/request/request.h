@@ -90,7 +90,7 @@ struct kl_exec {
      * lock. It has then had no effect and must be sent again. */
     bool forwarded;
     int64_t max_staleness_ms; /* in a cluster, how far reads may lag behind the latest commit; -1 means no limit */
-    bool has_uploads;         /* true if the request includes files that kl_engine_upload has stored */
+    bool has_uploads;         /* true if the request includes files that kl_engine_upload has stored, or a document */
     /* if not empty, identifies the request for idempotency instead of its SQL text, which may differ between retries */
     struct kl_slice idempotency_content;
     struct kl_slice (*get_response)(struct kl_exec *x); /* Returns everything that the sink has received, as text. */

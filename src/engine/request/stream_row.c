@@ -79,15 +79,22 @@ static bool copy_column(const struct kl_column *c, struct kl_arena *arena, struc
     return ret->name != NULL;
 }
 
-/* Parses the stream's path, checks that it names a suitable table, column and primary key, and builds the UPDATE and
- * INSERT statements. */
-static enum kl_rc find_target(
-    const struct kl_cat *cat, struct kl_durable_write *x, struct kl_arena *arena, struct kl_durable_row *row) {
-    struct kl_slice key = kl_slice_str(x->path + strlen(KL_DURABLE_INTO));
+struct cell {
+    const struct kl_table *table;
+    const struct kl_column *column;
+    struct kl_val key;
+};
+
+/* Parses the stream's path, and checks that it names a suitable table, one of its columns and a primary key. */
+static enum kl_rc find_cell(
+    const struct kl_cat *cat, struct kl_durable_write *x, struct kl_arena *arena, struct cell *ret) {
+    struct kl_slice key = kl_slice_str(x->path), prefix = next_part(&key, '/');
     struct kl_slice name = next_part(&key, '/'), column = next_part(&key, '/'), ns = next_part(&name, '.');
     if (ns.len == 0 || name.len == 0 || column.len == 0 || key.len == 0) {
-        return REFUSE(x, "a stream path that starts with \"into/\" must have the form "
-                         "into/<namespace>.<table>/<column>/<primary key>");
+        return REFUSE(x,
+            "a stream path that starts with \"%.*s/\" must have the form "
+            "%.*s/<namespace>.<table>/<column>/<primary key>",
+            KL_FMT(prefix), KL_FMT(prefix));
     }
     const struct kl_table *t = kl_cat_table(cat, ns, name);
     if (t == NULL || (kl_table_is_for_admins(t) && !kl_role_is_admin(x->session->role))) {
@@ -101,18 +108,30 @@ static enum kl_rc find_target(
     if (at < 0 || (size_t)at >= t->n_cols) {
         return REFUSE(x, "table %s has no column \"%.*s\"", t->qualified.ptr, KL_FMT(column));
     }
-    const struct kl_column *c = &t->cols[at];
+    if (kl_val_parse(t->cols[t->pk[0]].type, key, arena, &ret->key, &x->err) != KL_OK) {
+        kl_err_prefix(&x->err, "the path does not end in a valid primary key of table %s", t->qualified.ptr);
+        x->refusal = KL_DURABLE_INVALID;
+        return KL_E_DECLINED;
+    }
+    ret->table = t;
+    ret->column = &t->cols[at];
+    return KL_OK;
+}
+
+/* Checks the target of a stream under into/, and builds the UPDATE and INSERT statements. */
+static enum kl_rc find_target(
+    const struct kl_cat *cat, struct kl_durable_write *x, struct kl_arena *arena, struct kl_durable_row *row) {
+    struct cell cell = {0};
+    KL_TRY(find_cell(cat, x, arena, &cell));
+    KL_ASSERT(cell.column != NULL);
+    const struct kl_column *c = cell.column;
     if (c->pk_pos != 0 || (c->type.id != KL_T_TEXT && c->type.id != KL_T_JSON && c->type.id != KL_T_BYTES)) {
         return REFUSE(x,
             "the stream's target column \"%s\" must have type TEXT, JSON or BYTES and must not be the primary key",
             c->name);
     }
-    if (kl_val_parse(t->cols[t->pk[0]].type, key, arena, &row->params[1], &x->err) != KL_OK) {
-        kl_err_prefix(&x->err, "the path does not end in a valid primary key of table %s", t->qualified.ptr);
-        x->refusal = KL_DURABLE_INVALID;
-        return KL_E_DECLINED;
-    }
-    if (!copy_column(c, arena, &row->column) || !write_statements(t, c, arena, row)) {
+    row->params[1] = cell.key;
+    if (!copy_column(c, arena, &row->column) || !write_statements(cell.table, c, arena, row)) {
         return kl_fail(&x->err, KL_E_NOMEM, "out of memory");
     }
     x->column = &row->column;
@@ -194,4 +213,87 @@ enum kl_rc kl_durable_row_load(struct kl_engine *e, struct kl_durable_row *row, 
 
 void kl_durable_row_committed(struct kl_engine *e, const struct kl_durable_row *row) {
     kl__durable_wake(e, kl__durable_hash(row->write->session->user, kl_slice_str(row->write->path)));
+}
+
+/* ---- documents ---- */
+
+/* Writes the document as the commit hook of the UPDATE, which has checked the caller's privileges and policies. */
+static enum kl_rc write_document(
+    struct kl_exec_commit_hook *hook, struct kl__writer *w, uint64_t matched, struct kl_err *err) {
+    struct kl_document_row *row = KL_CONTAINER_OF(hook, struct kl_document_row, commit_hook);
+    struct kl_durable_write *x = row->write;
+    if (matched > 0) {
+        x->rc = kl__document_apply(x, w, &row->document, row->new_id, err);
+        if (x->rc != KL_E_DECLINED) {
+            return x->rc;
+        }
+        x->err = *err;
+    }
+    return kl_fail(err, KL_E_UNCHANGED, "the document was not written");
+}
+
+/* Implements kl_document_row_find for one catalog snapshot. */
+static enum kl_rc find_document(
+    struct kl_engine *e, const struct kl_cat *cat, struct kl_arena *arena, struct kl_document_row *row) {
+    struct kl_durable_write *x = row->write;
+    struct cell cell = {0};
+    KL_TRY(find_cell(cat, x, arena, &cell));
+    KL_ASSERT(cell.column != NULL);
+    const struct kl_table *t = cell.table;
+    if (cell.column->type.id != KL_T_DOCUMENT) {
+        return REFUSE(x, "column \"%s\" of table %s does not have type DOCUMENT", cell.column->name, t->qualified.ptr);
+    }
+    row->document = (struct kl_document){.scope = kl_table_scope(t, x->session->user, e->user_shards), .table = t->id};
+    row->params[0] = cell.key;
+
+    const char *ns = quote_name(t->ns, arena), *name = quote_name(t->name, arena), *sql = NULL;
+    row->table = ns != NULL && name != NULL ? kl_arena_printf(arena, "%s.%s", ns, name) : NULL;
+    row->column = quote_name(cell.column->name, arena);
+    row->key = quote_name(t->cols[t->pk[0]].name, arena);
+    if (row->table != NULL && row->column != NULL && row->key != NULL) {
+        sql = kl_arena_printf(arena, "SELECT %s FROM %s WHERE %s = $1", row->column, row->table, row->key);
+    }
+    row->select = (struct kl_exec_part){kl_slice_str(sql), row->params, 1};
+    return sql != NULL ? KL_OK : kl_fail(&x->err, KL_E_NOMEM, "out of memory");
+}
+
+enum kl_rc kl_document_row_find(
+    struct kl_engine *e, struct kl_durable_write *x, struct kl_arena *arena, struct kl_document_row *ret) {
+    *ret = (struct kl_document_row){.commit_hook.apply = write_document, .write = x};
+    if (x->session->agent != NULL) {
+        return kl_fail(&x->err, KL_E_PERMISSION_DENIED, "an agent cannot access documents");
+    }
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    enum kl_rc rc = find_document(e, cat, arena, ret);
+    kl_cat_release(cat);
+    return rc;
+}
+
+bool kl_document_row_prepare(
+    struct kl_document_row *row, const char *text_column, struct kl_slice text, struct kl_arena *arena) {
+    int64_t id = row->document.id;
+    row->new_id = id == 0 || row->write->has_base ? kl__document_new_id(id) : id;
+    const char *before = kl_arena_printf(arena, "%lld", (long long)id);
+    const char *after = kl_arena_printf(arena, "%lld", (long long)row->new_id);
+    row->params[1] = kl_val_text(kl_slice_str(before));
+    row->params[2] = kl_val_text(kl_slice_str(after));
+    row->params[3] = kl_val_text(text);
+
+    struct kl_buf sql = {0};
+    kl_buf_printf(&sql, "UPDATE %s SET %s = $3", row->table, row->column);
+    if (text_column != NULL) {
+        kl_buf_puts(&sql, ", ");
+        kl_name_to_sql(kl_slice_str(text_column), &sql);
+        kl_buf_puts(&sql, " = $4");
+    }
+    kl_buf_printf(&sql, " WHERE %s = $1 AND COALESCE(%s::text, '0') = $2", row->key, row->column);
+    row->update =
+        (struct kl_exec_part){kl_arena_dup(arena, kl_buf_view(&sql)), row->params, text_column != NULL ? 4 : 3};
+    bool ok = !sql.failed && row->update.sql.ptr != NULL && before != NULL && after != NULL;
+    kl_buf_deinit(&sql);
+    return ok;
+}
+
+void kl_document_row_committed(struct kl_engine *e, const struct kl_document_row *row) {
+    kl__durable_wake(e, kl__document_hash(row->document.table, row->new_id));
 }

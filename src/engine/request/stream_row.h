@@ -1,4 +1,5 @@
-/* Writes the content of a durable stream whose path starts with into/ to a table row when the stream is closed. */
+/* Writes the content of a durable stream whose path starts with into/ to a table row when the stream is closed.
+ * Also connects the stream of a document to its row. */
 #ifndef KL_ENGINE_REQUEST_STREAM_ROW_H
 #define KL_ENGINE_REQUEST_STREAM_ROW_H
 
@@ -29,5 +30,29 @@ enum kl_rc kl_durable_row_find(
 enum kl_rc kl_durable_row_load(struct kl_engine *e, struct kl_durable_row *row, struct kl_arena *arena);
 /* Wakes the stream's readers. Called after the row's transaction has committed. */
 void kl_durable_row_committed(struct kl_engine *e, const struct kl_durable_row *row);
+
+/* The statements that authorize access to a document. The caller runs `select`, and stores its result in document.id.
+ * To write, it then runs `update` as a transaction with `commit_hook`. The hook fails with KL_E_UNCHANGED if `update`
+ * did not find the row with that id, or if the write is rejected, in which case write->rc is KL_E_DECLINED. */
+struct kl_document_row {
+    struct kl_document document;
+    struct kl_exec_part select, update;
+    struct kl_exec_commit_hook commit_hook;
+    /* private fields */
+    struct kl_durable_write *write;
+    const char *table, *column, *key; /* quoted names */
+    int64_t new_id;
+    struct kl_val params[4]; /* the primary key, the old and the new id, and the text */
+};
+/* Resolves the table, column and primary key in x->path, and builds ret->select. Reports errors as kl_durable_row_find
+ * does. */
+enum kl_rc kl_document_row_find(
+    struct kl_engine *e, struct kl_durable_write *x, struct kl_arena *arena, struct kl_document_row *ret);
+/* Builds row->update, which also assigns `text` to `text_column` unless that is NULL. Returns false if the arena is
+ * full. */
+bool kl_document_row_prepare(
+    struct kl_document_row *row, const char *text_column, struct kl_slice text, struct kl_arena *arena);
+/* Wakes the document's readers. Called after row->update has committed. */
+void kl_document_row_committed(struct kl_engine *e, const struct kl_document_row *row);
 
 #endif

@@ -61,9 +61,9 @@ bool kl__due_is_complete(struct kl_engine *e, struct kl_snapshot *snap) { return
 
 static bool has_lost_file_column(const struct kl_table *before, const struct kl_table *after) {
     for (size_t i = 0; i < before->n_cols; i++) {
-        bool is_lost = before->cols[i].type.id == KL_T_FILE;
+        bool is_lost = kl_type_is_reference(before->cols[i].type.id);
         for (size_t k = 0; is_lost && k < after->n_cols; k++) {
-            is_lost = after->cols[k].id != before->cols[i].id || after->cols[k].type.id != KL_T_FILE;
+            is_lost = after->cols[k].id != before->cols[i].id || !kl_type_is_reference(after->cols[k].type.id);
         }
         if (is_lost) {
             return true;

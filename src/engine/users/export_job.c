@@ -96,8 +96,7 @@ static char *entry_name(const struct export *x, const char *extension) {
 static void collect_file_ids(struct export *x, const struct kl_val *row) {
     for (size_t i = 0; i < x->table->n_cols; i++) {
         int64_t id;
-        if (x->table->cols[i].type.id == KL_T_FILE && !row[i].null &&
-            kl_file_reference_id(kl_val_slice(&row[i]), &id)) {
+        if (kl_file_value_id(x->table->cols[i].type.id, &row[i], &id)) {
             kl_map_put(&x->files, kl_slice(&id, sizeof(id)), x);
         }
     }
@@ -486,6 +485,32 @@ static enum kl_rc add_stream(void *ctx, const char *path, const struct kl_durabl
     return kl_zip_end(x->zip, err);
 }
 
+/* Adds the documents that the user's rows in this table reference to the zip file. */
+static enum kl_rc add_documents(struct export *x, const struct kl_table *t, struct kl_err *err) {
+    struct kl__durable_scope in = streams_of(x);
+    struct kl_key prefix;
+    enum kl_rc rc = KL_OK;
+    in.scope = kl_table_scope(t, x->user, x->engine->user_shards);
+    in.table = t->id;
+    kl_file_key_document_size(&prefix, &in.scope, t->id, -1);
+    const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix), .snap = x->snap};
+    struct kl_iter *it = kl_iter_new(x->engine->o.store, &o);
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        in.document = kl_file_key_last(kl_iter_key(it));
+        rc = check_referenced(x, &in.scope, in.document, err);
+        if (rc == KL_OK) {
+            char *name = kl_xprintf("documents/%s.%s/%lld.bin", t->ns, t->name, (long long)in.document);
+            rc = kl_zip_begin(x->zip, name, true, err);
+            rc = rc == KL_OK ? kl__document_content(&in, write_piece, x, err) : rc;
+            rc = rc == KL_OK ? kl_zip_end(x->zip, err) : rc;
+            free(name);
+        } else if (rc == KL_E_NOT_FOUND) {
+            rc = KL_OK;
+        }
+    }
+    return kl_iter_end(it, rc, err);
+}
+
 /* ---- the zip file ---- */
 
 static enum kl_rc fail_write(const struct export *x, struct kl_err *err) {
@@ -543,6 +568,7 @@ static enum kl_rc export_visible(struct export *x, struct kl_cat *cat, struct kl
     enum kl_rc rc = export_table(x, t, err);
     if (rc == KL_OK && t->has_files) {
         rc = add_files(x, t, err);
+        rc = rc == KL_OK ? add_documents(x, t, err) : rc;
     }
     x->policy_filter = NULL;
     kl_plan_unref(rules.plan);

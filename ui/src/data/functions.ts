@@ -3,7 +3,7 @@
 /** Column types, with the most common first. */
 export const types = [
   'TEXT', 'BIGINT', 'INT', 'SMALLINT', 'BOOLEAN', 'DOUBLE', 'FLOAT', 'DECIMAL(12, 2)', 'TIMESTAMP', 'DATETIME', 'DATE',
-  'TIME', 'JSON', 'UUID', 'INET', 'FILE', 'BYTES', 'ENCRYPTED', 'EMBEDDING(384)',
+  'TIME', 'JSON', 'UUID', 'INET', 'FILE', 'DOCUMENT', 'BYTES', 'ENCRYPTED', 'EMBEDDING(384)',
 ];
 
 /** Functions specific to KalamDB, each with the argument list that completion displays. */
