@@ -29,6 +29,7 @@ const budgets: Record<string, number> = {
   // Renewing leases and waiting for an unavailable server account for 300 bytes.
   '* from @kalamdb/consumer': 4_300,
   '* from @kalamdb/orm': 5_000,
+  '* from @kalamdb/yjs': 3_400,
   '* from @kalamdb/kysely': 1_100,
 };
 

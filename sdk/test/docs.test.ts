@@ -15,7 +15,8 @@ import { blocks } from './lib/documents.js';
 const run = promisify(execFile);
 const root = resolve(import.meta.dirname, '../..');
 const documents = ['README.md', 'docs/reference/sdk.md', 'docs/llms.txt',
-  ...['memory', 'group-chat', 'pagination', 'accounts', 'from-supabase'].map((name) => `docs/guides/${name}.md`)];
+  ...['memory', 'group-chat', 'pagination', 'accounts', 'from-supabase', 'documents']
+    .map((name) => `docs/guides/${name}.md`)];
 /** Working directory. It is inside the repository, so that imports can be resolved. */
 const work = join(root, 'build/sdk-docs');
 

@@ -1,0 +1,165 @@
+// Tests @kalamdb/yjs against a server, with the schema of its guide, and examples/editor in a browser.
+import assert from 'node:assert/strict';
+import { after, afterEach, before, beforeEach, test } from 'node:test';
+import { Auth, createClient, LogLevel, type Client } from '@kalamdb/client';
+import { KalamProvider, type ProviderOptions } from '@kalamdb/yjs';
+import * as Y from 'yjs';
+import { eventually, scaled, seeded, sleep } from '../../tests/it/lib/random.js';
+import { Server } from '../../tests/it/lib/server.js';
+import { openBrowser } from './lib/browser.js';
+import { Chaos } from './lib/chaos.js';
+import { blocks } from './lib/documents.js';
+import { startExample } from './lib/example.js';
+
+const random = seeded('yjs');
+const users: { client: Client; network: Chaos; token: string }[] = [];
+const providers: KalamProvider[] = [];
+let server: Server;
+let key = 0;
+
+function open(user: number, doc = new Y.Doc(), options?: ProviderOptions): KalamProvider {
+  providers.push(new KalamProvider(users[user].client, { table: 'app.docs', column: 'content', key }, doc, options));
+  return providers.at(-1)!;
+}
+const textOf = (provider: KalamProvider) => provider.doc.getText().toString();
+const request = (init?: RequestInit) => fetch(`${server.url}/v1/streams/_documents/app.docs/content/${key}`,
+  { ...init, headers: { authorization: `Bearer ${users[0].token}` } });
+
+before(async () => {
+  server = await Server.start();
+  await server.root().all(blocks('docs/guides/documents.md', 'sql'));
+  for (const name of ['u0', 'u1', 'u2']) {
+    const { token } = await server.createUser(name);
+    const network = await Chaos.start(server.port, random);
+    const client = createClient({ url: network.url, auth: Auth.jwt(token), logLevel: LogLevel.None });
+    users.push({ client, network, token });
+  }
+});
+beforeEach(() => server.root().all(`INSERT INTO app.docs (id) VALUES ('${++key}');
+  INSERT INTO app.members VALUES ('u0', '${key}'), ('u1', '${key}'), ('u2', '${key}')`));
+afterEach(() => providers.splice(0).forEach((provider) => provider.destroy()));
+after(async () => {
+  for (const { client, network } of users) {
+    await client.disconnect();
+    network.stop();
+  }
+  await server.stop();
+});
+
+test('three clients converge after random edits, disconnections, reloads and compactions', async () => {
+  const editors = [open(0), open(1), open(2)];
+  const expected = new Set<string>();
+  const compactions: Promise<boolean>[] = [];
+  await Promise.all(editors.map((editor) => editor.synced()));
+  await request({ method: 'POST', body: new Uint8Array([255]) }); // a malformed update
+  for (let step = 0; step < scaled(300); step++) {
+    const user = random.int(3);
+    const text = editors[user].doc.getText();
+    if (text.length > 0 && random.chance(0.3)) {
+      const at = random.int(text.length);
+      expected.delete(text.toString()[at]);
+      text.delete(at, 1);
+    } else {
+      const unique = String.fromCharCode(0x100 + step);
+      expected.add(unique);
+      text.insert(random.int(text.length + 1), unique);
+    }
+
+    if (random.chance(0.04)) {
+      users[user].network.injectFault('cut');
+    } else if (random.chance(0.1)) {
+      compactions.push(editors[user].compact().catch(() => false));
+    } else if (random.chance(0.02)) {
+      const saved = new Y.Doc();
+      Y.applyUpdate(saved, Y.encodeStateAsUpdate(editors[user].doc));
+      editors[user].destroy();
+      editors[user] = open(user, saved);
+    }
+    await sleep(4); // interleaves the edits with requests
+  }
+  await Promise.all(editors.map((editor) => editor.synced()));
+  assert.ok((await Promise.all(compactions)).includes(true));
+  const late = open(0);
+  await late.synced();
+  assert.deepEqual([...textOf(late)].sort(), [...expected].sort());
+  await eventually(() => assert.deepEqual(editors.map(textOf), editors.map(() => textOf(late))), 30_000);
+});
+
+test('a typed document of 20,000 characters opens with less than 50 KB', async () => {
+  // Each keystroke is stored as its own Yjs item, as it is when a person types.
+  const typed = new Y.Doc();
+  const keystrokes: Uint8Array[] = [];
+  typed.on('update', (update) => keystrokes.push(update));
+  for (let length = 0; length < 19_999; length++) {
+    if (random.chance(0.02)) {
+      typed.getText().insert(length, '?');
+      typed.getText().delete(length, 1);
+    }
+    typed.getText().insert(length, random.pick([...'abcdefgh ']));
+  }
+  while (keystrokes.length > 0) {
+    await request({ method: 'POST', body: new Uint8Array(Y.mergeUpdates(keystrokes.splice(0, 300))) });
+  }
+  const size = async () => (await (await request()).arrayBuffer()).byteLength;
+  assert.ok(await size() > 100_000);
+
+  const writer: KalamProvider = open(1, new Y.Doc(), { text: { column: 'plain', value: () => textOf(writer) } });
+  await writer.synced();
+  writer.doc.getText().insert(0, '!');
+  await eventually(async () => assert.ok(await size() < 50_000), 30_000);
+  const reader = open(2);
+  await reader.synced();
+  assert.equal(textOf(reader).length, 20_000);
+  assert.deepEqual(await server.root().rows(`SELECT plain FROM app.docs WHERE id = '${key}'`), [[textOf(reader)]]);
+});
+
+test('offline edits are sent as one update', async () => {
+  const editor = open(0);
+  await editor.synced();
+  users[0].network.stop();
+  await eventually(() => assert.equal(editor.getSnapshot().status, 'reconnecting'));
+  for (let i = 0; i < 500; i++) {
+    editor.doc.getText().insert(i, 'x');
+  }
+  assert.equal(editor.getSnapshot().unsent, 500);
+  await users[0].network.open();
+  await editor.synced();
+  const page = Buffer.from(await (await request()).arrayBuffer());
+  assert.equal(4 + page.readUInt32BE(), page.length);
+});
+
+test('a removed member receives no more edits or cursors', async () => {
+  const [writer, member, removed] = [0, 1, 2].map((user) => open(user, new Y.Doc(), { presence: 'app.cursors' }));
+  const view = (provider: KalamProvider) => [textOf(provider), provider.awareness.getStates().get(writer.doc.clientID)];
+  writer.doc.getText().insert(0, 'a');
+  writer.awareness.setLocalState({ at: 1 });
+  await eventually(() => assert.deepEqual(view(removed), ['a', { at: 1 }]));
+
+  await server.root().ok(`DELETE FROM app.members WHERE user_id = 'u2' AND document = '${key}'`);
+  writer.doc.getText().insert(1, 'b'.repeat(100));
+  for (let i = 0; i < 99; i++) {
+    writer.doc.getText().delete(1, 1);
+  }
+  writer.awareness.setLocalState({ at: 2 });
+  await eventually(() => assert.deepEqual(view(member), ['ab', { at: 2 }]));
+  await eventually(() => assert.equal(removed.getSnapshot().status, 'error'));
+  assert.deepEqual(view(removed), ['a', undefined]);
+  await assert.rejects(removed.synced(), { status: 404 });
+  writer.destroy();
+  await eventually(() => assert.deepEqual(view(member), ['ab', undefined]));
+});
+
+test('two users of the example editor see the edits and cursors of each other', async (t) => {
+  const [example, browser] = await Promise.all([startExample('editor', server), openBrowser()]);
+  t.after(() => Promise.all([example.stop(), browser.close()]));
+  const [first, second] = await Promise.all(['maya', 'noah'].map(async (user) => {
+    const page = await browser.newPage();
+    await page.goto(`${example.url}/?user=${user}`);
+    await page.locator('#state', { hasText: 'Saved' }).waitFor();
+    return page;
+  }));
+  await first.locator('.cm-content').pressSequentially('Agenda');
+  await second.locator('.cm-line', { hasText: 'Agenda' }).waitFor();
+  await second.locator('.cm-ySelectionInfo', { hasText: 'maya' }).waitFor();
+  await first.locator('#people li', { hasText: 'noah' }).waitFor();
+});

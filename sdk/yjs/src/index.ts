@@ -1,0 +1,306 @@
+// `@kalamdb/yjs`: synchronizes a Yjs document with a DOCUMENT column (docs/guides/documents.md).
+//
+// One loop reads updates, and another sends the local ones. Yjs updates are idempotent, so a failed request is simply
+// repeated. After each read of the whole document, the provider also sends any local state that the server lacks. That
+// covers edits from before a reload, and a server that was restored from a backup.
+import { core, KalamError, type Client } from '@kalamdb/client';
+import { Awareness } from 'y-protocols/awareness';
+import * as Y from 'yjs';
+import { sharePresence } from './presence.js';
+import { DocumentStream, type DocumentTarget, type Page } from './stream.js';
+
+export type { DocumentTarget };
+
+export interface ProviderOptions {
+  /** The STREAM table through which `awareness` is shared. Without it, cursors stay local. */
+  presence?: string;
+  /** A column of the row that receives a readable copy, with each snapshot and shortly after the last local edit. */
+  text?: { column: string; value(): string };
+}
+
+export interface ProviderState {
+  /** `error` is final: the row is not readable, or the provider was destroyed. */
+  status: 'loading' | 'live' | 'reconnecting' | 'error';
+  /** The number of local updates that the server has not acknowledged. */
+  unsent: number;
+  /** The reason for the status `error`, or the latest rejection of a write. */
+  error?: KalamError;
+}
+
+/** The minimum time between two requests of a loop, during which updates accumulate. */
+const BATCH_MS = 40;
+const TEXT_DELAY_MS = 2000;
+const COMPACT_MIN_BYTES = 8192;
+const MERGED_UPDATES_MAX = 64;
+
+const backoffMs = (failures: number) => Math.min(100 * 2 ** failures, 4000) * (0.5 + Math.random());
+
+function applyAll(doc: Y.Doc, updates: Uint8Array[], origin?: unknown): void {
+  Y.transact(doc, () => {
+    for (const update of updates) {
+      try {
+        Y.applyUpdate(doc, update);
+      } catch {
+        // The server cannot validate updates, and a malformed one must not make the document unreadable.
+      }
+    }
+  }, origin, false);
+}
+
+/** Merges updates of `doc`. Many are encoded from the document, which joins characters and omits deleted text. */
+function merge(doc: Y.Doc, updates: Uint8Array[]): Uint8Array {
+  if (updates.length <= MERGED_UPDATES_MAX) {
+    return Y.mergeUpdates(updates);
+  }
+  const before = Y.decodeStateVector(Y.encodeStateVector(doc));
+  for (const update of updates) {
+    Y.parseUpdateMeta(update).from.forEach((clock, id) => before.set(id, Math.min(clock, before.get(id) ?? 0)));
+  }
+  return Y.encodeStateAsUpdate(doc, Y.encodeStateVector(before));
+}
+
+export class KalamProvider {
+  readonly awareness: Awareness;
+  private readonly stopped = new AbortController();
+  private readonly stream: DocumentStream;
+  private readonly listeners = new Set<(state: ProviderState) => void>();
+  private readonly unsent: Uint8Array[] = [];
+  private state: ProviderState = { status: 'loading', unsent: 0 };
+  private offset = '-1';
+  /** The server's state, while the whole document is being read. */
+  private stored?: Y.Doc;
+  private snapshotBytes = 0;
+  private isSending = false;
+  private writeError?: KalamError;
+  /** True if this client has edited since its last snapshot. Clients that only read never compact. */
+  private hasEdited = false;
+  private textTimer?: ReturnType<typeof setTimeout>;
+  private stopPresence?: () => void;
+
+  constructor(private readonly client: Client<any>, private readonly target: DocumentTarget, readonly doc: Y.Doc,
+    private readonly options: ProviderOptions = {}) {
+    this.stream = new DocumentStream(client[core], target, this.stopped.signal);
+    this.awareness = new Awareness(doc);
+    doc.on('update', this.onUpdate);
+    doc.on('destroy', this.destroy);
+    void this.readUpdates();
+  }
+
+  readonly getSnapshot = (): ProviderState => this.state;
+
+  /** Calls the listener now and after each change of the state. Returns a function that removes the listener. */
+  readonly subscribe = (listener: (state: ProviderState) => void): (() => void) => {
+    this.listeners.add(listener);
+    listener(this.state);
+    return () => void this.listeners.delete(listener);
+  };
+
+  /** Resolves when the document is loaded and the server has all local edits. Rejects if the server rejects either. */
+  synced(): Promise<void> {
+    void this.sendUpdates();
+    return new Promise((resolve, reject) => {
+      const check = ({ status, unsent, error }: ProviderState) => {
+        if (status === 'error' || this.writeError) {
+          reject(error);
+        } else if (status === 'live' && unsent === 0) {
+          resolve();
+        } else {
+          return;
+        }
+        this.listeners.delete(check);
+      };
+      this.subscribe(check);
+    });
+  }
+
+  /**
+   * Replaces the updates that this client has received with a snapshot, which also happens automatically. Resolves to
+   * false if the provider is not live, or if the server already has a snapshot that is as recent.
+   */
+  async compact(): Promise<boolean> {
+    if (this.state.status !== 'live') {
+      return false;
+    }
+    const state = Y.encodeStateAsUpdate(this.doc);
+    this.snapshotBytes = state.length;
+    this.hasEdited = this.unsent.length > 0;
+    try {
+      await this.stream.put({ offset: this.offset, state }, this.options.text);
+      return true;
+    } catch (error) {
+      if ((error as KalamError).status === 409) {
+        return false;
+      }
+      throw error;
+    }
+  }
+
+  /** Stops synchronizing. Unsent edits remain only in the Yjs document, so wait for `synced()` first. */
+  readonly destroy = (): void => this.stop(new KalamError('ABORTED', 'the provider was destroyed'));
+
+  private stop(error: KalamError): void {
+    if (this.stopped.signal.aborted) {
+      return;
+    }
+    this.setState({ status: 'error', error });
+    this.stopped.abort(error);
+    clearTimeout(this.textTimer);
+    this.doc.off('update', this.onUpdate);
+    this.doc.off('destroy', this.destroy);
+    this.stopPresence?.();
+    this.awareness.destroy();
+  }
+
+  private setState(changes: Partial<ProviderState>): void {
+    const { status, unsent, error } = this.state;
+    const next = { ...this.state, ...changes, unsent: this.unsent.length };
+    if (status === 'error' || (next.status === status && next.unsent === unsent && next.error === error)) {
+      return;
+    }
+    this.state = next;
+    for (const listener of [...this.listeners]) {
+      try {
+        listener(this.state);
+      } catch (thrown) {
+        console.error(thrown);
+      }
+    }
+  }
+
+  private readonly report = (error: KalamError): void => {
+    if (!error.retryable) {
+      this.setState({ error });
+    }
+  };
+
+  private pause(ms: number): Promise<void> {
+    const { signal } = this.stopped;
+    return new Promise((resolve) => {
+      const end = () => {
+        clearTimeout(timer);
+        signal.removeEventListener('abort', end);
+        resolve();
+      };
+      const timer = setTimeout(end, signal.aborted ? 0 : ms);
+      signal.addEventListener('abort', end);
+    });
+  }
+
+  private readonly onUpdate = (update: Uint8Array, origin?: unknown): void => {
+    if (origin !== this) {
+      this.unsent.push(update);
+      this.hasEdited = true;
+      void this.sendUpdates();
+      this.setState({});
+    }
+  };
+
+  /** Sends the unsent updates. After a rejection, they are retained until the next edit or call of `synced()`. */
+  private async sendUpdates(): Promise<void> {
+    if (this.isSending) {
+      return;
+    }
+    this.isSending = true;
+    this.writeError = undefined;
+    for (let failures = 0; this.unsent.length > 0 && this.state.status === 'live' && !this.writeError;) {
+      await this.pause(failures > 0 ? backoffMs(failures) : BATCH_MS);
+      const batch = [...this.unsent];
+      try {
+        await this.stream.append(merge(this.doc, batch));
+        this.unsent.splice(0, batch.length);
+        failures = 0;
+        this.scheduleText();
+        this.setState({ error: undefined });
+      } catch (cause) {
+        const error = cause as KalamError;
+        failures++;
+        this.writeError = error.retryable ? undefined : error;
+        this.report(error);
+      }
+    }
+    this.isSending = false;
+  }
+
+  private scheduleText(): void {
+    const { text } = this.options;
+    clearTimeout(this.textTimer);
+    if (text) {
+      this.textTimer = setTimeout(() => this.stream.put(undefined, text).catch(this.report), TEXT_DELAY_MS);
+    }
+  }
+
+  private async readUpdates(): Promise<void> {
+    for (let failures = 0; !this.stopped.signal.aborted;) {
+      try {
+        const page = await this.stream.read(this.offset);
+        this.receive(page);
+        failures = 0;
+        if (this.hasEdited && page.isLast &&
+          page.bytesSinceSnapshot > Math.max(COMPACT_MIN_BYTES, this.snapshotBytes / 2)) {
+          await this.compact().catch(this.report);
+        }
+        await this.pause(BATCH_MS);
+      } catch (cause) {
+        const error = cause as KalamError;
+        if (error.status !== 429) {
+          this.offset = '-1'; // the server may be restored from a backup before it responds again
+        }
+        if (error.status === 409) {
+          await this.create(failures++);
+        } else if (error.retryable) {
+          this.setState(this.state.status === 'live' && error.status !== 429 ? { status: 'reconnecting' } : {});
+          await this.pause(Math.max(backoffMs(failures++), error.retryAfterMs ?? 0));
+        } else {
+          this.stop(error);
+        }
+      }
+    }
+  }
+
+  /** Creates the row's document. A user who may only read the row polls until another user has created it. */
+  private async create(failures: number): Promise<void> {
+    try {
+      await this.stream.put();
+    } catch (error) {
+      if (!(error as KalamError).retryable) {
+        this.becomeLive();
+      }
+      await this.pause(backoffMs(failures));
+    }
+  }
+
+  private receive(page: Page): void {
+    if (page.isFirst) {
+      this.stored = new Y.Doc();
+      this.snapshotBytes = page.updates[0]?.length ?? 0;
+    }
+    applyAll(this.doc, page.updates, this);
+    this.offset = page.next;
+    const { stored } = this;
+    if (!stored) {
+      return;
+    }
+    applyAll(stored, page.updates);
+    if (!page.isLast) {
+      return;
+    }
+
+    this.stored = undefined;
+    if (!this.isSending) {
+      this.unsent.length = 0; // the difference below includes them
+    }
+    if (!Y.equalSnapshots(Y.snapshot(stored), Y.snapshot(this.doc))) {
+      this.onUpdate(Y.encodeStateAsUpdate(this.doc, Y.encodeStateVector(stored)));
+    }
+    this.becomeLive();
+  }
+
+  private becomeLive(): void {
+    const { presence } = this.options;
+    if (presence && !this.stopped.signal.aborted) {
+      this.stopPresence ??= sharePresence(this.client, presence, String(this.target.key), this.awareness, this.report);
+    }
+    this.setState({ status: 'live' });
+    void this.sendUpdates();
+  }
+}

@@ -1,0 +1,124 @@
+// The HTTP requests for one document (docs/guides/documents.md#http-requests). This module does not depend on Yjs.
+import { KalamError, type Core } from '@kalamdb/client';
+
+/** The table cell that holds a document. */
+export interface DocumentTarget {
+  /** The table as `namespace.table`. */
+  table: string;
+  column: string;
+  /** The value of the row's primary key. */
+  key: string | number | bigint;
+}
+
+export interface Page {
+  updates: Uint8Array[];
+  /** The offset after the page. */
+  next: string;
+  /** True if the page begins at the start of the document. */
+  isFirst: boolean;
+  isLast: boolean;
+  /** The size of the updates between the latest snapshot and `next`. */
+  bytesSinceSnapshot: number;
+}
+
+const LENGTH_BYTES = 4;
+/** Ends a request on a connection that has failed silently. A long poll takes 20 seconds by default. */
+const TIMEOUT_MS = 60_000;
+
+function position(offset: string): number {
+  const [updates, bytes] = offset.split('_').map(Number);
+  return updates! * LENGTH_BYTES + bytes!;
+}
+
+function toError(status: number, body: ArrayBuffer): KalamError {
+  const more = { status, retryable: status === 429 || status >= 500 };
+  try {
+    const { error, message } = JSON.parse(new TextDecoder().decode(body));
+    return new KalamError(error.toUpperCase(), message, more);
+  } catch {
+    return new KalamError('HTTP_ERROR', `the server responded with status ${status}`, more);
+  }
+}
+
+export class DocumentStream {
+  private readonly path: string;
+  private user?: string;
+
+  constructor(private readonly core: Core, target: DocumentTarget, private readonly signal: AbortSignal) {
+    // The slashes are encoded too, so that a key such as ".." is not resolved as a path segment.
+    this.path = `/v1/streams/_documents/${encodeURIComponent(`${target.table}/${target.column}/${target.key}`)}`;
+  }
+
+  /** Waits for the updates after `offset`. The page is empty if none arrive in time. */
+  async read(offset: string): Promise<Page> {
+    const { headers, content } = await this.send('GET', { offset, live: 'long-poll' });
+    const view = new DataView(content);
+    const updates: Uint8Array[] = [];
+    for (let at = 0; at < content.byteLength; at += LENGTH_BYTES + view.getUint32(at)) {
+      updates.push(new Uint8Array(content, at + LENGTH_BYTES, view.getUint32(at)));
+    }
+    const next = headers.get('stream-next-offset')!;
+    return {
+      updates,
+      next,
+      isFirst: headers.get('document-restarted') === 'true',
+      isLast: headers.has('stream-up-to-date'),
+      bytesSinceSnapshot: position(next) - position(headers.get('document-snapshot-offset')!),
+    };
+  }
+
+  async append(update: Uint8Array): Promise<void> {
+    await this.send('POST', {}, new Blob([update as BlobPart]));
+  }
+
+  /** Creates the document if necessary, and stores the snapshot and the text in one commit. */
+  async put(snapshot?: { offset: string; state: Uint8Array }, text?: { column: string; value(): string }) {
+    const suffix = new Blob([text?.value().replaceAll('\0', '') ?? '']);
+    await this.send('PUT', {
+      ...(snapshot && { snapshot: snapshot.offset }),
+      ...(text && { text_column: text.column, text_bytes: String(suffix.size) }),
+    }, new Blob([(snapshot?.state ?? '') as BlobPart, suffix]));
+  }
+
+  /** Sends a request, and repeats it once with a new token if the token is rejected. */
+  private async send(method: string, query: Record<string, string>, body?: Blob, rejected?: string):
+    Promise<{ headers: Headers; content: ArrayBuffer }> {
+    const { servers, tokens } = this.core;
+    const token = await (rejected ? tokens.renew(rejected) : tokens.current());
+    if ((this.user ??= tokens.me) !== tokens.me) {
+      throw new KalamError('PERMISSION_DENIED', 'the document was opened by another user');
+    }
+
+    const { url } = servers;
+    const request = new AbortController();
+    const abort = () => request.abort();
+    const timer = setTimeout(abort, TIMEOUT_MS);
+    let response: Response;
+    let content: ArrayBuffer;
+    this.signal.addEventListener('abort', abort);
+    try {
+      this.signal.throwIfAborted();
+      response = await fetch(`${url}${this.path}?${new URLSearchParams(query)}`,
+        { method, body, headers: { authorization: `Bearer ${token}` }, signal: request.signal, cache: 'no-store' });
+      content = await response.arrayBuffer();
+    } catch (cause) {
+      this.signal.throwIfAborted();
+      servers.leave(url);
+      throw new KalamError('NETWORK', `cannot reach ${url}`, { cause, retryable: true });
+    } finally {
+      clearTimeout(timer);
+      this.signal.removeEventListener('abort', abort);
+    }
+
+    if (response.status === 401 && !rejected) {
+      return this.send(method, query, body, token);
+    }
+    if (response.status >= 502) {
+      servers.leave(url);
+    }
+    if (!response.ok) {
+      throw toError(response.status, content);
+    }
+    return { headers: response.headers, content };
+  }
+}
