@@ -372,6 +372,59 @@ void kl_user_keys_forget(struct kl_batch *b, struct kl_slice user) {
     kl_batch_del(b, KL_CF_META, name_of(OWNER, user, &name));
 }
 
+/* ---- backups and restores ---- */
+
+const struct kl_master_key *kl_user_keys_master(const struct kl_user_keys *k) { return k->master; }
+
+enum kl_rc kl_user_key_ids(
+    struct kl_user_keys *k, struct kl_snapshot *snap, struct kl_slice user, struct kl_buf *out, struct kl_err *err) {
+    struct kl_pinned record;
+    struct kl_key name;
+    KL_TRY(kl_store_get(k->store, snap, KL_CF_META, name_of(OWNER, user, &name), &record, err));
+    kl_buf_slice(out, record.value);
+    kl_pinned_release(&record);
+    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+}
+
+enum kl_rc kl_user_keys_append(
+    struct kl_user_keys *k, struct kl_batch *b, struct kl_slice user, struct kl_slice ids, struct kl_err *err) {
+    kl_secret struct kl_buf list = {0};
+    struct kl_key name;
+    KL_TRY(kl_user_key_assign(k, b, user, err));
+    KL_TRY(get(k, b, name_of(OWNER, user, &name), &list, err));
+    for (; ids.len >= KL_KEY_ID_BYTES; ids = kl_slice_from(ids, KL_KEY_ID_BYTES)) {
+        if (memmem(list.data, list.len, ids.ptr, KL_KEY_ID_BYTES) == NULL) {
+            kl_buf_append(&list, ids.ptr, KL_KEY_ID_BYTES);
+        }
+    }
+    put(b, kl_key_view(&name), &list);
+    return KL_OK;
+}
+
+enum kl_rc kl_key_page_get(struct kl_user_keys *k, uint64_t id, struct kl_buf *out, struct kl_err *err) {
+    kl_secret struct kl_buf record = {0};
+    struct kl_key name;
+    KL_TRY(get(k, NULL, numbered(PAGE, id, &name), &record, err));
+    return get_page(k, NULL, (struct kl_crypto_key_id){.page = id}, out, &(struct kl_crypto_key){0}, err);
+}
+
+enum kl_rc kl_key_page_add(
+    struct kl_user_keys *k, struct kl_batch *b, uint64_t id, const char *keys, struct kl_err *err) {
+    kl_secret struct kl_buf record = {0};
+    struct kl_crypto_key root;
+    struct kl_key name;
+    struct next next;
+    enum kl_rc rc = get(k, b, numbered(PAGE, id, &name), &record, err);
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    KL_TRY(kl_user_key_assign(k, b, KL_S(""), err)); /* creates the root key */
+    KL_TRY(get_next(k, b, &next, err));
+    KL_TRY(get_root(k, b, next.root, &root, err));
+    put_page(b, root, id, keys);
+    return KL_OK;
+}
+
 /* ---- copying to and from the keyring ---- */
 
 enum kl_rc kl_keyring_locations_get(struct kl_user_keys *k, struct kl_keyring_locations *ret, struct kl_err *err) {

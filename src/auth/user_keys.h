@@ -55,6 +55,24 @@ enum kl_rc kl_user_keys_destroy(
 /* Deletes the ids of a user's destroyed keys, so that a new account with this name gets a new key. */
 void kl_user_keys_forget(struct kl_batch *b, struct kl_slice user);
 
+/* ---- backups and restores ---- */
+
+#define KL_KEY_ID_BYTES 10
+/* Returns the master key. */
+const struct kl_master_key *kl_user_keys_master(const struct kl_user_keys *k);
+/* Appends the user's 'u' record at a snapshot, which may be NULL. Returns KL_E_NOT_FOUND if there is none. */
+enum kl_rc kl_user_key_ids(
+    struct kl_user_keys *k, struct kl_snapshot *snap, struct kl_slice user, struct kl_buf *out, struct kl_err *err);
+/* Appends those of another database's `ids` that the user's record lacks. First calls kl_user_key_assign, so that the
+ * other database's keyring cannot decrypt new objects. */
+enum kl_rc kl_user_keys_append(
+    struct kl_user_keys *k, struct kl_batch *b, struct kl_slice user, struct kl_slice ids, struct kl_err *err);
+/* Decrypts a page into an empty buffer. Returns KL_E_NOT_FOUND if the store does not have it. */
+enum kl_rc kl_key_page_get(struct kl_user_keys *k, uint64_t id, struct kl_buf *out, struct kl_err *err);
+/* Stores a decrypted page of another database, unless the store has that page. Its unused keys are never assigned. */
+enum kl_rc kl_key_page_add(
+    struct kl_user_keys *k, struct kl_batch *b, uint64_t id, const char *keys, struct kl_err *err);
+
 /* ---- copying to and from the keyring (engine/users/keyring.h) ---- */
 
 #define KL_KEYRING_LOCATION_BYTES 1024

@@ -20,7 +20,6 @@
 #define KL_ENGINE_H
 
 #include "cluster/cluster.h"
-#include "engine/backup/verify.h"
 #include "engine/files/files.h"
 #include "engine/jobs/connections.h"
 #include "engine/request/request.h"

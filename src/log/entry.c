@@ -78,16 +78,28 @@ static enum kl_rc split_key(
     return KL_OK;
 }
 
+static void encode_prefix(const struct kl_scope *scope, uint32_t id, struct kl_buf *out) {
+    kl_buf_u8(out, PREFIX);
+    kl_buf_u8(out, scope->kind);
+    kl_buf_lstr(out, scope->user);
+    kl_buf_le32(out, id);
+}
+
+static void encode_op(const struct kl_op *op, struct kl_buf *out) {
+    kl_buf_u8(out, (uint8_t)((unsigned)op->kind << 4 | op->cf));
+    kl_buf_lstr(out, op->key);
+    if (op->kind != KL_OP_DELETE) {
+        kl_buf_lstr(out, op->value);
+    }
+}
+
 static void put_prefix(struct kl_entry_writer *w, struct kl_slice prefix, const struct kl_scope *scope, uint32_t id) {
     if (kl_slice_eq(prefix, kl_slice(w->prefix, w->prefix_len))) {
         return;
     }
     memcpy(w->prefix, prefix.ptr, prefix.len);
     w->prefix_len = prefix.len;
-    kl_buf_u8(w->out, PREFIX);
-    kl_buf_u8(w->out, scope->kind);
-    kl_buf_lstr(w->out, scope->user);
-    kl_buf_le32(w->out, id);
+    encode_prefix(scope, id, w->out);
 }
 
 /* Sets *ret to the suffix of a range's end key, which is empty if the range extends to the end of the prefix. Returns
@@ -122,11 +134,7 @@ enum kl_rc kl_entry_add(struct kl_entry_writer *w, const struct kl_op *op, struc
         put_prefix(w, kl_slice(key.ptr, len), &scope, id);
         key = kl_slice_from(key, len);
     }
-    kl_buf_u8(w->out, (uint8_t)((unsigned)op->kind << 4 | op->cf));
-    kl_buf_lstr(w->out, key);
-    if (op->kind != KL_OP_DELETE) {
-        kl_buf_lstr(w->out, value);
-    }
+    encode_op(&(struct kl_op){op->kind, op->cf, key, value}, w->out);
     return KL_OK;
 }
 
@@ -252,26 +260,19 @@ bool kl_op_has_kind(const struct kl_op *op, enum kl_meta_kind kind) {
     return op->cf == KL_CF_META && op->key.len > 0 && (uint8_t)op->key.ptr[0] == kind;
 }
 
-enum kl_rc kl_entry_omit_kind(struct kl_slice entry, enum kl_meta_kind kind, struct kl_buf *out, struct kl_err *err) {
-    struct kl_entry_writer w;
-    struct kl_entry e;
-    struct kl_op op;
-    enum kl_rc rc;
-    KL_TRY(kl_entry_open(entry, &e, err));
-    kl_entry_begin(&w, out);
-    while ((rc = kl_entry_section(&e, err)) == KL_OK) {
-        begin_section(&w);
-        /* A PREFIX is copied with the operation that follows it, which is never in the meta column family. */
-        for (struct kl_reader before = e.ops; (rc = kl_entry_op(&e, &op, err)) == KL_OK; before = e.ops) {
-            if (!kl_op_has_kind(&op, kind)) {
-                kl_buf_append(out, before.ptr, (size_t)(e.ops.ptr - before.ptr));
-            }
-        }
-        if (rc != KL_E_END) {
-            return rc;
-        }
-        const struct kl__state s = {.shard = e.shard, .last_seq = e.last_seq, .number = e.number, .time_us = e.time_us};
-        KL_TRY(kl__entry_end_section(&w, &s, err));
+void kl_entry_encode_op(const struct kl_entry *e, const struct kl_op *op, struct kl_buf *out) {
+    if (has_prefix(op->cf)) {
+        encode_prefix(&e->scope, e->id, out);
     }
-    return rc == KL_E_END ? kl_entry_end(&w, err) : rc;
+    encode_op(op, out);
+}
+
+void kl_entry_add_encoded(struct kl_entry_writer *w, struct kl_slice op) {
+    begin_section(w);
+    kl_buf_slice(w->out, op);
+}
+
+enum kl_rc kl_entry_end_section(struct kl_entry_writer *w, const struct kl_entry *e, struct kl_err *err) {
+    const struct kl__state s = {.shard = e->shard, .last_seq = e->last_seq, .number = e->number, .time_us = e->time_us};
+    return kl__entry_end_section(w, &s, err);
 }

@@ -1,4 +1,4 @@
-/* Removes records from a log entry before it leaves the server. Any thread. */
+/* Splits a log entry into operations, and builds an entry from some of them. Any thread. */
 #ifndef KL_LOG_FILTER_H
 #define KL_LOG_FILTER_H
 
@@ -6,7 +6,11 @@
 
 /* Returns true if the operation is on a record of this kind. */
 bool kl_op_has_kind(const struct kl_op *op, enum kl_meta_kind kind);
-/* Appends a copy of the entry without those operations. Sections that become empty are kept. */
-enum kl_rc kl_entry_omit_kind(struct kl_slice entry, enum kl_meta_kind kind, struct kl_buf *out, struct kl_err *err);
+/* Appends an operation that was read from `e`, with its own PREFIX, so that it depends on no other operation. */
+void kl_entry_encode_op(const struct kl_entry *e, const struct kl_op *op, struct kl_buf *out);
+/* Adds such an operation to the current section. The entry must not also use kl_entry_add. */
+void kl_entry_add_encoded(struct kl_entry_writer *w, struct kl_slice op);
+/* Ends the current section, which may be empty, with the section header in `e`. */
+enum kl_rc kl_entry_end_section(struct kl_entry_writer *w, const struct kl_entry *e, struct kl_err *err);
 
 #endif

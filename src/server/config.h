@@ -107,6 +107,7 @@ enum kl_config_action { KL_CONFIG_RUN, KL_CONFIG_HELP, KL_CONFIG_VERSION, KL_CON
 struct kl_config_args {
     enum kl_config_action action;
     const char *backup;                     /* path given with --verify-backup, or NULL */
+    const char *unseal, *keyring;           /* paths given with --unseal and --keyring, or NULL */
     const char *config, *data_dir, *listen; /* option values borrowed from argv; NULL if the option is absent */
 };
 /* Parses the command line into *ret. An option's value can be written as --option VALUE or --option=VALUE. */

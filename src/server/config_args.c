@@ -14,6 +14,8 @@ static const char usage[] = "Usage: kalamdb-server [--config FILE] [--data DIR] 
                             "  --verify-backup DIR\n"
                             "                      read a backup as a restore would, print its contents, and exit\n"
                             "                      with status 0 if it is complete and can be restored\n"
+                            "  --unseal FILE       decrypt a Parquet file, upload or export to standard output\n"
+                            "  --keyring DIR       keyring for --unseal and --verify-backup; requires the master key\n"
                             "  --cluster-recover   make this server the only node of its cluster, print what may\n"
                             "                      be lost, and exit; use it only if most servers are permanently\n"
                             "                      lost, and stop all servers first\n"
@@ -45,6 +47,8 @@ enum kl_rc kl_config_args_parse(int argc, char *const *argv, struct kl_config_ar
         {"--data", &args.data_dir, KL_CONFIG_RUN},
         {"--listen", &args.listen, KL_CONFIG_RUN},
         {"--verify-backup", &args.backup, KL_CONFIG_RUN},
+        {"--unseal", &args.unseal, KL_CONFIG_RUN},
+        {"--keyring", &args.keyring, KL_CONFIG_RUN},
         {"--help", NULL, KL_CONFIG_HELP},
         {"-h", NULL, KL_CONFIG_HELP},
         {"--check", NULL, KL_CONFIG_CHECK},
@@ -77,6 +81,12 @@ enum kl_rc kl_config_args_parse(int argc, char *const *argv, struct kl_config_ar
             return kl_fail(err, KL_E_INVALID_INPUT, "%s needs a value", o->name);
         }
         *o->value = value;
+    }
+    if (args.unseal != NULL && args.keyring == NULL) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "--unseal requires --keyring");
+    }
+    if (args.keyring != NULL && (args.unseal != NULL) == (args.backup != NULL)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "--keyring requires either --unseal or --verify-backup");
     }
     *ret = args;
     return KL_OK;

@@ -162,8 +162,7 @@ static int serve(const struct kl_config *config, const struct kl_config_source *
     return code;
 }
 
-/* Loads the configuration, and runs the server, the consistency check or the cluster recovery. Returns the exit
- * status. */
+/* Loads the configuration, and runs the server or the tool that the arguments select. Returns the exit status. */
 static int run(const struct kl_config_args *args, char **argv) {
     char found[4096];
     struct kl_config config = {0};
@@ -181,7 +180,11 @@ static int run(const struct kl_config_args *args, char **argv) {
         return report_error(&err, 1);
     }
     int code = 0;
-    if (args->action == KL_CONFIG_RUN) {
+    if (args->keyring != NULL) {
+        if (kl_server_use_keyring(&config, args, &err) != KL_OK) {
+            code = report_error(&err, 1);
+        }
+    } else if (args->action == KL_CONFIG_RUN) {
         code = serve(&config, &source, argv);
     } else if (args->action == KL_CONFIG_CHECK) {
         if (kl_server_check(&config, &err) != KL_OK) {
@@ -214,10 +217,13 @@ int main(int argc, char **argv) {
     }
     kl_memory_init();
     kl_thread_set_stack_size(KL_SQL_STACK_BYTES);
+    signal(SIGPIPE, SIG_IGN);
+    if (args.keyring != NULL) {
+        return run(&args, argv);
+    }
     if (args.backup != NULL) {
         return kl_server_verify_backup(args.backup, &err) == KL_OK ? 0 : report_error(&err, 1);
     }
-    signal(SIGPIPE, SIG_IGN);
     signal(SIGUSR1, SIG_IGN);
     signal(SIGUSR2, SIG_IGN);
     pthread_sigmask(SIG_BLOCK, &set, NULL);

@@ -113,5 +113,7 @@ enum kl_rc kl_server_check(const struct kl_config *config, struct kl_err *err);
 enum kl_rc kl_server_recover(const struct kl_config *config, struct kl_err *err);
 /* Reads a backup and prints a summary of its contents (--verify-backup). Returns KL_OK if it can be restored. */
 enum kl_rc kl_server_verify_backup(const char *path, struct kl_err *err);
+/* Runs --verify-backup or --unseal with the keys of --keyring, which the configured master key must unwrap. */
+enum kl_rc kl_server_use_keyring(const struct kl_config *config, const struct kl_config_args *args, struct kl_err *err);
 
 #endif

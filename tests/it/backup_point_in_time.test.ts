@@ -1,15 +1,17 @@
 // Tests RESTORE ... TO TIMESTAMP: after random writes, restoring to a random timestamp must reproduce the state at that
 // time.
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { checkData, compact, awaitJob, flush, jobOf } from './lib/cold.js';
+import { keyringOf } from './lib/auto_keyring.js';
+import { checkData, compact, awaitJob, flush, jobOf, verifyBackup } from './lib/cold.js';
+import { masterKey } from './lib/encryption.js';
 import { download, storedName, uploadOk, type Reference } from './lib/files.js';
 import type { Client } from './lib/http.js';
+import { joinLogFiles, readKeyring } from './lib/keyring.js';
 import { eventually, scaled, seeded } from './lib/random.js';
-import { Server, serverBinary } from './lib/server.js';
+import { Server } from './lib/server.js';
 
 
 describe('a backup schedule WITH LOG', { concurrency: false }, () => {
@@ -137,7 +139,7 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     }, 60_000);
   }
   const verified = (backupPath: string): string => {
-    const run = spawnSync(serverBinary, ['--verify-backup', join(server.dir, backupPath)], { encoding: 'utf8' });
+    const run = verifyBackup(join(server.dir, backupPath));
     return run.stdout + run.stderr;
   };
 
@@ -202,7 +204,8 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     const files = readdirSync(directory).filter((name) => name.endsWith('.log')).sort();
     assert.ok(files.length > 1 && readFileSync(join(directory, files[0]!)).length > 0, files.join());
     const last = join(directory, files.at(-1)!);
-    writeFileSync(last, Buffer.concat(files.map((name) => readFileSync(join(directory, name)))));
+    const parts = files.map((name) => readFileSync(join(directory, name))), keyring = keyringOf('../..', directory);
+    writeFileSync(last, keyring ? joinLogFiles(parts, readKeyring(keyring, masterKey('a'))) : Buffer.concat(parts));
     renameSync(last, join(directory, files[0]!.slice(0, 20) + files.at(-1)!.slice(20)));
     files.slice(1, -1).forEach((name) => rmSync(join(directory, name)));
   }

@@ -4,13 +4,13 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
-import { checkData, awaitJob, flush, jobOf } from './lib/cold.js';
+import { checkData, awaitJob, flush, jobOf, verifyBackup } from './lib/cold.js';
 import { CLOSE, Streams } from './lib/durable.js';
 import { uploadOk } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { Agent } from './lib/mcp.js';
 import { eventually } from './lib/random.js';
-import { makeTempDir, Server, serverBinary } from './lib/server.js';
+import { makeTempDir, Server } from './lib/server.js';
 
 const backups = makeTempDir();
 const USERS = ['acme-1', 'acme-2', 'other'];
@@ -97,7 +97,7 @@ async function undoAgentDeletion(server: Server, name: string): Promise<void> {
 }
 
 test("a tenant can be moved to another server without other users' data", async () => {
-  const verified = spawnSync(serverBinary, ['--verify-backup', join(backups, 'acme')], { encoding: 'utf8' }).stdout;
+  const verified = verifyBackup(join(backups, 'acme')).stdout;
   assert.match(verified,
     /Backup of the users acme-%[^]*8 change\(s\) in history, 4 durable stream\(s\), 2 agent token\(s\)/);
   assert.equal(spawnSync('grep', ['-r', 'other', join(backups, 'acme')]).status, 1);

@@ -1,14 +1,13 @@
 // Tests kalamdb-server --verify-backup, which lists the contents of a backup and checks that it can be restored.
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
 import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { awaitJob, flush } from './lib/cold.js';
-import { Server, serverBinary } from './lib/server.js';
+import { awaitJob, flush, verifyBackup } from './lib/cold.js';
+import { Server } from './lib/server.js';
 
 function verify(path: string, cwd = '/'): { code: number | null; out: string[]; err: string } {
-  const { status, stdout, stderr } = spawnSync(serverBinary, ['--verify-backup', path], { cwd, encoding: 'utf8' });
+  const { status, stdout, stderr } = verifyBackup(path, cwd);
   return { code: status, out: stdout.trimEnd().split('\n'), err: stderr };
 }
 

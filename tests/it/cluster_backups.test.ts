@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { cpSync, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
+import { keyringOf } from './lib/auto_keyring.js';
 import { assertSameData, makeLeader, startCluster } from './lib/cluster.js';
 import { awaitJob, flush, jobOf } from './lib/cold.js';
 import { download, filesBelow, storedName, uploadOk, type Reference } from './lib/files.js';
@@ -94,7 +95,8 @@ describe('cluster backups', { concurrency: false }, () => {
     await single.root().ok("INSERT INTO b.s VALUES (-1, 'alone')");
     await run("BACKUP DATABASE TO 'single'", single.root());
     cpSync(join(single.dir, 'single'), join(nodes[0].dir, 'single'), { recursive: true }); // node 1 is not the leader
-    await run("RESTORE DATABASE FROM 'single'");
+    const keyring = keyringOf('single', single.dir);
+    await run(`RESTORE DATABASE FROM 'single' ${keyring ? `KEYRING '${keyring}'` : ''}`);
     assert.equal(await state(), await stateAt(single.root()));
     await single.stop();
     await assertSameData(nodes);

@@ -256,6 +256,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
     const { root, user } = await start(t), small = Buffer.from(CANARY);
     await put(user, 1);
     await flush(root, 'default.t', WAIT_MS);
+    await root.ok("ALTER ENCRYPTION SET KEYRING TO 'keys'");
     await root.ok("CREATE BACKUP SCHEDULE logged TO 'logged' EVERY '30 days' WITH LOG");
     const from = await eventually(async () => {
       const path = await root.value('SELECT last_backup FROM system.backup_schedules');

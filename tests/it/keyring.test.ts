@@ -5,9 +5,9 @@ import { join } from 'node:path';
 import { describe, test, type TestContext } from 'node:test';
 import { assertSameData, findLeader, makeLeader, recover, startCluster } from './lib/cluster.js';
 import { awaitJob, flush, jobOf } from './lib/cold.js';
-import { digestFiles, filesBelow, filesWith, flipBit, masterKey } from './lib/encryption.js';
+import { digestFiles, filesBelow, flipBit, masterKey } from './lib/encryption.js';
 import type { Client } from './lib/http.js';
-import { decrypt, keyringFiles, readKeyring } from './lib/keyring.js';
+import { decrypt, keyIdOf, keyringFiles, objectsOf, readKeyring } from './lib/keyring.js';
 import { startGcs } from './lib/objectstores.js';
 import { eventually } from './lib/random.js';
 import { makeTempDir, Server } from './lib/server.js';
@@ -136,6 +136,10 @@ describe('the keyring', { concurrency: true }, () => {
       assert.doesNotMatch(await root.message(`ALTER ENCRYPTION SET KEYRING TO STORAGE '${id}' '${prefix}'`), /Warning/);
       assert.deepEqual((await store.objects('x/y/keys/')).map((path) => path.split('/').at(-1)), names);
     }
+    for (const sql of ["BACKUP DATABASE TO STORAGE 'b' 'monday'",
+      "RESTORE DATABASE FROM STORAGE 'b' 'monday' KEYRING STORAGE 'b' 'keys'"]) {
+      assert.equal((await awaitJob(root, jobOf(await root.message(sql))!)).status, 'completed');
+    }
     await root.fail('DROP STORAGE b', undefined, /contains the keyring/);
     await root.all(`${setTo(dir)}; DROP STORAGE b`);
     assert.deepEqual([await store.objects('x/y/keys/'), keyringFiles(dir)], [[], names]);
@@ -155,9 +159,11 @@ describe('the keyring', { concurrency: true }, () => {
     assert.equal(job.status, 'completed', JSON.stringify(job) + server.log());
     assert.equal(await root.value('SELECT v FROM found'), 'logged');
     await server.stop();
-    assert.notDeepEqual(filesWith(backups, 'newcomer'), []);
-    const all = Buffer.concat(filesBelow(backups).map((file) => readFileSync(file)));
-    assert.deepEqual(keyringFiles(dir).filter((name) => all.includes(name.slice(0, 16), 0, 'hex')), []);
+    const keys = keysIn(dir), all = Buffer.concat(filesBelow(backups).filter((file) => !file.endsWith('.json'))
+      .flatMap((file) => objectsOf(readFileSync(file))).map((object) => decrypt(keys.get(keyIdOf(object))!, object)));
+    assert.ok(all.includes('newcomer'));
+    assert.ok(!all.includes('KLS1'), 'the backup has no encrypted page');
+    assert.ok(![...keys.values()].some((key) => all.includes(key)));
   });
 
   test('is repaired by a new leader, and a recovered cluster assigns no key twice', async (t) => {

@@ -9,6 +9,7 @@
 #include "cluster/history.h"
 #include "engine/backup/bucket_reuse.h"
 #include "engine/backup/backup_queries.h"
+#include "engine/backup/encrypt.h"
 #include "engine/backup/schedule.h"
 
 #include <stdio.h>
@@ -46,12 +47,14 @@ static bool is_table_wanted(const struct job *j, const struct kl_table *t) {
 
 /* ---- definitions ---- */
 
-static enum kl_rc put_record(struct job *j, struct kl_err *err) {
+static enum kl_rc put_user_record(struct job *j, struct kl_slice user, struct kl_err *err) {
     enum kl_rc rc = j->record.failed ? kl_fail(err, KL_E_TOO_LARGE, "a definition is too large for a backup")
-                                     : kl_backup_put(j->out, kl_buf_view(&j->record), err);
+                                     : kl__backup_put(&j->run, j->out, user, kl_buf_view(&j->record), err);
     kl_buf_clear(&j->record);
     return rc;
 }
+
+static enum kl_rc put_record(struct job *j, struct kl_err *err) { return put_user_record(j, KL_S(""), err); }
 
 static void begin_record(struct job *j, enum kl__backup_kind kind, const char *name) {
     kl_buf_u8(&j->record, (uint8_t)kind);
@@ -59,11 +62,12 @@ static void begin_record(struct job *j, enum kl__backup_kind kind, const char *n
 }
 
 /* Copies the current record of an iterator over KL_CF_META into the backup. */
-static enum kl_rc put_meta_record(struct job *j, enum kl__backup_kind kind, struct kl_iter *it, struct kl_err *err) {
+static enum kl_rc put_meta_record(
+    struct job *j, enum kl__backup_kind kind, struct kl_slice user, struct kl_iter *it, struct kl_err *err) {
     kl_buf_u8(&j->record, (uint8_t)kind);
     kl_buf_lstr(&j->record, kl_slice_from(kl_iter_key(it), 1));
     kl_buf_slice(&j->record, kl_iter_value(it));
-    return put_record(j, err);
+    return put_user_record(j, user, err);
 }
 
 static bool uses_storage(const struct job *j, const char *id) {
@@ -146,7 +150,7 @@ static enum kl_rc write_users(struct job *j, struct kl_err *err) {
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         if (kl__backup_has_user(&j->run, kl_slice_from(kl_iter_key(it), 1))) {
             any = true;
-            rc = put_meta_record(j, KL__BACKUP_USER, it, err);
+            rc = put_meta_record(j, KL__BACKUP_USER, kl_slice_from(kl_iter_key(it), 1), it, err);
         }
     }
     KL_TRY(kl_iter_end(it, rc, err));
@@ -167,7 +171,7 @@ static enum kl_rc write_tokens(struct job *j, struct kl_err *err) {
         }
         rc = kl_agent_token_decode(kl_iter_key(it), kl_iter_value(it), &t, err);
         if (rc == KL_OK && kl__backup_has_user(&j->run, t.user)) {
-            rc = put_meta_record(j, KL__BACKUP_TOKEN, it, err);
+            rc = put_meta_record(j, KL__BACKUP_TOKEN, t.user, it, err);
         }
     }
     return kl_iter_end(it, rc, err);
@@ -264,6 +268,7 @@ static enum kl_rc write_all(struct job *j, struct kl_err *err) {
     struct kl_slice only = kl_arena_dup(&j->arena, j->subject.ns);
     info.only_namespace = only.len > 0 ? only.ptr : NULL;
     info.users = j->subject.users.len > 0 ? kl_arena_dup(&j->arena, j->subject.users).ptr : NULL;
+    KL_TRY(kl__backup_encryption_begin(&j->run, err));
     KL_TRY(kl_catalog_at(j->run.engine->o.catalog, j->run.snap, &j->cat, err));
     j->cat = kl_cat_without_temporary(j->cat, 0);
     size_t n = kl_cat_n_tables(j->cat);
@@ -276,6 +281,7 @@ static enum kl_rc write_all(struct job *j, struct kl_err *err) {
         if (is_table_wanted(j, t) && kl_table_is_stored(t)) {
             kl__job_set_message(j->job, "Writing %s", t->qualified.ptr);
             KL_TRY(kl__backup_rows(&j->run, t, &j->files[i], err));
+            KL_TRY(kl__backup_add_owners(&j->run, t, err));
             kl_map_put(&j->stored, kl_slice(&t->id, sizeof(t->id)), t);
         }
         j->tables += is_table_wanted(j, t);
@@ -287,6 +293,7 @@ static enum kl_rc write_all(struct job *j, struct kl_err *err) {
     KL_TRY(write_definitions(j, &info, err));
     kl_snapshot_release(j->run.engine->o.store, j->run.snap);
     j->run.snap = NULL;
+    KL_TRY(kl__backup_encryption_end(&j->run, err));
     kl__log_readers_flush(j->run.engine); /* the previous backup's commit log must extend to the time of this backup */
     KL_TRY(publish_backup(j, &info, err));
     char node[AT_NODE_BYTES];
@@ -371,6 +378,7 @@ static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl
         kl_snapshot_release(e->o.store, j.run.snap);
     }
     kl_backup_out_abort(j.out);
+    kl__backup_encryption_free(&j.run);
     kl__backup_reuse_end(j.run.backup);
     kl_backup_close(j.run.backup);
     kl_dir_remove(stage);

@@ -31,6 +31,8 @@
  *   'p'  user, empty for the shared scope
  *   'x'  u32 id, such as KL_CALLS_ID | s key suffix | value
  *
+ * encrypt.h describes the additional file of an encrypted backup.
+ *
  * Clients that subscribed to a table before it was restored receive all of its rows again. */
 #ifndef KL_ENGINE_BACKUP_H
 #define KL_ENGINE_BACKUP_H
@@ -83,6 +85,7 @@ struct kl__backup_request {
     struct kl_slice ns;      /* namespace to back up or restore; empty means the whole database */
     struct kl_slice users;   /* user pattern of BACKUP USER; empty means all users */
     const char *path;
+    const char *keyring;      /* location in RESTORE .. KEYRING; NULL or empty if there is none */
     struct kl_slice schedule; /* name of the schedule that requests the backup; empty if a statement does */
 };
 /* Queues a backup or restore job and stores its id in ret_id. Blocks and fails like kl__job_submit. */
@@ -112,6 +115,12 @@ struct kl__backup_subject {
 /* Parses the parameter string (subject) of a backup or restore job. The result points into the job and is valid while
  * the job runs. */
 struct kl__backup_subject kl__backup_subject(const struct kl__job *job);
+/* Returns a job's subject without its optional first line, which is '+' and the location in RESTORE .. KEYRING. Sets
+ * *ret_keyring to that location, or to an empty string. */
+const char *kl__backup_split_subject(const struct kl__job *job, struct kl_slice *ret_keyring);
+/* Fails if the manifest shows that the backup cannot be restored with, or without, a KEYRING clause. */
+enum kl_rc kl__restore_check_encryption(
+    struct kl_engine *e, const struct kl_backup *b, bool has_keyring, struct kl_err *err);
 /* Returns true if a backup job for this path is queued or running. A restore from the path waits for that job. */
 bool kl__backup_in_progress(struct kl_engine *e, const char *path);
 /* Returns true if the namespace `name` matches the filter `ns`, ignoring case. An empty filter matches all
@@ -167,6 +176,8 @@ typedef enum kl_rc kl__visit_definition(void *ctx, const struct kl__backup_defin
 /* Calls `visit` for each definition in the backup. Stops at the first result other than KL_OK and returns it. Returns
  * KL_E_CORRUPT if a record is malformed. */
 enum kl_rc kl__backup_definitions(struct kl_backup *b, kl__visit_definition *visit, void *ctx, struct kl_err *err);
+/* Returns the kind of the definition that an operation on KL_CF_META changes, or 0 if backups have no such record. */
+enum kl__backup_kind kl__backup_kind_of(const struct kl_op *op);
 /* Decodes a KL__BACKUP_TOKEN definition. The token points into `key`, which is a buffer that the caller provides.
  * Returns KL_E_UNCHANGED if the definition is an entry of the index that finds tokens by id; such entries occur only in
  * a backup's log. */
@@ -203,6 +214,7 @@ struct kl__backup_run {
     struct kl_snapshot *snap;
     const _Atomic bool *stop;
     struct kl_slice users; /* user pattern of BACKUP USER; empty means all users and the shared scope */
+    struct kl__backup_encryption *encryption; /* NULL without a master key; see encrypt.h */
 };
 /* Returns true if the backup includes the user, or the shared scope if the name is empty. */
 static inline bool kl__backup_has_user(const struct kl__backup_run *run, struct kl_slice user) {

@@ -3,9 +3,11 @@
  * current queries. */
 #include "engine/backup/backup_queries.h"
 #include "base/format.h"
+#include "engine/backup/encrypt.h"
 #include "engine/standing/standing.h"
 
 struct writing {
+    const struct kl__backup_run *run;
     const struct kl_cat *cat;
     struct kl_slice ns;
     struct kl_backup_out *out;
@@ -28,12 +30,12 @@ static enum kl_rc write_query(void *ctx, struct kl_slice key, struct kl_slice re
     kl_buf_lstr(&w->record, kl_slice_str(w->topic->name));
     kl_buf_lstr(&w->record, key);
     kl_buf_slice(&w->record, record);
-    return kl_backup_put(w->out, kl_buf_view(&w->record), err);
+    return kl__backup_put(w->run, w->out, d.user, kl_buf_view(&w->record), err);
 }
 
 enum kl_rc kl__backup_queries(const struct kl__backup_run *run, const struct kl_cat *cat, struct kl_slice ns,
     struct kl_backup_out *out, struct kl_err *err) {
-    struct writing w = {.cat = cat, .ns = ns, .out = out};
+    struct writing w = {.run = run, .cat = cat, .ns = ns, .out = out};
     enum kl_rc rc = kl__standing_each_record(run->engine, run->snap, write_query, &w, err);
     kl_buf_deinit(&w.record);
     return rc;

@@ -42,6 +42,21 @@ enum kl_rc kl__backup_definitions(struct kl_backup *b, kl__visit_definition *vis
     return rc == KL_E_END ? KL_OK : rc;
 }
 
+enum kl__backup_kind kl__backup_kind_of(const struct kl_op *op) {
+    static const enum kl__backup_kind definitions[] = {
+        [KL_META_NAMESPACE] = KL__BACKUP_NAMESPACE,
+        [KL_META_STORAGE] = KL__BACKUP_STORAGE,
+        [KL_META_USER] = KL__BACKUP_USER,
+        [KL_META_TABLE] = KL__BACKUP_TABLE,
+        [KL_META_TOPIC] = KL__BACKUP_TOPIC,
+        [KL_META_BACKUP_SCHEDULE] = KL__BACKUP_SCHEDULE,
+        [KL_META_CONNECTOR] = KL__BACKUP_CONNECTOR,
+        [KL_META_AGENT_TOKEN] = KL__BACKUP_TOKEN,
+    };
+    uint8_t kind = op->key.len > 1 ? (uint8_t)op->key.ptr[0] : 0;
+    return op->kind != KL_OP_RANGE && kind < KL_LEN(definitions) ? definitions[kind] : 0;
+}
+
 enum kl_rc kl__backup_token_read(
     struct kl_slice name, struct kl_slice record, struct kl_key *key, struct kl_agent_token *ret, struct kl_err *err) {
     key->len = 1;

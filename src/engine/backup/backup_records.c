@@ -1,6 +1,6 @@
 /* Writes history, agent calls and durable streams to the user records file of a backup. The records are copied
  * unchanged from the snapshot. backup.h describes the format. Runs on the job's thread. */
-#include "engine/backup/backup.h"
+#include "engine/backup/encrypt.h"
 #include "engine/history/format.h"
 
 #define ARENA_BYTES ((size_t)64 << 20) /* memory limit for decoding one change record */
@@ -16,6 +16,7 @@ struct dump {
     /* true if the most recently read change record of the history was included in the backup, in which case its undo
      * marker is included too */
     bool has_last_change;
+    struct kl_slice key; /* key suffix of the current record */
     struct kl_buf record;
     struct kl_arena arena;
 };
@@ -46,12 +47,39 @@ static enum kl_rc is_included(struct dump *d, const struct kl_scope *scope, stru
     return KL_OK;
 }
 
-static enum kl_rc put_record(struct dump *d, struct kl_err *err) {
+static enum kl_rc put_record(struct dump *d, struct kl_slice user, struct kl_err *err) {
     enum kl_rc rc = d->record.failed ? kl_fail(err, KL_E_TOO_LARGE,
                                            "a record of a user's data exceeds the maximum size of a backup record")
-                                     : kl_backup_put(d->out, kl_buf_view(&d->record), err);
+                                     : kl__backup_put(d->run, d->out, user, kl_buf_view(&d->record), err);
     kl_buf_clear(&d->record);
     return rc;
+}
+
+static enum kl_rc put_value(void *ctx, struct kl_slice user, struct kl_slice value, struct kl_err *err) {
+    struct dump *d = ctx;
+    kl_buf_u8(&d->record, KL__BACKUP_USER_RECORD);
+    kl_buf_le32(&d->record, d->id);
+    kl_buf_lstr(&d->record, d->key);
+    kl_buf_slice(&d->record, value);
+    return put_record(d, user, err);
+}
+
+/* Adds the owners of both row versions in a history entry of a SHARED table. */
+static enum kl_rc add_past_owner(const struct dump *d, struct kl_slice value, struct kl_err *err) {
+    uint32_t id = kl__past_key_table(d->key, &(bool){false});
+    const struct kl_table *t = kl_map_get(d->tables, kl_slice(&id, sizeof(id)));
+    if (t->options.owner_column == 0) {
+        return KL_OK;
+    }
+    kl_secret struct kl_buf row = {0}, old_owner = {0}, new_owner = {0};
+    struct kl__history_entry x;
+    struct kl_slice after;
+    KL_TRY(kl__entry_decode(value, kl_key_row_seq(d->key), &x, err));
+    KL_TRY(kl__entry_after(&x, &row, &after, err));
+    kl__backup_row_owner(t, x.before, x.before_seq, &old_owner);
+    kl__backup_row_owner(t, after, x.seq, &new_owner);
+    KL_TRY(kl__backup_add_owner(d->run, kl_buf_view(&old_owner), err));
+    return kl__backup_add_owner(d->run, kl_buf_view(&new_owner), err);
 }
 
 /* Writes the iterator's current record if it is included. The first record of a scope is preceded by a partition
@@ -73,13 +101,19 @@ static enum kl_rc dump_record(
         d->has_scope = true;
         kl_buf_u8(&d->record, KL__BACKUP_PARTITION);
         kl_buf_slice(&d->record, scope->user);
-        KL_TRY(put_record(d, err));
+        KL_TRY(put_record(d, scope->user, err));
     }
-    kl_buf_u8(&d->record, KL__BACKUP_USER_RECORD);
-    kl_buf_le32(&d->record, d->id);
-    kl_buf_lstr(&d->record, rest);
-    kl_buf_slice(&d->record, kl_iter_value(it));
-    return put_record(d, err);
+
+    d->key = rest;
+    if (d->run->encryption != NULL && scope->shard == KL_SHARD_SHARED) {
+        if (d->id == KL_CHANGES_ID && kl__is_record_key(kl_iter_key(it), scope)) {
+            return kl__backup_change_versions(kl_iter_value(it), kl_key_row_seq(rest), put_value, d, err);
+        }
+        if (d->id == KL_HISTORY_ID && rest.len == sizeof(uint32_t) + sizeof(int64_t)) {
+            KL_TRY(add_past_owner(d, kl_iter_value(it), err));
+        }
+    }
+    return put_value(d, scope->user, kl_iter_value(it), err);
 }
 
 /* Writes a scope's records of the kind d->id, if the backup includes that scope. */

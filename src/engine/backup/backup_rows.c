@@ -1,5 +1,5 @@
 /* Writes the rows of a table at a snapshot to a file of a backup. backup.h describes the format. */
-#include "engine/backup/backup.h"
+#include "engine/backup/encrypt.h"
 #include "engine/scan/replicas.h"
 
 #include <stdlib.h>
@@ -10,6 +10,7 @@
 struct dump {
     struct kl__backup_run *run;
     struct kl_table *table;
+    struct kl_slice user;      /* owner of the current partition */
     struct kl_backup_out *out; /* writer of the file; NULL until the first record is written */
     uint32_t file;
     enum kl__backup_kind kind; /* kind of the entries that are being written */
@@ -27,7 +28,7 @@ static enum kl_rc put_record(struct dump *d, struct kl_err *err) {
         return kl_fail(
             err, KL_E_TOO_LARGE, "a row or index entry of table %s is too large for a backup", d->table->qualified.ptr);
     }
-    enum kl_rc rc = kl_backup_put(d->out, kl_buf_view(&d->record), err);
+    enum kl_rc rc = kl__backup_put(d->run, d->out, d->user, kl_buf_view(&d->record), err);
     kl_buf_clear(&d->record);
     return rc;
 }
@@ -50,6 +51,7 @@ struct original {
     const char *kind; /* description of the file for error messages */
     const char *storage_id, *path;
     uint64_t bytes, checksum;
+    struct kl_slice header;
 };
 
 /* Copies a file from its storage into the backup, and verifies its size and checksum. Sets *ret_file to its number. */
@@ -57,6 +59,11 @@ static enum kl_rc copy_file(struct dump *d, const struct original *s, uint32_t *
     const struct kl_deadline until = {.cancelled = d->run->stop};
     char path[KL_BACKUP_FILE_PATH_BYTES];
     struct kl__open_storage *o;
+    if (d->run->encryption != NULL && s->header.len == 0) {
+        return kl_fail(err, KL_E_EXEC,
+            "cannot back up table %s until all of its files are encrypted; see system.encryption",
+            d->table->qualified.ptr);
+    }
     KL_TRY(kl_backup_reserve(d->run->backup, ret_file, err));
     kl_autofree char *source = kl_xprintf("%s/%s", s->storage_id, s->path);
     if (kl_backup_reuse_file(d->run->backup, *ret_file, source, s->bytes, s->checksum)) {
@@ -88,8 +95,8 @@ static enum kl_rc put_segment(struct dump *d, struct kl_slice rest, struct kl_sl
         if (kl_segment_decode(value, last, &d->arena, &s) != KL_OK) {
             return kl_fail(err, KL_E_CORRUPT, "a segment record of table %s is corrupt", d->table->qualified.ptr);
         }
-        KL_TRY(
-            copy_file(d, &(struct original){"archived file", s.storage_id, s.path, s.bytes, s.checksum}, &file, err));
+        KL_TRY(copy_file(
+            d, &(struct original){"archived file", s.storage_id, s.path, s.bytes, s.checksum, s.header}, &file, err));
     }
     kl_buf_u8(&d->record, KL__BACKUP_SEGMENT);
     kl_buf_le64(&d->record, (uint64_t)last);
@@ -106,12 +113,15 @@ static enum kl_rc put_file(struct dump *d, int64_t id, struct kl_slice value, st
     if (f.is_new) {
         return KL_OK;
     }
+    if (d->user.len == 0) {
+        KL_TRY(kl__backup_add_owner(d->run, f.uploader, err));
+    }
     void *known = kl_map_get(&d->copied, f.path);
     uint32_t file = (uint32_t)(uintptr_t)known;
     if (known == NULL) {
         kl_arena_reset(&d->arena);
         const struct original from = {"file", kl_arena_dup(&d->arena, f.storage_id).ptr,
-            kl_arena_dup(&d->arena, f.path).ptr, kl_file_stored_size(&f), f.checksum};
+            kl_arena_dup(&d->arena, f.path).ptr, kl_file_stored_size(&f), f.checksum, f.header};
         KL_TRY(copy_file(d, &from, &file, err));
         kl_map_put(&d->copied, f.path, (void *)(uintptr_t)file);
     }
@@ -179,9 +189,14 @@ static enum kl_rc seek_start(struct dump *d, const struct kl_scope *scope, struc
 static enum kl_rc dump_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct dump *d = ctx;
     struct kl_key part;
-    if (!kl__backup_has_user(d->run, scope->user)) {
+    bool is_omitted = true;
+    if (kl__backup_has_user(d->run, scope->user)) {
+        KL_TRY(kl__backup_omits(d->run, scope->user, &is_omitted, err));
+    }
+    if (is_omitted) {
         return KL_OK;
     }
+    d->user = scope->user;
     if (d->out == NULL) {
         KL_TRY(kl_backup_out_new(d->run->backup, &d->out, &d->file, err));
     }

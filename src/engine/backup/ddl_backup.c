@@ -3,6 +3,7 @@
 #include "base/format.h"
 #include "engine/backup/backup.h"
 #include "engine/backup/directory_internal.h"
+#include "engine/backup/encrypt.h"
 #include "engine/backup/peer.h"
 #include "engine/ddl/ddl.h"
 
@@ -38,8 +39,18 @@ enum kl_rc kl__backup_location(struct kl_engine *e, struct kl__backup_location *
     return KL_OK;
 }
 
+const char *kl__backup_split_subject(const struct kl__job *job, struct kl_slice *ret_keyring) {
+    const char *text = kl__job_subject(job);
+    *ret_keyring = KL_S("");
+    if (text[0] != '+') {
+        return text;
+    }
+    *ret_keyring = kl_slice(text + 1, strcspn(text + 1, "\n"));
+    return text + ret_keyring->len + 2;
+}
+
 struct kl__backup_subject kl__backup_subject(const struct kl__job *job) {
-    const char *text = kl__job_subject(job), *end = strchr(text, '\n');
+    const char *text = kl__backup_split_subject(job, &(struct kl_slice){0}), *end = strchr(text, '\n');
     KL_ASSERT(end != NULL);
     if (text[0] == '=') {
         return (struct kl__backup_subject){.users = kl_slice(text + 1, (size_t)(end - text) - 1), .path = end + 1};
@@ -107,10 +118,27 @@ static enum kl_rc require_namespace(
     return found ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "the backup in %s has no namespace \"%.*s\"", path, KL_FMT(ns));
 }
 
+enum kl_rc kl__restore_check_encryption(
+    struct kl_engine *e, const struct kl_backup *b, bool has_keyring, struct kl_err *err) {
+    if (!b->is_encrypted && has_keyring) {
+        kl_fail(err, KL_E_EXEC, "cannot use KEYRING because the backup is not encrypted");
+        kl_err_hint(err, "If the backup should be encrypted, it was replaced. Otherwise, omit KEYRING.");
+        return KL_E_EXEC;
+    }
+    if (b->is_encrypted && e->o.user_keys == NULL) {
+        return kl_fail(err, KL_E_EXEC, "the backup is encrypted, but encryption.master_key is not set");
+    }
+    if (!b->is_encrypted || has_keyring) {
+        return KL_OK;
+    }
+    kl__scoped_keys keys = {.store = e->o.user_keys};
+    return kl__backup_keys_get(&keys, b->key.id, &(struct kl_crypto_key){0}, err);
+}
+
 /* Checks that a backup exists at `path`, and that it contains the namespace `ns` unless that is empty. A backup that is
  * still in progress passes, because it has no manifest yet. */
 static enum kl_rc check_source(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,
-    struct kl_slice ns, struct kl_err *err) {
+    struct kl_slice ns, bool has_keyring, struct kl_err *err) {
     struct listing l;
     if (kl__backup_in_progress(e, path)) {
         return KL_OK;
@@ -118,9 +146,24 @@ static enum kl_rc check_source(struct kl_engine *e, const struct kl_backup_rules
     listing_begin(e, &l);
     enum kl_rc rc = kl__backup_open(e, rules, path, l.stage, &l.backup, err);
     rc = rc == KL_OK ? require_namespace(l.backup, path, ns, err) : rc;
+    rc = rc == KL_OK ? kl__restore_check_encryption(e, l.backup, has_keyring, err) : rc;
     listing_end(&l);
     /* report a corrupt backup as KL_E_EXEC, because KL_E_CORRUPT is reserved for the server's own data */
     return rc == KL_E_CORRUPT ? (err->rc = KL_E_EXEC) : rc;
+}
+
+/* Resolves the location in a KEYRING clause. The result is empty if the statement has none. */
+static enum kl_rc find_keyring(
+    const struct kl__ddl *d, const struct kl_backup_rules *rules, char ret[KL_BACKUP_PATH_MAX], struct kl_err *err) {
+    struct kl_slice input = d->stmt->bound.plan->keyring;
+    ret[0] = '\0';
+    if (input.ptr == NULL) {
+        return KL_OK;
+    }
+    if (input.len == 0 || memchr(input.ptr, '\n', input.len) != NULL) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "the location of a keyring must not be empty or contain a line break");
+    }
+    return kl__backup_find_location(d->run->e, rules, input, ret, err);
 }
 
 /* Checks that a new backup can be written to `path`. In a cluster, no node may have a backup there, because a path must
@@ -159,6 +202,15 @@ static void put_restore_time(struct kl_buf *out, int64_t us) {
     kl_buf_deinit(&timestamp);
 }
 
+/* Adds the keyring, if there is one, to a job's parameters and to its allocated subject. */
+static void put_keyring(struct kl_buf *parameters, char **subject, const char *keyring) {
+    if (keyring != NULL && keyring[0] != '\0') {
+        kl_autofree char *rest = *subject;
+        *subject = kl_xprintf("+%s\n%s", keyring, rest);
+        put_member(parameters, "keyring", kl_slice_str(keyring));
+    }
+}
+
 enum kl_rc kl__backup_submit(
     struct kl_engine *e, const struct kl__backup_request *o, char ret_id[KL__JOB_ID_BYTES], struct kl_err *err) {
     struct kl_buf parameters = {0};
@@ -174,6 +226,7 @@ enum kl_rc kl__backup_submit(
     put_member(&parameters, "namespace", o->ns);
     put_member(&parameters, "users", o->users);
     put_restore_time(&parameters, o->restore_time_us);
+    put_keyring(&parameters, &subject, o->keyring);
     put_member(&parameters, "schedule", o->schedule);
     kl_buf_putc(&parameters, '}');
     const struct kl__job_request r = {.kind = o->restore ? "restore" : "backup",
@@ -230,18 +283,24 @@ static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location 
     const struct kl_plan *p = d->stmt->bound.plan;
     bool backup = p->kind == KL_PLAN_BACKUP;
     struct kl_slice users = backup && p->user != NULL ? p->user->id : KL_SLICE_NONE;
-    char path[KL_BACKUP_PATH_MAX], id[KL__JOB_ID_BYTES];
+    char path[KL_BACKUP_PATH_MAX], keyring[KL_BACKUP_PATH_MAX], id[KL__JOB_ID_BYTES];
+    KL_TRY(find_keyring(d, &location->rules, keyring, err));
     if (users.len > 0) {
         KL_TRY(kl_format_require(KL_FORMAT_LIMITS, "BACKUP USER", err));
     }
     KL_TRY(kl__backup_find_location(d->run->e, &location->rules, p->text, path, err));
     if (backup) {
+        KL_TRY(kl__backup_require_keyring(d->run->e, err));
         KL_TRY(check_target(d->run->e, &location->rules, path, err));
     } else {
-        KL_TRY(check_source(d->run->e, &location->rules, path, p->name, err));
+        KL_TRY(check_source(d->run->e, &location->rules, path, p->name, keyring[0] != '\0', err));
     }
-    const struct kl__backup_request request = {
-        .restore = !backup, .restore_time_us = p->restore_time_us, .ns = p->name, .users = users, .path = path};
+    const struct kl__backup_request request = {.restore = !backup,
+        .restore_time_us = p->restore_time_us,
+        .ns = p->name,
+        .users = users,
+        .path = path,
+        .keyring = keyring};
     KL_TRY(kl__backup_submit(d->run->e, &request, id, err));
     if (backup) {
         KL_TRY(await_snapshot(d, id, err));
@@ -255,8 +314,8 @@ static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location 
 
 /* Submits a job for RESTORE TABLE or RESTORE USER .. FROM. restore_table.c describes the format of the job's parameter
  * string (subject). */
-static enum kl_rc submit_table_job(
-    struct kl_engine *e, const struct kl_plan *p, const char *path, char ret_id[KL__JOB_ID_BYTES], struct kl_err *err) {
+static enum kl_rc submit_table_job(struct kl_engine *e, const struct kl_plan *p, const char *path, const char *keyring,
+    char ret_id[KL__JOB_ID_BYTES], struct kl_err *err) {
     const struct kl_plan_restore_table *t = p->restore_table;
     char *table = t->name.len > 0 ? kl_xprintf("%.*s.%.*s", KL_FMT(t->ns), KL_FMT(t->name)) : kl_xstrdup("");
     char *into = t->into_name.len > 0 ? kl_xprintf("%.*s.%.*s", KL_FMT(t->into_ns), KL_FMT(t->into_name)) : NULL;
@@ -269,6 +328,7 @@ static enum kl_rc submit_table_job(
     put_member(&parameters, "user_id", t->user);
     put_member(&parameters, "into", kl_slice_str(into != NULL ? into : ""));
     put_restore_time(&parameters, p->restore_time_us);
+    put_keyring(&parameters, &subject, keyring);
     kl_buf_putc(&parameters, '}');
     const struct kl__job_request r = {.kind = "restore_table",
         .subject = kl_slice_str(subject),
@@ -284,10 +344,11 @@ static enum kl_rc submit_table_job(
 
 static enum kl_rc start_table_job(struct kl__ddl *d, const struct kl__backup_location *location, struct kl_err *err) {
     const struct kl_plan_restore_table *t = d->stmt->bound.plan->restore_table;
-    char path[KL_BACKUP_PATH_MAX], id[KL__JOB_ID_BYTES];
+    char path[KL_BACKUP_PATH_MAX], keyring[KL_BACKUP_PATH_MAX], id[KL__JOB_ID_BYTES];
+    KL_TRY(find_keyring(d, &location->rules, keyring, err));
     KL_TRY(kl__backup_find_location(d->run->e, &location->rules, d->stmt->bound.plan->text, path, err));
-    KL_TRY(check_source(d->run->e, &location->rules, path, t->ns, err));
-    KL_TRY(submit_table_job(d->run->e, d->stmt->bound.plan, path, id, err));
+    KL_TRY(check_source(d->run->e, &location->rules, path, t->ns, keyring[0] != '\0', err));
+    KL_TRY(submit_table_job(d->run->e, d->stmt->bound.plan, path, keyring, id, err));
     kl__ddl_set_message(
         d, "%s restore started from '%.400s'. Job ID: %s", t->name.len > 0 ? "Table" : "User", path, id);
     return KL_OK;

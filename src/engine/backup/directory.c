@@ -18,8 +18,6 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define MANIFEST_BYTES_MAX ((size_t)1 << 30)
-
 /* ---- directories ---- */
 
 /* Calls `visit` for each name in a directory. Returns false if the directory cannot be opened, or as soon as `visit`
@@ -117,7 +115,7 @@ static enum kl_rc prepare_dir(struct kl_backup *b, struct kl_err *err) {
 static struct kl_backup *backup_new(void) {
     struct kl_backup *b = kl_xcalloc(1, sizeof(*b));
     b->dir_fd = b->data_fd = b->partial_fd = -1;
-    kl_arena_init(&b->arena, MANIFEST_BYTES_MAX);
+    kl_arena_init(&b->arena, KL_BACKUP__MANIFEST_MAX);
     return b;
 }
 
@@ -167,8 +165,13 @@ enum kl_rc kl_backup_finish(struct kl_backup *b, const struct kl_backup_info *in
     for (size_t i = 0; i < b->n_files; i++) {
         KL_ASSERT(b->files[i].is_complete);
     }
-    kl_buf_init(&text, MANIFEST_BYTES_MAX);
-    kl_backup__manifest_encode(b, info, &text);
+    struct kl_backup_info visible = *info;
+    if (b->is_encrypted) {
+        KL_TRY(kl_backup__write_seal(b, info, err));
+        visible.users = info->users != NULL ? "(encrypted)" : NULL;
+    }
+    kl_buf_init(&text, KL_BACKUP__MANIFEST_MAX);
+    kl_backup__manifest_encode(b, &visible, &text);
     enum kl_rc rc = text.failed ? kl_fail(err, KL_E_TOO_LARGE, "the backup manifest is too large")
                                 : write_manifest(b, kl_buf_view(&text), err);
     kl_buf_deinit(&text);
@@ -228,7 +231,7 @@ static enum kl_rc open_data(struct kl_backup *b, struct kl_err *err) {
 
 static enum kl_rc load_backup(struct kl_backup *b, struct kl_err *err) {
     struct kl_buf text;
-    kl_buf_init(&text, MANIFEST_BYTES_MAX);
+    kl_buf_init(&text, KL_BACKUP__MANIFEST_MAX);
     enum kl_rc rc = read_manifest(b, &text, err);
     if (rc == KL_OK) {
         rc = kl_backup__manifest_decode(b, kl_buf_view(&text), err);
@@ -279,6 +282,7 @@ void kl_backup_close(struct kl_backup *b) {
     if (b->dir_fd >= 0) {
         close(b->dir_fd);
     }
+    explicit_bzero(&b->key, sizeof(b->key));
     free(b->files);
     kl_backup_close(b->previous);
     kl_map_deinit(&b->reusable);

@@ -7,6 +7,9 @@
  * A directory with a manifest is therefore always a complete backup, even after a crash. The caller defines the
  * contents of the files. Each is either a sequence of length-prefixed records or a copy of another file.
  *
+ * In an encrypted backup, the records are stored in blocks (keys.h). A record may continue in the next block, which
+ * then has the same key. An additional last file is a seal, whose text is the authentic manifest of all other files.
+ *
  * Paths are checked at the time of use. A path is opened one component at a time and must not contain symbolic links.
  * All later access is relative to the opened directory.
  *
@@ -83,6 +86,15 @@ const struct kl_backup_info *kl_backup_info(const struct kl_backup *b);
 uint32_t kl_backup_n_files(const struct kl_backup *b); /* Returns the number of files. They are numbered from 1. */
 uint64_t kl_backup_bytes(const struct kl_backup *b);   /* Returns the total size of the files in bytes. */
 
+/* ---- encryption ---- */
+struct kl_crypto_key;
+struct kl__backup_keys;
+/* Marks a new backup as encrypted with this database key. Call before adding a file. */
+void kl_backup_encrypt(struct kl_backup *b, const struct kl_crypto_key *key);
+/* Replaces the manifest of an opened, encrypted backup with that in the seal, which then no longer counts as a file.
+ * Records can be read only afterward, and those whose key is destroyed are skipped. Borrows `keys`. */
+enum kl_rc kl_backup_unlock(struct kl_backup *b, struct kl__backup_keys *keys, struct kl_err *err);
+
 /* ---- files ---- */
 /* Opens a file of the backup for reading. The backup is untrusted, so the file must be a regular file and not a
  * symbolic link. Returns KL_E_CORRUPT otherwise. The caller closes *ret_fd. */
@@ -100,6 +112,8 @@ struct kl_backup_out;
 /* Creates the next file of the backup, and returns a writer for it and its number. The caller must pass *ret to
  * kl_backup_out_end or kl_backup_out_abort. */
 enum kl_rc kl_backup_out_new(struct kl_backup *b, struct kl_backup_out **ret, uint32_t *ret_number, struct kl_err *err);
+/* Sets the key of the following records of an encrypted backup. A file starts with the database key. */
+enum kl_rc kl_backup_out_set_key(struct kl_backup_out *o, const struct kl_crypto_key *key, struct kl_err *err);
 /* Appends one record. Returns KL_E_TOO_LARGE if it exceeds KL_BACKUP_RECORD_MAX, or KL_E_IO if the write fails. */
 enum kl_rc kl_backup_put(struct kl_backup_out *o, struct kl_slice record, struct kl_err *err);
 /* Flushes and syncs the file, and verifies it by reading it back from disk. Frees *o even on failure. */

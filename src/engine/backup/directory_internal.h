@@ -3,18 +3,21 @@
 #define KL_ENGINE_BACKUP_DIRECTORY_INTERNAL_H
 
 #include "engine/backup/directory.h"
+#include "engine/backup/keys.h"
 
 #define KL_BACKUP__MANIFEST "backup.json"
 #define KL_BACKUP__PARTIAL "backup.json.partial"
 #define KL_BACKUP__DATA "data"
 #define KL_BACKUP__LOG "log" /* subdirectory of KL_BACKUP__DATA that contains the log; see log_dir.h */
 #define KL_BACKUP__NAME_BYTES 16
+#define KL_BACKUP__MANIFEST_MAX ((size_t)1 << 30)
 
 struct kl_backup__entry {
     uint64_t bytes, checksum;
     bool is_complete;
-    uint64_t source;  /* start of the SHA-256 of the name of the file that this one is a copy of, or 0 */
-    bool is_uploaded; /* the file was copied within the bucket, and is not in the staging directory */
+    uint64_t source;               /* start of the SHA-256 of the name of the file that this one is a copy of, or 0 */
+    bool is_uploaded;              /* the file was copied within the bucket, and is not in the staging directory */
+    uint8_t sha256[KL__SHA_BYTES]; /* set only in an encrypted backup */
 };
 struct kl_backup {
     char path[KL_BACKUP_PATH_MAX]; /* the backup's location, for use in messages */
@@ -29,6 +32,9 @@ struct kl_backup {
     /* If set, reuses a file of `previous` instead of a hard link. Returns false on failure. */
     bool (*copy)(struct kl_backup *b, uint32_t from, uint32_t to, uint64_t bytes);
     struct kl_backup__bucket *bucket; /* state of `copy`; NULL unless the upload has begun early */
+    bool is_encrypted;
+    struct kl_crypto_key key;     /* the database key; an opened backup has only its id until it is unlocked */
+    struct kl__backup_keys *keys; /* set by kl_backup_unlock */
     struct kl_backup_info info;
     struct kl_arena arena; /* owns the strings and arrays in `info` */
 };
@@ -56,6 +62,8 @@ enum kl_rc kl_backup__check_empty(int dir_fd, const char *path, struct kl_err *e
 int kl_backup__open_regular(int dir_fd, const char *name);
 /* Syncs a file or directory to disk. `path` is used only in the error message. */
 enum kl_rc kl_backup__sync(int fd, const char *path, struct kl_err *err);
+/* Writes the last file of an encrypted backup. */
+enum kl_rc kl_backup__write_seal(struct kl_backup *b, const struct kl_backup_info *info, struct kl_err *err);
 
 /* ---- manifest.c: backup.json ---- */
 /* Appends the manifest for the backup's files and `info` to `out`. The caller checks out->failed. */

@@ -2,7 +2,7 @@
  * directory when they are read. */
 #include "engine/backup/directory_internal.h"
 #include "crypto/crypto.h"
-#include "engine/backup/log_dir.h"
+#include "engine/backup/log_blocks.h"
 #include "engine/backup/peer.h"
 #include "engine/scan/replicas.h"
 
@@ -302,13 +302,18 @@ static enum kl_rc visit_records(const struct kl__log_file *file, uint64_t *at, s
     }
 }
 
-/* Reads the file in parts, because a large final commit can make it arbitrarily large. */
-enum kl_rc kl__log_each(
-    struct kl__log_dir *f, const struct kl__log_file *file, kl__visit_entry *visit, void *ctx, struct kl_err *err) {
+/* Reads a plaintext file in parts, because a large final commit can make it arbitrarily large. */
+enum kl_rc kl__log_each(struct kl__log_dir *f, const struct kl_backup *b, const struct kl__log_file *file,
+    kl__visit_entry *visit, void *ctx, struct kl_err *err) {
     kl_autofree char *path = path_of(f, file);
     struct kl_buf read;
     uint64_t bytes, at = file->first;
     KL_TRY(ensure_local(f, path, err));
+    if (b->is_encrypted) {
+        __attribute__((cleanup(kl_buf_deinit))) struct kl_buf whole = {.limit = KL__LOG_FILE_MAX};
+        KL_TRY(kl_blob_get(f->blob, path, NULL, &whole, &f->until, err));
+        return kl__log_decrypt(b, file, kl_buf_view(&whole), visit, ctx, err);
+    }
     KL_TRY(kl_blob_size(f->blob, path, &bytes, &f->until, err));
     kl_buf_init(&read, UINT32_MAX + 2 * PART_BYTES);
     enum kl_rc rc = KL_OK;

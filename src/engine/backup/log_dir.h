@@ -7,6 +7,7 @@
  *
  * A log file is a sequence of records with little-endian integers:
  *   u32 entry length | u64 position of the next entry | entry (log/entry.c) | u64 XXH3 of the preceding fields
+ * The log of an encrypted backup has the format of log_blocks.h instead, and names contents after their salt.
  *
  * On a single server, positions refer to the store's log. In a cluster, they are indexes in the cluster's log, so they
  * are the same on every leader. A file starts where the previous one ends, or earlier: after a write that may have
@@ -39,7 +40,8 @@ struct kl__log_file {
     int64_t until_us;
     uint64_t from; /* commits before this position are already in earlier files or in the backup */
 };
-/* Stores `records`, which kl__log_encode_record produced, as a new log file that is named after `file`. */
+/* Stores `records`, which kl__log_encode_record or kl__log_encrypt produced, as a new log file that is named after
+ * `file`. */
 enum kl_rc kl__log_put(
     struct kl__log_dir *f, const struct kl__log_file *file, struct kl_slice records, struct kl_err *err);
 /* Lists the log files in order, from the one that contains `position` up to the first gap. The caller frees *ret. */
@@ -56,8 +58,9 @@ void kl__log_encode_record(struct kl_buf *out, uint64_t next, struct kl_slice en
 /* Callback that receives one log entry, which is valid only during the call. */
 typedef enum kl_rc kl__visit_entry(void *ctx, struct kl_slice entry, struct kl_err *err);
 /* Calls `visit` for each entry of a file from kl__log_files, skipping entries before file->from. Stops at the first
- * result other than KL_OK and returns it. Returns KL_E_CORRUPT if the file is corrupt or truncated. */
-enum kl_rc kl__log_each(
-    struct kl__log_dir *f, const struct kl__log_file *file, kl__visit_entry *visit, void *ctx, struct kl_err *err);
+ * result other than KL_OK and returns it. Returns KL_E_CORRUPT if the file is corrupt or truncated. If the log's backup
+ * `b` is encrypted, it must be unlocked. */
+enum kl_rc kl__log_each(struct kl__log_dir *f, const struct kl_backup *b, const struct kl__log_file *file,
+    kl__visit_entry *visit, void *ctx, struct kl_err *err);
 
 #endif

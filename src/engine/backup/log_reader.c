@@ -12,11 +12,11 @@
  * In a cluster, the leader reads the cluster's log, which all nodes retain. A new leader resumes like a server after a
  * restart, even if the backup is on another node (peer.h). If that node stays unreachable, a new backup is started. */
 #include "cluster/history.h"
-#include "engine/backup/log_dir.h"
+#include "engine/backup/directory_internal.h"
+#include "engine/backup/log_blocks.h"
 #include "engine/backup/restore.h"
 #include "engine/backup/schedule.h"
 #include "log/log.h"
-#include "log/filter.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -47,6 +47,7 @@ struct reader {
     int64_t abandoned_us;
     bool is_due; /* write the next file without waiting for FILE_NS to pass */
     bool seen;
+    struct kl__log_encryption encryption; /* used if there is a master key */
 };
 struct kl__log_readers {
     struct reader *all;
@@ -84,6 +85,7 @@ static void reader_stop(struct reader *r) {
 
 static void reader_free(struct reader *r) {
     reader_stop(r);
+    kl__log_encryption_deinit(&r->encryption);
     free(r->schedule);
     free(r);
 }
@@ -93,6 +95,24 @@ static void set_logged_until(struct kl_engine *e, const struct reader *r, int64_
     pthread_mutex_lock(&e->logged_lock);
     kl_map_put(&e->logged, kl_slice_str(r->schedule), (void *)(intptr_t)us);
     pthread_mutex_unlock(&e->logged_lock);
+}
+
+/* Prepares r->encryption. Returns KL_E_END if the backup is from before encryption was enabled. */
+static enum kl_rc start_encryption(struct pass *p, struct reader *r, const char *location, struct kl_err *err) {
+    kl_autofree char *stage = kl__log_temp_path(p->engine);
+    struct kl_backup *b = NULL;
+    enum kl_rc rc = kl__backup_open(p->engine, p->rules, location, stage, &b, err);
+    if (rc == KL_OK && !b->is_encrypted) {
+        rc = kl_fail(err, KL_E_END, "the last backup is not encrypted");
+    }
+    if (rc == KL_OK) {
+        r->encryption.taken_us = b->info.taken_us;
+        kl__log_encryption_refresh(&r->encryption, p->engine);
+        rc = kl_user_key_id(p->engine->o.user_keys, KL_S(""), &r->encryption.key, err);
+    }
+    kl_backup_close(b);
+    kl_dir_remove(stage);
+    return rc;
 }
 
 /* Positions the reader after the last log file of the backup at `location`. Returns KL_E_END if the backup's positions
@@ -107,6 +127,9 @@ static enum kl_rc reader_start(struct pass *p, struct reader *r, const char *loc
     KL_TRY(kl__backup_read_summary(p->engine, p->rules, location, &summary, err));
     if (summary.log_id != (cluster != NULL ? kl_cluster_log_id(cluster) : 0)) {
         return kl_fail(err, KL_E_END, "the cluster was created or recovered since the last backup");
+    }
+    if (p->engine->o.user_keys != NULL) {
+        KL_TRY(start_encryption(p, r, location, err));
     }
     r->first = summary.position;
     r->node = summary.node;
@@ -154,6 +177,9 @@ static enum kl_rc save_file(struct pass *p, const struct reader *r, const struct
         kl_file_decode(op->value, kl_file_key_last(op->key), &file, NULL) != KL_OK || file.is_new) {
         return KL_OK;
     }
+    if (p->engine->o.user_keys != NULL && file.header.len == 0) {
+        return kl_fail(err, KL_E_NOT_FOUND, "a restored file is not encrypted yet");
+    }
     KL_TRY(open_log_dir(p, r, err));
     enum kl_rc rc = kl__log_save_file(p->dir, &file, err);
     return rc == KL_E_NOT_FOUND ? KL_E_IO : rc;
@@ -167,13 +193,11 @@ static enum kl_rc append_entry(
     struct kl_entry e;
     struct kl_op op;
     enum kl_rc rc;
-    bool has_keys = false;
     KL_TRY(kl_entry_open(bytes, &e, err));
     while ((rc = kl_entry_section(&e, err)) == KL_OK) {
         r->read_us = KL_MAX(r->read_us, e.time_us);
         while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {
             r->is_due |= p->engine->cluster != NULL && is_erasure(&op);
-            has_keys |= kl_op_has_kind(&op, KL_META_KEYS);
             if (ends_log(&op)) {
                 return kl_fail(err, KL_E_NOT_FOUND, "the database was restored since the last backup");
             }
@@ -185,14 +209,6 @@ static enum kl_rc append_entry(
     }
     if (rc != KL_E_END) {
         return rc;
-    }
-
-    /* An encryption key in a backup would survive the erasure of its user. */
-    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf filtered = {0};
-    if (has_keys) {
-        kl_buf_init(&filtered, UINT32_MAX);
-        KL_TRY(kl_entry_omit_kind(bytes, KL_META_KEYS, &filtered, err));
-        bytes = kl_buf_view(&filtered);
     }
     kl__log_encode_record(&r->records, next, bytes);
     return r->records.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
@@ -242,10 +258,18 @@ static enum kl_rc read_file(struct pass *p, struct reader *r, struct kl_err *err
     return rc;
 }
 
+/* Writes the buffered records as a log file, and starts the next file. */
 static enum kl_rc put_file(struct pass *p, struct reader *r, int64_t until_us, struct kl_err *err) {
     const struct kl__log_file file = {.first = r->first, .next = position_of(r), .until_us = until_us};
     KL_TRY(open_log_dir(p, r, err));
-    KL_TRY(kl__log_put(p->dir, &file, kl_buf_view(&r->records), err));
+    if (p->engine->o.user_keys == NULL) {
+        KL_TRY(kl__log_put(p->dir, &file, kl_buf_view(&r->records), err));
+    } else {
+        __attribute__((cleanup(kl_buf_deinit))) struct kl_buf blocks = {.limit = KL__LOG_FILE_MAX};
+        KL_TRY(kl__log_encrypt(&r->encryption, p->engine, &file, kl_buf_view(&r->records), &blocks, err));
+        KL_TRY(kl__log_put(p->dir, &file, kl_buf_view(&blocks), err));
+        kl__log_encryption_refresh(&r->encryption, p->engine);
+    }
     kl_buf_clear(&r->records);
     r->first = file.next;
     r->is_due = false;

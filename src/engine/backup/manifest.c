@@ -12,17 +12,22 @@
  *                                      a file may also have a "source"; see struct kl_backup__entry
  *     "xxh3": "0123456789abcdef" }     checksum of all bytes before this member
  *
+ * Version 4 is that of encrypted backups. It adds "key": "<page in hex>/<slot>", the id of the database key, the number
+ * "user_records" (0 or 1), and a "sha256" for each file. Only the copy in the seal has the real value of "users".
+ *
  * The text from the last member on has a fixed length, so that the checksum can be located from the end of the file. */
 #include "engine/backup/directory_internal.h"
 #include "base/json.h"
 
 #include <inttypes.h>
+#include <openssl/crypto.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <xxhash.h>
 
-#define FORMAT 3
+#define FORMAT 4
+#define PLAINTEXT 3
 #define WITHOUT_USER_RECORDS 2
 #define OLDEST 1      /* oldest readable format, which has neither user records nor backup schedules */
 #define TAIL_BYTES 29 /* length of the trailer: "xxh3": "0123456789abcdef"\n}\n */
@@ -37,8 +42,13 @@ static void encode_tail(struct kl_slice before, char ret[TAIL_BYTES + 1]) {
 
 void kl_backup__manifest_encode(const struct kl_backup *b, const struct kl_backup_info *info, struct kl_buf *out) {
     char tail[TAIL_BYTES + 1];
-    kl_buf_printf(
-        out, "{\n\"format\": %d,\n\"server_version\": ", info->has_user_records ? FORMAT : WITHOUT_USER_RECORDS);
+    if (b->is_encrypted) {
+        kl_buf_printf(out, "{\n\"format\": %d,\n\"key\": \"%016" PRIx64 "/%u\",\n\"user_records\": %d", FORMAT,
+            b->key.id.page, b->key.id.slot, info->has_user_records);
+    } else {
+        kl_buf_printf(out, "{\n\"format\": %d", info->has_user_records ? PLAINTEXT : WITHOUT_USER_RECORDS);
+    }
+    kl_buf_puts(out, ",\n\"server_version\": ");
     kl_json_str(out, kl_slice_str(info->server_version));
     kl_buf_puts(out, ",\n\"taken_at\": \"");
     kl_rfc3339(out, info->taken_us);
@@ -78,6 +88,11 @@ void kl_backup__manifest_encode(const struct kl_backup *b, const struct kl_backu
         if (b->files[i].source != 0) {
             kl_buf_printf(out, ", \"source\": \"%016" PRIx64 "\"", b->files[i].source);
         }
+        if (b->is_encrypted) {
+            char hex[2 * KL__SHA_BYTES + 1];
+            OPENSSL_buf2hexstr_ex(hex, sizeof(hex), NULL, b->files[i].sha256, KL__SHA_BYTES, '\0');
+            kl_buf_printf(out, ", \"sha256\": \"%s\"", hex);
+        }
         kl_buf_putc(out, '}');
     }
     kl_buf_puts(out, "\n],\n");
@@ -110,7 +125,11 @@ static bool read_files(struct kl_backup *b, struct kl_slice files) {
         }
         struct kl_slice source = kl_json_text(file, "source", &b->arena);
         b->files[i] = (struct kl_backup__entry){
-            (uint64_t)bytes, checksum, true, source.len == 16 ? strtoull(source.ptr, NULL, 16) : 0, false};
+            (uint64_t)bytes, checksum, true, source.len == 16 ? strtoull(source.ptr, NULL, 16) : 0, false, {0}};
+        struct kl_slice sha = kl_json_text(file, "sha256", &b->arena);
+        if (sha.len > 0 && OPENSSL_hexstr2buf_ex(b->files[i].sha256, KL__SHA_BYTES, NULL, sha.ptr, '\0') != 1) {
+            return false;
+        }
         kl_arena_rewind(&b->arena, mark);
     }
     b->n_files = (size_t)n;
@@ -166,6 +185,13 @@ static bool read_info(struct kl_backup *b, struct kl_slice manifest) {
     return true;
 }
 
+static bool read_encryption(struct kl_backup *b, struct kl_slice manifest) {
+    struct kl_slice key = kl_json_text(manifest, "key", &b->arena);
+    int64_t has_records;
+    b->info.has_user_records = kl_json_int(manifest, "user_records", &has_records) && has_records != 0;
+    return key.len > 0 && sscanf(key.ptr, "%16" SCNx64 "/%4" SCNu16, &b->key.id.page, &b->key.id.slot) == 2;
+}
+
 enum kl_rc kl_backup__manifest_decode(struct kl_backup *b, struct kl_slice text, struct kl_err *err) {
     char tail[TAIL_BYTES + 1];
     struct kl_slice before = kl_slice(text.ptr, text.len > TAIL_BYTES ? text.len - TAIL_BYTES : 0);
@@ -175,7 +201,9 @@ enum kl_rc kl_backup__manifest_decode(struct kl_backup *b, struct kl_slice text,
     good = good && kl_json_valid(text) && kl_json_int(text, "format", &format) &&
            (format > FORMAT ||
                (format >= OLDEST && read_files(b, kl_json_member(text, KL_S("files"))) && read_info(b, text)));
-    if (!good) {
+    b->info.has_user_records = format > WITHOUT_USER_RECORDS;
+    b->is_encrypted = format == FORMAT;
+    if (!good || (b->is_encrypted && !read_encryption(b, text))) {
         return kl_fail(err, KL_E_CORRUPT, "the backup in %s is corrupt: %s has changed since it was written", b->path,
             KL_BACKUP__MANIFEST);
     }
@@ -184,6 +212,5 @@ enum kl_rc kl_backup__manifest_decode(struct kl_backup *b, struct kl_slice text,
             "the backup in %s was created by a newer version of KalamDB; this version reads formats up to %d", b->path,
             FORMAT);
     }
-    b->info.has_user_records = format > WITHOUT_USER_RECORDS;
     return KL_OK;
 }

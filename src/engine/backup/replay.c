@@ -1,7 +1,7 @@
 /* Replays a backup's log over the data that was loaded from the backup. See replay.h. */
 #include "engine/backup/replay.h"
 #include "engine/backup/directory_internal.h"
-#include "log/log.h"
+#include "log/filter.h"
 
 #include <stdlib.h>
 
@@ -52,17 +52,6 @@ static enum kl_rc no_memory(struct kl_err *err) { return kl_fail(err, KL_E_NOMEM
 
 /* ---- definitions ---- */
 
-static const enum kl__backup_kind definitions[] = {
-    [KL_META_NAMESPACE] = KL__BACKUP_NAMESPACE,
-    [KL_META_STORAGE] = KL__BACKUP_STORAGE,
-    [KL_META_USER] = KL__BACKUP_USER,
-    [KL_META_TABLE] = KL__BACKUP_TABLE,
-    [KL_META_TOPIC] = KL__BACKUP_TOPIC,
-    [KL_META_BACKUP_SCHEDULE] = KL__BACKUP_SCHEDULE,
-    [KL_META_CONNECTOR] = KL__BACKUP_CONNECTOR,
-    [KL_META_AGENT_TOKEN] = KL__BACKUP_TOKEN,
-};
-
 static bool has_id(enum kl__backup_kind kind) { return kind == KL__BACKUP_TABLE || kind == KL__BACKUP_TOPIC; }
 
 static struct kl_slice change_key(
@@ -89,14 +78,12 @@ static enum kl_rc store_table(struct kl__replay *r, struct change *c, struct kl_
 
 /* Updates r->changes if the operation on KL_CF_META writes or deletes a definition. */
 static enum kl_rc record_definition(struct kl__replay *r, const struct kl_op *op, struct kl_err *err) {
-    struct kl__backup_definition d = {0};
+    struct kl__backup_definition d = {.kind = kl__backup_kind_of(op)};
     struct kl_buf key_buf = {0};
     char id[sizeof(uint32_t)];
-    uint8_t kind = op->key.len > 1 ? (uint8_t)op->key.ptr[0] : 0;
-    if (op->kind == KL_OP_RANGE || kind >= KL_LEN(definitions) || definitions[kind] == 0) {
+    if (d.kind == 0) {
         return KL_OK;
     }
-    d.kind = definitions[kind];
     d.name = kl_slice_from(op->key, 1);
     if (has_id(d.kind)) {
         struct kl_reader at;
@@ -136,6 +123,9 @@ static enum kl_rc record_definition(struct kl__replay *r, const struct kl_op *op
 /* Collects changed definitions and erasures in the first pass over the log. A range deletion of all of a user's rows
  * identifies an erasure, because nothing else does that. */
 static enum kl_rc scan_op(struct kl__replay *r, const struct kl_entry *e, const struct kl_op *op, struct kl_err *err) {
+    if (r->run->backup->is_encrypted && kl_op_has_kind(op, KL_META_KEYS) && op->key.len > 2) {
+        return kl__restore_key_record(r->run, (uint8_t)op->key.ptr[1], kl_slice_from(op->key, 2), op->value, err);
+    }
     if (op->cf == KL_CF_META) {
         return record_definition(r, op, err);
     }
@@ -270,7 +260,7 @@ static enum kl_rc walk_log(struct kl__replay *r, visit_op *visit, struct kl_err 
     enum kl_rc rc = KL_OK;
     memset(r->numbers, 0, sizeof(r->numbers));
     for (size_t i = 0; rc == KL_OK && i < r->n_files; i++) {
-        rc = kl__log_each(r->log_dir, &r->files[i], walk_entry, &w, err);
+        rc = kl__log_each(r->log_dir, r->run->backup, &r->files[i], walk_entry, &w, err);
     }
     return rc == KL_E_END ? KL_OK : rc;
 }
@@ -392,6 +382,7 @@ static enum kl_rc put_file(struct kl__replay *r, const struct target *x, const s
     if (f.storage_id.ptr == NULL || f.header.ptr == NULL) {
         return no_memory(err);
     }
+    KL_TRY(kl__restore_check_file_key(r->run, f.header, err));
     KL_TRY(kl__restore_partition_dir(r->run, x->table, scope, f.storage_id.ptr, &r->due, &dir, err));
     path = kl_arena_printf(
         &r->due, "%sfiles/%016llx-%016llx", dir, (unsigned long long)r->run->token, (unsigned long long)f.id);

@@ -345,6 +345,7 @@ static enum kl_rc run_restore(struct kl_engine *e, struct kl__job *job, struct k
     const struct kl__backup_subject subject = kl__backup_subject(job);
     struct job j = {.run = {.location = subject.path, .restore_time_us = subject.restore_time_us, .continues = true},
         .ns = subject.ns};
+    kl__backup_split_subject(job, &j.run.keyring);
     enum kl_rc rc = kl__restore_job(e, job, &j.run, restore_database, err);
     free(j.topics.items);
     free(j.queries.items);

@@ -19,6 +19,9 @@
 #define KL_ENGINE_BACKUP_RESTORE_H
 
 #include "engine/backup/backup.h"
+#include "engine/backup/keys.h"
+
+#define KL__RESTORE_TEXT_BYTES ((size_t)1 << 30) /* memory limit for the lists of one restore */
 
 struct kl__restore_table {
     /* The table's definition in the backup or at the target time; holds a reference. It has a newly allocated id, and
@@ -46,6 +49,7 @@ struct kl__restore_list {
 struct kl__replay;
 struct kl__restore_run {
     const char *location;    /* path or URL of the backup */
+    struct kl_slice keyring; /* location in the KEYRING clause, or empty */
     int64_t restore_time_us; /* target time of a point-in-time restore; 0 restores the state in the backup */
     struct kl_slice user;    /* restore only this user's rows; if ptr is NULL, restore those of all users */
     bool is_pattern;         /* `user` is a pattern in which % matches any text */
@@ -78,6 +82,10 @@ struct kl__restore_run {
     uint64_t files;          /* number of segment files restored so far */
     uint64_t partitions;     /* number of partitions loaded so far */
     uint64_t lost_versions;  /* number of history entries that could not be copied into an existing table */
+    struct kl__backup_keys keys;
+    struct kl__restore_list key_lists; /* users and their key ids, if this database's lists lack one of them */
+    struct kl_map key_list_bytes;      /* user -> size of the user's last record in key_lists */
+    struct kl_map erased_owners;       /* set of the users in SHARED tables whose keys are destroyed */
     bool begun, published;
     bool was_done; /* an earlier run of the job has committed the completion marker */
     /* earlier runs of the job have restored the durable streams and agent calls of the users before this position in
@@ -162,6 +170,19 @@ enum kl_rc kl__restore_was_done(
 void kl__restore_mark_activity(const struct kl__restore_run *run, struct kl_batch *batch, size_t position);
 /* Downloads a file of the backup if necessary, and verifies its checksum. Returns KL_E_CORRUPT if it does not match. */
 enum kl_rc kl__restore_prepare_file(const struct kl__restore_run *run, uint32_t number, struct kl_err *err);
+
+/* ---- encryption (restore_keys.c) ---- */
+/* Reads the keyring and unlocks run->backup, if that is encrypted. Fails if a page is missing. Changes nothing. */
+enum kl_rc kl__restore_unlock(struct kl__restore_run *run, const struct kl_backup_rules *rules, struct kl_err *err);
+/* Adds a record that encrypt.h describes to run->key_lists or run->erased_owners. Fails if a page is missing. */
+enum kl_rc kl__restore_key_record(
+    struct kl__restore_run *run, uint8_t kind, struct kl_slice user, struct kl_slice ids, struct kl_err *err);
+/* Commits the keyring's pages and the key ids of the restored users. Is idempotent. */
+enum kl_rc kl__restore_import_keys(const struct kl__restore_run *run, struct kl_err *err);
+/* Fails if this database cannot decrypt the segment or upload with this header, which is empty for plaintext. */
+enum kl_rc kl__restore_check_file_key(const struct kl__restore_run *run, struct kl_slice header, struct kl_err *err);
+/* Adds the number of erased users, or a warning about a plaintext backup, to the job's message. */
+void kl__restore_report_keys(const struct kl__restore_run *run);
 
 /* ---- rows (restore_rows.c) ---- */
 /* Loads a table's rows, keys, index entries and segments under its new ids, which are not visible yet. Waits for the

@@ -152,6 +152,7 @@ static enum kl_rc add_segment(struct load *l, int64_t last, uint32_t file, struc
         return fail_corrupt(l, err);
     }
     const char *dir;
+    KL_TRY(kl__restore_check_file_key(l->run, s.header, err));
     KL_TRY(kl__restore_partition_dir(l->run, l->to->table, &l->scope, s.storage_id, &l->arena, &dir, err));
     s.path = kl_arena_printf(&l->arena, "%sbatch-%llu-%016llx-%llu.parquet", dir, (unsigned long long)s.number,
         (unsigned long long)l->run->token, (unsigned long long)l->run->files++);
@@ -184,6 +185,7 @@ static enum kl_rc add_file(struct load *l, int64_t id, uint32_t file, struct kl_
         return fail_corrupt(l, err);
     }
     const char *storage_id = kl_arena_dup(&l->arena, f.storage_id).ptr;
+    KL_TRY(kl__restore_check_file_key(l->run, f.header, err));
     KL_TRY(kl__restore_partition_dir(l->run, l->to->table, &l->scope, storage_id, &l->arena, &dir, err));
     const char *path = kl_arena_printf(&l->arena, "%sfiles/%016llx-%u", dir, (unsigned long long)l->run->token, file);
     if (path == NULL) {

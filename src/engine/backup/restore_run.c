@@ -1,6 +1,18 @@
-/* Helpers that the steps of a restore share, for users who were erased after the backup and for access to the backup's
- * files. Runs on the job's thread. */
+/* Helpers that the steps of a restore share, for lists, for users who were erased after the backup and for access to
+ * the backup's files. Runs on the job's thread. */
 #include "engine/backup/restore.h"
+
+enum kl_rc kl__restore_list_add(struct kl__restore_run *run, struct kl__restore_list *l, struct kl_slice name,
+    struct kl_slice record, struct kl_err *err) {
+    struct kl__restore_item x = {kl_arena_dup(&run->arena, name), kl_arena_dup(&run->arena, record), l->n};
+    if (x.name.ptr == NULL || x.record.ptr == NULL) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the schema of the backup exceeds the memory limit of %zu MiB",
+            KL__RESTORE_TEXT_BYTES >> 20);
+    }
+    KL_GROW(l->items, l->cap, l->n + 1);
+    l->items[l->n++] = x;
+    return KL_OK;
+}
 
 int64_t kl__restore_erased_us(const struct kl__restore_run *run, struct kl_slice user) {
     return (int64_t)(intptr_t)kl_map_get(&run->erased, user);

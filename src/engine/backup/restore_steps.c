@@ -14,7 +14,6 @@
 #include <stdlib.h>
 #include <time.h>
 
-#define TEXT_BYTES ((size_t)1 << 30)
 #define POLL_MS 20
 #define RETRY_MS 500
 #define HOLDER_NS (60 * INT64_C(1000000000))
@@ -64,18 +63,6 @@ struct finding {
     bool (*wants)(const struct kl__restore_run *run, const struct kl_table *t);
     kl__visit_definition *visit;
 };
-
-enum kl_rc kl__restore_list_add(struct kl__restore_run *run, struct kl__restore_list *l, struct kl_slice name,
-    struct kl_slice record, struct kl_err *err) {
-    struct kl__restore_item x = {kl_arena_dup(&run->arena, name), kl_arena_dup(&run->arena, record), l->n};
-    if (x.name.ptr == NULL || x.record.ptr == NULL) {
-        return kl_fail(
-            err, KL_E_TOO_LARGE, "the schema of the backup exceeds the memory limit of %zu MiB", TEXT_BYTES >> 20);
-    }
-    KL_GROW(l->items, l->cap, l->n + 1);
-    l->items[l->n++] = x;
-    return KL_OK;
-}
 
 /* Collects a storage, the number of the user records file, or a wanted table. Passes other definitions to f->visit. */
 static enum kl_rc find_definition(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
@@ -221,6 +208,7 @@ enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
             KL_TRY(kl__all_users_check_restore(run->engine, t->target_id, t->table->qualified.ptr, err));
         }
     }
+    KL_TRY(kl__restore_import_keys(run, err));
     KL_TRY(change_catalog(run, op_begin, false, err));
     kl__storages_mark(run->engine);
     run->begun = true;
@@ -388,6 +376,7 @@ static enum kl_rc open_backup(struct kl__restore_run *run, const char *stage, st
         await_holder(run, &location->rules);
     }
     rc = rc == KL_OK ? kl__backup_open(run->engine, &location->rules, run->location, stage, &run->backup, err) : rc;
+    rc = rc == KL_OK ? kl__restore_unlock(run, &location->rules, err) : rc;
     if (rc == KL_OK && run->restore_time_us != 0) {
         /* flush recent commits to the backup's log, so that it covers a very recent target time */
         kl__log_readers_flush(run->engine);
@@ -426,6 +415,10 @@ static void run_deinit(struct kl__restore_run *run) {
     free(run->namespaces.items);
     free(run->users.items);
     free(run->tokens.items);
+    free(run->key_lists.items);
+    kl__backup_keys_deinit(&run->keys);
+    kl_map_deinit(&run->key_list_bytes);
+    kl_map_deinit(&run->erased_owners);
     kl_map_deinit(&run->new_accounts);
     kl_map_deinit(&run->histories);
     kl_map_deinit(&run->erased);
@@ -452,6 +445,9 @@ enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
         if (kl__restore_skips_account(run, user)) {
             kl_map_put(&users, user, &rows);
         }
+    }
+    for (size_t at = 0; rc == KL_OK && tables.count > 0 && (e = kl_map_next(&run->erased_owners, &at)) != NULL;) {
+        kl_map_put(&users, kl_slice(e->key, e->key_len), &rows);
     }
     if (users.count > 0) {
         rc = kl__erase_shared(run->engine, &users, &tables, run->stop, err);
@@ -481,7 +477,7 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     run->job = job;
     run->stop = kl__job_stop(job);
     run->token = kl_random_u64();
-    kl_arena_init(&run->arena, TEXT_BYTES);
+    kl_arena_init(&run->arena, KL__RESTORE_TEXT_BYTES);
     kl__backup_stage(e, kl__job_id(job), stage);
     enum kl_rc rc = kl__restore_was_done(run, KL_SLICE_NONE, &run->was_done, err);
     if (run->was_done) {
@@ -492,6 +488,9 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
         rc = read_activity_mark(run, err);
         rc = rc == KL_OK ? open_backup(run, stage, err) : rc;
         rc = rc == KL_OK ? steps(run, err) : rc;
+    }
+    if (rc == KL_OK) {
+        kl__restore_report_keys(run);
     }
     if (rc == KL_OK && run->lost_versions > 0) {
         kl__job_add_message(job,

@@ -294,7 +294,7 @@ static enum kl_rc restore_table(struct kl__restore_run *run, struct kl_err *err)
 
 static enum kl_rc run_restore_table(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct job j = {0};
-    read_subject(&j, kl__job_subject(job));
+    read_subject(&j, kl__backup_split_subject(job, &j.run.keyring));
     /* If the statement names no user, the table may be SHARED. The job then continues after its commit, to repeat the
      * erasures in the restored table. */
     j.run.continues = j.run.user.ptr == NULL;

@@ -23,9 +23,10 @@ struct verify {
     struct kl_backup *backup;
     const struct kl_backup_report *to;
     struct kl_arena arena;
-    struct kl_table *table; /* the table whose rows are being read */
-    struct kl_map users;    /* set of the users that have rows in the table being read */
-    bool in_partition;      /* a partition record has been read for the current table */
+    struct kl_table *table;     /* the table whose rows are being read */
+    struct kl_map users;        /* set of the users that have rows in the table being read */
+    bool in_partition;          /* a partition record has been read for the current table */
+    int64_t last_shared_change; /* an encrypted backup has several versions of such a record */
     uint64_t rows, archived, dead;
     uint64_t commits;                                         /* number of commits in the backup's log */
     uint64_t namespaces, tables, accounts, topics, schedules; /* totals of the definitions in the backup */
@@ -91,6 +92,16 @@ static bool has_file(const struct verify *v, uint32_t number, uint64_t bytes, ui
            b->files[number - 1].checksum == checksum;
 }
 
+/* Fails unless the keyring has the key of the segment or upload with this header. */
+static enum kl_rc verify_key(const struct verify *v, struct kl_slice bytes, struct kl_err *err) {
+    struct kl_crypto_header header;
+    if (!v->backup->is_encrypted) {
+        return KL_OK;
+    }
+    KL_TRY(kl_crypto_header_decode(bytes, &header, err));
+    return kl__backup_keys_get(v->backup->keys, header.key, &(struct kl_crypto_key){0}, err);
+}
+
 static enum kl_rc verify_segment(struct verify *v, const struct kl__backup_entry *x, struct kl_err *err) {
     struct kl_segment s;
     if (x->file == 0 && kl_slice_eq(x->value, KL__NO_SEGMENT)) {
@@ -100,14 +111,14 @@ static enum kl_rc verify_segment(struct verify *v, const struct kl__backup_entry
         return fail_rows(v, "the archived file that ends with row", x->seq, err);
     }
     v->archived += s.rows - s.tombstones;
-    return KL_OK;
+    return verify_key(v, s.header, err);
 }
 
 static enum kl_rc verify_upload(struct verify *v, const struct kl__backup_entry *x, struct kl_err *err) {
     struct kl_file f;
     bool good = kl_file_decode(x->value, x->seq, &f, NULL) == KL_OK &&
                 has_file(v, x->file, kl_file_stored_size(&f), f.checksum);
-    return good ? KL_OK : fail_rows(v, "file", x->seq, err);
+    return good ? verify_key(v, f.header, err) : fail_rows(v, "file", x->seq, err);
 }
 
 static enum kl_rc enter_partition(struct verify *v, struct kl_slice user, struct kl_err *err) {
@@ -179,9 +190,9 @@ static enum kl_rc verify_user_record(
     struct kl_durable_stream stream;
     const size_t seq_bytes = sizeof(int64_t);
     bool good = true;
-    (void)user;
     if (x->id == KL_CHANGES_ID && x->key.len == seq_bytes) {
-        v->changes++;
+        v->changes += user.len > 0 || kl_key_row_seq(x->key) != v->last_shared_change;
+        v->last_shared_change = user.len == 0 ? kl_key_row_seq(x->key) : 0;
         good = kl__record_decode(x->value, kl_key_row_seq(x->key), &v->arena, &change, err) == KL_OK;
     } else if (x->id == KL_HISTORY_ID && x->key.len == sizeof(uint32_t) + seq_bytes) {
         good = kl__entry_decode(x->value, kl_key_row_seq(x->key), &entry, err) == KL_OK;
@@ -292,7 +303,7 @@ static enum kl_rc verify_log_files(struct verify *v, struct kl__log_dir *dir, st
     KL_TRY(kl__log_files(dir, kl_backup_info(v->backup)->position, &files, &n, err));
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
-        rc = kl__log_each(dir, &files[i], verify_commit, v, err);
+        rc = kl__log_each(dir, v->backup, &files[i], verify_commit, v, err);
     }
     if (rc == KL_OK && n > 0) {
         kl_rfc3339(&timestamp, files[n - 1].until_us);
@@ -336,12 +347,34 @@ static void describe_backup(const struct verify *v) {
 }
 
 /* Verifies the checksums, records and log of the backup, and reports the totals. */
-static enum kl_rc verify_all(struct verify *v, struct kl_err *err) {
+static enum kl_rc verify_all(struct verify *v, const struct kl_offline_keyring *keyring, struct kl_err *err) {
+    uint32_t n_files = kl_backup_n_files(v->backup);
+    unsigned long long bytes = kl_backup_bytes(v->backup);
+    kl__scoped_keys keys = {0};
+    if (keyring != NULL && !v->backup->is_encrypted) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "cannot use --keyring because the backup is not encrypted");
+    }
+    if (keyring != NULL) {
+        KL_TRY(kl__backup_keys_read(&keys, NULL, keyring->master, keyring->path, NULL, err));
+        KL_TRY(kl_backup_verify(v->backup, n_files, NULL, err));
+        KL_TRY(kl_backup_unlock(v->backup, &keys, err));
+    }
+
     describe_backup(v);
     KL_TRY(verify_files(v, err));
+    if (keyring == NULL && v->backup->is_encrypted) {
+        report(v,
+            "%u encrypted file(s), %llu bytes: the checksums match; use --keyring to verify the contents and the log",
+            n_files, bytes);
+        return KL_OK;
+    }
+
     KL_TRY(kl__backup_definitions(v->backup, verify_definition, v, err));
     KL_TRY(verify_log(v, err));
     v->to->progress(v->to->ctx, 1);
+    if (keys.destroyed.count > 0) {
+        report(v, "%zu erased user(s) cannot be decrypted", keys.destroyed.count);
+    }
     if (v->changes + v->calls + v->streams + v->tokens > 0) {
         report(v, "%llu change(s) in history, %llu durable stream(s), %llu agent token(s), %llu call(s)",
             (unsigned long long)v->changes, (unsigned long long)v->streams, (unsigned long long)v->tokens,
@@ -350,12 +383,12 @@ static enum kl_rc verify_all(struct verify *v, struct kl_err *err) {
     report(v, "%llu namespace(s), %llu table(s) and view(s), %llu topic(s), %llu user(s), %llu backup schedule(s)",
         (unsigned long long)v->namespaces, (unsigned long long)v->tables, (unsigned long long)v->topics,
         (unsigned long long)v->accounts, (unsigned long long)v->schedules);
-    report(v, "%u file(s), %llu bytes: the backup is complete and can be restored", kl_backup_n_files(v->backup),
-        (unsigned long long)kl_backup_bytes(v->backup));
+    report(v, "%u file(s), %llu bytes: the backup is complete and can be restored", n_files, bytes);
     return KL_OK;
 }
 
-enum kl_rc kl_engine_verify_backup(const char *path, const struct kl_backup_report *to, struct kl_err *err) {
+enum kl_rc kl_engine_verify_backup(
+    const char *path, const struct kl_offline_keyring *keyring, const struct kl_backup_report *to, struct kl_err *err) {
     static const struct kl_backup_rules unrestricted = {.base = "/"};
     struct verify v = {.to = to};
     /* Resolve symbolic links, which are allowed here because the user already has shell access. */
@@ -367,7 +400,7 @@ enum kl_rc kl_engine_verify_backup(const char *path, const struct kl_backup_repo
     free(real);
     KL_TRY(rc);
     kl_arena_init(&v.arena, VALUES_BYTES);
-    rc = verify_all(&v, err);
+    rc = verify_all(&v, keyring, err);
     if (rc != KL_OK) {
         drop_controls(err->msg);
     }

@@ -407,6 +407,21 @@ enum kl_rc kl__keyring_check_storage_unused(struct kl__keyring *k, struct kl_sli
     return KL_OK;
 }
 
+enum kl_rc kl__keyring_read(struct kl_engine *e, const char *location, const _Atomic bool *stop,
+    kl__visit_keyring_file *visit, void *ctx, struct kl_err *err) {
+    scoped_dir d = {0};
+    const struct kl_map_entry *en;
+    KL_TRY(dir_open(&d, e, location, stop, err));
+    for (int is_root = 1; is_root >= 0; is_root--) {
+        for (size_t it = 0; (en = kl_map_next(is_root ? &d.roots : &d.pages, &it)) != NULL;) {
+            kl_secret struct kl_buf bytes = {0};
+            KL_TRY(dir_get(&d, id_of(en), is_root ? ".root" : ".keys", &bytes, err));
+            visit(ctx, is_root, id_of(en), kl_buf_view(&bytes));
+        }
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl__keyring_status(struct kl__keyring *k, struct kl__keyring_status *ret, struct kl_err *err) {
     scoped_map pages = {0};
     *ret = (struct kl__keyring_status){.pages_not_copied = -1};

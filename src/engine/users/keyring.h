@@ -38,6 +38,13 @@ enum kl_rc kl__keyring_set(struct kl__keyring *k, struct kl__keyring_change *cha
 /* Fails if the keyring is in this storage. Accepts NULL. */
 enum kl_rc kl__keyring_check_storage_unused(struct kl__keyring *k, struct kl_slice storage, struct kl_err *err);
 
+/* Callback that receives the contents of a keyring's file. */
+typedef void kl__visit_keyring_file(void *ctx, bool is_root, uint64_t id, struct kl_slice bytes);
+/* Visits the root keys and then the pages of any keyring. If the location is a path, the caller must have checked that
+ * it exists, and `e` may be NULL. Blocks. */
+enum kl_rc kl__keyring_read(struct kl_engine *e, const char *location, const _Atomic bool *stop,
+    kl__visit_keyring_file *visit, void *ctx, struct kl_err *err);
+
 struct kl__keyring_status {
     struct kl_keyring_locations locations;
     int64_t pages_not_copied; /* -1 on a follower */

@@ -1,8 +1,8 @@
 /* Parses BACKUP DATABASE [ns] TO location, BACKUP USER 'pattern' TO location, and the statements that restore rows:
  *
- *   RESTORE DATABASE [ns] FROM location [TO TIMESTAMP '...']
- *   RESTORE TABLE t [FOR USER 'x'] FROM location [TO TIMESTAMP '...'] [INTO t2]
- *   RESTORE USER 'x' FROM location [TO TIMESTAMP '...']
+ *   RESTORE DATABASE [ns] FROM location [TO TIMESTAMP '...'] [KEYRING location]
+ *   RESTORE TABLE t [FOR USER 'x'] FROM location [TO TIMESTAMP '...'] [KEYRING location] [INTO t2]
+ *   RESTORE USER 'x' FROM location [TO TIMESTAMP '...'] [KEYRING location]
  *
  * It also parses ALTER ENCRYPTION SET KEYRING TO location [REPLACE].
  *
@@ -24,17 +24,19 @@ enum kl_rc kl_sql__take_database(struct kl_parser *p, bool must_exist) {
 }
 
 /* A path within a storage is recorded in the plan as "storage://id/path". */
-enum kl_rc kl_sql__take_backup_location(struct kl_parser *p) {
+static enum kl_rc take_location(struct kl_parser *p, struct kl_slice *ret) {
     struct kl_slice id, path;
     if (!kl_sql__take(p, "storage")) {
-        return kl_sql__take_string(p, &p->plan->text);
+        return kl_sql__take_string(p, ret);
     }
     KL_TRY(kl_sql__take_string(p, &id));
     KL_TRY(kl_sql__take_string(p, &path));
     const char *text = kl_arena_printf(p->arena, "storage://%.*s/%.*s", KL_FMT(id), KL_FMT(path));
-    p->plan->text = kl_slice_str(text ? text : "");
+    *ret = kl_slice_str(text ? text : "");
     return text ? KL_OK : kl_sql__no_memory(p->err);
 }
+
+enum kl_rc kl_sql__take_backup_location(struct kl_parser *p) { return take_location(p, &p->plan->text); }
 
 /* Consumes an optional TO TIMESTAMP clause, whose time must be in the past, and stores the time in the plan. */
 static enum kl_rc take_restore_time(struct kl_parser *p) {
@@ -55,6 +57,11 @@ static enum kl_rc take_restore_time(struct kl_parser *p) {
     return KL_OK;
 }
 
+static enum kl_rc take_restore_options(struct kl_parser *p) {
+    KL_TRY(take_restore_time(p));
+    return kl_sql__take(p, "keyring") ? take_location(p, &p->plan->keyring) : KL_OK;
+}
+
 /* Parses what follows BACKUP DATABASE or RESTORE DATABASE. `before_path` is the keyword that precedes the location. */
 static enum kl_rc parse_database(struct kl_parser *p, const char *before_path) {
     if (!kl_sql__take(p, before_path)) {
@@ -63,7 +70,7 @@ static enum kl_rc parse_database(struct kl_parser *p, const char *before_path) {
     }
     KL_TRY(kl_sql__take_backup_location(p));
     if (p->plan->kind == KL_PLAN_RESTORE) {
-        KL_TRY(take_restore_time(p));
+        KL_TRY(take_restore_options(p));
     }
     return kl_sql__need_end(p);
 }
@@ -118,7 +125,7 @@ enum kl_rc kl_sql__parse_restore_rows(struct kl_parser *p, struct kl_slice user)
     KL_TRY(start_restore_rows(p));
     p->plan->restore_table->user = user;
     KL_TRY(kl_sql__take_backup_location(p));
-    KL_TRY(take_restore_time(p));
+    KL_TRY(take_restore_options(p));
     return kl_sql__need_end(p);
 }
 
@@ -169,7 +176,7 @@ enum kl_rc kl_sql__parse_restore_table(struct kl_parser *p) {
     }
     KL_TRY(kl_sql__need(p, "from"));
     KL_TRY(kl_sql__take_backup_location(p));
-    KL_TRY(take_restore_time(p));
+    KL_TRY(take_restore_options(p));
     if (kl_sql__take(p, "into")) {
         KL_TRY(kl_sql__take_new_table(p, &into));
     }

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { existsSync, readdirSync } from 'node:fs';
+import { keyringOf } from './auto_keyring.js';
 import { masterKey } from './encryption.js';
 import type { Client, Row } from './http.js';
 import { sleep } from './random.js';
@@ -11,6 +12,13 @@ import { serverBinary } from './server.js';
 export function checkData(dir: string, more: Record<string, string> = {}): string {
   const env = { ...process.env, ...process.env.KL_IT_ENCRYPT && { KALAMDB_MASTER_KEY: masterKey('a') }, ...more };
   return spawnSync(serverBinary, ['--check', '--data', dir], { encoding: 'utf8', env }).stdout.trim();
+}
+
+/** Runs `kalamdb-server --verify-backup`, with the keyring if the harness has set one. */
+export function verifyBackup(path: string, cwd = '/') {
+  const keyring = keyringOf(path, cwd), env = { ...process.env, KALAMDB_MASTER_KEY: masterKey('a') };
+  const args = ['--verify-backup', path, ...keyring ? ['--keyring', keyring] : []];
+  return spawnSync(serverBinary, args, { cwd, env, encoding: 'utf8' });
 }
 
 /**

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import http from 'node:http';
 import { assertBodyDescribed } from './described.js';
+import { withKeyring } from './auto_keyring.js';
 
 export type DataType = string | { Embedding: number } | { Decimal: { precision: number; scale: number } };
 export interface Column {
@@ -92,7 +93,7 @@ export class Client {
   }
 
   async sql(sql: string, params?: unknown[], namespace?: string): Promise<Reply> {
-    const body: Row = { sql };
+    const body: Row = { sql: process.env.KL_IT_ENCRYPT ? await withKeyring(this, sql) : sql };
     if (params !== undefined) {
       body.params = params;
     }

@@ -1,14 +1,37 @@
 // Reads a keyring and encrypted objects with node:crypto, independently of the server's code.
-import { createDecipheriv, hkdfSync } from 'node:crypto';
+import { createCipheriv, createDecipheriv, createHash, createHmac, hkdfSync } from 'node:crypto';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-/** Decrypts an object that consists of one chunk. Throws if the key is wrong. */
+const derive = (key: Buffer, object: Buffer) =>
+  Buffer.from(hkdfSync('sha256', key, object.subarray(17, 49), object.subarray(0, 16), 32));
+
+/** Decrypts an object with chunks of 64 KiB. Throws if the key is wrong. */
 export function decrypt(key: Buffer, object: Buffer): Buffer {
-  const derived = Buffer.from(hkdfSync('sha256', key, object.subarray(17, 49), object.subarray(0, 16), 32));
-  const nonce = Buffer.concat([object.subarray(49, 56), Buffer.of(0, 0, 0, 0, 1)]);
-  const cipher = createDecipheriv('aes-256-gcm', derived, nonce).setAuthTag(object.subarray(-16));
-  return Buffer.concat([cipher.update(object.subarray(56, -16)), cipher.final()]);
+  const derived = derive(key, object);
+  const parts = [], nonce = Buffer.concat([object.subarray(49, 56)], 12);
+  for (let i = 0, at = 56; at < object.length; i++) {
+    const chunk = object.subarray(at, 16 + 65536 * (i + 1));
+    at += chunk.length;
+    nonce.writeUInt32BE(i, 7);
+    nonce[11] = Number(at === object.length);
+    const cipher = createDecipheriv('aes-256-gcm', derived, nonce).setAuthTag(chunk.subarray(-16));
+    parts.push(cipher.update(chunk.subarray(0, -16)), cipher.final());
+  }
+  return Buffer.concat(parts);
+}
+
+/** Returns the "page/slot" in an object's header. */
+export const keyIdOf = (object: Buffer): string => `${object.toString('hex', 8, 16)}/${object.readUInt16BE(6)}`;
+
+/** Returns the objects in a file of a backup or its log, which is one object or a sequence of blocks. */
+export function objectsOf(file: Buffer): Buffer[] {
+  if (file.toString('latin1', 0, 4) === 'KLS1') return [file];
+  const objects = [];
+  for (let at = 0; at < file.length; at += 4 + file.readUInt32LE(at)) {
+    objects.push(file.subarray(at + 4, at + 4 + file.readUInt32LE(at)));
+  }
+  return objects;
 }
 
 /** Returns the names of a keyring's files. */
@@ -27,4 +50,16 @@ export function readKeyring(dir: string, master: string): Map<string, Buffer> {
     }
   }
   return keys;
+}
+
+/** Joins consecutive files of an encrypted backup log into one. Reuses a salt, which only a test may do. */
+export function joinLogFiles(files: Buffer[], keys: Map<string, Buffer>): Buffer {
+  const seals = files.map((file) => objectsOf(file).at(-1)!), last = seals.at(-1)!, key = keys.get(keyIdOf(last))!;
+  const blocks = Buffer.concat(files.map((file) => file.subarray(0, -4 - last.length)));
+  const text = Buffer.concat([decrypt(key, seals[0]!).subarray(0, 16), decrypt(key, last).subarray(16, 32),
+    createHash('sha256').update(blocks).digest()]);
+  const nonce = Buffer.concat([last.subarray(49, 56), Buffer.of(0, 0, 0, 0, 1)]);
+  const cipher = createCipheriv('aes-256-gcm', derive(key, last), nonce);
+  return Buffer.concat([blocks, files.at(-1)!.subarray(-4 - last.length, 56 - last.length), cipher.update(text),
+    cipher.update(createHmac('sha256', key).update(text).digest()), cipher.final(), cipher.getAuthTag()]);
 }

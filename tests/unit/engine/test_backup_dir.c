@@ -6,7 +6,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "engine/backup/directory.h"
+#include "engine/backup/directory_internal.h"
 #include "os/os.h"
 
 #include <fcntl.h>
@@ -275,6 +275,42 @@ static void faults(void **state) {
     }
 }
 
+/* An attacker can compute the checksums in backup.json, and can upload text to have it encrypted. */
+static void the_seal_overrides_a_forged_manifest(void **state) {
+    const struct kl_backup_info about = {.server_version = "1"};
+    kl_secret struct kl_buf text = {0}, seal = {0};
+    kl__scoped_keys keys = {0};
+    struct kl_crypto_key key;
+    struct kl_backup *b;
+    kl_crypto_key_generate(&key);
+    char *page = memcpy(kl_xcalloc(KL_KEY_PAGE_SLOTS, sizeof(key.bytes)), key.bytes, sizeof(key.bytes));
+    kl_map_put(&keys.keyring, kl_slice(&key.id.page, sizeof(key.id.page)), page);
+    OK(kl_backup_create(&rules, TARGET, &b, &err));
+    kl_backup_encrypt(b, &key);
+    put_records(b, 3);
+    put_records(b, 3);
+    OK(kl_backup_finish(b, &about, &err));
+
+    assert_int_equal(rename(TARGET "/data/000002", TARGET "/data/000001"), 0);
+    b->files[0] = b->files[1];
+    kl_backup__manifest_encode(b, &about, &text);
+    kl_backup_close(b);
+    OK(kl_file_write_atomic(TARGET "/backup.json", kl_buf_view(&text), 0600, &err));
+    OK(kl_backup_open(&rules, TARGET, &b, &err));
+    OK(kl_backup_verify(b, 1, NULL, &err));
+    OK(kl_backup_unlock(b, &keys, &err));
+    b->files[0].checksum = b->files[1].checksum; /* XXH3 does not resist collisions */
+    FAILS(kl_backup_verify(b, 1, NULL, &err), KL_E_CORRUPT, "wrong checksum");
+    kl_backup_close(b);
+
+    kl_buf_append(&text, big, KL__SHA_BYTES);
+    kl__blocks_encode(&key, kl_buf_view(&text), &seal);
+    OK(kl_file_write_atomic(TARGET "/data/000003", kl_buf_view(&seal), 0600, &err));
+    OK(kl_backup_open(&rules, TARGET, &b, &err));
+    FAILS(kl_backup_unlock(b, &keys, &err), KL_E_CORRUPT, "not authentic");
+    kl_backup_close(b);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(round_trip, setup, teardown),
@@ -284,6 +320,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(paths, setup, teardown),
         cmocka_unit_test_setup_teardown(base_in_a_forbidden_directory, setup, teardown),
         cmocka_unit_test_setup_teardown(faults, setup, teardown),
+        cmocka_unit_test_setup_teardown(the_seal_overrides_a_forged_manifest, setup, teardown),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -5,6 +5,7 @@
 #include <setjmp.h>
 #include <stdint.h>
 
+#include "engine/backup/verify.h"
 #include "engine/backup/backup.h"
 #include "harness.h"
 #include "../wait.h"
@@ -116,7 +117,7 @@ static void verify_prints_no_control_characters(void **state) {
     const struct kl_backup_info about = {.server_version = "1\n\x1b[2J", .only_namespace = "\x1b]0;x\a"};
     assert_int_equal(kl_backup_finish(b, &about, &err), KL_OK);
     kl_backup_close(b);
-    assert_int_equal(kl_engine_verify_backup(path, &silent_report, &err), KL_OK);
+    assert_int_equal(kl_engine_verify_backup(path, NULL, &silent_report, &err), KL_OK);
     kl_dir_remove(path);
 }
 
@@ -145,11 +146,11 @@ static void seq_out_of_range_is_corruption(void **state) {
     root("INSERT INTO b.t VALUES (1), (2)");
     snprintf(sql, sizeof(sql), "BACKUP DATABASE b TO '%s'", good);
     assert_memory_equal(outcome(sql), "completed", 9);
-    assert_int_equal(kl_engine_verify_backup(good, &silent_report, &err), KL_OK);
+    assert_int_equal(kl_engine_verify_backup(good, NULL, &silent_report, &err), KL_OK);
     for (size_t i = 0; i < KL_LEN(impossible); i++) {
         snprintf(bad, sizeof(bad), "%s.%zu", good, i);
         copy_edited(good, bad, set_seq, &(struct seq_edit){KL__BACKUP_ROW, impossible[i]});
-        assert_int_equal(kl_engine_verify_backup(bad, &silent_report, &err), KL_E_CORRUPT);
+        assert_int_equal(kl_engine_verify_backup(bad, NULL, &silent_report, &err), KL_E_CORRUPT);
         snprintf(sql, sizeof(sql), "RESTORE DATABASE b FROM '%s'", bad);
         if (strstr(outcome(sql), "failed|the backup is corrupt") == NULL) {
             fail_msg("%lld: %s", (long long)impossible[i], a.text);
