@@ -158,8 +158,8 @@ test('two users of the example editor see the edits and cursors of each other', 
     await page.locator('#state', { hasText: 'Saved' }).waitFor();
     return page;
   }));
-  await first.locator('.cm-content').pressSequentially('Agenda');
-  await second.locator('.cm-line', { hasText: 'Agenda' }).waitFor();
+  await first.locator('.cm-content').pressSequentially('\nAgenda');
+  await second.locator('.cm-line + .cm-line', { hasText: 'Agenda' }).waitFor();
   await second.locator('.cm-ySelectionInfo', { hasText: 'maya' }).waitFor();
   await first.locator('#people li', { hasText: 'noah' }).waitFor();
 });
