@@ -149,6 +149,9 @@ export async function buildPackages(out: string, { types = true } = {}): Promise
       const other = { browser: undefined, dependencies: { [manifest.name]: manifest.version } };
       writeJson(join(path, 'package.json'), publish({ ...manifest, ...(name !== manifest.name && other), name }));
       cpSync(join(root, 'LICENSE'), join(path, 'LICENSE'));
+      for (const file of readdirSync(join(root, 'sdk', dir)).filter((one) => one.endsWith('.sql'))) {
+        cpSync(join(root, 'sdk', dir, file), join(path, file));
+      }
       writeFileSync(join(path, 'README.md'), readme);
       const entries = Object.keys(manifest.exports).map((entry) => name + entry.slice(1));
       packages.push({ dir, name, path, entries, peers: manifest.peerDependencies ?? {} });

@@ -17,7 +17,7 @@ const sections: [string, string, string[]][] = [
     'status',
   ]],
   ['Build applications', 'guides', [
-    'accounts', 'identity-providers', 'sharing', 'group-chat', 'documents',
+    'accounts', 'identity-providers', 'sharing', 'group-chat', 'documents', 'encrypted-columns',
     'pagination', 'files', 'text-search', 'topics',
     'webhooks', 'kafka', 'standing-queries', 'triggers', 'rules', 'quotas', 'table-quotas', 'all-users',
     'multi-tenancy', 'schema-changes', 'testing', 'query-performance', 'console', 'embedding', 'from-supabase',

@@ -13,12 +13,12 @@ const budgets: Record<string, number> = {
   // The target for the full client is 14,000 bytes. The excess is due to: rejecting values that JSON would turn into
   // NULL (350), preserving digits that JSON would round (150), interactive transactions (400), sorting IP addresses
   // (200), failover with retries (650), optimistic rows in every watch and rows cached in the browser (1,400), and
-  // sign-up, login and logout (1,200).
-  '{ createClient } from @kalamdb/client': 20_400,
-  '* from @kalamdb/client': 21_600,
-  '* from @kalamdb/client/small': 10_150,
+  // sign-up, login and logout (1,200). The hooks for encrypted columns add about 300.
+  '{ createClient } from @kalamdb/client': 20_650,
+  '* from @kalamdb/client': 21_900,
+  '* from @kalamdb/client/small': 10_800,
   // Half of this size is for storing rejected writes and for caching rows for offline reads.
-  '* from @kalamdb/client/offline': 6_750,
+  '* from @kalamdb/client/offline': 6_850,
   '* from @kalamdb/client/tabs': 2_000,
   '* from @kalamdb/client/wasm': 500,
   // This is the size in isolation. It includes the value conversion code, which the client also contains.
@@ -30,6 +30,8 @@ const budgets: Record<string, number> = {
   '* from @kalamdb/consumer': 4_300,
   '* from @kalamdb/orm': 5_000,
   '* from @kalamdb/yjs': 3_400,
+  '* from @kalamdb/e2e': 6_000,
+  '* from @kalamdb/e2e/worker': 400,
   '* from @kalamdb/kysely': 1_100,
 };
 

@@ -15,7 +15,7 @@ import { blocks } from './lib/documents.js';
 const run = promisify(execFile);
 const root = resolve(import.meta.dirname, '../..');
 const documents = ['README.md', 'docs/reference/sdk.md', 'docs/llms.txt',
-  ...['memory', 'group-chat', 'pagination', 'accounts', 'from-supabase', 'documents']
+  ...['memory', 'group-chat', 'pagination', 'accounts', 'from-supabase', 'documents', 'encrypted-columns']
     .map((name) => `docs/guides/${name}.md`)];
 /** Working directory. It is inside the repository, so that imports can be resolved. */
 const work = join(root, 'build/sdk-docs');

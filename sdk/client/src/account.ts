@@ -76,7 +76,8 @@ function attempt<T>(work: () => T): T | undefined {
   }
 }
 
-export function createAccount({ servers, tokens, live, device, request }: Core, options: AccountOptions): Account {
+export function createAccount(
+  { servers, tokens, live, device, keys, request }: Core, options: AccountOptions): Account {
   let { storage = globalThis.document && attempt(() => localStorage) } = options;
   const key = `kalamdb ${servers.name}`;
   const listeners = new Set<(user: User | null) => void>();
@@ -166,7 +167,7 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
     if (before && before.user.id !== next.user.id) {
       const withoutCookies: typeof fetch = (url, init) => fetch(url, { ...init, credentials: 'omit' });
       postAuth('logout', undefined, { token: before.refresh_token, fetch: withoutCookies }).catch(() => undefined);
-      await device?.clear(before.user.id).catch(() => undefined);
+      await Promise.allSettled([device?.clear(before.user.id), keys?.clear(before.user.id)]);
     }
     return next;
   }
@@ -209,6 +210,7 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
         persist(null);
         await (before && Promise.all([
           device?.clear(before.user.id),
+          keys?.clear(before.user.id),
           postAuth('logout', undefined, { token: before.refresh_token, repeatable: true })]));
       },
     },

@@ -2,12 +2,15 @@
 import { claims, createTokens, type AuthCredentials, type AuthProvider, type Credentials, type Tokens }
   from './auth.js';
 import type { KalamError } from './errors.js';
-import { isKeyless, newKey, post, withParams, type PostOptions, type RequestOptions } from './http.js';
+import { encode, isKeyless, newKey, post, withParams, type PostOptions, type RequestOptions } from './http.js';
+import type { KeyHooks, KeyProvider } from './keys.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
 import type { AttachedQueue, WriteQueue } from './offline.js';
 import { createServers, type Servers } from './servers.js';
 import type { SocketOptions } from './socket.js';
+import { tableParts } from './statements.js';
 import { createConnection, type Connection } from './subscriptions.js';
+import { rowRequest } from './writes.js';
 
 /**
  * The key of a client's low-level interface, `client[core]`. It is meant for other packages, and applications do not
@@ -51,6 +54,8 @@ export interface CoreOptions extends SocketOptions {
    * An offline queue from `createQueue()` in `@kalamdb/client/offline`. It stores writes until the server is reachable.
    */
   queue?: WriteQueue;
+  /** The result of `createKeys()` in `@kalamdb/e2e`, which encrypts and decrypts columns on this device. */
+  keys?: KeyProvider;
 }
 
 export interface Core {
@@ -67,6 +72,8 @@ export interface Core {
   run(statements: SqlRequest, options?: RequestOptions): Promise<SqlResponse>;
   /** The offline queue and row cache, if the client has a queue. */
   readonly device?: AttachedQueue;
+  /** The hooks of end-to-end encryption, if the client has keys. */
+  readonly keys?: KeyHooks;
   /** Ends all live queries and closes the connection. The next call invokes `authProvider` and connects again. */
   disconnect(): void;
   /**
@@ -140,20 +147,24 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
     }
   }
 
-  const live = createConnection(servers, options, tokens);
-  const device = options.queue?.attach({ servers, namespace, tokens, run });
+  const keys: KeyHooks | undefined = options.keys?.attach(
+    { servers, namespace, tokens, run, encode, rowRequest, tableParts, reload: (id) => live.reload(id) });
+  const live = createConnection(servers, options, tokens, keys?.socket);
+  const device = options.queue?.attach({ servers, namespace, tokens, run, keys });
+  const runQueued = device?.run ?? run;
   return {
-    servers, namespace, tokens, live, request, device,
-    run: device?.run ?? run,
+    servers, namespace, tokens, live, request, keys,
+    device: device && (keys?.device(device) ?? device),
+    run: keys?.run(runQueued) ?? runQueued,
     disconnect() {
       tokens.forget();
       live.close();
     },
     async logout() {
-      const clearing = device?.clear();
+      const clearing = [device?.clear(), keys?.clear()];
       const ending = tokens.logout();
       live.close();
-      await Promise.all([clearing, ending]);
+      await Promise.all([...clearing, ending]);
     },
   };
 }

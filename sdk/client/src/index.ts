@@ -22,6 +22,7 @@ export type { SubscriptionEvent as ServerMessage } from './events.js';
 export type { FileCalls, UploadProgress } from './files.js';
 export type { RequestOptions } from './http.js';
 export type { EventsOptions, Iterators, RowEvent } from './iterate.js';
+export type * from './keys.js';
 export type * from './live.js';
 export { LogLevel, type LogEntry, type LogListener } from './log.js';
 export type * from './messages.js';

@@ -58,7 +58,7 @@ export interface WriteQueue {
   /** Removes a write from the queue. If its promise is still pending, it rejects with the code `DISCARDED`. */
   discard(write: QueuedWrite): Promise<void>;
   /** Connects the queue to a client. Only `createClient` calls this. */
-  attach(core: Pick<Core, 'servers' | 'namespace' | 'tokens' | 'run'>): AttachedQueue | undefined;
+  attach(core: Pick<Core, 'servers' | 'namespace' | 'tokens' | 'run' | 'keys'>): AttachedQueue | undefined;
 }
 
 export interface AttachedQueue extends Device {
@@ -181,7 +181,10 @@ function attachQueue(
       return outbox.waiting().flatMap(({ row }) => row ?? []);
     },
 
-    load: async (queryKey) => (cacheRows ? rows.load(queryKey) : void (await rows.clear(await uid()))),
+    async load(queryKey) {
+      await loaded; // without credentials, the user is known only after the outbox has loaded
+      return cacheRows ? rows.load(queryKey) : void (await rows.clear(await uid()));
+    },
     save: async (queryKey, cached) => void (cacheRows && await rows.save(queryKey, cached)),
 
     resume: () => void loaded.then(uid).then(sendAll, () => undefined),
@@ -215,7 +218,8 @@ function attachQueue(
       }
       const key = newKey();
       const { row: old, request } = rejected;
-      const row = old && { ...old, id: key, values: { ...old.values, ...changes }, at: Date.now() };
+      const revised = changes && core.keys ? await core.keys.revise(old!, changes) : changes;
+      const row = old && { ...old, id: key, values: { ...old.values, ...revised }, at: Date.now() };
       await add(row ? rowRequest(row, request.sql!.endsWith('RETURNING *')) : request, key, row, rejected);
       void sendAll();
     },

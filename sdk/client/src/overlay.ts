@@ -70,7 +70,7 @@ export interface Overlay<T> {
 /** Converts a written value to the form in which the server would send it back. */
 function toCell(input: unknown, type?: DataType, jsonStrings?: boolean): Cell {
   const value = input instanceof Date ? input.toJSON() : input;
-  if (value === null) {
+  if (value === null || type === 'Encrypted') {
     return value;
   }
   switch (typeof type === 'object' ? 'BigInt' : type) {

@@ -126,7 +126,7 @@ function addNamedRows(result: SqlResult): void {
 }
 
 export function createQueryCalls<S extends Tables<S>>(
-  core: Pick<Core, 'servers' | 'namespace' | 'run' | 'request'>, options: PlainOptions,
+  core: Pick<Core, 'servers' | 'namespace' | 'run' | 'request' | 'keys'>, options: PlainOptions,
 ): QueryCalls<S> {
   const { servers, namespace = 'default', run } = core;
   async function send(request: SqlRequest, more?: RequestOptions): Promise<Reply> {
@@ -197,7 +197,7 @@ export function createQueryCalls<S extends Tables<S>>(
       if (typeof input === 'function') {
         return inTransaction(core, (run) => {
           // `tx` has no `transaction` method, because a nested transaction would commit independently.
-          const { transaction: _, ...tx } = createQueryCalls<S>({ ...core, run }, options);
+          const { transaction: _, ...tx } = createQueryCalls<S>({ ...core, run: core.keys?.run(run) ?? run }, options);
           return input(tx);
         }, more) as never;
       }

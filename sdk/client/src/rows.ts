@@ -63,8 +63,8 @@ function take<T>(index: Index<T>, id: string): Entry<T> | undefined {
   return entry;
 }
 
-/** Compares two cells, each of which is a primitive value or an array of numbers. */
-const isSame = (a: Cell, b: Cell) => a === b || (Array.isArray(a) && String(a) === String(b));
+/** Compares two cells, each of which is a JSON value. */
+const isSame = (a: Cell, b: Cell) => a === b || (Array.isArray(a) && JSON.stringify(a) === JSON.stringify(b));
 
 /** Returns the names of the columns that are flagged as the primary key. */
 export const keysOf = (schema: readonly Column[]) =>

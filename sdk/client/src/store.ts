@@ -12,16 +12,19 @@ import { createOverlay } from './overlay.js';
 import { batchOf, createRows, idOf, keysOf } from './rows.js';
 import { selects, type Select } from './statements.js';
 import { toColumnValues, wrapper } from './values/cell.js';
-import { byColumn } from './values/columns.js';
 import { plain, type PlainOptions } from './values/plain.js';
 import { rowRequest, writtenRow, type RowWrite, type Writes } from './writes.js';
 
-/** A row of a watch. Its two extra properties are not enumerable, so loops and JSON.stringify skip them. */
+/** A row of a watch. Its extra properties are not enumerable, so loops and JSON.stringify skip them. */
 export type Watched<T> = T & {
   /** A stable key for the row. It does not change when a new row receives its real primary key. */
   readonly $key: string;
   /** True while the row has an optimistic write that the server has not confirmed. */
   readonly $pending: boolean;
+  /** True if an encrypted value is undefined, because this device does not have its key. */
+  readonly $locked?: boolean;
+  /** The reason why an encrypted value of the row could not be decrypted. */
+  readonly $error?: KalamError;
 };
 
 /**
@@ -87,6 +90,8 @@ export interface Device {
 export interface CachedRows extends Preloaded {
   /** The time at which the rows were last known to be current, in milliseconds since 1970. */
   readonly at: number;
+  /** Replaces `rows` in storage if the query has encrypted columns. */
+  readonly encrypted?: string;
 }
 
 export interface WatchSource {
@@ -389,7 +394,7 @@ export function createWatch<T>(
       if (change.after) {
         throw new KalamError('NOT_FOUND', `no row has the key ${$key}`);
       }
-      return source.run(rowRequest(change), { idempotencyKey: id }); // the idempotency key makes retries safe
+      return source.run(rowRequest(change), { idempotencyKey: id, row: change }); // the key makes retries safe
     }
 
     const change = describe();
@@ -405,7 +410,7 @@ export function createWatch<T>(
       return undefined; // the row no longer exists
     }
     const { schema } = outcome;
-    const row = byColumn(schema, (cell) => cell)(outcome.rows[0]);
+    const row = Object.fromEntries(schema.map(({ name }, i) => [name, outcome.rows[0]![i]]));
     keys = keysOf(schema);
     keys = keys.length > 0 ? keys : ['_seq'];
     return show(row, schema, overlay.keyOf(idOf(row, keys)));

@@ -9,7 +9,7 @@ import type { Change, InitialDataBatch, Row, ServerMessage, SubscriptionAck } fr
 import { compareDigits } from './order.js';
 import { batchOf, createRows, type Rows } from './rows.js';
 import type { Servers } from './servers.js';
-import { createSocket, type Socket, type SocketOptions } from './socket.js';
+import { createSocket, type Socket, type SocketFactory, type SocketOptions } from './socket.js';
 
 interface Listener {
   id: string;
@@ -50,6 +50,8 @@ export interface Connection extends LiveSource {
    * for the next login.
    */
   restart(isOther: boolean, isLoggedIn: boolean): void;
+  /** Loads all rows of a subscription again. `id` is the subscription's id on the server. */
+  reload(id: string): void;
 }
 
 /** Returns the highest `_seq` in an event, or `before` if that is higher. */
@@ -59,13 +61,14 @@ function highestSeq(event: DataEvent, before?: string): string | undefined {
     .reduce<string | undefined>((highest, seq) => seq && compareDigits(seq, highest ?? '') > 0 ? seq : highest, before);
 }
 
-export function createConnection(servers: Servers, options: SocketOptions, tokens: Tokens): Connection {
+export function createConnection(
+  servers: Servers, options: SocketOptions, tokens: Tokens, wrap = (create: SocketFactory) => create): Connection {
   const all = new Map<string, Shared>();
   const syncs = new Map<number, { done(): void; fail(error: KalamError): void }>();
   let count = 0;
   let lastUser = '';
 
-  const socket = (options.share?.(createSocket) ?? createSocket)(servers, options, tokens, {
+  const socket = wrap(options.share?.(createSocket) ?? createSocket)(servers, options, tokens, {
     opened(user) {
       if (user !== lastUser) { // the previous user's rows and resume positions must not be reused
         all.forEach(forget);
@@ -258,6 +261,16 @@ export function createConnection(servers: Servers, options: SocketOptions, token
       }
       if (syncs.size > 0 || (isLoggedIn && all.size > 0)) {
         socket.open();
+      }
+    },
+    reload(id) {
+      const shared = all.get(id);
+      if (shared) {
+        forget(shared);
+        shared.isRestarting = true;
+        if (socket.state === 'open') {
+          start(shared);
+        }
       }
     },
     close() {

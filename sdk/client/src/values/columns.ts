@@ -1,11 +1,12 @@
 // Helpers that convert rows from the wire formats to objects.
+import { KalamError } from '../errors.js';
 import type { LiveEvent } from '../live.js';
 import type { Cell, Column, DataType, Row } from '../messages.js';
 
 /**
  * Returns a function that converts a raw row to an object, applying `convert` to each value. Rows are arrays over HTTP.
  * Over the WebSocket they are objects, which can lack columns or include `_prev_seq`. Columns that are sent only for
- * sorting are omitted.
+ * sorting are omitted. A cell that could not be decrypted is an error, which becomes the row's `$error`.
  */
 export function byColumn<V>(
   schema: readonly Column[] = [], convert: (value: Cell, type?: DataType) => V,
@@ -13,13 +14,20 @@ export function byColumn<V>(
   const columns = new Map(schema.map((column) => [column.name, column]));
   return (row) => {
     const object: Record<string, V> = {};
+    function set(name: string, value: Cell, type?: DataType): void {
+      const isError = value instanceof KalamError;
+      object[name] = convert(isError ? undefined : value, type);
+      if (isError && !object.$error) {
+        Object.defineProperties(object, { $error: { value }, $locked: { value: value.code === 'LOCKED' } });
+      }
+    }
     if (Array.isArray(row)) {
-      schema.forEach(({ name, data_type }, i) => (object[name] = convert(row[i], data_type)));
+      schema.forEach(({ name, data_type }, i) => set(name, row[i], data_type));
     } else {
       for (const [name, value] of Object.entries(row)) {
         const column = columns.get(name);
         if (!column?.hidden) {
-          object[name] = convert(value, column?.data_type);
+          set(name, value, column?.data_type);
         }
       }
     }
