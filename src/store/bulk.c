@@ -276,7 +276,6 @@ static uint64_t ops_file_size(const struct kl_store *s, uint64_t number) {
 void kl_store__trim_bulks(struct kl_store *s, uint64_t before, uint64_t most) {
     uint64_t bytes = 0;
     size_t n_left = 0;
-    s->log_has_reader = before != UINT64_MAX;
     pthread_mutex_lock(&s->retained_lock);
     for (size_t i = s->n_retained; i > 0; i--) { /* newest first, so that the size limit removes the oldest files */
         struct kl_store__retained k = s->retained[i - 1];

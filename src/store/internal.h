@@ -53,6 +53,8 @@ struct kl_store {
     _Atomic uint64_t snapshot_recalls;
     /* false if the last call of kl_store_trim_log reported that the write-ahead log has no reader */
     atomic_bool log_has_reader;
+    void (*drain)(void *ctx, const _Atomic bool *stop); /* see kl_store_set_log_drain; may be NULL */
+    void *drain_ctx;
     pthread_mutex_t retained_lock;
     /* the large commits whose operations files (bulk.c) readers of the write-ahead log still need, oldest first */
     struct kl_store__retained {
@@ -131,6 +133,8 @@ char *kl_store__create_checkpoint(struct kl_store *s, const char *path);
  * reported; use kl_store__background_errors to detect them. */
 void kl_store__compact(
     struct kl_store *s, rocksdb_column_family_handle_t *cf, struct kl_slice from, struct kl_slice to, bool force);
+/* Drains the readers of the log, and deletes the log files that were archived before the call. */
+enum kl_rc kl_store__scrub_log(struct kl_store *s, const _Atomic bool *stop, struct kl_err *err);
 /* Flushes all column families and waits for the result. The flush is atomic if the store has no write-ahead log. */
 enum kl_rc kl_store__flush_all(struct kl_store *s, struct kl_err *err);
 /* Returns KL_E_IO if an earlier write has failed. Called before anything is written. */

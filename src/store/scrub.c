@@ -257,9 +257,7 @@ static enum kl_rc scrub(
     add_logs(old, s);
     KL_TRY(renew_manifest(s, err));
     KL_TRY(wait_for_files(s, old, stop, err));
-    /* delete the old log files, which are now archived; log readers must start over */
-    kl_store_trim_log(s, UINT64_MAX);
-    return KL_OK;
+    return kl_store__scrub_log(s, stop, err); /* the old log files are now archived */
 }
 
 static int compare_ranges(const void *a, const void *b) {

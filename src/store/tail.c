@@ -9,6 +9,7 @@
  * table files of a large commit consumes positions that belong to no commit. */
 #include "store/internal.h"
 #include "os/os.h"
+#include "store/scrub.h"
 
 #include <dirent.h>
 #include <stdio.h>
@@ -310,10 +311,49 @@ static void list_archive(struct kl_store *s, DIR *dir, struct log_files *ret) {
     }
 }
 
+static void delete_log_file(const char *archive, const struct log_file *file) {
+    kl_autofree char *path = kl_xprintf("%s/%06llu.log", archive, (unsigned long long)file->number);
+    unlink(path);
+}
+
+void kl_store_set_log_drain(struct kl_store *s, void (*drain)(void *ctx, const _Atomic bool *stop), void *ctx) {
+    s->drain = drain;
+    s->drain_ctx = ctx;
+}
+
+enum kl_rc kl_store__scrub_log(struct kl_store *s, const _Atomic bool *stop, struct kl_err *err) {
+    if (!s->drain || s->no_log) {
+        kl_store_trim_log(s, UINT64_MAX);
+        return KL_OK;
+    }
+    kl_autofree char *path = kl_xprintf("%s/" ARCHIVE, s->path);
+    struct log_files f = {0};
+    /* List the files first, because one that is archived during the wait can contain unread commits. */
+    DIR *dir = opendir(path);
+    if (dir) {
+        list_archive(s, dir, &f);
+        closedir(dir);
+    }
+    uint64_t position = kl_store_next_position(s);
+    s->drain(s->drain_ctx, stop);
+    if (stop && *stop) {
+        free(f.all);
+        return kl_fail(err, KL_E_CANCELLED, "stopped");
+    }
+
+    kl_store__trim_bulks(s, position, RETAINED_BYTES_MAX);
+    for (size_t i = 0; i < f.n; i++) {
+        delete_log_file(path, &f.all[i]);
+    }
+    free(f.all);
+    return KL_OK;
+}
+
 void kl_store_trim_log(struct kl_store *s, uint64_t before) {
     kl_autofree char *path = kl_xprintf("%s/" ARCHIVE, s->path);
     /* If disk space is low, retain no log files: writes take priority over log readers. */
     uint64_t bytes = 0, most = atomic_load_explicit(&s->is_low, memory_order_relaxed) ? 0 : RETAINED_BYTES_MAX;
+    s->log_has_reader = before != UINT64_MAX;
     kl_store__trim_bulks(s, before, most);
     DIR *dir = opendir(path);
     struct log_files f = {0};
@@ -331,9 +371,7 @@ void kl_store_trim_log(struct kl_store *s, uint64_t before) {
         if (!was_read && bytes <= most) {
             break;
         }
-        char name[32];
-        snprintf(name, sizeof(name), "%06llu.log", (unsigned long long)f.all[i].number);
-        unlinkat(dirfd(dir), name, 0);
+        delete_log_file(path, &f.all[i]);
         bytes -= f.all[i].bytes;
     }
     closedir(dir);

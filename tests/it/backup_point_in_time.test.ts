@@ -210,6 +210,38 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     files.slice(1, -1).forEach((name) => rmSync(join(directory, name)));
   }
 
+  test('writes the buffered commits before its log ends', async () => {
+    await root.ok('DROP TABLE IF EXISTS m.f');
+    await flush(root, 'm.s');
+    const from = await runNextBackup();
+    await clients[1]!.ok("INSERT INTO m.u VALUES (102, 'buffered', 1)");
+    const timestamp = await now(), expected = rowsOfUser(await state(), 'ann');
+    // A restore of archived rows ends the log.
+    await awaitJob(root, jobOf(await root.message(`RESTORE DATABASE FROM '${from}'`))!);
+    await eventually(async () => assert.notEqual(await newest(), from), 60_000);
+    await restore("USER 'ann'", timestamp, from);
+    assert.equal(rowsOfUser(await state(), 'ann'), expected);
+  });
+
+  test('continues its log across an erasure', async () => {
+    const gone = await server.createUser('gone'), from = await runNextBackup(), snapshots: [string, string][] = [];
+    await gone.ok("INSERT INTO m.u VALUES (1, 'erased', 1)");
+    for (const id of [100, 101]) {
+      await clients[1]!.ok(`INSERT INTO m.u VALUES (${id}, 'word ${id}', 1)`);
+      snapshots.push([await now(), await state()]);
+      if (id === 100) {
+        const job = await awaitJob(root, jobOf(await root.message('DROP USER gone IMMEDIATELY'))!);
+        assert.equal(job.status, 'completed', JSON.stringify(job));
+      }
+    }
+    for (const [timestamp, expected] of snapshots) {
+      await restore('DATABASE', timestamp, from);
+      assert.equal(await state(), expected);
+      assert.equal(await root.value("SELECT count(*) FROM system.users WHERE user_id = 'gone'"), '0');
+    }
+    assert.deepEqual(await (await server.createUser('gone')).rows('SELECT * FROM m.u'), []);
+  });
+
   test('reports why a restore is not possible', async () => {
     const from = await newest();
     const failed = async (sql: string): Promise<string> => {

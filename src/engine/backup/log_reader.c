@@ -8,6 +8,8 @@
  *
  * A log cannot continue after a gap. A gap occurs if the store had to discard commits that were not read yet, or after
  * a restore that added archived rows, which no log contains. The schedule then starts a new backup immediately.
+ * The commits before the gap are written first. A scrub deletes the store's log, so it first waits for a pass that
+ * writes all commits, but for at most DRAIN_NS.
  *
  * In a cluster, the leader reads the cluster's log, which all nodes retain. A new leader resumes like a server after a
  * restart, even if the backup is on another node (peer.h). If that node stays unreachable, a new backup is started. */
@@ -17,9 +19,11 @@
 #include "engine/backup/restore.h"
 #include "engine/backup/schedule.h"
 #include "log/log.h"
+#include "store/scrub.h"
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <time.h>
 
 #define TARGET "backup"
 #define RECORDS_BYTES ((size_t)64 << 20)
@@ -28,6 +32,8 @@
 /* how long a cluster waits for an unreachable log location before it starts a new backup */
 #define UNREACHABLE_NS (60 * INT64_C(1000000000))
 #define SHUTDOWN_NS (5 * INT64_C(1000000000)) /* time limit for flushing all logs at shutdown */
+#define DRAIN_NS (10 * INT64_C(1000000000))   /* how long a scrub waits for the readers */
+#define DRAIN_POLL_NS 2000000
 
 struct reader {
     struct reader *next;
@@ -37,9 +43,12 @@ struct reader {
     uint16_t node;         /* the other node that stores the backup, or 0; see struct kl__backup_summary */
     struct kl_tail *tail;  /* cursor in the store's log on a single server; otherwise NULL */
     uint64_t index;        /* index of the next entry to read from the cluster's log; 0 if that log is not being read */
-    int64_t read_us;       /* in a cluster, all commits before this time have been read */
+    int64_t read_us;       /* all commits before this time have been read */
     struct kl_buf records; /* buffered records of the next log file */
     uint64_t first;        /* log position at which the next file starts */
+    uint64_t records_end;  /* log position after the last buffered record */
+    enum kl_rc read_rc;    /* the error that stops the reader once `records` is written, or KL_OK */
+    struct kl_err read_err;
     int64_t since_ns;
     int64_t failing_ns; /* monotonic time at which the current series of failures began; 0 if the last pass succeeded */
     /* start time of the last backup whose log could not be continued; prevents requesting a new backup more than once
@@ -55,6 +64,7 @@ struct kl__log_readers {
      * other leaders may have extended the backups' logs */
     int64_t first_id;
     _Atomic bool pass_pending;
+    _Atomic uint64_t drains_requested, drains_done; /* a pass flushes the logs if these counters differ */
     struct kl_task task;
     struct kl_engine *engine;
 };
@@ -79,6 +89,7 @@ static void reader_stop(struct reader *r) {
     kl_tail_free(r->tail);
     r->tail = NULL;
     r->index = 0;
+    r->read_rc = KL_OK;
     kl_buf_deinit(&r->records);
     kl_buf_init(&r->records, 0);
 }
@@ -193,9 +204,10 @@ static enum kl_rc append_entry(
     struct kl_entry e;
     struct kl_op op;
     enum kl_rc rc;
+    int64_t read_us = r->read_us;
     KL_TRY(kl_entry_open(bytes, &e, err));
     while ((rc = kl_entry_section(&e, err)) == KL_OK) {
-        r->read_us = KL_MAX(r->read_us, e.time_us);
+        read_us = KL_MAX(read_us, e.time_us);
         while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {
             r->is_due |= p->engine->cluster != NULL && is_erasure(&op);
             if (ends_log(&op)) {
@@ -211,6 +223,8 @@ static enum kl_rc append_entry(
         return rc;
     }
     kl__log_encode_record(&r->records, next, bytes);
+    r->records_end = next;
+    r->read_us = read_us;
     return r->records.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
 }
 
@@ -260,7 +274,9 @@ static enum kl_rc read_file(struct pass *p, struct reader *r, struct kl_err *err
 
 /* Writes the buffered records as a log file, and starts the next file. */
 static enum kl_rc put_file(struct pass *p, struct reader *r, int64_t until_us, struct kl_err *err) {
-    const struct kl__log_file file = {.first = r->first, .next = position_of(r), .until_us = until_us};
+    /* After an error, the cursor may be past a commit that is not buffered. */
+    uint64_t next = r->read_rc == KL_OK ? position_of(r) : r->records_end;
+    const struct kl__log_file file = {.first = r->first, .next = next, .until_us = until_us};
     KL_TRY(open_log_dir(p, r, err));
     if (p->engine->o.user_keys == NULL) {
         KL_TRY(kl__log_put(p->dir, &file, kl_buf_view(&r->records), err));
@@ -277,24 +293,45 @@ static enum kl_rc put_file(struct pass *p, struct reader *r, int64_t until_us, s
     return KL_OK;
 }
 
+static bool has_records(const struct reader *r) { return r->records.len > 0 && !r->records.failed; }
+
+/* Writes the commits that were read before the error r->read_rc, stops the reader, and returns that error. A failed
+ * write is retried in later passes, but only for UNREACHABLE_NS, because it delays the next backup. */
+static enum kl_rc stop_after_error(struct pass *p, struct reader *r, struct kl_err *err) {
+    enum kl_rc rc = r->read_rc;
+    bool can_read_again = p->engine->cluster != NULL && rc != KL_E_NOT_FOUND;
+    if (has_records(r) && !can_read_again) {
+        if (put_file(p, r, r->read_us, err) == KL_OK) {
+            set_logged_until(p->engine, r, r->read_us);
+        } else if (r->failing_ns == 0 || kl_clock_mono_ns() - r->failing_ns < UNREACHABLE_NS) {
+            return KL_E_IO;
+        }
+    }
+    *err = r->read_err;
+    r->location[0] = '\0';
+    reader_stop(r);
+    return rc;
+}
+
 /* Reads all available commits, and writes each log file that is full or due. Returns KL_E_NOT_FOUND if the log has a
  * gap. */
 static enum kl_rc catch_up(struct pass *p, struct reader *r, struct kl_err *err) {
-    for (;;) {
+    while (r->read_rc == KL_OK) {
         int64_t now_us = kl_clock_wall_us(); /* taken before reading, so that the file contains all older commits */
         /* only a leader with a lease can be sure that it has all commits, because no other node can be the leader */
         bool has_all = p->engine->cluster == NULL || kl_cluster_has_lease(p->engine->cluster);
         enum kl_rc rc = read_file(p, r, err);
-        if (p->engine->cluster != NULL) {
-            now_us = r->read_us = has_all && rc == KL_E_END ? KL_MAX(r->read_us, now_us) : r->read_us;
+        if (has_all && rc == KL_E_END) {
+            r->read_us = KL_MAX(r->read_us, now_us);
+        }
+        if (p->engine->cluster != NULL || rc != KL_E_END) {
+            now_us = r->read_us;
         }
         bool full = rc == KL_OK, old = r->is_due || kl_clock_mono_ns() - r->since_ns >= FILE_NS;
         if (rc != KL_OK && rc != KL_E_END) {
-            /* discard the buffered log file, which lacks the commit that caused the error, and start over in the next
-             * pass */
-            r->location[0] = '\0';
-            reader_stop(r);
-            return rc;
+            r->read_rc = rc;
+            r->read_err = *err;
+            break;
         }
         if (full || p->flush || (old && r->records.len > 0)) {
             rc = put_file(p, r, now_us, err);
@@ -311,6 +348,7 @@ static enum kl_rc catch_up(struct pass *p, struct reader *r, struct kl_err *err)
             return KL_OK;
         }
     }
+    return stop_after_error(p, r, err);
 }
 
 /* ---- all readers ---- */
@@ -340,14 +378,19 @@ static enum kl_rc request_new_backup(
     return KL_OK;
 }
 
-/* Copies new commits to the log of the schedule's newest backup. Requests a new backup if that log cannot continue. */
-static enum kl_rc advance_log(
-    struct pass *p, struct reader *r, const struct kl_backup_schedule *s, struct kl_err *err) {
-    char location[KL_BACKUP_PATH_MAX];
+static enum kl_rc load_rules(struct pass *p, struct kl_err *err) {
     if (p->rules == NULL) {
         KL_TRY(kl__backup_location(p->engine, p->location, err));
         p->rules = &p->location->rules;
     }
+    return KL_OK;
+}
+
+/* Copies new commits to the log of the schedule's newest backup. Requests a new backup if that log cannot continue. */
+static enum kl_rc advance_log(
+    struct pass *p, struct reader *r, const struct kl_backup_schedule *s, struct kl_err *err) {
+    char location[KL_BACKUP_PATH_MAX];
+    KL_TRY(load_rules(p, err));
     KL_TRY(kl__schedule_path(p->engine, p->rules, s, s->success_us, location, err));
     enum kl_rc rc = strcmp(location, r->location) != 0 ? reader_start(p, r, location, err) : KL_OK;
     if (rc == KL_E_END) {
@@ -414,6 +457,24 @@ static enum kl_rc poll_schedule(void *ctx, const struct kl_backup_schedule *s, s
     return KL_OK;
 }
 
+/* Makes one attempt to write the buffered commits of the schedules that were paused or dropped. */
+static void flush_unseen(struct pass *p) {
+    for (struct reader *r = p->engine->log_readers->all; r != NULL; r = r->next) {
+        if (r->seen || !has_records(r) || p->engine->follows) {
+            continue;
+        }
+        struct kl_err err;
+        kl_err_clear(&err);
+        if (load_rules(p, &err) == KL_OK && put_file(p, r, r->read_us, &err) == KL_OK) {
+            set_logged_until(p->engine, r, r->read_us);
+        } else {
+            kl_log_warn(TARGET, "backup schedule %s: cannot write the end of the log: %s", r->schedule, err.msg);
+        }
+        kl__log_dir_close(p->dir);
+        p->dir = NULL;
+    }
+}
+
 static void drop_unseen(struct kl__log_readers *all) {
     for (struct reader **at = &all->all; *at != NULL;) {
         struct reader *r = *at;
@@ -446,6 +507,7 @@ static void poll_all(struct kl_engine *e, bool flush, struct kl_deadline until) 
     enum kl_rc rc = kl_backup_schedules_each(e->o.store, NULL, &arena, poll_schedule, &p, &err);
     if (kl_deadline_status(&until) == KL_OK) {
         if (rc == KL_OK) {
+            flush_unseen(&p);
             drop_unseen(e->log_readers);
         }
         if (e->cluster == NULL) {
@@ -461,14 +523,28 @@ static void poll_all(struct kl_engine *e, bool flush, struct kl_deadline until) 
 
 static void run_pass(struct kl_task *t) {
     struct kl__log_readers *all = KL_CONTAINER_OF(t, struct kl__log_readers, task);
-    poll_all(all->engine, false, (struct kl_deadline){.cancelled = &all->engine->stopping});
+    uint64_t requested = all->drains_requested;
+    poll_all(all->engine, requested != all->drains_done, (struct kl_deadline){.cancelled = &all->engine->stopping});
+    all->drains_done = requested;
     all->pass_pending = false;
+}
+
+/* Requests a pass that flushes all logs, and waits at most DRAIN_NS for it, because a storage may not respond. */
+static void drain(void *ctx, const _Atomic bool *stop) {
+    struct kl_engine *e = ctx;
+    const struct kl_deadline until = {.deadline_ns = kl_clock_mono_ns() + DRAIN_NS, .cancelled = stop};
+    uint64_t request = ++e->log_readers->drains_requested;
+    while (e->log_readers->drains_done < request && kl_deadline_status(&until) == KL_OK) {
+        kl__log_readers_poll(e);
+        nanosleep(&(struct timespec){.tv_nsec = DRAIN_POLL_NS}, NULL);
+    }
 }
 
 struct kl__log_readers *kl__log_readers_new(struct kl_engine *e) {
     struct kl__log_readers *all = kl_xcalloc(1, sizeof(*all));
     all->engine = e;
     all->task.run = run_pass;
+    kl_store_set_log_drain(e->o.store, drain, e);
     return all;
 }
 
@@ -507,6 +583,7 @@ void kl__log_readers_final_flush(struct kl_engine *e) {
 }
 
 void kl__log_readers_free(struct kl__log_readers *all) {
+    kl_store_set_log_drain(all->engine->o.store, NULL, NULL);
     for (struct reader *r = all->all, *next; r != NULL; r = next) {
         next = r->next;
         reader_free(r);
