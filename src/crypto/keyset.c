@@ -6,6 +6,7 @@
 #include <fcntl.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #define VERSION 1
@@ -14,6 +15,7 @@
 
 struct contents {
     bool accepts_plaintext;
+    bool needs_previous_master_key; /* not stored */
     size_t n;
     struct kl_crypto_key keys[KEYS_MAX];
 };
@@ -60,6 +62,7 @@ static enum kl_rc load(struct kl_keyset *k, struct kl_slice wrapped, struct kl_e
     kl_reader_init(&r, kl_buf_view(&secret));
     uint8_t version = kl_read_u8(&r);
     c->accepts_plaintext = kl_read_u8(&r) != 0;
+    c->needs_previous_master_key = kl_master_key_used(wrapped) != kl_master_key_fingerprint(k->master, false);
     for (; c->n < KEYS_MAX && (size_t)(r.end - r.ptr) >= sizeof(uint64_t) + KL_CRYPTO_KEY_BYTES; c->n++) {
         c->keys[c->n].id.page = kl_read_be64(&r);
         memcpy(c->keys[c->n].bytes, kl_read_bytes(&r, KL_CRYPTO_KEY_BYTES).ptr, KL_CRYPTO_KEY_BYTES);
@@ -100,7 +103,7 @@ static enum kl_rc create(struct kl_keyset *k, const char *sample, struct kl_err 
         return KL_E_CORRUPT;
     }
     k->contents.accepts_plaintext = sample != NULL;
-    return k->master != NULL ? kl_keyset_rotate(k, err) : KL_OK;
+    return k->master != NULL ? kl_keyset_rotate(k, kl_random_u64() | 1, err) : KL_OK;
 }
 
 enum kl_rc kl_keyset_open(const struct kl_master_key *master, const char *dir, const char *sample,
@@ -182,7 +185,11 @@ enum kl_rc kl_keyset_read_file(struct kl_keyset *k, const char *path, enum kl_cr
     struct kl_crypto_key key;
     int fd;
     KL_TRY(open_header(path, &header, &fd, err));
-    bool is_torn = form == KL_CRYPTO_LOG && header.len < KL_CRYPTO_HEADER_BYTES &&
+    /* An empty log may name a retired key, because RocksDB never replaces a log that it does not use. */
+    struct stat st;
+    bool is_empty =
+        header.len < KL_CRYPTO_HEADER_BYTES || (fstat(fd, &st) == 0 && st.st_size == KL_CRYPTO_HEADER_BYTES);
+    bool is_torn = form == KL_CRYPTO_LOG && is_empty &&
                    kl_slice_starts_with(kl_buf_view(&header), kl_slice_head(KL_CRYPTO_MAGIC, header.len));
     enum kl_rc rc = is_torn ? KL_E_END : kl_keyset_find(k, kl_buf_view(&header), &key, err);
     if (rc != KL_OK && rc != KL_E_DECLINED) {
@@ -192,14 +199,33 @@ enum kl_rc kl_keyset_read_file(struct kl_keyset *k, const char *path, enum kl_cr
     return kl_crypto_reader_new(fd, rc == KL_OK ? &key : NULL, form, ret, err);
 }
 
+struct kl_keyset_status kl_keyset_status(struct kl_keyset *k) {
+    if (k == NULL) {
+        return (struct kl_keyset_status){0};
+    }
+    pthread_mutex_lock(&k->lock);
+    const struct contents *c = &k->contents;
+    const struct kl_keyset_status status = {.accepts_plaintext = c->accepts_plaintext,
+        .has_old_files = c->accepts_plaintext || c->n > 1,
+        .needs_previous_master_key = c->needs_previous_master_key,
+        .newest_id = c->keys[0].id.page};
+    pthread_mutex_unlock(&k->lock);
+    return status;
+}
+
 /* ---- rotation ---- */
 
-enum kl_rc kl_keyset_rotate(struct kl_keyset *k, struct kl_err *err) {
+enum kl_rc kl_keyset_rotate(struct kl_keyset *k, uint64_t id, struct kl_err *err) {
+    KL_ASSERT(id != 0);
+    if (k->contents.keys[0].id.page == id) {
+        return KL_OK;
+    }
     if (k->contents.n == KEYS_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "%s has reached the limit of %d keys", k->path, KEYS_MAX);
     }
     struct contents c = {.accepts_plaintext = k->contents.accepts_plaintext, .n = k->contents.n + 1};
     kl_crypto_key_generate(&c.keys[0]);
+    c.keys[0].id.page = id;
     memcpy(&c.keys[1], k->contents.keys, k->contents.n * sizeof(*c.keys));
     return replace(k, &c, err);
 }

@@ -26,14 +26,24 @@ const struct kl_crypto_key *kl_keyset_newest(struct kl_keyset *k, struct kl_cryp
  * KL_E_CORRUPT for another plaintext file or an unknown key. Accepts NULL. */
 enum kl_rc kl_keyset_find(struct kl_keyset *k, struct kl_slice header, struct kl_crypto_key *ret, struct kl_err *err);
 /* Opens a file with the key that it names. Returns KL_E_NOT_FOUND if it does not exist, and KL_E_END for a log whose
- * header is incomplete. Accepts NULL. */
+ * first frame has not been started. Accepts NULL. */
 enum kl_rc kl_keyset_read_file(
     struct kl_keyset *k, const char *path, enum kl_crypto_form form, struct kl_crypto_reader **ret, struct kl_err *err);
 
+struct kl_keyset_status {
+    bool accepts_plaintext;
+    bool has_old_files; /* files may be plaintext, or use another key than the newest */
+    bool needs_previous_master_key;
+    uint64_t newest_id;
+};
+/* Returns the keyset's status, which is all zeros if `k` is NULL. */
+struct kl_keyset_status kl_keyset_status(struct kl_keyset *k);
+
 /* ---- rotation; only one thread at a time may call these ---- */
 
-/* Adds a key for new files, and stores the keyset under the current master key. */
-enum kl_rc kl_keyset_rotate(struct kl_keyset *k, struct kl_err *err);
+/* Adds a random key with this id for new files, and stores the keyset under the current master key. Does nothing if
+ * the newest key has that id, so that a rotation can be resumed any number of times. */
+enum kl_rc kl_keyset_rotate(struct kl_keyset *k, uint64_t id, struct kl_err *err);
 /* Destroys all but the newest key, and stops accepting plaintext. The caller has replaced all older files. */
 enum kl_rc kl_keyset_retire(struct kl_keyset *k, struct kl_err *err);
 

@@ -36,10 +36,13 @@ enum kl_rc kl_store_checkpoint(
     if (kl_store__background_errors(s) > 0) {
         KL_TRY(kl_store__flush_all(s, err)); /* RocksDB may not wait for the checkpoint's own flush; see flush.c */
     }
+    pthread_mutex_lock(&s->keys_lock);
     char *error = kl_store__create_checkpoint(s, path);
-    if (error) {
-        return kl_store__error(error, "cannot create a checkpoint", err);
+    enum kl_rc rc =
+        error ? kl_store__error(error, "cannot create a checkpoint", err) : kl_store__link_keys(s, path, err);
+    if (rc == KL_OK) {
+        rc = read_record(s, path, key, out, err);
     }
-    KL_TRY(kl_store__link_keys(s, path, err));
-    return read_record(s, path, key, out, err);
+    pthread_mutex_unlock(&s->keys_lock);
+    return rc;
 }

@@ -55,6 +55,7 @@ struct kl_store {
     atomic_bool log_has_reader;
     void (*drain)(void *ctx, const _Atomic bool *stop); /* see kl_store_set_log_drain; may be NULL */
     void *drain_ctx;
+    pthread_mutex_t keys_lock; /* keeps keys from being retired until a checkpoint has linked the keyset */
     pthread_mutex_t retained_lock;
     /* the large commits whose operations files (bulk.c) readers of the write-ahead log still need, oldest first */
     struct kl_store__retained {
@@ -164,6 +165,10 @@ enum kl_rc kl_store__end_write(struct kl_store *s, char *error, const char *doin
 /* Writes a batch that is serialized in RocksDB's format. Errors are handled by kl_store__end_write. */
 enum kl_rc kl_store__write(
     struct kl_store *s, struct kl_slice rep, const rocksdb_writeoptions_t *options, struct kl_err *err);
+
+/* ---- scrub.c ---- */
+/* Starts a new MANIFEST and write-ahead log, and deletes the files that are no longer used. */
+enum kl_rc kl_store__renew_logs(struct kl_store *s, struct kl_err *err);
 
 /* ---- encryption.c ---- */
 /* Sets s->keys and s->env. Fails without changing anything if the store requires another master key. */

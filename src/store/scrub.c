@@ -207,6 +207,11 @@ static enum kl_rc delete_unused_files(struct kl_store *s, struct kl_err *err) {
     return error ? kl_store__error(error, "cannot remove old files of the store", err) : KL_OK;
 }
 
+enum kl_rc kl_store__renew_logs(struct kl_store *s, struct kl_err *err) {
+    KL_TRY(renew_manifest(s, err));
+    return delete_unused_files(s, err);
+}
+
 static enum kl_rc wait_for_files(
     struct kl_store *s, const struct files *f, const _Atomic bool *stop, struct kl_err *err) {
     KL_TRY(delete_unused_files(s, err));
@@ -216,8 +221,7 @@ static enum kl_rc wait_for_files(
         }
         KL_TRY(pause_ms(POLL_MS, stop, err));
         if (ms % RETRY_MS == 0) {
-            KL_TRY(renew_manifest(s, err));
-            KL_TRY(delete_unused_files(s, err));
+            KL_TRY(kl_store__renew_logs(s, err));
         }
     }
     return KL_OK;

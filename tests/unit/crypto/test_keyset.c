@@ -51,7 +51,7 @@ static void older_files_are_readable_until_their_key_is_retired(void **state) {
     kl_keyset_free(k);
 
     assert_int_equal(kl_keyset_open(both, DIR_PATH, NULL, &k, NULL), KL_OK);
-    assert_int_equal(kl_keyset_rotate(k, NULL), KL_OK);
+    assert_int_equal(kl_keyset_rotate(k, 2, NULL), KL_OK);
     write_file(k, DIR_PATH "/new");
     assert_int_equal(read_file(k, DIR_PATH "/plain"), KL_OK);
     assert_int_equal(read_file(k, DIR_PATH "/old"), KL_OK);
