@@ -1,6 +1,7 @@
 /* Implements user_keys.h. */
 #include "auth/user_keys.h"
 #include "auth/auth.h"
+#include "crypto/keyset.h"
 #include "log/log.h"
 #include "store/key.h"
 
@@ -12,7 +13,7 @@
 #define PAGE_BYTES ((size_t)KL_KEY_PAGE_SLOTS * KL_CRYPTO_KEY_BYTES)
 #define CACHED_ROOTS 2 /* a rotation uses two root keys */
 
-enum tag { ROOT = 'r', PAGE = 'p', OWNER = 'u', NEXT = 'n', VERSION = 'v', KEYRING = 'k' };
+enum tag { ROOT = 'r', PAGE = 'p', OWNER = 'u', NEXT = 'n', VERSION = 'v', KEYRING = 'k', STATE = 's' };
 
 struct kl_user_keys {
     struct kl_store *store;
@@ -120,6 +121,13 @@ static bool find_root(struct kl_user_keys *k, uint64_t id, struct kl_crypto_key 
     return is_found;
 }
 
+static void cache_root(struct kl_user_keys *k, const struct kl_crypto_key *root) {
+    pthread_mutex_lock(&k->lock);
+    memmove(&k->roots[1], k->roots, sizeof(k->roots) - sizeof(*k->roots));
+    k->roots[0] = *root;
+    pthread_mutex_unlock(&k->lock);
+}
+
 /* Gets a root key, and unwraps it if this node has not used it yet. */
 static enum kl_rc get_root(
     struct kl_user_keys *k, struct kl_batch *b, uint64_t id, struct kl_crypto_key *ret, struct kl_err *err) {
@@ -134,11 +142,7 @@ static enum kl_rc get_root(
     }
     *ret = (struct kl_crypto_key){.id.page = id};
     memcpy(ret->bytes, bytes.data, bytes.len);
-
-    pthread_mutex_lock(&k->lock);
-    memmove(&k->roots[1], k->roots, sizeof(k->roots) - sizeof(*k->roots));
-    k->roots[0] = *ret;
-    pthread_mutex_unlock(&k->lock);
+    cache_root(k, ret);
     return KL_OK;
 }
 
@@ -154,11 +158,9 @@ enum kl_rc kl_user_keys_new(
     struct next next;
     enum kl_rc rc = get_next(k, NULL, &next, err);
     if (rc == KL_OK) {
-        rc = get_root(k, NULL, next.root, &(struct kl_crypto_key){0}, err);
+        rc = kl_root_keys_load(k, err);
     } else if (rc == KL_E_NOT_FOUND) {
-        kl_crypto_key_generate(&k->roots[0]);
-        k->first_root = k->roots[0].id.page;
-        rc = kl_master_key_wrap(master, kl_slice(k->roots[0].bytes, KL_CRYPTO_KEY_BYTES), &k->first_wrapped, err);
+        rc = kl_root_key_generate(k, &k->first_root, &k->first_wrapped, err);
     }
     if (rc != KL_OK) {
         kl_user_keys_free(k);
@@ -277,6 +279,10 @@ enum kl_rc kl_user_key_assign(struct kl_user_keys *k, struct kl_batch *b, struct
     struct next next = {.root = k->first_root};
     rc = get_next(k, b, &next, err);
     if (rc == KL_E_NOT_FOUND) {
+        /* The initial state depends on this node's files, so it is stored for the other nodes. */
+        struct kl_encryption_state state;
+        KL_TRY(kl_encryption_state_get(k, b, &state, err));
+        kl_encryption_state_put(b, &state);
         put(b, numbered(ROOT, next.root, &name), &k->first_wrapped);
         rc = KL_OK;
     }
@@ -425,6 +431,115 @@ enum kl_rc kl_key_page_add(
     return KL_OK;
 }
 
+/* ---- conversion and rotation ---- */
+
+enum kl_rc kl_encryption_state_get(
+    struct kl_user_keys *k, struct kl_batch *b, struct kl_encryption_state *ret, struct kl_err *err) {
+    kl_secret struct kl_buf record = {0};
+    struct kl_key name;
+    struct kl_reader r;
+    *ret = (struct kl_encryption_state){.conversions = kl_keyset_status(kl_store_keys(k->store)).accepts_plaintext};
+    enum kl_rc rc = get(k, b, name_of(STATE, KL_S(""), &name), &record, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    kl_reader_init(&r, kl_buf_view(&record));
+    ret->conversions = kl_read_be64(&r);
+    ret->plain_files = kl_read_be64(&r);
+    ret->old_root = kl_read_be64(&r);
+    ret->new_root = kl_read_be64(&r);
+    ret->rotated_us = (int64_t)kl_read_be64(&r);
+    return r.failed ? kl_fail(err, KL_E_CORRUPT, "the record of the encryption state is corrupt") : KL_OK;
+}
+
+void kl_encryption_state_put(struct kl_batch *b, const struct kl_encryption_state *state) {
+    kl_secret struct kl_buf record = {0};
+    struct kl_key name;
+    kl_buf_be64(&record, state->conversions);
+    kl_buf_be64(&record, state->plain_files);
+    kl_buf_be64(&record, state->old_root);
+    kl_buf_be64(&record, state->new_root);
+    kl_buf_be64(&record, (uint64_t)state->rotated_us);
+    put(b, name_of(STATE, KL_S(""), &name), &record);
+}
+
+static enum kl_rc get_current_root(
+    struct kl_user_keys *k, struct kl_batch *b, struct kl_crypto_key *ret, struct kl_err *err) {
+    struct next next;
+    KL_TRY(get_next(k, b, &next, err));
+    return get_root(k, b, next.root, ret, err);
+}
+
+/* Gets the root key that a rotation is replacing. Returns KL_E_NOT_FOUND if the store has none. */
+static enum kl_rc get_old_root(
+    struct kl_user_keys *k, struct kl_batch *b, struct kl_crypto_key *ret, struct kl_err *err) {
+    kl_secret struct kl_buf wrapped = {0};
+    struct kl_encryption_state state;
+    struct kl_key name;
+    KL_TRY(kl_encryption_state_get(k, b, &state, err));
+    KL_TRY(get(k, b, numbered(ROOT, state.old_root, &name), &wrapped, err));
+    return get_root(k, b, state.old_root, ret, err);
+}
+
+enum kl_rc kl_root_keys_load(struct kl_user_keys *k, struct kl_err *err) {
+    struct kl_crypto_key root;
+    enum kl_rc rc = get_old_root(k, NULL, &root, err);
+    return rc == KL_OK || rc == KL_E_NOT_FOUND ? get_current_root(k, NULL, &root, err) : rc;
+}
+
+enum kl_rc kl_root_key_generate(struct kl_user_keys *k, uint64_t *ret_id, struct kl_buf *out, struct kl_err *err) {
+    struct kl_crypto_key root;
+    kl_crypto_key_generate(&root);
+    KL_TRY(kl_master_key_wrap(k->master, kl_slice(root.bytes, sizeof(root.bytes)), out, err));
+    cache_root(k, &root);
+    *ret_id = root.id.page;
+    return KL_OK;
+}
+
+enum kl_rc kl_root_key_replace(
+    struct kl_user_keys *k, struct kl_batch *b, uint64_t id, struct kl_slice wrapped, struct kl_err *err) {
+    struct kl_encryption_state state;
+    struct kl_key name;
+    struct next next;
+    KL_TRY(kl_encryption_state_get(k, b, &state, err));
+    KL_TRY(get_next(k, b, &next, err));
+    if (state.old_root != 0) {
+        return kl_fail(err, KL_E_EXISTS, "a key rotation is already in progress");
+    }
+    state.old_root = next.root;
+    state.new_root = id;
+    kl_encryption_state_put(b, &state);
+    kl_batch_put(b, KL_CF_META, numbered(ROOT, id, &name), wrapped);
+    /* Later accounts get keys from new pages, which the old master key has never protected. */
+    put_next(b, &(struct next){.root = id, .key.slot = KL_KEY_PAGE_SLOTS});
+    return KL_OK;
+}
+
+enum kl_rc kl_key_page_rewrap(struct kl_user_keys *k, struct kl_batch *b, uint64_t id, struct kl_err *err) {
+    kl_secret struct kl_buf page = {0};
+    struct kl_crypto_key used, current;
+    KL_TRY(get_page(k, b, (struct kl_crypto_key_id){.page = id}, &page, &used, err));
+    KL_TRY(get_current_root(k, b, &current, err));
+    if (used.id.page != current.id.page) {
+        put_page(b, current, id, page.data);
+    }
+    return KL_OK;
+}
+
+void kl_root_key_delete(struct kl_batch *b, uint64_t id) {
+    struct kl_key name;
+    kl_batch_del(b, KL_CF_META, numbered(ROOT, id, &name));
+}
+
+/* Decrypts a copy of a page that a rotation has not replaced yet. Returns false if that is not possible. */
+static bool decrypt_old_page(
+    struct kl_user_keys *k, struct kl_batch *b, uint64_t id, struct kl_slice object, struct kl_buf *out) {
+    struct kl_crypto_key root;
+    out->len = 0;
+    return object.len > 0 && get_old_root(k, b, &root, &(struct kl_err){0}) == KL_OK &&
+           decrypt_page(root, id, object, out, NULL) == KL_OK;
+}
+
 /* ---- copying to and from the keyring ---- */
 
 enum kl_rc kl_keyring_locations_get(struct kl_user_keys *k, struct kl_keyring_locations *ret, struct kl_err *err) {
@@ -497,8 +612,11 @@ enum kl_rc kl_key_page_export(struct kl_user_keys *k, uint64_t id, struct kl_sli
     kl_secret struct kl_buf page = {0}, current_keys = {0}, other_keys = {0};
     struct kl_crypto_key root;
     KL_TRY(get_page(k, NULL, (struct kl_crypto_key_id){.page = id}, &page, &root, err));
-    bool has_current = current.len > 0 && decrypt_page(root, id, current, &current_keys, NULL) == KL_OK;
-    bool has_other = other.len > 0 && decrypt_page(root, id, other, &other_keys, NULL) == KL_OK;
+    KL_TRY(get_current_root(k, NULL, &root, err));
+    bool has_same_root = current.len > 0 && decrypt_page(root, id, current, &current_keys, NULL) == KL_OK;
+    bool has_current = has_same_root || decrypt_old_page(k, NULL, id, current, &current_keys);
+    bool has_other = (other.len > 0 && decrypt_page(root, id, other, &other_keys, NULL) == KL_OK) ||
+                     decrypt_old_page(k, NULL, id, other, &other_keys);
     for (size_t at = 0; at < PAGE_BYTES; at += KL_CRYPTO_KEY_BYTES) {
         if ((has_current && is_destroyed(current_keys.data + at)) ||
             (has_other && is_destroyed(other_keys.data + at))) {
@@ -506,7 +624,7 @@ enum kl_rc kl_key_page_export(struct kl_user_keys *k, uint64_t id, struct kl_sli
         }
     }
 
-    if (!has_current || CRYPTO_memcmp(page.data, current_keys.data, PAGE_BYTES) != 0) {
+    if (!has_same_root || CRYPTO_memcmp(page.data, current_keys.data, PAGE_BYTES) != 0) {
         root.id.page = id;
         kl_encrypt(&root, kl_buf_view(&page), out);
     }
@@ -525,7 +643,9 @@ enum kl_rc kl_key_page_import(
     }
     KL_TRY(get_next(k, b, &next, err));
     KL_TRY(get_root(k, b, next.root, &root, err));
-    KL_TRY(decrypt_page(root, id, object, &page, err));
+    if (!decrypt_old_page(k, b, id, object, &page)) {
+        KL_TRY(decrypt_page(root, id, object, &page, err));
+    }
     put_page(b, root, id, page.data);
     return KL_OK;
 }

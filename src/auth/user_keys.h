@@ -10,6 +10,7 @@
  *   'n'                ->  the next key to assign: root id u64 | page id u64 | slot u16 | id of the following page u64,
  *                          or 0 | random id of the process that generated these pages u64
  *   'v'                ->  a random u64 that changes with every write of a page
+ *   's'                ->  the fields of struct kl_encryption_state, each as a u64
  *   'k'                ->  the keyring's current and previous location, each preceded by its LEB128 length
  *
  * A process assigns keys only from pages that it has generated. After a recovery of the cluster or a return to an older
@@ -73,6 +74,31 @@ enum kl_rc kl_key_page_get(struct kl_user_keys *k, uint64_t id, struct kl_buf *o
 enum kl_rc kl_key_page_add(
     struct kl_user_keys *k, struct kl_batch *b, uint64_t id, const char *keys, struct kl_err *err);
 
+/* ---- conversion and rotation (engine/encryption/encryption.h) ---- */
+
+struct kl_encryption_state {
+    uint64_t conversions;        /* number of pending requests to encrypt plaintext files */
+    uint64_t plain_files;        /* number of plaintext segments and uploads at the last count */
+    uint64_t old_root, new_root; /* ids of the root keys of the rotation in progress, or 0 */
+    int64_t rotated_us;          /* end of the last rotation, or 0 */
+};
+/* Reads the state, through the batch unless that is NULL. A store that was plaintext starts with one conversion. */
+enum kl_rc kl_encryption_state_get(
+    struct kl_user_keys *k, struct kl_batch *b, struct kl_encryption_state *ret, struct kl_err *err);
+/* Stores the state in the batch. */
+void kl_encryption_state_put(struct kl_batch *b, const struct kl_encryption_state *state);
+/* Generates a root key, and appends it in wrapped form. May wait for a KMS, so it must not run on a writer thread. */
+enum kl_rc kl_root_key_generate(struct kl_user_keys *k, uint64_t *ret_id, struct kl_buf *out, struct kl_err *err);
+/* Makes that key the current one, and records the start of a rotation. Fails if one is in progress. */
+enum kl_rc kl_root_key_replace(
+    struct kl_user_keys *k, struct kl_batch *b, uint64_t id, struct kl_slice wrapped, struct kl_err *err);
+/* Encrypts a page with the current root key, unless it already is. */
+enum kl_rc kl_key_page_rewrap(struct kl_user_keys *k, struct kl_batch *b, uint64_t id, struct kl_err *err);
+/* Deletes a root key that no page uses. */
+void kl_root_key_delete(struct kl_batch *b, uint64_t id);
+/* Unwraps all stored root keys, so that later uses need no KMS. Fails if one needs a master key that is not set. */
+enum kl_rc kl_root_keys_load(struct kl_user_keys *k, struct kl_err *err);
+
 /* ---- copying to and from the keyring (engine/users/keyring.h) ---- */
 
 #define KL_KEYRING_LOCATION_BYTES 1024
@@ -96,7 +122,7 @@ enum kl_rc kl_key_pages_list(struct kl_user_keys *k, struct kl_map *out, struct 
 enum kl_rc kl_key_page_export(struct kl_user_keys *k, uint64_t id, struct kl_slice current, struct kl_slice other,
     struct kl_buf *out, struct kl_err *err);
 /* Stores an exported page, unless the store has that page. Its unused keys are never assigned. Returns KL_E_CORRUPT if
- * the current root key does not decrypt it. */
+ * no stored root key decrypts it. */
 enum kl_rc kl_key_page_import(
     struct kl_user_keys *k, struct kl_batch *b, uint64_t id, struct kl_slice object, struct kl_err *err);
 

@@ -149,6 +149,8 @@ bool kl_cluster_falls_behind(const struct kl_cluster *c);
 /* clock skew above which a node adopts the quorum's time and yields leadership */
 #define KL_CLUSTER_CLOCK_WRONG_MS 5000
 
+/* Returns the keys of the log's files (crypto/keyset.h), or NULL without a master key. */
+struct kl_keyset *kl_cluster_keys(const struct kl_cluster *c);
 /* Starts removing from the log directory every byte of the entries up to `index`, for an erasure. This node must have
  * applied those entries. Returns immediately. */
 void kl_cluster_scrub_begin(struct kl_cluster *c, uint64_t index);

@@ -480,6 +480,10 @@ void kl__raft_log_seal(struct kl__raft_log *l, uint64_t index) {
     post(l, (struct job){.kind = JOB_SEAL, .first = index}, NULL);
 }
 
+struct kl_keyset *kl__raft_log_keys(const struct kl__raft_log *l) {
+    return l->keys;
+}
+
 uint64_t kl__raft_log_scrubbed(const struct kl__raft_log *l) { return l->scrubbed; }
 
 /* Returns the bytes that can be read at the offset, which are none after an error. */

@@ -67,5 +67,7 @@ void kl__raft_log_compact(struct kl__raft_log *l, struct kl__raft_log_base *base
 void kl__raft_log_seal(struct kl__raft_log *l, uint64_t index);
 /* Returns the last index passed to kl__raft_log_seal whose older segments have been deleted. Any thread. */
 uint64_t kl__raft_log_scrubbed(const struct kl__raft_log *l);
+/* Returns the keys of the segments, or NULL without a master key. */
+struct kl_keyset *kl__raft_log_keys(const struct kl__raft_log *l);
 
 #endif

@@ -12,6 +12,10 @@
 
 #define POLL_MS 20
 
+struct kl_keyset *kl_cluster_keys(const struct kl_cluster *c) {
+    return kl__raft_log_keys(c->log);
+}
+
 void kl_cluster_scrub_begin(struct kl_cluster *c, uint64_t index) { kl__raft_log_seal(c->log, index); }
 
 static bool has_checkpoint(const struct kl_cluster *c) {

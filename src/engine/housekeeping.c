@@ -6,6 +6,7 @@
 #include "engine/backup/schedule.h"
 #include "engine/ddl/ddl.h"
 #include "engine/durable/internal.h"
+#include "engine/encryption/encryption.h"
 #include "engine/files/files.h"
 #include "engine/follow.h"
 #include "engine/history/history.h"
@@ -38,6 +39,7 @@
 #define DEAD_LETTER_MS (5 * 1000)
 #define SCHEDULES_MS 1000
 #define KEYRING_MS 1000
+#define ENCRYPTION_MS 1000
 #define OPEN_TXNS_MS 1000
 #define MEMBERS_MS 1000
 #define DISK_MS 1000
@@ -65,7 +67,7 @@ static void check_disk(struct kl_engine *e) {
 
 static const struct kl__job_kind *const kinds[] = {&kl__cleanup_kind, &kl__flush_kind, &kl__compact_kind,
     &kl__export_kind, &kl__erasure_kind, &kl__backup_kind, &kl__backup_cleanup_kind, &kl__restore_kind,
-    &kl__restore_table_kind, &kl__all_users_kind};
+    &kl__restore_table_kind, &kl__all_users_kind, &kl__encryption_kind};
 
 extern const struct kl__due_task kl__flush_task, kl__tombstones_task, kl__history_task, kl__file_columns_task,
     kl__files_task, kl__idempotency_task, kl__calls_task, kl__streams_task, kl__session_task, kl__agent_tokens_task,
@@ -122,6 +124,7 @@ void kl__housekeeping_start(struct kl_engine *e) {
     kl__timer_add(e, kl__open_sweep, OPEN_TXNS_MS, OPEN_TXNS_MS, true);
     if (e->o.user_keys != NULL) {
         kl__timer_add(e, kl__keyring_poll, KEYRING_MS, KEYRING_MS, false);
+        kl__timer_add(e, kl__encryption_poll, ENCRYPTION_MS, ENCRYPTION_MS, false);
     }
     if (e->o.follows) {
         kl__timer_add(e, kl__logins_report_used, LOGINS_MS, LOGINS_MS, true);

@@ -17,6 +17,7 @@
 #include "engine/ddl/upgrade.h"
 #include "engine/durable/internal.h"
 #include "engine/engine.h"
+#include "engine/encryption/encryption.h"
 #include "engine/follow.h"
 #include "engine/housekeeping.h"
 #include "engine/index/text.h"
@@ -71,6 +72,7 @@ enum kl_rc kl__resume_leader_work(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(kl__erasures_start(e, err));
     KL_TRY(kl__dba_create_tables(e, err));
     kl__prepare_accounts(e);
+    kl__encryption_poll(e);
     kl__index_resume(e);
     kl__due_scan(e);
     return KL_OK;

@@ -13,6 +13,7 @@
 #include "engine/repair.h"
 
 #include "engine/archive/segment_writer.h"
+#include "engine/encryption/encryption.h"
 #include "engine/scan/replicas.h"
 #include "engine/users/erasure.h"
 #include "engine/users/export_files.h"
@@ -483,6 +484,7 @@ struct kl__repair *kl__repair_start(struct kl_engine *e) {
     kl__replicas_serve(e);
     kl__exports_serve(e);
     kl__erasures_serve(e);
+    kl__encryption_serve(e);
     KL_ASSERT(kl_thread_start(&r->thread, run_repair, r) == 0);
     return r;
 }

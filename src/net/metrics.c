@@ -305,6 +305,8 @@ static const struct metric metrics[] = {
         AT(engine.last_backup_s)},
     {"backup_schedules_failing", GAUGE, "Backup schedules whose last run failed: see system.backup_schedules.",
         AT(engine.failing_schedules)},
+    {"encryption_incomplete", GAUGE, "1 until existing data is encrypted or a key rotation completes, otherwise 0.",
+        AT(engine.encrypting)},
 
     {"connector_state", GAUGE, "Always 1; the labels give the state of each connector.", BY(put_connectors)},
     {"connector_lag_messages", GAUGE, "Messages that await delivery by a connector.", BY(put_connectors)},

@@ -308,6 +308,7 @@ const PROBES: Record<string, Probe[]> = {
     sql('ALTER_BACKUP_SCHEDULE', 'ALTER BACKUP SCHEDULE {n} PAUSE', schedule),
     sql('DROP_BACKUP_SCHEDULE', 'DROP BACKUP SCHEDULE {n}', schedule),
     sql('SELECT', 'SHOW BACKUP SCHEDULES'),
+    sql('ALTER_ENCRYPTION', 'ALTER ENCRYPTION ROTATE', { fails: /master_key is not set/ }),
     sql('ALTER_ENCRYPTION', "ALTER ENCRYPTION SET KEYRING TO '{dir}/keys'", { fails: /master_key is not set/ }),
     sql('RESTORE', "RESTORE DATABASE FROM '{dir}/missing'", { fails: MISSING }),
     sql('RESTORE_TABLE', `RESTORE TABLE app.notes FOR USER '${VICTIM}' FROM '{dir}/missing'`, { fails: MISSING }),

@@ -26,8 +26,8 @@ const WAIT_MS = 120_000;
 // The caches are disabled, so that every read uses the files.
 const config = { 'encryption.master_key': masterKey('a'), 'storage.resident_bytes': 0, 'storage.cold_cache_bytes': 0 };
 
-async function start(t: TestContext, more: Config = {}) {
-  const env = { KALAMDB_STORAGE_CREDENTIALS_SECRET: 's'.repeat(32) };
+async function start(t: TestContext, more: Config = {}, fault = '') {
+  const env = { KALAMDB_STORAGE_CREDENTIALS_SECRET: 's'.repeat(32), KALAMDB_FAULT: fault };
   const server = await Server.start({ config: { ...config, ...more }, env }), root = server.root();
   t.after(() => server.kill());
   await root.ok(TABLE);
@@ -228,7 +228,8 @@ describe('encrypted files', { concurrency: 3 }, () => {
   });
 
   test('coexist with plaintext files', async (t) => {
-    const { server, root, user } = await start(t, { 'encryption.master_key': '' });
+    // The fault point keeps the job from encrypting them.
+    const { server, root, user } = await start(t, { 'encryption.master_key': '' }, 'encryption.commit:1+');
     await put(user, 1);
     await insert(user, 3, 6000);
     await flush(root, 'default.t', WAIT_MS);

@@ -64,7 +64,8 @@ static enum kl_rc apply_merge(struct kl__cmd *c, struct kl__writer *w, struct kl
     for (size_t i = 0; i < g->n_old; i++) {
         const struct kl_segment *old = &g->old[i];
         const struct kl__garbage_segments one = {.scope = g->m.scope, .list = old, .n = 1};
-        if (old->rows > 0 && g->m.segment.path != NULL && kl__segments_share_dir(old, &g->m.segment)) {
+        if (old->rows > 0 && g->m.segment.path != NULL && old->header.len == g->m.segment.header.len &&
+            kl__segments_share_dir(old, &g->m.segment)) {
             /* Remove only the old segment's file, because the new segment shares its directory and manifest. */
             kl__garbage_put(w, s, old->storage_id, old->path);
         } else {

@@ -96,6 +96,8 @@ void kl__segment_build_put(struct kl__segment_build *m, struct kl__writer *w, st
     kl_batch_put(s->batch, KL_CF_SEG, kl_key_view(&key), kl_buf_view(&m->record));
     if (m->segment.path != NULL) {
         kl__garbage_drop(w, s, m->segment.storage_id, m->segment.path);
+    }
+    if (m->segment.path != NULL && m->segment.header.len == 0) {
         /* Take the manifest off the list of files awaiting deletion, because dropping a table with the same name may
          * have put it there. */
         kl__manifest_path(m->segment.path, manifest);

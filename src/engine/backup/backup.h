@@ -74,7 +74,6 @@ struct kl__backup_location {
  * at the parent of the data directory. ret->rules points into *ret. Returns KL_E_IO or KL_E_INVALID_INPUT on
  * failure. */
 enum kl_rc kl__backup_location(struct kl_engine *e, struct kl__backup_location *ret, struct kl_err *err);
-#define KL__RESTORE_KEY KL_S("restore") /* job key shared by all restores, so that only one runs at a time */
 #define KL__BACKUP_KEY_BYTES (KL_BACKUP_PATH_MAX + 16)
 /* Builds in `ret` and returns the job key of a backup to `path`. */
 struct kl_slice kl__backup_key(const char *path, char ret[KL__BACKUP_KEY_BYTES]);

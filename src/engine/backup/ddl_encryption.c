@@ -1,7 +1,8 @@
-/* ALTER ENCRYPTION SET KEYRING, which runs in the query pool. A keyring may be stored wherever a backup may. */
+/* ALTER ENCRYPTION, which runs in the query pool. A keyring may be stored wherever a backup may. */
 #include "engine/backup/backup.h"
 #include "engine/backup/directory_internal.h"
 #include "engine/ddl/ddl.h"
+#include "engine/encryption/encryption.h"
 #include "engine/users/keyring.h"
 
 #include <unistd.h>
@@ -36,10 +37,19 @@ static enum kl_rc set_keyring(struct kl__ddl *d, struct kl_err *err) {
     return KL_OK;
 }
 
-static void set_in_pool(struct kl__ddl *d) {
+static enum kl_rc start_rotation(struct kl__ddl *d, struct kl_err *err) {
+    char id[KL__JOB_ID_BYTES];
+    struct kl__audit_entry audit;
+    KL_TRY(kl__encryption_rotate(d->run->e, &d->run->x->cancelled, id, err));
+    kl__audit_of(d->stmt->bound.plan, &d->stmt->session, d->run->x->arena, &audit);
+    kl__ddl_set_message(d, "Key rotation started. Job ID: %s", id);
+    return kl__audit_sync(d->run->e, &audit, err);
+}
+
+static void run_in_pool(struct kl__ddl *d) {
     kl_err_clear(d->run->err);
     kl_pool_wait_begin();
-    enum kl_rc rc = set_keyring(d, d->run->err);
+    enum kl_rc rc = d->stmt->bound.plan->name.len > 0 ? start_rotation(d, d->run->err) : set_keyring(d, d->run->err);
     kl_pool_wait_end();
     kl__ddl_finish(d, rc);
 }
@@ -47,6 +57,6 @@ static void set_in_pool(struct kl__ddl *d) {
 void kl__alter_encryption_start(struct kl__run *r, struct kl__stmt *s) {
     struct kl__ddl *d = kl__ddl_new(r, s);
     if (d != NULL) {
-        kl__ddl_to_pool(d, set_in_pool);
+        kl__ddl_to_pool(d, run_in_pool);
     }
 }

@@ -389,6 +389,7 @@ static enum kl_rc put_file(struct kl__replay *r, const struct target *x, const s
     if (path == NULL) {
         return no_memory(err);
     }
+    KL_TRY(kl__restore_note_header(r->run, f.header, err));
     f.path = kl_slice_str(path);
     struct kl_buf record = {0};
     kl_file_encode(&f, &record);

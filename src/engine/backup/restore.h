@@ -87,7 +87,8 @@ struct kl__restore_run {
     struct kl_map key_list_bytes;      /* user -> size of the user's last record in key_lists */
     struct kl_map erased_owners;       /* set of the users in SHARED tables whose keys are destroyed */
     bool begun, published;
-    bool was_done; /* an earlier run of the job has committed the completion marker */
+    bool has_plain_files; /* the run has requested the encryption of the files that it adds */
+    bool was_done;        /* an earlier run of the job has committed the completion marker */
     /* earlier runs of the job have restored the durable streams and agent calls of the users before this position in
      * the backup */
     size_t activity_done;
@@ -282,5 +283,7 @@ enum kl_rc kl__restore_in_place(
 /* ---- one tenant (restore_users.c) ---- */
 /* Runs the steps of a job that restores the users who match run->user, without changing any other user. */
 enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err);
+/* Requests the encryption job if a file with this header is plaintext. Call it before committing the file's record. */
+enum kl_rc kl__restore_note_header(struct kl__restore_run *run, struct kl_slice header, struct kl_err *err);
 
 #endif

@@ -160,6 +160,7 @@ static enum kl_rc add_segment(struct load *l, int64_t last, uint32_t file, struc
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     l->files[l->n_files++] = (struct file){file, s.storage_id, s.path};
+    KL_TRY(kl__restore_note_header(l->run, s.header, err));
     kl_segment_encode(&s, &changed);
     enum kl_rc rc = changed.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")
                                    : add_at(l, KL_CF_SEG, last, kl_buf_view(&changed), err);
@@ -198,6 +199,7 @@ static enum kl_rc add_file(struct load *l, int64_t id, uint32_t file, struct kl_
         l->files[l->n_files++] = (struct file){file, storage_id, path};
     }
     f.path = kl_slice_str(path);
+    KL_TRY(kl__restore_note_header(l->run, f.header, err));
     kl_file_encode(&f, &changed);
     kl_file_key(&key, &l->scope, l->to->table->id, id);
     enum kl_rc rc = changed.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")

@@ -1,6 +1,7 @@
 /* Helpers that the steps of a restore share, for lists, for users who were erased after the backup and for access to
  * the backup's files. Runs on the job's thread. */
 #include "engine/backup/restore.h"
+#include "engine/encryption/encryption.h"
 
 enum kl_rc kl__restore_list_add(struct kl__restore_run *run, struct kl__restore_list *l, struct kl_slice name,
     struct kl_slice record, struct kl_err *err) {
@@ -25,6 +26,14 @@ bool kl__restore_skips_account(const struct kl__restore_run *run, struct kl_slic
 
 void kl__restore_record_erasure(struct kl__restore_run *run, struct kl_slice user, int64_t until_us) {
     kl_map_put(&run->erased, user, (void *)(intptr_t)KL_MAX(until_us, kl__restore_erased_us(run, user)));
+}
+
+enum kl_rc kl__restore_note_header(struct kl__restore_run *run, struct kl_slice header, struct kl_err *err) {
+    if (header.len > 0 || run->has_plain_files) {
+        return KL_OK;
+    }
+    run->has_plain_files = true;
+    return kl__encryption_request(run->engine, err);
 }
 
 enum kl_rc kl__restore_prepare_file(const struct kl__restore_run *run, uint32_t number, struct kl_err *err) {

@@ -64,6 +64,7 @@ enum kl_rc kl__job_submit(
     struct kl_engine *e, const struct kl__job_request *r, char ret_id[KL__JOB_ID_BYTES], struct kl_err *err);
 /* Returns true if a job with this key is queued or running. */
 bool kl__job_is_active(struct kl_engine *e, struct kl_slice key);
+#define KL__RESTORE_KEY KL_S("restore") /* job key shared by all restores, so that only one runs at a time */
 /* Subject of a flush job that covers only the partitions that are due under the table's flush policy. */
 #define KL__FLUSH_DUE KL_S("due")
 /* Submits a job of kind "flush" or "compact" for a table, with a key derived from the kind and the table name. subject

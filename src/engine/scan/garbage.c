@@ -73,7 +73,7 @@ bool kl__segments_share_dir(const struct kl_segment *a, const struct kl_segment 
 }
 
 /* Returns true if a remaining segment has its file in the same directory as the segment `of`. Also returns true if a
- * segment record cannot be read. */
+ * segment record cannot be read. Encrypted segments do not keep the manifest of a plaintext one. */
 static bool dir_is_in_use(
     struct kl__writer *w, struct kl__shard *s, const struct kl__garbage_segments *g, const struct kl_segment *of) {
     struct kl_key prefix;
@@ -90,7 +90,7 @@ static bool dir_is_in_use(
         bool known = kl_key_parse(kl_iter_key(it), &scope, &table, &rest) == KL_OK;
         if (!(known && table == g->dropped_table) && !kl_slice_eq(kl_iter_value(it), KL__NO_SEGMENT)) {
             found = kl_segment_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &w->scratch, &x) != KL_OK ||
-                    kl__segments_share_dir(&x, of);
+                    (x.header.len == of->header.len && kl__segments_share_dir(&x, of));
         }
         kl_arena_rewind(&w->scratch, mark);
     }

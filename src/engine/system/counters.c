@@ -1,6 +1,7 @@
 /* Implements kl_engine_stats, which combines the engine-wide counters with those of each event loop and writer thread.
  * The per-thread counters need no lock and share no cache line: only the owning thread updates a counter, and readers
  * compute the sum. */
+#include "engine/encryption/encryption.h"
 #include "engine/index/vector.h"
 #include "engine/jobs/jobs.h"
 #include "engine/scan/tiers.h"
@@ -45,6 +46,8 @@ void kl_engine_stats(struct kl_engine *e, struct kl_engine_stats *ret) {
         .last_backup_s = (uint64_t)jobs.last_backup_us / 1000000,
         .failing_schedules = e->failing_schedules,
     };
+    struct kl__encryption_status encryption;
+    ret->encrypting = kl__encryption_status(e, &encryption, &(struct kl_err){0}) != KL_OK || encryption.is_incomplete;
     struct kl_cold_stats cold;
     kl_cold_stats(e->cold->files, &cold);
     ret->cold_cache_bytes = cold.cache_bytes;

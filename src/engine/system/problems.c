@@ -6,10 +6,12 @@
 #include "connector/connector.h"
 #include "base/json.h"
 #include "cluster/members.h"
+#include "engine/encryption/encryption.h"
 #include "engine/jobs/jobs.h"
 #include "engine/scan/storages.h"
 #include "engine/standing/standing.h"
 #include "engine/system/system_internal.h"
+#include "engine/users/keyring.h"
 #include "topic/topic.h"
 
 #include <stdio.h>
@@ -77,6 +79,13 @@ static const struct {
         "Check the receiver or broker. The connector retries automatically."},
     [KL_PROBLEM_CONNECTOR_LOST] = {"connector_lost", true,
         "Resynchronize the receiver, and increase the retention of the connector's topic."},
+    [KL_PROBLEM_ENCRYPTING] = {"encrypting", false,
+        "Keep all servers online and all master keys configured until the encryption job has completed. If there is no "
+        "such job, run ALTER ENCRYPTION ROTATE."},
+    [KL_PROBLEM_OLD_MASTER_KEY] = {"old_master_key", false,
+        "Run ALTER ENCRYPTION ROTATE, and keep encryption.previous_master_key until its job has completed."},
+    [KL_PROBLEM_KEYRING_FAILED] = {"keyring_failed", true,
+        "Make the keyring's location available, or move it with ALTER ENCRYPTION SET KEYRING."},
 };
 
 const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
@@ -519,6 +528,33 @@ static void check_connector(void *ctx, const struct kl_connector_report *c) {
     }
 }
 
+/* ---- encryption ---- */
+
+static void report_encryption(struct checker *l, enum kl_problem_kind kind, const char *message) {
+    kl_buf_puts(&l->message, message);
+    kl_buf_puts(&l->page, "jobs");
+    kl_buf_puts(&l->sql, "SELECT * FROM system.encryption");
+    report(l, kind, KL_SLICE_NONE, 0);
+}
+
+/* Reports an unfinished conversion or rotation, and a keyring that cannot be updated. */
+static void check_encryption(struct checker *l) {
+    struct kl__encryption_status status;
+    if (l->engine->keyring == NULL || kl__encryption_status(l->engine, &status, &(struct kl_err){0}) != KL_OK) {
+        return;
+    }
+    if (status.is_incomplete) {
+        report_encryption(l, KL_PROBLEM_ENCRYPTING, "Some data is not yet encrypted with the current keys");
+    } else if (status.needs_previous_master_key) {
+        report_encryption(l, KL_PROBLEM_OLD_MASTER_KEY, "The data still depends on the previous master key");
+    }
+    const struct kl_err error = kl__keyring_error(l->engine->keyring);
+    if (error.rc != KL_OK) {
+        kl_buf_puts(&l->message, "The server ");
+        report_encryption(l, KL_PROBLEM_KEYRING_FAILED, error.msg);
+    }
+}
+
 /* ---- clients ---- */
 
 static enum kl_rc read_stalled_count(void *ctx, const char *name, const char *value) {
@@ -552,6 +588,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
     check_backups(&l, check_jobs(&l));
     check_majority(&l);
     check_servers(&l);
+    check_encryption(&l);
     check_clients(&l);
     kl_cat_release(l.cat);
     kl_buf_deinit(&l.page);

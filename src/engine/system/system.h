@@ -18,6 +18,7 @@ struct kl_engine_stats {
     uint64_t jobs_failed;                                         /* failed jobs among those listed in system.jobs */
     uint64_t last_backup_s;     /* start of the last completed backup, in Unix seconds; 0 if none is known */
     uint64_t failing_schedules; /* backup schedules whose last run failed */
+    uint64_t encrypting;        /* 1 if encryption or a key rotation is incomplete */
     struct kl_histogram_sum commit_ns, commit_commands; /* commit durations, and commands per commit */
     struct kl_histogram_sum flush_ns;                   /* durations of the flush jobs that wrote a segment */
 };
@@ -80,6 +81,9 @@ enum kl_problem_kind {
     KL_PROBLEM_CONNECTOR_STOPPED,
     KL_PROBLEM_CONNECTOR_RETRYING,
     KL_PROBLEM_CONNECTOR_LOST,
+    KL_PROBLEM_ENCRYPTING,
+    KL_PROBLEM_OLD_MASTER_KEY,
+    KL_PROBLEM_KEYRING_FAILED,
     KL_PROBLEM_KINDS
 };
 /* Returns the static name of a problem kind, such as "disk_full". */

@@ -1,6 +1,8 @@
 /* Generates the rows of system.backup_schedules and system.encryption. */
+#include "engine/encryption/encryption.h"
 #include "engine/system/system_internal.h"
 #include "engine/users/keyring.h"
+#include "store/rewrite.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -82,18 +84,31 @@ enum kl_rc kl__sys_encryption(struct kl__sys *r, struct kl_err *err) {
     struct kl_engine *e = r->engine;
     struct kl__keyring_status status = {.pages_not_copied = -1};
     char fingerprint[17] = "";
+    struct kl__encryption_status progress = {0};
+    uint64_t store_files = 0;
+    const char *state = "off";
     if (e->keyring != NULL) {
+        KL_TRY(kl__encryption_status(e, &progress, err));
+        KL_TRY(kl_store_count_plaintext(e->o.store, &store_files, err));
+        state = progress.is_incomplete ? "encrypting" : "on";
         KL_TRY(kl__keyring_status(e->keyring, &status, err));
         snprintf(fingerprint, sizeof(fingerprint), "%016" PRIx64, kl_master_key_fingerprint(e->o.master_key, false));
     }
     kl__sys_i64(r, e->o.server_info.node_id);
+    kl__sys_text(r, state);
     kl__sys_optional(r, KL_T_TEXT, kl_slice_str(fingerprint));
+    if (e->keyring != NULL) {
+        kl__sys_i64(r, (int64_t)(progress.plain_files + store_files));
+    } else {
+        kl__sys_null(r, KL_T_BIGINT);
+    }
     kl__sys_optional(r, KL_T_TEXT, kl_slice_str(status.locations.current));
     if (status.pages_not_copied >= 0) {
         kl__sys_i64(r, status.pages_not_copied);
     } else {
         kl__sys_null(r, KL_T_BIGINT);
     }
+    kl__sys_time(r, progress.rotated_us);
     kl__sys_optional(r, KL_T_TEXT, kl_slice_str(status.error.msg));
     return kl__sys_rc(r);
 }

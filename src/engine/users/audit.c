@@ -340,8 +340,9 @@ static struct kl_slice target_of(const struct kl_plan *p, struct kl_arena *arena
         return print_target(arena, "session:", p->name);
     case KL_PLAN_BACKUP:
         return p->user != NULL ? print_target(arena, "user:", p->user->id) : print_target(arena, "path:", p->text);
-    case KL_PLAN_RESTORE:
     case KL_PLAN_ALTER_ENCRYPTION:
+        return p->name.len > 0 ? print_target(arena, "keys:", p->name) : print_target(arena, "path:", p->text);
+    case KL_PLAN_RESTORE:
         return print_target(arena, "path:", p->text);
     case KL_PLAN_COPY_TO:
         return print_target(arena, "storage:", print_path(arena, p->file));

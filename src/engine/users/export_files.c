@@ -1,5 +1,6 @@
 /* Names, lists, requests, looks up and removes export files. */
 #include "engine/scan/storages.h"
+#include "crypto/keyset.h"
 #include "crypto/object.h"
 #include "engine/shard/owner_key.h"
 #include "engine/users/export_files.h"
@@ -39,6 +40,12 @@ struct dirs {
     char paths[2][PATH_MAX];
     size_t n;
 };
+
+/* Returns the first kind of directory whose files are accepted. */
+static size_t first_dir(struct kl_engine *e) {
+    struct kl_keyset *keys = kl_store_keys(e->o.store);
+    return keys == NULL || kl_keyset_status(keys).accepts_plaintext ? PLAINTEXT : ENCRYPTED;
+}
 
 static enum kl_rc user_dirs(struct kl_engine *e, struct kl_slice user, struct dirs *ret, struct kl_err *err) {
     char alias[KL__OWNER_ALIAS_BYTES], escaped[3 * KL_USER_ID_MAX + 1];
@@ -117,7 +124,7 @@ static enum kl_rc each_file(
 enum kl_rc kl__exports_each(struct kl_engine *e, struct kl_slice user, kl__export_visit *visit, void *ctx) {
     struct dirs dirs;
     KL_TRY(user_dirs(e, user, &dirs, NULL));
-    for (size_t i = 0; i < dirs.n; i++) {
+    for (size_t i = first_dir(e); i < dirs.n; i++) {
         KL_TRY(each_file(
             &(struct kl__export_file){.user = user, .is_encrypted = i == ENCRYPTED}, dirs.paths[i], visit, ctx));
     }
@@ -172,6 +179,9 @@ static enum kl_rc visit_user(void *ctx, const char *name) {
     kl_autofree char *dir_path = kl_xprintf("%s/%s", all->engine->o.exports_dir, name);
     if (strstr(name, "..") != NULL) {
         return each_file(&(struct kl__export_file){.is_encrypted = true}, dir_path, visit_encrypted, ctx);
+    }
+    if (first_dir(all->engine) != PLAINTEXT) {
+        return KL_OK;
     }
     char user[NAME_MAX + 1];
     size_t len = 0;
@@ -235,7 +245,7 @@ char *kl__export_find(struct kl_engine *e, struct kl_slice user, const char *nam
     if (user_dirs(e, user, &dirs, NULL) != KL_OK) {
         return NULL;
     }
-    for (size_t i = 0; i < dirs.n; i++) {
+    for (size_t i = first_dir(e); i < dirs.n; i++) {
         char *path = kl_xprintf("%s/%s", dirs.paths[i], name);
         if (kl_path_exists(path)) {
             return path;
@@ -252,6 +262,9 @@ enum kl_rc kl__export_install(struct kl_engine *e, struct kl_slice user, const c
     KL_TRY(user_dirs(e, user, &dirs, err));
     KL_TRY(read_header(file, header, err));
     size_t kind = kl_slice_starts_with(kl_slice(header, sizeof(header)), KL_CRYPTO_MAGIC) ? ENCRYPTED : PLAINTEXT;
+    if (kind < first_dir(e)) {
+        return kl_fail(err, KL_E_CORRUPT, "the export file is not encrypted");
+    }
     if (kind >= dirs.n) {
         return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" has no encryption key", KL_FMT(user));
     }
@@ -337,6 +350,87 @@ enum kl_rc kl_engine_export_open(struct kl_engine *e, struct kl_slice user, stru
     }
     *ret_bytes = w.file.bytes;
     return found ? open_file(e, &w.file, ret, err) : KL_E_NOT_FOUND;
+}
+
+/* ---- encrypting existing exports ---- */
+
+#define COPY_BYTES ((size_t)512 << 10)
+
+struct conversion {
+    struct kl_engine *engine;
+    const _Atomic bool *stop;
+    struct kl_err *err;
+};
+
+/* Writes a plaintext export and its label to `fd` in encrypted form, and syncs the file. */
+static enum kl_rc write_encrypted(const struct kl__export_file *f, struct kl_crypto_reader *reader,
+    const struct kl_crypto_key *key, int fd, struct kl_err *err) {
+    __attribute__((cleanup(kl_crypto_writer_deinit))) struct kl_crypto_writer writer;
+    kl_autofree char *bytes = kl_xmalloc(COPY_BYTES);
+    char label[KL__EXPORT_LABEL_BYTES] = {0};
+    bool ok = fd >= 0;
+    kl_crypto_writer_init(&writer, fd, key);
+    for (size_t n = COPY_BYTES; ok && n == COPY_BYTES;) {
+        KL_TRY(kl_crypto_read(reader, COPY_BYTES, bytes, &n, err));
+        ok = kl_crypto_write(&writer, kl_slice(bytes, n));
+    }
+    snprintf(label, sizeof(label), "%.*s%s", KL_FMT(f->user), strrchr(f->path, '/'));
+    if (!ok || !kl_crypto_write(&writer, kl_slice(label, sizeof(label))) || !kl_crypto_writer_finish(&writer) ||
+        fsync(fd) != 0) {
+        return kl_fail(err, KL_E_IO, "could not write an encrypted export: %s", strerror(errno));
+    }
+    return KL_OK;
+}
+
+/* Installs an encrypted copy of an export, unless it has just expired or its user was erased. */
+static enum kl_rc encrypt_export(void *ctx, const struct kl__export_file *f) {
+    const struct conversion *c = ctx;
+    struct kl_engine *e = c->engine;
+    struct kl_crypto_reader *reader = NULL;
+    struct kl_crypto_key key;
+    int64_t start_ns = kl_clock_mono_ns();
+    KL_TRY(kl_deadline_check(&(struct kl_deadline){.cancelled = c->stop}, c->err));
+    enum kl_rc rc = kl_user_key_get(e->o.user_keys, f->user, &key, c->err);
+    if (rc == KL_OK) {
+        rc = kl_crypto_open_file(f->path, NULL, KL_SLICE_NONE, &reader, c->err);
+    }
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+
+    kl_autofree char *file = kl_xprintf("%s/export-XXXXXX", e->o.temp_dir), *installed = NULL;
+    int fd = mkostemp(file, O_CLOEXEC);
+    rc = write_encrypted(f, reader, &key, fd, c->err);
+    if (rc == KL_OK) {
+        rc = kl__export_install(e, f->user, basename(f->path), file, &installed, c->err);
+    }
+    if (installed != NULL && kl__is_erased_since(e, f->user, start_ns)) {
+        unlink(installed);
+    }
+    if (fd >= 0) {
+        close(fd);
+        unlink(file);
+    }
+    kl_crypto_reader_free(reader);
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+static enum kl_rc encrypt_dir(void *ctx, const char *name) {
+    const struct conversion *c = ctx;
+    kl_autofree char *path = kl_xprintf("%s/%s", c->engine->o.exports_dir, name);
+    if (strstr(name, "..") != NULL) {
+        return KL_OK;
+    }
+    KL_TRY(visit_user(&(struct user_visitor){c->engine, encrypt_export, ctx}, name));
+    KL_TRY(kl_fault_check("encryption.export", c->err));
+    if (kl_dir_remove(path) != KL_OK) {
+        return kl_fail(c->err, KL_E_IO, "could not remove the plaintext exports in \"%s\"", path);
+    }
+    return kl_file_sync_parent(path, c->err);
+}
+
+enum kl_rc kl__exports_encrypt(struct kl_engine *e, const _Atomic bool *stop, struct kl_err *err) {
+    return each_dir(e, encrypt_dir, &(struct conversion){e, stop, err});
 }
 
 /* ---- removing exports ---- */

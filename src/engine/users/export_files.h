@@ -63,6 +63,9 @@ enum kl_rc kl__export_replicate(
  * false if some may still be missing, so the caller should retry. */
 bool kl__exports_fetch(struct kl_engine *e, struct kl_slice user);
 
+/* Encrypts this node's plaintext exports. Deletes them instead if their user has no key, or if the store no longer
+ * accepts plaintext files. */
+enum kl_rc kl__exports_encrypt(struct kl_engine *e, const _Atomic bool *stop, struct kl_err *err);
 /* Removes the exports that are older than the retention period. */
 void kl__exports_sweep(struct kl_engine *e);
 /* Removes all exports of a user from this node. */

@@ -243,6 +243,7 @@ static enum kl_rc copy_pages(
         }
         KL_TRY(dir_get(d, id, ".keys", &current, err));
         KL_TRY(kl_key_page_export(k->keys, id, kl_buf_view(&current), kl_buf_view(&previous), &merged, err));
+        KL_TRY(kl_fault_check("keyring.page", err));
         if (merged.len > 0) {
             KL_TRY(dir_put(d, id, ".keys", kl_buf_view(&merged), err));
         }
@@ -253,8 +254,11 @@ static enum kl_rc copy_pages(
     return KL_OK;
 }
 
+/* Fails unless the location has this root key, or the one that it is replacing. */
 static enum kl_rc check_root(const struct dir *d, uint64_t root, struct kl_err *err) {
-    if (kl_map_get(&d->roots, key_of(&root)) == NULL) {
+    struct kl_encryption_state state;
+    KL_TRY(kl_encryption_state_get(d->engine->o.user_keys, NULL, &state, err));
+    if (kl_map_get(&d->roots, key_of(&root)) == NULL && kl_map_get(&d->roots, key_of(&state.old_root)) == NULL) {
         return kl_fail(err, KL_E_IO, "the keyring of this database is missing from %s", d->location);
     }
     return KL_OK;
@@ -377,6 +381,55 @@ static enum kl_rc set_locked(struct kl__keyring *k, struct kl__keyring_change *c
     return KL_OK;
 }
 
+/* ---- rotation ---- */
+
+struct new_root {
+    struct kl__awaited awaited;
+    uint64_t id;
+    const struct kl_buf *wrapped;
+};
+
+static enum kl_rc apply_new_root(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct new_root *root = KL_CONTAINER_OF(c, struct new_root, awaited.cmd);
+    return kl_root_key_replace(w->engine->o.user_keys, s->batch, root->id, kl_buf_view(root->wrapped), &c->err);
+}
+
+enum kl_rc kl__keyring_replace_root(struct kl__keyring *k, struct kl_err *err) {
+    kl_secret struct kl_buf wrapped = {0};
+    struct new_root root = {.wrapped = &wrapped};
+    KL_TRY(kl_root_key_generate(k->keys, &root.id, &wrapped, err));
+
+    /* A sync in progress must not write pages under a root key that it has not copied. */
+    pthread_mutex_lock(&k->io_lock);
+    kl__awaited_init(&root.awaited, k->engine, KL_SHARD_META, apply_new_root);
+    enum kl_rc rc = kl__awaited_end(&root.awaited, kl__cmd_post(&root.awaited.cmd), err);
+    pthread_mutex_unlock(&k->io_lock);
+    return rc;
+}
+
+/* Implements kl__keyring_delete_root. Compares all pages again, in case a deposed leader has overwritten one. */
+static enum kl_rc delete_root_locked(struct kl__keyring *k, uint64_t id, const _Atomic bool *stop, struct kl_err *err) {
+    struct kl_keyring_locations at;
+    scoped_dir d = {0};
+    pthread_mutex_lock(&k->lock);
+    kl_map_clear(&k->copied);
+    pthread_mutex_unlock(&k->lock);
+    KL_TRY(sync_locked(k, stop, err));
+    KL_TRY(kl_keyring_locations_get(k->keys, &at, err));
+    if (at.current[0] == '\0') {
+        return KL_OK;
+    }
+    KL_TRY(dir_open(&d, k->engine, at.current, stop, err));
+    return dir_delete(&d, id, ".root", err);
+}
+
+enum kl_rc kl__keyring_delete_root(struct kl__keyring *k, uint64_t id, const _Atomic bool *stop, struct kl_err *err) {
+    pthread_mutex_lock(&k->io_lock);
+    enum kl_rc rc = delete_root_locked(k, id, stop, err);
+    pthread_mutex_unlock(&k->io_lock);
+    return rc;
+}
+
 /* ---- entry points ---- */
 
 enum kl_rc kl__keyring_sync(struct kl__keyring *k, const _Atomic bool *stop, struct kl_err *err) {
@@ -442,6 +495,16 @@ enum kl_rc kl__keyring_status(struct kl__keyring *k, struct kl__keyring_status *
     }
     pthread_mutex_unlock(&k->lock);
     return KL_OK;
+}
+
+struct kl_err kl__keyring_error(struct kl__keyring *k) {
+    struct kl_err error = {0};
+    pthread_mutex_lock(&k->lock);
+    if (!k->engine->follows && k->first_id == k->engine->first_id) {
+        error = k->error;
+    }
+    pthread_mutex_unlock(&k->lock);
+    return error;
 }
 
 static void run_sync(struct kl_task *t) {

@@ -4,6 +4,8 @@
  *   <16 hex digits>.root   the root key with that id, wrapped by the master key
  *   <16 hex digits>.keys   the page with that id, encrypted with the root key
  *
+ * During a rotation there are two root keys, and each page uses one of them.
+ *
  * Only the leader writes them. A key that is destroyed in the keyring stays destroyed, even if the store has it. The
  * root key's file identifies the database, and only ALTER ENCRYPTION creates it. An unmounted disk is therefore an
  * error, and cannot lead to a second copy that later erasures would miss. */
@@ -25,6 +27,10 @@ void kl__keyring_poll(struct kl_engine *e);
 /* Copies all pages that were committed before the call, imports those that only the keyring has, and deletes the
  * keyring at the previous location. Succeeds if no keyring is set. Blocks, and must not run on a writer thread. */
 enum kl_rc kl__keyring_sync(struct kl__keyring *k, const _Atomic bool *stop, struct kl_err *err);
+/* Commits a new root key, which starts a rotation. The next sync adds it to the keyring. Blocks likewise. */
+enum kl_rc kl__keyring_replace_root(struct kl__keyring *k, struct kl_err *err);
+/* Verifies every page in the keyring, and then deletes the root key that a rotation has replaced. Blocks likewise. */
+enum kl_rc kl__keyring_delete_root(struct kl__keyring *k, uint64_t id, const _Atomic bool *stop, struct kl_err *err);
 
 struct kl__keyring_change {
     const char *location;
@@ -52,5 +58,7 @@ struct kl__keyring_status {
 };
 /* Gets the status without accessing the keyring. Reads the store. */
 enum kl_rc kl__keyring_status(struct kl__keyring *k, struct kl__keyring_status *ret, struct kl_err *err);
+/* Returns only the `error` of that status, without reading the store. */
+struct kl_err kl__keyring_error(struct kl__keyring *k);
 
 #endif

@@ -108,6 +108,10 @@ enum kl_rc kl_sql__parse_restore(struct kl_parser *p) {
 enum kl_rc kl_sql__parse_alter_encryption(struct kl_parser *p) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_RESTORE, p->err));
     kl_sql__start_plan(p, KL_PLAN_ALTER_ENCRYPTION);
+    if (kl_sql__take(p, "rotate")) {
+        p->plan->name = KL_S("rotate");
+        return kl_sql__need_end(p);
+    }
     KL_TRY(kl_sql__need(p, "set keyring to"));
     KL_TRY(kl_sql__take_backup_location(p));
     p->plan->replace = kl_sql__take(p, "replace");

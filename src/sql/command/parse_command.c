@@ -224,7 +224,7 @@ static void hint_syntax(const struct kl_parser *p) {
         {KL_PLAN_CREATE_TOPIC, "CREATE TOPIC app.due [PARTITIONS 4] [WITH (..)] [FROM QUERY (SELECT ..)]"},
         {KL_PLAN_STANDING, "ALTER TOPIC app.wake ADD QUERY name (SELECT ..) [FOR USER 'alice'], or DROP QUERY name"},
         {KL_PLAN_ALTER_BACKUP_SCHEDULE, "ALTER BACKUP SCHEDULE nightly PAUSE, RESUME or RUN"},
-        {KL_PLAN_ALTER_ENCRYPTION, "ALTER ENCRYPTION SET KEYRING TO [STORAGE 'offsite'] 'path' [REPLACE]"},
+        {KL_PLAN_ALTER_ENCRYPTION, "ALTER ENCRYPTION SET KEYRING TO [STORAGE 'offsite'] 'path' [REPLACE], or ROTATE"},
         {KL_PLAN_CREATE_CONNECTOR,
             "CREATE CONNECTOR shop.hook FROM TABLE shop.orders TO WEBHOOK 'https://..' [WITH (..)]"},
         {KL_PLAN_ALTER_CONNECTOR, "ALTER CONNECTOR shop.hook PAUSE, RESUME or SET (concurrency = 16)"},

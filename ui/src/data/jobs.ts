@@ -23,7 +23,7 @@ export interface Job {
 
 const titles: Record<string, string> = {
   flush: 'Flush', compact: 'Compact', cleanup: 'Clean up', backup: 'Back up', restore: 'Restore', user_export: 'Export',
-  user_cleanup: 'Erase', restore_table: 'Restore', backup_cleanup: 'Delete old backups of',
+  user_cleanup: 'Erase', restore_table: 'Restore', backup_cleanup: 'Delete old backups of', encryption: 'Encrypt',
 };
 
 /** Returns the title of a job, such as `Flush chat.messages`. */
