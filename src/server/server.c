@@ -70,9 +70,6 @@ static enum kl_rc open_data_dir(struct kl_server *s, struct kl_err *err) {
     return kl_dir_create(s->staging_dir, 0700, err);
 }
 
-/* Only the test servers define this symbol. */
-extern const bool kl_is_test_server __attribute__((weak));
-
 /* Loads the master key. If there is one, also disables core dumps, which would contain keys and plaintext. */
 static enum kl_rc load_master_key(struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
@@ -82,9 +79,6 @@ static enum kl_rc load_master_key(struct kl_server *s, struct kl_err *err) {
         .n_command = c->encryption_command.count,
         .data_dir = c->storage_data_path,
         .retry_ms = KMS_RETRY_MS};
-    if (o.current[0] != '\0' && &kl_is_test_server == NULL) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "encryption at rest is not available yet");
-    }
     KL_TRY(kl_master_key_new(&o, &s->master_key, err));
     if (s->master_key != NULL && s->mode == KL_SERVER_PROGRAM) {
         /* Linux ignores a limit of 0 if dumps are piped to a program, but a limit of 1 prevents both kinds. */
