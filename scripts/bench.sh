@@ -16,7 +16,7 @@ prepare() {
 case "$name" in
 sql) prepare && bench/run.sh "${arguments[@]}" ;;
 live | cold) prepare && bench/run.sh "--$name" "${arguments[@]}" ;;
-all_users | history | memory | million | pgwire | policies | standing | topics | triggers)
+all_users | encryption | history | memory | million | pgwire | policies | standing | topics | triggers)
     prepare && tsx "bench/$name.ts" "${arguments[@]}"
     ;;
 connectors) prepare kafka && tsx bench/connectors.ts "${arguments[@]}" ;;
@@ -24,7 +24,7 @@ streams) prepare durable-streams && tsx bench/streams.ts "${arguments[@]}" ;;
 search) prepare && tsx bench/search.ts && tsx bench/search_text.ts ;;
 queries) prepare prisma && tsx bench/queries/main.ts "${arguments[@]}" ;;
 *)
-    echo "unknown benchmark \"$name\": the names are sql, live, cold, all_users, connectors," \
+    echo "unknown benchmark \"$name\": the names are sql, live, cold, all_users, connectors, encryption," \
         "history, memory, million, pgwire, policies, queries, search, standing, streams, topics and triggers" >&2
     exit 2
     ;;
