@@ -21,6 +21,7 @@ const sections: [string, string, string[]][] = [
     'pagination', 'files', 'text-search', 'topics',
     'webhooks', 'kafka', 'standing-queries', 'triggers', 'rules', 'quotas', 'table-quotas', 'all-users',
     'multi-tenancy', 'schema-changes', 'testing', 'query-performance', 'console', 'embedding', 'from-supabase',
+    'encryption',
   ]],
   ['Build with AI', 'guides', ['agents', 'mcp', 'history', 'durable-streams', 'vector-search', 'memory']],
   ['PostgreSQL clients', 'guides', ['postgres', 'drivers', 'drivers-javascript', 'drivers-python', 'drivers-other']],

@@ -17,7 +17,8 @@ const documents = ['README.md', ...directories
   .flatMap((dir) => readdirSync(join(root, 'docs', dir)).map((file) => join('docs', dir, file)))
   .filter((path) => path.endsWith('.md'))];
 // cluster_docs.test.ts runs the cluster pages, and sdk/test/docs.test.ts runs the SDK pages that continue sdk.md.
-const TESTED_ELSEWHERE = /^docs\/(operating\/cluster|reference\/sdk)-/;
+// The encryption guide needs keys and restarts, so encryption_guide.test.ts runs it.
+const TESTED_ELSEWHERE = /^docs\/(operating\/cluster-|reference\/sdk-|guides\/encryption\.)/;
 
 const fenced =
   (path: string, kinds: string) => [...readFileSync(join(root, path), 'utf8')
