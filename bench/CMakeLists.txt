@@ -18,7 +18,7 @@ target_link_libraries(bare_vectors PRIVATE kl_bench kl_types)
 
 # Links the server's usearch loader, which locates the shared library.
 add_executable(bare_hnsw bare_hnsw.c)
-target_link_libraries(bare_hnsw PRIVATE kl_bench kl_engine_index)
+target_link_libraries(bare_hnsw PRIVATE kl_bench kl_storage_index)
 
 # Loads the pinned DuckDB library from the same location as the server.
 target_link_libraries(duckdb_group PRIVATE ${CMAKE_DL_LIBS})

@@ -5,7 +5,7 @@
  *
  * Each vector is a combination of 32 directions plus noise, because real embeddings occupy only a part of their space.
  * The program prints the medians add_us and search_us, and the recall of the ten nearest neighbors. */
-#include "engine/index/usearch.h"
+#include "storage/index/usearch.h"
 #include "options.h"
 #include "types/types.h"
 

@@ -39,7 +39,7 @@ interface Rule {
 const source = /^src\/.*\.[ch]$/;
 // Maps each third-party header to the only directory that may include it.
 const headers = {
-    "rocksdb/c.h": "store", "duckdb.h": "duck", "pg_query.h": "sql", "llhttp.h": "http", "curl/curl.h": "web",
+    "rocksdb/c.h": "store", "duckdb.h": "duck", "pg_query.h": "sql", "llhttp.h": "http", "curl/curl.h": "fetch",
     "histedit.h": "cli", "libstemmer.h": "text", "raft.h": "cluster", "stringprep.h": "auth",
     "librdkafka/rdkafka.h": "connector",
 };

@@ -74,7 +74,7 @@ enum kl_rc kl_key_page_get(struct kl_user_keys *k, uint64_t id, struct kl_buf *o
 enum kl_rc kl_key_page_add(
     struct kl_user_keys *k, struct kl_batch *b, uint64_t id, const char *keys, struct kl_err *err);
 
-/* ---- conversion and rotation (engine/encryption/encryption.h) ---- */
+/* ---- conversion and rotation (modules/encryption/encryption.h) ---- */
 
 struct kl_encryption_state {
     uint64_t conversions;        /* number of pending requests to encrypt plaintext files */
@@ -99,7 +99,7 @@ void kl_root_key_delete(struct kl_batch *b, uint64_t id);
 /* Unwraps all stored root keys, so that later uses need no KMS. Fails if one needs a master key that is not set. */
 enum kl_rc kl_root_keys_load(struct kl_user_keys *k, struct kl_err *err);
 
-/* ---- copying to and from the keyring (engine/users/keyring.h) ---- */
+/* ---- copying to and from the keyring (modules/users/keyring.h) ---- */
 
 #define KL_KEYRING_LOCATION_BYTES 1024
 struct kl_keyring_locations {

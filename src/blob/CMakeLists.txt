@@ -1,1 +1,1 @@
-kl_library(blob DEPS web os base LIBS OpenSSL::Crypto)
+kl_library(blob DEPS fetch os base LIBS OpenSSL::Crypto)

@@ -15,7 +15,7 @@
 /* ---- authentication ---- */
 
 static int by_name(const void *a, const void *b) {
-    return strcmp(((const struct kl_web_header *)a)->name, ((const struct kl_web_header *)b)->name);
+    return strcmp(((const struct kl_fetch_header *)a)->name, ((const struct kl_fetch_header *)b)->name);
 }
 
 static const char *header(const struct kl_blob__request *r, const char *name) {
@@ -30,7 +30,7 @@ static const char *header(const struct kl_blob__request *r, const char *name) {
 /* Appends the string to sign for Shared Key authorization. Of the standard headers that have their own line in it, only
  * Content-Length and Content-MD5 are ever sent. All other headers that are sent are x-ms headers. */
 static void put_to_sign(const struct kl_blob *b, const struct kl_blob__request *r, struct kl_buf *out) {
-    struct kl_web_header sorted[KL_LEN(r->headers)];
+    struct kl_fetch_header sorted[KL_LEN(r->headers)];
     unsigned n = 0;
     kl_buf_printf(out, "%s\n\n\n", r->method);
     if (r->body.size > 0) {

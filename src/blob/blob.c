@@ -122,7 +122,7 @@ enum kl_rc kl_blob_open(const struct kl_blob_config *c, struct kl_blob **ret, st
     KL_ASSERT((size_t)c->type < KL_LEN(kinds));
     kl_arena_init(&b->arena, 0);
     pthread_mutex_init(&b->lock, NULL);
-    b->web = kl_web_new();
+    b->web = kl_fetch_new();
     copy_config(b, c);
     b->ops = kinds[c->type];
     enum kl_rc rc = c->type == KL_BLOB_FILESYSTEM ? open_directory(b, err) : kl_blob__open_remote(b, err);
@@ -144,7 +144,7 @@ void kl_blob_close(struct kl_blob *b) {
     if (!b) {
         return;
     }
-    kl_web_free(b->web);
+    kl_fetch_free(b->web);
     wipe(b->c.key);
     wipe(b->c.token);
     wipe(b->access_token);

@@ -96,7 +96,7 @@ enum kl_rc kl_blob__exchange(struct kl_blob *b, struct kl_blob__request *r, stru
     if (!url) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    const struct kl_web_request request = {.method = r->method,
+    const struct kl_fetch_request request = {.method = r->method,
         .url = url,
         .headers = r->headers,
         .n_headers = r->n_headers,
@@ -110,5 +110,5 @@ enum kl_rc kl_blob__exchange(struct kl_blob *b, struct kl_blob__request *r, stru
         .write = on_body,
         .ctx = &(struct exchange){.r = r, .a = a}};
     a->text.limit = TEXT_BYTES;
-    return kl_web_send(b->web, &request, &a->status, err);
+    return kl_fetch_send(b->web, &request, &a->status, err);
 }

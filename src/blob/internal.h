@@ -12,7 +12,7 @@
 #define KL_BLOB_INTERNAL_H
 
 #include "blob/blob.h"
-#include "web/web.h"
+#include "fetch/fetch.h"
 #include <pthread.h>
 #include <stdio.h>
 #include <sys/types.h>
@@ -56,9 +56,9 @@ struct kl_blob__request {
     const char *method;
     /* if set, the request goes to this URL unsigned; if NULL, it goes to `path` at the store's origin */
     const char *url;
-    const char *path;                               /* percent-encoded URL path */
-    struct kl_web_header query[KL_BLOB__PAIRS_MAX]; /* query parameters, sorted by name */
-    struct kl_web_header headers[KL_BLOB__PAIRS_MAX * 2];
+    const char *path;                                 /* percent-encoded URL path */
+    struct kl_fetch_header query[KL_BLOB__PAIRS_MAX]; /* query parameters, sorted by name */
+    struct kl_fetch_header headers[KL_BLOB__PAIRS_MAX * 2];
     unsigned n_query, n_headers;
     const char *raw_query; /* already encoded query string to append after the other parameters, or NULL */
     struct kl_blob__source body;
@@ -139,7 +139,7 @@ struct kl_blob {
     /* address of the store, as "https://host:port" in `origin` and as "host:port" in `host` */
     const char *origin, *host;
     const char *root; /* percent-encoded URL path of the bucket; ends in '/' */
-    struct kl_web *web;
+    struct kl_fetch *web;
     pthread_mutex_t lock;
     char *access_token; /* gcs: cached access token; protected by lock */
     int64_t access_until_ns;

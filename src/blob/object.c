@@ -79,7 +79,7 @@ enum kl_rc kl_blob__delete_remote(
 
 /* The query parameters and XML element names that each protocol uses for listings. */
 static const struct dialect {
-    struct kl_web_header query[3];
+    struct kl_fetch_header query[3];
     const char *token, *next, *item, *name, *bytes;
 } s3_dialect = {{{"list-type", "2"}, {"max-keys", "1000"}}, "continuation-token", "NextContinuationToken", "Contents",
     "Key", "Size"},

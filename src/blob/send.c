@@ -4,8 +4,8 @@
  * Before retry n, counting from 0, the sender waits a random time between 0 and min(10 s, 100 ms * 2^n), so that
  * clients that failed together do not retry together. It waits at least as long as a Retry-After header requests, up to
  * 30 seconds. */
-#include "blob/internal.h"
 #include "base/json.h"
+#include "blob/internal.h"
 
 #include <stdlib.h>
 #include <time.h>
@@ -42,7 +42,7 @@ void kl_blob__query(struct kl_blob__request *r, const char *name, const char *va
         r->query[i] = r->query[i - 1];
     }
     const char *copy = kl_arena_dup(&r->arena, kl_slice_str(value)).ptr;
-    r->query[i] = (struct kl_web_header){name, copy ? copy : ""};
+    r->query[i] = (struct kl_fetch_header){name, copy ? copy : ""};
 }
 
 void kl_blob__header(struct kl_blob__request *r, const char *name, const char *fmt, ...) {
@@ -53,7 +53,7 @@ void kl_blob__header(struct kl_blob__request *r, const char *name, const char *f
     va_end(ap);
     const char *copy = kl_arena_dup(&r->arena, kl_buf_view(&value)).ptr;
     KL_ASSERT(r->n_headers < KL_LEN(r->headers));
-    r->headers[r->n_headers++] = (struct kl_web_header){name, copy ? copy : ""};
+    r->headers[r->n_headers++] = (struct kl_fetch_header){name, copy ? copy : ""};
     kl_buf_deinit(&value);
 }
 

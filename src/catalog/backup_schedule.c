@@ -1,5 +1,5 @@
 /* Records of backup schedules: the options of CREATE BACKUP SCHEDULE, and the state of the schedule's runs. They are
- * not part of catalog snapshots, because they change with every run. engine/backup/schedule.c executes the runs.
+ * not part of catalog snapshots, because they change with every run. admin/backup/schedule.c executes the runs.
  *
  *   backup schedule, key 22 name
  *     u8 format 1 | u8 flags (1 paused, 2 with log) | s namespace | s location | i64 every | i64 at | u32 keep |

@@ -34,16 +34,16 @@ enum kl_sys_table {
 /* Pseudo table ID in the keys of the stored responses to requests with an Idempotency-Key (request/idempotency.c). */
 #define KL_IDEMPOTENCY_ID 0xE0000000u
 /* Pseudo table IDs in the keys of internal records that belong to a user and are erased with that user. */
-#define KL_HISTORY_ID 0xE0000001u /* earlier versions of rows (engine/history/) */
+#define KL_HISTORY_ID 0xE0000001u /* earlier versions of rows (storage/history/) */
 #define KL_CHANGES_ID 0xE0000002u /* records that describe each commit in the row history */
 #define KL_CALLS_ID 0xE0000003u   /* log of the calls that agents have made */
-#define KL_STREAMS_ID 0xE0000004u /* durable streams (engine/durable/) */
-#define KL_QUERIES_ID 0xE0000005u /* standing queries (engine/standing/) */
+#define KL_STREAMS_ID 0xE0000004u /* durable streams (modules/durable/) */
+#define KL_QUERIES_ID 0xE0000005u /* standing queries (modules/standing/) */
 /* Pseudo table IDs of row history records that belong to no user: the index of commits by user, and the list of rows
- * that an erasure has changed (engine/history/history.h). */
+ * that an erasure has changed (storage/history/history.h). */
 #define KL_CHANGES_BY_USER_ID 0xE0000010u
 #define KL_ERASED_ROWS_ID 0xE0000011u
-/* Pseudo table ID of the record that tracks the storage used by a user who has a quota (engine/quota/). */
+/* Pseudo table ID of the record that tracks the storage used by a user who has a quota (storage/quota/). */
 #define KL_USAGE_ID 0xE0000020u
 /* First ID of the transient tables that exist only within one statement. See kl_table_of_rows. */
 #define KL_ROWS_TABLE_BASE 0xFF000000u
@@ -83,7 +83,7 @@ enum kl_default_kind {
     KL_DEFAULT_SEQUENCE,
     KL_DEFAULT_NEXTVAL, /* nextval() of a standalone sequence (sequence.h); the value is "namespace.name" as TEXT */
 };
-/* Sequence parameters of a SERIAL or identity column. Each partition has its own counter (engine/shard/sequence.h). */
+/* Sequence parameters of a SERIAL or identity column. Each partition has its own counter (storage/shard/sequence.h). */
 struct kl_sequence {
     /* The numeric values are stored on disk. */
     enum kl_sequence_kind {
@@ -166,8 +166,8 @@ enum kl_index_state {
 #define KL_INDEXES_MAX 32 /* maximum number of indexes per table */
 enum kl_index_method {    /* the numeric values are stored on disk */
     KL_INDEX_BTREE = 0,   /* entries sorted by the indexed columns, updated by every write */
-    KL_INDEX_TEXT = 1,    /* full-text index that maps words to rows (engine/index/text.c) */
-    KL_INDEX_HNSW = 2,    /* nearest-neighbor graph of embeddings (engine/index/vector.h) */
+    KL_INDEX_TEXT = 1,    /* full-text index that maps words to rows (storage/index/text.c) */
+    KL_INDEX_HNSW = 2,    /* nearest-neighbor graph of embeddings (storage/index/vector.h) */
 };
 const char *kl_index_method_name(enum kl_index_method m); /* Returns the name of an index method, such as "btree". */
 /* Parsed options of a vector index. Their text form is "cosine m=16 ef=128". */
@@ -256,7 +256,7 @@ void kl_history_text(uint32_t seconds, struct kl_buf *out);
 /* The periods of USER_WRITES. The values are stored on disk. */
 enum kl_period { KL_PERIOD_SECOND, KL_PERIOD_MINUTE, KL_PERIOD_HOUR, KL_PERIOD_DAY, KL_PERIODS };
 const char *kl_period_name(enum kl_period p); /* Returns the name of a period, such as "minute". */
-/* The limits that a table sets for each user (engine/quota/). A limit of 0 means that there is none. */
+/* The limits that a table sets for each user (storage/quota/). A limit of 0 means that there is none. */
 struct kl_table_quotas {
     uint32_t writes[KL_PERIODS]; /* USER_WRITES: inserted and updated rows per period */
     uint64_t bytes;              /* USER_BYTES */

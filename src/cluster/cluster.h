@@ -126,7 +126,7 @@ void kl_cluster_read_barrier(
  * milliseconds ago. Returns INT64_MAX if that is unknown. Lock-free; any thread. */
 int64_t kl_cluster_staleness_ms(const struct kl_cluster *c);
 /* Sets the current sequence number of the relay, through which the leader replicates STREAM rows outside the log
- * (engine/shard/relay.h). Followers receive it with each response to a read barrier, before the barrier's task is
+ * (storage/shard/relay.h). Followers receive it with each response to a read barrier, before the barrier's task is
  * posted. Lock-free; any thread. */
 void kl_cluster_set_relay_seq(struct kl_cluster *c, uint64_t number);
 /* Returns the value of kl_cluster_set_relay_seq that the leader sent in its latest read barrier response. Lock-free;

@@ -19,7 +19,7 @@ struct kl_connectors {
     _Atomic bool stopping;
     /* Connector thread only. */
     struct kl_map runners; /* qualified name -> struct runner */
-    struct kl_web_multi *web;
+    struct kl_fetch_multi *web;
     struct kl_pool *cleanup;
 };
 

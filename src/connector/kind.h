@@ -23,7 +23,7 @@ struct kl_connector__option_spec {
 struct kl_connector__run {
     struct kl_connectors *all;
     const struct kl_connector_host *host;
-    struct kl_web_multi *web;      /* HTTP client that all runs share */
+    struct kl_fetch_multi *web;    /* HTTP client that all runs share */
     struct kl_connector connector; /* with decrypted secrets */
     struct kl_arena arena;         /* freed when the run ends */
     struct kl_connector__feed *feed;

@@ -8,8 +8,8 @@
  * The runner of an incoming connector only starts and stops that connector's thread (incoming.c). */
 #include "connector/incoming.h"
 #include "connector/internal.h"
+#include "fetch/post.h"
 #include "os/os.h"
-#include "web/post.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -266,7 +266,7 @@ static void *run_thread(void *arg) {
     struct kl_connectors *all = arg;
     int64_t term = 0;
     kl_thread_name("connector");
-    all->web = kl_web_multi_new();
+    all->web = kl_fetch_multi_new();
     all->cleanup =
         kl_pool_new(&(struct kl_pool_options){.name = "conn-close", .threads = 2, .capacity = KL_CONNECTORS_MAX});
     while (!all->stopping) {
@@ -297,14 +297,14 @@ static void *run_thread(void *arg) {
         }
 
         eventfd_t count;
-        kl_web_multi_wait(all->web, all->wake_fd, due_ns > now_ns ? (int)((due_ns - now_ns) / 1000000) + 1 : 0);
+        kl_fetch_multi_wait(all->web, all->wake_fd, due_ns > now_ns ? (int)((due_ns - now_ns) / 1000000) + 1 : 0);
         if (all->is_woken && eventfd_read(all->wake_fd, &count) == 0) {
             all->is_woken = false;
         }
     }
     sweep_runners(all);
     kl_pool_free(all->cleanup);
-    kl_web_multi_free(all->web);
+    kl_fetch_multi_free(all->web);
     return NULL;
 }
 

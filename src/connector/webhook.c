@@ -23,7 +23,7 @@
 struct request {
     struct kl_connector__run *run;
     struct kl_connector__delivery *delivery; /* NULL if the slot is free */
-    struct kl_web_transfer *transfer;
+    struct kl_fetch_transfer *transfer;
     struct kl_buf signed_text; /* id.timestamp.body */
     bool is_probe;
 };
@@ -39,7 +39,7 @@ struct webhook {
 
 /* ---- responses ---- */
 
-static bool is_unavailable(const struct kl_web_result *result) {
+static bool is_unavailable(const struct kl_fetch_result *result) {
     int status = result->status;
     return (status == 0 && !result->timed_out) || status == 429 || (status >= 502 && status <= 504);
 }
@@ -63,7 +63,7 @@ static int64_t with_jitter_ns(int64_t seconds) {
 
 /* Frees a request's slot, and reports the outcome to the feed. The error omits the response's body, which may quote
  * user data or secrets. */
-static void on_response(void *ctx, const struct kl_web_result *result) {
+static void on_response(void *ctx, const struct kl_fetch_result *result) {
     struct request *request = ctx;
     struct kl_connector__run *run = request->run;
     struct kl_connector__delivery *d = request->delivery;
@@ -145,10 +145,10 @@ static void send_event(
     hook->n_requests++;
     hook->body_bytes += text.len;
 
-    struct kl_web_header headers[OWN_HEADERS + KL_WEBHOOK_HEADERS_MAX] = {{"content-type", "application/json"},
+    struct kl_fetch_header headers[OWN_HEADERS + KL_WEBHOOK_HEADERS_MAX] = {{"content-type", "application/json"},
         {"webhook-id", id}, {"webhook-timestamp", timestamp}, {"webhook-signature", signatures}};
     memcpy(headers + OWN_HEADERS, settings->headers, settings->n_headers * sizeof(*headers));
-    const struct kl_web_post post = {.url = run->connector.address,
+    const struct kl_fetch_post post = {.url = run->connector.address,
         .proxy = run->host->proxy,
         .allow_private = settings->is_private,
         .headers = headers,
@@ -158,8 +158,8 @@ static void send_event(
         .done = on_response,
         .ctx = request};
     struct kl_err err;
-    if (kl_web_multi_post(run->web, &post, &request->transfer, &err) != KL_OK) {
-        on_response(request, &(struct kl_web_result){.error = err.msg});
+    if (kl_fetch_multi_post(run->web, &post, &request->transfer, &err) != KL_OK) {
+        on_response(request, &(struct kl_fetch_result){.error = err.msg});
     }
 }
 
@@ -167,7 +167,7 @@ static bool has_capacity(const struct kl_connector__run *run) {
     const struct webhook *hook = run->peer;
     return hook->n_requests == 0 ||
            (hook->backoff_ns == 0 && hook->n_requests < hook->settings.concurrency &&
-               hook->body_bytes < BODY_BYTES_MAX && kl_web_multi_count(run->web) < ALL_REQUESTS_MAX);
+               hook->body_bytes < BODY_BYTES_MAX && kl_fetch_multi_count(run->web) < ALL_REQUESTS_MAX);
 }
 
 static int64_t step_webhook(struct kl_connector__run *run, int64_t now_ns) {
@@ -198,7 +198,7 @@ static void close_webhook(struct kl_connector__run *run) {
     struct webhook *hook = run->peer;
     for (struct request *request = hook->requests; request < hook->requests + hook->settings.concurrency; request++) {
         if (request->delivery != NULL) {
-            kl_web_multi_cancel(run->web, request->transfer);
+            kl_fetch_multi_cancel(run->web, request->transfer);
             kl_buf_deinit(&request->signed_text);
         }
     }

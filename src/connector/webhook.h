@@ -3,7 +3,7 @@
 #define KL_CONNECTOR_WEBHOOK_H
 
 #include "connector/kind.h"
-#include "web/post.h"
+#include "fetch/post.h"
 
 #define KL_WEBHOOK_HEADERS_MAX 32
 #define KL_WEBHOOK_RETRIES_MAX 32
@@ -15,7 +15,7 @@ struct kl_webhook_key {
 struct kl_webhook_settings {
     struct kl_webhook_key key, previous_key;
     int64_t previous_until_s; /* Unix time until which requests are also signed with previous_key */
-    struct kl_web_header headers[KL_WEBHOOK_HEADERS_MAX];
+    struct kl_fetch_header headers[KL_WEBHOOK_HEADERS_MAX];
     size_t n_headers;
     int64_t concurrency, timeout_s;
     int64_t retry_s[KL_WEBHOOK_RETRIES_MAX];

@@ -94,7 +94,7 @@ static enum kl_rc parse_headers(
             return kl_fail(err, KL_E_NOMEM, "out of memory");
         }
         KL_TRY(check_header(name, value, err));
-        s->headers[s->n_headers++] = (struct kl_web_header){name.ptr, value.ptr};
+        s->headers[s->n_headers++] = (struct kl_fetch_header){name.ptr, value.ptr};
     }
     return KL_OK;
 }
@@ -121,7 +121,7 @@ enum kl_rc kl_connector__webhook_settings(const struct kl_connector_host *host, 
     KL_TRY(parse_count(
         "timeout_seconds", kl_slice_str(kl_connector_option(c, "timeout_seconds", "15")), 1, 60, &ret->timeout_s, err));
     KL_TRY(parse_retries(kl_connector_option(c, "retry_seconds", DEFAULT_RETRIES), ret, err));
-    return kl_web_check_url(c->address, ret->is_private, err);
+    return kl_fetch_check_url(c->address, ret->is_private, err);
 }
 
 enum kl_rc kl_connector__webhook_configure(const struct kl_connector_host *host, struct kl_connector_change *change,

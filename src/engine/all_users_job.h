@@ -2,7 +2,7 @@
 #ifndef KL_ENGINE_ALL_USERS_JOB_H
 #define KL_ENGINE_ALL_USERS_JOB_H
 
-#include "engine/request/each_user.h"
+#include "query/request/each_user.h"
 
 extern const struct kl__job_kind kl__all_users_kind;
 

@@ -1,9 +1,9 @@
 /* Implements connector_session.h. A transaction is an ordinary request, so constraints, triggers, quotas and history
  * apply to it. */
 #include "engine/connector_session.h"
-#include "engine/request/connector_hook.h"
 #include "engine/request_runner.h"
-#include "engine/topics/connectors.h"
+#include "modules/topics/connectors.h"
+#include "query/request/connector_hook.h"
 
 #include <stdlib.h>
 

@@ -1,31 +1,31 @@
 /* Starts, stops and frees the engine and its components. */
-#include "engine/dml/allowance.h"
-#include "engine/archive/archive.h"
-#include "engine/backup/schedule.h"
-#include "engine/ddl/ddl.h"
-#include "engine/durable/internal.h"
-#include "engine/engine.h"
-#include "engine/follow.h"
-#include "engine/housekeeping.h"
-#include "engine/index/text.h"
-#include "engine/index/vector.h"
-#include "engine/quota/quota.h"
-#include "engine/repair.h"
-#include "engine/scan/storages.h"
-#include "engine/scan/tiers.h"
-#include "engine/shard/duck_pool.h"
-#include "engine/shard/peer_requests.h"
-#include "engine/shard/relay.h"
-#include "engine/shard/sequence.h"
-#include "engine/standing/standing.h"
+#include "admin/backup/schedule.h"
 #include "engine/connector_session.h"
-#include "engine/topics/connectors.h"
-#include "engine/txn/open.h"
-#include "engine/users/erasure.h"
-#include "engine/users/hashing.h"
-#include "engine/users/keyring.h"
-#include "engine/users/users.h"
-#include "engine/shard/due.h"
+#include "engine/engine.h"
+#include "engine/housekeeping.h"
+#include "modules/durable/internal.h"
+#include "modules/standing/standing.h"
+#include "modules/topics/connectors.h"
+#include "modules/users/erasure.h"
+#include "modules/users/hashing.h"
+#include "modules/users/keyring.h"
+#include "modules/users/users.h"
+#include "query/ddl/ddl.h"
+#include "replica/follow.h"
+#include "replica/repair.h"
+#include "storage/archive/archive.h"
+#include "storage/index/text.h"
+#include "storage/index/vector.h"
+#include "storage/quota/quota.h"
+#include "storage/scan/storages.h"
+#include "storage/scan/tiers.h"
+#include "storage/shard/duck_pool.h"
+#include "storage/shard/due.h"
+#include "storage/shard/peer_requests.h"
+#include "storage/shard/relay.h"
+#include "storage/shard/sequence.h"
+#include "txn/dml/allowance.h"
+#include "txn/open.h"
 
 #include <stdlib.h>
 
@@ -143,6 +143,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->o.deleted_retention_hours = o->deleted_retention_hours > 0 ? o->deleted_retention_hours : 168;
     e->user_shards = kl_catalog_user_shards(o->catalog);
     e->partition_cache = kl__partition_cache_new(o->resident_bytes);
+    e->sweep_topics = kl__topics_sweep;
     e->load_cache = kl__load_cache;
     e->text_indexing = kl__text_indexing_new();
     e->vectors = kl__vectors_new(o->vector_index_bytes);

@@ -3,19 +3,19 @@
  * A statement that completes immediately runs here, on the request's event loop. Any other statement is handed to a
  * subdirectory's code together with the run (request/run.h). That code returns control through r->resume, which is
  * next_statement. */
+#include "admin/backup/backup.h"
 #include "cluster/members.h"
 #include "engine/all_users_job.h"
-#include "engine/backup/backup.h"
-#include "engine/ddl/ddl.h"
-#include "engine/dml/allowance.h"
-#include "engine/request/copy.h"
-#include "engine/request/describe.h"
-#include "engine/request/other_nodes.h"
-#include "engine/request/idempotency.h"
-#include "engine/request/do_block.h"
-#include "engine/request/empty_result.h"
-#include "engine/request/function_call.h"
-#include "engine/txn/open.h"
+#include "query/ddl/ddl.h"
+#include "query/request/copy.h"
+#include "query/request/describe.h"
+#include "query/request/do_block.h"
+#include "query/request/empty_result.h"
+#include "query/request/function_call.h"
+#include "query/request/idempotency.h"
+#include "query/request/other_nodes.h"
+#include "txn/dml/allowance.h"
+#include "txn/open.h"
 
 /* ---- steps that run in the query pool ---- */
 

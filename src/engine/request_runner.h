@@ -2,8 +2,8 @@
 #ifndef KL_ENGINE_REQUEST_RUNNER_H
 #define KL_ENGINE_REQUEST_RUNNER_H
 
-#include "engine/request/request.h"
-#include "engine/shard/writer.h"
+#include "query/request/request.h"
+#include "storage/shard/writer.h"
 
 struct kl__request_runner {
     struct kl_loop *loop;

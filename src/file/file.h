@@ -17,7 +17,7 @@
  * other entries, they have:
  *
  *   'S' | document id i64                         -> u64 be: the bytes that the document counts toward quotas
- *   'D' | document id i64 | ...                   -> its durable stream (engine/durable/document.c)
+ *   'D' | document id i64 | ...                   -> its durable stream (modules/durable/document.c)
  *
  * Record format, version 1 (s is a LEB128 length followed by that many bytes):
  *

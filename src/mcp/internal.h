@@ -7,8 +7,8 @@
 #define KL_MCP_INTERNAL_H
 
 #include "base/json.h"
-#include "engine/agents/calls.h"
 #include "mcp/mcp.h"
+#include "modules/agents/calls.h"
 #include "sql/sql.h"
 
 #include <pthread.h>

@@ -3,7 +3,7 @@
  * api/messages.def. */
 #include "auth/agent.h"
 #include "base/json.h"
-#include "engine/users/redeem.h"
+#include "modules/users/redeem.h"
 #include "net/oauth.h"
 #include "net/page.h"
 

@@ -9,7 +9,7 @@
  *   the read barrier        waits until this node has applied that write */
 #include "net/internal.h"
 
-#include "engine/users/provision.h"
+#include "modules/users/provision.h"
 
 #include <stdlib.h>
 

@@ -2,7 +2,7 @@
  *
  * kl_engine_signup changes the account. If the operation establishes that the caller is the account's user, a login
  * follows. */
-#include "engine/users/signup.h"
+#include "modules/users/signup.h"
 #include "net/internal.h"
 
 #include <openssl/crypto.h>

@@ -9,8 +9,8 @@
 #ifndef KL_NET_STREAM_H
 #define KL_NET_STREAM_H
 
-#include "engine/agents/calls.h"
-#include "engine/durable/durable.h"
+#include "modules/agents/calls.h"
+#include "modules/durable/durable.h"
 #include "net/internal.h"
 
 /* State of a stream request, allocated in the request's arena. */

@@ -4,8 +4,8 @@
  * Access is authorized by ordinary statements on the row, which run as the caller. A SELECT returns the document's id.
  * A write then runs an UPDATE of the column, whose commit also stores the data. If the UPDATE finds no row, the SELECT
  * is repeated: either a snapshot has changed the id, or a policy forbids the write. */
-#include "engine/request/stream_row.h"
 #include "net/stream.h"
+#include "query/request/stream_row.h"
 
 #define ATTEMPTS_MAX 8
 #define COLUMN_NAME_MAX 256

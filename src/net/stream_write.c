@@ -9,9 +9,9 @@
  *
  * An agent's log records a call for creating, closing and deleting a stream, but not for an append. The stream itself
  * shows the append, and two more commits for every few words would triple its cost. */
-#include "engine/request/stream_row.h"
-#include "net/stream.h"
 #include "net/page.h"
+#include "net/stream.h"
+#include "query/request/stream_row.h"
 
 #define PRODUCER_NUMBER_MAX ((UINT64_C(1) << 53) - 1) /* limit defined by the durable streams protocol */
 #define CLOSE_ATTEMPTS 8 /* maximum attempts to close a stream into a row while other clients append to it */

@@ -1,1 +1,1 @@
-kl_library(oidc DEPS auth web os base LIBS OpenSSL::Crypto)
+kl_library(oidc DEPS auth fetch os base LIBS OpenSSL::Crypto)

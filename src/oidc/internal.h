@@ -3,8 +3,8 @@
 #define KL_OIDC_INTERNAL_H
 
 #include "base/json.h"
+#include "fetch/fetch.h"
 #include "oidc/oidc.h"
-#include "web/web.h"
 
 #include <openssl/evp.h>
 
@@ -95,7 +95,7 @@ struct kl_oidc__provider {
 };
 struct kl_oidc {
     struct kl_oidc_options o;
-    struct kl_web *web;
+    struct kl_fetch *web;
     _Atomic bool stopping;
     size_t n;
     struct kl_oidc__provider providers[];

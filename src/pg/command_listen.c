@@ -1,9 +1,9 @@
 /* Implements LISTEN, UNLISTEN, NOTIFY and SUBSCRIBE.
  *
  * In PostgreSQL, any user can receive any other user's notifications. Here a channel belongs to the account that logged
- * in (engine/shard/channels.h). It may also name an object with access control: a topic, a table or a query. */
-#include "engine/shard/channels.h"
+ * in (storage/shard/channels.h). It may also name an object with access control: a topic, a table or a query. */
 #include "pg/internal.h"
+#include "storage/shard/channels.h"
 
 #define CHANNELS_MAX 100
 

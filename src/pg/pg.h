@@ -11,10 +11,10 @@
 #ifndef KL_PG_H
 #define KL_PG_H
 
-#include "engine/jobs/connections.h"
-#include "engine/request/request.h"
 #include "pg/advisory.h"
 #include "pg/value.h"
+#include "query/request/request.h"
+#include "storage/jobs/connections.h"
 
 /* ---- requests to the engine ---- */
 #define KL_PG_TAG_MAX 64

@@ -1,6 +1,6 @@
 /* Binds and evaluates the SELECT of a standing query. These functions decide which queries can be maintained
  * incrementally, one row at a time, and compute the effect of a row on the result. They are stateless; the state is in
- * engine/standing/.
+ * modules/standing/.
  *
  * A standing query uses the same plan as the same SELECT sent over HTTP, so their results cannot differ. In all
  * functions, `ev` holds the query's values, the evaluation time, and the current row in the layout of the plan's

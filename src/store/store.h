@@ -9,18 +9,18 @@
  *   idx    scope | index id u32 | encoded columns | _seq i64  -> empty: an entry of a secondary index
  *   idx    scope | index id u32 | encoded columns             -> _seq i64 be: a unique index entry without NULLs
  *   idx    scope | table id u32 | ...                         -> files (file/file.h), counters of SERIAL columns
- *   idx    scope | index id u32 | ...                         -> data of a text index (engine/index/text.c)
+ *   idx    scope | index id u32 | ...                         -> data of a text index (storage/index/text.c)
  *   seg    scope | table id u32 | last _seq i64               -> a segment of archived rows (cold/segment.c)
  *   dead   scope | table id u32 | _seq i64                    -> empty: this archived version was replaced or deleted
  *   dead   scope | KL_IDEMPOTENCY_ID u32 | name                   -> stored response of an idempotent request
- *                                                                (engine/request/idempotency.c)
- *   dead   scope | KL_HISTORY_ID or KL_CHANGES_ID u32 | ...      -> row history (engine/history/history.h)
+ *                                                                (query/request/idempotency.c)
+ *   dead   scope | KL_HISTORY_ID or KL_CHANGES_ID u32 | ...      -> row history (storage/history/history.h)
  *   dead   scope | KL_CHANGES_BY_USER_ID u32 | ...            -> index of the history by user (same file)
  *   dead   scope | KL_ERASED_ROWS_ID u32 | ...                -> rows whose history an erasure removes (same file)
- *   dead   scope | KL_CALLS_ID u32 | ...                      -> tool calls of agents (engine/agents/call_log.c)
- *   dead   scope | KL_STREAMS_ID u32 | ...                    -> durable streams (engine/durable/record.c)
- *   dead   scope | KL_QUERIES_ID u32 | ...                    -> standing queries (engine/standing/record.c)
- *   dead   scope | KL_USAGE_ID u32 | ...                      -> storage quota usage (engine/quota/ledger.c)
+ *   dead   scope | KL_CALLS_ID u32 | ...                      -> tool calls of agents (modules/agents/call_log.c)
+ *   dead   scope | KL_STREAMS_ID u32 | ...                    -> durable streams (modules/durable/record.c)
+ *   dead   scope | KL_QUERIES_ID u32 | ...                    -> standing queries (modules/standing/record.c)
+ *   dead   scope | KL_USAGE_ID u32 | ...                      -> storage quota usage (storage/quota/ledger.c)
  *   log    topic id u32 | partition u16 | offset u64          -> a topic message (topic/message.c)
  *   meta   object kind u8 | id bytes                          -> a record of that kind (catalog/, auth/, engine/)
  *

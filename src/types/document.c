@@ -1,5 +1,5 @@
 /* The DOCUMENT type: the id of a collaborative document, as 19 decimal digits. The content is stored separately from
- * the row (engine/durable/document.c). */
+ * the row (modules/durable/document.c). */
 #include "types/internal.h"
 
 #define DIGITS 19

@@ -1,6 +1,6 @@
 /* Fuzzes the backup manifest decoder. A valid checksum is appended to the input so that decoding gets past the checksum
  * test. An accepted manifest must be unchanged by another round of encoding and decoding. */
-#include "engine/backup/directory_internal.h"
+#include "admin/backup/directory_internal.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

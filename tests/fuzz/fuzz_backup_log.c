@@ -4,8 +4,8 @@
  *   u8 length | a user's stream | the stream of the database key
  *
  * Page 0 has the database key in slot 0, the user's key in slot 1, and a destroyed key in slot 2. */
-#include "engine/backup/directory_internal.h"
-#include "engine/backup/log_blocks.h"
+#include "admin/backup/directory_internal.h"
+#include "admin/backup/log_blocks.h"
 #include "log/log.h"
 
 #include <openssl/sha.h>

@@ -1,5 +1,5 @@
 /* Fuzzes the decoders of durable stream records and offsets. Accepted input must be unchanged by a round trip. */
-#include "engine/durable/internal.h"
+#include "modules/durable/internal.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {

@@ -1,6 +1,6 @@
 /* Fuzzes the decoders of row history. The whole input is decoded both as a change record and as a history entry, and
  * each decoded value must be unchanged by a round trip. */
-#include "engine/history/format.h"
+#include "storage/history/format.h"
 
 #include <stdlib.h>
 

@@ -3,7 +3,7 @@
  * a round trip.
  *
  * Input: length-prefixed key | record. */
-#include "engine/standing/internal.h"
+#include "modules/standing/internal.h"
 
 #include <stdlib.h>
 

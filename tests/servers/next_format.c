@@ -6,8 +6,8 @@
  * __real_F. */
 #include "base/format.h"
 #include "cluster/link.h"
-#include "engine/jobs/jobs_internal.h"
 #include "log/log.h"
+#include "storage/jobs/jobs_internal.h"
 
 /* prefix of an entry or record in the new format, at the position where a reader expects the version */
 #define NEXT "\xffnext"

@@ -1,7 +1,7 @@
 /* Calls of functions that access tables. Any thread.
  *
  * An SQL function that is one query is inlined. Any other such function runs only if the call is a whole statement.
- * That statement has an ordinary SELECT plan, to which the body is attached for the drivers in engine/request/. Every
+ * That statement has an ordinary SELECT plan, to which the body is attached for the drivers in query/request/. Every
  * other consumer of the plan evaluates the call as an expression, which fails before it accesses a table. */
 #ifndef KL_SQL_BIND_ROUTINE_CALL_H
 #define KL_SQL_BIND_ROUTINE_CALL_H

@@ -6,8 +6,8 @@
  * pause and change threads between instructions. There are three drivers:
  *
  * - kl_routine_eval evaluates bound expressions, for functions and BEFORE triggers.
- * - engine/request/do_block.c runs each statement in the request's transaction.
- * - engine/request/after_triggers.c runs each statement in the workspace of the write that fired the trigger.
+ * - query/request/do_block.c runs each statement in the request's transaction.
+ * - query/request/after_triggers.c runs each statement in the workspace of the write that fired the trigger.
  *
  * A compiled routine is immutable. A frame is used by one thread at a time. */
 #ifndef KL_SQL_EXEC_ROUTINE_H

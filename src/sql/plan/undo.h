@@ -1,5 +1,5 @@
 /* Plans for UNDO and SHOW CHANGE. They reference no table, because the history determines which tables are affected
- * (engine/undo/). */
+ * (modules/undo/). */
 #ifndef KL_SQL_PLAN_UNDO_H
 #define KL_SQL_PLAN_UNDO_H
 

@@ -6,7 +6,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "engine/backup/directory_internal.h"
+#include "admin/backup/directory_internal.h"
 #include "os/os.h"
 
 #include <fcntl.h>

@@ -4,7 +4,7 @@
 #include <setjmp.h>
 #include <stdint.h>
 
-#include "engine/backup/schedule.h"
+#include "admin/backup/schedule.h"
 #include "harness.h"
 #include "../wait.h"
 

@@ -5,8 +5,8 @@
 #include <stdint.h>
 
 #include "base/format.h"
-#include "engine/history/internal.h"
-#include "engine/scan/user_records.h"
+#include "storage/history/internal.h"
+#include "storage/scan/user_records.h"
 #include "harness.h"
 
 #include <cmocka.h>

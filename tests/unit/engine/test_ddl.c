@@ -6,7 +6,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "engine/users/audit.h"
+#include "modules/users/audit.h"
 #include "harness.h"
 #include "../wait.h"
 

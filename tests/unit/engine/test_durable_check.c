@@ -5,8 +5,8 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "engine/durable/internal.h"
-#include "engine/scan/user_records.h"
+#include "modules/durable/internal.h"
+#include "storage/scan/user_records.h"
 
 #define DIR_PATH KL_TEST_TMP "/test_durable_check"
 

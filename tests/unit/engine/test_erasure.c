@@ -5,10 +5,10 @@
 #include <setjmp.h>
 #include <stdint.h>
 
-#include "engine/users/erasure.h"
+#include "modules/users/erasure.h"
 #include "harness.h"
 #include "../wait.h"
-#include "engine/shard/due_internal.h"
+#include "storage/shard/due_internal.h"
 
 #include <cmocka.h>
 #include <string.h>

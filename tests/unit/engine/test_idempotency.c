@@ -6,10 +6,10 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "engine/request/idempotency.h"
-#include "engine/standing/standing.h"
+#include "modules/standing/standing.h"
+#include "query/request/idempotency.h"
 #include "harness.h"
-#include "engine/shard/due.h"
+#include "storage/shard/due.h"
 
 #include <unistd.h>
 

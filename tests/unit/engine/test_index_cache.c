@@ -10,8 +10,8 @@
 
 #include "../base/seeded.h"
 #include "../wait.h"
-#include "engine/scan/cursor.h"
-#include "engine/scan/tiers.h"
+#include "storage/scan/cursor.h"
+#include "storage/scan/tiers.h"
 #include "harness.h"
 
 #define KEYS 1500

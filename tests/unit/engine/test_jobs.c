@@ -5,7 +5,7 @@
 #include <setjmp.h>
 #include <stdint.h>
 
-#include "engine/jobs/jobs_internal.h"
+#include "storage/jobs/jobs_internal.h"
 #include "harness.h"
 #include "../wait.h"
 

@@ -4,7 +4,7 @@
 #include <setjmp.h>
 #include <stdint.h>
 
-#include "engine/jobs/running.h"
+#include "storage/jobs/running.h"
 
 #include <cmocka.h>
 #include <pthread.h>

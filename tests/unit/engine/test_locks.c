@@ -5,7 +5,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "engine/shard/locks.h"
+#include "storage/shard/locks.h"
 
 #define IDLE_MS 30000
 

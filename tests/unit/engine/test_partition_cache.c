@@ -7,7 +7,7 @@
 
 #include <cmocka.h>
 
-#include "engine/cache/cache.h"
+#include "storage/cache/cache.h"
 
 #define BUDGET ((size_t)4 << 20)
 

@@ -5,8 +5,8 @@
 #include <setjmp.h>
 #include <stdint.h>
 
-#include "engine/backup/verify.h"
-#include "engine/backup/backup.h"
+#include "admin/backup/backup.h"
+#include "admin/backup/verify.h"
 #include "harness.h"
 #include "../wait.h"
 

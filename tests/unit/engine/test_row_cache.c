@@ -9,7 +9,7 @@
 
 #include <cmocka.h>
 
-#include "engine/cache/cache.h"
+#include "storage/cache/cache.h"
 
 #include <stdio.h>
 #include <stdlib.h>

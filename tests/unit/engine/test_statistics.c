@@ -4,7 +4,7 @@
 #include "../cold/helper.h"
 
 #include "cold/internal.h"
-#include "engine/scan/tiers.h"
+#include "storage/scan/tiers.h"
 
 struct bound_query {
     struct kl_bound bound;

@@ -7,13 +7,13 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "engine/archive/archive.h"
-#include "engine/ddl/ddl.h"
-#include "engine/scan/storages.h"
-#include "engine/txn/open.h"
+#include "query/ddl/ddl.h"
+#include "storage/archive/archive.h"
+#include "storage/scan/storages.h"
+#include "txn/open.h"
 #include "harness.h"
 #include "../wait.h"
-#include "engine/shard/due.h"
+#include "storage/shard/due.h"
 
 #include <malloc.h>
 

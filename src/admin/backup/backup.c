@@ -1,0 +1,394 @@
+/* The job of BACKUP DATABASE and BACKUP USER. It takes one snapshot, and writes the rows of every table, then the user
+ * records, and then the definitions, in the format that backup.h describes. BACKUP USER includes only the matching
+ * partitions of USER tables.
+ *
+ * While the job runs, its snapshot protects the data that it reads, including rows that are replaced and segment files
+ * that are merged or dropped in the meantime (garbage.c). */
+#include "admin/backup/backup_queries.h"
+#include "admin/backup/bucket_reuse.h"
+#include "admin/backup/encrypt.h"
+#include "admin/backup/schedule.h"
+#include "base/format.h"
+#include "cluster/history.h"
+#include "connector/connector.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define TEXT_BYTES ((size_t)64 << 20)
+
+struct job {
+    struct kl__backup_run run;
+    struct kl__job *job;
+    struct kl__backup_subject subject;
+    const struct kl_backup_rules *rules;
+    struct kl_cat *cat;    /* the catalog as of the snapshot */
+    uint32_t *files;       /* number of each table's row file, indexed by the table's position in the catalog */
+    uint32_t records_file; /* number of the user records file; 0 if there is none */
+    struct kl_map stored;  /* set of the ids of the tables whose rows have been written */
+    struct kl_backup_out *out;
+    struct kl_buf record;
+    struct kl_arena arena;
+    size_t tables;
+    int64_t taken_us;
+    uint64_t position; /* position in the store's or the cluster's log, read before the snapshot was taken */
+    int64_t log_id;    /* id of the cluster's log; 0 on a single server */
+    uint32_t *ids;     /* ids of the tables and topics, in the order of their definitions */
+};
+
+static bool is_full_backup(const struct job *j) { return j->subject.ns.len == 0 && j->subject.users.len == 0; }
+
+static bool is_table_wanted(const struct job *j, const struct kl_table *t) {
+    if (j->subject.users.len > 0) {
+        return t->type == KL_TABLE_USER;
+    }
+    return t->type != KL_TABLE_SYSTEM && kl__backup_has_namespace(j->subject.ns, t->ns);
+}
+
+/* ---- definitions ---- */
+
+static enum kl_rc put_user_record(struct job *j, struct kl_slice user, struct kl_err *err) {
+    enum kl_rc rc = j->record.failed ? kl_fail(err, KL_E_TOO_LARGE, "a definition is too large for a backup")
+                                     : kl__backup_put(&j->run, j->out, user, kl_buf_view(&j->record), err);
+    kl_buf_clear(&j->record);
+    return rc;
+}
+
+static enum kl_rc put_record(struct job *j, struct kl_err *err) { return put_user_record(j, KL_S(""), err); }
+
+static void begin_record(struct job *j, enum kl__backup_kind kind, const char *name) {
+    kl_buf_u8(&j->record, (uint8_t)kind);
+    kl_buf_lstr(&j->record, kl_slice_str(name));
+}
+
+/* Copies the current record of an iterator over KL_CF_META into the backup. */
+static enum kl_rc put_meta_record(
+    struct job *j, enum kl__backup_kind kind, struct kl_slice user, struct kl_iter *it, struct kl_err *err) {
+    kl_buf_u8(&j->record, (uint8_t)kind);
+    kl_buf_lstr(&j->record, kl_slice_from(kl_iter_key(it), 1));
+    kl_buf_slice(&j->record, kl_iter_value(it));
+    return put_user_record(j, user, err);
+}
+
+static bool uses_storage(const struct job *j, const char *id) {
+    bool used = is_full_backup(j);
+    for (size_t i = 0; !used && i < kl_cat_n_tables(j->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(j->cat, i);
+        /* A table with use_user_storage counts as using every storage, because its users may choose any of them. */
+        used = is_table_wanted(j, t) &&
+               (t->options.use_user_storage || kl_slice_eq_str(kl_slice_str(id), t->options.storage_id));
+    }
+    return used;
+}
+
+static enum kl_rc write_storages(struct job *j, struct kl_err *err) {
+    for (size_t i = 0; i < kl_cat_n_storages(j->cat); i++) {
+        const struct kl_storage *s = kl_cat_storage_at(j->cat, i);
+        if (uses_storage(j, s->id)) {
+            begin_record(j, KL__BACKUP_STORAGE, s->id);
+            kl_storage_encode(s, &j->record);
+            KL_TRY(put_record(j, err));
+        }
+    }
+    return KL_OK;
+}
+
+/* Writes the included namespaces and lists their names in `info`. Fails if there are none. */
+static enum kl_rc write_namespaces(struct job *j, struct kl_backup_info *info, struct kl_err *err) {
+    const char **names = KL_ARENA_ARRAY(&j->arena, const char *, kl_cat_n_namespaces(j->cat) + 1);
+    if (names == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    for (size_t i = 0; i < kl_cat_n_namespaces(j->cat); i++) {
+        const struct kl_namespace *ns = kl_cat_namespace_at(j->cat, i);
+        if (!kl_namespace_is_system(kl_slice_str(ns->name)) && kl__backup_has_namespace(j->subject.ns, ns->name)) {
+            names[info->n_namespaces++] = ns->name;
+            begin_record(j, KL__BACKUP_NAMESPACE, ns->name);
+            kl_namespace_encode(ns, &j->record);
+            KL_TRY(put_record(j, err));
+        }
+    }
+    info->namespaces = names;
+    if (info->n_namespaces == 0) {
+        return kl_fail(err, KL_E_NOT_FOUND, "namespace \"%.*s\" no longer exists", KL_FMT(j->subject.ns));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc write_tables(struct job *j, struct kl_backup_info *info, struct kl_err *err) {
+    for (size_t i = 0; i < kl_cat_n_tables(j->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(j->cat, i);
+        if (is_table_wanted(j, t)) {
+            j->ids[info->n_ids++] = t->id;
+            kl_buf_u8(&j->record, KL__BACKUP_TABLE);
+            kl_buf_le32(&j->record, j->files[i]);
+            KL_TRY(kl_table_encode(t, &j->record, err));
+            KL_TRY(put_record(j, err));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc write_topics(struct job *j, struct kl_backup_info *info, struct kl_err *err) {
+    for (size_t i = 0; i < kl_cat_n_topics(j->cat); i++) {
+        const struct kl_topic *t = kl_cat_topic_at(j->cat, i);
+        if (kl__backup_has_namespace(j->subject.ns, t->ns)) {
+            j->ids[info->n_ids++] = t->id;
+            begin_record(j, KL__BACKUP_TOPIC, t->ns);
+            kl_topic_encode(j->cat, t, &j->record);
+            KL_TRY(put_record(j, err));
+        }
+    }
+    return KL_OK;
+}
+
+/* Writes the accounts. Fails if the pattern of BACKUP USER matches none. */
+static enum kl_rc write_users(struct job *j, struct kl_err *err) {
+    bool any = false;
+    struct kl_iter *it = kl_record_iter(j->run.engine->o.store, KL_META_USER, j->run.snap);
+    enum kl_rc rc = KL_OK;
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        if (kl__backup_has_user(&j->run, kl_slice_from(kl_iter_key(it), 1))) {
+            any = true;
+            rc = put_meta_record(j, KL__BACKUP_USER, kl_slice_from(kl_iter_key(it), 1), it, err);
+        }
+    }
+    KL_TRY(kl_iter_end(it, rc, err));
+    if (!any && !is_full_backup(j)) {
+        return kl_fail(err, KL_E_NOT_FOUND, "no user matches \"%.*s\"", KL_FMT(j->subject.users));
+    }
+    return KL_OK;
+}
+
+/* Writes the agent tokens of the included users. The records contain only the hashes of the secrets. */
+static enum kl_rc write_tokens(struct job *j, struct kl_err *err) {
+    struct kl_iter *it = kl_record_iter(j->run.engine->o.store, KL_META_AGENT_TOKEN, j->run.snap);
+    enum kl_rc rc = KL_OK;
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl_agent_token t;
+        if (!kl_agent_is_record_key(kl_iter_key(it))) {
+            continue;
+        }
+        rc = kl_agent_token_decode(kl_iter_key(it), kl_iter_value(it), &t, err);
+        if (rc == KL_OK && kl__backup_has_user(&j->run, t.user)) {
+            rc = put_meta_record(j, KL__BACKUP_TOKEN, t.user, it, err);
+        }
+    }
+    return kl_iter_end(it, rc, err);
+}
+
+static enum kl_rc write_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
+    struct job *j = ctx;
+    if (s->every_us == 0) { /* the schedule's record is corrupt */
+        return KL_OK;
+    }
+    const struct kl_backup_schedule plain = kl__schedule_without_state(s);
+    kl_buf_u8(&j->record, KL__BACKUP_SCHEDULE);
+    kl_buf_lstr(&j->record, s->name);
+    kl_backup_schedule_encode(&plain, &j->record);
+    return put_record(j, err);
+}
+
+static enum kl_rc write_connector(void *ctx, const struct kl_connector *c, struct kl_err *err) {
+    struct job *j = ctx;
+    if (j->subject.ns.len > 0 && !kl_slice_ieq(j->subject.ns, kl_connector_namespace(kl_slice_str(c->name)))) {
+        return KL_OK;
+    }
+    kl_buf_u8(&j->record, KL__BACKUP_CONNECTOR);
+    kl_buf_lstr(&j->record, kl_slice_str(c->name));
+    kl_connector_encode(c, &j->record);
+    return put_record(j, err);
+}
+
+/* Writes the last file of the backup, which contains the definitions, and adds the namespaces and ids to `info`. */
+static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, struct kl_err *err) {
+    uint32_t file;
+    KL_TRY(kl_backup_out_new(j->run.backup, &j->out, &file, err));
+    KL_TRY(write_namespaces(j, info, err));
+    KL_TRY(write_storages(j, err));
+    info->ids = j->ids = KL_ARENA_ARRAY(&j->arena, uint32_t, kl_cat_n_tables(j->cat) + kl_cat_n_topics(j->cat) + 1);
+    if (j->ids == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    KL_TRY(write_tables(j, info, err));
+    if (j->records_file != 0) {
+        kl_buf_u8(&j->record, KL__BACKUP_USER_RECORDS);
+        kl_buf_le32(&j->record, j->records_file);
+        KL_TRY(put_record(j, err));
+    }
+    if (j->subject.users.len == 0) {
+        KL_TRY(write_topics(j, info, err));
+        KL_TRY(kl_connectors_each(j->run.engine->o.store, j->run.snap, write_connector, j, err));
+        KL_TRY(kl__backup_queries(&j->run, j->cat, j->subject.ns, j->out, err));
+    }
+    if (j->subject.ns.len == 0) {
+        KL_TRY(write_users(j, err));
+    }
+    if (j->subject.ns.len == 0 && info->has_user_records) {
+        KL_TRY(write_tokens(j, err));
+    }
+    if (is_full_backup(j)) {
+        KL_TRY(kl_backup_schedules_each(j->run.engine->o.store, j->run.snap, &j->arena, write_schedule, j, err));
+    }
+    struct kl_backup_out *out = j->out;
+    j->out = NULL;
+    return kl_backup_out_end(out, err);
+}
+
+/* ---- the job ---- */
+
+static enum kl_rc publish_backup(struct job *j, const struct kl_backup_info *info, struct kl_err *err) {
+    if (kl__backup_is_remote(j->subject.path)) {
+        KL_TRY(kl_backup_finish(j->run.backup, info, err));
+        return kl__backup_upload(j->run.engine, j->job, j->run.backup, j->subject.path, err);
+    }
+    if (!kl__job_last_step(j->job)) {
+        return kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
+    }
+    return kl_backup_finish(j->run.backup, info, err);
+}
+
+#define AT_NODE_BYTES 16
+/* Returns the message suffix " at node N" for a backup in a node's directory, or "" for a remote backup or a single
+ * server. Node 0 means this node. */
+static const char *node_suffix(const struct job *j, uint16_t node, char ret[AT_NODE_BYTES]) {
+    const struct kl_engine *e = j->run.engine;
+    snprintf(ret, AT_NODE_BYTES, " at node %u", node != 0 ? node : (uint16_t)e->o.server_info.node_id);
+    return e->cluster != NULL && !kl__backup_is_remote(j->subject.path) ? ret : "";
+}
+
+/* Writes the contents of the backup from the snapshot, releases the snapshot, and completes the backup. */
+static enum kl_rc write_all(struct job *j, struct kl_err *err) {
+    struct kl_backup_info info = {.server_version = KL_VERSION,
+        .taken_us = j->taken_us,
+        .has_user_records = kl_format() >= KL_FORMAT_LIMITS,
+        .job = kl__job_id(j->job),
+        .position = j->position,
+        .log_id = j->log_id};
+    struct kl_slice only = kl_arena_dup(&j->arena, j->subject.ns);
+    info.only_namespace = only.len > 0 ? only.ptr : NULL;
+    info.users = j->subject.users.len > 0 ? kl_arena_dup(&j->arena, j->subject.users).ptr : NULL;
+    KL_TRY(kl__backup_encryption_begin(&j->run, err));
+    KL_TRY(kl_catalog_at(j->run.engine->o.catalog, j->run.snap, &j->cat, err));
+    j->cat = kl_cat_without_temporary(j->cat, 0);
+    size_t n = kl_cat_n_tables(j->cat);
+    j->files = kl_xcalloc(n + 1, sizeof(*j->files));
+    for (size_t i = 0; i < n; i++) {
+        struct kl_table *t = kl_cat_table_at(j->cat, i);
+        if (*j->run.stop) {
+            return kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
+        }
+        if (is_table_wanted(j, t) && kl_table_is_stored(t)) {
+            kl__job_set_message(j->job, "Writing %s", t->qualified.ptr);
+            KL_TRY(kl__backup_rows(&j->run, t, &j->files[i], err));
+            KL_TRY(kl__backup_add_owners(&j->run, t, err));
+            kl_map_put(&j->stored, kl_slice(&t->id, sizeof(t->id)), t);
+        }
+        j->tables += is_table_wanted(j, t);
+        kl__job_progress(j->job, (double)(i + 1) / (double)(n + 1));
+    }
+    if (info.has_user_records) {
+        KL_TRY(kl__backup_user_records(&j->run, &j->stored, info.only_namespace == NULL, &j->records_file, err));
+    }
+    KL_TRY(write_definitions(j, &info, err));
+    kl_snapshot_release(j->run.engine->o.store, j->run.snap);
+    j->run.snap = NULL;
+    KL_TRY(kl__backup_encryption_end(&j->run, err));
+    kl__log_readers_flush(j->run.engine); /* the previous backup's commit log must extend to the time of this backup */
+    KL_TRY(publish_backup(j, &info, err));
+    char node[AT_NODE_BYTES];
+    kl__job_set_message(j->job, "Backed up %zu table(s) and view(s): %u files, %llu bytes in %s%s", j->tables,
+        kl_backup_n_files(j->run.backup), (unsigned long long)kl_backup_bytes(j->run.backup), j->subject.path,
+        node_suffix(j, 0, node));
+    return KL_OK;
+}
+
+/* Returns true if an earlier run of this job completed the backup, but the server stopped before recording that. */
+static bool was_completed(const struct job *j, const struct kl_backup_rules *rules) {
+    struct kl__backup_summary summary;
+    struct kl_err ignored = {0};
+    char node[AT_NODE_BYTES];
+    if (kl__backup_read_summary(j->run.engine, rules, j->subject.path, &summary, &ignored) != KL_OK ||
+        strcmp(summary.job, kl__job_id(j->job)) != 0) {
+        return false;
+    }
+    kl__job_set_message(j->job, "Backup completed before the server stopped, in %s%s", j->subject.path,
+        node_suffix(j, summary.node, node));
+    return true;
+}
+
+static enum kl_rc find_position(struct job *j, struct kl_err *err) {
+    struct kl_engine *e = j->run.engine;
+    struct kl_position applied;
+    if (e->cluster == NULL) {
+        j->position = kl_store_next_position(e->o.store);
+        return KL_OK;
+    }
+    KL_TRY(kl_commit_log_applied(e->o.store, &applied, err));
+    j->position = applied.index + 1;
+    j->log_id = kl_cluster_log_id(e->cluster);
+    return KL_OK;
+}
+
+/* If the job is the schedule's current run, lets it reuse the files of the last successful run and returns KL_E_END. */
+static enum kl_rc find_previous(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
+    const struct job *j = ctx;
+    char path[KL_BACKUP_PATH_MAX];
+    if (s->run_us == 0 || kl__schedule_path(j->run.engine, j->rules, s, s->run_us, path, err) != KL_OK ||
+        strcmp(path, j->subject.path) != 0) {
+        return KL_OK;
+    }
+    bool exists =
+        s->success_us != 0 && kl__schedule_path(j->run.engine, j->rules, s, s->success_us, path, err) == KL_OK;
+    bool remote = kl__backup_is_remote(j->subject.path);
+    kl_backup_set_previous(j->run.backup, j->rules, exists && !remote ? path : NULL);
+    if (exists && remote) {
+        KL_TRY(kl__backup_reuse_begin(j->run.engine, j->job, j->run.backup, j->subject.path, path, err));
+    }
+    return KL_E_END;
+}
+
+/* Runs a backup job. A backup to a remote location is written to a staging directory first, and then uploaded. */
+static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
+    struct job j = {.run = {.engine = e, .stop = kl__job_stop(job)}, .job = job, .subject = kl__backup_subject(job)};
+    struct kl__backup_location *location = kl_xcalloc(1, sizeof(*location));
+    j.run.users = j.subject.users;
+    kl_buf_init(&j.record, KL_BACKUP_RECORD_MAX);
+    kl_arena_init(&j.arena, TEXT_BYTES);
+    char stage[KL_BACKUP_PATH_MAX];
+    const struct kl_backup_rules staged = kl__backup_stage(e, kl__job_id(job), stage);
+    bool remote = kl__backup_is_remote(j.subject.path);
+    kl_dir_remove(stage); /* remove leftovers of a run that a shutdown interrupted */
+    enum kl_rc rc = kl__backup_location(e, location, err);
+    bool completed = rc == KL_OK && was_completed(&j, &location->rules);
+    if (rc == KL_OK && !completed) {
+        rc = kl_backup_create(remote ? &staged : &location->rules, remote ? stage : j.subject.path, &j.run.backup, err);
+        rc = rc == KL_OK ? find_position(&j, err) : rc;
+    }
+    if (rc == KL_OK && !completed) {
+        struct kl_err ignored = {0}; /* without a previous backup, all files are copied */
+        j.rules = &location->rules;
+        kl_backup_schedules_each(e->o.store, NULL, &j.arena, find_previous, &j, &ignored);
+    }
+    if (rc == KL_OK && !completed) {
+        j.run.snap = kl_snapshot_take(e->o.store);
+        j.taken_us = kl_clock_wall_us();
+        kl__job_set_message(job, "Writing"); /* the BACKUP statement waits for this first status message */
+        rc = write_all(&j, err);
+        kl_snapshot_release(e->o.store, j.run.snap);
+    }
+    kl_backup_out_abort(j.out);
+    kl__backup_encryption_free(&j.run);
+    kl__backup_reuse_end(j.run.backup);
+    kl_backup_close(j.run.backup);
+    kl_dir_remove(stage);
+    kl_cat_release(j.cat);
+    kl_buf_deinit(&j.record);
+    kl_arena_deinit(&j.arena);
+    kl_map_deinit(&j.stored);
+    free(j.files);
+    free(location);
+    return rc;
+}
+
+const struct kl__job_kind kl__backup_kind = {"backup", "BK", 1, false, run_backup, NULL};

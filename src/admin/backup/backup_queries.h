@@ -1,0 +1,20 @@
+/* Backup, verification and restore of standing queries. */
+#ifndef KL_ADMIN_BACKUP_BACKUP_QUERIES_H
+#define KL_ADMIN_BACKUP_BACKUP_QUERIES_H
+
+#include "admin/backup/restore.h"
+
+/* Writes to `out` the standing queries of the topics in namespace `ns`, or of all topics if `ns` is empty. */
+enum kl_rc kl__backup_queries(const struct kl__backup_run *run, const struct kl_cat *cat, struct kl_slice ns,
+    struct kl_backup_out *out, struct kl_err *err);
+/* Checks that the backup record of a standing query can be decoded, and returns the decoding error if not. */
+enum kl_rc kl__verify_query(struct kl_slice record, struct kl_err *err);
+/* Restores one standing query, and adds its key to `keys` for kl__restored_queries. Skips the query if this restore did
+ * not create its topic, or if its user was erased. Call in the last step of a restore, after the topics have been
+ * restored and while the other writer threads are paused. */
+enum kl_rc kl__restore_query(
+    struct kl__restore_run *run, const struct kl__restore_item *x, struct kl__restore_list *keys, struct kl_err *err);
+/* Loads the restored standing queries into memory. Call after the commit. Waits for the metadata writer thread. */
+void kl__restored_queries(struct kl_engine *e, const struct kl__restore_list *keys);
+
+#endif

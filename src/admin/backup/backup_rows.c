@@ -1,0 +1,261 @@
+/* Writes the rows of a table at a snapshot to a file of a backup. backup.h describes the format. */
+#include "admin/backup/encrypt.h"
+#include "storage/scan/replicas.h"
+
+#include <stdlib.h>
+
+#define CHECK_EVERY 1024 /* number of entries between checks of the stop flag */
+#define SEGMENT_BYTES ((size_t)16 << 20)
+
+struct dump {
+    struct kl__backup_run *run;
+    struct kl_table *table;
+    struct kl_slice user;      /* owner of the current partition */
+    struct kl_backup_out *out; /* writer of the file; NULL until the first record is written */
+    uint32_t file;
+    enum kl__backup_kind kind; /* kind of the entries that are being written */
+    enum kl_cf cf;
+    uint32_t id; /* id of the table or index that is being written */
+    uint8_t index;
+    uint64_t n;
+    struct kl_buf record;
+    struct kl_arena arena; /* memory for the current segment record or file record */
+    struct kl_map copied;  /* contents that are already copied: path in the storage -> file number in the backup */
+};
+
+static enum kl_rc put_record(struct dump *d, struct kl_err *err) {
+    if (d->record.failed) {
+        return kl_fail(
+            err, KL_E_TOO_LARGE, "a row or index entry of table %s is too large for a backup", d->table->qualified.ptr);
+    }
+    enum kl_rc rc = kl__backup_put(d->run, d->out, d->user, kl_buf_view(&d->record), err);
+    kl_buf_clear(&d->record);
+    return rc;
+}
+
+/* ---- writing each kind of entry; `rest` is the key suffix after the table or index id ---- */
+
+static enum kl_rc put_row(struct dump *d, struct kl_slice rest, struct kl_slice value, struct kl_err *err) {
+    struct kl_row_head head;
+    if (kl_row_head(value, kl_key_row_seq(rest), &head) != KL_OK) {
+        return kl_fail(err, KL_E_CORRUPT, "row %lld of table %s is corrupt", (long long)kl_key_row_seq(rest),
+            d->table->qualified.ptr);
+    }
+    kl_buf_u8(&d->record, KL__BACKUP_ROW);
+    kl_buf_le64(&d->record, (uint64_t)head.seq);
+    kl_buf_slice(&d->record, value);
+    return put_record(d, err);
+}
+
+struct original {
+    const char *kind; /* description of the file for error messages */
+    const char *storage_id, *path;
+    uint64_t bytes, checksum;
+    struct kl_slice header;
+};
+
+/* Copies a file from its storage into the backup, and verifies its size and checksum. Sets *ret_file to its number. */
+static enum kl_rc copy_file(struct dump *d, const struct original *s, uint32_t *ret_file, struct kl_err *err) {
+    const struct kl_deadline until = {.cancelled = d->run->stop};
+    char path[KL_BACKUP_FILE_PATH_BYTES];
+    struct kl__open_storage *o;
+    if (d->run->encryption != NULL && s->header.len == 0) {
+        return kl_fail(err, KL_E_EXEC,
+            "cannot back up table %s until all of its files are encrypted; see system.encryption",
+            d->table->qualified.ptr);
+    }
+    KL_TRY(kl_backup_reserve(d->run->backup, ret_file, err));
+    kl_autofree char *source = kl_xprintf("%s/%s", s->storage_id, s->path);
+    if (kl_backup_reuse_file(d->run->backup, *ret_file, source, s->bytes, s->checksum)) {
+        return *d->run->stop ? kl_fail(err, KL_E_CANCELLED, "the backup was stopped") : KL_OK;
+    }
+    kl_backup_file_path(d->run->backup, *ret_file, path);
+    const struct kl__stored_file file = {s->storage_id, s->path, s->bytes, s->checksum};
+    KL_TRY(kl__replica_ensure(d->run->engine, &file, &until, err));
+    KL_TRY(kl__archive_open(d->run->engine, s->storage_id, &o, err));
+    enum kl_rc rc = kl_blob_get_file(kl__archive_blob(o), s->path, NULL, path, &until, err);
+    kl__archive_close(d->run->engine, o);
+    if (rc == KL_OK) {
+        rc = kl_backup_finish_file(d->run->backup, *ret_file, s->bytes, s->checksum, err);
+    }
+    if (rc != KL_OK && rc != KL_E_CANCELLED) {
+        kl_err_prefix(
+            err, "%s %s of table %s in storage \"%s\"", s->kind, s->path, d->table->qualified.ptr, s->storage_id);
+    }
+    return rc;
+}
+
+/* Writes a segment record, and copies the segment's file into the backup if it has one. */
+static enum kl_rc put_segment(struct dump *d, struct kl_slice rest, struct kl_slice value, struct kl_err *err) {
+    int64_t last = kl_key_row_seq(rest);
+    struct kl_segment s = {0};
+    uint32_t file = 0;
+    if (!kl_slice_eq(value, KL__NO_SEGMENT)) {
+        kl_arena_reset(&d->arena);
+        if (kl_segment_decode(value, last, &d->arena, &s) != KL_OK) {
+            return kl_fail(err, KL_E_CORRUPT, "a segment record of table %s is corrupt", d->table->qualified.ptr);
+        }
+        KL_TRY(copy_file(
+            d, &(struct original){"archived file", s.storage_id, s.path, s.bytes, s.checksum, s.header}, &file, err));
+    }
+    kl_buf_u8(&d->record, KL__BACKUP_SEGMENT);
+    kl_buf_le64(&d->record, (uint64_t)last);
+    kl_buf_le32(&d->record, file);
+    kl_buf_slice(&d->record, value);
+    return put_record(d, err);
+}
+
+/* Writes the record of a file in a FILE column, unless no row has referenced the file yet. Content that several files
+ * share is copied only once. */
+static enum kl_rc put_file(struct dump *d, int64_t id, struct kl_slice value, struct kl_err *err) {
+    struct kl_file f;
+    KL_TRY(kl_file_decode(value, id, &f, err));
+    if (f.is_new) {
+        return KL_OK;
+    }
+    if (d->user.len == 0) {
+        KL_TRY(kl__backup_add_owner(d->run, f.uploader, err));
+    }
+    void *known = kl_map_get(&d->copied, f.path);
+    uint32_t file = (uint32_t)(uintptr_t)known;
+    if (known == NULL) {
+        kl_arena_reset(&d->arena);
+        const struct original from = {"file", kl_arena_dup(&d->arena, f.storage_id).ptr,
+            kl_arena_dup(&d->arena, f.path).ptr, kl_file_stored_size(&f), f.checksum, f.header};
+        KL_TRY(copy_file(d, &from, &file, err));
+        kl_map_put(&d->copied, f.path, (void *)(uintptr_t)file);
+    }
+    kl_buf_u8(&d->record, KL__BACKUP_FILE);
+    kl_buf_le64(&d->record, (uint64_t)id);
+    kl_buf_le32(&d->record, file);
+    kl_buf_slice(&d->record, value);
+    return put_record(d, err);
+}
+
+/* Writes one store entry as a record of the kind d->kind. */
+static enum kl_rc put_entry(struct dump *d, struct kl_slice rest, struct kl_slice value, struct kl_err *err) {
+    switch (d->kind) {
+    case KL__BACKUP_ROW:
+        return put_row(d, rest, value, err);
+    case KL__BACKUP_SEGMENT:
+        return put_segment(d, rest, value, err);
+    case KL__BACKUP_DEAD:
+        kl_buf_u8(&d->record, KL__BACKUP_DEAD);
+        kl_buf_le64(&d->record, (uint64_t)kl_key_row_seq(rest));
+        return put_record(d, err);
+    case KL__BACKUP_FILE:
+        if (rest.len > 0 && rest.ptr[0] == 'f') {
+            return put_file(d, kl_file_key_last(rest), value, err);
+        }
+        if (rest.len > 0 && rest.ptr[0] == 'b') {
+            /* skip the entry with the total size of the partition's files, because it also counts files that are not
+             * backed up */
+            return KL_OK;
+        }
+        kl_buf_u8(&d->record, KL__BACKUP_FILE_ENTRY);
+        kl_buf_lstr(&d->record, rest);
+        kl_buf_slice(&d->record, value);
+        return put_record(d, err);
+    default:
+        kl_buf_u8(&d->record, (uint8_t)d->kind);
+        if (d->kind == KL__BACKUP_INDEX) {
+            kl_buf_u8(&d->record, d->index);
+        }
+        kl_buf_lstr(&d->record, rest);
+        kl_buf_slice(&d->record, value);
+        return put_record(d, err);
+    }
+}
+
+/* ---- partitions ---- */
+
+/* Positions the iterator at the first entry to write. Skips hot rows at or below the partition's last archived _seq,
+ * because they are copies of archived rows. */
+static enum kl_rc seek_start(struct dump *d, const struct kl_scope *scope, struct kl_iter *it, struct kl_err *err) {
+    struct kl__partition p = {.engine = d->run->engine, .table = d->table, .scope = *scope, .snap = d->run->snap};
+    struct kl_key from;
+    int64_t watermark;
+    if (d->kind != KL__BACKUP_ROW) {
+        kl_iter_seek_first(it);
+        return KL_OK;
+    }
+    KL_TRY(kl__watermark(&p, &watermark, err));
+    kl_key_row(&from, scope, d->id, watermark + 1);
+    kl_iter_seek(it, kl_key_view(&from));
+    return KL_OK;
+}
+
+/* Writes a partition record and the partition's entries of the kind d->kind, if the backup includes the user. */
+static enum kl_rc dump_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct dump *d = ctx;
+    struct kl_key part;
+    bool is_omitted = true;
+    if (kl__backup_has_user(d->run, scope->user)) {
+        KL_TRY(kl__backup_omits(d->run, scope->user, &is_omitted, err));
+    }
+    if (is_omitted) {
+        return KL_OK;
+    }
+    d->user = scope->user;
+    if (d->out == NULL) {
+        KL_TRY(kl_backup_out_new(d->run->backup, &d->out, &d->file, err));
+    }
+    kl_buf_u8(&d->record, KL__BACKUP_PARTITION);
+    kl_buf_slice(&d->record, scope->user);
+    KL_TRY(put_record(d, err));
+    kl_key_partition(&part, scope, d->id);
+    struct kl_iter_options o = {.cf = d->cf, .prefix = kl_key_view(&part), .snap = d->run->snap};
+    struct kl_iter *it = kl_iter_new(d->run->engine->o.store, &o);
+    enum kl_rc rc = seek_start(d, scope, it, err);
+    for (; rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        if (d->n++ % CHECK_EVERY == 0 && *d->run->stop) {
+            rc = kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
+            break;
+        }
+        rc = put_entry(d, kl_slice_from(kl_iter_key(it), part.len), kl_iter_value(it), err);
+    }
+    return kl_iter_end(it, rc, err);
+}
+
+static enum kl_rc dump_kind(struct dump *d, enum kl__backup_kind kind, enum kl_cf cf, struct kl_err *err) {
+    const struct kl__keys_at at = {cf, d->id, d->run->snap};
+    d->kind = kind;
+    d->cf = cf;
+    return kl__each_partition_at(d->run->engine, &at, dump_partition, d, err);
+}
+
+/* Writes the table's segments, dead-row markers, hot rows, primary keys, files and fully built indexes. */
+static enum kl_rc dump_all(struct dump *d, struct kl_err *err) {
+    if (kl__may_have_segments(d->run->engine, d->id)) {
+        KL_TRY(dump_kind(d, KL__BACKUP_SEGMENT, KL_CF_SEG, err));
+        KL_TRY(dump_kind(d, KL__BACKUP_DEAD, KL_CF_DEAD, err));
+    }
+    KL_TRY(dump_kind(d, KL__BACKUP_ROW, KL_CF_ROW, err));
+    KL_TRY(dump_kind(d, KL__BACKUP_KEY, KL_CF_PK, err));
+    KL_TRY(dump_kind(d, KL__BACKUP_FILE, KL_CF_IDX, err));
+    for (size_t i = 0; i < d->table->n_indexes; i++) {
+        if (d->table->indexes[i].state == KL_INDEX_READY) {
+            d->id = d->table->indexes[i].id;
+            KL_TRY(dump_kind(d, KL__BACKUP_INDEX, KL_CF_IDX, err));
+            d->index++;
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__backup_rows(struct kl__backup_run *run, struct kl_table *t, uint32_t *ret_file, struct kl_err *err) {
+    struct dump d = {.run = run, .table = t, .id = t->id};
+    kl_buf_init(&d.record, KL_BACKUP_RECORD_MAX);
+    kl_arena_init(&d.arena, SEGMENT_BYTES);
+    enum kl_rc rc = dump_all(&d, err);
+    if (rc == KL_OK && d.out != NULL) {
+        rc = kl_backup_out_end(d.out, err);
+    } else {
+        kl_backup_out_abort(d.out);
+    }
+    kl_buf_deinit(&d.record);
+    kl_arena_deinit(&d.arena);
+    kl_map_deinit(&d.copied);
+    *ret_file = d.file;
+    return rc;
+}

@@ -1,0 +1,74 @@
+/* Internal declarations shared by directory*.c and manifest.c. */
+#ifndef KL_ADMIN_BACKUP_DIRECTORY_INTERNAL_H
+#define KL_ADMIN_BACKUP_DIRECTORY_INTERNAL_H
+
+#include "admin/backup/directory.h"
+#include "admin/backup/keys.h"
+
+#define KL_BACKUP__MANIFEST "backup.json"
+#define KL_BACKUP__PARTIAL "backup.json.partial"
+#define KL_BACKUP__DATA "data"
+#define KL_BACKUP__LOG "log" /* subdirectory of KL_BACKUP__DATA that contains the log; see log_dir.h */
+#define KL_BACKUP__NAME_BYTES 16
+#define KL_BACKUP__MANIFEST_MAX ((size_t)1 << 30)
+
+struct kl_backup__entry {
+    uint64_t bytes, checksum;
+    bool is_complete;
+    uint64_t source;               /* start of the SHA-256 of the name of the file that this one is a copy of, or 0 */
+    bool is_uploaded;              /* the file was copied within the bucket, and is not in the staging directory */
+    uint8_t sha256[KL__SHA_BYTES]; /* set only in an encrypted backup */
+};
+struct kl_backup {
+    char path[KL_BACKUP_PATH_MAX]; /* the backup's location, for use in messages */
+    uint16_t node;                 /* the node from which the files are fetched; 0 if they are not on another node */
+    int dir_fd, data_fd; /* descriptors of the backup's directory and of its data subdirectory; -1 until opened */
+    int partial_fd;      /* locked descriptor of backup.json.partial while the backup is being written; otherwise -1 */
+    struct kl_backup__entry *files;
+    size_t n_files, cap_files;
+    bool records_sources;       /* kl_backup_set_previous has been called */
+    struct kl_backup *previous; /* the backup whose files can be reused, or NULL; owned */
+    struct kl_map reusable;     /* source -> entry of previous->files */
+    /* If set, reuses a file of `previous` instead of a hard link. Returns false on failure. */
+    bool (*copy)(struct kl_backup *b, uint32_t from, uint32_t to, uint64_t bytes);
+    struct kl_backup__bucket *bucket; /* state of `copy`; NULL unless the upload has begun early */
+    bool is_encrypted;
+    struct kl_crypto_key key;     /* the database key; an opened backup has only its id until it is unlocked */
+    struct kl__backup_keys *keys; /* set by kl_backup_unlock */
+    struct kl_backup_info info;
+    struct kl_arena arena; /* owns the strings and arrays in `info` */
+};
+
+/* Sets the error "cannot <action> <path>: <reason>" for the errno value `code`, and returns the matching result
+ * code. */
+enum kl_rc kl_backup__io_error(const char *action, const char *path, int code, struct kl_err *err);
+
+/* ---- directory_path.c ---- */
+/* Copies an absolute path to `ret`, or resolves a relative one with kl_backup_path. */
+enum kl_rc kl_backup__absolute(
+    const struct kl_backup_rules *r, const char *path, char ret[KL_BACKUP_PATH_MAX], struct kl_err *err);
+/* Opens the directory at an absolute path, enforcing the rules on where backups may be stored. If `create` is set,
+ * missing directories are created. Otherwise, returns KL_E_NOT_FOUND if one is missing. The caller closes *ret_fd. */
+enum kl_rc kl_backup__open_dir(
+    const struct kl_backup_rules *r, const char *path, bool create, int *ret_fd, struct kl_err *err);
+
+/* ---- directory.c ---- */
+/* Checks that a directory is empty except for leftovers of an interrupted backup. Returns KL_E_EXISTS if it is not. */
+enum kl_rc kl_backup__check_empty(int dir_fd, const char *path, struct kl_err *err);
+
+/* ---- directory_file.c ---- */
+/* Opens a regular file for reading. Returns -1 and sets errno if it is missing or has another type, because reading a
+ * pipe could block forever. */
+int kl_backup__open_regular(int dir_fd, const char *name);
+/* Syncs a file or directory to disk. `path` is used only in the error message. */
+enum kl_rc kl_backup__sync(int fd, const char *path, struct kl_err *err);
+/* Writes the last file of an encrypted backup. */
+enum kl_rc kl_backup__write_seal(struct kl_backup *b, const struct kl_backup_info *info, struct kl_err *err);
+
+/* ---- manifest.c: backup.json ---- */
+/* Appends the manifest for the backup's files and `info` to `out`. The caller checks out->failed. */
+void kl_backup__manifest_encode(const struct kl_backup *b, const struct kl_backup_info *info, struct kl_buf *out);
+/* Parses a manifest into b->files and b->info. Returns KL_E_CORRUPT, or KL_E_UNSUPPORTED if its format is too new. */
+enum kl_rc kl_backup__manifest_decode(struct kl_backup *b, struct kl_slice text, struct kl_err *err);
+
+#endif

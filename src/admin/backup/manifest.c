@@ -1,0 +1,216 @@
+/* Encodes and decodes the manifest of a backup, backup.json. Format version 3 is:
+ *
+ *   { "format": 3, "server_version": "0.1.0",
+ *     "taken_at": "2026-01-31T12:00:00.000000Z", "taken_us": 1769860800000000,
+ *     "only": null,                    or the single namespace that was backed up
+ *     "users": "acme-%",               written only by BACKUP USER
+ *     "holds": ["app", "default"],     the namespaces in the backup
+ *     "job": "BK-0123456789ab",        the job that created the backup; optional
+ *     "position": 1234, "ids": [7, 9],    see struct kl_backup_info; optional
+ *     "log": 5678,                     id of the cluster's log; written only in a cluster
+ *     "files": [ {"bytes": 1234, "xxh3": "0123456789abcdef"}, ... ],    data/000001 ...
+ *                                      a file may also have a "source"; see struct kl_backup__entry
+ *     "xxh3": "0123456789abcdef" }     checksum of all bytes before this member
+ *
+ * Version 4 is that of encrypted backups. It adds "key": "<page in hex>/<slot>", the id of the database key, the number
+ * "user_records" (0 or 1), and a "sha256" for each file. Only the copy in the seal has the real value of "users".
+ *
+ * The text from the last member on has a fixed length, so that the checksum can be located from the end of the file. */
+#include "admin/backup/directory_internal.h"
+#include "base/json.h"
+
+#include <inttypes.h>
+#include <openssl/crypto.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <xxhash.h>
+
+#define FORMAT 4
+#define PLAINTEXT 3
+#define WITHOUT_USER_RECORDS 2
+#define OLDEST 1      /* oldest readable format, which has neither user records nor backup schedules */
+#define TAIL_BYTES 29 /* length of the trailer: "xxh3": "0123456789abcdef"\n}\n */
+#define NAMESPACES_MAX 1000000
+#define IDS_MAX 10000000
+
+static void encode_tail(struct kl_slice before, char ret[TAIL_BYTES + 1]) {
+    int n = snprintf(
+        ret, TAIL_BYTES + 1, "\"xxh3\": \"%016" PRIx64 "\"\n}\n", (uint64_t)XXH3_64bits(before.ptr, before.len));
+    KL_ASSERT(n == TAIL_BYTES);
+}
+
+void kl_backup__manifest_encode(const struct kl_backup *b, const struct kl_backup_info *info, struct kl_buf *out) {
+    char tail[TAIL_BYTES + 1];
+    if (b->is_encrypted) {
+        kl_buf_printf(out, "{\n\"format\": %d,\n\"key\": \"%016" PRIx64 "/%u\",\n\"user_records\": %d", FORMAT,
+            b->key.id.page, b->key.id.slot, info->has_user_records);
+    } else {
+        kl_buf_printf(out, "{\n\"format\": %d", info->has_user_records ? PLAINTEXT : WITHOUT_USER_RECORDS);
+    }
+    kl_buf_puts(out, ",\n\"server_version\": ");
+    kl_json_str(out, kl_slice_str(info->server_version));
+    kl_buf_puts(out, ",\n\"taken_at\": \"");
+    kl_rfc3339(out, info->taken_us);
+    kl_buf_printf(out, "\",\n\"taken_us\": %" PRId64 ",\n\"only\": ", info->taken_us);
+    if (info->only_namespace != NULL) {
+        kl_json_str(out, kl_slice_str(info->only_namespace));
+    } else {
+        kl_buf_puts(out, "null");
+    }
+    if (info->users != NULL) {
+        kl_buf_puts(out, ",\n\"users\": ");
+        kl_json_str(out, kl_slice_str(info->users));
+    }
+    kl_buf_puts(out, ",\n\"holds\": [");
+    for (size_t i = 0; i < info->n_namespaces; i++) {
+        kl_buf_puts(out, i > 0 ? ", " : "");
+        kl_json_str(out, kl_slice_str(info->namespaces[i]));
+    }
+    kl_buf_puts(out, "],\n");
+    if (info->job != NULL) {
+        kl_buf_puts(out, "\"job\": ");
+        kl_json_str(out, kl_slice_str(info->job));
+        kl_buf_puts(out, ",\n");
+    }
+    kl_buf_printf(out, "\"position\": %" PRIu64 ",\n\"ids\": [", info->position);
+    for (size_t i = 0; i < info->n_ids; i++) {
+        kl_buf_printf(out, "%s%u", i > 0 ? ", " : "", info->ids[i]);
+    }
+    kl_buf_puts(out, "],\n");
+    if (info->log_id != 0) {
+        kl_buf_printf(out, "\"log\": %" PRId64 ",\n", info->log_id);
+    }
+    kl_buf_puts(out, "\"files\": [");
+    for (size_t i = 0; i < b->n_files; i++) {
+        kl_buf_printf(out, "%s\n{\"bytes\": %" PRIu64 ", \"xxh3\": \"%016" PRIx64 "\"", i > 0 ? "," : "",
+            b->files[i].bytes, b->files[i].checksum);
+        if (b->files[i].source != 0) {
+            kl_buf_printf(out, ", \"source\": \"%016" PRIx64 "\"", b->files[i].source);
+        }
+        if (b->is_encrypted) {
+            char hex[2 * KL__SHA_BYTES + 1];
+            OPENSSL_buf2hexstr_ex(hex, sizeof(hex), NULL, b->files[i].sha256, KL__SHA_BYTES, '\0');
+            kl_buf_printf(out, ", \"sha256\": \"%s\"", hex);
+        }
+        kl_buf_putc(out, '}');
+    }
+    kl_buf_puts(out, "\n],\n");
+    if (!out->failed) {
+        encode_tail(kl_buf_view(out), tail);
+        kl_buf_puts(out, tail);
+    }
+}
+
+/* ---- decoding ---- */
+
+/* Parses the manifest's "files" array into b->files. Returns false if it is invalid. */
+static bool read_files(struct kl_backup *b, struct kl_slice files) {
+    int64_t n = kl_json_length(files);
+    struct kl_json_walk w;
+    struct kl_slice key, file;
+    if (n > KL_BACKUP_FILES_MAX || !kl_json_walk(&w, files, false)) {
+        return false;
+    }
+    KL_GROW(b->files, b->cap_files, (size_t)n);
+    for (size_t i = 0; kl_json_next(&w, &key, &file); i++) {
+        struct kl_arena_mark mark = kl_arena_mark(&b->arena);
+        struct kl_slice hash = kl_json_text(file, "xxh3", &b->arena);
+        int64_t bytes;
+        uint64_t checksum;
+        char end;
+        if (hash.len != 16 || !kl_json_int(file, "bytes", &bytes) || bytes < 0 ||
+            sscanf(hash.ptr, "%16" SCNx64 "%c", &checksum, &end) != 1) {
+            return false;
+        }
+        struct kl_slice source = kl_json_text(file, "source", &b->arena);
+        b->files[i] = (struct kl_backup__entry){
+            (uint64_t)bytes, checksum, true, source.len == 16 ? strtoull(source.ptr, NULL, 16) : 0, false, {0}};
+        struct kl_slice sha = kl_json_text(file, "sha256", &b->arena);
+        if (sha.len > 0 && OPENSSL_hexstr2buf_ex(b->files[i].sha256, KL__SHA_BYTES, NULL, sha.ptr, '\0') != 1) {
+            return false;
+        }
+        kl_arena_rewind(&b->arena, mark);
+    }
+    b->n_files = (size_t)n;
+    return true;
+}
+
+/* Parses the optional members "position", "ids" and "log". A backup without them is valid, but cannot have a log. */
+static void read_position(struct kl_backup *b, struct kl_slice manifest) {
+    struct kl_slice all = kl_json_member(manifest, KL_S("ids")), key, id;
+    int64_t n = kl_json_length(all), position, log_id;
+    struct kl_json_walk w;
+    if (n < 0 || n > IDS_MAX || !kl_json_int(manifest, "position", &position) || position <= 0 ||
+        !kl_json_walk(&w, all, false)) {
+        return;
+    }
+    uint32_t *ids = KL_ARENA_ARRAY(&b->arena, uint32_t, (size_t)n + 1);
+    for (size_t i = 0; ids != NULL && kl_json_next(&w, &key, &id); i++) {
+        /* strtoul needs no NUL terminator here, because a number in the JSON text is always followed by a non-digit. */
+        ids[i] = (uint32_t)strtoul(id.ptr, NULL, 10);
+    }
+    b->info.position = ids != NULL ? (uint64_t)position : 0;
+    b->info.log_id = kl_json_int(manifest, "log", &log_id) ? log_id : 0;
+    b->info.ids = ids;
+    b->info.n_ids = (size_t)n;
+}
+
+/* Parses the manifest's descriptive members into b->info. Returns false if a required one is missing or invalid. */
+static bool read_info(struct kl_backup *b, struct kl_slice manifest) {
+    struct kl_slice namespaces = kl_json_member(manifest, KL_S("holds")), key, name;
+    struct kl_backup_info *a = &b->info;
+    int64_t n = kl_json_length(namespaces);
+    struct kl_json_walk w;
+    const char **names = n >= 0 && n <= NAMESPACES_MAX ? KL_ARENA_ARRAY(&b->arena, const char *, (size_t)n + 1) : NULL;
+    a->server_version = kl_json_text(manifest, "server_version", &b->arena).ptr;
+    a->only_namespace = kl_json_text(manifest, "only", &b->arena).ptr;
+    a->users = kl_json_text(manifest, "users", &b->arena).ptr;
+    a->job = kl_json_text(manifest, "job", &b->arena).ptr;
+    if (names == NULL || a->server_version == NULL || !kl_json_int(manifest, "taken_us", &a->taken_us) ||
+        !(a->only_namespace || kl_json_kind(kl_json_member(manifest, KL_S("only"))) == KL_JSON_NULL) ||
+        !kl_json_walk(&w, namespaces, false)) {
+        return false;
+    }
+    for (size_t i = 0; kl_json_next(&w, &key, &name); i++) {
+        struct kl_slice text;
+        if (kl_json_kind(name) != KL_JSON_STRING || kl_json_unquote(name, &b->arena, &text, NULL) != KL_OK) {
+            return false;
+        }
+        names[i] = kl_arena_dup(&b->arena, text).ptr;
+    }
+    read_position(b, manifest);
+    a->namespaces = names;
+    a->n_namespaces = (size_t)n;
+    return true;
+}
+
+static bool read_encryption(struct kl_backup *b, struct kl_slice manifest) {
+    struct kl_slice key = kl_json_text(manifest, "key", &b->arena);
+    int64_t has_records;
+    b->info.has_user_records = kl_json_int(manifest, "user_records", &has_records) && has_records != 0;
+    return key.len > 0 && sscanf(key.ptr, "%16" SCNx64 "/%4" SCNu16, &b->key.id.page, &b->key.id.slot) == 2;
+}
+
+enum kl_rc kl_backup__manifest_decode(struct kl_backup *b, struct kl_slice text, struct kl_err *err) {
+    char tail[TAIL_BYTES + 1];
+    struct kl_slice before = kl_slice(text.ptr, text.len > TAIL_BYTES ? text.len - TAIL_BYTES : 0);
+    encode_tail(before, tail);
+    bool good = before.len > 0 && memcmp(before.ptr + before.len, tail, TAIL_BYTES) == 0;
+    int64_t format = 0;
+    good = good && kl_json_valid(text) && kl_json_int(text, "format", &format) &&
+           (format > FORMAT ||
+               (format >= OLDEST && read_files(b, kl_json_member(text, KL_S("files"))) && read_info(b, text)));
+    b->info.has_user_records = format > WITHOUT_USER_RECORDS;
+    b->is_encrypted = format == FORMAT;
+    if (!good || (b->is_encrypted && !read_encryption(b, text))) {
+        return kl_fail(err, KL_E_CORRUPT, "the backup in %s is corrupt: %s has changed since it was written", b->path,
+            KL_BACKUP__MANIFEST);
+    }
+    if (format > FORMAT) {
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "the backup in %s was created by a newer version of KalamDB; this version reads formats up to %d", b->path,
+            FORMAT);
+    }
+    return KL_OK;
+}

@@ -1,0 +1,506 @@
+/* The steps that all kinds of restore share. See restore.h. */
+#include "admin/backup/replay.h"
+#include "admin/backup/schedule.h"
+#include "base/fault.h"
+#include "base/format.h"
+#include "modules/users/erasure.h"
+#include "query/ddl/ddl.h"
+#include "storage/archive/archive.h"
+#include "storage/history/history.h"
+#include "storage/jobs/all_users_record.h"
+#include "storage/quota/quota.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <time.h>
+
+#define POLL_MS 20
+#define RETRY_MS 500
+#define HOLDER_NS (60 * INT64_C(1000000000))
+#define MARK_BYTES 256
+/* suffix of the marker that records progress in restoring durable streams and agent calls; it cannot collide with a
+ * user or table name */
+#define ACTIVITY_PART KL_S("/activity")
+
+/* ---- synchronous catalog changes ---- */
+
+struct step {
+    struct kl_shard_call call;
+    struct kl__ddl_change change;
+    enum kl_rc rc;
+    struct kl_err err;
+    struct kl__wait wait;
+};
+
+static void run_step(struct kl_shard_call *call) {
+    struct step *s = KL_CONTAINER_OF(call, struct step, call);
+    const struct kl__restore_run *run = s->change.ctx;
+    /* Check the stop flag on the writer thread, because that thread sets the flag when leadership is lost. Another
+     * leader may have removed the loaded data since then. */
+    s->rc =
+        *run->stop ? kl_fail(&s->err, KL_E_CANCELLED, "the restore was stopped") : kl__ddl_change(&s->change, &s->err);
+    kl__wait_done(&s->wait);
+}
+
+static enum kl_rc change_catalog(struct kl__restore_run *run,
+    enum kl_rc (*op)(struct kl__ddl_change *c, struct kl_err *err), bool pause, struct kl_err *err) {
+    struct step s = {.call = {.shard = KL_SHARD_META, .run = run_step},
+        .change = {.engine = run->engine, .op = op, .ctx = run, .pause = pause}};
+    kl__wait_init(&s.wait);
+    kl_engine_call_always(run->engine, &s.call);
+    kl__wait_for(&s.wait);
+    kl__wait_deinit(&s.wait);
+    if (s.rc != KL_OK) {
+        *err = s.err;
+    }
+    return s.rc;
+}
+
+/* ---- find ---- */
+
+struct finding {
+    struct kl__restore_run *run;
+    bool (*wants)(const struct kl__restore_run *run, const struct kl_table *t);
+    kl__visit_definition *visit;
+};
+
+/* Collects a storage, the number of the user records file, or a wanted table. Passes other definitions to f->visit. */
+static enum kl_rc find_definition(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
+    struct finding *f = ctx;
+    struct kl__restore_run *run = f->run;
+    struct kl_table *t, *base = NULL;
+    if (d->kind == KL__BACKUP_STORAGE) {
+        return kl__restore_list_add(run, &run->storages, d->name, d->record, err);
+    }
+    if (d->kind == KL__BACKUP_USER_RECORDS) {
+        run->records_file = d->file;
+        return KL_OK;
+    }
+    if (d->kind != KL__BACKUP_TABLE) {
+        return f->visit != NULL ? f->visit(run, d, err) : KL_OK;
+    }
+    KL_TRY(kl_table_decode(1, d->record, &t, err));
+    if (!f->wants(run, t)) {
+        kl_table_unref(t);
+        return KL_OK;
+    }
+    KL_GROW(run->tables, run->cap_tables, run->n_tables + 1);
+    struct kl__restore_table *to = &run->tables[run->n_tables++];
+    *to = (struct kl__restore_table){.table = t, .old_id = d->id, .file = d->file};
+    if (d->base.ptr != NULL) {
+        KL_TRY(kl_table_decode(1, d->base, &base, err));
+        to->base = base;
+    }
+    return t->type != KL_TABLE_SYSTEM ? KL_OK
+                                      : kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: it contains a system table");
+}
+
+enum kl_rc kl__restore_find(struct kl__restore_run *run,
+    bool (*wants)(const struct kl__restore_run *run, const struct kl_table *t), kl__visit_definition *visit,
+    struct kl_err *err) {
+    struct finding f = {run, wants, visit};
+    KL_TRY(kl__restore_prepare_file(run, kl_backup_n_files(run->backup), err));
+    KL_TRY(kl__replay_definitions(run->replay, run->backup, find_definition, &f, err));
+    return kl__restore_find_erased(run, err);
+}
+
+/* ---- users who were erased since the backup, and must stay erased ---- */
+
+static enum kl_rc add_erased(void *ctx, const struct kl__erasure *x) {
+    struct kl__restore_run *run = ctx;
+    if (x->done_us == 0 || x->done_us >= kl_backup_info(run->backup)->taken_us) {
+        kl__restore_record_erasure(run, x->user, x->done_us == 0 ? INT64_MAX : x->done_us);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__restore_find_erased(struct kl__restore_run *run, struct kl_err *err) {
+    return kl__erasures_each(run->engine, add_erased, run, err);
+}
+
+enum kl_rc kl__restore_check_erased(struct kl__restore_run *run, struct kl_err *err) {
+    size_t before = run->erased.count;
+    KL_TRY(kl__restore_find_erased(run, err));
+    if (run->erased.count != before) {
+        return kl_fail(err, KL_E_EXEC, "a user was erased while the backup was being loaded; repeat the restore");
+    }
+    return KL_OK;
+}
+
+/* ---- agent tokens ---- */
+
+void kl__restore_new_account(struct kl__restore_run *run, const struct kl_user *u) {
+    kl_map_put(&run->new_accounts, u->id, (void *)((uintptr_t)u->token_epoch + 1));
+}
+
+/* Restores a token of a newly created account if it was valid in the backup, using the account's current token
+ * epoch. */
+static enum kl_rc restore_token(
+    struct kl__restore_run *run, struct kl_batch *batch, const struct kl__restore_item *x, struct kl_err *err) {
+    struct kl_agent_token t, existing;
+    struct kl_user owner;
+    struct kl_key key;
+    enum kl_rc rc = kl__backup_token_read(x->name, x->record, &key, &t, err);
+    if (rc != KL_OK || (uintptr_t)kl_map_get(&run->new_accounts, t.user) != (uintptr_t)t.epoch + 1) {
+        return rc == KL_E_UNCHANGED ? KL_OK : rc;
+    }
+    KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "A token", err));
+    rc = kl_agent_token_get(NULL, batch, kl_slice_str(t.agent.id), &run->arena, &existing, err);
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    KL_TRY(kl_user_get_in_batch(batch, t.user, &run->arena, &owner, err));
+    t.epoch = owner.token_epoch;
+    kl_agent_token_put(batch, &t);
+    return KL_OK;
+}
+
+enum kl_rc kl__restore_tokens(struct kl__restore_run *run, struct kl_batch *batch, struct kl_err *err) {
+    for (size_t i = 0; i < run->tokens.n; i++) {
+        KL_TRY(restore_token(run, batch, &run->tokens.items[i], err));
+    }
+    return KL_OK;
+}
+
+/* ---- begin, load ---- */
+
+static bool needs_storage(const struct kl__restore_run *run, struct kl_slice id) {
+    bool needed = run->all_storages;
+    for (size_t i = 0; !needed && i < run->n_tables; i++) {
+        const struct kl_table_options *o = &run->tables[i].table->options;
+        /* A table with use_user_storage needs every storage, because its users may choose any of them. */
+        needed = o->use_user_storage || kl_slice_eq_str(id, o->storage_id);
+    }
+    return needed;
+}
+
+/* Prepares the load: creates missing storages, and allocates ids for the tables, their indexes and the staging area.
+ * Each id gets a cleanup record, so that its data is removed if the restore fails. */
+static enum kl_rc op_begin(struct kl__ddl_change *c, struct kl_err *err) {
+    struct kl__restore_run *run = c->ctx;
+    struct kl_catalog *catalog = c->engine->o.catalog;
+    for (size_t i = 0; i < run->storages.n; i++) {
+        const struct kl__restore_item *s = &run->storages.items[i];
+        enum kl_rc rc = needs_storage(run, s->name) ? kl_cat_copy_storage(catalog, s->name, s->record, err) : KL_OK;
+        if (rc != KL_OK && rc != KL_E_EXISTS) {
+            return rc;
+        }
+    }
+    for (size_t i = 0; i < run->n_tables; i++) {
+        struct kl_table *t = run->tables[i].table;
+        KL_TRY(kl_cat_allocate_ids(catalog, 1 + (uint32_t)t->n_indexes, &t->id, err));
+        for (uint32_t k = 0; kl_table_is_stored(t) && k <= t->n_indexes; k++) {
+            kl__cleanup_record(c->batch, t->id + k);
+        }
+    }
+    if (kl__restore_needs_records(run)) {
+        KL_TRY(kl_format_require(KL_FORMAT_LIMITS, "A backup with history or durable streams", err));
+        KL_TRY(kl_cat_allocate_ids(catalog, 1, &run->staging_id, err));
+        kl__cleanup_record(c->batch, run->staging_id);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
+    for (size_t i = 0; i < run->n_tables; i++) {
+        const struct kl__restore_table *t = &run->tables[i];
+        if (t->in_place) {
+            KL_TRY(kl__all_users_check_restore(run->engine, t->target_id, t->table->qualified.ptr, err));
+        }
+    }
+    KL_TRY(kl__restore_import_keys(run, err));
+    KL_TRY(change_catalog(run, op_begin, false, err));
+    kl__storages_mark(run->engine);
+    run->begun = true;
+    for (size_t i = 0; i < run->n_tables; i++) {
+        const struct kl__restore_table *t = &run->tables[i];
+        if (kl_table_is_stored(t->table) && t->file != 0) {
+            kl__job_set_message(run->job, "Loading %s", t->table->qualified.ptr);
+            KL_TRY(kl__restore_prepare_file(run, t->file, err));
+            KL_TRY(kl__restore_rows(run, t, err));
+        }
+        kl__job_progress(run->job, (double)(i + 1) / (double)(run->n_tables + 1));
+    }
+    if (run->staging_id != 0) {
+        KL_TRY(kl__restore_records(run, err));
+    }
+    if (run->replay != NULL) {
+        kl__job_set_message(run->job, "Loading the log");
+        KL_TRY(kl__replay_rows(run->replay, err));
+    }
+    return kl__restore_changes(run, false, err);
+}
+
+/* ---- publish ---- */
+
+struct usage_reset {
+    const struct kl__restore_run *run;
+    struct kl__restore_out *out;
+};
+
+static enum kl_rc delete_ledger(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    const struct usage_reset *r = ctx;
+    struct kl_key key;
+    if (scope->kind != KL_SCOPE_USER || !kl__restore_has_user(r->run, scope->user)) {
+        return KL_OK;
+    }
+    kl__quota_ledger_key(scope, &key);
+    const struct kl_op op = {.kind = KL_OP_DELETE, .cf = KL_CF_DEAD, .key = kl_key_view(&key)};
+    KL_TRY(kl__restore_out_add(r->out, scope->shard, &op, err));
+    return kl__restore_out_is_full(r->out) ? kl__restore_out_commit(r->out, err) : KL_OK;
+}
+
+/* Makes storage quotas measure the restored users again, because loading a table does not update their usage. An error
+ * is only logged, because the tables are visible already. */
+static void reset_usage(const struct kl__restore_run *run) {
+    struct usage_reset r = {run, kl__restore_out_new(run->engine)};
+    struct kl_err err = {0};
+    if (kl__each_partition_in(run->engine, KL_CF_DEAD, KL_USAGE_ID, delete_ledger, &r, &err) != KL_OK ||
+        kl__restore_out_commit(r.out, &err) != KL_OK) {
+        kl_log_warn("backup", "storage quotas may not count the restored data: %s", err.msg);
+    }
+    kl__restore_out_free(r.out);
+}
+
+static bool publishes_user_table(const struct kl__restore_run *run) {
+    for (size_t i = 0; i < run->n_tables; i++) {
+        if (run->tables[i].table->type == KL_TABLE_USER && !run->tables[i].in_place) {
+            return true;
+        }
+    }
+    return false;
+}
+
+enum kl_rc kl__restore_publish(struct kl__restore_run *run,
+    enum kl_rc (*op)(struct kl__ddl_change *c, struct kl_err *err), bool pause, struct kl_err *err) {
+    if (!kl__job_last_step(run->job)) {
+        return kl_fail(err, KL_E_CANCELLED, "the restore was stopped");
+    }
+    KL_TRY(change_catalog(run, op, pause, err));
+    run->published = true;
+    if (publishes_user_table(run)) {
+        reset_usage(run);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__restore_add_table(
+    struct kl__ddl_change *c, const struct kl__restore_table *t, const struct kl_table_as *as, struct kl_err *err) {
+    uint32_t id = t->table->id;
+    KL_TRY(kl_cat_copy_table(c->engine->o.catalog, t->table, as, id, err));
+    if (kl_table_is_stored(t->table)) {
+        for (uint32_t k = 0; k <= t->table->n_indexes; k++) {
+            kl__cleanup_unrecord(c->batch, id + k);
+        }
+        kl__history_restore_times(c->batch, id, t->history_start_us, t->rewritten_us);
+        /* Raise the table's garbage-collection horizon above every _seq that subscribers have seen, so that they reload
+         * the table. */
+        kl__gc_horizon_raise(c->engine, c->batch, id, kl_snowflake_next(c->engine->o.ids));
+    }
+    return KL_OK;
+}
+
+static struct kl_slice mark_key(const struct kl__job *job, struct kl_slice table, char key[MARK_BYTES]) {
+    int n = snprintf(key, MARK_BYTES, "%.*s%s%s%.*s", KL_FMT(KL__RESTORED_KEY), kl__job_id(job),
+        table.len > 0 ? "." : "", KL_FMT(table));
+    return kl_slice(key, (size_t)n);
+}
+
+void kl__restore_mark(
+    const struct kl__restore_run *run, struct kl_batch *batch, struct kl_slice table, bool with_files) {
+    char key[MARK_BYTES];
+    kl_batch_put(batch, KL_CF_META, mark_key(run->job, table, key), with_files ? KL__RESTORED_FILES : KL_S("\x01"));
+}
+
+enum kl_rc kl__restore_was_done(
+    const struct kl__restore_run *run, struct kl_slice table, bool *ret, struct kl_err *err) {
+    struct kl_pinned found;
+    char key[MARK_BYTES];
+    enum kl_rc rc = kl_store_get(run->engine->o.store, NULL, KL_CF_META, mark_key(run->job, table, key), &found, err);
+    *ret = rc == KL_OK;
+    if (rc == KL_OK) {
+        kl_pinned_release(&found);
+        kl__job_set_message(run->job, "Restore completed before the server stopped");
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+void kl__restore_mark_activity(const struct kl__restore_run *run, struct kl_batch *batch, size_t position) {
+    char key[MARK_BYTES], bytes[sizeof(uint64_t) + 1];
+    struct kl_buf value = kl_buf_on(bytes, sizeof(bytes));
+    kl_buf_le64(&value, position);
+    kl_batch_put(batch, KL_CF_META, mark_key(run->job, ACTIVITY_PART, key), kl_buf_view(&value));
+}
+
+/* Sets run->activity_done from the progress marker of an earlier run of the job, if there is one. */
+static enum kl_rc read_activity_mark(struct kl__restore_run *run, struct kl_err *err) {
+    struct kl_pinned found;
+    struct kl_reader r;
+    char key[MARK_BYTES];
+    enum kl_rc rc =
+        kl_store_get(run->engine->o.store, NULL, KL_CF_META, mark_key(run->job, ACTIVITY_PART, key), &found, err);
+    if (rc == KL_OK) {
+        kl_reader_init(&r, found.value);
+        run->activity_done = kl_read_le64(&r);
+        kl_pinned_release(&found);
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+/* ---- the job ---- */
+
+/* Waits up to HOLDER_NS while the backup is not found and a node is unreachable. The job may have moved to this node
+ * because the node with the backup is restarting. */
+static void await_holder(const struct kl__restore_run *run, const struct kl_backup_rules *rules) {
+    struct kl__backup_summary summary;
+    struct kl_err ignored = {0};
+    int64_t until_ns = kl_clock_mono_ns() + HOLDER_NS;
+    while (!*run->stop && kl_clock_mono_ns() < until_ns &&
+           kl__backup_read_summary(run->engine, rules, run->location, &summary, &ignored) == KL_E_NOT_FOUND &&
+           summary.unreachable_node != 0) {
+        kl__job_set_message(run->job, "Waiting for node %u, which may have the backup", summary.unreachable_node);
+        nanosleep(&(struct timespec){.tv_nsec = RETRY_MS * 1000000}, NULL);
+    }
+}
+
+/* Opens the backup, and its log for a point-in-time restore. First waits for an unfinished backup job at the same
+ * location. That cannot deadlock, because jobs start in submission order, so the backup is already running on another
+ * thread. */
+static enum kl_rc open_backup(struct kl__restore_run *run, const char *stage, struct kl_err *err) {
+    struct kl__backup_location *location = kl_xcalloc(1, sizeof(*location));
+    while (!*run->stop && kl__backup_in_progress(run->engine, run->location)) {
+        nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
+    }
+    enum kl_rc rc = kl__backup_location(run->engine, location, err);
+    if (rc == KL_OK && run->engine->cluster != NULL) {
+        await_holder(run, &location->rules);
+    }
+    rc = rc == KL_OK ? kl__backup_open(run->engine, &location->rules, run->location, stage, &run->backup, err) : rc;
+    rc = rc == KL_OK ? kl__restore_unlock(run, &location->rules, err) : rc;
+    if (rc == KL_OK && run->restore_time_us != 0) {
+        /* flush recent commits to the backup's log, so that it covers a very recent target time */
+        kl__log_readers_flush(run->engine);
+        rc = kl__replay_open(run, &location->rules, &run->replay, err);
+    }
+    free(location);
+    return rc;
+}
+
+/* Finishes restoring the history, starts the cleanup of loaded data that was not made visible, and frees the contents
+ * of *run. */
+static void run_deinit(struct kl__restore_run *run) {
+    /* If this node has become a follower, the next leader does the cleanup. */
+    bool cleans = run->begun && !run->engine->follows;
+    struct kl_err err = {0};
+    if (cleans && kl__restore_changes(run, true, &err) != KL_OK) {
+        kl_log_warn("backup", "UNDO may list rows of tables that the restore has discarded: %s", err.msg);
+    }
+    if (cleans && run->staging_id != 0) {
+        kl__cleanup_start(run->engine, run->staging_id, NULL);
+    }
+    for (size_t i = 0; i < run->n_tables; i++) {
+        struct kl_table *t = run->tables[i].table;
+        bool left = cleans && (!run->published || run->tables[i].in_place);
+        for (uint32_t k = 0; left && kl_table_is_stored(t) && k <= t->n_indexes; k++) {
+            kl__cleanup_start(run->engine, t->id + k, NULL);
+        }
+        kl_table_unref(t);
+        kl_table_unref(run->tables[i].base);
+    }
+    kl__replay_free(run->replay);
+    kl_backup_close(run->backup);
+    free(run->tables);
+    free(run->storages.items);
+    free(run->dropped.items);
+    free(run->namespaces.items);
+    free(run->users.items);
+    free(run->tokens.items);
+    free(run->key_lists.items);
+    kl__backup_keys_deinit(&run->keys);
+    kl_map_deinit(&run->key_list_bytes);
+    kl_map_deinit(&run->erased_owners);
+    kl_map_deinit(&run->new_accounts);
+    kl_map_deinit(&run->histories);
+    kl_map_deinit(&run->erased);
+    kl_arena_deinit(&run->arena);
+}
+
+enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
+    bool (*is_restored)(const struct kl__restore_run *run, const struct kl_table *t), struct kl_err *err) {
+    struct kl_map tables = {0};
+    const struct kl_map_entry *e;
+    enum kl_rc rc = kl_fault_check("restore.erase", err);
+    uint64_t rows = 0;
+    struct kl_map users = {0};
+    struct kl_cat *cat = kl_catalog_acquire(run->engine->o.catalog);
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        if (t->type == KL_TABLE_SHARED && is_restored(run, t)) {
+            kl_map_put(&tables, kl_slice(&t->id, sizeof(t->id)), run);
+        }
+    }
+    kl_cat_release(cat);
+    for (size_t at = 0; rc == KL_OK && tables.count > 0 && (e = kl_map_next(&run->erased, &at)) != NULL;) {
+        struct kl_slice user = kl_slice(e->key, e->key_len);
+        if (kl__restore_skips_account(run, user)) {
+            kl_map_put(&users, user, &rows);
+        }
+    }
+    for (size_t at = 0; rc == KL_OK && tables.count > 0 && (e = kl_map_next(&run->erased_owners, &at)) != NULL;) {
+        kl_map_put(&users, kl_slice(e->key, e->key_len), &rows);
+    }
+    if (users.count > 0) {
+        rc = kl__erase_shared(run->engine, &users, &tables, run->stop, err);
+    }
+    kl_map_deinit(&users);
+    kl_map_deinit(&tables);
+    if (rc != KL_OK) {
+        kl_err_prefix(err, "restored the tables, but could not remove the rows of erased users from them");
+    }
+    return rc;
+}
+
+/* Logs the skipped tables. The job's message has a limited length, so it names the first one and counts the others. */
+static void report_dropped(const struct kl__restore_run *run) {
+    for (size_t i = 0; i < run->dropped.n; i++) {
+        kl_log_warn("backup", "the restore skipped the missing table %.*s", KL_FMT(run->dropped.items[i].name));
+    }
+    kl_autofree char *more = kl_xprintf(" and %zu more (see the server log)", run->dropped.n - 1);
+    kl__job_add_message(run->job, "skipped the missing table %.*s%s", KL_FMT(run->dropped.items[0].name),
+        run->dropped.n > 1 ? more : "");
+}
+
+enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__restore_run *run,
+    enum kl_rc (*steps)(struct kl__restore_run *run, struct kl_err *err), struct kl_err *err) {
+    char stage[KL_BACKUP_PATH_MAX];
+    run->engine = e;
+    run->job = job;
+    run->stop = kl__job_stop(job);
+    run->token = kl_random_u64();
+    kl_arena_init(&run->arena, KL__RESTORE_TEXT_BYTES);
+    kl__backup_stage(e, kl__job_id(job), stage);
+    enum kl_rc rc = kl__restore_was_done(run, KL_SLICE_NONE, &run->was_done, err);
+    if (run->was_done) {
+        /* an earlier run of the job may have stopped after its commit but before resetting the quota usage */
+        reset_usage(run);
+    }
+    if (rc == KL_OK && (!run->was_done || run->continues)) {
+        rc = read_activity_mark(run, err);
+        rc = rc == KL_OK ? open_backup(run, stage, err) : rc;
+        rc = rc == KL_OK ? steps(run, err) : rc;
+    }
+    if (rc == KL_OK) {
+        kl__restore_report_keys(run);
+    }
+    if (rc == KL_OK && run->lost_versions > 0) {
+        kl__job_add_message(job,
+            "omitted %llu row change(s) of history that is too large or does not fit the current columns",
+            (unsigned long long)run->lost_versions);
+    }
+    if (rc == KL_OK && run->dropped.n > 0) {
+        report_dropped(run);
+    }
+    run_deinit(run);
+    kl_dir_remove(stage);
+    return rc;
+}

@@ -1,0 +1,172 @@
+/* Restores the users of one tenant without changing any other user. This handles RESTORE USER with a pattern, and every
+ * restore of a backup made by BACKUP USER. restore.h describes the steps. Runs on the job's thread.
+ *
+ * In existing tables, each user's rows are replaced in one commit. If the backup was made by BACKUP USER, missing
+ * accounts and tables are created first, so that a tenant can move to another server. */
+#include "admin/backup/restore.h"
+#include "modules/users/erasure.h"
+#include "modules/users/users.h"
+#include "query/ddl/ddl.h"
+
+#include <stdio.h>
+
+#define PART_BYTES 200
+
+static bool creates_missing(const struct kl__restore_run *run) { return kl_backup_info(run->backup)->users != NULL; }
+
+static bool is_wanted(const struct kl__restore_run *run, const struct kl_table *t) { return t->type == KL_TABLE_USER; }
+
+static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
+    struct kl__restore_run *run = ctx;
+    if (d->kind == KL__BACKUP_USER && kl__restore_has_user(run, d->name)) {
+        return kl__restore_list_add(run, &run->users, d->name, d->record, err);
+    }
+    if (d->kind == KL__BACKUP_NAMESPACE) {
+        return kl__restore_list_add(run, &run->namespaces, d->name, d->record, err);
+    }
+    return d->kind == KL__BACKUP_TOKEN ? kl__restore_list_add(run, &run->tokens, d->name, d->record, err) : KL_OK;
+}
+
+/* ---- creating missing tables and accounts ---- */
+
+/* Returns the suffix of the completion marker which records that the job has created this table. It cannot collide with
+ * a user name. */
+static struct kl_slice created_part(const struct kl_table *t, char part[PART_BYTES]) {
+    snprintf(part, PART_BYTES, "/%s", t->qualified.ptr);
+    return kl_slice_str(part);
+}
+
+/* Creates the tables that are not restored in place, and the namespaces that they or their types may need. */
+static enum kl_rc create_tables(struct kl__restore_run *run, struct kl__ddl_change *c, struct kl_err *err) {
+    struct kl_catalog *catalog = c->engine->o.catalog;
+    struct kl__restore_table *t, *end = run->tables + run->n_tables;
+    char part[PART_BYTES];
+    for (t = run->tables; t < end && t->in_place; t++) {
+    }
+    if (t == end) {
+        return KL_OK;
+    }
+    for (size_t i = 0; i < run->namespaces.n; i++) {
+        const struct kl__restore_item *ns = &run->namespaces.items[i];
+        if (kl_cat_namespace(kl__writer_current()->cat, ns->name) == NULL) {
+            KL_TRY(kl_cat_copy_namespace(catalog, ns->name, ns->record, err));
+        }
+    }
+    for (t = run->tables; t < end; t++) {
+        if (!t->in_place) {
+            KL_TRY(kl__restore_add_table(c, t, NULL, err));
+            kl__restore_mark(run, c->batch, created_part(t->table, part), run->files > 0);
+        }
+    }
+    for (t = run->tables; t < end; t++) {
+        if (!t->in_place) {
+            KL_TRY(kl_cat_copy_foreign_keys(catalog, t->table, KL_SLICE_NONE, err));
+        }
+    }
+    return kl_cat_check_enums(kl_catalog_draft(catalog), err);
+}
+
+/* Creates an account unless it exists. Fails if another account has its email address. */
+static enum kl_rc create_account(
+    struct kl__restore_run *run, struct kl_batch *batch, const struct kl__restore_item *x, struct kl_err *err) {
+    struct kl_user u;
+    enum kl_rc rc = kl_user_get_in_batch(batch, x->name, &run->arena, &u, err);
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    KL_TRY(kl_user_decode(x->name, x->record, &u, err));
+    rc = kl_user_change(batch, &u, KL_EMAIL_REJECT, &run->arena, err);
+    if (rc != KL_OK) {
+        kl_err_prefix(err, "cannot create user \"%.*s\"", KL_FMT(x->name));
+        return rc;
+    }
+    kl__restore_new_account(run, &u);
+    return KL_OK;
+}
+
+static enum kl_rc op_create(struct kl__ddl_change *c, struct kl_err *err) {
+    struct kl__restore_run *run = c->ctx;
+    KL_TRY(kl__restore_check_erased(run, err));
+    KL_TRY(create_tables(run, c, err));
+    for (size_t i = 0; i < run->users.n; i++) {
+        KL_TRY(create_account(run, c->batch, &run->users.items[i], err));
+    }
+    return kl__restore_tokens(run, c->batch, err);
+}
+
+/* ---- the job ---- */
+
+/* Removes erased users from the list. Fails if no user is left. */
+static enum kl_rc choose_users(struct kl__restore_run *run, struct kl_err *err) {
+    size_t matched = run->users.n;
+    run->users.n = 0;
+    for (size_t i = 0; i < matched; i++) {
+        if (!kl__restore_skips_account(run, run->users.items[i].name)) {
+            run->users.items[run->users.n++] = run->users.items[i];
+        }
+    }
+    if (matched == 0) {
+        return kl_fail(err, KL_E_NOT_FOUND, "the backup has no user that matches \"%.*s\"", KL_FMT(run->user));
+    }
+    if (run->users.n == 0) {
+        return kl_fail(err, KL_E_EXEC, "all users that match \"%.*s\" were erased since the backup", KL_FMT(run->user));
+    }
+    return KL_OK;
+}
+
+/* Restores the rows of request->user in the existing tables, and then the user's durable streams and agent calls. */
+static enum kl_rc restore_user(
+    struct kl__restore_run *run, const struct kl__in_place *request, size_t position, struct kl_err *err) {
+    uint64_t rows;
+    bool done;
+    KL_TRY(kl__restore_was_done(run, request->user, &done, err));
+    kl__job_set_message(run->job, "Restoring user '%.*s'", KL_FMT(request->user));
+    if (!done && request->n > 0) {
+        KL_TRY(kl__restore_in_place(run, request, &rows, err));
+    }
+    return kl__restore_activity(run, request->user, position, err);
+}
+
+enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
+    struct kl__in_place request = {.mark = KL__MARK_USER};
+    size_t n_dropped = 0;
+    run->with_activity = true;
+    KL_TRY(kl__restore_find(run, is_wanted, add_definition, err));
+    KL_TRY(choose_users(run, err));
+    KL_TRY(kl__restore_match_tables(run, creates_missing(run), err));
+    const struct kl__restore_table **existing =
+        KL_ARENA_ARRAY(&run->arena, const struct kl__restore_table *, run->n_tables + 1);
+    if (existing == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    for (struct kl__restore_table *t = run->tables; t < run->tables + run->n_tables; t++) {
+        char part[PART_BYTES];
+        /* Do not replace the rows of a table that an earlier run of the job created, because users may have written to
+         * it since. */
+        bool was_created;
+        KL_TRY(kl__restore_was_done(run, created_part(t->table, part), &was_created, err));
+        t->with_history = true;
+        if (t->in_place && !was_created) {
+            existing[request.n++] = t;
+        }
+    }
+    request.loaded = existing;
+    KL_TRY(kl__restore_load(run, err));
+    if (creates_missing(run)) {
+        KL_TRY(kl__restore_publish(run, op_create, true, err));
+        kl_tokens_touch(run->engine->o.tokens);
+        kl__admins_changed(run->engine);
+    }
+    for (size_t i = 0; i < run->users.n; i++) {
+        request.user = run->users.items[i].name;
+        if (run->is_pattern && kl__is_dropped(run->engine, request.user)) {
+            n_dropped++;
+        } else {
+            KL_TRY(restore_user(run, &request, run->users.items[i].position, err));
+        }
+    }
+    kl_autofree char *skipped = kl_xprintf(", and skipped %zu dropped or missing user(s)", n_dropped);
+    kl__job_set_message(run->job, "Restored %zu user(s) in %zu table(s)%s", run->users.n - n_dropped, run->n_tables,
+        n_dropped > 0 ? skipped : "");
+    return KL_OK;
+}

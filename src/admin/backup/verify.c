@@ -1,0 +1,410 @@
+/* Implements kalamdb-server --verify-backup. It checks every file against its checksum, and then decodes every record
+ * as a restore would. It writes nothing and needs no running server. */
+#include "admin/backup/backup.h"
+#include "admin/backup/backup_queries.h"
+#include "admin/backup/directory_internal.h"
+#include "admin/backup/log_dir.h"
+#include "admin/backup/verify.h"
+#include "connector/connector.h"
+#include "log/log.h"
+#include "modules/agents/call_log.h"
+#include "modules/durable/internal.h"
+#include "storage/history/format.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#define VALUES_BYTES ((size_t)256 << 20) /* memory limit for decoding one row, segment record or file record */
+
+struct verify {
+    struct kl_backup *backup;
+    const struct kl_backup_report *to;
+    struct kl_arena arena;
+    struct kl_table *table;     /* the table whose rows are being read */
+    struct kl_map users;        /* set of the users that have rows in the table being read */
+    bool in_partition;          /* a partition record has been read for the current table */
+    int64_t last_shared_change; /* an encrypted backup has several versions of such a record */
+    uint64_t rows, archived, dead;
+    uint64_t commits;                                         /* number of commits in the backup's log */
+    uint64_t namespaces, tables, accounts, topics, schedules; /* totals of the definitions in the backup */
+    uint64_t changes, calls, streams, tokens; /* totals of the user records and agent tokens in the backup */
+};
+
+/* Replaces control characters with '?'. Names in a backup are untrusted, and must not inject escape sequences into the
+ * terminal. */
+static void drop_controls(char *text) {
+    for (; *text != '\0'; text++) {
+        *text = (unsigned char)*text < 0x20 || *text == 0x7f ? '?' : *text;
+    }
+}
+
+static void report(const struct verify *v, const char *fmt, ...) KL_PRINTF(2, 3);
+static void report(const struct verify *v, const char *fmt, ...) {
+    char text[700];
+    va_list ap;
+    va_start(ap, fmt);
+    vsnprintf(text, sizeof(text), fmt, ap);
+    va_end(ap);
+    drop_controls(text);
+    v->to->print_line(v->to->ctx, text);
+}
+
+/* ---- checksums ---- */
+
+static enum kl_rc verify_files(const struct verify *v, struct kl_err *err) {
+    uint64_t all = kl_backup_bytes(v->backup), done = 0;
+    if (kl_backup_n_files(v->backup) == 0) {
+        return kl_fail(err, KL_E_CORRUPT, "the backup in %s is empty", v->backup->path);
+    }
+    for (uint32_t i = 1; i <= kl_backup_n_files(v->backup); i++) {
+        v->to->progress(v->to->ctx, (double)done / (double)(all + 1));
+        KL_TRY(kl_backup_verify(v->backup, i, NULL, err));
+        done += v->backup->files[i - 1].bytes;
+    }
+    return KL_OK;
+}
+
+/* ---- rows ---- */
+
+static enum kl_rc fail_rows(const struct verify *v, const char *object, int64_t seq, struct kl_err *err) {
+    return kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: %s %lld of table %s cannot be read", object,
+        (long long)seq, v->table->qualified.ptr);
+}
+
+static enum kl_rc verify_row(struct verify *v, const struct kl__backup_entry *x, struct kl_err *err) {
+    struct kl_row_view view;
+    struct kl_val value;
+    enum kl_rc rc = kl_table_open_row(v->table, x->value, x->seq, &view);
+    for (size_t i = 0; rc == KL_OK && i < v->table->n_cols; i++) {
+        rc = kl_table_get(v->table, &view, (unsigned)i, &v->arena, &value);
+    }
+    v->rows += rc == KL_OK && !view.head.tombstone;
+    return rc == KL_OK ? KL_OK : fail_rows(v, "row", x->seq, err);
+}
+
+/* Returns true if the manifest lists file `number` with the given size and checksum. */
+static bool has_file(const struct verify *v, uint32_t number, uint64_t bytes, uint64_t checksum) {
+    const struct kl_backup *b = v->backup;
+    return number > 0 && number <= b->n_files && b->files[number - 1].bytes == bytes &&
+           b->files[number - 1].checksum == checksum;
+}
+
+/* Fails unless the keyring has the key of the segment or upload with this header. */
+static enum kl_rc verify_key(const struct verify *v, struct kl_slice bytes, struct kl_err *err) {
+    struct kl_crypto_header header;
+    if (!v->backup->is_encrypted) {
+        return KL_OK;
+    }
+    KL_TRY(kl_crypto_header_decode(bytes, &header, err));
+    return kl__backup_keys_get(v->backup->keys, header.key, &(struct kl_crypto_key){0}, err);
+}
+
+static enum kl_rc verify_segment(struct verify *v, const struct kl__backup_entry *x, struct kl_err *err) {
+    struct kl_segment s;
+    if (x->file == 0 && kl_slice_eq(x->value, KL__NO_SEGMENT)) {
+        return KL_OK;
+    }
+    if (kl_segment_decode(x->value, x->seq, &v->arena, &s) != KL_OK || !has_file(v, x->file, s.bytes, s.checksum)) {
+        return fail_rows(v, "the archived file that ends with row", x->seq, err);
+    }
+    v->archived += s.rows - s.tombstones;
+    return verify_key(v, s.header, err);
+}
+
+static enum kl_rc verify_upload(struct verify *v, const struct kl__backup_entry *x, struct kl_err *err) {
+    struct kl_file f;
+    bool good = kl_file_decode(x->value, x->seq, &f, NULL) == KL_OK &&
+                has_file(v, x->file, kl_file_stored_size(&f), f.checksum);
+    return good ? verify_key(v, f.header, err) : fail_rows(v, "file", x->seq, err);
+}
+
+static enum kl_rc enter_partition(struct verify *v, struct kl_slice user, struct kl_err *err) {
+    bool fits = v->table->type == KL_TABLE_USER ? kl_user_id_check(user, NULL) == KL_OK : user.len == 0;
+    if (!fits) {
+        return kl_fail(
+            err, KL_E_CORRUPT, "the backup is corrupt: table %s has rows of an invalid user", v->table->qualified.ptr);
+    }
+    v->in_partition = true;
+    kl_map_put(&v->users, user, v);
+    return KL_OK;
+}
+
+/* Checks and counts one entry of a row file according to its kind. */
+static enum kl_rc verify_entry(struct verify *v, const struct kl__backup_entry *x, struct kl_err *err) {
+    bool has_seq = x->kind == KL__BACKUP_ROW || x->kind == KL__BACKUP_DEAD || x->kind == KL__BACKUP_SEGMENT;
+    if (has_seq && (x->seq <= 0 || x->seq > KL_SEQ_MAX)) {
+        return fail_rows(v, "row", x->seq, err);
+    }
+    switch (x->kind) {
+    case KL__BACKUP_PARTITION:
+        return enter_partition(v, x->value, err);
+    case KL__BACKUP_ROW:
+        return verify_row(v, x, err);
+    case KL__BACKUP_SEGMENT:
+        return verify_segment(v, x, err);
+    case KL__BACKUP_FILE:
+        return verify_upload(v, x, err);
+    case KL__BACKUP_USER_RECORD:
+        return fail_rows(v, "a record after row", (int64_t)v->rows, err);
+    case KL__BACKUP_DEAD:
+        v->dead++;
+        return KL_OK;
+    default:
+        return x->index < KL_MAX(v->table->n_indexes, (size_t)1) ? KL_OK
+                                                                 : fail_rows(v, "an entry of index", x->index, err);
+    }
+}
+
+/* Checks every record in the row file of v->table. */
+static enum kl_rc verify_rows(struct verify *v, uint32_t file, struct kl_err *err) {
+    struct kl_backup_in *in;
+    struct kl_slice bytes;
+    KL_TRY(kl_backup_in_new(v->backup, file, &in, err));
+    enum kl_rc rc;
+    while ((rc = kl_backup_next(in, &bytes, err)) == KL_OK) {
+        struct kl__backup_entry x;
+        bool good = kl__backup_entry_read(bytes, &x) && (v->in_partition || x.kind == KL__BACKUP_PARTITION);
+        rc = good ? verify_entry(v, &x, err) : fail_rows(v, "a record after row", (int64_t)v->rows, err);
+        kl_arena_reset(&v->arena);
+        if (rc != KL_OK) {
+            break;
+        }
+    }
+    kl_backup_in_free(in);
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+/* ---- user records ---- */
+
+/* Decodes and counts one record of history, agent calls or durable streams, without checking it against other
+ * records. */
+static enum kl_rc verify_user_record(
+    void *ctx, struct kl_slice user, const struct kl__backup_entry *x, struct kl_err *err) {
+    struct verify *v = ctx;
+    struct kl__change_record change;
+    struct kl__history_entry entry;
+    struct kl__logged_call call;
+    struct kl_durable_stream stream;
+    const size_t seq_bytes = sizeof(int64_t);
+    bool good = true;
+    if (x->id == KL_CHANGES_ID && x->key.len == seq_bytes) {
+        v->changes += user.len > 0 || kl_key_row_seq(x->key) != v->last_shared_change;
+        v->last_shared_change = user.len == 0 ? kl_key_row_seq(x->key) : 0;
+        good = kl__record_decode(x->value, kl_key_row_seq(x->key), &v->arena, &change, err) == KL_OK;
+    } else if (x->id == KL_HISTORY_ID && x->key.len == sizeof(uint32_t) + seq_bytes) {
+        good = kl__entry_decode(x->value, kl_key_row_seq(x->key), &entry, err) == KL_OK;
+    } else if (x->id == KL_CALLS_ID && kl__is_call_key(x->key)) {
+        v->calls++;
+        good = kl__call_decode(x->value, kl_key_row_seq(x->key), &call, err) == KL_OK;
+    } else if (x->id == KL_STREAMS_ID && kl__durable_is_stream_key(x->key)) {
+        v->streams++;
+        good = kl__durable_decode(x->value, &stream);
+    }
+    kl_arena_reset(&v->arena);
+    return good ? KL_OK : kl__backup_fail_records(err);
+}
+
+/* ---- definitions ---- */
+
+static void describe_table(const struct verify *v) {
+    const struct kl_table *t = v->table;
+    long long rows = (long long)(v->rows + v->archived - v->dead);
+    if (t->type == KL_TABLE_USER) {
+        report(v, "  %s: %lld row(s) of %zu user(s)", t->qualified.ptr, rows, v->users.count);
+    } else if (t->type == KL_TABLE_SHARED) {
+        report(v, "  %s: %lld row(s)", t->qualified.ptr, rows);
+    } else {
+        report(v, "  %s: %s", t->qualified.ptr, t->type == KL_TABLE_VIEW ? "a view" : "a STREAM table, empty");
+    }
+}
+
+static enum kl_rc verify_table(struct verify *v, const struct kl__backup_definition *d, struct kl_err *err) {
+    KL_TRY(kl_table_decode(1, d->record, &v->table, err));
+    kl_map_init(&v->users);
+    v->rows = v->archived = v->dead = 0;
+    v->in_partition = false;
+    v->tables++;
+    enum kl_rc rc = d->file != 0 ? verify_rows(v, d->file, err) : KL_OK;
+    if (rc == KL_OK) {
+        describe_table(v);
+    }
+    kl_map_deinit(&v->users);
+    kl_table_unref(v->table);
+    return rc;
+}
+
+/* Checks and counts one definition, including the row file or user records file that it refers to. */
+static enum kl_rc verify_definition(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
+    struct verify *v = ctx;
+    struct kl_backup_schedule s;
+    struct kl_user u;
+    struct kl_agent_token token;
+    struct kl_key key;
+    switch (d->kind) {
+    case KL__BACKUP_USER_RECORDS:
+        return kl__backup_each_user_record(v->backup, d->file, verify_user_record, v, err);
+    case KL__BACKUP_TOKEN:
+        v->tokens++;
+        return kl__backup_token_read(d->name, d->record, &key, &token, err) == KL_OK ? KL_OK
+                                                                                     : kl__backup_fail_records(err);
+    case KL__BACKUP_TABLE:
+        return verify_table(v, d, err);
+    case KL__BACKUP_USER:
+        v->accounts++;
+        return kl_user_decode(d->name, d->record, &u, err);
+    case KL__BACKUP_CONNECTOR:
+        return kl_connector_decode(d->name, d->record, &v->arena, &(struct kl_connector){0}, err);
+    case KL__BACKUP_SCHEDULE:
+        v->schedules++;
+        return kl_backup_schedule_decode(d->name, d->record, &v->arena, &s, err);
+    case KL__BACKUP_NAMESPACE:
+        v->namespaces++;
+        return KL_OK;
+    case KL__BACKUP_TOPIC:
+        v->topics++;
+        return KL_OK;
+    case KL__BACKUP_QUERY:
+        return kl__verify_query(d->record, err);
+    case KL__BACKUP_STORAGE:
+        return KL_OK;
+    default:
+        return kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: it has a definition of an unknown kind");
+    }
+}
+
+/* ---- the backup's log ---- */
+
+/* Decodes every operation of one logged commit, and counts the commit. */
+static enum kl_rc verify_commit(void *ctx, struct kl_slice entry, struct kl_err *err) {
+    struct verify *v = ctx;
+    struct kl_entry e;
+    struct kl_op op;
+    enum kl_rc rc;
+    KL_TRY(kl_entry_open(entry, &e, err));
+    while ((rc = kl_entry_section(&e, err)) == KL_OK) {
+        while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {
+        }
+        if (rc != KL_E_END) {
+            return rc;
+        }
+    }
+    v->commits++;
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+/* Decodes every commit in the backup's log, and reports their number and the time at which the log ends. */
+static enum kl_rc verify_log_files(struct verify *v, struct kl__log_dir *dir, struct kl_err *err) {
+    struct kl__log_file *files;
+    struct kl_buf timestamp = {0};
+    size_t n;
+    KL_TRY(kl__log_files(dir, kl_backup_info(v->backup)->position, &files, &n, err));
+    enum kl_rc rc = KL_OK;
+    for (size_t i = 0; rc == KL_OK && i < n; i++) {
+        rc = kl__log_each(dir, v->backup, &files[i], verify_commit, v, err);
+    }
+    if (rc == KL_OK && n > 0) {
+        kl_rfc3339(&timestamp, files[n - 1].until_us);
+        report(v, "The log has %llu commit(s) and ends at %.*s", (unsigned long long)v->commits,
+            KL_FMT(kl_buf_view(&timestamp)));
+    }
+    kl_buf_deinit(&timestamp);
+    free(files);
+    return rc;
+}
+
+static enum kl_rc verify_log(struct verify *v, struct kl_err *err) {
+    static const struct kl_backup_rules unrestricted = {.base = "/"};
+    struct kl__log_dir *dir;
+    if (faccessat(v->backup->data_fd, KL_BACKUP__LOG, F_OK, AT_SYMLINK_NOFOLLOW) != 0) {
+        return KL_OK;
+    }
+    const struct kl__log_location source = {.rules = &unrestricted, .location = v->backup->path};
+    KL_TRY(kl__log_dir_open(NULL, &source, (struct kl_deadline){0}, &dir, err));
+    enum kl_rc rc = verify_log_files(v, dir, err);
+    kl__log_dir_close(dir);
+    return rc;
+}
+
+/* Reports what the backup covers, when it was taken, and which server version created it. */
+static void describe_backup(const struct verify *v) {
+    const struct kl_backup_info *a = kl_backup_info(v->backup);
+    struct kl_buf timestamp = {0};
+    kl_rfc3339(&timestamp, a->taken_us);
+    const char *kind = "the whole database", *name = "";
+    if (a->only_namespace != NULL) {
+        kind = "namespace ";
+        name = a->only_namespace;
+    } else if (a->users != NULL) {
+        kind = "the users ";
+        name = a->users;
+    }
+    report(v, "Backup of %s%s as of %.*s, made by KalamDB %s", kind, name, KL_FMT(kl_buf_view(&timestamp)),
+        a->server_version);
+    kl_buf_deinit(&timestamp);
+}
+
+/* Verifies the checksums, records and log of the backup, and reports the totals. */
+static enum kl_rc verify_all(struct verify *v, const struct kl_offline_keyring *keyring, struct kl_err *err) {
+    uint32_t n_files = kl_backup_n_files(v->backup);
+    unsigned long long bytes = kl_backup_bytes(v->backup);
+    kl__scoped_keys keys = {0};
+    if (keyring != NULL && !v->backup->is_encrypted) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "cannot use --keyring because the backup is not encrypted");
+    }
+    if (keyring != NULL) {
+        KL_TRY(kl__backup_keys_read(&keys, NULL, keyring->master, keyring->path, NULL, err));
+        KL_TRY(kl_backup_verify(v->backup, n_files, NULL, err));
+        KL_TRY(kl_backup_unlock(v->backup, &keys, err));
+    }
+
+    describe_backup(v);
+    KL_TRY(verify_files(v, err));
+    if (keyring == NULL && v->backup->is_encrypted) {
+        report(v,
+            "%u encrypted file(s), %llu bytes: the checksums match; use --keyring to verify the contents and the log",
+            n_files, bytes);
+        return KL_OK;
+    }
+
+    KL_TRY(kl__backup_definitions(v->backup, verify_definition, v, err));
+    KL_TRY(verify_log(v, err));
+    v->to->progress(v->to->ctx, 1);
+    if (keys.destroyed.count > 0) {
+        report(v, "%zu erased user(s) cannot be decrypted", keys.destroyed.count);
+    }
+    if (v->changes + v->calls + v->streams + v->tokens > 0) {
+        report(v, "%llu change(s) in history, %llu durable stream(s), %llu agent token(s), %llu call(s)",
+            (unsigned long long)v->changes, (unsigned long long)v->streams, (unsigned long long)v->tokens,
+            (unsigned long long)v->calls);
+    }
+    report(v, "%llu namespace(s), %llu table(s) and view(s), %llu topic(s), %llu user(s), %llu backup schedule(s)",
+        (unsigned long long)v->namespaces, (unsigned long long)v->tables, (unsigned long long)v->topics,
+        (unsigned long long)v->accounts, (unsigned long long)v->schedules);
+    report(v, "%u file(s), %llu bytes: the backup is complete and can be restored", n_files, bytes);
+    return KL_OK;
+}
+
+enum kl_rc kl_engine_verify_backup(
+    const char *path, const struct kl_offline_keyring *keyring, const struct kl_backup_report *to, struct kl_err *err) {
+    static const struct kl_backup_rules unrestricted = {.base = "/"};
+    struct verify v = {.to = to};
+    /* Resolve symbolic links, which are allowed here because the user already has shell access. */
+    char *real = realpath(path, NULL);
+    if (real == NULL) {
+        return kl_fail(err, KL_E_NOT_FOUND, "there is no readable backup in %s: %s", path, strerror(errno));
+    }
+    enum kl_rc rc = kl_backup_open(&unrestricted, real, &v.backup, err);
+    free(real);
+    KL_TRY(rc);
+    kl_arena_init(&v.arena, VALUES_BYTES);
+    rc = verify_all(&v, keyring, err);
+    if (rc != KL_OK) {
+        drop_controls(err->msg);
+    }
+    kl_arena_deinit(&v.arena);
+    kl_backup_close(v.backup);
+    return rc;
+}

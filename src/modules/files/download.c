@@ -1,0 +1,320 @@
+/* Finds a file for a caller who may see it, and reads it. If policies apply to the caller, a row that references the
+ * file must be visible to the caller at the time of the request. An earlier row version also counts if the caller could
+ * read it, except for signed links. */
+#include "auth/privilege.h"
+#include "modules/files/files.h"
+
+#include "txn/dml/dml.h"
+#include "storage/history/files.h"
+#include "storage/scan/encrypted_upload.h"
+#include "storage/scan/replicas.h"
+#include "modules/users/users.h"
+
+#include <xxhash.h>
+
+#define POLICY_TIMEOUT_MS 30000
+#define MAX_ATTEMPTS 8 /* maximum number of attempts if the catalog keeps changing */
+
+/* ---- permissions ---- */
+
+/* The session that is looking up a file, and the table in which it searches. */
+struct search {
+    struct kl_engine *engine;
+    struct kl_session session;
+    struct kl_cat *cat;
+    struct kl_table *table;
+    struct kl_arena *arena;
+    bool in_history; /* references from earlier row versions in the table's history also grant access to the file */
+};
+
+static enum kl_rc may_search(const struct search *s, struct kl_err *err) {
+    KL_TRY(kl_auth_need_privilege(&s->session, s->table, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE, err));
+    return kl_auth_has_policy_filter(&s->session, s->table)
+               ? KL_OK
+               : kl_auth_may_read(kl_auth_role_for_table(&s->session, s->table), s->table, err);
+}
+
+/* Resolves the table of the address, switches the session to the file's owner if that is another user, and checks read
+ * permission. */
+static enum kl_rc choose_table(struct search *s, const struct kl_file_address *a, struct kl_err *err) {
+    const struct kl_table *t = s->table = kl_cat_table(s->cat, kl_cat_resolve_namespace(s->cat, a->ns), a->table);
+    if (t == NULL) {
+        return kl_fail(err, KL_E_NOT_FOUND, "Table '%.*s:%.*s' not found", KL_FMT(a->ns), KL_FMT(a->table));
+    }
+    if (!kl_table_is_stored(t)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "STREAM and system tables cannot contain files");
+    }
+    if (a->user.len > 0 && t->type == KL_TABLE_SHARED) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "user_id is only valid for files of USER tables");
+    }
+    if (a->user.len > 0 && !kl_slice_eq(a->user, s->session.user)) {
+        KL_TRY(kl_engine_act_as(s->engine, &s->session, a->user, s->arena, err));
+    }
+    return may_search(s, err);
+}
+
+/* ---- finding a file ---- */
+
+static enum kl_rc no_file(struct kl_err *err) { return kl_fail(err, KL_E_FILE_NOT_FOUND, "File not found"); }
+
+/* Reads and decodes a file's record into the arena. Returns KL_E_FILE_NOT_FOUND if there is none. */
+static enum kl_rc read_record(struct kl_engine *e, const struct kl_scope *scope, uint32_t table, int64_t id,
+    struct kl_arena *arena, struct kl_file *ret, struct kl_err *err) {
+    struct kl_pinned record;
+    struct kl_key k;
+    kl_file_key(&k, scope, table, id);
+    enum kl_rc rc = kl_store_get(e->o.store, NULL, KL_CF_IDX, kl_key_view(&k), &record, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? no_file(err) : rc;
+    }
+    struct kl_slice copy = kl_arena_dup(arena, record.value);
+    kl_pinned_release(&record);
+    if (copy.ptr == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    KL_TRY(kl_file_decode(copy, id, ret, err));
+    ret->path = kl_arena_dup(arena, ret->path); /* copied so that the strings are NUL-terminated */
+    ret->storage_id = kl_arena_dup(arena, ret->storage_id);
+    return ret->path.ptr != NULL && ret->storage_id.ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+}
+
+static bool is_dir_name(struct kl_slice sub) {
+    bool good = sub.len >= 5 && sub.len <= 20 && sub.ptr[0] == 'f';
+    for (size_t i = 1; good && i < sub.len; i++) {
+        good = sub.ptr[i] >= '0' && sub.ptr[i] <= '9';
+    }
+    return good;
+}
+
+static bool has_path(struct kl_slice s) {
+    return memchr(s.ptr, '/', s.len) != NULL || memchr(s.ptr, '\\', s.len) != NULL || memchr(s.ptr, 0, s.len) != NULL ||
+           memmem(s.ptr, s.len, "..", 2) != NULL;
+}
+
+/* Returns KL_OK if any row in the index entries with the prefix `uses` passes the scan's policy filter, and
+ * KL_E_NOT_FOUND otherwise. */
+static enum kl_rc find_visible_row(
+    struct kl_engine *e, const struct kl_scan *scan, struct kl_slice uses, struct kl_err *err) {
+    struct kl__finder *finder;
+    struct kl_val none;
+    enum kl_rc rc = KL_E_NOT_FOUND;
+    KL_TRY(kl__finder_new(e, scan, &finder, err));
+    struct kl_iter *it =
+        kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = uses, .snap = scan->snap});
+    for (kl_iter_seek_first(it); rc == KL_E_NOT_FOUND && kl_iter_valid(it); kl_iter_next(it)) {
+        rc = kl__find_row(finder, kl_file_key_last(kl_iter_key(it)), 0, &none, err);
+        rc = rc == KL_E_DECLINED || rc == KL_E_END ? KL_E_NOT_FOUND : rc;
+    }
+    kl__finder_free(finder);
+    return kl_iter_end(it, rc, err);
+}
+
+/* Checks that the caller can see a row that references the file, using the policy filter of a SELECT by the caller.
+ * Returns KL_E_NOT_FOUND if no such row is visible, or KL_E_STALE_PLAN if the catalog has changed. */
+static enum kl_rc check_policy_access(const struct search *s, int64_t id, struct kl_slice uses, struct kl_err *err) {
+    struct kl_engine *e = s->engine;
+    const struct kl_sql_ctx ctx = {.cat = s->cat, .session = &s->session};
+    const struct kl_deadline until = {.deadline_ns = kl__deadline_in(POLICY_TIMEOUT_MS), .cancelled = &e->stopping};
+    kl_autofree char *sql = kl_xprintf("SELECT _seq FROM \"%s\".\"%s\"", s->table->ns, s->table->name);
+    struct kl_steps steps = kl_steps_with_deadline(until);
+    struct kl_eval ev = {.session = &s->session, .now_us = kl_clock_wall_us(), .ids = e->o.ids, .steps = &steps};
+    struct kl_policy_state g;
+    struct kl_bound b;
+    KL_TRY(kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, s->arena, &b, err));
+    KL_ASSERT(b.plan->policy_filter != NULL);
+    kl_policy_state_init(&g, e, b.plan, &ev);
+    g.base_scan = (struct kl_scan){.snap = kl_snapshot_take(e->o.store), .until = &until};
+    const struct kl_scan scan = {.table = s->table,
+        .user = s->session.user,
+        .snap = g.base_scan.snap,
+        .until = &until,
+        .arena = s->arena,
+        .policy_filter = b.plan->policy_filter,
+        .policy_state = &g};
+    /* Acquire the catalog after taking the snapshot, so that its table definitions can decode every row in the
+     * snapshot. */
+    struct kl_cat *now = kl_catalog_acquire(e->o.catalog);
+    enum kl_rc rc =
+        kl_cat_version(now) == kl_cat_version(s->cat) ? find_visible_row(e, &scan, uses, err) : KL_E_STALE_PLAN;
+    rc = rc == KL_E_NOT_FOUND && s->in_history ? kl__history_check_file_visible(e, &scan, id, err) : rc;
+    kl_cat_release(now);
+    kl_policy_state_deinit(&g);
+    kl_snapshot_release(e->o.store, scan.snap);
+    kl_bound_release(&b);
+    return rc;
+}
+
+/* Reads the file with this ID if a row that the caller can see references it. Returns KL_E_FILE_NOT_FOUND otherwise. */
+static enum kl_rc find_referenced(const struct search *s, int64_t id, struct kl_file *ret, struct kl_err *err) {
+    const struct kl_scope scope = kl_table_scope(s->table, s->session.user, s->engine->user_shards);
+    struct kl_key k;
+    KL_TRY(read_record(s->engine, &scope, s->table->id, id, s->arena, ret, err));
+    kl_file_key_uses(&k, &scope, s->table->id, id);
+    const struct kl_iter_options uses = {.cf = KL_CF_IDX, .prefix = kl_key_view(&k)};
+    const struct kl_scan all = {.table = s->table, .user = s->session.user, .arena = s->arena, .bypass_policies = true};
+    bool has_policies = kl_auth_has_policy_filter(&s->session, s->table);
+    enum kl_rc rc =
+        has_policies ? check_policy_access(s, id, uses.prefix, err) : kl_store_has(s->engine->o.store, &uses, err);
+    rc = rc == KL_E_NOT_FOUND && s->in_history && !has_policies
+             ? kl__history_check_file_visible(s->engine, &all, id, err)
+             : rc;
+    return rc == KL_E_NOT_FOUND ? no_file(err) : rc;
+}
+
+/* ---- signed links ---- */
+
+/* Searches all tables for the file of a signed link, with the role and claims of the user who created the link. */
+static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address *a, int64_t id, struct kl_arena *arena,
+    struct kl_file *ret, struct kl_err *err) {
+    struct kl_user u;
+    enum kl_rc rc = kl_user_get(e->o.store, a->user, arena, &u, err);
+    if (rc != KL_OK || u.deleted_us != 0) {
+        return rc == KL_OK || rc == KL_E_NOT_FOUND ? no_file(err) : rc;
+    }
+    struct search s = {.engine = e,
+        .session = {.user = u.id,
+            .role = u.role,
+            .actor = u.id,
+            .actor_role = u.role,
+            .acts_for_all = kl_user_acts_for_all(&u)},
+        .arena = arena};
+    KL_TRY(kl_user_claims(&u, arena, &s.session.claims, err));
+    s.cat = kl_catalog_acquire(e->o.catalog);
+    rc = KL_E_FILE_NOT_FOUND;
+    for (size_t i = 0; rc == KL_E_FILE_NOT_FOUND && i < kl_cat_n_tables(s.cat); i++) {
+        s.table = kl_cat_table_at(s.cat, i);
+        if (s.table->has_files && kl_table_is_stored(s.table) && may_search(&s, err) == KL_OK) {
+            rc = find_referenced(&s, id, ret, err);
+        }
+    }
+    kl_cat_release(s.cat);
+    return rc == KL_E_FILE_NOT_FOUND ? no_file(err) : rc;
+}
+
+/* Opens the file's storage, and prepares to decrypt the content or to verify its checksum. */
+static enum kl_rc open_content(struct kl_engine *e, struct kl_open_file *f, struct kl_err *err) {
+    const struct kl__stored_file file = {
+        f->about.storage_id.ptr, f->about.path.ptr, kl_file_stored_size(&f->about), f->about.checksum};
+    enum kl_rc rc = kl__replica_ensure(e, &file, NULL, err);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) { /* a missing file is reported when it is read */
+        return rc;
+    }
+    KL_TRY(kl__archive_open(e, f->about.storage_id.ptr, &f->storage, err));
+    if (f->about.header.len > 0) {
+        rc = kl__upload_reader_new(e, f->storage, &f->about, &f->reader, err);
+        if (rc != KL_OK) {
+            kl_engine_file_close(e, f);
+        }
+        return rc;
+    }
+    f->digest = XXH3_createState(); /* if this allocation fails, the checksum is not verified */
+    if (f->digest != NULL) {
+        XXH3_64bits_reset(f->digest);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc open_link(struct kl_engine *e, const struct kl_file_address *a, struct kl_arena *arena,
+    struct kl_open_file *ret, struct kl_err *err) {
+    int64_t id;
+    if (!kl_file_stored_id(a->name, &id) || !kl_file_check_link(a->user, id, a->expires_s, a->signature)) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "the link is invalid or has expired");
+    }
+    KL_TRY(find_linked(e, a, id, arena, &ret->about, err));
+    return open_content(e, ret, err);
+}
+
+/* ---- storages ---- */
+
+enum kl_rc kl__translate_storage_error(const char *storage_id, enum kl_rc rc, struct kl_err *err) {
+    bool is_unavailable = (rc == KL_E_IO || rc == KL_E_TIMEOUT) && strcmp(storage_id, "local") != 0;
+    if (rc == KL_E_PERMISSION_DENIED || rc == KL_E_INVALID_CREDENTIALS) {
+        /* Report an I/O error, because the storage rejected the server's credentials, not the user's. */
+        return err->rc = KL_E_IO;
+    }
+    if (!is_unavailable) {
+        return rc;
+    }
+    kl_log_warn("files", "%s", err->msg);
+    return kl_fail(err, KL_E_OVERLOADED, "the storage of this file is not responding; try again later");
+}
+
+/* ---- opening ---- */
+
+/* Opens a file that is addressed by table, directory and name, after validating the path and the caller's access. */
+static enum kl_rc open_address(struct kl_engine *e, const struct kl_file_address *a, struct kl_arena *arena,
+    struct kl_open_file *ret, struct kl_err *err) {
+    int64_t id;
+    if (!is_dir_name(a->sub) || a->name.len == 0 || has_path(a->name)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "Invalid file path");
+    }
+    struct search s = {.engine = e, .session = *a->session, .cat = kl_catalog_acquire(e->o.catalog), .arena = arena};
+    enum kl_rc rc = choose_table(&s, a, err);
+    if (rc == KL_OK) {
+        s.in_history = s.table->type == KL_TABLE_USER || s.table->options.history_seconds > 0;
+        rc = kl_file_stored_id(a->name, &id) ? find_referenced(&s, id, &ret->about, err) : no_file(err);
+    }
+    kl_cat_release(s.cat);
+    KL_TRY(rc);
+    if (!kl_slice_eq(ret->about.sub, a->sub)) {
+        return no_file(err);
+    }
+    return open_content(e, ret, err);
+}
+
+enum kl_rc kl_engine_file_open(struct kl_engine *e, const struct kl_file_address *a, struct kl_arena *arena,
+    struct kl_open_file *ret, struct kl_err *err) {
+    for (int i = 0; i < MAX_ATTEMPTS; i++) {
+        *ret = (struct kl_open_file){0};
+        enum kl_rc rc = a->signature.len > 0 ? open_link(e, a, arena, ret, err) : open_address(e, a, arena, ret, err);
+        if (rc != KL_E_STALE_PLAN) {
+            return rc;
+        }
+    }
+    return kl_fail(err, KL_E_OVERLOADED, "tables are being changed concurrently; try again");
+}
+
+static enum kl_rc check_content(struct kl_open_file *f, uint64_t offset, struct kl_slice piece, struct kl_err *err) {
+    if (offset != f->checked || f->digest == NULL) {
+        return KL_OK; /* a partial or out-of-order read cannot be verified */
+    }
+    XXH3_64bits_update(f->digest, piece.ptr, piece.len);
+    f->checked += piece.len;
+    if (f->checked >= f->about.size && XXH3_64bits_digest(f->digest) != f->about.checksum) {
+        return kl_fail(err, KL_E_CORRUPT, "file %s in storage '%s' is corrupt: checksum mismatch", f->about.path.ptr,
+            f->about.storage_id.ptr);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_engine_file_read(struct kl_open_file *f, uint64_t offset, size_t length, struct kl_buf *out,
+    const struct kl_deadline *until, struct kl_err *err) {
+    const struct kl_blob_range range = {offset, length};
+    size_t before = out->len;
+    if (length == 0) {
+        return KL_OK;
+    }
+    kl_pool_wait_begin();
+    if (f->reader != NULL) {
+        enum kl_rc rc = kl__upload_read(f->reader, (struct kl_crypto_range){offset, length}, out, until, err);
+        kl_pool_wait_end();
+        return kl__translate_storage_error(f->about.storage_id.ptr, rc, err);
+    }
+    enum kl_rc rc = kl_blob_get(kl__archive_blob(f->storage), f->about.path.ptr, &range, out, until, err);
+    kl_pool_wait_end();
+    if (rc == KL_E_NOT_FOUND || (rc == KL_OK && out->len - before != length)) {
+        return kl_fail(err, KL_E_CORRUPT, "file %s in storage '%s' is missing or too short", f->about.path.ptr,
+            f->about.storage_id.ptr);
+    }
+    return rc == KL_OK ? check_content(f, offset, kl_slice(out->data + before, length), err)
+                       : kl__translate_storage_error(f->about.storage_id.ptr, rc, err);
+}
+
+void kl_engine_file_close(struct kl_engine *e, struct kl_open_file *f) {
+    kl__upload_reader_free(f->reader);
+    f->reader = NULL;
+    XXH3_freeState(f->digest);
+    f->digest = NULL;
+    kl__archive_close(e, f->storage);
+    f->storage = NULL;
+}

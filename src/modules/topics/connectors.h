@@ -1,0 +1,20 @@
+/* The services that the engine provides to the connector runtime. */
+#ifndef KL_MODULES_TOPICS_CONNECTORS_H
+#define KL_MODULES_TOPICS_CONNECTORS_H
+
+#include "connector/connector.h"
+#include "modules/topics/topics.h"
+
+/* The topic that receives a message for each erased user, if it exists. */
+#define KL__ERASURES_TOPIC "auth.erasures"
+
+/* Creates e->connectors. Call it after kl__topics_open. */
+void kl__connectors_open(struct kl_engine *e, const struct kl_connector_session_ops *sessions);
+/* Adds a connector's progress and messages to the current commit. The writer must have the metadata shard. */
+enum kl_rc kl__connector_apply(struct kl__writer *w, const struct kl_connector_commit *commit, struct kl_err *err);
+/* Fails if the consumer group belongs to a connector, which would miss the messages that a client acknowledges. */
+enum kl_rc kl__reject_connector_group(struct kl_engine *e, struct kl_slice group, struct kl_err *err);
+/* Adds a message about the user to KL__ERASURES_TOPIC in the current commit, even if the disk is nearly full. */
+enum kl_rc kl__publish_erasure(struct kl__writer *w, struct kl_slice user, struct kl_err *err);
+
+#endif

@@ -1,0 +1,544 @@
+/* Consuming, acknowledging and publishing messages. See topics.h. */
+#include "auth/agent.h"
+#include "auth/privilege.h"
+#include "modules/topics/connectors.h"
+#include "storage/shard/relay.h"
+#include "storage/shard/standing_ops.h"
+#include "txn/topic_ops.h"
+
+#include <stdlib.h>
+#include <xxhash.h>
+
+#define TAKES_MAX 100 /* limit on consecutive fetches that return only skipped messages or dead letters */
+
+/* Uses XXH3 because, unlike kl_slice_hash, it gives the same result on every node of a cluster. */
+uint64_t kl__consumer_id(struct kl_slice name, const struct kl_session *s) {
+    return XXH3_64bits_withSeed(name.ptr, name.len, XXH3_64bits(s->actor.ptr, s->actor.len)) | 1;
+}
+
+uint32_t kl__topic_partition(int requested, bool upto) {
+    if (requested >= 0) {
+        return (uint32_t)requested;
+    }
+    return upto ? KL_TOPIC_ALL_PARTITIONS : 0;
+}
+
+enum kl_rc kl__topic_find(
+    struct kl_catalog *c, struct kl_slice ns, struct kl_slice name, struct kl_topic **ret, struct kl_err *err) {
+    struct kl_cat *cat = kl_catalog_acquire(c);
+    *ret = kl_cat_topic(cat, kl_cat_resolve_namespace(cat, ns), name);
+    if (*ret != NULL) {
+        kl_topic_ref(*ret);
+    }
+    kl_cat_release(cat);
+    if (*ret == NULL) {
+        return kl_fail(err, KL_E_NOT_FOUND, "Topic '%.*s.%.*s' does not exist", KL_FMT(ns), KL_FMT(name));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__topic_may_use(
+    struct kl_engine *e, const struct kl_session *s, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
+    struct kl_arena arena;
+    struct kl_slice acts_for;
+    /* A forged message in auth.erasures would make other systems delete the data of another tenant's user. */
+    bool is_mails = kl_slice_ieq_str(name, KL__MAILS_TOPIC);
+    if (!kl_slice_ieq_str(ns, KL__MAILS_NAMESPACE) || !(is_mails || kl_slice_ieq_str(name, "erasures"))) {
+        return KL_OK;
+    }
+    KL_TRY(kl_agent_reject(s, is_mails ? "access to topic auth.mails" : "access to topic auth.erasures", err));
+    kl_arena_init(&arena, 0);
+    enum kl_rc rc = kl_acts_for(e->o.store, s, &arena, &acts_for, err);
+    if (rc == KL_OK && !kl_slice_eq_str(acts_for, "") && !kl_slice_eq_str(acts_for, "%")) {
+        rc = kl_fail(err, KL_E_PERMISSION_DENIED,
+            "permission denied for topic auth.%.*s: it contains the %s of all users, but service account \"%.*s\" "
+            "may act only for \"%.*s\"",
+            KL_FMT(name), is_mails ? "emails" : "erasures", KL_FMT(s->user), KL_FMT(acts_for));
+        kl_err_hint(err, "Use a service account without FOR.");
+    }
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
+/* Returns true if the group is named after the user, optionally followed by '/' and a suffix. User names contain no
+ * '/', so a group belongs to only one account. */
+static bool is_own_group(struct kl_slice group, struct kl_slice user) {
+    return kl_slice_starts_with(group, user) && (group.len == user.len || group.ptr[user.len] == '/');
+}
+
+enum kl_rc kl__topic_may_consume(struct kl_engine *e, const struct kl_session *s, struct kl_slice group,
+    struct kl_arena *arena, struct kl_slice *ret_acts_for, struct kl_err *err) {
+    KL_TRY(kl__reject_connector_group(e, group, err));
+    KL_TRY(kl_acts_for(e->o.store, s, arena, ret_acts_for, err));
+    if (ret_acts_for->len == 0 || is_own_group(group, s->user)) {
+        return KL_OK;
+    }
+    return kl_fail(err, KL_E_PERMISSION_DENIED,
+        "service account \"%.*s\" may act only for \"%.*s\", so it can use only its own consumer groups: \"%.*s\" or "
+        "\"%.*s/<name>\"",
+        KL_FMT(s->user), KL_FMT(*ret_acts_for), KL_FMT(s->user), KL_FMT(s->user));
+}
+
+/* ---- committing operations ---- */
+
+static enum kl_rc add_all(struct kl__writer *w, const struct kl_topic_op *ops, size_t n, struct kl_err *err) {
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(kl__topic_add(w, &ops[i], err));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc apply_commit(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct kl__topic_commit *x = KL_CONTAINER_OF(c, const struct kl__topic_commit, cmd);
+    (void)s;
+    return add_all(w, x->ops, x->n, &c->err);
+}
+
+void kl__topic_commit_init(struct kl__topic_commit *x, struct kl_engine_loop *l, const struct kl_topic_op *ops,
+    size_t n, void (*finish)(struct kl_task *t)) {
+    *x = (struct kl__topic_commit){.ops = ops, .n = n};
+    x->cmd = (struct kl__cmd){
+        .engine = l->engine, .loop = l->loop, .shard = KL_SHARD_META, .apply = apply_commit, .finish = finish};
+}
+
+/* A command that commits topic operations while the caller waits. */
+struct awaited_ops {
+    struct kl__awaited wait;
+    const struct kl_topic_op *ops;
+    size_t n;
+};
+
+static enum kl_rc apply_awaited(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct awaited_ops *x = KL_CONTAINER_OF(c, const struct awaited_ops, wait.cmd);
+    (void)s;
+    return add_all(w, x->ops, x->n, &c->err);
+}
+
+static enum kl_rc commit_ops(void *ctx, const struct kl_topic_op *ops, size_t n, struct kl_err *err) {
+    struct awaited_ops x = {.ops = ops, .n = n};
+    if (n == 0) {
+        return KL_OK;
+    }
+    kl__awaited_init(&x.wait, ctx, KL_SHARD_META, apply_awaited);
+    return kl__awaited_end(&x.wait, kl__cmd_post(&x.wait.cmd), err);
+}
+
+static enum kl_rc delete_range(void *ctx, enum kl_cf cf, struct kl_slice from, struct kl_slice to, struct kl_err *err) {
+    return kl__remove_ranges(ctx, KL_SHARD_META, &(struct kl__range){cf, from, to}, 1, err);
+}
+
+static void relay_leases(void *ctx, const struct kl_buf *record) {
+    struct kl_engine *e = ctx;
+    if (e->relay_out != NULL) {
+        kl__relay_send(e, KL__RELAY_LEASES, KL_SHARD_META, record);
+    }
+}
+
+enum kl_rc kl__topic_commit_wait(struct kl_engine *e, const struct kl_topic_op *op, struct kl_err *err) {
+    return commit_ops(e, op, 1, err);
+}
+
+void kl__topics_open(struct kl_engine *e) {
+    e->topics = kl_topics_open(
+        e->o.store, &(struct kl_topic_commits){e, commit_ops, delete_range, e->o.follows ? relay_leases : NULL});
+}
+
+void kl__topics_sweep(struct kl_engine *e) {
+    struct kl_err err;
+    enum kl_rc rc = kl_topics_sweep(e->topics, e->o.catalog, kl_clock_wall_ms(), &err);
+    if (rc != KL_OK && !e->stopping) {
+        kl_log_warn("topic", "old messages could not be removed: %s", err.msg);
+    }
+}
+
+/* ---- consuming, and committing the resulting state ---- */
+
+struct follow_up {
+    struct kl_engine *engine;
+    struct kl_topic_op *ops;
+    size_t n, cap;
+    struct kl_arena texts;
+    /* State of the current request. */
+    const struct kl_consume *c;
+    struct kl_slice acts_for;
+    struct kl_topic *dead_letter; /* holds a reference; NULL if there is no dead-letter topic */
+    kl_visit_message *visit;
+    void *ctx;
+    size_t shown;
+};
+
+static void add_op(struct follow_up *f, struct kl_topic_op op) {
+    KL_GROW(f->ops, f->cap, f->n + 1);
+    f->ops[f->n++] = op;
+}
+
+static struct kl_topic_op op_of(const struct kl_consume *c, enum kl_topic_op_kind kind, uint32_t partition) {
+    return (struct kl_topic_op){
+        .kind = kind, .topic = c->topic, .group = c->group, .consumer = c->consumer, .partition = partition};
+}
+
+/* Builds the dead-letter message: a JSON object with topic_id, partition_id, offset, group_id, deliveries, reason and
+ * payload. A payload that is not valid JSON becomes a string, and one that would make the message too large becomes
+ * null. */
+static struct kl_slice describe_failure(struct follow_up *f, const struct kl_message *m) {
+    struct kl_buf b = {0};
+    kl_buf_puts(&b, "{\"topic_id\":");
+    kl_json_str(&b, f->c->topic->qualified);
+    kl_buf_printf(
+        &b, ",\"partition_id\":%u,\"offset\":%llu,\"group_id\":", m->partition, (unsigned long long)m->offset);
+    kl_json_str(&b, f->c->group);
+    kl_buf_printf(&b, ",\"deliveries\":%u,\"reason\":", m->deliveries - 1);
+    kl_json_str(&b, kl_slice_str(m->reason != NULL ? m->reason : "not acknowledged"));
+    kl_buf_puts(&b, ",\"payload\":");
+    size_t head = b.len;
+    if (m->payload.ptr == NULL) {
+        kl_buf_puts(&b, "null");
+    } else if (kl_json_valid(m->payload)) {
+        kl_buf_slice(&b, m->payload);
+    } else {
+        kl_json_str(&b, m->payload);
+    }
+    /* If the dead letter is too large, replace its payload with null. The payload is still available in the original
+     * topic. */
+    if (b.failed || b.len >= KL_MESSAGE_MAX) {
+        b.failed = false;
+        b.len = head;
+        kl_buf_puts(&b, "null");
+    }
+    kl_buf_putc(&b, '}');
+    struct kl_slice copy = b.failed ? KL_SLICE_NONE : kl_arena_dup(&f->texts, kl_buf_view(&b));
+    kl_buf_deinit(&b);
+    return copy;
+}
+
+/* Persists the delivery count of a redelivered message. The message may fail every time, so the count must survive
+ * restarts. */
+static void persist_deliveries(struct follow_up *f, const struct kl_message *m) {
+    const struct kl_topic_op *last = f->n > 0 ? &f->ops[f->n - 1] : NULL;
+    bool is_added = last != NULL && last->kind == KL_TOPIC_KEEP && last->partition == m->partition;
+    if (m->deliveries > 1 && !is_added) {
+        add_op(f, op_of(f->c, KL_TOPIC_KEEP, m->partition));
+    }
+}
+
+/* Passes a message to the consumer, unless it has reached max_deliveries or belongs to a user that the consumer does
+ * not act for. Those messages are acknowledged instead, and exhausted ones are also sent to the dead-letter topic. */
+static enum kl_rc handle_message(void *ctx, const struct kl_message *m, struct kl_err *err) {
+    struct follow_up *f = ctx;
+    bool hidden = m->user.len > 0 && !kl_acts_for_user(f->acts_for, m->user);
+    if (!m->exhausted && !hidden) {
+        f->shown++;
+        persist_deliveries(f, m);
+        return f->visit(f->ctx, m, err);
+    }
+    if (f->dead_letter != NULL && !hidden && f->c->group.len > 0 && (m->payload.ptr != NULL || m->reason != NULL)) {
+        struct kl_slice value = describe_failure(f, m);
+        if (value.ptr == NULL) {
+            return kl_fail(err, KL_E_TOO_LARGE, "too many messages for the dead-letter topic in one request");
+        }
+        add_op(f, (struct kl_topic_op){.kind = KL_TOPIC_PUBLISH,
+                      .topic = f->dead_letter,
+                      .key = m->key.ptr ? kl_arena_dup(&f->texts, m->key) : KL_SLICE_NONE,
+                      .value = value,
+                      .user = kl_arena_dup(&f->texts, m->user)});
+    }
+    if (f->c->group.len > 0) {
+        struct kl_topic_op ack = op_of(f->c, KL_TOPIC_ACK, m->partition);
+        ack.offset = m->offset;
+        add_op(f, ack);
+    }
+    return KL_OK;
+}
+
+static struct kl_topic *find_dead_letter(struct kl_engine *e, const struct kl_topic *t) {
+    struct kl_slice name = kl_slice_str(t->options.dead_letter);
+    struct kl_topic *found = NULL;
+    struct kl_err err;
+    for (size_t i = 0; i < name.len; i++) {
+        if (name.ptr[i] == '.' &&
+            kl__topic_find(e->o.catalog, kl_slice(name.ptr, i), kl_slice_from(name, i + 1), &found, &err) != KL_OK) {
+            return NULL; /* the dead-letter topic has been dropped */
+        }
+    }
+    return found;
+}
+
+static enum kl_rc commit_follow_up(void *ctx, struct kl_err *err) {
+    struct follow_up *f = ctx;
+    const struct kl_consume *c = f->c;
+    for (uint32_t i = 0; c->began && i < c->topic->options.partitions; i++) {
+        if (c->partition < 0 || i == (uint32_t)c->partition) {
+            add_op(f, op_of(c, KL_TOPIC_KEEP, i));
+        }
+    }
+    return commit_ops(f->engine, f->ops, f->n, err);
+}
+
+/* Fetches one batch of messages. Sets *ret_more if messages were fetched but none was passed to the consumer. */
+static enum kl_rc take_batch(struct follow_up *f, struct kl_consume *c, bool *ret_more, struct kl_err *err) {
+    f->n = 0;
+    kl_arena_reset(&f->texts);
+    c->began = false;
+    KL_TRY(kl_topic_take(f->engine->topics, c, handle_message, f, err));
+    *ret_more = c->group.len > 0 && c->count > 0 && f->shown == 0;
+    return KL_OK;
+}
+
+/* Returns true if `from` is `to`, or if its chain of dead-letter topics leads to `to`. */
+static bool leads_to(const struct kl_cat *cat, const struct kl_topic *from, const struct kl_topic *to) {
+    for (size_t steps = 0; from != NULL && from->id != to->id && steps < kl_cat_n_topics(cat); steps++) {
+        from = kl_cat_topic_named(cat, from->options.dead_letter);
+    }
+    return from != NULL && from->id == to->id;
+}
+
+static bool is_restricted(const struct kl_session *consumer, const struct kl_table *t) {
+    return kl_auth_role_for_table(consumer, t) != consumer->role ||
+           (kl_table_is_shared(t) && !kl_auth_has_privilege(consumer, t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE));
+}
+
+/* Returns a table whose policies apply to the consumer and whose rows the topic receives, directly or as dead letters
+ * of other topics. Returns NULL if there is none. */
+static const struct kl_table *find_policy_source(
+    struct kl_engine *e, const struct kl_cat *cat, const struct kl_topic *topic, const struct kl_session *consumer) {
+    size_t n = kl_cat_n_topics(cat);
+    for (size_t i = 0; i < n; i++) {
+        const struct kl_topic *from = kl_cat_topic_at(cat, i);
+        if (!leads_to(cat, from, topic)) {
+            continue;
+        }
+        for (size_t k = 0; k < kl_cat_n_tables(cat); k++) {
+            const struct kl_table *t = kl_cat_table_at(cat, k);
+            if (is_restricted(consumer, t) && e->standing_ops->feeds(e, t, from->id)) {
+                return t;
+            }
+        }
+        for (size_t k = 0; k < from->n_sources; k++) {
+            const struct kl_table *t = kl_cat_table_by_id(cat, from->sources[k].table_id);
+            if (t != NULL && is_restricted(consumer, t)) {
+                return t;
+            }
+        }
+    }
+    return NULL;
+}
+
+/* The topics whose messages can reach a consumer as dead letters of connectors, starting with the consumer's topic. */
+struct upstream {
+    const struct kl_cat *cat;
+    const struct kl_topic **topics;
+    size_t n, cap, current;
+    const struct kl_session *consumer;
+    const struct kl_table *found; /* a table whose policies apply to the consumer, or NULL */
+};
+
+/* Adds the connector's source, or checks its target table, if its dead letters reach the current topic. */
+static enum kl_rc add_upstream(void *ctx, const struct kl_connector *c, struct kl_err *err) {
+    struct upstream *u = ctx;
+    if (!leads_to(u->cat, kl_connector_dead_letter(c, u->cat), u->topics[u->current])) {
+        return KL_OK;
+    }
+    const struct kl_table *target = kl_connector_target_table(c, u->cat);
+    if (target != NULL && kl_auth_role_for_table(u->consumer, target) != u->consumer->role) {
+        u->found = target;
+    }
+    const struct kl_topic *from = kl_cat_topic_named(u->cat, c->topic);
+    bool is_new = from != NULL;
+    for (size_t i = 0; is_new && i < u->n; i++) {
+        is_new = u->topics[i]->id != from->id;
+    }
+    if (is_new) {
+        KL_GROW(u->topics, u->cap, u->n + 1);
+        u->topics[u->n++] = from;
+    }
+    return KL_OK;
+}
+
+/* Sets *ret like find_policy_source, but also follows the dead letters of connectors. */
+static enum kl_rc find_upstream_policy_source(struct kl_engine *e, const struct kl_cat *cat,
+    const struct kl_topic *topic, const struct kl_session *consumer, const struct kl_table **ret, struct kl_err *err) {
+    bool has_policies = false;
+    *ret = NULL;
+    for (size_t i = 0; !has_policies && i < kl_cat_n_tables(cat); i++) {
+        has_policies = is_restricted(consumer, kl_cat_table_at(cat, i));
+    }
+    if (!has_policies) {
+        return KL_OK;
+    }
+
+    struct upstream u = {.cat = cat, .topics = kl_xmalloc(sizeof(*u.topics)), .n = 1, .cap = 1, .consumer = consumer};
+    enum kl_rc rc = KL_OK;
+    u.topics[0] = topic;
+    for (; rc == KL_OK && u.found == NULL && u.current < u.n; u.current++) {
+        u.found = find_policy_source(e, cat, u.topics[u.current], consumer);
+        rc = kl_connectors_each(e->o.store, NULL, add_upstream, &u, err);
+    }
+    *ret = u.found;
+    free(u.topics);
+    return rc;
+}
+
+/* Rejects a consumer to whom the policies of a source table apply, because messages are not filtered by policies. */
+static enum kl_rc check_sources(
+    struct kl_engine *e, const struct kl_topic *topic, struct kl__consumer by, struct kl_err *err) {
+    if (kl_role_is_admin(by.role)) {
+        return KL_OK;
+    }
+    const struct kl_session consumer = {.role = KL_ROLE_SERVICE,
+        .acts_for_all = kl_user_acts_for_all(&(struct kl_user){.role = by.role, .acts_for = by.acts_for})};
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    const struct kl_table *t;
+    enum kl_rc rc = find_upstream_policy_source(e, cat, topic, &consumer, &t, err);
+    if (t != NULL && kl_auth_role_for_table(&consumer, t) == consumer.role) {
+        rc = kl_auth_need_privilege(&consumer, t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE, err);
+    } else if (t != NULL) {
+        rc = kl_fail(err, KL_E_PERMISSION_DENIED,
+            "permission denied for topic %s: it receives rows of %s, which has policies that apply to this account",
+            topic->qualified.ptr, t->qualified.ptr);
+        kl_err_hint(err, "Subscribe to the table, or consume as %s.",
+            t->options.force_row_security ? "a dba" : "a service account without FOR");
+    }
+    kl_cat_release(cat);
+    return rc;
+}
+
+enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__consumer by, kl_visit_message *visit,
+    void *ctx, struct kl_err *err) {
+    KL_TRY(check_sources(e, c->topic, by, err));
+    struct follow_up f = {.engine = e,
+        .c = c,
+        .acts_for = by.acts_for,
+        .visit = visit,
+        .ctx = ctx,
+        .dead_letter = find_dead_letter(e, c->topic)};
+    enum kl_rc rc = KL_OK;
+    bool more = true;
+    c->commit = commit_follow_up;
+    kl_arena_init(&f.texts, 0);
+    for (int i = 0; rc == KL_OK && more && i < TAKES_MAX; i++) {
+        rc = take_batch(&f, c, &more, err);
+    }
+    c->count = f.shown;
+    kl_arena_deinit(&f.texts);
+    kl_topic_unref(f.dead_letter);
+    free(f.ops);
+    return rc;
+}
+
+/* ---- exhausted messages of groups without an active consumer ---- */
+
+/* Acknowledges and dead-letters the topic's messages that have reached max_deliveries and whose last lease has
+ * expired. */
+static enum kl_rc dead_letter_exhausted(struct kl_engine *e, struct kl_topic *t, struct kl_err *err) {
+    struct kl_topic_group groups[100]; /* consumer groups that do not fit are handled by the next call */
+    struct kl_arena names;
+    enum kl_rc rc = KL_OK;
+    kl_arena_init(&names, 0);
+    size_t n =
+        t->options.max_deliveries > 0 ? kl_topic_find_exhausted(e->topics, t, &names, groups, KL_LEN(groups)) : 0;
+    for (size_t i = 0; rc == KL_OK && i < n; i++) {
+        struct kl_consume c = {.topic = t,
+            .group = groups[i].name,
+            .consumer = 1,
+            .partition = (int)groups[i].partition,
+            .exhausted_only = true,
+            .limit = KL_CONSUME_MAX};
+        rc = kl__consume(e, &c, (struct kl__consumer){.role = KL_ROLE_SYSTEM}, NULL, NULL, err);
+    }
+    kl_arena_deinit(&names);
+    return rc;
+}
+
+void kl__topics_dead_letter_exhausted(struct kl_engine *e) {
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    for (size_t i = 0; i < kl_cat_n_topics(cat) && !e->stopping; i++) {
+        struct kl_topic *t = kl_cat_topic_at(cat, i);
+        struct kl_err err;
+        if (dead_letter_exhausted(e, t, &err) != KL_OK && !e->stopping) {
+            kl_log_warn("topic",
+                "could not process the messages of topic \"%.*s\" that reached their delivery limit: %s",
+                KL_FMT(t->qualified), err.msg);
+        }
+    }
+    kl_cat_release(cat);
+}
+
+/* ---- moving and dropping groups ---- */
+
+/* Computes the offset in one partition that a seek moves the group to. */
+static enum kl_rc find_seek_offset(
+    struct kl_engine *e, const struct kl__seek *s, uint32_t partition, uint64_t *ret, struct kl_err *err) {
+    struct kl_topic_position at;
+    KL_TRY(kl_topic_position(e->topics, s->topic, partition, KL_SLICE_NONE, &at, err));
+    switch (s->from) {
+    case KL_FROM_EARLIEST:
+        *ret = at.begin;
+        return KL_OK;
+    case KL_FROM_TIME:
+        return kl_topic_offset_at(e->topics, s->topic, partition, s->time_us / 1000, ret, err);
+    case KL_FROM_OFFSET:
+        *ret = s->offset;
+        if (s->offset > at.end) {
+            return kl_fail(err, KL_E_INVALID_INPUT,
+                "partition %u of topic \"%.*s\" ends at offset %llu, before offset %llu", partition,
+                KL_FMT(s->topic->qualified), (unsigned long long)at.end, (unsigned long long)s->offset);
+        }
+        return KL_OK;
+    default:
+        *ret = at.end;
+        return KL_OK;
+    }
+}
+
+/* Acknowledges one message. The consumer id 0 matches any holder. */
+static enum kl_rc skip_message(struct kl_engine *e, const struct kl__seek *s, struct kl_err *err) {
+    const struct kl_topic_op op = {.kind = KL_TOPIC_ACK,
+        .topic = s->topic,
+        .group = s->group,
+        .partition = (uint32_t)s->partition,
+        .offset = s->offset};
+    return commit_ops(e, &op, 1, err);
+}
+
+enum kl_rc kl__topic_seek(struct kl_engine *e, const struct kl__seek *s, struct kl_err *err) {
+    if (s->from == KL_FROM_SKIP) {
+        return skip_message(e, s, err);
+    }
+    struct kl_consume c = {.topic = s->topic, .group = s->group, .consumer = 1, .partition = s->partition};
+    struct follow_up f = {.c = &c};
+    enum kl_rc rc = KL_OK;
+    for (uint32_t i = 0; rc == KL_OK && i < s->topic->options.partitions; i++) {
+        if (s->partition < 0 || i == (uint32_t)s->partition) {
+            struct kl_topic_op op = op_of(&c, KL_TOPIC_SEEK, i);
+            rc = find_seek_offset(e, s, i, &op.offset, err);
+            add_op(&f, op);
+        }
+    }
+    if (rc == KL_OK && f.n == 0) {
+        rc = kl_fail(
+            err, KL_E_NOT_FOUND, "topic \"%.*s\" has no partition %d", KL_FMT(s->topic->qualified), s->partition);
+    }
+    rc = rc == KL_OK ? commit_ops(e, f.ops, f.n, err) : rc;
+    free(f.ops);
+    return rc;
+}
+
+enum kl_rc kl__topic_drop_group(struct kl_engine *e, struct kl_topic *t, struct kl_slice group, struct kl_err *err) {
+    KL_TRY(kl__reject_connector_group(e, group, err));
+    struct kl_consume c = {.topic = t, .group = group, .consumer = 1};
+    struct follow_up f = {.c = &c};
+    enum kl_rc rc = KL_OK;
+    for (uint32_t i = 0; i < t->options.partitions; i++) {
+        struct kl_topic_position at;
+        rc = kl_topic_position(e->topics, t, i, group, &at, err);
+        if (rc == KL_OK || rc == KL_E_CORRUPT) {
+            add_op(&f, op_of(&c, KL_TOPIC_FORGET, i));
+        } else if (rc != KL_E_NOT_FOUND) {
+            break;
+        }
+    }
+    bool known = rc == KL_OK || rc == KL_E_NOT_FOUND || rc == KL_E_CORRUPT;
+    rc = f.n > 0 && known ? commit_ops(e, f.ops, f.n, err) : rc;
+    free(f.ops);
+    return rc;
+}

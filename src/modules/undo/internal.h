@@ -1,0 +1,104 @@
+/* Internal declarations shared by the files in this directory. */
+#ifndef KL_MODULES_UNDO_INTERNAL_H
+#define KL_MODULES_UNDO_INTERNAL_H
+
+#include "modules/undo/undo.h"
+#include "storage/history/history.h"
+
+/* State for one table that the statement's changes affect, with the table's current permissions and policies. */
+struct kl__undo_table {
+    struct kl__undo_table *next;
+    uint32_t id;
+    struct kl_table *table;  /* the table's current definition; NULL if it was dropped */
+    const char *skip_reason; /* the reason why the caller may not access the table's rows; NULL if access is allowed */
+    struct kl_undo_rules rules; /* the bound plan and policy filters; zeroed if access is denied */
+    int64_t rewritten_us;       /* time of the table's last rewrite; earlier changes to this table cannot be undone */
+    uint64_t n_skipped;         /* number of rows skipped because access is denied or the table was rewritten */
+    struct kl_policy_state policy_state;
+    struct kl__dml dml; /* context for writing rows; SHOW CHANGE uses only its expression evaluator, `ev` */
+    struct kl__write write;
+    struct kl_bound bound;
+    struct kl_val *a, *b; /* two scratch arrays, each for the values of one row */
+    /* UNDO only: maps a row's primary key (its origin_seq if the table has no key) to its struct kl__undo_row. */
+    struct kl_map rows;
+    int64_t first_seq; /* UNDO only: _seq of the first row that the oldest change wrote to this table */
+};
+
+struct kl__undo_version {
+    struct kl_slice bytes; /* the encoded row; empty if the row does not exist */
+    int64_t seq;
+};
+/* A row that is affected by the changes that UNDO reverts. */
+struct kl__undo_row {
+    struct kl__undo_row *next; /* next row, in the order of the rows' first changes */
+    struct kl__undo_table *undo_table;
+    struct kl_slice identity; /* the row's key in its table's `rows` map */
+    struct kl_slice key;      /* the primary key as JSON for the result; empty if there is none to show */
+    /* The row's newest run of consecutive changes, and the row's versions before and after that run. */
+    struct kl__undo_step *steps;
+    struct kl__undo_version before, after;
+    /* an edit that is not being undone lies between the row's newest consecutive changes and its older ones */
+    bool has_gap;
+    struct kl__undo_version current;
+    bool is_written;     /* the undo reverts this row by replacing version `current` with version `before` */
+    const char *skipped; /* the reason why the row is left unchanged; NULL if it is not skipped */
+};
+
+/* The state of one UNDO or SHOW CHANGE statement. */
+struct kl__undo {
+    const struct kl__undo_call *call;
+    const struct kl_cat *cat;
+    struct kl__workspace *ws; /* the transaction in which UNDO writes; NULL for SHOW CHANGE */
+    struct kl__writer *w;
+    struct kl_arena arena;    /* memory that lives until the statement ends */
+    struct kl_arena *scratch; /* temporary memory that is rewound after each row */
+    struct kl__undo_table *tables;
+    struct kl__undo_row *rows, **last_row;
+    struct kl__undo_change *change; /* the change whose rows are being read */
+    size_t n_seen;                  /* number of rows processed, which paces the checks in kl__undo_check_stop */
+    struct kl_buf json;
+    struct kl_err *err;
+};
+
+/* ---- changes.c ---- */
+/* Frees the statement's plans, maps and memory. */
+void kl__undo_deinit(struct kl__undo *u);
+/* Sets an error which reports that the changes do not fit in memory, and returns KL_E_TOO_LARGE. */
+enum kl_rc kl__undo_out_of_memory(struct kl__undo *u);
+/* Checks the deadline and cancellation at regular intervals. Call once for each row. */
+enum kl_rc kl__undo_check_stop(struct kl__undo *u);
+/* Callback that receives one change record, and the history reader of its scope (a user's or the shared data). */
+typedef enum kl_rc kl__undo_visit(struct kl__undo *u, struct kl__history_reader *h, const struct kl__change_record *c);
+/* Calls `visit` for the changes that the statement selects and the caller may access: first those to the caller's own
+ * data, then those to shared data, each oldest first. Returns KL_E_NOT_FOUND if the specified change or agent token is
+ * unknown. */
+enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit);
+/* Sets *ret to the state for a table id, creating it on first use. A dropped or inaccessible table is not an error; it
+ * has `skip_reason` set instead. `u` owns *ret. */
+enum kl_rc kl__undo_table(struct kl__undo *u, uint32_t id, struct kl__undo_table **ret);
+/* Returns true if an error is caused by a single row, so that the row is skipped instead of failing the statement. */
+bool kl__undo_is_row_error(enum kl_rc rc);
+/* Decodes a row version into `ret`: one value for each column of the current definition, followed by _seq. Returns
+ * KL_E_TYPE if a value does not fit its column's new type. */
+enum kl_rc kl__undo_open(
+    struct kl__undo *u, const struct kl__undo_table *t, struct kl__undo_version v, struct kl_val *ret);
+/* Sets *ret to true if the row passes the policy filter `g`. */
+enum kl_rc kl__undo_passes(struct kl__undo *u, struct kl__undo_table *t, const struct kl_policy_filter *g,
+    const struct kl_val *row, bool *ret);
+/* Formats a row as a JSON object in the arena. If `key_only` is set, includes only the primary key, and the result is
+ * empty if the table has none. */
+enum kl_rc kl__undo_json(struct kl__undo *u, const struct kl_table *t, const struct kl_val *row, bool key_only,
+    struct kl_arena *arena, struct kl_slice *ret);
+/* Returns a result value of the given type for a string, or NULL if the string is empty. */
+static inline struct kl_val kl__undo_cell(uint8_t type, struct kl_slice s) {
+    return s.len > 0 ? kl_val_str(type, s) : kl_val_null(type);
+}
+
+/* ---- write_rows.c ---- */
+/* Marks the row as skipped if `rc` is a row error, with the message in u->err as the reason, and returns KL_OK. Returns
+ * any other code unchanged. */
+enum kl_rc kl__undo_skip(struct kl__undo *u, struct kl__undo_row *r, enum kl_rc rc);
+/* Writes the rows that have is_written set. Rows that violate a constraint are marked as skipped instead. */
+enum kl_rc kl__undo_write_rows(struct kl__undo *u);
+
+#endif

@@ -1,0 +1,84 @@
+/* SHOW CHANGE: lists the old and new rows of one change, with the current columns of their tables.
+ *
+ * The current SELECT policies are applied to each of the two versions. A hidden version is shown as NULL, and a row
+ * with no visible version is omitted. */
+#include "modules/undo/internal.h"
+
+#define ARENA_BYTES ((size_t)256 << 20)
+
+struct show_state {
+    struct kl__undo u;
+    uint64_t n_rows;
+};
+
+/* Formats a row version and its primary key as JSON. Leaves *key and *row unchanged if the version does not exist, no
+ * longer fits the table's types, or is hidden by a policy. */
+static enum kl_rc version_json(struct kl__undo *u, struct kl__undo_table *t, struct kl__undo_version v,
+    struct kl_slice *key, struct kl_slice *row) {
+    bool is_visible = v.bytes.len > 0;
+    enum kl_rc rc = is_visible ? kl__undo_open(u, t, v, t->a) : KL_OK;
+    if (rc == KL_E_TYPE) {
+        kl_err_clear(u->err);
+        return KL_OK;
+    }
+    KL_TRY(rc);
+    if (is_visible) {
+        KL_TRY(kl__undo_passes(u, t, t->rules.read_policy_filter, t->a, &is_visible));
+    }
+    if (!is_visible) {
+        return KL_OK;
+    }
+    KL_TRY(kl__undo_json(u, t->table, t->a, true, u->scratch, key));
+    return kl__undo_json(u, t->table, t->a, false, u->scratch, row);
+}
+
+/* Sends one row of the change to the result, unless the caller can see neither of its versions. */
+static enum kl_rc show_row(void *ctx, const struct kl__change_row *row, struct kl_err *err) {
+    struct show_state *s = ctx;
+    struct kl__undo *u = &s->u;
+    struct kl__undo_table *t;
+    struct kl_slice key = KL_SLICE_NONE, before = KL_SLICE_NONE, after = KL_SLICE_NONE;
+    KL_TRY(kl__undo_check_stop(u));
+    KL_TRY(kl__undo_table(u, row->table->id, &t));
+    if (t->skip_reason != NULL) {
+        return KL_OK;
+    }
+    kl_arena_reset(u->scratch);
+    KL_TRY(version_json(u, t, (struct kl__undo_version){row->before, row->before_seq}, &key, &before));
+    KL_TRY(version_json(u, t, (struct kl__undo_version){row->after, row->seq}, &key, &after));
+    if (before.len == 0 && after.len == 0) {
+        return KL_OK;
+    }
+    const char *operation = "delete";
+    if (row->op == KL_CHANGE_INSERT) {
+        operation = "insert";
+    } else if (row->op == KL_CHANGE_UPDATE) {
+        operation = "update";
+    }
+    const struct kl_val cells[] = {kl_val_text(t->table->qualified), kl__undo_cell(KL_T_JSON, key),
+        kl_val_text(kl_slice_str(operation)), kl__undo_cell(KL_T_JSON, before), kl__undo_cell(KL_T_JSON, after)};
+    s->n_rows++;
+    return u->call->to->row(u->call->to, cells, err);
+}
+
+static enum kl_rc show_rows(struct kl__undo *u, struct kl__history_reader *h, const struct kl__change_record *c) {
+    return kl__change_rows(h, c, show_row, KL_CONTAINER_OF(u, struct show_state, u), u->err);
+}
+
+enum kl_rc kl__show_change(const struct kl__undo_call *call, struct kl_err *err) {
+    /* The catalog is acquired after the snapshot, so that it has the schema version of every row in the snapshot. */
+    struct kl_cat *cat = kl_catalog_acquire(call->engine->o.catalog);
+    struct kl_arena scratch;
+    struct show_state s = {.u = {.call = call, .cat = cat, .scratch = &scratch, .err = err}};
+    kl_arena_init(&s.u.arena, ARENA_BYTES);
+    kl_arena_init(&scratch, ARENA_BYTES);
+    call->ctx->steps = kl_steps_with_deadline(call->ctx->until);
+    enum kl_rc rc = kl__undo_each_change(&s.u, show_rows);
+    if (rc == KL_OK) {
+        call->to->end(call->to, s.n_rows);
+    }
+    kl__undo_deinit(&s.u);
+    kl_arena_deinit(&scratch);
+    kl_cat_release(cat);
+    return rc;
+}

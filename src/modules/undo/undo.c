@@ -1,0 +1,425 @@
+/* UNDO: determines which rows to revert, and to which version (ADR 075). It has three phases:
+ *
+ *   gather   Reads the changes, oldest first, and keeps each row's newest run of consecutive changes. A change
+ *            continues the run if its old row equals the previous change's new row. Otherwise there is a gap,
+ *            which is an edit that is not being undone.
+ *   decide   If a row still equals the result of its run, it is reverted to its version before the run.
+ *            Other rows are skipped.
+ *   write    Writes the reverted rows (write_rows.c).
+ *
+ * Rows are compared by value rather than by _seq, because an undo writes new versions, and older changes must still be
+ * revertible after it. A row is identified by its primary key, or without one by its origin_seq, which it keeps when it
+ * is reinserted. */
+#include "auth/privilege.h"
+#include "modules/undo/internal.h"
+#include "storage/quota/quota.h"
+#include "txn/dml/allowance.h"
+
+#define ARENA_BYTES ((size_t)1 << 30)
+/* limit on the total size of the keys in the result, which must fit in the user's memory budget */
+#define KEYS_BYTES ((size_t)4 << 20)
+
+struct kl__undo_change {
+    struct kl_scope scope;
+    int64_t id, at_us;
+    bool is_marked;
+};
+struct kl__undo_step {
+    struct kl__undo_step *next;
+    struct kl__undo_change *change;
+};
+
+/* Sets *ret_same to true if two row versions have the same values, or if both are absent. A version that no longer fits
+ * the table's types differs from all others. */
+static enum kl_rc compare_versions(struct kl__undo *u, struct kl__undo_table *t, struct kl__undo_version a,
+    struct kl__undo_version b, bool *ret_same) {
+    *ret_same = (a.bytes.len == 0) == (b.bytes.len == 0);
+    if (a.bytes.len == 0 || b.bytes.len == 0 || a.seq == b.seq) {
+        return KL_OK;
+    }
+    enum kl_rc rc = kl__undo_open(u, t, a, t->a);
+    rc = rc == KL_OK ? kl__undo_open(u, t, b, t->b) : rc;
+    *ret_same = rc == KL_OK;
+    for (size_t i = 0; *ret_same && i < t->table->n_cols; i++) {
+        *ret_same = kl_val_same(&t->a[i], &t->b[i]);
+    }
+    if (rc == KL_E_TYPE) {
+        kl_err_clear(u->err);
+    }
+    return rc == KL_E_TYPE ? KL_OK : rc;
+}
+
+static enum kl_rc copy_version(struct kl__undo *u, struct kl__undo_version v, struct kl__undo_version *ret) {
+    *ret = (struct kl__undo_version){v.bytes.len > 0 ? kl_arena_dup(&u->arena, v.bytes) : KL_SLICE_NONE, v.seq};
+    return v.bytes.len == 0 || ret->bytes.ptr != NULL ? KL_OK : kl__undo_out_of_memory(u);
+}
+
+/* ---- gather ---- */
+
+static bool is_excluded(const struct kl__undo_table *t, const struct kl__undo_change *c) {
+    return t->skip_reason != NULL || c->at_us < t->rewritten_us;
+}
+
+/* Builds the identity of a row version: its encoded primary key, or its origin_seq in a table without one. Leaves the
+ * key columns in t->a. Returns KL_E_TYPE if the version has no valid key under the current definition. */
+static enum kl_rc identify_row(
+    struct kl__undo *u, struct kl__undo_table *t, struct kl__undo_version v, struct kl_key *ret) {
+    const struct kl_table *table = t->table;
+    struct kl_row_view view;
+    if (kl_table_open_row(table, v.bytes, v.seq, &view) != KL_OK) {
+        return kl_fail(u->err, KL_E_CORRUPT, "row %lld in the history of table %s cannot be read", (long long)v.seq,
+            table->qualified.ptr);
+    }
+    if (table->n_pk == 0) {
+        ret->len = sizeof(view.head.origin_seq);
+        memcpy(ret->data, &view.head.origin_seq, ret->len);
+        return KL_OK;
+    }
+    for (size_t i = 0; i < table->n_pk; i++) {
+        struct kl_val *val = &t->a[table->pk[i]];
+        if (kl_table_get(table, &view, table->pk[i], u->scratch, val) != KL_OK || val->null) {
+            return KL_E_TYPE;
+        }
+    }
+    return kl__dml_key(&t->dml, t->a, ret) == KL_OK ? KL_OK : KL_E_TYPE;
+}
+
+/* Sets *ret to the undo state of the row to which a version belongs, creating it on first use. A row without a valid
+ * primary key is marked as skipped. */
+static enum kl_rc find_row(
+    struct kl__undo *u, struct kl__undo_table *t, struct kl__undo_version v, struct kl__undo_row **ret) {
+    struct kl_key identity;
+    enum kl_rc rc = identify_row(u, t, v, &identity);
+    *ret = rc == KL_OK ? kl_map_get(&t->rows, kl_key_view(&identity)) : NULL;
+    if (*ret != NULL || (rc != KL_OK && rc != KL_E_TYPE)) {
+        return rc;
+    }
+    struct kl__undo_row *r = *ret = *u->last_row = KL_ARENA_NEW(&u->arena, struct kl__undo_row);
+    if (r == NULL) {
+        return kl__undo_out_of_memory(u);
+    }
+    u->last_row = &r->next;
+    r->undo_table = t;
+    if (rc == KL_E_TYPE) {
+        kl_err_clear(u->err);
+        r->skipped = "the row is incompatible with the table's current primary key";
+        return KL_OK;
+    }
+    r->identity = kl_arena_dup(&u->arena, kl_key_view(&identity));
+    if (r->identity.ptr == NULL) {
+        return kl__undo_out_of_memory(u);
+    }
+    kl_map_put(&t->rows, r->identity, r);
+    return kl__undo_json(u, t->table, t->a, true, &u->arena, &r->key);
+}
+
+/* Adds one row of the current change to that row's series of consecutive changes, or starts a new series if an edit
+ * that is not being undone came in between. */
+static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct kl_err *err) {
+    struct kl__undo *u = ctx;
+    const struct kl__undo_version before = {row->before, row->before_seq}, after = {row->after, row->seq};
+    struct kl_arena_mark mark = kl_arena_mark(u->scratch);
+    struct kl__undo_table *t;
+    struct kl__undo_row *r;
+    bool continues = false;
+    (void)err;
+    KL_TRY(kl__undo_check_stop(u));
+    KL_TRY(kl__undo_table(u, row->table->id, &t));
+    if (is_excluded(t, u->change)) {
+        return KL_OK;
+    }
+    t->first_seq = t->first_seq != 0 ? t->first_seq : row->seq;
+    KL_TRY(find_row(u, t, before.bytes.len > 0 ? before : after, &r));
+    if (r->steps != NULL) {
+        KL_TRY(compare_versions(u, t, r->after, before, &continues));
+    }
+    if (!continues) {
+        r->has_gap = r->steps != NULL;
+        r->steps = NULL;
+        KL_TRY(copy_version(u, before, &r->before));
+    }
+    struct kl__undo_step *step = KL_ARENA_NEW(&u->arena, struct kl__undo_step);
+    if (step == NULL) {
+        return kl__undo_out_of_memory(u);
+    }
+    KL_TRY(copy_version(u, after, &r->after));
+    *step = (struct kl__undo_step){r->steps, u->change};
+    r->steps = step;
+    kl_arena_rewind(u->scratch, mark);
+    return KL_OK;
+}
+
+static enum kl_rc gather_change(struct kl__undo *u, struct kl__history_reader *h, const struct kl__change_record *c) {
+    u->change = KL_ARENA_NEW(&u->arena, struct kl__undo_change);
+    if (u->change == NULL) {
+        return kl__undo_out_of_memory(u);
+    }
+    *u->change = (struct kl__undo_change){.scope = h->scope, .id = c->id, .at_us = c->at_us};
+    for (size_t i = 0; i < c->n_tables; i++) {
+        struct kl__undo_table *t;
+        KL_TRY(kl__undo_table(u, c->tables[i].id, &t));
+        t->n_skipped +=
+            is_excluded(t, u->change) ? c->tables[i].inserted + c->tables[i].updated + c->tables[i].deleted : 0;
+    }
+    return kl__change_rows(h, c, gather_row, u, u->err);
+}
+
+/* ---- decide ---- */
+
+/* Finds the current versions of the affected rows in a table without a primary key, by scanning all rows written since
+ * the oldest change. Adds the whole partition to the read set, because two concurrent undos could otherwise both
+ * reinsert a row. */
+static enum kl_rc find_keyless_rows(struct kl__undo *u, struct kl__undo_table *t) {
+    static const int16_t slots[] = {KL_COL_ORIGIN, KL_COL_SEQ};
+    const struct kl_scan scan = {.table = t->table,
+        .user = t->dml.scope.user,
+        .snap = u->call->snap,
+        .slots = slots,
+        .n_slots = KL_LEN(slots),
+        .after_seq = t->first_seq - 1,
+        .arena = u->scratch,
+        .until = &u->call->ctx->until,
+        .bypass_policies = true};
+    struct kl_source *rows;
+    struct kl_val vals[KL_LEN(slots)];
+    enum kl_rc rc;
+    kl__workspace_reads(u->ws, t->table, t->dml.user);
+    KL_TRY(kl_engine_scan(u->call->engine, &scan, &rows, u->err));
+    while ((rc = rows->next(rows, vals, u->err)) == KL_OK && (rc = kl__undo_check_stop(u)) == KL_OK) {
+        struct kl__undo_row *r = kl_map_get(&t->rows, kl_slice((const char *)&vals[0].i, sizeof(vals[0].i)));
+        if (r != NULL) {
+            r->current.seq = vals[1].i;
+        }
+    }
+    rows->close(rows);
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+/* Reads the row's current version into r->current, which stays empty if the row does not exist. */
+static enum kl_rc read_current(struct kl__undo *u, struct kl__undo_row *r) {
+    struct kl__dml *d = &r->undo_table->dml;
+    struct kl__undo_version current = r->current;
+    struct kl_key key = {.len = (uint16_t)r->identity.len};
+    memcpy(key.data, r->identity.ptr, key.len);
+    enum kl_rc rc = KL_OK;
+    if (d->t->n_pk > 0) {
+        rc = kl__dml_find_key(d, &key, &current.seq);
+    } else if (current.seq == 0) {
+        rc = KL_E_NOT_FOUND;
+    }
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    rc = kl__dml_get_row(d, current.seq, &current.bytes);
+    if (rc == KL_E_NOT_FOUND) {
+        return kl_fail(
+            u->err, KL_E_CORRUPT, "primary key entry of table %s points to a missing row", d->t->qualified.ptr);
+    }
+    return rc == KL_OK ? copy_version(u, current, &r->current) : rc;
+}
+
+/* Fails, and removes the row's key from the result, if the policies hide the row from the caller. Through a foreign key
+ * action, a change can affect rows that its author cannot read. */
+static enum kl_rc check_visible(struct kl__undo *u, struct kl__undo_row *r) {
+    struct kl__undo_table *t = r->undo_table;
+    struct kl_slice key = r->key;
+    bool is_visible;
+    r->key = KL_SLICE_NONE;
+    KL_TRY(kl__undo_open(u, t, r->after.bytes.len > 0 ? r->after : r->before, t->a));
+    KL_TRY(kl__undo_passes(u, t, t->rules.read_policy_filter, t->a, &is_visible));
+    r->key = is_visible ? key : r->key;
+    return is_visible ? KL_OK
+                      : kl_fail(u->err, KL_E_PERMISSION_DENIED,
+                            "the row is not visible under the table's row-level security policies");
+}
+
+/* Fails unless a row version passes the filter. The error names the restrictive policy that rejects it, if any. */
+static enum kl_rc check_version(struct kl__undo *u, struct kl__undo_table *t, struct kl__undo_version v,
+    const struct kl_policy_filter *filter, const char *operation) {
+    bool passes;
+    KL_TRY(kl__undo_open(u, t, v, t->a));
+    KL_TRY(kl__undo_passes(u, t, filter, t->a, &passes));
+    if (passes) {
+        return KL_OK;
+    }
+    const char *policy;
+    struct kl_eval ev = t->dml.ev;
+    ev.row = t->a;
+    KL_TRY(kl_policy_filter_find_violated(filter, &ev, &policy, u->err));
+    if (policy != NULL) {
+        return kl_fail(u->err, KL_E_PERMISSION_DENIED, "policy \"%s\" does not allow this %s", policy, operation);
+    }
+    return kl_fail(u->err, KL_E_PERMISSION_DENIED, "the table's policies do not allow this %s", operation);
+}
+
+/* Checks that the policies allow the INSERT, UPDATE or DELETE that reverts the row. The policies see the tables as they
+ * are before the undo. */
+static enum kl_rc check_policies(struct kl__undo *u, struct kl__undo_row *r) {
+    struct kl__undo_table *t = r->undo_table;
+    const struct kl_plan *p = t->rules.plan;
+    bool exists_now = r->current.bytes.len > 0, existed_before = r->before.bytes.len > 0;
+    if (!existed_before) {
+        return check_version(u, t, r->current, t->rules.delete_policy_filter, "DELETE");
+    }
+    if (!exists_now) {
+        return check_version(u, t, r->before, p->write->insert_policy_filter, "INSERT");
+    }
+    KL_TRY(check_version(u, t, r->current, p->policy_filter, "UPDATE"));
+    return check_version(u, t, r->before, p->write->update_policy_filter, "UPDATE");
+}
+
+/* Checks the privileges for the statement that reverts the row. It would insert all columns, or update those that
+ * differ. */
+static enum kl_rc check_privileges(struct kl__undo *u, struct kl__undo_row *r) {
+    const struct kl_session *s = u->call->ctx->session;
+    struct kl__undo_table *t = r->undo_table;
+    if (r->before.bytes.len == 0) {
+        return kl_auth_need_privilege(s, t->table, KL_PRIVILEGE_DELETE, KL_WHOLE_TABLE, u->err);
+    }
+    bool updates = r->current.bytes.len > 0;
+    if (updates) {
+        KL_TRY(kl__undo_open(u, t, r->current, t->a));
+        KL_TRY(kl__undo_open(u, t, r->before, t->b));
+    }
+    for (size_t i = 0; i < t->table->n_cols; i++) {
+        if (!updates || !kl_val_same(&t->a[i], &t->b[i])) {
+            KL_TRY(kl_auth_need_privilege(
+                s, t->table, updates ? KL_PRIVILEGE_UPDATE : KL_PRIVILEGE_INSERT, (int)i, u->err));
+        }
+    }
+    return KL_OK;
+}
+
+/* Compares the row's current version with the versions before and after the changes to undo, and marks the row to be
+ * reverted or skipped. A row that needs no change gets neither mark. */
+static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
+    bool has_policy = r->undo_table->dml.policy_state != NULL, is_untouched, is_reverted;
+    if (r->before.bytes.len == 0 && r->after.bytes.len == 0 && (has_policy || !r->has_gap)) {
+        return KL_OK; /* nothing to undo, because the changes inserted the row and then deleted it */
+    }
+    if (has_policy) {
+        KL_TRY(check_visible(u, r));
+    }
+    KL_TRY(read_current(u, r));
+    KL_TRY(compare_versions(u, r->undo_table, r->current, r->after, &is_untouched));
+    KL_TRY(compare_versions(u, r->undo_table, r->current, r->before, &is_reverted));
+    if (is_untouched && !is_reverted) {
+        if (kl_table_has_revoked(r->undo_table->table)) {
+            KL_TRY(check_privileges(u, r));
+        }
+        if (has_policy) {
+            KL_TRY(check_policies(u, r));
+        }
+        r->is_written = true;
+    } else if (!is_untouched || r->has_gap) {
+        if (is_reverted && !r->has_gap) {
+            r->skipped = "the row already has its earlier values";
+        } else if (r->current.bytes.len > 0) {
+            r->skipped = "the row has since been changed";
+        } else {
+            r->skipped = "the row has since been deleted";
+        }
+    }
+    return KL_OK;
+}
+
+/* Decides for each gathered row whether it is reverted or skipped. */
+static enum kl_rc decide_rows(struct kl__undo *u) {
+    for (struct kl__undo_table *t = u->tables; t != NULL; t = t->next) {
+        if (t->rows.count > 0 && t->table->n_pk == 0) {
+            KL_TRY(find_keyless_rows(u, t));
+        }
+    }
+    for (struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
+        struct kl_arena_mark mark = kl_arena_mark(u->scratch);
+        KL_TRY(kl__undo_check_stop(u));
+        if (r->skipped == NULL) {
+            KL_TRY(kl__undo_skip(u, r, decide_row(u, r)));
+        }
+        kl_arena_rewind(u->scratch, mark);
+    }
+    return KL_OK;
+}
+
+/* ---- undo markers and the result ---- */
+
+/* Marks a change as undone if at least one of its rows was not skipped. */
+static enum kl_rc mark_changes(struct kl__undo *u) {
+    for (const struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
+        for (struct kl__undo_step *s = r->skipped == NULL ? r->steps : NULL; s != NULL; s = s->next) {
+            struct kl__undo_change *c = s->change;
+            if (!c->is_marked) {
+                KL_TRY(kl__journal_mark_undo(u->w, u->call->ctx->session, &c->scope, c->id, u->err));
+            }
+            c->is_marked = true;
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc send_outcome(
+    struct kl__undo *u, const struct kl_table *t, struct kl_slice key, const char *outcome, const char *detail) {
+    const struct kl_val cells[] = {kl__undo_cell(KL_T_TEXT, t != NULL ? t->qualified : KL_SLICE_NONE),
+        kl__undo_cell(KL_T_JSON, key), kl_val_text(kl_slice_str(outcome)),
+        kl__undo_cell(KL_T_TEXT, kl_slice_str(detail))};
+    return u->call->to->row(u->call->to, cells, u->err);
+}
+
+/* Sends one result row for each reverted or skipped row, and one summary row for each table whose rows were skipped as
+ * a group. */
+static enum kl_rc send_outcomes(struct kl__undo *u) {
+    uint64_t n = 0;
+    size_t key_bytes = 0;
+    for (const struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
+        const char *outcome = "restored";
+        if (r->before.bytes.len == 0) {
+            outcome = "removed";
+        } else if (r->current.bytes.len == 0) {
+            outcome = "returned";
+        }
+        const char *detail = r->has_gap ? "reverted only to an intervening edit; earlier changes are kept" : "";
+        if (r->skipped != NULL || r->is_written) {
+            key_bytes += r->key.len;
+            struct kl_slice key = key_bytes <= KEYS_BYTES ? r->key : KL_SLICE_NONE;
+            if (!r->is_written) {
+                outcome = "skipped";
+                detail = r->skipped;
+            }
+            KL_TRY(send_outcome(u, r->undo_table->table, key, outcome, detail));
+            n++;
+        }
+    }
+    for (const struct kl__undo_table *t = u->tables; t != NULL; t = t->next) {
+        if (t->n_skipped > 0) {
+            const char *reason = t->skip_reason != NULL ? t->skip_reason : "ALTER TABLE has since rewritten all rows";
+            const char *detail =
+                kl_arena_printf(&u->arena, "%llu row(s): %s", (unsigned long long)t->n_skipped, reason);
+            if (detail == NULL) {
+                return kl__undo_out_of_memory(u);
+            }
+            KL_TRY(send_outcome(u, t->table, KL_SLICE_NONE, "skipped", detail));
+            n++;
+        }
+    }
+    u->call->to->end(u->call->to, n);
+    return KL_OK;
+}
+
+enum kl_rc kl__undo(
+    const struct kl__undo_call *call, struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err) {
+    struct kl__undo u = {.call = call, .cat = w->cat, .ws = ws, .w = w, .scratch = &w->scratch, .err = err};
+    u.last_row = &u.rows;
+    kl_arena_init(&u.arena, ARENA_BYTES);
+    u.arena.charge = w->scratch.charge;
+    call->ctx->steps = kl_steps_with_deadline(call->ctx->until);
+    enum kl_rc rc = kl__quota_begin(w, call->ctx->session, KL__QUOTA_UNDO, call->ctx->until.cancelled, err);
+    rc = rc == KL_OK ? kl__undo_each_change(&u, gather_change) : rc;
+    rc = rc == KL_OK ? decide_rows(&u) : rc;
+    rc = rc == KL_OK ? kl__undo_write_rows(&u) : rc;
+    rc = rc == KL_OK ? kl__allowance_reserve(call->ctx->session->allowance, w->n_changes, err) : rc;
+    rc = rc == KL_OK && w->n_changes > 0 ? mark_changes(&u) : rc;
+    rc = rc == KL_OK ? send_outcomes(&u) : rc;
+    kl__undo_deinit(&u);
+    kl_arena_reset(&w->scratch);
+    return rc;
+}

@@ -1,0 +1,265 @@
+/* Runs an erasure on every node of a cluster. The deletions themselves are replicated through the log. The leader's job
+ * then has each node, including the leader, run two idempotent steps:
+ *
+ *   store   Ends the user's requests, removes the user's cache entries, vector index graphs, exports and
+ *           directories, and rewrites the store's files that contained the rows.
+ *   log     Flushes the store, so that the log files and checkpoints that contained the rows can be removed.
+ *
+ * The second step starts only after all nodes have finished the first. Compacting the log while a node is offline would
+ * force a snapshot transfer of the whole store to that node, and the rows would still be on its disk anyway.
+ *
+ *   request "erasure/"   step u8 | last entry with the user's data u64 le | entry to wait for u64 le | users
+ *
+ * The users are separated by NUL bytes. Before KL_FORMAT_DUE, a request has only one. */
+#include "modules/users/erasure.h"
+#include "modules/users/export_files.h"
+#include "storage/jobs/running.h"
+#include "storage/scan/storages.h"
+#include "storage/scan/user_records.h"
+#include "storage/shard/peers.h"
+#include "txn/open.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define STORED_MS 10000
+#define LOG_MS 3000
+#define SERVER "server "
+#define WAITING_PREFIX "the erasure is waiting for "
+
+/* ---- on every node ---- */
+
+/* Returns KL_E_NOT_FOUND unless all users are being erased. A request from a deposed leader may name a user id
+ * that has since been reused. */
+static enum kl_rc check_in_progress(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(q->users, &it)) != NULL;) {
+        if (!kl__is_erased(e, kl_slice(en->key, en->key_len))) {
+            return kl_fail(err, KL_E_NOT_FOUND, "no erasure of this user is in progress");
+        }
+    }
+    return KL_OK;
+}
+
+static void drop_copy(void *ctx, const char *storage_id, const char *path) {
+    kl__archive_drop_copy(ctx, storage_id, path);
+}
+
+/* Removes the user's files from all filesystem storages and returns the first error. The leader handles remote
+ * storages. */
+static enum kl_rc empty_local_storages(
+    struct kl_engine *e, const struct kl_scope *user, const _Atomic bool *stop, struct kl_err *err) {
+    const struct kl_deadline until = {.cancelled = stop};
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    enum kl_rc rc = KL_OK;
+    for (size_t i = 0; i < kl_cat_n_storages(cat); i++) {
+        const struct kl_storage *s = kl_cat_storage_at(cat, i);
+        struct kl_err later;
+        if (strcmp(s->type, "filesystem") != 0) {
+            continue;
+        }
+        enum kl_rc one = kl__archive_remove_user(e, s, user, &until, rc == KL_OK ? err : &later);
+        rc = rc == KL_OK ? one : rc;
+    }
+    kl_cat_release(cat);
+    return rc;
+}
+
+enum kl_rc kl__erasure_scrub(
+    struct kl_engine *e, const struct kl_map *users, const _Atomic bool *stop, struct kl_err *err) {
+    struct kl_key *keys = kl_xcalloc(users->count, sizeof(*keys));
+    struct kl_slice *prefixes = kl_xcalloc(users->count, sizeof(*prefixes));
+    size_t n = 0;
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(users, &it)) != NULL;) {
+        const struct kl_scope scope = kl__user_scope(e, kl_slice(en->key, en->key_len));
+        kl_key_scope(&keys[n], &scope);
+        prefixes[n] = kl_key_view(&keys[n]);
+        n++;
+    }
+    enum kl_rc rc = kl_store_scrub(e->o.store, prefixes, n, stop, err);
+    free(prefixes);
+    free(keys);
+    KL_TRY(rc);
+
+    /* The users' requests have all ended, so none can still use a transaction or repopulate the caches. */
+    for (size_t it = 0; (en = kl_map_next(users, &it)) != NULL;) {
+        kl__open_end_user(e, kl_slice(en->key, en->key_len), true);
+        kl__erasure_drop_caches(e, kl_slice(en->key, en->key_len));
+    }
+    return KL_OK;
+}
+
+/* Erases the users' data from this node's caches, exports, store files and storage directories. Filesystem storages are
+ * handled last, so that an unavailable disk does not delay the other work. */
+static enum kl_rc erase_store(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(q->users, &it)) != NULL;) {
+        struct kl_slice user = kl_slice(en->key, en->key_len);
+        kl__query_kill_user(e->queries, user);
+        kl__open_end_user(e, user, true);
+        KL_TRY(kl__exports_remove(e, user, err));
+    }
+    KL_TRY(kl__erasure_scrub(e, q->users, q->stop, err));
+    KL_TRY(kl__garbage_each(e, drop_copy, e, err));
+    kl_cluster_scrub_begin(e->cluster, q->index);
+    KL_TRY(check_in_progress(e, q, err));
+
+    enum kl_rc rc = KL_OK;
+    for (size_t it = 0; (en = kl_map_next(q->users, &it)) != NULL;) {
+        const struct kl_scope user = kl__user_scope(e, kl_slice(en->key, en->key_len));
+        struct kl_err later;
+        enum kl_rc one = empty_local_storages(e, &user, q->stop, rc == KL_OK ? err : &later);
+        rc = rc == KL_OK ? one : rc;
+    }
+    return rc;
+}
+
+static enum kl_rc erase_log(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
+    const struct kl_deadline until = {kl__deadline_in(LOG_MS), q->stop};
+    struct kl_position durable;
+    KL_TRY(kl_store_flush(e->o.store, KL_CF_META, err));
+    KL_TRY(kl_commit_log_durable(e->o.store, &durable, err));
+    kl_cluster_durable(e->cluster, durable);
+    return kl_cluster_scrub(e->cluster, q->index, &until, err);
+}
+
+static enum kl_rc run_step(struct kl_engine *e, const struct kl__erasure_step *q, uint64_t stored, struct kl_err *err) {
+    KL_TRY(kl__wait_stored(e, stored, STORED_MS, err));
+    KL_TRY(check_in_progress(e, q, err));
+    return q->kind == KL__ERASE_STORE ? erase_store(e, q, err) : erase_log(e, q, err);
+}
+
+static enum kl_rc decode_users(struct kl_slice list, struct kl_map *users, struct kl_err *err) {
+    for (size_t at = 0; at <= list.len;) {
+        struct kl_slice user = kl_slice(list.ptr + at, strnlen(list.ptr + at, list.len - at));
+        KL_TRY(kl_user_id_check(user, err));
+        if (users->count == KL__ERASURE_USERS_MAX) {
+            return kl_fail(err, KL_E_TOO_LARGE, "erasure request exceeds the limit of %d users", KL__ERASURE_USERS_MAX);
+        }
+        kl_map_put(users, user, users);
+        at += user.len + 1;
+    }
+    return KL_OK;
+}
+
+/* Handles the leader's request to run an erasure step: decodes and validates the request, and runs the step on this
+ * node. Blocks. */
+static enum kl_rc handle_step(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    struct kl_map users = {0};
+    struct kl__erasure_step q = {.users = &users, .stop = &e->stopping};
+    struct kl_reader r;
+    (void)from, (void)rest, (void)response;
+    kl_reader_init(&r, request);
+    q.kind = kl_read_u8(&r);
+    q.index = kl_read_le64(&r);
+    uint64_t stored = kl_read_le64(&r);
+    if (r.failed || (q.kind != KL__ERASE_STORE && q.kind != KL__ERASE_LOG) || q.index > stored) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "malformed erasure request");
+    }
+    enum kl_rc rc = decode_users(kl_slice(r.ptr, (size_t)(r.end - r.ptr)), &users, err);
+    if (rc == KL_OK) {
+        kl_pool_wait_begin();
+        rc = run_step(e, &q, stored, err);
+        kl_pool_wait_end();
+    }
+    kl_map_deinit(&users);
+    return rc;
+}
+
+void kl__erasures_serve(struct kl_engine *e) {
+    kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = "erasure", .handle = handle_step, .ctx = e});
+}
+
+/* ---- on the leader ---- */
+
+bool kl__erasure_is_server(struct kl_slice item) { return kl_slice_starts_with(item, KL_S(SERVER)); }
+
+enum kl_rc kl__erasure_fail_waiting(struct kl_slice outstanding, struct kl_err *err) {
+    return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, WAITING_PREFIX "%.*s to reconnect or be removed from the cluster",
+        KL_FMT(outstanding));
+}
+
+enum kl_rc kl__erasure_run_on_members(
+    struct kl_engine *e, const struct kl__erasure_step *q, struct kl_buf *missing, struct kl_err *err) {
+    struct kl_buf request = {0};
+    struct kl__peers p;
+    uint64_t stored = kl__stored_index(e);
+    enum kl_rc rc = KL_OK;
+    kl_buf_u8(&request, (uint8_t)q->kind);
+    kl_buf_le64(&request, q->index);
+    kl_buf_le64(&request, stored);
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(q->users, &it)) != NULL;) {
+        kl_buf_append(&request, en->key, en->key_len + 1);
+    }
+    KL_ASSERT(!request.failed);
+    request.len--; /* no separator follows the last user */
+    kl__peers_status(e, &p);
+    for (size_t i = 0; i <= p.n; i++) {
+        unsigned node = i < p.n ? p.list[i].node : e->o.server_info.node_id;
+        struct kl_err node_err;
+        kl_err_clear(&node_err);
+        bool is_offline = i < p.n && !p.list[i].present;
+        enum kl_rc one;
+        if (is_offline) {
+            one = KL_E_CLUSTER_UNAVAILABLE;
+        } else if (i < p.n) {
+            one = kl__peer_call(e, (uint16_t)node, "erasure/", kl_buf_view(&request), q->stop, &node_err);
+        } else {
+            one = run_step(e, q, stored, &node_err);
+        }
+        if (one != KL_OK) {
+            kl_buf_printf(missing, "%s" SERVER "%u", missing->len > 0 ? KL__ERASURE_SEPARATOR : "", node);
+        }
+        if (one != KL_OK && !is_offline && rc == KL_OK) {
+            rc = kl_fail(
+                err, one == KL_E_TIMEOUT || one == KL_E_CANCELLED ? one : KL_E_IO, "server %u: %s", node, node_err.msg);
+        }
+    }
+    kl_buf_deinit(&request);
+    return p.all_present || rc == KL_E_CANCELLED ? rc : kl__erasure_fail_waiting(kl_buf_view(missing), err);
+}
+
+bool kl__erasure_is_waiting(struct kl_engine *e, const struct kl__erasure *x) {
+    struct kl_slice rest = x->outstanding;
+    struct kl__peers p;
+    bool waits = e->cluster != NULL && x->state == KL__ERASURE_REMAINING && rest.len > 0;
+    if (waits) {
+        kl__peers_status(e, &p);
+    }
+    while (waits && rest.len > 0) {
+        struct kl_slice item = kl__erasure_next_item(&rest);
+        waits = false;
+        for (size_t i = 0; i < p.n; i++) {
+            char name[32];
+            snprintf(name, sizeof(name), SERVER "%u", p.list[i].node);
+            waits = waits || (!p.list[i].present && kl_slice_eq_str(item, name));
+        }
+    }
+    return waits;
+}
+
+/* ---- retrying after nodes have reconnected ---- */
+
+static enum kl_rc find_waiting(void *ctx, const struct kl__job_view *job) {
+    (void)ctx;
+    return job->status == KL__JOB_FAILED && strncmp(job->error, WAITING_PREFIX, strlen(WAITING_PREFIX)) == 0 ? KL_E_END
+                                                                                                             : KL_OK;
+}
+
+/* Erasures that wait for offline nodes are retried here only when all nodes are online. While some are still offline,
+ * the sweep that runs every ten minutes handles the nodes that have reconnected. */
+void kl__erasures_retry_waiting(struct kl_engine *e) {
+    struct kl__peers p;
+    struct kl_err ignored;
+    if (e->cluster == NULL || kl__jobs_each(e->jobs, find_waiting, NULL) != KL_E_END) {
+        return;
+    }
+    kl__peers_status(e, &p);
+    if (p.all_present) {
+        (void)kl__erasures_start(e, &ignored);
+    }
+}

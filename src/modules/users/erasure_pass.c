@@ -1,0 +1,349 @@
+/* Runs the user_cleanup jobs, and shares their expensive steps (see erasure_job.c) between all pending erasures.
+ *
+ * A job removes its user's own data, and then waits in the job queue, where it occupies no thread. The first job that
+ * runs when the pass is due performs it for all waiting users. Each of the other jobs then only returns its own result.
+ *
+ * Only one of these jobs runs at a time, so their state needs no lock. It is kept in memory: after a crash or a change
+ * of the leader, each job repeats its own steps, which have little left to do, and waits for a new pass. */
+#include "base/format.h"
+#include "modules/topics/connectors.h"
+#include "modules/users/audit.h"
+#include "modules/users/erasure_job.h"
+#include "modules/users/keyring.h"
+#include "storage/shard/due.h"
+#include "storage/shard/peers.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+
+#define TARGET "erasure"
+#define QUIET_MS 1000  /* time without a new erasure that ends a burst */
+#define BURST_MS 30000 /* time after which a burst ends in any case */
+#define REST_FACTOR 20 /* minimum pause after a pass, as a multiple of its duration */
+#define CHEAP_MS 2000  /* a shorter pass needs no pause */
+#define WAIT_MAX_MS (3600 * 1000)
+#define RECORD_BYTES ((size_t)1 << 20)
+#define LOG_TRIES 4
+
+struct kl__erasure_queue {
+    int64_t first_id;       /* identifies the leadership that the attempts are from */
+    struct kl_map attempts; /* job subject -> owned struct kl__erase */
+    size_t n_waiting;
+    struct kl__erasure_times times;
+};
+struct pass {
+    struct kl__awaited awaited;
+    struct kl_engine *engine;
+    const _Atomic bool *stop;
+    struct kl__erase *all[KL__ERASURE_USERS_MAX];
+    size_t n;
+    struct kl_map users;     /* user -> its attempt */
+    struct kl_map new_users; /* the users whose data no earlier pass has removed from the store */
+    struct kl_buf nodes;     /* list of the nodes that have not finished */
+    int64_t work_ms;         /* duration of the scans and scrubs, without the time spent waiting for storages */
+};
+
+/* ---- the pass ---- */
+
+static void set_result(struct kl__erase *x, enum kl_rc rc, const struct kl_err *err) {
+    if (x->rc == KL_OK && rc != KL_OK) {
+        x->rc = rc;
+        x->err = *err;
+    }
+}
+
+static enum kl_rc run_command(struct pass *p,
+    enum kl_rc (*apply)(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s), struct kl_err *err) {
+    KL_TRY(kl_deadline_check(&(struct kl_deadline){.cancelled = p->stop}, err));
+    kl__awaited_init(&p->awaited, p->engine, KL_SHARD_META, apply);
+    return kl__awaited_end(&p->awaited, kl__cmd_post(&p->awaited.cmd), err);
+}
+
+/* Erases `n` users from the SHARED tables. If that fails, it tries each half of them, because a row that cannot be
+ * deleted must not block the erasure of other users. */
+static void erase_shared_rows(struct pass *p, struct kl__erase **some, size_t n) {
+    struct kl_map users = {0};
+    struct kl_err err = {0};
+    for (size_t i = 0; i < n; i++) {
+        kl_map_put(&users, some[i]->scope.user, &some[i]->shared_rows);
+    }
+    enum kl_rc rc = kl__erase_shared(p->engine, &users, NULL, p->stop, &err);
+    kl_map_deinit(&users);
+    if (n == 1) {
+        set_result(some[0], rc, &err);
+    } else if (rc != KL_OK) {
+        erase_shared_rows(p, some, n / 2);
+        erase_shared_rows(p, some + n / 2, n - n / 2);
+    }
+}
+
+static enum kl_rc apply_publish(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct pass *p = KL_CONTAINER_OF(c, struct pass, awaited.cmd);
+    for (size_t i = 0; i < p->n; i++) {
+        if (p->all[i]->record.state != KL__ERASURE_REMAINING) {
+            KL_TRY(kl__publish_erasure(w, p->all[i]->scope.user, &c->err));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc apply_destroy_keys(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct pass *p = KL_CONTAINER_OF(c, struct pass, awaited.cmd);
+    return kl_user_keys_destroy(p->engine->o.user_keys, s->batch, &p->new_users, &c->err);
+}
+
+/* Removes the users from the topics, the due list, the audit log and the key pages, and scrubs the store (step 5). */
+static enum kl_rc erase_records(struct pass *p, bool has_files, struct kl_err *err) {
+    struct kl_engine *e = p->engine;
+    KL_TRY(kl_topics_erase_users(e->topics, e->o.catalog, &p->new_users, p->stop, err));
+    kl_connectors_discard_copies(e->connectors);
+    KL_TRY(run_command(p, apply_publish, err));
+    KL_TRY(kl__due_erase_users(e, &p->new_users, err));
+    KL_TRY(kl__audit_redact_users(e, &p->new_users, err));
+    if (e->o.user_keys != NULL) {
+        KL_TRY(run_command(p, apply_destroy_keys, err));
+    }
+    KL_TRY(kl_fault_check("erasure.scrub", err));
+    /* A cluster's leader also scrubs in step 7, which is early enough unless a storage can delay that step. */
+    return e->cluster == NULL || has_files ? kl__erasure_scrub(e, &p->new_users, p->stop, err) : KL_OK;
+}
+
+/* Stores the storages and nodes that are outstanding in each user's record. */
+static enum kl_rc apply_outstanding(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct pass *p = KL_CONTAINER_OF(c, struct pass, awaited.cmd);
+    for (size_t i = 0; i < p->n; i++) {
+        struct kl__erasure record = p->all[i]->record;
+        struct kl_buf list = {0};
+        kl_buf_slice(&list, kl_buf_view(&p->all[i]->left));
+        kl_buf_puts(&list, list.len > 0 && p->nodes.len > 0 ? KL__ERASURE_SEPARATOR : "");
+        kl_buf_slice(&list, kl_buf_view(&p->nodes));
+        if (p->engine->cluster != NULL || !kl_slice_eq(kl_buf_view(&list), record.outstanding)) {
+            record.state = KL__ERASURE_REMAINING;
+            record.outstanding = kl_buf_view(&list);
+            kl__erasure_put(s->batch, &record);
+        } else if (record.keys_destroyed_us != 0) {
+            kl__erasure_put(s->batch, &record);
+        }
+        kl_buf_deinit(&list);
+    }
+    return KL_OK;
+}
+
+/* Has every node erase the users from its store and then from its log (step 7). A log always keeps its last entry, so
+ * the erasure records are committed before each attempt to provide a harmless last entry. */
+static enum kl_rc erase_members(struct pass *p, struct kl_err *err) {
+    struct kl__erasure_step q = {KL__ERASE_STORE, &p->users, kl__stored_index(p->engine), p->stop};
+    int64_t start_ms = kl_clock_mono_ms();
+    KL_TRY(kl__erasure_run_on_members(p->engine, &q, &p->nodes, err));
+    struct kl__peers peers;
+    kl__peers_status(p->engine, &peers);
+    p->work_ms += (kl_clock_mono_ms() - start_ms) / (int64_t)(peers.n + 1); /* the nodes work one after another */
+
+    enum kl_rc rc = KL_E_TIMEOUT;
+    q.kind = KL__ERASE_LOG;
+    for (int i = 0; rc == KL_E_TIMEOUT && i < LOG_TRIES; i++) {
+        KL_TRY(run_command(p, apply_outstanding, err));
+        kl_buf_clear(&p->nodes);
+        rc = kl__erasure_run_on_members(p->engine, &q, &p->nodes, err);
+    }
+    return rc;
+}
+
+/* Runs steps 5 to 8. Returns an error that affects all users, and stores other errors in their attempts. */
+static enum kl_rc run_steps(struct pass *p, struct kl_err *err) {
+    struct kl_engine *e = p->engine;
+    int64_t start_ms = kl_clock_mono_ms();
+    bool has_files = false, removed_files = false;
+    for (size_t i = 0; i < p->n; i++) {
+        has_files |= p->all[i]->record.files > 0;
+    }
+    KL_TRY(kl_fault_check("erasure.pass", err));
+    erase_shared_rows(p, p->all, p->n);
+    if (p->new_users.count > 0) {
+        KL_TRY(erase_records(p, has_files, err));
+    }
+    p->work_ms = kl_clock_mono_ms() - start_ms;
+
+    for (size_t i = 0; i < p->n; i++) {
+        enum kl_rc rc = kl__erase_files(p->all[i], err);
+        set_result(p->all[i], rc, err);
+        removed_files |= rc == KL_OK && p->all[i]->record.files > 0;
+    }
+    enum kl_rc rc = e->cluster != NULL ? erase_members(p, err) : KL_OK;
+    if (rc == KL_OK && e->keyring != NULL) {
+        rc = kl__keyring_sync(e->keyring, p->stop, err);
+    }
+    for (size_t i = 0; i < p->n; i++) {
+        struct kl__erase *x = p->all[i];
+        set_result(x, rc, err);
+        if (rc == KL_OK && e->keyring != NULL && x->record.keys_destroyed_us == 0) {
+            x->record.keys_destroyed_us = kl_clock_wall_us();
+        }
+        if (x->rc == KL_OK && x->garbage_remains) {
+            x->rc = kl_fail(&x->err, KL_E_IO, "a node was offline while files were being removed");
+        }
+    }
+    KL_TRY(run_command(p, apply_outstanding, err));
+
+    /* The garbage records that were just deleted contained the names of the users' files. */
+    if (removed_files && e->cluster == NULL) {
+        KL_TRY(kl_store_scrub(e->o.store, NULL, 0, p->stop, err));
+    }
+    return kl_fault_check("erasure.finish", err);
+}
+
+static void attempt_free(struct kl__erase *x) {
+    kl_arena_deinit(&x->arena);
+    kl_buf_deinit(&x->left);
+    free(x);
+}
+
+/* Runs the pass for all waiting attempts, and marks them as finished. */
+static void run_pass(struct kl_engine *e, struct kl__erasure_queue *queue, const _Atomic bool *stop) {
+    struct pass p = {.engine = e, .stop = stop};
+    struct kl_err err = {0};
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(&queue->attempts, &it)) != NULL;) {
+        struct kl__erase *x = en->value;
+        if (x->is_finished) {
+            continue;
+        }
+        KL_ASSERT(p.n < KL_LEN(p.all));
+        p.all[p.n++] = x;
+        x->stop = stop;
+        kl_map_put(&p.users, x->scope.user, x);
+        if (x->record.state != KL__ERASURE_REMAINING) {
+            kl_map_put(&p.new_users, x->scope.user, x);
+        }
+    }
+
+    enum kl_rc rc = run_steps(&p, &err);
+    for (size_t i = 0; i < p.n; i++) {
+        set_result(p.all[i], rc, &err);
+        p.all[i]->is_finished = true;
+    }
+    kl_log_info(TARGET, "a pass for %zu users has ended after %" PRId64 " ms of work", p.n, p.work_ms);
+    queue->n_waiting = 0;
+    queue->times.pass_end_ms = kl_clock_mono_ms();
+    queue->times.pass_ms = p.work_ms;
+    kl_map_deinit(&p.users);
+    kl_map_deinit(&p.new_users);
+    kl_buf_deinit(&p.nodes);
+}
+
+/* ---- the jobs ---- */
+
+int64_t kl__erasure_pass_due_ms(const struct kl__erasure_times *t) {
+    int64_t rested_ms = t->pass_end_ms + (t->pass_ms < CHEAP_MS ? 0 : REST_FACTOR * t->pass_ms);
+    int64_t burst_end_ms = KL_MIN(t->last_arrival_ms + QUIET_MS, t->first_arrival_ms + BURST_MS);
+    int64_t due_ms = KL_MAX(rested_ms, burst_end_ms);
+    return KL_MIN(due_ms, t->first_arrival_ms + WAIT_MAX_MS);
+}
+
+/* Discards all attempts, so that their jobs start over. */
+static void clear_attempts(struct kl__erasure_queue *queue) {
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(&queue->attempts, &it)) != NULL;) {
+        attempt_free(en->value);
+    }
+    kl_map_clear(&queue->attempts);
+    queue->n_waiting = 0;
+}
+
+struct kl__erasure_queue *kl__erasure_queue_new(void) {
+    return kl_xcalloc(1, sizeof(struct kl__erasure_queue));
+}
+
+void kl__erasure_queue_free(struct kl__erasure_queue *queue) {
+    if (queue != NULL) {
+        clear_attempts(queue);
+        kl_map_deinit(&queue->attempts);
+        free(queue);
+    }
+}
+
+/* Reads the erasure's record, removes the user's own data, and counts the attempt as waiting for the pass. */
+static enum kl_rc begin_attempt(
+    struct kl__erasure_queue *queue, struct kl__erase *x, struct kl_slice subject, struct kl_err *err) {
+    struct kl_engine *e = x->engine;
+    const char *copy = kl_arena_dup(&x->arena, subject).ptr;
+    if (copy == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    KL_TRY(kl__erasure_read(e, copy, &x->arena, &x->record, err));
+    if (x->record.state == KL__ERASURE_DONE) {
+        x->is_finished = true;
+        return KL_OK;
+    }
+    x->scope = (struct kl_scope){kl_shard_of_user(x->record.user, e->user_shards), KL_SCOPE_USER, x->record.user};
+    if (kl__erasure_is_waiting(e, &x->record)) {
+        return kl__erasure_fail_waiting(x->record.outstanding, err);
+    }
+    if (x->record.state != KL__ERASURE_REMAINING) {
+        KL_TRY(kl__erase_own_data(x, err));
+    }
+
+    struct kl__erasure_times *t = &queue->times;
+    t->last_arrival_ms = kl_clock_mono_ms();
+    if (queue->n_waiting++ == 0) {
+        t->first_arrival_ms = t->last_arrival_ms;
+    }
+    return KL_OK;
+}
+
+/* Removes the user's files now if the pass is delayed. The pass repeats this step, and reports any error. */
+static void erase_files_early(const struct kl__erasure_times *t, struct kl__erase *x, const _Atomic bool *stop) {
+    if (x->record.files > 0 && !x->tried_files && kl__erasure_pass_due_ms(t) > t->first_arrival_ms + 2 * QUIET_MS) {
+        x->tried_files = true;
+        x->stop = stop;
+        (void)kl__erase_files(x, &(struct kl_err){0});
+    }
+}
+
+/* Runs a user_cleanup job until it has to wait for the pass or has its result. */
+static enum kl_rc run_erasure(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
+    struct kl__erasure_queue *queue = e->erasure_queue;
+    struct kl_slice subject = kl_slice_str(kl__job_subject(job));
+    if (queue->first_id != e->first_id) {
+        queue->first_id = e->first_id;
+        clear_attempts(queue);
+    }
+    struct kl__erase *x = kl_map_get(&queue->attempts, subject);
+    if (x == NULL) {
+        x = kl_xmalloc(sizeof(*x));
+        *x = (struct kl__erase){.engine = e, .stop = kl__job_stop(job)};
+        kl_arena_init(&x->arena, RECORD_BYTES);
+        kl_map_put(&queue->attempts, subject, x);
+        x->rc = begin_attempt(queue, x, subject, &x->err);
+        x->is_finished |= x->rc != KL_OK;
+    }
+
+    if (!x->is_finished) {
+        /* The nodes of a cluster with an older format accept only one user in a request. */
+        size_t limit = kl_format() >= KL_FORMAT_DUE ? KL__ERASURE_USERS_MAX : 1;
+        int64_t wait_ms = kl__erasure_pass_due_ms(&queue->times) - kl_clock_mono_ms();
+        if (wait_ms > 0 && queue->n_waiting < limit) {
+            erase_files_early(&queue->times, x, kl__job_stop(job));
+            kl__job_set_message(job, "Waiting for the next scrub of the store");
+            kl__job_defer(job, wait_ms);
+            return KL_OK;
+        }
+        kl__job_set_message(job, "Scrubbing the store for %zu users", queue->n_waiting);
+        run_pass(e, queue, kl__job_stop(job));
+        kl__job_wake_deferred(job);
+        if (*kl__job_stop(job)) {
+            clear_attempts(queue); /* canceling this job must not fail the others */
+            return kl_fail(err, KL_E_CANCELLED, "the erasure was canceled");
+        }
+    }
+
+    enum kl_rc rc = x->rc;
+    *err = x->err;
+    kl_autofree char *more = kl_xprintf(", and %" PRIu64 " rows in SHARED tables", x->shared_rows);
+    kl__job_set_message(job, "Erased %" PRIu64 " rows and %" PRIu64 " files (%" PRIu64 " bytes)%s", x->record.rows,
+        x->record.files, x->record.bytes, x->shared_rows > 0 ? more : "");
+    attempt_free(kl_map_del(&queue->attempts, subject));
+    return rc;
+}
+
+const struct kl__job_kind kl__erasure_kind = {"user_cleanup", "UC", 1, true, run_erasure, kl__erasure_complete};

@@ -1,0 +1,610 @@
+/* Implements login, token refresh, logout and initial setup for the authentication endpoints.
+ *
+ * Passwords are hashed in a dedicated pool (hashing.c), changes to a user's record go through the metadata writer
+ * thread, and tokens are issued at the end, on the event loop. An unknown user costs the same bcrypt work and gets the
+ * same response as a wrong password. Wrong passwords delay further attempts from the same address. */
+#include "auth/agent.h"
+#include "auth/directory.h"
+#include "modules/users/audit.h"
+#include "modules/users/hashing.h"
+#include "storage/shard/peer_requests.h"
+#include "storage/shard/writer.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define INVALID "Invalid credentials"
+#define AGENT_MAX 200 /* maximum stored length of a user agent string in bytes */
+#define NOT_SET_UP "Server requires initial setup. Root password is not configured."
+
+struct op_run {
+    struct kl__cmd cmd;
+    struct kl_auth_op *op;
+    struct kl_engine_loop *l;
+    struct kl_engine *e;
+    struct kl__hash_job job;
+    char hash[KL_PASSWORD_HASH_MAX], root_hash[KL_PASSWORD_HASH_MAX];
+    struct kl_token_claims claims[2]; /* claims of the tokens that the client presented */
+    size_t n_claims;
+    int64_t used_s;   /* for REFRESH, the time when the refresh token was first used */
+    char session[33]; /* session id for the tokens to issue; empty until a session is created */
+    int64_t now_us;
+};
+
+/* ---- results ---- */
+
+static enum kl_rc reject_login(struct kl_auth_op *op, enum kl_rc rc, const char *code, const char *fmt, ...)
+    KL_PRINTF(4, 5);
+static enum kl_rc reject_login(struct kl_auth_op *op, enum kl_rc rc, const char *code, const char *fmt, ...) {
+    char text[400];
+    va_list ap;
+    va_start(ap, fmt);
+    vsnprintf(text, sizeof(text), fmt, ap);
+    va_end(ap);
+    op->code = code;
+    op->rc = kl_fail(&op->err, rc, "%s", text);
+    return rc;
+}
+
+static enum kl_rc internal_error(struct kl_auth_op *op, enum kl_rc rc) {
+    op->rc = rc;
+    op->code = rc == KL_E_OVERLOADED ? "overloaded" : "internal_error";
+    if (op->err.msg[0] == '\0') {
+        kl_fail(&op->err, rc, "%s", rc == KL_E_OVERLOADED ? "the server is overloaded; try again" : "internal error");
+    }
+    return rc;
+}
+
+/* Issues an access or refresh token for op->record, and returns it in *ret, allocated in the operation's arena. For a
+ * refresh, the token is derived from the presented refresh token. */
+static enum kl_rc issue_token(
+    struct op_run *r, enum kl_token_kind kind, struct kl_slice *ret, int64_t *ret_expires_us) {
+    struct kl_auth_op *op = r->op;
+    struct kl_token_claims c = {.subject = op->record.id,
+        .email = op->record.email,
+        .role = op->record.role,
+        .kind = kind,
+        .epoch = op->record.token_epoch};
+    struct kl_buf jwt;
+    kl_buf_init(&jwt, 8192);
+    memcpy(c.session, r->session, sizeof(c.session));
+    enum kl_rc rc = op->kind == KL_AUTH_REFRESH ? kl_tokens_exchange(r->e->o.tokens, &r->claims[0], r->used_s, &c, &jwt)
+                                                : kl_tokens_issue(r->e->o.tokens, &c, &jwt);
+    memcpy(r->session, c.session, sizeof(c.session));
+    *ret = kl_arena_dup(op->arena, kl_buf_view(&jwt));
+    *ret_expires_us = c.expires_s * 1000000;
+    kl_buf_deinit(&jwt);
+    return rc == KL_OK && ret->ptr == NULL ? KL_E_NOMEM : rc;
+}
+
+static void finish_op(struct op_run *r) {
+    struct kl_auth_op *op = r->op;
+    if (op->rc == KL_OK && !op->verify_only && (op->kind == KL_AUTH_LOGIN || op->kind == KL_AUTH_REFRESH)) {
+        op->rc = issue_token(r, KL_TOKEN_ACCESS, &op->access, &op->access_expires_us);
+        if (op->rc == KL_OK) {
+            op->rc = issue_token(r, KL_TOKEN_REFRESH, &op->refresh, &op->refresh_expires_us);
+        }
+        if (op->rc != KL_OK) {
+            internal_error(op, op->rc);
+        }
+    }
+    op->done(op);
+}
+
+static void finish_task(struct kl_task *t) {
+    struct kl_auth_op *op = KL_CONTAINER_OF(t, struct kl_auth_op, task_);
+    finish_op(op->run_);
+}
+
+/* ---- on the metadata writer thread ---- */
+
+/* Adds the system.sessions record for the session of r->claims[0] to the shard's batch. */
+static enum kl_rc record_session(struct op_run *r, struct kl__shard *s, int64_t opened_us) {
+    struct kl_slice agent = kl_slice_head(r->op->agent, AGENT_MAX);
+    struct kl_login l = {.user = r->claims[0].subject,
+        .grant = kl_grant_of(&r->claims[0]),
+        .opened_us = opened_us,
+        .used_us = r->now_us,
+        .address = r->op->client_ip,
+        .agent = kl_utf8_valid(agent) ? agent : KL_SLICE_NONE};
+    return kl_login_put(r->e->o.tokens, s->batch, &l, &r->cmd.err);
+}
+
+/* Builds the audit entry for a login. Returns true if it should be recorded, which is the case only for
+ * administrators. */
+static bool audit_of_login(
+    const struct kl_auth_op *op, const struct kl_user *u, struct kl_arena *arena, struct kl__audit_entry *ret) {
+    const char *target = kl_arena_printf(arena, "user:%.*s", KL_FMT(u->id));
+    *ret = (struct kl__audit_entry){.actor = u->id,
+        .action = KL_S("LOGIN"),
+        .target = kl_slice_str(target),
+        .details = kl_slice_str(op->proof),
+        .ip = op->client_ip,
+        .subject = u->id};
+    return u->role >= KL_ROLE_DBA && target != NULL;
+}
+
+/* Records a successful login: updates the time of last login, audits an administrator's login, and creates a session
+ * unless the operation only verifies the password. */
+static enum kl_rc apply_login(struct op_run *r, struct kl__shard *s, struct kl_arena *arena) {
+    struct kl_user u;
+    KL_TRY(kl_user_get_in_batch(s->batch, r->op->user, arena, &u, &r->cmd.err));
+    u.last_login_us = r->now_us;
+    if (r->hash[0] != '\0' && kl_slice_eq(u.password_hash, r->op->record.password_hash)) {
+        u.password_hash = kl_slice_str(r->hash); /* the new value contains the same bcrypt hash plus a SCRAM verifier */
+    }
+    struct kl__audit_entry e;
+    if (audit_of_login(r->op, &u, arena, &e)) {
+        kl__audit(s->batch, &e);
+    }
+    kl_user_put(s->batch, &u);
+    if (r->op->verify_only) {
+        return KL_OK;
+    }
+    r->claims[0] = (struct kl_token_claims){.subject = u.id, .role = u.role, .epoch = u.token_epoch};
+    kl_token_id_new(r->claims[0].session);
+    memcpy(r->session, r->claims[0].session, sizeof(r->session));
+    return record_session(r, s, r->now_us);
+}
+
+/* Performs the initial setup: sets root's password and creates the first dba account. Fails if root already has a
+ * password or the account exists. */
+static enum kl_rc apply_setup(struct op_run *r, struct kl__shard *s, struct kl_arena *arena) {
+    struct kl_auth_op *op = r->op;
+    struct kl_user root, old;
+    KL_TRY(kl_user_get_in_batch(s->batch, KL_S("root"), arena, &root, &r->cmd.err));
+    if (root.password_hash.len > 0) {
+        return reject_login(op, KL_E_EXISTS, "already_configured", "the server is already set up: root has a password");
+    }
+    enum kl_rc rc = kl_user_get_in_batch(s->batch, op->user, arena, &old, &r->cmd.err);
+    if (rc == KL_OK) {
+        return reject_login(op, KL_E_EXISTS, "user_exists", "User '%.*s' already exists", KL_FMT(op->user));
+    }
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    root.password_hash = kl_slice_str(r->root_hash);
+    root.updated_us = r->now_us;
+    kl_user_put(s->batch, &root);
+    op->record = (struct kl_user){
+        .id = op->user,
+        .role = KL_ROLE_DBA,
+        .auth_type = KL_AUTH_PASSWORD,
+        .password_hash = kl_slice_str(r->hash),
+        .email = op->email,
+        .created_us = r->now_us,
+        .updated_us = r->now_us,
+    };
+    rc = kl_user_change(s->batch, &op->record, KL_EMAIL_REJECT, arena, &r->cmd.err);
+    return rc == KL_E_EXISTS ? reject_login(op, rc, "user_exists", "%s", r->cmd.err.msg) : rc;
+}
+
+/* Marks the refresh token as used and updates its session's record. If the token is rejected, the command still
+ * succeeds, because the batch may contain the revocation of the session, which must be committed. */
+static enum kl_rc apply_refresh(struct op_run *r, struct kl__shard *s) {
+    struct kl_err err;
+    enum kl_rc rc = kl_refresh_use(r->e->o.tokens, s->batch, &r->claims[0], &r->used_s, &err);
+    if (rc == KL_E_INVALID_CREDENTIALS) {
+        kl_log_warn("auth",
+            "user \"%.*s\" presented a refresh token that was already used or whose session was revoked",
+            KL_FMT(r->claims[0].subject));
+        reject_login(r->op, rc, "unauthorized", "%s", err.msg);
+        return KL_OK;
+    }
+    return rc == KL_OK ? record_session(r, s, r->claims[0].issued_s * 1000000)
+                       : kl_fail_state(&r->cmd.err, rc, err.state, "%s", err.msg);
+}
+
+/* Applies the operation's changes to the metadata shard's batch. Runs on the metadata writer thread. */
+static enum kl_rc apply_op(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct op_run *r = KL_CONTAINER_OF(c, struct op_run, cmd);
+    switch (r->op->kind) {
+    case KL_AUTH_LOGIN:
+        return apply_login(r, s, &w->scratch);
+    case KL_AUTH_SETUP:
+        return apply_setup(r, s, &w->scratch);
+    case KL_AUTH_REFRESH:
+        return apply_refresh(r, s);
+    case KL_AUTH_LOGOUT:
+        for (size_t i = 0; i < r->n_claims; i++) {
+            kl_tokens_revoke(r->e->o.tokens, s->batch, &r->claims[i]);
+        }
+        return KL_OK;
+    }
+    return KL_OK;
+}
+
+/* Completes the operation after its commit has succeeded or failed. Runs on the event loop. */
+static void op_applied(struct kl_task *t) {
+    struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
+    struct op_run *r = KL_CONTAINER_OF(c, struct op_run, cmd);
+    if (c->rc == KL_E_DISK_FULL && r->op->kind == KL_AUTH_LOGIN) {
+        /* Queries still work on a full disk, so a login must succeed even though it cannot be recorded. */
+        kl_log_warn("auth", "could not record the login of user \"%.*s\": the disk is full", KL_FMT(r->op->user));
+        c->rc = KL_OK;
+    }
+    if (c->rc != KL_OK && r->op->rc == KL_OK) {
+        r->op->err = c->err;
+        internal_error(r->op, c->rc);
+    }
+    if (r->op->kind == KL_AUTH_SETUP) {
+        kl_tokens_touch(r->e->o.tokens);
+        kl__admins_changed(r->e);
+    }
+    finish_op(r);
+}
+
+/* Submits the operation to the metadata writer thread. After KL_OK, op_applied will run on the event loop. Returns
+ * KL_E_END if the operation is already complete, because a login that issues no tokens does not need the leader when it
+ * arrives at a follower. */
+static enum kl_rc submit_to_writer(struct op_run *r) {
+    struct kl__audit_entry e;
+    if (r->op->verify_only && r->e->follows) {
+        if (audit_of_login(r->op, &r->op->record, r->op->arena, &e)) {
+            kl__audit_post(r->e, &e);
+        }
+        return KL_E_END;
+    }
+    r->cmd = (struct kl__cmd){
+        .engine = r->e, .loop = r->l->loop, .shard = KL_SHARD_META, .apply = apply_op, .finish = op_applied};
+    enum kl_rc rc = kl__cmd_post(&r->cmd);
+    return rc == KL_OK ? rc : internal_error(r->op, rc);
+}
+
+/* ---- on the hashing threads ---- */
+
+static enum kl_rc check_throttle(
+    struct kl_engine *e, const struct kl__attempt *a, unsigned *ret_wait_s, struct kl_err *err) {
+    *ret_wait_s = kl_throttle_delay(e->login_throttle, a->address, a->account, kl_clock_mono_ns());
+    if (*ret_wait_s > 0) {
+        return kl_fail(err, KL_E_RATE_LIMIT, "too many wrong passwords; try again in %u second%s", *ret_wait_s,
+            *ret_wait_s == 1 ? "" : "s");
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_engine_record_login_attempt(
+    struct kl_engine *e, struct kl_slice address, struct kl_slice account, bool is_correct, struct kl_err *err) {
+    unsigned wait_s;
+    KL_TRY(check_throttle(e, &(struct kl__attempt){.address = address, .account = account}, &wait_s, err));
+    if (is_correct) {
+        kl_throttle_record_success(e->login_throttle, address, account);
+    } else {
+        kl_throttle_record_failure(e->login_throttle, address, account, kl_clock_mono_ns());
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__password_verify(
+    struct kl_engine *e, const struct kl__attempt *a, struct kl_slice hash, unsigned *ret_wait_s, struct kl_err *err) {
+    KL_TRY(check_throttle(e, a, ret_wait_s, err));
+    if (!kl_password_verify(hash, a->password, e->o.passwords.bcrypt_cost)) {
+        kl_throttle_record_failure(e->login_throttle, a->address, a->account, kl_clock_mono_ns());
+        return kl_fail(err, KL_E_INVALID_CREDENTIALS, INVALID);
+    }
+    kl_throttle_record_success(e->login_throttle, a->address, a->account);
+    return KL_OK;
+}
+
+/* Verifies the password of a login. Returns KL_OK if it is correct and the login should be recorded; otherwise sets the
+ * operation's error. */
+static enum kl_rc check_login(struct op_run *r) {
+    struct kl_auth_op *op = r->op;
+    struct kl_user *u = &op->record;
+    struct kl_err err;
+    bool is_root = kl_slice_eq_str(op->user, "root");
+    enum kl_rc rc = kl_user_get(r->e->o.store, op->user, op->arena, u, &op->err);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return internal_error(op, rc);
+    }
+    bool exists = rc == KL_OK && u->deleted_us == 0;
+    /* root has no password yet, so the initial setup is still possible */
+    bool needs_setup = exists && is_root && u->password_hash.len == 0;
+    if (needs_setup && op->password.len == 0) {
+        return reject_login(op, KL_E_SETUP_REQUIRED, "setup_required", NOT_SET_UP);
+    }
+    struct kl__attempt a = {.address = op->address, .account = op->user, .password = op->password};
+    rc = kl__password_verify(r->e, &a, exists ? u->password_hash : KL_SLICE_NONE, &op->retry_s, &err);
+    if (rc == KL_OK && !kl_scram_of(u->password_hash, &(struct kl_scram){0})) {
+        snprintf(r->hash, sizeof(r->hash), "%.*s", KL_FMT(u->password_hash));
+        kl_scram_add(op->password, r->hash);
+    }
+    if (rc != KL_OK && needs_setup && !op->loopback) {
+        return reject_login(op, KL_E_REMOTE_ACCESS_DENIED, "forbidden", "remote access denied: root has no password");
+    }
+    if (rc != KL_OK) {
+        return reject_login(op, rc, rc == KL_E_RATE_LIMIT ? "rate_limited" : "unauthorized", "%s", err.msg);
+    }
+    return KL_OK;
+}
+
+/* Validates a setup request, and hashes the passwords of root and of the new dba account. */
+static enum kl_rc hash_setup(struct op_run *r) {
+    struct kl_auth_op *op = r->op;
+    const struct kl_password_policy *p = &r->e->o.passwords;
+    struct kl_err err;
+    if (!kl_engine_needs_setup(r->e)) {
+        return reject_login(op, KL_E_EXISTS, "already_configured", "the server is already set up");
+    }
+    if (kl_slice_eq_str(op->user, "root")) {
+        return reject_login(op, KL_E_INVALID_INPUT, "invalid_user",
+            "the new user cannot be named \"root\", because that user already exists");
+    }
+    if (kl_user_id_check(op->user, &err) != KL_OK) {
+        return reject_login(op, KL_E_INVALID_INPUT, "invalid_user", "%s", err.msg);
+    }
+    if (kl_password_check(p, op->password, &err) != KL_OK) {
+        return reject_login(op, KL_E_INVALID_INPUT, "weak_password", "DBA user password: %s", err.msg);
+    }
+    if (kl_password_check(p, op->root_password, &err) != KL_OK) {
+        return reject_login(op, KL_E_INVALID_INPUT, "weak_password", "Root password: %s", err.msg);
+    }
+    enum kl_rc rc = kl_password_hash(p->bcrypt_cost, op->password, r->hash, &op->err);
+    if (rc == KL_OK) {
+        rc = kl_password_hash(p->bcrypt_cost, op->root_password, r->root_hash, &op->err);
+    }
+    return rc == KL_OK ? KL_OK : internal_error(op, rc);
+}
+
+static void run_hash_job(struct kl__hash_job *j) {
+    struct op_run *r = KL_CONTAINER_OF(j, struct op_run, job);
+    enum kl_rc rc;
+    if (j->rc != KL_OK) {
+        rc = internal_error(r->op, j->rc);
+    } else if (r->op->kind == KL_AUTH_LOGIN) {
+        rc = check_login(r);
+    } else {
+        rc = hash_setup(r);
+    }
+    if (rc != KL_OK || submit_to_writer(r) != KL_OK) {
+        r->op->task_.run = finish_task;
+        kl_loop_post(r->l->loop, &r->op->task_);
+    }
+}
+
+/* Resolves op->email to a user id in op->user. If op->user is already set, an account with that id takes precedence. An
+ * address without an account is used as the user id, so that it costs the same time and is throttled like any other
+ * unknown user. */
+static enum kl_rc find_by_email(struct op_run *r) {
+    struct kl_auth_op *op = r->op;
+    enum kl_rc rc = kl_user_get(r->e->o.store, op->user, op->arena, &op->record, &op->err);
+    if (rc == KL_E_NOT_FOUND) {
+        rc = kl_user_by_email(r->e->o.store, NULL, op->email, op->arena, &op->record, &op->err);
+    }
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return internal_error(op, rc);
+    }
+    kl_err_clear(&op->err);
+    op->user = rc == KL_OK ? op->record.id : kl_email_lower(op->email, op->arena);
+    return op->user.ptr != NULL ? KL_OK : internal_error(op, KL_E_NOMEM);
+}
+
+static enum kl_rc queue_hash_job(struct op_run *r) {
+    struct kl_auth_op *op = r->op;
+    if (op->kind == KL_AUTH_LOGIN && op->email.ptr != NULL) {
+        KL_TRY(find_by_email(r));
+    }
+    r->job = (struct kl__hash_job){.run = run_hash_job,
+        .cancelled = op->cancelled,
+        .client = kl_throttle_address_key(r->e->login_throttle, op->address),
+        .known = kl_throttle_is_known(r->e->login_throttle, op->address, op->user)};
+    enum kl_rc rc = kl__hashing_post(r->e->hashing, &r->job);
+    return rc == KL_OK ? KL_OK : internal_error(op, rc);
+}
+
+static enum kl_rc start_preauthenticated(struct op_run *r) {
+    struct kl_auth_op *op = r->op;
+    enum kl_rc rc = kl_user_get(r->e->o.store, op->user, op->arena, &op->record, &op->err);
+    return rc == KL_OK ? submit_to_writer(r) : internal_error(op, rc);
+}
+
+/* ---- refresh and logout ---- */
+
+static enum kl_rc start_refresh(struct op_run *r) {
+    struct kl_auth_op *op = r->op;
+    enum kl_rc rc = kl_auth_token(
+        r->e->o.tokens, r->e->o.store, op->token, KL_TOKEN_REFRESH, op->arena, &r->claims[0], &op->record, &op->err);
+    if (rc != KL_OK) {
+        struct kl_token_claims other;
+        bool access = kl_tokens_verify(r->e->o.tokens, op->token, op->arena, &other, NULL) == KL_OK &&
+                      other.kind == KL_TOKEN_ACCESS;
+        return reject_login(
+            op, rc, "unauthorized", "%s", access ? "Refresh endpoint requires a refresh token" : INVALID);
+    }
+    r->n_claims = 1;
+    return submit_to_writer(r);
+}
+
+/* Starts revoking the sessions of the presented tokens. Invalid tokens need no revocation, so KL_E_END is returned if
+ * no token is valid. */
+static enum kl_rc start_logout(struct op_run *r) {
+    struct kl_auth_op *op = r->op;
+    struct kl_slice tokens[] = {op->token, op->token2};
+    if (op->verified) {
+        r->claims[r->n_claims++] = *op->verified;
+    }
+    for (size_t i = r->n_claims; i < KL_LEN(tokens); i++) {
+        if (tokens[i].len > 0 &&
+            kl_tokens_verify(r->e->o.tokens, tokens[i], op->arena, &r->claims[r->n_claims], NULL) == KL_OK) {
+            r->n_claims++;
+        }
+    }
+    if (r->n_claims == 0) {
+        return KL_E_END;
+    }
+    return submit_to_writer(r);
+}
+
+void kl_engine_auth(struct kl_engine_loop *l, struct kl_auth_op *op) {
+    struct op_run *r = KL_ARENA_NEW(op->arena, struct op_run);
+    op->rc = KL_OK;
+    op->code = NULL;
+    kl_err_clear(&op->err);
+    if (r == NULL) {
+        internal_error(op, KL_E_NOMEM);
+        op->done(op);
+        return;
+    }
+    r->op = op;
+    r->l = l;
+    r->e = l->engine;
+    r->now_us = kl_clock_wall_us();
+    op->run_ = r;
+    enum kl_rc rc;
+    if (kl_agent_is_secret(op->token)) {
+        struct kl_err err;
+        rc = kl_agent_fail_endpoint(&err);
+        rc = reject_login(op, rc, "forbidden", "%s", err.msg);
+    } else if (op->kind == KL_AUTH_REFRESH) {
+        rc = start_refresh(r);
+    } else if (op->kind == KL_AUTH_LOGOUT) {
+        rc = start_logout(r);
+    } else if (op->proof) {
+        rc = start_preauthenticated(r);
+    } else {
+        rc = queue_hash_job(r);
+    }
+    if (rc != KL_OK) {
+        finish_op(r);
+    }
+}
+
+/* ---- sessions ---- */
+
+struct swept {
+    struct kl__awaited awaited;
+    struct kl_engine *engine;
+    struct kl_slice changes;
+};
+
+static enum kl_rc apply_swept(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    (void)w;
+    kl_logins_apply_changes(s->batch, KL_CONTAINER_OF(c, struct swept, awaited.cmd)->changes);
+    return KL_OK;
+}
+
+static enum kl_rc commit_swept(void *ctx, struct kl_slice changes, struct kl_err *err) {
+    struct swept *x = ctx;
+    x->changes = changes;
+    kl__awaited_init(&x->awaited, x->engine, KL_SHARD_META, apply_swept);
+    return kl__awaited_end(&x->awaited, kl__cmd_post(&x->awaited.cmd), err);
+}
+
+void kl__logins_save(struct kl_engine *e) {
+    struct swept x = {.engine = e};
+    struct kl_err err = {0};
+    if (kl_logins_save(e->o.tokens, commit_swept, &x, &err) != KL_OK) {
+        kl_log_warn("auth", "could not store the times at which sessions were last used: %s", err.msg);
+    }
+}
+
+static enum kl_rc handle_used_sessions(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    if (e->follows) {
+        KL_TRY(kl__fail_not_leader(e, err));
+    }
+    kl_logins_merge_used(e->o.tokens, request);
+    return KL_OK;
+}
+
+const struct kl_peer_source kl__login_peer_source = {.kind = "logins", .handle = handle_used_sessions};
+
+void kl__logins_report_used(struct kl_engine *e) {
+    struct kl_buf used = {0};
+    if (e->follows) {
+        kl_logins_encode_used(e->o.tokens, &used);
+    }
+    if (used.len > 0) {
+        kl__notify_leader(e, &kl__login_peer_source, kl_buf_view(&used), NULL);
+    }
+    kl_buf_deinit(&used);
+}
+
+/* ---- root ---- */
+
+bool kl__is_usable_admin(const struct kl_user *u) { return kl_directory_is_admin(u); }
+
+static bool root_has_password(struct kl_engine *e) {
+    struct kl_arena arena;
+    struct kl_user root;
+    kl_arena_init(&arena, 0);
+    bool has = kl_user_get(e->o.store, KL_S("root"), &arena, &root, NULL) == KL_OK && root.password_hash.len > 0;
+    kl_arena_deinit(&arena);
+    return has;
+}
+
+void kl__admins_changed(struct kl_engine *e) {
+    struct kl_directory_counts count;
+    pthread_mutex_lock(&e->admins_lock);
+    e->lacks_admin =
+        !root_has_password(e) && kl_directory_count(e->o.store, &count, NULL) == KL_OK && count.admins == 0;
+    pthread_mutex_unlock(&e->admins_lock);
+}
+
+bool kl_engine_needs_setup(struct kl_engine *e) { return kl_engine_is_ready(e) && e->lacks_admin; }
+
+bool kl_engine_is_ready(struct kl_engine *e) { return kl__hashing_is_open(e->hashing); }
+
+struct root_password {
+    struct kl__hash_job job;
+    struct kl__cmd cmd;
+    char hash[KL_PASSWORD_HASH_MAX];
+    struct kl_slice password;
+};
+
+static enum kl_rc apply_root(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct root_password *rp = KL_CONTAINER_OF(c, struct root_password, cmd);
+    struct kl_user root;
+    KL_TRY(kl_user_get_in_batch(s->batch, KL_S("root"), &w->scratch, &root, &c->err));
+    if (root.password_hash.len == 0) {
+        root.password_hash = kl_slice_str(rp->hash);
+        root.updated_us = kl_clock_wall_us();
+        kl_user_put(s->batch, &root);
+    }
+    return KL_OK;
+}
+
+static void end_root_password(struct root_password *rp, enum kl_rc rc, const struct kl_err *err) {
+    struct kl_engine *e = rp->cmd.engine;
+    if (rc != KL_OK) {
+        kl_log_error("auth", "could not set root's password: %s", err->msg);
+    }
+    explicit_bzero((char *)rp->password.ptr, rp->password.len);
+    free((char *)rp->password.ptr);
+    free(rp);
+    kl_tokens_touch(e->o.tokens);
+    kl__admins_changed(e);
+    kl__hashing_first_done(e->hashing);
+}
+
+static void root_done(struct kl_task *t) {
+    struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
+    end_root_password(KL_CONTAINER_OF(c, struct root_password, cmd), c->rc, &c->err);
+}
+
+static void hash_root(struct kl__hash_job *j) {
+    struct root_password *rp = KL_CONTAINER_OF(j, struct root_password, job);
+    struct kl_err err;
+    enum kl_rc rc = j->rc == KL_OK
+                        ? kl_password_hash(rp->cmd.engine->o.passwords.bcrypt_cost, rp->password, rp->hash, &err)
+                        : kl_fail(&err, j->rc, "the server is shutting down");
+    if (rc != KL_OK) {
+        end_root_password(rp, rc, &err);
+        return;
+    }
+    kl__cmd_post_always(&rp->cmd);
+}
+
+void kl_engine_set_root_password(struct kl_engine *e, struct kl_slice password) {
+    if (root_has_password(e)) {
+        return;
+    }
+    struct root_password *rp = kl_xcalloc(1, sizeof(*rp));
+    char *copy = kl_xmalloc(password.len + 1);
+    memcpy(copy, password.ptr, password.len);
+    rp->password = kl_slice(copy, password.len);
+    rp->cmd = (struct kl__cmd){.engine = e, .shard = KL_SHARD_META, .apply = apply_root, .finish = root_done};
+    rp->job.run = hash_root;
+    kl__hashing_first(e->hashing, &rp->job);
+}

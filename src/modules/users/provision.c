@@ -1,0 +1,109 @@
+/* Provisions accounts for users of identity providers (see provision.h). The request to the leader is:
+ *
+ *   s id | s email | s auth data | i64 le issue time of the token, from format 4 on      s: LEB128 length, bytes
+ *
+ * The same request may arrive twice, or from several nodes concurrently. The metadata writer thread serializes them. */
+#include "auth/changes.h"
+#include "base/format.h"
+#include "modules/users/audit.h"
+#include "modules/users/erasure.h"
+#include "modules/users/provision.h"
+#include "storage/shard/peer_requests.h"
+
+struct provision {
+    struct kl__awaited awaited;
+    struct kl_user user;
+    int64_t issued_us; /* issue time of the token; if 0, an existing account is left unchanged */
+    bool updated;      /* set if the email address of an existing account was changed */
+};
+
+/* Creates the account, or updates its address. Runs on the metadata writer. */
+static enum kl_rc apply_provision(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct provision *p = KL_CONTAINER_OF(c, struct provision, awaited.cmd);
+    const struct kl_user *u = &p->user;
+    struct kl_user old;
+    enum kl_rc rc = kl_user_get_in_batch(s->batch, u->id, &w->scratch, &old, &c->err);
+    if (rc == KL_OK && p->issued_us > 0 && kl_email_is_newer(&old, u->email, p->issued_us)) {
+        old.email = u->email;
+        /* Store the token's issue time as the update time. Later tokens are compared with it, so that an older token
+         * cannot change the email address back. */
+        old.updated_us = KL_MAX(p->issued_us, old.created_us + 1);
+        kl_user_put(s->batch, &old);
+        p->updated = true;
+    }
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    if (!kl__was_erased(c->engine, u->id)) {
+        kl_user_put(s->batch, u);
+        kl__audit(s->batch, &(struct kl__audit_entry){.actor = u->id,
+                                .action = KL_S("CREATE_USER"),
+                                .target = kl_slice_str(kl_arena_printf(&w->scratch, "user:%.*s", KL_FMT(u->id))),
+                                .details = KL_S("role user, by an identity provider"),
+                                .subject = u->id});
+    }
+    return KL_OK;
+}
+
+/* Decodes the request and waits for its commit. Runs on the leader. */
+static enum kl_rc handle_provision(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    int64_t now_us = kl_clock_wall_us();
+    struct provision p = {
+        .user = {.role = KL_ROLE_USER, .auth_type = KL_AUTH_OAUTH, .created_us = now_us, .updated_us = now_us}};
+    struct kl_reader r;
+    /* The account is marked as a self-service sign-up, because anyone can cause such an account to be created. */
+    p.user.signed_up = kl_format() >= KL_FORMAT_LIMITS;
+    kl_reader_init(&r, request);
+    p.user.id = kl_read_lstr(&r);
+    p.user.email = kl_read_lstr(&r);
+    p.user.auth_data = kl_read_lstr(&r);
+    if (r.ptr != r.end) {
+        p.issued_us = (int64_t)kl_read_le64(&r);
+    }
+    r.failed = r.failed || request.len > KL_CLAIMS_MAX;
+    KL_TRY(kl__check_read(&r, err));
+    KL_TRY(kl_user_id_check(p.user.id, err));
+    if (e->follows) {
+        KL_TRY(kl__fail_not_leader(e, err));
+    }
+    kl__awaited_init(&p.awaited, e, KL_SHARD_META, apply_provision);
+    KL_TRY(kl__awaited_end(&p.awaited, kl__cmd_post(&p.awaited.cmd), err));
+    if (p.updated) {
+        /* Invalidate cached sessions, because their claims include the old email address. */
+        kl_tokens_touch_user(e->o.tokens, p.user.id);
+    }
+    return KL_OK;
+}
+
+const struct kl_peer_source kl__provision_peer_source = {.kind = "accounts", .handle = handle_provision};
+
+static bool has_account(struct kl_engine *e, struct kl_slice id) {
+    struct kl_arena arena;
+    struct kl_user user;
+    kl_arena_init(&arena, 0);
+    bool has = kl_user_get(e->o.store, id, &arena, &user, NULL) == KL_OK && user.deleted_us == 0;
+    kl_arena_deinit(&arena);
+    return has;
+}
+
+enum kl_rc kl_engine_provision(struct kl_engine *e, const struct kl_user *u, struct kl_err *err) {
+    struct kl_buf request = {0}, response = {0};
+    if (kl__was_erased(e, u->id) && !has_account(e, u->id)) {
+        /* an erased user may keep sending requests, so do not forward them to the leader */
+        return KL_OK;
+    }
+    kl_buf_lstr(&request, u->id);
+    kl_buf_lstr(&request, u->email);
+    kl_buf_lstr(&request, u->auth_data);
+    if (kl_format() >= KL_FORMAT_LIMITS) {
+        kl_buf_le64(&request, (uint64_t)u->updated_us);
+    }
+    enum kl_rc rc = e->cluster
+                        ? kl__request_from_leader(e, &kl__provision_peer_source, kl_buf_view(&request), &response, err)
+                        : handle_provision(e, 0, "", kl_buf_view(&request), &response, err);
+    kl_buf_deinit(&request);
+    kl_buf_deinit(&response);
+    return rc;
+}

@@ -1,0 +1,14 @@
+/* Creates accounts automatically for new users whom an identity provider has authenticated. */
+#ifndef KL_MODULES_USERS_PROVISION_H
+#define KL_MODULES_USERS_PROVISION_H
+
+#include "storage/shard/shard.h"
+
+/* Creates an OAuth account with the role user from u->id, u->email and u->auth_data, unless that user was erased. If
+ * the account exists, updates its email address if kl_email_is_newer allows it, with u->updated_us as the token's issue
+ * time. The caller must have verified the issuer. In a cluster, the leader makes the change, and it becomes visible on
+ * this node shortly afterward. Blocks. */
+enum kl_rc kl_engine_provision(struct kl_engine *e, const struct kl_user *u, struct kl_err *err);
+extern const struct kl_peer_source kl__provision_peer_source;
+
+#endif

@@ -1,0 +1,437 @@
+/* Implements sign-up, email confirmation and password reset (see signup.h). An operation passes through these threads:
+ *
+ *     event loop: check settings and input -> [hashing.c: hash the new password] -> metadata writer: one commit
+ *       -> event loop: done
+ *
+ * The commit contains either the account, or an email token together with the message on the topic auth.mails that
+ * requests the email.
+ *
+ * If addresses must be confirmed, a sign-up creates no account. The recipient of the email creates it and chooses the
+ * password at that point, so it does not matter who requested the email. The exception is a sign-up by an anonymous
+ * user, whose account must not get another person's address (see find_signup). Neither the response nor the timing
+ * reveals whether an address has an account, because every request computes the same hashes and commits a token. */
+#include "auth/changes.h"
+#include "base/format.h"
+#include "modules/topics/topics.h"
+#include "modules/users/audit.h"
+#include "modules/users/hashing.h"
+#include "modules/users/signup.h"
+#include "txn/open.h"
+#include "txn/topic_ops.h"
+
+struct signup {
+    struct kl__cmd cmd;
+    struct kl__hash_job job;
+    struct kl_signup_op *op;
+    char hash[KL_PASSWORD_HASH_MAX]; /* hash of the new password */
+    /* For CONFIRM, the hashes of the passwords that an anonymous user gave in the token's sign-up and in the latest
+     * one. Each may be empty. */
+    struct kl_slice signup_hashes[2];
+    bool repeats_password; /* for CONFIRM, true if the new password matches one of signup_hashes */
+    char new_id[37];       /* id for the account, if the operation creates one */
+    struct kl_slice user;  /* id of the account that the operation has created or changed */
+    bool changes_user;     /* true if the operation has changed an existing account */
+    int64_t now_us;
+};
+
+static enum kl_rc reject_signup(struct signup *x, enum kl_rc rc, const char *code, const char *message) {
+    x->op->code = code;
+    return kl_fail(&x->cmd.err, rc, "%s", message);
+}
+
+static enum kl_rc reject_token(struct signup *x) {
+    return reject_signup(
+        x, KL_E_INVALID_INPUT, "invalid_token", "the token is invalid, already used or expired; request a new one");
+}
+
+/* ---- emails (on the metadata writer thread) ---- */
+
+static void describe_mail(const char *type, const struct kl_mail_token *t, struct kl_slice token, struct kl_buf *out) {
+    kl_buf_printf(out, "{\"type\":\"%s\",\"email\":", type);
+    kl_json_str(out, t->email);
+    kl_buf_puts(out, ",\"user_id\":");
+    kl_json_str(out, t->user);
+    kl_buf_printf(out, ",\"token\":\"%.*s\",\"expires_at\":\"", KL_FMT(token));
+    kl_rfc3339(out, t->expires_us);
+    kl_buf_puts(out, "\"}");
+}
+
+/* Stores the token and publishes the message that requests its email. If the token has no user, no email is sent. If
+ * the request is rate limited, no email is sent either, and the function still returns KL_OK. */
+static enum kl_rc send_mail(
+    struct signup *x, struct kl__writer *w, struct kl__shard *s, const char *type, struct kl_mail_token *t) {
+    struct kl_topic *topic = kl_cat_topic(w->cat, KL_S(KL__MAILS_NAMESPACE), KL_S(KL__MAILS_TOPIC));
+    struct kl_buf token = {0}, mail = {0};
+    if (topic == NULL) {
+        return reject_signup(x, KL_E_PERMISSION_DENIED, "forbidden",
+            "this server does not send email; an administrator must run CREATE TOPIC auth.mails");
+    }
+    t->sent_us = x->now_us;
+    t->expires_us = x->now_us + (int64_t)w->engine->o.signup.mail_token_minutes * 60 * KL_US_PER_SEC;
+    enum kl_rc rc = kl_mail_token_put(s->batch, t, &w->scratch, &token, &x->cmd.err);
+    if (rc == KL_OK && t->user.len > 0) {
+        describe_mail(type, t, kl_buf_view(&token), &mail);
+        const struct kl_topic_op op = {
+            .kind = KL_TOPIC_PUBLISH, .topic = topic, .value = kl_buf_view(&mail), .user = t->user};
+        rc = token.failed || mail.failed ? kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory")
+                                         : kl__topic_add(w, &op, &x->cmd.err);
+    }
+    kl_buf_deinit(&token);
+    kl_buf_deinit(&mail);
+    return rc == KL_E_RATE_LIMIT ? KL_OK : rc;
+}
+
+/* Returns true if the account's password may be reset by email. Any consumer of auth.mails can use the tokens in it, so
+ * resets are limited to password accounts with the role user. */
+static bool may_reset(const struct kl_user *u) { return u->role == KL_ROLE_USER && u->auth_type == KL_AUTH_PASSWORD; }
+
+/* Stores a password reset token and requests its email. `holder` is the account that has the address, or NULL. No email
+ * is sent if there is no account or it may not be reset. */
+static enum kl_rc send_reset(
+    struct signup *x, struct kl__writer *w, struct kl__shard *s, const char *type, const struct kl_user *holder) {
+    struct kl_mail_token t = {.purpose = KL_MAIL_RESET, .email = x->op->email};
+    if (holder != NULL && may_reset(holder)) {
+        t.user = holder->id;
+        t.token_epoch = holder->token_epoch;
+    }
+    return send_mail(x, w, s, type, &t);
+}
+
+/* ---- accounts (on the metadata writer thread) ---- */
+
+static struct kl_user new_user(const struct signup *x, struct kl_slice id) {
+    return (struct kl_user){.id = id,
+        .role = KL_ROLE_USER,
+        .auth_type = KL_AUTH_ANONYMOUS,
+        .signed_up = kl_format() >= KL_FORMAT_LIMITS,
+        .created_us = x->now_us,
+        .updated_us = x->now_us};
+}
+
+/* Returns in *ret the account that a sign-up completes: the existing anonymous account, or a new record. Returns
+ * KL_E_NOT_FOUND if the anonymous account has since signed up or been dropped, or if the new id is already in use. */
+static enum kl_rc find_anonymous(
+    struct signup *x, struct kl__writer *w, struct kl__shard *s, const struct kl_mail_token *t, struct kl_user *ret) {
+    enum kl_rc rc = kl_user_get_in_batch(s->batch, t->user, &w->scratch, ret, &x->cmd.err);
+    if (rc == KL_E_NOT_FOUND && !t->user_exists) {
+        *ret = new_user(x, t->user);
+        return KL_OK;
+    }
+    KL_TRY(rc);
+    return t->user_exists && ret->auth_type == KL_AUTH_ANONYMOUS && ret->deleted_us == 0 ? KL_OK : KL_E_NOT_FOUND;
+}
+
+static enum kl_rc save_user(struct signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_user *u) {
+    u->updated_us = x->now_us;
+    x->user = kl_arena_dup(x->op->arena, u->id);
+    if (x->user.ptr == NULL) {
+        return kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory");
+    }
+    enum kl_rc rc = kl_user_change(s->batch, u, KL_EMAIL_REJECT, &w->scratch, &x->cmd.err);
+    return rc == KL_E_EXISTS ? reject_signup(x, rc, "user_exists",
+                                   "an account with this email address already exists; log in instead")
+                             : rc;
+}
+
+/* Turns the account into a password account with the token's email address. An anonymous user's existing tokens stay
+ * valid, because the address may be confirmed on another device. */
+static enum kl_rc complete_user(
+    struct signup *x, struct kl__writer *w, struct kl__shard *s, const struct kl_mail_token *t, struct kl_user *u) {
+    u->auth_type = KL_AUTH_PASSWORD;
+    u->email = t->email;
+    u->password_hash = kl_slice_str(x->hash);
+    x->changes_user = t->user_exists;
+    return save_user(x, w, s, u);
+}
+
+/* Applies a sign-up by email. If addresses need no confirmation, completes the account immediately. Otherwise requests
+ * a confirmation email, or a reset email if the address already has an account. */
+static enum kl_rc apply_email(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
+    const struct kl_signup_op *op = x->op;
+    struct kl_user u, holder;
+    struct kl_mail_token t = {.purpose = KL_MAIL_CONFIRM,
+        .email = op->email,
+        .user = op->user.len > 0 ? op->user : kl_slice_str(x->new_id),
+        .user_exists = op->user.len > 0,
+        .password_hash = kl_slice_str(x->hash)};
+    enum kl_rc rc = find_anonymous(x, w, s, &t, &u);
+    if (rc == KL_E_NOT_FOUND) {
+        return reject_signup(x, KL_E_EXISTS, "user_exists",
+            "the access token belongs to an account that has already signed up; omit the token to create another "
+            "account");
+    }
+    KL_TRY(rc);
+    if (!w->engine->o.signup.confirm_email) {
+        return complete_user(x, w, s, &t, &u);
+    }
+    rc = kl_user_by_email(NULL, s->batch, op->email, &w->scratch, &holder, &x->cmd.err);
+    if (rc == KL_OK) {
+        return send_reset(x, w, s, "exists", &holder);
+    }
+    if (rc == KL_E_NOT_FOUND) {
+        return send_mail(x, w, s, "confirm", &t);
+    }
+    return rc;
+}
+
+/* Sets t->user to the account that an email confirmation completes. An existing anonymous account is used only if the
+ * caller proves that it signed up from that account, by presenting the account's access token or repeating the sign-up
+ * password. Otherwise an attacker could sign up with a victim's address from an anonymous account, and still have a
+ * session in that account after the victim confirms. */
+static enum kl_rc find_signup(struct signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_mail_token *t) {
+    if (t->user_exists && (x->repeats_password || kl_slice_eq(t->user, x->op->user))) {
+        return KL_OK;
+    }
+    if (x->op->user.len > 0) {
+        /* The caller may have signed up with this address too, but opened the confirmation email of a different
+         * sign-up. In that case, complete the caller's own sign-up. */
+        struct kl_mail_token own = {
+            .purpose = KL_MAIL_CONFIRM, .email = t->email, .user = x->op->user, .user_exists = true};
+        enum kl_rc rc = kl_mail_token_requested(NULL, s->batch, &own, &w->scratch, &x->cmd.err);
+        if (rc == KL_OK) {
+            *t = own;
+        }
+        if (rc != KL_E_NOT_FOUND) {
+            return rc;
+        }
+    }
+    if (t->user_exists) {
+        t->user = kl_slice_str(x->new_id);
+        t->user_exists = false;
+    }
+    return KL_OK;
+}
+
+static enum kl_rc apply_confirm(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
+    struct kl_mail_token t = {.purpose = KL_MAIL_CONFIRM};
+    struct kl_user u;
+    enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->cmd.err);
+    if (rc == KL_OK) {
+        kl_mail_token_remove(s->batch, &t);
+        KL_TRY(find_signup(x, w, s, &t));
+        rc = find_anonymous(x, w, s, &t, &u);
+    }
+    if (rc == KL_E_NOT_FOUND) {
+        return reject_token(x);
+    }
+    KL_TRY(rc);
+    return complete_user(x, w, s, &t, &u);
+}
+
+static enum kl_rc apply_recover(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
+    struct kl_user holder;
+    enum kl_rc rc = kl_user_by_email(NULL, s->batch, x->op->email, &w->scratch, &holder, &x->cmd.err);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    return send_reset(x, w, s, "reset", rc == KL_OK ? &holder : NULL);
+}
+
+/* Sets a new password with a reset token, and invalidates the user's other tokens. The reset token is rejected if the
+ * account's address, password or role has changed since it was sent. */
+static enum kl_rc apply_reset(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
+    struct kl_mail_token t = {.purpose = KL_MAIL_RESET};
+    struct kl_user u;
+    enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->cmd.err);
+    rc = rc == KL_OK ? kl_user_by_email(NULL, s->batch, t.email, &w->scratch, &u, &x->cmd.err) : rc;
+    if (rc == KL_E_NOT_FOUND) {
+        return reject_token(x);
+    }
+    KL_TRY(rc);
+    if (!kl_slice_eq(u.id, t.user) || u.token_epoch != t.token_epoch || !may_reset(&u)) {
+        return reject_token(x);
+    }
+    const char *target = kl_arena_printf(&w->scratch, "user:%.*s", KL_FMT(u.id));
+    if (target == NULL) {
+        return kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory");
+    }
+    kl__audit(s->batch, &(struct kl__audit_entry){.actor = u.id,
+                            .action = KL_S("RESET_PASSWORD"),
+                            .target = kl_slice_str(target),
+                            .ip = x->op->client_ip,
+                            .subject = u.id});
+    kl_mail_token_remove(s->batch, &t);
+    u.password_hash = kl_slice_str(x->hash);
+    u.token_epoch++;
+    x->changes_user = true;
+    return save_user(x, w, s, &u);
+}
+
+/* Applies the operation's changes to the metadata shard's batch, according to its kind. */
+static enum kl_rc apply_signup(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct signup *x = KL_CONTAINER_OF(c, struct signup, cmd);
+    struct kl_user anonymous = new_user(x, kl_slice_str(x->new_id));
+    switch (x->op->kind) {
+    case KL_SIGNUP_ANONYMOUS:
+        return save_user(x, w, s, &anonymous);
+    case KL_SIGNUP_EMAIL:
+        return apply_email(x, w, s);
+    case KL_SIGNUP_CONFIRM:
+        return apply_confirm(x, w, s);
+    case KL_SIGNUP_RECOVER:
+        return apply_recover(x, w, s);
+    case KL_SIGNUP_RESET:
+        return apply_reset(x, w, s);
+    }
+    return KL_OK;
+}
+
+/* ---- completion (on the event loop) ---- */
+
+/* Copies the result to the operation and calls its callback. First invalidates cached sessions if an existing account
+ * has changed, and after a password reset also ends the user's open transactions and notifies the listener. */
+static void finish_signup(struct kl_task *task) {
+    struct signup *x = KL_CONTAINER_OF(task, struct signup, cmd.task);
+    struct kl_engine *e = x->cmd.engine;
+    struct kl_signup_op *op = x->op;
+    op->rc = x->cmd.rc;
+    op->err = x->cmd.err;
+    if (op->rc == KL_OK && x->changes_user) {
+        kl_tokens_touch_user(e->o.tokens, x->user);
+    }
+    if (op->rc == KL_OK && op->kind == KL_SIGNUP_RESET) {
+        kl__open_end_user(e, x->user, false);
+        if (e->o.listener.user_changed != NULL) {
+            e->o.listener.user_changed(e->o.listener.ctx, x->user);
+        }
+    }
+    op->user = x->user;
+    op->done(op);
+}
+
+static void fail_signup(struct signup *x, enum kl_rc rc) {
+    if (x->cmd.err.msg[0] == '\0') {
+        kl_fail(&x->cmd.err, rc, "the server is overloaded; try again");
+    }
+    x->cmd.rc = rc;
+    x->cmd.task.run = finish_signup;
+    kl_loop_post(x->cmd.loop, &x->cmd.task);
+}
+
+/* ---- before the commit ---- */
+
+/* Compares the password with those of the sign-up, hashes it, and submits the commit. Runs in the hashing pool. */
+static void hash_password(struct kl__hash_job *j) {
+    struct signup *x = KL_CONTAINER_OF(j, struct signup, job);
+    int cost = x->cmd.engine->o.passwords.bcrypt_cost;
+    enum kl_rc rc = j->rc;
+    if (rc == KL_OK) {
+        for (size_t i = 0; i < KL_LEN(x->signup_hashes) && !x->repeats_password; i++) {
+            struct kl_slice hash = x->signup_hashes[i];
+            x->repeats_password = hash.len > 0 && kl_password_verify(hash, x->op->password, cost);
+        }
+        rc = kl_password_hash(cost, x->op->password, x->hash, &x->cmd.err);
+    }
+    rc = rc == KL_OK ? kl__cmd_post(&x->cmd) : rc;
+    if (rc != KL_OK) {
+        fail_signup(x, rc);
+    }
+}
+
+/* Checks that the server's settings allow the operation, and validates its email address or token. Also converts the
+ * address to lowercase. */
+static enum kl_rc check_signup(struct signup *x) {
+    const struct kl_engine_options *o = &x->cmd.engine->o;
+    struct kl_signup_op *op = x->op;
+    struct kl_err err;
+    if (op->kind == KL_SIGNUP_ANONYMOUS && !o->signup.allow_anonymous) {
+        return reject_signup(
+            x, KL_E_PERMISSION_DENIED, "forbidden", "anonymous users are disabled: auth.allow_anonymous is off");
+    }
+    if ((op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_CONFIRM) && !o->signup.allow_signup) {
+        return reject_signup(x, KL_E_PERMISSION_DENIED, "forbidden", "sign-up is disabled: auth.allow_signup is off");
+    }
+    if (op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_RECOVER) {
+        if (kl_email_check(op->email, &err) != KL_OK) {
+            return reject_signup(x, KL_E_INVALID_INPUT, "invalid_email", err.msg);
+        }
+        op->email = kl_email_lower(op->email, op->arena);
+        if (op->email.ptr == NULL) {
+            return kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory");
+        }
+    }
+    if (op->kind == KL_SIGNUP_RESET || op->kind == KL_SIGNUP_CONFIRM) {
+        /* reject an invalid token before spending time on a password hash */
+        struct kl_mail_token t = {.purpose = op->kind == KL_SIGNUP_RESET ? KL_MAIL_RESET : KL_MAIL_CONFIRM};
+        enum kl_rc rc = kl_mail_token_check(o->store, NULL, op->token, op->arena, &t, &x->cmd.err);
+        if (rc == KL_E_NOT_FOUND) {
+            return reject_token(x);
+        }
+        KL_TRY(rc);
+        if (t.user_exists) {
+            x->signup_hashes[0] = t.password_hash;
+            rc = kl_mail_token_requested(o->store, NULL, &t, op->arena, &x->cmd.err);
+            x->signup_hashes[1] = kl_slice_eq(t.password_hash, x->signup_hashes[0]) ? KL_SLICE_NONE : t.password_hash;
+            return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        }
+    }
+    return KL_OK;
+}
+
+/* Validates the operation and submits it to the hashing pool, or directly to the metadata writer thread if it has no
+ * password to hash. */
+static enum kl_rc start_signup(struct signup *x) {
+    struct kl_engine *e = x->cmd.engine;
+    const struct kl_signup_op *op = x->op;
+    struct kl_err err;
+    KL_TRY(check_signup(x));
+    bool defers_password = op->kind == KL_SIGNUP_EMAIL && e->o.signup.confirm_email && op->password.ptr == NULL;
+    if (op->kind == KL_SIGNUP_ANONYMOUS || op->kind == KL_SIGNUP_RECOVER || defers_password) {
+        return kl__cmd_post(&x->cmd);
+    }
+    if (kl_password_check(&e->o.passwords, op->password, &err) != KL_OK) {
+        return reject_signup(x, KL_E_INVALID_INPUT, "weak_password", err.msg);
+    }
+    x->job = (struct kl__hash_job){.run = hash_password,
+        .cancelled = op->cancelled,
+        .client = kl_throttle_address_key(e->login_throttle, op->address)};
+    return kl__hashing_post(e->hashing, &x->job);
+}
+
+/* Generates a random (version 4) UUID as a user id, so that ids reveal nothing and cannot be guessed from each
+ * other. */
+static void generate_user_id(char ret[37]) {
+    uint8_t uuid[16];
+    kl_random_bytes(uuid, sizeof(uuid));
+    uuid[6] = 0x40 | (uuid[6] & 0x0f);
+    uuid[8] = 0x80 | (uuid[8] & 0x3f);
+    kl_uuid_format(uuid, ret);
+}
+
+void kl_engine_signup(struct kl_engine_loop *l, struct kl_signup_op *op) {
+    struct signup *x = KL_ARENA_NEW(op->arena, struct signup);
+    op->code = NULL;
+    if (x == NULL) {
+        op->rc = kl_fail(&op->err, KL_E_NOMEM, "out of memory");
+        op->done(op);
+        return;
+    }
+    x->op = op;
+    x->now_us = kl_clock_wall_us();
+    x->cmd = (struct kl__cmd){.engine = l->engine,
+        .loop = l->loop,
+        .shard = KL_SHARD_META,
+        .apply = apply_signup,
+        .finish = finish_signup,
+        .reads_batch = true};
+    generate_user_id(x->new_id);
+    enum kl_rc rc = start_signup(x); /* on success, another thread owns `x`, so it must not be accessed afterward */
+    if (rc != KL_OK) {
+        fail_signup(x, rc);
+    }
+}
+
+/* ---- expired tokens ---- */
+
+static enum kl_rc apply_sweep(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    return kl_mail_tokens_sweep(w->engine->o.store, s->batch, NULL, &c->err);
+}
+
+void kl__mail_tokens_sweep(struct kl_engine *e) {
+    struct kl__awaited sweep;
+    struct kl_err err = {0};
+    kl__awaited_init(&sweep, e, KL_SHARD_META, apply_sweep);
+    if (kl__awaited_end(&sweep, kl__cmd_post(&sweep.cmd), &err) != KL_OK && !e->stopping) {
+        kl_log_warn("auth", "could not remove expired email tokens: %s", err.msg);
+    }
+}

@@ -1,0 +1,40 @@
+/* Self-service accounts: sign-up, anonymous users, email confirmation and password reset. */
+#ifndef KL_MODULES_USERS_SIGNUP_H
+#define KL_MODULES_USERS_SIGNUP_H
+
+#include "storage/shard/shard.h"
+
+enum kl_signup_kind {
+    KL_SIGNUP_ANONYMOUS, /* creates an anonymous user */
+    /* signs up with `email`, `password` and optionally `user`; the password is optional if addresses must be
+     * confirmed */
+    KL_SIGNUP_EMAIL,
+    KL_SIGNUP_CONFIRM, /* confirms an address with `token`, the account's `password` and optionally `user` */
+    KL_SIGNUP_RECOVER, /* requests a password reset email for `email` */
+    KL_SIGNUP_RESET,   /* sets a new `password` with the `token` from a reset email */
+};
+struct kl_signup_op {
+    enum kl_signup_kind kind;
+    struct kl_slice email, password, token;
+    /* On input, the user whose access token came with the request and whose id the account keeps, or empty. On output,
+     * the user to log in next, or empty if there is none. */
+    struct kl_slice user;
+    struct kl_slice address;       /* client address, used for fair scheduling of password hashing */
+    struct kl_slice client_ip;     /* client IP address for the audit log */
+    const _Atomic bool *cancelled; /* set when the client has disconnected */
+    struct kl_arena *arena;
+    void (*done)(struct kl_signup_op *op); /* completion callback; runs on the event loop */
+    void *ctx;
+    /* output fields, valid when `done` runs */
+    enum kl_rc rc;
+    const char *code; /* error code of the sign-up API, such as "weak_password"; if NULL, `rc` determines the code */
+    struct kl_err err;
+};
+/* Starts a sign-up operation and calls op->done when it has finished. Call it on the event loop; `op` must stay valid
+ * until the callback. */
+void kl_engine_signup(struct kl_engine_loop *l, struct kl_signup_op *op);
+
+/* Removes expired email tokens. Runs on the background thread. */
+void kl__mail_tokens_sweep(struct kl_engine *e);
+
+#endif

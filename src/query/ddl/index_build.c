@@ -1,0 +1,439 @@
+/* Builds an index in the background, concurrently with writes.
+ *
+ *   BUILDING   set by a catalog change while the writers are paused; from then on, every writer maintains the index
+ *      |       for the rows that it writes
+ *      |       A background thread walks all partitions (walk.h) and encodes the entries. The shard's writer stores
+ *      |       those whose row still exists, one chunk per command, interleaved with other commands.
+ *   READY      set by a second catalog change; from then on, plans use the index
+ *
+ * Only the statement itself waits for the build. An entry may be written twice, by the writer that changed its row and
+ * by the build, which is harmless because both entries are identical. The index is dropped again if it is unique and
+ * two rows of a partition have the same values, or if the client disconnects. A crash or shutdown leaves it in state
+ * BUILDING, and kl__index_resume continues from the saved position at the next startup.
+ *
+ * An index that a transaction has already committed is not dropped because of a transient error, such as a full disk.
+ * It stays in state BUILDING, the COMMIT succeeds, and a timer restarts the build. */
+#include "query/ddl/ddl_internal.h"
+#include "storage/index/vector.h"
+#include "storage/scan/tiers.h"
+#include "storage/scan/walk_rows.h"
+
+#include <stdlib.h>
+
+#define TARGET "index"
+#define FILE_ENTRIES 10000 /* a build that writes at least this many entries flushes them to an SST file */
+
+/* An item of the walk, encoded as flags u8 | s row key | s entry key. */
+struct entry {
+    char *flags;
+    struct kl_slice row, key;
+};
+enum { IS_UNIQUE = 1, IS_ARCHIVED = 2, IS_LIVE = 4 };
+
+/* State of one index build, started by a statement or resumed in the background. */
+struct build {
+    struct kl_task task;
+    struct kl_shard_call call;
+    struct kl_engine *engine;
+    struct kl__ddl *ddl; /* CREATE INDEX statement that started the build, or NULL */
+    /* request that waits for the build after its COMMIT, or NULL; it resumes whether or not the build succeeds */
+    struct kl__run *waiting_run;
+    uint32_t table, index;
+    bool retry_later; /* the index stays in state BUILDING when this build ends, and the build is retried later */
+    enum kl_rc rc;
+    struct kl_err err;
+    struct kl_table *t; /* newest table definition as of the start of the current partition; holds a reference */
+    const struct kl_index *ix;
+    struct kl__row_walk rows;
+    struct kl_arena arena; /* memory for the current row */
+    size_t n_entries;      /* number of entries sent to the writer so far */
+    struct kl_buf tmp;
+    struct kl__wait writer;
+};
+
+static struct build *build_new(struct kl_engine *e) {
+    struct build *b = kl_xcalloc(1, sizeof(*b));
+    b->engine = e;
+    kl__wait_init(&b->writer);
+    kl_buf_init(&b->tmp, 2 * KL_PK_MAX);
+    kl_arena_init(&b->arena, (size_t)64 << 20);
+    return b;
+}
+
+static void build_free(struct build *b) {
+    kl_table_unref(b->t);
+    kl_buf_deinit(&b->tmp);
+    kl_arena_deinit(&b->arena);
+    kl__wait_deinit(&b->writer);
+    free(b);
+}
+
+/* Frees the build, and finishes the statement or resumes the request that waits for it, if any. May be called from any
+ * thread. */
+static void end_build(struct build *b) {
+    struct kl__ddl *d = b->ddl;
+    struct kl__run *waiting_run = b->waiting_run;
+    enum kl_rc rc = b->rc;
+    if (d != NULL && rc != KL_OK) {
+        *d->run->err = b->err;
+    } else if (rc != KL_OK && rc != KL_E_SHUTTING_DOWN) {
+        kl_log_warn(TARGET, "an index was not built%s: %s", b->retry_later ? " yet" : "", b->err.msg);
+    }
+    if (b->retry_later && waiting_run != NULL) {
+        /* Stop the request from waiting for the other indexes that its transaction created. The retry timer builds
+         * those indexes too. */
+        kl_catalog_state_release(&waiting_run->defined);
+    }
+    build_free(b);
+    if (d != NULL) {
+        kl__ddl_finish(d, rc);
+    } else if (waiting_run != NULL) {
+        kl__run_resume(waiting_run);
+    }
+}
+
+static enum kl_rc fail_stopping(struct kl_err *err) {
+    return kl_fail(
+        err, KL_E_SHUTTING_DOWN, "the server is shutting down; the index build will resume at the next startup");
+}
+
+/* ---- on a shard's writer ---- */
+
+enum kl_rc kl__index_fail_duplicate(const struct kl_table *t, const struct kl_index *ix, struct kl_err *err) {
+    kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
+        "could not create unique index \"%s\": table %s has rows with the same values%s", ix->name, t->qualified.ptr,
+        t->type == KL_TABLE_USER ? " in a user's partition" : "");
+    kl_err_hint(err, "Remove the duplicate values first, or create the index without UNIQUE.");
+    return KL_E_CONSTRAINT;
+}
+
+static struct entry read_entry(struct kl_reader *r) {
+    struct entry en = {.flags = (char *)kl_read_bytes(r, 1).ptr};
+    en.row = kl_read_lstr(r);
+    en.key = kl_read_lstr(r);
+    return en;
+}
+
+/* Marks the entries whose hot rows still exist, because one iterator is much cheaper than a lookup for each row. It may
+ * stop early. */
+static void mark_live_entries(struct kl__walk *walk, struct kl__shard *s) {
+    struct kl_iter *it =
+        kl_batch_iter(s->batch, &(struct kl_iter_options){.cf = KL_CF_ROW, .max_deleted = KL__DELETED_MAX});
+    struct kl_reader r;
+    kl_reader_init(&r, kl_buf_view(&walk->items));
+    for (bool is_first = true; r.ptr != r.end && (is_first || kl_iter_valid(it)); is_first = false) {
+        struct entry en = read_entry(&r);
+        if (*en.flags & IS_ARCHIVED) {
+            break;
+        }
+        if (is_first || kl_slice_cmp(kl_iter_key(it), en.row) < 0) {
+            kl_iter_seek(it, en.row);
+        }
+        if (kl_iter_valid(it) && kl_slice_eq(kl_iter_key(it), en.row)) {
+            *en.flags |= IS_LIVE;
+            kl_iter_next(it);
+        }
+    }
+    kl_iter_free(it);
+}
+
+/* Returns KL_OK if the row still exists, or KL_E_NOT_FOUND if it was replaced or deleted after it was read. For an
+ * archived row, that is the case if it is marked as dead. No rows are archived during a step of the walk. */
+static enum kl_rc is_live(
+    struct build *b, struct kl__writer *w, struct kl__shard *s, const struct entry *en, struct kl_err *err) {
+    if (!(*en->flags & IS_ARCHIVED)) {
+        return *en->flags & IS_LIVE ? KL_OK : kl_batch_get(s->batch, KL_CF_ROW, en->row, &w->old, err);
+    }
+    struct kl__partition p = {.engine = b->engine, .table = b->t, .batch = s->batch};
+    struct kl_slice rest;
+    uint32_t id;
+    KL_TRY(kl_key_parse(en->row, &p.scope, &id, &rest));
+    enum kl_rc rc = kl__cold_is_dead(&p, kl_key_row_seq(en->row), err);
+    if (rc == KL_OK) {
+        return KL_E_NOT_FOUND;
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+/* Writes one index entry if its row still exists. Fails if the entry is unique and its key belongs to another row. */
+static enum kl_rc put_entry(
+    struct build *b, struct kl__writer *w, struct kl__shard *s, const struct entry *en, struct kl_err *err) {
+    struct kl_key key = {.len = (uint16_t)en->key.len};
+    int64_t owner, seq = kl_key_row_seq(en->row);
+    enum kl_rc rc = is_live(b, w, s, en, err);
+    if (rc != KL_OK) {
+        /* the write that replaced or deleted the row has already updated the index */
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    memcpy(key.data, en->key.ptr, en->key.len);
+    if (*en->flags & IS_UNIQUE) {
+        rc = kl__index_owner(s->batch, &key, &w->value, &owner, err);
+        if (rc != KL_E_NOT_FOUND && (rc != KL_OK || owner != seq)) {
+            return rc == KL_OK ? kl__index_fail_duplicate(b->t, b->ix, err) : rc;
+        }
+    }
+    kl__index_put(s->batch, &key, *en->flags & IS_UNIQUE, seq);
+    return KL_OK;
+}
+
+static enum kl_rc apply_entries(struct kl__walk *walk, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
+    struct build *b = KL_CONTAINER_OF(walk, struct build, rows.walk);
+    struct kl_table *t = kl_cat_table_by_id(w->cat, b->table);
+    struct kl_reader r;
+    if (t == NULL || kl_table_index(t, b->index) == NULL) {
+        return kl_fail(err, KL_E_NOT_FOUND, "the index or its table was dropped while the index was being built");
+    }
+    mark_live_entries(walk, s);
+    for (kl_reader_init(&r, kl_buf_view(&walk->items)); r.ptr != r.end;) {
+        const struct entry en = read_entry(&r);
+        KL_TRY(put_entry(b, w, s, &en, err));
+    }
+    return KL_OK;
+}
+
+/* ---- in the background ---- */
+
+/* Encodes a row's index entry, and adds it to the walk's next commit. */
+static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
+    struct build *b = ctx;
+    struct kl__walk *walk = &b->rows.walk;
+    struct kl_row_view view;
+    struct kl_key row, key;
+    bool unique;
+    if (b->engine->stopping) {
+        return fail_stopping(err);
+    }
+    kl_arena_reset(&b->arena);
+    struct kl_val *vals = KL_ARENA_ARRAY(&b->arena, struct kl_val, b->t->n_cols);
+    if (vals == NULL || kl_table_open_row(b->t, bytes, seq, &view) != KL_OK) {
+        return kl_fail(err, KL_E_CORRUPT, "row %lld of table %s cannot be read", (long long)seq, b->t->qualified.ptr);
+    }
+    for (size_t i = 0; i < b->ix->n_cols; i++) {
+        KL_TRY(kl_table_get(b->t, &view, b->ix->cols[i], &b->arena, &vals[b->ix->cols[i]]));
+    }
+    KL_TRY(kl__index_key(b->ix, &walk->scope, vals, seq, &b->tmp, &key, &unique, err));
+
+    kl_key_row(&row, &walk->scope, b->table, seq);
+    kl_buf_u8(&walk->items, (unique ? IS_UNIQUE : 0) | (seq <= b->rows.watermark ? IS_ARCHIVED : 0));
+    kl_buf_lstr(&walk->items, kl_key_view(&row));
+    kl_buf_lstr(&walk->items, kl_key_view(&key));
+    walk->n_operations++;
+    b->n_entries++;
+    return KL_OK;
+}
+
+/* Switches the build to the newest table definition, because rows may have been written under it. Returns
+ * KL_E_NOT_FOUND if the index or table was dropped. */
+static enum kl_rc refresh_table(struct build *b) {
+    struct kl_cat *cat = kl_catalog_acquire(b->engine->o.catalog);
+    struct kl_table *t = kl_cat_table_by_id(cat, b->table);
+    const struct kl_index *ix = t != NULL ? kl_table_index(t, b->index) : NULL;
+    if (ix != NULL) {
+        kl_table_ref(t);
+        kl_table_unref(b->t);
+        b->t = b->rows.table = t;
+        b->ix = ix;
+    }
+    kl_cat_release(cat);
+    if (ix == NULL) {
+        return kl_fail(&b->err, KL_E_NOT_FOUND, "the index or its table was dropped while the index was being built");
+    }
+    return KL_OK;
+}
+
+static enum kl_rc enter_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    return refresh_table(ctx);
+}
+
+/* Runs a step of the walk while preventing the table's rows from being archived. */
+static enum kl_rc step_with_lock(struct kl__walk *walk, struct kl_err *err) {
+    struct build *b = KL_CONTAINER_OF(walk, struct build, rows.walk);
+    if (b->engine->stopping) {
+        return fail_stopping(err);
+    }
+    kl__cold_lock_exclusive(b->engine, b->table);
+    enum kl_rc rc = kl__walk_step(walk, err);
+    kl__cold_unlock(b->engine, b->table);
+    return rc;
+}
+
+/* Writes the entries of all rows, starting at the position of an interrupted build if there is one. */
+static enum kl_rc build_entries(struct build *b) {
+    b->rows = (struct kl__row_walk){.table = b->t, .enter = enter_partition, .visit = add_row, .ctx = b};
+    b->rows.walk = (struct kl__walk){.engine = b->engine,
+        .kind = KL__WALK_INDEX,
+        .number = b->index,
+        .until = b->ddl != NULL ? &b->ddl->run->ctx.until : NULL,
+        .step = step_with_lock,
+        .apply = apply_entries};
+    enum kl_rc rc = kl__walk_rows(&b->rows, &b->err);
+    if (rc == KL_E_TIMEOUT) {
+        kl_err_hint(&b->err, "Indexing a large table takes longer. Use SET statement_timeout in the same request; 0 "
+                             "disables the timeout.");
+    }
+    return rc;
+}
+
+/* Builds the graph of a vector index for one partition. Vector indexes track the rows without involving the writer
+ * threads. */
+static enum kl_rc build_graph(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct build *b = ctx;
+    (void)err; /* errors are stored in b->err */
+    KL_TRY(refresh_table(b));
+    return kl__vector_build(b->engine, b->t, b->ix, scope, b->ddl != NULL ? &b->ddl->run->ctx.until : NULL, &b->err);
+}
+
+static enum kl_rc op_ready(struct kl__ddl_change *c, struct kl_err *err) {
+    struct build *b = c->ctx;
+    return kl_cat_index_ready(b->engine->o.catalog, b->table, b->index, err);
+}
+
+static enum kl_rc op_remove(struct kl__ddl_change *c, struct kl_err *err) {
+    struct build *b = c->ctx;
+    return kl_cat_drop_index(b->engine->o.catalog, b->table, b->index, err);
+}
+
+/* Makes the second catalog change on the metadata writer: marks the index READY if the build succeeded, and drops it
+ * otherwise. */
+static void run_end(struct kl_shard_call *call) {
+    struct build *b = KL_CONTAINER_OF(call, struct build, call);
+    bool good = b->rc == KL_OK;
+    struct kl_err err;
+    kl_err_clear(&err);
+    struct kl__ddl_change c = {.engine = b->engine, .op = good ? op_ready : op_remove, .ctx = b, .pause = !good};
+    enum kl_rc rc = kl__ddl_change(&c, &err);
+    b->retry_later = b->ddl == NULL && rc != KL_OK && rc != KL_E_NOT_FOUND;
+    if (good && rc != KL_OK) {
+        b->rc = rc;
+        b->err = err;
+    }
+    if (b->ddl != NULL && rc != KL_OK && b->rc == KL_E_NOT_LEADER) {
+        /* Do not return KL_E_NOT_LEADER, because the request would then be retried although the index already
+         * exists. */
+        b->rc = kl_fail(&b->err, KL_E_COMMIT_UNKNOWN,
+            "the cluster leader changed while the index was being built; the new leader will continue the build");
+    }
+    kl__wait_done(&b->writer);
+}
+
+/* Returns true if a build that failed with `rc` may succeed later, because the cause is not the index or its rows. */
+static bool is_transient(enum kl_rc rc) { return kl_rc_retryable(rc) || rc == KL_E_COMMIT_UNKNOWN; }
+
+/* Runs a build on a background thread: indexes every partition, and then marks the index READY, drops it, or leaves it
+ * to be retried. */
+static void run_build(struct kl_task *t) {
+    struct build *b = KL_CONTAINER_OF(t, struct build, task);
+    struct kl_cat *cat = kl_catalog_acquire(b->engine->o.catalog);
+    b->t = kl_cat_table_by_id(cat, b->table);
+    b->ix = b->t != NULL ? kl_table_index(b->t, b->index) : NULL;
+    if (b->ix == NULL) {
+        b->t = NULL;
+        b->rc = kl_fail(&b->err, KL_E_NOT_FOUND, "the table was dropped before the index was built");
+    } else {
+        kl_table_ref(b->t);
+        b->rc = b->ix->method == KL_INDEX_HNSW ? kl__vector_available(&b->err) : kl_fault_check("index.fill", &b->err);
+        /* Skip a text index, because searches populate it on demand. */
+        if (b->rc == KL_OK && b->ix->method == KL_INDEX_HNSW) {
+            b->rc = kl__each_partition(b->engine, b->table, build_graph, b, &b->err);
+        } else if (b->rc == KL_OK && b->ix->method != KL_INDEX_TEXT) {
+            b->rc = build_entries(b);
+        }
+    }
+    if (b->rc == KL_OK && b->n_entries >= FILE_ENTRIES) {
+        b->rc = kl_store_flush(b->engine->o.store, KL_CF_IDX, &b->err);
+    }
+    kl_cat_release(cat);
+    b->retry_later = b->ddl == NULL && b->rc != KL_E_SHUTTING_DOWN && is_transient(b->rc);
+    if (b->ix != NULL && b->rc != KL_E_SHUTTING_DOWN && !b->retry_later) {
+        b->call = (struct kl_shard_call){.shard = KL_SHARD_META, .run = run_end};
+        kl_engine_call_always(b->engine, &b->call);
+        kl__wait_for(&b->writer);
+    }
+    if (b->retry_later) {
+        b->engine->has_unbuilt_index = true;
+    }
+    atomic_fetch_sub(&b->engine->n_building, 1);
+    end_build(b);
+}
+
+/* ---- starting builds ---- */
+
+/* Queues the build. Returns false if the server is shutting down, in which case the index stays in state BUILDING until
+ * the next startup. */
+static bool start_build(struct build *b, uint32_t table, uint32_t index) {
+    b->table = table;
+    b->index = index;
+    b->task.run = run_build;
+    atomic_fetch_add(&b->engine->n_building, 1);
+    if (kl_pool_post(b->engine->building, &b->task) != KL_OK) {
+        atomic_fetch_sub(&b->engine->n_building, 1);
+        return false;
+    }
+    return true;
+}
+
+void kl__index_build(struct kl__ddl *d, uint32_t table, uint32_t index) {
+    struct build *b = build_new(d->run->e);
+    b->ddl = d;
+    if (!start_build(b, table, index)) {
+        b->rc = fail_stopping(&b->err);
+        end_build(b);
+    }
+}
+
+/* Returns the table's first index in state BUILDING at or after position `from`, or NULL if there is none. */
+static const struct kl_index *find_unbuilt(const struct kl_table *t, size_t from) {
+    while (from < t->n_indexes && t->indexes[from].state != KL_INDEX_BUILDING) {
+        from++;
+    }
+    return from < t->n_indexes ? &t->indexes[from] : NULL;
+}
+
+bool kl__index_build_committed(struct kl__run *r) {
+    struct kl_cat *now = kl_catalog_acquire(r->e->o.catalog);
+    struct build *b = NULL;
+    for (struct kl_cat_diff d = {0}; b == NULL && kl_cat_diff(r->defined.base, r->defined.own, &d);) {
+        const struct kl_table *t = d.new_table != NULL ? kl_cat_table_by_id(now, d.new_table->id) : NULL;
+        const struct kl_index *ix = t != NULL ? find_unbuilt(t, 0) : NULL;
+        while (ix != NULL &&
+               (kl_table_index(d.new_table, ix->id) == NULL || (d.old_table && kl_table_index(d.old_table, ix->id)))) {
+            /* skip indexes that this transaction did not create */
+            ix = find_unbuilt(t, (size_t)(ix - t->indexes) + 1);
+        }
+        if (ix != NULL) {
+            b = build_new(r->e);
+            b->waiting_run = r;
+            /* If the build cannot start now, the index is built at the next startup. */
+            if (!start_build(b, t->id, ix->id)) {
+                build_free(b);
+                kl_cat_release(now);
+                return false;
+            }
+        }
+    }
+    kl_cat_release(now);
+    return b != NULL;
+}
+
+void kl__index_resume(struct kl_engine *e) {
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        for (const struct kl_index *ix = find_unbuilt(t, 0); ix != NULL;
+             ix = find_unbuilt(t, (size_t)(ix - t->indexes) + 1)) {
+            struct build *b = build_new(e);
+            kl_log_info(TARGET, "restarting the build of index %s on table %s", ix->name, t->qualified.ptr);
+            if (!start_build(b, t->id, ix->id)) {
+                build_free(b);
+            }
+        }
+    }
+    kl_cat_release(cat);
+}
+
+void kl__index_retry_builds(struct kl_engine *e) {
+    if (e->has_unbuilt_index && e->n_building == 0 && !kl_store_failed(e->o.store)) {
+        e->has_unbuilt_index = false;
+        kl__index_resume(e);
+    }
+}

@@ -1,0 +1,18 @@
+/* Stores, upgrades and activates the data format version of a cluster (see base/format.h). */
+#ifndef KL_QUERY_DDL_UPGRADE_H
+#define KL_QUERY_DDL_UPGRADE_H
+
+#include "log/format_record.h"
+#include "query/ddl/ddl.h"
+
+/* Commits the newest format that this server supports, if the cluster has no format record yet. Runs on the writer
+ * thread before a new leader accepts commands. */
+enum kl_rc kl__format_begin(struct kl_engine *e, struct kl_err *err);
+/* Starts using `format` if it is newer than the current one, blocking until the store has written the format record to
+ * disk. Runs on the writer thread after a new format record has reached the store. */
+void kl__format_adopt(struct kl_engine *e, unsigned format);
+/* Runs CLUSTER UPGRADE and blocks until the writer thread has finished. The server must be part of a cluster. Returns
+ * KL_E_EXEC if a member is offline or runs an older version than another member. */
+enum kl_rc kl__format_upgrade(struct kl__ddl *d, struct kl_err *err);
+
+#endif

@@ -1,0 +1,75 @@
+/* Handles statements in a transaction block that the caller has started itself (struct kl_exec_block). The engine opens
+ * its own transaction (txn/open.h) when the first statement needs one. */
+#include "query/request/function_call.h"
+#include "query/request/txn.h"
+#include "txn/open.h"
+
+static bool is_query(const struct kl_plan *p) { return p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK; }
+
+static bool can_roll_back(const struct kl_plan *p) {
+    return kl__is_transactional_ddl(p) || p->kind == KL_PLAN_ACK || p->kind == KL_PLAN_PUBLISH ||
+           ((kl__is_dml(p) || p->kind == KL_PLAN_COPY) && kl__table_is_transactional(p->table));
+}
+
+/* Returns true if a statement in a transaction block requires an open transaction in the engine. */
+static bool needs_open(const struct kl_exec_block *b, const struct kl__stmt *s) {
+    const struct kl_plan *p = s->bound.plan;
+    if (s->bound.explain != KL_EXPLAIN_NONE) {
+        return false;
+    }
+    if (is_query(p) && s->step == NULL) {
+        return !b->read_committed || kl__plan_locks_rows(p) || kl__statement_notifies(s) || kl__is_function_call(s);
+    }
+    if (p->kind == KL_PLAN_SET_CONSTRAINTS) {
+        /* SET CONSTRAINTS affects only later writes, so a read-only block needs no transaction for it. */
+        return !b->read_only;
+    }
+    if (s->step != NULL || can_roll_back(p) || (p->kind >= KL_PLAN_SAVEPOINT && p->kind <= KL_PLAN_RELEASE)) {
+        return true;
+    }
+    /* In an explicit transaction block, a write that cannot be rolled back is also passed to the open transaction,
+     * which rejects it with a specific error. */
+    return !b->implicit && kl_plan_is_write(p);
+}
+
+enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
+    struct kl_exec *x = r->x;
+    const struct kl_plan *p = s->bound.plan;
+    if (x->block.read_only && s->bound.explain == KL_EXPLAIN_NONE && kl_plan_is_write(p)) {
+        const char *verb = kl_plan_kind_name(p->kind);
+        if (p->kind == KL_PLAN_INSERT) {
+            verb = "INSERT";
+        } else if (p->kind == KL_PLAN_UPDATE) {
+            verb = "UPDATE";
+        } else if (p->kind == KL_PLAN_DELETE) {
+            verb = "DELETE";
+        }
+        return kl_fail_state(r->err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
+            "cannot execute %s in a read-only transaction", verb);
+    }
+    if (x->block.read_only && s->bound.explain == KL_EXPLAIN_NONE && is_query(p) && kl__plan_locks_rows(p)) {
+        return kl_fail_state(r->err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
+            "cannot execute SELECT FOR UPDATE in a read-only transaction");
+    }
+    if (r->open != NULL) {
+        kl__open_expire_snapshot(r->open); /* the sweep cannot do this while requests keep the transaction busy */
+    }
+    if (r->open != NULL && kl__lock_is_waiting(&r->open->locker) && !kl__is_dml(p) && !is_query(p)) {
+        /* A forwarded statement was waiting for a row lock, but has not been sent again. */
+        kl__locks_release_after(&r->open->locker, r->open->locker.n_locks - 1);
+    }
+    if (!x->block.begun || r->open != NULL || !needs_open(&x->block, s)) {
+        return KL_OK;
+    }
+    if (r->e->follows) {
+        return kl__fail_not_leader(r->e, r->err);
+    }
+    KL_TRY(kl__open_begin(r->e, &x->session, &r->open, r->err));
+    r->open->read_committed = x->block.read_committed;
+    x->transaction_id = kl_arena_dup(x->arena, kl_slice_str(r->open->id));
+    if (x->transaction_id.ptr == NULL) {
+        kl__run_end_open(r);
+        return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+    }
+    return KL_OK;
+}

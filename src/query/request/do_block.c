@@ -1,0 +1,264 @@
+/* Drives the interpreter (sql/exec/routine.h) for a DO statement, or a SELECT that only calls a function.
+ *
+ * While the block runs, the request's statement list is replaced with the SQL of the current instruction, and its sink
+ * with one that keeps the first row. The SQL is therefore authorized, audited and executed exactly as if the client had
+ * sent it in a transaction. The interpreter itself advances in the query pool. */
+#include "query/request/do_block.h"
+#include "sql/bind/routine_call.h"
+#include "txn/open.h"
+#include "types/pg_type.h"
+
+#define DEPTH_MAX 16
+#define SAVEPOINT KL_S("") /* a name that SQL cannot specify */
+
+struct kl__do_block {
+    const struct kl_bound *call; /* the statement that calls the function; NULL for DO */
+    bool needs_arguments;
+    unsigned depth;
+    struct kl_frame frame;
+    struct kl_sink sink;
+    struct kl_routine_result result;
+    struct kl_exec_part part;
+    struct kl_buf notices;
+    size_t n_savepoints;
+    bool awaits_result; /* true if the current instruction's SQL has been started */
+    void (*run)(struct kl__run *r);
+    struct {
+        struct kl__stmt *stmts;
+        size_t n, cap, i;
+        int64_t started_ns;
+        struct kl_sink *sink;
+        struct kl__piece_results *piece_results;
+        struct kl__do_block *block;
+        struct kl_slice ns;
+        bool in_view, in_definer;
+    } outer; /* the state of the request or of the calling block */
+};
+
+/* ---- the sink ---- */
+
+static enum kl_rc begin_rows(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    struct kl__do_block *block = KL_CONTAINER_OF(s, struct kl__do_block, sink);
+    for (size_t i = 0; i < n && !block->frame.at->discards_rows; i++) {
+        if (kl_pg_is_array(cols[i].type)) {
+            return kl_fail(err, KL_E_UNSUPPORTED, "an array value is not supported in PL/pgSQL");
+        }
+    }
+    block->result = (struct kl_routine_result){KL_ARENA_ARRAY(block->frame.arena, struct kl_val, n + 1), n, 0, true};
+    return block->result.first_row != NULL ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+}
+
+static enum kl_rc add_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+    struct kl__do_block *block = KL_CONTAINER_OF(s, struct kl__do_block, sink);
+    for (size_t i = 0; block->result.n_rows == 0 && i < block->result.n_columns; i++) {
+        if (!kl_val_dup(block->frame.arena, &vals[i], &block->result.first_row[i])) {
+            return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+        }
+    }
+    block->result.n_rows++;
+    return KL_OK;
+}
+
+static void end_rows(struct kl_sink *s, uint64_t row_count) {
+    (void)s;
+    (void)row_count;
+}
+
+static void count_rows(struct kl_sink *s, uint64_t row_count, struct kl_slice message) {
+    (void)message;
+    KL_CONTAINER_OF(s, struct kl__do_block, sink)->result = (struct kl_routine_result){.n_rows = row_count};
+}
+
+/* ---- in the query pool ---- */
+
+static enum kl_rc probe_statement(void *ctx, struct kl_slice sql, struct kl_err *err) {
+    struct kl__run *r = ctx;
+    struct kl__worker *worker = kl_pool_thread_state();
+    struct kl__stmt probe = {.text.text = sql, .part = &r->do_block->part};
+    KL_TRY(kl_deadline_check(&r->ctx.until, err));
+    enum kl_rc rc = kl__run_bind(r, &probe, worker->cache);
+    if (probe.is_bound) {
+        kl_bound_release(&probe.bound);
+    }
+    return rc;
+}
+
+static enum kl_rc check_ambiguity(struct kl__run *r, const struct kl_instruction *in) {
+    struct kl__worker *worker = kl_pool_thread_state();
+    if (in->uses != NULL && r->stmts[0].step != NULL) {
+        return kl_fail(r->err, KL_E_UNSUPPORTED, "variables are not supported in a data-modifying WITH statement");
+    }
+    if (in->uses != NULL) {
+        KL_TRY(kl__run_bind(r, &r->stmts[0], worker->cache));
+    }
+    return kl_routine_check_ambiguity(in, probe_statement, r, r->err);
+}
+
+static enum kl_rc release_savepoint(struct kl__run *r) {
+    r->do_block->n_savepoints--;
+    return kl__open_release_savepoint(r->open, SAVEPOINT, r->err);
+}
+
+/* Executes the current instruction or, if it has SQL, makes that the request's statement list. */
+static enum kl_rc start_instruction(struct kl__run *r) {
+    struct kl__do_block *block = r->do_block;
+    const struct kl_instruction *in = block->frame.at;
+    block->result = (struct kl_routine_result){0};
+    KL_TRY(kl_deadline_check(&r->ctx.until, r->err));
+    if (in->error != NULL) {
+        *r->err = *in->error;
+        return r->err->rc;
+    }
+    if (in->sql != NULL) {
+        block->part =
+            (struct kl_exec_part){kl_slice_str(in->sql), block->frame.values, block->frame.routine->n_variables};
+        kl__run_release_statements(r);
+        r->n = r->i = 0;
+        KL_TRY(kl__run_split(r, &block->part, 1));
+        KL_TRY(check_ambiguity(r, in));
+        block->awaits_result = true;
+        return KL_OK;
+    }
+    if (in->op == KL_DO_TRY) {
+        KL_TRY(kl__open_savepoint(r->open, SAVEPOINT, r->err));
+        block->n_savepoints++;
+    } else if (in->op == KL_DO_CATCH) {
+        KL_TRY(kl__open_rollback_to(r->open, SAVEPOINT, r->err));
+        KL_TRY(release_savepoint(r));
+    } else if (in->op == KL_DO_END_TRY) {
+        KL_TRY(release_savepoint(r));
+    }
+    return kl_routine_step(&block->frame, &block->result, r->err);
+}
+
+/* Evaluates the arguments of the call. An error ends the frame, because the function's handlers must not catch it. */
+static void pass_arguments(struct kl__run *r, struct kl__do_block *block) {
+    struct kl_eval ev;
+    kl__eval_init(r, block->call, block->frame.arena, &ev);
+    block->needs_arguments = false;
+    r->rc = kl_sql_pass_arguments(block->call->plan->select->output[0], &ev, &block->frame, r->err);
+    if (r->rc != KL_OK) {
+        block->frame.at = NULL;
+    }
+}
+
+static enum kl_rc send_return_value(const struct kl__do_block *block, struct kl_sink *to, struct kl_err *err) {
+    KL_TRY(to->begin(to, block->call->plan->select->cols, 1, err));
+    KL_TRY(to->row(to, &block->frame.values[block->frame.routine->result], err));
+    to->end(to, 1);
+    return KL_OK;
+}
+
+/* Restores the request's own statements, and resumes it with r->rc. Runs on the event loop. */
+static void finish(struct kl__run *r) {
+    struct kl__do_block *block = r->do_block;
+    kl__run_release_statements(r);
+    r->do_block = block->outer.block;
+    r->x->session.ns = block->outer.ns;
+    r->x->session.in_view = block->outer.in_view;
+    r->x->session.in_definer = block->outer.in_definer;
+    r->stmts = block->outer.stmts;
+    r->n = block->outer.n;
+    r->cap = block->outer.cap;
+    r->started_ns = block->outer.started_ns;
+    r->x->sink = block->outer.sink;
+    r->piece_results = block->outer.piece_results;
+    r->err->position = 0;
+    kl__run_begin_statement(r, block->outer.i);
+    if (r->rc == KL_E_STALE_PLAN) { /* the block must not run again, because it may have written rows */
+        r->rc = kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing; try again");
+    }
+    if (r->rc == KL_OK && block->call != NULL) {
+        r->rc = send_return_value(block, r->x->sink, r->err);
+    } else if (r->rc == KL_OK) {
+        r->x->sink->message(r->x->sink, 0, block->notices.len > 0 ? kl_buf_view(&block->notices) : KL_S("DO"));
+    }
+    kl_buf_deinit(&block->notices);
+    r->resume(r);
+}
+
+/* Runs instructions until one needs the result of its SQL, or the block ends. */
+static void advance(struct kl__run *r) {
+    struct kl__do_block *block = r->do_block;
+    if (block->needs_arguments) {
+        pass_arguments(r, block);
+    }
+    if (block->awaits_result && r->rc == KL_OK) {
+        r->rc = kl_routine_step(&block->frame, &block->result, r->err);
+    }
+    block->awaits_result = false;
+    while (!block->awaits_result && block->frame.at != NULL &&
+           (r->rc == KL_OK || kl_routine_catch(&block->frame, r->rc, r->err))) {
+        kl_err_clear(r->err);
+        r->rc = start_instruction(r);
+    }
+    while (block->frame.at == NULL && r->rc == KL_OK && block->n_savepoints > 0) {
+        r->rc = release_savepoint(r);
+    }
+    if (block->awaits_result) {
+        kl__run_to_loop(r, block->run);
+    } else {
+        kl__run_to_loop(r, finish);
+    }
+}
+
+/* ---- on the event loop ---- */
+
+void kl__do_continue(struct kl__run *r, enum kl_rc rc) {
+    if (r->piece_results != NULL) {
+        kl__pieces_end(r, false);
+    }
+    kl__run_release_statements(r);
+    r->bound_until = r->bind_until = 0;
+    r->retries = 0;
+    r->message = KL_SLICE_NONE;
+    r->rc = rc;
+    rc = kl__run_to_pool(r, advance);
+    if (rc != KL_OK) {
+        kl_err_clear(r->err);
+        r->rc = rc;
+        finish(r);
+    }
+}
+
+void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
+    const struct kl__stmt *s = &r->stmts[r->i];
+    const struct kl_routine_call *call = kl_sql_statement_call(s->bound.plan);
+    unsigned depth = (r->do_block != NULL ? r->do_block->depth : 0) + (call != NULL);
+    struct kl__do_block *block = KL_ARENA_NEW(r->x->arena, struct kl__do_block);
+    if (block == NULL) {
+        r->rc = kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+    } else if (depth > DEPTH_MAX) {
+        r->rc =
+            kl_fail(r->err, KL_E_TOO_LARGE, "nested function calls and recursion are limited to %d levels", DEPTH_MAX);
+    } else if (s->inner.ptr != s->text.text.ptr) {
+        r->rc = kl_fail(r->err, KL_E_UNSUPPORTED, "EXECUTE AS USER cannot wrap DO");
+    } else {
+        *block = (struct kl__do_block){.sink = {begin_rows, add_row, end_rows, count_rows},
+            .call = call != NULL ? &s->bound : NULL,
+            .needs_arguments = call != NULL,
+            .depth = depth,
+            .run = run,
+            .outer = {r->stmts, r->n, r->cap, r->i, r->started_ns, r->x->sink, r->piece_results, r->do_block,
+                r->x->session.ns, r->x->session.in_view, r->x->session.in_definer}};
+        r->rc = kl_routine_start(
+            &block->frame, call != NULL ? call->statements : s->bound.plan->block, r->x->arena, r->err);
+    }
+    if (block == NULL || r->rc != KL_OK) {
+        kl__run_resume(r);
+        return;
+    }
+    if (r->piece_results != NULL && kl__pieces_must_commit(r)) {
+        r->open->read_committed = r->x->block.read_committed;
+    }
+    if (call != NULL) {
+        kl_sql_enter_function(&r->x->session, call->search_path, call->is_definer);
+    }
+    block->frame.notices = &block->notices;
+    r->do_block = block;
+    r->x->sink = &block->sink;
+    r->piece_results = NULL;
+    r->stmts = NULL;
+    r->n = r->cap = r->i = 0;
+    kl__do_continue(r, KL_OK);
+}

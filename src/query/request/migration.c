@@ -1,0 +1,265 @@
+/* Protects the rows of other users from migrations of USER tables (ADR 083).
+ *
+ * DDL on a USER table affects the rows of all users, but DML and queries see only the caller's. A migration that is
+ * correct in PostgreSQL (add a column, fill it, drop the old one) would therefore destroy everyone else's data.
+ *
+ * An open transaction records how it uses each USER table. If other users have rows in the table, these combinations
+ * are rejected, in either order:
+ *
+ *     ALTER TABLE                  with UPDATE, DELETE, TRUNCATE or ON CONFLICT DO UPDATE of the table
+ *     ALTER TABLE or DROP TABLE    with a write whose query reads the table
+ *
+ * So is filling a new table from it, because a later transaction usually drops the original. If no other user has rows,
+ * the table is watched until the commit, which fails if a row arrives in the meantime.
+ *
+ * A write of EXECUTE AS ALL USERS that covers every account is accepted. Its tables are watched from before it runs, so
+ * that the commit of such a combination fails if the write has missed a concurrent row.
+ *
+ * One request can also contain several transactions. Across them, only the statement that would drop the data is
+ * rejected. */
+#include "query/request/migration.h"
+#include "query/request/write_reach.h"
+#include "storage/scan/scan.h"
+#include "txn/open.h"
+
+#include <stdlib.h>
+
+/* Returns the committed definition of a USER table, or NULL if `t` is of another type or not yet committed. */
+static struct kl_table *committed_user_table(const struct kl_cat *cat, const struct kl_table *t) {
+    if (t == NULL || t->type != KL_TABLE_USER || kl_temporary_number(kl_slice_str(t->ns)) != 0) {
+        return NULL;
+    }
+    return kl_cat_table_by_id(cat, t->id);
+}
+
+struct check {
+    struct kl__run *run;
+    const struct kl_cat *cat;    /* catalog snapshot with the committed definitions */
+    struct kl_slice user;        /* user as whom the statement runs; empty if it covers all users */
+    struct kl__table_uses *uses; /* how the earlier statements used USER tables; NULL if nothing is recorded */
+    bool spans_transactions;     /* true if the request's earlier statements were committed in separate transactions */
+    struct kl_err *err;
+};
+
+/* Fails if a user other than use->user has rows in the table. `use` updates the table's rows or copies them; `ddl`
+ * names the DDL statement that it is combined with. */
+static enum kl_rc check_other_users(
+    const struct check *c, struct kl_table *t, const struct kl__table_use *use, const char *ddl) {
+    if (use->user[0] == '\0') {
+        bool is_atomic = c->run->open != NULL && !c->spans_transactions;
+        return is_atomic ? kl__workspace_watch(c->run->open->ws, t->id, true, c->err) : KL_OK;
+    }
+    bool found = false;
+    KL_TRY(kl__table_has_other_users(c->run->e, t, kl_slice_str(use->user), &found, c->err));
+    if (!found && c->run->open != NULL) {
+        /* check again, because another user's row may have arrived before the transaction began to watch the table */
+        KL_TRY(kl__workspace_watch(c->run->open->ws, t->id, true, c->err));
+        KL_TRY(kl__table_has_other_users(c->run->e, t, kl_slice_str(use->user), &found, c->err));
+    }
+    if (!found) {
+        return KL_OK;
+    }
+    kl_fail(c->err, KL_E_UNSUPPORTED,
+        "cannot combine %s with %s USER table %s: other users have rows in it, and only the current user's rows would "
+        "be %s",
+        ddl, use->kind == KL__USE_UPDATE ? "an update of" : "a copy from", t->qualified.ptr,
+        use->kind == KL__USE_UPDATE ? "changed" : "copied");
+    const char *advice = "A copy into a SHARED table omits dropped users. "
+                         "To copy only your own rows, run INSERT ... SELECT in a transaction without DDL.";
+    if (c->spans_transactions) {
+        advice = "The earlier statements are committed. To proceed anyway, send this statement in its own request.";
+    } else if (use->kind == KL__USE_UPDATE) {
+        advice = "An update in a separate transaction would also skip other users' rows.";
+    }
+    kl_err_hint(c->err,
+        "To convert every user's rows, use EXECUTE AS ALL USERS as an administrator, or ALTER COLUMN ... USING. %s",
+        advice);
+    return KL_E_UNSUPPORTED;
+}
+
+/* Fails if a DDL statement and a write that use the same USER table form a migration that would miss other users'
+ * rows. */
+static enum kl_rc check_pair(
+    const struct check *c, struct kl_table *t, const struct kl__table_use *ddl, const struct kl__table_use *dml) {
+    if (ddl->kind == KL__USE_ALTER && (dml->kind == KL__USE_UPDATE || dml->kind == KL__USE_COPY)) {
+        return check_other_users(c, t, dml, "ALTER TABLE");
+    }
+    if (ddl->kind == KL__USE_DROP && dml->kind == KL__USE_COPY) {
+        return check_other_users(c, t, dml, "DROP");
+    }
+    return KL_OK;
+}
+
+/* Checks how a statement uses a USER table against the transaction's earlier uses of it, and records the use. */
+static enum kl_rc add_use(const struct check *c, const struct kl_table *table, enum kl__use_kind kind) {
+    struct kl__table_uses *uses = c->uses;
+    struct kl_table *t = committed_user_table(c->cat, table);
+    if (t == NULL || uses == NULL) {
+        return KL_OK;
+    }
+    struct kl__table_use use = {.table = t->id, .kind = kind};
+    memcpy(use.user, c->user.ptr, c->user.len);
+    if (c->user.len == 0 && !c->spans_transactions) {
+        KL_TRY(kl__workspace_watch(c->run->open->ws, t->id, false, c->err));
+    }
+    for (size_t i = 0; i < uses->n; i++) {
+        const struct kl__table_use *earlier = &uses->list[i];
+        if (earlier->table == use.table && earlier->kind == kind && strcmp(earlier->user, use.user) == 0) {
+            return KL_OK;
+        }
+    }
+    for (size_t i = 0; i < uses->n; i++) {
+        if (uses->list[i].table == use.table) {
+            KL_TRY(check_pair(c, t, &use, &uses->list[i]));
+            KL_TRY(check_pair(c, t, &uses->list[i], &use));
+        }
+    }
+    KL_GROW(uses->list, uses->cap, uses->n + 1);
+    uses->list[uses->n++] = use;
+    return KL_OK;
+}
+
+/* Records the tables that the query inside a write reads. If `fills_new_table` is true, copying their rows is rejected
+ * even without other DDL. */
+static enum kl_rc add_sources(const struct check *c, const struct kl_plan *query, bool fills_new_table) {
+    struct kl__table_use copy = {.kind = KL__USE_COPY};
+    const struct kl_table *source;
+    memcpy(copy.user, c->user.ptr, c->user.len);
+    for (size_t i = 0; (source = kl_plan_next_table(query, &i)) != NULL;) {
+        struct kl_table *t = committed_user_table(c->cat, source);
+        if (t != NULL && fills_new_table && source->per_user == NULL) {
+            KL_TRY(check_other_users(c, t, &copy, "CREATE TABLE"));
+        }
+        KL_TRY(add_use(c, source, KL__USE_COPY));
+    }
+    return KL_OK;
+}
+
+/* Records which USER tables an INSERT, UPDATE or DELETE changes or reads. */
+static enum kl_rc add_write(const struct check *c, const struct kl__stmt *s) {
+    const struct kl_plan *p = s->bound.plan;
+    bool inserts = p->kind == KL_PLAN_INSERT;
+    if (!inserts || (p->insert->conflict != NULL && p->insert->conflict->update)) {
+        KL_TRY(add_use(c, p->table, KL__USE_UPDATE));
+    }
+    /* Rows returned to a later step count as copied, as in WITH moved AS (DELETE ... RETURNING ...) INSERT ... */
+    if (s->result_table != NULL && !inserts) {
+        KL_TRY(add_use(c, p->table, KL__USE_COPY));
+    }
+    if (p->write->query == NULL || p->kind == KL_PLAN_DELETE) {
+        return KL_OK;
+    }
+    bool is_new = !c->spans_transactions && kl_cat_table_by_id(c->cat, p->table->id) == NULL &&
+                  kl_temporary_number(kl_slice_str(p->table->ns)) == 0;
+    return add_sources(c, p->write->query, is_new);
+}
+
+/* Records every table of the namespace as dropped. */
+static enum kl_rc add_namespace(const struct check *c, struct kl_slice ns) {
+    for (size_t i = 0; i < kl_cat_n_tables(c->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(c->cat, i);
+        if (kl_slice_eq_str(ns, t->ns)) {
+            KL_TRY(add_use(c, t, KL__USE_DROP));
+        }
+    }
+    return KL_OK;
+}
+
+/* Records how a statement of any kind uses USER tables. */
+static enum kl_rc add_statement(const struct check *c, const struct kl__stmt *s) {
+    const struct kl_plan *p = s->bound.plan;
+    switch (p->kind) {
+    case KL_PLAN_INSERT:
+    case KL_PLAN_UPDATE:
+    case KL_PLAN_DELETE:
+        return add_write(c, s);
+    case KL_PLAN_ALTER_TABLE:
+        return add_use(c, p->table, KL__USE_ALTER);
+    case KL_PLAN_DROP_TABLE:
+        return add_use(c, p->table, KL__USE_DROP);
+    case KL_PLAN_DROP_NAMESPACE:
+        return add_namespace(c, p->name);
+    case KL_PLAN_CREATE_TABLE_AS:
+        if (!p->with_data || (p->if_not_exists && kl_cat_table(c->cat, p->create->ns, p->create->name) != NULL)) {
+            return KL_OK;
+        }
+        return add_sources(c, p->query, kl_temporary_number(p->create->ns) == 0);
+    default:
+        return KL_OK;
+    }
+}
+
+/* Returns the user whose rows the statement uses, or an empty slice if it uses those of every account. A write to a
+ * SHARED table reads like a query, which omits dropped users who can still be restored. */
+static struct kl_slice covered_user(const struct kl__stmt *s) {
+    bool covers_all = kl__write_reach(s) == KL__REACH_ALL && kl_role_is_admin(s->session.role);
+    return covers_all ? KL_S("") : s->session.user;
+}
+
+/* Returns true for a statement that deletes a table, or deletes or overwrites a column, in every partition. */
+static bool drops_data(const struct kl_plan *p) {
+    if (p->kind == KL_PLAN_ALTER_TABLE && p->table != NULL) {
+        bool has_using = p->alter->op == KL_ALTER_TYPE && p->text.len > 0;
+        return has_using || p->alter->op == KL_ALTER_DROP;
+    }
+    return p->kind == KL_PLAN_DROP_TABLE || p->kind == KL_PLAN_DROP_NAMESPACE;
+}
+
+/* Returns the last committed INSERT, UPDATE or DELETE of the request before `s`, or NULL. */
+static const struct kl__stmt *previous_write(const struct kl__run *r, const struct kl__stmt *s) {
+    bool is_rolled_back = false;
+    for (size_t i = KL_MIN((size_t)(s - r->stmts), r->n_final); i-- > 0;) {
+        const struct kl__stmt *x = &r->stmts[i];
+        if (!x->is_bound || x->bound.explain == KL_EXPLAIN_PLAN) {
+            continue;
+        }
+        enum kl_plan_kind kind = x->bound.plan->kind;
+        is_rolled_back = kind == KL_PLAN_ROLLBACK || (is_rolled_back && kind != KL_PLAN_BEGIN);
+        if (!is_rolled_back && kl__is_dml(x->bound.plan)) {
+            return x;
+        }
+    }
+    return NULL;
+}
+
+bool kl__migration_spans_request(const struct kl__run *r, const struct kl__stmt *s) {
+    return drops_data(s->bound.plan) && previous_write(r, s) != NULL;
+}
+
+/* Checks `s` against the committed writes that precede it in the request. */
+static enum kl_rc check_request(
+    struct kl__run *r, const struct kl_cat *cat, const struct kl__stmt *s, struct kl_err *err) {
+    struct kl__table_uses uses = {0};
+    enum kl_rc rc = KL_OK;
+    for (const struct kl__stmt *x = s; rc == KL_OK && x != NULL; x = previous_write(r, x)) {
+        rc = add_statement(&(struct check){r, cat, covered_user(x), &uses, true, err}, x);
+    }
+    free(uses.list);
+    return rc;
+}
+
+enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
+    if (!kl_plan_is_write(s->bound.plan)) {
+        return KL_OK;
+    }
+    struct kl_cat *cat = kl_catalog_acquire(r->e->o.catalog);
+    struct kl__table_uses *uses = r->open != NULL ? &r->open->uses : NULL;
+    enum kl_rc rc = add_statement(&(struct check){r, cat, covered_user(s), uses, false, err}, s);
+    if (rc == KL_OK && kl__migration_spans_request(r, s)) {
+        rc = check_request(r, cat, s, err);
+    }
+    kl_cat_release(cat);
+    return rc;
+}
+
+/* ---- the notice that other users' rows were not affected ---- */
+
+bool kl__write_may_need_notice(const struct kl__write *x) {
+    const struct kl_plan *p = x->bound->plan;
+    return x->affected + x->unchanged == 0 && p->kind != KL_PLAN_INSERT && p->write->n_returning == 0 &&
+           p->table->type == KL_TABLE_USER && kl_role_is_admin(x->ctx->session->role);
+}
+
+void kl__write_find_notice(struct kl_engine *e, struct kl__write *x) {
+    x->skipped_other_users = kl__table_probe_other_users(e, x->bound->plan->table, x->ctx->session->user);
+}

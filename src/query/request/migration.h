@@ -1,0 +1,22 @@
+/* Protects the rows of other users from migrations of USER tables. See migration.c. */
+#ifndef KL_QUERY_REQUEST_MIGRATION_H
+#define KL_QUERY_REQUEST_MIGRATION_H
+
+#include "query/request/run.h"
+
+/* Records how the statement uses USER tables in r->open, if that is not NULL. Returns KL_E_UNSUPPORTED if this makes
+ * the transaction a migration that skips the rows of other users. Called in the query pool, before the statement runs
+ * and while the workspace is paused. */
+enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
+/* Returns true if `s` drops data after writes in earlier transactions of its request. Such a statement needs
+ * kl__migration_check even though no transaction is open. */
+bool kl__migration_spans_request(const struct kl__run *r, const struct kl__stmt *s);
+
+/* Returns true if x is an administrator's UPDATE or DELETE that has matched no row of a USER table, so its result may
+ * need a notice that other users' rows were not affected. */
+bool kl__write_may_need_notice(const struct kl__write *x);
+/* Sets x->skipped_other_users if other users have rows in the table, for a statement that kl__write_may_need_notice
+ * accepts. Called in the query pool, because it reads storage. */
+void kl__write_find_notice(struct kl_engine *e, struct kl__write *x);
+
+#endif

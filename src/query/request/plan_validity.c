@@ -1,0 +1,56 @@
+/* Checks whether a plan is still valid. A plan can become stale when a table changes between binding and execution. */
+#include "query/request/run.h"
+#include "sql/plan/step.h"
+
+static bool has_indexes(const struct kl_table *t, const struct kl_access_path *paths, size_t n) {
+    bool has = true;
+    for (const struct kl_access_path *p = paths; has && n-- > 0; p++) {
+        uint32_t id = p->search != NULL ? p->search->index_id : p->index_id;
+        const struct kl_index *ix = id != 0 ? kl_table_index(t, id) : NULL;
+        has = (id == 0 || (ix != NULL && ix->state == KL_INDEX_READY)) && has_indexes(t, p->arms, p->n_arms) &&
+              has_indexes(t, p->alternatives, p->n_alternatives) && has_indexes(t, p->ends, p->n_ends);
+    }
+    return has;
+}
+
+/* Returns true if the table has the schema version that the plan was bound with, and the indexes on the access path are
+ * ready. */
+static bool unchanged(const struct kl_cat *cat, const struct kl_table *t, const struct kl_access_path *path) {
+    if (t == NULL || t->type == KL_TABLE_SYSTEM) {
+        return true;
+    }
+    const struct kl_table *now = kl_cat_table_by_id(cat, t->id);
+    return now != NULL && now->version == t->version && has_indexes(now, path, 1);
+}
+
+bool kl__plan_is_valid(const struct kl_cat *cat, const struct kl_plan *p) {
+    bool valid = p->catalog_version == kl_cat_version(cat);
+    if (valid) {
+        return true;
+    }
+    valid = unchanged(cat, p->table, &p->access);
+    for (size_t i = 0; valid && p->kind == KL_PLAN_DUCK && i < p->duck->n_scans; i++) {
+        valid = unchanged(cat, p->duck->scans[i].table, &p->duck->scans[i].access);
+    }
+    for (size_t i = 0; valid && i < p->n_steps; i++) {
+        const struct kl_step *s = p->steps[i];
+        valid = unchanged(cat, s->table, s->path) && unchanged(cat, s->table, &s->fixed_path);
+    }
+    valid = valid && (p->kind != KL_PLAN_SELECT || p->query == NULL || kl__plan_is_valid(cat, p->query));
+    for (size_t i = 0; valid && i < p->n_subqueries; i++) {
+        const struct kl_subquery *q = p->subqueries[i];
+        valid = unchanged(cat, q->table, &q->lookup) && unchanged(cat, q->table, &q->all);
+    }
+    bool reads = p->kind == KL_PLAN_INSERT || p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE;
+    return valid && (!reads || p->write->query == NULL || kl__plan_is_valid(cat, p->write->query));
+}
+
+bool kl__plan_is_valid_now(struct kl_engine *e, const struct kl_plan *p) {
+    if (p->catalog_version == kl_catalog_version(e->o.catalog)) {
+        return true;
+    }
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    bool valid = kl__plan_is_valid(cat, p);
+    kl_cat_release(cat);
+    return valid;
+}

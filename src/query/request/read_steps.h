@@ -1,0 +1,75 @@
+/* The engine's side of a native SELECT that runs as nested-loop join steps (sql/exec/join.h). It opens the tables, sets
+ * the cost budget, and buffers result rows for as long as the query may still restart with another join order or
+ * executor. */
+#ifndef KL_QUERY_REQUEST_READ_STEPS_H
+#define KL_QUERY_REQUEST_READ_STEPS_H
+
+#include "query/request/run.h"
+#include "sql/exec/join.h"
+
+/* ---- choose_executor.c ---- */
+/* Returns the estimated costs of accessing the caller's partition of a table. */
+struct kl_table_costs kl__table_costs(const struct kl__run *r, const struct kl_table *t);
+/* Cache of the table sizes that one statement has estimated. It must be zeroed before use. */
+struct kl__table_sizes {
+    struct {
+        uint32_t table;
+        uint64_t rows;
+    } of[16];
+    size_t n;
+};
+/* Returns the estimated number of rows in the caller's partition of a table. May wait for disk I/O unless r->on_loop is
+ * set. */
+uint64_t kl__table_rows(struct kl__run *r, struct kl__table_sizes *known, struct kl_table *t);
+/* Returns the cost that the native executor may spend on a plan before the query restarts: in the query pool if it was
+ * on the event loop, or in DuckDB if it was in the pool. Returns UINT64_MAX if the query cannot restart. */
+uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, const struct kl_plan *p);
+/* Returns how many rows a single-table plan may group natively before the query restarts in DuckDB. Returns 0 if DuckDB
+ * should run it immediately, or UINT64_MAX if there is no limit. */
+uint64_t kl__groups_budget(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev);
+
+/* ---- read_steps.c ---- */
+/* Execution statistics that EXPLAIN ANALYZE reports in addition to the plan. */
+struct kl__analysis {
+    struct kl_step_stats steps[KL_PLAN_STEPS_MAX];
+    uint64_t spent, budget;
+    double expected; /* estimated cost of the chosen join order */
+};
+/* Callback that opens a table for the statement's user, at the statement's snapshot. */
+typedef enum kl_rc kl__open_fn(struct kl__run *r, struct kl_table *t, const struct kl_access_path *path,
+    struct kl_scan *scan, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
+/* Callback that estimates the number of rows on an access path, like kl_opener.count. Returns false if there is no
+ * estimate. */
+typedef bool kl__count_fn(
+    struct kl__run *r, struct kl_table *t, const struct kl_access_path *path, struct kl_eval *ev, uint64_t *ret);
+struct kl__steps_read {
+    const struct kl_plan *plan;
+    kl__open_fn *open;
+    kl__count_fn *count;
+    struct kl_sink *sink;
+    bool must_finish; /* true if the query must run to completion without a cost limit */
+};
+/* Runs a nested-loop join plan within its cost budget. Returns KL_E_COSTLY if the budget is exceeded, in which case
+ * nothing has been sent to the sink and, in the query pool, r->fallback_cost is set. */
+enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, struct kl_eval *ev, struct kl_err *err);
+/* Runs a grouping query over one table within ev->budget, and reports an exceeded budget as kl__read_steps does. Does
+ * not close the source. */
+enum kl_rc kl__read_groups(struct kl__run *r, const struct kl_select *sel, struct kl_source *rows, struct kl_sink *to,
+    struct kl_eval *ev, struct kl_err *err);
+
+/* A sink that gives DuckDB's result the columns of the native plan that it replaces, because the client may already
+ * have received a description of those columns. */
+struct kl__fallback_sink {
+    struct kl_sink sink;
+    struct kl_sink *to;
+    const struct kl_select *native;
+    bool has_begun;
+    struct kl_val *row; /* buffer for one row of converted values; NULL if no conversion is needed */
+    struct kl_arena arena;
+};
+/* Initializes a sink that converts rows to the column types of `native` and forwards them to `to`. */
+void kl__fallback_sink_init(struct kl__fallback_sink *s, const struct kl_select *native, struct kl_sink *to);
+/* Frees the sink's conversion buffers. */
+void kl__fallback_sink_deinit(struct kl__fallback_sink *s);
+
+#endif

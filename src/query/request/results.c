@@ -1,0 +1,123 @@
+/* Buffers a transaction's results until it has committed. A transaction may have to run again, and results that were
+ * sent to the client cannot be retracted. */
+#include "query/request/results.h"
+#include "query/request/run.h"
+#include "txn/txn.h"
+
+struct kl__buffered_result {
+    struct kl__buffered_result *next;
+    size_t statement;
+    struct kl_slice as_user;
+    struct kl__rows *rows;      /* the result's rows, or NULL if the result is a message */
+    const struct kl_plan *plan; /* plan that produced the rows; borrowed from the statement */
+    uint64_t n;
+    struct kl_slice message;
+};
+
+static struct kl__buffered_result *new_result(struct kl__results *a) {
+    struct kl__buffered_result *r = KL_ARENA_NEW(a->x->arena, struct kl__buffered_result);
+    if (r != NULL) {
+        r->statement = a->x->statement;
+        r->as_user = a->x->as_user;
+        *a->end = r;
+        a->end = &r->next;
+    }
+    return r;
+}
+
+static enum kl_rc results_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    struct kl__results *a = KL_CONTAINER_OF(s, struct kl__results, sink);
+    struct kl__buffered_result *r = new_result(a);
+    if (r == NULL) {
+        return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+    }
+    r->rows = kl__rows_new(a->x->charge);
+    const struct kl__run *run = a->x->run;
+    r->plan = run->stmts[run->i].bound.plan;
+    return r->rows->sink.begin(&r->rows->sink, cols, n, err);
+}
+
+static enum kl_rc results_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+    const struct kl__results *a = KL_CONTAINER_OF(s, struct kl__results, sink);
+    struct kl__rows *rows =
+        KL_CONTAINER_OF(a->end, struct kl__buffered_result, next)->rows; /* rows of the last result */
+    return rows->sink.row(&rows->sink, vals, err);
+}
+
+static void results_end(struct kl_sink *s, uint64_t n) { (void)s, (void)n; }
+
+static void results_message(struct kl_sink *s, uint64_t n, struct kl_slice message) {
+    struct kl__results *a = KL_CONTAINER_OF(s, struct kl__results, sink);
+    struct kl__buffered_result *r = new_result(a);
+    if (r != NULL) {
+        r->n = n;
+        r->message = kl_arena_dup(a->x->arena, message);
+    }
+}
+
+void kl__results_init(struct kl__results *a, struct kl_exec *x) {
+    *a = (struct kl__results){.sink = {results_begin, results_row, results_end, results_message}, .x = x};
+    a->end = &a->first;
+}
+
+size_t kl__results_bytes(const struct kl__results *a) {
+    size_t bytes = 0;
+    for (const struct kl__buffered_result *r = a->first; r != NULL; r = r->next) {
+        bytes += r->rows != NULL ? r->rows->arena.used : 0;
+    }
+    return bytes;
+}
+
+void kl__results_clear(struct kl__results *a) {
+    for (struct kl__buffered_result *r = a->first; r != NULL; r = r->next) {
+        kl__rows_free(r->rows);
+        r->rows = NULL;
+    }
+    a->first = NULL;
+    a->end = &a->first;
+}
+
+/* Replaces the provisional _seq values that a transaction assigned before its commit, in one result column. */
+static void replace_seqs(const struct kl__rows *rows, size_t column, const struct kl__workspace *ws) {
+    struct kl__rows_pos pos = {0};
+    const struct kl_val *vals;
+    while ((vals = kl__rows_next(rows, &pos)) != NULL) {
+        struct kl_val *v = (struct kl_val *)&vals[column]; /* the buffer owns the rows, so they may be modified */
+        if (!v->null) {
+            int64_t seq = kl__workspace_seq(ws, v->i);
+            v->null = seq == 0 && v->i != 0;
+            v->i = seq;
+        }
+    }
+}
+
+enum kl_rc kl__send_result_rows(const struct kl__rows *rows, const struct kl_plan *plan, const struct kl__workspace *ws,
+    struct kl_sink *to, struct kl_err *err) {
+    struct kl__rows_pos pos = {0};
+    const struct kl_val *vals;
+    for (size_t i = 0; ws != NULL && i < rows->n_cols; i++) {
+        if (kl_plan_output_is_seq(plan, rows->cols, rows->n_cols, i)) {
+            replace_seqs(rows, i, ws);
+        }
+    }
+    KL_TRY(to->begin(to, rows->cols, rows->n_cols, err));
+    while ((vals = kl__rows_next(rows, &pos)) != NULL) {
+        KL_TRY(to->row(to, vals, err));
+    }
+    to->end(to, rows->n);
+    return KL_OK;
+}
+
+enum kl_rc kl__results_send(const struct kl__results *a, const struct kl__workspace *ws, struct kl_err *err) {
+    struct kl_sink *to = a->x->sink;
+    for (const struct kl__buffered_result *r = a->first; r != NULL; r = r->next) {
+        a->x->statement = r->statement;
+        a->x->as_user = r->as_user;
+        if (r->rows == NULL) {
+            to->message(to, r->n, r->message);
+        } else {
+            KL_TRY(kl__send_result_rows(r->rows, r->plan, ws, to, err));
+        }
+    }
+    return KL_OK;
+}

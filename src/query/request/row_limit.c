@@ -1,0 +1,44 @@
+/* A sink that enforces the configured row limits of a SELECT. See row_limit.h. */
+#include "query/request/row_limit.h"
+
+static enum kl_rc limited_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    struct kl__row_limit *l = KL_CONTAINER_OF(s, struct kl__row_limit, sink);
+    return l->to->begin(l->to, cols, n, err);
+}
+
+static enum kl_rc limited_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+    struct kl__row_limit *l = KL_CONTAINER_OF(s, struct kl__row_limit, sink);
+    if (l->left == 0) {
+        return KL_E_END;
+    }
+    l->left--;
+    l->seen++;
+    return l->to->row(l->to, vals, err);
+}
+
+static void limited_end(struct kl_sink *s, uint64_t rows) {
+    struct kl__row_limit *l = KL_CONTAINER_OF(s, struct kl__row_limit, sink);
+    l->to->end(l->to, l->seen);
+}
+
+struct kl_sink *kl__limit_rows(struct kl__run *r, struct kl_sink *to, bool has_limit, struct kl__row_limit *l) {
+    const struct kl_engine_options *o = &r->e->o;
+    uint64_t most = o->max_query_limit > 0 ? o->max_query_limit : UINT64_MAX;
+    if (!has_limit && o->default_query_limit > 0) {
+        most = KL_MIN(most, o->default_query_limit);
+    }
+    /* The row limit applies only to results sent to the client, not to a query inside a write. */
+    if (most == UINT64_MAX || to != r->x->sink) {
+        return to;
+    }
+    *l = (struct kl__row_limit){.sink = {limited_begin, limited_row, limited_end, NULL}, .to = to, .left = most};
+    return &l->sink;
+}
+
+enum kl_rc kl__limit_reached(struct kl_sink *sink, const struct kl_sink *to, enum kl_rc rc) {
+    if (rc == KL_E_END && sink != to) {
+        sink->end(sink, 0);
+        return KL_OK;
+    }
+    return rc;
+}

@@ -1,0 +1,308 @@
+/* The lifecycle that all requests share. A request's state (struct kl__run) is allocated in its arena, moves between
+ * the request's event loop, the query pool and the writer threads, and ends with one response.
+ *
+ * engine/exec.c decides which statement runs next, and statements return to it through r->resume. */
+#include "modules/users/audit.h"
+#include "modules/users/users.h"
+#include "query/request/connector_hook.h"
+#include "query/request/function_call.h"
+#include "query/request/idempotency.h"
+#include "query/request/write_reach.h"
+#include "storage/shard/sequence.h"
+#include "txn/open.h"
+
+#include <stdio.h>
+
+#define FAILED_SQL_BYTES 4000 /* maximum length of a failed statement's text after its values have been redacted */
+
+struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*resume)(struct kl__run *r)) {
+    struct kl__run *r = KL_ARENA_NEW(x->arena, struct kl__run);
+    x->failed_sql = KL_SLICE_NONE;
+    x->failed_table[0] = '\0';
+    kl_err_clear(&x->err);
+    if (r == NULL) {
+        return NULL;
+    }
+    r->x = x;
+    r->err = &x->err;
+    r->l = l;
+    r->e = l->engine;
+    r->resume = resume;
+    r->query.session = &x->session;
+    r->query.sql = x->parts[0].sql;
+    r->query.rows = &x->rows_so_far;
+    r->query.percent = x->feed != NULL ? &x->feed->percent : NULL;
+    r->query.cancelled = &x->cancelled;
+    r->executor = r->e->o.executor;
+    r->binding.cpu_ns = KL__TURN_NS;
+    r->timeout_ms = x->sets_timeout ? x->timeout_ms : r->e->o.statement_timeout_ms;
+    r->timeout_is_explicit = x->sets_timeout;
+    r->ctx = (struct kl__context){
+        .session = &x->session, .charge = x->charge, .until.cancelled = &x->cancelled, .has_uploads = x->has_uploads};
+    r->ctx.last_ids =
+        x->session.connection != NULL ? (struct kl_last_ids *)&x->session.connection->last_ids : &r->last_ids;
+    x->run = r;
+    x->session.actor = x->session.user;
+    x->session.actor_role = x->session.role;
+    r->locker = (struct kl__locker){.locks = r->e->locks, .is_limited = x->session.role <= KL_ROLE_USER};
+    return r;
+}
+
+/* ---- ending a request ---- */
+
+/* Replaces the error with the one from kl_charge_error if the memory budget rejected an allocation. Running out of
+ * memory can cause many different errors, but only that one explains what to do. */
+static enum kl_rc prefer_memory_error(struct kl__run *r, enum kl_rc rc) {
+    const struct kl_charge *c = r->x->charge;
+    return rc != KL_OK && rc != KL_E_CANCELLED && c != NULL && c->refused > 0 ? kl_charge_error(c, r->err) : rc;
+}
+
+void kl__run_release_statements(struct kl__run *r) {
+    for (size_t i = 0; i < r->n; i++) {
+        struct kl__stmt *s = &r->stmts[i];
+        if (s->is_bound) {
+            kl_bound_release(&s->bound);
+            s->is_bound = false;
+        }
+        kl_table_unref(s->result_table);
+        kl__rows_free(s->rows);
+        s->result_table = NULL;
+        s->rows = NULL;
+    }
+}
+
+/* Releases the request's resources, detaches or rolls back its transaction, and calls its `done` callback with the
+ * final result. */
+static void end_run(struct kl__run *r, enum kl_rc rc) {
+    struct kl_exec *x = r->x;
+    size_t plans = kl_plan_cache_size(r->l->cache);
+    if (plans != r->l->plans_counted) {
+        r->e->plans += plans - r->l->plans_counted;
+        r->l->plans_counted = plans;
+    }
+    kl__counters_release(&r->counters);
+    kl__locks_release(&r->locker);
+    if (r->piece_results != NULL) {
+        kl__pieces_end(r, false);
+    }
+    rc = r->open != NULL ? kl__run_detach_open(r, rc) : rc;
+    rc = rc != KL_OK && r->idempotency != NULL ? kl__idempotency_after_failure(r, rc) : rc;
+    kl__run_release_statements(r);
+    kl__running_leave(r->e->queries, &r->query.running);
+    x->rc = x->err.rc = rc;
+    x->done(x);
+}
+
+void kl__run_end(struct kl__run *r, enum kl_rc rc) { end_run(r, prefer_memory_error(r, rc)); }
+
+/* Error responses end up in logs and tickets, so they must not repeat passwords or credentials. */
+void kl__run_set_failed_sql(struct kl__run *r, const struct kl__stmt *s) {
+    struct kl_buf text = {0};
+    r->x->failed_sql = s->text.text;
+    if (kl_sql_has_secret(s->text.text)) {
+        kl_sql_redact(s->text.text, FAILED_SQL_BYTES, &text);
+        r->x->failed_sql = kl_arena_dup(r->x->arena, kl_buf_view(&text));
+        kl_buf_deinit(&text);
+    }
+}
+
+/* Returns true if a statement that can no longer be rolled back has changed something. A COMMIT without a BEGIN counts,
+ * because earlier requests may have written in its transaction. */
+static bool has_changed_something(const struct kl__run *r) {
+    bool has_begun = false;
+    for (size_t i = 0; i < r->n_final; i++) {
+        const struct kl__stmt *s = &r->stmts[i];
+        enum kl_plan_kind kind = s->is_bound ? s->bound.plan->kind : KL_PLAN_SELECT;
+        has_begun = has_begun || kind == KL_PLAN_BEGIN;
+        if (s->is_bound && s->bound.explain != KL_EXPLAIN_PLAN &&
+            (kl_plan_is_write(s->bound.plan) || kl__is_function_call(s) || kind == KL_PLAN_CLUSTER ||
+                kind == KL_PLAN_RESTORE || kind == KL_PLAN_RESTORE_TABLE || (kind == KL_PLAN_COMMIT && !has_begun))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
+    const struct kl__stmt *s = &r->stmts[r->i];
+    if (rc == KL_E_CANCELLED) { /* use the same message regardless of which component noticed the cancellation */
+        kl_deadline_fail(rc, r->err);
+    }
+    rc = prefer_memory_error(r, rc);
+    if (rc == KL_E_NOT_LEADER && has_changed_something(r)) {
+        /* Earlier statements have already made changes, so do not return KL_E_NOT_LEADER, which would cause the whole
+         * request to be sent again. */
+        rc = kl_fail(r->err, KL_E_COMMIT_UNKNOWN,
+            "the cluster's leader changed: the statements before this one were executed, but this one and the rest "
+            "were not");
+    }
+    if (rc == KL_E_STALE_PLAN) {
+        rc = kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing; try again");
+    }
+    if (r->err->msg[0] == '\0') {
+        kl_fail(r->err, rc, "%s", rc == KL_E_OVERLOADED ? "the server is overloaded; try again" : kl_rc_name(rc));
+    }
+    if (r->stmts[r->n - 1].number > 1 && r->x->session.connection == NULL) {
+        kl_err_prefix(r->err, "Statement %zu failed", s->number);
+    }
+    if (rc == KL_E_CONSTRAINT && s->is_bound && s->bound.plan->table != NULL) {
+        snprintf(r->x->failed_table, sizeof(r->x->failed_table), "%s", s->bound.plan->table->name);
+    }
+    kl__run_set_failed_sql(r, s);
+    end_run(r, rc);
+}
+
+/* ---- running a statement ---- */
+
+static int64_t transaction_start_us(const struct kl__run *r) {
+    if (r->x->block.started_us != 0) {
+        return r->x->block.started_us;
+    }
+    if (r->open != NULL) {
+        return r->open->started_us;
+    }
+    return r->txn_started_us != 0 ? r->txn_started_us : r->ctx.statement_us;
+}
+
+void kl__run_begin_statement(struct kl__run *r, size_t i) {
+    const struct kl__stmt *s = &r->stmts[i];
+    KL_ASSERT(i < r->n && s->is_bound);
+    r->i = i;
+    r->fallback_cost = 0;
+    r->ctx.session = &s->session;
+    r->ctx.locker = r->open != NULL ? &r->open->locker : &r->locker;
+    if (s->step_index == 0 && s->piece == 0 && r->do_block == NULL) {
+        /* If a statement was split into several internal statements, all of them use the timestamp of the first. */
+        r->ctx.statement_us = kl_clock_wall_us();
+    }
+    r->ctx.now_us = transaction_start_us(r);
+    r->x->as_user = s->session.user;
+    r->x->statement = s->number - 1;
+}
+
+void kl__run_message(struct kl__run *r, uint64_t rows, const char *fmt, ...) {
+    char text[512];
+    va_list ap;
+    va_start(ap, fmt);
+    vsnprintf(text, sizeof(text), fmt, ap);
+    va_end(ap);
+    r->x->sink->message(r->x->sink, rows, kl_slice_str(text));
+}
+
+void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena *arena, struct kl_eval *ret) {
+    bool others_wait = r->on_loop || (r->writer != NULL && !kl__writer_may_wait(r->writer));
+    r->ctx.steps = others_wait ? kl_steps_brief() : kl_steps_with_deadline(r->ctx.until);
+    *ret = (struct kl_eval){
+        .params = b->vals,
+        .n_params = b->n_vals,
+        .session = r->ctx.session,
+        .now_us = r->ctx.now_us,
+        .statement_us = r->ctx.statement_us,
+        .ids = r->e->o.ids,
+        .arena = arena,
+        .steps = &r->ctx.steps,
+        .until_change_us = r->turns_us,
+        .reads = r->reads,
+        .row_locker = r->row_locker,
+    };
+    if (r->e->o.random_path_seed != 0) {
+        r->random_state = r->random_state != 0 ? r->random_state : (r->e->o.random_path_seed << 32) + r->e->statements;
+        ret->rng_state = &r->random_state;
+    }
+}
+
+/* ---- the audit log ---- */
+
+static bool changes_nothing(enum kl_plan_kind k) {
+    return k == KL_PLAN_SHOW_STATS || k == KL_PLAN_DESCRIBE || k == KL_PLAN_DESCRIBE_HISTORY ||
+           k == KL_PLAN_SUBSCRIBE || k == KL_PLAN_KILL_LIVE || k == KL_PLAN_KILL_JOB || k == KL_PLAN_KILL_QUERY ||
+           k == KL_PLAN_BACKUP || k == KL_PLAN_RESTORE || k == KL_PLAN_RESTORE_TABLE || k == KL_PLAN_COPY_TO;
+}
+
+void kl__run_audit(struct kl__run *r, const struct kl__stmt *s) {
+    struct kl__audit_entry e;
+    /* true if the statement runs under EXECUTE AS USER */
+    bool wrapped = !s->all_users && (s->inner.ptr != s->text.text.ptr || r->x->role.len > 0);
+    if (s->all_users && kl__user_batch_of(r->x) == NULL) {
+        kl__audit_all_users(r->e, &s->session, s->inner);
+    }
+    if (wrapped && !kl__is_connector_request(r->x)) {
+        kl_engine_audit_act_as(r->e, &s->session, s->bound.plan->kind, r->x->arena);
+    }
+    if (changes_nothing(s->bound.plan->kind) && kl__audit_of(s->bound.plan, &s->session, r->x->arena, &e)) {
+        if (wrapped) {
+            e.subject = s->session.user;
+        }
+        kl__audit_post(r->e, &e);
+    }
+}
+
+/* KILL QUERY and KILL LIVE QUERY must work without a leader. Their audit entries are written once there is one. */
+enum kl_rc kl__run_check_audit(struct kl__run *r) {
+    for (size_t i = 0; i < r->n; i++) {
+        const struct kl__stmt *s = &r->stmts[i];
+        enum kl_plan_kind kind = s->is_bound ? s->bound.plan->kind : KL_PLAN_SELECT;
+        if ((kind == KL_PLAN_CLUSTER || (s->is_bound && s->bound.plan->uses & KL_USES_SEQUENCE)) && r->e->follows) {
+            return kl__fail_not_leader(r->e, r->err);
+        }
+        if (changes_nothing(kind) && kind != KL_PLAN_KILL_QUERY && kind != KL_PLAN_KILL_LIVE) {
+            KL_TRY(kl_engine_check_can_audit(r->e, r->err));
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- moving between threads ---- */
+
+static void run_step(struct kl_task *t) {
+    struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
+    r->query.waits = false;
+    r->step(r);
+}
+
+void kl__run_enter(struct kl__run *r) {
+    kl__running_enter(r->e->queries, &r->query.running);
+    r->ctx.begun_ns = r->query.running.started_ns;
+}
+
+void kl__run_to_loop(struct kl__run *r, void (*step)(struct kl__run *r)) {
+    r->step = step;
+    r->task.run = run_step;
+    kl_loop_post(r->l->loop, &r->task);
+}
+
+void kl__run_after_read_barrier(struct kl__run *r, void (*step)(struct kl__run *r)) {
+    r->step = step;
+    r->task.run = run_step;
+    kl_cluster_read_barrier(r->e->cluster, r->l->loop, &r->task, r->x->forwarded, &r->is_caught_up);
+}
+
+enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
+    r->step = step;
+    r->query.waits = true;
+    r->turn = (struct kl_fair_task){
+        .task.run = run_step, .owner = kl_slice_hash(r->x->session.actor), .deadline_ns = r->ctx.until.deadline_ns};
+    return r->e->stopping ? KL_E_SHUTTING_DOWN : kl_pool_post_fair(r->e->pool, &r->turn);
+}
+
+static void send_in_pool(struct kl__run *r) {
+    r->send(r);
+    kl__run_to_loop(r, r->sent);
+}
+
+void kl__run_send(struct kl__run *r, size_t bytes, void (*send)(struct kl__run *r), void (*sent)(struct kl__run *r)) {
+    if (bytes > KL__LOOP_BYTES_MAX) {
+        if (r->optimistic != NULL) {
+            /* Unblock other commits to the write's partitions, so that they do not wait for the query pool. */
+            kl__txn_hold_end(r->optimistic->hold);
+            r->optimistic->hold = NULL;
+        }
+        r->send = send;
+        r->sent = sent;
+        if (kl__run_to_pool(r, send_in_pool) == KL_OK) {
+            return;
+        }
+    }
+    send(r);
+    sent(r);
+}

@@ -1,0 +1,58 @@
+/* Writes the content of a durable stream whose path starts with into/ to a table row when the stream is closed.
+ * Also connects the stream of a document to its row. */
+#ifndef KL_QUERY_REQUEST_STREAM_ROW_H
+#define KL_QUERY_REQUEST_STREAM_ROW_H
+
+#include "modules/durable/durable.h"
+#include "query/request/request.h"
+
+/* The statements that write a stream's content to its row. The caller runs `update` as a transaction with
+ * `commit_hook`, which applies the stream write. The hook fails with KL_E_UNCHANGED if the row does not exist, in which
+ * case the caller tries `insert`, or if the stream has changed in the meantime. */
+struct kl_durable_row {
+    struct kl_exec_part update, insert;
+    /* Runs if the row exists although `update` skipped it. It fails with the name of the responsible policy. */
+    struct kl_exec_part upsert;
+    struct kl_exec_commit_hook commit_hook;
+    bool is_missing, is_stale; /* output: the reason why the commit hook failed */
+    /* private fields */
+    struct kl_durable_write *write;
+    struct kl_val params[2];       /* the stream's content and the row's primary key */
+    struct kl_column column;       /* copy of the target column's name, type and declaration, allocated in the arena */
+    struct kl_durable_stream read; /* state of the stream when its content was read */
+};
+/* Resolves the table, column and primary key in the stream's path, and points x->column into *ret. Returns
+ * KL_E_DECLINED, with the reason stored in x, if the target is invalid. */
+enum kl_rc kl_durable_row_find(
+    struct kl_engine *e, struct kl_durable_write *x, struct kl_arena *arena, struct kl_durable_row *ret);
+/* Reads the stream's content and appends the content of the pending write. Reports errors as kl_durable_row_find does.
+ * Called in the query pool. */
+enum kl_rc kl_durable_row_load(struct kl_engine *e, struct kl_durable_row *row, struct kl_arena *arena);
+/* Wakes the stream's readers. Called after the row's transaction has committed. */
+void kl_durable_row_committed(struct kl_engine *e, const struct kl_durable_row *row);
+
+/* The statements that authorize access to a document. The caller runs `select`, and stores its result in document.id.
+ * To write, it then runs `update` as a transaction with `commit_hook`. The hook fails with KL_E_UNCHANGED if `update`
+ * did not find the row with that id, or if the write is rejected, in which case write->rc is KL_E_DECLINED. */
+struct kl_document_row {
+    struct kl_document document;
+    struct kl_exec_part select, update;
+    struct kl_exec_commit_hook commit_hook;
+    /* private fields */
+    struct kl_durable_write *write;
+    const char *table, *column, *key; /* quoted names */
+    int64_t new_id;
+    struct kl_val params[4]; /* the primary key, the old and the new id, and the text */
+};
+/* Resolves the table, column and primary key in x->path, and builds ret->select. Reports errors as kl_durable_row_find
+ * does. */
+enum kl_rc kl_document_row_find(
+    struct kl_engine *e, struct kl_durable_write *x, struct kl_arena *arena, struct kl_document_row *ret);
+/* Builds row->update, which also assigns `text` to `text_column` unless that is NULL. Returns false if the arena is
+ * full. */
+bool kl_document_row_prepare(
+    struct kl_document_row *row, const char *text_column, struct kl_slice text, struct kl_arena *arena);
+/* Wakes the document's readers. Called after row->update has committed. */
+void kl_document_row_committed(struct kl_engine *e, const struct kl_document_row *row);
+
+#endif

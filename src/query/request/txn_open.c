@@ -1,0 +1,378 @@
+/* Runs statements in a transaction that outlives its request (txn/open.h).
+ *
+ * Each statement runs in the query pool, at the newest snapshot with the transaction's own changes on top, and its
+ * result is sent immediately. The server therefore cannot retry the transaction if other commits change its read set.
+ * It fails with KL_E_CONFLICT at the next statement or at COMMIT, and the client must restart it. COMMIT follows the
+ * same path as for other transactions (txn.c).
+ *
+ * Until a serializable transaction writes or locks a row, it keeps its first snapshot instead, and cannot conflict.
+ *
+ * At READ COMMITTED, the transaction avoids such conflicts by locking the rows that it changes (shard/locks.h). A
+ * statement runs again if it had to wait for a lock, or if a row changed between its snapshot and taking the lock.
+ *
+ * An error rolls back only the statement that failed. The transaction then accepts only ROLLBACK TO a savepoint, or a
+ * statement that ends it. */
+#include "query/request/migration.h"
+#include "query/request/txn.h"
+#include "txn/open.h"
+#include "txn/validate.h"
+
+static const char conflict_message[] = "could not serialize access: another transaction has changed data that this "
+                                       "transaction depends on; retry the transaction";
+
+/* ---- BEGIN ---- */
+
+void kl__open_start(struct kl__run *r) {
+    struct kl_exec *x = r->x;
+    if (r->e->follows && x->keep_transaction) { /* a snapshot on a follower would delay the leader's file removal */
+        r->rc = kl__fail_not_leader(r->e, r->err);
+    } else {
+        r->rc = kl__open_begin(r->e, &x->session, &r->open, r->err);
+    }
+    if (r->rc == KL_OK) {
+        r->open->read_only = r->stmts[r->i].bound.plan->read_only;
+        x->transaction_id = kl_arena_dup(x->arena, kl_slice_str(r->open->id));
+        kl__run_message(r, 0, "Transaction started (%s)", r->open->id);
+    }
+    if (r->rc == KL_OK && x->transaction_id.ptr == NULL) {
+        kl__run_end_open(r);
+        r->rc = kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+    }
+    kl__run_resume(r);
+}
+
+/* Opens a transaction for a request that has no BEGIN. Resumes the request with KL_E_STALE_PLAN, so that its first
+ * statement is bound again and run inside the transaction. */
+void kl__open_start_whole(struct kl__run *r) {
+    r->rc = kl__open_begin(r->e, &r->x->session, &r->open, r->err);
+    r->rc = r->rc == KL_OK ? KL_E_STALE_PLAN : r->rc;
+    kl__run_resume(r);
+}
+
+/* ---- running a statement in the query pool ---- */
+
+/* Converts a stale plan or a conflict to KL_E_CONFLICT. Keeps an existing message, which names the definition that
+ * another transaction changed. */
+static enum kl_rc to_conflict(enum kl_rc rc, struct kl_err *err) {
+    if (rc != KL_E_STALE_PLAN && rc != KL_E_CONFLICT) {
+        return rc;
+    }
+    return err->msg[0] == '\0' ? kl_fail(err, KL_E_CONFLICT, "%s", conflict_message) : KL_E_CONFLICT;
+}
+
+/* Returns true if the current statement can run at the snapshot of an earlier one. */
+static bool shares_snapshot(const struct kl__run *r) {
+    const struct kl__stmt *s = &r->stmts[r->i];
+    const struct kl_plan *p = s->bound.plan;
+    bool is_query = (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK) && !kl__statement_takes_locks(s) &&
+                    !kl__statement_notifies(s);
+    return !r->open->read_committed && s->step == NULL && !kl__workspace_writes(r->open->ws) &&
+           r->open->locker.n_locks == 0 && kl__run_catalog(r) == r->e->o.catalog &&
+           (is_query || p->kind == KL_PLAN_LOCK || p->kind == KL_PLAN_SET_CONSTRAINTS);
+}
+
+/* Moves the transaction to the newest snapshot. Sets *ret_matches to false if its catalog may be newer than the
+ * snapshot, because a later statement could then use an index whose entries the snapshot lacks. */
+static enum kl_rc move_to_newest(struct kl__open_txn *t, bool *ret_matches, struct kl_err *err) {
+    struct kl_cat *before = kl_catalog_acquire(t->e->o.catalog);
+    kl__workspace_pause(t->ws);
+    kl__open_time_snapshot(t);
+    enum kl_rc rc = kl__workspace_begin(t->ws, err);
+    *ret_matches = kl__workspace_cat(t->ws) == before;
+    kl_cat_release(before);
+    return to_conflict(rc, err);
+}
+
+/* Provides the snapshot for a statement: the earlier one if `shares` is true and it still exists, or else the newest.
+ * If the transaction cannot move to the newest snapshot, it cannot continue. */
+static enum kl_rc choose_snapshot(struct kl__run *r, bool shares, struct kl_err *err) {
+    struct kl__open_txn *t = r->open;
+    kl__open_expire_snapshot(t);
+    if (t->has_lost_snapshot && t->needs_snapshot) {
+        kl_fail_state(err, KL_E_EXEC, KL_STATE_SNAPSHOT_TOO_OLD,
+            "snapshot too old: it has exceeded its maximum age, or data in it has been erased");
+        kl_err_hint(err, "Run the transaction again. execution.snapshot_max_age_ms sets the maximum age.");
+        return KL_E_EXEC;
+    }
+    t->needs_snapshot = shares && (t->read_only || r->x->block.read_only);
+    t->has_lost_snapshot = false;
+    /* The subqueries of a policy must read current rows, because revoking a membership takes effect immediately. */
+    if (shares && kl__workspace_snapshot(t->ws) != NULL && r->stmts[r->i].bound.plan->n_subqueries == 0) {
+        return KL_OK;
+    }
+    for (;;) {
+        bool matches;
+        KL_TRY(move_to_newest(t, &matches, err));
+        if (matches || !shares) {
+            return KL_OK;
+        }
+        kl__workspace_pause(t->ws);
+        KL_TRY(kl_deadline_check(&r->ctx.until, err));
+    }
+}
+
+/* Runs `step` in the open transaction, and rolls back its changes if it fails. Also rolls them
+ * back, and sets *ret_outdated, if a row had already changed when the step locked it. */
+static enum kl_rc attempt_step(struct kl__run *r, kl__step_in_open *step, bool *ret_outdated, struct kl_err *err) {
+    struct kl__workspace *ws = r->open->ws;
+    struct kl__locker *locker = &r->open->locker;
+    uint64_t n_acquired = locker->n_acquired;
+    *ret_outdated = false;
+    kl_err_clear(err);
+    KL_TRY(kl__locks_check(locker, err));
+    bool shares = shares_snapshot(r);
+    KL_TRY(choose_snapshot(r, shares, err));
+    struct kl__savepoint before = kl__workspace_save(ws);
+    struct kl__writer *w = r->writer = kl__workspace_enter(ws);
+    struct kl__key_read *read_set = w->read_set;
+    r->snap = kl__workspace_snapshot(ws);
+    r->open->charge.refused = 0; /* Forget any memory failure of an earlier statement, which ROLLBACK TO has undone. */
+    enum kl_rc rc = step(r, ws, err);
+    rc = kl__workspace_error(ws, rc, err);
+    r->writer = NULL;
+    kl__workspace_leave(ws);
+    kl__workspace_mark(ws, false);
+    r->snap = NULL;
+    *ret_outdated = rc == KL_OK && !shares && kl__workspace_is_outdated(ws, locker, locker->n_acquired != n_acquired);
+    if (rc == KL_E_LOCKED || *ret_outdated) {
+        w->read_set = read_set; /* the client never sees the results of this attempt */
+    } else if (rc == KL_OK) {
+        rc = kl__open_charge(r->open, err);
+    }
+    if (rc == KL_OK && !*ret_outdated) {
+        kl__workspace_forget(ws, &before);
+        kl__workspace_note_used(ws);
+    } else {
+        kl__open_restore(r->open, &before);
+    }
+    /* A stale plan needs a newer snapshot, because its table or index has changed since this one. */
+    if (!shares || rc == KL_E_STALE_PLAN || kl__workspace_writes(ws)) {
+        kl__workspace_pause(ws);
+    }
+    return rc;
+}
+
+enum kl_rc kl__open_step(struct kl__run *r, kl__step_in_open *step, struct kl_err *err) {
+    for (size_t i = r->i;; r->i = i) {
+        bool is_outdated;
+        KL_TRY(attempt_step(r, step, &is_outdated, err));
+        if (!is_outdated) {
+            return KL_OK;
+        }
+        KL_TRY(kl_deadline_check(&r->ctx.until, err));
+    }
+}
+
+static enum kl_rc run_statement(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
+    struct kl__txn *x = r->txn;
+    for (size_t i = x->from; i < x->to; i++) {
+        if (!kl__plan_is_valid(kl__workspace_cat(ws), r->stmts[i].bound.plan)) {
+            return KL_E_STALE_PLAN;
+        }
+    }
+    KL_TRY(kl__txn_open_tables(x, err));
+    return kl__txn_run(x, r->writer, kl_pool_thread_state(), err);
+}
+
+static void statement_done(struct kl__run *r);
+static void run_in_pool(struct kl__run *r);
+
+static void run_after_wait(struct kl__run *r) {
+    enum kl_rc rc = r->rc == KL_OK ? kl__run_to_pool(r, run_in_pool) : r->rc;
+    if (rc != KL_OK) {
+        r->rc = rc;
+        statement_done(r);
+    }
+}
+
+/* Runs the current statement on a pool thread. Then waits for the row lock that it needs, if any, or continues on the
+ * event loop. */
+static void run_in_pool(struct kl__run *r) {
+    r->rc = KL_OK;
+    for (size_t i = r->txn->from; i < r->txn->to && r->rc == KL_OK; i++) {
+        r->rc = kl__migration_check(r, &r->stmts[i], r->err);
+    }
+    if (r->rc == KL_OK) {
+        r->ctx.holds_locks = r->open->read_committed;
+        r->rc = kl__open_step(r, run_statement, r->err);
+        r->ctx.holds_locks = false;
+    }
+    if (r->rc == KL_E_LOCKED) {
+        kl__run_wait_for_lock(r, run_after_wait);
+    } else {
+        kl__locks_end_statement(&r->open->locker);
+        kl__run_to_loop(r, statement_done);
+    }
+}
+
+/* ---- on the event loop ---- */
+
+static void send_results(struct kl__run *r) { r->rc = kl__results_send(&r->txn->results, r->txn->ws, r->err); }
+
+static void release_results(struct kl__run *r) {
+    kl__results_clear(&r->txn->results);
+    r->resume(r);
+}
+
+/* Updates the transaction's statistics after a statement, sends its results if it succeeded, and resumes the
+ * request. */
+static void statement_done(struct kl__run *r) {
+    struct kl__txn *x = r->txn;
+    struct kl__txn_entry *entry = &r->open->entry;
+    entry->active_ns = kl_clock_mono_ns();
+    if (r->rc == KL_E_STALE_PLAN) { /* the statement had no effect and will be bound again */
+        r->i = x->from;
+    } else if (r->rc != KL_OK) {
+        r->err->position = 0;
+        r->i = KL_MIN(r->i, x->to - 1);
+    } else {
+        r->i = x->to - 1;
+        entry->writes += x->entry.writes;
+        kl__run_send(r, kl__results_bytes(&x->results), send_results, release_results);
+        return;
+    }
+    release_results(r);
+}
+
+/* Checks the statement and posts it to the query pool, which owns the request's state if the result is KL_OK. */
+static enum kl_rc start_in_pool(struct kl__run *r) {
+    size_t n = KL_MAX(r->stmts[r->i].n_steps, 1u);
+    struct kl__txn *x = kl__txn_new(r, r->i, r->i + n);
+    if (x == NULL) {
+        return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
+    }
+    memcpy(x->id, r->open->id, sizeof(x->id));
+    x->implicit = true;
+    x->read_only = r->open->read_only;
+    x->read_committed = r->open->read_committed;
+    x->ws = r->open->ws;
+    KL_TRY(kl__txn_check(x));
+    r->i = x->from;
+    if (kl__lock_is_waiting(&r->open->locker)) { /* a forwarded statement has been sent again */
+        kl__run_resume_lock_wait(r, run_after_wait);
+        return KL_OK;
+    }
+    for (size_t i = x->from; i < x->to && r->retries == 0; i++) {
+        kl__run_audit(r, &r->stmts[i]);
+    }
+    r->open->entry.tables = KL_MAX(r->open->entry.tables, x->entry.tables);
+    return kl__run_to_pool(r, run_in_pool);
+}
+
+/* ---- ending the transaction ---- */
+
+void kl__open_committed(struct kl__run *r) {
+    r->rc = to_conflict(r->rc, r->err);
+    /* Report a conflict, because the transaction has ended and the client cannot retry just the COMMIT. */
+    if (r->rc == KL_E_OVERLOADED) {
+        r->rc =
+            kl_fail(r->err, KL_E_CONFLICT, "the server is too busy to commit the transaction; retry the transaction");
+    } else if (r->rc == KL_E_NOT_LEADER ||
+               (r->idempotency != NULL && r->rc != KL_E_CONFLICT && kl_rc_retryable(r->rc))) {
+        kl_err_prefix(r->err, "the transaction was not committed and must be retried");
+        r->rc = r->err->rc = KL_E_CONFLICT;
+    }
+    r->txn->ws = NULL;
+    kl__run_end_open(r);
+}
+
+void kl__open_commit(struct kl__run *r) {
+    struct kl__open_txn *t = r->open;
+    char id[sizeof(t->id)];
+    memcpy(id, t->id, sizeof(id));
+    if (t->state == KL__OPEN_FAILED) {
+        r->rc = kl_fail_state(r->err, KL_E_EXEC, KL_STATE_IN_FAILED_SQL_TRANSACTION,
+            "the transaction had failed and was rolled back; nothing was committed");
+    } else {
+        r->rc = kl__locks_check(&t->locker, r->err);
+    }
+    if (r->rc != KL_OK) {
+        kl__run_end_open(r);
+        kl__run_resume(r);
+        return;
+    }
+    /* A transaction that has only locked rows is validated too, because some writes do not wait for locks. */
+    if (kl__workspace_writes(t->ws) || (t->read_committed && kl__workspace_has_locked_rows(t->ws))) {
+        t->entry.state = KL__TXN_COMMITTING;
+        if (kl__workspace_has_ddl(t->ws)) {
+            r->defined = kl_catalog_save(kl__workspace_catalog(t->ws));
+        }
+        kl__txn_commit_open(r, t->ws, id);
+        return;
+    }
+    /* The transaction wrote nothing. Its read set was valid at its last statement, so it is serialized at that
+     * point. */
+    kl__run_end_open(r);
+    if (r->stmts[r->i].bound.plan->kind == KL_PLAN_COMMIT) {
+        kl__run_message(r, 0, "Transaction committed (%s)", id);
+    }
+    kl__run_resume(r);
+}
+
+static void roll_back_to(struct kl__run *r, const struct kl_plan *p) {
+    struct kl__open_txn *t = r->open;
+    r->rc = t->ws == NULL ? kl_fail(r->err, KL_E_CONFLICT, "%s", conflict_message)
+                          : kl__open_rollback_to(t, p->name, r->err);
+    if (r->rc == KL_OK) {
+        kl__run_message(r, 0, "Rolled back to savepoint %.*s", KL_FMT(p->name));
+    }
+    kl__run_resume(r);
+}
+
+static void change_savepoint(struct kl__run *r, const struct kl_plan *p) {
+    bool set = p->kind == KL_PLAN_SAVEPOINT;
+    r->rc = set ? kl__open_savepoint(r->open, p->name, r->err) : kl__open_release_savepoint(r->open, p->name, r->err);
+    if (r->rc == KL_OK) {
+        kl__run_message(r, 0, set ? "Savepoint %.*s" : "Released savepoint %.*s", KL_FMT(p->name));
+    }
+    kl__run_resume(r);
+}
+
+static bool reads_system(const struct kl_plan *p) {
+    const struct kl_table *t;
+    size_t i = 0, n = 0;
+    while ((t = kl_plan_next_table(p, &i)) != NULL && t->type == KL_TABLE_SYSTEM) {
+        n++;
+    }
+    return (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK) && t == NULL && n > 0;
+}
+
+bool kl__open_accepts_ddl(const struct kl__run *r, const struct kl__stmt *s) {
+    return kl__is_transactional_ddl(s->bound.plan) && s->bound.explain == KL_EXPLAIN_NONE &&
+           r->open->state == KL__OPEN && !r->open->read_only;
+}
+
+bool kl__open_includes(const struct kl__run *r, const struct kl__stmt *s) {
+    const struct kl_plan *p = s->bound.plan;
+    bool is_independent = p->kind == KL_PLAN_USE || p->kind == KL_PLAN_SET || p->kind == KL_PLAN_NO_OP ||
+                          p->kind == KL_PLAN_DESCRIBE || s->bound.explain == KL_EXPLAIN_PLAN ||
+                          (s->bound.explain == KL_EXPLAIN_NONE && s->step == NULL && reads_system(p));
+    return !is_independent || r->open->state == KL__OPEN_FAILED;
+}
+
+void kl__open_run(struct kl__run *r) {
+    const struct kl_plan *p = r->stmts[r->i].bound.plan;
+    r->rc = KL_OK;
+    kl__run_enter(r);
+    if (p->kind == KL_PLAN_COMMIT) {
+        kl__open_commit(r);
+    } else if (p->kind == KL_PLAN_ROLLBACK) {
+        kl__run_message(r, 0, "Transaction rolled back (%s)", r->open->id);
+        kl__run_end_open(r);
+        kl__run_resume(r);
+    } else if (p->kind == KL_PLAN_ROLLBACK_TO) {
+        roll_back_to(r, p);
+    } else if (r->open->state == KL__OPEN_FAILED) {
+        r->rc = kl_fail_state(r->err, KL_E_EXEC, KL_STATE_IN_FAILED_SQL_TRANSACTION,
+            "the transaction has failed and accepts only ROLLBACK or ROLLBACK TO a savepoint");
+        kl__run_resume(r);
+    } else if (p->kind == KL_PLAN_SAVEPOINT || p->kind == KL_PLAN_RELEASE) {
+        change_savepoint(r, p);
+    } else {
+        enum kl_rc rc = start_in_pool(r);
+        if (rc != KL_OK) {
+            r->rc = rc;
+            kl__run_resume(r);
+        }
+    }
+}

@@ -1,0 +1,281 @@
+/* Runs the statements of a transaction in order, either on a writer thread or in the query pool, where the
+ * transaction's workspace records its read set. */
+#include "modules/undo/undo.h"
+#include "query/request/each_user.h"
+#include "query/request/function_call.h"
+#include "query/request/migration.h"
+#include "query/request/txn.h"
+#include "txn/dml/foreign_keys.h"
+#include "txn/dml/trigger_queue.h"
+#include "txn/open.h"
+#include "txn/validate.h"
+
+/* limit on expression evaluation steps plus bytes written, for a transaction's INSERT statements on a writer thread */
+#define SHORT_STEPS ((uint64_t)4 << 20)
+#define MAX_BYTES ((size_t)100 << 20) /* maximum number of bytes that one transaction may write */
+
+/* ---- running one statement ---- */
+
+/* Sends the result of a write, or keeps its RETURNING rows if it is a named step of a data-modifying WITH. */
+static enum kl_rc send_write_result(
+    struct kl__txn *x, struct kl__stmt *s, struct kl__write *write, struct kl_err *err) {
+    if (kl__write_may_need_notice(write)) {
+        if (!kl__writer_may_wait(x->run->writer)) {
+            return KL_E_COSTLY;
+        }
+        kl__write_find_notice(x->run->e, write);
+    }
+    if (s->step == NULL || s->step->name.len == 0) {
+        return kl__write_send_result(x->run, write, NULL, err);
+    }
+    kl__rows_free(s->rows); /* keep the RETURNING rows for the later steps */
+    s->rows = write->returning;
+    write->returning = NULL;
+    return KL_OK;
+}
+
+/* Fails if the statement continues a COPY whose first batch has already fired statement-level triggers. */
+static enum kl_rc check_continued_copy(const struct kl__stmt *s, struct kl_err *err) {
+    const struct kl_slice prefix = KL_S(KL_CONTINUED_COPY);
+    for (const struct kl_bound_trigger *t = s->bound.plan->write->after_insert; t != NULL; t = t->next) {
+        if (!t->is_per_row && kl_slice_eq(kl_slice(s->inner.ptr, KL_MIN(s->inner.len, prefix.len)), prefix)) {
+            kl_fail(err, KL_E_UNSUPPORTED,
+                "COPY of several batches is not supported for a table with a statement-level trigger");
+            kl_err_hint(err, "Send fewer rows per COPY, or use `kalam import`.");
+            return KL_E_UNSUPPORTED;
+        }
+    }
+    return KL_OK;
+}
+
+/* Runs an INSERT, UPDATE or DELETE through the writer w, records its read set, and sends its result. */
+static enum kl_rc run_write(
+    struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
+    struct kl__run *r = x->run;
+    struct kl__write write;
+    struct kl_scope scope = kl_table_scope(s->bound.plan->table, s->session.user, r->e->user_shards);
+    KL_TRY(check_continued_copy(s, err));
+    kl__write_init(r, &s->bound, &write);
+    write.triggers = x->triggers;
+    write.unseen_seq = x->unseen_seq;
+    write.keys = s->step != NULL || s->n_pieces > 0 ? KL__KEYS_LATER : KL__KEYS_AS_DECLARED;
+    enum kl_rc rc = s->bound.plan->write->query != NULL ? kl__write_query(r, &write, q, r->x->arena, err) : KL_OK;
+    if (rc == KL_OK) {
+        rc = kl__dml_run(&write, w, kl__writer_shard(w, scope.shard), err);
+    }
+    x->entry.writes += write.affected;
+    x->matched += write.affected + write.unchanged;
+    if (rc == KL_E_CONFLICT) {
+        /* Report an internal error: a conflict should be impossible here, because no other transaction writes through
+         * this writer. */
+        rc = kl_fail(err, KL_E_INTERNAL, "unexpected write conflict between statements of the same transaction");
+    }
+    if (rc == KL_OK && x->ws != NULL && x->read_committed && s->bound.plan->truncate) {
+        rc = kl__workspace_check_overwrite(x->ws, s->bound.plan->table->id, err);
+    } else if (rc == KL_OK && x->ws != NULL && x->read_committed) {
+        rc = kl__workspace_check_altered(x->ws, err);
+    }
+    if (rc == KL_OK) {
+        rc = kl__txn_note_write(x, &write, &w->scratch, err);
+    }
+    rc = rc == KL_OK ? send_write_result(x, s, &write, err) : rc;
+    kl__write_deinit(&write);
+    kl_arena_reset(&w->scratch);
+    return rc;
+}
+
+/* Runs a query and records its read set. The rows of a WITH item are stored for the later steps instead of sent. */
+static enum kl_rc run_read(struct kl__txn *x, struct kl__stmt *s, struct kl__worker *q, struct kl_err *err) {
+    struct kl_sink *sink = x->run->x->sink;
+    if (s->step != NULL && s->step->name.len > 0) {
+        if (s->result_table == NULL) {
+            return KL_OK; /* each step that reads the item evaluates it */
+        }
+        kl__rows_free(s->rows);
+        s->rows = kl__rows_new(x->run->ctx.charge);
+        sink = &s->rows->sink;
+    }
+    KL_TRY(kl__read(x->run, &s->bound, sink, q, err));
+    enum kl_rc rc = kl__txn_note_read(x, &s->bound, &q->scratch, err);
+    kl_arena_reset(&q->scratch);
+    return rc;
+}
+
+static enum kl_rc run_undo(struct kl__txn *x, const struct kl_plan *p, struct kl__writer *w, struct kl_err *err) {
+    struct kl__run *r = x->run;
+    const struct kl__undo_call call = {r->e, &r->ctx, p->undo, r->snap, r->x->sink};
+    KL_TRY(kl__begin_fixed_result(r, call.to, err));
+    return p->kind == KL_PLAN_UNDO ? kl__undo(&call, x->ws, w, err) : kl__show_change(&call, err);
+}
+
+/* Runs one statement of a transaction according to its plan kind. */
+static enum kl_rc run_statement(
+    struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
+    x->run->e->statements++;
+    switch (s->bound.plan->kind) {
+    case KL_PLAN_USE:
+        kl__run_message(x->run, 0, "Namespace switched to '%.*s'", KL_FMT(s->bound.plan->name));
+        return KL_OK;
+    case KL_PLAN_SET_CONSTRAINTS:
+        /* Without a workspace for uncommitted changes, the transaction is read-only and SET CONSTRAINTS has no
+         * effect. */
+        if (x->ws != NULL) {
+            KL_TRY(kl__keys_set_mode(w, &x->run->ctx, s->bound.plan, err));
+        }
+        kl__run_message(x->run, 0, "SET CONSTRAINTS");
+        return KL_OK;
+    case KL_PLAN_SELECT:
+    case KL_PLAN_DUCK:
+        if (kl__is_function_call(s)) {
+            return kl__txn_call_function(x, &s->bound, err);
+        }
+        return run_read(x, s, q, err);
+    case KL_PLAN_UNDO:
+    case KL_PLAN_SHOW_CHANGE:
+        return run_undo(x, s->bound.plan, w, err);
+    case KL_PLAN_ACK:
+    case KL_PLAN_PUBLISH:
+        return kl__topic_in_transaction(x->run, s->bound.plan, w, err);
+    default:
+        if (kl__write_reach(s) != KL__REACH_ONE) {
+            return kl__write_each_user(x, s, err);
+        }
+        return run_write(x, s, w, q, err);
+    }
+}
+
+/* Runs a statement and logs it if it was slow. The time after the last statement is attributed to COMMIT. */
+static enum kl_rc run_timed(
+    struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
+    struct kl__run *r = x->run;
+    r->started_ns = kl_clock_mono_ns();
+    r->row_locker = x->ws != NULL && kl__statement_takes_locks(s) ? &x->row_locker : NULL;
+    enum kl_rc rc = run_statement(x, s, w, q, err);
+    r->row_locker = NULL;
+    kl__slow_check(r, s, rc);
+    r->started_ns = kl_clock_mono_ns();
+    x->entry.active_ns = r->started_ns;
+    return rc;
+}
+
+/* Runs a statement on a writer thread, where it blocks other writes, and returns KL_E_COSTLY if it reads rows for too
+ * long. INSERT is limited by the bytes that the transaction has written and by the steps of its expressions, instead of
+ * by time. */
+static enum kl_rc run_short(struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl_err *err) {
+    int64_t *deadline_ns = &x->run->ctx.until.deadline_ns;
+    int64_t begun = kl_clock_mono_ns(), until = *deadline_ns;
+    if (s->bound.plan->kind == KL_PLAN_INSERT) {
+        if (x->insert_steps + x->entry.bytes > SHORT_STEPS) {
+            return KL_E_COSTLY;
+        }
+        KL_TRY(run_timed(x, s, w, w->worker, err));
+        x->insert_steps += (uint64_t)(KL_BRIEF_STEPS - x->run->ctx.steps.left);
+        return KL_OK;
+    }
+    int64_t stop = begun + KL__TXN_READ_NS - x->read_ns;
+    *deadline_ns = until > 0 ? KL_MIN(until, stop) : stop;
+    enum kl_rc rc = run_timed(x, s, w, w->worker, err);
+    int64_t now = kl_clock_mono_ns();
+    *deadline_ns = until;
+    x->read_ns += now - begun;
+    return rc == KL_E_TIMEOUT && (until == 0 || now < until) ? KL_E_COSTLY : rc;
+}
+
+/* ---- running all statements ---- */
+
+/* Makes all steps of a data-modifying WITH statement read the state from before its first step, and ends that mode at
+ * the next statement. */
+static void begin_step(struct kl__txn *x, const struct kl__stmt *s) {
+    bool of_many = s->step != NULL;
+    if (x->ws != NULL && (of_many ? s->step_index == 0 : x->unseen_seq > 0)) {
+        kl__workspace_mark(x->ws, of_many);
+        x->unseen_seq = of_many ? kl__writer_first_seq(x->run->writer) : 0;
+    }
+}
+
+static size_t bytes_written(const struct kl__txn *x) {
+    size_t n = 0;
+    for (size_t i = 0; x->ws == NULL && i < x->n_shards; i++) {
+        n += kl_batch_bytes(x->shards[i].shard->batch);
+    }
+    return x->ws != NULL ? kl__workspace_bytes(x->ws) : n;
+}
+
+/* Runs the transaction's statements in order, enforcing the size limit and checking deferred foreign keys. Returns
+ * KL_E_END if the transaction ends with ROLLBACK. */
+static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
+    struct kl__run *r = x->run;
+    size_t before = w != NULL ? bytes_written(x) : 0;
+    if (!x->implicit) {
+        kl__run_begin_statement(r, x->from - 1);
+        kl__run_message(r, 0, "Transaction started (%s)", x->id);
+    }
+    for (size_t i = x->from; i < x->to; i++) {
+        struct kl__stmt *s = &r->stmts[i];
+        kl__run_begin_statement(r, i);
+        r->txn_started_us = r->ctx.now_us;
+        if (r->x->cancelled) {
+            return kl_deadline_fail(KL_E_CANCELLED, err);
+        }
+        begin_step(x, s);
+        if (w != NULL && !kl__writer_may_wait(w)) {
+            KL_TRY(run_short(x, s, w, err));
+        } else {
+            KL_TRY(run_timed(x, s, w, q, err));
+        }
+        if (x->ws != NULL && (s->step != NULL ? s->step_index + 1 == s->n_steps : s->piece + 1 == s->n_pieces)) {
+            kl__workspace_mark(x->ws, false);
+            KL_TRY(kl__keys_check_deferred(w, &r->ctx, false, err));
+        }
+        if (x->triggers != NULL && s->step_index + 1 >= s->n_steps) {
+            KL_TRY(kl__txn_fire_triggers(x, err));
+        }
+        x->entry.bytes = w != NULL ? bytes_written(x) - before : 0;
+        /* UNDO is exempt from the transaction size limit, because it must be able to revert any commit. Its memory is
+         * still limited. */
+        if (x->entry.bytes > MAX_BYTES && s->bound.plan->kind != KL_PLAN_UNDO) {
+            return kl_fail(err, KL_E_TOO_LARGE, "transaction \"%s\" exceeded buffer limit of %zu bytes and was aborted",
+                x->id, MAX_BYTES);
+        }
+    }
+    r->i = x->to;
+    if (x->ws != NULL && r->open == NULL && !x->rollback) {
+        KL_TRY(kl__keys_check_deferred(w, &r->ctx, true, err));
+    }
+    x->entry.state = x->rollback ? KL__TXN_ROLLING_BACK : KL__TXN_COMMITTING;
+    return x->rollback ? KL_E_END : KL_OK;
+}
+
+/* A writing transaction buffers its results and is subject to execution.transaction_timeout_ms. */
+enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
+    struct kl__run *r = x->run;
+    if (w == NULL) {
+        enum kl_rc rc = run_all(x, NULL, q, err);
+        r->txn_started_us = 0;
+        return rc;
+    }
+    struct kl_sink *to = r->x->sink;
+    int64_t limit = r->e->o.transaction_timeout_ms, deadline = r->ctx.until.deadline_ns;
+    if (limit > 0) {
+        int64_t until = kl_clock_mono_ns() + limit * 1000000;
+        r->ctx.until.deadline_ns = deadline > 0 ? KL_MIN(deadline, until) : until;
+    }
+    kl__results_clear(&x->results);
+    x->entry.writes = x->matched = 0;
+    x->read_ns = x->unseen_seq = 0;
+    x->insert_steps = 0;
+    x->entry.bytes = 0;
+    r->x->sink = &x->results.sink;
+    r->writer = w;
+    struct kl__trigger_queue triggers;
+    kl__trigger_queue_init(&triggers, w->scratch.charge);
+    x->triggers = x->ws != NULL ? &triggers : NULL;
+    enum kl_rc rc = run_all(x, w, q, err);
+    x->triggers = NULL;
+    kl__trigger_queue_clear(&triggers);
+    r->txn_started_us = 0;
+    r->writer = NULL;
+    r->x->sink = to;
+    r->ctx.until.deadline_ns = deadline;
+    return rc;
+}

@@ -1,0 +1,23 @@
+/* Applying another server's commits, and changing between the roles of follower and leader. */
+#ifndef KL_REPLICA_FOLLOW_H
+#define KL_REPLICA_FOLLOW_H
+
+#include "storage/shard/writer.h"
+
+/* Applies an entry of the leader's log to the store and to the in-memory state. Runs on writer 0, which must be the
+ * only writer thread and have no pending commands. After an error, the engine is no longer a valid replica. */
+enum kl_rc kl__follow(
+    struct kl__writer *w, struct kl_slice entry, const struct kl_position *at, struct kl_err *err) KL_MUST_CHECK;
+
+/* Resumes the jobs, cleanups of dropped tables, erasures and index builds that a previous leader or process left
+ * unfinished (leadership.c). Called when this server starts to accept writes. Blocks on the writer thread. */
+enum kl_rc kl__resume_leader_work(struct kl_engine *e, struct kl_err *err);
+
+/* Retries a new leader's first commit if it was rejected, for example because disks were full. Runs on the background
+ * thread. */
+void kl__retry_leadership(struct kl_engine *e);
+/* Reports to the cluster the log position that this node's store has written to disk, so that older log entries can be
+ * discarded. Runs on the background thread. */
+void kl__report_durable(struct kl_engine *e);
+
+#endif

@@ -1,0 +1,433 @@
+/* Connects the engine to a cluster (cluster/cluster.h). A node applies committed log entries, and accepts writes while
+ * it is the leader.
+ *
+ * The cluster thread reports committed entries and leadership changes. Both are posted to the writer thread in order,
+ * so a new leader has applied all earlier commits before it accepts writes. It then resumes the work that the previous
+ * leader left unfinished: jobs, cleanups, erasures and index builds.
+ *
+ * Each node initializes its store with its own records. The first leader replicates its records as the first log entry,
+ * and they replace those of the other nodes. The data of a former standalone server is in no log entry, so the other
+ * nodes receive it by snapshot transfer. */
+#include "admin/backup/peer.h"
+#include "admin/dba_tables.h"
+#include "cluster/history.h"
+#include "connector/connector.h"
+#include "modules/agents/call_log.h"
+#include "modules/durable/internal.h"
+#include "modules/encryption/encryption.h"
+#include "modules/standing/standing.h"
+#include "modules/topics/remote.h"
+#include "modules/users/audit.h"
+#include "modules/users/erasure.h"
+#include "modules/users/provision.h"
+#include "modules/users/users.h"
+#include "query/ddl/ddl.h"
+#include "query/ddl/upgrade.h"
+#include "replica/follow.h"
+#include "replica/repair.h"
+#include "replica/replica.h"
+#include "storage/archive/archive.h"
+#include "storage/index/text.h"
+#include "storage/scan/storages.h"
+#include "storage/shard/due.h"
+#include "storage/shard/owner_key.h"
+#include "storage/shard/relay.h"
+#include "storage/shard/stream.h"
+#include "system/remote.h"
+#include "txn/open.h"
+
+#include <signal.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#define TARGET "cluster"
+
+/* ---- work that only the leader or a standalone server does ---- */
+
+/* Assigns the keys of the database and of root. After a failure, such as a full disk, their first use does that. */
+static void assign_first_keys(struct kl_engine *e) {
+    struct kl_crypto_key key;
+    struct kl_err err;
+    if (kl__owner_key(e, KL_S(""), &key, &err) != KL_OK || kl__owner_key(e, KL_S("root"), &key, &err) != KL_OK) {
+        kl_log_warn("encryption", "could not create the database key: %s", err.msg);
+    }
+}
+
+enum kl_rc kl__resume_leader_work(struct kl_engine *e, struct kl_err *err) {
+    if (e->o.user_keys != NULL) {
+        assign_first_keys(e);
+    }
+    if (e->o.root_password.len > 0) {
+        kl_engine_set_root_password(e, e->o.root_password);
+    }
+    kl_connectors_refresh(e->connectors);
+    kl__storages_mark(e);
+    /* Take a snapshot before jobs resume, and read the cleanup records (pending deletions of table or index data) from
+     * it. A resumed restore writes new cleanup records for the data that it is loading, and executing those would
+     * delete that data. */
+    struct kl_snapshot *before = kl_snapshot_take(e->o.store);
+    enum kl_rc rc = kl__jobs_start(e->jobs, true, err);
+    rc = rc == KL_OK ? kl__cleanup_resume(e, before, err) : rc;
+    kl_snapshot_release(e->o.store, before);
+    KL_TRY(rc);
+    KL_TRY(kl__erasures_start(e, err));
+    KL_TRY(kl__dba_create_tables(e, err));
+    kl__prepare_accounts(e);
+    kl__encryption_poll(e);
+    kl__index_resume(e);
+    kl__due_scan(e);
+    return KL_OK;
+}
+
+/* ---- events from the cluster thread to the writer thread ---- */
+
+struct cluster_event {
+    struct kl_task task;
+    struct kl_engine *engine;
+    bool is_leader;
+    uint64_t term;
+    size_t n;
+    struct kl_log_entry *entries[]; /* the event holds a reference to each entry */
+};
+
+static void post_event(struct kl_engine *e, struct cluster_event *x, void (*run)(struct kl_task *t)) {
+    x->task.run = run;
+    x->engine = e;
+    kl_mailbox_post_always(&e->writers[0].box, &x->task);
+}
+
+static void on_failed(void *ctx, const struct kl_err *err) { kl__leave_cluster(ctx, err); }
+
+/* Applies a committed entry unless it has already been applied, and leaves the cluster if that fails. A no-op (barrier)
+ * entry is empty, and may arrive after a later entry that this node committed itself. */
+static void apply_entry(struct kl_engine *e, const struct kl_log_entry *x) {
+    struct kl_err err;
+    if (e->broken || x->at.index <= e->applied.index) {
+        return;
+    }
+    kl_err_clear(&err);
+    if (x->bytes.len > 0 && kl__follow(&e->writers[0], x->bytes, &x->at, &err) != KL_OK) {
+        e->broken = true;
+        kl__leave_cluster(e, &err);
+        return;
+    }
+    e->applied = x->at; /* empty entries advance the applied position too */
+    kl_cluster_applied(e->cluster, x->at);
+}
+
+static void run_committed(struct kl_task *t) {
+    struct cluster_event *x = KL_CONTAINER_OF(t, struct cluster_event, task);
+    kl__writer_flush(&x->engine->writers[0]);
+    for (size_t i = 0; i < x->n; i++) {
+        apply_entry(x->engine, x->entries[i]);
+        kl_log_entry_unref(x->entries[i]);
+    }
+    free(x);
+}
+
+static void on_committed(void *ctx, struct kl_log_entry *const *entries, size_t n) {
+    struct cluster_event *x = kl_xcalloc(1, sizeof(*x) + n * sizeof(struct kl_log_entry *));
+    memcpy(x->entries, entries, n * sizeof(struct kl_log_entry *));
+    x->n = n;
+    post_event(ctx, x, run_committed);
+}
+
+/* ---- leadership ---- */
+
+/* Replicates this node's initial records as the cluster's first entry, if nothing has been committed yet. */
+static enum kl_rc bootstrap_cluster(struct kl_engine *e, struct kl_err *err) {
+    struct kl_batch *batch = e->shards[KL_SHARD_META].batch;
+    const struct kl_commit first = {KL_SHARD_META, batch, e->shards[KL_SHARD_META].last_seq};
+    struct kl_position stored;
+    enum kl_rc rc = kl_commit_log_applied(e->o.store, &stored, err);
+    if (rc != KL_OK || stored.index > 0) {
+        /* a store without an applied log position holds the data of a former standalone server */
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    struct kl_iter *it = kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_META});
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        if (!kl_record_is_local(kl_iter_key(it))) {
+            kl_batch_put(batch, KL_CF_META, kl_iter_key(it), kl_iter_value(it));
+        }
+    }
+    rc = kl_iter_end(it, KL_OK, err);
+    rc = rc == KL_OK ? kl__replicate(e, &first, 1, err) : rc;
+    rc = rc == KL_OK ? kl__commit(e, &first, 1, err) : rc;
+    kl_batch_clear(batch);
+    return rc;
+}
+
+static void run_resume(struct kl_task *t) {
+    struct cluster_event *x = KL_CONTAINER_OF(t, struct cluster_event, task);
+    struct kl_err err;
+    kl_err_clear(&err);
+    if (kl__resume_leader_work(x->engine, &err) != KL_OK && !x->engine->follows) {
+        kl_log_error(TARGET,
+            "could not resume the previous leader's unfinished work, which is left for the next leader: %s", err.msg);
+    }
+    free(x);
+}
+
+/* Prepares the engine to accept writes after this node is elected, and schedules the resumption of unfinished work. If
+ * the initial commits fail, the engine keeps rejecting writes until kl__retry_leadership succeeds. Runs on the writer
+ * thread. */
+static void become_leader(struct kl_engine *e) {
+    struct kl_err err;
+    kl_err_clear(&err);
+    enum kl_rc rc = bootstrap_cluster(e, &err);
+    rc = rc == KL_OK ? kl__format_begin(e, &err) : rc;
+    bool is_retry = e->leadership_pending;
+    /* Retry after a failure, except after KL_E_COMMIT_UNKNOWN, which ends this node's leadership. */
+    e->leadership_pending = rc != KL_OK && rc != KL_E_COMMIT_UNKNOWN;
+    if (rc != KL_OK) {
+        if (!is_retry) {
+            kl_log_warn(TARGET, "could not write the cluster's first log entry, will retry: %s", err.msg);
+        }
+        return;
+    }
+    for (unsigned i = 0; i < e->n_shards; i++) {
+        free(e->shards[i].max_keys);
+        e->shards[i].max_keys = NULL;
+    }
+    e->first_id = kl_snowflake_next(e->o.ids);
+    kl__standing_become_leader(e);
+    e->follows = false;
+    struct cluster_event *x = kl_xcalloc(1, sizeof(*x));
+    x->engine = e;
+    x->task.run = run_resume;
+    if (kl_pool_post(e->background, &x->task) != KL_OK) {
+        free(x);
+    }
+}
+
+static void run_retry(struct kl_task *t) {
+    struct cluster_event *x = KL_CONTAINER_OF(t, struct cluster_event, task);
+    if (x->engine->leadership_pending && x->engine->leads && !x->engine->broken) {
+        kl__writer_flush(&x->engine->writers[0]);
+        become_leader(x->engine);
+    }
+    free(x);
+}
+
+void kl__retry_leadership(struct kl_engine *e) {
+    if (e->cluster != NULL && e->follows) {
+        post_event(e, kl_xcalloc(1, sizeof(struct cluster_event)), run_retry);
+    }
+}
+
+static void become_follower(struct kl_engine *e) {
+    struct kl_err err;
+    e->follows = true;
+    /* Retain the whole Raft log, so that if this node is elected again, no entry is discarded before it knows which
+     * entries backups have yet to archive. */
+    kl_cluster_retain_log(e->cluster, 0);
+    kl_topics_wake_all(e->topics); /* waiting consumers retry at the new leader */
+    kl__open_end_all(e);
+    if (kl__jobs_start(e->jobs, false, &err) != KL_OK) {
+        kl_log_error(TARGET, "could not reload jobs, so system.jobs may be stale: %s", err.msg);
+    }
+}
+
+/* Handles a role change on the writer thread, after flushing its pending commands. */
+static void run_role(struct kl_task *t) {
+    struct cluster_event *x = KL_CONTAINER_OF(t, struct cluster_event, task);
+    struct kl_engine *e = x->engine;
+    kl__writer_flush(&e->writers[0]);
+    kl__writer_refresh(&e->writers[0]);
+    if (x->is_leader != e->leads && !e->broken) {
+        if (x->is_leader) {
+            kl__relay_finish(e);
+        }
+        e->leads = x->is_leader;
+        kl_log_info(TARGET, "this server is now %s", x->is_leader ? "the leader" : "a follower");
+        kl__relay_set_term(e, x->is_leader ? x->term : 0);
+        if (x->is_leader) {
+            become_leader(e);
+        } else {
+            become_follower(e);
+        }
+    }
+    free(x);
+}
+
+static void on_role(void *ctx, bool leads, uint64_t term) {
+    struct cluster_event *x = kl_xcalloc(1, sizeof(*x));
+    x->term = term;
+    x->is_leader = leads;
+    post_event(ctx, x, run_role);
+}
+
+/* ---- disk and clock ---- */
+
+/* Returns the free space level of the store. Also restarts the node if the store is deadlocked, because the cluster
+ * thread calls this periodically, even while the writer thread and its timers are blocked. */
+static enum kl_disk_space poll_disk_space(void *ctx) {
+    struct kl_engine *e = ctx;
+    struct kl_store *s = e->o.store;
+    if (!e->requested_restart && kl_store_is_deadlocked(s)) {
+        kl_log_error(TARGET, "restarting because RocksDB did not resume writes after the disk was full");
+        e->requested_restart = true;
+        kill(getpid(), KL_ENGINE_RESTART);
+    }
+    if (kl_store_is_writable(s)) {
+        return KL_SPACE_AMPLE;
+    }
+    return kl_store_is_full(s) ? KL_SPACE_NONE : KL_SPACE_LOW;
+}
+
+/* Resets a follower's id generator after the clock was corrected backward. The generator is monotonic, so it would
+ * otherwise stay at the wrong time. The log contains no ids that this follower generated at that time, so it can safely
+ * restart after the highest logged id. */
+static void run_clock(struct kl_task *t) {
+    struct cluster_event *x = KL_CONTAINER_OF(t, struct cluster_event, task);
+    struct kl_engine *e = x->engine;
+    if (e->follows) {
+        atomic_store(&e->o.ids->state, 0);
+        kl_snowflake_observe(e->o.ids, KL_MAX((int64_t)e->last_seq, (int64_t)e->stream_seq));
+        e->first_id = kl_snowflake_next(e->o.ids);
+        for (unsigned i = 0; i < e->n_shards; i++) {
+            kl__streams_limit_horizon(e->shards[i].streams, e->first_id);
+        }
+    }
+    free(x);
+}
+
+static void on_clock(void *ctx) { post_event(ctx, kl_xcalloc(1, sizeof(struct cluster_event)), run_clock); }
+
+void kl__report_durable(struct kl_engine *e) {
+    struct kl_position at;
+    struct kl_err err;
+    if (e->cluster != NULL && kl_commit_log_durable(e->o.store, &at, &err) == KL_OK) {
+        kl_cluster_durable(e->cluster, at);
+    }
+}
+
+/* ---- checkpoints ---- */
+
+static void on_snapshot_received(void *ctx) { kill(getpid(), KL_ENGINE_RESTART); }
+
+struct position_call {
+    struct kl_shard_call call;
+    struct kl_engine *engine;
+    struct kl__wait wait;
+    enum kl_rc rc;
+    struct kl_err *err;
+};
+
+/* Writes the applied log position to the store, on the writer thread. The store normally records the position of an
+ * empty entry only with the next nonempty one, but a checkpoint must include the last membership change. */
+static void store_applied_position(struct kl_shard_call *call) {
+    struct position_call *n = KL_CONTAINER_OF(call, struct position_call, call);
+    struct kl_engine *e = n->engine;
+    const struct kl_commit empty = {KL_SHARD_META, e->shards[KL_SHARD_META].batch, e->last_seq};
+    n->rc = e->broken || e->applied.index == 0
+                ? kl_fail(n->err, KL_E_AGAIN, "the store has not applied any log entry yet")
+                : kl_commit_log_apply(e->log, &e->applied, &empty, 1, n->err);
+    kl_batch_clear(empty.batch);
+    kl__wait_done(&n->wait);
+}
+
+/* Creates a checkpoint of the store for a snapshot transfer. Involves the writer thread only if the stored position is
+ * outdated, because the writer may be waiting for the very node that needs the checkpoint. */
+static enum kl_rc create_checkpoint(void *ctx, const char *path, struct kl_position *ret, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    struct position_call n = {.call = {.shard = KL_SHARD_META, .run = store_applied_position}, .engine = e, .err = err};
+    struct kl_cluster_state s = {0};
+    struct kl_position stored;
+    if (e->cluster != NULL) {
+        kl_cluster_state(e->cluster, &s);
+    }
+    if (kl_commit_log_applied(e->o.store, &stored, err) != KL_OK || stored.index < s.applied_index) {
+        kl__wait_init(&n.wait);
+        kl_engine_call_always(e, &n.call);
+        kl__wait_for(&n.wait);
+        kl__wait_deinit(&n.wait);
+    }
+    KL_TRY(n.rc);
+    return kl_commit_log_checkpoint(e->o.store, path, ret, err);
+}
+
+/* ---- joining ---- */
+
+struct join_call {
+    struct kl_shard_call call;
+    struct kl_engine *engine;
+    struct kl_cluster_options options;
+    struct kl__wait wait;
+    enum kl_rc rc;
+    struct kl_err *err;
+};
+
+static void serve_peer_requests(struct kl_engine *e) {
+    const struct kl_peer_source kinds[] = {kl__consumer_requests, kl__list_requests, kl__kill_requests,
+        kl__audit_peer_source, kl__durable_notifications, kl__login_peer_source, kl__provision_peer_source,
+        kl__text_extend_requests, kl__temporary_requests, kl__call_peer_source};
+    for (size_t i = 0; i < KL_LEN(kinds); i++) {
+        kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = kinds[i].kind, .handle = kinds[i].handle, .ctx = e});
+    }
+}
+
+/* Opens the cluster and registers the handlers for peer requests. Runs on the writer thread, so that thread cannot
+ * process a cluster event before e->cluster is set. */
+static void run_join(struct kl_shard_call *call) {
+    static const struct kl_cluster_ops ops = {.committed = on_committed,
+        .role = on_role,
+        .failed = on_failed,
+        .disk_space = poll_disk_space,
+        .clock_went_back = on_clock,
+        .snapshot_received = on_snapshot_received,
+        .checkpoint = create_checkpoint};
+    struct join_call *j = KL_CONTAINER_OF(call, struct join_call, call);
+    struct kl_engine *e = j->engine;
+    struct kl_cluster *c;
+    j->rc = kl_commit_log_applied(e->o.store, &e->applied, j->err);
+    j->options.has_data = j->rc == KL_E_NOT_FOUND;
+    j->rc = j->options.has_data ? KL_OK : j->rc;
+    j->options.ops = &ops;
+    j->options.ctx = e;
+    j->options.applied = e->applied;
+    j->rc = j->rc == KL_OK ? kl_cluster_open(&j->options, &c, j->err) : j->rc;
+    if (j->rc == KL_OK) {
+        e->cluster = c;
+        kl_cluster_retain_log(c, 0);
+        kl__backup_serve(e, c);
+        kl__digests_serve(e);
+        kl__ddl_cluster_serve(e);
+        e->repair = kl__repair_start(e);
+        e->peer_pools = kl__peer_pools_new(j->options.commit_timeout_ms);
+        serve_peer_requests(e);
+        e->relay_out = kl__relay_out_new(e, c);
+        e->relay_in = kl__relay_in_start(e, c);
+    }
+    kl__wait_done(&j->wait);
+}
+
+enum kl_rc kl_engine_join(struct kl_engine *e, const struct kl_cluster_options *o, struct kl_err *err) {
+    struct join_call j = {.call = {.shard = KL_SHARD_META, .run = run_join}, .engine = e, .options = *o, .err = err};
+    KL_ASSERT(e->follows && e->cluster == NULL);
+    kl__wait_init(&j.wait);
+    kl_engine_call_always(e, &j.call);
+    kl__wait_for(&j.wait);
+    kl__wait_deinit(&j.wait);
+    return j.rc;
+}
+
+bool kl_engine_has_streams(const struct kl_engine *e) { return kl__relay_is_current(e); }
+
+bool kl_engine_wait_for_streams(struct kl_engine *e) {
+    struct kl_err err;
+    return kl__relay_wait(e, &err) == KL_OK;
+}
+
+void kl_engine_sync_streams(struct kl_engine *e) {
+    struct kl_err err;
+    if (kl__relay_await_copies(e, 0, &err) != KL_OK) {
+        kl_log_warn("cluster", "STREAM rows may be lost when this server stops: %s", err.msg);
+    }
+}
+
+bool kl_engine_left_cluster(const struct kl_engine *e) { return e->out_of_cluster; }
+
+struct kl_cluster *kl_engine_cluster(const struct kl_engine *e) {
+    return e->cluster;
+}

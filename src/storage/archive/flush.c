@@ -1,0 +1,421 @@
+/* A flush moves the oldest rows of a partition from the hot store into a segment, in four steps:
+ *
+ *   begin    from now on, the writer adds a delete mark for each version up to _seq X that it removes
+ *            (kl__flush_watermark)
+ *   write    the rows of a snapshot up to X are written to a Parquet file in the partition's storage
+ *   commit   the writer adds one record to the seg column family; later readers find the rows in the segment, and
+ *            earlier snapshots still find them in the hot store
+ *   purge    the hot copies, which are no longer read, are deleted
+ *
+ * Versions that were replaced or deleted while the file was written are included in it, and hidden by their delete
+ * marks. A crash before the commit leaves an unreferenced file. A crash after it leaves hot copies, which the
+ * partition's next flush deletes. Delete marks without a segment have no effect.
+ *
+ * Each step ends with a sync. Several threads flush partitions concurrently, so that they share disk syncs and commits.
+ * Flushing thousands of users with a few rows each therefore takes only seconds. */
+#include "storage/archive/archive.h"
+#include "storage/archive/segment_writer.h"
+
+#include <stdlib.h>
+
+#define COPIES 256 /* number of already archived rows deleted from the hot store per commit */
+/* if fewer rows than this were archived, they are deleted from the hot store individually, not as a range */
+#define FEW 4096
+#define VALUES_BYTES ((size_t)64 << 20)
+#define LISTED_MAX 10000 /* maximum number of partitions listed at a time */
+#define THREADS 32       /* maximum number of flush threads; high because they mostly wait for the disk */
+
+/* ---- state and writer commands ---- */
+
+struct listed {
+    struct listed *next;
+    struct kl_scope scope; /* the partition's scope; the bytes of its user name are allocated after this struct */
+};
+
+/* The state of a flush job, shared by the threads that flush its partitions. */
+struct flushes {
+    struct kl__segment_build m; /* used only by the job's own thread */
+    struct kl__job *job;
+    bool only_due;
+    size_t partitions, listed;
+    pthread_mutex_t lock;
+    /* The following fields are protected by lock while the threads run. */
+    struct listed *list;
+    size_t done; /* partitions finished, used for progress because counting rows would add a tenth to the flush time */
+    uint64_t rows, files, merged, bytes;
+    enum kl_rc rc; /* result of the first partition that failed */
+    struct kl_err err;
+};
+
+/* The state of one thread of a flush job. */
+struct flush {
+    struct kl__segment_build m;
+    struct flushes *all;
+    int64_t watermark, upto;
+    int64_t limit;      /* the flush policy keeps the rows above this _seq hot */
+    size_t n;           /* number of rows in the current segment */
+    const int64_t *few; /* _seq values of the archived rows that the writer deletes from the hot store next */
+    size_t n_few;
+    /* First _seq of the range of archived rows to delete from the hot store; the range ends at `watermark`. */
+    int64_t first_copy;
+    int64_t first; /* oldest _seq flushed from the partition, or 0 if not yet known */
+    uint64_t rows, files, merged, bytes;
+};
+
+static struct flush *flush_of(struct kl__cmd *c) { return KL_CONTAINER_OF(KL__SEGMENT_BUILD_OF(c), struct flush, m); }
+
+static enum kl_rc apply_begin(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct flush *f = flush_of(c);
+    (void)w;
+    f->upto = kl__flushing_begin(s, f->m.table->id, f->m.scope.user);
+    f->upto = KL_MIN(f->upto, f->limit);
+    return KL_OK;
+}
+
+static enum kl_rc apply_end(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct flush *f = flush_of(c);
+    (void)w;
+    kl__flushing_end(s, f->m.table->id, f->m.scope.user);
+    return KL_OK;
+}
+
+static enum kl_rc apply_commit(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct kl__segment_build *m = KL__SEGMENT_BUILD_OF(c);
+    char table[KL__COLD_KEY_BYTES];
+    KL_TRY(kl__segment_build_may_commit(m, w, &c->err));
+    kl__segment_build_put(m, w, s, m->segment.last_seq);
+    kl_batch_put(s->batch, KL_CF_META, kl__cold_table_key(m->table->id, m->scope.shard, table), KL_S("\x01"));
+    return KL_OK;
+}
+
+/* ---- reading the rows ---- */
+
+/* A row source that returns at most KL__SEGMENT_ROWS rows of another source, and reports progress. */
+struct limited {
+    struct kl_source source;
+    struct kl_source *from;
+    struct flush *flush;
+};
+
+/* Returns the next row and updates the job's progress. Returns KL_E_END once the segment is full. */
+static enum kl_rc limited_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct limited *t = KL_CONTAINER_OF(source, struct limited, source);
+    struct flush *f = t->flush;
+    if (f->n == KL__SEGMENT_ROWS) {
+        return KL_E_END;
+    }
+    KL_TRY(t->from->next(t->from, row, err));
+    f->n++;
+    /* Estimate the job's progress from the row's _seq, assuming that _seq values are evenly distributed. A job with
+     * several partitions reports the number of finished partitions instead. */
+    f->first = f->first == 0 ? row[0].i : f->first;
+    if (f->all->partitions == 1) {
+        kl__job_progress(f->all->job, (double)(row[0].i - f->first) / (double)KL_MAX(f->upto - f->first, (int64_t)1));
+    }
+    return KL_OK;
+}
+
+static void limited_close(struct kl_source *source) { (void)source; }
+
+static enum kl_rc write_rows(struct flush *f, struct kl_snapshot *snap, struct kl_arena *values, struct kl_err *err) {
+    struct limited limited = {.source = {.next = limited_next, .close = limited_close}, .flush = f};
+    struct kl_scan scan;
+    KL_TRY(kl__segment_build_refresh(&f->m, err));
+    KL_TRY(kl__segment_build_scan(&f->m, snap, values, &scan, err));
+    scan.after_seq = f->watermark;
+    scan.upto_seq = f->upto;
+    KL_TRY(kl__scan_rows(f->m.engine, &scan, &limited.from));
+    enum kl_rc rc = kl__segment_build_write(&f->m, &limited.source, err);
+    limited.from->close(limited.from);
+    return rc;
+}
+
+/* ---- hot copies ---- */
+
+static struct kl_slice key_of(const struct flush *f, int64_t seq, struct kl_key *key) {
+    kl_key_row(key, &f->m.scope, f->m.table->id, seq);
+    return kl_key_view(key);
+}
+
+/* Deletes a group of already archived rows from the hot store in the writer's next batch. The job's thread does not
+ * write the deletions itself, because it has a low priority and could hold the store's log while waiting for a CPU. */
+static enum kl_rc apply_few(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct flush *f = flush_of(c);
+    struct kl_key key;
+    (void)w;
+    for (size_t i = 0; i < f->n_few; i++) {
+        kl_batch_del(s->batch, KL_CF_ROW, key_of(f, f->few[i], &key));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc delete_few(struct flush *f, const int64_t *seqs, size_t n, struct kl_err *err) {
+    for (size_t at = 0; at < n; at += COPIES) {
+        f->few = seqs + at;
+        f->n_few = KL_MIN(n - at, (size_t)COPIES);
+        KL_TRY(kl_fault_check("flush.copies", err));
+        KL_TRY(kl__segment_build_step(&f->m, apply_few, err));
+    }
+    return KL_OK;
+}
+
+/* Deletes the archived rows from the hot store with a range deletion. While the range deletion is in the same file or
+ * memtable as the deleted keys, an iterator steps through those keys one by one without checking its bound. The last
+ * key is therefore deleted individually, outside the range, so that a backward scan checks its bound there and
+ * stops. */
+static enum kl_rc apply_many(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct flush *f = flush_of(c);
+    struct kl_key first, last;
+    (void)w;
+    kl_batch_del_range(s->batch, KL_CF_ROW, key_of(f, f->first_copy, &first), key_of(f, f->watermark, &last));
+    kl_batch_del(s->batch, KL_CF_ROW, kl_key_view(&last));
+    return KL_OK;
+}
+
+/* Deletes all hot rows up to the partition's last archived _seq. Every reader of the partition must check all of its
+ * range deletions, so one is used only for many rows, where deleting each key would dominate the flush time. */
+static enum kl_rc delete_copies(struct flush *f, struct kl_err *err) {
+    struct kl__partition p = {.engine = f->m.engine, .table = f->m.table, .scope = f->m.scope};
+    int64_t seqs[FEW];
+    size_t n = 0;
+    struct kl_iter *it = kl__partition_iter(&p, KL_CF_ROW);
+    for (kl_iter_seek_first(it); n < FEW && kl_iter_valid(it) && kl_key_row_seq(kl_iter_key(it)) <= f->watermark;
+         kl_iter_next(it)) {
+        seqs[n++] = kl_key_row_seq(kl_iter_key(it));
+    }
+    enum kl_rc rc = kl_iter_status(it, err);
+    kl_iter_free(it);
+    if (rc != KL_OK || n < FEW) {
+        return rc != KL_OK ? rc : delete_few(f, seqs, n, err);
+    }
+    f->first_copy = seqs[0];
+    KL_TRY(kl_fault_check("flush.copies", err));
+    return kl__segment_build_step(&f->m, apply_many, err);
+}
+
+/* ---- flushing a partition ---- */
+
+static void notify_listener(const struct flush *f) {
+    const struct kl_engine_listener *l = &f->m.engine->o.listener;
+    const struct kl_flushed flushed = {
+        .table = f->m.table, .user = f->m.scope.user, .rows = f->m.segment.rows, .last_seq = f->m.segment.last_seq};
+    if (l->flushed != NULL) {
+        l->flushed(l->ctx, &flushed);
+    }
+}
+
+/* Flushes one segment of the partition, and then compacts the newest segments. Returns KL_E_END if there were no
+ * rows. */
+static enum kl_rc flush_segment(struct flush *f, struct kl_err *err) {
+    struct kl_err ignored;
+    struct kl_arena values;
+    if (f->first == 0) { /* a crash or failure in the last flush may have left archived rows in the hot store */
+        KL_TRY(kl__watermark(&(struct kl__partition){.engine = f->m.engine, .table = f->m.table, .scope = f->m.scope},
+            &f->watermark, err));
+        KL_TRY(delete_copies(f, err));
+    }
+    if (f->limit <= f->watermark) {
+        return KL_E_END;
+    }
+    KL_TRY(kl_fault_check("flush.begin", err));
+    KL_TRY(kl__segment_build_step(&f->m, apply_begin, err));
+    kl_arena_init(&values, VALUES_BYTES);
+    struct kl_snapshot *snap = kl_snapshot_take(f->m.engine->o.store);
+    enum kl_rc rc = write_rows(f, snap, &values, err);
+    kl_snapshot_release(f->m.engine->o.store, snap);
+    kl_arena_deinit(&values);
+    kl__segment_build_step(&f->m, apply_end, &ignored);
+    if (rc == KL_OK) {
+        f->rows += f->m.segment.rows;
+        f->files++;
+        f->bytes += f->m.segment.bytes;
+        notify_listener(f);
+        f->watermark = f->m.segment.last_seq;
+        rc = delete_copies(f, err);
+    }
+    return rc == KL_OK ? kl__compact_partition(&f->m, false, NULL, &f->merged, err) : rc;
+}
+
+/* Flushes the hot rows of a partition, or those that its policy selects, one segment at a time. */
+static enum kl_rc flush_partition(struct flush *f, const struct kl_scope *scope, struct kl_err *err) {
+    enum kl_rc rc;
+    f->m.scope = *scope;
+    f->first = 0;
+    f->limit = KL_SEQ_MAX;
+    if (f->all->only_due) {
+        KL_TRY(kl__flush_due(f->m.engine, f->m.table, scope, &f->limit, err));
+    }
+    if (f->limit == 0) {
+        return KL_OK;
+    }
+    do {
+        kl_arena_reset(&f->m.arena);
+        f->n = 0;
+        if (*f->m.stop) {
+            return kl_fail(err, KL_E_CANCELLED, "the flush was stopped");
+        }
+        kl__cold_lock_shared(f->m.engine, f->m.table->id);
+        rc = flush_segment(f, err);
+        kl__cold_unlock(f->m.engine, f->m.table->id);
+    } while (rc == KL_OK && (f->n == KL__SEGMENT_ROWS || f->m.segment.bytes >= kl__segment_max_bytes(f->m.engine)));
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+/* ---- flushing many partitions ---- */
+
+static struct listed *take_listed(struct flushes *all) {
+    pthread_mutex_lock(&all->lock);
+    struct listed *l = all->rc == KL_OK ? all->list : NULL;
+    all->list = l != NULL ? l->next : all->list;
+    pthread_mutex_unlock(&all->lock);
+    return l;
+}
+
+static void end_partition(struct flushes *all, enum kl_rc rc, const struct kl_err *err) {
+    pthread_mutex_lock(&all->lock);
+    if (rc != KL_OK && all->rc == KL_OK) {
+        all->rc = rc;
+        all->err = *err;
+    }
+    all->done++;
+    kl__job_progress(all->job, (double)all->done / (double)KL_MAX(all->partitions, all->done));
+    pthread_mutex_unlock(&all->lock);
+}
+
+/* Flushes partitions from the shared list until it is empty or one has failed, then adds its totals to the job's. Runs
+ * on each of the job's threads. */
+static void *flush_thread(void *arg) {
+    struct flushes *all = arg;
+    struct flush f = {.all = all};
+    struct listed *l;
+    struct kl_err err;
+    kl_err_clear(&err);
+    enum kl_rc rc = kl__segment_build_init(&f.m, all->m.engine, all->m.table->id, all->m.stop);
+    f.m.commit = apply_commit;
+    while ((l = take_listed(all)) != NULL) {
+        rc = rc == KL_OK ? flush_partition(&f, &l->scope, &err) : rc;
+        end_partition(all, rc, &err);
+        free(l);
+    }
+    kl__segment_build_deinit(&f.m);
+    pthread_mutex_lock(&all->lock);
+    all->rows += f.rows;
+    all->files += f.files;
+    all->merged += f.merged;
+    all->bytes += f.bytes;
+    pthread_mutex_unlock(&all->lock);
+    return NULL;
+}
+
+static void free_list(struct flushes *all) {
+    for (struct listed *l = all->list, *next; l != NULL; l = next) {
+        next = l->next;
+        free(l);
+    }
+    all->list = NULL;
+    all->listed = 0;
+}
+
+/* Flushes the listed partitions on up to THREADS threads, and empties the list. Returns the first error. */
+static enum kl_rc flush_listed(struct flushes *all, struct kl_err *err) {
+    pthread_t threads[THREADS];
+    size_t n = 1; /* number of threads, starting at 1 for the calling thread */
+    while (n < KL_MIN(all->listed, (size_t)THREADS) && kl_thread_start(&threads[n], flush_thread, all) == 0) {
+        n++;
+    }
+    flush_thread(all);
+    while (--n > 0) {
+        pthread_join(threads[n], NULL);
+    }
+    free_list(all);
+    if (all->rc != KL_OK) {
+        *err = all->err;
+    }
+    return all->rc;
+}
+
+static void list_partition(struct flushes *all, const struct kl_scope *scope) {
+    struct listed *l = kl_xmalloc(sizeof(*l) + scope->user.len);
+    *l = (struct listed){all->list, {scope->shard, scope->kind, kl_slice(l + 1, scope->user.len)}};
+    if (scope->user.len > 0) {
+        memcpy(l + 1, scope->user.ptr, scope->user.len);
+    }
+    all->list = l;
+    all->listed++;
+}
+
+static enum kl_rc each_partition(struct flushes *all, kl__visit_partition *visit, struct kl_err *err) {
+    if (all->only_due) {
+        return kl__flush_each_due(all->m.engine, all->m.table->id, visit, all, err);
+    }
+    return kl__each_partition_in(all->m.engine, KL_CF_ROW, all->m.table->id, visit, all, err);
+}
+
+static enum kl_rc check_stop(const struct flushes *all, struct kl_err *err) {
+    return *all->m.stop ? kl_fail(err, KL_E_CANCELLED, "the flush was stopped") : KL_OK;
+}
+
+static enum kl_rc find_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct flushes *all = ctx;
+    KL_TRY(check_stop(all, err));
+    if (all->partitions++ < LISTED_MAX) {
+        list_partition(all, scope);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc find_and_flush(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct flushes *all = ctx;
+    KL_TRY(check_stop(all, err));
+    list_partition(all, scope);
+    return all->listed == LISTED_MAX ? flush_listed(all, err) : KL_OK;
+}
+
+/* Finds and flushes the table's partitions. Finding them is slow because the scan must skip every recently archived
+ * row, so the list from the first scan is used directly unless it exceeds LISTED_MAX. In that case, a second scan
+ * flushes them in groups. */
+static enum kl_rc flush_partitions(struct flushes *all, struct kl_err *err) {
+    enum kl_rc rc = each_partition(all, find_partition, err);
+    if (rc == KL_OK && all->partitions > LISTED_MAX) {
+        free_list(all);
+        rc = each_partition(all, find_and_flush, err);
+    }
+    rc = rc == KL_OK ? flush_listed(all, err) : rc;
+    free_list(all);
+    return rc;
+}
+
+/* Runs a flush job, and then reclaims the space in the hot store. Returns KL_E_UNCHANGED if there was nothing to
+ * flush. */
+static enum kl_rc run_flush(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
+    struct flushes all = {.job = job, .lock = PTHREAD_MUTEX_INITIALIZER};
+    int64_t start_ns = kl_clock_mono_ns();
+    if (kl__segment_build_init(&all.m, e, kl__job_table(job), kl__job_stop(job)) != KL_OK) {
+        enum kl_rc rc = kl__segment_build_ended(&all.m, KL_OK, err);
+        kl__segment_build_deinit(&all.m);
+        return rc;
+    }
+    const struct kl_table *t = all.m.table;
+    all.only_due = kl_slice_eq(kl_slice_str(kl__job_subject(job)), KL__FLUSH_DUE);
+    kl__cold_register_table(e, t->id);
+    kl__job_set_message(job, "Moving rows of %s", t->qualified.ptr);
+    enum kl_rc rc = flush_partitions(&all, err);
+    kl__job_set_message(job, "Flushed %s:%s successfully (%llu rows, %llu files)", t->ns, t->name,
+        (unsigned long long)all.rows, (unsigned long long)all.files);
+    rc = kl__segment_build_ended(&all.m, rc, err);
+    kl__segment_build_deinit(&all.m);
+    /* Reclaim twice the bytes written, because rows take at least twice as much space in the hot store as in a
+     * segment. */
+    if (rc == KL_OK) {
+        rc = kl_store_reclaim(e->o.store, KL_CF_ROW, 2 * all.bytes, err);
+    }
+    if (all.merged > 0 || rc != KL_OK) {
+        kl__garbage_sweep(e, 0);
+    }
+    if (all.files > 0) {
+        kl_histogram_ns_shared(&e->flush_ns, kl_clock_mono_ns() - start_ns);
+    }
+    return rc == KL_OK && all.files == 0 ? KL_E_UNCHANGED : rc;
+}
+
+const struct kl__job_kind kl__flush_kind = {"flush", "FL", 0, true, run_flush, NULL};

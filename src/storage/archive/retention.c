@@ -1,0 +1,230 @@
+/* Removes tombstones whose retention period has passed. Runs on the background thread.
+ *
+ * Each table has a garbage-collection horizon: a _seq at or below which tombstones may have been removed. It is stored
+ * together with the _seq up to which its tombstones have expired:
+ *
+ *   key     KL_META_GC_HORIZON u8 | table id u32 be
+ *   value   version u8 (2) | horizon i64 le | swept i64 le       version 1 has one number for both
+ *
+ * Both values are raised to the current time minus the retention period, and committed. Only then does the due list
+ * remove a partition's tombstones below them. A subscriber that resumes from below the horizon therefore always
+ * gets a full snapshot, even if the clock has changed. The horizon of a restored table is the time of the restore,
+ * although its tombstones are kept for their full retention period. */
+#include "storage/archive/archive.h"
+#include "storage/scan/scan.h"
+#include "storage/shard/due.h"
+
+#include <stdlib.h>
+
+#define TARGET "retention"
+#define KEYS_PER_COMMAND 500
+#define VALUE_BYTES 17
+
+struct horizon {
+    /* garbage-collection horizon, and the _seq up to which tombstones have been swept; swept <= seq */
+    int64_t seq, swept;
+};
+/* A command that stores a table's garbage-collection horizon or removes tombstones. The background thread waits for its
+ * commit. */
+struct step {
+    struct kl__awaited wait;
+    struct kl_slice put_key, put_value;
+    const struct kl_key *del;
+    size_t n_del;
+};
+
+static struct kl_slice map_key(const uint32_t *table) { return kl_slice(table, sizeof(*table)); }
+
+static struct horizon find_horizon(struct kl_engine *e, uint32_t table) {
+    pthread_mutex_lock(&e->gc_horizons_lock);
+    const struct horizon *h = kl_map_get(&e->gc_horizons, map_key(&table));
+    struct horizon found = h != NULL ? *h : (struct horizon){0};
+    pthread_mutex_unlock(&e->gc_horizons_lock);
+    return found;
+}
+
+int64_t kl__gc_horizon(struct kl_engine *e, uint32_t table) { return find_horizon(e, table).seq; }
+int64_t kl__gc_swept(struct kl_engine *e, uint32_t table) { return find_horizon(e, table).swept; }
+
+int64_t kl_engine_gc_horizon(struct kl_engine *e, struct kl_table *t, struct kl_slice user) {
+    if (t->type == KL_TABLE_STREAM) {
+        struct kl_scope scope = kl_table_scope(t, user, e->user_shards);
+        return kl__stream_gc_horizon(kl__shard(e, scope.shard)->streams, t->id, scope.user);
+    }
+    return kl__gc_horizon(e, t->id);
+}
+
+static void raise_horizon(struct kl_engine *e, uint32_t table, struct horizon to) {
+    pthread_mutex_lock(&e->gc_horizons_lock);
+    struct horizon *h = kl_map_get(&e->gc_horizons, map_key(&table));
+    if (h == NULL) {
+        h = kl_xcalloc(1, sizeof(*h));
+        kl_map_put(&e->gc_horizons, map_key(&table), h);
+    }
+    h->seq = KL_MAX(h->seq, to.seq);
+    h->swept = KL_MAX(h->swept, to.swept);
+    pthread_mutex_unlock(&e->gc_horizons_lock);
+}
+
+static struct kl_slice horizon_value(struct horizon h, char value[VALUE_BYTES]) {
+    value[0] = 2;
+    memcpy(value + 1, &h.seq, 8);
+    memcpy(value + 9, &h.swept, 8);
+    return kl_slice(value, VALUE_BYTES);
+}
+
+void kl__gc_horizon_raise(struct kl_engine *e, struct kl_batch *b, uint32_t table, int64_t seq) {
+    char key[KL_TABLE_KEY_BYTES], value[VALUE_BYTES];
+    struct horizon h = {KL_MAX(seq, kl__gc_horizon(e, table)), kl__gc_swept(e, table)};
+    kl_batch_put(b, KL_CF_META, kl_table_key(KL_META_GC_HORIZON, table, key), horizon_value(h, value));
+    raise_horizon(e, table, h);
+}
+
+enum kl_rc kl__gc_horizon_read(struct kl_engine *e, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
+    struct kl_reader k, v;
+    kl_reader_init(&k, kl_slice_from(key, 1));
+    kl_reader_init(&v, value);
+    uint32_t table = kl_read_be32(&k);
+    uint8_t version = kl_read_u8(&v);
+    struct horizon h = {.seq = (int64_t)kl_read_le64(&v)};
+    h.swept = version == 1 ? h.seq : (int64_t)kl_read_le64(&v);
+    if (k.failed || v.failed || version < 1 || version > 2) {
+        return kl_fail(err, KL_E_CORRUPT, "a retention record is corrupt");
+    }
+    raise_horizon(e, table, h);
+    return KL_OK;
+}
+
+enum kl_rc kl__retention_load(struct kl_engine *e, struct kl_err *err) {
+    struct kl_iter *it = kl_record_iter(e->o.store, KL_META_GC_HORIZON, NULL);
+    enum kl_rc rc = KL_OK;
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        rc = kl__gc_horizon_read(e, kl_iter_key(it), kl_iter_value(it), err);
+    }
+    return kl_iter_end(it, rc, err);
+}
+
+void kl__retention_free(struct kl_engine *e) {
+    struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(&e->gc_horizons, &it)) != NULL;) {
+        free(en->value);
+    }
+    kl_map_deinit(&e->gc_horizons);
+}
+
+/* ---- commands for the writer threads ---- */
+
+static enum kl_rc apply_step(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct step *st = KL_CONTAINER_OF(c, struct step, wait.cmd);
+    (void)w;
+    if (st->put_key.len > 0) {
+        kl_batch_put(s->batch, KL_CF_META, st->put_key, st->put_value);
+    }
+    for (size_t i = 0; i < st->n_del; i++) {
+        kl_batch_del(s->batch, KL_CF_ROW, kl_key_view(&st->del[i]));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc run_step(struct kl_engine *e, uint16_t shard, struct step *st, struct kl_err *err) {
+    kl__awaited_init(&st->wait, e, shard, apply_step);
+    return kl__awaited_end(&st->wait, kl__cmd_post(&st->wait.cmd), err);
+}
+
+/* ---- removing tombstones ---- */
+
+static enum kl_rc advance_table(struct kl_engine *e, const struct kl_table *t, struct kl_err *err) {
+    int64_t upto = kl_snowflake_floor(kl_clock_wall_ms() - kl_table_retention_ms(t));
+    if (upto <= kl__gc_swept(e, t->id)) {
+        return KL_OK;
+    }
+    char key[KL_TABLE_KEY_BYTES], value[VALUE_BYTES];
+    struct horizon h = {KL_MAX(upto, kl__gc_horizon(e, t->id)), upto};
+    struct step raise = {.put_key = kl_table_key(KL_META_GC_HORIZON, t->id, key), .put_value = horizon_value(h, value)};
+    KL_TRY(run_step(e, KL_SHARD_META, &raise, err));
+    raise_horizon(e, t->id, h);
+    return KL_OK;
+}
+
+static int64_t expiry_s(const struct kl_table *t, int64_t seq) {
+    return kl__due_round(kl_snowflake_ms(seq) + kl_table_retention_ms(t), kl_table_retention_ms(t) / 10000);
+}
+
+static bool is_tombstone(struct kl_slice key, struct kl_slice row) {
+    struct kl_row_head head;
+    return kl_row_head(row, kl_key_row_seq(key), &head) == KL_OK && head.tombstone;
+}
+
+static void schedule_tombstone(const struct kl__due_record *record, struct kl__due_key *key) {
+    if (is_tombstone(record->key, record->value)) {
+        const struct kl_table *t = kl_cat_table_by_id(record->cat, record->id);
+        key->at_s = t != NULL ? expiry_s(t, kl_key_row_seq(record->key)) : record->now_s;
+    }
+}
+
+static enum kl_rc delete_keys(struct kl__due_work *work, const struct kl_key *keys, size_t n, struct kl_err *err) {
+    if (kl_key_row_seq(kl_key_view(&keys[n - 1])) > kl__gc_swept(work->engine, work->table->id)) {
+        KL_TRY(advance_table(work->engine, work->table, err));
+    }
+    if (kl_key_row_seq(kl_key_view(&keys[n - 1])) > kl__gc_swept(work->engine, work->table->id)) {
+        return kl_fail(err, KL_E_AGAIN, "the clock was set back");
+    }
+    return run_step(work->engine, work->scope.shard, &(struct step){.del = keys, .n_del = n}, err);
+}
+
+/* Removes a partition's expired tombstones, in commands of up to KEYS_PER_COMMAND keys. */
+static enum kl_rc remove_tombstones(struct kl__due_work *work, struct kl_err *err) {
+    const struct kl_table *t = work->table;
+    int64_t upto = kl_snowflake_floor(kl_clock_wall_ms() - kl_table_retention_ms(t));
+    struct kl_key part;
+    struct kl_key *keys = kl_xmalloc(KEYS_PER_COMMAND * sizeof(*keys));
+    enum kl_rc rc = KL_OK;
+    size_t n = 0;
+    kl_key_partition(&part, &work->scope, t->id);
+    struct kl_iter_options o = {.cf = KL_CF_ROW, .prefix = kl_key_view(&part)};
+    struct kl_iter *it = kl_iter_new(work->engine->o.store, &o);
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it) && !work->engine->stopping; kl_iter_next(it)) {
+        int64_t seq = kl_key_row_seq(kl_iter_key(it));
+        if (!is_tombstone(kl_iter_key(it), kl_iter_value(it))) {
+            continue;
+        }
+        if (seq > upto) {
+            work->next_s = expiry_s(t, seq);
+            break;
+        }
+        kl_key_row(&keys[n++], &work->scope, t->id, seq);
+        if (n == KEYS_PER_COMMAND) {
+            rc = delete_keys(work, keys, n, err);
+            n = 0;
+        }
+    }
+    rc = kl_iter_end(it, rc, err);
+    if (rc == KL_OK && n > 0) {
+        rc = delete_keys(work, keys, n, err);
+    }
+    free(keys);
+    return rc;
+}
+
+const struct kl__due_task kl__tombstones_task = {.action = "remove old tombstones",
+    .cf = KL_CF_ROW,
+    .schedule = schedule_tombstone,
+    .needs_table = true,
+    .run = remove_tombstones};
+
+void kl__retention_advance(struct kl_engine *e) {
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_err err;
+    enum kl_rc rc = KL_OK;
+    kl_err_clear(&err);
+    for (size_t i = 0; rc == KL_OK && i < kl_cat_n_tables(cat) && !e->stopping; i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        if (kl_table_is_stored(t)) {
+            rc = advance_table(e, t, &err);
+        }
+    }
+    if (rc != KL_OK) {
+        kl_log_error(TARGET, "could not advance the retention horizon: %s", err.msg);
+    }
+    kl_cat_release(cat);
+}

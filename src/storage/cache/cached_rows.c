@@ -1,0 +1,264 @@
+/* Stores the rows of a cached partition in _seq order, in chunks of at most KL__CHUNK_ROWS rows.
+ *
+ * Row versions are immutable, and _seq increases with each commit. A new version is therefore appended, and a replaced
+ * or deleted version is marked with the _seq of that change. Readers take no lock: chunks never move, and when the
+ * chunk list grows, the old list is kept until the partition is freed. */
+#include "storage/cache/internal.h"
+
+#include <stdlib.h>
+#include <sys/mman.h>
+
+#define FIRST_BYTES ((size_t)8 << 10)
+#define SMALL_BYTES ((size_t)256 << 10)
+#define CHUNK_BYTES ((size_t)2 << 20) /* the size of a huge page, which reduces TLB misses during a scan */
+#define ROWS_AHEAD 3                  /* number of rows by which a scan prefetches ahead */
+
+struct kl__old_chunks {
+    struct kl__old_chunks *next;
+    struct kl__cached_partition_chunk **chunks;
+};
+
+/* ---- appending ---- */
+
+static char *alloc_chunk_bytes(size_t cap) {
+    void *bytes;
+    if (cap != CHUNK_BYTES || posix_memalign(&bytes, CHUNK_BYTES, CHUNK_BYTES) != 0) {
+        return kl_xmalloc(cap);
+    }
+    madvise(bytes, CHUNK_BYTES, MADV_HUGEPAGE);
+    return bytes;
+}
+
+/* Allocates a chunk that fits a row of row_bytes, sized from the partition's average row size. Returns NULL if the
+ * cache has no space. */
+static struct kl__cached_partition_chunk *new_chunk(struct kl__cached_partition *p, size_t row_bytes) {
+    size_t expected = p->rows > 0 ? p->row_bytes / p->rows * KL__CHUNK_ROWS * 9 / 8 : FIRST_BYTES;
+    /* Limit the new chunk to the total size of the existing rows, so that at most half of the partition's allocated
+     * space is unused. */
+    size_t max_cap = KL_MIN(CHUNK_BYTES, KL_MAX(SMALL_BYTES, p->row_bytes));
+    size_t cap = KL_MAX(row_bytes, KL_MIN(max_cap, KL_MAX(FIRST_BYTES, expected)));
+    if (!kl__cached_partition_charge(p, sizeof(struct kl__cached_partition_chunk) + cap)) {
+        return NULL;
+    }
+    struct kl__cached_partition_chunk *c = kl_xcalloc(1, sizeof(*c));
+    c->bytes = alloc_chunk_bytes(cap);
+    c->cap = (uint32_t)cap;
+    return c;
+}
+
+/* Appends a chunk to the partition's list, which makes it visible to readers. The chunk must already contain a row. */
+static void publish_chunk(struct kl__cached_partition *p, struct kl__cached_partition_chunk *c) {
+    size_t n = p->n_chunks;
+    if (n == p->cap_chunks) {
+        struct kl__cached_partition_chunk **list = kl_xcalloc(n * 2 + 8, sizeof(*list)), **old_list = p->chunks;
+        if (n > 0) {
+            memcpy(list, old_list, n * sizeof(*list));
+            struct kl__old_chunks *o = kl_xcalloc(1, sizeof(*o));
+            *o = (struct kl__old_chunks){p->old, old_list};
+            p->old = o;
+        }
+        p->cap_chunks = n * 2 + 8;
+        atomic_store_explicit(&p->chunks, list, memory_order_release);
+    }
+    p->chunks[n] = c;
+    atomic_store_explicit(&p->n_chunks, n + 1, memory_order_release);
+}
+
+bool kl__cached_rows_append(struct kl__cached_partition *p, int64_t seq, struct kl_slice *row) {
+    struct kl__cached_partition_chunk *c = p->n_chunks > 0 ? p->chunks[p->n_chunks - 1] : NULL;
+    if (c == NULL || c->n == KL__CHUNK_ROWS || c->cap - c->used < row->len) {
+        c = new_chunk(p, row->len);
+    }
+    if (c == NULL) {
+        return false;
+    }
+    uint32_t i = c->n;
+    row->ptr = memcpy(c->bytes + c->used, row->ptr, row->len);
+    c->seq[i] = seq;
+    c->rows[i].at = c->used;
+    c->rows[i].len = (uint32_t)row->len;
+    c->used += (uint32_t)row->len;
+    p->row_bytes += row->len;
+    atomic_store_explicit(&c->n, i + 1, memory_order_release);
+    if (i == 0) {
+        publish_chunk(p, c);
+    }
+    p->rows++;
+    return true;
+}
+
+static struct kl_slice row_at(const struct kl__cached_partition_chunk *c, size_t i) {
+    return kl_slice(c->bytes + c->rows[i].at, c->rows[i].len);
+}
+
+void kl__cached_rows_free(struct kl__cached_partition *p) {
+    for (size_t i = 0; i < p->n_chunks; i++) {
+        free(p->chunks[i]->bytes);
+        free(p->chunks[i]);
+    }
+    free(p->chunks);
+    for (struct kl__old_chunks *o = p->old, *next; o != NULL; o = next) {
+        next = o->next;
+        free(o->chunks);
+        free(o);
+    }
+}
+
+/* ---- lookup by _seq ---- */
+
+/* The position of a row in a cached partition, as found by first_above. */
+struct found {
+    struct kl__cached_partition_chunk *chunk; /* the row's chunk, or NULL if there is no such row */
+    /* k: index of the chunk, or the number of chunks if there is no such row; i: index of the row in the chunk. */
+    size_t k, i;
+};
+
+/* Returns the position of the first row whose _seq is greater than `seq`, using binary search. */
+static struct found first_above(const struct kl__cached_partition *p, int64_t seq) {
+    size_t n_chunks = atomic_load_explicit(&p->n_chunks, memory_order_acquire), lo = 0, hi = n_chunks;
+    struct kl__cached_partition_chunk **chunks = atomic_load_explicit(&p->chunks, memory_order_acquire);
+    while (lo < hi) {
+        size_t mid = lo + (hi - lo) / 2;
+        const struct kl__cached_partition_chunk *c = chunks[mid];
+        if (c->seq[atomic_load_explicit(&c->n, memory_order_acquire) - 1] <= seq) {
+            lo = mid + 1;
+        } else {
+            hi = mid;
+        }
+    }
+    struct found f = {.chunk = lo < n_chunks ? chunks[lo] : NULL, .k = lo};
+    for (size_t n = f.chunk != NULL ? f.chunk->n : 0; n > 1; n -= n / 2) { /* branchless binary search */
+        f.i += f.chunk->seq[f.i + n / 2 - 1] <= seq ? n / 2 : 0;
+    }
+    return f;
+}
+
+static bool find_row(const struct kl__cached_partition *p, int64_t seq, struct found *ret) {
+    *ret = first_above(p, seq - 1);
+    return ret->chunk != NULL && ret->chunk->seq[ret->i] == seq;
+}
+
+bool kl__cached_partition_row(const struct kl__cached_partition *p, int64_t stamp, int64_t seq, struct kl_slice *ret) {
+    struct found f;
+    if (!find_row(p, seq, &f) || (stamp != 0 && (seq > stamp || kl__cached_row_is_dead(f.chunk, f.i, stamp)))) {
+        return false;
+    }
+    *ret = row_at(f.chunk, f.i);
+    return true;
+}
+
+bool kl__cached_rows_mark_dead(struct kl__cached_partition *p, int64_t seq, int64_t by, struct kl_slice *ret) {
+    struct found f;
+    if (!find_row(p, seq, &f) || f.chunk->rows[f.i].dead != 0) {
+        return false;
+    }
+    f.chunk->has_dead = true;
+    f.chunk->rows[f.i].dead = by;
+    p->dead++;
+    *ret = row_at(f.chunk, f.i);
+    return true;
+}
+
+/* ---- iteration ---- */
+
+static size_t rows_of(
+    const struct kl__cached_partition_pos *pos, struct kl__cached_partition_chunk *const *chunks, size_t k) {
+    return k + 1 == pos->n_chunks ? pos->last_n : chunks[k]->n;
+}
+
+void kl__cached_partition_start(const struct kl__cached_partition *p, int64_t stamp, int64_t after, int64_t upto,
+    bool backward, struct kl__cached_partition_pos *ret) {
+    struct found end = first_above(p, upto > 0 ? KL_MIN(upto, stamp) : stamp);
+    struct kl__cached_partition_chunk **chunks = atomic_load_explicit(&p->chunks, memory_order_acquire);
+    *ret = (struct kl__cached_partition_pos){
+        .stamp = stamp, .n_chunks = end.k + (end.i > 0), .last_n = end.i, .backward = backward};
+    if (end.i == 0 && end.k > 0) { /* exclude rows that were appended to the last chunk after the search */
+        const struct kl__cached_partition_chunk *c = chunks[end.k - 1];
+        for (ret->last_n = c->n; ret->last_n > 0 && c->seq[ret->last_n - 1] > stamp; ret->last_n--) {
+        }
+    }
+    ret->chunk = backward ? ret->n_chunks : 0;
+    if (backward || after <= 0) {
+        return;
+    }
+    struct found first = first_above(p, after);
+    ret->chunk = first.k + 1;
+    if (first.k < ret->n_chunks && first.chunk != NULL) { /* start in the chunk that holds the first row */
+        ret->at = first.chunk;
+        ret->end = rows_of(ret, chunks, first.k);
+        ret->i = KL_MIN(first.i, ret->end);
+    }
+}
+
+/* Moves to the next chunk in the direction of the iteration. Returns false at the end. */
+static bool next_chunk(const struct kl__cached_partition *p, struct kl__cached_partition_pos *pos) {
+    struct kl__cached_partition_chunk **chunks = atomic_load_explicit(&p->chunks, memory_order_acquire);
+    if (pos->backward ? pos->chunk == 0 : pos->chunk >= pos->n_chunks) {
+        return false;
+    }
+    size_t k = pos->backward ? --pos->chunk : pos->chunk++;
+    pos->at = chunks[k];
+    pos->end = rows_of(pos, chunks, k);
+    pos->i = pos->backward ? pos->end : 0;
+    return true;
+}
+
+/* Prefetches the start of an upcoming row, because the hardware prefetcher cannot predict where long rows begin. */
+static inline void prefetch_row(
+    const struct kl__cached_partition_chunk *c, const struct kl__cached_partition_pos *pos) {
+    /* when iterating backward, the unsigned index wraps around before row 0 and fails the bounds check */
+    size_t i = pos->backward ? pos->i - ROWS_AHEAD : pos->i + ROWS_AHEAD;
+    if (i < pos->end) {
+        const char *row = c->bytes + c->rows[i].at;
+        __builtin_prefetch(row);
+        __builtin_prefetch(row + 64);
+    }
+}
+
+bool kl__cached_partition_next(const struct kl__cached_partition *p, struct kl__cached_partition_pos *pos,
+    int64_t *ret_seq, struct kl_slice *ret) {
+    for (;;) {
+        const struct kl__cached_partition_chunk *c = pos->at;
+        while (pos->backward ? pos->i > 0 : pos->i < pos->end) {
+            size_t i = pos->backward ? --pos->i : pos->i++;
+            if (!kl__cached_row_is_dead(c, i, pos->stamp)) {
+                prefetch_row(c, pos);
+                *ret_seq = c->seq[i];
+                *ret = row_at(c, i);
+                return true;
+            }
+        }
+        if (!next_chunk(p, pos)) {
+            return false;
+        }
+    }
+}
+
+bool kl__cached_partition_next_chunk(const struct kl__cached_partition *p, struct kl__cached_partition_pos *pos,
+    int64_t after, struct kl_row_batch *ret) {
+    if ((pos->backward ? pos->i == 0 : pos->i >= pos->end) && !next_chunk(p, pos)) {
+        return false;
+    }
+    const struct kl__cached_partition_chunk *c = pos->at;
+    const size_t from = pos->backward ? 0 : pos->i, to = pos->backward ? pos->i : pos->end;
+    const size_t step = pos->backward ? (size_t)-1 : 1, first = pos->backward ? to - 1 : from;
+    size_t n = 0;
+    pos->i = pos->backward ? 0 : to;
+    if (!c->has_dead && c->seq[from] > after) {
+        for (size_t i = first; n < to - from; i += step) {
+            ret->rows[n++] = (uint16_t)i;
+        }
+    } else {
+        for (size_t k = 0, i = first; k < to - from; k++, i += step) {
+            ret->rows[n] = (uint16_t)i;
+            n += !kl__cached_row_is_dead(c, i, pos->stamp) && c->seq[i] > after;
+        }
+    }
+    ret->n = n;
+    return from == to || c->seq[to - 1] > after;
+}
+
+struct kl_slice kl__cached_partition_row_at(const struct kl__cached_partition_pos *pos, size_t at, int64_t *ret_seq) {
+    *ret_seq = pos->at->seq[at];
+    return row_at(pos->at, at);
+}

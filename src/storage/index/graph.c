@@ -1,0 +1,332 @@
+/* An HNSW nearest-neighbor graph over the vectors of rows.
+ *
+ * Rows with equal vectors share one node. Duplicates are common, because equal text produces equal embeddings. As
+ * separate nodes at distance 0, they would fill each other's neighbor lists and disconnect the graph. A node's key in
+ * the library is the index of its first row in `rows`, and its other rows are linked from that one. Vectors count as
+ * equal if their 128-bit hashes are equal.
+ *
+ * usearch implements the graph, but distances come from types/distance.c, so that rows rank the same as in a scan. For
+ * the cosine metric, vectors are normalized, and the inner product is used. Rows with a NULL vector are not indexed.
+ * They sort last, so a search that finds too few rows falls back to a scan.
+ *
+ * The statement's condition is evaluated during the graph search. If too few rows pass it, the search also falls back
+ * to a scan, which is then faster. */
+#include "storage/index/usearch.h"
+#include "storage/index/vector_internal.h"
+
+#include <fcntl.h>
+#include <math.h>
+#include <stdlib.h>
+#include <unistd.h>
+#include <xxhash.h>
+
+#define EF_SEARCH 128   /* minimum number of candidates that a search considers */
+#define MAX_SEARCHES 64 /* maximum number of concurrent searches */
+#define FIRST_CAPACITY 8192
+#define LOAD_BATCH_ROWS 4096 /* number of rows that are read from a file at a time */
+
+/* An indexed row. Rows are stored in insertion order, both in memory and in graph files. */
+struct row {
+    XXH128_hash_t hash; /* hash of the row's vector */
+    int64_t seq;
+    uint64_t next; /* 1-based index of the next row with the same vector, or 0 if there is none */
+};
+
+struct kl__graph {
+    void *index;
+    enum kl_metric metric; /* metric that is applied to the stored vectors */
+    bool unit;             /* vectors are normalized to length 1 */
+    size_t dim;
+    float *scratch; /* vector buffer for kl__graph_add */
+    struct row *rows;
+    size_t n_rows, cap_rows;
+    uint64_t *nodes; /* hash table from vector hash to the 1-based index of the node's first row; 0 marks a free slot */
+    size_t cap_nodes, n_nodes; /* capacity (a power of two) and number of used slots of `nodes` */
+};
+
+enum kl_rc kl__vector_available(struct kl_err *err) { return kl__usearch_load(err); }
+
+static enum kl_rc fail(struct kl_err *err, const char *error) {
+    return kl_fail(err, KL_E_INTERNAL, "vector index error: %s", error);
+}
+
+static float compute_distance(const void *a, const void *b, void *state) {
+    const struct kl__graph *g = state;
+    return (float)kl_distance(g->metric, a, b, g->dim);
+}
+
+void kl__graph_free(struct kl__graph *g) {
+    const char *error = NULL;
+    if (g != NULL) {
+        if (g->index != NULL) {
+            kl_usearch.free(g->index, &error);
+        }
+        free(g->scratch);
+        free(g->rows);
+        free(g->nodes);
+        free(g);
+    }
+}
+
+static enum kl_rc configure_index(struct kl__graph *g, struct kl_err *err) {
+    const char *error = NULL;
+    kl_usearch.change_metric(g->index, compute_distance, g, KL_USEARCH_COS, &error);
+    if (error == NULL) {
+        kl_usearch.change_threads_search(g->index, MAX_SEARCHES, &error);
+    }
+    return error == NULL ? KL_OK : fail(err, error);
+}
+
+enum kl_rc kl__graph_new(
+    const struct kl_table *t, const struct kl_index *ix, struct kl__graph **ret, struct kl_err *err) {
+    struct kl_hnsw h = kl_index_hnsw(ix);
+    KL_TRY(kl__usearch_load(err));
+    struct kl__graph *g = kl_xcalloc(1, sizeof(*g));
+    struct kl_usearch_options o = {.metric_kind = KL_USEARCH_COS,
+        .scalar_kind = KL_USEARCH_F32,
+        .dimensions = t->cols[ix->cols[0]].type.dim,
+        .connectivity = h.m,
+        .expansion_add = h.ef,
+        .expansion_search = EF_SEARCH};
+    const char *error = NULL;
+    g->unit = h.metric == KL_METRIC_COSINE;
+    g->metric = g->unit ? KL_METRIC_DOT : h.metric;
+    g->dim = o.dimensions;
+    g->scratch = kl_xmalloc(g->dim * sizeof(float));
+    g->index = kl_usearch.init(&o, &error);
+    enum kl_rc rc;
+    if (error == NULL && g->index != NULL) {
+        rc = configure_index(g, err);
+    } else {
+        rc = fail(err, error != NULL ? error : "out of memory");
+    }
+    if (rc != KL_OK) {
+        kl__graph_free(g);
+        return rc;
+    }
+    *ret = g;
+    return KL_OK;
+}
+
+/* Copies the vector into the aligned buffer `out`, and normalizes it if the metric is cosine. */
+static void prepare_vector(const struct kl__graph *g, const struct kl_val *v, float *out) {
+    memcpy(out, v->s, g->dim * sizeof(float));
+    double length = g->unit ? sqrt(-kl_distance(KL_METRIC_DOT, out, out, g->dim)) : 0;
+    for (size_t i = 0; length > 0 && i < g->dim; i++) {
+        out[i] = (float)(out[i] / length);
+    }
+}
+
+/* ---- rows and their nodes ---- */
+
+/* Returns the hash table slot of the node with this vector hash, or the free slot in which to insert it. */
+static uint64_t *find_node(const struct kl__graph *g, XXH128_hash_t hash) {
+    size_t at = hash.low64 & (g->cap_nodes - 1);
+    while (g->nodes[at] != 0 && !XXH128_isEqual(g->rows[g->nodes[at] - 1].hash, hash)) {
+        at = (at + 1) & (g->cap_nodes - 1);
+    }
+    return &g->nodes[at];
+}
+
+static void grow_nodes(struct kl__graph *g) {
+    uint64_t *old = g->nodes;
+    size_t n = g->cap_nodes;
+    if (2 * g->n_nodes < n) {
+        return;
+    }
+    g->cap_nodes = KL_MAX(2 * n, (size_t)FIRST_CAPACITY);
+    g->nodes = kl_xcalloc(g->cap_nodes, sizeof(*g->nodes));
+    for (size_t i = 0; i < n; i++) {
+        if (old[i] != 0) {
+            *find_node(g, g->rows[old[i] - 1].hash) = old[i];
+        }
+    }
+    free(old);
+}
+
+/* Appends a row. Returns true if it needs a new node, and false if it was linked to the node of an equal vector. */
+static bool add_row(struct kl__graph *g, int64_t seq, XXH128_hash_t hash) {
+    grow_nodes(g);
+    KL_GROW(g->rows, g->cap_rows, g->n_rows + 1);
+    struct row *row = &g->rows[g->n_rows++];
+    uint64_t *node = find_node(g, hash);
+    *row = (struct row){hash, seq, 0};
+    if (*node == 0) {
+        *node = g->n_rows;
+        g->n_nodes++;
+        return true;
+    }
+    struct row *first = &g->rows[*node - 1];
+    row->next = first->next;
+    first->next = g->n_rows;
+    return false;
+}
+
+static const struct row *next_row(const struct kl__graph *g, const struct row *row) {
+    return row->next != 0 ? &g->rows[row->next - 1] : NULL;
+}
+
+enum kl_rc kl__graph_add(struct kl__graph *g, int64_t seq, const struct kl_val *v, struct kl_err *err) {
+    const char *error = NULL;
+    if (v->null) {
+        return KL_OK;
+    }
+    prepare_vector(g, v, g->scratch);
+    if (!add_row(g, seq, XXH3_128bits(g->scratch, g->dim * sizeof(float)))) {
+        return KL_OK;
+    }
+    size_t n = kl_usearch.size(g->index, &error), capacity = kl_usearch.capacity(g->index, &error);
+    if (n == capacity) {
+        kl_usearch.reserve(g->index, KL_MAX(n + n / 2, (size_t)FIRST_CAPACITY), &error);
+        if (error == NULL) {
+            kl_usearch.change_threads_search(g->index, MAX_SEARCHES, &error);
+        }
+    }
+    if (error == NULL) {
+        kl_usearch.add(g->index, g->n_rows - 1, g->scratch, KL_USEARCH_F32, &error);
+    }
+    return error == NULL ? KL_OK : fail(err, error);
+}
+
+/* ---- searching ---- */
+
+struct lookup {
+    const struct kl__graph *graph;
+    const struct kl__graph_query *q;
+    const float *vector;
+    uint64_t *keys;
+    float *distances;
+    size_t n_tested, max_tested; /* number of rows tested so far, and the limit on that number */
+};
+
+/* Appends the accepted rows of a node to `ret`, up to the query's limit. Returns the new number of results. */
+static size_t collect_rows(const struct lookup *l, uint64_t node, size_t found, int64_t *ret) {
+    for (const struct row *row = &l->graph->rows[node]; row != NULL && found < l->q->limit;
+         row = next_row(l->graph, row)) {
+        if (l->q->accepts(l->q->ctx, row->seq)) {
+            ret[found++] = row->seq;
+        }
+    }
+    return found;
+}
+
+/* Filter callback for usearch that returns true if any row of the node is accepted. Once too many rows have been
+ * tested, it accepts every node, so that the search ends quickly. */
+static int node_passes(uint64_t node, void *state) {
+    struct lookup *l = state;
+    const struct row *row = &l->graph->rows[node];
+    while (row != NULL && ++l->n_tested <= l->max_tested && !l->q->accepts(l->q->ctx, row->seq)) {
+        row = next_row(l->graph, row);
+    }
+    return row != NULL;
+}
+
+static enum kl_rc find_selected(struct lookup *l, int64_t *ret) {
+    const char *error = NULL;
+    size_t n = kl_usearch.filtered_search(
+        l->graph->index, l->vector, KL_USEARCH_F32, l->q->limit, node_passes, l, l->keys, l->distances, &error);
+    if (error != NULL || n < l->q->limit || l->n_tested > l->max_tested) {
+        return KL_E_DECLINED;
+    }
+    size_t found = 0;
+    for (size_t i = 0; i < n; i++) {
+        found = collect_rows(l, l->keys[i], found, ret);
+    }
+    return found == l->q->limit ? KL_OK : KL_E_DECLINED;
+}
+
+/* Searches without a filter. Because some of the nearest rows may be dead, it repeats the search for more nodes, up to
+ * `capacity`. */
+static enum kl_rc find_nearest(struct lookup *l, size_t capacity, int64_t *ret) {
+    const char *error = NULL;
+    for (size_t want = KL_MIN(capacity, l->q->limit + 8);; want = KL_MIN(capacity, want * 4)) {
+        size_t found = 0;
+        size_t n = kl_usearch.search(l->graph->index, l->vector, KL_USEARCH_F32, want, l->keys, l->distances, &error);
+        for (size_t i = 0; error == NULL && i < n; i++) {
+            found = collect_rows(l, l->keys[i], found, ret);
+        }
+        if (found == l->q->limit) {
+            return KL_OK;
+        }
+        if (error != NULL || n < want || want == capacity) {
+            return KL_E_DECLINED;
+        }
+    }
+}
+
+enum kl_rc kl__graph_find(struct kl__graph *g, const struct kl__graph_query *q, int64_t *ret_seqs) {
+    size_t capacity = KL_MAX(4 * q->limit, (size_t)256);
+    if (capacity > g->n_rows || q->value.type != KL_T_EMBEDDING || q->value.len != g->dim * sizeof(float)) {
+        return KL_E_DECLINED;
+    }
+    float *vector = kl_xmalloc(g->dim * sizeof(float));
+    prepare_vector(g, &q->value, vector);
+    struct lookup l = {.graph = g,
+        .q = q,
+        .vector = vector,
+        .keys = kl_xmalloc(capacity * sizeof(uint64_t)),
+        .distances = kl_xmalloc(capacity * sizeof(float)),
+        .max_tested = g->n_rows / 4};
+    enum kl_rc rc = q->selective ? find_selected(&l, ret_seqs) : find_nearest(&l, capacity, ret_seqs);
+    free(l.keys);
+    free(l.distances);
+    free(vector);
+    return rc;
+}
+
+/* ---- memory and files ---- */
+
+size_t kl__graph_bytes(const struct kl__graph *g) {
+    const char *error = NULL;
+    return g == NULL ? 0
+                     : kl_usearch.memory_usage(g->index, &error) + g->cap_rows * sizeof(*g->rows) +
+                           g->cap_nodes * sizeof(*g->nodes);
+}
+
+enum kl_rc kl__graph_save(const struct kl__graph *g, const char *path, struct kl_err *err) {
+    const char *error = NULL;
+    kl_usearch.save(g->index, path, &error);
+    if (error != NULL) {
+        return fail(err, error);
+    }
+    int fd = open(path, O_WRONLY | O_APPEND | O_CLOEXEC);
+    const uint64_t n = g->n_rows;
+    bool ok = fd >= 0 && kl__vector_write(fd, g->rows, n * sizeof(*g->rows)) && kl__vector_write(fd, &n, sizeof(n));
+    if (fd >= 0) {
+        close(fd);
+    }
+    return ok ? KL_OK : fail(err, "could not write the row IDs to the index file");
+}
+
+/* Loads the row list, which follows the library's data in the file and is itself followed by the row count. */
+static bool load_rows(struct kl__graph *g, const char *path, uint64_t bytes) {
+    uint64_t n = 0;
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    bool ok = fd >= 0 && bytes >= sizeof(n) && pread(fd, &n, sizeof(n), (off_t)(bytes - sizeof(n))) == sizeof(n) &&
+              n <= (bytes - sizeof(n)) / sizeof(struct row);
+    kl_autofree struct row *batch = kl_xmalloc(LOAD_BATCH_ROWS * sizeof(*batch));
+    for (uint64_t left = n, n_batch; ok && left > 0; left -= n_batch) {
+        n_batch = KL_MIN(left, (uint64_t)LOAD_BATCH_ROWS);
+        ok = pread(fd, batch, n_batch * sizeof(*batch), (off_t)(bytes - sizeof(n) - left * sizeof(*batch))) ==
+             (ssize_t)(n_batch * sizeof(*batch));
+        for (uint64_t i = 0; ok && i < n_batch; i++) {
+            add_row(g, batch[i].seq, batch[i].hash);
+        }
+    }
+    if (fd >= 0) {
+        close(fd);
+    }
+    return ok;
+}
+
+enum kl_rc kl__graph_load(struct kl__graph *g, const char *path, uint64_t bytes, struct kl_err *err) {
+    const char *error = NULL;
+    kl_usearch.load(g->index, path, &error);
+    if (error != NULL || kl_usearch.dimensions(g->index, &error) != g->dim) {
+        return fail(err, error != NULL ? error : "the file has the wrong number of dimensions");
+    }
+    if (!load_rows(g, path, bytes) || kl_usearch.size(g->index, &error) != g->n_nodes) {
+        return fail(err, "the row IDs in the index file are missing or do not match its HNSW graph");
+    }
+    return configure_index(g, err);
+}

@@ -1,0 +1,27 @@
+/* Full-text indexes, which map each word to the rows of a partition that contain it. */
+#ifndef KL_STORAGE_INDEX_TEXT_H
+#define KL_STORAGE_INDEX_TEXT_H
+
+#include "storage/scan/scan.h"
+#include "text/text.h"
+
+struct kl__text_indexing; /* an engine's set of text indexes to which background tasks are currently adding rows */
+/* Creates an engine's text indexing state. Free it with kl__text_indexing_free. */
+struct kl__text_indexing *kl__text_indexing_new(void);
+/* Frees the text indexing state after the query pool has stopped. Accepts NULL. */
+void kl__text_indexing_free(struct kl__text_indexing *x);
+/* Handles a follower's request to add unindexed rows to a text index, which it sends when a search finds many such
+ * rows. */
+extern const struct kl_peer_source kl__text_extend_requests;
+
+/* Finds the candidate rows of scan->table for a text search: the _seq values that the index lists, in ascending order,
+ * plus all rows after ret->upto, which are not indexed yet. Requires scan->snap. If many rows are not indexed,
+ * schedules an extension of the index in the query pool. Returns KL_E_NOT_FOUND if the index cannot help because the
+ * query requires no word, and KL_E_STALE_PLAN if the index has been dropped. */
+enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_search *search,
+    struct kl_eval *ev, struct kl__found *ret, struct kl_err *err);
+/* Opens a source over the rows that kl__text_find returns for path->search. The caller closes it. */
+enum kl_rc kl__text_open(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
+    struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
+
+#endif

@@ -1,0 +1,77 @@
+/* Internal declarations shared by the vector index files; see vector.h. */
+#ifndef KL_STORAGE_INDEX_VECTOR_INTERNAL_H
+#define KL_STORAGE_INDEX_VECTOR_INTERNAL_H
+
+#include "storage/index/vector.h"
+#include "storage/shard/writer.h"
+
+/* ---- graph.c: one graph ---- */
+struct kl__graph;
+/* Creates an empty graph with the index's dimensions, metric and parameters. Free it with kl__graph_free. */
+enum kl_rc kl__graph_new(
+    const struct kl_table *t, const struct kl_index *ix, struct kl__graph **ret, struct kl_err *err);
+void kl__graph_free(struct kl__graph *g); /* Frees the graph. Accepts NULL. */
+/* Adds a row's vector to the graph, and ignores a NULL vector. The caller must have exclusive access to the graph. */
+enum kl_rc kl__graph_add(struct kl__graph *g, int64_t seq, const struct kl_val *v, struct kl_err *err);
+struct kl__graph_query {
+    struct kl_val value; /* the EMBEDDING value to search for */
+    size_t limit;        /* number of rows to find */
+    /* Callback that returns true if the row is live and meets the statement's condition. */
+    bool (*accepts)(void *ctx, int64_t seq);
+    void *ctx;
+    bool selective; /* the statement has a condition, so the callback may reject most rows */
+};
+/* Finds the q->limit nearest rows that the callback accepts, and stores their _seq values in ret_seqs. Several threads
+ * may search concurrently. Returns KL_E_DECLINED if too few rows are found or a scan would be just as fast. */
+enum kl_rc kl__graph_find(struct kl__graph *g, const struct kl__graph_query *q, int64_t *ret_seqs);
+size_t kl__graph_bytes(const struct kl__graph *g); /* Returns the graph's memory usage in bytes, or 0 for NULL. */
+/* Writes the graph to a file. Must not run concurrently with kl__graph_add. */
+enum kl_rc kl__graph_save(const struct kl__graph *g, const char *path, struct kl_err *err);
+/* Loads a newly created graph from the first `bytes` bytes of a file. On failure, the graph can only be freed. Must not
+ * run concurrently with kl__graph_add. */
+enum kl_rc kl__graph_load(struct kl__graph *g, const char *path, uint64_t bytes, struct kl_err *err);
+
+/* ---- vector_parts.c: access to a partition's graph during a search ---- */
+struct kl__vector_part;
+/* Locks the partition's graph for reading, which blocks additions until kl__vector_release. Returns NULL if there is no
+ * graph, or if the graph is newer than the snapshot in scan->view. */
+struct kl__vector_part *kl__vector_acquire(struct kl_engine *e, const struct kl_index *ix, const struct kl_scan *scan);
+/* Returns the graph of an acquired partition and its watermark, the last _seq that it covers. The graph is valid until
+ * the partition is released. */
+struct kl__graph *kl__vector_graph(const struct kl__vector_part *p, int64_t *ret_watermark);
+/* Unlocks and releases the graph; call this before reading the rows that it does not cover yet. `found` is the number
+ * of rows that the graph search examined, and `dead` is how many of them were no longer live. */
+void kl__vector_release(struct kl__vector_part *p, size_t found, size_t dead);
+#define TAIL_ROWS 300 /* number of unindexed rows at which a search triggers a task that adds them to the graph */
+/* Reports that a search has read `rows` rows that the graph did not cover. Schedules a task to build or extend the
+ * graph if that number is large, or to rebuild it if most of the rows that searches find in it are no longer live. */
+void kl__vector_report_tail(
+    struct kl_engine *e, const struct kl_table *t, uint32_t index, struct kl_slice user, size_t rows);
+
+/* ---- vector_files.c ---- */
+struct kl__vector_progress {
+    int64_t watermark;
+    uint64_t rows;
+};
+struct kl__vector_file {
+    struct kl_engine *engine;
+    uint32_t index;
+    struct kl_slice user;
+    /* Set when the graph has been dropped, in which case its file must not be left on disk. */
+    const _Atomic bool *dropped;
+};
+/* Saves the graph and its watermark (the last _seq that it covers) to its file. Failures are only logged, because a
+ * graph without a file can be rebuilt. */
+void kl__vector_file_save(
+    const struct kl__vector_file *f, const struct kl__graph *g, const struct kl__vector_progress *progress);
+/* Loads the graph and its watermark (the last _seq that it covers) from its file. Returns KL_E_NOT_FOUND if there is no
+ * usable file, in which case `g` may be partially loaded and must be discarded. */
+enum kl_rc kl__vector_file_load(const struct kl__vector_file *f, struct kl__graph *g, struct kl__vector_progress *ret);
+/* Writes all `len` bytes to a graph file. Returns false on an error. */
+bool kl__vector_write(int fd, const void *bytes, size_t len);
+/* Deletes the graph files of an index for all partitions. */
+void kl__vector_files_drop(struct kl_engine *e, uint32_t index);
+/* Deletes the graph files of a user for all indexes. */
+void kl__vector_files_erase(struct kl_engine *e, struct kl_slice user);
+
+#endif

@@ -1,0 +1,93 @@
+/* Job structures and functions shared by jobs.c, job_run.c and job_record.c. */
+#ifndef KL_STORAGE_JOBS_JOBS_INTERNAL_H
+#define KL_STORAGE_JOBS_JOBS_INTERNAL_H
+
+#include "storage/jobs/jobs.h"
+
+#define KL__JOB_ID_LEN 15                          /* length of a job id, such as FL-0123456789ab */
+#define KL__JOB_KEY_BYTES (1 + 8 + KL__JOB_ID_LEN) /* size of the key of a job record */
+
+struct kl__job {
+    /* Immutable fields. */
+    struct kl__jobs *jobs;
+    char id[KL__JOB_ID_BYTES];
+    uint32_t table;
+    char *type, *subject, *parameters, *key; /* owned by the job */
+    int64_t created_us;
+    /* Fields that any thread may access. */
+    _Atomic bool stop;
+    bool last_step;            /* the job has begun its final step and can no longer be cancelled */
+    bool handed_over;          /* another node will continue the job; protected by jobs.lock */
+    _Atomic unsigned permille; /* progress, from 0 to 1000 */
+    /* Fields protected by jobs.lock. */
+    struct kl__job *next; /* next older job */
+    /* the latest state that another leader has recorded while this job was busy, or NULL; owned by the job */
+    struct kl__job *successor;
+    enum kl__job_status status;
+    bool busy;        /* a thread is running the job, or waiting for its first record to commit */
+    bool is_deferred; /* the latest run has called kl__job_defer */
+    uint8_t retries;
+    uint8_t crashes; /* number of consecutive runs that were interrupted by a crash */
+    uint16_t node;   /* cluster node that last ran the job; 0 on a standalone server or if it has not run yet */
+    uint64_t index;  /* in a cluster, a log index at which every node has the job's current state */
+    int64_t due_ns;  /* earliest time at which the job may run */
+    int64_t updated_us, started_us, finished_us;
+    char message[480]; /* status message, or the error message if FAILED or RETRYING */
+};
+
+struct kl__known_kind {
+    const struct kl__job_kind *kind;
+    unsigned running;
+};
+struct kl__job_runner {
+    struct kl_task task;
+    struct kl__jobs *jobs;
+};
+struct kl__jobs {
+    /* Immutable fields. */
+    struct kl_engine *engine;
+    struct kl_pool *pool;
+    struct kl__job_runner *runners; /* one task per job thread */
+    unsigned n_runners;
+    /* Fields protected by lock. */
+    pthread_mutex_t lock;
+    pthread_cond_t changed;
+    struct kl__job *newest;
+    struct kl__known_kind kinds[KL__JOB_KINDS_MAX];
+    size_t n_kinds;
+    unsigned n_started;             /* number of runners that have been started */
+    bool loaded, started, stopping; /* loaded: the job records have been read; started: jobs run on this node */
+};
+
+/* ---- jobs.c; the caller holds the lock ---- */
+/* Returns the job's kind, or NULL if the kind is not registered. */
+struct kl__known_kind *kl__job_kind_of(struct kl__jobs *j, const struct kl__job *job);
+/* Returns true if the job is waiting to run. */
+static inline bool kl__job_waits(const struct kl__job *job) {
+    return job->status == KL__JOB_QUEUED || job->status == KL__JOB_RETRYING;
+}
+/* Stores the job's current state. Releases the lock while waiting for the commit. A finished job may have been freed
+ * when this returns. */
+enum kl_rc kl__job_save(struct kl__jobs *j, const struct kl__job *job, struct kl_err *err);
+/* Replaces a job that is no longer busy with its successor, and frees it. */
+void kl__job_adopt_successor(struct kl__jobs *j, struct kl__job *job);
+
+/* ---- job_run.c ---- */
+void kl__job_runner_main(
+    struct kl_task *t); /* Runs queued jobs until kl__jobs_stop. This is the task of each job thread. */
+/* Wakes the job threads to check for runnable jobs, starting them if necessary. The caller holds the lock. */
+void kl__jobs_wake(struct kl__jobs *j);
+
+/* ---- job_record.c ---- */
+/* Creates a job in state NEW from a copy of the request. Free it with kl__job_free. */
+struct kl__job *kl__job_new(const char *id, const struct kl__job_request *r);
+void kl__job_free(struct kl__job *job); /* Frees a job. Accepts NULL. */
+
+/* Appends the key of the job's record, which has KL__JOB_KEY_BYTES bytes. */
+void kl__job_put_key(const struct kl__job *job, struct kl_buf *out);
+/* Appends the value of the job's record. */
+void kl__job_encode(const struct kl__job *job, struct kl_buf *out);
+/* Decodes a record into a new job, which the caller owns. Returns KL_E_CORRUPT if the record is malformed. */
+enum kl_rc kl__job_decode(struct kl_slice key, struct kl_slice rec, struct kl__job **ret, struct kl_err *err);
+
+#endif

@@ -1,0 +1,382 @@
+/* Garbage collection of files that no segment references. The commit that removes a segment writes a garbage record for
+ * its file, and the file is deleted once no snapshot can read it. A new file also gets a garbage record before it is
+ * written, and the commit that references the file deletes that record. As a result, readers never find a file missing,
+ * and a crash leaves no orphaned files.
+ *
+ * In a cluster, the leader collects garbage for all nodes (replicas.h). It also waits for their snapshots, and keeps
+ * the record until every node has removed its replica. A node that was offline thus receives the removal when it
+ * returns, regardless of how it caught up.
+ *
+ *   Key:    KL_META_GARBAGE u8 | shard u16 be | hash of the value u64
+ *   Value:  version u8 (1) | storage id, 0 | path, 0 */
+#include "storage/scan/replicas.h"
+
+#include <time.h>
+#include <xxhash.h>
+
+#define TARGET "storage"
+#define KEY_BYTES 11
+#define POLL_MS 10
+#define REMOVE_MS 10000 /* timeout for removing one file */
+/* Maximum number of removed files that are remembered until an offline node removes its replica too. */
+#define REMOVED_MAX 1000000
+#define LIST_BYTES ((size_t)64 << 20)
+
+struct record {
+    char key[KEY_BYTES];
+    struct kl_buf value;
+};
+
+static void make_record(const struct kl__shard *s, const char *storage_id, const char *path, struct record *ret) {
+    *ret = (struct record){.key = {KL_META_GARBAGE, (char)(s->id >> 8), (char)s->id}};
+    kl_buf_u8(&ret->value, 1);
+    kl_buf_append(&ret->value, storage_id, strlen(storage_id) + 1);
+    kl_buf_append(&ret->value, path, strlen(path) + 1);
+    uint64_t hash = XXH3_64bits(ret->value.data, ret->value.len);
+    memcpy(ret->key + 3, &hash, 8);
+}
+
+/* Forgets when a garbage record was listed, because the record is being replaced or deleted. */
+static void forget_listing(struct kl__cold *c, struct kl_slice key) {
+    pthread_mutex_lock(&c->removed_lock);
+    kl_map_del(&c->listed, key);
+    pthread_mutex_unlock(&c->removed_lock);
+}
+
+void kl__garbage_put(struct kl__writer *w, struct kl__shard *s, const char *storage_id, const char *path) {
+    struct record r;
+    make_record(s, storage_id, path, &r);
+    forget_listing(w->engine->cold, kl_slice(r.key, sizeof(r.key)));
+    kl_batch_put(s->batch, KL_CF_META, kl_slice(r.key, sizeof(r.key)), kl_buf_view(&r.value));
+    kl_buf_deinit(&r.value);
+}
+
+void kl__garbage_drop(struct kl__writer *w, struct kl__shard *s, const char *storage_id, const char *path) {
+    struct record r;
+    make_record(s, storage_id, path, &r);
+    forget_listing(w->engine->cold, kl_slice(r.key, sizeof(r.key)));
+    kl_batch_del(s->batch, KL_CF_META, kl_slice(r.key, sizeof(r.key)));
+    kl_buf_deinit(&r.value);
+}
+
+/* ---- segment files ---- */
+
+/* Returns true if `path` is in the same directory as the file `other`, and not in a subdirectory. */
+static bool is_same_dir(const char *path, const char *other) {
+    const char *name = strrchr(other, '/');
+    size_t dir_len = name != NULL ? (size_t)(name + 1 - other) : 0;
+    return strncmp(path, other, dir_len) == 0 && strchr(path + dir_len, '/') == NULL;
+}
+
+bool kl__segments_share_dir(const struct kl_segment *a, const struct kl_segment *b) {
+    return strcmp(a->storage_id, b->storage_id) == 0 && is_same_dir(a->path, b->path);
+}
+
+/* Returns true if a remaining segment has its file in the same directory as the segment `of`. Also returns true if a
+ * segment record cannot be read. Encrypted segments do not keep the manifest of a plaintext one. */
+static bool dir_is_in_use(
+    struct kl__writer *w, struct kl__shard *s, const struct kl__garbage_segments *g, const struct kl_segment *of) {
+    struct kl_key prefix;
+    bool found = false;
+    kl_key_scope(&prefix, &g->scope);
+    struct kl_iter_options o = {.cf = KL_CF_SEG, .prefix = kl_key_view(&prefix)};
+    struct kl_iter *it = kl_batch_iter(s->batch, &o);
+    for (kl_iter_seek_first(it); !found && kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl_arena_mark mark = kl_arena_mark(&w->scratch);
+        struct kl_slice rest;
+        struct kl_scope scope;
+        struct kl_segment x;
+        uint32_t table;
+        bool known = kl_key_parse(kl_iter_key(it), &scope, &table, &rest) == KL_OK;
+        if (!(known && table == g->dropped_table) && !kl_slice_eq(kl_iter_value(it), KL__NO_SEGMENT)) {
+            found = kl_segment_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &w->scratch, &x) != KL_OK ||
+                    (x.header.len == of->header.len && kl__segments_share_dir(&x, of));
+        }
+        kl_arena_rewind(&w->scratch, mark);
+    }
+    struct kl_err ignored;
+    return kl_iter_end(it, KL_OK, &ignored) != KL_OK || found;
+}
+
+void kl__garbage_segments(struct kl__writer *w, struct kl__shard *s, const struct kl__garbage_segments *g) {
+    char manifest[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)];
+    const struct kl_segment *last = NULL;
+    for (size_t i = 0; i < g->n; i++) {
+        const struct kl_segment *x = &g->list[i];
+        if (x->rows == 0) {
+            continue;
+        }
+        kl__garbage_put(w, s, x->storage_id, x->path);
+        if ((last == NULL || !kl__segments_share_dir(x, last)) && !dir_is_in_use(w, s, g, x)) {
+            kl__manifest_path(x->path, manifest);
+            kl__garbage_put(w, s, x->storage_id, manifest);
+        }
+        last = x;
+    }
+}
+
+/* ---- removing files ---- */
+
+struct file {
+    struct file *next;
+    struct kl_slice key;
+    const char *storage_id, *path;
+};
+
+/* Parses a garbage record into strings that point into `value`. Returns false if the record is corrupt. */
+static bool read_value(struct kl_slice value, struct file *ret) {
+    const char *end =
+        value.len > 2 && value.ptr[value.len - 1] == '\0' ? memchr(value.ptr + 1, '\0', value.len - 2) : NULL;
+    if (end != NULL) {
+        ret->storage_id = value.ptr + 1;
+        ret->path = end + 1;
+    }
+    return end != NULL;
+}
+
+enum kl_rc kl__garbage_each_at(
+    struct kl_engine *e, struct kl_snapshot *snap, kl__visit_file *visit, void *ctx, struct kl_err *err) {
+    struct kl_iter *it = kl_record_iter(e->o.store, KL_META_GARBAGE, snap);
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        struct file f;
+        if (read_value(kl_iter_value(it), &f)) {
+            visit(ctx, f.storage_id, f.path);
+        }
+    }
+    return kl_iter_end(it, KL_OK, err);
+}
+
+enum kl_rc kl__garbage_each(struct kl_engine *e, kl__visit_file *visit, void *ctx, struct kl_err *err) {
+    return kl__garbage_each_at(e, NULL, visit, ctx, err);
+}
+
+struct sweep {
+    struct kl_engine *engine;
+    const char *storage_id; /* storage to sweep, or NULL for all storages */
+    bool wait;              /* wait for a path that another thread is writing or removing, instead of skipping it */
+    struct kl__peers peers; /* the other nodes; empty outside a cluster */
+    bool incomplete; /* some garbage record was kept because a node has not yet removed its replica of the file */
+};
+
+/* Returns true if all online nodes have removed the file, so that it only waits for offline nodes. The sweep skips such
+ * files instead of removing them repeatedly. */
+static bool waits_for_offline_node(const struct sweep *s, struct kl_slice key) {
+    struct kl__cold *c = s->engine->cold;
+    if (s->peers.all_present) {
+        return false;
+    }
+    pthread_mutex_lock(&c->removed_lock);
+    uint64_t noted = (uintptr_t)kl_map_get(&c->removed, key);
+    pthread_mutex_unlock(&c->removed_lock);
+    return noted != 0 && (s->peers.present & ~noted) == 0;
+}
+
+/* Records the bitmask `done` of the nodes that have removed the file. Returns true if all nodes have removed it. */
+static bool record_removal(struct sweep *s, struct kl_slice key, uint64_t done) {
+    struct kl__cold *c = s->engine->cold;
+    bool all = s->peers.all_present && done == s->peers.present;
+    pthread_mutex_lock(&c->removed_lock);
+    if (all) {
+        kl_map_del(&c->removed, key);
+    } else if (c->removed.count < REMOVED_MAX) {
+        kl_map_put(&c->removed, key, (void *)(uintptr_t)(done | KL__SELF_BIT));
+    }
+    pthread_mutex_unlock(&c->removed_lock);
+    s->incomplete = s->incomplete || !all;
+    return all;
+}
+
+/* Builds, in the arena, the list of garbage files that this sweep should remove. */
+static enum kl_rc list_files(struct sweep *s, struct kl_arena *arena, struct file **ret, struct kl_err *err) {
+    struct kl_iter *it = kl_record_iter(s->engine->o.store, KL_META_GARBAGE, NULL);
+    *ret = NULL;
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        struct file seen;
+        if (!read_value(kl_iter_value(it), &seen) ||
+            (s->storage_id != NULL && strcmp(s->storage_id, seen.storage_id) != 0)) {
+            continue;
+        }
+        if (waits_for_offline_node(s, kl_iter_key(it))) {
+            s->incomplete = true;
+            continue;
+        }
+        struct file *f = KL_ARENA_NEW(arena, struct file);
+        struct kl_slice key = kl_arena_dup(arena, kl_iter_key(it));
+        if (f == NULL || key.ptr == NULL || !read_value(kl_arena_dup(arena, kl_iter_value(it)), f)) {
+            break; /* the arena is full; a later sweep handles the remaining files */
+        }
+        f->key = key;
+        f->next = *ret;
+        *ret = f;
+    }
+    return kl_iter_end(it, KL_OK, err);
+}
+
+struct delete_record {
+    struct kl__awaited awaited;
+    struct kl_slice key;
+};
+
+static enum kl_rc apply_delete_record(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct kl_slice key = KL_CONTAINER_OF(c, struct delete_record, awaited.cmd)->key;
+    forget_listing(w->engine->cold, key);
+    kl_batch_del(s->batch, KL_CF_META, key);
+    return KL_OK;
+}
+
+/* Removes a file on all nodes and then deletes its garbage record. The caller has the exclusive right to the path
+ * (kl__archive_claim). The record is checked again first, because a file that was being written when the sweep listed
+ * it may now belong to a segment. */
+static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct kl_err *err) {
+    struct kl_engine *e = s->engine;
+    const struct kl_deadline until = {
+        .deadline_ns = kl_clock_mono_ns() + REMOVE_MS * 1000000ll, .cancelled = &e->stopping};
+    struct kl__open_storage *o;
+    struct kl_pinned record;
+    /* Check leadership before reading the record: on a follower, a commit that references the file may not have been
+     * applied yet. */
+    if (e->follows) {
+        KL_TRY(kl__fail_not_leader(e, err));
+    }
+    enum kl_rc rc = kl_store_get(e->o.store, NULL, KL_CF_META, f->key, &record, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    kl_pinned_release(&record);
+    if (kl_store_failed(e->o.store)) { /* the outcome of the last commit is unknown, and it may reference the file */
+        return kl_fail(err, KL_E_IO, "the database is read-only");
+    }
+    KL_TRY(kl_fault_check("garbage.remove", err));
+    rc = kl__archive_open(e, f->storage_id, &o, err);
+    if (rc == KL_OK) {
+        rc = kl_blob_delete(kl__archive_blob(o), f->path, &until, err);
+        kl__archive_close(e, o);
+        kl__archive_drop_copy(e, f->storage_id, f->path);
+    }
+    rc = rc == KL_E_TIMEOUT ? KL_E_IO : rc;
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        /* KL_E_NOT_FOUND means that the storage was dropped, so its files cannot be removed */
+        return rc;
+    }
+    if (rc == KL_OK && e->cluster != NULL &&
+        !record_removal(s, f->key, kl__replicas_remove(e, &s->peers, f->storage_id, f->path))) {
+        return KL_OK;
+    }
+    KL_TRY(kl_fault_check("garbage.forget", err));
+    struct delete_record x = {.key = f->key};
+    kl__awaited_init(
+        &x.awaited, e, (uint16_t)((uint8_t)f->key.ptr[1] << 8 | (uint8_t)f->key.ptr[2]), apply_delete_record);
+    return kl__awaited_end(&x.awaited, kl__cmd_post(&x.awaited.cmd), err);
+}
+
+static enum kl_rc remove_file(struct sweep *s, const struct file *f, struct kl_err *err) {
+    if (!kl__archive_claim(s->engine, f->storage_id, f->path, s->wait)) {
+        return KL_OK;
+    }
+    enum kl_rc rc = remove_claimed(s, f, err);
+    kl__archive_release(s->engine, f->storage_id, f->path);
+    return rc;
+}
+
+/* Removes the listed files and returns the first error. After a failure, the remaining files of that storage are
+ * skipped in this sweep. */
+static enum kl_rc remove_files(struct sweep *s, struct file *files, struct kl_err *err) {
+    enum kl_rc rc = KL_OK;
+    for (struct file *f = files; f != NULL; f = f->next) {
+        struct kl_err file_err;
+        kl_err_clear(&file_err);
+        if (f->storage_id == NULL) {
+            continue;
+        }
+        enum kl_rc file_rc = s->engine->stopping ? KL_E_SHUTTING_DOWN : remove_file(s, f, &file_err);
+        if (file_rc == KL_OK) {
+            continue;
+        }
+        if (rc == KL_OK) {
+            rc = file_rc;
+            *err = file_err;
+        }
+        for (struct file *other = f->next; other != NULL; other = other->next) {
+            bool same = other->storage_id != NULL && strcmp(other->storage_id, f->storage_id) == 0;
+            other->storage_id = same ? NULL : other->storage_id;
+        }
+    }
+    return rc;
+}
+
+/* Returns those of the files that no snapshot can read, because an earlier sweep listed them before the oldest snapshot
+ * was taken. Records the position `listed` for the new ones. Without this, overlapping long transactions would prevent
+ * the removal of any file. */
+static struct file *select_unreadable(struct kl_engine *e, struct file *files, uint64_t listed) {
+    struct kl__cold *c = e->cold;
+    uint64_t oldest = kl_store_oldest_snapshot(e->o.store);
+    struct file *unreadable = NULL;
+    pthread_mutex_lock(&c->removed_lock);
+    if (c->listed_first_id != e->first_id) { /* another leader may have replaced the records */
+        kl_map_clear(&c->listed);
+        c->listed_first_id = e->first_id;
+    }
+    for (struct file *f = files, *next; f != NULL; f = next) {
+        uint64_t first = (uintptr_t)kl_map_get(&c->listed, f->key);
+        next = f->next;
+        if (first != 0 && first <= oldest) {
+            f->next = unreadable;
+            unreadable = f;
+        } else if (first == 0 && c->listed.count < REMOVED_MAX) {
+            kl_map_put(&c->listed, f->key, (void *)(uintptr_t)listed);
+        }
+    }
+    pthread_mutex_unlock(&c->removed_lock);
+    return unreadable;
+}
+
+/* Lists the garbage files of one storage, or of all if storage_id is NULL. Then waits until no node has a snapshot that
+ * could read them, and removes them. */
+static enum kl_rc clear_garbage(
+    struct kl_engine *e, const char *storage_id, int64_t timeout_ms, bool wait, struct kl_err *err) {
+    struct kl_arena arena;
+    struct file *files;
+    struct sweep s = {.engine = e, .storage_id = storage_id, .wait = wait, .peers.all_present = true};
+    if (e->cluster != NULL) {
+        kl__peers_status(e, &s.peers);
+    }
+    kl_arena_init(&arena, LIST_BYTES);
+    enum kl_rc rc = list_files(&s, &arena, &files, err);
+    uint64_t listed = kl_store_last_position(e->o.store), index = e->cluster != NULL ? kl__stored_index(e) : 0;
+    bool in_use = files != NULL && kl_store_oldest_snapshot(e->o.store) < listed;
+    struct file *earlier = in_use && !wait ? select_unreadable(e, files, listed) : NULL;
+    if (in_use && wait) {
+        kl_store_recall_snapshots(e->o.store);
+    }
+    for (int64_t waited = 0; in_use && earlier == NULL && waited < timeout_ms && !e->stopping; waited += POLL_MS) {
+        nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
+        in_use = kl_store_oldest_snapshot(e->o.store) < listed;
+    }
+    if (earlier != NULL) {
+        files = earlier;
+    } else if (rc == KL_OK && in_use) {
+        rc = kl_fail(err, KL_E_TIMEOUT, "timed out waiting for queries that still read obsolete files");
+    }
+    rc = rc == KL_OK && files != NULL ? kl__replicas_wait_for_readers(e, index, timeout_ms, err) : rc;
+    rc = rc == KL_OK ? remove_files(&s, files, err) : rc;
+    if (rc == KL_OK && s.incomplete) {
+        rc = kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "another node has not yet removed its obsolete files");
+    }
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
+enum kl_rc kl__garbage_clear(struct kl_engine *e, const char *storage_id, int64_t timeout_ms, struct kl_err *err) {
+    return clear_garbage(e, storage_id, timeout_ms, true, err);
+}
+
+void kl__garbage_sweep(struct kl_engine *e, int64_t timeout_ms) {
+    struct kl_err err;
+    kl_err_clear(&err);
+    enum kl_rc rc = clear_garbage(e, NULL, timeout_ms, false, &err);
+    if (rc != KL_OK && rc != KL_E_TIMEOUT && rc != KL_E_CLUSTER_UNAVAILABLE && !e->stopping) {
+        kl_log_warn(TARGET, "could not remove obsolete files: %s", err.msg);
+    }
+}
+
+void kl__garbage_tick(struct kl_engine *e) { kl__garbage_sweep(e, 0); }

@@ -1,0 +1,30 @@
+/* Lets row sources record, for EXPLAIN ANALYZE, which access path they actually used. */
+#ifndef KL_STORAGE_SCAN_PATH_STATS_H
+#define KL_STORAGE_SCAN_PATH_STATS_H
+
+#include "sql/explain.h"
+#include "storage/scan/scan.h"
+
+/* Adds the counters in `more` to the scan's statistics for the same planned and actual path. If the statistics list is
+ * full, the counters are dropped, and EXPLAIN shows the path as it was planned. */
+static inline void kl__record_path_stats(const struct kl_scan *scan, const struct kl_path_stats *more) {
+    if (scan->scanned == NULL) {
+        return;
+    }
+    struct kl_path_stats_list *all = scan->scanned->path_stats;
+    struct kl_path_stats *w = all->list;
+    while (w < all->list + all->n && (w->path != more->path || w->chosen != more->chosen)) {
+        w++;
+    }
+    scan->scanned->rows += more->discarded_rows;
+    if (w < all->list + all->n) {
+        w->times += more->times;
+        w->abandoned_entries += more->abandoned_entries;
+        w->discarded_rows += more->discarded_rows;
+        w->counted_entries += more->counted_entries;
+    } else if (all->n < KL_LEN(all->list)) {
+        all->list[all->n++] = *more;
+    }
+}
+
+#endif

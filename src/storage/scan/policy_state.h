@@ -1,0 +1,31 @@
+/* Runtime state for row-level security. It determines the snapshot that the subqueries of policy filters read, and
+ * provides the context for testing stored rows. Policy filters are described in sql/plan/policy_filter.h. */
+#ifndef KL_STORAGE_SCAN_POLICY_STATE_H
+#define KL_STORAGE_SCAN_POLICY_STATE_H
+
+#include "sql/exec/subquery.h"
+#include "storage/scan/scan.h"
+#include "storage/shard/writer.h"
+
+/* Policy evaluation state for one execution of a plan. Not thread-safe. */
+struct kl_policy_state {
+    struct kl_subqueries subqueries;
+    struct kl_engine *engine;
+    struct kl_eval ev;      /* evaluation context with the statement's session, clock and step counter */
+    bool uses_shared_batch; /* base_scan.batch belongs to a user's shard, so subqueries need that of the shared shard */
+    /* Template for the scans of policy subqueries. It supplies snap, batch, plan_checked, view, nonblocking,
+     * limit_reads and until. All SHARED tables are in one shard, so one write batch serves all of them. */
+    struct kl_scan base_scan;
+    /* if this is the private writer of an optimistic transaction, subquery reads are added to its read set; may be NULL
+     * otherwise */
+    struct kl__writer *writer;
+    struct kl_arena arena; /* scratch memory for testing one row */
+};
+/* Initializes the state with a copy of *ev. Also sets ev->subqueries, because an access path may evaluate policy
+ * subqueries. Subqueries read the latest committed state until the caller sets base_scan. Allocates no memory before
+ * the first row is tested. */
+void kl_policy_state_init(
+    struct kl_policy_state *g, struct kl_engine *e, const struct kl_plan *plan, struct kl_eval *ev);
+void kl_policy_state_deinit(struct kl_policy_state *g); /* Frees the state's memory. Accepts a zeroed struct. */
+
+#endif

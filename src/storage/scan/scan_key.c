@@ -1,0 +1,277 @@
+/* Reads one row by primary key from a snapshot, from the latest state, or through a writer thread's batch. The source
+ * is allocated in the scan's arena, so a point read needs no other allocation. A join rescans the source for each key,
+ * and the primary key stays open between rescans. */
+#include "storage/scan/cursor.h"
+#include "storage/scan/scan_internal.h"
+#include "storage/scan/tiers.h"
+
+/* State that a point scan needs for rescans. */
+struct rescan_state {
+    struct kl_engine *engine;
+    struct kl_scan scan;
+    struct kl_access_path path;
+    /* the open primary key, or NULL before the first rescan; `fetch` is initialized at the same time */
+    struct kl__entries *entries;
+    struct kl__fetch fetch;
+};
+
+struct point_scan {
+    struct kl__row_source base;
+    struct kl_pinned row;
+    struct kl_buf bytes;                    /* copy of a row that was read through a write batch */
+    struct kl_block *block;                 /* block that row.value points into, if the row is archived */
+    struct kl__cached_partition *partition; /* cached partition that row.value points into, or NULL */
+    struct rescan_state *rescan;            /* state for rescans, or NULL if they are not supported */
+    int64_t seq;
+    /* `cached` means that row.value belongs to a cache or to the rescan state and is not pinned */
+    bool found, pinned, cached, done;
+    bool needs_row; /* false if the primary key entry provides all requested columns */
+    int16_t slots[];
+};
+
+/* Returns the row of a primary key lookup on the first call, and KL_E_END afterwards. */
+static enum kl_rc point_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct point_scan *s = KL_CONTAINER_OF(source, struct point_scan, base.source);
+    if (!s->found || s->done) {
+        return KL_E_END;
+    }
+    s->done = true;
+    if (!s->needs_row) {
+        s->base.view.head = (struct kl_row_head){.seq = s->seq};
+        return kl__fill_slots(s->base.table, &s->base.view, s->slots, s->base.n_slots, s->base.arena, row);
+    }
+    struct kl_slice bytes = s->cached || s->pinned || s->block || s->partition ? s->row.value : kl_buf_view(&s->bytes);
+    enum kl_rc rc = kl__row_source_decode(&s->base, bytes, s->seq, false, row, err);
+    if (rc == KL_E_NOT_FOUND) {
+        return kl__scan_corrupt(s->base.table, s->seq, err);
+    }
+    return rc == KL_E_DECLINED ? KL_E_END : rc;
+}
+
+static void point_close(struct kl_source *source) {
+    struct point_scan *s = KL_CONTAINER_OF(source, struct point_scan, base.source);
+    if (s->rescan != NULL && s->rescan->entries != NULL) {
+        kl__entries_close(s->rescan->entries);
+        kl__fetch_close(&s->rescan->fetch);
+    }
+    if (s->pinned) {
+        kl_pinned_release(&s->row);
+    }
+    s->pinned = s->found = false;
+    kl_block_release(s->block);
+    kl__cached_partition_release(s->partition);
+    kl_buf_deinit(&s->bytes);
+}
+
+bool kl__pk_entry_decode(struct kl_slice value, int64_t *ret_seq) {
+    struct kl_reader r;
+    kl_reader_init(&r, value);
+    bool hot = kl_read_u8(&r) == 1;
+    *ret_seq = (int64_t)kl_read_be64(&r);
+    return hot && !r.failed && *ret_seq > 0;
+}
+
+/* Builds the KL_CF_PK key for the primary key values. Returns KL_E_NOT_FOUND if the key is too long for any row to have
+ * it. */
+static enum kl_rc key_of(struct kl_table *t, const struct kl_scope *scope, const struct kl_val *vals,
+    struct kl_key *ret, struct kl_err *err) {
+    char key_buf[KL_PK_MAX + 1];
+    struct kl_buf pk = kl_buf_on(key_buf, sizeof(key_buf));
+    enum kl_rc rc = kl_pk_encode(vals, t->n_pk, &pk, err);
+    if (rc == KL_OK) {
+        kl_key_pk(ret, scope, t->id, kl_buf_view(&pk));
+    }
+    return rc == KL_E_TOO_LARGE ? KL_E_NOT_FOUND : rc;
+}
+
+static enum kl_rc fail_corrupt_entry(const struct kl_table *t, struct kl_err *err) {
+    return kl_fail(err, KL_E_CORRUPT, "primary key entry of table \"%s\" is corrupt", t->qualified.ptr);
+}
+
+/* Returns true if the row s->seq was found in the cached partition. The cache is consulted only if the table may have
+ * archived rows, because it is not worthwhile otherwise. */
+static bool get_cached(struct kl_engine *e, const struct kl_scan *scan, struct point_scan *s) {
+    if (kl__may_have_segments(e, scan->table->id) &&
+        (scan->view != NULL || scan->plan_checked || scan->nonblocking || scan->batch != NULL)) {
+        s->partition = kl__cached_partition_find(e->partition_cache, scan->table, scan->user);
+    }
+    s->found = s->partition != NULL && kl__cached_partition_row(s->partition, 0, s->seq, &s->row.value);
+    if (!s->found) {
+        kl__cached_partition_release(s->partition);
+        s->partition = NULL;
+    }
+    return s->found;
+}
+
+/* Reads the row s->seq from its segment. Call this only after searching the hot rows, because rows move from there to
+ * segments. */
+static enum kl_rc get_cold(struct kl_engine *e, const struct kl_scan *scan, struct point_scan *s, struct kl_err *err) {
+    struct kl__partition p = kl__partition_of(e, scan);
+    if (!kl__may_have_segments(e, scan->table->id)) {
+        return KL_E_NOT_FOUND;
+    }
+    kl__rows_missed(&p, KL__COST_SEGMENT);
+    enum kl_rc rc = kl__cold_row(&p, s->seq, &s->block, &s->row.value, err);
+    s->found = rc == KL_OK;
+    return rc;
+}
+
+/* Reads the primary key entry and then its row. Without a snapshot, the row can be replaced between the two reads, in
+ * which case the lookup is retried. */
+static enum kl_rc find_by_key(struct kl_engine *e, const struct kl_scan *scan, const struct kl_scope *scope,
+    const struct kl_key *pk, struct point_scan *s, struct kl_err *err) {
+    enum kl_rc rc = KL_E_NOT_FOUND;
+    for (int tries = 0; tries < 16; tries++) {
+        /* The primary key entry holds the _seq of the live row version. */
+        struct kl_pinned entry;
+        KL_TRY(kl_store_get(e->o.store, scan->snap, KL_CF_PK, kl_key_view(pk), &entry, err));
+        bool ok = kl__pk_entry_decode(entry.value, &s->seq);
+        kl_pinned_release(&entry);
+        if (!ok) {
+            return fail_corrupt_entry(scan->table, err);
+        }
+        if (!s->needs_row || get_cached(e, scan, s)) {
+            s->found = true;
+            return KL_OK;
+        }
+        struct kl_key k;
+        kl_key_row(&k, scope, scan->table->id, s->seq);
+        rc = kl_store_get(e->o.store, scan->snap, KL_CF_ROW, kl_key_view(&k), &s->row, err);
+        s->found = s->pinned = rc == KL_OK;
+        rc = rc == KL_E_NOT_FOUND ? get_cold(e, scan, s, err) : rc;
+        if (rc != KL_E_NOT_FOUND || scan->snap) {
+            break;
+        }
+    }
+    return rc;
+}
+
+/* Reads the primary key entry and its row through the scan's write batch. Returns KL_E_NOT_FOUND if the key does not
+ * exist. */
+static enum kl_rc find_in_batch(struct kl_engine *e, const struct kl_scan *scan, const struct kl_scope *scope,
+    const struct kl_key *pk, struct point_scan *s, struct kl_err *err) {
+    struct kl_key k;
+    KL_TRY(kl_batch_get(scan->batch, KL_CF_PK, kl_key_view(pk), &s->bytes, err));
+    if (!kl__pk_entry_decode(kl_buf_view(&s->bytes), &s->seq)) {
+        return fail_corrupt_entry(scan->table, err);
+    }
+    if (!s->needs_row || get_cached(e, scan, s)) {
+        s->found = true;
+        return KL_OK;
+    }
+    kl_key_row(&k, scope, scan->table->id, s->seq);
+    enum kl_rc rc = kl_batch_get(scan->batch, KL_CF_ROW, kl_key_view(&k), &s->bytes, err);
+    s->found = rc == KL_OK;
+    if (rc == KL_E_NOT_FOUND) {
+        rc = get_cold(e, scan, s, err);
+    }
+    return rc == KL_E_NOT_FOUND ? fail_corrupt_entry(scan->table, err) : rc;
+}
+
+/* Looks up the row with the given key, using the event loop's row cache for reads of the latest state. On an event
+ * loop, returns KL_E_COSTLY if the row cache has marked the key as having a large row. */
+static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, const struct kl_val *key,
+    struct kl__row_cache *cache, struct point_scan *s, struct kl_err *err) {
+    struct kl_scope scope = kl_table_scope(scan->table, scan->user, e->user_shards);
+    struct kl_key pk;
+    KL_TRY(key_of(scan->table, &scope, key, &pk, err));
+    if (scan->batch) {
+        return find_in_batch(e, scan, &scope, &pk, s, err);
+    }
+    if (!cache || scan->snap) {
+        return find_by_key(e, scan, &scope, &pk, s, err);
+    }
+    struct kl_slice name = kl_key_view(&pk);
+    uint64_t hash = kl_slice_hash(name), stamp = kl__key_stamp(e->key_stamps, hash);
+    if (kl__key_is_large(stamp) && scan->limit_reads) {
+        return KL_E_COSTLY;
+    }
+    if (kl__row_cache_get(cache, hash, name, stamp, &s->seq, &s->row.value)) {
+        s->found = s->cached = true;
+        return KL_OK;
+    }
+    KL_TRY(find_by_key(e, scan, &scope, &pk, s, err));
+    if (s->row.value.len > KL__LOOP_BYTES_MAX) {
+        kl__key_mark_large(e->key_stamps, hash);
+    }
+    kl__row_cache_put(cache, hash, name, stamp, s->seq, s->row.value);
+    return KL_OK;
+}
+
+/* If `key` is NULL, the source returns no row until it is rescanned. */
+enum kl_rc kl__scan_point(struct kl_engine *e, const struct kl_scan *scan, const struct kl_val *key,
+    struct kl__row_cache *cache, struct kl_source **ret, struct kl_err *err) {
+    struct point_scan *s = kl_arena_calloc(scan->arena, 1, sizeof(*s) + scan->n_slots * sizeof(int16_t));
+    if (!s) {
+        return kl__scan_no_memory(err);
+    }
+    kl__row_source_init(&s->base, scan, scan->table, s->slots);
+    s->base.source.next = point_next;
+    s->base.source.close = point_close;
+    s->needs_row = cache != NULL || kl__scan_needs_row(scan);
+    s->base.source.fill = s->needs_row ? s->base.source.fill : NULL;
+    enum kl_rc rc = key != NULL ? find_row(e, scan, key, cache, s, err) : KL_OK;
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        point_close(&s->base.source);
+        return rc;
+    }
+    *ret = &s->base.source;
+    return KL_OK;
+}
+
+/* ---- rescans ---- */
+
+/* Looks up a key for a rescan, opening the primary key on first use. If the key does not exist, returns KL_OK and
+ * leaves s->found false. */
+static enum kl_rc find_for_rescan(struct point_scan *s, const struct kl_val *key, struct kl_err *err) {
+    struct rescan_state *r = s->rescan;
+    char key_buf[KL_PK_MAX + 1];
+    struct kl_buf pk = kl_buf_on(key_buf, sizeof(key_buf));
+    struct kl__entry entry;
+    if (r->entries == NULL) {
+        r->entries = kl__entries_open(r->engine, &r->scan, 0);
+        kl__fetch_init(&r->fetch, r->engine, &r->scan);
+        if (s->needs_row && !kl__entries_in_memory(r->entries)) {
+            KL_TRY(kl__fetch_open(&r->fetch, &r->scan, err));
+        }
+    }
+    enum kl_rc rc = kl_pk_encode(key, s->base.table->n_pk, &pk, NULL);
+    rc = rc == KL_OK ? kl__entries_find(r->entries, kl_buf_view(&pk), &entry, err) : KL_E_NOT_FOUND;
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    if (s->needs_row && entry.row.ptr == NULL) {
+        rc = kl__fetch_row(&r->fetch, entry.seq, &entry.row, err);
+        if (rc == KL_E_NOT_FOUND) {
+            return fail_corrupt_entry(s->base.table, err);
+        }
+        KL_TRY(rc);
+    }
+    s->seq = entry.seq;
+    s->row.value = entry.row;
+    s->found = s->cached = true;
+    return KL_OK;
+}
+
+static enum kl_rc point_rescan(struct kl_source *source, struct kl_eval *ev, struct kl_err *err) {
+    struct point_scan *s = KL_CONTAINER_OF(source, struct point_scan, base.source);
+    struct kl_val key[KL_PK_COLS_MAX];
+    bool none;
+    s->found = s->done = false;
+    KL_TRY(kl_sql_point_key(s->rescan->path.pk, s->base.table, ev, key, &none, err));
+    return none ? KL_OK : find_for_rescan(s, key, err);
+}
+
+enum kl_rc kl__point_enable_rescan(struct kl_source *source, struct kl_engine *e, const struct kl_scan *scan,
+    const struct kl_access_path *path, struct kl_err *err) {
+    struct point_scan *s = KL_CONTAINER_OF(source, struct point_scan, base.source);
+    s->rescan = KL_ARENA_NEW(scan->arena, struct rescan_state);
+    if (s->rescan == NULL) {
+        point_close(source);
+        return kl__scan_no_memory(err);
+    }
+    *s->rescan = (struct rescan_state){.engine = e, .scan = *scan, .path = *path};
+    s->rescan->scan.filter_ranges = NULL;
+    source->rescan = point_rescan;
+    return KL_OK;
+}

@@ -1,0 +1,372 @@
+/* Implements scan_users.h.
+ *
+ * The scan reads one key range after another: each user shard or, if the query lists values of _user, each of those
+ * partitions. A range has three iterators, for hot rows, segment records and delete markers. All three are ordered by
+ * scope | table | _seq and only move forward, so the scan is a merge and its memory does not depend on the number of
+ * users. A partition's segments are read first, because the last one determines which hot rows are leftover copies.
+ *
+ * The scan adds nothing to the caches, where it would evict the data of active users. */
+#include "storage/scan/scan_users.h"
+
+#include "storage/scan/scan_internal.h"
+#include "store/key.h"
+
+#include <stdlib.h>
+
+#define RECORD_BYTES ((size_t)4 << 20)
+#define SHARD_BYTES 2
+#define SCOPE_HEAD_BYTES 4 /* shard, kind, and length of the user id */
+#define STEPS_PER_CHECK 256
+
+enum phase { BETWEEN_PARTITIONS, ARCHIVED_ROWS, HOT_ROWS };
+
+struct users_scan {
+    struct kl__row_source base;
+    struct kl__users_reader reader;
+    struct kl_slice id_prefix;    /* the part of the reader's FOR pattern before the first % */
+    struct kl_range_values users; /* the query's condition on _user */
+    size_t next_range;
+    struct kl_iter *rows, *segments, *marks; /* iterators of the current range, or NULL */
+    uint64_t steps;
+
+    /* the current partition */
+    enum phase phase;
+    struct kl_key prefix;
+    struct kl__partition partition; /* its scope points into `prefix` */
+    bool is_on_returned_row;        /* `rows` must move before the next hot row is read */
+    struct kl_arena record;         /* holds `segment` */
+    struct kl_segment segment;      /* the segment that was read last, or zero */
+    size_t next_group, next_row;
+    struct kl_block *block;
+
+    /* The slots for the row decoder, in which KL_COL_SEQ replaces _user, followed by the requested slots. */
+    int16_t slots[];
+};
+
+/* ---- iterators ---- */
+
+static enum kl_rc count_step(struct users_scan *s, struct kl_err *err) {
+    return s->steps++ % STEPS_PER_CHECK == 0 ? kl_deadline_check(s->partition.until, err) : KL_OK;
+}
+
+static bool is_before(struct kl_iter *it, const struct kl_key *key) {
+    return kl_iter_valid(it) && kl_slice_cmp(kl_iter_key(it), kl_key_view(key)) < 0;
+}
+
+/* Moves forward to the first key that is at least `key`. An iterator that has failed keeps its error. */
+static void advance(struct kl_iter *it, const struct kl_key *key) {
+    if (is_before(it, key)) {
+        kl_iter_seek(it, kl_key_view(key));
+    }
+}
+
+/* Returns KL_OK if the iterator's key starts with `prefix`, and otherwise KL_E_END or the iterator's error. */
+static enum kl_rc check_prefix(struct kl_iter *it, const struct kl_key *prefix, struct kl_err *err) {
+    if (!kl_iter_valid(it)) {
+        KL_TRY(kl_iter_status(it, err));
+        return KL_E_END;
+    }
+    return kl_slice_starts_with(kl_iter_key(it), kl_key_view(prefix)) ? KL_OK : KL_E_END;
+}
+
+/* Returns a positioned iterator over s->prefix, which includes the transaction's changes to the shard. */
+static struct kl_iter *open_iterator(const struct users_scan *s, uint16_t shard, enum kl_cf cf) {
+    const struct kl__writer *writer = s->reader.writer;
+    struct kl_batch *batch = NULL;
+    for (size_t i = 0; writer != NULL && i < writer->n_own; i++) {
+        if (writer->own[i].id == shard) {
+            batch = writer->reads_before ? writer->own[i].before : writer->own[i].batch;
+        }
+    }
+    const struct kl_iter_options options = {.cf = cf,
+        .prefix = kl_key_view(&s->prefix),
+        .snap = batch == NULL ? s->partition.snap : NULL,
+        .reads_once = true};
+    struct kl_iter *it =
+        batch != NULL ? kl_batch_iter(batch, &options) : kl_iter_new(s->partition.engine->o.store, &options);
+    kl_iter_seek_first(it);
+    return it;
+}
+
+static void close_range(struct users_scan *s) {
+    kl_iter_free(s->rows);
+    kl_iter_free(s->segments);
+    kl_iter_free(s->marks);
+    s->rows = s->segments = s->marks = NULL;
+}
+
+/* Opens the next shard, or the partition of the next listed user. Returns KL_E_END after the last one. */
+static enum kl_rc open_range(struct users_scan *s) {
+    const struct kl_range_values *users = &s->users;
+    unsigned user_shards = s->partition.engine->user_shards;
+    while (s->next_range < users->n_in && users->in[s->next_range].len > KL_USER_ID_MAX) {
+        s->next_range++;
+    }
+    if (users->none || s->next_range == (users->n_in > 0 ? users->n_in : user_shards)) {
+        return KL_E_END;
+    }
+
+    struct kl_scope scope = {.shard = (uint16_t)(KL_SHARD_USER0 + s->next_range), .kind = KL_SCOPE_USER};
+    if (users->n_in > 0) {
+        scope = kl_table_scope(s->base.table, kl_val_slice(&users->in[s->next_range]), user_shards);
+    }
+    kl_key_partition(&s->prefix, &scope, s->base.table->id);
+    if (users->n_in == 0) {
+        s->prefix.len = SHARD_BYTES;
+    }
+    s->rows = open_iterator(s, scope.shard, KL_CF_ROW);
+    s->segments = open_iterator(s, scope.shard, KL_CF_SEG);
+    s->marks = open_iterator(s, scope.shard, KL_CF_DEAD);
+    s->next_range++;
+    return KL_OK;
+}
+
+/* ---- finding partitions ---- */
+
+/* Moves forward until the iterator ends, or is on a key of the table whose user id starts with s->id_prefix. */
+static enum kl_rc seek_table(struct users_scan *s, struct kl_iter *it, struct kl_err *err) {
+    while (kl_iter_valid(it)) {
+        struct kl_scope scope;
+        struct kl_slice rest;
+        struct kl_key next;
+        uint32_t table;
+        KL_TRY(count_step(s, err));
+        if (kl_key_parse(kl_iter_key(it), &scope, &table, &rest) != KL_OK) {
+            return kl_fail(err, KL_E_CORRUPT, "a key in the store is corrupt");
+        }
+
+        kl_key_scope(&next, &scope);
+        if (!kl_slice_starts_with(scope.user, s->id_prefix)) {
+            /* Ids are ordered by length first, so there is one run of matching ids for each length. */
+            next.len = SCOPE_HEAD_BYTES;
+            if (scope.user.len >= s->id_prefix.len && kl_slice_cmp(scope.user, s->id_prefix) < 0) {
+                kl_key_append(&next, s->id_prefix);
+            } else {
+                kl_key_next_prefix(&next);
+            }
+        } else if (table < s->base.table->id) {
+            kl_key_append_be32(&next, s->base.table->id);
+        } else if (table > s->base.table->id) {
+            kl_key_next_prefix(&next);
+        } else {
+            return KL_OK;
+        }
+        kl_iter_seek(it, kl_key_view(&next));
+    }
+    return kl_iter_status(it, err);
+}
+
+/* Sets *ret to whether the query may need the user's rows, and the reader may act as that user. */
+static enum kl_rc includes_user(const struct users_scan *s, struct kl_slice id, bool *ret, struct kl_err *err) {
+    const struct kl__users_reader *reader = &s->reader;
+    const struct kl_range_values *users = &s->users;
+    bool is_outside = users->n_in == 0 && ((!users->lo.null && kl_slice_cmp(id, kl_val_slice(&users->lo)) < 0) ||
+                                              (!users->hi.null && kl_slice_cmp(id, kl_val_slice(&users->hi)) > 0));
+    *ret = false;
+    if (is_outside || !kl_acts_for_user(reader->acts_for, id)) {
+        return KL_OK;
+    }
+
+    enum kl_role role;
+    enum kl_rc rc = kl_user_role_at(s->partition.engine->o.store, s->partition.snap, id, &role, err);
+    *ret = rc == KL_OK && kl_auth_may_act_as(reader->account, reader->role, reader->acts_for, id, role, NULL) == KL_OK;
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+/* Moves to the next partition that has hot or archived rows and is included. Returns KL_E_END if there is none. */
+static enum kl_rc next_partition(struct users_scan *s, struct kl_err *err) {
+    for (;;) {
+        KL_TRY(count_step(s, err));
+        if (s->rows == NULL) {
+            KL_TRY(open_range(s));
+        }
+        KL_TRY(seek_table(s, s->rows, err));
+        KL_TRY(seek_table(s, s->segments, err));
+        struct kl_iter *first = s->rows;
+        if (!kl_iter_valid(first) ||
+            (kl_iter_valid(s->segments) && kl_slice_cmp(kl_iter_key(s->segments), kl_iter_key(first)) < 0)) {
+            first = s->segments;
+        }
+        if (!kl_iter_valid(first)) {
+            close_range(s);
+            continue;
+        }
+
+        struct kl_scope *scope = &s->partition.scope;
+        struct kl_slice rest;
+        uint32_t table;
+        bool is_included;
+        KL_TRY(kl_key_parse(kl_iter_key(first), scope, &table, &rest));
+        kl_key_partition(&s->prefix, scope, table);
+        scope->user.ptr = s->prefix.data + SCOPE_HEAD_BYTES;
+        KL_TRY(includes_user(s, scope->user, &is_included, err));
+        if (is_included) {
+            s->segment = (struct kl_segment){0};
+            s->next_group = 0;
+            return KL_OK;
+        }
+        kl_key_next_prefix(&s->prefix);
+        advance(s->rows, &s->prefix);
+        advance(s->segments, &s->prefix);
+    }
+}
+
+/* ---- the rows of one partition ---- */
+
+/* Reads the partition's next row group that may have matching rows. Returns KL_E_END after the last segment. */
+static enum kl_rc next_block(struct users_scan *s, struct kl_err *err) {
+    kl_block_release(s->block);
+    s->block = NULL;
+    while (s->next_group == s->segment.n_groups) {
+        KL_TRY(check_prefix(s->segments, &s->prefix, err));
+        kl_arena_reset(&s->record);
+        KL_TRY(kl__segment_of(&s->partition, s->segments, &s->record, &s->segment, err));
+        kl_iter_next(s->segments);
+        s->next_group = kl__segment_may_match(&s->partition, &s->segment) ? 0 : s->segment.n_groups;
+    }
+    s->next_row = 0;
+    return kl__segment_block(&s->partition, &s->segment, s->next_group++, &s->block, err);
+}
+
+/* Returns the partition's next archived row that has no delete marker, or KL_E_END. */
+static enum kl_rc next_archived(struct users_scan *s, struct kl_slice *ret, int64_t *ret_seq, struct kl_err *err) {
+    for (;;) {
+        while (s->block == NULL || s->next_row == kl_block_rows(s->block)) {
+            KL_TRY(next_block(s, err));
+        }
+        *ret = kl_block_row(s->block, s->next_row++, ret_seq);
+
+        struct kl_key mark;
+        kl_key_row(&mark, &s->partition.scope, s->base.table->id, *ret_seq);
+        advance(s->marks, &mark);
+        enum kl_rc rc = check_prefix(s->marks, &mark, err);
+        if (rc != KL_OK) {
+            return rc == KL_E_END ? KL_OK : rc;
+        }
+        kl_iter_next(s->marks);
+        KL_TRY(count_step(s, err));
+    }
+}
+
+static enum kl_rc next_hot(struct users_scan *s, struct kl_slice *ret, int64_t *ret_seq, struct kl_err *err) {
+    if (s->is_on_returned_row) {
+        kl_iter_next(s->rows);
+        s->is_on_returned_row = false;
+    }
+    KL_TRY(check_prefix(s->rows, &s->prefix, err));
+    s->is_on_returned_row = true;
+    *ret = kl_iter_value(s->rows);
+    *ret_seq = kl_key_row_seq(kl_iter_key(s->rows));
+    return KL_OK;
+}
+
+/* Returns the next encoded row or tombstone of any included user, or KL_E_END. */
+static enum kl_rc next_encoded(struct users_scan *s, struct kl_slice *ret, int64_t *ret_seq, struct kl_err *err) {
+    for (;;) {
+        if (s->phase == BETWEEN_PARTITIONS) {
+            KL_TRY(next_partition(s, err));
+            s->phase = ARCHIVED_ROWS;
+        }
+        if (s->phase == ARCHIVED_ROWS) {
+            enum kl_rc rc = next_archived(s, ret, ret_seq, err);
+            if (rc != KL_E_END) {
+                return rc;
+            }
+            struct kl_key first_hot;
+            kl_key_row(&first_hot, &s->partition.scope, s->base.table->id, s->segment.last_seq + 1);
+            advance(s->rows, &first_hot);
+            s->phase = HOT_ROWS;
+        }
+        enum kl_rc rc = next_hot(s, ret, ret_seq, err);
+        if (rc != KL_E_END) {
+            return rc;
+        }
+        s->phase = BETWEEN_PARTITIONS;
+    }
+}
+
+/* ---- the source ---- */
+
+static void fill_user(const struct users_scan *s, size_t from, size_t to, struct kl_val *row) {
+    const int16_t *requested = s->slots + s->base.n_slots;
+    for (size_t i = from; i < to; i++) {
+        if (requested[i] == (int16_t)s->base.table->n_cols) {
+            row[i] = kl_val_text(s->partition.scope.user);
+        }
+    }
+}
+
+static enum kl_rc users_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct users_scan *s = KL_CONTAINER_OF(source, struct users_scan, base.source);
+    enum kl_rc rc;
+    do {
+        struct kl_slice bytes = KL_SLICE_NONE;
+        int64_t seq = 0;
+        KL_TRY(count_step(s, err));
+        KL_TRY(next_encoded(s, &bytes, &seq, err));
+        rc = kl__row_source_decode(&s->base, bytes, seq, false, row, err);
+    } while (rc == KL_E_NOT_FOUND || rc == KL_E_DECLINED);
+    fill_user(s, 0, source->n_first, row);
+    return rc;
+}
+
+static enum kl_rc users_fill(struct kl_source *source, size_t from, size_t to, struct kl_val *row, struct kl_err *err) {
+    KL_TRY(kl__row_source_fill(source, from, to, row, err));
+    fill_user(KL_CONTAINER_OF(source, struct users_scan, base.source), from, to, row);
+    return KL_OK;
+}
+
+static void users_close(struct kl_source *source) {
+    struct users_scan *s = KL_CONTAINER_OF(source, struct users_scan, base.source);
+    close_range(s);
+    kl_block_release(s->block);
+    kl_arena_deinit(&s->record);
+    free(s);
+}
+
+struct kl_source *kl__scan_users(struct kl_engine *e, const struct kl_scan *scan, const struct kl__users_reader *reader,
+    const struct kl_access_path *path, struct kl_eval *ev) {
+    struct kl_table *stored = scan->table->per_user;
+    KL_ASSERT(stored != NULL && scan->snap != NULL && !scan->tombstones && kl_access_reads_all(path));
+    int16_t user_column = (int16_t)stored->n_cols;
+    struct users_scan *s = kl_xcalloc(1, sizeof(*s) + 2 * scan->n_slots * sizeof(int16_t));
+    kl__row_source_init(&s->base, scan, stored, s->slots);
+    s->base.source.next = users_next;
+    s->base.source.fill = users_fill;
+    s->base.source.close = users_close;
+    for (size_t i = 0; i < scan->n_slots; i++) {
+        s->slots[scan->n_slots + i] = scan->slots[i];
+        if (scan->slots[i] == user_column) {
+            s->slots[i] = KL_COL_SEQ;
+        }
+    }
+
+    s->reader = *reader;
+    s->id_prefix = kl_slice(reader->acts_for.ptr, 0);
+    while (s->id_prefix.len < reader->acts_for.len && reader->acts_for.ptr[s->id_prefix.len] != '%') {
+        s->id_prefix.len++;
+    }
+    s->partition = (struct kl__partition){.engine = e,
+        .table = stored,
+        .snap = scan->snap,
+        .until = scan->until,
+        .scanned = scan->scanned,
+        .reads_once = true};
+    kl_arena_init(&s->record, RECORD_BYTES);
+
+    /* A range that cannot be evaluated is left out, because the statement applies its filter to every row anyway. */
+    s->users.lo = s->users.hi = kl_val_null(KL_T_TEXT);
+    for (size_t i = 0; i < path->n_filter_ranges; i++) {
+        struct kl_range_values *range = KL_ARENA_NEW(ev->arena, struct kl_range_values);
+        if (range == NULL || kl_sql_eval_range(&path->filter_ranges[i], scan->table, ev, range, NULL) != KL_OK) {
+            continue;
+        }
+        if (range->col == user_column) {
+            s->users = *range;
+        } else {
+            range->next = s->partition.filter_ranges;
+            s->partition.filter_ranges = range;
+        }
+    }
+    return &s->base.source;
+}

@@ -1,0 +1,259 @@
+/* Finds a partition's segment records in the KL_CF_SEG column family, and reads the segments' blocks. */
+#include "storage/scan/replicas.h"
+#include "storage/scan/tiers.h"
+#include "storage/shard/owner_key.h"
+
+#include <stdlib.h>
+
+#define RECORD_BYTES ((size_t)16 << 20) /* memory limit for the decoded segment records of one partition */
+
+/* ---- finding segments ---- */
+
+struct kl__partition kl__partition_of(struct kl_engine *e, const struct kl_scan *scan) {
+    return (struct kl__partition){.engine = e,
+        .table = scan->table,
+        .scope = kl_table_scope(scan->table, scan->user, e->user_shards),
+        .snap = scan->snap,
+        .batch = scan->batch,
+        .nonblocking = scan->nonblocking,
+        .until = scan->until,
+        .filter_ranges = scan->filter_ranges,
+        .scanned = scan->scanned,
+        .may_use_cache = (scan->view != NULL || scan->plan_checked || scan->nonblocking) && scan->batch == NULL &&
+                         !scan->tombstones};
+}
+
+struct kl_iter *kl__partition_iter(const struct kl__partition *p, enum kl_cf cf) {
+    struct kl_key prefix;
+    kl_key_partition(&prefix, &p->scope, p->table->id);
+    struct kl_iter_options o = {.cf = cf, .prefix = kl_key_view(&prefix), .snap = p->snap};
+    return p->batch != NULL ? kl_batch_iter(p->batch, &o) : kl_iter_new(p->engine->o.store, &o);
+}
+
+enum kl_rc kl__segment_of(const struct kl__partition *p, struct kl_iter *it, struct kl_arena *arena,
+    struct kl_segment *ret, struct kl_err *err) {
+    int64_t last = kl_key_row_seq(kl_iter_key(it));
+    if (kl_slice_eq(kl_iter_value(it), KL__NO_SEGMENT)) {
+        *ret = (struct kl_segment){.first_seq = last, .last_seq = last, .storage_id = "", .path = ""};
+        return KL_OK;
+    }
+    struct kl_slice record = kl_arena_dup(arena, kl_iter_value(it)); /* the decoded strings point into this copy */
+    enum kl_rc rc = record.ptr != NULL ? kl_segment_decode(record, last, arena, ret) : KL_E_TOO_LARGE;
+    if (rc == KL_OK) {
+        return KL_OK;
+    }
+    if (rc == KL_E_CORRUPT) {
+        return kl_fail(err, rc, "a segment record of table \"%s\" is corrupt", p->table->qualified.ptr);
+    }
+    return kl_fail(
+        err, rc, "the segment records of table \"%s\" exceed the query's memory limit", p->table->qualified.ptr);
+}
+
+enum kl_rc kl__watermark(const struct kl__partition *p, int64_t *ret, struct kl_err *err) {
+    struct kl_iter *it = kl__partition_iter(p, KL_CF_SEG);
+    kl_iter_seek_last(it);
+    *ret = kl_iter_valid(it) ? kl_key_row_seq(kl_iter_key(it)) : 0;
+    return kl_iter_end(it, KL_OK, err);
+}
+
+enum kl_rc kl__segment_at(
+    const struct kl__partition *p, int64_t seq, struct kl_arena *arena, struct kl_segment *ret, struct kl_err *err) {
+    struct kl_key key;
+    struct kl_iter *it = kl__partition_iter(p, KL_CF_SEG);
+    kl_key_row(&key, &p->scope, p->table->id, seq);
+    kl_iter_seek(it, kl_key_view(&key));
+    enum kl_rc rc = kl_iter_valid(it) ? kl__segment_of(p, it, arena, ret, err) : kl_iter_status(it, err);
+    if (rc == KL_OK && (!kl_iter_valid(it) || ret->first_seq > seq)) {
+        rc = KL_E_NOT_FOUND;
+    }
+    kl_iter_free(it);
+    return rc;
+}
+
+enum kl_rc kl__segments(
+    const struct kl__partition *p, struct kl_arena *arena, struct kl_segment **ret, size_t *ret_n, struct kl_err *err) {
+    struct kl_iter *it = kl__partition_iter(p, KL_CF_SEG);
+    size_t n = 0;
+    enum kl_rc rc = KL_OK;
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        n++;
+    }
+    struct kl_segment *list = KL_ARENA_ARRAY(arena, struct kl_segment, n + 1);
+    if (list == NULL) {
+        rc = kl_fail(err, KL_E_TOO_LARGE, "table \"%s\" has too many segments", p->table->qualified.ptr);
+    }
+    n = 0;
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        rc = kl__segment_of(p, it, arena, &list[n], err);
+        n++;
+    }
+    rc = kl_iter_end(it, rc, err);
+    *ret = list;
+    *ret_n = n;
+    return rc;
+}
+
+enum kl_rc kl__cold_count(
+    struct kl_engine *e, struct kl_table *t, struct kl_slice user, uint64_t *ret, struct kl_err *err) {
+    struct kl__partition p = {.engine = e, .table = t, .scope = kl_table_scope(t, user, e->user_shards)};
+    struct kl_iter *it = kl__partition_iter(&p, KL_CF_SEG);
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        *ret += !kl_slice_eq(kl_iter_value(it), KL__NO_SEGMENT);
+    }
+    return kl_iter_end(it, KL_OK, err);
+}
+
+/* ---- segment pruning ---- */
+
+/* Returns true if a > b, or if a = b and or_equal is set. Returns false if either value is NULL, which stands for an
+ * unknown statistic or a missing bound. */
+static bool is_beyond(const struct kl_val *a, const struct kl_val *b, bool or_equal) {
+    int c = a->null || b->null ? -1 : kl_val_cmp(a, b);
+    return c > 0 || (c == 0 && or_equal);
+}
+
+static bool column_may_match(const struct kl_segment_col *c, const struct kl_range_values *d) {
+    for (size_t i = 0; i < d->n_in; i++) {
+        if (!is_beyond(&c->min, &d->in[i], false) && !is_beyond(&d->in[i], &c->max, false)) {
+            return true;
+        }
+    }
+    return d->n_in == 0 && !is_beyond(&c->min, &d->hi, d->hi_excl) && !is_beyond(&d->lo, &c->max, d->lo_excl);
+}
+
+/* A segment's statistics cover all of its rows, including dead rows and tombstones. Such rows can cause a segment to be
+ * read unnecessarily, but never to be skipped wrongly. */
+bool kl__segment_may_match(const struct kl__partition *p, const struct kl_segment *s) {
+    for (const struct kl_range_values *d = p->filter_ranges; d != NULL; d = d->next) {
+        struct kl_segment_col c;
+        if (d->none) {
+            return false;
+        }
+        if (d->col < 0 || !kl_segment_column(p->table, s, (size_t)d->col, &c)) {
+            continue;
+        }
+        bool null = d->null != KL_RANGE_VALUE && c.nulls > 0;
+        bool value = d->null != KL_RANGE_NULL && c.nulls < s->rows && column_may_match(&c, d);
+        if (!null && !value) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* ---- blocks ---- */
+
+enum kl_rc kl__segment_missing(const struct kl_table *t, const struct kl_segment *s, struct kl_err *err) {
+    return kl_fail(err, KL_E_CORRUPT, "an archived file of table \"%s\" is missing: \"%s\" in storage \"%s\"",
+        t->qualified.ptr, s->path, s->storage_id);
+}
+
+static enum kl_rc read_block(const struct kl__partition *p, const struct kl_segment *s, size_t group,
+    struct kl_block **ret, struct kl_err *err) {
+    char path[KL__SEGMENT_PATH_BYTES];
+    enum kl_rc rc = kl__segment_file(p->engine, s, p->until, path, err);
+    if (rc == KL_OK) {
+        if (p->reads_once) {
+            rc = kl_cold_read_block(p->table, s, path, group, ret, err);
+        } else {
+            rc = kl_cold_block(p->engine->cold->files, p->table, s, path, group, ret, err);
+        }
+        kl__segment_file_done(p->engine, path);
+    }
+    return rc == KL_E_NOT_FOUND ? kl__segment_missing(p->table, s, err) : rc;
+}
+
+enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segment *s, size_t group,
+    struct kl_block **ret, struct kl_err *err) {
+    bool may_block = p->batch == NULL ? !p->nonblocking : kl__writer_may_wait(kl__writer_current());
+    if (may_block && p->scanned != NULL) {
+        kl_map_put(&p->scanned->files, kl_slice_str(s->path), p->scanned);
+    }
+    *ret = kl_cold_cached(p->engine->cold->files, s, group);
+    if (*ret != NULL) {
+        return KL_OK;
+    }
+    if (!may_block) {
+        return kl_fail(err, KL_E_ARCHIVED, "the query needs archived rows that have not been read from storage yet");
+    }
+    KL_TRY(kl_fault_check("segment.read", err));
+    kl__rows_missed(p, KL__COST_BLOCK);
+    if (s->header.len == 0) {
+        return read_block(p, s, group, ret, err);
+    }
+
+    struct kl_crypto_key key;
+    struct kl_segment encrypted = *s;
+    const struct kl__stored_file file = kl__file_of_segment(s);
+    KL_TRY(kl__header_key(p->engine, s->header, &key, err));
+    encrypted.key = &key;
+    enum kl_rc rc = read_block(p, &encrypted, group, ret, err);
+    if (rc == KL_E_CORRUPT && kl__replica_replace(p->engine, &file, p->until)) {
+        kl_err_clear(err);
+        rc = read_block(p, &encrypted, group, ret, err);
+    }
+    return rc;
+}
+
+size_t kl__segment_group(const struct kl_segment *s, int64_t seq) {
+    size_t from = 0, to = s->n_groups;
+    while (from < to) {
+        size_t mid = (from + to) / 2;
+        if (s->group_ends[mid] < seq) {
+            from = mid + 1;
+        } else {
+            to = mid;
+        }
+    }
+    return from;
+}
+
+enum kl_rc kl__segment_row(const struct kl__partition *p, const struct kl_segment *s, int64_t seq,
+    struct kl_block **ret_block, struct kl_slice *ret, struct kl_err *err) {
+    struct kl_block *b;
+    int64_t found = 0;
+    size_t group = kl__segment_group(s, seq);
+    *ret_block = NULL;
+    if (group == s->n_groups) {
+        return KL_E_NOT_FOUND;
+    }
+    KL_TRY(kl__segment_block(p, s, group, &b, err));
+    size_t i = kl_block_find(b, seq);
+    if (i < kl_block_rows(b)) {
+        *ret = kl_block_row(b, i, &found);
+    }
+    if (found != seq) {
+        kl_block_release(b);
+        return KL_E_NOT_FOUND;
+    }
+    *ret_block = b;
+    return KL_OK;
+}
+
+static enum kl_rc find_row(
+    const struct kl__partition *p, int64_t seq, struct kl_block **ret_block, struct kl_slice *ret, struct kl_err *err) {
+    struct kl_arena arena;
+    struct kl_segment s;
+    *ret_block = NULL;
+    kl_arena_init(&arena, RECORD_BYTES);
+    enum kl_rc rc = kl__segment_at(p, seq, &arena, &s, err);
+    if (rc == KL_OK) {
+        rc = kl__segment_row(p, &s, seq, ret_block, ret, err);
+    }
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
+/* If the caller has no snapshot, one is taken here, because the segment's file could otherwise be deleted before it is
+ * read. */
+enum kl_rc kl__cold_row(
+    const struct kl__partition *p, int64_t seq, struct kl_block **ret_block, struct kl_slice *ret, struct kl_err *err) {
+    if (p->snap != NULL || p->batch != NULL || p->nonblocking) {
+        return find_row(p, seq, ret_block, ret, err);
+    }
+    struct kl__partition now = *p;
+    now.snap = kl_snapshot_take(p->engine->o.store);
+    enum kl_rc rc = find_row(&now, seq, ret_block, ret, err);
+    kl_snapshot_release(p->engine->o.store, now.snap);
+    return rc;
+}

@@ -1,0 +1,141 @@
+/* Tracks unreachable storages for system.problems. The background thread probes the storages in periodic rounds. */
+#include "storage/scan/storages.h"
+
+#include <errno.h>
+#include <limits.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#define PROBE_TIMEOUT_MS 2000
+#define REMOTE_ROUNDS 12 /* a healthy remote storage is probed only once in this many periodic checks */
+
+struct failing {
+    struct failing *next;
+    int64_t since_us;
+    bool seen; /* the storage has failed in the current periodic check */
+    char error[480];
+    char id[];
+};
+struct kl__storage_health {
+    pthread_mutex_t lock;
+    struct failing *first; /* list of failing storages; protected by lock and modified only by the background thread */
+    unsigned rounds;       /* number of periodic checks so far; used only by the background thread */
+};
+
+struct kl__storage_health *kl__storage_health_new(void) {
+    struct kl__storage_health *h = kl_xcalloc(1, sizeof(*h));
+    pthread_mutex_init(&h->lock, NULL);
+    return h;
+}
+
+static void remove_unseen(struct kl__storage_health *h) {
+    for (struct failing **at = &h->first, *s; (s = *at) != NULL;) {
+        if (s->seen) {
+            s->seen = false;
+            at = &s->next;
+        } else {
+            *at = s->next;
+            free(s);
+        }
+    }
+}
+
+void kl__storage_health_free(struct kl__storage_health *h) {
+    if (h != NULL) {
+        /* This frees all entries of the list of failing storages, because their `seen` flag is true only during a
+         * check. */
+        remove_unseen(h);
+        pthread_mutex_destroy(&h->lock);
+        free(h);
+    }
+}
+
+static bool has_archived(struct kl_engine *e, const struct kl_cat *cat, const char *storage) {
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        const char *id = t->options.storage_id;
+        if (id != NULL && strcmp(id, storage) == 0 && kl__may_have_segments(e, t->id)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Probes a storage by requesting an object that does not exist; "not found" counts as success. A directory on an
+ * unmounted disk fails, because its marker file is missing. The directory's existence is checked first, because opening
+ * the storage would create it. */
+static enum kl_rc probe_storage(
+    struct kl_engine *e, const struct kl_cat *cat, const struct kl_storage *s, struct kl_err *err) {
+    const struct kl_deadline until = {
+        .deadline_ns = kl_clock_mono_ns() + PROBE_TIMEOUT_MS * 1000000LL, .cancelled = &e->stopping};
+    struct kl__open_storage *open;
+    uint64_t bytes;
+    if (strcmp(s->type, "filesystem") == 0) {
+        char inside[PATH_MAX];
+        const char *base = kl__storage_base(e, s);
+        snprintf(inside, sizeof(inside), "%s/.", base); /* "/." makes the check fail for a regular file */
+        if (access(inside, R_OK | W_OK | X_OK) != 0) {
+            if (errno == ENOENT && !has_archived(e, cat, s->id)) {
+                return KL_OK;
+            }
+            return kl_fail(err, KL_E_IO, "could not access directory \"%s\": %s", base, strerror(errno));
+        }
+    }
+    KL_TRY(kl__archive_open(e, s->id, &open, err));
+    enum kl_rc rc = kl_blob_size(kl__archive_blob(open), "kalamdb-is-it-there", &bytes, &until, err);
+    kl__archive_close(e, open);
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+static struct failing *find_failing(const struct kl__storage_health *h, const char *id) {
+    struct failing *s = h->first;
+    while (s != NULL && strcmp(s->id, id) != 0) {
+        s = s->next;
+    }
+    return s;
+}
+
+static void record_failure(struct kl__storage_health *h, const char *id, const char *error) {
+    struct failing *s = find_failing(h, id);
+    if (s == NULL) {
+        size_t size = strlen(id) + 1;
+        s = kl_xcalloc(1, sizeof(*s) + size);
+        memcpy(s->id, id, size);
+        s->since_us = kl_clock_wall_us();
+        s->next = h->first;
+        h->first = s;
+    }
+    s->seen = true;
+    snprintf(s->error, sizeof(s->error), "%s", error);
+}
+
+void kl__storage_health_check(struct kl_engine *e) {
+    struct kl__storage_health *h = e->storage_health;
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    bool all = h->rounds++ % REMOTE_ROUNDS == 0;
+    for (size_t i = 0; i < kl_cat_n_storages(cat) && !e->stopping; i++) {
+        const struct kl_storage *s = kl_cat_storage_at(cat, i);
+        bool due = all || strcmp(s->type, "filesystem") == 0 || find_failing(h, s->id) != NULL;
+        struct kl_err err;
+        kl_err_clear(&err);
+        if (due && probe_storage(e, cat, s, &err) != KL_OK) {
+            pthread_mutex_lock(&h->lock);
+            record_failure(h, s->id, err.msg);
+            pthread_mutex_unlock(&h->lock);
+        }
+    }
+    kl_cat_release(cat);
+    pthread_mutex_lock(&h->lock);
+    remove_unseen(h);
+    pthread_mutex_unlock(&h->lock);
+}
+
+void kl__storage_failures_each(struct kl_engine *e, kl__visit_storage_failure *visit, void *ctx) {
+    struct kl__storage_health *h = e->storage_health;
+    pthread_mutex_lock(&h->lock);
+    for (const struct failing *s = h->first; s != NULL; s = s->next) {
+        visit(ctx, &(struct kl__storage_failure){s->id, s->error, s->since_us});
+    }
+    pthread_mutex_unlock(&h->lock);
+}

@@ -1,0 +1,137 @@
+/* Marker files in the directories of filesystem storages (kl_blob_create_marker). If the disk of a marked storage is
+ * not mounted, the missing marker prevents the server from writing to the directory or treating it as empty.
+ *
+ * CREATE STORAGE creates the marker. A storage from an older data directory or from RESTORE gets its marker once one of
+ * its files is found in the directory, or if it has no known files. This happens only once, because a record in the
+ * store lists each marked storage.
+ *
+ * In a cluster, each node also marks its own directory when it opens the storage (storages.c).
+ *
+ *   Key:    KL_META_MARK u8 | "storage " | id
+ *   Value:  version u8 (1) */
+#include "storage/scan/storages.h"
+
+#include <stdio.h>
+
+#define TARGET "storage"
+#define KEY_BYTES 80
+#define RECORD_BYTES ((size_t)64 << 20)
+/* Maximum number of segment files to look for when verifying a storage's directory; one is not enough, because some
+ * files may have been lost. */
+#define TRIES_MAX 100
+
+static struct kl_slice record_key(struct kl_slice id, char key[KEY_BYTES]) {
+    int n = snprintf(key, KEY_BYTES, "%cstorage %.*s", KL_META_MARK, KL_FMT(id));
+    KL_ASSERT(n < KEY_BYTES);
+    return kl_slice(key, (size_t)n);
+}
+
+void kl__storage_set_marked(struct kl_batch *b, struct kl_slice id, bool is_marked) {
+    char key[KEY_BYTES];
+    if (is_marked) {
+        kl_batch_put(b, KL_CF_META, record_key(id, key), KL_S("\x01"));
+    } else {
+        kl_batch_del(b, KL_CF_META, record_key(id, key));
+    }
+}
+
+/* ---- verifying a storage's directory ---- */
+
+struct file_search {
+    struct kl__partition partition;
+    struct kl_blob *blob;
+    const char *id;
+    unsigned tries;
+    bool found;
+};
+
+/* Checks whether any of the partition's segment files exists in the storage. Returns KL_E_END once a file is found or
+ * TRIES_MAX files have been checked. */
+static enum kl_rc find_segment_file(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct file_search *l = ctx;
+    struct kl_segment *list;
+    struct kl_arena arena;
+    size_t n = 0;
+    l->partition.scope = *scope;
+    kl_arena_init(&arena, RECORD_BYTES);
+    enum kl_rc rc = kl__segments(&l->partition, &arena, &list, &n, err);
+    for (size_t i = 0; rc == KL_OK && i < n; i++) {
+        uint64_t bytes;
+        if (list[i].rows > 0 && strcmp(list[i].storage_id, l->id) == 0) {
+            l->found = kl_blob_size(l->blob, list[i].path, &bytes, NULL, NULL) == KL_OK;
+            rc = l->found || ++l->tries == TRIES_MAX ? KL_E_END : KL_OK;
+        }
+    }
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
+/* Verifies that the directory belongs to the storage. Succeeds if it contains one of the storage's segment files, or if
+ * the storage has none. */
+static enum kl_rc verify_directory(struct kl_engine *e, struct kl_blob *blob, const char *id, struct kl_err *err) {
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct file_search l = {.partition.engine = e, .blob = blob, .id = id};
+    enum kl_rc rc = KL_OK;
+    for (size_t i = 0; rc == KL_OK && i < kl_cat_n_tables(cat); i++) {
+        l.partition.table = kl_cat_table_at(cat, i);
+        if (kl__may_have_segments(e, l.partition.table->id)) {
+            rc = kl__each_partition_in(e, KL_CF_SEG, l.partition.table->id, find_segment_file, &l, err);
+        }
+    }
+    kl_cat_release(cat);
+    if (rc != KL_OK && rc != KL_E_END) {
+        return rc;
+    }
+    return l.found || l.tries == 0
+               ? KL_OK
+               : kl_fail(err, KL_E_IO, "none of the storage's files were found; check that its disk is mounted");
+}
+
+/* ---- creating markers ---- */
+
+struct record {
+    struct kl__awaited awaited;
+    const char *id;
+};
+
+static enum kl_rc apply_record(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    (void)w;
+    kl__storage_set_marked(s->batch, kl_slice_str(KL_CONTAINER_OF(c, struct record, awaited.cmd)->id), true);
+    return KL_OK;
+}
+
+static enum kl_rc mark_storage(struct kl_engine *e, const char *id, struct kl_err *err) {
+    struct kl__open_storage *o;
+    struct record r = {.id = id};
+    KL_TRY(kl__archive_open(e, id, &o, err));
+    enum kl_rc rc = verify_directory(e, kl__archive_blob(o), id, err);
+    rc = rc == KL_OK ? kl_blob_create_marker(kl__archive_blob(o), id, err) : rc;
+    kl__archive_close(e, o);
+    KL_TRY(rc);
+    kl__awaited_init(&r.awaited, e, KL_SHARD_META, apply_record);
+    return kl__awaited_end(&r.awaited, kl__cmd_post(&r.awaited.cmd), err);
+}
+
+static bool was_marked(struct kl_engine *e, const char *id) {
+    struct kl_pinned found;
+    char key[KEY_BYTES];
+    bool marked = kl_store_get(e->o.store, NULL, KL_CF_META, record_key(kl_slice_str(id), key), &found, NULL) == KL_OK;
+    if (marked) {
+        kl_pinned_release(&found);
+    }
+    return marked;
+}
+
+void kl__storages_mark(struct kl_engine *e) {
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    for (size_t i = 0; i < kl_cat_n_storages(cat) && !e->stopping; i++) {
+        const struct kl_storage *s = kl_cat_storage_at(cat, i);
+        struct kl_err err;
+        bool is_filesystem = strcmp(s->type, "filesystem") == 0 && kl__storage_base(e, s) != NULL;
+        kl_err_clear(&err);
+        if (is_filesystem && !was_marked(e, s->id) && mark_storage(e, s->id, &err) != KL_OK && !e->stopping) {
+            kl_log_warn(TARGET, "storage \"%s\" cannot be used yet: %s", s->id, err.msg);
+        }
+    }
+    kl_cat_release(cat);
+}

@@ -1,0 +1,379 @@
+/* Manages open storages, computes the paths of a partition's files, and serializes writes and removals of each path. */
+#include "storage/scan/storages.h"
+#include "storage/shard/owner_key.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define ATTEMPTS 5
+
+struct kl__open_storage {
+    struct kl__open_storage *next; /* this and all following fields are protected by the registry's lock */
+    char *id;
+    int64_t updated_us; /* modification time of the storage's definition when it was opened */
+    unsigned refs;      /* one reference per open handle, plus one for the registry's list while `current` is true */
+    bool current;
+    struct kl_blob *blob;
+    bool is_filesystem;
+    bool marked; /* this cluster node has at some point created the marker file in the storage's directory */
+};
+struct claim {
+    struct claim *next;
+    const char *storage_id, *path; /* borrowed from the thread that has the exclusive right to this path */
+};
+struct kl__archive {
+    pthread_mutex_t lock;
+    pthread_cond_t released;
+    struct kl__open_storage *open;
+    struct claim *claims; /* list of the paths that threads are writing or removing; protected by lock */
+};
+
+/* ---- opening storages ---- */
+
+const char *kl__storage_base(const struct kl_engine *e, const struct kl_storage *s) {
+    bool local = strcmp(s->id, "local") == 0 && (s->base_directory == NULL || s->base_directory[0] == '\0');
+    return local ? e->o.storage_dir : s->base_directory;
+}
+
+/* Decrypts the storage's credentials, parses its configuration, and opens an object store client for it. */
+static enum kl_rc open_blob(struct kl_engine *e, const struct kl_storage *s, struct kl_blob **ret, struct kl_err *err) {
+    struct kl_blob_definition definition = {.id = s->id,
+        .type = s->type,
+        .base = kl__storage_base(e, s),
+        .credentials = s->credentials,
+        .config = s->config};
+    struct kl_blob_config c;
+    struct kl_arena arena;
+    enum kl_rc rc = KL_OK;
+    kl_arena_init(&arena, (size_t)1 << 20);
+    if (s->credentials != NULL && strcmp(s->type, "filesystem") != 0) {
+        struct kl_slice secret = kl_slice_str(e->o.credentials_secret != NULL ? e->o.credentials_secret : "");
+        rc = secret.len > 0 ? kl_blob_unseal(secret, s->id, s->credentials, &arena, &definition.credentials, err)
+                            : kl_fail(err, KL_E_INVALID_CREDENTIALS,
+                                  "cannot open storage \"%s\" without storage.credentials_secret", s->id);
+    }
+    if (rc == KL_OK) {
+        rc = kl_blob_read_config(&definition, &arena, &c, err);
+    }
+    if (rc == KL_OK) {
+        c.connect_timeout_ms = e->o.remote_connect_timeout_ms;
+        c.stall_timeout_ms = e->o.remote_stall_timeout_ms;
+        c.attempts = ATTEMPTS;
+        /* The --check mode, which runs without writer threads, must not modify anything, so it does not use the
+         * storage's marker file. */
+        c.marker = e->writers != NULL ? s->id : NULL;
+        rc = kl_blob_open(&c, ret, err);
+    }
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
+/* Creates the marker file in this cluster node's own storage directory, which may initially be empty. This is done only
+ * once, and is recorded by an empty file named marks/<id>-<creation time> in the data directory. Returns false on
+ * failure. */
+static bool mark_node_directory(struct kl_engine *e, const struct kl_storage *s, struct kl_blob *blob) {
+    struct kl_err ignored;
+    if (e->o.data_dir == NULL || e->writers == NULL) {
+        return false;
+    }
+    /* Ignore the creation time of the storage `local`, because a newly added node has a different creation time for
+     * that storage until the node restarts. */
+    int64_t created_us = strcmp(s->id, "local") == 0 ? 0 : s->created_us;
+    kl_autofree char *dir = kl_xprintf("%s/marks", e->o.data_dir);
+    kl_autofree char *record_path = kl_xprintf("%s/%s-%lld", dir, s->id, (long long)created_us);
+    return kl_path_exists(record_path) ||
+           (kl_blob_create_marker(blob, s->id, &ignored) == KL_OK && kl_dir_create(dir, 0700, &ignored) == KL_OK &&
+               kl_file_write_atomic(record_path, KL_S(""), 0600, &ignored) == KL_OK);
+}
+
+/* Releases a reference, and closes the storage after the last one. The caller holds the lock. */
+static void release_storage(struct kl__archive *a, struct kl__open_storage *s) {
+    if (--s->refs > 0) {
+        return;
+    }
+    struct kl__open_storage **at = &a->open;
+    while (*at != s) {
+        at = &(*at)->next;
+    }
+    *at = s->next;
+    kl_blob_close(s->blob);
+    free(s->id);
+    free(s);
+}
+
+/* Returns a new reference to the open handle of the storage, or NULL. Retires handles of outdated definitions. */
+static struct kl__open_storage *find_storage(struct kl__archive *a, const struct kl_storage *s) {
+    for (struct kl__open_storage *o = a->open, *next; o != NULL; o = next) {
+        next = o->next;
+        if (!o->current || strcmp(o->id, s->id) != 0) {
+            continue;
+        }
+        if (o->updated_us == s->updated_us) {
+            o->refs++;
+            return o;
+        }
+        /* the definition has changed; callers that have the old handle keep it until they release it */
+        o->current = false;
+        release_storage(a, o);
+    }
+    return NULL;
+}
+
+enum kl_rc kl__archive_open(struct kl_engine *e, const char *id, struct kl__open_storage **ret, struct kl_err *err) {
+    struct kl__archive *a = e->cold->archive;
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    const struct kl_storage *s = kl_cat_storage(cat, kl_slice_str(id));
+    enum kl_rc rc = s != NULL ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "Storage '%s' does not exist", id);
+    pthread_mutex_lock(&a->lock);
+    struct kl__open_storage *o = rc == KL_OK ? find_storage(a, s) : NULL;
+    if (rc == KL_OK && o == NULL) {
+        struct kl_blob *blob;
+        rc = open_blob(e, s, &blob, err);
+        if (rc == KL_OK) {
+            o = kl_xcalloc(1, sizeof(*o));
+            *o = (struct kl__open_storage){
+                a->open, kl_xstrdup(id), s->updated_us, 2, true, blob, strcmp(s->type, "filesystem") == 0, false};
+            a->open = o;
+        }
+    }
+    if (rc == KL_OK && o->is_filesystem && !o->marked && e->o.follows) {
+        o->marked = mark_node_directory(e, s, o->blob);
+    }
+    pthread_mutex_unlock(&a->lock);
+    kl_cat_release(cat);
+    *ret = o;
+    return rc;
+}
+
+struct kl_blob *kl__archive_blob(struct kl__open_storage *s) {
+    return s->blob;
+}
+
+const char *kl__archive_id(const struct kl__open_storage *s) { return s->id; }
+bool kl__archive_is_filesystem(const struct kl__open_storage *s) { return s->is_filesystem; }
+
+void kl__archive_close(struct kl_engine *e, struct kl__open_storage *s) {
+    struct kl__archive *a = e->cold->archive;
+    if (s != NULL) {
+        pthread_mutex_lock(&a->lock);
+        release_storage(a, s);
+        pthread_mutex_unlock(&a->lock);
+    }
+}
+
+struct kl__archive *kl__archive_new(void) {
+    struct kl__archive *a = kl_xcalloc(1, sizeof(*a));
+    pthread_mutex_init(&a->lock, NULL);
+    pthread_cond_init(&a->released, NULL);
+    return a;
+}
+
+void kl__archive_free(struct kl__archive *a) {
+    if (a == NULL) {
+        return;
+    }
+    while (a->open != NULL) {
+        KL_ASSERT(a->open->refs == 1);
+        release_storage(a, a->open);
+    }
+    pthread_cond_destroy(&a->released);
+    pthread_mutex_destroy(&a->lock);
+    free(a);
+}
+
+/* ---- claims ---- */
+
+static struct claim **find_claim(struct kl__archive *a, const char *storage_id, const char *path) {
+    struct claim **at = &a->claims;
+    while (*at != NULL && (strcmp((*at)->path, path) != 0 || strcmp((*at)->storage_id, storage_id) != 0)) {
+        at = &(*at)->next;
+    }
+    return at;
+}
+
+bool kl__archive_claim(struct kl_engine *e, const char *storage_id, const char *path, bool wait) {
+    struct kl__archive *a = e->cold->archive;
+    pthread_mutex_lock(&a->lock);
+    bool taken;
+    while ((taken = *find_claim(a, storage_id, path) != NULL) && wait) {
+        pthread_cond_wait(&a->released, &a->lock);
+    }
+    if (!taken) {
+        struct claim *c = kl_xmalloc(sizeof(*c));
+        *c = (struct claim){a->claims, storage_id, path};
+        a->claims = c;
+    }
+    pthread_mutex_unlock(&a->lock);
+    return !taken;
+}
+
+void kl__archive_release(struct kl_engine *e, const char *storage_id, const char *path) {
+    struct kl__archive *a = e->cold->archive;
+    pthread_mutex_lock(&a->lock);
+    struct claim **at = find_claim(a, storage_id, path), *c = *at;
+    KL_ASSERT(c != NULL);
+    *at = c->next;
+    free(c);
+    pthread_cond_broadcast(&a->released);
+    pthread_mutex_unlock(&a->lock);
+}
+
+/* ---- file locations ---- */
+
+enum kl_rc kl__archive_storage(struct kl_engine *e, const struct kl_table *t, struct kl_slice user,
+    struct kl_arena *arena, const char **ret, struct kl_err *err) {
+    struct kl_user u = {.storage_id = KL_SLICE_NONE};
+    if (t->options.use_user_storage) {
+        enum kl_rc rc = kl_user_get(e->o.store, user, arena, &u, err);
+        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+            return rc;
+        }
+    }
+    *ret = u.storage_id.len > 0 ? u.storage_id.ptr : kl_arena_printf(arena, "%s", t->options.storage_id);
+    return *ret != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+}
+
+/* Characters that are unsafe in a path component are percent-encoded, for example ".." as %2E%2E. */
+void kl__archive_put_user(struct kl_slice user, struct kl_buf *out) {
+    bool dots = kl_slice_eq_str(user, ".") || kl_slice_eq_str(user, "..");
+    for (size_t i = 0; i < user.len; i++) {
+        unsigned char c = (unsigned char)user.ptr[i];
+        if (c < 0x20 || c == 0x7f || c == '/' || c == '\\' || c == '%' || (c == '.' && dots)) {
+            kl_buf_printf(out, "%%%02X", c);
+        } else {
+            kl_buf_putc(out, (char)c);
+        }
+    }
+}
+
+/* Appends a partition's directory, with scope->user as the value of {userId}. */
+static enum kl_rc expand_template(const struct kl_storage *s, const struct kl_table *t, const struct kl_scope *scope,
+    struct kl_buf *out, struct kl_err *err) {
+    const char *p = t->type == KL_TABLE_USER ? s->user_template : s->shared_template;
+    while (*p != '\0') {
+        if (*p != '{') {
+            kl_buf_putc(out, *p++);
+            continue;
+        }
+        if (strncmp(p, "{namespace}", 11) == 0) {
+            kl_buf_puts(out, t->ns);
+        } else if (strncmp(p, "{tableName}", 11) == 0) {
+            kl_buf_puts(out, t->name);
+        } else if (strncmp(p, "{userId}", 8) == 0) {
+            kl__archive_put_user(scope->user, out);
+        } else { /* {shard}, the only other placeholder that the catalog allows */
+            kl_buf_printf(out, "%u", scope->shard);
+        }
+        p = strchr(p, '}') + 1;
+    }
+    if (out->len > 0 && out->data[out->len - 1] != '/') {
+        kl_buf_putc(out, '/');
+    }
+    if (out->failed) {
+        return kl_fail(err, KL_E_TOO_LARGE,
+            "the path of an archived file of table \"%s\" is too long for storage \"%s\"", t->qualified.ptr, s->id);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__archive_partition_dir(struct kl_engine *e, const struct kl_storage *s, const struct kl_table *t,
+    const struct kl_scope *scope, struct kl_buf *out, struct kl_err *err) {
+    char alias[KL__OWNER_ALIAS_BYTES];
+    struct kl_scope named = *scope;
+    if (e->o.user_keys != NULL && t->type == KL_TABLE_USER) {
+        KL_TRY(kl__owner_key(e, scope->user, &(struct kl_crypto_key){0}, err));
+        KL_TRY(kl__owner_alias(e, scope->user, alias, err));
+        if (alias[0] == '\0') {
+            return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(scope->user));
+        }
+        named.user = kl_slice_str(alias);
+    }
+    return expand_template(s, t, &named, out, err);
+}
+
+void kl__manifest_path(const char *path, char ret[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)]) {
+    const char *name = strrchr(path, '/');
+    snprintf(ret, KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST), "%.*s" KL__MANIFEST,
+        name != NULL ? (int)(name + 1 - path) : 0, path);
+}
+
+/* ---- removing a user's files ---- */
+
+/* Returns the user template up to the end of the path component with {userId}, if that prefix has no other placeholder.
+ * One directory then holds all of a user's files. Otherwise returns NULL. The caller frees the result. */
+static char *user_template(const struct kl_storage *s) {
+    const char *user = strstr(s->user_template, "{userId}"), *end = strchr(user, '/');
+    size_t len = end != NULL ? (size_t)(end - s->user_template) : strlen(s->user_template);
+    const char *first = strchr(s->user_template, '{'), *next = strchr(user + 1, '{');
+    bool alone = first == user && (next == NULL || next > s->user_template + len);
+    return alone ? kl_xprintf("%.*s", (int)len, s->user_template) : NULL;
+}
+
+struct removal {
+    struct kl_engine *engine;
+    const struct kl_storage *storage;
+    const struct kl_scope *user;
+    const struct kl_deadline *until;
+};
+
+/* Deletes all objects in the directory that the storage's template yields for this table and name of the user. */
+static enum kl_rc remove_directory(const struct removal *r, const struct kl_storage *s, const struct kl_table *t,
+    struct kl_slice name, struct kl_err *err) {
+    struct kl__open_storage *o;
+    struct kl_buf dir = {0};
+    uint64_t removed;
+    struct kl_scope named = *r->user;
+    named.user = name;
+    enum kl_rc rc = expand_template(s, t, &named, &dir, err);
+    kl_buf_u8(&dir, 0);
+    if (rc == KL_OK) {
+        rc = kl__archive_open(r->engine, s->id, &o, err);
+    }
+    if (rc == KL_OK) {
+        rc = kl_blob_delete_prefix(o->blob, dir.data, &removed, r->until, err);
+        kl__archive_close(r->engine, o);
+    }
+    kl_buf_deinit(&dir);
+    return rc;
+}
+
+static enum kl_rc table_uses_storage(const struct removal *r, const struct kl_table *t, bool *ret, struct kl_err *err) {
+    struct kl_arena arena;
+    const char *id;
+    *ret = false;
+    if (t->type != KL_TABLE_USER) {
+        return KL_OK;
+    }
+    kl_arena_init(&arena, (size_t)1 << 20);
+    enum kl_rc rc = kl__archive_storage(r->engine, t, r->user->user, &arena, &id, err);
+    *ret = rc == KL_OK && strcmp(id, r->storage->id) == 0;
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
+enum kl_rc kl__archive_remove_user(struct kl_engine *e, const struct kl_storage *s, const struct kl_scope *user,
+    const struct kl_deadline *until, struct kl_err *err) {
+    const struct removal r = {e, s, user, until};
+    char alias[KL__OWNER_ALIAS_BYTES];
+    KL_TRY(kl__owner_alias(e, user->user, alias, err));
+    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_storage effective = *s;
+    char *template = user_template(s);
+    enum kl_rc rc = KL_OK;
+    bool done = kl__storage_base(e, s) == NULL, uses_storage;
+    effective.user_template = template != NULL ? template : s->user_template;
+    for (size_t i = 0; rc == KL_OK && !done && i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        rc = table_uses_storage(&r, t, &uses_storage, err);
+        if (rc == KL_OK && uses_storage) {
+            rc = remove_directory(&r, &effective, t, user->user, err);
+            if (rc == KL_OK && alias[0] != '\0') {
+                rc = remove_directory(&r, &effective, t, kl_slice_str(alias), err);
+            }
+            done = template != NULL;
+        }
+    }
+    free(template);
+    kl_cat_release(cat);
+    return rc;
+}

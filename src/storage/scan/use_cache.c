@@ -1,0 +1,73 @@
+/* Connects statements to the partition cache (cache/cache.h). Maps a statement's snapshot to the highest cached _seq
+ * that it sees (its stamp), and accumulates the cost of uncached reads. When that cost is high enough, it posts a task
+ * for load_cache.c. */
+#include "storage/scan/load_cache.h"
+
+#include <stdlib.h>
+
+/* ---- reading ---- */
+
+bool kl__last_seq_at(const struct kl__partition *p, int64_t *ret) {
+    const struct kl_engine *e = p->engine;
+    struct kl_err err;
+    return (e->cluster != NULL || e->o.follows
+                   ? kl_commit_log_applied_seq(e->o.store, p->snap, ret, &err)
+                   : kl_commit_log_last_seq(e->o.store, p->snap, p->scope.shard, ret, &err)) == KL_OK;
+}
+
+int64_t kl__cached_stamp(const struct kl__partition *p, const struct kl__cached_partition *cached) {
+    int64_t last_seq;
+    return cached != NULL && p->may_use_cache && p->snap != NULL && kl__last_seq_at(p, &last_seq)
+               ? kl__cached_partition_stamp(cached, last_seq)
+               : 0;
+}
+
+struct kl__cached_partition *kl__cached_at(const struct kl__partition *p, int64_t *ret_stamp) {
+    struct kl__cached_partition *cached =
+        p->may_use_cache ? kl__cached_partition_find(p->engine->partition_cache, p->table, p->scope.user) : NULL;
+    *ret_stamp = kl__cached_stamp(p, cached);
+    if (*ret_stamp == 0) {
+        kl__cached_partition_release(cached);
+        return NULL;
+    }
+    return cached;
+}
+
+struct kl__cached_partition *kl__scan_cached(struct kl_engine *e, const struct kl_scan *scan, int64_t *ret_stamp) {
+    const struct kl__partition p = kl__partition_of(e, scan);
+    return kl__cached_at(&p, ret_stamp);
+}
+
+/* ---- cache misses ---- */
+
+/* Adds the cost of an uncached read to the total for the partition or index, and posts a load task if the total has
+ * reached a threshold. */
+static void record_miss(const struct kl__partition *p, bool is_index, uint32_t index, uint64_t cost) {
+    struct kl_engine *e = p->engine;
+    struct kl_slice user = p->scope.user;
+    uint32_t id = kl__missed_id(p->table->id, is_index, index);
+    uint64_t missed = p->may_use_cache && cost > 0 ? kl__partition_cache_missed(e->partition_cache, id, user, cost) : 0;
+    if (missed == 0) {
+        return;
+    }
+    struct kl__load *l = kl_xmalloc(sizeof(*l) + user.len);
+    *l = (struct kl__load){.task.run = e->load_cache,
+        .engine = e,
+        .table = p->table->id,
+        .is_index = is_index,
+        .index = index,
+        .miss_cost = missed,
+        .user = kl_slice(l + 1, user.len)};
+    if (user.len > 0) {
+        memcpy(l + 1, user.ptr, user.len);
+    }
+    if (kl_pool_post(e->loading, &l->task) != KL_OK) {
+        free(l);
+    }
+}
+
+void kl__rows_missed(const struct kl__partition *p, uint64_t cost) { record_miss(p, false, 0, cost); }
+
+void kl__index_missed(const struct kl__partition *p, uint32_t index, uint64_t cost) {
+    record_miss(p, true, index, cost);
+}

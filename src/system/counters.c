@@ -1,0 +1,62 @@
+/* Implements kl_engine_stats, which combines the engine-wide counters with those of each event loop and writer thread.
+ * The per-thread counters need no lock and share no cache line: only the owning thread updates a counter, and readers
+ * compute the sum. */
+#include "modules/encryption/encryption.h"
+#include "storage/index/vector.h"
+#include "storage/jobs/jobs.h"
+#include "storage/scan/tiers.h"
+#include "system/system.h"
+#include "topic/topic.h"
+
+static void add_loops(struct kl_engine *e, struct kl_engine_stats *ret) {
+    pthread_mutex_lock(&e->loops_lock);
+    for (const struct kl_engine_loop *l = e->loops; l != NULL; l = l->next) {
+        struct kl__row_cache_stats rows;
+        struct kl_plan_cache_stats plans;
+        kl__row_cache_stats(l->rows, &rows);
+        kl_plan_cache_stats(l->cache, &plans);
+        ret->row_cache_bytes += rows.bytes;
+        ret->row_cache_hits += rows.hits;
+        ret->row_cache_misses += rows.misses;
+        ret->plan_cache_hits += plans.hits;
+        ret->plan_cache_misses += plans.misses;
+    }
+    pthread_mutex_unlock(&e->loops_lock);
+}
+
+void kl_engine_stats(struct kl_engine *e, struct kl_engine_stats *ret) {
+    struct kl_topics_counts topics = kl_topics_counts(e->topics);
+    struct kl__job_counts jobs;
+    kl__jobs_count(e->jobs, &jobs);
+    *ret = (struct kl_engine_stats){
+        .statements = e->statements,
+        .slow_statements = e->slow,
+        .duck_fallbacks = e->duck_fallbacks,
+        .writes = e->writes,
+        .batch_commands_max = e->batch_max,
+        .plan_cache_size = e->plans,
+        .stream_rows = e->stream_rows,
+        .stream_bytes = e->stream_bytes,
+        .query_queue = kl_pool_queued(e->pool),
+        .background_queue = kl_pool_queued(e->background),
+        .topic_published = topics.published,
+        .topic_consumed = topics.consumed,
+        .topic_acknowledged = topics.acknowledged,
+        .jobs_failed = jobs.failed,
+        .last_backup_s = (uint64_t)jobs.last_backup_us / 1000000,
+        .failing_schedules = e->failing_schedules,
+    };
+    struct kl__encryption_status encryption;
+    ret->encrypting = kl__encryption_status(e, &encryption, &(struct kl_err){0}) != KL_OK || encryption.is_incomplete;
+    struct kl_cold_stats cold;
+    kl_cold_stats(e->cold->files, &cold);
+    ret->cold_cache_bytes = cold.cache_bytes;
+    ret->vector_bytes = kl__vectors_bytes(e->vectors);
+    kl__partition_cache_stats(e->partition_cache, &ret->resident_partitions, &ret->resident_bytes);
+    add_loops(e, ret);
+    kl_histogram_add(&e->flush_ns, &ret->flush_ns);
+    for (unsigned i = 0; i < e->n_writers; i++) {
+        kl_histogram_add(&e->commit_counts[i].ns, &ret->commit_ns);
+        kl_histogram_add(&e->commit_counts[i].commands, &ret->commit_commands);
+    }
+}

@@ -1,0 +1,126 @@
+/* Formats defaults, indexes, constraints and views as SQL. The layout follows PostgreSQL's, because tools parse it with
+ * regular expressions. Expressions are shown as the user wrote them, whereas PostgreSQL deparses its parse tree. */
+#include "catalog/sequence.h"
+#include "system/pg_catalog/internal.h"
+
+static void write_literal(const struct kl__pg_catalog *c, const struct kl_column *col, struct kl_buf *out) {
+    const struct kl_val *v = &col->def.value;
+    struct kl_buf text = {0};
+    kl_val_to_text(v, &text);
+    bool bare = v->type == KL_T_BOOLEAN || (kl_type_is_number(v->type) && text.data[0] >= '0' && text.data[0] <= '9');
+    if (bare) {
+        kl_buf_slice(out, kl_buf_view(&text));
+    } else {
+        kl_text_to_sql(kl_buf_view(&text), out);
+        kl_buf_puts(out, "::");
+        kl__pg_write_type(c, kl__pg_type_of(c, col).type, -1, out);
+    }
+    out->failed |= text.failed;
+    kl_buf_deinit(&text);
+}
+
+static void write_nextval(const struct kl__pg_catalog *c, const struct kl__pg_object *sequence, struct kl_buf *out) {
+    struct kl_buf name = {0};
+    kl__pg_write_name(c, sequence, false, &name);
+    kl_buf_puts(out, "nextval(");
+    kl_text_to_sql(kl_buf_view(&name), out);
+    kl_buf_puts(out, "::regclass)");
+    kl_buf_deinit(&name);
+}
+
+void kl__pg_write_default(const struct kl__pg_catalog *c, const struct kl__pg_object *o, struct kl_buf *out) {
+    const struct kl_default *d = &o->column->def;
+    size_t start = out->len;
+    if (d->kind == KL_DEFAULT_LITERAL) {
+        write_literal(c, o->column, out);
+    } else if (d->kind == KL_DEFAULT_SEQUENCE) {
+        write_nextval(c, kl__pg_by_name(c, KL__PG_CLASS, o->relation->schema, kl_val_slice(&d->value)), out);
+    } else if (d->kind == KL_DEFAULT_NEXTVAL) {
+        const struct kl__pg_object *visible = kl__pg_by_name(c, KL__PG_CLASS, o->schema, kl_default_sequence_name(d));
+        if (visible != NULL) {
+            write_nextval(c, visible, out);
+        } else {
+            kl_default_text(d, out);
+        }
+    } else if (d->kind == KL_DEFAULT_CURRENT_USER) {
+        kl_buf_puts(out, "CURRENT_USER");
+    } else {
+        kl_default_text(d, out);
+        for (size_t i = start; d->kind != KL_DEFAULT_EXPR && i < out->len; i++) {
+            out->data[i] = (char)kl_utf8_lower((unsigned char)out->data[i]);
+        }
+    }
+}
+
+static void write_columns(const struct kl_table *t, const uint16_t *cols, size_t n, struct kl_buf *out) {
+    for (size_t i = 0; i < n; i++) {
+        kl_buf_puts(out, i > 0 ? ", " : "");
+        kl__pg_write_ident(t->cols[cols[i]].name, out);
+    }
+}
+
+void kl__pg_write_index(
+    const struct kl__pg_catalog *c, const struct kl__pg_object *o, bool pretty, struct kl_buf *out) {
+    static const char *const metrics[] = {[KL_METRIC_COSINE] = "cosine", [KL_METRIC_L2] = "l2", [KL_METRIC_DOT] = "ip"};
+    enum kl_index_method method = o->index != NULL ? o->index->method : KL_INDEX_BTREE;
+    kl_buf_puts(out, o->index == NULL || o->index->unique ? "CREATE UNIQUE INDEX " : "CREATE INDEX ");
+    kl__pg_write_ident(o->name, out);
+    kl_buf_puts(out, " ON ");
+    kl__pg_write_name(c, o->relation, !pretty, out);
+    kl_buf_printf(out, " USING %s (", kl_index_method_name(method));
+    write_columns(o->table, o->cols, o->n_cols, out);
+    if (method == KL_INDEX_HNSW) {
+        struct kl_hnsw h = kl_index_hnsw(o->index);
+        kl_buf_printf(out, " vector_%s_ops) WITH (m=%u, ef_construction=%u", metrics[h.metric], h.m, h.ef);
+    } else if (method == KL_INDEX_TEXT) {
+        kl_buf_printf(out, ") WITH (language='%s'", o->index->options);
+    }
+    kl_buf_putc(out, ')');
+}
+
+void kl__pg_write_condition(const char *sql, struct kl_buf *out) {
+    if (sql[0] != '\0') {
+        kl_buf_printf(out, "(%s)", sql);
+    }
+}
+
+/* Writes the REFERENCES clause of a foreign key, with its actions and options. */
+static void write_reference(const struct kl__pg_catalog *c, const struct kl__pg_object *o, struct kl_buf *out) {
+    const struct kl_key_rules *rules = &o->reference->key->rules;
+    kl_buf_puts(out, " REFERENCES ");
+    kl__pg_write_name(c, o->partner->relation, false, out);
+    kl_buf_putc(out, '(');
+    write_columns(o->reference->parent, o->reference->parent_cols, o->n_cols, out);
+    kl_buf_puts(out, rules->match_full ? ") MATCH FULL" : ")");
+    if (rules->on_update != KL_KEY_NO_ACTION) {
+        kl_buf_printf(out, " ON UPDATE %s", kl_key_action_name(rules->on_update));
+    }
+    if (rules->on_delete != KL_KEY_NO_ACTION) {
+        kl_buf_printf(out, " ON DELETE %s", kl_key_action_name(rules->on_delete));
+    }
+    kl_buf_puts(out, rules->deferrable ? " DEFERRABLE" : "");
+    kl_buf_puts(out, rules->initially_deferred ? " INITIALLY DEFERRED" : "");
+    kl_buf_puts(out, rules->not_valid ? " NOT VALID" : "");
+}
+
+void kl__pg_write_constraint(
+    const struct kl__pg_catalog *c, const struct kl__pg_object *o, bool pretty, struct kl_buf *out) {
+    if (o->letter == 'c') {
+        kl_buf_printf(out, pretty ? "CHECK (%s)" : "CHECK ((%s))", o->check->expr);
+        return;
+    }
+    if (o->letter == 'p') {
+        kl_buf_puts(out, "PRIMARY KEY (");
+    } else if (o->letter == 'u') {
+        kl_buf_puts(out, "UNIQUE (");
+    } else {
+        kl_buf_puts(out, "FOREIGN KEY (");
+    }
+    write_columns(o->table, o->cols, o->n_cols, out);
+    kl_buf_putc(out, ')');
+    if (o->letter == 'f') {
+        write_reference(c, o, out);
+    }
+}
+
+void kl__pg_write_view(const struct kl_table *view, struct kl_buf *out) { kl_buf_printf(out, " %s;", view->view_sql); }

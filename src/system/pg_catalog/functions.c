@@ -1,0 +1,387 @@
+/* Implements the functions in pg_functions.def that read the catalog, except for the privilege functions
+ * (privileges.c). As in PostgreSQL, an unknown name is an error and an unknown OID yields NULL. */
+#include "auth/agent.h"
+#include "sql/bind/search_path.h"
+#include "storage/jobs/connections.h"
+#include "system/pg_catalog/internal.h"
+
+static struct kl_slice text_at(const struct kl__pg_call *f, size_t i) { return kl_val_slice(&f->args[i]); }
+
+static enum kl_rc number_at(struct kl__pg_call *f, size_t i, int64_t *ret) {
+    if (!kl_parse_i64(text_at(f, i), ret)) {
+        return kl_fail_state(f->err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION,
+            "invalid input syntax for type integer: \"%.*s\"", KL_FMT(kl_utf8_cut(text_at(f, i), 200)));
+    }
+    return KL_OK;
+}
+
+static bool is_true_at(const struct kl__pg_call *f, size_t i) {
+    return i < f->n && f->args[i].len > 0 && (f->args[i].s[0] | 32) == 't';
+}
+
+static bool read_oid(struct kl_slice text, uint32_t *ret) {
+    uint64_t n;
+    bool ok = kl_parse_u64(text, &n) && n <= UINT32_MAX;
+    *ret = ok ? (uint32_t)n : 0;
+    return ok || kl_slice_eq_str(text, "-");
+}
+
+enum kl_rc kl__pg_argument(struct kl__pg_call *f, size_t i, enum kl__pg_kind kind, const struct kl__pg_object **ret) {
+    uint32_t oid;
+    if (!read_oid(text_at(f, i), &oid) && kind <= KL__PG_ROLE) {
+        return kl__pg_find(f->c, kind, text_at(f, i), f->arena, ret, f->err);
+    }
+    if (kind == KL__PG_ROLE && oid != 0 && kl__pg_by_oid(f->c, kind, oid) == NULL) {
+        KL_TRY(kl__pg_list_accounts(f->c, f->err));
+    }
+    *ret = kl__pg_by_oid(f->c, kind, oid);
+    f->is_null |= *ret == NULL;
+    return KL_OK;
+}
+
+/* ---- casts ---- */
+
+/* Converts the argument to an OID, for a cast to regclass or a similar type. With missing_ok, as in to_regclass(), the
+ * argument is always treated as a name, and an unknown name yields NULL. */
+static enum kl_rc oid_of_name(struct kl__pg_call *f, enum kl__pg_kind kind, bool missing_ok) {
+    const struct kl__pg_object *o;
+    uint32_t oid;
+    if (missing_ok || !read_oid(text_at(f, 0), &oid)) {
+        enum kl_rc rc = kl__pg_find(f->c, kind, text_at(f, 0), f->arena, &o, f->err);
+        if (rc == KL_E_NOT_FOUND && missing_ok) {
+            kl_err_clear(f->err);
+            f->is_null = true;
+            return KL_OK;
+        }
+        KL_TRY(rc);
+        oid = o->oid;
+    }
+    kl_buf_u64(&f->out, oid);
+    return KL_OK;
+}
+
+/* Converts the argument from an OID to the object's name, for the output of regclass and similar types. */
+static enum kl_rc name_of_oid(struct kl__pg_call *f, enum kl__pg_kind kind) {
+    int64_t oid;
+    KL_TRY(number_at(f, 0, &oid));
+    return kl__pg_write_oid(f->c, kind, oid, &f->out, f->err);
+}
+
+#define CASTS(type, kind)                                                                                              \
+    enum kl_rc kl__pg_call_##type(struct kl__pg_call *f) { return oid_of_name(f, kind, false); }                       \
+    enum kl_rc kl__pg_call_to_##type(struct kl__pg_call *f) { return oid_of_name(f, kind, true); }                     \
+    enum kl_rc kl__pg_call_##type##out(struct kl__pg_call *f) { return name_of_oid(f, kind); }
+CASTS(regclass, KL__PG_CLASS)
+CASTS(regtype, KL__PG_TYPE)
+CASTS(regnamespace, KL__PG_SCHEMA)
+CASTS(regrole, KL__PG_ROLE)
+CASTS(regproc, KL__PG_FUNCTION)
+
+/* ---- definitions ---- */
+
+enum kl_rc kl__pg_call_format_type(struct kl__pg_call *f) {
+    const struct kl__pg_object *type;
+    int64_t modifier = -1;
+    KL_TRY(kl__pg_argument(f, 0, KL__PG_TYPE, &type));
+    if (!f->args[1].null) {
+        KL_TRY(number_at(f, 1, &modifier));
+    }
+    f->is_null = false;
+    if (type == NULL) {
+        kl_buf_puts(&f->out, kl_slice_eq_str(text_at(f, 0), "0") ? "-" : "???");
+    } else if (type->oid == kl_pg_types[KL_PG_BPCHAR].oid && !f->args[1].null && modifier < 0) {
+        kl_buf_puts(&f->out, type->name); /* write "bpchar", because "character" would imply a length of 1 */
+    } else {
+        kl__pg_write_type(f->c, type, modifier >= 0 && modifier <= INT32_MAX ? (int32_t)modifier : -1, &f->out);
+    }
+    return KL_OK;
+}
+
+/* Returns true if a single pair of parentheses encloses the whole expression. */
+static bool is_enclosed(struct kl_slice sql) {
+    int depth = 0;
+    char quote = 0;
+    for (size_t i = 0; i < sql.len; i++) {
+        char ch = sql.ptr[i];
+        if (quote != 0) {
+            quote = ch == quote ? 0 : quote;
+        } else if (ch == '\'' || ch == '"') {
+            quote = ch;
+        } else {
+            depth += (ch == '(') - (ch == ')');
+        }
+        if (depth == 0) {
+            return i > 0 && i + 1 == sql.len;
+        }
+    }
+    return false;
+}
+
+enum kl_rc kl__pg_call_expr(struct kl__pg_call *f) {
+    struct kl_slice sql = text_at(f, 0);
+    kl_buf_slice(&f->out, is_true_at(f, 2) && is_enclosed(sql) ? kl_slice(sql.ptr + 1, sql.len - 2) : sql);
+    return KL_OK;
+}
+
+enum kl_rc kl__pg_call_indexdef(struct kl__pg_call *f) {
+    const struct kl__pg_object *o;
+    int64_t column = 0;
+    KL_TRY(kl__pg_argument(f, 0, KL__PG_CLASS, &o));
+    if (f->n > 1) {
+        KL_TRY(number_at(f, 1, &column));
+    }
+    f->is_null = o == NULL || o->letter != 'i';
+    if (!f->is_null && column == 0) {
+        kl__pg_write_index(f->c, o, is_true_at(f, 2), &f->out);
+    } else if (!f->is_null && column > 0 && (size_t)column <= o->n_cols) {
+        kl__pg_write_ident(o->table->cols[o->cols[column - 1]].name, &f->out);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__pg_call_constraintdef(struct kl__pg_call *f) {
+    const struct kl__pg_object *o;
+    KL_TRY(kl__pg_argument(f, 0, KL__PG_CONSTRAINT, &o));
+    if (o != NULL) {
+        kl__pg_write_constraint(f->c, o, is_true_at(f, 1), &f->out);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__pg_call_viewdef(struct kl__pg_call *f) {
+    const struct kl__pg_object *o;
+    KL_TRY(kl__pg_argument(f, 0, KL__PG_CLASS, &o));
+    f->is_null = o == NULL || o->table->type != KL_TABLE_VIEW || !kl__pg_sees_views(f->c);
+    if (!f->is_null) {
+        kl__pg_write_view(o->table, &f->out);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__pg_call_ruledef(struct kl__pg_call *f) {
+    const struct kl__pg_object *o;
+    KL_TRY(kl__pg_argument(f, 0, KL__PG_RULE, &o));
+    f->is_null = o == NULL || !kl__pg_sees_views(f->c);
+    if (!f->is_null) {
+        kl_buf_puts(&f->out, "CREATE RULE \"_RETURN\" AS\n    ON SELECT TO ");
+        kl__pg_write_name(f->c, o->relation, !is_true_at(f, 1), &f->out);
+        kl_buf_puts(&f->out, " DO INSTEAD ");
+        kl__pg_write_view(o->table, &f->out);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__pg_call_function_result(struct kl__pg_call *f) {
+    const struct kl__pg_object *o;
+    KL_TRY(kl__pg_argument(f, 0, KL__PG_FUNCTION, &o));
+    uint32_t oid = 0;
+    if (o != NULL) {
+        oid = o->function != NULL ? kl__pg_type_named(f->c, o->function->result) : o->returns;
+    }
+    const struct kl__pg_object *type = kl__pg_by_oid(f->c, KL__PG_TYPE, oid);
+    f->is_null = type == NULL;
+    if (type != NULL) {
+        kl__pg_write_type(f->c, type, -1, &f->out);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__pg_call_userbyid(struct kl__pg_call *f) {
+    const struct kl__pg_object *role;
+    KL_TRY(kl__pg_argument(f, 0, KL__PG_ROLE, &role));
+    f->is_null = false;
+    if (role != NULL) {
+        kl_buf_puts(&f->out, role->name);
+    } else {
+        kl_buf_printf(&f->out, "unknown (OID=%.*s)", KL_FMT(text_at(f, 0)));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc return_text(struct kl__pg_call *f, const char *text) {
+    f->is_null = text == NULL;
+    kl_buf_puts(&f->out, text != NULL ? text : "");
+    return KL_OK;
+}
+
+enum kl_rc kl__pg_call_obj_description(struct kl__pg_call *f) {
+    const struct kl__pg_object *o;
+    KL_TRY(kl__pg_argument(f, 0, KL__PG_CLASS, &o));
+    bool is_table_comment =
+        o != NULL && kl__pg_is_table(o) && (f->n == 1 || kl_slice_eq_str(text_at(f, 1), "pg_class"));
+    return return_text(f, is_table_comment ? o->table->comment : NULL);
+}
+
+enum kl_rc kl__pg_call_col_description(struct kl__pg_call *f) {
+    const struct kl__pg_object *o;
+    int64_t attnum;
+    KL_TRY(kl__pg_argument(f, 0, KL__PG_CLASS, &o));
+    KL_TRY(number_at(f, 1, &attnum));
+    if (o == NULL || !kl__pg_is_table(o)) {
+        return return_text(f, NULL);
+    }
+    const struct kl_column *col = kl__pg_column_at(o->table, attnum);
+    if (col != NULL) {
+        return return_text(f, col->comment);
+    }
+    return return_text(f, attnum == 0 ? o->table->comment : NULL);
+}
+
+enum kl_rc kl__pg_call_parse_ident(struct kl__pg_call *f) {
+    struct kl__pg_name name;
+    KL_TRY(kl__pg_read_name(text_at(f, 0), f->arena, &name, f->err));
+    for (size_t i = 0; i < name.n; i++) {
+        kl_buf_putc(&f->out, i > 0 ? ',' : '[');
+        kl_json_str(&f->out, name.parts[i]);
+    }
+    kl_buf_putc(&f->out, ']');
+    return KL_OK;
+}
+
+/* ---- the search path ---- */
+
+enum kl_rc kl__pg_call_current_schemas(struct kl__pg_call *f) {
+    const char *current = kl__pg_current_schema(f->c);
+    kl_buf_puts(&f->out, is_true_at(f, 0) ? "[\"pg_catalog\"" : "[");
+    if (current != NULL) {
+        kl_buf_puts(&f->out, f->out.len > 1 ? "," : "");
+        kl_json_str(&f->out, kl_slice_str(current));
+    }
+    struct kl_search_path path;
+    kl_sql_search_path(f->c->cat, f->c->session, &path);
+    for (size_t i = 0; i < path.n; i++) {
+        kl_buf_puts(&f->out, f->out.len > 1 ? "," : "");
+        kl_json_str(&f->out, kl_slice_str(kl_cat_schema_name(f->c->cat, path.names[i])));
+    }
+    kl_buf_putc(&f->out, ']');
+    return KL_OK;
+}
+
+enum kl_rc kl__pg_call_temporary_schema(struct kl__pg_call *f) {
+    KL_TRY(kl__pg_list_objects(f->c, f->err));
+    kl_buf_u64(&f->out, kl__pg_oid(f->c->temporary));
+    return KL_OK;
+}
+
+static enum kl_rc is_visible(struct kl__pg_call *f, enum kl__pg_kind kind) {
+    const struct kl__pg_object *o;
+    KL_TRY(kl__pg_argument(f, 0, kind, &o));
+    return kl__pg_return_bool(f, o != NULL && kl__pg_is_visible(f->c, o));
+}
+
+enum kl_rc kl__pg_call_table_is_visible(struct kl__pg_call *f) { return is_visible(f, KL__PG_CLASS); }
+enum kl_rc kl__pg_call_type_is_visible(struct kl__pg_call *f) { return is_visible(f, KL__PG_TYPE); }
+
+/* ---- sizes ---- */
+
+/* Adds a table's size to *bytes. Any other relation, such as an index, adds nothing. */
+static enum kl_rc add_size(struct kl__pg_call *f, const struct kl__pg_object *o, int64_t *bytes) {
+    struct kl__pg_size size = {0};
+    if (o->letter == 'r') {
+        KL_TRY(kl__pg_measure(f->c, o->table, &size, f->err));
+    }
+    *bytes += KL_MAX(size.bytes, 0);
+    return KL_OK;
+}
+
+enum kl_rc kl__pg_call_relation_size(struct kl__pg_call *f) {
+    const struct kl__pg_object *o;
+    int64_t bytes = 0;
+    KL_TRY(kl__pg_argument(f, 0, KL__PG_CLASS, &o));
+    if (o != NULL && (f->n == 1 || kl_slice_eq_str(text_at(f, 1), "main"))) {
+        KL_TRY(add_size(f, o, &bytes));
+    }
+    kl_buf_i64(&f->out, bytes);
+    return KL_OK;
+}
+
+enum kl_rc kl__pg_call_database_size(struct kl__pg_call *f) {
+    int64_t bytes = 0;
+    KL__PG_EACH(o, f->c, KL__PG_CLASS) { KL_TRY(add_size(f, o, &bytes)); }
+    kl_buf_i64(&f->out, bytes);
+    return KL_OK;
+}
+
+/* Implements pg_size_pretty(). It switches to the next larger unit when the rounded amount reaches 10240. */
+enum kl_rc kl__pg_call_size_pretty(struct kl__pg_call *f) {
+    static const char *const units[] = {"bytes", "kB", "MB", "GB", "TB", "PB"};
+    double size;
+    size_t unit = 0;
+    if (!kl_parse_double(text_at(f, 0), &size) || !(size > -1e19 && size < 1e19)) {
+        return kl_fail(f->err, KL_E_TYPE, "argument of pg_size_pretty must be a number of bytes");
+    }
+    double amount = size < 0 ? -size : size;
+    for (; unit + 1 < KL_LEN(units) && amount >= 10239.5; unit++) {
+        amount /= 1024;
+    }
+    kl_buf_printf(&f->out, "%s%llu %s", size < 0 ? "-" : "", (unsigned long long)(amount + 0.5), units[unit]);
+    return KL_OK;
+}
+
+/* ---- server and connection ---- */
+
+/* Implements version(). Clients of the PostgreSQL protocol get a PostgreSQL version string, from which drivers
+ * determine the SQL features that they can use. */
+enum kl_rc kl__pg_call_version(struct kl__pg_call *f) {
+    bool postgres = f->c->session->connection != NULL;
+    return return_text(f, postgres ? "PostgreSQL 15.0 (KalamDB " KL_VERSION "), 64-bit" : "KalamDB " KL_VERSION);
+}
+
+enum kl_rc kl__pg_call_current_database(struct kl__pg_call *f) { return return_text(f, f->c->database); }
+
+/* Implements txid_current(). KalamDB has no transaction numbers, so the result is derived from the catalog version.
+ * Tools compare it with xmin to detect changed definitions. */
+enum kl_rc kl__pg_call_txid_current(struct kl__pg_call *f) {
+    kl_buf_u64(&f->out, kl_cat_version(f->c->cat) % INT32_MAX + 3);
+    return KL_OK;
+}
+
+enum kl_rc kl__pg_call_start_time(struct kl__pg_call *f) {
+    const struct kl_server_info *facts = &f->c->engine->o.server_info;
+    struct kl_engine_node node = {0};
+    if (facts->node != NULL) {
+        facts->node(facts->ctx, &node);
+    }
+    kl_rfc3339(&f->out, node.started_us);
+    return KL_OK;
+}
+
+enum kl_rc kl__pg_call_backend_pid(struct kl__pg_call *f) {
+    const struct kl_connection *connection = f->c->session->connection;
+    f->is_null = connection == NULL;
+    kl_buf_i64(&f->out, connection != NULL ? connection->id : 0);
+    return KL_OK;
+}
+
+enum kl_rc kl__pg_call_client_address(struct kl__pg_call *f) {
+    f->is_null = f->c->session->client_ip.len == 0;
+    kl_buf_slice(&f->out, f->c->session->client_ip);
+    return KL_OK;
+}
+
+struct cancel_request {
+    const struct kl_session *by;
+    int64_t id;
+    bool found;
+};
+
+static enum kl_rc cancel_if_match(void *ctx, const struct kl_activity *a) {
+    struct cancel_request *x = ctx;
+    if (a->connection->id == x->id && kl__pg_sees_connection(x->by, a->user)) {
+        x->found = true;
+        if (a->state == KL_ACTIVITY_ACTIVE) {
+            *a->cancelled = true;
+        }
+    }
+    return KL_OK;
+}
+
+/* Implements pg_cancel_backend(). Returns false both for a connection that does not exist and for one that the caller
+ * may not see. */
+enum kl_rc kl__pg_call_cancel_backend(struct kl__pg_call *f) {
+    struct cancel_request x = {.by = f->c->session};
+    KL_TRY(kl_agent_reject(x.by, "pg_cancel_backend()", f->err));
+    KL_TRY(number_at(f, 0, &x.id));
+    KL_TRY(kl_engine_each_connection(f->c->engine, cancel_if_match, &x));
+    return kl__pg_return_bool(f, x.found);
+}

@@ -1,0 +1,212 @@
+/* Resolves SQL names to objects, as casts to regclass and similar types do, and formats objects' names for output. */
+#include "system/pg_catalog/internal.h"
+
+#include "sql/func/func.h"
+
+#include <ctype.h>
+
+/* ---- parsing ---- */
+
+/* Reads one identifier from the start of *rest into `text` and advances *rest. Unquoted letters are converted to
+ * lowercase. Returns its length, or 0 if it is empty or has no closing quote. */
+static size_t read_part(struct kl_slice *rest, char *text) {
+    bool quoted = rest->len > 0 && rest->ptr[0] == '"';
+    size_t i = quoted, n = 0;
+    for (; i < rest->len; i++) {
+        unsigned char ch = (unsigned char)rest->ptr[i];
+        bool doubled = quoted && ch == '"' && i + 1 < rest->len && rest->ptr[i + 1] == '"';
+        if (quoted ? ch == '"' && !doubled : ch == '.' || ch == '"' || isspace(ch)) {
+            break;
+        }
+        i += doubled;
+        text[n++] = (char)(quoted || ch > 127 ? ch : tolower(ch));
+    }
+    if (quoted && i++ == rest->len) {
+        return 0;
+    }
+    *rest = kl_slice_trim(kl_slice_from(*rest, i));
+    return n;
+}
+
+enum kl_rc kl__pg_read_name(struct kl_slice text, struct kl_arena *arena, struct kl__pg_name *ret, struct kl_err *err) {
+    struct kl_slice rest = kl_slice_trim(text);
+    char *buffer = kl_arena_alloc(arena, text.len + 1);
+    for (ret->n = 0; buffer != NULL && ret->n < KL__PG_NAME_PARTS;) {
+        size_t n = read_part(&rest, buffer);
+        if (n == 0 || (rest.len > 0 && rest.ptr[0] != '.')) {
+            break;
+        }
+        ret->parts[ret->n++] = kl_slice(buffer, n);
+        if (rest.len == 0) {
+            return KL_OK;
+        }
+        buffer += n;
+        rest = kl_slice_trim(kl_slice_from(rest, 1));
+    }
+    return kl_fail(err, KL_E_INVALID_SQL, "string is not a valid identifier: \"%.*s\"", KL_FMT(kl_utf8_cut(text, 200)));
+}
+
+static const struct kl__pg_object *find_schema(const struct kl__pg_catalog *c, struct kl_slice written) {
+    if (kl_slice_ieq_str(written, "pg_temp")) {
+        return c->temporary;
+    }
+    const struct kl_namespace *ns = kl_cat_namespace(c->cat, kl_cat_resolve_namespace(c->cat, written));
+    written = ns != NULL ? kl_slice_str(kl_cat_schema_name(c->cat, ns->name)) : written;
+    return kl__pg_by_name(c, KL__PG_SCHEMA, NULL, written);
+}
+
+/* Finds an object by a name that may be qualified. Sets *ret to NULL if there is no such object, but fails if the
+ * schema does not exist. */
+static enum kl_rc find_named(struct kl__pg_catalog *c, enum kl__pg_kind kind, struct kl_slice text,
+    struct kl_arena *arena, const struct kl__pg_object **ret, struct kl_err *err) {
+    struct kl__pg_name name;
+    KL_TRY(kl__pg_read_name(text, arena, &name, err));
+    struct kl_slice last = name.parts[name.n - 1];
+    const struct kl__pg_object *schema = name.n > 1 ? find_schema(c, name.parts[name.n - 2]) : NULL;
+    if (name.n > 1 && schema == NULL) {
+        return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_INVALID_SCHEMA_NAME, "schema \"%.*s\" does not exist",
+            KL_FMT(kl_utf8_cut(name.parts[name.n - 2], 200)));
+    }
+    if (name.n > 3) {
+        *ret = NULL;
+    } else if (kind == KL__PG_SCHEMA) {
+        *ret = find_schema(c, last);
+    } else {
+        *ret = kl__pg_by_name(c, kind, schema, last);
+    }
+    return KL_OK;
+}
+
+/* Finds a type by its name in pg_type, or by any spelling that a column definition accepts. Sets *ret to NULL if there
+ * is no such type. */
+static enum kl_rc find_type(struct kl__pg_catalog *c, struct kl_slice text, struct kl_arena *arena,
+    const struct kl__pg_object **ret, struct kl_err *err) {
+    struct kl_err ignored = {0};
+    struct kl_column col = {0};
+    text = kl_slice_trim(text);
+    bool array = text.len > 2 && memcmp(text.ptr + text.len - 2, "[]", 2) == 0;
+    text.len -= array ? 2 : 0;
+    const char *open = text.len > 0 && text.ptr[text.len - 1] == ')' ? memchr(text.ptr, '(', text.len) : NULL;
+    text = open != NULL ? kl_slice_trim(kl_slice_head(text, (size_t)(open - text.ptr))) : text;
+    text = kl_slice_ieq_str(text, "char") ? KL_S("character") : text;
+    *ret = NULL;
+    for (uint8_t pg = 1; pg < KL_PG_LIMIT && *ret == NULL; pg++) {
+        if (kl_slice_ieq_str(text, kl_pg_types[pg].sql_name)) {
+            *ret = kl__pg_by_oid(c, KL__PG_TYPE, kl_pg_types[pg].oid);
+        }
+    }
+    if (*ret == NULL && (find_named(c, KL__PG_TYPE, text, arena, ret, &ignored) != KL_OK || *ret == NULL)) {
+        *ret = kl_type_parse(text, &col.type, &ignored) == KL_OK ? kl__pg_type_of(c, &col).type : NULL;
+    }
+    *ret = array && *ret != NULL ? (*ret)->partner : *ret;
+    return KL_OK;
+}
+
+enum kl_rc kl__pg_find(struct kl__pg_catalog *c, enum kl__pg_kind kind, struct kl_slice text, struct kl_arena *arena,
+    const struct kl__pg_object **ret, struct kl_err *err) {
+    static const char *const words[] = {[KL__PG_SCHEMA] = "schema",
+        [KL__PG_CLASS] = "relation",
+        [KL__PG_TYPE] = "type",
+        [KL__PG_FUNCTION] = "function",
+        [KL__PG_ROLE] = "role"};
+    static const enum kl_sqlstate states[] = {[KL__PG_SCHEMA] = KL_STATE_INVALID_SCHEMA_NAME,
+        [KL__PG_CLASS] = KL_STATE_UNDEFINED_TABLE,
+        [KL__PG_TYPE] = KL_STATE_UNDEFINED_OBJECT,
+        [KL__PG_FUNCTION] = KL_STATE_UNDEFINED_FUNCTION,
+        [KL__PG_ROLE] = KL_STATE_UNDEFINED_OBJECT};
+    KL_ASSERT(kind <= KL__PG_ROLE);
+    *ret = kind == KL__PG_ROLE || kind == KL__PG_SCHEMA ? kl__pg_by_name(c, kind, NULL, text) : NULL;
+    if (*ret == NULL && kind == KL__PG_ROLE) {
+        KL_TRY(kl__pg_list_accounts(c, err));
+        *ret = kl__pg_by_name(c, kind, NULL, text);
+    }
+    if (*ret == NULL && kind == KL__PG_TYPE) {
+        KL_TRY(find_type(c, text, arena, ret, err));
+    } else if (*ret == NULL) {
+        KL_TRY(find_named(c, kind, text, arena, ret, err));
+    }
+    if (*ret == NULL) {
+        return kl_fail_state(err, KL_E_NOT_FOUND, states[kind], "%s \"%.*s\" does not exist", words[kind],
+            KL_FMT(kl_utf8_cut(text, 200)));
+    }
+    return KL_OK;
+}
+
+/* ---- formatting ---- */
+
+void kl__pg_write_ident(const char *name, struct kl_buf *out) { kl_sql_quote_ident(kl_slice_str(name), out); }
+
+void kl__pg_write_name(const struct kl__pg_catalog *c, const struct kl__pg_object *o, bool always, struct kl_buf *out) {
+    if (o->schema != NULL && (always || !kl__pg_is_visible(c, o))) {
+        kl__pg_write_ident(o->schema->name, out);
+        kl_buf_putc(out, '.');
+    }
+    kl__pg_write_ident(o->name, out);
+}
+
+static void write_modifier(const struct kl__pg_object *type, int32_t modifier, struct kl_buf *out) {
+    if (modifier < 0 || kl__pg_is_user_defined(type) || type->builtin == KL_PG_INTERVAL) {
+        return;
+    }
+    if (type->builtin == KL_PG_NUMERIC) {
+        kl_buf_printf(out, "(%d,%d)", (modifier - KL__PG_HEADER) >> 16, (modifier - KL__PG_HEADER) & 0xffff);
+    } else {
+        kl_buf_printf(out, "(%d)", modifier - (kl_pg_types[type->builtin].category == 'S' ? KL__PG_HEADER : 0));
+    }
+}
+
+void kl__pg_write_type(
+    const struct kl__pg_catalog *c, const struct kl__pg_object *type, int32_t modifier, struct kl_buf *out) {
+    const struct kl__pg_object *base = type->element != NULL ? type->element : type;
+    const char *name = kl__pg_is_user_defined(base) ? "" : kl_pg_types[base->builtin].sql_name;
+    const char *zone = strstr(name, " with"); /* a suffix such as "with time zone" goes after the modifier */
+    if (kl__pg_is_user_defined(base)) {
+        kl__pg_write_name(c, base, false, out);
+    }
+    kl_buf_append(out, name, zone != NULL ? (size_t)(zone - name) : strlen(name));
+    write_modifier(base, modifier, out);
+    kl_buf_printf(out, "%s%s", zone != NULL ? zone : "", base != type ? "[]" : "");
+}
+
+enum kl_rc kl__pg_write_oid(
+    struct kl__pg_catalog *c, enum kl__pg_kind kind, int64_t oid, struct kl_buf *out, struct kl_err *err) {
+    if (kind == KL__PG_ROLE && oid != 0 && kl__pg_by_oid(c, kind, (uint32_t)oid) == NULL) {
+        KL_TRY(kl__pg_list_accounts(c, err));
+    }
+    const struct kl__pg_object *o = kl__pg_by_oid(c, kind, (uint32_t)oid);
+    if (oid == 0) {
+        kl_buf_putc(out, '-');
+    } else if (o == NULL) {
+        kl_buf_i64(out, oid);
+    } else if (kind == KL__PG_TYPE) {
+        kl__pg_write_type(c, o, -1, out);
+    } else {
+        kl__pg_write_name(c, o, false, out);
+    }
+    return KL_OK;
+}
+
+struct kl__pg_column_type kl__pg_type_of(const struct kl__pg_catalog *c, const struct kl_column *col) {
+    const struct kl_enum *e = col->declared.enum_type;
+    const struct kl__pg_object *schema = e != NULL ? find_schema(c, kl_slice_str(e->ns)) : NULL;
+    const struct kl__pg_object *enum_object =
+        schema != NULL ? kl__pg_by_name(c, KL__PG_TYPE, schema, kl_slice_str(e->name)) : NULL;
+    if (enum_object != NULL) {
+        return (struct kl__pg_column_type){enum_object, -1};
+    }
+    struct kl_type t = kl_column_pg_type(col);
+    uint8_t pg = kl_pg_type_id(t);
+    const struct kl__pg_object *type = kl__pg_by_oid(c, KL__PG_TYPE, kl_pg_types[pg & ~KL_PG_ARRAY].oid);
+    int32_t modifier = -1;
+    if (col->declared.has_modifier) {
+        modifier = (int32_t)col->declared.modifier;
+    } else if (t.id == KL_T_DECIMAL && t.precision > 0) {
+        modifier = t.precision << 16 | t.scale;
+    } else if (t.dim > 0) {
+        modifier = t.dim;
+    }
+    if (modifier >= 0 && (t.id == KL_T_DECIMAL || t.id == KL_T_TEXT)) {
+        modifier += KL__PG_HEADER;
+    }
+    return (struct kl__pg_column_type){pg & KL_PG_ARRAY && type->partner != NULL ? type->partner : type, modifier};
+}

@@ -1,0 +1,128 @@
+/* Fills pg_depend. Tools use it to find the column that owns a sequence, the index that implements a constraint, and
+ * the views that depend on a table. */
+#include "catalog/sequence.h"
+#include "system/pg_catalog/internal.h"
+
+/* Appends a row that records that `o` depends on `on`. `dep_type` is 'n' (normal: dropping `on` requires CASCADE), 'a'
+ * (automatic: `o` is dropped with `on`) or 'i' (internal: `o` is part of `on`). */
+static void add_dependency(
+    struct kl__pg_rows *r, const struct kl__pg_object *o, const struct kl__pg_object *on, int attnum, char dep_type) {
+    static const uint32_t listed_in[KL__PG_KINDS] = {[KL__PG_SCHEMA] = 2615,
+        [KL__PG_CLASS] = 1259,
+        [KL__PG_TYPE] = 1247,
+        [KL__PG_CONSTRAINT] = 2606,
+        [KL__PG_DEFAULT] = 2604,
+        [KL__PG_POLICY] = 3256,
+        [KL__PG_RULE] = 2618};
+    ROW(r, COL(classid, listed_in[o->kind]), COL(objid, o->oid), COL(refclassid, listed_in[on->kind]),
+        COL(refobjid, on->oid), COL(refobjsubid, attnum), COL(deptype, dep_type));
+}
+
+static void add_column_dependencies(struct kl__pg_rows *r, const struct kl__pg_object *o, char dep_type) {
+    for (size_t i = 0; i < o->n_cols; i++) {
+        add_dependency(r, o, o->relation, kl__pg_attnum(o->table, &o->table->cols[o->cols[i]]), dep_type);
+    }
+}
+
+static void add_constraint_dependencies(struct kl__pg_rows *r, const struct kl__pg_object *o) {
+    add_column_dependencies(r, o, 'a');
+    if (o->letter == 'c') {
+        add_column_dependencies(r, o, 'n');
+    } else if (o->letter == 'f') {
+        const struct kl_table *parent = o->reference->parent;
+        add_dependency(r, o, o->partner, 0, 'n');
+        for (size_t i = 0; i < o->n_cols; i++) {
+            const struct kl_column *col = &parent->cols[o->reference->parent_cols[i]];
+            add_dependency(r, o, o->partner->relation, kl__pg_attnum(parent, col), 'n');
+        }
+    }
+}
+
+/* Appends the dependencies of a table, view, index or sequence. */
+static void add_class_dependencies(struct kl__pg_rows *r, const struct kl__pg_object *o) {
+    if (o->letter == 'i' && o->partner != NULL) {
+        add_dependency(r, o, o->partner, 0, 'i');
+    } else if (o->letter == 'i') {
+        add_column_dependencies(r, o, 'a');
+    } else {
+        add_dependency(r, o, o->schema, 0, 'n');
+    }
+    for (size_t i = 0; kl__pg_is_table(o) && i < o->table->n_cols; i++) {
+        const struct kl_column *col = &o->table->cols[i];
+        if (col->declared.enum_type != NULL) {
+            add_dependency(r, o, kl__pg_type_of(r->c, col).type, 0, 'n');
+            SET(r, COL(objsubid, kl__pg_attnum(o->table, col)));
+        }
+    }
+    if (o->letter == 'S' && kl_table_is_sequence(o->table)) {
+        struct kl_table *t;
+        const struct kl_column *column = kl_cat_sequence_owner(r->c->cat, o->table, &t);
+        const struct kl__pg_object *owner = column != NULL ? kl__pg_object_of(r->c, t) : NULL;
+        if (owner != NULL) {
+            add_dependency(r, o, owner, kl__pg_attnum(t, column), 'a');
+        }
+    } else if (o->letter == 'S') {
+        add_dependency(
+            r, o, o->relation, kl__pg_attnum(o->table, o->column), kl__pg_is_identity(o->column) ? 'i' : 'a');
+    }
+}
+
+/* Appends the dependencies of a column default: its column, and its sequence if it has one. */
+static void add_default_dependencies(struct kl__pg_rows *r, const struct kl__pg_object *o) {
+    const struct kl_default *d = &o->column->def;
+    add_dependency(r, o, o->relation, kl__pg_attnum(o->table, o->column), 'a');
+    if (d->kind == KL_DEFAULT_SEQUENCE) {
+        add_dependency(r, o, kl__pg_by_name(r->c, KL__PG_CLASS, o->schema, kl_val_slice(&d->value)), 0, 'n');
+    } else if (d->kind == KL_DEFAULT_NEXTVAL) {
+        const struct kl__pg_object *s = kl__pg_by_name(r->c, KL__PG_CLASS, o->schema, kl_default_sequence_name(d));
+        if (s != NULL) {
+            add_dependency(r, o, s, 0, 'n');
+        }
+    }
+}
+
+struct view_walk {
+    struct kl__pg_rows *rows;
+    const struct kl__pg_object *rule;
+};
+
+static void add_view_dependency(void *ctx, struct kl_slice ns, struct kl_slice name) {
+    struct view_walk *w = ctx;
+    const struct kl_cat *cat = w->rows->c->cat;
+    ns = kl_cat_resolve_namespace(cat, ns.len > 0 ? ns : kl_slice_str(w->rule->table->view_ns));
+    const struct kl_table *t = kl_cat_table(cat, ns, name);
+    const struct kl__pg_object *named = t != NULL ? kl__pg_object_of(w->rows->c, t) : NULL;
+    if (named != NULL) {
+        add_dependency(w->rows, w->rule, named, 0, 'n');
+    }
+}
+
+/* Appends the dependencies of a view's rule. They refer to whole tables, whereas PostgreSQL lists individual
+ * columns. */
+static enum kl_rc add_rule_dependencies(struct kl__pg_rows *r, const struct kl__pg_object *o, struct kl_err *err) {
+    add_dependency(r, o, o->relation, 0, 'i');
+    KL_TRY(kl_deadline_check(r->c->until, err));
+    if (!kl__pg_sees_views(r->c)) {
+        return KL_OK;
+    }
+    return kl_sql_each_relation(o->table->view_sql, add_view_dependency, &(struct view_walk){r, o}, err);
+}
+
+enum kl_rc kl__pg_fill_depend(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        if (kl__pg_is_user_defined(o)) {
+            add_class_dependencies(r, o);
+        }
+    }
+    KL__PG_EACH(o, r->c, KL__PG_TYPE) {
+        const struct kl__pg_object *owner = o->relation != NULL ? o->relation : o->element;
+        if (kl__pg_is_user_defined(o)) {
+            add_dependency(r, o, owner != NULL ? owner : o->schema, 0, owner != NULL ? 'i' : 'n');
+        }
+    }
+    KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) { add_constraint_dependencies(r, o); }
+    KL__PG_EACH(o, r->c, KL__PG_DEFAULT) { add_default_dependencies(r, o); }
+    KL__PG_EACH(o, r->c, KL__PG_POLICY) { add_dependency(r, o, o->relation, 0, 'a'); }
+    KL__PG_EACH(o, r->c, KL__PG_RULE) { KL_TRY(add_rule_dependencies(r, o, err)); }
+    return KL_OK;
+}

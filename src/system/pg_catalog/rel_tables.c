@@ -1,0 +1,344 @@
+/* Fills the pg_catalog relations that describe schemas, tables and the objects that belong to tables. */
+#include "system/pg_catalog/internal.h"
+
+#define PAGE_BYTES 8192
+
+static enum kl_rc fill_namespace(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_SCHEMA) {
+        ROW(r, COL(oid, o->oid), COL(nspname, o->name), COL(nspowner, KL__OID_OWNER));
+    }
+    return KL_OK;
+}
+
+/* ---- pg_class, pg_attribute ---- */
+
+static bool has_index(const struct kl_table *t) { return t->type != KL_TABLE_SYSTEM && t->n_pk + t->n_indexes > 0; }
+
+/* Returns true if the table has triggers or is on either side of a foreign key. PostgreSQL enforces foreign keys
+ * with triggers, so psql queries the foreign keys only of tables that report triggers. */
+static bool has_triggers(const struct kl_table *t) { return t->n_foreign_keys + t->n_children + t->n_triggers > 0; }
+
+static enum kl_rc set_table(struct kl__pg_rows *r, const struct kl__pg_object *o, struct kl_err *err) {
+    struct kl_table *t = o->table;
+    struct kl__pg_size size = {-1, -1};
+    bool table = o->letter == 'r';
+    if (kl__pg_is_read(r, "reltuples") || kl__pg_is_read(r, "relpages")) {
+        KL_TRY(kl__pg_measure(r->c, t, &size, err));
+    }
+    SET(r, COL(reltype, kl__pg_oid(o->partner)), COL(relam, table ? KL__OID_HEAP : 0),
+        COL(relpages, KL_MIN((size.bytes + PAGE_BYTES - 1) / PAGE_BYTES, INT32_MAX)), COL(reltuples, size.rows),
+        COL(relhasindex, has_index(t)), COL(relnatts, t->n_cols > 0 ? kl__pg_attnum(t, &t->cols[t->n_cols - 1]) : 0),
+        COL(relchecks, t->n_checks), COL(relhasrules, !table), COL(relhastriggers, has_triggers(t)),
+        COL(relrowsecurity, kl_table_has_row_security(t)), COL(relforcerowsecurity, t->options.force_row_security),
+        COL(relreplident, table ? 'd' : 'n'));
+    return KL_OK;
+}
+
+/* Fills pg_class with one row per table, view, index and sequence. */
+static enum kl_rc fill_class(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        ROW(r, COL(oid, o->oid), COL(relname, o->name), COL(relnamespace, o->schema->oid), COL(relowner, KL__OID_OWNER),
+            COL(relfilenode, o->letter == 'v' ? 0 : o->oid),
+            COL(relpersistence, o->schema == r->c->temporary ? 't' : 'p'), COL(relkind, o->letter),
+            COL(relispopulated, true), COL(relreplident, 'n'));
+        if (kl__pg_is_table(o)) {
+            KL_TRY(set_table(r, o, err));
+        } else if (o->letter == 'i') {
+            SET(r, COL(relam, kl__pg_method_of(o)), COL(relnatts, o->n_cols));
+        } else {
+            /* a PostgreSQL sequence has three columns, although they cannot be selected here */
+            SET(r, COL(relnatts, 3));
+        }
+    }
+    return KL_OK;
+}
+
+/* Appends the row of pg_attribute for one column of a table, view or index. */
+static void attribute_row(
+    struct kl__pg_rows *r, const struct kl__pg_object *o, const struct kl_column *col, int64_t attnum) {
+    struct kl__pg_column_type t = kl__pg_type_of(r->c, col);
+    struct kl__pg_storage s = kl__pg_storage_of(t.type);
+    ROW(r, COL(attrelid, o->oid), COL(attname, col->name), COL(atttypid, t.type->oid), COL(attstattarget, -1),
+        COL(attlen, s.length), COL(attnum, attnum), COL(attndims, t.type->element != NULL), COL(attcacheoff, -1),
+        COL(atttypmod, t.modifier), COL(attbyval, s.by_value), COL(attalign, s.align), COL(attstorage, s.storage),
+        COL(attislocal, true), COL(attcollation, s.collation));
+    if (o->letter == 'r') {
+        char identity = 0;
+        if (kl__pg_is_identity(col)) {
+            identity = col->def.sequence.kind == KL_SEQUENCE_ALWAYS ? 'a' : 'd';
+        }
+        SET(r, COL(attnotnull, !col->nullable || col->pk_pos > 0), COL(atthasdef, kl__pg_has_default(col)),
+            COL(attidentity, identity));
+    }
+}
+
+static enum kl_rc fill_attribute(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        const struct kl_table *t = o->table;
+        for (size_t i = 0; kl__pg_is_table(o) && i < t->n_cols; i++) {
+            attribute_row(r, o, &t->cols[i], kl__pg_attnum(t, &t->cols[i]));
+        }
+        for (size_t i = 0; i < o->n_cols; i++) {
+            attribute_row(r, o, &t->cols[o->cols[i]], (int64_t)i + 1);
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_attrdef(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_DEFAULT) {
+        kl__pg_write_default(r->c, o, &r->text);
+        ROW(r, COL(oid, o->oid), COL(adrelid, o->relation->oid), COL(adnum, kl__pg_attnum(o->table, o->column)),
+            COL(adbin, kl__pg_take_text(r)));
+    }
+    return KL_OK;
+}
+
+/* ---- sequences ---- */
+
+static enum kl_rc fill_sequence(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        if (o->letter == 'S') {
+            const struct kl_sequence *s = &o->column->def.sequence;
+            ROW(r, COL(seqrelid, o->oid), COL(seqtypid, kl__pg_type_of(r->c, o->column).type->oid),
+                COL(seqstart, s->start), COL(seqincrement, s->step), COL(seqmax, kl_sequence_max(s, o->column->type)),
+                COL(seqmin, s->min), COL(seqcache, 1));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_sequences(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        if (o->letter == 'S') {
+            const struct kl_sequence *s = &o->column->def.sequence;
+            ROW(r, COL(schemaname, o->schema->name), COL(sequencename, o->name), COL(sequenceowner, KL__PG_OWNER),
+                COL(data_type, kl__pg_type_of(r->c, o->column).type->oid), COL(start_value, s->start),
+                COL(min_value, s->min), COL(max_value, kl_sequence_max(s, o->column->type)), COL(increment_by, s->step),
+                COL(cycle, false), COL(cache_size, 1));
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- indexes and constraints ---- */
+
+/* Appends the row of pg_index for one index. */
+static void index_row(struct kl__pg_rows *r, const struct kl__pg_object *o) {
+    int64_t collations[KL_INDEX_COLS_MAX], classes[KL_INDEX_COLS_MAX], options[KL_INDEX_COLS_MAX] = {0};
+    for (size_t i = 0; i < o->n_cols; i++) {
+        const struct kl__pg_object *type = kl__pg_type_of(r->c, &o->table->cols[o->cols[i]]).type;
+        collations[i] = kl__pg_storage_of(type).collation;
+        classes[i] = kl__pg_opclass_of(type);
+    }
+    ROW(r, COL(indexrelid, o->oid), COL(indrelid, o->relation->oid), COL(indnatts, o->n_cols),
+        COL(indnkeyatts, o->n_cols), COL(indisunique, o->index == NULL || o->index->unique),
+        COL(indisprimary, o->index == NULL), COL(indimmediate, true),
+        COL(indisvalid, o->index == NULL || o->index->state == KL_INDEX_READY), COL(indisready, true),
+        COL(indislive, true));
+    SET(r, COL(indkey, kl__pg_attnums(r, o->table, o->cols, o->n_cols)),
+        COL(indcollation, kl__pg_numbers(r, collations, o->n_cols)),
+        COL(indclass, kl__pg_numbers(r, classes, o->n_cols)), COL(indoption, kl__pg_numbers(r, options, o->n_cols)));
+}
+
+static enum kl_rc fill_index(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        if (o->letter == 'i') {
+            index_row(r, o);
+        }
+    }
+    return KL_OK;
+}
+
+static void set_reference(struct kl__pg_rows *r, const struct kl__pg_object *o) {
+    static const char letters[] = {[KL_KEY_NO_ACTION] = 'a',
+        [KL_KEY_RESTRICT] = 'r',
+        [KL_KEY_CASCADE] = 'c',
+        [KL_KEY_SET_NULL] = 'n',
+        [KL_KEY_SET_DEFAULT] = 'd'};
+    const struct kl_reference *to = o->reference;
+    const struct kl_key_rules *rules = &to->key->rules;
+    SET(r, COL(condeferrable, rules->deferrable), COL(condeferred, rules->initially_deferred),
+        COL(convalidated, !rules->not_valid), COL(confrelid, o->partner->relation->oid),
+        COL(confupdtype, letters[rules->on_update]), COL(confdeltype, letters[rules->on_delete]),
+        COL(confmatchtype, rules->match_full ? 'f' : 's'),
+        COL(confkey, kl__pg_attnums(r, to->parent, to->parent_cols, o->n_cols)));
+}
+
+static enum kl_rc fill_constraint(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
+        ROW(r, COL(oid, o->oid), COL(conname, o->name), COL(connamespace, o->schema->oid), COL(contype, o->letter),
+            COL(convalidated, true), COL(conrelid, o->relation->oid), COL(conindid, kl__pg_oid(o->partner)),
+            COL(confupdtype, ' '), COL(confdeltype, ' '), COL(confmatchtype, ' '), COL(conislocal, true),
+            COL(connoinherit, o->letter != 'c'), COL(conkey, kl__pg_attnums(r, o->table, o->cols, o->n_cols)));
+        if (o->letter == 'c') {
+            kl__pg_write_condition(o->check->expr, &r->text);
+            SET(r, COL(conbin, kl__pg_take_text(r)));
+        } else if (o->letter == 'f') {
+            set_reference(r, o);
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- policies and views ---- */
+
+static struct kl_val condition_of(struct kl__pg_rows *r, const char *sql) {
+    kl__pg_write_condition(kl_auth_bypasses_policies(r->c->session) ? sql : "", &r->text);
+    return kl__pg_take_text(r);
+}
+
+/* Returns a policy's roles as a JSON array of names if `names` is set, or otherwise of OIDs. The OID of PUBLIC is 0. */
+static struct kl_val roles_of(struct kl__pg_rows *r, const struct kl_policy *p, bool names) {
+    if (p->roles == KL_POLICY_TO_PUBLIC) {
+        return kl__pg_string(names ? "[\"public\"]" : "[0]");
+    }
+    KL__PG_EACH(o, r->c, KL__PG_ROLE) {
+        if (o->letter != 'g' || !(p->roles & 1u << o->account.role)) {
+            continue;
+        }
+        kl_buf_putc(&r->text, r->text.len > 0 ? ',' : '[');
+        if (names) {
+            kl_json_str(&r->text, kl_slice_str(o->name));
+        } else {
+            kl_buf_u64(&r->text, o->oid);
+        }
+    }
+    kl_buf_putc(&r->text, ']');
+    return kl__pg_take_text(r);
+}
+
+static enum kl_rc fill_policy(struct kl__pg_rows *r, struct kl_err *err) {
+    static const char letters[] = {[KL_POLICY_SELECT] = 'r',
+        [KL_POLICY_INSERT] = 'a',
+        [KL_POLICY_UPDATE] = 'w',
+        [KL_POLICY_DELETE] = 'd',
+        [KL_POLICY_ALL] = '*'};
+    KL__PG_EACH(o, r->c, KL__PG_POLICY) {
+        const struct kl_policy *p = o->policy;
+        ROW(r, COL(oid, o->oid), COL(polname, o->name), COL(polrelid, o->relation->oid),
+            COL(polcmd, letters[p->commands]), COL(polpermissive, !p->restrictive),
+            COL(polroles, roles_of(r, p, false)), COL(polqual, condition_of(r, p->using)),
+            COL(polwithcheck, condition_of(r, p->check)));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_policies(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_POLICY) {
+        const struct kl_policy *p = o->policy;
+        ROW(r, COL(schemaname, o->schema->name), COL(tablename, o->relation->name), COL(policyname, o->name),
+            COL(permissive, p->restrictive ? "RESTRICTIVE" : "PERMISSIVE"), COL(roles, roles_of(r, p, true)),
+            COL(cmd, kl_policy_command_name(p->commands)), COL(qual, condition_of(r, p->using)),
+            COL(with_check, condition_of(r, p->check)));
+    }
+    return KL_OK;
+}
+
+static struct kl_val query_of(struct kl__pg_rows *r, const struct kl_table *t) {
+    if (t->type == KL_TABLE_VIEW && kl__pg_sees_views(r->c)) {
+        kl__pg_write_view(t, &r->text);
+    }
+    return kl__pg_take_text(r);
+}
+
+static enum kl_rc fill_rewrite(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_RULE) {
+        ROW(r, COL(oid, o->oid), COL(rulename, o->name), COL(ev_class, o->relation->oid), COL(ev_type, '1'),
+            COL(ev_enabled, 'O'), COL(is_instead, true), COL(ev_qual, "<>"), COL(ev_action, query_of(r, o->table)));
+    }
+    return KL_OK;
+}
+
+/* ---- comments ---- */
+
+/* Lists the comments on tables and columns, and the description of PL/pgSQL. */
+static enum kl_rc fill_description(struct kl__pg_rows *r, struct kl_err *err) {
+    ROW(r, COL(objoid, KL__OID_PLPGSQL), COL(classoid, kl__pg_oid_of_relation("pg_language")),
+        COL(description, "PL/pgSQL procedural language"));
+    uint32_t pg_class = kl__pg_oid_of_relation("pg_class");
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        for (size_t i = 0; kl__pg_is_table(o) && i <= o->table->n_cols; i++) {
+            const struct kl_column *col = i > 0 ? &o->table->cols[i - 1] : NULL;
+            const char *comment = col != NULL ? col->comment : o->table->comment;
+            if (comment != NULL) {
+                ROW(r, COL(objoid, o->oid), COL(classoid, pg_class),
+                    COL(objsubid, col != NULL ? kl__pg_attnum(o->table, col) : 0), COL(description, comment));
+            }
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- the views pg_tables, pg_views and pg_indexes, and statistics ---- */
+
+static enum kl_rc fill_tables(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        if (o->letter == 'r') {
+            ROW(r, COL(schemaname, o->schema->name), COL(tablename, o->name), COL(tableowner, KL__PG_OWNER),
+                COL(hasindexes, has_index(o->table)), COL(hasrules, false), COL(hastriggers, has_triggers(o->table)),
+                COL(rowsecurity, kl_table_has_row_security(o->table)));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_views(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        if (o->letter == 'v') {
+            ROW(r, COL(schemaname, o->schema->name), COL(viewname, o->name), COL(viewowner, KL__PG_OWNER),
+                COL(definition, query_of(r, o->table)));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_indexes(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        if (o->letter == 'i') {
+            kl__pg_write_index(r->c, o, false, &r->text);
+            ROW(r, COL(schemaname, o->schema->name), COL(tablename, o->relation->name), COL(indexname, o->name),
+                COL(indexdef, kl__pg_take_text(r)));
+        }
+    }
+    return KL_OK;
+}
+
+/* Fills the pg_stat_* and pg_statio_* views of tables. The only available statistic is the number of rows, and the
+ * others are NULL. */
+static enum kl_rc fill_table_stats(struct kl__pg_rows *r, struct kl_err *err) {
+    bool counts = kl_table_col(r->relation, KL_S("n_live_tup")) >= 0 && kl__pg_is_read(r, "n_live_tup");
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        struct kl__pg_size size = {-1, -1};
+        if (o->letter == 'r' && kl__pg_is_user_defined(o)) {
+            ROW(r, COL(relid, o->oid), COL(schemaname, o->schema->name), COL(relname, o->name));
+            if (counts) {
+                KL_TRY(kl__pg_measure(r->c, o->table, &size, err));
+            }
+        }
+        if (size.rows >= 0) {
+            SET(r, COL(n_live_tup, size.rows));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_index_stats(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+        if (o->letter == 'i') {
+            ROW(r, COL(relid, o->relation->oid), COL(indexrelid, o->oid), COL(schemaname, o->schema->name),
+                COL(relname, o->relation->name), COL(indexrelname, o->name));
+        }
+    }
+    return KL_OK;
+}
+
+const struct kl__pg_filler kl__pg_table_fillers[] = {{"pg_namespace", fill_namespace}, {"pg_class", fill_class},
+    {"pg_attribute", fill_attribute}, {"pg_attrdef", fill_attrdef}, {"pg_index", fill_index},
+    {"pg_constraint", fill_constraint}, {"pg_sequence", fill_sequence}, {"pg_sequences", fill_sequences},
+    {"pg_policy", fill_policy}, {"pg_policies", fill_policies}, {"pg_rewrite", fill_rewrite},
+    {"pg_description", fill_description}, {"pg_depend", kl__pg_fill_depend}, {"pg_tables", fill_tables},
+    {"pg_views", fill_views}, {"pg_indexes", fill_indexes}, {"pg_stat_all_tables", fill_table_stats},
+    {"pg_stat_user_tables", fill_table_stats}, {"pg_statio_all_tables", fill_table_stats},
+    {"pg_statio_user_tables", fill_table_stats}, {"pg_stat_all_indexes", fill_index_stats},
+    {"pg_stat_user_indexes", fill_index_stats}, {NULL}};

@@ -1,0 +1,213 @@
+/* Fills the pg_catalog relations that describe types and other built-in objects, such as functions, access methods and
+ * collations. */
+#include "system/pg_catalog/internal.h"
+
+#include <stdio.h>
+
+#define OID_FIRST_OPCLASS 10000
+#define OID_INTERNAL 12 /* OID of the language "internal" */
+
+static bool is_builtin(const struct kl__pg_object *type) {
+    return !kl__pg_is_user_defined(type) && type->element == NULL;
+}
+
+static char category_of(const struct kl__pg_object *type) {
+    if (is_builtin(type)) {
+        return kl_pg_types[type->builtin].category;
+    }
+    if (type->element != NULL) {
+        return 'A';
+    }
+    return type->letter == 'e' ? 'E' : 'C';
+}
+
+/* These attributes describe how PostgreSQL would store a value, and are unrelated to KalamDB's storage. Tools display
+ * them, and compare a column's attributes with those of its type. */
+struct kl__pg_storage kl__pg_storage_of(const struct kl__pg_object *type) {
+    if (type->element != NULL) {
+        struct kl__pg_storage element = kl__pg_storage_of(type->element);
+        return (struct kl__pg_storage){-1, false, element.align == 'd' ? 'd' : 'i', 'x', element.collation};
+    }
+    if (!is_builtin(type)) {
+        return type->letter == 'e' ? (struct kl__pg_storage){4, true, 'i', 'p', 0}
+                                   : (struct kl__pg_storage){-1, false, 'd', 'x', 0};
+    }
+    uint8_t id = type->builtin;
+    int n = kl_pg_types[id].len;
+    struct kl__pg_storage s = {.length = n, .by_value = n > 0 && n <= 8};
+    if (n == 1 || n == -2 || id == KL_PG_UUID || id == KL_PG_NAME) {
+        s.align = 'c';
+    } else if (n == 2) {
+        s.align = 's';
+    } else {
+        s.align = n % 8 == 0 || id == KL_PG_RECORD ? 'd' : 'i';
+    }
+    if (n != -1 || category_of(type) == 'A') {
+        s.storage = 'p';
+    } else {
+        s.storage = id == KL_PG_NUMERIC || id == KL_PG_INET ? 'm' : 'x';
+    }
+    if (id == KL_PG_NAME) {
+        s.collation = KL__OID_C_COLLATION;
+    } else if (category_of(type) == 'S' || id == KL_PG_NODE_TREE) {
+        s.collation = KL__OID_DEFAULT_COLLATION;
+    }
+    return s;
+}
+
+/* Returns the OID of a type's input function, or 0. The output, receive and send functions have the next three OIDs. */
+static uint32_t codec_of(const struct kl__pg_catalog *c, const struct kl__pg_object *type) {
+    const char *prefix = "record";
+    if (type->element != NULL) {
+        prefix = "array";
+    } else if (is_builtin(type)) {
+        prefix = type->name;
+    } else if (type->letter == 'e') {
+        prefix = "enum";
+    }
+    const struct kl__pg_object *in = NULL;
+    for (int underscore = 0; underscore < 2 && in == NULL; underscore++) {
+        char name[80];
+        snprintf(name, sizeof(name), "%s%sin", prefix, underscore ? "_" : "");
+        in = kl__pg_by_name(c, KL__PG_FUNCTION, NULL, kl_slice_str(name));
+    }
+    return kl__pg_oid(in);
+}
+
+/* Returns true if PostgreSQL marks this type as the preferred one of its category. */
+static bool is_preferred(const struct kl__pg_object *type) {
+    static const uint8_t preferred[] = {
+        KL_PG_BOOL, KL_PG_TEXT, KL_PG_OID, KL_PG_FLOAT8, KL_PG_INET, KL_PG_TIMESTAMPTZ, KL_PG_INTERVAL};
+    return is_builtin(type) && memchr(preferred, type->builtin, sizeof(preferred)) != NULL;
+}
+
+/* Returns a type's typelem: the OID of its element type, or 0 if it has none. */
+static uint32_t element_of(const struct kl__pg_object *type) {
+    switch (is_builtin(type) ? type->builtin : 0) {
+    case KL_PG_INT2VECTOR:
+        return kl_pg_types[KL_PG_INT2].oid;
+    case KL_PG_OIDVECTOR:
+        return kl_pg_types[KL_PG_OID].oid;
+    case KL_PG_NAME:
+        return kl_pg_types[KL_PG_CHAR].oid;
+    default:
+        return kl__pg_oid(type->element);
+    }
+}
+
+static enum kl_rc fill_type(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_TYPE) {
+        struct kl__pg_storage s = kl__pg_storage_of(o);
+        uint32_t in = codec_of(r->c, o);
+        ROW(r, COL(oid, o->oid), COL(typname, o->name), COL(typnamespace, o->schema->oid), COL(typowner, KL__OID_OWNER),
+            COL(typlen, s.length), COL(typbyval, s.by_value), COL(typtype, o->letter), COL(typcategory, category_of(o)),
+            COL(typispreferred, is_preferred(o)), COL(typisdefined, true), COL(typdelim, ','),
+            COL(typrelid, kl__pg_oid(o->relation)), COL(typelem, element_of(o)), COL(typarray, kl__pg_oid(o->partner)),
+            COL(typinput, in), COL(typoutput, in + 1), COL(typreceive, in + 2), COL(typsend, in + 3),
+            COL(typalign, s.align), COL(typstorage, s.storage), COL(typtypmod, -1), COL(typcollation, s.collation));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_enum(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_LABEL) {
+        ROW(r, COL(oid, o->oid), COL(enumtypid, o->partner->oid), COL(enumsortorder, o->position),
+            COL(enumlabel, o->name));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_proc(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->c, KL__PG_FUNCTION) {
+        ROW(r, COL(oid, o->oid), COL(proname, o->name), COL(pronamespace, o->schema->oid), COL(proowner, KL__OID_OWNER),
+            COL(prolang, OID_INTERNAL), COL(procost, 1), COL(prokind, 'f'), COL(proisstrict, true),
+            COL(provolatile, 'i'), COL(proparallel, 's'), COL(prorettype, o->returns), COL(proargtypes, "[]"),
+            COL(prosrc, o->name));
+        if (o->function != NULL) {
+            KL_TRY(kl__pg_describe_function(r, o->function, err));
+        }
+    }
+    return KL_OK;
+}
+
+uint32_t kl__pg_opclass_of(const struct kl__pg_object *type) {
+    if (!is_builtin(type)) {
+        return OID_FIRST_OPCLASS;
+    }
+    uint8_t id = type->builtin == KL_PG_VARCHAR ? KL_PG_TEXT : type->builtin;
+    return OID_FIRST_OPCLASS + id;
+}
+
+static void opclass_row(struct kl__pg_rows *r, uint32_t oid, const char *name, uint32_t type) {
+    kl_buf_printf(&r->text, "%s_ops", name);
+    ROW(r, COL(oid, oid), COL(opcmethod, KL__OID_BTREE), COL(opcname, kl__pg_take_text(r)),
+        COL(opcnamespace, KL__OID_PG_CATALOG), COL(opcowner, KL__OID_OWNER), COL(opcintype, type),
+        COL(opcdefault, true));
+}
+
+static enum kl_rc fill_opclass(struct kl__pg_rows *r, struct kl_err *err) {
+    opclass_row(r, OID_FIRST_OPCLASS, "enum", 3500);
+    KL__PG_EACH(o, r->c, KL__PG_TYPE) {
+        if (is_builtin(o) && o->letter == 'b' && o->builtin != KL_PG_VARCHAR) {
+            opclass_row(r, kl__pg_opclass_of(o), o->name, o->oid);
+        }
+    }
+    return KL_OK;
+}
+
+static const uint32_t methods[] = {
+    [KL_INDEX_BTREE] = KL__OID_BTREE, [KL_INDEX_TEXT] = KL__OID_TEXT_SEARCH, [KL_INDEX_HNSW] = KL__OID_HNSW};
+
+uint32_t kl__pg_method_of(const struct kl__pg_object *index) {
+    return methods[index->index != NULL ? index->index->method : KL_INDEX_BTREE];
+}
+
+static enum kl_rc fill_am(struct kl__pg_rows *r, struct kl_err *err) {
+    ROW(r, COL(oid, KL__OID_HEAP), COL(amname, "heap"), COL(amtype, 't'));
+    for (unsigned m = 0; m < KL_LEN(methods); m++) {
+        ROW(r, COL(oid, methods[m]), COL(amname, kl_index_method_name(m)), COL(amtype, 'i'));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_collation(struct kl__pg_rows *r, struct kl_err *err) {
+    static const char *const names[] = {"default", "C", "POSIX"};
+    for (uint32_t i = 0; i < KL_LEN(names); i++) {
+        const char *locale = i > 0 ? names[i] : NULL;
+        ROW(r, COL(oid, i > 0 ? KL__OID_C_COLLATION + i - 1 : KL__OID_DEFAULT_COLLATION), COL(collname, names[i]),
+            COL(collnamespace, KL__OID_PG_CATALOG), COL(collowner, KL__OID_OWNER), COL(collprovider, i > 0 ? 'c' : 'd'),
+            COL(collisdeterministic, true), COL(collencoding, -1), COL(collcollate, locale), COL(collctype, locale));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_language(struct kl__pg_rows *r, struct kl_err *err) {
+    ROW(r, COL(oid, OID_INTERNAL), COL(lanname, "internal"), COL(lanowner, KL__OID_OWNER));
+    ROW(r, COL(oid, KL__OID_SQL), COL(lanname, "sql"), COL(lanowner, KL__OID_OWNER), COL(lanpltrusted, true));
+    ROW(r, COL(oid, KL__OID_PLPGSQL), COL(lanname, "plpgsql"), COL(lanispl, true),
+        COL(lanplcallfoid, KL__OID_PLPGSQL_CALL), COL(laninline, KL__OID_PLPGSQL_INLINE),
+        COL(lanvalidator, KL__OID_PLPGSQL_VALIDATOR), COL(lanowner, KL__OID_OWNER), COL(lanpltrusted, true));
+    return KL_OK;
+}
+
+static void keyword_row(void *ctx, struct kl_slice word, char category) {
+    struct kl__pg_rows *r = ctx;
+    const char *description = "reserved";
+    if (category == 'U') {
+        description = "unreserved";
+    } else if (category == 'C') {
+        description = "unreserved (cannot be function or type name)";
+    } else if (category == 'T') {
+        description = "reserved (can be function or type name)";
+    }
+    ROW(r, COL(word, kl__pg_copy(r, word)), COL(catcode, category), COL(catdesc, description));
+}
+
+static enum kl_rc fill_keywords(struct kl__pg_rows *r, struct kl_err *err) {
+    kl_sql_each_keyword(keyword_row, r);
+    return KL_OK;
+}
+
+const struct kl__pg_filler kl__pg_type_fillers[] = {{"pg_type", fill_type}, {"pg_enum", fill_enum},
+    {"pg_proc", fill_proc}, {"pg_trigger", kl__pg_fill_trigger}, {"pg_opclass", fill_opclass}, {"pg_am", fill_am},
+    {"pg_collation", fill_collation}, {"pg_language", fill_language}, {"pg_get_keywords", fill_keywords}, {NULL}};

@@ -1,0 +1,614 @@
+/* Detects the server's current problems and supplies advice for each. system.problems, /metrics and the console's start
+ * page all show these results.
+ *
+ * Problems are computed on demand from records and metrics that the server maintains anyway. The exception is the
+ * reachability of storages, which the background thread probes in advance (scan/storage_health.c). */
+#include "base/json.h"
+#include "cluster/members.h"
+#include "connector/connector.h"
+#include "modules/encryption/encryption.h"
+#include "modules/standing/standing.h"
+#include "modules/users/keyring.h"
+#include "storage/jobs/jobs.h"
+#include "storage/scan/storages.h"
+#include "system/system_internal.h"
+#include "topic/topic.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define MINUTE_US (60 * KL_US_PER_SEC)
+/* How long messages may wait without a consumer. Restarting a worker takes less time than this. */
+#define UNREAD_US (2 * MINUTE_US)
+/* A problem is reported if a topic partition's oldest message remains unacknowledged for longer. */
+#define STUCK_US (10 * MINUTE_US)
+#define JOB_WAITS_US (60 * MINUTE_US) /* a problem is reported if a queued job waits longer than this for a thread */
+#define LATE_US (10 * MINUTE_US)      /* a problem is reported if a scheduled backup is overdue by more than this */
+/* A problem is reported if the last backup is older than this and some table is older than a day. */
+#define NO_BACKUP_US (7 * KL_US_PER_DAY)
+/* A node that is silent for this long is reported as unreachable. A node that is only restarting responds again
+ * sooner. */
+#define UNREACHABLE_MS 5000
+#define BEHIND_MESSAGES 10000 /* lag of a consumer group, summed over its partitions, that is reported as a problem */
+#define DISK_LOW_PERCENT 10
+#define RECORDS_BYTES ((size_t)64 << 20)
+
+static const struct {
+    const char *name;
+    bool critical;
+    const char *hint;
+} kinds[] = {
+    [KL_PROBLEM_STORE_FAILED] = {"store_failed", true, "Check the log for the cause, then restart the server."},
+    [KL_PROBLEM_DISK_FULL] = {"disk_full", true, "Free some disk space. Writes then resume automatically."},
+    [KL_PROBLEM_DISK_LOW] = {"disk_low", false, "Free some disk space, or archive tables to another storage."},
+    [KL_PROBLEM_GROUP_UNREAD] = {"group_unread", true,
+        "Start this group's worker, or check its log to find out why it is not consuming. If the group is no longer "
+        "needed, remove it with ALTER TOPIC … DROP GROUP."},
+    [KL_PROBLEM_GROUP_STUCK] = {"group_stuck", false,
+        "Inspect the message and the reason why the worker rejects it. WITH (MAX_DELIVERIES, DEAD_LETTER) moves such "
+        "messages to another topic."},
+    [KL_PROBLEM_GROUP_BEHIND] = {"group_behind", false,
+        "Check that the workers of this group are running, and add workers if the lag grows. Messages that exceed the "
+        "topic's retention are deleted even if the group has not read them."},
+    [KL_PROBLEM_JOB_FAILED] = {"job_failed", false, "Fix the cause, then run the job again."},
+    [KL_PROBLEM_JOB_WAITS] = {"job_waits", false, "Check which jobs are running. KILL JOB cancels a job."},
+    [KL_PROBLEM_BACKUP_FAILED] = {"backup_failed", true, "Fix the cause. The schedule retries automatically."},
+    [KL_PROBLEM_BACKUP_LATE] = {"backup_late", true, "Check whether other jobs are delaying the backup."},
+    [KL_PROBLEM_NO_BACKUP] = {"no_backup", false, "Use CREATE BACKUP SCHEDULE to create backups automatically."},
+    [KL_PROBLEM_STORAGE_UNREACHABLE] = {"storage_away", true,
+        "Archived rows in this storage cannot be read. Mount its disk or check its network and credentials, then run "
+        "STORAGE CHECK."},
+    [KL_PROBLEM_NO_MAJORITY] = {"no_majority", true,
+        "Reads and writes are unavailable. Try to start the other servers first, because a forced recovery loses data "
+        "that only they have."},
+    [KL_PROBLEM_SERVER_UNREACHABLE] = {"server_away", true,
+        "Restart the server. The cluster keeps running while it has a quorum; without one, all writes fail."},
+    [KL_PROBLEM_SERVER_FULL] = {"server_full", true,
+        "Free some disk space on that server. It then catches up automatically."},
+    [KL_PROBLEM_CLOCK_WRONG] = {"clock_wrong", false, "Synchronize the clocks of all machines with NTP."},
+    [KL_PROBLEM_SETTINGS_DIFFER] = {"settings_differ", false,
+        "Configure the same values on all servers, and restart them one at a time. Query system.settings on each "
+        "server to compare them."},
+    [KL_PROBLEM_CLIENTS_BEHIND] = {"clients_behind", false,
+        "Check whether these clients have slow connections or subscribe to more data than they can process."},
+    [KL_PROBLEM_QUERY_BROKEN] = {"query_broken", true,
+        "Restore the table or columns that the query reads, and it will catch up. Alternatively, drop the query and "
+        "add one that matches the table."},
+    [KL_PROBLEM_CONNECTOR_STOPPED] = {"connector_stopped", true, "Fix the cause, then run ALTER CONNECTOR … RESUME."},
+    [KL_PROBLEM_CONNECTOR_RETRYING] = {"connector_retrying", false,
+        "Check the receiver or broker. The connector retries automatically."},
+    [KL_PROBLEM_CONNECTOR_LOST] = {"connector_lost", true,
+        "Resynchronize the receiver, and increase the retention of the connector's topic."},
+    [KL_PROBLEM_ENCRYPTING] = {"encrypting", false,
+        "Keep all servers online and all master keys configured until the encryption job has completed. If there is no "
+        "such job, run ALTER ENCRYPTION ROTATE."},
+    [KL_PROBLEM_OLD_MASTER_KEY] = {"old_master_key", false,
+        "Run ALTER ENCRYPTION ROTATE, and keep encryption.previous_master_key until its job has completed."},
+    [KL_PROBLEM_KEYRING_FAILED] = {"keyring_failed", true,
+        "Make the keyring's location available, or move it with ALTER ENCRYPTION SET KEYRING."},
+};
+
+const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
+bool kl_problem_is_critical(enum kl_problem_kind k) { return kinds[k].critical; }
+
+/* The state of one pass over all problem checks. */
+struct checker {
+    struct kl_engine *engine;
+    struct kl_cat *cat;
+    kl_visit_problem *visit;
+    void *ctx;
+    int64_t now_us;
+    struct kl_buf page, message, sql;
+    const struct kl_topic *topic; /* the topic that is being checked */
+    bool has_schedule;
+};
+
+/* Passes a problem to the visitor, using the text that the caller has written to l->message, l->sql and l->page. Clears
+ * those buffers afterward. */
+static void report(struct checker *l, enum kl_problem_kind kind, struct kl_slice subject, int64_t since_us) {
+    l->visit(l->ctx, &(struct kl_problem){.kind = kind,
+                         .subject = subject,
+                         .message = kl_buf_view(&l->message),
+                         .sql = kl_buf_view(&l->sql),
+                         .page = kl_buf_view(&l->page),
+                         .since_us = since_us});
+    kl_buf_clear(&l->message);
+    kl_buf_clear(&l->sql);
+    kl_buf_clear(&l->page);
+}
+
+/* ---- the store and its disk ---- */
+
+/* Reports a failed store, or a disk that is full or nearly full. */
+static void check_store(struct checker *l) {
+    struct kl_store *store = l->engine->o.store;
+    struct kl_store_stats s;
+    kl_store_stats(store, &s);
+    unsigned long long free_mb = s.disk_free_bytes >> 20, total_mb = s.disk_total_bytes >> 20;
+    if (kl_store_failed(store)) {
+        kl_buf_puts(&l->message, "The server is read-only because a write could not be made durable");
+        kl_buf_puts(&l->page, "logs");
+        kl_buf_puts(&l->sql, "SELECT * FROM system.server_logs WHERE level = 'ERROR' ORDER BY timestamp DESC LIMIT 20");
+        report(l, KL_PROBLEM_STORE_FAILED, KL_SLICE_NONE, 0);
+        return;
+    }
+    struct kl_cluster *c = l->engine->cluster;
+    bool full = c != NULL ? kl_cluster_disk_space(c) != KL_SPACE_AMPLE : !kl_store_is_writable(store);
+    if (full || s.disk_free_bytes < s.disk_total_bytes / 100 * DISK_LOW_PERCENT) {
+        const char *summary = "The disk is nearly full";
+        if (full && c != NULL) {
+            summary = "Data cannot be added because no quorum of servers has free disk space";
+        } else if (full) {
+            summary = "Writes are rejected because the disk is full";
+        }
+        kl_buf_printf(&l->message, "%s: %llu MB of %llu MB are free%s", summary, free_mb, total_mb,
+            c != NULL ? " on this server" : "");
+        kl_buf_puts(&l->page, "storage");
+        kl_buf_puts(&l->sql, "SELECT * FROM system.table_stats ORDER BY hot_bytes + cold_bytes DESC LIMIT 20");
+        report(l, full ? KL_PROBLEM_DISK_FULL : KL_PROBLEM_DISK_LOW, KL_SLICE_NONE, 0);
+    }
+}
+
+/* ---- consumer groups and standing queries ---- */
+
+/* The backlog of one consumer group, collected partition by partition. */
+struct backlog {
+    uint64_t lag;                /* unacknowledged messages in all partitions */
+    uint64_t stalled_lag;        /* unacknowledged messages in the partitions that make no progress */
+    int64_t oldest_ms;           /* when the oldest unacknowledged message was written */
+    struct kl_topic_group worst; /* the stalled partition with the oldest message */
+    bool unread;                 /* true if no worker reads the partition in `worst` */
+};
+
+/* Adds one partition of a group to the map of backlogs in `ctx`. */
+static void add_group(void *ctx, const struct kl_topic_group *g) {
+    struct kl_map *groups = ctx;
+    if (g->lag == 0) {
+        return;
+    }
+    struct backlog *b = kl_map_get(groups, g->name);
+    if (b == NULL) {
+        b = kl_xcalloc(1, sizeof(*b));
+        kl_map_put(groups, g->name, b);
+    }
+    b->lag += g->lag;
+    if (g->oldest_ms == 0) {
+        return;
+    }
+    if (b->oldest_ms == 0 || g->oldest_ms < b->oldest_ms) {
+        b->oldest_ms = g->oldest_ms;
+    }
+    int64_t waited_us = kl_clock_wall_us() - g->oldest_ms * 1000;
+    bool idle = g->consumers == 0 && kl_clock_wall_us() - g->changed_us > UNREAD_US;
+    /* A message that was delivered once and has no recorded failure reason still counts as unread, because its consumer
+     * died while holding it. */
+    bool unread = waited_us > UNREAD_US && idle && g->deliveries <= 1 && g->reason[0] == '\0';
+    if (!unread && waited_us <= STUCK_US) {
+        return;
+    }
+    if (b->stalled_lag == 0 || g->oldest_ms < b->worst.oldest_ms) {
+        b->worst = *g;
+        b->unread = unread;
+    }
+    b->stalled_lag += g->lag;
+}
+
+/* Reports at most one problem for a group. A stalled partition takes precedence over a large lag. */
+static void report_group(struct checker *l, struct kl_slice name, const struct backlog *b) {
+    struct kl_slice topic = l->topic->qualified;
+    /* check_connector reports a stalled connector, with the cause. */
+    unsigned long long stalled = kl_slice_starts_with(name, KL_S(KL_CONNECTOR_GROUP_PREFIX)) ? 0 : b->stalled_lag;
+    enum kl_problem_kind kind;
+    if (stalled == 0 && b->lag < BEHIND_MESSAGES) {
+        return;
+    }
+    if (stalled == 0) {
+        kind = KL_PROBLEM_GROUP_BEHIND;
+        kl_buf_printf(&l->message, "Group %.*s is %llu messages behind on %.*s", KL_FMT(name),
+            (unsigned long long)b->lag, KL_FMT(topic));
+    } else if (b->unread || b->worst.deliveries == 0) {
+        kind = KL_PROBLEM_GROUP_UNREAD;
+        kl_buf_printf(&l->message, "%llu message%s in %.*s await%s delivery: group %.*s is not consuming", stalled,
+            stalled == 1 ? "" : "s", KL_FMT(topic), stalled == 1 ? "s" : "", KL_FMT(name));
+    } else {
+        kind = KL_PROBLEM_GROUP_STUCK;
+        kl_buf_printf(&l->message, "Group %.*s is stuck on a message in %.*s that was delivered %u time%s",
+            KL_FMT(name), KL_FMT(topic), b->worst.deliveries, b->worst.deliveries == 1 ? "" : "s");
+        kl_buf_printf(&l->message, b->worst.reason[0] != '\0' ? ": %s" : "", b->worst.reason);
+    }
+    kl_buf_puts(&l->page, "topics/");
+    kl_percent_encode(&l->page, topic, "");
+    if (kind == KL_PROBLEM_GROUP_STUCK) {
+        kl_buf_printf(&l->page, "/messages/%u-%llu", b->worst.partition, (unsigned long long)b->worst.acknowledged);
+    } else {
+        kl_buf_puts(&l->page, "/groups/");
+        kl_percent_encode(&l->page, name, "");
+    }
+    kl_buf_puts(&l->sql, "SELECT * FROM system.topic_groups WHERE topic_id = ");
+    kl_text_to_sql(topic, &l->sql);
+    kl_buf_puts(&l->sql, " AND group_id = ");
+    kl_text_to_sql(name, &l->sql);
+    report(l, kind, name, (stalled > 0 ? b->worst.oldest_ms : b->oldest_ms) * 1000);
+}
+
+/* Reports consumer groups that are stalled or far behind, and standing queries that cannot be bound. */
+static void check_topics(struct checker *l) {
+    for (size_t i = 0; i < kl_cat_n_topics(l->cat); i++) {
+        struct kl_topic *t = kl_cat_topic_at(l->cat, i);
+        struct kl_map groups = {0};
+        struct kl_map_entry *g;
+        struct kl_err err; /* ignored: a topic that cannot be read is skipped */
+        l->topic = t;
+        (void)kl_topic_groups(l->engine->topics, t, add_group, &groups, &err);
+        for (size_t it = 0; (g = kl_map_next(&groups, &it));) {
+            report_group(l, kl_slice(g->key, g->key_len), g->value);
+            free(g->value);
+        }
+        kl_map_deinit(&groups);
+    }
+    size_t n = kl__standing_count_broken(l->engine);
+    if (n > 0) {
+        kl_buf_puts(&l->page, "topics");
+        kl_buf_printf(&l->message,
+            n == 1 ? "%zu standing query no longer matches its table and publishes no messages"
+                   : "%zu standing queries no longer match their tables and publish no messages",
+            n);
+        kl_buf_puts(&l->sql, "SELECT topic, name, error FROM system.topic_queries WHERE state = 'broken'");
+        report(l, KL_PROBLEM_QUERY_BROKEN, KL_SLICE_NONE, 0);
+    }
+}
+
+/* ---- jobs ---- */
+
+struct job {
+    /* `work` describes the job's type and target; jobs with the same `work` perform the same task. */
+    const char *id, *work;
+    const char *error; /* empty unless the job has failed */
+    enum kl__job_status status;
+    int64_t created_us;
+};
+struct jobs {
+    struct kl_arena arena;
+    struct job *all; /* array of the jobs, newest first */
+    size_t n, cap;
+    int64_t backup_us; /* creation time of the newest completed backup job */
+};
+
+static bool has_failed(enum kl__job_status s) { return s == KL__JOB_FAILED || s == KL__JOB_RETRYING; }
+
+static const char *copy_text(struct kl_arena *arena, struct kl_slice text) {
+    struct kl_slice copy = kl_arena_dup(arena, text);
+    return copy.ptr != NULL ? copy.ptr : "";
+}
+
+/* Adds a job to the list in ctx. Skips the jobs of backup schedules, which are reported separately, and restores, which
+ * are monitored by the user who started them. */
+static enum kl_rc collect_job(void *ctx, const struct kl__job_view *job) {
+    struct jobs *x = ctx;
+    struct kl_buf work = {0};
+    if (job->status == KL__JOB_COMPLETED && strcmp(job->type, "backup") == 0) {
+        x->backup_us = KL_MAX(x->backup_us, job->created_us);
+    }
+    if (kl_json_member(kl_slice_str(job->parameters), KL_S("schedule")).ptr != NULL ||
+        strncmp(job->type, "restore", strlen("restore")) == 0) {
+        return KL_OK;
+    }
+    KL_GROW(x->all, x->cap, x->n + 1);
+    /* Build a description such as "flush chat.messages". */
+    static const char *const names[] = {"table_id", "user_id", "namespace"};
+    kl_buf_puts(&work, job->type);
+    for (size_t i = 0; i < KL_LEN(names); i++) {
+        struct kl_slice value = kl_json_member(kl_slice_str(job->parameters), kl_slice_str(names[i]));
+        if (value.len > 2 && value.ptr[0] == '"') {
+            kl_buf_printf(&work, " %.*s", (int)value.len - 2, value.ptr + 1);
+        }
+    }
+    x->all[x->n++] = (struct job){.id = copy_text(&x->arena, kl_slice_str(job->id)),
+        .work = copy_text(&x->arena, kl_buf_view(&work)),
+        .error = has_failed(job->status) ? copy_text(&x->arena, kl_slice_str(job->error)) : "",
+        .status = job->status,
+        .created_us = job->created_us};
+    kl_buf_deinit(&work);
+    return KL_OK;
+}
+
+/* Returns true if no newer job for the same task has an outcome, that is, has completed, was skipped, has failed or is
+ * retrying. */
+static bool is_latest_outcome(const struct jobs *x, size_t i) {
+    for (size_t k = 0; k < i; k++) {
+        enum kl__job_status status = x->all[k].status;
+        bool has_outcome = has_failed(status) || status == KL__JOB_COMPLETED || status == KL__JOB_SKIPPED;
+        if (has_outcome && strcmp(x->all[k].work, x->all[i].work) == 0) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Returns the creation time of the oldest job in the unbroken series of failures that ends with job i, for the same
+ * task. */
+static int64_t failing_since(const struct jobs *x, size_t i) {
+    int64_t since_us = x->all[i].created_us;
+    for (size_t k = i + 1; k < x->n; k++) {
+        if (strcmp(x->all[k].work, x->all[i].work) == 0) {
+            if (!has_failed(x->all[k].status)) {
+                break;
+            }
+            since_us = x->all[k].created_us;
+        }
+    }
+    return since_us;
+}
+
+/* Reports job i, which has failed, is being retried, or has been queued for too long. */
+static void report_job(struct checker *l, const struct jobs *x, size_t i) {
+    const struct job *j = &x->all[i];
+    bool failed = has_failed(j->status);
+    const char *state = "is waiting for other jobs to finish";
+    if (j->status == KL__JOB_FAILED) {
+        state = "failed";
+    } else if (failed) {
+        state = "is being retried after an error";
+    }
+    kl_buf_printf(&l->message, "Job %s %s", j->work, state);
+    if (j->error[0] != '\0') {
+        kl_buf_printf(&l->message, ": %s", j->error);
+    }
+    kl_buf_printf(&l->page, "jobs/%s", j->id);
+    kl_buf_printf(&l->sql, "SELECT * FROM system.jobs WHERE job_id = '%s'", j->id);
+    report(l, failed ? KL_PROBLEM_JOB_FAILED : KL_PROBLEM_JOB_WAITS, kl_slice_str(j->id),
+        failed ? failing_since(x, i) : j->created_us);
+}
+
+/* Reports failed jobs and jobs that have been queued for too long. Returns the creation time of the newest completed
+ * backup job, or 0 if there is none. */
+static int64_t check_jobs(struct checker *l) {
+    struct jobs x = {0};
+    kl_arena_init(&x.arena, RECORDS_BYTES);
+    (void)kl__jobs_each(l->engine->jobs, collect_job, &x);
+    for (size_t i = 0; i < x.n; i++) {
+        bool waits = x.all[i].status == KL__JOB_QUEUED && l->now_us - x.all[i].created_us > JOB_WAITS_US;
+        if (waits || (has_failed(x.all[i].status) && is_latest_outcome(&x, i))) {
+            report_job(l, &x, i);
+        }
+    }
+    free(x.all);
+    kl_arena_deinit(&x.arena);
+    return x.backup_us;
+}
+
+/* ---- backups ---- */
+
+/* Reports a backup schedule whose last run failed, or that is overdue while neither paused nor running. */
+static enum kl_rc check_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
+    struct checker *l = ctx;
+    int64_t newest_us = s->success_us > 0 ? s->success_us : s->created_us;
+    bool old = l->now_us - newest_us > 2 * s->every_us + LATE_US, late = l->now_us - s->next_us > LATE_US;
+    (void)err;
+    l->has_schedule = l->has_schedule || !s->paused;
+    if (s->failures == 0 && (s->paused || s->run_us > 0 || (!old && !late))) {
+        return KL_OK;
+    }
+    if (s->failures > 0) {
+        kl_buf_printf(&l->message, "Backup schedule %.*s failed: %.*s", KL_FMT(s->name), KL_FMT(s->error));
+    } else {
+        kl_buf_printf(&l->message, "Backup schedule %.*s %s", KL_FMT(s->name),
+            s->success_us > 0 ? "is overdue" : "has not created a backup yet");
+    }
+    kl_buf_puts(&l->page, "backups");
+    kl_buf_puts(&l->sql, "SELECT * FROM system.backup_schedules WHERE name = ");
+    kl_text_to_sql(s->name, &l->sql);
+    report(l, s->failures > 0 ? KL_PROBLEM_BACKUP_FAILED : KL_PROBLEM_BACKUP_LATE, s->name, newest_us);
+    return KL_OK;
+}
+
+/* Reports problems of backup schedules, and the lack of a recent backup if no schedule is active. backup_us is the time
+ * of the newest manual or scheduled backup. */
+static void check_backups(struct checker *l, int64_t backup_us) {
+    struct kl_arena arena;
+    struct kl_err err;
+    kl_arena_init(&arena, RECORDS_BYTES);
+    (void)kl_backup_schedules_each(l->engine->o.store, NULL, &arena, check_schedule, l, &err);
+    kl_arena_deinit(&arena);
+    /* Creation time of the oldest USER or SHARED table outside the dba namespace, or 0 if there is none. */
+    int64_t first_us = 0;
+    for (size_t i = 0; i < kl_cat_n_tables(l->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(l->cat, i);
+        bool is_persistent = kl_table_is_stored(t) && strcmp(t->ns, "dba") != 0;
+        if (is_persistent && (first_us == 0 || t->created_us < first_us)) {
+            first_us = t->created_us;
+        }
+    }
+    bool due = first_us > 0 && l->now_us - first_us > KL_US_PER_DAY && l->now_us - backup_us > NO_BACKUP_US;
+    if (due && !l->has_schedule) {
+        kl_buf_puts(&l->message, "No backup has been created in the last seven days");
+        kl_buf_puts(&l->page, "backups");
+        kl_buf_puts(&l->sql, "SELECT * FROM system.jobs WHERE job_type = 'backup'");
+        report(l, KL_PROBLEM_NO_BACKUP, KL_SLICE_NONE, backup_us > 0 ? backup_us : first_us);
+    }
+}
+
+/* ---- storages ---- */
+
+static void report_storage(void *ctx, const struct kl__storage_failure *f) {
+    struct checker *l = ctx;
+    kl_buf_printf(&l->message, "Storage %s cannot be reached: %s", f->id, f->error);
+    kl_buf_puts(&l->page, "storage");
+    kl_buf_printf(&l->sql, "STORAGE CHECK %s", f->id);
+    report(l, KL_PROBLEM_STORAGE_UNREACHABLE, kl_slice_str(f->id), f->since_us);
+}
+
+/* ---- cluster nodes ---- */
+
+static void report_server(
+    struct checker *l, enum kl_problem_kind kind, uint16_t node, const char *columns, int64_t since_us) {
+    char subject[8];
+    snprintf(subject, sizeof(subject), "%u", node);
+    kl_buf_printf(&l->sql, "SELECT node_id, %s FROM system.cluster", columns);
+    kl_buf_puts(&l->page, "cluster");
+    report(l, kind, kl_slice_str(subject), since_us);
+}
+
+/* Reports a reachable node's low disk space, clock skew and differing settings. */
+static void check_server(struct checker *l, const struct kl_cluster_member *m) {
+    if (m->report.room > KL_SPACE_AMPLE) {
+        kl_buf_printf(&l->message, "The disk of server %u is %s", m->node,
+            m->report.room == KL_SPACE_LOW ? "nearly full, so it yields leadership"
+                                           : "full, so it no longer applies changes");
+        report_server(l, KL_PROBLEM_SERVER_FULL, m->node, "disk_free_mb, disk_total_mb", 0);
+    }
+    if (m->report.clock_error_ms >= KL_CLUSTER_CLOCK_WARN_MS) {
+        kl_buf_printf(&l->message, "The clock of server %u differs from the majority by %.1f s%s", m->node,
+            (double)m->report.clock_error_ms / 1000,
+            m->report.clock_error_ms > KL_CLUSTER_CLOCK_WRONG_MS
+                ? ", so it uses the majority's time and yields leadership"
+                : "");
+        report_server(l, KL_PROBLEM_CLOCK_WRONG, m->node, "clock_offset_ms", 0);
+    }
+    if (m->differing_settings != 0) {
+        kl_buf_printf(&l->message, "Server %u has different settings from this server: ", m->node);
+        kl_cluster_differing_settings(l->engine->cluster, m, &l->message);
+        report_server(l, KL_PROBLEM_SETTINGS_DIFFER, m->node, "settings_differ", 0);
+    }
+}
+
+static void check_majority(struct checker *l) {
+    struct kl_err err;
+    if (l->engine->cluster != NULL && kl_cluster_check_majority(l->engine->cluster, &err) != KL_OK) {
+        kl_buf_puts(&l->message, err.msg);
+        kl_buf_puts(&l->sql, "SELECT node_id, status, last_heard_at FROM system.cluster");
+        kl_buf_puts(&l->page, "cluster");
+        report(l, KL_PROBLEM_NO_MAJORITY, KL_SLICE_NONE, 0);
+    }
+}
+
+/* Checks every node of the cluster, and reports those that have stopped responding. */
+static void check_servers(struct checker *l) {
+    struct kl_cluster_state s = {0};
+    if (l->engine->cluster != NULL) {
+        kl_cluster_state(l->engine->cluster, &s);
+    }
+    for (size_t i = 0; i < s.n_members; i++) {
+        const struct kl_cluster_member *m = &s.members[i];
+        if (m->reachable) {
+            check_server(l, m);
+        } else if (m->silent_ms < 0 || m->silent_ms >= UNREACHABLE_MS) {
+            kl_buf_printf(&l->message, "Server %u at %s is not responding", m->node, m->rpc_addr);
+            report_server(l, KL_PROBLEM_SERVER_UNREACHABLE, m->node, "status, api_addr",
+                m->silent_ms < 0 ? 0 : l->now_us - m->silent_ms * 1000);
+        }
+    }
+}
+
+/* ---- connectors ---- */
+
+static void report_connector(struct checker *l, enum kl_problem_kind kind, const char *name, int64_t since_us) {
+    kl_buf_printf(&l->page, "connectors/%s", name);
+    kl_buf_puts(&l->sql, "SELECT * FROM system.connectors WHERE namespace_id || '.' || name = ");
+    kl_text_to_sql(kl_slice_str(name), &l->sql);
+    report(l, kind, kl_slice_str(name), since_us);
+}
+
+/* Reports a connector that has stopped, has been retrying for a minute, or lost messages in the last day. */
+static void check_connector(void *ctx, const struct kl_connector_report *c) {
+    struct checker *l = ctx;
+    const char *name = c->connector->name;
+    bool is_overdue = c->lag_seconds >= 60 || l->now_us - c->status.retrying_us >= 60 * KL_US_PER_SEC;
+    if (c->needs_operator) {
+        kl_buf_printf(&l->message, "Connector %s has stopped: %s", name, c->error);
+        report_connector(l, KL_PROBLEM_CONNECTOR_STOPPED, name, 0);
+    } else if (c->state == KL_CONNECTOR_RETRYING && is_overdue) {
+        kl_buf_printf(&l->message, "Connector %s is retrying: %s", name, c->error);
+        report_connector(l, KL_PROBLEM_CONNECTOR_RETRYING, name, c->status.retrying_us);
+    }
+    if (c->status.lost_us > l->now_us - KL_US_PER_DAY) {
+        kl_buf_printf(&l->message, "Messages were deleted before connector %s sent them (%llu in total)", name,
+            (unsigned long long)c->status.lost);
+        report_connector(l, KL_PROBLEM_CONNECTOR_LOST, name, c->status.lost_us);
+    }
+}
+
+/* ---- encryption ---- */
+
+static void report_encryption(struct checker *l, enum kl_problem_kind kind, const char *message) {
+    kl_buf_puts(&l->message, message);
+    kl_buf_puts(&l->page, "jobs");
+    kl_buf_puts(&l->sql, "SELECT * FROM system.encryption");
+    report(l, kind, KL_SLICE_NONE, 0);
+}
+
+/* Reports an unfinished conversion or rotation, and a keyring that cannot be updated. */
+static void check_encryption(struct checker *l) {
+    struct kl__encryption_status status;
+    if (l->engine->keyring == NULL || kl__encryption_status(l->engine, &status, &(struct kl_err){0}) != KL_OK) {
+        return;
+    }
+    if (status.is_incomplete) {
+        report_encryption(l, KL_PROBLEM_ENCRYPTING, "Some data is not yet encrypted with the current keys");
+    } else if (status.needs_previous_master_key) {
+        report_encryption(l, KL_PROBLEM_OLD_MASTER_KEY, "The data still depends on the previous master key");
+    }
+    const struct kl_err error = kl__keyring_error(l->engine->keyring);
+    if (error.rc != KL_OK) {
+        kl_buf_puts(&l->message, "The server ");
+        report_encryption(l, KL_PROBLEM_KEYRING_FAILED, error.msg);
+    }
+}
+
+/* ---- clients ---- */
+
+static enum kl_rc read_stalled_count(void *ctx, const char *name, const char *value) {
+    if (strcmp(name, "live_stalled_clients") == 0) {
+        kl_parse_u64(kl_slice_str(value), ctx);
+    }
+    return KL_OK;
+}
+
+static void check_clients(struct checker *l) {
+    const struct kl_server_info *facts = &l->engine->o.server_info;
+    uint64_t stalled = 0;
+    if (facts->stats != NULL && facts->stats(facts->ctx, read_stalled_count, &stalled) == KL_OK && stalled > 0) {
+        kl_buf_printf(&l->message, "%llu client%s cannot keep up with live query updates", (unsigned long long)stalled,
+            stalled == 1 ? "" : "s");
+        kl_buf_puts(&l->page, "live");
+        kl_buf_puts(&l->sql, "SELECT * FROM system.live ORDER BY queued_bytes DESC LIMIT 20");
+        report(l, KL_PROBLEM_CLIENTS_BEHIND, KL_SLICE_NONE, 0);
+    }
+}
+
+/* ---- entry points ---- */
+
+void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx) {
+    struct checker l = {
+        .engine = e, .cat = kl_catalog_acquire(e->o.catalog), .visit = visit, .ctx = ctx, .now_us = kl_clock_wall_us()};
+    check_store(&l);
+    kl__storage_failures_each(e, report_storage, &l);
+    check_topics(&l);
+    (void)kl_connectors_report(e->connectors, check_connector, &l, &(struct kl_err){0});
+    check_backups(&l, check_jobs(&l));
+    check_majority(&l);
+    check_servers(&l);
+    check_encryption(&l);
+    check_clients(&l);
+    kl_cat_release(l.cat);
+    kl_buf_deinit(&l.page);
+    kl_buf_deinit(&l.message);
+    kl_buf_deinit(&l.sql);
+}
+
+static void problem_row(void *ctx, const struct kl_problem *p) {
+    struct kl__sys *r = ctx;
+    kl__sys_text(r, kinds[p->kind].critical ? "critical" : "warning");
+    kl__sys_text(r, kinds[p->kind].name);
+    kl__sys_optional(r, KL_T_TEXT, p->subject);
+    kl__sys_copy(r, KL_T_TEXT, p->message);
+    kl__sys_time(r, p->since_us);
+    kl__sys_text(r, kinds[p->kind].hint);
+    kl__sys_copy(r, KL_T_TEXT, p->sql);
+    kl__sys_copy(r, KL_T_TEXT, p->page);
+}
+
+enum kl_rc kl__sys_problems(struct kl__sys *r) {
+    kl_engine_problems(r->engine, problem_row, r);
+    return kl__sys_rc(r);
+}

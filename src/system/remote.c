@@ -1,0 +1,185 @@
+/* Implements remote.h. The messages between nodes have these formats, where `s` is a length-prefixed string:
+ *
+ *     list   relation u32 | session                 response: column count varint | values, row by row
+ *     kill   live u8 | session | s id               response: empty, or an error
+ *
+ *     value  type u8 | null u8 | unless it is NULL: s text, or i64
+ *
+ * The listed tables contain only strings and values that are represented as integers. The rows of a node whose version
+ * has different columns are omitted. */
+#include "storage/jobs/running.h"
+#include "system/remote.h"
+#include "system/system_internal.h"
+
+#define ROWS_BYTES ((size_t)256 << 20)
+
+struct kl__remote_rows {
+    struct kl__remote_rows *next;
+    uint32_t relation;
+    struct kl_slice user, rows; /* the user for whom the rows were fetched, and one node's encoded response */
+};
+
+bool kl__system_is_cluster_wide(uint32_t relation) {
+    return relation == KL_SYS_QUERIES || relation == KL_SYS_TRANSACTIONS || relation == KL_SYS_LIVE ||
+           relation == KL_SYS_ENCRYPTION;
+}
+
+static bool is_text(uint8_t type) { return type == KL_T_TEXT || type == KL_T_JSON; }
+
+/* ---- listing rows ---- */
+
+static void put_rows(const struct kl__sys *r, struct kl_buf *out) {
+    kl_buf_varint(out, r->width);
+    for (const struct kl_val *v = r->vals; r->n > 0 && v < r->vals + r->n * r->width; v++) {
+        kl_buf_u8(out, v->type);
+        kl_buf_u8(out, v->null);
+        if (!v->null) {
+            if (is_text(v->type)) {
+                kl_buf_lstr(out, kl_val_slice(v));
+            } else {
+                kl_buf_le64(out, (uint64_t)v->i);
+            }
+        }
+    }
+}
+
+/* Handles another node's "list" request: encodes the local rows of the requested table that the session may see. */
+static enum kl_rc handle_list(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    struct kl_reader in;
+    struct kl_arena arena;
+    kl_reader_init(&in, request);
+    uint32_t relation = kl_read_le32(&in);
+    const struct kl_session session = kl__read_session(&in);
+    in.failed = in.failed || !kl__system_is_cluster_wide(relation);
+    KL_TRY(kl__check_read(&in, err));
+    kl_arena_init(&arena, ROWS_BYTES);
+    struct kl__sys r = {.engine = e, .session = &session, .cat = kl_catalog_acquire(e->o.catalog), .arena = &arena};
+    r.width = kl_cat_table_by_id(r.cat, relation)->n_cols;
+    enum kl_rc rc = kl__sys_server(&r, relation, err);
+    if (rc == KL_OK) {
+        put_rows(&r, response);
+    }
+    kl_cat_release(r.cat);
+    kl_arena_deinit(&arena);
+    return rc == KL_OK ? KL_OK : kl_fail(err, rc, "the rows of this node exceed the size limit of a response");
+}
+
+const struct kl_peer_source kl__list_requests = {.kind = "list", .handle = handle_list};
+
+struct fetch_state {
+    struct kl__remote_rows one, **list;
+    struct kl_arena *arena;
+    bool failed;
+};
+
+static bool collect_rows(void *ctx, struct kl_slice response) {
+    struct fetch_state *g = ctx;
+    struct kl__remote_rows *x = KL_ARENA_NEW(g->arena, struct kl__remote_rows);
+    g->one.next = *g->list;
+    g->one.rows = kl_arena_dup(g->arena, response);
+    g->failed = x == NULL || g->one.rows.ptr == NULL;
+    if (!g->failed) {
+        *x = g->one;
+        *g->list = x;
+    }
+    return !g->failed;
+}
+
+static bool matches(const struct kl__remote_rows *x, uint32_t relation, const struct kl_session *s) {
+    return x->relation == relation && kl_slice_eq(x->user, s->user);
+}
+
+enum kl_rc kl__system_fetch_remote(struct kl_engine *e, const struct kl_session *s, uint32_t relation,
+    struct kl_arena *arena, struct kl__remote_rows **list, struct kl_err *err) {
+    struct fetch_state g = {.one = {.relation = relation, .user = s->user}, .list = list, .arena = arena};
+    struct kl_buf text = {0};
+    for (const struct kl__remote_rows *x = *list; x != NULL; x = x->next) {
+        /* The other nodes' rows of this table were already fetched for an earlier statement. */
+        if (matches(x, relation, s)) {
+            return KL_OK;
+        }
+    }
+    kl_buf_le32(&text, relation);
+    kl__put_session(&text, s);
+    kl__request_from_peers(e, &kl__list_requests, kl_buf_view(&text), collect_rows, &g);
+    kl_buf_deinit(&text);
+    if (g.failed) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the rows of all nodes exceed the memory limit of the request");
+    }
+    return KL_OK;
+}
+
+static struct kl_val read_value(struct kl_reader *in, const struct kl_column *c) {
+    uint8_t type = kl_read_u8(in);
+    if (kl_read_u8(in)) {
+        return kl_val_null(c->type.id);
+    }
+    in->failed = in->failed || type != c->type.id;
+    return is_text(c->type.id) ? kl_val_str(c->type.id, kl_read_lstr(in))
+                               : kl_val_int(c->type.id, (int64_t)kl_read_le64(in));
+}
+
+static void add_rows(struct kl__sys *r, const struct kl_table *t, struct kl_slice rows) {
+    struct kl_reader in;
+    size_t before = r->n;
+    kl_reader_init(&in, rows);
+    in.failed = kl_read_varint(&in) != t->n_cols;
+    while (in.ptr < in.end && !in.failed) {
+        for (size_t i = 0; i < t->n_cols; i++) {
+            kl__sys_put(r, read_value(&in, &t->cols[i]));
+        }
+    }
+    r->n = in.failed ? before : r->n;
+}
+
+void kl__sys_remote_rows(struct kl__sys *r, const struct kl_table *t, const struct kl__remote_rows *list) {
+    for (; list != NULL; list = list->next) {
+        if (matches(list, t->id, r->session)) {
+            add_rows(r, t, list->rows);
+        }
+    }
+}
+
+/* ---- KILL ---- */
+
+enum kl_rc kl__kill_local(
+    struct kl_engine *e, bool live, struct kl_slice id, const struct kl_session *s, struct kl_err *err) {
+    const struct kl_engine_listener *l = &e->o.listener;
+    if (!live) {
+        return kl__query_kill(e->queries, id, s, err);
+    }
+    if (l->live_kill == NULL) {
+        return kl_fail(err, KL_E_NOT_FOUND, "live query \"%.*s\" not found", KL_FMT(id));
+    }
+    return l->live_kill(l->ctx, id, err);
+}
+
+static enum kl_rc handle_kill(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
+    struct kl_reader in;
+    kl_reader_init(&in, request);
+    bool live = kl_read_u8(&in);
+    const struct kl_session session = kl__read_session(&in);
+    struct kl_slice id = kl_read_lstr(&in);
+    KL_TRY(kl__check_read(&in, err));
+    return kl__kill_local(ctx, live, id, &session, err);
+}
+
+const struct kl_peer_source kl__kill_requests = {.kind = "kill", .handle = handle_kill};
+
+/* Records that a node found the id. Returns true to continue with the remaining nodes, because clients choose request
+ * ids and several requests may share one. */
+static bool note_found(void *ctx, struct kl_slice response) { return *(bool *)ctx = true; }
+
+bool kl__kill_remote(struct kl_engine *e, bool live, struct kl_slice id, const struct kl_session *s) {
+    struct kl_buf text = {0};
+    bool found = false;
+    kl_buf_u8(&text, live);
+    kl__put_session(&text, s);
+    kl_buf_lstr(&text, id);
+    kl__request_from_peers(e, &kl__kill_requests, kl_buf_view(&text), note_found, &found);
+    kl_buf_deinit(&text);
+    return found;
+}

@@ -1,0 +1,213 @@
+/* Generates system.cluster and system.cluster_groups, and the status report that this node sends to the other nodes
+ * (cluster/report.c). A standalone server is shown as the only member of a cluster. */
+#include "system/system_internal.h"
+
+#include <stdio.h>
+
+#define GROUP_META 10
+#define GROUP_USER 100
+#define GROUP_SHARED 200
+
+static uint32_t node_id(const struct kl_engine *e) {
+    return e->o.server_info.node_id != 0 ? e->o.server_info.node_id : 1;
+}
+
+static const char *cluster_id(const struct kl_engine *e) {
+    return e->cluster != NULL && e->o.server_info.cluster_id != NULL ? e->o.server_info.cluster_id : "standalone";
+}
+
+/* ---- this server ---- */
+
+/* Fills *n with information about this process, and *ret with this node's status report. */
+static void describe_self(struct kl_engine *e, struct kl_engine_node *n, struct kl_cluster_report *ret) {
+    uint64_t disk_free, disk_total;
+    *n = (struct kl_engine_node){0};
+    *ret = kl_cluster_no_report;
+    if (e->o.server_info.node != NULL) {
+        e->o.server_info.node(e->o.server_info.ctx, n);
+    }
+    kl_store_disk(e->o.store, &disk_free, &disk_total);
+    ret->uptime_s = n->uptime_s;
+    ret->memory_bytes = (int64_t)n->memory_bytes;
+    ret->machine_memory_bytes = (int64_t)n->total_memory_bytes;
+    ret->cpu_permille = (int64_t)(n->cpu_percent * 10);
+    ret->disk_free_bytes = (int64_t)disk_free;
+    ret->disk_total_bytes = (int64_t)disk_total;
+    ret->files_missing = e->cluster != NULL ? e->files_missing : -1;
+    ret->websockets = (int64_t)n->websockets;
+    snprintf(ret->hostname, sizeof(ret->hostname), "%.63s", n->hostname);
+    snprintf(ret->version, sizeof(ret->version), "%s", KL_VERSION);
+    snprintf(ret->os, sizeof(ret->os), "%.31s", n->os);
+    snprintf(ret->arch, sizeof(ret->arch), "%.31s", n->arch);
+}
+
+void kl__publish_node_report(struct kl_engine *e) {
+    struct kl_engine_node n;
+    struct kl_cluster_report r;
+    if (e->cluster != NULL) {
+        describe_self(e, &n, &r);
+        kl_cluster_set_report(e->cluster, &r);
+    }
+}
+
+/* Fills *ret with the cluster's state and an up-to-date report for this node, which is always the first member. On a
+ * standalone server it is the only member. */
+static void get_cluster_state(struct kl_engine *e, struct kl_cluster_state *ret) {
+    struct kl_engine_node n;
+    struct kl_cluster_report own;
+    describe_self(e, &n, &own);
+    *ret = (struct kl_cluster_state){.n_members = 1,
+        .leader = (uint16_t)node_id(e),
+        .members[0] = {.node = (uint16_t)node_id(e), .is_leader = true, .is_voter = true, .reachable = true}};
+    snprintf(ret->members[0].api_addr, sizeof(ret->members[0].api_addr), "%.255s", n.api_addr);
+    if (e->cluster != NULL) {
+        kl_cluster_state(e->cluster, ret);
+        own.applied_index = ret->members[0].report.applied_index;
+        own.durable_index = ret->members[0].report.durable_index;
+        own.lag_entries = ret->members[0].report.lag_entries;
+        own.transfer_percent = ret->members[0].report.transfer_percent;
+    }
+    ret->members[0].report = own;
+}
+
+/* ---- system.cluster ---- */
+
+static void put_known(struct kl__sys *r, bool known, int64_t value) {
+    if (known && value >= 0) {
+        kl__sys_i64(r, value);
+    } else {
+        kl__sys_null(r, KL_T_BIGINT);
+    }
+}
+
+/* Appends the columns from hostname to arch. For an offline node, the host name, version and platform remain valid, but
+ * the metrics are NULL. */
+static void put_process(struct kl__sys *r, const struct kl_cluster_report *p, bool online) {
+    char uptime[64];
+    kl_duration_text(p->uptime_s, uptime, sizeof(uptime));
+    kl__sys_optional(r, KL_T_TEXT, kl_slice_str(p->hostname));
+    kl__sys_optional(r, KL_T_TEXT, kl_slice_str(p->version));
+    put_known(r, online, p->machine_memory_bytes >> 20);
+    put_known(r, online, p->memory_bytes >> 20);
+    if (online && p->cpu_permille >= 0) {
+        kl__sys_put(r, (struct kl_val){.type = KL_T_FLOAT, .d = (float)p->cpu_permille / 10});
+    } else {
+        kl__sys_null(r, KL_T_FLOAT);
+    }
+    put_known(r, online, p->uptime_s);
+    kl__sys_optional(r, KL_T_TEXT, online && p->uptime_s >= 0 ? kl_slice_str(uptime) : KL_SLICE_NONE);
+    kl__sys_optional(r, KL_T_TEXT, kl_slice_str(p->os));
+    kl__sys_optional(r, KL_T_TEXT, kl_slice_str(p->arch));
+}
+
+static void put_differing_settings(struct kl__sys *r, const struct kl_cluster_member *m) {
+    struct kl_buf names = {0};
+    if (m->differing_settings != 0) {
+        kl_cluster_differing_settings(r->engine->cluster, m, &names);
+    }
+    kl__sys_optional(r, KL_T_TEXT, kl_buf_view(&names));
+    kl_buf_deinit(&names);
+}
+
+/* Appends the row of system.cluster for one node. */
+static void put_member(struct kl__sys *r, const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
+    const char *status = kl_cluster_status(s, m);
+    bool clustered = r->engine->cluster != NULL, online = strcmp(status, "offline") != 0, self = m == &s->members[0];
+    int progress = kl_cluster_progress(s, m);
+    kl__sys_text(r, cluster_id(r->engine));
+    kl__sys_i64(r, m->node);
+    if (m->is_leader) {
+        kl__sys_text(r, "leader");
+    } else {
+        kl__sys_text(r, m->is_voter ? "follower" : "learner");
+    }
+    kl__sys_text(r, status);
+    kl__sys_copy(r, KL_T_TEXT, kl_slice_str(m->rpc_addr));
+    kl__sys_copy(r, KL_T_TEXT, kl_slice_str(m->api_addr));
+    kl__sys_bool(r, self);
+    kl__sys_bool(r, m->is_leader);
+    kl__sys_i32(r, m->is_leader ? r->engine->n_shards : 0);
+    kl__sys_i32(r, r->engine->n_shards);
+    put_known(r, clustered, (int64_t)s->term);
+    put_known(r, clustered, m->report.applied_index);
+    put_known(r, clustered, (int64_t)KL_MAX(s->last_index, s->commit_index));
+    put_known(r, m->report.durable_index > 0, m->report.durable_index);
+    if (progress >= 0) {
+        kl__sys_i16(r, progress);
+    } else {
+        kl__sys_null(r, KL_T_SMALLINT);
+    }
+    put_known(r, clustered, kl_cluster_lag(s, m));
+    put_process(r, &m->report, online);
+    kl__sys_time(r, m->silent_ms < 0 ? 0 : kl_clock_wall_us() - m->silent_ms * 1000);
+    put_known(r, online, m->report.disk_free_bytes >> 20);
+    put_known(r, online, m->report.disk_total_bytes >> 20);
+    if (online) {
+        kl__sys_i64(r, m->clock_offset_us / 1000);
+    } else {
+        kl__sys_null(r, KL_T_BIGINT);
+    }
+    put_known(r, online, m->report.files_missing);
+    put_differing_settings(r, m);
+    struct kl_buf stop_risk = {0};
+    kl_cluster_explain_stop_risk(s, m, &stop_risk);
+    kl__sys_optional(r, KL_T_TEXT, kl_buf_view(&stop_risk));
+    kl_buf_deinit(&stop_risk);
+}
+
+void kl__sys_cluster(struct kl__sys *r) {
+    struct kl_cluster_state s;
+    get_cluster_state(r->engine, &s);
+    for (size_t i = 0; i < s.n_members; i++) {
+        put_member(r, &s, &s.members[i]);
+    }
+}
+
+/* ---- system.cluster_groups ---- */
+
+/* Returns a shard's group id: 10 for metadata, 200 for SHARED tables, and 100 and up for user shards. User shards that
+ * would reach 200 are numbered from 1100 instead, so ids never collide. */
+static int64_t group_id(unsigned shard) {
+    if (shard == KL_SHARD_META) {
+        return GROUP_META;
+    }
+    if (shard == KL_SHARD_SHARED) {
+        return GROUP_SHARED;
+    }
+    unsigned user = shard - KL_SHARD_USER0;
+    return GROUP_USER + user < GROUP_SHARED ? GROUP_USER + user : 10 * GROUP_USER + user;
+}
+
+/* Appends one row per shard. Shards could be replicated independently, but they currently share one log, so every row
+ * shows the state of that log. */
+void kl__sys_cluster_groups(struct kl__sys *r) {
+    static const char *const roles[] = {
+        [KL_ROLE_FOLLOWER] = "follower", [KL_ROLE_CANDIDATE] = "candidate", [KL_ROLE_LEADER] = "leader"};
+    struct kl_cluster_state s = {.role = KL_ROLE_LEADER, .leader = (uint16_t)node_id(r->engine)};
+    bool clustered = r->engine->cluster != NULL;
+    if (clustered) {
+        kl_cluster_state(r->engine->cluster, &s);
+    }
+    char vote[64];
+    snprintf(vote, sizeof(vote), "{\"term\":%llu,\"node_id\":%u}", (unsigned long long)s.term, s.vote);
+    for (unsigned i = 0; i < r->engine->n_shards; i++) {
+        kl__sys_i64(r, group_id(i));
+        kl__sys_text(r, cluster_id(r->engine));
+        kl__sys_i64(r, node_id(r->engine));
+        if (i == KL_SHARD_META) {
+            kl__sys_text(r, "meta");
+        } else {
+            kl__sys_text(r, i == KL_SHARD_SHARED ? "shared_data" : "user_data");
+        }
+        put_known(r, clustered, (int64_t)s.term);
+        kl__sys_optional(r, KL_T_JSON, s.vote != 0 ? kl_slice_str(vote) : KL_SLICE_NONE);
+        put_known(r, clustered, (int64_t)s.last_index);
+        put_known(r, clustered, (int64_t)s.applied_index);
+        put_known(r, s.members[0].report.durable_index > 0, s.members[0].report.durable_index);
+        put_known(r, clustered && s.first_index > 1, (int64_t)s.first_index - 1);
+        put_known(r, clustered, (int64_t)s.commit_index);
+        kl__sys_text(r, roles[s.role]);
+        put_known(r, s.leader != 0, s.leader);
+        put_known(r, clustered, kl_cluster_quorum_silence_ms(&s));
+    }
+}

@@ -1,0 +1,122 @@
+/* A source for system.user_stats and system.manifest, if an administrator reads all partitions of many users.
+ *
+ * The source finds the partitions in key order and builds one row at a time, so its memory is constant and a LIMIT ends
+ * the scan. Runs in the query pool. */
+#include "system/system_partitions.h"
+
+#include <stdlib.h>
+
+struct partition_scan {
+    struct kl_source source;
+    struct kl__sys row;
+    struct kl_arena arena; /* strings of the current row */
+    kl__sys_partition *put_row;
+    struct kl_snapshot *snap;
+    struct kl_iter *tiers[2]; /* each is positioned at its first partition that has not been visited */
+    size_t n_tiers, n_slots;
+    int16_t slots[];
+};
+
+/* Sets *ret to the key prefix of the first partition of any tier, and moves past it. Returns KL_E_END at the end. */
+static enum kl_rc next_partition(struct partition_scan *s, struct kl_key *ret, struct kl_err *err) {
+    struct kl_slice first = KL_SLICE_NONE, rest;
+    struct kl_scope scope;
+    uint32_t table;
+    for (size_t i = 0; i < s->n_tiers; i++) {
+        if (!kl_iter_valid(s->tiers[i])) {
+            KL_TRY(kl_iter_status(s->tiers[i], err));
+        } else if (first.ptr == NULL || kl_slice_cmp(kl_iter_key(s->tiers[i]), first) < 0) {
+            first = kl_iter_key(s->tiers[i]);
+        }
+    }
+    if (first.ptr == NULL) {
+        return KL_E_END;
+    }
+    if (kl_key_parse(first, &scope, &table, &rest) != KL_OK || scope.shard >= s->row.engine->n_shards) {
+        return kl_fail(err, KL_E_CORRUPT, "a key in the store is corrupt");
+    }
+
+    kl_key_partition(ret, &scope, table);
+    struct kl_key after = *ret;
+    bool has_successor = kl_key_next_prefix(&after);
+    KL_ASSERT(has_successor);
+    for (size_t i = 0; i < s->n_tiers; i++) {
+        if (kl_iter_valid(s->tiers[i]) && kl_slice_starts_with(kl_iter_key(s->tiers[i]), kl_key_view(ret))) {
+            kl_iter_seek(s->tiers[i], kl_key_view(&after));
+        }
+    }
+    return KL_OK;
+}
+
+/* Visits partitions until one of them has a row. */
+static enum kl_rc partitions_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct partition_scan *s = KL_CONTAINER_OF(source, struct partition_scan, source);
+    kl_arena_reset(&s->arena);
+    for (s->row.n = 0; s->row.n == 0;) {
+        struct kl_key key = {0};
+        struct kl_scope scope;
+        struct kl_slice rest;
+        uint32_t id;
+        KL_TRY(kl_deadline_check(s->row.until, err));
+        KL_TRY(next_partition(s, &key, err));
+        KL_TRY(kl_key_parse(kl_key_view(&key), &scope, &id, &rest));
+        struct kl_table *t = kl_cat_table_by_id(s->row.cat, id);
+        if (t != NULL) {
+            KL_TRY(s->put_row(&s->row, t, &scope, err));
+        }
+        if (s->row.failed) {
+            return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
+        }
+    }
+    KL_ASSERT(s->row.n == 1 && s->row.at == 0);
+    for (size_t i = 0; i < s->n_slots; i++) {
+        row[i] = s->slots[i] >= 0 ? s->row.vals[s->slots[i]] : kl_val_null(KL_T_BIGINT);
+    }
+    return KL_OK;
+}
+
+static void partitions_close(struct kl_source *source) {
+    struct partition_scan *s = KL_CONTAINER_OF(source, struct partition_scan, source);
+    for (size_t i = 0; i < s->n_tiers; i++) {
+        kl_iter_free(s->tiers[i]);
+    }
+    kl_snapshot_release(s->row.engine->o.store, s->snap);
+    kl_cat_release(s->row.cat);
+    kl_arena_deinit(&s->arena);
+    free(s->row.vals);
+    free(s);
+}
+
+static void add_tier(struct partition_scan *s, enum kl_cf cf) {
+    struct kl_iter *it = kl_iter_new(s->row.engine->o.store, &(struct kl_iter_options){.cf = cf, .snap = s->snap});
+    kl_iter_seek_first(it);
+    s->tiers[s->n_tiers++] = it;
+}
+
+struct kl_source *kl__sys_open_partitions(const struct kl__sys *r, const struct kl_scan *scan) {
+    uint32_t table = scan->table->id;
+    if ((table != KL_SYS_USER_STATS && table != KL_SYS_MANIFEST) || !kl_role_is_admin(r->session->role) ||
+        r->users.is_list || !kl__sys_has_many_users(r)) {
+        return NULL;
+    }
+
+    struct partition_scan *s = kl_xcalloc(1, sizeof(*s) + scan->n_slots * sizeof(*s->slots));
+    s->source = (struct kl_source){.next = partitions_next, .close = partitions_close};
+    for (; s->n_slots < scan->n_slots; s->n_slots++) {
+        s->slots[s->n_slots] = scan->slots[s->n_slots];
+    }
+    kl_arena_init(&s->arena, r->engine->o.query_memory_bytes);
+    s->row = *r;
+    s->row.arena = &s->arena;
+    s->row.vals = kl_xcalloc(r->width, sizeof(*r->vals));
+    s->row.cap = 1;
+
+    s->snap = kl_snapshot_take(r->engine->o.store);
+    add_tier(s, KL_CF_SEG);
+    s->put_row = kl__sys_manifest_row;
+    if (table == KL_SYS_USER_STATS) {
+        add_tier(s, KL_CF_ROW);
+        s->put_row = kl__sys_user_stats_row;
+    }
+    return &s->source;
+}

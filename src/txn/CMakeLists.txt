@@ -1,0 +1,3 @@
+# Ordered from the lowest layer to the highest, which scripts/layers.ts enforces.
+set(folders dml)
+kl_library(txn FOLDERS ${folders} DEPS storage)

@@ -1,0 +1,63 @@
+/* Applies the server-wide effects of a catalog change, whether it comes from a single statement (ddl/change.c) or from
+ * a transaction that also commits rows (commit.c). The change is computed as the difference between two catalog
+ * snapshots. */
+#include "connector/connector.h"
+#include "storage/archive/archive.h"
+#include "storage/history/history.h"
+#include "storage/shard/due.h"
+#include "txn/txn.h"
+
+/* Calls `visit` with the ID of each dropped table and index, whose rows or entries must be cleaned up. Views are
+ * skipped. */
+static void each_removed(
+    const struct kl_cat *before, const struct kl_cat *after, void (*visit)(void *ctx, uint32_t id), void *ctx) {
+    for (struct kl_cat_diff d = {0}; kl_cat_diff(before, after, &d);) {
+        if (d.old_table == NULL || d.old_table->type == KL_TABLE_VIEW) {
+            continue;
+        }
+        if (d.new_table == NULL) {
+            visit(ctx, d.old_table->id);
+        }
+        for (size_t i = 0; i < d.old_table->n_indexes; i++) {
+            if (d.new_table == NULL || kl_table_index(d.new_table, d.old_table->indexes[i].id) == NULL) {
+                visit(ctx, d.old_table->indexes[i].id);
+            }
+        }
+    }
+}
+
+static void record_removed(void *batch, uint32_t id) { kl__cleanup_record(batch, id); }
+
+void kl__catalog_record(struct kl__writer *w) {
+    struct kl_engine *e = w->engine;
+    each_removed(w->cat, kl_catalog_draft(e->o.catalog), record_removed, kl__shard(e, KL_SHARD_META)->batch);
+    kl__due_on_catalog_change(e, w->cat, kl_catalog_draft(e->o.catalog));
+    kl__history_on_catalog_change(e, w->cat, kl_catalog_draft(e->o.catalog));
+}
+
+struct cleaning {
+    struct kl_engine *engine;
+    const struct kl_cat *before;
+};
+
+static void start_cleaning(void *ctx, uint32_t id) {
+    const struct cleaning *c = ctx;
+    kl__cleanup_start(c->engine, id, c->before);
+}
+
+void kl__catalog_publish(struct kl__writer *w, bool all, int64_t seq) {
+    struct kl_engine *e = w->engine;
+    struct cleaning c = {e, w->cat};
+    kl_catalog_publish(e->o.catalog);
+    struct kl_cat *after = kl_catalog_acquire(e->o.catalog);
+    kl__tables_changed(e, c.before, after, seq);
+    each_removed(c.before, after, start_cleaning, &c);
+    if (kl_cat_n_topics(after) < kl_cat_n_topics(c.before)) {
+        kl__timer_run_now(e, e->sweep_topics);
+    }
+    kl_cat_release(after);
+    kl_connectors_refresh(e->connectors);
+    for (unsigned i = 0; i < (all ? e->n_writers : 1); i++) {
+        kl__writer_refresh(&e->writers[i]);
+    }
+}

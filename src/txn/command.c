@@ -1,0 +1,147 @@
+/* Runs a writer command that changes one or more shards, which may belong to different writer threads. */
+#include "storage/shard/standing_ops.h"
+#include "txn/txn.h"
+
+static void begin_shards(const struct kl__txn_command *c) {
+    for (size_t i = 0; i < c->n_shards; i++) {
+        struct kl__txn_shard *t = &c->shards[i];
+        t->last_seq = t->shard->last_seq;
+        t->ops = kl_batch_count(t->shard->batch);
+        kl_batch_save_point(t->shard->batch);
+    }
+}
+
+static void end_shards(struct kl__txn_command *c, bool keep) {
+    for (size_t i = 0; i < c->n_shards; i++) {
+        const struct kl__txn_shard *t = &c->shards[i];
+        if (!keep) {
+            kl_batch_rollback(t->shard->batch);
+            t->shard->last_seq = t->last_seq;
+        } else if (kl_batch_count(t->shard->batch) != t->ops) {
+            t->shard->dirty = true;
+            c->cmd.durable = true;
+        }
+    }
+}
+
+/* Publishes the command's catalog change after the commit, so that its rows and definitions become visible together.
+ * Aborts the change if the commit failed. */
+static void publish(struct kl__cmd *cmd, struct kl__writer *w, bool committed) {
+    if (committed) {
+        kl__catalog_publish(w, true, KL_CONTAINER_OF(cmd, struct kl__txn_command, cmd)->defined_seq);
+        return;
+    }
+    kl_catalog_abort(w->engine->o.catalog);
+    kl_publisher_refresh(w->publisher, w->cat);
+    w->engine->standing_ops->refresh(w->engine, NULL);
+}
+
+/* Runs a command that changes the catalog, and arranges for the change to be published after the commit. */
+static enum kl_rc run_with_ddl(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
+    struct kl_catalog *catalog = w->engine->o.catalog;
+    KL_TRY(kl_catalog_begin(catalog, kl__shard(w->engine, KL_SHARD_META)->batch, err));
+    c->defined_seq = kl_engine_cursor(w->engine, KL_TABLE_USER);
+    enum kl_rc rc = c->run(c, w, err);
+    if (rc != KL_OK) {
+        kl_catalog_abort(catalog);
+        return rc;
+    }
+    kl__catalog_record(w);
+    /* Refresh the publisher, so that topics receive this commit's rows in the format of the new table definitions. */
+    kl_publisher_refresh(w->publisher, kl_catalog_draft(catalog));
+    w->engine->standing_ops->refresh(w->engine, kl_catalog_draft(catalog));
+    c->cmd.committed = publish;
+    return KL_OK;
+}
+
+/* Runs the command atomically: afterwards, either all of its changes are in the batches of its shards, or none is. */
+static enum kl_rc run_command(struct kl__txn_command *c, struct kl__writer *w) {
+    size_t changes = w->n_changes, topic_ops = kl_publisher_count(w->publisher), notified = w->notifications.len;
+    w->earlier_changes = changes;
+    begin_shards(c);
+    enum kl_rc rc;
+    if (w->engine->follows) {
+        rc = kl__fail_not_leader(w->engine, &c->cmd.err);
+    } else if (c->changes_catalog) {
+        rc = run_with_ddl(c, w, &c->cmd.err);
+    } else {
+        rc = c->run(c, w, &c->cmd.err);
+    }
+    end_shards(c, rc == KL_OK);
+    /* `run` must call kl__journal_end, or its rows would be committed without their undo history. */
+    KL_ASSERT(rc != KL_OK || w->journal == NULL);
+    w->journal = NULL;
+    w->quota.n = 0;
+    if (rc != KL_OK) {
+        w->n_changes = changes;
+        w->notifications.len = notified;
+        kl_publisher_truncate(w->publisher, topic_ops);
+    } else if (kl_publisher_count(w->publisher) != topic_ops || w->notifications.len != notified) {
+        c->cmd.durable = true;
+    }
+    return rc;
+}
+
+static bool cmd_is_closed(const struct kl__cmd *cmd) {
+    const struct kl__txn_command *c = KL_CONTAINER_OF(cmd, const struct kl__txn_command, cmd);
+    uint16_t shard;
+    return c->closed != NULL && c->closed(c, &shard);
+}
+
+static enum kl_rc apply_command(struct kl__cmd *cmd, struct kl__writer *w, struct kl__shard *s) {
+    (void)s;
+    return run_command(KL_CONTAINER_OF(cmd, struct kl__txn_command, cmd), w);
+}
+
+/* Runs and commits the command on its own, pausing the other writers if necessary. If another transaction has exclusive
+ * use of one of its partitions, that partition's writer calls this function again when the partition is released, and
+ * the command returns to writer 0 if it needs the pause. */
+static void run_alone(struct kl_shard_call *call) {
+    struct kl__txn_command *c = KL_CONTAINER_OF(call, struct kl__txn_command, call);
+    struct kl__writer *w = kl__writer_current();
+    struct kl_engine *e = w->engine;
+    bool pauses_writers = c->pauses_writers;
+    uint16_t shard;
+    if (pauses_writers && w->index != 0) {
+        kl_engine_call_always(e, call);
+        return;
+    }
+    if (pauses_writers) {
+        kl__writers_pause(w);
+    }
+    if (c->closed != NULL && c->closed(c, &shard)) {
+        kl__wait_for_opening(&e->writers[kl_engine_writer_of(e, shard)], &call->task);
+    } else {
+        c->cmd.rc = run_command(c, w);
+        w->no_messages = c->no_messages;
+        /* The command may be freed as soon as it is committed. */
+        if (pauses_writers) {
+            kl__writer_commit_all(w, &c->cmd);
+        } else {
+            kl__writer_commit_one(w, &c->cmd);
+        }
+        w->no_messages = false;
+    }
+    if (pauses_writers) {
+        kl__writers_resume(w);
+    }
+}
+
+enum kl_rc kl__txn_command_post(struct kl__txn_command *c) {
+    struct kl_engine *e = c->cmd.engine;
+    uint16_t first = c->n_shards > 0 ? c->shards[0].shard->id : KL_SHARD_META;
+    c->pauses_writers = c->changes_catalog;
+    for (size_t i = 1; i < c->n_shards; i++) {
+        c->pauses_writers |= kl_engine_writer_of(e, c->shards[i].shard->id) != kl_engine_writer_of(e, first);
+    }
+    c->cmd.shard = first;
+    c->cmd.is_closed = cmd_is_closed;
+    c->cmd.apply = apply_command;
+    c->cmd.reads_batch = true;
+    c->cmd.durable = false;
+    if (!c->pauses_writers && !c->alone && !c->no_messages) {
+        return kl__cmd_post(&c->cmd);
+    }
+    c->call = (struct kl_shard_call){.shard = c->pauses_writers ? KL_SHARD_META : first, .run = run_alone};
+    return kl_engine_call(e, &c->call);
+}

@@ -1,0 +1,266 @@
+/* Commits a workspace by moving its changes into the writer's batch.
+ *
+ * The private operations are copied, because an encoded row holds the distance to the _seq of its previous version, so
+ * its length changes when it gets its real _seq. Copying takes a fraction of the time that the store needs for the
+ * commit.
+ *
+ * For a large transaction, both would delay other writes too long. Its operations are instead written to files in
+ * advance, in the query pool (kl_bulk_new), and the commit ingests those files unchanged. Their _seq values must be
+ * known by then, and must still exceed all values committed earlier. They are therefore chosen a few seconds in the
+ * future, and the commit advances the generator to them. If the generator has already passed them, the operations are
+ * copied after all. */
+#include "storage/history/history.h"
+#include "storage/jobs/all_users_record.h"
+#include "storage/quota/quota.h"
+#include "storage/shard/channels.h"
+#include "storage/shard/due.h"
+#include "storage/shard/sequence.h"
+#include "storage/shard/standing_ops.h"
+#include "txn/internal.h"
+#include "txn/topic_ops.h"
+
+#include <stdlib.h>
+
+#define SORT_BYTES ((size_t)1 << 20) /* a larger batch is sorted first, because it commits faster in key order */
+/* If a validation round finds fewer new rows from other transactions than this, the writer thread validates the
+ * rest. */
+#define FEW_ROWS 256
+#define RECENT_MS 20
+#define FEW_CHANGES 32
+/* maximum number of validation rounds in the query pool, after which the writer validates the rest */
+#define VALIDATION_ROUNDS 5
+#define AHEAD_MS 2000 /* base time allowed for writing a large transaction's operations to files before its commit */
+/* The time allowed for writing a large transaction to files grows by one millisecond per this many operations. Even a
+ * busy machine needs only a tenth of that time. */
+#define OPS_PER_MS 50
+
+/* ---- preparation in the query pool ---- */
+
+static enum kl_rc validate_until_few(struct kl__workspace *ws, struct kl_err *err) {
+    size_t n = FEW_ROWS;
+    for (int i = 0; i < VALIDATION_ROUNDS && n >= FEW_ROWS; i++) {
+        size_t watched;
+        struct kl_snapshot *snap = kl_snapshot_take(ws->e->o.store);
+        enum kl_rc rc = kl__txn_validate(ws, snap, &n, err);
+        kl_snapshot_release(ws->e->o.store, snap);
+        KL_TRY(rc);
+        KL_TRY(kl__txn_validate_watched(ws, &watched, err));
+        n += watched;
+    }
+    return KL_OK;
+}
+
+void kl__txn_drop_bulks(struct kl__workspace *ws) {
+    if (ws->bulks != NULL) {
+        kl__keys_changing(&ws->writer, false);
+        for (size_t i = 0; i < ws->writer.n_own; i++) {
+            kl_bulk_free(ws->bulks[i]);
+        }
+        free(ws->bulks);
+        ws->bulks = NULL;
+    }
+}
+
+/* Returns the total number of operations in the transaction's large write batches. */
+static size_t count_large(const struct kl__workspace *ws) {
+    size_t n = 0;
+    for (size_t i = 0; i < ws->writer.n_own; i++) {
+        const struct kl_batch *b = ws->shards[i].batch;
+        n += kl_batch_is_large(b) ? kl_batch_count(b) : 0;
+    }
+    return n;
+}
+
+static enum kl_rc write_bulks(struct kl__workspace *ws, size_t n_ops, struct kl_err *err) {
+    struct kl__writer *w = &ws->writer;
+    ws->ahead = kl_snowflake_propose(ws->e->o.ids, KL_MAX(w->n_seqs, 1), AHEAD_MS + (int64_t)n_ops / OPS_PER_MS);
+    ws->bulks = kl_xcalloc(w->n_own, sizeof(*ws->bulks));
+    kl__keys_changing(w, true);
+    for (size_t i = 0; i < w->n_own; i++) {
+        const struct kl_batch *b = ws->shards[i].batch;
+        if (kl_batch_is_large(b)) {
+            KL_TRY(kl_bulk_new(b, &ws->ahead, &ws->bulks[i], err));
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
+    KL_ASSERT(ws->snap == NULL);
+    kl__txn_drop_bulks(ws);
+    if (ws->writer.journal != NULL) {
+        KL_TRY(kl__journal_put_entries(&ws->writer, err));
+    }
+    ws->prepared = true;
+    kl__txn_note_replaced(ws);
+    for (size_t i = 0; i < ws->writer.n_own; i++) {
+        if (kl_batch_bytes(ws->shards[i].batch) > SORT_BYTES || kl_batch_is_large(ws->shards[i].batch)) {
+            kl_batch_sort(ws->shards[i].batch);
+        }
+    }
+    KL_TRY(validate_until_few(ws, err));
+    size_t n_ops = count_large(ws);
+    if (n_ops == 0) {
+        return KL_OK;
+    }
+    KL_TRY(write_bulks(ws, n_ops, err));
+    return validate_until_few(ws, err);
+}
+
+bool kl__workspace_try_fast_prepare(struct kl__workspace *ws) {
+    int64_t age_ms = kl_clock_wall_ms() - ws->validated_ms;
+    if (age_ms < 0 || age_ms > RECENT_MS || ws->writer.n_changes > FEW_CHANGES ||
+        kl__workspace_bytes(ws) > SORT_BYTES || count_large(ws) > 0 || ws->bulks != NULL || ws->watches != NULL ||
+        ws->own != NULL) {
+        return false;
+    }
+    KL_ASSERT(ws->snap == NULL);
+    if (ws->writer.journal != NULL && kl__journal_put_entries(&ws->writer, NULL) != KL_OK) {
+        /* The error can be ignored here, because kl__workspace_prepare writes the same keys again and reports it. */
+        return false;
+    }
+    ws->prepared = true;
+    kl__txn_note_replaced(ws);
+    return true;
+}
+
+/* ---- on the writer thread ---- */
+
+void kl__txn_mark_archived(
+    struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl__shard *s, int64_t upto) {
+    const struct kl__partition partition = kl__txn_partition(ws, p, NULL);
+    for (size_t i = 0; i < ws->writer.n_changes; i++) {
+        const struct kl_change *c = &ws->writer.changes[i];
+        if (c->prev_seq > p->watermark && c->prev_seq <= upto && c->table->id == p->table->id &&
+            kl_slice_eq(c->user, p->scope.user)) {
+            kl__cold_mark_dead(s, &partition, c->prev_seq);
+        }
+    }
+}
+
+/* Prepares the commit of one written partition: checks that its user has not been erased, marks replaced rows that have
+ * been archived since, and invalidates its cached maximum key. */
+static enum kl_rc commit_partition(
+    struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl__shard *s, struct kl_err *err) {
+    struct kl_key key;
+    struct kl__partition now = kl__txn_partition(ws, p, NULL);
+    int64_t upto = 0;
+    now.batch = s->batch;
+    bool has_owners = p->table->type != KL_TABLE_SHARED || p->table->options.owner_column != 0;
+    if (has_owners && kl__is_erased_since(ws->e, p->user, ws->begun_ns)) {
+        return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(p->user));
+    }
+    if (kl__may_have_segments(ws->e, p->table->id)) {
+        KL_TRY(kl__flush_watermark(s, &now, &upto, err));
+    }
+    if (upto > p->watermark) {
+        kl__txn_mark_archived(ws, p, s, upto);
+    }
+    kl_key_partition(&key, &p->scope, p->table->id);
+    kl__max_key_forget(s, kl_key_view(&key));
+    return KL_OK;
+}
+
+static void commit_counters(struct kl__workspace *ws, const struct kl_cat *cat) {
+    for (size_t i = 0; i < ws->writer.counters.n; i++) {
+        struct kl__counter *c = ws->writer.counters.all[i];
+        uint16_t shard = kl__counter_shard(c);
+        kl__counter_store(ws->e, c, cat, kl__shard(ws->e, shard), kl__writer_shard(&ws->writer, shard)->batch);
+    }
+}
+
+/* Returns true if a live query, topic, standing query or table watch (shard/watch.c) needs to be notified of each
+ * changed row. */
+static bool needs_row_changes(const struct kl__workspace *ws, const struct kl__writer *w) {
+    const struct kl_engine_listener *l = &ws->e->o.listener;
+    for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        bool each = l->wants_each != NULL ? l->wants_each(l->ctx, p->table->id, p->scope.shard, p->scope.user)
+                                          : l->committed != NULL;
+        if (p->written && (each || kl_publisher_wants(w->publisher, p->table->id) ||
+                              ws->e->standing_ops->wants(ws->e, p->table->id, p->scope.user))) {
+            return true;
+        }
+    }
+    /* DDL counts too, because the transaction may have created a topic that needs its changes. */
+    return ws->e->n_watches > 0 || kl__workspace_has_ddl(ws);
+}
+
+static void add_partition_changes(const struct kl__workspace *ws, struct kl__writer *w) {
+    for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        if (p->written) {
+            KL_GROW(w->changes, w->cap_changes, w->n_changes + 1);
+            w->changes[w->n_changes++] = (struct kl_change){.op = KL_CHANGE_MANY,
+                .table = p->table,
+                .shard = p->scope.shard,
+                .user = p->scope.user,
+                .prev_seq = kl_snowflake_at(&ws->seqs, 0),
+                .seq = kl_snowflake_at(&ws->seqs, ws->seqs.n - 1)};
+        }
+    }
+}
+
+/* Fails if leadership has changed since the transaction began. Another leader may have reused the IDs of its new
+ * tables, or reported the transaction to its client as lost. */
+static enum kl_rc check_leadership(const struct kl__workspace *ws, struct kl_err *err) {
+    if (ws->first_id != ws->e->first_id) {
+        return kl_fail(err, KL_E_CONFLICT,
+            "could not serialize access: the cluster's leader changed during the transaction; retry the transaction");
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err) {
+    struct kl__writer *own = &ws->writer;
+    size_t n;
+    KL_ASSERT(ws->prepared);
+    KL_TRY(check_leadership(ws, err));
+    KL_TRY(kl__txn_validate(ws, NULL, &n, err));
+    KL_TRY(kl__txn_validate_watched(ws, &n, err));
+    if (kl__workspace_has_ddl(ws)) {
+        KL_TRY(kl__txn_validate_migration(ws, err));
+        KL_TRY(kl_catalog_merge(ws->e->o.catalog, ws->own, err));
+        KL_TRY(kl__all_users_check_catalog(w, err));
+    }
+    for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        if (p->written) {
+            KL_TRY(commit_partition(ws, p, kl__shard(ws->e, p->scope.shard), err));
+        }
+    }
+    for (size_t i = 0; i < kl_publisher_count(own->publisher); i++) {
+        KL_TRY(kl__topic_add(w, kl_publisher_op(own->publisher, i), err));
+    }
+    KL_TRY(kl__notifications_commit(w, own, err));
+    const struct kl_cat *cat = kl__workspace_has_ddl(ws) ? kl_catalog_draft(ws->e->o.catalog) : w->cat;
+    KL_TRY(kl__quota_apply(w, &own->quota, cat, err));
+    commit_counters(ws, cat);
+    bool wanted = needs_row_changes(ws, w);
+    bool written = ws->bulks != NULL && kl_snowflake_claim(ws->e->o.ids, &ws->ahead);
+    if (written) {
+        ws->seqs = ws->ahead;
+    } else if (own->n_seqs > 0) {
+        ws->seqs = kl_snowflake_block(ws->e->o.ids, own->n_seqs);
+    }
+    for (size_t i = 0; i < own->n_own; i++) {
+        struct kl__shard *s = kl__shard(ws->e, own->own[i].id);
+        if (written && ws->bulks[i] != NULL) {
+            kl_batch_append_bulk(s->batch, ws->bulks[i]);
+            /* Skip shards without changes, because they may belong to another writer thread. */
+        } else if (kl_batch_count(own->own[i].batch) > 0) {
+            kl_batch_append(s->batch, own->own[i].batch, &ws->seqs);
+        } else {
+            continue;
+        }
+        s->last_seq = own->n_seqs > 0 ? kl_snowflake_at(&ws->seqs, own->n_seqs - 1) : s->last_seq;
+    }
+    for (const struct kl__txn_partition *p = ws->partitions; written && p != NULL; p = p->next) {
+        if (p->written) {
+            kl__due_put_partition(ws->e, &p->scope, p->table);
+        }
+    }
+    ws->change = own->journal != NULL ? kl__journal_put_records(own, &ws->seqs) : 0;
+    if (written && !wanted) {
+        add_partition_changes(ws, w);
+        return KL_OK;
+    }
+    return kl__writer_take(w, own, &ws->seqs, err);
+}

@@ -1,0 +1,330 @@
+/* Code shared by INSERT, UPDATE and DELETE, which run on the writer of the rows' shard.
+ *
+ * A statement is one command. It runs against the store and the batch under a savepoint, so it sees the effects of
+ * earlier commands in the batch, and it is atomic.
+ *
+ * The row column family holds one live version of each row. An update writes the new version under a new _seq, with
+ * links to its original and previous versions, and deletes the old one. A delete writes a tombstone under a new _seq,
+ * and deletes the old version and the entries that point to it. A row has one primary key entry (this file) and one
+ * entry in each secondary index (index_entries.c). */
+#include "sql/plan/insert_owners.h"
+#include "storage/history/history.h"
+#include "storage/quota/quota.h"
+#include "storage/scan/tiers.h"
+#include "txn/dml/foreign_keys.h"
+#include "txn/dml/trigger_queue.h"
+#include "txn/dml/work_limit.h"
+
+#define PK_VALUE_BYTES 9
+#define MAX_BATCH_BYTES ((size_t)1 << 30)
+
+static enum kl_rc count_bytes(struct kl__dml *d, size_t bytes) {
+    d->bytes += bytes;
+    return kl__dml_check_work_limit(d->w, d->t, 0, d->bytes);
+}
+
+/* Counts a change toward the quotas. A row of VALUES that names its _user counts like an ordinary write, because a
+ * service account with FOR could otherwise avoid USER_WRITES. */
+static enum kl_rc count_quota(struct kl__dml *d, const struct kl_change *c) {
+    const struct kl_session *session = d->cmd->ctx->session;
+    const struct kl_bound *b = d->cmd->bound;
+    if (session->cause == KL_CAUSE_MIGRATION && session->role == KL_ROLE_USER && b->plan->kind == KL_PLAN_INSERT &&
+        kl_insert_owners(b->plan)->rows != NULL) {
+        struct kl_session ordinary = *session;
+        ordinary.cause = KL_CAUSE_WRITE;
+        return kl__quota_count_row(d->w, &ordinary, c, d->err);
+    }
+    return kl__quota_count_row(d->w, session, c, d->err);
+}
+
+enum kl_rc kl__dml_record_change(struct kl__dml *d, enum kl_change_op op, int64_t seq, int64_t prev,
+    struct kl_slice new_row, struct kl_slice old_row) {
+    const struct kl_session *session = d->cmd->ctx->session;
+    struct kl_change c = {
+        .op = op,
+        .cause = d->is_undo ? KL_CAUSE_UNDO : session->cause,
+        .actor = kl_session_delegate(session),
+        .table = d->t,
+        .shard = d->shard->id,
+        .user = d->scope.user,
+        .seq = seq,
+        .prev_seq = prev,
+        .new_row = new_row,
+        .old_row = old_row,
+    };
+    if (kl__keeps_history(d->t, session) && !d->cmd->ctx->is_erasure) {
+        KL_TRY(kl__journal_begin(d->w, session, d->err));
+    }
+    KL_TRY(count_quota(d, &c));
+    if (d->w->kind == KL__PRIVATE) {
+        kl_publisher_load(d->w->publisher, d->w->cat, d->t);
+    }
+    KL_TRY(kl_publisher_test(d->w->publisher, &c, &d->w->drain, &d->cmd->ctx->steps, d->err));
+    return kl__writer_change(d->w, &c, d->err);
+}
+
+/* ---- primary key entries ---- */
+
+enum kl_rc kl__dml_key(struct kl__dml *d, const struct kl_val *vals, struct kl_key *ret) {
+    struct kl_val key[KL_PK_COLS_MAX];
+    for (size_t i = 0; i < d->t->n_pk; i++) {
+        key[i] = vals[d->t->pk[i]];
+    }
+    kl_buf_clear(&d->w->pk);
+    KL_TRY(kl_pk_encode(key, d->t->n_pk, &d->w->pk, d->err));
+    kl_key_pk(ret, &d->scope, d->t->id, kl_buf_view(&d->w->pk));
+    return KL_OK;
+}
+
+void kl__key_put(struct kl_batch *b, struct kl_slice key, int64_t seq) {
+    char value[PK_VALUE_BYTES] = {1};
+    uint64_t be = __builtin_bswap64((uint64_t)seq);
+    memcpy(value + 1, &be, 8);
+    kl_batch_put_seq(b, KL_CF_PK, key, kl_slice(value, sizeof(value)), KL_SEQ_IN_VALUE);
+}
+
+/* Writes a primary key entry. is_new means that no row had this key before, so no cache needs to be invalidated. */
+static void put_key(struct kl__dml *d, struct kl_slice key, int64_t seq, bool is_new) {
+    if (!is_new) {
+        kl__key_changing(d->w, key);
+    } else if (d->max_key != NULL) {
+        kl__max_key_raise(d->max_key, key);
+    }
+    kl__key_put(d->shard->batch, key, seq);
+}
+
+enum kl_rc kl__dml_drop_key(struct kl__dml *d, const struct kl_val *vals) {
+    struct kl_key k;
+    KL_TRY(kl__dml_key(d, vals, &k));
+    kl__key_changing(d->w, kl_key_view(&k));
+    kl_batch_del(d->shard->batch, KL_CF_PK, kl_key_view(&k));
+    return KL_OK;
+}
+
+enum kl_rc kl__dml_find_key(struct kl__dml *d, const struct kl_key *key, int64_t *ret_seq) {
+    struct kl_reader r;
+    if (d->max_key != NULL && kl__max_key_is_below(d->max_key, kl_key_view(key))) {
+        return KL_E_NOT_FOUND;
+    }
+    KL_TRY(kl_batch_get(d->shard->batch, KL_CF_PK, kl_key_view(key), &d->w->value, d->err));
+    kl_reader_init(&r, kl_buf_view(&d->w->value));
+    uint8_t tag = kl_read_u8(&r);
+    *ret_seq = (int64_t)kl_read_be64(&r);
+    if (tag != 1 || r.failed) {
+        return kl_fail(d->err, KL_E_CORRUPT, "primary key entry of table \"%s\" is corrupt", d->t->qualified.ptr);
+    }
+    return KL_OK;
+}
+
+/* ---- rows ---- */
+
+static struct kl__partition partition_of(const struct kl__dml *d) {
+    return (struct kl__partition){.engine = d->w->engine,
+        .table = d->t,
+        .scope = d->scope,
+        .batch = d->shard->batch,
+        .until = &d->cmd->ctx->until};
+}
+
+/* Copies an archived row from the partition cache into w->old, or returns false. Hot rows are never taken from the
+ * cache, because it does not reflect the batch, which may have removed them. A removed archived row is marked as dead,
+ * which the caller has checked. */
+static bool get_cached(struct kl__dml *d, const struct kl__partition *p, int64_t seq) {
+    struct kl__cached_partition *cached = kl__cached_partition_find(p->engine->partition_cache, d->t, d->scope.user);
+    struct kl_slice bytes;
+    struct kl_err ignored;
+    int64_t watermark;
+    bool found = cached != NULL && kl__cached_partition_row(cached, INT64_MAX, seq, &bytes) &&
+                 kl__watermark(p, &watermark, &ignored) == KL_OK && seq <= watermark;
+    if (found) {
+        kl_buf_clear(&d->w->old);
+        kl_buf_slice(&d->w->old, bytes);
+    }
+    kl__cached_partition_release(cached);
+    return found;
+}
+
+/* Reads an archived row into w->old. Returns KL_E_NOT_FOUND if it is marked as dead or does not exist. */
+static enum kl_rc get_archived(struct kl__dml *d, int64_t seq, struct kl_err *err) {
+    struct kl__partition p = partition_of(d);
+    struct kl_block *block;
+    struct kl_slice bytes;
+    if (kl__cold_is_dead(&p, seq, err) != KL_E_NOT_FOUND) {
+        return KL_E_NOT_FOUND;
+    }
+    if (get_cached(d, &p, seq)) {
+        return KL_OK;
+    }
+    KL_TRY(kl__cold_row(&p, seq, &block, &bytes, err));
+    kl_buf_clear(&d->w->old);
+    kl_buf_slice(&d->w->old, bytes);
+    kl_block_release(block);
+    return KL_OK;
+}
+
+enum kl_rc kl__dml_get_hot(struct kl__dml *d, int64_t seq, struct kl_slice *ret) {
+    struct kl_key k;
+    kl_key_row(&k, &d->scope, d->t->id, seq);
+    enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_ROW, kl_key_view(&k), &d->w->old, d->err);
+    *ret = kl_buf_view(&d->w->old);
+    return rc;
+}
+
+enum kl_rc kl__dml_get_row(struct kl__dml *d, int64_t seq, struct kl_slice *ret) {
+    enum kl_rc rc = kl__dml_get_hot(d, seq, ret);
+    if (rc == KL_E_NOT_FOUND && kl__may_have_segments(d->w->engine, d->t->id)) {
+        rc = get_archived(d, seq, d->err);
+    }
+    *ret = kl_buf_view(&d->w->old);
+    return rc == KL_OK ? count_bytes(d, ret->len) : rc;
+}
+
+enum kl_rc kl__dml_remove_version(struct kl__dml *d, int64_t seq) {
+    struct kl__partition p = partition_of(d);
+    struct kl_key k;
+    kl_key_row(&k, &d->scope, d->t->id, seq);
+    kl_batch_del_seq(d->shard->batch, KL_CF_ROW, kl_key_view(&k));
+    if (!kl__may_have_segments(d->w->engine, d->t->id)) {
+        return KL_OK;
+    }
+    if (!d->flush_watermark_known) {
+        KL_TRY(kl__flush_watermark(d->shard, &p, &d->flush_watermark, d->err));
+        d->flush_watermark_known = true;
+    }
+    if (seq <= d->flush_watermark) {
+        kl__cold_mark_dead(d->shard, &p, seq);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__dml_open_row(
+    struct kl__dml *d, struct kl_slice bytes, int64_t seq, struct kl_row_view *view, struct kl_val *row) {
+    if (kl_table_open_row(d->t, bytes, seq, view) != KL_OK) {
+        return kl_fail(
+            d->err, KL_E_CORRUPT, "row %lld of table \"%s\" is corrupt", (long long)seq, d->t->qualified.ptr);
+    }
+    for (size_t i = 0; i < d->t->n_cols; i++) {
+        KL_TRY(kl_table_get(d->t, view, (unsigned)i, &d->w->scratch, &row[i]));
+    }
+    row[d->t->n_cols] = kl_val_i64(seq);
+    return KL_OK;
+}
+
+enum kl_rc kl__dml_check_row(
+    struct kl__dml *d, const struct kl_policy_filter *policy_filter, const struct kl_val *vals) {
+    if (policy_filter == NULL && d->cmd->bound->plan->write->n_checks == 0) {
+        return KL_OK;
+    }
+    struct kl_eval ev = d->ev;
+    ev.row = vals;
+    KL_TRY(kl_policy_filter_check(policy_filter, false, &ev, d->err));
+    return kl_sql_check_row(d->cmd->bound, &ev, d->err);
+}
+
+static enum kl_rc is_row_visible(struct kl__dml *d, size_t i, int64_t seq, bool *ret) {
+    struct kl_val *row = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, d->t->n_cols + 1);
+    struct kl_row_view view;
+    struct kl_slice bytes;
+    struct kl_eval ev = d->ev;
+    ev.row = row;
+    KL_TRY(kl__dml_check_stop(d, i));
+    if (row == NULL) {
+        return kl_fail(d->err, KL_E_NOMEM, "out of memory");
+    }
+    KL_TRY(kl__dml_get_row(d, seq, &bytes));
+    KL_TRY(kl__dml_open_row(d, bytes, seq, &view, row));
+    return kl_policy_filter_test(d->cmd->bound->plan->write->file_policy_filter, &ev, ret, d->err);
+}
+
+enum kl_rc kl__dml_check_files(struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals) {
+    const struct kl_plan_write *p = d->cmd->bound->plan->write;
+    KL_TRY(kl__files_resolve(d, old_vals, vals, is_row_visible));
+    if (d->policy_state == NULL || !d->t->has_files) {
+        return KL_OK;
+    }
+    /* Check the policy filter again, because a policy that tests a file's size or type has so far seen only the values
+     * sent by the client. */
+    return kl__dml_check_row(d, old_vals != NULL ? p->update_policy_filter : p->insert_policy_filter, vals);
+}
+
+enum kl_rc kl__dml_return(struct kl__dml *d, const struct kl_val *vals) {
+    const struct kl_plan_write *p = d->cmd->bound->plan->write;
+    struct kl_eval ev = d->ev;
+    if (p->n_returning == 0) {
+        return KL_OK;
+    }
+    struct kl_val *out = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, p->n_returning);
+    if (out == NULL) {
+        return kl_fail(d->err, KL_E_NOMEM, "out of memory");
+    }
+    ev.row = vals;
+    for (size_t i = 0; i < p->n_returning; i++) {
+        KL_TRY(kl_expr_eval(p->returning[i], &ev, &out[i], d->err));
+    }
+    /* The row itself has been counted as written or read, so only further copies in the RETURNING output count toward
+     * the work limit. */
+    uint64_t steps = kl_row_steps(out, p->n_returning), counted = 2 * kl_row_steps(vals, d->t->n_cols + 1);
+    KL_TRY(kl_eval_charge(&ev, steps - KL_MIN(steps, counted), d->err));
+    struct kl_sink *to = &d->cmd->returning->sink;
+    return to->row(to, out, d->err);
+}
+
+enum kl_rc kl__dml_put_row(
+    struct kl__dml *d, const struct kl_key *key, struct kl_val *vals, int64_t origin, int64_t prev) {
+    struct kl_key k;
+    if (kl_batch_bytes(d->shard->batch) > MAX_BATCH_BYTES) {
+        kl_fail(d->err, KL_E_TOO_LARGE, "the statement writes more than %zu MiB", MAX_BATCH_BYTES >> 20);
+        kl_err_hint(d->err, "Write fewer rows at a time.");
+        return KL_E_TOO_LARGE;
+    }
+    if (d->t->n_pk > 0 && prev == 0) {
+        KL_TRY(kl__dml_lock(d, d->t, KL_CF_PK, key, KL_LOCK_UPDATE));
+    }
+    int64_t seq = kl__writer_seq(d->w, d->shard);
+    struct kl_row_head head = {
+        .schema_version = d->t->version, .seq = seq, .origin_seq = origin != 0 ? origin : seq, .prev_seq = prev};
+    kl_buf_clear(&d->w->row);
+    KL_TRY(kl_row_encode(d->t->layout, &head, vals, &d->w->row, d->err));
+    KL_TRY(count_bytes(d, d->w->row.len));
+    vals[d->t->n_cols] = kl_val_i64(seq);
+    kl_key_row(&k, &d->scope, d->t->id, seq);
+    kl_batch_put_seq(
+        d->shard->batch, KL_CF_ROW, kl_key_view(&k), kl_buf_view(&d->w->row), KL_SEQ_IN_KEY | KL_SEQ_IN_ROW);
+    if (d->t->n_pk > 0) {
+        put_key(d, kl_key_view(key), seq, prev == 0);
+    }
+    if (d->t->n_pk > 0 && d->w->row.len > KL__LOOP_BYTES_MAX) {
+        kl__key_mark_large(d->w->engine->key_stamps, kl_slice_hash(kl_key_view(key)));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const struct kl_row_view *old,
+    const struct kl_val *old_vals, struct kl_val *vals) {
+    struct kl_key k;
+    size_t seq_slot = d->t->n_cols;
+    int64_t old_seq = old_vals[seq_slot].i;
+    KL_TRY(kl__dml_check_row(d, d->cmd->bound->plan->write->update_policy_filter, vals));
+    KL_TRY(kl__dml_check_files(d, old_vals, vals));
+    KL_TRY(kl__dml_remove_version(d, old_seq));
+    if (d->t->n_pk > 0) {
+        KL_TRY(kl__dml_key(d, vals, &k));
+    }
+    KL_TRY(kl__dml_put_row(d, &k, vals, old->head.origin_seq, old_seq));
+    KL_TRY(kl__index_row_changed(d, old_vals, old_seq, vals, vals[seq_slot].i));
+    KL_TRY(kl__dml_record_change(d, KL_CHANGE_UPDATE, vals[seq_slot].i, old_seq, kl_buf_view(&d->w->row), old_bytes));
+    KL_TRY(kl__triggers_queue_row(d, old_vals, vals));
+    d->cmd->affected++;
+    return d->keys != NULL ? kl__keys_row(d, old_vals, vals) : KL_OK;
+}
+
+enum kl_rc kl__dml_check_truncate(const struct kl__dml *d, const struct kl_table *t) {
+    for (size_t i = 0; d->cmd->ctx->session->role < KL_ROLE_SERVICE && i < t->n_triggers; i++) {
+        if (t->triggers[i].type & KL_TRIGGER_DELETE) {
+            kl_fail(d->err, KL_E_PERMISSION_DENIED, "permission denied to truncate table %s", t->qualified.ptr);
+            kl_err_hint(d->err, "Use DELETE .. WHERE TRUE, which fires the table's triggers.");
+            return KL_E_PERMISSION_DENIED;
+        }
+    }
+    return KL_OK;
+}

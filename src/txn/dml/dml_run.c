@@ -1,0 +1,194 @@
+/* Runs one INSERT, UPDATE or DELETE: checks that its plan is still valid, and sets up its policies and foreign keys. */
+#include "sql/expr/node.h"
+#include "storage/history/history.h"
+#include "storage/quota/quota.h"
+#include "storage/scan/tiers.h"
+#include "txn/dml/allowance.h"
+#include "txn/dml/foreign_keys.h"
+#include "txn/dml/trigger_queue.h"
+#include "txn/dml/work_limit.h"
+
+static size_t bytes_of_values(const struct kl_bound *b) {
+    size_t bytes = 0;
+    for (size_t i = 0; i < b->n_vals; i++) {
+        bytes += b->vals[i].len;
+    }
+    return bytes;
+}
+
+/* Prepares the result of RETURNING and declares its columns. Call before the first row. */
+static enum kl_rc begin_returning(struct kl__write *x, struct kl_err *err) {
+    const struct kl_plan_write *p = x->bound->plan->write;
+    if (p->n_returning == 0) {
+        return KL_OK;
+    }
+    if (x->returning == NULL) {
+        x->returning = kl__rows_new(x->ctx->charge);
+    }
+    kl__rows_clear(x->returning);
+    return x->returning->sink.begin(&x->returning->sink, p->ret_cols, p->n_returning, err);
+}
+
+/* Returns true unless the plan's ON CONFLICT index has been dropped. Dropping an index does not change the table
+ * version. */
+static bool conflict_target_exists(const struct kl_plan *plan, const struct kl_table *t) {
+    const struct kl_plan_conflict *c = plan->kind == KL_PLAN_INSERT ? plan->insert->conflict : NULL;
+    return c == NULL || c->index_id == 0 || kl_table_index(t, c->index_id) != NULL;
+}
+
+/* Returns true if the tables that policy subqueries read still have the versions in the plan. The subqueries read
+ * through the batch using those definitions. */
+static bool subqueries_are_current(const struct kl_plan *plan, const struct kl_cat *cat) {
+    for (size_t i = 0; i < plan->n_subqueries; i++) {
+        const struct kl_table *had = plan->subqueries[i]->table, *now = kl_cat_table_by_id(cat, had->id);
+        if (now == NULL || now->version != had->version) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static enum kl_rc write_rows(struct kl__dml *d) {
+    KL_TRY(kl__triggers_begin(d));
+    if (d->cmd->bound->plan->kind == KL_PLAN_INSERT) {
+        KL_TRY(kl__dml_insert(d));
+    } else {
+        KL_TRY(kl__dml_update_delete(d));
+    }
+    return kl__triggers_queue_statement(d);
+}
+
+/* Writes the rows under the plan's policies, which must see the tables as they were before the statement. New rows are
+ * hidden by their _seq, but replaced rows disappear from the batch. Therefore, subqueries on the same table are
+ * evaluated in advance if the statement may update several rows. */
+static enum kl_rc write_with_policies(struct kl__dml *d) {
+    const struct kl_bound *b = d->cmd->bound;
+    const struct kl_plan *p = b->plan;
+    struct kl_policy_state g;
+    kl_policy_state_init(&g, d->w->engine, p, &d->ev);
+    g.writer = d->w;
+    g.uses_shared_batch = d->t->type == KL_TABLE_USER;
+    g.base_scan = (struct kl_scan){
+        .batch = d->shard->batch, .plan_checked = d->w->kind == KL__PRIVATE, .until = &d->cmd->ctx->until};
+    g.subqueries.unseen_seq = d->first_seq;
+    g.subqueries.sets = kl_sets_ref(d->cmd->sets);
+    d->policy_state = &g;
+    bool is_single_row;
+    if (d->cmd->input_rows != NULL) {
+        is_single_row = d->cmd->input_rows->n <= 1;
+    } else if (p->kind == KL_PLAN_INSERT) {
+        is_single_row = b->n_rows == 1;
+    } else {
+        is_single_row = p->access.pk != NULL;
+    }
+    enum kl_rc rc =
+        p->write->update_policy_filter != NULL && !is_single_row ? kl_subqueries_read(&d->ev, d->t, d->err) : KL_OK;
+    rc = rc == KL_OK ? write_rows(d) : rc;
+    kl_policy_state_deinit(&g);
+    return rc;
+}
+
+static unsigned policy_command(const struct kl_plan *plan) {
+    if (plan->kind == KL_PLAN_INSERT) {
+        return KL_POLICY_INSERT;
+    }
+    return plan->kind == KL_PLAN_UPDATE ? KL_POLICY_UPDATE : KL_POLICY_DELETE;
+}
+
+enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
+    const struct kl_plan *plan = x->bound->plan;
+    struct kl_table *t = kl_cat_table_by_id(w->cat, plan->table->id);
+    if (t == NULL || t->version != plan->table->version || !conflict_target_exists(plan, t) ||
+        !subqueries_are_current(plan, w->cat)) {
+        return KL_E_STALE_PLAN;
+    }
+    if (kl_deadline_status(&x->ctx->until) == KL_E_CANCELLED) {
+        return kl_deadline_fail(KL_E_CANCELLED, err);
+    }
+    if (plan->n_subqueries > 0 && t->type == KL_TABLE_USER && w->kind != KL__PRIVATE) {
+        return KL_E_COSTLY; /* the policies read another shard, which only optimistic execution can validate */
+    }
+    bool is_erased = (t->type != KL_TABLE_SHARED || t->options.owner_column != 0) &&
+                     kl__is_erased_since(w->engine, x->ctx->session->user, x->ctx->begun_ns);
+    if (is_erased) {
+        return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(x->ctx->session->user));
+    }
+    bool adds = plan->kind != KL_PLAN_DELETE && t->type != KL_TABLE_STREAM;
+    if (adds) {
+        KL_TRY(kl__check_disk_space(w->engine, err));
+    }
+    size_t n_input = x->input_rows != NULL ? x->input_rows->n : x->bound->n_rows;
+    KL_TRY(kl__dml_check_work_limit(w, t, n_input, bytes_of_values(x->bound)));
+    if (kl_table_is_stored(t)) {
+        KL_TRY(
+            kl__quota_begin(w, x->ctx->session, adds ? KL__QUOTA_ADD : KL__QUOTA_DELETE, x->ctx->until.cancelled, err));
+        KL_TRY(kl__quota_open_table(w, x->ctx->session->user, t, err));
+    }
+    /* STREAM rows cannot be rolled back, so they are counted against an agent's write budget in advance. Other rows are
+     * counted after their foreign key cascades. */
+    struct kl_allowance *allowance = x->ctx->session->allowance;
+    if (t->type == KL_TABLE_STREAM) {
+        KL_TRY(kl__allowance_reserve(allowance, n_input, err));
+    }
+    KL_TRY(begin_returning(x, err));
+    x->ctx->steps = kl__writer_may_wait(w) ? kl_steps_with_deadline(x->ctx->until) : kl_steps_brief();
+    struct kl_expr_set *sets = NULL;
+    struct kl__dml d = {
+        .cmd = x,
+        .w = w,
+        .shard = s,
+        .t = t,
+        .err = err,
+        .plan_bytes = plan->arena.used,
+        .scope = kl_table_scope(t, x->ctx->session->user, w->engine->user_shards),
+        .user = x->ctx->session->user,
+        .first_seq = kl__writer_first_seq(w),
+        .after_insert = plan->write->after_insert,
+        .after_update = plan->write->after_update,
+        .after_delete = plan->write->after_delete,
+        .serials = {kl__dml_next_id},
+        .ev = {.params = x->bound->vals,
+            .n_params = x->bound->n_vals,
+            .session = x->ctx->session,
+            .now_us = x->ctx->now_us,
+            .statement_us = x->ctx->statement_us,
+            .ids = w->engine->o.ids,
+            .serials = &d.serials,
+            .arena = &w->scratch,
+            /* IN lists with parameters are sorted once per statement, except for INSERT, where each row has its own
+             * values */
+            .sets = plan->kind != KL_PLAN_INSERT ? &sets : NULL,
+            .steps = &x->ctx->steps},
+    };
+    if (plan->truncate) {
+        KL_TRY(kl__dml_check_truncate(&d, t));
+    }
+    x->affected = x->unchanged = 0;
+    w->engine->writes++;
+    bool has_policy = plan->policy_filter != NULL || plan->write->insert_policy_filter != NULL ||
+                      plan->write->file_policy_filter != NULL;
+    KL_ASSERT(has_policy || !kl_auth_policies_restrict(x->ctx->session, t, policy_command(plan)));
+    kl__keys_begin(&d);
+    enum kl_rc rc = kl__keys_end(&d, has_policy ? write_with_policies(&d) : write_rows(&d));
+    kl_expr__sets_free(sets);
+    if (rc == KL_OK && allowance != NULL && t->type != KL_TABLE_STREAM) {
+        rc = kl__allowance_reserve(allowance, w->n_changes - w->earlier_changes, err);
+    }
+    KL_TRY(kl__dml_end_counters(&d, rc));
+    return x->extend_batch != NULL ? x->extend_batch(x, w, s, err) : KL_OK;
+}
+
+enum kl_rc kl__dml_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct kl__write *x = KL_CONTAINER_OF(c, struct kl__write, cmd);
+    KL_TRY(kl__dml_run(x, w, s, &c->err));
+    KL_TRY(kl__quota_end(w, &c->err));
+    return kl__journal_end(w, &x->change, &c->err);
+}
+
+void kl__write_deinit(struct kl__write *x) {
+    kl__rows_free(x->input_rows);
+    kl__rows_free(x->returning);
+    kl_sets_unref(x->sets);
+    x->input_rows = x->returning = NULL;
+    x->sets = NULL;
+}

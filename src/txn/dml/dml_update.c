@@ -1,0 +1,473 @@
+/* UPDATE and DELETE. The matching rows are collected first and written afterwards, so that no iterator sees the
+ * statement's own writes.
+ *
+ * Rows are matched in one of two ways. The native filter tests rows found by primary key, index or scan. Alternatively,
+ * a query supplies their _seq values (UPDATE ... FROM, DELETE ... USING, and conditions that only DuckDB can evaluate).
+ * That query ran earlier on a snapshot. If one of its rows has since been changed, the command fails with KL_E_CONFLICT
+ * and the query runs again. */
+#include "sql/exec/routine.h"
+#include "sql/expr/node.h"
+#include "storage/history/history.h"
+#include "storage/quota/quota.h"
+#include "storage/scan/tiers.h"
+#include "storage/shard/standing_ops.h"
+#include "txn/dml/allowance.h"
+#include "txn/dml/foreign_keys.h"
+#include "txn/dml/trigger_queue.h"
+
+#include <stdlib.h>
+
+#define TOMBSTONE_VALUE_BYTES 256 /* longer values become NULL when a tombstone is shortened */
+
+struct match {
+    struct match *next;
+    int64_t seq;
+    struct kl_slice bytes;      /* the old row, in the scratch arena; empty if the row is deleted without being read */
+    const struct kl_val *input; /* row of the statement's input query that supplies the new values, or NULL */
+};
+struct matches {
+    struct match *first, **end;
+    size_t n;
+};
+
+static enum kl_rc fail_too_large(struct kl__dml *d) {
+    kl_fail(d->err, KL_E_TOO_LARGE, "the statement changes more rows than fit in memory");
+    kl_err_hint(d->err, "Change fewer rows at a time.");
+    return KL_E_TOO_LARGE;
+}
+
+/* Appends a row to the matches, copying its bytes to the scratch arena. */
+static enum kl_rc add_match(
+    struct kl__dml *d, struct kl_slice bytes, int64_t seq, const struct kl_val *input, struct matches *m) {
+    struct match *x = KL_ARENA_NEW(&d->w->scratch, struct match);
+    if (x != NULL) {
+        x->bytes = kl_arena_dup(&d->w->scratch, bytes);
+    }
+    if (x == NULL || x->bytes.ptr == NULL) {
+        return fail_too_large(d);
+    }
+    x->seq = seq;
+    x->input = input;
+    *m->end = x;
+    m->end = &x->next;
+    m->n++;
+    return KL_OK;
+}
+
+/* Adds a row that was not found by a scan to `m` if it passes the policies. Unless a query selected the row, it must
+ * also satisfy the WHERE clause. */
+static enum kl_rc consider_row(
+    struct kl__dml *d, struct kl_slice bytes, int64_t seq, const struct kl_val *input, struct matches *m) {
+    struct kl_val *row = (struct kl_val *)d->ev.row;
+    struct kl_row_view view;
+    bool hit;
+    if (input != NULL && d->policy_state == NULL) {
+        return add_match(d, bytes, seq, input, m);
+    }
+    struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+    KL_TRY(kl__dml_open_row(d, bytes, seq, &view, row));
+    KL_TRY(kl_policy_filter_test(d->cmd->bound->plan->policy_filter, &d->ev, &hit, d->err));
+    if (hit && input == NULL) {
+        KL_TRY(kl_expr_test_row(d->cmd->bound->plan->dml->filter, &d->ev, &hit, d->err));
+    }
+    kl_arena_rewind(&d->w->scratch, mark);
+    return hit ? add_match(d, bytes, seq, input, m) : KL_OK;
+}
+
+/* ---- finding rows ---- */
+
+/* Adds the _seq of each source row that passes the filter to `m`. The row bytes are loaded later. */
+static enum kl_rc collect_seqs(struct kl__dml *d, struct kl_source *src, struct kl_val *row, struct matches *m) {
+    const struct kl_expr *filter = d->cmd->bound->plan->dml->filter;
+    enum kl_rc rc = KL_OK;
+    int64_t unseen = d->cmd->unseen_seq > 0 ? d->cmd->unseen_seq : INT64_MAX;
+    for (size_t i = 0; rc == KL_OK; i++) {
+        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        bool hit = false;
+        rc = kl__dml_check_stop(d, i);
+        rc = rc == KL_OK ? src->next(src, row, d->err) : rc;
+        rc = rc == KL_OK ? kl_expr_test_row(filter, &d->ev, &hit, d->err) : rc;
+        kl_arena_rewind(&d->w->scratch, mark);
+        if (rc == KL_OK && hit && row[d->t->n_cols].i < unseen) {
+            rc = add_match(d, KL_SLICE_NONE, row[d->t->n_cols].i, NULL, m);
+        }
+    }
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+/* Returns true if a topic, standing query or live query needs the partition's changes. */
+static bool has_listeners(const struct kl__dml *d) {
+    const struct kl_engine_listener *l = &d->w->engine->o.listener;
+    return kl_publisher_wants(d->w->publisher, d->t->id) ||
+           d->w->engine->standing_ops->wants(d->w->engine, d->t->id, d->scope.user) ||
+           (l->committed != NULL && (l->listens == NULL || l->listens(l->ctx, d->t->id, d->shard->id, d->scope.user)));
+}
+
+/* Returns true if no RETURNING, index, listener, history or quota needs the values of deleted rows. */
+static bool can_delete_unread(const struct kl__dml *d) {
+    const struct kl_plan *p = d->cmd->bound->plan;
+    return d->w->kind == KL__ON_WRITER && p->kind == KL_PLAN_DELETE && p->access.key_only &&
+           p->write->before_delete == NULL && p->write->n_returning == 0 && d->t->n_indexes == 0 && !d->t->has_files &&
+           d->t->n_children == 0 && !d->w->quota.is_tracked && d->t->options.quotas.bytes == 0 && !has_listeners(d) &&
+           !kl__keeps_history(d->t, d->cmd->ctx->session);
+}
+
+/* Tests the WHERE clause on an archived row without reading it. `row` holds the primary key; its other columns are set
+ * to NULL. */
+static enum kl_rc consider_unread(struct kl__dml *d, int64_t seq, struct kl_val *row, struct matches *m) {
+    bool hit;
+    for (size_t i = 0; i < d->t->n_cols; i++) {
+        if (d->t->cols[i].pk_pos == 0) {
+            row[i] = kl_val_null(d->t->cols[i].type.id);
+        }
+    }
+    KL_TRY(kl_expr_test_row(d->cmd->bound->plan->dml->filter, &d->ev, &hit, d->err));
+    return hit ? add_match(d, KL_SLICE_NONE, seq, NULL, m) : KL_OK;
+}
+
+/* Collects the row selected by primary key, with a single lookup. */
+static enum kl_rc collect_point(struct kl__dml *d, struct kl_val *row, struct matches *m) {
+    struct kl_val key[KL_PK_COLS_MAX];
+    struct kl_key k;
+    struct kl_slice bytes;
+    bool none;
+    int64_t seq;
+    KL_TRY(kl_sql_point_key(d->cmd->bound->plan->access.pk, d->t, &d->ev, key, &none, d->err));
+    if (none) {
+        return KL_OK;
+    }
+    for (size_t i = 0; i < d->t->n_pk; i++) {
+        row[d->t->pk[i]] = key[i];
+    }
+    KL_TRY(kl__dml_key(d, row, &k));
+    enum kl_rc rc = kl__dml_find_key(d, &k, &seq);
+    if (rc == KL_E_NOT_FOUND || (rc == KL_OK && d->cmd->unseen_seq > 0 && seq >= d->cmd->unseen_seq)) {
+        return KL_OK;
+    }
+    KL_TRY(rc);
+    bool skip_read = kl__may_have_segments(d->w->engine, d->t->id) && can_delete_unread(d);
+    rc = skip_read ? kl__dml_get_hot(d, seq, &bytes) : kl__dml_get_row(d, seq, &bytes);
+    if (rc == KL_E_NOT_FOUND && skip_read) {
+        return consider_unread(d, seq, row, m);
+    }
+    if (rc == KL_E_NOT_FOUND) {
+        return kl_fail(
+            d->err, KL_E_CORRUPT, "primary key entry of table \"%s\" points to a missing row", d->t->qualified.ptr);
+    }
+    KL_TRY(rc);
+    return consider_row(d, bytes, seq, NULL, m);
+}
+
+/* Collects rows through the plan's index or scan, and then loads their bytes after the scan has been closed. */
+static enum kl_rc collect_stored(struct kl__dml *d, struct kl_val *row, struct matches *m) {
+    const struct kl_plan *p = d->cmd->bound->plan;
+    struct kl_source *src;
+    struct kl_scan scan = {
+        .table = d->t,
+        .user = d->scope.user,
+        .batch = d->shard->batch,
+        .plan_checked = d->w->kind == KL__PRIVATE,
+        .slots = p->dml->slots,
+        .n_slots = p->dml->n_slots,
+        .arena = &d->w->scratch,
+        .until = &d->cmd->ctx->until,
+        .policy_filter = p->policy_filter,
+        .bypass_policies = p->policy_filter == NULL,
+        .policy_state = d->policy_state,
+    };
+    KL_TRY(kl__open_path(d->w->engine, &scan, &p->access, &d->ev, NULL, &src, d->err));
+    enum kl_rc rc = collect_seqs(d, src, row, m);
+    src->close(src);
+    for (struct match *x = m->first; rc == KL_OK && x != NULL; x = x->next) {
+        struct kl_slice bytes;
+        rc = kl__dml_get_row(d, x->seq, &bytes);
+        if (rc == KL_E_NOT_FOUND) {
+            return kl_fail(
+                d->err, KL_E_CORRUPT, "an entry of table \"%s\" points to a missing row", d->t->qualified.ptr);
+        }
+        x->bytes = rc == KL_OK ? kl_arena_dup(&d->w->scratch, bytes) : bytes;
+        if (rc == KL_OK && x->bytes.ptr == NULL) {
+            return fail_too_large(d);
+        }
+    }
+    return rc;
+}
+
+static enum kl_rc stream_rows(struct kl__dml *d, struct kl__stream_row **ret, size_t *ret_n) {
+    return kl__stream_read(d->shard->streams, d->t->id, d->scope.user, &d->w->scratch, ret, ret_n, d->err);
+}
+
+static enum kl_rc collect_stream(struct kl__dml *d, struct matches *m) {
+    struct kl__stream_row *rows;
+    size_t n;
+    KL_TRY(stream_rows(d, &rows, &n));
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(kl__dml_check_stop(d, i));
+        KL_TRY(consider_row(d, rows[i].bytes, rows[i].seq, NULL, m));
+    }
+    return KL_OK;
+}
+
+/* ---- rows selected by a query ---- */
+
+static int by_seq(const void *a, const void *b) {
+    const struct kl_val *const *x = a, *const *y = b;
+    if ((*x)->i != (*y)->i) {
+        return (*x)->i < (*y)->i ? -1 : 1;
+    }
+    return *x < *y ? -1 : *x > *y; /* rows with the same _seq keep the query's order */
+}
+
+static int find_seq(const void *seq, const void *row) {
+    int64_t a = *(const int64_t *)seq, b = ((const struct kl__stream_row *)row)->seq;
+    return a < b ? -1 : a > b;
+}
+
+static enum kl_rc collect_input_row(struct kl__dml *d, const struct kl_val *input, const struct kl__stream_row *stream,
+    size_t n_stream, struct matches *m) {
+    struct kl_slice bytes;
+    if (d->t->type == KL_TABLE_STREAM) {
+        const struct kl__stream_row *r = bsearch(&input->i, stream, n_stream, sizeof(*stream), find_seq);
+        /* a row that has expired in the meantime is skipped */
+        return r != NULL ? consider_row(d, r->bytes, r->seq, input, m) : KL_OK;
+    }
+    enum kl_rc rc = kl__dml_get_row(d, input->i, &bytes);
+    if (rc == KL_E_NOT_FOUND) { /* a row that this statement has already changed is not changed again */
+        return d->cmd->unseen_seq > 0 ? KL_OK : KL_E_CONFLICT;
+    }
+    return rc == KL_OK ? consider_row(d, bytes, input->i, input, m) : rc;
+}
+
+/* Collects the rows that the query selected, in _seq order. If a row was selected more than once, only its first
+ * occurrence is used. */
+static enum kl_rc collect_input_rows(struct kl__dml *d, struct matches *m) {
+    const struct kl__rows *rows = d->cmd->input_rows;
+    const struct kl_val **list = KL_ARENA_ARRAY(&d->w->scratch, const struct kl_val *, rows->n + 1), *vals;
+    struct kl__rows_pos pos = {0};
+    struct kl__stream_row *stream = NULL;
+    size_t n = 0, n_stream = 0;
+    if (list == NULL) {
+        return fail_too_large(d);
+    }
+    if (d->t->type == KL_TABLE_STREAM) {
+        KL_TRY(stream_rows(d, &stream, &n_stream));
+    }
+    while ((vals = kl__rows_next(rows, &pos)) != NULL) {
+        list[n++] = vals;
+    }
+    qsort(list, n, sizeof(*list), by_seq);
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(kl__dml_check_stop(d, i));
+        if (i == 0 || list[i]->i != list[i - 1]->i) {
+            KL_TRY(collect_input_row(d, list[i], stream, n_stream, m));
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- writing ---- */
+
+/* Applies the assignments to one matched row, and writes the row if it changed. */
+static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl_val *row, struct kl_val *vals) {
+    struct kl_row_view view;
+    bool changed;
+    KL_TRY(kl__dml_open_row(d, x->bytes, x->seq, &view, row));
+    KL_TRY(kl__dml_lock_row(d, &view.head, row, KL_LOCK_NO_KEY_UPDATE));
+    memcpy(vals, row, (d->t->n_cols + 1) * sizeof(*vals));
+    if (x->input != NULL) {
+        KL_TRY(kl_sql_update_query_row(d->cmd->bound, x->input + 1, &d->ev, vals, &changed, d->err));
+    } else {
+        KL_TRY(kl_sql_update_row(d->cmd->bound, &d->ev, vals, &changed, d->err));
+    }
+    const struct kl_bound_trigger *triggers = d->cmd->bound->plan->write->before_update;
+    if (triggers != NULL) {
+        struct kl_trigger_row fired = {.old_values = row, .new_values = vals};
+        KL_TRY(kl_sql_fire_triggers(triggers, d->t, &d->ev, &fired, d->err));
+        if (fired.is_skipped) {
+            return kl__dml_keep_row(d, &view.head);
+        }
+        changed = fired.is_changed;
+    }
+    if (changed) {
+        KL_TRY(kl__dml_replace(d, x->bytes, &view, row, vals));
+    } else {
+        d->cmd->unchanged++;
+        KL_TRY(kl__triggers_queue_row(d, row, vals));
+        KL_TRY(kl__dml_keep_row(d, &view.head));
+        KL_TRY(kl_policy_filter_check(d->cmd->bound->plan->write->update_policy_filter, false, &d->ev, d->err));
+    }
+    return kl__dml_return(d, vals);
+}
+
+/* Re-encodes the tombstone in w->row into w->value, with NULL in place of long values. Deleted rows do not count toward
+ * a quota in full, so a user could otherwise fill the disk by inserting and deleting. */
+static enum kl_rc shorten_tombstone(struct kl__dml *d, const struct kl_val *row, int64_t seq) {
+    struct kl_val *values = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, d->t->n_cols);
+    struct kl_row_head head;
+    if (values == NULL) {
+        return fail_too_large(d);
+    }
+    KL_TRY(kl_row_head(kl_buf_view(&d->w->row), seq, &head));
+    head.schema_version = d->t->version;
+    for (size_t i = 0; i < d->t->n_cols; i++) {
+        bool is_long = !row[i].null && row[i].len > TOMBSTONE_VALUE_BYTES && d->t->cols[i].pk_pos == 0;
+        values[i] = is_long ? kl_val_null(d->t->cols[i].type.id) : row[i];
+    }
+    kl_buf_clear(&d->w->value);
+    return kl_row_encode(d->t->layout, &head, values, &d->w->value, d->err);
+}
+
+/* Replaces a stored row by the tombstone in the writer's buffer `row`, and removes its key and index entries. */
+static enum kl_rc delete_stored(struct kl__dml *d, const struct match *x, const struct kl_val *row, int64_t seq) {
+    struct kl_slice tombstone = kl_buf_view(&d->w->row);
+    struct kl_key k;
+    KL_TRY(kl__dml_remove_version(d, x->seq));
+    if (!kl__quota_keeps_tombstone(d->w, tombstone)) {
+        KL_TRY(shorten_tombstone(d, row, seq));
+        tombstone = kl_buf_view(&d->w->value);
+    }
+    KL_TRY(kl__quota_count_tombstone(d->w, d->user, d->t, tombstone, d->err));
+    kl_key_row(&k, &d->scope, d->t->id, seq);
+    kl_batch_put_seq(d->shard->batch, KL_CF_ROW, kl_key_view(&k), tombstone, KL_SEQ_IN_KEY | KL_SEQ_IN_ROW);
+    if (d->t->n_pk > 0) {
+        KL_TRY(kl__dml_drop_key(d, row));
+    }
+    if (d->keys != NULL) {
+        KL_TRY(kl__keys_row(d, row, NULL));
+    }
+    KL_TRY(kl__triggers_queue_row(d, row, NULL));
+    return kl__index_row_removed(d, row, x->seq);
+}
+
+/* Locks a matched row and encodes its tombstone into w->row. If the old row was read, also decodes it into `row`. */
+static enum kl_rc encode_tombstone(struct kl__dml *d, const struct match *x, struct kl_val *row, int64_t seq) {
+    struct kl_row_view view;
+    kl_buf_clear(&d->w->row);
+    if (x->bytes.len == 0) {
+        const struct kl_row_head head = {
+            .schema_version = d->t->version, .tombstone = true, .seq = seq, .prev_seq = x->seq};
+        KL_TRY(kl__dml_lock_row(d, &head, row, KL_LOCK_UPDATE));
+        return kl_row_encode(d->t->layout, &head, row, &d->w->row, d->err);
+    }
+    KL_TRY(kl__dml_open_row(d, x->bytes, x->seq, &view, row));
+    KL_TRY(kl__dml_lock_row(d, &view.head, row, KL_LOCK_UPDATE));
+    return kl_row_to_tombstone(x->bytes, &view.head, seq, &d->w->row);
+}
+
+static enum kl_rc delete_one(struct kl__dml *d, const struct match *x, struct kl_val *row) {
+    int64_t seq = kl__writer_seq(d->w, d->shard);
+    KL_TRY(encode_tombstone(d, x, row, seq));
+    if (d->t->type != KL_TABLE_STREAM) {
+        KL_TRY(delete_stored(d, x, row, seq));
+    }
+    d->cmd->affected++;
+    return kl__dml_record_change(d, KL_CHANGE_DELETE, seq, x->seq, kl_buf_view(&d->w->row), x->bytes);
+}
+
+enum kl_rc kl__dml_delete(struct kl__dml *d, struct kl_slice bytes, int64_t seq, struct kl_val *row) {
+    return delete_one(d, &(struct match){.seq = seq, .bytes = bytes}, row);
+}
+
+/* Fires the BEFORE DELETE triggers, and removes the rows that they skip from the matches. */
+static enum kl_rc fire_before_delete(struct kl__dml *d, struct matches *m, struct kl_val *row) {
+    const struct kl_bound_trigger *triggers = d->cmd->bound->plan->write->before_delete;
+    size_t i = 0;
+    for (struct match **link = &m->first; triggers != NULL && *link != NULL;) {
+        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        struct kl_trigger_row fired = {.old_values = row};
+        struct kl_row_view view;
+        KL_TRY(kl__dml_check_stop(d, i++));
+        KL_TRY(kl__dml_open_row(d, (*link)->bytes, (*link)->seq, &view, row));
+        KL_TRY(kl__dml_lock_row(d, &view.head, row, KL_LOCK_UPDATE));
+        KL_TRY(kl_sql_fire_triggers(triggers, d->t, &d->ev, &fired, d->err));
+        if (fired.is_skipped) {
+            KL_TRY(kl__dml_keep_row(d, &view.head));
+            *link = (*link)->next;
+            m->n--;
+        } else {
+            link = &(*link)->next;
+        }
+        kl_arena_rewind(&d->w->scratch, mark);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc return_deleted(struct kl__dml *d, const struct matches *m, struct kl_val *row) {
+    struct kl_row_view view;
+    if (d->cmd->returning == NULL) {
+        return KL_OK;
+    }
+    for (const struct match *x = m->first; x != NULL; x = x->next) {
+        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        KL_TRY(kl__dml_open_row(d, x->bytes, x->seq, &view, row));
+        KL_TRY(kl__dml_return(d, row));
+        kl_arena_rewind(&d->w->scratch, mark);
+    }
+    return KL_OK;
+}
+
+/* Returns true if the statement deletes all rows of a STREAM partition, and nothing requires the individual rows. */
+static bool clears_stream(struct kl__dml *d) {
+    const struct kl_plan *p = d->cmd->bound->plan;
+    if (d->t->type != KL_TABLE_STREAM || p->kind != KL_PLAN_DELETE || d->cmd->input_rows != NULL ||
+        d->policy_state != NULL || p->write->n_returning > 0 || d->cmd->ctx->session->allowance != NULL ||
+        kl_publisher_wants_op(d->w->publisher, d->t->id, KL_CHANGE_DELETE)) {
+        return false;
+    }
+    const struct kl_expr *filter = p->dml->filter;
+    bool passes = false;
+    if (filter != NULL && filter->flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE)) {
+        return false;
+    }
+    return kl_expr_test_row(filter, &d->ev, &passes, NULL) == KL_OK && passes;
+}
+
+enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
+    const struct kl_plan *plan = d->cmd->bound->plan;
+    size_t cleared = clears_stream(d) ? kl__stream_clear(d->shard->streams, d->w, d->t, d->scope.user) : 0;
+    if (cleared > 0) {
+        d->cmd->affected += cleared;
+        return KL_OK;
+    }
+    struct matches m = {.end = &m.first};
+    struct kl_val *row = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, d->t->n_cols + 1);
+    struct kl_val *vals = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, d->t->n_cols + 1);
+    if (row == NULL || vals == NULL) {
+        return kl_fail(d->err, KL_E_NOMEM, "out of memory");
+    }
+    d->ev.row = row;
+    if (d->cmd->input_rows != NULL) {
+        KL_TRY(collect_input_rows(d, &m));
+    } else if (d->t->type == KL_TABLE_STREAM) {
+        KL_TRY(collect_stream(d, &m));
+    } else if (plan->access.pk != NULL) {
+        KL_TRY(collect_point(d, row, &m));
+    } else {
+        KL_TRY(collect_stored(d, row, &m));
+    }
+    size_t i = 0;
+    bool in_stream = d->t->type == KL_TABLE_STREAM, no_listeners = in_stream && !has_listeners(d);
+    if (in_stream) {
+        KL_TRY(kl__allowance_reserve(d->cmd->ctx->session->allowance, m.n, d->err));
+    }
+    if (plan->kind == KL_PLAN_DELETE) {
+        KL_TRY(fire_before_delete(d, &m, row));
+        KL_TRY(return_deleted(d, &m, row));
+    }
+    d->cmd->affected += no_listeners ? m.n : 0;
+    for (const struct match *x = no_listeners ? NULL : m.first; x != NULL; x = x->next) {
+        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        KL_TRY(kl__dml_check_stop(d, i++));
+        if (plan->kind == KL_PLAN_UPDATE) {
+            KL_TRY(update_one(d, x, row, vals));
+        } else {
+            KL_TRY(delete_one(d, x, row));
+        }
+        kl_arena_rewind(&d->w->scratch, mark);
+    }
+    for (const struct match *x = in_stream ? m.first : NULL; x != NULL; x = x->next) {
+        /* STREAM rows are removed last, because that cannot be rolled back */
+        kl__stream_remove(d->shard->streams, d->t->id, d->scope.user, x->seq);
+    }
+    return KL_OK;
+}

@@ -1,0 +1,249 @@
+/* Validates the values of FILE and DOCUMENT columns, and maintains the entries that record which rows use which files.
+ * Runs on the writer of the rows' shard, in the same batch as the rows. See file/file.h for the formats.
+ *
+ * A row can reference only files in its own partition. A reference sent by a client is replaced with the stored
+ * metadata of that file id, so a client cannot change a file's name or type. Service accounts and administrators may
+ * write dangling references, because rows restored from elsewhere arrive before their files.
+ *
+ * A user who cannot read all rows can reference only files that the user uploaded or that a visible row references.
+ * Other files appear not to exist. */
+#include "storage/quota/file_records.h"
+#include "storage/scan/tiers.h"
+#include "txn/dml/dml.h"
+
+#define RECORD_BYTES ((size_t)64 << 10)
+
+/* Reads a file's record into the scratch arena, or returns KL_E_NOT_FOUND. */
+static enum kl_rc find_file(struct kl__dml *d, int64_t id, struct kl_file *ret) {
+    struct kl_key k;
+    kl_file_key(&k, &d->scope, d->t->id, id);
+    enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_IDX, kl_key_view(&k), &d->w->idx, d->err);
+    if (rc == KL_OK || rc == KL_E_NOT_FOUND) {
+        /* add the file's record to the read set, because an unreferenced file may be deleted at any time */
+        KL_TRY(kl__writer_track_read(
+            d->w, d->shard, KL_CF_IDX, kl_key_view(&k), rc == KL_OK ? kl_buf_view(&d->w->idx) : KL_SLICE_NONE, d->err));
+    }
+    KL_TRY(rc);
+    struct kl_slice record = kl_arena_dup(&d->w->scratch, kl_buf_view(&d->w->idx));
+    if (record.ptr == NULL) {
+        return kl_fail(d->err, KL_E_TOO_LARGE, "the statement references more files than fit in memory");
+    }
+    return kl_file_decode(record, id, ret, d->err);
+}
+
+/* ---- validating references ---- */
+
+static enum kl_rc reject_value(struct kl__dml *d, const struct kl_column *c, bool is_reference) {
+    kl_fail(d->err, KL_E_CONSTRAINT,
+        is_reference ? "the value of column \"%s\" references a file that is not stored in table \"%s\""
+                     : "column \"%s\" of table \"%s\" accepts only files",
+        c->name, d->t->qualified.ptr);
+    kl_err_hint(d->err, KL_FILE_HINT);
+    return KL_E_CONSTRAINT;
+}
+
+/* Advances *after to the next entry that records a row's use of the file. Returns KL_E_NOT_FOUND if there is none. */
+static enum kl_rc next_use(struct kl__dml *d, int64_t id, struct kl_key *after) {
+    struct kl_key uses;
+    kl_file_key_uses(&uses, &d->scope, d->t->id, id);
+    struct kl_iter *it =
+        kl_batch_iter(d->shard->batch, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&uses)});
+    kl_iter_seek(it, kl_key_view(after));
+    if (kl_iter_valid(it) && kl_slice_eq(kl_iter_key(it), kl_key_view(after))) {
+        kl_iter_next(it);
+    }
+    bool found = kl_iter_valid(it);
+    if (found) {
+        after->len = (uint16_t)KL_MIN(kl_iter_key(it).len, sizeof(after->data));
+        memcpy(after->data, kl_iter_key(it).ptr, after->len);
+    }
+    KL_TRY(kl_iter_end(it, KL_OK, d->err));
+    return found ? KL_OK : KL_E_NOT_FOUND;
+}
+
+static bool sees_all_rows(const struct kl__dml *d) {
+    return d->policy_state == NULL || d->cmd->bound->plan->write->file_policy_filter == NULL;
+}
+
+/* Returns KL_OK if the caller may reference the file, and KL_E_NOT_FOUND otherwise. */
+static enum kl_rc check_file_access(struct kl__dml *d, const struct kl_file *f, kl__row_visible_fn *is_visible) {
+    struct kl_key use;
+    const struct kl_session *s = d->cmd->ctx->session;
+    bool seen = sees_all_rows(d) ||
+                (f->uploader.len > 0 && kl_slice_eq(f->uploader, d->t->type == KL_TABLE_USER ? s->actor : s->user));
+    kl_file_key_uses(&use, &d->scope, d->t->id, f->id);
+    for (size_t i = 1; !seen; i++) {
+        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        KL_TRY(next_use(d, f->id, &use));
+        enum kl_rc rc = is_visible(d, i, kl_file_key_last(kl_key_view(&use)), &seen);
+        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+            /* KL_E_NOT_FOUND is not an error here: the entry that records a dropped column's use of the file can
+             * outlive its row. */
+            return rc;
+        }
+        kl_arena_rewind(&d->w->scratch, mark);
+    }
+    return KL_OK;
+}
+
+/* Validates one file reference, and replaces it with the canonical reference built from the file's record. */
+static enum kl_rc resolve_value(
+    struct kl__dml *d, const struct kl_column *c, struct kl_val *v, kl__row_visible_fn *is_visible) {
+    struct kl_file f;
+    int64_t id;
+    if (!kl_file_reference_id(kl_val_slice(v), &id)) {
+        return reject_value(d, c, false);
+    }
+    enum kl_rc rc = find_file(d, id, &f);
+    rc = rc == KL_OK ? check_file_access(d, &f, is_visible) : rc;
+    if (rc == KL_E_NOT_FOUND) {
+        /* If the request uploaded files, a missing file means that the table was replaced since the upload. Dangling
+         * references are meant only for restored rows, so this one is rejected. */
+        bool may = d->cmd->ctx->session->actor_role >= KL_ROLE_SERVICE && !d->cmd->ctx->has_uploads;
+        return may && sees_all_rows(d) ? KL_OK : reject_value(d, c, true);
+    }
+    KL_TRY(rc);
+    struct kl_buf text = {0};
+    kl_file_put_reference(&f, &text);
+    struct kl_slice copy = text.failed ? KL_SLICE_NONE : kl_arena_dup(&d->w->scratch, kl_buf_view(&text));
+    kl_buf_deinit(&text);
+    *v = kl_val_str(KL_T_FILE, copy);
+    return copy.ptr != NULL ? KL_OK : kl_fail(d->err, KL_E_NOMEM, "out of memory");
+}
+
+/* Validates a new DOCUMENT value. The row's policies protect the content, so the id must be unused: a copy of another
+ * row's id would give access to that row's document. Only a snapshot may replace one id with another, so that a client
+ * which writes back an outdated row does not discard the content. */
+static enum kl_rc check_document(struct kl__dml *d, const struct kl_column *c, const struct kl_val *v, bool replaces) {
+    struct kl_key k;
+    int64_t id;
+    if (d->is_undo || d->cmd->ctx->is_restore) {
+        return KL_OK;
+    }
+    if (kl_document_id(kl_val_slice(v), &id) && (!replaces || d->cmd->ctx->has_uploads) &&
+        !kl__file_is_referenced(d->shard, &d->scope, d->t->id, id)) {
+        kl_file_key_document_size(&k, &d->scope, d->t->id, id);
+        enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_IDX, kl_key_view(&k), &d->w->idx, d->err);
+        if (rc == KL_E_NOT_FOUND) {
+            return kl__writer_track_read(d->w, d->shard, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE, d->err);
+        }
+        KL_TRY(rc);
+    }
+    kl_fail(d->err, KL_E_CONSTRAINT, "cannot assign another document to column \"%s\" of table \"%s\"", c->name,
+        d->t->qualified.ptr);
+    kl_err_hint(d->err, KL_DOCUMENT_HINT);
+    return KL_E_CONSTRAINT;
+}
+
+enum kl_rc kl__files_resolve(
+    struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals, kl__row_visible_fn *is_visible) {
+    for (size_t i = 0; d->t->has_files && i < d->t->n_cols; i++) {
+        const struct kl_column *c = &d->t->cols[i];
+        if (!kl_type_is_reference(c->type.id) || vals[i].null) {
+            continue;
+        }
+        bool replaces = old_vals != NULL && !old_vals[i].null;
+        if (replaces && kl_slice_eq(kl_val_slice(&old_vals[i]), kl_val_slice(&vals[i]))) {
+            continue;
+        }
+        if (c->type.id == KL_T_DOCUMENT) {
+            KL_TRY(check_document(d, c, &vals[i], replaces));
+        } else {
+            KL_TRY(resolve_value(d, c, &vals[i], is_visible));
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- use entries ---- */
+
+/* Deduplicates content that was uploaded twice concurrently. The later file takes over the path of the earlier one, and
+ * its own object is marked as garbage. Also adds the entry that finds the file by its SHA-256. */
+static enum kl_rc share_content(struct kl__dml *d, struct kl_file *f) {
+    struct kl_file other;
+    struct kl_key prefix, own;
+    kl_file_key_content(&prefix, &d->scope, d->t->id, f->sha256, -1);
+    struct kl_iter *it =
+        kl_batch_iter(d->shard->batch, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix)});
+    kl_iter_seek_first(it);
+    int64_t id = kl_iter_valid(it) ? kl_file_key_last(kl_iter_key(it)) : 0;
+    enum kl_rc rc = kl_iter_status(it, d->err);
+    kl_iter_free(it);
+    if (rc == KL_OK && id != 0 && id != f->id) {
+        rc = find_file(d, id, &other);
+        if (rc == KL_OK && !kl_slice_eq(other.path, f->path)) {
+            kl__garbage_put(d->w, d->shard, kl_arena_dup(&d->w->scratch, f->storage_id).ptr,
+                kl_arena_dup(&d->w->scratch, f->path).ptr);
+            f->storage_id = other.storage_id;
+            f->path = other.path;
+            f->header = other.header;
+            f->checksum = other.checksum;
+        }
+    }
+    kl_file_key_content(&own, &d->scope, d->t->id, f->sha256, f->id);
+    kl_batch_put(d->shard->batch, KL_CF_IDX, kl_key_view(&own), KL_SLICE_NONE);
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+/* Marks a new file as referenced when the first row references it, so that the next startup does not delete it. */
+static enum kl_rc mark_referenced(struct kl__dml *d, struct kl_file *f) {
+    struct kl_key k;
+    struct kl_buf record;
+    if (f->uploader.len == 0) {
+        KL_TRY(share_content(d, f));
+    }
+    f->is_new = false;
+    kl_buf_init(&record, RECORD_BYTES);
+    kl_file_encode(f, &record);
+    kl_file_key(&k, &d->scope, d->t->id, f->id);
+    kl_batch_put(d->shard->batch, KL_CF_IDX, kl_key_view(&k), kl_buf_view(&record));
+    kl_buf_deinit(&record);
+    kl_file_key_due(&k, &d->scope, d->t->id, KL_FILE_DUE_AT_START, f->id);
+    kl_batch_del(d->shard->batch, KL_CF_IDX, kl_key_view(&k));
+    return KL_OK;
+}
+
+static bool references_file(const struct kl__dml *d, size_t col, const struct kl_val *vals, int64_t *ret_id) {
+    return kl_file_value_id(d->t->cols[col].type.id, &vals[col], ret_id);
+}
+
+enum kl_rc kl__files_row_added(struct kl__dml *d, const struct kl_val *vals, int64_t seq) {
+    struct kl_file f;
+    struct kl_key k;
+    int64_t id;
+    for (size_t i = 0; d->t->has_files && i < d->t->n_cols; i++) {
+        if (!references_file(d, i, vals, &id)) {
+            continue;
+        }
+        bool is_file = d->t->cols[i].type.id == KL_T_FILE;
+        enum kl_rc rc = is_file ? find_file(d, id, &f) : KL_OK;
+        if (rc == KL_OK) {
+            kl_file_key_use(&k, &d->scope, d->t->id, id, d->t->cols[i].id, seq);
+            kl_batch_put_seq(d->shard->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE, KL_SEQ_IN_KEY);
+            rc = is_file && f.is_new ? mark_referenced(d, &f) : KL_OK;
+        }
+        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+            return rc;
+        }
+    }
+    return KL_OK;
+}
+
+void kl__files_row_removed(
+    struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq, const struct kl_val *vals) {
+    struct kl_key k;
+    int64_t id;
+    for (size_t i = 0; d->t->has_files && i < d->t->n_cols; i++) {
+        if (!references_file(d, i, old_vals, &id)) {
+            continue;
+        }
+        kl_file_key_use(&k, &d->scope, d->t->id, id, d->t->cols[i].id, old_seq);
+        kl_batch_del_seq(d->shard->batch, KL_CF_IDX, kl_key_view(&k));
+        if (vals == NULL || vals[i].null || !kl_slice_eq(kl_val_slice(&vals[i]), kl_val_slice(&old_vals[i]))) {
+            int64_t due_ms =
+                d->cmd->ctx->is_erasure ? KL__FILE_DUE_ERASED : kl_clock_wall_ms() + kl_table_retention_ms(d->t);
+            kl_file_key_due(&k, &d->scope, d->t->id, due_ms, id);
+            kl_batch_put(d->shard->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE);
+        }
+    }
+}

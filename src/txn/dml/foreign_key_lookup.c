@@ -1,0 +1,322 @@
+/* Looks up the parent of a child row and the children of a parent row. Policies do not apply to these lookups.
+ *
+ * Values are compared in their key encoding. A value of another type is cast first, and matches nothing if the cast
+ * changes it. */
+#include "storage/scan/tiers.h"
+#include "txn/dml/foreign_keys.h"
+
+/* ---- encoding values ---- */
+
+size_t kl__key_values(
+    const struct kl_reference *r, const uint16_t *cols, const struct kl_val *row, struct kl_val *ret) {
+    size_t nulls = 0;
+    for (size_t i = 0; i < r->key->n_cols; i++) {
+        ret[i] = row[cols[i]];
+        nulls += ret[i].null;
+    }
+    return nulls;
+}
+
+/* An access path that uses the first n columns of a table's index, or of its primary key if `index` is NULL. `order`
+ * maps each of those columns to its position in the foreign key. */
+struct path {
+    const struct kl_table *table;
+    const struct kl_index *index;
+    size_t n;
+    uint8_t order[KL_FOREIGN_KEY_COLS_MAX];
+};
+
+/* Builds the key prefix for the foreign key values on this access path. Returns false if no row can have these
+ * values. */
+static bool encode_path(const struct path *p, const struct kl_scope *scope, const struct kl_val *vals,
+    struct kl_arena *arena, struct kl_key *ret) {
+    const uint16_t *cols = p->index != NULL ? p->index->cols : p->table->pk;
+    struct kl_val cast[KL_FOREIGN_KEY_COLS_MAX];
+    char storage[2 * KL_PK_MAX];
+    struct kl_buf bytes = kl_buf_on(storage, sizeof(storage));
+    for (size_t i = 0; i < p->n; i++) {
+        const struct kl_val *v = &vals[p->order[i]];
+        if (kl_val_cast(v, p->table->cols[cols[i]].type, KL_CAST_EXPLICIT, arena, &cast[i], NULL) != KL_OK ||
+            kl_val_cmp(v, &cast[i]) != 0) {
+            return false;
+        }
+    }
+    enum kl_rc rc;
+    if (p->index != NULL) {
+        rc = kl_index_encode(cast, p->n, &bytes, NULL);
+    } else {
+        rc = kl_pk_encode(cast, p->n, &bytes, NULL);
+    }
+    if (rc != KL_OK || bytes.failed) {
+        return false;
+    }
+    if (p->index != NULL) {
+        kl_key_index(ret, scope, p->index->id, kl_buf_view(&bytes), 0);
+    } else {
+        kl_key_pk(ret, scope, p->table->id, kl_buf_view(&bytes));
+    }
+    return true;
+}
+
+/* ---- parents ---- */
+
+bool kl__parent_entry(const struct kl_reference *r, const struct kl_scope *scope, const struct kl_val *vals,
+    struct kl_arena *arena, struct kl__parent_entry *ret) {
+    struct path p = {.table = r->parent, .index = r->index, .n = r->key->n_cols};
+    memcpy(p.order, r->order, sizeof(p.order));
+    ret->cf = r->index != NULL ? KL_CF_IDX : KL_CF_PK;
+    return encode_path(&p, scope, vals, arena, &ret->key);
+}
+
+enum kl_rc kl__parent_entry_of_row(const struct kl_reference *r, const struct kl_scope *scope,
+    const struct kl_row_view *row, struct kl_arena *arena, struct kl__parent_entry *ret) {
+    struct kl_val vals[KL_FOREIGN_KEY_COLS_MAX];
+    size_t nulls = 0;
+    for (size_t i = 0; i < r->key->n_cols; i++) {
+        KL_TRY(kl_table_get(r->child, row, r->cols[i], arena, &vals[i]));
+        nulls += vals[i].null;
+    }
+    if (nulls > 0) {
+        return r->key->rules.match_full && nulls < r->key->n_cols ? KL_E_NOT_FOUND : KL_E_END;
+    }
+    return kl__parent_entry(r, scope, vals, arena, ret) ? KL_OK : KL_E_NOT_FOUND;
+}
+
+enum kl_rc kl__parent_find(struct kl_store *store, struct kl_batch *batch, struct kl_snapshot *snap,
+    const struct kl__parent_entry *entry, struct kl_err *err) {
+    struct kl_pinned found;
+    char storage[32];
+    struct kl_buf value = kl_buf_on(storage, sizeof(storage));
+    if (batch != NULL) {
+        return kl_batch_get(batch, entry->cf, kl_key_view(&entry->key), &value, err);
+    }
+    KL_TRY(kl_store_get(store, snap, entry->cf, kl_key_view(&entry->key), &found, err));
+    kl_pinned_release(&found);
+    return KL_OK;
+}
+
+/* ---- errors ---- */
+
+/* Appends "Key (a, b)=(1, 2)" to out, or just "Key" if vals is NULL. */
+static void describe_key(
+    const struct kl_table *t, const uint16_t *cols, size_t n, const struct kl_val *vals, struct kl_buf *out) {
+    struct kl_buf values = {0};
+    kl_buf_puts(out, "Key");
+    for (size_t i = 0; vals != NULL && i < n; i++) {
+        kl_buf_printf(out, "%s%s", i > 0 ? ", " : " (", t->cols[cols[i]].name);
+        kl_buf_puts(&values, i > 0 ? ", " : "");
+        kl_val_to_text(&vals[i], &values);
+    }
+    if (vals != NULL) {
+        kl_buf_printf(out, ")=(%.*s)", KL_FMT(kl_utf8_cut(kl_buf_view(&values), 120)));
+    }
+    kl_buf_deinit(&values);
+}
+
+enum kl_rc kl__fail_no_parent(const struct kl_reference *r, const struct kl_val *vals, struct kl_err *err) {
+    struct kl_buf detail = {0};
+    bool mixed = false;
+    for (size_t i = 0; vals != NULL && i < r->key->n_cols; i++) {
+        mixed |= vals[i].null;
+    }
+    if (mixed) {
+        kl_buf_puts(&detail, "MATCH FULL does not allow mixing of null and nonnull key values");
+    } else {
+        describe_key(r->child, r->cols, r->key->n_cols, vals, &detail);
+        kl_buf_printf(&detail, " is not present in table \"%s\"", r->parent->name);
+    }
+    kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_FOREIGN_KEY_VIOLATION,
+        "insert or update on table \"%s\" violates foreign key constraint \"%s\": %.*s", r->child->name, r->key->name,
+        KL_FMT(kl_buf_view(&detail)));
+    kl_buf_deinit(&detail);
+    return KL_E_CONSTRAINT;
+}
+
+enum kl_rc kl__fail_has_children(const struct kl_reference *r, const struct kl_val *vals, struct kl_err *err) {
+    struct kl_buf key = {0};
+    describe_key(r->parent, r->parent_cols, r->key->n_cols, vals, &key);
+    kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_FOREIGN_KEY_VIOLATION,
+        "update or delete on table \"%s\" violates foreign key constraint \"%s\" on table \"%s\": %.*s is still "
+        "referenced from table \"%s\"",
+        r->parent->name, r->key->name, r->child->name, KL_FMT(kl_buf_view(&key)), r->child->name);
+    kl_buf_deinit(&key);
+    return KL_E_CONSTRAINT;
+}
+
+enum kl_rc kl__check_parents_unchanged(const struct kl_reference *r, const struct kl__watched *w, struct kl_err *err) {
+    if (!w->any_deleted && !(w->any_updated && r->index != NULL)) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_CONFLICT,
+        "could not serialize access: concurrent transactions %s rows of table \"%s\" while foreign key \"%s\" was "
+        "being checked, try again",
+        w->any_deleted ? "deleted" : "updated", r->parent->qualified.ptr, r->key->name);
+    kl_err_hint(
+        err, "For a busy table, use ADD CONSTRAINT ... NOT VALID, commit it, and then run VALIDATE CONSTRAINT.");
+    return KL_E_CONFLICT;
+}
+
+/* ---- children ---- */
+
+static bool begins_with_key(const struct kl_reference *r, const uint16_t *cols, size_t n, struct path *p) {
+    size_t found = 0;
+    for (size_t i = 0; n >= p->n && i < p->n; i++) {
+        for (size_t k = 0; k < p->n; k++) {
+            if (r->cols[k] == cols[i]) {
+                p->order[i] = (uint8_t)k;
+                found++;
+            }
+        }
+    }
+    return found == p->n;
+}
+
+/* Finds a primary key or index of the child table that starts with the foreign key's columns. Returns false if there is
+ * none. */
+static bool choose_path(const struct kl_reference *r, struct path *ret) {
+    *ret = (struct path){.table = r->child, .n = r->key->n_cols};
+    if (begins_with_key(r, r->child->pk, r->child->n_pk, ret)) {
+        return true;
+    }
+    for (size_t i = 0; i < r->child->n_indexes; i++) {
+        const struct kl_index *x = ret->index = &r->child->indexes[i];
+        if (x->method == KL_INDEX_BTREE && x->state == KL_INDEX_READY && begins_with_key(r, x->cols, x->n_cols, ret)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Number of foreign key values that are each looked up with their own iterator, which does not have to skip the deleted
+ * entries of other values. Any further values share one iterator. */
+#define FEW_VALUES 8
+
+static struct kl_iter *open_entries(struct kl__dml *d, const struct path *p, struct kl_slice prefix) {
+    const struct kl_iter_options o = {.cf = p->index != NULL ? KL_CF_IDX : KL_CF_PK,
+        .prefix = prefix,
+        .max_deleted = kl__writer_may_wait(d->w) ? 0 : KL__DELETED_MAX};
+    return kl_batch_iter(d->shard->batch, &o);
+}
+
+/* Visits the child rows whose primary key or index entries start with `prefix`. */
+static enum kl_rc visit_entries(struct kl__dml *d, const struct kl__children *c, const struct kl__key_value *value,
+    struct kl_iter *it, struct kl_slice prefix) {
+    for (kl_iter_seek(it, prefix); kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl_slice key = kl_iter_key(it), entry = kl_iter_value(it);
+        if (!kl_slice_eq(kl_slice_head(key, prefix.len), prefix)) {
+            break;
+        }
+        if (entry.len > 0 && entry.len < sizeof(int64_t)) {
+            return kl_fail(
+                d->err, KL_E_CORRUPT, "an index entry of table \"%s\" is corrupt", c->reference->child->name);
+        }
+        KL_TRY(kl__dml_check_stop(d, ++*c->rows));
+        /* the child's _seq is at the end of the entry's value, or of its key if the value is empty */
+        KL_TRY(c->visit(c->ctx, value, kl_key_row_seq(entry.len > 0 ? entry : key)));
+        if (c->one_each) {
+            break;
+        }
+    }
+    return kl_iter_status(it, d->err);
+}
+
+/* Visits the children of each value through a primary key or index. */
+static enum kl_rc each_by_path(struct kl__dml *d, const struct kl__children *c, const struct path *p) {
+    struct kl_iter *all = NULL;
+    struct kl_key prefix;
+    enum kl_rc rc = KL_OK;
+    size_t i = 0;
+    for (const struct kl__key_value *v = c->values; rc == KL_OK && v != NULL; v = v->next) {
+        if (i++ == FEW_VALUES) {
+            kl_key_partition(&prefix, &d->scope, p->index != NULL ? p->index->id : p->table->id);
+            all = open_entries(d, p, kl_key_view(&prefix));
+        }
+        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        bool possible = encode_path(p, &d->scope, v->vals, &d->w->scratch, &prefix);
+        kl_arena_rewind(&d->w->scratch, mark);
+        rc = kl__dml_check_stop(d, ++*c->rows);
+        if (rc == KL_OK && possible) {
+            struct kl_iter *it = all != NULL ? all : open_entries(d, p, kl_key_view(&prefix));
+            rc = visit_entries(d, c, v, it, kl_key_view(&prefix));
+            rc = all != NULL ? rc : kl_iter_end(it, rc, d->err);
+        }
+    }
+    return all != NULL ? kl_iter_end(all, rc, d->err) : rc;
+}
+
+/* Encodes the values using the types of the child's columns. Returns false if no child can have them. */
+static bool encode_as_child(
+    struct kl__dml *d, const struct kl_reference *r, const struct kl_val *vals, struct kl_buf *out) {
+    kl_buf_clear(out);
+    for (size_t i = 0; i < r->key->n_cols; i++) {
+        struct kl_val v;
+        if (vals[i].null ||
+            kl_val_cast(&vals[i], r->child->cols[r->cols[i]].type, KL_CAST_EXPLICIT, &d->w->scratch, &v, NULL) !=
+                KL_OK ||
+            kl_val_cmp(&vals[i], &v) != 0 || kl_pk_encode(&v, 1, out, NULL) != KL_OK) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Reads the scanned rows and visits those whose encoded key is in `wanted`, or all of them if c->all is set. */
+static enum kl_rc visit_rows(
+    struct kl__dml *d, const struct kl__children *c, struct kl_source *rows, struct kl_map *wanted) {
+    struct kl_val row[KL_FOREIGN_KEY_COLS_MAX + 1];
+    while (c->all || wanted->count > 0) {
+        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        KL_TRY(kl__dml_check_stop(d, ++*c->rows));
+        KL_TRY(rows->next(rows, row, d->err));
+        const struct kl__key_value *value = c->all ? c->values : NULL;
+        if (!c->all && encode_as_child(d, c->reference, row, &d->w->idx)) {
+            value =
+                c->one_each ? kl_map_del(wanted, kl_buf_view(&d->w->idx)) : kl_map_get(wanted, kl_buf_view(&d->w->idx));
+        }
+        kl_arena_rewind(&d->w->scratch, mark);
+        if (value != NULL) {
+            KL_TRY(c->visit(c->ctx, value, row[c->reference->key->n_cols].i));
+        }
+    }
+    return KL_OK;
+}
+
+/* Visits the children of all values in a single scan of the child partition. */
+static enum kl_rc each_by_scan(struct kl__dml *d, const struct kl__children *c) {
+    const struct kl_reference *r = c->reference;
+    int16_t slots[KL_FOREIGN_KEY_COLS_MAX + 1];
+    struct kl_source *rows;
+    struct kl_map wanted;
+    for (size_t i = 0; i < r->key->n_cols; i++) {
+        slots[i] = (int16_t)r->cols[i];
+    }
+    slots[r->key->n_cols] = KL_COL_SEQ;
+    const struct kl_scan scan = {.table = r->child,
+        .user = d->scope.user,
+        .batch = d->shard->batch,
+        .plan_checked = d->w->kind == KL__PRIVATE,
+        .slots = slots,
+        .n_slots = r->key->n_cols + 1,
+        .arena = &d->w->scratch,
+        .until = &d->cmd->ctx->until,
+        .bypass_policies = true};
+    KL_TRY(kl_engine_scan(d->w->engine, &scan, &rows, d->err));
+    kl_map_init(&wanted);
+    for (const struct kl__key_value *v = c->values; v != NULL && !c->all; v = v->next) {
+        if (encode_as_child(d, r, v->vals, &d->w->idx)) {
+            kl_map_put(&wanted, kl_buf_view(&d->w->idx), (void *)v);
+        }
+    }
+    enum kl_rc rc = visit_rows(d, c, rows, &wanted);
+    kl_map_deinit(&wanted);
+    rows->close(rows);
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+enum kl_rc kl__each_child(struct kl__dml *d, const struct kl__children *c) {
+    struct path p;
+    if (c->values == NULL) {
+        return KL_OK;
+    }
+    return !c->all && choose_path(c->reference, &p) ? each_by_path(d, c, &p) : each_by_scan(d, c);
+}

@@ -1,0 +1,735 @@
+/* Foreign key processing for one statement: recording the affected values, running referential actions, and checking
+ * the keys. See foreign_keys.h.
+ *
+ * Actions use the code of UPDATE and DELETE, so indexes, files, live queries and topics are maintained as usual. Their
+ * rows count toward the statement's work limit, so on a writer thread it fails with KL_E_COSTLY if there are many. */
+#include "sql/bind/routine.h"
+#include "sql/exec/trigger_session.h"
+#include "txn/dml/foreign_keys.h"
+#include "txn/dml/trigger_queue.h"
+
+#include <stdlib.h>
+
+#define ARENA_BYTES ((size_t)512 << 20)
+
+struct values {
+    struct kl__key_value *first, *last;
+};
+
+/* The statement's state for one foreign key. */
+struct link {
+    struct link *next;
+    struct kl_reference r;
+    struct values removed; /* key values removed from parent rows since referential actions last ran */
+    /* key values removed from parent rows under RESTRICT; no child row may have them, even if the statement writes them
+     * to a parent row again */
+    struct values restricts;
+    struct values unchecked;
+    /* triggers that the actions fire */
+    const struct kl_bound_trigger *before_update, *before_delete, *after_update, *after_delete;
+    bool has_bound_triggers;
+    bool emptied; /* TRUNCATE ... CASCADE has emptied the child table */
+};
+
+/* The foreign keys from and to a table that the statement writes. */
+struct table_links {
+    struct table_links *next;
+    const struct kl_table *table;
+    struct link **parents, **children;
+    size_t n_children;
+};
+
+struct kl__keys {
+    struct kl_arena arena;
+    struct link *links, *last_link;
+    struct table_links *tables;
+    size_t rows; /* number of rows examined or written */
+};
+
+static enum kl_rc fail_too_large(struct kl__dml *d) {
+    kl_fail(d->err, KL_E_TOO_LARGE,
+        "the rows affected by foreign key checks and actions exceed the statement's memory limit");
+    kl_err_hint(d->err, "Change fewer rows at a time.");
+    return KL_E_TOO_LARGE;
+}
+
+static void append(struct values *list, struct kl__key_value *v) {
+    v->next = NULL;
+    *(list->last != NULL ? &list->last->next : &list->first) = v;
+    list->last = v;
+}
+
+static struct kl_val *copy_values(struct kl_arena *arena, const struct kl_val *vals, size_t n) {
+    struct kl_val *copy = KL_ARENA_ARRAY(arena, struct kl_val, n);
+    for (size_t i = 0; copy != NULL && i < n; i++) {
+        copy = kl_val_dup(arena, &vals[i], &copy[i]) ? copy : NULL;
+    }
+    return copy;
+}
+
+/* Returns true if errors must not reveal the table's values to the caller. */
+static bool is_hidden(const struct kl__dml *d, const struct kl_table *t) {
+    const struct kl_session *s = d->cmd->ctx->session;
+    return s->in_definer || kl_auth_has_policy_filter(s, t) || kl_auth_may_read_all(s, t, NULL) != KL_OK;
+}
+
+static enum kl_rc fail_violation(
+    const struct kl_reference *r, const struct kl__key_value *v, bool hidden, struct kl_err *err) {
+    const struct kl_val *vals = hidden ? NULL : v->vals;
+    if (v->from_child) {
+        return kl__fail_no_parent(r, vals, err);
+    }
+    return kl__fail_has_children(r, vals, err);
+}
+
+static bool hides_value(const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
+    return is_hidden(d, v->from_child ? r->child : r->parent);
+}
+
+/* ---- the foreign keys of a table ---- */
+
+/* Returns the statement's state for a foreign key of `child` in *ret, and creates it on first use. */
+static enum kl_rc find_link(
+    struct kl__dml *d, struct kl_table *child, const struct kl_foreign_key *key, struct link **ret) {
+    struct kl__keys *k = d->keys;
+    for (*ret = k->links; *ret != NULL; *ret = (*ret)->next) {
+        if ((*ret)->r.key == key) {
+            return KL_OK;
+        }
+    }
+    struct link *l = *ret = KL_ARENA_NEW(&k->arena, struct link);
+    if (l == NULL) {
+        return fail_too_large(d);
+    }
+    KL_TRY(kl_cat_reference(d->w->cat, child, key, &l->r, d->err));
+    *(k->last_link != NULL ? &k->last_link->next : &k->links) = l;
+    k->last_link = l;
+    return KL_OK;
+}
+
+/* Returns the statement's state for the foreign keys from and to a table, creating it on first use. */
+static enum kl_rc find_links(struct kl__dml *d, struct kl_table *table, struct table_links **ret) {
+    struct kl__keys *k = d->keys;
+    size_t n = 0;
+    for (*ret = k->tables; *ret != NULL; *ret = (*ret)->next) {
+        if ((*ret)->table == table) {
+            return KL_OK;
+        }
+    }
+    for (struct kl_referencing r = {0}; kl_cat_next_referencing(d->w->cat, table, &r);) {
+        n++;
+    }
+    struct table_links *t = *ret = KL_ARENA_NEW(&k->arena, struct table_links);
+    struct link **all = KL_ARENA_ARRAY(&k->arena, struct link *, table->n_foreign_keys + n + 1);
+    if (t == NULL || all == NULL) {
+        return fail_too_large(d);
+    }
+    *t = (struct table_links){k->tables, table, all, all + table->n_foreign_keys, 0};
+    for (size_t i = 0; i < table->n_foreign_keys; i++) {
+        KL_TRY(find_link(d, table, &table->foreign_keys[i], &t->parents[i]));
+    }
+    for (struct kl_referencing r = {0}; kl_cat_next_referencing(d->w->cat, table, &r);) {
+        KL_TRY(find_link(d, r.child, r.key, &t->children[t->n_children++]));
+    }
+    k->tables = t;
+    return KL_OK;
+}
+
+/* ---- lookups ---- */
+
+/* Under optimistic execution, makes the commit validate concurrent writes to the table. entry identifies a parent that
+ * must still exist, or is NULL. */
+static enum kl_rc track_read(struct kl__dml *d, struct kl_table *t, const struct kl__parent_entry *entry) {
+    return d->w->kind == KL__PRIVATE ? d->w->record_foreign_key_read(d->w, t, d->user, entry, d->err) : KL_OK;
+}
+
+/* Locks the key of the parent with these values. Returns KL_E_NOT_FOUND if there is no such parent. */
+static enum kl_rc find_parent(struct kl__dml *d, const struct kl_reference *r, const struct kl_val *vals) {
+    struct kl__parent_entry entry;
+    struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+    bool possible = kl__parent_entry(r, &d->scope, vals, &d->w->scratch, &entry);
+    kl_arena_rewind(&d->w->scratch, mark);
+    if (!possible) {
+        return KL_E_NOT_FOUND;
+    }
+    KL_TRY(kl__parent_find(NULL, d->shard->batch, NULL, &entry, d->err));
+    KL_TRY(kl__dml_lock(d, r->parent, entry.cf, &entry.key, KL_LOCK_KEY_SHARE));
+    return track_read(d, r->parent, &entry);
+}
+
+static enum kl_rc each_child(struct kl__dml *d, struct kl__children c) {
+    c.rows = &d->keys->rows;
+    if (c.values != NULL) {
+        KL_TRY(track_read(d, c.reference->child, NULL));
+    }
+    return kl__each_child(d, &c);
+}
+
+/* ---- recording written rows ---- */
+
+static bool key_changes(
+    const struct kl_reference *r, const uint16_t *cols, const struct kl_val *a, const struct kl_val *b) {
+    for (size_t i = 0; i < r->key->n_cols; i++) {
+        if (!kl_val_same(&a[cols[i]], &b[cols[i]])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static enum kl_rc record_value(
+    struct kl__dml *d, const struct link *l, struct kl__key_value value, struct values *list) {
+    struct kl_arena *arena = &d->keys->arena;
+    struct kl__key_value *v = KL_ARENA_NEW(arena, struct kl__key_value);
+    if (v == NULL) {
+        return fail_too_large(d);
+    }
+    v->from_child = value.from_child;
+    v->vals = copy_values(arena, value.vals, l->r.key->n_cols);
+    v->new_vals = value.new_vals != NULL ? copy_values(arena, value.new_vals, l->r.key->n_cols) : NULL;
+    append(list, v);
+    return v->vals != NULL && (v->new_vals != NULL) == (value.new_vals != NULL) ? KL_OK : fail_too_large(d);
+}
+
+static bool is_deferred(const struct kl__writer *w, const struct kl_reference *r) {
+    for (const struct kl__key_mode *m = w->deferred.modes; m != NULL && r->key->rules.deferrable; m = m->next) {
+        if (m->key.name == NULL || (strcmp(m->key.name, r->key->name) == 0 && strcmp(m->key.ns, r->child->ns) == 0)) {
+            return m->deferred;
+        }
+    }
+    return r->key->rules.initially_deferred;
+}
+
+static bool should_defer(const struct kl__dml *d, const struct kl_reference *r) {
+    return d->cmd->keys >= KL__KEYS_LATER || (d->cmd->keys == KL__KEYS_AS_DECLARED && is_deferred(d->w, r));
+}
+
+/* Looks up the parent of a written child row. If there is none yet, records the value to be checked when the statement
+ * ends. */
+static enum kl_rc child_written(struct kl__dml *d, struct link *l, const struct kl_val *row) {
+    struct kl_val vals[KL_FOREIGN_KEY_COLS_MAX];
+    const struct kl__key_value value = {.vals = vals, .from_child = true};
+    size_t nulls = kl__key_values(&l->r, l->r.cols, row, vals);
+    if (nulls > 0) {
+        return l->r.key->rules.match_full && nulls < l->r.key->n_cols ? kl__fail_no_parent(&l->r, vals, d->err) : KL_OK;
+    }
+    enum kl_rc rc = find_parent(d, &l->r, vals);
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    if (d->cmd->rejected_rows != NULL && l->r.parent != l->r.child && !should_defer(d, &l->r)) {
+        /* report the missing parent now, so that COPY can report the line */
+        return fail_violation(&l->r, &value, hides_value(d, &l->r, &value), d->err);
+    }
+    return record_value(d, l, value, &l->unchecked);
+}
+
+static enum kl_rc parent_removed(
+    struct kl__dml *d, struct link *l, const struct kl_val *old_row, const struct kl_val *row) {
+    struct kl_val vals[KL_FOREIGN_KEY_COLS_MAX], new_vals[KL_FOREIGN_KEY_COLS_MAX];
+    if (kl__key_values(&l->r, l->r.parent_cols, old_row, vals) > 0) {
+        return KL_OK;
+    }
+    if (row != NULL) {
+        kl__key_values(&l->r, l->r.parent_cols, row, new_vals);
+    }
+    return record_value(
+        d, l, (struct kl__key_value){.vals = vals, .new_vals = row != NULL ? new_vals : NULL}, &l->removed);
+}
+
+enum kl_rc kl__keys_row(struct kl__dml *d, const struct kl_val *old_vals, const struct kl_val *vals) {
+    struct table_links *t;
+    if (d->t->n_foreign_keys == 0 && old_vals == NULL) {
+        return KL_OK;
+    }
+    if (d->w->cat_is_ahead) {
+        return KL_E_STALE_PLAN;
+    }
+    KL_TRY(find_links(d, d->t, &t));
+    for (size_t i = 0; vals != NULL && i < d->t->n_foreign_keys; i++) {
+        struct link *l = t->parents[i];
+        if (old_vals == NULL || key_changes(&l->r, l->r.cols, old_vals, vals)) {
+            KL_TRY(child_written(d, l, vals));
+        }
+    }
+    for (size_t i = 0; old_vals != NULL && i < t->n_children; i++) {
+        struct link *l = t->children[i];
+        if (vals == NULL || key_changes(&l->r, l->r.parent_cols, old_vals, vals)) {
+            KL_TRY(parent_removed(d, l, old_vals, vals));
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- referential actions ---- */
+
+static bool may_be_null(const struct kl_reference *r) {
+    bool all = true;
+    for (size_t i = 0; i < r->key->n_cols; i++) {
+        all &= r->child->cols[r->cols[i]].nullable;
+    }
+    return all;
+}
+
+/* Returns the action for a value removed from a parent. A foreign key must never block an erasure, so unless the delete
+ * cascades anyway, the reference is set to NULL if possible, and the child row is deleted otherwise. */
+static enum kl_key_action action_of(
+    const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
+    enum kl_key_action a = v->new_vals != NULL ? r->key->rules.on_update : r->key->rules.on_delete;
+    if (d->cmd->ctx->is_erasure && (a != KL_KEY_CASCADE || v->new_vals != NULL)) {
+        return may_be_null(r) ? KL_KEY_SET_NULL : KL_KEY_CASCADE;
+    }
+    return d->cmd->keys == KL__KEYS_NO_ACTIONS || d->cmd->bound->plan->truncate ? KL_KEY_NO_ACTION : a;
+}
+
+static const struct kl__key_value every_row; /* sentinel value list that selects every child row */
+
+/* The child rows affected by one foreign key in one round of referential actions, and the synthetic statement that
+ * writes them. */
+struct acting {
+    struct kl__dml *d;
+    const struct kl_reference *r;
+    struct child_row {
+        struct child_row *next;
+        const struct kl__key_value *value;
+        int64_t seq;
+    } * first, **end;
+    const struct link *triggers; /* holds the child table's compiled triggers; NULL if none can fire */
+    struct kl__dml child;
+    struct kl__write write;
+    struct kl_bound bound;
+    struct kl_plan plan;
+    struct kl_plan_write checks;
+    const struct kl_expr *defaults[KL_FOREIGN_KEY_COLS_MAX];
+    bool is_bound;
+};
+
+static enum kl_rc record_child(void *ctx, const struct kl__key_value *value, int64_t seq) {
+    struct acting *a = ctx;
+    struct child_row *row = KL_ARENA_NEW(&a->d->keys->arena, struct child_row);
+    if (row == NULL) {
+        return fail_too_large(a->d);
+    }
+    *row = (struct child_row){.value = value, .seq = seq};
+    *a->end = row;
+    a->end = &row->next;
+    return KL_OK;
+}
+
+/* Binds the child table's CHECK constraints and the default expressions of the foreign key columns. */
+static enum kl_rc bind_expressions(struct acting *a) {
+    const struct kl_table *t = a->r->child;
+    struct kl_arena *arena = &a->d->keys->arena;
+    struct kl_expr *e = NULL;
+    a->checks.checks = KL_ARENA_ARRAY(arena, const struct kl_expr *, t->n_checks + 1);
+    if (a->checks.checks == NULL) {
+        return fail_too_large(a->d);
+    }
+    for (size_t i = 0; i < t->n_checks; i++) {
+        KL_TRY(kl_sql_bind_check(t, kl_slice_str(t->checks[i].expr), arena, &e, a->d->err));
+        a->checks.checks[a->checks.n_checks++] = e;
+    }
+    for (size_t i = 0; i < a->r->key->n_cols; i++) {
+        const struct kl_column *c = &t->cols[a->r->cols[i]];
+        if (c->def.kind == KL_DEFAULT_EXPR) {
+            KL_TRY(kl_sql_bind_default(c, arena, &e, a->d->err));
+        }
+        a->defaults[i] = e;
+    }
+    a->is_bound = true;
+    return KL_OK;
+}
+
+/* Sets the foreign key columns in vals to the parent's new values, NULL or their defaults, depending on the action.
+ * Fails if that would change the primary key. */
+static enum kl_rc set_columns(
+    struct acting *a, enum kl_key_action action, const struct kl__key_value *value, struct kl_val *vals) {
+    struct kl__dml *d = &a->child;
+    for (size_t i = 0; i < a->r->key->n_cols; i++) {
+        const struct kl_column *c = &d->t->cols[a->r->cols[i]];
+        struct kl_val v = action == KL_KEY_CASCADE ? value->new_vals[i] : kl_val_null(c->type.id);
+        bool changed = false;
+        if (action == KL_KEY_SET_DEFAULT) {
+            KL_TRY(kl_sql_eval_default(c, a->defaults[i], &d->ev, &v, d->err));
+        }
+        KL_TRY(kl_sql_assign(c, &d->ev, v, &vals[a->r->cols[i]], &changed, d->err));
+        if (changed && c->pk_pos != 0) {
+            return kl_fail(d->err, KL_E_EXEC,
+                "foreign key \"%s\" cannot modify primary key column \"%s\" of table \"%s\"", a->r->key->name, c->name,
+                d->t->qualified.ptr);
+        }
+    }
+    return KL_OK;
+}
+
+/* Compiles the child table's triggers if the actions for `values` can fire any. Statement-level triggers fire even if
+ * there is no child row. */
+static enum kl_rc bind_triggers(struct acting *a, const struct kl__key_value *values) {
+    struct kl__dml *d = &a->child;
+    struct link *l;
+    bool fires = false;
+    for (size_t i = 0; values != NULL && i < d->t->n_triggers; i++) {
+        fires |= a->first != NULL || !(d->t->triggers[i].type & KL_TRIGGER_ROW);
+    }
+    if (!fires || !a->d->cmd->bound->plan->write->fires_triggers) {
+        return KL_OK;
+    }
+    if (!kl__writer_may_wait(d->w)) {
+        return KL_E_COSTLY; /* compiling functions can be too slow for a writer thread */
+    }
+    KL_TRY(find_link(d, d->t, a->r->key, &l));
+    if (!l->has_bound_triggers) {
+        struct kl_arena *arena = d->cmd->triggers != NULL ? &d->cmd->triggers->arena : &d->keys->arena;
+        struct kl_sql_budget budget = {.until = d->cmd->ctx->until};
+        struct kl_session session;
+        const struct kl_sql_ctx ctx = {
+            .cat = d->w->cat, .session = kl_trigger_session(d->cmd->ctx->session, d->t, &session), .budget = &budget};
+        struct kl_trigger_event event = {d->t, KL_TRIGGER_UPDATE, a->r->cols, a->r->key->n_cols};
+        KL_TRY(kl_sql_bind_triggers(&ctx, &event, arena, &l->before_update, &l->after_update, d->err));
+        event.type = KL_TRIGGER_DELETE;
+        KL_TRY(kl_sql_bind_triggers(&ctx, &event, arena, &l->before_delete, &l->after_delete, d->err));
+        l->has_bound_triggers = true;
+    }
+    a->triggers = l;
+    for (const struct kl__key_value *v = values; v != NULL; v = v->next) {
+        if (v->new_vals == NULL && action_of(a->d, a->r, v) == KL_KEY_CASCADE) {
+            d->after_delete = l->after_delete;
+        } else {
+            d->after_update = l->after_update;
+        }
+    }
+    return kl__triggers_begin(d);
+}
+
+/* Fires the child table's BEFORE triggers for a referential action. `vals` is NULL for a deletion. PostgreSQL lets a
+ * trigger cancel the action and leave an orphan; here that is a violation of the key. */
+static enum kl_rc fire_triggers(struct acting *a, const struct kl_val *row, struct kl_val *vals) {
+    struct kl__dml *d = &a->child;
+    const struct link *l = a->triggers;
+    if (l == NULL) {
+        return KL_OK;
+    }
+    struct kl_trigger_row fired = {.old_values = row, .new_values = vals};
+    KL_TRY(kl_sql_fire_triggers(vals != NULL ? l->before_update : l->before_delete, d->t, &d->ev, &fired, d->err));
+    if (fired.is_skipped || (vals != NULL && !key_changes(a->r, a->r->cols, row, vals))) {
+        return kl__fail_has_children(a->r, NULL, d->err);
+    }
+    return KL_OK;
+}
+
+/* Applies the referential action to one child row, by deleting or updating it. */
+static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
+    struct kl__dml *d = &a->child;
+    size_t width = d->t->n_cols + 1;
+    enum kl_key_action action = x->value == &every_row ? KL_KEY_CASCADE : action_of(a->d, a->r, x->value);
+    struct kl_val *row = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, 2 * width), *vals = row + width;
+    struct kl_row_view view;
+    struct kl_slice bytes;
+    enum kl_rc rc = kl__dml_get_row(d, x->seq, &bytes);
+    if (rc == KL_E_NOT_FOUND) {
+        return kl_fail(d->err, KL_E_CORRUPT, "an entry of table \"%s\" points to a missing row", d->t->name);
+    }
+    KL_TRY(rc);
+    bytes = kl_arena_dup(&d->w->scratch, bytes);
+    if (row == NULL || bytes.ptr == NULL) {
+        return fail_too_large(d);
+    }
+    if (action == KL_KEY_CASCADE && (x->value->new_vals == NULL || d->cmd->ctx->is_erasure)) {
+        if (d->t->n_triggers > 0) {
+            KL_TRY(kl__dml_open_row(d, bytes, x->seq, &view, row));
+            KL_TRY(fire_triggers(a, row, NULL));
+        }
+        return kl__dml_delete(d, bytes, x->seq, row);
+    }
+    if (!a->is_bound) {
+        KL_TRY(bind_expressions(a));
+    }
+    KL_TRY(kl__dml_open_row(d, bytes, x->seq, &view, row));
+    KL_TRY(kl__dml_lock_row(d, &view.head, row, KL_LOCK_NO_KEY_UPDATE));
+    memcpy(vals, row, width * sizeof(*row));
+    KL_TRY(set_columns(a, action, x->value, vals));
+    if (!key_changes(a->r, a->r->cols, row, vals)) {
+        return kl__triggers_queue_row(d, row, vals);
+    }
+    KL_TRY(fire_triggers(a, row, vals));
+    return kl__dml_replace(d, bytes, &view, row, vals);
+}
+
+/* Finds the child rows that have one of the values, and then applies the referential action to each. */
+static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *values) {
+    struct acting a = {.d = d, .r = r, .end = &a.first};
+    KL_TRY(each_child(
+        d, (struct kl__children){
+               .reference = r, .values = values, .all = values == &every_row, .visit = record_child, .ctx = &a}));
+    if (a.first != NULL && d->w->kind == KL__ON_WRITER && kl__scope_is_closed(d->w->engine, &d->scope, r->child->id)) {
+        /* the child's partition is temporarily closed to writes, so retry with optimistic execution, which can wait for
+         * it */
+        return KL_E_COSTLY;
+    }
+    a.plan = (struct kl_plan){.kind = KL_PLAN_UPDATE, .table = r->child, .write = &a.checks};
+    a.bound.plan = &a.plan;
+    a.write =
+        (struct kl__write){.ctx = d->cmd->ctx, .bound = &a.bound, .keys = d->cmd->keys, .triggers = d->cmd->triggers};
+    a.child = (struct kl__dml){.cmd = &a.write,
+        .w = d->w,
+        .shard = d->shard,
+        .t = r->child,
+        .scope = d->scope,
+        .user = d->user,
+        .ev = d->ev,
+        .serials = d->serials,
+        .first_seq = d->first_seq,
+        .bytes = d->bytes,
+        .keys = d->keys,
+        .hides_values = is_hidden(d, r->child),
+        .err = d->err};
+    a.child.ev.serials = &a.child.serials;
+    KL_TRY(bind_triggers(&a, values));
+    for (const struct child_row *x = a.first; x != NULL; x = x->next) {
+        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        KL_TRY(kl__dml_check_stop(d, ++d->keys->rows));
+        KL_TRY(write_child(&a, x));
+        kl_arena_rewind(&d->w->scratch, mark);
+    }
+    d->bytes = a.child.bytes;
+    return kl__triggers_queue_statement(&a.child);
+}
+
+/* Runs the referential action for each removed key value, or queues the value for a later check. */
+static enum kl_rc act_on_removed(struct kl__dml *d, struct link *l) {
+    struct values acted = {0};
+    struct kl__key_value *v = l->removed.first;
+    l->removed = (struct values){0};
+    for (struct kl__key_value *next; v != NULL; v = next) {
+        enum kl_key_action action = action_of(d, &l->r, v);
+        next = v->next;
+        /* With SET DEFAULT, the default may be the removed key value itself, so that value must still be checked. */
+        if (action == KL_KEY_SET_DEFAULT) {
+            KL_TRY(record_value(d, l, *v, &l->unchecked));
+        }
+        if (action == KL_KEY_NO_ACTION) {
+            append(&l->unchecked, v);
+        } else if (action == KL_KEY_RESTRICT) {
+            append(&l->restricts, v);
+        } else {
+            append(&acted, v);
+        }
+    }
+    return write_children(d, &l->r, acted.first);
+}
+
+/* Executes TRUNCATE ... CASCADE by emptying every table that references an emptied table. The caller must be allowed to
+ * truncate each of them. */
+static enum kl_rc empty_children(struct kl__dml *d) {
+    const struct kl_session *s = d->cmd->ctx->session;
+    struct table_links *t;
+    KL_TRY(find_links(d, d->t, &t));
+    for (bool more = true; more;) {
+        more = false;
+        for (struct link *l = d->keys->links; l != NULL; l = l->next) {
+            bool reached = l->r.parent == d->t;
+            for (const struct link *other = d->keys->links; other != NULL; other = other->next) {
+                reached |= other->emptied && other->r.child == l->r.parent;
+            }
+            if (l->emptied || !reached) {
+                continue;
+            }
+            if (!kl_auth_may_truncate(s, l->r.child)) {
+                return kl_fail(d->err, KL_E_PERMISSION_DENIED, "permission denied to truncate table \"%s\"",
+                    l->r.child->qualified.ptr);
+            }
+            KL_TRY(kl__dml_check_truncate(d, l->r.child));
+            more = l->emptied = true;
+            KL_TRY(find_links(d, l->r.child, &t));
+            KL_TRY(write_children(d, &l->r, &every_row));
+        }
+    }
+    return KL_OK;
+}
+
+/* Runs referential actions until they remove no further key values. Also handles TRUNCATE CASCADE. */
+static enum kl_rc run_actions(struct kl__dml *d) {
+    const struct kl_plan *p = d->cmd->bound != NULL ? d->cmd->bound->plan : NULL;
+    if (p != NULL && p->truncate && p->cascade) {
+        KL_TRY(empty_children(d));
+    }
+    for (bool more = true; more;) {
+        more = false;
+        for (struct link *l = d->keys->links; l != NULL; l = l->next) {
+            if (l->removed.first != NULL) {
+                more = true;
+                KL_TRY(act_on_removed(d, l));
+            }
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- checks ---- */
+
+struct checking {
+    struct kl__dml *d;
+    const struct kl_reference *r;
+    bool may_defer;
+};
+
+/* Defers the check of a value until the commit. Returns KL_E_COSTLY on a writer thread, because only an optimistic
+ * transaction can store deferred checks. */
+static enum kl_rc defer_check(struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
+    struct kl__writer *w = d->w;
+    if (w->kind != KL__PRIVATE) {
+        return KL_E_COSTLY;
+    }
+    struct kl__deferred_check *c = KL_ARENA_NEW(&w->drain, struct kl__deferred_check);
+    if (c == NULL) {
+        return fail_too_large(d);
+    }
+    *c = (struct kl__deferred_check){.next = w->deferred.checks,
+        .child = r->child->id,
+        .key = kl_arena_dup(&w->drain, kl_slice_str(r->key->name)).ptr,
+        .user = kl_arena_dup(&w->drain, d->user),
+        .value = {.vals = copy_values(&w->drain, v->vals, r->key->n_cols), .from_child = v->from_child},
+        .n_vals = r->key->n_cols,
+        .is_shared = r->child->type == KL_TABLE_SHARED,
+        .hidden = hides_value(d, r, v)};
+    if (c->key == NULL || c->user.ptr == NULL || c->value.vals == NULL) {
+        return fail_too_large(d);
+    }
+    w->deferred.checks = c;
+    return KL_OK;
+}
+
+static enum kl_rc found_orphan(void *ctx, const struct kl__key_value *v, int64_t seq) {
+    const struct checking *c = ctx;
+    (void)seq;
+    return c->may_defer ? defer_check(c->d, c->r, v)
+                        : fail_violation(c->r, v, c->d->hides_values || hides_value(c->d, c->r, v), c->d->err);
+}
+
+static enum kl_rc find_orphans(
+    struct kl__dml *d, const struct kl_reference *r, const struct values *list, bool may_defer) {
+    struct checking c = {d, r, may_defer};
+    return each_child(
+        d, (struct kl__children){
+               .reference = r, .values = list->first, .one_each = true, .visit = found_orphan, .ctx = &c});
+}
+
+/* Checks the values recorded for one foreign key. A value that was just written to a child can be deferred without
+ * searching for that child. */
+static enum kl_rc check_link(struct kl__dml *d, struct link *l) {
+    struct values missing = {0};
+    bool may_defer = should_defer(d, &l->r);
+    KL_TRY(find_orphans(d, &l->r, &l->restricts, false));
+    for (struct kl__key_value *v = l->unchecked.first, *next; v != NULL; v = next) {
+        next = v->next;
+        KL_TRY(kl__dml_check_stop(d, ++d->keys->rows));
+        enum kl_rc rc = find_parent(d, &l->r, v->vals);
+        if (rc != KL_E_NOT_FOUND) {
+            KL_TRY(rc);
+        } else if (v->from_child && may_defer) {
+            KL_TRY(defer_check(d, &l->r, v));
+        } else if (v->from_child && d->cmd->bound != NULL && d->cmd->bound->plan->kind == KL_PLAN_INSERT &&
+                   d->cmd->bound->plan->insert->conflict == NULL) {
+            /* Report the violation without searching for the child row, which must still exist because a plain INSERT
+             * removes no rows. */
+            return fail_violation(&l->r, v, hides_value(d, &l->r, v), d->err);
+        } else {
+            append(&missing, v);
+        }
+    }
+    return find_orphans(d, &l->r, &missing, may_defer);
+}
+
+/* ---- statements ---- */
+
+static void begin_keys(struct kl__dml *d) {
+    d->keys = kl_xcalloc(1, sizeof(*d->keys));
+    kl_arena_init(&d->keys->arena, ARENA_BYTES);
+    d->keys->arena.charge = d->w->scratch.charge;
+}
+
+void kl__keys_begin(struct kl__dml *d) {
+    if (d->t->n_foreign_keys > 0 || d->t->n_children > 0) {
+        begin_keys(d);
+    }
+}
+
+enum kl_rc kl__keys_end(struct kl__dml *d, enum kl_rc rc) {
+    if (d->keys == NULL) {
+        return rc;
+    }
+    rc = rc == KL_OK ? run_actions(d) : rc;
+    for (struct link *l = d->keys->links; rc == KL_OK && l != NULL; l = l->next) {
+        rc = check_link(d, l);
+    }
+    kl_arena_deinit(&d->keys->arena);
+    free(d->keys);
+    d->keys = NULL;
+    return rc;
+}
+
+/* ---- transactions ---- */
+
+static bool same_scope(const struct kl__deferred_check *a, const struct kl__deferred_check *b) {
+    return a->hidden == b->hidden && kl_slice_eq(a->user, b->user) && a->is_shared == b->is_shared;
+}
+
+/* Queues a deferred check to be run. Ignores it if its foreign key has been dropped, or if the key is still deferred
+ * and `all` is false. */
+static enum kl_rc queue_deferred(struct kl__dml *d, const struct kl__deferred_check *c, bool all) {
+    struct kl_table *child = kl_cat_table_by_id(d->w->cat, c->child);
+    const struct kl_foreign_key *key = child != NULL ? kl_table_foreign_key(child, kl_slice_str(c->key)) : NULL;
+    struct link *l;
+    if (key == NULL || key->n_cols != c->n_vals) {
+        return KL_OK;
+    }
+    d->t = child;
+    d->scope = kl_table_scope(child, c->user, d->w->engine->user_shards);
+    d->shard = kl__writer_shard(d->w, d->scope.shard);
+    KL_TRY(find_link(d, child, key, &l));
+    if (!all && is_deferred(d->w, &l->r)) {
+        return KL_OK;
+    }
+    struct values one = {0};
+    KL_TRY(record_value(d, l, c->value, &one));
+    one.first->next = l->unchecked.first; /* prepend, so that the oldest value is checked first */
+    l->unchecked.first = one.first;
+    return KL_OK;
+}
+
+enum kl_rc kl__keys_check_deferred(struct kl__writer *w, struct kl__context *ctx, bool all, struct kl_err *err) {
+    struct kl__write write = {.ctx = ctx, .keys = KL__KEYS_NOW};
+    if (w->deferred.checks != NULL && w->cat_is_ahead) {
+        return KL_E_STALE_PLAN;
+    }
+    for (const struct kl__deferred_check *first = w->deferred.checks, *c; first != NULL; first = c) {
+        struct kl__dml d = {.cmd = &write, .w = w, .user = first->user, .hides_values = first->hidden, .err = err};
+        enum kl_rc rc = KL_OK;
+        begin_keys(&d);
+        for (c = first; rc == KL_OK && c != NULL && same_scope(c, first); c = c->next) {
+            rc = queue_deferred(&d, c, all);
+        }
+        KL_TRY(kl__keys_end(&d, rc));
+    }
+    w->deferred.checks = all ? NULL : w->deferred.checks;
+    return KL_OK;
+}
+
+enum kl_rc kl__keys_set_mode(
+    struct kl__writer *w, struct kl__context *ctx, const struct kl_plan *p, struct kl_err *err) {
+    const struct kl_plan_constraints *c = p->constraints;
+    for (size_t i = 0; i < KL_MAX(c->n, (size_t)1); i++) {
+        struct kl__key_mode *m = KL_ARENA_NEW(&w->drain, struct kl__key_mode);
+        if (m != NULL && c->n > 0) {
+            m->key.ns = kl_arena_dup(&w->drain, kl_slice_str(c->keys[i].ns)).ptr;
+            m->key.name = kl_arena_dup(&w->drain, kl_slice_str(c->keys[i].name)).ptr;
+        }
+        if (m == NULL || (c->n > 0 && (m->key.ns == NULL || m->key.name == NULL))) {
+            return kl_fail(err, KL_E_TOO_LARGE, "the transaction exceeds its memory limit");
+        }
+        m->deferred = c->deferred;
+        m->next = c->n > 0 ? w->deferred.modes : NULL;
+        w->deferred.modes = m;
+    }
+    return c->deferred ? KL_OK : kl__keys_check_deferred(w, ctx, false, err);
+}

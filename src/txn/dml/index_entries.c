@@ -1,0 +1,180 @@
+/* Maintains the entries of secondary indexes, and those of files through file_uses.c. Runs on the writer of the rows'
+ * shard. See store.h for the formats.
+ *
+ * Writers maintain all indexes of a table, including one that is being built. The builder (index_build.c) adds entries
+ * for the existing rows, and may find identical entries that a writer has already added. An entry contains the row's
+ * _seq, so every update rewrites it, even if the indexed columns are unchanged. */
+#include "auth/privilege.h"
+#include "txn/dml/dml.h"
+
+#define SEQ_BYTES 8
+
+enum kl_rc kl__index_key(const struct kl_index *ix, const struct kl_scope *scope, const struct kl_val *vals,
+    int64_t seq, struct kl_buf *tmp, struct kl_key *ret, bool *ret_sole, struct kl_err *err) {
+    struct kl_val cols[KL_INDEX_COLS_MAX];
+    bool nulls = false;
+    for (size_t i = 0; i < ix->n_cols; i++) {
+        cols[i] = vals[ix->cols[i]];
+        nulls = nulls || cols[i].null;
+    }
+    kl_buf_clear(tmp);
+    enum kl_rc rc = kl_index_encode(cols, ix->n_cols, tmp, err);
+    if (rc != KL_OK) {
+        kl_err_prefix(err, "index \"%s\"", ix->name);
+        return rc;
+    }
+    *ret_sole = ix->unique && !nulls;
+    kl_key_index(ret, scope, ix->id, kl_buf_view(tmp), *ret_sole ? 0 : seq);
+    return KL_OK;
+}
+
+void kl__index_put(struct kl_batch *b, const struct kl_key *k, bool sole, int64_t seq) {
+    uint64_t be = __builtin_bswap64((uint64_t)seq);
+    struct kl_slice value = sole ? kl_slice((const char *)&be, SEQ_BYTES) : KL_SLICE_NONE;
+    kl_batch_put_seq(b, KL_CF_IDX, kl_key_view(k), value, sole ? KL_SEQ_IN_VALUE : KL_SEQ_IN_KEY);
+}
+
+enum kl_rc kl__index_owner(
+    struct kl_batch *b, const struct kl_key *k, struct kl_buf *tmp, int64_t *ret_seq, struct kl_err *err) {
+    kl_buf_clear(tmp);
+    KL_TRY(kl_batch_get(b, KL_CF_IDX, kl_key_view(k), tmp, err));
+    struct kl_reader r;
+    kl_reader_init(&r, kl_buf_view(tmp));
+    *ret_seq = (int64_t)kl_read_be64(&r);
+    return r.failed ? kl_fail(err, KL_E_CORRUPT, "an index entry is corrupt") : KL_OK;
+}
+
+enum kl_rc kl__dml_fail_unique(
+    struct kl__dml *d, const char *constraint, const uint16_t *cols, size_t n, const struct kl_val *vals) {
+    struct kl_buf names, values;
+    if (d->policy_state != NULL || d->hides_values || d->cmd->ctx->session->in_definer ||
+        !kl_auth_has_privilege(d->cmd->ctx->session, d->t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE)) {
+        /* Omit the key values from the error, because an UPDATE or a SECURITY DEFINER function may write values
+         * that the caller is not allowed to read. */
+        return kl_fail_state(d->err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
+            "duplicate key value violates unique constraint \"%s\"", constraint);
+    }
+    kl_buf_init(&names, 4096);
+    kl_buf_init(&values, 4096);
+    for (size_t i = 0; i < n; i++) {
+        kl_buf_puts(&names, i > 0 ? ", " : "");
+        kl_buf_puts(&names, d->t->cols[cols[i]].name);
+        kl_buf_puts(&values, i > 0 ? ", " : "");
+        kl_val_to_text(&vals[cols[i]], &values);
+    }
+    kl_fail_state(d->err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
+        "duplicate key value violates unique constraint \"%s\": Key (%.*s)=(%.*s) already exists", constraint,
+        KL_FMT(kl_buf_view(&names)), KL_FMT(kl_utf8_cut(kl_buf_view(&values), 200)));
+    kl_buf_deinit(&names);
+    kl_buf_deinit(&values);
+    return KL_E_CONSTRAINT;
+}
+
+enum kl_rc kl__index_find(struct kl__dml *d, const struct kl_index *ix, const struct kl_val *vals, int64_t *ret_seq) {
+    struct kl_key k;
+    bool sole;
+    KL_TRY(kl__index_key(ix, &d->scope, vals, 0, &d->w->idx, &k, &sole, d->err));
+    return sole ? kl__index_owner(d->shard->batch, &k, &d->w->value, ret_seq, d->err) : KL_E_NOT_FOUND;
+}
+
+/* Returns the _seq of the row that a unique entry points to. While the index is being built, the entry is added to the
+ * read set, because the builder may add it between the transaction's snapshot and its commit. */
+static enum kl_rc find_owner(struct kl__dml *d, const struct kl_index *ix, const struct kl_key *k, int64_t *ret_owner) {
+    enum kl_rc rc = kl__index_owner(d->shard->batch, k, &d->w->value, ret_owner, d->err);
+    if (ix->state == KL_INDEX_BUILDING && (rc == KL_OK || rc == KL_E_NOT_FOUND)) {
+        KL_TRY(kl__writer_track_read(d->w, d->shard, KL_CF_IDX, kl_key_view(k),
+            rc == KL_OK ? kl_buf_view(&d->w->value) : KL_SLICE_NONE, d->err));
+    }
+    return rc;
+}
+
+/* Deletes a row's index entry. In a unique index that is being built, the entry may point to another row with the same
+ * values, if the builder has not yet seen both rows. Such an entry is kept. */
+static enum kl_rc drop_entry(
+    struct kl__dml *d, const struct kl_index *ix, const struct kl_key *k, bool sole, int64_t seq) {
+    int64_t owner;
+    if (sole && ix->state == KL_INDEX_BUILDING) {
+        enum kl_rc rc = find_owner(d, ix, k, &owner);
+        if (rc != KL_E_NOT_FOUND && (rc != KL_OK || owner != seq)) {
+            /* Keep an entry that points to another row. A missing entry is still deleted below, because the index build
+             * may add it before the commit. */
+            return rc;
+        }
+    }
+    if (sole) {
+        KL_TRY(kl__dml_lock(d, d->t, KL_CF_IDX, k, KL_LOCK_UPDATE));
+        kl_batch_del(d->shard->batch, KL_CF_IDX, kl_key_view(k));
+    } else {
+        kl_batch_del_seq(d->shard->batch, KL_CF_IDX, kl_key_view(k));
+    }
+    return KL_OK;
+}
+
+/* Writes a row's entry in one index, replacing the entry of its old version and checking uniqueness. old_vals is NULL
+ * for a new row. */
+static enum kl_rc move_entry(struct kl__dml *d, const struct kl_index *ix, const struct kl_val *old_vals,
+    int64_t old_seq, const struct kl_val *vals, int64_t seq) {
+    struct kl_key was, is;
+    bool was_sole = false, sole, same = false;
+    int64_t owner;
+    KL_TRY(kl__index_key(ix, &d->scope, vals, seq, &d->w->idx, &is, &sole, d->err));
+    if (old_vals != NULL) {
+        KL_TRY(kl__index_key(ix, &d->scope, old_vals, old_seq, &d->w->idx, &was, &was_sole, d->err));
+        same = sole && was_sole && kl_slice_eq(kl_key_view(&was), kl_key_view(&is));
+        if (!same) {
+            KL_TRY(drop_entry(d, ix, &was, was_sole, old_seq));
+        }
+    }
+    if (sole && (!same || ix->state == KL_INDEX_BUILDING)) {
+        enum kl_rc rc = find_owner(d, ix, &is, &owner);
+        if (rc == KL_OK && !(same && owner == old_seq)) {
+            KL_TRY(kl__dml_lock(d, d->t, KL_CF_IDX, &is, KL_LOCK_KEY_SHARE)); /* waits for a pending removal */
+            return kl__dml_fail_unique(d, ix->name, ix->cols, ix->n_cols, vals);
+        }
+        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+            return rc;
+        }
+    }
+    if (sole && !same) {
+        KL_TRY(kl__dml_lock(d, d->t, KL_CF_IDX, &is, KL_LOCK_UPDATE));
+    }
+    kl__index_put(d->shard->batch, &is, sole, seq);
+    return KL_OK;
+}
+
+/* Returns true if writers maintain the index. Search indexes are updated later instead (storage/index/). */
+static bool has_entries(const struct kl_index *ix) { return ix->method == KL_INDEX_BTREE; }
+
+enum kl_rc kl__index_row_added(struct kl__dml *d, const struct kl_val *vals, int64_t seq) {
+    for (size_t i = 0; i < d->t->n_indexes; i++) {
+        if (has_entries(&d->t->indexes[i])) {
+            KL_TRY(move_entry(d, &d->t->indexes[i], NULL, 0, vals, seq));
+        }
+    }
+    return kl__files_row_added(d, vals, seq);
+}
+
+enum kl_rc kl__index_row_changed(
+    struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq, const struct kl_val *vals, int64_t seq) {
+    for (size_t i = 0; i < d->t->n_indexes; i++) {
+        if (has_entries(&d->t->indexes[i])) {
+            KL_TRY(move_entry(d, &d->t->indexes[i], old_vals, old_seq, vals, seq));
+        }
+    }
+    kl__files_row_removed(d, old_vals, old_seq, vals);
+    return kl__files_row_added(d, vals, seq);
+}
+
+enum kl_rc kl__index_row_removed(struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq) {
+    for (size_t i = 0; i < d->t->n_indexes; i++) {
+        struct kl_key k;
+        bool sole;
+        if (!has_entries(&d->t->indexes[i])) {
+            continue;
+        }
+        KL_TRY(kl__index_key(&d->t->indexes[i], &d->scope, old_vals, old_seq, &d->w->idx, &k, &sole, d->err));
+        KL_TRY(drop_entry(d, &d->t->indexes[i], &k, sole, old_seq));
+    }
+    kl__files_row_removed(d, old_vals, old_seq, NULL);
+    return KL_OK;
+}

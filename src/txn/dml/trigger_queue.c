@@ -1,0 +1,114 @@
+/* Queues the events of AFTER triggers. See trigger_queue.h. */
+#include "sql/exec/trigger_session.h"
+#include "txn/dml/trigger_queue.h"
+
+#define QUEUE_BYTES ((size_t)512 << 20)
+
+_Static_assert(KL_TRIGGERS_MAX <= 64, "an event has one bit per trigger");
+
+void kl__trigger_queue_init(struct kl__trigger_queue *queue, struct kl_charge *charge) {
+    *queue = (struct kl__trigger_queue){0};
+    kl_arena_init(&queue->arena, QUEUE_BYTES);
+    queue->arena.charge = charge;
+}
+
+void kl__trigger_queue_clear(struct kl__trigger_queue *queue) {
+    kl_arena_deinit(&queue->arena);
+    queue->first = queue->last = queue->last_statement = NULL;
+}
+
+enum kl_rc kl__triggers_begin(const struct kl__dml *d) {
+    if (d->cmd->triggers != NULL || (d->after_insert == NULL && d->after_update == NULL && d->after_delete == NULL)) {
+        return KL_OK;
+    }
+    return kl_fail(d->err, kl__writer_may_wait(d->w) ? KL_E_UNSUPPORTED : KL_E_COSTLY,
+        "this statement cannot fire the AFTER triggers of table %s", d->t->qualified.ptr);
+}
+
+static enum kl_rc fail_too_large(struct kl__dml *d) {
+    kl_fail(d->err, KL_E_TOO_LARGE, "the rows for AFTER triggers exceed the statement's memory limit");
+    kl_err_hint(d->err, "Change fewer rows at a time.");
+    return KL_E_TOO_LARGE;
+}
+
+/* Copies a row, which may be NULL, into the queue. Returns false if the queue is full. */
+static bool copy_row(struct kl__dml *d, const struct kl_val *vals, struct kl_val **ret) {
+    struct kl_arena *arena = &d->cmd->triggers->arena;
+    *ret = vals != NULL ? KL_ARENA_ARRAY(arena, struct kl_val, d->t->n_cols + 1) : NULL;
+    for (size_t i = 0; vals != NULL && i < d->t->n_cols; i++) {
+        if (*ret == NULL || !kl_val_dup(arena, &vals[i], &(*ret)[i])) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Evaluates the WHEN conditions of an event, and appends a copy of it to the queue if any trigger fires. */
+static enum kl_rc add_event(struct kl__dml *d, struct kl__trigger_event event, bool is_row) {
+    struct kl__trigger_queue *queue = d->cmd->triggers;
+    struct kl_session session;
+    struct kl_eval ev = d->ev;
+    ev.session = kl_trigger_session(ev.session, d->t, &session);
+    unsigned i = 0;
+    for (const struct kl_bound_trigger *trigger = event.triggers; trigger != NULL; trigger = trigger->next, i++) {
+        bool fires = false;
+        if (trigger->is_per_row == is_row) {
+            KL_TRY(kl_sql_test_trigger(trigger, &event.row, &ev, &fires, d->err));
+        }
+        event.mask |= (uint64_t)fires << i;
+    }
+    if (event.mask == 0) {
+        return KL_OK;
+    }
+
+    struct kl__trigger_event *copy = KL_ARENA_NEW(&queue->arena, struct kl__trigger_event);
+    struct kl_val *old_values, *new_values;
+    if (copy == NULL || !copy_row(d, event.row.old_values, &old_values) ||
+        !copy_row(d, event.row.new_values, &new_values)) {
+        return fail_too_large(d);
+    }
+    *copy = event;
+    copy->row = (struct kl_trigger_row){.old_values = old_values, .new_values = new_values};
+    *(queue->last != NULL ? &queue->last->next : &queue->first) = copy;
+    queue->last = copy;
+    if (is_row) {
+        return KL_OK;
+    }
+
+    /* Foreign key actions and WITH items can write a table repeatedly. As in PostgreSQL, only the last event fires. */
+    for (struct kl__trigger_event *earlier = queue->last_statement; earlier != NULL;
+         earlier = earlier->previous_statement) {
+        if (earlier->table == event.table && earlier->type == event.type) {
+            earlier->mask = 0;
+            break;
+        }
+    }
+    copy->previous_statement = queue->last_statement;
+    queue->last_statement = copy;
+    return KL_OK;
+}
+
+enum kl_rc kl__triggers_queue_row(struct kl__dml *d, const struct kl_val *old_vals, const struct kl_val *vals) {
+    const struct kl_bound_trigger *triggers = d->after_insert;
+    if (old_vals != NULL) {
+        triggers = vals != NULL ? d->after_update : d->after_delete;
+    }
+    if (triggers == NULL) {
+        return KL_OK;
+    }
+    const struct kl_trigger_row row = {.old_values = old_vals, .new_values = (struct kl_val *)vals};
+    return add_event(d, (struct kl__trigger_event){.triggers = triggers, .row = row}, true);
+}
+
+static enum kl_rc add_statement(struct kl__dml *d, const struct kl_bound_trigger *triggers, enum kl_trigger_type type) {
+    return add_event(d, (struct kl__trigger_event){.triggers = triggers, .table = d->t->id, .type = type}, false);
+}
+
+enum kl_rc kl__triggers_queue_statement(struct kl__dml *d) {
+    if (d->t->n_triggers == 0) {
+        return KL_OK;
+    }
+    KL_TRY(add_statement(d, d->after_delete, KL_TRIGGER_DELETE));
+    KL_TRY(add_statement(d, d->after_update, KL_TRIGGER_UPDATE));
+    return add_statement(d, d->after_insert, KL_TRIGGER_INSERT);
+}

@@ -1,0 +1,38 @@
+/* The events that a statement has queued for its AFTER triggers. request/after_triggers.c fires them when the statement
+ * ends. Only optimistic transactions have a queue, which belongs to the thread that runs the statement. */
+#ifndef KL_TXN_DML_TRIGGER_QUEUE_H
+#define KL_TXN_DML_TRIGGER_QUEUE_H
+
+#include "sql/exec/routine.h"
+#include "txn/dml/dml.h"
+
+/* One written row, or the end of one kind of write to a table. */
+struct kl__trigger_event {
+    struct kl__trigger_event *next;
+    const struct kl_bound_trigger *triggers; /* borrowed from the statement's plan, or stored in the queue's arena */
+    uint64_t mask;                           /* bit i is set if the i-th trigger fires */
+    struct kl_trigger_row row;
+    /* only for statement-level events */
+    struct kl__trigger_event *previous_statement;
+    uint32_t table;
+    enum kl_trigger_type type;
+};
+
+struct kl__trigger_queue {
+    struct kl_arena arena;
+    struct kl__trigger_event *first, *last, *last_statement;
+};
+
+/* Initializes an empty queue whose memory is accounted to `charge`. */
+void kl__trigger_queue_init(struct kl__trigger_queue *queue, struct kl_charge *charge);
+/* Frees all events. The queue can be used again. */
+void kl__trigger_queue_clear(struct kl__trigger_queue *queue);
+/* Checks that the caller of the write can fire its AFTER triggers. Returns KL_E_COSTLY on a writer thread. */
+enum kl_rc kl__triggers_begin(const struct kl__dml *d);
+/* Queues the row-level triggers whose conditions a written row satisfies. old_vals is NULL for an insertion, and vals
+ * for a deletion. Queues nothing if it fails. */
+enum kl_rc kl__triggers_queue_row(struct kl__dml *d, const struct kl_val *old_vals, const struct kl_val *vals);
+/* Queues the statement-level triggers of a write that has written all of its rows. */
+enum kl_rc kl__triggers_queue_statement(struct kl__dml *d);
+
+#endif

@@ -1,0 +1,170 @@
+/* Internal declarations shared by the files in this directory. */
+#ifndef KL_TXN_INTERNAL_H
+#define KL_TXN_INTERNAL_H
+
+#include "storage/archive/archive.h"
+#include "storage/scan/tiers.h"
+#include "txn/dml/foreign_keys.h"
+#include "txn/txn.h"
+
+/* A partition that a transaction reads or writes. */
+struct kl__txn_partition {
+    struct kl__txn_partition *next;
+    struct kl_table *table;           /* the table's definition in the catalog that the transaction uses */
+    struct kl_table *committed_table; /* the table's committed definition; NULL if the transaction created the table */
+    struct kl_scope scope;
+    /* user for whom the partition was first opened; for a SHARED table, `scope` does not identify a user */
+    struct kl_slice user;
+    int64_t seen;      /* newest _seq at the last validation; rows above it were written later by other transactions */
+    int64_t watermark; /* rows up to this _seq had been archived at the last validation */
+    int64_t horizon;   /* highest _seq up to which tombstones may have been purged, as of the last validation */
+    bool read;         /* true if the whole partition is in the read set */
+    bool written;      /* true if a completed statement has changed rows in the partition */
+    bool locked;       /* true if the transaction has locked rows of the partition without changing them */
+    /* `seen`, `horizon` and the time of the snapshot when the transaction first used the partition */
+    int64_t first_seen, first_horizon, first_ms;
+    bool used;     /* true if a statement has completed since the partition's rows were first used */
+    bool ddl_only; /* true if the transaction has altered or dropped the table, but has not used its rows */
+    /* fields used by foreign_keys.c */
+    bool related; /* true if a foreign key check has read rows of the partition */
+    /* Primary key and unique index entries of parent rows whose children the transaction has written. Each maps to the
+     * workspace's n_parents after it was added. */
+    struct kl_map needed_keys, needed_unique;
+    /* true if other transactions have replaced rows since the entries in needed_unique were read */
+    bool unique_in_doubt;
+};
+/* Returns true if writes of other transactions to the partition can cause a conflict. */
+static inline bool kl__txn_depends_on(const struct kl__txn_partition *p) {
+    return p->read || p->written || p->locked || p->related;
+}
+
+/* A hash set of _seq values. It holds the row versions that the transaction has replaced or deleted, and the first
+ * versions of those rows. */
+struct kl__seq_set {
+    int64_t *slots; /* hash table of _seq values; 0 marks a free slot */
+    size_t cap, n;  /* cap is a power of two, or 0 */
+};
+
+/* A row version that a transaction has locked but not replaced. */
+struct kl__locked_row {
+    int64_t seq, origin_seq;
+    bool is_key_share; /* true if only a deletion of the row is a conflict */
+};
+
+struct kl__workspace {
+    struct kl_engine *e;
+    int64_t begun_ns;
+    struct kl_snapshot *snap; /* current snapshot; NULL between kl__workspace_pause and the next kl__workspace_begin */
+    int64_t snap_ns;          /* monotonic time at which `snap` was taken */
+    struct kl_cat *cat;
+    struct kl_catalog *own; /* private catalog with the transaction's DDL changes; NULL if there are none */
+    /* the engine's first_id when the transaction began; that value changes with each new leadership */
+    int64_t first_id;
+    struct kl__txn_watch *watches;
+    bool reads_all_users; /* the read set includes the rows of all users, which cannot be validated */
+    int64_t validated_ms; /* wall-clock time of the last validation */
+    struct kl__writer writer;
+    /* private copies of the shards, which hold the transaction's changes; writer.n_own of them are in use */
+    struct kl__shard *shards;
+    struct kl_arena arena; /* holds the entries of `partitions` */
+    struct kl__txn_partition *partitions;
+    struct kl__seq_set replaced; /* row versions replaced by the transaction's first n_noted row changes */
+    size_t n_noted;
+    struct kl__locked_row *locked_rows;
+    size_t n_locked_rows, cap_locked_rows;
+    /* the versions in the first n_noted_locks of locked_rows that must not change, and that must not be deleted */
+    struct kl__seq_set locked, key_shared;
+    size_t n_noted_locks;
+    size_t n_parents; /* number of entries ever added to the partitions' needed_keys and needed_unique */
+    /* number of row changes when the transaction last stopped running statements (kl__workspace_leave) */
+    size_t n_left;
+    bool prepared;                  /* true if nothing has been written since kl__workspace_prepare */
+    struct kl_snowflake_block seqs; /* final _seq values of the transaction's rows; n is 0 before the commit */
+    int64_t change;                 /* ID of the commit in the undo history; 0 if there is none */
+    /* for each shard, the files to which a large transaction's changes were written before the commit, if any; NULL if
+     * no shard has such files */
+    struct kl_bulk **bulks;
+    struct kl_snowflake_block ahead; /* _seq values that were reserved in advance for the rows in `bulks` */
+    struct kl_task freeing;
+};
+
+/* ---- partition.c ---- */
+/* Returns the partition of a change. `last` is the partition of the previous change, which is tried first, or NULL. */
+struct kl__txn_partition *kl__txn_partition_of(
+    const struct kl__workspace *ws, const struct kl_change *c, struct kl__txn_partition *last);
+/* Returns a descriptor for reading the partition p at `snap`, which may be NULL. */
+struct kl__partition kl__txn_partition(
+    const struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl_snapshot *snap);
+/* Records the partition's newest _seq at the snapshot, and the _seq up to which rows were archived and tombstones
+ * removed. Later validations start from there. */
+enum kl_rc kl__txn_sync_partition(
+    const struct kl__workspace *ws, struct kl__txn_partition *p, struct kl_snapshot *snap, struct kl_err *err);
+/* Returns the transaction's private copy of the shard with this ID, which holds its changes. Creates it on first
+ * use. */
+struct kl__shard *kl__txn_open_shard(struct kl__workspace *ws, uint16_t id);
+
+/* ---- definitions.c ---- */
+/* Moves the transaction to the newest catalog, with its own DDL changes applied on top. Returns KL_E_CONFLICT if they
+ * conflict with committed changes. */
+enum kl_rc kl__txn_refresh_catalog(struct kl__workspace *ws, struct kl_err *err);
+/* Rolls the transaction's private catalog back to the saved state s, or closes it if it was created after s was
+ * saved. */
+void kl__txn_restore_definitions(struct kl__workspace *ws, struct kl_catalog_state *s);
+
+/* ---- watched_tables.c ---- */
+/* Validates the rows that other transactions have written since the last call to the tables whose definitions this one
+ * changes, and stores their number in *ret_n. Returns KL_E_CONFLICT if a row violates the new table definition. */
+enum kl_rc kl__txn_validate_watched(struct kl__workspace *ws, size_t *ret_n, struct kl_err *err);
+/* Stops recording other transactions' writes to the tables whose definitions this one changes, and frees the
+ * records. */
+void kl__txn_end_watches(struct kl__workspace *ws);
+
+/* ---- validate.c ---- */
+/* Returns true if the transaction had replaced this row version at the last call of kl__txn_note_replaced. */
+bool kl__txn_has_replaced(const struct kl__workspace *ws, int64_t seq);
+/* Validates the transaction against the commits visible in `snap`. On a writer thread, `snap` is NULL, and the store
+ * and the pending batches are read instead. *ret_new receives the number of new rows from other transactions. Returns
+ * KL_E_CONFLICT on a conflict, or KL_E_STALE_PLAN if a table has changed. */
+enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, size_t *ret_new, struct kl_err *err);
+/* Returns KL_E_CONFLICT if the transaction drops or renames a table or column, and another one has written to that
+ * table since this one first used its rows. Called on the writer thread while the other writers are paused. */
+enum kl_rc kl__txn_validate_migration(const struct kl__workspace *ws, struct kl_err *err);
+/* Records the row versions that the transaction has replaced or locked so far, for use in later validations. */
+void kl__txn_note_replaced(struct kl__workspace *ws);
+
+/* ---- locked_rows.c ---- */
+/* Makes the transaction depend on a row version that it has locked. This is the private writer's record_locked_row
+ * callback. */
+enum kl_rc kl__txn_record_locked_row(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
+    const struct kl_row_head *head, enum kl_lock_mode mode, struct kl_err *err);
+
+/* ---- foreign_keys.c ---- */
+/* Records that a foreign key check has read a partition of t, and which parent index entry it needs, if any. This is
+ * the private writer's record_foreign_key_read callback. */
+enum kl_rc kl__txn_relate(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
+    const struct kl__parent_entry *entry, struct kl_err *err);
+/* Checks whether a row that another transaction wrote would leave an orphan, in a partition that a foreign key check
+ * has read. Returns KL_E_CONFLICT if so. */
+enum kl_rc kl__txn_validate_related(const struct kl__workspace *ws, struct kl__txn_partition *p,
+    const struct kl_row_view *row, struct kl_arena *arena, struct kl_err *err);
+/* Checks that the unique index entries of the referenced parent rows still exist, and returns KL_E_CONFLICT if not.
+ * Called after the partition's last new row has been validated. */
+enum kl_rc kl__txn_validate_unique_parents(
+    struct kl__txn_partition *p, const struct kl__partition *now, struct kl_err *err);
+/* Returns true if a row that another transaction wrote satisfies the foreign keys that this transaction adds to t. */
+bool kl__txn_has_parents(const struct kl__workspace *ws, struct kl_table *t, const struct kl_scope *scope,
+    const struct kl_row_view *row, struct kl_arena *arena);
+/* Checks that other transactions have not removed rows of table t that are parents for the foreign keys that this
+ * transaction adds. Returns KL_E_CONFLICT if a parent row may have been removed. */
+enum kl_rc kl__txn_validate_watched_parent(
+    const struct kl__workspace *ws, const struct kl_table *t, const struct kl__watched *w, struct kl_err *err);
+
+/* ---- commit.c ---- */
+/* Adds delete marks to s->batch for the row versions that the transaction replaced and that were archived later, that
+ * is, with a _seq between p->watermark and `upto`. */
+void kl__txn_mark_archived(
+    struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl__shard *s, int64_t upto);
+/* Discards the files to which a large transaction's changes were written before its commit, if there are any. */
+void kl__txn_drop_bulks(struct kl__workspace *ws);
+
+#endif

@@ -1,0 +1,61 @@
+/* Connects row locks (shard/locks.h) with the validation and commit of a workspace. */
+#include "txn/internal.h"
+
+enum kl_rc kl__txn_record_locked_row(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
+    const struct kl_row_head *head, enum kl_lock_mode mode, struct kl_err *err) {
+    struct kl__workspace *ws = KL_CONTAINER_OF(w, struct kl__workspace, writer);
+    if (head->seq >= KL_PROVISIONAL_SEQ) {
+        return KL_OK; /* a row that the transaction wrote itself is already validated as a write */
+    }
+    KL_TRY(kl__workspace_open(ws, t, user, err));
+    kl__txn_partition_of(ws, &(struct kl_change){.table = t, .user = user}, NULL)->locked = true;
+    /* The list and the sets that are built from it have no memory limit, so their size is charged to the arena. */
+    if (kl_arena_alloc(&w->drain, 4 * sizeof(*ws->locked_rows)) == NULL) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the transaction exceeds its memory limit, because it locks too many rows");
+    }
+    KL_GROW(ws->locked_rows, ws->cap_locked_rows, ws->n_locked_rows + 1);
+    ws->locked_rows[ws->n_locked_rows++] =
+        (struct kl__locked_row){head->seq, head->origin_seq, mode == KL_LOCK_KEY_SHARE};
+    return KL_OK;
+}
+
+static enum kl_rc apply_nothing(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) { return KL_OK; }
+
+/* Blocks until the shard's writer thread has committed its pending batch. */
+static void await_pending_batch(struct kl_engine *e, uint16_t shard) {
+    struct kl__awaited a;
+    struct kl_err ignored; /* an error only means that the transaction's own commit may fail */
+    kl_pool_wait_begin();
+    kl__awaited_init(&a, e, shard, apply_nothing);
+    kl__awaited_end(&a, kl__cmd_post(&a.cmd), &ignored);
+    kl_pool_wait_end();
+}
+
+bool kl__workspace_is_outdated(struct kl__workspace *ws, struct kl__locker *locker, bool has_new_locks) {
+    struct kl_err ignored = {0}; /* the next validation reports errors other than a conflict */
+    size_t n;
+    for (uint16_t shard; kl__locks_next_unsettled(locker, &shard); has_new_locks = true) {
+        await_pending_batch(ws->e, shard);
+    }
+    if (!has_new_locks) {
+        return false;
+    }
+    struct kl_snapshot *snap = kl_snapshot_take(ws->e->o.store);
+    kl__txn_note_replaced(ws);
+    enum kl_rc rc = kl__txn_validate(ws, snap, &n, &ignored);
+    kl_snapshot_release(ws->e->o.store, snap);
+    return rc == KL_E_CONFLICT;
+}
+
+enum kl_rc kl__workspace_lock(
+    struct kl__workspace *ws, struct kl__writer *w, struct kl__locker *locker, struct kl_err *err) {
+    for (size_t i = 0; i < ws->writer.n_commit_locks; i++) {
+        const struct kl__lock *lock = &ws->writer.commit_locks[i];
+        if (kl__batch_needs_locks(&w->locks, lock->stripe)) {
+            KL_TRY(kl__batch_lock(&w->locks, locker, *lock));
+        }
+    }
+    return kl__batch_pin_locks(&w->locks, locker, err);
+}
+
+bool kl__workspace_has_locked_rows(const struct kl__workspace *ws) { return ws->n_locked_rows > 0; }

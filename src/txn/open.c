@@ -1,0 +1,435 @@
+/* The list of open transactions, with their limits and savepoints. See open.h. */
+#include "txn/open.h"
+
+#include <stdlib.h>
+
+/* how long a timed-out transaction stays listed, so that its client can learn why it ended */
+#define TIMED_OUT_NS ((int64_t)3600 * 1000000000)
+#define USER_SNAPSHOT_MS 60000 /* maximum age of a snapshot of the role `user` */
+
+struct kl__open_list {
+    pthread_mutex_t lock;
+    struct kl_map users; /* maps each user ID to a list of that user's struct kl__open_txn; protected by lock */
+};
+
+struct kl__open_list *kl__open_list_new(void) {
+    struct kl__open_list *l = kl_xcalloc(1, sizeof(*l));
+    pthread_mutex_init(&l->lock, NULL);
+    kl_map_init(&l->users);
+    return l;
+}
+
+/* ---- freeing transactions ---- */
+
+static void drop_savepoints(struct kl__open_txn *t, const struct kl__open_savepoint *until) {
+    while (t->savepoints != until) {
+        struct kl__open_savepoint *s = t->savepoints;
+        t->savepoints = s->below;
+        free(s->name);
+        free(s);
+    }
+}
+
+void kl__open_drop_changes(struct kl__open_txn *t) {
+    for (struct kl__open_savepoint *s = t->savepoints; s != NULL; s = s->below) {
+        kl__workspace_forget(t->ws, &s->at);
+    }
+    drop_savepoints(t, NULL);
+    kl__locks_release(&t->locker);
+    kl__workspace_free(t->ws);
+    t->ws = NULL;
+    kl_charge_end(&t->charge);
+    t->batch_bytes = 0;
+    t->entry.bytes = 0;
+}
+
+static void free_txn(struct kl__open_txn *t) {
+    kl__running_leave(t->e->txns, &t->entry.running);
+    kl__open_drop_changes(t);
+    free(t->uses.list);
+    free(t->actor);
+    free(t);
+}
+
+static void free_all(struct kl__open_txn *t) {
+    for (struct kl__open_txn *next; t != NULL; t = next) {
+        next = t->next;
+        free_txn(t);
+    }
+}
+
+void kl__open_list_free(struct kl__open_list *l) {
+    struct kl_map_entry *user;
+    if (l == NULL) {
+        return;
+    }
+    for (size_t it = 0; (user = kl_map_next(&l->users, &it)) != NULL;) {
+        free_all(user->value);
+    }
+    kl_map_deinit(&l->users);
+    pthread_mutex_destroy(&l->lock);
+    free(l);
+}
+
+/* ---- list operations, called with the lock held ---- */
+
+static void put_first(struct kl__open_list *l, struct kl_slice actor, struct kl__open_txn *first) {
+    if (first != NULL) {
+        kl_map_put(&l->users, actor, first);
+    } else {
+        kl_map_del(&l->users, actor);
+    }
+}
+
+/* Unlinks those of the user's transactions for which `ends` returns true, and returns them as a list. The caller frees
+ * them. */
+static struct kl__open_txn *unlink_matching(struct kl__open_list *l, struct kl_slice actor,
+    bool (*ends)(struct kl__open_txn *t, const void *arg), const void *arg) {
+    struct kl__open_txn *first = kl_map_get(&l->users, actor), *out = NULL, **at = &first;
+    while (*at != NULL) {
+        struct kl__open_txn *t = *at;
+        if (ends(t, arg)) {
+            *at = t->next;
+            t->next = out;
+            out = t;
+        } else {
+            at = &t->next;
+        }
+    }
+    put_first(l, actor, first);
+    return out;
+}
+
+static bool is_same(struct kl__open_txn *t, const void *it) { return t == it; }
+
+static bool has_timed_out(struct kl__open_txn *t, const void *arg) {
+    (void)arg;
+    return t->state == KL__OPEN_TIMED_OUT && !t->in_use;
+}
+
+/* Returns true if a user's list has reached max_open_transactions. The transactions of connections do not count. */
+static bool is_at_limit(const struct kl_engine *e, const struct kl__open_txn *first) {
+    size_t n = 0;
+    for (const struct kl__open_txn *t = first; t != NULL; t = t->next) {
+        n += !t->of_connection;
+    }
+    return n >= e->o.max_open_transactions;
+}
+
+/* ---- begin, acquire, detach and end ---- */
+
+/* Offset of the last four bytes of a transaction ID. They are not random, but hold a marker that stays the same until
+ * this node restarts or loses leadership. */
+#define MARK_AT 12
+static uint32_t mark_of(const struct kl_engine *e) {
+    int64_t first_id = e->first_id;
+    return (uint32_t)kl_slice_hash(kl_slice(&first_id, sizeof(first_id)));
+}
+
+bool kl__open_began_elsewhere(const struct kl_engine *e, struct kl_slice id) {
+    uint8_t uuid[16];
+    uint32_t mark = mark_of(e);
+    return kl_uuid_parse(id, uuid) && memcmp(uuid + MARK_AT, &mark, sizeof(mark)) != 0;
+}
+
+enum kl_rc kl__open_begin(
+    struct kl_engine *e, const struct kl_session *session, struct kl__open_txn **ret, struct kl_err *err) {
+    struct kl_slice actor = session->actor;
+    bool of_connection = session->connection != NULL;
+    struct kl__open_list *l = e->open_txns;
+    struct kl__open_txn *t = kl_xcalloc(1, sizeof(*t)), *old = NULL;
+    uint8_t uuid[16];
+    t->e = e;
+    t->in_use = true;
+    t->of_connection = of_connection;
+    t->started_us = kl_clock_wall_us();
+    t->locker =
+        (struct kl__locker){.locks = e->locks, .is_open = true, .is_limited = session->actor_role <= KL_ROLE_USER};
+    t->actor = kl_xcalloc(1, actor.len + 1);
+    memcpy(t->actor, actor.ptr, actor.len);
+    kl_uuid_v7(e->o.ids, uuid);
+    memcpy(uuid + MARK_AT, &(uint32_t){mark_of(e)}, sizeof(uint32_t));
+    kl_uuid_format(uuid, t->id);
+    kl_charge_begin(&t->charge, e->long_writes, kl_slice_str(t->actor));
+    t->ws = kl__workspace_new(e, &t->charge);
+    t->entry.id = t->id;
+    t->entry.owner = kl_slice_str(t->actor);
+    t->entry.state = KL__TXN_OPEN_READ;
+    t->entry.spans_requests = true;
+    pthread_mutex_lock(&l->lock);
+    struct kl__open_txn *first = kl_map_get(&l->users, actor);
+    if (!of_connection && is_at_limit(e, first)) {
+        old = unlink_matching(l, actor, has_timed_out, NULL);
+        first = kl_map_get(&l->users, actor);
+    }
+    bool is_allowed = of_connection || !is_at_limit(e, first);
+    if (is_allowed) {
+        t->next = first;
+        put_first(l, actor, t);
+    }
+    pthread_mutex_unlock(&l->lock);
+    free_all(old);
+    if (!is_allowed) {
+        free_txn(t);
+        kl_fail(err, KL_E_RATE_LIMIT, "user \"%.*s\" has too many open transactions (at most %u)", KL_FMT(actor),
+            e->o.max_open_transactions);
+        kl_err_hint(err, "Commit or roll back one of them, or increase execution.max_open_transactions.");
+        return KL_E_RATE_LIMIT;
+    }
+    kl__running_enter(e->txns, &t->entry.running);
+    *ret = t;
+    return KL_OK;
+}
+
+enum kl_rc kl__open_acquire(
+    struct kl_engine *e, struct kl_slice id, struct kl_slice actor, struct kl__open_txn **ret, struct kl_err *err) {
+    struct kl__open_list *l = e->open_txns;
+    enum kl_rc rc = KL_OK;
+    pthread_mutex_lock(&l->lock);
+    struct kl__open_txn *t = kl_map_get(&l->users, actor);
+    while (t != NULL && !kl_slice_eq_str(id, t->id)) {
+        t = t->next;
+    }
+    if (t == NULL) {
+        rc = kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_NO_ACTIVE_SQL_TRANSACTION,
+            "transaction \"%.*s\" is not open: it has ended or belongs to another user",
+            KL_FMT(kl_slice(id.ptr, KL_MIN(id.len, sizeof(t->id)))));
+    } else if (t->state == KL__OPEN_TIMED_OUT) {
+        rc = kl_fail_state(err, KL_E_EXEC, KL_STATE_IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
+            "transaction \"%s\" was idle for too long and has been rolled back", t->id);
+    } else if (t->in_use) {
+        rc = kl_fail(err, KL_E_OVERLOADED, "another request is running in transaction \"%s\"; try again", t->id);
+    } else {
+        t->in_use = true;
+        t->locker.idle_since_ns = 0;
+        *ret = t;
+    }
+    pthread_mutex_unlock(&l->lock);
+    return rc;
+}
+
+void kl__open_end(struct kl__open_txn *t) {
+    struct kl__open_list *l = t->e->open_txns;
+    pthread_mutex_lock(&l->lock);
+    unlink_matching(l, kl_slice_str(t->actor), is_same, t);
+    pthread_mutex_unlock(&l->lock);
+    free_txn(t);
+}
+
+void kl__open_detach(struct kl__open_txn *t) {
+    struct kl__open_list *l = t->e->open_txns;
+    kl__open_expire_snapshot(t);
+    pthread_mutex_lock(&l->lock);
+    bool must_end = t->must_end;
+    t->in_use = must_end;
+    t->locker.idle_since_ns = t->idle_since_ns = kl_clock_mono_ns();
+    pthread_mutex_unlock(&l->lock);
+    if (must_end) {
+        kl__open_end(t);
+    }
+}
+
+/* ---- operations on an acquired transaction ---- */
+
+void kl__open_time_snapshot(struct kl__open_txn *t) {
+    int64_t ms = t->e->o.snapshot_max_age_ms;
+    t->snapshot_until_ns = kl_clock_mono_ns() + (t->locker.is_limited ? KL_MIN(ms, USER_SNAPSHOT_MS) : ms) * 1000000;
+    t->snapshot_recalls = kl_store_snapshot_recalls(t->e->o.store);
+}
+
+void kl__open_expire_snapshot(struct kl__open_txn *t) {
+    if (t->ws == NULL || kl__workspace_snapshot(t->ws) == NULL) {
+        return;
+    }
+    if (kl_clock_mono_ns() > t->snapshot_until_ns || t->snapshot_recalls != kl_store_snapshot_recalls(t->e->o.store)) {
+        kl__workspace_pause(t->ws);
+        t->has_lost_snapshot = true;
+    }
+}
+
+void kl__open_restore(struct kl__open_txn *t, struct kl__savepoint *s) {
+    if (t->read_committed) { /* a serializable transaction depends on everything that it has read */
+        kl__workspace_forget_parents(t->ws, s);
+    }
+    kl__workspace_restore(t->ws, s);
+}
+
+void kl__open_fail(struct kl__open_txn *t) {
+    t->state = KL__OPEN_FAILED;
+    t->entry.state = KL__TXN_FAILED;
+    kl__locks_release_after(&t->locker, t->savepoints != NULL ? t->savepoints->n_locks : 0);
+}
+
+enum kl_rc kl__open_charge(struct kl__open_txn *t, struct kl_err *err) {
+    size_t written = kl__workspace_bytes(t->ws), now = written + t->locker.n_locks * KL__LOCK_BYTES;
+    if (now > t->batch_bytes && !kl_charge_add(&t->charge, now - t->batch_bytes)) {
+        kl_fail(err, KL_E_TOO_LARGE, "the transaction's changes exceed the memory available for uncommitted changes");
+        kl_err_hint(err, "Change fewer rows in one transaction.");
+        return KL_E_TOO_LARGE;
+    }
+    if (now < t->batch_bytes) {
+        kl_charge_sub(&t->charge, t->batch_bytes - now);
+    }
+    t->batch_bytes = now;
+    t->entry.bytes = written;
+    t->entry.state = kl__workspace_writes(t->ws) ? KL__TXN_OPEN_WRITE : KL__TXN_OPEN_READ;
+    return KL_OK;
+}
+
+enum kl_rc kl__open_drop_on_commit(struct kl__open_txn *t, uint32_t table, struct kl_err *err) {
+    if (t->n_dropped == KL_LEN(t->dropped)) {
+        return kl_fail(
+            err, KL_E_TOO_LARGE, "a transaction can create at most %zu tables with ON COMMIT DROP", KL_LEN(t->dropped));
+    }
+    t->dropped[t->n_dropped++] = table;
+    return KL_OK;
+}
+
+enum kl_rc kl__open_savepoint(struct kl__open_txn *t, struct kl_slice name, struct kl_err *err) {
+    size_t n = 0;
+    for (const struct kl__open_savepoint *s = t->savepoints; s != NULL; s = s->below) {
+        n++;
+    }
+    if (n >= KL__SAVEPOINTS_MAX) {
+        kl_fail(err, KL_E_TOO_LARGE, "a transaction can have at most %d savepoints", KL__SAVEPOINTS_MAX);
+        kl_err_hint(err, "Use RELEASE to discard savepoints that are no longer needed.");
+        return KL_E_TOO_LARGE;
+    }
+    struct kl__open_savepoint *s = kl_xcalloc(1, sizeof(*s));
+    s->name = kl_xcalloc(1, name.len + 1);
+    memcpy(s->name, name.ptr, name.len);
+    s->at = kl__workspace_save(t->ws);
+    s->n_uses = t->uses.n;
+    s->n_locks = t->locker.n_locks;
+    s->below = t->savepoints;
+    t->savepoints = s;
+    return KL_OK;
+}
+
+static enum kl_rc find_savepoint(
+    struct kl__open_txn *t, struct kl_slice name, struct kl__open_savepoint **ret, struct kl_err *err) {
+    struct kl__open_savepoint *s = t->savepoints;
+    while (s != NULL && !kl_slice_eq_str(name, s->name)) {
+        s = s->below;
+    }
+    *ret = s;
+    return s != NULL ? KL_OK
+                     : kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_INVALID_SAVEPOINT_SPECIFICATION,
+                           "savepoint \"%.*s\" does not exist", KL_FMT(name));
+}
+
+enum kl_rc kl__open_rollback_to(struct kl__open_txn *t, struct kl_slice name, struct kl_err *err) {
+    struct kl__open_savepoint *to;
+    KL_TRY(find_savepoint(t, name, &to, err));
+    for (struct kl__open_savepoint *s = t->savepoints; s != to; s = s->below) {
+        /* Later savepoints are discarded rather than restored, because each restore scans all changes. */
+        kl__workspace_forget(t->ws, &s->at);
+    }
+    kl__open_restore(t, &to->at);
+    t->uses.n = to->n_uses;
+    drop_savepoints(t, to);
+    to->at = kl__workspace_save(t->ws);
+    t->state = KL__OPEN;
+    kl__locks_release_after(&t->locker, to->n_locks);
+    return kl__open_charge(t, err);
+}
+
+enum kl_rc kl__open_release_savepoint(struct kl__open_txn *t, struct kl_slice name, struct kl_err *err) {
+    struct kl__open_savepoint *to;
+    KL_TRY(find_savepoint(t, name, &to, err));
+    for (struct kl__open_savepoint *s = t->savepoints; s != to->below; s = s->below) {
+        kl__workspace_forget(t->ws, &s->at);
+    }
+    drop_savepoints(t, to->below);
+    return KL_OK;
+}
+
+/* ---- ending transactions from outside their requests ---- */
+
+/* Ends the transactions of all users for which `ends` returns true. They are freed after the lock is released, because
+ * that can be slow. */
+static void end_all(struct kl_engine *e, bool (*ends)(struct kl__open_txn *t, const void *arg), const void *arg) {
+    struct kl__open_list *l = e->open_txns;
+    struct kl__open_txn *out = NULL;
+    struct kl_map_entry *user;
+    pthread_mutex_lock(&l->lock);
+    for (size_t it = 0; (user = kl_map_next(&l->users, &it)) != NULL;) {
+        struct kl__open_txn *some = unlink_matching(l, kl_slice(user->key, user->key_len), ends, arg);
+        for (struct kl__open_txn *next; some != NULL; some = next) {
+            next = some->next;
+            some->next = out;
+            out = some;
+        }
+    }
+    pthread_mutex_unlock(&l->lock);
+    free_all(out);
+}
+
+struct ending {
+    struct kl_slice user;
+    bool rows;
+};
+
+/* Returns true if the transaction must end now because of the user in `arg`. A transaction that only reads that user's
+ * rows loses its snapshot instead. */
+static bool is_of_user(struct kl__open_txn *t, const void *arg) {
+    const struct ending *x = arg;
+    bool of = kl_slice_eq_str(x->user, t->actor);
+    if (t->in_use) {
+        /* A transaction that a request is using cannot be ended here, so if the user began it, flag it to end after
+         * that request. Another user's transaction needs no flag, because its commit checks that the users whose rows
+         * it writes still exist. */
+        t->must_end |= of;
+        return false;
+    }
+    bool has_user_rows = x->rows && t->ws != NULL && kl__workspace_touches_user(t->ws, x->user);
+    if (!of && has_user_rows && t->needs_snapshot) { /* It can neither read nor write the rows without its snapshot. */
+        kl__workspace_pause(t->ws);
+        t->has_lost_snapshot = true;
+        return false;
+    }
+    return of || has_user_rows;
+}
+
+void kl__open_end_user(struct kl_engine *e, struct kl_slice user, bool rows) {
+    end_all(e, is_of_user, &(struct ending){user, rows});
+}
+
+static bool is_idle(struct kl__open_txn *t, const void *arg) {
+    t->must_end = true;
+    return !t->in_use;
+}
+
+void kl__open_end_all(struct kl_engine *e) { end_all(e, is_idle, NULL); }
+
+struct sweep {
+    int64_t now_ns;
+    struct kl__open_txn **idle; /* receives the transactions that time out in this sweep */
+};
+
+static bool is_forgotten(struct kl__open_txn *t, const void *arg) {
+    const struct sweep *s = arg;
+    int64_t idle_ns = s->now_ns - t->idle_since_ns;
+    if (t->in_use || t->state == KL__OPEN_TIMED_OUT) {
+        return !t->in_use && idle_ns > TIMED_OUT_NS;
+    }
+    kl__open_expire_snapshot(t);
+    if (idle_ns > t->e->o.transaction_idle_ms * 1000000 || kl_charge_is_evicted(&t->charge)) {
+        t->state = KL__OPEN_TIMED_OUT;
+        t->in_use = true; /* the sweep owns the transaction until it has discarded the changes */
+        t->timed_out = *s->idle;
+        *s->idle = t;
+    }
+    return false;
+}
+
+void kl__open_sweep(struct kl_engine *e) {
+    struct kl__open_txn *idle = NULL;
+    end_all(e, is_forgotten, &(struct sweep){kl_clock_mono_ns(), &idle});
+    for (struct kl__open_txn *t = idle, *next; t != NULL; t = next) {
+        next = t->timed_out;
+        kl__running_leave(e->txns, &t->entry.running);
+        kl__open_drop_changes(t);
+        kl__open_detach(t);
+    }
+}

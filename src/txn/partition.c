@@ -1,0 +1,152 @@
+/* Tracks the partitions that a transaction reads or writes, its read set in each, and its private copies of their
+ * shards. */
+#include "txn/internal.h"
+#include "txn/validate.h"
+
+/* maximum number of the current request's changes to search; with more, every partition is assumed to be written */
+#define MAX_SEARCHED_CHANGES 4096
+#define OLD_SNAPSHOT_NS ((int64_t)60 * 1000000000)
+
+struct kl__partition kl__txn_partition(
+    const struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl_snapshot *snap) {
+    return (struct kl__partition){.engine = ws->e, .table = p->table, .scope = p->scope, .snap = snap};
+}
+
+enum kl_rc kl__txn_sync_partition(
+    const struct kl__workspace *ws, struct kl__txn_partition *p, struct kl_snapshot *snap, struct kl_err *err) {
+    const struct kl__partition partition = kl__txn_partition(ws, p, snap);
+    p->horizon = kl__gc_horizon(ws->e, p->table->id);
+    if (kl__may_have_segments(ws->e, p->table->id)) {
+        KL_TRY(kl__watermark(&partition, &p->watermark, err));
+    }
+    return kl__newest_seq(&partition, &p->seen, err);
+}
+
+/* ---- finding and opening partitions ---- */
+
+static bool is_of(const struct kl__txn_partition *p, uint32_t table, struct kl_slice user) {
+    return p->table->id == table && (p->table->type == KL_TABLE_SHARED || kl_slice_eq(p->scope.user, user));
+}
+
+static struct kl__txn_partition *find_partition(const struct kl__workspace *ws, uint32_t table, struct kl_slice user) {
+    struct kl__txn_partition *p = ws->partitions;
+    while (p != NULL && !is_of(p, table, user)) {
+        p = p->next;
+    }
+    return p;
+}
+
+struct kl__txn_partition *kl__txn_partition_of(
+    const struct kl__workspace *ws, const struct kl_change *c, struct kl__txn_partition *last) {
+    bool same = last != NULL && is_of(last, c->table->id, c->user);
+    struct kl__txn_partition *p = same ? last : find_partition(ws, c->table->id, c->user);
+    KL_ASSERT(p != NULL);
+    return p;
+}
+
+struct kl__shard *kl__txn_open_shard(struct kl__workspace *ws, uint16_t id) {
+    for (size_t i = 0; i < ws->writer.n_own; i++) {
+        if (ws->shards[i].id == id) {
+            return &ws->shards[i];
+        }
+    }
+    struct kl__shard *s = &ws->shards[ws->writer.n_own++];
+    s->id = id;
+    s->batch = kl_batch_new(ws->e->o.store);
+    kl_batch_set_snapshot(s->batch, ws->snap);
+    return s;
+}
+
+enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, struct kl_slice user, struct kl_err *err) {
+    KL_ASSERT(ws->snap != NULL);
+    struct kl_table *now = kl_cat_table_by_id(ws->cat, t->id);
+    struct kl__txn_partition *p = find_partition(ws, t->id, user);
+    if (p != NULL) {
+        p->ddl_only = false;
+        return KL_OK;
+    }
+    if (now == NULL) {
+        return KL_E_STALE_PLAN;
+    }
+    p = KL_ARENA_NEW(&ws->arena, struct kl__txn_partition);
+    struct kl_slice owner = kl_arena_dup(&ws->arena, user);
+    if (p == NULL || (owner.ptr == NULL && user.len > 0)) {
+        return kl_fail(err, KL_E_TOO_LARGE,
+            "the transaction exceeds its memory limit, because it accesses the rows of too many tables or users");
+    }
+    *p = (struct kl__txn_partition){
+        .next = ws->partitions, .table = now, .user = owner, .scope = kl_table_scope(now, owner, ws->e->user_shards)};
+    KL_TRY(kl__txn_sync_partition(ws, p, ws->snap, err));
+    if (kl_clock_mono_ns() - ws->snap_ns > OLD_SNAPSHOT_NS) {
+        p->horizon = 0; /* makes validation check whether tombstones newer than the snapshot have been removed */
+    }
+    p->first_seen = p->seen;
+    p->first_horizon = p->horizon;
+    p->first_ms = ws->validated_ms;
+    kl_table_ref(now);
+    p->committed_table = ws->own != NULL ? kl_cat_table_by_id(kl_catalog_base(ws->own), t->id) : now;
+    if (p->committed_table != NULL) {
+        kl_table_ref(p->committed_table);
+    }
+    ws->partitions = p;
+    kl__txn_open_shard(ws, p->scope.shard);
+    return KL_OK;
+}
+
+enum kl_rc kl__workspace_note_ddl(
+    struct kl__workspace *ws, struct kl_table *t, struct kl_slice user, struct kl_err *err) {
+    if (find_partition(ws, t->id, user) == NULL) {
+        KL_TRY(kl__workspace_open(ws, t, user, err));
+        ws->partitions->ddl_only = true;
+    }
+    return KL_OK;
+}
+
+/* ---- the read set ---- */
+
+/* Partitions are marked as written only in kl__workspace_leave, so the changes made since that call must be searched
+ * too. A transaction with DDL is assumed to have written every partition, because the entries of a new index are in its
+ * write batches without any recorded row change. */
+bool kl__txn_has_written(struct kl__writer *w, const struct kl_table *t, struct kl_slice user) {
+    const struct kl__workspace *ws = KL_CONTAINER_OF(w, struct kl__workspace, writer);
+    const struct kl__txn_partition *p = find_partition(ws, t->id, user);
+    bool written =
+        kl__workspace_has_ddl(ws) || (p != NULL && p->written) || w->n_changes > ws->n_left + MAX_SEARCHED_CHANGES;
+    for (size_t i = ws->n_left; !written && i < w->n_changes; i++) {
+        written = w->changes[i].table->id == t->id;
+    }
+    uint16_t shard = kl_table_scope(t, user, ws->e->user_shards).shard;
+    return written && kl_batch_count(kl__writer_shard(w, shard)->batch) > 0;
+}
+
+void kl__workspace_reads(struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user) {
+    struct kl__txn_partition *p = find_partition(ws, t->id, user);
+    KL_ASSERT(p != NULL);
+    p->read = true;
+}
+
+enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user,
+    const struct kl_val *vals, struct kl_err *err) {
+    const struct kl__txn_partition *p = find_partition(ws, t->id, user);
+    struct kl__writer *w = &ws->writer;
+    struct kl_key key;
+    struct kl_pinned partition = {0};
+    KL_ASSERT(p != NULL);
+    kl_buf_clear(&w->pk);
+    enum kl_rc rc = kl_pk_encode(vals, t->n_pk, &w->pk, err);
+    if (rc == KL_E_TOO_LARGE) { /* the key exceeds the maximum key length, so no row can have it */
+        return KL_E_NOT_FOUND;
+    }
+    KL_TRY(rc);
+    kl_key_pk(&key, &p->scope, t->id, kl_buf_view(&w->pk));
+    rc = kl_store_get(ws->e->o.store, ws->snap, KL_CF_PK, kl_key_view(&key), &partition, err);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    enum kl_rc recorded = kl__writer_add_read(w, kl__writer_shard(w, p->scope.shard), KL_CF_PK, kl_key_view(&key),
+        rc == KL_OK ? partition.value : KL_SLICE_NONE, err);
+    if (rc == KL_OK) {
+        kl_pinned_release(&partition);
+    }
+    return recorded;
+}

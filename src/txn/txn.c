@@ -1,0 +1,312 @@
+/* The workspace of a transaction, which holds its snapshot, private batches and read set. See txn.h. */
+#include "storage/shard/sequence.h"
+#include "txn/internal.h"
+
+#include <stdlib.h>
+
+#define PARTITION_BYTES ((size_t)16 << 20)
+#define LARGE_BYTES ((size_t)1 << 20)
+
+/* Adds rows read by a policy to the read set, so that revoking access before the commit makes it fail. A NULL key adds
+ * the whole table. */
+static enum kl_rc add_policy_read(
+    struct kl__writer *w, struct kl_table *t, const struct kl_val *key, struct kl_err *err) {
+    struct kl__workspace *ws = KL_CONTAINER_OF(w, struct kl__workspace, writer);
+    KL_TRY(kl__workspace_open(ws, t, KL_SLICE_NONE, err));
+    if (key == NULL) {
+        kl__workspace_reads(ws, t, KL_SLICE_NONE);
+        return KL_OK;
+    }
+    enum kl_rc rc = kl__workspace_reads_key(ws, t, KL_SLICE_NONE, key, err);
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *charge) {
+    struct kl__workspace *ws = kl_xcalloc(1, sizeof(*ws));
+    ws->e = e;
+    ws->first_id = e->first_id;
+    ws->begun_ns = kl_clock_mono_ns();
+    ws->writer.engine = e;
+    ws->writer.kind = KL__PRIVATE;
+    ws->writer.record_policy_read = add_policy_read;
+    ws->writer.record_foreign_key_read = kl__txn_relate;
+    ws->writer.record_locked_row = kl__txn_record_locked_row;
+    ws->writer.own = ws->shards = kl_xcalloc(e->n_shards, sizeof(*ws->shards));
+    kl_arena_init(&ws->arena, PARTITION_BYTES);
+    kl__writer_buffers_init(&ws->writer);
+    ws->writer.drain.charge = ws->writer.scratch.charge = charge;
+    return ws;
+}
+
+/* Frees the workspace's memory and releases its table and catalog references. May run in the query pool. */
+static void free_workspace(struct kl__workspace *ws) {
+    kl__workspace_mark(ws, false);
+    kl__txn_drop_bulks(ws);
+    for (size_t i = 0; i < ws->writer.n_own; i++) {
+        kl_batch_free(ws->shards[i].batch);
+        free(ws->shards[i].max_keys);
+    }
+    for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        kl_map_deinit(&p->needed_keys);
+        kl_map_deinit(&p->needed_unique);
+        kl_table_unref(p->table);
+        kl_table_unref(p->committed_table);
+    }
+    kl__writer_buffers_deinit(&ws->writer);
+    kl_arena_deinit(&ws->arena);
+    kl_cat_release(ws->cat);
+    kl_catalog_close(ws->own);
+    free(ws->shards);
+    free(ws->replaced.slots);
+    free(ws->locked.slots);
+    free(ws->key_shared.slots);
+    free(ws->locked_rows);
+    free(ws);
+}
+
+static void run_free(struct kl_task *t) { free_workspace(KL_CONTAINER_OF(t, struct kl__workspace, freeing)); }
+
+void kl__workspace_free(struct kl__workspace *ws) {
+    if (ws == NULL) {
+        return;
+    }
+    kl__workspace_pause(ws);
+    kl__txn_end_watches(ws);
+    kl__counters_release(&ws->writer.counters);
+    if (kl__workspace_is_large(ws)) { /* Freeing hundreds of megabytes would block the event loop for too long. */
+        ws->writer.drain.charge = ws->writer.scratch.charge = NULL;
+        ws->freeing.run = run_free;
+        if (kl_engine_pool_post(ws->e, &ws->freeing) == KL_OK) {
+            return;
+        }
+    }
+    free_workspace(ws);
+}
+
+enum kl_rc kl__workspace_error(const struct kl__workspace *ws, enum kl_rc rc, struct kl_err *err) {
+    const struct kl_charge *c = ws->writer.drain.charge;
+    if (rc == KL_OK || rc == KL_E_CANCELLED || c == NULL || c->refused == 0) {
+        return rc;
+    }
+    return kl_fail(err, KL_E_TOO_LARGE,
+        "the statement's changes exceed the memory available for uncommitted changes; change fewer rows at a time");
+}
+
+/* ---- snapshots ---- */
+
+/* Validates the transaction and rebases its private changes onto a new snapshot. Replaced rows that have been archived
+ * in the meantime get delete marks, because they would otherwise reappear from the archive. */
+static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, struct kl_err *err) {
+    size_t n;
+    kl__txn_note_replaced(ws);
+    KL_TRY(kl__txn_validate(ws, snap, &n, err));
+    for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        int64_t before = p->watermark, now = 0;
+        const struct kl__partition partition = kl__txn_partition(ws, p, snap);
+        if (!kl__txn_depends_on(p)) {
+            /* Validation skips a partition that the transaction does not depend on, so update its recorded state to the
+             * new snapshot here. */
+            KL_TRY(kl__txn_sync_partition(ws, p, snap, err));
+            continue;
+        }
+        if (kl__may_have_segments(ws->e, p->table->id)) {
+            KL_TRY(kl__watermark(&partition, &now, err));
+        }
+        if (now > before) {
+            kl__txn_mark_archived(ws, p, kl__writer_shard(&ws->writer, p->scope.shard), now);
+            p->watermark = now;
+        }
+    }
+    for (size_t i = 0; i < ws->writer.n_own; i++) {
+        kl_batch_set_snapshot(ws->shards[i].batch, snap);
+        /* discard the cached greatest primary keys, because other transactions may have written higher ones */
+        free(ws->shards[i].max_keys);
+        ws->shards[i].max_keys = NULL;
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__workspace_begin(struct kl__workspace *ws, struct kl_err *err) {
+    KL_ASSERT(ws->snap == NULL);
+    bool first = ws->cat == NULL;
+    uint64_t version = kl_catalog_version(ws->e->o.catalog);
+    struct kl_snapshot *snap = kl_snapshot_take(ws->e->o.store);
+    enum kl_rc rc = first ? KL_OK : move_to(ws, snap, err);
+    rc = rc == KL_OK ? kl__txn_refresh_catalog(ws, err) : rc;
+    if (rc != KL_OK) {
+        kl_snapshot_release(ws->e->o.store, snap);
+        return rc;
+    }
+    ws->snap = snap;
+    ws->snap_ns = kl_clock_mono_ns();
+    ws->writer.cat_is_ahead = kl_cat_version(ws->own != NULL ? kl_catalog_base(ws->own) : ws->cat) != version;
+    ws->validated_ms = first ? kl_clock_wall_ms() : ws->validated_ms;
+    return KL_OK;
+}
+
+void kl__workspace_pause(struct kl__workspace *ws) {
+    kl_snapshot_release(ws->e->o.store, ws->snap);
+    ws->snap = NULL;
+}
+
+struct kl_snapshot *kl__workspace_snapshot(const struct kl__workspace *ws) {
+    return ws->snap;
+}
+const struct kl_cat *kl__workspace_cat(const struct kl__workspace *ws) { return ws->cat; }
+
+/* ---- statements ---- */
+
+struct kl__writer *kl__workspace_enter(struct kl__workspace *ws) {
+    ws->prepared = false;
+    kl__txn_drop_bulks(ws);
+    kl__writer_set_current(&ws->writer);
+    return &ws->writer;
+}
+
+/* Makes each new change refer to its partition's copy of the user ID, because the statement's session, which owns the
+ * original string, may end before the transaction does. */
+void kl__workspace_leave(struct kl__workspace *ws) {
+    struct kl__writer *w = &ws->writer;
+    struct kl__txn_partition *p = NULL;
+    KL_ASSERT(kl__writer_current() == w);
+    for (size_t i = ws->n_left; i < w->n_changes; i++) {
+        p = kl__txn_partition_of(ws, &w->changes[i], p);
+        w->changes[i].user = p->scope.user;
+        p->written = true;
+    }
+    ws->n_left = w->n_changes;
+    kl__writer_set_current(NULL);
+}
+
+/* ---- savepoints ---- */
+
+struct kl__savepoint kl__workspace_save(struct kl__workspace *ws) {
+    struct kl__writer *w = &ws->writer;
+    for (size_t i = 0; i < w->n_own; i++) {
+        kl_batch_save_point(ws->shards[i].batch);
+    }
+    w->quota.n_saved = w->quota.n;
+    return (struct kl__savepoint){w->n_changes, kl_publisher_count(w->publisher), w->n_own, w->deferred, w->journal,
+        ws->own != NULL ? kl_catalog_save(ws->own) : (struct kl_catalog_state){0}, w->quota.n, w->n_commit_locks,
+        ws->n_locked_rows, ws->n_parents, w->notifications.len};
+}
+
+void kl__workspace_forget(struct kl__workspace *ws, struct kl__savepoint *s) {
+    kl_catalog_state_release(&s->definitions);
+    for (size_t i = 0; i < s->n_shards; i++) {
+        kl_batch_release_save_point(ws->shards[i].batch);
+    }
+}
+
+/* Recomputes which partitions the transaction has written. Call it before rolling back the transaction's catalog,
+ * because that rollback keeps the definitions of the tables that the transaction still depends on. */
+static void find_written(struct kl__workspace *ws) {
+    struct kl__txn_partition *p = NULL;
+    for (struct kl__txn_partition *x = ws->partitions; x != NULL; x = x->next) {
+        x->written = false;
+    }
+    for (size_t i = 0; i < ws->writer.n_changes; i++) {
+        p = kl__txn_partition_of(ws, &ws->writer.changes[i], p);
+        p->written = true;
+    }
+}
+
+void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
+    struct kl__writer *w = &ws->writer;
+    for (size_t i = 0; i < w->n_own; i++) {
+        if (i < s->n_shards) {
+            kl_batch_rollback(ws->shards[i].batch);
+        } else {
+            kl_batch_clear(ws->shards[i].batch);
+        }
+    }
+    w->n_changes = s->n_changes;
+    w->deferred = s->deferred;
+    w->notifications.len = s->notification_bytes;
+    w->journal = s->journal;
+    w->quota.n = w->quota.n_saved = s->n_quota_changes;
+    w->n_commit_locks = s->n_commit_locks;
+    ws->n_locked_rows = s->n_locked_rows;
+    /* Force a rebuild of the sets of row versions, because rolled-back changes and locks cannot conflict. */
+    ws->n_noted = ws->n_noted_locks = 0;
+    ws->n_left = KL_MIN(ws->n_left, s->n_changes);
+    kl_publisher_truncate(w->publisher, s->n_topic_ops);
+    find_written(ws);
+    if (ws->own != NULL) {
+        kl__txn_restore_definitions(ws, &s->definitions);
+    }
+    for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        /* Delete marks may have been added after the savepoint for rows that were replaced before it and archived
+         * since. The rollback has removed those marks too, so add them again. */
+        int64_t upto = p->watermark;
+        if (upto == 0) {
+            continue;
+        }
+        p->watermark = 0;
+        kl__txn_mark_archived(ws, p, kl__writer_shard(w, p->scope.shard), upto);
+        p->watermark = upto;
+    }
+}
+
+void kl__workspace_mark(struct kl__workspace *ws, bool set) {
+    ws->writer.reads_before = set;
+    for (size_t i = 0; i < ws->writer.n_own; i++) {
+        struct kl__shard *s = &ws->shards[i];
+        kl_batch_free(s->before);
+        s->before = set && kl_batch_count(s->batch) > 0 ? kl_batch_copy(s->batch) : NULL;
+    }
+}
+
+size_t kl__workspace_bytes(const struct kl__workspace *ws) {
+    size_t n = 0;
+    for (size_t i = 0; i < ws->writer.n_own; i++) {
+        n += kl_batch_bytes(ws->shards[i].batch);
+    }
+    return n;
+}
+
+bool kl__workspace_is_large(const struct kl__workspace *ws) {
+    return ws->bulks != NULL || kl__workspace_bytes(ws) > LARGE_BYTES;
+}
+
+/* ---- state needed for the commit ---- */
+
+bool kl__workspace_has_deferred_checks(const struct kl__workspace *ws) { return ws->writer.deferred.checks != NULL; }
+
+bool kl__workspace_writes(const struct kl__workspace *ws) {
+    return ws->writer.n_changes > 0 || ws->writer.counters.n > 0 || kl_publisher_count(ws->writer.publisher) > 0 ||
+           ws->writer.notifications.len > 0 || kl__workspace_has_ddl(ws);
+}
+
+bool kl__workspace_shard(const struct kl__workspace *ws, size_t i, uint16_t *ret) {
+    if (i < ws->writer.n_own) {
+        *ret = ws->shards[i].id;
+    }
+    return i < ws->writer.n_own;
+}
+
+bool kl__workspace_is_closed(const struct kl__workspace *ws, uint16_t *ret_shard) {
+    const struct kl__txn_partition *p = ws->partitions;
+    while (p != NULL && !(p->written && kl__scope_is_closed(ws->e, &p->scope, p->table->id))) {
+        p = p->next;
+    }
+    *ret_shard = p != NULL ? p->scope.shard : 0;
+    return p != NULL;
+}
+
+bool kl__workspace_touches_user(const struct kl__workspace *ws, struct kl_slice user) {
+    const struct kl__txn_partition *p = ws->partitions;
+    while (p != NULL && (p->table->type == KL_TABLE_SHARED || !kl_slice_eq(p->scope.user, user))) {
+        p = p->next;
+    }
+    return p != NULL;
+}
+
+int64_t kl__workspace_seq(const struct kl__workspace *ws, int64_t seq) {
+    if (seq < KL_PROVISIONAL_SEQ || seq - KL_PROVISIONAL_SEQ >= ws->writer.n_seqs) {
+        return seq;
+    }
+    return ws->seqs.n > 0 ? kl_seq_resolve(seq, &ws->seqs) : 0;
+}
+
+int64_t kl__workspace_change(const struct kl__workspace *ws) { return ws->change; }

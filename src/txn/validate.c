@@ -1,0 +1,427 @@
+/* Validation, which checks whether other commits have changed anything that a transaction depends on.
+ *
+ * Every change writes a row or a tombstone with a higher _seq, so it is enough to examine the rows above the _seq of
+ * the last validation. The transaction's own rows are not scanned, because there may be hundreds of thousands of them.
+ *
+ *   new since the last validation                                          conflict
+ *   any row                                                                if the whole partition is in the read set
+ *   a row whose first or previous version the transaction replaced         always
+ *   a row whose first or previous version the transaction locked           unless FOR KEY SHARE allows the change
+ *   a live row with a primary key or unique value the transaction wrote    always
+ *   a different value for a key in the read set                            always
+ *   a child row, or the removal of a parent row                            if it leaves an orphan (foreign_keys.c)
+ *   a watermark or tombstone horizon beyond the last validation            always, as new rows may have been missed
+ *
+ * tests/unit/engine/test_workspace.c has a case for each rule, which fails if that rule is removed. */
+#include "txn/validate.h"
+
+#include "txn/internal.h"
+
+#include <stdlib.h>
+
+#define CLOCK_MS 60000 /* maximum time by which the timestamp in a _seq may precede its commit */
+/* Up to this many keys are validated directly, which is cheaper than checking whether any partition has changed. */
+#define FEW_KEYS 4
+#define SCRATCH_BYTES ((size_t)64 << 20) /* memory limit for the decoded columns of one row */
+
+/* ---- replaced row versions ---- */
+
+static int64_t *find_slot(const struct kl__seq_set *s, int64_t seq) {
+    size_t at = (uint64_t)seq * 0x9e3779b97f4a7c15ull >> 20 & (s->cap - 1);
+    while (s->slots[at] != 0 && s->slots[at] != seq) {
+        at = (at + 1) & (s->cap - 1);
+    }
+    return &s->slots[at];
+}
+
+static bool has_seq(const struct kl__seq_set *s, int64_t seq) {
+    return s->n > 0 && seq != 0 && *find_slot(s, seq) == seq;
+}
+
+bool kl__txn_has_replaced(const struct kl__workspace *ws, int64_t seq) { return has_seq(&ws->replaced, seq); }
+
+static void add_seq(struct kl__seq_set *s, int64_t seq) {
+    int64_t *slot = seq != 0 ? find_slot(s, seq) : NULL;
+    if (slot != NULL && *slot == 0) {
+        *slot = seq;
+        s->n++;
+    }
+}
+
+static void empty_set(struct kl__seq_set *s, size_t n) {
+    size_t cap = 64;
+    while (cap < 2 * n) {
+        cap *= 2;
+    }
+    free(s->slots);
+    *s = (struct kl__seq_set){.slots = kl_xcalloc(cap, sizeof(*s->slots)), .cap = cap};
+}
+
+/* Adds the new entries of ws->locked_rows to the sets that validation searches. */
+static void note_locked(struct kl__workspace *ws) {
+    if (ws->n_locked_rows == 0) {
+        ws->locked.n = ws->key_shared.n = 0;
+    } else if (ws->n_noted_locks == 0 || ws->locked.cap < 4 * ws->n_locked_rows) {
+        empty_set(&ws->locked, 2 * ws->n_locked_rows);
+        empty_set(&ws->key_shared, 2 * ws->n_locked_rows);
+        ws->n_noted_locks = 0;
+    }
+    for (; ws->n_noted_locks < ws->n_locked_rows; ws->n_noted_locks++) {
+        const struct kl__locked_row *row = &ws->locked_rows[ws->n_noted_locks];
+        struct kl__seq_set *set = row->is_key_share ? &ws->key_shared : &ws->locked;
+        add_seq(set, row->seq);
+        add_seq(set, row->origin_seq);
+    }
+}
+
+void kl__txn_note_replaced(struct kl__workspace *ws) {
+    const struct kl__writer *w = &ws->writer;
+    note_locked(ws);
+    if (ws->n_noted == 0 || ws->replaced.cap < 4 * w->n_changes) {
+        empty_set(&ws->replaced, 2 * w->n_changes);
+        ws->n_noted = 0;
+    }
+    for (size_t i = ws->n_noted; i < w->n_changes; i++) {
+        const struct kl_change *c = &w->changes[i];
+        struct kl_row_head head;
+        if (c->prev_seq != 0 && c->prev_seq < KL_PROVISIONAL_SEQ) {
+            enum kl_rc rc = kl_row_head(c->new_row, c->seq, &head);
+            KL_ASSERT(rc == KL_OK);
+            add_seq(&ws->replaced, c->prev_seq);
+            add_seq(&ws->replaced, head.origin_seq);
+        }
+    }
+    ws->n_noted = w->n_changes;
+}
+
+/* ---- rows written by other transactions ---- */
+
+struct validation {
+    struct kl__workspace *ws;
+    struct kl_batch *own; /* the transaction's private batch for the partition's shard */
+    struct kl_arena scratch;
+    struct kl_buf tmp;
+    size_t n;
+    bool changed; /* true if any of the transaction's partitions may have been written since the last validation */
+};
+
+static enum kl_rc read_columns(struct validation *l, const struct kl__txn_partition *p, const struct kl_row_view *view,
+    const uint16_t *cols, size_t n, struct kl_val *vals) {
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(kl_table_get(p->table, view, cols[i], &l->scratch, &vals[cols[i]]));
+    }
+    return KL_OK;
+}
+
+/* Returns KL_E_CONFLICT if the transaction has written the same primary key as another transaction's row. */
+static enum kl_rc validate_primary_key(struct validation *l, const struct kl__txn_partition *p,
+    const struct kl_row_view *view, struct kl_val *vals, struct kl_err *err) {
+    const struct kl_table *t = p->table;
+    struct kl_val pk[KL_PK_COLS_MAX];
+    struct kl_key key;
+    if (t->n_pk == 0) {
+        return KL_OK;
+    }
+    KL_TRY(read_columns(l, p, view, t->pk, t->n_pk, vals));
+    for (size_t i = 0; i < t->n_pk; i++) {
+        pk[i] = vals[t->pk[i]];
+    }
+    kl_buf_clear(&l->tmp);
+    KL_TRY(kl_pk_encode(pk, t->n_pk, &l->tmp, err));
+    kl_key_pk(&key, &p->scope, t->id, kl_buf_view(&l->tmp));
+    return kl_batch_has(l->own, KL_CF_PK, kl_key_view(&key)) ? KL_E_CONFLICT : KL_OK;
+}
+
+/* Returns KL_E_CONFLICT if the transaction has written the same unique index entry as another transaction's row. */
+static enum kl_rc validate_unique_values(struct validation *l, const struct kl__txn_partition *p,
+    const struct kl_row_view *view, struct kl_val *vals, struct kl_err *err) {
+    for (size_t i = 0; i < p->table->n_indexes; i++) {
+        const struct kl_index *ix = &p->table->indexes[i];
+        struct kl_key key;
+        bool sole;
+        if (!ix->unique) {
+            continue;
+        }
+        KL_TRY(read_columns(l, p, view, ix->cols, ix->n_cols, vals));
+        KL_TRY(kl__index_key(ix, &p->scope, vals, 0, &l->tmp, &key, &sole, err));
+        if (sole && kl_batch_has(l->own, KL_CF_IDX, kl_key_view(&key))) {
+            return KL_E_CONFLICT;
+        }
+    }
+    return KL_OK;
+}
+
+/* Returns true if the row is a later version of one in the set. */
+static bool succeeds_any(const struct kl_row_head *row, const struct kl__seq_set *s) {
+    return has_seq(s, row->origin_seq) || has_seq(s, row->prev_seq);
+}
+
+/* Checks one row or tombstone that another transaction has written, and returns KL_E_CONFLICT if it conflicts with this
+ * one. */
+static enum kl_rc validate_row(
+    struct validation *l, struct kl__txn_partition *p, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
+    struct kl_row_view view;
+    if (p->read) {
+        return KL_E_CONFLICT;
+    }
+    enum kl_rc rc = kl_table_open_row(p->table, bytes, seq, &view);
+    struct kl_val *vals = KL_ARENA_ARRAY(&l->scratch, struct kl_val, p->table->n_cols);
+    if (rc != KL_OK || vals == NULL) {
+        return kl_fail(err, rc != KL_OK ? rc : KL_E_NOMEM, "row %lld of table %s cannot be read", (long long)seq,
+            p->table->qualified.ptr);
+    }
+    if (succeeds_any(&view.head, &l->ws->replaced) || succeeds_any(&view.head, &l->ws->locked) ||
+        (view.head.tombstone && succeeds_any(&view.head, &l->ws->key_shared))) {
+        return KL_E_CONFLICT;
+    }
+    if (!view.head.tombstone) {
+        KL_TRY(validate_primary_key(l, p, &view, vals, err));
+        KL_TRY(validate_unique_values(l, p, &view, vals, err));
+    }
+    if (p->related) {
+        KL_TRY(kl__txn_validate_related(l->ws, p, &view, &l->scratch, err));
+    }
+    kl_arena_reset(&l->scratch);
+    return KL_OK;
+}
+
+/* ---- partitions ---- */
+
+/* Sets l->changed if the partition has a newer _seq, or tombstones have been removed from it. Otherwise no primary key
+ * can have changed, because every such change writes a row or a tombstone. */
+static enum kl_rc detect_change(
+    struct validation *l, const struct kl__txn_partition *p, struct kl_snapshot *snap, struct kl_err *err) {
+    const struct kl__partition now = kl__txn_partition(l->ws, p, snap);
+    int64_t newest;
+    KL_TRY(kl__newest_seq(&now, &newest, err));
+    l->changed = newest != p->seen || kl__gc_horizon(l->ws->e, p->table->id) != p->horizon;
+    return KL_OK;
+}
+
+/* Returns KL_E_CONFLICT if rows that were never validated may have been archived, or their tombstones removed. */
+static enum kl_rc validate_watermarks(struct validation *l, const struct kl__txn_partition *p,
+    const struct kl__partition *now, int64_t horizon, struct kl_err *err) {
+    int64_t watermark = 0, recent = kl_snowflake_floor(l->ws->validated_ms - CLOCK_MS);
+    if (kl__may_have_segments(l->ws->e, p->table->id)) {
+        KL_TRY(kl__watermark(now, &watermark, err));
+    }
+    bool swept = horizon != p->horizon && horizon > recent;
+    return watermark > p->seen || swept ? KL_E_CONFLICT : KL_OK;
+}
+
+/* Validates the partition's rows that were written since the last validation (above p->seen), and advances p->seen if
+ * none conflicts. */
+static enum kl_rc validate_rows(
+    struct validation *l, struct kl__txn_partition *p, const struct kl__partition *now, struct kl_err *err) {
+    struct kl_key from;
+    int64_t seen = p->seen;
+    enum kl_rc rc = KL_OK;
+    kl_key_row(&from, &p->scope, p->table->id, seen + 1);
+    struct kl_iter *it = kl__partition_iter(now, KL_CF_ROW);
+    for (kl_iter_seek(it, kl_key_view(&from)); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        seen = kl_key_row_seq(kl_iter_key(it));
+        rc = validate_row(l, p, kl_iter_value(it), seen, err);
+        l->n++;
+    }
+    KL_TRY(kl_iter_end(it, rc, err));
+    p->seen = seen;
+    return KL_OK;
+}
+
+static enum kl_rc validate_partition(
+    struct validation *l, struct kl__txn_partition *p, struct kl_snapshot *snap, struct kl_err *err) {
+    struct kl__partition now = kl__txn_partition(l->ws, p, snap);
+    now.batch = snap == NULL ? kl__shard(l->ws->e, p->scope.shard)->batch : NULL;
+    l->own = kl__writer_shard(&l->ws->writer, p->scope.shard)->batch;
+    int64_t horizon = kl__gc_horizon(l->ws->e, p->table->id);
+    KL_TRY(validate_rows(l, p, &now, err));
+    KL_TRY(kl__txn_validate_unique_parents(p, &now, err));
+    KL_TRY(validate_watermarks(l, p, &now, horizon, err));
+    p->horizon = horizon;
+    return KL_OK;
+}
+
+/* ---- keys in the read set ---- */
+
+/* Returns true if a unique index entry that was absent now points to a row that the transaction replaced. An index
+ * build in progress can add such an entry. It is not a conflict, because the commit removes it. */
+static bool is_late_entry(const struct validation *l, const struct kl__key_read *k, struct kl_slice value) {
+    uint64_t be;
+    if (k->cf != KL_CF_IDX || k->value.ptr != NULL || value.len != sizeof(be)) {
+        return false;
+    }
+    memcpy(&be, value.ptr, sizeof(be));
+    return has_seq(&l->ws->replaced, (int64_t)__builtin_bswap64(be));
+}
+
+/* Reads each key in the read set again, and returns KL_E_CONFLICT if its value has changed. Primary keys are skipped if
+ * no partition has changed. */
+static enum kl_rc validate_keys(struct validation *l, struct kl_snapshot *snap, struct kl_err *err) {
+    struct kl_engine *e = l->ws->e;
+    for (const struct kl__key_read *k = l->ws->writer.read_set; k != NULL; k = k->next) {
+        struct kl_pinned stored = {0};
+        if (k->cf == KL_CF_PK && !l->changed) {
+            continue;
+        }
+        enum kl_rc rc = snap == NULL ? kl_batch_get(kl__shard(e, k->shard)->batch, k->cf, k->key, &l->tmp, err)
+                                     : kl_store_get(e->o.store, snap, k->cf, k->key, &stored, err);
+        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+            return rc;
+        }
+        struct kl_slice value = snap == NULL ? kl_buf_view(&l->tmp) : stored.value;
+        bool same = rc != KL_OK ? k->value.ptr == NULL
+                                : (k->value.ptr != NULL && kl_slice_eq(value, k->value)) || is_late_entry(l, k, value);
+        if (rc == KL_OK && snap != NULL) {
+            kl_pinned_release(&stored);
+        }
+        if (!same) {
+            return KL_E_CONFLICT;
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- migrations ---- */
+
+/* Returns true if `after`, which is NULL for a dropped table, has the name and all the columns of `before`. */
+static bool keeps_names(const struct kl_table *before, const struct kl_table *after) {
+    if (after == NULL || !kl_slice_eq(before->qualified, after->qualified)) {
+        return false;
+    }
+    for (size_t i = 0; after != before && i < before->n_cols; i++) {
+        int col = kl_table_col(after, kl_slice_str(before->cols[i].name));
+        if (col < 0 || after->cols[col].id != before->cols[i].id) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Returns true if the partition, whose newest _seq is `newest`, may have been written since its first use. */
+static bool changed_since_first_use(const struct kl__workspace *ws, const struct kl__txn_partition *p, int64_t newest) {
+    int64_t horizon = kl__gc_horizon(ws->e, p->table->id);
+    bool swept = horizon != p->first_horizon && horizon > kl_snowflake_floor(p->first_ms - CLOCK_MS);
+    return newest > p->first_seen || swept;
+}
+
+void kl__workspace_note_used(struct kl__workspace *ws) {
+    for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        p->used = !p->ddl_only;
+    }
+}
+
+/* Writes after the statement's snapshot need no check here, because they either survive or fail validation. */
+enum kl_rc kl__workspace_check_overwrite(const struct kl__workspace *ws, uint32_t table, struct kl_err *err) {
+    for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        if (!p->used || !changed_since_first_use(ws, p, p->seen)) {
+            continue;
+        }
+        bool is_overwritten = p->table->id == table;
+        for (size_t i = ws->n_left; !is_overwritten && i < ws->writer.n_changes; i++) {
+            is_overwritten = ws->writer.changes[i].table->id == p->table->id;
+        }
+        if (is_overwritten) {
+            return kl_fail(err, KL_E_CONFLICT,
+                "could not serialize access: another transaction has written to table %s, and this one truncates or "
+                "rewrites that table; retry the transaction",
+                p->table->qualified.ptr);
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__workspace_check_altered(const struct kl__workspace *ws, struct kl_err *err) {
+    struct kl__txn_partition *p = NULL;
+    for (size_t i = ws->n_left; ws->own != NULL && i < ws->writer.n_changes; i++) {
+        const struct kl_change *c = &ws->writer.changes[i];
+        p = kl__txn_partition_of(ws, c, p);
+        if (p->used && p->table != p->committed_table && c->prev_seq > p->first_seen &&
+            c->prev_seq < KL_PROVISIONAL_SEQ) {
+            return kl_fail(err, KL_E_CONFLICT,
+                "could not serialize access: another transaction has written a row of table %s, and this one alters "
+                "that table and overwrites the row; retry the transaction",
+                p->table->qualified.ptr);
+        }
+    }
+    return KL_OK;
+}
+
+/* The transaction may have copied the rows to a table or column that replaces the old one. Later writes are missing
+ * from that copy, and at READ COMMITTED the read set does not cover them. */
+enum kl_rc kl__txn_validate_migration(const struct kl__workspace *ws, struct kl_err *err) {
+    for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        const struct kl_table *t = p->committed_table;
+        if (t == NULL || keeps_names(t, kl_cat_table_by_id(ws->cat, t->id))) {
+            continue;
+        }
+        /* Without a use of the rows, only a table that loses its name can have a copy, which the client has written. */
+        const struct kl_table *named = kl_cat_table(ws->cat, kl_slice_str(t->ns), kl_slice_str(t->name));
+        if (p->ddl_only && (named != NULL ? named->id == t->id : ws->writer.n_changes == 0)) {
+            continue;
+        }
+
+        struct kl__partition now = kl__txn_partition(ws, p, NULL);
+        now.batch = kl__shard(ws->e, p->scope.shard)->batch;
+        int64_t newest;
+        KL_TRY(kl__newest_seq(&now, &newest, err));
+        if (changed_since_first_use(ws, p, newest)) {
+            return kl_fail(err, KL_E_CONFLICT,
+                "could not serialize access: another transaction has written to table %s, and this one drops or "
+                "renames that table or one of its columns; retry the transaction",
+                t->qualified.ptr);
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- the whole validation ---- */
+
+/* Returns KL_E_STALE_PLAN if a table that the transaction depends on has a new definition, because its new rows cannot
+ * be decoded with the old one. */
+static enum kl_rc check_tables(const struct kl__workspace *ws, const struct kl_cat *cat) {
+    for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        if (kl__txn_depends_on(p) && kl_cat_table_by_id(cat, p->table->id) != p->committed_table) {
+            return KL_E_STALE_PLAN;
+        }
+    }
+    return KL_OK;
+}
+
+static bool has_few_keys(const struct kl__workspace *ws) {
+    const struct kl__key_read *k = ws->writer.read_set;
+    for (size_t i = 0; i < FEW_KEYS && k != NULL; i++) {
+        k = k->next;
+    }
+    return k == NULL;
+}
+
+void kl__workspace_reads_all_users(struct kl__workspace *ws) { ws->reads_all_users = true; }
+
+enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, size_t *ret_new, struct kl_err *err) {
+    if (ws->reads_all_users) {
+        kl_fail(err, KL_E_UNSUPPORTED,
+            "a serializable transaction that reads over all users cannot write or change its snapshot");
+        kl_err_hint(err, "Run the query outside the transaction, or use READ COMMITTED on a PostgreSQL connection.");
+        return KL_E_UNSUPPORTED;
+    }
+
+    /* The final validation on the writer thread always checks every key. */
+    struct validation l = {.ws = ws, .changed = snap == NULL || has_few_keys(ws)};
+    int64_t now_ms = kl_clock_wall_ms();
+    /* The catalog must be acquired after the snapshot. */
+    struct kl_cat *cat = snap != NULL ? kl_catalog_acquire(ws->e->o.catalog) : NULL;
+    enum kl_rc rc = check_tables(ws, snap != NULL ? cat : kl__writer_current()->cat);
+    kl_cat_release(cat);
+    kl_arena_init(&l.scratch, SCRATCH_BYTES);
+    kl_buf_init(&l.tmp, KL_ROW_MAX_BYTES);
+    for (struct kl__txn_partition *p = ws->partitions; rc == KL_OK && p != NULL; p = p->next) {
+        rc = l.changed ? KL_OK : detect_change(&l, p, snap, err);
+        rc = rc == KL_OK && kl__txn_depends_on(p) ? validate_partition(&l, p, snap, err) : rc;
+    }
+    rc = rc == KL_OK ? validate_keys(&l, snap, err) : rc;
+    kl_buf_deinit(&l.tmp);
+    kl_arena_deinit(&l.scratch);
+    ws->validated_ms = now_ms;
+    *ret_new = l.n;
+    return rc;
+}

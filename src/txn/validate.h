@@ -1,0 +1,23 @@
+/* Protects concurrent writes from migrations that would destroy them. Called in the query pool. See validate.c. */
+#ifndef KL_TXN_VALIDATE_H
+#define KL_TXN_VALIDATE_H
+
+#include "txn/txn.h"
+
+/* Starts to track the writes to a table that the current statement alters or drops, where PostgreSQL would block them.
+ * The client may have read the rows before the transaction had a workspace. */
+enum kl_rc kl__workspace_note_ddl(
+    struct kl__workspace *ws, struct kl_table *t, struct kl_slice user, struct kl_err *err);
+/* Records that the read set includes the rows of all users. Every later validation fails. */
+void kl__workspace_reads_all_users(struct kl__workspace *ws);
+/* Records that a statement has completed, and so may have copied rows of the partitions that are open. */
+void kl__workspace_note_used(struct kl__workspace *ws);
+/* Returns KL_E_CONFLICT if another transaction has written to the table since an earlier statement of this one used its
+ * rows. Also checks the tables to which the statement has cascaded. Call after a TRUNCATE or a column rewrite, before
+ * kl__workspace_leave. */
+enum kl_rc kl__workspace_check_overwrite(const struct kl__workspace *ws, uint32_t table, struct kl_err *err);
+/* Returns KL_E_CONFLICT if the current statement has replaced a row of a table that the transaction has altered, and
+ * that row is newer than an earlier statement that used the table. Call before kl__workspace_leave. */
+enum kl_rc kl__workspace_check_altered(const struct kl__workspace *ws, struct kl_err *err);
+
+#endif
