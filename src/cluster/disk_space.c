@@ -2,7 +2,7 @@
  * what can be written.
  *
  *     this node   quorum         effect
- *     low         ample          the node yields leadership (fitness.c)
+ *     low         ample          the node yields leadership (preference.c)
  *     none        ample or low   the node accepts no entries, but handles heartbeats and votes; it catches up later
  *     any         low            the engine rejects commands that add data
  *     any         none           the engine rejects all commands; nodes write entries into the reserve of their logs,

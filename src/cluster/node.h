@@ -184,7 +184,7 @@ struct kl_cluster {
     /* clock skew threshold that the current warning reported as exceeded; 0 if there is no warning */
     int64_t warned_clock_ms;
 
-    /* State of fitness.c. */
+    /* State of preference.c. */
     uint64_t successor;  /* on the leader, a member that is better suited to be leader; 0 if none */
     int64_t follower_ms; /* last time at which this node was not the leader */
     int64_t yielded_ms;
@@ -285,7 +285,7 @@ void kl__node_report(struct kl_cluster *c, int64_t now_ms);
 /* Handles a KL__FRAME_REPORT frame, which holds a peer's status metrics. */
 void kl__node_on_report(struct kl_cluster *c, uint64_t from, struct kl_slice body);
 
-/* ---- disk_space.c, clock.c, fitness.c: full disks, clock skew and leader preference, based on `state` ---- */
+/* ---- disk_space.c, clock.c, preference.c: full disks, clock skew and leader preference, based on `state` ---- */
 
 /* Updates the free space levels of this node and of the quorum. Call periodically. */
 void kl__node_check_disk_space(struct kl_cluster *c);

@@ -13,7 +13,7 @@
 #include "query/request/empty_result.h"
 #include "query/request/function_call.h"
 #include "query/request/idempotency.h"
-#include "query/request/other_nodes.h"
+#include "query/request/remote_rows.h"
 #include "txn/dml/allowance.h"
 #include "txn/open.h"
 
@@ -304,12 +304,12 @@ static bool end_statement(struct kl__run *r) {
         r->x->sink->message(r->x->sink, 0, r->message);
         r->message = KL_SLICE_NONE;
     }
-    if (r->piece_results != NULL && r->stmts[r->i].piece + 1 >= r->stmts[r->i].n_pieces) {
-        if (kl__pieces_must_commit(r)) {
+    if (r->compound_results != NULL && r->stmts[r->i].piece + 1 >= r->stmts[r->i].n_pieces) {
+        if (kl__compound_must_commit(r)) {
             kl__open_commit(r);
             return false;
         }
-        kl__pieces_end(r, true);
+        kl__compound_end(r, true);
     }
     kl__allowance_commit(r->open == NULL ? r->x->session.allowance : NULL);
     r->i++;
@@ -356,10 +356,10 @@ static void start_binding_ahead(struct kl__run *r) {
  * its own transaction, and opens that transaction if none is open. If the whole request is one transaction, that
  * transaction must begin first. */
 static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
-    bool begins = r->piece_results == NULL &&
+    bool begins = r->compound_results == NULL &&
                   (s->n_pieces > 0 || kl__ddl_alters_each_row(s->bound.plan) || s->bound.plan->drop_on_commit ||
                       s->bound.plan->kind == KL_PLAN_DO || kl__is_block_call(r, s));
-    return begins && (r->open != NULL || !r->x->transaction || r->i > 0) ? kl__pieces_begin(r) : KL_OK;
+    return begins && (r->open != NULL || !r->x->transaction || r->i > 0) ? kl__compound_begin(r) : KL_OK;
 }
 
 /* Returns true for a write to several users' partitions that cannot run as a job. */
@@ -449,7 +449,7 @@ static void run_statements(struct kl__run *r) {
         }
         kl__run_begin_statement(r, r->i);
         r->is_repeatable = (kl__is_dml(s->bound.plan) || s->bound.plan->kind == KL_PLAN_SELECT) &&
-                           r->piece_results == NULL && r->do_block == NULL;
+                           r->compound_results == NULL && r->do_block == NULL;
         if (r->retries == 0) {
             r->started_ns = kl_clock_mono_ns();
         }

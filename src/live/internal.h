@@ -596,7 +596,7 @@ int64_t kl_live__rerun_began_ns(const struct kl_live__group *g);
 /* Frees all re-run queries of the hub. Called at shutdown, after all threads have stopped. */
 void kl_live__reruns_free(struct kl_live__hub *h);
 
-/* ---- fair scheduling of re-run queries (rerun_turns.c); on the event loop ---- */
+/* ---- fair scheduling of re-run queries (rerun_scheduler.c); on the event loop ---- */
 struct kl_live__turn {
     /* Run queue of the user on whose behalf the query is queued or running; NULL while the query is idle. */
     struct kl_live__run_queue *queue;

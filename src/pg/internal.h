@@ -331,7 +331,7 @@ enum kl_rc kl_wire__syntax_error(struct kl_wire__parser *w);
 enum kl_rc kl_wire__split(
     struct kl_pg *s, struct kl_slice sent, struct kl_arena *arena, struct kl_stmt_text **ret, size_t *ret_n);
 
-/* ==== inner.c: helpers for commands that contain a query ==== */
+/* ==== nested_query.c: helpers for commands that contain a query ==== */
 /* Consumes and returns the text before the first character of `signs` that is outside parentheses and brackets. That
  * character is not consumed. It is a syntax error if the character is missing or the text is empty. */
 enum kl_rc kl_wire__parse_until(struct kl_wire__parser *w, const char *signs, struct kl_slice *ret);

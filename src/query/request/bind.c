@@ -368,7 +368,7 @@ static enum kl_rc add_statement(struct kl__run *r, const struct kl__stmt *s) {
 
 static enum kl_rc add_pieces(struct kl__run *r, struct kl__stmt s) {
     struct kl_slice *pieces;
-    KL_TRY(kl_sql_pieces(s.text.text, r->x->arena, &pieces, &s.n_pieces, r->err));
+    KL_TRY(kl_sql_split_compound(s.text.text, r->x->arena, &pieces, &s.n_pieces, r->err));
     for (s.piece = 0; s.piece < s.n_pieces; s.piece++) {
         s.text.text = pieces[s.piece];
         KL_TRY(add_statement(r, &s));

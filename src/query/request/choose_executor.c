@@ -15,7 +15,7 @@
  * (ADR 065). */
 #include "auth/directory.h"
 #include "query/request/read_parquet.h"
-#include "query/request/read_steps.h"
+#include "query/request/read_join.h"
 #include "sql/exec/stages.h"
 #include "storage/index/vector.h"
 

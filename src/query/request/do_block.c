@@ -28,7 +28,7 @@ struct kl__do_block {
         size_t n, cap, i;
         int64_t started_ns;
         struct kl_sink *sink;
-        struct kl__piece_results *piece_results;
+        struct kl__compound_results *compound_results;
         struct kl__do_block *block;
         struct kl_slice ns;
         bool in_view, in_definer;
@@ -162,7 +162,7 @@ static void finish(struct kl__run *r) {
     r->cap = block->outer.cap;
     r->started_ns = block->outer.started_ns;
     r->x->sink = block->outer.sink;
-    r->piece_results = block->outer.piece_results;
+    r->compound_results = block->outer.compound_results;
     r->err->position = 0;
     kl__run_begin_statement(r, block->outer.i);
     if (r->rc == KL_E_STALE_PLAN) { /* the block must not run again, because it may have written rows */
@@ -205,8 +205,8 @@ static void advance(struct kl__run *r) {
 /* ---- on the event loop ---- */
 
 void kl__do_continue(struct kl__run *r, enum kl_rc rc) {
-    if (r->piece_results != NULL) {
-        kl__pieces_end(r, false);
+    if (r->compound_results != NULL) {
+        kl__compound_end(r, false);
     }
     kl__run_release_statements(r);
     r->bound_until = r->bind_until = 0;
@@ -239,7 +239,7 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
             .needs_arguments = call != NULL,
             .depth = depth,
             .run = run,
-            .outer = {r->stmts, r->n, r->cap, r->i, r->started_ns, r->x->sink, r->piece_results, r->do_block,
+            .outer = {r->stmts, r->n, r->cap, r->i, r->started_ns, r->x->sink, r->compound_results, r->do_block,
                 r->x->session.ns, r->x->session.in_view, r->x->session.in_definer}};
         r->rc = kl_routine_start(
             &block->frame, call != NULL ? call->statements : s->bound.plan->block, r->x->arena, r->err);
@@ -248,7 +248,7 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
         kl__run_resume(r);
         return;
     }
-    if (r->piece_results != NULL && kl__pieces_must_commit(r)) {
+    if (r->compound_results != NULL && kl__compound_must_commit(r)) {
         r->open->read_committed = r->x->block.read_committed;
     }
     if (call != NULL) {
@@ -257,7 +257,7 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
     block->frame.notices = &block->notices;
     r->do_block = block;
     r->x->sink = &block->sink;
-    r->piece_results = NULL;
+    r->compound_results = NULL;
     r->stmts = NULL;
     r->n = r->cap = r->i = 0;
     kl__do_continue(r, KL_OK);

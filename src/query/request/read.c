@@ -1,4 +1,4 @@
-/* Runs a SELECT with the native executor, over one table or as a nested-loop join (read_steps.c), or with DuckDB. Short
+/* Runs a SELECT with the native executor, over one table or as a nested-loop join (read_join.c), or with DuckDB. Short
  * reads run on an event loop, and all others in the query pool.
  *
  * An executor can read only the sources that this file opens, and each of them is restricted to the caller's own
@@ -6,7 +6,7 @@
 #include "duck/prepared.h"
 #include "query/request/data_files.h"
 #include "query/request/read_parquet.h"
-#include "query/request/read_steps.h"
+#include "query/request/read_join.h"
 #include "query/request/row_limit.h"
 #include "sql/exec/reads.h"
 #include "storage/history/history.h"

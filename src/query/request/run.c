@@ -82,8 +82,8 @@ static void end_run(struct kl__run *r, enum kl_rc rc) {
     }
     kl__counters_release(&r->counters);
     kl__locks_release(&r->locker);
-    if (r->piece_results != NULL) {
-        kl__pieces_end(r, false);
+    if (r->compound_results != NULL) {
+        kl__compound_end(r, false);
     }
     rc = r->open != NULL ? kl__run_detach_open(r, rc) : rc;
     rc = rc != KL_OK && r->idempotency != NULL ? kl__idempotency_after_failure(r, rc) : rc;

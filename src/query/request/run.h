@@ -31,7 +31,7 @@ struct kl__stmt {
     const struct kl_sql_step *step;
     size_t step_index, n_steps; /* index of this step of a data-modifying WITH, and the total number of steps */
     /* If a statement with several actions, such as DROP TABLE a, b, was split into one statement per action
-     * (sql/command/pieces.c), the index of this one and their total number; otherwise both are 0. */
+     * (sql/command/compound.c), the index of this one and their total number; otherwise both are 0. */
     size_t piece, n_pieces;
     /* table definition through which later steps of a data-modifying WITH read this step's RETURNING rows; holds a
      * reference, or is NULL */
@@ -87,7 +87,7 @@ struct kl__run {
     struct kl__held_counters counters; /* sequence counters that were changed outside an open transaction */
     struct kl_last_ids last_ids;       /* values for currval() and lastval() if the request has no connection */
     /* collects the results of the actions of a multi-action statement, such as DROP TABLE a, b; otherwise NULL */
-    struct kl__piece_results *piece_results;
+    struct kl__compound_results *compound_results;
     struct kl__do_block *do_block; /* the running DO statement, whose current SQL is in `stmts`; otherwise NULL */
     int64_t txn_started_us;        /* the value of now() while kl__txn_run is running; otherwise 0 */
     /* limit on the binding work that the request may do before it yields the event loop */
@@ -109,7 +109,7 @@ struct kl__run {
     /* data sources of the current statement */
     /* in a cluster, true if this node has applied everything that was committed when the request arrived */
     bool is_caught_up;
-    struct kl__remote_rows *remote_rows; /* system table rows fetched from other cluster nodes; see other_nodes.h */
+    struct kl__remote_rows *remote_rows; /* system table rows fetched from other cluster nodes; see remote_rows.h */
     void (*after_remote_rows)(struct kl__run *r);
     bool on_loop;                /* true while reading on the event loop, where nothing may block */
     struct kl__row_cache *rows;  /* the event loop's row cache while reading on the loop; otherwise NULL */
@@ -306,16 +306,16 @@ enum kl_rc kl__sequence_call(struct kl_sequence_calls *s, struct kl_sequence_cal
  * Called on the event loop. */
 void kl__run_store_counters(struct kl__run *r, void (*done)(struct kl__run *r));
 
-/* ---- statements that are split into pieces (pieces.c); called on the event loop ---- */
+/* ---- statements that are split into pieces (compound.c); called on the event loop ---- */
 /* Starts collecting the results of the actions of a multi-action statement, such as DROP TABLE a, b, and begins a
  * transaction for them unless one is open. Called before the first action. */
-enum kl_rc kl__pieces_begin(struct kl__run *r);
+enum kl_rc kl__compound_begin(struct kl__run *r);
 /* Returns true if the open transaction was begun for a multi-action statement and must still be committed. Called after
  * the last action. */
-bool kl__pieces_must_commit(const struct kl__run *r);
+bool kl__compound_must_commit(const struct kl__run *r);
 /* Sends the combined result of a multi-action statement if `done` is true. Otherwise rolls back the transaction that
  * was begun for it, if any. */
-void kl__pieces_end(struct kl__run *r, bool done);
+void kl__compound_end(struct kl__run *r, bool done);
 
 /* ---- topic statements (topic.c) ---- */
 /* Starts CONSUME, ACK, NACK, PUBLISH or ALTER TOPIC .. SET GROUP, and calls r->resume when it has finished. Called on
@@ -380,7 +380,7 @@ void kl__txn_start_whole(struct kl__run *r);
  * WITH includes all of its steps. */
 void kl__txn_start_steps(struct kl__run *r);
 
-/* ---- transactions that outlive a request (txn_keep.c, txn_open.c) ---- */
+/* ---- transactions that outlive a request (txn_attach.c, txn_open.c) ---- */
 /* Prepares a statement to run in the caller's transaction block: rejects a write in a read-only block, and opens
  * r->open if the statement needs it. Defined in block.c. */
 enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s);

@@ -5,7 +5,7 @@
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
-#include "sql/expr/plain_first.h"
+#include "sql/expr/condition_order.h"
 #include "sql/func/in_array.h"
 
 static enum kl_rc unsupported(struct kl_binder *b, int location, struct kl_err *err, const char *what) {
@@ -884,6 +884,6 @@ enum kl_rc kl_sql__bind_condition(
         return kl_fail_at(err, KL_E_TYPE, kl_sql__at(b, kl_pg__leftmost(n)),
             "argument of %s must be type boolean, not type %s", what, kl_type_ops(t.id)->name);
     }
-    kl_expr_plain_first(*ret);
+    kl_expr_order_conditions(*ret);
     return KL_OK;
 }

@@ -16,7 +16,7 @@ enum kl_rc kl_sql__bind_command(const struct kl_sql_ctx *ctx, struct kl_slice st
 /* Splits a compound statement into statements that must run in one transaction: one for each operation of ALTER TABLE,
  * and one for each name of DROP, TRUNCATE or LOCK. The array and the strings are allocated in `arena`. Sets *ret_n to 0
  * if the statement needs no splitting; its errors are then reported when it is bound. */
-enum kl_rc kl_sql_pieces(
+enum kl_rc kl_sql_split_compound(
     struct kl_slice stmt, struct kl_arena *arena, struct kl_slice **ret, size_t *ret_n, struct kl_err *err);
 
 /* The text of a subscription, separated into its SELECT and its OPTIONS. */

@@ -1,4 +1,4 @@
-/* Parses ALTER TABLE and ALTER VIEW .. RENAME TO. A statement has only one operation here, because pieces.c has split
+/* Parses ALTER TABLE and ALTER VIEW .. RENAME TO. A statement has only one operation here, because compound.c has split
  * those that have several.
  *
  * The catalog repeats the name checks against the latest schema when it applies the change. IF EXISTS and IF NOT EXISTS
@@ -116,7 +116,7 @@ static enum kl_rc add_constraint(struct kl_parser *p, struct kl_table *t, struct
     return kl_sql__at_word(p, "exclude") ? kl_sql__unsupported_here(p, "EXCLUDE", NULL) : kl_sql__syntax_error(p);
 }
 
-/* Parses the column or table constraint after ADD. Inline constraints of a column are rejected, because pieces.c has
+/* Parses the column or table constraint after ADD. Inline constraints of a column are rejected, because compound.c has
  * already moved the supported ones into statements of their own. */
 static enum kl_rc parse_add(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     if (!kl_sql__take(p, "column") && at_constraint(p)) {

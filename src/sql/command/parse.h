@@ -105,7 +105,7 @@ enum kl_rc kl_sql__parse_drop_table(struct kl_parser *p);
 void kl_sql__take_cascade(struct kl_parser *p); /* Consumes an optional CASCADE or RESTRICT, and sets plan->cascade. */
 /* Parses the rest of DROP TABLE, VIEW or INDEX: [IF EXISTS] name [CASCADE | RESTRICT]. A list of names is rejected, and
  * `list_feature` describes that form in the error. Lists arrive here only when nested in another statement, because
- * kl_sql_pieces splits all others. */
+ * kl_sql_split_compound splits all others. */
 enum kl_rc kl_sql__take_drop_target(
     struct kl_parser *p, enum kl_plan_kind kind, const char *list_feature, struct kl_table_name *ret);
 /* Parses CREATE NAMESPACE or CREATE SCHEMA. */

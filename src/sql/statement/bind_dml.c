@@ -184,7 +184,8 @@ enum kl_rc kl_sql__bind_delete(struct kl_binder *b, PgQuery__DeleteStmt *s, stru
     return bind_change(b, &parts, dml, err);
 }
 
-/* A TRUNCATE of several tables has already been split by kl_sql_pieces, unless it is nested in another statement. */
+/* A TRUNCATE of several tables has already been split by kl_sql_split_compound, unless it is nested in another
+ * statement. */
 enum kl_rc kl_sql__bind_truncate(struct kl_binder *b, const PgQuery__TruncateStmt *s, struct kl_err *err) {
     struct kl_plan_dml *dml;
     if (s->n_relations != 1) {

@@ -18,7 +18,7 @@ enum kl_rc kl__files_bytes(
 enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, const struct kl_file *f,
     int sign, struct kl_err *err);
 
-/* ---- file_forget.c ---- */
+/* ---- file_delete.c ---- */
 /* Deletes a file's record, if it exists. The content is marked as garbage unless another file shares it. If only_new is
  * true, a file that a row has ever referenced is kept. */
 enum kl_rc kl__file_forget(struct kl__writer *w, struct kl__shard *s, const struct kl_scope *scope, uint32_t table,

@@ -4,7 +4,7 @@
  *   scan_cold.c    archived rows, alone or combined with the hot rows
  *   scan_key.c     one row by primary key
  *   scan_index.c   ranges of the primary key or of indexes
- *   scan_ends.c    the first row of each of several paths, for MIN and MAX */
+ *   scan_min_max.c    the first row of each of several paths, for MIN and MAX */
 #include "storage/scan/scan_internal.h"
 #include "storage/scan/tiers.h"
 #include "storage/shard/stream_cursor.h"

@@ -122,7 +122,7 @@ struct kl_source *kl__scan_skipping(
  * deadline. Returns KL_E_COSTLY if the budget or the event loop's limit is exceeded. */
 enum kl_rc kl__scan_charge_discarded(const struct kl_scan *scan, struct kl_eval *ev, uint64_t n, struct kl_err *err);
 
-/* ---- scan_ends.c: MIN and MAX paths ---- */
+/* ---- scan_min_max.c: MIN and MAX paths ---- */
 /* Creates a source for MIN and MAX that returns the first matching row of each path in path->ends. Sets scan->snap to a
  * new snapshot if the scan has no snapshot, view or batch. The caller then opens each of those paths with that scan and
  * adds it with kl__scan_ends_add. */

@@ -446,7 +446,7 @@ struct kl__commit_counts {
     struct kl_histogram commands; /* number of commands that each commit made durable */
 };
 
-/* ---- closed partitions (closed.c) ---- */
+/* ---- closed partitions (exclusive.c) ---- */
 /* A closed partition. Other transactions cannot commit rows to it until it is reopened. Use the functions below on the
  * partition's writer thread, or while all writers are paused. */
 struct kl__closed {

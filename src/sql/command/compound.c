@@ -176,7 +176,7 @@ static enum kl_rc split_operation(struct pieces *x) {
 
 /* ---- Entry point ---- */
 
-enum kl_rc kl_sql_pieces(
+enum kl_rc kl_sql_split_compound(
     struct kl_slice stmt, struct kl_arena *arena, struct kl_slice **ret, size_t *ret_n, struct kl_err *err) {
     struct kl_slice all[KL_SQL_PIECES_MAX];
     struct pieces x = {.all = all};

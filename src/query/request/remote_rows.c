@@ -1,6 +1,6 @@
-/* Implements other_nodes.h. Calls to other nodes wait outside the query pool, because that pool may be full of the very
+/* Implements remote_rows.h. Calls to other nodes wait outside the query pool, because that pool may be full of the very
  * queries that are to be listed or killed. */
-#include "query/request/other_nodes.h"
+#include "query/request/remote_rows.h"
 #include "storage/shard/relay.h"
 #include "system/remote.h"
 

@@ -1,12 +1,12 @@
 /* Reorders the parts of a condition so that cheap tests run first. */
-#ifndef KL_SQL_EXPR_PLAIN_FIRST_H
-#define KL_SQL_EXPR_PLAIN_FIRST_H
+#ifndef KL_SQL_EXPR_CONDITION_ORDER_H
+#define KL_SQL_EXPR_CONDITION_ORDER_H
 
 #include "sql/expr/expr.h"
 
 /* Moves the plain tests of each AND in front of its other arguments, which keep their relative order. A plain test
  * compares columns and values directly. It is fast and cannot fail, and a row that it rejects needs no pattern match or
  * function call. */
-void kl_expr_plain_first(struct kl_expr *condition);
+void kl_expr_order_conditions(struct kl_expr *condition);
 
 #endif

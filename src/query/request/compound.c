@@ -1,5 +1,5 @@
 /* Makes a statement with several actions, such as DROP TABLE a, b, appear to the client as one atomic statement with
- * one result, although it is split into one statement (piece) per action (sql/command/pieces.c).
+ * one result, although it is split into one statement (piece) per action (sql/command/compound.c).
  *
  * The pieces run one by one in the open transaction, or in a transaction of their own that ends with the last piece. A
  * statement that needs a transaction for its own work runs the same way, as a single piece. */
@@ -10,7 +10,7 @@
 
 /* A sink that replaces the request's sink and combines the result messages of the actions of a multi-action statement.
  * Only a function call returns rows, which are forwarded immediately, as in any open transaction. */
-struct kl__piece_results {
+struct kl__compound_results {
     struct kl_sink sink;
     struct kl_sink *to;
     bool has_own_transaction, has_rows;
@@ -19,7 +19,7 @@ struct kl__piece_results {
 };
 
 static void collect_message(struct kl_sink *s, uint64_t row_count, struct kl_slice message) {
-    struct kl__piece_results *g = KL_CONTAINER_OF(s, struct kl__piece_results, sink);
+    struct kl__compound_results *g = KL_CONTAINER_OF(s, struct kl__compound_results, sink);
     g->rows += row_count;
     if (g->messages.len < MESSAGE_BYTES) {
         kl_buf_printf(&g->messages, "%s%.*s", g->messages.len > 0 ? "; " : "", KL_FMT(message));
@@ -27,48 +27,48 @@ static void collect_message(struct kl_sink *s, uint64_t row_count, struct kl_sli
 }
 
 static enum kl_rc forward_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
-    struct kl_sink *to = KL_CONTAINER_OF(s, struct kl__piece_results, sink)->to;
+    struct kl_sink *to = KL_CONTAINER_OF(s, struct kl__compound_results, sink)->to;
     return to->begin(to, cols, n, err);
 }
 
 static enum kl_rc forward_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
-    struct kl_sink *to = KL_CONTAINER_OF(s, struct kl__piece_results, sink)->to;
+    struct kl_sink *to = KL_CONTAINER_OF(s, struct kl__compound_results, sink)->to;
     return to->row(to, vals, err);
 }
 
 /* Postpones the end of the result until the statement has committed. */
 static void collect_end(struct kl_sink *s, uint64_t row_count) {
-    struct kl__piece_results *g = KL_CONTAINER_OF(s, struct kl__piece_results, sink);
+    struct kl__compound_results *g = KL_CONTAINER_OF(s, struct kl__compound_results, sink);
     g->rows = row_count;
     g->has_rows = true;
 }
 
-enum kl_rc kl__pieces_begin(struct kl__run *r) {
-    struct kl__piece_results *g = KL_ARENA_NEW(r->x->arena, struct kl__piece_results);
+enum kl_rc kl__compound_begin(struct kl__run *r) {
+    struct kl__compound_results *g = KL_ARENA_NEW(r->x->arena, struct kl__compound_results);
     if (g == NULL) {
         return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
     if (r->e->follows) {
         return kl__fail_not_leader(r->e, r->err);
     }
-    *g = (struct kl__piece_results){.sink = {forward_begin, forward_row, collect_end, collect_message},
+    *g = (struct kl__compound_results){.sink = {forward_begin, forward_row, collect_end, collect_message},
         .to = r->x->sink,
         .has_own_transaction = r->open == NULL};
     if (r->open == NULL) {
         KL_TRY(kl__open_begin(r->e, &r->x->session, &r->open, r->err));
     }
-    r->piece_results = g;
+    r->compound_results = g;
     r->x->sink = &g->sink;
     return KL_OK;
 }
 
-bool kl__pieces_must_commit(const struct kl__run *r) {
-    return r->piece_results->has_own_transaction && r->open != NULL;
+bool kl__compound_must_commit(const struct kl__run *r) {
+    return r->compound_results->has_own_transaction && r->open != NULL;
 }
 
-void kl__pieces_end(struct kl__run *r, bool done) {
-    struct kl__piece_results *g = r->piece_results;
-    r->piece_results = NULL;
+void kl__compound_end(struct kl__run *r, bool done) {
+    struct kl__compound_results *g = r->compound_results;
+    r->compound_results = NULL;
     r->x->sink = g->to;
     if (done && g->has_rows) {
         g->to->end(g->to, g->rows);

@@ -1,8 +1,8 @@
 /* The engine's side of a native SELECT that runs as nested-loop join steps (sql/exec/join.h). It opens the tables, sets
  * the cost budget, and buffers result rows for as long as the query may still restart with another join order or
  * executor. */
-#ifndef KL_QUERY_REQUEST_READ_STEPS_H
-#define KL_QUERY_REQUEST_READ_STEPS_H
+#ifndef KL_QUERY_REQUEST_READ_JOIN_H
+#define KL_QUERY_REQUEST_READ_JOIN_H
 
 #include "query/request/run.h"
 #include "sql/exec/join.h"
@@ -28,7 +28,7 @@ uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, con
  * should run it immediately, or UINT64_MAX if there is no limit. */
 uint64_t kl__groups_budget(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev);
 
-/* ---- read_steps.c ---- */
+/* ---- read_join.c ---- */
 /* Execution statistics that EXPLAIN ANALYZE reports in addition to the plan. */
 struct kl__analysis {
     struct kl_step_stats steps[KL_PLAN_STEPS_MAX];

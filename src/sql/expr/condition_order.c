@@ -1,6 +1,6 @@
 /* Reorders conditions so that direct comparisons of columns and values run before expensive tests. See
- * plain_first.h. */
-#include "sql/expr/plain_first.h"
+ * condition_order.h. */
+#include "sql/expr/condition_order.h"
 #include "sql/expr/node.h"
 
 static bool is_plain(const struct kl_expr *e) {
@@ -13,7 +13,7 @@ static bool is_plain(const struct kl_expr *e) {
     return is;
 }
 
-void kl_expr_plain_first(struct kl_expr *condition) {
+void kl_expr_order_conditions(struct kl_expr *condition) {
     if (condition->kind != KL_EXPR_KIND_LOGIC || condition->op != KL_EXPR_AND) {
         return;
     }
@@ -24,7 +24,7 @@ void kl_expr_plain_first(struct kl_expr *condition) {
             memmove(parts + n_plain + 1, parts + n_plain, (i - n_plain) * sizeof(*parts));
             parts[n_plain++] = part;
         } else {
-            kl_expr_plain_first(part);
+            kl_expr_order_conditions(part);
         }
     }
 }

@@ -1,10 +1,10 @@
-/* Runs a nested-loop join plan within a cost budget. See read_steps.h.
+/* Runs a nested-loop join plan within a cost budget. See read_join.h.
  *
  * The join order with the lowest optimistic cost estimate runs first. If that estimate relies on a LIMIT stopping
  * early, the order may spend only what the safe order (the cheapest without an early stop) would cost, and the query
  * then restarts with the safe order. If the statement's budget is exceeded too, the caller restarts the query on
  * another thread or executor. Rows are buffered in the meantime, so that none is sent twice. */
-#include "query/request/read_steps.h"
+#include "query/request/read_join.h"
 
 #include <stdlib.h>
 

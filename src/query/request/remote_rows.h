@@ -1,7 +1,7 @@
 /* The parts of a request that need other cluster nodes and do not go through the replicated log. Called on the event
  * loop. */
-#ifndef KL_QUERY_REQUEST_OTHER_NODES_H
-#define KL_QUERY_REQUEST_OTHER_NODES_H
+#ifndef KL_QUERY_REQUEST_REMOTE_ROWS_H
+#define KL_QUERY_REQUEST_REMOTE_ROWS_H
 
 #include "query/request/run.h"
 
