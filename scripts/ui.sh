@@ -14,6 +14,6 @@ if "$node" -e "import('vite').catch(() => process.exit(1))" 2>/dev/null; then
     "$node" build.mjs "$out"
 else
     echo "Building the server without the console. Run \`make setup\` to install its dependencies."
-    printf '#include "net/internal.h"\n\n%s\n%s\n' 'const struct kl_net__ui_file kl_net__ui_built[1] = {0};' \
+    printf '#include "net/core/internal.h"\n\n%s\n%s\n' 'const struct kl_net__ui_file kl_net__ui_built[1] = {0};' \
         'const size_t kl_net__ui_n_built = 0;' >"$out/ui_built.c"
 fi

@@ -1,8 +1,8 @@
 /* Implements the Model Context Protocol. Each JSON-RPC message produces one response, on behalf of the user of an agent
  * token.
  *
- * This library has no sockets and no sessions. The HTTP endpoint (net/mcp_route.c) authenticates the caller, fills in a
- * struct kl_mcp_request, and proceeds as follows:
+ * This library has no sockets and no sessions. The HTTP endpoint (net/routes/mcp_route.c) authenticates the caller,
+ * fills in a struct kl_mcp_request, and proceeds as follows:
  *
  *     kl_mcp_read --KL_MCP_COMPLETE--> send `out` with `status`
  *          \--else--> kl_mcp_start --> done --> send `out` with `status`, or the failure in `rc`

@@ -6,7 +6,9 @@
  * Shutdown has these steps: stop closes the listeners and WebSockets and disables keep-alive; the engine completes the
  * accepted requests and their responses are sent; finish closes idle connections and ends each loop when it has no
  * connections left or the timeout expires; free releases the memory. */
-#include "net/pg.h"
+#include "net/pg/pg.h"
+#include "net/routes/routes.h"
+#include "net/ws/ws.h"
 
 #include "mcp/mcp.h"
 

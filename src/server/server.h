@@ -3,7 +3,7 @@
 #ifndef KL_SERVER_SERVER_H
 #define KL_SERVER_SERVER_H
 
-#include "net/net.h"
+#include "net/core/net.h"
 #include "server/config.h"
 
 #include <pthread.h>

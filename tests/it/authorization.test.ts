@@ -570,7 +570,7 @@ function checkPermission(probe: typeof probes[number], caller: Caller, { error, 
 test('every statement kind, route and documented operation has a probe', () => {
   assert.deepEqual([...new Set(probes.flatMap((probe) => probe.kind ?? []))].sort(), [...KINDS].sort());
   assert.deepEqual(Object.keys(PROBES), [...permissions.keys()]);
-  const routes = [...source('src/net/routes.c').matchAll(/^ {4}\{"(\/[^"]*)", [A-Z]/gm)].map((m) => m[1]);
+  const routes = [...source('src/net/routes/routes.c').matchAll(/^ {4}\{"(\/[^"]*)", [A-Z]/gm)].map((m) => m[1]);
   assert.ok(routes.includes('/metrics'));
   assert.deepEqual(routes.filter((path) =>
     !ROUTES_WITHOUT_PROBE.test(path) && !probes.some((probe) => probe.route?.[1].startsWith(path))), []);

@@ -5,7 +5,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "net/internal.h"
+#include "net/core/internal.h"
 
 #include <arpa/inet.h>
 #include <errno.h>

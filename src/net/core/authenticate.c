@@ -1,0 +1,406 @@
+/* Authentication of HTTP requests with bearer tokens, the local root token or Basic credentials.
+ *
+ * Each event loop caches a verified token until it expires or until its user changes or logs out
+ * (auth/changes.h). A repeated request therefore costs one hash and one comparison. Basic credentials need a password
+ * hash and are checked in the pool; a success is cached for five minutes under a keyed digest. The root token and Basic
+ * credentials are accepted only over loopback, because they must not cross a network in plaintext.
+ *
+ * An agent token is accepted only by endpoints that explicitly allow it. It is checked against the store on every
+ * request, in a cluster after a read barrier, so DROP TOKEN takes effect on all nodes at once. */
+#include "net/core/oauth.h"
+#include "net/core/page.h"
+
+#include "auth/agent.h"
+#include "auth/changes.h"
+
+#include <openssl/crypto.h>
+#include <openssl/evp.h>
+#include <openssl/hmac.h>
+
+#define BASIC_CACHE_S 300
+#define BASIC_MAX 1024 /* maximum length of the base64-encoded credentials */
+
+static int64_t now_s(void) { return kl_clock_wall_us() / KL_US_PER_SEC; }
+
+/* Finds a credential in the loop's cache. Returns false if its user has changed since it was verified. */
+static bool find_cached(struct kl_net__loop *l, struct kl_slice key, struct kl_cached_session *ret) {
+    return kl_session_cache_get(l->sessions, key, now_s(), ret) &&
+           kl_tokens_changed_at(l->net->o.tokens, ret->user) <= ret->generation;
+}
+
+static enum kl_rc from_cached(
+    const struct kl_cached_session *s, struct kl_arena *arena, struct kl_net__identity *ret, struct kl_err *err) {
+    struct kl_slice user = kl_arena_dup(arena, s->user), claims = kl_arena_dup(arena, s->claims);
+    if (!user.ptr || !claims.ptr) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    *ret = (struct kl_net__identity){.user = user, .claims = claims, .grant = s->grant, .expires_s = s->expires_s};
+    return KL_OK;
+}
+
+static enum kl_rc verify_local_token(struct kl_net__loop *l, struct kl_slice token, struct kl_arena *arena,
+    struct kl_net__identity *ret, struct kl_err *err) {
+    struct kl_token_claims claims;
+    struct kl_user user;
+    KL_TRY(kl_auth_token(l->net->o.tokens, l->net->o.store, token, KL_TOKEN_ACCESS, arena, &claims, &user, err));
+    *ret = (struct kl_net__identity){.user = user.id, .grant = kl_grant_of(&claims), .expires_s = claims.expires_s};
+    ret->grant.acts_for_all = kl_user_acts_for_all(&user);
+    kl_login_used(l->net->o.tokens, user.id, &ret->grant);
+    return kl_session_claims(&user, &claims, arena, &ret->claims, err);
+}
+
+/* Verifies a token from an identity provider. The claims are taken from the token, but the role always comes from the
+ * local account. */
+static enum kl_rc verify_provider_token(const struct kl_net_options *o, struct kl_slice token, struct kl_arena *arena,
+    struct kl_net__identity *ret, struct kl_err *err) {
+    struct kl_oidc_identity identity;
+    KL_TRY(kl_oidc_verify(o->oidc, token, arena, &identity, err));
+    KL_TRY(kl_oidc_account(o->tokens, o->store, &identity, arena, err));
+    KL_ASSERT(identity.claims.len <= KL_CLAIMS_MAX);
+    *ret = (struct kl_net__identity){.user = identity.token.subject,
+        .claims = identity.claims,
+        .grant = kl_grant_of(&identity.token),
+        .expires_s = identity.token.expires_s,
+        .has_new_email = identity.has_new_email};
+    if (identity.token.role == KL_ROLE_SERVICE) {
+        struct kl_user user;
+        KL_TRY(kl_user_get(o->store, ret->user, arena, &user, err));
+        ret->grant.acts_for_all = kl_user_acts_for_all(&user);
+    }
+    return KL_OK;
+}
+
+/* Verifies a token that is not in the session cache, and caches the result unless the user's email address must be
+ * updated first. */
+static enum kl_rc verify_token(struct kl_net__loop *l, struct kl_slice token, uint64_t generation,
+    struct kl_arena *arena, struct kl_net__identity *ret, struct kl_err *err) {
+    if (kl_agent_is_secret(token)) {
+        KL_TRY(kl_agent_fail_endpoint(err));
+    }
+    if (kl_oidc_is_provider_token(l->net->o.oidc, token)) {
+        KL_TRY(verify_provider_token(&l->net->o, token, arena, ret, err));
+    } else {
+        KL_TRY(verify_local_token(l, token, arena, ret, err));
+    }
+    if (ret->has_new_email) {
+        return KL_OK;
+    }
+    kl_session_cache_put(l->sessions, token,
+        &(struct kl_cached_session){.user = ret->user,
+            .claims = ret->claims,
+            .grant = ret->grant,
+            .expires_s = ret->expires_s,
+            .generation = generation});
+    return KL_OK;
+}
+
+enum kl_rc kl_net__check_token(struct kl_net__loop *l, struct kl_slice token, bool local, struct kl_arena *arena,
+    struct kl_net__identity *ret, struct kl_err *err) {
+    struct kl_cached_session cached;
+    if (kl_net__is_root_token(l->net, token)) {
+        if (!local) {
+            return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
+        }
+        *ret =
+            (struct kl_net__identity){.user = KL_S("root"), .grant = {.role = KL_ROLE_SYSTEM}, .expires_s = INT64_MAX};
+        return kl_user_claims(&(struct kl_user){.id = ret->user, .role = KL_ROLE_SYSTEM}, arena, &ret->claims, err);
+    }
+    /* read the generation before verifying, so that a concurrent revocation invalidates the cache entry */
+    uint64_t generation = kl_tokens_generation(l->net->o.tokens);
+    if (find_cached(l, token, &cached)) {
+        if (cached.first_in_minute) {
+            kl_login_used(l->net->o.tokens, cached.user, &cached.grant);
+        }
+        return from_cached(&cached, arena, ret, err);
+    }
+    return verify_token(l, token, generation, arena, ret, err);
+}
+
+static void fail(struct kl_net__request *r, enum kl_rc rc, const char *message) {
+    struct kl_err err = {0};
+    kl_fail(&err, rc, "%s", message);
+    kl_net__respond_failure(r, rc, &err);
+}
+
+static void accept_session(struct kl_net__request *r, const struct kl_net__identity *identity) {
+    r->session = (struct kl_session){.user = identity->user,
+        .role = (enum kl_role)identity->grant.role,
+        .actor = identity->user,
+        .actor_role = (enum kl_role)identity->grant.role,
+        .ns = KL_S("default"),
+        .request_id = kl_slice_str(r->id),
+        .client_ip = kl_slice_str(r->ip_text),
+        .claims = identity->claims,
+        .acts_for_all = identity->grant.acts_for_all};
+    r->session_expires_s = identity->expires_s;
+    kl_net__body_begin(r);
+}
+
+/* ---- Basic ---- */
+
+static void basic_digest(const struct kl_net *n, struct kl_slice credentials, uint8_t out[32]) {
+    unsigned len = 32;
+    KL_ASSERT(HMAC(EVP_sha256(), n->basic_key, sizeof n->basic_key, (const unsigned char *)credentials.ptr,
+                  credentials.len, out, &len) != NULL);
+}
+
+struct basic {
+    struct kl_net__request *r;
+    uint64_t generation;
+    uint8_t digest[32];
+};
+
+/* Completes the password check for Basic credentials: caches a success, then continues the request or responds with the
+ * error. */
+static void on_login(struct kl_auth_op *op) {
+    struct basic *b = op->ctx;
+    struct kl_net__request *r = b->r;
+    struct kl_net__loop *l = r->loop;
+    struct kl_net__identity identity = {.user = op->record.id,
+        .grant = {.role = (uint8_t)op->record.role, .acts_for_all = kl_user_acts_for_all(&op->record)},
+        .expires_s = now_s() + BASIC_CACHE_S};
+    if (op->rc == KL_OK) {
+        op->rc = kl_user_claims(&op->record, &r->arena, &identity.claims, &op->err);
+    }
+    if (op->rc == KL_OK) {
+        kl_session_cache_put(l->sessions, kl_slice(b->digest, sizeof b->digest),
+            &(struct kl_cached_session){.user = identity.user,
+                .claims = identity.claims,
+                .grant = identity.grant,
+                .expires_s = identity.expires_s,
+                .generation = b->generation});
+    }
+    if (!kl_net__request_release(r)) {
+        return;
+    }
+    if (op->rc != KL_OK) {
+        r->retry_s = op->retry_s;
+        kl_net__respond_failure(r, op->rc, &op->err);
+        return;
+    }
+    accept_session(r, &identity);
+}
+
+/* Decodes base64 "user:password" credentials into the request's arena. Returns false if they are malformed. */
+static bool decode_basic(
+    struct kl_net__request *r, struct kl_slice text, struct kl_slice *user, struct kl_slice *password) {
+    struct kl_buf raw = {0};
+    bool ok = text.len <= BASIC_MAX && kl_base64_decode(&raw, text, false) && !raw.failed;
+    struct kl_slice pair = ok ? kl_arena_dup(&r->arena, kl_buf_view(&raw)) : KL_SLICE_NONE;
+    OPENSSL_cleanse(raw.data, raw.len);
+    kl_buf_deinit(&raw);
+    const char *colon = pair.len ? memchr(pair.ptr, ':', pair.len) : NULL;
+    if (!colon) {
+        return false;
+    }
+    *user = kl_slice(pair.ptr, (size_t)(colon - pair.ptr));
+    *password = kl_slice_from(pair, user->len + 1);
+    return true;
+}
+
+/* Authenticates a local request with Basic credentials, from the cache if possible and otherwise through the engine. */
+static void basic(struct kl_net__request *r, struct kl_slice text) {
+    struct kl_net__loop *l = r->loop;
+    struct kl_slice user, password;
+    struct kl_cached_session cached;
+    struct basic *b = KL_ARENA_NEW(&r->arena, struct basic);
+    if (!r->local || !b || !decode_basic(r, text, &user, &password)) {
+        fail(r, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
+        return;
+    }
+    b->r = r;
+    b->generation = kl_tokens_generation(l->net->o.tokens);
+    basic_digest(l->net, text, b->digest);
+    if (find_cached(l, kl_slice(b->digest, sizeof b->digest), &cached)) {
+        struct kl_net__identity identity = {0};
+        struct kl_err err = {0};
+        enum kl_rc rc = from_cached(&cached, &r->arena, &identity, &err);
+        if (rc != KL_OK) {
+            kl_net__respond_failure(r, rc, &err);
+        } else {
+            accept_session(r, &identity);
+        }
+        return;
+    }
+    if (kl_net__may_forward(r)) { /* only the leader counts failed password attempts */
+        kl_net__forward(r);
+        return;
+    }
+    r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
+        .user = user,
+        .password = password,
+        .verify_only = true,
+        .loopback = true,
+        .address = kl_ip_limit_key(&r->ip),
+        .cancelled = &r->exec.cancelled,
+        .arena = &r->arena,
+        .done = on_login,
+        .ctx = b};
+    kl_net__request_hold(r);
+    kl_engine_auth(l->engine, &r->auth);
+}
+
+/* Authenticates the request with r->token. A rejected token may belong to a user that this node does not know yet, so
+ * the request is retried after fetching the OIDC provider's keys and creating the account, at the leader, or after a
+ * read barrier. */
+static void authenticate_token(struct kl_net__request *r) {
+    struct kl_net__identity identity = {0};
+    struct kl_err *err = &r->exec.err;
+    enum kl_rc rc = r->token.ptr ? kl_net__check_token(r->loop, r->token, r->local, &r->arena, &identity, err)
+                                 : kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
+    if ((rc != KL_OK || identity.has_new_email) && kl_net__oidc_resolve_request(r, r->token, authenticate_token)) {
+        return;
+    }
+    if (rc == KL_OK) {
+        accept_session(r, &identity);
+    } else if (kl_net__may_forward(r)) {
+        kl_net__forward(r);
+    } else if (!kl_net__is_caught_up(r)) {
+        kl_net__when_caught_up(r, authenticate_token);
+    } else {
+        kl_net__respond_failure(r, rc, err);
+    }
+}
+
+enum kl_rc kl_net__check_caller(struct kl_exec *x) {
+    struct kl_net__request *r = x->ctx;
+    struct kl_net__identity identity;
+    if (r->session.agent) {
+        return kl_agent_check(r->loop->net->o.tokens, r->session.agent, &x->err);
+    }
+    if (!r->conn) {
+        return kl_fail(&x->err, KL_E_CANCELLED, "the request was canceled");
+    }
+    return r->token.ptr ? kl_net__check_token(r->loop, r->token, r->local, &r->arena, &identity, &x->err) : KL_OK;
+}
+
+void kl_net__authenticate(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
+    struct kl_slice header = r->headers.authorization;
+    r->authenticated = next;
+    kl_net__set_anonymous(r);
+    if (!kl_net__check_serving(r)) {
+        return;
+    }
+    if (!header.len) {
+        fail(r, KL_E_MISSING_AUTHORIZATION, "Authentication required");
+        return;
+    }
+    struct kl_slice credentials = kl_auth_scheme(header, "Basic");
+    if (credentials.ptr) {
+        basic(r, credentials);
+        return;
+    }
+    r->token = kl_auth_scheme(header, "Bearer");
+    authenticate_token(r);
+}
+
+/* ---- agents ---- */
+
+void kl_net__add_challenge(struct kl_net__request *r, unsigned scopes) {
+    struct kl_slice address = kl_net__base_url(r);
+    struct kl_buf text = {0};
+    const char *error = "";
+    if (scopes != 0) {
+        error = "error=\"insufficient_scope\", ";
+    } else if (r->headers.authorization.len > 0) {
+        error = "error=\"invalid_token\", ";
+    }
+    kl_buf_printf(&text, "Bearer %sscope=\"", error);
+    kl_agent_scopes_format(scopes != 0 ? scopes : KL_AGENT_READ | KL_AGENT_WRITE, " ", &text);
+    kl_buf_printf(&text, "\", resource_metadata=\"%.*s/.well-known/oauth-protected-resource/mcp\"", KL_FMT(address));
+    kl_net__add_header(r, "www-authenticate", kl_buf_view(&text));
+    kl_buf_deinit(&text);
+}
+
+static void reject_agent(struct kl_net__request *r, enum kl_rc rc) {
+    if (kl_rc_http_status(rc) == 401) {
+        kl_net__add_challenge(r, 0);
+    }
+    kl_net__respond_failure(r, rc, &r->exec.err);
+}
+
+/* Cancels the reading of an agent's body if its token has been dropped. A partly received body is charged to the user,
+ * who must be able to reclaim that memory with DROP TOKEN. */
+static void watch_body(struct kl_net__request *r, int64_t now_ns) {
+    if (r->body.out &&
+        kl_rc_http_status(kl_agent_check(r->loop->net->o.tokens, r->session.agent, &r->exec.err)) == 401) {
+        r->on_watch = NULL;
+        kl_net__add_challenge(r, 0);
+        kl_net__body_cancel(r);
+    }
+}
+
+bool kl_net__recheck_agent(struct kl_net__request *r) {
+    r->on_watch = NULL;
+    bool has_waited = r->session.agent && r->whole.data;
+    enum kl_rc rc = has_waited ? kl_agent_check(r->loop->net->o.tokens, r->session.agent, &r->exec.err) : KL_OK;
+    if (rc != KL_OK) {
+        reject_agent(r, rc);
+    }
+    return rc == KL_OK;
+}
+
+/* Verifies an agent token once this node has caught up, and continues the request with the agent's session. */
+static void authenticate_agent_token(struct kl_net__request *r) {
+    struct kl_session s = {.request_id = kl_slice_str(r->id), .client_ip = kl_slice_str(r->ip_text)};
+    struct kl_err *err = &r->exec.err;
+    if (!kl_net__is_caught_up(r)) {
+        if (kl_net__awaits_snapshot(r->loop->net) && kl_net__may_forward(r)) {
+            kl_net__forward(r);
+        } else {
+            kl_net__when_caught_up(r, authenticate_agent_token);
+        }
+        return;
+    }
+    enum kl_rc rc = kl_agent_verify(r->loop->net->o.tokens, r->token, &r->arena, &s, err);
+    if (rc != KL_OK) {
+        reject_agent(r, rc);
+        return;
+    }
+    r->session = s;
+    r->session_expires_s = s.agent->expires_us != 0 ? s.agent->expires_us / KL_US_PER_SEC : INT64_MAX;
+    r->on_watch = watch_body;
+    kl_net__body_begin(r);
+}
+
+void kl_net__authenticate_agent(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
+    r->authenticated = next;
+    kl_net__set_anonymous(r);
+    if (!kl_net__check_serving(r)) {
+        return;
+    }
+    r->token = kl_auth_scheme(r->headers.authorization, "Bearer");
+    if (kl_agent_is_secret(r->token)) {
+        authenticate_agent_token(r);
+    } else {
+        kl_net__add_challenge(r, 0);
+        fail(r, r->headers.authorization.len ? KL_E_INVALID_CREDENTIALS : KL_E_MISSING_AUTHORIZATION,
+            "this endpoint requires an agent token; create one with CREATE TOKEN or `kalam token create`, and send it "
+            "as `Authorization: Bearer kalam_...`");
+    }
+}
+
+void kl_net__authenticate_either(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
+    bool is_agent = kl_agent_is_secret(kl_auth_scheme(r->headers.authorization, "Bearer"));
+    if (is_agent) {
+        kl_net__authenticate_agent(r, next);
+    } else {
+        kl_net__authenticate(r, next);
+    }
+}
+
+/* ---- links ---- */
+
+void kl_net__authenticate_link(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
+    struct kl_slice cookie = kl_cookie_get(kl_net__header(r, "cookie"), "kalamdb_auth");
+    if (r->headers.authorization.len || !cookie.len) {
+        kl_net__authenticate(r, next);
+        return;
+    }
+    r->authenticated = next;
+    kl_net__set_anonymous(r);
+    if (kl_net__check_serving(r)) {
+        r->token = cookie;
+        authenticate_token(r);
+    }
+}

@@ -1,0 +1,168 @@
+/* Responses that may be larger than memory: a whole file, or a range of it.
+ *
+ * Reading may block on a disk or a network. A query pool thread therefore reads one chunk, the event loop sends it, and
+ * the next chunk is read once the previous one has been written:
+ *
+ *   loop: authenticate -> pool: open, read -> loop: send -> (written) -> pool: read -> loop: send ...
+ *
+ * The request is held while a pool thread reads. If the client disconnects in the meantime, the loop notices it
+ * afterward.
+ *
+ * An unsent chunk is charged to the memory budget of the paying user. Once that user's share is used up, smaller chunks
+ * are read, so downloads slow down instead of being rejected. */
+#include "net/core/internal.h"
+
+#include <stdio.h>
+
+#define CHUNK_BYTES ((size_t)512 << 10)
+#define SMALL_CHUNK_BYTES ((size_t)32 << 10) /* chunk size for a user whose share of the memory budget is used up */
+
+static void close_source(struct kl_net__download *d) {
+    if (d->open) {
+        d->open = false;
+        d->source->close(d);
+    }
+}
+
+/* ---- in the pool ---- */
+
+static enum kl_rc read_chunk(struct kl_net__download *d) {
+    struct kl_buf *out = &d->r->out;
+    size_t want = (size_t)KL_MIN(d->end - d->at, (uint64_t)CHUNK_BYTES);
+    kl_buf_clear(out);
+    if (!kl_buf_reserve(out, want)) {
+        kl_buf_clear(out);
+        want = KL_MIN(want, SMALL_CHUNK_BYTES);
+    }
+    if (want > 0) {
+        KL_TRY(d->source->read(d, d->at, want, out, &d->r->exec.err));
+    }
+    d->at += out->len;
+    return out->failed ? KL_E_NOMEM : KL_OK;
+}
+
+static enum kl_rc open_source(struct kl_net__download *d) {
+    uint64_t length;
+    KL_TRY(d->source->open(d, &d->r->exec.err));
+    d->open = true;
+    d->end = d->size;
+    d->is_partial = kl_range_parse(d->range, d->size, &d->at, &length);
+    d->end = d->is_partial ? d->at + length : d->end;
+    return d->wants_body ? read_chunk(d) : KL_OK;
+}
+
+/* ---- on the loop ---- */
+
+static void post_read(struct kl_net__download *d, void (*run)(struct kl_task *t));
+
+static void send_chunk(struct kl_net__download *d) {
+    struct kl_net__request *r = d->r;
+    bool last = d->at == d->end || !d->wants_body;
+    if (last) {
+        close_source(d);
+    }
+    kl_net__send(r, kl_buf_view(&r->out), last);
+}
+
+/* Releases the request after a pool task. Returns false if the client has disconnected; `d` has then been freed. */
+static bool release_download(struct kl_net__download *d) {
+    if (!d->r->conn) {
+        close_source(d);
+    }
+    return kl_net__request_release(d->r);
+}
+
+static void on_chunk(struct kl_task *t) {
+    struct kl_net__download *d = KL_CONTAINER_OF(t, struct kl_net__download, turn.task);
+    if (!release_download(d)) {
+        return;
+    }
+    if (d->rc == KL_OK) {
+        send_chunk(d);
+    } else {
+        /* Abort the response. A client that is still connected detects the truncation from Content-Length. */
+        kl_log_warn("net", "request %s: a download ended early: %s", d->r->id, d->r->exec.err.msg);
+        close_source(d);
+        kl_net__conn_abort(d->r->conn);
+    }
+}
+
+static void run_chunk(struct kl_task *t) {
+    struct kl_net__download *d = KL_CONTAINER_OF(t, struct kl_net__download, turn.task);
+    d->rc = read_chunk(d);
+    t->run = on_chunk;
+    kl_loop_post(d->r->loop->loop, t);
+}
+
+static void on_sent(struct kl_net__request *r) { post_read(r->download, run_chunk); }
+
+static void on_undelivered(struct kl_net__request *r) {
+    if (!r->busy) { /* if a pool task is running, release_download closes the source later */
+        close_source(r->download);
+    }
+}
+
+/* Sends the response headers and the first chunk, or status 416 if the requested range cannot be satisfied. */
+static void start_sending(struct kl_net__download *d) {
+    struct kl_net__request *r = d->r;
+    uint64_t first = d->at - r->out.len;
+    bool none = d->is_partial && first == d->end;
+    char text[96];
+    kl_net__add_header(r, "accept-ranges", KL_S("bytes"));
+    if (d->is_partial) {
+        int n = none ? snprintf(text, sizeof text, "bytes */%llu", (unsigned long long)d->size)
+                     : snprintf(text, sizeof text, "bytes %llu-%llu/%llu", (unsigned long long)first,
+                           (unsigned long long)d->end - 1, (unsigned long long)d->size);
+        kl_net__add_header(r, "content-range", kl_slice(text, (size_t)n));
+    }
+    if (none) {
+        close_source(d);
+        kl_net__respond(r, 416, NULL);
+        return;
+    }
+    const char *type = d->source->describe(d);
+    r->download = d;
+    r->on_sent = on_sent;
+    r->on_undelivered = on_undelivered;
+    kl_net__start_response(r, d->is_partial ? 206 : 200, type, d->end - first);
+    send_chunk(d);
+}
+
+static void on_open(struct kl_task *t) {
+    struct kl_net__download *d = KL_CONTAINER_OF(t, struct kl_net__download, turn.task);
+    if (!release_download(d)) {
+        return;
+    }
+    if (d->rc == KL_OK) {
+        start_sending(d);
+        return;
+    }
+    close_source(d);
+    d->source->fail(d, d->rc, &d->r->exec.err);
+}
+
+static void run_open(struct kl_task *t) {
+    struct kl_net__download *d = KL_CONTAINER_OF(t, struct kl_net__download, turn.task);
+    d->rc = open_source(d);
+    t->run = on_open;
+    kl_loop_post(d->r->loop->loop, t);
+}
+
+/* Holds the request and runs `run` in the query pool. The pool schedules fairly between users, regardless of how many
+ * downloads each one has. */
+static void post_read(struct kl_net__download *d, void (*run)(struct kl_task *t)) {
+    d->turn = (struct kl_fair_task){.task.run = run};
+    kl_net__request_hold(d->r);
+    kl_engine_pool_post_for(d->r->loop->net->o.engine, &d->turn, d->payer);
+}
+
+void kl_net__download(struct kl_net__request *r, struct kl_net__download *d, const struct kl_net__source *source) {
+    d->r = r;
+    d->source = source;
+    d->payer = d->payer.len ? d->payer : r->session.user;
+    kl_charge_begin(&r->charge, r->loop->net->o.budget, d->payer);
+    d->wants_body = kl_net__wants_body(r);
+    /* The Range header applies only to GET, so ignore it for HEAD. */
+    d->range = d->wants_body ? kl_net__header(r, "range") : KL_SLICE_NONE;
+    post_read(d, run_open);
+}

@@ -1,0 +1,517 @@
+/* Forwarding of requests that only the cluster's leader can run. The request is sent unchanged, and the leader's
+ * response is relayed to the client. The connection between the nodes always uses TLS (tls.c).
+ *
+ * The node that receives the request applies the limits of the client's address. The leader checks the credentials,
+ * because this node may not know the latest ones yet. The X-Kalam-Forwarded header identifies the client. It is signed
+ * with a key that only cluster nodes have, so other senders cannot claim another address.
+ *
+ * A request is retried at the next leader if it cannot have run: either no connection was established, or the target
+ * was no longer the leader. Requests with an Idempotency-Key or a Producer-Id are retried even if their outcome is
+ * unknown. So are the requests of topic consumers, which may safely arrive twice.
+ *
+ * X-Kalam-Node selects the node that should respond. That node forwards to the leader whatever it cannot run itself.
+ *
+ * Connections to a machine that has failed stay open for a long time. A request therefore stops waiting for a target
+ * that is no longer the leader and has stopped responding. */
+#include "base/json.h"
+#include "cluster/members.h"
+#include "net/core/internal.h"
+
+#include <openssl/crypto.h>
+#include <openssl/evp.h>
+#include <openssl/hmac.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#define RETRY_MS 50
+#define WATCH_MS 250
+#define CLOCK_SKEW_S 60
+#define CHUNK_HEAD 10 /* length of a chunk header such as "0003ffff\r\n" */
+
+struct kl_net__forward {
+    struct kl_net__request *r;
+    struct kl_net__call call;
+    struct kl_buf head, piece;
+    struct kl_delayed again; /* timer for the next attempt, also used to complete a canceled or abandoned attempt */
+    int64_t until_ms;
+    uint16_t target; /* id of the node that is handling the current attempt, or 0 */
+    uint16_t named;  /* node selected by X-Kalam-Node; 0 means the leader */
+    bool failed;     /* an earlier attempt has failed */
+    bool begun;      /* part of a streamed body has been consumed, so the request cannot be retried */
+    bool cancelled;
+};
+
+static struct kl_cluster *cluster_of(const struct kl_net__request *r) {
+    return kl_engine_cluster(r->loop->net->o.engine);
+}
+
+/* ---- client identity ---- */
+
+/* If no previous secret is configured, both keys are derived from the current one. */
+void kl_net__forward_init(struct kl_net *n) {
+    if (!kl_engine_cluster(n->o.engine)) {
+        return;
+    }
+    static const char purpose[] = "kalamdb requests between members";
+    unsigned len = 32;
+    for (size_t i = 0; i < KL_LEN(n->member_keys); i++) {
+        struct kl_slice secret = n->o.cluster_secrets[n->o.cluster_secrets[i].len > 0 ? i : 0];
+        KL_ASSERT(HMAC(EVP_sha256(), secret.len > 0 ? secret.ptr : "", (int)secret.len, (const unsigned char *)purpose,
+                      sizeof purpose, n->member_keys[i], &len) != NULL);
+    }
+}
+
+/* Returns true if the request uses the local root token. That token never leaves this machine; the signature stands in
+ * for it. */
+static bool uses_root_token(const struct kl_net__request *r) {
+    return r->local && !r->forwarded &&
+           kl_net__is_root_token(r->loop->net, kl_auth_scheme(r->headers.authorization, "Bearer"));
+}
+
+/* Returns the method of the forwarded request. HEAD becomes GET, and this node omits the body of the response. */
+static struct kl_slice forwarded_method(const struct kl_net__request *r) {
+    return kl_net__wants_body(r) ? r->head.method : KL_S("GET");
+}
+
+/* Computes the signature of a forwarded request. It covers the method, path and credentials, and `claim`: the
+ * timestamp, flags and client address in X-Kalam-Forwarded, which expire after a minute. */
+static void sign(const struct kl_net__request *r, const uint8_t key[32], struct kl_slice claim, uint8_t ret[32]) {
+    struct kl_slice credentials = uses_root_token(r) ? KL_SLICE_NONE : r->headers.authorization;
+    struct kl_buf text = {0};
+    unsigned len = 32;
+    kl_buf_printf(&text, "%.*s\n%.*s %.*s\n%.*s\n%.*s", KL_FMT(claim), KL_FMT(forwarded_method(r)),
+        KL_FMT(r->head.target), KL_FMT(credentials), KL_FMT(kl_net__header(r, "cookie")));
+    KL_ASSERT(
+        !text.failed && HMAC(EVP_sha256(), key, 32, (const unsigned char *)text.data, text.len, ret, &len) != NULL);
+    kl_buf_deinit(&text);
+}
+
+/* Appends the value of X-Kalam-Forwarded, such as "1767225600 -lr 203.0.113.7 <signature>". Flag l means that the
+ * client is local to the forwarding node, r that it used that node's root token, and s that it used HTTPS. */
+static void put_claim(const struct kl_net__request *r, struct kl_buf *out) {
+    uint8_t signature[32];
+    size_t at = out->len;
+    kl_buf_printf(out, "%lld -%s%s%s %s", (long long)(kl_clock_wall_us() / KL_US_PER_SEC), r->local ? "l" : "",
+        uses_root_token(r) ? "r" : "", r->https ? "s" : "", r->ip_text);
+    sign(r, r->loop->net->member_keys[0], kl_slice_from(kl_buf_view(out), at), signature);
+    kl_buf_putc(out, ' ');
+    kl_hex_encode(out, kl_slice(signature, sizeof signature));
+}
+
+static bool is_signed(const struct kl_net__request *r, struct kl_slice claim, struct kl_slice hex) {
+    uint8_t wanted[32];
+    struct kl_buf received = {0};
+    bool is = false, readable = hex.len == 64 && kl_hex_decode(&received, hex);
+    for (size_t i = 0; readable && i < KL_LEN(r->loop->net->member_keys); i++) {
+        sign(r, r->loop->net->member_keys[i], claim, wanted);
+        is = is || CRYPTO_memcmp(received.data, wanted, sizeof wanted) == 0;
+    }
+    kl_buf_deinit(&received);
+    return is;
+}
+
+bool kl_net__verify_forwarded(struct kl_net__request *r) {
+    struct kl_slice rest = r->headers.kalam_forwarded, words[4] = {0}, claim = rest;
+    int64_t at_s = 0;
+    for (size_t i = 0; i < KL_LEN(words); i++) {
+        const char *space = rest.len > 0 ? memchr(rest.ptr, ' ', rest.len) : NULL;
+        words[i] = kl_slice(rest.ptr, space ? (size_t)(space - rest.ptr) : rest.len);
+        rest = kl_slice_from(rest, words[i].len + (space != NULL));
+    }
+    claim.len = claim.len > words[3].len ? claim.len - words[3].len - 1 : 0;
+    if (!cluster_of(r) || !is_signed(r, claim, words[3]) || !kl_parse_i64(words[0], &at_s) ||
+        llabs(at_s - kl_clock_wall_us() / KL_US_PER_SEC) > CLOCK_SKEW_S || !kl_ip_parse(words[2], &r->ip)) {
+        return false;
+    }
+    kl_ip_format(&r->ip, r->ip_text);
+    r->local = memchr(words[1].ptr, 'l', words[1].len) != NULL;
+    r->https = memchr(words[1].ptr, 's', words[1].len) != NULL;
+    r->forwarded = true;
+    if (memchr(words[1].ptr, 'r', words[1].len)) {
+        const struct kl_net *n = r->loop->net;
+        r->headers.authorization =
+            kl_slice_str(kl_arena_printf(&r->arena, "Bearer %.*s", (int)n->root_token_len, n->root_token));
+    }
+    return true;
+}
+
+/* ---- the outgoing request ---- */
+
+static bool is_forwarded_header(struct kl_slice name) {
+    static const char *const own[] = {"connection", "keep-alive", "content-length", "transfer-encoding", "expect", "te",
+        "trailer", "upgrade", "accept-encoding", "forwarded", "x-forwarded-for", "x-forwarded-proto", "x-real-ip",
+        "x-request-id", "x-kalam-forwarded", "host"};
+    for (size_t i = 0; i < KL_LEN(own); i++) {
+        if (kl_slice_ieq_str(name, own[i])) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Writes the request line and headers into f->head. Content-Encoding is omitted if this node has already decompressed
+ * the body. */
+static void put_head(struct kl_net__forward *f) {
+    const struct kl_net__request *r = f->r;
+    kl_buf_clear(&f->head);
+    kl_buf_printf(&f->head,
+        "%.*s %.*s HTTP/1.1\r\nhost: %.*s\r\nx-request-id: %s\r\nx-kalam-forwarded: ", KL_FMT(forwarded_method(r)),
+        KL_FMT(r->head.target), KL_FMT(r->head.host), r->id);
+    put_claim(r, &f->head);
+    for (size_t i = 0; i < r->head.n_headers; i++) {
+        struct kl_slice name = r->head.headers[i].name;
+        bool left_out = (r->forward_body.ptr && kl_slice_ieq_str(name, "content-encoding")) ||
+                        (uses_root_token(r) && kl_slice_ieq_str(name, "authorization"));
+        if (is_forwarded_header(name) && !left_out) {
+            kl_buf_printf(&f->head, "\r\n%.*s: %.*s", KL_FMT(name), KL_FMT(r->head.headers[i].value));
+        }
+    }
+    if (f->call.more) {
+        kl_buf_puts(&f->head, "\r\ntransfer-encoding: chunked\r\n\r\n");
+    } else {
+        kl_buf_printf(&f->head, "\r\ncontent-length: %zu\r\n\r\n", f->call.body.len);
+    }
+}
+
+/* Frees the forwarding state and releases the request. Returns false if the client has disconnected. A pending body
+ * read is stopped first, because on_piece uses this state. */
+static bool end(struct kl_net__forward *f) {
+    struct kl_net__request *r = f->r;
+    kl_net__body_stop(r);
+    kl_buf_deinit(&f->head);
+    kl_buf_deinit(&f->piece);
+    kl_loop_cancel(r->loop->loop, &f->again);
+    r->forward = NULL;
+    r->on_cancel = NULL;
+    return kl_net__request_release(r);
+}
+
+static void fail_forward(struct kl_net__forward *f, enum kl_rc rc, const struct kl_err *err) {
+    struct kl_net__request *r = f->r;
+    kl_count(&r->loop->counts.forward_failures, 1);
+    if (end(f)) {
+        kl_net__respond_failure(r, rc, err);
+    }
+}
+
+/* Sends a piece of the client's body as one chunk, followed by the terminating chunk if the body has ended. */
+static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
+    struct kl_net__forward *f = r->forward;
+    struct kl_err err = {0};
+    rc = rc == KL_OK && f->piece.failed ? KL_E_NOMEM : rc;
+    if (rc != KL_OK) {
+        kl_net__call_cancel(&f->call);
+        kl_net__body_error(rc, &err);
+        fail_forward(f, rc, &err);
+        return;
+    }
+    bool last = !r->body.has_more;
+    size_t n = f->piece.len - CHUNK_HEAD;
+    if (n == 0) {
+        kl_buf_clear(&f->piece);
+    } else {
+        char head[CHUNK_HEAD + 1];
+        snprintf(head, sizeof head, "%08x\r\n", (unsigned)n);
+        memcpy(f->piece.data, head, CHUNK_HEAD);
+        kl_buf_puts(&f->piece, "\r\n");
+    }
+    kl_buf_puts(&f->piece, last ? "0\r\n\r\n" : "");
+    kl_net__call_send(&f->call, kl_buf_view(&f->piece), last);
+}
+
+static void send_more(struct kl_net__call *c) {
+    struct kl_net__forward *f = KL_CONTAINER_OF(c, struct kl_net__forward, call);
+    f->begun = true;
+    kl_buf_clear(&f->piece);
+    kl_buf_append(&f->piece, "00000000\r\n", CHUNK_HEAD);
+    kl_net__body_next(f->r, &f->piece, on_piece);
+}
+
+/* ---- choosing the target ---- */
+
+static void fail_without_leader(struct kl_net__forward *f, const struct kl_cluster_state *s) {
+    struct kl_err err = {0};
+    char unreachable[200] = "";
+    for (size_t i = 0, at = 0; i < s->n_members && at < sizeof unreachable - 12; i++) {
+        if (!s->members[i].reachable) {
+            at +=
+                (size_t)snprintf(unreachable + at, sizeof unreachable - at, "%s%u", at ? ", " : "", s->members[i].node);
+        }
+    }
+    if (kl_cluster_check_majority(cluster_of(f->r), &err) == KL_OK) {
+        kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader%s%s",
+            unreachable[0] ? "; unreachable nodes: " : "", unreachable);
+    }
+    fail_forward(f, KL_E_CLUSTER_UNAVAILABLE, &err);
+}
+
+/* Returns true if the node has left the cluster, or is not the leader and has stopped responding. The node may be this
+ * server itself, if it has become the leader. */
+static bool is_gone(const struct kl_cluster_state *s, uint16_t node) {
+    const struct kl_cluster_member *m = kl_cluster_find(s, node);
+    return !m || (!m->is_leader && m->silent_ms >= KL_CLUSTER_SILENT_MS);
+}
+
+/* Periodically abandons the forwarding attempts whose target node is gone (see is_gone). They complete through the
+ * f->again timer, because the list of held requests must not change during the iteration. */
+static void watch(struct kl_task *t) {
+    struct kl_net__loop *l = KL_CONTAINER_OF(t, struct kl_net__loop, forward_watch.task);
+    struct kl_cluster_state s;
+    kl_cluster_state(kl_engine_cluster(l->net->o.engine), &s);
+    l->watches_forwards = false;
+    for (struct kl_net__link *at = l->held.next; at != &l->held; at = at->next) {
+        struct kl_net__forward *f = KL_CONTAINER_OF(at, struct kl_net__request, link)->forward;
+        if (!f || !f->target || f->cancelled) {
+            continue;
+        }
+        l->watches_forwards = true;
+        if (is_gone(&s, f->target)) {
+            kl_net__body_stop(f->r);
+            kl_net__call_cancel(&f->call);
+            kl_loop_cancel(l->loop, &f->again);
+            kl_loop_post_later(l->loop, &f->again, 0);
+        }
+    }
+    if (l->watches_forwards) {
+        kl_loop_post_later(l->loop, &l->forward_watch, WATCH_MS);
+    }
+}
+
+static void start_watch(struct kl_net__loop *l) {
+    if (!l->watches_forwards) {
+        l->watches_forwards = true;
+        l->forward_watch.task.run = watch;
+        kl_loop_post_later(l->loop, &l->forward_watch, WATCH_MS);
+    }
+}
+
+/* Sends the request to the leader or to the named node. Retries later if no leader is known. */
+static void send_to_leader(struct kl_net__forward *f) {
+    struct kl_cluster_state s;
+    struct kl_err err = {0};
+    kl_cluster_state(cluster_of(f->r), &s);
+    const struct kl_cluster_member *leader = f->named ? kl_cluster_find(&s, f->named) : kl_cluster_leader(&s);
+    if (f->named && (!leader || !leader->reachable)) {
+        enum kl_rc rc = leader ? KL_E_CLUSTER_UNAVAILABLE : KL_E_INVALID_INPUT;
+        kl_fail(&err, rc, "X-Kalam-Node: node %u %s", f->named,
+            leader ? "is not responding" : "is not in this cluster (see system.cluster)");
+        fail_forward(f, rc, &err);
+        return;
+    }
+    if (!leader) {
+        if (kl_clock_mono_ms() >= f->until_ms) {
+            fail_without_leader(f, &s);
+        } else {
+            kl_loop_post_later(f->r->loop->loop, &f->again, RETRY_MS);
+        }
+        return;
+    }
+    enum kl_rc rc = kl_url_parse(kl_slice_str(leader->api_addr), &f->call.url, &err);
+    if (rc != KL_OK) {
+        fail_forward(f, KL_E_INTERNAL, &err);
+        return;
+    }
+    put_head(f);
+    f->call.head = kl_buf_view(&f->head);
+    f->target = leader->node;
+    start_watch(f->r->loop);
+    kl_net__call(&f->call);
+}
+
+/* ---- the response ---- */
+
+/* Returns true if the response is the error `rc`. The code is in `error.code`, or in `code` for the topic endpoints. */
+static bool is_error(const struct kl_http *response, enum kl_rc rc) {
+    if (response->status != kl_rc_http_status(rc)) {
+        return false;
+    }
+    struct kl_slice body = kl_buf_view(&response->body);
+    struct kl_slice code = kl_json_member(kl_json_member(body, KL_S("error")), KL_S("code"));
+    if (code.ptr == NULL) {
+        code = kl_json_member(body, KL_S("code"));
+    }
+    return kl_json_kind(code) == KL_JSON_STRING && kl_json_string_is(code, kl_slice_str(kl_rc_wire(rc)));
+}
+
+static char *lower_name(struct kl_net__request *r, struct kl_slice name) {
+    char *text = kl_arena_printf(&r->arena, "%.*s", KL_FMT(name));
+    for (char *c = text; c && *c; c++) {
+        *c = *c >= 'A' && *c <= 'Z' ? (char)(*c + 32) : *c;
+    }
+    return text ? text : "x-kalam-lost";
+}
+
+/* Sends the other node's response to the client. Headers that every response has are generated by this node instead of
+ * being copied. */
+static void relay(struct kl_net__forward *f, const struct kl_http *response) {
+    struct kl_net__request *r = f->r;
+    kl_count(&r->loop->counts.forwarded, 1);
+    if (!end(f)) {
+        return;
+    }
+    struct kl_slice type = kl_http_header(response, "content-type"), name, value;
+    for (struct kl_slice rest = kl_buf_view(&response->head); kl_http_next_header(&rest, &name, &value);) {
+        bool own = kl_slice_ieq_str(name, "content-type") || kl_slice_ieq_str(name, "date") ||
+                   kl_slice_ieq_str(name, "server") || kl_slice_ieq_str(name, "vary") ||
+                   kl_slice_starts_with(name, KL_S("access-control-"));
+        if (is_forwarded_header(name) && !own) {
+            kl_net__add_header(r, lower_name(r, name), value);
+        }
+    }
+    kl_buf_clear(&r->out);
+    kl_buf_slice(&r->out, kl_buf_view(&response->body));
+    kl_net__respond(r, response->status, type.len > 0 ? kl_arena_printf(&r->arena, "%.*s", KL_FMT(type)) : NULL);
+}
+
+/* Returns true if the request cannot have committed anything, because it runs in an open transaction and contains no
+ * statement that commits. */
+static bool cannot_have_committed(const struct kl_net__request *r) {
+    const struct kl_msg_sql_request *body = &r->sql;
+    bool may_commit = kl_engine_may_commit(body->sql);
+    for (size_t i = 0; i < body->n_statements; i++) {
+        may_commit = may_commit || kl_engine_may_commit(body->statements[i].sql);
+    }
+    return body->transaction_id.len > 0 && !may_commit;
+}
+
+/* Returns true if the request is idempotent. Streams use producer ids for this instead of an Idempotency-Key. */
+static bool is_idempotent(const struct kl_net__request *r) {
+    if (!kl_slice_starts_with(r->path, KL_NET__STREAMS)) {
+        return r->headers.idempotency_key.len > 0;
+    }
+    const struct kl_slice method = r->head.method;
+    return kl_slice_eq_str(method, "PUT") ||
+           (kl_slice_eq_str(method, "POST") && kl_net__header(r, "producer-id").len > 0);
+}
+
+/* Completes one attempt: retries the request if that is safe, and otherwise relays the response or reports the
+ * failure. */
+static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *problem) {
+    struct kl_net__forward *f = KL_CONTAINER_OF(c, struct kl_net__forward, call);
+    bool consumer = kl_slice_starts_with(f->r->path, KL_S("/v1/api/topics/")) &&
+                    !kl_slice_eq_str(f->r->path, "/v1/api/topics/publish");
+    bool refused = rc == KL_OK && (is_error(c->response, KL_E_NOT_LEADER) || (consumer && c->response->status == 503));
+    bool unknown = rc == KL_OK ? is_error(c->response, KL_E_COMMIT_UNKNOWN) : c->sent;
+    if (consumer && !f->failed) {
+        /* restart the retry deadline on the first failure, because a topic consumer may have spent a long time waiting
+         * for messages */
+        f->until_ms = kl_clock_mono_ms() + f->r->loop->net->o.leader_timeout_ms;
+    }
+    bool again = (refused || ((unknown || rc != KL_OK) && !f->named)) && !f->begun &&
+                 (!unknown || consumer || is_idempotent(f->r)) && kl_clock_mono_ms() < f->until_ms;
+    f->failed = true;
+    f->named = 0;
+    struct kl_err err = {0};
+    f->target = 0;
+    kl_net__body_stop(f->r);
+    if (again) {
+        kl_loop_post_later(f->r->loop->loop, &f->again, RETRY_MS);
+    } else if (unknown && cannot_have_committed(f->r)) {
+        kl_fail(&err, KL_E_CONFLICT, KL_TRANSACTION_LOST);
+        fail_forward(f, KL_E_CONFLICT, &err);
+    } else if (rc == KL_OK) {
+        relay(f, c->response);
+    } else if (unknown) {
+        kl_fail(&err, KL_E_FORWARD_FAILED,
+            "no response from the leader (%s); the request may or may not have been executed", problem->msg);
+        fail_forward(f, KL_E_FORWARD_FAILED, &err);
+    } else {
+        kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE,
+            "could not forward the request to another server: %s; if that server is running, check that its "
+            "server.host "
+            "and address match cluster.peers on this server",
+            problem->msg);
+        fail_forward(f, KL_E_CLUSTER_UNAVAILABLE, &err);
+    }
+}
+
+static void on_again(struct kl_task *t) {
+    struct kl_net__forward *f = KL_CONTAINER_OF(t, struct kl_net__forward, again.task);
+    struct kl_err err = {0};
+    if (f->cancelled) {
+        fail_forward(f, kl_fail(&err, KL_E_CANCELLED, "the request was canceled"), &err);
+    } else if (f->target) {
+        on_done(&f->call, kl_fail(&err, KL_E_IO, "node %u is not responding", f->target), &err);
+    } else {
+        send_to_leader(f);
+    }
+}
+
+/* ---- starting and canceling ---- */
+
+bool kl_net__may_forward(struct kl_net__request *r) {
+    struct kl_cluster *c = cluster_of(r);
+    if (!c || r->forwarded || kl_cluster_has_lease(c) || kl_net__is_read_method(r)) {
+        return false;
+    }
+    struct kl_cluster_state s;
+    kl_cluster_state(c, &s);
+    r->term = s.role != KL_ROLE_LEADER ? s.term : 0;
+    return r->term > 0;
+}
+
+static void on_cancel(struct kl_net__request *r) {
+    struct kl_net__forward *f = r->forward;
+    if (f && !f->cancelled) {
+        f->cancelled = true;
+        kl_net__body_stop(r);
+        kl_net__call_cancel(&f->call);
+        kl_loop_cancel(r->loop->loop, &f->again);
+        /* complete the attempt from a timer, because the caller is iterating over the loop's busy requests */
+        kl_loop_post_later(r->loop->loop, &f->again, 0);
+    }
+}
+
+/* Holds the request and forwards it to the node `named`, or to the leader if `named` is 0. */
+static void forward_to(struct kl_net__request *r, uint16_t named) {
+    struct kl_net__forward *f = KL_ARENA_NEW(&r->arena, struct kl_net__forward);
+    struct kl_err err = {0};
+    if (!f) {
+        kl_fail(&err, KL_E_NOMEM, "out of memory");
+        kl_net__respond_failure(r, KL_E_NOMEM, &err);
+        return;
+    }
+    *f = (struct kl_net__forward){.r = r,
+        .named = named,
+        .again.task.run = on_again,
+        .until_ms = kl_clock_mono_ms() + r->loop->net->o.leader_timeout_ms,
+        .call = {.loop = r->loop,
+            .body = r->forward_body.ptr ? r->forward_body : kl_buf_view(&r->short_body),
+            .more = r->body.has_more ? send_more : NULL,
+            .done = on_done}};
+    r->forward = f;
+    r->on_cancel = on_cancel;
+    r->waited = kl_slice_eq_str(r->path, "/v1/api/topics/consume");
+    kl_net__request_hold(r);
+    send_to_leader(f);
+}
+
+void kl_net__forward(struct kl_net__request *r) { forward_to(r, 0); }
+
+/* Returns the node id in X-Kalam-Node: 0 if the header is absent, and UINT16_MAX if its value is invalid. */
+static uint16_t named_node(const struct kl_net__request *r) {
+    struct kl_slice text = cluster_of(r) ? kl_net__header(r, "x-kalam-node") : KL_SLICE_NONE;
+    uint64_t node;
+    if (!text.ptr) {
+        return 0;
+    }
+    return kl_parse_u64(text, &node) && node > 0 && node < UINT16_MAX ? (uint16_t)node : UINT16_MAX;
+}
+
+static uint16_t own_node(const struct kl_net__request *r) {
+    return (uint16_t)(kl_engine_ids(r->loop->net->o.engine)->node >> 12);
+}
+
+bool kl_net__is_for_leader(const struct kl_net__request *r) { return r->forwarded && named_node(r) != own_node(r); }
+
+bool kl_net__forward_if_named(struct kl_net__request *r) {
+    uint16_t node = r->forwarded ? 0 : named_node(r);
+    struct kl_err err = {0};
+    if (node == UINT16_MAX) {
+        kl_fail(&err, KL_E_INVALID_INPUT, "X-Kalam-Node must be a node_id of system.cluster");
+        kl_net__respond_failure(r, KL_E_INVALID_INPUT, &err);
+    } else if (node != 0 && node != own_node(r)) {
+        forward_to(r, node);
+    }
+    return node != 0 && node != own_node(r);
+}

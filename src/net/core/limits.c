@@ -1,0 +1,66 @@
+/* Admission control: rejects requests that exceed the per-address rate limits, and all requests during shutdown. */
+#include "net/core/internal.h"
+
+#include <stdio.h>
+
+#define REJECT_DELAY_MS 100
+
+/* Responds with the shutdown error. This is a separate function because clearing the 700 bytes of a struct kl_err costs
+ * more than the check, which rarely fails. */
+static void respond_shutting_down(struct kl_net__request *r) {
+    struct kl_err err = {0};
+    kl_fail(&err, KL_E_SHUTTING_DOWN, "the server is shutting down");
+    kl_net__respond_failure(r, KL_E_SHUTTING_DOWN, &err);
+}
+
+bool kl_net__check_serving(struct kl_net__request *r) {
+    if (r->loop->phase == KL_NET_SERVING) {
+        return true;
+    }
+    respond_shutting_down(r);
+    return false;
+}
+
+enum kl_rc kl_net__client_error(const struct kl_net__request *r, enum kl_rc rc, struct kl_err *err) {
+    return r->stopped && rc == KL_E_CANCELLED ? kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down") : rc;
+}
+
+/* Sends the delayed 429 response to a request that exceeded the rate limit of its address. */
+static void respond_rate_limited(struct kl_task *t) {
+    struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, later.task);
+    if (!kl_net__request_release(r)) {
+        return;
+    }
+    char reset[24];
+    snprintf(reset, sizeof reset, "%lld", (long long)(kl_clock_wall_us() / 1000000 + 1));
+    kl_net__add_retry(r);
+    kl_net__add_header(r, "x-ratelimit-reset", kl_slice_str(reset));
+    kl_buf_clear(&r->out);
+    kl_msg_put_error_response(&r->out, &(struct kl_msg_error_response){.error = KL_S("RATE_LIMIT_EXCEEDED"),
+                                           .message = KL_S("too many requests from this address"),
+                                           .retry_after_seconds = 1});
+    kl_net__count_error(r, KL_E_RATE_LIMIT);
+    kl_net__respond_json(r, 429);
+}
+
+/* The rejection is delayed by REJECT_DELAY_MS, which slows down a client that retries immediately. */
+bool kl_net__admit(struct kl_net__request *r) {
+    const struct kl_net *n = r->loop->net;
+    if (!n->o.connection_protection || r->local || kl_limiter_take(n->requests, kl_ip_limit_key(&r->ip), r->start_ns)) {
+        return true;
+    }
+    kl_net__set_anonymous(r);
+    r->later.task.run = respond_rate_limited;
+    kl_net__request_hold(r);
+    kl_loop_post_later(r->loop->loop, &r->later, REJECT_DELAY_MS);
+    return false;
+}
+
+/* Password logins always count, even from this machine. Token authentication on a local WebSocket is exempt. */
+bool kl_net__admit_auth(struct kl_net__loop *l, const struct kl_ip *ip, bool exempt) {
+    const struct kl_net *n = l->net;
+    if (exempt) {
+        return true;
+    }
+    return kl_limiter_take(n->auths, kl_ip_limit_key(ip), kl_clock_mono_ns());
+}

@@ -1,0 +1,38 @@
+/* Read barrier for HTTP requests. A request waits until this node has applied everything that the cluster had committed
+ * when the request arrived, such as the creation of the token's user. A single server and a leader that holds its lease
+ * need no barrier. Statements wait in the engine, which knows which of them need to; WebSocket messages wait in
+ * ws_messages.c. */
+#include "net/core/internal.h"
+
+static struct kl_cluster *cluster_of(const struct kl_net__loop *l) { return kl_engine_cluster(l->net->o.engine); }
+
+bool kl_net__loop_is_caught_up(const struct kl_net__loop *l) {
+    struct kl_cluster *c = cluster_of(l);
+    return !c || kl_cluster_has_lease(c);
+}
+
+bool kl_net__is_caught_up(const struct kl_net__request *r) {
+    return r->caught_up || kl_net__loop_is_caught_up(r->loop);
+}
+
+static void on_barrier_done(struct kl_task *t) {
+    struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, barrier_task);
+    struct kl_err err = {0};
+    if (!kl_net__request_release(r)) {
+        return;
+    }
+    if (r->caught_up) {
+        r->on_caught_up(r);
+    } else {
+        kl_net__respond_failure(r, kl_engine_read_barrier_error(r->loop->net->o.engine, r->forwarded, &err), &err);
+    }
+}
+
+void kl_net__when_caught_up(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
+    if (kl_net__check_serving(r)) {
+        r->on_caught_up = next;
+        r->barrier_task.run = on_barrier_done;
+        kl_net__request_hold(r);
+        kl_cluster_read_barrier(cluster_of(r->loop), r->loop->loop, &r->barrier_task, r->forwarded, &r->caught_up);
+    }
+}

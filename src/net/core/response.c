@@ -1,0 +1,354 @@
+/* HTTP responses: headers, CORS, bodies and errors. The response body stays in the request's `out` buffer until it has
+ * been sent, and is not copied. */
+#include "net/core/internal.h"
+
+#include <stdio.h>
+#include <time.h>
+
+/* The Durable Streams protocol needs these CORS headers, regardless of the security.cors settings. */
+#define STREAM_HEADERS_IN                                                                                              \
+    "Authorization,Content-Type,If-None-Match,Last-Event-ID,Stream-Seq,Stream-TTL,Stream-Expires-At,Stream-Closed,"    \
+    "Stream-Forked-From,Stream-Fork-Offset,Stream-Fork-Sub-Offset,Producer-Id,Producer-Epoch,Producer-Seq"
+#define STREAM_HEADERS_OUT                                                                                             \
+    "ETag,Location,Stream-Next-Offset,Stream-Cursor,Stream-Up-To-Date,Stream-Closed,Stream-TTL,Stream-Expires-At,"     \
+    "Document-Restarted,Document-Snapshot-Offset,"                                                                     \
+    "Stream-SSE-Data-Encoding,Producer-Epoch,Producer-Seq,Producer-Expected-Seq,Producer-Received-Seq"
+
+/* ---- headers ---- */
+
+void kl_net__add_header(struct kl_net__request *r, const char *lower_name, struct kl_slice value) {
+    struct kl_buf *lines = &r->response_headers;
+    kl_buf_puts(lines, lower_name);
+    kl_buf_slice(lines, KL_S(": "));
+    for (size_t i = 0; i < value.len; i++) {
+        char c = value.ptr[i];
+        kl_buf_putc(lines, c == '\r' || c == '\n' || c == '\0' ? ' ' : c);
+    }
+    kl_buf_slice(lines, KL_S("\r\n"));
+}
+
+static void add_header_str(struct kl_net__request *r, const char *name, const char *value) {
+    kl_net__add_header(r, name, kl_slice_str(value));
+}
+
+void kl_net__add_retry(struct kl_net__request *r) {
+    char seconds[16];
+    snprintf(seconds, sizeof seconds, "%u", KL_MAX(r->retry_s, 1u));
+    add_header_str(r, "retry-after", seconds);
+}
+
+bool kl_net__origin_allowed(const struct kl_net *n, struct kl_slice origin) {
+    const struct kl_net_cors *cors = &n->o.cors;
+    if (cors->any_origin || cors->n_origins == 0) {
+        return true;
+    }
+    return kl_origin_listed(origin, cors->origins, cors->n_origins) ||
+           (n->o.public_origin && kl_origin_listed(origin, &n->o.public_origin, 1));
+}
+
+/* Adds the CORS response headers if the request has an allowed Origin. */
+static void add_cors(struct kl_net__request *r) {
+    const struct kl_net_cors *cors = &r->loop->net->o.cors;
+    if (!r->headers.origin.len) {
+        return;
+    }
+    bool any = cors->any_origin || cors->n_origins == 0;
+    if (!any) {
+        add_header_str(r, "vary", "Origin");
+    }
+    if (!kl_net__origin_allowed(r->loop->net, r->headers.origin)) {
+        return;
+    }
+    kl_net__add_header(r, "access-control-allow-origin", any ? KL_S("*") : r->headers.origin);
+    /* Never allow credentials with a wildcard origin, because every site could then use the cookies. */
+    if (!any && cors->credentials) {
+        add_header_str(r, "access-control-allow-credentials", "true");
+    }
+    if (cors->expose && *cors->expose) {
+        add_header_str(r, "access-control-expose-headers", cors->expose);
+    }
+    if (kl_slice_starts_with(r->path, KL_NET__STREAMS)) {
+        add_header_str(r, "access-control-expose-headers", STREAM_HEADERS_OUT);
+    }
+}
+
+void kl_net__preflight(struct kl_net__request *r) {
+    const struct kl_net_cors *cors = &r->loop->net->o.cors;
+    if (r->headers.origin.len && kl_net__origin_allowed(r->loop->net, r->headers.origin)) {
+        struct kl_slice requested = kl_net__header(r, "access-control-request-headers");
+        bool any = cors->headers && strcmp(cors->headers, "*") == 0;
+        char age[16];
+        snprintf(age, sizeof age, "%u", cors->max_age_s);
+        add_header_str(r, "access-control-allow-methods", cors->methods ? cors->methods : "");
+        kl_net__add_header(r, "access-control-allow-headers", any ? requested : kl_slice_str(cors->headers));
+        if (kl_slice_starts_with(r->path, KL_NET__STREAMS)) {
+            add_header_str(r, "access-control-allow-headers", STREAM_HEADERS_IN);
+        }
+        add_header_str(r, "access-control-max-age", age);
+    }
+    kl_net__respond(r, 204, NULL);
+}
+
+/* Returns the reason phrase for an HTTP status code. */
+static const char *reason_of(int status) {
+    static const struct {
+        int status;
+        const char *reason;
+    } reasons[] = {{200, "OK"}, {101, "Switching Protocols"}, {201, "Created"}, {202, "Accepted"}, {204, "No Content"},
+        {206, "Partial Content"}, {302, "Found"}, {303, "See Other"}, {304, "Not Modified"},
+        {308, "Permanent Redirect"}, {400, "Bad Request"}, {401, "Unauthorized"}, {403, "Forbidden"},
+        {404, "Not Found"}, {405, "Method Not Allowed"}, {409, "Conflict"}, {410, "Gone"}, {413, "Payload Too Large"},
+        {415, "Unsupported Media Type"}, {416, "Range Not Satisfiable"}, {422, "Unprocessable Content"},
+        {426, "Upgrade Required"}, {428, "Precondition Required"}, {429, "Too Many Requests"},
+        {431, "Request Header Fields Too Large"}, {500, "Internal Server Error"}, {501, "Not Implemented"},
+        {502, "Bad Gateway"}, {503, "Service Unavailable"}, {507, "Insufficient Storage"}};
+    for (size_t i = 0; i < sizeof reasons / sizeof reasons[0]; i++) {
+        if (reasons[i].status == status) {
+            return reasons[i].reason;
+        }
+    }
+    return "Unknown";
+}
+
+/* Counts the response and its duration. Reads the clock only if kl_net__stop_clock has not already done so. */
+static void count_response(struct kl_net__request *r, int status) {
+    struct kl_net__counts *counts = &r->loop->counts;
+    int64_t end_ns = r->end_ns ? r->end_ns : kl_clock_mono_ns();
+    kl_count(&counts->responses[status / 100 - 1], 1);
+    if (!r->waited && status != 101) {
+        kl_histogram_ns(&counts->duration_ns, end_ns - r->start_ns);
+    }
+}
+
+/* Returns the value of the Date header, which is formatted once per second and thread. */
+static struct kl_slice current_date(void) {
+    static _Thread_local char text[40];
+    static _Thread_local size_t len;
+    static _Thread_local time_t formatted_s;
+    time_t now_s = time(NULL);
+    if (now_s != formatted_s) {
+        struct kl_buf date = kl_buf_on(text, sizeof text);
+        kl_http_date(&date, now_s * KL_US_PER_SEC);
+        len = date.len;
+        formatted_s = now_s;
+    }
+    return kl_slice(text, len);
+}
+
+void kl_net__start_response(struct kl_net__request *r, int status, const char *content_type, size_t length) {
+    struct kl_buf *head = &r->framing;
+    kl_net__body_stop(r);
+    count_response(r, status);
+
+    /* HTTP/1.0 has no chunks, so only the end of the connection can delimit a body of unknown length. */
+    r->sends_chunks = length == KL_NET__UNKNOWN_LENGTH && r->head.is_http_1_1;
+    if (r->body.has_more || r->loop->phase != KL_NET_SERVING ||
+        (length == KL_NET__UNKNOWN_LENGTH && !r->sends_chunks)) {
+        r->head.keep_alive = false;
+    }
+
+    kl_buf_slice(head, KL_S("HTTP/1.1 "));
+    kl_buf_i64(head, status);
+    kl_buf_putc(head, ' ');
+    kl_buf_puts(head, reason_of(status));
+    kl_buf_slice(head, KL_S("\r\nDate: "));
+    kl_buf_slice(head, current_date());
+    kl_buf_slice(head, KL_S("\r\nServer: kalamdb\r\nConnection: "));
+    if (status == 101) {
+        kl_buf_slice(head, KL_S("upgrade"));
+    } else {
+        kl_buf_puts(head, r->head.keep_alive ? "keep-alive" : "close");
+    }
+    if (r->sends_chunks) {
+        kl_buf_slice(head, KL_S("\r\nTransfer-Encoding: chunked"));
+    } else if (length != KL_NET__UNKNOWN_LENGTH && status != 101 && status != 204 && status != 304) {
+        kl_buf_slice(head, KL_S("\r\nContent-Length: "));
+        kl_buf_u64(head, length);
+    }
+    kl_buf_slice(head, KL_S("\r\n"));
+
+    if (content_type) {
+        add_header_str(r, "content-type", content_type);
+    }
+    add_header_str(r, "x-request-id", r->id);
+    add_cors(r);
+    kl_buf_slice(head, kl_buf_view(&r->response_headers));
+    kl_buf_slice(head, KL_S("\r\n"));
+}
+
+bool kl_net__wants_body(const struct kl_net__request *r) { return !kl_slice_eq(r->head.method, KL_S("HEAD")); }
+
+void kl_net__send(struct kl_net__request *r, struct kl_slice content, bool is_last) {
+    struct kl_slice chunk_end = KL_SLICE_NONE;
+    if (r->has_sent_head) {
+        kl_buf_clear(&r->framing);
+    }
+    r->has_sent_head = true;
+
+    if (!kl_net__wants_body(r)) {
+        content = KL_SLICE_NONE;
+    } else if (r->sends_chunks && content.len > 0) {
+        kl_buf_printf(&r->framing, "%zx\r\n", content.len);
+        chunk_end = is_last ? KL_S("\r\n0\r\n\r\n") : KL_S("\r\n");
+    } else if (r->sends_chunks && is_last) {
+        chunk_end = KL_S("0\r\n\r\n");
+    }
+
+    if (r->loop->phase != KL_NET_SERVING) {
+        r->head.keep_alive = false; /* the shutdown may have begun after the headers were sent */
+    }
+    if (r->framing.failed || r->response_headers.failed) {
+        kl_net__conn_abort(r->conn);
+    } else {
+        kl_net__conn_send(r->conn, (struct kl_slice[]){kl_buf_view(&r->framing), content, chunk_end}, is_last);
+    }
+}
+
+void kl_net__respond(struct kl_net__request *r, int status, const char *content_type) {
+    struct kl_slice body = content_type ? kl_buf_view(&r->out) : KL_SLICE_NONE;
+    kl_net__start_response(r, status, content_type, body.len);
+    kl_net__send(r, body, true);
+}
+
+void kl_net__respond_json(struct kl_net__request *r, int status) {
+    if (r->out.failed) {
+        kl_buf_clear(&r->out);
+        kl_msg_put_error_response(&r->out,
+            &(struct kl_msg_error_response){.error = KL_S("internal_error"), .message = KL_S("out of memory")});
+        status = 500;
+    }
+    kl_net__respond(r, status, "application/json");
+}
+
+void kl_net__respond_watched(struct kl_net__request *r, void (*on_undelivered)(struct kl_net__request *r)) {
+    if (r->out.failed || kl_net__is_abandoned(r)) {
+        on_undelivered(r);
+    } else {
+        r->on_undelivered = on_undelivered;
+    }
+    kl_net__respond_json(r, 200);
+}
+
+/* Returns the duration of a request as reported to its client. Under a policy it is rounded up, because the exact time
+ * would reveal whether a scan skipped hidden rows. */
+static int64_t reported_ns(const struct kl_net__request *r, int64_t end_ns) {
+    const int64_t step_ns = 10 * 1000000;
+    int64_t took_ns = end_ns - r->start_ns;
+    return r->exec.under_policy ? (took_ns / step_ns + 1) * step_ns : took_ns;
+}
+
+void kl_net__log_request(struct kl_net__request *r, int status, const char *code, const char *message) {
+    const struct kl_exec *x = &r->exec;
+    int64_t end_ns = r->end_ns ? r->end_ns : kl_clock_mono_ns();
+    struct kl_slice sql = KL_SLICE_NONE;
+    if (x->parts != NULL) {
+        sql = x->failed_sql.len > 0 ? x->failed_sql : x->parts[0].sql;
+    }
+    kl_engine_request_ended(
+        r->loop->net->o.engine, &(struct kl_request_end){.id = kl_slice_str(r->id),
+                                    .user = r->session.actor.len > 0 ? r->session.actor : r->auth.user,
+                                    .address = kl_slice_str(r->ip_text),
+                                    .path = r->path,
+                                    .sql = sql,
+                                    .code = kl_slice_str(code),
+                                    .error = kl_slice_str(message),
+                                    .status = status,
+                                    .took_ns = end_ns - r->start_ns,
+                                    .reported_ns = reported_ns(r, end_ns),
+                                    .ended_ns = end_ns});
+}
+
+void kl_net__respond_error(struct kl_net__request *r, int status, const char *code, const char *message) {
+    kl_net__log_request(r, status, code, message);
+    kl_buf_clear(&r->out);
+    kl_msg_put_error_response(
+        &r->out, &(struct kl_msg_error_response){.error = kl_slice_str(code), .message = kl_slice_str(message)});
+    kl_net__respond_json(r, status);
+}
+
+/* ---- failures ---- */
+
+int64_t kl_net__stop_clock(struct kl_net__request *r, int64_t now_ns) {
+    r->end_ns = now_ns;
+    return reported_ns(r, now_ns) / 1000;
+}
+
+static void put_failure(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *err) {
+    const struct kl_msg_sql_error error = {.code = kl_slice_str(kl_rc_wire(rc)),
+        .sqlstate = kl_slice_str(kl_err_sqlstate(err, rc)),
+        .message = kl_slice_str(err->msg),
+        .details = kl_role_is_admin(r->session.actor_role) ? r->exec.failed_sql : KL_SLICE_NONE,
+        .position = err->position,
+        .hint = kl_slice_str(err->hint),
+        .retryable = kl_rc_retryable(rc),
+        .key_unsupported = err->mark == KL_MARK_KEY_UNSUPPORTED};
+    kl_msg_put_sql_failure(&r->out, &(struct kl_msg_sql_failure){.results = KL_S("[]"),
+                                        .took = kl_net__stop_clock(r, kl_clock_mono_ns()),
+                                        .error = &error,
+                                        .transaction_id = r->exec.transaction_id});
+}
+
+void kl_net__hide_internals(struct kl_net__request *r, enum kl_rc rc, struct kl_err *err) {
+    if (kl_rc_http_status(rc) != 500) {
+        return;
+    }
+    kl_log_error("net", "request %s: %s: %s", r->id, kl_rc_name(rc), err->msg);
+    if (!kl_role_is_admin(r->session.actor_role)) {
+        kl_fail(err, rc, "internal server error (request id %s)", r->id);
+    }
+}
+
+void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const struct kl_err *original) {
+    struct kl_err err = *original;
+    if (rc == KL_E_NOMEM && r->charge.refused > 0) {
+        rc = kl_charge_error(&r->charge, &err);
+    }
+    rc = kl_net__client_error(r, rc, &err);
+    int status = kl_rc_http_status(rc);
+    kl_net__hide_internals(r, rc, &err);
+    if (!err.msg[0]) {
+        kl_fail(&err, rc, "%s", kl_rc_name(rc));
+    }
+    if (status == 503 || rc == KL_E_RATE_LIMIT) {
+        kl_net__add_retry(r);
+    } else if (rc == KL_E_QUOTA && err.detail > 0) {
+        r->retry_s = err.detail;
+        kl_net__add_retry(r);
+    } else if (rc == KL_E_CONTENT_ENCODING) {
+        kl_net__add_header(r, "accept-encoding", KL_S("gzip"));
+    }
+    kl_net__count_error(r, rc);
+    if (r->auth_envelope) {
+        const char *code = "internal_error";
+        if (status == 401) {
+            code = "unauthorized";
+        } else if (status == 403) {
+            code = "forbidden";
+        } else if (status == 429) {
+            code = "rate_limited";
+        } else if (status == 503) {
+            code = "overloaded";
+        } else if (status == 400 || status == 415) {
+            code = "invalid_input";
+        }
+        kl_net__respond_error(r, status, code, err.msg);
+        return;
+    }
+    kl_net__trim_out(r);
+    kl_buf_clear(&r->out);
+    put_failure(r, rc, &err);
+    kl_net__log_request(r, status, kl_rc_wire(rc), err.msg);
+    kl_net__respond_json(r, status);
+}
+
+void kl_net__respond_body_too_large(struct kl_net__request *r, size_t max_bytes) {
+    /* Report the server's general limit if the body exceeds that too, because no other endpoint would accept it. */
+    if (r->head.content_length > r->loop->net->o.max_body_bytes) {
+        max_bytes = r->loop->net->o.max_body_bytes;
+    }
+    kl_msg_put_error_response(&r->out, &(struct kl_msg_error_response){.error = KL_S("BODY_TOO_LARGE"),
+                                           .message = KL_S("request body is too large"),
+                                           .max_bytes = (int64_t)max_bytes,
+                                           .size_bytes = (int64_t)KL_MIN(r->head.content_length, (uint64_t)INT64_MAX)});
+    kl_net__respond_json(r, 413);
+}

@@ -1,0 +1,125 @@
+/* Declarations shared by the files that handle PostgreSQL connections (pg_*.c), lowest layer first. The protocol itself
+ * is implemented in src/pg/.
+ *
+ * Everything here belongs to one event loop's thread unless a field is documented otherwise. */
+#ifndef KL_NET_PG_PG_H
+#define KL_NET_PG_PG_H
+
+#include "net/core/internal.h"
+#include "pg/pg.h"
+
+/* ==== state of a PostgreSQL connection ==== */
+struct kl_net__pg {
+    struct kl_net__transport transport;
+    struct kl_net__link link; /* entry in loop->pgs */
+    struct kl_net__loop *loop;
+    struct kl_pg *session;
+    struct kl_ip ip;
+    char ip_text[KL_IP_TEXT_MAX];
+    bool local;
+    bool closed;      /* the transport is closed, but the session may still be cleaning up */
+    bool registered;  /* registered with kl_engine_connect */
+    bool rate_warned; /* the client has been warned that its statements are delayed by the query rate limit */
+    bool has_turn;    /* the task `turn` has been posted to the loop */
+    /* per-address counter that includes this connection until it has logged in, or NULL */
+    _Atomic uint32_t *same_address;
+    /* opened_ms is the time at which the connection was opened; stuck_ms is the time since which the client has read
+     * none of its output, or 0 if it is reading */
+    int64_t opened_ms, stuck_ms;
+    struct kl_task turn;
+    struct kl_net__pg_login *logging_in; /* state of the login in progress (pg_login.c) */
+    struct kl_net__login *login;         /* NULL until the client has logged in */
+    struct kl_net__pg_locks *locks;      /* advisory lock state (pg_locks.c); NULL until the first lock request */
+    struct kl_net__pg_feeds *feeds; /* SUBSCRIBE and LISTEN state (pg_feeds.c); NULL until the first subscription */
+    /* State of the current statement (pg_exec.c). */
+    struct kl_pg_request *request;
+    /* the PostgreSQL session's own completion callback, which pg_exec.c replaces, and its context */
+    void (*done)(struct kl_exec *x);
+    void *done_ctx;
+    char transaction[40]; /* transaction id with which the statement is submitted */
+    /* The statement's original description; like its namespace `ns`, restored before a retry. */
+    struct kl_description description;
+    struct kl_slice ns;
+    struct kl_delayed later;
+    int64_t leader_deadline_ms; /* deadline for finding a leader; 0 if the statement has not waited for one */
+    int64_t locked_ms;          /* time at which the statement began to wait for a row lock, or 0 */
+    struct kl_fair_task relaying;
+    uint16_t relayed_to; /* node to which the statement is being forwarded, or 0 */
+};
+
+/* ==== pg_relay.c: forwarding statements within a cluster ==== */
+/* Starts the forwarding thread pools and the handler for other nodes' requests. Call it just before the loops run. */
+void kl_net__pg_relay_start(struct kl_net *n);
+/* Stops the forwarding thread pools and frees their state. Does nothing without a cluster. */
+void kl_net__pg_relay_free(struct kl_net *n);
+/* Returns the node id of the leader, or 0 if this node is the leader or no leader is responding. */
+uint16_t kl_net__pg_relay_target(const struct kl_net *n);
+/* Forwards the current statement to `leader`. Used instead of kl_engine_exec, and completes through the same
+ * callback. */
+void kl_net__pg_relay_send(struct kl_net__pg *c, uint16_t leader);
+/* Notifies the leader if the connection's forwarded statement has been canceled. */
+void kl_net__pg_relay_stop(struct kl_net__pg *c);
+/* Forwards a client's cancel request to the node that has the connection `id`. Does not wait for the result. */
+void kl_net__pg_relay_cancel(const struct kl_net *n, int32_t id, uint32_t key);
+
+/* ==== pg_login.c ==== */
+/* Looks up the user's account and selects the authentication method. Implements kl_pg_ops.find_account; `ctx` is the
+ * connection. */
+void kl_net__pg_find_account(void *ctx, struct kl_slice user);
+/* Checks the client's SCRAM result, password or token, and accepts or rejects the session. Implements
+ * kl_pg_ops.log_in. */
+void kl_net__pg_log_in(void *ctx, const struct kl_pg_login *l);
+/* Frees the state of a login in progress, if there is one. */
+void kl_net__pg_login_free(struct kl_net__pg *c);
+/* Returns true if the login is still valid and has not expired. Otherwise ends the session and returns false. */
+bool kl_net__pg_check_login(struct kl_net__pg *c);
+
+/* ==== pg_locks.c ==== */
+/* Creates the advisory lock table and, in a cluster, starts serving other nodes' lock requests. Call it just before the
+ * loops run. */
+void kl_net__advisory_start(struct kl_net *n);
+/* Frees the advisory lock table and its thread pool. */
+void kl_net__advisory_free(struct kl_net *n);
+/* Starts an advisory lock request, and calls kl_pg_lock_done when it has completed. Implements kl_pg_ops.lock. */
+void kl_net__pg_lock(void *ctx, struct kl_pg_lock_request *r);
+/* Returns true if the session still owns its advisory locks. If their lease has been lost or has expired, ends the
+ * session and returns false. */
+bool kl_net__pg_check_locks(struct kl_net__pg *c);
+/* Renews the lease on the session's advisory locks if a renewal is due. */
+void kl_net__pg_locks_renew(struct kl_net__pg *c);
+/* Frees the connection's advisory lock state, unless a request to the lock table is still in progress. */
+void kl_net__pg_locks_free(struct kl_net__pg *c);
+
+/* ==== pg_feeds.c ==== */
+/* Starts a live query or a topic listener on `feed`, the connection's message queue for SUBSCRIBE or for LISTEN. Errors
+ * are delivered as messages in that queue. Implements kl_pg_ops.subscribe. */
+void kl_net__pg_subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_subscription *u);
+/* Ends the subscription `id`, or closes the whole SUBSCRIBE or LISTEN queue if id.ptr is NULL. Implements
+ * kl_pg_ops.unsubscribe. */
+void kl_net__pg_unsubscribe(void *ctx, enum kl_pg_feed feed, struct kl_slice id);
+/* Returns the next JSON message of the SUBSCRIBE or LISTEN queue, valid until the next call, or an absent slice if the
+ * queue is empty. Implements kl_pg_ops.next_message. */
+struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pg_feed feed);
+/* Starts a consume request for each topic partition under LISTEN that has none in progress, if the message queue has
+ * space. */
+void kl_net__pg_feeds_poll(struct kl_net__pg *c);
+/* Closes the connection's SUBSCRIBE and LISTEN queues and frees their state. */
+void kl_net__pg_feeds_free(struct kl_net__pg *c);
+
+/* ==== pg_exec.c ==== */
+/* Runs a statement, with rate limiting, retries and forwarding to the leader. Implements kl_pg_ops.exec. */
+void kl_net__pg_exec(void *ctx, struct kl_pg_request *r);
+/* Cancels the statement of the connection with this id and key, on whichever node it is. Implements
+ * kl_pg_ops.cancel. */
+void kl_net__pg_cancel(void *ctx, int32_t id, uint32_t key);
+#define KL_NET__PG_SHUTDOWN_MESSAGE "terminating connection: the server is shutting down"
+
+/* ==== pg_connection.c: accepting and closing connections ==== */
+/* Takes over a connection as a PostgreSQL session whose first bytes are `input`, and frees `from`. */
+void kl_net__pg_open(struct kl_net__conn *from, struct kl_slice input);
+/* Runs the periodic checks of the loop's sessions, and ends those that have timed out or must close for shutdown. */
+void kl_net__pg_check_all(struct kl_net__loop *l);
+/* Closes all PostgreSQL connections of a loop that has stopped, and frees those that have no operation pending. */
+void kl_net__pg_free_all(struct kl_net__loop *l);
+
+#endif

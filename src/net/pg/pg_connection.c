@@ -1,0 +1,264 @@
+/* Connections that use the PostgreSQL protocol. They are recognized by a first byte of 0, which no HTTP request has.
+ * This file moves bytes between a transport and a session of src/pg/, and enforces timeouts.
+ *
+ * Every event on a connection ends with advance(), which runs the session, sends its output and eventually frees the
+ * connection. After a client disconnects, its session remains until the current statement has ended and its transaction
+ * has been rolled back. */
+#include "net/pg/pg.h"
+
+#include <stdlib.h>
+
+#define TICK_MS 200
+#define STOP_GRACE_MS 10000  /* time that a running statement gets at shutdown; the same as for HTTP */
+#define FINAL_OUTPUT_MS 1000 /* time that a client gets to read its final FATAL error */
+
+static struct kl_net__pg *connection_of(struct kl_net__transport *w) {
+    return KL_CONTAINER_OF(w, struct kl_net__pg, transport);
+}
+
+static void close_transport(struct kl_net__pg *c) {
+    kl_pg_end(c->session, NULL, NULL);
+    if (!c->closed) {
+        c->closed = true;
+        kl_net__transport_close(&c->transport);
+    }
+}
+
+/* Closes the connection, unregisters it from the engine, and frees it with its session. */
+static void destroy(struct kl_net__pg *c) {
+    struct kl_net *n = c->loop->net;
+    close_transport(c);
+    if (c->registered) {
+        kl_engine_disconnect(n->o.engine, kl_pg_activity(c->session));
+    }
+    kl_net__uncount_address(c->same_address);
+    kl_net__list_del(&c->link);
+    atomic_fetch_sub_explicit(&n->n_postgres, 1, memory_order_relaxed);
+    kl_pg_free(c->session);
+    kl_net__pg_feeds_free(c);
+    kl_net__pg_locks_free(c);
+    kl_net__pg_login_free(c);
+    free(c->login);
+    free(c);
+}
+
+/* ---- running and sending ---- */
+
+/* Sends output until none is left or the socket is full. Returns the number of bytes sent, plus one if the connection
+ * broke, so that the caller sees progress. */
+static size_t send_output(struct kl_net__pg *c) {
+    size_t all = 0;
+    while (!c->closed) {
+        struct kl_slice out = kl_pg_output(c->session);
+        ssize_t n =
+            out.len > 0 ? kl_net__transport_send(&c->transport, &(struct iovec){(void *)out.ptr, out.len}, 1) : 0;
+        if (n < 0) {
+            close_transport(c);
+            return all + 1;
+        }
+        kl_pg_sent(c->session, (size_t)n);
+        all += (size_t)n;
+        bool is_full = (size_t)n < out.len;
+        if (is_full || out.len == 0) {
+            if (!is_full) {
+                c->stuck_ms = 0;
+            } else if (all > 0 || c->stuck_ms == 0) {
+                c->stuck_ms = kl_clock_mono_ms();
+            }
+            kl_net__transport_wait(&c->transport, is_full);
+            break;
+        }
+    }
+    return all;
+}
+
+/* Runs the session and sends its output, and frees the connection once the session is over. A session that was blocked
+ * on its output continues after that has been sent, but yields after a few rounds so that other connections are
+ * served. */
+static void advance(struct kl_net__pg *c) {
+    bool more = false;
+    for (int round = 0; !c->has_turn; round++) {
+        more = kl_pg_run(c->session);
+        if (c->loop->phase != KL_NET_SERVING && !kl_pg_is_waiting(c->session) && !more && c->stuck_ms == 0 &&
+            kl_pg_output(c->session).len == 0 && !kl_pg_is_closed(c->session)) {
+            kl_pg_end(c->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);
+            continue;
+        }
+        if (send_output(c) == 0 && !more) {
+            break;
+        }
+        if (more || round >= 4) {
+            c->has_turn = true;
+            kl_loop_post(c->loop->loop, &c->turn);
+        }
+    }
+    if (!c->has_turn && kl_pg_is_closed(c->session) && (c->closed || c->stuck_ms == 0)) {
+        destroy(c);
+    } else if (!c->closed) {
+        kl_net__transport_read(&c->transport, kl_pg_wants_input(c->session));
+    }
+}
+
+static void on_turn(struct kl_task *t) {
+    struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_net__pg, turn);
+    c->has_turn = false;
+    advance(c);
+}
+
+static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
+    struct kl_net__pg *c = connection_of(w);
+    kl_pg_input(c->session, kl_slice(bytes, n));
+    advance(c);
+}
+
+static void on_writable(struct kl_net__transport *w) { advance(connection_of(w)); }
+
+static void on_gone(struct kl_net__transport *w) {
+    close_transport(connection_of(w));
+    advance(connection_of(w));
+}
+
+/* ---- callbacks of the session ---- */
+
+/* Accepts an SSLRequest. The socket has space for the response, because at most one byte has been sent before. */
+static bool start_tls(void *ctx) {
+    struct kl_net__pg *c = ctx;
+    if (c->closed || c->transport.tls != NULL || c->loop->net->o.tls_cert[0] == '\0' ||
+        kl_net__transport_send(&c->transport, &(struct iovec){"S", 1}, 1) != 1) {
+        return false;
+    }
+    kl_net__transport_start_tls(&c->transport);
+    return true;
+}
+
+static struct kl_catalog *catalog_of(const struct kl_net__pg *c) { return kl_engine_catalog(c->loop->net->o.engine); }
+
+static uint64_t catalog_version(void *ctx) { return kl_catalog_version(catalog_of(ctx)); }
+
+static bool has_namespace(void *ctx, struct kl_slice name) {
+    struct kl_cat *cat = kl_catalog_acquire(catalog_of(ctx));
+    bool has = kl_cat_namespace(cat, name) != NULL;
+    kl_cat_release(cat);
+    return has;
+}
+
+static void wake(void *ctx) { advance(ctx); }
+
+/* ---- timeouts ---- */
+
+static bool has_stopped_reading(const struct kl_net__pg *c, int64_t now_ms) {
+    int64_t limit_ms = kl_pg_is_closed(c->session) ? FINAL_OUTPUT_MS : (int64_t)c->loop->net->o.write_timeout_s * 1000;
+    return c->stuck_ms > 0 && limit_ms > 0 && now_ms - c->stuck_ms > limit_ms;
+}
+
+/* Applies the timeouts and the periodic checks to a connection. Returns true if the caller must run the session. */
+static bool check_connection(struct kl_net__pg *c, int64_t now_ms, int64_t now_us) {
+    const struct kl_net__loop *l = c->loop;
+    if (has_stopped_reading(c, now_ms) && !c->closed) {
+        close_transport(c);
+    } else if (l->phase != KL_NET_SERVING && now_ms - l->stopping_ns / 1000000 > STOP_GRACE_MS) {
+        kl_pg_end(c->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);
+    } else if (!c->registered && now_ms - c->opened_ms > (int64_t)l->net->o.postgres.auth_timeout_s * 1000) {
+        kl_pg_end(c->session, "57014", "canceling authentication due to timeout");
+    } else {
+        return l->phase != KL_NET_SERVING || !kl_net__pg_check_locks(c) || kl_pg_is_interrupted(c->session) ||
+               (!kl_pg_is_waiting(c->session) && kl_pg_end_if_evicted(c->session)) ||
+               (c->registered && (!kl_net__pg_check_login(c) || kl_pg_end_if_idle(c->session, now_us)));
+    }
+    return true;
+}
+
+void kl_net__pg_check_all(struct kl_net__loop *l) {
+    int64_t now_ms = kl_clock_mono_ms(), now_us = kl_clock_wall_us();
+    for (struct kl_net__link *at = l->pgs.next, *next; at != &l->pgs; at = next) {
+        struct kl_net__pg *c = KL_CONTAINER_OF(at, struct kl_net__pg, link);
+        next = at->next;
+        kl_net__pg_relay_stop(c);
+        kl_net__pg_locks_renew(c);
+        kl_net__pg_feeds_poll(c);
+        if (check_connection(c, now_ms, now_us)) {
+            advance(c);
+        }
+    }
+}
+
+static void tick(struct kl_task *t) {
+    struct kl_net__loop *l = KL_CONTAINER_OF(t, struct kl_net__loop, pg_tick.task);
+    kl_net__pg_check_all(l);
+    l->pg_ticks = l->pgs.next != &l->pgs;
+    if (l->pg_ticks) {
+        kl_loop_post_later(l->loop, &l->pg_tick, TICK_MS);
+    }
+}
+
+/* ---- opening and closing ---- */
+
+/* Creates the protocol session of a connection, with the server's limits. */
+static struct kl_pg *new_session(struct kl_net__pg *c) {
+    static const struct kl_pg_ops ops = {.start_tls = start_tls,
+        .cancel = kl_net__pg_cancel,
+        .find_account = kl_net__pg_find_account,
+        .log_in = kl_net__pg_log_in,
+        .exec = kl_net__pg_exec,
+        .catalog_version = catalog_version,
+        .has_namespace = has_namespace,
+        .wake = wake,
+        .lock = kl_net__pg_lock,
+        .subscribe = kl_net__pg_subscribe,
+        .unsubscribe = kl_net__pg_unsubscribe,
+        .next_message = kl_net__pg_next_message};
+    const struct kl_net_options *o = &c->loop->net->o;
+    return kl_pg_new(&(struct kl_pg_options){.ops = &ops,
+        .ctx = c,
+        .budget = o->budget,
+        .max_message_bytes = o->max_body_bytes,
+        .max_result_bytes = o->max_result_bytes,
+        .max_params = o->postgres.max_params,
+        .max_sql_bytes = o->postgres.max_sql_bytes,
+        .statement_timeout_ms = o->postgres.statement_timeout_ms});
+}
+
+void kl_net__pg_open(struct kl_net__conn *from, struct kl_slice input) {
+    static const struct kl_net__transport_ops ops = {
+        .input = on_input, .writable = on_writable, .gone = on_gone, .request_response = true};
+    struct kl_net__loop *l = from->loop;
+    struct kl_net *n = l->net;
+    struct kl_net__pg *c = kl_xmalloc(sizeof *c);
+    *c = (struct kl_net__pg){.transport = {.loop = l, .ops = &ops},
+        .loop = l,
+        .ip = from->ip,
+        .local = from->loopback,
+        .opened_ms = kl_clock_mono_ms(),
+        .turn.run = on_turn};
+    memcpy(c->ip_text, from->ip_text, sizeof c->ip_text);
+    c->same_address = from->same_address;
+    from->same_address = NULL;
+    kl_net__conn_hand_over(from, &c->transport, NULL);
+    c->session = new_session(c);
+    kl_net__list_add(&l->pgs, &c->link);
+    atomic_fetch_add_explicit(&n->n_postgres, 1, memory_order_relaxed);
+    if (!l->pg_ticks) {
+        l->pg_ticks = true;
+        l->pg_tick.task.run = tick;
+        kl_loop_post_later(l->loop, &l->pg_tick, TICK_MS);
+    }
+    if (n->o.connection_protection && !c->local &&
+        !kl_limiter_take(n->requests, kl_ip_limit_key(&c->ip), kl_clock_mono_ns())) {
+        kl_pg_end(c->session, "53300", "too many new connections from this address; try again");
+    }
+    on_input(&c->transport, input.ptr, input.len);
+}
+
+/* The engine has stopped, so a session that is still waiting will never complete. Its memory is left until the process
+ * exits. */
+void kl_net__pg_free_all(struct kl_net__loop *l) {
+    for (struct kl_net__link *at = l->pgs.next, *next; at != &l->pgs; at = next) {
+        struct kl_net__pg *c = KL_CONTAINER_OF(at, struct kl_net__pg, link);
+        next = at->next;
+        if (kl_pg_is_waiting(c->session) || c->has_turn) {
+            close_transport(c);
+        } else {
+            destroy(c);
+        }
+    }
+}

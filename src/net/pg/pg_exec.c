@@ -1,0 +1,192 @@
+/* Submits the statements of a PostgreSQL connection to the engine, and handles cancel requests.
+ *
+ * Drivers do not retry statements, so this file retries a statement that has had no effect:
+ *
+ *     the user exceeds the query rate limit     until the limit admits the statement
+ *     a row is locked at the leader             until the lock is released, or statement_timeout or lock_timeout
+ *     this node is not the leader               at the leader (pg_relay.c), waiting a limited time for an election */
+#include "net/pg/pg.h"
+
+#define RATE_WAIT_MS 10
+#define LOCK_WAIT_MS 8 /* maximum delay before retrying a forwarded statement that is waiting for a row lock */
+#define LEADER_WAIT_MS 50
+
+/* Passes the statement's result to the session. The connection may be freed during the call. */
+static void finish(struct kl_net__pg *c) {
+    struct kl_net__loop *l = c->loop;
+    struct kl_exec *x = &c->request->x;
+    kl_count(&l->counts.pg_statements, x->describe == NULL);
+    kl_count(&l->counts.pg_errors, x->rc != KL_OK);
+    x->done = c->done;
+    x->ctx = c->done_ctx;
+    x->done(x);
+    kl_net__loop_release(l);
+}
+
+static void fail(struct kl_net__pg *c, enum kl_rc rc) {
+    c->request->sqlstate[0] = '\0';
+    c->request->x.rc = rc;
+    finish(c);
+}
+
+/* Copies the statement's transaction id into the connection, so that the id remains valid for a retry. */
+static void save_transaction_id(struct kl_net__pg *c) {
+    struct kl_exec *x = &c->request->x;
+    size_t n = KL_MIN(x->transaction_id.len, sizeof c->transaction - 1);
+    memmove(c->transaction, n > 0 ? x->transaction_id.ptr : "", n);
+    c->transaction[n] = '\0';
+    x->transaction_id = kl_slice(c->transaction, n);
+}
+
+static void try_again(struct kl_net__pg *c, int64_t delay_ms) {
+    struct kl_pg_request *r = c->request;
+    r->description = c->description;
+    r->x.session.ns = c->ns;
+    r->sqlstate[0] = '\0';
+    kl_arena_reset(r->x.arena);
+    kl_loop_post_later(c->loop->loop, &c->later, delay_ms);
+}
+
+/* Retries a statement that could not get a lock, at growing intervals, until lock_timeout or statement_timeout
+ * expires. */
+static void wait_for_lock(struct kl_net__pg *c) {
+    struct kl_pg_request *r = c->request;
+    int64_t now_ms = kl_clock_mono_ms();
+    c->locked_ms = c->locked_ms != 0 ? c->locked_ms : now_ms;
+    int64_t waited_ms = now_ms - c->locked_ms;
+    save_transaction_id(c);
+    if (r->x.block.started_us == 0) { /* lets the leader measure the statement's total waiting time */
+        r->x.block.started_us = kl_clock_wall_us();
+    }
+    if (r->x.lock_timeout_ms > 0 && waited_ms >= r->x.lock_timeout_ms) {
+        fail(c, kl_fail_state(
+                    &r->x.err, KL_E_TIMEOUT, KL_STATE_LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
+    } else if (r->x.timeout_ms > 0 && waited_ms >= r->x.timeout_ms) {
+        fail(c, kl_deadline_fail(KL_E_TIMEOUT, &r->x.err));
+    } else {
+        try_again(c, KL_MIN(1 + waited_ms / 4, LOCK_WAIT_MS));
+    }
+}
+
+/* Retries the statement until a leader is found or the timeout expires. A node that is not the leader clears the
+ * transaction id, so it is restored here; otherwise the retry would begin a new transaction. */
+static void wait_for_leader(struct kl_net__pg *c) {
+    struct kl_exec *x = &c->request->x;
+    int64_t now_ms = kl_clock_mono_ms();
+    bool is_first = c->leader_deadline_ms == 0;
+    c->leader_deadline_ms = is_first ? now_ms + c->loop->net->o.leader_timeout_ms : c->leader_deadline_ms;
+    x->transaction_id = kl_slice_str(c->transaction);
+    if (now_ms <= c->leader_deadline_ms) {
+        try_again(c, is_first ? 0 : LEADER_WAIT_MS);
+    } else {
+        fail(c, kl_fail(&x->err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader; try again"));
+    }
+}
+
+/* Handles the result of one attempt: retries after a row lock conflict or a leader change, and otherwise completes the
+ * statement. */
+static void on_done(struct kl_exec *x) {
+    struct kl_net__pg *c = x->ctx;
+    if (x->rc != KL_OK && x->deliveries != NULL) {
+        kl_engine_exec_undelivered(c->loop->engine, x);
+    }
+    if (x->rc == KL_E_DECLINED) {
+        wait_for_lock(c);
+    } else if (x->rc == KL_E_NOT_LEADER) {
+        wait_for_leader(c);
+    } else if (x->rc == KL_E_NOT_FOUND && c->request->commits && x->transaction_id.len == 0) {
+        /* the engine no longer has the transaction, and this is the first attempt to commit it, so it cannot have
+         * committed */
+        fail(c, kl_fail(&x->err, KL_E_CONFLICT, KL_TRANSACTION_LOST));
+    } else {
+        finish(c);
+    }
+}
+
+/* Checks the login again after a read barrier, because the commits that were applied may have revoked it. */
+static enum kl_rc check_caller(struct kl_exec *x) {
+    struct kl_net__pg *c = x->ctx;
+    return c->request->rolls_back || kl_net__pg_check_login(c) ? KL_OK : kl_deadline_fail(KL_E_CANCELLED, &x->err);
+}
+
+/* Applies the user's query rate limit, and returns false if it is exceeded. Retries, COMMIT and ROLLBACK are not
+ * counted. */
+static bool is_within_rate(struct kl_net__pg *c) {
+    const struct kl_net *n = c->loop->net;
+    const struct kl_pg_request *r = c->request;
+    return n->o.max_queries_per_sec == 0 || r->rolls_back || r->commits || c->locked_ms != 0 ||
+           c->leader_deadline_ms != 0 ||
+           kl_limiter_take(r->x.describe != NULL ? n->prepares : n->queries, r->x.session.user, kl_clock_mono_ns());
+}
+
+static void wait_for_rate(struct kl_net__pg *c) {
+    if (!c->rate_warned) {
+        c->rate_warned = true;
+        kl_pg_warn(c->session, "01000",
+            "statements are being delayed because this user exceeds rate_limit.max_queries_per_sec");
+    }
+    kl_loop_post_later(c->loop->loop, &c->later, RATE_WAIT_MS);
+}
+
+static bool is_for_leader(const struct kl_net__pg *c) {
+    const struct kl_pg_request *r = c->request;
+    struct kl_slice verb = kl_slice_head(r->part.sql, 6);
+    bool writes =
+        kl_slice_ieq_str(verb, "insert") || kl_slice_ieq_str(verb, "update") || kl_slice_ieq_str(verb, "delete");
+    return c->leader_deadline_ms != 0 || c->transaction[0] != '\0' || (writes && r->x.describe == NULL);
+}
+
+/* Makes one attempt to run the current statement. Checks the login, the advisory locks and the rate limit, then submits
+ * the statement to the engine or to the leader. */
+static void start(struct kl_task *t) {
+    struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_net__pg, later.task);
+    struct kl_pg_request *r = c->request;
+    const struct kl_net *n = c->loop->net;
+    if (!r->rolls_back && c->loop->phase != KL_NET_SERVING) {
+        kl_pg_end(c->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);
+    }
+    if (!r->rolls_back) {
+        /* also end the session here if its memory must be reclaimed, so that a client cannot avoid eviction by keeping
+         * its session busy */
+        kl_pg_end_if_evicted(c->session);
+    }
+    uint16_t leader = n->relay != NULL && r->x.feed == NULL && is_for_leader(c) ? kl_net__pg_relay_target(n) : 0;
+    if (!r->rolls_back && (!kl_net__pg_check_login(c) || !kl_net__pg_check_locks(c) || r->x.cancelled)) {
+        fail(c, kl_deadline_fail(KL_E_CANCELLED, &r->x.err));
+    } else if (!is_within_rate(c)) {
+        wait_for_rate(c);
+    } else if (leader != 0) {
+        kl_net__pg_relay_send(c, leader);
+    } else {
+        kl_engine_exec(c->loop->engine, &r->x);
+    }
+}
+
+void kl_net__pg_exec(void *ctx, struct kl_pg_request *r) {
+    struct kl_net__pg *c = ctx;
+    c->request = r;
+    c->description = r->description;
+    c->ns = r->x.session.ns;
+    c->done = r->x.done;
+    c->done_ctx = r->x.ctx;
+    c->leader_deadline_ms = c->locked_ms = 0;
+    c->later.task.run = start;
+    r->x.done = on_done;
+    r->x.check_caller = check_caller;
+    r->x.ctx = c;
+    save_transaction_id(c);
+    kl_net__loop_hold(c->loop);
+    start(&c->later.task);
+}
+
+/* A cancel key has only 32 bits and could be guessed, so each request counts as a login attempt, even from this
+ * machine. */
+void kl_net__pg_cancel(void *ctx, int32_t id, uint32_t key) {
+    struct kl_net__pg *c = ctx;
+    const struct kl_net *n = c->loop->net;
+    if (!kl_net__admit_auth(c->loop, &c->ip, false)) {
+        kl_count(&c->loop->counts.pg_refused_cancels, 1);
+    } else if (!kl_engine_cancel(n->o.engine, id, key)) {
+        kl_net__pg_relay_cancel(n, id, key);
+    }
+}

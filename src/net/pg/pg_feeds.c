@@ -1,0 +1,343 @@
+/* The message feeds behind SUBSCRIBE and LISTEN on a PostgreSQL connection. Each feed is a live query client, with the
+ * same bounded queue and the same rules. Topic messages and notifications are added to that queue too.
+ *
+ * A topic is read from its end, without a consumer group. Each partition has one consume request, which is renewed as
+ * long as the queue has space. A slow client therefore misses only the messages that the topic's retention removes in
+ * the meantime. */
+#include "net/pg/pg.h"
+
+#include <stdlib.h>
+
+#define PARTITIONS_MAX KL_TOPIC_PARTITIONS_MAX /* maximum number of partitions that one connection listens on */
+#define BATCH_BYTES ((size_t)16 << 10)
+#define BATCH_MESSAGES 256
+
+struct partition {
+    struct listener *listener;
+    struct kl_topic_request request;
+    struct kl_buf payloads; /* received payloads; owned by the query pool while a request is in progress */
+    bool in_progress, has_begun;
+};
+
+struct listener {
+    struct listener *next;
+    /* The connection, or NULL once the listener has ended; an ended listener is freed when no request is in
+     * progress. */
+    struct kl_net__pg *c;
+    struct kl_net__loop *loop;
+    char *channel, *topic, *user; /* `channel` is the topic name as the client wrote it */
+    struct kl_session session;
+    _Atomic bool cancelled;
+    size_t n, n_in_progress, n_begun;
+    struct partition partitions[];
+};
+
+struct kl_net__pg_feeds {
+    struct kl_live_client *clients[KL_PG_FEEDS];
+    /* message that the session is currently reading from the SUBSCRIBE queue and from the LISTEN queue */
+    struct kl_frame *current[KL_PG_FEEDS];
+    struct listener *listeners;
+    size_t n_partitions;
+    struct kl_channel_listener *notifications;
+    struct kl_map channels; /* set of the channels on which the connection listens */
+};
+
+/* ---- topics ---- */
+
+static void free_if_unused(struct listener *l) {
+    if (l->c == NULL && l->n_in_progress == 0) {
+        free(l->channel);
+        free(l->topic);
+        free(l->user);
+        free(l);
+    }
+}
+
+/* Ends the listeners of a channel, or all listeners if channel.ptr is NULL. */
+static void end_listeners(struct kl_net__pg_feeds *f, struct kl_slice channel) {
+    for (struct listener **at = &f->listeners, *l; (l = *at) != NULL;) {
+        if (channel.ptr != NULL && !kl_slice_eq_str(channel, l->channel)) {
+            at = &l->next;
+            continue;
+        }
+        *at = l->next;
+        f->n_partitions -= l->n;
+        l->c = NULL;
+        l->cancelled = true;
+        for (size_t i = 0; i < l->n; i++) {
+            kl_engine_topic_cancelled(&l->partitions[i].request);
+        }
+        free_if_unused(l);
+    }
+}
+
+static enum kl_rc put_payload(void *ctx, const struct kl_message *m, struct kl_err *err) {
+    struct kl_buf *out = &((struct partition *)ctx)->payloads;
+    if (!m->exhausted) {
+        kl_buf_puts(out, out->len > 0 ? "," : "");
+        kl_json_str(out, m->payload);
+    }
+    return out->failed ? kl_fail(err, KL_E_TOO_LARGE, "a topic message is too large to be delivered as a notification")
+                       : KL_OK;
+}
+
+static void request_messages(struct partition *p) {
+    struct listener *l = p->listener;
+    if (!p->in_progress && (!p->has_begun || kl_live_client_has_space(l->c->feeds->clients[KL_PG_NOTIFICATIONS]))) {
+        p->in_progress = true;
+        p->request.wait_ms = p->has_begun ? KL_CONSUME_WAIT_MS : 0;
+        l->n_in_progress++;
+        kl_net__loop_hold(l->loop);
+        kl_engine_topic(l->loop->engine, &p->request);
+    }
+}
+
+static void queue_message(struct kl_net__pg *c, struct kl_slice channel, const char *type, struct kl_slice payloads) {
+    struct kl_buf json = {0};
+    kl_buf_printf(&json, "{\"type\":\"%s\",\"subscription_id\":", type);
+    kl_json_str(&json, channel);
+    kl_buf_printf(&json, ",\"payloads\":[%.*s]}", KL_FMT(payloads));
+    kl_live_client_send(c->feeds->clients[KL_PG_NOTIFICATIONS], kl_buf_view(&json));
+    kl_buf_deinit(&json);
+}
+
+/* Queues the messages of a completed consume request and starts the next request. After a retryable error, the
+ * connection's next periodic check starts it instead. */
+static void on_messages(struct kl_topic_request *x) {
+    struct partition *p = x->ctx;
+    struct listener *l = p->listener;
+    struct kl_net__loop *loop = l->loop;
+    p->in_progress = false;
+    if (l->c != NULL && x->rc == KL_OK) {
+        if (!p->has_begun && ++l->n_begun == l->n) {
+            queue_message(l->c, kl_slice_str(l->channel), "subscription_ack", KL_S(""));
+        }
+        if (p->payloads.len > 0) {
+            queue_message(l->c, kl_slice_str(l->channel), "topic_messages", kl_buf_view(&p->payloads));
+        }
+        p->has_begun = true;
+    } else if (l->c != NULL && !kl_rc_retryable(x->rc)) {
+        kl_log_if_internal("postgres", "LISTEN", x->rc, &x->err);
+        const char *code = "INTERNAL_ERROR";
+        if (x->rc == KL_E_PERMISSION_DENIED) {
+            code = "UNAUTHORIZED";
+        } else if (x->rc == KL_E_NOT_FOUND) {
+            code = "NOT_FOUND";
+        }
+        kl_live_client_error(
+            l->c->feeds->clients[KL_PG_NOTIFICATIONS], kl_slice_str(l->channel), code, kl_slice_str(x->err.msg));
+        end_listeners(l->c->feeds, kl_slice_str(l->channel));
+    }
+    kl_buf_deinit(&p->payloads);
+    if (l->c != NULL && x->rc == KL_OK) {
+        request_messages(p);
+    }
+    l->n_in_progress--;
+    free_if_unused(l);
+    kl_net__loop_release(loop);
+}
+
+void kl_net__pg_feeds_poll(struct kl_net__pg *c) {
+    for (struct listener *l = c->feeds != NULL ? c->feeds->listeners : NULL; l != NULL; l = l->next) {
+        for (size_t i = 0; i < l->n && l->n_in_progress < l->n; i++) {
+            request_messages(&l->partitions[i]);
+        }
+    }
+}
+
+/* Returns a new reference to the topic `name`, or NULL if it does not exist or the user's role may not consume
+ * topics. */
+static struct kl_topic *find_topic(const struct kl_net__pg *c, struct kl_slice name) {
+    const char *dot = name.len > 0 ? memchr(name.ptr, '.', name.len) : NULL;
+    struct kl_err ignored;
+    if (dot == NULL || kl_auth_may((enum kl_role)c->login->grant.role, KL_MAY_CONSUME, &ignored) != KL_OK) {
+        return NULL;
+    }
+    struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->loop->net->o.engine));
+    struct kl_slice ns = kl_slice(name.ptr, (size_t)(dot - name.ptr));
+    struct kl_topic *topic = kl_cat_topic(cat, kl_cat_resolve_namespace(cat, ns), kl_slice_from(name, ns.len + 1));
+    if (topic != NULL) {
+        kl_topic_ref(topic);
+    }
+    kl_cat_release(cat);
+    return topic;
+}
+
+/* Creates a listener with one consume request per partition of the topic, and starts the requests. */
+static void add_listener(struct kl_net__pg *c, struct kl_slice channel, const struct kl_topic *topic) {
+    size_t n = topic->options.partitions;
+    struct listener *l = kl_xcalloc(1, sizeof *l + n * sizeof l->partitions[0]);
+    l->next = c->feeds->listeners;
+    l->c = c;
+    l->loop = c->loop;
+    l->channel = kl_xprintf("%.*s", KL_FMT(channel));
+    l->topic = kl_xprintf("%s.%s", topic->ns, topic->name);
+    l->user = kl_xprintf("%.*s", KL_FMT(kl_net__login_user(c->login)));
+    l->session.user = l->session.actor = kl_slice_str(l->user);
+    l->session.role = l->session.actor_role = (enum kl_role)c->login->grant.role;
+    l->n = n;
+    for (size_t i = 0; i < n; i++) {
+        l->partitions[i].listener = l;
+        l->partitions[i].request = (struct kl_topic_request){.action = KL_TOPIC_DO_CONSUME,
+            .session = &l->session,
+            .topic = kl_slice_str(l->topic),
+            .partition = (int)i,
+            .start = KL_START_LATEST,
+            .limit = BATCH_MESSAGES,
+            .max_bytes = BATCH_BYTES,
+            .cancelled = &l->cancelled,
+            .visit = put_payload,
+            .done = on_messages,
+            .ctx = &l->partitions[i]};
+    }
+    c->feeds->listeners = l;
+    c->feeds->n_partitions += n;
+    kl_net__pg_feeds_poll(c);
+}
+
+/* ---- channels with arbitrary names ---- */
+
+/* Queues a transaction's notifications for the connection's channels. They cannot be read again later, so a full queue
+ * ends the connection instead of losing them silently. */
+static void on_notifications(void *ctx, struct kl_slice notifications) {
+    struct kl_net__pg *c = ctx;
+    struct kl_slice channel, payload;
+    bool has_space = kl_live_client_has_space(c->feeds->clients[KL_PG_NOTIFICATIONS]);
+    for (bool more = kl_next_notification(&notifications, &channel, &payload); more;) {
+        struct kl_slice current = channel;
+        if (kl_map_get(&c->feeds->channels, current) == NULL) {
+            more = kl_next_notification(&notifications, &channel, &payload);
+            continue;
+        }
+        if (!has_space) {
+            kl_pg_end(c->session, "53200", "terminating connection: too many notifications are waiting to be read");
+            kl_pg_wake(c->session);
+            return;
+        }
+
+        struct kl_buf payloads = {0};
+        while (more && kl_slice_eq(channel, current) && payloads.len < BATCH_BYTES) {
+            kl_buf_puts(&payloads, payloads.len > 0 ? "," : "");
+            kl_json_str(&payloads, payload);
+            more = kl_next_notification(&notifications, &channel, &payload);
+        }
+        queue_message(c, current, "notifications", kl_buf_view(&payloads));
+        kl_buf_deinit(&payloads);
+    }
+}
+
+static void add_channel(struct kl_net__pg *c, struct kl_slice channel) {
+    const struct kl_session account = {
+        .actor = kl_net__login_user(c->login), .actor_role = (enum kl_role)c->login->grant.role};
+    if (c->feeds->notifications == NULL) {
+        c->feeds->notifications =
+            kl_engine_listen(c->loop->net->o.engine, &account, c->loop->loop, on_notifications, c);
+    }
+    kl_map_put(&c->feeds->channels, channel, c);
+}
+
+/* Stops receiving notifications on a channel, or on all channels if channel.ptr is NULL. */
+static void remove_channel(struct kl_net__pg_feeds *f, struct kl_slice channel) {
+    if (channel.ptr != NULL) {
+        kl_map_del(&f->channels, channel);
+        return;
+    }
+    kl_map_clear(&f->channels);
+    kl_engine_unlisten(f->notifications);
+    f->notifications = NULL;
+}
+
+/* ---- callbacks of the session ---- */
+
+static void on_ready(void *ctx) {
+    struct kl_net__pg *c = ctx;
+    kl_net__pg_check_login(c);
+    kl_pg_wake(c->session);
+}
+
+static struct kl_live_client *client_of(struct kl_net__pg *c, enum kl_pg_feed feed) {
+    const struct kl_grant *grant = &c->login->grant;
+    c->feeds = c->feeds != NULL ? c->feeds : kl_xcalloc(1, sizeof *c->feeds);
+    if (c->feeds->clients[feed] == NULL) {
+        const struct kl_session identity = {.user = kl_net__login_user(c->login),
+            .role = (enum kl_role)grant->role,
+            .acts_for_all = grant->acts_for_all};
+        c->feeds->clients[feed] = kl_live_client_new(
+            c->loop->net->o.live, c->loop->loop, &identity, &(struct kl_live_client_ops){.ctx = c, .ready = on_ready});
+        kl_live_client_set_session(c->feeds->clients[feed], grant->session, kl_net__login_claims(c->login));
+    }
+    return c->feeds->clients[feed];
+}
+
+void kl_net__pg_subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_subscription *u) {
+    struct kl_net__pg *c = ctx;
+    struct kl_live_client *client = client_of(c, feed);
+    struct kl_topic *topic = find_topic(c, u->topic);
+    if (feed == KL_PG_NOTIFICATIONS) {
+        add_channel(c, u->id);
+    }
+    if (topic != NULL && c->feeds->n_partitions + topic->options.partitions > PARTITIONS_MAX) {
+        kl_live_client_error(
+            client, u->id, "SUBSCRIPTION_LIMIT_EXCEEDED", KL_S("a connection can listen on at most 1024 partitions"));
+    } else if (topic != NULL) {
+        add_listener(c, u->id, topic);
+    } else {
+        kl_live_subscribe(client, &(struct kl_live_subscribe){.id = u->id,
+                                      .sql = u->sql,
+                                      .ns = u->ns,
+                                      .snapshot = u->snapshot,
+                                      .from = -1,
+                                      .last_rows = -1,
+                                      .batch_size = -1,
+                                      .params = u->params,
+                                      .client_ip = kl_slice_str(c->ip_text)});
+    }
+    kl_topic_unref(topic);
+}
+
+static void release_frame(struct kl_net__pg_feeds *f, enum kl_pg_feed feed) {
+    if (f->current[feed] != NULL) {
+        kl_live_client_sent(f->clients[feed], kl_frame_json(f->current[feed]).len);
+        kl_frame_unref(f->current[feed]);
+        f->current[feed] = NULL;
+    }
+}
+
+void kl_net__pg_unsubscribe(void *ctx, enum kl_pg_feed feed, struct kl_slice id) {
+    struct kl_net__pg_feeds *f = ((struct kl_net__pg *)ctx)->feeds;
+    if (f == NULL || f->clients[feed] == NULL) {
+        return;
+    }
+    if (feed == KL_PG_NOTIFICATIONS) {
+        end_listeners(f, id);
+        remove_channel(f, id);
+    }
+    if (id.ptr != NULL) {
+        kl_live_unsubscribe(f->clients[feed], id);
+        return;
+    }
+    release_frame(f, feed);
+    kl_live_client_close(f->clients[feed]);
+    f->clients[feed] = NULL;
+}
+
+struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pg_feed feed) {
+    struct kl_net__pg *c = ctx;
+    struct kl_net__pg_feeds *f = c->feeds;
+    release_frame(f, feed);
+    if (kl_live_client_overrun(f->clients[feed])) {
+        kl_pg_end(c->session, "53200", "terminating connection: could not queue a live query message");
+        return KL_SLICE_NONE;
+    }
+    if ((f->current[feed] = kl_live_client_take(f->clients[feed])) == NULL) {
+        kl_net__pg_feeds_poll(c);
+        return KL_SLICE_NONE;
+    }
+    return kl_frame_json(f->current[feed]);
+}
+
+void kl_net__pg_feeds_free(struct kl_net__pg *c) {
+    kl_net__pg_unsubscribe(c, KL_PG_ROWS, KL_SLICE_NONE);
+    kl_net__pg_unsubscribe(c, KL_PG_NOTIFICATIONS, KL_SLICE_NONE);
+    free(c->feeds);
+}

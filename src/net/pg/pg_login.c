@@ -1,0 +1,260 @@
+/* Authentication of PostgreSQL clients. The server must choose the method before it has seen a password:
+ *
+ *     the user name `token`           cleartext: the password is a token, and the session is that token's user
+ *     an account without a verifier   cleartext: its token, or its password, from which a verifier is then created
+ *     root without a password         cleartext: the local root token
+ *     all other names                 SCRAM; a name without a password gets a mock verifier that never matches
+ *
+ * Cleartext authentication is requested only over TLS or the loopback interface. */
+#include "net/pg/pg.h"
+
+#include <stdlib.h>
+
+#define TOKEN_USER "token"
+#define ARENA_BYTES ((size_t)1 << 20)
+
+struct kl_net__pg_login {
+    struct kl_net__pg *c;
+    struct kl_arena arena;
+    struct kl_pg_login credentials;
+    struct kl_user account; /* account whose SCRAM verifier was offered; its id is empty if there is none */
+    bool caught_up, resolved;
+    struct kl_task task;
+    struct kl_auth_op op;
+};
+
+void kl_net__pg_login_free(struct kl_net__pg *c) {
+    if (c->logging_in != NULL) {
+        kl_arena_deinit(&c->logging_in->arena);
+        free(c->logging_in);
+        c->logging_in = NULL;
+    }
+}
+
+/* Rejects the login. Like challenge() and admit(), it resumes the session, which may free the connection. */
+static void reject(struct kl_net__pg *c, enum kl_rc rc, const struct kl_err *err) {
+    struct kl_net__loop *l = c->loop;
+    kl_count(&l->counts.pg_refused, 1);
+    kl_pg_reject(c->session, rc, err);
+    kl_net__loop_release(l);
+}
+
+static void challenge(struct kl_net__pg *c, const struct kl_scram *verifier) {
+    struct kl_net__loop *l = c->loop;
+    uint8_t buffer[64];
+    kl_pg_challenge(c->session, verifier, kl_net__tls_binding(c->transport.tls, buffer));
+    kl_net__loop_release(l);
+}
+
+/* Registers the authenticated connection with the engine and starts its session. Rejects the login if the registration
+ * fails, for example because of the user's connection limit. */
+static void admit(struct kl_net__pg *c) {
+    struct kl_net__loop *l = c->loop;
+    const struct kl_net_options *o = &l->net->o;
+    struct kl_activity *a = kl_pg_activity(c->session);
+    struct kl_err err;
+    a->user = kl_net__login_user(c->login);
+    a->client_ip = kl_slice_str(c->ip_text);
+    enum kl_rc rc = kl_engine_connect(o->engine, a, o->postgres.max_connections_per_user, &err);
+    if (rc != KL_OK) {
+        reject(c, rc, &err);
+        return;
+    }
+    c->registered = true;
+    kl_net__uncount_address(c->same_address);
+    c->same_address = NULL;
+    kl_net__pg_login_free(c);
+    kl_pg_accept(c->session, &(struct kl_session){.user = a->user,
+                                 .role = (enum kl_role)c->login->grant.role,
+                                 .client_ip = a->client_ip,
+                                 .claims = kl_net__login_claims(c->login),
+                                 .acts_for_all = c->login->grant.acts_for_all});
+    kl_net__loop_release(l);
+}
+
+static void reject_password(struct kl_net__pg_login *in) {
+    struct kl_err err;
+    kl_fail(&err, KL_E_INVALID_CREDENTIALS, "password authentication failed for user \"%.*s\"",
+        KL_FMT(kl_utf8_cut(in->credentials.user, KL_USER_ID_MAX)));
+    reject(in->c, KL_E_INVALID_CREDENTIALS, &err);
+}
+
+/* ---- choosing the authentication method ---- */
+
+/* Looks up the account, and requests either a cleartext password or a SCRAM exchange from the client. */
+static void choose_challenge(struct kl_task *t) {
+    struct kl_net__pg_login *in = KL_CONTAINER_OF(t, struct kl_net__pg_login, task);
+    struct kl_net__pg *c = in->c;
+    const struct kl_net_options *o = &c->loop->net->o;
+    struct kl_scram verifier;
+    struct kl_user u;
+    struct kl_err err;
+    bool is_private = c->transport.tls != NULL || c->local,
+         by_token = kl_slice_eq_str(in->credentials.user, TOKEN_USER);
+    if (!in->caught_up) {
+        reject(c, kl_engine_read_barrier_error(o->engine, false, &err), &err);
+        return;
+    }
+    if (by_token && !is_private) {
+        kl_fail(&err, KL_E_REMOTE_ACCESS_DENIED, "token authentication over a network requires TLS");
+        kl_err_hint(&err, "Connect with TLS. The server must have server.tls_cert and server.tls_key set.");
+        reject(c, KL_E_REMOTE_ACCESS_DENIED, &err);
+        return;
+    }
+    /* compute the mock SCRAM verifier for every user name, so that timing does not reveal which accounts exist */
+    kl_scram_mock(o->tokens, in->credentials.user, &verifier);
+    bool exists = kl_user_get(o->store, in->credentials.user, &in->arena, &u, NULL) == KL_OK && u.deleted_us == 0;
+    bool has_verifier = exists && kl_scram_of(u.password_hash, &verifier);
+    bool has_other = exists && (u.password_hash.len > 0 || (c->local && kl_slice_eq_str(u.id, "root")));
+    in->account = has_verifier ? u : (struct kl_user){0};
+    challenge(c, by_token || (!has_verifier && has_other && is_private) ? NULL : &verifier);
+}
+
+void kl_net__pg_find_account(void *ctx, struct kl_slice user) {
+    struct kl_net__pg *c = ctx;
+    const struct kl_net_options *o = &c->loop->net->o;
+    struct kl_net__pg_login *in = c->logging_in = kl_xcalloc(1, sizeof *in);
+    struct kl_err err;
+    kl_arena_init(&in->arena, ARENA_BYTES);
+    in->c = c;
+    in->credentials.user = user;
+    in->task.run = choose_challenge;
+    kl_net__loop_hold(c->loop);
+    if ((o->require_tls || o->postgres.require_tls) && c->transport.tls == NULL && !c->local) {
+        reject(c, kl_fail(&err, KL_E_REMOTE_ACCESS_DENIED, "this server requires TLS: use sslmode=require"), &err);
+    } else if (!kl_engine_is_ready(o->engine)) {
+        reject(c, kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "the database system is starting up"), &err);
+    } else if ((in->caught_up = kl_net__loop_is_caught_up(c->loop))) {
+        choose_challenge(&in->task);
+    } else {
+        kl_cluster_read_barrier(kl_engine_cluster(o->engine), c->loop->loop, &in->task, false, &in->caught_up);
+    }
+}
+
+/* ---- passwords ---- */
+
+/* Completes a password login. The connection's login state is created from the account as it was when the password was
+ * checked, and is then compared with the current account. */
+static void on_checked(struct kl_auth_op *op) {
+    struct kl_net__pg_login *in = op->ctx;
+    struct kl_net__pg *c = in->c;
+    const struct kl_user *u = op->proof != NULL ? &in->account : &op->record;
+    struct kl_net__identity identity = {.user = u->id,
+        .grant = {.epoch = u->token_epoch, .role = (uint8_t)u->role, .acts_for_all = kl_user_acts_for_all(u)},
+        .expires_s = INT64_MAX - 1};
+    enum kl_rc rc = op->rc == KL_OK ? kl_user_claims(u, &in->arena, &identity.claims, &op->err) : op->rc;
+    if (rc == KL_OK) {
+        c->login = kl_net__login_of(&identity, 0);
+        rc = kl_net__login_check(c->loop, c->login) == KL_GRANT_VALID ? KL_OK : KL_E_INVALID_CREDENTIALS;
+    }
+    if (rc == KL_OK) {
+        admit(c);
+    } else if (rc == KL_E_INVALID_CREDENTIALS) {
+        reject_password(in);
+    } else {
+        reject(c, rc, &op->err);
+    }
+}
+
+/* Submits the login to the engine. `proof` names the method that has already verified the password, or is NULL if the
+ * engine must check it. */
+static void submit_login(struct kl_net__pg_login *in, const char *proof) {
+    struct kl_net__pg *c = in->c;
+    in->op = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
+        .user = in->credentials.user,
+        .password = in->credentials.password,
+        .proof = proof,
+        .verify_only = true,
+        .loopback = c->local,
+        .client_ip = kl_slice_str(c->ip_text),
+        .address = kl_ip_limit_key(&c->ip),
+        .cancelled = kl_pg_activity(c->session)->cancelled,
+        .arena = &in->arena,
+        .done = on_checked,
+        .ctx = in};
+    kl_engine_auth(c->loop->engine, &in->op);
+}
+
+static void log_in_with_scram(struct kl_net__pg_login *in) {
+    struct kl_net__pg *c = in->c;
+    struct kl_err err;
+    bool is_correct = in->credentials.proof_is_valid && in->account.id.len > 0;
+    enum kl_rc rc = kl_engine_record_login_attempt(
+        c->loop->net->o.engine, kl_ip_limit_key(&c->ip), in->credentials.user, is_correct, &err);
+    if (rc != KL_OK) {
+        reject(c, rc, &err);
+    } else if (!is_correct) {
+        reject_password(in);
+    } else {
+        submit_login(in, "SCRAM-SHA-256");
+    }
+}
+
+/* ---- tokens ---- */
+
+static void log_in_with_token(struct kl_net__pg_login *in);
+
+static void on_resolved(struct kl_net__oidc_task *task) {
+    struct kl_net__pg_login *in = task->ctx;
+    if (task->job.rc == KL_OK) {
+        log_in_with_token(in);
+    } else {
+        reject(in->c, task->job.rc, &task->job.err);
+    }
+}
+
+/* Logs in with a token that was sent as the password. The user name must be "token" or the token's user. An identity
+ * provider's token is retried once, after its keys are fetched and its account is created. */
+static void log_in_with_token(struct kl_net__pg_login *in) {
+    struct kl_net__pg *c = in->c;
+    struct kl_err err;
+    enum kl_rc rc = kl_net__login_new(c->loop, in->credentials.password, c->local, &c->login, &err);
+    if (rc != KL_OK && !in->resolved && kl_oidc_is_provider_token(c->loop->net->o.oidc, in->credentials.password)) {
+        in->resolved = true;
+        kl_net__oidc_resolve(c->loop, in->credentials.password, on_resolved, in);
+    } else if (rc == KL_OK && (kl_slice_eq_str(in->credentials.user, TOKEN_USER) ||
+                                  kl_slice_eq(in->credentials.user, kl_net__login_user(c->login)))) {
+        admit(c);
+    } else if (rc == KL_OK || rc == KL_E_INVALID_CREDENTIALS) {
+        reject_password(in);
+    } else {
+        reject(c, rc, &err);
+    }
+}
+
+/* A password longer than 72 bytes is treated as a token: bcrypt limits passwords to that length, and every JWT is
+ * longer. */
+void kl_net__pg_log_in(void *ctx, const struct kl_pg_login *l) {
+    struct kl_net__pg *c = ctx;
+    struct kl_net__pg_login *in = c->logging_in;
+    bool is_token = l->password.len > 72 || kl_net__is_root_token(c->loop->net, l->password);
+    struct kl_err err;
+    in->credentials = *l;
+    kl_net__loop_hold(c->loop);
+    if (l->password.ptr == NULL) {
+        log_in_with_scram(in);
+    } else if (is_token) {
+        log_in_with_token(in);
+    } else if (kl_net__admit_auth(c->loop, &c->ip, false)) {
+        submit_login(in, NULL);
+    } else {
+        reject(c, kl_fail(&err, KL_E_RATE_LIMIT, "too many login attempts from this address; try again"), &err);
+    }
+}
+
+/* ---- after the login ---- */
+
+bool kl_net__pg_check_login(struct kl_net__pg *c) {
+    enum kl_grant_state state = kl_net__login_check(c->loop, c->login);
+    bool expired = c->login->expires_s < INT64_MAX - 1 && kl_clock_wall_us() / KL_US_PER_SEC >= c->login->expires_s;
+    if (state != KL_GRANT_VALID || expired) {
+        const char *message = "terminating connection: its login was revoked or the user was dropped";
+        if (expired) {
+            message = "terminating connection: its token has expired";
+        } else if (state == KL_GRANT_STALE) {
+            message = "terminating connection: the user's role or password was changed";
+        }
+        kl_pg_end(c->session, "28000", message);
+    }
+    return state == KL_GRANT_VALID && !expired;
+}

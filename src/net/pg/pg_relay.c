@@ -1,0 +1,290 @@
+/* Forwarding of PostgreSQL statements that only the cluster's leader can run.
+ *
+ * The session stays on the node to which the client connected. Each such statement is one peer request to the leader,
+ * sent over the connections between nodes, which always use TLS (cluster/bulk.h). The leader keeps no session state
+ * except the open transaction, so a leader change aborts a transaction but never closes a connection.
+ *
+ *     loop ─> pool "pg-relay" ════> a thread of the leader ─> one of its loops ─> its engine
+ *
+ *     postgres/run      u8 checks | the grant: 16 session, u32 epoch | a request encoded by pg/relay.c
+ *     postgres/stop     u32 connection: cancels the connection's statement at the leader
+ *     postgres/cancel   u32 connection | u32 key: a client's cancel request that arrived at another node */
+#include "cluster/bulk.h"
+#include "cluster/members.h"
+#include "net/pg/pg.h"
+
+#include <semaphore.h>
+#include <stdlib.h>
+
+/* Maximum number of statements that this node forwards at once; the leader runs up to 128 for all nodes together. */
+#define THREADS 32
+#define MARGIN_MS 30000                   /* added to the statement timeout when waiting for the leader */
+#define UNLIMITED_MS (24 * 3600 * 1000LL) /* time to wait for the leader if the statement has no timeout */
+#define NOTE_MS 2000
+#define RESULT_BYTES (KL_PEER_BODY_MAX - ((size_t)4 << 20))
+
+struct kl_net__pg_relay {
+    struct kl_pool *statements, *notes;
+    pthread_mutex_t lock;  /* protects `running` */
+    struct kl_map running; /* at the leader, maps a connection id to its running struct kl_exec */
+};
+
+static struct kl_cluster *cluster_of(const struct kl_net *n) { return kl_engine_cluster(n->o.engine); }
+
+static enum kl_rc call_peer(
+    const struct kl_net *n, struct kl_peer_request q, int64_t ms, struct kl_buf *response, struct kl_err *err) {
+    q.until = &(struct kl_deadline){.deadline_ns = kl_clock_mono_ns() + ms * 1000000};
+    return kl_peer_call(cluster_of(n), &q, response, err);
+}
+
+/* ---- at the leader ---- */
+
+struct remote_statement {
+    struct kl_task task;
+    struct kl_net__loop *loop;
+    struct kl_exec *x;
+    sem_t ended;
+};
+
+static void end_remote_statement(struct kl_exec *x) {
+    struct remote_statement *v = x->ctx;
+    struct kl_net__loop *l = v->loop;
+    if (x->rc != KL_OK && x->deliveries != NULL) {
+        kl_engine_exec_undelivered(l->engine, x);
+    }
+    sem_post(&v->ended);
+    kl_net__loop_release(l);
+}
+
+static void start_remote_statement(struct kl_task *t) {
+    struct remote_statement *v = KL_CONTAINER_OF(t, struct remote_statement, task);
+    kl_net__loop_hold(v->loop);
+    if (v->loop->phase == KL_NET_SERVING) {
+        kl_engine_exec(v->loop->engine, v->x);
+    } else {
+        v->x->rc = kl_fail(&v->x->err, KL_E_NOT_LEADER, "this server is not the leader of the cluster");
+        end_remote_statement(v->x);
+    }
+}
+
+/* Runs a forwarded statement on one of the event loops, and blocks until it has completed. The statement is listed in
+ * `running` meanwhile, so that it can be canceled. */
+static void run_on_loop(struct kl_net *n, struct kl_pg_relayed *p) {
+    struct kl_net__pg_relay *state = n->relay;
+    struct kl_exec *x = &p->request.x;
+    struct kl_slice id = kl_slice(&p->connection.id, sizeof p->connection.id);
+    struct remote_statement v = {
+        .task.run = start_remote_statement, .loop = &n->loops[(uint32_t)p->connection.id % n->n_loops], .x = x};
+    x->done = end_remote_statement;
+    x->ctx = &v;
+    sem_init(&v.ended, 0, 0);
+    pthread_mutex_lock(&state->lock);
+    kl_map_put(&state->running, id, x);
+    pthread_mutex_unlock(&state->lock);
+    kl_loop_post(v.loop->loop, &v.task);
+    while (sem_wait(&v.ended) != 0) {
+    }
+    pthread_mutex_lock(&state->lock);
+    if (kl_map_get(&state->running, id) == x) {
+        kl_map_del(&state->running, id);
+    }
+    pthread_mutex_unlock(&state->lock);
+    sem_destroy(&v.ended);
+}
+
+/* Decodes and runs a forwarded statement, and encodes its result. The login is checked again, because the forwarding
+ * node may not know yet that it was revoked. */
+static enum kl_rc serve_run(struct kl_net *n, struct kl_reader *r, struct kl_buf *response, struct kl_err *err) {
+    bool checks = kl_read_u8(r) != 0;
+    struct kl_slice session = kl_read_bytes(r, 16);
+    struct kl_grant grant = {.epoch = kl_read_le32(r)};
+    struct kl_pg_relayed *p = r->failed ? NULL
+                                        : kl_pg_relayed_decode(kl_slice(r->ptr, (size_t)(r->end - r->ptr)), n->o.budget,
+                                              KL_MIN(n->o.max_result_bytes, RESULT_BYTES));
+    if (p == NULL) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid message from another node");
+    }
+    struct kl_exec *x = &p->request.x;
+    memcpy(grant.session, session.ptr, sizeof grant.session);
+    grant.role = (uint8_t)x->session.role;
+    if (checks && kl_grant_check(n->o.tokens, n->o.store, x->session.user, &grant) != KL_GRANT_VALID) {
+        x->rc = kl_fail(&x->err, KL_E_MISSING_AUTHORIZATION, "the login of this connection is no longer valid");
+    } else {
+        run_on_loop(n, p);
+    }
+    kl_pg_response_encode(&p->request, response);
+    kl_pg_relayed_free(p);
+    return KL_OK;
+}
+
+/* Handles the peer requests postgres/run, postgres/cancel and postgres/stop. */
+static enum kl_rc serve_request(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice payload, struct kl_buf *response, struct kl_err *err) {
+    struct kl_net *n = ctx;
+    struct kl_reader r;
+    kl_reader_init(&r, payload);
+    if (strcmp(rest, "run") == 0) {
+        return serve_run(n, &r, response, err);
+    }
+    int32_t id = (int32_t)kl_read_le32(&r);
+    if (strcmp(rest, "cancel") == 0) {
+        kl_engine_cancel(n->o.engine, id, kl_read_le32(&r));
+        return KL_OK;
+    }
+    pthread_mutex_lock(&n->relay->lock);
+    struct kl_exec *x = kl_map_get(&n->relay->running, kl_slice(&id, sizeof id));
+    if (x != NULL) {
+        x->cancelled = true;
+    }
+    pthread_mutex_unlock(&n->relay->lock);
+    return KL_OK;
+}
+
+/* ---- notifications, which are sent without waiting for a result ---- */
+
+struct note {
+    struct kl_task task;
+    const struct kl_net *net;
+    uint16_t node;
+    const char *name;
+    char text[9];
+};
+
+static void send_note(struct kl_task *t) {
+    struct note *note = KL_CONTAINER_OF(t, struct note, task);
+    struct kl_buf response = {0};
+    struct kl_err err;
+    (void)call_peer(note->net,
+        (struct kl_peer_request){.node = note->node, .name = note->name, .body = kl_slice(note->text, 8)}, NOTE_MS,
+        &response, &err);
+    kl_buf_deinit(&response);
+    free(note);
+}
+
+static void post_note(const struct kl_net *n, uint16_t node, const char *name, int32_t id, uint32_t key) {
+    struct note *note = kl_xmalloc(sizeof *note);
+    *note = (struct note){.task.run = send_note, .net = n, .node = node, .name = name};
+    struct kl_buf text = kl_buf_on(note->text, sizeof note->text);
+    kl_buf_le32(&text, (uint32_t)id);
+    kl_buf_le32(&text, key);
+    if (kl_pool_post(n->relay->notes, &note->task) != KL_OK) {
+        free(note);
+    }
+}
+
+void kl_net__pg_relay_cancel(const struct kl_net *n, int32_t id, uint32_t key) {
+    struct kl_cluster_state s;
+    if (n->relay == NULL) {
+        return;
+    }
+    kl_cluster_state(cluster_of(n), &s);
+    const struct kl_cluster_member *m = kl_cluster_find(&s, kl_connection_node(id));
+    if (m != NULL && m != &s.members[0] && m->reachable) {
+        post_note(n, m->node, "postgres/cancel", id, key);
+    }
+}
+
+void kl_net__pg_relay_stop(struct kl_net__pg *c) {
+    if (c->relayed_to != 0 && c->request->x.cancelled) {
+        post_note(c->loop->net, c->relayed_to, "postgres/stop", c->request->x.session.connection->id, 0);
+    }
+}
+
+/* ---- at the session's node ---- */
+
+/* Sets the statement's error when the leader has not responded. A transaction writes nothing before its COMMIT, so the
+ * outcome of its other statements is known. */
+static void fail_without_response(struct kl_pg_request *r, const struct kl_err *problem) {
+    struct kl_exec *x = &r->x;
+    bool in_transaction = x->transaction_id.len > 0 || (x->block.begun && !x->block.implicit);
+    r->sqlstate[0] = '\0';
+    if (x->describe != NULL) {
+        x->rc = KL_E_NOT_LEADER;
+    } else if (in_transaction && !r->commits) {
+        x->rc = kl_fail(&x->err, KL_E_CONFLICT, KL_TRANSACTION_LOST);
+    } else {
+        x->rc = kl_fail(&x->err, KL_E_FORWARD_FAILED,
+            "no response from the leader (%s); the statement may or may not have been executed", problem->msg);
+    }
+}
+
+static void on_forwarded(struct kl_task *t) {
+    struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_net__pg, relaying.task);
+    kl_count(
+        c->request->x.rc == KL_E_FORWARD_FAILED ? &c->loop->counts.forward_failures : &c->loop->counts.forwarded, 1);
+    c->relayed_to = 0;
+    c->request->x.done(&c->request->x);
+}
+
+/* Sends the statement to the leader and waits for the result. Runs in the forwarding pool, which owns the request in
+ * the meantime, as the engine would. */
+static void forward_statement(struct kl_task *t) {
+    struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_net__pg, relaying.task);
+    struct kl_pg_request *r = c->request;
+    struct kl_buf payload = {0}, response = {0};
+    struct kl_err problem = {0};
+    kl_buf_u8(&payload, !r->rolls_back && c->login->expires_s != INT64_MAX);
+    kl_buf_append(&payload, c->login->grant.session, sizeof c->login->grant.session);
+    kl_buf_le32(&payload, c->login->grant.epoch);
+    kl_pg_request_encode(r, &payload);
+    const struct kl_peer_request q = {.node = c->relayed_to, .name = "postgres/run", .body = kl_buf_view(&payload)};
+    if (payload.failed) {
+        r->x.rc = kl_fail(&r->x.err, KL_E_TOO_LARGE, "the statement is too large to be forwarded to the leader");
+    } else if (call_peer(c->loop->net, q, r->x.timeout_ms > 0 ? r->x.timeout_ms + MARGIN_MS : UNLIMITED_MS, &response,
+                   &problem) != KL_OK) {
+        fail_without_response(r, &problem);
+    } else if (!kl_pg_response_decode(r, kl_buf_view(&response))) {
+        kl_fail(&problem, KL_E_TOO_LARGE, "the response is invalid or too large for this server's memory");
+        fail_without_response(r, &problem);
+    }
+    kl_buf_deinit(&payload);
+    kl_buf_deinit(&response);
+    t->run = on_forwarded;
+    kl_loop_post(c->loop->loop, t);
+}
+
+uint16_t kl_net__pg_relay_target(const struct kl_net *n) {
+    struct kl_cluster_state s;
+    if (n->relay == NULL || kl_cluster_has_lease(cluster_of(n))) {
+        return 0;
+    }
+    kl_cluster_state(cluster_of(n), &s);
+    const struct kl_cluster_member *leader = kl_cluster_leader(&s);
+    return leader != NULL && leader != &s.members[0] && kl_cluster_is_responsive(leader) ? leader->node : 0;
+}
+
+void kl_net__pg_relay_send(struct kl_net__pg *c, uint16_t leader) {
+    struct kl_exec *x = &c->request->x;
+    c->relayed_to = leader;
+    c->relaying = (struct kl_fair_task){.task.run = forward_statement, .owner = kl_slice_hash(x->session.user)};
+    enum kl_rc rc = kl_pool_post_fair(c->loop->net->relay->statements, &c->relaying);
+    if (rc != KL_OK) {
+        c->relayed_to = 0;
+        x->rc = kl_fail(&x->err, rc, "the server is overloaded, try again");
+        x->done(x);
+    }
+}
+
+/* ---- startup and shutdown ---- */
+
+void kl_net__pg_relay_start(struct kl_net *n) {
+    if (cluster_of(n) == NULL) {
+        return;
+    }
+    struct kl_net__pg_relay *state = n->relay = kl_xcalloc(1, sizeof *state);
+    state->statements = kl_pool_new(&(struct kl_pool_options){
+        .name = "pg-relay", .threads = THREADS, .share = THREADS * 3 / 4, .capacity = n->o.max_connections});
+    state->notes = kl_pool_new(&(struct kl_pool_options){.name = "pg-cancel", .threads = 2, .capacity = 1024});
+    pthread_mutex_init(&state->lock, NULL);
+    kl_peer_serve(cluster_of(n), &(struct kl_peer_source){.kind = "postgres", .handle = serve_request, .ctx = n});
+}
+
+void kl_net__pg_relay_free(struct kl_net *n) {
+    if (n->relay != NULL) {
+        kl_pool_free(n->relay->statements);
+        kl_pool_free(n->relay->notes);
+        kl_map_deinit(&n->relay->running);
+        pthread_mutex_destroy(&n->relay->lock);
+        free(n->relay);
+    }
+}

@@ -1,0 +1,95 @@
+/* GET /v1/exports/{user}/{export}: downloads the archive of a user's export. */
+#include "crypto/file.h"
+#include "net/routes/routes.h"
+
+#include <stdio.h>
+
+struct export {
+    struct kl_net__download download;
+    struct kl_slice user, id;
+    struct kl_crypto_reader *reader;
+};
+
+static void fail(struct kl_net__request *r, enum kl_rc rc, const char *message) {
+    struct kl_err err = {0};
+    kl_fail(&err, rc, "%s", message);
+    kl_net__respond_failure(r, rc, &err);
+}
+
+static void not_found(struct kl_net__request *r) {
+    kl_buf_clear(&r->out);
+    kl_msg_put_error_response(
+        &r->out, &(struct kl_msg_error_response){.error = KL_S("Export not found"), .code = KL_S("EXPORT_NOT_FOUND")});
+    kl_net__respond_json(r, 404);
+}
+
+/* ---- the file ---- */
+
+static struct export *export_of(struct kl_net__download *d) { return KL_CONTAINER_OF(d, struct export, download); }
+
+/* Opens the export and sets d->size. Runs in the query pool. */
+static enum kl_rc open_file(struct kl_net__download *d, struct kl_err *err) {
+    struct export *x = export_of(d);
+    return kl_engine_export_open(d->r->loop->net->o.engine, x->user, x->id, &x->reader, &d->size, err);
+}
+
+static enum kl_rc read_file(
+    struct kl_net__download *d, uint64_t offset, size_t length, struct kl_buf *out, struct kl_err *err) {
+    if (!kl_buf_reserve(out, length)) {
+        return KL_E_NOMEM;
+    }
+    KL_TRY(
+        kl_crypto_read_at(export_of(d)->reader, (struct kl_crypto_range){offset, length}, out->data, &out->len, err));
+    return out->len > 0 ? KL_OK : KL_E_IO;
+}
+
+static void close_file(struct kl_net__download *d) { kl_crypto_reader_free(export_of(d)->reader); }
+
+static const char *describe_file(struct kl_net__download *d) {
+    struct kl_slice id = export_of(d)->id;
+    size_t stamp = KL_MIN(id.len, (size_t)15);
+    char text[64];
+    int n =
+        snprintf(text, sizeof text, "attachment; filename=\"export-%.*s.zip\"", (int)stamp, id.ptr + id.len - stamp);
+    kl_net__add_header(d->r, "content-disposition", kl_slice(text, (size_t)n));
+    kl_net__add_header(d->r, "cache-control", KL_S("private"));
+    return "application/zip";
+}
+
+static void fail_file(struct kl_net__download *d, enum kl_rc rc, const struct kl_err *err) {
+    if (rc == KL_E_NOT_FOUND) {
+        not_found(d->r);
+    } else if (rc == KL_E_CORRUPT) {
+        struct kl_err named = *err;
+        kl_err_prefix(&named, "%.*s", KL_FMT(export_of(d)->id));
+        kl_net__respond_failure(d->r, rc, &named);
+    } else {
+        fail(d->r, rc, "could not read the export");
+    }
+}
+
+/* ---- routing and authorization ---- */
+
+/* Parses the path, checks that the caller owns the export or is an administrator, and starts the download. */
+static void start(struct kl_net__request *r) {
+    static const struct kl_net__source source = {open_file, read_file, close_file, describe_file, fail_file};
+    struct kl_slice rest = kl_slice_from(r->path, strlen("/v1/exports/"));
+    struct export *x = KL_ARENA_NEW(&r->arena, struct export);
+    if (!x) {
+        fail(r, KL_E_NOMEM, "out of memory");
+        return;
+    }
+    if (!kl_net__path_part(r, &rest, &x->user) || !kl_net__path_part(r, &rest, &x->id) || rest.ptr) {
+        not_found(r);
+        return;
+    }
+    if (!kl_role_is_admin(r->session.role) && !kl_slice_eq(r->session.user, x->user)) {
+        fail(r, KL_E_PERMISSION_DENIED, "You can only download your own exports");
+        return;
+    }
+    if (kl_net__check_serving(r)) {
+        kl_net__download(r, &x->download, &source);
+    }
+}
+
+void kl_net__export(struct kl_net__request *r) { kl_net__authenticate_link(r, start); }

@@ -1,0 +1,119 @@
+/* The result sink of an SQL request. Results are written as JSON into the response buffer as they arrive, by whichever
+ * thread produces them. Only one thread writes at a time, and the request is held meanwhile. The format is sql_response
+ * of api/messages.def. */
+#include "net/routes/routes.h"
+
+static struct kl_net__request *owner(struct kl_sink *s) { return KL_CONTAINER_OF(s, struct kl_net__request, sink); }
+
+static void begin_result(struct kl_net__request *r) {
+    if (r->any_result) {
+        kl_buf_putc(&r->out, ',');
+    }
+    r->any_result = true;
+}
+
+static enum kl_rc check_result_size(const struct kl_net__request *r, struct kl_err *err) {
+    if (r->out.failed) {
+        return kl_fail(err, KL_E_TOO_LARGE,
+            "the result exceeds the limit of %zu bytes (limits.max_result_bytes); request fewer rows",
+            r->loop->net->o.max_result_bytes);
+    }
+    return KL_OK;
+}
+
+/* Returns the index of the column in which SUBSCRIBE TO describes its subscription, or -1 if there is none. Clients
+ * read that column as a JSON object. */
+static int subscription_column(const struct kl_sink_col *cols, size_t n) {
+    if (n < 3 || !kl_slice_eq(cols[0].name, KL_S("status"))) {
+        return -1;
+    }
+    for (size_t i = 1; i < n; i++) {
+        if (cols[i].type.id == KL_T_JSON && kl_slice_eq(cols[i].name, KL_S("subscription"))) {
+            return (int)i;
+        }
+    }
+    return -1;
+}
+
+static enum kl_rc sink_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    struct kl_net__request *r = owner(s);
+    begin_result(r);
+    r->n_cols = n;
+    r->n_rows = 0;
+    kl_msg_put_rows_result(&r->out, NULL);
+    if (kl_loop_is_current(r->loop->loop)) {
+        kl_schema_cache_write(r->loop->schemas, &r->out, cols, n);
+    } else {
+        kl_msg_put_columns(&r->out, cols, n);
+    }
+    kl_msg_put_rows_result_after_schema(&r->out, NULL);
+    r->json_col = subscription_column(cols, n);
+    return check_result_size(r, err);
+}
+
+static void put_cell(struct kl_net__request *r, const struct kl_val *vals, size_t i) {
+    if ((int)i == r->json_col && !vals[i].null && vals[0].type == KL_T_TEXT && !vals[0].null &&
+        kl_slice_eq(kl_val_slice(&vals[0]), KL_S("subscription_required"))) {
+        kl_buf_slice(&r->out, kl_val_slice(&vals[i]));
+    } else {
+        kl_val_to_json(&vals[i], &r->out);
+    }
+}
+
+/* Appends a row to the response as a JSON array. Fails if the request was canceled or the result is too large. */
+static enum kl_rc sink_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+    struct kl_net__request *r = owner(s);
+    if (atomic_load_explicit(&r->exec.cancelled, memory_order_relaxed)) {
+        return kl_fail(err, KL_E_CANCELLED, "the client has disconnected");
+    }
+    kl_buf_puts(&r->out, r->n_rows++ ? ",[" : "[");
+    atomic_store_explicit(&r->exec.rows_so_far, r->n_rows, memory_order_relaxed);
+    for (size_t i = 0; i < r->n_cols; i++) {
+        if (i) {
+            kl_buf_putc(&r->out, ',');
+        }
+        put_cell(r, vals, i);
+    }
+    kl_buf_putc(&r->out, ']');
+    return check_result_size(r, err);
+}
+
+static struct kl_slice user_of(const struct kl_exec *x) { return x->as_user.ptr ? x->as_user : x->session.user; }
+
+static void sink_end(struct kl_sink *s, uint64_t row_count) {
+    struct kl_net__request *r = owner(s);
+    r->exec.rows = row_count;
+    kl_msg_put_rows_result_after_rows(
+        &r->out, &(struct kl_msg_rows_result){
+                     .row_count = (int64_t)row_count, .as_user = user_of(&r->exec), .notice = r->exec.notice});
+}
+
+static void sink_message(struct kl_sink *s, uint64_t row_count, struct kl_slice message) {
+    struct kl_net__request *r = owner(s);
+    r->exec.rows = row_count;
+    begin_result(r);
+    kl_msg_put_message_result(
+        &r->out, &(struct kl_msg_message_result){
+                     .row_count = (int64_t)row_count, .message = message, .as_user = user_of(&r->exec)});
+}
+
+void kl_net__sink_init(struct kl_net__request *r) {
+    r->sink = (struct kl_sink){.begin = sink_begin, .row = sink_row, .end = sink_end, .message = sink_message};
+    r->any_result = false;
+    r->n_cols = r->n_rows = 0;
+    r->json_col = -1;
+    kl_buf_clear(&r->out);
+    kl_msg_put_sql_response(&r->out, NULL);
+    r->results_at = r->out.len;
+}
+
+struct kl_slice kl_net__written_results(struct kl_exec *x) {
+    const struct kl_net__request *r = x->ctx;
+    return kl_slice_from(kl_buf_view(&r->out), r->results_at);
+}
+
+void kl_net__replay_results(struct kl_exec *x, struct kl_slice results) {
+    struct kl_net__request *r = x->ctx;
+    kl_net__sink_init(r);
+    kl_buf_slice(&r->out, results);
+}

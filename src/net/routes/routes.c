@@ -1,0 +1,199 @@
+/* Maps paths to endpoints. One function serves every path, because the table is short and all paths need the same
+ * checks in the same order: limits, preflight, method. */
+#include "net/core/oauth.h"
+#include "net/routes/routes.h"
+#include "net/ws/ws.h"
+
+enum method { GET = 1, POST = 2, PUT = 4, DELETE = 8 };
+
+struct route {
+    const char *path; /* exact path, or a prefix if it ends in '/' */
+    unsigned methods;
+    void (*run)(struct kl_net__request *r);
+    unsigned flags;
+};
+/* Route flags:
+ *
+ *     AUTH_ENVELOPE   errors are sent as an error_response
+ *     UNLIMITED       exempt from the per-address rate limit and from server.require_tls; used for probes
+ *     LEADER          in a cluster, forwarded to the leader unless the method is GET or HEAD
+ *     STORE           forwarded to the leader while this node awaits a snapshot transfer
+ *     STORE_HERE      rejected in that state, because the response is too long to be forwarded
+ *     NODE_HEADER     X-Kalam-Node may select the node that responds
+ *     EXACT           the path ends in '/' but is not a prefix
+ *     LONG_BODY       the body may exceed KL_NET__SHORT_BODY, and is then read after authentication
+ *     STREAMS_BODY    the endpoint reads an uncompressed long body in pieces
+ *     STREAMS_FORM    the endpoint reads an uncompressed long body in pieces if it is multipart/form-data
+ *
+ * LEADER and STORE_HERE routes also wait for the read barrier. */
+enum {
+    AUTH_ENVELOPE = 1,
+    UNLIMITED = 2,
+    LEADER = 4,
+    STORE = 8,
+    STORE_HERE = 16,
+    NODE_HEADER = 32,
+    EXACT = 64,
+    LONG_BODY = 128,
+    STREAMS_BODY = 256,
+    STREAMS_FORM = 512,
+};
+
+static const struct route routes[] = {
+    {"/", GET, kl_net__welcome, 0},
+    {"/openapi.json", GET, kl_net__openapi, 0},
+    {"/ui", GET, kl_net__ui, 0},
+    {"/ui/", GET, kl_net__ui, 0},
+    {"/v1/api/sql", POST, kl_net__sql, NODE_HEADER | LONG_BODY | STREAMS_FORM},
+    {"/api/sql", POST, kl_net__sql, NODE_HEADER | LONG_BODY | STREAMS_FORM},
+    {"/api/v1/query", POST, kl_net__sql, NODE_HEADER | LONG_BODY | STREAMS_FORM},
+    {"/v1/api/copy", POST, kl_net__copy, LEADER | LONG_BODY | STREAMS_BODY},
+    {"/mcp", POST, kl_net__mcp, LONG_BODY},
+    {"/mcp/", POST, kl_net__mcp, EXACT | LONG_BODY},
+    {"/v1/ws", GET, kl_net__ws_upgrade, STORE_HERE},
+    {"/ws", GET, kl_net__ws_upgrade, STORE_HERE},
+    {"/v1/exports/", GET, kl_net__export, STORE_HERE},
+    {"/v1/files/", GET, kl_net__file, STORE_HERE},
+    {"/api/v1/files/", GET, kl_net__file, STORE_HERE},
+    {"/v1/api/topics/consume", POST, kl_net__topic_consume, LEADER | LONG_BODY},
+    {"/v1/api/topics/ack", POST, kl_net__topic_ack, LEADER | LONG_BODY},
+    {"/v1/api/topics/nack", POST, kl_net__topic_nack, LEADER | LONG_BODY},
+    {"/v1/api/topics/renew", POST, kl_net__topic_renew, LEADER | LONG_BODY},
+    {"/v1/api/topics/publish", POST, kl_net__topic_publish, LEADER | LONG_BODY},
+    {"/v1/streams/", GET | POST | PUT | DELETE, kl_net__stream, LEADER | STORE_HERE | LONG_BODY},
+    {"/metrics", GET, kl_net__metrics, AUTH_ENVELOPE | NODE_HEADER},
+    {"/health", GET, kl_net__health, UNLIMITED},
+    {"/health/live", GET, kl_net__health_live, UNLIMITED},
+    {"/health/ready", GET, kl_net__health_ready, UNLIMITED},
+    {"/health/leader", GET, kl_net__health_leader, UNLIMITED},
+    {"/v1/api/healthcheck", GET, kl_net__health, UNLIMITED},
+    {"/v1/api/cluster/health", GET, kl_net__cluster_health, UNLIMITED},
+    {"/v1/api/auth/login", POST, kl_net__auth_login, AUTH_ENVELOPE | LEADER},
+    {"/v1/api/auth/code", POST, kl_net__auth_code, AUTH_ENVELOPE | LEADER},
+    {"/v1/api/auth/authorize", POST, kl_net__auth_authorize, AUTH_ENVELOPE},
+    {"/v1/api/auth/exchange", POST, kl_net__auth_exchange, AUTH_ENVELOPE | LEADER},
+    {"/v1/api/auth/refresh", POST, kl_net__auth_refresh, AUTH_ENVELOPE | LEADER},
+    {"/v1/api/auth/logout", POST, kl_net__auth_logout, AUTH_ENVELOPE | LEADER},
+    {"/v1/api/auth/password", POST, kl_net__auth_password, AUTH_ENVELOPE | LEADER},
+    {"/v1/api/auth/signup", POST, kl_net__auth_signup, AUTH_ENVELOPE | LEADER},
+    {"/v1/api/auth/anonymous", POST, kl_net__auth_anonymous, AUTH_ENVELOPE | LEADER},
+    {"/v1/api/auth/confirm", POST, kl_net__auth_confirm, AUTH_ENVELOPE | LEADER},
+    {"/v1/api/auth/recover", POST, kl_net__auth_recover, AUTH_ENVELOPE | LEADER},
+    {"/v1/api/auth/reset", POST, kl_net__auth_reset, AUTH_ENVELOPE | LEADER},
+    {"/v1/api/auth/me", GET, kl_net__auth_me, AUTH_ENVELOPE | STORE},
+    {"/v1/api/auth/setup", POST, kl_net__auth_setup, AUTH_ENVELOPE | LEADER},
+    {"/v1/api/auth/status", GET, kl_net__auth_status, AUTH_ENVELOPE | STORE},
+    {"/.well-known/oauth-protected-resource", GET, kl_net__oauth_resource, 0},
+    {"/.well-known/oauth-protected-resource/mcp", GET, kl_net__oauth_resource, 0},
+    {"/.well-known/oauth-protected-resource/mcp/", GET, kl_net__oauth_resource, EXACT},
+    {"/.well-known/oauth-authorization-server", GET, kl_net__oauth_server, 0},
+    {"/oauth/register", POST, kl_net__oauth_register, AUTH_ENVELOPE | STORE},
+    {"/oauth/authorize", GET, kl_net__oauth_authorize, AUTH_ENVELOPE | STORE},
+    {"/oauth/consent", POST, kl_net__oauth_consent, AUTH_ENVELOPE | LEADER},
+    {"/oauth/token", POST, kl_net__oauth_token, AUTH_ENVELOPE | LEADER},
+};
+
+static unsigned method_of(const struct kl_net__request *r) {
+    struct kl_slice m = r->head.method;
+    if (kl_slice_eq(m, KL_S("POST"))) {
+        return POST;
+    }
+    if (kl_slice_eq(m, KL_S("PUT")) || kl_slice_eq(m, KL_S("DELETE"))) {
+        return m.ptr[0] == 'P' ? PUT : DELETE;
+    }
+    return kl_slice_eq(m, KL_S("GET")) || kl_slice_eq(m, KL_S("HEAD")) ? GET : 0;
+}
+
+static const struct route *find_route(struct kl_slice path) {
+    for (size_t i = 0; i < sizeof routes / sizeof routes[0]; i++) {
+        struct kl_slice known = kl_slice_str(routes[i].path);
+        bool is_prefix = known.len > 1 && known.ptr[known.len - 1] == '/' && !(routes[i].flags & EXACT);
+        if (is_prefix ? kl_slice_starts_with(path, known) : kl_slice_eq(path, known)) {
+            return &routes[i];
+        }
+    }
+    return NULL;
+}
+
+static void respond_not_found(struct kl_net__request *r) {
+    char text[180];
+    snprintf(text, sizeof(text), "no endpoint at %.*s; use POST /v1/api/sql for SQL, or POST /mcp for MCP",
+        (int)KL_MIN(r->path.len, (size_t)100), r->path.ptr);
+    kl_net__respond_error(r, 404, "not_found", text);
+}
+
+static void run_again(struct kl_net__request *r);
+
+static void run_route(const struct route *route, struct kl_net__request *r) {
+    struct kl_err err = {0};
+    bool lacks_store = route->flags & (STORE | STORE_HERE) && kl_net__awaits_snapshot(r->loop->net);
+    if (lacks_store && (route->flags & STORE_HERE || r->forwarded)) {
+        kl_fail(
+            &err, KL_E_CLUSTER_UNAVAILABLE, "this server is still receiving the cluster's data; use another server");
+        kl_net__respond_failure(r, KL_E_CLUSTER_UNAVAILABLE, &err);
+    } else if (lacks_store || (route->flags & LEADER && kl_net__may_forward(r))) {
+        kl_net__forward(r);
+    } else if (route->flags & (LEADER | STORE_HERE) && !kl_net__is_caught_up(r)) {
+        kl_net__when_caught_up(r, run_again);
+    } else {
+        route->run(r);
+    }
+}
+
+static void run_again(struct kl_net__request *r) { run_route(find_route(r->path), r); }
+
+bool kl_net__accept_long_body(struct kl_net__request *r) {
+    const struct route *route = find_route(r->path);
+    if (!route || !(route->flags & LONG_BODY) || !(method_of(r) & route->methods & (POST | PUT))) {
+        return false;
+    }
+    const struct kl_slice encoding = r->headers.content_encoding;
+    bool is_form = kl_media_type_is(r->headers.content_type, "multipart/form-data");
+    bool streams = route->flags & STREAMS_BODY || (route->flags & STREAMS_FORM && is_form);
+    r->body.whole = !streams || (encoding.len > 0 && !kl_slice_ieq_str(encoding, "identity"));
+    return true;
+}
+
+/* Returns true if server.require_tls rejects the request. The node that forwards a request has checked its client. */
+static bool lacks_tls(const struct kl_net__request *r) {
+    return r->loop->net->o.require_tls && !r->https && !r->local && !r->forwarded;
+}
+
+void kl_net__route(struct kl_net__request *r) {
+    if (r->headers.kalam_forwarded.len && !kl_net__verify_forwarded(r)) {
+        kl_net__respond_error(r, 403, "forbidden",
+            "X-Kalam-Forwarded is not signed by a node of this cluster; check that auth.jwt_secret and the clocks "
+            "match");
+        return;
+    }
+    const struct route *route = find_route(r->path);
+    bool is_probe = route && route->flags & UNLIMITED;
+    if (!is_probe && !kl_net__admit(r)) {
+        return;
+    }
+    if (!is_probe && lacks_tls(r)) {
+        kl_net__respond_error(r, 403, "forbidden", "this server requires TLS; use an https:// or wss:// URL");
+        return;
+    }
+    if (kl_slice_eq(r->head.method, KL_S("OPTIONS"))) {
+        kl_net__preflight(r);
+        return;
+    }
+    if (!route) {
+        respond_not_found(r);
+    } else if (!(method_of(r) & route->methods)) {
+        struct kl_slice allowed = KL_S("GET, OPTIONS");
+        if (route->methods & PUT) {
+            allowed = KL_S("GET, HEAD, POST, PUT, DELETE, OPTIONS");
+        } else if (route->methods == POST) {
+            allowed = KL_S("POST, OPTIONS");
+        }
+        kl_net__add_header(r, "allow", allowed);
+        kl_net__respond_error(r, 405, "method_not_allowed", "method is not allowed for this path");
+    } else if (!kl_net__reject_if_outdated(r)) {
+        r->auth_envelope = route->flags & AUTH_ENVELOPE;
+        if (!(route->flags & NODE_HEADER && kl_net__forward_if_named(r))) {
+            run_route(route, r);
+        }
+    }
+}

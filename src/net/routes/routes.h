@@ -1,0 +1,110 @@
+/* The HTTP endpoints. */
+#ifndef KL_NET_ROUTES_ROUTES_H
+#define KL_NET_ROUTES_ROUTES_H
+
+#include "net/core/internal.h"
+
+/* ==== endpoints: each one responds to the request ==== */
+/* Prepares r->sink to write statement results into the response body (result.c). */
+void kl_net__sink_init(struct kl_net__request *r);
+/* Returns the results written to the response body so far, which the engine stores for an idempotent request. The slice
+ * is borrowed from the body. */
+struct kl_slice kl_net__written_results(struct kl_exec *x);
+/* Replaces the response body with the stored results of an earlier request that had the same Idempotency-Key. */
+void kl_net__replay_results(struct kl_exec *x, struct kl_slice results);
+void kl_net__sql(struct kl_net__request *r); /* Handles POST /v1/api/sql (sql_route.c). */
+/* Prepares r->exec to run the statements of `body`. The endpoints for uploads and COPY use it too. */
+enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sql_request *body, struct kl_err *err);
+/* Releases the request and responds with its results or its error. This is the completion callback of r->exec. */
+void kl_net__sql_done(struct kl_exec *x);
+/* Sets the namespace in which unqualified names are resolved, folded to lowercase. An empty `ns` changes nothing. */
+enum kl_rc kl_net__use_namespace(struct kl_net__request *r, struct kl_slice ns, struct kl_err *err);
+/* Handles a multipart SQL request with files (upload.c). `body` is the part that has already been received. */
+void kl_net__multipart(struct kl_net__request *r, struct kl_slice body);
+/* Counts a query against the user's rate limit. Responds with an error and returns false if the limit is exceeded. */
+bool kl_net__check_query_rate(struct kl_net__request *r);
+void kl_net__copy(struct kl_net__request *r);       /* Handles POST /v1/api/copy (copy_route.c). */
+void kl_net__file(struct kl_net__request *r);       /* Handles GET /v1/files/... (file_route.c). */
+void kl_net__auth_login(struct kl_net__request *r); /* Handles POST /v1/api/auth/login (auth_route.c). */
+/* Handles POST /v1/api/auth/code: issues a one-time login code in exchange for the local root token. */
+void kl_net__auth_code(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/refresh: exchanges a refresh token for new tokens. */
+void kl_net__auth_refresh(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/logout: revokes the caller's tokens and clears the cookies. */
+void kl_net__auth_logout(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/password: changes the caller's password and returns new tokens. */
+void kl_net__auth_password(struct kl_net__request *r);
+/* Handles GET /v1/api/auth/me: returns the caller's account. */
+void kl_net__auth_me(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/setup: sets up the first administrator. */
+void kl_net__auth_setup(struct kl_net__request *r);
+/* Handles GET /v1/api/auth/status: reports whether setup is needed, and lists the identity providers. */
+void kl_net__auth_status(struct kl_net__request *r);
+/* Starts a request that counts as a login attempt. Responds with an error and returns false if the address has made too
+ * many attempts or the server is stopping. */
+bool kl_net__admit_login(struct kl_net__request *r);
+/* Calls kl_net__admit_login and parses the JSON body into *ret, whose strings live as long as the request. Returns
+ * false if an error response has been sent. */
+bool kl_net__read_login(struct kl_net__request *r, size_t limit, const struct kl_msg_shape *shape, void *ret);
+/* Holds the request and submits r->auth to the engine. If r->auth.done is NULL, the standard response for the
+ * operation's kind is sent. */
+void kl_net__submit_auth(struct kl_net__request *r);
+/* Sets the cookies of a successful login and returns the response message, which borrows from `op` and *ret_user. */
+struct kl_msg_login_response kl_net__login_response(
+    struct kl_net__request *r, const struct kl_auth_op *op, struct kl_msg_user *ret_user);
+/* Responds with an authentication error. `code` is the error code from struct kl_auth_op, or NULL. */
+void kl_net__respond_auth_error(struct kl_net__request *r, enum kl_rc rc, const char *code, struct kl_err *err);
+
+/* ==== signup_route.c ==== */
+/* Handles POST /v1/api/auth/signup: registers an account with an email address and a password. */
+void kl_net__auth_signup(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/anonymous: creates an anonymous account and logs it in. */
+void kl_net__auth_anonymous(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/confirm: completes a sign-up with the token from the confirmation email. */
+void kl_net__auth_confirm(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/recover: sends a password reset email. */
+void kl_net__auth_recover(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/reset: sets a new password with the token from the reset email. */
+void kl_net__auth_reset(struct kl_net__request *r);
+
+/* ==== oidc_route.c ==== */
+/* Handles POST /v1/api/auth/authorize: returns the URL of an identity provider's login page. */
+void kl_net__auth_authorize(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/exchange: exchanges a provider's authorization code for tokens of this server. */
+void kl_net__auth_exchange(struct kl_net__request *r);
+
+/* ==== other endpoints ==== */
+void kl_net__health(struct kl_net__request *r); /* Handles GET /health (health.c). */
+/* Handles GET /health/live, the liveness probe, which always succeeds. */
+void kl_net__health_live(struct kl_net__request *r);
+/* Handles GET /health/ready, the readiness probe. Responds with 503 and a reason if this node should not get
+ * traffic. */
+void kl_net__health_ready(struct kl_net__request *r);
+/* Handles GET /health/leader, which succeeds only on a leader that is serving requests. */
+void kl_net__health_leader(struct kl_net__request *r);
+/* Handles GET /v1/api/cluster/health. Only local callers get the list of nodes. */
+void kl_net__cluster_health(struct kl_net__request *r);
+void kl_net__metrics(struct kl_net__request *r);       /* Handles GET /metrics (metrics.c). */
+void kl_net__export(struct kl_net__request *r);        /* Handles GET /v1/exports/... (export_route.c). */
+void kl_net__stream(struct kl_net__request *r);        /* Handles all methods of /v1/streams/... (stream_route.c). */
+void kl_net__mcp(struct kl_net__request *r);           /* Handles POST /mcp (mcp_route.c). */
+void kl_net__topic_consume(struct kl_net__request *r); /* Handles POST /v1/api/topics/consume (topic_route.c). */
+/* Handles POST /v1/api/topics/ack: acknowledges one message, or all messages up to an offset. */
+void kl_net__topic_ack(struct kl_net__request *r);
+/* Handles POST /v1/api/topics/nack: returns a message to its group for redelivery. */
+void kl_net__topic_nack(struct kl_net__request *r);
+/* Handles POST /v1/api/topics/renew: extends the leases of messages that a consumer holds. */
+void kl_net__topic_renew(struct kl_net__request *r);
+/* Handles POST /v1/api/topics/publish: appends a message to a topic. */
+void kl_net__topic_publish(struct kl_net__request *r);
+void kl_net__welcome(struct kl_net__request *r); /* Handles GET / (welcome.c). */
+void kl_net__openapi(struct kl_net__request *r); /* Handles GET /openapi.json (openapi.c). */
+void kl_net__ui(struct kl_net__request *r);      /* Handles GET /ui/... (ui.c). */
+
+/* ==== routes.c: mapping of paths to endpoints ==== */
+/* Returns true if the request's endpoint accepts a long body. Implements kl_net__handlers.accept_long_body. */
+bool kl_net__accept_long_body(struct kl_net__request *r);
+/* Applies the common checks and dispatches the request to its endpoint. Implements kl_net__handlers.route. */
+void kl_net__route(struct kl_net__request *r);
+
+#endif

@@ -1,0 +1,159 @@
+/* Endpoints under /v1/api/auth for creating and recovering accounts: signup, anonymous, confirm, recover and reset.
+ *
+ * kl_engine_signup changes the account. If the operation establishes that the caller is the account's user, a login
+ * follows. */
+#include "modules/users/signup.h"
+#include "net/routes/routes.h"
+
+#include <openssl/crypto.h>
+
+#define BODY_MAX 4096
+
+/* ---- responses ---- */
+
+static void respond_session(struct kl_auth_op *login) {
+    struct kl_net__request *r = login->ctx;
+    struct kl_msg_user user;
+    if (!kl_net__request_release(r)) {
+        return;
+    }
+    if (login->rc != KL_OK) {
+        kl_net__respond_auth_error(r, login->rc, login->code, &login->err);
+        return;
+    }
+    const struct kl_msg_login_response session = kl_net__login_response(r, login, &user);
+    kl_msg_put_signup_response(
+        &r->out, &(struct kl_msg_signup_response){.session = &session, .message = KL_S("You have signed up.")});
+    kl_net__respond_json(r, 200);
+}
+
+/* Completes a sign-up operation. Logs the user in if the operation returned one, and otherwise responds that an email
+ * is being sent. */
+static void on_signup_done(struct kl_signup_op *op) {
+    struct kl_net__request *r = op->ctx;
+    if (op->password.len) {
+        OPENSSL_cleanse((char *)op->password.ptr, op->password.len);
+    }
+    if (!kl_net__request_release(r)) {
+        return;
+    }
+    if (op->rc != KL_OK) {
+        kl_net__respond_auth_error(r, op->rc, op->code, &op->err);
+        return;
+    }
+    if (op->user.len > 0) {
+        r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
+            .user = op->user,
+            .proof = "by sign-up or an email link",
+            .done = op->kind == KL_SIGNUP_EMAIL ? respond_session : NULL};
+        if (kl_net__check_serving(r)) {
+            kl_net__submit_auth(r);
+        }
+        return;
+    }
+    if (op->kind == KL_SIGNUP_EMAIL) {
+        kl_msg_put_signup_response(
+            &r->out, &(struct kl_msg_signup_response){
+                         .message = KL_S("A confirmation email is being sent. Open its link to finish signing up.")});
+    } else {
+        kl_msg_put_message_response(&r->out,
+            &(struct kl_msg_message_response){
+                .message = KL_S("If an account exists for this address, a password reset email is being sent.")});
+    }
+    kl_net__respond_json(r, 200);
+}
+
+/* ---- requests ---- */
+
+/* Applies the hourly limit on requests that create an account or send an email, in addition to the login limit.
+ * Responds and returns false if it is exceeded. The limiter works in seconds, so it is given a clock that runs 3,600
+ * times slower. */
+static bool admit_hourly(struct kl_net__request *r) {
+    const struct kl_net *n = r->loop->net;
+    if (r->local || kl_limiter_take(n->signups, kl_ip_limit_key(&r->ip), r->start_ns / 3600)) {
+        return true;
+    }
+    struct kl_err err = {0};
+    kl_fail(&err, KL_E_RATE_LIMIT, "too many sign-up or email requests from this address; try again later");
+    r->retry_s = 3600 / n->o.max_signups_per_ip_per_hour + 1;
+    kl_net__respond_auth_error(r, KL_E_RATE_LIMIT, "rate_limited", &err);
+    return false;
+}
+
+/* Submits a copy of the sign-up operation to the engine. Operations without a token count against the hourly limit. */
+static void submit_signup(struct kl_net__request *r, const struct kl_signup_op *request) {
+    if (request->token.ptr == NULL && !admit_hourly(r)) {
+        return;
+    }
+    struct kl_signup_op *op = KL_ARENA_NEW(&r->arena, struct kl_signup_op);
+    if (op == NULL) {
+        kl_net__respond_failure(r, kl_fail(&r->exec.err, KL_E_NOMEM, "out of memory"), &r->exec.err);
+        return;
+    }
+    *op = *request;
+    op->address = kl_ip_limit_key(&r->ip);
+    op->client_ip = kl_slice_str(r->ip_text);
+    op->cancelled = &r->exec.cancelled;
+    op->arena = &r->arena;
+    op->done = on_signup_done;
+    op->ctx = r;
+    kl_net__request_hold(r);
+    kl_engine_signup(r->loop->engine, op);
+}
+
+/* Sets *ret to the user of the request's bearer token, or to an empty name if the request has no token. If the token is
+ * invalid, responds with an error and returns false. Ignoring the token would create a new account, and the user would
+ * lose the rows of the old one. */
+static bool identify_caller(struct kl_net__request *r, struct kl_slice *ret) {
+    struct kl_net__identity identity = {0};
+    if (r->headers.authorization.len > 0) {
+        struct kl_slice token = kl_auth_scheme(r->headers.authorization, "Bearer");
+        enum kl_rc rc = token.len > 0
+                            ? kl_net__check_token(r->loop, token, r->local, &r->arena, &identity, &r->exec.err)
+                            : kl_fail(&r->exec.err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
+        if (rc != KL_OK) {
+            kl_net__respond_failure(r, rc, &r->exec.err);
+            return false;
+        }
+    }
+    *ret = identity.user;
+    return true;
+}
+
+void kl_net__auth_signup(struct kl_net__request *r) {
+    struct kl_msg_signup_request m;
+    struct kl_slice user;
+    if (kl_net__read_login(r, BODY_MAX, kl_msg_shape_signup_request(), &m) && identify_caller(r, &user)) {
+        submit_signup(
+            r, &(struct kl_signup_op){.kind = KL_SIGNUP_EMAIL, .email = m.email, .password = m.password, .user = user});
+    }
+}
+
+void kl_net__auth_anonymous(struct kl_net__request *r) {
+    if (kl_net__admit_login(r)) {
+        submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_ANONYMOUS});
+    }
+}
+
+void kl_net__auth_confirm(struct kl_net__request *r) {
+    struct kl_msg_confirm_request m;
+    struct kl_slice user;
+    if (kl_net__read_login(r, BODY_MAX, kl_msg_shape_confirm_request(), &m) && identify_caller(r, &user)) {
+        submit_signup(r,
+            &(struct kl_signup_op){.kind = KL_SIGNUP_CONFIRM, .token = m.token, .password = m.password, .user = user});
+    }
+}
+
+void kl_net__auth_recover(struct kl_net__request *r) {
+    struct kl_msg_recover_request m;
+    if (kl_net__read_login(r, BODY_MAX, kl_msg_shape_recover_request(), &m)) {
+        submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_RECOVER, .email = m.email});
+    }
+}
+
+void kl_net__auth_reset(struct kl_net__request *r) {
+    struct kl_msg_reset_request m;
+    if (kl_net__read_login(r, BODY_MAX, kl_msg_shape_reset_request(), &m)) {
+        submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_RESET, .token = m.token, .password = m.password});
+    }
+}

@@ -1,0 +1,263 @@
+/* POST /v1/api/sql: parses the request, runs it in the engine and sends the response.
+ *
+ * The request takes ownership of the body first, because the engine's threads read the SQL and the parameters from it
+ * even after the connection has closed. */
+#include "net/routes/routes.h"
+
+#include <stdlib.h>
+
+#define NS_MAX 64
+#define KEY_MAX 255                    /* maximum length of an Idempotency-Key */
+#define SPARE_BYTES ((size_t)64 << 10) /* unused capacity that a response buffer may keep while it is sent */
+
+static void respond_too_large(struct kl_net__request *r) {
+    struct kl_err err = {0};
+    kl_fail(&err, KL_E_TOO_LARGE, "the result exceeds the limit of %zu bytes (limits.max_result_bytes)",
+        r->loop->net->o.max_result_bytes);
+    kl_net__respond_failure(r, KL_E_TOO_LARGE, &err);
+}
+
+/* Returns the topic messages of an undelivered response to their consumer group. */
+static void return_messages(struct kl_net__request *r) { kl_engine_exec_undelivered(r->loop->engine, &r->exec); }
+
+/* Returns true if the request can be forwarded, which requires its original body. Parsing modifies a long body in
+ * place, and only a follower keeps a copy. */
+static bool can_forward(const struct kl_net__request *r) {
+    return !r->forwarded && (r->sql.sql.ptr || r->sql.n_statements > 0) && (r->forward_body.ptr || !r->whole.data);
+}
+
+void kl_net__sql_done(struct kl_exec *x) {
+    struct kl_net__request *r = x->ctx;
+    int64_t now_ns = kl_clock_mono_ns();
+    if (!r->conn || x->rc != KL_OK) {
+        return_messages(r);
+    }
+    if (!kl_net__request_release(r)) {
+        return;
+    }
+    if (x->rc == KL_E_NOT_LEADER && can_forward(r)) {
+        kl_net__forward(r);
+        return;
+    }
+    if (x->rc != KL_OK) {
+        kl_net__respond_failure(r, x->rc, &x->err);
+        return;
+    }
+    char digits[24];
+    struct kl_buf change = kl_buf_on(digits, sizeof(digits));
+    struct kl_msg_sql_response response = {.took = kl_net__stop_clock(r, now_ns), .transaction_id = x->transaction_id};
+    if (x->change != 0) {
+        kl_buf_i64(&change, x->change);
+        response.change_id = kl_buf_view(&change);
+    }
+    kl_msg_put_sql_response_after_results(&r->out, &response);
+    if (r->out.failed) {
+        return_messages(r);
+        respond_too_large(r);
+        return;
+    }
+    kl_net__log_request(r, 200, "", "");
+    if (x->repeated) {
+        kl_net__add_header(r, "idempotent-replayed", KL_S("true"));
+    }
+    if (r->out.cap - r->out.len > SPARE_BYTES) {
+        kl_buf_fit(&r->out);
+    }
+    if (x->deliveries) {
+        kl_net__respond_watched(r, return_messages);
+    } else {
+        kl_net__respond_json(r, 200);
+    }
+}
+
+static void respond_rate_limited(struct kl_net__request *r) {
+    struct kl_err err = {0};
+    kl_fail(&err, KL_E_RATE_LIMIT, "Too many queries per second. Please slow down.");
+    kl_net__respond_failure(r, KL_E_RATE_LIMIT, &err);
+}
+
+/* A user's agents share one rate limit that is separate from the user's own, so that the user can always run DROP
+ * TOKEN. */
+bool kl_net__check_query_rate(struct kl_net__request *r) {
+    char agents[KL_USER_ID_MAX + 1];
+    struct kl_slice key = r->session.actor;
+    if (r->session.agent) {
+        memcpy(agents, key.ptr, key.len);
+        /* Append a NUL to form the rate limit key of the user's agents. User ids contain no NUL, so the key cannot
+         * collide with a user id. */
+        agents[key.len] = '\0';
+        key = kl_slice(agents, key.len + 1);
+    }
+    if ((r->conn != NULL && r->conn->in_process) || kl_limiter_take(r->loop->net->queries, key, r->start_ns)) {
+        return true;
+    }
+    respond_rate_limited(r);
+    return false;
+}
+
+enum kl_rc kl_net__use_namespace(struct kl_net__request *r, struct kl_slice ns, struct kl_err *err) {
+    if (!ns.len) {
+        return KL_OK;
+    }
+    if (ns.len > NS_MAX) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "namespace_id is longer than %d bytes", NS_MAX);
+    }
+    struct kl_slice folded = kl_arena_dup(&r->arena, ns);
+    if (!folded.ptr) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    for (size_t i = 0; i < folded.len; i++) {
+        char *c = (char *)folded.ptr + i;
+        *c = *c >= 'A' && *c <= 'Z' ? (char)(*c + 32) : *c;
+    }
+    r->session.ns = folded;
+    return KL_OK;
+}
+
+static enum kl_rc set_sql_text(struct kl_net__request *r, struct kl_slice body, struct kl_err *err) {
+    if (!kl_media_type_is(r->headers.content_type, "application/json")) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "Invalid JSON payload: Content-Type must be application/json");
+    }
+    r->sql_text = kl_net__own_body(r, body);
+    return r->sql_text.ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+}
+
+static void parse_body(struct kl_net__request *r) {
+    struct kl_slice text = r->sql_text;
+    r->exec.rc = kl_msg_read_sql_request((char *)text.ptr, text.len, &r->arena, &r->sql, &r->exec.err);
+}
+
+/* Copies the statements and the transaction options of the request body into r->exec. */
+static enum kl_rc set_statements(struct kl_net__request *r, const struct kl_msg_sql_request *body, struct kl_err *err) {
+    struct kl_exec *x = &r->exec;
+    size_t n = KL_MAX(body->n_statements, 1u);
+    struct kl_exec_part *parts = KL_ARENA_ARRAY(&r->arena, struct kl_exec_part, n);
+    if (!parts) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    parts[0] = (struct kl_exec_part){body->sql, body->params.vals, body->params.n};
+    for (size_t i = 0; i < body->n_statements; i++) {
+        const struct kl_msg_sql_statement *s = &body->statements[i];
+        parts[i] = (struct kl_exec_part){s->sql, s->params.vals, s->params.n};
+    }
+    x->parts = parts;
+    x->n_parts = n;
+    x->transaction = body->transaction;
+    x->keep_transaction = body->keep_transaction;
+    x->transaction_id = body->transaction_id;
+    return KL_OK;
+}
+
+static enum kl_rc set_staleness(struct kl_exec *x, struct kl_slice text, struct kl_err *err) {
+    if (text.len == 0 || (kl_parse_i64(text, &x->max_staleness_ms) && x->max_staleness_ms >= -1)) {
+        return KL_OK;
+    }
+    return kl_fail(
+        err, KL_E_INVALID_INPUT, "max_staleness_ms must be a whole number of milliseconds, or -1 for no limit");
+}
+
+/* Sets up idempotency if the request has an Idempotency-Key. An empty key is an error, because the client would wrongly
+ * assume that retries are safe. */
+static enum kl_rc set_key(struct kl_net__request *r, struct kl_err *err) {
+    struct kl_slice key = r->headers.idempotency_key;
+    if (!key.ptr) {
+        return KL_OK;
+    }
+    if (!key.len || key.len > KEY_MAX) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "Idempotency-Key must have 1 to %d bytes", KEY_MAX);
+    }
+    r->exec.idempotency_key = kl_arena_dup(&r->arena, key);
+    r->exec.get_response = kl_net__written_results;
+    r->exec.set_response = kl_net__replay_results;
+    return r->exec.idempotency_key.ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+}
+
+enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sql_request *body, struct kl_err *err) {
+    struct kl_exec *x = &r->exec;
+    KL_TRY(set_statements(r, body, err));
+    KL_TRY(set_staleness(x, body->max_staleness_ms, err));
+    KL_TRY(set_key(r, err));
+    if (body->reason.len > KL_REASON_MAX) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "reason is longer than %d bytes", KL_REASON_MAX);
+    }
+    kl_net__sink_init(r);
+    kl_net__charge(r);
+    x->session = r->session;
+    x->session.reason = body->reason;
+    x->forwarded = kl_net__is_for_leader(r);
+    x->charge = &r->charge;
+    x->sink = &r->sink;
+    x->arena = &r->arena;
+    x->check_caller = kl_net__check_caller;
+    x->done = kl_net__sql_done;
+    x->ctx = r;
+    return KL_OK;
+}
+
+/* Returns true if the request obviously needs the leader. Other requests are tried locally first, and are forwarded if
+ * the engine rejects them. */
+static bool is_for_leader(const struct kl_msg_sql_request *body) {
+    static const char *const words[] = {
+        "insert", "update", "delete", "create", "drop", "alter", "truncate", "begin", "start", "grant", "revoke"};
+    struct kl_slice sql = kl_slice_trim(body->n_statements > 0 ? body->statements[0].sql : body->sql);
+    bool found = body->transaction_id.len > 0;
+    for (size_t i = 0; i < KL_LEN(words) && !found; i++) {
+        size_t n = strlen(words[i]);
+        found = sql.len >= n && kl_slice_ieq_str(kl_slice(sql.ptr, n), words[i]);
+    }
+    return found;
+}
+
+/* Runs the parsed request in the engine, or forwards it if this node is a follower and the request needs the leader. */
+static void execute(struct kl_net__request *r) {
+    struct kl_exec *x = &r->exec;
+    enum kl_rc rc = x->rc;
+    if (rc == KL_OK && r->term > 0 && is_for_leader(&r->sql)) {
+        kl_net__forward(r);
+        return;
+    }
+    rc = rc == KL_OK ? kl_net__use_namespace(r, r->sql.namespace_id, &x->err) : rc;
+    rc = rc == KL_OK ? kl_net__sql_prepare(r, &r->sql, &x->err) : rc;
+    if (rc != KL_OK) {
+        kl_net__respond_failure(r, rc, &x->err);
+        return;
+    }
+    kl_net__request_hold(r);
+    kl_engine_exec(r->loop->engine, x);
+}
+
+/* Handles an authenticated request: applies the rate limit, parses the JSON or multipart body and executes it. */
+static void run(struct kl_net__request *r) {
+    struct kl_exec *x = &r->exec;
+    struct kl_slice body;
+    kl_net__clear_exec(r);
+    if (!kl_net__check_serving(r) || !kl_net__check_query_rate(r)) {
+        return;
+    }
+    enum kl_rc rc = kl_net__body(r, r->loop->net->o.max_body_bytes, &body, &x->err);
+    bool is_follower = kl_net__may_forward(r);
+    if (rc == KL_OK && kl_media_type_is(r->headers.content_type, "multipart/form-data")) {
+        if (is_follower) {
+            kl_net__forward(r);
+        } else {
+            kl_net__multipart(r, body);
+        }
+        return;
+    }
+    if (rc == KL_OK && is_follower &&
+        /* A follower keeps a copy of the body for forwarding to the leader, because parsing modifies the body. */
+        r->whole.data) {
+        r->forward_body = kl_arena_dup(&r->arena, body);
+    }
+    rc = rc == KL_OK ? set_sql_text(r, body, &x->err) : rc;
+    if (rc != KL_OK) {
+        kl_net__respond_failure(r, rc, &x->err);
+    } else if (body.len > KL_NET__SHORT_BODY) {
+        kl_net__in_pool(r, parse_body, execute);
+    } else {
+        parse_body(r);
+        execute(r);
+    }
+}
+
+void kl_net__sql(struct kl_net__request *r) { kl_net__authenticate(r, run); }

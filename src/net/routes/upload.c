@@ -1,0 +1,325 @@
+/* Multipart SQL requests: parses their text parts, and moves their files into the storage of their table.
+ *
+ *   loop  authenticate
+ *   pool  parse a piece of the body and stage its files   (repeated; the loop reads each piece)
+ *   pool  store the files
+ *   loop  run the statement, with references in place of the files
+ *   pool  remove the files that no row references
+ *   loop  respond
+ *
+ * The request is held throughout, so its memory stays valid if the client disconnects. */
+#include "net/routes/routes.h"
+
+#include <stdlib.h>
+
+#define PARTS_MAX 64
+#define PIECE_MAX ((size_t)1 << 20)
+
+struct kl_net__upload {
+    struct kl_fair_task turn;
+    struct kl_net__request *r;
+    struct kl_buf piece; /* chunk of the request body that is being parsed */
+    bool last;           /* `piece` is the last chunk of the request body */
+    struct kl_multipart parser;
+    /* State of the multipart part that is being parsed. */
+    struct kl_slice name;
+    struct kl_staged *file;  /* file being staged; NULL if the current part is a text field */
+    struct kl_slice *target; /* where to store the current text part (such as `sql`); NULL to ignore the part */
+    struct kl_buf text;
+    size_t n_parts;
+    struct kl_charge staged; /* accounts for the staged files' bytes on disk */
+    /* The multipart parts that have been received so far. */
+    struct kl_slice sql, params, namespace_id;
+    struct kl_file_part *files;
+    size_t n_files;
+    struct kl_msg_sql_request request;
+    struct kl_upload stored;
+    struct kl_buf fingerprint; /* content that identifies an idempotent request: its SQL and the digests of its files */
+};
+
+static struct kl_engine *engine_of(const struct kl_net__upload *u) { return u->r->loop->net->o.engine; }
+
+/* ---- parsing parts, in the pool ---- */
+
+static enum kl_rc begin_file(struct kl_net__upload *u, const struct kl_multipart_head *h, struct kl_err *err) {
+    const struct kl_file_rules *rules = kl_engine_file_rules(engine_of(u));
+    struct kl_slice key = kl_slice_starts_with(u->name, KL_S("file:")) ? kl_slice_from(u->name, 5) : u->name;
+    if (u->n_files >= rules->max_files) {
+        return kl_fail(err, KL_E_TOO_MANY_FILES, "Too many files: maximum %u allowed", rules->max_files);
+    }
+    if (!u->files) {
+        u->files = KL_ARENA_ARRAY(&u->r->arena, struct kl_file_part, rules->max_files);
+    }
+    if (!u->files) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    u->name = key;
+    return kl_staged_new(rules, h->filename.len ? h->filename : key, h->type, &u->file, err);
+}
+
+/* Selects the field that receives a text part. Fails if a known part is repeated or if there are too many parts. */
+static enum kl_rc begin_text(struct kl_net__upload *u, struct kl_err *err) {
+    if (kl_slice_eq_str(u->name, "sql")) {
+        u->target = &u->sql;
+    } else if (kl_slice_eq_str(u->name, "params")) {
+        u->target = &u->params;
+    } else if (kl_slice_eq_str(u->name, "namespace_id")) {
+        u->target = &u->namespace_id;
+    } else {
+        u->target = NULL;
+    }
+    if (u->target && u->target->ptr) {
+        return kl_fail(
+            err, KL_E_INVALID_INPUT, "invalid multipart payload: two parts are named \"%.*s\"", KL_FMT(u->name));
+    }
+    if (u->n_parts++ >= PARTS_MAX) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid multipart payload: too many parts");
+    }
+    return KL_OK;
+}
+
+static enum kl_rc begin_part(void *ctx, const struct kl_multipart_head *h, struct kl_err *err) {
+    struct kl_net__upload *u = ctx;
+    kl_buf_clear(&u->text);
+    u->name = kl_arena_dup(&u->r->arena, h->name);
+    if (!u->name.ptr) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    if (!kl_utf8_valid(u->name)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid multipart payload: not valid UTF-8");
+    }
+    return h->file ? begin_file(u, h, err) : begin_text(u, err);
+}
+
+/* Charges received bytes to the user's disk budget for uploads in progress, and checks the free disk space. Bytes count
+ * as they arrive, because an upload may never end. */
+static enum kl_rc check_disk(struct kl_net__upload *u, size_t bytes, struct kl_err *err) {
+    if (!kl_charge_add(&u->staged, bytes)) {
+        return kl_fail(err, KL_E_FILE_QUOTA,
+            "the files that user \"%.*s\" is uploading exceed the per-user file quota (files.user_bytes)",
+            KL_FMT(u->r->session.user));
+    }
+    return kl_store_check_file_space(u->r->loop->net->o.store, err);
+}
+
+/* Appends bytes of the current part to its staged file or to its text. Implements kl_multipart_ops.data. */
+static enum kl_rc add_bytes(void *ctx, struct kl_slice bytes, struct kl_err *err) {
+    struct kl_net__upload *u = ctx;
+    if (u->file) {
+        KL_TRY(kl_deadline_status(&(struct kl_deadline){.cancelled = &u->r->exec.cancelled}));
+        KL_TRY(check_disk(u, bytes.len, err));
+        return kl_staged_write(u->file, bytes, err);
+    }
+    if (!u->target) {
+        return KL_OK;
+    }
+    kl_buf_slice(&u->text, bytes);
+    if (u->text.failed && u->r->charge.refused > 0) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    if (u->text.failed) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "part \"%.*s\" exceeds the limit of %zu bytes", KL_FMT(u->name),
+            u->r->loop->net->o.max_body_bytes);
+    }
+    return KL_OK;
+}
+
+/* Completes the current part by finishing its staged file, or by validating and saving its text. */
+static enum kl_rc end_part(void *ctx, struct kl_err *err) {
+    struct kl_net__upload *u = ctx;
+    if (u->file) {
+        u->files[u->n_files++] = (struct kl_file_part){u->name, u->file};
+        struct kl_staged *file = u->file;
+        u->file = NULL;
+        return kl_staged_end(file, err);
+    }
+    if (!u->target) {
+        return KL_OK;
+    }
+    struct kl_slice copy = kl_arena_dup(&u->r->arena, kl_buf_view(&u->text));
+    if (!copy.ptr) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    if (!kl_utf8_valid(copy)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid multipart payload: not valid UTF-8");
+    }
+    *u->target = copy;
+    return KL_OK;
+}
+
+/* ---- the complete request, in the pool ---- */
+
+/* Records the content that identifies this request for idempotency. It uses the digests of the files, because their
+ * references differ on each attempt. */
+static void set_fingerprint(struct kl_net__upload *u) {
+    struct kl_exec *x = &u->r->exec;
+    kl_buf_slice(&u->fingerprint, u->request.sql);
+    for (size_t i = 0; i < u->n_files; i++) {
+        kl_buf_append(&u->fingerprint, kl_staged_file(u->files[i].content)->sha256, KL_FILE_SHA_BYTES);
+    }
+    x->idempotency_content = kl_buf_view(&u->fingerprint);
+}
+
+static enum kl_rc store_files(struct kl_net__upload *u, struct kl_err *err) {
+    u->stored = (struct kl_upload){.session = &u->r->session,
+        .sql = u->request.sql,
+        .params = u->request.params.vals,
+        .n_params = u->request.params.n,
+        .parts = u->files,
+        .n_parts = u->n_files,
+        .arena = &u->r->arena,
+        .cancelled = &u->r->exec.cancelled};
+    set_fingerprint(u);
+    KL_TRY(kl_engine_upload(engine_of(u), &u->stored, err));
+    u->request.sql = u->stored.text;
+    u->r->exec.has_uploads = u->n_files > 0;
+    return KL_OK;
+}
+
+static enum kl_rc read_texts(struct kl_net__upload *u, struct kl_err *err) {
+    struct kl_slice params = u->params;
+    u->request.sql = u->sql;
+    u->request.namespace_id = kl_slice_trim(u->namespace_id);
+    return kl_slice_trim(params).len
+               ? kl_msg_read_params((char *)params.ptr, params.len, &u->r->arena, &u->request.params, err)
+               : KL_OK;
+}
+
+static enum kl_rc process_piece(struct kl_net__upload *u, struct kl_err *err) {
+    KL_TRY(kl_multipart_feed(&u->parser, kl_buf_view(&u->piece), err));
+    if (!u->last) {
+        return KL_OK;
+    }
+    KL_TRY(kl_multipart_end(&u->parser, err));
+    KL_TRY(read_texts(u, err));
+    KL_TRY(kl_net__use_namespace(u->r, u->request.namespace_id, err));
+    return store_files(u, err);
+}
+
+static void to_loop(struct kl_net__upload *u, void (*run)(struct kl_task *t)) {
+    u->turn.task.run = run;
+    kl_loop_post(u->r->loop->loop, &u->turn.task);
+}
+
+/* Runs `run` in the query pool. The pool schedules fairly between users, regardless of how many files each one
+ * sends. */
+static void to_pool(struct kl_net__upload *u, void (*run)(struct kl_task *t)) {
+    u->turn = (struct kl_fair_task){.task.run = run};
+    kl_engine_pool_post_for(engine_of(u), &u->turn, u->r->session.user);
+}
+
+/* ---- cleanup ---- */
+
+static void on_cleaned_up(struct kl_task *t) {
+    struct kl_net__upload *u = KL_CONTAINER_OF(t, struct kl_net__upload, turn.task);
+    kl_net__sql_done(&u->r->exec);
+}
+
+static void clean_up(struct kl_task *t) {
+    struct kl_net__upload *u = KL_CONTAINER_OF(t, struct kl_net__upload, turn.task);
+    kl_engine_upload_end(engine_of(u), &u->stored);
+    for (size_t i = 0; i < u->n_files; i++) {
+        kl_staged_free(u->files[i].content);
+    }
+    kl_staged_free(u->file);
+    kl_charge_end(&u->staged);
+    kl_multipart_deinit(&u->parser);
+    kl_buf_deinit(&u->piece);
+    kl_buf_deinit(&u->text);
+    kl_buf_deinit(&u->fingerprint);
+    to_loop(u, on_cleaned_up);
+}
+
+static void end_upload(struct kl_net__upload *u) { to_pool(u, clean_up); }
+
+static void on_executed(struct kl_exec *x) {
+    struct kl_net__request *r = x->ctx;
+    end_upload(r->upload);
+}
+
+/* ---- on the loop ---- */
+
+static void run_statement(struct kl_net__upload *u) {
+    struct kl_exec *x = &u->r->exec;
+    x->rc = kl_net__sql_prepare(u->r, &u->request, &x->err);
+    if (x->rc != KL_OK) {
+        end_upload(u);
+        return;
+    }
+    x->done = on_executed;
+    kl_engine_exec(u->r->loop->engine, x);
+}
+
+static void on_piece(struct kl_net__request *r, enum kl_rc rc);
+
+static void on_piece_processed(struct kl_task *t) {
+    struct kl_net__upload *u = KL_CONTAINER_OF(t, struct kl_net__upload, turn.task);
+    struct kl_net__request *r = u->r;
+    if (r->exec.rc != KL_OK || !r->conn) {
+        end_upload(u);
+    } else if (u->last) {
+        run_statement(u);
+    } else {
+        kl_buf_clear(&u->piece);
+        kl_net__body_next(r, &u->piece, on_piece);
+    }
+}
+
+static void run_piece(struct kl_task *t) {
+    struct kl_net__upload *u = KL_CONTAINER_OF(t, struct kl_net__upload, turn.task);
+    u->r->exec.rc = process_piece(u, &u->r->exec.err);
+    to_loop(u, on_piece_processed);
+}
+
+static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
+    struct kl_net__upload *u = r->upload;
+    u->last = !r->body.has_more;
+    if (rc == KL_OK) {
+        to_pool(u, run_piece);
+        return;
+    }
+    r->exec.rc = kl_net__body_error(rc, &r->exec.err);
+    end_upload(u);
+}
+
+/* Initializes the buffers, the disk usage accounting and the multipart parser. `body` becomes the first chunk to
+ * parse. */
+static enum kl_rc begin(struct kl_net__upload *u, struct kl_slice body, struct kl_err *err) {
+    static const struct kl_multipart_ops ops = {begin_part, add_bytes, end_part};
+    struct kl_slice type = u->r->headers.content_type;
+    u->text.limit = u->r->loop->net->o.max_body_bytes;
+    u->piece.limit = KL_MAX(u->text.limit, PIECE_MAX);
+    u->last = !u->r->body.has_more;
+    u->text.charge = u->piece.charge = &u->r->charge;
+    if (u->r->whole.data) {
+        u->piece = u->r->whole;
+        u->r->whole = (struct kl_buf){.limit = u->piece.limit, .charge = u->piece.charge};
+    } else {
+        kl_buf_slice(&u->piece, body);
+    }
+    kl_charge_begin(&u->staged, u->r->loop->net->staging, u->r->session.user);
+    return u->piece.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")
+                           : kl_multipart_init(&u->parser, kl_header_param(type, "boundary"), &ops, u, err);
+}
+
+void kl_net__multipart(struct kl_net__request *r, struct kl_slice body) {
+    struct kl_net__upload *u = KL_ARENA_NEW(&r->arena, struct kl_net__upload);
+    struct kl_exec *x = &r->exec;
+    if (!u) {
+        kl_net__respond_failure(r, kl_fail(&x->err, KL_E_NOMEM, "out of memory"), &x->err);
+        return;
+    }
+    u->r = r;
+    r->upload = u;
+    kl_net__charge(r);
+    x->ctx = r;
+    x->rc = begin(u, body, &x->err);
+    kl_net__request_hold(r);
+    if (x->rc != KL_OK) {
+        end_upload(u);
+    } else if (u->last) {
+        to_pool(u, run_piece);
+    } else {
+        kl_net__body_next(r, &u->piece, on_piece);
+    }
+}

@@ -1,0 +1,113 @@
+/* WebSocket connections. */
+#ifndef KL_NET_WS_WS_H
+#define KL_NET_WS_WS_H
+
+#include "net/core/internal.h"
+
+/* ==== ws_send.c: WebSocket output ==== */
+struct kl_net__ws {
+    struct kl_net__transport transport;
+    struct kl_net__link link;      /* entry in loop->wheel */
+    struct kl_live_client *client; /* live query client; NULL unless the connection is currently authenticated */
+    struct kl_net__login *login;   /* NULL until authenticated */
+    struct kl_ws_parser *parser;   /* parser of a partly received message; NULL between messages */
+    struct kl_net__ws_out *out;    /* unsent output, or NULL */
+    /* messages that wait for a read barrier or for an OIDC provider's keys or account creation, or NULL */
+    struct kl_net__ws_queue *queue;
+    struct kl_ip ip;
+    uint32_t since_s; /* time at which the server began to wait for authentication or for the peer's close frame */
+    /* times of the last input and the last ping; like since_s, in seconds since the server started */
+    uint32_t received_s, pinged_s;
+    uint32_t rate_s, rate_n; /* current second, and the number of messages received in it */
+    bool local : 1;
+    bool gzip : 1;        /* the client requested compression; clients that expect plain JSON never get it */
+    bool no_gzip : 1;     /* the URL disabled compression, which overrides the `authenticate` message */
+    bool proxied : 1;     /* the client is behind a proxy */
+    bool closing : 1;     /* the server's close frame has been queued */
+    bool peer_closed : 1; /* further input from the peer is ignored */
+    bool ended : 1;       /* all output has been sent; waiting for the peer to disconnect */
+    bool dead : 1;
+    bool consumes : 1; /* the connection has an entry in loop->consumers */
+    bool moves : 1;    /* the client can reconnect to another server when requested; counted in net->n_moving */
+};
+/* Queues a WebSocket frame ahead of the queued live query messages. It is sent by the next flush. */
+void kl_net__ws_put(struct kl_net__ws *ws, enum kl_ws_opcode opcode, struct kl_slice payload);
+/* Queues a close frame with the given code and reason. */
+void kl_net__ws_put_close(struct kl_net__ws *ws, uint16_t code, const char *reason);
+/* Sends one batch of frames unless the socket is full. May mark the connection as dead. */
+void kl_net__ws_flush(struct kl_net__ws *ws);
+/* Sends one batch of frames when the socket has become writable again. */
+void kl_net__ws_resume_send(struct kl_net__ws *ws);
+/* Discards and frees all unsent output. */
+void kl_net__ws_drop_output(struct kl_net__ws *ws);
+/* Closes the connection's live query client, which ends its subscriptions, and ends its topic consumers. */
+void kl_net__ws_drop_client(struct kl_net__ws *ws);
+
+/* ==== ws_consume.c: topic consumers on a WebSocket ==== */
+/* Starts a topic consumer, replacing any consumer with the same id. `request` supplies topic, group, partition, start
+ * and max_held, and is copied. The connection must have a live query client. */
+void kl_net__ws_consume(struct kl_net__ws *ws, struct kl_slice id, const struct kl_topic_request *request);
+/* Submits an ACK or NACK for the consumer `id`. `request` supplies partition, offset, upto and delay_ms, and is
+ * copied. */
+void kl_net__ws_ack(struct kl_net__ws *ws, struct kl_slice id, const struct kl_topic_request *request);
+/* Ends the consumer `id` if it exists. The messages that it holds are returned to its group. */
+void kl_net__ws_end_consumer(struct kl_net__ws *ws, struct kl_slice id);
+/* Ends all consumers of the connection. */
+void kl_net__ws_end_consumers(struct kl_net__ws *ws);
+/* Requests more messages for each idle consumer, unless the connection's output queue is full. */
+void kl_net__ws_feed_consumers(struct kl_net__ws *ws);
+
+/* ==== ws_timer.c: periodic checks of WebSockets ==== */
+struct kl_net__wheel *kl_net__wheel_new(void); /* Creates an empty timer wheel. The caller frees it with free(). */
+/* Starts the loop's WebSocket timer unless it is already running. */
+void kl_net__ws_start_timer(struct kl_net__loop *l);
+/* Frees the connection's login, takes ownership of `login`, which may be NULL, and updates the index by user. */
+void kl_net__ws_replace_login(struct kl_net__ws *ws, struct kl_net__login *login);
+/* Schedules the connection's next timeout check in the timer wheel. Call it after every change that brings a deadline
+ * forward. */
+void kl_net__ws_schedule(struct kl_net__ws *ws);
+/* Calls `visit` for every WebSocket of the loop. `visit` may destroy the connection. */
+void kl_net__ws_each(struct kl_net__loop *l, void (*visit)(struct kl_net__ws *ws));
+
+/* ==== ws_messages.c: handling of incoming WebSocket messages ==== */
+/* Handles a text message, or queues it until this node has caught up with the cluster. `limit` is the maximum message
+ * size, from which the queue's limit is derived. */
+void kl_net__ws_handle_message(struct kl_net__ws *ws, struct kl_slice text, size_t limit);
+/* Discards the queued messages of a connection that is being destroyed. */
+void kl_net__ws_drop_queue(struct kl_net__ws *ws);
+/* Queues an `error` message for the subscription `id`. */
+void kl_net__ws_error(struct kl_net__ws *ws, struct kl_slice id, const char *code, const char *message);
+/* Sends auth_error with `message`, and closes the connection with `reason`. */
+void kl_net__ws_reject_auth(struct kl_net__ws *ws, struct kl_slice message, const char *reason);
+/* Authenticates with a token from the upgrade request or from an `authenticate` message. Sends auth_success, or sends
+ * auth_error and closes the connection. */
+void kl_net__ws_authenticate(struct kl_net__ws *ws, struct kl_slice token);
+/* Checks that the token has not expired and that the login is still valid. If not, notifies the client and may close
+ * the connection. */
+void kl_net__ws_recheck(struct kl_net__ws *ws);
+
+/* ==== ws.c: WebSocket handshake, input and shutdown ==== */
+extern const struct kl_live_client_ops kl_net__ws_ops;
+/* Returns whether a message that has not arrived completely is charged to the memory budget. */
+bool kl_net__ws_holds_memory(const struct kl_net__ws *ws);
+/* Returns whether the connection must be closed to free the memory of a partly received message; see
+ * kl_charge_is_evicted. */
+bool kl_net__ws_is_evicted(struct kl_net__ws *ws);
+/* Sends the queued output, and destroys the connection if it is dead. Must be called at the end of every callback; `ws`
+ * must not be used afterward. */
+void kl_net__ws_finish_event(struct kl_net__ws *ws);
+/* Returns the number of seconds since the server started. */
+uint32_t kl_net__now_s(const struct kl_net__loop *l);
+/* Queues a close frame and ends the connection's subscriptions and consumers. Idempotent. */
+void kl_net__ws_close(struct kl_net__ws *ws, uint16_t code, const char *reason);
+/* Asks a share of the clients that know other servers to move there within move.within_ms. */
+void kl_net__ws_move(struct kl_net__loop *l, struct kl_net__move move);
+/* Starts to close every WebSocket of the loop with code 1001. */
+void kl_net__ws_stop_all(struct kl_net__loop *l);
+void kl_net__ws_hang_up(struct kl_net__loop *l); /* Destroys the loop's WebSockets that have no output left to send. */
+/* Destroys all WebSockets of the loop immediately. */
+void kl_net__ws_free_all(struct kl_net__loop *l);
+/* Handles GET /v1/ws: validates the handshake and upgrades the connection to a WebSocket. */
+void kl_net__ws_upgrade(struct kl_net__request *r);
+
+#endif

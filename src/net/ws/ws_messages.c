@@ -1,0 +1,631 @@
+/* Handling of incoming WebSocket messages. Each message type has one function, listed in the `messages` table.
+ *
+ * The live client (ws->client) holds the connection's live queries and their output queue. Once it exists, errors go
+ * through that queue so that they stay in order with the frames of live queries. A message that cannot be executed gets
+ * an `error` with the id of its subscription. Only invalid JSON closes the connection.
+ *
+ * The live client exists while the login is valid. It is closed when the user's role or password changes, and the
+ * connection then waits for a new token of the same user. */
+#include "net/ws/ws.h"
+
+#include <stdlib.h>
+
+#define ID_MAX 512
+#define BARRIER_RETRY_MS 200
+#define QUEUED_MESSAGES 4             /* queue limit per connection, in multiples of the maximum message size */
+#define READ_BYTES ((size_t)16 << 20) /* memory limit for the parsed form of one message */
+
+/* A received message, and the arena for its parsed form. */
+struct incoming {
+    struct kl_slice text;
+    struct kl_arena *arena;
+};
+
+static enum kl_rc read_message(
+    const struct incoming *in, const struct kl_msg_shape *format, void *ret, struct kl_err *err) {
+    struct kl_slice copy = kl_arena_dup(in->arena, in->text);
+    KL_ASSERT(copy.ptr); /* the arena's limit leaves space for a copy of the message */
+    return kl_msg_read(format, (char *)copy.ptr, copy.len, in->arena, ret, err);
+}
+
+void kl_net__ws_error(struct kl_net__ws *ws, struct kl_slice id, const char *code, const char *message) {
+    if (ws->client) {
+        kl_live_client_error(ws->client, id, code, kl_slice_str(message));
+        return;
+    }
+    struct kl_buf b = {0};
+    kl_msg_put_live_error(&b, &(struct kl_msg_live_error){.subscription_id = id,
+                                  .code = kl_slice_str(code),
+                                  .sqlstate = kl_slice_str(kl_live_sqlstate(code)),
+                                  .message = kl_slice_str(message)});
+    kl_net__ws_put(ws, KL_WS_TEXT, kl_buf_view(&b));
+    kl_buf_deinit(&b);
+}
+
+/* ---- authentication ---- */
+
+void kl_net__ws_reject_auth(struct kl_net__ws *ws, struct kl_slice message, const char *reason) {
+    struct kl_buf b = {0};
+    kl_msg_put_auth_error(&b, &(struct kl_msg_auth_error){.message = message});
+    kl_net__ws_put(ws, KL_WS_TEXT, kl_buf_view(&b));
+    kl_buf_deinit(&b);
+    kl_net__ws_close(ws, 1008, reason);
+}
+
+static void reject_auth(struct kl_net__ws *ws, const char *message) {
+    kl_net__ws_reject_auth(ws, kl_slice_str(message), "Authentication failed");
+}
+
+/* Sends auth_success with the user, the role, the negotiated protocol and the cluster description. */
+static void send_auth_success(struct kl_net__ws *ws) {
+    struct kl_buf b = {0};
+    const struct kl_msg_protocol protocol = {
+        .serialization = KL_S("json"), .compression = ws->gzip ? KL_S("gzip") : KL_S("none")};
+    struct kl_net__cluster cluster;
+    bool clustered = kl_engine_cluster(ws->transport.loop->net->o.engine) != NULL;
+    if (clustered) {
+        kl_net__describe_cluster(ws->transport.loop->net, &cluster);
+    }
+    kl_msg_put_auth_success(&b, &(struct kl_msg_auth_success){.user = kl_net__login_user(ws->login),
+                                    .role = kl_role_name((enum kl_role)ws->login->grant.role),
+                                    .protocol = &protocol,
+                                    .cluster = clustered ? &cluster.message : NULL});
+    kl_net__ws_put(ws, KL_WS_TEXT, kl_buf_view(&b));
+    kl_buf_deinit(&b);
+}
+
+static struct kl_live_client *client_new(struct kl_net__ws *ws) {
+    struct kl_net__loop *l = ws->transport.loop;
+    struct kl_session session = {.user = kl_net__login_user(ws->login),
+        .role = (enum kl_role)ws->login->grant.role,
+        .acts_for_all = ws->login->grant.acts_for_all};
+    struct kl_live_client_ops ops = kl_net__ws_ops;
+    ops.ctx = ws;
+    return kl_live_client_new(l->net->o.live, l->loop, &session, &ops);
+}
+
+/* Takes ownership of a login and sends auth_success. It is either the first login, or a newer one of the same user that
+ * extends the session. */
+static void set_login(struct kl_net__ws *ws, struct kl_net__login *login) {
+    if (ws->client &&
+        (ws->login->grant.role != login->grant.role || ws->login->grant.acts_for_all != login->grant.acts_for_all)) {
+        /* a change of the role, or of the right to act for all users, ends the connection's live queries */
+        kl_net__ws_drop_client(ws);
+    }
+    kl_net__ws_replace_login(ws, login);
+    if (!ws->client) {
+        ws->client = client_new(ws);
+    }
+    kl_live_client_set_session(ws->client, login->grant.session, kl_net__login_claims(login));
+    kl_net__ws_schedule(ws); /* schedules a check for when the token expires */
+    send_auth_success(ws);
+}
+
+static void await_resolution(struct kl_net__ws *ws, struct kl_slice token);
+
+/* Rejects a token. For an identity provider's token, the client is given the reason. A temporary failure does not mean
+ * that the token is invalid, so the connection closes with status 1013 and the client reconnects. */
+static void reject_token(struct kl_net__ws *ws, struct kl_slice token, enum kl_rc rc, const struct kl_err *err) {
+    if (rc == KL_E_TOKEN_EXPIRED) {
+        reject_auth(ws, "the token has expired");
+    } else if (rc == KL_E_SCOPE) { /* an agent's token is not accepted on a WebSocket */
+        reject_auth(ws, err->msg);
+    } else if (!kl_oidc_is_provider_token(ws->transport.loop->net->o.oidc, token)) {
+        reject_auth(ws, "Invalid credentials");
+    } else if (rc == KL_E_INVALID_CREDENTIALS) {
+        reject_auth(ws, err->msg);
+    } else {
+        kl_net__ws_close(ws, 1013, "could not verify the token; try again");
+    }
+}
+
+static void log_in_with_token(struct kl_net__ws *ws, struct kl_slice token, bool resolved) {
+    struct kl_net__login *login;
+    struct kl_err err = {0};
+    enum kl_rc rc = kl_net__login_new(ws->transport.loop, token, ws->local, &login, &err);
+    if (rc != KL_OK && !resolved && kl_oidc_is_provider_token(ws->transport.loop->net->o.oidc, token)) {
+        await_resolution(ws, token);
+    } else if (rc != KL_OK) {
+        reject_token(ws, token, rc, &err);
+    } else if (ws->login && !kl_slice_eq(kl_net__login_user(ws->login), kl_net__login_user(login))) {
+        free(login);
+        reject_auth(ws, "Invalid credentials");
+    } else {
+        set_login(ws, login);
+    }
+}
+
+void kl_net__ws_authenticate(struct kl_net__ws *ws, struct kl_slice token) {
+    if (kl_net__admit_auth(ws->transport.loop, &ws->ip, ws->local)) {
+        log_in_with_token(ws, token, false);
+    } else {
+        reject_auth(ws, "too many authentication attempts from this address");
+    }
+}
+
+/* Refreshes the claims of a local account from its user record, which can change without revoking the account's
+ * tokens. */
+static void refresh_claims(struct kl_net__ws *ws) {
+    struct kl_arena arena;
+    struct kl_user user;
+    struct kl_slice claims;
+    if (kl_claims_are_foreign(kl_net__login_claims(ws->login))) {
+        return;
+    }
+    kl_arena_init(&arena, 0);
+    if (kl_user_get(ws->transport.loop->net->o.store, kl_net__login_user(ws->login), &arena, &user, NULL) == KL_OK &&
+        user.auth_type != KL_AUTH_OAUTH && kl_user_claims(&user, &arena, &claims, NULL) == KL_OK) {
+        kl_live_client_set_session(ws->client, ws->login->grant.session, claims);
+    }
+    kl_arena_deinit(&arena);
+}
+
+void kl_net__ws_recheck(struct kl_net__ws *ws) {
+    if (kl_clock_wall_us() / 1000000 >= ws->login->expires_s) {
+        kl_net__ws_drop_client(ws);
+        kl_net__ws_error(ws, KL_S("protocol"), "TOKEN_EXPIRED", "the token has expired");
+        kl_net__ws_close(ws, 1008, "Token expired");
+        return;
+    }
+    switch (kl_net__login_check(ws->transport.loop, ws->login)) {
+    case KL_GRANT_VALID:
+        if (ws->login->claims_generation != ws->login->generation) {
+            ws->login->claims_generation = ws->login->generation;
+            refresh_claims(ws);
+        }
+        break;
+    case KL_GRANT_STALE:
+        kl_net__ws_drop_client(ws);
+        kl_net__ws_error(ws, KL_S("protocol"), "AUTH_REQUIRED",
+            "the user's role or password was changed; authenticate with a new token");
+        ws->since_s = kl_net__now_s(ws->transport.loop);
+        kl_net__ws_schedule(ws);
+        break;
+    case KL_GRANT_ENDED:
+        kl_net__ws_close(ws, 1008, "Authentication failed");
+        break;
+    }
+}
+
+/* Handles an `authenticate` message. Fields that cannot be parsed are left empty, so such a message is rejected like an
+ * invalid token. */
+static void on_authenticate(struct kl_net__ws *ws, const struct incoming *in) {
+    struct kl_net *net = ws->transport.loop->net;
+    struct kl_msg_authenticate m;
+    struct kl_err err;
+    read_message(in, kl_msg_shape_authenticate(), &m, &err);
+    if (m.method.ptr && !kl_slice_eq(m.method, KL_S("jwt"))) {
+        reject_auth(ws, "only the authentication method \"jwt\" is supported");
+        return;
+    }
+    if (!ws->login && m.protocol && m.protocol->compression.len > 0) {
+        ws->gzip = !ws->no_gzip && kl_slice_eq(m.protocol->compression, KL_S("gzip"));
+    }
+    if (m.moves && !ws->moves) {
+        ws->moves = true;
+        atomic_fetch_add(&net->n_moving, 1);
+        if (net->moved_by_ms) {
+            /* this server is about to stop, so reject the client before it gives up a working connection to another
+             * server */
+            kl_net__ws_close(ws, 1001, "Server shutting down");
+            return;
+        }
+    }
+    kl_net__ws_authenticate(ws, m.token);
+}
+
+/* ---- subscriptions ---- */
+
+static int64_t value_of(const struct kl_msg_whole *number) { return number->present ? number->value : -1; }
+
+/* Returns true if the connection is authenticated. Otherwise sends an error for the subscription `id`. */
+static bool is_authenticated(struct kl_net__ws *ws, struct kl_slice id) {
+    if (!ws->client) {
+        kl_net__ws_error(ws, id, "AUTH_REQUIRED", "authentication is required before subscribing");
+    }
+    return ws->client;
+}
+
+static const char *options_problem(const struct kl_msg_subscribe_options *o) {
+    if (o->last_rows.value > UINT32_MAX) {
+        return "options.last_rows is too large";
+    }
+    if (o->batch_size.value > UINT32_MAX || (o->batch_size.present && o->batch_size.value < 1)) {
+        return "options.batch_size must be a positive number";
+    }
+    return NULL;
+}
+
+/* Validates and starts one subscription. `problem` is the parse error of the enclosing message, or NULL. */
+static void subscribe_one(struct kl_net__ws *ws, const struct kl_msg_subscription *m, const char *problem) {
+    static const struct kl_msg_subscribe_options none;
+    const struct kl_msg_subscribe_options *o = m->options ? m->options : &none;
+    if (!kl_slice_trim(m->id).len || m->id.len > ID_MAX) {
+        kl_net__ws_error(
+            ws, KL_S("invalid_subscription"), "INVALID_SUBSCRIPTION_ID", "the subscription id is blank or too long");
+        return;
+    }
+    if (!is_authenticated(ws, m->id)) {
+        return;
+    }
+    problem = problem ? problem : options_problem(o);
+    if (problem) {
+        kl_net__ws_error(ws, m->id, m->sql.ptr ? "PROTOCOL" : "INVALID_SQL", problem);
+        return;
+    }
+    char ip[KL_IP_TEXT_MAX];
+    kl_ip_format(&ws->ip, ip);
+    kl_live_subscribe(ws->client, &(struct kl_live_subscribe){.id = m->id,
+                                      .sql = m->sql,
+                                      .params = {.vals = m->params.vals, .n = m->params.n},
+                                      .snapshot = m->options,
+                                      .from = value_of(&o->from),
+                                      .from_number = o->from.present && !o->from.from_text,
+                                      .last_rows = value_of(&o->last_rows),
+                                      .batch_size = value_of(&o->batch_size),
+                                      .flushes = o->flush_events,
+                                      .client_ip = kl_slice_str(ip)});
+}
+
+static void subscribe_table(struct kl_net__ws *ws, const struct kl_table *t, const struct kl_msg_whole *from) {
+    struct kl_buf sql = {0};
+    kl_buf_printf(&sql, "SELECT * FROM \"%s\".\"%s\"", t->ns, t->name);
+    kl_live_subscribe(ws->client, &(struct kl_live_subscribe){.id = t->qualified,
+                                      .sql = kl_buf_view(&sql),
+                                      .snapshot = true,
+                                      .from = value_of(from),
+                                      .from_number = from->present && !from->from_text,
+                                      .last_rows = -1,
+                                      .batch_size = -1});
+    kl_buf_deinit(&sql);
+}
+
+/* Subscribes to the caller's rows in every USER table. */
+static void subscribe_all(struct kl_net__ws *ws, const struct kl_msg_subscribe *m) {
+    struct kl_slice id = KL_S("all");
+    if (!is_authenticated(ws, id)) {
+        return;
+    }
+    if (m->userId.ptr && !kl_slice_eq(m->userId, kl_net__login_user(ws->login))) {
+        kl_net__ws_error(ws, id, "UNAUTHORIZED", "userId is not the authenticated user");
+        return;
+    }
+    struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(ws->transport.loop->net->o.engine));
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        if (t->type == KL_TABLE_USER && kl_temporary_number(kl_slice_str(t->ns)) == 0) {
+            subscribe_table(ws, t, &m->lastMsgId);
+        }
+    }
+    kl_cat_release(cat);
+}
+
+/* Handles a `subscribe` message, which has one subscription, a list of them, or a request for all of the user's
+ * tables. */
+static void on_subscribe(struct kl_net__ws *ws, const struct incoming *in) {
+    struct kl_msg_subscribe m;
+    struct kl_err err = {0};
+    const char *problem = read_message(in, kl_msg_shape_subscribe(), &m, &err) == KL_OK ? NULL : err.msg;
+    if (m.subscription) {
+        subscribe_one(ws, m.subscription, problem);
+    } else if (m.subscriptions) {
+        for (size_t i = 0; i < m.n_subscriptions; i++) {
+            subscribe_one(ws, &m.subscriptions[i], problem);
+        }
+    } else if (problem) {
+        kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL", problem);
+    } else if (m.userId.ptr || m.lastMsgId.present) {
+        subscribe_all(ws, &m);
+    } else {
+        kl_net__ws_error(ws, KL_S("invalid_subscription"), "INVALID_SUBSCRIPTION_ID",
+            "the subscribe message has no \"subscription\" field");
+    }
+}
+
+static void on_unsubscribe(struct kl_net__ws *ws, const struct incoming *in) {
+    struct kl_msg_unsubscribe m;
+    struct kl_err err;
+    read_message(in, kl_msg_shape_unsubscribe(), &m, &err);
+    if (ws->client && m.subscription_id.ptr) {
+        kl_live_unsubscribe(ws->client, m.subscription_id);
+        kl_net__ws_end_consumer(ws, m.subscription_id);
+    }
+}
+
+static void on_sync(struct kl_net__ws *ws, const struct incoming *in) {
+    struct kl_msg_sync m = {0};
+    struct kl_err err = {0};
+    enum kl_rc rc = read_message(in, kl_msg_shape_sync(), &m, &err);
+    if (rc != KL_OK || !m.id.present) {
+        kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL", rc != KL_OK ? err.msg : "sync: \"id\" is missing");
+    } else if (is_authenticated(ws, KL_S("protocol"))) {
+        kl_live_client_sync(ws->client, m.id.value);
+    }
+}
+
+/* ---- consumers of topics ---- */
+
+#define DEFAULT_IN_FLIGHT 100
+
+static int partition_of(const struct kl_msg_whole *number, int otherwise) {
+    return number->present ? (int)KL_MIN(number->value, INT32_MAX) : otherwise;
+}
+
+/* Parses and validates a `consume` message into `x`. *ret_c is set even on an error, so that the caller can report the
+ * consumer's id. */
+static enum kl_rc read_consumer(
+    const struct incoming *in, const struct kl_msg_consumer **ret_c, struct kl_topic_request *x, struct kl_err *err) {
+    static const struct kl_msg_consumer none;
+    struct kl_msg_consume m = {0};
+    enum kl_rc rc = read_message(in, kl_msg_shape_consume(), &m, err);
+    const struct kl_msg_consumer *c = *ret_c = m.consume ? m.consume : &none;
+    KL_TRY(rc);
+    if (c->group_id.len == 0 || kl_slice_trim(c->id).len == 0) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "a consumer requires an id and a group_id");
+    }
+    if (c->max_in_flight.present && (c->max_in_flight.value < 1 || c->max_in_flight.value > KL_CONSUME_MAX)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "max_in_flight must be a number from 1 to %d", KL_CONSUME_MAX);
+    }
+    *x = (struct kl_topic_request){.action = KL_TOPIC_DO_CONSUME,
+        .topic = c->topic_id,
+        .group = c->group_id,
+        .partition = partition_of(&c->partition_id, -1),
+        .max_held = c->max_in_flight.present ? (size_t)c->max_in_flight.value : DEFAULT_IN_FLIGHT};
+    return kl_net__read_topic_start(c->start, x, err);
+}
+
+static void on_consume(struct kl_net__ws *ws, const struct incoming *in) {
+    const struct kl_msg_consumer *c;
+    struct kl_topic_request x;
+    struct kl_err err = {0};
+    enum kl_rc rc = read_consumer(in, &c, &x, &err);
+    if (!is_authenticated(ws, c->id)) {
+        return;
+    }
+    if (rc != KL_OK) {
+        kl_net__ws_error(ws, c->id.len > 0 ? c->id : KL_S("protocol"), "PROTOCOL", err.msg);
+        return;
+    }
+    kl_net__ws_consume(ws, c->id, &x);
+}
+
+/* Handles an `ack` message for one of the connection's topic consumers. */
+static void on_ack(struct kl_net__ws *ws, const struct incoming *in) {
+    struct kl_msg_ack m = {0};
+    struct kl_err err = {0};
+    enum kl_rc rc = read_message(in, kl_msg_shape_ack(), &m, &err);
+    if (rc != KL_OK || m.upto_offset.present == m.offset.present) {
+        kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL",
+            rc != KL_OK ? err.msg : "ack: specify either \"upto_offset\" or \"offset\"");
+        return;
+    }
+    if (!is_authenticated(ws, m.id)) {
+        return;
+    }
+    kl_net__ws_ack(ws, m.id,
+        &(struct kl_topic_request){.action = KL_TOPIC_DO_ACK,
+            .partition = partition_of(&m.partition_id, m.upto_offset.present ? -1 : 0),
+            .upto = m.upto_offset.present,
+            .offset = (uint64_t)(m.upto_offset.present ? m.upto_offset.value : m.offset.value)});
+}
+
+/* Handles a `nack` message, which releases a topic message for redelivery. */
+static void on_nack(struct kl_net__ws *ws, const struct incoming *in) {
+    struct kl_msg_nack m = {0};
+    struct kl_err err = {0};
+    enum kl_rc rc = read_message(in, kl_msg_shape_nack(), &m, &err);
+    if (rc != KL_OK || !m.offset.present) {
+        kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL", rc != KL_OK ? err.msg : "nack: \"offset\" is missing");
+        return;
+    }
+    if (!is_authenticated(ws, m.id)) {
+        return;
+    }
+    kl_net__ws_ack(ws, m.id,
+        &(struct kl_topic_request){.action = KL_TOPIC_DO_NACK,
+            .partition = partition_of(&m.partition_id, 0),
+            .offset = (uint64_t)m.offset.value,
+            .value = m.reason,
+            .delay_ms = KL_MIN(m.delay_seconds.value, 604800) * 1000});
+}
+
+/* ---- dispatch ---- */
+
+static void ignore(struct kl_net__ws *ws, const struct incoming *in) {
+    (void)ws;
+    (void)in;
+}
+
+static const struct {
+    const char *type;
+    void (*run)(struct kl_net__ws *ws, const struct incoming *in);
+    bool as_user; /* the login is checked again before the handler runs */
+} messages[] = {
+    {"authenticate", on_authenticate, false}, {"subscribe", on_subscribe, true}, {"unsubscribe", on_unsubscribe, false},
+    {"sync", on_sync, true}, {"consume", on_consume, true}, {"ack", on_ack, true}, {"nack", on_nack, true},
+    {"next_batch", ignore, false}, /* next_batch is ignored, because batches are pushed as the socket drains */
+    {"ping", ignore, false},       /* only shows that the client is alive */
+};
+
+/* Calls the handler for the message's type. A message without a type is treated as `subscribe`. */
+static void dispatch(struct kl_net__ws *ws, const struct incoming *in) {
+    struct kl_msg_any_message any;
+    struct kl_err err = {0};
+    if (read_message(in, kl_msg_shape_any_message(), &any, &err) != KL_OK) {
+        kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL", err.msg);
+        return;
+    }
+    struct kl_slice type = any.type.ptr ? any.type : KL_S("subscribe");
+    for (size_t i = 0; i < KL_LEN(messages); i++) {
+        if (kl_slice_eq_str(type, messages[i].type)) {
+            if (messages[i].as_user && ws->client) {
+                kl_net__ws_recheck(ws);
+            }
+            if (!ws->closing) {
+                messages[i].run(ws, in);
+            }
+            return;
+        }
+    }
+    kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL", "unknown message type");
+}
+
+static bool over_rate(struct kl_net__ws *ws) {
+    const struct kl_net__loop *l = ws->transport.loop;
+    uint32_t limit = l->net->o.ws_messages_per_sec, now = kl_net__now_s(l);
+    if (ws->rate_s != now) {
+        ws->rate_s = now;
+        ws->rate_n = 0;
+    }
+    return limit && ++ws->rate_n > limit;
+}
+
+static void handle_message(struct kl_net__ws *ws, struct kl_slice text) {
+    if (over_rate(ws)) {
+        kl_net__ws_error(ws, KL_S("rate_limit"), "RATE_LIMIT_EXCEEDED", "too many messages per second");
+        return;
+    }
+    if (!kl_json_valid(text)) {
+        kl_net__ws_close(ws, 1011, "the message is not valid JSON");
+        return;
+    }
+    struct kl_arena arena;
+    kl_arena_init(&arena, READ_BYTES + 2 * text.len);
+    dispatch(ws, &(struct incoming){text, &arena});
+    kl_arena_deinit(&arena);
+}
+
+/* ---- queued messages ----
+ *
+ * In a cluster, a message waits for a read barrier, so that this node has everything that was committed when the
+ * message arrived. Messages keep their order: while one waits, later ones are queued after it. Those need their own
+ * barrier, which starts when the first one completes. Without a leader, they wait until one is elected.
+ *
+ * On any server, messages also wait while the token of an `authenticate` message is in OIDC resolution. */
+
+struct kl_net__ws_queue {
+    struct kl_task barrier;
+    struct kl_delayed retry;
+    struct kl_net__ws *ws; /* NULL once the connection has been destroyed */
+    bool caught_up;
+    bool resolving;      /* the queue waits for an OIDC token to be resolved, and no read barrier is in progress */
+    bool retry_pending;  /* the retry timer is pending, and no read barrier is in progress */
+    struct kl_buf texts; /* queued messages, each prefixed with its length */
+    size_t covered_len;  /* bytes of the messages that were queued before the current read barrier started */
+};
+
+static void on_barrier_done(struct kl_task *t);
+
+static void start_barrier(struct kl_net__ws_queue *q) {
+    struct kl_net__loop *l = q->ws->transport.loop;
+    q->covered_len = q->texts.len;
+    q->barrier.run = on_barrier_done;
+    kl_cluster_read_barrier(kl_engine_cluster(l->net->o.engine), l->loop, &q->barrier, false, &q->caught_up);
+}
+
+static void retry_barrier(struct kl_task *t) {
+    struct kl_net__ws_queue *q = KL_CONTAINER_OF(t, struct kl_net__ws_queue, retry.task);
+    q->retry_pending = false;
+    start_barrier(q);
+}
+
+static void free_queue(struct kl_net__ws_queue *q) {
+    kl_buf_deinit(&q->texts);
+    free(q);
+}
+
+static void handle_covered(struct kl_net__ws_queue *q) {
+    struct kl_reader r;
+    kl_reader_init(&r, kl_slice(q->texts.data, q->covered_len));
+    while (r.ptr < r.end && !q->ws->closing && !q->ws->dead && !q->resolving) {
+        handle_message(q->ws, kl_read_lstr(&r));
+    }
+    size_t taken = q->resolving ? (size_t)(r.ptr - q->texts.data) : q->covered_len;
+    q->texts.len -= taken;
+    memmove(q->texts.data, q->texts.data + taken, q->texts.len);
+}
+
+/* Handles the messages that were queued before the completed read barrier started. Then starts another barrier for the
+ * remaining ones, schedules a retry, or frees the queue. */
+static void on_barrier_done(struct kl_task *t) {
+    struct kl_net__ws_queue *q = KL_CONTAINER_OF(t, struct kl_net__ws_queue, barrier);
+    struct kl_net__ws *ws = q->ws;
+    if (ws && q->caught_up && !ws->closing && q->covered_len > 0) {
+        handle_covered(q);
+    }
+    if (q->resolving) { /* on_resolved handles the remaining messages once the OIDC token is resolved */
+        kl_net__ws_finish_event(ws);
+        return;
+    }
+    if (!ws || q->texts.len == 0 || ws->closing) {
+        free_queue(q);
+        q = NULL;
+    } else if (q->caught_up) {
+        start_barrier(q);
+    } else {
+        /* Retry after a delay, because the read barrier fails immediately on a node that awaits a snapshot transfer or
+         * has a full disk. */
+        q->retry_pending = true;
+        q->retry.task.run = retry_barrier;
+        kl_loop_post_later(q->ws->transport.loop->loop, &q->retry, BARRIER_RETRY_MS);
+    }
+    if (ws) {
+        ws->queue = q;
+        kl_net__ws_finish_event(ws);
+    }
+}
+
+static void on_resolved(struct kl_net__oidc_task *in) {
+    struct kl_net__ws_queue *q = in->ctx;
+    bool is_open = q->ws && !q->ws->closing && !q->ws->dead;
+    if (is_open && in->job.rc == KL_OK) {
+        log_in_with_token(q->ws, in->job.token, true);
+    } else if (is_open) {
+        reject_token(q->ws, in->job.token, in->job.rc, &in->job.err);
+    }
+    q->resolving = false;
+    q->caught_up = true;
+    q->covered_len = kl_net__loop_is_caught_up(in->loop) ? q->texts.len : 0;
+    on_barrier_done(&q->barrier);
+}
+
+/* Starts fetching the keys and creating the account that an OIDC token needs, and queues later messages until that
+ * completes. An existing message queue can be reused, because the caller is then the only operation that is processing
+ * it. */
+static void await_resolution(struct kl_net__ws *ws, struct kl_slice token) {
+    if (!ws->queue) {
+        ws->queue = kl_xcalloc(1, sizeof *ws->queue);
+        ws->queue->ws = ws;
+    }
+    ws->queue->resolving = true;
+    kl_net__oidc_resolve(ws->transport.loop, token, on_resolved, ws->queue);
+}
+
+void kl_net__ws_handle_message(struct kl_net__ws *ws, struct kl_slice text, size_t limit) {
+    struct kl_net__ws_queue *q = ws->queue;
+    if (!q && kl_net__loop_is_caught_up(ws->transport.loop)) {
+        handle_message(ws, text);
+    } else if (!q) {
+        q = ws->queue = kl_xcalloc(1, sizeof *q);
+        q->ws = ws;
+        kl_buf_lstr(&q->texts, text);
+        start_barrier(q);
+    } else if (q->texts.len + text.len <= QUEUED_MESSAGES * limit) {
+        kl_buf_lstr(&q->texts, text);
+    } else {
+        kl_net__ws_close(ws, 1013, "too many messages are waiting for the cluster's leader or for a login");
+    }
+    if (q && q->texts.failed) {
+        kl_net__ws_close(ws, 1011, "out of memory");
+    }
+}
+
+void kl_net__ws_drop_queue(struct kl_net__ws *ws) {
+    struct kl_net__ws_queue *q = ws->queue;
+    if (q && q->retry_pending) {
+        kl_loop_cancel(ws->transport.loop->loop, &q->retry);
+        free_queue(q);
+    } else if (q) {
+        q->ws = NULL; /* the pending callback frees the queue */
+    }
+}

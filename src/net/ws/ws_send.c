@@ -1,0 +1,183 @@
+/* WebSocket output: the frames of live queries, and the server's own frames (pongs, errors and the close frame).
+ *
+ * Frames go from the connection's live query queue to the kernel in one vectored write, without being copied. Frames
+ * that the kernel does not accept wait in `out`, as references to the shared frames, until the socket is writable. The
+ * server's own frames always pass through `out`, so that the responses to all messages of one read are sent in one
+ * write.
+ *
+ * Each flush sends one batch of frames. The rest waits for the next iteration of the event loop. */
+#include "net/ws/ws.h"
+
+#include <stdlib.h>
+
+#define BATCH_FRAMES 32
+#define BATCH_BYTES (128u << 10)
+#define OWN_MAX (64u << 10)
+
+struct kl_net__ws_out {
+    size_t sent; /* bytes already sent of the first frame, or of `own` if there are no frames */
+    unsigned n;
+    bool disowned;     /* the live query queue that the frames came from has been closed */
+    struct kl_buf own; /* encoded frames that do not come from the live query queue; sent after `frames` */
+    struct kl_frame *frames[BATCH_FRAMES];
+};
+
+static struct kl_net__ws_out *out_of(struct kl_net__ws *ws) {
+    if (!ws->out) {
+        ws->out = kl_xmalloc(sizeof *ws->out);
+        ws->out->sent = ws->out->n = 0;
+        ws->out->disowned = false;
+        kl_buf_init(&ws->out->own, 2 * OWN_MAX);
+    }
+    return ws->out;
+}
+
+void kl_net__ws_drop_output(struct kl_net__ws *ws) {
+    if (ws->out) {
+        for (unsigned i = 0; i < ws->out->n; i++) {
+            kl_frame_unref(ws->out->frames[i]);
+        }
+        kl_buf_deinit(&ws->out->own);
+        free(ws->out);
+        ws->out = NULL;
+    }
+}
+
+void kl_net__ws_drop_client(struct kl_net__ws *ws) {
+    kl_net__ws_end_consumers(ws);
+    if (ws->client) {
+        kl_live_client_close(ws->client);
+        ws->client = NULL;
+    }
+    if (ws->out) {
+        ws->out->disowned = true;
+    }
+}
+
+void kl_net__ws_put(struct kl_net__ws *ws, enum kl_ws_opcode opcode, struct kl_slice payload) {
+    uint8_t head[10];
+    if (out_of(ws)->own.len + payload.len > OWN_MAX) {
+        kl_net__ws_flush(ws);
+    }
+    struct kl_buf *own = &out_of(ws)->own;
+    if (own->len + payload.len > OWN_MAX) {
+        /* The output buffer is full because the peer is not reading. A pong can simply be dropped, but dropping a text
+         * message must end the connection. */
+        ws->dead = ws->dead || opcode == KL_WS_TEXT;
+        return;
+    }
+    kl_buf_append(own, head, kl_ws_header(head, opcode, payload.len));
+    kl_buf_slice(own, payload);
+    ws->dead = ws->dead || own->failed;
+}
+
+void kl_net__ws_put_close(struct kl_net__ws *ws, uint16_t code, const char *reason) {
+    kl_ws_put_close(&out_of(ws)->own, code, kl_slice_str(reason));
+}
+
+/* ---- writing one batch ---- */
+
+static size_t frame_to_iov(const struct kl_net__ws *ws, struct kl_frame *f, uint8_t head[10], struct iovec iov[2]) {
+    struct kl_slice compressed = ws->gzip ? kl_frame_gzip(f) : KL_SLICE_NONE;
+    struct kl_slice payload = compressed.len ? compressed : kl_frame_json(f);
+    size_t n = kl_ws_header(head, compressed.len ? KL_WS_BINARY : KL_WS_TEXT, payload.len);
+    iov[0] = (struct iovec){head, n};
+    iov[1] = (struct iovec){(char *)payload.ptr, payload.len};
+    return n + payload.len;
+}
+
+static ssize_t send_from(struct kl_net__ws *ws, size_t skip, struct iovec *iov, size_t n) {
+    for (; skip >= iov->iov_len; iov++, n--) {
+        skip -= iov->iov_len;
+    }
+    iov->iov_base = (char *)iov->iov_base + skip;
+    iov->iov_len -= skip;
+    return kl_net__transport_send(&ws->transport, iov, n);
+}
+
+/* Releases the frames that have been sent completely, and frees the same amount of space in the connection's live query
+ * queue. */
+static void release_sent(struct kl_net__ws *ws, struct kl_net__ws_out *o, const size_t *sizes) {
+    size_t json = 0;
+    unsigned done = 0;
+    for (; done < o->n && o->sent >= sizes[done]; done++) {
+        o->sent -= sizes[done];
+        json += kl_frame_json(o->frames[done]).len;
+        kl_frame_unref(o->frames[done]);
+    }
+    o->n -= done;
+    memmove(o->frames, o->frames + done, o->n * sizeof o->frames[0]);
+    if (json && ws->client && !o->disowned) {
+        kl_live_client_sent(ws->client, json);
+    }
+}
+
+/* Writes as much of `o` as the socket accepts. Returns true if everything was sent. */
+static bool transmit(struct kl_net__ws *ws, struct kl_net__ws_out *o) {
+    uint8_t heads[BATCH_FRAMES][10];
+    size_t sizes[BATCH_FRAMES], n = 0;
+    struct iovec iov[2 * BATCH_FRAMES + 1];
+    for (unsigned i = 0; i < o->n; i++, n += 2) {
+        sizes[i] = frame_to_iov(ws, o->frames[i], heads[i], iov + n);
+    }
+    if (o->own.len) {
+        iov[n++] = (struct iovec){o->own.data, o->own.len};
+    }
+    ssize_t sent = send_from(ws, o->sent, iov, n);
+    if (sent < 0) {
+        ws->dead = true;
+        return false;
+    }
+    o->sent += (size_t)sent;
+    release_sent(ws, o, sizes);
+    return o->n == 0 && o->sent == o->own.len;
+}
+
+/* ---- choosing the next output ---- */
+
+static bool send_waiting(struct kl_net__ws *ws) {
+    bool all = !ws->out || (!ws->out->n && !ws->out->own.len) || transmit(ws, ws->out);
+    if (all) {
+        kl_net__ws_drop_output(ws);
+    }
+    return all;
+}
+
+/* Sends one batch of frames from the connection's live query queue. Returns false if output may remain. */
+static bool send_new(struct kl_net__ws *ws) {
+    struct kl_net__ws_out o;
+    size_t bytes = 0;
+    o.sent = o.n = 0;
+    o.disowned = false;
+    o.own = (struct kl_buf){0};
+    while (o.n < BATCH_FRAMES && bytes < BATCH_BYTES && ws->client) {
+        struct kl_frame *f = kl_live_client_take(ws->client);
+        if (!f) {
+            break;
+        }
+        o.frames[o.n++] = f;
+        bytes += kl_frame_json(f).len;
+    }
+    bool full = o.n == BATCH_FRAMES || bytes >= BATCH_BYTES;
+    if (o.n && !transmit(ws, &o)) {
+        struct kl_net__ws_out *rest = out_of(ws);
+        rest->sent = o.sent;
+        rest->n = o.n;
+        memcpy(rest->frames, o.frames, o.n * sizeof o.frames[0]);
+        return false;
+    }
+    return !full;
+}
+
+void kl_net__ws_resume_send(struct kl_net__ws *ws) {
+    bool done = send_waiting(ws) && send_new(ws);
+    if (!ws->dead) {
+        kl_net__transport_wait(&ws->transport, !done);
+    }
+}
+
+void kl_net__ws_flush(struct kl_net__ws *ws) {
+    if (!ws->transport.waiting && !ws->dead) {
+        kl_net__ws_resume_send(ws);
+    }
+}
