@@ -77,7 +77,7 @@ static void check_key(struct check *c, int64_t seq, struct kl_err *err) {
         return;
     }
     kl_key_pk(&k, c->scope, c->table->id, kl_buf_view(&c->tmp));
-    if (kl_store_get(c->engine.o.store, NULL, KL_CF_PK, kl_key_view(&k), &partition, err) != KL_OK) {
+    if (kl_store_get(c->engine.options.store, NULL, KL_CF_PK, kl_key_view(&k), &partition, err) != KL_OK) {
         report_problem(c, "row %lld has no primary key entry", (long long)seq);
         return;
     }
@@ -93,7 +93,7 @@ static void check_entry(struct check *c, const struct kl_index *ix, int64_t seq,
     struct kl_pinned entry;
     bool sole;
     if (kl__index_key(ix, c->scope, c->vals, seq, &c->tmp, &k, &sole, err) != KL_OK ||
-        kl_store_get(c->engine.o.store, NULL, KL_CF_IDX, kl_key_view(&k), &entry, err) != KL_OK) {
+        kl_store_get(c->engine.options.store, NULL, KL_CF_IDX, kl_key_view(&k), &entry, err) != KL_OK) {
         report_problem(c, "row %lld is not in index %s", (long long)seq, ix->name);
         return;
     }
@@ -135,7 +135,7 @@ static uint64_t count_entries(struct check *c, enum kl_cf cf, uint32_t id) {
     uint64_t n = 0;
     kl_key_partition(&prefix, c->scope, id);
     struct kl_iter_options o = {.cf = cf, .prefix = kl_key_view(&prefix)};
-    struct kl_iter *it = kl_iter_new(c->engine.o.store, &o);
+    struct kl_iter *it = kl_iter_new(c->engine.options.store, &o);
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         n++;
     }
@@ -279,7 +279,7 @@ static enum kl_rc check_total_size(struct check *c, const struct kl_scope *scope
     struct kl_pinned value;
     struct kl_reader r;
     kl_file_key_bytes(&k, scope, c->table->id);
-    enum kl_rc rc = kl_store_get(c->engine.o.store, NULL, KL_CF_IDX, kl_key_view(&k), &value, err);
+    enum kl_rc rc = kl_store_get(c->engine.options.store, NULL, KL_CF_IDX, kl_key_view(&k), &value, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
@@ -301,7 +301,7 @@ static enum kl_rc check_uploads(void *ctx, const struct kl_scope *scope, struct 
     enum kl_rc rc = KL_OK;
     kl_file_key(&files, scope, c->table->id, -1);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&files)};
-    struct kl_iter *it = kl_iter_new(c->engine.o.store, &o);
+    struct kl_iter *it = kl_iter_new(c->engine.options.store, &o);
     c->scope = scope;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_arena_mark mark = kl_arena_mark(&c->arena);
@@ -339,7 +339,7 @@ static enum kl_rc check_file(void *ctx, const struct kl_blob_item *item, struct 
     if (manifest || kl_map_get(&c->files, kl_slice_str(item->path)) != NULL) {
         return KL_OK;
     }
-    struct kl_cat *cat = kl_catalog_acquire(c->engine.o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(c->engine.options.catalog);
     const struct kl_storage *local = kl_cat_storage(cat, KL_S("local"));
     if (local == NULL || kl__storage_path_is_reserved(&c->engine, cat, local, item->path)) {
         report_problem(c, "file %s in storage \"local\" is not referenced by anything", item->path);
@@ -367,7 +367,7 @@ static enum kl_rc check_files(struct check *c, struct kl_err *err) {
 
 static enum kl_rc check_history(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct check *c = ctx;
-    struct kl_cat *cat = kl_catalog_acquire(c->engine.o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(c->engine.options.catalog);
     if (kl__history_verify(&c->engine, cat, scope, err) != KL_OK) {
         report_problem(
             c, "history of %s%.*s: %s", scope->user.len > 0 ? "user " : "SHARED tables", KL_FMT(scope->user), err->msg);
@@ -389,7 +389,7 @@ static enum kl_rc record_erasure(void *ctx, const struct kl__erasure *x) {
 
 /* Verifies the partitions and uploaded files of every USER and SHARED table. */
 static enum kl_rc check_tables(struct check *c, struct kl_err *err) {
-    struct kl_cat *cat = kl_catalog_acquire(c->engine.o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(c->engine.options.catalog);
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < kl_cat_n_tables(cat); i++) {
         struct kl_table *t = kl_cat_table_at(cat, i);
@@ -413,11 +413,11 @@ static void report_stream(void *ctx, const char *problem) { report_problem(ctx, 
 /* Verifies the table id counter, by testing whether startup would have to correct it. The correction is not
  * committed. */
 static enum kl_rc check_counter(struct check *c, struct kl_err *err) {
-    struct kl_batch *batch = kl_batch_new(c->engine.o.store);
-    enum kl_rc rc = kl_catalog_begin(c->engine.o.catalog, batch, err);
+    struct kl_batch *batch = kl_batch_new(c->engine.options.store);
+    enum kl_rc rc = kl_catalog_begin(c->engine.options.catalog, batch, err);
     if (rc == KL_OK) {
-        rc = kl_cat_store_counter(c->engine.o.catalog, err);
-        kl_catalog_abort(c->engine.o.catalog);
+        rc = kl_cat_store_counter(c->engine.options.catalog, err);
+        kl_catalog_abort(c->engine.options.catalog);
     }
     if (rc == KL_E_CORRUPT) {
         report_problem(c, "%s", err->msg);
@@ -431,12 +431,12 @@ static enum kl_rc check_counter(struct check *c, struct kl_err *err) {
 }
 
 enum kl_rc kl_engine_check(const struct kl_engine_options *o, struct kl_check_report *report, struct kl_err *err) {
-    struct check c = {.engine = {.o = *o, .user_shards = kl_catalog_user_shards(o->catalog)}, .report = report};
+    struct check c = {.engine = {.options = *o, .user_shards = kl_catalog_user_shards(o->catalog)}, .report = report};
     c.engine.n_shards = KL_SHARD_USER0 + c.engine.user_shards;
     kl_map_init(&c.files);
     kl_map_init(&c.erased);
     kl_arena_init(&c.arena, RECORD_BYTES);
-    c.engine.partition_cache = kl__partition_cache_new(0);
+    c.engine.cache.partitions = kl__partition_cache_new(0);
     enum kl_rc rc = kl__cold_start(&c.engine, err);
     if (rc == KL_OK) {
         rc = kl__erasures_each(&c.engine, record_erasure, &c, err);
@@ -457,7 +457,7 @@ enum kl_rc kl_engine_check(const struct kl_engine_options *o, struct kl_check_re
         rc = kl__durable_check(&c.engine, report_stream, &c, err);
     }
     kl__cold_free(&c.engine);
-    kl__partition_cache_free(c.engine.partition_cache);
+    kl__partition_cache_free(c.engine.cache.partitions);
     kl_buf_deinit(&c.tmp);
     kl_arena_deinit(&c.arena);
     kl_map_deinit(&c.files);

@@ -45,7 +45,7 @@ static struct kl_session server_session(void) {
 
 static enum kl_rc bind_sql(struct kl_engine *e, const struct kl_session *session, struct kl_slice sql,
     struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err) {
-    struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(e->o.catalog), .session = session};
+    struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(e->options.catalog), .session = session};
     enum kl_rc rc = kl_sql_bind(&ctx, sql, NULL, 0, arena, ret, err);
     kl_cat_release(ctx.cat);
     return rc;
@@ -79,8 +79,8 @@ static enum kl_rc create_tables(struct kl__ddl_change *c, struct kl_err *err) {
         uint32_t id;
         KL_TRY(bind_sql(c->engine, &session, kl_slice_str(tables[i]), &x->arena, &b, err));
         struct kl_table_def def = *b.plan->create;
-        def.options.deleted_retention_hours = c->engine->o.deleted_retention_hours;
-        enum kl_rc rc = kl_cat_create_table(c->engine->o.catalog, &def, kl_clock_wall_us(), &id, err);
+        def.options.deleted_retention_hours = c->engine->options.deleted_retention_hours;
+        enum kl_rc rc = kl_cat_create_table(c->engine->options.catalog, &def, kl_clock_wall_us(), &id, err);
         kl_bound_release(&b);
         if (rc != KL_OK && rc != KL_E_EXISTS) { /* an existing table with that name is left unchanged */
             return rc;
@@ -100,7 +100,7 @@ static void run_creation(struct kl_shard_call *call) {
 enum kl_rc kl__dba_create_tables(struct kl_engine *e, struct kl_err *err) {
     char key[16];
     struct kl_pinned found = {0};
-    enum kl_rc rc = kl_store_get(e->o.store, NULL, KL_CF_META, mark_key(key), &found, err);
+    enum kl_rc rc = kl_store_get(e->options.store, NULL, KL_CF_META, mark_key(key), &found, err);
     if (rc == KL_OK) {
         kl_pinned_release(&found);
     }
@@ -194,7 +194,7 @@ static enum kl_rc write_sample(
     for (size_t i = 1; i < t->n_cols; i++) {
         if (!isnan(values[i])) {
             const char *name = t->cols[i].name, *unit = unit_of(kl_slice_str(name));
-            uint32_t node = e->o.server_info.node_id;
+            uint32_t node = e->options.server_info.node_id;
             kl_buf_printf(
                 &sql, "('%0*lld-%s', '%u', '%s', ", TIME_DIGITS, (long long)(now_us / 1000), name, node, name);
             kl_json_double(&sql, values[i]);
@@ -212,7 +212,7 @@ static enum kl_rc write_sample(
 /* Deletes expired samples from dba.stats, oldest first, with at most PRUNE_STEPS statements. */
 static enum kl_rc prune_samples(
     struct kl_engine *e, struct kl_table *t, int64_t now_us, struct kl_arena *arena, struct kl_err *err) {
-    int64_t cutoff_ms = now_us / 1000 - (int64_t)e->o.dba_stats_days * 86400000;
+    int64_t cutoff_ms = now_us / 1000 - (int64_t)e->options.dba_stats_days * 86400000;
     static const int16_t slots[] = {0};
     struct kl_scan scan = {.table = t, .slots = slots, .n_slots = 1, .arena = arena};
     struct kl_source *src;
@@ -229,7 +229,7 @@ static enum kl_rc prune_samples(
     if (rc != KL_OK && rc != KL_E_END) {
         return rc;
     }
-    for (int i = 0; e->o.dba_stats_days > 0 && i < PRUNE_STEPS && oldest < cutoff_ms && !e->stopping; i++) {
+    for (int i = 0; e->options.dba_stats_days > 0 && i < PRUNE_STEPS && oldest < cutoff_ms && !e->stopping; i++) {
         char sql[128];
         oldest = KL_MIN(cutoff_ms, oldest + PRUNE_STEP_MS);
         snprintf(sql, sizeof(sql), "DELETE FROM dba.stats WHERE id < '%0*lld'", TIME_DIGITS, (long long)oldest);
@@ -241,7 +241,7 @@ static enum kl_rc prune_samples(
 /* ---- the periodic task ---- */
 
 void kl__dba_sample(struct kl_engine *e) {
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     struct kl_table *t = kl_cat_table(cat, KL_S("dba"), KL_S("stats"));
     struct kl_arena arena;
     struct kl_err err;

@@ -46,7 +46,7 @@ static void put_to_sign(const struct kl_blob *b, const struct kl_blob__request *
     for (unsigned i = 0; i < n; i++) {
         kl_buf_printf(out, "%s:%s\n", sorted[i].name, sorted[i].value);
     }
-    kl_buf_printf(out, "/%s%s", b->c.key_id, r->path);
+    kl_buf_printf(out, "/%s%s", b->config.key_id, r->path);
     for (unsigned i = 0; i < r->n_query; i++) {
         kl_buf_printf(out, "\n%s:%s", r->query[i].name, r->query[i].value);
     }
@@ -62,17 +62,17 @@ enum kl_rc kl_blob__azure_sign(
     strftime(date, sizeof date, "%a, %d %b %Y %H:%M:%S GMT", &tm);
     kl_blob__header(r, "x-ms-version", VERSION);
     kl_blob__header(r, "x-ms-date", "%s", date);
-    if (b->c.token) {
-        r->raw_query = b->c.token;
+    if (b->config.token) {
+        r->raw_query = b->config.token;
         return KL_OK;
     }
     struct kl_buf key = {0}, text = {0}, signature = {0};
-    bool ok = kl_base64_decode(&key, kl_slice_str(b->c.key), false);
+    bool ok = kl_base64_decode(&key, kl_slice_str(b->config.key), false);
     put_to_sign(b, r, &text);
     ok = ok && !text.failed &&
          HMAC(EVP_sha256(), key.data, (int)key.len, (unsigned char *)text.data, text.len, (unsigned char *)sum, &n);
     kl_base64_encode(&signature, kl_slice(sum, n), false);
-    kl_blob__header(r, "Authorization", "SharedKey %s:%.*s", b->c.key_id, KL_FMT(kl_buf_view(&signature)));
+    kl_blob__header(r, "Authorization", "SharedKey %s:%.*s", b->config.key_id, KL_FMT(kl_buf_view(&signature)));
     OPENSSL_cleanse(key.data, key.len);
     kl_buf_deinit(&key);
     kl_buf_deinit(&text);
@@ -134,7 +134,7 @@ static enum kl_rc azure_put(struct kl_blob *b, const char *path, struct kl_blob_
     const struct kl_deadline *until, struct kl_err *err) {
     struct kl_blob__request r;
     struct kl_buf list = {0};
-    bool whole = s.size <= b->c.part_bytes;
+    bool whole = s.size <= b->config.part_bytes;
     enum kl_rc rc = whole ? KL_OK : put_blocks(b, path, s, &list, until, err);
     if (rc == KL_OK) {
         kl_blob__begin(b, &r, "PUT", path);
@@ -158,8 +158,8 @@ static enum kl_rc azure_copy(
     struct kl_blob__request source, r;
     kl_blob__begin(b, &source, "GET", from);
     kl_blob__begin(b, &r, "PUT", to);
-    kl_blob__header(&r, "x-ms-copy-source", "%s%s%s%s", b->origin, source.path, b->c.token ? "?" : "",
-        b->c.token ? b->c.token : "");
+    kl_blob__header(&r, "x-ms-copy-source", "%s%s%s%s", b->origin, source.path, b->config.token ? "?" : "",
+        b->config.token ? b->config.token : "");
     kl_arena_deinit(&source.arena);
 
     for (unsigned polls = 0;; polls++) {

@@ -81,26 +81,26 @@ static const char *copy_string(struct kl_blob *b, const char *text, const char *
 
 /* Copies the configuration into the store's arena and fills in the defaults. */
 static void copy_config(struct kl_blob *b, const struct kl_blob_config *c) {
-    b->c = *c;
-    b->c.name = copy_string(b, c->name, "");
-    b->c.base = copy_string(b, c->base, "");
-    b->c.marker = copy_string(b, c->marker, NULL);
-    b->c.endpoint = copy_string(b, c->endpoint, NULL);
-    b->c.region = copy_string(b, c->region, "us-east-1");
-    b->c.key_id = copy_string(b, c->key_id, "");
-    b->c.key = copy_string(b, c->key, "");
-    b->c.token = copy_string(b, c->token, NULL);
-    b->c.token_url = copy_string(b, c->token_url, "https://oauth2.googleapis.com/token");
-    b->c.connect_timeout_ms = c->connect_timeout_ms ? c->connect_timeout_ms : CONNECT_TIMEOUT_MS;
-    b->c.stall_timeout_ms = c->stall_timeout_ms ? c->stall_timeout_ms : STALL_TIMEOUT_MS;
-    b->c.part_bytes = c->part_bytes ? c->part_bytes : PART_BYTES;
-    b->c.attempts = c->attempts ? c->attempts : ATTEMPTS;
+    b->config = *c;
+    b->config.name = copy_string(b, c->name, "");
+    b->config.base = copy_string(b, c->base, "");
+    b->config.marker = copy_string(b, c->marker, NULL);
+    b->config.endpoint = copy_string(b, c->endpoint, NULL);
+    b->config.region = copy_string(b, c->region, "us-east-1");
+    b->config.key_id = copy_string(b, c->key_id, "");
+    b->config.key = copy_string(b, c->key, "");
+    b->config.token = copy_string(b, c->token, NULL);
+    b->config.token_url = copy_string(b, c->token_url, "https://oauth2.googleapis.com/token");
+    b->config.connect_timeout_ms = c->connect_timeout_ms ? c->connect_timeout_ms : CONNECT_TIMEOUT_MS;
+    b->config.stall_timeout_ms = c->stall_timeout_ms ? c->stall_timeout_ms : STALL_TIMEOUT_MS;
+    b->config.part_bytes = c->part_bytes ? c->part_bytes : PART_BYTES;
+    b->config.attempts = c->attempts ? c->attempts : ATTEMPTS;
 }
 
 /* Checks that the base directory of a filesystem store is absolute and contains no "..", and creates it if
  * necessary. */
 static enum kl_rc open_directory(struct kl_blob *b, struct kl_err *err) {
-    const char *base = b->c.base;
+    const char *base = b->config.base;
     if (base[0] != '/') {
         return kl_fail(err, KL_E_INVALID_INPUT, "%s",
             base[0] ? "BASE_DIRECTORY must be an absolute path"
@@ -145,8 +145,8 @@ void kl_blob_close(struct kl_blob *b) {
         return;
     }
     kl_fetch_free(b->web);
-    wipe(b->c.key);
-    wipe(b->c.token);
+    wipe(b->config.key);
+    wipe(b->config.token);
     wipe(b->access_token);
     free(b->access_token);
     pthread_mutex_destroy(&b->lock);
@@ -292,7 +292,7 @@ enum kl_rc kl_blob_delete(struct kl_blob *b, const char *path, const struct kl_d
 }
 
 struct removal {
-    struct kl_blob *b;
+    struct kl_blob *blob;
     const struct kl_deadline *until;
     uint64_t n;
 };
@@ -300,14 +300,14 @@ struct removal {
 /* Deletes a listed object. The path is not validated, so that objects written by other programs are deleted too. */
 static enum kl_rc remove_item(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
     struct removal *r = ctx;
-    KL_TRY(r->b->ops->remove(r->b, item->path, r->until, err));
+    KL_TRY(r->blob->ops->remove(r->blob, item->path, r->until, err));
     r->n++;
     return KL_OK;
 }
 
 enum kl_rc kl_blob_delete_prefix(
     struct kl_blob *b, const char *prefix, uint64_t *ret_deleted, const struct kl_deadline *until, struct kl_err *err) {
-    struct removal r = {.b = b, .until = until};
+    struct removal r = {.blob = b, .until = until};
     const struct kl_blob_visitor v = {remove_item, &r};
     enum kl_rc rc =
         prefix[0] ? check_path(prefix, true, err)

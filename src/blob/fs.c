@@ -68,7 +68,7 @@ static void marker_name(const char *mark, char ret[PART_BYTES]) {
 }
 
 static enum kl_rc open_base_unchecked(const struct kl_blob *b, int *ret, struct kl_err *err) {
-    *ret = open(b->c.base, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    *ret = open(b->config.base, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     return *ret >= 0 ? KL_OK : fail_errno(err, "cannot open the base directory");
 }
 
@@ -76,10 +76,10 @@ static enum kl_rc open_base_unchecked(const struct kl_blob *b, int *ret, struct 
 static enum kl_rc open_base(const struct kl_blob *b, int *ret, struct kl_err *err) {
     char name[PART_BYTES];
     enum kl_rc rc = open_base_unchecked(b, ret, err);
-    if (!b->c.marker || rc == KL_E_IO) {
+    if (!b->config.marker || rc == KL_E_IO) {
         return rc;
     }
-    marker_name(b->c.marker, name);
+    marker_name(b->config.marker, name);
     if (rc == KL_OK && faccessat(*ret, name, F_OK, AT_SYMLINK_NOFOLLOW) == 0) {
         return KL_OK;
     }
@@ -96,7 +96,7 @@ enum kl_rc kl_blob_create_marker(struct kl_blob *b, const char *mark, struct kl_
     static const char text[] = "Objects are written to this folder only while this file is in it.\n";
     char name[PART_BYTES];
     int base;
-    if (b->c.type != KL_BLOB_FILESYSTEM) {
+    if (b->config.type != KL_BLOB_FILESYSTEM) {
         return KL_OK;
     }
     KL_TRY(open_base_unchecked(b, &base, err));
@@ -439,7 +439,7 @@ static enum kl_rc fs_remove(struct kl_blob *b, const char *path, const struct kl
 /* ---- listing ---- */
 
 struct walk {
-    struct kl_blob *b;
+    struct kl_blob *blob;
     const struct kl_blob_visitor *visitor;
     const struct kl_deadline *until;
     struct kl_buf path; /* path of the current entry, not NUL-terminated */
@@ -499,7 +499,7 @@ static enum kl_rc walk_prefix(struct walk *w, const char *prefix, struct kl_err 
     int fd;
     /* the prefix's last path component, which is always empty because a prefix is empty or ends in '/' */
     const char *name;
-    enum kl_rc rc = open_parent(w->b, prefix, TO_REMOVE, &fd, &name, err);
+    enum kl_rc rc = open_parent(w->blob, prefix, TO_REMOVE, &fd, &name, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
@@ -512,7 +512,7 @@ static enum kl_rc walk_prefix(struct walk *w, const char *prefix, struct kl_err 
 
 static enum kl_rc fs_list(struct kl_blob *b, const char *prefix, const struct kl_blob_visitor *v,
     const struct kl_deadline *until, struct kl_err *err) {
-    struct walk w = {.b = b, .visitor = v, .until = until};
+    struct walk w = {.blob = b, .visitor = v, .until = until};
     return walk_prefix(&w, prefix, err);
 }
 

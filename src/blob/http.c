@@ -8,14 +8,14 @@
 #define TEXT_BYTES ((size_t)8 << 20) /* maximum size of a buffered response body, such as a listing page */
 
 struct exchange {
-    struct kl_blob__request *r;
-    struct kl_blob__response *a;
+    struct kl_blob__request *request;
+    struct kl_blob__response *response;
 };
 
 static enum kl_rc on_read(void *ctx, void *to, size_t n, uint64_t at, size_t *ret_n, struct kl_err *err) {
     const struct exchange *x = ctx;
-    ssize_t got = kl_blob__pread(&x->r->body, to, n, at);
-    if (got < 0 || (got == 0 && at < x->r->body.size)) {
+    ssize_t got = kl_blob__pread(&x->request->body, to, n, at);
+    if (got < 0 || (got == 0 && at < x->request->body.size)) {
         return kl_fail(err, KL_E_IO, "cannot read the file: %s", got < 0 ? strerror(errno) : "file was truncated");
     }
     *ret_n = (size_t)got;
@@ -24,13 +24,13 @@ static enum kl_rc on_read(void *ctx, void *to, size_t n, uint64_t at, size_t *re
 
 static enum kl_rc on_body(void *ctx, int status, struct kl_slice bytes, struct kl_err *err) {
     const struct exchange *x = ctx;
-    struct kl_buf *text = &x->a->text;
+    struct kl_buf *text = &x->response->text;
     if (status / 100 != 2) {
         kl_buf_slice(text, kl_slice_head(bytes, ERROR_TEXT_BYTES - text->len));
         return KL_OK;
     }
-    if (x->r->sink) {
-        return kl_blob__sink_write(x->r->sink, bytes, err);
+    if (x->request->sink) {
+        return kl_blob__sink_write(x->request->sink, bytes, err);
     }
     kl_buf_slice(text, bytes);
     return text->failed ? kl_fail(err, KL_E_IO, "the response is larger than %zu bytes", TEXT_BYTES) : KL_OK;
@@ -55,7 +55,7 @@ static void read_content_range(struct kl_blob__response *a, struct kl_slice v) {
 
 /* Stores the response headers that the backends use. */
 static void on_header(void *ctx, struct kl_slice name, struct kl_slice v) {
-    struct kl_blob__response *a = ((struct exchange *)ctx)->a;
+    struct kl_blob__response *a = ((struct exchange *)ctx)->response;
     uint64_t number;
     if (kl_slice_ieq_str(name, "etag")) {
         copy_value(a->etag, sizeof a->etag, v);
@@ -102,13 +102,13 @@ enum kl_rc kl_blob__exchange(struct kl_blob *b, struct kl_blob__request *r, stru
         .n_headers = r->n_headers,
         .body_bytes = r->body.size,
         .no_proxy = b->is_local,
-        .connect_timeout_ms = b->c.connect_timeout_ms,
-        .stall_timeout_ms = b->c.stall_timeout_ms,
+        .connect_timeout_ms = b->config.connect_timeout_ms,
+        .stall_timeout_ms = b->config.stall_timeout_ms,
         .until = until,
         .read = on_read,
         .header = on_header,
         .write = on_body,
-        .ctx = &(struct exchange){.r = r, .a = a}};
+        .ctx = &(struct exchange){.request = r, .response = a}};
     a->text.limit = TEXT_BYTES;
     return kl_fetch_send(b->web, &request, &a->status, err);
 }

@@ -130,7 +130,7 @@ struct kl_blob__ops {
 };
 struct kl_blob {
     const struct kl_blob__ops *ops;
-    struct kl_blob_config c; /* immutable copy of the configuration; its strings are in `arena` */
+    struct kl_blob_config config; /* immutable copy of the configuration; its strings are in `arena` */
     struct kl_arena arena;
     const char *bucket,
         *key_prefix;   /* key_prefix is the path within the bucket: either "" or a string that ends in '/' */

@@ -24,7 +24,7 @@ enum kl_rc kl_blob__fetch(struct kl_blob *b, const char *path, const struct kl_b
     struct kl_blob__sink *to, const struct kl_deadline *until, struct kl_err *err) {
     struct kl_blob__request r;
     struct kl_blob__response a;
-    const char *name = b->c.type == KL_BLOB_AZURE ? "x-ms-range" : "Range";
+    const char *name = b->config.type == KL_BLOB_AZURE ? "x-ms-range" : "Range";
     kl_blob__begin(b, &r, "GET", path);
     r.sink = to;
     if (range && range->length > 0) {
@@ -87,7 +87,7 @@ static const struct dialect {
       "Name", "Content-Length"};
 
 struct listing {
-    struct kl_blob *b;
+    struct kl_blob *blob;
     const struct dialect *d;
     const char *prefix; /* the listed prefix, including the store's key prefix */
     const struct kl_blob_visitor *visitor;
@@ -99,7 +99,7 @@ struct listing {
 static enum kl_rc visit_item(struct listing *l, struct kl_slice text, struct kl_err *err) {
     struct kl_blob_item item = {0};
     struct kl_arena arena;
-    size_t at_name = 0, at_bytes = 0, prefix_len = strlen(l->b->key_prefix);
+    size_t at_name = 0, at_bytes = 0, prefix_len = strlen(l->blob->key_prefix);
     kl_arena_init(&arena, 0);
     const char *name = kl_blob__xml_next(text, &at_name, l->d->name, &arena);
     const char *bytes = kl_blob__xml_next(text, &at_bytes, l->d->bytes, &arena);
@@ -136,7 +136,7 @@ static enum kl_rc visit_page(struct listing *l, struct kl_slice page, struct kl_
 static enum kl_rc next_page(struct listing *l, struct kl_err *err) {
     struct kl_blob__request r;
     struct kl_blob__response a;
-    kl_blob__begin(l->b, &r, "GET", NULL);
+    kl_blob__begin(l->blob, &r, "GET", NULL);
     for (size_t i = 0; i < KL_LEN(l->d->query) && l->d->query[i].name; i++) {
         kl_blob__query(&r, l->d->query[i].name, l->d->query[i].value);
     }
@@ -145,7 +145,7 @@ static enum kl_rc next_page(struct listing *l, struct kl_err *err) {
         kl_blob__query(&r, l->d->token, l->next.data);
     }
     kl_blob__response_init(&a);
-    enum kl_rc rc = kl_blob__send(l->b, &r, &a, l->until, err);
+    enum kl_rc rc = kl_blob__send(l->blob, &r, &a, l->until, err);
     if (rc == KL_OK) {
         rc = visit_page(l, kl_buf_view(&a.text), err);
     }
@@ -156,8 +156,8 @@ static enum kl_rc next_page(struct listing *l, struct kl_err *err) {
 enum kl_rc kl_blob__list_remote(struct kl_blob *b, const char *prefix, const struct kl_blob_visitor *v,
     const struct kl_deadline *until, struct kl_err *err) {
     kl_autofree char *full_prefix = kl_xprintf("%s%s", b->key_prefix, prefix);
-    struct listing l = {.b = b,
-        .d = b->c.type == KL_BLOB_AZURE ? &azure_dialect : &s3_dialect,
+    struct listing l = {.blob = b,
+        .d = b->config.type == KL_BLOB_AZURE ? &azure_dialect : &s3_dialect,
         .prefix = full_prefix,
         .visitor = v,
         .until = until};
@@ -172,5 +172,5 @@ enum kl_rc kl_blob__list_remote(struct kl_blob *b, const char *prefix, const str
 /* ---- uploads ---- */
 
 uint64_t kl_blob__part_bytes(const struct kl_blob *b, uint64_t size, uint64_t max) {
-    return KL_MAX(b->c.part_bytes, (size + max - 1) / max);
+    return KL_MAX(b->config.part_bytes, (size + max - 1) / max);
 }

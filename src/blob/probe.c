@@ -85,7 +85,7 @@ void kl_blob_run_probe(struct kl_blob *b, const struct kl_deadline *until, struc
     *ret = (struct kl_blob_probe){0};
     try_steps(b, until, ret);
     ret->latency_ms = (kl_clock_mono_ns() - start_ns) / 1000000;
-    if (b->c.type == KL_BLOB_FILESYSTEM && statvfs(b->c.base, &fs) == 0) {
+    if (b->config.type == KL_BLOB_FILESYSTEM && statvfs(b->config.base, &fs) == 0) {
         ret->space_known = true;
         ret->total_bytes = (uint64_t)fs.f_blocks * fs.f_frsize;
         ret->used_bytes = (uint64_t)(fs.f_blocks - fs.f_bfree) * fs.f_frsize;

@@ -52,7 +52,7 @@ static enum kl_rc check_address(
 
 /* Validates the base, "bucket/prefix/", and splits it into b->bucket and b->key_prefix. */
 static enum kl_rc split_base(struct kl_blob *b, struct kl_err *err) {
-    const char *base = b->c.base;
+    const char *base = b->config.base;
     size_t n = strcspn(base, "/"), len = strlen(base);
     if (len == 0) {
         return kl_fail(err, KL_E_INVALID_INPUT, "a remote storage needs a BUCKET");
@@ -80,27 +80,27 @@ static enum kl_rc split_base(struct kl_blob *b, struct kl_err *err) {
 }
 
 static const char *default_endpoint(struct kl_blob *b) {
-    switch (b->c.type) {
+    switch (b->config.type) {
     case KL_BLOB_GCS:
         return "https://storage.googleapis.com";
     case KL_BLOB_AZURE:
-        return kl_arena_printf(&b->arena, "https://%s.blob.core.windows.net", b->c.key_id);
+        return kl_arena_printf(&b->arena, "https://%s.blob.core.windows.net", b->config.key_id);
     default:
-        return kl_arena_printf(&b->arena, "https://s3.%s.amazonaws.com", b->c.region);
+        return kl_arena_printf(&b->arena, "https://s3.%s.amazonaws.com", b->config.region);
     }
 }
 
 /* Returns true if the bucket goes into the host name. AWS prefers that style, but its certificates do not cover bucket
  * names with dots. */
 static bool is_virtual(const struct kl_blob *b) {
-    return b->c.type == KL_BLOB_S3 && (b->c.virtual_host || (!b->c.endpoint && !strchr(b->bucket, '.')));
+    return b->config.type == KL_BLOB_S3 && (b->config.virtual_host || (!b->config.endpoint && !strchr(b->bucket, '.')));
 }
 
 /* Validates the endpoint and sets the store's host, origin and root path. */
 static enum kl_rc resolve_address(struct kl_blob *b, struct kl_err *err) {
-    const char *endpoint = b->c.endpoint ? b->c.endpoint : default_endpoint(b);
+    const char *endpoint = b->config.endpoint ? b->config.endpoint : default_endpoint(b);
     struct kl_slice host;
-    KL_TRY(check_address("\"endpoint\"", endpoint, b->c.allow_http, &host, err));
+    KL_TRY(check_address("\"endpoint\"", endpoint, b->config.allow_http, &host, err));
     const char *path = host.ptr + host.len;
     size_t path_len = strlen(path);
     while (path_len > 0 && path[path_len - 1] == '/') {
@@ -116,7 +116,7 @@ static enum kl_rc resolve_address(struct kl_blob *b, struct kl_err *err) {
 }
 
 static enum kl_rc check_credentials(const struct kl_blob *b, struct kl_err *err) {
-    const struct kl_blob_config *c = &b->c;
+    const struct kl_blob_config *c = &b->config;
     KL_TRY(check_text("the key id or account name", c->key_id, KEY_MAX, err));
     KL_TRY(check_text("the token", c->token, 8000, err));
     KL_TRY(check_text("\"region\"", c->region, 60, err));

@@ -11,7 +11,7 @@
 /* Adds a Content-MD5 header for GCS to verify. S3 needs none, because its signature covers the body. */
 static enum kl_rc add_md5(const struct kl_blob *b, struct kl_blob__request *r, struct kl_err *err) {
     char sum[80];
-    if (b->c.type == KL_BLOB_GCS) {
+    if (b->config.type == KL_BLOB_GCS) {
         KL_TRY(kl_blob__digest(&r->body, KL_BLOB__MD5, sum, err));
         kl_blob__header(r, "Content-MD5", "%s", sum);
     }
@@ -43,7 +43,7 @@ static enum kl_rc put_whole(struct kl_blob *b, const char *path, struct kl_blob_
 /* ---- multipart uploads ---- */
 
 struct upload {
-    struct kl_blob *b;
+    struct kl_blob *blob;
     const char *path, *id;
     struct kl_blob__source source;
     const struct kl_deadline *until;
@@ -55,10 +55,10 @@ static enum kl_rc begin_upload(struct upload *u, struct kl_err *err) {
     struct kl_blob__request r;
     struct kl_blob__response a;
     size_t at = 0;
-    kl_blob__begin(u->b, &r, "POST", u->path);
+    kl_blob__begin(u->blob, &r, "POST", u->path);
     kl_blob__query(&r, "uploads", "");
     kl_blob__response_init(&a);
-    enum kl_rc rc = kl_blob__send(u->b, &r, &a, u->until, err);
+    enum kl_rc rc = kl_blob__send(u->blob, &r, &a, u->until, err);
     if (rc == KL_OK) {
         u->id = kl_blob__xml_next(kl_buf_view(&a.text), &at, "UploadId", &u->arena);
         rc = u->id && u->id[0] ? KL_OK : kl_fail(err, KL_E_IO, "the object store did not return an upload id");
@@ -73,12 +73,12 @@ static enum kl_rc put_part(struct upload *u, unsigned number, uint64_t offset, u
     struct kl_blob__response a;
     char text[16];
     snprintf(text, sizeof text, "%u", number);
-    kl_blob__begin(u->b, &r, "PUT", u->path);
+    kl_blob__begin(u->blob, &r, "PUT", u->path);
     kl_blob__query(&r, "partNumber", text);
     kl_blob__query(&r, "uploadId", u->id);
     r.body = kl_blob__part(u->source, offset, size);
     kl_blob__response_init(&a);
-    enum kl_rc rc = send_body(u->b, &r, &a, u->until, err);
+    enum kl_rc rc = send_body(u->blob, &r, &a, u->until, err);
     if (rc == KL_OK && (!a.etag[0] || strpbrk(a.etag, "<&"))) {
         rc = kl_fail(err, KL_E_IO, "the object store did not return a valid ETag for a part");
     }
@@ -94,18 +94,18 @@ static enum kl_rc complete(struct upload *u, struct kl_err *err) {
     struct kl_blob__request r;
     struct kl_blob__response a;
     uint64_t size = 0;
-    kl_blob__begin(u->b, &r, "POST", u->path);
+    kl_blob__begin(u->blob, &r, "POST", u->path);
     kl_blob__query(&r, "uploadId", u->id);
     r.body = (struct kl_blob__source){.memory = kl_buf_view(&u->parts), .fd = -1, .size = u->parts.len};
     kl_blob__response_init(&a);
-    enum kl_rc rc = kl_blob__send(u->b, &r, &a, u->until, err);
+    enum kl_rc rc = kl_blob__send(u->blob, &r, &a, u->until, err);
     if (rc == KL_OK && a.text.len > 0 && memmem(a.text.data, a.text.len, "<Error>", 7)) {
         size_t at = 0;
         const char *code = kl_blob__xml_next(kl_buf_view(&a.text), &at, "Code", &u->arena);
         rc = kl_fail(err, KL_E_IO, "the object store could not complete the multipart upload: %.60s", code ? code : "");
     } else if (rc == KL_E_NOT_FOUND) {
         struct kl_err other;
-        bool done = kl_blob__head(u->b, u->path, &size, u->until, &other) == KL_OK;
+        bool done = kl_blob__head(u->blob, u->path, &size, u->until, &other) == KL_OK;
         rc = done && size == u->source.size ? KL_OK : rc;
     }
     kl_blob__response_deinit(&a);
@@ -119,17 +119,17 @@ static void abort_upload(struct upload *u) {
     struct kl_blob__response a;
     struct kl_err err;
     struct kl_deadline until = {.deadline_ns = kl_clock_mono_ns() + ABORT_MS * 1000000LL};
-    kl_blob__begin(u->b, &r, "DELETE", u->path);
+    kl_blob__begin(u->blob, &r, "DELETE", u->path);
     kl_blob__query(&r, "uploadId", u->id);
     kl_blob__response_init(&a);
-    if (kl_blob__send(u->b, &r, &a, &until, &err) != KL_OK) {
+    if (kl_blob__send(u->blob, &r, &a, &until, &err) != KL_OK) {
         kl_log_debug("blob", "cannot abort a multipart upload: %s", err.msg);
     }
     kl_blob__response_deinit(&a);
 }
 
 static enum kl_rc put_parts(struct upload *u, struct kl_err *err) {
-    uint64_t part = kl_blob__part_bytes(u->b, u->source.size, PARTS_MAX);
+    uint64_t part = kl_blob__part_bytes(u->blob, u->source.size, PARTS_MAX);
     unsigned number = 0;
     kl_buf_puts(&u->parts, "<CompleteMultipartUpload>");
     for (uint64_t at = 0; at < u->source.size; at += part) {
@@ -142,10 +142,10 @@ static enum kl_rc put_parts(struct upload *u, struct kl_err *err) {
 /* Uploads an object with one PUT or, if it exceeds part_bytes, as a multipart upload. */
 static enum kl_rc s3_put(struct kl_blob *b, const char *path, struct kl_blob__source s, const struct kl_deadline *until,
     struct kl_err *err) {
-    if (s.size <= b->c.part_bytes) {
+    if (s.size <= b->config.part_bytes) {
         return put_whole(b, path, s, until, err);
     }
-    struct upload u = {.b = b, .path = path, .source = s, .until = until};
+    struct upload u = {.blob = b, .path = path, .source = s, .until = until};
     kl_arena_init(&u.arena, 0);
     enum kl_rc rc = begin_upload(&u, err);
     if (rc == KL_OK) {
@@ -168,8 +168,8 @@ static enum kl_rc s3_copy(
     kl_percent_encode(&key, kl_slice_str(b->key_prefix), "/");
     kl_percent_encode(&key, kl_slice_str(from), "/");
     kl_blob__begin(b, &r, "PUT", to);
-    kl_blob__header(&r, b->c.type == KL_BLOB_GCS ? "x-goog-copy-source" : "x-amz-copy-source", "/%s/%.*s", b->bucket,
-        KL_FMT(kl_buf_view(&key)));
+    kl_blob__header(&r, b->config.type == KL_BLOB_GCS ? "x-goog-copy-source" : "x-amz-copy-source", "/%s/%.*s",
+        b->bucket, KL_FMT(kl_buf_view(&key)));
     kl_buf_deinit(&key);
 
     kl_blob__response_init(&a);

@@ -76,8 +76,8 @@ enum kl_rc kl_blob__prefix_error(
     const struct kl_blob *b, const char *doing, const char *object, enum kl_rc rc, struct kl_err *err) {
     static const char *const types[] = {"filesystem", "s3", "gcs", "azure"};
     if (rc != KL_OK && rc != KL_E_END) {
-        kl_err_prefix(err, "storage \"%s\" (%s, %.120s): cannot %s \"%.200s\"", b->c.name, types[b->c.type], b->c.base,
-            doing, object ? object : "");
+        kl_err_prefix(err, "storage \"%s\" (%s, %.120s): cannot %s \"%.200s\"", b->config.name, types[b->config.type],
+            b->config.base, doing, object ? object : "");
     }
     return rc;
 }
@@ -100,7 +100,7 @@ static void read_reason(
 
 /* Returns true if text from a response may contain a credential. A store, or an impostor, can echo the request. */
 static bool contains_secret(const struct kl_blob *b, const char *text) {
-    const char *const secrets[] = {b->c.key, b->c.token};
+    const char *const secrets[] = {b->config.key, b->config.token};
     for (size_t i = 0; i < KL_LEN(secrets); i++) {
         if (secrets[i] && secrets[i][0] && strstr(text, secrets[i])) {
             return true;
@@ -209,7 +209,7 @@ enum kl_rc kl_blob__send(struct kl_blob *b, struct kl_blob__request *r, struct k
         if (rc != KL_E_AGAIN) {
             break;
         }
-        if (attempt + 1 >= b->c.attempts) {
+        if (attempt + 1 >= b->config.attempts) {
             kl_err_prefix(err, "%u attempts failed; last error", attempt + 1);
             rc = err->rc = KL_E_IO;
             break;

@@ -23,9 +23,9 @@ static void put_json(struct kl_buf *out, const char *name, const char *value) {
 static void put_assertion(const struct kl_blob *b, int64_t now_s, struct kl_buf *out) {
     struct kl_buf claims = {0};
     kl_buf_putc(&claims, '{');
-    put_json(&claims, "iss", b->c.key_id);
+    put_json(&claims, "iss", b->config.key_id);
     put_json(&claims, "scope", SCOPE);
-    put_json(&claims, "aud", b->c.token_url);
+    put_json(&claims, "aud", b->config.token_url);
     kl_buf_printf(&claims, "\"iat\":%lld,\"exp\":%lld}", (long long)now_s, (long long)now_s + LIFE_S);
     kl_base64_encode(out, KL_S("{\"alg\":\"RS256\",\"typ\":\"JWT\"}"), true);
     kl_buf_putc(out, '.');
@@ -74,13 +74,13 @@ static enum kl_rc fetch_token(
     struct kl_buf assertion = {0}, body = {0};
     put_assertion(b, kl_clock_wall_us() / 1000000, &assertion);
     enum kl_rc rc = KL_OK;
-    if (!sign_assertion(b->c.key, &assertion)) {
+    if (!sign_assertion(b->config.key, &assertion)) {
         rc = kl_fail(err, KL_E_INVALID_INPUT, "the service account's private_key is not an RSA key in PEM format");
     } else {
         kl_buf_puts(&body, "grant_type=" GRANT "&assertion=");
         kl_buf_slice(&body, kl_buf_view(&assertion));
         kl_blob__begin(b, &r, "POST", NULL);
-        r.url = b->c.token_url;
+        r.url = b->config.token_url;
         kl_blob__header(&r, "Content-Type", "application/x-www-form-urlencoded");
         r.body.memory = kl_buf_view(&body);
         r.body.size = body.len;
@@ -89,7 +89,7 @@ static enum kl_rc fetch_token(
         if (rc == KL_OK) {
             rc = read_token(kl_buf_view(&a.text), ret, ret_life_s, err);
         } else {
-            kl_err_prefix(err, "cannot get a token for \"%.100s\"", b->c.key_id);
+            kl_err_prefix(err, "cannot get a token for \"%.100s\"", b->config.key_id);
         }
         kl_blob__response_deinit(&a);
     }

@@ -58,9 +58,9 @@ static void put_canonical(const struct kl_blob__request *r, struct kl_buf *out) 
 
 static void sign_text(const struct kl_blob *b, const char *day, const char *text, char out[80]) {
     char key[SHA_BYTES], start[256];
-    snprintf(start, sizeof start, "AWS4%s", b->c.key);
+    snprintf(start, sizeof start, "AWS4%s", b->config.key);
     hmac(kl_slice_str(start), day, key);
-    hmac(kl_slice(key, SHA_BYTES), b->c.region, key);
+    hmac(kl_slice(key, SHA_BYTES), b->config.region, key);
     hmac(kl_slice(key, SHA_BYTES), "s3", key);
     hmac(kl_slice(key, SHA_BYTES), "aws4_request", key);
     hmac(kl_slice(key, SHA_BYTES), text, key);
@@ -81,8 +81,8 @@ enum kl_rc kl_blob__s3_sign_at(struct kl_blob *b, struct kl_blob__request *r, in
     kl_blob__header(r, "host", "%s", b->host);
     kl_blob__header(r, "x-amz-content-sha256", "%s", sum);
     kl_blob__header(r, "x-amz-date", "%s", stamp);
-    if (b->c.token) {
-        kl_blob__header(r, "x-amz-security-token", "%s", b->c.token);
+    if (b->config.token) {
+        kl_blob__header(r, "x-amz-security-token", "%s", b->config.token);
     }
     struct kl_buf text = {0};
     put_canonical(r, &text);
@@ -91,7 +91,7 @@ enum kl_rc kl_blob__s3_sign_at(struct kl_blob *b, struct kl_blob__request *r, in
                                 : kl_blob__digest(&canonical, KL_BLOB__SHA256, sum, err);
     if (rc == KL_OK) {
         kl_buf_clear(&text);
-        kl_buf_printf(&text, "AWS4-HMAC-SHA256\n%s\n%s/%s/s3/aws4_request\n%s", stamp, day, b->c.region, sum);
+        kl_buf_printf(&text, "AWS4-HMAC-SHA256\n%s\n%s/%s/s3/aws4_request\n%s", stamp, day, b->config.region, sum);
         kl_buf_u8(&text, 0);
         sign_text(b, day, text.data, signature);
         kl_buf_clear(&text);
@@ -99,7 +99,7 @@ enum kl_rc kl_blob__s3_sign_at(struct kl_blob *b, struct kl_blob__request *r, in
         kl_blob__header(r, "Authorization",
             "AWS4-HMAC-SHA256 Credential=%s/%s/%s/s3/aws4_request, SignedHeaders=%.*s, "
             "Signature=%s",
-            b->c.key_id, day, b->c.region, KL_FMT(kl_buf_view(&text)), signature);
+            b->config.key_id, day, b->config.region, KL_FMT(kl_buf_view(&text)), signature);
     }
     kl_buf_deinit(&text);
     return rc;

@@ -294,8 +294,8 @@ void kl_catalog__table_encode(struct kl_buf *out, const struct kl_table *t) {
 /* ---- decoding tables ---- */
 
 struct decoder {
-    struct kl_reader r;
-    struct kl_table *t;
+    struct kl_reader reader;
+    struct kl_table *table;
     struct kl_arena *arena; /* points to t->arena */
     uint8_t format;         /* format version of the record being decoded */
     bool has_keys, has_triggers;
@@ -306,9 +306,9 @@ struct decoder {
 };
 
 static const char *decode_text(struct decoder *d, size_t max) {
-    struct kl_slice s = kl_read_lstr(&d->r);
-    if (d->r.failed || s.len > max || (s.len && memchr(s.ptr, 0, s.len))) {
-        d->r.failed = true;
+    struct kl_slice s = kl_read_lstr(&d->reader);
+    if (d->reader.failed || s.len > max || (s.len && memchr(s.ptr, 0, s.len))) {
+        d->reader.failed = true;
         return NULL;
     }
     struct kl_slice copy = kl_arena_dup(d->arena, s);
@@ -321,9 +321,9 @@ static const char *decode_text(struct decoder *d, size_t max) {
 #define COUNTER_MAX (UINT32_MAX / 2)
 
 static uint64_t decode_number(struct decoder *d, uint64_t min, uint64_t max) {
-    uint64_t v = kl_read_varint(&d->r);
+    uint64_t v = kl_read_varint(&d->reader);
     if (v < min || v > max) {
-        d->r.failed = true;
+        d->reader.failed = true;
         return min;
     }
     return v;
@@ -344,7 +344,7 @@ static bool type_valid(struct kl_type t) {
  * stored. */
 static bool column_type_valid(const struct decoder *d, struct kl_type t) {
     bool interval = t.id == KL_T_INTERVAL && !t.precision && !t.scale && !t.dim;
-    return type_valid(t) || (d->t->type == KL_TABLE_VIEW && interval);
+    return type_valid(t) || (d->table->type == KL_TABLE_VIEW && interval);
 }
 
 /* Decodes the parameters of a sequence and derives its name. Returns false if they are invalid. */
@@ -353,18 +353,18 @@ static bool decode_sequence(struct decoder *d, struct kl_column *c) {
     int64_t *numbers[] = {&s->start, &s->step, &s->min, &s->max, &s->first, &s->since_us};
     s->kind = (enum kl_sequence_kind)decode_number(d, 0, KL_SEQUENCE_STANDALONE);
     for (size_t i = 0; i < KL_LEN(numbers); i++) {
-        *numbers[i] = (int64_t)kl_read_le64(&d->r);
+        *numbers[i] = (int64_t)kl_read_le64(&d->reader);
     }
-    const char *name = d->t->name;
+    const char *name = d->table->name;
     if (s->kind == KL_SEQUENCE_STANDALONE) {
         s->owner_column = (uint32_t)decode_number(d, 0, UINT32_MAX);
         s->owner = decode_text(d, 64);
     } else {
-        name = kl_catalog__compose_name(d->t->name, kl_slice_str(c->name), "seq", 0, d->arena);
+        name = kl_catalog__compose_name(d->table->name, kl_slice_str(c->name), "seq", 0, d->arena);
     }
     d->full = d->full || !name;
     c->def.value = kl_val_text(kl_slice_str(name ? name : ""));
-    return kl_type_is_integer(c->type.id) && s->step > 0 && kl_table_is_stored(d->t);
+    return kl_type_is_integer(c->type.id) && s->step > 0 && kl_table_is_stored(d->table);
 }
 
 /* Decodes the definition of a column that is new or changed in this version. Returns false on failure. */
@@ -372,19 +372,19 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
     c->nullable = flags & COLUMN_NULLABLE;
     c->ordinal = (uint16_t)decode_number(d, 1, UINT16_MAX);
     c->name = decode_text(d, 64);
-    c->type.id = kl_read_u8(&d->r);
-    c->type.precision = kl_read_u8(&d->r);
-    c->type.scale = kl_read_u8(&d->r);
-    c->type.dim = kl_read_le16(&d->r);
-    c->pk_pos = kl_read_u8(&d->r);
-    uint8_t kind = kl_read_u8(&d->r);
-    if (d->r.failed || d->full || !column_type_valid(d, c->type) || c->name[0] == 0 || kind > KL_DEFAULT_NEXTVAL ||
+    c->type.id = kl_read_u8(&d->reader);
+    c->type.precision = kl_read_u8(&d->reader);
+    c->type.scale = kl_read_u8(&d->reader);
+    c->type.dim = kl_read_le16(&d->reader);
+    c->pk_pos = kl_read_u8(&d->reader);
+    uint8_t kind = kl_read_u8(&d->reader);
+    if (d->reader.failed || d->full || !column_type_valid(d, c->type) || c->name[0] == 0 || kind > KL_DEFAULT_NEXTVAL ||
         c->pk_pos > KL_PK_COLS_MAX || (c->pk_pos && c->nullable)) {
         return false;
     }
     c->def.kind = (enum kl_default_kind)kind;
     c->def.value = kl_val_null(c->type.id);
-    if (kind == KL_DEFAULT_LITERAL && !decode_value(&d->r, c->type, d->arena, &c->def.value)) {
+    if (kind == KL_DEFAULT_LITERAL && !decode_value(&d->reader, c->type, d->arena, &c->def.value)) {
         return false;
     }
     if (kind == KL_DEFAULT_EXPR || kind == KL_DEFAULT_NEXTVAL) {
@@ -392,7 +392,7 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
         c->def.value = kl_val_text(kl_slice_str(text ? text : ""));
     }
     if ((kind == KL_DEFAULT_SEQUENCE && !decode_sequence(d, c)) ||
-        !decode_value(&d->r, c->type, d->arena, &c->missing)) {
+        !decode_value(&d->reader, c->type, d->arena, &c->missing)) {
         return false;
     }
     if (flags & COLUMN_COMMENT) {
@@ -406,19 +406,19 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
     }
     if (flags & COLUMN_ENUM) {
         struct kl_enum *e = KL_ARENA_NEW(d->arena, struct kl_enum);
-        enum kl_rc rc = e ? kl_catalog__enum_decode(&d->r, d->arena, e) : KL_E_TOO_LARGE;
+        enum kl_rc rc = e ? kl_catalog__enum_decode(&d->reader, d->arena, e) : KL_E_TOO_LARGE;
         d->full = d->full || rc == KL_E_TOO_LARGE;
-        d->r.failed = d->r.failed || rc != KL_OK || c->type.id != KL_T_TEXT;
+        d->reader.failed = d->reader.failed || rc != KL_OK || c->type.id != KL_T_TEXT;
         c->declared.enum_type = e;
     }
-    return !d->r.failed && !d->full && kl_catalog__declared_valid(&c->declared, c->type);
+    return !d->reader.failed && !d->full && kl_catalog__declared_valid(&c->declared, c->type);
 }
 
 /* Returns the slot for column `i` of version `v`, or NULL if the arena is exhausted. Consecutive versions share one
  * array as long as they only append columns, so that hundreds of ADD COLUMN do not cost quadratic time and memory. */
 static struct kl_column *column_slot(struct decoder *d, struct kl_table_version *v, size_t i) {
     if (v->cols != d->cols || i != d->n_cols || i == d->capacity) {
-        size_t capacity = v == d->t->versions ? v->n_cols : v->n_cols + v->n_cols / 2 + 4;
+        size_t capacity = v == d->table->versions ? v->n_cols : v->n_cols + v->n_cols / 2 + 4;
         struct kl_column *own = KL_ARENA_ARRAY(d->arena, struct kl_column, capacity);
         if (!own) {
             d->full = true;
@@ -439,9 +439,9 @@ static struct kl_column *column_slot(struct decoder *d, struct kl_table_version 
 static bool decode_column(
     struct decoder *d, struct kl_table_version *v, const struct kl_table_version *before, size_t i, size_t *at) {
     uint32_t id = (uint32_t)decode_number(d, 1, UINT32_MAX);
-    uint8_t flags = kl_read_u8(&d->r);
+    uint8_t flags = kl_read_u8(&d->reader);
     const struct kl_column *old = find_column_by_id(before, id, at);
-    bool same = flags == COLUMN_UNCHANGED && old && !d->r.failed;
+    bool same = flags == COLUMN_UNCHANGED && old && !d->reader.failed;
     if (same && old == &v->cols[i]) {
         return true;
     }
@@ -459,7 +459,7 @@ static bool decode_column(
 }
 
 static bool build_layout(struct decoder *d, struct kl_table_version *v) {
-    if (d->t->type == KL_TABLE_VIEW) {
+    if (d->table->type == KL_TABLE_VIEW) {
         return true; /* a view stores no rows, so it needs no row layout */
     }
     struct kl_layout_col *cols = KL_ARENA_ARRAY(d->arena, struct kl_layout_col, v->n_cols);
@@ -478,9 +478,9 @@ static bool build_layout(struct decoder *d, struct kl_table_version *v) {
  * failure. */
 static bool decode_version(struct decoder *d, struct kl_table_version *v, const struct kl_table_version *before) {
     v->version = (uint32_t)decode_number(d, 1, COUNTER_MAX);
-    v->created_us = (int64_t)kl_read_le64(&d->r);
+    v->created_us = (int64_t)kl_read_le64(&d->reader);
     size_t n = (size_t)decode_number(d, 1, KL_ROW_MAX_COLS);
-    if (d->r.failed || (before && v->version != before->version + 1)) {
+    if (d->reader.failed || (before && v->version != before->version + 1)) {
         return false;
     }
     v->cols = before ? before->cols : NULL;
@@ -488,7 +488,7 @@ static bool decode_version(struct decoder *d, struct kl_table_version *v, const 
     size_t max_unchanged = before ? KL_MIN(n, before->n_cols) : 0;
     size_t n_unchanged = d->format == FORMAT ? (size_t)decode_number(d, 0, max_unchanged) : 0;
     size_t at = n_unchanged;
-    if (d->r.failed) {
+    if (d->reader.failed) {
         return false;
     }
     for (size_t i = n_unchanged; i < n; i++) {
@@ -496,7 +496,7 @@ static bool decode_version(struct decoder *d, struct kl_table_version *v, const 
             return false;
         }
         const struct kl_column *c = &v->cols[i];
-        if (c->id >= d->t->next_column_id || c->ordinal >= d->t->next_ordinal) {
+        if (c->id >= d->table->next_column_id || c->ordinal >= d->table->next_ordinal) {
             return false;
         }
         if (i && (c->id <= c[-1].id || c->ordinal <= c[-1].ordinal)) {
@@ -509,7 +509,7 @@ static bool decode_version(struct decoder *d, struct kl_table_version *v, const 
 /* Builds v->from_current, which maps each current column to its index in the schema version `v`. Column IDs ascend in
  * both versions, so a single pass suffices. */
 static bool map_from_current(struct decoder *d, struct kl_table_version *v) {
-    const struct kl_table *t = d->t;
+    const struct kl_table *t = d->table;
     v->from_current = kl_arena_alloc(d->arena, t->n_cols * sizeof(*v->from_current));
     if (!v->from_current) {
         d->full = true;
@@ -541,7 +541,7 @@ static void mark_recast(struct kl_table *t) {
 /* Builds t->pk from the key positions of the columns. Returns false if the positions have duplicates or gaps, or if the
  * arena is exhausted. */
 static bool map_primary_key(struct decoder *d) {
-    struct kl_table *t = d->t;
+    struct kl_table *t = d->table;
     uint16_t at[KL_PK_COLS_MAX];
     unsigned seen = 0;
     for (size_t i = 0; i < t->n_cols; i++) {
@@ -571,21 +571,21 @@ static bool map_primary_key(struct decoder *d) {
 /* Decodes the table's access level, flags and options. Returns false if they are invalid for the table's type, or on
  * any other failure. */
 static bool decode_options(struct decoder *d) {
-    struct kl_table_options *o = &d->t->options;
-    uint8_t access = kl_read_u8(&d->r), flags = kl_read_u8(&d->r);
+    struct kl_table_options *o = &d->table->options;
+    uint8_t access = kl_read_u8(&d->reader), flags = kl_read_u8(&d->reader);
     bool has_quotas = access & ACCESS_HAS_QUOTAS;
     access &= (uint8_t)~ACCESS_HAS_QUOTAS;
     o->access = (enum kl_access)access;
     o->use_user_storage = flags & TABLE_USER_STORAGE;
     o->shared_scope = flags & TABLE_SHARED_SCOPE;
-    o->ttl_seconds = kl_read_le32(&d->r);
-    o->max_buffer = kl_read_le32(&d->r);
-    o->flush_rows = kl_read_le32(&d->r);
-    o->flush_interval_s = kl_read_le32(&d->r);
-    o->deleted_retention_hours = kl_read_le32(&d->r);
+    o->ttl_seconds = kl_read_le32(&d->reader);
+    o->max_buffer = kl_read_le32(&d->reader);
+    o->flush_rows = kl_read_le32(&d->reader);
+    o->flush_interval_s = kl_read_le32(&d->reader);
+    o->deleted_retention_hours = kl_read_le32(&d->reader);
     o->storage_id = decode_text(d, 128);
     if (flags & TABLE_COMMENT) {
-        d->t->comment = decode_text(d, KL_CATALOG_RECORD_MAX);
+        d->table->comment = decode_text(d, KL_CATALOG_RECORD_MAX);
     }
     if (flags & TABLE_OWNER) {
         o->owner_column = (uint32_t)decode_number(d, 1, UINT32_MAX);
@@ -593,41 +593,42 @@ static bool decode_options(struct decoder *d) {
     }
     d->has_keys = flags & TABLE_KEYS;
     d->has_triggers = flags & TABLE_TRIGGERS;
-    d->t->has_pk_name = flags & TABLE_KEY_NAME;
-    d->t->pk_name = d->t->has_pk_name ? decode_text(d, 64)
-                                      : kl_catalog__compose_name(d->t->name, KL_SLICE_NONE, "pkey", 0, d->arena);
-    d->full = d->full || (!d->t->pk_name && !d->r.failed);
+    d->table->has_pk_name = flags & TABLE_KEY_NAME;
+    d->table->pk_name = d->table->has_pk_name
+                            ? decode_text(d, 64)
+                            : kl_catalog__compose_name(d->table->name, KL_SLICE_NONE, "pkey", 0, d->arena);
+    d->full = d->full || (!d->table->pk_name && !d->reader.failed);
     o->history_seconds = flags & TABLE_HISTORY ? (uint32_t)decode_number(d, 1, UINT32_MAX) : 0;
     if (has_quotas) {
         for (enum kl_period p = 0; p < KL_PERIODS; p++) {
             o->quotas.writes[p] = (uint32_t)decode_number(d, 0, UINT32_MAX);
         }
-        o->quotas.bytes = decode_number(d, 0, d->t->type == KL_TABLE_USER ? INT64_MAX : 0);
+        o->quotas.bytes = decode_number(d, 0, d->table->type == KL_TABLE_USER ? INT64_MAX : 0);
         o->quotas.bytes_since = (uint32_t)decode_number(d, 0, UINT32_MAX);
-        d->r.failed |= !kl_quotas_any(&o->quotas) || !kl_table_is_stored(d->t);
+        d->reader.failed |= !kl_quotas_any(&o->quotas) || !kl_table_is_stored(d->table);
     }
-    unsigned known = (kl_table_is_stored(d->t) ? TABLE_HISTORY | TABLE_TRIGGERS : 0) | TABLE_USER_STORAGE |
+    unsigned known = (kl_table_is_stored(d->table) ? TABLE_HISTORY | TABLE_TRIGGERS : 0) | TABLE_USER_STORAGE |
                      TABLE_KEY_NAME | TABLE_KEYS | TABLE_COMMENT |
-                     (d->t->type == KL_TABLE_STREAM ? TABLE_SHARED_SCOPE : 0) |
-                     (d->t->type == KL_TABLE_SHARED ? TABLE_OWNER : 0);
-    return !d->r.failed && !d->full && access >= KL_ACCESS_PUBLIC && access <= KL_ACCESS_DBA && !(flags & ~known);
+                     (d->table->type == KL_TABLE_STREAM ? TABLE_SHARED_SCOPE : 0) |
+                     (d->table->type == KL_TABLE_SHARED ? TABLE_OWNER : 0);
+    return !d->reader.failed && !d->full && access >= KL_ACCESS_PUBLIC && access <= KL_ACCESS_DBA && !(flags & ~known);
 }
 
 /* Decodes the part of the record that precedes the schema versions. Returns false on failure. */
 static bool decode_head(struct decoder *d) {
-    struct kl_table *t = d->t;
-    d->format = kl_read_u8(&d->r);
+    struct kl_table *t = d->table;
+    d->format = kl_read_u8(&d->reader);
     if (d->format == 0 || d->format > FORMAT) {
         return false;
     }
-    uint8_t type = kl_read_u8(&d->r);
+    uint8_t type = kl_read_u8(&d->reader);
     t->type = (enum kl_table_type)type;
     uint8_t last = d->format >= FORMAT_INDEXES ? KL_TABLE_VIEW : KL_TABLE_SYSTEM;
     t->ns = decode_text(d, 64);
     t->name = decode_text(d, 64);
-    t->created_us = (int64_t)kl_read_le64(&d->r);
-    t->updated_us = (int64_t)kl_read_le64(&d->r);
-    if (d->r.failed || d->full || type < KL_TABLE_USER || type > last || !t->ns[0] || !t->name[0] ||
+    t->created_us = (int64_t)kl_read_le64(&d->reader);
+    t->updated_us = (int64_t)kl_read_le64(&d->reader);
+    if (d->reader.failed || d->full || type < KL_TABLE_USER || type > last || !t->ns[0] || !t->name[0] ||
         !decode_options(d)) {
         return false;
     }
@@ -637,7 +638,7 @@ static bool decode_head(struct decoder *d) {
     const char *qualified = kl_arena_printf(d->arena, "%s.%s", t->ns, t->name);
     d->full = d->full || !qualified;
     t->qualified = kl_slice_str(qualified);
-    return !d->r.failed && !d->full;
+    return !d->reader.failed && !d->full;
 }
 
 /* Sets x->cols to the positions of the indexed columns in the current version. Returns false if a column is missing. */
@@ -655,57 +656,57 @@ static bool map_index_columns(const struct kl_table *t, struct kl_index *x) {
 
 /* Decodes and validates one index. Returns false on failure. */
 static bool decode_index(struct decoder *d, struct kl_index *x) {
-    x->id = kl_read_le32(&d->r);
+    x->id = kl_read_le32(&d->reader);
     x->name = decode_text(d, 64);
-    uint8_t flags = kl_read_u8(&d->r), state = kl_read_u8(&d->r);
+    uint8_t flags = kl_read_u8(&d->reader), state = kl_read_u8(&d->reader);
     x->unique = flags & INDEX_UNIQUE;
     x->constraint = flags & INDEX_CONSTRAINT;
     x->state = (enum kl_index_state)state;
-    x->created_us = (int64_t)kl_read_le64(&d->r);
+    x->created_us = (int64_t)kl_read_le64(&d->reader);
     x->n_cols = (size_t)decode_number(d, 1, KL_INDEX_COLS_MAX);
     for (size_t i = 0; i < x->n_cols; i++) {
         x->column_ids[i] = (uint32_t)decode_number(d, 1, UINT32_MAX);
     }
     x->method = flags & INDEX_METHOD ? (enum kl_index_method)decode_number(d, KL_INDEX_TEXT, KL_INDEX_HNSW) : 0;
     x->options = flags & INDEX_METHOD ? decode_text(d, INDEX_OPTIONS_MAX) : "";
-    return !d->r.failed && !d->full && x->id != 0 && x->id < KL_SYS_TABLE_BASE && x->name[0] != 0 &&
+    return !d->reader.failed && !d->full && x->id != 0 && x->id < KL_SYS_TABLE_BASE && x->name[0] != 0 &&
            flags <= (INDEX_UNIQUE | INDEX_CONSTRAINT | INDEX_METHOD) && state >= KL_INDEX_BUILDING &&
-           state <= KL_INDEX_READY && map_index_columns(d->t, x);
+           state <= KL_INDEX_READY && map_index_columns(d->table, x);
 }
 
 static bool decode_indexes(struct decoder *d) {
     size_t n = (size_t)decode_number(d, 0, KL_INDEXES_MAX);
-    d->t->indexes = KL_ARENA_ARRAY(d->arena, struct kl_index, n + 1);
-    if (!d->t->indexes) {
+    d->table->indexes = KL_ARENA_ARRAY(d->arena, struct kl_index, n + 1);
+    if (!d->table->indexes) {
         d->full = true;
         return false;
     }
     for (size_t i = 0; i < n; i++) {
-        if (!decode_index(d, &d->t->indexes[i])) {
+        if (!decode_index(d, &d->table->indexes[i])) {
             return false;
         }
     }
-    d->t->n_indexes = n;
+    d->table->n_indexes = n;
     return true;
 }
 
 /* Decodes the table's CHECK constraints. Returns false on failure. */
 static bool decode_checks(struct decoder *d) {
     size_t n = (size_t)decode_number(d, 0, KL_CATALOG_CHECKS_MAX);
-    d->t->checks = KL_ARENA_ARRAY(d->arena, struct kl_check, n + 1);
-    if (!d->t->checks) {
+    d->table->checks = KL_ARENA_ARRAY(d->arena, struct kl_check, n + 1);
+    if (!d->table->checks) {
         d->full = true;
         return false;
     }
     for (size_t i = 0; i < n; i++) {
-        struct kl_check *c = &d->t->checks[i];
+        struct kl_check *c = &d->table->checks[i];
         c->name = decode_text(d, 64);
         c->expr = decode_text(d, KL_CATALOG_CHECK_MAX);
-        if (d->r.failed || d->full || !c->name[0] || !c->expr[0]) {
+        if (d->reader.failed || d->full || !c->name[0] || !c->expr[0]) {
             return false;
         }
     }
-    d->t->n_checks = n;
+    d->table->n_checks = n;
     return true;
 }
 
@@ -714,9 +715,9 @@ static bool decode_policies(struct decoder *d) {
     unsigned security = (unsigned)decode_number(d, 0, KL_ROW_SECURITY_DISABLED | ROW_SECURITY_FORCED | HAS_PRIVILEGES);
     bool has_privileges = security & HAS_PRIVILEGES;
     security &= ~(unsigned)HAS_PRIVILEGES;
-    d->t->options.row_security = (enum kl_row_security)(security & ~(unsigned)ROW_SECURITY_FORCED);
-    d->t->options.force_row_security = security & ROW_SECURITY_FORCED;
-    if (d->t->options.row_security > KL_ROW_SECURITY_DISABLED) {
+    d->table->options.row_security = (enum kl_row_security)(security & ~(unsigned)ROW_SECURITY_FORCED);
+    d->table->options.force_row_security = security & ROW_SECURITY_FORCED;
+    if (d->table->options.row_security > KL_ROW_SECURITY_DISABLED) {
         return false;
     }
     size_t n = (size_t)decode_number(d, security == KL_ROW_SECURITY_UNSET && !has_privileges, KL_POLICIES_MAX);
@@ -725,22 +726,22 @@ static bool decode_policies(struct decoder *d) {
     for (size_t i = 0; list && i < n; i++) {
         struct kl_policy *p = &list[i];
         p->name = decode_text(d, KL_CATALOG_POLICY_NAME_MAX);
-        p->commands = kl_read_u8(&d->r);
+        p->commands = kl_read_u8(&d->reader);
         p->roles = (uint8_t)decode_number(d, 1, KL_POLICY_TO_PUBLIC);
         p->restrictive = decode_number(d, 0, 1);
         p->using = decode_text(d, KL_CATALOG_CHECK_MAX);
         p->check = decode_text(d, KL_CATALOG_CHECK_MAX);
-        if (d->r.failed || d->full || !p->name[0] || !kl_policy_command_name(p->commands)) {
+        if (d->reader.failed || d->full || !p->name[0] || !kl_policy_command_name(p->commands)) {
             return false;
         }
     }
-    d->t->policies = list;
-    d->t->n_policies = n;
-    enum kl_rc rc = has_privileges ? kl_catalog__privileges_decode(&d->r, d->t) : KL_OK;
+    d->table->policies = list;
+    d->table->n_policies = n;
+    enum kl_rc rc = has_privileges ? kl_catalog__privileges_decode(&d->reader, d->table) : KL_OK;
     d->full = d->full || rc == KL_E_TOO_LARGE;
-    bool is_allowed =
-        kl_table_is_shared(d->t) || ((d->t->type == KL_TABLE_USER || n == 0) && security == KL_ROW_SECURITY_UNSET);
-    return !d->r.failed && !d->full && is_allowed && rc == KL_OK;
+    bool is_allowed = kl_table_is_shared(d->table) ||
+                      ((d->table->type == KL_TABLE_USER || n == 0) && security == KL_ROW_SECURITY_UNSET);
+    return !d->reader.failed && !d->full && is_allowed && rc == KL_OK;
 }
 
 /* Decodes the sections that follow the schema versions, which exist since format 2. Returns false on failure. */
@@ -751,29 +752,29 @@ static bool decode_rest(struct decoder *d) {
     if (!decode_indexes(d) || !decode_checks(d)) {
         return false;
     }
-    enum kl_rc rc = d->has_keys ? kl_catalog__foreign_keys_decode(&d->r, d->t) : KL_OK;
+    enum kl_rc rc = d->has_keys ? kl_catalog__foreign_keys_decode(&d->reader, d->table) : KL_OK;
     if (rc == KL_OK && d->has_triggers) {
-        rc = kl_catalog__triggers_decode(&d->r, d->t);
+        rc = kl_catalog__triggers_decode(&d->reader, d->table);
     }
     d->full = d->full || rc == KL_E_TOO_LARGE;
-    d->r.failed = d->r.failed || rc != KL_OK;
-    if (d->t->type == KL_TABLE_VIEW) {
-        d->t->view_sql = decode_text(d, KL_CATALOG_RECORD_MAX);
-        d->t->view_ns = decode_text(d, 64);
+    d->reader.failed = d->reader.failed || rc != KL_OK;
+    if (d->table->type == KL_TABLE_VIEW) {
+        d->table->view_sql = decode_text(d, KL_CATALOG_RECORD_MAX);
+        d->table->view_ns = decode_text(d, 64);
     }
-    return !d->r.failed && !d->full && (d->r.ptr == d->r.end || decode_policies(d));
+    return !d->reader.failed && !d->full && (d->reader.ptr == d->reader.end || decode_policies(d));
 }
 
 /* Decodes a complete record into d->t, and computes the derived fields. Returns false on failure, with d->full set if
  * the arena is exhausted. */
 static bool decode_table(struct decoder *d) {
-    struct kl_table *t = d->t;
+    struct kl_table *t = d->table;
     if (!decode_head(d)) {
         return false;
     }
     size_t n = (size_t)decode_number(d, 1, KL_TABLE_VERSIONS_MAX);
     /* Each version takes more than ten bytes, so this check prevents a corrupt count from causing a huge allocation. */
-    if (d->r.failed || n > (size_t)(d->r.end - d->r.ptr) / 10) {
+    if (d->reader.failed || n > (size_t)(d->reader.end - d->reader.ptr) / 10) {
         return false;
     }
     t->versions = KL_ARENA_ARRAY(d->arena, struct kl_table_version, n);
@@ -802,7 +803,7 @@ static bool decode_table(struct decoder *d) {
     }
     mark_recast(t);
     return (t->options.owner_column == 0 || kl_table_owner_col(t) >= 0) && map_primary_key(d) && decode_rest(d) &&
-           d->r.ptr == d->r.end;
+           d->reader.ptr == d->reader.end;
 }
 
 enum kl_rc kl_catalog__table_decode(uint32_t id, struct kl_slice rec, struct kl_table **ret, struct kl_err *err) {
@@ -810,8 +811,8 @@ enum kl_rc kl_catalog__table_decode(uint32_t id, struct kl_slice rec, struct kl_
     atomic_init(&t->refs, 1);
     t->id = id;
     kl_arena_init(&t->arena, MEMORY_MAX);
-    struct decoder d = {.t = t, .arena = &t->arena};
-    kl_reader_init(&d.r, rec);
+    struct decoder d = {.table = t, .arena = &t->arena};
+    kl_reader_init(&d.reader, rec);
     if (decode_table(&d)) {
         *ret = t;
         return KL_OK;

@@ -25,7 +25,7 @@ static void print_banner(struct kl_cli *cli) {
 
 static bool run_subscribe(struct kl_cli *cli) {
     struct kl_buf line = {0};
-    kl_buf_printf(&line, "\\subscribe %s", cli->o.subscribe);
+    kl_buf_printf(&line, "\\subscribe %s", cli->options.subscribe);
     bool ok = kl_cli__run_command(cli, kl_buf_view(&line));
     kl_buf_deinit(&line);
     return ok;
@@ -33,8 +33,8 @@ static bool run_subscribe(struct kl_cli *cli) {
 
 static bool run_cluster(struct kl_cli *cli) {
     struct kl_buf words = {0};
-    for (size_t i = 1; i < cli->o.n_cluster; i++) {
-        kl_buf_printf(&words, "%s%s", i > 1 ? " " : "", cli->o.cluster[i]);
+    for (size_t i = 1; i < cli->options.n_cluster; i++) {
+        kl_buf_printf(&words, "%s%s", i > 1 ? " " : "", cli->options.cluster[i]);
     }
     bool ok = kl_cli__cluster(cli, kl_buf_view(&words));
     kl_buf_deinit(&words);
@@ -44,9 +44,10 @@ static bool run_cluster(struct kl_cli *cli) {
 /* Runs the --command and --file options in command-line order, and stops at the first failure. */
 static bool run_commands_and_files(struct kl_cli *cli) {
     bool ok = true;
-    for (size_t i = 0; ok && !cli->quit && i < cli->o.n_runs; i++) {
-        const char *text = cli->o.runs[i].text;
-        ok = cli->o.runs[i].is_file ? kl_cli__run_file(cli, text) : kl_cli__run_text(cli, kl_slice_str(text), NULL);
+    for (size_t i = 0; ok && !cli->quit && i < cli->options.n_runs; i++) {
+        const char *text = cli->options.runs[i].text;
+        ok = cli->options.runs[i].is_file ? kl_cli__run_file(cli, text)
+                                          : kl_cli__run_text(cli, kl_slice_str(text), NULL);
     }
     return ok;
 }
@@ -71,7 +72,7 @@ static int run(struct kl_cli *cli) {
         kl_cli__report_error(cli, &err);
         return kl_cli__interrupted() ? EXIT_INTERRUPTED : 1;
     }
-    const char **user = user_option(&cli->o);
+    const char **user = user_option(&cli->options);
     if (user != NULL) {
         *user = user_id = kl_cli__user_id(cli, *user);
         if (user_id == NULL) {
@@ -79,29 +80,29 @@ static int run(struct kl_cli *cli) {
         }
     }
     bool ok;
-    if (cli->o.types.wanted) {
+    if (cli->options.types.wanted) {
         ok = kl_cli__types(cli);
-    } else if (cli->o.copy.mode == KL_COPY_IMPORT) {
-        ok = kl_cli__import(cli, &cli->o.copy);
-    } else if (cli->o.copy.mode == KL_COPY_EXPORT) {
-        ok = kl_cli__export(cli, &cli->o.copy);
-    } else if (cli->o.copy.mode == KL_COPY_DUMP) {
-        ok = kl_cli__dump(cli, cli->o.copy.table, cli->o.types.output);
-    } else if (cli->o.ui) {
+    } else if (cli->options.copy.mode == KL_COPY_IMPORT) {
+        ok = kl_cli__import(cli, &cli->options.copy);
+    } else if (cli->options.copy.mode == KL_COPY_EXPORT) {
+        ok = kl_cli__export(cli, &cli->options.copy);
+    } else if (cli->options.copy.mode == KL_COPY_DUMP) {
+        ok = kl_cli__dump(cli, cli->options.copy.table, cli->options.types.output);
+    } else if (cli->options.ui) {
         ok = kl_cli__ui(cli);
-    } else if (cli->o.agent.wanted) {
+    } else if (cli->options.agent.wanted) {
         ok = kl_cli__token(cli);
-    } else if (cli->o.users.command != KL_USERS_NOTHING) {
+    } else if (cli->options.users.command != KL_USERS_NOTHING) {
         ok = kl_cli__users(cli);
-    } else if (cli->o.mcp) {
+    } else if (cli->options.mcp) {
         ok = kl_cli__mcp(cli);
-    } else if (cli->o.n_cluster > 0) {
+    } else if (cli->options.n_cluster > 0) {
         ok = run_cluster(cli);
-    } else if (cli->o.subscribe != NULL) {
+    } else if (cli->options.subscribe != NULL) {
         ok = run_subscribe(cli);
-    } else if (cli->o.consume != NULL) {
+    } else if (cli->options.consume != NULL) {
         ok = kl_cli__consume(cli);
-    } else if (cli->o.n_runs > 0) {
+    } else if (cli->options.n_runs > 0) {
         ok = run_commands_and_files(cli);
     } else if (!isatty(STDIN_FILENO) || !isatty(STDOUT_FILENO)) {
         ok = kl_cli__run_file(cli, "-");
@@ -129,18 +130,18 @@ int kl_cli_main(int argc, char **argv) {
     if (strcmp(nl_langinfo(CODESET), "UTF-8") != 0) {
         setlocale(LC_CTYPE, "C.UTF-8");
     }
-    if (kl_cli__options_parse(argc, argv, &cli.o, &err) != KL_OK) {
+    if (kl_cli__options_parse(argc, argv, &cli.options, &err) != KL_OK) {
         fprintf(stderr, "kalam: %s\nTry \"kalam --help\" for more information.\n", err.msg);
         return EXIT_USAGE;
     }
-    if (cli.o.help || cli.o.version) {
-        int n = cli.o.help ? fputs(kl_cli__usage, stdout) : printf("kalam %s\n", KL_VERSION);
+    if (cli.options.help || cli.options.version) {
+        int n = cli.options.help ? fputs(kl_cli__usage, stdout) : printf("kalam %s\n", KL_VERSION);
         return n < 0 || fflush(stdout) != 0;
     }
     const char *no_color = getenv("NO_COLOR"), *term = getenv("TERM");
-    cli.color =
-        isatty(STDOUT_FILENO) && !cli.o.no_color && !(no_color && no_color[0]) && !(term && strcmp(term, "dumb") == 0);
-    cli.format = cli.o.format;
+    cli.color = isatty(STDOUT_FILENO) && !cli.options.no_color && !(no_color && no_color[0]) &&
+                !(term && strcmp(term, "dumb") == 0);
+    cli.format = cli.options.format;
     int code = run(&cli);
     kl_client_free(cli.client);
     kl_cli__words_invalidate(&cli);

@@ -221,7 +221,7 @@ static bool info(struct kl_cli *cli) {
     const char *login = "access token";
     if (cli->local_token) {
         login = "local root token";
-    } else if (cli->o.user != NULL) {
+    } else if (cli->options.user != NULL) {
         login = "password";
     }
     kl_buf_printf(&out, "Login      %s\n", login);

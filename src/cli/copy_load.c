@@ -31,7 +31,7 @@ struct part {
 };
 
 struct kl_load {
-    struct kl_load_options o;
+    struct kl_load_options options;
     struct kl_client *client;
     pthread_t thread;
     struct part parts[2], *filling; /* `filling` is the batch that the calling thread is filling */
@@ -56,9 +56,9 @@ static bool renew(struct kl_client *client, void *ctx) {
     struct kl_load *l = ctx;
     struct kl_reply reply = {0};
     pthread_mutex_lock(&l->main_lock);
-    bool ok = kl_cli__query(l->o.cli, KL_S("SELECT 1"), &reply, NULL) == KL_OK && !reply.failed;
+    bool ok = kl_cli__query(l->options.cli, KL_S("SELECT 1"), &reply, NULL) == KL_OK && !reply.failed;
     kl_reply_deinit(&reply);
-    kl_client_share_token(l->o.cli->client, client);
+    kl_client_share_token(l->options.cli->client, client);
     pthread_mutex_unlock(&l->main_lock);
     return ok;
 }
@@ -95,9 +95,9 @@ static bool is_busy(const struct kl_reply *reply) {
  * if the import has an idempotency key. */
 static enum kl_rc send_with_retry(
     struct kl_load *l, const struct part *p, struct kl_slice rows, struct kl_reply *ret, struct kl_err *err) {
-    const struct kl_copy_request request = {.sql = kl_slice_str(l->o.sql),
-        .namespace_id = l->o.cli->namespace_id,
-        .key = l->o.id,
+    const struct kl_copy_request request = {.sql = kl_slice_str(l->options.sql),
+        .namespace_id = l->options.cli->namespace_id,
+        .key = l->options.id,
         .rows_before = p->first,
         .percent = p->percent,
         .rows = rows};
@@ -105,7 +105,7 @@ static enum kl_rc send_with_retry(
     for (int wait = 50;; wait = KL_MIN(wait * 2, 1000)) {
         enum kl_rc rc = kl_client_copy(l->client, &request, ret, err);
         bool lost = rc == KL_E_IO || (rc == KL_OK && is_unknown(ret));
-        bool again = lost ? l->o.id != NULL : rc == KL_OK && is_busy(ret);
+        bool again = lost ? l->options.id != NULL : rc == KL_OK && is_busy(ret);
         if (!again || kl_clock_mono_ms() >= deadline || has_failed(l) || !kl_cli__sleep(wait)) {
             return rc;
         }
@@ -116,7 +116,7 @@ static enum kl_rc send_with_retry(
 void kl_load_reject(struct kl_load *l, uint64_t line, struct kl_slice raw, const char *reason) {
     struct kl_err err;
     pthread_mutex_lock(&l->lock);
-    l->o.on_reject(l->o.ctx, line, raw, reason);
+    l->options.on_reject(l->options.ctx, line, raw, reason);
     bool enough = ++l->n_rejected == KL_LOAD_REJECTED_MAX;
     pthread_mutex_unlock(&l->lock);
     if (enough) {
@@ -132,7 +132,7 @@ static void apply_response(struct kl_load *l, const struct part *p, const struct
     pthread_mutex_lock(&l->lock);
     /* If the import has an idempotency key, the server reports the total number of rows so far instead of the number in
      * this batch. */
-    l->done = l->o.id != NULL ? done : l->done + done;
+    l->done = l->options.id != NULL ? done : l->done + done;
     pthread_mutex_unlock(&l->lock);
     json_array_foreach(json_object_get(json_array_get(reply->results, 1), "rows"), i, rejected) {
         uint64_t row = 0;
@@ -153,8 +153,8 @@ static enum kl_rc handle_failed_request(
     struct kl_reply reply = {0};
     struct kl_err ignored;
     kl_fail(err, KL_E_EXEC, "%s", failure->message);
-    if (l->o.id != NULL && failure->http_status == 400 && send_with_retry(l, p, KL_S(""), &reply, &ignored) == KL_OK &&
-        !reply.failed) {
+    if (l->options.id != NULL && failure->http_status == 400 &&
+        send_with_retry(l, p, KL_S(""), &reply, &ignored) == KL_OK && !reply.failed) {
         apply_response(l, p, &reply);
     }
     kl_reply_deinit(&reply);
@@ -201,7 +201,7 @@ static void *run_sender(void *arg) {
 
 struct kl_load *kl_load_start(const struct kl_load_options *options) {
     struct kl_load *l = kl_xcalloc(1, sizeof(*l));
-    l->o = *options;
+    l->options = *options;
     pthread_mutex_init(&l->lock, NULL);
     pthread_mutex_init(&l->main_lock, NULL);
     pthread_cond_init(&l->changed, NULL);
@@ -225,7 +225,7 @@ static enum kl_rc submit_batch(struct kl_load *l, struct kl_err *err) {
     }
     enum kl_rc rc = l->rc;
     if (rc == KL_OK) {
-        full->percent = kl_copy__percent(l->o.file);
+        full->percent = kl_copy__percent(l->options.file);
         l->sent = full;
         l->filling = next;
         l->part_bytes = KL_MIN(l->part_bytes * 2, PART_MAX);

@@ -382,7 +382,7 @@ static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
         "SELECT namespace_id, table_name, table_type FROM system.tables ORDER BY created_at, table_name", &d->tables,
         err));
     KL_TRY(kl_dump__query(d->cli, "SELECT * FROM system.topics ORDER BY created_at, topic_id", &d->topics, err));
-    if (d->cli->o.copy.postgres) {
+    if (d->cli->options.copy.postgres) {
         return kl_dump__postgres(d, err);
     }
     kl_buf_printf(&d->out, "-- kalam dump%s%s: restore with \"kalam -f FILE\" on an empty server\n",

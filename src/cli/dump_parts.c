@@ -27,7 +27,8 @@ bool kl_dump__includes(const struct kl_dump *d, const char *space) {
 }
 
 void kl_dump__name(const struct kl_dump *d, const char *space, const char *name, struct kl_buf *out) {
-    kl_name_to_sql(kl_slice_str(d->cli->o.copy.postgres && strcmp(space, "default") == 0 ? "public" : space), out);
+    kl_name_to_sql(
+        kl_slice_str(d->cli->options.copy.postgres && strcmp(space, "default") == 0 ? "public" : space), out);
     kl_buf_putc(out, '.');
     kl_name_to_sql(kl_slice_str(name), out);
 }
@@ -83,8 +84,8 @@ enum kl_rc kl_dump__namespaces(struct kl_dump *d, struct kl_err *err) {
         }
         n++;
         if (strcmp(name, "default") != 0) { /* the default namespace exists on every server */
-            kl_buf_puts(
-                &d->out, d->cli->o.copy.postgres ? "CREATE SCHEMA IF NOT EXISTS " : "CREATE NAMESPACE IF NOT EXISTS ");
+            kl_buf_puts(&d->out,
+                d->cli->options.copy.postgres ? "CREATE SCHEMA IF NOT EXISTS " : "CREATE NAMESPACE IF NOT EXISTS ");
             kl_name_to_sql(kl_slice_str(name), &d->out);
             kl_buf_puts(&d->out, ";\n");
         }
@@ -131,7 +132,7 @@ static enum kl_rc put_position(struct kl_dump *d, struct kl_slice name, const ch
     json_t *row;
     KL_DUMP_EACH_ROW(&reply, i, row) {
         const char *value = kl_dump__text(&reply, row, "last_value"), *called = kl_dump__text(&reply, row, "is_called");
-        if (d->cli->o.copy.postgres) {
+        if (d->cli->options.copy.postgres) {
             kl_buf_printf(&d->out,
                 "SELECT setval('%.*s', %s, %s) FROM %.*s WHERE (last_value, is_called) < (%s, %s);\n", KL_FMT(name),
                 value, called, KL_FMT(name), value, called);
@@ -153,7 +154,7 @@ static enum kl_rc put_sequence(struct kl_dump *d, const struct kl_reply *list, c
     kl_dump__name(d, space, kl_dump__text(list, row, "sequence_name"), &text);
     struct kl_slice name = kl_buf_view(&text);
     kl_buf_printf(&d->out, "\nCREATE SEQUENCE %.*s %s%s;\n", KL_FMT(name), kl_dump__text(list, row, "options"),
-        per_user && !d->cli->o.copy.postgres ? " PER USER" : "");
+        per_user && !d->cli->options.copy.postgres ? " PER USER" : "");
     if (owner[0] != '\0') {
         kl_buf_printf(&d->deferred, "ALTER SEQUENCE %.*s OWNED BY ", KL_FMT(name));
         kl_dump__name(d, space, owner, &d->deferred);

@@ -11,7 +11,7 @@
 
 struct export {
     struct kl_source source; /* row source for the Parquet writer */
-    const struct kl_copy_options *o;
+    const struct kl_copy_options *options;
     struct kl_copy_pages pages;
     FILE *file;
     gzFile gz; /* used instead of `file` if the file name ends with .gz */
@@ -45,7 +45,7 @@ static bool starts_with_word(struct kl_slice text, const char *word) {
  * reference. */
 static enum kl_rc open_rows(struct export *x, struct kl_err *err) {
     struct kl_copy_pages *p = &x->pages;
-    struct kl_slice text = kl_slice_trim(kl_slice_str(x->o->table));
+    struct kl_slice text = kl_slice_trim(kl_slice_str(x->options->table));
     if (text.len > 2 && text.ptr[0] == '(' && text.ptr[text.len - 1] == ')') {
         text = kl_slice_trim(kl_slice(text.ptr + 1, text.len - 2));
     }
@@ -66,9 +66,9 @@ static enum kl_rc open_rows(struct export *x, struct kl_err *err) {
 
 /* Appends a row as a line of CSV, TSV or PostgreSQL's text format. */
 static void put_line(struct export *x, const json_t *row, char delimiter) {
-    bool plain = x->o->format == KL_COPY_TEXT;
+    bool plain = x->options->format == KL_COPY_TEXT;
     const char *default_null = plain ? "\\N" : "";
-    const char *null_text = x->o->null_text != NULL ? x->o->null_text : default_null;
+    const char *null_text = x->options->null_text != NULL ? x->options->null_text : default_null;
     struct kl_buf text;
     kl_buf_init(&text, 4 * KL_COPY_ROW_MAX);
     for (size_t i = 0; i < x->pages.columns.n; i++) {
@@ -117,7 +117,7 @@ static void put_json_cell(struct kl_buf *out, const json_t *cell, struct kl_type
 }
 
 static void put_object(struct export *x, const json_t *row) {
-    bool lines = x->o->format == KL_COPY_JSONL;
+    bool lines = x->options->format == KL_COPY_JSONL;
     if (!lines) {
         kl_buf_puts(&x->out, x->pages.n_rows == 1 ? "[\n" : ",\n");
     }
@@ -147,15 +147,15 @@ static enum kl_rc flush(struct export *x, const char *path, struct kl_err *err) 
 
 /* Writes the header line, if any, and all rows in a text or JSON format. `path` is used only in error messages. */
 static enum kl_rc write_text_rows(struct export *x, const char *path, struct kl_err *err) {
-    enum kl_copy_format format = x->o->format;
+    enum kl_copy_format format = x->options->format;
     bool lines = format != KL_COPY_JSON && format != KL_COPY_JSONL;
-    char delimiter = x->o->delimiter;
+    char delimiter = x->options->delimiter;
     if (delimiter == '\0') {
         delimiter = format == KL_COPY_CSV ? ',' : '\t';
     }
     const json_t *row;
     enum kl_rc rc;
-    for (size_t i = 0; lines && !x->o->no_header && i < x->pages.columns.n; i++) {
+    for (size_t i = 0; lines && !x->options->no_header && i < x->pages.columns.n; i++) {
         kl_cli__csv_value(&x->out, kl_slice_str(x->pages.columns.all[i].name), delimiter, "");
         kl_buf_putc(&x->out, i + 1 < x->pages.columns.n ? delimiter : '\n');
     }
@@ -169,7 +169,7 @@ static enum kl_rc write_text_rows(struct export *x, const char *path, struct kl_
             KL_TRY(flush(x, path, err));
         }
     }
-    if (rc == KL_E_END && x->o->format == KL_COPY_JSON) {
+    if (rc == KL_E_END && x->options->format == KL_COPY_JSON) {
         kl_buf_puts(&x->out, x->pages.n_rows > 0 ? "\n]\n" : "[]\n");
     }
     return rc == KL_E_END ? flush(x, path, err) : rc;
@@ -221,9 +221,9 @@ static enum kl_rc write_parquet(struct export *x, const char *path, struct kl_er
 
 /* Writes the export to a temporary file, compressed with gzip if the name of the target file ends with .gz. */
 static enum kl_rc write_to(struct export *x, const char *temp_path, struct kl_err *err) {
-    const char *path = x->o->file, *dot = strrchr(path, '.');
+    const char *path = x->options->file, *dot = strrchr(path, '.');
     bool compress_output = dot != NULL && strcasecmp(dot, ".gz") == 0;
-    if (x->o->format == KL_COPY_PARQUET) {
+    if (x->options->format == KL_COPY_PARQUET) {
         return compress_output ? kl_fail(err, KL_E_INVALID_INPUT,
                                      "Parquet files are already compressed; remove \".gz\" from the file name")
                                : write_parquet(x, temp_path, err);
@@ -241,7 +241,7 @@ static enum kl_rc write_to(struct export *x, const char *temp_path, struct kl_er
 /* Writes the export to standard output or to the target file. A file is written under a temporary name and then
  * renamed, so that it appears only when it is complete. */
 static enum kl_rc write_file(struct export *x, struct kl_err *err) {
-    const char *path = x->o->file;
+    const char *path = x->options->file;
     if (strcmp(path, "-") == 0) {
         x->file = stdout;
         KL_TRY(write_text_rows(x, "standard output", err));
@@ -260,7 +260,7 @@ static enum kl_rc write_file(struct export *x, struct kl_err *err) {
 }
 
 bool kl_cli__export(struct kl_cli *cli, const struct kl_copy_options *o) {
-    struct export x = {.o = o, .pages = {.cli = cli, .owner = o->owner}};
+    struct export x = {.options = o, .pages = {.cli = cli, .owner = o->owner}};
     struct kl_err err = {0};
     kl_arena_init(&x.arena, 4 * KL_COPY_ROW_MAX);
     kl_buf_init(&x.out, (size_t)1 << 30);

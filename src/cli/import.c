@@ -17,7 +17,7 @@
 
 struct import {
     struct kl_cli *cli;
-    const struct kl_copy_options *o;
+    const struct kl_copy_options *options;
     struct kl_copy_file file;
     struct kl_copy_reader reader;
     struct kl_copy_columns names;   /* columns of the file */
@@ -37,7 +37,9 @@ struct import {
     int64_t started_ms, drawn_ms;
 };
 
-static bool is_json(const struct import *m) { return m->o->format == KL_COPY_JSON || m->o->format == KL_COPY_JSONL; }
+static bool is_json(const struct import *m) {
+    return m->options->format == KL_COPY_JSON || m->options->format == KL_COPY_JSONL;
+}
 
 /* ---- mapping to an existing table ---- */
 
@@ -122,15 +124,15 @@ static enum kl_rc create_table(struct import *m, struct kl_err *err) {
     }
     kl_buf_printf(&sql, "CREATE TABLE %.*s (", KL_FMT(m->table));
     put_columns(&m->columns, &sql);
-    kl_buf_printf(&sql, "\n) WITH (TYPE = '%s')", strcmp(m->o->create, "user") == 0 ? "USER" : "SHARED");
+    kl_buf_printf(&sql, "\n) WITH (TYPE = '%s')", strcmp(m->options->create, "user") == 0 ? "USER" : "SHARED");
     fprintf(stderr, "%.*s;\n", KL_FMT(kl_buf_view(&sql)));
     bool can_prompt = isatty(STDIN_FILENO) && isatty(STDERR_FILENO);
-    if (!m->o->yes && !can_prompt) {
+    if (!m->options->yes && !can_prompt) {
         kl_buf_deinit(&sql);
         return kl_fail(err, KL_E_INVALID_INPUT,
             "cannot prompt for confirmation without a terminal; use --yes to create the table");
     }
-    if (!m->o->yes && !kl_cli__confirm("Create this table?", true)) {
+    if (!m->options->yes && !kl_cli__confirm("Create this table?", true)) {
         kl_buf_deinit(&sql);
         return kl_fail(err, KL_E_CANCELLED, "nothing was imported");
     }
@@ -147,7 +149,7 @@ static enum kl_rc create_table(struct import *m, struct kl_err *err) {
 static enum kl_rc read_sample(struct import *m, struct kl_err *err) {
     struct kl_copy_input *in = &m->file.in;
     bool json = is_json(m);
-    size_t start = in->at, max_rows = m->o->create != NULL ? SIZE_MAX : SAMPLE_ROWS;
+    size_t start = in->at, max_rows = m->options->create != NULL ? SIZE_MAX : SAMPLE_ROWS;
     uint64_t line = in->line;
     enum kl_rc rc = KL_OK;
     in->keep = true;
@@ -207,14 +209,14 @@ static enum kl_rc read_header(struct import *m, struct kl_err *err) {
  * file. */
 static enum kl_rc read_parquet_names(struct import *m, struct kl_err *err) {
     const struct kl_copy_parquet to = {.columns = &m->names};
-    m->parquet = kl_xstrdup(m->o->file);
-    if (strcmp(m->o->file, "-") == 0 || kl_url_is_web(m->o->file)) { /* Parquet needs a seekable file */
+    m->parquet = kl_xstrdup(m->options->file);
+    if (strcmp(m->options->file, "-") == 0 || kl_url_is_web(m->options->file)) { /* Parquet needs a seekable file */
         free(m->parquet);
         m->parquet = NULL;
-        KL_TRY(kl_copy__spool(m->o->file, &m->spool_fd, err));
+        KL_TRY(kl_copy__spool(m->options->file, &m->spool_fd, err));
         m->parquet = kl_xprintf("/proc/self/fd/%d", m->spool_fd);
     }
-    m->file = (struct kl_copy_file){.in.name = m->o->file, .fd = -1, .size = -1};
+    m->file = (struct kl_copy_file){.in.name = m->options->file, .fd = -1, .size = -1};
     KL_TRY(kl_copy__parquet_read(m->parquet, &to, err));
     for (size_t i = 0; i < m->names.n; i++) {
         kl_buf_puts(&m->header, i > 0 ? "," : "");
@@ -226,23 +228,24 @@ static enum kl_rc read_parquet_names(struct import *m, struct kl_err *err) {
 
 /* Opens the input and determines the names and types of its columns, in m->names. */
 static enum kl_rc read_names(struct import *m, const struct kl_copy_columns *table, struct kl_err *err) {
-    if (m->o->format == KL_COPY_PARQUET) {
+    if (m->options->format == KL_COPY_PARQUET) {
         return read_parquet_names(m, err);
     }
     const char *encoding = NULL;
-    if (m->o->encoding != NULL) {
-        KL_TRY(kl_copy_encoding(kl_slice_str(m->o->encoding), &encoding, err));
+    if (m->options->encoding != NULL) {
+        KL_TRY(kl_copy_encoding(kl_slice_str(m->options->encoding), &encoding, err));
     }
-    if (m->o->data.ptr != NULL) {
-        m->file = (struct kl_copy_file){.fd = -1, .size = (int64_t)m->o->data.len};
-        kl_copy_open_text(m->o->data, m->o->script != NULL ? m->o->script : "standard input", m->o->line, &m->file.in);
+    if (m->options->data.ptr != NULL) {
+        m->file = (struct kl_copy_file){.fd = -1, .size = (int64_t)m->options->data.len};
+        kl_copy_open_text(m->options->data, m->options->script != NULL ? m->options->script : "standard input",
+            m->options->line, &m->file.in);
     } else {
-        KL_TRY(kl_copy__open(m->o->file, encoding, &m->file, err));
+        KL_TRY(kl_copy__open(m->options->file, encoding, &m->file, err));
     }
-    m->reader.delimiter = m->o->delimiter != '\0' ? m->o->delimiter : m->reader.delimiter;
-    m->reader.null_text = m->o->null_text != NULL ? m->o->null_text : m->reader.null_text;
+    m->reader.delimiter = m->options->delimiter != '\0' ? m->options->delimiter : m->reader.delimiter;
+    m->reader.null_text = m->options->null_text != NULL ? m->options->null_text : m->reader.null_text;
     m->reader.names = &m->names;
-    if (!is_json(m) && m->o->no_header) {
+    if (!is_json(m) && m->options->no_header) {
         KL_TRY(set_names_without_header(m, table, err));
     } else if (!is_json(m)) {
         KL_TRY(read_header(m, err));
@@ -256,11 +259,11 @@ static enum kl_rc find_columns(struct import *m, const struct kl_copy_columns *t
     if (found) {
         return match(m, table, err);
     }
-    if (m->o->create != NULL && m->names.n == 0) {
+    if (m->options->create != NULL && m->names.n == 0) {
         return kl_fail(
             err, KL_E_INVALID_INPUT, "cannot create a table from %s, because it has no rows", m->file.in.name);
     }
-    if (m->o->create != NULL) {
+    if (m->options->create != NULL) {
         return create_table(m, err);
     }
     kl_fail(err, KL_E_NOT_FOUND, "table \"%.*s\" does not exist", KL_FMT(m->table));
@@ -273,11 +276,11 @@ static enum kl_rc prepare(struct import *m, struct kl_err *err) {
     struct kl_copy_columns table = {0};
     struct kl_slice rest;
     bool found = false;
-    KL_TRY(kl_copy__table_parse(kl_slice_str(m->o->table), &m->table, &m->names, &rest, err));
+    KL_TRY(kl_copy__table_parse(kl_slice_str(m->options->table), &m->table, &m->names, &rest, err));
     if (rest.len > 0) {
         return kl_fail(err, KL_E_INVALID_INPUT, "unexpected text after the table name: \"%.*s\"", KL_FMT(rest));
     }
-    enum kl_rc rc = kl_copy__read_table(m->cli, m->o->owner, m->table, &table, &found, err);
+    enum kl_rc rc = kl_copy__read_table(m->cli, m->options->owner, m->table, &table, &found, err);
     rc = rc == KL_OK ? find_columns(m, &table, found, err) : rc;
     kl_copy_columns_free(&table);
     return rc;
@@ -333,7 +336,7 @@ static void reject(void *ctx, uint64_t line, struct kl_slice raw, const char *re
 /* Returns true if --create has inferred the column types from a sample of rows, and one of these types could round a
  * value outside the sample. */
 static bool checks_digits(const struct import *m) {
-    for (size_t i = 0; m->o->create != NULL && m->o->format != KL_COPY_PARQUET && i < m->columns.n; i++) {
+    for (size_t i = 0; m->options->create != NULL && m->options->format != KL_COPY_PARQUET && i < m->columns.n; i++) {
         uint8_t type = m->columns.all[i].type.id;
         if (type == KL_T_DOUBLE || type == KL_T_TIMESTAMP || type == KL_T_DATETIME) {
             return true;
@@ -376,7 +379,7 @@ static enum kl_rc import_rows(struct import *m, struct kl_err *err) {
     const struct kl_copy_parquet to = {.row = import_row, .ctx = m};
     struct kl_copy_row row;
     enum kl_rc rc = KL_OK;
-    if (m->o->format == KL_COPY_PARQUET) {
+    if (m->options->format == KL_COPY_PARQUET) {
         return kl_copy__parquet_read(m->parquet, &to, err);
     }
     m->reader.names = &m->columns;
@@ -396,7 +399,7 @@ static enum kl_rc on_idle(void *ctx, struct kl_err *err) {
 
 static void put_options(const struct import *m, struct kl_buf *sql) {
     static const char *const names[] = {"csv", "csv", "json", "jsonl", "csv", "text"};
-    kl_buf_printf(sql, " WITH (FORMAT %s, REJECT_LIMIT %d", names[m->o->format], KL_LOAD_REJECTED_MAX);
+    kl_buf_printf(sql, " WITH (FORMAT %s, REJECT_LIMIT %d", names[m->options->format], KL_LOAD_REJECTED_MAX);
     if (!is_json(m)) {
         char delimiter = m->reader.delimiter != '\0' ? m->reader.delimiter : ',';
         kl_buf_puts(sql, ", DELIMITER ");
@@ -404,14 +407,14 @@ static void put_options(const struct import *m, struct kl_buf *sql) {
         kl_buf_puts(sql, ", NULL ");
         kl_text_to_sql(kl_slice_str(m->reader.null_text), sql);
     }
-    kl_buf_puts(sql, m->o->skip_existing ? ", ON_CONFLICT ignore)" : ")");
+    kl_buf_puts(sql, m->options->skip_existing ? ", ON_CONFLICT ignore)" : ")");
 }
 
 /* Appends the NUL-terminated COPY statement for the import, wrapped in EXECUTE AS USER if --as is set. */
 static void put_statement(const struct import *m, struct kl_buf *sql) {
-    if (m->o->owner != NULL) {
+    if (m->options->owner != NULL) {
         kl_buf_puts(sql, "EXECUTE AS USER ");
-        kl_text_to_sql(kl_slice_str(m->o->owner), sql);
+        kl_text_to_sql(kl_slice_str(m->options->owner), sql);
         kl_buf_puts(sql, " (");
     }
     kl_buf_printf(sql, "COPY %.*s (", KL_FMT(m->table));
@@ -422,7 +425,7 @@ static void put_statement(const struct import *m, struct kl_buf *sql) {
     }
     kl_buf_puts(sql, ") FROM STDIN");
     put_options(m, sql);
-    kl_buf_puts(sql, m->o->owner != NULL ? ")" : "");
+    kl_buf_puts(sql, m->options->owner != NULL ? ")" : "");
     kl_buf_putc(sql, '\0');
 }
 
@@ -483,7 +486,7 @@ static void print_summary(struct import *m, uint64_t rows, enum kl_rc rc, struct
     }
     struct kl_buf out = {0};
     kl_buf_printf(&out, "Imported %llu rows into %.*s", (unsigned long long)rows, KL_FMT(m->table));
-    if (m->o->skip_existing && m->o->resume == NULL) {
+    if (m->options->skip_existing && m->options->resume == NULL) {
         kl_buf_printf(&out, ", %llu already existed", (unsigned long long)(m->n_read - m->n_rejected - rows));
     }
     kl_buf_printf(&out, " (%.1f s, %.0f rows/s)\n", seconds, (double)m->n_read / KL_MAX(seconds, 0.001));
@@ -521,7 +524,7 @@ static char *rejected_path(const struct kl_copy_options *o) {
 }
 
 bool kl_cli__import(struct kl_cli *cli, const struct kl_copy_options *o) {
-    struct import m = {.cli = cli, .o = o, .file.fd = -1, .spool_fd = -1, .terminal = isatty(STDERR_FILENO)};
+    struct import m = {.cli = cli, .options = o, .file.fd = -1, .spool_fd = -1, .terminal = isatty(STDERR_FILENO)};
     struct kl_err err = {0};
     uint64_t rows = 0;
     snprintf(m.id, sizeof(m.id), "%s", o->resume != NULL ? o->resume : "");

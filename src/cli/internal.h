@@ -226,7 +226,7 @@ struct kl_cli_source {
 struct kl_words; /* cache of names for tab completion, defined in complete.c */
 
 struct kl_cli {
-    struct kl_cli_options o;
+    struct kl_cli_options options;
     struct kl_client *client;
     bool interactive, color, timing, local_token, quit;
     bool no_pager;    /* set by \pager off */
@@ -364,7 +364,8 @@ bool kl_cli__watch(struct kl_cli *cli, const char *sql, const char *id, json_t *
 /* ---- topic.c: reading topics ---- */
 /* Runs \tail, which prints the latest messages of a topic and then follows it. Returns false on failure. */
 bool kl_cli__tail(struct kl_cli *cli, struct kl_slice topic);
-bool kl_cli__consume(struct kl_cli *cli); /* Runs --consume with the options in cli->o. Returns false on failure. */
+bool kl_cli__consume(
+    struct kl_cli *cli); /* Runs --consume with the options in cli->options. Returns false on failure. */
 
 /* ---- types.c: generation of type definitions ---- */
 /* Runs `kalam types`. Returns false after reporting an error. */

@@ -56,10 +56,11 @@ static bool is_plain_address(const char *url) {
 static enum kl_rc start_authorization(struct kl_cli *cli, const struct login *l, int listener, struct kl_err *err) {
     struct kl_client_response response;
     struct kl_buf body = {0};
-    kl_msg_put_authorize_request(&body, &(struct kl_msg_authorize_request){.provider = kl_slice_str(cli->o.provider),
-                                            .redirect_uri = kl_slice_str(l->redirect_uri),
-                                            .state = kl_slice_str(l->state),
-                                            .code_challenge = kl_slice_str(l->challenge)});
+    kl_msg_put_authorize_request(
+        &body, &(struct kl_msg_authorize_request){.provider = kl_slice_str(cli->options.provider),
+                   .redirect_uri = kl_slice_str(l->redirect_uri),
+                   .state = kl_slice_str(l->state),
+                   .code_challenge = kl_slice_str(l->challenge)});
     enum kl_rc rc =
         kl_client_request(cli->client, "POST", "/v1/api/auth/authorize", kl_buf_view(&body), &response, err);
     kl_buf_deinit(&body);
@@ -171,11 +172,12 @@ static enum kl_rc await_code(int listener, struct login *l, struct kl_err *err) 
 
 static enum kl_rc exchange_code(struct kl_cli *cli, const struct login *l, struct kl_err *err) {
     struct kl_buf body = {0};
-    kl_msg_put_exchange_request(&body, &(struct kl_msg_exchange_request){.provider = kl_slice_str(cli->o.provider),
-                                           .redirect_uri = kl_slice_str(l->redirect_uri),
-                                           .code = kl_buf_view(&l->code),
-                                           .iss = kl_buf_view(&l->issuer),
-                                           .code_verifier = kl_slice_str(l->verifier)});
+    kl_msg_put_exchange_request(
+        &body, &(struct kl_msg_exchange_request){.provider = kl_slice_str(cli->options.provider),
+                   .redirect_uri = kl_slice_str(l->redirect_uri),
+                   .code = kl_buf_view(&l->code),
+                   .iss = kl_buf_view(&l->issuer),
+                   .code_verifier = kl_slice_str(l->verifier)});
     enum kl_rc rc = kl_client_exchange(cli->client, kl_buf_view(&body), err);
     kl_buf_deinit(&body);
     return rc;
@@ -183,7 +185,7 @@ static enum kl_rc exchange_code(struct kl_cli *cli, const struct login *l, struc
 
 enum kl_rc kl_cli__provider_login(struct kl_cli *cli, struct kl_err *err) {
     struct login l = {0};
-    int port = cli->o.callback_port ? cli->o.callback_port : KL_CLI_CALLBACK_PORT;
+    int port = cli->options.callback_port ? cli->options.callback_port : KL_CLI_CALLBACK_PORT;
     int listener = kl_cli__listen(port);
     if (listener < 0) {
         kl_fail(err, KL_E_IO, "cannot listen for the browser on port %d: %s", port, strerror(errno));

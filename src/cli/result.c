@@ -183,7 +183,7 @@ void kl_cli__show_server_error(
     if (reply->http_status == 401 && failure.hint == NULL) {
         if (cli->local_token) {
             failure.hint = "The local token file does not belong to this server. Log in with --user NAME.";
-        } else if (cli->o.user != NULL) {
+        } else if (cli->options.user != NULL) {
             failure.hint = "The login is no longer valid. Restart kalam to log in again.";
         } else {
             failure.hint = "The token has expired or was not issued by this server.";

@@ -103,7 +103,7 @@ static enum kl_rc connect_with_hint(struct kl_cli *cli, struct kl_err *err) {
  * token file can be read. */
 static enum kl_rc use_local_token(struct kl_cli *cli, struct kl_err *err) {
     const struct kl_url *url = kl_client_remote_url(cli->client);
-    if (url != NULL && cli->o.ui) {
+    if (url != NULL && cli->options.ui) {
         kl_fail(err, KL_E_INVALID_CREDENTIALS, "kalam ui cannot log in to the remote server %s", url->authority);
         kl_err_hint(err, "Open %s://%s/ui in a browser, and log in with your user name and password.",
             url->tls ? "https" : "http", url->authority);
@@ -168,19 +168,19 @@ static bool prompt_secret(const char *prompt, char *ret, size_t size) {
 /* Logs in with the password from --password, KALAMDB_PASSWORD or a prompt, in that order. */
 static enum kl_rc login(struct kl_cli *cli, struct kl_err *err) {
     KL_TRY(connect_with_hint(cli, err)); /* report a connection failure before prompting for a password */
-    const char *password = cli->o.password ? cli->o.password : getenv("KALAMDB_PASSWORD");
+    const char *password = cli->options.password ? cli->options.password : getenv("KALAMDB_PASSWORD");
     char typed[1024];
     if (password == NULL) {
         char prompt[200];
-        snprintf(prompt, sizeof(prompt), "Password for %.100s: ", cli->o.user);
+        snprintf(prompt, sizeof(prompt), "Password for %.100s: ", cli->options.user);
         if (!prompt_secret(prompt, typed, sizeof(typed))) {
-            kl_fail(err, KL_E_INVALID_CREDENTIALS, "no password supplied for user \"%s\"", cli->o.user);
+            kl_fail(err, KL_E_INVALID_CREDENTIALS, "no password supplied for user \"%s\"", cli->options.user);
             kl_err_hint(err, "If there is no terminal for a prompt, set KALAMDB_PASSWORD or use --password.");
             return KL_E_INVALID_CREDENTIALS;
         }
         password = typed;
     }
-    enum kl_rc rc = kl_client_login(cli->client, cli->o.user, password, err);
+    enum kl_rc rc = kl_client_login(cli->client, cli->options.user, password, err);
     OPENSSL_cleanse(typed, sizeof(typed));
     return rc;
 }
@@ -193,41 +193,42 @@ static bool renew_local_token(struct kl_client *client, void *ctx) {
 }
 
 enum kl_rc kl_cli__connect(struct kl_cli *cli, struct kl_err *err) {
-    const char *url = cli->o.url || cli->o.host || cli->o.port ? cli->o.url : getenv("KALAMDB_URL");
+    const char *url =
+        cli->options.url || cli->options.host || cli->options.port ? cli->options.url : getenv("KALAMDB_URL");
     struct kl_url urls[KL_URLS_MAX];
     size_t n = 1;
     if (url != NULL && url[0] != '\0') {
         KL_TRY(kl_url_parse_list(kl_slice_str(url), urls, &n, err));
     } else {
-        const char *host = cli->o.host ? cli->o.host : "localhost";
-        KL_TRY(kl_url_from_host(kl_slice_str(host), cli->o.port, &urls[0], err));
+        const char *host = cli->options.host ? cli->options.host : "localhost";
+        KL_TRY(kl_url_from_host(kl_slice_str(host), cli->options.port, &urls[0], err));
     }
     struct kl_client_options options = {.url = urls[0],
         .others = urls + 1,
         .n_others = n - 1,
-        .timeout_ms = cli->o.timeout_ms,
+        .timeout_ms = cli->options.timeout_ms,
         .cancel_fd = kl_cli__signals_init(),
         .renew = renew_local_token,
         .renew_ctx = cli};
     cli->client = kl_client_new(&options);
-    if (cli->o.provider != NULL) {
+    if (cli->options.provider != NULL) {
         KL_TRY(connect_with_hint(cli, err));
         return kl_cli__provider_login(cli, err);
     }
-    const char *token = cli->o.token;
-    if (token == NULL && cli->o.user == NULL && !cli->o.ui) {
+    const char *token = cli->options.token;
+    if (token == NULL && cli->options.user == NULL && !cli->options.ui) {
         token = getenv("KALAMDB_TOKEN");
     }
     if (token != NULL && token[0] != '\0') {
         kl_client_set_token(cli->client, token);
         return connect_with_hint(cli, err);
     }
-    if (cli->o.mcp) {
+    if (cli->options.mcp) {
         kl_fail(err, KL_E_INVALID_CREDENTIALS, "kalam mcp requires an agent token in KALAMDB_TOKEN");
         kl_err_hint(err, "Create one with \"kalam token create --for USER\".");
         return KL_E_INVALID_CREDENTIALS;
     }
-    if (cli->o.user != NULL) {
+    if (cli->options.user != NULL) {
         return login(cli, err);
     }
     return use_local_token(cli, err);

@@ -121,12 +121,12 @@ static bool show_token(struct kl_cli *cli, const json_t *result) {
 }
 
 bool kl_cli__token(struct kl_cli *cli) {
-    const struct kl_token_options *o = &cli->o.agent;
+    const struct kl_token_options *o = &cli->options.agent;
     struct kl_reply reply = {0};
     struct kl_buf sql = {0};
     int64_t start_ns = kl_clock_mono_ns();
     if (o->verb == KL_TOKEN_CREATE) {
-        put_create(&sql, o, cli->o.types.namespace_id);
+        put_create(&sql, o, cli->options.types.namespace_id);
     } else if (o->verb == KL_TOKEN_DROP) {
         put_literal(&sql, "DROP TOKEN ", o->name);
         put_literal(&sql, " FOR USER ", o->user);

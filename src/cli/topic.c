@@ -143,7 +143,7 @@ static int64_t wait_seconds(const struct feed *f) {
     if (f->n_partitions > 1) {
         return 0;
     }
-    int64_t left_ms = f->end_ms - kl_clock_mono_ms(), timeout_ms = f->cli->o.timeout_ms;
+    int64_t left_ms = f->end_ms - kl_clock_mono_ms(), timeout_ms = f->cli->options.timeout_ms;
     int64_t max_wait_s = timeout_ms > 0 ? KL_MIN(timeout_ms / 2000, WAIT_S) : WAIT_S;
     return KL_MAX(KL_MIN(left_ms / 1000, max_wait_s), 0);
 }
@@ -286,7 +286,7 @@ static enum kl_rc follow(struct feed *f, struct kl_err *err) {
 static bool run_feed(struct feed *f) {
     struct kl_err err = {0};
     char *name = NULL;
-    int limit_ms = f->cli->o.subscription_timeout_ms;
+    int limit_ms = f->cli->options.subscription_timeout_ms;
     uint64_t random;
     kl_random_bytes((char *)&random, sizeof(random));
     snprintf(f->consumer, sizeof(f->consumer), "%016llx", (unsigned long long)random);
@@ -327,7 +327,7 @@ bool kl_cli__tail(struct kl_cli *cli, struct kl_slice topic) {
 }
 
 bool kl_cli__consume(struct kl_cli *cli) {
-    const char *from = cli->o.from;
+    const char *from = cli->options.from;
     char start[48];
     snprintf(start, sizeof(start), "{\"Offset\":%s}", from ? from : "");
     if (from != NULL && strcmp(from, "earliest") == 0) {
@@ -337,8 +337,11 @@ bool kl_cli__consume(struct kl_cli *cli) {
     } else if (from != NULL) {
         from = start;
     }
-    struct feed f = {
-        .cli = cli, .topic = cli->o.consume, .group = cli->o.group, .from = from, .limit = cli->o.consume_limit};
+    struct feed f = {.cli = cli,
+        .topic = cli->options.consume,
+        .group = cli->options.group,
+        .from = from,
+        .limit = cli->options.consume_limit};
     bool ok = run_feed(&f);
     if (ok && cli->format == KL_CLI_TABLE) {
         kl_buf_printf(&f.out, "Consumed %lld message(s)\n", (long long)f.shown);

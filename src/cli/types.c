@@ -40,7 +40,7 @@ static json_t *read_columns(const json_t *text) {
 
 static bool is_wanted(const struct kl_cli *cli, const char *ns) {
     static const char *const system_namespaces[] = {"system", "information_schema", "dba"};
-    const char *only = cli->o.types.namespace_id;
+    const char *only = cli->options.types.namespace_id;
     for (size_t i = 0; i < KL_LEN(system_namespaces); i++) {
         if (strcmp(ns, system_namespaces[i]) == 0) {
             return false;
@@ -130,8 +130,8 @@ static enum kl_rc read_tables(struct work *w, struct kl_err *err) {
         rc = rc != KL_OK || (ns != NULL && !is_wanted(w->cli, ns)) ? rc : add_table(&w->types, result, row, err);
     }
     kl_reply_deinit(&reply);
-    if (rc == KL_OK && w->types.n_tables == 0 && w->cli->o.types.namespace_id != NULL) {
-        rc = kl_fail(err, KL_E_NOT_FOUND, "namespace \"%s\" has no tables", w->cli->o.types.namespace_id);
+    if (rc == KL_OK && w->types.n_tables == 0 && w->cli->options.types.namespace_id != NULL) {
+        rc = kl_fail(err, KL_E_NOT_FOUND, "namespace \"%s\" has no tables", w->cli->options.types.namespace_id);
     }
     qsort(w->types.tables, w->types.n_tables, sizeof(*w->types.tables), by_name);
     name_tables(&w->types);
@@ -331,7 +331,7 @@ static enum kl_rc write_file(const char *path, struct kl_slice text, struct kl_e
 }
 
 static void print_types(const struct kl_cli *cli, const struct kl_types *t, struct kl_buf *out) {
-    switch (cli->o.types.format) {
+    switch (cli->options.types.format) {
     case KL_TYPES_TS:
         kl_types__typescript(t, out);
         break;
@@ -357,14 +357,14 @@ static bool is_unchanged(const struct work *w, uint64_t *seen) {
 
 /* Collects the tables and queries, and writes the type definitions unless they are unchanged since the previous run. */
 static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err) {
-    const char *path = w->cli->o.types.output;
+    const char *path = w->cli->options.types.output;
     struct kl_buf out = {0};
     KL_TRY(read_tables(w, err));
-    if (w->cli->o.types.format == KL_TYPES_TS) {
+    if (w->cli->options.types.format == KL_TYPES_TS) {
         KL_TRY(read_functions(w, err));
     }
-    for (size_t i = 0; i < w->cli->o.types.n_queries; i++) {
-        KL_TRY(kl_types__each_file(w->cli->o.types.queries[i], read_file, w, err));
+    for (size_t i = 0; i < w->cli->options.types.n_queries; i++) {
+        KL_TRY(kl_types__each_file(w->cli->options.types.queries[i], read_file, w, err));
     }
     KL_TRY(dedupe_queries(&w->types, err));
     if (is_unchanged(w, seen)) {
@@ -389,7 +389,7 @@ static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err
 /* Generates the type definitions once. *seen is the hash of the tables and query texts from the previous run, or 0 if
  * there was none. */
 static enum kl_rc write_once(struct kl_cli *cli, uint64_t *seen, struct kl_err *err) {
-    const char *bigint = cli->o.types.bigint;
+    const char *bigint = cli->options.types.bigint;
     struct work w = {.cli = cli, .types.bigint = bigint != NULL ? bigint : "string"};
     kl_err_clear(err);
     enum kl_rc rc = write_types(&w, seen, err);
@@ -416,6 +416,6 @@ bool kl_cli__types(struct kl_cli *cli) {
             kl_cli__report_error(cli, &err);
         }
         previous = err;
-    } while (cli->o.types.watch && kl_cli__sleep(WATCH_MS));
+    } while (cli->options.types.watch && kl_cli__sleep(WATCH_MS));
     return rc == KL_OK;
 }

@@ -32,7 +32,7 @@ static bool check_account(struct kl_cli *cli, const char *id) {
 }
 
 bool kl_cli__users(struct kl_cli *cli) {
-    const struct kl_users_options *o = &cli->o.users;
+    const struct kl_users_options *o = &cli->options.users;
     struct kl_buf sql = {0};
     if (o->command == KL_USERS_STORAGE && o->user != NULL && !check_account(cli, o->user)) {
         return false;

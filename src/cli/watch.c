@@ -431,7 +431,7 @@ static void discard_typed_input(struct watch *w) {
 /* Prints events until the subscription timeout expires or standard output fails, and then returns KL_OK. Returns
  * KL_E_CANCELLED on Ctrl+C, or the error that ended the live query. */
 static enum kl_rc follow(struct watch *w, struct kl_watch *live, struct kl_err *err) {
-    int limit = w->cli->o.subscription_timeout_ms;
+    int limit = w->cli->options.subscription_timeout_ms;
     int64_t end = limit > 0 ? kl_clock_mono_ms() + limit : INT64_MAX;
     while (!w->cli->out_failed && kl_clock_mono_ms() < end) {
         struct kl_watch_event event;

@@ -405,7 +405,7 @@ enum kl_rc kl_peer_call(
 /* ---- file downloads ---- */
 
 struct fetch {
-    const struct kl_peer_fetch *f;
+    const struct kl_peer_fetch *fetch;
     struct kl__bulk *bulk;
     struct kl__channel channel;
     struct kl_buf request, in;
@@ -421,12 +421,12 @@ static enum kl_rc write_chunk(struct fetch *x, struct kl_slice bytes, struct kl_
         if (n < 0 && errno != EINTR) {
             x->is_final = true; /* the error is local, so the download is not retried and the peer is not blamed */
             return kl_fail(err, errno == ENOSPC || errno == EDQUOT ? KL_E_DISK_FULL : KL_E_IO,
-                "cannot write \"%s\": %s", x->f->path, strerror(errno));
+                "cannot write \"%s\": %s", x->fetch->path, strerror(errno));
         }
         bytes = kl_slice_from(bytes, n > 0 ? (size_t)n : 0);
         x->at += n > 0 ? (uint64_t)n : 0;
-        if (x->f->bytes && n > 0) {
-            atomic_fetch_add(x->f->bytes, (uint64_t)n);
+        if (x->fetch->bytes && n > 0) {
+            atomic_fetch_add(x->fetch->bytes, (uint64_t)n);
         }
     }
     return KL_OK;
@@ -437,7 +437,7 @@ static enum kl_rc fetch_chunk(struct fetch *x, struct kl_err *err) {
     struct kl_slice response;
     struct kl_reader r;
     kl_buf_clear(&x->request);
-    put_request(&x->request, REQUEST_FILE_CHUNK, x->f->name);
+    put_request(&x->request, REQUEST_FILE_CHUNK, x->fetch->name);
     kl_buf_le64(&x->request, x->at);
     KL_TRY(call(&x->channel, kl_buf_view(&x->request), &x->in, &response, &x->is_final, err));
     kl_reader_init(&r, response);
@@ -445,7 +445,8 @@ static enum kl_rc fetch_chunk(struct fetch *x, struct kl_err *err) {
     struct kl_slice bytes = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
     if (r.failed || (x->begun && size != x->size) || bytes.len > size - x->at || (bytes.len == 0 && x->at < size)) {
         x->is_final = true;
-        return kl_fail(err, KL_E_IO, "file \"%s\" changed on node %u during the transfer", x->f->name, x->f->node);
+        return kl_fail(
+            err, KL_E_IO, "file \"%s\" changed on node %u during the transfer", x->fetch->name, x->fetch->node);
     }
     x->begun = true;
     x->size = size;
@@ -456,7 +457,7 @@ static enum kl_rc fetch_chunk(struct fetch *x, struct kl_err *err) {
 static enum kl_rc pause_download(struct fetch *x, int64_t ms, struct kl_err *err) {
     int64_t until_ms = kl__now_ms() + KL_MIN(ms, PAUSE_MAX_MS);
     for (int64_t left; (left = until_ms - kl__now_ms()) > 0;) {
-        KL_TRY(kl_deadline_check(x->f->until, err));
+        KL_TRY(kl_deadline_check(x->fetch->until, err));
         if (atomic_load(&x->bulk->stopped)) {
             return kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down");
         }
@@ -467,7 +468,7 @@ static enum kl_rc pause_download(struct fetch *x, int64_t ms, struct kl_err *err
 
 /* Downloads chunks over one new connection, until the file is complete or an error occurs. */
 static enum kl_rc fetch_chunks(struct fetch *x, struct kl_err *err) {
-    enum kl_rc rc = dial(x->bulk, x->f->node, x->f->until, &x->channel, err);
+    enum kl_rc rc = dial(x->bulk, x->fetch->node, x->fetch->until, &x->channel, err);
     while (rc == KL_OK) {
         int64_t since_ms = kl__now_ms();
         rc = fetch_chunk(x, err);
@@ -487,10 +488,10 @@ static enum kl_rc fetch_all(struct fetch *x, struct kl_err *err) {
     while ((rc = fetch_chunks(x, err)) != KL_OK && !(x->begun && x->at == x->size)) {
         progress_ms = x->at > had ? kl__now_ms() : progress_ms;
         had = x->at;
-        int64_t timeout_ms = is_linked(x->bulk->cluster, x->f->node) ? STALL_TIMEOUT_MS : DISCONNECTED_TIMEOUT_MS;
+        int64_t timeout_ms = is_linked(x->bulk->cluster, x->fetch->node) ? STALL_TIMEOUT_MS : DISCONNECTED_TIMEOUT_MS;
         bool is_retryable = !x->is_final && (rc == KL_E_IO || rc == KL_E_END);
         if (!is_retryable || kl__now_ms() - progress_ms > timeout_ms) {
-            return add_node_to_error(rc, x->is_final, x->f->node, err);
+            return add_node_to_error(rc, x->is_final, x->fetch->node, err);
         }
         KL_TRY(pause_download(x, RETRY_MS, err));
     }
@@ -499,7 +500,7 @@ static enum kl_rc fetch_all(struct fetch *x, struct kl_err *err) {
 
 enum kl_rc kl_peer_fetch(struct kl_cluster *c, const struct kl_peer_fetch *f, struct kl_err *err) {
     kl_autofree char *part = kl_xprintf("%s.part", f->path);
-    struct fetch x = {.f = f, .bulk = c->bulk, .fd = open(part, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600)};
+    struct fetch x = {.fetch = f, .bulk = c->bulk, .fd = open(part, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600)};
     if (x.fd < 0) {
         return kl_fail(
             err, errno == ENOSPC ? KL_E_DISK_FULL : KL_E_IO, "cannot create \"%s\": %s", part, strerror(errno));

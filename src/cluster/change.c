@@ -16,7 +16,7 @@
 
 struct change {
     struct kl_task task;
-    struct kl_cluster *c;
+    struct kl_cluster *cluster;
     /* runs one step on the cluster thread; to be called again, it returns KL_E_AGAIN with the reason in `err` */
     enum kl_rc (*step)(struct change *x, int64_t now_ms);
     uint16_t node;
@@ -31,7 +31,7 @@ struct change {
 
 static void on_step(struct kl_task *t) {
     struct change *x = KL_CONTAINER_OF(t, struct change, task);
-    struct kl_cluster *c = x->c;
+    struct kl_cluster *c = x->cluster;
     kl__node_publish_state(c);
     x->rc = c->core && !c->halted ? x->step(x, kl__now_ms()) : kl__node_not_leader(c, x->err);
     kl__node_after_event(c);
@@ -41,12 +41,12 @@ static void on_step(struct kl_task *t) {
 /* Repeats x->step on the cluster thread until it returns a result other than KL_E_AGAIN. Returns that result, or
  * KL_E_TIMEOUT. */
 static enum kl_rc run(struct change *x) {
-    int64_t timeout_ms = x->c->commit_timeout_ms + 4 * x->c->election_ms;
+    int64_t timeout_ms = x->cluster->commit_timeout_ms + 4 * x->cluster->election_ms;
     x->task.run = on_step;
     x->since_ms = kl__now_ms();
     sem_init(&x->stepped, 0, 0);
     do {
-        if (!kl__node_post(x->c, &x->task)) {
+        if (!kl__node_post(x->cluster, &x->task)) {
             x->rc = kl_fail(x->err, KL_E_SHUTTING_DOWN, "the server is shutting down");
             break;
         }
@@ -64,13 +64,13 @@ static enum kl_rc run(struct change *x) {
 /* Checks that this node acts as the leader. Returns KL_E_AGAIN if it was elected but has not yet committed the entries
  * of earlier terms. */
 static enum kl_rc require_leadership(struct change *x) {
-    if (x->c->engine_term) {
+    if (x->cluster->engine_term) {
         return KL_OK;
     }
-    if (x->c->state.role == KL_ROLE_LEADER) {
+    if (x->cluster->state.role == KL_ROLE_LEADER) {
         return kl_fail(x->err, KL_E_AGAIN, "the leader cannot reach a quorum");
     }
-    return kl__node_not_leader(x->c, x->err);
+    return kl__node_not_leader(x->cluster, x->err);
 }
 
 static enum kl_rc fail_unknown(uint16_t node, struct kl_err *err) {
@@ -106,7 +106,7 @@ static enum kl_rc choose_leader(
 /* Runs one step of a leadership transfer. Returns KL_OK, with the new leader in x->node, once the transfer is
  * complete. */
 static enum kl_rc step_transfer_leadership(struct change *x, int64_t now_ms) {
-    struct kl_cluster *c = x->c;
+    struct kl_cluster *c = x->cluster;
     const struct kl_cluster_state *s = &c->state;
     const struct kl_cluster_member *to = NULL;
     bool is_leader = s->role == KL_ROLE_LEADER;
@@ -132,7 +132,7 @@ static enum kl_rc step_transfer_leadership(struct change *x, int64_t now_ms) {
 
 enum kl_rc kl_cluster_transfer_leadership(
     struct kl_cluster *c, uint16_t node, uint16_t *ret_leader, struct kl_err *err) {
-    struct change x = {.c = c, .step = step_transfer_leadership, .node = node, .err = err};
+    struct change x = {.cluster = c, .step = step_transfer_leadership, .node = node, .err = err};
     KL_TRY(run(&x));
     *ret_leader = x.node;
     return KL_OK;
@@ -170,7 +170,7 @@ static enum kl_rc check_voters_online(const struct kl_cluster *c, struct kl_err 
 /* Fails if the new node's address belongs to a connected member. Dialing that address would make the member drop its
  * working connection for one that is then rejected. */
 static enum kl_rc check_address_unused(const struct change *x) {
-    const struct kl_cluster_state *s = &x->c->state;
+    const struct kl_cluster_state *s = &x->cluster->state;
     for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
         if (m->node != x->node && m->reachable && strcmp(m->rpc_addr, x->peer->rpc_addr) == 0) {
             return kl_fail(x->err, KL_E_EXISTS, "address \"%s\" is already used by node %u", m->rpc_addr, m->node);
@@ -182,7 +182,7 @@ static enum kl_rc check_address_unused(const struct change *x) {
 /* Dials the node that CLUSTER JOIN adds, and allows it to connect for as long as this function keeps being called;
  * join.c then makes it a member. Returns KL_E_AGAIN, with a description of the current state, unless a check fails. */
 static enum kl_rc invite(struct change *x, int64_t now_ms) {
-    struct kl_cluster *c = x->c;
+    struct kl_cluster *c = x->cluster;
     struct kl__link_state link;
     struct kl_err busy;
     KL_TRY(check_voters_online(c, x->err));
@@ -211,7 +211,7 @@ static enum kl_rc invite(struct change *x, int64_t now_ms) {
 
 /* Advances CLUSTER JOIN by one step. Fails if the node id belongs to another member or to an unresponsive one. */
 static enum kl_rc step_add(struct change *x, int64_t now_ms) {
-    struct kl_cluster *c = x->c;
+    struct kl_cluster *c = x->cluster;
     const struct kl_cluster_member *m = kl_cluster_find(&c->state, x->node);
     KL_TRY(require_leadership(x));
     if (!m || !kl__peers_committed(c, x->node, false)) {
@@ -237,7 +237,7 @@ enum kl_rc kl_cluster_add(struct kl_cluster *c, const struct kl_cluster_peer *pe
         return kl_fail(
             err, KL_E_INVALID_INPUT, "invalid API address \"%s\": expected an http:// or https:// URL", peer->api_addr);
     }
-    return run(&(struct change){.c = c, .step = step_add, .node = peer->node, .peer = peer, .err = err});
+    return run(&(struct change){.cluster = c, .step = step_add, .node = peer->node, .peer = peer, .err = err});
 }
 
 /* ---- removing a node ---- */
@@ -288,7 +288,7 @@ static enum kl_rc check_files_replicated(
 
 /* Runs one step of removing a node. Returns KL_OK once the removal is committed. */
 static enum kl_rc step_remove(struct change *x, int64_t now_ms) {
-    struct kl_cluster *c = x->c;
+    struct kl_cluster *c = x->cluster;
     const struct kl_cluster_member *m = kl_cluster_find(&c->state, x->node);
     uint64_t id = kl__peers_member(c, x->node);
     if (!id && kl__peers_committed(c, x->node, true)) {
@@ -316,7 +316,7 @@ static enum kl_rc step_remove(struct change *x, int64_t now_ms) {
 }
 
 enum kl_rc kl_cluster_remove(struct kl_cluster *c, uint16_t node, struct kl_err *err) {
-    KL_TRY(run(&(struct change){.c = c, .step = step_remove, .node = node, .err = err}));
+    KL_TRY(run(&(struct change){.cluster = c, .step = step_remove, .node = node, .err = err}));
     kl_log_info("cluster", "node %u was removed", node);
     return KL_OK;
 }
@@ -324,7 +324,7 @@ enum kl_rc kl_cluster_remove(struct kl_cluster *c, uint16_t node, struct kl_err 
 /* ---- purging the log ---- */
 
 static enum kl_rc step_purge(struct change *x, int64_t now_ms) {
-    struct kl_cluster *c = x->c;
+    struct kl_cluster *c = x->cluster;
     KL_TRY(require_leadership(x));
     c->purge_index = KL_MAX(c->purge_index, KL_MIN(x->index, c->delivered));
     c->compacted_ms = 0;
@@ -334,7 +334,7 @@ static enum kl_rc step_purge(struct change *x, int64_t now_ms) {
 }
 
 enum kl_rc kl_cluster_purge(struct kl_cluster *c, uint64_t upto, uint64_t *ret, struct kl_err *err) {
-    struct change x = {.c = c, .step = step_purge, .index = upto, .err = err};
+    struct change x = {.cluster = c, .step = step_purge, .index = upto, .err = err};
     KL_TRY(run(&x));
     *ret = x.index;
     return KL_OK;

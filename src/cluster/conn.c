@@ -270,7 +270,7 @@ static enum kl_rc handshake(struct kl__conn *c, struct kl_err *err) {
     }
     c->state = AWAITING_HELLO;
     watch(c, UV_READABLE);
-    kl__hello_encode(&b, c->o->self);
+    kl__hello_encode(&b, c->options->self);
     kl__conn_frame(c, KL__FRAME_HELLO, kl_buf_view(&b));
     kl_buf_deinit(&b);
     return KL_OK;
@@ -305,7 +305,7 @@ static enum kl_rc send_plaintext(struct kl__conn *c, struct kl_buf *b, struct kl
 
 static enum kl_rc greet(struct kl__conn *c, struct kl_err *err) {
     struct kl_buf b = {0};
-    kl__greeting_put(&b, c->o->keys);
+    kl__greeting_put(&b, c->options->keys);
     c->state = GREETING;
     watch(c, UV_READABLE);
     return send_plaintext(c, &b, err);
@@ -332,10 +332,10 @@ static enum kl_rc read_greeting(struct kl__conn *c, struct kl_err *err) {
         return KL_OK;
     }
     if (c->dialed) {
-        KL_TRY(kl__greeting_read_reply(c->o->keys, kl_buf_view(&c->in), &key, err));
+        KL_TRY(kl__greeting_read_reply(c->options->keys, kl_buf_view(&c->in), &key, err));
     } else {
         struct kl_buf b = {0};
-        enum kl_rc rc = kl__greeting_reply(c->o->keys, kl_buf_view(&c->in), &b, &key, err);
+        enum kl_rc rc = kl__greeting_reply(c->options->keys, kl_buf_view(&c->in), &b, &key, err);
         KL_TRY(send_plaintext(c, &b, rc == KL_OK ? err : NULL));
         KL_TRY(rc);
     }
@@ -396,7 +396,7 @@ static struct kl__conn *create_conn(
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
     getnameinfo(a, address_len(a), host, sizeof host, port, sizeof port, NI_NUMERICHOST | NI_NUMERICSERV);
     snprintf(c->address, sizeof c->address, strchr(host, ':') ? "[%s]:%s" : "%s:%s", host, port);
-    c->o = o;
+    c->options = o;
     c->tls = tls;
     c->fd = fd;
     c->dialed = dialed;

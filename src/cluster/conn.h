@@ -27,7 +27,7 @@ struct kl__conn {
     char address[80]; /* remote address, for log messages */
 
     /* Fields private to conn.c. */
-    const struct kl__links_options *o;
+    const struct kl__links_options *options;
     SSL_CTX *tls;
     SSL *ssl;
     uv_poll_t poll;

@@ -151,7 +151,7 @@ static bool read_flag(struct kl_reader *r) {
 /* Reads the entry headers of an AppendEntries message and sums their lengths in a->wanted. Sets r->failed if they are
  * invalid. */
 static void read_heads(struct kl__arrival *a, struct kl_reader *r) {
-    struct raft_append_entries *m = &a->m.raft.append_entries;
+    struct raft_append_entries *m = &a->message.raft.append_entries;
     unsigned n = kl_read_le16(r);
     if (r->failed || n > KL__MESSAGE_ENTRIES || m->prev_log_index > UINT64_MAX / 2) {
         r->failed = true;
@@ -159,7 +159,7 @@ static void read_heads(struct kl__arrival *a, struct kl_reader *r) {
     }
     a->entries = kl_xcalloc(n + 1, sizeof *a->entries);
     a->heads = kl_xcalloc(n + 1, sizeof *a->heads);
-    a->m.entries = a->entries;
+    a->message.entries = a->entries;
     for (unsigned i = 0; i < n && !r->failed; i++) {
         struct kl__entry_head *h = &a->heads[i];
         h->type = kl_read_u8(r);
@@ -172,8 +172,8 @@ static void read_heads(struct kl__arrival *a, struct kl_reader *r) {
 }
 
 static void read_append(struct kl__arrival *a, struct kl_reader *r) {
-    struct raft_append_entries *m = &a->m.raft.append_entries;
-    a->m.clock_ms = (int64_t)kl_read_le64(r);
+    struct raft_append_entries *m = &a->message.raft.append_entries;
+    a->message.clock_ms = (int64_t)kl_read_le64(r);
     m->version = kl_read_u8(r);
     m->term = kl_read_le64(r);
     m->prev_log_index = kl_read_le64(r);
@@ -215,14 +215,14 @@ static void read_vote_result(struct raft_request_vote_result *v, struct kl_reade
 /* Decodes a Raft message of the given type into a->m. Sets r->failed if the type is unknown or the message is
  * malformed. */
 static void read_message(struct kl__arrival *a, unsigned type, struct kl_reader *r) {
-    struct raft_message *m = &a->m.raft;
+    struct raft_message *m = &a->message.raft;
     m->type = (enum raft_message_type)type;
     switch (type) {
     case RAFT_APPEND_ENTRIES:
         read_append(a, r);
         return;
     case RAFT_APPEND_ENTRIES_RESULT:
-        read_append_result(&a->m, r);
+        read_append_result(&a->message, r);
         return;
     case RAFT_REQUEST_VOTE:
         read_vote(&m->request_vote, r);
@@ -251,7 +251,7 @@ static void read_message(struct kl__arrival *a, unsigned type, struct kl_reader 
 /* Creates the entries whose payloads are complete, and reserves space for the next one. Returns false if memory is
  * exhausted. */
 static bool complete_entries(struct kl__arrival *a) {
-    unsigned n = a->m.raft.type == RAFT_APPEND_ENTRIES ? a->m.raft.append_entries.n_entries : 0;
+    unsigned n = a->message.raft.type == RAFT_APPEND_ENTRIES ? a->message.raft.append_entries.n_entries : 0;
     while (a->done < n) {
         const struct kl__entry_head *h = &a->heads[a->done];
         if (a->bytes.len < h->len) {
@@ -285,13 +285,14 @@ enum kl_rc kl__arrival_begin(struct kl__arrival *a, const struct kl__frame *f, s
         kl__arrival_end(a);
         return kl_fail(err, KL_E_INVALID_INPUT, "the peer sent a malformed message (type %u)", f->type);
     }
-    return a->m.raft.type == RAFT_APPEND_ENTRIES ? add_bytes(a, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), err) : KL_OK;
+    return a->message.raft.type == RAFT_APPEND_ENTRIES ? add_bytes(a, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), err)
+                                                       : KL_OK;
 }
 
 enum kl_rc kl__arrival_part(struct kl__arrival *a, struct kl_slice body, struct kl_err *err) {
     struct kl_reader r;
     kl_reader_init(&r, body);
-    a->m.clock_ms = (int64_t)kl_read_le64(&r);
+    a->message.clock_ms = (int64_t)kl_read_le64(&r);
     if (r.failed || a->wanted == 0) {
         return kl_fail(
             err, KL_E_INVALID_INPUT, "the peer sent a continuation frame that is malformed or belongs to no message");
@@ -300,7 +301,7 @@ enum kl_rc kl__arrival_part(struct kl__arrival *a, struct kl_slice body, struct 
 }
 
 struct kl__message kl__arrival_heartbeat(const struct kl__arrival *a) {
-    struct kl__message m = a->m;
+    struct kl__message m = a->message;
     struct raft_append_entries *h = &m.raft.append_entries;
     m.commit_index = h->leader_commit;
     h->n_entries = 0;

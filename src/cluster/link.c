@@ -48,7 +48,7 @@ struct kl__peer {
 };
 
 struct kl__links {
-    struct kl__links_options o;
+    struct kl__links_options options;
     struct kl__peer peers[KL__PEERS_MAX];
     size_t n_peers;
     SSL_CTX *tls;
@@ -128,7 +128,7 @@ static void log_problem(struct kl__links *l, struct kl__peer *p, const char *add
 static void on_closed(uv_handle_t *h) {
     struct kl__conn *c = h->data;
     if (c->channel_node) {
-        c->links->o.ops->channel(c->links->o.ctx, c->channel_node, c->fd, c->ssl);
+        c->links->options.ops->channel(c->links->options.ctx, c->channel_node, c->fd, c->ssl);
         c->fd = -1;
         c->ssl = NULL;
     }
@@ -183,7 +183,7 @@ static enum kl_rc check_duplicate_node(const struct kl__peer *p, const struct kl
 static enum kl_rc check_hello(
     struct kl__conn *c, const struct kl__hello *h, struct kl__peer **ret, struct kl_err *err) {
     struct kl__links *l = c->links;
-    const struct kl__hello *self = l->o.self;
+    const struct kl__hello *self = l->options.self;
     if (h->node == self->node) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "duplicate node id %u: used by the servers at %.*s and %.*s",
             h->node, KL_FMT(h->rpc_addr), KL_FMT(self->rpc_addr));
@@ -193,7 +193,7 @@ static enum kl_rc check_hello(
             "cluster.peers of node %u lists node %u at this address, but node %u responded", self->node, c->peer->node,
             h->node);
     }
-    KL_TRY(l->o.ops->hello(l->o.ctx, h, err));
+    KL_TRY(l->options.ops->hello(l->options.ctx, h, err));
     *ret = find_peer(l, h->node);
     return *ret ? check_duplicate_node(*ret, h, err)
                 : kl_fail(
@@ -241,7 +241,7 @@ static enum kl_rc on_hello(struct kl__conn *c, const struct kl__frame *f, struct
     snprintf(p->advertised_addr, sizeof p->advertised_addr, "%.*s", KL_FMT(h.rpc_addr));
     p->state.problem[0] = 0;
     kl_log_info("cluster", "connected to node %u at %s", p->node, c->address);
-    c->links->o.ops->connected(c->links->o.ctx, &h);
+    c->links->options.ops->connected(c->links->options.ctx, &h);
     return KL_OK;
 }
 
@@ -249,7 +249,7 @@ static enum kl_rc on_hello(struct kl__conn *c, const struct kl__frame *f, struct
 
 static void deliver(struct kl__conn *c, struct kl__message m) {
     m.raft.server_id = c->peer->state.id;
-    c->links->o.ops->message(c->links->o.ctx, &m);
+    c->links->options.ops->message(c->links->options.ctx, &m);
 }
 
 /* Handles the first frame of a Raft message, and delivers the message if it is complete. Other message types may arrive
@@ -263,7 +263,7 @@ static enum kl_rc on_message(struct kl__conn *c, const struct kl__frame *f, stru
     }
     KL_TRY(kl__arrival_begin(a, f, err));
     if (a->wanted == 0) {
-        deliver(c, a->m);
+        deliver(c, a->message);
         kl__arrival_end(a);
     }
     return KL_OK;
@@ -274,7 +274,7 @@ static enum kl_rc on_part(struct kl__conn *c, const struct kl__frame *f, struct 
     if (c->arrival.wanted > 0) {
         deliver(c, kl__arrival_heartbeat(&c->arrival));
     } else {
-        deliver(c, c->arrival.m);
+        deliver(c, c->arrival.message);
         kl__arrival_end(&c->arrival);
     }
     return KL_OK;
@@ -338,7 +338,7 @@ enum kl_rc kl__link_frame(struct kl__conn *c, const struct kl__frame *f, struct 
     } else if (f->type > KL__FRAME_RAFT && f->type < KL__FRAME_NODE) {
         return on_message(c, f, err);
     } else if (f->type >= KL__FRAME_NODE && f->type < KL__FRAME_NODE_END) {
-        c->links->o.ops->frame(c->links->o.ctx, c->peer->state.id, f);
+        c->links->options.ops->frame(c->links->options.ctx, c->peer->state.id, f);
     } else {
         return kl_fail(err, KL_E_INVALID_INPUT, "the peer sent a frame of unknown type %u", f->type);
     }
@@ -359,7 +359,7 @@ static void add_conn(struct kl__links *l, struct kl__conn *c, struct kl__peer *p
 static void dial_next(struct kl__peer *p) {
     struct kl__links *l = p->links;
     p->tried = true;
-    p->dialing = kl__conn_dial(&l->o, l->tls, (struct sockaddr *)&p->addresses[p->next_address++]);
+    p->dialing = kl__conn_dial(&l->options, l->tls, (struct sockaddr *)&p->addresses[p->next_address++]);
     if (p->dialing) {
         add_conn(l, p->dialing, p);
     } else {
@@ -419,14 +419,14 @@ static void look_up(struct kl__peer *p) {
     }
     hints.ai_flags = AI_NUMERICSERV;
     p->lookup.data = p;
-    p->looking_up = uv_getaddrinfo(kl_loop_uv(p->links->o.loop), &p->lookup, on_lookup, host, port, &hints) == 0;
+    p->looking_up = uv_getaddrinfo(kl_loop_uv(p->links->options.loop), &p->lookup, on_lookup, host, port, &hints) == 0;
 }
 
 /* Returns true if this node may dial the peer now. The node with the higher id dials after a delay, so that it learns
  * the reason if the others do not know it or have the wrong address. A node that starts with cluster data dials all
  * peers immediately, because it must find out before an election whether they have continued without it. */
 static bool may_dial(const struct kl__peer *p, int64_t now_ms) {
-    const struct kl__hello *self = p->links->o.self;
+    const struct kl__hello *self = p->links->options.self;
     return p->node > self->node || (self->incarnation.number && !p->tried && !p->last_received_ms) ||
            now_ms - KL_MAX(p->last_received_ms, p->links->started_ms) > REVERSE_DIAL_MS;
 }
@@ -479,7 +479,7 @@ static void on_connection(uv_poll_t *poll, int status, int events) {
     (void)status;
     (void)events;
     while ((fd = accept4(l->listen_fd, (struct sockaddr *)&a, &len, SOCK_NONBLOCK | SOCK_CLOEXEC)) >= 0) {
-        struct kl__conn *c = kl__conn_new(&l->o, l->tls, fd, (struct sockaddr *)&a);
+        struct kl__conn *c = kl__conn_new(&l->options, l->tls, fd, (struct sockaddr *)&a);
         if (l->n_unauthenticated == UNAUTHENTICATED_MAX) {
             drop_oldest_unauthenticated(l);
         }
@@ -514,7 +514,7 @@ static void on_tick(struct kl_task *t) {
         l->accept_paused = false;
         uv_poll_start(&l->listen, UV_READABLE, on_connection);
     }
-    kl_loop_post_later(l->o.loop, &l->tick, TICK_MS);
+    kl_loop_post_later(l->options.loop, &l->tick, TICK_MS);
 }
 
 static int listen_at(const struct sockaddr *a, socklen_t len) {
@@ -567,8 +567,8 @@ static enum kl_rc start_listening(struct kl__links *l, const char *address, stru
 /* Validates the configured peers and adds them to the peer table. */
 static enum kl_rc add_peers(struct kl__links *l, struct kl_err *err) {
     char host[KL__ADDRESS_MAX + 1], port[8];
-    for (size_t i = 0; i < l->o.n_peers; i++) {
-        const struct kl__link_peer *from = &l->o.peers[i];
+    for (size_t i = 0; i < l->options.n_peers; i++) {
+        const struct kl__link_peer *from = &l->options.peers[i];
         if (i == KL__PEERS_MAX) {
             return kl_fail(err, KL_E_INVALID_INPUT, "cluster.peers exceeds the limit of %d peers", KL__PEERS_MAX);
         }
@@ -576,7 +576,8 @@ static enum kl_rc add_peers(struct kl__links *l, struct kl_err *err) {
             return kl_fail(
                 err, KL_E_INVALID_INPUT, "invalid address \"%s\" in cluster.peers: expected host:port", from->rpc_addr);
         }
-        if (from->node == 0 || from->node > KL__NODE_MAX || from->node == l->o.self->node || find_peer(l, from->node)) {
+        if (from->node == 0 || from->node > KL__NODE_MAX || from->node == l->options.self->node ||
+            find_peer(l, from->node)) {
             return kl_fail(err, KL_E_INVALID_INPUT,
                 "node id %u in cluster.peers is a duplicate or is not between 1 and %d", from->node, KL__NODE_MAX);
         }
@@ -614,7 +615,7 @@ void kl__links_dial(struct kl__links *l, uint16_t node, const char *rpc_addr) {
 
 enum kl_rc kl__links_new(const struct kl__links_options *o, struct kl__links **ret, struct kl_err *err) {
     struct kl__links *l = kl_xcalloc(1, sizeof *l);
-    l->o = *o;
+    l->options = *o;
     l->listen_fd = -1;
     l->tls = kl__tls_new();
     char *address = kl_xprintf("%.*s", KL_FMT(o->self->rpc_addr));
@@ -630,17 +631,17 @@ enum kl_rc kl__links_new(const struct kl__links_options *o, struct kl__links **r
 }
 
 void kl__links_start(struct kl__links *l) {
-    KL_ASSERT(uv_poll_init(kl_loop_uv(l->o.loop), &l->listen, l->listen_fd) == 0);
+    KL_ASSERT(uv_poll_init(kl_loop_uv(l->options.loop), &l->listen, l->listen_fd) == 0);
     l->listen.data = l;
     uv_poll_start(&l->listen, UV_READABLE, on_connection);
     l->tick.task.run = on_tick;
     l->started_ms = l->tick_ms = kl__now_ms();
-    kl_loop_post_later(l->o.loop, &l->tick, 0);
+    kl_loop_post_later(l->options.loop, &l->tick, 0);
 }
 
 void kl__links_stop(struct kl__links *l) {
     l->stopped = true;
-    kl_loop_cancel(l->o.loop, &l->tick);
+    kl_loop_cancel(l->options.loop, &l->tick);
     uv_close((uv_handle_t *)&l->listen, NULL);
     while (l->conns) {
         l->conns->state = REFUSING; /* this state keeps kl__link_drop from logging the disconnection */

@@ -110,8 +110,8 @@ struct kl__entry_head {
 /* Reassembly state of an incoming Raft message, which spans several frames if its entries are large. A zeroed struct
  * means that no message is in progress. */
 struct kl__arrival {
-    struct kl__message m; /* the message; complete when `wanted` is 0 */
-    size_t wanted;        /* number of entry bytes still to be received */
+    struct kl__message message; /* the message; complete when `wanted` is 0 */
+    size_t wanted;              /* number of entry bytes still to be received */
     struct kl__entry **entries;
     struct kl__entry_head *heads;
     unsigned done;       /* number of completely received entries */

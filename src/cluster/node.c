@@ -349,7 +349,7 @@ enum kl_rc kl_cluster_commit(struct kl_cluster *c, struct kl_buf *entry, struct 
 
 struct read_call {
     struct kl_task task;
-    struct kl_cluster *c;
+    struct kl_cluster *cluster;
     struct kl_loop *loop;
     struct kl_task *then;
     bool for_leader;
@@ -358,7 +358,7 @@ struct read_call {
 
 static void on_read(struct kl_task *t) {
     struct read_call *r = KL_CONTAINER_OF(t, struct read_call, task);
-    struct kl_cluster *c = r->c;
+    struct kl_cluster *c = r->cluster;
     kl__reads_add(&c->reads, r->loop, r->then, r->for_leader, r->ret_ok, kl__now_ms());
     free(r);
     kl__node_after_event(c);
@@ -368,7 +368,7 @@ void kl_cluster_read_barrier(
     struct kl_cluster *c, struct kl_loop *loop, struct kl_task *t, bool for_leader, bool *ret_ok) {
     struct read_call *r = kl_xmalloc(sizeof *r);
     *r = (struct read_call){
-        .task.run = on_read, .c = c, .loop = loop, .then = t, .for_leader = for_leader, .ret_ok = ret_ok};
+        .task.run = on_read, .cluster = c, .loop = loop, .then = t, .for_leader = for_leader, .ret_ok = ret_ok};
     if (!kl__node_post(c, &r->task)) {
         free(r);
         *ret_ok = false;

@@ -119,7 +119,7 @@ void kl__node_retire_stale(struct kl_cluster *c, uint64_t leader) {
 /* ---- recovery ---- */
 
 struct recovery {
-    const struct kl_cluster_options *o;
+    const struct kl_cluster_options *options;
     struct kl__identity identity;
     struct kl__raft_log *log;
     struct kl__raft_log_state state; /* persistent state of the log, updated with the latest membership */
@@ -130,15 +130,15 @@ struct recovery {
 /* Fails if any configured peer responds. A running node may have a longer log, and may still form a quorum with another
  * node. */
 static enum kl_rc check_all_stopped(const struct recovery *r, struct kl_err *err) {
-    const struct kl_cluster_options *o = r->o;
+    const struct kl_cluster_options *o = r->options;
     const struct kl__hello self = {.node = o->self.node,
         .id = r->identity.id,
         .incarnation = r->identity.incarnation,
         .rpc_addr = kl_slice_str(o->self.rpc_addr),
         .api_addr = kl_slice_str(o->self.api_addr),
         .newest_format = (uint16_t)kl_format_newest(),
-        .master_key = kl_master_key_fingerprint(r->o->master_key, false),
-        .previous_master_key = kl_master_key_fingerprint(r->o->master_key, true)};
+        .master_key = kl_master_key_fingerprint(r->options->master_key, false),
+        .previous_master_key = kl_master_key_fingerprint(r->options->master_key, true)};
     const _Atomic bool stopped = false;
     struct kl__keys keys;
     SSL_CTX *tls = kl__tls_new();
@@ -176,8 +176,11 @@ static void note_failure(void *ctx, const struct kl_err *err) { ((struct recover
 /* Opens and replays the log, and returns its last position and the payload of its newest nonempty entry in `ret`. Fails
  * if the log has no data. */
 static enum kl_rc read_log(struct recovery *r, struct kl_recovered *ret, struct kl_err *err) {
-    const struct kl__raft_log_options o = {
-        .dir = r->o->dir, .synced = ignore_synced, .failed = note_failure, .ctx = r, .master_key = r->o->master_key};
+    const struct kl__raft_log_options o = {.dir = r->options->dir,
+        .synced = ignore_synced,
+        .failed = note_failure,
+        .ctx = r,
+        .master_key = r->options->master_key};
     struct kl__entry *e;
     KL_TRY(kl__raft_log_open(&o, &r->state, &r->log, err));
     KL_TRY(kl__raft_log_replay(r->log, note_entry, r, err));
@@ -203,7 +206,7 @@ static void encode_alone(const struct recovery *r, struct kl_buf *out) {
     size_t n_old = 0, n = 1;
     kl__members_decode(kl_buf_view(&r->state.base.members), old, &n_old);
     for (size_t i = 0; i < n_old && n < KL__MAX_MEMBERS; i++) {
-        if (old[i].removed && (old[i].id & KL__NODE_MAX) != r->o->self.node) {
+        if (old[i].removed && (old[i].id & KL__NODE_MAX) != r->options->self.node) {
             list[n++] = old[i];
         }
     }
@@ -219,7 +222,7 @@ static enum kl_rc begin_incarnation(struct recovery *r, uint64_t index, struct k
     uint32_t random;
     kl_random_bytes(&random, sizeof random);
     *i = (struct kl__incarnation){i->number + 1, (uint64_t)kl__cluster_of(i) << 32 | random};
-    KL_TRY(kl__identity_save(r->o->dir, r->o->cluster_id, &r->identity, err));
+    KL_TRY(kl__identity_save(r->options->dir, r->options->cluster_id, &r->identity, err));
     encode_alone(r, &members);
     struct kl__entry *e = kl__entry_new(KL__ENTRY_MEMBERS, at, &members);
     /* persist the term first, since no entry may have a higher term than the log */
@@ -234,7 +237,7 @@ static enum kl_rc begin_incarnation(struct recovery *r, uint64_t index, struct k
 }
 
 enum kl_rc kl_cluster_recover(const struct kl_cluster_options *o, struct kl_recovered *ret, struct kl_err *err) {
-    struct recovery r = {.o = o};
+    struct recovery r = {.options = o};
     kl_autofree char *member = kl_xprintf("%s/member", o->dir);
     if (kl_path_exists(member)) {
         KL_TRY(kl__identity_load(o->dir, o->cluster_id, o->self.node, &r.identity, err));

@@ -16,18 +16,20 @@
 
 struct collector {
     struct kl_source base;
-    const struct kl_cold_write *w;
+    const struct kl_cold_write *write;
     struct kl_cold__stats *stats; /* one element per column of the table */
     uint64_t rows, tombstones;
     int64_t first_seq, last_seq;
     struct kl_memory_file memory; /* the plaintext, if the file will be encrypted */
 };
 
-static const char *plain_path(const struct collector *c) { return c->w->key != NULL ? c->memory.path : c->w->file; }
+static const char *plain_path(const struct collector *c) {
+    return c->write->key != NULL ? c->memory.path : c->write->file;
+}
 
 static bool is_full(const struct collector *c) {
     struct stat st;
-    return c->w->key != NULL && c->w->may_end_early && c->rows % SIZE_CHECK_ROWS == 0 &&
+    return c->write->key != NULL && c->write->may_end_early && c->rows % SIZE_CHECK_ROWS == 0 &&
            fstat(c->memory.fd, &st) == 0 && (uint64_t)st.st_size >= KL_COLD_ENCRYPTED_BYTES;
 }
 
@@ -52,7 +54,7 @@ static enum kl_rc next(struct kl_source *base, struct kl_val *row, struct kl_err
     if (is_full(n)) {
         return KL_E_END;
     }
-    KL_TRY(n->w->rows->next(n->w->rows, row, err));
+    KL_TRY(n->write->rows->next(n->write->rows, row, err));
     int64_t seq = row[KL_COLD__SEQ].i;
     if (seq < 0 || (n->rows > 0 && seq <= n->last_seq)) {
         return kl_fail(err, KL_E_CORRUPT, "rows to archive are out of order: row %lld comes after row %lld",
@@ -61,7 +63,7 @@ static enum kl_rc next(struct kl_source *base, struct kl_val *row, struct kl_err
     if (!normalize_lineage(row)) {
         return kl_fail(err, KL_E_CORRUPT, "the version metadata of row %lld is corrupt", (long long)seq);
     }
-    for (size_t i = 0; i < n->w->table->n_cols; i++) {
+    for (size_t i = 0; i < n->write->table->n_cols; i++) {
         kl_cold__stats_add(&n->stats[i], &row[KL_COLD__FIRST + i]);
     }
     n->first_seq = n->rows > 0 ? n->first_seq : seq;
@@ -124,7 +126,7 @@ static void put_file(struct kl_buf *sql, const char *file) {
 static enum kl_rc copy_rows(struct kl_cold *c, struct collector *collector, struct kl_err *err) {
     struct kl_duck *d;
     KL_TRY(kl_cold__borrow(c, &d, err));
-    const struct kl_table *t = collector->w->table;
+    const struct kl_table *t = collector->write->table;
     struct kl_sink_col *cols = kl_xcalloc(KL_COLD__FIRST + t->n_cols, sizeof(*cols));
     memcpy(cols, kl_cold__head, sizeof(kl_cold__head));
     for (size_t i = 0; i < t->n_cols; i++) {
@@ -145,7 +147,7 @@ static enum kl_rc copy_rows(struct kl_cold *c, struct collector *collector, stru
         .n_scans = 1,
         .open = open_rows,
         .ctx = collector,
-        .until.cancelled = collector->w->cancelled,
+        .until.cancelled = collector->write->cancelled,
     };
     struct count count = {.base = {count_begin, count_row, count_end, count_message}};
     enum kl_rc rc = kl_duck_run(d, &q, &count.base, err);
@@ -163,7 +165,7 @@ static enum kl_rc copy_rows(struct kl_cold *c, struct collector *collector, stru
 /* Copies the collected counts and column statistics into the segment's metadata. */
 static enum kl_rc describe(
     struct collector *collector, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err) {
-    const struct kl_table *t = collector->w->table;
+    const struct kl_table *t = collector->write->table;
     struct kl_segment_col *cols = KL_ARENA_ARRAY(arena, struct kl_segment_col, t->n_cols);
     for (size_t i = 0; i < t->n_cols; i++) {
         if (!cols || !kl_cold__stats_end(&collector->stats[i], t->cols[i].id, arena, &cols[i])) {
@@ -184,7 +186,7 @@ static enum kl_rc describe(
  * deletes the file after a failure. */
 static enum kl_rc write_segment(
     struct kl_cold *c, struct collector *collector, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err) {
-    const struct kl_cold_write *w = collector->w;
+    const struct kl_cold_write *w = collector->write;
     if (w->key != NULL) {
         KL_TRY(kl_memory_file_init(&collector->memory, w->file, err));
     }
@@ -212,7 +214,7 @@ enum kl_rc kl_cold_write(struct kl_cold *c, const struct kl_cold_write *w, struc
     if (kl_path_exists(w->file)) {
         return kl_fail(err, KL_E_EXISTS, "file \"%s\" already exists", w->file);
     }
-    struct collector collector = {.base = {.next = next, .close = leave_open}, .w = w};
+    struct collector collector = {.base = {.next = next, .close = leave_open}, .write = w};
     collector.stats = kl_xcalloc(w->table->n_cols + 1, sizeof(*collector.stats));
     for (size_t i = 0; i < w->table->n_cols; i++) {
         kl_cold__stats_init(&collector.stats[i], w->table->cols[i].type);

@@ -10,7 +10,7 @@
 #define CHECK_BYTES ((size_t)64 << 10) /* the deadline is checked after every row that is larger than this */
 
 struct run {
-    struct kl_duck *d;
+    struct kl_duck *duck;
     duckdb_result result;
     struct kl_duck_reader *readers;
     struct kl_duck_column *columns;
@@ -98,7 +98,7 @@ static enum kl_rc push_chunk(struct run *r, duckdb_data_chunk chunk, struct kl_s
         KL_TRY(sink->row(sink, r->row, err));
         r->n_rows++;
         if (i % CHECK_ROWS == 0 || r->arena.used > CHECK_BYTES) {
-            KL_TRY(kl_duck__check(r->d, err));
+            KL_TRY(kl_duck__check(r->duck, err));
         }
     }
     return KL_OK;
@@ -124,9 +124,9 @@ static enum kl_rc fetch_all(struct run *r, struct kl_sink *sink, struct kl_err *
         duckdb_data_chunk chunk = kl_dk.fetch_chunk(r->result);
         if (!chunk) {
             const char *text = kl_dk.result_error(&r->result);
-            return text && *text ? report_failure(r->d, text, err) : KL_OK;
+            return text && *text ? report_failure(r->duck, text, err) : KL_OK;
         }
-        enum kl_rc rc = kl_duck__check(r->d, err);
+        enum kl_rc rc = kl_duck__check(r->duck, err);
         if (rc == KL_OK) {
             rc = push_chunk(r, chunk, sink, err);
         }
@@ -165,7 +165,7 @@ static enum kl_rc start(struct kl_duck *d, struct kl_duck_plan *plan, duckdb_res
 
 /* Executes the statement and streams its columns and rows to the sink. Calls the sink's `end` only on success. */
 static enum kl_rc execute(struct kl_duck *d, struct kl_duck_plan *plan, struct kl_sink *sink, struct kl_err *err) {
-    struct run r = {.d = d};
+    struct run r = {.duck = d};
     kl_arena_init(&r.arena, ROW_ARENA_BYTES);
     enum kl_rc rc = start(d, plan, &r.result, err);
     if (rc == KL_OK) {
@@ -177,7 +177,7 @@ static enum kl_rc execute(struct kl_duck *d, struct kl_duck_plan *plan, struct k
         if (rc != KL_OK) {
             /* Abort the unfinished result stream. Its operators would otherwise keep all their memory until the
              * connection's next statement. */
-            kl_dk.interrupt(r.d->con);
+            kl_dk.interrupt(r.duck->con);
             duckdb_data_chunk chunk = kl_dk.fetch_chunk(r.result);
             if (chunk) {
                 kl_dk.destroy_data_chunk(&chunk);

@@ -37,7 +37,7 @@ struct statement {
 
 /* Appends the record of the request's current statement. */
 static void encode_statement(const struct kl__run *r, struct kl_buf *out) {
-    const struct kl__stmt *s = &r->stmts[r->i];
+    const struct kl__stmt *s = &r->stmts[r->current];
     size_t n_params = KL_MIN(s->part->n_params, kl_sql_count_params(s->text.text));
     kl_buf_u8(out, FORMAT);
     kl_buf_le64(out, (uint64_t)r->ctx.now_us);
@@ -114,7 +114,7 @@ static enum kl_rc run_batch(
     struct kl_user account;
     struct kl_arena arena;
     kl_arena_init(&arena, 0);
-    enum kl_rc rc = kl_user_get(runner->engine_loop->engine->o.store, s->session.user, &arena, &account, err);
+    enum kl_rc rc = kl_user_get(runner->engine_loop->engine->options.store, s->session.user, &arena, &account, err);
     if (rc == KL_OK && account.deleted_us != 0) {
         rc = kl_fail(err, KL_E_PERMISSION_DENIED, "account \"%.*s\" was dropped", KL_FMT(account.id));
     } else if (rc == KL_OK) {
@@ -223,7 +223,7 @@ static void finish_statement(struct kl_task *task) {
     const struct waiter *w = KL_CONTAINER_OF(task, struct waiter, finish);
     struct kl__run *r = w->run;
     struct kl__all_users_progress progress;
-    if (kl__all_users_load_progress(r->e, w->number, &progress, r->err) != KL_OK) {
+    if (kl__all_users_load_progress(r->engine, w->number, &progress, r->err) != KL_OK) {
         r->rc = kl_fail(r->err, KL_E_EXEC, "could not read the result of job %s", w->id);
     } else if (progress.is_complete) {
         r->rc = KL_OK;
@@ -240,7 +240,7 @@ static void finish_statement(struct kl_task *task) {
             (unsigned long long)progress.affected, progress.last_user);
     }
     struct kl_err ignored; /* the sweep deletes the records otherwise */
-    (void)kl__all_users_save(r->e, w->number, NULL, KL_SLICE_NONE, &ignored);
+    (void)kl__all_users_save(r->engine, w->number, NULL, KL_SLICE_NONE, &ignored);
     kl__run_resume(r);
 }
 
@@ -248,13 +248,14 @@ static void finish_statement(struct kl_task *task) {
 static void poll_job(struct kl_task *task) {
     struct waiter *w = KL_CONTAINER_OF(task, struct waiter, timer.task);
     struct kl__run *r = w->run;
-    if (r->e->stopping || r->e->follows || kl_deadline_status(&r->ctx.until) != KL_OK) {
+    if (r->engine->stopping || r->engine->follows || kl_deadline_status(&r->ctx.until) != KL_OK) {
         r->rc = kl_fail(r->err, KL_E_EXEC, "the statement was interrupted, but its job %s continues", w->id);
         kl_err_hint(r->err, "Do not repeat the statement. system.jobs shows the job's status, and KILL JOB stops it.");
         r->resume(r);
-    } else if (kl__all_users_job_is_active(r->e, w->number) || kl_engine_pool_post(r->e, &w->finish) != KL_OK) {
+    } else if (kl__all_users_job_is_active(r->engine, w->number) ||
+               kl_engine_pool_post(r->engine, &w->finish) != KL_OK) {
         w->delay_ms = KL_MIN(w->delay_ms + 1, (int64_t)POLL_MAX_MS);
-        kl_loop_post_later(r->l->loop, &w->timer, w->delay_ms);
+        kl_loop_post_later(r->engine_loop->loop, &w->timer, w->delay_ms);
     }
 }
 
@@ -275,7 +276,7 @@ static enum kl_rc list_tables(const struct kl_plan *p, struct kl__all_users_prog
 /* Stores the records of the current statement, and queues its job. */
 static enum kl_rc submit_job(struct waiter *w, struct kl_err *err) {
     const struct kl__run *r = w->run;
-    const struct kl_plan *plan = r->stmts[r->i].bound.plan;
+    const struct kl_plan *plan = r->stmts[r->current].bound.plan;
     struct kl__all_users_progress progress = {0};
     KL_TRY(kl_deadline_check(&r->ctx.until, err));
     KL_TRY(kl_format_require(KL_FORMAT_RULES, "a write over all users", err));
@@ -284,7 +285,7 @@ static enum kl_rc submit_job(struct waiter *w, struct kl_err *err) {
     struct kl_buf record = {0};
     encode_statement(r, &record);
     enum kl_rc rc = record.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")
-                                  : kl__all_users_save(r->e, w->number, &progress, kl_buf_view(&record), err);
+                                  : kl__all_users_save(r->engine, w->number, &progress, kl_buf_view(&record), err);
     kl_buf_deinit(&record);
     KL_TRY(rc);
 
@@ -295,18 +296,20 @@ static enum kl_rc submit_job(struct waiter *w, struct kl_err *err) {
         .subject = kl_slice_str(subject),
         .parameters = kl_slice_str(parameters),
         .key = kl__all_users_job_key(w->number, key)};
-    return kl__job_submit(r->e, &request, w->id, err);
+    return kl__job_submit(r->engine, &request, w->id, err);
 }
 
 void kl__all_users_job_start(struct kl__run *r) {
-    struct waiter *w = KL_ARENA_NEW(r->x->arena, struct waiter);
+    struct waiter *w = KL_ARENA_NEW(r->request->arena, struct waiter);
     if (w == NULL) {
         r->rc = kl_fail(r->err, KL_E_NOMEM, "request exceeds its memory limit");
         kl__run_resume(r);
         return;
     }
-    *w = (struct waiter){
-        .run = r, .timer.task.run = poll_job, .finish.run = finish_statement, .number = kl_snowflake_next(r->e->o.ids)};
+    *w = (struct waiter){.run = r,
+        .timer.task.run = poll_job,
+        .finish.run = finish_statement,
+        .number = kl_snowflake_next(r->engine->options.ids)};
     r->rc = submit_job(w, r->err);
     if (r->rc != KL_OK) {
         kl__run_resume(r);
@@ -315,5 +318,5 @@ void kl__all_users_job_start(struct kl__run *r) {
     if (!r->timeout_is_explicit) {
         r->ctx.until.deadline_ns = 0;
     }
-    kl_loop_post(r->l->loop, &w->timer.task);
+    kl_loop_post(r->engine_loop->loop, &w->timer.task);
 }

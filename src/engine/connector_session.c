@@ -4,6 +4,7 @@
 #include "engine/request_runner.h"
 #include "modules/topics/connectors.h"
 #include "query/request/connector_hook.h"
+#include "storage/shard/pool.h"
 
 #include <stdlib.h>
 

@@ -1,10 +1,12 @@
 /* Starts, stops and frees the engine and its components. */
 #include "admin/backup/schedule.h"
+#include "admin/state.h"
 #include "engine/connector_session.h"
 #include "engine/engine.h"
 #include "engine/housekeeping.h"
 #include "modules/durable/internal.h"
 #include "modules/standing/standing.h"
+#include "modules/state.h"
 #include "modules/topics/connectors.h"
 #include "modules/users/erasure.h"
 #include "modules/users/hashing.h"
@@ -13,6 +15,7 @@
 #include "query/ddl/ddl.h"
 #include "replica/follow.h"
 #include "replica/repair.h"
+#include "replica/state.h"
 #include "storage/archive/archive.h"
 #include "storage/index/text.h"
 #include "storage/index/vector.h"
@@ -21,11 +24,16 @@
 #include "storage/scan/tiers.h"
 #include "storage/shard/duck_pool.h"
 #include "storage/shard/due.h"
+#include "storage/shard/erased.h"
 #include "storage/shard/peer_requests.h"
+#include "storage/shard/pool.h"
 #include "storage/shard/relay.h"
 #include "storage/shard/sequence.h"
+#include "storage/shard/stream_rows.h"
+#include "system/state.h"
 #include "txn/dml/allowance.h"
 #include "txn/open.h"
+#include "txn/state.h"
 
 #include <stdlib.h>
 
@@ -58,10 +66,10 @@ static enum kl_rc create_shards(struct kl_engine *e, struct kl_err *err) {
     for (unsigned i = 0; i < e->n_shards; i++) {
         struct kl__shard *s = &e->shards[i];
         s->id = (uint16_t)i;
-        s->batch = kl_batch_new(e->o.store);
+        s->batch = kl_batch_new(e->options.store);
         KL_TRY(kl_commit_log_recover(e->log, s->id, &s->last_seq, err));
-        kl_snowflake_observe(e->o.ids, s->last_seq);
-        e->last_seq = KL_MAX(e->last_seq, s->last_seq);
+        kl_snowflake_observe(e->options.ids, s->last_seq);
+        e->replication.last_seq = KL_MAX(e->replication.last_seq, s->last_seq);
     }
     for (unsigned i = 0; i < e->n_shards; i++) {
         e->shards[i].streams = kl__streams_new(e, (uint16_t)i);
@@ -73,9 +81,9 @@ static enum kl_rc create_shards(struct kl_engine *e, struct kl_err *err) {
 static enum kl_rc fix_id_counter(struct kl_engine *e, struct kl_err *err) {
     struct kl__shard *s = &e->shards[KL_SHARD_META];
     const struct kl_commit commit = {.shard = KL_SHARD_META, .batch = s->batch, .last_seq = s->last_seq};
-    KL_TRY(kl_catalog_begin(e->o.catalog, s->batch, err));
-    enum kl_rc rc = kl_cat_store_counter(e->o.catalog, err);
-    kl_catalog_abort(e->o.catalog);
+    KL_TRY(kl_catalog_begin(e->options.catalog, s->batch, err));
+    enum kl_rc rc = kl_cat_store_counter(e->options.catalog, err);
+    kl_catalog_abort(e->options.catalog);
     if (rc == KL_OK && kl_batch_count(s->batch) > 0) {
         rc = kl_commit_log_commit(e->log, &commit, 1, err);
     }
@@ -89,19 +97,19 @@ static enum kl_rc init_root_password(struct kl_engine *e, struct kl_err *err) {
     struct kl__shard *s = &e->shards[KL_SHARD_META];
     const struct kl_commit commit = {.shard = KL_SHARD_META, .batch = s->batch, .last_seq = s->last_seq};
     struct kl_position applied;
-    enum kl_rc rc = kl_commit_log_applied(e->o.store, &applied, err);
+    enum kl_rc rc = kl_commit_log_applied(e->options.store, &applied, err);
     if (rc != KL_OK || applied.index > 0) {
         /* a store without an applied log position holds the data of a former standalone server */
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
 
     char hash[KL_PASSWORD_HASH_MAX];
-    KL_TRY(kl_password_hash(e->o.passwords.bcrypt_cost, e->o.root_password, hash, err));
+    KL_TRY(kl_password_hash(e->options.passwords.bcrypt_cost, e->options.root_password, hash, err));
 
     struct kl_arena arena;
     struct kl_user root;
     kl_arena_init(&arena, 0);
-    rc = kl_user_get(e->o.store, KL_S("root"), &arena, &root, err);
+    rc = kl_user_get(e->options.store, KL_S("root"), &arena, &root, err);
     if (rc == KL_OK) {
         root.password_hash = kl_slice_str(hash);
         kl_user_put(s->batch, &root);
@@ -120,10 +128,10 @@ static enum kl_rc start_components(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(create_shards(e, err));
     if (!e->follows) {
         KL_TRY(fix_id_counter(e, err));
-    } else if (e->o.root_password.len > 0) {
+    } else if (e->options.root_password.len > 0) {
         KL_TRY(init_root_password(e, err));
     }
-    e->first_id = kl_snowflake_next(e->o.ids);
+    e->first_id = kl_snowflake_next(e->options.ids);
     kl__admins_changed(e);
     KL_TRY(kl__retention_load(e, err));
     KL_TRY(kl__standing_start(e, err));
@@ -137,50 +145,57 @@ static enum kl_rc start_components(struct kl_engine *e, struct kl_err *err) {
 
 enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine **ret, struct kl_err *err) {
     struct kl_engine *e = kl_xcalloc(1, sizeof(*e));
-    e->o = *o;
+    e->txn = kl_xcalloc(1, sizeof(*e->txn));
+    e->modules = kl_xcalloc(1, sizeof(*e->modules));
+    e->system = kl_xcalloc(1, sizeof(*e->system));
+    e->admin = kl_xcalloc(1, sizeof(*e->admin));
+    e->replica = kl_xcalloc(1, sizeof(*e->replica));
+    e->options = *o;
     e->follows = o->follows;
-    e->o.plan_cache_entries = o->plan_cache_entries > 0 ? o->plan_cache_entries : 1000;
-    e->o.deleted_retention_hours = o->deleted_retention_hours > 0 ? o->deleted_retention_hours : 168;
+    e->options.plan_cache_entries = o->plan_cache_entries > 0 ? o->plan_cache_entries : 1000;
+    e->options.deleted_retention_hours = o->deleted_retention_hours > 0 ? o->deleted_retention_hours : 168;
     e->user_shards = kl_catalog_user_shards(o->catalog);
-    e->partition_cache = kl__partition_cache_new(o->resident_bytes);
+    e->cache.partitions = kl__partition_cache_new(o->resident_bytes);
     e->sweep_topics = kl__topics_sweep;
-    e->load_cache = kl__load_cache;
-    e->text_indexing = kl__text_indexing_new();
-    e->vectors = kl__vectors_new(o->vector_index_bytes);
-    e->key_stamps = kl_xcalloc(1, sizeof(*e->key_stamps));
+    e->cache.load = kl__load_cache;
+    e->indexes.text = kl__text_indexing_new();
+    e->indexes.vectors = kl__vectors_new(o->vector_index_bytes);
+    e->cache.key_stamps = kl_xcalloc(1, sizeof(*e->cache.key_stamps));
     e->log = kl_commit_log_new(o->store, o->sync);
-    pthread_mutex_init(&e->pause_lock, NULL);
-    pthread_mutex_init(&e->watches_lock, NULL);
-    pthread_cond_init(&e->pause_cond, NULL);
-    pthread_mutex_init(&e->table_log_lock, NULL);
-    pthread_mutex_init(&e->gc_horizons_lock, NULL);
-    pthread_mutex_init(&e->admins_lock, NULL);
-    pthread_mutex_init(&e->loops_lock, NULL);
-    pthread_mutex_init(&e->logged_lock, NULL);
+    pthread_mutex_init(&e->pause.lock, NULL);
+    pthread_mutex_init(&e->watches.lock, NULL);
+    pthread_cond_init(&e->pause.cond, NULL);
+    pthread_mutex_init(&e->table_log.lock, NULL);
+    pthread_mutex_init(&e->archive.gc_horizons_lock, NULL);
+    pthread_mutex_init(&e->modules->admins_lock, NULL);
+    pthread_mutex_init(&e->activity.loops_lock, NULL);
+    pthread_mutex_init(&e->system->logged_lock, NULL);
     e->jobs = kl__jobs_new(e);
     e->erased = kl__erased_new();
-    e->erasure_queue = kl__erasure_queue_new();
-    e->durable = kl__durable_new();
+    e->modules->erasure_queue = kl__erasure_queue_new();
+    e->modules->durable = kl__durable_new();
     e->channels = kl__channels_new();
     e->counters = kl__counters_new();
     e->quotas = kl__quotas_new(kl__durable_bytes);
-    e->meters = kl__meters_new();
-    e->txns = kl__running_list_new();
-    e->queries = kl__running_list_new();
-    e->connections = kl__connections_new();
+    e->txn->meters = kl__meters_new();
+    e->activity.txns = kl__running_list_new();
+    e->activity.queries = kl__running_list_new();
+    e->activity.connections = kl__connections_new();
     e->locks = kl__locks_new(o->row_lock_idle_ms);
-    e->open_txns = kl__open_list_new();
-    e->long_writes = kl_budget_new(KL__LONG_WRITES_BYTES, KL__LONG_WRITES_BYTES);
-    e->hashing = kl__hashing_new();
-    e->login_throttle = kl_throttle_new();
-    e->history = kl__stats_history_new();
-    e->log_readers = kl__log_readers_new(e);
-    e->keyring = kl__keyring_new(e);
-    e->requests = kl__request_log_new();
-    e->storage_health = kl__storage_health_new();
-    e->survey = kl__size_cache_new();
-    e->digests = kl__digests_new();
-    kl_map_init(&e->gc_horizons);
+    e->txn->open = kl__open_list_new();
+    e->txn->long_writes = kl_budget_new(KL__LONG_WRITES_BYTES, KL__LONG_WRITES_BYTES);
+    e->modules->hashing = kl__hashing_new();
+    e->modules->login_throttle = kl_throttle_new();
+    e->system->stats_history = kl__stats_history_new();
+    struct kl_pool_options log_reader = {.name = "log-reader", .threads = 1, .capacity = KL__POOL_BOX};
+    e->admin->log_reader = kl_pool_new(&log_reader);
+    e->admin->log_readers = kl__log_readers_new(e);
+    e->modules->keyring = kl__keyring_new(e);
+    e->system->requests = kl__request_log_new();
+    e->archive.storage_health = kl__storage_health_new();
+    e->system->sizes = kl__size_cache_new();
+    e->system->digests = kl__digests_new();
+    kl_map_init(&e->archive.gc_horizons);
     kl__flush_policy_init(e);
     kl_store_poll_disk(o->store); /* reserves disk space that the next startup may need */
     kl__pools_start(e);
@@ -205,17 +220,17 @@ void kl_engine_stop(struct kl_engine *e) {
     e->stopping = true;
     kl__jobs_stop(e->jobs); /* jobs and the background thread wait for writer threads, so they stop first */
     kl_connectors_stop(e->connectors);
-    kl__repair_stop(e->repair);
-    kl_pool_stop(e->background);
-    kl_pool_stop(e->log_reader);
-    kl__keyring_stop(e->keyring);
-    kl_pool_stop(e->building);
+    kl__repair_stop(e->replica->repair);
+    kl_pool_stop(e->background.thread);
+    kl_pool_stop(e->admin->log_reader);
+    kl__keyring_stop(e->modules->keyring);
+    kl_pool_stop(e->indexes.builder);
     kl_pool_stop(e->pool);
-    kl_pool_stop(e->loading);
-    kl__hashing_stop(e->hashing);
+    kl_pool_stop(e->cache.loader);
+    kl__hashing_stop(e->modules->hashing);
     if (e->cluster != NULL) {
-        kl__peer_pools_stop(e->peer_pools);
-        kl__relay_in_stop(e->relay_in);
+        kl__peer_pools_stop(e->replication.peer_pools);
+        kl__relay_in_stop(e->replication.relay_in);
         kl__relay_drain(e);
         /* back up the remaining commits while the other nodes are still reachable; the next leader backs up later
          * ones */
@@ -235,70 +250,75 @@ void kl_engine_free(struct kl_engine *e) {
     kl__writers_free(e);
     kl__standing_free(e);
     kl_cluster_free(e->cluster);
-    kl__repair_free(e->repair);
-    kl__peer_pools_free(e->peer_pools);
-    kl__relay_in_free(e->relay_in);
-    kl__relay_out_free(e->relay_out);
-    kl__open_list_free(e->open_txns);
+    kl__repair_free(e->replica->repair);
+    kl__peer_pools_free(e->replication.peer_pools);
+    kl__relay_in_free(e->replication.relay_in);
+    kl__relay_out_free(e->replication.relay_out);
+    kl__open_list_free(e->txn->open);
     for (unsigned i = 0; e->shards != NULL && i < e->n_shards; i++) {
         kl_batch_free(e->shards[i].batch);
         free(e->shards[i].max_keys);
         kl__flushing_free(&e->shards[i]);
         kl__streams_free(e->shards[i].streams);
     }
-    for (size_t i = 0; i < e->n_table_log; i++) {
-        kl_table_unref(e->table_log[i].table);
+    for (size_t i = 0; i < e->table_log.n; i++) {
+        kl_table_unref(e->table_log.changes[i].table);
     }
-    kl_pool_free(e->background);
-    kl_pool_free(e->log_reader);
-    kl__log_readers_free(e->log_readers);
-    kl__keyring_free(e->keyring);
-    kl_pool_free(e->building);
+    kl_pool_free(e->background.thread);
+    kl_pool_free(e->admin->log_reader);
+    kl__log_readers_free(e->admin->log_readers);
+    kl__keyring_free(e->modules->keyring);
+    kl_pool_free(e->indexes.builder);
     kl_pool_free(e->pool);
     kl__duck_pool_free(e->duck_pool);
-    kl_pool_free(e->loading);
+    kl_pool_free(e->cache.loader);
     kl__retention_free(e);
     kl__flush_policy_free(e);
     kl_connectors_free(e->connectors);
     kl__due_free(e);
     kl_topics_close(e->topics);
     kl_commit_log_free(e->log);
-    kl__text_indexing_free(e->text_indexing);
-    kl__vectors_free(e->vectors);
-    kl__partition_cache_free(e->partition_cache);
+    kl__text_indexing_free(e->indexes.text);
+    kl__vectors_free(e->indexes.vectors);
+    kl__partition_cache_free(e->cache.partitions);
     kl__cold_free(e);
     kl__locks_free(e->locks);
-    free(e->key_stamps);
-    free(e->table_log);
+    free(e->cache.key_stamps);
+    free(e->table_log.changes);
     free(e->shards);
-    free(e->commit_counts);
-    pthread_mutex_destroy(&e->pause_lock);
-    pthread_mutex_destroy(&e->watches_lock);
-    pthread_cond_destroy(&e->pause_cond);
-    pthread_mutex_destroy(&e->table_log_lock);
-    pthread_mutex_destroy(&e->gc_horizons_lock);
-    pthread_mutex_destroy(&e->admins_lock);
-    pthread_mutex_destroy(&e->loops_lock);
-    pthread_mutex_destroy(&e->logged_lock);
-    kl_map_deinit(&e->logged);
+    free(e->stats.commit_counts);
+    pthread_mutex_destroy(&e->pause.lock);
+    pthread_mutex_destroy(&e->watches.lock);
+    pthread_cond_destroy(&e->pause.cond);
+    pthread_mutex_destroy(&e->table_log.lock);
+    pthread_mutex_destroy(&e->archive.gc_horizons_lock);
+    pthread_mutex_destroy(&e->modules->admins_lock);
+    pthread_mutex_destroy(&e->activity.loops_lock);
+    pthread_mutex_destroy(&e->system->logged_lock);
+    kl_map_deinit(&e->system->logged);
     kl__jobs_free(e->jobs);
     kl__erased_free(e->erased);
-    kl__erasure_queue_free(e->erasure_queue);
-    kl__durable_free(e->durable);
+    kl__erasure_queue_free(e->modules->erasure_queue);
+    kl__durable_free(e->modules->durable);
     kl__channels_free(e->channels);
     kl__counters_free(e->counters);
     kl__quotas_free(e->quotas);
-    kl__meters_free(e->meters);
-    kl__running_list_free(e->txns);
-    kl__running_list_free(e->queries);
-    kl__connections_free(e->connections);
-    kl_budget_free(e->long_writes);
-    kl__hashing_free(e->hashing);
-    kl_throttle_free(e->login_throttle);
-    kl__stats_history_free(e->history);
-    kl__request_log_free(e->requests);
-    kl__storage_health_free(e->storage_health);
-    kl__size_cache_free(e->survey);
+    kl__meters_free(e->txn->meters);
+    kl__running_list_free(e->activity.txns);
+    kl__running_list_free(e->activity.queries);
+    kl__connections_free(e->activity.connections);
+    kl_budget_free(e->txn->long_writes);
+    kl__hashing_free(e->modules->hashing);
+    kl_throttle_free(e->modules->login_throttle);
+    kl__stats_history_free(e->system->stats_history);
+    kl__request_log_free(e->system->requests);
+    kl__storage_health_free(e->archive.storage_health);
+    kl__size_cache_free(e->system->sizes);
     kl__digests_free(e);
+    free(e->txn);
+    free(e->modules);
+    free(e->system);
+    free(e->admin);
+    free(e->replica);
     free(e);
 }

@@ -14,6 +14,8 @@
 #include "query/request/function_call.h"
 #include "query/request/idempotency.h"
 #include "query/request/remote_rows.h"
+#include "storage/shard/pool.h"
+#include "storage/shard/replicate.h"
 #include "txn/dml/allowance.h"
 #include "txn/open.h"
 
@@ -21,18 +23,18 @@
 
 /* Runs a query, after binding it again if DuckDB is the better executor. */
 static void read_in_pool(struct kl__run *r) {
-    struct kl__stmt *s = &r->stmts[r->i];
+    struct kl__stmt *s = &r->stmts[r->current];
     struct kl__worker *w = kl_pool_thread_state();
     r->rc = KL_OK;
     if (s->bound.plan->kind == KL_PLAN_SELECT && kl__choose_executor(r, &s->bound, &w->scratch) == KL__READ_DUCKDB) {
         r->executor = KL_EXECUTOR_DUCKDB;
         r->rc = kl__run_bind(r, s, w->duck_plans);
-        r->executor = r->e->o.executor;
+        r->executor = r->engine->options.executor;
     }
     if (r->rc == KL_OK) {
         struct kl__empty_watch watch;
         kl__empty_watch_start(r, &watch);
-        r->rc = kl__read(r, &s->bound, r->x->sink, w, r->err);
+        r->rc = kl__read(r, &s->bound, r->request->sink, w, r->err);
         if (kl__empty_watch_stop(r, &watch)) {
             kl__empty_result_end(r);
             return;
@@ -42,17 +44,17 @@ static void read_in_pool(struct kl__run *r) {
 }
 
 static void explain_in_pool(struct kl__run *r) {
-    r->rc = kl__explain_analyze(r, &r->stmts[r->i].bound, kl_pool_thread_state(), r->err);
+    r->rc = kl__explain_analyze(r, &r->stmts[r->current].bound, kl_pool_thread_state(), r->err);
     kl__run_resume(r);
 }
 
 static void show_stats_in_pool(struct kl__run *r) {
-    r->rc = kl__show_stats(r, r->stmts[r->i].bound.plan->table, r->err);
+    r->rc = kl__show_stats(r, r->stmts[r->current].bound.plan->table, r->err);
     kl__run_resume(r);
 }
 
 static void copy_in_pool(struct kl__run *r) {
-    r->rc = kl__copy_to(r, &r->stmts[r->i].bound, kl_pool_thread_state(), r->err);
+    r->rc = kl__copy_to(r, &r->stmts[r->current].bound, kl_pool_thread_state(), r->err);
     kl__run_resume(r);
 }
 
@@ -66,7 +68,7 @@ static enum kl_rc use_namespace(struct kl__run *r, struct kl_slice name) {
         return kl_fail_state(
             r->err, KL_E_NOT_FOUND, KL_STATE_INVALID_SCHEMA_NAME, "Namespace '%.*s' does not exist", KL_FMT(name));
     }
-    r->x->session.ns = kl_arena_dup(r->x->arena, name);
+    r->request->session.ns = kl_arena_dup(r->request->arena, name);
     kl__run_message(r, 0, "Namespace switched to '%.*s'", KL_FMT(name));
     return KL_OK;
 }
@@ -74,7 +76,7 @@ static enum kl_rc use_namespace(struct kl__run *r, struct kl_slice name) {
 static enum kl_rc change_setting(struct kl__run *r, const struct kl_plan *p) {
     /* Only statement_timeout has an effect, because every other setting has a single valid value. */
     if (kl_slice_eq_str(p->name, "statement_timeout")) {
-        r->timeout_ms = r->e->o.statement_timeout_ms;
+        r->timeout_ms = r->engine->options.statement_timeout_ms;
         r->timeout_is_explicit = kl_parse_i64(p->text, &r->timeout_ms); /* an empty value restores the default */
     }
     kl__run_message(r, 0, "SET");
@@ -108,7 +110,7 @@ static bool run_immediately(struct kl__run *r, const struct kl__stmt *s) {
         r->rc = kl_fail_state(r->err, KL_E_EXEC, KL_STATE_NO_ACTIVE_SQL_TRANSACTION,
             "%s requires an active explicit SQL transaction", transaction_command_name(p->kind));
         kl_err_hint(r->err, "%s",
-            r->x->keep_transaction ? "No transaction is open. Use BEGIN to start one." : KL__ONE_REQUEST_HINT);
+            r->request->keep_transaction ? "No transaction is open. Use BEGIN to start one." : KL__ONE_REQUEST_HINT);
         return true;
     case KL_PLAN_LOCK:
         r->rc = kl_fail_state(r->err, KL_E_EXEC, KL_STATE_NO_ACTIVE_SQL_TRANSACTION,
@@ -125,10 +127,10 @@ static bool run_immediately(struct kl__run *r, const struct kl__stmt *s) {
         r->rc = kl__describe_subscription(r, s, r->err);
         return true;
     case KL_PLAN_DESCRIBE:
-        r->rc = kl_sql_describe(p->table, r->x->sink, r->err);
+        r->rc = kl_sql_describe(p->table, r->request->sink, r->err);
         return true;
     case KL_PLAN_DESCRIBE_HISTORY:
-        r->rc = kl_sql_describe_history(p->table, r->x->sink, r->err);
+        r->rc = kl_sql_describe_history(p->table, r->request->sink, r->err);
         return true;
     case KL_PLAN_SET_CONSTRAINTS: /* SET CONSTRAINTS has no effect outside a transaction */
         r->rc = KL_OK;
@@ -168,7 +170,7 @@ static bool start_read(struct kl__run *r, const struct kl_bound *b) {
             if (kl__run_to_pool(r, kl__empty_result_end) == KL_OK) {
                 return false;
             }
-            r->x->sink->end(r->x->sink, 0); /* a full pool only suppresses the notice */
+            r->request->sink->end(r->request->sink, 0); /* a full pool only suppresses the notice */
         }
         if (r->rc != KL_E_COSTLY && r->rc != KL_E_ARCHIVED) {
             return true;
@@ -180,7 +182,7 @@ static bool start_read(struct kl__run *r, const struct kl_bound *b) {
 
 /* Starts a bound statement by dispatching on its plan's kind. */
 static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
-    r->e->statements++;
+    r->engine->stats.statements++;
     if (r->retries == 0) {
         kl__run_audit(r, s);
     }
@@ -277,10 +279,11 @@ static void suggest_batches(const struct kl__stmt *s, struct kl_err *err) {
     }
 }
 
-/* Ends the request with the error of statement r->i, or passes the error to the DO block that ran the statement. */
+/* Ends the request with the error of statement r->current, or passes the error to the DO block that ran the
+ * statement. */
 static void fail_statement(struct kl__run *r, enum kl_rc rc) {
-    if ((rc == KL_E_TOO_LARGE || rc == KL_E_TIMEOUT) && r->stmts[r->i].is_bound) {
-        suggest_batches(&r->stmts[r->i], r->err);
+    if ((rc == KL_E_TOO_LARGE || rc == KL_E_TIMEOUT) && r->stmts[r->current].is_bound) {
+        suggest_batches(&r->stmts[r->current], r->err);
     }
     if (r->do_block != NULL) {
         kl__do_continue(r, rc);
@@ -289,11 +292,11 @@ static void fail_statement(struct kl__run *r, enum kl_rc rc) {
     }
 }
 
-/* Finishes statement r->i and advances to the next one. Returns false if the caller must stop: either the statement
- * failed, which ends the request, or it was the last part of a split statement (such as DROP TABLE a, b) and the commit
- * of all parts has started. */
+/* Finishes statement r->current and advances to the next one. Returns false if the caller must stop: either the
+ * statement failed, which ends the request, or it was the last part of a split statement (such as DROP TABLE a, b) and
+ * the commit of all parts has started. */
 static bool end_statement(struct kl__run *r) {
-    kl__slow_check(r, &r->stmts[r->i], r->rc);
+    kl__slow_check(r, &r->stmts[r->current], r->rc);
     kl__locks_release(&r->locker);
     if (r->rc != KL_OK) {
         fail_statement(r, r->rc);
@@ -301,19 +304,19 @@ static bool end_statement(struct kl__run *r) {
     }
     if (r->message.len > 0) {
         /* Pass the message directly to the sink, because it may exceed the length limit of kl__run_message. */
-        r->x->sink->message(r->x->sink, 0, r->message);
+        r->request->sink->message(r->request->sink, 0, r->message);
         r->message = KL_SLICE_NONE;
     }
-    if (r->compound_results != NULL && r->stmts[r->i].piece + 1 >= r->stmts[r->i].n_pieces) {
+    if (r->compound_results != NULL && r->stmts[r->current].piece + 1 >= r->stmts[r->current].n_pieces) {
         if (kl__compound_must_commit(r)) {
             kl__open_commit(r);
             return false;
         }
         kl__compound_end(r, true);
     }
-    kl__allowance_commit(r->open == NULL ? r->x->session.allowance : NULL);
-    r->i++;
-    r->n_final = r->open == NULL ? r->i : r->n_final;
+    kl__allowance_commit(r->open == NULL ? r->request->session.allowance : NULL);
+    r->current++;
+    r->n_final = r->open == NULL ? r->current : r->n_final;
     r->retries = 0;
     return true;
 }
@@ -343,7 +346,7 @@ static void bind_ahead_in_pool(struct kl__run *r) {
     kl__run_to_loop(r, end_binding_ahead);
 }
 
-/* Binds the statements up to r->bind_until in the query pool, and then continues with statement r->i. */
+/* Binds the statements up to r->bind_until in the query pool, and then continues with statement r->current. */
 static void start_binding_ahead(struct kl__run *r) {
     kl_err_clear(r->err);
     set_binding_deadline(r);
@@ -359,7 +362,7 @@ static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
     bool begins = r->compound_results == NULL &&
                   (s->n_pieces > 0 || kl__ddl_alters_each_row(s->bound.plan) || s->bound.plan->drop_on_commit ||
                       s->bound.plan->kind == KL_PLAN_DO || kl__is_block_call(r, s));
-    return begins && (r->open != NULL || !r->x->transaction || r->i > 0) ? kl__compound_begin(r) : KL_OK;
+    return begins && (r->open != NULL || !r->request->transaction || r->current > 0) ? kl__compound_begin(r) : KL_OK;
 }
 
 /* Returns true for a write to several users' partitions that cannot run as a job. */
@@ -372,7 +375,7 @@ static bool writes_users_atomically(const struct kl__stmt *s) {
  * statement with data-modifying CTEs, a statement with FOR UPDATE or pg_notify(), a function call, UNDO or SHOW CHANGE.
  * Some writes over all users also need one. Returns false, without starting anything, in every other case. */
 static bool start_atomic(struct kl__run *r, const struct kl__stmt *s) {
-    bool whole = r->x->transaction && r->i == 0 && r->open == NULL && s->bound.plan->kind != KL_PLAN_BEGIN;
+    bool whole = r->request->transaction && r->current == 0 && r->open == NULL && s->bound.plan->kind != KL_PLAN_BEGIN;
     enum kl_plan_kind kind = s->bound.plan->kind;
     if (!whole && s->step == NULL && kind != KL_PLAN_UNDO && kind != KL_PLAN_SHOW_CHANGE &&
         !kl__statement_takes_locks(s) && !kl__statement_notifies(s) && !kl__is_function_call(s) &&
@@ -395,7 +398,7 @@ static void start_in_open_txn(struct kl__run *r, struct kl__stmt *s) {
         kl__open_run(r);
         return;
     }
-    r->e->statements++;
+    r->engine->stats.statements++;
     kl__run_enter(r);
     if (r->retries == 0) {
         kl__run_audit(r, s);
@@ -411,7 +414,7 @@ static void end_after_counters(struct kl__run *r) {
     if (r->rc == KL_OK) {
         kl__run_end(r, KL_OK);
     } else {
-        r->i = r->n - 1;
+        r->current = r->n_stmts - 1;
         kl__run_fail(r, r->rc);
     }
 }
@@ -424,20 +427,20 @@ static bool has_default_timeout(const struct kl__run *r, const struct kl_plan *p
     return p->kind != KL_PLAN_COPY_TO;
 }
 
-/* Runs statements from r->i onward, until one continues asynchronously or the request ends. */
+/* Runs statements from r->current onward, until one continues asynchronously or the request ends. */
 static void run_statements(struct kl__run *r) {
     int64_t turn_end_ns = 0;
     r->binding = (struct kl_sql_budget){.cpu_ns = KL__TURN_NS};
-    while (r->i < r->n) {
-        struct kl__stmt *s = &r->stmts[r->i];
+    while (r->current < r->n_stmts) {
+        struct kl__stmt *s = &r->stmts[r->current];
         if (turn_end_ns != 0 && r->started_ns > turn_end_ns) {
             /* yield, so that the event loop can serve other requests */
             kl__run_to_loop(r, run_statements);
             return;
         }
-        enum kl_rc rc = r->x->cancelled ? KL_E_CANCELLED : kl__run_bind_if_stale(r, s, r->l->cache);
+        enum kl_rc rc = r->request->cancelled ? KL_E_CANCELLED : kl__run_bind_if_stale(r, s, r->engine_loop->cache);
         if (rc == KL_E_COSTLY) {
-            r->bind_until = r->i + 1;
+            r->bind_until = r->current + 1;
             start_binding_ahead(r);
             return;
         }
@@ -447,7 +450,7 @@ static void run_statements(struct kl__run *r) {
             fail_statement(r, rc);
             return;
         }
-        kl__run_begin_statement(r, r->i);
+        kl__run_begin_statement(r, r->current);
         r->is_repeatable = (kl__is_dml(s->bound.plan) || s->bound.plan->kind == KL_PLAN_SELECT) &&
                            r->compound_results == NULL && r->do_block == NULL;
         if (r->retries == 0) {
@@ -481,8 +484,8 @@ static void run_statements(struct kl__run *r) {
         kl__do_continue(r, KL_OK);
         return;
     }
-    if (r->open != NULL && r->x->transaction && r->stmts[0].bound.plan->kind != KL_PLAN_BEGIN) {
-        r->i--;
+    if (r->open != NULL && r->request->transaction && r->stmts[0].bound.plan->kind != KL_PLAN_BEGIN) {
+        r->current--;
         kl__open_commit(r);
         return;
     }
@@ -509,9 +512,9 @@ static void next_statement(struct kl__run *r) {
     if (r->rc == KL_E_STALE_PLAN && r->retries < KL__STALE_RETRIES) {
         r->retries++;
         r->binding = (struct kl_sql_budget){.cpu_ns = KL__TURN_NS};
-        r->rc = kl__run_bind(r, &r->stmts[r->i], r->l->cache);
+        r->rc = kl__run_bind(r, &r->stmts[r->current], r->engine_loop->cache);
         if (r->rc == KL_E_COSTLY) {
-            r->bind_until = r->i + 1;
+            r->bind_until = r->current + 1;
             start_binding_ahead(r);
             return;
         }
@@ -527,13 +530,13 @@ static void next_statement(struct kl__run *r) {
 
 /* Runs the bound statements, unless binding failed, the request is invalid, or it has a stored response. */
 static void run_bound(struct kl__run *r) {
-    if (r->x->feed != NULL) {
+    if (r->request->feed != NULL) {
         /* The idempotency key of a request with a streamed body does not identify a stored response. */
-        if (r->rc == KL_OK && (r->n != 1 || r->stmts[0].bound.plan->kind != KL_PLAN_COPY)) {
+        if (r->rc == KL_OK && (r->n_stmts != 1 || r->stmts[0].bound.plan->kind != KL_PLAN_COPY)) {
             r->rc =
                 kl_fail(r->err, KL_E_INVALID_INPUT, "/v1/api/copy accepts only a single COPY ... FROM STDIN statement");
         }
-    } else if (r->x->idempotency_key.len > 0) {
+    } else if (r->request->idempotency_key.len > 0) {
         r->rc = kl__idempotency_begin(r);
     }
     if (r->rc != KL_OK) {
@@ -545,7 +548,7 @@ static void run_bound(struct kl__run *r) {
 
 /* Continues after the request has been prepared. If preparing any statement failed, no statement runs. */
 static void begin_statements(struct kl__run *r) {
-    if (r->x->describe != NULL) {
+    if (r->request->describe != NULL) {
         kl__describe_start(r);
         return;
     }
@@ -554,26 +557,26 @@ static void begin_statements(struct kl__run *r) {
 }
 
 static enum kl_rc prepare(struct kl__run *r, struct kl_plan_cache *cache) {
-    return r->x->describe != NULL ? kl__describe_prepare(r, cache) : kl__run_prepare(r, cache);
+    return r->request->describe != NULL ? kl__describe_prepare(r, cache) : kl__run_prepare(r, cache);
 }
 
 /* Parses and binds the request on the event loop. Returns false, with nothing changed, if that takes more work than an
  * event loop may spend on it. */
 static bool prepare_on_loop(struct kl__run *r) {
     struct kl_description original = {0};
-    if (r->x->describe != NULL) {
-        original = *r->x->describe;
+    if (r->request->describe != NULL) {
+        original = *r->request->describe;
     }
-    r->rc = prepare(r, r->l->cache);
+    r->rc = prepare(r, r->engine_loop->cache);
     if (r->rc != KL_E_COSTLY) {
         return true;
     }
     kl__run_release_statements(r);
-    r->n = 0;
-    r->x->failed_sql = KL_SLICE_NONE;
+    r->n_stmts = 0;
+    r->request->failed_sql = KL_SLICE_NONE;
     kl_err_clear(r->err);
-    if (r->x->describe != NULL) {
-        *r->x->describe = original;
+    if (r->request->describe != NULL) {
+        *r->request->describe = original;
     }
     return false;
 }
@@ -581,9 +584,9 @@ static bool prepare_on_loop(struct kl__run *r) {
 /* Continues on the event loop after the query pool has prepared the request. Adds the plans to the loop's cache, so
  * that the same statements need not move to the pool again. */
 static void prepared_in_pool(struct kl__run *r) {
-    size_t n = kl__must_bind_in_pool(r) ? 0 : r->n;
+    size_t n = kl__must_bind_in_pool(r) ? 0 : r->n_stmts;
     for (size_t i = 0; i < n && r->stmts[i].is_bound; i++) {
-        kl_plan_cache_adopt(r->l->cache, &r->stmts[i].bound);
+        kl_plan_cache_adopt(r->engine_loop->cache, &r->stmts[i].bound);
     }
     begin_statements(r);
 }
@@ -596,8 +599,8 @@ static void prepare_in_pool(struct kl__run *r) {
 }
 
 static void begin_request(struct kl__run *r) {
-    r->rc =
-        r->e->stopping ? kl_fail(r->err, KL_E_SHUTTING_DOWN, "the server is shutting down") : kl__run_acquire_open(r);
+    r->rc = r->engine->stopping ? kl_fail(r->err, KL_E_SHUTTING_DOWN, "the server is shutting down")
+                                : kl__run_acquire_open(r);
     r->rc = r->rc == KL_OK ? kl__run_check_limits(r) : r->rc;
     if (r->rc == KL_OK && (kl__must_bind_in_pool(r) || !prepare_on_loop(r))) {
         set_binding_deadline(r);
@@ -629,8 +632,8 @@ enum kl_rc kl_engine_read_barrier_error(struct kl_engine *e, bool forwarded, str
 /* Called when the read barrier completes or fails. Checks that the client's session is still valid, and then begins the
  * request. */
 static void after_read_barrier(struct kl__run *r) {
-    struct kl_exec *x = r->x;
-    enum kl_rc rc = r->is_caught_up ? KL_OK : kl_engine_read_barrier_error(r->e, x->forwarded, r->err);
+    struct kl_exec *x = r->request;
+    enum kl_rc rc = r->is_caught_up ? KL_OK : kl_engine_read_barrier_error(r->engine, x->forwarded, r->err);
     rc = rc == KL_OK && x->check_caller != NULL ? x->check_caller(x) : rc;
     if (rc == KL_OK) {
         begin_request(r);
@@ -656,14 +659,14 @@ static bool is_status_table(uint32_t relation) {
  * read barrier, because it is needed most when the cluster has no leader. */
 static bool is_status_query(struct kl__run *r) {
     struct kl_stmt_text *texts;
-    struct kl_slice sql = r->x->n_parts == 1 ? r->x->parts[0].sql : KL_SLICE_NONE;
+    struct kl_slice sql = r->request->n_parts == 1 ? r->request->parts[0].sql : KL_SLICE_NONE;
     size_t n;
-    if (sql.len == 0 || memmem(sql.ptr, sql.len, "system.", 7) == NULL || r->x->transaction_id.len > 0 ||
-        kl__must_bind_in_pool(r) || kl_sql_split(sql, r->x->arena, &texts, &n, r->err) != KL_OK || n != 1) {
+    if (sql.len == 0 || memmem(sql.ptr, sql.len, "system.", 7) == NULL || r->request->transaction_id.len > 0 ||
+        kl__must_bind_in_pool(r) || kl_sql_split(sql, r->request->arena, &texts, &n, r->err) != KL_OK || n != 1) {
         return false;
     }
-    struct kl__stmt s = {.text = texts[0], .part = &r->x->parts[0], .number = 1};
-    bool matches = kl__run_bind(r, &s, r->l->cache) == KL_OK && s.bound.plan->kind == KL_PLAN_SELECT;
+    struct kl__stmt s = {.text = texts[0], .part = &r->request->parts[0], .number = 1};
+    bool matches = kl__run_bind(r, &s, r->engine_loop->cache) == KL_OK && s.bound.plan->kind == KL_PLAN_SELECT;
     matches = matches && s.bound.plan->table != NULL && is_status_table(s.bound.plan->table->id);
     if (s.is_bound) {
         kl_bound_release(&s.bound);

@@ -23,6 +23,8 @@
 #include "storage/history/history.h"
 #include "storage/scan/storages.h"
 #include "storage/shard/due.h"
+#include "storage/shard/pool.h"
+#include "storage/shard/replicate.h"
 #include "storage/shard/sequence.h"
 #include "system/system.h"
 #include "txn/open.h"
@@ -55,15 +57,15 @@
 /* Polls the free disk space, and logs when the disk becomes full or has space again. Each rejected write reports the
  * error to its client, but the log reports it only once. In a cluster, the cluster code logs this instead. */
 static void check_disk(struct kl_engine *e) {
-    kl_store_poll_disk(e->o.store);
+    kl_store_poll_disk(e->options.store);
     kl__release_disk_reserve(e);
-    bool full = e->cluster == NULL && !kl_store_is_writable(e->o.store) && !kl_store_failed(e->o.store);
-    if (full && !e->disk_is_full) {
+    bool full = e->cluster == NULL && !kl_store_is_writable(e->options.store) && !kl_store_failed(e->options.store);
+    if (full && !e->background.disk_is_full) {
         kl_log_error("engine", "the disk is full; writes are rejected until space is freed");
-    } else if (!full && e->disk_is_full) {
+    } else if (!full && e->background.disk_is_full) {
         kl_log_warn("engine", "disk space is available again; writes are accepted");
     }
-    e->disk_is_full = full;
+    e->background.disk_is_full = full;
 }
 
 static const struct kl__job_kind *const kinds[] = {&kl__cleanup_kind, &kl__flush_kind, &kl__compact_kind,
@@ -123,18 +125,18 @@ void kl__housekeeping_start(struct kl_engine *e) {
     kl__timer_add(e, kl__standing_schedule_maintenance, STANDING_MS, STANDING_MS, false);
     kl__timer_add(e, kl__index_retry_builds, INDEXES_MS, INDEXES_MS, false);
     kl__timer_add(e, kl__open_sweep, OPEN_TXNS_MS, OPEN_TXNS_MS, true);
-    if (e->o.user_keys != NULL) {
+    if (e->options.user_keys != NULL) {
         kl__timer_add(e, kl__keyring_poll, KEYRING_MS, KEYRING_MS, false);
         kl__timer_add(e, kl__encryption_poll, ENCRYPTION_MS, ENCRYPTION_MS, false);
     }
-    if (e->o.follows) {
+    if (e->options.follows) {
         kl__timer_add(e, kl__logins_report_used, LOGINS_MS, LOGINS_MS, true);
     }
-    if (e->o.dba_stats) {
+    if (e->options.dba_stats) {
         /* the dba.stats task first runs just after the first metrics sample, which it stores */
         kl__timer_add(e, kl__dba_sample, FIRST_SAMPLE_MS + 1, SAMPLE_MS, false);
     }
-    if (e->o.flush_check_ms > 0) {
-        kl__timer_add(e, kl__flush_check, e->o.flush_check_ms, e->o.flush_check_ms, false);
+    if (e->options.flush_check_ms > 0) {
+        kl__timer_add(e, kl__flush_check, e->options.flush_check_ms, e->options.flush_check_ms, false);
     }
 }

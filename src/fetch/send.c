@@ -94,7 +94,7 @@ void kl_fetch_free(struct kl_fetch *w) {
 /* ---- libcurl callbacks ---- */
 
 struct exchange {
-    const struct kl_fetch_request *r;
+    const struct kl_fetch_request *request;
     int status;
     uint64_t sent;
     int64_t last_activity_ns; /* monotonic time at which data was last sent or received */
@@ -106,7 +106,7 @@ struct exchange {
 static size_t on_read(char *to, size_t size, size_t n, void *ctx) {
     struct exchange *x = ctx;
     size_t got = 0;
-    x->failed = x->r->read(x->r->ctx, to, size * n, x->sent, &got, x->err);
+    x->failed = x->request->read(x->request->ctx, to, size * n, x->sent, &got, x->err);
     x->last_activity_ns = kl_clock_mono_ns();
     x->sent += got;
     return x->failed == KL_OK ? got : CURL_READFUNC_ABORT;
@@ -126,7 +126,7 @@ static int on_seek(void *ctx, curl_off_t offset, int origin) {
 static size_t on_body(char *data, size_t size, size_t n, void *ctx) {
     struct exchange *x = ctx;
     x->last_activity_ns = kl_clock_mono_ns();
-    x->failed = x->r->write(x->r->ctx, x->status, kl_slice(data, size * n), x->err);
+    x->failed = x->request->write(x->request->ctx, x->status, kl_slice(data, size * n), x->err);
     return x->failed == KL_OK ? size * n : 0;
 }
 
@@ -142,9 +142,9 @@ static size_t on_header(char *data, size_t size, size_t n, void *ctx) {
         const char *space = memchr(line.ptr, ' ', line.len);
         bool has_status = space && space + 3 < line.ptr + line.len && kl_parse_u64(kl_slice(space + 1, 3), &number);
         x->status = has_status ? (int)number : 0;
-    } else if (colon && x->r->header) {
+    } else if (colon && x->request->header) {
         struct kl_slice name = kl_slice(line.ptr, (size_t)(colon - line.ptr));
-        x->r->header(x->r->ctx, name, kl_slice_trim(kl_slice_from(line, name.len + 1)));
+        x->request->header(x->request->ctx, name, kl_slice_trim(kl_slice_from(line, name.len + 1)));
     }
     return line.len;
 }
@@ -169,7 +169,7 @@ struct curl_slist *kl_fetch__headers(const struct kl_fetch_header *headers, size
 /* Sets the libcurl options for a request: its URL, method, headers, connect timeout and callbacks. */
 static void set_up(CURL *e, struct exchange *x, struct curl_slist *headers) {
 #define SET(option, value) kl_curl.easy_setopt(e, CURLOPT_##option, value)
-    const struct kl_fetch_request *r = x->r;
+    const struct kl_fetch_request *r = x->request;
     SET(URL, r->url);
     SET(PATH_AS_IS, 1L);
     SET(PROTOCOLS_STR, "http,https");
@@ -206,12 +206,12 @@ static void set_up(CURL *e, struct exchange *x, struct curl_slist *headers) {
 
 /* Returns an error if the transfer was canceled, has passed its deadline, or has stalled. */
 static enum kl_rc check_progress(const struct exchange *x, struct kl_err *err) {
-    enum kl_rc rc = kl_deadline_status(x->r->until);
+    enum kl_rc rc = kl_deadline_status(x->request->until);
     if (rc != KL_OK) {
         return kl_fail(err, rc, rc == KL_E_CANCELLED ? "the request was canceled" : "the request timed out");
     }
     int64_t stalled_ms = (kl_clock_mono_ns() - x->last_activity_ns) / 1000000;
-    if (stalled_ms >= x->r->stall_timeout_ms) {
+    if (stalled_ms >= x->request->stall_timeout_ms) {
         return kl_fail(err, KL_E_AGAIN, "no data was transferred for %lld ms", (long long)stalled_ms);
     }
     return KL_OK;
@@ -262,7 +262,7 @@ static enum kl_rc convert_error(struct exchange *x, CURLcode code, struct kl_err
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     case CURLE_PEER_FAILED_VERIFICATION:
     case CURLE_SSL_CACERT_BADFILE:
-        kl_fail(err, KL_E_IO, "the certificate of %.*s is not trusted: %s", KL_FMT(host_of(x->r->url)), reason);
+        kl_fail(err, KL_E_IO, "the certificate of %.*s is not trusted: %s", KL_FMT(host_of(x->request->url)), reason);
         kl_err_hint(err, "Install the certificate of its certificate authority with update-ca-certificates.");
         return KL_E_IO;
     case CURLE_URL_MALFORMAT:
@@ -279,7 +279,7 @@ enum kl_rc kl_fetch_send(struct kl_fetch *w, const struct kl_fetch_request *r, i
     KL_TRY(kl_fetch__load_curl(err));
     struct connection *l = acquire_connection(w);
     struct curl_slist *headers = kl_fetch__headers(r->headers, r->n_headers);
-    struct exchange x = {.r = r, .last_activity_ns = kl_clock_mono_ns(), .err = err};
+    struct exchange x = {.request = r, .last_activity_ns = kl_clock_mono_ns(), .err = err};
     CURLcode code = CURLE_OUT_OF_MEMORY;
     enum kl_rc rc = KL_OK;
     if (l && headers) {

@@ -52,7 +52,7 @@ void kl_live__batch_sets_changed(struct kl_live__registry *r, struct kl_live__gr
 }
 
 void kl_live__batch_change(struct kl_live__registry *r, struct kl_live__group *g, struct kl_frame *event, int64_t seq) {
-    if (backlog_of(r, g->hub) > r->live->o.max_backlog_bytes) {
+    if (backlog_of(r, g->hub) > r->live->options.max_backlog_bytes) {
         kl_live__batch_mark_lost(r, g, seq);
     } else if (!g->lost) {
         kl_frame_ref(event);

@@ -738,7 +738,7 @@ void kl_live__deliver(struct kl_task *t);
 
 /* ---- global state (live.c) ---- */
 struct kl_live {
-    struct kl_live_options o;
+    struct kl_live_options options;
     struct kl_engine *engine;
     struct kl_store *store;
     /* indexes of subscribed queries, one for each writer thread; set by kl_live_attach */
@@ -764,7 +764,7 @@ static inline uint32_t kl_live__now_cs(const struct kl_live *l) {
 /* Returns the maximum number of rows per batch: the subscription's option, or else the server's default. */
 static inline int64_t kl_live__sub_batch_size(const struct kl_live__sub *s) {
     int64_t requested = s->options != NULL ? s->options->batch_size : -1;
-    return requested > 0 ? requested : s->client->hub->live->o.default_batch_size;
+    return requested > 0 ? requested : s->client->hub->live->options.default_batch_size;
 }
 
 /* ---- callbacks for the engine (struct kl_engine_listener) ---- */

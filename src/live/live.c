@@ -3,14 +3,14 @@
 
 struct kl_live *kl_live_new(const struct kl_live_options *o) {
     struct kl_live *l = kl_xcalloc(1, sizeof(*l));
-    l->o = *o;
-    l->o.max_output_bytes = o->max_output_bytes > 0 ? o->max_output_bytes : (size_t)1 << 20;
-    l->o.max_buffered_bytes = o->max_buffered_bytes > 0 ? o->max_buffered_bytes : (size_t)256 << 10;
-    l->o.max_backlog_bytes = o->max_backlog_bytes > 0 ? o->max_backlog_bytes : (size_t)64 << 20;
-    l->o.default_batch_size = o->default_batch_size > 0 ? o->default_batch_size : 1000;
-    l->o.max_snapshot_ms = o->max_snapshot_ms > 0 ? o->max_snapshot_ms : 5000;
-    l->o.reevaluate_min_interval_ms = o->reevaluate_min_interval_ms > 0 ? o->reevaluate_min_interval_ms : 50;
-    l->o.max_result_bytes = o->max_result_bytes > 0 ? o->max_result_bytes : (size_t)4 << 20;
+    l->options = *o;
+    l->options.max_output_bytes = o->max_output_bytes > 0 ? o->max_output_bytes : (size_t)1 << 20;
+    l->options.max_buffered_bytes = o->max_buffered_bytes > 0 ? o->max_buffered_bytes : (size_t)256 << 10;
+    l->options.max_backlog_bytes = o->max_backlog_bytes > 0 ? o->max_backlog_bytes : (size_t)64 << 20;
+    l->options.default_batch_size = o->default_batch_size > 0 ? o->default_batch_size : 1000;
+    l->options.max_snapshot_ms = o->max_snapshot_ms > 0 ? o->max_snapshot_ms : 5000;
+    l->options.reevaluate_min_interval_ms = o->reevaluate_min_interval_ms > 0 ? o->reevaluate_min_interval_ms : 50;
+    l->options.max_result_bytes = o->max_result_bytes > 0 ? o->max_result_bytes : (size_t)4 << 20;
     l->deliver = kl_live__deliver;
     l->respond_to_syncs = kl_live__syncs_respond;
     l->started_us = kl_clock_wall_us();

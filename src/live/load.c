@@ -35,7 +35,7 @@ void kl_live__load_buffer(struct kl_live__load *ld, struct kl_frame *f) {
     if (ld->lost) {
         return;
     }
-    if (ld->buffered.bytes + kl_frame_json(f).len > ld->live->o.max_buffered_bytes) {
+    if (ld->buffered.bytes + kl_frame_json(f).len > ld->live->options.max_buffered_bytes) {
         kl_live__load_drop_buffered(ld);
         return;
     }
@@ -113,7 +113,7 @@ static void sweep_later(struct kl_live__hub *h) {
     if (!h->sweeping && h->waiting_loads != NULL) {
         h->sweeping = true;
         h->sweep.task.run = run_sweep;
-        kl_loop_post_later(h->loop, &h->sweep, h->live->o.max_snapshot_ms / 2 + 1);
+        kl_loop_post_later(h->loop, &h->sweep, h->live->options.max_snapshot_ms / 2 + 1);
     }
 }
 
@@ -159,7 +159,7 @@ static void on_page_read(struct kl_task *t) {
     }
     if (s->state == KL_LIVE__ENDED || ld->rc != KL_OK || ld->phase == KL_LIVE__DONE || kl_live__load_is_expired(ld)) {
         end_load(ld);
-    } else if (s->client->bytes > ld->live->o.max_output_bytes) {
+    } else if (s->client->bytes > ld->live->options.max_output_bytes) {
         wait_for_client(ld);
     } else {
         post_to_pool(ld);
@@ -235,7 +235,7 @@ void kl_live__load_start(
     ld->snap_due_ms = INT64_MAX; /* no deadline yet; the snapshot's expiry time is set when reading starts */
     ld->batch_size = kl_live__sub_batch_size(s);
     ld->last_rows = o != NULL && o->from < 0 ? o->last_rows : -1;
-    ld->page_bytes = KL_MIN(PAGE_BYTES, ld->live->o.max_output_bytes);
+    ld->page_bytes = KL_MIN(PAGE_BYTES, ld->live->options.max_output_bytes);
     ld->has_slot = true;
     kl_err_clear(&ld->err);
     kl_arena_init(&ld->arena, ARENA_BYTES);

@@ -144,7 +144,7 @@ static enum kl_rc prepare_load(struct kl_live__load *ld) {
     /* unless `acked` is set here, the acknowledgement is sent with the first batch */
     ld->acked = catch_up || (ld->continues && !ld->resync);
     ld->first_due_ms = kl_clock_mono_ms() + FIRST_BATCH_MS;
-    ld->snap_due_ms = ld->snap != NULL ? kl_clock_mono_ms() + ld->live->o.max_snapshot_ms : INT64_MAX;
+    ld->snap_due_ms = ld->snap != NULL ? kl_clock_mono_ms() + ld->live->options.max_snapshot_ms : INT64_MAX;
     if (catch_up) {
         ld->phase = kl_live__load_sets_differ(ld) ? KL_LIVE__LEFT_CHANGED : KL_LIVE__CHANGES;
     } else {

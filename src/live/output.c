@@ -45,7 +45,7 @@ static void enqueue_frame(struct kl_live_client *c, struct kl_frame *f) {
 }
 
 void kl_live__output_append(struct kl_live_client *c, struct kl_frame *f, bool is_response) {
-    size_t limit = KL_MAX(OVERRUN_FACTOR * c->hub->live->o.max_output_bytes, OVERRUN_MIN);
+    size_t limit = KL_MAX(OVERRUN_FACTOR * c->hub->live->options.max_output_bytes, OVERRUN_MIN);
     size_t len = f != NULL ? kl_frame_json(f).len : 0;
     if (f == NULL || (is_response && c->response_bytes + len > limit)) {
         c->overrun = true;
@@ -62,11 +62,11 @@ void kl_live__output_append(struct kl_live_client *c, struct kl_frame *f, bool i
 }
 
 bool kl_live__output_is_full(const struct kl_live_client *c, size_t more) {
-    return c->bytes > 0 && c->bytes + more > c->hub->live->o.max_output_bytes;
+    return c->bytes > 0 && c->bytes + more > c->hub->live->options.max_output_bytes;
 }
 
 bool kl_live__output_has_space(const struct kl_live_client *c) {
-    return c->bytes <= c->hub->live->o.max_output_bytes / 2;
+    return c->bytes <= c->hub->live->options.max_output_bytes / 2;
 }
 
 void kl_live__output_stall(struct kl_live_client *c) {

@@ -231,7 +231,7 @@ static void set_payer(struct kl_live__rerun *r, struct kl_slice user) {
     free(r->payer);
     r->payer = kl_xprintf("%.*s", KL_FMT(user));
     r->paid = 0;
-    kl_charge_begin(&r->charge, r->group->hub->live->o.budget, kl_slice_str(r->payer));
+    kl_charge_begin(&r->charge, r->group->hub->live->options.budget, kl_slice_str(r->payer));
 }
 
 static bool belongs_to_payer(const struct kl_live__rerun *r, const struct kl_live__sub *s) {
@@ -564,7 +564,7 @@ static struct kl_slice choose_user(const struct kl_live__group *g) {
  * interval has not elapsed. */
 static void schedule_run(struct kl_live__rerun *r) {
     struct kl_live__hub *h = r->group->hub;
-    int64_t now = kl_clock_mono_ms(), due = r->ran_ms > 0 ? r->ran_ms + h->live->o.reevaluate_min_interval_ms : 0;
+    int64_t now = kl_clock_mono_ms(), due = r->ran_ms > 0 ? r->ran_ms + h->live->options.reevaluate_min_interval_ms : 0;
     if (!r->dirty || r->state != IDLE || r->n_pending > 0 || r->group->n_subs == 0) {
         return;
     }
@@ -645,7 +645,7 @@ static void begin_rerun(struct kl_live__group *g, struct kl_slice payer) {
     const struct kl_plan *p = g->query->plan;
     r->group = g;
     set_payer(r, payer);
-    r->result = kl_live__result_new(p->row_key, p->n_row_key, h->live->o.max_result_bytes);
+    r->result = kl_live__result_new(p->row_key, p->n_row_key, h->live->options.max_result_bytes);
     g->on_unused = stop_watching;
     g->link.hash = kl_live__query_hash(g->query);
     kl_live__map_add(&h->reruns, &g->link);

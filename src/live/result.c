@@ -287,7 +287,7 @@ void kl_live__result_row(const struct kl_live__result *r, size_t i, struct kl_bu
 /* ---- differences ---- */
 
 struct differ {
-    struct kl_live__result *r;
+    struct kl_live__result *result;
     struct kl_live__text_rows new_;
     struct kl_buf out;
     kl_live__result_change_fn *on_change;
@@ -301,17 +301,17 @@ static void emit_change(struct differ *t, size_t old, size_t new_) {
     kl_buf_clear(&t->out);
     if (new_ == 0) {
         kl_msg_put_delete_event(&t->out, NULL);
-        put_row(t->r, &t->r->last, old - 1, &t->out);
+        put_row(t->result, &t->result->last, old - 1, &t->out);
         kl_msg_put_delete_event_after_old_values(&t->out, NULL);
     } else if (old == 0) {
         kl_msg_put_insert_event(&t->out, NULL);
-        put_row(t->r, &t->new_, new_ - 1, &t->out);
+        put_row(t->result, &t->new_, new_ - 1, &t->out);
         kl_msg_put_insert_event_after_rows(&t->out, NULL);
     } else {
         kl_msg_put_update_event(&t->out, NULL);
-        put_row(t->r, &t->new_, new_ - 1, &t->out);
+        put_row(t->result, &t->new_, new_ - 1, &t->out);
         kl_msg_put_update_event_after_rows(&t->out, NULL);
-        put_row(t->r, &t->r->last, old - 1, &t->out);
+        put_row(t->result, &t->result->last, old - 1, &t->out);
         kl_msg_put_update_event_after_old_values(&t->out, NULL);
     }
     t->failed = t->failed || t->out.failed;
@@ -329,7 +329,7 @@ static void emit_changes(struct differ *t, const struct kl_live__row_match *m) {
     }
     for (size_t j = 0; j < m->n_new; j++) {
         size_t old = m->first + m->from[j], new_ = m->first + j + 1;
-        if (m->from[j] && !kl_live__row_equal(&t->r->last, old - 1, &t->new_, new_ - 1)) {
+        if (m->from[j] && !kl_live__row_equal(&t->result->last, old - 1, &t->new_, new_ - 1)) {
             emit_change(t, old, new_);
         }
     }
@@ -342,7 +342,7 @@ static void emit_changes(struct differ *t, const struct kl_live__row_match *m) {
 
 enum kl_rc kl_live__result_diff(
     struct kl_live__result *r, kl_live__result_change_fn *on_change, void *ctx, struct kl_err *err) {
-    struct differ t = {.r = r, .new_ = new_rows(r), .on_change = on_change, .ctx = ctx};
+    struct differ t = {.result = r, .new_ = new_rows(r), .on_change = on_change, .ctx = ctx};
     struct kl_live__row_match m;
     KL_ASSERT(r->ended && !r->renewed);
     kl_buf_init(&t.out, 2 * r->max_bytes + NAMES_BYTES);

@@ -15,7 +15,7 @@
 #define LEADING_MAX 8
 
 struct matcher {
-    struct kl_live__row_match *m;
+    struct kl_live__row_match *match;
     const struct kl_live__text_rows *old, *new_;
     const uint16_t *key; /* key columns; NULL means the first n_leading columns */
     size_t n_parts, n_leading;
@@ -69,7 +69,7 @@ static bool same_key(const struct matcher *x, struct kl_slice a, struct kl_slice
 
 /* Skips the rows that are equal at the start and at the end of both runs, and records the range that remains. */
 static void skip_ends(struct matcher *x) {
-    struct kl_live__row_match *m = x->m;
+    struct kl_live__row_match *m = x->match;
     size_t shorter = KL_MIN(x->old->n, x->new_->n), last = 0;
     while (m->first < shorter && kl_live__row_equal(x->old, m->first, x->new_, m->first)) {
         m->first++;
@@ -87,7 +87,7 @@ static void skip_ends(struct matcher *x) {
 
 /* Allocates the hash chains and the result arrays for the remaining rows. Returns false if out of memory. */
 static bool alloc_matcher(struct matcher *x) {
-    struct kl_live__row_match *m = x->m;
+    struct kl_live__row_match *m = x->match;
     size_t heads = 4;
     while (heads < m->n_old * 2) {
         heads *= 2;
@@ -112,15 +112,15 @@ static void add_to_chain(struct matcher *x, size_t i, uint64_t hash) {
 }
 
 static void pair_rows(struct matcher *x, uint32_t *link, size_t j) {
-    x->m->from[j] = *link;
-    x->m->continues[*link - 1] = true;
+    x->match->from[j] = *link;
+    x->match->continues[*link - 1] = true;
     *link = x->next[*link - 1];
     x->left_old--;
     x->left_new--;
 }
 
 static void match_equal(struct matcher *x) {
-    const struct kl_live__row_match *m = x->m;
+    const struct kl_live__row_match *m = x->match;
     for (size_t i = m->n_old; i > 0; i--) {
         add_to_chain(x, i - 1, x->old->rows[m->first + i - 1].hash);
     }
@@ -138,18 +138,18 @@ static void match_equal(struct matcher *x) {
 /* ---- changed rows ---- */
 
 static struct kl_slice old_text(const struct matcher *x, size_t i) {
-    return kl_live__row_text(x->old, x->m->first + i);
+    return kl_live__row_text(x->old, x->match->first + i);
 }
 static struct kl_slice new_text(const struct matcher *x, size_t j) {
-    return kl_live__row_text(x->new_, x->m->first + j);
+    return kl_live__row_text(x->new_, x->match->first + j);
 }
 
 static void hash_keys(struct matcher *x) {
-    for (size_t i = 0; i < x->m->n_old; i++) {
-        x->old_keys[i] = x->m->continues[i] ? 0 : key_hash(x, old_text(x, i));
+    for (size_t i = 0; i < x->match->n_old; i++) {
+        x->old_keys[i] = x->match->continues[i] ? 0 : key_hash(x, old_text(x, i));
     }
-    for (size_t j = 0; j < x->m->n_new; j++) {
-        x->new_keys[j] = x->m->from[j] ? 0 : key_hash(x, new_text(x, j));
+    for (size_t j = 0; j < x->match->n_new; j++) {
+        x->new_keys[j] = x->match->from[j] ? 0 : key_hash(x, new_text(x, j));
     }
 }
 
@@ -158,8 +158,8 @@ static void hash_keys(struct matcher *x) {
 static bool chain_keys(struct matcher *x) {
     bool unique = true;
     memset(x->heads, 0, (x->mask + 1) * sizeof(*x->heads));
-    for (size_t i = x->m->n_old; i > 0; i--) {
-        if (x->m->continues[i - 1]) {
+    for (size_t i = x->match->n_old; i > 0; i--) {
+        if (x->match->continues[i - 1]) {
             continue;
         }
         uint64_t key = x->old_keys[i - 1];
@@ -176,8 +176,8 @@ static bool has_same_key_at(const struct matcher *x, size_t i, size_t j) {
 }
 
 static void match_keys(struct matcher *x) {
-    for (size_t j = 0; j < x->m->n_new; j++) {
-        if (x->m->from[j]) {
+    for (size_t j = 0; j < x->match->n_new; j++) {
+        if (x->match->from[j]) {
             continue;
         }
         uint32_t *link = &x->heads[x->new_keys[j] & x->mask];
@@ -192,14 +192,14 @@ static void match_keys(struct matcher *x) {
 
 static void match_single(struct matcher *x) {
     size_t i = 0, j = 0;
-    while (x->m->continues[i]) {
+    while (x->match->continues[i]) {
         i++;
     }
-    while (x->m->from[j]) {
+    while (x->match->from[j]) {
         j++;
     }
-    x->m->continues[i] = true;
-    x->m->from[j] = (uint32_t)i + 1;
+    x->match->continues[i] = true;
+    x->match->from[j] = (uint32_t)i + 1;
 }
 
 /* Pairs the remaining rows by the row key or, if there is none, by the shortest unique prefix of the columns. */
@@ -228,7 +228,7 @@ static void match_changed(struct matcher *x, size_t n_cols) {
 
 bool kl_live__row_match_init(struct kl_live__row_match *m, const struct kl_live__text_rows *old,
     const struct kl_live__text_rows *new_, const uint16_t *row_key, size_t n_row_key, size_t n_cols) {
-    struct matcher x = {.m = m,
+    struct matcher x = {.match = m,
         .old = old,
         .new_ = new_,
         .key = n_row_key > 0 ? row_key : NULL,

@@ -66,7 +66,7 @@ static size_t query_bytes(const struct kl_live_subscribe *req) {
  * sending an error to the client. */
 static bool check_request(struct kl_live_client *c, const struct kl_live_subscribe *req) {
     const char *code = "INVALID_SUBSCRIPTION_ID";
-    uint32_t limit = c->hub->live->o.max_per_connection;
+    uint32_t limit = c->hub->live->options.max_per_connection;
     if (kl_slice_trim(req->id).len == 0) {
         return reject_request(c, KL_S("invalid_subscription"), code, "subscription id must not be blank");
     }

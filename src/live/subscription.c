@@ -75,12 +75,12 @@ void kl_live__sub_set_group(struct kl_live__sub *s, struct kl_live__group *g) {
 bool kl_live__sub_count(struct kl_live__sub *s) {
     struct kl_live *l = s->client->hub->live;
     struct kl_slice user = kl_live__client_user(s->client);
-    if (l->o.max_per_user == 0) {
+    if (l->options.max_per_user == 0) {
         return true;
     }
     pthread_mutex_lock(&l->lock);
     uintptr_t n = (uintptr_t)kl_map_get(&l->per_user, user);
-    bool ok = n < l->o.max_per_user;
+    bool ok = n < l->options.max_per_user;
     if (ok) {
         kl_map_put(&l->per_user, user, (void *)(n + 1));
         s->flags |= KL_LIVE__SUB_COUNTED;

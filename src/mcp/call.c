@@ -41,7 +41,7 @@ static const char *default_hint(const struct kl_mcp__call *c) {
 /* Rewrites a KL_E_SCOPE error to suggest the right tool if the token has the missing scope. The engine cannot do this,
  * because it saw only the scopes of the tool that was called. */
 static void suggest_tool(struct kl_mcp__call *c) {
-    unsigned scope = c->err.detail & c->r->session.agent->scopes;
+    unsigned scope = c->err.detail & c->request->session.agent->scopes;
     for (size_t i = 0; i < c->n_tools; i++) {
         if (c->tools[i].scopes & scope) {
             kl_fail(&c->err, KL_E_SCOPE, "the %s tool cannot run this statement; use the %s tool", c->tool->name,
@@ -66,7 +66,7 @@ static void describe_failure(struct kl_mcp__call *c) {
 }
 
 static void put_tool_result(struct kl_mcp__call *c) {
-    struct kl_buf *out = c->r->out, text = {0};
+    struct kl_buf *out = c->request->out, text = {0};
     kl_mcp__put_text(&c->result, &text);
     kl_mcp__begin_result(c);
     kl_buf_puts(out, "\"content\":[{\"type\":\"text\",\"text\":");
@@ -80,7 +80,7 @@ static void put_tool_result(struct kl_mcp__call *c) {
 }
 
 static void put_resource(struct kl_mcp__call *c) {
-    struct kl_buf *out = c->r->out, text = {0};
+    struct kl_buf *out = c->request->out, text = {0};
     kl_mcp__put_structured(&c->result, &text);
     kl_mcp__begin_result(c);
     kl_buf_puts(out, "\"contents\":[{\"uri\":");
@@ -97,8 +97,8 @@ static void put_resource(struct kl_mcp__call *c) {
  * other failures are JSON-RPC errors, which reach only the client program. */
 static void put_failure(struct kl_mcp__call *c) {
     describe_failure(c);
-    const char *text = kl_arena_dup(c->r->arena, kl_buf_view(&c->result.note)).ptr;
-    if (c->r->missing_scopes != 0) {
+    const char *text = kl_arena_dup(c->request->arena, kl_buf_view(&c->result.note)).ptr;
+    if (c->request->missing_scopes != 0) {
         kl_mcp__put_error(c, 403, KL_MCP__INVALID_REQUEST, text, KL_SLICE_NONE);
     } else if (c->tool == NULL) {
         kl_mcp__put_error(c, 200, KL_MCP__INVALID_PARAMS, text, KL_SLICE_NONE);
@@ -118,7 +118,7 @@ static void put_failure(struct kl_mcp__call *c) {
 /* Writes the call's result or error, and completes the request. On failure, releases any topic message that the call
  * received. */
 static void send_response(struct kl_mcp__call *c) {
-    struct kl_mcp_request *r = c->r;
+    struct kl_mcp_request *r = c->request;
     if (c->rc != KL_OK) {
         kl_mcp_undelivered(r);
     }
@@ -159,7 +159,7 @@ static void on_call_ended(struct kl_agent_call *logged) {
 void kl_mcp__finish(struct kl_mcp__call *c, enum kl_rc rc) {
     c->rc = rc;
     if (kl_rc_http_status(rc) == 500) {
-        struct kl_slice id = c->r->session.request_id;
+        struct kl_slice id = c->request->session.request_id;
         kl_log_error("mcp", "request %.*s: %s: %s", KL_FMT(id), kl_rc_name(rc), c->err.msg);
         kl_fail(&c->err, rc, "the server could not run this call (request id %.*s)", KL_FMT(id));
     }
@@ -170,7 +170,7 @@ void kl_mcp__finish(struct kl_mcp__call *c, enum kl_rc rc) {
         c->logged.error = kl_slice_str(c->err.msg[0] != '\0' ? c->err.msg : kl_rc_name(rc));
     }
     c->logged.done = on_call_ended;
-    kl_engine_call_end(c->r->engine, &c->logged);
+    kl_engine_call_end(c->request->engine, &c->logged);
 }
 
 /* Runs after the start of the call has been logged. Runs the tool with a token restricted to the tool's scopes, or
@@ -186,9 +186,9 @@ static void on_call_begun(struct kl_agent_call *logged) {
     } else if (c->run_method != NULL) {
         kl_mcp__finish(c, KL_OK);
     } else {
-        c->agent = *c->r->session.agent;
+        c->agent = *c->request->session.agent;
         c->agent.scopes &= c->tool->scopes | KL_AGENT_READ;
-        c->session = c->r->session;
+        c->session = c->request->session;
         c->session.agent = &c->agent;
         c->session.reason = c->args.reason;
         c->tool->run(c);
@@ -205,14 +205,14 @@ void kl_mcp__begin_call(struct kl_mcp__call *c) {
             KL_CALL_ARGUMENTS_MAX);
         kl_err_hint(&c->err, "Split the work into several calls.");
     }
-    c->logged = (struct kl_agent_call){.session = &c->r->session,
+    c->logged = (struct kl_agent_call){.session = &c->request->session,
         .tool = c->is_resource ? KL_S("resources/read") : kl_utf8_cut(c->name, 64),
         .reason = c->args.reason,
         .arguments = arguments,
         .writes = c->rc == KL_OK && c->tool != NULL && c->tool->need == KL_MCP_WRITES,
         .done = on_call_begun,
         .ctx = c};
-    kl_engine_call_begin(c->r->engine, &c->logged);
+    kl_engine_call_begin(c->request->engine, &c->logged);
 }
 
 /* ---- statements ---- */
@@ -241,7 +241,7 @@ static void on_message(struct kl_sink *s, uint64_t n, struct kl_slice message) {
 
 static enum kl_rc check_caller(struct kl_exec *x) {
     struct kl_mcp__call *c = x->ctx;
-    return c->r->ops->check_caller(c->r, &x->err);
+    return c->request->ops->check_caller(c->request, &x->err);
 }
 
 static void on_executed(struct kl_exec *x) {
@@ -270,21 +270,21 @@ void kl_mcp__execute(
     x->parts = parts;
     x->n_parts = n;
     x->block.read_only = c->tool->need != KL_MCP_WRITES;
-    x->forwarded = c->r->forwarded;
+    x->forwarded = c->request->forwarded;
     x->sink = &c->sink;
-    x->arena = c->r->arena;
-    x->charge = c->r->charge;
+    x->arena = c->request->arena;
+    x->charge = c->request->charge;
     x->check_caller = check_caller;
     x->done = on_executed;
     x->ctx = c;
-    kl_engine_exec(c->r->engine, x);
+    kl_engine_exec(c->request->engine, x);
 }
 
 void kl_mcp__execute_text(struct kl_mcp__call *c, struct kl_buf *sql, const struct kl_val *params, size_t n_params,
     void (*executed)(struct kl_mcp__call *c)) {
-    struct kl_exec_part *part = KL_ARENA_NEW(c->r->arena, struct kl_exec_part);
-    struct kl_val *vals = KL_ARENA_ARRAY(c->r->arena, struct kl_val, n_params + 1);
-    struct kl_slice text = sql->failed ? KL_SLICE_NONE : kl_arena_dup(c->r->arena, kl_buf_view(sql));
+    struct kl_exec_part *part = KL_ARENA_NEW(c->request->arena, struct kl_exec_part);
+    struct kl_val *vals = KL_ARENA_ARRAY(c->request->arena, struct kl_val, n_params + 1);
+    struct kl_slice text = sql->failed ? KL_SLICE_NONE : kl_arena_dup(c->request->arena, kl_buf_view(sql));
     kl_buf_deinit(sql);
     if (part == NULL || vals == NULL || text.ptr == NULL) {
         kl_mcp__finish(c, kl_mcp__no_memory(&c->err));

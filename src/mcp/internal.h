@@ -72,7 +72,7 @@ struct kl_mcp__tool {
 };
 
 struct kl_mcp__call {
-    struct kl_mcp_request *r;
+    struct kl_mcp_request *request;
     struct kl_slice id, params; /* the request's id and params, as JSON text */
     bool is_modern;             /* the request uses protocol revision 2026-07-28 */
     void (*start)(struct kl_mcp__call *c);

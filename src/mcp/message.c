@@ -47,14 +47,15 @@ static bool is_earlier_version(struct kl_slice version) {
 }
 
 static void put_capabilities(struct kl_mcp__call *c) {
-    kl_buf_printf(c->r->out, "\"capabilities\":{\"tools\":{},\"resources\":{%s}},\"instructions\":\"" INSTRUCTIONS "\"",
+    kl_buf_printf(c->request->out,
+        "\"capabilities\":{\"tools\":{},\"resources\":{%s}},\"instructions\":\"" INSTRUCTIONS "\"",
         c->is_modern ? "\"subscribe\":true" : "");
 }
 
 static enum kl_mcp_need initialize(struct kl_mcp__call *c) {
-    struct kl_slice version = kl_json_text(c->params, "protocolVersion", c->r->arena);
+    struct kl_slice version = kl_json_text(c->params, "protocolVersion", c->request->arena);
     kl_mcp__begin_result(c);
-    kl_buf_printf(c->r->out, "\"protocolVersion\":\"%s\",\"serverInfo\":" KL_MCP__SERVER_INFO ",",
+    kl_buf_printf(c->request->out, "\"protocolVersion\":\"%s\",\"serverInfo\":" KL_MCP__SERVER_INFO ",",
         is_earlier_version(version) ? version.ptr : "2025-11-25");
     put_capabilities(c);
     kl_mcp__end_result(c, -1);
@@ -63,7 +64,7 @@ static enum kl_mcp_need initialize(struct kl_mcp__call *c) {
 
 static enum kl_mcp_need discover(struct kl_mcp__call *c) {
     kl_mcp__begin_result(c);
-    kl_buf_puts(c->r->out, "\"supportedVersions\":" VERSIONS ",");
+    kl_buf_puts(c->request->out, "\"supportedVersions\":" VERSIONS ",");
     put_capabilities(c);
     kl_mcp__end_result(c, LISTS_TTL_MS);
     return KL_MCP_COMPLETE;
@@ -77,9 +78,9 @@ static enum kl_mcp_need ping(struct kl_mcp__call *c) {
 
 static enum kl_mcp_need list_tools(struct kl_mcp__call *c) {
     kl_mcp__begin_result(c);
-    kl_buf_puts(c->r->out, "\"tools\":[");
-    kl_mcp__put_tools(c->r->session.agent->scopes, c->r->out);
-    kl_buf_putc(c->r->out, ']');
+    kl_buf_puts(c->request->out, "\"tools\":[");
+    kl_mcp__put_tools(c->request->session.agent->scopes, c->request->out);
+    kl_buf_putc(c->request->out, ']');
     kl_mcp__end_result(c, LISTS_TTL_MS);
     return KL_MCP_COMPLETE;
 }
@@ -87,10 +88,10 @@ static enum kl_mcp_need list_tools(struct kl_mcp__call *c) {
 /* Checks that the token has one of the tool's scopes. Otherwise records the missing scope and returns KL_E_SCOPE. */
 static enum kl_rc check_scope(struct kl_mcp__call *c) {
     unsigned wanted = c->tool->scopes;
-    if (wanted & c->r->session.agent->scopes) {
+    if (wanted & c->request->session.agent->scopes) {
         return KL_OK;
     }
-    c->r->missing_scopes = wanted & ~(unsigned)KL_AGENT_WRITE_SHARED;
+    c->request->missing_scopes = wanted & ~(unsigned)KL_AGENT_WRITE_SHARED;
     const char *scope = "topic";
     if (wanted & KL_AGENT_WRITE) {
         scope = "write";
@@ -123,9 +124,9 @@ static enum kl_mcp_need list_resources(struct kl_mcp__call *c) {
 
 static enum kl_mcp_need list_templates(struct kl_mcp__call *c) {
     kl_mcp__begin_result(c);
-    kl_buf_puts(c->r->out, "\"resourceTemplates\":[{\"uriTemplate\":\"" KL_MCP__URI_PREFIX "{table}{?since}\","
-                           "\"name\":\"live\",\"mimeType\":\"application/json\",\"description\":"
-                           "\"The rows of a table or view, or its changes since a cursor\"}]");
+    kl_buf_puts(c->request->out, "\"resourceTemplates\":[{\"uriTemplate\":\"" KL_MCP__URI_PREFIX "{table}{?since}\","
+                                 "\"name\":\"live\",\"mimeType\":\"application/json\",\"description\":"
+                                 "\"The rows of a table or view, or its changes since a cursor\"}]");
     kl_mcp__end_result(c, LISTS_TTL_MS);
     return KL_MCP_COMPLETE;
 }
@@ -193,7 +194,7 @@ static void reject_version(struct kl_mcp__call *c, struct kl_slice version) {
 /* Determines the request's protocol revision and sets c->is_modern. Returns false, after writing an error response, if
  * the version information is invalid. */
 static bool check_version(struct kl_mcp__call *c, struct kl_slice method) {
-    const struct kl_mcp_request *r = c->r;
+    const struct kl_mcp_request *r = c->request;
     struct kl_slice meta = kl_mcp__member(c->params, "_meta");
     struct kl_slice version =
         meta.len > 0 ? kl_json_text(meta, "io.modelcontextprotocol/protocolVersion", r->arena) : KL_SLICE_NONE;
@@ -225,7 +226,7 @@ static bool check_version(struct kl_mcp__call *c, struct kl_slice method) {
 /* Finds the request's method and calls its handler. The Mcp-Method and Mcp-Name headers must match the body whenever
  * they are present, because a proxy may have authorized the request based on them. */
 static enum kl_mcp_need dispatch(struct kl_mcp__call *c, struct kl_slice name) {
-    const struct kl_mcp_request *r = c->r;
+    const struct kl_mcp_request *r = c->request;
     const struct method *m = methods, *end = methods + KL_LEN(methods);
     if ((c->is_modern || r->method_header.ptr != NULL) && !kl_slice_eq(r->method_header, name)) {
         return reject(c, 400, KL_MCP__HEADER_MISMATCH, "the Mcp-Method header must match the method in the body");
@@ -258,7 +259,7 @@ enum kl_mcp_need kl_mcp_read(struct kl_mcp_request *r) {
         r->rc = kl_mcp__no_memory(&r->err);
         return KL_MCP_COMPLETE;
     }
-    c->r = r;
+    c->request = r;
     if (!kl_json_valid(r->body)) {
         return reject(c, 400, KL_MCP__PARSE_ERROR, "the request body is not valid JSON");
     }

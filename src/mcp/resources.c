@@ -32,7 +32,7 @@ enum kl_rc kl_mcp__read_uri(
     struct kl_buf sql = {0};
     kl_buf_puts(&sql, "SELECT * FROM ");
     kl_mcp__put_table_name(name, &sql);
-    *ret_sql = kl_arena_dup(c->r->arena, kl_buf_view(&sql));
+    *ret_sql = kl_arena_dup(c->request->arena, kl_buf_view(&sql));
     *ret_since = query.len > since.len ? kl_slice_from(query, since.len) : KL_S("0");
     kl_buf_deinit(&sql);
     return ret_sql->ptr != NULL ? KL_OK : kl_mcp__no_memory(&c->err);
@@ -40,7 +40,7 @@ enum kl_rc kl_mcp__read_uri(
 
 /* The pagination cursor is an index into the catalog's tables, which are sorted by name. */
 void kl_mcp__list_resources(struct kl_mcp__call *c) {
-    struct kl_mcp_request *r = c->r;
+    struct kl_mcp_request *r = c->request;
     struct kl_slice cursor = kl_json_text(c->params, "cursor", r->arena);
     uint64_t at = 0;
     if (cursor.len > 0 && !kl_parse_u64(cursor, &at)) {
@@ -73,7 +73,7 @@ void kl_mcp__list_resources(struct kl_mcp__call *c) {
 /* ---- subscriptions/listen ---- */
 
 struct listener {
-    struct kl_mcp__call *c;
+    struct kl_mcp__call *call;
     struct resource {
         struct kl_slice uri;
         bool is_live, has_changed;
@@ -86,8 +86,8 @@ struct listener {
 /* Ends a listener and completes its request. Before the acknowledgment has been sent, the response is an error.
  * Afterward it is a normal result, and the client is expected to listen again. */
 static void end_listener(struct listener *l, enum kl_rc rc) {
-    struct kl_mcp__call *c = l->c;
-    struct kl_mcp_request *r = c->r;
+    struct kl_mcp__call *c = l->call;
+    struct kl_mcp_request *r = c->request;
     kl_mcp__close_client(c);
     if (l->has_begun) {
         kl_buf_clear(r->out);
@@ -105,7 +105,7 @@ static void end_listener(struct listener *l, enum kl_rc rc) {
 
 static void begin_notification(const struct listener *l, const char *method, struct kl_buf *out) {
     kl_buf_printf(out, "data: {\"jsonrpc\":\"2.0\",\"method\":\"notifications/%s\",\"params\":{" SUBSCRIPTION_ID,
-        method, KL_FMT(l->c->id));
+        method, KL_FMT(l->call->id));
 }
 
 /* Writes the pending server-sent events: the acknowledgment if it has not been sent, and a notification for each
@@ -136,7 +136,7 @@ static void put_events(const struct listener *l, struct kl_buf *out) {
 /* Sends the pending events. The acknowledgment is delayed until every live query is active, so that no change after it
  * is missed. */
 static void send_events(struct listener *l) {
-    struct kl_mcp_request *r = l->c->r;
+    struct kl_mcp_request *r = l->call->request;
     struct kl_buf events = {.limit = KL_MCP_EVENTS_MAX};
     if (l->n_live == l->n) {
         put_events(l, &events);
@@ -155,8 +155,8 @@ static void send_events(struct listener *l) {
  * resource as live, and later ones mark it as changed. */
 static enum kl_rc handle_message(struct listener *l, struct kl_slice message) {
     if (kl_mcp__is(kl_mcp__leading_member(message, "type"), "error")) {
-        struct kl_slice text = kl_json_text(message, "message", l->c->r->arena);
-        return kl_fail(&l->c->err, KL_E_EXEC, "%.*s", KL_FMT(text));
+        struct kl_slice text = kl_json_text(message, "message", l->call->request->arena);
+        return kl_fail(&l->call->err, KL_E_EXEC, "%.*s", KL_FMT(text));
     }
     struct kl_slice id = kl_mcp__leading_member(message, "subscription_id");
     uint64_t i = 0;
@@ -175,7 +175,7 @@ static void on_ready(void *ctx) {
     struct listener *l = ctx;
     enum kl_rc rc = KL_OK;
     size_t bytes = 0;
-    for (struct kl_frame *f; rc == KL_OK && (f = kl_live_client_take(l->c->client)) != NULL; kl_frame_unref(f)) {
+    for (struct kl_frame *f; rc == KL_OK && (f = kl_live_client_take(l->call->client)) != NULL; kl_frame_unref(f)) {
         bytes += kl_frame_json(f).len;
         rc = handle_message(l, kl_frame_json(f));
     }
@@ -183,7 +183,7 @@ static void on_ready(void *ctx) {
         end_listener(l, rc);
         return;
     }
-    kl_live_client_sent(l->c->client, bytes);
+    kl_live_client_sent(l->call->client, bytes);
     if (!l->has_begun) {
         send_events(l);
     }
@@ -197,12 +197,12 @@ static void on_tick(struct kl_task *t) {
         return;
     }
     send_events(c->waiter);
-    kl_loop_post_later(c->r->loop, &c->tick, KL_MCP__TICK_MS);
+    kl_loop_post_later(c->request->loop, &c->tick, KL_MCP__TICK_MS);
 }
 
 /* Validates one resource URI, which is a JSON string, and subscribes to the resource's changes. */
 static enum kl_rc add_resource(struct listener *l, struct kl_slice quoted) {
-    struct kl_mcp__call *c = l->c;
+    struct kl_mcp__call *c = l->call;
     struct kl_exec_part query = {0};
     struct kl_slice uri, since;
     struct kl_plan *plan;
@@ -211,7 +211,7 @@ static enum kl_rc add_resource(struct listener *l, struct kl_slice quoted) {
         return kl_fail(
             &c->err, KL_E_INVALID_INPUT, "resourceSubscriptions must contain at most %d URI strings", RESOURCES_MAX);
     }
-    KL_TRY(kl_json_unquote(quoted, c->r->arena, &uri, &c->err));
+    KL_TRY(kl_json_unquote(quoted, c->request->arena, &uri, &c->err));
     KL_TRY(kl_mcp__read_uri(c, uri, &query.sql, &since));
     KL_TRY(kl_mcp__check_live(c, &query, &plan, &c->err));
     kl_plan_unref(plan);
@@ -229,15 +229,15 @@ static enum kl_rc add_resource(struct listener *l, struct kl_slice quoted) {
 
 void kl_mcp__listen(struct kl_mcp__call *c) {
     struct kl_slice uris = kl_mcp__member(kl_mcp__member(c->params, "notifications"), "resourceSubscriptions");
-    struct listener *l = KL_ARENA_NEW(c->r->arena, struct listener);
+    struct listener *l = KL_ARENA_NEW(c->request->arena, struct listener);
     struct kl_json_walk walk;
     struct kl_slice key, uri;
     if (l == NULL) {
-        end_listener(&(struct listener){.c = c}, kl_mcp__no_memory(&c->err));
+        end_listener(&(struct listener){.call = c}, kl_mcp__no_memory(&c->err));
         return;
     }
-    l->c = c;
-    c->session = c->r->session;
+    l->call = c;
+    c->session = c->request->session;
     c->waiter = l;
     c->tick.task.run = on_tick;
     enum kl_rc rc = kl_mcp__open_client(c, l, on_ready);
@@ -248,6 +248,6 @@ void kl_mcp__listen(struct kl_mcp__call *c) {
     if (rc != KL_OK) {
         end_listener(l, rc);
     } else {
-        kl_loop_post_later(c->r->loop, &c->tick, 0);
+        kl_loop_post_later(c->request->loop, &c->tick, 0);
     }
 }

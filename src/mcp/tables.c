@@ -27,12 +27,13 @@ static enum kl_rc find_table(struct kl_mcp__call *c, struct kl_table **ret) {
         ns = kl_slice(name.ptr, (size_t)(dot - name.ptr));
         name = kl_slice_from(name, ns.len + 1);
     }
-    struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(kl_engine_catalog(c->r->mcp->engine)), .session = &c->session};
+    struct kl_sql_ctx ctx = {
+        .cat = kl_catalog_acquire(kl_engine_catalog(c->request->mcp->engine)), .session = &c->session};
     struct kl_bound bound;
     struct kl_buf sql = {0};
     kl_buf_puts(&sql, "SELECT 1 FROM ");
     kl_mcp__put_table_name(c->args.table, &sql);
-    enum kl_rc rc = kl_sql_bind(&ctx, kl_buf_view(&sql), NULL, 0, c->r->arena, &bound, &c->err);
+    enum kl_rc rc = kl_sql_bind(&ctx, kl_buf_view(&sql), NULL, 0, c->request->arena, &bound, &c->err);
     if (rc == KL_OK) {
         kl_bound_release(&bound);
         *ret = kl_cat_table(ctx.cat, kl_sql_namespace_of(ctx.cat, &c->session, ns, name), name);
@@ -148,7 +149,7 @@ static enum kl_rc list_tables(struct kl_mcp__call *c) {
         {.name = KL_S("columns")}, {.name = KL_S("search")}, {.name = KL_S("comment")}};
     struct kl_mcp__result *a = &c->result;
     KL_TRY(kl_mcp__begin_table(a, ",", cols, KL_LEN(cols), &c->err));
-    struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->r->mcp->engine));
+    struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->request->mcp->engine));
     a->cell_max = COLUMNS_BYTES;
     for (int is_own = 1; is_own >= 0; is_own--) {
         for (size_t i = 0; i < kl_cat_n_tables(cat) && !a->has_more; i++) {
@@ -246,7 +247,7 @@ static void on_sampled(struct kl_mcp__call *c) { kl_mcp__finish(c, KL_OK); }
 
 static void describe_table(struct kl_mcp__call *c, struct kl_table *t, struct kl_buf *sql) {
     struct kl_buf lines = {0};
-    struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->r->mcp->engine));
+    struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->request->mcp->engine));
     put_definition(&lines, cat, t);
     kl_cat_release(cat);
     kl_mcp__note(

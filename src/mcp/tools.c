@@ -157,7 +157,7 @@ static enum kl_rc unwrap_string(struct kl_mcp__call *c, struct kl_slice *json) {
     if (kl_json_kind(*json) != KL_JSON_STRING) {
         return KL_OK;
     }
-    KL_TRY(kl_json_unquote(*json, c->r->arena, &text, &c->err));
+    KL_TRY(kl_json_unquote(*json, c->request->arena, &text, &c->err));
     text = kl_slice_trim(text);
     if (text.len == 0) {
         *json = KL_S("null");
@@ -187,7 +187,7 @@ static enum kl_rc read_text(
     struct kl_slice text = json;
     int64_t number;
     if (kl_json_kind(json) == KL_JSON_STRING) {
-        KL_TRY(kl_json_unquote(json, c->r->arena, &text, &c->err));
+        KL_TRY(kl_json_unquote(json, c->request->arena, &text, &c->err));
     } else if (parse_whole(json, &number) && number == 0) {
         text = KL_S("0");
     } else if (p->kind != CONTENT) {
@@ -202,7 +202,7 @@ static enum kl_rc read_text(
     if (p->is_required && kl_slice_trim(text).len == 0) {
         return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must not be empty", p->name);
     }
-    *ret = kl_arena_dup(c->r->arena, text);
+    *ret = kl_arena_dup(c->request->arena, text);
     return ret->ptr != NULL ? KL_OK : kl_mcp__no_memory(&c->err);
 }
 
@@ -213,7 +213,7 @@ static enum kl_rc check_statement(struct kl_mcp__call *c, struct kl_slice *sql) 
     struct kl_lexer scan;
     struct kl_tok first;
     size_t n;
-    KL_TRY(kl_sql_split(*sql, c->r->arena, &texts, &n, &c->err));
+    KL_TRY(kl_sql_split(*sql, c->request->arena, &texts, &n, &c->err));
     if (n != 1) {
         return kl_fail(&c->err, KL_E_INVALID_INPUT, "sql must contain exactly one statement, but contains %zu", n);
     }
@@ -228,12 +228,13 @@ static enum kl_rc check_statement(struct kl_mcp__call *c, struct kl_slice *sql) 
 }
 
 static enum kl_rc read_params(struct kl_mcp__call *c, struct kl_slice json, struct kl_exec_part *ret) {
-    struct kl_slice copy = kl_arena_dup(c->r->arena, json); /* parse a copy, because the parser modifies its input */
+    struct kl_slice copy =
+        kl_arena_dup(c->request->arena, json); /* parse a copy, because the parser modifies its input */
     struct kl_msg_params params = {0};
     if (copy.ptr == NULL) {
         return kl_mcp__no_memory(&c->err);
     }
-    KL_TRY(kl_msg_read_params((char *)copy.ptr, copy.len, c->r->arena, &params, &c->err));
+    KL_TRY(kl_msg_read_params((char *)copy.ptr, copy.len, c->request->arena, &params, &c->err));
     ret->params = params.vals;
     ret->n_params = params.n;
     return KL_OK;
@@ -254,7 +255,7 @@ static enum kl_rc read_statements(struct kl_mcp__call *c, struct kl_slice json) 
     if (n < 1 || n > STATEMENTS_MAX) {
         return kl_fail(&c->err, KL_E_INVALID_INPUT, "statements must have 1 to %d elements", STATEMENTS_MAX);
     }
-    args->statements = KL_ARENA_ARRAY(c->r->arena, struct kl_exec_part, (size_t)n);
+    args->statements = KL_ARENA_ARRAY(c->request->arena, struct kl_exec_part, (size_t)n);
     args->n_statements = 0;
     if (args->statements == NULL) {
         return kl_mcp__no_memory(&c->err);

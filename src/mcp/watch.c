@@ -26,7 +26,7 @@
 #define MESSAGE_MAX ((size_t)4 << 20)
 
 struct watch {
-    struct kl_mcp__call *c;
+    struct kl_mcp__call *call;
     struct kl_exec_part query;
     bool by_row; /* the query is tracked row by row; if false, it is rerun as a whole after a change */
     /* The query is tracked row by row and reads a STREAM table, so all rows are sent again on every resume. */
@@ -62,22 +62,22 @@ static bool count_waiting(struct kl_mcp *m, struct kl_slice user, int delta) {
 
 enum kl_rc kl_mcp__open_client(struct kl_mcp__call *c, void *ctx, void (*ready)(void *ctx)) {
     static const uint8_t no_login[16];
-    struct kl_mcp *m = c->r->mcp;
+    struct kl_mcp *m = c->request->mcp;
     if (!count_waiting(m, c->session.user, 1)) {
         return kl_fail(
             &c->err, KL_E_RATE_LIMIT, "this user's agents have reached the limit of %d waiting requests", WAITING_MAX);
     }
-    c->client = kl_live_client_new(m->live, c->r->loop, &c->session, &(struct kl_live_client_ops){ctx, ready});
+    c->client = kl_live_client_new(m->live, c->request->loop, &c->session, &(struct kl_live_client_ops){ctx, ready});
     kl_live_client_set_session(c->client, no_login, c->session.claims);
     return KL_OK;
 }
 
 void kl_mcp__close_client(struct kl_mcp__call *c) {
     if (c->client != NULL) {
-        kl_loop_cancel(c->r->loop, &c->tick);
+        kl_loop_cancel(c->request->loop, &c->tick);
         kl_live_client_close(c->client);
         c->client = NULL;
-        count_waiting(c->r->mcp, c->session.user, -1);
+        count_waiting(c->request->mcp, c->session.user, -1);
     }
 }
 
@@ -94,11 +94,12 @@ enum kl_rc kl_mcp__check_live(
         return kl_fail(err, KL_E_INVALID_INPUT, "sql and params of watch exceed the limit of %d bytes", QUERY_MAX);
     }
     struct kl_sql_budget budget = {.cpu_ns = KL_SQL_LOOP_ONLY_NS};
-    struct kl_sql_ctx ctx = {
-        .cat = kl_catalog_acquire(kl_engine_catalog(c->r->mcp->engine)), .session = &c->session, .budget = &budget};
+    struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(kl_engine_catalog(c->request->mcp->engine)),
+        .session = &c->session,
+        .budget = &budget};
     const struct kl_params params = {query->params, query->n_params};
     struct kl_bound bound = {0};
-    enum kl_rc rc = kl_sql_bind_live(&ctx, query->sql, &params, c->r->arena, &bound, err);
+    enum kl_rc rc = kl_sql_bind_live(&ctx, query->sql, &params, c->request->arena, &bound, err);
     kl_cat_release(ctx.cat);
     if (rc == KL_OK && (bound.live.from >= 0 || bound.live.last_rows >= 0 || bound.live.batch_size >= 0)) {
         rc = kl_fail(err, KL_E_INVALID_INPUT, "watch does not support OPTIONS; pass a cursor in the since argument");
@@ -118,11 +119,11 @@ enum kl_rc kl_mcp__check_waiting(struct kl_mcp__call *c) {
     if (kl_live_client_overrun(c->client)) {
         return kl_fail(&c->err, KL_E_OVERLOADED, "could not buffer a message of the live query");
     }
-    return c->r->ops->check_caller(c->r, &c->err);
+    return c->request->ops->check_caller(c->request, &c->err);
 }
 
 static void subscribe(struct watch *w, bool with_rows, int64_t from) {
-    struct kl_mcp__call *c = w->c;
+    struct kl_mcp__call *c = w->call;
     kl_live_subscribe(c->client, &(struct kl_live_subscribe){.id = w->seeks_end ? KL_S("end") : KL_S("watch"),
                                      .sql = w->query.sql,
                                      .ns = c->session.ns,
@@ -184,11 +185,11 @@ static struct kl_val value_of(struct kl_slice json, struct kl_type type, struct 
 /* Adds a JSON row object to the result in a single pass over its members. Missing columns are NULL. Returns false if
  * the result is full. */
 static bool add_row(struct watch *w, const char *change, struct kl_slice row) {
-    struct kl_arena *arena = w->c->r->arena;
+    struct kl_arena *arena = w->call->request->arena;
     struct kl_val vals[KL_MCP__COLUMNS_MAX];
     struct kl_json_walk walk;
     struct kl_slice key, value;
-    if (w->c->result.has_more) {
+    if (w->call->result.has_more) {
         return false;
     }
     struct kl_arena_mark mark = kl_arena_mark(arena);
@@ -203,7 +204,7 @@ static bool add_row(struct watch *w, const char *change, struct kl_slice row) {
             }
         }
     }
-    bool fits = kl_mcp__add_row(&w->c->result, vals);
+    bool fits = kl_mcp__add_row(&w->call->result, vals);
     kl_arena_rewind(arena, mark);
     return fits;
 }
@@ -224,8 +225,8 @@ static void process_rows(struct watch *w, struct kl_slice rows, int sign, const 
 }
 
 static enum kl_rc begin_result(struct watch *w) {
-    kl_mcp__result_clear(&w->c->result);
-    return kl_mcp__begin_table(&w->c->result, ",", w->cols, w->n_cols, &w->c->err);
+    kl_mcp__result_clear(&w->call->result);
+    return kl_mcp__begin_table(&w->call->result, ",", w->cols, w->n_cols, &w->call->err);
 }
 
 /* Reads the result columns from the schema in a subscription acknowledgment, and starts a new result. Skips hidden
@@ -237,7 +238,7 @@ static enum kl_rc process_schema(struct watch *w, struct kl_slice schema) {
     w->n_cols = 1;
     w->has_key = false;
     for (bool any = kl_json_walk(&walk, schema, false); any && kl_json_next(&walk, &key, &column);) {
-        struct kl_sink_col col = {.name = kl_json_text(column, "name", w->c->r->arena)};
+        struct kl_sink_col col = {.name = kl_json_text(column, "name", w->call->request->arena)};
         struct kl_slice flags = kl_mcp__member(column, "flags");
         bool is_added = w->by_row && (kl_slice_eq_str(col.name, "_seq") || kl_slice_eq_str(col.name, "_deleted"));
         if (is_added || kl_slice_eq_str(kl_mcp__member(column, "hidden"), "true")) {
@@ -245,10 +246,10 @@ static enum kl_rc process_schema(struct watch *w, struct kl_slice schema) {
         }
         if (w->n_cols == KL_LEN(w->cols)) {
             return kl_fail(
-                &w->c->err, KL_E_TOO_LARGE, "the query has too many columns; select only the columns you need");
+                &w->call->err, KL_E_TOO_LARGE, "the query has too many columns; select only the columns you need");
         }
         if (col.name.ptr == NULL || kl_type_from_json_name(kl_mcp__member(column, "data_type"), &col.type) != KL_OK) {
-            return kl_mcp__no_memory(&w->c->err);
+            return kl_mcp__no_memory(&w->call->err);
         }
         w->has_key |= flags.len > 0 && kl_json_has(flags, KL_S("pk"));
         w->cols[w->n_cols++] = col;
@@ -261,7 +262,7 @@ static enum kl_rc process_schema(struct watch *w, struct kl_slice schema) {
 static bool is_pageable(const struct watch *w) { return w->by_row && !w->is_reset; }
 
 static void update_position(struct watch *w, struct kl_slice message) {
-    if (!w->c->result.has_more || !is_pageable(w)) {
+    if (!w->call->result.has_more || !is_pageable(w)) {
         w->seq = KL_MAX(w->seq, seq_of(kl_mcp__member(kl_mcp__member(message, "batch_control"), "last_seq_id")));
     }
 }
@@ -272,7 +273,7 @@ static enum kl_rc process_acknowledgment(struct watch *w, struct kl_slice messag
     bool is_first = w->n_cols == 0, resyncs = kl_slice_eq_str(kl_mcp__member(message, "resync"), "true");
     if (w->by_row && !is_first && !resyncs) {
         return kl_fail(
-            &w->c->err, KL_E_CONFLICT, "the table was altered; read it again with the query tool, then call watch");
+            &w->call->err, KL_E_CONFLICT, "the table was altered; read it again with the query tool, then call watch");
     }
     KL_TRY(process_schema(w, kl_mcp__member(message, "schema")));
     bool is_whole = !w->by_row || resyncs || w->since == 0;
@@ -293,10 +294,10 @@ static enum kl_rc process_batch(struct watch *w, struct kl_slice message) {
         return KL_OK;
     }
     if (kl_slice_eq_str(kl_mcp__member(kl_mcp__member(message, "batch_control"), "has_more"), "true")) {
-        if (w->by_row && w->c->result.has_more) { /* stop loading rows, because the table may be huge */
+        if (w->by_row && w->call->result.has_more) { /* stop loading rows, because the table may be huge */
             w->seeks_end = true;
             w->has_digest = false;
-            kl_live_unsubscribe(w->c->client, KL_S("watch"));
+            kl_live_unsubscribe(w->call->client, KL_S("watch"));
             subscribe(w, false, -1);
         }
         return KL_OK;
@@ -323,19 +324,19 @@ static void process_change(struct watch *w, struct kl_slice message) {
 }
 
 static bool has_changes(const struct watch *w) {
-    return w->is_reset || w->c->result.n_rows > 0 || w->c->result.has_more;
+    return w->is_reset || w->call->result.n_rows > 0 || w->call->result.has_more;
 }
 
 /* Processes one live query message. Returns KL_E_END when the response is complete. */
 static enum kl_rc process_message(struct watch *w, struct kl_slice message) {
     struct kl_slice type = kl_mcp__leading_member(message, "type");
     if (w->by_row && message.len > MESSAGE_MAX) {
-        return kl_fail(
-            &w->c->err, KL_E_TOO_LARGE, "a row is too large to watch; select fewer columns, or use left(column, 1000)");
+        return kl_fail(&w->call->err, KL_E_TOO_LARGE,
+            "a row is too large to watch; select fewer columns, or use left(column, 1000)");
     }
     if (kl_mcp__is(type, "error")) {
-        struct kl_slice text = kl_json_text(message, "message", w->c->r->arena);
-        return kl_fail(&w->c->err, KL_E_EXEC, "%.*s", KL_FMT(text));
+        struct kl_slice text = kl_json_text(message, "message", w->call->request->arena);
+        return kl_fail(&w->call->err, KL_E_EXEC, "%.*s", KL_FMT(text));
     }
     if (kl_mcp__is(type, "synced")) {
         w->syncs--;
@@ -356,14 +357,14 @@ static enum kl_rc process_message(struct watch *w, struct kl_slice message) {
     } else {
         KL_TRY(process_batch(w, message));
     }
-    return w->c->result.has_more && is_pageable(w) ? KL_E_END : KL_OK;
+    return w->call->result.has_more && is_pageable(w) ? KL_E_END : KL_OK;
 }
 
 /* ---- the response ---- */
 
 /* Completes the result by adding the new cursor and the notes that explain the rows. */
 static void put_outcome(struct watch *w) {
-    struct kl_mcp__result *a = &w->c->result;
+    struct kl_mcp__result *a = &w->call->result;
     char cursor[48];
     int len = snprintf(cursor, sizeof cursor, "%lld", (long long)KL_MAX(w->seq, (int64_t)1));
     if (w->has_digest) {
@@ -392,7 +393,7 @@ static void put_outcome(struct watch *w) {
 /* Closes the live query and finishes the call. The token is checked again first, so that no rows are returned after it
  * has been revoked. */
 static void end_watch(struct watch *w, enum kl_rc rc) {
-    struct kl_mcp__call *c = w->c;
+    struct kl_mcp__call *c = w->call;
     enum kl_rc waiting = kl_mcp__check_waiting(c);
     rc = waiting != KL_OK || rc == KL_E_END ? waiting : rc;
     kl_mcp__close_client(c);
@@ -404,7 +405,7 @@ static void end_watch(struct watch *w, enum kl_rc rc) {
 
 static void request_sync(struct watch *w) {
     if (w->syncs == 0) {
-        kl_live_client_sync(w->c->client, ++w->syncs);
+        kl_live_client_sync(w->call->client, ++w->syncs);
     }
 }
 
@@ -412,7 +413,7 @@ static void request_sync(struct watch *w) {
  * `synced` message if there are changes to report. */
 static void on_ready(void *ctx) {
     struct watch *w = ctx;
-    struct kl_live_client *client = w->c->client;
+    struct kl_live_client *client = w->call->client;
     enum kl_rc rc = KL_OK;
     size_t bytes = 0;
     for (struct kl_frame *f; rc == KL_OK && (f = kl_live_client_take(client)) != NULL; kl_frame_unref(f)) {
@@ -448,7 +449,8 @@ static void on_tick(struct kl_task *t) {
     if (left_ms <= 0) {
         request_sync(w);
     }
-    kl_loop_post_later(c->r->loop, &c->tick, left_ms > 0 && left_ms < KL_MCP__TICK_MS ? left_ms : KL_MCP__TICK_MS);
+    kl_loop_post_later(
+        c->request->loop, &c->tick, left_ms > 0 && left_ms < KL_MCP__TICK_MS ? left_ms : KL_MCP__TICK_MS);
 }
 
 /* ---- starting a watch ---- */
@@ -465,7 +467,8 @@ static enum kl_rc read_cursor(struct watch *w, struct kl_slice text) {
     w->has_known_digest = dot != NULL;
     w->since = text.len > 0 ? w->since : -1;
     if (!is_valid && text.len > 0) {
-        return kl_fail(&w->c->err, KL_E_INVALID_INPUT, "since must be the cursor from an earlier response, or \"0\"");
+        return kl_fail(
+            &w->call->err, KL_E_INVALID_INPUT, "since must be the cursor from an earlier response, or \"0\"");
     }
     return KL_OK;
 }
@@ -473,7 +476,7 @@ static enum kl_rc read_cursor(struct watch *w, struct kl_slice text) {
 /* Decides whether the query is tracked row by row. If its columns lack the primary key, a deleted row could not be
  * identified. Such a query is wrapped in a subquery, so that it is rerun as a whole and its old rows are known. */
 static enum kl_rc choose_query(struct watch *w) {
-    struct kl_mcp__call *c = w->c;
+    struct kl_mcp__call *c = w->call;
     struct kl_plan *plan;
     w->query = c->args.statement;
     KL_TRY(kl_mcp__check_live(c, &w->query, &plan, &c->err));
@@ -482,18 +485,19 @@ static enum kl_rc choose_query(struct watch *w) {
     w->is_stream = w->by_row && plan->table->type == KL_TABLE_STREAM;
     kl_plan_unref(plan);
     if (lacks_key) {
-        w->query.sql = kl_slice_str(kl_arena_printf(c->r->arena, "SELECT * FROM (%.*s\n) AS q", KL_FMT(w->query.sql)));
+        w->query.sql =
+            kl_slice_str(kl_arena_printf(c->request->arena, "SELECT * FROM (%.*s\n) AS q", KL_FMT(w->query.sql)));
     }
     return w->query.sql.ptr != NULL ? KL_OK : kl_mcp__no_memory(&c->err);
 }
 
 void kl_mcp__watch(struct kl_mcp__call *c) {
-    struct watch *w = KL_ARENA_NEW(c->r->arena, struct watch);
+    struct watch *w = KL_ARENA_NEW(c->request->arena, struct watch);
     if (w == NULL) {
         kl_mcp__finish(c, kl_mcp__no_memory(&c->err));
         return;
     }
-    w->c = c;
+    w->call = c;
     enum kl_rc rc = read_cursor(w, c->args.since);
     rc = rc == KL_OK ? choose_query(w) : rc;
     rc = rc == KL_OK ? kl_mcp__open_client(c, w, on_ready) : rc;
@@ -505,6 +509,6 @@ void kl_mcp__watch(struct kl_mcp__call *c) {
     w->until_ms = c->started_ms + 1000 * (c->args.seconds >= 0 ? c->args.seconds : DEFAULT_WAIT_S);
     c->waiter = w;
     c->tick.task.run = on_tick;
-    kl_loop_post_later(c->r->loop, &c->tick, KL_MCP__TICK_MS);
+    kl_loop_post_later(c->request->loop, &c->tick, KL_MCP__TICK_MS);
     subscribe(w, !w->by_row || w->since >= 0, w->by_row ? w->since : -1);
 }

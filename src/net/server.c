@@ -59,7 +59,8 @@ static bool count_address(struct kl_net *n, const struct kl_ip *ip, _Atomic uint
     memcpy(&seed, n->basic_key, sizeof seed);
     _Atomic uint32_t *same_address =
         &n->by_address[XXH3_64bits_withSeed(site.ptr, site.len, seed) % KL_NET__ADDRESS_SLOTS];
-    if (atomic_fetch_add_explicit(same_address, 1, memory_order_relaxed) >= KL_MAX(n->o.max_connections / 4, 1u)) {
+    if (atomic_fetch_add_explicit(same_address, 1, memory_order_relaxed) >=
+        KL_MAX(n->options.max_connections / 4, 1u)) {
         atomic_fetch_sub_explicit(same_address, 1, memory_order_relaxed);
         return false;
     }
@@ -73,7 +74,7 @@ static bool admit_connection(struct kl_net__loop *l, int fd, const struct sockad
     struct kl_ip ip;
     _Atomic uint32_t *same_address;
     if (!kl_ip_from_sockaddr(peer, &ip) || kl_process_fd_is_reserved(fd) ||
-        atomic_load_explicit(&n->connections, memory_order_relaxed) >= n->o.max_connections ||
+        atomic_load_explicit(&n->connections, memory_order_relaxed) >= n->options.max_connections ||
         !count_address(n, &ip, &same_address)) {
         close(fd);
         return false;
@@ -217,7 +218,7 @@ void kl_net_keep_listeners(struct kl_net *n, struct kl_buf *out) {
 static unsigned inherit_listeners(struct kl_net *n, const struct addrinfo *ai, int port, int *fds) {
     unsigned count = 0;
     char *end;
-    for (const char *at = n->o.listeners; at && *at; at = end) {
+    for (const char *at = n->options.listeners; at && *at; at = end) {
         struct sockaddr_storage sa;
         socklen_t len = sizeof sa;
         int fd = (int)strtol(at, &end, 10);
@@ -248,7 +249,7 @@ enum kl_rc kl_net_listen(struct kl_net *n, const char *host, int port, int *ret_
     }
     freeaddrinfo(ai);
     for (unsigned i = 0; rc == KL_OK && i < opened; i++) {
-        if (listen(fds[i], n->o.backlog) != 0) {
+        if (listen(fds[i], n->options.backlog) != 0) {
             rc = kl_fail(err, KL_E_IO, "cannot listen on port %d: %s", port, strerror(errno));
         }
     }
@@ -272,11 +273,12 @@ enum kl_rc kl_net_listen(struct kl_net *n, const char *host, int port, int *ret_
 /* ---- start ---- */
 
 static enum kl_rc parse_proxies(struct kl_net *n, struct kl_err *err) {
-    n->proxies = kl_xcalloc(n->o.n_trusted_proxies + 1, sizeof *n->proxies);
-    for (size_t i = 0; i < n->o.n_trusted_proxies; i++) {
-        if (!kl_cidr_parse(kl_slice_str(n->o.trusted_proxies[i]), &n->proxies[i])) {
+    n->proxies = kl_xcalloc(n->options.n_trusted_proxies + 1, sizeof *n->proxies);
+    for (size_t i = 0; i < n->options.n_trusted_proxies; i++) {
+        if (!kl_cidr_parse(kl_slice_str(n->options.trusted_proxies[i]), &n->proxies[i])) {
             return kl_fail(err, KL_E_INVALID_INPUT,
-                "security.trusted_proxy_ranges: \"%s\" is not an IP address or CIDR range", n->o.trusted_proxies[i]);
+                "security.trusted_proxy_ranges: \"%s\" is not an IP address or CIDR range",
+                n->options.trusted_proxies[i]);
         }
     }
     return KL_OK;
@@ -304,7 +306,7 @@ static enum kl_rc init_loop(struct kl_net *n, unsigned i, struct kl_err *err) {
         return kl_fail(err, KL_E_NOMEM, "not enough resources to create an event loop");
     }
     l->uv = kl_loop_uv(l->loop);
-    l->engine = kl_engine_loop_new(n->o.engine, l->loop);
+    l->engine = kl_engine_loop_new(n->options.engine, l->loop);
     KL_TRY(kl_net__transports_new(l, err));
     l->wheel = kl_net__wheel_new();
     l->sessions = kl_session_cache_new();
@@ -330,7 +332,7 @@ static struct kl_budget *staging_budget(const struct kl_file_rules *rules) {
 
 enum kl_rc kl_net_start(const struct kl_net_options *o, struct kl_net **ret, struct kl_err *err) {
     struct kl_net *n = kl_xcalloc(1, sizeof *n);
-    n->o = *o;
+    n->options = *o;
     n->host = "localhost";
     n->n_loops = KL_MIN(KL_MAX(o->loops, 1u), 256u);
     n->loops = kl_xcalloc(n->n_loops, sizeof *n->loops);
@@ -372,14 +374,14 @@ void kl_net_set_root_token(struct kl_net *n, struct kl_slice token) {
     n->root_token_len = token.len;
 }
 
-bool kl_net_has_ui(const struct kl_net *n) { return n->o.ui && n->ui.n_files > 0; }
+bool kl_net_has_ui(const struct kl_net *n) { return n->options.ui && n->ui.n_files > 0; }
 
 /* No loop runs on the caller's thread, because the main thread's stack is smaller than the size that
  * kl_thread_set_stack_size sets. */
 void kl_net_run(struct kl_net *n) {
     kl_net__pg_relay_start(n);
     kl_net__advisory_start(n);
-    n->mcp = kl_mcp_new(n->o.engine, n->o.live);
+    n->mcp = kl_mcp_new(n->options.engine, n->options.live);
     for (unsigned i = 0; i < n->n_loops; i++) {
         KL_ASSERT(kl_loop_start(n->loops[i].loop) == KL_OK);
     }
@@ -412,7 +414,7 @@ static void on_move(struct kl_task *t) {
 }
 
 static bool has_reachable_peer(const struct kl_net *n) {
-    struct kl_cluster *c = kl_engine_cluster(n->o.engine);
+    struct kl_cluster *c = kl_engine_cluster(n->options.engine);
     struct kl_cluster_state s = {0};
     unsigned reachable = 0;
     if (c) {

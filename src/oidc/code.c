@@ -24,7 +24,7 @@ static enum kl_rc find_endpoints(struct kl_oidc_job *job, struct kl_oidc__discov
     if (!ret->authorization[0] || !ret->token[0]) {
         return kl_fail(&job->err, KL_E_INVALID_INPUT,
             "provider %s has no login page; configure it with an audience instead of a client_id",
-            job->provider_->c.name);
+            job->provider_->config.name);
     }
     return KL_OK;
 }
@@ -41,7 +41,7 @@ static enum kl_rc build_login_url(struct kl_oidc_job *job) {
     }
     KL_TRY(find_endpoints(job, &d));
     kl_buf_printf(&url, "%s%cresponse_type=code", d.authorization, strchr(d.authorization, '?') ? '&' : '?');
-    put_field(&url, "client_id", kl_slice_str(job->provider_->c.client_id));
+    put_field(&url, "client_id", kl_slice_str(job->provider_->config.client_id));
     put_field(&url, "redirect_uri", job->redirect_uri);
     put_field(&url, "scope", KL_S("openid email"));
     put_field(&url, "state", job->state);
@@ -79,11 +79,11 @@ static enum kl_rc post_code(
     put_field(&form, "code", job->code);
     put_field(&form, "code_verifier", job->verifier);
     put_field(&form, "redirect_uri", job->redirect_uri);
-    put_field(&form, "client_id", kl_slice_str(p->c.client_id));
-    if (p->c.client_secret[0] && d->secret_in_form) {
-        put_field(&form, "client_secret", kl_slice_str(p->c.client_secret));
-    } else if (p->c.client_secret[0]) {
-        put_basic(&basic, &p->c);
+    put_field(&form, "client_id", kl_slice_str(p->config.client_id));
+    if (p->config.client_secret[0] && d->secret_in_form) {
+        put_field(&form, "client_secret", kl_slice_str(p->config.client_secret));
+    } else if (p->config.client_secret[0]) {
+        put_basic(&basic, &p->config);
     }
     const struct kl_fetch_document request = {.url = d->token,
         .form = kl_buf_view(&form),
@@ -100,7 +100,7 @@ static enum kl_rc post_code(
         rc = kl_fail(&job->err, KL_E_IO, "the response has status %d", *ret_status);
     }
     if (rc != KL_OK) {
-        kl_log_warn("oidc", "provider %s: could not exchange an authorization code at %s: %s", p->c.name, d->token,
+        kl_log_warn("oidc", "provider %s: could not exchange an authorization code at %s: %s", p->config.name, d->token,
             job->err.msg);
     }
     return rc == KL_OK ? KL_OK : kl_oidc__unavailable(p, &job->err);
@@ -115,7 +115,7 @@ static enum kl_rc extract_id_token(struct kl_oidc_job *job, int status, struct k
     struct kl_slice code = kl_utf8_cut(kl_json_text(response, "error", job->arena), ERROR_TEXT_MAX);
     struct kl_slice text = kl_utf8_cut(kl_json_text(response, "error_description", job->arena), ERROR_TEXT_MAX);
     return kl_fail(&job->err, KL_E_INVALID_CREDENTIALS, "provider %s returned no ID token for the code%s%.*s%s%.*s",
-        job->provider_->c.name, code.len ? ": " : "", KL_FMT(code), text.len ? ", " : "", KL_FMT(text));
+        job->provider_->config.name, code.len ? ": " : "", KL_FMT(code), text.len ? ", " : "", KL_FMT(text));
 }
 
 static bool is_nonce_of(struct kl_slice quoted_nonce, struct kl_slice verifier) {
@@ -132,8 +132,8 @@ static enum kl_rc check_id_token(struct kl_oidc_job *job) {
     struct kl_oidc__provider *p = job->provider_;
     struct kl_oidc__jwt jwt;
     KL_TRY(kl_oidc__jwt_parse(job->token, job->arena, &jwt, &job->err));
-    const struct kl_oidc__expected expected = {.audience = {&p->c.client_id, 1},
-        .parties = {&p->c.client_id, kl_json_member(jwt.claims, KL_S("azp")).ptr != NULL}};
+    const struct kl_oidc__expected expected = {.audience = {&p->config.client_id, 1},
+        .parties = {&p->config.client_id, kl_json_member(jwt.claims, KL_S("azp")).ptr != NULL}};
     kl_oidc__await_key(p, &jwt);
     KL_TRY(kl_oidc__verify(p, &jwt, &expected, job->arena, &job->identity, &job->err));
     if (!is_nonce_of(kl_json_member(jwt.claims, KL_S("nonce")), job->verifier)) {
@@ -155,7 +155,7 @@ static enum kl_rc exchange_code(struct kl_oidc_job *job) {
     if (job->issuer.len > 0 ? !kl_oidc__is_issuer(job->issuer, job->provider_->issuer) : d.sends_issuer) {
         return kl_fail(&job->err, KL_E_INVALID_CREDENTIALS,
             "the code did not come from provider %s: \"iss\" in the redirect must match the provider's issuer",
-            job->provider_->c.name);
+            job->provider_->config.name);
     }
     kl_buf_init(&response, KL_OIDC__DOCUMENT_MAX);
     enum kl_rc rc = post_code(job, &d, &status, &response);
@@ -180,7 +180,7 @@ static void run_exchange(struct kl_task *t) {
 static void post_job(struct kl_oidc *o, struct kl_oidc_job *job, void (*run)(struct kl_task *t)) {
     for (size_t i = 0; o && i < o->n; i++) {
         struct kl_oidc__provider *p = &o->providers[i];
-        if (kl_slice_eq_str(job->provider, p->c.name) && p->c.client_id[0]) {
+        if (kl_slice_eq_str(job->provider, p->config.name) && p->config.client_id[0]) {
             job->provider_ = p;
             job->task_.run = run;
             kl_oidc__finish_if_rejected(job, kl_pool_post(p->logins, &job->task_));

@@ -75,7 +75,7 @@ enum kl_rc kl_oidc__jwt_parse(
 /* ---- provider.c: cached provider data, and the thread that fetches it ---- */
 struct kl_oidc__provider {
     struct kl_oidc *oidc;
-    struct kl_oidc_provider c;
+    struct kl_oidc_provider config;
     struct kl_slice issuer; /* configured issuer without a trailing slash */
     struct kl_mailbox jobs; /* verification jobs for the provider's thread */
     struct kl_pool *logins; /* runs authorization code logins, so that they do not delay key fetches */
@@ -94,7 +94,7 @@ struct kl_oidc__provider {
     bool failed; /* the last fetch failed; `current` and `failed` are both false before the first fetch */
 };
 struct kl_oidc {
-    struct kl_oidc_options o;
+    struct kl_oidc_options options;
     struct kl_fetch *web;
     _Atomic bool stopping;
     size_t n;

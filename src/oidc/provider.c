@@ -51,12 +51,12 @@ static enum kl_rc fetch_discovery(struct kl_oidc__provider *p, int64_t deadline_
 static enum kl_rc fetch_documents(
     struct kl_oidc__provider *p, struct kl_oidc__discovery *ret, struct kl_oidc__keys *ret_keys, struct kl_err *err) {
     int64_t deadline_ns = kl_clock_mono_ns() + KL_OIDC__TIMEOUT_NS;
-    bool discovers = !p->c.jwks_uri[0] || p->c.client_id[0];
+    bool discovers = !p->config.jwks_uri[0] || p->config.client_id[0];
     struct kl_buf text;
     kl_buf_init(&text, KL_OIDC__DOCUMENT_MAX);
     enum kl_rc rc = discovers ? fetch_discovery(p, deadline_ns, &text, ret, err) : KL_OK;
     if (rc == KL_OK) {
-        const char *url = p->c.jwks_uri[0] ? p->c.jwks_uri : ret->keys;
+        const char *url = p->config.jwks_uri[0] ? p->config.jwks_uri : ret->keys;
         rc = get_document(p, url, deadline_ns, &text, err);
         rc = rc == KL_OK ? kl_oidc__keys_parse(kl_buf_view(&text), ret_keys, err) : rc;
         if (rc != KL_OK) {
@@ -71,12 +71,13 @@ static enum kl_rc fetch_documents(
 static void log_outcome(
     const struct kl_oidc__provider *p, enum kl_rc rc, const struct kl_oidc__keys *keys, const struct kl_err *err) {
     if (rc != KL_OK && rc != KL_E_CANCELLED && !p->failed) {
-        kl_log_warn(TARGET, "provider %s: could not fetch keys: %s%s%s", p->c.name, err->msg, err->hint[0] ? "; " : "",
-            err->hint);
+        kl_log_warn(TARGET, "provider %s: could not fetch keys: %s%s%s", p->config.name, err->msg,
+            err->hint[0] ? "; " : "", err->hint);
     } else if (rc == KL_OK && keys->n == 0 && (!p->current || p->keys.n > 0)) {
-        kl_log_warn(TARGET, "provider %s has no usable public key; it may sign tokens with a shared secret", p->c.name);
+        kl_log_warn(
+            TARGET, "provider %s has no usable public key; it may sign tokens with a shared secret", p->config.name);
     } else if (rc == KL_OK && (!p->current || !kl_oidc__keys_include(&p->keys, keys))) {
-        kl_log_info(TARGET, "provider %s has %zu key(s)", p->c.name, keys->n);
+        kl_log_info(TARGET, "provider %s has %zu key(s)", p->config.name, keys->n);
     }
 }
 
@@ -104,7 +105,7 @@ static void fetch(struct kl_oidc__provider *p) {
     p->failed = rc != KL_OK;
     pthread_mutex_unlock(&p->lock);
     if (withdraws) {
-        kl_tokens_touch(p->oidc->o.tokens);
+        kl_tokens_touch(p->oidc->options.tokens);
     }
 }
 
@@ -123,7 +124,7 @@ static void fetch_on_demand(struct kl_oidc__provider *p) {
 
 enum kl_rc kl_oidc__unavailable(const struct kl_oidc__provider *p, struct kl_err *err) {
     return kl_fail(
-        err, KL_E_OVERLOADED, "identity provider %s cannot be reached; see the server log for details", p->c.name);
+        err, KL_E_OVERLOADED, "identity provider %s cannot be reached; see the server log for details", p->config.name);
 }
 
 enum kl_rc kl_oidc__key_for(
@@ -139,7 +140,8 @@ enum kl_rc kl_oidc__key_for(
     if (!current) {
         return kl_oidc__unavailable(p, err);
     }
-    return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token is not signed with any key of provider %s", p->c.name);
+    return kl_fail(
+        err, KL_E_INVALID_CREDENTIALS, "the token is not signed with any key of provider %s", p->config.name);
 }
 
 void kl_oidc__await_key(struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt) {
@@ -182,7 +184,7 @@ void kl_oidc__finish_if_rejected(struct kl_oidc_job *job, enum kl_rc posted) {
     } else if (posted != KL_OK) {
         kl_oidc__finish(
             job, kl_fail(&job->err, posted, "too many logins are waiting for identity provider %s; try again later",
-                     job->provider_->c.name));
+                     job->provider_->config.name));
     }
 }
 
@@ -190,7 +192,7 @@ void kl_oidc__finish_if_rejected(struct kl_oidc_job *job, enum kl_rc posted) {
 static int64_t refresh_keys(struct kl_oidc__provider *p) {
     pthread_mutex_lock(&p->fetching);
     fetch(p);
-    int64_t wait_s = p->failed ? KL_MIN(p->oidc->o.key_refresh_s, RETRY_S) : p->oidc->o.key_refresh_s;
+    int64_t wait_s = p->failed ? KL_MIN(p->oidc->options.key_refresh_s, RETRY_S) : p->oidc->options.key_refresh_s;
     pthread_mutex_unlock(&p->fetching);
     return kl_clock_mono_ms() + wait_s * 1000;
 }
@@ -256,13 +258,13 @@ enum kl_rc kl_oidc_new(const struct kl_oidc_options *options, struct kl_oidc **r
         KL_TRY(check_provider(options, i, err));
     }
     struct kl_oidc *o = kl_xcalloc(1, sizeof *o + options->n_providers * sizeof o->providers[0]);
-    o->o = *options;
+    o->options = *options;
     o->web = kl_fetch_new();
     while (o->n < options->n_providers) {
         struct kl_oidc__provider *p = &o->providers[o->n];
         p->oidc = o;
-        p->c = options->providers[o->n++];
-        p->issuer = kl_oidc__trim_issuer(kl_slice_str(p->c.issuer));
+        p->config = options->providers[o->n++];
+        p->issuer = kl_oidc__trim_issuer(kl_slice_str(p->config.issuer));
         p->logins = kl_pool_new(
             &(struct kl_pool_options){.name = "oidc-code", .threads = LOGIN_THREADS, .capacity = LOGINS_MAX});
         kl_mailbox_init(&p->jobs, JOBS_MAX);
@@ -308,5 +310,5 @@ void kl_oidc_free(struct kl_oidc *o) {
 }
 
 const struct kl_oidc_provider *kl_oidc_provider_at(const struct kl_oidc *o, size_t index) {
-    return o && index < o->n ? &o->providers[index].c : NULL;
+    return o && index < o->n ? &o->providers[index].config : NULL;
 }

@@ -41,13 +41,13 @@ static enum kl_rc check_audience(const struct kl_oidc__provider *p, struct kl_sl
     if (!names_one_of(claims, audience, expected->audience)) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS,
             "the token is not intended for this server: its \"%s\" does not match oauth.providers.%s.audience",
-            audience, p->c.name);
+            audience, p->config.name);
     }
     if (expected->parties.count > 0 && !names_one_of(claims, party, expected->parties)) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS,
             "the token was issued to another application: its \"%s\" does not match "
             "oauth.providers.%s.authorized_parties",
-            party, p->c.name);
+            party, p->config.name);
     }
     return KL_OK;
 }
@@ -142,7 +142,7 @@ enum kl_rc kl_oidc__verify(struct kl_oidc__provider *p, const struct kl_oidc__jw
         return kl_fail(
             err, KL_E_INVALID_CREDENTIALS, "the token must have a \"sub\" claim of 1 to %d bytes", SUBJECT_MAX);
     }
-    KL_TRY(kl_oidc__account_id(p->c.name, identity.subject, arena, &identity.token.subject, err));
+    KL_TRY(kl_oidc__account_id(p->config.name, identity.subject, arena, &identity.token.subject, err));
     KL_TRY(normalize_email(&identity, arena, err));
     unsigned char digest[SHA256_DIGEST_LENGTH];
     struct kl_buf session = kl_buf_on(identity.token.session, sizeof identity.token.session);
@@ -170,8 +170,8 @@ static enum kl_rc read_token(struct kl_oidc *o, struct kl_slice text, struct kl_
 static enum kl_rc verify_bearer(struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt, struct kl_arena *arena,
     struct kl_oidc_identity *ret, struct kl_err *err) {
     const struct kl_oidc__expected expected = {
-        .audience = p->c.audience.count > 0 ? p->c.audience : (struct kl_oidc_names){&p->c.client_id, 1},
-        .parties = p->c.authorized_parties,
+        .audience = p->config.audience.count > 0 ? p->config.audience : (struct kl_oidc_names){&p->config.client_id, 1},
+        .parties = p->config.authorized_parties,
         .accepts_client_id = true};
     return kl_oidc__verify(p, jwt, &expected, arena, ret, err);
 }

@@ -150,7 +150,7 @@ void kl_wire__send_rows(struct kl_pg *s) {
         p->result.has_rows = false;
         return;
     }
-    if (s->request.x.cancelled && from > 0 && from < rows.len) {
+    if (s->request.request.cancelled && from > 0 && from < rows.len) {
         s->rc = kl_deadline_fail(KL_E_CANCELLED, kl_wire__err(s));
         return;
     }

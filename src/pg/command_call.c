@@ -76,7 +76,7 @@ static bool is_word(const struct kl_wire__parser *w, const char *word) {
  * the first keyword, and is left after the main SELECT keyword. */
 static struct kl_slice parse_with(struct kl_wire__parser *w) {
     struct kl_wire__parser first;
-    kl_wire__parser_init(&first, w->s, kl_slice(w->scan.start, (size_t)(w->scan.end - w->scan.start)));
+    kl_wire__parser_init(&first, w->session, kl_slice(w->scan.start, (size_t)(w->scan.end - w->scan.start)));
     if (!is_word(&first, "with")) {
         return KL_S("");
     }
@@ -124,7 +124,8 @@ static enum kl_rc parse_arguments(struct kl_wire__parser *w, struct call *c) {
         min_args = max_args = 0;
     }
     if (c->n_args < min_args || c->n_args > max_args) {
-        return kl_wire__fail(w->s, "42883", "function %s with %zu arguments does not exist", c->f->name, c->n_args);
+        return kl_wire__fail(
+            w->session, "42883", "function %s with %zu arguments does not exist", c->f->name, c->n_args);
     }
     return KL_OK;
 }
@@ -138,7 +139,7 @@ static enum kl_rc parse_column(
     if (kl_slice_eq_str(w->tok.text, "::")) {
         kl_wire__advance(w);
         if (!kl_wire__accept_words(w, "text")) {
-            return fail_unsupported_form(w->s);
+            return fail_unsupported_form(w->session);
         }
         ret->type = KL_TYPE(TEXT);
     }
@@ -172,21 +173,21 @@ static enum kl_rc parse_calls(struct kl_wire__parser *w, struct kl_arena *arena,
         .cols = KL_ARENA_ARRAY(arena, struct kl_sink_col, max_calls),
         .results = KL_ARENA_ARRAY(arena, struct kl_val, max_calls)};
     if (ret->all == NULL || ret->cols == NULL || ret->results == NULL) {
-        return kl_wire__no_memory(w->s);
+        return kl_wire__no_memory(w->session);
     }
     ret->with = parse_with(w);
     ret->from = KL_S("");
     if (kl_wire__accept_char(w, '*') && !kl_wire__accept_words(w, "from")) {
-        return fail_unsupported_form(w->s);
+        return fail_unsupported_form(w->session);
     }
     do {
         if (ret->n == CALLS_MAX) {
             return kl_wire__fail(
-                w->s, "54000", "a SELECT can contain at most %d calls of advisory lock functions", CALLS_MAX);
+                w->session, "54000", "a SELECT can contain at most %d calls of advisory lock functions", CALLS_MAX);
         }
         const struct function *f = ret->n < max_calls ? accept_function(w) : NULL;
         if (f == NULL) {
-            return fail_unsupported_form(w->s);
+            return fail_unsupported_form(w->session);
         }
         ret->all[ret->n] = (struct call){.f = f};
         KL_TRY(parse_arguments(w, &ret->all[ret->n]));
@@ -195,7 +196,8 @@ static enum kl_rc parse_calls(struct kl_wire__parser *w, struct kl_arena *arena,
     if (is_word(w, "from")) {
         ret->from = kl_wire__rest(w);
     }
-    return w->tok.kind == KL_TOK_END || ret->from.len > 0 ? write_query(w->s, ret, arena) : fail_unsupported_form(w->s);
+    return w->tok.kind == KL_TOK_END || ret->from.len > 0 ? write_query(w->session, ret, arena)
+                                                          : fail_unsupported_form(w->session);
 }
 
 enum kl_rc kl_wire__query_of_call(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_slice *ret) {
@@ -297,7 +299,7 @@ static void on_arguments_evaluated(struct kl_pg *s) {
 }
 
 void kl_wire__run_call(struct kl_wire__parser *w, struct kl_wire__portal *p) {
-    struct kl_pg *s = w->s;
+    struct kl_pg *s = w->session;
     struct calls *k = p->state = KL_ARENA_NEW(&p->arena, struct calls);
     if ((k != NULL ? parse_calls(w, &p->arena, k) : kl_wire__no_memory(s)) != KL_OK) {
         return;

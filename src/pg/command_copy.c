@@ -22,16 +22,16 @@ enum kl_rc kl_wire__query_of_copy(struct kl_wire__parser *w, struct kl_arena *ar
 void kl_wire__run_copy(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     struct kl_wire__copy *o = KL_ARENA_NEW(&p->arena, struct kl_wire__copy);
     if (o == NULL) {
-        kl_wire__no_memory(w->s);
+        kl_wire__no_memory(w->session);
         return;
     }
     if (kl_wire__parse_copy(w, &p->arena, o) != KL_OK) {
         return;
     }
-    w->s->is_last = false;
+    w->session->is_last = false;
     if (o->is_from) {
-        kl_wire__copy_in(w->s, o);
+        kl_wire__copy_in(w->session, o);
     } else {
-        kl_wire__copy_out(w->s, o);
+        kl_wire__copy_out(w->session, o);
     }
 }

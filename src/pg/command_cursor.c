@@ -38,7 +38,8 @@ static enum kl_rc parse_declare(struct kl_wire__parser *w, struct kl_arena *aren
         return kl_wire__syntax_error(w);
     }
     ret->query = kl_wire__rest(w);
-    return scroll && ret->no_scroll ? kl_wire__fail(w->s, "42P11", "cannot specify both SCROLL and NO SCROLL") : KL_OK;
+    return scroll && ret->no_scroll ? kl_wire__fail(w->session, "42P11", "cannot specify both SCROLL and NO SCROLL")
+                                    : KL_OK;
 }
 
 enum kl_rc kl_wire__query_of_declare(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_slice *ret) {
@@ -64,7 +65,7 @@ static void on_declared(struct kl_pg *s) {
 }
 
 void kl_wire__run_declare(struct kl_wire__parser *w, struct kl_wire__portal *p) {
-    struct kl_pg *s = w->s;
+    struct kl_pg *s = w->session;
     struct declaration d;
     bool is_multi_statement = p->statement == NULL && s->query.n > 1;
     if (parse_declare(w, &p->arena, &d) != KL_OK) {
@@ -192,10 +193,10 @@ enum kl_rc kl_wire__describe_fetch(struct kl_wire__parser *w, struct kl_arena *a
     struct kl_pg_result columns = {0};
     struct fetch f;
     KL_TRY(parse_fetch(w, arena, &f));
-    const struct kl_wire__portal *cursor = kl_map_get(&w->s->portals, f.name);
+    const struct kl_wire__portal *cursor = kl_map_get(&w->session->portals, f.name);
     if (cursor != NULL && cursor->result.has_rows) {
         kl_wire__result_init(&columns, arena);
-        KL_TRY(columns.sink.begin(&columns.sink, cursor->result.cols, cursor->result.n_cols, kl_wire__err(w->s)));
+        KL_TRY(columns.sink.begin(&columns.sink, cursor->result.cols, cursor->result.n_cols, kl_wire__err(w->session)));
         ret->has_rows = true;
         ret->cols = columns.cols;
         ret->n_cols = columns.n_cols;
@@ -306,7 +307,7 @@ static struct kl_wire__portal *find_cursor(struct kl_pg *s, struct kl_slice name
 
 /* Starts a FETCH or MOVE. If the portal has not run yet, its query is executed first. */
 static void start_fetch(struct kl_wire__parser *w, struct kl_wire__portal *p, bool moves_only) {
-    struct kl_pg *s = w->s;
+    struct kl_pg *s = w->session;
     struct fetch *f = p->state = KL_ARENA_NEW(&p->arena, struct fetch);
     if ((f != NULL ? parse_fetch(w, &p->arena, f) : kl_wire__no_memory(s)) != KL_OK ||
         (f->cursor = find_cursor(s, f->name)) == NULL) {
@@ -334,10 +335,10 @@ void kl_wire__run_close(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     if (kl_wire__accept_words(w, "all")) {
         snprintf(p->result.tag, sizeof p->result.tag, "CLOSE CURSOR ALL");
         if (kl_wire__expect_end(w) == KL_OK) {
-            kl_wire__portals_close(w->s);
+            kl_wire__portals_close(w->session);
         }
     } else if (kl_wire__parse_name(w, &p->arena, &name) == KL_OK && kl_wire__expect_end(w) == KL_OK &&
-               find_cursor(w->s, name) != NULL) {
-        kl_wire__portal_close(w->s, name);
+               find_cursor(w->session, name) != NULL) {
+        kl_wire__portal_close(w->session, name);
     }
 }

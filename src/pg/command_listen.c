@@ -15,16 +15,16 @@ static enum kl_rc parse_channel(struct kl_wire__parser *w, struct kl_arena *aren
         struct kl_buf both = {0};
         KL_TRY(kl_wire__parse_name(w, arena, &second));
         kl_buf_printf(&both, "%.*s.%.*s", KL_FMT(*ret), KL_FMT(second));
-        KL_TRY(kl_wire__save_text(w->s, &both, arena, ret));
+        KL_TRY(kl_wire__save_text(w->session, &both, arena, ret));
     }
     if (ret->len > KL_CHANNEL_BYTES_MAX) {
-        return kl_wire__fail(w->s, "42622", "channel name exceeds the limit of %d bytes", KL_CHANNEL_BYTES_MAX);
+        return kl_wire__fail(w->session, "42622", "channel name exceeds the limit of %d bytes", KL_CHANNEL_BYTES_MAX);
     }
     return KL_OK;
 }
 
 void kl_wire__run_listen(struct kl_wire__parser *w, struct kl_wire__portal *p) {
-    struct kl_pg *s = w->s;
+    struct kl_pg *s = w->session;
     struct kl_slice *channel = KL_ARENA_NEW(&p->arena, struct kl_slice);
     if ((channel != NULL ? parse_channel(w, &p->arena, channel) : kl_wire__no_memory(s)) != KL_OK ||
         kl_wire__expect_end(w) != KL_OK) {
@@ -49,7 +49,7 @@ void kl_wire__run_unlisten(struct kl_wire__parser *w, struct kl_wire__portal *p)
     struct kl_slice channel = KL_SLICE_NONE;
     if ((kl_wire__accept_char(w, '*') || parse_channel(w, &p->arena, &channel) == KL_OK) &&
         kl_wire__expect_end(w) == KL_OK) {
-        kl_wire__unlisten(w->s, channel);
+        kl_wire__unlisten(w->session, channel);
     }
 }
 
@@ -69,7 +69,7 @@ void kl_wire__run_notify(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     if (parse_channel(w, &p->arena, &channel) == KL_OK &&
         (!kl_wire__accept_char(w, ',') || kl_wire__parse_string(w, &p->arena, &payload) == KL_OK) &&
         kl_wire__expect_end(w) == KL_OK) {
-        notify(w->s, channel, payload);
+        notify(w->session, channel, payload);
     }
 }
 
@@ -78,4 +78,4 @@ enum kl_rc kl_wire__query_of_subscribe(struct kl_wire__parser *w, struct kl_aren
     return KL_OK;
 }
 
-void kl_wire__run_subscribe(struct kl_wire__parser *w, struct kl_wire__portal *p) { kl_wire__subscribe(w->s, p); }
+void kl_wire__run_subscribe(struct kl_wire__parser *w, struct kl_wire__portal *p) { kl_wire__subscribe(w->session, p); }

@@ -24,7 +24,7 @@ static enum kl_rc parse_list(struct kl_wire__parser *w, const char *before, cons
             from = w->tok.text.ptr + 1;
         }
     }
-    return out->failed ? kl_wire__no_memory(w->s) : KL_OK;
+    return out->failed ? kl_wire__no_memory(w->session) : KL_OK;
 }
 
 /* Returns whether the query that was generated for the parameter types or arguments failed. Clears the error position,
@@ -72,7 +72,7 @@ static void on_types_resolved(struct kl_pg *s) {
  * the helper query that resolves them to `types`. */
 static enum kl_rc parse_prepare(struct kl_wire__parser *w, struct kl_wire__portal *p, struct kl_buf *types) {
     static const char *const verbs[] = {"insert", "update", "delete"};
-    struct kl_pg *s = w->s;
+    struct kl_pg *s = w->session;
     struct kl_slice name;
     KL_TRY(kl_wire__parse_name(w, &p->arena, &name));
     if (kl_slice_eq_str(name, "transaction") && w->tok.kind == KL_TOK_STRING) {
@@ -103,9 +103,9 @@ static enum kl_rc parse_prepare(struct kl_wire__parser *w, struct kl_wire__porta
 void kl_wire__run_prepare(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     struct kl_buf types = {0};
     if (parse_prepare(w, p, &types) == KL_OK) {
-        kl_wire__push_step(w->s, types.len > 0 ? on_types_resolved : describe_prepared);
+        kl_wire__push_step(w->session, types.len > 0 ? on_types_resolved : describe_prepared);
         if (types.len > 0) {
-            kl_wire__exec_helper(w->s, kl_buf_view(&types));
+            kl_wire__exec_helper(w->session, kl_buf_view(&types));
         }
     }
     kl_buf_deinit(&types);
@@ -119,12 +119,12 @@ enum kl_rc kl_wire__describe_execute(struct kl_wire__parser *w, struct kl_arena 
     struct kl_pg_result columns = {0};
     struct kl_slice name;
     KL_TRY(kl_wire__parse_name(w, arena, &name));
-    const struct kl_wire__statement *st = kl_map_get(&w->s->statements, name);
+    const struct kl_wire__statement *st = kl_map_get(&w->session->statements, name);
     if (st == NULL || !st->description.has_rows) {
         return KL_OK;
     }
     kl_wire__result_init(&columns, arena);
-    KL_TRY(columns.sink.begin(&columns.sink, st->description.cols, st->description.n_cols, kl_wire__err(w->s)));
+    KL_TRY(columns.sink.begin(&columns.sink, st->description.cols, st->description.n_cols, kl_wire__err(w->session)));
     ret->has_rows = true;
     ret->cols = columns.cols;
     ret->n_cols = columns.n_cols;
@@ -178,7 +178,7 @@ static void on_arguments_evaluated(struct kl_pg *s) {
 /* Parses an EXECUTE statement, and stores the prepared statement in s->statement. If there are arguments, writes the
  * helper query that evaluates them to `arguments`. */
 static enum kl_rc parse_execute(struct kl_wire__parser *w, struct kl_wire__portal *p, struct kl_buf *arguments) {
-    struct kl_pg *s = w->s;
+    struct kl_pg *s = w->session;
     struct kl_slice name;
     KL_TRY(kl_wire__parse_name(w, &p->arena, &name));
     if (kl_wire__accept_char(w, '(')) {
@@ -202,10 +202,10 @@ void kl_wire__run_execute(struct kl_wire__parser *w, struct kl_wire__portal *p) 
     struct kl_buf arguments = {0};
     enum kl_rc rc = parse_execute(w, p, &arguments);
     if (rc == KL_OK && arguments.len > 0) {
-        kl_wire__push_step(w->s, on_arguments_evaluated);
-        kl_wire__exec_helper(w->s, kl_buf_view(&arguments));
+        kl_wire__push_step(w->session, on_arguments_evaluated);
+        kl_wire__exec_helper(w->session, kl_buf_view(&arguments));
     } else if (rc == KL_OK) {
-        run_prepared(w->s, KL_S(""));
+        run_prepared(w->session, KL_S(""));
     }
     kl_buf_deinit(&arguments);
 }
@@ -218,10 +218,10 @@ void kl_wire__run_deallocate(struct kl_wire__parser *w, struct kl_wire__portal *
     if (kl_wire__accept_words(w, "all")) {
         snprintf(p->result.tag, KL_PG_TAG_MAX, "DEALLOCATE ALL");
         if (kl_wire__expect_end(w) == KL_OK) {
-            kl_wire__statements_close(w->s);
+            kl_wire__statements_close(w->session);
         }
     } else if (kl_wire__parse_name(w, &p->arena, &name) == KL_OK && kl_wire__expect_end(w) == KL_OK &&
-               kl_wire__statement_find(w->s, name) != NULL) {
-        kl_wire__statement_close(w->s, name);
+               kl_wire__statement_find(w->session, name) != NULL) {
+        kl_wire__statement_close(w->session, name);
     }
 }

@@ -35,7 +35,7 @@ static enum kl_rc parse_setting_name(struct kl_wire__parser *w, struct kl_arena 
         KL_TRY(kl_wire__parse_name(w, arena, &part));
         *ret = kl_slice_str(kl_arena_printf(arena, "%.*s.%.*s", KL_FMT(*ret), KL_FMT(part)));
         if (ret->ptr == NULL) {
-            return kl_wire__no_memory(w->s);
+            return kl_wire__no_memory(w->session);
         }
     }
     return KL_OK;
@@ -96,7 +96,7 @@ static enum kl_rc parse_value(
         kl_wire__accept_words(w, "hour");
     }
     return out->failed
-               ? kl_wire__fail(w->s, "22023", "setting value exceeds the limit of %d bytes", KL_SETTING_VALUE_MAX)
+               ? kl_wire__fail(w->session, "22023", "setting value exceeds the limit of %d bytes", KL_SETTING_VALUE_MAX)
                : KL_OK;
 }
 
@@ -133,7 +133,7 @@ static void apply(struct kl_pg *s, struct kl_slice name, struct kl_slice value, 
 bool kl_wire__is_set(struct kl_wire__parser *w) { return !kl_wire__accept_words(w, "constraints"); }
 
 void kl_wire__run_set(struct kl_wire__parser *w, struct kl_wire__portal *p) {
-    struct kl_pg *s = w->s;
+    struct kl_pg *s = w->session;
     struct kl_wire__parser after = *w;
     char storage[KL_SETTING_VALUE_MAX + 1];
     struct kl_buf value = kl_buf_on(storage, sizeof storage);
@@ -171,7 +171,7 @@ void kl_wire__run_set(struct kl_wire__parser *w, struct kl_wire__portal *p) {
 }
 
 void kl_wire__run_reset(struct kl_wire__parser *w, struct kl_wire__portal *p) {
-    struct kl_pg *s = w->s;
+    struct kl_pg *s = w->session;
     struct kl_slice name;
     if (kl_wire__accept_words(w, "all")) {
         s->rc =
@@ -211,13 +211,13 @@ void kl_wire__run_discard(struct kl_wire__parser *w, struct kl_wire__portal *p) 
     } else if (kl_wire__expect_end(w) == KL_OK) {
         snprintf(p->result.tag, sizeof p->result.tag, "DISCARD %s", kinds[KL_MIN(i, (size_t)3)]);
         if (i == 0) {
-            discard_all(w->s);
+            discard_all(w->session);
         }
-        if (w->s->rc == KL_OK && (i == 0 || i == 2)) {
-            w->s->connection.last_ids = (struct kl_last_ids){0};
+        if (w->session->rc == KL_OK && (i == 0 || i == 2)) {
+            w->session->connection.last_ids = (struct kl_last_ids){0};
         }
-        if (w->s->rc == KL_OK && (i == 0 || i > 2)) {
-            w->s->connection.temporary = 0;
+        if (w->session->rc == KL_OK && (i == 0 || i > 2)) {
+            w->session->connection.temporary = 0;
         }
     }
 }
@@ -241,7 +241,7 @@ enum kl_rc kl_wire__describe_show(struct kl_wire__parser *w, struct kl_arena *ar
     struct kl_sink_col *cols = KL_ARENA_ARRAY(arena, struct kl_sink_col, KL_LEN(show_all_columns));
     bool all = kl_wire__accept_words(w, "all");
     if (cols == NULL) {
-        return kl_wire__no_memory(w->s);
+        return kl_wire__no_memory(w->session);
     }
     for (size_t i = 0; i < KL_LEN(show_all_columns); i++) {
         cols[i] = (struct kl_sink_col){.name = kl_slice_str(show_all_columns[i]), .type.id = KL_T_TEXT};
@@ -280,6 +280,6 @@ static enum kl_rc show(struct kl_pg *s, struct kl_wire__portal *p, const struct 
 void kl_wire__run_show(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     struct kl_description d = {0};
     if (kl_wire__describe_show(w, &p->arena, &d) == KL_OK) {
-        w->s->rc = show(w->s, p, &d);
+        w->session->rc = show(w->session, p, &d);
     }
 }

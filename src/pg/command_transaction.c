@@ -26,15 +26,16 @@ static enum kl_rc set_mode(struct kl_pg *s, const char *prefix, const char *name
 
 static enum kl_rc parse_isolation(struct kl_wire__parser *w, const char *prefix) {
     static const char *const levels[] = {"read committed", "read uncommitted", "repeatable read", "serializable"};
-    const struct kl_wire__transaction *t = &w->s->transaction;
+    const struct kl_wire__transaction *t = &w->session->transaction;
     for (size_t i = 0; i < KL_LEN(levels); i++) {
         if (!kl_wire__accept_words(w, levels[i])) {
             continue;
         }
         if (prefix[0] == '\0' && t->has_run && t->read_committed != (i < 2)) {
-            return kl_wire__fail(w->s, "25001", "SET TRANSACTION ISOLATION LEVEL must be called before any query");
+            return kl_wire__fail(
+                w->session, "25001", "SET TRANSACTION ISOLATION LEVEL must be called before any query");
         }
-        return set_mode(w->s, prefix, "transaction_isolation", levels[i]);
+        return set_mode(w->session, prefix, "transaction_isolation", levels[i]);
     }
     return kl_wire__syntax_error(w);
 }
@@ -55,7 +56,7 @@ static enum kl_rc parse_modes(struct kl_wire__parser *w, const char *prefix) {
             i++;
         }
         if (i < KL_LEN(modes)) {
-            KL_TRY(set_mode(w->s, prefix, modes[i].name, modes[i].value));
+            KL_TRY(set_mode(w->session, prefix, modes[i].name, modes[i].value));
         } else if (kl_wire__accept_words(w, "isolation level")) {
             KL_TRY(parse_isolation(w, prefix));
         } else {
@@ -66,7 +67,7 @@ static enum kl_rc parse_modes(struct kl_wire__parser *w, const char *prefix) {
 }
 
 void kl_wire__run_set_transaction(struct kl_wire__parser *w, struct kl_wire__portal *p) {
-    struct kl_pg *s = w->s;
+    struct kl_pg *s = w->session;
     if (kl_wire__accept_words(w, "snapshot")) {
         kl_wire__fail(s, "0A000", "SET TRANSACTION SNAPSHOT is not supported");
     } else if (parse_modes(w, "") == KL_OK && s->transaction.block == KL_WIRE__IDLE && s->is_last) {
@@ -87,7 +88,7 @@ static void skip_work_keyword(struct kl_wire__parser *w) {
 }
 
 void kl_wire__run_begin(struct kl_wire__parser *w, struct kl_wire__portal *p) {
-    struct kl_pg *s = w->s;
+    struct kl_pg *s = w->session;
     skip_work_keyword(w);
     if (parse_modes(w, "") != KL_OK) {
         return;
@@ -128,7 +129,7 @@ static enum kl_rc save_modes(struct kl_pg *s, struct kl_wire__portal *p) {
 /* Parses the rest of a COMMIT or ROLLBACK statement, and ends the transaction. COMMIT of a failed transaction rolls
  * back. AND CHAIN starts a new transaction with the same modes. */
 static void end_transaction(struct kl_wire__parser *w, struct kl_wire__portal *p, bool commit) {
-    struct kl_pg *s = w->s;
+    struct kl_pg *s = w->session;
     enum kl_wire__block block = s->transaction.block;
     if (kl_wire__accept_words(w, "prepared")) {
         kl_wire__fail(s, "0A000", "prepared transactions are not supported");
@@ -167,7 +168,7 @@ void kl_wire__run_commit(struct kl_wire__parser *w, struct kl_wire__portal *p) {
  * `next`. */
 static void run_on_savepoint(
     struct kl_wire__parser *w, struct kl_wire__portal *p, const char *verb, kl_wire__step *next) {
-    struct kl_pg *s = w->s;
+    struct kl_pg *s = w->session;
     struct kl_wire__parser named = *w;
     if (kl_wire__accept_words(&named, "savepoint") && named.tok.kind != KL_TOK_END) {
         *w = named;

@@ -16,7 +16,7 @@
 #define PARAMETER_BYTES 10 /* SQL bytes per parameter: "$30000," plus a share of the parentheses */
 
 struct kl_wire__copy_in {
-    const struct kl_wire__copy *o;
+    const struct kl_wire__copy *copy;
     const struct kl_sink_col *cols;
     size_t n_cols;
     const bool *force_not_null, *force_null;
@@ -60,7 +60,7 @@ static enum kl_rc bad_format(struct kl_pg *s, const char *reason) { return kl_wi
 static void set_error_context(struct kl_pg *s, const struct kl_wire__copy_in *c, size_t column) {
     struct kl_slice name = column < c->n_cols ? kl_utf8_cut(c->cols[column].name, 64) : KL_S("");
     snprintf(s->error_context, sizeof s->error_context, "COPY %.*s, line %llu%s%.*s",
-        KL_FMT(kl_utf8_cut(c->o->table, 64)), (unsigned long long)c->line, name.len > 0 ? ", column " : "",
+        KL_FMT(kl_utf8_cut(c->copy->table, 64)), (unsigned long long)c->line, name.len > 0 ? ", column " : "",
         KL_FMT(name));
 }
 
@@ -71,7 +71,7 @@ static enum kl_rc add_value(struct kl_pg *s, struct kl_wire__copy_in *c, size_t 
         return kl_wire__no_memory(s);
     }
     c->batch_bytes += bytes.len;
-    enum kl_rc rc = kl_pg_read_value(c->cols[column].type, c->o->format == KL_WIRE__BINARY, copy, &c->arena,
+    enum kl_rc rc = kl_pg_read_value(c->cols[column].type, c->copy->format == KL_WIRE__BINARY, copy, &c->arena,
         &c->vals[c->n_batch * c->n_cols + column], kl_wire__err(s));
     if (rc != KL_OK) {
         set_error_context(s, c, column);
@@ -87,10 +87,10 @@ static enum kl_rc next_line(struct kl_pg *s, struct kl_wire__copy_in *c, struct 
 
 static enum kl_rc read_header_line(struct kl_pg *s, struct kl_wire__copy_in *c) {
     struct kl_copy_row row;
-    if (c->o->has_header) {
+    if (c->copy->has_header) {
         KL_TRY(next_line(s, c, &row));
     }
-    for (size_t i = 0; c->o->header_must_match && i < c->n_cols; i++) {
+    for (size_t i = 0; c->copy->header_must_match && i < c->n_cols; i++) {
         if (row.fault != NULL || !kl_slice_eq(row.cells[i].text, c->cols[i].name)) {
             return kl_wire__fail(s, "22P04", "column name mismatch in header line field %zu: expected \"%.*s\"", i + 1,
                 KL_FMT(c->cols[i].name));
@@ -109,7 +109,7 @@ static enum kl_rc read_line(struct kl_pg *s, struct kl_wire__copy_in *c) {
     for (size_t i = 0; i < c->n_cols; i++) {
         const struct kl_copy_cell *cell = &row.cells[i];
         bool is_null = cell->kind == KL_COPY_NULL ? !c->force_not_null[i]
-                                                  : c->force_null[i] && kl_slice_eq_str(cell->text, c->o->null_text);
+                                                  : c->force_null[i] && kl_slice_eq_str(cell->text, c->copy->null_text);
         struct kl_slice text = cell->text.len > 0 ? cell->text : KL_S("");
         KL_TRY(add_value(s, c, i, is_null ? KL_SLICE_NONE : text));
     }
@@ -175,7 +175,7 @@ static enum kl_rc read_binary_row(struct kl_pg *s, struct kl_wire__copy_in *c) {
 
 /* Reads the header if necessary, and then adds rows to the batch. Returns KL_OK when the batch is full. */
 static enum kl_rc fill_batch(struct kl_pg *s, struct kl_wire__copy_in *c) {
-    bool binary = c->o->format == KL_WIRE__BINARY;
+    bool binary = c->copy->format == KL_WIRE__BINARY;
     if (!c->has_begun) {
         if (binary) {
             KL_TRY(read_binary_header(s, c));
@@ -201,7 +201,7 @@ static enum kl_rc fill_batch(struct kl_pg *s, struct kl_wire__copy_in *c) {
 static void write_insert(struct kl_wire__copy_in *c) {
     struct kl_buf *text = &c->insert;
     kl_buf_clear(text);
-    kl_buf_printf(text, "%s INTO %.*s ", c->n_rows > 0 ? KL_CONTINUED_COPY : "INSERT", KL_FMT(c->o->table));
+    kl_buf_printf(text, "%s INTO %.*s ", c->n_rows > 0 ? KL_CONTINUED_COPY : "INSERT", KL_FMT(c->copy->table));
     for (size_t i = 0; i < c->n_cols; i++) {
         kl_buf_putc(text, i == 0 ? '(' : ',');
         kl_wire__put_name(text, c->cols[i].name);
@@ -232,7 +232,7 @@ static void on_inserted(struct kl_pg *s) {
     struct kl_wire__copy_in *c = s->copy_in;
     if (s->rc != KL_OK) {
         snprintf(s->error_context, sizeof s->error_context, "COPY %.*s, lines %llu to %llu",
-            KL_FMT(kl_utf8_cut(c->o->table, 64)), (unsigned long long)c->first_line, (unsigned long long)c->line);
+            KL_FMT(kl_utf8_cut(c->copy->table, 64)), (unsigned long long)c->first_line, (unsigned long long)c->line);
     }
     if (s->rc == KL_E_TOO_LARGE && c->n_rows > 0) {
         kl_err_hint(kl_wire__err(s),
@@ -333,8 +333,8 @@ static void end_copy(struct kl_pg *s) {
  * length. */
 static size_t rows_per_batch(const struct kl_pg *s, size_t n_cols) {
     size_t values = BATCH_VALUES;
-    values = s->o.max_params > 0 ? KL_MIN(values, s->o.max_params) : values;
-    values = s->o.max_sql_bytes > 0 ? KL_MIN(values, s->o.max_sql_bytes / 2 / PARAMETER_BYTES) : values;
+    values = s->options.max_params > 0 ? KL_MIN(values, s->options.max_params) : values;
+    values = s->options.max_sql_bytes > 0 ? KL_MIN(values, s->options.max_sql_bytes / 2 / PARAMETER_BYTES) : values;
     return KL_MAX((size_t)1, KL_MIN(values / n_cols, (size_t)BATCH_ROWS));
 }
 
@@ -357,16 +357,16 @@ static enum kl_rc init_columns(struct kl_pg *s, struct kl_wire__copy_in *c, cons
     for (size_t i = 0; i < c->n_cols; i++) {
         kl_copy_add_column(&c->names, c->cols[i].name, c->cols[i].type, false);
     }
-    c->force_not_null = kl_wire__forced_columns(s, &c->o->force_not_null, c->cols, c->n_cols);
-    c->force_null = kl_wire__forced_columns(s, &c->o->force_null, c->cols, c->n_cols);
+    c->force_not_null = kl_wire__forced_columns(s, &c->copy->force_not_null, c->cols, c->n_cols);
+    c->force_null = kl_wire__forced_columns(s, &c->copy->force_null, c->cols, c->n_cols);
     KL_TRY(s->rc);
-    return c->o->encoding != NULL ? kl_copy_decode_from(&c->in, c->o->encoding, kl_wire__err(s)) : KL_OK;
+    return c->copy->encoding != NULL ? kl_copy_decode_from(&c->in, c->copy->encoding, kl_wire__err(s)) : KL_OK;
 }
 
 static void begin_copy(struct kl_pg *s) {
     struct kl_wire__copy_in *c = s->copy_in;
     if (s->rc == KL_OK && (s->rc = init_columns(s, c, &s->statement->description)) == KL_OK) {
-        kl_wire__put_copy_response(s, 'G', c->o->format == KL_WIRE__BINARY, c->n_cols);
+        kl_wire__put_copy_response(s, 'G', c->copy->format == KL_WIRE__BINARY, c->n_cols);
         kl_wire__flush(s);
         s->reads_copy = true;
     }
@@ -382,7 +382,7 @@ void kl_wire__copy_in(struct kl_pg *s, const struct kl_wire__copy *o) {
         return;
     }
     struct kl_wire__copy_in *c = s->copy_in = kl_xcalloc(1, sizeof *c);
-    c->o = o;
+    c->copy = o;
     c->in = (struct kl_copy_input){.name = "COPY", .line = 1};
     kl_copy_reserve(&c->in, 1);
     kl_copy_reader_init(&c->reader, &c->in, o->format == KL_WIRE__CSV ? KL_COPY_CSV : KL_COPY_TEXT);
@@ -390,7 +390,7 @@ void kl_wire__copy_in(struct kl_pg *s, const struct kl_wire__copy *o) {
     c->reader.quote = o->quote;
     c->reader.null_text = o->null_text;
     c->reader.names = &c->names;
-    kl_charge_begin(&c->charge, s->o.budget, s->caller.user);
+    kl_charge_begin(&c->charge, s->options.budget, s->caller.user);
     kl_arena_init(&c->arena, 0);
     c->arena.charge = c->reader.arena.charge = c->insert.charge = &s->charge;
     kl_wire__push_step(s, end_copy);

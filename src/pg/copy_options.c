@@ -54,11 +54,11 @@ static enum kl_rc parse_character(struct kl_wire__parser *w, struct kl_arena *ar
     kl_wire__accept_words(w, "as");
     KL_TRY(kl_wire__parse_string(w, arena, &text));
     if (text.len != 1) {
-        return kl_wire__fail(w->s, "0A000", "COPY %s must be a single one-byte character", option);
+        return kl_wire__fail(w->session, "0A000", "COPY %s must be a single one-byte character", option);
     }
     *ret = text.ptr[0];
     if (strchr("\r\n", *ret) != NULL) {
-        return kl_wire__fail(w->s, "22023", "COPY %s cannot be newline or carriage return", option);
+        return kl_wire__fail(w->session, "22023", "COPY %s cannot be newline or carriage return", option);
     }
     return KL_OK;
 }
@@ -81,7 +81,7 @@ static enum kl_rc parse_format(struct kl_wire__parser *w, struct kl_arena *arena
             return KL_OK;
         }
     }
-    return kl_wire__fail(w->s, "22023", "COPY format \"%.*s\" not recognized", KL_FMT(kl_utf8_cut(name, 60)));
+    return kl_wire__fail(w->session, "22023", "COPY format \"%.*s\" not recognized", KL_FMT(kl_utf8_cut(name, 60)));
 }
 
 /* Parses one option into `o`. `is_old` selects the syntax without parentheses. FREEZE is accepted and ignored, because
@@ -98,24 +98,24 @@ static enum kl_rc parse_option(
         if (!is_old) {
             KL_TRY(parse_value(w, arena, &value));
         }
-        return read_boolean(w->s, value, &freeze);
+        return read_boolean(w->session, value, &freeze);
     }
     if (kl_wire__accept_words(w, "header")) {
         if (!is_old) {
             KL_TRY(parse_value(w, arena, &value));
         }
         o->has_header = o->header_must_match = kl_slice_ieq_str(value, "match");
-        return o->has_header ? KL_OK : read_boolean(w->s, value, &o->has_header);
+        return o->has_header ? KL_OK : read_boolean(w->session, value, &o->has_header);
     }
     if (kl_wire__accept_words(w, "null")) {
         kl_wire__accept_words(w, "as");
         KL_TRY(kl_wire__parse_string(w, arena, &value));
         o->null_text = kl_arena_printf(arena, "%.*s", KL_FMT(value));
-        return o->null_text != NULL ? KL_OK : kl_wire__no_memory(w->s);
+        return o->null_text != NULL ? KL_OK : kl_wire__no_memory(w->session);
     }
     if (kl_wire__accept_words(w, "encoding")) {
         KL_TRY(parse_value(w, arena, &value));
-        return w->s->rc = kl_copy_encoding(value, &o->encoding, kl_wire__err(w->s));
+        return w->session->rc = kl_copy_encoding(value, &o->encoding, kl_wire__err(w->session));
     }
     if (kl_wire__accept_words(w, "delimiter")) {
         return parse_character(w, arena, "delimiter", &o->delimiter);
@@ -201,12 +201,12 @@ static enum kl_rc parse_options(struct kl_wire__parser *w, struct kl_arena *aren
         }
     }
     if (kl_wire__accept_words(w, "where")) {
-        kl_wire__fail(w->s, "0A000", "COPY with WHERE is not supported");
-        kl_err_hint(kl_wire__err(w->s), "Filter the rows before sending them.");
-        return w->s->rc;
+        kl_wire__fail(w->session, "0A000", "COPY with WHERE is not supported");
+        kl_err_hint(kl_wire__err(w->session), "Filter the rows before sending them.");
+        return w->session->rc;
     }
     KL_TRY(kl_wire__expect_end(w));
-    return check_options(w->s, o);
+    return check_options(w->session, o);
 }
 
 /* ---- the statement ---- */
@@ -233,7 +233,7 @@ static enum kl_rc parse_table(struct kl_wire__parser *w, struct kl_arena *arena,
         KL_TRY(expect_char(w, ')'));
     }
     kl_buf_printf(&text, "SELECT %.*s FROM %.*s", KL_FMT(columns), KL_FMT(o->table));
-    return kl_wire__save_text(w->s, &text, arena, &o->query);
+    return kl_wire__save_text(w->session, &text, arena, &o->query);
 }
 
 enum kl_rc kl_wire__parse_copy(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_wire__copy *ret) {
@@ -253,10 +253,10 @@ enum kl_rc kl_wire__parse_copy(struct kl_wire__parser *w, struct kl_arena *arena
     if (w->tok.kind != KL_TOK_STRING && !kl_wire__accept_words(w, "program")) {
         return kl_wire__syntax_error(w);
     }
-    kl_wire__fail(w->s, "42501", "COPY cannot access files or programs on the server");
+    kl_wire__fail(w->session, "42501", "COPY cannot access files or programs on the server");
     kl_err_hint(
-        kl_wire__err(w->s), "Use FROM STDIN or TO STDOUT. psql's \\copy command uses them to copy a local file.");
-    return w->s->rc;
+        kl_wire__err(w->session), "Use FROM STDIN or TO STDOUT. psql's \\copy command uses them to copy a local file.");
+    return w->session->rc;
 }
 
 /* ---- helpers shared by COPY FROM and COPY TO ---- */

@@ -9,7 +9,7 @@
 #include <stdio.h>
 
 struct copy_out {
-    const struct kl_wire__copy *o;
+    const struct kl_wire__copy *copy;
     struct kl_slice null_text;
     const bool *binary, *force_quote; /* arrays with one flag per column; `binary` is NULL for text and CSV */
     uint64_t n_rows;
@@ -26,7 +26,7 @@ struct copy_out {
 /* Returns whether a CSV value must be quoted, because it could be mistaken for NULL, for the end-of-data marker, or for
  * several fields. */
 static bool needs_quotes(const struct copy_out *c, struct kl_slice text, size_t n_cols) {
-    const char special[] = {c->o->delimiter, c->o->quote, '\n', '\r'};
+    const char special[] = {c->copy->delimiter, c->copy->quote, '\n', '\r'};
     for (size_t i = 0; i < KL_LEN(special) && text.len > 0; i++) {
         if (memchr(text.ptr, special[i], text.len) != NULL) {
             return true;
@@ -41,15 +41,15 @@ static void begin_field(struct copy_out *c, const struct kl_pg_result *r) {
     c->rest = c->in_header ? r->cols[i].name : kl_wire__read_field(&c->row);
     c->form = PLAIN;
     if (i > 0) {
-        kl_buf_putc(c->line, c->o->delimiter);
+        kl_buf_putc(c->line, c->copy->delimiter);
     }
     if (c->rest.ptr == NULL) {
         c->rest = c->null_text;
-    } else if (c->o->format != KL_WIRE__CSV) {
+    } else if (c->copy->format != KL_WIRE__CSV) {
         c->form = ESCAPED;
     } else if ((!c->in_header && c->force_quote[i]) || needs_quotes(c, c->rest, r->n_cols)) {
         c->form = QUOTED;
-        kl_buf_putc(c->line, c->o->quote);
+        kl_buf_putc(c->line, c->copy->quote);
     }
 }
 
@@ -62,17 +62,17 @@ static void continue_field(struct copy_out *c) {
         return;
     }
     if (c->form == ESCAPED) {
-        kl_copy_put_text(c->line, part, c->o->delimiter);
+        kl_copy_put_text(c->line, part, c->copy->delimiter);
         return;
     }
     for (size_t i = 0; i < part.len; i++) {
-        if (part.ptr[i] == c->o->quote || part.ptr[i] == c->o->escape) {
-            kl_buf_putc(c->line, c->o->escape);
+        if (part.ptr[i] == c->copy->quote || part.ptr[i] == c->copy->escape) {
+            kl_buf_putc(c->line, c->copy->escape);
         }
         kl_buf_putc(c->line, part.ptr[i]);
     }
     if (c->rest.len == 0) {
-        kl_buf_putc(c->line, c->o->quote);
+        kl_buf_putc(c->line, c->copy->quote);
     }
 }
 
@@ -178,14 +178,14 @@ static void send_data(struct kl_pg *s) {
 static void begin_copy(struct kl_pg *s) {
     struct copy_out *c = s->portal->state;
     const struct kl_pg_result *r = &s->helper->result;
-    bool binary = c->o->format == KL_WIRE__BINARY;
+    bool binary = c->copy->format == KL_WIRE__BINARY;
     if (s->rc == KL_E_TOO_LARGE && r->rows.failed) {
         kl_err_hint(kl_wire__err(s), "Copy the data in parts, by key range, or to a file with COPY ... TO STORAGE.");
     }
     if (s->rc == KL_OK && !r->has_rows) {
         kl_wire__fail(s, "0A000", "COPY query must have a RETURNING clause");
     }
-    if (s->rc != KL_OK || !(c->force_quote = kl_wire__forced_columns(s, &c->o->force_quote, r->cols, r->n_cols))) {
+    if (s->rc != KL_OK || !(c->force_quote = kl_wire__forced_columns(s, &c->copy->force_quote, r->cols, r->n_cols))) {
         return;
     }
     if (binary && (c->binary = kl_wire__all_binary(&s->portal->arena, r->n_cols)) == NULL) {
@@ -193,7 +193,7 @@ static void begin_copy(struct kl_pg *s) {
         return;
     }
     kl_wire__put_copy_response(s, 'H', binary, r->n_cols);
-    c->in_header = c->o->has_header;
+    c->in_header = c->copy->has_header;
     send_data(s);
 }
 
@@ -205,7 +205,7 @@ void kl_wire__copy_out(struct kl_pg *s, const struct kl_wire__copy *o) {
         kl_wire__no_memory(s);
         return;
     }
-    *c = (struct copy_out){.o = o, .null_text = kl_slice_str(o->null_text), .line = &p->result.rows};
+    *c = (struct copy_out){.copy = o, .null_text = kl_slice_str(o->null_text), .line = &p->result.rows};
     kl_wire__parser_init(&w, s, o->query);
     kl_wire__push_step(s, begin_copy);
     struct kl_wire__portal *inner = kl_wire__inner_portal(s, o->query, p->params, p->n_params);

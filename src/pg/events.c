@@ -112,7 +112,7 @@ static void start_query(struct kl_pg *s, enum kl_pg_feed feed, struct kl_pg_subs
         u.topic = KL_SLICE_NONE;
     }
     u.ns = kl_wire__namespace(s);
-    s->o.ops->subscribe(s->o.ctx, feed, &u);
+    s->options.ops->subscribe(s->options.ctx, feed, &u);
     kl_buf_deinit(&text);
 }
 
@@ -150,7 +150,8 @@ static void add_row(struct kl_pg *s, void *ctx, const struct event *e) {
 /* Replaces the portal's rows with the events of the next queued message. Returns false if no message is queued and no
  * error occurred. */
 static bool load_rows(struct kl_pg *s, struct kl_wire__portal *p) {
-    struct kl_slice message = kl_wire__has_stopped(s) ? KL_SLICE_NONE : s->o.ops->next_message(s->o.ctx, KL_PG_ROWS);
+    struct kl_slice message =
+        kl_wire__has_stopped(s) ? KL_SLICE_NONE : s->options.ops->next_message(s->options.ctx, KL_PG_ROWS);
     kl_buf_clear(&p->result.rows);
     p->sent = 0;
     if (message.len > 0 && !handle_error_message(s, message)) {
@@ -266,7 +267,7 @@ static bool names_no_table(struct kl_slice channel, struct kl_slice message) {
 /* Processes one queued message for the session's LISTEN channels, and returns false if there is none. Sets
  * *ret_is_response if the message is the acknowledgment or error for the channel `awaited`. */
 static bool process_notification(struct kl_pg *s, struct kl_slice awaited, bool *ret_is_response) {
-    struct kl_slice message = s->o.ops->next_message(s->o.ctx, KL_PG_NOTIFICATIONS);
+    struct kl_slice message = s->options.ops->next_message(s->options.ctx, KL_PG_NOTIFICATIONS);
     kl_arena_reset(&s->arena);
     struct kl_slice channel = message.len > 0 ? kl_json_text(message, "subscription_id", &s->arena) : KL_SLICE_NONE;
     *ret_is_response = false;
@@ -305,7 +306,7 @@ bool kl_wire__send_notifications(struct kl_pg *s) {
 void kl_wire__unlisten(struct kl_pg *s, struct kl_slice channel) {
     if (channel.ptr == NULL ? s->channels.count > 0 : kl_map_del(&s->channels, channel) != NULL) {
         bool all = channel.ptr == NULL || s->channels.count == 0;
-        s->o.ops->unsubscribe(s->o.ctx, KL_PG_NOTIFICATIONS, all ? KL_SLICE_NONE : channel);
+        s->options.ops->unsubscribe(s->options.ctx, KL_PG_NOTIFICATIONS, all ? KL_SLICE_NONE : channel);
     }
     if (channel.ptr == NULL) {
         kl_map_clear(&s->channels);

@@ -106,7 +106,7 @@ enum kl_wire__phase {
 };
 
 struct kl_pg {
-    struct kl_pg_options o;
+    struct kl_pg_options options;
     enum kl_wire__phase phase;
     kl_wire__step *steps[12];
     size_t n_steps;
@@ -174,7 +174,7 @@ struct kl_pg {
 };
 
 /* Returns the session's error object, which holds the details of s->rc. */
-static inline struct kl_err *kl_wire__err(struct kl_pg *s) { return &s->request.x.err; }
+static inline struct kl_err *kl_wire__err(struct kl_pg *s) { return &s->request.request.err; }
 
 /* ==== step.c ==== */
 /* Pushes a step, which is a continuation that the session runs later. Steps run in reverse order of pushing. */
@@ -309,7 +309,7 @@ void kl_wire__ready(struct kl_pg *s);
 
 /* ==== parser.c: parsing the statements that the session runs itself ==== */
 struct kl_wire__parser {
-    struct kl_pg *s;
+    struct kl_pg *session;
     struct kl_lexer scan;
     struct kl_tok tok; /* the lookahead token, which has not been consumed yet */
 };

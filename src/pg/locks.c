@@ -43,10 +43,10 @@ static void send_claim(struct kl_pg *s, enum kl_advisory_action action, struct k
         .wanted = wanted,
         .lock_timeout_ms = c->lock_timeout_ms,
         .statement_timeout_ms = c->statement_timeout_ms,
-        .cancelled = &s->request.x.cancelled};
+        .cancelled = &s->request.request.cancelled};
     s->requests++;
     kl_wire__wait(s);
-    s->o.ops->lock(s->o.ctx, &k->request);
+    s->options.ops->lock(s->options.ctx, &k->request);
 }
 
 static struct hold *find_hold(struct kl_wire__locks *k, struct kl_advisory_lock lock) {

@@ -109,10 +109,10 @@ void kl_wire__put_error(struct kl_pg *s, const char *severity) {
     kl_pg_error_of(err, s->rc, s->text.sent, &e);
     e.sqlstate = s->sqlstate != NULL ? s->sqlstate : e.sqlstate;
     e.where = kl_slice_str(s->error_context);
-    e.table = e.table.len > 0 ? e.table : kl_slice_str(s->request.x.failed_table);
+    e.table = e.table.len > 0 ? e.table : kl_slice_str(s->request.request.failed_table);
     put_report(&s->out, 'E', severity, &e);
     s->error_context[0] = '\0';
-    s->request.x.failed_table[0] = '\0';
+    s->request.request.failed_table[0] = '\0';
     kl_wire__flush(s);
     kl_err_clear(err);
     s->rc = KL_OK;
@@ -147,7 +147,7 @@ void kl_pg_end(struct kl_pg *s, const char *sqlstate, const char *message) {
     s->unsent = KL_SLICE_NONE;
     s->n_steps = 0;
     s->reads_copy = false;
-    s->request.x.cancelled = true;
+    s->request.request.cancelled = true;
 }
 
 /* ---- reading ---- */

@@ -22,7 +22,7 @@ struct kl_slice kl_wire__rest(const struct kl_wire__parser *w) {
 enum kl_rc kl_wire__parse_string(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_slice *ret) {
     enum kl_rc rc = w->tok.kind == KL_TOK_STRING ? kl_sql__string(&w->tok, arena, ret) : KL_E_INVALID_SQL;
     if (rc != KL_OK) {
-        return rc == KL_E_TOO_LARGE ? kl_wire__no_memory(w->s) : kl_wire__syntax_error(w);
+        return rc == KL_E_TOO_LARGE ? kl_wire__no_memory(w->session) : kl_wire__syntax_error(w);
     }
     kl_wire__advance(w);
     return KL_OK;
@@ -188,7 +188,7 @@ const bool *kl_wire__all_binary(struct kl_arena *arena, size_t n) {
 }
 
 bool kl_wire__has_stopped(struct kl_pg *s) {
-    if (s->rc == KL_OK && s->request.x.cancelled) {
+    if (s->rc == KL_OK && s->request.request.cancelled) {
         s->rc = kl_deadline_fail(KL_E_CANCELLED, kl_wire__err(s));
     }
     return s->rc != KL_OK;

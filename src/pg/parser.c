@@ -2,7 +2,7 @@
 #include "pg/internal.h"
 
 void kl_wire__parser_init(struct kl_wire__parser *w, struct kl_pg *s, struct kl_slice sql) {
-    w->s = s;
+    w->session = s;
     kl_sql__scan_init(&w->scan, sql);
     kl_wire__advance(w);
 }
@@ -33,12 +33,13 @@ bool kl_wire__accept_char(struct kl_wire__parser *w, char sign) {
 enum kl_rc kl_wire__syntax_error(struct kl_wire__parser *w) {
     bool at_end = w->tok.kind == KL_TOK_END;
     if (at_end) {
-        kl_wire__fail(w->s, "42601", "syntax error at end of input");
+        kl_wire__fail(w->session, "42601", "syntax error at end of input");
     } else {
-        kl_wire__fail(w->s, "42601", "syntax error at or near \"%.*s\"", KL_FMT(kl_utf8_cut(w->tok.text, 60)));
+        kl_wire__fail(w->session, "42601", "syntax error at or near \"%.*s\"", KL_FMT(kl_utf8_cut(w->tok.text, 60)));
     }
-    kl_wire__err(w->s)->position = at_end ? (int)(w->scan.end - w->scan.start) + 1 : kl_sql__tok_pos(&w->scan, &w->tok);
-    return w->s->rc;
+    kl_wire__err(w->session)->position =
+        at_end ? (int)(w->scan.end - w->scan.start) + 1 : kl_sql__tok_pos(&w->scan, &w->tok);
+    return w->session->rc;
 }
 
 enum kl_rc kl_wire__expect_end(struct kl_wire__parser *w) {
@@ -51,7 +52,7 @@ enum kl_rc kl_wire__parse_name(struct kl_wire__parser *w, struct kl_arena *arena
     }
     *ret = kl_sql__spelled_name(&w->tok, arena);
     kl_wire__advance(w);
-    return ret->ptr != NULL ? KL_OK : kl_wire__no_memory(w->s);
+    return ret->ptr != NULL ? KL_OK : kl_wire__no_memory(w->session);
 }
 
 enum kl_rc kl_wire__split(

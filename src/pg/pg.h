@@ -21,9 +21,9 @@
 /* The result of a statement, encoded for sending. The engine writes it, on any thread. */
 struct kl_pg_result {
     struct kl_sink sink;
-    struct kl_exec *x;      /* the request that produces the result; set only while it runs */
-    struct kl_arena *arena; /* provides the memory for `cols` and `notice` */
-    bool described;         /* the columns were fixed by Bind; if false, the statement sets them when it runs */
+    struct kl_exec *request; /* the request that produces the result; set only while it runs */
+    struct kl_arena *arena;  /* provides the memory for `cols` and `notice` */
+    bool described;          /* the columns were fixed by Bind; if false, the statement sets them when it runs */
     bool has_rows;
     const struct kl_sink_col *cols;
     size_t n_cols;
@@ -33,7 +33,7 @@ struct kl_pg_result {
     struct kl_slice notice; /* text to send as a notice with the result; empty if there is none */
 };
 struct kl_pg_request {
-    struct kl_exec x;
+    struct kl_exec request;
     struct kl_exec_part part;
     struct kl_description description; /* receives the statement's description if x.describe is set */
     struct kl_pg_result *result;       /* receives the statement's result if x.describe is not set */
@@ -116,7 +116,7 @@ struct kl_pg_ops {
     void (*find_account)(void *ctx, struct kl_slice user);
     /* Verifies the login. The owner completes it with kl_pg_accept or kl_pg_reject. */
     void (*log_in)(void *ctx, const struct kl_pg_login *l);
-    /* Executes a request. The owner completes it by calling r->x.done. */
+    /* Executes a request. The owner completes it by calling r->request.done. */
     void (*exec)(void *ctx, struct kl_pg_request *r);
     uint64_t (*catalog_version)(void *ctx);
     bool (*has_namespace)(void *ctx, struct kl_slice name);

@@ -139,7 +139,7 @@ struct kl_wire__portal *kl_wire__portal_new(struct kl_pg *s) {
     if (p == NULL) {
         p = kl_xcalloc(1, sizeof *p);
         init_arena(s, &p->arena);
-        kl_buf_init(&p->result.rows, s->o.max_result_bytes);
+        kl_buf_init(&p->result.rows, s->options.max_result_bytes);
         p->result.rows.charge = &s->charge;
     }
     kl_wire__result_init(&p->result, &p->arena);
@@ -150,7 +150,7 @@ struct kl_wire__portal *kl_wire__portal_new(struct kl_pg *s) {
 void kl_wire__end_live(struct kl_pg *s, const struct kl_wire__portal *p) {
     if (p == s->live) {
         s->live = NULL;
-        s->o.ops->unsubscribe(s->o.ctx, KL_PG_ROWS, KL_SLICE_NONE);
+        s->options.ops->unsubscribe(s->options.ctx, KL_PG_ROWS, KL_SLICE_NONE);
     }
 }
 

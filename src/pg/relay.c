@@ -35,24 +35,24 @@ enum {
 
 /* A reader that copies strings and arrays into an arena, and fails if the arena is full. */
 struct source {
-    struct kl_reader r;
+    struct kl_reader reader;
     struct kl_arena *arena;
 };
 
 static void *read_array(struct source *from, size_t n, size_t size) {
-    void *array = from->r.failed ? NULL : kl_arena_calloc(from->arena, n + 1, size);
-    from->r.failed |= array == NULL;
+    void *array = from->reader.failed ? NULL : kl_arena_calloc(from->arena, n + 1, size);
+    from->reader.failed |= array == NULL;
     return array;
 }
 
 static struct kl_slice read_text(struct source *from) {
-    struct kl_slice text = kl_arena_dup(from->arena, kl_read_lstr(&from->r));
-    from->r.failed |= text.ptr == NULL;
+    struct kl_slice text = kl_arena_dup(from->arena, kl_read_lstr(&from->reader));
+    from->reader.failed |= text.ptr == NULL;
     return text.ptr != NULL ? text : KL_S("");
 }
 
 static void read_into(struct source *from, char *to, size_t size) {
-    struct kl_slice text = kl_read_lstr(&from->r);
+    struct kl_slice text = kl_read_lstr(&from->reader);
     snprintf(to, size, "%.*s", KL_FMT(kl_slice_head(text, size)));
 }
 
@@ -80,10 +80,10 @@ static void put_types(struct kl_buf *out, const struct kl_description *d) {
 }
 
 static void read_types(struct source *from, struct kl_description *d) {
-    d->n_params = kl_read_le16(&from->r);
+    d->n_params = kl_read_le16(&from->reader);
     struct kl_type *types = read_array(from, d->n_params, sizeof *types);
-    for (size_t i = 0; i < d->n_params && !from->r.failed; i++) {
-        types[i] = read_type(&from->r);
+    for (size_t i = 0; i < d->n_params && !from->reader.failed; i++) {
+        types[i] = read_type(&from->reader);
     }
     d->params = types;
 }
@@ -98,14 +98,14 @@ static void put_columns(struct kl_buf *out, bool has_rows, const struct kl_sink_
 }
 
 static const struct kl_sink_col *read_columns(struct source *from, bool *ret_has_rows, size_t *ret_n) {
-    *ret_has_rows = kl_read_u8(&from->r) != 0;
-    size_t n = kl_read_le16(&from->r);
+    *ret_has_rows = kl_read_u8(&from->reader) != 0;
+    size_t n = kl_read_le16(&from->reader);
     struct kl_sink_col *cols = read_array(from, n, sizeof *cols);
-    for (size_t i = 0; i < n && !from->r.failed; i++) {
+    for (size_t i = 0; i < n && !from->reader.failed; i++) {
         cols[i].name = read_text(from);
-        cols[i].type = read_type(&from->r);
+        cols[i].type = read_type(&from->reader);
     }
-    *ret_n = from->r.failed ? 0 : n;
+    *ret_n = from->reader.failed ? 0 : n;
     return cols;
 }
 
@@ -119,17 +119,17 @@ static void put_value(struct kl_buf *out, const struct kl_val *v) {
 }
 
 static struct kl_val read_value(struct source *from) {
-    struct kl_val v = {.type = kl_read_u8(&from->r)};
-    v.null = kl_read_u8(&from->r) != 0;
-    v.scale = kl_read_u8(&from->r);
-    v.flags = kl_read_u8(&from->r);
+    struct kl_val v = {.type = kl_read_u8(&from->reader)};
+    v.null = kl_read_u8(&from->reader) != 0;
+    v.scale = kl_read_u8(&from->reader);
+    v.flags = kl_read_u8(&from->reader);
     if (!v.null && kl_type_repr(v.type) >= KL_REPR_TEXT) {
         struct kl_slice bytes = read_text(from);
         v.s = bytes.ptr;
         v.len = (uint32_t)bytes.len;
     } else if (!v.null) {
-        v.dec.lo = kl_read_le64(&from->r);
-        v.dec.hi = (int64_t)kl_read_le64(&from->r);
+        v.dec.lo = kl_read_le64(&from->reader);
+        v.dec.hi = (int64_t)kl_read_le64(&from->reader);
     }
     return v;
 }
@@ -169,7 +169,7 @@ static void read_state(struct kl_reader *r, struct kl_connection *c) {
 /* ---- the request ---- */
 
 void kl_pg_request_encode(const struct kl_pg_request *r, struct kl_buf *out) {
-    const struct kl_exec *x = &r->x;
+    const struct kl_exec *x = &r->request;
     const struct kl_session *s = &x->session;
     bool has_start = x->block.started_us != 0 && kl_format() >= KL_FORMAT_LIMITS;
     kl_buf_u8(out, FORMAT);
@@ -211,26 +211,26 @@ void kl_pg_request_encode(const struct kl_pg_request *r, struct kl_buf *out) {
 }
 
 static void read_caller(struct source *from, struct kl_pg_relayed *p) {
-    struct kl_session *s = &p->request.x.session;
+    struct kl_session *s = &p->request.request.session;
     s->user = s->actor = read_text(from);
-    s->role = s->actor_role = (enum kl_role)kl_read_u8(&from->r);
+    s->role = s->actor_role = (enum kl_role)kl_read_u8(&from->reader);
     s->claims = read_text(from);
     s->client_ip = read_text(from);
     s->request_id = read_text(from);
     s->ns = read_text(from);
     s->connection = &p->connection;
-    p->connection.id = (int32_t)kl_read_le32(&from->r);
+    p->connection.id = (int32_t)kl_read_le32(&from->reader);
     p->connection.database = read_text(from);
-    read_state(&from->r, &p->connection);
-    from->r.failed |= s->role > KL_ROLE_SYSTEM || kl_user_id_check(s->user, NULL) != KL_OK;
+    read_state(&from->reader, &p->connection);
+    from->reader.failed |= s->role > KL_ROLE_SYSTEM || kl_user_id_check(s->user, NULL) != KL_OK;
 }
 
 /* Reads the transaction context, flags, SQL text and parameter values of a request. */
 static void read_statement(struct source *from, struct kl_pg_request *r) {
-    struct kl_exec *x = &r->x;
+    struct kl_exec *x = &r->request;
     x->transaction_id = read_text(from);
     x->role = read_text(from);
-    unsigned flags = kl_read_u8(&from->r);
+    unsigned flags = kl_read_u8(&from->reader);
     x->session.acts_for_all = flags & ACTS_FOR_ALL;
     x->block = (struct kl_exec_block){.begun = flags & BEGUN,
         .implicit = flags & IMPLICIT,
@@ -238,25 +238,25 @@ static void read_statement(struct source *from, struct kl_pg_request *r) {
         .read_only = flags & READ_ONLY};
     x->sets_timeout = flags & SETS_TIMEOUT;
     x->describe = flags & DESCRIBES ? &r->description : NULL;
-    x->timeout_ms = (int64_t)kl_read_le64(&from->r);
+    x->timeout_ms = (int64_t)kl_read_le64(&from->reader);
     if (flags & HAS_START) {
-        x->block.started_us = (int64_t)kl_read_le64(&from->r);
+        x->block.started_us = (int64_t)kl_read_le64(&from->reader);
     }
     r->part.sql = read_text(from);
-    r->part.n_params = kl_read_le16(&from->r);
+    r->part.n_params = kl_read_le16(&from->reader);
     struct kl_val *vals = read_array(from, r->part.n_params, sizeof *vals);
-    for (size_t i = 0; i < r->part.n_params && !from->r.failed; i++) {
+    for (size_t i = 0; i < r->part.n_params && !from->reader.failed; i++) {
         vals[i] = read_value(from);
     }
     r->part.params = vals;
 }
 
 static void read_described_columns(struct source *from, struct kl_pg_result *r) {
-    r->described = kl_read_u8(&from->r) != 0;
+    r->described = kl_read_u8(&from->reader) != 0;
     r->cols = read_columns(from, &r->has_rows, &r->n_cols);
     bool *binary = read_array(from, r->n_cols, sizeof *binary);
-    for (size_t i = 0; i < r->n_cols && !from->r.failed; i++) {
-        binary[i] = kl_read_u8(&from->r) != 0;
+    for (size_t i = 0; i < r->n_cols && !from->reader.failed; i++) {
+        binary[i] = kl_read_u8(&from->reader) != 0;
     }
     r->binary = r->described ? binary : NULL;
 }
@@ -270,28 +270,28 @@ struct kl_pg_relayed *kl_pg_relayed_decode(struct kl_slice bytes, struct kl_budg
     kl_buf_init(&p->result.rows, max_result_bytes);
     kl_wire__result_init(&p->result, &p->arena);
     p->connection.settings = kl_settings_new();
-    kl_reader_init(&from.r, bytes);
-    from.r.failed |= kl_read_u8(&from.r) != FORMAT;
+    kl_reader_init(&from.reader, bytes);
+    from.reader.failed |= kl_read_u8(&from.reader) != FORMAT;
     read_caller(&from, p);
     read_statement(&from, r);
-    if (r->x.describe != NULL) {
-        read_types(&from, r->x.describe);
+    if (r->request.describe != NULL) {
+        read_types(&from, r->request.describe);
     } else {
         read_described_columns(&from, &p->result);
     }
-    if (from.r.failed || from.r.ptr != from.r.end) {
+    if (from.reader.failed || from.reader.ptr != from.reader.end) {
         kl_pg_relayed_free(p);
         return NULL;
     }
-    kl_charge_begin(&p->charge, budget, r->x.session.user);
-    r->x.charge = p->arena.charge = p->result.rows.charge = &p->charge;
+    kl_charge_begin(&p->charge, budget, r->request.session.user);
+    r->request.charge = p->arena.charge = p->result.rows.charge = &p->charge;
     r->result = &p->result;
-    r->result->x = &r->x;
-    r->x.parts = &r->part;
-    r->x.n_parts = 1;
-    r->x.keep_transaction = r->x.forwarded = true;
-    r->x.sink = &p->result.sink;
-    r->x.arena = &p->arena;
+    r->result->request = &r->request;
+    r->request.parts = &r->part;
+    r->request.n_parts = 1;
+    r->request.keep_transaction = r->request.forwarded = true;
+    r->request.sink = &p->result.sink;
+    r->request.arena = &p->arena;
     return p;
 }
 
@@ -307,7 +307,7 @@ void kl_pg_relayed_free(struct kl_pg_relayed *p) {
 /* ---- the response ---- */
 
 void kl_pg_response_encode(const struct kl_pg_request *r, struct kl_buf *out) {
-    const struct kl_exec *x = &r->x;
+    const struct kl_exec *x = &r->request;
     kl_buf_u8(out, FORMAT);
     /* send the code's name, because its number may differ between releases */
     kl_buf_lstr(out, kl_slice_str(kl_rc_name(x->rc)));
@@ -329,17 +329,17 @@ void kl_pg_response_encode(const struct kl_pg_request *r, struct kl_buf *out) {
     }
 }
 
-/* Reads the error fields of a response into r->x.err, and returns its result code, which is KL_OK on success. */
+/* Reads the error fields of a response into r->request.err, and returns its result code, which is KL_OK on success. */
 static enum kl_rc read_error(struct source *from, struct kl_pg_request *r) {
-    struct kl_slice name = kl_read_lstr(&from->r);
-    struct kl_err *err = &r->x.err;
+    struct kl_slice name = kl_read_lstr(&from->reader);
+    struct kl_err *err = &r->request.err;
     int rc = 0;
     while (rc < KL_E_COUNT_ && !kl_slice_eq_str(name, kl_rc_name((enum kl_rc)rc))) {
         rc++;
     }
     kl_err_clear(err);
     read_into(from, r->sqlstate, sizeof r->sqlstate);
-    err->position = (int)kl_read_le32(&from->r);
+    err->position = (int)kl_read_le32(&from->reader);
     read_into(from, err->msg, sizeof err->msg);
     read_into(from, err->hint, sizeof err->hint);
     err->state = kl_sqlstate_parse(kl_slice_str(r->sqlstate));
@@ -366,22 +366,22 @@ static void read_result(struct source *from, struct kl_pg_result *r) {
     r->cols = read_columns(from, &r->has_rows, &r->n_cols);
     read_into(from, r->tag, sizeof r->tag);
     r->notice = read_text(from);
-    struct kl_slice rows = kl_read_lstr(&from->r);
+    struct kl_slice rows = kl_read_lstr(&from->reader);
     kl_buf_clear(&r->rows);
     kl_buf_slice(&r->rows, rows);
-    from->r.failed |= r->rows.failed || !has_valid_framing(rows);
+    from->reader.failed |= r->rows.failed || !has_valid_framing(rows);
 }
 
 bool kl_pg_response_decode(struct kl_pg_request *r, struct kl_slice bytes) {
-    struct kl_exec *x = &r->x;
+    struct kl_exec *x = &r->request;
     struct source from = {.arena = x->arena};
-    kl_reader_init(&from.r, bytes);
-    from.r.failed |= kl_read_u8(&from.r) != FORMAT;
+    kl_reader_init(&from.reader, bytes);
+    from.reader.failed |= kl_read_u8(&from.reader) != FORMAT;
     x->rc = read_error(&from, r);
     struct kl_slice id = read_text(&from), ns = read_text(&from);
     /* casting away const is safe, because a running request has exclusive use of its connection state */
-    read_state(&from.r, (struct kl_connection *)x->session.connection);
-    if (from.r.failed) {
+    read_state(&from.reader, (struct kl_connection *)x->session.connection);
+    if (from.reader.failed) {
         return false;
     }
     x->transaction_id = id;
@@ -392,5 +392,5 @@ bool kl_pg_response_decode(struct kl_pg_request *r, struct kl_slice bytes) {
     } else if (x->rc == KL_OK) {
         read_result(&from, r->result);
     }
-    return !from.r.failed && from.r.ptr == from.r.end;
+    return !from.reader.failed && from.reader.ptr == from.reader.end;
 }

@@ -31,7 +31,7 @@ static void on_done(struct kl_exec *x) {
     s->sqlstate = x->rc != KL_OK && s->request.sqlstate[0] != '\0' ? s->request.sqlstate : NULL;
     s->charge.refused = 0;
     if (result != NULL) {
-        result->x = NULL;
+        result->request = NULL;
         s->changes += !only_touches_rows(result->tag);
     }
     if (s->rc == KL_OK && !kl_slice_eq(x->session.ns, s->caller.ns)) {
@@ -50,7 +50,7 @@ static struct kl_pg_request *new_request(struct kl_pg *s, struct kl_slice sql) {
     const struct kl_wire__current *c = kl_wire__current(s);
     const struct kl_wire__transaction *t = &s->transaction;
     struct kl_pg_request *r = &s->request;
-    struct kl_exec *x = &r->x;
+    struct kl_exec *x = &r->request;
     kl_arena_reset(&s->arena);
     s->caller.ns = kl_wire__namespace(s);
     r->part = (struct kl_exec_part){.sql = sql};
@@ -71,7 +71,7 @@ static struct kl_pg_request *new_request(struct kl_pg *s, struct kl_slice sql) {
         x->block.started_us = kl_wire__transaction_start(s);
     }
     x->role = c->role;
-    x->sets_timeout = c->statement_timeout_ms != s->o.statement_timeout_ms;
+    x->sets_timeout = c->statement_timeout_ms != s->options.statement_timeout_ms;
     x->timeout_ms = c->statement_timeout_ms;
     x->describe = NULL;
     x->feed = NULL;
@@ -88,22 +88,23 @@ static struct kl_pg_request *new_request(struct kl_pg *s, struct kl_slice sql) {
 
 static void submit(struct kl_pg *s, struct kl_pg_result *result) {
     if (result != NULL) {
-        result->x = &s->request.x;
-        s->request.x.sink = &result->sink;
+        result->request = &s->request.request;
+        s->request.request.sink = &result->sink;
     }
     s->request.result = result;
     s->requests++;
     kl_wire__wait(s);
-    s->o.ops->exec(s->o.ctx, &s->request);
+    s->options.ops->exec(s->options.ctx, &s->request);
 }
 
 void kl_wire__exec(struct kl_pg *s, struct kl_wire__portal *p) {
     struct kl_pg_request *r = new_request(s, p->text.sql);
     r->part.params = p->params;
     r->part.n_params = p->n_params;
-    r->x.role = p->text.command == NULL ? r->x.role : KL_SLICE_NONE; /* savepoint commands do not run under SET ROLE */
+    r->request.role =
+        p->text.command == NULL ? r->request.role : KL_SLICE_NONE; /* savepoint commands do not run under SET ROLE */
     s->transaction.has_run = true;
-    s->transaction.read_committed = r->x.block.read_committed;
+    s->transaction.read_committed = r->request.block.read_committed;
     submit(s, &p->result);
 }
 
@@ -119,18 +120,18 @@ void kl_wire__exec_helper(struct kl_pg *s, struct kl_slice sql) {
         kl_wire__no_memory(s);
         return;
     }
-    new_request(s, copy)->x.block.begun = false;
+    new_request(s, copy)->request.block.begun = false;
     submit(s, &p->result);
 }
 
 void kl_wire__end_engine_transaction(struct kl_pg *s, bool commit) {
     struct kl_pg_request *r = new_request(s, commit ? KL_S("COMMIT") : KL_S("ROLLBACK"));
-    r->x.role = KL_SLICE_NONE;
-    r->x.block.begun = false;
+    r->request.role = KL_SLICE_NONE;
+    r->request.block.begun = false;
     r->commits = commit;
     r->rolls_back = !commit;
     if (!commit) {
-        r->x.cancelled = false;
+        r->request.cancelled = false;
     }
     submit(s, &new_helper(s)->result);
 }
@@ -182,11 +183,11 @@ void kl_wire__describe(struct kl_pg *s, struct kl_wire__statement *st) {
     st->refs++;
     kl_wire__statement_unref(s->statement);
     s->statement = st;
-    st->catalog_version = s->o.ops->catalog_version(s->o.ctx);
+    st->catalog_version = s->options.ops->catalog_version(s->options.ctx);
     st->changes = s->changes;
     r->description = (struct kl_description){.params = st->description.params, .n_params = st->description.n_params};
-    r->x.describe = &r->description;
-    r->x.block.begun = false;
+    r->request.describe = &r->description;
+    r->request.block.begun = false;
     kl_wire__push_step(s, on_described);
     submit(s, NULL);
 }
@@ -194,5 +195,5 @@ void kl_wire__describe(struct kl_pg *s, struct kl_wire__statement *st) {
 bool kl_wire__is_stale(struct kl_pg *s, const struct kl_wire__statement *st) {
     kl_wire__current(s);
     return st->text.command == NULL && st->description.has_rows &&
-           (st->changes != s->changes || st->catalog_version != s->o.ops->catalog_version(s->o.ctx));
+           (st->changes != s->changes || st->catalog_version != s->options.ops->catalog_version(s->options.ctx));
 }

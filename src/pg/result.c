@@ -55,8 +55,8 @@ static enum kl_rc put_row(struct kl_sink *sink, const struct kl_val *vals, struc
         kl_err_hint(err, "Read the result in pages: WHERE id > $1 ORDER BY id LIMIT 10000.");
         return KL_E_TOO_LARGE;
     }
-    if (r->x != NULL) {
-        atomic_store_explicit(&r->x->rows_so_far, r->x->rows_so_far + 1, memory_order_relaxed);
+    if (r->request != NULL) {
+        atomic_store_explicit(&r->request->rows_so_far, r->request->rows_so_far + 1, memory_order_relaxed);
     }
     return KL_OK;
 }
@@ -64,8 +64,8 @@ static enum kl_rc put_row(struct kl_sink *sink, const struct kl_val *vals, struc
 static void set_tag(struct kl_sink *sink, uint64_t row_count) {
     struct kl_pg_result *r = result_of(sink);
     struct kl_buf tag = kl_buf_on(r->tag, sizeof r->tag);
-    r->x->rows = row_count;
-    kl_engine_command_tag(r->x, row_count, &tag);
+    r->request->rows = row_count;
+    kl_engine_command_tag(r->request, row_count, &tag);
     r->tag[tag.len] = '\0';
 }
 
@@ -109,8 +109,8 @@ static void set_notice(struct kl_pg_result *r, struct kl_slice text) {
 static void end_rows(struct kl_sink *sink, uint64_t row_count) {
     struct kl_pg_result *r = result_of(sink);
     set_tag(sink, row_count);
-    if (r->x->notice.len > 0) {
-        set_notice(r, r->x->notice);
+    if (r->request->notice.len > 0) {
+        set_notice(r, r->request->notice);
     }
 }
 

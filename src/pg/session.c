@@ -17,11 +17,11 @@
 
 struct kl_pg *kl_pg_new(const struct kl_pg_options *o) {
     struct kl_pg *s = kl_xcalloc(1, sizeof *s);
-    s->o = *o;
+    s->options = *o;
     /* The length field of a protocol message cannot exceed INT32_MAX. */
-    s->o.max_result_bytes = KL_MIN(o->max_result_bytes, (size_t)INT32_MAX);
+    s->options.max_result_bytes = KL_MIN(o->max_result_bytes, (size_t)INT32_MAX);
     kl_buf_init(&s->in, 2 * (o->max_message_bytes + INPUT_BYTES));
-    kl_buf_init(&s->out, 2 * (s->o.max_result_bytes + o->max_message_bytes + KL_WIRE__OUTPUT_BYTES));
+    kl_buf_init(&s->out, 2 * (s->options.max_result_bytes + o->max_message_bytes + KL_WIRE__OUTPUT_BYTES));
     kl_arena_init(&s->arena, 0);
     kl_arena_init(&s->query.arena, 0);
     kl_arena_init(&s->current.arena, 0);
@@ -31,7 +31,7 @@ struct kl_pg *kl_pg_new(const struct kl_pg_options *o) {
     s->transaction.block = KL_WIRE__IDLE;
     s->connection.settings = kl_settings_new();
     s->activity.connection = &s->connection;
-    s->activity.cancelled = &s->request.x.cancelled;
+    s->activity.cancelled = &s->request.request.cancelled;
     pthread_mutex_init(&s->activity.lock, NULL);
     return s;
 }
@@ -188,7 +188,7 @@ static void dispatch(struct kl_pg *s, char type, struct kl_reader *body) {
 /* Validates a message's type and length before its body arrives, so that an invalid message is never buffered. Ends the
  * session and returns false if either is invalid. */
 static bool check_header(struct kl_pg *s, char type, uint32_t length) {
-    size_t max_length = s->phase == KL_WIRE__READY ? s->o.max_message_bytes : START_BYTES_MAX;
+    size_t max_length = s->phase == KL_WIRE__READY ? s->options.max_message_bytes : START_BYTES_MAX;
     const char *types = s->phase == KL_WIRE__READY ? "QPBDECSHXFdcf" : "pX";
     char message[160];
     if (s->phase != KL_WIRE__START && (type == '\0' || strchr(types, type) == NULL)) {

@@ -31,7 +31,7 @@ static void read_path(struct kl_wire__current *c, struct kl_slice path) {
 
 /* Returns the effective statement timeout. As with HTTP, only administrators may exceed the server's limit. */
 static int64_t allowed_timeout_ms(const struct kl_pg *s, int64_t requested_ms) {
-    int64_t max_ms = s->o.statement_timeout_ms;
+    int64_t max_ms = s->options.statement_timeout_ms;
     bool is_unlimited = max_ms == 0 || kl_role_is_admin(s->caller.role);
     return is_unlimited || (requested_ms > 0 && requested_ms < max_ms) ? requested_ms : max_ms;
 }
@@ -67,7 +67,7 @@ const struct kl_wire__current *kl_wire__current(struct kl_pg *s) {
 struct kl_slice kl_wire__namespace(struct kl_pg *s) {
     const struct kl_wire__current *c = kl_wire__current(s);
     for (size_t i = 0; i < c->n_path; i++) {
-        if (i + 1 == c->n_path || s->o.ops->has_namespace(s->o.ctx, c->path[i])) {
+        if (i + 1 == c->n_path || s->options.ops->has_namespace(s->options.ctx, c->path[i])) {
             return c->path[i];
         }
     }

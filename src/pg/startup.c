@@ -118,7 +118,7 @@ static void handle_startup(struct kl_pg *s, uint32_t version, struct kl_slice me
             negotiate(s, n_extensions);
         }
         kl_wire__wait(s);
-        s->o.ops->find_account(s->o.ctx, u->login.user);
+        s->options.ops->find_account(s->options.ctx, u->login.user);
     }
 }
 
@@ -128,7 +128,7 @@ static void handle_encryption_request(struct kl_pg *s, bool tls) {
     bool *requested = tls ? &s->startup->tls_requested : &s->startup->gss_requested;
     if (*requested || s->in_at < s->in.len || s->out_at < s->out.len) {
         kl_pg_end(s, "08P01", "received unexpected data with an encryption request");
-    } else if (tls && s->o.ops->start_tls(s->o.ctx)) {
+    } else if (tls && s->options.ops->start_tls(s->options.ctx)) {
         s->startup->gss_requested = true;
     } else {
         kl_buf_putc(&s->out, 'N');
@@ -151,7 +151,7 @@ void kl_wire__start(struct kl_pg *s, struct kl_reader *body) {
         uint32_t key = kl_read_be32(body);
         kl_pg_end(s, NULL, NULL);
         if (rest.len == 8) {
-            s->o.ops->cancel(s->o.ctx, id, key);
+            s->options.ops->cancel(s->options.ctx, id, key);
         }
     } else if (code >> 16 == 3) {
         handle_startup(s, code, rest);
@@ -246,7 +246,7 @@ static void handle_scram_first(struct kl_pg *s, struct kl_reader *body) {
 
 static void log_in(struct kl_pg *s) {
     kl_wire__wait(s);
-    s->o.ops->log_in(s->o.ctx, &s->startup->login);
+    s->options.ops->log_in(s->options.ctx, &s->startup->login);
 }
 
 /* Checks the nonce, channel binding and proof in the client's final SCRAM message, and then passes the login to the
@@ -346,7 +346,7 @@ static void apply_startup_settings(struct kl_pg *s) {
     struct kl_slice name, value;
     unsigned warnings = 0;
     char timeout[24];
-    snprintf(timeout, sizeof timeout, "%lld", (long long)s->o.statement_timeout_ms);
+    snprintf(timeout, sizeof timeout, "%lld", (long long)s->options.statement_timeout_ms);
     set_by_server(s, "session_authorization", s->caller.user);
     set_by_server(s, "is_superuser", kl_role_is_admin(s->caller.role) ? KL_S("on") : KL_S("off"));
     set_by_server(s, "statement_timeout", kl_slice_str(timeout));
@@ -391,10 +391,10 @@ void kl_pg_accept(struct kl_pg *s, const struct kl_session *caller) {
         s->caller.connection = &s->connection;
         snprintf(s->request_id, sizeof s->request_id, "pg-%d", s->connection.id);
         s->caller.request_id = kl_slice_str(s->request_id);
-        if (s->o.budget != NULL) {
-            kl_charge_begin(&s->charge, s->o.budget, caller->user);
-            kl_charge_begin(&s->in_charge, s->o.budget, caller->user);
-            kl_charge_begin(&s->out_charge, s->o.budget, caller->user);
+        if (s->options.budget != NULL) {
+            kl_charge_begin(&s->charge, s->options.budget, caller->user);
+            kl_charge_begin(&s->in_charge, s->options.budget, caller->user);
+            kl_charge_begin(&s->out_charge, s->options.budget, caller->user);
             s->out_charge.forced = true;
         }
         kl_wire__push_step(s, finish_login);

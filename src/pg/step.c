@@ -21,11 +21,11 @@ void kl_wire__resume(struct kl_pg *s) {
 
 void kl_pg_wake(struct kl_pg *s) {
     if (!s->is_running) {
-        s->o.ops->wake(s->o.ctx);
+        s->options.ops->wake(s->options.ctx);
     }
 }
 
-bool kl_pg_is_interrupted(const struct kl_pg *s) { return s->is_paused && s->request.x.cancelled; }
+bool kl_pg_is_interrupted(const struct kl_pg *s) { return s->is_paused && s->request.request.cancelled; }
 
 bool kl_pg_is_waiting(const struct kl_pg *s) { return s->is_waiting; }
 

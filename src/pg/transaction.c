@@ -96,7 +96,7 @@ void kl_wire__set_active(struct kl_pg *s, struct kl_slice sql) {
     int64_t now_us = kl_clock_wall_us();
     pthread_mutex_lock(&a->lock);
     if (a->state != KL_ACTIVITY_ACTIVE) {
-        s->request.x.cancelled = false; /* discard a cancel request that arrived while the session was idle */
+        s->request.request.cancelled = false; /* discard a cancel request that arrived while the session was idle */
     }
     a->state = KL_ACTIVITY_ACTIVE;
     a->state_us = a->query_us = now_us;

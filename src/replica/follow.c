@@ -25,11 +25,13 @@
 #include "replica/follow.h"
 #include "replica/repair.h"
 #include "replica/replica.h"
+#include "replica/state.h"
 #include "storage/archive/archive.h"
 #include "storage/index/vector.h"
 #include "storage/quota/quota.h"
 #include "storage/scan/tiers.h"
 #include "storage/shard/relay.h"
+#include "storage/shard/replicate.h"
 #include "system/system.h"
 
 #include <stdlib.h>
@@ -85,7 +87,7 @@ static enum kl_rc follow_catalog(struct follow *f, const struct kl_op *op, struc
 static enum kl_rc follow_user(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     struct kl_slice id = kl_slice_from(op->key, 1);
     struct kl_user old, now = {0};
-    enum kl_rc rc = kl_user_get(f->engine->o.store, id, &f->writer->scratch, &old, err);
+    enum kl_rc rc = kl_user_get(f->engine->options.store, id, &f->writer->scratch, &old, err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
@@ -113,7 +115,7 @@ static enum kl_rc follow_login(struct follow *f, const struct kl_op *op, struct 
 }
 
 static enum kl_rc follow_token(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    return kl_tokens_apply_replicated(f->engine->o.tokens, op->key, op->value, err);
+    return kl_tokens_apply_replicated(f->engine->options.tokens, op->key, op->value, err);
 }
 
 static uint32_t id_in(struct kl_slice key) {
@@ -214,7 +216,7 @@ static enum kl_rc read_flush(struct follow *f, const struct kl_op *op, struct kl
     int64_t last = kl_key_row_seq(op->key), watermark;
     struct kl_segment s;
     *ret = NULL;
-    if (t == NULL || f->engine->o.listener.flushed == NULL || kl_slice_eq(op->value, KL__NO_SEGMENT)) {
+    if (t == NULL || f->engine->options.listener.flushed == NULL || kl_slice_eq(op->value, KL__NO_SEGMENT)) {
         return KL_OK;
     }
     KL_TRY(kl__watermark(&(struct kl__partition){.engine = f->engine, .table = t, .scope = e->scope}, &watermark, err));
@@ -341,7 +343,7 @@ static struct kl_slice find_old_row(struct follow *f, const struct kl_change *c)
         return f->writer->changes[change_number - 1].new_row;
     }
     kl_key_row(&key, &partition.scope, c->table->id, c->prev_seq);
-    if (kl_store_get(f->engine->o.store, NULL, KL_CF_ROW, kl_key_view(&key), &p, &err) == KL_OK) {
+    if (kl_store_get(f->engine->options.store, NULL, KL_CF_ROW, kl_key_view(&key), &p, &err) == KL_OK) {
         found = kl_arena_dup(&f->writer->scratch, p.value);
         kl_pinned_release(&p);
     } else if (kl__may_have_segments(f->engine, c->table->id) && has_time(f) &&
@@ -354,7 +356,7 @@ static struct kl_slice find_old_row(struct follow *f, const struct kl_change *c)
 
 /* Returns true if the engine's listener wants the changes of this partition. */
 static bool has_listener(const struct follow *f, const struct kl_change *c) {
-    const struct kl_engine_listener *l = &f->engine->o.listener;
+    const struct kl_engine_listener *l = &f->engine->options.listener;
     return l->committed != NULL && (l->listens == NULL || l->listens(l->ctx, c->table->id, c->shard, c->user));
 }
 
@@ -417,7 +419,7 @@ static enum kl_rc read_entry(struct follow *f, struct kl_slice bytes, visit_op *
 /* Publishes the catalog draft, and notifies the readers of altered and dropped tables, as after local DDL. */
 static void publish_catalog(struct follow *f, int64_t seq) {
     struct kl_engine *e = f->engine;
-    kl_catalog_publish(e->o.catalog);
+    kl_catalog_publish(e->options.catalog);
     f->drafting = false;
     for (struct kl_cat_diff d = {0}; kl_cat_diff(f->writer->cat, f->cat, &d);) {
         if (d.old_table != NULL && d.new_table != NULL && d.new_table->type == KL_TABLE_STREAM) {
@@ -431,7 +433,7 @@ static void publish_catalog(struct follow *f, int64_t seq) {
 }
 
 static void notify_flushes_and_erasures(struct follow *f) {
-    const struct kl_engine_listener *l = &f->engine->o.listener;
+    const struct kl_engine_listener *l = &f->engine->options.listener;
     const struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(&f->flushes, &it)) != NULL;) {
         l->flushed(l->ctx, en->value);
@@ -440,15 +442,15 @@ static void notify_flushes_and_erasures(struct follow *f) {
         kl__erasure_drop_caches(f->engine, kl_slice(en->key, en->key_len));
     }
     if (f->keys_deleted) {
-        kl__keys_invalidate_all(f->engine->key_stamps);
+        kl__keys_invalidate_all(f->engine->cache.key_stamps);
     }
 }
 
 static void end_sessions(struct follow *f) {
-    const struct kl_engine_listener *l = &f->engine->o.listener;
+    const struct kl_engine_listener *l = &f->engine->options.listener;
     const struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(&f->touched, &it)) != NULL;) {
-        kl_tokens_touch_user(f->engine->o.tokens, kl_slice(en->key, en->key_len));
+        kl_tokens_touch_user(f->engine->options.tokens, kl_slice(en->key, en->key_len));
     }
     for (size_t it = 0; (en = kl_map_next(&f->users, &it)) != NULL;) {
         if (l->user_changed != NULL) {
@@ -476,10 +478,10 @@ static enum kl_rc read_topics(struct follow *f, struct kl_err *err) {
  * wait for space in between. The test is a small commit that only rewrites the last applied position. */
 static enum kl_rc wait_for_disk_space(const struct follow *f, struct kl_err *err) {
     struct kl_engine *e = f->engine;
-    if (kl_store_is_writable(e->o.store)) {
+    if (kl_store_is_writable(e->options.store)) {
         return KL_OK;
     }
-    struct kl_batch *batch = kl_batch_new(e->o.store);
+    struct kl_batch *batch = kl_batch_new(e->options.store);
     enum kl_rc rc = kl__apply_commits(e, &(struct kl_commit){KL_SHARD_META, batch, 0}, 1, err);
     kl_batch_free(batch);
     return rc;
@@ -493,16 +495,16 @@ static enum kl_rc commit_entry(struct follow *f, const struct kl_position *at, s
     if (f->drafting) {
         KL_TRY(wait_for_disk_space(f, err));
     }
-    f->engine->applied = *at;
+    f->engine->replication.applied = *at;
     if (f->drafting) {
         /* mark the catalog change as pending first, because the commit may contain rows that use the new definitions */
-        kl_catalog_announce(f->engine->o.catalog);
+        kl_catalog_announce(f->engine->options.catalog);
     }
     KL_TRY(kl__apply_commits(f->engine, &commit, 1, err));
     for (unsigned i = 0; i < f->engine->n_shards; i++) {
         f->engine->shards[i].last_seq = KL_MAX(f->engine->shards[i].last_seq, f->last_seq);
     }
-    kl_snowflake_observe(f->engine->o.ids, f->last_seq);
+    kl_snowflake_observe(f->engine->options.ids, f->last_seq);
     if (f->drafting) {
         publish_catalog(f, seq);
     }
@@ -513,7 +515,7 @@ static enum kl_rc commit_entry(struct follow *f, const struct kl_position *at, s
 /* Reads the log entry a second time to process its rows. First loads the entry's catalog records into a catalog draft,
  * because the rows may depend on them. */
 static enum kl_rc read_rows(struct follow *f, struct kl_slice bytes, struct kl_err *err) {
-    struct kl_catalog *c = f->engine->o.catalog;
+    struct kl_catalog *c = f->engine->options.catalog;
     f->cat = f->writer->cat;
     if (f->catalog.count > 0) {
         KL_TRY(kl_catalog_begin(c, f->batch, err));
@@ -530,7 +532,7 @@ static enum kl_rc read_rows(struct follow *f, struct kl_slice bytes, struct kl_e
 static enum kl_rc apply_entry(
     struct follow *f, struct kl_slice bytes, const struct kl_position *at, struct kl_err *err) {
     struct kl__writer *w = f->writer;
-    struct kl__partition_cache *cache = f->engine->partition_cache;
+    struct kl__partition_cache *cache = f->engine->cache.partitions;
     KL_TRY(read_entry(f, bytes, apply_op, err));
     KL_TRY(read_rows(f, bytes, err));
     struct kl__cache_commit cached = {.changes = w->changes, .n = w->n_changes};
@@ -539,7 +541,7 @@ static enum kl_rc apply_entry(
     kl__cache_commit_end(cache, &cached, rc == KL_OK);
     KL_TRY(rc);
     kl__format_adopt(f->engine, f->format);
-    kl__repair_enqueue(f->engine->repair, &f->files);
+    kl__repair_enqueue(f->engine->replica->repair, &f->files);
     if (f->admins_changed) {
         kl__admins_changed(f->engine);
     }
@@ -558,7 +560,7 @@ enum kl_rc kl__follow(struct kl__writer *w, struct kl_slice entry, const struct 
     KL_ASSERT(w->engine->n_writers == 1 && w->n_changes == 0 && kl_batch_count(f.batch) == 0);
     enum kl_rc rc = apply_entry(&f, entry, at, err);
     if (f.drafting) {
-        kl_catalog_abort(w->engine->o.catalog);
+        kl_catalog_abort(w->engine->options.catalog);
     }
     w->n_changes = rc == KL_OK ? w->n_changes : 0;
     kl__writer_end_batch(w);

@@ -26,12 +26,14 @@
 #include "replica/follow.h"
 #include "replica/repair.h"
 #include "replica/replica.h"
+#include "replica/state.h"
 #include "storage/archive/archive.h"
 #include "storage/index/text.h"
 #include "storage/scan/storages.h"
 #include "storage/shard/due.h"
 #include "storage/shard/owner_key.h"
 #include "storage/shard/relay.h"
+#include "storage/shard/replicate.h"
 #include "storage/shard/stream.h"
 #include "system/remote.h"
 #include "txn/open.h"
@@ -54,21 +56,21 @@ static void assign_first_keys(struct kl_engine *e) {
 }
 
 enum kl_rc kl__resume_leader_work(struct kl_engine *e, struct kl_err *err) {
-    if (e->o.user_keys != NULL) {
+    if (e->options.user_keys != NULL) {
         assign_first_keys(e);
     }
-    if (e->o.root_password.len > 0) {
-        kl_engine_set_root_password(e, e->o.root_password);
+    if (e->options.root_password.len > 0) {
+        kl_engine_set_root_password(e, e->options.root_password);
     }
     kl_connectors_refresh(e->connectors);
     kl__storages_mark(e);
     /* Take a snapshot before jobs resume, and read the cleanup records (pending deletions of table or index data) from
      * it. A resumed restore writes new cleanup records for the data that it is loading, and executing those would
      * delete that data. */
-    struct kl_snapshot *before = kl_snapshot_take(e->o.store);
+    struct kl_snapshot *before = kl_snapshot_take(e->options.store);
     enum kl_rc rc = kl__jobs_start(e->jobs, true, err);
     rc = rc == KL_OK ? kl__cleanup_resume(e, before, err) : rc;
-    kl_snapshot_release(e->o.store, before);
+    kl_snapshot_release(e->options.store, before);
     KL_TRY(rc);
     KL_TRY(kl__erasures_start(e, err));
     KL_TRY(kl__dba_create_tables(e, err));
@@ -102,16 +104,16 @@ static void on_failed(void *ctx, const struct kl_err *err) { kl__leave_cluster(c
  * entry is empty, and may arrive after a later entry that this node committed itself. */
 static void apply_entry(struct kl_engine *e, const struct kl_log_entry *x) {
     struct kl_err err;
-    if (e->broken || x->at.index <= e->applied.index) {
+    if (e->replication.broken || x->at.index <= e->replication.applied.index) {
         return;
     }
     kl_err_clear(&err);
     if (x->bytes.len > 0 && kl__follow(&e->writers[0], x->bytes, &x->at, &err) != KL_OK) {
-        e->broken = true;
+        e->replication.broken = true;
         kl__leave_cluster(e, &err);
         return;
     }
-    e->applied = x->at; /* empty entries advance the applied position too */
+    e->replication.applied = x->at; /* empty entries advance the applied position too */
     kl_cluster_applied(e->cluster, x->at);
 }
 
@@ -139,12 +141,12 @@ static enum kl_rc bootstrap_cluster(struct kl_engine *e, struct kl_err *err) {
     struct kl_batch *batch = e->shards[KL_SHARD_META].batch;
     const struct kl_commit first = {KL_SHARD_META, batch, e->shards[KL_SHARD_META].last_seq};
     struct kl_position stored;
-    enum kl_rc rc = kl_commit_log_applied(e->o.store, &stored, err);
+    enum kl_rc rc = kl_commit_log_applied(e->options.store, &stored, err);
     if (rc != KL_OK || stored.index > 0) {
         /* a store without an applied log position holds the data of a former standalone server */
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
-    struct kl_iter *it = kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_META});
+    struct kl_iter *it = kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_META});
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         if (!kl_record_is_local(kl_iter_key(it))) {
             kl_batch_put(batch, KL_CF_META, kl_iter_key(it), kl_iter_value(it));
@@ -176,9 +178,9 @@ static void become_leader(struct kl_engine *e) {
     kl_err_clear(&err);
     enum kl_rc rc = bootstrap_cluster(e, &err);
     rc = rc == KL_OK ? kl__format_begin(e, &err) : rc;
-    bool is_retry = e->leadership_pending;
+    bool is_retry = e->replica->leadership_pending;
     /* Retry after a failure, except after KL_E_COMMIT_UNKNOWN, which ends this node's leadership. */
-    e->leadership_pending = rc != KL_OK && rc != KL_E_COMMIT_UNKNOWN;
+    e->replica->leadership_pending = rc != KL_OK && rc != KL_E_COMMIT_UNKNOWN;
     if (rc != KL_OK) {
         if (!is_retry) {
             kl_log_warn(TARGET, "could not write the cluster's first log entry, will retry: %s", err.msg);
@@ -189,20 +191,20 @@ static void become_leader(struct kl_engine *e) {
         free(e->shards[i].max_keys);
         e->shards[i].max_keys = NULL;
     }
-    e->first_id = kl_snowflake_next(e->o.ids);
+    e->first_id = kl_snowflake_next(e->options.ids);
     kl__standing_become_leader(e);
     e->follows = false;
     struct cluster_event *x = kl_xcalloc(1, sizeof(*x));
     x->engine = e;
     x->task.run = run_resume;
-    if (kl_pool_post(e->background, &x->task) != KL_OK) {
+    if (kl_pool_post(e->background.thread, &x->task) != KL_OK) {
         free(x);
     }
 }
 
 static void run_retry(struct kl_task *t) {
     struct cluster_event *x = KL_CONTAINER_OF(t, struct cluster_event, task);
-    if (x->engine->leadership_pending && x->engine->leads && !x->engine->broken) {
+    if (x->engine->replica->leadership_pending && x->engine->replication.leads && !x->engine->replication.broken) {
         kl__writer_flush(&x->engine->writers[0]);
         become_leader(x->engine);
     }
@@ -234,11 +236,11 @@ static void run_role(struct kl_task *t) {
     struct kl_engine *e = x->engine;
     kl__writer_flush(&e->writers[0]);
     kl__writer_refresh(&e->writers[0]);
-    if (x->is_leader != e->leads && !e->broken) {
+    if (x->is_leader != e->replication.leads && !e->replication.broken) {
         if (x->is_leader) {
             kl__relay_finish(e);
         }
-        e->leads = x->is_leader;
+        e->replication.leads = x->is_leader;
         kl_log_info(TARGET, "this server is now %s", x->is_leader ? "the leader" : "a follower");
         kl__relay_set_term(e, x->is_leader ? x->term : 0);
         if (x->is_leader) {
@@ -263,10 +265,10 @@ static void on_role(void *ctx, bool leads, uint64_t term) {
  * thread calls this periodically, even while the writer thread and its timers are blocked. */
 static enum kl_disk_space poll_disk_space(void *ctx) {
     struct kl_engine *e = ctx;
-    struct kl_store *s = e->o.store;
-    if (!e->requested_restart && kl_store_is_deadlocked(s)) {
+    struct kl_store *s = e->options.store;
+    if (!e->replica->requested_restart && kl_store_is_deadlocked(s)) {
         kl_log_error(TARGET, "restarting because RocksDB did not resume writes after the disk was full");
-        e->requested_restart = true;
+        e->replica->requested_restart = true;
         kill(getpid(), KL_ENGINE_RESTART);
     }
     if (kl_store_is_writable(s)) {
@@ -282,9 +284,9 @@ static void run_clock(struct kl_task *t) {
     struct cluster_event *x = KL_CONTAINER_OF(t, struct cluster_event, task);
     struct kl_engine *e = x->engine;
     if (e->follows) {
-        atomic_store(&e->o.ids->state, 0);
-        kl_snowflake_observe(e->o.ids, KL_MAX((int64_t)e->last_seq, (int64_t)e->stream_seq));
-        e->first_id = kl_snowflake_next(e->o.ids);
+        atomic_store(&e->options.ids->state, 0);
+        kl_snowflake_observe(e->options.ids, KL_MAX((int64_t)e->replication.last_seq, (int64_t)e->streams.seq));
+        e->first_id = kl_snowflake_next(e->options.ids);
         for (unsigned i = 0; i < e->n_shards; i++) {
             kl__streams_limit_horizon(e->shards[i].streams, e->first_id);
         }
@@ -297,7 +299,7 @@ static void on_clock(void *ctx) { post_event(ctx, kl_xcalloc(1, sizeof(struct cl
 void kl__report_durable(struct kl_engine *e) {
     struct kl_position at;
     struct kl_err err;
-    if (e->cluster != NULL && kl_commit_log_durable(e->o.store, &at, &err) == KL_OK) {
+    if (e->cluster != NULL && kl_commit_log_durable(e->options.store, &at, &err) == KL_OK) {
         kl_cluster_durable(e->cluster, at);
     }
 }
@@ -319,10 +321,10 @@ struct position_call {
 static void store_applied_position(struct kl_shard_call *call) {
     struct position_call *n = KL_CONTAINER_OF(call, struct position_call, call);
     struct kl_engine *e = n->engine;
-    const struct kl_commit empty = {KL_SHARD_META, e->shards[KL_SHARD_META].batch, e->last_seq};
-    n->rc = e->broken || e->applied.index == 0
+    const struct kl_commit empty = {KL_SHARD_META, e->shards[KL_SHARD_META].batch, e->replication.last_seq};
+    n->rc = e->replication.broken || e->replication.applied.index == 0
                 ? kl_fail(n->err, KL_E_AGAIN, "the store has not applied any log entry yet")
-                : kl_commit_log_apply(e->log, &e->applied, &empty, 1, n->err);
+                : kl_commit_log_apply(e->log, &e->replication.applied, &empty, 1, n->err);
     kl_batch_clear(empty.batch);
     kl__wait_done(&n->wait);
 }
@@ -337,14 +339,14 @@ static enum kl_rc create_checkpoint(void *ctx, const char *path, struct kl_posit
     if (e->cluster != NULL) {
         kl_cluster_state(e->cluster, &s);
     }
-    if (kl_commit_log_applied(e->o.store, &stored, err) != KL_OK || stored.index < s.applied_index) {
+    if (kl_commit_log_applied(e->options.store, &stored, err) != KL_OK || stored.index < s.applied_index) {
         kl__wait_init(&n.wait);
         kl_engine_call_always(e, &n.call);
         kl__wait_for(&n.wait);
         kl__wait_deinit(&n.wait);
     }
     KL_TRY(n.rc);
-    return kl_commit_log_checkpoint(e->o.store, path, ret, err);
+    return kl_commit_log_checkpoint(e->options.store, path, ret, err);
 }
 
 /* ---- joining ---- */
@@ -380,12 +382,12 @@ static void run_join(struct kl_shard_call *call) {
     struct join_call *j = KL_CONTAINER_OF(call, struct join_call, call);
     struct kl_engine *e = j->engine;
     struct kl_cluster *c;
-    j->rc = kl_commit_log_applied(e->o.store, &e->applied, j->err);
+    j->rc = kl_commit_log_applied(e->options.store, &e->replication.applied, j->err);
     j->options.has_data = j->rc == KL_E_NOT_FOUND;
     j->rc = j->options.has_data ? KL_OK : j->rc;
     j->options.ops = &ops;
     j->options.ctx = e;
-    j->options.applied = e->applied;
+    j->options.applied = e->replication.applied;
     j->rc = j->rc == KL_OK ? kl_cluster_open(&j->options, &c, j->err) : j->rc;
     if (j->rc == KL_OK) {
         e->cluster = c;
@@ -393,11 +395,11 @@ static void run_join(struct kl_shard_call *call) {
         kl__backup_serve(e, c);
         kl__digests_serve(e);
         kl__ddl_cluster_serve(e);
-        e->repair = kl__repair_start(e);
-        e->peer_pools = kl__peer_pools_new(j->options.commit_timeout_ms);
+        e->replica->repair = kl__repair_start(e);
+        e->replication.peer_pools = kl__peer_pools_new(j->options.commit_timeout_ms);
         serve_peer_requests(e);
-        e->relay_out = kl__relay_out_new(e, c);
-        e->relay_in = kl__relay_in_start(e, c);
+        e->replication.relay_out = kl__relay_out_new(e, c);
+        e->replication.relay_in = kl__relay_in_start(e, c);
     }
     kl__wait_done(&j->wait);
 }
@@ -426,7 +428,7 @@ void kl_engine_sync_streams(struct kl_engine *e) {
     }
 }
 
-bool kl_engine_left_cluster(const struct kl_engine *e) { return e->out_of_cluster; }
+bool kl_engine_left_cluster(const struct kl_engine *e) { return e->replication.out_of_cluster; }
 
 struct kl_cluster *kl_engine_cluster(const struct kl_engine *e) {
     return e->cluster;

@@ -11,6 +11,7 @@
  * The thread also detects nodes that become reachable again, and prompts the leader to resume the work that was waiting
  * for them. */
 #include "replica/repair.h"
+#include "storage/shard/pool.h"
 
 #include "storage/archive/segment_writer.h"
 #include "modules/encryption/encryption.h"
@@ -71,7 +72,7 @@ static void enqueue_record(struct kl__repair *r, struct kl_slice key) {
     } else {
         r->overflowed = true;
     }
-    r->engine->files_missing = (int64_t)r->pending.count;
+    r->engine->replication.files_missing = (int64_t)r->pending.count;
 }
 
 void kl__repair_collect(struct kl_map *records, const struct kl_entry *entry, const struct kl_op *op) {
@@ -130,7 +131,7 @@ static void write_manifest(struct kl__repair *r, struct kl_slice key, struct kl_
     struct kl_slice rest;
     uint32_t table;
     if (kl_key_parse(key, &p.scope, &table, &rest) == KL_OK) {
-        p.table = kl_catalog_table(r->engine->o.catalog, table);
+        p.table = kl_catalog_table(r->engine->options.catalog, table);
     }
     if (p.table != NULL) {
         kl__manifest_write(&p, true, &r->arena);
@@ -144,14 +145,14 @@ static enum kl_rc fetch_referenced_file(
     struct kl__repair *r, enum kl_cf cf, struct kl_slice key, struct kl_snapshot *snap, struct kl_err *err) {
     struct kl_engine *e = r->engine;
     struct kl_pinned record;
-    enum kl_rc rc = kl_store_get(e->o.store, snap, cf, key, &record, err);
+    enum kl_rc rc = kl_store_get(e->options.store, snap, cf, key, &record, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
     const struct file_reference n = read_record(cf, key, record.value, &r->arena);
     kl_pinned_release(&record);
     if (n.file.path != NULL && !n.is_new && kl__replica_is_missing(e, &n.file)) {
-        if (!kl_store_is_writable(e->o.store)) {
+        if (!kl_store_is_writable(e->options.store)) {
             return kl_fail(err, KL_E_DISK_FULL, "the disk is full");
         }
         KL_TRY(kl__replica_ensure(e, &n.file, NULL, err));
@@ -178,7 +179,7 @@ static void finish_attempt(struct kl__repair *r, struct kl_slice key, enum kl_rc
     } else if (w->due_ns != 0) {
         free(kl_map_del(&r->pending, key));
     }
-    r->engine->files_missing = (int64_t)r->pending.count;
+    r->engine->replication.files_missing = (int64_t)r->pending.count;
     pthread_mutex_unlock(&r->lock);
     if (warns && !r->engine->stopping) {
         r->warned_ns = kl__deadline_in(SCAN_MS);
@@ -188,7 +189,7 @@ static void finish_attempt(struct kl__repair *r, struct kl_slice key, enum kl_rc
 
 /* Processes up to BATCH_RECORDS queued records that are due. Returns false if none was due. */
 static bool fetch_due(struct kl__repair *r) {
-    struct kl_store *store = r->engine->o.store;
+    struct kl_store *store = r->engine->options.store;
     const struct kl_map_entry *en;
     struct kl_buf keys = {0};
     struct kl_reader in;
@@ -283,7 +284,7 @@ static bool scan_record(struct full_scan *s, enum kl_cf cf, struct kl_iter *it) 
 
 static enum kl_rc scan_segments(struct full_scan *s, struct kl_err *err) {
     struct kl_engine *e = s->repair->engine;
-    struct kl_iter *it = kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_SEG, .snap = s->snap});
+    struct kl_iter *it = kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_SEG, .snap = s->snap});
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); kl_iter_valid(it) && !e->stopping; kl_iter_next(it)) {
         if (!scan_record(s, KL_CF_SEG, it) && !kl_slice_eq(kl_iter_value(it), KL__NO_SEGMENT)) {
@@ -295,7 +296,7 @@ static enum kl_rc scan_segments(struct full_scan *s, struct kl_err *err) {
 
 /* Returns true if the id belongs to a table in the current catalog. */
 static bool is_table(struct kl_engine *e, uint32_t id) {
-    struct kl_table *t = kl_catalog_table(e->o.catalog, id);
+    struct kl_table *t = kl_catalog_table(e->options.catalog, id);
     bool exists = t != NULL;
     kl_table_unref(t);
     return exists;
@@ -321,7 +322,7 @@ static enum kl_rc scan_files(
 /* Scans the upload records of all partitions, seeking from the key prefix of each table or index to the next. */
 static enum kl_rc scan_uploads(struct full_scan *s, struct kl_err *err) {
     struct kl_engine *e = s->repair->engine;
-    struct kl_iter *it = kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .snap = s->snap});
+    struct kl_iter *it = kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .snap = s->snap});
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); kl_iter_valid(it) && !e->stopping;) {
         struct kl_key files, next;
@@ -346,7 +347,7 @@ static void remove_orphans(struct full_scan *s, struct kl_blob *local) {
     struct kl_engine *e = s->repair->engine;
     const struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(&s->orphans, &it)) != NULL;) {
-        kl_autofree char *file = kl_xprintf("%s/%s", e->o.storage_dir, (char *)en->value);
+        kl_autofree char *file = kl_xprintf("%s/%s", e->options.storage_dir, (char *)en->value);
         struct kl_err err;
         struct stat st;
         bool ours = stat(file, &st) == 0 && st.st_mtim.tv_sec * KL_US_PER_SEC + st.st_mtim.tv_nsec / 1000 > s->since_us;
@@ -366,11 +367,11 @@ static enum kl_rc scan_store(struct full_scan *s, struct kl_blob *local, struct 
     (void)kl_blob_list(
         local, "", &(struct kl_blob_visitor){add_candidate, s}, &(struct kl_deadline){0, &e->stopping}, &ignored);
     KL_TRY(kl__wait_current(e, err));
-    s->snap = kl_snapshot_take(e->o.store);
+    s->snap = kl_snapshot_take(e->options.store);
     enum kl_rc rc = scan_segments(s, err);
     rc = rc == KL_OK ? scan_uploads(s, err) : rc;
     rc = rc == KL_OK ? kl__garbage_each_at(e, s->snap, mark_referenced, s, err) : rc;
-    kl_snapshot_release(e->o.store, s->snap);
+    kl_snapshot_release(e->options.store, s->snap);
     if (rc == KL_OK && !e->stopping) {
         remove_orphans(s, local);
     }
@@ -381,7 +382,7 @@ static enum kl_rc scan_store(struct full_scan *s, struct kl_blob *local, struct 
  * shortly. */
 static void run_full_scan(struct kl__repair *r) {
     struct kl_engine *e = r->engine;
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     const struct kl_storage *storage = kl_cat_storage(cat, KL_S("local"));
     struct full_scan s = {.repair = r, .since_us = storage != NULL ? storage->created_us : INT64_MAX};
     const struct kl_map_entry *en;
@@ -404,7 +405,7 @@ static void run_full_scan(struct kl__repair *r) {
         kl_log_warn(TARGET, "the scan for missing files failed, so some may remain undetected: %s", err.msg);
     }
     pthread_mutex_lock(&r->lock);
-    e->files_missing = s.snap != NULL ? (int64_t)r->pending.count : e->files_missing;
+    e->replication.files_missing = s.snap != NULL ? (int64_t)r->pending.count : e->replication.files_missing;
     pthread_mutex_unlock(&r->lock);
 }
 
@@ -473,7 +474,7 @@ struct kl__repair *kl__repair_start(struct kl_engine *e) {
     struct kl__repair *r = kl_xcalloc(1, sizeof(*r));
     pthread_condattr_t monotonic;
     r->engine = e;
-    e->files_missing = -1;
+    e->replication.files_missing = -1;
     kl_arena_init(&r->arena, RECORD_BYTES);
     pthread_mutex_init(&r->lock, NULL);
     pthread_condattr_init(&monotonic);

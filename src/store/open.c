@@ -66,7 +66,7 @@ static enum kl_rc open_families(struct kl_store *s, const struct kl_store_option
 }
 
 struct open_task {
-    struct kl_store *s;
+    struct kl_store *store;
     const struct kl_store_options *options;
     struct kl_err *err;
     enum kl_rc rc;
@@ -75,7 +75,7 @@ struct open_task {
 static void *open_main(void *arg) {
     struct open_task *o = arg;
     kl_thread_lower_priority(BACKGROUND_LOWERED);
-    o->rc = open_families(o->s, o->options, o->err);
+    o->rc = open_families(o->store, o->options, o->err);
     return NULL;
 }
 
@@ -116,7 +116,7 @@ enum kl_rc kl_store_open(const struct kl_store_options *options, struct kl_store
     s->no_log = options->no_log;
     s->reclaimer = kl_pool_new(&(struct kl_pool_options){.name = "reclaim", .threads = 1, .capacity = 1});
     s->cache = create_cache(options->block_cache_bytes ? options->block_cache_bytes : DEFAULT_CACHE_BYTES);
-    struct open_task o = {.s = s, .options = options, .err = err};
+    struct open_task o = {.store = s, .options = options, .err = err};
     enum kl_rc rc = open_lowered(&o);
     if (rc != KL_OK) {
         kl_store_close(s);

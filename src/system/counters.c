@@ -5,12 +5,13 @@
 #include "storage/index/vector.h"
 #include "storage/jobs/jobs.h"
 #include "storage/scan/tiers.h"
+#include "storage/shard/pool.h"
 #include "system/system.h"
 #include "topic/topic.h"
 
 static void add_loops(struct kl_engine *e, struct kl_engine_stats *ret) {
-    pthread_mutex_lock(&e->loops_lock);
-    for (const struct kl_engine_loop *l = e->loops; l != NULL; l = l->next) {
+    pthread_mutex_lock(&e->activity.loops_lock);
+    for (const struct kl_engine_loop *l = e->activity.loops; l != NULL; l = l->next) {
         struct kl__row_cache_stats rows;
         struct kl_plan_cache_stats plans;
         kl__row_cache_stats(l->rows, &rows);
@@ -21,7 +22,7 @@ static void add_loops(struct kl_engine *e, struct kl_engine_stats *ret) {
         ret->plan_cache_hits += plans.hits;
         ret->plan_cache_misses += plans.misses;
     }
-    pthread_mutex_unlock(&e->loops_lock);
+    pthread_mutex_unlock(&e->activity.loops_lock);
 }
 
 void kl_engine_stats(struct kl_engine *e, struct kl_engine_stats *ret) {
@@ -29,34 +30,34 @@ void kl_engine_stats(struct kl_engine *e, struct kl_engine_stats *ret) {
     struct kl__job_counts jobs;
     kl__jobs_count(e->jobs, &jobs);
     *ret = (struct kl_engine_stats){
-        .statements = e->statements,
-        .slow_statements = e->slow,
-        .duck_fallbacks = e->duck_fallbacks,
-        .writes = e->writes,
-        .batch_commands_max = e->batch_max,
-        .plan_cache_size = e->plans,
-        .stream_rows = e->stream_rows,
-        .stream_bytes = e->stream_bytes,
+        .statements = e->stats.statements,
+        .slow_statements = e->stats.slow,
+        .duck_fallbacks = e->stats.duck_fallbacks,
+        .writes = e->stats.writes,
+        .batch_commands_max = e->stats.batch_max,
+        .plan_cache_size = e->stats.plans,
+        .stream_rows = e->streams.rows,
+        .stream_bytes = e->streams.bytes,
         .query_queue = kl_pool_queued(e->pool),
-        .background_queue = kl_pool_queued(e->background),
+        .background_queue = kl_pool_queued(e->background.thread),
         .topic_published = topics.published,
         .topic_consumed = topics.consumed,
         .topic_acknowledged = topics.acknowledged,
         .jobs_failed = jobs.failed,
         .last_backup_s = (uint64_t)jobs.last_backup_us / 1000000,
-        .failing_schedules = e->failing_schedules,
+        .failing_schedules = e->stats.failing_schedules,
     };
     struct kl__encryption_status encryption;
     ret->encrypting = kl__encryption_status(e, &encryption, &(struct kl_err){0}) != KL_OK || encryption.is_incomplete;
     struct kl_cold_stats cold;
-    kl_cold_stats(e->cold->files, &cold);
+    kl_cold_stats(e->archive.cold->files, &cold);
     ret->cold_cache_bytes = cold.cache_bytes;
-    ret->vector_bytes = kl__vectors_bytes(e->vectors);
-    kl__partition_cache_stats(e->partition_cache, &ret->resident_partitions, &ret->resident_bytes);
+    ret->vector_bytes = kl__vectors_bytes(e->indexes.vectors);
+    kl__partition_cache_stats(e->cache.partitions, &ret->resident_partitions, &ret->resident_bytes);
     add_loops(e, ret);
-    kl_histogram_add(&e->flush_ns, &ret->flush_ns);
+    kl_histogram_add(&e->stats.flush_ns, &ret->flush_ns);
     for (unsigned i = 0; i < e->n_writers; i++) {
-        kl_histogram_add(&e->commit_counts[i].ns, &ret->commit_ns);
-        kl_histogram_add(&e->commit_counts[i].commands, &ret->commit_commands);
+        kl_histogram_add(&e->stats.commit_counts[i].ns, &ret->commit_ns);
+        kl_histogram_add(&e->stats.commit_counts[i].commands, &ret->commit_commands);
     }
 }

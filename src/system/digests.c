@@ -10,6 +10,8 @@
  * The writer thread takes the snapshots. All waiting happens in the query pool, in one temporary thread per other node,
  * and in the pool that serves peer requests. */
 #include "cluster/bulk.h"
+#include "storage/shard/replicate.h"
+#include "system/state.h"
 #include "system/system_internal.h"
 
 #include <stdlib.h>
@@ -41,11 +43,11 @@ struct kl__digests *kl__digests_new(void) {
 }
 
 static void release_marks(struct kl_engine *e, int64_t before_ms) {
-    struct kl__digests *d = e->digests;
+    struct kl__digests *d = e->system->digests;
     pthread_mutex_lock(&d->lock);
     for (size_t i = 0; i < KL_LEN(d->marks); i++) {
         if (d->marks[i].since_ms < before_ms) {
-            kl_snapshot_release(e->o.store, d->marks[i].snap);
+            kl_snapshot_release(e->options.store, d->marks[i].snap);
             d->marks[i].snap = NULL;
         }
     }
@@ -56,18 +58,18 @@ void kl__digests_sweep(struct kl_engine *e) { release_marks(e, kl_clock_mono_ms(
 
 void kl__digests_free(struct kl_engine *e) {
     release_marks(e, INT64_MAX);
-    pthread_mutex_destroy(&e->digests->lock);
-    free(e->digests);
+    pthread_mutex_destroy(&e->system->digests->lock);
+    free(e->system->digests);
 }
 
 void kl__digest_mark(struct kl_engine *e, struct kl_slice key) {
-    struct kl__digests *d = e->digests;
+    struct kl__digests *d = e->system->digests;
     struct kl_reader r;
     kl_reader_init(&r, kl_slice_from(key, 1));
     pthread_mutex_lock(&d->lock);
     struct mark *m = &d->marks[d->next++ % KL_LEN(d->marks)];
-    kl_snapshot_release(e->o.store, m->snap);
-    *m = (struct mark){kl_read_le64(&r), kl_snapshot_take(e->o.store), kl_clock_mono_ms()};
+    kl_snapshot_release(e->options.store, m->snap);
+    *m = (struct mark){kl_read_le64(&r), kl_snapshot_take(e->options.store), kl_clock_mono_ms()};
     pthread_mutex_unlock(&d->lock);
 }
 
@@ -101,7 +103,7 @@ struct mark_call {
 static void run_mark_call(struct kl_shard_call *call) {
     struct mark_call *m = KL_CONTAINER_OF(call, struct mark_call, call);
     struct kl_engine *e = m->engine;
-    const struct kl_commit commit = {KL_SHARD_META, e->shards[KL_SHARD_META].batch, e->last_seq};
+    const struct kl_commit commit = {KL_SHARD_META, e->shards[KL_SHARD_META].batch, e->replication.last_seq};
     char storage[16];
     struct kl_buf key = kl_buf_on(storage, sizeof storage);
     kl_buf_u8(&key, KL_META_DIGEST);
@@ -111,7 +113,7 @@ static void run_mark_call(struct kl_shard_call *call) {
     m->rc = m->rc == KL_OK ? kl__commit(e, &commit, 1, m->err) : m->rc;
     kl_batch_clear(commit.batch);
     if (m->rc == KL_OK) {
-        m->index = e->applied.index;
+        m->index = e->replication.applied.index;
         kl__digest_mark(e, kl_buf_view(&key));
     }
     kl__wait_done(&m->wait);
@@ -131,7 +133,7 @@ static enum kl_rc commit_mark(struct kl_engine *e, uint64_t id, struct kl_buf *r
 static enum kl_rc hash_mark(
     struct kl_engine *e, uint64_t id, const struct kl_deadline *until, struct kl_buf *response, struct kl_err *err) {
     struct kl_snapshot *snap;
-    for (int64_t end_ms = kl_clock_mono_ms() + MARK_MS; (snap = claim_snapshot(e->digests, id)) == NULL;) {
+    for (int64_t end_ms = kl_clock_mono_ms() + MARK_MS; (snap = claim_snapshot(e->system->digests, id)) == NULL;) {
         KL_TRY(kl_deadline_check(until, err));
         if (kl_clock_mono_ms() >= end_ms) {
             return kl_fail(err, KL_E_TIMEOUT,
@@ -140,8 +142,8 @@ static enum kl_rc hash_mark(
         }
         usleep(POLL_US);
     }
-    enum kl_rc rc = kl_log_digest(e->o.store, snap, until, response, err);
-    kl_snapshot_release(e->o.store, snap);
+    enum kl_rc rc = kl_log_digest(e->options.store, snap, until, response, err);
+    kl_snapshot_release(e->options.store, snap);
     return rc;
 }
 
@@ -258,7 +260,7 @@ static enum kl_rc put_members(struct kl__sys *r, const struct digest_request *ea
 enum kl_rc kl__sys_digests(struct kl__sys *r, struct kl_err *err) {
     struct kl_engine *e = r->engine;
     struct digest_request a = {
-        .engine = e, .node = (uint16_t)KL_MAX(e->o.server_info.node_id, 1u), .id = kl_random_u64()};
+        .engine = e, .node = (uint16_t)KL_MAX(e->options.server_info.node_id, 1u), .id = kl_random_u64()};
     int64_t latest_ns = kl_clock_mono_ns() + HASH_MAX_MS * INT64_C(1000000);
     a.until = r->until != NULL ? *r->until : a.until;
     a.until.deadline_ns = a.until.deadline_ns != 0 ? KL_MIN(a.until.deadline_ns, latest_ns) : latest_ns;
@@ -268,9 +270,9 @@ enum kl_rc kl__sys_digests(struct kl__sys *r, struct kl_err *err) {
         kl_pool_wait_end();
         return rc;
     }
-    struct kl_snapshot *snap = kl_snapshot_take(e->o.store);
-    a.rc = kl_log_digest(e->o.store, snap, &a.until, &a.response, err);
-    kl_snapshot_release(e->o.store, snap);
+    struct kl_snapshot *snap = kl_snapshot_take(e->options.store);
+    a.rc = kl_log_digest(e->options.store, snap, &a.until, &a.response, err);
+    kl_snapshot_release(e->options.store, snap);
     put_row(r, &a, 0);
     return a.rc;
 }

@@ -8,6 +8,7 @@
 #include "connector/connector.h"
 #include "modules/encryption/encryption.h"
 #include "modules/standing/standing.h"
+#include "modules/state.h"
 #include "modules/users/keyring.h"
 #include "storage/jobs/jobs.h"
 #include "storage/scan/storages.h"
@@ -121,7 +122,7 @@ static void report(struct checker *l, enum kl_problem_kind kind, struct kl_slice
 
 /* Reports a failed store, or a disk that is full or nearly full. */
 static void check_store(struct checker *l) {
-    struct kl_store *store = l->engine->o.store;
+    struct kl_store *store = l->engine->options.store;
     struct kl_store_stats s;
     kl_store_stats(store, &s);
     unsigned long long free_mb = s.disk_free_bytes >> 20, total_mb = s.disk_total_bytes >> 20;
@@ -408,7 +409,7 @@ static void check_backups(struct checker *l, int64_t backup_us) {
     struct kl_arena arena;
     struct kl_err err;
     kl_arena_init(&arena, RECORDS_BYTES);
-    (void)kl_backup_schedules_each(l->engine->o.store, NULL, &arena, check_schedule, l, &err);
+    (void)kl_backup_schedules_each(l->engine->options.store, NULL, &arena, check_schedule, l, &err);
     kl_arena_deinit(&arena);
     /* Creation time of the oldest USER or SHARED table outside the dba namespace, or 0 if there is none. */
     int64_t first_us = 0;
@@ -540,7 +541,8 @@ static void report_encryption(struct checker *l, enum kl_problem_kind kind, cons
 /* Reports an unfinished conversion or rotation, and a keyring that cannot be updated. */
 static void check_encryption(struct checker *l) {
     struct kl__encryption_status status;
-    if (l->engine->keyring == NULL || kl__encryption_status(l->engine, &status, &(struct kl_err){0}) != KL_OK) {
+    if (l->engine->modules->keyring == NULL ||
+        kl__encryption_status(l->engine, &status, &(struct kl_err){0}) != KL_OK) {
         return;
     }
     if (status.is_incomplete) {
@@ -548,7 +550,7 @@ static void check_encryption(struct checker *l) {
     } else if (status.needs_previous_master_key) {
         report_encryption(l, KL_PROBLEM_OLD_MASTER_KEY, "The data still depends on the previous master key");
     }
-    const struct kl_err error = kl__keyring_error(l->engine->keyring);
+    const struct kl_err error = kl__keyring_error(l->engine->modules->keyring);
     if (error.rc != KL_OK) {
         kl_buf_puts(&l->message, "The server ");
         report_encryption(l, KL_PROBLEM_KEYRING_FAILED, error.msg);
@@ -565,7 +567,7 @@ static enum kl_rc read_stalled_count(void *ctx, const char *name, const char *va
 }
 
 static void check_clients(struct checker *l) {
-    const struct kl_server_info *facts = &l->engine->o.server_info;
+    const struct kl_server_info *facts = &l->engine->options.server_info;
     uint64_t stalled = 0;
     if (facts->stats != NULL && facts->stats(facts->ctx, read_stalled_count, &stalled) == KL_OK && stalled > 0) {
         kl_buf_printf(&l->message, "%llu client%s cannot keep up with live query updates", (unsigned long long)stalled,
@@ -579,8 +581,11 @@ static void check_clients(struct checker *l) {
 /* ---- entry points ---- */
 
 void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx) {
-    struct checker l = {
-        .engine = e, .cat = kl_catalog_acquire(e->o.catalog), .visit = visit, .ctx = ctx, .now_us = kl_clock_wall_us()};
+    struct checker l = {.engine = e,
+        .cat = kl_catalog_acquire(e->options.catalog),
+        .visit = visit,
+        .ctx = ctx,
+        .now_us = kl_clock_wall_us()};
     check_store(&l);
     kl__storage_failures_each(e, report_storage, &l);
     check_topics(&l);

@@ -55,7 +55,8 @@ static enum kl_rc handle_list(
     in.failed = in.failed || !kl__system_is_cluster_wide(relation);
     KL_TRY(kl__check_read(&in, err));
     kl_arena_init(&arena, ROWS_BYTES);
-    struct kl__sys r = {.engine = e, .session = &session, .cat = kl_catalog_acquire(e->o.catalog), .arena = &arena};
+    struct kl__sys r = {
+        .engine = e, .session = &session, .cat = kl_catalog_acquire(e->options.catalog), .arena = &arena};
     r.width = kl_cat_table_by_id(r.cat, relation)->n_cols;
     enum kl_rc rc = kl__sys_server(&r, relation, err);
     if (rc == KL_OK) {
@@ -146,9 +147,9 @@ void kl__sys_remote_rows(struct kl__sys *r, const struct kl_table *t, const stru
 
 enum kl_rc kl__kill_local(
     struct kl_engine *e, bool live, struct kl_slice id, const struct kl_session *s, struct kl_err *err) {
-    const struct kl_engine_listener *l = &e->o.listener;
+    const struct kl_engine_listener *l = &e->options.listener;
     if (!live) {
-        return kl__query_kill(e->queries, id, s, err);
+        return kl__query_kill(e->activity.queries, id, s, err);
     }
     if (l->live_kill == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "live query \"%.*s\" not found", KL_FMT(id));

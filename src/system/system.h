@@ -119,7 +119,7 @@ void kl__publish_node_report(struct kl_engine *e);
 
 /* Creates the set of store snapshots that system.digests hashes to compare the nodes (digests.c). */
 struct kl__digests *kl__digests_new(void);
-/* Releases all snapshots in e->digests and frees it. */
+/* Releases all snapshots in e->system->digests and frees it. */
 void kl__digests_free(struct kl_engine *e);
 /* Registers the handler for other nodes' requests to hash this node's store. Call it after e->cluster is set. */
 void kl__digests_serve(struct kl_engine *e);

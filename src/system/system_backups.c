@@ -1,7 +1,9 @@
 /* Generates the rows of system.backup_schedules and system.encryption. */
 #include "modules/encryption/encryption.h"
+#include "modules/state.h"
 #include "modules/users/keyring.h"
 #include "store/rewrite.h"
+#include "system/state.h"
 #include "system/system_internal.h"
 
 #include <inttypes.h>
@@ -30,9 +32,9 @@ static void put_newest(struct kl__sys *r, const struct kl_backup_schedule *s) {
 /* Returns the latest time to which the schedule can restore: the end of its log, but at least the time of its newest
  * backup. */
 static int64_t logged_until(struct kl_engine *e, const struct kl_backup_schedule *s) {
-    pthread_mutex_lock(&e->logged_lock);
-    int64_t us = (int64_t)(intptr_t)kl_map_get(&e->logged, s->name);
-    pthread_mutex_unlock(&e->logged_lock);
+    pthread_mutex_lock(&e->system->logged_lock);
+    int64_t us = (int64_t)(intptr_t)kl_map_get(&e->system->logged, s->name);
+    pthread_mutex_unlock(&e->system->logged_lock);
     return KL_MAX(us, s->success_us);
 }
 
@@ -75,7 +77,7 @@ static enum kl_rc schedule_row(void *ctx, const struct kl_backup_schedule *s, st
 enum kl_rc kl__sys_backup_schedules(struct kl__sys *r, struct kl_err *err) {
     struct kl_arena arena;
     kl_arena_init(&arena, RECORDS_BYTES);
-    enum kl_rc rc = kl_backup_schedules_each(r->engine->o.store, NULL, &arena, schedule_row, r, err);
+    enum kl_rc rc = kl_backup_schedules_each(r->engine->options.store, NULL, &arena, schedule_row, r, err);
     kl_arena_deinit(&arena);
     return rc;
 }
@@ -87,17 +89,18 @@ enum kl_rc kl__sys_encryption(struct kl__sys *r, struct kl_err *err) {
     struct kl__encryption_status progress = {0};
     uint64_t store_files = 0;
     const char *state = "off";
-    if (e->keyring != NULL) {
+    if (e->modules->keyring != NULL) {
         KL_TRY(kl__encryption_status(e, &progress, err));
-        KL_TRY(kl_store_count_plaintext(e->o.store, &store_files, err));
+        KL_TRY(kl_store_count_plaintext(e->options.store, &store_files, err));
         state = progress.is_incomplete ? "encrypting" : "on";
-        KL_TRY(kl__keyring_status(e->keyring, &status, err));
-        snprintf(fingerprint, sizeof(fingerprint), "%016" PRIx64, kl_master_key_fingerprint(e->o.master_key, false));
+        KL_TRY(kl__keyring_status(e->modules->keyring, &status, err));
+        snprintf(
+            fingerprint, sizeof(fingerprint), "%016" PRIx64, kl_master_key_fingerprint(e->options.master_key, false));
     }
-    kl__sys_i64(r, e->o.server_info.node_id);
+    kl__sys_i64(r, e->options.server_info.node_id);
     kl__sys_text(r, state);
     kl__sys_optional(r, KL_T_TEXT, kl_slice_str(fingerprint));
-    if (e->keyring != NULL) {
+    if (e->modules->keyring != NULL) {
         kl__sys_i64(r, (int64_t)(progress.plain_files + store_files));
     } else {
         kl__sys_null(r, KL_T_BIGINT);

@@ -18,7 +18,7 @@ static void narrow_list(const struct kl_range_values *ids, struct kl__change_lis
 }
 
 enum kl_rc kl__sys_changes(struct kl__sys *r, struct kl_err *err) {
-    struct kl_snapshot *snap = kl_snapshot_take(r->engine->o.store);
+    struct kl_snapshot *snap = kl_snapshot_take(r->engine->options.store);
     struct kl__change_list list = {.engine = r->engine,
         .cat = r->cat,
         .snap = snap,
@@ -32,6 +32,6 @@ enum kl_rc kl__sys_changes(struct kl__sys *r, struct kl_err *err) {
         }
     }
     enum kl_rc rc = kl__changes_list(&list, err);
-    kl_snapshot_release(r->engine->o.store, snap);
+    kl_snapshot_release(r->engine->options.store, snap);
     return rc;
 }

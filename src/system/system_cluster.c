@@ -9,11 +9,12 @@
 #define GROUP_SHARED 200
 
 static uint32_t node_id(const struct kl_engine *e) {
-    return e->o.server_info.node_id != 0 ? e->o.server_info.node_id : 1;
+    return e->options.server_info.node_id != 0 ? e->options.server_info.node_id : 1;
 }
 
 static const char *cluster_id(const struct kl_engine *e) {
-    return e->cluster != NULL && e->o.server_info.cluster_id != NULL ? e->o.server_info.cluster_id : "standalone";
+    return e->cluster != NULL && e->options.server_info.cluster_id != NULL ? e->options.server_info.cluster_id
+                                                                           : "standalone";
 }
 
 /* ---- this server ---- */
@@ -23,17 +24,17 @@ static void describe_self(struct kl_engine *e, struct kl_engine_node *n, struct 
     uint64_t disk_free, disk_total;
     *n = (struct kl_engine_node){0};
     *ret = kl_cluster_no_report;
-    if (e->o.server_info.node != NULL) {
-        e->o.server_info.node(e->o.server_info.ctx, n);
+    if (e->options.server_info.node != NULL) {
+        e->options.server_info.node(e->options.server_info.ctx, n);
     }
-    kl_store_disk(e->o.store, &disk_free, &disk_total);
+    kl_store_disk(e->options.store, &disk_free, &disk_total);
     ret->uptime_s = n->uptime_s;
     ret->memory_bytes = (int64_t)n->memory_bytes;
     ret->machine_memory_bytes = (int64_t)n->total_memory_bytes;
     ret->cpu_permille = (int64_t)(n->cpu_percent * 10);
     ret->disk_free_bytes = (int64_t)disk_free;
     ret->disk_total_bytes = (int64_t)disk_total;
-    ret->files_missing = e->cluster != NULL ? e->files_missing : -1;
+    ret->files_missing = e->cluster != NULL ? e->replication.files_missing : -1;
     ret->websockets = (int64_t)n->websockets;
     snprintf(ret->hostname, sizeof(ret->hostname), "%.63s", n->hostname);
     snprintf(ret->version, sizeof(ret->version), "%s", KL_VERSION);

@@ -4,13 +4,13 @@
 #include "system/system_partitions.h"
 
 struct listing {
-    struct kl__sys *r;
+    struct kl__sys *output;
     struct kl_table *table;
 };
 
 /* Appends the row for one partition. `text` is a scratch buffer. */
 static void put_row(const struct listing *l, const struct kl_manifest *m, struct kl_buf *text) {
-    struct kl__sys *r = l->r;
+    struct kl__sys *r = l->output;
     const char *scope = m->user.len > 0 ? m->user.ptr : "shared";
     size_t scope_len = m->user.len > 0 ? m->user.len : strlen("shared");
     int64_t newest_us = 0;
@@ -34,7 +34,7 @@ static void put_row(const struct listing *l, const struct kl_manifest *m, struct
 /* Reads a partition's segments, and appends its row if any segment contains rows. */
 static enum kl_rc visit_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     const struct listing *l = ctx;
-    struct kl__partition p = {.engine = l->r->engine, .table = l->table, .scope = *scope};
+    struct kl__partition p = {.engine = l->output->engine, .table = l->table, .scope = *scope};
     struct kl_manifest m = {.table = l->table, .user = scope->user};
     struct kl_segment *list;
     struct kl_arena arena;
@@ -58,13 +58,13 @@ static enum kl_rc visit_partition(void *ctx, const struct kl_scope *scope, struc
 }
 
 static enum kl_rc visit_user(struct listing *l, struct kl_slice user, struct kl_err *err) {
-    const struct kl_scope scope = kl_table_scope(l->table, user, l->r->engine->user_shards);
+    const struct kl_scope scope = kl_table_scope(l->table, user, l->output->engine->user_shards);
     return visit_partition(l, &scope, err);
 }
 
 /* Visits the partitions of a table that the session may see and the query needs. */
 static enum kl_rc visit_table(struct listing *l, struct kl_err *err) {
-    const struct kl__sys *r = l->r;
+    const struct kl__sys *r = l->output;
     if (kl_table_is_shared(l->table) || !kl_role_is_admin(r->session->role)) {
         return visit_user(l, r->session->user, err);
     }
@@ -78,8 +78,8 @@ static enum kl_rc visit_table(struct listing *l, struct kl_err *err) {
 }
 
 static bool is_listed(const struct listing *l) {
-    return kl_table_is_stored(l->table) && kl__may_have_segments(l->r->engine, l->table->id) &&
-           kl_auth_may_read_all(l->r->session, l->table, NULL) == KL_OK;
+    return kl_table_is_stored(l->table) && kl__may_have_segments(l->output->engine, l->table->id) &&
+           kl_auth_may_read_all(l->output->session, l->table, NULL) == KL_OK;
 }
 
 enum kl_rc kl__sys_manifest_row(

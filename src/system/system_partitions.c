@@ -80,7 +80,7 @@ static void partitions_close(struct kl_source *source) {
     for (size_t i = 0; i < s->n_tiers; i++) {
         kl_iter_free(s->tiers[i]);
     }
-    kl_snapshot_release(s->row.engine->o.store, s->snap);
+    kl_snapshot_release(s->row.engine->options.store, s->snap);
     kl_cat_release(s->row.cat);
     kl_arena_deinit(&s->arena);
     free(s->row.vals);
@@ -88,7 +88,8 @@ static void partitions_close(struct kl_source *source) {
 }
 
 static void add_tier(struct partition_scan *s, enum kl_cf cf) {
-    struct kl_iter *it = kl_iter_new(s->row.engine->o.store, &(struct kl_iter_options){.cf = cf, .snap = s->snap});
+    struct kl_iter *it =
+        kl_iter_new(s->row.engine->options.store, &(struct kl_iter_options){.cf = cf, .snap = s->snap});
     kl_iter_seek_first(it);
     s->tiers[s->n_tiers++] = it;
 }
@@ -105,13 +106,13 @@ struct kl_source *kl__sys_open_partitions(const struct kl__sys *r, const struct 
     for (; s->n_slots < scan->n_slots; s->n_slots++) {
         s->slots[s->n_slots] = scan->slots[s->n_slots];
     }
-    kl_arena_init(&s->arena, r->engine->o.query_memory_bytes);
+    kl_arena_init(&s->arena, r->engine->options.query_memory_bytes);
     s->row = *r;
     s->row.arena = &s->arena;
     s->row.vals = kl_xcalloc(r->width, sizeof(*r->vals));
     s->row.cap = 1;
 
-    s->snap = kl_snapshot_take(r->engine->o.store);
+    s->snap = kl_snapshot_take(r->engine->options.store);
     add_tier(s, KL_CF_SEG);
     s->put_row = kl__sys_manifest_row;
     if (table == KL_SYS_USER_STATS) {

@@ -8,6 +8,7 @@
  * If logging.requests is enabled, requests are also written to the server log. */
 #include "base/log.h"
 #include "sql/sql.h"
+#include "system/state.h"
 #include "system/system_internal.h"
 
 #include <stdlib.h>
@@ -134,10 +135,11 @@ static bool admit_fast_request(struct kl__request_log *l, int64_t now_ns) {
 }
 
 void kl_engine_request_ended(struct kl_engine *e, const struct kl_request_end *r) {
-    struct kl__request_log *l = e->requests;
-    int64_t slow_ms = e->o.slow_statement_ms > 0 ? e->o.slow_statement_ms : SLOW_MS;
+    struct kl__request_log *l = e->system->requests;
+    int64_t slow_ms = e->options.slow_statement_ms > 0 ? e->options.slow_statement_ms : SLOW_MS;
     bool failed = r->status >= 400, notable = failed || r->took_ns >= slow_ms * 1000000;
-    bool logged = e->o.log_requests == KL_LOG_REQUESTS_ALL || (failed && e->o.log_requests != KL_LOG_REQUESTS_NONE);
+    bool logged =
+        e->options.log_requests == KL_LOG_REQUESTS_ALL || (failed && e->options.log_requests != KL_LOG_REQUESTS_NONE);
     bool recorded = notable || admit_fast_request(l, r->ended_ns);
     struct entry *new = recorded || logged ? entry_new(r) : NULL;
     if (new != NULL && logged) {
@@ -176,7 +178,7 @@ static const struct entry *newest(const struct ring *ring, size_t i) {
 }
 
 enum kl_rc kl__sys_requests(struct kl__sys *r) {
-    struct kl__request_log *l = r->engine->requests;
+    struct kl__request_log *l = r->engine->system->requests;
     bool all = kl_role_is_admin(r->session->role);
     size_t i = 0, k = 0;
     pthread_mutex_lock(&l->lock);

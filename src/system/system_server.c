@@ -75,7 +75,7 @@ enum kl_rc kl__sys_audit_entry(struct kl__sys *r, struct kl_slice key, struct kl
 }
 
 static uint32_t node_id(const struct kl_engine *e) {
-    return e->o.server_info.node_id != 0 ? e->o.server_info.node_id : 1;
+    return e->options.server_info.node_id != 0 ? e->options.server_info.node_id : 1;
 }
 
 static void put_progress(struct kl__sys *r, int percent) {
@@ -117,7 +117,7 @@ static enum kl_rc job_row(void *ctx, const struct kl__job_view *job) {
 }
 
 struct job_nodes {
-    struct kl__sys *r;
+    struct kl__sys *output;
     struct kl_cluster_state cluster;
 };
 
@@ -125,7 +125,7 @@ struct job_nodes {
  * node has applied the job's latest record. */
 static enum kl_rc job_node_rows(void *ctx, const struct kl__job_view *job) {
     const struct job_nodes *x = ctx;
-    struct kl__sys *r = x->r;
+    struct kl__sys *r = x->output;
     for (size_t i = 0; i < x->cluster.n_members; i++) {
         const struct kl_cluster_member *m = &x->cluster.members[i];
         bool has_applied = i == 0 || (m->report.applied_index >= 0 && (uint64_t)m->report.applied_index >= job->index);
@@ -234,7 +234,9 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
     struct kl_engine *e = r->engine;
     switch (relation) {
     case KL_SYS_LIVE:
-        return e->o.listener.live_rows != NULL ? e->o.listener.live_rows(e->o.listener.ctx, live_row, r, err) : KL_OK;
+        return e->options.listener.live_rows != NULL
+                   ? e->options.listener.live_rows(e->options.listener.ctx, live_row, r, err)
+                   : KL_OK;
     case KL_SYS_CALLS:
         return kl__calls_each(e, r->session->user, NULL, kl__sys_copy_row, r, err);
     case KL_SYS_JOBS:
@@ -252,9 +254,9 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
     case KL_SYS_BACKUP_SCHEDULES:
         return kl__sys_backup_schedules(r, err);
     case KL_SYS_QUERIES:
-        return kl__running_each(e->queries, query_row, r);
+        return kl__running_each(e->activity.queries, query_row, r);
     case KL_SYS_TRANSACTIONS:
-        return kl__running_each(e->txns, transaction_row, r);
+        return kl__running_each(e->activity.txns, transaction_row, r);
     case KL_SYS_STREAMS:
         return kl__sys_streams(r, err);
     case KL_SYS_TABLE_STATS:
@@ -272,10 +274,13 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
     case KL_SYS_STATS_HISTORY:
         return kl__sys_stats_history(r);
     case KL_SYS_SETTINGS:
-        return e->o.server_info.settings != NULL ? e->o.server_info.settings(e->o.server_info.ctx, setting_row, r)
-                                                 : KL_OK;
+        return e->options.server_info.settings != NULL
+                   ? e->options.server_info.settings(e->options.server_info.ctx, setting_row, r)
+                   : KL_OK;
     case KL_SYS_SERVER_LOGS:
-        return e->o.server_info.logs != NULL ? e->o.server_info.logs(e->o.server_info.ctx, log_row, r, err) : KL_OK;
+        return e->options.server_info.logs != NULL
+                   ? e->options.server_info.logs(e->options.server_info.ctx, log_row, r, err)
+                   : KL_OK;
     case KL_SYS_CLUSTER:
         kl__sys_cluster(r);
         return KL_OK;

@@ -17,6 +17,7 @@
  * if there is none yet. */
 #include "auth/directory.h"
 #include "storage/scan/tiers.h"
+#include "system/state.h"
 #include "system/system_partitions.h"
 
 #include <stdlib.h>
@@ -101,7 +102,7 @@ void kl__size_cache_free(struct kl__size_cache *s) {
 /* Counts a partition's hot rows until SAMPLE_BYTES on disk have been read, and extrapolates the remainder into
  * ret->estimated. */
 static enum kl_rc measure_hot(const struct kl__partition *p, struct size *ret, struct kl_err *err) {
-    struct kl_store *store = p->engine->o.store;
+    struct kl_store *store = p->engine->options.store;
     struct kl_key first, end;
     int64_t watermark;
     uint64_t raw = 0, sampled = 0, rest = 0;
@@ -134,7 +135,7 @@ static enum kl_rc measure_uploads(const struct kl__partition *p, struct size *re
     }
     kl_file_key(&files, &p->scope, p->table->id, -1);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&files)};
-    struct kl_iter *it = kl_iter_new(p->engine->o.store, &o);
+    struct kl_iter *it = kl_iter_new(p->engine->options.store, &o);
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_file f;
         rc = kl_file_decode(kl_iter_value(it), kl_file_key_last(kl_iter_key(it)), &f, err);
@@ -287,7 +288,7 @@ static void scale_estimates(struct refresh_state *x) {
     struct survey *s = &x->new;
     struct kl_store_stats store;
     double seen = 0, estimated = 0;
-    kl_store_stats(x->engine->o.store, &store);
+    kl_store_stats(x->engine->options.store, &store);
     for (size_t i = 0; i < s->n_tables; i++) {
         seen += (double)s->tables[i].all.seen;
         estimated += s->tables[i].all.estimated;
@@ -308,8 +309,8 @@ static void scale_estimates(struct refresh_state *x) {
 static enum kl_rc measure_all(struct kl__sys *r, struct refresh_state *x, struct kl_err *err) {
     if (x->sample != NULL) {
         struct kl_directory_counts count;
-        KL_TRY(kl_directory_count(x->engine->o.store, &count, err));
-        KL_TRY(kl_directory_sample(x->engine->o.store, SAMPLE_USERS, sample_user, x, err));
+        KL_TRY(kl_directory_count(x->engine->options.store, &count, err));
+        KL_TRY(kl_directory_sample(x->engine->options.store, SAMPLE_USERS, sample_user, x, err));
         x->weight = (double)count.accounts / (double)KL_MAX(x->n_sampled, (size_t)1);
     }
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
@@ -340,7 +341,7 @@ static int64_t expiry_time(struct survey *s) {
  * refresh_lock. */
 static enum kl_rc refresh(struct kl__sys *r, struct survey *s, struct kl_err *err) {
     struct refresh_state x = {.engine = r->engine};
-    if (s == &r->engine->survey->sampled) {
+    if (s == &r->engine->system->sizes->sampled) {
         x.sample = kl_xcalloc(SAMPLE_USERS, sizeof(*x.sample));
     }
     int64_t start = kl_clock_mono_ns();
@@ -396,14 +397,14 @@ static void put_table(struct kl__sys *r, const struct kl_table *t) {
 }
 
 bool kl__sys_has_many_users(const struct kl__sys *r) {
-    struct kl_store *store = r->engine->o.store;
+    struct kl_store *store = r->engine->options.store;
     struct kl_directory_counts count;
     return kl_directory_is_complete(store) && kl_directory_count(store, &count, NULL) == KL_OK &&
            count.accounts > SAMPLE_USERS;
 }
 
 enum kl_rc kl__sys_table_stats(struct kl__sys *r, struct kl_err *err) {
-    struct survey *s = kl__sys_has_many_users(r) ? &r->engine->survey->sampled : &r->engine->survey->all;
+    struct survey *s = kl__sys_has_many_users(r) ? &r->engine->system->sizes->sampled : &r->engine->system->sizes->all;
     KL_TRY(refresh_if_expired(r, s, err));
     pthread_mutex_lock(&s->lock);
     for (size_t i = 0; i < s->n_tables; i++) {
@@ -448,7 +449,7 @@ static enum kl_rc put_partitions(struct kl__sys *r, struct kl_slice user, struct
 }
 
 enum kl_rc kl__sys_user_stats(struct kl__sys *r, struct kl_err *err) {
-    struct survey *s = &r->engine->survey->all;
+    struct survey *s = &r->engine->system->sizes->all;
     if (!kl_role_is_admin(r->session->role)) {
         return put_partitions(r, r->session->user, err);
     }

@@ -72,7 +72,7 @@ static void put_engine_metrics(struct kl__sys *r) {
 }
 
 enum kl_rc kl__sys_stats(struct kl__sys *r, struct kl_err *err) {
-    struct kl_store *store = r->engine->o.store;
+    struct kl_store *store = r->engine->options.store;
     (void)stat_row(r, "server_version", KL_VERSION);
     const char *state = "full";
     if (kl_store_failed(store)) {
@@ -84,7 +84,7 @@ enum kl_rc kl__sys_stats(struct kl__sys *r, struct kl_err *err) {
     (void)stat_row(r, "cluster_mode", r->engine->cluster != NULL ? "true" : "false");
     struct kl_directory_counts count;
     uint64_t tables = 0, views = 0, indexes = 0;
-    KL_TRY(kl_directory_count(r->engine->o.store, &count, err));
+    KL_TRY(kl_directory_count(r->engine->options.store, &count, err));
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(r->cat, i);
         tables += kl__sys_is_user_defined(t) && t->type != KL_TABLE_VIEW && !kl_table_is_sequence(t);
@@ -108,15 +108,15 @@ enum kl_rc kl__sys_stats(struct kl__sys *r, struct kl_err *err) {
 }
 
 enum kl_rc kl__sys_runtime_metrics(struct kl__sys *r) {
-    const struct kl_server_info *facts = &r->engine->o.server_info;
+    const struct kl_server_info *facts = &r->engine->options.server_info;
     put_engine_metrics(r);
     struct kl_store_stats store;
-    kl_store_stats(r->engine->o.store, &store);
+    kl_store_stats(r->engine->options.store, &store);
     const struct metric all[] = {
         {"store_disk_bytes", store.disk_bytes},
         {"store_memtable_bytes", store.memtable_bytes},
         {"store_cache_bytes", store.cache_bytes},
-        {"store_keys_visited_total", kl_store_keys_visited(r->engine->o.store)},
+        {"store_keys_visited_total", kl_store_keys_visited(r->engine->options.store)},
         {"disk_total_bytes", store.disk_total_bytes},
         {"disk_free_bytes", store.disk_free_bytes},
     };

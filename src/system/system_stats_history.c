@@ -3,6 +3,7 @@
  * The table's columns determine which values are sampled. Each column is either named after a metric of system.stats,
  * or is a percentile of the durations observed since the previous sample. The background thread writes samples, and any
  * thread may read them. The lock is never held together with another lock. */
+#include "system/state.h"
 #include "system/system_internal.h"
 
 #include <math.h>
@@ -67,11 +68,11 @@ static void set_percentiles(struct kl_engine *e, struct sample *s, const struct 
     struct kl_histogram_sum now[KL_LEN(names)] = {0};
     kl_engine_stats(e, &stats);
     now[0] = stats.commit_ns;
-    if (e->o.server_info.durations != NULL) {
-        e->o.server_info.durations(e->o.server_info.ctx, &now[1], &now[2]);
+    if (e->options.server_info.durations != NULL) {
+        e->options.server_info.durations(e->options.server_info.ctx, &now[1], &now[2]);
     }
     for (size_t i = 0; i < KL_LEN(names); i++) {
-        const struct kl_histogram_sum *before = &e->history->before[i];
+        const struct kl_histogram_sum *before = &e->system->stats_history->before[i];
         struct kl_histogram_sum since = {.count = now[i].count - before->count};
         for (size_t k = 0; k <= KL_HISTOGRAM_BOUNDS; k++) {
             since.buckets[k] = now[i].buckets[k] - before->buckets[k];
@@ -81,13 +82,13 @@ static void set_percentiles(struct kl_engine *e, struct sample *s, const struct 
             snprintf(name, sizeof(name), "%s_us_p%u", names[i], percentiles[k]);
             set_value(s, t, kl_slice_str(name), percentile_us(&since, percentiles[k]));
         }
-        e->history->before[i] = now[i];
+        e->system->stats_history->before[i] = now[i];
     }
 }
 
 void kl__stats_history_sample(struct kl_engine *e) {
-    struct kl__stats_history *h = e->history;
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl__stats_history *h = e->system->stats_history;
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     const struct kl_table *t = kl_cat_table(cat, KL_S("system"), KL_S("stats_history"));
     struct kl_arena arena;
     kl_arena_init(&arena, (size_t)1 << 20);
@@ -114,7 +115,7 @@ void kl__stats_history_sample(struct kl_engine *e) {
 }
 
 bool kl__stats_history_newest(struct kl_engine *e, double ret[KL__STATS_HISTORY_COLUMNS]) {
-    struct kl__stats_history *h = e->history;
+    struct kl__stats_history *h = e->system->stats_history;
     pthread_mutex_lock(&h->lock);
     bool found = h->n > 0;
     if (found) {
@@ -139,7 +140,7 @@ static void put_sample(struct kl__sys *r, const struct kl_table *t, const struct
 }
 
 enum kl_rc kl__sys_stats_history(struct kl__sys *r) {
-    struct kl__stats_history *h = r->engine->history;
+    struct kl__stats_history *h = r->engine->system->stats_history;
     const struct kl_table *t = kl_cat_table(r->cat, KL_S("system"), KL_S("stats_history"));
     pthread_mutex_lock(&h->lock);
     for (size_t i = h->n - KL_MIN(h->n, (size_t)SAMPLES); i < h->n; i++) {

@@ -143,37 +143,37 @@ static enum kl_rc put_topic(struct kl__sys *r, struct kl_topic *t, struct kl_err
 /* ---- groups ---- */
 
 struct groups {
-    struct kl__sys *r;
+    struct kl__sys *output;
     const struct kl_topic *topic;
 };
 
 static void put_key(struct groups *x, const struct kl_topic_group *g) {
-    kl__sys_copy(x->r, KL_T_TEXT, x->topic->qualified);
-    kl__sys_copy(x->r, KL_T_TEXT, g->name);
-    kl__sys_i32(x->r, g->partition);
+    kl__sys_copy(x->output, KL_T_TEXT, x->topic->qualified);
+    kl__sys_copy(x->output, KL_T_TEXT, g->name);
+    kl__sys_i32(x->output, g->partition);
 }
 
 static void offset_row(void *ctx, const struct kl_topic_group *g) {
     struct groups *x = ctx;
     if (g->acknowledged > 0) {
         put_key(x, g);
-        kl__sys_i64(x->r, (int64_t)g->acknowledged - 1);
-        kl__sys_time(x->r, g->changed_us);
+        kl__sys_i64(x->output, (int64_t)g->acknowledged - 1);
+        kl__sys_time(x->output, g->changed_us);
     }
 }
 
 static void group_row(void *ctx, const struct kl_topic_group *g) {
     struct groups *x = ctx;
     put_key(x, g);
-    kl__sys_i64(x->r, (int64_t)g->lag);
-    kl__sys_i64(x->r, (int64_t)g->in_flight);
-    kl__sys_i32(x->r, g->consumers);
-    kl__sys_time(x->r, g->oldest_ms * 1000);
-    kl__sys_i64(x->r, (int64_t)g->next);
-    kl__sys_time(x->r, g->changed_us);
-    kl__sys_put(x->r, g->lag > 0 ? kl_val_i64((int64_t)g->acknowledged) : kl_val_null(KL_T_BIGINT));
-    kl__sys_put(x->r, g->lag > 0 ? kl_val_int(KL_T_INT, g->deliveries) : kl_val_null(KL_T_INT));
-    kl__sys_optional(x->r, KL_T_TEXT, kl_slice_str(g->reason));
+    kl__sys_i64(x->output, (int64_t)g->lag);
+    kl__sys_i64(x->output, (int64_t)g->in_flight);
+    kl__sys_i32(x->output, g->consumers);
+    kl__sys_time(x->output, g->oldest_ms * 1000);
+    kl__sys_i64(x->output, (int64_t)g->next);
+    kl__sys_time(x->output, g->changed_us);
+    kl__sys_put(x->output, g->lag > 0 ? kl_val_i64((int64_t)g->acknowledged) : kl_val_null(KL_T_BIGINT));
+    kl__sys_put(x->output, g->lag > 0 ? kl_val_int(KL_T_INT, g->deliveries) : kl_val_null(KL_T_INT));
+    kl__sys_optional(x->output, KL_T_TEXT, kl_slice_str(g->reason));
 }
 
 static enum kl_rc put_groups(struct kl__sys *r, struct kl_topic *t, struct kl_err *err) {
@@ -209,7 +209,7 @@ enum kl_rc kl__sys_topics(struct kl__sys *r, uint32_t relation, struct kl_err *e
 /* ---- metrics ---- */
 
 uint64_t kl_engine_topic_lags(struct kl_engine *e, kl_visit_lag *visit, void *ctx) {
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     uint64_t bytes = 0, size;
     struct kl_err err; /* ignored: a topic that cannot be read is skipped */
     for (size_t i = 0; i < kl_cat_n_topics(cat); i++) {

@@ -1,5 +1,6 @@
 /* Generates the system tables that describe users' sessions, agent tokens, quotas, exports and erasures. */
 #include "auth/agent.h"
+#include "modules/state.h"
 #include "modules/users/erasure.h"
 #include "modules/users/export_files.h"
 #include "storage/quota/quota.h"
@@ -34,7 +35,7 @@ static enum kl_rc session_row(struct kl__sys *r, const struct kl_login *l) {
 
 enum kl_rc kl__sys_session(struct kl__sys *r, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     struct kl_login login;
-    enum kl_rc rc = kl_login_read(r->engine->o.tokens, key, value, &login, err);
+    enum kl_rc rc = kl_login_read(r->engine->options.tokens, key, value, &login, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
@@ -69,7 +70,7 @@ static enum kl_rc token_row(struct kl__sys *r, const struct kl_agent_token *t) {
 
 enum kl_rc kl__sys_token(struct kl__sys *r, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     struct kl_agent_token token;
-    KL_TRY(kl_agent_token_read(r->engine->o.tokens, NULL, key, value, &token, err));
+    KL_TRY(kl_agent_token_read(r->engine->options.tokens, NULL, key, value, &token, err));
     return token_row(r, &token);
 }
 
@@ -156,7 +157,7 @@ enum kl_rc kl__sys_quota(struct kl__sys *r, struct kl_slice key, struct kl_slice
  * session that is not an administrator's sees only its own exports. */
 
 struct exports {
-    struct kl__sys *r;
+    struct kl__sys *output;
     struct kl_engine_node node; /* supplies this node's API address for download URLs */
 };
 
@@ -165,12 +166,12 @@ static enum kl_rc file_row(void *ctx, const struct kl__export_file *f) {
     struct exports *x = ctx;
     struct kl_buf message = {0};
     kl_buf_printf(&message, "Ready to download: %llu bytes, kept for %u days", (unsigned long long)f->bytes,
-        x->r->engine->o.export_days);
-    kl__sys_copy(x->r, KL_T_TEXT, kl_slice_str(f->job));
-    kl__sys_copy(x->r, KL_T_TEXT, f->user);
-    kl__sys_text(x->r, kl__job_status_name(KL__JOB_COMPLETED));
-    kl__sys_time(x->r, f->created_us);
-    kl__sys_buf(x->r, KL_T_TEXT, &message);
+        x->output->engine->options.export_days);
+    kl__sys_copy(x->output, KL_T_TEXT, kl_slice_str(f->job));
+    kl__sys_copy(x->output, KL_T_TEXT, f->user);
+    kl__sys_text(x->output, kl__job_status_name(KL__JOB_COMPLETED));
+    kl__sys_time(x->output, f->created_us);
+    kl__sys_buf(x->output, KL_T_TEXT, &message);
     kl_buf_deinit(&message);
     struct kl_buf url = {0};
     kl_buf_printf(&url, "%s/v1/exports/", x->node.api_addr);
@@ -179,9 +180,9 @@ static enum kl_rc file_row(void *ctx, const struct kl__export_file *f) {
         kl_percent_encode(&url, f->user, "");
     }
     kl_buf_printf(&url, "-%s", f->stamp);
-    kl__sys_buf(x->r, KL_T_TEXT, &url);
+    kl__sys_buf(x->output, KL_T_TEXT, &url);
     kl_buf_deinit(&url);
-    return kl__sys_rc(x->r);
+    return kl__sys_rc(x->output);
 }
 
 /* Appends the row for an export job that has not completed. The cause of a failure is omitted, because it is meant only
@@ -192,30 +193,30 @@ static enum kl_rc export_job_row(void *ctx, const struct kl__job_view *job) {
     if (strncmp(job->key, KL__EXPORT_KEY, prefix) != 0 || job->status == KL__JOB_COMPLETED) {
         return KL_OK;
     }
-    const struct kl_session *session = x->r->session;
+    const struct kl_session *session = x->output->session;
     if (!kl_role_is_admin(session->role) && !kl_slice_eq(session->user, kl_slice_str(job->key + prefix))) {
         return KL_OK;
     }
-    kl__sys_copy(x->r, KL_T_TEXT, kl_slice_str(job->id));
-    kl__sys_copy(x->r, KL_T_TEXT, kl_slice_str(job->key + prefix));
-    kl__sys_text(x->r, kl__job_status_name(job->status));
-    kl__sys_time(x->r, job->created_us);
+    kl__sys_copy(x->output, KL_T_TEXT, kl_slice_str(job->id));
+    kl__sys_copy(x->output, KL_T_TEXT, kl_slice_str(job->key + prefix));
+    kl__sys_text(x->output, kl__job_status_name(job->status));
+    kl__sys_time(x->output, job->created_us);
     if (job->status == KL__JOB_FAILED) {
-        kl__sys_text(x->r, "The export failed; request a new one");
+        kl__sys_text(x->output, "The export failed; request a new one");
     } else if (job->finished_us != 0) {
-        kl__sys_text(x->r, "The export was stopped");
+        kl__sys_text(x->output, "The export was stopped");
     } else {
-        kl__sys_text(x->r, "The export is not ready yet");
+        kl__sys_text(x->output, "The export is not ready yet");
     }
-    kl__sys_text(x->r, "");
-    return kl__sys_rc(x->r);
+    kl__sys_text(x->output, "");
+    return kl__sys_rc(x->output);
 }
 
 enum kl_rc kl__sys_exports(struct kl__sys *r) {
-    struct exports x = {.r = r};
+    struct exports x = {.output = r};
     struct kl_engine *e = r->engine;
-    if (e->o.server_info.node != NULL) {
-        e->o.server_info.node(e->o.server_info.ctx, &x.node);
+    if (e->options.server_info.node != NULL) {
+        e->options.server_info.node(e->options.server_info.ctx, &x.node);
     }
     if (kl_role_is_admin(r->session->role)) {
         KL_TRY(kl__exports_each_all(e, file_row, &x));
@@ -246,7 +247,7 @@ static enum kl_rc erasure_row(struct kl__sys *r, const struct kl__erasure *x) {
 
     struct kl_buf outstanding = {0};
     kl_buf_slice(&outstanding, x->outstanding);
-    if (r->engine->keyring != NULL && x->state != KL__ERASURE_DONE && x->keys_destroyed_us == 0) {
+    if (r->engine->modules->keyring != NULL && x->state != KL__ERASURE_DONE && x->keys_destroyed_us == 0) {
         kl_buf_puts(&outstanding, outstanding.len > 0 ? KL__ERASURE_SEPARATOR "keyring" : "keyring");
     }
     kl__sys_optional(r, KL_T_TEXT, kl_buf_view(&outstanding));

@@ -6,7 +6,7 @@
 #include "text/internal.h"
 
 struct search {
-    const struct kl_text_query *q;
+    const struct kl_text_query *query;
     kl_text_find_word *find;
     void *ctx;
     struct kl_arena *arena;
@@ -46,14 +46,14 @@ static enum kl_rc merge(const struct search *s, const struct kl_text_set *a, con
 /* Computes the documents that may match the query subtree at node `at`. Skips the right operand if the left one
  * determines the result. */
 static enum kl_rc find(const struct search *s, uint32_t at, struct found *ret) {
-    const struct kl_text__node *n = &s->q->nodes[at];
+    const struct kl_text__node *n = &s->query->nodes[at];
     struct found l = {0}, r = {0};
     *ret = (struct found){.any = n->op == KL_TEXT__NOT};
     if (n->op == KL_TEXT__NOT) {
         return KL_OK;
     }
     if (n->op == KL_TEXT__WORD) {
-        const struct kl_text__term *t = &s->q->terms[n->left];
+        const struct kl_text__term *t = &s->query->terms[n->left];
         return s->find(s->ctx, t->stem, (enum kl_text_part)t->part, s->arena, &ret->set, s->err);
     }
     KL_TRY(find(s, n->left, &l));

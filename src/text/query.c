@@ -17,7 +17,7 @@ static enum kl_rc query_too_long(struct kl_err *err) {
 /* ---- building ---- */
 
 static enum kl_rc add_node(struct kl_text__builder *b, struct kl_text__node node, uint32_t *ret) {
-    struct kl_text_query *q = b->q;
+    struct kl_text_query *q = b->query;
     if (q->n_nodes == KL_LEN(b->nodes)) {
         return query_too_long(b->err);
     }
@@ -28,7 +28,7 @@ static enum kl_rc add_node(struct kl_text__builder *b, struct kl_text__node node
 
 enum kl_rc kl_text__add_word(
     struct kl_text__builder *b, struct kl_slice stem, enum kl_text_part part, struct kl_text__part *ret) {
-    struct kl_text_query *q = b->q;
+    struct kl_text_query *q = b->query;
     uint32_t i = 0;
     while (i < q->n_terms && !(b->terms[i].part == part && kl_slice_eq(b->terms[i].stem, stem))) {
         i++;
@@ -117,7 +117,7 @@ static void chain_terms(struct kl_text_query *q) {
 
 /* Copies the nodes and terms from the builder into the query's arena, and builds the lookup tables. */
 static enum kl_rc finish_query(struct kl_text__builder *b, uint32_t root) {
-    struct kl_text_query *q = b->q;
+    struct kl_text_query *q = b->query;
     q->root = root;
     q->nodes = KL_ARENA_ARRAY(&q->arena, struct kl_text__node, q->n_nodes + 1);
     q->terms = KL_ARENA_ARRAY(&q->arena, struct kl_text__term, q->n_terms + 1);
@@ -142,7 +142,7 @@ static enum kl_rc create_query(
     struct kl_text__builder *b = kl_xcalloc(1, sizeof(*b));
     struct kl_text_query *q = kl_xcalloc(1, sizeof(*q));
     struct kl_text__part all = {.node = KL_TEXT__NONE};
-    *b = (struct kl_text__builder){.q = q, .err = err, .language = language, .syntax = syntax, .text = text};
+    *b = (struct kl_text__builder){.query = q, .err = err, .language = language, .syntax = syntax, .text = text};
     kl_arena_init(&q->arena, QUERY_BYTES);
     enum kl_rc rc = kl_text__parse(b, &all);
     if (rc == KL_OK) {
@@ -237,7 +237,7 @@ void kl_text_query_print(const struct kl_text_query *q, struct kl_buf *out) {
 #define CACHED_QUERIES 8
 
 struct cached_query {
-    struct kl_text_query *q;
+    struct kl_text_query *query;
     char *text;
     size_t len;
     int language, syntax;
@@ -251,7 +251,7 @@ struct query_cache {
 static pthread_key_t cache_key;
 
 static void drop(struct cached_query *k) {
-    kl_text_query_free(k->q);
+    kl_text_query_free(k->query);
     free(k->text);
     *k = (struct cached_query){0};
 }
@@ -282,9 +282,10 @@ static enum kl_rc get(int language, int syntax, struct kl_slice text, struct kl_
     struct query_cache *all = thread_cache();
     struct cached_query *oldest = &all->slots[0];
     for (struct cached_query *k = all->slots; k < all->slots + CACHED_QUERIES; k++) {
-        if (k->q && k->language == language && k->syntax == syntax && kl_slice_eq(kl_slice(k->text, k->len), text)) {
+        if (k->query && k->language == language && k->syntax == syntax &&
+            kl_slice_eq(kl_slice(k->text, k->len), text)) {
             k->used = ++all->clock;
-            *ret = k->q;
+            *ret = k->query;
             return KL_OK;
         }
         oldest = k->used < oldest->used ? k : oldest;
@@ -292,7 +293,7 @@ static enum kl_rc get(int language, int syntax, struct kl_slice text, struct kl_
     struct kl_text_query *q;
     KL_TRY(create_query(language, syntax, text, &q, err));
     drop(oldest);
-    *oldest = (struct cached_query){.q = q,
+    *oldest = (struct cached_query){.query = q,
         .text = kl_xmalloc(text.len + 1),
         .len = text.len,
         .language = language,

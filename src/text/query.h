@@ -13,7 +13,7 @@ struct kl_text__part {
     uint32_t before, after;
 };
 struct kl_text__builder {
-    struct kl_text_query *q;
+    struct kl_text_query *query;
     struct kl_err *err;
     int language, syntax;
     struct kl_slice text;

@@ -18,7 +18,7 @@ struct selected {
 
 struct reader {
     struct kl_topics *ts;
-    struct kl_topic__state *s;
+    struct kl_topic__state *state;
     struct kl_iter *it; /* iterator over the topic's messages */
     bool positioned;
     struct kl_table *table; /* reference to the schema of the last row, or NULL */
@@ -28,7 +28,7 @@ struct reader {
 
 static void reader_init(struct reader *r, struct kl_topics *ts, struct kl_topic__state *s) {
     struct kl_topic__key key;
-    *r = (struct reader){.ts = ts, .s = s};
+    *r = (struct reader){.ts = ts, .state = s};
     kl_topic__message_key(&key, s->id, 0, 0);
     r->it = kl_iter_new(ts->store, &(struct kl_iter_options){.cf = KL_CF_LOG, .prefix = kl_slice(key.data, 4)});
     kl_arena_init(&r->arena, 0);
@@ -47,7 +47,7 @@ static void reader_deinit(struct reader *r) {
 static enum kl_rc find_message(
     struct reader *r, uint32_t partition, uint64_t offset, struct kl_slice *ret, struct kl_err *err) {
     struct kl_topic__key key;
-    kl_topic__message_key(&key, r->s->id, partition, offset);
+    kl_topic__message_key(&key, r->state->id, partition, offset);
     struct kl_slice wanted = kl_slice(key.data, key.len);
     if (r->positioned && kl_iter_valid(r->it)) {
         kl_iter_next(r->it);
@@ -72,7 +72,7 @@ static enum kl_rc find_schema(struct reader *r, uint32_t id, uint32_t version, s
     kl_table_unref(r->table);
     r->table = NULL;
     pthread_mutex_lock(&r->ts->state_lock);
-    enum kl_rc rc = kl_topic__schema(r->ts, r->s, id, version, &r->table, err);
+    enum kl_rc rc = kl_topic__schema(r->ts, r->state, id, version, &r->table, err);
     pthread_mutex_unlock(&r->ts->state_lock);
     return rc;
 }
@@ -106,7 +106,7 @@ static void skip_unreadable(
 /* Returns a copy of the reason from the message's last nack, or NULL if there is none. */
 static const char *find_reason(struct reader *r, const struct kl_consume *c, const struct kl_message *m) {
     pthread_mutex_lock(&r->ts->state_lock);
-    const struct kl_progress *p = kl_topic__cached_group(r->s, m->partition, c->group);
+    const struct kl_progress *p = kl_topic__cached_group(r->state, m->partition, c->group);
     struct kl_slice reason = kl_slice_str(p != NULL ? kl_progress_reason(p, m->offset) : "");
     const char *copy = reason.len > 0 ? kl_arena_printf(&r->arena, "%.*s", KL_FMT(reason)) : NULL;
     pthread_mutex_unlock(&r->ts->state_lock);
@@ -313,7 +313,7 @@ struct span {
 };
 struct merge_scan {
     struct kl_topics *ts;
-    struct kl_topic__state *s;
+    struct kl_topic__state *state;
     struct span *spans;
     uint32_t first, n; /* first partition, and number of partitions */
     bool backward;
@@ -324,7 +324,7 @@ static enum kl_rc begin_spans(struct merge_scan *l, const struct kl_consume *c, 
     l->spans = kl_xcalloc(l->n, sizeof(*l->spans));
     pthread_mutex_lock(&l->ts->state_lock);
     for (uint32_t i = 0; i < l->n; i++) {
-        const struct kl_topic__log *log = &l->s->logs[l->first + i];
+        const struct kl_topic__log *log = &l->state->logs[l->first + i];
         l->spans[i] = (struct span){.from = kl_topic__starting_offset(c, log), .to = log->end};
     }
     pthread_mutex_unlock(&l->ts->state_lock);
@@ -340,7 +340,7 @@ static enum kl_rc read_ahead(struct merge_scan *l, uint32_t i, struct kl_err *er
     while (!s->read && s->from < s->to) {
         struct kl_topic__head head = {0};
         uint64_t offset = l->backward ? s->to - 1 : s->from;
-        enum kl_rc rc = kl_topic__read_head(l->ts, l->s->id, l->first + i, offset, &head, err);
+        enum kl_rc rc = kl_topic__read_head(l->ts, l->state->id, l->first + i, offset, &head, err);
         if (rc != KL_OK && rc != KL_E_NOT_FOUND && rc != KL_E_CORRUPT) {
             return rc;
         }
@@ -399,7 +399,7 @@ static enum kl_rc read_without_group(struct kl_topics *ts, struct kl_topic__stat
     kl_visit_message *visit, void *ctx, struct kl_err *err) {
     struct selected selected[KL_CONSUME_MAX];
     struct merge_scan l = {.ts = ts,
-        .s = s,
+        .state = s,
         .first = (uint32_t)KL_MAX(c->partition, 0),
         .n = c->partition >= 0 ? 1 : s->n_logs,
         .backward = c->start == KL_START_NEWEST};

@@ -5,6 +5,7 @@
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"
 #include "storage/shard/due.h"
+#include "storage/shard/pool.h"
 #include "txn/txn.h"
 
 /* Calls `visit` with the ID of each dropped table and index, whose rows or entries must be cleaned up. Views are
@@ -30,9 +31,9 @@ static void record_removed(void *batch, uint32_t id) { kl__cleanup_record(batch,
 
 void kl__catalog_record(struct kl__writer *w) {
     struct kl_engine *e = w->engine;
-    each_removed(w->cat, kl_catalog_draft(e->o.catalog), record_removed, kl__shard(e, KL_SHARD_META)->batch);
-    kl__due_on_catalog_change(e, w->cat, kl_catalog_draft(e->o.catalog));
-    kl__history_on_catalog_change(e, w->cat, kl_catalog_draft(e->o.catalog));
+    each_removed(w->cat, kl_catalog_draft(e->options.catalog), record_removed, kl__shard(e, KL_SHARD_META)->batch);
+    kl__due_on_catalog_change(e, w->cat, kl_catalog_draft(e->options.catalog));
+    kl__history_on_catalog_change(e, w->cat, kl_catalog_draft(e->options.catalog));
 }
 
 struct cleaning {
@@ -48,8 +49,8 @@ static void start_cleaning(void *ctx, uint32_t id) {
 void kl__catalog_publish(struct kl__writer *w, bool all, int64_t seq) {
     struct kl_engine *e = w->engine;
     struct cleaning c = {e, w->cat};
-    kl_catalog_publish(e->o.catalog);
-    struct kl_cat *after = kl_catalog_acquire(e->o.catalog);
+    kl_catalog_publish(e->options.catalog);
+    struct kl_cat *after = kl_catalog_acquire(e->options.catalog);
     kl__tables_changed(e, c.before, after, seq);
     each_removed(c.before, after, start_cleaning, &c);
     if (kl_cat_n_topics(after) < kl_cat_n_topics(c.before)) {

@@ -1,4 +1,6 @@
 /* Runs a writer command that changes one or more shards, which may belong to different writer threads. */
+#include "storage/shard/exclusive.h"
+#include "storage/shard/replicate.h"
 #include "storage/shard/standing_ops.h"
 #include "txn/txn.h"
 
@@ -31,14 +33,14 @@ static void publish(struct kl__cmd *cmd, struct kl__writer *w, bool committed) {
         kl__catalog_publish(w, true, KL_CONTAINER_OF(cmd, struct kl__txn_command, cmd)->defined_seq);
         return;
     }
-    kl_catalog_abort(w->engine->o.catalog);
+    kl_catalog_abort(w->engine->options.catalog);
     kl_publisher_refresh(w->publisher, w->cat);
     w->engine->standing_ops->refresh(w->engine, NULL);
 }
 
 /* Runs a command that changes the catalog, and arranges for the change to be published after the commit. */
 static enum kl_rc run_with_ddl(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
-    struct kl_catalog *catalog = w->engine->o.catalog;
+    struct kl_catalog *catalog = w->engine->options.catalog;
     KL_TRY(kl_catalog_begin(catalog, kl__shard(w->engine, KL_SHARD_META)->batch, err));
     c->defined_seq = kl_engine_cursor(w->engine, KL_TABLE_USER);
     enum kl_rc rc = c->run(c, w, err);

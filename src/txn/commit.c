@@ -14,6 +14,7 @@
 #include "storage/quota/quota.h"
 #include "storage/shard/channels.h"
 #include "storage/shard/due.h"
+#include "storage/shard/erased.h"
 #include "storage/shard/sequence.h"
 #include "storage/shard/standing_ops.h"
 #include "txn/internal.h"
@@ -40,9 +41,9 @@ static enum kl_rc validate_until_few(struct kl__workspace *ws, struct kl_err *er
     size_t n = FEW_ROWS;
     for (int i = 0; i < VALIDATION_ROUNDS && n >= FEW_ROWS; i++) {
         size_t watched;
-        struct kl_snapshot *snap = kl_snapshot_take(ws->e->o.store);
+        struct kl_snapshot *snap = kl_snapshot_take(ws->engine->options.store);
         enum kl_rc rc = kl__txn_validate(ws, snap, &n, err);
-        kl_snapshot_release(ws->e->o.store, snap);
+        kl_snapshot_release(ws->engine->options.store, snap);
         KL_TRY(rc);
         KL_TRY(kl__txn_validate_watched(ws, &watched, err));
         n += watched;
@@ -73,7 +74,8 @@ static size_t count_large(const struct kl__workspace *ws) {
 
 static enum kl_rc write_bulks(struct kl__workspace *ws, size_t n_ops, struct kl_err *err) {
     struct kl__writer *w = &ws->writer;
-    ws->ahead = kl_snowflake_propose(ws->e->o.ids, KL_MAX(w->n_seqs, 1), AHEAD_MS + (int64_t)n_ops / OPS_PER_MS);
+    ws->ahead =
+        kl_snowflake_propose(ws->engine->options.ids, KL_MAX(w->n_seqs, 1), AHEAD_MS + (int64_t)n_ops / OPS_PER_MS);
     ws->bulks = kl_xcalloc(w->n_own, sizeof(*ws->bulks));
     kl__keys_changing(w, true);
     for (size_t i = 0; i < w->n_own; i++) {
@@ -147,10 +149,10 @@ static enum kl_rc commit_partition(
     int64_t upto = 0;
     now.batch = s->batch;
     bool has_owners = p->table->type != KL_TABLE_SHARED || p->table->options.owner_column != 0;
-    if (has_owners && kl__is_erased_since(ws->e, p->user, ws->begun_ns)) {
+    if (has_owners && kl__is_erased_since(ws->engine, p->user, ws->begun_ns)) {
         return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(p->user));
     }
-    if (kl__may_have_segments(ws->e, p->table->id)) {
+    if (kl__may_have_segments(ws->engine, p->table->id)) {
         KL_TRY(kl__flush_watermark(s, &now, &upto, err));
     }
     if (upto > p->watermark) {
@@ -165,24 +167,25 @@ static void commit_counters(struct kl__workspace *ws, const struct kl_cat *cat) 
     for (size_t i = 0; i < ws->writer.counters.n; i++) {
         struct kl__counter *c = ws->writer.counters.all[i];
         uint16_t shard = kl__counter_shard(c);
-        kl__counter_store(ws->e, c, cat, kl__shard(ws->e, shard), kl__writer_shard(&ws->writer, shard)->batch);
+        kl__counter_store(
+            ws->engine, c, cat, kl__shard(ws->engine, shard), kl__writer_shard(&ws->writer, shard)->batch);
     }
 }
 
 /* Returns true if a live query, topic, standing query or table watch (shard/watch.c) needs to be notified of each
  * changed row. */
 static bool needs_row_changes(const struct kl__workspace *ws, const struct kl__writer *w) {
-    const struct kl_engine_listener *l = &ws->e->o.listener;
+    const struct kl_engine_listener *l = &ws->engine->options.listener;
     for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         bool each = l->wants_each != NULL ? l->wants_each(l->ctx, p->table->id, p->scope.shard, p->scope.user)
                                           : l->committed != NULL;
         if (p->written && (each || kl_publisher_wants(w->publisher, p->table->id) ||
-                              ws->e->standing_ops->wants(ws->e, p->table->id, p->scope.user))) {
+                              ws->engine->standing_ops->wants(ws->engine, p->table->id, p->scope.user))) {
             return true;
         }
     }
     /* DDL counts too, because the transaction may have created a topic that needs its changes. */
-    return ws->e->n_watches > 0 || kl__workspace_has_ddl(ws);
+    return ws->engine->watches.n > 0 || kl__workspace_has_ddl(ws);
 }
 
 static void add_partition_changes(const struct kl__workspace *ws, struct kl__writer *w) {
@@ -202,7 +205,7 @@ static void add_partition_changes(const struct kl__workspace *ws, struct kl__wri
 /* Fails if leadership has changed since the transaction began. Another leader may have reused the IDs of its new
  * tables, or reported the transaction to its client as lost. */
 static enum kl_rc check_leadership(const struct kl__workspace *ws, struct kl_err *err) {
-    if (ws->first_id != ws->e->first_id) {
+    if (ws->first_id != ws->engine->first_id) {
         return kl_fail(err, KL_E_CONFLICT,
             "could not serialize access: the cluster's leader changed during the transaction; retry the transaction");
     }
@@ -218,30 +221,30 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     KL_TRY(kl__txn_validate_watched(ws, &n, err));
     if (kl__workspace_has_ddl(ws)) {
         KL_TRY(kl__txn_validate_migration(ws, err));
-        KL_TRY(kl_catalog_merge(ws->e->o.catalog, ws->own, err));
+        KL_TRY(kl_catalog_merge(ws->engine->options.catalog, ws->own, err));
         KL_TRY(kl__all_users_check_catalog(w, err));
     }
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         if (p->written) {
-            KL_TRY(commit_partition(ws, p, kl__shard(ws->e, p->scope.shard), err));
+            KL_TRY(commit_partition(ws, p, kl__shard(ws->engine, p->scope.shard), err));
         }
     }
     for (size_t i = 0; i < kl_publisher_count(own->publisher); i++) {
         KL_TRY(kl__topic_add(w, kl_publisher_op(own->publisher, i), err));
     }
     KL_TRY(kl__notifications_commit(w, own, err));
-    const struct kl_cat *cat = kl__workspace_has_ddl(ws) ? kl_catalog_draft(ws->e->o.catalog) : w->cat;
+    const struct kl_cat *cat = kl__workspace_has_ddl(ws) ? kl_catalog_draft(ws->engine->options.catalog) : w->cat;
     KL_TRY(kl__quota_apply(w, &own->quota, cat, err));
     commit_counters(ws, cat);
     bool wanted = needs_row_changes(ws, w);
-    bool written = ws->bulks != NULL && kl_snowflake_claim(ws->e->o.ids, &ws->ahead);
+    bool written = ws->bulks != NULL && kl_snowflake_claim(ws->engine->options.ids, &ws->ahead);
     if (written) {
         ws->seqs = ws->ahead;
     } else if (own->n_seqs > 0) {
-        ws->seqs = kl_snowflake_block(ws->e->o.ids, own->n_seqs);
+        ws->seqs = kl_snowflake_block(ws->engine->options.ids, own->n_seqs);
     }
     for (size_t i = 0; i < own->n_own; i++) {
-        struct kl__shard *s = kl__shard(ws->e, own->own[i].id);
+        struct kl__shard *s = kl__shard(ws->engine, own->own[i].id);
         if (written && ws->bulks[i] != NULL) {
             kl_batch_append_bulk(s->batch, ws->bulks[i]);
             /* Skip shards without changes, because they may belong to another writer thread. */
@@ -254,7 +257,7 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     }
     for (const struct kl__txn_partition *p = ws->partitions; written && p != NULL; p = p->next) {
         if (p->written) {
-            kl__due_put_partition(ws->e, &p->scope, p->table);
+            kl__due_put_partition(ws->engine, &p->scope, p->table);
         }
     }
     ws->change = own->journal != NULL ? kl__journal_put_records(own, &ws->seqs) : 0;

@@ -4,10 +4,11 @@
  * The definitions are kept in a fork of the catalog (catalog/fork.c), and their records in the workspace's batch for
  * the metadata shard. Savepoints and errors therefore roll them back with all other changes, and definitions and rows
  * are committed atomically. */
+#include "storage/shard/ranges.h"
 #include "txn/internal.h"
 
 struct kl_catalog *kl__workspace_catalog(const struct kl__workspace *ws) {
-    return ws->own != NULL ? ws->own : ws->e->o.catalog;
+    return ws->own != NULL ? ws->own : ws->engine->options.catalog;
 }
 
 bool kl__workspace_has_ddl(const struct kl__workspace *ws) {
@@ -65,7 +66,7 @@ enum kl_rc kl__workspace_begin_ddl(
     struct kl__workspace *ws, struct kl_catalog **ret, struct kl_batch **ret_batch, struct kl_err *err) {
     struct kl__shard *meta = kl__txn_open_shard(ws, KL_SHARD_META);
     if (ws->own == NULL) {
-        ws->own = kl_catalog_fork(ws->e->o.catalog);
+        ws->own = kl_catalog_fork(ws->engine->options.catalog);
         reload_catalog(ws);
     }
     *ret = ws->own;
@@ -156,7 +157,7 @@ enum kl_rc kl__workspace_each_partition(
             KL_TRY(visit(ctx, &p->scope, err));
         }
     }
-    return kl__each_partition(ws->e, table, visit_unopened, &unopened_visit, err);
+    return kl__each_partition(ws->engine, table, visit_unopened, &unopened_visit, err);
 }
 
 void kl__workspace_set_source(const struct kl__workspace *ws, struct kl__partition_at *at) {

@@ -6,6 +6,7 @@
  *   deleted a parent or changed its unique value      if this transaction has written a child of that parent
  *
  * Other changes to a parent are not conflicts, so children can be added while their parent is being updated. */
+#include "storage/shard/watch.h"
 #include "txn/internal.h"
 
 #define UNIQUE_ON_WRITER 2000 /* maximum number of unique index entries that the final validation may read again */
@@ -114,7 +115,7 @@ enum kl_rc kl__txn_validate_unique_parents(
     for (size_t it = 0; p->unique_in_doubt && (e = kl_map_next(&p->needed_unique, &it)) != NULL;) {
         entry.key.len = (uint16_t)e->key_len;
         memcpy(entry.key.data, e->key, e->key_len);
-        enum kl_rc rc = kl__parent_find(now->engine->o.store, now->batch, now->snap, &entry, err);
+        enum kl_rc rc = kl__parent_find(now->engine->options.store, now->batch, now->snap, &entry, err);
         if (rc != KL_OK) {
             return rc == KL_E_NOT_FOUND ? KL_E_CONFLICT : rc;
         }
@@ -155,7 +156,7 @@ bool kl__txn_has_parents(const struct kl__workspace *ws, struct kl_table *t, con
         rc = rc == KL_OK ? kl__parent_entry_of_row(&r, scope, row, arena, &entry) : rc;
         if (rc == KL_OK) {
             bool is_own = own != NULL && kl_batch_has(own, entry.cf, kl_key_view(&entry.key));
-            rc = kl__parent_find(ws->e->o.store, is_own ? own : NULL, NULL, &entry, NULL);
+            rc = kl__parent_find(ws->engine->options.store, is_own ? own : NULL, NULL, &entry, NULL);
         }
         if (rc != KL_OK && rc != KL_E_END) {
             return false;

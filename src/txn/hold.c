@@ -1,13 +1,14 @@
 /* Holds, which close partitions to the commits of other transactions so that a transaction that conflicts repeatedly
  * can finish. All partitions of a hold are closed and reopened together, between two batches of their writer. If they
  * belong to several writers, all writers are paused for that step. */
+#include "storage/shard/exclusive.h"
 #include "txn/internal.h"
 
 #include <stdlib.h>
 
 struct kl__txn_hold {
     struct kl_shard_call call;
-    struct kl_engine *e;
+    struct kl_engine *engine;
     void (*held)(void *ctx);
     void *ctx;
     bool several_writers; /* true if the partitions belong to more than one writer */
@@ -16,7 +17,7 @@ struct kl__txn_hold {
 };
 
 static unsigned owner_of(const struct kl__txn_hold *h, const struct kl__closed *c) {
-    return kl_engine_writer_of(h->e, c->scope.shard);
+    return kl_engine_writer_of(h->engine, c->scope.shard);
 }
 
 struct kl__txn_hold *kl__workspace_hold(struct kl__workspace *ws, enum kl_role role) {
@@ -25,7 +26,7 @@ struct kl__txn_hold *kl__workspace_hold(struct kl__workspace *ws, enum kl_role r
         n++;
     }
     struct kl__txn_hold *h = kl_xcalloc(1, sizeof(*h) + n * sizeof(*h->list));
-    h->e = ws->e;
+    h->engine = ws->engine;
     for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         if (kl_auth_may_write(role, p->table, NULL) != KL_OK) {
             continue;
@@ -47,7 +48,7 @@ struct kl__txn_hold *kl__workspace_hold(struct kl__workspace *ws, enum kl_role r
 static bool begin_exclusive(struct kl__txn_hold *h, struct kl__writer *w) {
     if (h->several_writers && w->index != 0) {
         h->call.shard = KL_SHARD_META;
-        kl_engine_call_always(h->e, &h->call);
+        kl_engine_call_always(h->engine, &h->call);
         return false;
     }
     if (h->several_writers) {
@@ -72,13 +73,13 @@ static void run_begin(struct kl_shard_call *call) {
     }
     const struct kl__closed *taken = NULL;
     for (size_t i = 0; taken == NULL && i < h->n; i++) {
-        taken = kl__scope_is_closed(h->e, &h->list[i].scope, h->list[i].table) ? &h->list[i] : NULL;
+        taken = kl__scope_is_closed(h->engine, &h->list[i].scope, h->list[i].table) ? &h->list[i] : NULL;
     }
     if (taken != NULL) {
-        kl__wait_for_opening(&h->e->writers[owner_of(h, taken)], &call->task);
+        kl__wait_for_opening(&h->engine->writers[owner_of(h, taken)], &call->task);
     }
     for (size_t i = 0; taken == NULL && i < h->n; i++) {
-        kl__partition_close(&h->e->writers[owner_of(h, &h->list[i])], &h->list[i]);
+        kl__partition_close(&h->engine->writers[owner_of(h, &h->list[i])], &h->list[i]);
     }
     end_exclusive(h, w);
     if (taken == NULL) {
@@ -89,7 +90,7 @@ static void run_begin(struct kl_shard_call *call) {
 static void post(struct kl__txn_hold *h, void (*run)(struct kl_shard_call *call)) {
     uint16_t shard = h->several_writers || h->n == 0 ? KL_SHARD_META : h->list[0].scope.shard;
     h->call = (struct kl_shard_call){.shard = shard, .run = run};
-    kl_engine_call_always(h->e, &h->call);
+    kl_engine_call_always(h->engine, &h->call);
 }
 
 void kl__txn_hold_begin(struct kl__txn_hold *h, void (*held)(void *ctx), void *ctx) {
@@ -105,7 +106,7 @@ static void run_end(struct kl_shard_call *call) {
         return;
     }
     for (size_t i = 0; i < h->n; i++) {
-        kl__partition_open(&h->e->writers[owner_of(h, &h->list[i])], &h->list[i]);
+        kl__partition_open(&h->engine->writers[owner_of(h, &h->list[i])], &h->list[i]);
     }
     end_exclusive(h, w);
     for (size_t i = 0; i < h->n; i++) {

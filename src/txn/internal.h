@@ -4,6 +4,7 @@
 
 #include "storage/archive/archive.h"
 #include "storage/scan/tiers.h"
+#include "storage/shard/watch.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/txn.h"
 
@@ -52,7 +53,7 @@ struct kl__locked_row {
 };
 
 struct kl__workspace {
-    struct kl_engine *e;
+    struct kl_engine *engine;
     int64_t begun_ns;
     struct kl_snapshot *snap; /* current snapshot; NULL between kl__workspace_pause and the next kl__workspace_begin */
     int64_t snap_ns;          /* monotonic time at which `snap` was taken */

@@ -35,15 +35,15 @@ bool kl__workspace_is_outdated(struct kl__workspace *ws, struct kl__locker *lock
     struct kl_err ignored = {0}; /* the next validation reports errors other than a conflict */
     size_t n;
     for (uint16_t shard; kl__locks_next_unsettled(locker, &shard); has_new_locks = true) {
-        await_pending_batch(ws->e, shard);
+        await_pending_batch(ws->engine, shard);
     }
     if (!has_new_locks) {
         return false;
     }
-    struct kl_snapshot *snap = kl_snapshot_take(ws->e->o.store);
+    struct kl_snapshot *snap = kl_snapshot_take(ws->engine->options.store);
     kl__txn_note_replaced(ws);
     enum kl_rc rc = kl__txn_validate(ws, snap, &n, &ignored);
-    kl_snapshot_release(ws->e->o.store, snap);
+    kl_snapshot_release(ws->engine->options.store, snap);
     return rc == KL_E_CONFLICT;
 }
 

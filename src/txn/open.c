@@ -1,5 +1,6 @@
 /* The list of open transactions, with their limits and savepoints. See open.h. */
 #include "txn/open.h"
+#include "txn/state.h"
 
 #include <stdlib.h>
 
@@ -44,7 +45,7 @@ void kl__open_drop_changes(struct kl__open_txn *t) {
 }
 
 static void free_txn(struct kl__open_txn *t) {
-    kl__running_leave(t->e->txns, &t->entry.running);
+    kl__running_leave(t->engine->activity.txns, &t->entry.running);
     kl__open_drop_changes(t);
     free(t->uses.list);
     free(t->actor);
@@ -113,7 +114,7 @@ static bool is_at_limit(const struct kl_engine *e, const struct kl__open_txn *fi
     for (const struct kl__open_txn *t = first; t != NULL; t = t->next) {
         n += !t->of_connection;
     }
-    return n >= e->o.max_open_transactions;
+    return n >= e->options.max_open_transactions;
 }
 
 /* ---- begin, acquire, detach and end ---- */
@@ -136,10 +137,10 @@ enum kl_rc kl__open_begin(
     struct kl_engine *e, const struct kl_session *session, struct kl__open_txn **ret, struct kl_err *err) {
     struct kl_slice actor = session->actor;
     bool of_connection = session->connection != NULL;
-    struct kl__open_list *l = e->open_txns;
+    struct kl__open_list *l = e->txn->open;
     struct kl__open_txn *t = kl_xcalloc(1, sizeof(*t)), *old = NULL;
     uint8_t uuid[16];
-    t->e = e;
+    t->engine = e;
     t->in_use = true;
     t->of_connection = of_connection;
     t->started_us = kl_clock_wall_us();
@@ -147,10 +148,10 @@ enum kl_rc kl__open_begin(
         (struct kl__locker){.locks = e->locks, .is_open = true, .is_limited = session->actor_role <= KL_ROLE_USER};
     t->actor = kl_xcalloc(1, actor.len + 1);
     memcpy(t->actor, actor.ptr, actor.len);
-    kl_uuid_v7(e->o.ids, uuid);
+    kl_uuid_v7(e->options.ids, uuid);
     memcpy(uuid + MARK_AT, &(uint32_t){mark_of(e)}, sizeof(uint32_t));
     kl_uuid_format(uuid, t->id);
-    kl_charge_begin(&t->charge, e->long_writes, kl_slice_str(t->actor));
+    kl_charge_begin(&t->charge, e->txn->long_writes, kl_slice_str(t->actor));
     t->ws = kl__workspace_new(e, &t->charge);
     t->entry.id = t->id;
     t->entry.owner = kl_slice_str(t->actor);
@@ -172,18 +173,18 @@ enum kl_rc kl__open_begin(
     if (!is_allowed) {
         free_txn(t);
         kl_fail(err, KL_E_RATE_LIMIT, "user \"%.*s\" has too many open transactions (at most %u)", KL_FMT(actor),
-            e->o.max_open_transactions);
+            e->options.max_open_transactions);
         kl_err_hint(err, "Commit or roll back one of them, or increase execution.max_open_transactions.");
         return KL_E_RATE_LIMIT;
     }
-    kl__running_enter(e->txns, &t->entry.running);
+    kl__running_enter(e->activity.txns, &t->entry.running);
     *ret = t;
     return KL_OK;
 }
 
 enum kl_rc kl__open_acquire(
     struct kl_engine *e, struct kl_slice id, struct kl_slice actor, struct kl__open_txn **ret, struct kl_err *err) {
-    struct kl__open_list *l = e->open_txns;
+    struct kl__open_list *l = e->txn->open;
     enum kl_rc rc = KL_OK;
     pthread_mutex_lock(&l->lock);
     struct kl__open_txn *t = kl_map_get(&l->users, actor);
@@ -209,7 +210,7 @@ enum kl_rc kl__open_acquire(
 }
 
 void kl__open_end(struct kl__open_txn *t) {
-    struct kl__open_list *l = t->e->open_txns;
+    struct kl__open_list *l = t->engine->txn->open;
     pthread_mutex_lock(&l->lock);
     unlink_matching(l, kl_slice_str(t->actor), is_same, t);
     pthread_mutex_unlock(&l->lock);
@@ -217,7 +218,7 @@ void kl__open_end(struct kl__open_txn *t) {
 }
 
 void kl__open_detach(struct kl__open_txn *t) {
-    struct kl__open_list *l = t->e->open_txns;
+    struct kl__open_list *l = t->engine->txn->open;
     kl__open_expire_snapshot(t);
     pthread_mutex_lock(&l->lock);
     bool must_end = t->must_end;
@@ -232,16 +233,17 @@ void kl__open_detach(struct kl__open_txn *t) {
 /* ---- operations on an acquired transaction ---- */
 
 void kl__open_time_snapshot(struct kl__open_txn *t) {
-    int64_t ms = t->e->o.snapshot_max_age_ms;
+    int64_t ms = t->engine->options.snapshot_max_age_ms;
     t->snapshot_until_ns = kl_clock_mono_ns() + (t->locker.is_limited ? KL_MIN(ms, USER_SNAPSHOT_MS) : ms) * 1000000;
-    t->snapshot_recalls = kl_store_snapshot_recalls(t->e->o.store);
+    t->snapshot_recalls = kl_store_snapshot_recalls(t->engine->options.store);
 }
 
 void kl__open_expire_snapshot(struct kl__open_txn *t) {
     if (t->ws == NULL || kl__workspace_snapshot(t->ws) == NULL) {
         return;
     }
-    if (kl_clock_mono_ns() > t->snapshot_until_ns || t->snapshot_recalls != kl_store_snapshot_recalls(t->e->o.store)) {
+    if (kl_clock_mono_ns() > t->snapshot_until_ns ||
+        t->snapshot_recalls != kl_store_snapshot_recalls(t->engine->options.store)) {
         kl__workspace_pause(t->ws);
         t->has_lost_snapshot = true;
     }
@@ -349,7 +351,7 @@ enum kl_rc kl__open_release_savepoint(struct kl__open_txn *t, struct kl_slice na
 /* Ends the transactions of all users for which `ends` returns true. They are freed after the lock is released, because
  * that can be slow. */
 static void end_all(struct kl_engine *e, bool (*ends)(struct kl__open_txn *t, const void *arg), const void *arg) {
-    struct kl__open_list *l = e->open_txns;
+    struct kl__open_list *l = e->txn->open;
     struct kl__open_txn *out = NULL;
     struct kl_map_entry *user;
     pthread_mutex_lock(&l->lock);
@@ -414,7 +416,7 @@ static bool is_forgotten(struct kl__open_txn *t, const void *arg) {
         return !t->in_use && idle_ns > TIMED_OUT_NS;
     }
     kl__open_expire_snapshot(t);
-    if (idle_ns > t->e->o.transaction_idle_ms * 1000000 || kl_charge_is_evicted(&t->charge)) {
+    if (idle_ns > t->engine->options.transaction_idle_ms * 1000000 || kl_charge_is_evicted(&t->charge)) {
         t->state = KL__OPEN_TIMED_OUT;
         t->in_use = true; /* the sweep owns the transaction until it has discarded the changes */
         t->timed_out = *s->idle;
@@ -428,7 +430,7 @@ void kl__open_sweep(struct kl_engine *e) {
     end_all(e, is_forgotten, &(struct sweep){kl_clock_mono_ns(), &idle});
     for (struct kl__open_txn *t = idle, *next; t != NULL; t = next) {
         next = t->timed_out;
-        kl__running_leave(e->txns, &t->entry.running);
+        kl__running_leave(e->activity.txns, &t->entry.running);
         kl__open_drop_changes(t);
         kl__open_detach(t);
     }

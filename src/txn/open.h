@@ -49,7 +49,7 @@ struct kl__open_txn {
     /* true if the user was dropped or leadership was lost; the transaction ends when the current request is done with
      * it */
     bool must_end;
-    struct kl_engine *e;
+    struct kl_engine *engine;
     char *actor; /* user who began the transaction */
     char id[40];
     /* set by the request that uses the transaction, or by kl__open_sweep; may be read by any thread that looks the

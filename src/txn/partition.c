@@ -9,14 +9,14 @@
 
 struct kl__partition kl__txn_partition(
     const struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl_snapshot *snap) {
-    return (struct kl__partition){.engine = ws->e, .table = p->table, .scope = p->scope, .snap = snap};
+    return (struct kl__partition){.engine = ws->engine, .table = p->table, .scope = p->scope, .snap = snap};
 }
 
 enum kl_rc kl__txn_sync_partition(
     const struct kl__workspace *ws, struct kl__txn_partition *p, struct kl_snapshot *snap, struct kl_err *err) {
     const struct kl__partition partition = kl__txn_partition(ws, p, snap);
-    p->horizon = kl__gc_horizon(ws->e, p->table->id);
-    if (kl__may_have_segments(ws->e, p->table->id)) {
+    p->horizon = kl__gc_horizon(ws->engine, p->table->id);
+    if (kl__may_have_segments(ws->engine, p->table->id)) {
         KL_TRY(kl__watermark(&partition, &p->watermark, err));
     }
     return kl__newest_seq(&partition, &p->seen, err);
@@ -52,7 +52,7 @@ struct kl__shard *kl__txn_open_shard(struct kl__workspace *ws, uint16_t id) {
     }
     struct kl__shard *s = &ws->shards[ws->writer.n_own++];
     s->id = id;
-    s->batch = kl_batch_new(ws->e->o.store);
+    s->batch = kl_batch_new(ws->engine->options.store);
     kl_batch_set_snapshot(s->batch, ws->snap);
     return s;
 }
@@ -74,8 +74,10 @@ enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, stru
         return kl_fail(err, KL_E_TOO_LARGE,
             "the transaction exceeds its memory limit, because it accesses the rows of too many tables or users");
     }
-    *p = (struct kl__txn_partition){
-        .next = ws->partitions, .table = now, .user = owner, .scope = kl_table_scope(now, owner, ws->e->user_shards)};
+    *p = (struct kl__txn_partition){.next = ws->partitions,
+        .table = now,
+        .user = owner,
+        .scope = kl_table_scope(now, owner, ws->engine->user_shards)};
     KL_TRY(kl__txn_sync_partition(ws, p, ws->snap, err));
     if (kl_clock_mono_ns() - ws->snap_ns > OLD_SNAPSHOT_NS) {
         p->horizon = 0; /* makes validation check whether tombstones newer than the snapshot have been removed */
@@ -115,7 +117,7 @@ bool kl__txn_has_written(struct kl__writer *w, const struct kl_table *t, struct 
     for (size_t i = ws->n_left; !written && i < w->n_changes; i++) {
         written = w->changes[i].table->id == t->id;
     }
-    uint16_t shard = kl_table_scope(t, user, ws->e->user_shards).shard;
+    uint16_t shard = kl_table_scope(t, user, ws->engine->user_shards).shard;
     return written && kl_batch_count(kl__writer_shard(w, shard)->batch) > 0;
 }
 
@@ -139,7 +141,7 @@ enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_tab
     }
     KL_TRY(rc);
     kl_key_pk(&key, &p->scope, t->id, kl_buf_view(&w->pk));
-    rc = kl_store_get(ws->e->o.store, ws->snap, KL_CF_PK, kl_key_view(&key), &partition, err);
+    rc = kl_store_get(ws->engine->options.store, ws->snap, KL_CF_PK, kl_key_view(&key), &partition, err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }

@@ -1,4 +1,5 @@
 /* Implements topic_ops.h. */
+#include "storage/shard/replicate.h"
 #include "txn/topic_ops.h"
 
 /* Adds the operation for each partition, skipping those in which the group has no position. Returns KL_E_NOT_FOUND if

@@ -1,4 +1,5 @@
 /* The workspace of a transaction, which holds its snapshot, private batches and read set. See txn.h. */
+#include "storage/shard/exclusive.h"
 #include "storage/shard/sequence.h"
 #include "txn/internal.h"
 
@@ -23,7 +24,7 @@ static enum kl_rc add_policy_read(
 
 struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *charge) {
     struct kl__workspace *ws = kl_xcalloc(1, sizeof(*ws));
-    ws->e = e;
+    ws->engine = e;
     ws->first_id = e->first_id;
     ws->begun_ns = kl_clock_mono_ns();
     ws->writer.engine = e;
@@ -76,7 +77,7 @@ void kl__workspace_free(struct kl__workspace *ws) {
     if (kl__workspace_is_large(ws)) { /* Freeing hundreds of megabytes would block the event loop for too long. */
         ws->writer.drain.charge = ws->writer.scratch.charge = NULL;
         ws->freeing.run = run_free;
-        if (kl_engine_pool_post(ws->e, &ws->freeing) == KL_OK) {
+        if (kl_engine_pool_post(ws->engine, &ws->freeing) == KL_OK) {
             return;
         }
     }
@@ -109,7 +110,7 @@ static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, st
             KL_TRY(kl__txn_sync_partition(ws, p, snap, err));
             continue;
         }
-        if (kl__may_have_segments(ws->e, p->table->id)) {
+        if (kl__may_have_segments(ws->engine, p->table->id)) {
             KL_TRY(kl__watermark(&partition, &now, err));
         }
         if (now > before) {
@@ -129,12 +130,12 @@ static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, st
 enum kl_rc kl__workspace_begin(struct kl__workspace *ws, struct kl_err *err) {
     KL_ASSERT(ws->snap == NULL);
     bool first = ws->cat == NULL;
-    uint64_t version = kl_catalog_version(ws->e->o.catalog);
-    struct kl_snapshot *snap = kl_snapshot_take(ws->e->o.store);
+    uint64_t version = kl_catalog_version(ws->engine->options.catalog);
+    struct kl_snapshot *snap = kl_snapshot_take(ws->engine->options.store);
     enum kl_rc rc = first ? KL_OK : move_to(ws, snap, err);
     rc = rc == KL_OK ? kl__txn_refresh_catalog(ws, err) : rc;
     if (rc != KL_OK) {
-        kl_snapshot_release(ws->e->o.store, snap);
+        kl_snapshot_release(ws->engine->options.store, snap);
         return rc;
     }
     ws->snap = snap;
@@ -145,7 +146,7 @@ enum kl_rc kl__workspace_begin(struct kl__workspace *ws, struct kl_err *err) {
 }
 
 void kl__workspace_pause(struct kl__workspace *ws) {
-    kl_snapshot_release(ws->e->o.store, ws->snap);
+    kl_snapshot_release(ws->engine->options.store, ws->snap);
     ws->snap = NULL;
 }
 
@@ -287,7 +288,7 @@ bool kl__workspace_shard(const struct kl__workspace *ws, size_t i, uint16_t *ret
 
 bool kl__workspace_is_closed(const struct kl__workspace *ws, uint16_t *ret_shard) {
     const struct kl__txn_partition *p = ws->partitions;
-    while (p != NULL && !(p->written && kl__scope_is_closed(ws->e, &p->scope, p->table->id))) {
+    while (p != NULL && !(p->written && kl__scope_is_closed(ws->engine, &p->scope, p->table->id))) {
         p = p->next;
     }
     *ret_shard = p != NULL ? p->scope.shard : 0;

@@ -32,7 +32,8 @@
 
 struct kl__workspace;
 /* Creates a workspace, which holds a transaction's snapshot, uncommitted changes and read set. It starts empty and
- * without a snapshot. Its memory is accounted to `charge`, which the caller begins on the budget e->long_writes. */
+ * without a snapshot. Its memory is accounted to `charge`, which the caller begins on the budget
+ * e->txn->long_writes. */
 struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *charge);
 /* Frees a transaction's workspace. Accepts NULL. Afterwards, the caller must end the memory charge that it passed to
  * kl__workspace_new. */

@@ -194,7 +194,7 @@ static enum kl_rc detect_change(
     const struct kl__partition now = kl__txn_partition(l->ws, p, snap);
     int64_t newest;
     KL_TRY(kl__newest_seq(&now, &newest, err));
-    l->changed = newest != p->seen || kl__gc_horizon(l->ws->e, p->table->id) != p->horizon;
+    l->changed = newest != p->seen || kl__gc_horizon(l->ws->engine, p->table->id) != p->horizon;
     return KL_OK;
 }
 
@@ -202,7 +202,7 @@ static enum kl_rc detect_change(
 static enum kl_rc validate_watermarks(struct validation *l, const struct kl__txn_partition *p,
     const struct kl__partition *now, int64_t horizon, struct kl_err *err) {
     int64_t watermark = 0, recent = kl_snowflake_floor(l->ws->validated_ms - CLOCK_MS);
-    if (kl__may_have_segments(l->ws->e, p->table->id)) {
+    if (kl__may_have_segments(l->ws->engine, p->table->id)) {
         KL_TRY(kl__watermark(now, &watermark, err));
     }
     bool swept = horizon != p->horizon && horizon > recent;
@@ -231,9 +231,9 @@ static enum kl_rc validate_rows(
 static enum kl_rc validate_partition(
     struct validation *l, struct kl__txn_partition *p, struct kl_snapshot *snap, struct kl_err *err) {
     struct kl__partition now = kl__txn_partition(l->ws, p, snap);
-    now.batch = snap == NULL ? kl__shard(l->ws->e, p->scope.shard)->batch : NULL;
+    now.batch = snap == NULL ? kl__shard(l->ws->engine, p->scope.shard)->batch : NULL;
     l->own = kl__writer_shard(&l->ws->writer, p->scope.shard)->batch;
-    int64_t horizon = kl__gc_horizon(l->ws->e, p->table->id);
+    int64_t horizon = kl__gc_horizon(l->ws->engine, p->table->id);
     KL_TRY(validate_rows(l, p, &now, err));
     KL_TRY(kl__txn_validate_unique_parents(p, &now, err));
     KL_TRY(validate_watermarks(l, p, &now, horizon, err));
@@ -257,14 +257,14 @@ static bool is_late_entry(const struct validation *l, const struct kl__key_read 
 /* Reads each key in the read set again, and returns KL_E_CONFLICT if its value has changed. Primary keys are skipped if
  * no partition has changed. */
 static enum kl_rc validate_keys(struct validation *l, struct kl_snapshot *snap, struct kl_err *err) {
-    struct kl_engine *e = l->ws->e;
+    struct kl_engine *e = l->ws->engine;
     for (const struct kl__key_read *k = l->ws->writer.read_set; k != NULL; k = k->next) {
         struct kl_pinned stored = {0};
         if (k->cf == KL_CF_PK && !l->changed) {
             continue;
         }
         enum kl_rc rc = snap == NULL ? kl_batch_get(kl__shard(e, k->shard)->batch, k->cf, k->key, &l->tmp, err)
-                                     : kl_store_get(e->o.store, snap, k->cf, k->key, &stored, err);
+                                     : kl_store_get(e->options.store, snap, k->cf, k->key, &stored, err);
         if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
             return rc;
         }
@@ -299,7 +299,7 @@ static bool keeps_names(const struct kl_table *before, const struct kl_table *af
 
 /* Returns true if the partition, whose newest _seq is `newest`, may have been written since its first use. */
 static bool changed_since_first_use(const struct kl__workspace *ws, const struct kl__txn_partition *p, int64_t newest) {
-    int64_t horizon = kl__gc_horizon(ws->e, p->table->id);
+    int64_t horizon = kl__gc_horizon(ws->engine, p->table->id);
     bool swept = horizon != p->first_horizon && horizon > kl_snowflake_floor(p->first_ms - CLOCK_MS);
     return newest > p->first_seen || swept;
 }
@@ -361,7 +361,7 @@ enum kl_rc kl__txn_validate_migration(const struct kl__workspace *ws, struct kl_
         }
 
         struct kl__partition now = kl__txn_partition(ws, p, NULL);
-        now.batch = kl__shard(ws->e, p->scope.shard)->batch;
+        now.batch = kl__shard(ws->engine, p->scope.shard)->batch;
         int64_t newest;
         KL_TRY(kl__newest_seq(&now, &newest, err));
         if (changed_since_first_use(ws, p, newest)) {
@@ -409,7 +409,7 @@ enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, 
     struct validation l = {.ws = ws, .changed = snap == NULL || has_few_keys(ws)};
     int64_t now_ms = kl_clock_wall_ms();
     /* The catalog must be acquired after the snapshot. */
-    struct kl_cat *cat = snap != NULL ? kl_catalog_acquire(ws->e->o.catalog) : NULL;
+    struct kl_cat *cat = snap != NULL ? kl_catalog_acquire(ws->engine->options.catalog) : NULL;
     enum kl_rc rc = check_tables(ws, snap != NULL ? cat : kl__writer_current()->cat);
     kl_cat_release(cat);
     kl_arena_init(&l.scratch, SCRATCH_BYTES);

@@ -4,6 +4,7 @@
  * commit, so the commit knows every row written since. Each must satisfy the new definition, including its types and
  * its NOT NULL, CHECK and foreign key constraints. A row that does not is a conflict: the transaction restarts, and its
  * DDL statement then reports the violation. */
+#include "storage/shard/watch.h"
 #include "txn/internal.h"
 
 #include <stdlib.h>
@@ -45,11 +46,11 @@ enum kl_rc kl__workspace_watch(struct kl__workspace *ws, uint32_t table, bool no
         }
     }
     struct watch_request b = {.call = {.shard = KL_SHARD_META, .run = run_begin},
-        .engine = ws->e,
+        .engine = ws->engine,
         .watch = kl_xcalloc(1, sizeof(*b.watch)),
         .table = table};
     kl__wait_init(&b.wait);
-    enum kl_rc rc = kl_engine_call(ws->e, &b.call);
+    enum kl_rc rc = kl_engine_call(ws->engine, &b.call);
     if (rc == KL_OK) {
         kl__wait_for(&b.wait);
         b.watch->none = none;
@@ -66,7 +67,7 @@ enum kl_rc kl__workspace_watch(struct kl__workspace *ws, uint32_t table, bool no
 void kl__txn_end_watches(struct kl__workspace *ws) {
     for (struct kl__txn_watch *x = ws->watches, *next; x != NULL; x = next) {
         next = x->next;
-        kl__watch_end(ws->e, &x->watch);
+        kl__watch_end(ws->engine, &x->watch);
         free(x);
     }
 }
@@ -101,7 +102,7 @@ static bool row_is_valid(struct row_check *f, struct kl_slice bytes, int64_t seq
         good = kl_table_get(t, &view, (unsigned)i, &f->arena, &vals[i]) == KL_OK &&
                (t->cols[i].nullable || !vals[i].null) && kl_declared_fit(&t->cols[i].declared, &vals[i], NULL) == KL_OK;
     }
-    const struct kl_scope scope = kl_table_scope(t, f->session.user, f->ws->e->user_shards);
+    const struct kl_scope scope = kl_table_scope(t, f->session.user, f->ws->engine->user_shards);
     if (!good || !kl__txn_has_parents(f->ws, f->table, &scope, &view, &f->arena)) {
         return false;
     }
@@ -142,7 +143,7 @@ static enum kl_rc validate_table(struct kl__workspace *ws, struct kl__txn_watch 
     struct row_check f = {.ws = ws,
         .table = kl_cat_table_by_id(ws->cat, x->watch.table),
         .steps = kl_steps_with_deadline((struct kl_deadline){0})};
-    struct kl__watched w = kl__watch_take(ws->e, &x->watch);
+    struct kl__watched w = kl__watch_take(ws->engine, &x->watch);
     enum kl_rc rc = f.table != NULL ? kl__txn_validate_watched_parent(ws, f.table, &w, err) : KL_OK;
     if (rc == KL_OK && f.table == NULL && x->none && w.n > 0) {
         rc = kl_fail(err, KL_E_CONFLICT,
@@ -158,8 +159,9 @@ static enum kl_rc validate_table(struct kl__workspace *ws, struct kl__txn_watch 
     kl_arena_init(&f.arena, SCRATCH_BYTES);
     rc = w.too_many || x->none ? fail_violation(f.table, err) : bind_checks(&f, err);
     for (size_t i = 0; rc == KL_OK && i < w.n; i++) {
-        const struct kl__partition partition = {
-            .engine = ws->e, .table = f.table, .scope = kl_table_scope(f.table, w.rows[i].user, ws->e->user_shards)};
+        const struct kl__partition partition = {.engine = ws->engine,
+            .table = f.table,
+            .scope = kl_table_scope(f.table, w.rows[i].user, ws->engine->user_shards)};
         f.session = (struct kl_session){.user = w.rows[i].user, .role = KL_ROLE_USER};
         rc = kl__visit_row_at(&partition, w.rows[i].seq, validate_row, &f, err);
     }

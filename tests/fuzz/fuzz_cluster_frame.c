@@ -55,7 +55,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
         } else if (f.type < KL__FRAME_RAFT || kl__arrival_begin(&a, &f, NULL) != KL_OK) {
             continue;
         } else if (a.wanted == 0) {
-            check_message(&a.m, f.body);
+            check_message(&a.message, f.body);
         }
         if (a.wanted > (16u << 20)) { /* members may send messages this large, but fuzzing them is not useful */
             break;

@@ -33,7 +33,7 @@ static bool has(struct kl_slice sql, const char *part) { return memmem(sql.ptr, 
 static void run_engine(struct owner *o, struct kl_pg_request *r) {
     static const struct kl_sink_col cols[] = {{.name = {"n", 1}, .type.id = KL_T_INT}};
     static const struct kl_type params[] = {{.id = KL_T_INT}, {.id = KL_T_TEXT}};
-    struct kl_exec *x = &r->x;
+    struct kl_exec *x = &r->request;
     struct kl_slice sql = r->part.sql;
     x->rc = has(sql, "fail") ? kl_fail_at(&x->err, KL_E_EXEC, 3, "it fails") : KL_OK;
     if (x->describe != NULL) {
@@ -68,7 +68,7 @@ static void finish(struct owner *o, struct kl_pg_request *r) {
     kl_pg_relayed_free(forwarded);
     KL_ASSERT(kl_pg_response_decode(r, kl_buf_view(&bytes)));
     kl_buf_deinit(&bytes);
-    r->x.done(&r->x);
+    r->request.done(&r->request);
 }
 
 static void exec(void *ctx, struct kl_pg_request *r) {

@@ -145,7 +145,7 @@ static enum kl_rc write_topics(struct job *j, struct kl_backup_info *info, struc
 /* Writes the accounts. Fails if the pattern of BACKUP USER matches none. */
 static enum kl_rc write_users(struct job *j, struct kl_err *err) {
     bool any = false;
-    struct kl_iter *it = kl_record_iter(j->run.engine->o.store, KL_META_USER, j->run.snap);
+    struct kl_iter *it = kl_record_iter(j->run.engine->options.store, KL_META_USER, j->run.snap);
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         if (kl__backup_has_user(&j->run, kl_slice_from(kl_iter_key(it), 1))) {
@@ -162,7 +162,7 @@ static enum kl_rc write_users(struct job *j, struct kl_err *err) {
 
 /* Writes the agent tokens of the included users. The records contain only the hashes of the secrets. */
 static enum kl_rc write_tokens(struct job *j, struct kl_err *err) {
-    struct kl_iter *it = kl_record_iter(j->run.engine->o.store, KL_META_AGENT_TOKEN, j->run.snap);
+    struct kl_iter *it = kl_record_iter(j->run.engine->options.store, KL_META_AGENT_TOKEN, j->run.snap);
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_agent_token t;
@@ -218,7 +218,7 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
     }
     if (j->subject.users.len == 0) {
         KL_TRY(write_topics(j, info, err));
-        KL_TRY(kl_connectors_each(j->run.engine->o.store, j->run.snap, write_connector, j, err));
+        KL_TRY(kl_connectors_each(j->run.engine->options.store, j->run.snap, write_connector, j, err));
         KL_TRY(kl__backup_queries(&j->run, j->cat, j->subject.ns, j->out, err));
     }
     if (j->subject.ns.len == 0) {
@@ -228,7 +228,7 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
         KL_TRY(write_tokens(j, err));
     }
     if (is_full_backup(j)) {
-        KL_TRY(kl_backup_schedules_each(j->run.engine->o.store, j->run.snap, &j->arena, write_schedule, j, err));
+        KL_TRY(kl_backup_schedules_each(j->run.engine->options.store, j->run.snap, &j->arena, write_schedule, j, err));
     }
     struct kl_backup_out *out = j->out;
     j->out = NULL;
@@ -253,7 +253,7 @@ static enum kl_rc publish_backup(struct job *j, const struct kl_backup_info *inf
  * server. Node 0 means this node. */
 static const char *node_suffix(const struct job *j, uint16_t node, char ret[AT_NODE_BYTES]) {
     const struct kl_engine *e = j->run.engine;
-    snprintf(ret, AT_NODE_BYTES, " at node %u", node != 0 ? node : (uint16_t)e->o.server_info.node_id);
+    snprintf(ret, AT_NODE_BYTES, " at node %u", node != 0 ? node : (uint16_t)e->options.server_info.node_id);
     return e->cluster != NULL && !kl__backup_is_remote(j->subject.path) ? ret : "";
 }
 
@@ -269,7 +269,7 @@ static enum kl_rc write_all(struct job *j, struct kl_err *err) {
     info.only_namespace = only.len > 0 ? only.ptr : NULL;
     info.users = j->subject.users.len > 0 ? kl_arena_dup(&j->arena, j->subject.users).ptr : NULL;
     KL_TRY(kl__backup_encryption_begin(&j->run, err));
-    KL_TRY(kl_catalog_at(j->run.engine->o.catalog, j->run.snap, &j->cat, err));
+    KL_TRY(kl_catalog_at(j->run.engine->options.catalog, j->run.snap, &j->cat, err));
     j->cat = kl_cat_without_temporary(j->cat, 0);
     size_t n = kl_cat_n_tables(j->cat);
     j->files = kl_xcalloc(n + 1, sizeof(*j->files));
@@ -291,7 +291,7 @@ static enum kl_rc write_all(struct job *j, struct kl_err *err) {
         KL_TRY(kl__backup_user_records(&j->run, &j->stored, info.only_namespace == NULL, &j->records_file, err));
     }
     KL_TRY(write_definitions(j, &info, err));
-    kl_snapshot_release(j->run.engine->o.store, j->run.snap);
+    kl_snapshot_release(j->run.engine->options.store, j->run.snap);
     j->run.snap = NULL;
     KL_TRY(kl__backup_encryption_end(&j->run, err));
     kl__log_readers_flush(j->run.engine); /* the previous backup's commit log must extend to the time of this backup */
@@ -321,10 +321,10 @@ static enum kl_rc find_position(struct job *j, struct kl_err *err) {
     struct kl_engine *e = j->run.engine;
     struct kl_position applied;
     if (e->cluster == NULL) {
-        j->position = kl_store_next_position(e->o.store);
+        j->position = kl_store_next_position(e->options.store);
         return KL_OK;
     }
-    KL_TRY(kl_commit_log_applied(e->o.store, &applied, err));
+    KL_TRY(kl_commit_log_applied(e->options.store, &applied, err));
     j->position = applied.index + 1;
     j->log_id = kl_cluster_log_id(e->cluster);
     return KL_OK;
@@ -368,14 +368,14 @@ static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl
     if (rc == KL_OK && !completed) {
         struct kl_err ignored = {0}; /* without a previous backup, all files are copied */
         j.rules = &location->rules;
-        kl_backup_schedules_each(e->o.store, NULL, &j.arena, find_previous, &j, &ignored);
+        kl_backup_schedules_each(e->options.store, NULL, &j.arena, find_previous, &j, &ignored);
     }
     if (rc == KL_OK && !completed) {
-        j.run.snap = kl_snapshot_take(e->o.store);
+        j.run.snap = kl_snapshot_take(e->options.store);
         j.taken_us = kl_clock_wall_us();
         kl__job_set_message(job, "Writing"); /* the BACKUP statement waits for this first status message */
         rc = write_all(&j, err);
-        kl_snapshot_release(e->o.store, j.run.snap);
+        kl_snapshot_release(e->options.store, j.run.snap);
     }
     kl_backup_out_abort(j.out);
     kl__backup_encryption_free(&j.run);

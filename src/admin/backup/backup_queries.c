@@ -62,7 +62,7 @@ enum kl_rc kl__restore_query(
     struct kl__standing_key key;
     struct kl_slice name;
     KL_TRY(read_query(x->record, &name, &d, err));
-    const struct kl_topic *t = kl_cat_topic(kl_catalog_draft(run->engine->o.catalog), x->name, name);
+    const struct kl_topic *t = kl_cat_topic(kl_catalog_draft(run->engine->options.catalog), x->name, name);
     const struct kl_topic *before = kl_cat_topic(kl__writer_current()->cat, x->name, name);
     bool is_erased = d.user.len > 0 && kl__restore_erased_us(run, d.user) >= d.created_us;
     if (t == NULL || (before != NULL && before->id == t->id) || is_erased) {
@@ -70,7 +70,7 @@ enum kl_rc kl__restore_query(
     }
     KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "A standing query", err));
     d.topic = t->id;
-    d.id = kl_snowflake_next(run->engine->o.ids);
+    d.id = kl_snowflake_next(run->engine->options.ids);
     d.stamp = d.table_id = d.table_version = 0;
     d.has_failed = false;
     kl__standing_definition_put(

@@ -127,7 +127,7 @@ static enum kl_rc dump_scope(void *ctx, const struct kl_scope *scope, struct kl_
     d->has_scope = d->has_last_change = false;
     kl_key_partition(&prefix, scope, d->id);
     const struct kl_iter_options o = {.cf = KL_CF_DEAD, .prefix = kl_key_view(&prefix), .snap = d->run->snap};
-    struct kl_iter *it = kl_iter_new(d->run->engine->o.store, &o);
+    struct kl_iter *it = kl_iter_new(d->run->engine->options.store, &o);
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         rc = dump_record(d, scope, it, kl_slice_from(kl_iter_key(it), prefix.len), err);
     }

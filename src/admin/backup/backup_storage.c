@@ -104,7 +104,7 @@ enum kl_rc kl__backup_find_location(struct kl_engine *e, const struct kl_backup_
     if (input.len == 0 || memmem(input.ptr, input.len, "://", 3) == NULL) {
         return location_in_directory(e, rules, input, ret, err);
     }
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     struct kl_slice path;
     const struct kl_storage *s = find_storage(cat, input, &path);
     enum kl_rc rc;
@@ -194,7 +194,7 @@ enum kl_rc kl__backup_remote_check_empty(struct kl_engine *e, const char *locati
 /* ---- staging directory ---- */
 
 struct kl_backup_rules kl__backup_stage(const struct kl_engine *e, const char *id, char ret_path[KL_BACKUP_PATH_MAX]) {
-    snprintf(ret_path, KL_BACKUP_PATH_MAX, "%s/backup-%s", e->o.temp_dir, id);
+    snprintf(ret_path, KL_BACKUP_PATH_MAX, "%s/backup-%s", e->options.temp_dir, id);
     return (struct kl_backup_rules){.base = "/"};
 }
 
@@ -382,7 +382,7 @@ enum kl_rc kl__backup_reuse_begin(struct kl_engine *e, struct kl__job *job, stru
     struct remote r;
     KL_TRY(open_remote(e, location, kl__job_stop(job), &r, err));
     size_t storage_len = (size_t)(r.path - location);
-    kl_autofree char *stage = kl_xprintf("%s/backup-%s-previous", e->o.temp_dir, kl__job_id(job));
+    kl_autofree char *stage = kl_xprintf("%s/backup-%s-previous", e->options.temp_dir, kl__job_id(job));
     struct remote old = r;
     enum kl_rc rc;
     if (strncmp(location, previous, storage_len) == 0) {

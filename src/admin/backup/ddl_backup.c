@@ -18,18 +18,18 @@
 enum kl_rc kl__backup_location(struct kl_engine *e, struct kl__backup_location *ret, struct kl_err *err) {
     static const char *const forbidden[] = {"/etc", "/root", "/var/log"};
     _Static_assert(sizeof(ret->data) >= 4096, "realpath writes PATH_MAX bytes");
-    if (e->o.data_dir == NULL || realpath(e->o.data_dir, ret->data) == NULL) {
+    if (e->options.data_dir == NULL || realpath(e->options.data_dir, ret->data) == NULL) {
         return kl_fail(err, KL_E_IO, "the data directory cannot be found: %s",
-            e->o.data_dir != NULL ? strerror(errno) : "none is configured");
+            e->options.data_dir != NULL ? strerror(errno) : "none is configured");
     }
     /* Relative paths start at the parent of the data directory, unless a backup directory is configured. */
     struct kl_slice base = kl_slice(ret->data, (size_t)(strrchr(ret->data, '/') - ret->data));
-    if (e->o.backups_dir != NULL && e->o.backups_dir[0] != '\0') {
-        base = kl_slice_str(e->o.backups_dir);
+    if (e->options.backups_dir != NULL && e->options.backups_dir[0] != '\0') {
+        base = kl_slice_str(e->options.backups_dir);
         while (base.len > 0 && base.ptr[base.len - 1] == '/') {
             base.len--;
         }
-        if (e->o.backups_dir[0] != '/' || base.len >= sizeof(ret->base)) {
+        if (e->options.backups_dir[0] != '/' || base.len >= sizeof(ret->base)) {
             return kl_fail(err, KL_E_INVALID_INPUT, "storage.backups_path must be an absolute path");
         }
     }
@@ -125,13 +125,13 @@ enum kl_rc kl__restore_check_encryption(
         kl_err_hint(err, "If the backup should be encrypted, it was replaced. Otherwise, omit KEYRING.");
         return KL_E_EXEC;
     }
-    if (b->is_encrypted && e->o.user_keys == NULL) {
+    if (b->is_encrypted && e->options.user_keys == NULL) {
         return kl_fail(err, KL_E_EXEC, "the backup is encrypted, but encryption.master_key is not set");
     }
     if (!b->is_encrypted || has_keyring) {
         return KL_OK;
     }
-    kl__scoped_keys keys = {.store = e->o.user_keys};
+    kl__scoped_keys keys = {.store = e->options.user_keys};
     return kl__backup_keys_get(&keys, b->key.id, &(struct kl_crypto_key){0}, err);
 }
 
@@ -163,7 +163,7 @@ static enum kl_rc find_keyring(
     if (input.len == 0 || memchr(input.ptr, '\n', input.len) != NULL) {
         return kl_fail(err, KL_E_INVALID_INPUT, "the location of a keyring must not be empty or contain a line break");
     }
-    return kl__backup_find_location(d->run->e, rules, input, ret, err);
+    return kl__backup_find_location(d->run->engine, rules, input, ret, err);
 }
 
 /* Checks that a new backup can be written to `path`. In a cluster, no node may have a backup there, because a path must
@@ -263,18 +263,18 @@ static enum kl_rc await_snapshot(struct kl__ddl *d, const char *id, struct kl_er
     struct start_check b = {.id = id};
     struct kl_err ignored;
     int64_t until = kl_clock_mono_ns() + BEGIN_NS;
-    while (!d->run->x->cancelled && !d->run->e->stopping && kl_clock_mono_ns() < until) {
-        kl__jobs_each(d->run->e->jobs, check_job_started, &b);
+    while (!d->run->request->cancelled && !d->run->engine->stopping && kl_clock_mono_ns() < until) {
+        kl__jobs_each(d->run->engine->jobs, check_job_started, &b);
         if (b.started) {
             return KL_OK;
         }
-        if (d->run->e->follows) {
+        if (d->run->engine->follows) {
             return kl_fail(err, KL_E_COMMIT_UNKNOWN,
                 "the leader changed before the backup started; the new leader will run it as job %s", id);
         }
         nanosleep(&(struct timespec){.tv_nsec = POLL_NS}, NULL);
     }
-    kl__job_cancel(d->run->e, kl_slice_str(id), &ignored);
+    kl__job_cancel(d->run->engine, kl_slice_str(id), &ignored);
     return kl_fail(err, KL_E_OVERLOADED, "the backup could not start because other jobs are running; see system.jobs");
 }
 
@@ -288,12 +288,12 @@ static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location 
     if (users.len > 0) {
         KL_TRY(kl_format_require(KL_FORMAT_LIMITS, "BACKUP USER", err));
     }
-    KL_TRY(kl__backup_find_location(d->run->e, &location->rules, p->text, path, err));
+    KL_TRY(kl__backup_find_location(d->run->engine, &location->rules, p->text, path, err));
     if (backup) {
-        KL_TRY(kl__backup_require_keyring(d->run->e, err));
-        KL_TRY(check_target(d->run->e, &location->rules, path, err));
+        KL_TRY(kl__backup_require_keyring(d->run->engine, err));
+        KL_TRY(check_target(d->run->engine, &location->rules, path, err));
     } else {
-        KL_TRY(check_source(d->run->e, &location->rules, path, p->name, keyring[0] != '\0', err));
+        KL_TRY(check_source(d->run->engine, &location->rules, path, p->name, keyring[0] != '\0', err));
     }
     const struct kl__backup_request request = {.restore = !backup,
         .restore_time_us = p->restore_time_us,
@@ -301,12 +301,12 @@ static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location 
         .users = users,
         .path = path,
         .keyring = keyring};
-    KL_TRY(kl__backup_submit(d->run->e, &request, id, err));
+    KL_TRY(kl__backup_submit(d->run->engine, &request, id, err));
     if (backup) {
         KL_TRY(await_snapshot(d, id, err));
     }
     const char *text =
-        kl_arena_printf(d->run->x->arena, "%s %s '%.*s'. Job ID: %s", users.len > 0 ? "User" : "Database",
+        kl_arena_printf(d->run->request->arena, "%s %s '%.*s'. Job ID: %s", users.len > 0 ? "User" : "Database",
             backup ? "backup started to" : "restore started from", KL_FMT(p->text), id);
     d->run->message = text != NULL ? kl_slice_str(text) : KL_SLICE_NONE;
     return text != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
@@ -346,9 +346,9 @@ static enum kl_rc start_table_job(struct kl__ddl *d, const struct kl__backup_loc
     const struct kl_plan_restore_table *t = d->stmt->bound.plan->restore_table;
     char path[KL_BACKUP_PATH_MAX], keyring[KL_BACKUP_PATH_MAX], id[KL__JOB_ID_BYTES];
     KL_TRY(find_keyring(d, &location->rules, keyring, err));
-    KL_TRY(kl__backup_find_location(d->run->e, &location->rules, d->stmt->bound.plan->text, path, err));
-    KL_TRY(check_source(d->run->e, &location->rules, path, t->ns, keyring[0] != '\0', err));
-    KL_TRY(submit_table_job(d->run->e, d->stmt->bound.plan, path, keyring, id, err));
+    KL_TRY(kl__backup_find_location(d->run->engine, &location->rules, d->stmt->bound.plan->text, path, err));
+    KL_TRY(check_source(d->run->engine, &location->rules, path, t->ns, keyring[0] != '\0', err));
+    KL_TRY(submit_table_job(d->run->engine, d->stmt->bound.plan, path, keyring, id, err));
     kl__ddl_set_message(
         d, "%s restore started from '%.400s'. Job ID: %s", t->name.len > 0 ? "Table" : "User", path, id);
     return KL_OK;
@@ -358,7 +358,7 @@ static void start_in_pool(struct kl__ddl *d) {
     struct kl_err *err = d->run->err;
     struct kl__backup_location *location = kl_xcalloc(1, sizeof(*location));
     kl_err_clear(err);
-    enum kl_rc rc = kl__backup_location(d->run->e, location, err);
+    enum kl_rc rc = kl__backup_location(d->run->engine, location, err);
     if (rc == KL_OK) {
         bool table = d->stmt->bound.plan->kind == KL_PLAN_RESTORE_TABLE;
         rc = table ? start_table_job(d, location, err) : start_job(d, location, err);

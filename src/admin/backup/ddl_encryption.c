@@ -2,6 +2,7 @@
 #include "admin/backup/backup.h"
 #include "admin/backup/directory_internal.h"
 #include "modules/encryption/encryption.h"
+#include "modules/state.h"
 #include "modules/users/keyring.h"
 #include "query/ddl/ddl.h"
 
@@ -11,15 +12,16 @@ _Static_assert(KL_BACKUP_PATH_MAX <= KL_KEYRING_LOCATION_BYTES, "a location must
 
 /* Resolves and checks the location, moves the keyring there, and sets the statement's message. */
 static enum kl_rc set_keyring(struct kl__ddl *d, struct kl_err *err) {
-    struct kl_engine *e = d->run->e;
+    struct kl_engine *e = d->run->engine;
     const struct kl_plan *plan = d->stmt->bound.plan;
-    if (e->keyring == NULL) {
+    if (e->modules->keyring == NULL) {
         return kl_fail(err, KL_E_EXEC, "cannot set a keyring because encryption.master_key is not set");
     }
 
     struct kl__backup_location allowed;
     char found[KL_BACKUP_PATH_MAX], absolute[KL_BACKUP_PATH_MAX];
-    struct kl__keyring_change change = {.location = found, .replace = plan->replace, .stop = &d->run->x->cancelled};
+    struct kl__keyring_change change = {
+        .location = found, .replace = plan->replace, .stop = &d->run->request->cancelled};
     KL_TRY(kl__backup_location(e, &allowed, err));
     KL_TRY(kl__backup_find_location(e, &allowed.rules, plan->text, found, err));
     if (!kl__backup_is_remote(found)) {
@@ -30,8 +32,8 @@ static enum kl_rc set_keyring(struct kl__ddl *d, struct kl_err *err) {
         change.location = absolute;
     }
 
-    kl__audit_of(plan, &d->stmt->session, d->run->x->arena, &change.audit);
-    KL_TRY(kl__keyring_set(e->keyring, &change, err));
+    kl__audit_of(plan, &d->stmt->session, d->run->request->arena, &change.audit);
+    KL_TRY(kl__keyring_set(e->modules->keyring, &change, err));
     kl__ddl_set_message(d, "Keyring set to '%.300s'%s%s", change.location,
         change.warning.rc != KL_OK ? ". Warning: " : "", change.warning.msg);
     return KL_OK;
@@ -40,10 +42,10 @@ static enum kl_rc set_keyring(struct kl__ddl *d, struct kl_err *err) {
 static enum kl_rc start_rotation(struct kl__ddl *d, struct kl_err *err) {
     char id[KL__JOB_ID_BYTES];
     struct kl__audit_entry audit;
-    KL_TRY(kl__encryption_rotate(d->run->e, &d->run->x->cancelled, id, err));
-    kl__audit_of(d->stmt->bound.plan, &d->stmt->session, d->run->x->arena, &audit);
+    KL_TRY(kl__encryption_rotate(d->run->engine, &d->run->request->cancelled, id, err));
+    kl__audit_of(d->stmt->bound.plan, &d->stmt->session, d->run->request->arena, &audit);
     kl__ddl_set_message(d, "Key rotation started. Job ID: %s", id);
-    return kl__audit_sync(d->run->e, &audit, err);
+    return kl__audit_sync(d->run->engine, &audit, err);
 }
 
 static void run_in_pool(struct kl__ddl *d) {

@@ -30,7 +30,7 @@ static enum kl_rc create_schedule(struct kl__ddl *d, struct kl_err *err) {
     if (rc != KL_E_NOT_FOUND) {
         return rc == KL_OK ? kl_fail(err, KL_E_EXISTS, "backup schedule \"%.*s\" already exists", KL_FMT(s.name)) : rc;
     }
-    KL_TRY(kl_backup_schedules_each(d->run->e->o.store, NULL, arena, count_one, &n, err));
+    KL_TRY(kl_backup_schedules_each(d->run->engine->options.store, NULL, arena, count_one, &n, err));
     int64_t now_us = kl_clock_wall_us();
     s.created_us = s.first_us = now_us;
     if (s.at_us >= 0) {
@@ -48,7 +48,7 @@ static enum kl_rc create_schedule(struct kl__ddl *d, struct kl_err *err) {
 /* Checks that a backup could be written to the schedule's location, and then passes the statement to the writer
  * thread. */
 static void create_in_pool(struct kl__ddl *d) {
-    struct kl_engine *e = d->run->e;
+    struct kl_engine *e = d->run->engine;
     struct kl_err *err = d->run->err;
     struct kl__backup_location *location = kl_xcalloc(1, sizeof(*location));
     char path[KL_BACKUP_PATH_MAX];

@@ -1,5 +1,6 @@
 /* Implements encrypt.h. */
 #include "admin/backup/encrypt.h"
+#include "modules/state.h"
 #include "modules/users/erasure.h"
 #include "modules/users/keyring.h"
 #include "storage/history/format.h"
@@ -15,10 +16,10 @@
 
 enum kl_rc kl__backup_require_keyring(struct kl_engine *e, struct kl_err *err) {
     struct kl_keyring_locations at;
-    if (e->o.user_keys == NULL) {
+    if (e->options.user_keys == NULL) {
         return KL_OK;
     }
-    KL_TRY(kl_keyring_locations_get(e->o.user_keys, &at, err));
+    KL_TRY(kl_keyring_locations_get(e->options.user_keys, &at, err));
     if (at.current[0] == '\0') {
         kl_fail(err, KL_E_EXEC, "cannot back up an encrypted database that has no keyring");
         kl_err_hint(err, "Run ALTER ENCRYPTION SET KEYRING TO STORAGE 'id' 'path', or TO '/path'.");
@@ -29,7 +30,7 @@ enum kl_rc kl__backup_require_keyring(struct kl_engine *e, struct kl_err *err) {
 
 enum kl_rc kl__backup_key_ids(
     struct kl_engine *e, struct kl_snapshot *snap, struct kl_slice user, struct kl_buf *out, struct kl_err *err) {
-    enum kl_rc rc = kl_user_key_ids(e->o.user_keys, snap, user, out, err);
+    enum kl_rc rc = kl_user_key_ids(e->options.user_keys, snap, user, out, err);
     if (rc != KL_E_NOT_FOUND) {
         return rc;
     }
@@ -37,7 +38,7 @@ enum kl_rc kl__backup_key_ids(
         return kl_fail(err, KL_E_CANCELLED, "the server is stopping");
     }
     KL_TRY(kl__owner_key(e, user, &(struct kl_crypto_key){0}, err));
-    return kl_user_key_ids(e->o.user_keys, NULL, user, out, err);
+    return kl_user_key_ids(e->options.user_keys, NULL, user, out, err);
 }
 
 enum kl_rc kl__backup_owner_id(
@@ -45,7 +46,7 @@ enum kl_rc kl__backup_owner_id(
     if (kl_user_id_check(name, NULL) != KL_OK) {
         return KL_E_NOT_FOUND;
     }
-    enum kl_rc rc = kl_user_key_ids(e->o.user_keys, snap, name, out, err);
+    enum kl_rc rc = kl_user_key_ids(e->options.user_keys, snap, name, out, err);
     if (rc == KL_E_NOT_FOUND && !kl__is_dropped(e, name)) {
         rc = kl__backup_key_ids(e, NULL, name, out, err);
     }
@@ -147,12 +148,12 @@ static enum kl_rc select_user(const struct kl__backup_run *run, struct kl_slice 
 
 enum kl_rc kl__backup_encryption_begin(struct kl__backup_run *run, struct kl_err *err) {
     uint32_t file;
-    if (run->engine->o.user_keys == NULL) {
+    if (run->engine->options.user_keys == NULL) {
         return KL_OK;
     }
     KL_TRY(kl__backup_require_keyring(run->engine, err));
     struct kl__backup_encryption *x = run->encryption = kl_xcalloc(1, sizeof(*x));
-    x->keys.store = run->engine->o.user_keys;
+    x->keys.store = run->engine->options.user_keys;
     KL_TRY(kl__owner_key(run->engine, KL_S(""), &x->database_key, err));
     kl_backup_encrypt(run->backup, &x->database_key);
 
@@ -168,7 +169,7 @@ enum kl_rc kl__backup_encryption_end(struct kl__backup_run *run, struct kl_err *
     struct kl_backup_out *out = run->encryption->out;
     run->encryption->out = NULL;
     KL_TRY(kl_backup_out_end(out, err));
-    return kl__keyring_sync(run->engine->keyring, run->stop, err);
+    return kl__keyring_sync(run->engine->modules->keyring, run->stop, err);
 }
 
 void kl__backup_encryption_free(struct kl__backup_run *run) {

@@ -4,6 +4,7 @@
 #include "admin/backup/log_blocks.h"
 #include "crypto/object.h"
 #include "log/filter.h"
+#include "modules/state.h"
 #include "modules/users/erasure.h"
 #include "modules/users/keyring.h"
 
@@ -63,7 +64,7 @@ static void add_table(struct kl__log_encryption *x, struct kl_table *t) {
 }
 
 static void add_current_tables(struct kl__log_encryption *x, struct kl_engine *e) {
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         add_table(x, kl_cat_table_at(cat, i));
     }
@@ -310,11 +311,11 @@ enum kl_rc kl__log_encrypt(struct kl__log_encryption *x, struct kl_engine *e, co
     struct kl_slice records, struct kl_buf *out, struct kl_err *err) {
     struct writing w = {.engine = e,
         .log = x,
-        .snap = kl_snapshot_take(e->o.store),
-        .keys.store = e->o.user_keys,
+        .snap = kl_snapshot_take(e->options.store),
+        .keys.store = e->options.user_keys,
         .scratch.limit = UINT32_MAX};
     enum kl_rc rc = encrypt_records(&w, file, records, out, err);
-    kl_snapshot_release(e->o.store, w.snap);
+    kl_snapshot_release(e->options.store, w.snap);
     kl__backup_keys_deinit(&w.keys);
     free_streams(&w.streams);
     kl_map_deinit(&w.erased);
@@ -324,14 +325,14 @@ enum kl_rc kl__log_encrypt(struct kl__log_encryption *x, struct kl_engine *e, co
 
     /* The keyring needs the new keys, and must also show the erasure of each user that the file omits. */
     struct kl__keyring_status status;
-    KL_TRY(kl__keyring_status(e->keyring, &status, err));
+    KL_TRY(kl__keyring_status(e->modules->keyring, &status, err));
     if (status.pages_not_copied == 0) {
         return KL_OK;
     }
     if (e->stopping) {
         return kl_fail(err, KL_E_IO, "the keyring is not up to date");
     }
-    return kl__keyring_sync(e->keyring, &e->stopping, err);
+    return kl__keyring_sync(e->modules->keyring, &e->stopping, err);
 }
 
 /* ---- reading ---- */

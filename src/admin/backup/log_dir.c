@@ -56,7 +56,7 @@ static enum kl_rc open_local(
 }
 
 char *kl__log_temp_path(const struct kl_engine *e) {
-    return kl_xprintf("%s/" KL__BACKUP_OUT "%016llx", e->o.temp_dir, (unsigned long long)kl_random_u64());
+    return kl_xprintf("%s/" KL__BACKUP_OUT "%016llx", e->options.temp_dir, (unsigned long long)kl_random_u64());
 }
 
 static enum kl_rc open_at_peer(struct kl__log_dir *f, const struct kl__log_location *source, struct kl_err *err) {

@@ -17,9 +17,11 @@
 #include "admin/backup/log_blocks.h"
 #include "admin/backup/restore.h"
 #include "admin/backup/schedule.h"
+#include "admin/state.h"
 #include "cluster/history.h"
 #include "log/log.h"
 #include "store/scrub.h"
+#include "system/state.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -103,9 +105,9 @@ static void reader_free(struct reader *r) {
 
 /* Records that the schedule's log is complete up to the time `us`. */
 static void set_logged_until(struct kl_engine *e, const struct reader *r, int64_t us) {
-    pthread_mutex_lock(&e->logged_lock);
-    kl_map_put(&e->logged, kl_slice_str(r->schedule), (void *)(intptr_t)us);
-    pthread_mutex_unlock(&e->logged_lock);
+    pthread_mutex_lock(&e->system->logged_lock);
+    kl_map_put(&e->system->logged, kl_slice_str(r->schedule), (void *)(intptr_t)us);
+    pthread_mutex_unlock(&e->system->logged_lock);
 }
 
 /* Prepares r->encryption. Returns KL_E_END if the backup is from before encryption was enabled. */
@@ -119,7 +121,7 @@ static enum kl_rc start_encryption(struct pass *p, struct reader *r, const char 
     if (rc == KL_OK) {
         r->encryption.taken_us = b->info.taken_us;
         kl__log_encryption_refresh(&r->encryption, p->engine);
-        rc = kl_user_key_id(p->engine->o.user_keys, KL_S(""), &r->encryption.key, err);
+        rc = kl_user_key_id(p->engine->options.user_keys, KL_S(""), &r->encryption.key, err);
     }
     kl_backup_close(b);
     kl_dir_remove(stage);
@@ -139,7 +141,7 @@ static enum kl_rc reader_start(struct pass *p, struct reader *r, const char *loc
     if (summary.log_id != (cluster != NULL ? kl_cluster_log_id(cluster) : 0)) {
         return kl_fail(err, KL_E_END, "the cluster was created or recovered since the last backup");
     }
-    if (p->engine->o.user_keys != NULL) {
+    if (p->engine->options.user_keys != NULL) {
         KL_TRY(start_encryption(p, r, location, err));
     }
     r->first = summary.position;
@@ -156,7 +158,7 @@ static enum kl_rc reader_start(struct pass *p, struct reader *r, const char *loc
         set_logged_until(p->engine, r, r->read_us);
     }
     free(files);
-    r->tail = cluster == NULL && r->first > 0 ? kl_tail_new(p->engine->o.store, r->first) : NULL;
+    r->tail = cluster == NULL && r->first > 0 ? kl_tail_new(p->engine->options.store, r->first) : NULL;
     r->index = cluster != NULL ? r->first : 0;
     r->since_ns = kl_clock_mono_ns();
     snprintf(r->location, sizeof(r->location), "%s", location);
@@ -188,7 +190,7 @@ static enum kl_rc save_file(struct pass *p, const struct reader *r, const struct
         kl_file_decode(op->value, kl_file_key_last(op->key), &file, NULL) != KL_OK || file.is_new) {
         return KL_OK;
     }
-    if (p->engine->o.user_keys != NULL && file.header.len == 0) {
+    if (p->engine->options.user_keys != NULL && file.header.len == 0) {
         return kl_fail(err, KL_E_NOT_FOUND, "a restored file is not encrypted yet");
     }
     KL_TRY(open_log_dir(p, r, err));
@@ -278,7 +280,7 @@ static enum kl_rc put_file(struct pass *p, struct reader *r, int64_t until_us, s
     uint64_t next = r->read_rc == KL_OK ? position_of(r) : r->records_end;
     const struct kl__log_file file = {.first = r->first, .next = next, .until_us = until_us};
     KL_TRY(open_log_dir(p, r, err));
-    if (p->engine->o.user_keys == NULL) {
+    if (p->engine->options.user_keys == NULL) {
         KL_TRY(kl__log_put(p->dir, &file, kl_buf_view(&r->records), err));
     } else {
         __attribute__((cleanup(kl_buf_deinit))) struct kl_buf blocks = {.limit = KL__LOG_FILE_MAX};
@@ -433,7 +435,7 @@ static enum kl_rc poll_schedule(void *ctx, const struct kl_backup_schedule *s, s
     if (!s->with_log || s->paused || kl_deadline_status(&p->until) != KL_OK) {
         return KL_OK;
     }
-    struct reader *r = find_reader(p->engine->log_readers, s);
+    struct reader *r = find_reader(p->engine->admin->log_readers, s);
     r->seen = true;
     kl_err_clear(&cause);
     (void)err;
@@ -459,7 +461,7 @@ static enum kl_rc poll_schedule(void *ctx, const struct kl_backup_schedule *s, s
 
 /* Makes one attempt to write the buffered commits of the schedules that were paused or dropped. */
 static void flush_unseen(struct pass *p) {
-    for (struct reader *r = p->engine->log_readers->all; r != NULL; r = r->next) {
+    for (struct reader *r = p->engine->admin->log_readers->all; r != NULL; r = r->next) {
         if (r->seen || !has_records(r) || p->engine->follows) {
             continue;
         }
@@ -498,21 +500,21 @@ static void poll_all(struct kl_engine *e, bool flush, struct kl_deadline until) 
         .retain_from = UINT64_MAX};
     struct kl_arena arena;
     struct kl_err err;
-    if (e->log_readers->first_id != e->first_id) {
-        e->log_readers->first_id = e->first_id;
-        drop_unseen(e->log_readers); /* drops all readers, because none has been seen in this pass */
+    if (e->admin->log_readers->first_id != e->first_id) {
+        e->admin->log_readers->first_id = e->first_id;
+        drop_unseen(e->admin->log_readers); /* drops all readers, because none has been seen in this pass */
     }
     kl_err_clear(&err);
     kl_arena_init(&arena, RECORDS_BYTES);
-    enum kl_rc rc = kl_backup_schedules_each(e->o.store, NULL, &arena, poll_schedule, &p, &err);
+    enum kl_rc rc = kl_backup_schedules_each(e->options.store, NULL, &arena, poll_schedule, &p, &err);
     if (kl_deadline_status(&until) == KL_OK) {
         if (rc == KL_OK) {
             flush_unseen(&p);
-            drop_unseen(e->log_readers);
+            drop_unseen(e->admin->log_readers);
         }
         if (e->cluster == NULL) {
             /* update the log retention even after an error, or the store's log would fill the disk */
-            kl_store_trim_log(e->o.store, rc == KL_OK ? p.retain_from : 0);
+            kl_store_trim_log(e->options.store, rc == KL_OK ? p.retain_from : 0);
         } else {
             kl_cluster_retain_log(e->cluster, rc == KL_OK && !e->follows ? p.retain_from : 0);
         }
@@ -533,8 +535,8 @@ static void run_pass(struct kl_task *t) {
 static void drain(void *ctx, const _Atomic bool *stop) {
     struct kl_engine *e = ctx;
     const struct kl_deadline until = {.deadline_ns = kl_clock_mono_ns() + DRAIN_NS, .cancelled = stop};
-    uint64_t request = ++e->log_readers->drains_requested;
-    while (e->log_readers->drains_done < request && kl_deadline_status(&until) == KL_OK) {
+    uint64_t request = ++e->admin->log_readers->drains_requested;
+    while (e->admin->log_readers->drains_done < request && kl_deadline_status(&until) == KL_OK) {
         kl__log_readers_poll(e);
         nanosleep(&(struct timespec){.tv_nsec = DRAIN_POLL_NS}, NULL);
     }
@@ -544,14 +546,14 @@ struct kl__log_readers *kl__log_readers_new(struct kl_engine *e) {
     struct kl__log_readers *all = kl_xcalloc(1, sizeof(*all));
     all->engine = e;
     all->task.run = run_pass;
-    kl_store_set_log_drain(e->o.store, drain, e);
+    kl_store_set_log_drain(e->options.store, drain, e);
     return all;
 }
 
 void kl__log_readers_poll(struct kl_engine *e) {
-    if (!atomic_exchange(&e->log_readers->pass_pending, true) &&
-        kl_pool_post(e->log_reader, &e->log_readers->task) != KL_OK) {
-        e->log_readers->pass_pending = false;
+    if (!atomic_exchange(&e->admin->log_readers->pass_pending, true) &&
+        kl_pool_post(e->admin->log_reader, &e->admin->log_readers->task) != KL_OK) {
+        e->admin->log_readers->pass_pending = false;
     }
 }
 
@@ -570,20 +572,20 @@ static void run_flush(struct kl_task *t) {
 void kl__log_readers_flush(struct kl_engine *e) {
     struct flush_task c = {.task.run = run_flush, .engine = e};
     kl__wait_init(&c.wait);
-    if (kl_pool_post(e->log_reader, &c.task) == KL_OK) {
+    if (kl_pool_post(e->admin->log_reader, &c.task) == KL_OK) {
         kl__wait_for(&c.wait);
     }
     kl__wait_deinit(&c.wait);
 }
 
 void kl__log_readers_final_flush(struct kl_engine *e) {
-    if (e->log_readers->all != NULL && !e->follows) {
+    if (e->admin->log_readers->all != NULL && !e->follows) {
         poll_all(e, true, (struct kl_deadline){.deadline_ns = kl_clock_mono_ns() + SHUTDOWN_NS});
     }
 }
 
 void kl__log_readers_free(struct kl__log_readers *all) {
-    kl_store_set_log_drain(all->engine->o.store, NULL, NULL);
+    kl_store_set_log_drain(all->engine->options.store, NULL, NULL);
     for (struct reader *r = all->all, *next; r != NULL; r = next) {
         next = r->next;
         reader_free(r);

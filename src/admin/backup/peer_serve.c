@@ -59,7 +59,7 @@ static enum kl_rc open_outgoing(const struct kl_engine *e, const char *name, int
     if (!kl_slice_starts_with(kl_slice_str(name), KL_S(KL__BACKUP_OUT)) || strchr(name, '/') != NULL) {
         return kl_fail(err, KL_E_INVALID_INPUT, "invalid name for an outgoing backup log file");
     }
-    kl_autofree char *path = kl_xprintf("%s/%s", e->o.temp_dir, name);
+    kl_autofree char *path = kl_xprintf("%s/%s", e->options.temp_dir, name);
     *ret_fd = open(path, O_RDONLY | O_CLOEXEC);
     return *ret_fd >= 0 ? KL_OK : kl_fail(err, KL_E_IO, "cannot read %s: %s", path, strerror(errno));
 }

@@ -13,7 +13,7 @@
 /* The latest state of a catalog definition that the log writes or removes. It is looked up by its kind and its name or
  * id. */
 struct change {
-    struct kl__backup_definition d;
+    struct kl__backup_definition definition;
     bool removed, done;
 };
 /* The archiving progress of a partition. Rows up to the _seq `loaded` are in the backup's segments. Rows up to the _seq
@@ -68,10 +68,10 @@ static struct kl_slice change_key(
 static enum kl_rc store_table(struct kl__replay *r, struct change *c, struct kl_slice record, struct kl_err *err) {
     struct kl_table *t;
     struct kl_buf out = {0};
-    KL_TRY(kl_table_decode(c->d.id, record, &t, err));
+    KL_TRY(kl_table_decode(c->definition.id, record, &t, err));
     enum kl_rc rc = kl_table_encode(t, &out, err);
     kl_table_unref(t);
-    c->d.record = rc == KL_OK ? kl_arena_dup(&r->arena, kl_buf_view(&out)) : KL_SLICE_NONE;
+    c->definition.record = rc == KL_OK ? kl_arena_dup(&r->arena, kl_buf_view(&out)) : KL_SLICE_NONE;
     kl_buf_deinit(&out);
     return rc;
 }
@@ -100,7 +100,7 @@ static enum kl_rc record_definition(struct kl__replay *r, const struct kl_op *op
             kl_buf_deinit(&key_buf);
             return no_memory(err);
         }
-        *c = (struct change){.d = d};
+        *c = (struct change){.definition = d};
         kl_map_put(&r->changes, key, c);
     }
     kl_buf_deinit(&key_buf);
@@ -112,12 +112,13 @@ static enum kl_rc record_definition(struct kl__replay *r, const struct kl_op *op
         return store_table(r, c, op->value, err);
     }
     /* Reuse the memory, because every commit of an incoming connector rewrites its definition. */
-    if (op->value.len > 0 && op->value.len <= c->d.record.len) {
-        c->d.record = kl_slice(memcpy((char *)c->d.record.ptr, op->value.ptr, op->value.len), op->value.len);
+    if (op->value.len > 0 && op->value.len <= c->definition.record.len) {
+        c->definition.record =
+            kl_slice(memcpy((char *)c->definition.record.ptr, op->value.ptr, op->value.len), op->value.len);
         return KL_OK;
     }
-    c->d.record = kl_arena_dup(&r->arena, op->value);
-    return c->d.record.ptr != NULL || op->value.len == 0 ? KL_OK : no_memory(err);
+    c->definition.record = kl_arena_dup(&r->arena, op->value);
+    return c->definition.record.ptr != NULL || op->value.len == 0 ? KL_OK : no_memory(err);
 }
 
 /* Collects changed definitions and erasures in the first pass over the log. A range deletion of all of a user's rows
@@ -180,7 +181,7 @@ static enum kl_rc merge_definition(void *ctx, const struct kl__backup_definition
     if (c != NULL) {
         c->done = true;
         d.base = d.record;
-        d.record = c->d.record;
+        d.record = c->definition.record;
         if (c->removed) {
             return KL_OK;
         }
@@ -204,13 +205,13 @@ enum kl_rc kl__replay_definitions(
         /* topics come last, because they need the names of their source tables */
         for (size_t at = 0; (e = kl_map_next(&r->changes, &at)) != NULL;) {
             struct change *c = e->value;
-            if (!c->done && !c->removed && (c->d.kind == KL__BACKUP_TOPIC) == topics) {
+            if (!c->done && !c->removed && (c->definition.kind == KL__BACKUP_TOPIC) == topics) {
                 if (topics) {
-                    KL_TRY(export_topic(r, &c->d, err));
+                    KL_TRY(export_topic(r, &c->definition, err));
                 } else {
-                    KL_TRY(record_table_name(r, &c->d, err));
+                    KL_TRY(record_table_name(r, &c->definition, err));
                 }
-                KL_TRY(visit(ctx, &c->d, err));
+                KL_TRY(visit(ctx, &c->definition, err));
             }
         }
     }
@@ -367,7 +368,7 @@ static enum kl_rc put_file(struct kl__replay *r, const struct target *x, const s
     const char *dir, *path;
     KL_TRY(kl_file_decode(op->value, kl_file_key_last(op->key), &f, err));
     kl_file_key(&key, scope, x->id, f.id);
-    enum kl_rc rc = kl_store_get(r->run->engine->o.store, NULL, KL_CF_IDX, kl_key_view(&key), &known, err);
+    enum kl_rc rc = kl_store_get(r->run->engine->options.store, NULL, KL_CF_IDX, kl_key_view(&key), &known, err);
     if (rc == KL_OK) {
         kl_pinned_release(&known);
     }

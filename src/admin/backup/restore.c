@@ -131,11 +131,11 @@ static enum kl_rc put_tables(struct job *j, struct kl__ddl_change *c, struct kl_
         const struct kl_table *old = kl_cat_table(before, kl_slice_str(t->ns), kl_slice_str(t->name));
         KL_TRY(kl__restore_add_table(c, &j->run.tables[i], NULL, err));
         if (old != NULL) {
-            KL_TRY(kl_cat_move_sources(c->engine->o.catalog, old->id, t->id, kl_clock_wall_us(), err));
+            KL_TRY(kl_cat_move_sources(c->engine->options.catalog, old->id, t->id, kl_clock_wall_us(), err));
         }
     }
     for (size_t i = 0; i < j->run.n_tables; i++) {
-        KL_TRY(kl_cat_copy_foreign_keys(c->engine->o.catalog, j->run.tables[i].table, j->ns, err));
+        KL_TRY(kl_cat_copy_foreign_keys(c->engine->options.catalog, j->run.tables[i].table, j->ns, err));
     }
     return KL_OK;
 }
@@ -226,7 +226,7 @@ static enum kl_rc put_schedules(struct job *j, struct kl_batch *batch, struct kl
  * change. */
 static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
     struct job *j = KL_CONTAINER_OF((struct kl__restore_run *)c->ctx, struct job, run);
-    struct kl_catalog *catalog = c->engine->o.catalog;
+    struct kl_catalog *catalog = c->engine->options.catalog;
     KL_TRY(kl__restore_check_erased(&j->run, err));
     KL_TRY(drop_tables(j, catalog, err));
     KL_TRY(drop_namespaces(j, catalog, err));
@@ -275,9 +275,9 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
 static enum kl_rc switch_tables(struct job *j, struct kl_err *err) {
     struct kl__restore_run *run = &j->run;
     KL_TRY(kl__restore_publish(run, op_switch, true, err));
-    const struct kl_engine_listener *l = &run->engine->o.listener;
+    const struct kl_engine_listener *l = &run->engine->options.listener;
     kl__restored_queries(run->engine, &j->query_keys);
-    kl_tokens_touch(run->engine->o.tokens);
+    kl_tokens_touch(run->engine->options.tokens);
     kl__admins_changed(run->engine);
     for (size_t i = 0; l->user_changed != NULL && i < j->changed.n; i++) {
         l->user_changed(l->ctx, j->changed.items[i].name);

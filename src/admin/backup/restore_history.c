@@ -24,7 +24,7 @@ struct copying {
 
 static struct kl_iter *open_prefix(const struct kl__history_copy *copy, const struct kl_key *prefix) {
     return kl_iter_new(
-        copy->run->engine->o.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(prefix)});
+        copy->run->engine->options.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(prefix)});
 }
 
 static bool is_at_most(struct kl_iter *it, const struct kl_key *last) {

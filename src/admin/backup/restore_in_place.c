@@ -15,6 +15,7 @@
 #include "storage/shard/sequence.h"
 #include "store/key.h"
 #include "txn/dml/foreign_keys.h"
+#include "txn/state.h"
 #include "txn/txn.h"
 
 #include <stdlib.h>
@@ -48,7 +49,7 @@ struct replace {
     uint16_t *from; /* for each target column, the index of its source column in `table` */
     struct kl_val *vals;
     struct kl_sink_col *cols;
-    struct kl__writer *w;
+    struct kl__writer *writer;
     struct kl__shard *shard;
     struct kl_map moved; /* set of the paths of file contents that now belong to the existing table */
     struct kl_arena arena, row;
@@ -126,7 +127,7 @@ static enum kl_rc bind_plans(struct replace *r, struct kl_cat *cat, struct kl_er
     struct kl_sql_ctx ctx = {
         .cat = cat, .session = &r->session, .executor = KL_EXECUTOR_NATIVE, .restores = true, .skips_triggers = true};
     KL_TRY(kl_sql_bind(&ctx, kl_slice_str(remove), NULL, 0, &r->arena, &r->remove, err));
-    ctx.executor = r->run->engine->o.executor;
+    ctx.executor = r->run->engine->options.executor;
     return kl_sql_bind(&ctx, insert, NULL, 0, &r->arena, &r->insert, err);
 }
 
@@ -135,9 +136,10 @@ static enum kl_rc bind_plans(struct replace *r, struct kl_cat *cat, struct kl_er
 /* Adds a key of the file metadata to the read set, because a concurrent upload may change it before the commit. */
 static enum kl_rc track_key(struct replace *r, const struct kl_key *k, struct kl_err *err) {
     struct kl_slice key = kl_key_view(k);
-    enum kl_rc rc = kl_batch_get(r->shard->batch, KL_CF_IDX, key, &r->w->idx, err);
-    struct kl_slice value = rc == KL_OK ? kl_buf_view(&r->w->idx) : KL_SLICE_NONE;
-    return rc == KL_OK || rc == KL_E_NOT_FOUND ? kl__writer_track_read(r->w, r->shard, KL_CF_IDX, key, value, err) : rc;
+    enum kl_rc rc = kl_batch_get(r->shard->batch, KL_CF_IDX, key, &r->writer->idx, err);
+    struct kl_slice value = rc == KL_OK ? kl_buf_view(&r->writer->idx) : KL_SLICE_NONE;
+    return rc == KL_OK || rc == KL_E_NOT_FOUND ? kl__writer_track_read(r->writer, r->shard, KL_CF_IDX, key, value, err)
+                                               : rc;
 }
 
 /* Transfers a file that was loaded from the backup to the existing table if the table no longer has it. The file is
@@ -154,7 +156,7 @@ static enum kl_rc move_file(struct replace *r, struct kl_slice key, struct kl_sl
     KL_TRY(track_key(r, &k, err));
     kl_file_key(&k, &scope, id, file);
     KL_TRY(track_key(r, &k, err));
-    enum kl_rc rc = kl_batch_get(batch, KL_CF_IDX, kl_key_view(&k), &r->w->idx, err);
+    enum kl_rc rc = kl_batch_get(batch, KL_CF_IDX, kl_key_view(&k), &r->writer->idx, err);
     if (rc != KL_E_NOT_FOUND) {
         return rc;
     }
@@ -185,7 +187,7 @@ static enum kl_rc disown_file(struct replace *r, struct kl_slice key, struct kl_
 static enum kl_rc copy_document(struct replace *r, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
     const struct kl_table *t = r->insert.plan->table;
     const struct kl_scope scope = kl_table_scope(t, r->request->user, r->run->engine->user_shards);
-    const struct kl__document d = {r->w, r->shard, &scope, t->id, kl_file_key_last(key)};
+    const struct kl__document d = {r->writer, r->shard, &scope, t->id, kl_file_key_last(key)};
     struct kl_key from, to;
     int64_t bytes = 0;
     KL_TRY(kl_file_decode_document_size(record, &bytes, err));
@@ -198,7 +200,7 @@ static enum kl_rc copy_document(struct replace *r, struct kl_slice key, struct k
 
     kl_file_key_document(&from, &scope, r->loaded->id, d.id);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&from)};
-    struct kl_iter *it = kl_iter_new(r->run->engine->o.store, &o);
+    struct kl_iter *it = kl_iter_new(r->run->engine->options.store, &o);
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         kl_file_key_document(&to, &scope, t->id, d.id);
         kl_key_append(&to, kl_slice_from(kl_iter_key(it), from.len));
@@ -217,7 +219,7 @@ static enum kl_rc each_loaded_record(struct replace *r,
     struct kl_key prefix;
     build_key(&prefix, &scope, t->id, -1);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix)};
-    struct kl_iter *it = kl_iter_new(r->run->engine->o.store, &o);
+    struct kl_iter *it = kl_iter_new(r->run->engine->options.store, &o);
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         rc = visit(r, kl_iter_key(it), kl_iter_value(it), err);
@@ -229,8 +231,8 @@ static enum kl_rc each_loaded_record(struct replace *r,
 
 static enum kl_rc run_write(struct replace *r, const struct kl_bound *b, struct kl_err *err) {
     r->write.bound = b;
-    enum kl_rc rc = kl__dml_run(&r->write, r->w, r->shard, err);
-    kl_arena_reset(&r->w->scratch);
+    enum kl_rc rc = kl__dml_run(&r->write, r->writer, r->shard, err);
+    kl_arena_reset(&r->writer->scratch);
     return rc;
 }
 
@@ -269,7 +271,7 @@ static enum kl_rc raise_sequences(struct replace *r, const struct kl_scope *scop
             bool matches = r->table == t ? c->id == old->id : kl_slice_ieq_str(kl_slice_str(c->name), old->name);
             if (matches && c->def.kind == KL_DEFAULT_SEQUENCE) {
                 const struct kl__counter_ref to = {t, c, *scope}, from = {r->loaded, old, *scope};
-                KL_TRY(kl__counter_raise(r->run->engine, &to, &from, &r->w->counters, err));
+                KL_TRY(kl__counter_raise(r->run->engine, &to, &from, &r->writer->counters, err));
             }
         }
     }
@@ -290,7 +292,7 @@ static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
         .decoder = r->table,
         .target = r->insert.plan->table,
         .scope = &scope,
-        .writer = r->w};
+        .writer = r->writer};
     if (r->write.affected == 0) {
         KL_TRY(kl__restore_history(&history, err));
         r->write.restored_heads = history.n_changes > 0 ? r->heads : NULL;
@@ -362,13 +364,13 @@ static enum kl_rc replace_table(struct replace *r, struct kl_err *err) {
     kl_map_clear(&r->moved);
     r->ctx.is_restore = true;
     r->write = (struct kl__write){.ctx = &r->ctx, .bound = &r->insert, .keys = KL__KEYS_NO_ACTIONS};
-    KL_TRY(bind_plans(r, r->w->cat, err));
+    KL_TRY(bind_plans(r, r->writer->cat, err));
     struct kl_table *t = r->insert.plan->table;
     const struct kl_scope scope = kl_table_scope(t, r->session.user, r->run->engine->user_shards);
     KL_TRY(kl__workspace_open(r->ws, t, r->session.user, err));
     kl__workspace_reads(r->ws, t, r->session.user);
     r->changed.shard = kl__shard(r->run->engine, scope.shard);
-    r->shard = kl__writer_shard(r->w, scope.shard);
+    r->shard = kl__writer_shard(r->writer, scope.shard);
     return replace_rows(r, err);
 }
 
@@ -376,14 +378,14 @@ static enum kl_rc replace_table(struct replace *r, struct kl_err *err) {
 static enum kl_rc run_in_workspace(struct replace *r, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     KL_TRY(kl__workspace_begin(r->ws, err));
-    r->w = kl__workspace_enter(r->ws);
+    r->writer = kl__workspace_enter(r->ws);
     r->rows = r->lost_versions = 0;
     for (size_t i = 0; rc == KL_OK && i < r->request->n; i++) {
         r->source = r->request->loaded[i];
         r->loaded = r->source->table;
         rc = replace_table(r, err);
     }
-    rc = rc == KL_OK ? kl__keys_check_deferred(r->w, &r->ctx, true, err) : rc;
+    rc = rc == KL_OK ? kl__keys_check_deferred(r->writer, &r->ctx, true, err) : rc;
     kl__workspace_leave(r->ws);
     kl__workspace_pause(r->ws);
     KL_TRY(rc);
@@ -396,7 +398,7 @@ static enum kl_rc run_in_workspace(struct replace *r, struct kl_err *err) {
 
 /* Blocks other writes to the partition. From then on, the restore is subject to the transaction timeout. */
 static void block_writes(struct replace *r) {
-    int64_t limit_ms = r->run->engine->o.transaction_timeout_ms;
+    int64_t limit_ms = r->run->engine->options.transaction_timeout_ms;
     r->hold = kl__workspace_hold(r->ws, r->session.actor_role);
     kl__txn_hold_begin(r->hold, wake_job, &r->wait);
     kl__wait_for(&r->wait);
@@ -411,7 +413,7 @@ static enum kl_rc replace_all(struct replace *r, struct kl_err *err) {
     for (int i = 1; rc == KL_E_CONFLICT && i <= 2 * HOLD_AFTER; i++) {
         kl__workspace_free(r->ws);
         kl_charge_end(&r->charge);
-        kl_charge_begin(&r->charge, r->run->engine->long_writes, r->session.actor);
+        kl_charge_begin(&r->charge, r->run->engine->txn->long_writes, r->session.actor);
         r->ws = kl__workspace_new(r->run->engine, &r->charge);
         rc = kl__workspace_error(r->ws, run_in_workspace(r, err), err);
         if (rc == KL_E_CONFLICT && i == HOLD_AFTER) {

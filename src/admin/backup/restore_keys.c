@@ -5,6 +5,7 @@
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/encrypt.h"
 #include "admin/backup/restore.h"
+#include "storage/shard/erased.h"
 #include "storage/shard/owner_key.h"
 
 #include <unistd.h>
@@ -74,7 +75,7 @@ enum kl_rc kl__restore_unlock(struct kl__restore_run *run, const struct kl_backu
     if (!run->backup->is_encrypted) {
         return KL_OK;
     }
-    run->keys.store = run->engine->o.user_keys;
+    run->keys.store = run->engine->options.user_keys;
     if (run->keyring.len > 0) {
         KL_TRY(read_keyring(run, rules, err));
     }
@@ -160,7 +161,7 @@ void kl__restore_report_keys(const struct kl__restore_run *run) {
     } else if (run->keys.destroyed.count > 0 && run->is_pattern) {
         kl__job_add_message(run->job, "the backup has %zu erased user(s)", run->keys.destroyed.count);
     }
-    if (run->backup != NULL && !run->backup->is_encrypted && run->engine->o.user_keys != NULL) {
+    if (run->backup != NULL && !run->backup->is_encrypted && run->engine->options.user_keys != NULL) {
         kl__job_add_message(run->job, "warning: the backup is not encrypted");
     }
 }

@@ -80,7 +80,7 @@ static enum kl_rc check_missing(
 }
 
 enum kl_rc kl__restore_match_tables(struct kl__restore_run *run, bool keeps_missing, struct kl_err *err) {
-    struct kl_cat *cat = kl_catalog_acquire(run->engine->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(run->engine->options.catalog);
     struct kl_map targets = {0};
     size_t n = run->n_tables;
     enum kl_rc rc = KL_OK;

@@ -98,7 +98,7 @@ enum kl_rc kl__restore_out_add_relative(
 
 void kl__restore_out_seq(struct kl__restore_out *o, uint16_t shard, int64_t seq) {
     o->chunks[shard].last_seq = KL_MAX(o->chunks[shard].last_seq, seq);
-    kl_snowflake_observe(o->engine->o.ids, seq);
+    kl_snowflake_observe(o->engine->options.ids, seq);
 }
 
 bool kl__restore_out_is_full(const struct kl__restore_out *o) { return o->bytes >= FULL_BYTES; }

@@ -21,6 +21,8 @@
 #include "modules/agents/call_log.h"
 #include "modules/durable/internal.h"
 #include "storage/history/internal.h"
+#include "storage/shard/erased.h"
+#include "storage/shard/pool.h"
 #include "store/key.h"
 
 #define CHANGES_AT_ONCE 500
@@ -41,7 +43,7 @@ void kl__restore_staged_key(
 }
 
 static struct kl_iter *open_prefix(struct kl_engine *e, const struct kl_key *prefix) {
-    return kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(prefix)});
+    return kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(prefix)});
 }
 
 /* ---- loading ---- */
@@ -189,7 +191,7 @@ static enum kl_rc add_change(
         c->token_id = c->token_name = c->reason = KL_SLICE_NONE;
     }
     s->last_seq = KL_MAX(s->last_seq, c->last_seq);
-    kl_snowflake_observe(e->o.ids, c->last_seq);
+    kl_snowflake_observe(e->options.ids, c->last_seq);
     int64_t last_us = e->last_change_us;
     while (last_us < c->at_us && !atomic_compare_exchange_weak(&e->last_change_us, &last_us, c->at_us)) {
     }
@@ -339,7 +341,7 @@ enum kl_rc kl__restore_changes(struct kl__restore_run *run, bool is_final, struc
     if (run->histories.count == 0) {
         return KL_OK;
     }
-    struct kl_cat *cat = kl_catalog_acquire(run->engine->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(run->engine->options.catalog);
     struct merge m = {.run = run, .cat = cat, .is_final = is_final};
     enum kl_rc rc = kl__each_partition_in(run->engine, KL_CF_DEAD, run->staging_id, merge_scope, &m, err);
     kl_cat_release(cat);

@@ -119,7 +119,7 @@ static enum kl_rc enter_partition(struct load *l, struct kl_slice user, struct k
 enum kl_rc kl__restore_partition_dir(const struct kl__restore_run *run, const struct kl_table *t,
     const struct kl_scope *scope, const char *storage_id, struct kl_arena *arena, const char **ret,
     struct kl_err *err) {
-    struct kl_cat *cat = kl_catalog_acquire(run->engine->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(run->engine->options.catalog);
     const struct kl_storage *storage = kl_cat_storage(cat, kl_slice_str(storage_id));
     struct kl_buf dir = {0};
     enum kl_rc rc = storage != NULL ? kl__archive_partition_dir(run->engine, storage, t, scope, &dir, err)

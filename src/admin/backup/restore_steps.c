@@ -178,7 +178,7 @@ static bool needs_storage(const struct kl__restore_run *run, struct kl_slice id)
  * Each id gets a cleanup record, so that its data is removed if the restore fails. */
 static enum kl_rc op_begin(struct kl__ddl_change *c, struct kl_err *err) {
     struct kl__restore_run *run = c->ctx;
-    struct kl_catalog *catalog = c->engine->o.catalog;
+    struct kl_catalog *catalog = c->engine->options.catalog;
     for (size_t i = 0; i < run->storages.n; i++) {
         const struct kl__restore_item *s = &run->storages.items[i];
         enum kl_rc rc = needs_storage(run, s->name) ? kl_cat_copy_storage(catalog, s->name, s->record, err) : KL_OK;
@@ -287,7 +287,7 @@ enum kl_rc kl__restore_publish(struct kl__restore_run *run,
 enum kl_rc kl__restore_add_table(
     struct kl__ddl_change *c, const struct kl__restore_table *t, const struct kl_table_as *as, struct kl_err *err) {
     uint32_t id = t->table->id;
-    KL_TRY(kl_cat_copy_table(c->engine->o.catalog, t->table, as, id, err));
+    KL_TRY(kl_cat_copy_table(c->engine->options.catalog, t->table, as, id, err));
     if (kl_table_is_stored(t->table)) {
         for (uint32_t k = 0; k <= t->table->n_indexes; k++) {
             kl__cleanup_unrecord(c->batch, id + k);
@@ -295,7 +295,7 @@ enum kl_rc kl__restore_add_table(
         kl__history_restore_times(c->batch, id, t->history_start_us, t->rewritten_us);
         /* Raise the table's garbage-collection horizon above every _seq that subscribers have seen, so that they reload
          * the table. */
-        kl__gc_horizon_raise(c->engine, c->batch, id, kl_snowflake_next(c->engine->o.ids));
+        kl__gc_horizon_raise(c->engine, c->batch, id, kl_snowflake_next(c->engine->options.ids));
     }
     return KL_OK;
 }
@@ -316,7 +316,8 @@ enum kl_rc kl__restore_was_done(
     const struct kl__restore_run *run, struct kl_slice table, bool *ret, struct kl_err *err) {
     struct kl_pinned found;
     char key[MARK_BYTES];
-    enum kl_rc rc = kl_store_get(run->engine->o.store, NULL, KL_CF_META, mark_key(run->job, table, key), &found, err);
+    enum kl_rc rc =
+        kl_store_get(run->engine->options.store, NULL, KL_CF_META, mark_key(run->job, table, key), &found, err);
     *ret = rc == KL_OK;
     if (rc == KL_OK) {
         kl_pinned_release(&found);
@@ -338,7 +339,7 @@ static enum kl_rc read_activity_mark(struct kl__restore_run *run, struct kl_err 
     struct kl_reader r;
     char key[MARK_BYTES];
     enum kl_rc rc =
-        kl_store_get(run->engine->o.store, NULL, KL_CF_META, mark_key(run->job, ACTIVITY_PART, key), &found, err);
+        kl_store_get(run->engine->options.store, NULL, KL_CF_META, mark_key(run->job, ACTIVITY_PART, key), &found, err);
     if (rc == KL_OK) {
         kl_reader_init(&r, found.value);
         run->activity_done = kl_read_le64(&r);
@@ -432,7 +433,7 @@ enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
     enum kl_rc rc = kl_fault_check("restore.erase", err);
     uint64_t rows = 0;
     struct kl_map users = {0};
-    struct kl_cat *cat = kl_catalog_acquire(run->engine->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(run->engine->options.catalog);
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         if (t->type == KL_TABLE_SHARED && is_restored(run, t)) {

@@ -147,14 +147,14 @@ static enum kl_rc op_new_table(struct kl__ddl_change *c, struct kl_err *err) {
     choose_restrictions(j);
     if (j->is_closed) {
         const struct kl_alter disable = {.op = KL_ALTER_ROW_SECURITY, .row_security = KL_ROW_SECURITY_DISABLED};
-        KL_TRY(kl_cat_alter_table(c->engine->o.catalog, ns, name, &disable, kl_clock_wall_us(), &version, err));
+        KL_TRY(kl_cat_alter_table(c->engine->options.catalog, ns, name, &disable, kl_clock_wall_us(), &version, err));
     }
     if (j->is_revoked) {
         uint8_t on_columns[KL_ROW_MAX_COLS] = {0};
         const struct kl_privilege_change all = {
             .revokes = true, .roles = KL_POLICY_TO_PUBLIC, .on_table = KL_PRIVILEGE_ALL, .on_columns = on_columns};
         const struct kl_alter revoke = {.op = KL_ALTER_PRIVILEGES, .privileges = &all};
-        KL_TRY(kl_cat_alter_table(c->engine->o.catalog, ns, name, &revoke, kl_clock_wall_us(), &version, err));
+        KL_TRY(kl_cat_alter_table(c->engine->options.catalog, ns, name, &revoke, kl_clock_wall_us(), &version, err));
     }
     return KL_OK;
 }
@@ -180,7 +180,7 @@ static enum kl_rc find_targets(struct job *j, struct kl_err *err) {
     if (j->name.len == 0) {
         return kl__restore_match_tables(&j->run, false, err);
     }
-    struct kl_cat *cat = kl_catalog_acquire(j->run.engine->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(j->run.engine->options.catalog);
     const struct kl_table *target = kl_cat_table(cat, j->ns, j->name);
     if (target != NULL && j->into_name.len == 0 && j->run.n_tables > 0) {
         j->run.tables[0].in_place = true;
@@ -191,7 +191,7 @@ static enum kl_rc find_targets(struct job *j, struct kl_err *err) {
 }
 
 static bool has_foreign_keys_now(const struct job *j, const struct kl__restore_table *loaded) {
-    struct kl_cat *cat = kl_catalog_acquire(j->run.engine->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(j->run.engine->options.catalog);
     const struct kl_table *t = kl_cat_table_by_id(cat, loaded->target_id);
     bool has = t != NULL && (t->n_foreign_keys > 0 || t->n_children > 0);
     kl_cat_release(cat);
@@ -251,7 +251,7 @@ static enum kl_rc put_in_place(struct job *j, struct kl_err *err) {
 static bool names_pattern(struct kl__restore_run *run) {
     struct kl_user u;
     return memchr(run->user.ptr, '%', run->user.len) != NULL &&
-           kl_user_get(run->engine->o.store, run->user, &run->arena, &u, NULL) == KL_E_NOT_FOUND;
+           kl_user_get(run->engine->options.store, run->user, &run->arena, &u, NULL) == KL_E_NOT_FOUND;
 }
 
 static bool is_target(const struct kl__restore_run *run, const struct kl_table *t) {

@@ -38,7 +38,7 @@ static struct kl_slice created_part(const struct kl_table *t, char part[PART_BYT
 
 /* Creates the tables that are not restored in place, and the namespaces that they or their types may need. */
 static enum kl_rc create_tables(struct kl__restore_run *run, struct kl__ddl_change *c, struct kl_err *err) {
-    struct kl_catalog *catalog = c->engine->o.catalog;
+    struct kl_catalog *catalog = c->engine->options.catalog;
     struct kl__restore_table *t, *end = run->tables + run->n_tables;
     char part[PART_BYTES];
     for (t = run->tables; t < end && t->in_place; t++) {
@@ -154,7 +154,7 @@ enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
     KL_TRY(kl__restore_load(run, err));
     if (creates_missing(run)) {
         KL_TRY(kl__restore_publish(run, op_create, true, err));
-        kl_tokens_touch(run->engine->o.tokens);
+        kl_tokens_touch(run->engine->options.tokens);
         kl__admins_changed(run->engine);
     }
     for (size_t i = 0; i < run->users.n; i++) {

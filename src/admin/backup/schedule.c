@@ -262,7 +262,7 @@ void kl__schedules_poll(struct kl_engine *e) {
     struct poll_state p = {.engine = e, .now_us = kl_clock_wall_us()};
     struct kl_arena arena;
     struct kl_err err;
-    if (!kl__jobs_are_loaded(e->jobs) || e->o.data_dir == NULL || kl_store_failed(e->o.store)) {
+    if (!kl__jobs_are_loaded(e->jobs) || e->options.data_dir == NULL || kl_store_failed(e->options.store)) {
         /* no backup can start before the jobs are loaded, without a data directory, or after the store has failed */
         return;
     }
@@ -272,12 +272,12 @@ void kl__schedules_poll(struct kl_engine *e) {
     enum kl_rc rc = kl__backup_location(e, location, &err);
     p.rules = &location->rules;
     if (rc == KL_OK) {
-        rc = kl_backup_schedules_each(e->o.store, NULL, &arena, poll_schedule, &p, &err);
+        rc = kl_backup_schedules_each(e->options.store, NULL, &arena, poll_schedule, &p, &err);
     }
     if (rc != KL_OK) {
         kl_log_error(TARGET, "backup schedules: %s", err.msg);
     }
-    e->failing_schedules = p.failing;
+    e->stats.failing_schedules = p.failing;
     free(location);
     kl_arena_deinit(&arena);
 }
@@ -345,7 +345,7 @@ static enum kl_rc remove_oldest(struct cleanup *c, struct kl_arena *arena, struc
     const struct kl_backup_schedule *s = &c->schedule;
     c->found = false;
     kl_arena_reset(arena);
-    KL_TRY(kl_backup_schedules_each(c->engine->o.store, NULL, arena, find_schedule, c, err));
+    KL_TRY(kl_backup_schedules_each(c->engine->options.store, NULL, arena, find_schedule, c, err));
     if (!c->found || s->keep == 0 || s->n_backups <= s->keep + c->skipped) {
         return KL_E_END;
     }

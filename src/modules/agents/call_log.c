@@ -11,6 +11,8 @@
  * by one record that states their number. Calls from the last 24 hours are never dropped; new calls are rejected
  * instead. An agent can therefore neither fill the disk nor push a call out of the log by making many others. */
 #include "modules/agents/call_log.h"
+#include "storage/shard/erased.h"
+#include "storage/shard/replicate.h"
 
 #include "modules/agents/calls.h"
 #include "store/key.h"
@@ -318,8 +320,8 @@ enum kl_rc kl__calls_each(struct kl_engine *e, struct kl_slice user, struct kl_s
     struct kl__logged_call c;
     enum kl_rc rc = KL_OK;
     struct kl_iter *it = kl_iter_new(
-        e->o.store, &(struct kl_iter_options){
-                        .cf = KL_CF_DEAD, .prefix = make_key(&prefix, &scope, 'c', KL_SLICE_NONE), .snap = snap});
+        e->options.store, &(struct kl_iter_options){
+                              .cf = KL_CF_DEAD, .prefix = make_key(&prefix, &scope, 'c', KL_SLICE_NONE), .snap = snap});
     kl_iter_seek(it, call_key(&first, &scope, kl_snowflake_floor(kl_clock_wall_ms() - KEEP_MS)));
     for (; rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         rc = kl__call_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &c, err);

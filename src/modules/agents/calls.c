@@ -6,6 +6,8 @@
  *   request    s user | id, max_reads, nanoseconds since the call began: varints | the record of the call
  *   response   start of the token's hour, rows read, rows written: varints | s rejection message */
 #include "modules/agents/calls.h"
+#include "storage/shard/pool.h"
+#include "txn/state.h"
 
 #include "modules/agents/call_log.h"
 
@@ -132,7 +134,7 @@ static enum kl_rc apply_posted(struct kl__cmd *c, struct kl__writer *w, struct k
 
 static void finish_posted(struct kl_task *t) {
     struct posted *p = KL_CONTAINER_OF(t, struct posted, cmd.task);
-    const struct kl__peer_pools *pools = p->cmd.engine->peer_pools;
+    const struct kl__peer_pools *pools = p->cmd.engine->replication.peer_pools;
     if (pools == NULL || (p->cmd.rc != KL_E_NOT_LEADER && p->cmd.rc != KL_E_COMMIT_UNKNOWN)) {
         finish_event(t);
         return;
@@ -169,10 +171,10 @@ static struct posted *new_event(struct kl_engine_loop *l, struct kl_agent_call *
 }
 
 void kl_engine_call_begin(struct kl_engine_loop *l, struct kl_agent_call *c) {
-    c->id = kl_snowflake_next(l->engine->o.ids);
+    c->id = kl_snowflake_next(l->engine->options.ids);
     c->begun_ns = kl_clock_mono_ns();
     if (c->writes) {
-        kl__allowance_init(&c->allowance, l->engine->meters, c->session->agent);
+        kl__allowance_init(&c->allowance, l->engine->txn->meters, c->session->agent);
     }
     struct posted *p = new_event(l, c, KL__CALL_BEGUN);
     p->event.max_reads = c->writes ? 0 : c->session->agent->max_reads;

@@ -13,6 +13,7 @@
 #include "modules/durable/internal.h"
 #include "storage/quota/documents.h"
 #include "storage/quota/file_records.h"
+#include "storage/shard/replicate.h"
 #include "store/key.h"
 
 #define RECORD_COST 256 /* overhead in bytes that is charged for a version */
@@ -70,7 +71,7 @@ static enum kl_rc read_from_start(
     struct kl_key key;
     if (s->base.bytes > 0) {
         snapshot_key(in, &key);
-        enum kl_rc rc = kl_store_get(in->engine->o.store, in->snap, KL_CF_IDX, kl_key_view(&key), &snapshot, err);
+        enum kl_rc rc = kl_store_get(in->engine->options.store, in->snap, KL_CF_IDX, kl_key_view(&key), &snapshot, err);
         if (rc == KL_E_NOT_FOUND) {
             return kl_fail(err, KL_E_CORRUPT, "the snapshot of document %lld is missing", (long long)in->document);
         }
@@ -121,9 +122,9 @@ enum kl_rc kl__document_read(
     x->hash = kl__document_hash(in.table, in.document);
     x->stamp = kl__durable_stamp(e, x->hash);
     x->restarted = false;
-    in.snap = kl_snapshot_take(e->o.store);
+    in.snap = kl_snapshot_take(e->options.store);
     enum kl_rc rc = read_page(&in, x, may_wait, &p, err);
-    kl_snapshot_release(e->o.store, in.snap);
+    kl_snapshot_release(e->options.store, in.snap);
     x->next = p.next;
     return rc;
 }
@@ -203,10 +204,10 @@ enum kl_rc kl__document_apply(struct kl_durable_write *x, struct kl__writer *w, 
     } else if (x->body.len > 0) {
         KL_TRY(add_update(&to, s, x->body, err));
     }
-    if (s->cost > e->o.durable.max_stream_bytes) {
+    if (s->cost > e->options.durable.max_stream_bytes) {
         x->refusal = KL_DURABLE_TOO_LARGE;
         return kl_fail(err, KL_E_DECLINED, "a document is limited to %llu bytes (durable_streams.max_stream_bytes)",
-            (unsigned long long)e->o.durable.max_stream_bytes);
+            (unsigned long long)e->options.durable.max_stream_bytes);
     }
     s->id = (uint64_t)id;
     kl__durable_put(&to, "", s);

@@ -10,6 +10,8 @@
 #include "storage/scan/tiers.h"
 #include "storage/scan/user_records.h"
 #include "storage/shard/due.h"
+#include "storage/shard/erased.h"
+#include "storage/shard/replicate.h"
 
 #include <stdio.h>
 #include <stdlib.h>

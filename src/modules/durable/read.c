@@ -102,9 +102,9 @@ enum kl_rc kl_durable_read(
     }
     x->hash = kl__durable_hash(in.scope.user, kl_slice_str(x->path));
     x->stamp = kl__durable_stamp(e, x->hash);
-    in.snap = kl_snapshot_take(e->o.store);
+    in.snap = kl_snapshot_take(e->options.store);
     enum kl_rc rc = read_page(&in, x, may_wait, out, err);
-    kl_snapshot_release(e->o.store, in.snap);
+    kl_snapshot_release(e->options.store, in.snap);
     return rc;
 }
 

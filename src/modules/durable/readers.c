@@ -5,6 +5,7 @@
  * wake-up increments a counter (the stamp). The reader takes the stamp before reading, and compares it under the lock
  * before waiting. */
 #include "modules/durable/internal.h"
+#include "modules/state.h"
 
 #include <stdlib.h>
 
@@ -32,15 +33,15 @@ void kl__durable_free(struct kl__durable *d) {
     }
 }
 
-const struct kl_durable_options *kl_durable_options(const struct kl_engine *e) { return &e->o.durable; }
+const struct kl_durable_options *kl_durable_options(const struct kl_engine *e) { return &e->options.durable; }
 
 /* ---- reader limit ---- */
 
 bool kl_durable_enter(struct kl_engine *e, struct kl_slice user) {
-    struct kl__durable *d = e->durable;
+    struct kl__durable *d = e->modules->durable;
     pthread_mutex_lock(&d->lock);
     uintptr_t n = (uintptr_t)kl_map_get(&d->readers, user);
-    bool fits = n < e->o.durable.max_user_readers;
+    bool fits = n < e->options.durable.max_user_readers;
     if (fits) {
         kl_map_put(&d->readers, user, (void *)(n + 1));
     }
@@ -49,7 +50,7 @@ bool kl_durable_enter(struct kl_engine *e, struct kl_slice user) {
 }
 
 void kl_durable_leave(struct kl_engine *e, struct kl_slice user) {
-    struct kl__durable *d = e->durable;
+    struct kl__durable *d = e->modules->durable;
     pthread_mutex_lock(&d->lock);
     uintptr_t n = (uintptr_t)kl_map_get(&d->readers, user);
     KL_ASSERT(n > 0);
@@ -67,12 +68,12 @@ uint64_t kl__durable_hash(struct kl_slice user, struct kl_slice path) {
     return kl_slice_hash(user) * 31 + kl_slice_hash(path);
 }
 
-uint64_t kl__durable_stamp(struct kl_engine *e, uint64_t hash) { return e->durable->stamps[hash % STAMPS]; }
+uint64_t kl__durable_stamp(struct kl_engine *e, uint64_t hash) { return e->modules->durable->stamps[hash % STAMPS]; }
 
 static struct kl_slice key_of(const uint64_t *hash) { return kl_slice(hash, sizeof(*hash)); }
 
 void kl_durable_wait(struct kl_engine *e, struct kl_durable_waiter *w, const struct kl_durable_read *read) {
-    struct kl__durable *d = e->durable;
+    struct kl__durable *d = e->modules->durable;
     uint64_t hash = read->hash;
     pthread_mutex_lock(&d->lock);
     KL_ASSERT(!w->waits);
@@ -91,7 +92,7 @@ void kl_durable_wait(struct kl_engine *e, struct kl_durable_waiter *w, const str
 }
 
 void kl_durable_interrupt(struct kl_engine *e, struct kl_durable_waiter *w) {
-    struct kl__durable *d = e->durable;
+    struct kl__durable *d = e->modules->durable;
     pthread_mutex_lock(&d->lock);
     if (w->waits) {
         if (w->next != NULL) {
@@ -111,7 +112,7 @@ void kl_durable_interrupt(struct kl_engine *e, struct kl_durable_waiter *w) {
 }
 
 void kl__durable_wake(struct kl_engine *e, uint64_t hash) {
-    struct kl__durable *d = e->durable;
+    struct kl__durable *d = e->modules->durable;
     pthread_mutex_lock(&d->lock);
     d->stamps[hash % STAMPS]++;
     for (struct kl_durable_waiter *w = kl_map_del(&d->waiters, key_of(&hash)), *next; w != NULL; w = next) {

@@ -183,7 +183,7 @@ static enum kl_rc get_record(
     if (in->batch != NULL) {
         return kl_batch_get(in->batch, family_of(in), kl_key_view(key), out, err);
     }
-    KL_TRY(kl_store_get(in->engine->o.store, in->snap, family_of(in), kl_key_view(key), &stored, err));
+    KL_TRY(kl_store_get(in->engine->options.store, in->snap, family_of(in), kl_key_view(key), &stored, err));
     kl_buf_slice(out, stored.value);
     kl_pinned_release(&stored);
     return KL_OK;
@@ -295,7 +295,7 @@ enum kl_rc kl__durable_put_append(
 
 static struct kl_iter *iterate(const struct kl__durable_scope *in, const struct kl_key *prefix) {
     const struct kl_iter_options o = {.cf = family_of(in), .prefix = kl_key_view(prefix), .snap = in->snap};
-    return in->batch != NULL ? kl_batch_iter(in->batch, &o) : kl_iter_new(in->engine->o.store, &o);
+    return in->batch != NULL ? kl_batch_iter(in->batch, &o) : kl_iter_new(in->engine->options.store, &o);
 }
 
 /* Deletes each key with the prefix. */

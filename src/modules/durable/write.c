@@ -7,6 +7,9 @@
 #include "base/json.h"
 #include "modules/durable/internal.h"
 #include "storage/quota/quota.h"
+#include "storage/shard/erased.h"
+#include "storage/shard/pool.h"
+#include "storage/shard/replicate.h"
 
 #include <stdio.h>
 
@@ -19,8 +22,8 @@
 #define LINGER_S 3600
 
 struct write_state {
-    struct kl_durable_write *x;
-    struct kl_durable_stream *s; /* points to x->stream */
+    struct kl_durable_write *write;
+    struct kl_durable_stream *stream; /* points to x->stream */
     struct kl__durable_scope in;
     const struct kl_durable_options *limits;
     const struct kl_durable_stream *in_row;
@@ -29,7 +32,7 @@ struct write_state {
     struct kl_err *err;
 };
 
-#define REFUSE(w, why, ...) ((w)->x->refusal = KL_DURABLE_##why, kl_fail((w)->err, KL_E_DECLINED, __VA_ARGS__))
+#define REFUSE(w, why, ...) ((w)->write->refusal = KL_DURABLE_##why, kl_fail((w)->err, KL_E_DECLINED, __VA_ARGS__))
 
 bool kl_durable_find_messages(struct kl_durable_write *x, struct kl_arena *arena) {
     const struct kl_slice json = kl_slice_trim(x->body);
@@ -52,9 +55,9 @@ static bool is_same_type(const char *a, const char *b) {
 
 /* Stores an append if it is within the size limit and, for a stream under into/, valid for the column. */
 static enum kl_rc add_append(struct write_state *w, struct kl_slice bytes) {
-    bool into = kl_durable_is_into(w->x->path);
-    uint64_t max_row_bytes = w->in.engine->o.max_param_bytes, max_bytes = w->limits->max_stream_bytes;
-    if (w->s->tail.bytes + bytes.len > (into ? KL_MIN(max_bytes, max_row_bytes) : max_bytes)) {
+    bool into = kl_durable_is_into(w->write->path);
+    uint64_t max_row_bytes = w->in.engine->options.max_param_bytes, max_bytes = w->limits->max_stream_bytes;
+    if (w->stream->tail.bytes + bytes.len > (into ? KL_MIN(max_bytes, max_row_bytes) : max_bytes)) {
         if (into && max_row_bytes < max_bytes) {
             return REFUSE(w, TOO_LARGE,
                 "a stream that is saved to a table column is limited to %llu bytes "
@@ -64,17 +67,17 @@ static enum kl_rc add_append(struct write_state *w, struct kl_slice bytes) {
         return REFUSE(w, TOO_LARGE, "a stream is limited to %llu bytes (durable_streams.max_stream_bytes)",
             (unsigned long long)max_bytes);
     }
-    if (w->x->column != NULL) {
-        w->x->refusal = KL_DURABLE_INVALID;
-        KL_TRY(kl__durable_check_append(w->x->column, w->s, bytes, w->err));
+    if (w->write->column != NULL) {
+        w->write->refusal = KL_DURABLE_INVALID;
+        KL_TRY(kl__durable_check_append(w->write->column, w->stream, bytes, w->err));
     }
-    w->s->cost += bytes.len + APPEND_COST;
-    return kl__durable_put_append(&w->in, w->s, bytes, w->err);
+    w->stream->cost += bytes.len + APPEND_COST;
+    return kl__durable_put_append(&w->in, w->stream, bytes, w->err);
 }
 
 static enum kl_rc add_body(struct write_state *w) {
-    const struct kl_durable_write *x = w->x;
-    if (x->body.len == 0 || !kl_durable_is_json(w->s->content_type)) {
+    const struct kl_durable_write *x = w->write;
+    if (x->body.len == 0 || !kl_durable_is_json(w->stream->content_type)) {
         return x->body.len > 0 ? add_append(w, x->body) : KL_OK;
     }
     if (x->messages.ptr == NULL) {
@@ -89,7 +92,7 @@ static enum kl_rc add_body(struct write_state *w) {
 /* Checks the user's limits, closes the stream if requested, and writes the stream's record and the user's usage.
  * `old_cost` is the number of bytes charged for the stream before this write, or 0 for a new stream. */
 static enum kl_rc store_stream(struct write_state *w, uint64_t old_cost) {
-    struct kl_durable_stream *s = w->s;
+    struct kl_durable_stream *s = w->stream;
     struct kl__durable_usage usage;
     KL_TRY(kl__durable_get_usage(&w->in, &usage, w->err));
     usage.streams += old_cost == 0;
@@ -99,22 +102,22 @@ static enum kl_rc store_stream(struct write_state *w, uint64_t old_cost) {
             "a user can have at most %u streams (durable_streams.max_user_streams); delete some streams",
             w->limits->max_user_streams);
     }
-    if (usage.bytes > w->limits->max_user_bytes && (old_cost == 0 || w->x->body.len > 0)) {
+    if (usage.bytes > w->limits->max_user_bytes && (old_cost == 0 || w->write->body.len > 0)) {
         /* The limit applies only to a new stream or new data, so that a user who is over it can still close a
          * stream. */
         return REFUSE(w, QUOTA,
             "a user's streams are limited to %llu bytes in total (durable_streams.max_user_bytes); delete some streams",
             (unsigned long long)w->limits->max_user_bytes);
     }
-    if (old_cost == 0 || w->x->body.len > 0) {
+    if (old_cost == 0 || w->write->body.len > 0) {
         enum kl_rc rc = kl__quota_check(kl__writer_current(), w->in.scope.user, s->cost - old_cost, w->err);
         if (rc == KL_E_QUOTA) {
-            w->x->refusal = KL_DURABLE_QUOTA;
+            w->write->refusal = KL_DURABLE_QUOTA;
             return w->err->rc = KL_E_DECLINED;
         }
         KL_TRY(rc);
     }
-    if (w->x->close && kl_durable_is_into(w->x->path)) {
+    if (w->write->close && kl_durable_is_into(w->write->path)) {
         if (w->in_row == NULL) {
             return REFUSE(w, NEEDS_ROW,
                 "a stream that is saved to a table column can be closed only by the transaction that writes its row");
@@ -123,9 +126,9 @@ static enum kl_rc store_stream(struct write_state *w, uint64_t old_cost) {
             s->ttl_s = LINGER_S;
         }
     }
-    s->closed = w->x->close;
+    s->closed = w->write->close;
     s->used_us = w->now_us;
-    kl__durable_put(&w->in, w->x->path, s);
+    kl__durable_put(&w->in, w->write->path, s);
     if (s->cost != old_cost) {
         kl__durable_put_usage(&w->in, usage);
     }
@@ -146,8 +149,8 @@ struct first_append {
 static enum kl_rc copy_fork_prefix(void *ctx, struct kl_slice bytes, struct kl_err *err) {
     struct first_append *f = ctx;
     const struct write_state *w = f->state;
-    uint64_t n = w->x->sub_offset;
-    bool is_json = kl_durable_is_json(w->s->content_type);
+    uint64_t n = w->write->sub_offset;
+    bool is_json = kl_durable_is_json(w->stream->content_type);
     bytes = kl_slice_head(bytes, PART_MAX);
     size_t len = n <= bytes.len && !is_json ? (size_t)n : 0;
     struct kl_json_walk walk;
@@ -171,8 +174,8 @@ static enum kl_rc copy_fork_prefix(void *ctx, struct kl_slice bytes, struct kl_e
  * increments the source's fork count, and, if the fork starts inside an append, copies the first part of that
  * append. */
 static enum kl_rc begin_fork(struct write_state *w) {
-    struct kl_durable_write *x = w->x;
-    struct kl_durable_stream *s = w->s, source;
+    struct kl_durable_write *x = w->write;
+    struct kl_durable_stream *s = w->stream, source;
     struct first_append first = {.state = w};
     enum kl_rc rc = kl__durable_find(&w->in, x->source, &source, &x->refusal, w->err);
     x->refusal = x->refusal == KL_DURABLE_GONE ? KL_DURABLE_CONFLICT : x->refusal;
@@ -239,8 +242,8 @@ static const char *find_difference(const struct kl_durable_write *x, const struc
 /* Creates the stream, replacing a deleted or expired one at the same path if that has no forks. Succeeds without a
  * change if a matching stream already exists. */
 static enum kl_rc create_stream(struct write_state *w) {
-    struct kl_durable_write *x = w->x;
-    struct kl_durable_stream *s = w->s;
+    struct kl_durable_write *x = w->write;
+    struct kl_durable_stream *s = w->stream;
     enum kl_rc rc = kl__durable_get(&w->in, x->path, s, w->err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
@@ -279,10 +282,10 @@ static enum kl_rc create_stream(struct write_state *w) {
 /* Loads the producer's state into x->producer_state and rejects a stale epoch. Sets x->repeated if the sequence number
  * was already accepted. */
 static enum kl_rc check_producer(struct write_state *w, bool *ret_is_new) {
-    struct kl_durable_write *x = w->x;
+    struct kl_durable_write *x = w->write;
     const struct kl_durable_producer *p = &x->producer;
     x->producer_state = (struct kl_durable_producer){.id = p->id, .epoch = p->epoch};
-    enum kl_rc rc = kl__durable_get_producer(&w->in, w->s->id, &x->producer_state, w->err);
+    enum kl_rc rc = kl__durable_get_producer(&w->in, w->stream->id, &x->producer_state, w->err);
     *ret_is_new = rc == KL_E_NOT_FOUND;
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
@@ -298,7 +301,7 @@ static enum kl_rc check_producer(struct write_state *w, bool *ret_is_new) {
 /* Checks that the write has the producer's next sequence number, or starts a new epoch at 0, and stores the producer's
  * new state. */
 static enum kl_rc advance_producer(struct write_state *w, bool is_new) {
-    struct kl_durable_write *x = w->x;
+    struct kl_durable_write *x = w->write;
     const struct kl_durable_producer *p = &x->producer;
     if (p->epoch > x->producer_state.epoch && p->seq != 0) {
         return REFUSE(w, INVALID, "a new Producer-Epoch must start with Producer-Seq 0");
@@ -307,12 +310,12 @@ static enum kl_rc advance_producer(struct write_state *w, bool is_new) {
         return REFUSE(
             w, SEQ_GAP, "the producer's next Producer-Seq must be %llu", (unsigned long long)x->producer_state.seq);
     }
-    if (is_new && w->s->producers++ >= PRODUCERS_MAX) {
+    if (is_new && w->stream->producers++ >= PRODUCERS_MAX) {
         return REFUSE(w, QUOTA, "a stream can have at most %d producers; reuse an existing Producer-Id", PRODUCERS_MAX);
     }
-    w->s->cost += is_new ? APPEND_COST + p->id.len : 0;
+    w->stream->cost += is_new ? APPEND_COST + p->id.len : 0;
     x->producer_state = (struct kl_durable_producer){p->id, p->epoch, p->seq + 1};
-    kl__durable_put_producer(&w->in, w->s->id, &x->producer_state);
+    kl__durable_put_producer(&w->in, w->stream->id, &x->producer_state);
     return KL_OK;
 }
 
@@ -323,8 +326,8 @@ static bool is_own(const struct kl_session *session, const struct kl_durable_str
 /* Appends the body to a stream and closes the stream if requested. A duplicate write, or closing a closed stream,
  * succeeds without a change and sets x->repeated. */
 static enum kl_rc append_to_stream(struct write_state *w) {
-    struct kl_durable_write *x = w->x;
-    struct kl_durable_stream *s = w->s;
+    struct kl_durable_write *x = w->write;
+    struct kl_durable_stream *s = w->stream;
     bool has_producer = x->producer.id.len > 0, is_new = false;
     KL_TRY(kl__durable_find(&w->in, x->path, s, &x->refusal, w->err));
     uint64_t old_cost = s->cost;
@@ -365,13 +368,13 @@ static enum kl_rc append_to_stream(struct write_state *w) {
 /* Deletes a stream. This cannot be undone, so an agent may delete only a stream that it has created and written by
  * itself. */
 static enum kl_rc delete_stream(struct write_state *w) {
-    struct kl_durable_write *x = w->x;
-    KL_TRY(kl__durable_find(&w->in, x->path, w->s, &x->refusal, w->err));
-    if (x->session->agent != NULL && !is_own(x->session, w->s)) {
+    struct kl_durable_write *x = w->write;
+    KL_TRY(kl__durable_find(&w->in, x->path, w->stream, &x->refusal, w->err));
+    if (x->session->agent != NULL && !is_own(x->session, w->stream)) {
         return kl_fail(w->err, KL_E_PERMISSION_DENIED,
             "an agent can only delete streams that its token created and that no other client has appended to");
     }
-    return kl__durable_remove(&w->in, x->path, w->s, w->err);
+    return kl__durable_remove(&w->in, x->path, w->stream, w->err);
 }
 
 /* ---- the command ---- */
@@ -379,10 +382,10 @@ static enum kl_rc delete_stream(struct write_state *w) {
 enum kl_rc kl__durable_apply(
     struct kl_durable_write *x, struct kl__writer *w, const struct kl_durable_stream *in_row, struct kl_err *err) {
     struct kl_engine *e = w->engine;
-    struct write_state write_state = {.x = x,
-        .s = &x->stream,
+    struct write_state write_state = {.write = x,
+        .stream = &x->stream,
         .in = kl__durable_scope(e, x->session->user),
-        .limits = &e->o.durable,
+        .limits = &e->options.durable,
         .in_row = in_row,
         .scratch = &w->scratch,
         .now_us = kl_clock_wall_us(),

@@ -7,6 +7,8 @@
 #include "crypto/object.h"
 #include "modules/encryption/internal.h"
 #include "storage/scan/replicas.h"
+#include "storage/shard/erased.h"
+#include "storage/shard/exclusive.h"
 #include "store/key.h"
 
 #include <errno.h>
@@ -100,9 +102,9 @@ static enum kl_rc add_item(struct batch *b, const struct kl_table *table, struct
 /* Fills the batch, and advances the pass. Seeks past index entries, which share a column family with uploads. */
 static enum kl_rc collect_items(struct batch *b, struct kl_err *err) {
     struct kl__file_pass *pass = b->pass;
-    struct kl_iter *it = kl_iter_new(pass->engine->o.store, &(struct kl_iter_options){.cf = b->family});
+    struct kl_iter *it = kl_iter_new(pass->engine->options.store, &(struct kl_iter_options){.cf = b->family});
     enum kl_rc rc = KL_OK;
-    b->cat = kl_catalog_acquire(pass->engine->o.catalog);
+    b->cat = kl_catalog_acquire(pass->engine->options.catalog);
     kl_iter_seek(it, kl_key_view(&pass->from));
     for (size_t visits = 0; rc == KL_OK && kl_iter_valid(it); visits++) {
         struct kl_scope scope;
@@ -211,7 +213,7 @@ static enum kl_rc copy_file(struct kl__file_pass *pass, struct item *item, struc
     KL_TRY(kl__owner_key(e, item->scope.user, &key, err));
     KL_TRY(kl__replica_ensure(e, &item->old, &until, err));
 
-    kl_autofree char *file = kl_xprintf("%s/encrypted-XXXXXX", e->o.temp_dir);
+    kl_autofree char *file = kl_xprintf("%s/encrypted-XXXXXX", e->options.temp_dir);
     int fd = mkostemp(file, O_CLOEXEC);
     if (fd < 0) {
         return kl_fail(err, KL_E_IO, "cannot create a temporary file: %s", strerror(errno));

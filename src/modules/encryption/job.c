@@ -1,7 +1,9 @@
 /* Implements encryption.h. The job runs on the leader. */
 #include "modules/encryption/internal.h"
+#include "modules/state.h"
 #include "modules/users/keyring.h"
 #include "storage/scan/tiers.h"
+#include "storage/shard/erased.h"
 
 #include <inttypes.h>
 
@@ -125,7 +127,7 @@ static enum kl_rc rewrap_pages(struct run *run) {
         kl_map_put(&run->items, kl_slice(en->key, en->key_len), run);
     }
     KL_TRY(run_commit(run, apply_rewrap));
-    KL_TRY(kl__keyring_sync(run->engine->keyring, run->stop, run->err));
+    KL_TRY(kl__keyring_sync(run->engine->modules->keyring, run->stop, run->err));
     return change_state(run, DELETE_ROOT);
 }
 
@@ -158,15 +160,16 @@ static enum kl_rc rewrite_members(struct run *run) {
 static enum kl_rc rotate_keys(struct run *run) {
     struct kl_engine *e = run->engine;
     if (run->state.old_root == 0) {
-        KL_TRY(kl__keyring_sync(e->keyring, run->stop, run->err)); /* changes nothing if the keyring is unavailable */
-        KL_TRY(kl__keyring_replace_root(e->keyring, run->err));
+        KL_TRY(kl__keyring_sync(
+            e->modules->keyring, run->stop, run->err)); /* changes nothing if the keyring is unavailable */
+        KL_TRY(kl__keyring_replace_root(e->modules->keyring, run->err));
         KL_TRY(kl_encryption_state_get(run->keys, NULL, &run->state, run->err));
     }
     KL_TRY(kl_fault_check("encryption.pages", run->err));
     KL_TRY(rewrap_pages(run));
     KL_TRY(rewrite_members(run));
     KL_TRY(kl_fault_check("encryption.keyring", run->err));
-    KL_TRY(kl__keyring_delete_root(e->keyring, run->state.old_root, run->stop, run->err));
+    KL_TRY(kl__keyring_delete_root(e->modules->keyring, run->state.old_root, run->stop, run->err));
     KL_TRY(kl_fault_check("encryption.rotated", run->err));
     KL_TRY(change_state(run, END_ROTATION));
     return kl_encryption_state_get(run->keys, NULL, &run->state, run->err);
@@ -295,7 +298,7 @@ static enum kl_rc run_steps(struct run *run) {
 
     if (run->state.conversions > 0) {
         kl__job_set_message(run->job, "Assigning keys to accounts");
-        KL_TRY(kl_user_each(e->o.store, add_account, run, run->err));
+        KL_TRY(kl_user_each(e->options.store, add_account, run, run->err));
         KL_TRY(run_commit(run, apply_assign));
     }
     if (run->state.old_root != 0 || strcmp(kl__job_subject(run->job), ROTATE) == 0) {
@@ -305,7 +308,7 @@ static enum kl_rc run_steps(struct run *run) {
 }
 
 static enum kl_rc run_job(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
-    struct run run = {.engine = e, .keys = e->o.user_keys, .job = job, .stop = kl__job_stop(job), .err = err};
+    struct run run = {.engine = e, .keys = e->options.user_keys, .job = job, .stop = kl__job_stop(job), .err = err};
     KL_ASSERT(run.keys != NULL); /* the job's record is in an encrypted store */
     enum kl_rc rc = run_steps(&run);
     kl_map_deinit(&run.items);
@@ -354,7 +357,7 @@ void kl__encryption_poll(struct kl_engine *e) {
 enum kl_rc kl__encryption_rotate(
     struct kl_engine *e, const _Atomic bool *stop, char ret_id[KL__JOB_ID_BYTES], struct kl_err *err) {
     struct kl_err cause = {0};
-    if (e->o.user_keys == NULL) {
+    if (e->options.user_keys == NULL) {
         return kl_fail(err, KL_E_EXEC, "cannot rotate the keys because encryption.master_key is not set");
     }
     if (kl__encrypt_members(e, KL__MEMBER_CHECK, 0, stop, &cause) != KL_OK) {
@@ -367,7 +370,7 @@ enum kl_rc kl__encryption_rotate(
 }
 
 enum kl_rc kl__encryption_request(struct kl_engine *e, struct kl_err *err) {
-    struct run run = {.engine = e, .keys = e->o.user_keys, .stop = &e->stopping, .err = err};
+    struct run run = {.engine = e, .keys = e->options.user_keys, .stop = &e->stopping, .err = err};
     return run.keys != NULL ? change_state(&run, REQUEST) : KL_OK;
 }
 
@@ -375,21 +378,21 @@ enum kl_rc kl__encryption_status(struct kl_engine *e, struct kl__encryption_stat
     kl_secret struct kl_buf root = {0};
     struct kl_encryption_state state;
     *ret = (struct kl__encryption_status){0};
-    if (e->o.user_keys == NULL) {
+    if (e->options.user_keys == NULL) {
         return KL_OK;
     }
-    KL_TRY(kl_encryption_state_get(e->o.user_keys, NULL, &state, err));
-    enum kl_rc rc = kl_root_key_export(e->o.user_keys, &(uint64_t){0}, &root, err);
+    KL_TRY(kl_encryption_state_get(e->options.user_keys, NULL, &state, err));
+    enum kl_rc rc = kl_root_key_export(e->options.user_keys, &(uint64_t){0}, &root, err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
 
-    const struct kl_keyset_status store = kl_keyset_status(kl_store_keys(e->o.store));
+    const struct kl_keyset_status store = kl_keyset_status(kl_store_keys(e->options.store));
     const struct kl_keyset_status log = kl_keyset_status(e->cluster != NULL ? kl_cluster_keys(e->cluster) : NULL);
     ret->is_incomplete = state.conversions > 0 || state.old_root != 0 || store.has_old_files || log.has_old_files;
-    ret->needs_previous_master_key =
-        store.needs_previous_master_key || log.needs_previous_master_key ||
-        (rc == KL_OK && kl_master_key_used(kl_buf_view(&root)) != kl_master_key_fingerprint(e->o.master_key, false));
+    ret->needs_previous_master_key = store.needs_previous_master_key || log.needs_previous_master_key ||
+                                     (rc == KL_OK && kl_master_key_used(kl_buf_view(&root)) !=
+                                                         kl_master_key_fingerprint(e->options.master_key, false));
     ret->plain_files = state.plain_files;
     ret->rotated_us = state.rotated_us;
     return KL_OK;

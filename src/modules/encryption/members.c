@@ -23,7 +23,7 @@ struct request {
 
 /* Implements KL__MEMBER_STORE. */
 static enum kl_rc rewrite_store(struct kl_engine *e, uint64_t new_root, const _Atomic bool *stop, struct kl_err *err) {
-    struct kl_keyset *keys = kl_store_keys(e->o.store);
+    struct kl_keyset *keys = kl_store_keys(e->options.store);
     if (new_root != 0) {
         KL_TRY(kl_keyset_rotate(keys, new_root, err));
     }
@@ -36,12 +36,12 @@ static enum kl_rc rewrite_store(struct kl_engine *e, uint64_t new_root, const _A
     }
 
     /* Vector graphs use the store's key, and are rebuilt if their files are missing. */
-    kl_autofree char *graphs = e->o.data_dir != NULL ? kl_xprintf("%s/vectors", e->o.data_dir) : NULL;
+    kl_autofree char *graphs = e->options.data_dir != NULL ? kl_xprintf("%s/vectors", e->options.data_dir) : NULL;
     if (graphs != NULL && kl_dir_remove(graphs) != KL_OK) {
         return kl_fail(err, KL_E_IO, "could not remove \"%s\"", graphs);
     }
     KL_TRY(kl_fault_check("encryption.store", err));
-    return kl_store_rewrite(e->o.store, stop, err);
+    return kl_store_rewrite(e->options.store, stop, err);
 }
 
 /* Implements KL__MEMBER_SCRUB_LOG. */
@@ -49,15 +49,15 @@ static enum kl_rc scrub_log(
     struct kl_engine *e, const struct request *request, const _Atomic bool *stop, struct kl_err *err) {
     struct kl_keyset *keys = kl_cluster_keys(e->cluster);
     struct kl_position durable;
-    if (kl_keyset_status(kl_store_keys(e->o.store)).has_old_files ||
+    if (kl_keyset_status(kl_store_keys(e->options.store)).has_old_files ||
         (request->new_root != 0 && kl_keyset_status(keys).newest_id != request->new_root)) {
         return kl_fail(err, KL_E_IO, "the store was replaced while the job was running");
     }
     /* This node may have copied a plaintext export from a node whose turn came later. */
     KL_TRY(kl__exports_encrypt(e, stop, err));
 
-    KL_TRY(kl_store_flush(e->o.store, KL_CF_META, err));
-    KL_TRY(kl_commit_log_durable(e->o.store, &durable, err));
+    KL_TRY(kl_store_flush(e->options.store, KL_CF_META, err));
+    KL_TRY(kl_commit_log_durable(e->options.store, &durable, err));
     kl_cluster_durable(e->cluster, durable);
     KL_TRY(kl_cluster_scrub(e->cluster, request->index, &(struct kl_deadline){kl__deadline_in(LOG_MS), stop}, err));
     KL_TRY(kl_fault_check("encryption.log", err));
@@ -68,11 +68,11 @@ static enum kl_rc scrub_log(
 static enum kl_rc run_locked(
     struct kl_engine *e, const struct request *request, const _Atomic bool *stop, struct kl_err *err) {
     struct kl_encryption_state state;
-    KL_TRY(kl_encryption_state_get(e->o.user_keys, NULL, &state, err));
+    KL_TRY(kl_encryption_state_get(e->options.user_keys, NULL, &state, err));
     if (state.new_root != request->new_root) {
         return kl_fail(err, KL_E_IO, "the request belongs to an earlier job");
     }
-    KL_TRY(kl_root_keys_load(e->o.user_keys, err));
+    KL_TRY(kl_root_keys_load(e->options.user_keys, err));
     switch (request->step) {
     case KL__MEMBER_STORE:
         return rewrite_store(e, request->new_root, stop, err);
@@ -90,7 +90,7 @@ static enum kl_rc run_locked(
 static enum kl_rc run_step(
     struct kl_engine *e, const struct request *request, const _Atomic bool *stop, struct kl_err *err) {
     static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER; /* the step of a deposed leader may still be running */
-    uint64_t own = kl_master_key_fingerprint(e->o.master_key, false);
+    uint64_t own = kl_master_key_fingerprint(e->options.master_key, false);
     if (own == 0 || own != request->master_key) {
         return kl_fail(err, KL_E_EXEC, "encryption.master_key is %016" PRIx64 ", but the leader's is %016" PRIx64, own,
             request->master_key);
@@ -136,8 +136,8 @@ enum kl_rc kl__encrypt_members(
     struct kl_engine *e, enum kl__member_step step, uint64_t index, const _Atomic bool *stop, struct kl_err *err) {
     struct kl_encryption_state state;
     struct kl__peers peers = {0};
-    KL_TRY(kl_encryption_state_get(e->o.user_keys, NULL, &state, err));
-    struct request request = {step, kl_master_key_fingerprint(e->o.master_key, false), state.new_root, index, 0};
+    KL_TRY(kl_encryption_state_get(e->options.user_keys, NULL, &state, err));
+    struct request request = {step, kl_master_key_fingerprint(e->options.master_key, false), state.new_root, index, 0};
     if (e->cluster != NULL) {
         request.stored = kl__stored_index(e);
         kl__peers_status(e, &peers);

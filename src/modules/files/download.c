@@ -63,7 +63,7 @@ static enum kl_rc read_record(struct kl_engine *e, const struct kl_scope *scope,
     struct kl_pinned record;
     struct kl_key k;
     kl_file_key(&k, scope, table, id);
-    enum kl_rc rc = kl_store_get(e->o.store, NULL, KL_CF_IDX, kl_key_view(&k), &record, err);
+    enum kl_rc rc = kl_store_get(e->options.store, NULL, KL_CF_IDX, kl_key_view(&k), &record, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? no_file(err) : rc;
     }
@@ -100,7 +100,7 @@ static enum kl_rc find_visible_row(
     enum kl_rc rc = KL_E_NOT_FOUND;
     KL_TRY(kl__finder_new(e, scan, &finder, err));
     struct kl_iter *it =
-        kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = uses, .snap = scan->snap});
+        kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = uses, .snap = scan->snap});
     for (kl_iter_seek_first(it); rc == KL_E_NOT_FOUND && kl_iter_valid(it); kl_iter_next(it)) {
         rc = kl__find_row(finder, kl_file_key_last(kl_iter_key(it)), 0, &none, err);
         rc = rc == KL_E_DECLINED || rc == KL_E_END ? KL_E_NOT_FOUND : rc;
@@ -117,13 +117,13 @@ static enum kl_rc check_policy_access(const struct search *s, int64_t id, struct
     const struct kl_deadline until = {.deadline_ns = kl__deadline_in(POLICY_TIMEOUT_MS), .cancelled = &e->stopping};
     kl_autofree char *sql = kl_xprintf("SELECT _seq FROM \"%s\".\"%s\"", s->table->ns, s->table->name);
     struct kl_steps steps = kl_steps_with_deadline(until);
-    struct kl_eval ev = {.session = &s->session, .now_us = kl_clock_wall_us(), .ids = e->o.ids, .steps = &steps};
+    struct kl_eval ev = {.session = &s->session, .now_us = kl_clock_wall_us(), .ids = e->options.ids, .steps = &steps};
     struct kl_policy_state g;
     struct kl_bound b;
     KL_TRY(kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, s->arena, &b, err));
     KL_ASSERT(b.plan->policy_filter != NULL);
     kl_policy_state_init(&g, e, b.plan, &ev);
-    g.base_scan = (struct kl_scan){.snap = kl_snapshot_take(e->o.store), .until = &until};
+    g.base_scan = (struct kl_scan){.snap = kl_snapshot_take(e->options.store), .until = &until};
     const struct kl_scan scan = {.table = s->table,
         .user = s->session.user,
         .snap = g.base_scan.snap,
@@ -133,13 +133,13 @@ static enum kl_rc check_policy_access(const struct search *s, int64_t id, struct
         .policy_state = &g};
     /* Acquire the catalog after taking the snapshot, so that its table definitions can decode every row in the
      * snapshot. */
-    struct kl_cat *now = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *now = kl_catalog_acquire(e->options.catalog);
     enum kl_rc rc =
         kl_cat_version(now) == kl_cat_version(s->cat) ? find_visible_row(e, &scan, uses, err) : KL_E_STALE_PLAN;
     rc = rc == KL_E_NOT_FOUND && s->in_history ? kl__history_check_file_visible(e, &scan, id, err) : rc;
     kl_cat_release(now);
     kl_policy_state_deinit(&g);
-    kl_snapshot_release(e->o.store, scan.snap);
+    kl_snapshot_release(e->options.store, scan.snap);
     kl_bound_release(&b);
     return rc;
 }
@@ -153,8 +153,8 @@ static enum kl_rc find_referenced(const struct search *s, int64_t id, struct kl_
     const struct kl_iter_options uses = {.cf = KL_CF_IDX, .prefix = kl_key_view(&k)};
     const struct kl_scan all = {.table = s->table, .user = s->session.user, .arena = s->arena, .bypass_policies = true};
     bool has_policies = kl_auth_has_policy_filter(&s->session, s->table);
-    enum kl_rc rc =
-        has_policies ? check_policy_access(s, id, uses.prefix, err) : kl_store_has(s->engine->o.store, &uses, err);
+    enum kl_rc rc = has_policies ? check_policy_access(s, id, uses.prefix, err)
+                                 : kl_store_has(s->engine->options.store, &uses, err);
     rc = rc == KL_E_NOT_FOUND && s->in_history && !has_policies
              ? kl__history_check_file_visible(s->engine, &all, id, err)
              : rc;
@@ -167,7 +167,7 @@ static enum kl_rc find_referenced(const struct search *s, int64_t id, struct kl_
 static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address *a, int64_t id, struct kl_arena *arena,
     struct kl_file *ret, struct kl_err *err) {
     struct kl_user u;
-    enum kl_rc rc = kl_user_get(e->o.store, a->user, arena, &u, err);
+    enum kl_rc rc = kl_user_get(e->options.store, a->user, arena, &u, err);
     if (rc != KL_OK || u.deleted_us != 0) {
         return rc == KL_OK || rc == KL_E_NOT_FOUND ? no_file(err) : rc;
     }
@@ -179,7 +179,7 @@ static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address 
             .acts_for_all = kl_user_acts_for_all(&u)},
         .arena = arena};
     KL_TRY(kl_user_claims(&u, arena, &s.session.claims, err));
-    s.cat = kl_catalog_acquire(e->o.catalog);
+    s.cat = kl_catalog_acquire(e->options.catalog);
     rc = KL_E_FILE_NOT_FOUND;
     for (size_t i = 0; rc == KL_E_FILE_NOT_FOUND && i < kl_cat_n_tables(s.cat); i++) {
         s.table = kl_cat_table_at(s.cat, i);
@@ -248,7 +248,8 @@ static enum kl_rc open_address(struct kl_engine *e, const struct kl_file_address
     if (!is_dir_name(a->sub) || a->name.len == 0 || has_path(a->name)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Invalid file path");
     }
-    struct search s = {.engine = e, .session = *a->session, .cat = kl_catalog_acquire(e->o.catalog), .arena = arena};
+    struct search s = {
+        .engine = e, .session = *a->session, .cat = kl_catalog_acquire(e->options.catalog), .arena = arena};
     enum kl_rc rc = choose_table(&s, a, err);
     if (rc == KL_OK) {
         s.in_history = s.table->type == KL_TABLE_USER || s.table->options.history_seconds > 0;

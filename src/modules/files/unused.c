@@ -8,6 +8,7 @@
  * such a change (shard/due_scan.c) schedules their removal. */
 #include "modules/files/files.h"
 #include "storage/quota/file_records.h"
+#include "storage/shard/pool.h"
 
 #include "txn/dml/dml.h"
 #include "storage/history/files.h"
@@ -98,7 +99,7 @@ static enum kl_rc next_dropped(struct drop *d, struct kl_err *err) {
     struct kl_key k;
     kl_file_key_uses(&k, d->scope, work->table->id, -1);
     struct kl_iter *it =
-        kl_iter_new(work->engine->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
+        kl_iter_new(work->engine->options.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
     d->n = 0;
     for (kl_iter_seek_first(it); kl_iter_valid(it) && d->n < BATCH_SIZE; kl_iter_next(it)) {
         struct kl_slice key = kl_iter_key(it);
@@ -160,7 +161,8 @@ static enum kl_rc next_due(struct kl__due_work *work, struct due_files *l, struc
     struct kl_engine *e = work->engine;
     struct kl_key k;
     kl_file_key_due(&k, l->scope, l->table, -1, -1);
-    struct kl_iter *it = kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
+    struct kl_iter *it =
+        kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
     l->n = 0;
     for (kl_iter_seek_first(it); kl_iter_valid(it) && l->n < BATCH_SIZE; kl_iter_next(it)) {
         int64_t ms = time_of(kl_iter_key(it)), id = kl_file_key_last(kl_iter_key(it));

@@ -4,6 +4,8 @@
 #include "auth/privilege.h"
 #include "modules/files/files.h"
 #include "storage/quota/file_records.h"
+#include "storage/shard/erased.h"
+#include "storage/shard/pool.h"
 
 #include "txn/dml/dml.h"
 #include "storage/quota/quota.h"
@@ -124,8 +126,8 @@ static enum kl_rc find_table(struct kl_engine *e, struct kl_upload *x, struct kl
         KL_TRY(kl_engine_act_as(e, &session, target, x->arena, err));
         text = inner;
     }
-    struct kl_sql_budget budget = {.cpu_ns = e->o.statement_timeout_ms * 1000000, .charge = x->arena->charge};
-    const struct kl_sql_ctx ctx = {.cat = cat, .session = &session, .executor = e->o.executor, .budget = &budget};
+    struct kl_sql_budget budget = {.cpu_ns = e->options.statement_timeout_ms * 1000000, .charge = x->arena->charge};
+    const struct kl_sql_ctx ctx = {.cat = cat, .session = &session, .executor = e->options.executor, .budget = &budget};
     KL_TRY(kl_sql_bind(&ctx, text, x->params, x->n_params, x->arena, &b, err));
     enum kl_rc rc = check_target(b.plan, err);
     if (rc == KL_OK) {
@@ -201,7 +203,7 @@ static enum kl_rc choose_dir(
     kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&k), kl_buf_view(&value));
     kl_buf_deinit(&value);
     f->sub = kl_slice_str(
-        kl_arena_printf(x->arena, "f%04llu", (unsigned long long)n / w->engine->o.files.files_per_dir + 1));
+        kl_arena_printf(x->arena, "f%04llu", (unsigned long long)n / w->engine->options.files.files_per_dir + 1));
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
@@ -238,7 +240,7 @@ static enum kl_rc apply_read_usage(struct kl__cmd *c, struct kl__writer *w, stru
 static enum kl_rc read_other_shard_usage(
     struct kl_engine *e, struct reserve *r, const struct kl_cat *cat, struct kl_err *err) {
     const struct kl_upload *x = r->upload;
-    for (size_t i = 0; e->o.files.user_bytes > 0 && x->user.len > 0 && i < kl_cat_n_tables(cat); i++) {
+    for (size_t i = 0; e->options.files.user_bytes > 0 && x->user.len > 0 && i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         uint16_t shard = kl__files_may_count(t) ? kl_table_scope(t, x->user, e->user_shards).shard : x->scope.shard;
         if (shard != x->scope.shard) {
@@ -252,7 +254,7 @@ static enum kl_rc read_other_shard_usage(
 /* Returns KL_E_FILE_QUOTA if the new files would make the user exceed files.user_bytes. */
 static enum kl_rc check_quota(const struct reserve *r, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     const struct kl_upload *x = r->upload;
-    uint64_t max_bytes = w->engine->o.files.user_bytes, used, new_bytes = 0;
+    uint64_t max_bytes = w->engine->options.files.user_bytes, used, new_bytes = 0;
     if (max_bytes == 0 || x->user.len == 0) {
         return KL_OK;
     }
@@ -281,7 +283,7 @@ static enum kl_rc reserve_file(struct reserve *r, struct kl__writer *w, struct k
     struct kl_err *err = &r->awaited.cmd.err;
     struct kl_buf record = {0};
     struct kl_key k;
-    f->id = kl_snowflake_next_no_clock(w->engine->o.ids);
+    f->id = kl_snowflake_next_no_clock(w->engine->options.ids);
     KL_TRY(choose_dir(w, s, x, f, err));
     f->uploader = x->uploader;
     enum kl_rc rc = f->uploader.len == 0 ? reuse_same_content(s, x, f, err) : KL_E_NOT_FOUND;
@@ -332,7 +334,7 @@ static enum kl_rc reserve_files(
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     for (size_t i = 0; i < x->n_parts; i++) {
-        if (e->o.user_keys != NULL) {
+        if (e->options.user_keys != NULL) {
             struct kl_crypto_key key;
             KL_TRY(kl__owner_key(e, x->scope.user, &key, err));
             KL_TRY(kl_staged_encrypt(x->parts[i].content, &key, err));
@@ -364,7 +366,7 @@ static enum kl_rc check_record(struct kl_engine *e, const struct kl_upload *x, i
     struct kl_pinned record;
     struct kl_key k;
     kl_file_key(&k, &x->scope, x->table, id);
-    enum kl_rc rc = kl_store_get(e->o.store, NULL, KL_CF_IDX, kl_key_view(&k), &record, err);
+    enum kl_rc rc = kl_store_get(e->options.store, NULL, KL_CF_IDX, kl_key_view(&k), &record, err);
     if (rc == KL_OK) {
         kl_pinned_release(&record);
     }
@@ -427,7 +429,7 @@ enum kl_rc kl_engine_upload(struct kl_engine *e, struct kl_upload *x, struct kl_
         return kl_fail(err, KL_E_INVALID_INPUT, "File uploads require a single SQL statement");
     }
     KL_TRY(substitute_references(x, calls, n, &text, err));
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     struct kl_table *t;
     enum kl_rc rc = find_table(e, x, text, cat, &t, err);
     rc = rc == KL_OK ? reserve_files(e, x, cat, t, err) : rc;
@@ -461,7 +463,7 @@ static enum kl_rc read_file_state(
     struct kl_file now;
     struct kl_err ignored;
     kl_file_key(&k, &x->scope, x->table, f->id);
-    KL_TRY(kl_store_get(e->o.store, NULL, KL_CF_IDX, kl_key_view(&k), &record, &ignored));
+    KL_TRY(kl_store_get(e->options.store, NULL, KL_CF_IDX, kl_key_view(&k), &record, &ignored));
     enum kl_rc rc = kl_file_decode(record.value, f->id, &now, &ignored);
     *ret_referenced = rc == KL_OK && !now.is_new;
     /* The file's path has changed if it was deduplicated with another upload that had the same content. */

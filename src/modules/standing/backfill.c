@@ -9,7 +9,9 @@
  *
  * Every step is idempotent, so an interrupted backfill simply starts over. */
 #include "modules/standing/internal.h"
+#include "modules/state.h"
 #include "storage/scan/scan.h"
+#include "storage/shard/replicate.h"
 
 #include <stdlib.h>
 
@@ -40,7 +42,7 @@ static enum kl_rc check_query(const struct backfill *f, struct kl__writer *w, st
     struct kl__standing_definition d;
     enum kl_rc rc = q->is_removed || q->is_behind ? KL_E_NOT_FOUND : KL_OK;
     /* If the query belongs to a user, check that its definition still exists, because the user may have been erased. */
-    rc = rc == KL_OK && w != NULL && q->d.user.len > 0 ? kl__standing_definition_get(w, q, &d, err) : rc;
+    rc = rc == KL_OK && w != NULL && q->definition.user.len > 0 ? kl__standing_definition_get(w, q, &d, err) : rc;
     return rc == KL_E_NOT_FOUND
                ? kl_fail(err, KL_E_CANCELLED, "the standing query was changed or dropped during its initial scan")
                : rc;
@@ -79,14 +81,14 @@ static enum kl_rc apply_row(struct kl__standing_work *x, struct kl__standing_que
     int64_t seq = (int64_t)kl_read_le64(r), live_seq;
     row.pk = kl_read_lstr(r);
     row.key = kl_read_lstr(r);
-    row.slots = kl__standing_slots_decode(q->bound.plan, kl_read_lstr(r), &x->w->scratch);
+    row.slots = kl__standing_slots_decode(q->bound.plan, kl_read_lstr(r), &x->writer->scratch);
     if (row.slots == NULL) {
         return kl_fail(x->err, KL_E_TOO_LARGE, "a row is too large for a standing query");
     }
     kl_key_pk(&key, &x->scope, q->bound.plan->table->id, row.pk);
-    enum kl_rc rc =
-        kl_batch_get(kl__shard(x->w->engine, x->scope.shard)->batch, KL_CF_PK, kl_key_view(&key), &x->w->value, x->err);
-    if (rc == KL_OK && kl__pk_entry_decode(kl_buf_view(&x->w->value), &live_seq) && live_seq == seq) {
+    enum kl_rc rc = kl_batch_get(
+        kl__shard(x->writer->engine, x->scope.shard)->batch, KL_CF_PK, kl_key_view(&key), &x->writer->value, x->err);
+    if (rc == KL_OK && kl__pk_entry_decode(kl_buf_view(&x->writer->value), &live_seq) && live_seq == seq) {
         return kl__standing_reconcile(x, q, &row);
     }
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
@@ -96,7 +98,7 @@ static enum kl_rc apply_row(struct kl__standing_work *x, struct kl__standing_que
  * reached. Advances f->done. */
 static enum kl_rc apply_rows(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct backfill *f = KL_CONTAINER_OF(c, struct backfill, awaited.cmd);
-    struct kl__standing_work x = {.w = w, .err = &c->err, .scope = f->scope};
+    struct kl__standing_work x = {.writer = w, .err = &c->err, .scope = f->scope};
     struct kl_reader r;
     int64_t end_ns = kl_clock_mono_ns() + KL__STANDING_STEP_NS;
     enum kl_rc rc;
@@ -182,7 +184,7 @@ static enum kl_rc backfill_partition(void *ctx, const struct kl_scope *scope, st
     steps = kl_steps_with_deadline(*f->until);
     const struct kl_scan scan = {.table = p->table,
         .user = scope->user,
-        .snap = kl_snapshot_take(e->o.store),
+        .snap = kl_snapshot_take(e->options.store),
         .until = f->until,
         .slots = slots,
         .n_slots = n,
@@ -195,7 +197,7 @@ static enum kl_rc backfill_partition(void *ctx, const struct kl_scope *scope, st
         rc = read_rows(f, from, &scan, err);
         from->close(from);
     }
-    kl_snapshot_release(e->o.store, scan.snap);
+    kl_snapshot_release(e->options.store, scan.snap);
     kl_arena_deinit(&arena);
     return rc;
 }
@@ -234,7 +236,7 @@ static void remove_entry(struct backfill *f, struct kl_batch *batch, struct kl_s
  * limit is reached. Calls kl__standing_finalize_entry for each entry, or deletes it if the query was dropped. */
 static enum kl_rc apply_entries(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct backfill *f = KL_CONTAINER_OF(c, struct backfill, awaited.cmd);
-    struct kl__standing_work x = {.w = w, .err = &c->err, .scope = f->scope};
+    struct kl__standing_work x = {.writer = w, .err = &c->err, .scope = f->scope};
     struct kl__standing_key prefix;
     int64_t end_ns = kl_clock_mono_ns() + KL__STANDING_STEP_NS;
     enum kl_rc rc;
@@ -265,7 +267,7 @@ static enum kl_rc sweep_scope(void *ctx, const struct kl_scope *scope, struct kl
     f->scope = *scope;
     kl__standing_state_key(&f->from, scope, f->id, 0, KL_SLICE_NONE);
     const struct kl_iter_options o = {.cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&f->from)};
-    enum kl_rc rc = kl_store_has(f->engine->o.store, &o, err);
+    enum kl_rc rc = kl_store_has(f->engine->options.store, &o, err);
     while (rc == KL_OK && f->from.len > 0) {
         rc = run_step(f, apply_entries, err);
     }
@@ -275,7 +277,7 @@ static enum kl_rc sweep_scope(void *ctx, const struct kl_scope *scope, struct kl
 /* Creates the single group of an aggregate query without GROUP BY, which exists even if no rows match. */
 static enum kl_rc apply_only_group(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct backfill *f = KL_CONTAINER_OF(c, struct backfill, awaited.cmd);
-    struct kl__standing_work x = {.w = w, .err = &c->err, .scope = f->scope};
+    struct kl__standing_work x = {.writer = w, .err = &c->err, .scope = f->scope};
     (void)s;
     KL_TRY(check_query(f, w, &c->err));
     return kl__standing_work_end(&x, kl__standing_finalize_entry(&x, f->query, KL__STANDING_GROUP, KL_S("")));
@@ -302,8 +304,8 @@ enum kl_rc kl__standing_clean(struct kl_engine *e, const struct kl_scope *scope,
     struct kl__standing_key prefix, next;
     enum kl_rc rc = KL_OK;
     kl__standing_prefix(&prefix, scope, KL__STANDING_STATE);
-    struct kl_iter *it =
-        kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&prefix)});
+    struct kl_iter *it = kl_iter_new(
+        e->options.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&prefix)});
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_seek(it, kl__standing_key_view(&next))) {
         struct kl_reader r;
         kl_reader_init(&r, kl_slice_from(kl_iter_key(it), prefix.len));
@@ -311,7 +313,7 @@ enum kl_rc kl__standing_clean(struct kl_engine *e, const struct kl_scope *scope,
         if (r.failed || f.id < 0 || f.id == INT64_MAX) {
             break;
         }
-        struct kl__standing_query *q = kl__standing_by_id(e->standing, f.id);
+        struct kl__standing_query *q = kl__standing_by_id(e->modules->standing, f.id);
         rc = q == NULL ? sweep_dropped(&f, scope, err) : KL_OK;
         kl__standing_unref(q);
         kl__standing_state_key(&next, scope, f.id + 1, 0, KL_SLICE_NONE);
@@ -341,7 +343,7 @@ static enum kl_rc apply_record_update(struct kl__cmd *c, struct kl__writer *w, s
         d.stamp = 0;
         kl__standing_definition_put(w->engine, s->batch, &d);
     } else if (rc == KL_OK && q->is_current && !q->is_behind) {
-        bool is_new = q->stamp != q->d.stamp;
+        bool is_new = q->stamp != q->definition.stamp;
         d.has_failed = q->has_failed;
         d.stamp = is_new ? q->stamp : d.stamp;
         if (is_new) {
@@ -359,7 +361,7 @@ static void finish_record_update(struct kl_task *t) {
         kl__standing_reread(x->cmd.engine, x->query->key, NULL);
     }
     x->query->n_backfills--;
-    x->cmd.engine->standing->has_work |= x->cmd.rc != KL_OK;
+    x->cmd.engine->modules->standing->has_work |= x->cmd.rc != KL_OK;
     kl__standing_unref(x->query);
     free(x);
 }
@@ -368,7 +370,7 @@ void kl__standing_store(struct kl_engine *e, struct kl__standing_query *q) {
     struct record_update *x = kl_xcalloc(1, sizeof(*x));
     x->query = kl__standing_ref(q);
     x->cmd = (struct kl__cmd){.engine = e,
-        .shard = kl__standing_scope(e, q->d.user).shard,
+        .shard = kl__standing_scope(e, q->definition.user).shard,
         .apply = apply_record_update,
         .finish = finish_record_update,
         .reads_batch = true};
@@ -387,8 +389,9 @@ static enum kl_rc run_backfill(struct backfill *f, struct kl_err *err) {
     struct kl__standing_query *q = f->query;
     struct kl_engine *e = f->engine;
     const struct kl_table *t = q->bound.plan != NULL ? q->bound.plan->table : NULL;
-    const struct kl_scope scope = kl__standing_scope(e, q->d.user);
-    bool is_for_all = q->d.user.len == 0, has_one_scope = !is_for_all || (t != NULL && t->type == KL_TABLE_SHARED);
+    const struct kl_scope scope = kl__standing_scope(e, q->definition.user);
+    bool is_for_all = q->definition.user.len == 0,
+         has_one_scope = !is_for_all || (t != NULL && t->type == KL_TABLE_SHARED);
     if (q->needs_barrier) {
         KL_TRY(wait_for_writers(f, err));
     }
@@ -411,7 +414,7 @@ static enum kl_rc run_backfill(struct backfill *f, struct kl_err *err) {
 
 enum kl_rc kl__standing_backfill_query(
     struct kl_engine *e, struct kl__standing_query *q, const struct kl_deadline *until, struct kl_err *err) {
-    struct backfill f = {.engine = e, .query = q, .id = q->d.id, .until = until};
+    struct backfill f = {.engine = e, .query = q, .id = q->definition.id, .until = until};
     int64_t leader_first_id = e->first_id;
     q->n_backfills++;
     enum kl_rc rc = run_backfill(&f, err);
@@ -421,14 +424,14 @@ enum kl_rc kl__standing_backfill_query(
         kl__standing_store(e, q);
     }
     q->n_backfills--;
-    e->standing->has_work |= rc != KL_OK;
+    e->modules->standing->has_work |= rc != KL_OK;
     kl_buf_deinit(&f.chunk);
     return rc;
 }
 
 enum kl_rc kl__standing_backfill(
     struct kl_engine *e, struct kl_slice key, const struct kl_deadline *until, struct kl_err *err) {
-    struct kl__standing_query *q = kl__standing_by_key(e->standing, key);
+    struct kl__standing_query *q = kl__standing_by_key(e->modules->standing, key);
     enum kl_rc rc =
         q != NULL && q->topic != NULL && !q->is_current ? kl__standing_backfill_query(e, q, until, err) : KL_OK;
     kl__standing_unref(q);

@@ -13,6 +13,8 @@
  * The changes are kept only in memory. Each deferred transaction has a marker in the store from its commit until its
  * last step. If the matching cannot be finished, the marker causes a backfill of the affected queries (recover.c). */
 #include "modules/standing/internal.h"
+#include "modules/state.h"
+#include "storage/shard/erased.h"
 
 #include <stdlib.h>
 
@@ -79,7 +81,7 @@ static struct kl_slice marker_of(const struct kl__standing_deferred *d, struct k
 
 /* Returns the backlog of a partition, and creates it if there is none. */
 static struct kl__standing_backlog *open_backlog(struct kl_engine *e, const struct kl_scope *scope, uint32_t table) {
-    struct kl_map *backlogs = &owner_of(e->standing, scope->shard)->backlogs;
+    struct kl_map *backlogs = &owner_of(e->modules->standing, scope->shard)->backlogs;
     struct kl_key partition;
     kl_key_partition(&partition, scope, table);
     struct kl__standing_backlog *b = kl_map_get(backlogs, kl_key_view(&partition));
@@ -100,7 +102,7 @@ static struct kl__standing_backlog *open_backlog(struct kl_engine *e, const stru
 
 struct kl__standing_deferred *kl__standing_defer(
     struct kl__writer *w, const struct kl_change *first, struct kl__cmd *cmd) {
-    struct kl__standing *s = w->engine->standing;
+    struct kl__standing *s = w->engine->modules->standing;
     const struct kl_scope scope = kl__standing_scope_of(first);
     struct kl__standing_backlog *b = open_backlog(w->engine, &scope, first->table->id);
     struct kl__standing_deferred *d = kl_xmalloc(sizeof(*d));
@@ -110,7 +112,7 @@ struct kl__standing_deferred *kl__standing_defer(
         .next_uncommitted = s->writers[w->index].uncommitted,
         .cmd = cmd,
         .seq = first->seq,
-        .matching = {.s = s, .stamps = s->stamps}};
+        .matching = {.standing = s, .stamps = s->stamps}};
     kl_arena_init(&d->rows, 0);
     s->writers[w->index].uncommitted = d;
     *(b->last != NULL ? &b->last->next : &b->first) = d;
@@ -214,7 +216,7 @@ static bool must_wait(const struct kl__standing_deferred *d) {
 }
 
 void kl__standing_end_commit(struct kl__writer *w, bool committed) {
-    struct kl__standing *s = w->engine->standing;
+    struct kl__standing *s = w->engine->modules->standing;
     struct kl__standing_deferred *d;
     while ((d = s->writers[w->index].uncommitted) != NULL) {
         struct kl__standing_backlog *b = d->backlog;
@@ -269,7 +271,7 @@ static enum kl_rc continue_deferred(struct kl__standing_deferred *d, struct kl_b
 /* Matches the deferred changes of one backlog until the writer's remaining CPU budget is spent. */
 static enum kl_rc apply_step(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
     struct kl__standing_backlog *b = KL_CONTAINER_OF(c, struct kl__standing_backlog, step);
-    struct kl__standing_writer *own = &w->engine->standing->writers[w->index];
+    struct kl__standing_writer *own = &w->engine->modules->standing->writers[w->index];
     if (b->leader_first_id != w->engine->first_id || kl__is_erased_since(w->engine, b->scope.user, b->begun_ns)) {
         return kl_fail(&c->err, KL_E_CANCELLED,
             "evaluation of standing queries was canceled, because the leader changed or the user was dropped");
@@ -278,7 +280,7 @@ static enum kl_rc apply_step(struct kl__cmd *c, struct kl__writer *w, struct kl_
     b->has_worked = own->steps > 0;
     for (struct kl__standing_deferred *d = b->first; d != NULL && own->steps > 0; d = d->next) {
         struct kl__standing_work *x = &d->matching.work;
-        x->w = w;
+        x->writer = w;
         x->err = &c->err;
         x->steps = own->steps;
         KL_TRY(continue_deferred(d, shard->batch));
@@ -293,7 +295,7 @@ static enum kl_rc apply_step(struct kl__cmd *c, struct kl__writer *w, struct kl_
  * advanced, so the backlog is abandoned. */
 static void finish_step(struct kl_task *t) {
     struct kl__standing_backlog *b = KL_CONTAINER_OF(t, struct kl__standing_backlog, step.task);
-    struct kl__standing *s = b->step.engine->standing;
+    struct kl__standing *s = b->step.engine->modules->standing;
     struct kl__standing_writer *own = owner_of(s, b->scope.shard);
     own->n_posted--;
     if (b->step.rc != KL_OK) {
@@ -312,7 +314,7 @@ static void finish_step(struct kl_task *t) {
 
 void kl__standing_continue_backlogs(struct kl__writer *w) {
     struct kl_engine *e = w->engine;
-    struct kl__standing_writer *own = &e->standing->writers[w->index];
+    struct kl__standing_writer *own = &e->modules->standing->writers[w->index];
     if (own->n_posted > 0) {
         return;
     }
@@ -321,8 +323,8 @@ void kl__standing_continue_backlogs(struct kl__writer *w) {
         struct kl__standing_backlog *b = own->first;
         own->first = b->next;
         if (e->stopping) {
-            abandon_all(e->standing, b);
-            free_backlog(e->standing, b);
+            abandon_all(e->modules->standing, b);
+            free_backlog(e->modules->standing, b);
             continue;
         }
         b->step = (struct kl__cmd){

@@ -7,6 +7,7 @@
  * changes. */
 #include "base/format.h"
 #include "modules/standing/internal.h"
+#include "modules/state.h"
 
 #define COMMIT_STEPS (4 * KL__STANDING_STEPS)
 
@@ -22,7 +23,7 @@ struct transaction {
 };
 
 bool kl__standing_wants(struct kl_engine *e, uint32_t table, struct kl_slice user) {
-    struct kl__standing *s = e->standing;
+    struct kl__standing *s = e->modules->standing;
     if (s->n_queries == 0) {
         return false;
     }
@@ -39,7 +40,7 @@ static void begin_deferring(struct transaction *t, const struct kl_change *c) {
     const struct kl_scope scope = kl__standing_scope_of(c);
     struct kl_key partition;
     kl_key_partition(&partition, &scope, c->table->id);
-    t->to = kl__standing_defer(t->matching.work.w, c, t->cmd);
+    t->to = kl__standing_defer(t->matching.work.writer, c, t->cmd);
     kl_map_put(&t->deferred, kl_key_view(&partition), t->to);
 }
 
@@ -56,9 +57,9 @@ static enum kl_rc match_or_defer(struct transaction *t, const struct kl_change *
     struct kl__standing_matching *m = &t->matching;
     if (t->previous == NULL || t->previous->table != c->table || !kl_slice_eq(t->previous->user, c->user)) {
         const struct kl_scope scope = kl__standing_scope_of(c);
-        t->is_wanted = kl__standing_wants(m->s->engine, c->table->id, c->user);
+        t->is_wanted = kl__standing_wants(m->standing->engine, c->table->id, c->user);
         t->to = find_deferred(t, &scope, c->table->id);
-        if (t->is_wanted && t->to == NULL && kl__standing_has_backlog(m->s, &scope, c->table->id)) {
+        if (t->is_wanted && t->to == NULL && kl__standing_has_backlog(m->standing, &scope, c->table->id)) {
             begin_deferring(t, c);
         }
     }
@@ -129,14 +130,14 @@ static enum kl_rc match_transaction(struct transaction *t, int64_t *commit_steps
 }
 
 void kl__standing_end_command(struct kl__writer *w, struct kl__cmd *c) {
-    struct kl__standing_writer *own = &w->engine->standing->writers[w->index];
+    struct kl__standing_writer *own = &w->engine->modules->standing->writers[w->index];
     KL_GROW(own->ends, own->cap_ends, own->n_ends + 1);
     own->ends[own->n_ends++] = (struct kl__standing_end){w->n_changes, c};
 }
 
 /* Any changes after the last recorded transaction boundary belong to a command that is committed by itself. */
 enum kl_rc kl__standing_match(struct kl__writer *w, struct kl_err *err) {
-    struct kl__standing *s = w->engine->standing;
+    struct kl__standing *s = w->engine->modules->standing;
     struct kl__standing_writer *own = &s->writers[w->index];
     size_t n_ends = own->n_ends, from = 0;
     int64_t steps = COMMIT_STEPS;
@@ -148,8 +149,8 @@ enum kl_rc kl__standing_match(struct kl__writer *w, struct kl_err *err) {
         const struct kl__standing_end end =
             i < n_ends ? own->ends[i] : (struct kl__standing_end){w->n_changes, w->first};
         struct transaction t = {.cmd = end.cmd,
-            .matching = {.work = {.w = w, .err = err},
-                .s = s,
+            .matching = {.work = {.writer = w, .err = err},
+                .standing = s,
                 .first = w->changes + from,
                 .end = w->changes + end.at,
                 .stamps = UINT64_MAX}};

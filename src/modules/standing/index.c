@@ -152,7 +152,7 @@ void kl__standing_index_add(struct kl__standing_index *x, struct kl__standing_qu
     struct kl_eval ev = kl_standing_eval(&q->bound, scratch, &steps);
     const struct filter_terms d = choose_columns(kl_standing_ranges(plan, &ev, &ranges) == KL_OK ? ranges : NULL);
     char buffer[PARTITION_KEY_BYTES];
-    struct kl_slice key = partition_key(plan->table->id, q->d.user, q->d.is_limited, buffer);
+    struct kl_slice key = partition_key(plan->table->id, q->definition.user, q->definition.is_limited, buffer);
     struct kl__standing_partition *p = kl_map_get(&x->partitions, key);
     if (p == NULL) {
         p = kl_xcalloc(1, sizeof(*p));
@@ -182,7 +182,7 @@ void kl__standing_index_remove(struct kl__standing_index *x, struct kl__standing
             free(kl_map_del(&x->buckets, kl_slice(&key, sizeof(key))));
         }
     }
-    struct kl_slice key = partition_key(q->bound.plan->table->id, q->d.user, q->d.is_limited, buffer);
+    struct kl_slice key = partition_key(q->bound.plan->table->id, q->definition.user, q->definition.is_limited, buffer);
     struct kl__standing_partition *p = kl_map_get(&x->partitions, key);
     release_pattern(p, node->pattern);
     *node->link = node->next;

@@ -17,7 +17,7 @@
 struct kl__standing_query {
     _Atomic uint32_t refs;
     struct kl_slice key, record; /* owned copies of the key and value under which the query's definition is stored */
-    struct kl__standing_definition d;
+    struct kl__standing_definition definition;
     struct kl_topic *topic; /* target topic, with a reference held; NULL if the topic was dropped */
     struct kl_bound bound;  /* bound query; the plan is NULL if the query is broken, that is, cannot be bound */
     char *error;            /* reason why the query is broken, or NULL */
@@ -240,7 +240,7 @@ void kl__standing_alarm_free(struct kl__standing_alarm *a);
 /* State for updating the queries' results and publishing the differences during one commit or command. Set `w` and
  * `err`, and zero the other fields. */
 struct kl__standing_work {
-    struct kl__writer *w;
+    struct kl__writer *writer;
     struct kl_err *err;
     struct kl_scope scope; /* scope of the rows that are being processed */
     struct kl_buf text;
@@ -292,7 +292,7 @@ enum kl_rc kl__standing_work_end(struct kl__standing_work *x, enum kl_rc rc);
  * with different work.w and work.err. */
 struct kl__standing_matching {
     struct kl__standing_work work;
-    struct kl__standing *s;
+    struct kl__standing *standing;
     const struct kl_change *first, *end;
     /* queries that received their generation stamp after this value of the counter kl__standing.stamps are skipped */
     uint64_t stamps;

@@ -30,20 +30,20 @@ static enum kl_rc fail_row(const struct kl_change *c, enum kl_rc rc, struct kl_e
 static void find_queries(
     struct kl__standing_matching *m, const struct kl__standing_partition *p, const struct kl_change *c) {
     const struct kl_table *t = kl__standing_index_table(p);
-    struct kl_arena *arena = &m->work.w->scratch;
+    struct kl_arena *arena = &m->work.writer->scratch;
     struct kl_row_view row;
     if (c->op != KL_CHANGE_DELETE && kl_table_open_row(t, c->new_row, c->seq, &row) == KL_OK) {
-        (void)!kl__standing_index_find(&m->s->index, p, &row, arena, &m->found);
+        (void)!kl__standing_index_find(&m->standing->index, p, &row, arena, &m->found);
     }
     if (c->old_row.len > 0 && kl_table_open_row(t, c->old_row, c->prev_seq, &row) == KL_OK) {
-        (void)!kl__standing_index_find(&m->s->index, p, &row, arena, &m->found);
+        (void)!kl__standing_index_find(&m->standing->index, p, &row, arena, &m->found);
     }
 }
 
 /* Builds the changed row's key in the primary key index. Returns false if the row cannot be read or its table has no
  * primary key. */
 static bool changed_row_key(struct kl__standing_matching *m, const struct kl_change *c, struct kl_key *ret) {
-    struct kl__writer *w = m->work.w;
+    struct kl__writer *w = m->work.writer;
     const struct kl_table *t = c->table;
     const struct kl_scope scope = kl__standing_scope_of(c);
     struct kl_arena_mark mark = kl_arena_mark(&w->scratch);
@@ -99,7 +99,8 @@ static const struct kl_change *find_last_change(struct kl__standing_matching *m,
 }
 
 static int compare_queries(const void *a, const void *b) {
-    int64_t x = (*(struct kl__standing_query *const *)a)->d.id, y = (*(struct kl__standing_query *const *)b)->d.id;
+    int64_t x = (*(struct kl__standing_query *const *)a)->definition.id,
+            y = (*(struct kl__standing_query *const *)b)->definition.id;
     return (x > y) - (x < y);
 }
 
@@ -108,7 +109,7 @@ static int compare_queries(const void *a, const void *b) {
 static enum kl_rc match_query(
     struct kl__standing_matching *m, struct kl__standing_query *q, const struct kl_row_view *view, bool is_new) {
     const struct kl_plan *p = q->bound.plan;
-    struct kl_arena *arena = &m->work.w->scratch;
+    struct kl_arena *arena = &m->work.writer->scratch;
     struct kl__standing_row row = {0};
     struct kl_val pk[KL_PK_COLS_MAX];
     if (q->is_behind) {
@@ -157,7 +158,7 @@ static void sort_found(struct kl__standing_matching *m) {
  * limited writer time, `since_ns` is passed to charge_user. If it is NULL, the CPU budget applies instead, and
  * KL_E_COSTLY is returned when that runs out. */
 static enum kl_rc match_found(struct kl__standing_matching *m, const struct kl_change *c, int64_t *since_ns) {
-    struct kl_arena *arena = &m->work.w->scratch;
+    struct kl_arena *arena = &m->work.writer->scratch;
     struct kl__standing_query **found = m->found.at;
     struct kl_row_view view;
     if (m->found.n == 0) {
@@ -169,14 +170,14 @@ static enum kl_rc match_found(struct kl__standing_matching *m, const struct kl_c
     kl_err_clear(m->work.err);
     while (rc == KL_OK && m->n_matched < m->found.n) {
         size_t i = m->n_matched++;
-        if (since_ns != NULL && charge_user(m->s, c->user, since_ns)) {
+        if (since_ns != NULL && charge_user(m->standing, c->user, since_ns)) {
             found[i]->is_behind = true;
         }
         if ((i > 0 && found[i] == found[i - 1]) || found[i]->stamped > m->stamps) {
             continue;
         }
         struct kl_arena_mark mark = kl_arena_mark(arena);
-        struct kl__standing_query *q = kl__standing_successor(m->s, found[i]);
+        struct kl__standing_query *q = kl__standing_successor(m->standing, found[i]);
         rc = q != NULL ? match_query(m, q, &view, c->op == KL_CHANGE_INSERT) : KL_OK;
         rc = rc == KL_E_TYPE && c->table->version != t->version ? KL_OK : rc;
         kl__standing_unref(q);
@@ -198,24 +199,25 @@ static enum kl_rc match_limited(struct kl__standing_matching *m, const struct kl
         return KL_OK;
     }
     int64_t since_ns = kl_clock_mono_ns();
-    pthread_rwlock_rdlock(&m->s->lock);
-    const struct kl__standing_partition *p = kl__standing_index_partition(&m->s->index, c->table->id, c->user, true);
+    pthread_rwlock_rdlock(&m->standing->lock);
+    const struct kl__standing_partition *p =
+        kl__standing_index_partition(&m->standing->index, c->table->id, c->user, true);
     if (p != NULL) {
         find_queries(m, p, c);
     }
-    pthread_rwlock_unlock(&m->s->lock);
+    pthread_rwlock_unlock(&m->standing->lock);
     sort_found(m);
     enum kl_rc rc = match_found(m, c, &since_ns);
-    if (!charge_user(m->s, c->user, &since_ns) || rc != KL_OK) {
+    if (!charge_user(m->standing, c->user, &since_ns) || rc != KL_OK) {
         return rc;
     }
     kl_map_put(&m->skipped, kl_key_view(&name), m);
-    pthread_rwlock_rdlock(&m->s->lock);
-    p = kl__standing_index_partition(&m->s->index, c->table->id, c->user, true);
+    pthread_rwlock_rdlock(&m->standing->lock);
+    p = kl__standing_index_partition(&m->standing->index, c->table->id, c->user, true);
     if (p != NULL) {
         kl__standing_index_list(p, &m->found);
     }
-    pthread_rwlock_unlock(&m->s->lock);
+    pthread_rwlock_unlock(&m->standing->lock);
     for (size_t i = 0; rc == KL_OK && i < m->found.n; i++) {
         rc = kl__standing_fall_behind(&m->work, m->found.at[i]);
     }
@@ -224,10 +226,10 @@ static enum kl_rc match_limited(struct kl__standing_matching *m, const struct kl
 }
 
 enum kl_rc kl__standing_match_change(struct kl__standing_matching *m, const struct kl_change *c) {
-    const struct kl__standing_index *index = &m->s->index;
-    struct kl_arena_mark mark = kl_arena_mark(&m->work.w->scratch);
+    const struct kl__standing_index *index = &m->standing->index;
+    struct kl_arena_mark mark = kl_arena_mark(&m->work.writer->scratch);
     bool has_user = c->table->type == KL_TABLE_USER, continues = m->found.n > 0;
-    pthread_rwlock_rdlock(&m->s->lock);
+    pthread_rwlock_rdlock(&m->standing->lock);
     const struct kl__standing_partition *all = kl__standing_index_partition(index, c->table->id, KL_SLICE_NONE, false);
     const struct kl__standing_partition *own =
         has_user ? kl__standing_index_partition(index, c->table->id, c->user, false) : NULL;
@@ -238,7 +240,7 @@ enum kl_rc kl__standing_match_change(struct kl__standing_matching *m, const stru
     if (own != NULL && !continues) {
         find_queries(m, own, c);
     }
-    pthread_rwlock_unlock(&m->s->lock);
+    pthread_rwlock_unlock(&m->standing->lock);
     if (!continues) {
         sort_found(m);
     }
@@ -248,7 +250,7 @@ enum kl_rc kl__standing_match_change(struct kl__standing_matching *m, const stru
     if (rc == KL_OK && has_limited) {
         rc = match_limited(m, c);
     }
-    kl_arena_rewind(&m->work.w->scratch, mark);
+    kl_arena_rewind(&m->work.writer->scratch, mark);
     return rc;
 }
 

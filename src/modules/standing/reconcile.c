@@ -17,6 +17,7 @@
  * subtracted later. Each changed group is published once, at the end of the work. All allocations here use the writer's
  * scratch arena. */
 #include "modules/standing/internal.h"
+#include "modules/state.h"
 
 #include <stdlib.h>
 
@@ -31,8 +32,8 @@
 
 /* The stored state (entry) of a result row or group, loaded for modification. */
 struct item {
-    struct kl__standing_work *x;
-    struct kl__standing_query *q;
+    struct kl__standing_work *work;
+    struct kl__standing_query *query;
     struct kl__standing_key key;
     struct kl_slice stored; /* the entry's record as read from the store; ptr is NULL if there was none */
     struct kl__standing_entry entry;
@@ -41,7 +42,7 @@ struct item {
 };
 
 static struct kl_batch *batch_of(const struct kl__standing_work *x) {
-    return kl__shard(x->w->engine, x->scope.shard)->batch;
+    return kl__shard(x->writer->engine, x->scope.shard)->batch;
 }
 
 static enum kl_rc fail_too_large(struct kl_err *err) {
@@ -51,14 +52,14 @@ static enum kl_rc fail_too_large(struct kl_err *err) {
 /* Subtracts the CPU steps that the query's expressions have used from *budget, and resets `steps`. Operators on short
  * values do not charge any steps themselves, so each byte of the query text counts as one step. */
 static void charge_steps(int64_t *budget, const struct kl__standing_query *q, struct kl_steps *steps) {
-    *budget -= KL_BRIEF_STEPS - steps->left + (int64_t)q->d.text.len * (q->is_timed ? TIMED_FACTOR : 1);
+    *budget -= KL_BRIEF_STEPS - steps->left + (int64_t)q->definition.text.len * (q->is_timed ? TIMED_FACTOR : 1);
     *steps = kl_steps_brief();
 }
 
 /* Copies x->text into the scratch arena, clears it, and charges the CPU budget for its size. */
 static enum kl_rc move_text_to_arena(struct kl__standing_work *x, struct kl_slice *ret) {
     x->steps -= (int64_t)x->text.len * BYTE_STEPS;
-    *ret = x->text.failed ? KL_SLICE_NONE : kl_arena_dup(&x->w->scratch, kl_buf_view(&x->text));
+    *ret = x->text.failed ? KL_SLICE_NONE : kl_arena_dup(&x->writer->scratch, kl_buf_view(&x->text));
     kl_buf_clear(&x->text);
     return ret->ptr != NULL ? KL_OK : fail_too_large(x->err);
 }
@@ -115,7 +116,7 @@ enum kl_rc kl__standing_make_row_keys(const struct kl_table *t, const struct kl_
 /* Loads the entry with key it->key. A corrupt entry is logged and treated as missing, so the row is published again and
  * writes to it still succeed. */
 static enum kl_rc read_item(struct item *it) {
-    struct kl__standing_work *x = it->x;
+    struct kl__standing_work *x = it->work;
     x->steps -= ENTRY_STEPS;
     enum kl_rc rc = kl_batch_get(batch_of(x), KL_CF_DEAD, kl__standing_key_view(&it->key), &x->text, x->err);
     if (rc != KL_OK) {
@@ -125,7 +126,7 @@ static enum kl_rc read_item(struct item *it) {
     KL_TRY(move_text_to_arena(x, &it->stored));
     if (!kl__standing_entry_decode(it->stored, &it->entry)) {
         kl_log_error(KL__STANDING_TARGET, "an entry of a standing query of topic \"%s\" is corrupt",
-            it->q->topic->qualified.ptr);
+            it->query->topic->qualified.ptr);
     }
     it->stored_due_us = it->entry.due_us;
     return KL_OK;
@@ -135,14 +136,14 @@ static enum kl_rc read_item(struct item *it) {
  * published columns. */
 static void adopt_item(struct item *it) {
     const struct kl__standing_entry old = it->entry;
-    if (old.stamp != it->q->stamp) {
-        it->entry = (struct kl__standing_entry){.stamp = it->q->stamp, .key = old.key, .published = old.published};
+    if (old.stamp != it->query->stamp) {
+        it->entry = (struct kl__standing_entry){.stamp = it->query->stamp, .key = old.key, .published = old.published};
     }
 }
 
 /* Writes the entry to the batch if it has changed, or deletes it if it has no state left. */
 static enum kl_rc write_item(struct item *it) {
-    struct kl__standing_work *x = it->x;
+    struct kl__standing_work *x = it->work;
     const struct kl__standing_entry *en = &it->entry;
     struct kl_slice key = kl__standing_key_view(&it->key);
     if (en->due_us == 0 && en->rows == 0 && en->published.len == 0 && en->current.len == 0) {
@@ -166,24 +167,24 @@ static enum kl_rc write_item(struct item *it) {
 
 /* Adds a message to the writer's publisher. The message contains the entry's published columns and the query's name. */
 static enum kl_rc publish_item(struct item *it, enum kl_change_op change) {
-    struct kl__standing_work *x = it->x;
-    const struct kl_select *s = it->q->bound.plan != NULL ? it->q->bound.plan->select : NULL;
+    struct kl__standing_work *x = it->work;
+    const struct kl_select *s = it->query->bound.plan != NULL ? it->query->bound.plan->select : NULL;
     struct kl_buf types = {0};
     for (size_t i = 0; s != NULL && i < s->n_output; i++) {
         kl_message_add_type(&types, s->cols[i].name, s->cols[i].type);
     }
     kl_buf_slice(&x->text, it->entry.published);
     kl_buf_puts(&x->text, "\"_query\":");
-    kl_json_str(&x->text, it->q->d.name);
+    kl_json_str(&x->text, it->query->definition.name);
     kl_buf_putc(&x->text, '}');
     const struct kl_topic_op op = {.kind = KL_TOPIC_RESULT,
         .change = change,
-        .topic = it->q->topic,
+        .topic = it->query->topic,
         .key = it->entry.key.len > 0 ? it->entry.key : KL_S(""),
         .value = kl_buf_view(&x->text),
         .types = kl_buf_view(&types),
         .user = x->scope.user};
-    enum kl_rc rc = x->text.failed ? fail_too_large(x->err) : kl_publisher_add(x->w->publisher, &op, x->err);
+    enum kl_rc rc = x->text.failed ? fail_too_large(x->err) : kl_publisher_add(x->writer->publisher, &op, x->err);
     kl_buf_clear(&x->text);
     kl_buf_deinit(&types);
     it->has_changed = true;
@@ -212,10 +213,10 @@ static enum kl_rc publish_difference(struct item *it, struct kl_slice key, struc
  * `_error` member instead. */
 static enum kl_rc make_columns(
     struct item *it, struct kl_eval *ev, enum kl_rc failure, struct kl_err *row_err, struct kl_slice *ret) {
-    struct kl__standing_work *x = it->x;
+    struct kl__standing_work *x = it->work;
     kl_buf_putc(&x->text, '{');
-    failure = failure == KL_OK ? kl_standing_project(it->q->bound.plan, ev, &x->text, row_err) : failure;
-    size_t max_bytes = it->q->d.is_limited ? LIMITED_COLUMNS_MAX : COLUMNS_MAX;
+    failure = failure == KL_OK ? kl_standing_project(it->query->bound.plan, ev, &x->text, row_err) : failure;
+    size_t max_bytes = it->query->definition.is_limited ? LIMITED_COLUMNS_MAX : COLUMNS_MAX;
     if (failure == KL_OK && x->text.len > max_bytes) {
         failure = kl_fail(row_err, KL_E_TOO_LARGE, "the selected columns exceed the limit of %zu bytes", max_bytes);
     }
@@ -226,8 +227,8 @@ static enum kl_rc make_columns(
                                   ? KL_S("the standing query is too expensive to evaluate for this row")
                                   : kl_slice_str(row_err->msg));
         kl_buf_putc(&x->text, ',');
-        if (!atomic_exchange(&it->q->has_failed, true)) {
-            x->w->engine->standing->has_work = true;
+        if (!atomic_exchange(&it->query->has_failed, true)) {
+            x->writer->engine->modules->standing->has_work = true;
         }
     }
     return move_text_to_arena(x, ret);
@@ -236,13 +237,13 @@ static enum kl_rc make_columns(
 /* ---- groups ---- */
 
 static void touch_group(struct item *group) {
-    struct kl__standing_work *x = group->x;
+    struct kl__standing_work *x = group->work;
     struct kl_slice key = kl__standing_key_view(&group->key);
-    if (group->q->is_counted && kl_map_get(&x->touched, key) == NULL) {
+    if (group->query->is_counted && kl_map_get(&x->touched, key) == NULL) {
         char *copy = memcpy(kl_xmalloc(key.len), key.ptr, key.len);
         kl_map_put(&x->touched, key, copy);
         KL_GROW(x->groups, x->cap_groups, x->n_groups + 1);
-        x->groups[x->n_groups++] = (struct kl__standing_touch){kl__standing_ref(group->q), kl_slice(copy, key.len)};
+        x->groups[x->n_groups++] = (struct kl__standing_touch){kl__standing_ref(group->query), kl_slice(copy, key.len)};
     }
 }
 
@@ -250,14 +251,15 @@ static void touch_group(struct item *group) {
  * `row_err`, if an expression fails. */
 static enum kl_rc make_group_keys(
     struct item *group, struct kl_eval *ev, struct kl_slice *ret_key, struct kl_err *row_err) {
-    struct kl__standing_work *x = group->x;
-    const struct kl_plan *p = group->q->bound.plan;
+    struct kl__standing_work *x = group->work;
+    const struct kl_plan *p = group->query->bound.plan;
     struct kl_val keys[KL_PK_COLS_MAX];
     size_t n = kl_standing_n_keys(p);
     enum kl_rc rc = kl_standing_keys(p, ev, keys, row_err);
     rc = rc == KL_OK && n > 0 ? kl_index_encode(keys, n, &x->text, row_err) : rc;
     if (rc == KL_OK) {
-        kl__standing_state_key(&group->key, &x->scope, group->q->d.id, KL__STANDING_GROUP, kl_buf_view(&x->text));
+        kl__standing_state_key(
+            &group->key, &x->scope, group->query->definition.id, KL__STANDING_GROUP, kl_buf_view(&x->text));
     }
     kl_buf_clear(&x->text);
     if (rc != KL_OK) {
@@ -273,7 +275,7 @@ static enum kl_rc make_group_keys(
 static enum kl_rc count_row(
     struct kl__standing_work *x, struct kl__standing_query *q, struct kl_eval *ev, int sign, struct kl_err *row_err) {
     const struct kl_plan *p = q->bound.plan;
-    struct item group = {.x = x, .q = q};
+    struct item group = {.work = x, .query = q};
     struct kl__standing_entry *en = &group.entry;
     struct kl_slice key;
     struct kl_standing_sum *sums = KL_ARENA_ARRAY(ev->arena, struct kl_standing_sum, p->select->n_aggs + 1);
@@ -322,17 +324,18 @@ static void release_group(struct kl__standing_touch *touch) {
 
 enum kl_rc kl__standing_publish_group(struct kl__standing_work *x) {
     struct kl__standing_touch *touch = &x->groups[x->n_published++];
-    struct kl_arena_mark mark = kl_arena_mark(&x->w->scratch);
-    struct item group = {.x = x, .q = kl__standing_successor(x->w->engine->standing, touch->query)};
+    struct kl_arena_mark mark = kl_arena_mark(&x->writer->scratch);
+    struct item group = {
+        .work = x, .query = kl__standing_successor(x->writer->engine->modules->standing, touch->query)};
     struct kl_slice rest;
     uint32_t id;
     kl__standing_append(&group.key, touch->key);
     enum kl_rc rc = kl_key_parse(touch->key, &x->scope, &id, &rest);
-    if (rc == KL_OK && group.q != NULL) {
+    if (rc == KL_OK && group.query != NULL) {
         rc = publish_group(&group);
     }
-    kl_arena_rewind(&x->w->scratch, mark);
-    kl__standing_unref(group.q);
+    kl_arena_rewind(&x->writer->scratch, mark);
+    kl__standing_unref(group.query);
     release_group(touch);
     return rc;
 }
@@ -370,11 +373,11 @@ bool kl__standing_is_outside(
 }
 
 static enum kl_rc read_slots(struct item *it, const struct kl_val **ret) {
-    *ret = kl__standing_slots_decode(it->q->bound.plan, it->entry.values, &it->x->w->scratch);
+    *ret = kl__standing_slots_decode(it->query->bound.plan, it->entry.values, &it->work->writer->scratch);
     if (*ret == NULL) {
-        return kl_fail(it->x->err, KL_E_CORRUPT,
-            "standing query \"%.*s\" of topic \"%s\" is corrupt; drop it and add it again", KL_FMT(it->q->d.name),
-            it->q->topic->qualified.ptr);
+        return kl_fail(it->work->err, KL_E_CORRUPT,
+            "standing query \"%.*s\" of topic \"%s\" is corrupt; drop it and add it again",
+            KL_FMT(it->query->definition.name), it->query->topic->qualified.ptr);
     }
     return KL_OK;
 }
@@ -382,12 +385,12 @@ static enum kl_rc read_slots(struct item *it, const struct kl_val **ret) {
 /* Evaluates the query for a row that has the values `slots` at time `at_us`, updates the row's entry and group, and
  * publishes any difference. `slots` is NULL if the row is deleted. */
 static enum kl_rc advance_row(struct item *it, struct kl_slice key, const struct kl_val *slots, int64_t at_us) {
-    struct kl__standing_work *x = it->x;
-    struct kl__standing_query *q = it->q;
+    struct kl__standing_work *x = it->work;
+    struct kl__standing_query *q = it->query;
     struct kl__standing_entry *en = &it->entry;
     struct kl_slice columns = KL_SLICE_NONE;
     struct kl_steps steps;
-    struct kl_eval ev = kl_standing_eval(&q->bound, &x->w->scratch, &steps);
+    struct kl_eval ev = kl_standing_eval(&q->bound, &x->writer->scratch, &steps);
     struct kl_err row_err = {0};
     bool matches = false, was_counted = en->rows > 0;
     if (was_counted) {
@@ -427,9 +430,9 @@ static enum kl_rc advance_row(struct item *it, struct kl_slice key, const struct
 }
 
 static enum kl_rc read_clock(struct item *it, struct kl__standing_key *key, int64_t *ret_us) {
-    struct kl__standing_work *x = it->x;
+    struct kl__standing_work *x = it->work;
     struct kl_reader r;
-    kl__standing_state_key(key, &x->scope, it->q->d.id, KL__STANDING_CLOCK, KL_SLICE_NONE);
+    kl__standing_state_key(key, &x->scope, it->query->definition.id, KL__STANDING_CLOCK, KL_SLICE_NONE);
     enum kl_rc rc = kl_batch_get(batch_of(x), KL_CF_DEAD, kl__standing_key_view(key), &x->text, x->err);
     kl_reader_init(&r, kl_buf_view(&x->text));
     int64_t last_us = rc == KL_OK ? (int64_t)kl_read_le64(&r) : 0, wall_us = kl_clock_wall_us();
@@ -439,17 +442,17 @@ static enum kl_rc read_clock(struct item *it, struct kl__standing_key *key, int6
 }
 
 static void move_timer(struct item *it, struct kl_slice pk) {
-    struct kl__standing_work *x = it->x;
+    struct kl__standing_work *x = it->work;
     struct kl__standing_key key;
     int64_t from_us = it->stored_due_us, to_us = it->entry.due_us;
     if (from_us != 0 && from_us != to_us) {
-        kl__standing_timer_key(&key, &x->scope, from_us, it->q->d.id, pk);
+        kl__standing_timer_key(&key, &x->scope, from_us, it->query->definition.id, pk);
         kl_batch_del(batch_of(x), KL_CF_DEAD, kl__standing_key_view(&key));
     }
     if (to_us != 0 && from_us != to_us) {
-        kl__standing_timer_key(&key, &x->scope, to_us, it->q->d.id, pk);
+        kl__standing_timer_key(&key, &x->scope, to_us, it->query->definition.id, pk);
         kl_batch_put(batch_of(x), KL_CF_DEAD, kl__standing_key_view(&key), KL_S(""));
-        kl__standing_alarm_add_timer(x->w->engine->standing, &x->scope, to_us);
+        kl__standing_alarm_add_timer(x->writer->engine->modules->standing, &x->scope, to_us);
     }
 }
 
@@ -457,11 +460,11 @@ static void move_timer(struct item *it, struct kl_slice pk) {
  * entry and its timer. If `row` is NULL, only time advances, to at least `until_us`. */
 static enum kl_rc update_row(
     struct item *it, struct kl_slice pk, const struct kl__standing_row *row, int64_t until_us) {
-    struct kl__standing_work *x = it->x;
+    struct kl__standing_work *x = it->work;
     struct kl__standing_entry *en = &it->entry;
     struct kl__standing_key clock;
     int64_t now_us = 0;
-    if (it->q->is_timed) {
+    if (it->query->is_timed) {
         KL_TRY(read_clock(it, &clock, &now_us));
     }
     now_us = KL_MAX(now_us, until_us);
@@ -473,7 +476,7 @@ static enum kl_rc update_row(
     if (row != NULL) {
         KL_TRY(advance_row(it, row->key, row->slots, now_us));
     }
-    if (it->q->is_timed && it->has_changed) {
+    if (it->query->is_timed && it->has_changed) {
         kl_buf_le64(&x->text, (uint64_t)now_us);
         kl_batch_put(batch_of(x), KL_CF_DEAD, kl__standing_key_view(&clock), kl_buf_view(&x->text));
         kl_buf_clear(&x->text);
@@ -484,8 +487,8 @@ static enum kl_rc update_row(
 
 static enum kl_rc open_row(
     struct item *it, struct kl__standing_work *x, struct kl__standing_query *q, struct kl_slice pk) {
-    *it = (struct item){.x = x, .q = q};
-    kl__standing_state_key(&it->key, &x->scope, q->d.id, KL__STANDING_ROW, pk);
+    *it = (struct item){.work = x, .query = q};
+    kl__standing_state_key(&it->key, &x->scope, q->definition.id, KL__STANDING_ROW, pk);
     return read_item(it);
 }
 
@@ -516,16 +519,16 @@ enum kl_rc kl__standing_fire_timer(
 
 enum kl_rc kl__standing_finalize_entry(
     struct kl__standing_work *x, struct kl__standing_query *q, enum kl__standing_kind kind, struct kl_slice name) {
-    struct item it = {.x = x, .q = q};
+    struct item it = {.work = x, .query = q};
     if (kind == KL__STANDING_GROUP && name.len == 0 && q->is_grouped && kl_standing_n_keys(q->bound.plan) == 0) {
         struct kl_steps steps;
-        struct kl_eval ev = kl_standing_eval(&q->bound, &x->w->scratch, &steps);
+        struct kl_eval ev = kl_standing_eval(&q->bound, &x->writer->scratch, &steps);
         struct kl_err row_err;
         enum kl_rc rc = count_row(x, q, &ev, 0, &row_err);
         return rc == KL_E_DECLINED ? KL_OK : rc;
     }
     if (kind == KL__STANDING_GROUP) {
-        kl__standing_state_key(&it.key, &x->scope, q->d.id, kind, name);
+        kl__standing_state_key(&it.key, &x->scope, q->definition.id, kind, name);
         return publish_group(&it);
     }
     KL_TRY(open_row(&it, x, q, name));
@@ -538,18 +541,18 @@ enum kl_rc kl__standing_finalize_entry(
 
 enum kl_rc kl__standing_fall_behind(struct kl__standing_work *x, struct kl__standing_query *q) {
     struct kl__standing_definition d;
-    if (!q->d.is_limited) {
+    if (!q->definition.is_limited) {
         /* The query's stored definition may belong to a different scope than the changed rows, so it is not updated
          * here. Instead, the recovery marker that the unfinished matching leaves in the store triggers the backfill
          * (recover.c). */
         return KL_OK;
     }
-    enum kl_rc rc = kl__standing_definition_get(x->w, q, &d, x->err);
+    enum kl_rc rc = kl__standing_definition_get(x->writer, q, &d, x->err);
     q->is_behind = true;
-    x->w->engine->standing->has_work = true;
+    x->writer->engine->modules->standing->has_work = true;
     if (rc == KL_OK && d.stamp != 0) {
         d.stamp = 0;
-        kl__standing_definition_put(x->w->engine, batch_of(x), &d);
+        kl__standing_definition_put(x->writer->engine, batch_of(x), &d);
     }
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }

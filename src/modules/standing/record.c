@@ -156,10 +156,10 @@ enum kl_rc kl__standing_definition_decode(
 
 enum kl_rc kl__standing_definition_get(
     struct kl__writer *w, const struct kl__standing_query *q, struct kl__standing_definition *ret, struct kl_err *err) {
-    struct kl_batch *batch = kl__shard(w->engine, kl__standing_scope(w->engine, q->d.user).shard)->batch;
+    struct kl_batch *batch = kl__shard(w->engine, kl__standing_scope(w->engine, q->definition.user).shard)->batch;
     KL_TRY(kl_batch_get(batch, KL_CF_DEAD, q->key, &w->value, err));
     KL_TRY(kl__standing_definition_decode(q->key, kl_buf_view(&w->value), ret, err));
-    return ret->id == q->d.id ? KL_OK : KL_E_NOT_FOUND;
+    return ret->id == q->definition.id ? KL_OK : KL_E_NOT_FOUND;
 }
 
 /* Lists the record's scope on the due list, under the id 1 for result entries and 0 for the other records. */
@@ -194,7 +194,7 @@ static enum kl_rc walk_scope(void *ctx, const struct kl_scope *scope, struct kl_
     enum kl_rc rc = KL_OK;
     kl__standing_prefix(&prefix, scope, KL__STANDING_DEFINITION);
     const struct kl_iter_options o = {.cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&prefix), .snap = x->snap};
-    struct kl_iter *it = kl_iter_new(x->engine->o.store, &o);
+    struct kl_iter *it = kl_iter_new(x->engine->options.store, &o);
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         rc = x->visit(x->ctx, kl_iter_key(it), kl_iter_value(it), err);
     }

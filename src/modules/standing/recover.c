@@ -6,6 +6,7 @@
  * records and then backfills them. The marker is deleted once none of those queries has the flag, because from then on
  * the records themselves show that a backfill is needed. */
 #include "modules/standing/internal.h"
+#include "modules/state.h"
 #include "storage/scan/scan.h"
 
 #include <stdlib.h>
@@ -70,10 +71,10 @@ static enum kl_rc load_scope(void *ctx, const struct kl_scope *scope, struct kl_
     struct kl_engine *e = ctx;
     struct kl__standing_key prefix;
     kl__standing_prefix(&prefix, scope, KL__STANDING_MARKER);
-    struct kl_iter *it =
-        kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&prefix)});
+    struct kl_iter *it = kl_iter_new(
+        e->options.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&prefix)});
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
-        kl__standing_abandon(e->standing, kl_iter_key(it));
+        kl__standing_abandon(e->modules->standing, kl_iter_key(it));
     }
     return kl_iter_end(it, KL_OK, err);
 }
@@ -93,7 +94,7 @@ struct deletion {
  * set. */
 static enum kl_rc apply_deletion(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
     const struct deletion *x = KL_CONTAINER_OF(c, struct deletion, awaited.cmd);
-    struct kl__standing *s = w->engine->standing;
+    struct kl__standing *s = w->engine->modules->standing;
     struct kl__standing_list list = {0};
     bool is_needed = false;
     pthread_rwlock_rdlock(&s->lock);

@@ -6,6 +6,7 @@
  * be bound is broken until its table changes again. Its entries are kept, so that the eventual backfill publishes only
  * the changes made in the meantime. */
 #include "modules/standing/internal.h"
+#include "modules/state.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -125,21 +126,21 @@ static enum kl_rc bind_unless_failed(struct kl__standing *s, const struct kl__st
  * milliseconds while all writers wait, so `prebound` is reused if it belongs to the same query and table. */
 static void bind_query(struct kl__standing *s, struct kl__standing_query *q, struct kl_cat *cat,
     const struct kl__standing_prebound *prebound) {
-    const struct kl_table *t = kl_cat_table(cat, q->d.table_ns, q->d.table_name);
+    const struct kl_table *t = kl_cat_table(cat, q->definition.table_ns, q->definition.table_name);
     struct kl_arena arena;
     struct kl_bound b = {0};
     struct kl_err err = {0};
     kl_arena_init(&arena, BIND_BYTES);
     enum kl_rc rc = KL_OK;
     if (t == NULL) {
-        rc = kl_fail(
-            &err, KL_E_NOT_FOUND, "table %.*s.%.*s does not exist", KL_FMT(q->d.table_ns), KL_FMT(q->d.table_name));
-    } else if (prebound != NULL && prebound->id == q->d.id && prebound->bound.plan != NULL &&
+        rc = kl_fail(&err, KL_E_NOT_FOUND, "table %.*s.%.*s does not exist", KL_FMT(q->definition.table_ns),
+            KL_FMT(q->definition.table_name));
+    } else if (prebound != NULL && prebound->id == q->definition.id && prebound->bound.plan != NULL &&
                prebound->bound.plan->table == t) {
         b = prebound->bound;
         kl_plan_ref(b.plan);
     } else {
-        rc = bind_unless_failed(s, &q->d, cat, &arena, &b, &err);
+        rc = bind_unless_failed(s, &q->definition, cat, &arena, &b, &err);
     }
     if (rc == KL_OK && b.plan->table != t) {
         kl_bound_release(&b);
@@ -162,15 +163,16 @@ static void bind_query(struct kl__standing *s, struct kl__standing_query *q, str
 static bool is_backfilled(const struct kl__standing_query *q, const struct kl_cat *cat) {
     const struct kl_table *t = q->bound.plan != NULL ? q->bound.plan->table : NULL;
     if (t == NULL) {
-        return q->d.table_id == 0 || kl_cat_table_by_id(cat, q->d.table_id) != NULL;
+        return q->definition.table_id == 0 || kl_cat_table_by_id(cat, q->definition.table_id) != NULL;
     }
-    return q->d.stamp != 0 && q->d.table_id == t->id && q->d.table_version == t->version;
+    return q->definition.stamp != 0 && q->definition.table_id == t->id && q->definition.table_version == t->version;
 }
 
 static bool is_only_writer(const struct kl_engine *e, const struct kl__standing_query *q) {
     const struct kl__writer *w = kl__writer_current();
-    return w != NULL && (e->n_writers == 1 ||
-                            (q->d.user.len > 0 && kl__standing_scope(e, q->d.user).shard % e->n_writers == w->index));
+    return w != NULL &&
+           (e->n_writers == 1 || (q->definition.user.len > 0 &&
+                                     kl__standing_scope(e, q->definition.user).shard % e->n_writers == w->index));
 }
 
 /* Creates and binds a query from its record, and returns it with one reference. Returns NULL if the record is
@@ -182,20 +184,20 @@ static struct kl__standing_query *new_query(struct kl__standing *s, struct kl_sl
     q->refs = 1;
     q->key = kl_slice(memcpy(q + 1, key.ptr, key.len), key.len);
     q->record = kl_slice(memcpy((char *)(q + 1) + key.len, record.ptr, record.len), record.len);
-    if (kl__standing_definition_decode(q->key, q->record, &q->d, &err) != KL_OK) {
+    if (kl__standing_definition_decode(q->key, q->record, &q->definition, &err) != KL_OK) {
         kl_log_error(KL__STANDING_TARGET, "%s; the query is ignored", err.msg);
         free(q);
         return NULL;
     }
-    q->topic = kl_map_get(&s->topics, topic_key(&q->d.topic));
+    q->topic = kl_map_get(&s->topics, topic_key(&q->definition.topic));
     if (q->topic != NULL) {
         kl_topic_ref(q->topic);
         bind_query(s, q, cat, prebound);
     }
     q->is_counted = q->is_current = q->topic != NULL && is_backfilled(q, cat);
-    q->stamp = q->is_current ? q->d.stamp : kl_random_u64() | 1;
+    q->stamp = q->is_current ? q->definition.stamp : kl_random_u64() | 1;
     q->stamped = q->is_current ? 0 : ++s->stamps;
-    q->has_failed = q->d.has_failed;
+    q->has_failed = q->definition.has_failed;
     q->needs_barrier = !is_only_writer(s->engine, q);
     s->has_work |= !q->is_current;
     return q;
@@ -204,57 +206,57 @@ static struct kl__standing_query *new_query(struct kl__standing *s, struct kl_sl
 /* ---- adding and removing queries; the caller holds the lock ---- */
 
 static void count_query(struct kl__standing *s, struct source *source, const struct kl__standing_query *q, int by) {
-    uintptr_t n = (uintptr_t)kl_map_get(&source->topics, topic_key(&q->d.topic)) + (uintptr_t)by;
+    uintptr_t n = (uintptr_t)kl_map_get(&source->topics, topic_key(&q->definition.topic)) + (uintptr_t)by;
     if (n > 0) {
-        kl_map_put(&source->topics, topic_key(&q->d.topic), (void *)n);
+        kl_map_put(&source->topics, topic_key(&q->definition.topic), (void *)n);
     } else {
-        kl_map_del(&source->topics, topic_key(&q->d.topic));
+        kl_map_del(&source->topics, topic_key(&q->definition.topic));
     }
     s->n_queries += (size_t)by;
-    s->n_broken += q->error != NULL && q->d.user.len == 0 ? (size_t)by : 0;
+    s->n_broken += q->error != NULL && q->definition.user.len == 0 ? (size_t)by : 0;
 }
 
 /* Adds a query to the registry's maps, which take over the caller's reference. */
 static void add_query(struct kl__standing *s, struct kl__standing_query *q, const struct kl_cat *cat) {
     char buffer[NAME_BYTES];
-    struct kl_map *owner = kl_map_get(&s->owners, q->d.user);
-    struct source *source = kl_map_get(&s->tables, source_key(&q->d, buffer));
+    struct kl_map *owner = kl_map_get(&s->owners, q->definition.user);
+    struct source *source = kl_map_get(&s->tables, source_key(&q->definition, buffer));
     if (owner == NULL) {
         owner = kl_xcalloc(1, sizeof(*owner));
-        kl_map_put(&s->owners, q->d.user, owner);
+        kl_map_put(&s->owners, q->definition.user, owner);
     }
     if (source == NULL) {
         source = kl_xcalloc(1, sizeof(*source));
-        source->ns_len = KL_MIN(q->d.table_ns.len, (size_t)64);
-        source->table = kl_cat_table(cat, q->d.table_ns, q->d.table_name);
+        source->ns_len = KL_MIN(q->definition.table_ns.len, (size_t)64);
+        source->table = kl_cat_table(cat, q->definition.table_ns, q->definition.table_name);
         if (source->table != NULL) {
             kl_table_ref(source->table);
         }
-        kl_map_put(&s->tables, source_key(&q->d, buffer), source);
+        kl_map_put(&s->tables, source_key(&q->definition, buffer), source);
     }
     count_query(s, source, q, 1);
     kl_map_put(owner, q->key, q);
-    kl_map_put(&s->by_id, id_key(&q->d.id), q);
+    kl_map_put(&s->by_id, id_key(&q->definition.id), q);
 }
 
 /* Removes a query from the index and the registry's maps, marks it as removed and releases the registry's reference. */
 static void remove_query(struct kl__standing *s, struct kl__standing_query *q) {
     char buffer[NAME_BYTES];
-    struct kl_map *owner = kl_map_get(&s->owners, q->d.user);
-    struct source *source = kl_map_get(&s->tables, source_key(&q->d, buffer));
+    struct kl_map *owner = kl_map_get(&s->owners, q->definition.user);
+    struct source *source = kl_map_get(&s->tables, source_key(&q->definition, buffer));
     q->is_removed = true;
     kl__standing_index_remove(&s->index, q);
-    kl_map_del(&s->by_id, id_key(&q->d.id));
+    kl_map_del(&s->by_id, id_key(&q->definition.id));
     kl_map_del(owner, q->key);
     if (owner->count == 0) {
         kl_map_deinit(owner);
-        free(kl_map_del(&s->owners, q->d.user));
+        free(kl_map_del(&s->owners, q->definition.user));
     }
     count_query(s, source, q, -1);
     if (source->topics.count == 0) {
         kl_map_deinit(&source->topics);
         kl_table_unref(source->table);
-        free(kl_map_del(&s->tables, source_key(&q->d, buffer)));
+        free(kl_map_del(&s->tables, source_key(&q->definition, buffer)));
     }
     kl__standing_unref(q);
 }
@@ -269,7 +271,7 @@ static struct kl__standing_query *find_query(const struct kl__standing *s, struc
 }
 
 static struct kl__standing_prebound prebound_of(const struct kl__standing_query *q) {
-    return (struct kl__standing_prebound){q->d.id, q->bound};
+    return (struct kl__standing_prebound){q->definition.id, q->bound};
 }
 
 /* Adds, replaces or removes the query with this key so that the registry matches its record. record.ptr is NULL if the
@@ -286,17 +288,17 @@ static void apply_record(struct kl__standing *s, struct kl_slice key, struct kl_
     if (record.ptr != NULL) {
         q = new_query(s, key, record, cat, prebound != NULL ? prebound : &old_prebound);
     }
-    if (old != NULL && q != NULL && q->d.id == old->d.id) {
+    if (old != NULL && q != NULL && q->definition.id == old->definition.id) {
         q->has_failed |= old->has_failed;
         q->stamped = q->stamp == old->stamp ? old->stamped : q->stamped;
-        if (old->is_behind && q->d.stamp != 0 && !s->engine->follows) {
+        if (old->is_behind && q->definition.stamp != 0 && !s->engine->follows) {
             /* the stored record does not show the need for a backfill yet, so the query stays flagged as having missed
              * changes */
             q->is_behind = s->has_work = true;
         }
     } else if (old != NULL && !s->engine->follows) {
-        kl_map_put(&s->needs_cleanup, old->d.user, s);
-        s->all_need_cleanup |= old->d.user.len == 0;
+        kl_map_put(&s->needs_cleanup, old->definition.user, s);
+        s->all_need_cleanup |= old->definition.user.len == 0;
         s->has_work = true;
     }
     if (old != NULL) {
@@ -319,7 +321,7 @@ static void rebind_queries(struct kl__standing *s, struct kl__standing_list *lis
         q->has_failed = old->has_failed;
         if (q->error != NULL && old->error == NULL && n_broken++ == 0) {
             kl_log_warn(KL__STANDING_TARGET, "standing queries of topic %s are broken (see system.topic_queries): %s",
-                q->topic->qualified.ptr, q->d.user.len == 0 ? q->error : "their table has changed");
+                q->topic->qualified.ptr, q->definition.user.len == 0 ? q->error : "their table has changed");
         }
         remove_query(s, old);
         add_query(s, q, cat);
@@ -334,8 +336,8 @@ static void read_topic(struct kl__standing *s, uint32_t topic, struct kl_cat *ca
     struct kl__standing_key prefix;
     struct kl_err err;
     kl__standing_definition_key(s->engine, &(struct kl__standing_definition){.topic = topic}, &prefix);
-    struct kl_iter *it = kl_iter_new(
-        s->engine->o.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&prefix)});
+    struct kl_iter *it = kl_iter_new(s->engine->options.store,
+        &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&prefix)});
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         apply_record(s, kl_iter_key(it), kl_iter_value(it), cat, NULL);
     }
@@ -411,10 +413,10 @@ static bool sync_catalog(struct kl__standing *s, struct kl_cat *cat, bool is_dra
     any |= !is_draft && sync_topics(s, cat);
     for (size_t it = 0; any && (en = kl_map_next(&s->by_id, &it)) != NULL;) {
         struct kl__standing_query *q = en->value;
-        const struct source *source = kl_map_get(&s->tables, source_key(&q->d, buffer));
-        bool has_lost_rows = q->error != NULL && q->stamp == q->d.stamp && !is_backfilled(q, cat);
+        const struct source *source = kl_map_get(&s->tables, source_key(&q->definition, buffer));
+        bool has_lost_rows = q->error != NULL && q->stamp == q->definition.stamp && !is_backfilled(q, cat);
         if (source->has_changed || has_lost_rows ||
-            (q->topic != NULL && kl_map_get(&s->topics, topic_key(&q->d.topic)) == NULL)) {
+            (q->topic != NULL && kl_map_get(&s->topics, topic_key(&q->definition.topic)) == NULL)) {
             kl__standing_list_add(&stale, q);
         }
     }
@@ -428,7 +430,7 @@ static bool sync_catalog(struct kl__standing *s, struct kl_cat *cat, bool is_dra
 
 bool kl__standing_refresh(struct kl__standing *s, struct kl_cat *draft) {
     pthread_rwlock_wrlock(&s->lock);
-    struct kl_cat *newest = draft == NULL ? kl_catalog_acquire(s->engine->o.catalog) : NULL;
+    struct kl_cat *newest = draft == NULL ? kl_catalog_acquire(s->engine->options.catalog) : NULL;
     bool any = sync_catalog(s, draft != NULL ? draft : newest, draft != NULL);
     s->version = newest != NULL ? kl_cat_version(newest) : s->version;
     kl_cat_release(newest);
@@ -439,18 +441,18 @@ bool kl__standing_refresh(struct kl__standing *s, struct kl_cat *draft) {
 /* ---- loading from the store ---- */
 
 void kl__standing_reread(struct kl_engine *e, struct kl_slice key, const struct kl__standing_prebound *prebound) {
-    struct kl__standing *s = e->standing;
+    struct kl__standing *s = e->modules->standing;
     struct kl_pinned p;
     struct kl_err err;
     pthread_rwlock_wrlock(&s->lock);
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     if (kl_cat_version(cat) != s->version) {
         /* A newer catalog has been published, but the writer thread that published it has not updated the registry of
          * standing queries yet, so update it now. */
         sync_catalog(s, cat, false);
         s->version = kl_cat_version(cat);
     }
-    enum kl_rc rc = kl_store_get(e->o.store, NULL, KL_CF_DEAD, key, &p, &err);
+    enum kl_rc rc = kl_store_get(e->options.store, NULL, KL_CF_DEAD, key, &p, &err);
     if (rc == KL_OK) {
         apply_record(s, key, p.value, cat, prebound);
         kl_pinned_release(&p);
@@ -467,19 +469,19 @@ void kl__standing_reread(struct kl_engine *e, struct kl_slice key, const struct 
 static enum kl_rc load_record(void *ctx, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
     (void)err;
     struct kl__standing *s = ctx;
-    struct kl_cat *cat = kl_catalog_acquire(s->engine->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(s->engine->options.catalog);
     apply_record(s, key, record, cat, NULL);
     kl_cat_release(cat);
     return KL_OK;
 }
 
 enum kl_rc kl__standing_load(struct kl_engine *e, struct kl_err *err) {
-    kl__standing_refresh(e->standing, NULL);
-    return kl__standing_each_record(e, NULL, load_record, e->standing, err);
+    kl__standing_refresh(e->modules->standing, NULL);
+    return kl__standing_each_record(e, NULL, load_record, e->modules->standing, err);
 }
 
 void kl__standing_forget_user(struct kl_engine *e, struct kl_slice user) {
-    struct kl__standing *s = e->standing;
+    struct kl__standing *s = e->modules->standing;
     struct kl__standing_list all = {0};
     const struct kl_map_entry *en;
     pthread_rwlock_wrlock(&s->lock);
@@ -498,17 +500,17 @@ void kl__standing_forget_user(struct kl_engine *e, struct kl_slice user) {
 /* Queries with an incomplete backfill get a new generation stamp, because another leader may have overwritten some of
  * the result entries that this node wrote during an earlier term. */
 void kl__standing_become_leader(struct kl_engine *e) {
-    struct kl__standing *s = e->standing;
+    struct kl__standing *s = e->modules->standing;
     struct kl__standing_list incomplete = {0};
     const struct kl_map_entry *en;
     pthread_rwlock_wrlock(&s->lock);
     for (size_t it = 0; (en = kl_map_next(&s->by_id, &it)) != NULL;) {
         struct kl__standing_query *q = en->value;
-        if (q->stamp != q->d.stamp) {
+        if (q->stamp != q->definition.stamp) {
             kl__standing_list_add(&incomplete, q);
         }
     }
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     rebind_queries(s, &incomplete, cat);
     kl_cat_release(cat);
     kl__standing_recover(s);
@@ -535,9 +537,9 @@ void kl__standing_registry_deinit(struct kl__standing *s) {
 
 /* ---- lookup ---- */
 
-size_t kl__standing_count(const struct kl_engine *e) { return e->standing->n_queries; }
+size_t kl__standing_count(const struct kl_engine *e) { return e->modules->standing->n_queries; }
 
-size_t kl__standing_count_broken(const struct kl_engine *e) { return e->standing->n_broken; }
+size_t kl__standing_count_broken(const struct kl_engine *e) { return e->modules->standing->n_broken; }
 
 struct kl__standing_query *kl__standing_by_id(struct kl__standing *s, int64_t id) {
     pthread_rwlock_rdlock(&s->lock);
@@ -551,7 +553,7 @@ struct kl__standing_query *kl__standing_successor(struct kl__standing *s, struct
     if (!q->is_removed) {
         return kl__standing_ref(q);
     }
-    struct kl__standing_query *now = kl__standing_by_id(s, q->d.id);
+    struct kl__standing_query *now = kl__standing_by_id(s, q->definition.id);
     if (now != NULL && (now->stamp != q->stamp || now->bound.plan == NULL)) {
         kl__standing_unref(now);
         return NULL;
@@ -568,17 +570,17 @@ struct kl__standing_query *kl__standing_by_key(struct kl__standing *s, struct kl
 }
 
 bool kl__standing_feeds(struct kl_engine *e, const struct kl_table *t, uint32_t topic) {
-    pthread_rwlock_rdlock(&e->standing->lock);
-    const struct source *source = kl_map_get(&e->standing->tables, t->qualified);
+    pthread_rwlock_rdlock(&e->modules->standing->lock);
+    const struct source *source = kl_map_get(&e->modules->standing->tables, t->qualified);
     bool feeds = source != NULL && kl_map_get(&source->topics, topic_key(&topic)) != NULL;
-    pthread_rwlock_unlock(&e->standing->lock);
+    pthread_rwlock_unlock(&e->modules->standing->lock);
     return feeds;
 }
 
 enum kl_rc kl__standing_each(
     struct kl_engine *e, struct kl_slice user, kl__visit_values *visit, void *ctx, struct kl_err *err) {
     static const char failed[] = "the query failed for at least one row; see _error in that row's message";
-    struct kl__standing *s = e->standing;
+    struct kl__standing *s = e->modules->standing;
     struct kl__standing_list list = {0};
     const struct kl_map_entry *en;
     enum kl_rc rc = KL_OK;
@@ -597,9 +599,9 @@ enum kl_rc kl__standing_each(
             error = q->error;
         }
         if (q->topic != NULL) {
-            const struct kl_val row[] = {kl_val_text(q->topic->qualified), kl_val_text(q->d.name),
-                kl__text_or_null(q->d.user), kl_val_text(q->d.text), kl_val_text(q->d.ns),
-                kl_val_text(kl_slice_str(state)), kl_val_int(KL_T_TIMESTAMP, q->d.created_us),
+            const struct kl_val row[] = {kl_val_text(q->topic->qualified), kl_val_text(q->definition.name),
+                kl__text_or_null(q->definition.user), kl_val_text(q->definition.text), kl_val_text(q->definition.ns),
+                kl_val_text(kl_slice_str(state)), kl_val_int(KL_T_TIMESTAMP, q->definition.created_us),
                 kl__text_or_null(kl_slice_str(error))};
             rc = visit(ctx, row, err);
         }

@@ -3,7 +3,9 @@
  * index build thread, one query at a time. */
 #include "base/format.h"
 #include "modules/standing/internal.h"
+#include "modules/state.h"
 #include "storage/scan/scan.h"
+#include "storage/shard/pool.h"
 #include "storage/shard/standing_ops.h"
 
 #include <stdlib.h>
@@ -12,7 +14,7 @@
 
 static bool needs_record_update(const struct kl__standing_query *q) {
     return q->topic == NULL || q->is_behind ||
-           (q->is_current && (q->stamp != q->d.stamp || q->has_failed != q->d.has_failed));
+           (q->is_current && (q->stamp != q->definition.stamp || q->has_failed != q->definition.has_failed));
 }
 
 /* Updates the stored record of each query that needs it, and backfills each query whose topic lacks its complete
@@ -87,9 +89,9 @@ static void run_maintenance(struct kl_task *t) {
 }
 
 void kl__standing_schedule_maintenance(struct kl_engine *e) {
-    struct kl__standing *s = e->standing;
+    struct kl__standing *s = e->modules->standing;
     if (s->has_work && !atomic_exchange(&s->maintenance_active, true) &&
-        kl_pool_post(e->building, &s->maintenance) != KL_OK) {
+        kl_pool_post(e->indexes.builder, &s->maintenance) != KL_OK) {
         s->maintenance_active = false;
     }
 }
@@ -108,26 +110,26 @@ void kl__standing_apply_replicated(
     } else if (kind == KL__STANDING_MARKER && op->kind != KL_OP_RANGE && op->key.len <= KL_PK_MAX) {
         struct kl_key key;
         kl_key_pk(&key, scope, KL_QUERIES_ID, op->key);
-        pthread_rwlock_wrlock(&e->standing->lock);
+        pthread_rwlock_wrlock(&e->modules->standing->lock);
         if (op->kind == KL_OP_PUT) {
             /* A follower remembers the marker of a transaction whose matching was deferred. If this node becomes the
              * leader before the marker is deleted, it must recover that matching. */
-            kl_map_put(&e->standing->abandoned, kl_key_view(&key), e);
+            kl_map_put(&e->modules->standing->abandoned, kl_key_view(&key), e);
         } else {
-            kl_map_del(&e->standing->abandoned, kl_key_view(&key));
+            kl_map_del(&e->modules->standing->abandoned, kl_key_view(&key));
         }
-        pthread_rwlock_unlock(&e->standing->lock);
+        pthread_rwlock_unlock(&e->modules->standing->lock);
     } else if (kind == KL__STANDING_TIMER && op->kind == KL_OP_PUT) {
         const struct kl_scope own = kl__standing_scope(e, scope->user);
         int64_t due_us = (int64_t)kl_read_be64(&r);
-        kl__standing_alarm_add_timer(e->standing, &own, due_us);
+        kl__standing_alarm_add_timer(e->modules->standing, &own, due_us);
     }
 }
 
 /* ---- startup and shutdown ---- */
 
 static void refresh_queries(struct kl_engine *e, struct kl_cat *draft) {
-    if (kl__standing_refresh(e->standing, draft) && draft == NULL) {
+    if (kl__standing_refresh(e->modules->standing, draft) && draft == NULL) {
         kl__timer_run_now(e, kl__standing_schedule_maintenance);
     }
 }
@@ -144,7 +146,7 @@ enum kl_rc kl__standing_start(struct kl_engine *e, struct kl_err *err) {
     s->plans = kl_plan_cache_new(0);
     s->has_work = s->all_need_cleanup = true;
     pthread_rwlock_init(&s->lock, NULL);
-    e->standing = s;
+    e->modules->standing = s;
     e->standing_ops = &ops;
     KL_TRY(kl__standing_load(e, err));
     KL_TRY(kl__standing_markers_load(e, err));
@@ -152,7 +154,7 @@ enum kl_rc kl__standing_start(struct kl_engine *e, struct kl_err *err) {
 }
 
 void kl__standing_free(struct kl_engine *e) {
-    struct kl__standing *s = e->standing;
+    struct kl__standing *s = e->modules->standing;
     if (s == NULL) {
         return;
     }

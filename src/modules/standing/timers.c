@@ -4,7 +4,10 @@
  * timers. Its alarm stores the key at which to continue, so that the next scan does not step over the tombstones of the
  * fired timers, of which there may be a million that were all due at midnight. */
 #include "modules/standing/internal.h"
+#include "modules/state.h"
 #include "storage/scan/scan.h"
+#include "storage/shard/erased.h"
+#include "storage/shard/replicate.h"
 
 #include <stdlib.h>
 
@@ -34,7 +37,7 @@ static struct kl_scope scope_of(const struct kl_engine *e, const struct kl__stan
  * too many tombstones precede the next one. */
 static enum kl_rc find_timer(struct kl__standing_work *x, struct kl_buf *at, int64_t now_us) {
     struct kl__standing_key prefix, from, to;
-    struct kl_batch *batch = kl__shard(x->w->engine, x->scope.shard)->batch;
+    struct kl_batch *batch = kl__shard(x->writer->engine, x->scope.shard)->batch;
     enum kl_rc rc = KL_E_END;
     kl__standing_prefix(&prefix, &x->scope, KL__STANDING_TIMER);
     kl__standing_prefix(&from, &x->scope, KL__STANDING_TIMER);
@@ -64,13 +67,13 @@ static enum kl_rc find_timer(struct kl__standing_work *x, struct kl_buf *at, int
 }
 
 static enum kl_rc fire_timer(struct kl__standing_work *x, int64_t due_us, int64_t id, struct kl_slice pk) {
-    struct kl__standing_query *q = kl__standing_by_id(x->w->engine->standing, id);
-    struct kl_arena_mark mark = kl_arena_mark(&x->w->scratch);
+    struct kl__standing_query *q = kl__standing_by_id(x->writer->engine->modules->standing, id);
+    struct kl_arena_mark mark = kl_arena_mark(&x->writer->scratch);
     struct kl__standing_key key;
     kl__standing_timer_key(&key, &x->scope, due_us, id, pk);
-    kl_batch_del(kl__shard(x->w->engine, x->scope.shard)->batch, KL_CF_DEAD, kl__standing_key_view(&key));
+    kl_batch_del(kl__shard(x->writer->engine, x->scope.shard)->batch, KL_CF_DEAD, kl__standing_key_view(&key));
     enum kl_rc rc = q != NULL && q->topic != NULL ? kl__standing_fire_timer(x, q, pk, due_us) : KL_OK;
-    kl_arena_rewind(&x->w->scratch, mark);
+    kl_arena_rewind(&x->writer->scratch, mark);
     kl__standing_unref(q);
     return rc;
 }
@@ -105,12 +108,12 @@ static enum kl_rc fire_scope(struct kl__standing_work *x, struct due_scope *scop
  * is reached. */
 static enum kl_rc apply_timers(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
     struct timer_command *r = KL_CONTAINER_OF(c, struct timer_command, cmd);
-    struct kl__standing_work x = {.w = w, .err = &c->err};
+    struct kl__standing_work x = {.writer = w, .err = &c->err};
     struct kl__standing_alarm *a;
     int64_t now_us = kl_clock_wall_us(), end_ns = kl_clock_mono_ns() + KL__STANDING_STEP_NS;
     enum kl_rc rc = KL_OK;
     while (rc == KL_OK && r->n < SCOPES_MAX && (r->n == 0 || kl_clock_mono_ns() < end_ns) &&
-           (a = kl__standing_alarm_take(w->engine->standing, shard->id, now_us)) != NULL) {
+           (a = kl__standing_alarm_take(w->engine->modules->standing, shard->id, now_us)) != NULL) {
         struct due_scope *scope = &r->scopes[r->n++];
         *scope = (struct due_scope){.alarm = a, .wakeup_us = now_us + DROPPED_US};
         kl_buf_slice(&scope->next, a->from);
@@ -133,9 +136,10 @@ static void finish_timers(struct kl_task *t) {
             /* Randomize the retry time. Otherwise the same scopes would be retried in one command, and a scope that
              * fails again would make all of them fail. */
             int64_t retry_us = kl_clock_wall_us() + RETRY_US + (int64_t)kl_random_below(RETRY_US);
-            kl__standing_alarm_set(e->standing, &scope, a->from, retry_us);
+            kl__standing_alarm_set(e->modules->standing, &scope, a->from, retry_us);
         } else if (r->scopes[i].next.len > 0) {
-            kl__standing_alarm_set(e->standing, &scope, kl_buf_view(&r->scopes[i].next), r->scopes[i].wakeup_us);
+            kl__standing_alarm_set(
+                e->modules->standing, &scope, kl_buf_view(&r->scopes[i].next), r->scopes[i].wakeup_us);
         }
         kl_buf_deinit(&r->scopes[i].next);
         kl__standing_alarm_free(a);
@@ -143,19 +147,19 @@ static void finish_timers(struct kl_task *t) {
     if (r->cmd.rc == KL_E_CORRUPT || r->cmd.rc == KL_E_TOO_LARGE) {
         kl_log_error(KL__STANDING_TARGET, "could not fire timers of standing queries; will retry: %s", r->cmd.err.msg);
     }
-    e->standing->alarms[r->cmd.shard].is_firing = false;
+    e->modules->standing->alarms[r->cmd.shard].is_firing = false;
     free(r);
 }
 
 int64_t kl__standing_tick(struct kl__writer *w, int64_t now_ns) {
     struct kl_engine *e = w->engine;
     kl__standing_continue_backlogs(w);
-    if (e->standing->n_alarms == 0 || e->follows || e->stopping) {
+    if (e->modules->standing->n_alarms == 0 || e->follows || e->stopping) {
         return INT64_MAX;
     }
     int64_t now_us = kl_clock_wall_us(), wait_us = POLL_US;
     for (unsigned i = w->index; i < e->n_shards; i += e->n_writers) {
-        struct kl__standing_alarms *a = &e->standing->alarms[i];
+        struct kl__standing_alarms *a = &e->modules->standing->alarms[i];
         if (a->n == 0 || a->is_firing) {
             continue;
         }
@@ -176,14 +180,14 @@ static enum kl_rc load_alarm(void *ctx, const struct kl_scope *scope, struct kl_
     struct kl_engine *e = ctx;
     struct kl__standing_key prefix;
     kl__standing_prefix(&prefix, scope, KL__STANDING_TIMER);
-    struct kl_iter *it =
-        kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&prefix)});
+    struct kl_iter *it = kl_iter_new(
+        e->options.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&prefix)});
     kl_iter_seek_first(it);
     if (kl_iter_valid(it)) {
         struct kl_reader r;
         kl_reader_init(&r, kl_slice_from(kl_iter_key(it), prefix.len));
         int64_t due_us = (int64_t)kl_read_be64(&r);
-        kl__standing_alarm_add_timer(e->standing, scope, due_us);
+        kl__standing_alarm_add_timer(e->modules->standing, scope, due_us);
     }
     return kl_iter_end(it, KL_OK, err);
 }

@@ -1,5 +1,6 @@
 /* Implements connectors.h. A connector's commits are commands for the metadata writer. */
 #include "modules/topics/connectors.h"
+#include "storage/shard/erased.h"
 #include "txn/topic_ops.h"
 
 #include <stdlib.h>
@@ -45,12 +46,12 @@ static int64_t current_term(void *ctx) {
 }
 
 void kl__connectors_open(struct kl_engine *e, const struct kl_connector_session_ops *sessions) {
-    const struct kl_connector_host host = {.store = e->o.store,
-        .catalog = e->o.catalog,
+    const struct kl_connector_host host = {.store = e->options.store,
+        .catalog = e->options.catalog,
         .topics = e->topics,
-        .credentials_secret = e->o.credentials_secret,
-        .proxy = e->o.connectors_proxy,
-        .allow_private = e->o.connectors_allow_private,
+        .credentials_secret = e->options.credentials_secret,
+        .proxy = e->options.connectors_proxy,
+        .allow_private = e->options.connectors_allow_private,
         .sessions = sessions,
         .ctx = e,
         .term = current_term,
@@ -66,7 +67,7 @@ enum kl_rc kl__reject_connector_group(struct kl_engine *e, struct kl_slice group
     struct kl_arena arena;
     struct kl_connector connector;
     kl_arena_init(&arena, 0);
-    enum kl_rc rc = kl_connector_get(e->o.store, kl_slice_from(group, prefix.len), &arena, &connector, NULL);
+    enum kl_rc rc = kl_connector_get(e->options.store, kl_slice_from(group, prefix.len), &arena, &connector, NULL);
     kl_arena_deinit(&arena);
     if (rc != KL_E_NOT_FOUND) {
         return kl_fail(err, KL_E_EXEC, "group \"%.*s\" belongs to a connector", KL_FMT(group));

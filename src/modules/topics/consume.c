@@ -2,6 +2,8 @@
 #include "auth/agent.h"
 #include "auth/privilege.h"
 #include "modules/topics/connectors.h"
+#include "storage/shard/pool.h"
+#include "storage/shard/ranges.h"
 #include "storage/shard/relay.h"
 #include "storage/shard/standing_ops.h"
 #include "txn/topic_ops.h"
@@ -48,7 +50,7 @@ enum kl_rc kl__topic_may_use(
     }
     KL_TRY(kl_agent_reject(s, is_mails ? "access to topic auth.mails" : "access to topic auth.erasures", err));
     kl_arena_init(&arena, 0);
-    enum kl_rc rc = kl_acts_for(e->o.store, s, &arena, &acts_for, err);
+    enum kl_rc rc = kl_acts_for(e->options.store, s, &arena, &acts_for, err);
     if (rc == KL_OK && !kl_slice_eq_str(acts_for, "") && !kl_slice_eq_str(acts_for, "%")) {
         rc = kl_fail(err, KL_E_PERMISSION_DENIED,
             "permission denied for topic auth.%.*s: it contains the %s of all users, but service account \"%.*s\" "
@@ -69,7 +71,7 @@ static bool is_own_group(struct kl_slice group, struct kl_slice user) {
 enum kl_rc kl__topic_may_consume(struct kl_engine *e, const struct kl_session *s, struct kl_slice group,
     struct kl_arena *arena, struct kl_slice *ret_acts_for, struct kl_err *err) {
     KL_TRY(kl__reject_connector_group(e, group, err));
-    KL_TRY(kl_acts_for(e->o.store, s, arena, ret_acts_for, err));
+    KL_TRY(kl_acts_for(e->options.store, s, arena, ret_acts_for, err));
     if (ret_acts_for->len == 0 || is_own_group(group, s->user)) {
         return KL_OK;
     }
@@ -129,7 +131,7 @@ static enum kl_rc delete_range(void *ctx, enum kl_cf cf, struct kl_slice from, s
 
 static void relay_leases(void *ctx, const struct kl_buf *record) {
     struct kl_engine *e = ctx;
-    if (e->relay_out != NULL) {
+    if (e->replication.relay_out != NULL) {
         kl__relay_send(e, KL__RELAY_LEASES, KL_SHARD_META, record);
     }
 }
@@ -139,13 +141,13 @@ enum kl_rc kl__topic_commit_wait(struct kl_engine *e, const struct kl_topic_op *
 }
 
 void kl__topics_open(struct kl_engine *e) {
-    e->topics = kl_topics_open(
-        e->o.store, &(struct kl_topic_commits){e, commit_ops, delete_range, e->o.follows ? relay_leases : NULL});
+    e->topics = kl_topics_open(e->options.store,
+        &(struct kl_topic_commits){e, commit_ops, delete_range, e->options.follows ? relay_leases : NULL});
 }
 
 void kl__topics_sweep(struct kl_engine *e) {
     struct kl_err err;
-    enum kl_rc rc = kl_topics_sweep(e->topics, e->o.catalog, kl_clock_wall_ms(), &err);
+    enum kl_rc rc = kl_topics_sweep(e->topics, e->options.catalog, kl_clock_wall_ms(), &err);
     if (rc != KL_OK && !e->stopping) {
         kl_log_warn("topic", "old messages could not be removed: %s", err.msg);
     }
@@ -159,7 +161,7 @@ struct follow_up {
     size_t n, cap;
     struct kl_arena texts;
     /* State of the current request. */
-    const struct kl_consume *c;
+    const struct kl_consume *consume;
     struct kl_slice acts_for;
     struct kl_topic *dead_letter; /* holds a reference; NULL if there is no dead-letter topic */
     kl_visit_message *visit;
@@ -183,10 +185,10 @@ static struct kl_topic_op op_of(const struct kl_consume *c, enum kl_topic_op_kin
 static struct kl_slice describe_failure(struct follow_up *f, const struct kl_message *m) {
     struct kl_buf b = {0};
     kl_buf_puts(&b, "{\"topic_id\":");
-    kl_json_str(&b, f->c->topic->qualified);
+    kl_json_str(&b, f->consume->topic->qualified);
     kl_buf_printf(
         &b, ",\"partition_id\":%u,\"offset\":%llu,\"group_id\":", m->partition, (unsigned long long)m->offset);
-    kl_json_str(&b, f->c->group);
+    kl_json_str(&b, f->consume->group);
     kl_buf_printf(&b, ",\"deliveries\":%u,\"reason\":", m->deliveries - 1);
     kl_json_str(&b, kl_slice_str(m->reason != NULL ? m->reason : "not acknowledged"));
     kl_buf_puts(&b, ",\"payload\":");
@@ -217,7 +219,7 @@ static void persist_deliveries(struct follow_up *f, const struct kl_message *m) 
     const struct kl_topic_op *last = f->n > 0 ? &f->ops[f->n - 1] : NULL;
     bool is_added = last != NULL && last->kind == KL_TOPIC_KEEP && last->partition == m->partition;
     if (m->deliveries > 1 && !is_added) {
-        add_op(f, op_of(f->c, KL_TOPIC_KEEP, m->partition));
+        add_op(f, op_of(f->consume, KL_TOPIC_KEEP, m->partition));
     }
 }
 
@@ -231,7 +233,8 @@ static enum kl_rc handle_message(void *ctx, const struct kl_message *m, struct k
         persist_deliveries(f, m);
         return f->visit(f->ctx, m, err);
     }
-    if (f->dead_letter != NULL && !hidden && f->c->group.len > 0 && (m->payload.ptr != NULL || m->reason != NULL)) {
+    if (f->dead_letter != NULL && !hidden && f->consume->group.len > 0 &&
+        (m->payload.ptr != NULL || m->reason != NULL)) {
         struct kl_slice value = describe_failure(f, m);
         if (value.ptr == NULL) {
             return kl_fail(err, KL_E_TOO_LARGE, "too many messages for the dead-letter topic in one request");
@@ -242,8 +245,8 @@ static enum kl_rc handle_message(void *ctx, const struct kl_message *m, struct k
                       .value = value,
                       .user = kl_arena_dup(&f->texts, m->user)});
     }
-    if (f->c->group.len > 0) {
-        struct kl_topic_op ack = op_of(f->c, KL_TOPIC_ACK, m->partition);
+    if (f->consume->group.len > 0) {
+        struct kl_topic_op ack = op_of(f->consume, KL_TOPIC_ACK, m->partition);
         ack.offset = m->offset;
         add_op(f, ack);
     }
@@ -255,8 +258,8 @@ static struct kl_topic *find_dead_letter(struct kl_engine *e, const struct kl_to
     struct kl_topic *found = NULL;
     struct kl_err err;
     for (size_t i = 0; i < name.len; i++) {
-        if (name.ptr[i] == '.' &&
-            kl__topic_find(e->o.catalog, kl_slice(name.ptr, i), kl_slice_from(name, i + 1), &found, &err) != KL_OK) {
+        if (name.ptr[i] == '.' && kl__topic_find(e->options.catalog, kl_slice(name.ptr, i), kl_slice_from(name, i + 1),
+                                      &found, &err) != KL_OK) {
             return NULL; /* the dead-letter topic has been dropped */
         }
     }
@@ -265,7 +268,7 @@ static struct kl_topic *find_dead_letter(struct kl_engine *e, const struct kl_to
 
 static enum kl_rc commit_follow_up(void *ctx, struct kl_err *err) {
     struct follow_up *f = ctx;
-    const struct kl_consume *c = f->c;
+    const struct kl_consume *c = f->consume;
     for (uint32_t i = 0; c->began && i < c->topic->options.partitions; i++) {
         if (c->partition < 0 || i == (uint32_t)c->partition) {
             add_op(f, op_of(c, KL_TOPIC_KEEP, i));
@@ -371,7 +374,7 @@ static enum kl_rc find_upstream_policy_source(struct kl_engine *e, const struct 
     u.topics[0] = topic;
     for (; rc == KL_OK && u.found == NULL && u.current < u.n; u.current++) {
         u.found = find_policy_source(e, cat, u.topics[u.current], consumer);
-        rc = kl_connectors_each(e->o.store, NULL, add_upstream, &u, err);
+        rc = kl_connectors_each(e->options.store, NULL, add_upstream, &u, err);
     }
     *ret = u.found;
     free(u.topics);
@@ -386,7 +389,7 @@ static enum kl_rc check_sources(
     }
     const struct kl_session consumer = {.role = KL_ROLE_SERVICE,
         .acts_for_all = kl_user_acts_for_all(&(struct kl_user){.role = by.role, .acts_for = by.acts_for})};
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     const struct kl_table *t;
     enum kl_rc rc = find_upstream_policy_source(e, cat, topic, &consumer, &t, err);
     if (t != NULL && kl_auth_role_for_table(&consumer, t) == consumer.role) {
@@ -406,7 +409,7 @@ enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__con
     void *ctx, struct kl_err *err) {
     KL_TRY(check_sources(e, c->topic, by, err));
     struct follow_up f = {.engine = e,
-        .c = c,
+        .consume = c,
         .acts_for = by.acts_for,
         .visit = visit,
         .ctx = ctx,
@@ -450,7 +453,7 @@ static enum kl_rc dead_letter_exhausted(struct kl_engine *e, struct kl_topic *t,
 }
 
 void kl__topics_dead_letter_exhausted(struct kl_engine *e) {
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     for (size_t i = 0; i < kl_cat_n_topics(cat) && !e->stopping; i++) {
         struct kl_topic *t = kl_cat_topic_at(cat, i);
         struct kl_err err;
@@ -505,7 +508,7 @@ enum kl_rc kl__topic_seek(struct kl_engine *e, const struct kl__seek *s, struct 
         return skip_message(e, s, err);
     }
     struct kl_consume c = {.topic = s->topic, .group = s->group, .consumer = 1, .partition = s->partition};
-    struct follow_up f = {.c = &c};
+    struct follow_up f = {.consume = &c};
     enum kl_rc rc = KL_OK;
     for (uint32_t i = 0; rc == KL_OK && i < s->topic->options.partitions; i++) {
         if (s->partition < 0 || i == (uint32_t)s->partition) {
@@ -526,7 +529,7 @@ enum kl_rc kl__topic_seek(struct kl_engine *e, const struct kl__seek *s, struct 
 enum kl_rc kl__topic_drop_group(struct kl_engine *e, struct kl_topic *t, struct kl_slice group, struct kl_err *err) {
     KL_TRY(kl__reject_connector_group(e, group, err));
     struct kl_consume c = {.topic = t, .group = group, .consumer = 1};
-    struct follow_up f = {.c = &c};
+    struct follow_up f = {.consume = &c};
     enum kl_rc rc = KL_OK;
     for (uint32_t i = 0; i < t->options.partitions; i++) {
         struct kl_topic_position at;

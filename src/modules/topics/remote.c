@@ -15,6 +15,7 @@
 #include "base/format.h"
 #include "modules/topics/remote.h"
 #include "modules/topics/topics.h"
+#include "storage/shard/replicate.h"
 
 enum { TAG_MESSAGE = 1, TAG_WITH_CAUSE = 2 };
 #define RELEASE 255

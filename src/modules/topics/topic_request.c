@@ -9,15 +9,16 @@
 #include "modules/topics/remote.h"
 #include "modules/topics/topic_request.h"
 #include "modules/topics/topics.h"
+#include "storage/shard/pool.h"
 
 #include <stdlib.h>
 
 struct topic_run {
     struct kl_task task;
-    struct kl_topic_request *x;
-    struct kl_engine *e;
-    struct kl_engine_loop *l; /* NULL if the request was forwarded by another node */
-    struct kl_topic *topic;   /* topic that the request refers to; holds a reference */
+    struct kl_topic_request *request;
+    struct kl_engine *engine;
+    struct kl_engine_loop *engine_loop; /* NULL if the request was forwarded by another node */
+    struct kl_topic *topic;             /* topic that the request refers to; holds a reference */
     struct kl__topic_commit commit;
     struct kl_topic_op op, result;
     /* The following fields are used while the request waits for messages. */
@@ -35,10 +36,10 @@ struct topic_run {
 /* ---- completion ---- */
 
 static void finish(struct topic_run *r) {
-    struct kl_topic_request *x = r->x;
+    struct kl_topic_request *x = r->request;
     x->run = NULL;
     if (r->timer_ns != 0) {
-        kl_loop_cancel(r->l->loop, &r->timer);
+        kl_loop_cancel(r->engine_loop->loop, &r->timer);
     }
     kl_topic_unref(r->topic);
     free(r);
@@ -51,11 +52,12 @@ static void finish_on_loop(struct kl_task *t) { finish(KL_CONTAINER_OF(t, struct
  * earlier, so it runs first. */
 static void post_end(struct topic_run *r) {
     r->task.run = finish_on_loop;
-    kl_loop_post(r->l->loop, &r->task);
+    kl_loop_post(r->engine_loop->loop, &r->task);
 }
 
 static bool is_for_leader(const struct topic_run *r) {
-    return r->e->follows && r->e->peer_pools != NULL && r->x->group.len > 0 && r->x->action != KL_TOPIC_DO_PUBLISH;
+    return r->engine->follows && r->engine->replication.peer_pools != NULL && r->request->group.len > 0 &&
+           r->request->action != KL_TOPIC_DO_PUBLISH;
 }
 
 /* ---- CONSUME ---- */
@@ -65,10 +67,11 @@ static void take_in_pool(struct kl_task *t);
 static void take(struct topic_run *r) {
     r->asleep = r->missed = false;
     r->task.run = take_in_pool;
-    enum kl_rc rc = kl_pool_post(is_for_leader(r) ? r->e->peer_pools->topics : r->e->pool, &r->task);
+    enum kl_rc rc =
+        kl_pool_post(is_for_leader(r) ? r->engine->replication.peer_pools->topics : r->engine->pool, &r->task);
     if (rc != KL_OK) {
-        r->x->rc = kl_fail(&r->x->err, rc, "the server is overloaded, try again");
-        kl_topic_unwait(r->e->topics, &r->waiter);
+        r->request->rc = kl_fail(&r->request->err, rc, "the server is overloaded, try again");
+        kl_topic_unwait(r->engine->topics, &r->waiter);
         post_end(r);
     }
 }
@@ -107,7 +110,7 @@ static void wake(struct kl_topic_waiter *w) {
     struct topic_run *r = KL_CONTAINER_OF(w, struct topic_run, waiter);
     if (!atomic_exchange(&r->woken_posted, true)) {
         r->woken.run = on_woken;
-        kl_loop_post(r->l->loop, &r->woken);
+        kl_loop_post(r->engine_loop->loop, &r->woken);
     }
 }
 
@@ -124,7 +127,7 @@ static void sleep_on_loop(struct kl_task *t) {
         take(r);
         return;
     }
-    r->asleep = r->x->waited = true;
+    r->asleep = r->request->waited = true;
     /* If the request's timer is already due earlier, leave it unchanged. Waking up too early costs at most one
      * unnecessary fetch. */
     int64_t due_ns = KL_MIN(r->deadline_ns, r->wait.retry_ns);
@@ -132,18 +135,18 @@ static void sleep_on_loop(struct kl_task *t) {
         return;
     }
     if (r->timer_ns != 0) {
-        kl_loop_cancel(r->l->loop, &r->timer);
+        kl_loop_cancel(r->engine_loop->loop, &r->timer);
     }
     r->timer_ns = due_ns;
     r->timer.task.run = on_timer;
     int64_t now = kl_clock_mono_ns();
-    kl_loop_post_later(r->l->loop, &r->timer, (KL_MAX(due_ns, now) - now) / 1000000 + 1);
+    kl_loop_post_later(r->engine_loop->loop, &r->timer, (KL_MAX(due_ns, now) - now) / 1000000 + 1);
 }
 
 /* Updates r->topic to the latest definition, because the topic may have been altered while the consumer waited. Returns
  * false if it was dropped. */
 static bool refresh_topic(struct topic_run *r) {
-    struct kl_cat *cat = kl_catalog_acquire(r->e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
     struct kl_topic *newest = kl_cat_topic_by_id(cat, r->topic->id);
     if (newest != NULL) {
         kl_topic_ref(newest);
@@ -157,23 +160,24 @@ static bool refresh_topic(struct topic_run *r) {
 /* Checks the user's current role, which may have been revoked while the request waited. */
 static enum kl_rc check_role(const struct topic_run *r, struct kl_arena *arena, struct kl_err *err) {
     struct kl_user now;
-    enum kl_rc rc = kl_user_get(r->e->o.store, r->x->session->user, arena, &now, err);
+    enum kl_rc rc = kl_user_get(r->engine->options.store, r->request->session->user, arena, &now, err);
     return kl_auth_may(rc == KL_OK && now.deleted_us == 0 ? now.role : KL_ROLE_USER, KL_MAY_CONSUME, err);
 }
 
 static bool is_cancelled(const struct kl_topic_request *x) { return x->cancelled != NULL && *x->cancelled; }
 
 static enum kl_rc check_topic(const struct topic_run *r) {
-    return kl__topic_may_use(r->e, r->x->session, kl_slice_str(r->topic->ns), kl_slice_str(r->topic->name), &r->x->err);
+    return kl__topic_may_use(
+        r->engine, r->request->session, kl_slice_str(r->topic->ns), kl_slice_str(r->topic->name), &r->request->err);
 }
 
 /* Checks the permissions again and fetches messages once. Stores the results in the request and in r->wait. */
 static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
-    struct kl_topic_request *x = r->x;
+    struct kl_topic_request *x = r->request;
     struct kl_slice acts_for;
     KL_TRY(check_role(r, arena, &x->err));
     KL_TRY(check_topic(r));
-    KL_TRY(kl__topic_may_consume(r->e, x->session, x->group, arena, &acts_for, &x->err));
+    KL_TRY(kl__topic_may_consume(r->engine, x->session, x->group, arena, &acts_for, &x->err));
     if (is_cancelled(x)) { /* a disconnected client must not acquire leases */
         return kl_fail(&x->err, KL_E_CANCELLED, "the client has disconnected");
     }
@@ -189,7 +193,7 @@ static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
         .limit = x->limit,
         .max_held = x->max_held,
         .max_bytes = x->max_bytes};
-    KL_TRY(kl__consume(r->e, &c, (struct kl__consumer){x->session->role, acts_for}, x->visit, x->ctx, &x->err));
+    KL_TRY(kl__consume(r->engine, &c, (struct kl__consumer){x->session->role, acts_for}, x->visit, x->ctx, &x->err));
     x->count = c.count;
     x->ret_partition = c.next_partition;
     x->ret_offset = c.next_offset;
@@ -206,16 +210,18 @@ static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
  * sleep. */
 static void take_in_pool(struct kl_task *t) {
     struct topic_run *r = KL_CONTAINER_OF(t, struct topic_run, task);
-    struct kl_topics *topics = r->e->topics;
+    struct kl_topics *topics = r->engine->topics;
     struct kl_arena arena;
     kl_topic_unwait(topics, &r->waiter);
-    r->waiter = (struct kl_topic_waiter){.wake = wake, .partition = r->x->partition};
+    r->waiter = (struct kl_topic_waiter){.wake = wake, .partition = r->request->partition};
     kl_topic_wait(topics, r->topic, &r->waiter);
     kl_arena_init(&arena, 0);
-    r->x->rc =
-        is_for_leader(r) && !is_cancelled(r->x) ? kl__topic_run_remote(r->e, r->x, &r->wait) : take_messages(r, &arena);
+    r->request->rc = is_for_leader(r) && !is_cancelled(r->request)
+                         ? kl__topic_run_remote(r->engine, r->request, &r->wait)
+                         : take_messages(r, &arena);
     kl_arena_deinit(&arena);
-    bool ends = r->x->rc != KL_OK || r->x->count > 0 || kl_clock_mono_ns() >= r->deadline_ns || r->e->stopping;
+    bool ends =
+        r->request->rc != KL_OK || r->request->count > 0 || kl_clock_mono_ns() >= r->deadline_ns || r->engine->stopping;
     if (ends || r->wait.full) {
         kl_topic_unwait(topics, &r->waiter);
     }
@@ -224,7 +230,7 @@ static void take_in_pool(struct kl_task *t) {
         return;
     }
     r->task.run = sleep_on_loop;
-    kl_loop_post(r->l->loop, &r->task);
+    kl_loop_post(r->engine_loop->loop, &r->task);
 }
 
 /* ---- ACK, NACK, RENEW and PUBLISH ---- */
@@ -232,13 +238,13 @@ static void take_in_pool(struct kl_task *t) {
 /* Returns the group's last acknowledged offset in the request's outputs. For an operation on all partitions, it uses
  * the partition with the highest offset. */
 static enum kl_rc find_acknowledged(struct topic_run *r) {
-    struct kl_topic_request *x = r->x;
+    struct kl_topic_request *x = r->request;
     bool all = r->op.partition == KL_TOPIC_ALL_PARTITIONS;
     uint64_t highest = 0;
     for (uint32_t i = 0; i < (all ? r->topic->options.partitions : 1); i++) {
         struct kl_topic_position at = {0};
         uint32_t partition = all ? i : r->op.partition;
-        enum kl_rc rc = kl_topic_position(r->e->topics, r->topic, partition, x->group, &at, &x->err);
+        enum kl_rc rc = kl_topic_position(r->engine->topics, r->topic, partition, x->group, &at, &x->err);
         if (rc != KL_OK && !(all && rc == KL_E_NOT_FOUND)) {
             return rc;
         }
@@ -253,20 +259,20 @@ static enum kl_rc find_acknowledged(struct topic_run *r) {
 
 static void forward_in_pool(struct kl_task *t) {
     struct topic_run *r = KL_CONTAINER_OF(t, struct topic_run, task);
-    r->x->rc = kl__topic_run_remote(r->e, r->x, &r->wait);
+    r->request->rc = kl__topic_run_remote(r->engine, r->request, &r->wait);
     post_end(r);
 }
 
 static enum kl_rc forward_to_leader(struct topic_run *r) {
     r->task.run = forward_in_pool;
-    return kl_pool_post(r->e->peer_pools->topics, &r->task);
+    return kl_pool_post(r->engine->replication.peer_pools->topics, &r->task);
 }
 
 /* Completes an ACK or PUBLISH after its commit. Forwards an ACK to the new leader if this node has lost leadership. */
 static void on_commit(struct kl_task *t) {
     struct kl__cmd *cmd = KL_CONTAINER_OF(t, struct kl__cmd, task);
     struct topic_run *r = KL_CONTAINER_OF(cmd, struct topic_run, commit.cmd);
-    struct kl_topic_request *x = r->x;
+    struct kl_topic_request *x = r->request;
     if ((cmd->rc == KL_E_NOT_LEADER || cmd->rc == KL_E_COMMIT_UNKNOWN) && is_for_leader(r) &&
         forward_to_leader(r) == KL_OK) {
         return; /* forwarding the ACK is safe even if the commit succeeded, because ACK is idempotent */
@@ -285,22 +291,23 @@ static void on_commit(struct kl_task *t) {
 
 /* Runs a RENEW, a NACK, or an ACK that another node has forwarded. Blocks. */
 static enum kl_rc run_op(struct topic_run *r) {
-    struct kl_topic_request *x = r->x;
+    struct kl_topic_request *x = r->request;
     if (x->action == KL_TOPIC_DO_RENEW) {
         x->lease_s = r->topic->options.visibility_seconds;
-        return kl_topic_renew(r->e->topics, r->topic, x->group, r->op.consumer, x->held, x->n_held, &x->count, &x->err);
+        return kl_topic_renew(
+            r->engine->topics, r->topic, x->group, r->op.consumer, x->held, x->n_held, &x->count, &x->err);
     }
     if (x->action == KL_TOPIC_DO_NACK) {
-        KL_TRY(kl_topic_nack(r->e->topics, &r->op, x->delay_ms * 1000000, &x->err));
+        KL_TRY(kl_topic_nack(r->engine->topics, &r->op, x->delay_ms * 1000000, &x->err));
     } else {
-        KL_TRY(kl__topic_commit_wait(r->e, &r->op, &x->err));
+        KL_TRY(kl__topic_commit_wait(r->engine, &r->op, &x->err));
     }
     return find_acknowledged(r);
 }
 
 static void op_in_pool(struct kl_task *t) {
     struct topic_run *r = KL_CONTAINER_OF(t, struct topic_run, task);
-    r->x->rc = run_op(r);
+    r->request->rc = run_op(r);
     post_end(r);
 }
 
@@ -308,16 +315,17 @@ static enum kl_rc check_group(struct topic_run *r) {
     struct kl_arena arena;
     struct kl_slice acts_for;
     kl_arena_init(&arena, 0);
-    enum kl_rc rc = r->x->action == KL_TOPIC_DO_PUBLISH
+    enum kl_rc rc = r->request->action == KL_TOPIC_DO_PUBLISH
                         ? KL_OK
-                        : kl__topic_may_consume(r->e, r->x->session, r->x->group, &arena, &acts_for, &r->x->err);
+                        : kl__topic_may_consume(
+                              r->engine, r->request->session, r->request->group, &arena, &acts_for, &r->request->err);
     kl_arena_deinit(&arena);
     return rc;
 }
 
 /* Fills r->op with the publish or acknowledge operation that the request describes. */
 static void build_op(struct topic_run *r) {
-    const struct kl_topic_request *x = r->x;
+    const struct kl_topic_request *x = r->request;
     enum kl_topic_op_kind kind = KL_TOPIC_PUBLISH;
     if (x->action != KL_TOPIC_DO_PUBLISH) {
         kind = x->upto ? KL_TOPIC_ACK_UPTO : KL_TOPIC_ACK;
@@ -334,16 +342,16 @@ static void build_op(struct topic_run *r) {
 }
 
 static enum kl_rc start_op(struct topic_run *r) {
-    const struct kl_topic_request *x = r->x;
+    const struct kl_topic_request *x = r->request;
     if (is_for_leader(r)) {
         return forward_to_leader(r);
     }
     build_op(r);
     if (x->action == KL_TOPIC_DO_NACK || x->action == KL_TOPIC_DO_RENEW) {
         r->task.run = op_in_pool;
-        return kl_pool_post(r->e->pool, &r->task);
+        return kl_pool_post(r->engine->pool, &r->task);
     }
-    kl__topic_commit_init(&r->commit, r->l, &r->op, 1, on_commit);
+    kl__topic_commit_init(&r->commit, r->engine_loop, &r->op, 1, on_commit);
     return kl__cmd_post(&r->commit.cmd);
 }
 
@@ -356,12 +364,12 @@ static enum kl_rc find_by_name(struct kl_engine *e, struct kl_slice name, struct
             KL_FMT(kl_slice_head(name, 200)));
     }
     struct kl_slice ns = kl_slice(name.ptr, (size_t)(dot - name.ptr));
-    return kl__topic_find(e->o.catalog, ns, kl_slice_from(name, ns.len + 1), ret, err);
+    return kl__topic_find(e->options.catalog, ns, kl_slice_from(name, ns.len + 1), ret, err);
 }
 
 static enum kl_rc start_run(struct topic_run *r, struct kl_topic_request *x) {
     KL_TRY(kl_auth_may(x->session->role, KL_MAY_CONSUME, &x->err));
-    KL_TRY(find_by_name(r->e, x->topic, &r->topic, &x->err));
+    KL_TRY(find_by_name(r->engine, x->topic, &r->topic, &x->err));
     if (x->action == KL_TOPIC_DO_CONSUME) {
         r->deadline_ns = kl_clock_mono_ns() + KL_MIN(x->wait_ms, KL_CONSUME_WAIT_MS) * 1000000ll;
         take(r);
@@ -376,9 +384,9 @@ static enum kl_rc start_run(struct topic_run *r, struct kl_topic_request *x) {
 void kl_engine_topic(struct kl_engine_loop *l, struct kl_topic_request *x) {
     struct topic_run *r = kl_xcalloc(1, sizeof(*r));
     x->run = r;
-    r->x = x;
-    r->e = l->engine;
-    r->l = l;
+    r->request = x;
+    r->engine = l->engine;
+    r->engine_loop = l;
     kl_err_clear(&x->err);
     enum kl_rc rc = start_run(r, x);
     if (rc != KL_OK) { /* access the request only on failure, because after success another thread may already own it */
@@ -427,9 +435,9 @@ static enum kl_rc take_forwarded(struct topic_run *r) {
     struct kl_arena arena;
     kl_arena_init(&arena, 0);
     enum kl_rc rc = take_messages(r, &arena);
-    if (rc == KL_OK && r->x->count == 0 && !r->wait.full) {
-        kl__awaited_init(&commit, r->e, KL_SHARD_META, apply_nothing);
-        rc = kl__awaited_end(&commit, kl__cmd_post(&commit.cmd), &r->x->err);
+    if (rc == KL_OK && r->request->count == 0 && !r->wait.full) {
+        kl__awaited_init(&commit, r->engine, KL_SHARD_META, apply_nothing);
+        rc = kl__awaited_end(&commit, kl__cmd_post(&commit.cmd), &r->request->err);
         rc = rc == KL_OK ? take_messages(r, &arena) : rc;
     }
     kl_arena_deinit(&arena);
@@ -437,7 +445,7 @@ static enum kl_rc take_forwarded(struct topic_run *r) {
 }
 
 enum kl_rc kl__topic_run_local(struct kl_engine *e, struct kl_topic_request *x, struct kl__topic_wait *ret) {
-    struct topic_run r = {.x = x, .e = e};
+    struct topic_run r = {.request = x, .engine = e};
     KL_TRY(find_by_name(e, x->topic, &r.topic, &x->err));
     build_op(&r);
     enum kl_rc rc = x->action == KL_TOPIC_DO_CONSUME ? take_forwarded(&r) : run_op(&r);

@@ -108,7 +108,7 @@ static enum kl_rc stop_at_token(void *ctx, const struct kl_agent_token *t) {
  * another user's token is not reported as "nothing to undo". */
 static enum kl_rc check_token_exists(struct kl__undo *u) {
     const struct kl_session *s = u->call->ctx->session;
-    enum kl_rc rc = kl_agent_token_each(u->call->engine->o.tokens, NULL, s->user, stop_at_token, u, u->err);
+    enum kl_rc rc = kl_agent_token_each(u->call->engine->options.tokens, NULL, s->user, stop_at_token, u, u->err);
     if (rc != KL_OK) {
         return rc == KL_E_EXISTS ? KL_OK : rc;
     }
@@ -163,20 +163,20 @@ static enum kl_rc bind_rules(struct kl__undo *u, struct kl__undo_table *t) {
     t->bound.plan = t->rules.plan;
     t->write = (struct kl__write){.ctx = ctx, .bound = &t->bound};
     t->dml = (struct kl__dml){.cmd = &t->write,
-        .w = u->w,
+        .writer = u->writer,
         .is_undo = true,
-        .t = t->table,
+        .table = t->table,
         .user = ctx->session->user,
         .scope = kl_table_scope(t->table, ctx->session->user, u->call->engine->user_shards),
         .ev = {.session = ctx->session, .now_us = ctx->now_us, .arena = u->scratch, .steps = &ctx->steps},
         .err = u->err};
     if (u->ws != NULL) {
         KL_TRY(kl__workspace_open(u->ws, t->table, t->dml.user, u->err));
-        t->dml.shard = kl__writer_shard(u->w, t->dml.scope.shard);
+        t->dml.shard = kl__writer_shard(u->writer, t->dml.scope.shard);
     }
     if (kl_auth_policies_restrict(ctx->session, t->table, KL_POLICY_ALL)) {
         kl_policy_state_init(&t->policy_state, u->call->engine, t->rules.plan, &t->dml.ev);
-        t->policy_state.writer = u->w;
+        t->policy_state.writer = u->writer;
         t->policy_state.base_scan = (struct kl_scan){.snap = u->call->snap, .until = &ctx->until};
         t->dml.policy_state = &t->policy_state;
     }

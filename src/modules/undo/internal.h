@@ -49,7 +49,7 @@ struct kl__undo {
     const struct kl__undo_call *call;
     const struct kl_cat *cat;
     struct kl__workspace *ws; /* the transaction in which UNDO writes; NULL for SHOW CHANGE */
-    struct kl__writer *w;
+    struct kl__writer *writer;
     struct kl_arena arena;    /* memory that lives until the statement ends */
     struct kl_arena *scratch; /* temporary memory that is rewound after each row */
     struct kl__undo_table *tables;

@@ -7,7 +7,7 @@
 #define ARENA_BYTES ((size_t)256 << 20)
 
 struct show_state {
-    struct kl__undo u;
+    struct kl__undo undo;
     uint64_t n_rows;
 };
 
@@ -35,7 +35,7 @@ static enum kl_rc version_json(struct kl__undo *u, struct kl__undo_table *t, str
 /* Sends one row of the change to the result, unless the caller can see neither of its versions. */
 static enum kl_rc show_row(void *ctx, const struct kl__change_row *row, struct kl_err *err) {
     struct show_state *s = ctx;
-    struct kl__undo *u = &s->u;
+    struct kl__undo *u = &s->undo;
     struct kl__undo_table *t;
     struct kl_slice key = KL_SLICE_NONE, before = KL_SLICE_NONE, after = KL_SLICE_NONE;
     KL_TRY(kl__undo_check_stop(u));
@@ -62,22 +62,22 @@ static enum kl_rc show_row(void *ctx, const struct kl__change_row *row, struct k
 }
 
 static enum kl_rc show_rows(struct kl__undo *u, struct kl__history_reader *h, const struct kl__change_record *c) {
-    return kl__change_rows(h, c, show_row, KL_CONTAINER_OF(u, struct show_state, u), u->err);
+    return kl__change_rows(h, c, show_row, KL_CONTAINER_OF(u, struct show_state, undo), u->err);
 }
 
 enum kl_rc kl__show_change(const struct kl__undo_call *call, struct kl_err *err) {
     /* The catalog is acquired after the snapshot, so that it has the schema version of every row in the snapshot. */
-    struct kl_cat *cat = kl_catalog_acquire(call->engine->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(call->engine->options.catalog);
     struct kl_arena scratch;
-    struct show_state s = {.u = {.call = call, .cat = cat, .scratch = &scratch, .err = err}};
-    kl_arena_init(&s.u.arena, ARENA_BYTES);
+    struct show_state s = {.undo = {.call = call, .cat = cat, .scratch = &scratch, .err = err}};
+    kl_arena_init(&s.undo.arena, ARENA_BYTES);
     kl_arena_init(&scratch, ARENA_BYTES);
     call->ctx->steps = kl_steps_with_deadline(call->ctx->until);
-    enum kl_rc rc = kl__undo_each_change(&s.u, show_rows);
+    enum kl_rc rc = kl__undo_each_change(&s.undo, show_rows);
     if (rc == KL_OK) {
         call->to->end(call->to, s.n_rows);
     }
-    kl__undo_deinit(&s.u);
+    kl__undo_deinit(&s.undo);
     kl_arena_deinit(&scratch);
     kl_cat_release(cat);
     return rc;

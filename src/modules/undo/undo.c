@@ -202,7 +202,7 @@ static enum kl_rc read_current(struct kl__undo *u, struct kl__undo_row *r) {
     struct kl_key key = {.len = (uint16_t)r->identity.len};
     memcpy(key.data, r->identity.ptr, key.len);
     enum kl_rc rc = KL_OK;
-    if (d->t->n_pk > 0) {
+    if (d->table->n_pk > 0) {
         rc = kl__dml_find_key(d, &key, &current.seq);
     } else if (current.seq == 0) {
         rc = KL_E_NOT_FOUND;
@@ -213,7 +213,7 @@ static enum kl_rc read_current(struct kl__undo *u, struct kl__undo_row *r) {
     rc = kl__dml_get_row(d, current.seq, &current.bytes);
     if (rc == KL_E_NOT_FOUND) {
         return kl_fail(
-            u->err, KL_E_CORRUPT, "primary key entry of table %s points to a missing row", d->t->qualified.ptr);
+            u->err, KL_E_CORRUPT, "primary key entry of table %s points to a missing row", d->table->qualified.ptr);
     }
     return rc == KL_OK ? copy_version(u, current, &r->current) : rc;
 }
@@ -349,7 +349,7 @@ static enum kl_rc mark_changes(struct kl__undo *u) {
         for (struct kl__undo_step *s = r->skipped == NULL ? r->steps : NULL; s != NULL; s = s->next) {
             struct kl__undo_change *c = s->change;
             if (!c->is_marked) {
-                KL_TRY(kl__journal_mark_undo(u->w, u->call->ctx->session, &c->scope, c->id, u->err));
+                KL_TRY(kl__journal_mark_undo(u->writer, u->call->ctx->session, &c->scope, c->id, u->err));
             }
             c->is_marked = true;
         }
@@ -407,7 +407,7 @@ static enum kl_rc send_outcomes(struct kl__undo *u) {
 
 enum kl_rc kl__undo(
     const struct kl__undo_call *call, struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err) {
-    struct kl__undo u = {.call = call, .cat = w->cat, .ws = ws, .w = w, .scratch = &w->scratch, .err = err};
+    struct kl__undo u = {.call = call, .cat = w->cat, .ws = ws, .writer = w, .scratch = &w->scratch, .err = err};
     u.last_row = &u.rows;
     kl_arena_init(&u.arena, ARENA_BYTES);
     u.arena.charge = w->scratch.charge;

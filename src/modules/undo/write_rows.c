@@ -9,6 +9,7 @@
  * A skipped row keeps its unique values and its parent, which may cause another row to violate a constraint. A round
  * that skips a row is therefore rolled back, and the next round runs without the skipped rows. */
 #include "modules/undo/internal.h"
+#include "storage/shard/replicate.h"
 #include "txn/dml/foreign_keys.h"
 
 enum kl_rc kl__undo_skip(struct kl__undo *u, struct kl__undo_row *r, enum kl_rc rc) {
@@ -52,14 +53,14 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
         KL_TRY(kl__undo_open(u, t, r->current, t->a));
     }
     KL_TRY(kl__undo_open(u, t, r->before, vals));
-    for (size_t i = 0; i < d->t->n_cols; i++) {
+    for (size_t i = 0; i < d->table->n_cols; i++) {
         /* Check the value against the column's current definition, because a NOT NULL constraint, a length limit or an
          * enum type may have been added since the change. */
-        KL_TRY(kl_sql_assign(&d->t->cols[i], &d->ev, vals[i], &vals[i], &changed, u->err));
+        KL_TRY(kl_sql_assign(&d->table->cols[i], &d->ev, vals[i], &vals[i], &changed, u->err));
     }
     KL_TRY(kl__dml_check_row(d, NULL, vals));
     KL_TRY(kl__dml_check_files(d, replaces ? t->a : NULL, vals));
-    if (replaces || d->t->n_pk == 0) {
+    if (replaces || d->table->n_pk == 0) {
         const struct kl__undo_version *v = replaces ? &r->current : &r->before;
         KL_TRY(kl_row_head(v->bytes, v->seq, &head));
     }
@@ -67,14 +68,14 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
         KL_TRY(kl__dml_lock_row(d, &head, t->a, KL_LOCK_NO_KEY_UPDATE));
         KL_TRY(kl__dml_remove_version(d, r->current.seq));
     }
-    if (d->t->n_pk > 0) {
+    if (d->table->n_pk > 0) {
         KL_TRY(kl__dml_key(d, vals, &key));
     }
     KL_TRY(kl__dml_put_row(d, &key, vals, head.origin_seq, r->current.seq));
-    int64_t seq = vals[d->t->n_cols].i;
+    int64_t seq = vals[d->table->n_cols].i;
     KL_TRY(kl__index_row_added(d, vals, seq));
     return kl__dml_record_change(d, replaces ? KL_CHANGE_UPDATE : KL_CHANGE_INSERT, seq, r->current.seq,
-        kl_buf_view(&d->w->row), r->current.bytes);
+        kl_buf_view(&d->writer->row), r->current.bytes);
 }
 
 /* ---- foreign keys ---- */
@@ -103,11 +104,11 @@ static enum kl_rc find_parent(struct kl__dml *d, const struct kl_reference *ref,
             return KL_E_NOT_FOUND;
         }
     }
-    if (!kl__parent_entry(ref, &d->scope, vals, &d->w->scratch, &entry)) {
+    if (!kl__parent_entry(ref, &d->scope, vals, &d->writer->scratch, &entry)) {
         return KL_E_NOT_FOUND;
     }
     KL_TRY(kl__parent_find(NULL, d->shard->batch, NULL, &entry, d->err));
-    return d->w->record_foreign_key_read(d->w, ref->parent, d->user, &entry, d->err);
+    return d->writer->record_foreign_key_read(d->writer, ref->parent, d->user, &entry, d->err);
 }
 
 /* Checks that a parent row exists for each foreign key value that the undo changes in this row. Returns KL_E_CONSTRAINT
@@ -142,22 +143,22 @@ struct lost_value {
     struct kl__undo_row *row;
 };
 struct orphan_search {
-    struct kl__undo *u;
+    struct kl__undo *undo;
     struct kl_reference ref;
 };
 
 static enum kl_rc skip_referenced_parent(void *ctx, const struct kl__key_value *value, int64_t seq) {
     const struct orphan_search *s = ctx;
     (void)seq;
-    return kl__undo_skip(s->u, KL_CONTAINER_OF(value, const struct lost_value, value)->row,
-        kl_fail(s->u->err, KL_E_CONSTRAINT, "rows of %s still reference this row (foreign key \"%s\")",
+    return kl__undo_skip(s->undo, KL_CONTAINER_OF(value, const struct lost_value, value)->row,
+        kl_fail(s->undo->err, KL_E_CONSTRAINT, "rows of %s still reference this row (foreign key \"%s\")",
             s->ref.child->qualified.ptr, s->ref.key->name));
 }
 
 /* Marks as skipped the parent rows whose removed key values are still referenced through the foreign key `by`. All
  * values are checked together, so that a child table without an index is scanned only once. */
 static enum kl_rc check_children(struct kl__undo *u, struct kl__undo_table *t, const struct kl_referencing *by) {
-    struct orphan_search s = {.u = u};
+    struct orphan_search s = {.undo = u};
     struct kl__key_value *lost = NULL;
     KL_TRY(kl_cat_reference(u->cat, by->child, by->key, &s.ref, u->err));
     for (struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
@@ -187,7 +188,7 @@ static enum kl_rc check_children(struct kl__undo *u, struct kl__undo_table *t, c
         }
     }
     if (lost != NULL) {
-        KL_TRY(u->w->record_foreign_key_read(u->w, by->child, t->dml.user, NULL, u->err));
+        KL_TRY(u->writer->record_foreign_key_read(u->writer, by->child, t->dml.user, NULL, u->err));
     }
     return kl__each_child(&t->dml, &(struct kl__children){.reference = &s.ref,
                                        .values = lost,
@@ -231,7 +232,7 @@ static enum kl_rc run_round(struct kl__undo *u, size_t n) {
     for (struct kl__undo_table *t = u->tables; all_fit && t != NULL; t = t->next) {
         struct kl_referencing by = {0};
         while (t->skip_reason == NULL && kl_cat_next_referencing(u->cat, t->table, &by)) {
-            if (u->w->cat_is_ahead) {
+            if (u->writer->cat_is_ahead) {
                 return KL_E_STALE_PLAN;
             }
             KL_TRY(check_children(u, t, &by));

@@ -2,6 +2,7 @@
 #include "auth/agent.h"
 #include "modules/users/audit.h"
 #include "modules/users/users.h"
+#include "storage/shard/replicate.h"
 #include "storage/shard/writer.h"
 
 enum kl_rc kl_engine_check_can_audit(const struct kl_engine *e, struct kl_err *err) {
@@ -14,8 +15,8 @@ enum kl_rc kl_engine_act_as(
     struct kl_slice acts_for;
     KL_TRY(kl_agent_reject(s, "EXECUTE AS USER", err));
     KL_TRY(kl_user_id_check(target, err));
-    KL_TRY(kl_acts_for(e->o.store, s, arena, &acts_for, err));
-    enum kl_rc rc = kl_user_get(e->o.store, target, arena, &u, err);
+    KL_TRY(kl_acts_for(e->options.store, s, arena, &acts_for, err));
+    enum kl_rc rc = kl_user_get(e->options.store, target, arena, &u, err);
     bool dropped = rc == KL_OK && u.deleted_us != 0, exists = rc == KL_OK && !dropped;
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;

@@ -16,6 +16,8 @@
 #include "modules/users/users.h"
 #include "sql/plan/standing.h"
 #include "storage/shard/peer_requests.h"
+#include "storage/shard/pool.h"
+#include "storage/shard/ranges.h"
 
 #include <pthread.h>
 #include <stdio.h>
@@ -108,7 +110,7 @@ struct kl_slice kl__audit_id(const struct kl__audit_entry *e, char out[KL__AUDIT
 }
 
 enum kl_rc kl__audit_each(struct kl_engine *e, kl__audit_visit *visit, void *ctx, struct kl_err *err) {
-    struct kl_iter *it = kl_record_iter(e->o.store, KL_META_AUDIT, NULL);
+    struct kl_iter *it = kl_record_iter(e->options.store, KL_META_AUDIT, NULL);
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl__audit_entry entry;
@@ -475,7 +477,7 @@ enum kl_rc kl__audit_redact_users(struct kl_engine *e, const struct kl_map *user
 /* Stores the first key to retain in cut_key. Returns false if there is nothing to remove, or on an error, which is
  * returned in *ret_rc. */
 static bool find_cutoff(struct kl_engine *e, char cut_key[KEY_BYTES], enum kl_rc *ret_rc, struct kl_err *err) {
-    struct kl_iter *it = kl_record_iter(e->o.store, KL_META_AUDIT, NULL);
+    struct kl_iter *it = kl_record_iter(e->options.store, KL_META_AUDIT, NULL);
     struct kl_slice old = make_key(kl_clock_wall_us() - KEEP_DAYS * KL_US_PER_DAY, 0, cut_key);
     bool any = false;
     kl_iter_seek_first(it);

@@ -34,6 +34,8 @@
 #include "storage/quota/file_records.h"
 #include "storage/quota/quota.h"
 #include "storage/scan/storages.h"
+#include "storage/shard/ranges.h"
+#include "storage/shard/stream_rows.h"
 #include "txn/dml/dml.h"
 #include "txn/open.h"
 
@@ -110,7 +112,7 @@ static enum kl_rc each_key(struct kl__erase *x, enum kl_cf cf, visit_key *visit,
     struct kl_key scope;
     kl_key_scope(&scope, &x->scope);
     struct kl_iter_options o = {.cf = cf, .prefix = kl_key_view(&scope)};
-    struct kl_iter *it = kl_iter_new(x->engine->o.store, &o);
+    struct kl_iter *it = kl_iter_new(x->engine->options.store, &o);
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         rc = check_stop(x, err);
@@ -189,7 +191,7 @@ static enum kl_rc each_indexed_table(struct kl__erase *x,
     struct kl_key scope, next;
     kl_key_scope(&scope, &x->scope);
     struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&scope)};
-    struct kl_iter *it = kl_iter_new(x->engine->o.store, &o);
+    struct kl_iter *it = kl_iter_new(x->engine->options.store, &o);
     enum kl_rc rc = KL_OK;
     kl_iter_seek_first(it);
     while (rc == KL_OK && kl_iter_valid(it)) {
@@ -219,7 +221,7 @@ static enum kl_rc count_uploads(struct kl__erase *x, uint32_t table, struct kl_e
     struct kl_key files;
     kl_file_key(&files, &x->scope, table, -1);
     struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&files)};
-    struct kl_iter *it = kl_iter_new(x->engine->o.store, &o);
+    struct kl_iter *it = kl_iter_new(x->engine->options.store, &o);
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_file f;
@@ -301,17 +303,17 @@ static enum kl_rc remove_keys(struct kl__erase *x, struct kl_err *err) {
 }
 
 void kl__erasure_drop_caches(struct kl_engine *e, struct kl_slice user) {
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         if (t->type == KL_TABLE_USER) {
-            kl__partition_cache_drop(e->partition_cache, t->id, &user);
+            kl__partition_cache_drop(e->cache.partitions, t->id, &user);
         }
     }
     kl_cat_release(cat);
     kl__vector_erase(e, user);
     kl__standing_forget_user(e, user);
-    kl__keys_invalidate_all(e->key_stamps);
+    kl__keys_invalidate_all(e->cache.key_stamps);
 }
 
 static enum kl_rc empty_store(struct kl__erase *x, struct kl_err *err) {
@@ -342,9 +344,9 @@ static enum kl_rc apply_strip_account(struct kl__cmd *c, struct kl__writer *w, s
         .token_epoch = old.token_epoch,
         .storage_id = old.storage_id}; /* keep the storage id, because that storage may still have files of the user */
     kl_user_put(s->batch, &stripped);
-    KL_TRY(kl_mail_tokens_sweep(x->engine->o.store, s->batch, &old, &c->err));
+    KL_TRY(kl_mail_tokens_sweep(x->engine->options.store, s->batch, &old, &c->err));
     KL_TRY(kl_agent_tokens_erase(s->batch, old.id, &c->err));
-    return kl_logins_erase(x->engine->o.tokens, s->batch, old.id, &c->err);
+    return kl_logins_erase(x->engine->options.tokens, s->batch, old.id, &c->err);
 }
 
 /* ---- step 6: files ---- */
@@ -384,7 +386,7 @@ static void append_storage(struct kl_buf *list, struct kl_slice id) {
 
 /* Appends to `list` the outstanding storages that have since been dropped, whose files can no longer be removed. */
 static void append_dropped_storages(const struct kl__erase *x, struct kl_buf *list) {
-    struct kl_cat *cat = kl_catalog_acquire(x->engine->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(x->engine->options.catalog);
     struct kl_slice rest = x->record.outstanding;
     while (rest.len > 0) {
         struct kl_slice id = kl__erasure_next_item(&rest);
@@ -419,10 +421,10 @@ static enum kl_rc empty_storages(
 }
 
 enum kl_rc kl__erase_files(struct kl__erase *x, struct kl_err *err) {
-    struct kl_cat *cat = kl_catalog_acquire(x->engine->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(x->engine->options.catalog);
     kl_buf_clear(&x->left);
     x->garbage_remains = false;
-    kl_store_recall_snapshots(x->engine->o.store);
+    kl_store_recall_snapshots(x->engine->options.store);
     enum kl_rc rc = empty_storages(x, cat, &x->left, err);
     kl_cat_release(cat);
     append_dropped_storages(x, &x->left);
@@ -432,7 +434,7 @@ enum kl_rc kl__erase_files(struct kl__erase *x, struct kl_err *err) {
 /* ---- steps 1 to 4 ---- */
 
 static enum kl_rc stop_writes(struct kl__erase *x, struct kl_err *err) {
-    kl__query_kill_user(x->engine->queries, x->scope.user);
+    kl__query_kill_user(x->engine->activity.queries, x->scope.user);
     kl__open_end_user(x->engine, x->scope.user, true);
     KL_TRY(run_step(x, x->scope.shard, apply_barrier, NULL, err));
     KL_TRY(run_step(x, KL_SHARD_SHARED, apply_barrier, NULL, err));

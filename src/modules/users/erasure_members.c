@@ -16,6 +16,7 @@
 #include "storage/jobs/running.h"
 #include "storage/scan/storages.h"
 #include "storage/scan/user_records.h"
+#include "storage/shard/erased.h"
 #include "storage/shard/peers.h"
 #include "txn/open.h"
 
@@ -50,7 +51,7 @@ static void drop_copy(void *ctx, const char *storage_id, const char *path) {
 static enum kl_rc empty_local_storages(
     struct kl_engine *e, const struct kl_scope *user, const _Atomic bool *stop, struct kl_err *err) {
     const struct kl_deadline until = {.cancelled = stop};
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; i < kl_cat_n_storages(cat); i++) {
         const struct kl_storage *s = kl_cat_storage_at(cat, i);
@@ -77,7 +78,7 @@ enum kl_rc kl__erasure_scrub(
         prefixes[n] = kl_key_view(&keys[n]);
         n++;
     }
-    enum kl_rc rc = kl_store_scrub(e->o.store, prefixes, n, stop, err);
+    enum kl_rc rc = kl_store_scrub(e->options.store, prefixes, n, stop, err);
     free(prefixes);
     free(keys);
     KL_TRY(rc);
@@ -96,7 +97,7 @@ static enum kl_rc erase_store(struct kl_engine *e, const struct kl__erasure_step
     const struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(q->users, &it)) != NULL;) {
         struct kl_slice user = kl_slice(en->key, en->key_len);
-        kl__query_kill_user(e->queries, user);
+        kl__query_kill_user(e->activity.queries, user);
         kl__open_end_user(e, user, true);
         KL_TRY(kl__exports_remove(e, user, err));
     }
@@ -118,8 +119,8 @@ static enum kl_rc erase_store(struct kl_engine *e, const struct kl__erasure_step
 static enum kl_rc erase_log(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
     const struct kl_deadline until = {kl__deadline_in(LOG_MS), q->stop};
     struct kl_position durable;
-    KL_TRY(kl_store_flush(e->o.store, KL_CF_META, err));
-    KL_TRY(kl_commit_log_durable(e->o.store, &durable, err));
+    KL_TRY(kl_store_flush(e->options.store, KL_CF_META, err));
+    KL_TRY(kl_commit_log_durable(e->options.store, &durable, err));
     kl_cluster_durable(e->cluster, durable);
     return kl_cluster_scrub(e->cluster, q->index, &until, err);
 }
@@ -199,7 +200,7 @@ enum kl_rc kl__erasure_run_on_members(
     request.len--; /* no separator follows the last user */
     kl__peers_status(e, &p);
     for (size_t i = 0; i <= p.n; i++) {
-        unsigned node = i < p.n ? p.list[i].node : e->o.server_info.node_id;
+        unsigned node = i < p.n ? p.list[i].node : e->options.server_info.node_id;
         struct kl_err node_err;
         kl_err_clear(&node_err);
         bool is_offline = i < p.n && !p.list[i].present;

@@ -6,6 +6,7 @@
  * Only one of these jobs runs at a time, so their state needs no lock. It is kept in memory: after a crash or a change
  * of the leader, each job repeats its own steps, which have little left to do, and waits for a new pass. */
 #include "base/format.h"
+#include "modules/state.h"
 #include "modules/topics/connectors.h"
 #include "modules/users/audit.h"
 #include "modules/users/erasure_job.h"
@@ -89,18 +90,18 @@ static enum kl_rc apply_publish(struct kl__cmd *c, struct kl__writer *w, struct 
 
 static enum kl_rc apply_destroy_keys(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct pass *p = KL_CONTAINER_OF(c, struct pass, awaited.cmd);
-    return kl_user_keys_destroy(p->engine->o.user_keys, s->batch, &p->new_users, &c->err);
+    return kl_user_keys_destroy(p->engine->options.user_keys, s->batch, &p->new_users, &c->err);
 }
 
 /* Removes the users from the topics, the due list, the audit log and the key pages, and scrubs the store (step 5). */
 static enum kl_rc erase_records(struct pass *p, bool has_files, struct kl_err *err) {
     struct kl_engine *e = p->engine;
-    KL_TRY(kl_topics_erase_users(e->topics, e->o.catalog, &p->new_users, p->stop, err));
+    KL_TRY(kl_topics_erase_users(e->topics, e->options.catalog, &p->new_users, p->stop, err));
     kl_connectors_discard_copies(e->connectors);
     KL_TRY(run_command(p, apply_publish, err));
     KL_TRY(kl__due_erase_users(e, &p->new_users, err));
     KL_TRY(kl__audit_redact_users(e, &p->new_users, err));
-    if (e->o.user_keys != NULL) {
+    if (e->options.user_keys != NULL) {
         KL_TRY(run_command(p, apply_destroy_keys, err));
     }
     KL_TRY(kl_fault_check("erasure.scrub", err));
@@ -170,13 +171,13 @@ static enum kl_rc run_steps(struct pass *p, struct kl_err *err) {
         removed_files |= rc == KL_OK && p->all[i]->record.files > 0;
     }
     enum kl_rc rc = e->cluster != NULL ? erase_members(p, err) : KL_OK;
-    if (rc == KL_OK && e->keyring != NULL) {
-        rc = kl__keyring_sync(e->keyring, p->stop, err);
+    if (rc == KL_OK && e->modules->keyring != NULL) {
+        rc = kl__keyring_sync(e->modules->keyring, p->stop, err);
     }
     for (size_t i = 0; i < p->n; i++) {
         struct kl__erase *x = p->all[i];
         set_result(x, rc, err);
-        if (rc == KL_OK && e->keyring != NULL && x->record.keys_destroyed_us == 0) {
+        if (rc == KL_OK && e->modules->keyring != NULL && x->record.keys_destroyed_us == 0) {
             x->record.keys_destroyed_us = kl_clock_wall_us();
         }
         if (x->rc == KL_OK && x->garbage_remains) {
@@ -187,7 +188,7 @@ static enum kl_rc run_steps(struct pass *p, struct kl_err *err) {
 
     /* The garbage records that were just deleted contained the names of the users' files. */
     if (removed_files && e->cluster == NULL) {
-        KL_TRY(kl_store_scrub(e->o.store, NULL, 0, p->stop, err));
+        KL_TRY(kl_store_scrub(e->options.store, NULL, 0, p->stop, err));
     }
     return kl_fault_check("erasure.finish", err);
 }
@@ -302,7 +303,7 @@ static void erase_files_early(const struct kl__erasure_times *t, struct kl__eras
 
 /* Runs a user_cleanup job until it has to wait for the pass or has its result. */
 static enum kl_rc run_erasure(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
-    struct kl__erasure_queue *queue = e->erasure_queue;
+    struct kl__erasure_queue *queue = e->modules->erasure_queue;
     struct kl_slice subject = kl_slice_str(kl__job_subject(job));
     if (queue->first_id != e->first_id) {
         queue->first_id = e->first_id;

@@ -9,7 +9,9 @@
 #include "modules/users/erasure.h"
 #include "storage/jobs/running.h"
 #include "storage/shard/due.h"
+#include "storage/shard/erased.h"
 #include "storage/shard/relay.h"
+#include "storage/shard/stream_rows.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -25,7 +27,7 @@ bool kl__is_dropped(struct kl_engine *e, struct kl_slice user) {
     struct kl_arena arena;
     struct kl_user u;
     kl_arena_init(&arena, (size_t)1 << 20);
-    enum kl_rc rc = kl_user_get(e->o.store, user, &arena, &u, NULL);
+    enum kl_rc rc = kl_user_get(e->options.store, user, &arena, &u, NULL);
     bool dropped = rc == KL_E_NOT_FOUND || (rc == KL_OK && u.deleted_us != 0);
     kl_arena_deinit(&arena);
     return dropped;
@@ -104,7 +106,7 @@ enum kl_rc kl__erasure_decode(struct kl_slice key, struct kl_slice rec, struct k
 }
 
 enum kl_rc kl__erasures_each(struct kl_engine *e, kl__erasure_visit *visit, void *ctx, struct kl_err *err) {
-    struct kl_iter *it = kl_record_iter(e->o.store, KL_META_ERASURE, NULL);
+    struct kl_iter *it = kl_record_iter(e->options.store, KL_META_ERASURE, NULL);
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl__erasure x;
@@ -132,7 +134,7 @@ bool kl__was_erased(struct kl_engine *e, struct kl_slice user) {
     put_user(user, &prefix);
     struct kl_iter_options o = {.cf = KL_CF_META, .prefix = kl_buf_view(&prefix)};
     struct kl_err ignored;
-    bool found = kl_store_has(e->o.store, &o, &ignored) != KL_E_NOT_FOUND;
+    bool found = kl_store_has(e->options.store, &o, &ignored) != KL_E_NOT_FOUND;
     kl_buf_deinit(&prefix);
     return found;
 }
@@ -149,7 +151,7 @@ enum kl_rc kl__erasure_read(
     ret->user = kl_slice_str(end + 1);
     struct kl_slice user = ret->user;
     put_key(ret, &key);
-    enum kl_rc rc = kl_store_get(e->o.store, NULL, KL_CF_META, kl_buf_view(&key), &p, err);
+    enum kl_rc rc = kl_store_get(e->options.store, NULL, KL_CF_META, kl_buf_view(&key), &p, err);
     if (rc == KL_OK) {
         rc = kl__erasure_decode(kl_buf_view(&key), p.value, ret, err);
         ret->user = user;
@@ -173,7 +175,7 @@ void kl__erasure_complete(struct kl_engine *e, struct kl_batch *batch, const str
     x.done_us = kl_clock_wall_us();
     kl__erasure_put(batch, &x);
     kl_user_remove(batch, x.user);
-    if (e->o.user_keys != NULL) {
+    if (e->options.user_keys != NULL) {
         kl_user_keys_forget(batch, x.user);
     }
     kl__erased_set(e, x.user, false);
@@ -273,7 +275,7 @@ struct expiry {
 };
 
 static int64_t grace_end_s(const struct kl_engine *e, const struct kl_user *u) {
-    return kl__due_round((u->deleted_us + e->o.deletion_grace_days * KL_US_PER_DAY) / 1000, 1);
+    return kl__due_round((u->deleted_us + e->options.deletion_grace_days * KL_US_PER_DAY) / 1000, 1);
 }
 
 /* Requests the erasure, unless the user has been restored or was dropped again later. */
@@ -321,7 +323,7 @@ const struct kl__due_task kl__dropped_user_task = {
 void kl__erasures_retry(struct kl_engine *e) {
     struct kl_err err = {0};
     /* discard the erasures that finished before the oldest running request began */
-    kl__erased_forget(e, kl__running_oldest(e->queries));
+    kl__erased_forget(e, kl__running_oldest(e->activity.queries));
     if (kl__erasures_start(e, &err) != KL_OK) {
         kl_log_error(TARGET, "could not resume unfinished erasures: %s", err.msg);
     }

@@ -17,6 +17,7 @@
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"
 #include "storage/quota/file_records.h"
+#include "txn/state.h"
 #include "txn/txn.h"
 
 #include <stdlib.h>
@@ -116,7 +117,7 @@ static enum kl_rc read_table(struct erasing *x, struct kl_snapshot *snap, struct
 }
 
 static enum kl_rc find_rows(struct erasing *x, struct kl_err *err) {
-    struct kl_snapshot *snap = kl_snapshot_take(x->engine->o.store);
+    struct kl_snapshot *snap = kl_snapshot_take(x->engine->options.store);
     x->n_live = x->deleted.n = 0;
     for (size_t i = 0; i < x->users->count; i++) {
         x->live[i].n = 0;
@@ -124,9 +125,9 @@ static enum kl_rc find_rows(struct erasing *x, struct kl_err *err) {
     kl_arena_reset(&x->arena);
     kl_table_unref(x->table);
     /* The table definition is fetched after the snapshot, so that it can decode every row in the snapshot. */
-    x->table = kl_catalog_table(x->engine->o.catalog, x->table_id);
+    x->table = kl_catalog_table(x->engine->options.catalog, x->table_id);
     enum kl_rc rc = read_table(x, snap, err);
-    kl_snapshot_release(x->engine->o.store, snap);
+    kl_snapshot_release(x->engine->options.store, snap);
     return rc;
 }
 
@@ -206,7 +207,7 @@ static enum kl_rc write_chunk(
     struct kl__write write = {.ctx = &x->ctx, .bound = b, .input_rows = kl__rows_new(NULL), .unseen_seq = INT64_MAX};
     struct kl_charge charge = {0};
     x->ctx.now_us = kl_clock_wall_us();
-    kl_charge_begin(&charge, x->engine->long_writes, x->session.actor);
+    kl_charge_begin(&charge, x->engine->txn->long_writes, x->session.actor);
     struct kl__workspace *ws = kl__workspace_new(x->engine, &charge);
     enum kl_rc rc = emit_rows(x, seqs, n, &write.input_rows->sink, err);
     rc = kl__workspace_error(ws, rc == KL_OK ? write_in_workspace(x, ws, &write, err) : rc, err);
@@ -222,7 +223,7 @@ static enum kl_rc write_chunk(
 static enum kl_rc bind_write(struct erasing *x, struct kl_bound *ret, struct kl_err *err) {
     const struct kl_table *t = x->table;
     const struct kl_sql_ctx ctx = {
-        .cat = kl_catalog_acquire(x->engine->o.catalog), .session = &x->session, .skips_triggers = true};
+        .cat = kl_catalog_acquire(x->engine->options.catalog), .session = &x->session, .skips_triggers = true};
     const struct kl_table *now = kl_cat_table_by_id(ctx.cat, t->id);
     kl_autofree char *sql = t->options.on_erase == KL_ON_ERASE_DELETE
                                 ? kl_xprintf("DELETE FROM \"%s\".\"%s\" WHERE _seq = 0", t->ns, t->name)
@@ -298,12 +299,12 @@ static enum kl_rc remove_tombstones(
 
 static enum kl_rc erase_history(struct erasing *x, struct kl_err *err) {
     struct kl_engine *e = x->engine;
-    struct kl_snapshot *snap = kl_snapshot_take(e->o.store);
-    struct kl_table *t = kl_catalog_table(e->o.catalog, x->table_id);
+    struct kl_snapshot *snap = kl_snapshot_take(e->options.store);
+    struct kl_table *t = kl_catalog_table(e->options.catalog, x->table_id);
     enum kl_rc rc =
         find_owners(x, t) ? kl__history_erase_rows(e, t, snap, &x->owners, x->ctx.until.cancelled, err) : KL_OK;
     kl_table_unref(t);
-    kl_snapshot_release(e->o.store, snap);
+    kl_snapshot_release(e->options.store, snap);
     return rc;
 }
 
@@ -367,7 +368,7 @@ enum kl_rc kl__erase_shared(struct kl_engine *e, const struct kl_map *users, con
     x.ctx = (struct kl__context){
         .session = &x.session, .begun_ns = kl_clock_mono_ns(), .until.cancelled = stop, .is_erasure = true};
     kl_arena_init(&x.arena, ARENA_BYTES);
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     struct kl_err later;
     enum kl_rc rc = each_table(&x, cat, erase_owned, KL_OK, err);
     enum kl_rc history_rc = kl__history_erase_noted(e, remove_tombstones, stop, rc == KL_OK ? err : &later);

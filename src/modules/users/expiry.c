@@ -14,7 +14,7 @@ static void schedule_session(const struct kl__due_record *record, struct kl__due
 }
 
 static enum kl_rc expire_session(struct kl__due_work *work, struct kl_batch *batch, struct kl_err *err) {
-    return kl_login_expire(work->engine->o.tokens, batch, work->key.subject, &work->next_s, err);
+    return kl_login_expire(work->engine->options.tokens, batch, work->key.subject, &work->next_s, err);
 }
 
 const struct kl__due_task kl__session_task = {
@@ -25,7 +25,7 @@ static void schedule_agent_tokens(const struct kl__due_record *record, struct kl
 }
 
 static enum kl_rc expire_agent_tokens(struct kl__due_work *work, struct kl_batch *batch, struct kl_err *err) {
-    return kl_agent_tokens_expire(work->engine->o.tokens, batch, work->key.subject, &work->next_s, err);
+    return kl_agent_tokens_expire(work->engine->options.tokens, batch, work->key.subject, &work->next_s, err);
 }
 
 const struct kl__due_task kl__agent_tokens_task = {.action = "remove expired agent tokens",

@@ -4,6 +4,7 @@
 #include "modules/users/export_files.h"
 #include "modules/users/users.h"
 #include "storage/scan/storages.h"
+#include "storage/shard/erased.h"
 #include "storage/shard/owner_key.h"
 #include "storage/shard/peers.h"
 
@@ -43,7 +44,7 @@ struct dirs {
 
 /* Returns the first kind of directory whose files are accepted. */
 static size_t first_dir(struct kl_engine *e) {
-    struct kl_keyset *keys = kl_store_keys(e->o.store);
+    struct kl_keyset *keys = kl_store_keys(e->options.store);
     return keys == NULL || kl_keyset_status(keys).accepts_plaintext ? PLAINTEXT : ENCRYPTED;
 }
 
@@ -51,14 +52,14 @@ static enum kl_rc user_dirs(struct kl_engine *e, struct kl_slice user, struct di
     char alias[KL__OWNER_ALIAS_BYTES], escaped[3 * KL_USER_ID_MAX + 1];
     struct kl_buf name = kl_buf_on(escaped, sizeof(escaped));
     ret->n = 0;
-    if (e->o.exports_dir == NULL || kl_user_id_check(user, NULL) != KL_OK) {
+    if (e->options.exports_dir == NULL || kl_user_id_check(user, NULL) != KL_OK) {
         return KL_OK;
     }
     KL_TRY(kl__owner_alias(e, user, alias, err));
     kl__archive_put_user(user, &name);
-    snprintf(ret->paths[ret->n++], PATH_MAX, "%s/%.*s", e->o.exports_dir, KL_FMT(kl_buf_view(&name)));
+    snprintf(ret->paths[ret->n++], PATH_MAX, "%s/%.*s", e->options.exports_dir, KL_FMT(kl_buf_view(&name)));
     if (alias[0] != '\0') {
-        snprintf(ret->paths[ret->n++], PATH_MAX, "%s/%s", e->o.exports_dir, alias);
+        snprintf(ret->paths[ret->n++], PATH_MAX, "%s/%s", e->options.exports_dir, alias);
     }
     return KL_OK;
 }
@@ -136,7 +137,7 @@ enum kl_rc kl__exports_each(struct kl_engine *e, struct kl_slice user, kl__expor
 typedef enum kl_rc visit_dir(void *ctx, const char *name);
 
 static enum kl_rc each_dir(struct kl_engine *e, visit_dir *visit, void *ctx) {
-    DIR *dir = e->o.exports_dir != NULL ? opendir(e->o.exports_dir) : NULL;
+    DIR *dir = e->options.exports_dir != NULL ? opendir(e->options.exports_dir) : NULL;
     const struct dirent *en;
     enum kl_rc rc = KL_OK;
     while (dir != NULL && rc == KL_OK && (en = readdir(dir)) != NULL) {
@@ -176,7 +177,7 @@ static enum kl_rc visit_encrypted(void *ctx, const struct kl__export_file *f) {
 /* Visits the exports in one directory, whose name is an alias or the output of kl__archive_put_user. */
 static enum kl_rc visit_user(void *ctx, const char *name) {
     const struct user_visitor *all = ctx;
-    kl_autofree char *dir_path = kl_xprintf("%s/%s", all->engine->o.exports_dir, name);
+    kl_autofree char *dir_path = kl_xprintf("%s/%s", all->engine->options.exports_dir, name);
     if (strstr(name, "..") != NULL) {
         return each_file(&(struct kl__export_file){.is_encrypted = true}, dir_path, visit_encrypted, ctx);
     }
@@ -209,7 +210,7 @@ enum kl_rc kl__export_submit(
     char stamp[KL__EXPORT_STAMP_LEN + 1], subject[KL__EXPORT_STAMP_LEN + KL_USER_ID_MAX + 2],
         key[sizeof(KL__EXPORT_KEY) + KL_USER_ID_MAX];
     struct kl_buf parameters = {0};
-    if (e->o.exports_dir == NULL) {
+    if (e->options.exports_dir == NULL) {
         return kl_fail(
             err, KL_E_UNSUPPORTED, "data exports are not available, because this server has no export directory");
     }
@@ -311,7 +312,7 @@ static enum kl_rc open_file(
     if (!f->is_encrypted) {
         return kl_crypto_open_file(f->path, NULL, KL_SLICE_NONE, ret, err);
     }
-    KL_TRY(kl_user_key_get(e->o.user_keys, f->user, &key, err));
+    KL_TRY(kl_user_key_get(e->options.user_keys, f->user, &key, err));
     kl_autofree char *expected = kl_xprintf("%.*s%s", KL_FMT(f->user), strrchr(f->path, '/'));
     enum kl_rc rc = open_encrypted(f->path, &key, &reader, label, err);
     if (rc == KL_OK && strcmp(label, expected) != 0) {
@@ -390,7 +391,7 @@ static enum kl_rc encrypt_export(void *ctx, const struct kl__export_file *f) {
     struct kl_crypto_key key;
     int64_t start_ns = kl_clock_mono_ns();
     KL_TRY(kl_deadline_check(&(struct kl_deadline){.cancelled = c->stop}, c->err));
-    enum kl_rc rc = kl_user_key_get(e->o.user_keys, f->user, &key, c->err);
+    enum kl_rc rc = kl_user_key_get(e->options.user_keys, f->user, &key, c->err);
     if (rc == KL_OK) {
         rc = kl_crypto_open_file(f->path, NULL, KL_SLICE_NONE, &reader, c->err);
     }
@@ -398,7 +399,7 @@ static enum kl_rc encrypt_export(void *ctx, const struct kl__export_file *f) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
 
-    kl_autofree char *file = kl_xprintf("%s/export-XXXXXX", e->o.temp_dir), *installed = NULL;
+    kl_autofree char *file = kl_xprintf("%s/export-XXXXXX", e->options.temp_dir), *installed = NULL;
     int fd = mkostemp(file, O_CLOEXEC);
     rc = write_encrypted(f, reader, &key, fd, c->err);
     if (rc == KL_OK) {
@@ -417,7 +418,7 @@ static enum kl_rc encrypt_export(void *ctx, const struct kl__export_file *f) {
 
 static enum kl_rc encrypt_dir(void *ctx, const char *name) {
     const struct conversion *c = ctx;
-    kl_autofree char *path = kl_xprintf("%s/%s", c->engine->o.exports_dir, name);
+    kl_autofree char *path = kl_xprintf("%s/%s", c->engine->options.exports_dir, name);
     if (strstr(name, "..") != NULL) {
         return KL_OK;
     }
@@ -449,8 +450,8 @@ enum kl_rc kl__exports_remove(struct kl_engine *e, struct kl_slice user, struct 
 /* Removes the expired exports in one user's directory, and then the directory itself if it is empty. */
 static enum kl_rc sweep_dir(void *ctx, const char *name) {
     const struct kl_engine *e = ctx;
-    int64_t before_us = kl_clock_wall_us() - e->o.export_days * KL_US_PER_DAY;
-    char *dir_path = kl_xprintf("%s/%s", e->o.exports_dir, name);
+    int64_t before_us = kl_clock_wall_us() - e->options.export_days * KL_US_PER_DAY;
+    char *dir_path = kl_xprintf("%s/%s", e->options.exports_dir, name);
     struct dirent **names = NULL;
     int n = scandir(dir_path, &names, NULL, NULL);
     for (int i = 0; i < n; i++) {

@@ -31,6 +31,7 @@
 #include "storage/scan/encrypted_upload.h"
 #include "storage/scan/replicas.h"
 #include "storage/shard/duck_pool.h"
+#include "storage/shard/erased.h"
 #include "storage/shard/owner_key.h"
 
 #include <errno.h>
@@ -296,9 +297,9 @@ static enum kl_rc has_rows(const struct export *x, const struct kl_table *t, str
     struct kl_key prefix;
     kl_key_partition(&prefix, &scope, t->id);
     struct kl_iter_options o = {.cf = KL_CF_ROW, .prefix = kl_key_view(&prefix), .snap = x->snap};
-    enum kl_rc rc = kl_store_has(x->engine->o.store, &o, err);
+    enum kl_rc rc = kl_store_has(x->engine->options.store, &o, err);
     o.cf = KL_CF_SEG;
-    return rc == KL_E_NOT_FOUND ? kl_store_has(x->engine->o.store, &o, err) : rc;
+    return rc == KL_E_NOT_FOUND ? kl_store_has(x->engine->options.store, &o, err) : rc;
 }
 
 /* Adds a table's .jsonl and .parquet entries to the zip file if the user has rows in it, and lists the table in the
@@ -397,7 +398,7 @@ static enum kl_rc check_referenced(
     }
     kl_file_key_uses(&k, scope, x->table->id, id);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&k), .snap = x->snap};
-    return kl_store_has(x->engine->o.store, &o, err);
+    return kl_store_has(x->engine->options.store, &o, err);
 }
 
 /* Adds the files that the user's rows in this table reference to the zip file. */
@@ -407,7 +408,7 @@ static enum kl_rc add_files(struct export *x, const struct kl_table *t, struct k
     enum kl_rc rc = KL_OK;
     kl_file_key(&files, &scope, t->id, -1);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&files), .snap = x->snap};
-    struct kl_iter *it = kl_iter_new(x->engine->o.store, &o);
+    struct kl_iter *it = kl_iter_new(x->engine->options.store, &o);
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         int64_t id = kl_file_key_last(kl_iter_key(it));
         struct kl_file f;
@@ -494,7 +495,7 @@ static enum kl_rc add_documents(struct export *x, const struct kl_table *t, stru
     in.table = t->id;
     kl_file_key_document_size(&prefix, &in.scope, t->id, -1);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix), .snap = x->snap};
-    struct kl_iter *it = kl_iter_new(x->engine->o.store, &o);
+    struct kl_iter *it = kl_iter_new(x->engine->options.store, &o);
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         in.document = kl_file_key_last(kl_iter_key(it));
         rc = check_referenced(x, &in.scope, in.document, err);
@@ -524,7 +525,7 @@ static enum kl_rc write_encrypted(void *ctx, struct kl_slice bytes, struct kl_er
 
 static enum kl_rc create_zip(struct export *x, const struct kl_zip_options *o, struct kl_err *err) {
     struct kl_crypto_key key;
-    if (x->engine->o.user_keys == NULL) {
+    if (x->engine->options.user_keys == NULL) {
         return kl_zip_new(x->zip_path, o, &x->zip, err);
     }
     KL_TRY(kl__owner_key(x->engine, x->user, &key, err));
@@ -549,7 +550,7 @@ static enum kl_rc finish_encrypted(struct export *x, const char *name, struct kl
 
 static enum kl_rc load_session(struct export *x, struct kl_arena *arena, struct kl_err *err) {
     struct kl_user u;
-    KL_TRY(kl_user_get(x->engine->o.store, x->user, arena, &u, err));
+    KL_TRY(kl_user_get(x->engine->options.store, x->user, arena, &u, err));
     x->session = (struct kl_session){
         .user = u.id, .role = u.role, .actor = u.id, .actor_role = u.role, .acts_for_all = kl_user_acts_for_all(&u)};
     return kl_user_claims(&u, arena, &x->session.claims, err);
@@ -579,7 +580,7 @@ static enum kl_rc export_visible(struct export *x, struct kl_cat *cat, struct kl
  * changes. */
 static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
     /* The catalog is acquired after the snapshot, so that it has the schema version of every row in the snapshot. */
-    struct kl_cat *cat = kl_catalog_acquire(x->engine->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(x->engine->options.catalog);
     size_t n = kl_cat_n_tables(cat);
     struct kl_arena owners;
     kl_arena_init(&owners, 0);
@@ -606,7 +607,7 @@ static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
 /* Writes the complete zip file to x->zip_path and sets *ret_bytes to its size. The caller releases the snapshot, the
  * DuckDB instance and the zip writer, even after an error. */
 static enum kl_rc write_archive(struct export *x, uint64_t *ret_bytes, struct kl_err *err) {
-    const struct kl_engine_options *o = &x->engine->o;
+    const struct kl_engine_options *o = &x->engine->options;
     const char *dirs[] = {o->temp_dir};
     struct kl_duck_options duck = {.memory_bytes = o->query_memory_bytes,
         .temp_dir = kl__duck_spill_dir(x->engine),
@@ -616,7 +617,7 @@ static enum kl_rc write_archive(struct export *x, uint64_t *ret_bytes, struct kl
     const struct kl_zip_options zip = {.now_us = now_us};
     KL_TRY(create_zip(x, &zip, err));
     KL_TRY(kl_duck_new(&duck, &x->duck, err));
-    x->snap = kl_snapshot_take(x->engine->o.store);
+    x->snap = kl_snapshot_take(x->engine->options.store);
     struct kl_val now = kl_val_int(KL_T_DATETIME, now_us);
     struct kl_buf time = {0};
     kl_val_to_text(&now, &time);
@@ -649,9 +650,9 @@ static enum kl_rc run_export(struct kl_engine *e, struct kl__job *job, struct kl
         kl__job_set_message(job, "The user was dropped");
         return KL_E_UNCHANGED;
     }
-    snprintf(x.zip_path, sizeof(x.zip_path), "%s/export-%016llx.zip", e->o.temp_dir, (unsigned long long)random);
-    snprintf(
-        x.parquet_path, sizeof(x.parquet_path), "%s/export-%016llx.parquet", e->o.temp_dir, (unsigned long long)random);
+    snprintf(x.zip_path, sizeof(x.zip_path), "%s/export-%016llx.zip", e->options.temp_dir, (unsigned long long)random);
+    snprintf(x.parquet_path, sizeof(x.parquet_path), "%s/export-%016llx.parquet", e->options.temp_dir,
+        (unsigned long long)random);
     kl_arena_init(&x.arena, ROW_ARENA_BYTES);
     enum kl_rc rc = write_archive(&x, &bytes, err);
     kl_autofree char *name = kl_xprintf("%.*s.%s.zip", KL__EXPORT_STAMP_LEN, kl__job_subject(job), kl__job_id(job));
@@ -667,7 +668,7 @@ static enum kl_rc run_export(struct kl_engine *e, struct kl__job *job, struct kl
         rc = path != NULL ? KL_OK : kl__export_install(e, x.user, name, x.zip_path, &path, err);
         rc = rc == KL_OK ? kl__export_replicate(e, x.user, path, kl__job_stop(job), err) : rc;
     }
-    kl_snapshot_release(x.engine->o.store, x.snap);
+    kl_snapshot_release(x.engine->options.store, x.snap);
     kl_duck_free(x.duck);
     kl_zip_free(x.zip);
     kl_arena_deinit(&x.arena);

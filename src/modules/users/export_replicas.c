@@ -9,6 +9,7 @@
  * A file name never contains '/', so "<user>/<name>" is split at the last slash. */
 #include "modules/users/erasure.h"
 #include "modules/users/export_files.h"
+#include "storage/shard/erased.h"
 #include "storage/shard/peers.h"
 
 #include <errno.h>
@@ -27,7 +28,7 @@ static enum kl_rc parse_export_name(
     struct kl_engine *e, const char *rest, struct kl__export_file *ret, char **ret_path, struct kl_err *err) {
     const char *slash = strrchr(rest, '/');
     *ret = (struct kl__export_file){.user = kl_slice(rest, slash != NULL ? (size_t)(slash - rest) : 0)};
-    if (slash == NULL || e->o.exports_dir == NULL || kl_user_id_check(ret->user, NULL) != KL_OK ||
+    if (slash == NULL || e->options.exports_dir == NULL || kl_user_id_check(ret->user, NULL) != KL_OK ||
         !kl__export_parse_name(slash + 1, ret)) {
         return kl_fail(err, KL_E_NOT_FOUND, "export not found");
     }
@@ -41,9 +42,9 @@ static bool should_retain(struct kl_engine *e, const struct kl__export_file *f) 
     struct kl_arena arena;
     struct kl_user u;
     kl_arena_init(&arena, (size_t)1 << 20);
-    bool has_user = !kl__is_erased(e, f->user) && kl_user_get(e->o.store, f->user, &arena, &u, NULL) == KL_OK;
+    bool has_user = !kl__is_erased(e, f->user) && kl_user_get(e->options.store, f->user, &arena, &u, NULL) == KL_OK;
     kl_arena_deinit(&arena);
-    return has_user && f->created_us >= kl_clock_wall_us() - e->o.export_days * KL_US_PER_DAY;
+    return has_user && f->created_us >= kl_clock_wall_us() - e->options.export_days * KL_US_PER_DAY;
 }
 
 /* Fetches an export from node `from`, unless this node already has it, it has expired, or its user no longer exists.
@@ -52,13 +53,14 @@ static bool should_retain(struct kl_engine *e, const struct kl__export_file *f) 
 static enum kl_rc fetch_export(struct kl_engine *e, uint16_t from, const char *rest, struct kl_err *err) {
     const struct kl_deadline until = {.cancelled = &e->stopping};
     kl_autofree char *path = NULL, *name = kl_xprintf(KIND "%s", rest);
-    kl_autofree char *file = kl_xprintf("%s/export-%016llx.zip", e->o.temp_dir, (unsigned long long)kl_random_u64());
+    kl_autofree char *file =
+        kl_xprintf("%s/export-%016llx.zip", e->options.temp_dir, (unsigned long long)kl_random_u64());
     struct kl__export_file f;
     KL_TRY(parse_export_name(e, rest, &f, &path, err));
     if (path != NULL || !should_retain(e, &f)) {
         return KL_OK;
     }
-    if (!kl_store_is_writable(e->o.store)) {
+    if (!kl_store_is_writable(e->options.store)) {
         return kl_fail(err, KL_E_DISK_FULL, "the disk is full");
     }
     KL_TRY(kl_peer_fetch(e->cluster, &(struct kl_peer_fetch){from, name, file, &until, NULL}, err));

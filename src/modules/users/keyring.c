@@ -1,9 +1,11 @@
 /* Implements keyring.h. The set of copied pages is kept only in memory, so each new leader compares all of them. */
 #include "cluster/members.h"
+#include "modules/state.h"
 #include "modules/users/keyring.h"
 #include "storage/scan/storages.h"
 #include "storage/shard/owner_key.h"
 #include "storage/shard/peers.h"
+#include "storage/shard/replicate.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -183,7 +185,7 @@ struct commit {
 static enum kl_rc apply_commit(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct commit *x = KL_CONTAINER_OF(c, struct commit, awaited.cmd);
     if (x->locations == NULL) {
-        return kl_key_page_import(w->engine->o.user_keys, s->batch, x->page, x->object, &c->err);
+        return kl_key_page_import(w->engine->options.user_keys, s->batch, x->page, x->object, &c->err);
     }
     kl_keyring_locations_put(s->batch, x->locations);
     if (x->audit != NULL) {
@@ -257,7 +259,7 @@ static enum kl_rc copy_pages(
 /* Fails unless the location has this root key, or the one that it is replacing. */
 static enum kl_rc check_root(const struct dir *d, uint64_t root, struct kl_err *err) {
     struct kl_encryption_state state;
-    KL_TRY(kl_encryption_state_get(d->engine->o.user_keys, NULL, &state, err));
+    KL_TRY(kl_encryption_state_get(d->engine->options.user_keys, NULL, &state, err));
     if (kl_map_get(&d->roots, key_of(&root)) == NULL && kl_map_get(&d->roots, key_of(&state.old_root)) == NULL) {
         return kl_fail(err, KL_E_IO, "the keyring of this database is missing from %s", d->location);
     }
@@ -391,7 +393,7 @@ struct new_root {
 
 static enum kl_rc apply_new_root(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct new_root *root = KL_CONTAINER_OF(c, struct new_root, awaited.cmd);
-    return kl_root_key_replace(w->engine->o.user_keys, s->batch, root->id, kl_buf_view(root->wrapped), &c->err);
+    return kl_root_key_replace(w->engine->options.user_keys, s->batch, root->id, kl_buf_view(root->wrapped), &c->err);
 }
 
 enum kl_rc kl__keyring_replace_root(struct kl__keyring *k, struct kl_err *err) {
@@ -514,7 +516,7 @@ static void run_sync(struct kl_task *t) {
 }
 
 void kl__keyring_poll(struct kl_engine *e) {
-    struct kl__keyring *k = e->keyring;
+    struct kl__keyring *k = e->modules->keyring;
     uint64_t version = kl_key_pages_version(k->keys);
     pthread_mutex_lock(&k->lock);
     bool is_due = version != k->version || k->first_id != e->first_id ||
@@ -526,12 +528,12 @@ void kl__keyring_poll(struct kl_engine *e) {
 }
 
 struct kl__keyring *kl__keyring_new(struct kl_engine *e) {
-    if (e->o.user_keys == NULL) {
+    if (e->options.user_keys == NULL) {
         return NULL;
     }
     struct kl__keyring *k = kl_xmalloc(sizeof(*k));
     *k = (struct kl__keyring){.engine = e,
-        .keys = e->o.user_keys,
+        .keys = e->options.user_keys,
         .thread = kl_pool_new(&(struct kl_pool_options){.name = "keyring", .threads = 1, .capacity = KL__POOL_BOX}),
         .task.run = run_sync,
         .io_lock = PTHREAD_MUTEX_INITIALIZER,

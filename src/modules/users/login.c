@@ -5,9 +5,12 @@
  * same response as a wrong password. Wrong passwords delay further attempts from the same address. */
 #include "auth/agent.h"
 #include "auth/directory.h"
+#include "modules/state.h"
 #include "modules/users/audit.h"
 #include "modules/users/hashing.h"
 #include "storage/shard/peer_requests.h"
+#include "storage/shard/pool.h"
+#include "storage/shard/replicate.h"
 #include "storage/shard/writer.h"
 
 #include <stdio.h>
@@ -20,8 +23,8 @@
 struct op_run {
     struct kl__cmd cmd;
     struct kl_auth_op *op;
-    struct kl_engine_loop *l;
-    struct kl_engine *e;
+    struct kl_engine_loop *engine_loop;
+    struct kl_engine *engine;
     struct kl__hash_job job;
     char hash[KL_PASSWORD_HASH_MAX], root_hash[KL_PASSWORD_HASH_MAX];
     struct kl_token_claims claims[2]; /* claims of the tokens that the client presented */
@@ -68,8 +71,9 @@ static enum kl_rc issue_token(
     struct kl_buf jwt;
     kl_buf_init(&jwt, 8192);
     memcpy(c.session, r->session, sizeof(c.session));
-    enum kl_rc rc = op->kind == KL_AUTH_REFRESH ? kl_tokens_exchange(r->e->o.tokens, &r->claims[0], r->used_s, &c, &jwt)
-                                                : kl_tokens_issue(r->e->o.tokens, &c, &jwt);
+    enum kl_rc rc = op->kind == KL_AUTH_REFRESH
+                        ? kl_tokens_exchange(r->engine->options.tokens, &r->claims[0], r->used_s, &c, &jwt)
+                        : kl_tokens_issue(r->engine->options.tokens, &c, &jwt);
     memcpy(r->session, c.session, sizeof(c.session));
     *ret = kl_arena_dup(op->arena, kl_buf_view(&jwt));
     *ret_expires_us = c.expires_s * 1000000;
@@ -107,7 +111,7 @@ static enum kl_rc record_session(struct op_run *r, struct kl__shard *s, int64_t 
         .used_us = r->now_us,
         .address = r->op->client_ip,
         .agent = kl_utf8_valid(agent) ? agent : KL_SLICE_NONE};
-    return kl_login_put(r->e->o.tokens, s->batch, &l, &r->cmd.err);
+    return kl_login_put(r->engine->options.tokens, s->batch, &l, &r->cmd.err);
 }
 
 /* Builds the audit entry for a login. Returns true if it should be recorded, which is the case only for
@@ -183,7 +187,7 @@ static enum kl_rc apply_setup(struct op_run *r, struct kl__shard *s, struct kl_a
  * succeeds, because the batch may contain the revocation of the session, which must be committed. */
 static enum kl_rc apply_refresh(struct op_run *r, struct kl__shard *s) {
     struct kl_err err;
-    enum kl_rc rc = kl_refresh_use(r->e->o.tokens, s->batch, &r->claims[0], &r->used_s, &err);
+    enum kl_rc rc = kl_refresh_use(r->engine->options.tokens, s->batch, &r->claims[0], &r->used_s, &err);
     if (rc == KL_E_INVALID_CREDENTIALS) {
         kl_log_warn("auth",
             "user \"%.*s\" presented a refresh token that was already used or whose session was revoked",
@@ -207,7 +211,7 @@ static enum kl_rc apply_op(struct kl__cmd *c, struct kl__writer *w, struct kl__s
         return apply_refresh(r, s);
     case KL_AUTH_LOGOUT:
         for (size_t i = 0; i < r->n_claims; i++) {
-            kl_tokens_revoke(r->e->o.tokens, s->batch, &r->claims[i]);
+            kl_tokens_revoke(r->engine->options.tokens, s->batch, &r->claims[i]);
         }
         return KL_OK;
     }
@@ -228,8 +232,8 @@ static void op_applied(struct kl_task *t) {
         internal_error(r->op, c->rc);
     }
     if (r->op->kind == KL_AUTH_SETUP) {
-        kl_tokens_touch(r->e->o.tokens);
-        kl__admins_changed(r->e);
+        kl_tokens_touch(r->engine->options.tokens);
+        kl__admins_changed(r->engine);
     }
     finish_op(r);
 }
@@ -239,14 +243,17 @@ static void op_applied(struct kl_task *t) {
  * arrives at a follower. */
 static enum kl_rc submit_to_writer(struct op_run *r) {
     struct kl__audit_entry e;
-    if (r->op->verify_only && r->e->follows) {
+    if (r->op->verify_only && r->engine->follows) {
         if (audit_of_login(r->op, &r->op->record, r->op->arena, &e)) {
-            kl__audit_post(r->e, &e);
+            kl__audit_post(r->engine, &e);
         }
         return KL_E_END;
     }
-    r->cmd = (struct kl__cmd){
-        .engine = r->e, .loop = r->l->loop, .shard = KL_SHARD_META, .apply = apply_op, .finish = op_applied};
+    r->cmd = (struct kl__cmd){.engine = r->engine,
+        .loop = r->engine_loop->loop,
+        .shard = KL_SHARD_META,
+        .apply = apply_op,
+        .finish = op_applied};
     enum kl_rc rc = kl__cmd_post(&r->cmd);
     return rc == KL_OK ? rc : internal_error(r->op, rc);
 }
@@ -255,7 +262,7 @@ static enum kl_rc submit_to_writer(struct op_run *r) {
 
 static enum kl_rc check_throttle(
     struct kl_engine *e, const struct kl__attempt *a, unsigned *ret_wait_s, struct kl_err *err) {
-    *ret_wait_s = kl_throttle_delay(e->login_throttle, a->address, a->account, kl_clock_mono_ns());
+    *ret_wait_s = kl_throttle_delay(e->modules->login_throttle, a->address, a->account, kl_clock_mono_ns());
     if (*ret_wait_s > 0) {
         return kl_fail(err, KL_E_RATE_LIMIT, "too many wrong passwords; try again in %u second%s", *ret_wait_s,
             *ret_wait_s == 1 ? "" : "s");
@@ -268,9 +275,9 @@ enum kl_rc kl_engine_record_login_attempt(
     unsigned wait_s;
     KL_TRY(check_throttle(e, &(struct kl__attempt){.address = address, .account = account}, &wait_s, err));
     if (is_correct) {
-        kl_throttle_record_success(e->login_throttle, address, account);
+        kl_throttle_record_success(e->modules->login_throttle, address, account);
     } else {
-        kl_throttle_record_failure(e->login_throttle, address, account, kl_clock_mono_ns());
+        kl_throttle_record_failure(e->modules->login_throttle, address, account, kl_clock_mono_ns());
     }
     return KL_OK;
 }
@@ -278,11 +285,11 @@ enum kl_rc kl_engine_record_login_attempt(
 enum kl_rc kl__password_verify(
     struct kl_engine *e, const struct kl__attempt *a, struct kl_slice hash, unsigned *ret_wait_s, struct kl_err *err) {
     KL_TRY(check_throttle(e, a, ret_wait_s, err));
-    if (!kl_password_verify(hash, a->password, e->o.passwords.bcrypt_cost)) {
-        kl_throttle_record_failure(e->login_throttle, a->address, a->account, kl_clock_mono_ns());
+    if (!kl_password_verify(hash, a->password, e->options.passwords.bcrypt_cost)) {
+        kl_throttle_record_failure(e->modules->login_throttle, a->address, a->account, kl_clock_mono_ns());
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, INVALID);
     }
-    kl_throttle_record_success(e->login_throttle, a->address, a->account);
+    kl_throttle_record_success(e->modules->login_throttle, a->address, a->account);
     return KL_OK;
 }
 
@@ -293,7 +300,7 @@ static enum kl_rc check_login(struct op_run *r) {
     struct kl_user *u = &op->record;
     struct kl_err err;
     bool is_root = kl_slice_eq_str(op->user, "root");
-    enum kl_rc rc = kl_user_get(r->e->o.store, op->user, op->arena, u, &op->err);
+    enum kl_rc rc = kl_user_get(r->engine->options.store, op->user, op->arena, u, &op->err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return internal_error(op, rc);
     }
@@ -304,7 +311,7 @@ static enum kl_rc check_login(struct op_run *r) {
         return reject_login(op, KL_E_SETUP_REQUIRED, "setup_required", NOT_SET_UP);
     }
     struct kl__attempt a = {.address = op->address, .account = op->user, .password = op->password};
-    rc = kl__password_verify(r->e, &a, exists ? u->password_hash : KL_SLICE_NONE, &op->retry_s, &err);
+    rc = kl__password_verify(r->engine, &a, exists ? u->password_hash : KL_SLICE_NONE, &op->retry_s, &err);
     if (rc == KL_OK && !kl_scram_of(u->password_hash, &(struct kl_scram){0})) {
         snprintf(r->hash, sizeof(r->hash), "%.*s", KL_FMT(u->password_hash));
         kl_scram_add(op->password, r->hash);
@@ -321,9 +328,9 @@ static enum kl_rc check_login(struct op_run *r) {
 /* Validates a setup request, and hashes the passwords of root and of the new dba account. */
 static enum kl_rc hash_setup(struct op_run *r) {
     struct kl_auth_op *op = r->op;
-    const struct kl_password_policy *p = &r->e->o.passwords;
+    const struct kl_password_policy *p = &r->engine->options.passwords;
     struct kl_err err;
-    if (!kl_engine_needs_setup(r->e)) {
+    if (!kl_engine_needs_setup(r->engine)) {
         return reject_login(op, KL_E_EXISTS, "already_configured", "the server is already set up");
     }
     if (kl_slice_eq_str(op->user, "root")) {
@@ -358,7 +365,7 @@ static void run_hash_job(struct kl__hash_job *j) {
     }
     if (rc != KL_OK || submit_to_writer(r) != KL_OK) {
         r->op->task_.run = finish_task;
-        kl_loop_post(r->l->loop, &r->op->task_);
+        kl_loop_post(r->engine_loop->loop, &r->op->task_);
     }
 }
 
@@ -367,9 +374,9 @@ static void run_hash_job(struct kl__hash_job *j) {
  * unknown user. */
 static enum kl_rc find_by_email(struct op_run *r) {
     struct kl_auth_op *op = r->op;
-    enum kl_rc rc = kl_user_get(r->e->o.store, op->user, op->arena, &op->record, &op->err);
+    enum kl_rc rc = kl_user_get(r->engine->options.store, op->user, op->arena, &op->record, &op->err);
     if (rc == KL_E_NOT_FOUND) {
-        rc = kl_user_by_email(r->e->o.store, NULL, op->email, op->arena, &op->record, &op->err);
+        rc = kl_user_by_email(r->engine->options.store, NULL, op->email, op->arena, &op->record, &op->err);
     }
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return internal_error(op, rc);
@@ -386,15 +393,15 @@ static enum kl_rc queue_hash_job(struct op_run *r) {
     }
     r->job = (struct kl__hash_job){.run = run_hash_job,
         .cancelled = op->cancelled,
-        .client = kl_throttle_address_key(r->e->login_throttle, op->address),
-        .known = kl_throttle_is_known(r->e->login_throttle, op->address, op->user)};
-    enum kl_rc rc = kl__hashing_post(r->e->hashing, &r->job);
+        .client = kl_throttle_address_key(r->engine->modules->login_throttle, op->address),
+        .known = kl_throttle_is_known(r->engine->modules->login_throttle, op->address, op->user)};
+    enum kl_rc rc = kl__hashing_post(r->engine->modules->hashing, &r->job);
     return rc == KL_OK ? KL_OK : internal_error(op, rc);
 }
 
 static enum kl_rc start_preauthenticated(struct op_run *r) {
     struct kl_auth_op *op = r->op;
-    enum kl_rc rc = kl_user_get(r->e->o.store, op->user, op->arena, &op->record, &op->err);
+    enum kl_rc rc = kl_user_get(r->engine->options.store, op->user, op->arena, &op->record, &op->err);
     return rc == KL_OK ? submit_to_writer(r) : internal_error(op, rc);
 }
 
@@ -402,11 +409,11 @@ static enum kl_rc start_preauthenticated(struct op_run *r) {
 
 static enum kl_rc start_refresh(struct op_run *r) {
     struct kl_auth_op *op = r->op;
-    enum kl_rc rc = kl_auth_token(
-        r->e->o.tokens, r->e->o.store, op->token, KL_TOKEN_REFRESH, op->arena, &r->claims[0], &op->record, &op->err);
+    enum kl_rc rc = kl_auth_token(r->engine->options.tokens, r->engine->options.store, op->token, KL_TOKEN_REFRESH,
+        op->arena, &r->claims[0], &op->record, &op->err);
     if (rc != KL_OK) {
         struct kl_token_claims other;
-        bool access = kl_tokens_verify(r->e->o.tokens, op->token, op->arena, &other, NULL) == KL_OK &&
+        bool access = kl_tokens_verify(r->engine->options.tokens, op->token, op->arena, &other, NULL) == KL_OK &&
                       other.kind == KL_TOKEN_ACCESS;
         return reject_login(
             op, rc, "unauthorized", "%s", access ? "Refresh endpoint requires a refresh token" : INVALID);
@@ -425,7 +432,7 @@ static enum kl_rc start_logout(struct op_run *r) {
     }
     for (size_t i = r->n_claims; i < KL_LEN(tokens); i++) {
         if (tokens[i].len > 0 &&
-            kl_tokens_verify(r->e->o.tokens, tokens[i], op->arena, &r->claims[r->n_claims], NULL) == KL_OK) {
+            kl_tokens_verify(r->engine->options.tokens, tokens[i], op->arena, &r->claims[r->n_claims], NULL) == KL_OK) {
             r->n_claims++;
         }
     }
@@ -446,8 +453,8 @@ void kl_engine_auth(struct kl_engine_loop *l, struct kl_auth_op *op) {
         return;
     }
     r->op = op;
-    r->l = l;
-    r->e = l->engine;
+    r->engine_loop = l;
+    r->engine = l->engine;
     r->now_us = kl_clock_wall_us();
     op->run_ = r;
     enum kl_rc rc;
@@ -493,7 +500,7 @@ static enum kl_rc commit_swept(void *ctx, struct kl_slice changes, struct kl_err
 void kl__logins_save(struct kl_engine *e) {
     struct swept x = {.engine = e};
     struct kl_err err = {0};
-    if (kl_logins_save(e->o.tokens, commit_swept, &x, &err) != KL_OK) {
+    if (kl_logins_save(e->options.tokens, commit_swept, &x, &err) != KL_OK) {
         kl_log_warn("auth", "could not store the times at which sessions were last used: %s", err.msg);
     }
 }
@@ -504,7 +511,7 @@ static enum kl_rc handle_used_sessions(
     if (e->follows) {
         KL_TRY(kl__fail_not_leader(e, err));
     }
-    kl_logins_merge_used(e->o.tokens, request);
+    kl_logins_merge_used(e->options.tokens, request);
     return KL_OK;
 }
 
@@ -513,7 +520,7 @@ const struct kl_peer_source kl__login_peer_source = {.kind = "logins", .handle =
 void kl__logins_report_used(struct kl_engine *e) {
     struct kl_buf used = {0};
     if (e->follows) {
-        kl_logins_encode_used(e->o.tokens, &used);
+        kl_logins_encode_used(e->options.tokens, &used);
     }
     if (used.len > 0) {
         kl__notify_leader(e, &kl__login_peer_source, kl_buf_view(&used), NULL);
@@ -529,22 +536,22 @@ static bool root_has_password(struct kl_engine *e) {
     struct kl_arena arena;
     struct kl_user root;
     kl_arena_init(&arena, 0);
-    bool has = kl_user_get(e->o.store, KL_S("root"), &arena, &root, NULL) == KL_OK && root.password_hash.len > 0;
+    bool has = kl_user_get(e->options.store, KL_S("root"), &arena, &root, NULL) == KL_OK && root.password_hash.len > 0;
     kl_arena_deinit(&arena);
     return has;
 }
 
 void kl__admins_changed(struct kl_engine *e) {
     struct kl_directory_counts count;
-    pthread_mutex_lock(&e->admins_lock);
-    e->lacks_admin =
-        !root_has_password(e) && kl_directory_count(e->o.store, &count, NULL) == KL_OK && count.admins == 0;
-    pthread_mutex_unlock(&e->admins_lock);
+    pthread_mutex_lock(&e->modules->admins_lock);
+    e->modules->lacks_admin =
+        !root_has_password(e) && kl_directory_count(e->options.store, &count, NULL) == KL_OK && count.admins == 0;
+    pthread_mutex_unlock(&e->modules->admins_lock);
 }
 
-bool kl_engine_needs_setup(struct kl_engine *e) { return kl_engine_is_ready(e) && e->lacks_admin; }
+bool kl_engine_needs_setup(struct kl_engine *e) { return kl_engine_is_ready(e) && e->modules->lacks_admin; }
 
-bool kl_engine_is_ready(struct kl_engine *e) { return kl__hashing_is_open(e->hashing); }
+bool kl_engine_is_ready(struct kl_engine *e) { return kl__hashing_is_open(e->modules->hashing); }
 
 struct root_password {
     struct kl__hash_job job;
@@ -573,9 +580,9 @@ static void end_root_password(struct root_password *rp, enum kl_rc rc, const str
     explicit_bzero((char *)rp->password.ptr, rp->password.len);
     free((char *)rp->password.ptr);
     free(rp);
-    kl_tokens_touch(e->o.tokens);
+    kl_tokens_touch(e->options.tokens);
     kl__admins_changed(e);
-    kl__hashing_first_done(e->hashing);
+    kl__hashing_first_done(e->modules->hashing);
 }
 
 static void root_done(struct kl_task *t) {
@@ -587,7 +594,7 @@ static void hash_root(struct kl__hash_job *j) {
     struct root_password *rp = KL_CONTAINER_OF(j, struct root_password, job);
     struct kl_err err;
     enum kl_rc rc = j->rc == KL_OK
-                        ? kl_password_hash(rp->cmd.engine->o.passwords.bcrypt_cost, rp->password, rp->hash, &err)
+                        ? kl_password_hash(rp->cmd.engine->options.passwords.bcrypt_cost, rp->password, rp->hash, &err)
                         : kl_fail(&err, j->rc, "the server is shutting down");
     if (rc != KL_OK) {
         end_root_password(rp, rc, &err);
@@ -606,5 +613,5 @@ void kl_engine_set_root_password(struct kl_engine *e, struct kl_slice password) 
     rp->password = kl_slice(copy, password.len);
     rp->cmd = (struct kl__cmd){.engine = e, .shard = KL_SHARD_META, .apply = apply_root, .finish = root_done};
     rp->job.run = hash_root;
-    kl__hashing_first(e->hashing, &rp->job);
+    kl__hashing_first(e->modules->hashing, &rp->job);
 }

@@ -9,6 +9,7 @@
 #include "modules/users/erasure.h"
 #include "modules/users/provision.h"
 #include "storage/shard/peer_requests.h"
+#include "storage/shard/replicate.h"
 
 struct provision {
     struct kl__awaited awaited;
@@ -72,7 +73,7 @@ static enum kl_rc handle_provision(
     KL_TRY(kl__awaited_end(&p.awaited, kl__cmd_post(&p.awaited.cmd), err));
     if (p.updated) {
         /* Invalidate cached sessions, because their claims include the old email address. */
-        kl_tokens_touch_user(e->o.tokens, p.user.id);
+        kl_tokens_touch_user(e->options.tokens, p.user.id);
     }
     return KL_OK;
 }
@@ -83,7 +84,7 @@ static bool has_account(struct kl_engine *e, struct kl_slice id) {
     struct kl_arena arena;
     struct kl_user user;
     kl_arena_init(&arena, 0);
-    bool has = kl_user_get(e->o.store, id, &arena, &user, NULL) == KL_OK && user.deleted_us == 0;
+    bool has = kl_user_get(e->options.store, id, &arena, &user, NULL) == KL_OK && user.deleted_us == 0;
     kl_arena_deinit(&arena);
     return has;
 }

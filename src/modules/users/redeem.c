@@ -1,5 +1,6 @@
 /* Redeems OAuth codes through the metadata writer thread (see redeem.h). */
 #include "modules/users/redeem.h"
+#include "storage/shard/pool.h"
 
 #include "auth/single_use.h"
 #include "storage/shard/writer.h"
@@ -8,17 +9,17 @@
 
 struct posted {
     struct kl__cmd cmd;
-    struct kl_redeem *x;
+    struct kl_redeem *redeem;
 };
 
 static enum kl_rc apply_redeem(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    const struct kl_redeem *x = KL_CONTAINER_OF(c, struct posted, cmd)->x;
-    return kl_tokens_use_once(w->engine->o.tokens, s->batch, x->id, x->expires_s, &c->err);
+    const struct kl_redeem *x = KL_CONTAINER_OF(c, struct posted, cmd)->redeem;
+    return kl_tokens_use_once(w->engine->options.tokens, s->batch, x->id, x->expires_s, &c->err);
 }
 
 static void finish_redeem(struct kl_task *t) {
     struct posted *p = KL_CONTAINER_OF(t, struct posted, cmd.task);
-    struct kl_redeem *x = p->x;
+    struct kl_redeem *x = p->redeem;
     x->rc = p->cmd.rc;
     x->err = p->cmd.err;
     free(p);
@@ -27,7 +28,7 @@ static void finish_redeem(struct kl_task *t) {
 
 void kl_engine_redeem(struct kl_engine_loop *l, struct kl_redeem *x) {
     struct posted *p = kl_xcalloc(1, sizeof(*p));
-    p->x = x;
+    p->redeem = x;
     p->cmd = (struct kl__cmd){.engine = l->engine,
         .loop = l->loop,
         .shard = KL_SHARD_META,

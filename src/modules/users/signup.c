@@ -12,10 +12,12 @@
  * reveals whether an address has an account, because every request computes the same hashes and commits a token. */
 #include "auth/changes.h"
 #include "base/format.h"
+#include "modules/state.h"
 #include "modules/topics/topics.h"
 #include "modules/users/audit.h"
 #include "modules/users/hashing.h"
 #include "modules/users/signup.h"
+#include "storage/shard/pool.h"
 #include "txn/open.h"
 #include "txn/topic_ops.h"
 
@@ -67,7 +69,7 @@ static enum kl_rc send_mail(
             "this server does not send email; an administrator must run CREATE TOPIC auth.mails");
     }
     t->sent_us = x->now_us;
-    t->expires_us = x->now_us + (int64_t)w->engine->o.signup.mail_token_minutes * 60 * KL_US_PER_SEC;
+    t->expires_us = x->now_us + (int64_t)w->engine->options.signup.mail_token_minutes * 60 * KL_US_PER_SEC;
     enum kl_rc rc = kl_mail_token_put(s->batch, t, &w->scratch, &token, &x->cmd.err);
     if (rc == KL_OK && t->user.len > 0) {
         describe_mail(type, t, kl_buf_view(&token), &mail);
@@ -161,7 +163,7 @@ static enum kl_rc apply_email(struct signup *x, struct kl__writer *w, struct kl_
             "account");
     }
     KL_TRY(rc);
-    if (!w->engine->o.signup.confirm_email) {
+    if (!w->engine->options.signup.confirm_email) {
         return complete_user(x, w, s, &t, &u);
     }
     rc = kl_user_by_email(NULL, s->batch, op->email, &w->scratch, &holder, &x->cmd.err);
@@ -287,12 +289,12 @@ static void finish_signup(struct kl_task *task) {
     op->rc = x->cmd.rc;
     op->err = x->cmd.err;
     if (op->rc == KL_OK && x->changes_user) {
-        kl_tokens_touch_user(e->o.tokens, x->user);
+        kl_tokens_touch_user(e->options.tokens, x->user);
     }
     if (op->rc == KL_OK && op->kind == KL_SIGNUP_RESET) {
         kl__open_end_user(e, x->user, false);
-        if (e->o.listener.user_changed != NULL) {
-            e->o.listener.user_changed(e->o.listener.ctx, x->user);
+        if (e->options.listener.user_changed != NULL) {
+            e->options.listener.user_changed(e->options.listener.ctx, x->user);
         }
     }
     op->user = x->user;
@@ -313,7 +315,7 @@ static void fail_signup(struct signup *x, enum kl_rc rc) {
 /* Compares the password with those of the sign-up, hashes it, and submits the commit. Runs in the hashing pool. */
 static void hash_password(struct kl__hash_job *j) {
     struct signup *x = KL_CONTAINER_OF(j, struct signup, job);
-    int cost = x->cmd.engine->o.passwords.bcrypt_cost;
+    int cost = x->cmd.engine->options.passwords.bcrypt_cost;
     enum kl_rc rc = j->rc;
     if (rc == KL_OK) {
         for (size_t i = 0; i < KL_LEN(x->signup_hashes) && !x->repeats_password; i++) {
@@ -331,7 +333,7 @@ static void hash_password(struct kl__hash_job *j) {
 /* Checks that the server's settings allow the operation, and validates its email address or token. Also converts the
  * address to lowercase. */
 static enum kl_rc check_signup(struct signup *x) {
-    const struct kl_engine_options *o = &x->cmd.engine->o;
+    const struct kl_engine_options *o = &x->cmd.engine->options;
     struct kl_signup_op *op = x->op;
     struct kl_err err;
     if (op->kind == KL_SIGNUP_ANONYMOUS && !o->signup.allow_anonymous) {
@@ -375,17 +377,17 @@ static enum kl_rc start_signup(struct signup *x) {
     const struct kl_signup_op *op = x->op;
     struct kl_err err;
     KL_TRY(check_signup(x));
-    bool defers_password = op->kind == KL_SIGNUP_EMAIL && e->o.signup.confirm_email && op->password.ptr == NULL;
+    bool defers_password = op->kind == KL_SIGNUP_EMAIL && e->options.signup.confirm_email && op->password.ptr == NULL;
     if (op->kind == KL_SIGNUP_ANONYMOUS || op->kind == KL_SIGNUP_RECOVER || defers_password) {
         return kl__cmd_post(&x->cmd);
     }
-    if (kl_password_check(&e->o.passwords, op->password, &err) != KL_OK) {
+    if (kl_password_check(&e->options.passwords, op->password, &err) != KL_OK) {
         return reject_signup(x, KL_E_INVALID_INPUT, "weak_password", err.msg);
     }
     x->job = (struct kl__hash_job){.run = hash_password,
         .cancelled = op->cancelled,
-        .client = kl_throttle_address_key(e->login_throttle, op->address)};
-    return kl__hashing_post(e->hashing, &x->job);
+        .client = kl_throttle_address_key(e->modules->login_throttle, op->address)};
+    return kl__hashing_post(e->modules->hashing, &x->job);
 }
 
 /* Generates a random (version 4) UUID as a user id, so that ids reveal nothing and cannot be guessed from each
@@ -424,7 +426,7 @@ void kl_engine_signup(struct kl_engine_loop *l, struct kl_signup_op *op) {
 /* ---- expired tokens ---- */
 
 static enum kl_rc apply_sweep(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    return kl_mail_tokens_sweep(w->engine->o.store, s->batch, NULL, &c->err);
+    return kl_mail_tokens_sweep(w->engine->options.store, s->batch, NULL, &c->err);
 }
 
 void kl__mail_tokens_sweep(struct kl_engine *e) {

@@ -25,7 +25,7 @@ static int64_t now_s(void) { return kl_clock_wall_us() / KL_US_PER_SEC; }
 /* Finds a credential in the loop's cache. Returns false if its user has changed since it was verified. */
 static bool find_cached(struct kl_net__loop *l, struct kl_slice key, struct kl_cached_session *ret) {
     return kl_session_cache_get(l->sessions, key, now_s(), ret) &&
-           kl_tokens_changed_at(l->net->o.tokens, ret->user) <= ret->generation;
+           kl_tokens_changed_at(l->net->options.tokens, ret->user) <= ret->generation;
 }
 
 static enum kl_rc from_cached(
@@ -42,10 +42,11 @@ static enum kl_rc verify_local_token(struct kl_net__loop *l, struct kl_slice tok
     struct kl_net__identity *ret, struct kl_err *err) {
     struct kl_token_claims claims;
     struct kl_user user;
-    KL_TRY(kl_auth_token(l->net->o.tokens, l->net->o.store, token, KL_TOKEN_ACCESS, arena, &claims, &user, err));
+    KL_TRY(kl_auth_token(
+        l->net->options.tokens, l->net->options.store, token, KL_TOKEN_ACCESS, arena, &claims, &user, err));
     *ret = (struct kl_net__identity){.user = user.id, .grant = kl_grant_of(&claims), .expires_s = claims.expires_s};
     ret->grant.acts_for_all = kl_user_acts_for_all(&user);
-    kl_login_used(l->net->o.tokens, user.id, &ret->grant);
+    kl_login_used(l->net->options.tokens, user.id, &ret->grant);
     return kl_session_claims(&user, &claims, arena, &ret->claims, err);
 }
 
@@ -77,8 +78,8 @@ static enum kl_rc verify_token(struct kl_net__loop *l, struct kl_slice token, ui
     if (kl_agent_is_secret(token)) {
         KL_TRY(kl_agent_fail_endpoint(err));
     }
-    if (kl_oidc_is_provider_token(l->net->o.oidc, token)) {
-        KL_TRY(verify_provider_token(&l->net->o, token, arena, ret, err));
+    if (kl_oidc_is_provider_token(l->net->options.oidc, token)) {
+        KL_TRY(verify_provider_token(&l->net->options, token, arena, ret, err));
     } else {
         KL_TRY(verify_local_token(l, token, arena, ret, err));
     }
@@ -106,10 +107,10 @@ enum kl_rc kl_net__check_token(struct kl_net__loop *l, struct kl_slice token, bo
         return kl_user_claims(&(struct kl_user){.id = ret->user, .role = KL_ROLE_SYSTEM}, arena, &ret->claims, err);
     }
     /* read the generation before verifying, so that a concurrent revocation invalidates the cache entry */
-    uint64_t generation = kl_tokens_generation(l->net->o.tokens);
+    uint64_t generation = kl_tokens_generation(l->net->options.tokens);
     if (find_cached(l, token, &cached)) {
         if (cached.first_in_minute) {
-            kl_login_used(l->net->o.tokens, cached.user, &cached.grant);
+            kl_login_used(l->net->options.tokens, cached.user, &cached.grant);
         }
         return from_cached(&cached, arena, ret, err);
     }
@@ -145,7 +146,7 @@ static void basic_digest(const struct kl_net *n, struct kl_slice credentials, ui
 }
 
 struct basic {
-    struct kl_net__request *r;
+    struct kl_net__request *request;
     uint64_t generation;
     uint8_t digest[32];
 };
@@ -154,7 +155,7 @@ struct basic {
  * error. */
 static void on_login(struct kl_auth_op *op) {
     struct basic *b = op->ctx;
-    struct kl_net__request *r = b->r;
+    struct kl_net__request *r = b->request;
     struct kl_net__loop *l = r->loop;
     struct kl_net__identity identity = {.user = op->record.id,
         .grant = {.role = (uint8_t)op->record.role, .acts_for_all = kl_user_acts_for_all(&op->record)},
@@ -208,8 +209,8 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
         fail(r, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
         return;
     }
-    b->r = r;
-    b->generation = kl_tokens_generation(l->net->o.tokens);
+    b->request = r;
+    b->generation = kl_tokens_generation(l->net->options.tokens);
     basic_digest(l->net, text, b->digest);
     if (find_cached(l, kl_slice(b->digest, sizeof b->digest), &cached)) {
         struct kl_net__identity identity = {0};
@@ -266,7 +267,7 @@ enum kl_rc kl_net__check_caller(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
     struct kl_net__identity identity;
     if (r->session.agent) {
-        return kl_agent_check(r->loop->net->o.tokens, r->session.agent, &x->err);
+        return kl_agent_check(r->loop->net->options.tokens, r->session.agent, &x->err);
     }
     if (!r->conn) {
         return kl_fail(&x->err, KL_E_CANCELLED, "the request was canceled");
@@ -323,7 +324,7 @@ static void reject_agent(struct kl_net__request *r, enum kl_rc rc) {
  * who must be able to reclaim that memory with DROP TOKEN. */
 static void watch_body(struct kl_net__request *r, int64_t now_ns) {
     if (r->body.out &&
-        kl_rc_http_status(kl_agent_check(r->loop->net->o.tokens, r->session.agent, &r->exec.err)) == 401) {
+        kl_rc_http_status(kl_agent_check(r->loop->net->options.tokens, r->session.agent, &r->exec.err)) == 401) {
         r->on_watch = NULL;
         kl_net__add_challenge(r, 0);
         kl_net__body_cancel(r);
@@ -333,7 +334,7 @@ static void watch_body(struct kl_net__request *r, int64_t now_ns) {
 bool kl_net__recheck_agent(struct kl_net__request *r) {
     r->on_watch = NULL;
     bool has_waited = r->session.agent && r->whole.data;
-    enum kl_rc rc = has_waited ? kl_agent_check(r->loop->net->o.tokens, r->session.agent, &r->exec.err) : KL_OK;
+    enum kl_rc rc = has_waited ? kl_agent_check(r->loop->net->options.tokens, r->session.agent, &r->exec.err) : KL_OK;
     if (rc != KL_OK) {
         reject_agent(r, rc);
     }
@@ -352,7 +353,7 @@ static void authenticate_agent_token(struct kl_net__request *r) {
         }
         return;
     }
-    enum kl_rc rc = kl_agent_verify(r->loop->net->o.tokens, r->token, &r->arena, &s, err);
+    enum kl_rc rc = kl_agent_verify(r->loop->net->options.tokens, r->token, &r->arena, &s, err);
     if (rc != KL_OK) {
         reject_agent(r, rc);
         return;

@@ -359,7 +359,7 @@ static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
     }
     if (c->state == KL_CONN_NEW) {
         /* A PostgreSQL startup message begins with its length, whose first byte is 0. */
-        if (bytes[0] == '\0' && c->loop->net->o.postgres.enabled) {
+        if (bytes[0] == '\0' && c->loop->net->options.postgres.enabled) {
             c->loop->handlers->postgres(c, in);
             return;
         }
@@ -432,7 +432,7 @@ void kl_net__conns_init(struct kl_net__loop *l) {
     kl_net__list_init(&l->conns);
     kl_net__list_init(&l->scheduled);
     uv_idle_init(l->uv, &l->scheduler);
-    timeouts_init(&l->reading, l->uv, (uint64_t)l->net->o.keepalive_s * 1000);
+    timeouts_init(&l->reading, l->uv, (uint64_t)l->net->options.keepalive_s * 1000);
     timeouts_init(&l->lingering, l->uv, LINGER_MS);
 }
 

@@ -27,7 +27,7 @@ static void close_source(struct kl_net__download *d) {
 /* ---- in the pool ---- */
 
 static enum kl_rc read_chunk(struct kl_net__download *d) {
-    struct kl_buf *out = &d->r->out;
+    struct kl_buf *out = &d->request->out;
     size_t want = (size_t)KL_MIN(d->end - d->at, (uint64_t)CHUNK_BYTES);
     kl_buf_clear(out);
     if (!kl_buf_reserve(out, want)) {
@@ -35,7 +35,7 @@ static enum kl_rc read_chunk(struct kl_net__download *d) {
         want = KL_MIN(want, SMALL_CHUNK_BYTES);
     }
     if (want > 0) {
-        KL_TRY(d->source->read(d, d->at, want, out, &d->r->exec.err));
+        KL_TRY(d->source->read(d, d->at, want, out, &d->request->exec.err));
     }
     d->at += out->len;
     return out->failed ? KL_E_NOMEM : KL_OK;
@@ -43,7 +43,7 @@ static enum kl_rc read_chunk(struct kl_net__download *d) {
 
 static enum kl_rc open_source(struct kl_net__download *d) {
     uint64_t length;
-    KL_TRY(d->source->open(d, &d->r->exec.err));
+    KL_TRY(d->source->open(d, &d->request->exec.err));
     d->open = true;
     d->end = d->size;
     d->is_partial = kl_range_parse(d->range, d->size, &d->at, &length);
@@ -56,7 +56,7 @@ static enum kl_rc open_source(struct kl_net__download *d) {
 static void post_read(struct kl_net__download *d, void (*run)(struct kl_task *t));
 
 static void send_chunk(struct kl_net__download *d) {
-    struct kl_net__request *r = d->r;
+    struct kl_net__request *r = d->request;
     bool last = d->at == d->end || !d->wants_body;
     if (last) {
         close_source(d);
@@ -66,10 +66,10 @@ static void send_chunk(struct kl_net__download *d) {
 
 /* Releases the request after a pool task. Returns false if the client has disconnected; `d` has then been freed. */
 static bool release_download(struct kl_net__download *d) {
-    if (!d->r->conn) {
+    if (!d->request->conn) {
         close_source(d);
     }
-    return kl_net__request_release(d->r);
+    return kl_net__request_release(d->request);
 }
 
 static void on_chunk(struct kl_task *t) {
@@ -81,9 +81,9 @@ static void on_chunk(struct kl_task *t) {
         send_chunk(d);
     } else {
         /* Abort the response. A client that is still connected detects the truncation from Content-Length. */
-        kl_log_warn("net", "request %s: a download ended early: %s", d->r->id, d->r->exec.err.msg);
+        kl_log_warn("net", "request %s: a download ended early: %s", d->request->id, d->request->exec.err.msg);
         close_source(d);
-        kl_net__conn_abort(d->r->conn);
+        kl_net__conn_abort(d->request->conn);
     }
 }
 
@@ -91,7 +91,7 @@ static void run_chunk(struct kl_task *t) {
     struct kl_net__download *d = KL_CONTAINER_OF(t, struct kl_net__download, turn.task);
     d->rc = read_chunk(d);
     t->run = on_chunk;
-    kl_loop_post(d->r->loop->loop, t);
+    kl_loop_post(d->request->loop->loop, t);
 }
 
 static void on_sent(struct kl_net__request *r) { post_read(r->download, run_chunk); }
@@ -104,7 +104,7 @@ static void on_undelivered(struct kl_net__request *r) {
 
 /* Sends the response headers and the first chunk, or status 416 if the requested range cannot be satisfied. */
 static void start_sending(struct kl_net__download *d) {
-    struct kl_net__request *r = d->r;
+    struct kl_net__request *r = d->request;
     uint64_t first = d->at - r->out.len;
     bool none = d->is_partial && first == d->end;
     char text[96];
@@ -138,29 +138,29 @@ static void on_open(struct kl_task *t) {
         return;
     }
     close_source(d);
-    d->source->fail(d, d->rc, &d->r->exec.err);
+    d->source->fail(d, d->rc, &d->request->exec.err);
 }
 
 static void run_open(struct kl_task *t) {
     struct kl_net__download *d = KL_CONTAINER_OF(t, struct kl_net__download, turn.task);
     d->rc = open_source(d);
     t->run = on_open;
-    kl_loop_post(d->r->loop->loop, t);
+    kl_loop_post(d->request->loop->loop, t);
 }
 
 /* Holds the request and runs `run` in the query pool. The pool schedules fairly between users, regardless of how many
  * downloads each one has. */
 static void post_read(struct kl_net__download *d, void (*run)(struct kl_task *t)) {
     d->turn = (struct kl_fair_task){.task.run = run};
-    kl_net__request_hold(d->r);
-    kl_engine_pool_post_for(d->r->loop->net->o.engine, &d->turn, d->payer);
+    kl_net__request_hold(d->request);
+    kl_engine_pool_post_for(d->request->loop->net->options.engine, &d->turn, d->payer);
 }
 
 void kl_net__download(struct kl_net__request *r, struct kl_net__download *d, const struct kl_net__source *source) {
-    d->r = r;
+    d->request = r;
     d->source = source;
     d->payer = d->payer.len ? d->payer : r->session.user;
-    kl_charge_begin(&r->charge, r->loop->net->o.budget, d->payer);
+    kl_charge_begin(&r->charge, r->loop->net->options.budget, d->payer);
     d->wants_body = kl_net__wants_body(r);
     /* The Range header applies only to GET, so ignore it for HEAD. */
     d->range = d->wants_body ? kl_net__header(r, "range") : KL_SLICE_NONE;

@@ -29,7 +29,7 @@
 #define CHUNK_HEAD 10 /* length of a chunk header such as "0003ffff\r\n" */
 
 struct kl_net__forward {
-    struct kl_net__request *r;
+    struct kl_net__request *request;
     struct kl_net__call call;
     struct kl_buf head, piece;
     struct kl_delayed again; /* timer for the next attempt, also used to complete a canceled or abandoned attempt */
@@ -42,20 +42,20 @@ struct kl_net__forward {
 };
 
 static struct kl_cluster *cluster_of(const struct kl_net__request *r) {
-    return kl_engine_cluster(r->loop->net->o.engine);
+    return kl_engine_cluster(r->loop->net->options.engine);
 }
 
 /* ---- client identity ---- */
 
 /* If no previous secret is configured, both keys are derived from the current one. */
 void kl_net__forward_init(struct kl_net *n) {
-    if (!kl_engine_cluster(n->o.engine)) {
+    if (!kl_engine_cluster(n->options.engine)) {
         return;
     }
     static const char purpose[] = "kalamdb requests between members";
     unsigned len = 32;
     for (size_t i = 0; i < KL_LEN(n->member_keys); i++) {
-        struct kl_slice secret = n->o.cluster_secrets[n->o.cluster_secrets[i].len > 0 ? i : 0];
+        struct kl_slice secret = n->options.cluster_secrets[n->options.cluster_secrets[i].len > 0 ? i : 0];
         KL_ASSERT(HMAC(EVP_sha256(), secret.len > 0 ? secret.ptr : "", (int)secret.len, (const unsigned char *)purpose,
                       sizeof purpose, n->member_keys[i], &len) != NULL);
     }
@@ -152,7 +152,7 @@ static bool is_forwarded_header(struct kl_slice name) {
 /* Writes the request line and headers into f->head. Content-Encoding is omitted if this node has already decompressed
  * the body. */
 static void put_head(struct kl_net__forward *f) {
-    const struct kl_net__request *r = f->r;
+    const struct kl_net__request *r = f->request;
     kl_buf_clear(&f->head);
     kl_buf_printf(&f->head,
         "%.*s %.*s HTTP/1.1\r\nhost: %.*s\r\nx-request-id: %s\r\nx-kalam-forwarded: ", KL_FMT(forwarded_method(r)),
@@ -176,7 +176,7 @@ static void put_head(struct kl_net__forward *f) {
 /* Frees the forwarding state and releases the request. Returns false if the client has disconnected. A pending body
  * read is stopped first, because on_piece uses this state. */
 static bool end(struct kl_net__forward *f) {
-    struct kl_net__request *r = f->r;
+    struct kl_net__request *r = f->request;
     kl_net__body_stop(r);
     kl_buf_deinit(&f->head);
     kl_buf_deinit(&f->piece);
@@ -187,7 +187,7 @@ static bool end(struct kl_net__forward *f) {
 }
 
 static void fail_forward(struct kl_net__forward *f, enum kl_rc rc, const struct kl_err *err) {
-    struct kl_net__request *r = f->r;
+    struct kl_net__request *r = f->request;
     kl_count(&r->loop->counts.forward_failures, 1);
     if (end(f)) {
         kl_net__respond_failure(r, rc, err);
@@ -224,7 +224,7 @@ static void send_more(struct kl_net__call *c) {
     f->begun = true;
     kl_buf_clear(&f->piece);
     kl_buf_append(&f->piece, "00000000\r\n", CHUNK_HEAD);
-    kl_net__body_next(f->r, &f->piece, on_piece);
+    kl_net__body_next(f->request, &f->piece, on_piece);
 }
 
 /* ---- choosing the target ---- */
@@ -238,7 +238,7 @@ static void fail_without_leader(struct kl_net__forward *f, const struct kl_clust
                 (size_t)snprintf(unreachable + at, sizeof unreachable - at, "%s%u", at ? ", " : "", s->members[i].node);
         }
     }
-    if (kl_cluster_check_majority(cluster_of(f->r), &err) == KL_OK) {
+    if (kl_cluster_check_majority(cluster_of(f->request), &err) == KL_OK) {
         kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader%s%s",
             unreachable[0] ? "; unreachable nodes: " : "", unreachable);
     }
@@ -257,7 +257,7 @@ static bool is_gone(const struct kl_cluster_state *s, uint16_t node) {
 static void watch(struct kl_task *t) {
     struct kl_net__loop *l = KL_CONTAINER_OF(t, struct kl_net__loop, forward_watch.task);
     struct kl_cluster_state s;
-    kl_cluster_state(kl_engine_cluster(l->net->o.engine), &s);
+    kl_cluster_state(kl_engine_cluster(l->net->options.engine), &s);
     l->watches_forwards = false;
     for (struct kl_net__link *at = l->held.next; at != &l->held; at = at->next) {
         struct kl_net__forward *f = KL_CONTAINER_OF(at, struct kl_net__request, link)->forward;
@@ -266,7 +266,7 @@ static void watch(struct kl_task *t) {
         }
         l->watches_forwards = true;
         if (is_gone(&s, f->target)) {
-            kl_net__body_stop(f->r);
+            kl_net__body_stop(f->request);
             kl_net__call_cancel(&f->call);
             kl_loop_cancel(l->loop, &f->again);
             kl_loop_post_later(l->loop, &f->again, 0);
@@ -289,7 +289,7 @@ static void start_watch(struct kl_net__loop *l) {
 static void send_to_leader(struct kl_net__forward *f) {
     struct kl_cluster_state s;
     struct kl_err err = {0};
-    kl_cluster_state(cluster_of(f->r), &s);
+    kl_cluster_state(cluster_of(f->request), &s);
     const struct kl_cluster_member *leader = f->named ? kl_cluster_find(&s, f->named) : kl_cluster_leader(&s);
     if (f->named && (!leader || !leader->reachable)) {
         enum kl_rc rc = leader ? KL_E_CLUSTER_UNAVAILABLE : KL_E_INVALID_INPUT;
@@ -302,7 +302,7 @@ static void send_to_leader(struct kl_net__forward *f) {
         if (kl_clock_mono_ms() >= f->until_ms) {
             fail_without_leader(f, &s);
         } else {
-            kl_loop_post_later(f->r->loop->loop, &f->again, RETRY_MS);
+            kl_loop_post_later(f->request->loop->loop, &f->again, RETRY_MS);
         }
         return;
     }
@@ -314,7 +314,7 @@ static void send_to_leader(struct kl_net__forward *f) {
     put_head(f);
     f->call.head = kl_buf_view(&f->head);
     f->target = leader->node;
-    start_watch(f->r->loop);
+    start_watch(f->request->loop);
     kl_net__call(&f->call);
 }
 
@@ -344,7 +344,7 @@ static char *lower_name(struct kl_net__request *r, struct kl_slice name) {
 /* Sends the other node's response to the client. Headers that every response has are generated by this node instead of
  * being copied. */
 static void relay(struct kl_net__forward *f, const struct kl_http *response) {
-    struct kl_net__request *r = f->r;
+    struct kl_net__request *r = f->request;
     kl_count(&r->loop->counts.forwarded, 1);
     if (!end(f)) {
         return;
@@ -388,25 +388,25 @@ static bool is_idempotent(const struct kl_net__request *r) {
  * failure. */
 static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *problem) {
     struct kl_net__forward *f = KL_CONTAINER_OF(c, struct kl_net__forward, call);
-    bool consumer = kl_slice_starts_with(f->r->path, KL_S("/v1/api/topics/")) &&
-                    !kl_slice_eq_str(f->r->path, "/v1/api/topics/publish");
+    bool consumer = kl_slice_starts_with(f->request->path, KL_S("/v1/api/topics/")) &&
+                    !kl_slice_eq_str(f->request->path, "/v1/api/topics/publish");
     bool refused = rc == KL_OK && (is_error(c->response, KL_E_NOT_LEADER) || (consumer && c->response->status == 503));
     bool unknown = rc == KL_OK ? is_error(c->response, KL_E_COMMIT_UNKNOWN) : c->sent;
     if (consumer && !f->failed) {
         /* restart the retry deadline on the first failure, because a topic consumer may have spent a long time waiting
          * for messages */
-        f->until_ms = kl_clock_mono_ms() + f->r->loop->net->o.leader_timeout_ms;
+        f->until_ms = kl_clock_mono_ms() + f->request->loop->net->options.leader_timeout_ms;
     }
     bool again = (refused || ((unknown || rc != KL_OK) && !f->named)) && !f->begun &&
-                 (!unknown || consumer || is_idempotent(f->r)) && kl_clock_mono_ms() < f->until_ms;
+                 (!unknown || consumer || is_idempotent(f->request)) && kl_clock_mono_ms() < f->until_ms;
     f->failed = true;
     f->named = 0;
     struct kl_err err = {0};
     f->target = 0;
-    kl_net__body_stop(f->r);
+    kl_net__body_stop(f->request);
     if (again) {
-        kl_loop_post_later(f->r->loop->loop, &f->again, RETRY_MS);
-    } else if (unknown && cannot_have_committed(f->r)) {
+        kl_loop_post_later(f->request->loop->loop, &f->again, RETRY_MS);
+    } else if (unknown && cannot_have_committed(f->request)) {
         kl_fail(&err, KL_E_CONFLICT, KL_TRANSACTION_LOST);
         fail_forward(f, KL_E_CONFLICT, &err);
     } else if (rc == KL_OK) {
@@ -471,10 +471,10 @@ static void forward_to(struct kl_net__request *r, uint16_t named) {
         kl_net__respond_failure(r, KL_E_NOMEM, &err);
         return;
     }
-    *f = (struct kl_net__forward){.r = r,
+    *f = (struct kl_net__forward){.request = r,
         .named = named,
         .again.task.run = on_again,
-        .until_ms = kl_clock_mono_ms() + r->loop->net->o.leader_timeout_ms,
+        .until_ms = kl_clock_mono_ms() + r->loop->net->options.leader_timeout_ms,
         .call = {.loop = r->loop,
             .body = r->forward_body.ptr ? r->forward_body : kl_buf_view(&r->short_body),
             .more = r->body.has_more ? send_more : NULL,
@@ -499,7 +499,7 @@ static uint16_t named_node(const struct kl_net__request *r) {
 }
 
 static uint16_t own_node(const struct kl_net__request *r) {
-    return (uint16_t)(kl_engine_ids(r->loop->net->o.engine)->node >> 12);
+    return (uint16_t)(kl_engine_ids(r->loop->net->options.engine)->node >> 12);
 }
 
 bool kl_net__is_for_leader(const struct kl_net__request *r) { return r->forwarded && named_node(r) != own_node(r); }

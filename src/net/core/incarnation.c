@@ -9,9 +9,9 @@
 #include <stdio.h>
 
 void kl_net__describe_cluster(const struct kl_net *n, struct kl_net__cluster *ret) {
-    struct kl_cluster *c = kl_engine_cluster(n->o.engine);
+    struct kl_cluster *c = kl_engine_cluster(n->options.engine);
     struct kl_incarnation own = kl_cluster_incarnation(c);
-    bool one_origin = n->o.public_origin && n->o.public_origin[0];
+    bool one_origin = n->options.public_origin && n->options.public_origin[0];
     snprintf(ret->id, sizeof ret->id, "%08x", own.cluster);
     ret->message = (struct kl_msg_cluster){.id = kl_slice_str(ret->id), .incarnation = own.number, .nodes = ret->nodes};
     if (own.number > 1) {
@@ -29,7 +29,7 @@ void kl_net__describe_cluster(const struct kl_net *n, struct kl_net__cluster *re
 }
 
 bool kl_net__reject_if_outdated(struct kl_net__request *r) {
-    struct kl_cluster *c = r->query.len > 0 ? kl_engine_cluster(r->loop->net->o.engine) : NULL;
+    struct kl_cluster *c = r->query.len > 0 ? kl_engine_cluster(r->loop->net->options.engine) : NULL;
     struct kl_slice seen = c ? kl_query_get(r->query, "cluster") : KL_SLICE_NONE;
     char text[40];
     unsigned cluster, number;

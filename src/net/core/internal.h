@@ -186,7 +186,7 @@ enum kl_rc kl_net__ui_init(struct kl_net__ui *ui, const char *directory, struct 
 void kl_net__ui_deinit(struct kl_net__ui *ui);
 
 struct kl_net {
-    struct kl_net_options o;
+    struct kl_net_options options;
     struct kl_cidr *proxies; /* parsed ranges of trusted proxies; o.n_trusted_proxies entries */
     struct kl_net__loop *loops;
     unsigned n_loops;
@@ -226,7 +226,7 @@ struct kl_net {
 
 /* Returns true if `peer` is in one of the configured ranges of trusted proxies. */
 static inline bool kl_net__trusted_proxy(const struct kl_net *n, const struct kl_ip *peer) {
-    for (size_t i = 0; i < n->o.n_trusted_proxies; i++) {
+    for (size_t i = 0; i < n->options.n_trusted_proxies; i++) {
         if (kl_cidr_match(&n->proxies[i], peer)) {
             return true;
         }
@@ -611,7 +611,7 @@ struct kl_net__source {
 };
 struct kl_net__download {
     struct kl_fair_task turn;
-    struct kl_net__request *r;
+    struct kl_net__request *request;
     const struct kl_net__source *source;
     struct kl_slice payer; /* user who is charged for the memory and the pool time; empty means the session's user */
     struct kl_slice range; /* value of the Range header */

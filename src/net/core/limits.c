@@ -46,7 +46,8 @@ static void respond_rate_limited(struct kl_task *t) {
 /* The rejection is delayed by REJECT_DELAY_MS, which slows down a client that retries immediately. */
 bool kl_net__admit(struct kl_net__request *r) {
     const struct kl_net *n = r->loop->net;
-    if (!n->o.connection_protection || r->local || kl_limiter_take(n->requests, kl_ip_limit_key(&r->ip), r->start_ns)) {
+    if (!n->options.connection_protection || r->local ||
+        kl_limiter_take(n->requests, kl_ip_limit_key(&r->ip), r->start_ns)) {
         return true;
     }
     kl_net__set_anonymous(r);

@@ -30,7 +30,7 @@ enum kl_rc kl_net__login_new(
     struct kl_net__identity identity;
     struct kl_arena arena;
     /* read the generation before verifying, so that a concurrent revocation triggers another check */
-    uint64_t generation = kl_tokens_generation(l->net->o.tokens);
+    uint64_t generation = kl_tokens_generation(l->net->options.tokens);
     if (!token.len || token.len > TOKEN_MAX) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
     }
@@ -61,7 +61,7 @@ struct kl_slice kl_net__login_claims(const struct kl_net__login *login) {
 }
 
 enum kl_grant_state kl_net__login_check(struct kl_net__loop *l, struct kl_net__login *login) {
-    const struct kl_net_options *o = &l->net->o;
+    const struct kl_net_options *o = &l->net->options;
     uint64_t generation = kl_tokens_generation(o->tokens);
     if (kl_tokens_changed_at(o->tokens, kl_net__login_user(login)) <= login->generation ||
         login->expires_s == INT64_MAX) {

@@ -17,7 +17,7 @@
 #define TOLERATED_EXCESS 8
 
 static bool must_evacuate(const struct kl_net *n) {
-    struct kl_cluster *c = kl_engine_cluster(n->o.engine);
+    struct kl_cluster *c = kl_engine_cluster(n->options.engine);
     struct kl_cluster_state s = {0};
     if (c) {
         kl_cluster_state(c, &s);
@@ -31,7 +31,7 @@ static bool must_evacuate(const struct kl_net *n) {
 }
 
 bool kl_net__awaits_snapshot(const struct kl_net *n) {
-    struct kl_cluster *c = kl_engine_cluster(n->o.engine);
+    struct kl_cluster *c = kl_engine_cluster(n->options.engine);
     struct kl_cluster_state s;
     if (!c) {
         return false;
@@ -56,7 +56,7 @@ static int64_t stride_of(const struct kl_cluster_state *s) {
 }
 
 struct kl_net__move kl_net__due_move(struct kl_net__loop *l) {
-    struct kl_cluster *c = kl_engine_cluster(l->net->o.engine);
+    struct kl_cluster *c = kl_engine_cluster(l->net->options.engine);
     struct kl_cluster_state s;
     int64_t now_ms = kl_clock_mono_ms();
     if (!c || now_ms < l->move_again_ms || atomic_load(&l->net->n_moving) == 0) {

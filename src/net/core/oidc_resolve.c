@@ -23,7 +23,7 @@ static void finish_task(struct kl_task *t) {
     struct kl_net__oidc_task *in = oidc_task_of(t);
     struct kl_net__loop *l = in->loop;
     if (in->job.rc == KL_OK && !in->caught_up) {
-        in->job.rc = kl_engine_read_barrier_error(l->net->o.engine, false, &in->job.err);
+        in->job.rc = kl_engine_read_barrier_error(l->net->options.engine, false, &in->job.err);
     }
     if (in->done) {
         in->done(in);
@@ -40,7 +40,7 @@ static void await_account(struct kl_task *t) {
         return;
     }
     t->run = finish_task;
-    kl_cluster_read_barrier(kl_engine_cluster(in->loop->net->o.engine), in->loop->loop, t, false, &in->caught_up);
+    kl_cluster_read_barrier(kl_engine_cluster(in->loop->net->options.engine), in->loop->loop, t, false, &in->caught_up);
 }
 
 /* Creates the account or updates its email address. If an update fails, the token is still valid, and the next request
@@ -51,7 +51,7 @@ static void write_account(struct kl_task *t) {
     struct kl_user user;
     enum kl_rc rc = kl_oidc_new_account(&job->identity, &in->arena, &user, &job->err);
     if (rc == KL_OK) {
-        rc = kl_engine_provision(in->loop->net->o.engine, &user, &job->err);
+        rc = kl_engine_provision(in->loop->net->options.engine, &user, &job->err);
     }
     job->rc = job->identity.has_new_email ? KL_OK : rc;
     t->run = await_account;
@@ -60,7 +60,7 @@ static void write_account(struct kl_task *t) {
 
 /* Returns true if the account of the verified identity has to be created, or has an outdated email address. */
 static bool needs_write(struct kl_net__oidc_task *in) {
-    const struct kl_net_options *o = &in->loop->net->o;
+    const struct kl_net_options *o = &in->loop->net->options;
     struct kl_oidc_identity *identity = &in->job.identity;
     struct kl_user user;
     struct kl_err ignored;
@@ -105,7 +105,7 @@ void kl_net__oidc_resolve(
     /* a token that is too long for the arena becomes empty, and is then rejected */
     in->job.token = kl_arena_dup(&in->arena, token);
     in->job.token.len = in->job.token.ptr ? token.len : 0;
-    kl_oidc_verify_async(l->net->o.oidc, &in->job);
+    kl_oidc_verify_async(l->net->options.oidc, &in->job);
 }
 
 /* ---- for HTTP requests ---- */
@@ -126,7 +126,7 @@ static void resume_request(struct kl_net__oidc_task *in) {
 
 bool kl_net__oidc_resolve_request(
     struct kl_net__request *r, struct kl_slice token, void (*next)(struct kl_net__request *r)) {
-    if (r->on_resolved || !kl_oidc_is_provider_token(r->loop->net->o.oidc, token)) {
+    if (r->on_resolved || !kl_oidc_is_provider_token(r->loop->net->options.oidc, token)) {
         return false;
     }
     if (kl_net__check_serving(r)) {

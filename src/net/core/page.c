@@ -78,8 +78,8 @@ static bool is_plain_host(struct kl_slice host) {
 struct kl_slice kl_net__base_url(struct kl_net__request *r) {
     const struct kl_net *n = r->loop->net;
     struct kl_slice host = r->head.host;
-    if (n->o.public_origin) {
-        struct kl_slice origin = kl_slice_str(n->o.public_origin);
+    if (n->options.public_origin) {
+        struct kl_slice origin = kl_slice_str(n->options.public_origin);
         return kl_slice(origin.ptr, origin.len - (origin.len > 0 && origin.ptr[origin.len - 1] == '/'));
     }
     if (!is_plain_host(host)) {

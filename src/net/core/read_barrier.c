@@ -4,7 +4,7 @@
  * ws_messages.c. */
 #include "net/core/internal.h"
 
-static struct kl_cluster *cluster_of(const struct kl_net__loop *l) { return kl_engine_cluster(l->net->o.engine); }
+static struct kl_cluster *cluster_of(const struct kl_net__loop *l) { return kl_engine_cluster(l->net->options.engine); }
 
 bool kl_net__loop_is_caught_up(const struct kl_net__loop *l) {
     struct kl_cluster *c = cluster_of(l);
@@ -24,7 +24,8 @@ static void on_barrier_done(struct kl_task *t) {
     if (r->caught_up) {
         r->on_caught_up(r);
     } else {
-        kl_net__respond_failure(r, kl_engine_read_barrier_error(r->loop->net->o.engine, r->forwarded, &err), &err);
+        kl_net__respond_failure(
+            r, kl_engine_read_barrier_error(r->loop->net->options.engine, r->forwarded, &err), &err);
     }
 }
 

@@ -160,7 +160,7 @@ static void find_forwarded(struct kl_net__request *r) {
     }
     for (size_t i = r->head.n_headers; i-- > 0;) {
         if (kl_slice_eq(r->head.headers[i].name, KL_S("x-forwarded-for")) &&
-            !kl_forwarded_for(r->head.headers[i].value, n->proxies, n->o.n_trusted_proxies, &r->ip)) {
+            !kl_forwarded_for(r->head.headers[i].value, n->proxies, n->options.n_trusted_proxies, &r->ip)) {
             return;
         }
     }
@@ -174,7 +174,7 @@ static void find_client(struct kl_net__request *r) {
     r->ip = c->ip;
     r->local = c->loopback && !h->forwarded_for.len && !h->real_ip.len && !h->forwarded.len;
     r->https = c->transport.tls != NULL;
-    if (r->loop->net->o.n_trusted_proxies && kl_net__trusted_proxy(r->loop->net, &c->ip)) {
+    if (r->loop->net->options.n_trusted_proxies && kl_net__trusted_proxy(r->loop->net, &c->ip)) {
         find_forwarded(r);
         if (h->forwarded_proto.ptr) {
             r->https = kl_slice_ieq_str(h->forwarded_proto, "https");
@@ -211,10 +211,10 @@ static struct kl_net__request *acquire_request(struct kl_net__loop *l) {
     r = kl_xcalloc(1, sizeof *r);
     r->loop = l;
     r->parser = kl_http_parser_new();
-    kl_buf_init(&r->short_body, KL_MIN(l->net->o.max_body_bytes, KL_NET__SHORT_BODY));
-    kl_arena_init(&r->arena, KL_MAX((size_t)ARENA_MIN, 4 * l->net->o.max_body_bytes));
-    kl_buf_init(&r->out, l->net->o.max_result_bytes);
-    kl_buf_init(&r->whole, l->net->o.max_body_bytes);
+    kl_buf_init(&r->short_body, KL_MIN(l->net->options.max_body_bytes, KL_NET__SHORT_BODY));
+    kl_arena_init(&r->arena, KL_MAX((size_t)ARENA_MIN, 4 * l->net->options.max_body_bytes));
+    kl_buf_init(&r->out, l->net->options.max_result_bytes);
+    kl_buf_init(&r->whole, l->net->options.max_body_bytes);
     r->arena.charge = r->out.charge = r->whole.charge = &r->charge;
     return r;
 }
@@ -333,7 +333,7 @@ void kl_net__request_free_idle(struct kl_net__loop *l) {
 
 void kl_net__charge(struct kl_net__request *r) {
     if (!r->charge.budget) {
-        kl_charge_begin(&r->charge, r->loop->net->o.budget, r->session.user);
+        kl_charge_begin(&r->charge, r->loop->net->options.budget, r->session.user);
     }
 }
 

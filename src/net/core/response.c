@@ -38,17 +38,17 @@ void kl_net__add_retry(struct kl_net__request *r) {
 }
 
 bool kl_net__origin_allowed(const struct kl_net *n, struct kl_slice origin) {
-    const struct kl_net_cors *cors = &n->o.cors;
+    const struct kl_net_cors *cors = &n->options.cors;
     if (cors->any_origin || cors->n_origins == 0) {
         return true;
     }
     return kl_origin_listed(origin, cors->origins, cors->n_origins) ||
-           (n->o.public_origin && kl_origin_listed(origin, &n->o.public_origin, 1));
+           (n->options.public_origin && kl_origin_listed(origin, &n->options.public_origin, 1));
 }
 
 /* Adds the CORS response headers if the request has an allowed Origin. */
 static void add_cors(struct kl_net__request *r) {
-    const struct kl_net_cors *cors = &r->loop->net->o.cors;
+    const struct kl_net_cors *cors = &r->loop->net->options.cors;
     if (!r->headers.origin.len) {
         return;
     }
@@ -73,7 +73,7 @@ static void add_cors(struct kl_net__request *r) {
 }
 
 void kl_net__preflight(struct kl_net__request *r) {
-    const struct kl_net_cors *cors = &r->loop->net->o.cors;
+    const struct kl_net_cors *cors = &r->loop->net->options.cors;
     if (r->headers.origin.len && kl_net__origin_allowed(r->loop->net, r->headers.origin)) {
         struct kl_slice requested = kl_net__header(r, "access-control-request-headers");
         bool any = cors->headers && strcmp(cors->headers, "*") == 0;
@@ -245,17 +245,17 @@ void kl_net__log_request(struct kl_net__request *r, int status, const char *code
         sql = x->failed_sql.len > 0 ? x->failed_sql : x->parts[0].sql;
     }
     kl_engine_request_ended(
-        r->loop->net->o.engine, &(struct kl_request_end){.id = kl_slice_str(r->id),
-                                    .user = r->session.actor.len > 0 ? r->session.actor : r->auth.user,
-                                    .address = kl_slice_str(r->ip_text),
-                                    .path = r->path,
-                                    .sql = sql,
-                                    .code = kl_slice_str(code),
-                                    .error = kl_slice_str(message),
-                                    .status = status,
-                                    .took_ns = end_ns - r->start_ns,
-                                    .reported_ns = reported_ns(r, end_ns),
-                                    .ended_ns = end_ns});
+        r->loop->net->options.engine, &(struct kl_request_end){.id = kl_slice_str(r->id),
+                                          .user = r->session.actor.len > 0 ? r->session.actor : r->auth.user,
+                                          .address = kl_slice_str(r->ip_text),
+                                          .path = r->path,
+                                          .sql = sql,
+                                          .code = kl_slice_str(code),
+                                          .error = kl_slice_str(message),
+                                          .status = status,
+                                          .took_ns = end_ns - r->start_ns,
+                                          .reported_ns = reported_ns(r, end_ns),
+                                          .ended_ns = end_ns});
 }
 
 void kl_net__respond_error(struct kl_net__request *r, int status, const char *code, const char *message) {
@@ -343,8 +343,8 @@ void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const str
 
 void kl_net__respond_body_too_large(struct kl_net__request *r, size_t max_bytes) {
     /* Report the server's general limit if the body exceeds that too, because no other endpoint would accept it. */
-    if (r->head.content_length > r->loop->net->o.max_body_bytes) {
-        max_bytes = r->loop->net->o.max_body_bytes;
+    if (r->head.content_length > r->loop->net->options.max_body_bytes) {
+        max_bytes = r->loop->net->options.max_body_bytes;
     }
     kl_msg_put_error_response(&r->out, &(struct kl_msg_error_response){.error = KL_S("BODY_TOO_LARGE"),
                                            .message = KL_S("request body is too large"),

@@ -165,7 +165,7 @@ static int admit_handshake(SSL *ssl, void *arg) {
         !kl_ip_from_sockaddr((struct sockaddr *)&address, &ip)) {
         return 0;
     }
-    return !n->o.connection_protection || kl_ip_is_loopback(&ip) || kl_net__trusted_proxy(n, &ip) ||
+    return !n->options.connection_protection || kl_ip_is_loopback(&ip) || kl_net__trusted_proxy(n, &ip) ||
            kl_limiter_take(n->tls->handshakes, kl_ip_limit_key(&ip), kl_clock_mono_ns());
 }
 
@@ -173,7 +173,7 @@ static int admit_handshake(SSL *ssl, void *arg) {
  * current context is kept. */
 static enum kl_rc refresh_server(struct kl_net *n, struct kl_err *err) {
     struct kl_net__tls *t = n->tls;
-    uint64_t stamp = stamp_of(n->o.tls_cert) * 31 + stamp_of(n->o.tls_key);
+    uint64_t stamp = stamp_of(n->options.tls_cert) * 31 + stamp_of(n->options.tls_key);
     t->next_check_ms = kl_clock_mono_ms() + CHECK_INTERVAL_MS;
     if (t->server != NULL && stamp == t->stamp) {
         return KL_OK;
@@ -181,7 +181,7 @@ static enum kl_rc refresh_server(struct kl_net *n, struct kl_err *err) {
     t->stamp = stamp;
 
     SSL_CTX *ctx = context_new(n, TLS_server_method());
-    if (n->o.tls_cert[0] != '\0' && load_certificate(ctx, &n->o, err) != KL_OK) {
+    if (n->options.tls_cert[0] != '\0' && load_certificate(ctx, &n->options, err) != KL_OK) {
         ERR_clear_error();
         SSL_CTX_free(ctx);
         return KL_E_INVALID_INPUT;
@@ -225,7 +225,7 @@ struct kl_slice kl_net__tls_binding(const SSL *tls, uint8_t buffer[64]) {
 /* ---- startup and shutdown ---- */
 
 enum kl_rc kl_net__tls_init(struct kl_net *n, struct kl_err *err) {
-    const struct kl_net_options *o = &n->o;
+    const struct kl_net_options *o = &n->options;
     bool has_cert = o->tls_cert[0] != '\0', has_key = o->tls_key[0] != '\0';
     bool is_clustered = kl_engine_cluster(o->engine) != NULL;
     if (has_cert != has_key || (!has_cert && (o->require_tls || (o->postgres.enabled && o->postgres.require_tls)))) {

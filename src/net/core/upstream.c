@@ -261,7 +261,7 @@ static void open_connection(struct kl_net__call *c) {
     *u = (struct kl_net__upstream){
         .loop = l, .call = c, .url = c->url, .connecting = true, .timer.task.run = on_connect_timeout};
     kl_net__list_init(&u->link);
-    kl_http_init(&u->http, l->net->o.max_result_bytes);
+    kl_http_init(&u->http, l->net->options.max_result_bytes);
     l->connecting++;
     c->upstream = u;
     if (kl_fault("net.lookup") || uv_getaddrinfo(l->uv, &u->lookup, on_looked_up, u->url.host, port, &hints) != 0) {

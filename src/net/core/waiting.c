@@ -81,7 +81,7 @@ static void disconnect_client(struct kl_net__request *r) {
 /* Disconnects the clients that have made no progress on a large response within the write timeout. Also disconnects a
  * client if the server is low on memory and its user holds the most idle memory. */
 static void disconnect_stalled(struct kl_net__loop *l, int64_t now) {
-    int64_t timeout_ns = l->net->o.write_timeout_s * 1000000000LL;
+    int64_t timeout_ns = l->net->options.write_timeout_s * 1000000000LL;
     for (struct kl_net__link *at = l->sending.next, *next; at != &l->sending; at = next) {
         struct kl_net__request *r = KL_CONTAINER_OF(at, struct kl_net__request, sending);
         next = at->next;

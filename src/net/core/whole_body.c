@@ -25,7 +25,7 @@ void kl_net__in_pool(
     r->work_done = work_done;
     r->turn = (struct kl_fair_task){.task.run = on_turn};
     kl_net__request_hold(r);
-    kl_engine_pool_post_for(r->loop->net->o.engine, &r->turn, r->session.user);
+    kl_engine_pool_post_for(r->loop->net->options.engine, &r->turn, r->session.user);
 }
 
 /* ---- compressed bodies ---- */

@@ -21,7 +21,7 @@ struct entry {
 };
 
 struct kl_limiter {
-    struct kl_limiter_options o;
+    struct kl_limiter_options options;
     uint64_t seed;
     size_t sets; /* number of four-entry sets in the hash table; a power of two */
     struct entry *entries;
@@ -30,7 +30,7 @@ struct kl_limiter {
 
 struct kl_limiter *kl_limiter_new(const struct kl_limiter_options *o) {
     struct kl_limiter *l = kl_xcalloc(1, sizeof *l);
-    l->o = *o;
+    l->options = *o;
     kl_random_bytes(&l->seed, sizeof l->seed);
     for (int i = 0; i < STRIPES; i++) {
         pthread_mutex_init(&l->locks[i], NULL);
@@ -72,7 +72,7 @@ static struct entry *find(struct entry *set, uint64_t key, int64_t now_ns) {
 
 static bool take(const struct kl_limiter *l, struct entry *e, int64_t now_ns) {
     int64_t gained = KL_MIN(KL_MAX(now_ns - e->last_ns, (int64_t)0), SECOND_NS);
-    int64_t cost = SECOND_NS / l->o.per_sec;
+    int64_t cost = SECOND_NS / l->options.per_sec;
     e->tokens_ns = KL_MIN(e->tokens_ns + gained, SECOND_NS);
     e->last_ns = now_ns;
     if (e->tokens_ns < cost) {
@@ -83,7 +83,7 @@ static bool take(const struct kl_limiter *l, struct entry *e, int64_t now_ns) {
 }
 
 bool kl_limiter_take(struct kl_limiter *l, struct kl_slice key, int64_t now_ns) {
-    if (!l->o.per_sec) {
+    if (!l->options.per_sec) {
         return true;
     }
     uint64_t hash = XXH3_64bits_withSeed(key.ptr, key.len, l->seed);

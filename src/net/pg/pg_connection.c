@@ -29,7 +29,7 @@ static void destroy(struct kl_net__pg *c) {
     struct kl_net *n = c->loop->net;
     close_transport(c);
     if (c->registered) {
-        kl_engine_disconnect(n->o.engine, kl_pg_activity(c->session));
+        kl_engine_disconnect(n->options.engine, kl_pg_activity(c->session));
     }
     kl_net__uncount_address(c->same_address);
     kl_net__list_del(&c->link);
@@ -123,7 +123,7 @@ static void on_gone(struct kl_net__transport *w) {
 /* Accepts an SSLRequest. The socket has space for the response, because at most one byte has been sent before. */
 static bool start_tls(void *ctx) {
     struct kl_net__pg *c = ctx;
-    if (c->closed || c->transport.tls != NULL || c->loop->net->o.tls_cert[0] == '\0' ||
+    if (c->closed || c->transport.tls != NULL || c->loop->net->options.tls_cert[0] == '\0' ||
         kl_net__transport_send(&c->transport, &(struct iovec){"S", 1}, 1) != 1) {
         return false;
     }
@@ -131,7 +131,9 @@ static bool start_tls(void *ctx) {
     return true;
 }
 
-static struct kl_catalog *catalog_of(const struct kl_net__pg *c) { return kl_engine_catalog(c->loop->net->o.engine); }
+static struct kl_catalog *catalog_of(const struct kl_net__pg *c) {
+    return kl_engine_catalog(c->loop->net->options.engine);
+}
 
 static uint64_t catalog_version(void *ctx) { return kl_catalog_version(catalog_of(ctx)); }
 
@@ -147,7 +149,8 @@ static void wake(void *ctx) { advance(ctx); }
 /* ---- timeouts ---- */
 
 static bool has_stopped_reading(const struct kl_net__pg *c, int64_t now_ms) {
-    int64_t limit_ms = kl_pg_is_closed(c->session) ? FINAL_OUTPUT_MS : (int64_t)c->loop->net->o.write_timeout_s * 1000;
+    int64_t limit_ms =
+        kl_pg_is_closed(c->session) ? FINAL_OUTPUT_MS : (int64_t)c->loop->net->options.write_timeout_s * 1000;
     return c->stuck_ms > 0 && limit_ms > 0 && now_ms - c->stuck_ms > limit_ms;
 }
 
@@ -158,7 +161,7 @@ static bool check_connection(struct kl_net__pg *c, int64_t now_ms, int64_t now_u
         close_transport(c);
     } else if (l->phase != KL_NET_SERVING && now_ms - l->stopping_ns / 1000000 > STOP_GRACE_MS) {
         kl_pg_end(c->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);
-    } else if (!c->registered && now_ms - c->opened_ms > (int64_t)l->net->o.postgres.auth_timeout_s * 1000) {
+    } else if (!c->registered && now_ms - c->opened_ms > (int64_t)l->net->options.postgres.auth_timeout_s * 1000) {
         kl_pg_end(c->session, "57014", "canceling authentication due to timeout");
     } else {
         return l->phase != KL_NET_SERVING || !kl_net__pg_check_locks(c) || kl_pg_is_interrupted(c->session) ||
@@ -207,7 +210,7 @@ static struct kl_pg *new_session(struct kl_net__pg *c) {
         .subscribe = kl_net__pg_subscribe,
         .unsubscribe = kl_net__pg_unsubscribe,
         .next_message = kl_net__pg_next_message};
-    const struct kl_net_options *o = &c->loop->net->o;
+    const struct kl_net_options *o = &c->loop->net->options;
     return kl_pg_new(&(struct kl_pg_options){.ops = &ops,
         .ctx = c,
         .budget = o->budget,
@@ -242,7 +245,7 @@ void kl_net__pg_open(struct kl_net__conn *from, struct kl_slice input) {
         l->pg_tick.task.run = tick;
         kl_loop_post_later(l->loop, &l->pg_tick, TICK_MS);
     }
-    if (n->o.connection_protection && !c->local &&
+    if (n->options.connection_protection && !c->local &&
         !kl_limiter_take(n->requests, kl_ip_limit_key(&c->ip), kl_clock_mono_ns())) {
         kl_pg_end(c->session, "53300", "too many new connections from this address; try again");
     }

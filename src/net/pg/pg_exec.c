@@ -14,7 +14,7 @@
 /* Passes the statement's result to the session. The connection may be freed during the call. */
 static void finish(struct kl_net__pg *c) {
     struct kl_net__loop *l = c->loop;
-    struct kl_exec *x = &c->request->x;
+    struct kl_exec *x = &c->request->request;
     kl_count(&l->counts.pg_statements, x->describe == NULL);
     kl_count(&l->counts.pg_errors, x->rc != KL_OK);
     x->done = c->done;
@@ -25,13 +25,13 @@ static void finish(struct kl_net__pg *c) {
 
 static void fail(struct kl_net__pg *c, enum kl_rc rc) {
     c->request->sqlstate[0] = '\0';
-    c->request->x.rc = rc;
+    c->request->request.rc = rc;
     finish(c);
 }
 
 /* Copies the statement's transaction id into the connection, so that the id remains valid for a retry. */
 static void save_transaction_id(struct kl_net__pg *c) {
-    struct kl_exec *x = &c->request->x;
+    struct kl_exec *x = &c->request->request;
     size_t n = KL_MIN(x->transaction_id.len, sizeof c->transaction - 1);
     memmove(c->transaction, n > 0 ? x->transaction_id.ptr : "", n);
     c->transaction[n] = '\0';
@@ -41,9 +41,9 @@ static void save_transaction_id(struct kl_net__pg *c) {
 static void try_again(struct kl_net__pg *c, int64_t delay_ms) {
     struct kl_pg_request *r = c->request;
     r->description = c->description;
-    r->x.session.ns = c->ns;
+    r->request.session.ns = c->ns;
     r->sqlstate[0] = '\0';
-    kl_arena_reset(r->x.arena);
+    kl_arena_reset(r->request.arena);
     kl_loop_post_later(c->loop->loop, &c->later, delay_ms);
 }
 
@@ -55,14 +55,14 @@ static void wait_for_lock(struct kl_net__pg *c) {
     c->locked_ms = c->locked_ms != 0 ? c->locked_ms : now_ms;
     int64_t waited_ms = now_ms - c->locked_ms;
     save_transaction_id(c);
-    if (r->x.block.started_us == 0) { /* lets the leader measure the statement's total waiting time */
-        r->x.block.started_us = kl_clock_wall_us();
+    if (r->request.block.started_us == 0) { /* lets the leader measure the statement's total waiting time */
+        r->request.block.started_us = kl_clock_wall_us();
     }
-    if (r->x.lock_timeout_ms > 0 && waited_ms >= r->x.lock_timeout_ms) {
-        fail(c, kl_fail_state(
-                    &r->x.err, KL_E_TIMEOUT, KL_STATE_LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
-    } else if (r->x.timeout_ms > 0 && waited_ms >= r->x.timeout_ms) {
-        fail(c, kl_deadline_fail(KL_E_TIMEOUT, &r->x.err));
+    if (r->request.lock_timeout_ms > 0 && waited_ms >= r->request.lock_timeout_ms) {
+        fail(c, kl_fail_state(&r->request.err, KL_E_TIMEOUT, KL_STATE_LOCK_NOT_AVAILABLE,
+                    "canceling statement due to lock timeout"));
+    } else if (r->request.timeout_ms > 0 && waited_ms >= r->request.timeout_ms) {
+        fail(c, kl_deadline_fail(KL_E_TIMEOUT, &r->request.err));
     } else {
         try_again(c, KL_MIN(1 + waited_ms / 4, LOCK_WAIT_MS));
     }
@@ -71,10 +71,10 @@ static void wait_for_lock(struct kl_net__pg *c) {
 /* Retries the statement until a leader is found or the timeout expires. A node that is not the leader clears the
  * transaction id, so it is restored here; otherwise the retry would begin a new transaction. */
 static void wait_for_leader(struct kl_net__pg *c) {
-    struct kl_exec *x = &c->request->x;
+    struct kl_exec *x = &c->request->request;
     int64_t now_ms = kl_clock_mono_ms();
     bool is_first = c->leader_deadline_ms == 0;
-    c->leader_deadline_ms = is_first ? now_ms + c->loop->net->o.leader_timeout_ms : c->leader_deadline_ms;
+    c->leader_deadline_ms = is_first ? now_ms + c->loop->net->options.leader_timeout_ms : c->leader_deadline_ms;
     x->transaction_id = kl_slice_str(c->transaction);
     if (now_ms <= c->leader_deadline_ms) {
         try_again(c, is_first ? 0 : LEADER_WAIT_MS);
@@ -114,9 +114,10 @@ static enum kl_rc check_caller(struct kl_exec *x) {
 static bool is_within_rate(struct kl_net__pg *c) {
     const struct kl_net *n = c->loop->net;
     const struct kl_pg_request *r = c->request;
-    return n->o.max_queries_per_sec == 0 || r->rolls_back || r->commits || c->locked_ms != 0 ||
+    return n->options.max_queries_per_sec == 0 || r->rolls_back || r->commits || c->locked_ms != 0 ||
            c->leader_deadline_ms != 0 ||
-           kl_limiter_take(r->x.describe != NULL ? n->prepares : n->queries, r->x.session.user, kl_clock_mono_ns());
+           kl_limiter_take(
+               r->request.describe != NULL ? n->prepares : n->queries, r->request.session.user, kl_clock_mono_ns());
 }
 
 static void wait_for_rate(struct kl_net__pg *c) {
@@ -133,7 +134,7 @@ static bool is_for_leader(const struct kl_net__pg *c) {
     struct kl_slice verb = kl_slice_head(r->part.sql, 6);
     bool writes =
         kl_slice_ieq_str(verb, "insert") || kl_slice_ieq_str(verb, "update") || kl_slice_ieq_str(verb, "delete");
-    return c->leader_deadline_ms != 0 || c->transaction[0] != '\0' || (writes && r->x.describe == NULL);
+    return c->leader_deadline_ms != 0 || c->transaction[0] != '\0' || (writes && r->request.describe == NULL);
 }
 
 /* Makes one attempt to run the current statement. Checks the login, the advisory locks and the rate limit, then submits
@@ -150,15 +151,15 @@ static void start(struct kl_task *t) {
          * its session busy */
         kl_pg_end_if_evicted(c->session);
     }
-    uint16_t leader = n->relay != NULL && r->x.feed == NULL && is_for_leader(c) ? kl_net__pg_relay_target(n) : 0;
-    if (!r->rolls_back && (!kl_net__pg_check_login(c) || !kl_net__pg_check_locks(c) || r->x.cancelled)) {
-        fail(c, kl_deadline_fail(KL_E_CANCELLED, &r->x.err));
+    uint16_t leader = n->relay != NULL && r->request.feed == NULL && is_for_leader(c) ? kl_net__pg_relay_target(n) : 0;
+    if (!r->rolls_back && (!kl_net__pg_check_login(c) || !kl_net__pg_check_locks(c) || r->request.cancelled)) {
+        fail(c, kl_deadline_fail(KL_E_CANCELLED, &r->request.err));
     } else if (!is_within_rate(c)) {
         wait_for_rate(c);
     } else if (leader != 0) {
         kl_net__pg_relay_send(c, leader);
     } else {
-        kl_engine_exec(c->loop->engine, &r->x);
+        kl_engine_exec(c->loop->engine, &r->request);
     }
 }
 
@@ -166,14 +167,14 @@ void kl_net__pg_exec(void *ctx, struct kl_pg_request *r) {
     struct kl_net__pg *c = ctx;
     c->request = r;
     c->description = r->description;
-    c->ns = r->x.session.ns;
-    c->done = r->x.done;
-    c->done_ctx = r->x.ctx;
+    c->ns = r->request.session.ns;
+    c->done = r->request.done;
+    c->done_ctx = r->request.ctx;
     c->leader_deadline_ms = c->locked_ms = 0;
     c->later.task.run = start;
-    r->x.done = on_done;
-    r->x.check_caller = check_caller;
-    r->x.ctx = c;
+    r->request.done = on_done;
+    r->request.check_caller = check_caller;
+    r->request.ctx = c;
     save_transaction_id(c);
     kl_net__loop_hold(c->loop);
     start(&c->later.task);
@@ -186,7 +187,7 @@ void kl_net__pg_cancel(void *ctx, int32_t id, uint32_t key) {
     const struct kl_net *n = c->loop->net;
     if (!kl_net__admit_auth(c->loop, &c->ip, false)) {
         kl_count(&c->loop->counts.pg_refused_cancels, 1);
-    } else if (!kl_engine_cancel(n->o.engine, id, key)) {
+    } else if (!kl_engine_cancel(n->options.engine, id, key)) {
         kl_net__pg_relay_cancel(n, id, key);
     }
 }

@@ -23,7 +23,7 @@ struct listener {
     struct listener *next;
     /* The connection, or NULL once the listener has ended; an ended listener is freed when no request is in
      * progress. */
-    struct kl_net__pg *c;
+    struct kl_net__pg *connection;
     struct kl_net__loop *loop;
     char *channel, *topic, *user; /* `channel` is the topic name as the client wrote it */
     struct kl_session session;
@@ -45,7 +45,7 @@ struct kl_net__pg_feeds {
 /* ---- topics ---- */
 
 static void free_if_unused(struct listener *l) {
-    if (l->c == NULL && l->n_in_progress == 0) {
+    if (l->connection == NULL && l->n_in_progress == 0) {
         free(l->channel);
         free(l->topic);
         free(l->user);
@@ -62,7 +62,7 @@ static void end_listeners(struct kl_net__pg_feeds *f, struct kl_slice channel) {
         }
         *at = l->next;
         f->n_partitions -= l->n;
-        l->c = NULL;
+        l->connection = NULL;
         l->cancelled = true;
         for (size_t i = 0; i < l->n; i++) {
             kl_engine_topic_cancelled(&l->partitions[i].request);
@@ -83,7 +83,8 @@ static enum kl_rc put_payload(void *ctx, const struct kl_message *m, struct kl_e
 
 static void request_messages(struct partition *p) {
     struct listener *l = p->listener;
-    if (!p->in_progress && (!p->has_begun || kl_live_client_has_space(l->c->feeds->clients[KL_PG_NOTIFICATIONS]))) {
+    if (!p->in_progress &&
+        (!p->has_begun || kl_live_client_has_space(l->connection->feeds->clients[KL_PG_NOTIFICATIONS]))) {
         p->in_progress = true;
         p->request.wait_ms = p->has_begun ? KL_CONSUME_WAIT_MS : 0;
         l->n_in_progress++;
@@ -108,15 +109,15 @@ static void on_messages(struct kl_topic_request *x) {
     struct listener *l = p->listener;
     struct kl_net__loop *loop = l->loop;
     p->in_progress = false;
-    if (l->c != NULL && x->rc == KL_OK) {
+    if (l->connection != NULL && x->rc == KL_OK) {
         if (!p->has_begun && ++l->n_begun == l->n) {
-            queue_message(l->c, kl_slice_str(l->channel), "subscription_ack", KL_S(""));
+            queue_message(l->connection, kl_slice_str(l->channel), "subscription_ack", KL_S(""));
         }
         if (p->payloads.len > 0) {
-            queue_message(l->c, kl_slice_str(l->channel), "topic_messages", kl_buf_view(&p->payloads));
+            queue_message(l->connection, kl_slice_str(l->channel), "topic_messages", kl_buf_view(&p->payloads));
         }
         p->has_begun = true;
-    } else if (l->c != NULL && !kl_rc_retryable(x->rc)) {
+    } else if (l->connection != NULL && !kl_rc_retryable(x->rc)) {
         kl_log_if_internal("postgres", "LISTEN", x->rc, &x->err);
         const char *code = "INTERNAL_ERROR";
         if (x->rc == KL_E_PERMISSION_DENIED) {
@@ -124,12 +125,12 @@ static void on_messages(struct kl_topic_request *x) {
         } else if (x->rc == KL_E_NOT_FOUND) {
             code = "NOT_FOUND";
         }
-        kl_live_client_error(
-            l->c->feeds->clients[KL_PG_NOTIFICATIONS], kl_slice_str(l->channel), code, kl_slice_str(x->err.msg));
-        end_listeners(l->c->feeds, kl_slice_str(l->channel));
+        kl_live_client_error(l->connection->feeds->clients[KL_PG_NOTIFICATIONS], kl_slice_str(l->channel), code,
+            kl_slice_str(x->err.msg));
+        end_listeners(l->connection->feeds, kl_slice_str(l->channel));
     }
     kl_buf_deinit(&p->payloads);
-    if (l->c != NULL && x->rc == KL_OK) {
+    if (l->connection != NULL && x->rc == KL_OK) {
         request_messages(p);
     }
     l->n_in_progress--;
@@ -153,7 +154,7 @@ static struct kl_topic *find_topic(const struct kl_net__pg *c, struct kl_slice n
     if (dot == NULL || kl_auth_may((enum kl_role)c->login->grant.role, KL_MAY_CONSUME, &ignored) != KL_OK) {
         return NULL;
     }
-    struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->loop->net->o.engine));
+    struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->loop->net->options.engine));
     struct kl_slice ns = kl_slice(name.ptr, (size_t)(dot - name.ptr));
     struct kl_topic *topic = kl_cat_topic(cat, kl_cat_resolve_namespace(cat, ns), kl_slice_from(name, ns.len + 1));
     if (topic != NULL) {
@@ -168,7 +169,7 @@ static void add_listener(struct kl_net__pg *c, struct kl_slice channel, const st
     size_t n = topic->options.partitions;
     struct listener *l = kl_xcalloc(1, sizeof *l + n * sizeof l->partitions[0]);
     l->next = c->feeds->listeners;
-    l->c = c;
+    l->connection = c;
     l->loop = c->loop;
     l->channel = kl_xprintf("%.*s", KL_FMT(channel));
     l->topic = kl_xprintf("%s.%s", topic->ns, topic->name);
@@ -231,7 +232,7 @@ static void add_channel(struct kl_net__pg *c, struct kl_slice channel) {
         .actor = kl_net__login_user(c->login), .actor_role = (enum kl_role)c->login->grant.role};
     if (c->feeds->notifications == NULL) {
         c->feeds->notifications =
-            kl_engine_listen(c->loop->net->o.engine, &account, c->loop->loop, on_notifications, c);
+            kl_engine_listen(c->loop->net->options.engine, &account, c->loop->loop, on_notifications, c);
     }
     kl_map_put(&c->feeds->channels, channel, c);
 }
@@ -262,8 +263,8 @@ static struct kl_live_client *client_of(struct kl_net__pg *c, enum kl_pg_feed fe
         const struct kl_session identity = {.user = kl_net__login_user(c->login),
             .role = (enum kl_role)grant->role,
             .acts_for_all = grant->acts_for_all};
-        c->feeds->clients[feed] = kl_live_client_new(
-            c->loop->net->o.live, c->loop->loop, &identity, &(struct kl_live_client_ops){.ctx = c, .ready = on_ready});
+        c->feeds->clients[feed] = kl_live_client_new(c->loop->net->options.live, c->loop->loop, &identity,
+            &(struct kl_live_client_ops){.ctx = c, .ready = on_ready});
         kl_live_client_set_session(c->feeds->clients[feed], grant->session, kl_net__login_claims(c->login));
     }
     return c->feeds->clients[feed];

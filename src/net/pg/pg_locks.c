@@ -19,7 +19,7 @@ struct kl_net__advisory {
 };
 
 struct kl_net__pg_locks {
-    struct kl_net__pg *c;
+    struct kl_net__pg *connection;
     /* the session's held and wanted locks; owned by the pool thread while it sends them */
     struct kl_advisory_claim claim;
     struct kl_buf held;
@@ -39,7 +39,7 @@ struct kl_net__pg_locks {
 /* ---- at the lock table ---- */
 
 static enum kl_advisory_result decide(const struct kl_net *n, const struct kl_advisory_claim *claim) {
-    struct kl_cluster *cluster = kl_engine_cluster(n->o.engine);
+    struct kl_cluster *cluster = kl_engine_cluster(n->options.engine);
     int64_t since_ms = cluster != NULL ? kl_cluster_leader_since_ms(cluster) : 0;
     return cluster != NULL && since_ms == 0
                ? KL_ADVISORY_NOT_APPLIED
@@ -66,14 +66,14 @@ static void on_result(struct kl_task *t) { handle_result(KL_CONTAINER_OF(t, stru
  * loop. Runs in the advisory pool. */
 static void send_to_leader(struct kl_task *t) {
     struct kl_net__pg_locks *k = KL_CONTAINER_OF(t, struct kl_net__pg_locks, turn.task);
-    struct kl_net__loop *l = k->c->loop;
+    struct kl_net__loop *l = k->connection->loop;
     struct kl_buf text = {0}, response = {0};
     struct kl_err ignored;
     kl_advisory_claim_encode(&k->claim, &text);
     const struct kl_deadline until = {.deadline_ns = (k->sent_ms + CLAIM_TIMEOUT_MS) * 1000000};
     const struct kl_peer_request q = {k->leader, "advisory/claim", kl_buf_view(&text), &until};
-    if (kl_peer_call(kl_engine_cluster(l->net->o.engine), &q, &response, &ignored) == KL_OK && response.len == 1 &&
-        (uint8_t)response.data[0] <= KL_ADVISORY_RECOVERING) {
+    if (kl_peer_call(kl_engine_cluster(l->net->options.engine), &q, &response, &ignored) == KL_OK &&
+        response.len == 1 && (uint8_t)response.data[0] <= KL_ADVISORY_RECOVERING) {
         k->result = (enum kl_advisory_result)response.data[0];
     }
     kl_buf_deinit(&text);
@@ -88,7 +88,7 @@ static uint16_t other_leader(const struct kl_net *n) {
     if (n->advisory->pool == NULL) {
         return 0;
     }
-    kl_cluster_state(kl_engine_cluster(n->o.engine), &s);
+    kl_cluster_state(kl_engine_cluster(n->options.engine), &s);
     const struct kl_cluster_member *leader = kl_cluster_leader(&s);
     return leader != NULL && leader != &s.members[0] && kl_cluster_is_responsive(leader) ? leader->node : 0;
 }
@@ -96,7 +96,7 @@ static uint16_t other_leader(const struct kl_net *n) {
 /* Sends the lock table a claim, which lists the locks that the session holds and the one that it wants. Without a
  * pending request, renews the lease by repeating the last claim. */
 static void send_claim(struct kl_net__pg_locks *k) {
-    const struct kl_net *n = k->c->loop->net;
+    const struct kl_net *n = k->connection->loop->net;
     const struct kl_pg_lock_request *r = k->request;
     if (r != NULL) {
         kl_buf_clear(&k->held);
@@ -121,7 +121,7 @@ static void claim_again(struct kl_task *t) { send_claim(KL_CONTAINER_OF(t, struc
 static void start_claims(struct kl_net__pg_locks *k) {
     if (!k->is_busy) {
         k->is_busy = true;
-        kl_net__loop_hold(k->c->loop);
+        kl_net__loop_hold(k->connection->loop);
         send_claim(k);
     }
 }
@@ -129,12 +129,12 @@ static void start_claims(struct kl_net__pg_locks *k) {
 /* Ends a series of requests to the lock table, and notifies the session if it is waiting. The connection may be freed
  * during the call. */
 static void end_claims(struct kl_net__pg_locks *k) {
-    struct kl_net__loop *l = k->c->loop;
+    struct kl_net__loop *l = k->connection->loop;
     bool is_awaited = k->request != NULL;
     k->is_busy = false;
     k->request = NULL;
     if (is_awaited) {
-        kl_pg_lock_done(k->c->session);
+        kl_pg_lock_done(k->connection->session);
     }
     kl_net__loop_release(l);
 }
@@ -142,19 +142,19 @@ static void end_claims(struct kl_net__pg_locks *k) {
 /* Returns true and sets the request's outcome if the wait must end because of a cancellation or a timeout. */
 static bool must_stop_waiting(struct kl_net__pg_locks *k, int64_t now_ms) {
     struct kl_pg_lock_request *r = k->request;
-    const struct kl_net__loop *l = k->c->loop;
+    const struct kl_net__loop *l = k->connection->loop;
     int64_t waited_ms = now_ms - k->began_ms;
     if (l->phase != KL_NET_SERVING) {
-        kl_pg_end(k->c->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);
+        kl_pg_end(k->connection->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);
     }
-    if (kl_pg_end_if_evicted(k->c->session) || *r->cancelled || !kl_net__pg_check_locks(k->c)) {
+    if (kl_pg_end_if_evicted(k->connection->session) || *r->cancelled || !kl_net__pg_check_locks(k->connection)) {
         r->outcome = KL_PG_LOCK_CANCELLED;
     } else if (r->lock_timeout_ms > 0 && waited_ms >= r->lock_timeout_ms && r->action == KL_ADVISORY_WAIT) {
         r->outcome = KL_PG_LOCK_TIMEOUT;
     } else if (r->statement_timeout_ms > 0 && waited_ms >= r->statement_timeout_ms) {
         r->outcome = KL_PG_LOCK_STATEMENT_TIMEOUT;
     } else if (k->result == KL_ADVISORY_NOT_APPLIED &&
-               now_ms - KL_MAX(k->began_ms, k->leased_ms) > l->net->o.leader_timeout_ms) {
+               now_ms - KL_MAX(k->began_ms, k->leased_ms) > l->net->options.leader_timeout_ms) {
         r->outcome = KL_PG_LOCK_NO_LEADER;
     } else {
         return false;
@@ -184,7 +184,7 @@ static void handle_result(struct kl_net__pg_locks *k) {
         r->action = KL_ADVISORY_NOTHING; /* removes the session from the lock's wait queue */
         send_claim(k);
     } else {
-        kl_loop_post_later(k->c->loop->loop, &k->later, KL_MIN(1 + (now_ms - k->began_ms) / 4, WAIT_MS));
+        kl_loop_post_later(k->connection->loop->loop, &k->later, KL_MIN(1 + (now_ms - k->began_ms) / 4, WAIT_MS));
     }
 }
 
@@ -197,8 +197,9 @@ void kl_net__pg_lock(void *ctx, struct kl_pg_lock_request *r) {
     if (c->locks == NULL) {
         bool is_admin = kl_role_is_admin((enum kl_role)c->login->grant.role);
         c->locks = kl_xmalloc(sizeof *c->locks);
-        *c->locks = (struct kl_net__pg_locks){
-            .c = c, .claim.scope = is_admin ? KL_S("") : kl_net__login_user(c->login), .later.task.run = claim_again};
+        *c->locks = (struct kl_net__pg_locks){.connection = c,
+            .claim.scope = is_admin ? KL_S("") : kl_net__login_user(c->login),
+            .later.task.run = claim_again};
         kl_random_bytes(&c->locks->claim.holder, sizeof c->locks->claim.holder);
     }
     c->locks->request = r;
@@ -235,12 +236,12 @@ void kl_net__pg_locks_free(struct kl_net__pg *c) {
 }
 
 void kl_net__advisory_start(struct kl_net *n) {
-    struct kl_cluster *cluster = kl_engine_cluster(n->o.engine);
+    struct kl_cluster *cluster = kl_engine_cluster(n->options.engine);
     n->advisory = kl_xcalloc(1, sizeof *n->advisory);
     n->advisory->table = kl_advisory_new();
     if (cluster != NULL) {
         n->advisory->pool = kl_pool_new(&(struct kl_pool_options){
-            .name = "advisory", .threads = THREADS, .share = THREADS / 2, .capacity = n->o.max_connections});
+            .name = "advisory", .threads = THREADS, .share = THREADS / 2, .capacity = n->options.max_connections});
         kl_peer_serve(cluster, &(struct kl_peer_source){.kind = "advisory", .handle = serve_claim, .ctx = n});
     }
 }

@@ -14,7 +14,7 @@
 #define ARENA_BYTES ((size_t)1 << 20)
 
 struct kl_net__pg_login {
-    struct kl_net__pg *c;
+    struct kl_net__pg *connection;
     struct kl_arena arena;
     struct kl_pg_login credentials;
     struct kl_user account; /* account whose SCRAM verifier was offered; its id is empty if there is none */
@@ -50,7 +50,7 @@ static void challenge(struct kl_net__pg *c, const struct kl_scram *verifier) {
  * fails, for example because of the user's connection limit. */
 static void admit(struct kl_net__pg *c) {
     struct kl_net__loop *l = c->loop;
-    const struct kl_net_options *o = &l->net->o;
+    const struct kl_net_options *o = &l->net->options;
     struct kl_activity *a = kl_pg_activity(c->session);
     struct kl_err err;
     a->user = kl_net__login_user(c->login);
@@ -76,7 +76,7 @@ static void reject_password(struct kl_net__pg_login *in) {
     struct kl_err err;
     kl_fail(&err, KL_E_INVALID_CREDENTIALS, "password authentication failed for user \"%.*s\"",
         KL_FMT(kl_utf8_cut(in->credentials.user, KL_USER_ID_MAX)));
-    reject(in->c, KL_E_INVALID_CREDENTIALS, &err);
+    reject(in->connection, KL_E_INVALID_CREDENTIALS, &err);
 }
 
 /* ---- choosing the authentication method ---- */
@@ -84,8 +84,8 @@ static void reject_password(struct kl_net__pg_login *in) {
 /* Looks up the account, and requests either a cleartext password or a SCRAM exchange from the client. */
 static void choose_challenge(struct kl_task *t) {
     struct kl_net__pg_login *in = KL_CONTAINER_OF(t, struct kl_net__pg_login, task);
-    struct kl_net__pg *c = in->c;
-    const struct kl_net_options *o = &c->loop->net->o;
+    struct kl_net__pg *c = in->connection;
+    const struct kl_net_options *o = &c->loop->net->options;
     struct kl_scram verifier;
     struct kl_user u;
     struct kl_err err;
@@ -112,11 +112,11 @@ static void choose_challenge(struct kl_task *t) {
 
 void kl_net__pg_find_account(void *ctx, struct kl_slice user) {
     struct kl_net__pg *c = ctx;
-    const struct kl_net_options *o = &c->loop->net->o;
+    const struct kl_net_options *o = &c->loop->net->options;
     struct kl_net__pg_login *in = c->logging_in = kl_xcalloc(1, sizeof *in);
     struct kl_err err;
     kl_arena_init(&in->arena, ARENA_BYTES);
-    in->c = c;
+    in->connection = c;
     in->credentials.user = user;
     in->task.run = choose_challenge;
     kl_net__loop_hold(c->loop);
@@ -137,7 +137,7 @@ void kl_net__pg_find_account(void *ctx, struct kl_slice user) {
  * checked, and is then compared with the current account. */
 static void on_checked(struct kl_auth_op *op) {
     struct kl_net__pg_login *in = op->ctx;
-    struct kl_net__pg *c = in->c;
+    struct kl_net__pg *c = in->connection;
     const struct kl_user *u = op->proof != NULL ? &in->account : &op->record;
     struct kl_net__identity identity = {.user = u->id,
         .grant = {.epoch = u->token_epoch, .role = (uint8_t)u->role, .acts_for_all = kl_user_acts_for_all(u)},
@@ -159,7 +159,7 @@ static void on_checked(struct kl_auth_op *op) {
 /* Submits the login to the engine. `proof` names the method that has already verified the password, or is NULL if the
  * engine must check it. */
 static void submit_login(struct kl_net__pg_login *in, const char *proof) {
-    struct kl_net__pg *c = in->c;
+    struct kl_net__pg *c = in->connection;
     in->op = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
         .user = in->credentials.user,
         .password = in->credentials.password,
@@ -176,11 +176,11 @@ static void submit_login(struct kl_net__pg_login *in, const char *proof) {
 }
 
 static void log_in_with_scram(struct kl_net__pg_login *in) {
-    struct kl_net__pg *c = in->c;
+    struct kl_net__pg *c = in->connection;
     struct kl_err err;
     bool is_correct = in->credentials.proof_is_valid && in->account.id.len > 0;
     enum kl_rc rc = kl_engine_record_login_attempt(
-        c->loop->net->o.engine, kl_ip_limit_key(&c->ip), in->credentials.user, is_correct, &err);
+        c->loop->net->options.engine, kl_ip_limit_key(&c->ip), in->credentials.user, is_correct, &err);
     if (rc != KL_OK) {
         reject(c, rc, &err);
     } else if (!is_correct) {
@@ -199,17 +199,18 @@ static void on_resolved(struct kl_net__oidc_task *task) {
     if (task->job.rc == KL_OK) {
         log_in_with_token(in);
     } else {
-        reject(in->c, task->job.rc, &task->job.err);
+        reject(in->connection, task->job.rc, &task->job.err);
     }
 }
 
 /* Logs in with a token that was sent as the password. The user name must be "token" or the token's user. An identity
  * provider's token is retried once, after its keys are fetched and its account is created. */
 static void log_in_with_token(struct kl_net__pg_login *in) {
-    struct kl_net__pg *c = in->c;
+    struct kl_net__pg *c = in->connection;
     struct kl_err err;
     enum kl_rc rc = kl_net__login_new(c->loop, in->credentials.password, c->local, &c->login, &err);
-    if (rc != KL_OK && !in->resolved && kl_oidc_is_provider_token(c->loop->net->o.oidc, in->credentials.password)) {
+    if (rc != KL_OK && !in->resolved &&
+        kl_oidc_is_provider_token(c->loop->net->options.oidc, in->credentials.password)) {
         in->resolved = true;
         kl_net__oidc_resolve(c->loop, in->credentials.password, on_resolved, in);
     } else if (rc == KL_OK && (kl_slice_eq_str(in->credentials.user, TOKEN_USER) ||

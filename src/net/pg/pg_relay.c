@@ -29,7 +29,7 @@ struct kl_net__pg_relay {
     struct kl_map running; /* at the leader, maps a connection id to its running struct kl_exec */
 };
 
-static struct kl_cluster *cluster_of(const struct kl_net *n) { return kl_engine_cluster(n->o.engine); }
+static struct kl_cluster *cluster_of(const struct kl_net *n) { return kl_engine_cluster(n->options.engine); }
 
 static enum kl_rc call_peer(
     const struct kl_net *n, struct kl_peer_request q, int64_t ms, struct kl_buf *response, struct kl_err *err) {
@@ -42,7 +42,7 @@ static enum kl_rc call_peer(
 struct remote_statement {
     struct kl_task task;
     struct kl_net__loop *loop;
-    struct kl_exec *x;
+    struct kl_exec *request;
     sem_t ended;
 };
 
@@ -60,10 +60,10 @@ static void start_remote_statement(struct kl_task *t) {
     struct remote_statement *v = KL_CONTAINER_OF(t, struct remote_statement, task);
     kl_net__loop_hold(v->loop);
     if (v->loop->phase == KL_NET_SERVING) {
-        kl_engine_exec(v->loop->engine, v->x);
+        kl_engine_exec(v->loop->engine, v->request);
     } else {
-        v->x->rc = kl_fail(&v->x->err, KL_E_NOT_LEADER, "this server is not the leader of the cluster");
-        end_remote_statement(v->x);
+        v->request->rc = kl_fail(&v->request->err, KL_E_NOT_LEADER, "this server is not the leader of the cluster");
+        end_remote_statement(v->request);
     }
 }
 
@@ -71,10 +71,10 @@ static void start_remote_statement(struct kl_task *t) {
  * `running` meanwhile, so that it can be canceled. */
 static void run_on_loop(struct kl_net *n, struct kl_pg_relayed *p) {
     struct kl_net__pg_relay *state = n->relay;
-    struct kl_exec *x = &p->request.x;
+    struct kl_exec *x = &p->request.request;
     struct kl_slice id = kl_slice(&p->connection.id, sizeof p->connection.id);
     struct remote_statement v = {
-        .task.run = start_remote_statement, .loop = &n->loops[(uint32_t)p->connection.id % n->n_loops], .x = x};
+        .task.run = start_remote_statement, .loop = &n->loops[(uint32_t)p->connection.id % n->n_loops], .request = x};
     x->done = end_remote_statement;
     x->ctx = &v;
     sem_init(&v.ended, 0, 0);
@@ -99,15 +99,15 @@ static enum kl_rc serve_run(struct kl_net *n, struct kl_reader *r, struct kl_buf
     struct kl_slice session = kl_read_bytes(r, 16);
     struct kl_grant grant = {.epoch = kl_read_le32(r)};
     struct kl_pg_relayed *p = r->failed ? NULL
-                                        : kl_pg_relayed_decode(kl_slice(r->ptr, (size_t)(r->end - r->ptr)), n->o.budget,
-                                              KL_MIN(n->o.max_result_bytes, RESULT_BYTES));
+                                        : kl_pg_relayed_decode(kl_slice(r->ptr, (size_t)(r->end - r->ptr)),
+                                              n->options.budget, KL_MIN(n->options.max_result_bytes, RESULT_BYTES));
     if (p == NULL) {
         return kl_fail(err, KL_E_INVALID_INPUT, "invalid message from another node");
     }
-    struct kl_exec *x = &p->request.x;
+    struct kl_exec *x = &p->request.request;
     memcpy(grant.session, session.ptr, sizeof grant.session);
     grant.role = (uint8_t)x->session.role;
-    if (checks && kl_grant_check(n->o.tokens, n->o.store, x->session.user, &grant) != KL_GRANT_VALID) {
+    if (checks && kl_grant_check(n->options.tokens, n->options.store, x->session.user, &grant) != KL_GRANT_VALID) {
         x->rc = kl_fail(&x->err, KL_E_MISSING_AUTHORIZATION, "the login of this connection is no longer valid");
     } else {
         run_on_loop(n, p);
@@ -128,7 +128,7 @@ static enum kl_rc serve_request(
     }
     int32_t id = (int32_t)kl_read_le32(&r);
     if (strcmp(rest, "cancel") == 0) {
-        kl_engine_cancel(n->o.engine, id, kl_read_le32(&r));
+        kl_engine_cancel(n->options.engine, id, kl_read_le32(&r));
         return KL_OK;
     }
     pthread_mutex_lock(&n->relay->lock);
@@ -185,8 +185,8 @@ void kl_net__pg_relay_cancel(const struct kl_net *n, int32_t id, uint32_t key) {
 }
 
 void kl_net__pg_relay_stop(struct kl_net__pg *c) {
-    if (c->relayed_to != 0 && c->request->x.cancelled) {
-        post_note(c->loop->net, c->relayed_to, "postgres/stop", c->request->x.session.connection->id, 0);
+    if (c->relayed_to != 0 && c->request->request.cancelled) {
+        post_note(c->loop->net, c->relayed_to, "postgres/stop", c->request->request.session.connection->id, 0);
     }
 }
 
@@ -195,7 +195,7 @@ void kl_net__pg_relay_stop(struct kl_net__pg *c) {
 /* Sets the statement's error when the leader has not responded. A transaction writes nothing before its COMMIT, so the
  * outcome of its other statements is known. */
 static void fail_without_response(struct kl_pg_request *r, const struct kl_err *problem) {
-    struct kl_exec *x = &r->x;
+    struct kl_exec *x = &r->request;
     bool in_transaction = x->transaction_id.len > 0 || (x->block.begun && !x->block.implicit);
     r->sqlstate[0] = '\0';
     if (x->describe != NULL) {
@@ -211,9 +211,10 @@ static void fail_without_response(struct kl_pg_request *r, const struct kl_err *
 static void on_forwarded(struct kl_task *t) {
     struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_net__pg, relaying.task);
     kl_count(
-        c->request->x.rc == KL_E_FORWARD_FAILED ? &c->loop->counts.forward_failures : &c->loop->counts.forwarded, 1);
+        c->request->request.rc == KL_E_FORWARD_FAILED ? &c->loop->counts.forward_failures : &c->loop->counts.forwarded,
+        1);
     c->relayed_to = 0;
-    c->request->x.done(&c->request->x);
+    c->request->request.done(&c->request->request);
 }
 
 /* Sends the statement to the leader and waits for the result. Runs in the forwarding pool, which owns the request in
@@ -229,9 +230,10 @@ static void forward_statement(struct kl_task *t) {
     kl_pg_request_encode(r, &payload);
     const struct kl_peer_request q = {.node = c->relayed_to, .name = "postgres/run", .body = kl_buf_view(&payload)};
     if (payload.failed) {
-        r->x.rc = kl_fail(&r->x.err, KL_E_TOO_LARGE, "the statement is too large to be forwarded to the leader");
-    } else if (call_peer(c->loop->net, q, r->x.timeout_ms > 0 ? r->x.timeout_ms + MARGIN_MS : UNLIMITED_MS, &response,
-                   &problem) != KL_OK) {
+        r->request.rc =
+            kl_fail(&r->request.err, KL_E_TOO_LARGE, "the statement is too large to be forwarded to the leader");
+    } else if (call_peer(c->loop->net, q, r->request.timeout_ms > 0 ? r->request.timeout_ms + MARGIN_MS : UNLIMITED_MS,
+                   &response, &problem) != KL_OK) {
         fail_without_response(r, &problem);
     } else if (!kl_pg_response_decode(r, kl_buf_view(&response))) {
         kl_fail(&problem, KL_E_TOO_LARGE, "the response is invalid or too large for this server's memory");
@@ -254,7 +256,7 @@ uint16_t kl_net__pg_relay_target(const struct kl_net *n) {
 }
 
 void kl_net__pg_relay_send(struct kl_net__pg *c, uint16_t leader) {
-    struct kl_exec *x = &c->request->x;
+    struct kl_exec *x = &c->request->request;
     c->relayed_to = leader;
     c->relaying = (struct kl_fair_task){.task.run = forward_statement, .owner = kl_slice_hash(x->session.user)};
     enum kl_rc rc = kl_pool_post_fair(c->loop->net->relay->statements, &c->relaying);
@@ -273,7 +275,7 @@ void kl_net__pg_relay_start(struct kl_net *n) {
     }
     struct kl_net__pg_relay *state = n->relay = kl_xcalloc(1, sizeof *state);
     state->statements = kl_pool_new(&(struct kl_pool_options){
-        .name = "pg-relay", .threads = THREADS, .share = THREADS * 3 / 4, .capacity = n->o.max_connections});
+        .name = "pg-relay", .threads = THREADS, .share = THREADS * 3 / 4, .capacity = n->options.max_connections});
     state->notes = kl_pool_new(&(struct kl_pool_options){.name = "pg-cancel", .threads = 2, .capacity = 1024});
     pthread_mutex_init(&state->lock, NULL);
     kl_peer_serve(cluster_of(n), &(struct kl_peer_source){.kind = "postgres", .handle = serve_request, .ctx = n});

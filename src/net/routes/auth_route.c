@@ -56,7 +56,7 @@ static void set_cookie(struct kl_net__request *r, const char *name, struct kl_sl
     kl_buf_slice(&b, value);
     kl_buf_puts(&b, "; HttpOnly; SameSite=Strict; Path=/; Expires=");
     kl_http_date(&b, expires_us);
-    if (r->loop->net->o.cookie_secure && r->https) {
+    if (r->loop->net->options.cookie_secure && r->https) {
         kl_buf_puts(&b, "; Secure");
     }
     kl_net__add_header(r, "set-cookie", kl_buf_view(&b));
@@ -233,7 +233,7 @@ void kl_net__auth_code(struct kl_net__request *r) {
 
 static bool is_refresh_token(struct kl_net__request *r, struct kl_slice token) {
     struct kl_token_claims claims;
-    return kl_tokens_verify(r->loop->net->o.tokens, token, &r->arena, &claims, NULL) == KL_OK &&
+    return kl_tokens_verify(r->loop->net->options.tokens, token, &r->arena, &claims, NULL) == KL_OK &&
            claims.kind == KL_TOKEN_REFRESH;
 }
 
@@ -265,7 +265,7 @@ void kl_net__auth_logout(struct kl_net__request *r) {
         token = cookie(r, "kalamdb_auth");
     }
     struct kl_slice refresh = cookie(r, "kalamdb_refresh");
-    struct kl_oidc *oidc = r->loop->net->o.oidc;
+    struct kl_oidc *oidc = r->loop->net->options.oidc;
     struct kl_oidc_identity *identity =
         kl_oidc_is_provider_token(oidc, token) ? KL_ARENA_NEW(&r->arena, struct kl_oidc_identity) : NULL;
     enum kl_rc rc = identity ? kl_oidc_verify(oidc, token, &r->arena, identity, NULL) : KL_E_TOKEN_EXPIRED;
@@ -291,7 +291,7 @@ void kl_net__auth_me(struct kl_net__request *r) {
     enum kl_rc rc = token.len ? kl_net__check_token(r->loop, token, r->local, &r->arena, &identity, &err)
                               : kl_fail(&err, KL_E_MISSING_AUTHORIZATION, "Authentication required");
     if (rc == KL_OK) {
-        rc = kl_user_get(r->loop->net->o.store, identity.user, &r->arena, &user, &err);
+        rc = kl_user_get(r->loop->net->options.store, identity.user, &r->arena, &user, &err);
     }
     if ((rc != KL_OK || identity.has_new_email) && kl_net__oidc_resolve_request(r, token, kl_net__auth_me)) {
         return;
@@ -315,7 +315,7 @@ void kl_net__auth_me(struct kl_net__request *r) {
  * its host. */
 static bool is_same_origin(const struct kl_net__request *r) {
     struct kl_slice origin = r->headers.origin, host = r->head.host;
-    const char *const known = r->loop->net->o.public_origin;
+    const char *const known = r->loop->net->options.public_origin;
     const char *sep = origin.len ? memmem(origin.ptr, origin.len, "://", 3) : NULL;
     struct kl_ip ip;
     if (!origin.len || (known && kl_origin_listed(origin, &known, 1))) {
@@ -335,7 +335,7 @@ void kl_net__auth_setup(struct kl_net__request *r) {
     if (!kl_net__admit_login(r)) {
         return;
     }
-    if (!r->local && !r->loop->net->o.allow_remote_setup) {
+    if (!r->local && !r->loop->net->options.allow_remote_setup) {
         kl_net__respond_error(r, 403, "forbidden", "setup is only allowed from the server's machine");
         return;
     }
@@ -433,11 +433,11 @@ void kl_net__auth_password(struct kl_net__request *r) {
 }
 
 void kl_net__auth_status(struct kl_net__request *r) {
-    bool needed = kl_engine_needs_setup(r->loop->net->o.engine);
+    bool needed = kl_engine_needs_setup(r->loop->net->options.engine);
     struct kl_msg_provider providers[KL_OIDC_PROVIDERS_MAX];
     const struct kl_oidc_provider *p;
     size_t n = 0;
-    for (size_t i = 0; (p = kl_oidc_provider_at(r->loop->net->o.oidc, i)); i++) {
+    for (size_t i = 0; (p = kl_oidc_provider_at(r->loop->net->options.oidc, i)); i++) {
         if (p->client_id[0]) {
             providers[n++] = (struct kl_msg_provider){.name = kl_slice_str(p->name)};
         }

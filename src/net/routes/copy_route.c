@@ -8,7 +8,7 @@
 
 struct copying {
     struct kl_feed feed;
-    struct kl_net__request *r;
+    struct kl_net__request *request;
     struct kl_net__login *login; /* NULL if the request has no bearer token, which is allowed only for local clients */
     struct kl_slice whole;       /* the body if it is already in memory; passed to the engine in one piece */
     uint64_t length;             /* length of a streamed body, used to compute the progress; 0 if unknown */
@@ -24,7 +24,7 @@ static enum kl_rc check_login(struct copying *c, struct kl_err *err) {
     if (kl_clock_wall_us() / 1000000 >= c->login->expires_s) {
         return kl_fail(err, KL_E_TOKEN_EXPIRED, "the token expired while rows were being received");
     }
-    if (kl_net__login_check(c->r->loop, c->login) != KL_GRANT_VALID) {
+    if (kl_net__login_check(c->request->loop, c->login) != KL_GRANT_VALID) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token was revoked while rows were being received");
     }
     return KL_OK;
@@ -50,14 +50,14 @@ static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
 static void read_text(struct kl_feed *f, struct kl_buf *out) {
     struct copying *c = of_feed(f);
     struct kl_err err = {0};
-    if (!c->r->conn) {
+    if (!c->request->conn) {
         f->take(f, false, kl_fail(&err, KL_E_CANCELLED, "the client has disconnected"), &err);
-    } else if (c->is_streamed && c->r->loop->phase != KL_NET_SERVING) {
+    } else if (c->is_streamed && c->request->loop->phase != KL_NET_SERVING) {
         /* abort a streamed COPY at shutdown; a client that sent an Idempotency-Key can resume it after the restart */
         f->take(f, false, kl_fail(&err, KL_E_SHUTTING_DOWN, "the server is shutting down"), &err);
     } else if (c->is_streamed) {
         kl_buf_clear(out);
-        kl_net__body_next(c->r, out, on_piece);
+        kl_net__body_next(c->request, out, on_piece);
     } else {
         kl_buf_clear(out);
         kl_buf_slice(out, c->whole);
@@ -66,7 +66,7 @@ static void read_text(struct kl_feed *f, struct kl_buf *out) {
     }
 }
 
-static void stop_text(struct kl_feed *f) { kl_net__body_stop(of_feed(f)->r); }
+static void stop_text(struct kl_feed *f) { kl_net__body_stop(of_feed(f)->request); }
 
 static void on_copied(struct kl_exec *x) {
     struct copying *c = of_feed(x->feed);
@@ -85,7 +85,7 @@ static struct kl_slice text_param(struct kl_net__request *r, const char *name) {
 
 /* Parses the query parameters, and prepares the statement, the body and the login. */
 static enum kl_rc prepare(struct copying *c, struct kl_err *err) {
-    struct kl_net__request *r = c->r;
+    struct kl_net__request *r = c->request;
     struct kl_msg_sql_request request = {.sql = text_param(r, "sql")};
     struct kl_slice before = kl_query_get(r->query, "rows_before"), percent = kl_query_get(r->query, "percent"),
                     token = kl_auth_scheme(r->headers.authorization, "Bearer");
@@ -110,7 +110,7 @@ static enum kl_rc prepare(struct copying *c, struct kl_err *err) {
     }
     atomic_init(&c->feed.percent, initial_percent);
     if (!c->is_streamed) {
-        KL_TRY(kl_net__body(r, r->loop->net->o.max_body_bytes, &c->whole, err));
+        KL_TRY(kl_net__body(r, r->loop->net->options.max_body_bytes, &c->whole, err));
     }
     KL_TRY(kl_net__sql_prepare(r, &request, err));
     return token.ptr ? kl_net__login_new(r->loop, token, r->local, &c->login, err) : KL_OK;
@@ -126,7 +126,7 @@ static void run(struct kl_net__request *r) {
     }
     enum kl_rc rc = c ? KL_OK : kl_fail(&x->err, KL_E_NOMEM, "out of memory");
     if (c) {
-        *c = (struct copying){.feed = {.read = read_text, .stop = stop_text}, .r = r};
+        *c = (struct copying){.feed = {.read = read_text, .stop = stop_text}, .request = r};
         rc = prepare(c, &x->err);
     }
     if (rc != KL_OK) {

@@ -30,7 +30,7 @@ static struct export *export_of(struct kl_net__download *d) { return KL_CONTAINE
 /* Opens the export and sets d->size. Runs in the query pool. */
 static enum kl_rc open_file(struct kl_net__download *d, struct kl_err *err) {
     struct export *x = export_of(d);
-    return kl_engine_export_open(d->r->loop->net->o.engine, x->user, x->id, &x->reader, &d->size, err);
+    return kl_engine_export_open(d->request->loop->net->options.engine, x->user, x->id, &x->reader, &d->size, err);
 }
 
 static enum kl_rc read_file(
@@ -51,20 +51,20 @@ static const char *describe_file(struct kl_net__download *d) {
     char text[64];
     int n =
         snprintf(text, sizeof text, "attachment; filename=\"export-%.*s.zip\"", (int)stamp, id.ptr + id.len - stamp);
-    kl_net__add_header(d->r, "content-disposition", kl_slice(text, (size_t)n));
-    kl_net__add_header(d->r, "cache-control", KL_S("private"));
+    kl_net__add_header(d->request, "content-disposition", kl_slice(text, (size_t)n));
+    kl_net__add_header(d->request, "cache-control", KL_S("private"));
     return "application/zip";
 }
 
 static void fail_file(struct kl_net__download *d, enum kl_rc rc, const struct kl_err *err) {
     if (rc == KL_E_NOT_FOUND) {
-        not_found(d->r);
+        not_found(d->request);
     } else if (rc == KL_E_CORRUPT) {
         struct kl_err named = *err;
         kl_err_prefix(&named, "%.*s", KL_FMT(export_of(d)->id));
-        kl_net__respond_failure(d->r, rc, &named);
+        kl_net__respond_failure(d->request, rc, &named);
     } else {
-        fail(d->r, rc, "could not read the export");
+        fail(d->request, rc, "could not read the export");
     }
 }
 

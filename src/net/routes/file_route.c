@@ -36,8 +36,8 @@ static bool matches_etag(const struct file *f) {
 
 static enum kl_rc open_file(struct kl_net__download *d, struct kl_err *err) {
     struct file *f = file_of(d);
-    struct kl_engine *e = d->r->loop->net->o.engine;
-    KL_TRY(kl_engine_file_open(e, &f->address, &d->r->arena, &f->open, err));
+    struct kl_engine *e = d->request->loop->net->options.engine;
+    KL_TRY(kl_engine_file_open(e, &f->address, &d->request->arena, &f->open, err));
     format_etag(f);
     if (matches_etag(f)) {
         kl_engine_file_close(e, &f->open);
@@ -52,19 +52,19 @@ static enum kl_rc open_file(struct kl_net__download *d, struct kl_err *err) {
 
 static enum kl_rc read_file(
     struct kl_net__download *d, uint64_t offset, size_t length, struct kl_buf *out, struct kl_err *err) {
-    const struct kl_deadline until = {.cancelled = &d->r->exec.cancelled};
+    const struct kl_deadline until = {.cancelled = &d->request->exec.cancelled};
     return kl_engine_file_read(&file_of(d)->open, offset, length, out, &until, err);
 }
 
 static void close_file(struct kl_net__download *d) {
-    kl_engine_file_close(d->r->loop->net->o.engine, &file_of(d)->open);
+    kl_engine_file_close(d->request->loop->net->options.engine, &file_of(d)->open);
 }
 
 /* ---- headers ---- */
 
 static void add_tag(struct file *f) {
-    kl_net__add_header(f->download.r, "etag", kl_slice_str(f->tag));
-    kl_net__add_header(f->download.r, "cache-control", KL_S("private, no-cache"));
+    kl_net__add_header(f->download.request, "etag", kl_slice_str(f->tag));
+    kl_net__add_header(f->download.request, "cache-control", KL_S("private, no-cache"));
 }
 
 /* Adds the disposition, security and caching headers of the file, and returns its content type. */
@@ -72,20 +72,20 @@ static const char *describe_file(struct kl_net__download *d) {
     struct file *f = file_of(d);
     struct kl_buf text = {0};
     bool show;
-    struct kl_slice type = kl_arena_dup(&d->r->arena, kl_file_served_type(f->open.about.mime, &show));
+    struct kl_slice type = kl_arena_dup(&d->request->arena, kl_file_served_type(f->open.about.mime, &show));
     /* The original name goes in filename*, which browsers prefer (RFC 6266), and the plain ASCII stored name goes in
      * filename. */
     kl_buf_puts(&text, show ? "inline; filename=\"" : "attachment; filename=\"");
     kl_file_put_stored_name(&f->open.about, &text);
     kl_buf_puts(&text, "\"; filename*=UTF-8''");
     kl_percent_encode(&text, f->open.about.name, "");
-    kl_net__add_header(d->r, "content-disposition", kl_buf_view(&text));
+    kl_net__add_header(d->request, "content-disposition", kl_buf_view(&text));
     kl_buf_deinit(&text);
-    kl_net__add_header(d->r, "x-content-type-options", KL_S("nosniff"));
-    kl_net__add_header(d->r, "cross-origin-resource-policy", KL_S("cross-origin"));
+    kl_net__add_header(d->request, "x-content-type-options", KL_S("nosniff"));
+    kl_net__add_header(d->request, "cross-origin-resource-policy", KL_S("cross-origin"));
     if (!show) {
         kl_net__add_header(
-            d->r, "content-security-policy", KL_S("default-src 'none'; style-src 'unsafe-inline'; sandbox"));
+            d->request, "content-security-policy", KL_S("default-src 'none'; style-src 'unsafe-inline'; sandbox"));
     }
     add_tag(f);
     return type.ptr ? type.ptr : "application/octet-stream";
@@ -103,13 +103,13 @@ static void not_found(struct kl_net__request *r, const char *message, const char
 static void fail_file(struct kl_net__download *d, enum kl_rc rc, const struct kl_err *err) {
     if (rc == KL_E_UNCHANGED) {
         add_tag(file_of(d));
-        kl_net__respond(d->r, 304, NULL);
+        kl_net__respond(d->request, 304, NULL);
     } else if (rc == KL_E_NOT_FOUND) {
-        not_found(d->r, err->msg, NULL);
+        not_found(d->request, err->msg, NULL);
     } else if (rc == KL_E_FILE_NOT_FOUND) {
-        not_found(d->r, err->msg, "FILE_NOT_FOUND");
+        not_found(d->request, err->msg, "FILE_NOT_FOUND");
     } else {
-        kl_net__respond_failure(d->r, rc, err);
+        kl_net__respond_failure(d->request, rc, err);
     }
 }
 

@@ -9,7 +9,7 @@
 
 /* Returns the cluster state. A single server is reported as an up-to-date leader. */
 static struct kl_cluster_state state_of(const struct kl_net__request *r) {
-    struct kl_cluster *c = kl_engine_cluster(r->loop->net->o.engine);
+    struct kl_cluster *c = kl_engine_cluster(r->loop->net->options.engine);
     struct kl_cluster_state s = {.role = KL_ROLE_LEADER, .leader = 1};
     if (c) {
         kl_cluster_state(c, &s);
@@ -19,7 +19,7 @@ static struct kl_cluster_state state_of(const struct kl_net__request *r) {
 
 /* Returns true if the server is running and can accept writes, which in a cluster requires a leader. */
 static bool healthy(const struct kl_net__request *r) {
-    const struct kl_net_options *o = &r->loop->net->o;
+    const struct kl_net_options *o = &r->loop->net->options;
     return r->loop->phase == KL_NET_SERVING && kl_engine_is_ready(o->engine) && kl_store_is_writable(o->store) &&
            state_of(r).leader != 0;
 }
@@ -45,7 +45,7 @@ static const char *not_serving_reason(const struct kl_net__request *r) {
     if (r->loop->phase != KL_NET_SERVING) {
         return "stopping";
     }
-    return kl_engine_is_ready(r->loop->net->o.engine) ? NULL : "starting";
+    return kl_engine_is_ready(r->loop->net->options.engine) ? NULL : "starting";
 }
 
 /* A full disk does not make a server unready, because reads still work. The exception is a node that falls behind the
@@ -53,7 +53,7 @@ static const char *not_serving_reason(const struct kl_net__request *r) {
 void kl_net__health_ready(struct kl_net__request *r) {
     const struct kl_cluster_state s = state_of(r);
     const char *failure = not_serving_reason(r);
-    const struct kl_cluster *c = kl_engine_cluster(r->loop->net->o.engine);
+    const struct kl_cluster *c = kl_engine_cluster(r->loop->net->options.engine);
     bool is_full = c && kl_cluster_falls_behind(c);
     if (!failure && is_full) {
         failure = "disk_full";
@@ -81,8 +81,8 @@ void kl_net__health_leader(struct kl_net__request *r) {
 
 static struct kl_slice api_address(struct kl_net__request *r) {
     const struct kl_net *n = r->loop->net;
-    if (n->o.public_origin && *n->o.public_origin) {
-        return kl_slice_str(n->o.public_origin);
+    if (n->options.public_origin && *n->options.public_origin) {
+        return kl_slice_str(n->options.public_origin);
     }
     bool is_ipv6 = strchr(n->host, ':') != NULL;
     return kl_slice_str(kl_arena_printf(&r->arena, is_ipv6 ? "http://[%s]:%d" : "http://%s:%d", n->host, n->port));
@@ -125,7 +125,7 @@ static int64_t quorum_silence_ms(const struct kl_net__request *r, const struct k
 
 void kl_net__cluster_health(struct kl_net__request *r) {
     char host[256] = "", uptime[64];
-    const struct kl_net_options *o = &r->loop->net->o;
+    const struct kl_net_options *o = &r->loop->net->options;
     struct kl_engine_stats stats = {0};
     struct kl_cluster_state s = state_of(r);
     struct kl_msg_node nodes[KL_LEN(s.members)] = {{.node_id = 1, .role = "leader", .is_leader = true}};

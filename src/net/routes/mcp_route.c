@@ -10,7 +10,7 @@
 
 struct kl_net__mcp {
     struct kl_mcp_request request;
-    struct kl_net__request *r;
+    struct kl_net__request *http_request;
     enum kl_mcp_need need;
     /* The following fields are used only for event streams. */
     char *events; /* events that are being sent; allocated in the arena */
@@ -41,7 +41,7 @@ static void on_events_sent(struct kl_net__request *r) {
  * earlier events are still being sent, or memory runs out. */
 static bool send_events(struct kl_mcp_request *m, struct kl_slice events) {
     struct kl_net__mcp *d = mcp_of(m);
-    struct kl_net__request *r = d->r;
+    struct kl_net__request *r = d->http_request;
     if (!r->conn || d->is_sending || (!d->events && !(d->events = kl_arena_alloc(&r->arena, KL_MCP_EVENTS_MAX)))) {
         return false;
     }
@@ -84,7 +84,7 @@ static void respond(struct kl_net__request *r) {
 /* Completes an MCP request by sending its response or ending its event stream. */
 static void on_done(struct kl_mcp_request *m) {
     struct kl_net__mcp *d = mcp_of(m);
-    struct kl_net__request *r = d->r;
+    struct kl_net__request *r = d->http_request;
     r->on_cancel = NULL;
     if (!r->conn) {
         return_messages(r);
@@ -105,7 +105,7 @@ static void on_done(struct kl_mcp_request *m) {
 /* Checks that the agent's token is still valid. Also fails if this node is disconnected from its cluster, because it
  * would then miss both changes and DROP TOKEN. */
 static enum kl_rc check_caller(struct kl_mcp_request *m, struct kl_err *err) {
-    const struct kl_net_options *o = &mcp_of(m)->r->loop->net->o;
+    const struct kl_net_options *o = &mcp_of(m)->http_request->loop->net->options;
     struct kl_cluster *cluster = kl_engine_cluster(o->engine);
     if (cluster && kl_cluster_staleness_ms(cluster) > o->leader_timeout_ms) {
         return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "this server is disconnected from its cluster");
@@ -155,7 +155,7 @@ static void handle_request(struct kl_net__request *r) {
         respond_error(r, KL_E_NOMEM, "out of memory");
         return;
     }
-    r->mcp->r = r;
+    r->mcp->http_request = r;
     r->mcp->request = (struct kl_mcp_request){.body = body,
         .version_header = kl_net__header(r, "mcp-protocol-version"),
         .method_header = kl_net__header(r, "mcp-method"),
@@ -186,7 +186,7 @@ static bool is_loopback_origin(struct kl_slice origin) {
  * configuration allows them. The Host header is not trusted, because DNS rebinding lets a foreign page reach the server
  * under its own name. */
 static bool is_origin_allowed(const struct kl_net__request *r) {
-    const struct kl_net_options *o = &r->loop->net->o;
+    const struct kl_net_options *o = &r->loop->net->options;
     struct kl_slice origin = r->headers.origin;
     return !origin.ptr || is_loopback_origin(origin) || o->cors.any_origin ||
            kl_origin_listed(origin, o->cors.origins, o->cors.n_origins) ||

@@ -86,7 +86,7 @@ static void put_errors(struct kl_buf *b, const char *name, const struct scrape *
 }
 
 static void put_writer_queues(struct kl_buf *b, const char *name, const struct scrape *f) {
-    struct kl_engine *e = f->server->o.engine;
+    struct kl_engine *e = f->server->options.engine;
     for (unsigned i = 0; i < kl_engine_writers(e); i++) {
         char labels[32];
         snprintf(labels, sizeof labels, "{writer=\"%u\"}", i);
@@ -447,9 +447,9 @@ static void put_metric(struct kl_buf *b, const struct metric *m, const struct sc
 static void collect_metrics(struct kl_net *n, struct scrape *ret) {
     *ret = (struct scrape){.server = n,
         .uptime_s = (uint64_t)(kl_clock_mono_ns() - n->started_ns) / 1000000000,
-        .writable = kl_store_is_writable(n->o.store),
+        .writable = kl_store_is_writable(n->options.store),
         .max_files = kl_process_file_limit()};
-    struct kl_cluster *c = kl_engine_cluster(n->o.engine);
+    struct kl_cluster *c = kl_engine_cluster(n->options.engine);
     if (c) {
         ret->clustered = true;
         kl_cluster_state(c, &ret->cluster);
@@ -457,14 +457,14 @@ static void collect_metrics(struct kl_net *n, struct scrape *ret) {
         ret->leads = ret->cluster.role == KL_ROLE_LEADER;
     }
     kl_net_stats(n, &ret->net);
-    kl_live_stats(n->o.live, &ret->live);
-    kl_engine_stats(n->o.engine, &ret->engine);
-    kl_store_stats(n->o.store, &ret->store);
+    kl_live_stats(n->options.live, &ret->live);
+    kl_engine_stats(n->options.engine, &ret->engine);
+    kl_store_stats(n->options.store, &ret->store);
     kl_process_stats(&ret->process);
-    kl_budget_stats(n->o.budget, &ret->budget);
-    kl_engine_problems(n->o.engine, add_problem, ret);
-    (void)kl_connectors_report(kl_engine_connectors(n->o.engine), add_connector, ret, &(struct kl_err){0});
-    ret->topic_bytes = kl_engine_topic_lags(n->o.engine, add_lag, ret);
+    kl_budget_stats(n->options.budget, &ret->budget);
+    kl_engine_problems(n->options.engine, add_problem, ret);
+    (void)kl_connectors_report(kl_engine_connectors(n->options.engine), add_connector, ret, &(struct kl_err){0});
+    ret->topic_bytes = kl_engine_topic_lags(n->options.engine, add_lag, ret);
 }
 
 /* ---- the request ---- */
@@ -524,7 +524,7 @@ static void check_role(struct kl_net__request *r) {
 }
 
 void kl_net__metrics(struct kl_net__request *r) {
-    if (r->local || r->loop->net->o.metrics_public) {
+    if (r->local || r->loop->net->options.metrics_public) {
         kl_net__set_anonymous(r);
         start(r);
     } else {

@@ -15,7 +15,7 @@
 
 struct kl_oauth_keys kl_net__oauth_keys(const struct kl_net__request *r) {
     struct kl_oauth_keys k;
-    kl_tokens_derive(r->loop->net->o.tokens, "oauth", k.key[0], k.key[1]);
+    kl_tokens_derive(r->loop->net->options.tokens, "oauth", k.key[0], k.key[1]);
     return k;
 }
 
@@ -117,7 +117,7 @@ void kl_net__oauth_register(struct kl_net__request *r) {
 /* ---- token exchange: the code is marked as used, then CREATE TOKEN runs as its user ---- */
 
 struct exchange {
-    struct kl_net__request *r;
+    struct kl_net__request *request;
     struct kl_oauth_client client;
     struct kl_oauth_code code;
     struct kl_redeem redeem;
@@ -156,7 +156,7 @@ static void respond_grant_failure(struct kl_net__request *r, enum kl_rc rc, stru
  * failed. */
 static void respond_token(struct kl_exec *exec) {
     struct exchange *x = exec->ctx;
-    struct kl_net__request *r = x->r;
+    struct kl_net__request *r = x->request;
     if (!kl_net__request_release(r)) {
         return;
     }
@@ -176,7 +176,7 @@ static void respond_token(struct kl_exec *exec) {
 }
 
 static enum kl_rc find_user(const struct exchange *x, struct kl_user *u, struct kl_err *err) {
-    enum kl_rc rc = kl_user_get(x->r->loop->net->o.store, x->code.user, &x->r->arena, u, err);
+    enum kl_rc rc = kl_user_get(x->request->loop->net->options.store, x->code.user, &x->request->arena, u, err);
     bool is_same = rc == KL_OK && u->deleted_us == 0 && u->created_us == x->code.user_created_us &&
                    u->token_epoch == x->code.epoch;
     if (!is_same && (rc == KL_OK || rc == KL_E_NOT_FOUND)) {
@@ -193,7 +193,7 @@ static enum kl_rc check_account(struct kl_exec *exec) { return find_user(exec->c
  * code's id, which identifies that token and distinguishes two sign-ins of the same client. */
 static void run_statement(struct kl_redeem *redeem) {
     struct exchange *x = redeem->ctx;
-    struct kl_net__request *r = x->r;
+    struct kl_net__request *r = x->request;
     struct kl_buf sql = {0};
     char name[KL_AGENT_NAME_MAX + 1];
     if (!kl_net__request_release(r) || !kl_net__check_serving(r)) {
@@ -236,7 +236,7 @@ static bool has_digest(struct kl_slice text, const uint8_t wanted[KL_OAUTH_DIGES
 /* Validates a token request, and decodes its client and code into `x`. Returns the OAuth error code, or NULL if the
  * request is valid. */
 static const char *check_exchange(struct exchange *x, struct kl_slice form, struct kl_err *err) {
-    struct kl_net__request *r = x->r;
+    struct kl_net__request *r = x->request;
     const struct kl_oauth_keys keys = kl_net__oauth_keys(r);
     struct kl_slice client_id = kl_net__form_value(r, form, "client_id"),
                     uri = kl_net__form_value(r, form, "redirect_uri");
@@ -268,7 +268,7 @@ static const char *check_exchange(struct exchange *x, struct kl_slice form, stru
 }
 
 static enum kl_rc act_as_user(struct exchange *x, struct kl_err *err) {
-    struct kl_net__request *r = x->r;
+    struct kl_net__request *r = x->request;
     struct kl_user u;
     KL_TRY(find_user(x, &u, err));
     r->session = (struct kl_session){.user = x->code.user,
@@ -293,7 +293,7 @@ void kl_net__oauth_token(struct kl_net__request *r) {
         respond_oauth_error(r, 400, "invalid_request", err.msg);
         return;
     }
-    x->r = r;
+    x->request = r;
     const char *error_code = check_exchange(x, form, &err);
     if (error_code != NULL) {
         respond_oauth_error(r, 400, error_code, err.msg);

@@ -26,7 +26,7 @@ static const struct {
 
 /* A client's authorization request, and what the user has entered so far. */
 struct consent {
-    struct kl_net__request *r;
+    struct kl_net__request *request;
     struct kl_slice query, client_id, uri, state, challenge;
     struct kl_oauth_client client;
     struct kl_redirect redirect;
@@ -56,7 +56,7 @@ static enum kl_rc read_request(
     if (query.len > QUERY_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "the authorization request is longer than %d bytes", QUERY_MAX);
     }
-    *a = (struct consent){.r = r,
+    *a = (struct consent){.request = r,
         .query = query,
         .client_id = kl_net__form_value(r, query, "client_id"),
         .uri = kl_net__form_value(r, query, "redirect_uri"),
@@ -95,7 +95,7 @@ static struct kl_slice shown_if(bool shown) { return shown ? KL_S("yes") : KL_SL
 
 /* Renders the consent form. `problem` is an error to show above the buttons, or NULL. */
 static void respond_form(const struct consent *a, int status, const char *problem) {
-    struct kl_net__request *r = a->r;
+    struct kl_net__request *r = a->request;
     struct kl_net__page_part parts[10 + 2 * KL_LEN(choices)] = {{"client", kl_slice_str(a->client.name)},
         {"server", kl_net__base_url(r)}, {"request", a->query}, {"user", a->user}, {"problem", kl_slice_str(problem)},
         {"days", kl_slice_str(kl_arena_printf(&r->arena, "%d", KL_NET__OAUTH_DAYS))},
@@ -120,7 +120,7 @@ static void respond_form(const struct consent *a, int status, const char *proble
 /* Redirects the browser to the client with the code, or with access_denied if `code` is NULL. Status 303 keeps the
  * browser from posting the password to the client. */
 static void redirect_to_client(const struct consent *a, const struct kl_oauth_code *code) {
-    struct kl_net__request *r = a->r;
+    struct kl_net__request *r = a->request;
     const struct kl_oauth_keys keys = kl_net__oauth_keys(r);
     struct kl_buf to = {0};
     kl_buf_printf(&to, "%.*s%c%s", KL_FMT(a->uri), memchr(a->uri.ptr, '?', a->uri.len) ? '&' : '?',
@@ -157,7 +157,7 @@ void kl_net__oauth_authorize(struct kl_net__request *r) {
  * again. */
 static void grant_code(struct kl_auth_op *op) {
     struct consent *a = op->ctx;
-    struct kl_net__request *r = a->r;
+    struct kl_net__request *r = a->request;
     if (op->password.len > 0) {
         OPENSSL_cleanse((char *)op->password.ptr, op->password.len);
     }
@@ -190,10 +190,10 @@ static void grant_code(struct kl_auth_op *op) {
 
 /* Starts the password check. The form's user field may hold an account name or an email address. */
 static void check_password(struct consent *a, struct kl_slice password) {
-    struct kl_net__request *r = a->r;
+    struct kl_net__request *r = a->request;
     struct kl_user named;
     bool is_email = memchr(a->user.ptr, '@', a->user.len) != NULL &&
-                    kl_user_get(r->loop->net->o.store, a->user, &r->arena, &named, NULL) != KL_OK;
+                    kl_user_get(r->loop->net->options.store, a->user, &r->arena, &named, NULL) != KL_OK;
     r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
         .user = is_email ? KL_SLICE_NONE : a->user,
         .email = is_email ? a->user : KL_SLICE_NONE,

@@ -35,12 +35,12 @@ void kl_net__auth_authorize(struct kl_net__request *r) {
     job->state = m.state;
     job->challenge = m.code_challenge;
     kl_net__request_hold(r);
-    kl_oidc_authorize(r->loop->net->o.oidc, job);
+    kl_oidc_authorize(r->loop->net->options.oidc, job);
 }
 
 static void log_in_verified(struct kl_net__oidc_task *in) {
     struct kl_net__request *r = in->ctx;
-    const struct kl_net_options *o = &r->loop->net->o;
+    const struct kl_net_options *o = &r->loop->net->options;
     struct kl_oidc_job *job = &in->job;
     if (job->rc == KL_OK) {
         job->rc = kl_oidc_account(o->tokens, o->store, &job->identity, &in->arena, &job->err);
@@ -65,5 +65,5 @@ void kl_net__auth_exchange(struct kl_net__request *r) {
     job->verifier = m.code_verifier;
     job->issuer = m.iss;
     kl_net__request_hold(r);
-    kl_oidc_exchange(r->loop->net->o.oidc, job);
+    kl_oidc_exchange(r->loop->net->options.oidc, job);
 }

@@ -16,7 +16,7 @@ static enum kl_rc check_result_size(const struct kl_net__request *r, struct kl_e
     if (r->out.failed) {
         return kl_fail(err, KL_E_TOO_LARGE,
             "the result exceeds the limit of %zu bytes (limits.max_result_bytes); request fewer rows",
-            r->loop->net->o.max_result_bytes);
+            r->loop->net->options.max_result_bytes);
     }
     return KL_OK;
 }

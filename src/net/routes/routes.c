@@ -156,7 +156,7 @@ bool kl_net__accept_long_body(struct kl_net__request *r) {
 
 /* Returns true if server.require_tls rejects the request. The node that forwards a request has checked its client. */
 static bool lacks_tls(const struct kl_net__request *r) {
-    return r->loop->net->o.require_tls && !r->https && !r->local && !r->forwarded;
+    return r->loop->net->options.require_tls && !r->https && !r->local && !r->forwarded;
 }
 
 void kl_net__route(struct kl_net__request *r) {

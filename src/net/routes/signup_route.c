@@ -75,7 +75,7 @@ static bool admit_hourly(struct kl_net__request *r) {
     }
     struct kl_err err = {0};
     kl_fail(&err, KL_E_RATE_LIMIT, "too many sign-up or email requests from this address; try again later");
-    r->retry_s = 3600 / n->o.max_signups_per_ip_per_hour + 1;
+    r->retry_s = 3600 / n->options.max_signups_per_ip_per_hour + 1;
     kl_net__respond_auth_error(r, KL_E_RATE_LIMIT, "rate_limited", &err);
     return false;
 }

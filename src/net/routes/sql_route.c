@@ -13,7 +13,7 @@
 static void respond_too_large(struct kl_net__request *r) {
     struct kl_err err = {0};
     kl_fail(&err, KL_E_TOO_LARGE, "the result exceeds the limit of %zu bytes (limits.max_result_bytes)",
-        r->loop->net->o.max_result_bytes);
+        r->loop->net->options.max_result_bytes);
     kl_net__respond_failure(r, KL_E_TOO_LARGE, &err);
 }
 
@@ -234,7 +234,7 @@ static void run(struct kl_net__request *r) {
     if (!kl_net__check_serving(r) || !kl_net__check_query_rate(r)) {
         return;
     }
-    enum kl_rc rc = kl_net__body(r, r->loop->net->o.max_body_bytes, &body, &x->err);
+    enum kl_rc rc = kl_net__body(r, r->loop->net->options.max_body_bytes, &body, &x->err);
     bool is_follower = kl_net__may_forward(r);
     if (rc == KL_OK && kl_media_type_is(r->headers.content_type, "multipart/form-data")) {
         if (is_follower) {

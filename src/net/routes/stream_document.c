@@ -98,7 +98,7 @@ void kl_net__document_find(
     if (!kl_net__check_serving(r)) {
         return;
     }
-    enum kl_rc rc = kl_document_row_find(r->loop->net->o.engine, &d->write, &r->arena, &d->row);
+    enum kl_rc rc = kl_document_row_find(r->loop->net->options.engine, &d->write, &r->arena, &d->row);
     if (rc != KL_OK) {
         fail_request(d, rc, &d->write.err);
         return;
@@ -117,7 +117,7 @@ static void update_row(struct kl_net__request *r, const struct kl_document *foun
 static void on_updated(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
     struct kl_net__document *d = r->stream->document;
-    struct kl_engine *e = r->loop->net->o.engine;
+    struct kl_engine *e = r->loop->net->options.engine;
     if (x->rc == KL_OK) {
         kl_document_row_committed(e, &d->row);
     }

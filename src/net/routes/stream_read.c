@@ -24,7 +24,7 @@
 #define NS_PER_SEC INT64_C(1000000000)
 
 struct kl_net__stream_reader {
-    struct kl_net__request *r;
+    struct kl_net__request *request;
     enum { IMMEDIATE, LONG_POLL, EVENTS } mode;
     struct kl_durable_read read;
     struct kl_durable_waiter waiter;
@@ -42,7 +42,7 @@ struct kl_net__stream_reader {
 
 static void read_page(struct kl_net__stream_reader *d);
 
-static struct kl_engine *engine_of(const struct kl_net__request *r) { return r->loop->net->o.engine; }
+static struct kl_engine *engine_of(const struct kl_net__request *r) { return r->loop->net->options.engine; }
 
 static bool is_at_tail(const struct kl_durable_read *x) { return kl_durable_offset_eq(x->next, x->stream.tail); }
 
@@ -56,7 +56,7 @@ static uint64_t next_cursor(const struct kl_net__stream_reader *d) {
 }
 
 static void restart_quiet(struct kl_net__stream_reader *d) {
-    d->quiet_until_ns = kl_clock_mono_ns() + kl_durable_options(engine_of(d->r))->long_poll_s * NS_PER_SEC;
+    d->quiet_until_ns = kl_clock_mono_ns() + kl_durable_options(engine_of(d->request))->long_poll_s * NS_PER_SEC;
 }
 
 /* ---- the caller's token ---- */
@@ -66,14 +66,14 @@ static bool has_expired(const struct kl_net__request *r) {
 }
 
 static bool has_user_changed(const struct kl_net__request *r) {
-    return kl_tokens_changed_at(r->loop->net->o.tokens, r->session.actor) > r->stream->generation ||
-           kl_tokens_changed_at(r->loop->net->o.tokens, r->session.user) > r->stream->generation;
+    return kl_tokens_changed_at(r->loop->net->options.tokens, r->session.actor) > r->stream->generation ||
+           kl_tokens_changed_at(r->loop->net->options.tokens, r->session.user) > r->stream->generation;
 }
 
 /* Checks that the caller's token is still valid. The full check is skipped if the user has not changed or logged out,
  * except for an agent that has waited for data. */
 static enum kl_rc check_token(struct kl_net__request *r) {
-    uint64_t generation = kl_tokens_generation(r->loop->net->o.tokens);
+    uint64_t generation = kl_tokens_generation(r->loop->net->options.tokens);
     if (r->waited && has_expired(r)) {
         return kl_fail(&r->exec.err, KL_E_TOKEN_EXPIRED, "the token has expired");
     }
@@ -109,16 +109,16 @@ static void on_watch(struct kl_net__request *r, int64_t now_ns) {
 
 static void on_woken(struct kl_task *t) {
     struct kl_net__stream_reader *d = KL_CONTAINER_OF(t, struct kl_net__stream_reader, waiter.task);
-    if (kl_net__request_release(d->r)) {
+    if (kl_net__request_release(d->request)) {
         read_page(d);
     }
 }
 
 static void wait_for_data(struct kl_net__stream_reader *d) {
-    kl_net__trim_out(d->r);
+    kl_net__trim_out(d->request);
     d->waiter.task.run = on_woken;
-    kl_net__request_hold(d->r);
-    kl_durable_wait(engine_of(d->r), &d->waiter, &d->read);
+    kl_net__request_hold(d->request);
+    kl_durable_wait(engine_of(d->request), &d->waiter, &d->read);
 }
 
 /* Returns true if the client has disconnected or the server is stopping. */
@@ -153,7 +153,7 @@ static bool add_etag(struct kl_net__request *r, const struct kl_durable_read *x)
 /* Responds with the page that was read: status 200, 304 if the client already has it, or 204 for a long poll without
  * new data. */
 static void respond_page(struct kl_net__stream_reader *d) {
-    struct kl_net__request *r = d->r;
+    struct kl_net__request *r = d->request;
     const struct kl_durable_read *x = &d->read;
     bool is_empty = d->mode == LONG_POLL && !has_new_data(x), cacheable = !x->from_tail && !is_empty && !x->document;
     int status = 200;
@@ -202,7 +202,7 @@ static void put_lines(struct kl_buf *out, struct kl_slice text) {
  * offset as their id, so that a client which loses the connection between them does not receive the data again. */
 static void put_events(struct kl_net__stream_reader *d) {
     const struct kl_durable_read *x = &d->read;
-    struct kl_buf *out = &d->r->out, page = *out;
+    struct kl_buf *out = &d->request->out, page = *out;
     char offset[KL_DURABLE_OFFSET_BYTES];
     kl_durable_offset_text(x->next, offset);
     *out = (struct kl_buf){.limit = page.limit, .charge = page.charge};
@@ -227,7 +227,7 @@ static void put_events(struct kl_net__stream_reader *d) {
 
 static void on_sent(struct kl_net__request *r) {
     struct kl_net__stream_reader *d = r->stream->reader;
-    if (is_at_tail(&d->read) && !must_end(d->r)) {
+    if (is_at_tail(&d->read) && !must_end(d->request)) {
         wait_for_data(d);
     } else {
         read_page(d);
@@ -235,7 +235,7 @@ static void on_sent(struct kl_net__request *r) {
 }
 
 static void begin_events(struct kl_net__stream_reader *d) {
-    struct kl_net__request *r = d->r;
+    struct kl_net__request *r = d->request;
     d->has_begun = true;
     r->on_sent = on_sent;
     kl_net__stream_security_headers(r, true);
@@ -252,14 +252,14 @@ static void end_events(struct kl_net__request *r) { kl_net__send(r, KL_SLICE_NON
 
 static void fail_reader(struct kl_net__stream_reader *d, enum kl_rc rc) {
     if (d->has_begun) {
-        end_events(d->r);
+        end_events(d->request);
     } else {
-        kl_net__stream_fail(d->r, rc, d->read.refusal, &d->r->exec.err);
+        kl_net__stream_fail(d->request, rc, d->read.refusal, &d->request->exec.err);
     }
 }
 
 static void send_events(struct kl_net__stream_reader *d) {
-    struct kl_net__request *r = d->r;
+    struct kl_net__request *r = d->request;
     if (!d->has_begun) {
         begin_events(d);
     }
@@ -273,7 +273,7 @@ static void send_events(struct kl_net__stream_reader *d) {
  * not receive. */
 static bool is_disconnected(const struct kl_net__request *r) {
     struct kl_cluster *c = kl_engine_cluster(engine_of(r));
-    return c && kl_cluster_staleness_ms(c) > r->loop->net->o.leader_timeout_ms;
+    return c && kl_cluster_staleness_ms(c) > r->loop->net->options.leader_timeout_ms;
 }
 
 static void on_page(struct kl_net__request *r);
@@ -282,18 +282,18 @@ static void on_page_logged(struct kl_agent_call *c) {
     struct kl_net__stream_reader *d = c->ctx;
     if (d->rc == KL_OK && c->rc != KL_OK) {
         d->rc = c->rc;
-        d->r->exec.err = c->err;
+        d->request->exec.err = c->err;
     }
     d->has_logged_end = d->is_page_logged = true;
-    if (kl_net__request_release(d->r)) {
-        on_page(d->r);
+    if (kl_net__request_release(d->request)) {
+        on_page(d->request);
     }
 }
 
 /* Starts to log the outcome `rc` of reading a page, and then resumes in on_page. Returns false if there is nothing to
  * log. */
 static bool log_page(struct kl_net__stream_reader *d, enum kl_rc rc) {
-    const struct kl_err *err = &d->r->exec.err;
+    const struct kl_err *err = &d->request->exec.err;
     bool has_rows = rc == KL_OK && has_new_data(&d->read);
     if (!d->call.session || d->is_page_logged || (d->has_logged_end && !has_rows)) {
         return false;
@@ -305,8 +305,8 @@ static bool log_page(struct kl_net__stream_reader *d, enum kl_rc rc) {
     }
     d->rc = rc;
     d->call.done = on_page_logged;
-    kl_net__request_hold(d->r);
-    kl_engine_call_end(d->r->loop->engine, &d->call);
+    kl_net__request_hold(d->request);
+    kl_engine_call_end(d->request->loop->engine, &d->call);
     return true;
 }
 
@@ -358,7 +358,7 @@ static void on_page(struct kl_net__request *r) {
 
 /* Reads a page into r->out. Events are formatted by the same thread, because a long page may have millions of lines. */
 static void fill_page(struct kl_net__stream_reader *d, bool may_wait) {
-    struct kl_net__request *r = d->r;
+    struct kl_net__request *r = d->request;
     d->rc = kl_durable_read(engine_of(r), &d->read, may_wait, &r->out, &r->exec.err);
     if (d->rc == KL_OK && d->mode == EVENTS) {
         put_events(d);
@@ -371,7 +371,7 @@ static void read_in_pool(struct kl_net__request *r) { fill_page(r->stream->reade
 /* Reads the next page, starting where the previous one ended and from the same stream id. Moves to the query pool if
  * the read is too costly for the event loop. */
 static void read_page(struct kl_net__stream_reader *d) {
-    struct kl_net__request *r = d->r;
+    struct kl_net__request *r = d->request;
     struct kl_durable_read *x = &d->read;
     if (d->has_begun && must_end(r)) {
         end_events(r);
@@ -412,7 +412,7 @@ static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice qu
     if (live.ptr && d->mode == IMMEDIATE) {
         return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"live\" must be \"long-poll\" or \"sse\"");
     }
-    if (d->mode == EVENTS && d->r->stream->document != NULL) {
+    if (d->mode == EVENTS && d->request->stream->document != NULL) {
         return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"live\" must be \"long-poll\" for a document");
     }
     bool is_known =
@@ -423,7 +423,7 @@ static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice qu
         return kl_fail(err, KL_E_INVALID_INPUT,
             "exactly one parameter \"offset\" is required: -1, now, or an offset returned by the stream");
     }
-    const struct kl_slice last_id = kl_net__header(d->r, "last-event-id");
+    const struct kl_slice last_id = kl_net__header(d->request, "last-event-id");
     if (d->mode == EVENTS && last_id.len > 0) {
         d->read.from_tail = false;
         if (!kl_durable_offset_parse(last_id, &d->read.from)) {
@@ -453,11 +453,11 @@ static enum kl_rc count_reader(struct kl_net__request *r, struct kl_err *err) {
 
 static void on_call_begun(struct kl_agent_call *c) {
     struct kl_net__stream_reader *d = c->ctx;
-    if (!kl_net__request_release(d->r)) {
+    if (!kl_net__request_release(d->request)) {
         return;
     }
     if (c->rc != KL_OK) {
-        d->r->exec.err = c->err;
+        d->request->exec.err = c->err;
         fail_reader(d, c->rc);
         return;
     }
@@ -471,7 +471,7 @@ void kl_net__stream_read(struct kl_net__request *r) {
         kl_net__respond_error(r, 500, "internal_error", "out of memory");
         return;
     }
-    d->r = r;
+    d->request = r;
     d->waiter.loop = r->loop->loop;
     d->read = (struct kl_durable_read){.session = &r->session, .path = r->stream->path, .from_tail = is_head};
     enum kl_rc rc = is_head ? KL_OK : read_query(d, r->query, &r->exec.err);

@@ -40,7 +40,7 @@ void kl_net__stream(struct kl_net__request *r) {
     }
     /* read the revocation counter before authenticating, so that a concurrent revocation triggers another token
      * check */
-    r->stream->generation = kl_tokens_generation(r->loop->net->o.tokens);
+    r->stream->generation = kl_tokens_generation(r->loop->net->options.tokens);
     /* EventSource, and other readers that accept only a URL, cannot send headers, so reads may use the login cookie. */
     bool by_cookie = kl_net__is_read_method(r) && !r->headers.authorization.len;
     if (by_cookie) {

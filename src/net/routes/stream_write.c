@@ -17,8 +17,8 @@
 #define CLOSE_ATTEMPTS 8 /* maximum attempts to close a stream into a row while other clients append to it */
 
 struct kl_net__stream_write {
-    struct kl_net__request *r;
-    struct kl_durable_write x;
+    struct kl_net__request *request;
+    struct kl_durable_write write;
     struct kl_agent_call call; /* entry in the agent's call log; call.session is NULL if the write is not logged */
     struct kl_durable_row row;
     struct kl_description description;
@@ -125,8 +125,8 @@ static enum kl_rc read_append(struct kl_net__request *r, struct kl_durable_write
 }
 
 enum kl_rc kl_net__stream_body(struct kl_net__request *r, struct kl_durable_write *x, struct kl_err *err) {
-    uint64_t max_bytes = kl_durable_options(r->loop->net->o.engine)->max_append_bytes;
-    KL_TRY(kl_net__body(r, r->loop->net->o.max_body_bytes, &x->body, err));
+    uint64_t max_bytes = kl_durable_options(r->loop->net->options.engine)->max_append_bytes;
+    KL_TRY(kl_net__body(r, r->loop->net->options.max_body_bytes, &x->body, err));
     if (x->body.len > max_bytes) {
         x->refusal = KL_DURABLE_TOO_LARGE;
         return kl_fail(err, KL_E_DECLINED, "append exceeds the limit of %llu bytes (durable_streams.max_append_bytes)",
@@ -173,13 +173,13 @@ static void respond_rejected(struct kl_net__request *r, const struct kl_durable_
 /* Releases the request and responds with the outcome of the write. Forwards the request instead if this node has lost
  * its leadership. */
 static void respond_write(struct kl_net__stream_write *w) {
-    struct kl_net__request *r = w->r;
-    const struct kl_durable_write *x = &w->x;
+    struct kl_net__request *r = w->request;
+    const struct kl_durable_write *x = &w->write;
     bool creates = x->kind == KL_DURABLE_CREATE, has_producer = x->producer.id.len > 0;
     if (!kl_net__request_release(r)) {
         return;
     }
-    if (x->rc == KL_E_NOT_LEADER && !r->forwarded && kl_engine_cluster(r->loop->net->o.engine)) {
+    if (x->rc == KL_E_NOT_LEADER && !r->forwarded && kl_engine_cluster(r->loop->net->options.engine)) {
         kl_net__forward(r);
         return;
     }
@@ -214,7 +214,7 @@ static void respond_write(struct kl_net__stream_write *w) {
 static void on_call_ended(struct kl_agent_call *c) { respond_write(c->ctx); }
 
 static void end_write(struct kl_net__stream_write *w, enum kl_rc rc) {
-    w->x.rc = rc;
+    w->write.rc = rc;
     if (!w->call.session) {
         respond_write(w);
         return;
@@ -222,22 +222,24 @@ static void end_write(struct kl_net__stream_write *w, enum kl_rc rc) {
     if (rc == KL_OK) {
         w->call.error = KL_SLICE_NONE;
     } else {
-        w->call.error = kl_slice_str(w->x.err.msg[0] ? w->x.err.msg : kl_rc_name(rc));
+        w->call.error = kl_slice_str(w->write.err.msg[0] ? w->write.err.msg : kl_rc_name(rc));
     }
     w->call.done = on_call_ended;
-    kl_engine_call_end(w->r->loop->engine, &w->call);
+    kl_engine_call_end(w->request->loop->engine, &w->call);
 }
 
 /* ---- the target row of a stream under into/ ---- */
 
-static void submit_write(struct kl_net__stream_write *w) { kl_durable_write(w->r->loop->engine, &w->x, &w->r->arena); }
+static void submit_write(struct kl_net__stream_write *w) {
+    kl_durable_write(w->request->loop->engine, &w->write, &w->request->arena);
+}
 
 static void ignore_message(struct kl_sink *s, uint64_t rows, struct kl_slice text) { (void)s, (void)rows, (void)text; }
 
 /* Prepares r->exec to run one statement as the caller and to discard its result. Returns &r->exec. */
 static struct kl_exec *prepare_exec(
     struct kl_net__stream_write *w, const struct kl_exec_part *part, void (*done)(struct kl_exec *x)) {
-    struct kl_net__request *r = w->r;
+    struct kl_net__request *r = w->request;
     struct kl_exec *x = &r->exec;
     kl_net__clear_exec(r);
     w->sink.message = ignore_message;
@@ -260,7 +262,7 @@ static void write_row(struct kl_net__stream_write *w, const struct kl_exec_part 
     x->transaction = true;
     x->commit_hook = &w->row.commit_hook;
     x->session.reason = KL_S("A stream was closed into the row");
-    kl_engine_exec(w->r->loop->engine, x);
+    kl_engine_exec(w->request->loop->engine, x);
 }
 
 /* Handles the result of writing a closing stream's content to its table row. Falls back to INSERT if the row is
@@ -269,7 +271,7 @@ static void on_row_written(struct kl_exec *x) {
     struct kl_net__stream_write *w = ((struct kl_net__request *)x->ctx)->stream->write;
     bool inserted = x->parts != &w->row.update;
     if (x->rc == KL_OK) {
-        kl_durable_row_committed(w->r->loop->net->o.engine, &w->row);
+        kl_durable_row_committed(w->request->loop->net->options.engine, &w->row);
         w->call.change = x->change;
         end_write(w, KL_OK);
     } else if (x->rc == KL_E_UNCHANGED && w->row.is_missing && !inserted) {
@@ -279,9 +281,9 @@ static void on_row_written(struct kl_exec *x) {
     } else if (x->parts == &w->row.insert && x->err.state == KL_STATE_UNIQUE_VIOLATION) {
         write_row(w, &w->row.upsert);
     } else {
-        w->x.err = x->err;
+        w->write.err = x->err;
         if (kl_rc_http_status(x->rc) < 500) {
-            kl_err_prefix(&w->x.err, "could not write the target row, so the stream remains open");
+            kl_err_prefix(&w->write.err, "could not write the target row, so the stream remains open");
         }
         end_write(w, x->rc);
     }
@@ -289,10 +291,10 @@ static void on_row_written(struct kl_exec *x) {
 
 static void on_content(struct kl_task *t) {
     struct kl_net__stream_write *w = KL_CONTAINER_OF(t, struct kl_net__request, turn.task)->stream->write;
-    if (w->x.rc == KL_OK) {
+    if (w->write.rc == KL_OK) {
         write_row(w, &w->row.update);
     } else {
-        end_write(w, w->x.rc);
+        end_write(w, w->write.rc);
     }
 }
 
@@ -300,7 +302,7 @@ static void on_content(struct kl_task *t) {
 static void read_content(struct kl_task *t) {
     struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, turn.task);
     struct kl_net__stream_write *w = r->stream->write;
-    w->x.rc = kl_durable_row_load(r->loop->net->o.engine, &w->row, &r->arena);
+    w->write.rc = kl_durable_row_load(r->loop->net->options.engine, &w->row, &r->arena);
     t->run = on_content;
     kl_loop_post(r->loop->loop, t);
 }
@@ -308,12 +310,12 @@ static void read_content(struct kl_task *t) {
 /* Handles the result of a stream write. If closing the stream requires storing its content in a table row, starts to
  * load the content in the query pool. */
 static void on_written(struct kl_durable_write *x) {
-    struct kl_net__stream_write *w = KL_CONTAINER_OF(x, struct kl_net__stream_write, x);
-    struct kl_net__request *r = w->r;
+    struct kl_net__stream_write *w = KL_CONTAINER_OF(x, struct kl_net__stream_write, write);
+    struct kl_net__request *r = w->request;
     bool needs_row = x->rc == KL_E_DECLINED && x->refusal == KL_DURABLE_NEEDS_ROW;
     enum kl_rc rc = x->rc;
     if (needs_row && w->attempts++ < CLOSE_ATTEMPTS) {
-        rc = kl_durable_row_find(r->loop->net->o.engine, x, &r->arena, &w->row);
+        rc = kl_durable_row_find(r->loop->net->options.engine, x, &r->arena, &w->row);
     } else if (needs_row) {
         rc = kl_fail(&x->err, KL_E_DECLINED, "could not close the stream because of concurrent appends");
     }
@@ -322,7 +324,7 @@ static void on_written(struct kl_durable_write *x) {
         return;
     }
     r->turn = (struct kl_fair_task){.task.run = read_content};
-    kl_engine_pool_post_for(r->loop->net->o.engine, &r->turn, r->session.user);
+    kl_engine_pool_post_for(r->loop->net->options.engine, &r->turn, r->session.user);
 }
 
 static void on_described(struct kl_exec *x) {
@@ -331,8 +333,8 @@ static void on_described(struct kl_exec *x) {
         submit_write(w);
         return;
     }
-    w->x.err = x->err;
-    kl_err_prefix(&w->x.err, "cannot stream into this row");
+    w->write.err = x->err;
+    kl_err_prefix(&w->write.err, "cannot stream into this row");
     end_write(w, x->rc);
 }
 
@@ -346,18 +348,18 @@ static void on_described(struct kl_exec *x) {
  * the row if the agent's user closed the stream. For other appends, only the target column is looked up, so that the
  * writer thread can check the data against it. */
 static void check_target(struct kl_net__stream_write *w) {
-    struct kl_net__request *r = w->r;
-    bool creates = w->x.kind == KL_DURABLE_CREATE;
-    if (!(creates || w->x.body.len > 0) || !kl_durable_is_into(w->x.path)) {
+    struct kl_net__request *r = w->request;
+    bool creates = w->write.kind == KL_DURABLE_CREATE;
+    if (!(creates || w->write.body.len > 0) || !kl_durable_is_into(w->write.path)) {
         submit_write(w);
         return;
     }
-    enum kl_rc rc = kl_durable_row_find(r->loop->net->o.engine, &w->x, &r->arena, &w->row);
+    enum kl_rc rc = kl_durable_row_find(r->loop->net->options.engine, &w->write, &r->arena, &w->row);
     if (rc != KL_OK) {
         end_write(w, rc);
         return;
     }
-    if (!creates && (!r->session.agent || w->x.close)) {
+    if (!creates && (!r->session.agent || w->write.close)) {
         submit_write(w);
         return;
     }
@@ -372,8 +374,8 @@ static void on_call_begun(struct kl_agent_call *c) {
         check_target(w);
         return;
     }
-    w->x.rc = c->rc;
-    w->x.err = c->err;
+    w->write.rc = c->rc;
+    w->write.err = c->err;
     respond_write(w);
 }
 
@@ -383,7 +385,7 @@ static void begin_write(struct kl_net__request *r) {
     static const char *const actions[] = {
         [KL_DURABLE_CREATE] = "create", [KL_DURABLE_APPEND] = "close", [KL_DURABLE_DELETE] = "delete"};
     struct kl_net__stream_write *w = r->stream->write;
-    const struct kl_durable_write *x = &w->x;
+    const struct kl_durable_write *x = &w->write;
     if (!kl_net__check_serving(r)) {
         return;
     }
@@ -401,7 +403,7 @@ static void begin_write(struct kl_net__request *r) {
 }
 
 static void find_messages(struct kl_net__request *r) {
-    struct kl_durable_write *x = &r->stream->write->x;
+    struct kl_durable_write *x = &r->stream->write->write;
     x->rc = kl_durable_find_messages(x, &r->arena) ? KL_OK : kl_fail(&x->err, KL_E_NOMEM, "out of memory");
 }
 
@@ -412,8 +414,8 @@ void kl_net__stream_write(struct kl_net__request *r) {
         kl_net__respond_error(r, 500, "internal_error", "out of memory");
         return;
     }
-    struct kl_durable_write *x = &w->x;
-    w->r = r;
+    struct kl_durable_write *x = &w->write;
+    w->request = r;
     if (kl_slice_eq_str(method, "POST")) {
         x->kind = KL_DURABLE_APPEND;
     } else if (kl_slice_eq_str(method, "PUT")) {

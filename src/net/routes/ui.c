@@ -136,7 +136,7 @@ void kl_net__ui(struct kl_net__request *r) {
     kl_net__add_header(r, "x-content-type-options", KL_S("nosniff"));
     kl_net__add_header(r, "referrer-policy", KL_S("no-referrer"));
     kl_net__add_header(r, "cross-origin-opener-policy", KL_S("same-origin"));
-    if (!r->loop->net->o.ui) {
+    if (!r->loop->net->options.ui) {
         kl_net__respond_error(r, 404, "not_found", "the user interface is disabled (server.ui)");
         return;
     }

@@ -17,7 +17,7 @@
 
 struct kl_net__upload {
     struct kl_fair_task turn;
-    struct kl_net__request *r;
+    struct kl_net__request *http_request;
     struct kl_buf piece; /* chunk of the request body that is being parsed */
     bool last;           /* `piece` is the last chunk of the request body */
     struct kl_multipart parser;
@@ -37,7 +37,9 @@ struct kl_net__upload {
     struct kl_buf fingerprint; /* content that identifies an idempotent request: its SQL and the digests of its files */
 };
 
-static struct kl_engine *engine_of(const struct kl_net__upload *u) { return u->r->loop->net->o.engine; }
+static struct kl_engine *engine_of(const struct kl_net__upload *u) {
+    return u->http_request->loop->net->options.engine;
+}
 
 /* ---- parsing parts, in the pool ---- */
 
@@ -48,7 +50,7 @@ static enum kl_rc begin_file(struct kl_net__upload *u, const struct kl_multipart
         return kl_fail(err, KL_E_TOO_MANY_FILES, "Too many files: maximum %u allowed", rules->max_files);
     }
     if (!u->files) {
-        u->files = KL_ARENA_ARRAY(&u->r->arena, struct kl_file_part, rules->max_files);
+        u->files = KL_ARENA_ARRAY(&u->http_request->arena, struct kl_file_part, rules->max_files);
     }
     if (!u->files) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
@@ -81,7 +83,7 @@ static enum kl_rc begin_text(struct kl_net__upload *u, struct kl_err *err) {
 static enum kl_rc begin_part(void *ctx, const struct kl_multipart_head *h, struct kl_err *err) {
     struct kl_net__upload *u = ctx;
     kl_buf_clear(&u->text);
-    u->name = kl_arena_dup(&u->r->arena, h->name);
+    u->name = kl_arena_dup(&u->http_request->arena, h->name);
     if (!u->name.ptr) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
@@ -97,16 +99,16 @@ static enum kl_rc check_disk(struct kl_net__upload *u, size_t bytes, struct kl_e
     if (!kl_charge_add(&u->staged, bytes)) {
         return kl_fail(err, KL_E_FILE_QUOTA,
             "the files that user \"%.*s\" is uploading exceed the per-user file quota (files.user_bytes)",
-            KL_FMT(u->r->session.user));
+            KL_FMT(u->http_request->session.user));
     }
-    return kl_store_check_file_space(u->r->loop->net->o.store, err);
+    return kl_store_check_file_space(u->http_request->loop->net->options.store, err);
 }
 
 /* Appends bytes of the current part to its staged file or to its text. Implements kl_multipart_ops.data. */
 static enum kl_rc add_bytes(void *ctx, struct kl_slice bytes, struct kl_err *err) {
     struct kl_net__upload *u = ctx;
     if (u->file) {
-        KL_TRY(kl_deadline_status(&(struct kl_deadline){.cancelled = &u->r->exec.cancelled}));
+        KL_TRY(kl_deadline_status(&(struct kl_deadline){.cancelled = &u->http_request->exec.cancelled}));
         KL_TRY(check_disk(u, bytes.len, err));
         return kl_staged_write(u->file, bytes, err);
     }
@@ -114,12 +116,12 @@ static enum kl_rc add_bytes(void *ctx, struct kl_slice bytes, struct kl_err *err
         return KL_OK;
     }
     kl_buf_slice(&u->text, bytes);
-    if (u->text.failed && u->r->charge.refused > 0) {
+    if (u->text.failed && u->http_request->charge.refused > 0) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     if (u->text.failed) {
         return kl_fail(err, KL_E_INVALID_INPUT, "part \"%.*s\" exceeds the limit of %zu bytes", KL_FMT(u->name),
-            u->r->loop->net->o.max_body_bytes);
+            u->http_request->loop->net->options.max_body_bytes);
     }
     return KL_OK;
 }
@@ -136,7 +138,7 @@ static enum kl_rc end_part(void *ctx, struct kl_err *err) {
     if (!u->target) {
         return KL_OK;
     }
-    struct kl_slice copy = kl_arena_dup(&u->r->arena, kl_buf_view(&u->text));
+    struct kl_slice copy = kl_arena_dup(&u->http_request->arena, kl_buf_view(&u->text));
     if (!copy.ptr) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
@@ -152,7 +154,7 @@ static enum kl_rc end_part(void *ctx, struct kl_err *err) {
 /* Records the content that identifies this request for idempotency. It uses the digests of the files, because their
  * references differ on each attempt. */
 static void set_fingerprint(struct kl_net__upload *u) {
-    struct kl_exec *x = &u->r->exec;
+    struct kl_exec *x = &u->http_request->exec;
     kl_buf_slice(&u->fingerprint, u->request.sql);
     for (size_t i = 0; i < u->n_files; i++) {
         kl_buf_append(&u->fingerprint, kl_staged_file(u->files[i].content)->sha256, KL_FILE_SHA_BYTES);
@@ -161,18 +163,18 @@ static void set_fingerprint(struct kl_net__upload *u) {
 }
 
 static enum kl_rc store_files(struct kl_net__upload *u, struct kl_err *err) {
-    u->stored = (struct kl_upload){.session = &u->r->session,
+    u->stored = (struct kl_upload){.session = &u->http_request->session,
         .sql = u->request.sql,
         .params = u->request.params.vals,
         .n_params = u->request.params.n,
         .parts = u->files,
         .n_parts = u->n_files,
-        .arena = &u->r->arena,
-        .cancelled = &u->r->exec.cancelled};
+        .arena = &u->http_request->arena,
+        .cancelled = &u->http_request->exec.cancelled};
     set_fingerprint(u);
     KL_TRY(kl_engine_upload(engine_of(u), &u->stored, err));
     u->request.sql = u->stored.text;
-    u->r->exec.has_uploads = u->n_files > 0;
+    u->http_request->exec.has_uploads = u->n_files > 0;
     return KL_OK;
 }
 
@@ -181,7 +183,7 @@ static enum kl_rc read_texts(struct kl_net__upload *u, struct kl_err *err) {
     u->request.sql = u->sql;
     u->request.namespace_id = kl_slice_trim(u->namespace_id);
     return kl_slice_trim(params).len
-               ? kl_msg_read_params((char *)params.ptr, params.len, &u->r->arena, &u->request.params, err)
+               ? kl_msg_read_params((char *)params.ptr, params.len, &u->http_request->arena, &u->request.params, err)
                : KL_OK;
 }
 
@@ -192,27 +194,27 @@ static enum kl_rc process_piece(struct kl_net__upload *u, struct kl_err *err) {
     }
     KL_TRY(kl_multipart_end(&u->parser, err));
     KL_TRY(read_texts(u, err));
-    KL_TRY(kl_net__use_namespace(u->r, u->request.namespace_id, err));
+    KL_TRY(kl_net__use_namespace(u->http_request, u->request.namespace_id, err));
     return store_files(u, err);
 }
 
 static void to_loop(struct kl_net__upload *u, void (*run)(struct kl_task *t)) {
     u->turn.task.run = run;
-    kl_loop_post(u->r->loop->loop, &u->turn.task);
+    kl_loop_post(u->http_request->loop->loop, &u->turn.task);
 }
 
 /* Runs `run` in the query pool. The pool schedules fairly between users, regardless of how many files each one
  * sends. */
 static void to_pool(struct kl_net__upload *u, void (*run)(struct kl_task *t)) {
     u->turn = (struct kl_fair_task){.task.run = run};
-    kl_engine_pool_post_for(engine_of(u), &u->turn, u->r->session.user);
+    kl_engine_pool_post_for(engine_of(u), &u->turn, u->http_request->session.user);
 }
 
 /* ---- cleanup ---- */
 
 static void on_cleaned_up(struct kl_task *t) {
     struct kl_net__upload *u = KL_CONTAINER_OF(t, struct kl_net__upload, turn.task);
-    kl_net__sql_done(&u->r->exec);
+    kl_net__sql_done(&u->http_request->exec);
 }
 
 static void clean_up(struct kl_task *t) {
@@ -240,21 +242,21 @@ static void on_executed(struct kl_exec *x) {
 /* ---- on the loop ---- */
 
 static void run_statement(struct kl_net__upload *u) {
-    struct kl_exec *x = &u->r->exec;
-    x->rc = kl_net__sql_prepare(u->r, &u->request, &x->err);
+    struct kl_exec *x = &u->http_request->exec;
+    x->rc = kl_net__sql_prepare(u->http_request, &u->request, &x->err);
     if (x->rc != KL_OK) {
         end_upload(u);
         return;
     }
     x->done = on_executed;
-    kl_engine_exec(u->r->loop->engine, x);
+    kl_engine_exec(u->http_request->loop->engine, x);
 }
 
 static void on_piece(struct kl_net__request *r, enum kl_rc rc);
 
 static void on_piece_processed(struct kl_task *t) {
     struct kl_net__upload *u = KL_CONTAINER_OF(t, struct kl_net__upload, turn.task);
-    struct kl_net__request *r = u->r;
+    struct kl_net__request *r = u->http_request;
     if (r->exec.rc != KL_OK || !r->conn) {
         end_upload(u);
     } else if (u->last) {
@@ -267,7 +269,7 @@ static void on_piece_processed(struct kl_task *t) {
 
 static void run_piece(struct kl_task *t) {
     struct kl_net__upload *u = KL_CONTAINER_OF(t, struct kl_net__upload, turn.task);
-    u->r->exec.rc = process_piece(u, &u->r->exec.err);
+    u->http_request->exec.rc = process_piece(u, &u->http_request->exec.err);
     to_loop(u, on_piece_processed);
 }
 
@@ -286,18 +288,18 @@ static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
  * parse. */
 static enum kl_rc begin(struct kl_net__upload *u, struct kl_slice body, struct kl_err *err) {
     static const struct kl_multipart_ops ops = {begin_part, add_bytes, end_part};
-    struct kl_slice type = u->r->headers.content_type;
-    u->text.limit = u->r->loop->net->o.max_body_bytes;
+    struct kl_slice type = u->http_request->headers.content_type;
+    u->text.limit = u->http_request->loop->net->options.max_body_bytes;
     u->piece.limit = KL_MAX(u->text.limit, PIECE_MAX);
-    u->last = !u->r->body.has_more;
-    u->text.charge = u->piece.charge = &u->r->charge;
-    if (u->r->whole.data) {
-        u->piece = u->r->whole;
-        u->r->whole = (struct kl_buf){.limit = u->piece.limit, .charge = u->piece.charge};
+    u->last = !u->http_request->body.has_more;
+    u->text.charge = u->piece.charge = &u->http_request->charge;
+    if (u->http_request->whole.data) {
+        u->piece = u->http_request->whole;
+        u->http_request->whole = (struct kl_buf){.limit = u->piece.limit, .charge = u->piece.charge};
     } else {
         kl_buf_slice(&u->piece, body);
     }
-    kl_charge_begin(&u->staged, u->r->loop->net->staging, u->r->session.user);
+    kl_charge_begin(&u->staged, u->http_request->loop->net->staging, u->http_request->session.user);
     return u->piece.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")
                            : kl_multipart_init(&u->parser, kl_header_param(type, "boundary"), &ops, u, err);
 }
@@ -309,7 +311,7 @@ void kl_net__multipart(struct kl_net__request *r, struct kl_slice body) {
         kl_net__respond_failure(r, kl_fail(&x->err, KL_E_NOMEM, "out of memory"), &x->err);
         return;
     }
-    u->r = r;
+    u->http_request = r;
     r->upload = u;
     kl_net__charge(r);
     x->ctx = r;

@@ -93,7 +93,7 @@ void kl_net__ws_close(struct kl_net__ws *ws, uint16_t code, const char *reason) 
 
 /* Returns the maximum message size, which is lower before authentication. */
 static size_t message_limit(const struct kl_net__ws *ws) {
-    size_t max_bytes = ws->transport.loop->net->o.ws_max_message_bytes;
+    size_t max_bytes = ws->transport.loop->net->options.ws_max_message_bytes;
     return ws->login ? max_bytes : KL_MIN(max_bytes, ANONYMOUS_BYTES);
 }
 
@@ -133,7 +133,7 @@ static void charge_message(struct kl_net__ws *ws) {
     if (!b->charge.budget) {
         struct kl_slice user = kl_net__login_user(ws->login);
         memcpy(b->user, user.ptr, user.len);
-        kl_charge_begin(&b->charge, ws->transport.loop->net->o.budget, kl_slice(b->user, user.len));
+        kl_charge_begin(&b->charge, ws->transport.loop->net->options.budget, kl_slice(b->user, user.len));
     }
     b->parser.message.charge = &b->charge;
 }
@@ -337,7 +337,7 @@ static const char *handshake_problem(const struct kl_net__request *r, char accep
 
 static bool origin_ok(const struct kl_net__request *r) {
     const struct kl_net *n = r->loop->net;
-    return r->headers.origin.len ? kl_net__origin_allowed(n, r->headers.origin) : !n->o.strict_ws_origin;
+    return r->headers.origin.len ? kl_net__origin_allowed(n, r->headers.origin) : !n->options.strict_ws_origin;
 }
 
 void kl_net__ws_upgrade(struct kl_net__request *r) {

@@ -62,7 +62,7 @@ static void send_auth_success(struct kl_net__ws *ws) {
     const struct kl_msg_protocol protocol = {
         .serialization = KL_S("json"), .compression = ws->gzip ? KL_S("gzip") : KL_S("none")};
     struct kl_net__cluster cluster;
-    bool clustered = kl_engine_cluster(ws->transport.loop->net->o.engine) != NULL;
+    bool clustered = kl_engine_cluster(ws->transport.loop->net->options.engine) != NULL;
     if (clustered) {
         kl_net__describe_cluster(ws->transport.loop->net, &cluster);
     }
@@ -81,7 +81,7 @@ static struct kl_live_client *client_new(struct kl_net__ws *ws) {
         .acts_for_all = ws->login->grant.acts_for_all};
     struct kl_live_client_ops ops = kl_net__ws_ops;
     ops.ctx = ws;
-    return kl_live_client_new(l->net->o.live, l->loop, &session, &ops);
+    return kl_live_client_new(l->net->options.live, l->loop, &session, &ops);
 }
 
 /* Takes ownership of a login and sends auth_success. It is either the first login, or a newer one of the same user that
@@ -110,7 +110,7 @@ static void reject_token(struct kl_net__ws *ws, struct kl_slice token, enum kl_r
         reject_auth(ws, "the token has expired");
     } else if (rc == KL_E_SCOPE) { /* an agent's token is not accepted on a WebSocket */
         reject_auth(ws, err->msg);
-    } else if (!kl_oidc_is_provider_token(ws->transport.loop->net->o.oidc, token)) {
+    } else if (!kl_oidc_is_provider_token(ws->transport.loop->net->options.oidc, token)) {
         reject_auth(ws, "Invalid credentials");
     } else if (rc == KL_E_INVALID_CREDENTIALS) {
         reject_auth(ws, err->msg);
@@ -123,7 +123,7 @@ static void log_in_with_token(struct kl_net__ws *ws, struct kl_slice token, bool
     struct kl_net__login *login;
     struct kl_err err = {0};
     enum kl_rc rc = kl_net__login_new(ws->transport.loop, token, ws->local, &login, &err);
-    if (rc != KL_OK && !resolved && kl_oidc_is_provider_token(ws->transport.loop->net->o.oidc, token)) {
+    if (rc != KL_OK && !resolved && kl_oidc_is_provider_token(ws->transport.loop->net->options.oidc, token)) {
         await_resolution(ws, token);
     } else if (rc != KL_OK) {
         reject_token(ws, token, rc, &err);
@@ -153,7 +153,8 @@ static void refresh_claims(struct kl_net__ws *ws) {
         return;
     }
     kl_arena_init(&arena, 0);
-    if (kl_user_get(ws->transport.loop->net->o.store, kl_net__login_user(ws->login), &arena, &user, NULL) == KL_OK &&
+    if (kl_user_get(ws->transport.loop->net->options.store, kl_net__login_user(ws->login), &arena, &user, NULL) ==
+            KL_OK &&
         user.auth_type != KL_AUTH_OAUTH && kl_user_claims(&user, &arena, &claims, NULL) == KL_OK) {
         kl_live_client_set_session(ws->client, ws->login->grant.session, claims);
     }
@@ -290,7 +291,7 @@ static void subscribe_all(struct kl_net__ws *ws, const struct kl_msg_subscribe *
         kl_net__ws_error(ws, id, "UNAUTHORIZED", "userId is not the authenticated user");
         return;
     }
-    struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(ws->transport.loop->net->o.engine));
+    struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(ws->transport.loop->net->options.engine));
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         if (t->type == KL_TABLE_USER && kl_temporary_number(kl_slice_str(t->ns)) == 0) {
@@ -472,7 +473,7 @@ static void dispatch(struct kl_net__ws *ws, const struct incoming *in) {
 
 static bool over_rate(struct kl_net__ws *ws) {
     const struct kl_net__loop *l = ws->transport.loop;
-    uint32_t limit = l->net->o.ws_messages_per_sec, now = kl_net__now_s(l);
+    uint32_t limit = l->net->options.ws_messages_per_sec, now = kl_net__now_s(l);
     if (ws->rate_s != now) {
         ws->rate_s = now;
         ws->rate_n = 0;
@@ -520,7 +521,7 @@ static void start_barrier(struct kl_net__ws_queue *q) {
     struct kl_net__loop *l = q->ws->transport.loop;
     q->covered_len = q->texts.len;
     q->barrier.run = on_barrier_done;
-    kl_cluster_read_barrier(kl_engine_cluster(l->net->o.engine), l->loop, &q->barrier, false, &q->caught_up);
+    kl_cluster_read_barrier(kl_engine_cluster(l->net->options.engine), l->loop, &q->barrier, false, &q->caught_up);
 }
 
 static void retry_barrier(struct kl_task *t) {

@@ -47,12 +47,12 @@ static uint32_t now_tick(const struct kl_net__loop *l) {
 
 /* Returns the number of idle seconds after which a ping is sent, or 0 if pings are disabled. */
 static uint32_t heartbeat_s(const struct kl_net__ws *ws) {
-    uint32_t configured = ws->transport.loop->net->o.ws_heartbeat_s;
+    uint32_t configured = ws->transport.loop->net->options.ws_heartbeat_s;
     return configured || !ws->proxied ? configured : PROXIED_PING_S;
 }
 
 static uint32_t due_s(const struct kl_net__ws *ws) {
-    const struct kl_net_options *o = &ws->transport.loop->net->o;
+    const struct kl_net_options *o = &ws->transport.loop->net->options;
     uint32_t due = UINT32_MAX, heartbeat = heartbeat_s(ws);
     if (ws->closing) {
         return ws->since_s + CLOSE_WAIT_S;
@@ -82,7 +82,7 @@ void kl_net__ws_schedule(struct kl_net__ws *ws) {
 /* Checks an open connection: verifies its login, applies the authentication and heartbeat timeouts, and sends a ping if
  * one is due. */
 static void check_open(struct kl_net__ws *ws, uint32_t now) {
-    const struct kl_net_options *o = &ws->transport.loop->net->o;
+    const struct kl_net_options *o = &ws->transport.loop->net->options;
     uint32_t heartbeat = heartbeat_s(ws);
     if (ws->client) {
         kl_net__ws_recheck(ws);
@@ -157,7 +157,7 @@ void kl_net__ws_replace_login(struct kl_net__ws *ws, struct kl_net__login *login
  * continues in the next call. */
 static void check_changed_users(struct kl_net__loop *l) {
     struct kl_net__wheel *w = l->wheel;
-    uint64_t generation = kl_tokens_generation(l->net->o.tokens);
+    uint64_t generation = kl_tokens_generation(l->net->options.tokens);
     if (w->unswept == 0 && w->sweeping != generation) {
         w->swept = w->sweeping;
         w->sweeping = generation;
@@ -168,7 +168,7 @@ static void check_changed_users(struct kl_net__loop *l) {
     for (size_t n = 0; w->unswept > 0 && n < limit;) {
         size_t slot = --w->unswept;
         struct kl_net__ws *ws = LIST_FIRST(&w->by_user[slot]);
-        if (ws == NULL || kl_tokens_slot_changed_at(l->net->o.tokens, slot) <= w->swept) {
+        if (ws == NULL || kl_tokens_slot_changed_at(l->net->options.tokens, slot) <= w->swept) {
             continue;
         }
         for (struct kl_net__ws *next; ws != NULL; ws = next, n++) {

@@ -7,6 +7,7 @@
 #include "modules/users/audit.h"
 #include "query/ddl/ddl.h"
 #include "storage/jobs/all_users_record.h"
+#include "storage/shard/replicate.h"
 
 #include <stdio.h>
 
@@ -17,7 +18,7 @@ static enum kl_rc commit_change(struct kl__ddl_change *c, struct kl__writer *w, 
     struct kl_engine *e = c->engine;
     struct kl__shard *meta = kl__shard(e, KL_SHARD_META);
     c->batch = meta->batch;
-    KL_TRY(kl_catalog_begin(e->o.catalog, meta->batch, err));
+    KL_TRY(kl_catalog_begin(e->options.catalog, meta->batch, err));
     enum kl_rc rc = c->op(c, err);
     if (rc == KL_OK) {
         rc = kl__all_users_check_catalog(w, err);
@@ -35,7 +36,7 @@ static enum kl_rc commit_change(struct kl__ddl_change *c, struct kl__writer *w, 
     rc = rc == KL_OK ? kl__replicate(e, w->commits, n, err) : rc;
     if (rc == KL_OK && kl_publisher_count(w->publisher) > 0) {
         /* Otherwise the topic sweep could find a new topic's group before the topic, and delete the group. */
-        kl_catalog_announce(e->o.catalog);
+        kl_catalog_announce(e->options.catalog);
     }
     rc = rc == KL_OK ? kl__commit(e, w->commits, n, err) : rc;
     kl_publish_end(w->publisher, rc == KL_OK);
@@ -43,7 +44,7 @@ static enum kl_rc commit_change(struct kl__ddl_change *c, struct kl__writer *w, 
         kl_batch_clear(w->commits[i].batch);
     }
     if (rc != KL_OK) {
-        kl_catalog_abort(e->o.catalog);
+        kl_catalog_abort(e->options.catalog);
         return rc == KL_E_UNCHANGED ? KL_OK : rc;
     }
     c->changed = true;
@@ -80,7 +81,7 @@ static bool needs_pause(const struct kl_plan *p) {
 }
 
 int64_t kl__ddl_now_us(struct kl_engine *e) {
-    return KL_MAX(kl_clock_wall_us(), kl_snowflake_ms(kl_snowflake_next(e->o.ids)) * 1000);
+    return KL_MAX(kl_clock_wall_us(), kl_snowflake_ms(kl_snowflake_next(e->options.ids)) * 1000);
 }
 
 void kl__ddl_set_message(struct kl__ddl *d, const char *fmt, ...) {
@@ -92,7 +93,7 @@ void kl__ddl_set_message(struct kl__ddl *d, const char *fmt, ...) {
 
 enum kl_rc kl__ddl_audit(struct kl__ddl *d, const char *details) {
     struct kl__audit_entry e;
-    if (kl__audit_of(d->stmt->bound.plan, &d->stmt->session, d->run->x->arena, &e)) {
+    if (kl__audit_of(d->stmt->bound.plan, &d->stmt->session, d->run->request->arena, &e)) {
         e.details = details[0] != '\0' ? kl_slice_str(details) : KL_SLICE_NONE;
         kl__audit(d->change.batch, &e);
     }
@@ -134,7 +135,7 @@ static void run_ddl(struct kl_shard_call *call) {
 
 static void prepare_change(struct kl__ddl *d, kl__ddl_op *op, bool pause) {
     d->op = op;
-    d->change = (struct kl__ddl_change){.engine = d->run->e, .op = run_op, .ctx = d, .pause = pause};
+    d->change = (struct kl__ddl_change){.engine = d->run->engine, .op = run_op, .ctx = d, .pause = pause};
     d->call = (struct kl_shard_call){.shard = KL_SHARD_META, .run = run_ddl};
 }
 
@@ -155,7 +156,7 @@ void kl__ddl_to_writer(struct kl__ddl *d, kl__ddl_op *op) {
         return;
     }
     prepare_change(d, op, needs_pause(d->stmt->bound.plan));
-    enum kl_rc rc = kl_engine_call(d->run->e, &d->call);
+    enum kl_rc rc = kl_engine_call(d->run->engine, &d->call);
     if (rc != KL_OK) {
         kl__ddl_finish(d, rc);
     }
@@ -163,7 +164,7 @@ void kl__ddl_to_writer(struct kl__ddl *d, kl__ddl_op *op) {
 
 void kl__ddl_undo(struct kl__ddl *d, kl__ddl_op *op) {
     prepare_change(d, op, true);
-    kl_engine_call_always(d->run->e, &d->call);
+    kl_engine_call_always(d->run->engine, &d->call);
 }
 
 static void run_step(struct kl__run *r) { r->ddl->step(r->ddl); }
@@ -177,7 +178,7 @@ void kl__ddl_to_pool(struct kl__ddl *d, void (*step)(struct kl__ddl *d)) {
 }
 
 struct kl__ddl *kl__ddl_new(struct kl__run *r, struct kl__stmt *s) {
-    struct kl__ddl *d = KL_ARENA_NEW(r->x->arena, struct kl__ddl);
+    struct kl__ddl *d = KL_ARENA_NEW(r->request->arena, struct kl__ddl);
     if (d == NULL) {
         r->rc = kl_fail(r->err, KL_E_NOMEM, "request exceeds its memory limit");
         kl__run_resume(r);
@@ -185,7 +186,7 @@ struct kl__ddl *kl__ddl_new(struct kl__run *r, struct kl__stmt *s) {
     }
     d->run = r;
     d->stmt = s;
-    d->catalog = r->e->o.catalog;
+    d->catalog = r->engine->options.catalog;
     r->ddl = d;
     return d;
 }

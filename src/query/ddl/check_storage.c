@@ -78,7 +78,7 @@ static enum kl_rc check_partition(void *ctx, const struct kl_scope *scope, struc
 }
 
 static enum kl_rc check_tables(struct file_check *l, struct kl_err *err) {
-    struct kl_cat *cat = kl_catalog_acquire(l->engine->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(l->engine->options.catalog);
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < kl_cat_n_tables(cat); i++) {
         l->table = kl_cat_table_at(cat, i);
@@ -92,7 +92,8 @@ static enum kl_rc check_tables(struct file_check *l, struct kl_err *err) {
 
 enum kl_rc kl__storage_check_files(struct kl_engine *e, const struct kl_storage *s, const struct kl_deadline *until,
     struct kl__storage_files *ret, struct kl_err *err) {
-    struct file_check l = {.engine = e, .storage = s, .until = until, .ret = ret, .snap = kl_snapshot_take(e->o.store)};
+    struct file_check l = {
+        .engine = e, .storage = s, .until = until, .ret = ret, .snap = kl_snapshot_take(e->options.store)};
     const struct kl_blob_visitor visitor = {record_object, &l};
     struct kl__open_storage *o;
     *ret = (struct kl__storage_files){0};
@@ -106,6 +107,6 @@ enum kl_rc kl__storage_check_files(struct kl_engine *e, const struct kl_storage 
         rc = check_tables(&l, err);
     }
     kl_map_deinit(&l.sizes);
-    kl_snapshot_release(e->o.store, l.snap);
+    kl_snapshot_release(e->options.store, l.snap);
     return rc;
 }

@@ -9,6 +9,7 @@
 #include "query/ddl/ddl_internal.h"
 #include "storage/scan/tiers.h"
 #include "storage/scan/walk_rows.h"
+#include "storage/shard/watch.h"
 
 #include <stdio.h>
 
@@ -23,9 +24,9 @@
 
 /* State of the check that a table's live rows satisfy the altered definition. */
 struct row_check {
-    struct kl__ddl *d;
-    struct kl_table *t; /* table definition that the statement was bound to */
-    const struct kl_alter *a;
+    struct kl__ddl *ddl;
+    struct kl_table *table; /* table definition that the statement was bound to */
+    const struct kl_alter *alter;
     struct kl__watch watch;
     bool watching;
     struct kl_snapshot *snap; /* snapshot to read, or NULL to read the latest rows */
@@ -43,30 +44,30 @@ struct row_check {
 
 static enum kl_rc check_not_null(struct row_check *p, const struct kl_row_view *v, struct kl_err *err) {
     struct kl_val val;
-    KL_TRY(kl_table_get(p->t, v, p->col, &p->arena, &val));
+    KL_TRY(kl_table_get(p->table, v, p->col, &p->arena, &val));
     if (!val.null) {
         return KL_OK;
     }
     return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION,
-        "column \"%s\" of relation \"%s\" contains NULL values and cannot be NOT NULL", p->t->cols[p->col].name,
-        p->t->name);
+        "column \"%s\" of relation \"%s\" contains NULL values and cannot be NOT NULL", p->table->cols[p->col].name,
+        p->table->name);
 }
 
 /* Reports a value that cannot be cast to the new type. The error includes the value only if it is in a SHARED table or
  * in the caller's own partition, where the caller could read it. */
 static enum kl_rc fail_cast(struct row_check *p, const struct kl_val *val, struct kl_err *cause, struct kl_err *err) {
-    struct kl_slice user = p->d->stmt->session.user;
-    bool may_see = p->t->type == KL_TABLE_SHARED || kl_slice_eq(p->scope->user, user);
+    struct kl_slice user = p->ddl->stmt->session.user;
+    bool may_see = p->table->type == KL_TABLE_SHARED || kl_slice_eq(p->scope->user, user);
     struct kl_buf type, text;
     kl_buf_init(&type, 100);
     kl_buf_init(&text, 200);
-    kl_declared_text(&p->a->declared, p->a->type, &type);
+    kl_declared_text(&p->alter->declared, p->alter->type, &type);
     if (may_see) {
         kl_val_to_text(val, &text);
     }
     enum kl_rc rc = kl_fail_state(err, KL_E_CONSTRAINT, may_see ? cause->state : KL_STATE_DEFAULT,
-        "column \"%s\" of table \"%s\" cannot be converted to %.*s: %s%.*s%s%.200s", p->t->cols[p->col].name,
-        p->t->qualified.ptr, KL_FMT(kl_buf_view(&type)),
+        "column \"%s\" of table \"%s\" cannot be converted to %.*s: %s%.*s%s%.200s", p->table->cols[p->col].name,
+        p->table->qualified.ptr, KL_FMT(kl_buf_view(&type)),
         may_see ? "the value '" : "a value in another user's row does not fit", (int)KL_MIN(text.len, (size_t)60),
         text.data ? text.data : "", may_see ? "' does not fit: " : "", may_see ? cause->msg : "");
     kl_buf_deinit(&type);
@@ -79,33 +80,34 @@ static enum kl_rc fail_cast(struct row_check *p, const struct kl_val *val, struc
 static enum kl_rc check_cast(struct row_check *p, const struct kl_row_view *v, struct kl_err *err) {
     struct kl_val val, converted;
     struct kl_err cause;
-    KL_TRY(kl_table_get(p->t, v, p->col, &p->arena, &val));
+    KL_TRY(kl_table_get(p->table, v, p->col, &p->arena, &val));
     kl_err_clear(&cause);
-    if (kl_val_cast(&val, p->a->type, KL_CAST_EXPLICIT, &p->arena, &converted, &cause) != KL_OK) {
+    if (kl_val_cast(&val, p->alter->type, KL_CAST_EXPLICIT, &p->arena, &converted, &cause) != KL_OK) {
         return fail_cast(p, &val, &cause, err);
     }
-    const struct kl_enum *e = p->a->declared.enum_type;
+    const struct kl_enum *e = p->alter->declared.enum_type;
     if (e != NULL && !converted.null && kl_enum_position(e, kl_val_slice(&converted)) < 0) {
-        bool may_see = p->t->type == KL_TABLE_SHARED || kl_slice_eq(p->scope->user, p->d->stmt->session.user);
+        bool may_see = p->table->type == KL_TABLE_SHARED || kl_slice_eq(p->scope->user, p->ddl->stmt->session.user);
         return kl_enum_fail(
             kl_slice_str(e->name), may_see ? kl_val_slice(&converted) : KL_S("a value of another user"), err);
     }
-    if (converted.type == KL_T_TEXT && !converted.null && p->a->declared.has_modifier &&
-        kl_utf8_len(kl_val_slice(&converted)) > p->a->declared.modifier) {
+    if (converted.type == KL_T_TEXT && !converted.null && p->alter->declared.has_modifier &&
+        kl_utf8_len(kl_val_slice(&converted)) > p->alter->declared.modifier) {
         return kl_fail_state(err, KL_E_TYPE, KL_STATE_STRING_DATA_RIGHT_TRUNCATION,
-            "column \"%s\" of table \"%s\" has a value too long for type character%s(%u)", p->t->cols[p->col].name,
-            p->t->qualified.ptr, p->a->declared.name == KL_DECLARED_VARCHAR ? " varying" : "", p->a->declared.modifier);
+            "column \"%s\" of table \"%s\" has a value too long for type character%s(%u)", p->table->cols[p->col].name,
+            p->table->qualified.ptr, p->alter->declared.name == KL_DECLARED_VARCHAR ? " varying" : "",
+            p->alter->declared.modifier);
     }
-    return val.null && p->a->null == KL_ALTER_NULL_NO ? check_not_null(p, v, err) : KL_OK;
+    return val.null && p->alter->null == KL_ALTER_NULL_NO ? check_not_null(p, v, err) : KL_OK;
 }
 
 /* Evaluates the new CHECK constraint for one row, and fails if the result is false or the evaluation fails. */
 static enum kl_rc check_condition(struct row_check *p, const struct kl_row_view *v, struct kl_err *err) {
     struct kl_val ok;
-    for (size_t i = 0; i < p->t->n_cols; i++) {
-        KL_TRY(kl_table_get(p->t, v, (unsigned)i, &p->arena, &p->vals[i]));
+    for (size_t i = 0; i < p->table->n_cols; i++) {
+        KL_TRY(kl_table_get(p->table, v, (unsigned)i, &p->arena, &p->vals[i]));
     }
-    p->vals[p->t->n_cols] = kl_val_i64(v->head.seq);
+    p->vals[p->table->n_cols] = kl_val_i64(v->head.seq);
     p->ev.row = p->vals;
     /* This error is never shown to the client, because it may contain values from other users' rows. */
     struct kl_err cause;
@@ -113,18 +115,18 @@ static enum kl_rc check_condition(struct row_check *p, const struct kl_row_view 
     bool fails = kl_expr_eval(p->check, &p->ev, &ok, &cause) != KL_OK;
     if (fails || (!ok.null && !ok.b)) {
         return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_CHECK_VIOLATION, "check constraint \"%.*s\" of table %s %s",
-            KL_FMT(p->a->new_name), p->t->qualified.ptr,
+            KL_FMT(p->alter->new_name), p->table->qualified.ptr,
             fails ? "cannot be evaluated for some row" : "is violated by some row");
     }
     return KL_OK;
 }
 
 static enum kl_rc check_foreign_key(struct row_check *p, const struct kl_row_view *v, struct kl_err *err) {
-    struct kl__partition_at at = {.table = p->t, .scope = p->scope, .snap = p->snap};
-    if (p->d->ws != NULL) {
-        kl__workspace_set_source(p->d->ws, &at);
+    struct kl__partition_at at = {.table = p->table, .scope = p->scope, .snap = p->snap};
+    if (p->ddl->ws != NULL) {
+        kl__workspace_set_source(p->ddl->ws, &at);
     }
-    return kl__ddl_key_check_row(p->d, &p->key, &at, v, &p->arena, err);
+    return kl__ddl_key_check_row(p->ddl, &p->key, &at, v, &p->arena, err);
 }
 
 /* Decodes one stored row and validates it with check_row. Checks the statement's deadline periodically. */
@@ -133,14 +135,14 @@ static enum kl_rc visit_row(void *ctx, struct kl_slice bytes, int64_t seq, struc
     struct kl_row_view v;
     struct kl_arena_mark mark = kl_arena_mark(&p->arena);
     if (p->n++ % CHECK_EVERY == 0) {
-        KL_TRY(kl_deadline_check(&p->d->run->ctx.until, err));
+        KL_TRY(kl_deadline_check(&p->ddl->run->ctx.until, err));
     }
-    enum kl_rc rc = kl_table_open_row(p->t, bytes, seq, &v);
+    enum kl_rc rc = kl_table_open_row(p->table, bytes, seq, &v);
     if (rc == KL_OK) {
         rc = p->check_row(p, &v, err);
     }
     if (rc == KL_E_CORRUPT) {
-        kl_fail(err, rc, "a row of table \"%s\" is corrupt", p->t->qualified.ptr);
+        kl_fail(err, rc, "a row of table \"%s\" is corrupt", p->table->qualified.ptr);
     }
     kl_arena_rewind(&p->arena, mark);
     return rc;
@@ -148,22 +150,22 @@ static enum kl_rc visit_row(void *ctx, struct kl_slice bytes, int64_t seq, struc
 
 static enum kl_rc visit_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct row_check *p = ctx;
-    struct kl__partition_at at = {.table = p->t, .scope = scope, .snap = p->snap};
-    if (p->d->ws != NULL) {
-        kl__workspace_set_source(p->d->ws, &at);
+    struct kl__partition_at at = {.table = p->table, .scope = scope, .snap = p->snap};
+    if (p->ddl->ws != NULL) {
+        kl__workspace_set_source(p->ddl->ws, &at);
     }
     p->scope = scope;
-    return kl__each_row(p->d->run->e, &at, visit_row, p, err);
+    return kl__each_row(p->ddl->run->engine, &at, visit_row, p, err);
 }
 
 /* Fails unless the STREAM table is empty. Its rows expire, so the user only has to wait briefly and retry. */
 static enum kl_rc check_stream_is_empty(struct row_check *p, struct kl_err *err) {
     bool any = false;
-    KL_TRY(kl__table_any_row(p->d->run->e, p->t, &any, err));
+    KL_TRY(kl__table_any_row(p->ddl->run->engine, p->table, &any, err));
     if (any) {
         kl_fail(err, KL_E_CONSTRAINT, "cannot make this change because STREAM table \"%s\" is not empty",
-            p->t->qualified.ptr);
-        kl_err_hint(err, "Its rows expire after %u seconds.", p->t->options.ttl_seconds);
+            p->table->qualified.ptr);
+        kl_err_hint(err, "Its rows expire after %u seconds.", p->table->options.ttl_seconds);
         return KL_E_CONSTRAINT;
     }
     return KL_OK;
@@ -171,13 +173,14 @@ static enum kl_rc check_stream_is_empty(struct row_check *p, struct kl_err *err)
 
 static void begin_check(struct row_check *p) {
     kl_arena_init(&p->arena, (size_t)64 << 20);
-    kl__eval_init(p->d->run, &p->d->stmt->bound, &p->arena, &p->ev);
+    kl__eval_init(p->ddl->run, &p->ddl->stmt->bound, &p->arena, &p->ev);
 }
 
 static enum kl_rc check_all_rows(struct row_check *p, struct kl_err *err) {
     begin_check(p);
-    struct kl__row_walk rows = {.table = p->t, .visit = visit_row, .ctx = p};
-    rows.walk = (struct kl__walk){.engine = p->d->run->e, .until = &p->d->run->ctx.until, .fixed_snap = p->snap};
+    struct kl__row_walk rows = {.table = p->table, .visit = visit_row, .ctx = p};
+    rows.walk =
+        (struct kl__walk){.engine = p->ddl->run->engine, .until = &p->ddl->run->ctx.until, .fixed_snap = p->snap};
     p->scope = &rows.walk.scope;
     enum kl_rc rc = kl__walk_rows(&rows, err);
     p->scope = NULL;
@@ -188,15 +191,15 @@ static enum kl_rc check_all_rows(struct row_check *p, struct kl_err *err) {
 /* Checks a row that was committed while the existing rows were being checked. If the row has been replaced since, its
  * replacement has been recorded for checking too. */
 static enum kl_rc check_watched_row(struct row_check *p, const struct kl__watched_row *row, struct kl_err *err) {
-    struct kl_engine *e = p->d->run->e;
+    struct kl_engine *e = p->ddl->run->engine;
     const struct kl__partition partition = {
-        .engine = e, .table = p->t, .scope = kl_table_scope(p->t, row->user, e->user_shards)};
+        .engine = e, .table = p->table, .scope = kl_table_scope(p->table, row->user, e->user_shards)};
     p->scope = &partition.scope;
     return kl__visit_row_at(&partition, row->seq, visit_row, p, err);
 }
 
 static enum kl_rc check_new_rows(struct row_check *p, size_t *ret_n, struct kl_err *err) {
-    struct kl__watched w = kl__watch_take(p->d->run->e, &p->watch);
+    struct kl__watched w = kl__watch_take(p->ddl->run->engine, &p->watch);
     enum kl_rc rc = KL_OK;
     *ret_n = w.n;
     begin_check(p);
@@ -213,7 +216,7 @@ static enum kl_rc check_new_rows(struct row_check *p, size_t *ret_n, struct kl_e
 
 static enum kl_rc fail_not_empty(const struct row_check *p, struct kl_err *err) {
     kl_fail(err, KL_E_CONSTRAINT, "cannot add NOT NULL column \"%.*s\" without a DEFAULT: table \"%s\" is not empty",
-        KL_FMT(p->a->add.name), p->t->qualified.ptr);
+        KL_FMT(p->alter->add.name), p->table->qualified.ptr);
     kl_err_hint(err, "Give the column a DEFAULT, or omit NOT NULL.");
     return KL_E_CONSTRAINT;
 }
@@ -227,12 +230,12 @@ static bool needs_empty_table(const struct kl_alter *a) {
 /* Prepares ADD COLUMN: checks that the table is empty if that is required, and computes a->missing, the value of the
  * new column in existing rows. */
 static enum kl_rc check_new_column(struct row_check *p, struct kl_alter *a, struct kl_err *err) {
-    struct kl__ddl *d = p->d;
+    struct kl__ddl *d = p->ddl;
     struct kl_column c = {.name = "", .type = a->add.type, .nullable = a->add.nullable, .def = a->add.def};
     if (needs_empty_table(a) &&
         d->ws == NULL) { /* inside a transaction, check_in_transaction has already checked that the table is empty */
         bool any = false;
-        KL_TRY(kl__table_any_row(d->run->e, p->t, &any, err));
+        KL_TRY(kl__table_any_row(d->run->engine, p->table, &any, err));
         if (any) {
             return fail_not_empty(p, err);
         }
@@ -242,7 +245,7 @@ static enum kl_rc check_new_column(struct row_check *p, struct kl_alter *a, stru
         return KL_OK;
     }
     struct kl_eval ev;
-    kl__eval_init(d->run, &d->stmt->bound, d->run->x->arena, &ev);
+    kl__eval_init(d->run, &d->stmt->bound, d->run->request->arena, &ev);
     struct kl_expr *e = NULL;
     if (c.def.kind == KL_DEFAULT_EXPR) {
         KL_TRY(kl_sql_bind_default(&c, ev.arena, &e, err));
@@ -257,17 +260,17 @@ static bool same_type(struct kl_type a, struct kl_type b) {
 /* Selects the row check for the operation and stores it in p->check_row. An unknown column name is not an error here,
  * because the catalog reports it later. */
 static enum kl_rc choose_row_check(struct row_check *p, struct kl_err *err) {
-    const struct kl_alter *a = p->a;
-    int col = kl_table_col(p->t, a->column);
-    bool may_be_null = col >= 0 && p->t->cols[col].nullable;
+    const struct kl_alter *a = p->alter;
+    int col = kl_table_col(p->table, a->column);
+    bool may_be_null = col >= 0 && p->table->cols[col].nullable;
     p->col = col >= 0 ? (unsigned)col : 0;
     if (a->op == KL_ALTER_SET_NOT_NULL) {
         p->check_row = may_be_null ? check_not_null : NULL;
     } else if (a->op == KL_ALTER_TYPE && col >= 0) {
-        const struct kl_declared *was = &p->t->cols[col].declared;
+        const struct kl_declared *was = &p->table->cols[col].declared;
         bool shorter = a->type.id == KL_T_TEXT && a->declared.has_modifier &&
                        (!was->has_modifier || a->declared.modifier < was->modifier);
-        if (shorter || a->declared.enum_type != NULL || !same_type(p->t->cols[col].type, a->type)) {
+        if (shorter || a->declared.enum_type != NULL || !same_type(p->table->cols[col].type, a->type)) {
             p->check_row = check_cast;
         } else if (may_be_null && a->null == KL_ALTER_NULL_NO) {
             p->check_row = check_not_null;
@@ -276,13 +279,13 @@ static enum kl_rc choose_row_check(struct row_check *p, struct kl_err *err) {
         }
     } else if (a->op == KL_ALTER_ADD_CHECK) {
         struct kl_expr *e;
-        KL_TRY(kl_sql_bind_check(p->t, a->check, p->d->run->x->arena, &e, err));
+        KL_TRY(kl_sql_bind_check(p->table, a->check, p->ddl->run->request->arena, &e, err));
         p->check = e;
         p->check_row = check_condition;
-        p->vals = KL_ARENA_ARRAY(p->d->run->x->arena, struct kl_val, p->t->n_cols + 1);
+        p->vals = KL_ARENA_ARRAY(p->ddl->run->request->arena, struct kl_val, p->table->n_cols + 1);
         return p->vals != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
     } else {
-        KL_TRY(kl__ddl_key_check_begin(p->d, &p->key, err));
+        KL_TRY(kl__ddl_key_check_begin(p->ddl, &p->key, err));
         p->check_row = p->key.cat != NULL ? check_foreign_key : NULL;
     }
     return KL_OK;
@@ -307,20 +310,20 @@ bool kl__ddl_alter_checks_rows(const struct kl_plan *p) {
 /* Checks the rows that the transaction sees. Rows that other transactions write from now on are checked at commit
  * (txn/watched_tables.c). */
 static enum kl_rc check_in_transaction(struct row_check *p, struct kl_err *err) {
-    if (p->t == NULL || (p->check_row == NULL && !needs_empty_table(p->a))) {
+    if (p->table == NULL || (p->check_row == NULL && !needs_empty_table(p->alter))) {
         return KL_OK;
     }
-    if (p->t->type == KL_TABLE_STREAM && !kl__workspace_created_table(p->d->ws, p->t->id)) {
+    if (p->table->type == KL_TABLE_STREAM && !kl__workspace_created_table(p->ddl->ws, p->table->id)) {
         kl_fail(err, KL_E_UNSUPPORTED,
             "cannot make this change to STREAM table \"%s\" inside a transaction, because the change depends on its "
             "rows, which are not transactional",
-            p->t->qualified.ptr);
+            p->table->qualified.ptr);
         kl_err_hint(err, "Run the statement before BEGIN or after COMMIT.");
         return KL_E_UNSUPPORTED;
     }
     p->check_row = p->check_row != NULL ? p->check_row : reject_any_row;
     begin_check(p);
-    enum kl_rc rc = kl__workspace_each_partition(p->d->ws, p->t->id, visit_partition, p, err);
+    enum kl_rc rc = kl__workspace_each_partition(p->ddl->ws, p->table->id, visit_partition, p, err);
     kl_arena_deinit(&p->arena);
     return rc;
 }
@@ -330,10 +333,10 @@ static enum kl_rc check_in_transaction(struct row_check *p, struct kl_err *err) 
 static enum kl_rc end_watch(struct kl__ddl *d, enum kl_rc rc) {
     struct row_check *p = d->ctx;
     if (p->watching) {
-        kl__watch_end(d->run->e, &p->watch);
+        kl__watch_end(d->run->engine, &p->watch);
     }
     if (p->watching && p->key.cat != NULL) {
-        kl__watch_end(d->run->e, &p->key.watch);
+        kl__watch_end(d->run->engine, &p->key.watch);
     }
     kl_cat_release(p->key.cat);
     return rc;
@@ -343,7 +346,7 @@ static enum kl_rc end_watch(struct kl__ddl *d, enum kl_rc rc) {
  * sends the statement to the metadata writer. */
 static void check_in_pool(struct kl__ddl *d) {
     struct row_check *p = d->ctx;
-    struct kl_store *store = d->run->e->o.store;
+    struct kl_store *store = d->run->engine->options.store;
     size_t n = FEW_ROWS;
     p->snap = kl_snapshot_take(store);
     enum kl_rc rc = check_all_rows(p, d->run->err);
@@ -356,7 +359,7 @@ static void check_in_pool(struct kl__ddl *d) {
         kl__ddl_to_writer(d, kl__ddl_alter_table);
         return;
     }
-    bool changed = rc == KL_E_CORRUPT && !kl__plan_is_valid_now(d->run->e, d->stmt->bound.plan);
+    bool changed = rc == KL_E_CORRUPT && !kl__plan_is_valid_now(d->run->engine, d->stmt->bound.plan);
     /* rows written under a newer schema version look corrupt to this plan, so report the plan as stale */
     kl__ddl_finish(d, changed ? KL_E_STALE_PLAN : rc);
 }
@@ -366,9 +369,9 @@ static void begin_watch(struct kl_shard_call *call) {
     struct kl__writer *w = kl__writer_current();
     struct row_check *p = d->ctx;
     kl__writers_pause(w);
-    kl__watch_begin(d->run->e, &p->watch, p->t->id);
+    kl__watch_begin(d->run->engine, &p->watch, p->table->id);
     if (p->key.cat != NULL) {
-        kl__watch_begin(d->run->e, &p->key.watch, p->key.reference.parent->id);
+        kl__watch_begin(d->run->engine, &p->key.watch, p->key.reference.parent->id);
     }
     kl__writers_resume(w);
     p->watching = true;
@@ -377,16 +380,16 @@ static void begin_watch(struct kl_shard_call *call) {
 
 void kl__ddl_alter_start(struct kl__ddl *d) {
     struct kl__run *r = d->run;
-    struct row_check *p = KL_ARENA_NEW(r->x->arena, struct row_check);
+    struct row_check *p = KL_ARENA_NEW(r->request->arena, struct row_check);
     kl_err_clear(r->err);
     if (p == NULL) {
         kl__ddl_finish(d, kl_fail(r->err, KL_E_NOMEM, "request exceeds its memory limit"));
         return;
     }
-    *p = (struct row_check){.d = d, .t = d->stmt->bound.plan->table, .a = d->stmt->bound.plan->alter};
+    *p = (struct row_check){.ddl = d, .table = d->stmt->bound.plan->table, .alter = d->stmt->bound.plan->alter};
     d->ctx = p;
     d->end = end_watch;
-    enum kl_rc rc = p->t != NULL ? choose_row_check(p, r->err) : KL_OK;
+    enum kl_rc rc = p->table != NULL ? choose_row_check(p, r->err) : KL_OK;
     if (rc == KL_OK && d->ws != NULL) {
         rc = check_in_transaction(p, r->err);
         if (rc != KL_OK) {
@@ -394,16 +397,16 @@ void kl__ddl_alter_start(struct kl__ddl *d) {
             return;
         }
     }
-    if (rc == KL_OK && (d->ws != NULL || p->check_row == NULL || p->t->type == KL_TABLE_STREAM)) {
+    if (rc == KL_OK && (d->ws != NULL || p->check_row == NULL || p->table->type == KL_TABLE_STREAM)) {
         kl__ddl_to_writer(d, kl__ddl_alter_table);
         return;
     }
-    if (rc == KL_OK && p->a->op == KL_ALTER_VALIDATE) {
+    if (rc == KL_OK && p->alter->op == KL_ALTER_VALIDATE) {
         check_in_pool(d);
         return;
     }
     d->call = (struct kl_shard_call){.shard = KL_SHARD_META, .run = begin_watch};
-    rc = rc == KL_OK ? kl_engine_call(r->e, &d->call) : rc;
+    rc = rc == KL_OK ? kl_engine_call(r->engine, &d->call) : rc;
     if (rc != KL_OK) {
         kl__ddl_finish(d, rc);
     }
@@ -440,7 +443,7 @@ static const struct kl_index *named_unique(const struct kl_table *t, const struc
 static enum kl_rc check_expressions(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
     for (size_t i = 0; i < t->n_checks; i++) {
         struct kl_expr *e;
-        enum kl_rc rc = kl_sql_bind_check(t, kl_slice_str(t->checks[i].expr), d->run->x->arena, &e, err);
+        enum kl_rc rc = kl_sql_bind_check(t, kl_slice_str(t->checks[i].expr), d->run->request->arena, &e, err);
         if (rc != KL_OK) {
             kl_err_prefix(err, "check constraint \"%s\"", t->checks[i].name);
             err->position = 0;
@@ -450,7 +453,8 @@ static enum kl_rc check_expressions(struct kl__ddl *d, const struct kl_table *t,
     for (size_t i = 0; i < t->n_cols; i++) {
         const struct kl_column *c = &t->cols[i];
         struct kl_expr *e;
-        enum kl_rc rc = c->def.kind == KL_DEFAULT_EXPR ? kl_sql_bind_default(c, d->run->x->arena, &e, err) : KL_OK;
+        enum kl_rc rc =
+            c->def.kind == KL_DEFAULT_EXPR ? kl_sql_bind_default(c, d->run->request->arena, &e, err) : KL_OK;
         if (rc != KL_OK) {
             kl_err_prefix(err, "the default of column \"%s\" is not valid for its new type", c->name);
             kl_err_hint(err, "Run ALTER COLUMN %s DROP DEFAULT first.", c->name);
@@ -482,7 +486,7 @@ static enum kl_rc change_table(
     struct kl__ddl *d, const struct kl_table *t, const struct kl_alter *a, struct kl_err *err) {
     uint32_t version;
     KL_TRY(kl_cat_alter_table(
-        d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), a, kl__ddl_now_us(d->run->e), &version, err));
+        d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), a, kl__ddl_now_us(d->run->engine), &version, err));
     if ((a->op == KL_ALTER_RENAME || a->op == KL_ALTER_TYPE) && version != t->version) {
         KL_TRY(kl__ddl_check_expressions(d, kl_slice_str(t->ns), kl_slice_str(t->name), err));
     }
@@ -582,7 +586,7 @@ enum kl_rc kl__ddl_comment(struct kl__ddl *d, struct kl_err *err) {
     KL_TRY(find_table(d, &t));
     const struct kl_alter *a = d->stmt->bound.plan->alter;
     KL_TRY(kl_cat_alter_table(
-        d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), a, kl__ddl_now_us(d->run->e), &version, err));
+        d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), a, kl__ddl_now_us(d->run->engine), &version, err));
     const char *kind = "table";
     if (a->column.len > 0) {
         kind = "column";

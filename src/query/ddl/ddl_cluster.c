@@ -33,7 +33,7 @@ static struct kl_val number(uint64_t n) { return kl_val_i64((int64_t)n); }
 static struct kl_val optional_number(uint64_t n) { return n > 0 ? number(n) : kl_val_null(KL_T_BIGINT); }
 
 static enum kl_rc send_outcomes(struct kl__ddl *d, const struct outcome *list, size_t n, struct kl_err *err) {
-    struct kl_sink *sink = d->run->x->sink;
+    struct kl_sink *sink = d->run->request->sink;
     KL_TRY(kl__begin_fixed_result(d->run, sink, err));
     for (const struct outcome *o = list; o < list + n; o++) {
         const struct kl_val vals[] = {kl_val_text(d->stmt->bound.plan->name), kl_val_text(KL_S(GROUP)),
@@ -46,7 +46,7 @@ static enum kl_rc send_outcomes(struct kl__ddl *d, const struct outcome *list, s
 }
 
 static enum kl_rc send_cleared(struct kl__ddl *d, const struct outcome *list, size_t n, struct kl_err *err) {
-    struct kl_sink *sink = d->run->x->sink;
+    struct kl_sink *sink = d->run->request->sink;
     KL_TRY(kl__begin_fixed_result(d->run, sink, err));
     for (const struct outcome *o = list; o < list + n; o++) {
         const struct kl_cleared *c = &o->cleared;
@@ -61,7 +61,7 @@ static enum kl_rc send_cleared(struct kl__ddl *d, const struct outcome *list, si
 
 /* ---- actions on the local node ---- */
 
-static uint16_t own_node(const struct kl_engine *e) { return (uint16_t)KL_MAX(e->o.server_info.node_id, 1); }
+static uint16_t own_node(const struct kl_engine *e) { return (uint16_t)KL_MAX(e->options.server_info.node_id, 1); }
 
 /* Flushes the store to disk and sets *ret_index to the last durable log index. A standalone server has only RocksDB's
  * write-ahead log, so *ret_index is left unchanged. */
@@ -69,12 +69,12 @@ static enum kl_rc write_out(struct kl_engine *e, uint64_t *ret_index, struct kl_
     struct kl_position at;
     if (e->cluster == NULL) {
         for (int cf = 0; cf < KL_CF_COUNT; cf++) {
-            KL_TRY(kl_store_flush(e->o.store, (enum kl_cf)cf, err));
+            KL_TRY(kl_store_flush(e->options.store, (enum kl_cf)cf, err));
         }
         return KL_OK;
     }
-    KL_TRY(kl_store_flush(e->o.store, KL_CF_META, err)); /* flushes all column families at once */
-    KL_TRY(kl_commit_log_durable(e->o.store, &at, err));
+    KL_TRY(kl_store_flush(e->options.store, KL_CF_META, err)); /* flushes all column families at once */
+    KL_TRY(kl_commit_log_durable(e->options.store, &at, err));
     kl_cluster_durable(e->cluster, at);
     *ret_index = at.index;
     return KL_OK;
@@ -185,7 +185,7 @@ static enum kl_rc fail_standalone(struct kl_err *err) {
 
 /* Transfers leadership to `node`, or to any other node if `node` is 0, and sends the result row. */
 static enum kl_rc transfer_leadership(struct kl__ddl *d, uint16_t node, struct kl_err *err) {
-    struct kl_engine *e = d->run->e;
+    struct kl_engine *e = d->run->engine;
     struct outcome o = {.node = node};
     if (e->cluster == NULL && node != own_node(e)) {
         return fail_standalone(err);
@@ -201,8 +201,8 @@ static enum kl_rc join(struct kl__ddl *d, const struct kl_plan_cluster *p, struc
     /* the result row is sent only after the joining node has become active */
     const struct kl_val vals[] = {kl_val_text(d->stmt->bound.plan->name), kl_val_i64(p->node),
         optional_text(p->rpc_addr), optional_text(p->api_addr), kl_val_bool(true)};
-    struct kl_cluster *c = d->run->e->cluster;
-    struct kl_sink *sink = d->run->x->sink;
+    struct kl_cluster *c = d->run->engine->cluster;
+    struct kl_sink *sink = d->run->request->sink;
     if (c == NULL) {
         return fail_standalone(err);
     }
@@ -214,7 +214,7 @@ static enum kl_rc join(struct kl__ddl *d, const struct kl_plan_cluster *p, struc
 }
 
 static enum kl_rc remove_node(struct kl__ddl *d, uint16_t node, struct kl_err *err) {
-    struct kl_engine *e = d->run->e;
+    struct kl_engine *e = d->run->engine;
     enum kl_rc rc = e->cluster != NULL ? kl_cluster_remove(e->cluster, node, err) : fail_standalone(err);
     if (rc == KL_E_DECLINED) {
         /* The node is the current leader: transfer leadership, and request the removal from the new leader. */
@@ -230,7 +230,7 @@ static enum kl_rc remove_node(struct kl__ddl *d, uint16_t node, struct kl_err *e
 /* Runs CLUSTER PURGE. Every node flushes its store first, because the log can discard only entries that the store has
  * on disk. A standalone server has no replication log to purge. */
 static enum kl_rc purge(struct kl__ddl *d, uint64_t upto, struct kl_err *err) {
-    struct kl_engine *e = d->run->e;
+    struct kl_engine *e = d->run->engine;
     struct outcome list[SERVERS_MAX];
     run_on_all_nodes(e, "snapshot", list);
     if (e->cluster != NULL) {
@@ -242,7 +242,7 @@ static enum kl_rc purge(struct kl__ddl *d, uint64_t upto, struct kl_err *err) {
 static enum kl_rc run_cluster_wide(struct kl__ddl *d, const struct kl_plan *p, struct kl_err *err) {
     struct outcome list[SERVERS_MAX];
     kl_autofree char *action = kl_xprintf("%.*s", KL_FMT(p->name));
-    size_t n = run_on_all_nodes(d->run->e, action, list);
+    size_t n = run_on_all_nodes(d->run->engine, action, list);
     if (p->cluster->action == KL_CLUSTER_CLEAR) {
         return send_cleared(d, list, n, err);
     }
@@ -261,7 +261,7 @@ static enum kl_rc run_action(struct kl__ddl *d, const struct kl_plan_cluster *p,
     case KL_CLUSTER_REMOVE:
         return remove_node(d, p->node, err);
     case KL_CLUSTER_UPGRADE:
-        return d->run->e->cluster != NULL ? kl__format_upgrade(d, err) : fail_standalone(err);
+        return d->run->engine->cluster != NULL ? kl__format_upgrade(d, err) : fail_standalone(err);
     case KL_CLUSTER_PURGE:
         return purge(d, p->upto, err);
     case KL_CLUSTER_SNAPSHOT:
@@ -277,9 +277,9 @@ static enum kl_rc run_action(struct kl__ddl *d, const struct kl_plan_cluster *p,
 static void write_audit_entry(struct kl__ddl *d) {
     struct kl__audit_entry entry;
     struct kl_err err = {0};
-    if (kl__audit_of(d->stmt->bound.plan, &d->stmt->session, d->run->x->arena, &entry)) {
+    if (kl__audit_of(d->stmt->bound.plan, &d->stmt->session, d->run->request->arena, &entry)) {
         entry.details = d->stmt->inner;
-        if (kl__audit_sync(d->run->e, &entry, &err) != KL_OK) {
+        if (kl__audit_sync(d->run->engine, &entry, &err) != KL_OK) {
             kl_log_warn("audit", "%.*s by %.*s could not be written to the audit log: %s", KL_FMT(entry.details),
                 KL_FMT(entry.actor), err.msg);
         }

@@ -3,6 +3,7 @@
 #include "base/format.h"
 #include "query/ddl/ddl_connector.h"
 #include "sql/plan/connector.h"
+#include "storage/shard/replicate.h"
 
 #define TABLE_PARTITIONS 8
 #define NAME_BYTES_MAX (KL_GROUP_NAME_MAX - strlen(KL_CONNECTOR_GROUP_PREFIX))
@@ -119,7 +120,7 @@ static enum kl_rc check_dead_letter(struct kl__ddl *d, const struct kl_connector
     }
     for (size_t known = 0; rc == KL_OK && known < x.topics.count;) {
         known = x.topics.count;
-        rc = kl_connectors_each(d->run->e->o.store, NULL, add_downstream, &x, err);
+        rc = kl_connectors_each(d->run->engine->options.store, NULL, add_downstream, &x, err);
     }
     if (kl_map_get(&x.topics, kl_slice_str(c->topic)) != NULL) {
         rc = kl_fail(err, KL_E_INVALID_SQL, "dead letters would return to topic %s through other connectors", c->topic);
@@ -133,7 +134,7 @@ static enum kl_rc create_connector(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *plan = d->stmt->bound.plan;
     struct kl_connector_change *change = d->ctx;
     struct kl_connector *c = &change->connector, existing;
-    enum kl_rc rc = kl_connector_get(d->run->e->o.store, plan->name, change->arena, &existing, err);
+    enum kl_rc rc = kl_connector_get(d->run->engine->options.store, plan->name, change->arena, &existing, err);
     if (rc == KL_OK && plan->if_not_exists) {
         return KL_E_UNCHANGED;
     }
@@ -146,7 +147,7 @@ static enum kl_rc create_connector(struct kl__ddl *d, struct kl_err *err) {
     kl_err_clear(err);
     struct counts counts = {0};
     KL_TRY(count_connector(&counts, c, err));
-    KL_TRY(kl_connectors_each(d->run->e->o.store, NULL, count_connector, &counts, err));
+    KL_TRY(kl_connectors_each(d->run->engine->options.store, NULL, count_connector, &counts, err));
 
     if (c->owns_topic) {
         KL_TRY(create_table_topic(d, c, err));
@@ -171,7 +172,7 @@ static enum kl_rc create_connector(struct kl__ddl *d, struct kl_err *err) {
 /* Sends the result of CREATE: the name and the generated secret, or no row if the connector existed. */
 static enum kl_rc send_secret(struct kl__ddl *d, enum kl_rc rc) {
     const struct kl_connector_change *change = d->ctx;
-    struct kl_sink *sink = d->run->x->sink;
+    struct kl_sink *sink = d->run->request->sink;
     struct kl_val row[] = {kl_val_text(d->stmt->bound.plan->connector->name), kl_val_null(KL_T_TEXT)};
     KL_TRY(rc);
     if (change->generated_secret != NULL) {
@@ -233,7 +234,7 @@ static enum kl_rc alter_connector(struct kl__ddl *d, struct kl_err *err) {
         [KL_ALTER_CONNECTOR_SKIP] = "resumed"};
     const struct kl_plan *plan = d->stmt->bound.plan;
     struct kl_connector c;
-    KL_TRY(kl_connector_get(d->run->e->o.store, plan->name, d->run->x->arena, &c, err));
+    KL_TRY(kl_connector_get(d->run->engine->options.store, plan->name, d->run->request->arena, &c, err));
     if (plan->connector->action == KL_ALTER_CONNECTOR_SKIP) {
         if (c.direction == KL_CONNECTOR_OUTGOING || c.skip_position[0] == '\0') {
             return kl_fail(err, KL_E_EXEC, "connector \"%s\" has not failed at an incoming message", c.name);
@@ -305,15 +306,15 @@ static enum kl_rc handle_dependent(void *ctx, const struct kl_connector *c, stru
 
 enum kl_rc kl__connectors_after_drop(struct kl__ddl *d, struct kl_slice ns, bool cascade, struct kl_err *err) {
     struct dependents x = {.ddl = d, .ns = ns, .cascade = cascade};
-    return kl_connectors_each(d->run->e->o.store, NULL, handle_dependent, &x, err);
+    return kl_connectors_each(d->run->engine->options.store, NULL, handle_dependent, &x, err);
 }
 
 /* Drops a connector, and the topic that FROM TABLE created. */
 static enum kl_rc drop_connector(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *plan = d->stmt->bound.plan;
-    struct kl_store *store = d->run->e->o.store;
+    struct kl_store *store = d->run->engine->options.store;
     struct kl_connector c;
-    enum kl_rc rc = kl_connector_get(store, plan->name, d->run->x->arena, &c, err);
+    enum kl_rc rc = kl_connector_get(store, plan->name, d->run->request->arena, &c, err);
     if (rc == KL_E_NOT_FOUND && plan->if_exists) {
         kl__ddl_set_message(d, "Connector '%.*s' does not exist (skipped)", KL_FMT(plan->name));
         return KL_E_UNCHANGED;
@@ -339,8 +340,8 @@ static enum kl_rc drop_connector(struct kl__ddl *d, struct kl_err *err) {
 static enum kl_rc configure(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *plan = d->stmt->bound.plan;
     const struct kl_plan_connector *p = plan->connector;
-    struct kl_engine *e = d->run->e;
-    struct kl_arena *arena = d->run->x->arena;
+    struct kl_engine *e = d->run->engine;
+    struct kl_arena *arena = d->run->request->arena;
     if (e->follows) {
         return kl__fail_not_leader(e, err);
     }
@@ -357,13 +358,14 @@ static enum kl_rc configure(struct kl__ddl *d, struct kl_err *err) {
         .is_new = plan->kind == KL_PLAN_CREATE_CONNECTOR,
         .arena = arena};
     d->ctx = change;
-    if (plan->if_not_exists && kl_connector_get(e->o.store, plan->name, arena, &change->connector, NULL) == KL_OK) {
+    if (plan->if_not_exists &&
+        kl_connector_get(e->options.store, plan->name, arena, &change->connector, NULL) == KL_OK) {
         return KL_E_UNCHANGED; /* the peer need not be reachable */
     }
     if (change->is_new) {
         KL_TRY(define_connector(plan, arena, &change->connector, err));
     } else {
-        KL_TRY(kl_connector_get(e->o.store, plan->name, arena, &change->connector, err));
+        KL_TRY(kl_connector_get(e->options.store, plan->name, arena, &change->connector, err));
     }
     return kl_connector_configure(e->connectors, change, err);
 }
@@ -391,7 +393,7 @@ void kl__ddl_connector_start(struct kl__ddl *d) {
 /* Drops or pauses one connector. If the backup has it, kl__connector_restore replaces it afterward. */
 static enum kl_rc handle_orphan(void *ctx, const struct kl_connector *c, struct kl_err *err) {
     struct kl__ddl_change *change = ctx;
-    struct kl_catalog *catalog = change->engine->o.catalog;
+    struct kl_catalog *catalog = change->engine->options.catalog;
     if (kl_cat_namespace(kl_catalog_draft(catalog), kl_connector_namespace(kl_slice_str(c->name))) == NULL) {
         return delete_connector(catalog, change->batch, c, err);
     }
@@ -409,13 +411,13 @@ static enum kl_rc handle_orphan(void *ctx, const struct kl_connector *c, struct 
 }
 
 enum kl_rc kl__connectors_handle_orphans(struct kl__ddl_change *change, struct kl_err *err) {
-    return kl_connectors_each(change->engine->o.store, NULL, handle_orphan, change, err);
+    return kl_connectors_each(change->engine->options.store, NULL, handle_orphan, change, err);
 }
 
 enum kl_rc kl__connector_restore(struct kl__ddl_change *change, struct kl_slice name, struct kl_slice record,
     struct kl_arena *arena, struct kl_err *err) {
     struct kl_connector c;
-    enum kl_rc rc = kl_connector_get(change->engine->o.store, name, arena, &c, err);
+    enum kl_rc rc = kl_connector_get(change->engine->options.store, name, arena, &c, err);
     /* A connector to a table is replaced, because its position must match the restored rows. */
     if (rc != KL_E_NOT_FOUND && (rc != KL_OK || c.direction != KL_CONNECTOR_TO_TABLE)) {
         return rc;
@@ -423,7 +425,7 @@ enum kl_rc kl__connector_restore(struct kl__ddl_change *change, struct kl_slice 
     kl_err_clear(err);
     KL_TRY(kl_format_require(KL_FORMAT_DUE, "a connector", err));
     KL_TRY(kl_connector_decode(name, record, arena, &c, err));
-    struct kl_topic *topic = kl_cat_topic_named(kl_catalog_draft(change->engine->o.catalog), c.topic);
+    struct kl_topic *topic = kl_cat_topic_named(kl_catalog_draft(change->engine->options.catalog), c.topic);
     c.id = kl_random_u64();
     c.topic_id = topic != NULL ? topic->id : 0;
     c.state = KL_CONNECTOR_PAUSED;

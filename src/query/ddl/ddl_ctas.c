@@ -12,12 +12,13 @@
 #include "query/ddl/ddl_internal.h"
 #include "query/request/migration.h"
 #include "query/request/txn.h"
+#include "storage/shard/pool.h"
 
 #include <stdlib.h>
 
 struct kl__ctas {
     struct kl_sink sink; /* receives the query's rows and forwards them to `rows` without the system columns */
-    struct kl__ddl *d;
+    struct kl__ddl *ddl;
     struct kl__rows *rows;    /* buffered result of the query; owned */
     bool *keep;               /* for each query column, whether it is copied to the table */
     bool *is_seq;             /* for each query column, whether it holds a _seq value */
@@ -41,7 +42,7 @@ static enum kl_rc no_memory(struct kl_err *err) { return kl_fail(err, KL_E_NOMEM
  * rest. */
 static enum kl_rc query_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl__ctas *c = KL_CONTAINER_OF(s, struct kl__ctas, sink);
-    struct kl_arena *arena = c->d->run->x->arena;
+    struct kl_arena *arena = c->ddl->run->request->arena;
     c->keep = KL_ARENA_ARRAY(arena, bool, n + 1);
     c->is_seq = KL_ARENA_ARRAY(arena, bool, n + 1);
     c->cols = KL_ARENA_ARRAY(arena, struct kl_sink_col, n + 1);
@@ -52,12 +53,12 @@ static enum kl_rc query_begin(struct kl_sink *s, const struct kl_sink_col *cols,
     c->n_query_cols = n;
     for (size_t i = 0; i < n; i++) {
         c->keep[i] = !kl_slice_eq_str(cols[i].name, "_seq") && !kl_slice_eq_str(cols[i].name, "_deleted");
-        c->is_seq[i] = kl_plan_output_is_seq(c->d->stmt->bound.plan->query, cols, n, i);
+        c->is_seq[i] = kl_plan_output_is_seq(c->ddl->stmt->bound.plan->query, cols, n, i);
         if (c->keep[i]) {
             c->cols[c->n_table_cols++] = cols[i];
         }
     }
-    KL_TRY(kl__ddl_columns(c->d, cols, n, true, err));
+    KL_TRY(kl__ddl_columns(c->ddl, cols, n, true, err));
     return c->rows->sink.begin(&c->rows->sink, c->cols, c->n_table_cols, err);
 }
 
@@ -81,11 +82,11 @@ static void query_end(struct kl_sink *s, uint64_t n) {
 }
 
 static enum kl_rc run_query(struct kl__ctas *c, struct kl_err *err) {
-    struct kl__run *r = c->d->run;
-    struct kl__stmt *s = c->d->stmt;
+    struct kl__run *r = c->ddl->run;
+    struct kl__stmt *s = c->ddl->stmt;
     struct kl_bound q;
-    c->d->def = *s->bound.plan->create;
-    KL_TRY(kl_sql_query_values(&s->bound, s->bound.plan->query, r->x->arena, &q, err));
+    c->ddl->def = *s->bound.plan->create;
+    KL_TRY(kl_sql_query_values(&s->bound, s->bound.plan->query, r->request->arena, &q, err));
     return kl__read(r, &q, &c->sink, kl_pool_thread_state(), err);
 }
 
@@ -93,10 +94,10 @@ static enum kl_rc run_query(struct kl__ctas *c, struct kl_err *err) {
 
 /* Reports success after the rows have been committed, and continues the request. Runs on the event loop. */
 static void finish_insert(struct kl__ctas *c) {
-    struct kl__ddl *d = c->d;
+    struct kl__ddl *d = c->ddl;
     kl_bound_release(&c->insert);
     kl__run_message(d->run, c->write.affected, "%s", d->message);
-    c->d->end = NULL;
+    c->ddl->end = NULL;
     d->run->rc = KL_OK;
     d->run->resume(d->run);
 }
@@ -112,7 +113,7 @@ static void abort_insert(struct kl__ctas *c, enum kl_rc rc, const struct kl_err 
     c->dropping = true;
     kl__rows_free(c->rows);
     c->rows = NULL;
-    kl__ddl_undo(c->d, drop_new_table);
+    kl__ddl_undo(c->ddl, drop_new_table);
 }
 
 static enum kl_rc write_rows(struct kl__run *r, struct kl__workspace *ws, struct kl__worker *q, struct kl_err *err) {
@@ -146,7 +147,7 @@ static void stream_done(struct kl_task *t) {
 /* Binds INSERT INTO table (columns) SELECT with NULL placeholders of the column types. The resulting plan is used to
  * insert the buffered rows. */
 static enum kl_rc bind_insert(struct kl__ctas *c, struct kl_err *err) {
-    struct kl__ddl *d = c->d;
+    struct kl__ddl *d = c->ddl;
     struct kl__run *r = d->run;
     struct kl_buf sql;
     kl_buf_init(&sql, (size_t)1 << 20);
@@ -160,7 +161,7 @@ static enum kl_rc bind_insert(struct kl__ctas *c, struct kl_err *err) {
         kl_type_sql_name(d->def.cols[i].type, &sql);
         kl_buf_putc(&sql, ')');
     }
-    struct kl_slice text = kl_arena_dup(r->x->arena, kl_buf_view(&sql));
+    struct kl_slice text = kl_arena_dup(r->request->arena, kl_buf_view(&sql));
     bool failed = sql.failed || text.ptr == NULL;
     kl_buf_deinit(&sql);
     if (failed) {
@@ -169,9 +170,9 @@ static enum kl_rc bind_insert(struct kl__ctas *c, struct kl_err *err) {
     struct kl_sql_budget budget = kl__run_pool_budget(r);
     struct kl_sql_ctx ctx = {.cat = kl_catalog_acquire(d->catalog),
         .session = &d->stmt->session,
-        .executor = r->e->o.executor,
+        .executor = r->engine->options.executor,
         .budget = &budget};
-    enum kl_rc rc = kl_sql_bind(&ctx, text, NULL, 0, r->x->arena, &c->insert, err);
+    enum kl_rc rc = kl_sql_bind(&ctx, text, NULL, 0, r->request->arena, &c->insert, err);
     kl_cat_release(ctx.cat);
     return rc;
 }
@@ -189,15 +190,18 @@ static void insert_rows(struct kl__run *r) {
     }
     kl__write_init(r, &c->insert, &c->write);
     c->write.input_rows = c->rows;
-    struct kl_scope scope = kl_table_scope(c->insert.plan->table, d->stmt->session.user, r->e->user_shards);
+    struct kl_scope scope = kl_table_scope(c->insert.plan->table, d->stmt->session.user, r->engine->user_shards);
     if (d->def.type == KL_TABLE_STREAM) {
         /* STREAM rows are stored in the writer thread's memory, so the writer must insert them */
-        c->write.cmd = (struct kl__cmd){
-            .engine = r->e, .loop = r->l->loop, .shard = scope.shard, .apply = kl__dml_apply, .finish = stream_done};
+        c->write.cmd = (struct kl__cmd){.engine = r->engine,
+            .loop = r->engine_loop->loop,
+            .shard = scope.shard,
+            .apply = kl__dml_apply,
+            .finish = stream_done};
         kl__cmd_post_always(&c->write.cmd);
         return;
     }
-    c->shard.shard = kl__shard(r->e, scope.shard);
+    c->shard.shard = kl__shard(r->engine, scope.shard);
     c->optimistic =
         (struct kl__optimistic){.shards = &c->shard, .n_shards = 1, .write = write_rows, .done = insert_done};
     kl__optimistic_start(r, &c->optimistic);
@@ -234,7 +238,7 @@ static enum kl_rc open_table(struct kl__ddl *d, struct kl_table *t, struct kl_er
 
 /* Inserts the buffered rows into the new table as part of the open transaction. */
 static enum kl_rc insert_in_transaction(struct kl__ctas *c, struct kl_err *err) {
-    struct kl__ddl *d = c->d;
+    struct kl__ddl *d = c->ddl;
     struct kl__writer *w = kl__writer_current();
     KL_TRY(bind_insert(c, err));
     struct kl_table *t = c->insert.plan->table;
@@ -243,7 +247,7 @@ static enum kl_rc insert_in_transaction(struct kl__ctas *c, struct kl_err *err) 
     c->rows = NULL;
     enum kl_rc rc = kl__workspace_open(d->ws, t, d->stmt->session.user, err);
     if (rc == KL_OK) {
-        uint16_t shard = kl_table_scope(t, d->stmt->session.user, d->run->e->user_shards).shard;
+        uint16_t shard = kl_table_scope(t, d->stmt->session.user, d->run->engine->user_shards).shard;
         rc = kl__dml_run(&c->write, w, kl__writer_shard(w, shard), err);
     }
     kl__write_deinit(&c->write);
@@ -253,7 +257,7 @@ static enum kl_rc insert_in_transaction(struct kl__ctas *c, struct kl_err *err) 
 
 /* Runs the whole statement in one step, so that both the table and its rows become part of the transaction. */
 static enum kl_rc run_in_transaction(struct kl__ctas *c, struct kl_err *err) {
-    struct kl__ddl *d = c->d;
+    struct kl__ddl *d = c->ddl;
     const struct kl_plan *p = d->stmt->bound.plan;
     if (p->create->type == KL_TABLE_STREAM) {
         return kl_fail(err, KL_E_EXEC, "cannot insert rows into a STREAM table inside a transaction");
@@ -305,14 +309,14 @@ static enum kl_rc end_statement(struct kl__ddl *d, enum kl_rc rc) {
 void kl__ddl_ctas_start(struct kl__ddl *d) {
     struct kl__run *r = d->run;
     const struct kl_plan *p = d->stmt->bound.plan;
-    struct kl__ctas *c = KL_ARENA_NEW(r->x->arena, struct kl__ctas);
+    struct kl__ctas *c = KL_ARENA_NEW(r->request->arena, struct kl__ctas);
     kl_err_clear(r->err);
     if (c == NULL) {
         kl__ddl_finish(d, no_memory(r->err));
         return;
     }
     *c = (struct kl__ctas){
-        .sink = {query_begin, query_row, query_end, NULL}, .d = d, .rows = kl__rows_new(r->x->charge)};
+        .sink = {query_begin, query_row, query_end, NULL}, .ddl = d, .rows = kl__rows_new(r->request->charge)};
     if (d->ws != NULL) {
         enum kl_rc rc = run_in_transaction(c, r->err);
         kl__rows_free(c->rows);

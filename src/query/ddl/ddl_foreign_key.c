@@ -4,6 +4,7 @@
  * removed in the meantime, the statement fails with a conflict. A key that was added as NOT VALID is already enforced,
  * so VALIDATE CONSTRAINT only needs to check one snapshot. */
 #include "query/ddl/ddl_internal.h"
+#include "storage/shard/watch.h"
 #include "txn/dml/foreign_keys.h"
 
 static bool adds_valid_key(const struct kl_alter *a) {
@@ -43,7 +44,8 @@ enum kl_rc kl__ddl_key_check_begin(struct kl__ddl *d, struct kl__key_check *c, s
     if (key != NULL) {
         c->key = *key;
     } else {
-        KL_TRY(kl_cat_resolve_foreign_key(c->cat, p->table, p->alter->foreign_key, d->run->x->arena, &c->key, err));
+        KL_TRY(
+            kl_cat_resolve_foreign_key(c->cat, p->table, p->alter->foreign_key, d->run->request->arena, &c->key, err));
     }
     return kl_cat_reference(c->cat, p->table, &c->key, &c->reference, err);
 }
@@ -55,7 +57,7 @@ enum kl_rc kl__ddl_key_check_row(struct kl__ddl *d, const struct kl__key_check *
     struct kl__parent_entry entry;
     struct kl_val vals[KL_FOREIGN_KEY_COLS_MAX];
     enum kl_rc rc = kl__parent_entry_of_row(r, at->scope, row, arena, &entry);
-    rc = rc == KL_OK ? kl__parent_find(d->run->e->o.store, at->batch, at->snap, &entry, err) : rc;
+    rc = rc == KL_OK ? kl__parent_find(d->run->engine->options.store, at->batch, at->snap, &entry, err) : rc;
     if (rc != KL_E_NOT_FOUND) {
         return rc == KL_E_END ? KL_OK : rc;
     }
@@ -70,7 +72,7 @@ enum kl_rc kl__ddl_key_check_row(struct kl__ddl *d, const struct kl__key_check *
 
 enum kl_rc kl__ddl_key_check_end(struct kl__ddl *d, struct kl__key_check *c, struct kl_err *err) {
     const struct kl_table *parent = c->reference.parent;
-    struct kl__watched w = kl__watch_take(d->run->e, &c->watch);
+    struct kl__watched w = kl__watch_take(d->run->engine, &c->watch);
     enum kl_rc rc = kl_cat_table_by_id(kl__writer_current()->cat, parent->id) != parent
                         ? KL_E_STALE_PLAN
                         : kl__check_parents_unchanged(&c->reference, &w, err);

@@ -11,7 +11,7 @@ static enum kl_rc change_function(struct kl__ddl *d, const struct kl_plan_grant 
         function.granted |= g->change.roles;
         function.revoked &= (uint8_t)~g->change.roles;
     }
-    return kl_cat_change_function(d->catalog, g->name, &function, false, kl__ddl_now_us(d->run->e), err);
+    return kl_cat_change_function(d->catalog, g->name, &function, false, kl__ddl_now_us(d->run->engine), err);
 }
 
 enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
@@ -27,7 +27,7 @@ enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
         const struct kl_alter alter = {.op = KL_ALTER_PRIVILEGES, .privileges = &g->change};
         uint32_t version;
         KL_TRY(kl_cat_alter_table(d->catalog, kl_slice_str(g->name.ns), kl_slice_str(g->name.name), &alter,
-            kl__ddl_now_us(d->run->e), &version, err));
+            kl__ddl_now_us(d->run->engine), &version, err));
     }
     kl__ddl_set_message(d, "Privileges %s successfully%s%s", p->kind == KL_PLAN_GRANT ? "granted" : "revoked",
         p->notice != NULL ? ". Notice: " : "", p->notice != NULL ? p->notice : "");

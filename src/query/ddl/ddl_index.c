@@ -12,8 +12,8 @@
 #define ENTRIES_BYTES ((size_t)128 << 20) /* memory limit for the entries of one partition */
 
 struct entries {
-    struct kl__ddl *d;
-    struct kl_table *t;
+    struct kl__ddl *ddl;
+    struct kl_table *table;
     const struct kl_index *ix; /* index to build, or NULL for the primary key */
     bool removes;              /* delete the primary key entries instead of writing them */
     const struct kl_scope *scope;
@@ -31,17 +31,17 @@ static enum kl_rc primary_key(
     struct entries *e, const struct kl_row_view *view, struct kl_key *ret, struct kl_err *err) {
     struct kl__writer *w = kl__writer_current();
     struct kl_val vals[KL_PK_COLS_MAX];
-    for (size_t i = 0; i < e->t->n_pk; i++) {
-        KL_TRY(kl_table_get(e->t, view, e->t->pk[i], &w->scratch, &vals[i]));
+    for (size_t i = 0; i < e->table->n_pk; i++) {
+        KL_TRY(kl_table_get(e->table, view, e->table->pk[i], &w->scratch, &vals[i]));
         if (vals[i].null) {
             return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION,
                 "column \"%s\" of relation \"%s\" contains NULL values and cannot be a PRIMARY KEY",
-                e->t->cols[e->t->pk[i]].name, e->t->name);
+                e->table->cols[e->table->pk[i]].name, e->table->name);
         }
     }
     kl_buf_clear(&w->pk);
-    KL_TRY(kl_pk_encode(vals, e->t->n_pk, &w->pk, err));
-    kl_key_pk(ret, e->scope, e->t->id, kl_buf_view(&w->pk));
+    KL_TRY(kl_pk_encode(vals, e->table->n_pk, &w->pk, err));
+    kl_key_pk(ret, e->scope, e->table->id, kl_buf_view(&w->pk));
     return KL_OK;
 }
 
@@ -52,13 +52,13 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
     struct kl_row_view view;
     struct kl_key key;
     bool unique = true;
-    struct kl_val *vals = KL_ARENA_ARRAY(&w->scratch, struct kl_val, e->t->n_cols);
-    enum kl_rc rc = kl_table_open_row(e->t, bytes, seq, &view);
+    struct kl_val *vals = KL_ARENA_ARRAY(&w->scratch, struct kl_val, e->table->n_cols);
+    enum kl_rc rc = kl_table_open_row(e->table, bytes, seq, &view);
     if (rc != KL_OK || vals == NULL) {
-        return kl_fail(err, rc != KL_OK ? rc : KL_E_NOMEM, "a row of table %s cannot be read", e->t->qualified.ptr);
+        return kl_fail(err, rc != KL_OK ? rc : KL_E_NOMEM, "a row of table %s cannot be read", e->table->qualified.ptr);
     }
     for (size_t i = 0; e->ix != NULL && i < e->ix->n_cols; i++) {
-        KL_TRY(kl_table_get(e->t, &view, e->ix->cols[i], &w->scratch, &vals[e->ix->cols[i]]));
+        KL_TRY(kl_table_get(e->table, &view, e->ix->cols[i], &w->scratch, &vals[e->ix->cols[i]]));
     }
     if (e->ix != NULL) {
         KL_TRY(kl__index_key(e->ix, e->scope, vals, seq, &w->idx, &key, &unique, err));
@@ -70,7 +70,7 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
     e->all[e->n++] = (struct entry){seq, kl_arena_dup(&e->arena, kl_key_view(&key)), unique};
     if (e->all[e->n - 1].key.ptr == NULL) {
         kl_fail(err, KL_E_TOO_LARGE, "table \"%s\" has too many rows to build an index inside a transaction",
-            e->t->qualified.ptr);
+            e->table->qualified.ptr);
         kl_err_hint(err, "Create the index after COMMIT.");
         return KL_E_TOO_LARGE;
     }
@@ -89,8 +89,8 @@ static enum kl_rc put_key(struct entries *e, struct kl_batch *b, const struct en
      * key, and this batch has deleted them. */
     if (kl_batch_has(b, KL_CF_PK, x->key) && kl_batch_get(b, KL_CF_PK, x->key, &w->value, err) == KL_OK) {
         return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
-            "could not create unique index \"%s\": two rows of table %s have the same key", e->t->pk_name,
-            e->t->qualified.ptr);
+            "could not create unique index \"%s\": two rows of table %s have the same key", e->table->pk_name,
+            e->table->qualified.ptr);
     }
     kl__key_put(b, x->key, x->seq);
     return KL_OK;
@@ -103,7 +103,7 @@ static enum kl_rc put_entry(struct entries *e, struct kl_batch *b, const struct 
     if (x->unique) {
         enum kl_rc rc = kl__index_owner(b, &key, &kl__writer_current()->value, &owner, err);
         if (rc != KL_E_NOT_FOUND) {
-            return rc == KL_OK ? kl__index_fail_duplicate(e->t, e->ix, err) : rc;
+            return rc == KL_OK ? kl__index_fail_duplicate(e->table, e->ix, err) : rc;
         }
     }
     kl__index_put(b, &key, x->unique, x->seq);
@@ -113,14 +113,14 @@ static enum kl_rc put_entry(struct entries *e, struct kl_batch *b, const struct 
 /* Collects the entries of all rows in a partition, and then writes them to the transaction's batch. */
 static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct entries *e = ctx;
-    struct kl__partition_at at = {.table = e->t, .scope = scope};
+    struct kl__partition_at at = {.table = e->table, .scope = scope};
     e->scope = scope;
     e->n = 0;
     kl_arena_reset(&e->arena);
-    KL_TRY(kl__workspace_open(e->d->ws, e->t, scope->user, err));
-    kl__workspace_reads(e->d->ws, e->t, scope->user);
-    kl__workspace_set_source(e->d->ws, &at);
-    KL_TRY(kl__each_row(e->d->run->e, &at, add_row, e, err));
+    KL_TRY(kl__workspace_open(e->ddl->ws, e->table, scope->user, err));
+    kl__workspace_reads(e->ddl->ws, e->table, scope->user);
+    kl__workspace_set_source(e->ddl->ws, &at);
+    KL_TRY(kl__each_row(e->ddl->run->engine, &at, add_row, e, err));
     struct kl_batch *b = kl__writer_shard(kl__writer_current(), scope->shard)->batch;
     for (size_t i = 0; i < e->n; i++) {
         if (e->ix != NULL) {
@@ -136,7 +136,7 @@ static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct 
  * conflict, and the transaction has to start over. */
 static enum kl_rc put_entries(struct entries e, struct kl_err *err) {
     kl_arena_init(&e.arena, ENTRIES_BYTES);
-    enum kl_rc rc = kl__workspace_each_partition(e.d->ws, e.t->id, add_partition, &e, err);
+    enum kl_rc rc = kl__workspace_each_partition(e.ddl->ws, e.table->id, add_partition, &e, err);
     kl_arena_deinit(&e.arena);
     free(e.all);
     return rc;
@@ -146,7 +146,7 @@ enum kl_rc kl__ddl_update_key_entries(struct kl__ddl *d, const struct kl_table *
     bool removes = t->n_pk > 0;
     struct kl_table *keyed =
         kl_cat_table_by_id(removes ? kl__writer_current()->cat : kl_catalog_draft(d->catalog), t->id);
-    return put_entries((struct entries){.d = d, .t = keyed, .removes = removes}, err);
+    return put_entries((struct entries){.ddl = d, .table = keyed, .removes = removes}, err);
 }
 
 static enum kl_rc build_in_transaction(struct kl__ddl *d, uint32_t table, uint32_t index, struct kl_err *err) {
@@ -156,7 +156,7 @@ static enum kl_rc build_in_transaction(struct kl__ddl *d, uint32_t table, uint32
     if (ix->method != KL_INDEX_BTREE || (!created && !ix->unique)) {
         return ix->method == KL_INDEX_HNSW ? kl__vector_available(err) : KL_OK;
     }
-    KL_TRY(put_entries((struct entries){.d = d, .t = t, .ix = ix}, err));
+    KL_TRY(put_entries((struct entries){.ddl = d, .table = t, .ix = ix}, err));
     return kl_cat_index_ready(d->catalog, table, index, err);
 }
 

@@ -3,6 +3,7 @@
 #define KL_QUERY_DDL_DDL_INTERNAL_H
 
 #include "query/ddl/ddl.h"
+#include "storage/shard/watch.h"
 
 /* ---- ddl_table.c ---- */
 kl__ddl_op kl__ddl_create_namespace, kl__ddl_alter_namespace, kl__ddl_drop_namespace;

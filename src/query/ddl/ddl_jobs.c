@@ -37,12 +37,12 @@ static enum kl_rc start_for_table(struct kl__ddl *d, const struct job_type *w, s
     const struct kl_table *t = d->stmt->bound.plan->table;
     char id[KL__JOB_ID_BYTES];
     bool any;
-    KL_TRY(has_work(d->run->e, w, t, &any, err));
+    KL_TRY(has_work(d->run->engine, w, t, &any, err));
     if (!any) {
         kl__ddl_set_message(d, "Storage %s skipped: no pending writes for table '%s'", w->noun, t->qualified.ptr);
         return KL_OK;
     }
-    enum kl_rc rc = kl__table_job(d->run->e, w->kind, t, KL_SLICE_NONE, id, err);
+    enum kl_rc rc = kl__table_job(d->run->engine, w->kind, t, KL_SLICE_NONE, id, err);
     if (rc == KL_E_EXISTS) {
         kl__ddl_set_message(d, "Storage %s skipped: %s is already queued or running for table '%s'", w->noun,
             w->noun_with_article, t->qualified.ptr);
@@ -65,12 +65,12 @@ static enum kl_rc try_table(
     struct kl__ddl *d, const struct job_type *w, const struct kl_table *t, struct tally *n, struct kl_err *err) {
     char id[KL__JOB_ID_BYTES];
     bool any;
-    if (d->run->x->cancelled) {
+    if (d->run->request->cancelled) {
         return kl_fail(err, KL_E_CANCELLED, "the client has disconnected");
     }
     n->tables++;
-    KL_TRY(has_work(d->run->e, w, t, &any, err));
-    enum kl_rc rc = any ? kl__table_job(d->run->e, w->kind, t, KL_SLICE_NONE, id, err) : KL_E_UNCHANGED;
+    KL_TRY(has_work(d->run->engine, w, t, &any, err));
+    enum kl_rc rc = any ? kl__table_job(d->run->engine, w->kind, t, KL_SLICE_NONE, id, err) : KL_E_UNCHANGED;
     if (rc == KL_OK) {
         kl_buf_printf(&n->ids, "%s%s", n->started > 0 ? ", " : "", id);
     }
@@ -84,7 +84,7 @@ static enum kl_rc try_table(
 static enum kl_rc report_tally(struct kl__ddl *d, const struct job_type *w, const struct tally *n, struct kl_err *err) {
     struct kl_slice ns = d->stmt->bound.plan->name;
     if (n->started > 0) {
-        const char *text = kl_arena_printf(d->run->x->arena,
+        const char *text = kl_arena_printf(d->run->request->arena,
             "Storage %s started for %zu table(s) in namespace '%.*s'. Job IDs: [%.*s]", w->noun, n->started, KL_FMT(ns),
             KL_FMT(kl_buf_view(&n->ids)));
         d->run->message = text != NULL ? kl_slice_str(text) : KL_SLICE_NONE;
@@ -106,7 +106,7 @@ static enum kl_rc report_tally(struct kl__ddl *d, const struct job_type *w, cons
 
 /* Queues the job for every USER and SHARED table of the statement's namespace, and sets the result message. */
 static enum kl_rc start_for_namespace(struct kl__ddl *d, const struct job_type *w, struct kl_err *err) {
-    struct kl_cat *cat = kl_catalog_acquire(d->run->e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(d->run->engine->options.catalog);
     struct tally n = {0};
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < kl_cat_n_tables(cat); i++) {
@@ -128,14 +128,14 @@ static enum kl_rc start_for_namespace(struct kl__ddl *d, const struct job_type *
 
 static enum kl_rc kill_job(struct kl__ddl *d, struct kl_err *err) {
     struct kl_slice id = d->stmt->bound.plan->name;
-    KL_TRY(kl__job_cancel(d->run->e, id, err));
+    KL_TRY(kl__job_cancel(d->run->engine, id, err));
     kl__ddl_set_message(d, "Job %.*s killed: cancelled", KL_FMT(id));
     return KL_OK;
 }
 
 static enum kl_rc export_data(struct kl__ddl *d, struct kl_err *err) {
     char id[KL__JOB_ID_BYTES];
-    KL_TRY(kl__export_submit(d->run->e, d->stmt->session.user, id, err));
+    KL_TRY(kl__export_submit(d->run->engine, d->stmt->session.user, id, err));
     kl__ddl_set_message(d,
         "User data export started. Job ID: %s. Use SHOW EXPORT to check status and get the "
         "download link.",

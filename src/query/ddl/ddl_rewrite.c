@@ -12,10 +12,10 @@
 #define TEMP_COLUMN "new value of USING"
 
 struct rewrite {
-    struct kl__ddl *d;
-    const struct kl_table *t; /* table definition before the statement */
-    struct kl_alter alter;    /* schema change that is being applied */
-    const char *sql;          /* text of the UPDATE that is being executed */
+    struct kl__ddl *ddl;
+    const struct kl_table *table; /* table definition before the statement */
+    struct kl_alter alter;        /* schema change that is being applied */
+    const char *sql;              /* text of the UPDATE that is being executed */
 };
 
 /* ---- steps ---- */
@@ -23,21 +23,21 @@ struct rewrite {
 static enum kl_rc alter_op(struct kl__ddl *d, struct kl_err *err) {
     const struct rewrite *x = d->ctx;
     uint32_t version;
-    return kl_cat_alter_table(d->catalog, kl_slice_str(x->t->ns), kl_slice_str(x->t->name), &x->alter,
-        kl__ddl_now_us(d->run->e), &version, err);
+    return kl_cat_alter_table(d->catalog, kl_slice_str(x->table->ns), kl_slice_str(x->table->name), &x->alter,
+        kl__ddl_now_us(d->run->engine), &version, err);
 }
 
 static enum kl_rc alter(struct rewrite *x, struct kl_alter a) {
     x->alter = a;
-    kl__ddl_to_writer(x->d, alter_op);
-    return x->d->rc;
+    kl__ddl_to_writer(x->ddl, alter_op);
+    return x->ddl->rc;
 }
 
 /* Binds the UPDATE for the native executor, so that the expression can see only the row that is being updated. */
 static enum kl_rc bind_update(struct rewrite *x, const struct kl_session *s, struct kl_bound *ret, struct kl_err *err) {
     const struct kl_sql_ctx ctx = {
         .cat = kl__writer_current()->cat, .session = s, .executor = KL_EXECUTOR_NATIVE, .skips_triggers = true};
-    enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(x->sql), NULL, 0, x->d->run->x->arena, ret, err);
+    enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(x->sql), NULL, 0, x->ddl->run->request->arena, ret, err);
     err->position = 0;
     return rc;
 }
@@ -48,18 +48,19 @@ static struct kl_session session_of(const struct rewrite *x, struct kl_slice use
         .actor = user,
         .actor_role = KL_ROLE_SYSTEM,
         .cause = KL_CAUSE_MIGRATION,
-        .ns = kl_slice_str(x->t->ns)};
+        .ns = kl_slice_str(x->table->ns)};
 }
 
 /* Runs the UPDATE on one partition as the partition's user. Error details are hidden if the partition belongs to
  * another user. */
 static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct rewrite *x = ctx;
-    struct kl__run *r = x->d->run;
+    struct kl__run *r = x->ddl->run;
     struct kl__writer *w = kl__writer_current();
-    struct kl_slice caller = x->d->stmt->session.user;
+    struct kl_slice caller = x->ddl->stmt->session.user;
     bool is_other_user = scope->user.len > 0 && !kl_slice_eq(scope->user, caller);
-    const struct kl_session session = session_of(x, is_other_user ? kl_arena_dup(r->x->arena, scope->user) : caller);
+    const struct kl_session session =
+        session_of(x, is_other_user ? kl_arena_dup(r->request->arena, scope->user) : caller);
     struct kl__context as = r->ctx;
     struct kl_bound update;
     as.session = &session;
@@ -69,7 +70,7 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
     }
     KL_TRY(bind_update(x, &session, &update, err));
     struct kl__write write = {.ctx = &as, .bound = &update};
-    enum kl_rc rc = kl__workspace_open(x->d->ws, update.plan->table, session.user, err);
+    enum kl_rc rc = kl__workspace_open(x->ddl->ws, update.plan->table, session.user, err);
     rc = rc == KL_OK ? kl__dml_run(&write, w, kl__writer_shard(w, scope->shard), err) : rc;
     kl__write_deinit(&write);
     kl_bound_release(&update);
@@ -78,25 +79,26 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
         /* Replace the original error, because it may quote values from another user's row. */
         kl_err_clear(err);
         return kl_fail(
-            err, rc, "cannot compute the new value for a row of another user in table \"%s\"", x->t->qualified.ptr);
+            err, rc, "cannot compute the new value for a row of another user in table \"%s\"", x->table->qualified.ptr);
     }
     return rc;
 }
 
 /* Runs UPDATE ... SET `assignments` on every partition. `assignments` is NULL if allocating it failed. */
 static enum kl_rc update(struct rewrite *x, const char *assignments, struct kl_err *err) {
-    const struct kl_session session = session_of(x, x->d->stmt->session.user);
+    const struct kl_session session = session_of(x, x->ddl->stmt->session.user);
     struct kl_bound tried; /* bound up front, so that an invalid expression is rejected even if the table is empty */
-    x->sql = assignments == NULL ? NULL
-                                 : kl_arena_printf(x->d->run->x->arena, "UPDATE \"%s\".\"%s\" SET %s WHERE TRUE",
-                                       x->t->ns, x->t->name, assignments);
+    x->sql = assignments == NULL
+                 ? NULL
+                 : kl_arena_printf(x->ddl->run->request->arena, "UPDATE \"%s\".\"%s\" SET %s WHERE TRUE", x->table->ns,
+                       x->table->name, assignments);
     if (x->sql == NULL) {
         return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
     }
     KL_TRY(bind_update(x, &session, &tried, err));
     kl_bound_release(&tried);
-    KL_TRY(kl__journal_mark_rewrite(kl__writer_current(), &x->d->stmt->session, x->t->id, err));
-    return kl__workspace_each_partition(x->d->ws, x->t->id, update_partition, x, err);
+    KL_TRY(kl__journal_mark_rewrite(kl__writer_current(), &x->ddl->stmt->session, x->table->id, err));
+    return kl__workspace_each_partition(x->ddl->ws, x->table->id, update_partition, x, err);
 }
 
 /* ---- the two forms ---- */
@@ -125,14 +127,14 @@ static enum kl_rc reject_topic_source(const struct kl_table *t, struct kl_err *e
 /* Runs ALTER COLUMN ... TYPE ... USING. The column is updated in place if its base type stays the same and is not
  * DECIMAL or EMBEDDING. Otherwise the values pass through a temporary column. */
 static enum kl_rc change_type(struct rewrite *x, const struct kl_alter *a, struct kl_slice using, struct kl_err *err) {
-    struct kl_arena *arena = x->d->run->x->arena;
-    const struct kl_column *c = &x->t->cols[kl_table_col(x->t, a->column)];
+    struct kl_arena *arena = x->ddl->run->request->arena;
+    const struct kl_column *c = &x->table->cols[kl_table_col(x->table, a->column)];
     if (c->type.id == a->type.id && c->type.id != KL_T_DECIMAL && c->type.id != KL_T_EMBEDDING) {
         KL_TRY(alter(x, *a));
         return update(x, kl_arena_printf(arena, "\"%s\" = (%.*s)", c->name, KL_FMT(using)), err);
     }
     const struct kl_column_def temp_column = {.name = KL_S(TEMP_COLUMN), .type = a->type, .nullable = true};
-    KL_TRY(reject_topic_source(x->t, err));
+    KL_TRY(reject_topic_source(x->table, err));
     KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_ADD, .add = temp_column, .missing = kl_val_null(a->type.id)}));
     KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_DROP_NOT_NULL, .column = a->column}));
     KL_TRY(
@@ -147,7 +149,7 @@ static enum kl_rc change_type(struct rewrite *x, const struct kl_alter *a, struc
 
 static enum kl_rc end_op(struct kl__ddl *d, struct kl_err *err) {
     const struct rewrite *x = d->ctx;
-    KL_TRY(kl__ddl_check_expressions(d, kl_slice_str(x->t->ns), kl_slice_str(x->t->name), err));
+    KL_TRY(kl__ddl_check_expressions(d, kl_slice_str(x->table->ns), kl_slice_str(x->table->name), err));
     KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
     return kl__ddl_audit(d, d->stmt->bound.plan->alter->op == KL_ALTER_ADD ? "ADD COLUMN" : "ALTER COLUMN TYPE USING");
 }
@@ -155,21 +157,21 @@ static enum kl_rc end_op(struct kl__ddl *d, struct kl_err *err) {
 enum kl_rc kl__ddl_rewrite(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     const struct kl_alter *a = p->alter;
-    struct rewrite x = {.d = d, .t = p->table};
+    struct rewrite x = {.ddl = d, .table = p->table};
     d->ctx = &x;
     if (a->op == KL_ALTER_TYPE) {
         KL_TRY(change_type(&x, a, p->text, err));
-        KL_TRY(kl__workspace_check_overwrite(d->ws, x.t->id, err));
-    } else if (p->if_not_exists && kl_table_col(x.t, a->add.name) >= 0) {
+        KL_TRY(kl__workspace_check_overwrite(d->ws, x.table->id, err));
+    } else if (p->if_not_exists && kl_table_col(x.table, a->add.name) >= 0) {
         kl__ddl_set_message(
-            d, "Table %s unchanged: column %.*s already exists", x.t->qualified.ptr, KL_FMT(a->add.name));
+            d, "Table %s unchanged: column %.*s already exists", x.table->qualified.ptr, KL_FMT(a->add.name));
         return KL_OK;
     } else {
         KL_TRY(alter(&x, *a));
-        KL_TRY(update(&x, kl_arena_printf(d->run->x->arena, "\"%.*s\" = DEFAULT", KL_FMT(a->add.name)), err));
+        KL_TRY(update(&x, kl_arena_printf(d->run->request->arena, "\"%.*s\" = DEFAULT", KL_FMT(a->add.name)), err));
     }
-    kl__ddl_set_message(d, "Table %s altered successfully: column %.*s was written for every row", x.t->qualified.ptr,
-        KL_FMT(a->op == KL_ALTER_ADD ? a->add.name : a->column));
+    kl__ddl_set_message(d, "Table %s altered successfully: column %.*s was written for every row",
+        x.table->qualified.ptr, KL_FMT(a->op == KL_ALTER_ADD ? a->add.name : a->column));
     kl__ddl_to_writer(d, end_op);
     return d->rc;
 }

@@ -54,14 +54,15 @@ enum kl_rc kl__ddl_change_function(struct kl__ddl *d, struct kl_err *err) {
                 kl_cat_function(cat, (struct kl_qualified){name.ns, function.name}), &function, false, err));
         } else {
             /* A later SET clause overrides an earlier one. */
-            function.definition = kl_arena_printf(d->run->x->arena, "%s %s", old->definition, written->definition);
+            function.definition =
+                kl_arena_printf(d->run->request->arena, "%s %s", old->definition, written->definition);
         }
         if (function.definition == NULL) {
             return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
         }
     }
     KL_TRY(kl_cat_change_function(d->catalog, name, p->kind == KL_PLAN_DROP_FUNCTION ? NULL : &function, p->cascade,
-        kl__ddl_now_us(d->run->e), err));
+        kl__ddl_now_us(d->run->engine), err));
     kl__ddl_set_message(d, "Function %.*s %s successfully%s%s", KL_FMT(p->name), verb,
         p->notice != NULL ? ". Notice: " : "", p->notice != NULL ? p->notice : "");
     return kl__ddl_audit(d, "");
@@ -101,7 +102,7 @@ enum kl_rc kl__ddl_change_trigger(struct kl__ddl *d, struct kl_err *err) {
     }
     uint32_t version;
     KL_TRY(kl_cat_alter_table(
-        d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), &alter, kl__ddl_now_us(d->run->e), &version, err));
+        d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), &alter, kl__ddl_now_us(d->run->engine), &version, err));
     kl__ddl_set_message(d, "Trigger %s %s successfully", trigger->name, alter.trigger != NULL ? "created" : "dropped");
     return kl__ddl_audit(d, "");
 }

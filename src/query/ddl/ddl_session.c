@@ -25,25 +25,25 @@ static enum kl_rc match_login(void *ctx, const struct kl_login *l) {
 static enum kl_rc end_session(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_token_claims *session = d->ctx;
     (void)err;
-    kl_tokens_revoke(d->run->e->o.tokens, d->change.batch, session);
+    kl_tokens_revoke(d->run->engine->options.tokens, d->change.batch, session);
     kl__ddl_set_message(d, "Session killed: %s", session->session);
-    const char *details = kl_arena_printf(d->run->x->arena, "of user '%.*s'", KL_FMT(session->subject));
+    const char *details = kl_arena_printf(d->run->request->arena, "of user '%.*s'", KL_FMT(session->subject));
     return kl__ddl_audit(d, details ? details : "");
 }
 
 void kl__ddl_kill_session(struct kl__ddl *d) {
     const struct kl_session *s = &d->stmt->session;
     struct kl_slice id = d->stmt->bound.plan->name;
-    struct session_search *x = KL_ARENA_NEW(d->run->x->arena, struct session_search);
+    struct session_search *x = KL_ARENA_NEW(d->run->request->arena, struct session_search);
     struct kl_err *err = d->run->err;
     enum kl_rc rc = x ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
     if (rc == KL_OK) {
-        *x = (struct session_search){.id = id, .arena = d->run->x->arena};
+        *x = (struct session_search){.id = id, .arena = d->run->request->arena};
         struct kl_slice user = d->stmt->bound.plan->text;
         if (kl_role_is_admin(s->role)) {
-            rc = kl_login_each(d->run->e->o.tokens, user, match_login, x, err);
+            rc = kl_login_each(d->run->engine->options.tokens, user, match_login, x, err);
         } else if (user.len == 0 || kl_slice_eq(user, s->user)) {
-            rc = kl_login_each(d->run->e->o.tokens, s->user, match_login, x, err);
+            rc = kl_login_each(d->run->engine->options.tokens, s->user, match_login, x, err);
         }
     }
     if (rc != KL_E_END) {

@@ -11,6 +11,9 @@
 #include "modules/users/users.h"
 #include "query/ddl/ddl_internal.h"
 #include "sql/plan/standing.h"
+#include "storage/shard/erased.h"
+#include "storage/shard/pool.h"
+#include "storage/shard/replicate.h"
 #include "txn/internal.h"
 
 #include <stdio.h>
@@ -27,7 +30,7 @@ struct change {
 
 static enum kl_rc new_change(struct kl__ddl *d, struct change **ret, struct kl_err *err) {
     KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "a standing query", err));
-    d->ctx = *ret = KL_ARENA_NEW(d->run->x->arena, struct change);
+    d->ctx = *ret = KL_ARENA_NEW(d->run->request->arena, struct change);
     if (*ret == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
@@ -65,8 +68,8 @@ static enum kl_rc reject_views(const struct kl__standing_definition *q, const st
 static enum kl_rc define_query(struct change *c, struct kl_slice written, struct kl_sql_ctx ctx, struct kl_err *err) {
     struct kl__standing_definition *q = &c->definition;
     const struct kl_exec_part *part = c->ddl->stmt->part;
-    struct kl_engine *e = c->ddl->run->e;
-    struct kl_arena *arena = c->ddl->run->x->arena;
+    struct kl_engine *e = c->ddl->run->engine;
+    struct kl_arena *arena = c->ddl->run->request->arena;
     if (kl__standing_count(e) >= KL__STANDING_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "too many standing queries (at most %d)", KL__STANDING_MAX);
     }
@@ -84,7 +87,7 @@ static enum kl_rc define_query(struct change *c, struct kl_slice written, struct
     q->table_ns = kl_arena_dup(arena, kl_slice_str(t->ns));
     q->table_name = kl_arena_dup(arena, kl_slice_str(t->name));
     q->table_id = t->id;
-    q->id = kl_snowflake_next(e->o.ids);
+    q->id = kl_snowflake_next(e->options.ids);
     q->created_us = kl_clock_wall_us();
     KL_TRY(reject_views(q, ctx.cat, err));
     if (q->table_ns.ptr == NULL || q->table_name.ptr == NULL) {
@@ -100,7 +103,7 @@ static enum kl_rc define_query(struct change *c, struct kl_slice written, struct
 static void backfill_in_pool(struct kl__ddl *d) {
     const struct change *c = d->ctx;
     struct kl_err ignored = {0};
-    if (kl__standing_backfill(d->run->e, kl__standing_key_view(&c->key), &d->run->ctx.until, &ignored) != KL_OK) {
+    if (kl__standing_backfill(d->run->engine, kl__standing_key_view(&c->key), &d->run->ctx.until, &ignored) != KL_OK) {
         size_t len = strlen(d->message);
         snprintf(d->message + len, sizeof(d->message) - len, ". Existing rows are being processed in the background");
     }
@@ -125,10 +128,10 @@ enum kl_rc kl__ddl_topic_query(struct kl__ddl *d, uint32_t topic, struct kl_err 
     enum kl_rc rc = define_query(c, p->text, (struct kl_sql_ctx){.cat = kl_catalog_draft(d->catalog)}, err);
     kl_bound_release(&c->bound);
     KL_TRY(rc);
-    kl__standing_definition_key(d->run->e, &c->definition, &c->key);
+    kl__standing_definition_key(d->run->engine, &c->definition, &c->key);
     struct kl__shard *s =
-        d->ws != NULL ? kl__txn_open_shard(d->ws, KL_SHARD_SHARED) : kl__shard(d->run->e, KL_SHARD_SHARED);
-    kl__standing_definition_put(d->run->e, s->batch, &c->definition);
+        d->ws != NULL ? kl__txn_open_shard(d->ws, KL_SHARD_SHARED) : kl__shard(d->run->engine, KL_SHARD_SHARED);
+    kl__standing_definition_put(d->run->engine, s->batch, &c->definition);
     d->then = start_backfill;
     return KL_OK;
 }
@@ -159,7 +162,8 @@ static enum kl_rc check_query_limit(const struct change *c, struct kl_batch *bat
 static void audit_change(const struct change *c, struct kl_batch *batch) {
     const struct kl__ddl *d = c->ddl;
     struct kl__audit_entry entry;
-    if (c->definition.user.len == 0 && kl__audit_of(d->stmt->bound.plan, &d->stmt->session, d->run->x->arena, &entry)) {
+    if (c->definition.user.len == 0 &&
+        kl__audit_of(d->stmt->bound.plan, &d->stmt->session, d->run->request->arena, &entry)) {
         entry.details = kl_slice_str(d->message);
         kl__audit(batch, &entry);
     }
@@ -247,7 +251,7 @@ static enum kl_rc check_caller(struct change *c, const struct kl_topic *topic, s
     if (user.len == 0 || kl_slice_eq(user, as.user)) {
         return KL_OK;
     }
-    enum kl_rc rc = kl_engine_act_as(d->run->e, &as, user, d->run->x->arena, err);
+    enum kl_rc rc = kl_engine_act_as(d->run->engine, &as, user, d->run->request->arena, err);
     return rc == KL_E_NOT_FOUND ? kl_fail(err, rc, "User '%.*s' does not exist", KL_FMT(user)) : rc;
 }
 
@@ -256,7 +260,7 @@ static enum kl_rc post_change(struct kl__ddl *d, struct kl_cat *cat, struct kl_e
     const struct kl_plan_standing *p = d->stmt->bound.plan->standing;
     const struct kl_topic *topic = kl_cat_topic(cat, p->ns, p->topic);
     const struct kl__worker *worker = kl_pool_thread_state();
-    struct kl_engine *e = d->run->e;
+    struct kl_engine *e = d->run->engine;
     struct change *c;
     if (e->follows) {
         return kl__fail_not_leader(e, err);

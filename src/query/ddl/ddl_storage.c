@@ -9,9 +9,12 @@
  *
  * The base directory of the storage `local` is an empty string, which stands for the subdirectory "storage" of the data
  * directory. */
+#include "modules/state.h"
 #include "modules/users/keyring.h"
 #include "query/ddl/ddl_internal.h"
 #include "storage/scan/storages.h"
+#include "storage/shard/erased.h"
+#include "storage/shard/pool.h"
 
 #include <stdio.h>
 #include <time.h>
@@ -27,7 +30,7 @@ static bool is_remote(const struct kl_storage *s) { return strcmp(s->type, "file
 
 static enum kl_rc find_secret(
     struct kl_engine *e, const struct kl_storage *s, struct kl_slice *ret, struct kl_err *err) {
-    *ret = kl_slice_str(e->o.credentials_secret);
+    *ret = kl_slice_str(e->options.credentials_secret);
     if (ret->len == 0) {
         kl_fail(err, KL_E_UNSUPPORTED,
             "a storage of type \"%s\" needs a secret to encrypt its credentials: set storage.credentials_secret or "
@@ -49,11 +52,11 @@ static enum kl_rc convert_credentials(struct kl__ddl *d, struct kl_storage *s, b
         s->credentials = s->credentials != NULL ? "{}" : NULL;
         return KL_OK;
     }
-    KL_TRY(find_secret(d->run->e, s, &secret, err));
+    KL_TRY(find_secret(d->run->engine, s, &secret, err));
     if (encrypt) {
-        return kl_blob_seal(secret, s->id, s->credentials, d->run->x->arena, &s->credentials, err);
+        return kl_blob_seal(secret, s->id, s->credentials, d->run->request->arena, &s->credentials, err);
     }
-    return kl_blob_unseal(secret, s->id, s->credentials, d->run->x->arena, &s->credentials, err);
+    return kl_blob_unseal(secret, s->id, s->credentials, d->run->request->arena, &s->credentials, err);
 }
 
 /* ---- probing a storage ---- */
@@ -63,14 +66,14 @@ static struct kl_deadline probe_deadline(const struct kl__ddl *d) {
     return (struct kl_deadline){.deadline_ns = d->run->ctx.until.deadline_ns > 0
                                                    ? KL_MIN(d->run->ctx.until.deadline_ns, deadline_ns)
                                                    : deadline_ns,
-        .cancelled = &d->run->x->cancelled};
+        .cancelled = &d->run->request->cancelled};
 }
 
 /* Probes a storage whose credentials are in plaintext. An invalid configuration is returned as an error, while the
  * results of accessing the storage, including failures, are stored in *ret. */
 static enum kl_rc probe_storage(
     struct kl__ddl *d, const struct kl_storage *s, struct kl_blob_probe *ret, struct kl_err *err) {
-    const struct kl_engine *e = d->run->e;
+    const struct kl_engine *e = d->run->engine;
     const struct kl_blob_definition texts = {.id = s->id,
         .type = s->type,
         .base = kl__storage_base(e, s),
@@ -79,9 +82,9 @@ static enum kl_rc probe_storage(
     const struct kl_deadline until = probe_deadline(d);
     struct kl_blob_config c;
     struct kl_blob *b;
-    KL_TRY(kl_blob_read_config(&texts, d->run->x->arena, &c, err));
-    c.connect_timeout_ms = e->o.remote_connect_timeout_ms;
-    c.stall_timeout_ms = e->o.remote_stall_timeout_ms;
+    KL_TRY(kl_blob_read_config(&texts, d->run->request->arena, &c, err));
+    c.connect_timeout_ms = e->options.remote_connect_timeout_ms;
+    c.stall_timeout_ms = e->options.remote_stall_timeout_ms;
     c.attempts = PROBE_ATTEMPTS;
     c.marker = d->stmt->bound.plan->kind == KL_PLAN_CHECK_STORAGE ? s->id : NULL;
     enum kl_rc rc = kl_blob_open(&c, &b, err);
@@ -120,7 +123,7 @@ static enum kl_rc prepare_new(struct kl__ddl *d, const struct kl_storage *old, s
         return kl_fail(err, KL_E_EXISTS, "Storage '%s' already exists", s->id);
     }
     if (is_remote(s)) {
-        KL_TRY(find_secret(d->run->e, s, &secret, err));
+        KL_TRY(find_secret(d->run->engine, s, &secret, err));
     }
     KL_TRY(check_connectivity(d, s, err));
     return convert_credentials(d, s, true, err);
@@ -169,7 +172,7 @@ static enum kl_rc send_check(const struct kl__run *r, const struct kl_plan *plan
         space ? kl_val_i64((int64_t)p->used_bytes) : kl_val_null(KL_T_BIGINT),
         p->error[0] != '\0' ? kl_val_text(kl_slice_str(p->error)) : kl_val_null(KL_T_TEXT),
         kl_val_int(KL_T_TIMESTAMP, kl_clock_wall_us())};
-    struct kl_sink *to = r->x->sink;
+    struct kl_sink *to = r->request->sink;
     KL_TRY(kl__begin_fixed_result(r, to, err));
     KL_TRY(to->row(to, vals, err));
     to->end(to, 1);
@@ -183,7 +186,7 @@ static bool check_files(struct kl__ddl *d, const struct kl_storage *s, struct kl
     struct kl__storage_files files;
     struct kl_err err;
     kl_err_clear(&err);
-    if (kl__storage_check_files(d->run->e, s, &until, &files, &err) != KL_OK) {
+    if (kl__storage_check_files(d->run->engine, s, &until, &files, &err) != KL_OK) {
         snprintf(p->error, sizeof(p->error), "%s", err.msg);
     }
     if (files.bad > 0) {
@@ -209,7 +212,7 @@ static enum kl_rc check_storage(struct kl__ddl *d, const struct kl_storage *old,
     if (rc != KL_OK) {
         snprintf(p.error, sizeof(p.error), "%s", cause.msg);
     }
-    kl__timer_run_now(d->run->e, kl__storage_health_check); /* refresh system.problems promptly */
+    kl__timer_run_now(d->run->engine, kl__storage_health_check); /* refresh system.problems promptly */
     bool files = !plan->extended || p.error[0] != '\0' || check_files(d, old, &p);
     return send_check(d->run, plan, &p, files, err);
 }
@@ -247,7 +250,7 @@ static enum kl_rc check_no_files_left(struct kl_engine *e, struct kl_slice id, s
 /* Removes the storage's garbage files until none are left or the deadline passes. Polling is necessary because a
  * running table cleanup keeps turning segments into more files to remove. */
 static enum kl_rc wait_until_empty(struct kl__ddl *d, const char *id, struct kl_err *err) {
-    struct kl_engine *e = d->run->e;
+    struct kl_engine *e = d->run->engine;
     const struct kl_deadline until = probe_deadline(d);
     enum kl_rc rc;
     while ((rc = check_no_files_left(e, kl_slice_str(id), err)) == KL_E_EXEC &&
@@ -314,8 +317,8 @@ static enum kl_rc search_partition(void *ctx, const struct kl_scope *scope, stru
  * names another storage can have segments here if one of its users is or was assigned to this storage. */
 static enum kl_rc check_unused(struct kl_engine *e, const struct kl_cat *cat, struct kl_slice id, struct kl_err *err) {
     struct leftovers users = {.engine = e, .storage_id = id};
-    KL_TRY(kl__keyring_check_storage_unused(e->keyring, id, err));
-    KL_TRY(kl_user_each(e->o.store, count_user, &users, err));
+    KL_TRY(kl__keyring_check_storage_unused(e->modules->keyring, id, err));
+    KL_TRY(kl_user_each(e->options.store, count_user, &users, err));
     if (users.files > 0) {
         return kl_fail(err, KL_E_EXEC, "Cannot drop storage '%.*s': %llu user(s) still using it", KL_FMT(id),
             (unsigned long long)users.files);
@@ -341,7 +344,7 @@ static enum kl_rc check_unused(struct kl_engine *e, const struct kl_cat *cat, st
 
 static enum kl_rc put_storage(struct kl__ddl *d, struct kl_err *err) {
     bool alter = d->stmt->bound.plan->kind == KL_PLAN_ALTER_STORAGE;
-    KL_TRY(kl_cat_put_storage(d->run->e->o.catalog, &d->storage, alter, kl_clock_wall_us(), err));
+    KL_TRY(kl_cat_put_storage(d->run->engine->options.catalog, &d->storage, alter, kl_clock_wall_us(), err));
     if (!alter) {
         kl__storage_set_marked(d->change.batch, kl_slice_str(d->storage.id), true);
     }
@@ -352,15 +355,15 @@ static enum kl_rc put_storage(struct kl__ddl *d, struct kl_err *err) {
 /* Runs DROP STORAGE. Fails if the storage is in use or, without FORCE, still has files to remove. */
 static enum kl_rc drop_storage(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
-    enum kl_rc rc = kl_cat_drop_storage(d->run->e->o.catalog, p->name, err);
+    enum kl_rc rc = kl_cat_drop_storage(d->run->engine->options.catalog, p->name, err);
     if (rc == KL_E_NOT_FOUND && p->if_exists) {
         kl__ddl_set_message(d, "Storage '%.*s' does not exist (skipped)", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
-    KL_TRY(check_unused(d->run->e, kl__writer_current()->cat, p->name, err));
+    KL_TRY(check_unused(d->run->engine, kl__writer_current()->cat, p->name, err));
     if (!p->force) {
-        KL_TRY(check_no_files_left(d->run->e, p->name, err));
+        KL_TRY(check_no_files_left(d->run->engine, p->name, err));
     }
     kl__storage_set_marked(d->change.batch, p->name, false);
     kl__ddl_set_message(d, "Storage '%.*s' dropped successfully", KL_FMT(p->name));
@@ -371,7 +374,7 @@ static enum kl_rc drop_storage(struct kl__ddl *d, struct kl_err *err) {
 
 void kl__ddl_storage_start(struct kl__ddl *d) {
     const struct kl_plan *plan = d->stmt->bound.plan;
-    struct kl_cat *cat = kl_catalog_acquire(d->run->e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(d->run->engine->options.catalog);
     const struct kl_storage *old = kl_cat_storage(cat, plan->name);
     struct kl_err *err = d->run->err;
     enum kl_rc rc;

@@ -74,7 +74,7 @@ enum kl_rc kl__ddl_drop_namespace(struct kl__ddl *d, struct kl_err *err) {
     KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
     KL_TRY(kl__connectors_after_drop(d, p->name, !p->only_empty, err));
     const char *stored_name = kl_cat_namespace(kl__writer_current()->cat, p->name)->name;
-    KL_TRY(kl_cat_drop_triggers_using(d->catalog, stored_name, kl__ddl_now_us(d->run->e), err));
+    KL_TRY(kl_cat_drop_triggers_using(d->catalog, stored_name, kl__ddl_now_us(d->run->engine), err));
     kl__ddl_set_message(d, "Namespace '%.*s' dropped successfully", KL_FMT(p->name));
     return kl__ddl_audit(d, "");
 }
@@ -92,7 +92,7 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_table_def *def = &filled;
     uint32_t id;
     if (filled.options.deleted_retention_hours == 0) {
-        filled.options.deleted_retention_hours = d->run->e->o.deleted_retention_hours;
+        filled.options.deleted_retention_hours = d->run->engine->options.deleted_retention_hours;
     }
     bool created_namespace = false;
     bool temporary = kl_temporary_number(def->ns) != 0;
@@ -101,7 +101,7 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     } else {
         KL_TRY(kl__ddl_ensure_namespace(d, def->ns, &created_namespace, err));
     }
-    enum kl_rc rc = kl_cat_create_table(d->catalog, def, kl__ddl_now_us(d->run->e), &id, err);
+    enum kl_rc rc = kl_cat_create_table(d->catalog, def, kl__ddl_now_us(d->run->engine), &id, err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {
         kl__ddl_set_message(d, "Table %.*s.%.*s already exists (skipped)", KL_FMT(def->ns), KL_FMT(def->name));
         return KL_E_UNCHANGED;
@@ -192,7 +192,7 @@ enum kl_rc kl__ddl_create_sequence(struct kl__ddl *d, struct kl_err *err) {
     if (kl_cat_sequence(kl__writer_current()->cat, p->create->ns, p->create->name, &t) != NULL) {
         rc = kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_TABLE, "sequence %.*s already exists", KL_FMT(p->name));
     } else {
-        rc = kl_cat_create_table(d->catalog, p->create, kl__ddl_now_us(d->run->e), &id, err);
+        rc = kl_cat_create_table(d->catalog, p->create, kl__ddl_now_us(d->run->engine), &id, err);
     }
     if (rc == KL_E_EXISTS && p->if_not_exists) {
         kl__ddl_set_message(d, "Sequence %.*s already exists (skipped)", KL_FMT(p->name));

@@ -179,7 +179,7 @@ static enum kl_rc apply_token(struct kl__cmd *c, struct kl__writer *w, struct kl
     struct token_stmt *x = KL_CONTAINER_OF(c, struct token_stmt, cmd);
     bool creates = x->stmt->bound.plan->kind == KL_PLAN_CREATE_TOKEN;
     x->now_us = kl__ddl_now_us(c->engine);
-    KL_TRY(kl_agent_token_each(c->engine->o.tokens, s->batch, x->user, inspect_token, x, &c->err));
+    KL_TRY(kl_agent_token_each(c->engine->options.tokens, s->batch, x->user, inspect_token, x, &c->err));
     enum kl_rc rc;
     if (creates) {
         rc = create_token(x, s->batch, &w->scratch, &c->err);
@@ -196,7 +196,7 @@ static enum kl_rc apply_token(struct kl__cmd *c, struct kl__writer *w, struct kl
 
 static enum kl_rc send_secret(struct token_stmt *x) {
     struct kl__run *r = x->run;
-    struct kl_sink *sink = r->x->sink;
+    struct kl_sink *sink = r->request->sink;
     const struct kl_agent *a = &x->token.agent;
     struct kl_buf scopes = kl_buf_on((char[64]){0}, 64);
     kl_agent_scopes_format(a->scopes, ", ", &scopes);
@@ -239,17 +239,17 @@ static void token_done(struct kl_task *t) {
 static enum kl_rc check_login(struct token_stmt *x) {
     struct kl__run *r = x->run;
     struct kl_user actor;
-    KL_TRY(kl_user_get(r->e->o.store, x->stmt->session.actor, r->x->arena, &actor, r->err));
+    KL_TRY(kl_user_get(r->engine->options.store, x->stmt->session.actor, r->request->arena, &actor, r->err));
     x->actor_epoch = actor.token_epoch;
-    kl_tokens_touch_user(r->e->o.tokens, actor.id);
-    return r->x->check_caller != NULL ? r->x->check_caller(r->x) : KL_OK;
+    kl_tokens_touch_user(r->engine->options.tokens, actor.id);
+    return r->request->check_caller != NULL ? r->request->check_caller(r->request) : KL_OK;
 }
 
 /* Checks the caller's permissions, resolves the token's owner and posts the command to the metadata writer. */
 static enum kl_rc post_token(struct kl__run *r, struct kl__stmt *s) {
     struct kl_slice target = s->bound.plan->token->user;
     struct kl_session owner = s->session;
-    struct token_stmt *x = KL_ARENA_NEW(r->x->arena, struct token_stmt);
+    struct token_stmt *x = KL_ARENA_NEW(r->request->arena, struct token_stmt);
     if (x == NULL) {
         return kl_fail(r->err, KL_E_NOMEM, "out of memory");
     }
@@ -257,8 +257,8 @@ static enum kl_rc post_token(struct kl__run *r, struct kl__stmt *s) {
     if (owner.role < KL_ROLE_USER) {
         return kl_fail(r->err, KL_E_PERMISSION_DENIED, "managing tokens requires a logged-in user");
     }
-    KL_TRY(kl_engine_check_can_audit(r->e, r->err));
-    enum kl_rc rc = target.len > 0 ? kl_engine_act_as(r->e, &owner, target, r->x->arena, r->err) : KL_OK;
+    KL_TRY(kl_engine_check_can_audit(r->engine, r->err));
+    enum kl_rc rc = target.len > 0 ? kl_engine_act_as(r->engine, &owner, target, r->request->arena, r->err) : KL_OK;
     if (rc == KL_E_NOT_FOUND) { /* replace the error message of kl_engine_act_as, which refers to EXECUTE AS USER */
         kl_fail(r->err, rc, "User '%.*s' not found", KL_FMT(target));
         kl_err_hint(r->err, "User IDs are listed in system.users. Use CREATE USER to add a user.");
@@ -270,8 +270,11 @@ static enum kl_rc post_token(struct kl__run *r, struct kl__stmt *s) {
     if (s->bound.plan->kind == KL_PLAN_CREATE_TOKEN) {
         KL_TRY(check_login(x));
     }
-    x->cmd = (struct kl__cmd){
-        .engine = r->e, .loop = r->l->loop, .shard = KL_SHARD_META, .apply = apply_token, .finish = token_done};
+    x->cmd = (struct kl__cmd){.engine = r->engine,
+        .loop = r->engine_loop->loop,
+        .shard = KL_SHARD_META,
+        .apply = apply_token,
+        .finish = token_done};
     return kl__cmd_post(&x->cmd);
 }
 

@@ -2,6 +2,7 @@
 #include "modules/topics/topics.h"
 #include "query/ddl/ddl_connector.h"
 #include "query/ddl/ddl_internal.h"
+#include "storage/shard/pool.h"
 
 static struct kl_topic *find_topic(struct kl__ddl *d) {
     const struct kl_plan_topic *t = d->stmt->bound.plan->topic;
@@ -12,7 +13,7 @@ enum kl_rc kl__ddl_create_topic(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     const struct kl_plan_topic *t = p->topic;
     struct kl_topic_options options = t->options;
-    uint32_t id, visibility_s = d->run->e->o.topic_visibility_s;
+    uint32_t id, visibility_s = d->run->engine->options.topic_visibility_s;
     if (!(t->specified & KL_TOPIC_VISIBILITY) && visibility_s > 0) {
         options.visibility_seconds = visibility_s;
     }
@@ -113,8 +114,8 @@ enum kl_rc kl__ddl_drop_topic(struct kl__ddl *d, struct kl_err *err) {
 
 void kl__ddl_clear_topic(struct kl__ddl *d) {
     const struct kl_plan_topic *p = d->stmt->bound.plan->topic;
-    struct kl_engine *e = d->run->e;
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_engine *e = d->run->engine;
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     struct kl_topic *topic = kl_cat_topic(cat, p->ns, p->name);
     struct kl_err *err = d->run->err;
     enum kl_rc rc = topic != NULL ? KL_OK

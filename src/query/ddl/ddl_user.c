@@ -2,11 +2,13 @@
  * the user record. */
 #include "auth/changes.h"
 #include "base/format.h"
+#include "modules/state.h"
 #include "modules/users/audit.h"
 #include "modules/users/erasure.h"
 #include "modules/users/hashing.h"
 #include "modules/users/users.h"
 #include "query/ddl/ddl.h"
+#include "storage/shard/erased.h"
 #include "txn/open.h"
 
 #include <stdio.h>
@@ -42,7 +44,7 @@ static enum kl_rc check_service(struct user_stmt *u, struct kl_err *err) {
         /* ALTER USER needs no check here, because a service account can alter only its own password. */
         return KL_OK;
     }
-    KL_TRY(kl_user_get(u->run->e->o.store, s->user, u->run->x->arena, &service, err));
+    KL_TRY(kl_user_get(u->run->engine->options.store, s->user, u->run->request->arena, &service, err));
     if (!service.create_role) {
         enum kl_rc rc = kl_auth_may(s->role, KL_MAY_USER_DDL, err);
         kl_err_hint(err,
@@ -157,7 +159,7 @@ static enum kl_rc create_user(
         .created_us = u->now_us,
         .updated_us = u->now_us,
     };
-    if (kl__was_erased(u->run->e, p->id)) {
+    if (kl__was_erased(u->run->engine, p->id)) {
         /* tokens must match the user's token_epoch, so a random one keeps the tokens of an erased user with the same ID
          * invalid */
         n.token_epoch = (uint32_t)kl_random_u64() | 1;
@@ -236,9 +238,9 @@ static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl_
     u->ends_sessions = true;
     KL_TRY(save_user(u, s, old, err));
     snprintf(u->message, sizeof(u->message), "User '%.*s' dropped (soft delete)", KL_FMT(old->id));
-    if (u->stmt->bound.plan->user->immediately || u->run->e->o.deletion_grace_days == 0) {
+    if (u->stmt->bound.plan->user->immediately || u->run->engine->options.deletion_grace_days == 0) {
         char id[KL__JOB_ID_BYTES];
-        kl__erasure_request(u->run->e, s->batch, u->stmt->bound.plan->user->id, &u->erasure);
+        kl__erasure_request(u->run->engine, s->batch, u->stmt->bound.plan->user->id, &u->erasure);
         kl__erasure_job_id(&u->erasure, id);
         snprintf(u->message, sizeof(u->message), "User '%.*s' dropped, all its data is being erased. Job ID: %s",
             KL_FMT(u->erasure.user), id);
@@ -284,7 +286,7 @@ static enum kl_rc change_user(struct user_stmt *u, struct kl__writer *w, struct 
         return create_user(u, s, &w->scratch, ret_changed, &u->cmd.err);
     }
     enum kl_rc rc = kl_user_get_in_batch(s->batch, p->id, &w->scratch, &old, &u->cmd.err);
-    if (rc == KL_OK && applies_to_dropped_user(plan) && kl__is_erased(u->run->e, p->id)) {
+    if (rc == KL_OK && applies_to_dropped_user(plan) && kl__is_erased(u->run->engine, p->id)) {
         return kl_fail(&u->cmd.err, KL_E_EXEC, "user \"%.*s\" is being erased", KL_FMT(p->id));
     }
     if (rc == KL_E_NOT_FOUND || (rc == KL_OK && old.deleted_us != 0 && !applies_to_dropped_user(plan))) {
@@ -362,30 +364,30 @@ static void user_done(struct kl_task *t) {
     if (c->rc != KL_OK) {
         *r->err = c->err;
         if (u->erasure.user.len > 0) {
-            kl__erasure_reread(r->e, u->erasure.user);
+            kl__erasure_reread(r->engine, u->erasure.user);
         }
     } else {
-        kl_tokens_touch_user(r->e->o.tokens, u->stmt->bound.plan->user->id);
+        kl_tokens_touch_user(r->engine->options.tokens, u->stmt->bound.plan->user->id);
         if (u->was_admin != u->is_admin) {
-            kl__admins_changed(r->e);
+            kl__admins_changed(r->engine);
         }
         if (u->erasure.user.len > 0) {
-            kl__erasure_queue_job(r->e, &u->erasure);
+            kl__erasure_queue_job(r->engine, &u->erasure);
         }
         if (u->ends_sessions) {
-            kl__open_end_user(r->e, u->stmt->bound.plan->user->id, false);
+            kl__open_end_user(r->engine, u->stmt->bound.plan->user->id, false);
         }
-        if (u->ends_sessions && r->e->o.listener.user_changed != NULL) {
-            r->e->o.listener.user_changed(r->e->o.listener.ctx, u->stmt->bound.plan->user->id);
+        if (u->ends_sessions && r->engine->options.listener.user_changed != NULL) {
+            r->engine->options.listener.user_changed(r->engine->options.listener.ctx, u->stmt->bound.plan->user->id);
         }
         if (u->is_short) {
             size_t len = strlen(u->message);
             snprintf(u->message + len, sizeof(u->message) - len,
                 ". Notice: the password has fewer than %u characters; set a longer one before exposing this server to "
                 "the network",
-                r->e->o.passwords.min_len);
+                r->engine->options.passwords.min_len);
         }
-        r->x->sink->message(r->x->sink, 0, kl_slice_str(u->message));
+        r->request->sink->message(r->request->sink, 0, kl_slice_str(u->message));
     }
     r->resume(r);
 }
@@ -395,7 +397,7 @@ static void user_done(struct kl_task *t) {
 /* Checks the new password against the password policy. A server that other machines cannot reach accepts short
  * passwords, to make it easy to try out. */
 static enum kl_rc check_password(struct user_stmt *u, struct kl_err *err) {
-    struct kl_password_policy policy = u->run->e->o.passwords;
+    struct kl_password_policy policy = u->run->engine->options.passwords;
     struct kl_slice password = u->stmt->bound.plan->user->password;
     u->is_short = policy.allows_short && password.len > 0 && password.len < policy.min_len;
     policy.min_len = u->is_short ? 1 : policy.min_len;
@@ -403,8 +405,11 @@ static enum kl_rc check_password(struct user_stmt *u, struct kl_err *err) {
 }
 
 static enum kl_rc to_writer(struct user_stmt *u) {
-    u->cmd = (struct kl__cmd){
-        .engine = u->run->e, .loop = u->run->l->loop, .shard = KL_SHARD_META, .apply = apply_user, .finish = user_done};
+    u->cmd = (struct kl__cmd){.engine = u->run->engine,
+        .loop = u->run->engine_loop->loop,
+        .shard = KL_SHARD_META,
+        .apply = apply_user,
+        .finish = user_done};
     return kl__cmd_post(&u->cmd);
 }
 
@@ -413,11 +418,11 @@ static enum kl_rc to_writer(struct user_stmt *u) {
  * its stored hash. */
 static enum kl_rc hash_password(struct user_stmt *u, struct kl_err *err) {
     const struct kl_plan_user *p = u->stmt->bound.plan->user;
-    struct kl_engine *e = u->run->e;
+    struct kl_engine *e = u->run->engine;
     struct kl_user now;
     unsigned wait_s;
     bool creates = u->stmt->bound.plan->kind == KL_PLAN_CREATE_USER;
-    enum kl_rc rc = kl_user_get(e->o.store, p->id, u->run->x->arena, &now, err);
+    enum kl_rc rc = kl_user_get(e->options.store, p->id, u->run->request->arena, &now, err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
@@ -436,12 +441,12 @@ static enum kl_rc hash_password(struct user_stmt *u, struct kl_err *err) {
         snprintf(u->old_hash, sizeof(u->old_hash), "%.*s", KL_FMT(now.password_hash));
     }
     if (!creates && now.password_hash.len > 0 &&
-        kl_password_verify(now.password_hash, p->password, e->o.passwords.bcrypt_cost) &&
+        kl_password_verify(now.password_hash, p->password, e->options.passwords.bcrypt_cost) &&
         !kl_scram_is_outdated(now.password_hash, p->password)) {
         snprintf(u->hash, sizeof(u->hash), "%.*s", KL_FMT(now.password_hash));
         return KL_OK;
     }
-    return kl_password_hash(e->o.passwords.bcrypt_cost, p->password, u->hash, err);
+    return kl_password_hash(e->options.passwords.bcrypt_cost, p->password, u->hash, err);
 }
 
 static void run_hash_job(struct kl__hash_job *j) {
@@ -463,7 +468,7 @@ static void run_hash_job(struct kl__hash_job *j) {
  * otherwise. */
 static enum kl_rc begin_user(struct kl__run *r, struct kl__stmt *s) {
     const struct kl_plan_user *p = s->bound.plan->user;
-    struct user_stmt *u = KL_ARENA_NEW(r->x->arena, struct user_stmt);
+    struct user_stmt *u = KL_ARENA_NEW(r->request->arena, struct user_stmt);
     if (u == NULL) {
         return kl_fail(r->err, KL_E_NOMEM, "out of memory");
     }
@@ -480,10 +485,10 @@ static enum kl_rc begin_user(struct kl__run *r, struct kl__stmt *s) {
     }
     KL_TRY(check_password(u, r->err));
     u->job = (struct kl__hash_job){.run = run_hash_job,
-        .cancelled = &r->x->cancelled,
-        .client = kl_throttle_address_key(r->e->login_throttle, s->session.actor),
+        .cancelled = &r->request->cancelled,
+        .client = kl_throttle_address_key(r->engine->modules->login_throttle, s->session.actor),
         .known = true};
-    return kl__hashing_post(r->e->hashing, &u->job);
+    return kl__hashing_post(r->engine->modules->hashing, &u->job);
 }
 
 void kl__user_start(struct kl__run *r, struct kl__stmt *s) {

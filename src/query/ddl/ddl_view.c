@@ -11,7 +11,7 @@
 
 struct column_sink {
     struct kl_sink sink;
-    struct kl__ddl *d;
+    struct kl__ddl *ddl;
     bool stored, done;
 };
 
@@ -22,7 +22,7 @@ static bool is_system(struct kl_slice name) {
 enum kl_rc kl__ddl_columns(
     struct kl__ddl *d, const struct kl_sink_col *cols, size_t n, bool stored, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
-    struct kl_arena *arena = d->run->x->arena;
+    struct kl_arena *arena = d->run->request->arena;
     struct kl_column_def *defs = KL_ARENA_ARRAY(arena, struct kl_column_def, n + 1);
     size_t n_defs = 0;
     if (defs == NULL) {
@@ -49,7 +49,7 @@ enum kl_rc kl__ddl_columns(
 
 static enum kl_rc column_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct column_sink *c = KL_CONTAINER_OF(s, struct column_sink, sink);
-    KL_TRY(kl__ddl_columns(c->d, cols, n, c->stored, err));
+    KL_TRY(kl__ddl_columns(c->ddl, cols, n, c->stored, err));
     c->done = true;
     return kl_fail(err, KL_E_CANCELLED, "the query was stopped after its column types were determined");
 }
@@ -70,13 +70,13 @@ enum kl_rc kl__ddl_query_columns(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     struct kl__run *r = d->run;
     struct column_sink c = {
-        .sink = {column_begin, column_row, column_end, NULL}, .d = d, .stored = p->kind == KL_PLAN_CREATE_TABLE_AS};
+        .sink = {column_begin, column_row, column_end, NULL}, .ddl = d, .stored = p->kind == KL_PLAN_CREATE_TABLE_AS};
     struct kl_bound q;
     d->def = *p->create;
     if (p->query->kind == KL_PLAN_SELECT) {
         return kl__ddl_columns(d, p->query->select->cols, p->query->select->n_output, c.stored, err);
     }
-    KL_TRY(kl_sql_query_values(&d->stmt->bound, p->query, r->x->arena, &q, err));
+    KL_TRY(kl_sql_query_values(&d->stmt->bound, p->query, r->request->arena, &q, err));
     r->no_rows = true;
     enum kl_rc rc = kl__read(r, &q, &c.sink, kl_pool_thread_state(), err);
     r->no_rows = false;
@@ -94,13 +94,14 @@ static enum kl_rc bind_view(
     struct kl__ddl *d, struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
     struct kl__run *r = d->run;
     struct kl_bound b;
-    char *sql = kl_arena_printf(r->x->arena, "SELECT * FROM \"%.*s\".\"%.*s\"", KL_FMT(ns), KL_FMT(name));
+    char *sql = kl_arena_printf(r->request->arena, "SELECT * FROM \"%.*s\".\"%.*s\"", KL_FMT(ns), KL_FMT(name));
     if (sql == NULL) {
         return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
     }
     struct kl_sql_budget budget = kl__run_pool_budget(r);
-    struct kl_sql_ctx ctx = {.cat = cat, .session = &d->stmt->session, .executor = r->e->o.executor, .budget = &budget};
-    enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, r->x->arena, &b, err);
+    struct kl_sql_ctx ctx = {
+        .cat = cat, .session = &d->stmt->session, .executor = r->engine->options.executor, .budget = &budget};
+    enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, r->request->arena, &b, err);
     if (rc == KL_OK) {
         kl_bound_release(&b);
     } else {
@@ -139,7 +140,7 @@ void kl__ddl_view_start(struct kl__ddl *d) {
 
 /* Replaces the query text of view `v` in the draft catalog, keeping its columns. */
 static enum kl_rc replace_text(struct kl__ddl *d, const struct kl_table *v, struct kl_slice sql, struct kl_err *err) {
-    struct kl_column_def *cols = KL_ARENA_ARRAY(d->run->x->arena, struct kl_column_def, v->n_cols + 1);
+    struct kl_column_def *cols = KL_ARENA_ARRAY(d->run->request->arena, struct kl_column_def, v->n_cols + 1);
     if (cols == NULL) {
         return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
     }
@@ -198,7 +199,7 @@ enum kl_rc kl__ddl_rename_in_views(
 enum kl_rc kl__ddl_drop_dependents(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
     struct kl_cat *before = kl__writer_current()->cat;
     const struct kl_table **dropped =
-        KL_ARENA_ARRAY(d->run->x->arena, const struct kl_table *, kl_cat_n_tables(before) + 1);
+        KL_ARENA_ARRAY(d->run->request->arena, const struct kl_table *, kl_cat_n_tables(before) + 1);
     size_t n = 0;
     if (dropped == NULL) {
         return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");

@@ -225,7 +225,7 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
 /* Switches the build to the newest table definition, because rows may have been written under it. Returns
  * KL_E_NOT_FOUND if the index or table was dropped. */
 static enum kl_rc refresh_table(struct build *b) {
-    struct kl_cat *cat = kl_catalog_acquire(b->engine->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(b->engine->options.catalog);
     struct kl_table *t = kl_cat_table_by_id(cat, b->table);
     const struct kl_index *ix = t != NULL ? kl_table_index(t, b->index) : NULL;
     if (ix != NULL) {
@@ -285,12 +285,12 @@ static enum kl_rc build_graph(void *ctx, const struct kl_scope *scope, struct kl
 
 static enum kl_rc op_ready(struct kl__ddl_change *c, struct kl_err *err) {
     struct build *b = c->ctx;
-    return kl_cat_index_ready(b->engine->o.catalog, b->table, b->index, err);
+    return kl_cat_index_ready(b->engine->options.catalog, b->table, b->index, err);
 }
 
 static enum kl_rc op_remove(struct kl__ddl_change *c, struct kl_err *err) {
     struct build *b = c->ctx;
-    return kl_cat_drop_index(b->engine->o.catalog, b->table, b->index, err);
+    return kl_cat_drop_index(b->engine->options.catalog, b->table, b->index, err);
 }
 
 /* Makes the second catalog change on the metadata writer: marks the index READY if the build succeeded, and drops it
@@ -323,7 +323,7 @@ static bool is_transient(enum kl_rc rc) { return kl_rc_retryable(rc) || rc == KL
  * to be retried. */
 static void run_build(struct kl_task *t) {
     struct build *b = KL_CONTAINER_OF(t, struct build, task);
-    struct kl_cat *cat = kl_catalog_acquire(b->engine->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(b->engine->options.catalog);
     b->t = kl_cat_table_by_id(cat, b->table);
     b->ix = b->t != NULL ? kl_table_index(b->t, b->index) : NULL;
     if (b->ix == NULL) {
@@ -340,7 +340,7 @@ static void run_build(struct kl_task *t) {
         }
     }
     if (b->rc == KL_OK && b->n_entries >= FILE_ENTRIES) {
-        b->rc = kl_store_flush(b->engine->o.store, KL_CF_IDX, &b->err);
+        b->rc = kl_store_flush(b->engine->options.store, KL_CF_IDX, &b->err);
     }
     kl_cat_release(cat);
     b->retry_later = b->ddl == NULL && b->rc != KL_E_SHUTTING_DOWN && is_transient(b->rc);
@@ -350,9 +350,9 @@ static void run_build(struct kl_task *t) {
         kl__wait_for(&b->writer);
     }
     if (b->retry_later) {
-        b->engine->has_unbuilt_index = true;
+        b->engine->indexes.has_unbuilt = true;
     }
-    atomic_fetch_sub(&b->engine->n_building, 1);
+    atomic_fetch_sub(&b->engine->indexes.n_building, 1);
     end_build(b);
 }
 
@@ -364,16 +364,16 @@ static bool start_build(struct build *b, uint32_t table, uint32_t index) {
     b->table = table;
     b->index = index;
     b->task.run = run_build;
-    atomic_fetch_add(&b->engine->n_building, 1);
-    if (kl_pool_post(b->engine->building, &b->task) != KL_OK) {
-        atomic_fetch_sub(&b->engine->n_building, 1);
+    atomic_fetch_add(&b->engine->indexes.n_building, 1);
+    if (kl_pool_post(b->engine->indexes.builder, &b->task) != KL_OK) {
+        atomic_fetch_sub(&b->engine->indexes.n_building, 1);
         return false;
     }
     return true;
 }
 
 void kl__index_build(struct kl__ddl *d, uint32_t table, uint32_t index) {
-    struct build *b = build_new(d->run->e);
+    struct build *b = build_new(d->run->engine);
     b->ddl = d;
     if (!start_build(b, table, index)) {
         b->rc = fail_stopping(&b->err);
@@ -390,7 +390,7 @@ static const struct kl_index *find_unbuilt(const struct kl_table *t, size_t from
 }
 
 bool kl__index_build_committed(struct kl__run *r) {
-    struct kl_cat *now = kl_catalog_acquire(r->e->o.catalog);
+    struct kl_cat *now = kl_catalog_acquire(r->engine->options.catalog);
     struct build *b = NULL;
     for (struct kl_cat_diff d = {0}; b == NULL && kl_cat_diff(r->defined.base, r->defined.own, &d);) {
         const struct kl_table *t = d.new_table != NULL ? kl_cat_table_by_id(now, d.new_table->id) : NULL;
@@ -401,7 +401,7 @@ bool kl__index_build_committed(struct kl__run *r) {
             ix = find_unbuilt(t, (size_t)(ix - t->indexes) + 1);
         }
         if (ix != NULL) {
-            b = build_new(r->e);
+            b = build_new(r->engine);
             b->waiting_run = r;
             /* If the build cannot start now, the index is built at the next startup. */
             if (!start_build(b, t->id, ix->id)) {
@@ -416,7 +416,7 @@ bool kl__index_build_committed(struct kl__run *r) {
 }
 
 void kl__index_resume(struct kl_engine *e) {
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         for (const struct kl_index *ix = find_unbuilt(t, 0); ix != NULL;
@@ -432,8 +432,8 @@ void kl__index_resume(struct kl_engine *e) {
 }
 
 void kl__index_retry_builds(struct kl_engine *e) {
-    if (e->has_unbuilt_index && e->n_building == 0 && !kl_store_failed(e->o.store)) {
-        e->has_unbuilt_index = false;
+    if (e->indexes.has_unbuilt && e->indexes.n_building == 0 && !kl_store_failed(e->options.store)) {
+        e->indexes.has_unbuilt = false;
         kl__index_resume(e);
     }
 }

@@ -19,16 +19,17 @@ struct preparation {
 
 static enum kl_rc build_email_index(struct kl__ddl_change *c, struct kl_err *err) {
     size_t n;
-    KL_TRY(kl_email_index_build(c->engine->o.store, c->batch, &n, err));
+    KL_TRY(kl_email_index_build(c->engine->options.store, c->batch, &n, err));
     return n > 0 ? KL_OK : KL_E_UNCHANGED;
 }
 
 static enum kl_rc build_directory(struct kl__ddl_change *c, struct kl_err *err) {
-    return kl_directory_build(c->engine->o.store, c->batch, c->ctx, err);
+    return kl_directory_build(c->engine->options.store, c->batch, c->ctx, err);
 }
 
 static enum kl_rc create_namespace(struct kl__ddl_change *c, struct kl_err *err) {
-    enum kl_rc rc = kl_cat_create_namespace(c->engine->o.catalog, KL_S(KL__MAILS_NAMESPACE), kl_clock_wall_us(), err);
+    enum kl_rc rc =
+        kl_cat_create_namespace(c->engine->options.catalog, KL_S(KL__MAILS_NAMESPACE), kl_clock_wall_us(), err);
     return rc == KL_E_EXISTS ? KL_E_UNCHANGED : rc;
 }
 
@@ -38,14 +39,14 @@ static enum kl_rc create_topic(struct kl__ddl_change *c, struct kl_err *err) {
         .retention_bytes = MAILS_RETENTION_BYTES,
         .visibility_seconds = MAILS_VISIBILITY_S};
     uint32_t id;
-    enum kl_rc rc = kl_cat_create_topic(
-        c->engine->o.catalog, KL_S(KL__MAILS_NAMESPACE), KL_S(KL__MAILS_TOPIC), &options, kl_clock_wall_us(), &id, err);
+    enum kl_rc rc = kl_cat_create_topic(c->engine->options.catalog, KL_S(KL__MAILS_NAMESPACE), KL_S(KL__MAILS_TOPIC),
+        &options, kl_clock_wall_us(), &id, err);
     return rc == KL_E_EXISTS ? KL_E_UNCHANGED : rc;
 }
 
 static enum kl_rc prepare_accounts(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(kl__ddl_change(&(struct kl__ddl_change){.engine = e, .op = build_email_index}, err));
-    if (e->o.signup.allow_signup) {
+    if (e->options.signup.allow_signup) {
         KL_TRY(kl__ddl_change(&(struct kl__ddl_change){.engine = e, .op = create_namespace}, err));
         KL_TRY(kl__ddl_change(&(struct kl__ddl_change){.engine = e, .op = create_topic}, err));
     }

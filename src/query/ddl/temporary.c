@@ -104,7 +104,7 @@ static enum kl_rc drop_orphans(struct kl__ddl_change *c, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_namespaces(s->cat) && (rc == KL_OK || rc == KL_E_UNCHANGED); i++) {
         struct kl_slice ns = kl_slice_str(kl_cat_namespace_at(s->cat, i)->name);
         if (is_orphan(s, i) && kl_cat_namespace(kl__writer_current()->cat, ns) != NULL) {
-            rc = kl_cat_drop_namespace(c->engine->o.catalog, ns, err);
+            rc = kl_cat_drop_namespace(c->engine->options.catalog, ns, err);
         }
     }
     return rc;
@@ -127,7 +127,7 @@ void kl__temporary_sweep(struct kl_engine *e) {
     struct sweep *s = kl_xmalloc(sizeof(*s));
     *s = (struct sweep){.call = {.shard = KL_SHARD_META, .run = run_sweep},
         .change = {.engine = e, .op = drop_orphans, .pause = true},
-        .cat = kl_catalog_acquire(e->o.catalog)};
+        .cat = kl_catalog_acquire(e->options.catalog)};
     bool any = !e->follows && kl_engine_each_connection(e, put_number, &s->owners.numbers) == KL_OK && has_orphans(s);
     any = any && (e->cluster == NULL || (query_other_nodes(e, &s->owners) && has_orphans(s)));
     if (!any || kl_engine_call(e, &s->call) != KL_OK) {

@@ -4,6 +4,7 @@
  * older server version at the same time can therefore still read the entry, and exits with a message that explains the
  * problem. */
 #include "query/ddl/upgrade.h"
+#include "storage/shard/replicate.h"
 
 #define TARGET "cluster"
 
@@ -14,7 +15,7 @@ void kl__format_adopt(struct kl_engine *e, unsigned format) {
     if (format <= kl_format()) {
         return;
     }
-    if (kl_store_flush(e->o.store, KL_CF_META, &err) != KL_OK) {
+    if (kl_store_flush(e->options.store, KL_CF_META, &err) != KL_OK) {
         kl_log_warn(TARGET, "could not flush the record of format %u to disk: %s", format, err.msg);
     }
     kl_format_use(format);
@@ -35,7 +36,7 @@ static enum kl_rc commit_format(struct kl_engine *e, unsigned format, struct kl_
 
 enum kl_rc kl__format_begin(struct kl_engine *e, struct kl_err *err) {
     unsigned format;
-    enum kl_rc rc = kl_format_get(e->o.store, &format, err);
+    enum kl_rc rc = kl_format_get(e->options.store, &format, err);
     return rc == KL_E_NOT_FOUND ? commit_format(e, kl_format_newest(), err) : rc;
 }
 
@@ -94,12 +95,12 @@ enum kl_rc kl__format_upgrade(struct kl__ddl *d, struct kl_err *err) {
     struct upgrade u = {.call = {.shard = KL_SHARD_META, .run = run_upgrade}, .err = err};
     unsigned before = kl_format();
     kl__wait_init(&u.wait);
-    kl_engine_call_always(d->run->e, &u.call);
+    kl_engine_call_always(d->run->engine, &u.call);
     kl__wait_for(&u.wait);
     kl__wait_deinit(&u.wait);
     KL_TRY(u.rc);
     if (kl_format() > before) {
-        kl__prepare_accounts(d->run->e);
+        kl__prepare_accounts(d->run->engine);
         kl__ddl_set_message(d, "The cluster was upgraded from format %u to %u: older server versions are now rejected",
             before, kl_format());
     } else {

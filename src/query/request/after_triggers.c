@@ -135,7 +135,7 @@ static enum kl_rc run_write(
     struct firing *f, struct kl__write *write, struct kl_routine_result *ret, struct kl_err *err) {
     struct kl__run *r = f->txn->run;
     const struct kl_plan *p = write->bound->plan;
-    const struct kl_scope scope = kl_table_scope(p->table, r->ctx.session->user, r->e->user_shards);
+    const struct kl_scope scope = kl_table_scope(p->table, r->ctx.session->user, r->engine->user_shards);
     enum kl_rc rc = p->write->query != NULL ? kl__write_query(r, write, kl_pool_thread_state(), &f->arena, err) : KL_OK;
     if (rc == KL_OK) {
         rc = kl__dml_run(write, r->writer, kl__writer_shard(r->writer, scope.shard), err);
@@ -291,7 +291,7 @@ enum kl_rc kl__txn_call_function(struct kl__txn *x, const struct kl_bound *call,
     if (x->run->writer->cat_is_ahead) {
         return KL_E_STALE_PLAN; /* see fire_queue */
     }
-    struct kl_sink *to = x->run->x->sink;
+    struct kl_sink *to = x->run->request->sink;
     struct firing client = {.txn = x};
     struct kl_val result;
     kl_arena_init(&client.arena, 0);

@@ -15,9 +15,9 @@ static enum kl_rc authorize(struct kl__run *r, struct kl__stmt *s, enum kl_all_u
     const struct kl_session *session = &s->session;
     struct kl_user account = {0};
     KL_TRY(kl_agent_reject(session, "EXECUTE AS ALL USERS", err));
-    KL_TRY(kl_engine_check_can_audit(r->e, err));
+    KL_TRY(kl_engine_check_can_audit(r->engine, err));
     if (session->role == KL_ROLE_SERVICE) {
-        KL_TRY(kl_user_get(r->e->o.store, session->user, r->x->arena, &account, err));
+        KL_TRY(kl_user_get(r->engine->options.store, session->user, r->request->arena, &account, err));
     }
     if (kl_role_is_admin(session->role) || account.all_users >= needed) {
         s->all_users = true;
@@ -29,7 +29,7 @@ static enum kl_rc authorize(struct kl__run *r, struct kl__stmt *s, enum kl_all_u
         .action = KL_S("EXECUTE_AS_ALL_USERS_DENIED"),
         .target = KL_S("all users"),
         .ip = session->client_ip};
-    kl__audit_post(r->e, &denial);
+    kl__audit_post(r->engine, &denial);
     kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied: \"%.*s\" may not %s the rows of all users",
         KL_FMT(session->user), kl_all_users_name(needed));
     kl_err_hint(err, "An administrator can allow this for a service account with ALTER USER ... ALL USERS %s.",
@@ -65,7 +65,7 @@ static enum kl_rc check_write(const struct kl__run *r, const struct kl__stmt *s,
     if (s->step != NULL || r->do_block != NULL) {
         return fail_unsupported("a write in WITH, a DO block or a function", err);
     }
-    if (!kl_table_is_stored(p->table) || r->x->has_uploads) {
+    if (!kl_table_is_stored(p->table) || r->request->has_uploads) {
         return fail_unsupported("a write to a STREAM table or with uploaded files", err);
     }
     const struct kl_plan *query = kl__write_reach(s) == KL__REACH_ALL ? p->write->query : NULL;
@@ -86,7 +86,7 @@ enum kl_rc kl__all_users_check(struct kl__run *r, struct kl__stmt *s, struct kl_
         query = plan->query;
     }
     bool writes_rows = kl__is_dml(plan) || plan->kind == KL_PLAN_COPY;
-    const struct kl__user_batch *batch = kl__user_batch_of(r->x);
+    const struct kl__user_batch *batch = kl__user_batch_of(r->request);
     if (batch != NULL && (!writes_rows || plan->table->id != batch->from.tables[0])) {
         return kl_fail(err, KL_E_EXEC, "the name of the statement's target now refers to another table");
     }

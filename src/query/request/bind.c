@@ -13,6 +13,7 @@
 #include "query/request/run.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/settings/settings.h"
+#include "storage/shard/pool.h"
 #include "txn/open.h"
 
 #define BIND_ON_LOOP_BYTES 32768 /* longer SQL text is bound in the query pool */
@@ -23,7 +24,7 @@
 /* Checks that one SQL text of a request is not empty, and that the number and sizes of its parameters are within the
  * configured limits. */
 static enum kl_rc check_part(struct kl__run *r, const struct kl_exec_part *x) {
-    const struct kl_engine_options *o = &r->e->o;
+    const struct kl_engine_options *o = &r->engine->options;
     if (kl_slice_trim(x->sql).len == 0) {
         return kl_fail(r->err, KL_E_EMPTY_SQL, "SQL statement is required");
     }
@@ -43,18 +44,18 @@ static enum kl_rc check_part(struct kl__run *r, const struct kl_exec_part *x) {
 }
 
 enum kl_rc kl__run_check_limits(struct kl__run *r) {
-    size_t max = r->e->o.max_sql_bytes, bytes = 0;
-    if (kl__is_connector_request(r->x)) {
+    size_t max = r->engine->options.max_sql_bytes, bytes = 0;
+    if (kl__is_connector_request(r->request)) {
         return KL_OK;
     }
-    for (size_t i = 0; i < r->x->n_parts; i++) {
-        bytes += r->x->parts[i].sql.len;
+    for (size_t i = 0; i < r->request->n_parts; i++) {
+        bytes += r->request->parts[i].sql.len;
     }
     if (max > 0 && bytes > max) {
         return kl_fail(r->err, KL_E_INVALID_SQL, "SQL query too long: %zu bytes (maximum %zu bytes)", bytes, max);
     }
-    for (size_t i = 0; i < r->x->n_parts; i++) {
-        KL_TRY(check_part(r, &r->x->parts[i]));
+    for (size_t i = 0; i < r->request->n_parts; i++) {
+        KL_TRY(check_part(r, &r->request->parts[i]));
     }
     return KL_OK;
 }
@@ -85,10 +86,10 @@ static enum kl_rc explain_shared_write(struct kl__run *r, struct kl__stmt *s, st
     struct kl_session all = s->session;
     struct kl_bound b;
     struct kl_err other;
-    all.role = r->x->session.role;
+    all.role = r->request->session.role;
     ctx.session = &all;
     ctx.cache = NULL;
-    enum kl_rc again = kl_sql_bind(&ctx, s->inner, s->part->params, s->part->n_params, r->x->arena, &b, &other);
+    enum kl_rc again = kl_sql_bind(&ctx, s->inner, s->part->params, s->part->n_params, r->request->arena, &b, &other);
     if (again == KL_OK) {
         kl_bound_release(&b);
         return rc;
@@ -103,7 +104,7 @@ static enum kl_rc explain_file_call(struct kl__run *r, const struct kl__stmt *s,
     struct kl_file_call *calls;
     struct kl_err ignored;
     size_t n;
-    if (kl_sql_file_calls(s->inner, r->x->arena, &calls, &n, &ignored) != KL_OK || n == 0) {
+    if (kl_sql_file_calls(s->inner, r->request->arena, &calls, &n, &ignored) != KL_OK || n == 0) {
         return rc;
     }
     kl_fail(r->err, KL_E_INVALID_INPUT, "FILE placeholders require multipart/form-data");
@@ -114,7 +115,7 @@ static enum kl_rc explain_file_call(struct kl__run *r, const struct kl__stmt *s,
 /* Makes the RETURNING tables of the earlier items of a data-modifying WITH available to the binder, and disables the
  * plan cache. */
 static enum kl_rc list_step_results(struct kl__run *r, const struct kl__stmt *s, struct kl_sql_ctx *ctx) {
-    struct kl_cte_result *list = KL_ARENA_ARRAY(r->x->arena, struct kl_cte_result, s->step_index + 1);
+    struct kl_cte_result *list = KL_ARENA_ARRAY(r->request->arena, struct kl_cte_result, s->step_index + 1);
     if (list == NULL) {
         return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
@@ -136,13 +137,13 @@ static enum kl_rc create_result_table(struct kl__run *r, struct kl__stmt *s) {
 }
 
 struct kl_catalog *kl__run_catalog(const struct kl__run *r) {
-    return r->open != NULL && r->open->ws != NULL ? kl__workspace_catalog(r->open->ws) : r->e->o.catalog;
+    return r->open != NULL && r->open->ws != NULL ? kl__workspace_catalog(r->open->ws) : r->engine->options.catalog;
 }
 
 /* Returns the newest catalog snapshot. The event loop caches it between statements, so that short statements do not
  * take the catalog's lock. */
 static struct kl_cat *newest_catalog(struct kl_engine_loop *l) {
-    struct kl_catalog *c = l->engine->o.catalog;
+    struct kl_catalog *c = l->engine->options.catalog;
     if (l->cat == NULL || kl_cat_version(l->cat) != kl_catalog_version(c)) {
         struct kl_cat *newest = l->cat == NULL ? kl_catalog_acquire(c) : kl_catalog_try_acquire(c);
         if (newest != NULL) {
@@ -196,12 +197,12 @@ static enum kl_rc check_row_security(const struct kl_session *s, const struct kl
 enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache) {
     struct kl_slice target = KL_SLICE_NONE, inner;
     struct kl_catalog *catalog = kl__run_catalog(r);
-    bool own = catalog != r->e->o.catalog, keeps = cache == r->l->cache && !own;
+    bool own = catalog != r->engine->options.catalog, keeps = cache == r->engine_loop->cache && !own;
     if (s->is_bound) {
         kl_bound_release(&s->bound);
         s->is_bound = false;
     }
-    s->session = r->x->session;
+    s->session = r->request->session;
     s->session.sequences = &r->sequences;
     s->inner = s->text.text;
     s->all_users = false;
@@ -209,19 +210,19 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     const struct kl_params params = {s->part->params, s->part->n_params};
     KL_TRY(kl_sql_execute_as_all(s->text.text, &inner, r->err));
     if (inner.ptr == NULL) {
-        KL_TRY(kl_sql_execute_as(s->text.text, params, r->x->arena, &target, &inner, r->err));
+        KL_TRY(kl_sql_execute_as(s->text.text, params, r->request->arena, &target, &inner, r->err));
     }
     if (inner.ptr != NULL) {
         s->inner = inner;
     }
-    if (r->x->role.len > 0) {
-        KL_TRY(kl_engine_check_can_audit(r->e, r->err));
-        KL_TRY(kl_engine_act_as(r->e, &s->session, r->x->role, r->x->arena, r->err));
+    if (r->request->role.len > 0) {
+        KL_TRY(kl_engine_check_can_audit(r->engine, r->err));
+        KL_TRY(kl_engine_act_as(r->engine, &s->session, r->request->role, r->request->arena, r->err));
     }
     enum kl_users_mode users = KL_USERS_OWN;
     if (target.ptr != NULL) {
-        KL_TRY(kl_engine_check_can_audit(r->e, r->err));
-        KL_TRY(kl_engine_act_as(r->e, &s->session, target, r->x->arena, r->err));
+        KL_TRY(kl_engine_check_can_audit(r->engine, r->err));
+        KL_TRY(kl_engine_act_as(r->engine, &s->session, target, r->request->arena, r->err));
     } else {
         KL_TRY(kl__all_users_mode(r, s, inner.ptr != NULL, &users, r->err));
     }
@@ -234,19 +235,19 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     struct kl_sql_budget in_pool = kl__run_pool_budget(r);
     struct kl_sql_ctx ctx = {
         .cache = own ? NULL : cache,
-        .cat = keeps ? newest_catalog(r->l) : kl_catalog_acquire(catalog),
+        .cat = keeps ? newest_catalog(r->engine_loop) : kl_catalog_acquire(catalog),
         .session = &s->session,
         .executor = r->executor,
         .users = users,
         .inferred = r->inferred,
-        .budget = cache == r->l->cache ? &r->binding : &in_pool,
+        .budget = cache == r->engine_loop->cache ? &r->binding : &in_pool,
     };
     enum kl_rc rc = KL_OK;
     if (s->step != NULL) {
         ctx.step = s->step;
         rc = list_step_results(r, s, &ctx);
     }
-    rc = rc != KL_OK ? rc : kl_sql_bind(&ctx, s->inner, params.vals, params.n, r->x->arena, &s->bound, r->err);
+    rc = rc != KL_OK ? rc : kl_sql_bind(&ctx, s->inner, params.vals, params.n, r->request->arena, &s->bound, r->err);
     if (rc == KL_E_PERMISSION_DENIED && target.ptr != NULL) {
         rc = explain_shared_write(r, s, ctx, rc);
     }
@@ -264,7 +265,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         rc = kl__all_users_check(r, s, r->err);
     }
     if (rc == KL_OK && policy_table != NULL) {
-        rc = check_row_security(&s->session, s->bound.plan, policy_table, r->x->arena, r->err);
+        rc = check_row_security(&s->session, s->bound.plan, policy_table, r->request->arena, r->err);
     }
     if (rc != KL_OK) {
         kl_bound_release(&s->bound);
@@ -273,7 +274,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     s->is_bound = true;
     kl_log_debug("sql", "request %.*s: statement %zu has plan kind %d (%s)", KL_FMT(s->session.request_id), s->number,
         (int)s->bound.plan->kind, kl_plan_kind_name(s->bound.plan->kind));
-    r->x->under_policy |= policy_table != NULL;
+    r->request->under_policy |= policy_table != NULL;
     s->bound.as_user = s->session.user;
     if (s->session.agent != NULL && is_topic_statement(s->bound.plan)) {
         /* a topic statement runs with the role of the token's user; the binder has already checked what the agent token
@@ -288,7 +289,7 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, const struct kl_exec_part *sql
     struct kl__worker *worker = kl_pool_thread_state();
     struct kl_sql_budget budget = kl__run_pool_budget(r);
     const struct kl_sql_ctx ctx = {
-        .cache = kl__run_catalog(r) == r->e->o.catalog ? worker->cache : NULL,
+        .cache = kl__run_catalog(r) == r->engine->options.catalog ? worker->cache : NULL,
         .cat = r->writer->cat,
         .session = r->ctx.session,
         .executor = r->executor,
@@ -297,7 +298,7 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, const struct kl_exec_part *sql
     KL_TRY(kl_deadline_check(&r->ctx.until, err));
     KL_TRY(kl_sql_bind(&ctx, sql->sql, sql->params, sql->n_params, arena, ret, err));
     const struct kl_table *policy_table = find_policy_table(ctx.session, ret->plan);
-    r->x->under_policy |= policy_table != NULL;
+    r->request->under_policy |= policy_table != NULL;
     enum kl_rc rc = policy_table != NULL ? check_row_security(ctx.session, ret->plan, policy_table, arena, err) : KL_OK;
     if (rc != KL_OK) {
         kl_bound_release(ret);
@@ -316,18 +317,18 @@ enum kl_rc kl__run_bind_if_stale(struct kl__run *r, struct kl__stmt *s, struct k
 /* ---- binding all statements ---- */
 
 enum kl_rc kl__run_bind_ahead(struct kl__run *r, struct kl_plan_cache *cache) {
-    struct kl_slice ns = r->x->session.ns;
+    struct kl_slice ns = r->request->session.ns;
     enum kl_rc rc = KL_OK;
-    for (size_t i = r->i; rc == KL_OK && i < r->bind_until; i++) {
+    for (size_t i = r->current; rc == KL_OK && i < r->bind_until; i++) {
         struct kl__stmt *s = &r->stmts[i];
         rc = kl__run_bind_if_stale(r, s, cache);
         if (rc != KL_OK) {
-            r->i = i;
+            r->current = i;
         } else if (s->bound.plan->kind == KL_PLAN_USE) {
-            r->x->session.ns = s->bound.plan->name;
+            r->request->session.ns = s->bound.plan->name;
         }
     }
-    r->x->session.ns = ns;
+    r->request->session.ns = ns;
     return rc;
 }
 
@@ -347,28 +348,28 @@ static bool may_defer_error(enum kl_rc rc, bool altered, bool in_transaction) {
 
 /* Appends a copy of `s` to r->stmts. Fails if the request has too many statements or runs out of memory. */
 static enum kl_rc add_statement(struct kl__run *r, const struct kl__stmt *s) {
-    if (r->n == KL_SQL_MAX_STATEMENTS) {
+    if (r->n_stmts == KL_SQL_MAX_STATEMENTS) {
         return kl_fail(
             r->err, KL_E_BATCH_PARSE, "too many statements in one request (at most %d)", KL_SQL_MAX_STATEMENTS);
     }
-    if (r->n == r->cap) {
-        r->cap = r->cap > 0 ? r->cap * 4 : 1;
-        struct kl__stmt *stmts = KL_ARENA_ARRAY(r->x->arena, struct kl__stmt, r->cap);
+    if (r->n_stmts == r->cap_stmts) {
+        r->cap_stmts = r->cap_stmts > 0 ? r->cap_stmts * 4 : 1;
+        struct kl__stmt *stmts = KL_ARENA_ARRAY(r->request->arena, struct kl__stmt, r->cap_stmts);
         if (stmts == NULL) {
             return kl_fail(r->err, KL_E_TOO_LARGE, "the statements of the request exceed its memory limit");
         }
-        if (r->n > 0) {
-            memcpy(stmts, r->stmts, r->n * sizeof(*stmts));
+        if (r->n_stmts > 0) {
+            memcpy(stmts, r->stmts, r->n_stmts * sizeof(*stmts));
         }
         r->stmts = stmts;
     }
-    r->stmts[r->n++] = *s;
+    r->stmts[r->n_stmts++] = *s;
     return KL_OK;
 }
 
 static enum kl_rc add_pieces(struct kl__run *r, struct kl__stmt s) {
     struct kl_slice *pieces;
-    KL_TRY(kl_sql_split_compound(s.text.text, r->x->arena, &pieces, &s.n_pieces, r->err));
+    KL_TRY(kl_sql_split_compound(s.text.text, r->request->arena, &pieces, &s.n_pieces, r->err));
     for (s.piece = 0; s.piece < s.n_pieces; s.piece++) {
         s.text.text = pieces[s.piece];
         KL_TRY(add_statement(r, &s));
@@ -392,7 +393,7 @@ static enum kl_rc add_text(struct kl__run *r, struct kl__stmt s) {
          * binding. */
         struct kl_err ignored;
         const struct kl_params params = {s.part->params, s.part->n_params};
-        if (kl_sql_execute_as(s.text.text, params, r->x->arena, &user, &inner, &ignored) != KL_OK &&
+        if (kl_sql_execute_as(s.text.text, params, r->request->arena, &user, &inner, &ignored) != KL_OK &&
             kl_sql_execute_as_all(s.text.text, &inner, &ignored) != KL_OK) {
             inner = KL_SLICE_NONE;
         }
@@ -400,7 +401,7 @@ static enum kl_rc add_text(struct kl__run *r, struct kl__stmt s) {
     if ((c == 'e' || c == 'w') && inner.len > 0) {
         struct kl_sql_budget in_pool = kl__run_pool_budget(r);
         struct kl_sql_budget *budget = kl_pool_thread_state() != NULL ? &in_pool : &r->binding;
-        KL_TRY(kl_sql_steps(inner, budget, r->x->arena, &steps, &n, r->err));
+        KL_TRY(kl_sql_steps(inner, budget, r->request->arena, &steps, &n, r->err));
     }
     s.n_steps = n;
     for (size_t i = 0; i < n; i++) {
@@ -415,7 +416,7 @@ enum kl_rc kl__run_split(struct kl__run *r, const struct kl_exec_part *parts, si
     struct kl_stmt_text *texts;
     size_t n, number = 0;
     for (size_t i = 0; i < n_parts; i++) {
-        KL_TRY(kl_sql_split(parts[i].sql, r->x->arena, &texts, &n, r->err));
+        KL_TRY(kl_sql_split(parts[i].sql, r->request->arena, &texts, &n, r->err));
         for (size_t k = 0; k < n; k++) {
             KL_TRY(add_text(r, (struct kl__stmt){.text = texts[k], .part = &parts[i], .number = ++number}));
         }
@@ -432,12 +433,12 @@ struct plans {
 
 /* Charges for a plan's memory. A plan that is older than one already counted comes from a cache, and is not charged. */
 static enum kl_rc charge_plan(struct kl__run *r, struct plans *all, const struct kl_plan *p) {
-    if (r->x->charge == NULL || r->n == 1 || p->id <= all->newest_id) {
+    if (r->request->charge == NULL || r->n_stmts == 1 || p->id <= all->newest_id) {
         return KL_OK;
     }
     size_t bytes = kl_plan_bytes(p);
-    if (!kl_charge_add(r->x->charge, bytes)) {
-        return kl_charge_error(r->x->charge, r->err);
+    if (!kl_charge_add(r->request->charge, bytes)) {
+        return kl_charge_error(r->request->charge, r->err);
     }
     all->newest_id = p->id;
     all->charged += bytes;
@@ -445,17 +446,17 @@ static enum kl_rc charge_plan(struct kl__run *r, struct plans *all, const struct
 }
 
 enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
-    struct kl_slice ns = r->x->session.ns;
+    struct kl_slice ns = r->request->session.ns;
     bool ddl_before = false, altered_before = false, defers_all = false,
-         in_transaction = r->open != NULL || r->x->transaction;
-    KL_TRY(kl__run_split(r, r->x->parts, r->x->n_parts));
-    for (size_t i = 0; i < r->x->n_parts && r->x->session.connection == NULL; i++) {
+         in_transaction = r->open != NULL || r->request->transaction;
+    KL_TRY(kl__run_split(r, r->request->parts, r->request->n_parts));
+    for (size_t i = 0; i < r->request->n_parts && r->request->session.connection == NULL; i++) {
         /* On a PostgreSQL connection, the Bind message has already checked the number of parameters. */
-        KL_TRY(kl_sql_check_params(r->x->parts[i].sql, r->x->parts[i].n_params, r->err));
+        KL_TRY(kl_sql_check_params(r->request->parts[i].sql, r->request->parts[i].n_params, r->err));
     }
     struct plans plans = {0};
     enum kl_rc rc = KL_OK;
-    for (size_t i = 0; rc == KL_OK && i < r->n; i++) {
+    for (size_t i = 0; rc == KL_OK && i < r->n_stmts; i++) {
         struct kl__stmt *s = &r->stmts[i];
         rc = kl__run_bind(r, s, cache);
         if (rc != KL_OK && ddl_before &&
@@ -467,7 +468,7 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
             rc = charge_plan(r, &plans, s->bound.plan);
         }
         if (rc != KL_OK) {
-            if (r->x->session.agent != NULL && r->x->n_parts > 1) {
+            if (r->request->session.agent != NULL && r->request->n_parts > 1) {
                 /* Errors of agent tools have no position, so the message names the statement. */
                 kl_err_prefix(r->err, "Statement %zu failed", s->number);
             }
@@ -475,7 +476,7 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
             break;
         }
         if (s->bound.plan->kind == KL_PLAN_USE) {
-            r->x->session.ns = s->bound.plan->name;
+            r->request->session.ns = s->bound.plan->name;
         }
         ddl_before = ddl_before || changes_definitions(s->bound.plan);
         altered_before = altered_before || (changes_definitions(s->bound.plan) && s->bound.plan->table != NULL) ||
@@ -491,18 +492,18 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
             kind == KL_PLAN_BEGIN || (in_transaction && kind != KL_PLAN_COMMIT && kind != KL_PLAN_ROLLBACK);
     }
     if (plans.charged > 0) {
-        kl_charge_sub(r->x->charge, plans.charged);
+        kl_charge_sub(r->request->charge, plans.charged);
     }
-    r->x->session.ns = ns;
+    r->request->session.ns = ns;
     return rc;
 }
 
 /* Statements are counted as well as bytes, because many short statements delay the event loop as much as one long
  * text. */
 bool kl__must_bind_in_pool(const struct kl__run *r) {
-    size_t bytes = 0, semicolons = r->x->n_parts - 1;
-    for (size_t p = 0; p < r->x->n_parts; p++) {
-        struct kl_slice sql = r->x->parts[p].sql;
+    size_t bytes = 0, semicolons = r->request->n_parts - 1;
+    for (size_t p = 0; p < r->request->n_parts; p++) {
+        struct kl_slice sql = r->request->parts[p].sql;
         bytes += sql.len;
         const char *end = sql.ptr + sql.len, *at = sql.ptr;
         while (bytes <= BIND_ON_LOOP_BYTES && (at = memchr(at, ';', (size_t)(end - at))) != NULL) {

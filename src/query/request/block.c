@@ -2,6 +2,7 @@
  * its own transaction (txn/open.h) when the first statement needs one. */
 #include "query/request/function_call.h"
 #include "query/request/txn.h"
+#include "storage/shard/replicate.h"
 #include "txn/open.h"
 
 static bool is_query(const struct kl_plan *p) { return p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK; }
@@ -33,7 +34,7 @@ static bool needs_open(const struct kl_exec_block *b, const struct kl__stmt *s) 
 }
 
 enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
-    struct kl_exec *x = r->x;
+    struct kl_exec *x = r->request;
     const struct kl_plan *p = s->bound.plan;
     if (x->block.read_only && s->bound.explain == KL_EXPLAIN_NONE && kl_plan_is_write(p)) {
         const char *verb = kl_plan_kind_name(p->kind);
@@ -61,10 +62,10 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
     if (!x->block.begun || r->open != NULL || !needs_open(&x->block, s)) {
         return KL_OK;
     }
-    if (r->e->follows) {
-        return kl__fail_not_leader(r->e, r->err);
+    if (r->engine->follows) {
+        return kl__fail_not_leader(r->engine, r->err);
     }
-    KL_TRY(kl__open_begin(r->e, &x->session, &r->open, r->err));
+    KL_TRY(kl__open_begin(r->engine, &x->session, &r->open, r->err));
     r->open->read_committed = x->block.read_committed;
     x->transaction_id = kl_arena_dup(x->arena, kl_slice_str(r->open->id));
     if (x->transaction_id.ptr == NULL) {

@@ -49,17 +49,17 @@ struct kl_table_costs kl__table_costs(const struct kl__run *r, const struct kl_t
     }
     struct kl_slice user = r->ctx.session->user;
     bool is_own = r->writer != NULL && (r->writer->kind != KL__PRIVATE || kl__txn_has_written(r->writer, t, user));
-    if (!is_own && kl__cached_partition_size(r->e->partition_cache, t, user) > 0) {
+    if (!is_own && kl__cached_partition_size(r->engine->cache.partitions, t, user) > 0) {
         return (struct kl_table_costs){KL_COST_LOOKUP, KL_COST_ENTRY, KL_COST_ROW, .in_memory = true};
     }
-    bool archived = kl__may_have_segments(r->e, t->id);
+    bool archived = kl__may_have_segments(r->engine, t->id);
     return (struct kl_table_costs){
         KL_COST_STORED_LOOKUP, archived ? ARCHIVED_ENTRY : KL_COST_STORED_ENTRY, STORED_ROW, .in_files = archived};
 }
 
 /* Estimates the number of rows in a partition from its primary key index, which has entries for archived rows too. */
 static uint64_t count_rows(struct kl__run *r, struct kl_table *t, const struct kl_scope *scope) {
-    struct kl_store *store = r->e->o.store;
+    struct kl_store *store = r->engine->options.store;
     struct kl_key from, to;
     uint64_t n = 0;
     kl_key_pk(&from, scope, t->id, KL_SLICE_NONE);
@@ -89,18 +89,18 @@ static uint64_t estimate_rows(struct kl__run *r, struct kl_table *t) {
     }
     if (t->per_user != NULL) {
         struct kl_directory_counts counts;
-        bool is_known = kl_directory_count(r->e->o.store, &counts, NULL) == KL_OK;
+        bool is_known = kl_directory_count(r->engine->options.store, &counts, NULL) == KL_OK;
         return UNCOUNTED_ROWS + (is_known ? counts.users * ROWS_PER_USER : 0);
     }
     struct kl__partition at = {
-        .engine = r->e, .table = t, .scope = kl_table_scope(t, r->ctx.session->user, r->e->user_shards)};
-    uint64_t cached = kl__cached_partition_size(r->e->partition_cache, t, r->ctx.session->user), archived = 0;
+        .engine = r->engine, .table = t, .scope = kl_table_scope(t, r->ctx.session->user, r->engine->user_shards)};
+    uint64_t cached = kl__cached_partition_size(r->engine->cache.partitions, t, r->ctx.session->user), archived = 0;
     struct kl_err ignored = {0};
     if (cached > 0) {
         return cached;
     }
     bool has_archived_count =
-        !r->on_loop && kl__may_have_segments(r->e, t->id) && kl__archived_rows(&at, &archived, &ignored) == KL_OK;
+        !r->on_loop && kl__may_have_segments(r->engine, t->id) && kl__archived_rows(&at, &archived, &ignored) == KL_OK;
     return has_archived_count && archived >= COUNTED_ROWS ? archived : count_rows(r, t, &at.scope);
 }
 
@@ -142,7 +142,8 @@ uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, con
     uint64_t cost = 0;
     for (size_t i = 0; i < p->query->duck->n_scans; i++) {
         const struct kl_plan_scan *s = &p->query->duck->scans[i];
-        uint64_t each = kl__may_have_segments(r->e, s->table->id) ? KL_COST_ROW : kl__table_costs(r, s->table).scan;
+        uint64_t each =
+            kl__may_have_segments(r->engine, s->table->id) ? KL_COST_ROW : kl__table_costs(r, s->table).scan;
         cost += s->access.pk != NULL ? KL_COST_STORED_LOOKUP : kl__table_rows(r, known, s->table) * each;
     }
     uint64_t passes = estimate_passes(p);
@@ -204,8 +205,8 @@ static bool has_short_steps(const struct kl__run *r, const struct kl_plan *p) {
     const struct kl_step *first = sel->n_steps > 0 && sel->alternative == NULL ? sel->steps : NULL;
     bool scans = first != NULL && first->table != NULL && kl_access_reads_all(first->path) &&
                  (sel->limit == NULL || sel->n_order > 0) && kl_table_is_stored(first->table);
-    return !(p->uses & KL_USES_SEQUENCE) && (!scans || kl__cached_partition_size(r->e->partition_cache, first->table,
-                                                           r->ctx.session->user) <= LOOP_BUDGET / 2);
+    return !(p->uses & KL_USES_SEQUENCE) && (!scans || kl__cached_partition_size(r->engine->cache.partitions,
+                                                           first->table, r->ctx.session->user) <= LOOP_BUDGET / 2);
 }
 
 /* Returns true if a plan is expected to be short enough to run on the event loop. */
@@ -223,13 +224,13 @@ static bool is_short(const struct kl__run *r, const struct kl_plan *p) {
     if (!kl_table_is_stored(p->table)) {
         return may_read_on_loop(p->table);
     }
-    if (a->nearest != NULL && kl__vector_has_graph(r->e, p->table, a->nearest->index_id, r->ctx.session->user)) {
+    if (a->nearest != NULL && kl__vector_has_graph(r->engine, p->table, a->nearest->index_id, r->ctx.session->user)) {
         /* Stay off the event loop, because a vector index graph may block readers and exists only for large
          * partitions. */
         return false;
     }
     return !kl_access_reads_all(a) || a->ordered ||
-           kl__cached_partition_size(r->e->partition_cache, p->table, r->ctx.session->user) <= KL__LOOP_SCAN_ROWS;
+           kl__cached_partition_size(r->engine->cache.partitions, p->table, r->ctx.session->user) <= KL__LOOP_SCAN_ROWS;
 }
 
 /* Returns true if the query scans enough archived rows for DuckDB to read their files directly. Fewer rows are read
@@ -241,17 +242,17 @@ static bool has_many_archived(struct kl__run *r, const struct kl_bound *b, struc
                kl_access_reads_entries(a) || (a->ordered && p->select->limit != NULL);
     struct kl_eval ev;
     uint64_t rows;
-    if (p->table == NULL || !kl_table_is_stored(p->table) || few || r->e->o.executor != KL_EXECUTOR_AUTO ||
-        !kl__may_have_segments(r->e, p->table->id) ||
-        kl__cached_partition_size(r->e->partition_cache, p->table, r->ctx.session->user) > 0) {
+    if (p->table == NULL || !kl_table_is_stored(p->table) || few || r->engine->options.executor != KL_EXECUTOR_AUTO ||
+        !kl__may_have_segments(r->engine, p->table->id) ||
+        kl__cached_partition_size(r->engine->cache.partitions, p->table, r->ctx.session->user) > 0) {
         return false;
     }
     struct kl_arena_mark mark = kl_arena_mark(scratch);
     kl__eval_init(r, b, scratch, &ev);
-    struct kl__partition at = {.engine = r->e,
+    struct kl__partition at = {.engine = r->engine,
         .table = p->table,
-        .scope = kl_table_scope(p->table, r->ctx.session->user, r->e->user_shards),
-        .filter_ranges = kl__path_ranges(r->e, p->table, a, &ev, NULL)};
+        .scope = kl_table_scope(p->table, r->ctx.session->user, r->engine->user_shards),
+        .filter_ranges = kl__path_ranges(r->engine, p->table, a, &ev, NULL)};
     enum kl_rc rc = kl__archived_rows(&at, &rows, r->err);
     kl_arena_rewind(scratch, mark);
     return rc == KL_OK && rows >= KL__DIRECT_ROWS;
@@ -266,7 +267,7 @@ enum kl__reader kl__choose_executor(struct kl__run *r, const struct kl_bound *b,
     if (b->as_of_us != 0) { /* The number of rows changed since the AS OF timestamp cannot be estimated from memory. */
         return KL__READ_NATIVE;
     }
-    if (r->stmts[r->i].all_users) { /* A query that groups or joins many rows still falls back to DuckDB. */
+    if (r->stmts[r->current].all_users) { /* A query that groups or joins many rows still falls back to DuckDB. */
         return KL__READ_NATIVE;
     }
     if (on_loop) {

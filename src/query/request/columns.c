@@ -88,7 +88,7 @@ struct kl__columns kl__fixed_columns(const struct kl_bound *b) {
 }
 
 enum kl_rc kl__begin_fixed_result(const struct kl__run *r, struct kl_sink *to, struct kl_err *err) {
-    const struct kl__columns c = kl__fixed_columns(&r->stmts[r->i].bound);
+    const struct kl__columns c = kl__fixed_columns(&r->stmts[r->current].bound);
     KL_ASSERT(c.n > 0);
     return to->begin(to, c.list, c.n, err);
 }

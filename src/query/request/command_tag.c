@@ -64,7 +64,7 @@ static const char *counted_tag(const struct kl__stmt *s) {
 void kl_engine_command_tag(const struct kl_exec *x, uint64_t row_count, struct kl_buf *out) {
     const struct kl__run *r = x->run;
     size_t i = x->statement;
-    while (i + 1 < r->n && r->stmts[i + 1].number <= x->statement + 1) {
+    while (i + 1 < r->n_stmts && r->stmts[i + 1].number <= x->statement + 1) {
         /* If the statement was split into several internal statements, the last of them determines the command tag. */
         i++;
     }

@@ -4,6 +4,7 @@
  * The pieces run one by one in the open transaction, or in a transaction of their own that ends with the last piece. A
  * statement that needs a transaction for its own work runs the same way, as a single piece. */
 #include "query/request/run.h"
+#include "storage/shard/replicate.h"
 #include "txn/open.h"
 
 #define MESSAGE_BYTES 2000
@@ -44,21 +45,21 @@ static void collect_end(struct kl_sink *s, uint64_t row_count) {
 }
 
 enum kl_rc kl__compound_begin(struct kl__run *r) {
-    struct kl__compound_results *g = KL_ARENA_NEW(r->x->arena, struct kl__compound_results);
+    struct kl__compound_results *g = KL_ARENA_NEW(r->request->arena, struct kl__compound_results);
     if (g == NULL) {
         return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
-    if (r->e->follows) {
-        return kl__fail_not_leader(r->e, r->err);
+    if (r->engine->follows) {
+        return kl__fail_not_leader(r->engine, r->err);
     }
     *g = (struct kl__compound_results){.sink = {forward_begin, forward_row, collect_end, collect_message},
-        .to = r->x->sink,
+        .to = r->request->sink,
         .has_own_transaction = r->open == NULL};
     if (r->open == NULL) {
-        KL_TRY(kl__open_begin(r->e, &r->x->session, &r->open, r->err));
+        KL_TRY(kl__open_begin(r->engine, &r->request->session, &r->open, r->err));
     }
     r->compound_results = g;
-    r->x->sink = &g->sink;
+    r->request->sink = &g->sink;
     return KL_OK;
 }
 
@@ -69,7 +70,7 @@ bool kl__compound_must_commit(const struct kl__run *r) {
 void kl__compound_end(struct kl__run *r, bool done) {
     struct kl__compound_results *g = r->compound_results;
     r->compound_results = NULL;
-    r->x->sink = g->to;
+    r->request->sink = g->to;
     if (done && g->has_rows) {
         g->to->end(g->to, g->rows);
     } else if (done) {

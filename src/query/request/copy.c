@@ -14,6 +14,7 @@
  * import is stored under the request's Idempotency-Key (import_position.c). */
 #include "query/request/copy.h"
 #include "query/request/idempotency.h"
+#include "storage/shard/pool.h"
 
 #include <stdlib.h>
 
@@ -24,7 +25,7 @@
 #define ROWS_UNCONTENDED 8000
 
 struct kl__copy {
-    struct kl__run *r;
+    struct kl__run *run;
     struct kl_bound insert; /* the INSERT that writes the rows; borrowed from the COPY statement's plan */
     /* fields owned by the event loop */
     struct kl_buf chunks[2]; /* [0] is being received or has arrived, and [1] is being parsed */
@@ -70,7 +71,7 @@ static int by_row(const void *a, const void *b) {
 
 /* Sends the skipped rows as a second result, if there are any. */
 static enum kl_rc send_skipped_rows(struct kl__copy *c, struct kl_err *err) {
-    struct kl_sink *to = c->r->x->sink;
+    struct kl_sink *to = c->run->request->sink;
     uint64_t n = 0;
     if (c->position.skipped.n == 0) {
         return KL_OK;
@@ -81,7 +82,7 @@ static enum kl_rc send_skipped_rows(struct kl__copy *c, struct kl_err *err) {
         const struct kl__skipped_row *l = &c->position.skipped.all[i];
         const struct kl_val row[] = {
             kl_val_i64((int64_t)l->row), kl_val_i64((int64_t)l->line), kl_val_text(kl_slice_str(l->reason))};
-        if (l->row > c->r->x->feed->rows_before) {
+        if (l->row > c->run->request->feed->rows_before) {
             KL_TRY(to->row(to, row, err));
             n++;
         }
@@ -92,7 +93,7 @@ static enum kl_rc send_skipped_rows(struct kl__copy *c, struct kl_err *err) {
 
 /* Reports the result of the import, frees its state, and resumes the request. */
 static void end_copy(struct kl__copy *c) {
-    struct kl__run *r = c->r;
+    struct kl__run *r = c->run;
     if (c->rc == KL_OK) {
         kl__run_message(r, c->done.rows, "Copied %llu row(s)", (unsigned long long)c->done.rows);
         c->rc = send_skipped_rows(c, r->err);
@@ -120,9 +121,9 @@ static void fail_copy(struct kl__copy *c, enum kl_rc rc, const struct kl_err *er
     if (c->rc == KL_OK) {
         c->rc = rc;
         if (err != NULL) {
-            *c->r->err = *err;
+            *c->run->err = *err;
         }
-        c->r->err->position = 0;
+        c->run->err->position = 0;
     }
 }
 
@@ -158,9 +159,9 @@ static void parse_in_pool(struct kl_task *t) {
     c->parse_rc = c->parse_rc == KL_OK ? kl__copy_parse_batch(&c->parser, c->filling, &c->parse_err) : c->parse_rc;
     if (c->position.is_stored && !c->claimed && !is_empty(c->filling)) {
         /* Claim the Idempotency-Key before the first row is written, so that no other request can use it. */
-        const struct kl__run *r = c->r;
+        const struct kl__run *r = c->run;
         struct kl_err err;
-        enum kl_rc rc = kl__idempotency_claim(r, r->stmts[r->i].session.user, &err);
+        enum kl_rc rc = kl__idempotency_claim(r, r->stmts[r->current].session.user, &err);
         c->claimed = rc == KL_OK;
         if (rc != KL_OK) {
             c->parse_rc = rc;
@@ -169,7 +170,7 @@ static void parse_in_pool(struct kl_task *t) {
         }
     }
     c->turn.task.run = parse_done;
-    kl_loop_post(c->r->l->loop, &c->turn.task);
+    kl_loop_post(c->run->engine_loop->loop, &c->turn.task);
 }
 
 /* Starts parsing the next batch in the query pool. Switches to the next chunk if the previous one has no complete row
@@ -188,7 +189,7 @@ static void start_parsing(struct kl__copy *c) {
     c->parser.batch_rows = c->done.rows == 0 || c->was_contended ? ROWS_CONTENDED : ROWS_UNCONTENDED;
     c->parsing = true;
     c->turn = (struct kl_fair_task){.task.run = parse_in_pool};
-    kl_engine_pool_post_for(c->r->e, &c->turn, c->r->x->session.actor);
+    kl_engine_pool_post_for(c->run->engine, &c->turn, c->run->request->session.actor);
 }
 
 /* ---- inserting rows ---- */
@@ -227,13 +228,13 @@ static void write_batch(struct kl__copy *c);
 /* Binds the statement again after its table has changed. Fails if the target columns differ, because the input is
  * parsed for the original ones. */
 static enum kl_rc bind_again(struct kl__copy *c) {
-    struct kl__run *r = c->r;
-    struct kl__stmt *s = &r->stmts[r->i];
+    struct kl__run *r = c->run;
+    struct kl__stmt *s = &r->stmts[r->current];
     if (++c->retries > KL__STALE_RETRIES) {
         return kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing; try again");
     }
     r->binding = (struct kl_sql_budget){.cpu_ns = KL_SQL_LOOP_ONLY_NS};
-    KL_TRY(kl__run_bind(r, s, r->l->cache));
+    KL_TRY(kl__run_bind(r, s, r->engine_loop->cache));
     return kl__copy_columns_same(&c->parser.columns, s->bound.plan)
                ? KL_OK
                : kl_fail(r->err, KL_E_EXEC, "the columns of the table changed during COPY");
@@ -257,7 +258,7 @@ static void end_batch(struct kl__copy *c, enum kl_rc rc, const struct kl_err *er
         c->done.rows = c->position.rows;
         c->done.n_skipped = c->position.skipped.n;
         c->was_contended = c->contended;
-        atomic_store_explicit(&c->r->x->rows_so_far, c->done.rows, memory_order_relaxed);
+        atomic_store_explicit(&c->run->request->rows_so_far, c->done.rows, memory_order_relaxed);
         if (f->ended) {
             struct kl_err reason;
             const struct kl__rejected_row *last = &f->all[f->n - 1];
@@ -295,8 +296,8 @@ static void stream_done(struct kl_task *t) {
 
 /* Starts inserting the batch c->writing, optimistically or, for a STREAM table, directly on the writer thread. */
 static void write_batch(struct kl__copy *c) {
-    struct kl__run *r = c->r;
-    c->insert = (struct kl_bound){.plan = r->stmts[r->i].bound.plan->query};
+    struct kl__run *r = c->run;
+    c->insert = (struct kl_bound){.plan = r->stmts[r->current].bound.plan->query};
     r->ctx.until.deadline_ns = r->timeout_ms > 0 ? kl_clock_mono_ns() + r->timeout_ms * 1000000 : 0;
     r->ctx.now_us = r->ctx.statement_us = kl_clock_wall_us(); /* each batch is its own transaction */
     kl__write_init(r, &c->insert, &r->write);
@@ -304,10 +305,13 @@ static void write_batch(struct kl__copy *c) {
     r->write.rejected_rows = &c->refusals;
     r->write.extend_batch = save_position;
     const struct kl_table *t = c->insert.plan->table;
-    uint16_t shard = kl_table_scope(t, r->ctx.session->user, r->e->user_shards).shard;
+    uint16_t shard = kl_table_scope(t, r->ctx.session->user, r->engine->user_shards).shard;
     if (t->type == KL_TABLE_STREAM) {
-        r->write.cmd = (struct kl__cmd){
-            .engine = r->e, .loop = r->l->loop, .shard = shard, .apply = kl__dml_apply, .finish = stream_done};
+        r->write.cmd = (struct kl__cmd){.engine = r->engine,
+            .loop = r->engine_loop->loop,
+            .shard = shard,
+            .apply = kl__dml_apply,
+            .finish = stream_done};
         /* Bypass the limit of the writer's mailbox, because the import was already accepted and posts only one command
          * at a time. */
         kl__cmd_post_always(&r->write.cmd);
@@ -340,14 +344,14 @@ static void submit_batch(struct kl__copy *c) {
 
 /* Starts one stage that is ready to run. Returns false if there is none. */
 static bool start_next(struct kl__copy *c) {
-    if (c->r->x->cancelled || c->r->e->stopping) {
-        fail_copy(c, c->r->x->cancelled ? KL_E_CANCELLED : KL_E_SHUTTING_DOWN, NULL);
+    if (c->run->request->cancelled || c->run->engine->stopping) {
+        fail_copy(c, c->run->request->cancelled ? KL_E_CANCELLED : KL_E_SHUTTING_DOWN, NULL);
     }
     if (c->rc != KL_OK) {
         return false;
     }
     if (!c->reading && !c->arrived && !c->last) {
-        struct kl_feed *f = c->r->x->feed;
+        struct kl_feed *f = c->run->request->feed;
         c->reading = true;
         f->read(f, &c->chunks[0]);
         return true;
@@ -383,7 +387,7 @@ static void advance(struct kl__copy *c) {
         return;
     }
     if (c->reading) { /* the rest of the input is not needed */
-        c->r->x->feed->stop(c->r->x->feed);
+        c->run->request->feed->stop(c->run->request->feed);
     }
     end_copy(c);
 }
@@ -392,8 +396,8 @@ static void advance(struct kl__copy *c) {
 
 /* Loads the stored progress of a resumable import. Fails if this request would leave a gap in the rows. */
 static enum kl_rc load_position(struct kl__copy *c, struct kl_err *err) {
-    uint64_t before = c->r->x->feed->rows_before;
-    KL_TRY(kl__import_position_read(&c->position, c->r, err));
+    uint64_t before = c->run->request->feed->rows_before;
+    KL_TRY(kl__import_position_read(&c->position, c->run, err));
     if (c->position.is_stored && before > c->position.end) {
         return kl_fail(err, KL_E_INVALID_INPUT,
             "cannot resume the import: the server has received only %llu rows, but the request starts after row %llu",
@@ -409,7 +413,7 @@ static enum kl_rc load_position(struct kl__copy *c, struct kl_err *err) {
 }
 
 void kl__copy_start(struct kl__run *r) {
-    struct kl_feed *feed = r->x->feed;
+    struct kl_feed *feed = r->request->feed;
     if (feed == NULL) {
         r->rc = kl_fail(r->err, KL_E_EXEC, "COPY .. FROM STDIN reads its rows from the body of POST /v1/api/copy");
         kl_err_hint(r->err, "Use `kalam import FILE TABLE` to send a file to that endpoint.");
@@ -417,17 +421,17 @@ void kl__copy_start(struct kl__run *r) {
         return;
     }
     struct kl__copy *c = kl_xcalloc(1, sizeof(*c));
-    c->r = r;
-    c->plan = r->stmts[r->i].bound.plan;
+    c->run = r;
+    c->plan = r->stmts[r->current].bound.plan;
     kl_plan_ref(c->plan);
     c->parse_rc = KL_E_AGAIN;
     for (size_t i = 0; i < 2; i++) {
         kl_buf_init(&c->chunks[i], CHUNK_MAX);
-        kl__copy_batch_init(&c->batches[i], r->x->charge);
+        kl__copy_batch_init(&c->batches[i], r->request->charge);
     }
     c->filling = &c->batches[0];
     c->writing = &c->batches[1];
-    kl__copy_parser_init(&c->parser, c->plan, r->x->charge);
+    kl__copy_parser_init(&c->parser, c->plan, r->request->charge);
     feed->take = receive_chunk;
     feed->reader = c;
     r->copy = c;

@@ -35,7 +35,7 @@ struct kl__copy_batch {
 
 /* Parser state that turns the input text into batches of rows. Only one thread may use it at a time. */
 struct kl__copy_parser {
-    const struct kl_plan_copy *o;
+    const struct kl_plan_copy *options;
     struct kl_copy_input in;
     struct kl_copy_reader reader;
     struct kl_copy_columns columns; /* columns to write, which are the targets of the INSERT */

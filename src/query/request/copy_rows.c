@@ -58,14 +58,14 @@ void kl__copy_batch_deinit(struct kl__copy_batch *b) {
 
 void kl__copy_parser_init(struct kl__copy_parser *t, const struct kl_plan *p, const struct kl_charge *like) {
     const struct kl_plan_insert *insert = p->query->insert;
-    t->o = p->copy;
+    t->options = p->copy;
     t->in = (struct kl_copy_input){.name = "the input", .line = 1};
-    kl_copy_reader_init(&t->reader, &t->in, t->o->format);
+    kl_copy_reader_init(&t->reader, &t->in, t->options->format);
     begin_charge(&t->charge, like);
     t->reader.arena.charge = &t->charge;
-    t->reader.delimiter = t->o->delimiter;
-    t->reader.quote = t->o->quote;
-    t->reader.null_text = t->o->null_text;
+    t->reader.delimiter = t->options->delimiter;
+    t->reader.quote = t->options->quote;
+    t->reader.null_text = t->options->null_text;
     t->reader.names = &t->columns;
     t->vals = kl_xcalloc(insert->n_targets + 1, sizeof(*t->vals));
     for (size_t i = 0; i < insert->n_targets; i++) {
@@ -88,8 +88,8 @@ void kl__copy_parser_deinit(struct kl__copy_parser *t) {
 
 /* Buffered input is charged to the user, because an unterminated line can grow without bound. */
 enum kl_rc kl__copy_parser_add(struct kl__copy_parser *t, struct kl_slice piece, struct kl_err *err) {
-    if (t->o->encoding != NULL && t->in.decoder == NULL) {
-        KL_TRY(kl_copy_decode_from(&t->in, t->o->encoding, err));
+    if (t->options->encoding != NULL && t->in.decoder == NULL) {
+        KL_TRY(kl_copy_decode_from(&t->in, t->options->encoding, err));
     }
     size_t bytes = t->in.len - t->in.at + piece.len * (t->in.decoder != NULL ? UTF8_GROWTH : 1);
     if (bytes > t->charged) {
@@ -145,9 +145,9 @@ static enum kl_rc begin_input(struct kl__copy_parser *t, struct kl_err *err) {
         return KL_E_AGAIN;
     }
     kl_copy_skip_bom(&t->in);
-    if (t->o->header == KL_HEADER_MATCH) {
+    if (t->options->header == KL_HEADER_MATCH) {
         rc = read_names(t, err);
-    } else if (t->o->header == KL_HEADER_YES) {
+    } else if (t->options->header == KL_HEADER_YES) {
         rc = kl_copy_next(&t->reader, &ignored, err);
     }
     t->begun = rc == KL_OK;
@@ -170,7 +170,7 @@ static enum kl_rc read_value(struct kl__copy_parser *t, const struct kl_copy_col
         return KL_OK;
     }
     if (memchr(cell->text.ptr, '\0', cell->text.len) != NULL ||
-        (t->o->format == KL_COPY_TEXT && !kl_utf8_valid(cell->text))) {
+        (t->options->format == KL_COPY_TEXT && !kl_utf8_valid(cell->text))) {
         /* The value is validated after unescaping, because escapes in COPY's text format can produce any byte. */
         return kl_fail_state(
             err, KL_E_TYPE, KL_STATE_CHARACTER_NOT_IN_REPERTOIRE, "value is not valid UTF-8 or contains a NUL byte");

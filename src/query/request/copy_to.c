@@ -5,6 +5,7 @@
  * otherwise. If several statements write the same path, the first one to claim it wins. */
 #include "query/request/data_files.h"
 #include "storage/scan/storages.h"
+#include "storage/shard/pool.h"
 
 #include <stdio.h>
 
@@ -99,7 +100,7 @@ static enum kl_rc write_rows(struct copy *c, const struct kl_bound *q, struct kl
     kl_buf_puts(&after, ")) TO ");
     kl_text_to_sql(kl_slice_str(c->file), &after);
     kl_buf_puts(&after, " (");
-    put_options(c->to, c->run->e->o.query_memory_bytes, &after);
+    put_options(c->to, c->run->engine->options.query_memory_bytes, &after);
     kl_buf_puts(&after, ")");
     kl_buf_u8(&before, 0);
     kl_buf_u8(&after, 0);
@@ -155,7 +156,7 @@ static enum kl_rc copy_rows(
 /* Opens the storage and writes the file while holding the exclusive right to write its path. Returns KL_E_CONFLICT if
  * another statement holds that right. */
 static enum kl_rc copy_claimed(struct copy *c, const struct kl_bound *q, struct kl__worker *w, struct kl_err *err) {
-    struct kl_engine *e = c->run->e;
+    struct kl_engine *e = c->run->engine;
     const char *storage = c->to->storage.ptr;
     struct kl__open_storage *o;
     KL_TRY(kl__archive_open(e, storage, &o, err));
@@ -174,7 +175,7 @@ static enum kl_rc copy_claimed(struct copy *c, const struct kl_bound *q, struct 
 enum kl_rc kl__copy_to(struct kl__run *r, const struct kl_bound *b, struct kl__worker *w, struct kl_err *err) {
     struct copy c = {.run = r, .to = b->plan->file};
     struct kl_bound q;
-    KL_TRY(kl_sql_query_values(b, b->plan->query, r->x->arena, &q, err));
+    KL_TRY(kl_sql_query_values(b, b->plan->query, r->request->arena, &q, err));
     enum kl_rc rc = copy_claimed(&c, &q, w, err);
     kl_buf_deinit(&c.select);
     if (rc == KL_OK) {

@@ -86,8 +86,8 @@ static enum kl_rc path_of(
 /* Creates the DuckDB instance. It may access the directories of archived rows only if the statement reads no data
  * files. */
 static enum kl_rc open_instance(struct kl__data_files *f, bool reads, struct kl_err *err) {
-    const struct kl_engine *e = f->run->e;
-    struct kl_duck_options o = {.memory_bytes = e->o.query_memory_bytes,
+    const struct kl_engine *e = f->run->engine;
+    struct kl_duck_options o = {.memory_bytes = e->options.query_memory_bytes,
         .temp_dir = kl__duck_spill_dir(e),
         .directories = f->allowed_dirs,
         .n_directories = 1,
@@ -133,7 +133,7 @@ enum kl_rc kl__data_files_open(
     struct kl__data_files *f = kl_xcalloc(1, sizeof(*f));
     f->run = r;
     f->before = f->after = "";
-    f->dir = kl_xprintf("%s/files-%016llx", r->e->o.temp_dir, (unsigned long long)kl_random_u64());
+    f->dir = kl_xprintf("%s/files-%016llx", r->engine->options.temp_dir, (unsigned long long)kl_random_u64());
     enum kl_rc rc = open_all(f, b, err);
     if (rc != KL_OK) {
         kl__data_files_close(f);

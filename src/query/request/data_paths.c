@@ -32,7 +32,7 @@ static enum kl_rc clean_path(struct kl_slice input, char ret[KL__DATA_PATH_BYTES
 
 static enum kl_rc is_reserved(
     const struct kl_engine *e, const char *storage_id, const char *path, bool *ret, struct kl_err *err) {
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     const struct kl_storage *s = kl_cat_storage(cat, kl_slice_str(storage_id));
     *ret = s != NULL && kl__storage_path_is_reserved(e, cat, s, path);
     kl_cat_release(cat);
@@ -130,7 +130,7 @@ static enum kl_rc add_match(void *ctx, const struct kl_blob_item *item, struct k
     if (!fits || !kl_data_file_parse_name(kl_slice_str(item->path), &named) || named.format != s->file->format) {
         return KL_OK;
     }
-    KL_TRY(is_reserved(s->run->e, s->file->storage.ptr, item->path, &reserved, err));
+    KL_TRY(is_reserved(s->run->engine, s->file->storage.ptr, item->path, &reserved, err));
     return reserved ? KL_OK : add_one(item->path, s->file, s->list, err);
 }
 
@@ -170,9 +170,9 @@ static enum kl_rc fetch_file(
         uint64_t bytes;
         KL_TRY(kl_blob_size(b, f->path, &bytes, &r->ctx.until, err));
         list->copied += bytes;
-        bool full =
-            statvfs(r->e->o.temp_dir, &fs) == 0 && fs.f_bavail * fs.f_frsize < bytes + fs.f_blocks * fs.f_frsize / 10;
-        if (full || list->copied > r->e->o.cache_dir_bytes) {
+        bool full = statvfs(r->engine->options.temp_dir, &fs) == 0 &&
+                    fs.f_bavail * fs.f_frsize < bytes + fs.f_blocks * fs.f_frsize / 10;
+        if (full || list->copied > r->engine->options.cache_dir_bytes) {
             return kl_fail(err, KL_E_TOO_LARGE, "not enough space to copy the files to the server: %s",
                 full ? "the disk is nearly full" : "their size exceeds storage.cache_bytes");
         }
@@ -209,12 +209,12 @@ enum kl_rc kl__data_add(struct kl__run *r, const struct kl_plan_file *file, stru
     struct search s = {r, file, path, list};
     KL_TRY(clean_path(input, path, err));
     /* opening the storage ensures that its directory exists */
-    KL_TRY(kl__archive_open(r->e, file->storage.ptr, &o, err));
-    enum kl_rc rc = is_pattern(path) ? KL_OK : kl__data_path(r->e, file->storage.ptr, input, path, err);
+    KL_TRY(kl__archive_open(r->engine, file->storage.ptr, &o, err));
+    enum kl_rc rc = is_pattern(path) ? KL_OK : kl__data_path(r->engine, file->storage.ptr, input, path, err);
     kl_pool_wait_begin();
     rc = rc == KL_OK ? add_from(&s, kl__archive_blob(o), dir, err) : rc;
     kl_pool_wait_end();
-    kl__archive_close(r->e, o);
+    kl__archive_close(r->engine, o);
     return rc;
 }
 

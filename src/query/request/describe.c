@@ -23,14 +23,14 @@ static enum kl_rc fail_memory(struct kl_err *err) {
 static void unwrap(struct kl__run *r, struct kl__stmt *s) {
     struct kl_slice user, inner;
     const struct kl_params params = {s->part->params, s->part->n_params};
-    if (kl_sql_execute_as(s->text.text, params, r->x->arena, &user, &inner, NULL) == KL_OK && user.ptr != NULL &&
+    if (kl_sql_execute_as(s->text.text, params, r->request->arena, &user, &inner, NULL) == KL_OK && user.ptr != NULL &&
         kl_slice_eq_str(user, placeholder_text)) {
         s->text.text = inner;
     }
 }
 
 static enum kl_rc bind_steps(struct kl__run *r, struct kl_plan_cache *cache) {
-    for (size_t i = 0; i < r->n; i++) {
+    for (size_t i = 0; i < r->n_stmts; i++) {
         KL_TRY(kl__run_bind(r, &r->stmts[i], cache));
     }
     return KL_OK;
@@ -40,7 +40,7 @@ static enum kl_rc bind_steps(struct kl__run *r, struct kl_plan_cache *cache) {
  * those types. */
 static enum kl_rc bind_query(
     struct kl__run *r, struct kl_plan_cache *cache, struct kl_type *types, struct kl_val *vals) {
-    size_t n = r->x->describe->n_params;
+    size_t n = r->request->describe->n_params;
     bool any_untyped = false;
     for (size_t i = 0; i < n; i++) {
         any_untyped = any_untyped || types[i].id == KL_T_NULL;
@@ -60,8 +60,8 @@ static enum kl_rc bind_query(
 /* Binds a KalamDB-specific statement with placeholder values. Ignores errors that those values may have caused. */
 static enum kl_rc bind_command(struct kl__run *r, struct kl_plan_cache *cache, struct kl_val *vals) {
     enum kl_rc rc = bind_steps(r, cache);
-    if (rc == KL_E_INVALID_SQL && r->x->describe->n_params > 0) {
-        for (size_t i = 0; i < r->x->describe->n_params; i++) {
+    if (rc == KL_E_INVALID_SQL && r->request->describe->n_params > 0) {
+        for (size_t i = 0; i < r->request->describe->n_params; i++) {
             vals[i] = kl_pg_untyped_text(KL_TYPE(TEXT), kl_slice_str(placeholder_date));
         }
         rc = bind_steps(r, cache);
@@ -69,7 +69,7 @@ static enum kl_rc bind_command(struct kl__run *r, struct kl_plan_cache *cache, s
     if (rc == KL_E_COSTLY || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED) {
         return rc;
     }
-    if (rc == KL_E_INVALID_SQL && (r->x->describe->n_params == 0 || r->err->is_syntax)) {
+    if (rc == KL_E_INVALID_SQL && (r->request->describe->n_params == 0 || r->err->is_syntax)) {
         return rc;
     }
     kl_err_clear(r->err);
@@ -77,14 +77,14 @@ static enum kl_rc bind_command(struct kl__run *r, struct kl_plan_cache *cache, s
 }
 
 enum kl_rc kl__describe_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
-    struct kl_description *d = r->x->describe;
-    size_t n = KL_MAX(d->n_params, kl_sql_count_params(r->x->parts[0].sql));
+    struct kl_description *d = r->request->describe;
+    size_t n = KL_MAX(d->n_params, kl_sql_count_params(r->request->parts[0].sql));
     if (n > UINT16_MAX) {
         return kl_fail(r->err, KL_E_INVALID_PARAMETER, "a statement can have at most %d parameters", UINT16_MAX);
     }
-    struct kl_exec_part *part = KL_ARENA_NEW(r->x->arena, struct kl_exec_part);
-    struct kl_type *types = KL_ARENA_ARRAY(r->x->arena, struct kl_type, n + 1);
-    struct kl_val *vals = KL_ARENA_ARRAY(r->x->arena, struct kl_val, n + 1);
+    struct kl_exec_part *part = KL_ARENA_NEW(r->request->arena, struct kl_exec_part);
+    struct kl_type *types = KL_ARENA_ARRAY(r->request->arena, struct kl_type, n + 1);
+    struct kl_val *vals = KL_ARENA_ARRAY(r->request->arena, struct kl_val, n + 1);
     if (part == NULL || types == NULL || vals == NULL) {
         return fail_memory(r->err);
     }
@@ -93,12 +93,12 @@ enum kl_rc kl__describe_prepare(struct kl__run *r, struct kl_plan_cache *cache) 
         vals[i] = kl_pg_untyped_text(KL_TYPE(TEXT), kl_slice_str(placeholder_text));
     }
     *d = (struct kl_description){.params = types, .n_params = n};
-    *part = (struct kl_exec_part){r->x->parts[0].sql, vals, n};
+    *part = (struct kl_exec_part){r->request->parts[0].sql, vals, n};
     KL_TRY(kl__run_split(r, part, 1));
-    if (r->stmts[r->n - 1].number > 1) {
+    if (r->stmts[r->n_stmts - 1].number > 1) {
         return kl_fail(r->err, KL_E_INVALID_SQL, "cannot insert multiple commands into a prepared statement");
     }
-    for (size_t i = 0; i < r->n; i++) {
+    for (size_t i = 0; i < r->n_stmts; i++) {
         unwrap(r, &r->stmts[i]);
     }
     if (kl_sql_is_command(r->stmts[0].text.text)) {
@@ -116,12 +116,12 @@ enum kl_rc kl__describe_prepare(struct kl__run *r, struct kl_plan_cache *cache) 
 
 struct column_sink {
     struct kl_sink sink;
-    struct kl_exec *x;
+    struct kl_exec *request;
 };
 
 /* Copies the result columns into the description, and returns KL_E_END to stop the result before its first row. */
 static enum kl_rc copy_columns(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
-    struct kl_exec *x = KL_CONTAINER_OF(s, struct column_sink, sink)->x;
+    struct kl_exec *x = KL_CONTAINER_OF(s, struct column_sink, sink)->request;
     struct kl_sink_col *copy = KL_ARENA_ARRAY(x->arena, struct kl_sink_col, n + 1);
     bool fits = copy != NULL;
     for (size_t i = 0; fits && i < n; i++) {
@@ -163,9 +163,9 @@ static enum kl_rc send_columns(struct kl__run *r, const struct kl_bound *b, stru
 }
 
 static void find_columns(struct kl__run *r) {
-    struct column_sink c = {.sink.begin = copy_columns, .x = r->x};
-    r->rc = send_columns(r, &r->stmts[r->i].bound, &c.sink);
-    if (r->x->describe->has_rows) {
+    struct column_sink c = {.sink.begin = copy_columns, .request = r->request};
+    r->rc = send_columns(r, &r->stmts[r->current].bound, &c.sink);
+    if (r->request->describe->has_rows) {
         r->rc = KL_OK;
         kl_err_clear(r->err);
     }
@@ -185,12 +185,12 @@ static void find_columns_in_pool(struct kl__run *r) {
 }
 
 void kl__describe_start(struct kl__run *r) {
-    if (r->rc != KL_OK || !r->stmts[r->n - 1].is_bound) {
+    if (r->rc != KL_OK || !r->stmts[r->n_stmts - 1].is_bound) {
         kl__run_end(r, r->rc);
         return;
     }
-    const struct kl_bound *b = &r->stmts[r->n - 1].bound;
-    kl__run_begin_statement(r, r->n - 1);
+    const struct kl_bound *b = &r->stmts[r->n_stmts - 1].bound;
+    kl__run_begin_statement(r, r->n_stmts - 1);
     if (b->plan->kind != KL_PLAN_DUCK || b->explain != KL_EXPLAIN_NONE) {
         find_columns(r);
         end_description(r);

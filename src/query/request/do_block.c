@@ -5,6 +5,7 @@
  * sent it in a transaction. The interpreter itself advances in the query pool. */
 #include "query/request/do_block.h"
 #include "sql/bind/routine_call.h"
+#include "storage/shard/pool.h"
 #include "txn/open.h"
 #include "types/pg_type.h"
 
@@ -113,7 +114,7 @@ static enum kl_rc start_instruction(struct kl__run *r) {
         block->part =
             (struct kl_exec_part){kl_slice_str(in->sql), block->frame.values, block->frame.routine->n_variables};
         kl__run_release_statements(r);
-        r->n = r->i = 0;
+        r->n_stmts = r->current = 0;
         KL_TRY(kl__run_split(r, &block->part, 1));
         KL_TRY(check_ambiguity(r, in));
         block->awaits_result = true;
@@ -154,14 +155,14 @@ static void finish(struct kl__run *r) {
     struct kl__do_block *block = r->do_block;
     kl__run_release_statements(r);
     r->do_block = block->outer.block;
-    r->x->session.ns = block->outer.ns;
-    r->x->session.in_view = block->outer.in_view;
-    r->x->session.in_definer = block->outer.in_definer;
+    r->request->session.ns = block->outer.ns;
+    r->request->session.in_view = block->outer.in_view;
+    r->request->session.in_definer = block->outer.in_definer;
     r->stmts = block->outer.stmts;
-    r->n = block->outer.n;
-    r->cap = block->outer.cap;
+    r->n_stmts = block->outer.n;
+    r->cap_stmts = block->outer.cap;
     r->started_ns = block->outer.started_ns;
-    r->x->sink = block->outer.sink;
+    r->request->sink = block->outer.sink;
     r->compound_results = block->outer.compound_results;
     r->err->position = 0;
     kl__run_begin_statement(r, block->outer.i);
@@ -169,9 +170,10 @@ static void finish(struct kl__run *r) {
         r->rc = kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing; try again");
     }
     if (r->rc == KL_OK && block->call != NULL) {
-        r->rc = send_return_value(block, r->x->sink, r->err);
+        r->rc = send_return_value(block, r->request->sink, r->err);
     } else if (r->rc == KL_OK) {
-        r->x->sink->message(r->x->sink, 0, block->notices.len > 0 ? kl_buf_view(&block->notices) : KL_S("DO"));
+        r->request->sink->message(
+            r->request->sink, 0, block->notices.len > 0 ? kl_buf_view(&block->notices) : KL_S("DO"));
     }
     kl_buf_deinit(&block->notices);
     r->resume(r);
@@ -222,10 +224,10 @@ void kl__do_continue(struct kl__run *r, enum kl_rc rc) {
 }
 
 void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
-    const struct kl__stmt *s = &r->stmts[r->i];
+    const struct kl__stmt *s = &r->stmts[r->current];
     const struct kl_routine_call *call = kl_sql_statement_call(s->bound.plan);
     unsigned depth = (r->do_block != NULL ? r->do_block->depth : 0) + (call != NULL);
-    struct kl__do_block *block = KL_ARENA_NEW(r->x->arena, struct kl__do_block);
+    struct kl__do_block *block = KL_ARENA_NEW(r->request->arena, struct kl__do_block);
     if (block == NULL) {
         r->rc = kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     } else if (depth > DEPTH_MAX) {
@@ -239,26 +241,27 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
             .needs_arguments = call != NULL,
             .depth = depth,
             .run = run,
-            .outer = {r->stmts, r->n, r->cap, r->i, r->started_ns, r->x->sink, r->compound_results, r->do_block,
-                r->x->session.ns, r->x->session.in_view, r->x->session.in_definer}};
+            .outer = {r->stmts, r->n_stmts, r->cap_stmts, r->current, r->started_ns, r->request->sink,
+                r->compound_results, r->do_block, r->request->session.ns, r->request->session.in_view,
+                r->request->session.in_definer}};
         r->rc = kl_routine_start(
-            &block->frame, call != NULL ? call->statements : s->bound.plan->block, r->x->arena, r->err);
+            &block->frame, call != NULL ? call->statements : s->bound.plan->block, r->request->arena, r->err);
     }
     if (block == NULL || r->rc != KL_OK) {
         kl__run_resume(r);
         return;
     }
     if (r->compound_results != NULL && kl__compound_must_commit(r)) {
-        r->open->read_committed = r->x->block.read_committed;
+        r->open->read_committed = r->request->block.read_committed;
     }
     if (call != NULL) {
-        kl_sql_enter_function(&r->x->session, call->search_path, call->is_definer);
+        kl_sql_enter_function(&r->request->session, call->search_path, call->is_definer);
     }
     block->frame.notices = &block->notices;
     r->do_block = block;
-    r->x->sink = &block->sink;
+    r->request->sink = &block->sink;
     r->compound_results = NULL;
     r->stmts = NULL;
-    r->n = r->cap = r->i = 0;
+    r->n_stmts = r->cap_stmts = r->current = 0;
     kl__do_continue(r, KL_OK);
 }

@@ -4,6 +4,7 @@
  * visited in the order of their ids. Unlike a query over all users, a write includes dropped users, who can still be
  * restored, and an administrator's write includes every role, because a later ALTER TABLE affects all of those rows. */
 #include "query/request/each_user.h"
+#include "storage/shard/erased.h"
 
 #include "txn/dml/foreign_keys.h"
 #include "query/request/txn.h"
@@ -53,7 +54,7 @@ static enum kl_rc run_write(struct each_user *x, struct kl__write *write, struct
     if (x->plan->write->query != NULL) {
         KL_TRY(kl__write_query(r, write, kl_pool_thread_state(), &x->arena, err));
     }
-    KL_TRY(kl__dml_run(write, w, kl__writer_shard(w, kl_shard_of_user(user, r->e->user_shards)), err));
+    KL_TRY(kl__dml_run(write, w, kl__writer_shard(w, kl_shard_of_user(user, r->engine->user_shards)), err));
     KL_TRY(kl__txn_note_write(x->txn, write, &x->arena, err));
     KL_TRY(fire_triggers(x, err));
     if (x->batch != NULL) { /* checked before the commit, so that an error names the user */
@@ -112,7 +113,7 @@ static enum kl_rc run_as(
 
 /* Returns KL_E_NOT_FOUND if the user has no hot, archived or uncommitted rows in the target table. */
 static enum kl_rc find_partition(const struct each_user *x, struct kl_slice user, struct kl_err *err) {
-    struct kl_engine *e = x->run->e;
+    struct kl_engine *e = x->run->engine;
     const struct kl_scope scope = kl_table_scope(x->plan->table, user, e->user_shards);
     struct kl__partition_at at = {.table = x->plan->table, .scope = &scope};
     struct kl_key prefix;
@@ -120,7 +121,7 @@ static enum kl_rc find_partition(const struct each_user *x, struct kl_slice user
     kl_key_partition(&prefix, &scope, at.table->id);
 
     struct kl_iter_options options = {.cf = KL_CF_ROW, .prefix = kl_key_view(&prefix), .snap = at.snap};
-    struct kl_iter *it = at.batch != NULL ? kl_batch_iter(at.batch, &options) : kl_iter_new(e->o.store, &options);
+    struct kl_iter *it = at.batch != NULL ? kl_batch_iter(at.batch, &options) : kl_iter_new(e->options.store, &options);
     kl_iter_seek_first(it);
     bool has_hot_rows = kl_iter_valid(it);
     KL_TRY(kl_iter_end(it, KL_OK, err));
@@ -129,7 +130,7 @@ static enum kl_rc find_partition(const struct each_user *x, struct kl_slice user
     }
     options.cf = KL_CF_SEG;
     options.snap = x->run->snap;
-    return kl__may_have_segments(e, at.table->id) ? kl_store_has(e->o.store, &options, err) : KL_E_NOT_FOUND;
+    return kl__may_have_segments(e, at.table->id) ? kl_store_has(e->options.store, &options, err) : KL_E_NOT_FOUND;
 }
 
 /* Runs the statement for the account at the iterator, if the statement covers that account. */
@@ -139,7 +140,7 @@ static enum kl_rc visit_account(struct each_user *x, struct kl_iter *it, struct 
     KL_TRY(kl_deadline_check(&x->run->ctx.until, err));
     KL_TRY(kl_user_decode(kl_slice_from(kl_iter_key(it), 1), kl_iter_value(it), &user, err));
     snprintf(x->progress.last_user, sizeof(x->progress.last_user), "%.*s", KL_FMT(user.id));
-    if (!kl_acts_for_user(x->stmt->acts_for, user.id) || kl__is_erased(x->run->e, user.id)) {
+    if (!kl_acts_for_user(x->stmt->acts_for, user.id) || kl__is_erased(x->run->engine, user.id)) {
         return KL_OK;
     }
 
@@ -173,7 +174,7 @@ static enum kl_rc run_for_accounts(struct each_user *x, struct kl_err *err) {
     int64_t until_ns = kl_clock_mono_ns() + BATCH_NS;
     bool is_full = false;
     enum kl_rc rc = KL_OK;
-    struct kl_iter *it = kl_iter_new(x->run->e->o.store, &options);
+    struct kl_iter *it = kl_iter_new(x->run->engine->options.store, &options);
     for (kl_iter_seek(it, kl_key_view(&next)); rc == KL_OK && !is_full && kl_iter_valid(it); kl_iter_next(it)) {
         rc = visit_account(x, it, err);
         is_full = x->batch != NULL && (x->n_users >= x->batch->max_users || kl_clock_mono_ns() > until_ns ||
@@ -193,7 +194,7 @@ static enum kl_rc run_for_owners(struct each_user *x, struct kl_err *err) {
         if (user.len == 0) {
             rc = kl_fail(err, KL_E_INVALID_INPUT, "the _user of row %zu is not a user id", i + 1);
         } else if (kl_map_put(&done, user, x) == NULL) {
-            rc = kl_engine_act_as(x->run->e, &session, user, &x->arena, err);
+            rc = kl_engine_act_as(x->run->engine, &session, user, &x->arena, err);
             if (rc == KL_OK) {
                 rc = run_as(x, user, session.claims, true, err);
             }
@@ -208,8 +209,8 @@ static enum kl_rc run_for_owners(struct each_user *x, struct kl_err *err) {
 void kl__each_user_send_count(struct kl__run *r, const struct kl__all_users_progress *totals) {
     static const char *const verbs[] = {
         [KL_PLAN_INSERT] = "Inserted", [KL_PLAN_UPDATE] = "Updated", [KL_PLAN_DELETE] = "Deleted"};
-    uint64_t n = totals->affected + (r->x->session.connection != NULL ? totals->unchanged : 0);
-    kl__run_message(r, n, "%s %llu row(s)%s", verbs[r->stmts[r->i].bound.plan->kind], (unsigned long long)n,
+    uint64_t n = totals->affected + (r->request->session.connection != NULL ? totals->unchanged : 0);
+    kl__run_message(r, n, "%s %llu row(s)%s", verbs[r->stmts[r->current].bound.plan->kind], (unsigned long long)n,
         totals->skipped > 0 ? ". Notice: administrators and other service accounts were skipped" : "");
 }
 
@@ -229,7 +230,7 @@ static enum kl_rc run_statement(struct each_user *x, struct kl_err *err) {
         KL_TRY(kl__workspace_check_altered(x->txn->ws, err));
     }
     if (x->returning != NULL) {
-        return kl__send_result_rows(x->returning, x->plan, NULL, x->run->x->sink, err);
+        return kl__send_result_rows(x->returning, x->plan, NULL, x->run->request->sink, err);
     }
     kl__each_user_send_count(x->run, &x->progress);
     return KL_OK;
@@ -238,7 +239,7 @@ static enum kl_rc run_statement(struct each_user *x, struct kl_err *err) {
 enum kl_rc kl__write_each_user(struct kl__txn *txn, const struct kl__stmt *s, struct kl_err *err) {
     KL_ASSERT(txn->ws != NULL && txn->triggers != NULL);
     struct each_user x = {
-        .txn = txn, .run = txn->run, .stmt = s, .plan = s->bound.plan, .batch = kl__user_batch_of(txn->run->x)};
+        .txn = txn, .run = txn->run, .stmt = s, .plan = s->bound.plan, .batch = kl__user_batch_of(txn->run->request)};
     kl_arena_init(&x.arena, 0);
     x.arena.charge = x.run->ctx.charge;
     if (x.batch != NULL) {

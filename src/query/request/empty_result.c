@@ -36,30 +36,31 @@ static void end_unless_empty(struct kl_sink *s, uint64_t row_count) {
 }
 
 void kl__empty_watch_start(struct kl__run *r, struct kl__empty_watch *watch) {
-    *watch = (struct kl__empty_watch){.sink = {forward_begin, forward_row, end_unless_empty, NULL}, .to = r->x->sink};
-    if (noticed_table(&r->stmts[r->i]) != NULL) {
-        r->x->sink = &watch->sink;
+    *watch =
+        (struct kl__empty_watch){.sink = {forward_begin, forward_row, end_unless_empty, NULL}, .to = r->request->sink};
+    if (noticed_table(&r->stmts[r->current]) != NULL) {
+        r->request->sink = &watch->sink;
     }
 }
 
 bool kl__empty_watch_stop(struct kl__run *r, const struct kl__empty_watch *watch) {
-    r->x->sink = watch->to;
+    r->request->sink = watch->to;
     return watch->is_held;
 }
 
 void kl__empty_result_end(struct kl__run *r) {
-    const struct kl__stmt *s = &r->stmts[r->i];
+    const struct kl__stmt *s = &r->stmts[r->current];
     struct kl_table *t = noticed_table(s);
     char text[320];
     struct kl_buf notice = kl_buf_on(text, sizeof(text));
-    if (kl__table_probe_other_users(r->e, t, s->session.user)) {
+    if (kl__table_probe_other_users(r->engine, t, s->session.user)) {
         kl_buf_printf(&notice,
             "%s is a USER table, so the query did not read the rows of other users. Use EXECUTE AS ALL USERS (...) to "
             "include them.",
             t->qualified.ptr);
-        r->x->notice = kl_buf_view(&notice);
+        r->request->notice = kl_buf_view(&notice);
     }
-    r->x->sink->end(r->x->sink, 0);
-    r->x->notice = KL_SLICE_NONE;
+    r->request->sink->end(r->request->sink, 0);
+    r->request->notice = KL_SLICE_NONE;
     kl__run_resume(r);
 }

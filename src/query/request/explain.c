@@ -4,6 +4,7 @@
 #include "query/request/read_join.h"
 #include "sql/explain.h"
 #include "storage/scan/tiers.h"
+#include "storage/shard/pool.h"
 
 /* ---- a sink that counts rows ---- */
 
@@ -86,7 +87,7 @@ static enum kl_rc count_policies(
         .n_slots = t->n_cols + 2,
         .arena = ev->arena,
         .bypass_policies = true};
-    KL_TRY(kl_engine_scan(r->e, &scan, &source, err));
+    KL_TRY(kl_engine_scan(r->engine, &scan, &source, err));
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     enum kl_rc rc;
     do {
@@ -108,7 +109,7 @@ static enum kl_rc put_policies(struct kl__run *r, const struct kl_bound *b, cons
     struct kl_eval ev;
     kl__worker_begin(w, r->ctx.charge);
     kl__eval_init(r, b, &w->scratch, &ev);
-    kl_policy_state_init(&policy_state, r->e, p, &ev);
+    kl_policy_state_init(&policy_state, r->engine, p, &ev);
     policy_state.base_scan.until = &r->ctx.until;
     enum kl_rc rc = count_policies(r, &c, &ev, err);
     kl_policy_state_deinit(&policy_state);
@@ -160,7 +161,7 @@ static enum kl_rc explain_policies(
 /* ---- sending the result ---- */
 
 static enum kl_rc send_lines(const struct kl__run *r, struct kl_slice text, struct kl_err *err) {
-    struct kl_sink *sink = r->x->sink;
+    struct kl_sink *sink = r->request->sink;
     uint64_t n = 0;
     KL_TRY(kl__begin_fixed_result(r, sink, err));
     while (text.len > 0) {
@@ -238,9 +239,9 @@ enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, stru
     int64_t us = (kl_clock_mono_ns() - start) / 1000;
     /* Count all archived files in the partitions that the plan reads. */
     struct kl_partition reads[KL_QUERY_PARTITIONS_MAX];
-    size_t n = kl_engine_query_reads(r->e, b->plan, r->ctx.session->user, reads);
+    size_t n = kl_engine_query_reads(r->engine, b->plan, r->ctx.session->user, reads);
     for (size_t i = 0; i < n; i++) {
-        KL_TRY(kl__cold_count(r->e, reads[i].table, reads[i].user, &files, err));
+        KL_TRY(kl__cold_count(r->engine, reads[i].table, reads[i].user, &files, err));
     }
     kl_buf_init(&text, 0);
     kl_sql_explain_run(b->plan, r->fallback_cost != KL__IMMEDIATE_FALLBACK ? analysis.steps : NULL, &path_stats, &text);

@@ -135,8 +135,8 @@ static enum kl_rc find_record(struct kl__run *r, const struct record *of, bool i
     struct kl_slice *ret_response, struct kl_err *err) {
     struct kl_slice key = kl_key_view(&of->key), digest;
     struct kl_pinned stored;
-    enum kl_rc rc = in_batch ? kl_batch_get(kl__shard(r->e, of->shard)->batch, KL_CF_DEAD, key, tmp, err)
-                             : kl_store_get(r->e->o.store, NULL, KL_CF_DEAD, key, &stored, err);
+    enum kl_rc rc = in_batch ? kl_batch_get(kl__shard(r->engine, of->shard)->batch, KL_CF_DEAD, key, tmp, err)
+                             : kl_store_get(r->engine->options.store, NULL, KL_CF_DEAD, key, &stored, err);
     *ret_response = KL_SLICE_NONE;
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
@@ -166,9 +166,9 @@ static enum kl_rc replay_response(struct kl__run *r, bool in_batch, struct kl_bu
     if (response.ptr == NULL) {
         return KL_OK;
     }
-    r->x->repeated = true;
-    r->x->change = tmp->data[0] == FORMAT_CHANGE ? kl_key_row_seq(kl_buf_view(tmp)) : 0;
-    r->x->set_response(r->x, response);
+    r->request->repeated = true;
+    r->request->change = tmp->data[0] == FORMAT_CHANGE ? kl_key_row_seq(kl_buf_view(tmp)) : 0;
+    r->request->set_response(r->request, response);
     return KL_E_END;
 }
 
@@ -184,8 +184,8 @@ enum kl_rc kl__idempotency_recheck(struct kl__run *r, struct kl__writer *w, stru
 }
 
 size_t kl__idempotency_shards(const struct kl__run *r, struct kl__shard *ret[KL__IDEMPOTENCY_SHARDS]) {
-    ret[0] = kl__shard(r->e, r->idempotency->response.shard);
-    ret[1] = kl__shard(r->e, r->idempotency->claim.shard);
+    ret[0] = kl__shard(r->engine, r->idempotency->response.shard);
+    ret[1] = kl__shard(r->engine, r->idempotency->claim.shard);
     return r->idempotency->has_claim ? 2 : 1;
 }
 
@@ -193,16 +193,16 @@ size_t kl__idempotency_shards(const struct kl__run *r, struct kl__shard *ret[KL_
 
 static bool only_reads(const struct kl__run *r) {
     size_t i = 0;
-    while (i < r->n && r->stmts[i].is_bound && !kl__is_function_call(&r->stmts[i]) &&
+    while (i < r->n_stmts && r->stmts[i].is_bound && !kl__is_function_call(&r->stmts[i]) &&
            (r->stmts[i].bound.plan->kind == KL_PLAN_SELECT || r->stmts[i].bound.plan->kind == KL_PLAN_DUCK ||
                r->stmts[i].bound.plan->kind == KL_PLAN_SHOW_CHANGE)) {
         i++;
     }
-    return i == r->n;
+    return i == r->n_stmts;
 }
 
 static enum kl_rc check_statements(const struct kl__run *r) {
-    for (size_t i = 0; i < r->n; i++) {
+    for (size_t i = 0; i < r->n_stmts; i++) {
         const struct kl__stmt *s = &r->stmts[i];
         if (s->is_bound && s->bound.plan->kind == KL_PLAN_BEGIN) {
             kl_fail(r->err, KL_E_INVALID_INPUT,
@@ -219,7 +219,7 @@ static enum kl_rc check_statements(const struct kl__run *r) {
 
 static void set_record_key(
     const struct kl__run *r, struct kl_slice user, const uint8_t name[KL__DIGEST_BYTES], struct record *ret) {
-    const struct kl_scope scope = kl__user_scope(r->e, user);
+    const struct kl_scope scope = kl__user_scope(r->engine, user);
     ret->shard = scope.shard;
     kl_key_pk(&ret->key, &scope, KL_IDEMPOTENCY_ID, kl_slice((const char *)name, KL__KEY_DIGEST_BYTES));
 }
@@ -227,12 +227,12 @@ static void set_record_key(
 /* Initializes r->idempotency for statements that run as `user`, and looks the key up in the store. Returns KL_E_END if
  * a stored response was found. */
 static enum kl_rc first_lookup(struct kl__run *r, struct kl_slice user) {
-    struct kl__idempotency *o = KL_ARENA_NEW(r->x->arena, struct kl__idempotency);
-    struct kl_slice caller = r->x->session.user;
+    struct kl__idempotency *o = KL_ARENA_NEW(r->request->arena, struct kl__idempotency);
+    struct kl_slice caller = r->request->session.user;
     struct kl_err err;
     uint8_t name[KL__DIGEST_BYTES];
-    if (o == NULL || !kl__idempotency_request_digest(r->x, o->response.digest) ||
-        !kl__idempotency_key_digest(r->x, name) || !digest_texts(&user, 1, o->claim.digest)) {
+    if (o == NULL || !kl__idempotency_request_digest(r->request, o->response.digest) ||
+        !kl__idempotency_key_digest(r->request, name) || !digest_texts(&user, 1, o->claim.digest)) {
         return kl_fail(r->err, KL_E_NOMEM, "out of memory");
     }
     set_record_key(r, user, name, &o->response);
@@ -247,23 +247,23 @@ static enum kl_rc first_lookup(struct kl__run *r, struct kl_slice user) {
     return rc;
 }
 
-enum kl_rc kl__idempotency_begin_commit(struct kl__run *r) { return first_lookup(r, r->x->session.user); }
+enum kl_rc kl__idempotency_begin_commit(struct kl__run *r) { return first_lookup(r, r->request->session.user); }
 
 enum kl_rc kl__idempotency_begin(struct kl__run *r) {
     if (r->idempotency != NULL) {
-        if (r->rc == KL_OK && (r->n != 1 || r->stmts[0].bound.plan->kind != KL_PLAN_COMMIT)) {
+        if (r->rc == KL_OK && (r->n_stmts != 1 || r->stmts[0].bound.plan->kind != KL_PLAN_COMMIT)) {
             return kl_fail(r->err, KL_E_INVALID_INPUT,
                 "in an open transaction, a request with an Idempotency-Key must contain only COMMIT");
         }
         return r->rc;
     }
-    if (r->n == 0 || only_reads(r)) {
+    if (r->n_stmts == 0 || only_reads(r)) {
         return r->rc;
     }
     struct kl_slice user = r->stmts[0].session.user; /* the user is empty if no statement could be bound */
-    KL_TRY(first_lookup(r, user.len > 0 ? user : r->x->session.user));
+    KL_TRY(first_lookup(r, user.len > 0 ? user : r->request->session.user));
     KL_TRY(r->rc);
-    r->x->transaction = true;
+    r->request->transaction = true;
     return check_statements(r);
 }
 
@@ -274,7 +274,7 @@ static void put_record(struct kl__run *r, const struct record *as, struct kl_sli
         rec.data[0] = FORMAT_CHANGE;
         kl_buf_be64(&rec, (uint64_t)change);
     }
-    kl_batch_put(kl__shard(r->e, as->shard)->batch, KL_CF_DEAD, kl_key_view(&as->key), kl_buf_view(&rec));
+    kl_batch_put(kl__shard(r->engine, as->shard)->batch, KL_CF_DEAD, kl_key_view(&as->key), kl_buf_view(&rec));
     kl_buf_deinit(&rec);
 }
 
@@ -284,7 +284,7 @@ enum kl_rc kl__idempotency_store(struct kl__run *r, const struct kl__results *a,
     if (fits) {
         KL_TRY(kl__results_send(a, ws, err));
     }
-    struct kl_slice response = r->x->get_response(r->x);
+    struct kl_slice response = r->request->get_response(r->request);
     if (!fits || response.len > RESPONSE_MAX) {
         kl_fail(err, KL_E_TOO_LARGE, "the response to a request with an Idempotency-Key exceeds the limit of %zu bytes",
             RESPONSE_MAX);
@@ -334,12 +334,12 @@ enum kl_rc kl__idempotency_claim(const struct kl__run *r, struct kl_slice user, 
     struct claim c;
     uint8_t name[KL__DIGEST_BYTES], request[KL__DIGEST_BYTES] = {0};
     const struct kl_slice digest[] = {kl_slice((const char *)request, sizeof(request)), user};
-    if (!kl__idempotency_key_digest(r->x, name) || !kl__idempotency_request_digest(r->x, request) ||
+    if (!kl__idempotency_key_digest(r->request, name) || !kl__idempotency_request_digest(r->request, request) ||
         !digest_texts(digest, KL_LEN(digest), c.record.digest)) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    set_record_key(r, r->x->session.user, name, &c.record);
-    kl__awaited_init(&c.awaited, r->e, c.record.shard, apply_claim);
+    set_record_key(r, r->request->session.user, name, &c.record);
+    kl__awaited_init(&c.awaited, r->engine, c.record.shard, apply_claim);
     return kl__awaited_end(&c.awaited, kl__cmd_post(&c.awaited.cmd), err);
 }
 
@@ -397,8 +397,8 @@ static enum kl_rc expire_records(struct kl__due_work *work, struct kl_err *err) 
     o->engine = work->engine;
     o->n = 0;
     kl_key_partition(&prefix, scope, KL_IDEMPOTENCY_ID);
-    struct kl_iter *it =
-        kl_iter_new(o->engine->o.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(&prefix)});
+    struct kl_iter *it = kl_iter_new(
+        o->engine->options.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(&prefix)});
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_slice key = kl_iter_key(it);
         if (kl__idempotency_decode(kl_iter_value(it), &digest, &response)) {

@@ -38,11 +38,11 @@ static enum kl_rc decode_position(struct kl__import_position *p, struct kl_slice
 }
 
 enum kl_rc kl__import_position_read(struct kl__import_position *p, struct kl__run *r, struct kl_err *err) {
-    const struct kl__stmt *s = &r->stmts[r->i];
+    const struct kl__stmt *s = &r->stmts[r->current];
     const struct kl_table *t = s->bound.plan->table;
     char name[KL__DIGEST_BYTES];
     struct kl_pinned rec;
-    if (r->x->idempotency_key.len == 0) {
+    if (r->request->idempotency_key.len == 0) {
         return KL_OK;
     }
     if (t->type == KL_TABLE_STREAM) {
@@ -51,15 +51,15 @@ enum kl_rc kl__import_position_read(struct kl__import_position *p, struct kl__ru
         kl_err_set_mark(err, KL_MARK_KEY_UNSUPPORTED);
         return KL_E_UNSUPPORTED;
     }
-    if (!kl__idempotency_request_digest(r->x, p->request_digest) ||
-        !kl__idempotency_key_digest(r->x, (uint8_t *)name)) {
+    if (!kl__idempotency_request_digest(r->request, p->request_digest) ||
+        !kl__idempotency_key_digest(r->request, (uint8_t *)name)) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    const struct kl_scope scope = kl_table_scope(t, s->session.user, r->e->user_shards);
+    const struct kl_scope scope = kl_table_scope(t, s->session.user, r->engine->user_shards);
     memcpy(name + KL__KEY_DIGEST_BYTES, &t->id, sizeof(t->id));
     kl_key_pk(&p->key, &scope, KL_IDEMPOTENCY_ID, kl_slice(name, KL__KEY_DIGEST_BYTES + sizeof(t->id)));
     p->is_stored = true;
-    enum kl_rc rc = kl_store_get(r->e->o.store, NULL, KL_CF_DEAD, kl_key_view(&p->key), &rec, err);
+    enum kl_rc rc = kl_store_get(r->engine->options.store, NULL, KL_CF_DEAD, kl_key_view(&p->key), &rec, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }

@@ -5,7 +5,7 @@
 #include "storage/scan/tiers.h"
 
 struct locking {
-    struct kl__txn *x;
+    struct kl__txn *txn;
     const struct kl_row_lock *clause;
     struct kl_eval *ev;
     struct kl_scope scope;
@@ -88,7 +88,7 @@ static enum kl_rc decode_row(
 /* Locks a stored row, and makes the transaction depend on this version of it. */
 static enum kl_rc lock_stored_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
     struct locking *l = ctx;
-    struct kl__run *r = l->x->run;
+    struct kl__run *r = l->txn->run;
     struct kl_table *t = l->clause->table;
     struct kl_row_view view;
     struct kl_val *row;
@@ -99,7 +99,7 @@ static enum kl_rc lock_stored_row(void *ctx, struct kl_slice bytes, int64_t seq,
     }
     KL_TRY(decode_row(l, &view, &row, err));
     KL_TRY(kl__row_lock_key(t, &l->scope, &view.head, row, &r->writer->pk, &cf, &key, err));
-    struct kl__lock lock = kl__lock_of(r->e->locks, &l->scope, t->id, cf, kl_key_view(&key), l->clause->mode);
+    struct kl__lock lock = kl__lock_of(r->engine->locks, &l->scope, t->id, cf, kl_key_view(&key), l->clause->mode);
     enum kl_rc rc = !kl__row_is_private(t, &view.head) ? kl__lock_acquire(r->ctx.locker, lock) : KL_OK;
     if (rc == KL_OK) {
         return r->writer->record_locked_row(r->writer, t, r->ctx.session->user, &view.head, l->clause->mode, err);
@@ -114,7 +114,7 @@ static enum kl_rc lock_stored_row(void *ctx, struct kl_slice bytes, int64_t seq,
 
 /* Locks a row that the transaction has written, which may need a stronger lock than that write has taken. */
 static enum kl_rc lock_own_row(struct locking *l, int64_t seq, struct kl_err *err) {
-    struct kl__writer *w = l->x->run->writer;
+    struct kl__writer *w = l->txn->run->writer;
     struct kl_key key;
     kl_key_row(&key, &l->scope, l->clause->table->id, seq);
     enum kl_rc rc =
@@ -129,9 +129,10 @@ enum kl_rc kl__txn_lock_row(struct kl_row_locker *locker, const struct kl_row_lo
     struct kl_eval *ev, bool *ret_skipped, struct kl_err *err) {
     struct kl__txn *x = KL_CONTAINER_OF(locker, struct kl__txn, row_locker);
     const struct kl__run *r = x->run;
-    struct locking l = {x, clause, ev, kl_table_scope(clause->table, r->ctx.session->user, r->e->user_shards), false};
+    struct locking l = {
+        x, clause, ev, kl_table_scope(clause->table, r->ctx.session->user, r->engine->user_shards), false};
     const struct kl__partition at = {
-        .engine = r->e, .table = clause->table, .scope = l.scope, .snap = r->snap, .until = &r->ctx.until};
+        .engine = r->engine, .table = clause->table, .scope = l.scope, .snap = r->snap, .until = &r->ctx.until};
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     KL_TRY(check_privilege(r->ctx.session, clause, err));
     if (seq < KL_PROVISIONAL_SEQ) {

@@ -7,7 +7,7 @@
 #define FORWARDED_COMMIT_WAIT_MS 1000
 
 static bool is_forwarded_statement(const struct kl__run *r) {
-    return r->x->forwarded && r->x->session.connection != NULL;
+    return r->request->forwarded && r->request->session.connection != NULL;
 }
 
 /* Ends the wait of a forwarded PostgreSQL statement early. Such a statement occupies a thread on both nodes, and the
@@ -28,10 +28,10 @@ static enum kl_rc check_forwarded(struct kl__run *r, int64_t waited_ms) {
 /* Returns the error with which the wait must end, or KL_OK if it may continue. */
 static enum kl_rc check_limits(struct kl__run *r) {
     int64_t waited_ms = kl_clock_mono_ms() - r->lock_wait.since_ms;
-    if (r->e->stopping) {
+    if (r->engine->stopping) {
         return kl_fail(r->err, KL_E_SHUTTING_DOWN, "the server is shutting down");
     }
-    if (r->x->lock_timeout_ms > 0 && waited_ms >= r->x->lock_timeout_ms) {
+    if (r->request->lock_timeout_ms > 0 && waited_ms >= r->request->lock_timeout_ms) {
         return kl_fail_state(
             r->err, KL_E_TIMEOUT, KL_STATE_LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout");
     }
@@ -43,11 +43,11 @@ static enum kl_rc check_limits(struct kl__run *r) {
 static void check_wait(struct kl__run *r) {
     struct kl__lock_wait *w = &r->lock_wait;
     r->rc = check_limits(r);
-    if (kl__lock_poll(r->ctx.locker, r->l->loop, r->rc == KL_OK ? &w->granted : NULL)) {
+    if (kl__lock_poll(r->ctx.locker, r->engine_loop->loop, r->rc == KL_OK ? &w->granted : NULL)) {
         r->rc = r->rc == KL_E_DECLINED ? KL_OK : r->rc; /* the limits of the client still apply */
     } else if (r->rc == KL_OK) {
         r->query.waits = true;
-        kl_loop_post_later(r->l->loop, &w->timer, POLL_MS);
+        kl_loop_post_later(r->engine_loop->loop, &w->timer, POLL_MS);
         return;
     }
     r->query.waits = false;
@@ -56,7 +56,7 @@ static void check_wait(struct kl__run *r) {
 
 static void on_granted(struct kl_task *t) {
     struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, lock_wait.granted);
-    kl_loop_cancel(r->l->loop, &r->lock_wait.timer);
+    kl_loop_cancel(r->engine_loop->loop, &r->lock_wait.timer);
     check_wait(r);
 }
 
@@ -76,8 +76,8 @@ void kl__run_resume_lock_wait(struct kl__run *r, void (*then)(struct kl__run *r)
 
 void kl__run_wait_for_lock(struct kl__run *r, void (*then)(struct kl__run *r)) {
     /* The start time of a statement that is sent again includes its earlier waits. */
-    bool was_resent = is_forwarded_statement(r) && r->open == NULL && r->x->block.started_us != 0;
-    int64_t waited_ms = was_resent ? (kl_clock_wall_us() - r->x->block.started_us) / 1000 : 0;
+    bool was_resent = is_forwarded_statement(r) && r->open == NULL && r->request->block.started_us != 0;
+    int64_t waited_ms = was_resent ? (kl_clock_wall_us() - r->request->block.started_us) / 1000 : 0;
     r->rc = kl__lock_enqueue(r->ctx.locker, KL_MAX(waited_ms, 0), r->err);
     if (r->rc == KL_OK) {
         kl__run_resume_lock_wait(r, then);

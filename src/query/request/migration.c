@@ -50,11 +50,11 @@ static enum kl_rc check_other_users(
         return is_atomic ? kl__workspace_watch(c->run->open->ws, t->id, true, c->err) : KL_OK;
     }
     bool found = false;
-    KL_TRY(kl__table_has_other_users(c->run->e, t, kl_slice_str(use->user), &found, c->err));
+    KL_TRY(kl__table_has_other_users(c->run->engine, t, kl_slice_str(use->user), &found, c->err));
     if (!found && c->run->open != NULL) {
         /* check again, because another user's row may have arrived before the transaction began to watch the table */
         KL_TRY(kl__workspace_watch(c->run->open->ws, t->id, true, c->err));
-        KL_TRY(kl__table_has_other_users(c->run->e, t, kl_slice_str(use->user), &found, c->err));
+        KL_TRY(kl__table_has_other_users(c->run->engine, t, kl_slice_str(use->user), &found, c->err));
     }
     if (!found) {
         return KL_OK;
@@ -242,7 +242,7 @@ enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, stru
     if (!kl_plan_is_write(s->bound.plan)) {
         return KL_OK;
     }
-    struct kl_cat *cat = kl_catalog_acquire(r->e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
     struct kl__table_uses *uses = r->open != NULL ? &r->open->uses : NULL;
     enum kl_rc rc = add_statement(&(struct check){r, cat, covered_user(s), uses, false, err}, s);
     if (rc == KL_OK && kl__migration_spans_request(r, s)) {

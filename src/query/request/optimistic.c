@@ -10,6 +10,7 @@
  * After HOLD_AFTER conflicts, the write closes its partitions to other commits (txn/hold.c) until it ends or
  * execution.transaction_timeout_ms has passed. For the role `user`, that time is at most KL__LOCK_CONTENDED_MS. */
 #include "query/request/run.h"
+#include "txn/state.h"
 
 #define CONFLICTS_MAX 8
 #define HOLD_AFTER 3
@@ -31,8 +32,8 @@ static void start_attempt(struct kl__run *r) {
 static void on_hold_acquired(void *run) {
     struct kl__run *r = run;
     struct kl__optimistic *b = r->optimistic;
-    int64_t limit_ms = r->e->o.transaction_timeout_ms;
-    if (r->x->session.actor_role <= KL_ROLE_USER && (limit_ms == 0 || limit_ms > KL__LOCK_CONTENDED_MS)) {
+    int64_t limit_ms = r->engine->options.transaction_timeout_ms;
+    if (r->request->session.actor_role <= KL_ROLE_USER && (limit_ms == 0 || limit_ms > KL__LOCK_CONTENDED_MS)) {
         limit_ms = KL__LOCK_CONTENDED_MS;
     }
     /* A write that cannot lock all of its rows might never finish if it kept waiting for others. */
@@ -66,7 +67,7 @@ static void finish_attempt(struct kl__run *r) {
             start_attempt(r);
             return;
         }
-        b->hold = kl__workspace_hold(b->ws, r->x->session.actor_role);
+        b->hold = kl__workspace_hold(b->ws, r->request->session.actor_role);
         kl__txn_hold_begin(b->hold, on_hold_acquired, r);
         return;
     }
@@ -124,12 +125,13 @@ static void commit_done(struct kl_task *t) {
 
 static enum kl_rc post_commit(struct kl__run *r) {
     struct kl__optimistic *b = r->optimistic;
-    b->command = (struct kl__txn_command){.cmd = {.engine = r->e, .loop = r->l->loop, .finish = commit_done},
-        .shards = b->shards,
-        .n_shards = b->n_shards,
-        .alone = kl__workspace_is_large(b->ws),
-        .run = run_commit,
-        .closed = is_closed};
+    b->command =
+        (struct kl__txn_command){.cmd = {.engine = r->engine, .loop = r->engine_loop->loop, .finish = commit_done},
+            .shards = b->shards,
+            .n_shards = b->n_shards,
+            .alone = kl__workspace_is_large(b->ws),
+            .run = run_commit,
+            .closed = is_closed};
     return kl__txn_command_post(&b->command);
 }
 
@@ -169,8 +171,8 @@ static void run_in_pool(struct kl__run *r) {
     kl__locks_forget_lost(&r->locker);
     kl__workspace_free(b->ws);
     kl_charge_end(&b->charge);
-    kl_charge_begin(&b->charge, r->e->long_writes, r->x->session.actor);
-    b->ws = kl__workspace_new(r->e, &b->charge);
+    kl_charge_begin(&b->charge, r->engine->txn->long_writes, r->request->session.actor);
+    b->ws = kl__workspace_new(r->engine, &b->charge);
     enum kl_rc rc = run_write(r, &b->err);
     if (rc == KL_OK && r->counters.n > 0) {
         kl__run_to_loop(r, store_counters);

@@ -46,10 +46,10 @@ bool kl__plan_is_valid(const struct kl_cat *cat, const struct kl_plan *p) {
 }
 
 bool kl__plan_is_valid_now(struct kl_engine *e, const struct kl_plan *p) {
-    if (p->catalog_version == kl_catalog_version(e->o.catalog)) {
+    if (p->catalog_version == kl_catalog_version(e->options.catalog)) {
         return true;
     }
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     bool valid = kl__plan_is_valid(cat, p);
     kl_cat_release(cat);
     return valid;

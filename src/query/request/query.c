@@ -2,6 +2,7 @@
  * code path as any other SELECT (read.c), using a temporary struct kl__run and the memory and DuckDB instance of the
  * calling query pool thread. */
 #include "query/request/run.h"
+#include "storage/shard/pool.h"
 
 static size_t add_partition(
     struct kl_engine *e, struct kl_table *t, struct kl_slice user, struct kl_partition *list, size_t n) {
@@ -36,13 +37,13 @@ enum kl_rc kl_engine_query(struct kl_engine *e, const struct kl_query_run *q, st
     const struct kl_plan *p = q->bound->plan;
     KL_ASSERT(w != NULL && w->engine == e);
     KL_ASSERT(p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK);
-    if (p->catalog_version != kl_catalog_version(e->o.catalog)) {
+    if (p->catalog_version != kl_catalog_version(e->options.catalog)) {
         return KL_E_STALE_PLAN;
     }
-    int64_t timeout_ms = q->timeout_ms > 0 ? q->timeout_ms : e->o.statement_timeout_ms;
+    int64_t timeout_ms = q->timeout_ms > 0 ? q->timeout_ms : e->options.statement_timeout_ms;
     struct kl_exec x = {.session = *q->session, .sink = q->sink};
-    struct kl__run r = {.x = &x,
-        .e = e,
+    struct kl__run r = {.request = &x,
+        .engine = e,
         .err = err,
         .turns_us = q->turns_us,
         .reads = q->reads,

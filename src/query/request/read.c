@@ -5,8 +5,8 @@
  * partition, unless the statement is authorized to read all users (all_users.h). */
 #include "duck/prepared.h"
 #include "query/request/data_files.h"
-#include "query/request/read_parquet.h"
 #include "query/request/read_join.h"
+#include "query/request/read_parquet.h"
 #include "query/request/row_limit.h"
 #include "sql/exec/reads.h"
 #include "storage/history/history.h"
@@ -14,6 +14,7 @@
 #include "storage/index/vector.h"
 #include "storage/scan/scan_users.h"
 #include "storage/shard/duck_pool.h"
+#include "storage/shard/pool.h"
 #include "system/pg_catalog/pg_catalog.h"
 #include "txn/txn.h"
 
@@ -31,7 +32,7 @@ static struct kl_batch *own_changes(const struct kl__run *r, const struct kl_tab
     if (r->writer->kind == KL__PRIVATE && !kl__txn_has_written(r->writer, t, user)) {
         return NULL;
     }
-    const struct kl__shard *s = kl__writer_shard(r->writer, kl_table_scope(t, user, r->e->user_shards).shard);
+    const struct kl__shard *s = kl__writer_shard(r->writer, kl_table_scope(t, user, r->engine->user_shards).shard);
     if (r->writer->reads_before) {
         return s->before;
     }
@@ -56,7 +57,7 @@ static void set_scan_snapshot(const struct kl__run *r, const struct kl_table *t,
 /* Sets up the evaluation of the plan's policy filters, and makes their subqueries available in ev. Called after the
  * snapshot has been taken. */
 static void begin_policies(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev, struct kl_policy_state *g) {
-    kl_policy_state_init(g, r->e, p, ev);
+    kl_policy_state_init(g, r->engine, p, ev);
     g->writer = r->writer;
     /* Policy subqueries read SHARED tables, all at one snapshot, or through the transaction's batch if it has written
      * to any of them. */
@@ -87,9 +88,10 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
     scan->table = t;
     scan->until = &r->ctx.until;
     if (t->type == KL_TABLE_SYSTEM) {
-        scan->filter_ranges = kl__path_ranges(r->e, t, path, ev, NULL);
-        return kl__system_scan(&(struct kl__system_reader){r->e, kl__run_catalog(r), r->ctx.session, r->remote_rows},
-            scan, path, ev, ret, err);
+        scan->filter_ranges = kl__path_ranges(r->engine, t, path, ev, NULL);
+        return kl__system_scan(
+            &(struct kl__system_reader){r->engine, kl__run_catalog(r), r->ctx.session, r->remote_rows}, scan, path, ev,
+            ret, err);
     }
     scan->user = r->ctx.session->user;
     bool plan_checked = scan->plan_checked;
@@ -100,29 +102,29 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
     scan->policy_state = r->policy_state;
     ev->subqueries = r->policy_state != NULL ? &r->policy_state->subqueries : NULL;
     if (t->per_user != NULL) {
-        const struct kl__stmt *s = &r->stmts[r->i];
+        const struct kl__stmt *s = &r->stmts[r->current];
         KL_ASSERT(s->all_users && !r->on_loop);
         const struct kl__users_reader reader = {s->session.user, s->session.role, s->acts_for, r->writer};
         scan->snap = r->view != NULL ? r->view->snap : r->snap;
-        *ret = kl__scan_users(r->e, scan, &reader, path, ev);
+        *ret = kl__scan_users(r->engine, scan, &reader, path, ev);
         return KL_OK;
     }
     if (r->as_of != NULL) {
         return kl__as_of_open(r->as_of, scan, path, ev, ret, err);
     }
     if (path->search != NULL && scan->snap != NULL && scan->batch == NULL) {
-        enum kl_rc rc = kl__text_open(r->e, scan, path, ev, ret, err);
+        enum kl_rc rc = kl__text_open(r->engine, scan, path, ev, ret, err);
         if (rc != KL_E_NOT_FOUND) {
             return rc;
         }
     }
     if (path->nearest != NULL) {
-        enum kl_rc rc = kl__vector_search(r->e, scan, path->nearest, ev, ret, err);
+        enum kl_rc rc = kl__vector_search(r->engine, scan, path->nearest, ev, ret, err);
         if (rc != KL_E_DECLINED) {
             return rc;
         }
     }
-    return kl__open_path(r->e, scan, path, ev, r->rows, ret, err);
+    return kl__open_path(r->engine, scan, path, ev, r->rows, ret, err);
 }
 
 static enum kl_rc open_counted(struct kl__run *r, struct kl_table *t, const struct kl_access_path *path,
@@ -148,14 +150,14 @@ static enum kl_rc open_table(struct kl__run *r, const struct kl_bound *b, struct
 static void begin_view(struct kl__run *r, struct kl__read_view *view) {
     r->view = NULL;
     if (r->writer == NULL && r->snap == NULL) {
-        kl__read_view_take(r->e->o.store, view);
+        kl__read_view_take(r->engine->options.store, view);
         r->view = view;
     }
 }
 
 static void end_view(struct kl__run *r) {
     if (r->view != NULL) {
-        kl_snapshot_release(r->e->o.store, r->view->snap);
+        kl_snapshot_release(r->engine->options.store, r->view->snap);
         r->view = NULL;
     }
 }
@@ -168,14 +170,14 @@ static enum kl_rc check_plan(struct kl__run *r, const struct kl_plan *p) {
     if (r->writer != NULL || r->snap != NULL || r->no_rows) {
         return KL_OK;
     }
-    if (r->on_loop && p->catalog_version != kl_catalog_version(r->e->o.catalog)) {
-        struct kl_cat *cat = kl_catalog_try_acquire(r->e->o.catalog);
+    if (r->on_loop && p->catalog_version != kl_catalog_version(r->engine->options.catalog)) {
+        struct kl_cat *cat = kl_catalog_try_acquire(r->engine->options.catalog);
         if (cat == NULL) {
             return KL_E_COSTLY;
         }
         kl_cat_release(cat);
     }
-    return kl__plan_is_valid_now(r->e, p) ? KL_OK : KL_E_STALE_PLAN;
+    return kl__plan_is_valid_now(r->engine, p) ? KL_OK : KL_E_STALE_PLAN;
 }
 
 /* For an AS OF query, checks that every table has history for the timestamp, even a table that is never opened. */
@@ -256,7 +258,7 @@ static bool count_path(
     }
     set_scan_snapshot(r, t, &scan);
     scan.plan_checked = true;
-    return kl__path_rows(r->e, &scan, path, ev, ret);
+    return kl__path_rows(r->engine, &scan, path, ev, ret);
 }
 
 static enum kl_rc run_steps(
@@ -298,15 +300,15 @@ enum kl_rc kl__read_on_loop(struct kl__run *r, const struct kl_bound *b, struct 
     const struct kl_plan *p = b->plan;
     struct kl__read_view view;
     r->on_loop = true;
-    r->rows = r->l->rows;
+    r->rows = r->engine_loop->rows;
     bool stored = p->table != NULL && kl_table_is_stored(p->table);
     if (p->n_steps > 0 || (stored && (p->access.pk == NULL || p->n_subqueries > 0))) {
         /* Take a snapshot, unless the query reads no stored table or is a single primary key lookup. */
         begin_view(r, &view);
     }
-    enum kl_rc rc = select_rows(r, b, r->x->sink, &r->l->scratch, err);
+    enum kl_rc rc = select_rows(r, b, r->request->sink, &r->engine_loop->scratch, err);
     end_view(r);
-    kl_arena_reset(&r->l->scratch);
+    kl_arena_reset(&r->engine_loop->scratch);
     r->rows = NULL;
     r->on_loop = false;
     return rc;
@@ -327,8 +329,8 @@ static enum kl_rc read_native(
 /* ---- DuckDB ---- */
 
 struct duck_read {
-    struct kl__run *r;
-    const struct kl_bound *b;
+    struct kl__run *run;
+    const struct kl_bound *bound;
     struct kl_arena *arena;
     struct kl__direct direct;       /* direct reads of Parquet files; if its sql is empty, all rows come from scans */
     struct kl__data_files *files;   /* storage files that the statement reads or writes, or NULL */
@@ -337,17 +339,17 @@ struct duck_read {
 
 static struct kl__partition scan_partition(void *ctx, const struct kl_plan_scan *s) {
     const struct duck_read *d = ctx;
-    struct kl__run *r = d->r;
+    struct kl__run *r = d->run;
     struct kl_eval ev;
-    kl__eval_init(r, d->b, d->arena, &ev);
-    return (struct kl__partition){.engine = r->e,
+    kl__eval_init(r, d->bound, d->arena, &ev);
+    return (struct kl__partition){.engine = r->engine,
         .table = s->table,
-        .scope = kl_table_scope(s->table, r->ctx.session->user, r->e->user_shards),
+        .scope = kl_table_scope(s->table, r->ctx.session->user, r->engine->user_shards),
         .snap = r->view != NULL ? r->view->snap : r->snap,
         .until = &r->ctx.until,
         .scanned = r->scanned,
         .may_use_cache = true,
-        .filter_ranges = kl__path_ranges(r->e, s->table, &s->access, &ev, NULL)};
+        .filter_ranges = kl__path_ranges(r->engine, s->table, &s->access, &ev, NULL)};
 }
 
 /* Opens scan number n of a DuckDB query with the columns listed in `needed`. The scan reads a table, a PostgreSQL
@@ -357,11 +359,11 @@ static enum kl_rc duck_open(
     struct duck_read *d = ctx;
     const struct kl__direct_scan *direct = &d->direct.scans[n];
     if (direct->dead_rows_of >= 0 && d->direct.sql.len > 0) {
-        struct kl__partition p = scan_partition(d, &d->b->plan->duck->scans[direct->dead_rows_of]);
+        struct kl__partition p = scan_partition(d, &d->bound->plan->duck->scans[direct->dead_rows_of]);
         *ret = kl__scan_dead_rows(&p, direct->watermark);
         return KL_OK;
     }
-    const struct kl_plan_scan *ps = &d->b->plan->duck->scans[n];
+    const struct kl_plan_scan *ps = &d->bound->plan->duck->scans[n];
     int16_t *slots = KL_ARENA_ARRAY(d->arena, int16_t, n_needed + 1);
     if (slots == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
@@ -369,7 +371,7 @@ static enum kl_rc duck_open(
     for (size_t i = 0; i < n_needed; i++) {
         slots[i] = ps->slots[needed[i]];
     }
-    if (kl_table_is_pg_relation(ps->table) && !d->r->no_rows) {
+    if (kl_table_is_pg_relation(ps->table) && !d->run->no_rows) {
         return kl__pg_catalog_scan(d->catalog, ps->table, slots, n_needed, ret, err);
     }
     struct kl_scan scan = {
@@ -379,11 +381,11 @@ static enum kl_rc duck_open(
         .after_seq = direct->watermark,
         .policy_filter = ps->policy_filter,
     };
-    enum kl_rc rc = open_table(d->r, d->b, ps->table, &ps->access, &scan, ret, err);
+    enum kl_rc rc = open_table(d->run, d->bound, ps->table, &ps->access, &scan, ret, err);
     if (rc == KL_E_STALE_PLAN) {
         /* The index has just been dropped. A full scan is correct too, because the query applies its own filter. */
         const struct kl_access_path all = {0};
-        rc = open_table(d->r, d->b, ps->table, &all, &scan, ret, err);
+        rc = open_table(d->run, d->bound, ps->table, &all, &scan, ret, err);
     }
     return rc;
 }
@@ -391,7 +393,7 @@ static enum kl_rc duck_open(
 static enum kl_rc duck_call_catalog(
     void *ctx, const struct kl_val *args, size_t n, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     const struct duck_read *d = ctx;
-    return d->r->no_rows ? KL_OK : kl__pg_catalog_call(d->catalog, args, n, arena, ret, err);
+    return d->run->no_rows ? KL_OK : kl__pg_catalog_call(d->catalog, args, n, arena, ret, err);
 }
 
 #define MANY_TABLES 32    /* DuckDB does not reorder the joins of a query with more tables than this */
@@ -420,7 +422,7 @@ static enum kl_rc run_pooled(struct kl_engine *e, const struct kl_plan_duck *p, 
         KL_TRY(kl_duck_new(&o, &duck, err));
     }
     enum kl_rc rc = kl_duck_run(duck, q, to, err);
-    if (kind == KL__DUCK_FILES && e->o.user_keys != NULL) {
+    if (kind == KL__DUCK_FILES && e->options.user_keys != NULL) {
         kl_duck_close_files(duck, q); /* a decrypted file occupies memory while it is open */
     }
     kl__duck_pool_put(e->duck_pool, kind, duck);
@@ -429,15 +431,19 @@ static enum kl_rc run_pooled(struct kl_engine *e, const struct kl_plan_duck *p, 
 
 /* Rewrites scans of many archived rows so that DuckDB reads their files directly, if the statement permits that. */
 static enum kl_rc read_directly(struct duck_read *d, struct kl__worker *w, struct kl_err *err) {
-    const struct kl__direct_input in = {
-        .plan = d->b->plan, .partition = scan_partition, .ctx = d, .arena = &w->scratch, .charge = d->r->ctx.charge};
-    const struct kl_plan_duck *p = d->b->plan->duck;
-    bool stored = !d->r->no_rows && d->r->as_of == NULL && p->n_files == 0 && !is_large(p) &&
-                  !kl_plan_reads_all_users(d->b->plan) && (d->r->writer == NULL || d->r->writer->kind == KL__PRIVATE);
+    const struct kl__direct_input in = {.plan = d->bound->plan,
+        .partition = scan_partition,
+        .ctx = d,
+        .arena = &w->scratch,
+        .charge = d->run->ctx.charge};
+    const struct kl_plan_duck *p = d->bound->plan->duck;
+    bool stored = !d->run->no_rows && d->run->as_of == NULL && p->n_files == 0 && !is_large(p) &&
+                  !kl_plan_reads_all_users(d->bound->plan) &&
+                  (d->run->writer == NULL || d->run->writer->kind == KL__PRIVATE);
     for (size_t i = 0; stored && i < p->n_scans; i++) {
         /* rows read directly from files would bypass the policy filter */
-        stored = own_changes(d->r, p->scans[i].table, d->r->ctx.session->user) == NULL &&
-                 !kl_auth_has_policy_filter(d->r->ctx.session, p->scans[i].table);
+        stored = own_changes(d->run, p->scans[i].table, d->run->ctx.session->user) == NULL &&
+                 !kl_auth_has_policy_filter(d->run->ctx.session, p->scans[i].table);
     }
     d->direct = (struct kl__direct){.n_scans = p->n_scans};
     return stored ? kl__direct(&in, &d->direct, err) : KL_OK;
@@ -461,13 +467,13 @@ static uint64_t text_id(const struct kl_plan_duck *p) {
 /* Runs a query in DuckDB and sends its rows to `to`. The statement's snapshot has already been taken. */
 static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_sink *to, struct kl_err *err) {
     static const struct kl_sink_col seq[] = {{KL_S("_seq"), KL_TYPE(BIGINT), KL_COL_NOT_NULL}};
-    const struct kl_plan_duck *p = d->b->plan->duck;
-    struct kl__run *r = d->r;
+    const struct kl_plan_duck *p = d->bound->plan->duck;
+    struct kl__run *r = d->run;
     struct kl_duck *duck = NULL;
-    KL_TRY(check_plan(r, d->b->plan));
-    KL_TRY(check_as_of(r, d->b->plan, err));
+    KL_TRY(check_plan(r, d->bound->plan));
+    KL_TRY(check_as_of(r, d->bound->plan, err));
     for (size_t i = 0; i < p->n_scans; i++) {
-        note_reads(r, d->b, p->scans[i].table, &p->scans[i].access, KL_READ_NO_STEP, d->arena);
+        note_reads(r, d->bound, p->scans[i].table, &p->scans[i].access, KL_READ_NO_STEP, d->arena);
     }
     KL_TRY(read_directly(d, w, err));
     bool direct = d->direct.sql.len > 0;
@@ -493,8 +499,8 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
         .open = duck_open,
         .call_catalog = d->catalog != NULL ? duck_call_catalog : NULL,
         .ctx = d,
-        .params = d->b->vals,
-        .n_params = d->b->n_vals,
+        .params = d->bound->vals,
+        .n_params = d->bound->n_vals,
         .until = r->ctx.until,
         .charge = r->ctx.charge,
         .user = r->ctx.session->user,
@@ -502,7 +508,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
         .role = kl_slice_str(kl_role_name(r->ctx.session->role)),
         .now_us = r->ctx.now_us,
         .statement_us = r->ctx.statement_us,
-        .ids = r->e->o.ids,
+        .ids = r->engine->options.ids,
         .flags = p->flags,
         .n_flags = p->n_flags,
         .known = p->known,
@@ -515,7 +521,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
     if (d->files != NULL) {
         return kl__data_files_translate_error(d->files, kl_duck_run(duck, &q, to, err), err);
     }
-    enum kl_rc rc = run_pooled(r->e, p, &q, to, err);
+    enum kl_rc rc = run_pooled(r->engine, p, &q, to, err);
     if (direct && rc == KL_E_IO) {
         return kl_fail(err, KL_E_CORRUPT, "could not read an archived file; STORAGE CHECK shows which one");
     }
@@ -524,19 +530,19 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
 
 /* Takes the statement's snapshot, and runs the DuckDB query at it with the row limit and the policy filters applied. */
 static enum kl_rc read_at_snapshot(struct duck_read *d, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
-    struct kl__run *r = d->r;
-    const struct kl_plan_duck *p = d->b->plan->duck;
+    struct kl__run *r = d->run;
+    const struct kl_plan_duck *p = d->bound->plan->duck;
     struct kl__row_limit limited;
     struct kl__read_view view;
     begin_view(r, &view);
     struct kl_sink *sink = kl__limit_rows(r, to, p->limited, &limited);
     struct kl_policy_state policy_state;
     struct kl_eval ev;
-    kl__eval_init(r, d->b, d->arena, &ev);
-    begin_policies(r, d->b->plan, &ev, &policy_state);
+    kl__eval_init(r, d->bound, d->arena, &ev);
+    begin_policies(r, d->bound->plan, &ev, &policy_state);
     enum kl_rc rc = run_duck(d, w, sink, err);
     end_policies(r);
-    kl__direct_done(r->e, &d->direct);
+    kl__direct_done(r->engine, &d->direct);
     end_view(r);
     return kl__limit_reached(sink, to, rc);
 }
@@ -544,12 +550,12 @@ static enum kl_rc read_at_snapshot(struct duck_read *d, struct kl_sink *to, stru
 /* Runs a DuckDB plan, after opening the data files and the PostgreSQL catalog emulation if it needs them. */
 static enum kl_rc read_duck(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
-    struct duck_read d = {.r = r, .b = b, .arena = &w->scratch, .files = r->files};
+    struct duck_read d = {.run = r, .bound = b, .arena = &w->scratch, .files = r->files};
     if (b->plan->duck->n_files > 0 && r->files == NULL) {
         KL_TRY(kl__data_files_open(r, b, &d.files, err));
     }
     if (b->plan->duck->reads_catalog) {
-        struct kl__system_reader by = {r->e, kl__run_catalog(r), r->ctx.session, NULL};
+        struct kl__system_reader by = {r->engine, kl__run_catalog(r), r->ctx.session, NULL};
         d.catalog = kl__pg_catalog_new(&by, &r->ctx.until, r->ctx.charge);
     }
     enum kl_rc rc = read_at_snapshot(&d, to, w, err);
@@ -584,7 +590,7 @@ static enum kl_rc read_select(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     struct kl_eval ev;
     if (b->plan->query != NULL) {
-        kl__duck_pool_prepare(r->e->duck_pool); /* a later execution may need DuckDB */
+        kl__duck_pool_prepare(r->engine->duck_pool); /* a later execution may need DuckDB */
     }
     kl__eval_init(r, b, &w->scratch, &ev);
     r->fallback_cost = kl__groups_budget(r, b->plan, &ev) == 0 ? KL__IMMEDIATE_FALLBACK : 0;
@@ -592,7 +598,7 @@ static enum kl_rc read_select(
     if (rc != KL_E_COSTLY || r->fallback_cost == 0) {
         return rc;
     }
-    r->e->duck_fallbacks += r->fallback_cost != KL__IMMEDIATE_FALLBACK;
+    r->engine->stats.duck_fallbacks += r->fallback_cost != KL__IMMEDIATE_FALLBACK;
     kl_err_clear(err);
     rc = read_fallback(r, b, to, w, err);
     if (rc == KL_E_DECLINED) {
@@ -613,7 +619,7 @@ enum kl_rc kl__read(
          * thread. */
         return KL_E_COSTLY;
     }
-    r->as_of = is_past ? kl__as_of_new(r->e, b->as_of_us) : NULL;
+    r->as_of = is_past ? kl__as_of_new(r->engine, b->as_of_us) : NULL;
     kl__worker_begin(w, r->ctx.charge);
     enum kl_rc rc;
     if (b->plan->kind == KL_PLAN_DUCK) {

@@ -66,7 +66,7 @@ static enum kl_rc has_dead_rows(const struct kl__partition *p, bool *ret, struct
     struct kl_key prefix;
     kl_key_partition(&prefix, &p->scope, p->table->id);
     struct kl_iter_options o = {.cf = KL_CF_DEAD, .prefix = kl_key_view(&prefix), .snap = p->snap};
-    enum kl_rc rc = kl_store_has(p->engine->o.store, &o, err);
+    enum kl_rc rc = kl_store_has(p->engine->options.store, &o, err);
     *ret = rc == KL_OK;
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
@@ -89,7 +89,7 @@ enum kl_rc kl__archived_rows(const struct kl__partition *p, uint64_t *ret, struc
 
 struct rewrite {
     const struct kl__direct_input *in;
-    struct kl__direct *d;
+    struct kl__direct *direct;
     /* replacement text for each scan; if it is empty, kl_scan_n() is left unchanged */
     struct kl_slice relation[KL_DUCK_MAX_SCANS];
     XXH64_hash_t hash;
@@ -122,8 +122,8 @@ static enum kl_rc decrypt_file(
 
     /* DuckDB caches plans and footers by path, so a path must always have the same contents. */
     XXH128_hash_t id = XXH3_128bits(s->header.ptr, s->header.len);
-    snprintf(path, sizeof(path), "%s/decrypted-%016llx%016llx", p->engine->o.temp_dir, (unsigned long long)id.high64,
-        (unsigned long long)id.low64);
+    snprintf(path, sizeof(path), "%s/decrypted-%016llx%016llx", p->engine->options.temp_dir,
+        (unsigned long long)id.high64, (unsigned long long)id.low64);
     KL_TRY(kl_memory_file_init(out, path, err));
     if (kl_process_fd_is_reserved(out->fd)) {
         return kl_fail(err, KL_E_OVERLOADED, "too many files are open, try again");
@@ -144,7 +144,7 @@ static enum kl_rc decrypt_file(
  * query's memory, or cannot be read. */
 static bool decrypt_files(
     struct rewrite *w, const struct kl__partition *p, const struct kl_segment *list, size_t n, const char **files) {
-    struct kl__direct *d = w->d;
+    struct kl__direct *d = w->direct;
     struct kl_err ignored;
     size_t bytes = 0;
     for (size_t i = 0; i < n; i++) {
@@ -153,7 +153,7 @@ static bool decrypt_files(
     if (bytes == 0) {
         return true;
     }
-    if (d->decrypted_bytes + bytes > p->engine->o.query_memory_bytes) {
+    if (d->decrypted_bytes + bytes > p->engine->options.query_memory_bytes) {
         return false;
     }
     if (d->charge != NULL && !kl_charge_add(d->charge, bytes)) {
@@ -193,8 +193,8 @@ static enum kl_rc acquire_file(struct rewrite *w, const struct kl__partition *p,
         kl__segment_file_done(p->engine, path);
         return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
-    *f = (struct kl__direct_file){.next = w->d->files, .path = *ret};
-    w->d->files = f;
+    *f = (struct kl__direct_file){.next = w->direct->files, .path = *ret};
+    w->direct->files = f;
     return KL_OK;
 }
 
@@ -259,7 +259,7 @@ static enum kl_rc choose_segments(struct rewrite *w, const struct kl__partition 
         copied += strcmp(list[i].storage_id, "local") != 0 ? list[i].bytes : 0;
         list[n_chosen++] = list[i];
     }
-    *ret = rows >= KL__DIRECT_ROWS && copied <= p->engine->o.cache_dir_bytes ? list : NULL;
+    *ret = rows >= KL__DIRECT_ROWS && copied <= p->engine->options.cache_dir_bytes ? list : NULL;
     *ret_n = n_chosen;
     return KL_OK;
 }
@@ -281,14 +281,14 @@ static enum kl_rc replace_scan(struct rewrite *w, size_t n, struct kl_err *err) 
     if (p.batch != NULL || !is_full_scan(&p, &s->access) || !kl__may_have_segments(p.engine, s->table->id)) {
         return KL_OK;
     }
-    if (kl__cached_partition_size(p.engine->partition_cache, s->table, p.scope.user) > 0) {
+    if (kl__cached_partition_size(p.engine->cache.partitions, s->table, p.scope.user) > 0) {
         return KL_OK;
     }
     KL_TRY(choose_segments(w, &p, &list, &n_files, &watermark, err));
     if (list != NULL) {
         KL_TRY(has_dead_rows(&p, &marked, err));
     }
-    if (list == NULL || (marked && w->d->n_scans == KL_DUCK_MAX_SCANS)) {
+    if (list == NULL || (marked && w->direct->n_scans == KL_DUCK_MAX_SCANS)) {
         return KL_OK;
     }
     const char **files = KL_ARENA_ARRAY(w->in->arena, const char *, n_files + 1);
@@ -301,12 +301,13 @@ static enum kl_rc replace_scan(struct rewrite *w, size_t n, struct kl_err *err) 
     KL_TRY(acquire_files(w, &p, list, n_files, files, err));
     for (size_t i = 0; i < n_files; i++) {
         kl__rows_missed(&p, list[i].rows);
-        w->d->row_groups += list[i].rows / KL_COLD_GROUP_ROWS + 1;
+        w->direct->row_groups += list[i].rows / KL_COLD_GROUP_ROWS + 1;
     }
-    w->d->scans[n].watermark = watermark;
+    w->direct->scans[n].watermark = watermark;
     if (marked) {
-        snprintf(name, sizeof(name), "kl_scan_%zu()", w->d->n_scans);
-        w->d->scans[w->d->n_scans++] = (struct kl__direct_scan){.watermark = watermark, .dead_rows_of = (int64_t)n};
+        snprintf(name, sizeof(name), "kl_scan_%zu()", w->direct->n_scans);
+        w->direct->scans[w->direct->n_scans++] =
+            (struct kl__direct_scan){.watermark = watermark, .dead_rows_of = (int64_t)n};
     }
     put_files(s->table, list, files, n_files, marked ? name : NULL, &text);
     put_hot(s->table, n, &text);
@@ -356,7 +357,7 @@ void kl__replace_names(
 }
 
 enum kl_rc kl__direct(const struct kl__direct_input *in, struct kl__direct *ret, struct kl_err *err) {
-    struct rewrite w = {.in = in, .d = ret};
+    struct rewrite w = {.in = in, .direct = ret};
     struct kl_buf text = {0};
     *ret = (struct kl__direct){.n_scans = in->plan->duck->n_scans, .charge = in->charge};
     for (size_t i = 0; i < KL_DUCK_MAX_SCANS; i++) {

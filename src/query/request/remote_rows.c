@@ -13,7 +13,7 @@ static void run_step(struct kl_task *t) {
 static bool post_remote_step(struct kl__run *r, void (*step)(struct kl__run *r)) {
     r->step = step;
     r->task.run = run_step;
-    enum kl_rc rc = kl_pool_post(r->e->peer_pools->lists, &r->task);
+    enum kl_rc rc = kl_pool_post(r->engine->replication.peer_pools->lists, &r->task);
     if (rc != KL_OK) {
         r->rc = kl_fail(r->err, rc, "too many requests are waiting for other nodes; try again");
     }
@@ -37,7 +37,7 @@ static bool is_cluster_wide(const struct kl_table *t) {
 
 static bool reads(const struct kl__run *r, bool (*is)(const struct kl_table *t)) {
     const struct kl_table *t;
-    for (const struct kl__stmt *s = r->stmts; s < r->stmts + r->n; s++) {
+    for (const struct kl__stmt *s = r->stmts; s < r->stmts + r->n_stmts; s++) {
         for (size_t i = 0; (t = next_table_read(s, &i)) != NULL;) {
             if (is(t)) {
                 return true;
@@ -49,11 +49,11 @@ static bool reads(const struct kl__run *r, bool (*is)(const struct kl_table *t))
 
 static void gather_rows(struct kl__run *r) {
     const struct kl_table *t;
-    for (const struct kl__stmt *s = r->stmts; s < r->stmts + r->n; s++) {
+    for (const struct kl__stmt *s = r->stmts; s < r->stmts + r->n_stmts; s++) {
         for (size_t i = 0; r->rc == KL_OK && (t = next_table_read(s, &i)) != NULL;) {
-            r->rc = is_cluster_wide(t)
-                        ? kl__system_fetch_remote(r->e, &s->session, t->id, r->x->arena, &r->remote_rows, r->err)
-                        : KL_OK;
+            r->rc = is_cluster_wide(t) ? kl__system_fetch_remote(
+                                             r->engine, &s->session, t->id, r->request->arena, &r->remote_rows, r->err)
+                                       : KL_OK;
         }
     }
     kl__run_to_loop(r, r->after_remote_rows);
@@ -66,15 +66,15 @@ static void fetch_system_rows(struct kl__run *r) {
 }
 
 static void wait_for_relay(struct kl__run *r) {
-    r->rc = kl__relay_wait(r->e, r->err);
+    r->rc = kl__relay_wait(r->engine, r->err);
     kl__run_to_loop(r, fetch_system_rows);
 }
 
 void kl__run_fetch_remote_rows(struct kl__run *r, void (*next)(struct kl__run *r)) {
     r->after_remote_rows = next;
-    if (r->rc != KL_OK || r->e->peer_pools == NULL) {
+    if (r->rc != KL_OK || r->engine->replication.peer_pools == NULL) {
         next(r);
-    } else if (r->x->max_staleness_ms < 0 || kl__relay_is_current(r->e) || !reads(r, is_stream)) {
+    } else if (r->request->max_staleness_ms < 0 || kl__relay_is_current(r->engine) || !reads(r, is_stream)) {
         fetch_system_rows(r);
     } else {
         enum kl_rc rc = kl__run_to_pool(r, wait_for_relay);
@@ -96,18 +96,19 @@ static void report_killed(struct kl__run *r, const struct kl__stmt *s) {
 }
 
 static void kill_on_other_nodes(struct kl__run *r) {
-    const struct kl__stmt *s = &r->stmts[r->i];
-    if (kl__kill_remote(r->e, is_live(s), s->bound.plan->name, &s->session)) {
+    const struct kl__stmt *s = &r->stmts[r->current];
+    if (kl__kill_remote(r->engine, is_live(s), s->bound.plan->name, &s->session)) {
         report_killed(r, s);
     }
     kl__run_resume(r);
 }
 
 bool kl__kill_start(struct kl__run *r) {
-    const struct kl__stmt *s = &r->stmts[r->i];
-    r->rc = kl__kill_local(r->e, is_live(s), s->bound.plan->name, &s->session, r->err);
+    const struct kl__stmt *s = &r->stmts[r->current];
+    r->rc = kl__kill_local(r->engine, is_live(s), s->bound.plan->name, &s->session, r->err);
     if (r->rc == KL_OK) {
         report_killed(r, s);
     }
-    return r->rc != KL_E_NOT_FOUND || r->e->peer_pools == NULL || !post_remote_step(r, kill_on_other_nodes);
+    return r->rc != KL_E_NOT_FOUND || r->engine->replication.peer_pools == NULL ||
+           !post_remote_step(r, kill_on_other_nodes);
 }

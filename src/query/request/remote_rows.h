@@ -9,8 +9,8 @@
  * nodes. The statements must already be bound. Then calls `next` on the event loop with r->rc set, immediately if there
  * is nothing to do. */
 void kl__run_fetch_remote_rows(struct kl__run *r, void (*next)(struct kl__run *r));
-/* Starts statement r->i, which is KILL QUERY or KILL LIVE QUERY. Returns true if it has finished, with the result in
- * r->rc. Returns false if other nodes must be contacted; r->resume is called afterwards. */
+/* Starts statement r->current, which is KILL QUERY or KILL LIVE QUERY. Returns true if it has finished, with the result
+ * in r->rc. Returns false if other nodes must be contacted; r->resume is called afterwards. */
 bool kl__kill_start(struct kl__run *r);
 
 #endif

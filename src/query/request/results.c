@@ -15,10 +15,10 @@ struct kl__buffered_result {
 };
 
 static struct kl__buffered_result *new_result(struct kl__results *a) {
-    struct kl__buffered_result *r = KL_ARENA_NEW(a->x->arena, struct kl__buffered_result);
+    struct kl__buffered_result *r = KL_ARENA_NEW(a->request->arena, struct kl__buffered_result);
     if (r != NULL) {
-        r->statement = a->x->statement;
-        r->as_user = a->x->as_user;
+        r->statement = a->request->statement;
+        r->as_user = a->request->as_user;
         *a->end = r;
         a->end = &r->next;
     }
@@ -31,9 +31,9 @@ static enum kl_rc results_begin(struct kl_sink *s, const struct kl_sink_col *col
     if (r == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
-    r->rows = kl__rows_new(a->x->charge);
-    const struct kl__run *run = a->x->run;
-    r->plan = run->stmts[run->i].bound.plan;
+    r->rows = kl__rows_new(a->request->charge);
+    const struct kl__run *run = a->request->run;
+    r->plan = run->stmts[run->current].bound.plan;
     return r->rows->sink.begin(&r->rows->sink, cols, n, err);
 }
 
@@ -51,12 +51,12 @@ static void results_message(struct kl_sink *s, uint64_t n, struct kl_slice messa
     struct kl__buffered_result *r = new_result(a);
     if (r != NULL) {
         r->n = n;
-        r->message = kl_arena_dup(a->x->arena, message);
+        r->message = kl_arena_dup(a->request->arena, message);
     }
 }
 
 void kl__results_init(struct kl__results *a, struct kl_exec *x) {
-    *a = (struct kl__results){.sink = {results_begin, results_row, results_end, results_message}, .x = x};
+    *a = (struct kl__results){.sink = {results_begin, results_row, results_end, results_message}, .request = x};
     a->end = &a->first;
 }
 
@@ -109,10 +109,10 @@ enum kl_rc kl__send_result_rows(const struct kl__rows *rows, const struct kl_pla
 }
 
 enum kl_rc kl__results_send(const struct kl__results *a, const struct kl__workspace *ws, struct kl_err *err) {
-    struct kl_sink *to = a->x->sink;
+    struct kl_sink *to = a->request->sink;
     for (const struct kl__buffered_result *r = a->first; r != NULL; r = r->next) {
-        a->x->statement = r->statement;
-        a->x->as_user = r->as_user;
+        a->request->statement = r->statement;
+        a->request->as_user = r->as_user;
         if (r->rows == NULL) {
             to->message(to, r->n, r->message);
         } else {

@@ -11,7 +11,7 @@ struct kl__workspace;
  * request's kl_exec. */
 struct kl__results {
     struct kl_sink sink;
-    struct kl_exec *x;
+    struct kl_exec *request;
     struct kl__buffered_result *first, **end;
 };
 /* Initializes an empty result buffer for the request x. */

@@ -22,13 +22,13 @@ static void limited_end(struct kl_sink *s, uint64_t rows) {
 }
 
 struct kl_sink *kl__limit_rows(struct kl__run *r, struct kl_sink *to, bool has_limit, struct kl__row_limit *l) {
-    const struct kl_engine_options *o = &r->e->o;
+    const struct kl_engine_options *o = &r->engine->options;
     uint64_t most = o->max_query_limit > 0 ? o->max_query_limit : UINT64_MAX;
     if (!has_limit && o->default_query_limit > 0) {
         most = KL_MIN(most, o->default_query_limit);
     }
     /* The row limit applies only to results sent to the client, not to a query inside a write. */
-    if (most == UINT64_MAX || to != r->x->sink) {
+    if (most == UINT64_MAX || to != r->request->sink) {
         return to;
     }
     *l = (struct kl__row_limit){.sink = {limited_begin, limited_row, limited_end, NULL}, .to = to, .left = most};

@@ -8,6 +8,8 @@
 #include "query/request/function_call.h"
 #include "query/request/idempotency.h"
 #include "query/request/write_reach.h"
+#include "storage/shard/pool.h"
+#include "storage/shard/replicate.h"
 #include "storage/shard/sequence.h"
 #include "txn/open.h"
 
@@ -23,19 +25,19 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     if (r == NULL) {
         return NULL;
     }
-    r->x = x;
+    r->request = x;
     r->err = &x->err;
-    r->l = l;
-    r->e = l->engine;
+    r->engine_loop = l;
+    r->engine = l->engine;
     r->resume = resume;
     r->query.session = &x->session;
     r->query.sql = x->parts[0].sql;
     r->query.rows = &x->rows_so_far;
     r->query.percent = x->feed != NULL ? &x->feed->percent : NULL;
     r->query.cancelled = &x->cancelled;
-    r->executor = r->e->o.executor;
+    r->executor = r->engine->options.executor;
     r->binding.cpu_ns = KL__TURN_NS;
-    r->timeout_ms = x->sets_timeout ? x->timeout_ms : r->e->o.statement_timeout_ms;
+    r->timeout_ms = x->sets_timeout ? x->timeout_ms : r->engine->options.statement_timeout_ms;
     r->timeout_is_explicit = x->sets_timeout;
     r->ctx = (struct kl__context){
         .session = &x->session, .charge = x->charge, .until.cancelled = &x->cancelled, .has_uploads = x->has_uploads};
@@ -44,7 +46,7 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     x->run = r;
     x->session.actor = x->session.user;
     x->session.actor_role = x->session.role;
-    r->locker = (struct kl__locker){.locks = r->e->locks, .is_limited = x->session.role <= KL_ROLE_USER};
+    r->locker = (struct kl__locker){.locks = r->engine->locks, .is_limited = x->session.role <= KL_ROLE_USER};
     return r;
 }
 
@@ -53,12 +55,12 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
 /* Replaces the error with the one from kl_charge_error if the memory budget rejected an allocation. Running out of
  * memory can cause many different errors, but only that one explains what to do. */
 static enum kl_rc prefer_memory_error(struct kl__run *r, enum kl_rc rc) {
-    const struct kl_charge *c = r->x->charge;
+    const struct kl_charge *c = r->request->charge;
     return rc != KL_OK && rc != KL_E_CANCELLED && c != NULL && c->refused > 0 ? kl_charge_error(c, r->err) : rc;
 }
 
 void kl__run_release_statements(struct kl__run *r) {
-    for (size_t i = 0; i < r->n; i++) {
+    for (size_t i = 0; i < r->n_stmts; i++) {
         struct kl__stmt *s = &r->stmts[i];
         if (s->is_bound) {
             kl_bound_release(&s->bound);
@@ -74,11 +76,11 @@ void kl__run_release_statements(struct kl__run *r) {
 /* Releases the request's resources, detaches or rolls back its transaction, and calls its `done` callback with the
  * final result. */
 static void end_run(struct kl__run *r, enum kl_rc rc) {
-    struct kl_exec *x = r->x;
-    size_t plans = kl_plan_cache_size(r->l->cache);
-    if (plans != r->l->plans_counted) {
-        r->e->plans += plans - r->l->plans_counted;
-        r->l->plans_counted = plans;
+    struct kl_exec *x = r->request;
+    size_t plans = kl_plan_cache_size(r->engine_loop->cache);
+    if (plans != r->engine_loop->plans_counted) {
+        r->engine->stats.plans += plans - r->engine_loop->plans_counted;
+        r->engine_loop->plans_counted = plans;
     }
     kl__counters_release(&r->counters);
     kl__locks_release(&r->locker);
@@ -88,7 +90,7 @@ static void end_run(struct kl__run *r, enum kl_rc rc) {
     rc = r->open != NULL ? kl__run_detach_open(r, rc) : rc;
     rc = rc != KL_OK && r->idempotency != NULL ? kl__idempotency_after_failure(r, rc) : rc;
     kl__run_release_statements(r);
-    kl__running_leave(r->e->queries, &r->query.running);
+    kl__running_leave(r->engine->activity.queries, &r->query.running);
     x->rc = x->err.rc = rc;
     x->done(x);
 }
@@ -98,10 +100,10 @@ void kl__run_end(struct kl__run *r, enum kl_rc rc) { end_run(r, prefer_memory_er
 /* Error responses end up in logs and tickets, so they must not repeat passwords or credentials. */
 void kl__run_set_failed_sql(struct kl__run *r, const struct kl__stmt *s) {
     struct kl_buf text = {0};
-    r->x->failed_sql = s->text.text;
+    r->request->failed_sql = s->text.text;
     if (kl_sql_has_secret(s->text.text)) {
         kl_sql_redact(s->text.text, FAILED_SQL_BYTES, &text);
-        r->x->failed_sql = kl_arena_dup(r->x->arena, kl_buf_view(&text));
+        r->request->failed_sql = kl_arena_dup(r->request->arena, kl_buf_view(&text));
         kl_buf_deinit(&text);
     }
 }
@@ -124,7 +126,7 @@ static bool has_changed_something(const struct kl__run *r) {
 }
 
 void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
-    const struct kl__stmt *s = &r->stmts[r->i];
+    const struct kl__stmt *s = &r->stmts[r->current];
     if (rc == KL_E_CANCELLED) { /* use the same message regardless of which component noticed the cancellation */
         kl_deadline_fail(rc, r->err);
     }
@@ -142,11 +144,11 @@ void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
     if (r->err->msg[0] == '\0') {
         kl_fail(r->err, rc, "%s", rc == KL_E_OVERLOADED ? "the server is overloaded; try again" : kl_rc_name(rc));
     }
-    if (r->stmts[r->n - 1].number > 1 && r->x->session.connection == NULL) {
+    if (r->stmts[r->n_stmts - 1].number > 1 && r->request->session.connection == NULL) {
         kl_err_prefix(r->err, "Statement %zu failed", s->number);
     }
     if (rc == KL_E_CONSTRAINT && s->is_bound && s->bound.plan->table != NULL) {
-        snprintf(r->x->failed_table, sizeof(r->x->failed_table), "%s", s->bound.plan->table->name);
+        snprintf(r->request->failed_table, sizeof(r->request->failed_table), "%s", s->bound.plan->table->name);
     }
     kl__run_set_failed_sql(r, s);
     end_run(r, rc);
@@ -155,8 +157,8 @@ void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
 /* ---- running a statement ---- */
 
 static int64_t transaction_start_us(const struct kl__run *r) {
-    if (r->x->block.started_us != 0) {
-        return r->x->block.started_us;
+    if (r->request->block.started_us != 0) {
+        return r->request->block.started_us;
     }
     if (r->open != NULL) {
         return r->open->started_us;
@@ -166,8 +168,8 @@ static int64_t transaction_start_us(const struct kl__run *r) {
 
 void kl__run_begin_statement(struct kl__run *r, size_t i) {
     const struct kl__stmt *s = &r->stmts[i];
-    KL_ASSERT(i < r->n && s->is_bound);
-    r->i = i;
+    KL_ASSERT(i < r->n_stmts && s->is_bound);
+    r->current = i;
     r->fallback_cost = 0;
     r->ctx.session = &s->session;
     r->ctx.locker = r->open != NULL ? &r->open->locker : &r->locker;
@@ -176,8 +178,8 @@ void kl__run_begin_statement(struct kl__run *r, size_t i) {
         r->ctx.statement_us = kl_clock_wall_us();
     }
     r->ctx.now_us = transaction_start_us(r);
-    r->x->as_user = s->session.user;
-    r->x->statement = s->number - 1;
+    r->request->as_user = s->session.user;
+    r->request->statement = s->number - 1;
 }
 
 void kl__run_message(struct kl__run *r, uint64_t rows, const char *fmt, ...) {
@@ -186,7 +188,7 @@ void kl__run_message(struct kl__run *r, uint64_t rows, const char *fmt, ...) {
     va_start(ap, fmt);
     vsnprintf(text, sizeof(text), fmt, ap);
     va_end(ap);
-    r->x->sink->message(r->x->sink, rows, kl_slice_str(text));
+    r->request->sink->message(r->request->sink, rows, kl_slice_str(text));
 }
 
 void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena *arena, struct kl_eval *ret) {
@@ -198,15 +200,17 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
         .session = r->ctx.session,
         .now_us = r->ctx.now_us,
         .statement_us = r->ctx.statement_us,
-        .ids = r->e->o.ids,
+        .ids = r->engine->options.ids,
         .arena = arena,
         .steps = &r->ctx.steps,
         .until_change_us = r->turns_us,
         .reads = r->reads,
         .row_locker = r->row_locker,
     };
-    if (r->e->o.random_path_seed != 0) {
-        r->random_state = r->random_state != 0 ? r->random_state : (r->e->o.random_path_seed << 32) + r->e->statements;
+    if (r->engine->options.random_path_seed != 0) {
+        r->random_state = r->random_state != 0
+                              ? r->random_state
+                              : (r->engine->options.random_path_seed << 32) + r->engine->stats.statements;
         ret->rng_state = &r->random_state;
     }
 }
@@ -222,31 +226,32 @@ static bool changes_nothing(enum kl_plan_kind k) {
 void kl__run_audit(struct kl__run *r, const struct kl__stmt *s) {
     struct kl__audit_entry e;
     /* true if the statement runs under EXECUTE AS USER */
-    bool wrapped = !s->all_users && (s->inner.ptr != s->text.text.ptr || r->x->role.len > 0);
-    if (s->all_users && kl__user_batch_of(r->x) == NULL) {
-        kl__audit_all_users(r->e, &s->session, s->inner);
+    bool wrapped = !s->all_users && (s->inner.ptr != s->text.text.ptr || r->request->role.len > 0);
+    if (s->all_users && kl__user_batch_of(r->request) == NULL) {
+        kl__audit_all_users(r->engine, &s->session, s->inner);
     }
-    if (wrapped && !kl__is_connector_request(r->x)) {
-        kl_engine_audit_act_as(r->e, &s->session, s->bound.plan->kind, r->x->arena);
+    if (wrapped && !kl__is_connector_request(r->request)) {
+        kl_engine_audit_act_as(r->engine, &s->session, s->bound.plan->kind, r->request->arena);
     }
-    if (changes_nothing(s->bound.plan->kind) && kl__audit_of(s->bound.plan, &s->session, r->x->arena, &e)) {
+    if (changes_nothing(s->bound.plan->kind) && kl__audit_of(s->bound.plan, &s->session, r->request->arena, &e)) {
         if (wrapped) {
             e.subject = s->session.user;
         }
-        kl__audit_post(r->e, &e);
+        kl__audit_post(r->engine, &e);
     }
 }
 
 /* KILL QUERY and KILL LIVE QUERY must work without a leader. Their audit entries are written once there is one. */
 enum kl_rc kl__run_check_audit(struct kl__run *r) {
-    for (size_t i = 0; i < r->n; i++) {
+    for (size_t i = 0; i < r->n_stmts; i++) {
         const struct kl__stmt *s = &r->stmts[i];
         enum kl_plan_kind kind = s->is_bound ? s->bound.plan->kind : KL_PLAN_SELECT;
-        if ((kind == KL_PLAN_CLUSTER || (s->is_bound && s->bound.plan->uses & KL_USES_SEQUENCE)) && r->e->follows) {
-            return kl__fail_not_leader(r->e, r->err);
+        if ((kind == KL_PLAN_CLUSTER || (s->is_bound && s->bound.plan->uses & KL_USES_SEQUENCE)) &&
+            r->engine->follows) {
+            return kl__fail_not_leader(r->engine, r->err);
         }
         if (changes_nothing(kind) && kind != KL_PLAN_KILL_QUERY && kind != KL_PLAN_KILL_LIVE) {
-            KL_TRY(kl_engine_check_can_audit(r->e, r->err));
+            KL_TRY(kl_engine_check_can_audit(r->engine, r->err));
         }
     }
     return KL_OK;
@@ -261,28 +266,30 @@ static void run_step(struct kl_task *t) {
 }
 
 void kl__run_enter(struct kl__run *r) {
-    kl__running_enter(r->e->queries, &r->query.running);
+    kl__running_enter(r->engine->activity.queries, &r->query.running);
     r->ctx.begun_ns = r->query.running.started_ns;
 }
 
 void kl__run_to_loop(struct kl__run *r, void (*step)(struct kl__run *r)) {
     r->step = step;
     r->task.run = run_step;
-    kl_loop_post(r->l->loop, &r->task);
+    kl_loop_post(r->engine_loop->loop, &r->task);
 }
 
 void kl__run_after_read_barrier(struct kl__run *r, void (*step)(struct kl__run *r)) {
     r->step = step;
     r->task.run = run_step;
-    kl_cluster_read_barrier(r->e->cluster, r->l->loop, &r->task, r->x->forwarded, &r->is_caught_up);
+    kl_cluster_read_barrier(
+        r->engine->cluster, r->engine_loop->loop, &r->task, r->request->forwarded, &r->is_caught_up);
 }
 
 enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
     r->step = step;
     r->query.waits = true;
-    r->turn = (struct kl_fair_task){
-        .task.run = run_step, .owner = kl_slice_hash(r->x->session.actor), .deadline_ns = r->ctx.until.deadline_ns};
-    return r->e->stopping ? KL_E_SHUTTING_DOWN : kl_pool_post_fair(r->e->pool, &r->turn);
+    r->turn = (struct kl_fair_task){.task.run = run_step,
+        .owner = kl_slice_hash(r->request->session.actor),
+        .deadline_ns = r->ctx.until.deadline_ns};
+    return r->engine->stopping ? KL_E_SHUTTING_DOWN : kl_pool_post_fair(r->engine->pool, &r->turn);
 }
 
 static void send_in_pool(struct kl__run *r) {

@@ -5,6 +5,7 @@
 
 #include "query/request/request.h"
 #include "storage/jobs/running.h"
+#include "storage/shard/pool.h"
 #include "txn/dml/dml.h"
 #include "txn/txn.h"
 
@@ -65,15 +66,16 @@ struct kl__run {
         struct kl_fair_task turn;
     };
     void (*step)(struct kl__run *r); /* function that the posted task calls */
-    struct kl_exec *x;
-    struct kl_err *err;     /* points to x->err */
+    struct kl_exec *request;
+    struct kl_err *err;     /* points to request->err */
     struct kl__query query; /* entry in system.queries, registered once the request has left the event loop */
-    struct kl_engine_loop *l;
-    struct kl_engine *e;
+    struct kl_engine_loop *engine_loop;
+    struct kl_engine *engine;
     /* Continues the request after an asynchronous step has finished and set rc. Called on the event loop. */
     void (*resume)(struct kl__run *r);
     struct kl__stmt *stmts;
-    size_t n, cap, i;
+    size_t n_stmts, cap_stmts;
+    size_t current;            /* index of the running statement */
     size_t n_final;            /* number of leading statements that a later error can no longer roll back */
     struct kl__open_txn *open; /* the open transaction (txn/open.h) in which the statements run, or NULL */
     /* The catalog state of a committing transaction that contains DDL; otherwise zeroed. */
@@ -92,7 +94,7 @@ struct kl__run {
     int64_t txn_started_us;        /* the value of now() while kl__txn_run is running; otherwise 0 */
     /* limit on the binding work that the request may do before it yields the event loop */
     struct kl_sql_budget binding;
-    size_t bind_until; /* if not 0, the statements from i up to this index must be bound in the query pool */
+    size_t bind_until; /* if not 0, the statements from `current` up to this index must be bound in the query pool */
     /* statements before this index were just bound in the query pool, and are not bound again before they start */
     size_t bound_until;
     void (*send)(struct kl__run *r), (*sent)(struct kl__run *r); /* callbacks passed to kl__run_send */
@@ -151,7 +153,7 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
 /* Ends the request with the result rc and calls its `done` callback. r is invalid afterwards. Called on the event
  * loop. */
 void kl__run_end(struct kl__run *r, enum kl_rc rc);
-/* Ends the request with the error of statement r->i. r is invalid afterwards. Called on the event loop. */
+/* Ends the request with the error of statement r->current. r is invalid afterwards. Called on the event loop. */
 void kl__run_fail(struct kl__run *r, enum kl_rc rc);
 /* Stores the statement's text in x->failed_sql for the error response, with secrets redacted. */
 void kl__run_set_failed_sql(struct kl__run *r, const struct kl__stmt *s);
@@ -220,14 +222,14 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, const struct kl_exec_part *sql
     struct kl_bound *ret, struct kl_err *err);
 /* Binds the statement if it has no plan, or if the catalog has changed since it was bound. */
 enum kl_rc kl__run_bind_if_stale(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache);
-/* Calls kl__run_bind_if_stale for the statements from r->i up to r->bind_until. On an error, r->i is the statement that
- * failed. */
+/* Calls kl__run_bind_if_stale for the statements from r->current up to r->bind_until. On an error, r->current is the
+ * statement that failed. */
 enum kl_rc kl__run_bind_ahead(struct kl__run *r, struct kl_plan_cache *cache);
 /* Releases the plans and rows of all statements. */
 void kl__run_release_statements(struct kl__run *r);
 /* Returns a budget for binding in the query pool, which ends with the statement's deadline. */
 static inline struct kl_sql_budget kl__run_pool_budget(const struct kl__run *r) {
-    return (struct kl_sql_budget){.until = r->ctx.until, .charge = r->x->charge};
+    return (struct kl_sql_budget){.until = r->ctx.until, .charge = r->request->charge};
 }
 /* Returns the catalog against which statements are bound: the open transaction's own catalog if it has one, or else the
  * engine's. */
@@ -271,7 +273,7 @@ struct kl__columns {
 /* Returns the fixed result columns of a statement. The count is 0 if the statement returns no rows or its plan defines
  * the columns. */
 struct kl__columns kl__fixed_columns(const struct kl_bound *b);
-/* Begins a result in `to` with the fixed columns of statement r->i. */
+/* Begins a result in `to` with the fixed columns of statement r->current. */
 enum kl_rc kl__begin_fixed_result(const struct kl__run *r, struct kl_sink *to, struct kl_err *err);
 /* Runs SUBSCRIBE TO over HTTP, which returns one row that describes the WebSocket subscription to send. Defined in
  * show.c. */
@@ -371,13 +373,13 @@ void kl__optimistic_copy_result(struct kl__run *r);
 void kl__optimistic_end(struct kl__run *r);
 
 /* ---- transactions (txn.c) ---- */
-/* Runs the transaction from the BEGIN at r->i to its COMMIT or ROLLBACK, and then calls r->resume with r->i at the last
- * of its statements. Called on the event loop. */
+/* Runs the transaction from the BEGIN at r->current to its COMMIT or ROLLBACK, and then calls r->resume with r->current
+ * at the last of its statements. Called on the event loop. */
 void kl__txn_start(struct kl__run *r);
 /* Runs all statements of a request that has no BEGIN as one transaction, and then calls r->resume. */
 void kl__txn_start_whole(struct kl__run *r);
-/* Runs the statement at r->i as a transaction of its own, and then calls r->resume. A statement with a data-modifying
- * WITH includes all of its steps. */
+/* Runs the statement at r->current as a transaction of its own, and then calls r->resume. A statement with a
+ * data-modifying WITH includes all of its steps. */
 void kl__txn_start_steps(struct kl__run *r);
 
 /* ---- transactions that outlive a request (txn_attach.c, txn_open.c) ---- */
@@ -390,23 +392,23 @@ enum kl_rc kl__run_acquire_open(struct kl__run *r);
  * otherwise. Returns the request's result code. */
 enum kl_rc kl__run_detach_open(struct kl__run *r, enum kl_rc rc);
 void kl__run_end_open(struct kl__run *r); /* Ends the transaction r->open and discards its uncommitted changes. */
-/* Runs the BEGIN at r->i for a transaction whose statements run one by one, and then calls r->resume. Called on the
- * event loop, like the four functions below. */
+/* Runs the BEGIN at r->current for a transaction whose statements run one by one, and then calls r->resume. Called on
+ * the event loop, like the four functions below. */
 void kl__open_start(struct kl__run *r);
 /* Returns true if the statement must run inside r->open. Other statements neither change anything nor read stored rows,
  * so they run as they would outside a transaction. */
 bool kl__open_includes(const struct kl__run *r, const struct kl__stmt *s);
-/* Runs statement r->i inside r->open, and then calls r->resume. */
+/* Runs statement r->current inside r->open, and then calls r->resume. */
 void kl__open_run(struct kl__run *r);
-/* Commits r->open, whose last statement is r->i, and then calls r->resume. */
+/* Commits r->open, whose last statement is r->current, and then calls r->resume. */
 void kl__open_commit(struct kl__run *r);
 /* Returns true if the statement is DDL that is allowed in the open transaction r->open. Such a statement runs in its
  * own call of kl__open_step. */
 bool kl__open_accepts_ddl(const struct kl__run *r, const struct kl__stmt *s);
 /* A unit of work that kl__open_step runs in the workspace of an open transaction. */
 typedef enum kl_rc kl__step_in_open(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err);
-/* Runs `step`, which belongs to statement r->i, inside r->open, and rolls back its changes if it fails. Called in the
- * query pool. */
+/* Runs `step`, which belongs to statement r->current, inside r->open, and rolls back its changes if it fails. Called in
+ * the query pool. */
 enum kl_rc kl__open_step(struct kl__run *r, kl__step_in_open *step, struct kl_err *err);
 
 #endif

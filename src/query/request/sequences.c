@@ -104,7 +104,7 @@ static enum kl_rc check_rules(
 
 /* Returns the stored table whose rows the calling writer thread is writing for the current statement, or NULL. */
 static const struct kl_table *table_on_writer(const struct kl__run *r) {
-    const struct kl_plan *p = r->i < r->n ? r->stmts[r->i].bound.plan : NULL;
+    const struct kl_plan *p = r->current < r->n_stmts ? r->stmts[r->current].bound.plan : NULL;
     const struct kl__writer *w = kl__writer_current();
     bool is_writing = w != NULL && w->kind == KL__ON_WRITER && p != NULL && kl__is_dml(p);
     return is_writing && kl_table_is_stored(p->table) ? p->table : NULL;
@@ -124,7 +124,7 @@ static enum kl_rc change_counter(struct kl__run *r, struct kl_table *t, const st
         KL_TRY(kl_agent_require_scope(c->session, KL_AGENT_WRITE, "nextval()", err));
     }
     KL_TRY(may_change_counter(c->session, t, err));
-    if (r->x->block.read_only || (r->open != NULL && r->open->read_only)) {
+    if (r->request->block.read_only || (r->open != NULL && r->open->read_only)) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
             "cannot execute %s in a read-only transaction", c->op == KL_SETVAL ? "setval()" : "nextval()");
     }
@@ -139,16 +139,16 @@ static enum kl_rc change_counter(struct kl__run *r, struct kl_table *t, const st
         own = kl__writer_shard(r->writer, ref->scope.shard)->batch;
         held = &r->writer->counters;
     } else if (target != NULL) {
-        if (r->stmts[r->i].bound.plan->write->query != NULL ||
-            kl_table_scope(target, c->session->user, r->e->user_shards).shard != ref->scope.shard) {
+        if (r->stmts[r->current].bound.plan->write->query != NULL ||
+            kl_table_scope(target, c->session->user, r->engine->user_shards).shard != ref->scope.shard) {
             return KL_E_COSTLY; /* optimistic execution commits the counter before the rows */
         }
         held = &kl__writer_current()->counters; /* commit the position together with the rows that contain its values */
     }
     if (c->op == KL_SETVAL) {
-        KL_TRY(kl__counter_set(r->e, ref, own, held, c->value, c->is_called, err));
+        KL_TRY(kl__counter_set(r->engine, ref, own, held, c->value, c->is_called, err));
     } else {
-        KL_TRY(kl__counter_next(r->e, ref, own, held, &c->value, err));
+        KL_TRY(kl__counter_next(r->engine, ref, own, held, &c->value, err));
     }
     if (c->op == KL_NEXTVAL || c->is_called) {
         kl__last_id_record(r->ctx.last_ids, (struct kl_last_id){t->id, ref->column->id, c->value});
@@ -173,14 +173,14 @@ static enum kl_rc call(struct kl__run *r, const struct kl_cat *cat, struct kl_se
         kl_err_hint(err, "Use pg_get_serial_sequence('table', 'column') to get the name of a sequence.");
         return KL_E_NOT_FOUND;
     }
-    const struct kl__counter_ref ref = {t, column, kl_table_scope(t, c->session->user, r->e->user_shards)};
+    const struct kl__counter_ref ref = {t, column, kl_table_scope(t, c->session->user, r->engine->user_shards)};
     struct kl_table *owner;
     if (c->op != KL_CURRVAL && kl_table_is_sequence(t) && kl_cat_sequence_owner(cat, t, &owner) != NULL) {
         KL_TRY(may_change_counter(c->session, owner, err));
     }
     if (c->op == KL_SEQUENCE_STATE) {
         KL_TRY(may_change_counter(c->session, t, err));
-        return kl__counter_get(r->e, &ref, &c->value, &c->is_called, err);
+        return kl__counter_get(r->engine, &ref, &c->value, &c->is_called, err);
     }
     if (c->op == KL_CURRVAL) {
         return find_last(r->ctx.last_ids, &ref, &c->value, err);
@@ -232,8 +232,8 @@ static void stored(struct kl_task *t) {
 
 static void post_next(struct storing *x) {
     struct kl__run *r = x->run;
-    x->cmd = (struct kl__cmd){.engine = r->e,
-        .loop = r->l->loop,
+    x->cmd = (struct kl__cmd){.engine = r->engine,
+        .loop = r->engine_loop->loop,
         .shard = kl__counter_shard(r->counters.all[x->next]),
         .apply = store_next,
         .finish = stored};
@@ -245,7 +245,7 @@ static void post_next(struct storing *x) {
 }
 
 void kl__run_store_counters(struct kl__run *r, void (*done)(struct kl__run *r)) {
-    struct storing *x = KL_ARENA_NEW(r->x->arena, struct storing);
+    struct storing *x = KL_ARENA_NEW(r->request->arena, struct storing);
     if (x == NULL) {
         r->rc = kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
         done(r);

@@ -8,7 +8,7 @@
 #include <stdio.h>
 
 static enum kl_rc send_one_row(const struct kl__run *r, const struct kl_val *vals, struct kl_err *err) {
-    struct kl_sink *sink = r->x->sink;
+    struct kl_sink *sink = r->request->sink;
     KL_TRY(kl__begin_fixed_result(r, sink, err));
     KL_TRY(sink->row(sink, vals, err));
     sink->end(sink, 1);
@@ -21,7 +21,7 @@ enum kl_rc kl__describe_subscription(struct kl__run *r, const struct kl__stmt *s
     struct kl_buf json, sql = {0};
     kl_buf_init(&json, 0);
     char id[48];
-    snprintf(id, sizeof(id), "sub-%lld", (long long)kl_snowflake_next(r->e->o.ids));
+    snprintf(id, sizeof(id), "sub-%lld", (long long)kl_snowflake_next(r->engine->options.ids));
     kl_buf_puts(&json, "{\"id\":");
     kl_json_str(&json, kl_slice_str(id));
     kl_buf_puts(&json, ",\"sql\":");
@@ -57,9 +57,9 @@ enum kl_rc kl__describe_subscription(struct kl__run *r, const struct kl__stmt *s
 /* Counts the rows and bytes in the caller's partition of a STREAM table. */
 static enum kl_rc measure_stream(struct kl__run *r, struct kl_table *t, struct kl_slice user, uint64_t *ret_rows,
     uint64_t *ret_bytes, struct kl_err *err) {
-    const struct kl_scope scope = kl_table_scope(t, user, r->e->user_shards);
-    struct kl__stream_cursor *cursor =
-        kl__stream_cursor_new(kl__shard(r->e, scope.shard)->streams, t->id, scope.user, (struct kl__stream_range){0});
+    const struct kl_scope scope = kl_table_scope(t, user, r->engine->user_shards);
+    struct kl__stream_cursor *cursor = kl__stream_cursor_new(
+        kl__shard(r->engine, scope.shard)->streams, t->id, scope.user, (struct kl__stream_range){0});
     struct kl_slice row;
     int64_t seq;
     enum kl_rc rc;
@@ -80,13 +80,13 @@ enum kl_rc kl__show_stats(struct kl__run *r, struct kl_table *t, struct kl_err *
     if (t->type == KL_TABLE_STREAM) {
         KL_TRY(measure_stream(r, t, user, &rows, &bytes, err));
     } else if (kl_table_is_stored(t)) {
-        const struct kl_scope scope = kl_table_scope(t, user, r->e->user_shards);
+        const struct kl_scope scope = kl_table_scope(t, user, r->engine->user_shards);
         const struct kl__partition_at at = {.table = t, .scope = &scope};
-        KL_TRY(kl__count_partition(r->e, &at, UINT64_MAX, &r->ctx.until, &rows, err));
-        KL_TRY(kl__cold_count(r->e, t, user, &segments, err));
-        KL_TRY(kl__partition_measure(r->e, t, user, &size, err));
+        KL_TRY(kl__count_partition(r->engine, &at, UINT64_MAX, &r->ctx.until, &rows, err));
+        KL_TRY(kl__cold_count(r->engine, t, user, &segments, err));
+        KL_TRY(kl__partition_measure(r->engine, t, user, &size, err));
     }
-    kl__table_options_json(r->e, t, &options);
+    kl__table_options_json(r->engine, t, &options);
     const struct kl_val vals[] = {kl_val_text(kl_slice_str(t->name)), kl_val_text(kl_slice_str(t->ns)),
         kl_val_int(KL_T_INT, t->version), kl_val_i64((int64_t)rows), kl_val_i64((int64_t)segments),
         kl_val_i64(t->type == KL_TABLE_STREAM && rows > 0), kl_val_i64((int64_t)bytes),

@@ -145,7 +145,7 @@ enum kl_rc kl_durable_row_find(
     if (x->source != NULL) {
         return REFUSE(x, "a stream whose path starts with \"into/\" cannot be a fork");
     }
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     enum kl_rc rc = find_target(cat, x, arena, ret);
     kl_cat_release(cat);
     return rc;
@@ -185,9 +185,9 @@ enum kl_rc kl_durable_row_load(struct kl_engine *e, struct kl_durable_row *row, 
     struct kl_durable_write *x = row->write;
     struct kl__durable_scope in = kl__durable_scope(e, x->session->user);
     struct kl_buf out = {.charge = arena->charge};
-    in.snap = kl_snapshot_take(e->o.store);
+    in.snap = kl_snapshot_take(e->options.store);
     enum kl_rc rc = read_content(&in, row, &out);
-    kl_snapshot_release(e->o.store, in.snap);
+    kl_snapshot_release(e->options.store, in.snap);
     const struct kl_slice content = rc == KL_OK && !out.failed ? kl_arena_dup(arena, kl_buf_view(&out)) : KL_SLICE_NONE;
     kl_buf_deinit(&out);
     KL_TRY(rc);
@@ -263,7 +263,7 @@ enum kl_rc kl_document_row_find(
     if (x->session->agent != NULL) {
         return kl_fail(&x->err, KL_E_PERMISSION_DENIED, "an agent cannot access documents");
     }
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     enum kl_rc rc = find_document(e, cat, arena, ret);
     kl_cat_release(cat);
     return rc;

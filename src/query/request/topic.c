@@ -3,6 +3,8 @@
 #include "modules/topics/topics.h"
 #include "query/request/run.h"
 #include "storage/shard/channels.h"
+#include "storage/shard/pool.h"
+#include "storage/shard/replicate.h"
 #include "txn/topic_ops.h"
 
 /* Checks that the session may use the topic and, for CONSUME, ACK and NACK, that it may consume in the statement's
@@ -11,8 +13,9 @@ static enum kl_rc check_group(
     struct kl__run *r, const struct kl_plan *plan, struct kl_slice *ret_acts_for, struct kl_err *err) {
     bool named = plan->kind == KL_PLAN_CONSUME || plan->kind == KL_PLAN_ACK || plan->kind == KL_PLAN_NACK;
     *ret_acts_for = KL_SLICE_NONE;
-    KL_TRY(kl__topic_may_use(r->e, r->ctx.session, plan->topic->ns, plan->topic->name, err));
-    return named ? kl__topic_may_consume(r->e, r->ctx.session, plan->topic->group, r->x->arena, ret_acts_for, err)
+    KL_TRY(kl__topic_may_use(r->engine, r->ctx.session, plan->topic->ns, plan->topic->name, err));
+    return named ? kl__topic_may_consume(
+                       r->engine, r->ctx.session, plan->topic->group, r->request->arena, ret_acts_for, err)
                  : KL_OK;
 }
 
@@ -66,7 +69,7 @@ static enum kl_topic_start start_of(const struct kl_plan_topic *p) {
  * the client. */
 static enum kl_rc track_deliveries(
     struct kl__run *r, const struct kl_plan_topic *p, struct kl__deliveries **ret, struct kl_err *err) {
-    struct kl_arena *arena = r->x->arena;
+    struct kl_arena *arena = r->request->arena;
     struct kl__deliveries *deliveries = KL_ARENA_NEW(arena, struct kl__deliveries);
     struct kl_delivery *messages = KL_ARENA_ARRAY(arena, struct kl_delivery, p->limit);
     const struct kl_slice ns = kl_arena_dup(arena, p->ns), topic = kl_arena_dup(arena, p->name),
@@ -74,13 +77,13 @@ static enum kl_rc track_deliveries(
     if (deliveries == NULL || messages == NULL || ns.ptr == NULL || topic.ptr == NULL || group.ptr == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
-    *deliveries = (struct kl__deliveries){.next = r->x->deliveries,
+    *deliveries = (struct kl__deliveries){.next = r->request->deliveries,
         .ns = ns,
         .topic = topic,
         .group = group,
         .consumer = kl__consumer_id(p->consumer, r->ctx.session),
         .messages = messages};
-    *ret = r->x->deliveries = deliveries;
+    *ret = r->request->deliveries = deliveries;
     return KL_OK;
 }
 
@@ -88,7 +91,7 @@ void kl_engine_exec_undelivered(struct kl_engine_loop *l, struct kl_exec *x) {
     for (const struct kl__deliveries *a = x->deliveries; a != NULL; a = a->next) {
         struct kl_topic *t;
         struct kl_err err;
-        if (a->n > 0 && kl__topic_find(l->engine->o.catalog, a->ns, a->topic, &t, &err) == KL_OK) {
+        if (a->n > 0 && kl__topic_find(l->engine->options.catalog, a->ns, a->topic, &t, &err) == KL_OK) {
             /* if the topic was dropped, there is nothing to release */
             kl_topic_return(l->engine->topics, t, a->group, a->consumer, a->messages, a->n);
             kl_topic_unref(t);
@@ -109,21 +112,21 @@ static enum kl_rc consume(struct kl__run *r, const struct kl_plan_topic *p, stru
         .limit = p->limit};
     struct consume_result a = {.topic = t->qualified};
     struct kl_slice acts_for;
-    KL_TRY(check_group(r, r->stmts[r->i].bound.plan, &acts_for, err));
+    KL_TRY(check_group(r, r->stmts[r->current].bound.plan, &acts_for, err));
     if (p->group.len > 0) {
         KL_TRY(track_deliveries(r, p, &a.deliveries, err));
     }
     a.rows = kl__rows_new(r->ctx.charge);
     enum kl_rc rc = kl__begin_fixed_result(r, &a.rows->sink, err);
     const struct kl__consumer by = {r->ctx.session->role, acts_for};
-    rc = rc == KL_OK ? kl__consume(r->e, &c, by, add_message, &a, err) : rc;
-    rc = rc == KL_OK ? kl__rows_send(a.rows, r->x->sink, err) : rc;
+    rc = rc == KL_OK ? kl__consume(r->engine, &c, by, add_message, &a, err) : rc;
+    rc = rc == KL_OK ? kl__rows_send(a.rows, r->request->sink, err) : rc;
     kl__rows_free(a.rows);
     return rc;
 }
 
 static void consume_in_pool(struct kl__run *r) {
-    const struct kl_plan_topic *p = r->stmts[r->i].bound.plan->topic;
+    const struct kl_plan_topic *p = r->stmts[r->current].bound.plan->topic;
     struct kl_topic *t;
     r->rc = kl__topic_find(kl__run_catalog(r), p->ns, p->name, &t, r->err);
     if (r->rc == KL_OK) {
@@ -147,7 +150,7 @@ struct kl__topic_stmt {
 static enum kl_rc send_positions(const struct kl__run *r, const struct kl_topic_op *op, uint32_t first,
     const struct kl_topic_position *at, uint32_t n, struct kl_err *err) {
     uint32_t n_rows = 0;
-    struct kl_sink *to = r->x->sink;
+    struct kl_sink *to = r->request->sink;
     KL_TRY(kl__begin_fixed_result(r, to, err));
     for (uint32_t i = 0; i < n; i++) {
         const struct kl_val vals[] = {kl_val_text(op->topic->qualified), kl_val_text(op->group),
@@ -168,12 +171,12 @@ static enum kl_rc send_ack_result(
     struct kl__run *r, const struct kl_topic_op *op, uint64_t n_messages, struct kl_err *err) {
     bool all = op->partition == KL_TOPIC_ALL_PARTITIONS, is_open = false;
     uint32_t first = all ? 0 : op->partition, n = all ? op->topic->options.partitions : 1;
-    struct kl_topic_position *at = KL_ARENA_ARRAY(r->x->arena, struct kl_topic_position, n);
+    struct kl_topic_position *at = KL_ARENA_ARRAY(r->request->arena, struct kl_topic_position, n);
     if (at == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
     for (uint32_t i = 0; i < n; i++) {
-        enum kl_rc rc = kl_topic_position(r->e->topics, op->topic, first + i, op->group, &at[i], err);
+        enum kl_rc rc = kl_topic_position(r->engine->topics, op->topic, first + i, op->group, &at[i], err);
         if (rc != KL_OK && !(all && rc == KL_E_NOT_FOUND)) {
             return rc;
         }
@@ -189,9 +192,9 @@ static enum kl_rc send_ack_result(
 
 static enum kl_rc send_publish_result(struct kl__run *r, const struct kl_topic_op *result, struct kl_err *err) {
     const struct kl_val vals[] = {kl_val_int(KL_T_INT, result->partition), kl_val_i64((int64_t)result->offset)};
-    KL_TRY(kl__begin_fixed_result(r, r->x->sink, err));
-    KL_TRY(r->x->sink->row(r->x->sink, vals, err));
-    r->x->sink->end(r->x->sink, 1);
+    KL_TRY(kl__begin_fixed_result(r, r->request->sink, err));
+    KL_TRY(r->request->sink->row(r->request->sink, vals, err));
+    r->request->sink->end(r->request->sink, 1);
     return KL_OK;
 }
 
@@ -229,7 +232,7 @@ static struct kl_topic_op make_op(const struct kl_plan *plan, const struct kl_se
 
 static enum kl_rc nack_message(struct kl__run *r, const struct kl_plan *plan, struct kl_topic *t) {
     struct kl_topic_op op = make_op(plan, r->ctx.session, t);
-    KL_TRY(kl_topic_nack(r->e->topics, &op, plan->topic->delay_s * 1000000000ll, r->err));
+    KL_TRY(kl_topic_nack(r->engine->topics, &op, plan->topic->delay_s * 1000000000ll, r->err));
     kl__run_message(
         r, 0, "Message %llu of partition %u will be delivered again", (unsigned long long)op.offset, op.partition);
     return KL_OK;
@@ -242,20 +245,20 @@ static enum kl_rc seek(struct kl__run *r, const struct kl_plan_topic *p, struct 
         .from = p->from,
         .offset = p->offset,
         .time_us = p->time_us};
-    KL_TRY(kl__topic_seek(r->e, &s, r->err));
+    KL_TRY(kl__topic_seek(r->engine, &s, r->err));
     kl__run_message(r, 0, "Group '%.*s' of topic '%.*s' was moved", KL_FMT(p->group), KL_FMT(t->qualified));
     return KL_OK;
 }
 
 static enum kl_rc drop_group(struct kl__run *r, const struct kl_plan_topic *p, struct kl_topic *t) {
-    KL_TRY(kl__topic_drop_group(r->e, t, p->group, r->err));
+    KL_TRY(kl__topic_drop_group(r->engine, t, p->group, r->err));
     kl__run_message(r, 0, "Dropped group '%.*s' of topic '%.*s'", KL_FMT(p->group), KL_FMT(t->qualified));
     return KL_OK;
 }
 
 /* Runs NACK, or ALTER TOPIC .. SET GROUP or DROP GROUP, in the query pool, and then resumes the request. */
 static void change_group_in_pool(struct kl__run *r) {
-    const struct kl_plan *plan = r->stmts[r->i].bound.plan;
+    const struct kl_plan *plan = r->stmts[r->current].bound.plan;
     struct kl_topic *t;
     r->rc = kl__topic_find(kl__run_catalog(r), plan->topic->ns, plan->topic->name, &t, r->err);
     if (r->rc == KL_OK) {
@@ -273,7 +276,7 @@ static void change_group_in_pool(struct kl__run *r) {
 
 /* Posts an ACK or PUBLISH to a writer thread as a command. On success, `finish` is called after the commit. */
 static enum kl_rc post_commit(struct kl__run *r, const struct kl_plan *plan) {
-    struct kl__topic_stmt *x = KL_ARENA_NEW(r->x->arena, struct kl__topic_stmt);
+    struct kl__topic_stmt *x = KL_ARENA_NEW(r->request->arena, struct kl__topic_stmt);
     if (x == NULL) {
         return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
@@ -281,7 +284,7 @@ static enum kl_rc post_commit(struct kl__run *r, const struct kl_plan *plan) {
     KL_TRY(kl__topic_find(kl__run_catalog(r), plan->topic->ns, plan->topic->name, &x->topic, r->err));
     x->op = make_op(plan, r->ctx.session, x->topic);
     x->op.result = &x->result;
-    kl__topic_commit_init(&x->commit, r->l, &x->op, 1, finish);
+    kl__topic_commit_init(&x->commit, r->engine_loop, &x->op, 1, finish);
     enum kl_rc rc = kl__cmd_post(&x->commit.cmd);
     if (rc != KL_OK) {
         kl_topic_unref(x->topic);
@@ -293,8 +296,8 @@ static enum kl_rc post_commit(struct kl__run *r, const struct kl_plan *plan) {
 static enum kl_rc start(struct kl__run *r, const struct kl_plan *plan) {
     struct kl_slice acts_for;
     bool only_peeks = plan->kind == KL_PLAN_CONSUME && plan->topic->group.len == 0;
-    if (r->e->follows && !only_peeks) {
-        return kl__fail_not_leader(r->e, r->err);
+    if (r->engine->follows && !only_peeks) {
+        return kl__fail_not_leader(r->engine, r->err);
     }
     KL_TRY(check_group(r, plan, &acts_for, r->err));
     if (plan->kind == KL_PLAN_ACK || plan->kind == KL_PLAN_PUBLISH) {
@@ -307,7 +310,7 @@ static enum kl_rc start(struct kl__run *r, const struct kl_plan *plan) {
 }
 
 void kl__topic_start(struct kl__run *r) {
-    enum kl_rc rc = start(r, r->stmts[r->i].bound.plan);
+    enum kl_rc rc = start(r, r->stmts[r->current].bound.plan);
     if (rc != KL_OK) {
         r->rc = rc;
         kl__run_resume(r);
@@ -368,6 +371,6 @@ enum kl_rc kl__notify(struct kl_sequence_calls *calls, const struct kl_session *
     if (topic == NULL) {
         return kl__notification_add(w, s, channel, payload, err);
     }
-    KL_TRY(kl__topic_may_use(r->e, s, kl_slice_str(topic->ns), kl_slice_str(topic->name), err));
+    KL_TRY(kl__topic_may_use(r->engine, s, kl_slice_str(topic->ns), kl_slice_str(topic->name), err));
     return kl__topic_add(w, &(struct kl_topic_op){.kind = KL_TOPIC_PUBLISH, .topic = topic, .value = payload}, err);
 }

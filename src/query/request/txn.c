@@ -25,6 +25,8 @@
 #include "query/request/txn.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
+#include "storage/shard/exclusive.h"
+#include "storage/shard/pool.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/open.h"
 
@@ -91,8 +93,8 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
         KL_TRY(kl__quota_end(w, err));
         KL_TRY(kl__journal_end(w, &x->change, err));
     }
-    if (r->x->commit_hook != NULL) {
-        KL_TRY(r->x->commit_hook->apply(r->x->commit_hook, w, x->matched, err));
+    if (r->request->commit_hook != NULL) {
+        KL_TRY(r->request->commit_hook->apply(r->request->commit_hook, w, x->matched, err));
     }
     if (r->idempotency == NULL) {
         return KL_OK;
@@ -121,9 +123,9 @@ static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
         const struct kl__stmt *s = &r->stmts[i];
         if (s->is_bound && kl__is_dml(s->bound.plan)) {
             const struct kl_table *t = s->bound.plan->table;
-            const struct kl_scope scope = kl_table_scope(t, s->session.user, r->e->user_shards);
+            const struct kl_scope scope = kl_table_scope(t, s->session.user, r->engine->user_shards);
             *ret_shard = scope.shard;
-            if (kl__scope_is_closed(r->e, &scope, t->id)) {
+            if (kl__scope_is_closed(r->engine, &scope, t->id)) {
                 return true;
             }
         }
@@ -135,12 +137,12 @@ static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
 
 static void run_reads(struct kl__run *r) {
     struct kl__txn *x = r->txn;
-    r->snap = kl_snapshot_take(r->e->o.store);
+    r->snap = kl_snapshot_take(r->engine->options.store);
     /* The catalog is acquired after the snapshot, so that no row in the snapshot has a newer schema. */
-    struct kl_cat *cat = kl_catalog_acquire(r->e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
     r->rc = is_stale(x, cat) ? KL_E_STALE_PLAN : kl__txn_run(x, NULL, kl_pool_thread_state(), r->err);
     kl_cat_release(cat);
-    kl_snapshot_release(r->e->o.store, r->snap);
+    kl_snapshot_release(r->engine->options.store, r->snap);
     r->snap = NULL;
     kl__run_to_loop(r, end_transaction);
 }
@@ -168,7 +170,7 @@ static enum kl_rc write_optimistic(
     for (size_t i = 0; kl__workspace_shard(ws, i, &shard); i++) {
         /* Add the shards that the transaction has actually used, because the plan of an UNDO does not name the shards
          * that it changes. */
-        kl__txn_add_shard(x, kl__shard(r->e, shard));
+        kl__txn_add_shard(x, kl__shard(r->engine, shard));
     }
     x->optimistic.n_shards = x->n_shards;
     return rc;
@@ -223,7 +225,8 @@ static void command_done(struct kl_task *t) {
 }
 
 static enum kl_rc post_short(struct kl__txn *x) {
-    x->command = (struct kl__txn_command){.cmd = {.engine = x->run->e, .loop = x->run->l->loop, .finish = command_done},
+    x->command = (struct kl__txn_command){
+        .cmd = {.engine = x->run->engine, .loop = x->run->engine_loop->loop, .finish = command_done},
         .shards = x->shards,
         .n_shards = x->n_shards,
         .run = run_short,
@@ -268,16 +271,16 @@ static void end_transaction(struct kl__run *r) {
     if (r->open != NULL) {
         kl__open_committed(r);
     }
-    kl__running_leave(r->e->txns, &x->entry.running);
+    kl__running_leave(r->engine->activity.txns, &x->entry.running);
     if (r->rc == KL_E_STALE_PLAN) {
         /* Nothing has been sent yet, so the transaction can restart. Its statements are rebound when it does. */
-        r->i = x->implicit ? x->from : x->from - 1;
+        r->current = x->implicit ? x->from : x->from - 1;
     } else if (r->rc != KL_OK && !rolled_back) {
         r->err->position = 0;
-        r->i = KL_MIN(r->i, x->implicit ? x->to - 1 : x->to);
+        r->current = KL_MIN(r->current, x->implicit ? x->to - 1 : x->to);
     } else {
-        r->i = x->implicit ? x->to - 1 : x->to;
-        r->x->change = x->change != 0 ? x->change : r->x->change;
+        r->current = x->implicit ? x->to - 1 : x->to;
+        r->request->change = x->change != 0 ? x->change : r->request->change;
         bool has_results = r->idempotency != NULL && x->writes;
         if (!has_results) {
             kl__run_send(r, kl__results_bytes(&x->results), send_results, release_transaction);
@@ -305,8 +308,8 @@ static bool may_be_short(const struct kl__txn *x) {
 }
 
 struct kl__txn *kl__txn_new(struct kl__run *r, size_t from, size_t to) {
-    struct kl__txn *x = KL_ARENA_NEW(r->x->arena, struct kl__txn);
-    struct kl__txn_shard *shards = KL_ARENA_ARRAY(r->x->arena, struct kl__txn_shard, r->e->n_shards);
+    struct kl__txn *x = KL_ARENA_NEW(r->request->arena, struct kl__txn);
+    struct kl__txn_shard *shards = KL_ARENA_ARRAY(r->request->arena, struct kl__txn_shard, r->engine->n_shards);
     if (x == NULL || shards == NULL) {
         return NULL;
     }
@@ -316,8 +319,8 @@ struct kl__txn *kl__txn_new(struct kl__run *r, size_t from, size_t to) {
     x->to = to;
     x->shards = shards;
     x->row_locker.lock = kl__txn_lock_row;
-    kl__results_init(&x->results, r->x);
-    kl_uuid_v7(r->e->o.ids, uuid);
+    kl__results_init(&x->results, r->request);
+    kl_uuid_v7(r->engine->options.ids, uuid);
     kl_uuid_format(uuid, x->id);
     r->txn = x;
     return x;
@@ -336,14 +339,14 @@ static void fail_without_memory(struct kl__run *r) {
  * represents the transaction while it runs. */
 static void begin_transaction(struct kl__txn *x, size_t at) {
     struct kl__run *r = x->run;
-    r->i = at;
+    r->current = at;
     for (size_t i = x->from; i < x->to && r->retries == 0; i++) {
         kl__run_audit(r, &r->stmts[i]);
     }
     x->entry.id = x->id;
-    x->entry.owner = r->x->session.request_id;
+    x->entry.owner = r->request->session.request_id;
     x->entry.state = x->writes ? KL__TXN_OPEN_WRITE : KL__TXN_OPEN_READ;
-    kl__running_enter(r->e->txns, &x->entry.running);
+    kl__running_enter(r->engine->activity.txns, &x->entry.running);
     if (x->writes && !may_be_short(x)) {
         start_optimistic(x);
         return;
@@ -351,7 +354,7 @@ static void begin_transaction(struct kl__txn *x, size_t at) {
     enter_stage(x, x->writes ? KL__STAGE_SHORT : KL__STAGE_READING);
     enum kl_rc rc = x->writes ? post_short(x) : kl__run_to_pool(r, run_reads);
     if (rc != KL_OK) {
-        kl__running_leave(r->e->txns, &x->entry.running);
+        kl__running_leave(r->engine->activity.txns, &x->entry.running);
         fail_here(r, rc);
     }
 }
@@ -387,22 +390,22 @@ static bool needs_open_transaction(const struct kl__run *r, const struct kl__stm
 
 void kl__txn_start_whole(struct kl__run *r) {
     bool one_by_one = false, ends = false;
-    for (size_t i = 0; i < r->n; i++) {
+    for (size_t i = 0; i < r->n_stmts; i++) {
         one_by_one |= needs_open_transaction(r, &r->stmts[i]);
         ends |= ends_transaction(&r->stmts[i]);
     }
     if (one_by_one && !ends && r->idempotency == NULL) {
         kl__open_start_whole(r);
     } else {
-        start_implicit(r, 0, r->n, false);
+        start_implicit(r, 0, r->n_stmts, false);
     }
 }
 
 /* Like any single statement, one with FOR UPDATE depends only on the rows that it writes or locks. */
 void kl__txn_start_steps(struct kl__run *r) {
-    const struct kl__stmt *s = &r->stmts[r->i];
+    const struct kl__stmt *s = &r->stmts[r->current];
     bool is_single = s->step == NULL && !kl__is_function_call(s);
-    start_implicit(r, r->i, r->i + KL_MAX(s->n_steps, 1u), is_single || r->x->block.read_committed);
+    start_implicit(r, r->current, r->current + KL_MAX(s->n_steps, 1u), is_single || r->request->block.read_committed);
 }
 
 /* ---- committing a transaction that outlives its request ---- */
@@ -441,13 +444,14 @@ static enum kl_rc drop_temporary(struct kl__run *r, struct kl__workspace *ws, st
  * if it is an error, the transaction ends with it instead. */
 static void post_open(struct kl__run *r, enum kl_rc rc) {
     struct kl__txn *x = r->txn;
-    x->command = (struct kl__txn_command){.cmd = {.engine = r->e, .loop = r->l->loop, .finish = command_done},
-        .shards = x->shards,
-        .n_shards = x->n_shards,
-        .alone = kl__workspace_is_large(x->ws),
-        .changes_catalog = kl__workspace_has_ddl(x->ws),
-        .run = run_short,
-        .closed = open_is_closed};
+    x->command =
+        (struct kl__txn_command){.cmd = {.engine = r->engine, .loop = r->engine_loop->loop, .finish = command_done},
+            .shards = x->shards,
+            .n_shards = x->n_shards,
+            .alone = kl__workspace_is_large(x->ws),
+            .changes_catalog = kl__workspace_has_ddl(x->ws),
+            .run = run_short,
+            .closed = open_is_closed};
     rc = rc == KL_OK ? kl__txn_command_post(&x->command) : rc;
     if (rc != KL_OK) { /* access the request only on failure, because on success the writer thread now owns it */
         r->rc = rc;
@@ -464,8 +468,8 @@ static void commit_open(struct kl__run *r) {
 }
 
 void kl__txn_commit_open(struct kl__run *r, struct kl__workspace *ws, const char *id) {
-    bool whole = r->stmts[r->i].bound.plan->kind != KL_PLAN_COMMIT;
-    size_t at = whole ? r->i + 1 : r->i;
+    bool whole = r->stmts[r->current].bound.plan->kind != KL_PLAN_COMMIT;
+    size_t at = whole ? r->current + 1 : r->current;
     struct kl__txn *x = kl__txn_new(r, at, at);
     if (x == NULL) {
         fail_without_memory(r);
@@ -476,7 +480,7 @@ void kl__txn_commit_open(struct kl__run *r, struct kl__workspace *ws, const char
     x->ws = ws;
     x->writes = true;
     for (uint16_t shard; kl__workspace_shard(ws, x->n_shards, &shard);) {
-        x->shards[x->n_shards++].shard = kl__shard(r->e, shard);
+        x->shards[x->n_shards++].shard = kl__shard(r->engine, shard);
     }
     if (r->idempotency != NULL) {
         kl__txn_add_record_shards(x);
@@ -495,13 +499,13 @@ void kl__txn_commit_open(struct kl__run *r, struct kl__workspace *ws, const char
 /* ---- BEGIN ---- */
 
 void kl__txn_start(struct kl__run *r) {
-    size_t begun = r->i, end = begun + 1;
+    size_t begun = r->current, end = begun + 1;
     bool one_by_one = false;
-    while (end < r->n && !ends_transaction(&r->stmts[end])) {
+    while (end < r->n_stmts && !ends_transaction(&r->stmts[end])) {
         one_by_one |= needs_open_transaction(r, &r->stmts[end]);
         end++;
     }
-    if (one_by_one || (end == r->n && r->x->keep_transaction)) {
+    if (one_by_one || (end == r->n_stmts && r->request->keep_transaction)) {
         kl__open_start(r);
         return;
     }
@@ -516,7 +520,7 @@ void kl__txn_start(struct kl__run *r) {
         fail_here(r, rc);
         return;
     }
-    if (end == r->n) {
+    if (end == r->n_stmts) {
         rc = kl_fail(
             r->err, KL_E_EXEC, "Request completed with an open explicit transaction; rolled back automatically");
         kl_err_hint(r->err, KL__ONE_REQUEST_HINT);

@@ -92,7 +92,7 @@ enum kl_rc kl__txn_call_function(struct kl__txn *x, const struct kl_bound *call,
 struct kl__txn *kl__txn_new(struct kl__run *r, size_t from, size_t to);
 /* Opens in x->ws the partitions of all tables that the transaction's statements use. */
 enum kl_rc kl__txn_open_tables(struct kl__txn *x, struct kl_err *err);
-/* Commits the workspace ws of r->open at statement r->i, and then calls r->resume. */
+/* Commits the workspace ws of r->open at statement r->current, and then calls r->resume. */
 void kl__txn_commit_open(struct kl__run *r, struct kl__workspace *ws, const char *id);
 /* Ends r->open after its commit has finished with the result r->rc. Defined in txn_open.c. */
 void kl__open_committed(struct kl__run *r);

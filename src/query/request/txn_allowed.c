@@ -5,6 +5,7 @@
 #include "query/request/idempotency.h"
 #include "query/request/txn.h"
 #include "query/request/write_reach.h"
+#include "storage/shard/replicate.h"
 
 struct kl__txn_table {
     uint32_t id;
@@ -41,7 +42,7 @@ static enum kl_rc count_table(struct kl__txn *x, uint32_t id, struct kl_err *err
             return KL_OK;
         }
     }
-    struct kl__txn_table *t = KL_ARENA_NEW(x->run->x->arena, struct kl__txn_table);
+    struct kl__txn_table *t = KL_ARENA_NEW(x->run->request->arena, struct kl__txn_table);
     if (t == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
@@ -73,7 +74,8 @@ static enum kl_rc add_table(struct kl__txn *x, const struct kl_table *t, const s
         return KL_OK;
     }
     KL_TRY(count_table(x, t->id, err));
-    kl__txn_add_shard(x, kl__shard(x->run->e, kl_table_scope(t, s->session.user, x->run->e->user_shards).shard));
+    kl__txn_add_shard(
+        x, kl__shard(x->run->engine, kl_table_scope(t, s->session.user, x->run->engine->user_shards).shard));
     return KL_OK;
 }
 
@@ -103,7 +105,7 @@ static enum kl_rc check_undo(struct kl__txn *x, struct kl_err *err) {
         return KL_E_EXEC;
     }
     x->writes = true;
-    return r->e->follows ? kl__fail_not_leader(r->e, err) : KL_OK;
+    return r->engine->follows ? kl__fail_not_leader(r->engine, err) : KL_OK;
 }
 
 /* Checks that a statement is allowed in the transaction, and records its tables and whether it writes. */
@@ -171,24 +173,24 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
             return kl_fail_state(err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
                 "cannot execute SELECT FOR UPDATE in a read-only transaction");
         }
-        if (x->run->e->follows) {
-            return kl__fail_not_leader(x->run->e, err);
+        if (x->run->engine->follows) {
+            return kl__fail_not_leader(x->run->engine, err);
         }
         x->writes = true; /* the locks need a workspace */
     }
     if (kl__statement_notifies(s)) {
-        if (x->read_only || x->run->x->block.read_only) {
+        if (x->read_only || x->run->request->block.read_only) {
             return kl_fail_state(
                 err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION, "cannot execute NOTIFY in a read-only transaction");
         }
         x->writes = true;
     }
     if (kl__is_function_call(s)) {
-        if (x->read_only || x->run->x->block.read_only) {
+        if (x->read_only || x->run->request->block.read_only) {
             return kl_fail(err, KL_E_UNSUPPORTED, "this function call is not supported in a read-only transaction");
         }
-        if (x->run->e->follows) {
-            return kl__fail_not_leader(x->run->e, err);
+        if (x->run->engine->follows) {
+            return kl__fail_not_leader(x->run->engine, err);
         }
         x->writes = true;
     }
@@ -198,26 +200,26 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
 
 static enum kl_rc bind_and_check(struct kl__txn *x, struct kl__stmt *s) {
     struct kl__run *r = x->run;
-    KL_TRY(kl__run_bind_if_stale(r, s, r->l->cache));
+    KL_TRY(kl__run_bind_if_stale(r, s, r->engine_loop->cache));
     KL_TRY(check_statement(x, s, r->err));
     if (s->bound.plan->kind == KL_PLAN_USE) {
-        r->x->session.ns = kl_arena_dup(r->x->arena, s->bound.plan->name);
+        r->request->session.ns = kl_arena_dup(r->request->arena, s->bound.plan->name);
     }
     return KL_OK;
 }
 
 enum kl_rc kl__txn_check(struct kl__txn *x) {
     struct kl__run *r = x->run;
-    struct kl_slice ns = r->x->session.ns;
+    struct kl_slice ns = r->request->session.ns;
     enum kl_rc rc = KL_OK;
-    size_t first = r->i;
-    r->i = x->from;
-    while (r->i < x->to && (rc = bind_and_check(x, &r->stmts[r->i])) == KL_OK) {
-        r->i++;
+    size_t first = r->current;
+    r->current = x->from;
+    while (r->current < x->to && (rc = bind_and_check(x, &r->stmts[r->current])) == KL_OK) {
+        r->current++;
     }
-    r->x->session.ns = ns;
+    r->request->session.ns = ns;
     if (rc == KL_E_COSTLY) { /* engine/exec.c restarts the transaction after the query pool has bound its statements. */
-        r->i = first;
+        r->current = first;
         r->bind_until = x->to;
         return rc;
     }
@@ -226,10 +228,10 @@ enum kl_rc kl__txn_check(struct kl__txn *x) {
     } else if (r->idempotency != NULL && x->writes) {
         kl__txn_add_record_shards(x);
     }
-    if (kl__is_connector_request(r->x) || kl__user_batch_of(r->x) != NULL) {
-        kl__txn_add_shard(x, kl__shard(r->e, KL_SHARD_META));
-    } else if (r->x->commit_hook != NULL) {
-        kl__txn_add_shard(x, kl__shard(r->e, kl_shard_of_user(r->x->session.user, r->e->user_shards)));
+    if (kl__is_connector_request(r->request) || kl__user_batch_of(r->request) != NULL) {
+        kl__txn_add_shard(x, kl__shard(r->engine, KL_SHARD_META));
+    } else if (r->request->commit_hook != NULL) {
+        kl__txn_add_shard(x, kl__shard(r->engine, kl_shard_of_user(r->request->session.user, r->engine->user_shards)));
     }
     return rc;
 }

@@ -4,7 +4,7 @@
 
 /* Rejects a request that forms a transaction of its own, and therefore cannot take part in an open transaction. */
 static enum kl_rc check_request(const struct kl__run *r) {
-    const struct kl_exec *x = r->x;
+    const struct kl_exec *x = r->request;
     const char *feature;
     if (x->transaction) {
         feature = "\"transaction\": true";
@@ -43,22 +43,22 @@ bool kl_engine_may_commit(struct kl_slice sql) {
  * began on another node, it is reported as lost, unless the request may be a COMMIT that already succeeded there and no
  * Idempotency-Key rules that out. */
 static enum kl_rc explain_missing(const struct kl__run *r) {
-    const struct kl_exec *x = r->x;
+    const struct kl_exec *x = r->request;
     bool may_be_done = false;
     for (size_t i = 0; i < x->n_parts && r->idempotency == NULL; i++) {
         may_be_done = may_be_done || kl_engine_may_commit(x->parts[i].sql);
     }
-    if (r->e->follows) {
+    if (r->engine->follows) {
         return kl_fail(r->err, KL_E_NOT_LEADER, "this node is not the cluster's leader");
     }
-    if (may_be_done || !kl__open_began_elsewhere(r->e, x->transaction_id)) {
+    if (may_be_done || !kl__open_began_elsewhere(r->engine, x->transaction_id)) {
         return KL_E_NOT_FOUND;
     }
     return kl_fail(r->err, KL_E_CONFLICT, KL_TRANSACTION_LOST);
 }
 
 enum kl_rc kl__run_acquire_open(struct kl__run *r) {
-    struct kl_exec *x = r->x;
+    struct kl_exec *x = r->request;
     if (!x->keep_transaction && x->transaction_id.len == 0) {
         return KL_OK;
     }
@@ -70,7 +70,7 @@ enum kl_rc kl__run_acquire_open(struct kl__run *r) {
     if (rc != KL_OK && rc != KL_E_END) {
         return rc;
     }
-    rc = rc == KL_OK ? kl__open_acquire(r->e, x->transaction_id, x->session.actor, &r->open, r->err) : rc;
+    rc = rc == KL_OK ? kl__open_acquire(r->engine, x->transaction_id, x->session.actor, &r->open, r->err) : rc;
     rc = rc == KL_E_NOT_FOUND ? explain_missing(r) : rc;
     if (rc != KL_OK && rc != KL_E_OVERLOADED) {
         x->transaction_id = KL_SLICE_NONE;
@@ -82,12 +82,12 @@ void kl__run_end_open(struct kl__run *r) {
     kl__open_end(r->open);
     r->open = NULL;
     r->ctx.locker = &r->locker;
-    r->x->transaction_id = KL_SLICE_NONE;
+    r->request->transaction_id = KL_SLICE_NONE;
 }
 
 enum kl_rc kl__run_detach_open(struct kl__run *r, enum kl_rc rc) {
     struct kl__open_txn *t = r->open;
-    if (!r->x->keep_transaction) {
+    if (!r->request->keep_transaction) {
         kl__run_end_open(r);
         if (rc == KL_OK) {
             rc = kl_fail(

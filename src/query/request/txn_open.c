@@ -14,6 +14,7 @@
  * statement that ends it. */
 #include "query/request/migration.h"
 #include "query/request/txn.h"
+#include "storage/shard/replicate.h"
 #include "txn/open.h"
 #include "txn/validate.h"
 
@@ -23,14 +24,15 @@ static const char conflict_message[] = "could not serialize access: another tran
 /* ---- BEGIN ---- */
 
 void kl__open_start(struct kl__run *r) {
-    struct kl_exec *x = r->x;
-    if (r->e->follows && x->keep_transaction) { /* a snapshot on a follower would delay the leader's file removal */
-        r->rc = kl__fail_not_leader(r->e, r->err);
+    struct kl_exec *x = r->request;
+    if (r->engine->follows &&
+        x->keep_transaction) { /* a snapshot on a follower would delay the leader's file removal */
+        r->rc = kl__fail_not_leader(r->engine, r->err);
     } else {
-        r->rc = kl__open_begin(r->e, &x->session, &r->open, r->err);
+        r->rc = kl__open_begin(r->engine, &x->session, &r->open, r->err);
     }
     if (r->rc == KL_OK) {
-        r->open->read_only = r->stmts[r->i].bound.plan->read_only;
+        r->open->read_only = r->stmts[r->current].bound.plan->read_only;
         x->transaction_id = kl_arena_dup(x->arena, kl_slice_str(r->open->id));
         kl__run_message(r, 0, "Transaction started (%s)", r->open->id);
     }
@@ -44,7 +46,7 @@ void kl__open_start(struct kl__run *r) {
 /* Opens a transaction for a request that has no BEGIN. Resumes the request with KL_E_STALE_PLAN, so that its first
  * statement is bound again and run inside the transaction. */
 void kl__open_start_whole(struct kl__run *r) {
-    r->rc = kl__open_begin(r->e, &r->x->session, &r->open, r->err);
+    r->rc = kl__open_begin(r->engine, &r->request->session, &r->open, r->err);
     r->rc = r->rc == KL_OK ? KL_E_STALE_PLAN : r->rc;
     kl__run_resume(r);
 }
@@ -62,19 +64,19 @@ static enum kl_rc to_conflict(enum kl_rc rc, struct kl_err *err) {
 
 /* Returns true if the current statement can run at the snapshot of an earlier one. */
 static bool shares_snapshot(const struct kl__run *r) {
-    const struct kl__stmt *s = &r->stmts[r->i];
+    const struct kl__stmt *s = &r->stmts[r->current];
     const struct kl_plan *p = s->bound.plan;
     bool is_query = (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK) && !kl__statement_takes_locks(s) &&
                     !kl__statement_notifies(s);
     return !r->open->read_committed && s->step == NULL && !kl__workspace_writes(r->open->ws) &&
-           r->open->locker.n_locks == 0 && kl__run_catalog(r) == r->e->o.catalog &&
+           r->open->locker.n_locks == 0 && kl__run_catalog(r) == r->engine->options.catalog &&
            (is_query || p->kind == KL_PLAN_LOCK || p->kind == KL_PLAN_SET_CONSTRAINTS);
 }
 
 /* Moves the transaction to the newest snapshot. Sets *ret_matches to false if its catalog may be newer than the
  * snapshot, because a later statement could then use an index whose entries the snapshot lacks. */
 static enum kl_rc move_to_newest(struct kl__open_txn *t, bool *ret_matches, struct kl_err *err) {
-    struct kl_cat *before = kl_catalog_acquire(t->e->o.catalog);
+    struct kl_cat *before = kl_catalog_acquire(t->engine->options.catalog);
     kl__workspace_pause(t->ws);
     kl__open_time_snapshot(t);
     enum kl_rc rc = kl__workspace_begin(t->ws, err);
@@ -94,10 +96,10 @@ static enum kl_rc choose_snapshot(struct kl__run *r, bool shares, struct kl_err 
         kl_err_hint(err, "Run the transaction again. execution.snapshot_max_age_ms sets the maximum age.");
         return KL_E_EXEC;
     }
-    t->needs_snapshot = shares && (t->read_only || r->x->block.read_only);
+    t->needs_snapshot = shares && (t->read_only || r->request->block.read_only);
     t->has_lost_snapshot = false;
     /* The subqueries of a policy must read current rows, because revoking a membership takes effect immediately. */
-    if (shares && kl__workspace_snapshot(t->ws) != NULL && r->stmts[r->i].bound.plan->n_subqueries == 0) {
+    if (shares && kl__workspace_snapshot(t->ws) != NULL && r->stmts[r->current].bound.plan->n_subqueries == 0) {
         return KL_OK;
     }
     for (;;) {
@@ -153,7 +155,7 @@ static enum kl_rc attempt_step(struct kl__run *r, kl__step_in_open *step, bool *
 }
 
 enum kl_rc kl__open_step(struct kl__run *r, kl__step_in_open *step, struct kl_err *err) {
-    for (size_t i = r->i;; r->i = i) {
+    for (size_t i = r->current;; r->current = i) {
         bool is_outdated;
         KL_TRY(attempt_step(r, step, &is_outdated, err));
         if (!is_outdated) {
@@ -221,12 +223,12 @@ static void statement_done(struct kl__run *r) {
     struct kl__txn_entry *entry = &r->open->entry;
     entry->active_ns = kl_clock_mono_ns();
     if (r->rc == KL_E_STALE_PLAN) { /* the statement had no effect and will be bound again */
-        r->i = x->from;
+        r->current = x->from;
     } else if (r->rc != KL_OK) {
         r->err->position = 0;
-        r->i = KL_MIN(r->i, x->to - 1);
+        r->current = KL_MIN(r->current, x->to - 1);
     } else {
-        r->i = x->to - 1;
+        r->current = x->to - 1;
         entry->writes += x->entry.writes;
         kl__run_send(r, kl__results_bytes(&x->results), send_results, release_results);
         return;
@@ -236,8 +238,8 @@ static void statement_done(struct kl__run *r) {
 
 /* Checks the statement and posts it to the query pool, which owns the request's state if the result is KL_OK. */
 static enum kl_rc start_in_pool(struct kl__run *r) {
-    size_t n = KL_MAX(r->stmts[r->i].n_steps, 1u);
-    struct kl__txn *x = kl__txn_new(r, r->i, r->i + n);
+    size_t n = KL_MAX(r->stmts[r->current].n_steps, 1u);
+    struct kl__txn *x = kl__txn_new(r, r->current, r->current + n);
     if (x == NULL) {
         return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
@@ -247,7 +249,7 @@ static enum kl_rc start_in_pool(struct kl__run *r) {
     x->read_committed = r->open->read_committed;
     x->ws = r->open->ws;
     KL_TRY(kl__txn_check(x));
-    r->i = x->from;
+    r->current = x->from;
     if (kl__lock_is_waiting(&r->open->locker)) { /* a forwarded statement has been sent again */
         kl__run_resume_lock_wait(r, run_after_wait);
         return KL_OK;
@@ -303,7 +305,7 @@ void kl__open_commit(struct kl__run *r) {
     /* The transaction wrote nothing. Its read set was valid at its last statement, so it is serialized at that
      * point. */
     kl__run_end_open(r);
-    if (r->stmts[r->i].bound.plan->kind == KL_PLAN_COMMIT) {
+    if (r->stmts[r->current].bound.plan->kind == KL_PLAN_COMMIT) {
         kl__run_message(r, 0, "Transaction committed (%s)", id);
     }
     kl__run_resume(r);
@@ -351,7 +353,7 @@ bool kl__open_includes(const struct kl__run *r, const struct kl__stmt *s) {
 }
 
 void kl__open_run(struct kl__run *r) {
-    const struct kl_plan *p = r->stmts[r->i].bound.plan;
+    const struct kl_plan *p = r->stmts[r->current].bound.plan;
     r->rc = KL_OK;
     kl__run_enter(r);
     if (p->kind == KL_PLAN_COMMIT) {

@@ -5,6 +5,7 @@
 #include "query/request/function_call.h"
 #include "query/request/migration.h"
 #include "query/request/txn.h"
+#include "storage/shard/pool.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
 #include "txn/open.h"
@@ -23,7 +24,7 @@ static enum kl_rc send_write_result(
         if (!kl__writer_may_wait(x->run->writer)) {
             return KL_E_COSTLY;
         }
-        kl__write_find_notice(x->run->e, write);
+        kl__write_find_notice(x->run->engine, write);
     }
     if (s->step == NULL || s->step->name.len == 0) {
         return kl__write_send_result(x->run, write, NULL, err);
@@ -53,13 +54,13 @@ static enum kl_rc run_write(
     struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
     struct kl__run *r = x->run;
     struct kl__write write;
-    struct kl_scope scope = kl_table_scope(s->bound.plan->table, s->session.user, r->e->user_shards);
+    struct kl_scope scope = kl_table_scope(s->bound.plan->table, s->session.user, r->engine->user_shards);
     KL_TRY(check_continued_copy(s, err));
     kl__write_init(r, &s->bound, &write);
     write.triggers = x->triggers;
     write.unseen_seq = x->unseen_seq;
     write.keys = s->step != NULL || s->n_pieces > 0 ? KL__KEYS_LATER : KL__KEYS_AS_DECLARED;
-    enum kl_rc rc = s->bound.plan->write->query != NULL ? kl__write_query(r, &write, q, r->x->arena, err) : KL_OK;
+    enum kl_rc rc = s->bound.plan->write->query != NULL ? kl__write_query(r, &write, q, r->request->arena, err) : KL_OK;
     if (rc == KL_OK) {
         rc = kl__dml_run(&write, w, kl__writer_shard(w, scope.shard), err);
     }
@@ -86,7 +87,7 @@ static enum kl_rc run_write(
 
 /* Runs a query and records its read set. The rows of a WITH item are stored for the later steps instead of sent. */
 static enum kl_rc run_read(struct kl__txn *x, struct kl__stmt *s, struct kl__worker *q, struct kl_err *err) {
-    struct kl_sink *sink = x->run->x->sink;
+    struct kl_sink *sink = x->run->request->sink;
     if (s->step != NULL && s->step->name.len > 0) {
         if (s->result_table == NULL) {
             return KL_OK; /* each step that reads the item evaluates it */
@@ -103,7 +104,7 @@ static enum kl_rc run_read(struct kl__txn *x, struct kl__stmt *s, struct kl__wor
 
 static enum kl_rc run_undo(struct kl__txn *x, const struct kl_plan *p, struct kl__writer *w, struct kl_err *err) {
     struct kl__run *r = x->run;
-    const struct kl__undo_call call = {r->e, &r->ctx, p->undo, r->snap, r->x->sink};
+    const struct kl__undo_call call = {r->engine, &r->ctx, p->undo, r->snap, r->request->sink};
     KL_TRY(kl__begin_fixed_result(r, call.to, err));
     return p->kind == KL_PLAN_UNDO ? kl__undo(&call, x->ws, w, err) : kl__show_change(&call, err);
 }
@@ -111,7 +112,7 @@ static enum kl_rc run_undo(struct kl__txn *x, const struct kl_plan *p, struct kl
 /* Runs one statement of a transaction according to its plan kind. */
 static enum kl_rc run_statement(
     struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
-    x->run->e->statements++;
+    x->run->engine->stats.statements++;
     switch (s->bound.plan->kind) {
     case KL_PLAN_USE:
         kl__run_message(x->run, 0, "Namespace switched to '%.*s'", KL_FMT(s->bound.plan->name));
@@ -214,7 +215,7 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
         struct kl__stmt *s = &r->stmts[i];
         kl__run_begin_statement(r, i);
         r->txn_started_us = r->ctx.now_us;
-        if (r->x->cancelled) {
+        if (r->request->cancelled) {
             return kl_deadline_fail(KL_E_CANCELLED, err);
         }
         begin_step(x, s);
@@ -238,7 +239,7 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
                 x->id, MAX_BYTES);
         }
     }
-    r->i = x->to;
+    r->current = x->to;
     if (x->ws != NULL && r->open == NULL && !x->rollback) {
         KL_TRY(kl__keys_check_deferred(w, &r->ctx, true, err));
     }
@@ -254,8 +255,8 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
         r->txn_started_us = 0;
         return rc;
     }
-    struct kl_sink *to = r->x->sink;
-    int64_t limit = r->e->o.transaction_timeout_ms, deadline = r->ctx.until.deadline_ns;
+    struct kl_sink *to = r->request->sink;
+    int64_t limit = r->engine->options.transaction_timeout_ms, deadline = r->ctx.until.deadline_ns;
     if (limit > 0) {
         int64_t until = kl_clock_mono_ns() + limit * 1000000;
         r->ctx.until.deadline_ns = deadline > 0 ? KL_MIN(deadline, until) : until;
@@ -265,7 +266,7 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
     x->read_ns = x->unseen_seq = 0;
     x->insert_steps = 0;
     x->entry.bytes = 0;
-    r->x->sink = &x->results.sink;
+    r->request->sink = &x->results.sink;
     r->writer = w;
     struct kl__trigger_queue triggers;
     kl__trigger_queue_init(&triggers, w->scratch.charge);
@@ -275,7 +276,7 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
     kl__trigger_queue_clear(&triggers);
     r->txn_started_us = 0;
     r->writer = NULL;
-    r->x->sink = to;
+    r->request->sink = to;
     r->ctx.until.deadline_ns = deadline;
     return rc;
 }

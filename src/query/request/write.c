@@ -13,6 +13,8 @@
 #include "query/request/migration.h"
 #include "query/request/txn.h"
 #include "sql/expr/node.h"
+#include "storage/shard/exclusive.h"
+#include "storage/shard/pool.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
 
@@ -20,7 +22,7 @@ enum kl_rc kl__write_send_result(
     struct kl__run *r, const struct kl__write *x, const struct kl__workspace *ws, struct kl_err *err) {
     const struct kl_plan *p = x->bound->plan;
     if (p->write->n_returning > 0) {
-        return kl__send_result_rows(x->returning, p, ws, r->x->sink, err);
+        return kl__send_result_rows(x->returning, p, ws, r->request->sink, err);
     }
     const char *verb = "Deleted";
     if (p->kind == KL_PLAN_INSERT) {
@@ -29,7 +31,7 @@ enum kl_rc kl__write_send_result(
         verb = "Updated";
     }
     /* PostgreSQL clients expect the number of matched rows, including unchanged ones. */
-    uint64_t n = x->affected + (r->x->session.connection != NULL ? x->unchanged : 0);
+    uint64_t n = x->affected + (r->request->session.connection != NULL ? x->unchanged : 0);
     if (x->skipped_other_users) {
         kl__run_message(r, 0,
             "%s 0 row(s). Notice: %s is a USER table, so the statement did not apply to the rows of other users. Use "
@@ -55,7 +57,7 @@ static void send_result(struct kl__run *r) {
         charge->forced = true; /* the write has committed, so the memory limit must not make it appear to have failed */
     }
     int64_t change = r->optimistic != NULL ? kl__workspace_change(r->optimistic->ws) : r->write.change;
-    r->x->change = change != 0 ? change : r->x->change;
+    r->request->change = change != 0 ? change : r->request->change;
     r->rc = kl__write_send_result(r, &r->write, r->optimistic != NULL ? r->optimistic->ws : NULL, r->err);
     if (charge != NULL) {
         charge->forced = false;
@@ -68,7 +70,7 @@ static void start_sending(struct kl__run *r) {
 }
 
 static void find_notice(struct kl__run *r) {
-    kl__write_find_notice(r->e, &r->write);
+    kl__write_find_notice(r->engine, &r->write);
     kl__run_to_loop(r, start_sending);
 }
 
@@ -125,7 +127,7 @@ enum kl_rc kl__write_in_workspace(
     }
     b->n_shards = 0;
     for (uint16_t shard; kl__workspace_shard(ws, b->n_shards, &shard);) {
-        b->shards[b->n_shards++].shard = kl__shard(r->e, shard);
+        b->shards[b->n_shards++].shard = kl__shard(r->engine, shard);
     }
     return KL_OK;
 }
@@ -136,7 +138,7 @@ static enum kl_rc run_optimistic(
         return KL_E_STALE_PLAN;
     }
     if (r->write.bound->plan->write->query != NULL) {
-        KL_TRY(kl__write_query(r, &r->write, q, r->x->arena, err));
+        KL_TRY(kl__write_query(r, &r->write, q, r->request->arena, err));
     }
     return kl__write_in_workspace(r, ws, &r->write, err);
 }
@@ -152,7 +154,7 @@ static void optimistic_done(struct kl__run *r) {
 }
 
 static void start_optimistic(struct kl__run *r) {
-    struct kl__optimistic *b = KL_ARENA_NEW(r->x->arena, struct kl__optimistic);
+    struct kl__optimistic *b = KL_ARENA_NEW(r->request->arena, struct kl__optimistic);
     if (b == NULL) {
         r->rc = kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
         kl__run_to_loop(r, end_write);
@@ -203,7 +205,7 @@ static enum kl_rc choose_stream_rows(struct kl__run *r, struct kl_policy_state *
     const struct kl_plan *p = r->write.bound->plan;
     struct kl_val *row = KL_ARENA_ARRAY(ev->arena, struct kl_val, p->dml->n_slots);
     const struct kl_scan scan = {.table = p->table,
-        .user = kl_table_scope(p->table, r->ctx.session->user, r->e->user_shards).user,
+        .user = kl_table_scope(p->table, r->ctx.session->user, r->engine->user_shards).user,
         .slots = p->dml->slots,
         .n_slots = p->dml->n_slots,
         .arena = ev->arena,
@@ -217,7 +219,7 @@ static enum kl_rc choose_stream_rows(struct kl__run *r, struct kl_policy_state *
     }
     ev->row = row;
     r->write.input_rows = kl__rows_new(r->ctx.charge);
-    KL_TRY(kl__open_path(r->e, &scan, &p->access, ev, NULL, &src, r->err));
+    KL_TRY(kl__open_path(r->engine, &scan, &p->access, ev, NULL, &src, r->err));
     enum kl_rc rc = send_matching_seqs(p, src, ev, row, &r->write.input_rows->sink, r->err);
     src->close(src);
     return rc;
@@ -234,10 +236,10 @@ static void prepare_stream_write(struct kl__run *r) {
     struct kl_arena_mark mark = kl_arena_mark(scratch);
     kl__eval_init(r, r->write.bound, scratch, &ev);
     ev.sets = &in_lists;
-    kl_policy_state_init(&g, r->e, r->write.bound->plan, &ev);
-    kl__read_view_take(r->e->o.store, &view);
+    kl_policy_state_init(&g, r->engine, r->write.bound->plan, &ev);
+    kl__read_view_take(r->engine->options.store, &view);
     g.base_scan = (struct kl_scan){.view = &view, .snap = view.snap, .until = &r->ctx.until};
-    enum kl_rc rc = kl__plan_is_valid_now(r->e, r->write.bound->plan) ? KL_OK : KL_E_STALE_PLAN;
+    enum kl_rc rc = kl__plan_is_valid_now(r->engine, r->write.bound->plan) ? KL_OK : KL_E_STALE_PLAN;
     rc = rc == KL_OK ? kl_subqueries_read(&g.ev, NULL, r->err) : rc;
     if (rc == KL_OK && has_pending_filter(&r->write)) {
         rc = choose_stream_rows(r, &g, &ev);
@@ -246,7 +248,7 @@ static void prepare_stream_write(struct kl__run *r) {
     kl_policy_state_deinit(&g);
     kl_expr__sets_free(in_lists);
     kl_arena_rewind(scratch, mark);
-    kl_snapshot_release(r->e->o.store, view.snap);
+    kl_snapshot_release(r->engine->options.store, view.snap);
     kl_err_clear(&r->write.cmd.err);
     rc = rc == KL_OK ? kl__cmd_post(&r->write.cmd) : rc;
     if (rc != KL_OK) {
@@ -307,7 +309,7 @@ static void write_done(struct kl_task *t) {
 /* Runs the nested query of a write to a STREAM table in the query pool, and posts the command. The writer thread then
  * owns the request's state. */
 static void run_stream_query(struct kl__run *r) {
-    enum kl_rc rc = kl__write_query(r, &r->write, kl_pool_thread_state(), r->x->arena, r->err);
+    enum kl_rc rc = kl__write_query(r, &r->write, kl_pool_thread_state(), r->request->arena, r->err);
     rc = rc == KL_OK ? kl__cmd_post(&r->write.cmd) : rc;
     if (rc != KL_OK) {
         r->rc = rc;
@@ -316,12 +318,12 @@ static void run_stream_query(struct kl__run *r) {
 }
 
 void kl__write_start(struct kl__run *r) {
-    const struct kl_bound *b = &r->stmts[r->i].bound;
-    const struct kl_scope scope = kl_table_scope(b->plan->table, r->ctx.session->user, r->e->user_shards);
+    const struct kl_bound *b = &r->stmts[r->current].bound;
+    const struct kl_scope scope = kl_table_scope(b->plan->table, r->ctx.session->user, r->engine->user_shards);
     bool has_query = b->plan->write->query != NULL;
     kl__write_init(r, b, &r->write);
-    r->write.cmd = (struct kl__cmd){.engine = r->e,
-        .loop = r->l->loop,
+    r->write.cmd = (struct kl__cmd){.engine = r->engine,
+        .loop = r->engine_loop->loop,
         .shard = scope.shard,
         .is_closed = is_closed,
         .apply = kl__dml_apply,

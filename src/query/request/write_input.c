@@ -1,5 +1,6 @@
 /* Prepares an INSERT, UPDATE or DELETE, and computes its input rows in the query pool. */
 #include "query/request/run.h"
+#include "storage/shard/pool.h"
 
 void kl__write_init(struct kl__run *r, const struct kl_bound *b, struct kl__write *x) {
     *x = (struct kl__write){.ctx = &r->ctx, .bound = b};

@@ -98,12 +98,12 @@ const struct kl_enum *kl_sql__enum_of(const struct kl_enum_scope *s, const PgQue
 /* ---- new nodes ---- */
 
 struct rewriting {
-    const struct kl_enum_scope *s;
+    const struct kl_enum_scope *scope;
     bool failed; /* true if an allocation has failed */
 };
 
 static void *copy_of(struct rewriting *w, const void *from, size_t bytes) {
-    void *to = kl_arena_alloc(w->s->arena, bytes);
+    void *to = kl_arena_alloc(w->scope->arena, bytes);
     w->failed |= !to;
     return to ? memcpy(to, from, bytes) : NULL;
 }
@@ -139,7 +139,7 @@ static PgQuery__Node *type_constant(struct rewriting *w, const struct kl_enum *e
     for (size_t i = 0; i < e->n_labels; i++) {
         put_word(&text, e->labels[i]);
     }
-    s.sval = (char *)kl_arena_dup(w->s->arena, kl_buf_view(&text)).ptr;
+    s.sval = (char *)kl_arena_dup(w->scope->arena, kl_buf_view(&text)).ptr;
     w->failed |= !s.sval || text.failed;
     kl_buf_deinit(&text);
     c.val_case = PG_QUERY__A__CONST__VAL_SVAL;
@@ -196,13 +196,14 @@ static PgQuery__Node *rewrite_operand(struct rewriting *w, PgQuery__Node *n, con
 /* Rewrites the enum fields of an ordered row comparison such as (m, id) > (x, y). */
 static void compare_rows(struct rewriting *w, PgQuery__AExpr *x) {
     PgQuery__RowExpr l = *x->lexpr->row_expr, r = *x->rexpr->row_expr;
-    if (l.n_args != r.n_args || (!enum_of_any(w->s, l.args, l.n_args, 0) && !enum_of_any(w->s, r.args, r.n_args, 0))) {
+    if (l.n_args != r.n_args ||
+        (!enum_of_any(w->scope, l.args, l.n_args, 0) && !enum_of_any(w->scope, r.args, r.n_args, 0))) {
         return;
     }
     l.args = copy_of(w, l.args, l.n_args * sizeof(*l.args));
     r.args = copy_of(w, r.args, r.n_args * sizeof(*r.args));
     for (size_t i = 0; !w->failed && i < l.n_args; i++) {
-        const struct kl_enum *e = enum_of_any(w->s, (PgQuery__Node *[]){l.args[i], r.args[i]}, 2, 0);
+        const struct kl_enum *e = enum_of_any(w->scope, (PgQuery__Node *[]){l.args[i], r.args[i]}, 2, 0);
         l.args[i] = e ? rewrite_operand(w, l.args[i], e, true) : l.args[i];
         r.args[i] = e ? rewrite_operand(w, r.args[i], e, true) : r.args[i];
     }
@@ -223,7 +224,7 @@ static const PgQuery__Node *rewrite_comparison(struct rewriting *w, const PgQuer
     if ((!equal && !ordered) || !x.lexpr || !x.rexpr) {
         return n;
     }
-    const struct kl_enum *e = enum_of_any(w->s, (PgQuery__Node *[]){x.lexpr, x.rexpr}, 2, 0);
+    const struct kl_enum *e = enum_of_any(w->scope, (PgQuery__Node *[]){x.lexpr, x.rexpr}, 2, 0);
     if (e) {
         x.lexpr = rewrite_operand(w, x.lexpr, e, ordered);
         x.rexpr = rewrite_operand(w, x.rexpr, e, ordered);
@@ -250,7 +251,7 @@ static const PgQuery__Node *rewrite_cast(struct rewriting *w, const PgQuery__Typ
 static const PgQuery__Node *rewrite(struct rewriting *w, const PgQuery__Node *n) {
     PgQuery__Node__NodeCase kind = n->node_case;
     bool picks = kind == PG_QUERY__NODE__NODE_FUNC_CALL || kind == PG_QUERY__NODE__NODE_MIN_MAX_EXPR;
-    const struct kl_enum *e = picks || kind == PG_QUERY__NODE__NODE_TYPE_CAST ? kl_sql__enum_of(w->s, n) : NULL;
+    const struct kl_enum *e = picks || kind == PG_QUERY__NODE__NODE_TYPE_CAST ? kl_sql__enum_of(w->scope, n) : NULL;
     if (!e) {
         return kind == PG_QUERY__NODE__NODE_A_EXPR ? rewrite_comparison(w, n) : n;
     }
@@ -268,7 +269,7 @@ static const PgQuery__Node *rewrite(struct rewriting *w, const PgQuery__Node *n)
 }
 
 enum kl_rc kl_sql__rewrite_enums(const struct kl_enum_scope *s, const PgQuery__Node **n, struct kl_err *err) {
-    struct rewriting w = {.s = s};
+    struct rewriting w = {.scope = s};
     *n = rewrite(&w, *n);
     return w.failed ? kl_sql__no_memory(err) : KL_OK;
 }
@@ -295,7 +296,7 @@ static const PgQuery__Node *sorted_expression(const PgQuery__SelectStmt *select,
 
 enum kl_rc kl_sql__enum_sort_key(
     const struct kl_enum_scope *s, const PgQuery__SelectStmt *select, const PgQuery__Node **key, struct kl_err *err) {
-    struct rewriting w = {.s = s};
+    struct rewriting w = {.scope = s};
     const PgQuery__Node *n = sorted_expression(select, *key);
     const struct kl_enum *e = kl_sql__enum_of(s, n);
     *key = e ? call(&w, "_enum_position", n, e) : *key;

@@ -27,7 +27,7 @@ static enum kl_rc bind_item(const struct kl_from_side *to, const PgQuery__Node *
 static enum kl_rc open_scope(struct kl_planner *p, const struct kl_select_scope *parent,
     const struct kl_select_scope *outer, const PgQuery__Node *query, struct kl_select_scope **ret) {
     struct kl_select_scope *s = KL_ARENA_NEW(&p->scratch, struct kl_select_scope);
-    const struct kl_binder *b = parent != NULL ? &parent->b : p->top;
+    const struct kl_binder *b = parent != NULL ? &parent->binder : p->top;
     if (s == NULL) {
         return kl_sql__no_memory(p->err);
     }
@@ -38,7 +38,7 @@ static enum kl_rc open_scope(struct kl_planner *p, const struct kl_select_scope 
     if (s->depth > NESTING_MAX || p->stack - (const char *)__builtin_frame_address(0) > STACK_BYTES) {
         return kl_planner__decline(p, "a query that is nested this deeply");
     }
-    s->b = (struct kl_binder){.ctx = b->ctx,
+    s->binder = (struct kl_binder){.ctx = b->ctx,
         .plan = b->plan,
         .in = b->in,
         .eb = b->eb,
@@ -49,7 +49,7 @@ static enum kl_rc open_scope(struct kl_planner *p, const struct kl_select_scope 
         .scope = s,
         .bind_column = kl_scope__bind_column,
         .bind_link = b->bind_link};
-    s->p = p;
+    s->planner = p;
     s->outer = outer;
     s->withs = parent != NULL ? parent->withs : NULL;
     s->stmt = query->select_stmt;
@@ -70,7 +70,7 @@ static bool combines_rows(const PgQuery__SelectStmt *s) {
 }
 
 static bool can_flatten(const struct kl_from_side *to, const struct kl_query_block *inner) {
-    const PgQuery__SelectStmt *enclosing = to->s->stmt;
+    const PgQuery__SelectStmt *enclosing = to->scope->stmt;
     bool is_alone =
         enclosing->n_from_clause == 1 && enclosing->from_clause[0]->node_case != PG_QUERY__NODE__NODE_JOIN_EXPR;
     bool can = kl_query__is_plain(inner) && !inner->is_volatile && !to->is_optional;
@@ -87,7 +87,7 @@ static bool can_flatten(const struct kl_from_side *to, const struct kl_query_blo
  * relation. */
 static enum kl_rc add_query_item(
     const struct kl_from_side *to, struct kl_select_scope *inner, const struct kl_from_naming *n) {
-    struct kl_planner *p = inner->p;
+    struct kl_planner *p = inner->planner;
     struct kl_query_block *q = inner->query;
     struct kl_scope_item item = {0};
     struct kl_relation *r;
@@ -96,13 +96,13 @@ static enum kl_rc add_query_item(
         KL_TRY(kl_from__name_as_view(inner, n->view, &item));
     }
     if (can_flatten(to, q)) {
-        to->q->select.order = q->select.order;
-        to->q->select.n_order = q->select.n_order;
-        KL_TRY(kl_query__merge(p, to->q, q));
+        to->block->select.order = q->select.order;
+        to->block->select.n_order = q->select.n_order;
+        KL_TRY(kl_query__merge(p, to->block, q));
         for (size_t i = 0; i < inner->n_items; i++) {
             item.lockable |= inner->items[i].lockable;
         }
-        return kl_from__add_names(to->s, &item, n);
+        return kl_from__add_names(to->scope, &item, n);
     }
     KL_TRY(kl_planner__new_relation(p, NULL, q, &r));
     return kl_from__add_query(to, r, &item, n);
@@ -118,29 +118,29 @@ static enum kl_rc bind_query_item(
  * those of the caller. */
 static enum kl_rc bind_view_text(
     const struct kl_from_side *to, const PgQuery__Node *text, const struct kl_from_naming *n) {
-    struct kl_session session = *to->s->b.ctx->session;
-    struct kl_sql_ctx ctx = *to->s->b.ctx;
+    struct kl_session session = *to->scope->binder.ctx->session;
+    struct kl_sql_ctx ctx = *to->scope->binder.ctx;
     struct kl_select_scope *inner;
-    KL_TRY(open_scope(to->s->p, to->s, NULL, text, &inner));
+    KL_TRY(open_scope(to->scope->planner, to->scope, NULL, text, &inner));
     session.ns = kl_slice_str(n->view->view_ns);
     session.in_view = true;
     ctx.n_cte_results = 0;
     ctx.users = kl_users_nested(ctx.users);
     ctx.session = &session;
     inner->withs = NULL;
-    inner->b.ctx = &ctx;
-    inner->b.n_types = 0;
+    inner->binder.ctx = &ctx;
+    inner->binder.n_types = 0;
     /* integer literals stay BIGINT, so that a view that works over HTTP does not overflow over the PostgreSQL
      * protocol */
-    inner->b.narrow = false;
+    inner->binder.narrow = false;
     return bind_query_item(to, inner, n);
 }
 
 static enum kl_rc bind_view(const struct kl_from_side *to, const struct kl_from_naming *n) {
-    struct kl_planner *p = to->s->p;
+    struct kl_planner *p = to->scope->planner;
     PgQuery__ParseResult *tree;
     KL_TRY(kl_planner__charge(p, strlen(n->view->view_sql)));
-    KL_TRY(kl_sql__parse_view(to->s->b.ctx, n->view, &tree, p->err));
+    KL_TRY(kl_sql__parse_view(to->scope->binder.ctx, n->view, &tree, p->err));
     enum kl_rc rc = tree->n_stmts == 1 ? bind_view_text(to, tree->stmts[0]->stmt, n) : kl_planner__decline(p, "a view");
     pg_query__parse_result__free_unpacked(tree, NULL);
     return rc;
@@ -150,9 +150,9 @@ static enum kl_rc bind_view(const struct kl_from_side *to, const struct kl_from_
  * single row of the item (see exec/step_queries.c). */
 static enum kl_rc bind_self_reference(
     const struct kl_from_side *to, struct kl_scope_recursion *self, const struct kl_from_naming *n) {
-    struct kl_planner *p = to->s->p;
+    struct kl_planner *p = to->scope->planner;
     struct kl_scope_item item = self->row;
-    if (to->s != self->arm || to->is_optional || self->is_read) {
+    if (to->scope != self->arm || to->is_optional || self->is_read) {
         return kl_planner__decline(p, "this recursion");
     }
     self->is_read = true;
@@ -164,7 +164,7 @@ static enum kl_rc bind_self_reference(
         item.columns[i] = self->row.columns[i];
         KL_TRY(kl_planner__variable(p, self->relation, i, item.columns[i].expr->type, true, &item.columns[i].expr));
     }
-    return kl_from__add_names(to->s, &item, n);
+    return kl_from__add_names(to->scope, &item, n);
 }
 
 /* Returns true if a WITH item should be materialized. An item that only joins and filters is better inlined, so that
@@ -182,7 +182,7 @@ static enum kl_rc bind_with_item(
     const struct kl_from_side *to, const struct kl_scope_with *w, const struct kl_from_naming *n) {
     struct kl_scope_recursion self = {0};
     struct kl_scope_with itself = *w;
-    struct kl_planner *p = to->s->p;
+    struct kl_planner *p = to->scope->planner;
     kl_relation_set needs;
     struct kl_select_scope *inner;
     if (w->self != NULL) {
@@ -191,7 +191,7 @@ static enum kl_rc bind_with_item(
     if (w->use->shared != NULL) {
         return kl_from__add_shared(to, w->use, n);
     }
-    KL_TRY(open_scope(p, to->s, w->outer, w->item->ctequery, &inner));
+    KL_TRY(open_scope(p, to->scope, w->outer, w->item->ctequery, &inner));
     itself.self = &self;
     inner->withs = w->recursive != NULL ? &itself : w->next;
     w->use->n_bound++;
@@ -222,8 +222,8 @@ static bool names_later_item(const struct kl_scope_with *w, const char *name) {
 
 /* Binds a name in FROM, which refers to a WITH item, a view or a table. WITH items take precedence. */
 static enum kl_rc bind_name(const struct kl_from_side *to, const PgQuery__RangeVar *v) {
-    struct kl_select_scope *s = to->s;
-    struct kl_rel_name name = kl_sql__rel_name(&s->b, v);
+    struct kl_select_scope *s = to->scope;
+    struct kl_rel_name name = kl_sql__rel_name(&s->binder, v);
     struct kl_from_naming n = {.name = v->relname, .alias = v->alias};
     struct kl_table *t;
     for (const struct kl_scope_with *w = s->withs; w != NULL && name.ns.len == 0; w = w->next) {
@@ -232,10 +232,10 @@ static enum kl_rc bind_name(const struct kl_from_side *to, const PgQuery__RangeV
             return bind_with_item(to, w, &n);
         }
         if (names_later_item(w, v->relname)) {
-            return kl_planner__decline(s->p, "this recursion");
+            return kl_planner__decline(s->planner, "this recursion");
         }
     }
-    KL_TRY(kl_sql__readable_table(s->b.ctx, &name, &t, s->p->err));
+    KL_TRY(kl_sql__readable_table(s->binder.ctx, &name, &t, s->planner->err));
     n.view = t->type == KL_TABLE_VIEW ? t : NULL;
     return n.view != NULL ? bind_view(to, &n) : kl_from__add_table(to, t, &n);
 }
@@ -257,7 +257,7 @@ static enum kl_rc bind_arm(
     struct kl_select_scope *s, const PgQuery__SelectStmt *arm, struct kl_scope_recursion *self, struct arms *a) {
     PgQuery__Node n = {.node_case = PG_QUERY__NODE__NODE_SELECT_STMT, .select_stmt = (PgQuery__SelectStmt *)arm};
     struct kl_select_scope *inner;
-    KL_TRY(open_scope(s->p, s, s->outer, &n, &inner));
+    KL_TRY(open_scope(s->planner, s, s->outer, &n, &inner));
     if (self != NULL) {
         self->arm = inner;
     }
@@ -266,7 +266,7 @@ static enum kl_rc bind_arm(
     bool fits = !inner->query->is_volatile && a->items[a->n].n_columns == a->items[0].n_columns;
     a->texts[a->n] = inner->stmt;
     a->queries[a->n++] = inner->query;
-    return fits && a->items[0].n_columns > 0 ? KL_OK : kl_planner__decline(s->p, "this UNION");
+    return fits && a->items[0].n_columns > 0 ? KL_OK : kl_planner__decline(s->planner, "this UNION");
 }
 
 /* Binds the operands of a set operation. A UNION inside a UNION, and a UNION ALL inside either kind, are flattened into
@@ -274,7 +274,7 @@ static enum kl_rc bind_arm(
 static enum kl_rc bind_arms(struct kl_select_scope *s, const PgQuery__SelectStmt *u, size_t depth, struct arms *a) {
     bool is_bare = u->n_sort_clause == 0 && !u->limit_count && !u->limit_offset && u->with_clause == NULL;
     if (depth >= KL_ARMS_MAX || a->n >= KL_ARMS_MAX) {
-        return kl_planner__decline(s->p, "a UNION of this many queries");
+        return kl_planner__decline(s->planner, "a UNION of this many queries");
     }
     if (depth == 0 || (is_union(s->stmt) && is_union(u) && is_bare && (u->all || !s->stmt->all))) {
         KL_TRY(bind_arms(s, u->larg, depth + 1, a));
@@ -289,7 +289,7 @@ static enum kl_rc bind_recursion(
     struct kl_select_scope *s, struct kl_scope_recursion *self, struct arms *a, struct kl_relation **ret) {
     const PgQuery__SelectStmt *u = s->stmt;
     KL_TRY(bind_arm(s, u->larg, NULL, a));
-    KL_TRY(kl_planner__new_relation(s->p, NULL, a->queries[0], ret));
+    KL_TRY(kl_planner__new_relation(s->planner, NULL, a->queries[0], ret));
     self->relation = *ret;
     self->row = a->items[0];
     KL_TRY(bind_arm(s, u->rarg, self, a));
@@ -305,7 +305,7 @@ static enum kl_rc bind_recursion(
     }
     (*ret)->is_recursive = true;
     (*ret)->is_distinct = !u->all;
-    return fits ? KL_OK : kl_planner__decline(s->p, "this recursion");
+    return fits ? KL_OK : kl_planner__decline(s->planner, "this recursion");
 }
 
 static bool is_bare_null(const struct arms *a, size_t arm, size_t c) {
@@ -367,19 +367,19 @@ static enum kl_rc unify_arms(struct kl_planner *p, struct arms *a, size_t c, boo
 
 /* Binds the scope's UNION, INTERSECT or EXCEPT, which may be recursive, and adds it as a single relation. */
 static enum kl_rc bind_set_operation(const struct kl_from_side *to) {
-    struct kl_planner *p = to->s->p;
+    struct kl_planner *p = to->scope->planner;
     struct arms *a = KL_ARENA_NEW(&p->scratch, struct arms);
-    const struct kl_scope_with *w = to->s->withs;
-    const PgQuery__SelectStmt *u = to->s->stmt;
+    const struct kl_scope_with *w = to->scope->withs;
+    const PgQuery__SelectStmt *u = to->scope->stmt;
     bool may_recur = w != NULL && w->self != NULL && w->item->ctequery->select_stmt == u && is_union(u);
     struct kl_relation *r = NULL;
     if (a == NULL) {
         return kl_sql__no_memory(p->err);
     }
     if (may_recur) {
-        KL_TRY(bind_recursion(to->s, w->self, a, &r));
+        KL_TRY(bind_recursion(to->scope, w->self, a, &r));
     } else {
-        KL_TRY(bind_arms(to->s, u, 0, a));
+        KL_TRY(bind_arms(to->scope, u, 0, a));
     }
     for (size_t c = 0; c < a->items[0].n_columns && !(may_recur && r->is_recursive); c++) {
         KL_TRY(type_nulls(p, a, c));
@@ -406,40 +406,40 @@ static enum kl_rc bind_set_operation(const struct kl_from_side *to) {
 
 static enum kl_rc add_left_join(
     const struct kl_from_side *to, const struct kl_query_block *optional, struct kl_conditions on) {
-    struct kl_planner *p = to->s->p;
+    struct kl_planner *p = to->scope->planner;
     struct kl_relation *r = p->relations[optional->relations[0]->number];
     if (optional->n_relations > 1) {
         KL_TRY(kl_planner__new_join(p, optional, &r));
     }
     r->on = on;
-    to->s->has_outer_join = true;
-    return kl_query__add(p, to->q, r, true);
+    to->scope->has_outer_join = true;
+    return kl_query__add(p, to->block, r, true);
 }
 
 /* Binds an inner, left or right join. The conditions of an inner join are added to WHERE, and the nullable side of an
  * outer join becomes one relation. */
 static enum kl_rc bind_join(const struct kl_from_side *to, const PgQuery__JoinExpr *j) {
-    struct kl_select_scope *s = to->s;
+    struct kl_select_scope *s = to->scope;
     bool is_left = j->jointype == PG_QUERY__JOIN_TYPE__JOIN_LEFT;
     bool is_right = j->jointype == PG_QUERY__JOIN_TYPE__JOIN_RIGHT;
     bool is_known = is_left || is_right || j->jointype == PG_QUERY__JOIN_TYPE__JOIN_INNER;
-    struct kl_from_side optional = {.s = s, .is_optional = true};
+    struct kl_from_side optional = {.scope = s, .is_optional = true};
     struct kl_scope_mark start = {s->n_items, s->n_columns};
     struct kl_conditions on = {0};
     if (!is_known || j->alias != NULL || j->join_using_alias != NULL) {
-        return kl_planner__decline(s->p, "this join");
+        return kl_planner__decline(s->planner, "this join");
     }
     if (is_left || is_right) {
-        KL_TRY(kl_planner__new_query(s->p, NULL, &optional.q));
+        KL_TRY(kl_planner__new_query(s->planner, NULL, &optional.block));
     }
     KL_TRY(bind_item(is_right ? &optional : to, j->larg));
     size_t middle = s->n_columns;
     KL_TRY(bind_item(is_left ? &optional : to, j->rarg));
     if (is_right) {
         kl_relation_set needs;
-        KL_TRY(kl_query__needs(s->p, to->q, &needs));
-        if (needs & optional.q->provides) {
-            return kl_planner__decline(s->p, "LATERAL after RIGHT JOIN");
+        KL_TRY(kl_query__needs(s->planner, to->block, &needs));
+        if (needs & optional.block->provides) {
+            return kl_planner__decline(s->planner, "LATERAL after RIGHT JOIN");
         }
     }
     if (j->is_natural || j->n_using_clause > 0) {
@@ -448,29 +448,31 @@ static enum kl_rc bind_join(const struct kl_from_side *to, const PgQuery__JoinEx
     if (j->quals != NULL) {
         struct kl_expr *e;
         s->visible = start;
-        enum kl_rc rc = kl_sql__bind_condition(&s->b, j->quals, "JOIN/ON", &e, s->p->err);
+        enum kl_rc rc = kl_sql__bind_condition(&s->binder, j->quals, "JOIN/ON", &e, s->planner->err);
         s->visible = (struct kl_scope_mark){0};
         KL_TRY(rc);
-        KL_TRY(kl_conditions__add(s->p, &on, e));
+        KL_TRY(kl_conditions__add(s->planner, &on, e));
     }
-    return optional.q != NULL ? add_left_join(to, optional.q, on) : kl_conditions__append(s->p, &to->q->where, on);
+    return optional.block != NULL ? add_left_join(to, optional.block, on)
+                                  : kl_conditions__append(s->planner, &to->block->where, on);
 }
 
 /* Binds one FROM item: a name, a join, a subquery or a function. */
 static enum kl_rc bind_item(const struct kl_from_side *to, const PgQuery__Node *n) {
-    struct kl_select_scope *s = to->s, *inner;
+    struct kl_select_scope *s = to->scope, *inner;
     switch (n->node_case) {
     case PG_QUERY__NODE__NODE_RANGE_VAR:
         return bind_name(to, n->range_var);
     case PG_QUERY__NODE__NODE_JOIN_EXPR:
         return bind_join(to, n->join_expr);
     case PG_QUERY__NODE__NODE_RANGE_SUBSELECT:
-        KL_TRY(open_scope(s->p, s, n->range_subselect->lateral ? s : s->outer, n->range_subselect->subquery, &inner));
+        KL_TRY(open_scope(
+            s->planner, s, n->range_subselect->lateral ? s : s->outer, n->range_subselect->subquery, &inner));
         return bind_query_item(to, inner, &(struct kl_from_naming){.alias = n->range_subselect->alias});
     case PG_QUERY__NODE__NODE_RANGE_FUNCTION:
         return kl_from__add_function(to, n->range_function);
     default:
-        return kl_planner__decline(s->p, "this FROM item");
+        return kl_planner__decline(s->planner, "this FROM item");
     }
 }
 
@@ -480,14 +482,15 @@ static enum kl_rc bind_item(const struct kl_from_side *to, const PgQuery__Node *
  * only for the top-level WITH, so that the parse tree is traversed once. */
 static enum kl_rc add_withs(struct kl_select_scope *s, struct kl_scope_with_use **ret) {
     const PgQuery__WithClause *with = s->stmt->with_clause;
-    struct kl_scope_with_use *uses = *ret = KL_ARENA_ARRAY(&s->p->scratch, struct kl_scope_with_use, with->n_ctes);
+    struct kl_scope_with_use *uses = *ret =
+        KL_ARENA_ARRAY(&s->planner->scratch, struct kl_scope_with_use, with->n_ctes);
     unsigned n_named[WITH_ITEMS_MAX] = {0};
-    struct kl_scope_with *list = KL_ARENA_ARRAY(&s->p->scratch, struct kl_scope_with, with->n_ctes);
+    struct kl_scope_with *list = KL_ARENA_ARRAY(&s->planner->scratch, struct kl_scope_with, with->n_ctes);
     if (with->n_ctes > WITH_ITEMS_MAX) {
-        return kl_planner__decline(s->p, "this WITH");
+        return kl_planner__decline(s->planner, "this WITH");
     }
     if (list == NULL || uses == NULL) {
-        return kl_sql__no_memory(s->p->err);
+        return kl_sql__no_memory(s->planner->err);
     }
     if (s->depth == 0) {
         kl_pg__count_with_names(&s->stmt->base, with, n_named);
@@ -499,7 +502,7 @@ static enum kl_rc add_withs(struct kl_select_scope *s, struct kl_scope_with_use 
             is_plain &= !kl_pg__same_name(list[k].item->ctename, item->ctename);
         }
         if (!is_plain) {
-            return kl_planner__decline(s->p, "this WITH");
+            return kl_planner__decline(s->planner, "this WITH");
         }
         list[i] = (struct kl_scope_with){.next = s->withs, .item = item, .outer = s->outer, .use = &uses[i]};
         uses[i].n_named = n_named[i];
@@ -513,7 +516,7 @@ static enum kl_rc add_withs(struct kl_select_scope *s, struct kl_scope_with_use 
  * LIMIT or OFFSET that depends on this query's own rows. */
 static enum kl_rc check_levels(struct kl_select_scope *s) {
     const struct kl_select *sel = &s->query->select;
-    struct kl_planner *p = s->p;
+    struct kl_planner *p = s->planner;
     for (size_t i = 0; i < sel->n_aggs; i++) {
         kl_relation_set reads = kl_sql__reads(p, sel->aggs[i].arg) | kl_sql__reads(p, sel->aggs[i].second) |
                                 kl_sql__reads(p, sel->aggs[i].filter);
@@ -532,7 +535,7 @@ static enum kl_rc check_set_call(struct kl_select_scope *s) {
     const struct kl_stages *stages = s->set_call != NULL ? sel->stages : NULL;
     bool fits = stages == NULL || (!stages->grouped && stages->n_windows == 0 &&
                                       (stages->distinct.n_keys == 0 || stages->distinct.keys == sel->output));
-    return fits ? KL_OK : kl_planner__decline(s->p, "this function in the select list");
+    return fits ? KL_OK : kl_planner__decline(s->planner, "this function in the select list");
 }
 
 /* Binds a set operation or VALUES as a single relation, and replaces the scope's statement with SELECT [DISTINCT] *
@@ -545,17 +548,17 @@ static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
     static PgQuery__Node item = {.node_case = PG_QUERY__NODE__NODE_RES_TARGET, .res_target = &target}, no_on;
     static PgQuery__Node *targets[] = {&item}, *distinct[] = {&no_on};
     const PgQuery__SelectStmt *stmt = s->stmt;
-    const struct kl_from_side to = {.s = s, .q = s->query};
-    PgQuery__SelectStmt *all = KL_ARENA_NEW(&s->p->scratch, PgQuery__SelectStmt);
+    const struct kl_from_side to = {.scope = s, .block = s->query};
+    PgQuery__SelectStmt *all = KL_ARENA_NEW(&s->planner->scratch, PgQuery__SelectStmt);
     struct kl_list list = {0};
     if (all == NULL) {
-        return kl_sql__no_memory(s->p->err);
+        return kl_sql__no_memory(s->planner->err);
     }
     for (size_t i = 0; i < stmt->n_sort_clause; i++) {
         const PgQuery__Node *key = stmt->sort_clause[i]->sort_by->node;
         bool is_name = key->node_case == PG_QUERY__NODE__NODE_COLUMN_REF && key->column_ref->n_fields == 1;
         if (!is_name && !kl_pg__is_integer(key)) {
-            return kl_planner__decline(s->p, "this ORDER BY");
+            return kl_planner__decline(s->planner, "this ORDER BY");
         }
     }
     if (stmt->larg != NULL) {
@@ -578,10 +581,10 @@ static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
 /* Binds all clauses of the scope's SELECT into its query block. */
 static enum kl_rc bind_scope(struct kl_select_scope *s) {
     const PgQuery__SelectStmt *stmt = s->stmt;
-    struct kl_planner *p = s->p;
+    struct kl_planner *p = s->planner;
     struct kl_query_block *q = s->query;
     struct kl_scope_with_use *uses = NULL;
-    KL_TRY(kl_sql__check_deleted_select(&s->b, stmt, p->err));
+    KL_TRY(kl_sql__check_deleted_select(&s->binder, stmt, p->err));
     if (stmt->with_clause != NULL) {
         KL_TRY(add_withs(s, &uses));
     }
@@ -594,10 +597,10 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
         return kl_planner__decline(p, "SELECT without columns");
     }
     for (size_t i = 0; i < stmt->n_from_clause; i++) {
-        KL_TRY(bind_item(&(struct kl_from_side){.s = s, .q = q}, stmt->from_clause[i]));
+        KL_TRY(bind_item(&(struct kl_from_side){.scope = s, .block = q}, stmt->from_clause[i]));
     }
     s->own = q->provides;
-    s->b.where = stmt->where_clause;
+    s->binder.where = stmt->where_clause;
     if (stmt->where_clause != NULL) {
         KL_TRY(p->bind_where(s, stmt->where_clause));
     }
@@ -605,7 +608,7 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
     /* save the ORDER BY, if any, that this query has inherited from a flattened derived table */
     struct kl_select inherited = q->select;
     q->select = (struct kl_select){0};
-    KL_TRY(kl_sql__bind_results(&s->b, stmt, &q->select, p->err));
+    KL_TRY(kl_sql__bind_results(&s->binder, stmt, &q->select, p->err));
     KL_TRY(check_set_call(s));
     if (stmt->n_sort_clause == 0 && inherited.n_order > 0) {
         q->select.order = inherited.order;
@@ -618,8 +621,8 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
             return kl_planner__decline(p, "an unreferenced WITH query");
         }
     }
-    p->uses |= s->b.uses;
-    q->is_volatile |= (s->b.uses & KL_USES_RANDOM) != 0;
+    p->uses |= s->binder.uses;
+    q->is_volatile |= (s->binder.uses & KL_USES_RANDOM) != 0;
     return check_levels(s);
 }
 
@@ -630,7 +633,7 @@ enum kl_rc kl_sql__bind_nested(
     KL_TRY(open_scope(p, outer, outer, &n, &s));
     KL_TRY(bind_scope(s));
     if (outer != NULL && s->query->is_volatile) {
-        outer->b.uses |= KL_USES_RANDOM;
+        outer->binder.uses |= KL_USES_RANDOM;
     }
     *ret = s->query;
     return KL_OK;

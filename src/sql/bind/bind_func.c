@@ -89,8 +89,8 @@ static enum kl_rc row_as_json(
     }
     KL_TRY(object_of(b, row->columns, n, ret, err));
     /* the result is ignored; the call only counts the expression's nodes toward the limit on planning work */
-    (void)kl_sql__reads(b->scope->p, *ret);
-    KL_TRY(kl_planner__charge(b->scope->p, n));
+    (void)kl_sql__reads(b->scope->planner, *ret);
+    KL_TRY(kl_planner__charge(b->scope->planner, n));
     if (row->marker == NULL) {
         return KL_OK;
     }
@@ -111,7 +111,7 @@ enum kl_rc kl_sql__bind_counted(struct kl_binder *b, const PgQuery__Node *n, str
 enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
     const struct kl_scope_item *row = kl_sql__whole_row(b, n);
     if (row != NULL && row->value != NULL) {
-        return kl_planner__decline(b->scope->p, "the row of a function");
+        return kl_planner__decline(b->scope->planner, "the row of a function");
     }
     if (row != NULL) {
         return row_as_json(b, row, ret, err);

@@ -21,16 +21,16 @@ enum kl_rc kl_from__add_names(struct kl_select_scope *s, struct kl_scope_item *i
     item->table = n->alias != NULL ? NULL : item->table;
     if (n->with != NULL) {
         item->lockable = 0;
-        KL_TRY(rename_columns(s->p, item, n->with->aliascolnames, n->with->n_aliascolnames));
+        KL_TRY(rename_columns(s->planner, item, n->with->aliascolnames, n->with->n_aliascolnames));
     }
     if (n->alias != NULL) {
-        KL_TRY(rename_columns(s->p, item, n->alias->colnames, n->alias->n_colnames));
+        KL_TRY(rename_columns(s->planner, item, n->alias->colnames, n->alias->n_colnames));
     }
     return kl_scope__add(s, item);
 }
 
 static enum kl_rc add_relation(const struct kl_from_side *to, struct kl_relation *r, const struct kl_from_naming *n) {
-    struct kl_planner *p = to->s->p;
+    struct kl_planner *p = to->scope->planner;
     const char *name = NULL;
     if (n->alias != NULL) {
         name = n->alias->aliasname;
@@ -38,7 +38,7 @@ static enum kl_rc add_relation(const struct kl_from_side *to, struct kl_relation
         name = n->name;
     }
     KL_TRY(kl_sql__plan_dup(p->top->plan, kl_pg__slice(name), &r->name, p->err));
-    return kl_query__add(p, to->q, r, false);
+    return kl_query__add(p, to->block, r, false);
 }
 
 /* ---- tables ---- */
@@ -62,7 +62,7 @@ static enum kl_rc bind_policy_filter(struct kl_planner *p, const struct kl_relat
 }
 
 enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t, const struct kl_from_naming *n) {
-    struct kl_planner *p = to->s->p;
+    struct kl_planner *p = to->scope->planner;
     struct kl_scope_item item = {.table = t, .n_columns = t->n_cols + 2};
     struct kl_relation *r;
     bool is_with_item = t->id >= KL_ROWS_TABLE_BASE; /* the RETURNING rows of a data-modifying WITH item */
@@ -87,17 +87,17 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
     item.lockable = r->provides;
     item.n_columns = is_with_item ? t->n_cols : item.n_columns; /* its _seq serves only as the marker */
     KL_TRY(add_relation(to, r, n));
-    return kl_from__add_names(to->s, &item, n);
+    return kl_from__add_names(to->scope, &item, n);
 }
 
 /* ---- queries ---- */
 
 enum kl_rc kl_from__describe(struct kl_select_scope *inner, struct kl_scope_item *item) {
     const struct kl_select *sel = &inner->query->select;
-    const struct kl_enum_scope enums = kl_sql__enum_scope(&inner->b);
-    item->columns = KL_ARENA_ARRAY(&inner->p->scratch, struct kl_scope_column, sel->n_output + 1);
+    const struct kl_enum_scope enums = kl_sql__enum_scope(&inner->binder);
+    item->columns = KL_ARENA_ARRAY(&inner->planner->scratch, struct kl_scope_column, sel->n_output + 1);
     if (item->columns == NULL) {
-        return kl_sql__no_memory(inner->p->err);
+        return kl_sql__no_memory(inner->planner->err);
     }
     for (size_t i = 0; i < inner->stmt->n_target_list; i++) {
         const PgQuery__Node *val = inner->stmt->target_list[i]->res_target->val;
@@ -128,7 +128,7 @@ enum kl_rc kl_from__name_as_view(
         if (shown->type.id == KL_T_FLOAT && view->cols[i].type.id == KL_T_DOUBLE) {
             /* Earlier versions stored DOUBLE as the type of an expression such as COALESCE(real, 0). */
             struct kl_expr **e = &item->columns[i].expr;
-            KL_TRY(kl_expr_cast(inner->p->eb, *e, KL_TYPE(DOUBLE), 0, e, inner->p->err));
+            KL_TRY(kl_expr_cast(inner->planner->eb, *e, KL_TYPE(DOUBLE), 0, e, inner->planner->err));
             inner->query->select.output[i] = *e;
             shown->type = KL_TYPE(DOUBLE);
         }
@@ -138,12 +138,12 @@ enum kl_rc kl_from__name_as_view(
         shown->type.pg = kl_column_pg_type(&view->cols[i]).pg;
     }
     item->table = view;
-    return fits ? KL_OK : kl_planner__decline(inner->p, "a view whose tables have changed");
+    return fits ? KL_OK : kl_planner__decline(inner->planner, "a view whose tables have changed");
 }
 
 enum kl_rc kl_from__add_query(
     const struct kl_from_side *to, struct kl_relation *r, struct kl_scope_item *item, const struct kl_from_naming *n) {
-    struct kl_planner *p = to->s->p;
+    struct kl_planner *p = to->scope->planner;
     for (size_t i = 0; i < item->n_columns; i++) {
         struct kl_expr **e = &item->columns[i].expr;
         KL_TRY(kl_planner__variable(p, r, i, *e != NULL ? (*e)->type : item->columns[i].result_col.type, true, e));
@@ -155,12 +155,12 @@ enum kl_rc kl_from__add_query(
     }
     item->lockable = r->provides;
     KL_TRY(add_relation(to, r, n));
-    return kl_from__add_names(to->s, item, n);
+    return kl_from__add_names(to->scope, item, n);
 }
 
 enum kl_rc kl_from__add_shared(
     const struct kl_from_side *to, const struct kl_scope_with_use *use, const struct kl_from_naming *n) {
-    struct kl_planner *p = to->s->p;
+    struct kl_planner *p = to->scope->planner;
     struct kl_scope_item item = use->row;
     struct kl_relation *r;
     item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, item.n_columns + 1);
@@ -177,7 +177,7 @@ enum kl_rc kl_from__add_shared(
 
 enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list *l, const char *const *names,
     bool is_numbered, const struct kl_from_naming *n) {
-    struct kl_planner *p = to->s->p;
+    struct kl_planner *p = to->scope->planner;
     struct kl_step_list *list = KL_ARENA_NEW(p->eb->arena, struct kl_step_list);
     struct kl_scope_item item = {.n_columns = l->width + is_numbered};
     struct kl_relation *r;
@@ -206,9 +206,9 @@ enum kl_rc kl_from__add_function(const struct kl_from_side *to, const PgQuery__R
     struct kl_list list = {0};
     const struct kl_list_function *fn = call != NULL ? kl_sql__list_function(call) : NULL;
     if (fn == NULL) {
-        return kl_planner__decline(to->s->p, "a function in FROM");
+        return kl_planner__decline(to->scope->planner, "a function in FROM");
     }
-    KL_TRY(kl_sql__bind_list_call(to->s, call, &list));
+    KL_TRY(kl_sql__bind_list_call(to->scope, call, &list));
     const struct kl_from_naming n = {.name = fn->name, .alias = f->alias};
     const char *name = f->alias != NULL ? f->alias->aliasname : fn->name;
     const char *names[2] = {list.width == 1 ? name : fn->name};
@@ -216,7 +216,7 @@ enum kl_rc kl_from__add_function(const struct kl_from_side *to, const PgQuery__R
     if (list.width > 1 || f->ordinality) {
         return KL_OK;
     }
-    struct kl_scope_item *item = &to->s->items[to->s->n_items - 1];
+    struct kl_scope_item *item = &to->scope->items[to->scope->n_items - 1];
     /* Store the function's value in columns[1], which is unused without WITH ORDINALITY. */
     item->columns[1] = item->columns[0];
     item->columns[1].result_col.name = kl_slice_str(name);
@@ -257,11 +257,11 @@ enum kl_rc kl_from__add_set_call(struct kl_select_scope *s) {
     }
     KL_TRY(kl_sql__bind_list_call(s, call, &list));
     if (list.width != 1) {
-        return kl_planner__decline(s->p, "this call");
+        return kl_planner__decline(s->planner, "this call");
     }
     KL_TRY(kl_from__add_list(
-        &(struct kl_from_side){.s = s, .q = s->query}, &list, NULL, false, &(struct kl_from_naming){0}));
-    s->p->relations[s->p->n_relations - 1]->needs |= others;
+        &(struct kl_from_side){.scope = s, .block = s->query}, &list, NULL, false, &(struct kl_from_naming){0}));
+    s->planner->relations[s->planner->n_relations - 1]->needs |= others;
     s->n_items--;
     s->set_value = s->columns[--s->n_columns]->expr;
     s->set_call = call->func_call;

@@ -6,8 +6,8 @@
 
 /* The scope and query block to which a FROM item is added. */
 struct kl_from_side {
-    struct kl_select_scope *s;
-    struct kl_query_block *q;
+    struct kl_select_scope *scope;
+    struct kl_query_block *block;
     bool is_optional; /* true if the item is on the nullable side of an outer join */
 };
 

@@ -47,10 +47,10 @@ static enum kl_rc bind_left(struct kl_select_scope *s, const PgQuery__Node *n, s
     bool is_row = kl_sql__is_row(n);
     l->n_left = is_row ? n->row_expr->n_args : 1;
     if (l->n_left == 0 || l->n_left > KEYS_MAX) {
-        return kl_planner__decline(s->p, "this row");
+        return kl_planner__decline(s->planner, "this row");
     }
     for (size_t i = 0; i < l->n_left; i++) {
-        KL_TRY(kl_sql__bind_expr(&s->b, is_row ? n->row_expr->args[i] : n, &l->left[i], s->p->err));
+        KL_TRY(kl_sql__bind_expr(&s->binder, is_row ? n->row_expr->args[i] : n, &l->left[i], s->planner->err));
     }
     return KL_OK;
 }
@@ -62,7 +62,7 @@ static enum kl_rc bind_parts(struct kl_select_scope *s, const PgQuery__SubLink *
     bool is_exists = type == PG_QUERY__SUB_LINK_TYPE__EXISTS_SUBLINK;
     if ((!is_any && !is_all && !is_exists && type != PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK) ||
         from->subselect->node_case != PG_QUERY__NODE__NODE_SELECT_STMT) {
-        return kl_planner__decline(s->p, "this subquery");
+        return kl_planner__decline(s->planner, "this subquery");
     }
     enum kl_expr_query_kind kind = KL_QUERY_VALUE;
     if (is_any) {
@@ -77,12 +77,12 @@ static enum kl_rc bind_parts(struct kl_select_scope *s, const PgQuery__SubLink *
     if (is_any || is_all) {
         KL_TRY(bind_left(s, from->testexpr, l));
     }
-    KL_TRY(kl_sql__bind_nested(s->p, s, from->subselect->select_stmt, &l->query));
+    KL_TRY(kl_sql__bind_nested(s->planner, s, from->subselect->select_stmt, &l->query));
     if (is_exists) {
-        return strip_for_exists(s->p, l->query);
+        return strip_for_exists(s->planner, l->query);
     }
     bool fits = l->query->select.n_output == KL_MAX(l->n_left, (size_t)1);
-    return fits ? KL_OK : kl_planner__decline(s->p, "a subquery with the wrong number of columns");
+    return fits ? KL_OK : kl_planner__decline(s->planner, "a subquery with the wrong number of columns");
 }
 
 /* Converts the subquery to join steps, and creates the expression node that runs it. A plain EXISTS gets LIMIT 1. */
@@ -108,7 +108,7 @@ static enum kl_rc make_node(struct kl_planner *p, const struct link *l, struct k
 
 /* Binds (a, b) < (SELECT x, y ..) as (a, b) < ((SELECT x ..), (SELECT y ..)), which can use an index. */
 static enum kl_rc bind_row_comparison(struct kl_select_scope *s, const PgQuery__SubLink *from, struct kl_expr **ret) {
-    struct kl_planner *p = s->p;
+    struct kl_planner *p = s->planner;
     struct kl_expr *right[KEYS_MAX];
     PgQuery__SubLink as_any = *from;
     struct link l;
@@ -132,7 +132,7 @@ static enum kl_rc bind_row_comparison(struct kl_select_scope *s, const PgQuery__
 /* Binds ARRAY(query) as (SELECT array_agg(x) FROM (query) t(x)), except that no rows produce an empty array instead of
  * NULL. No function accepts an array, so the value is passed through COALESCE as plain TEXT. */
 static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__SubLink *from, struct kl_expr **ret) {
-    struct kl_planner *p = s->p;
+    struct kl_planner *p = s->planner;
     PgQuery__SubLink as_value = *from;
     struct kl_query_block all = {0};
     struct kl_agg agg = {.kind = KL_AGG_ARRAY};
@@ -172,7 +172,7 @@ static enum kl_rc bind_link(
         return bind_array(b->scope, from, ret);
     }
     KL_TRY(bind_parts(b->scope, from, &l));
-    return make_node(b->scope->p, &l, ret);
+    return make_node(b->scope->planner, &l, ret);
 }
 
 /* ---- IN and EXISTS as joins ---- */
@@ -297,7 +297,7 @@ static bool can_join(const struct link *l) {
 /* Adds an IN or EXISTS condition of WHERE to the query. It becomes a join if it matches at most one row. Otherwise it
  * becomes a subquery node, optionally with an equivalent join that reads the subquery first. */
 static enum kl_rc bind_semi_join(struct kl_select_scope *s, const PgQuery__SubLink *from) {
-    struct kl_planner *p = s->p;
+    struct kl_planner *p = s->planner;
     struct kl_query_block *q = s->query;
     struct kl_condition c = {0};
     kl_relation_set needs;
@@ -341,8 +341,8 @@ static enum kl_rc bind_where(struct kl_select_scope *s, const PgQuery__Node *n) 
                             link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__EXISTS_SUBLINK)) {
         return bind_semi_join(s, link);
     }
-    KL_TRY(kl_sql__bind_condition(&s->b, n, "WHERE", &e, s->p->err));
-    return kl_conditions__add(s->p, &s->query->where, e);
+    KL_TRY(kl_sql__bind_condition(&s->binder, n, "WHERE", &e, s->planner->err));
+    return kl_conditions__add(s->planner, &s->query->where, e);
 }
 
 /* ---- the statement ---- */

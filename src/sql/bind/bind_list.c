@@ -27,10 +27,10 @@ static enum kl_rc new_list(struct kl_planner *p, size_t n_cells, size_t width, s
  * cells. */
 static enum kl_rc bind_column(
     struct kl_select_scope *s, struct kl_expr **cells, size_t n, size_t c, struct kl_list *l) {
-    KL_TRY(kl_expr__unify(&s->b.eb, cells, n, "VALUES", 0, &l->types[c], s->p->err));
+    KL_TRY(kl_expr__unify(&s->binder.eb, cells, n, "VALUES", 0, &l->types[c], s->planner->err));
     for (size_t r = 0; r < n; r++) {
         if (kl_expr_volatile(cells[r])) {
-            return kl_planner__decline(s->p, "a volatile function in VALUES");
+            return kl_planner__decline(s->planner, "a volatile function in VALUES");
         }
         l->query->select.output[r * l->width + c] = cells[r];
     }
@@ -41,24 +41,24 @@ static enum kl_rc bind_column(
  * n cells of a single column. */
 static enum kl_rc bind_cells(
     struct kl_select_scope *s, PgQuery__Node *const *items, size_t n, size_t width, struct kl_list *ret) {
-    struct kl_expr **cells = KL_ARENA_ARRAY(&s->p->scratch, struct kl_expr *, n + 1);
+    struct kl_expr **cells = KL_ARENA_ARRAY(&s->planner->scratch, struct kl_expr *, n + 1);
     if (cells == NULL) {
-        return kl_sql__no_memory(s->p->err);
+        return kl_sql__no_memory(s->planner->err);
     }
-    KL_TRY(new_list(s->p, n * KL_MAX(width, (size_t)1), KL_MAX(width, (size_t)1), ret));
+    KL_TRY(new_list(s->planner, n * KL_MAX(width, (size_t)1), KL_MAX(width, (size_t)1), ret));
     for (size_t c = 0; c < ret->width; c++) {
         for (size_t r = 0; r < n; r++) {
             if (width != 0 && items[r]->list->n_items != width) {
-                return kl_planner__decline(s->p, "this VALUES");
+                return kl_planner__decline(s->planner, "this VALUES");
             }
             const PgQuery__Node *cell = width > 0 ? items[r]->list->items[c] : items[r];
-            const struct kl_enum_scope enums = kl_sql__enum_scope(&s->b);
+            const struct kl_enum_scope enums = kl_sql__enum_scope(&s->binder);
             if (kl_sql__enum_of(&enums, cell) != NULL) {
-                return kl_planner__decline(s->p, "an enum in VALUES");
+                return kl_planner__decline(s->planner, "an enum in VALUES");
             }
-            KL_TRY(kl_sql__bind_expr(&s->b, cell, &cells[r], s->p->err));
+            KL_TRY(kl_sql__bind_expr(&s->binder, cell, &cells[r], s->planner->err));
             if (kl_pg_is_array(cells[r]->type)) {
-                return kl_planner__decline(s->p, "an array in VALUES");
+                return kl_planner__decline(s->planner, "an array in VALUES");
             }
         }
         KL_TRY(bind_column(s, cells, n, c, ret));
@@ -75,21 +75,21 @@ enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectS
  * along with its element type. */
 static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__Node *n, size_t i, struct kl_list *l) {
     const PgQuery__TypeCast *cast = n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST ? n->type_cast : NULL;
-    const struct kl_enum_scope enums = kl_sql__enum_scope(&s->b);
+    const struct kl_enum_scope enums = kl_sql__enum_scope(&s->binder);
     struct kl_expr *text;
     /* While parameter types are being inferred, fall back to DuckDB, because only the DuckDB SQL generator reports
      * array types for parameters. */
-    if (cast == NULL || cast->type_name->n_array_bounds != 1 || s->b.eb.inferred != NULL ||
+    if (cast == NULL || cast->type_name->n_array_bounds != 1 || s->binder.eb.inferred != NULL ||
         kl_sql__enum_of_type(&enums, cast->type_name) != NULL) {
-        return kl_planner__decline(s->p, "this array");
+        return kl_planner__decline(s->planner, "this array");
     }
     PgQuery__TypeName element = *cast->type_name;
     element.n_array_bounds = 0;
-    KL_TRY(kl_sql__bind_type(&s->b, &element, &l->types[i], s->p->err));
-    KL_TRY(kl_sql__bind_expr(&s->b, cast->arg, &text, s->p->err));
+    KL_TRY(kl_sql__bind_type(&s->binder, &element, &l->types[i], s->planner->err));
+    KL_TRY(kl_sql__bind_expr(&s->binder, cast->arg, &text, s->planner->err));
     bool is_key = kl_type_ops(l->types[i].id)->is_key && !kl_pg_is_reg(l->types[i]);
     if (!kl_expr__is_unknown(text) || !is_key) {
-        return kl_planner__decline(s->p, "this array");
+        return kl_planner__decline(s->planner, "this array");
     }
     l->query->select.output[i] = text;
     return KL_OK;
@@ -100,9 +100,9 @@ static enum kl_rc bind_unnest(struct kl_select_scope *s, const PgQuery__FuncCall
         return bind_cells(s, f->args[0]->a_array_expr->elements, f->args[0]->a_array_expr->n_elements, 0, ret);
     }
     if (f->n_args > ARRAYS_MAX) {
-        return kl_planner__decline(s->p, "unnest");
+        return kl_planner__decline(s->planner, "unnest");
     }
-    KL_TRY(new_list(s->p, f->n_args, f->n_args, ret));
+    KL_TRY(new_list(s->planner, f->n_args, f->n_args, ret));
     ret->kind = KL_LIST_ARRAYS;
     for (size_t i = 0; i < f->n_args; i++) {
         KL_TRY(bind_array(s, f->args[i], i, ret));
@@ -112,17 +112,17 @@ static enum kl_rc bind_unnest(struct kl_select_scope *s, const PgQuery__FuncCall
 
 /* Binds generate_series() over integers, or over timestamps with an interval as the step. */
 static enum kl_rc bind_series(struct kl_select_scope *s, const PgQuery__FuncCall *f, struct kl_list *ret) {
-    struct kl_planner *p = s->p;
+    struct kl_planner *p = s->planner;
     struct kl_expr *args[3], *at, *step;
     if (f->n_args != 2 && f->n_args != 3) {
         return kl_planner__decline(p, "this series");
     }
     KL_TRY(new_list(p, 3, 1, ret));
     KL_TRY(kl_expr_const(p->eb, kl_val_int(KL_T_INT, 1), &args[2], p->err));
-    bool is_narrow = s->b.narrow, are_integers = true;
+    bool is_narrow = s->binder.narrow, are_integers = true;
     for (size_t i = 0; i < 3; i++) {
         if (i < f->n_args) {
-            KL_TRY(kl_sql__bind_expr(&s->b, f->args[i], &args[i], p->err));
+            KL_TRY(kl_sql__bind_expr(&s->binder, f->args[i], &args[i], p->err));
         }
         if (kl_expr_volatile(args[i])) {
             return kl_planner__decline(p, "this series");
@@ -159,17 +159,17 @@ static enum kl_rc bind_series(struct kl_select_scope *s, const PgQuery__FuncCall
 /* Binds a function that returns the elements of a JSON array, or the keys or members of a JSON object. */
 static enum kl_rc bind_json(
     struct kl_select_scope *s, const PgQuery__FuncCall *f, const struct kl_list_function *fn, struct kl_list *ret) {
-    struct kl_planner *p = s->p;
+    struct kl_planner *p = s->planner;
     size_t width = fn->columns[1] != NULL ? 2 : 1;
     struct kl_expr *json;
     if (f->n_args != 1) {
         return kl_planner__decline(p, "this call");
     }
     KL_TRY(new_list(p, 1, width, ret));
-    KL_TRY(kl_sql__bind_expr(&s->b, f->args[0], &json, p->err));
+    KL_TRY(kl_sql__bind_expr(&s->binder, f->args[0], &json, p->err));
     /* While parameter types are being inferred, an untyped argument falls back to DuckDB, because the DuckDB SQL
      * generator determines the type that is reported to the client. */
-    bool fits = json->type.id == KL_T_JSON || (kl_expr__is_unknown(json) && s->b.eb.inferred == NULL);
+    bool fits = json->type.id == KL_T_JSON || (kl_expr__is_unknown(json) && s->binder.eb.inferred == NULL);
     if (!fits || kl_expr_volatile(json)) {
         return kl_planner__decline(p, "this call");
     }
@@ -211,7 +211,7 @@ const struct kl_list_function *kl_sql__list_function(const PgQuery__Node *n) {
 
 enum kl_rc kl_sql__bind_list_call(struct kl_select_scope *s, const PgQuery__Node *call, struct kl_list *ret) {
     const struct kl_list_function *fn = kl_sql__list_function(call);
-    s->p->uses |= KL_USES_SETS;
+    s->planner->uses |= KL_USES_SETS;
     if (fn->kind == KL_LIST_ARRAYS) {
         return bind_unnest(s, call->func_call, ret);
     }

@@ -139,7 +139,7 @@ static enum kl_rc add_lock(struct kl_binder *b, struct kl_row_lock lock, const s
 /* Adds a lock for each table that a FROM item reads, which may be a flattened view or derived table. */
 static enum kl_rc lock_item(
     struct kl_select_scope *s, const struct kl_scope_item *item, struct kl_row_lock lock, struct kl_select *sel) {
-    struct kl_planner *p = s->p;
+    struct kl_planner *p = s->planner;
     for (unsigned i = 0; i < p->n_relations; i++) {
         const struct kl_relation *r = p->relations[i];
         struct kl_expr *seq;
@@ -154,7 +154,7 @@ static enum kl_rc lock_item(
             KL_TRY(kl_planner__variable(p, r, r->table->n_cols, KL_TYPE(BIGINT), true, &seq));
             lock.table = r->table;
             lock.seq = seq;
-            KL_TRY(add_lock(&s->b, lock, &p->policy_filters[r->number], sel, p->err));
+            KL_TRY(add_lock(&s->binder, lock, &p->policy_filters[r->number], sel, p->err));
         }
     }
     return KL_OK;

@@ -11,8 +11,8 @@ static enum kl_rc bind_text(struct kl_policy_scope *s, const char *text, struct 
     PgQuery__ParseResult *tree;
     const PgQuery__Node *n;
     char *plain;
-    KL_TRY(kl_sql__plain_text(kl_slice_str(text), s->b.eb.arena, &plain, err));
-    KL_TRY(kl_sql__parse_stored(kl_slice_str(plain), s->b.eb.arena, &tree, &n, err));
+    KL_TRY(kl_sql__plain_text(kl_slice_str(text), s->binder.eb.arena, &plain, err));
+    KL_TRY(kl_sql__parse_stored(kl_slice_str(plain), s->binder.eb.arena, &tree, &n, err));
     *s->attempts = ATTEMPTS;
     enum kl_rc rc;
     if (n == NULL) {
@@ -24,7 +24,7 @@ static enum kl_rc bind_text(struct kl_policy_scope *s, const char *text, struct 
         rc = kl_sql__policy_condition(s, n, ret, err);
     }
     pg_query__parse_result__free_unpacked(tree, NULL);
-    if (rc == KL_OK && s->b.uses & KL_USES_RANDOM) {
+    if (rc == KL_OK && s->binder.uses & KL_USES_RANDOM) {
         return kl_fail(err, KL_E_UNSUPPORTED, "volatile functions are not allowed in a policy");
     }
     return rc;
@@ -89,7 +89,7 @@ enum kl_rc kl_sql__bind_policy_filter(const struct kl_sql_ctx *ctx, struct kl_pl
     *g = (struct kl_policy_filter){.table = t, .command = use.command, .parts = parts, .next = *list};
     if (t->type == KL_TABLE_USER || is_public_read(t, use.command)) {
         const char *name = t->type == KL_TABLE_USER ? "OWN PARTITION" : "ACCESS LEVEL PUBLIC";
-        KL_TRY(kl_expr_const(&s.b.eb, kl_val_bool(true), &test, err));
+        KL_TRY(kl_expr_const(&s.binder.eb, kl_val_bool(true), &test, err));
         parts[g->n_parts++] = (struct kl_policy_filter_part){.policy = name, .test = test};
     }
     for (size_t i = 0; i < t->n_policies; i++) {
@@ -105,8 +105,8 @@ enum kl_rc kl_sql__bind_policy_filter(const struct kl_sql_ctx *ctx, struct kl_pl
         }
         parts[g->n_parts++] = (struct kl_policy_filter_part){p->name, p->restrictive, test};
     }
-    g->uses = s.b.uses;
-    KL_TRY(combine_parts(g, &s.b.eb, err));
+    g->uses = s.binder.uses;
+    KL_TRY(combine_parts(g, &s.binder.eb, err));
     *list = g;
     return KL_OK;
 }
@@ -185,7 +185,7 @@ static enum kl_rc check_policy(const struct kl_sql_ctx *ctx, struct kl_plan *pla
             return KL_E_UNSUPPORTED;
         }
         KL_TRY(reject_text_json_comparison(plan, test, err));
-        *ret_names = hash_names(*ret_names, plan, t, s.b.slots, test);
+        *ret_names = hash_names(*ret_names, plan, t, s.binder.slots, test);
     }
     for (size_t i = 0; i < plan->n_subqueries; i++) {
         const struct kl_table *read = plan->subqueries[i]->table;

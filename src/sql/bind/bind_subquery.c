@@ -52,7 +52,9 @@ static enum kl_rc unsupported(struct kl_err *err, const char *what) {
     return KL_E_UNSUPPORTED;
 }
 
-static struct kl_policy_scope *scope_of(struct kl_binder *b) { return KL_CONTAINER_OF(b, struct kl_policy_scope, b); }
+static struct kl_policy_scope *scope_of(struct kl_binder *b) {
+    return KL_CONTAINER_OF(b, struct kl_policy_scope, binder);
+}
 
 /* ---- names ---- */
 
@@ -60,12 +62,12 @@ static struct kl_policy_scope *scope_of(struct kl_binder *b) { return KL_CONTAIN
  * namespace of the policy's table. */
 static enum kl_rc find_table(
     struct kl_policy_scope *s, const PgQuery__RangeVar *v, struct kl_table **ret, struct kl_err *err) {
-    struct kl_rel_name name = kl_sql__rel_name(&s->b, v);
+    struct kl_rel_name name = kl_sql__rel_name(&s->binder, v);
     while (s->outer != NULL) {
         s = s->outer;
     }
-    name.ns = name.ns.len > 0 ? name.ns : kl_slice_str(s->b.table->ns);
-    KL_TRY(kl_sql__find_table(s->b.ctx, &name, ret, err));
+    name.ns = name.ns.len > 0 ? name.ns : kl_slice_str(s->binder.table->ns);
+    KL_TRY(kl_sql__find_table(s->binder.ctx, &name, ret, err));
     if ((*ret)->type != KL_TABLE_SHARED) {
         kl_fail(err, KL_E_UNSUPPORTED, "a policy can read SHARED tables only, and %s is a %s %s", (*ret)->qualified.ptr,
             (*ret)->type == KL_TABLE_VIEW ? "stored" : kl_table_type_name((*ret)->type),
@@ -111,7 +113,7 @@ static enum kl_rc import_value(
         return unsupported(err, "referring to more than 64 outer values");
     }
     s->args[s->n_args] = *e;
-    return kl_expr_param(&s->b.eb, (unsigned)s->n_args++, kl_expr_type(*e), e, err);
+    return kl_expr_param(&s->binder.eb, (unsigned)s->n_args++, kl_expr_type(*e), e, err);
 }
 
 /* Binds a column reference in the innermost scope whose table has the column. Returns KL_E_DECLINED if it belongs to a
@@ -120,22 +122,23 @@ static enum kl_rc bind_column(
     struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err) {
     struct kl_policy_scope *s = scope_of(b), *owner = s;
     int col;
-    for (; owner != NULL && !names_table(owner->b.ctx, owner->b.table, owner->b.alias, ref); owner = owner->outer) {
+    for (; owner != NULL && !names_table(owner->binder.ctx, owner->binder.table, owner->binder.alias, ref);
+         owner = owner->outer) {
         for (size_t i = 0; i < owner->n_later; i++) {
             const PgQuery__Alias *alias = owner->later[i]->alias;
             struct kl_table *t;
             KL_TRY(find_table(owner, owner->later[i], &t, err));
-            if (names_table(s->b.ctx, t, kl_pg__slice(alias != NULL ? alias->aliasname : NULL), ref)) {
+            if (names_table(s->binder.ctx, t, kl_pg__slice(alias != NULL ? alias->aliasname : NULL), ref)) {
                 return KL_E_DECLINED;
             }
         }
     }
     owner = owner != NULL ? owner : s; /* if no scope has the column, bind in the innermost one to report the error */
-    KL_TRY(kl_sql__bind_column(&owner->b, ref, &col, err));
+    KL_TRY(kl_sql__bind_column(&owner->binder, ref, &col, err));
     if (col < 0) {
         return kl_fail(err, KL_E_INVALID_SQL, "a policy cannot refer to the columns _seq and _deleted");
     }
-    KL_TRY(kl_sql__bind_slot(&owner->b, col, ret, err));
+    KL_TRY(kl_sql__bind_slot(&owner->binder, col, ret, err));
     return import_value(s, owner, ret, err);
 }
 
@@ -258,11 +261,11 @@ static enum kl_rc choose_paths(
         .slots = q->slots,
         .n_slots = q->n_slots,
         .filter = q->fixed,
-        .plan = s->b.plan,
-        .arena = s->b.eb.arena};
+        .plan = s->binder.plan,
+        .arena = s->binder.eb.arena};
     KL_TRY(kl_sql__choose_access(&in, &q->all, err));
     KL_TRY(kl_sql__choose_range(&in, &q->range, err));
-    KL_TRY(kl_sql__combine_conditions(&s->b.eb, KL_EXPR_AND, list, n, &all, err));
+    KL_TRY(kl_sql__combine_conditions(&s->binder.eb, KL_EXPR_AND, list, n, &all, err));
     in.filter = all;
     KL_TRY(kl_sql__choose_access(&in, &q->lookup, err));
     q->is_narrow = uses_outer_value(q->table, &q->lookup);
@@ -288,12 +291,12 @@ static enum kl_rc fill_subquery(
         }
         parts[outer][count[outer]++] = list[i];
     }
-    KL_TRY(kl_sql__combine_conditions(&s->b.eb, KL_EXPR_AND, parts[false], count[false], &fixed, err));
-    KL_TRY(kl_sql__combine_conditions(&s->b.eb, KL_EXPR_AND, parts[true], count[true], &rest, err));
-    s->b.slots[s->b.n_slots++] = KL_COL_SEQ;
-    q->table = s->b.table;
-    q->slots = s->b.slots;
-    q->n_slots = s->b.n_slots;
+    KL_TRY(kl_sql__combine_conditions(&s->binder.eb, KL_EXPR_AND, parts[false], count[false], &fixed, err));
+    KL_TRY(kl_sql__combine_conditions(&s->binder.eb, KL_EXPR_AND, parts[true], count[true], &rest, err));
+    s->binder.slots[s->binder.n_slots++] = KL_COL_SEQ;
+    q->table = s->binder.table;
+    q->slots = s->binder.slots;
+    q->n_slots = s->binder.n_slots;
     q->fixed = fixed;
     q->rest = rest;
     return choose_paths(s, q, list, n, err);
@@ -302,7 +305,7 @@ static enum kl_rc fill_subquery(
 /* Adds q to the plan, and creates its expression node in the scope that encloses s. */
 static enum kl_rc add_subquery(
     struct kl_policy_scope *s, struct kl_subquery *q, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_plan *plan = s->b.plan;
+    struct kl_plan *plan = s->binder.plan;
     struct kl_type type = KL_TYPE(BOOLEAN);
     if (q->value != NULL) {
         type = q->value->type;
@@ -316,13 +319,13 @@ static enum kl_rc add_subquery(
         return kl_fail(
             err, KL_E_TOO_LARGE, "the policies of a statement may have at most %d subqueries", KL_SUBQUERIES_MAX);
     }
-    KL_TRY(kl_expr__node(&s->outer->b.eb, KL_EXPR_KIND_SUBQUERY, type, s->args, s->n_args, ret, err));
+    KL_TRY(kl_expr__node(&s->outer->binder.eb, KL_EXPR_KIND_SUBQUERY, type, s->args, s->n_args, ret, err));
     (*ret)->flags |= KL_EXPR_STATEMENT | KL_EXPR_SUBQUERY | (q->value != NULL ? KL_EXPR_NULLABLE : 0);
     (*ret)->eval = kl_subquery_eval;
     (*ret)->index = (unsigned)plan->n_subqueries;
     kl_table_ref(q->table);
     plan->subqueries[plan->n_subqueries++] = q;
-    s->outer->b.uses |= s->b.uses;
+    s->outer->binder.uses |= s->binder.uses;
     return KL_OK;
 }
 
@@ -335,7 +338,7 @@ struct attempt {
 };
 
 static struct attempt begin_attempt(const struct kl_policy_scope *s) {
-    struct attempt a = {.n_subqueries = s->b.plan->n_subqueries};
+    struct attempt a = {.n_subqueries = s->binder.plan->n_subqueries};
     for (size_t i = 0; s != NULL; s = s->outer) {
         a.n_args[i++] = s->n_args;
     }
@@ -343,7 +346,7 @@ static struct attempt begin_attempt(const struct kl_policy_scope *s) {
 }
 
 static void undo_attempt(struct kl_policy_scope *s, const struct attempt *a) {
-    struct kl_plan *plan = s->b.plan;
+    struct kl_plan *plan = s->binder.plan;
     while (plan->n_subqueries > a->n_subqueries) {
         kl_table_unref(plan->subqueries[--plan->n_subqueries]->table);
     }
@@ -355,11 +358,11 @@ static void undo_attempt(struct kl_policy_scope *s, const struct attempt *a) {
 static enum kl_rc bind_comparison(
     struct kl_policy_scope *s, const struct comparison *c, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *left = c->left, *right;
-    KL_TRY(kl_sql__bind_expr(&s->b, c->target, &right, err));
+    KL_TRY(kl_sql__bind_expr(&s->binder, c->target, &right, err));
     KL_TRY(import_value(s, c->scope, &left, err));
-    KL_TRY(kl_expr_op(&s->b.eb, c->op, left, right, 0, ret, err));
-    KL_TRY(kl_expr__require_bool(&s->b.eb, ret, "ANY", 0, err));
-    return c->test == KL_EXPR_IS_TRUE ? KL_OK : kl_expr_is(&s->b.eb, c->test, *ret, 0, ret, err);
+    KL_TRY(kl_expr_op(&s->binder.eb, c->op, left, right, 0, ret, err));
+    KL_TRY(kl_expr__require_bool(&s->binder.eb, ret, "ANY", 0, err));
+    return c->test == KL_EXPR_IS_TRUE ? KL_OK : kl_expr_is(&s->binder.eb, c->test, *ret, 0, ret, err);
 }
 
 static enum kl_rc bind_link(
@@ -377,21 +380,21 @@ static enum kl_rc open_scope(
         return kl_fail(err, KL_E_TOO_LARGE, "the condition of a policy has too many subqueries and joins");
     }
     --*outer->attempts;
-    *s = (struct kl_policy_scope){.b = {.ctx = outer->b.ctx,
-                                      .plan = outer->b.plan,
-                                      .eb = {.arena = outer->b.eb.arena, .in_policy = true},
+    *s = (struct kl_policy_scope){.binder = {.ctx = outer->binder.ctx,
+                                      .plan = outer->binder.plan,
+                                      .eb = {.arena = outer->binder.eb.arena, .in_policy = true},
                                       .alias = kl_pg__slice(v->alias != NULL ? v->alias->aliasname : NULL),
                                       .has_alias = v->alias != NULL,
                                       .bind_column = bind_column,
                                       .bind_link = bind_link},
         .outer = outer,
-        .args = KL_ARENA_ARRAY(outer->b.eb.arena, struct kl_expr *, ARGS_MAX),
+        .args = KL_ARENA_ARRAY(outer->binder.eb.arena, struct kl_expr *, ARGS_MAX),
         .attempts = outer->attempts};
     if (s->args == NULL) {
         return kl_sql__no_memory(err);
     }
-    KL_TRY(find_table(outer, v, &s->b.table, err));
-    return kl_sql__scope_slots(&s->b, false, err);
+    KL_TRY(find_table(outer, v, &s->binder.table, err));
+    return kl_sql__scope_slots(&s->binder, false, err);
 }
 
 static enum kl_rc bind_tables(
@@ -420,7 +423,7 @@ static enum kl_rc assign_conditions(struct kl_policy_scope *s, const struct part
 /* Binds the subquery with table number `first` outermost, and the other tables as nested EXISTS subqueries. */
 static enum kl_rc bind_from(
     struct kl_policy_scope *outer, const struct parts *p, size_t first, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_arena *arena = outer->b.eb.arena;
+    struct kl_arena *arena = outer->binder.eb.arena;
     struct kl_subquery *q = KL_ARENA_NEW(arena, struct kl_subquery);
     struct parts inner = {.kind = KL_SUBQUERY_EXISTS};
     struct kl_expr *list[CONDITIONS_MAX + 1], *value;
@@ -444,9 +447,9 @@ static enum kl_rc bind_from(
     }
     q->kind = p->kind;
     if (p->kind == KL_SUBQUERY_VALUE || p->kind == KL_SUBQUERY_FIRST) {
-        KL_TRY(kl_sql__bind_expr(&s.b, p->value, &value, err));
+        KL_TRY(kl_sql__bind_expr(&s.binder, p->value, &value, err));
         if (kl_expr__is_unknown(value)) {
-            KL_TRY(kl_expr__coerce(&s.b.eb, value, KL_TYPE(TEXT), 0, &value, err));
+            KL_TRY(kl_expr__coerce(&s.binder.eb, value, KL_TYPE(TEXT), 0, &value, err));
         }
         q->value = value;
     }
@@ -459,7 +462,7 @@ static enum kl_rc bind_tables(
     for (size_t first = 0; p->n_tables > 1 && first < p->n_tables; first++) {
         struct attempt before = begin_attempt(outer);
         KL_TRY(bind_from(outer, p, first, ret, err));
-        if (outer->b.plan->subqueries[(*ret)->index]->key != NULL) {
+        if (outer->binder.plan->subqueries[(*ret)->index]->key != NULL) {
             return KL_OK;
         }
         undo_attempt(outer, &before);
@@ -484,7 +487,7 @@ static enum kl_rc bind_in_elements(
     struct kl_expr *args[2] = {c->left};
     struct kl_type type = KL_TYPE(TEXT), left = kl_expr_type(c->left);
     if (c->target->node_case == PG_QUERY__NODE__NODE_TYPE_CAST) {
-        KL_TRY(kl_sql__bind_type(&s->b, c->target->type_cast->type_name, &type, err));
+        KL_TRY(kl_sql__bind_type(&s->binder, c->target->type_cast->type_name, &type, err));
     }
     if (!kl_slice_eq_str(c->op, "=") || c->test == KL_EXPR_IS_FALSE) {
         return unsupported(err, "an operator other than IN over the elements of a JSON array");
@@ -494,11 +497,11 @@ static enum kl_rc bind_in_elements(
             kl_type_ops(left.id)->name, kl_type_ops(type.id)->name);
     }
     if (kl_type_is_integer(type.id)) {
-        KL_TRY(kl_expr_cast(&s->b.eb, args[0], KL_TYPE(BIGINT), 0, &args[0], err));
+        KL_TRY(kl_expr_cast(&s->binder.eb, args[0], KL_TYPE(BIGINT), 0, &args[0], err));
     }
-    KL_TRY(kl_sql__bind_expr(&s->b, json_elements_arg(c->target), &args[1], err));
-    KL_TRY(kl_expr_call(&s->b.eb, KL_S(":in_elements"), args, 2, 0, ret, err));
-    return kl_expr_is(&s->b.eb, c->test, *ret, 0, ret, err);
+    KL_TRY(kl_sql__bind_expr(&s->binder, json_elements_arg(c->target), &args[1], err));
+    KL_TRY(kl_expr_call(&s->binder.eb, KL_S(":in_elements"), args, 2, 0, ret, err));
+    return kl_expr_is(&s->binder.eb, c->test, *ret, 0, ret, err);
 }
 
 /* Builds an expression that is true if the comparison of an IN, ANY or ALL has the result `test` for at least one row
@@ -514,14 +517,14 @@ static enum kl_rc bind_some(struct kl_policy_scope *s, const PgQuery__SubLink *l
         return unsupported(err, "comparing several columns at once");
     }
     KL_TRY(decompose(link, &p, err));
-    KL_TRY(kl_sql__bind_expr(&s->b, link->testexpr, &c.left, err));
+    KL_TRY(kl_sql__bind_expr(&s->binder, link->testexpr, &c.left, err));
     c.target = p.value;
     if (p.n_tables == 0 && json_elements_arg(c.target) != NULL) {
         return bind_in_elements(s, &c, ret, err);
     }
     if (p.n_tables == 0) {
         KL_TRY(bind_comparison(s, &c, ret, err));
-        return kl_expr_is(&s->b.eb, KL_EXPR_IS_TRUE, *ret, 0, ret, err);
+        return kl_expr_is(&s->binder.eb, KL_EXPR_IS_TRUE, *ret, 0, ret, err);
     }
     KL_TRY(add_condition(&p, (struct condition){.compare = c}, err));
     return bind_tables(s, &p, ret, err);
@@ -534,11 +537,11 @@ static enum kl_rc bind_any_all(
     struct kl_expr_when whens[2];
     struct kl_expr *otherwise;
     KL_TRY(bind_some(s, link, any ? KL_EXPR_IS_TRUE : KL_EXPR_IS_FALSE, &whens[0].cond, err));
-    KL_TRY(kl_expr_const(&s->b.eb, kl_val_bool(any), &whens[0].result, err));
+    KL_TRY(kl_expr_const(&s->binder.eb, kl_val_bool(any), &whens[0].result, err));
     KL_TRY(bind_some(s, link, KL_EXPR_IS_UNKNOWN, &whens[1].cond, err));
-    KL_TRY(kl_expr_const(&s->b.eb, kl_val_null(KL_T_BOOLEAN), &whens[1].result, err));
-    KL_TRY(kl_expr_const(&s->b.eb, kl_val_bool(!any), &otherwise, err));
-    return kl_expr_case(&s->b.eb, NULL, whens, 2, otherwise, 0, ret, err);
+    KL_TRY(kl_expr_const(&s->binder.eb, kl_val_null(KL_T_BOOLEAN), &whens[1].result, err));
+    KL_TRY(kl_expr_const(&s->binder.eb, kl_val_bool(!any), &otherwise, err));
+    return kl_expr_case(&s->binder.eb, NULL, whens, 2, otherwise, 0, ret, err);
 }
 
 /* Binds a subquery in a policy condition. This is the binder's bind_link callback for policies. */
@@ -577,28 +580,28 @@ enum kl_rc kl_sql__policy_condition(
         return bind_some(s, n->sub_link, KL_EXPR_IS_TRUE, ret, err);
     }
     if (n->node_case != PG_QUERY__NODE__NODE_BOOL_EXPR || n->bool_expr->boolop == PG_QUERY__BOOL_EXPR_TYPE__NOT_EXPR) {
-        return kl_sql__bind_condition(&s->b, n, "POLICY", ret, err);
+        return kl_sql__bind_condition(&s->binder, n, "POLICY", ret, err);
     }
     const PgQuery__BoolExpr *e = n->bool_expr;
-    struct kl_expr **list = KL_ARENA_ARRAY(s->b.eb.arena, struct kl_expr *, e->n_args);
+    struct kl_expr **list = KL_ARENA_ARRAY(s->binder.eb.arena, struct kl_expr *, e->n_args);
     if (list == NULL) {
         return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < e->n_args; i++) {
         KL_TRY(kl_sql__policy_condition(s, e->args[i], &list[i], err));
     }
-    return kl_sql__combine_conditions(&s->b.eb,
+    return kl_sql__combine_conditions(&s->binder.eb,
         e->boolop == PG_QUERY__BOOL_EXPR_TYPE__AND_EXPR ? KL_EXPR_AND : KL_EXPR_OR, list, e->n_args, ret, err);
 }
 
 enum kl_rc kl_sql__policy_scope(struct kl_policy_scope *s, const struct kl_sql_ctx *ctx, struct kl_plan *plan,
     const struct kl_table *t, unsigned *attempts, struct kl_err *err) {
-    *s = (struct kl_policy_scope){.b = {.ctx = ctx,
+    *s = (struct kl_policy_scope){.binder = {.ctx = ctx,
                                       .plan = plan,
                                       .eb = {.arena = &plan->arena, .in_policy = true},
                                       .table = (struct kl_table *)t,
                                       .bind_column = bind_column,
                                       .bind_link = bind_link},
         .attempts = attempts};
-    return kl_sql__scope_slots(&s->b, true, err);
+    return kl_sql__scope_slots(&s->binder, true, err);
 }

@@ -19,8 +19,8 @@ static const double rows_by_reach[] = {
 
 /* The restrictions that a list of conditions places on the columns of one relation. */
 struct facts {
-    struct kl_planner *p;
-    const struct kl_relation *r;
+    struct kl_planner *planner;
+    const struct kl_relation *relation;
     kl_relation_set unknown;
     struct fact {
         unsigned column;
@@ -32,13 +32,15 @@ struct facts {
     bool is_joined; /* true if an equality connects this relation with another one */
 };
 
+/* Records a comparison of a column with a value, if the value is known before the relation is read. */
 static void add_fact(struct facts *f, const struct kl_expr *column, const struct kl_expr *value, bool is_equal) {
-    kl_relation_set reads = kl_sql__reads(f->p, value);
+    kl_relation_set reads = kl_sql__reads(f->planner, value);
     if (reads & f->unknown || kl_expr_volatile(value)) {
         return;
     }
-    f->is_joined |= is_equal && reads != 0 && kl_sql__reads(f->p, column) & f->r->provides;
-    if (column->kind == KL_EXPR_KIND_SLOT && kl_variable_is_of(column->index, f->r->provides) && f->n < FACTS_MAX) {
+    f->is_joined |= is_equal && reads != 0 && kl_sql__reads(f->planner, column) & f->relation->provides;
+    if (column->kind == KL_EXPR_KIND_SLOT && kl_variable_is_of(column->index, f->relation->provides) &&
+        f->n < FACTS_MAX) {
         bool is_exact = kl_sql__compares_exactly(column->type, value->type);
         enum kl_reach reach = KL_REACH_RANGE;
         if (is_equal) {
@@ -60,9 +62,9 @@ static void add_facts(struct facts *f, const struct kl_expr *e) {
 }
 
 static void find_facts(struct facts *f, struct kl_conditions c) {
-    f->p->work += c.n;
+    f->planner->work += c.n;
     for (size_t i = 0; i < c.n; i++) {
-        if (c.list[i].reads & f->r->provides) {
+        if (c.list[i].reads & f->relation->provides) {
             add_facts(f, c.list[i].expr);
         }
     }
@@ -95,10 +97,10 @@ static struct entries nth_entries(const struct kl_table *t, size_t i) {
 /* Returns the most selective access that the table's primary key or indexes allow under the known conditions. */
 static enum kl_reach reach_table(const struct facts *f) {
     enum kl_reach best = KL_REACH_ALL;
-    for (size_t i = 0; i <= f->r->table->n_indexes; i++) {
-        struct entries e = nth_entries(f->r->table, i);
+    for (size_t i = 0; i <= f->relation->table->n_indexes; i++) {
+        struct entries e = nth_entries(f->relation->table, i);
         /* with AS OF, a unique index may be newer than the rows that are read */
-        bool is_one = e.unique && e.n > 0 && (i == 0 || !f->p->top->ctx->as_of);
+        bool is_one = e.unique && e.n > 0 && (i == 0 || !f->planner->top->ctx->as_of);
         for (size_t k = 0; k < e.n; k++) {
             is_one &= best_fact(f, e.cols[k]) == KL_REACH_ONE;
         }
@@ -123,13 +125,13 @@ static enum kl_reach reach_inside(struct kl_planner *p, const struct kl_query_bl
 
 /* Estimates how many rows are read from a relation that is not a table. */
 static enum kl_reach reach_query(const struct facts *f) {
-    const struct kl_relation *r = f->r;
+    const struct kl_relation *r = f->relation;
     if (kl_relation__is_query(r) && kl_query__has_one_row(r->query)) {
         return KL_REACH_ONE;
     }
-    enum kl_reach best = reach_inside(f->p, r->query);
+    enum kl_reach best = reach_inside(f->planner, r->query);
     for (size_t i = 0; i < r->n_more; i++) {
-        enum kl_reach reach = reach_inside(f->p, r->more[i]);
+        enum kl_reach reach = reach_inside(f->planner, r->more[i]);
         best = KL_MAX(best, reach);
     }
     /* Count the outer conditions too, because they will be pushed down into the relation's query. */
@@ -141,7 +143,7 @@ static enum kl_reach reach_query(const struct facts *f) {
 
 enum kl_reach kl_sql__reach(
     struct kl_planner *p, const struct kl_relation *r, struct kl_conditions c, kl_relation_set unknown) {
-    struct facts f = {.p = p, .r = r, .unknown = unknown | r->provides};
+    struct facts f = {.planner = p, .relation = r, .unknown = unknown | r->provides};
     find_facts(&f, c);
     enum kl_reach reach = r->table != NULL ? reach_table(&f) : reach_query(&f);
     return f.is_joined && reach >= KL_REACH_RANGE ? KL_REACH_HASHED : reach;
@@ -151,7 +153,7 @@ enum kl_reach kl_sql__reach(
  * preceding columns all have equalities. */
 static bool has_order(struct kl_planner *p, const struct kl_query_block *q, const struct kl_relation *r) {
     const struct kl_expr *key = q->select.n_order > 0 ? q->select.order[0].expr : NULL;
-    struct facts f = {.p = p, .r = r, .unknown = q->provides};
+    struct facts f = {.planner = p, .relation = r, .unknown = q->provides};
     if (key == NULL || key->kind != KL_EXPR_KIND_SLOT || r->table == NULL ||
         !kl_variable_is_of(key->index, r->provides)) {
         return false;

@@ -12,16 +12,16 @@
 /* A list of distinct variables, in order of first occurrence. A variable identifies one column of one relation
  * (query.h). */
 struct variables {
-    struct kl_mapping m; /* expression visitor that adds each variable it finds to this list */
+    struct kl_mapping mapping; /* expression visitor that adds each variable it finds to this list */
     const struct kl_expr **list;
     size_t n, cap;
 };
 
 struct layout {
     /* maps variables to slots of the row and to outer parameters (values from enclosing queries) */
-    struct kl_mapping m;
+    struct kl_mapping mapping;
     const struct kl_join_order *order;
-    const struct kl_query_block *q;
+    const struct kl_query_block *block;
     struct kl_step *steps;
     struct kl_conditions on[KL_QUERY_RELATIONS_MAX], filter[KL_QUERY_RELATIONS_MAX];
     struct variables delivers[KL_QUERY_RELATIONS_MAX];
@@ -40,18 +40,20 @@ static size_t index_of(const struct variables *v, const struct kl_expr *variable
     while (i < v->n && v->list[i]->index != variable->index) {
         i++;
     }
-    v->m.p->work += i / 16;
+    v->mapping.planner->work += i / 16;
     return i;
 }
 
+/* Appends the variable to the list, unless the list already has it. */
 static enum kl_rc add_variable(struct variables *v, const struct kl_expr *variable) {
     if (index_of(v, variable) < v->n) {
         return KL_OK;
     }
     if (v->n == v->cap) {
-        const struct kl_expr **list = KL_ARENA_ARRAY(&v->m.p->scratch, const struct kl_expr *, v->cap * 2 + 8);
+        const struct kl_expr **list =
+            KL_ARENA_ARRAY(&v->mapping.planner->scratch, const struct kl_expr *, v->cap * 2 + 8);
         if (list == NULL) {
-            return kl_sql__no_memory(v->m.p->err);
+            return kl_sql__no_memory(v->mapping.planner->err);
         }
         v->list = v->n > 0 ? memcpy(list, v->list, v->n * sizeof(*list)) : list;
         v->cap = v->cap * 2 + 8;
@@ -62,17 +64,17 @@ static enum kl_rc add_variable(struct variables *v, const struct kl_expr *variab
 
 static enum kl_rc note_variable(struct kl_mapping *m, const struct kl_expr *variable, const struct kl_expr **ret) {
     *ret = variable;
-    return add_variable(KL_CONTAINER_OF(m, struct variables, m), variable);
+    return add_variable(KL_CONTAINER_OF(m, struct variables, mapping), variable);
 }
 
 static struct variables no_variables(struct kl_planner *p) {
-    return (struct variables){.m = {.p = p, .variable = note_variable}};
+    return (struct variables){.mapping = {.planner = p, .variable = note_variable}};
 }
 
 static enum kl_rc note_conditions(struct variables *v, struct kl_conditions c) {
     for (size_t i = 0; i < c.n; i++) {
         const struct kl_expr *e = c.list[i].expr;
-        KL_TRY(kl_mapping__expr(&v->m, &e));
+        KL_TRY(kl_mapping__expr(&v->mapping, &e));
     }
     return KL_OK;
 }
@@ -89,17 +91,17 @@ static enum kl_rc add_provided(struct variables *to, const struct variables *fro
 /* Maps a variable (one column of one relation) to its slot in the row, or to an outer parameter if it belongs to an
  * outer query. */
 static enum kl_rc to_slot(struct kl_mapping *m, const struct kl_expr *variable, const struct kl_expr **ret) {
-    struct layout *l = KL_CONTAINER_OF(m, struct layout, m);
-    bool is_own = kl_variable_is_of(variable->index, l->q->provides), nullable = kl_expr_nullable(variable);
+    struct layout *l = KL_CONTAINER_OF(m, struct layout, mapping);
+    bool is_own = kl_variable_is_of(variable->index, l->block->provides), nullable = kl_expr_nullable(variable);
     struct kl_expr *e;
     if (is_own) {
         unsigned at = (unsigned)index_of(&l->row, variable);
         KL_ASSERT(at < l->row.n);
-        KL_TRY(kl_expr_slot(m->p->eb, at, variable->type, nullable, &e, m->p->err));
+        KL_TRY(kl_expr_slot(m->planner->eb, at, variable->type, nullable, &e, m->planner->err));
     } else {
         KL_TRY(add_variable(l->outer_params, variable));
         unsigned at = (unsigned)index_of(l->outer_params, variable);
-        KL_TRY(kl_sql__outer_param(m->p->eb, at, variable->type, nullable, &e, m->p->err));
+        KL_TRY(kl_sql__outer_param(m->planner->eb, at, variable->type, nullable, &e, m->planner->err));
     }
     *ret = e;
     return KL_OK;
@@ -110,7 +112,7 @@ static enum kl_rc to_slot(struct kl_mapping *m, const struct kl_expr *variable, 
 /* Assigns each WHERE condition to the last join step whose relation it reads. A volatile condition is assigned to the
  * final step. */
 static enum kl_rc assign_conditions(struct layout *l) {
-    const struct kl_query_block *q = l->q;
+    const struct kl_query_block *q = l->block;
     for (size_t i = 0; i < q->n_relations; i++) {
         l->on[i] = kl_query__is_left(q, q->relations[i]) ? q->relations[i]->on : l->on[i];
     }
@@ -121,7 +123,7 @@ static enum kl_rc assign_conditions(struct layout *l) {
             i--;
         }
         struct kl_conditions *to = kl_query__is_left(q, q->relations[i]) ? &l->filter[i] : &l->on[i];
-        KL_TRY(kl_conditions__append(l->m.p, to, (struct kl_conditions){c, 1}));
+        KL_TRY(kl_conditions__append(l->mapping.planner, to, (struct kl_conditions){c, 1}));
     }
     return KL_OK;
 }
@@ -130,10 +132,11 @@ static enum kl_rc assign_conditions(struct layout *l) {
  * rows would repeat that work for outer rows with equal values, so the outer rows must be few or have distinct
  * values. */
 static bool may_repeat(const struct layout *l, size_t i, const struct kl_query_block *inner, kl_relation_set before) {
-    const struct kl_relation *first = l->q->relations[0];
+    const struct kl_relation *first = l->block->relations[0];
     bool are_few = l->order->start <= KL_REACH_FEW || l->order->ends_early ||
-                   (l->q->select.limit != NULL && l->q->select.n_order == 0);
-    return inner->select.stages == NULL || are_few || kl_sql__reach(l->m.p, first, l->on[i], before) == KL_REACH_ONE;
+                   (l->block->select.limit != NULL && l->block->select.n_order == 0);
+    return inner->select.stages == NULL || are_few ||
+           kl_sql__reach(l->mapping.planner, first, l->on[i], before) == KL_REACH_ONE;
 }
 
 /* Replaces the outputs of a relation's query with exactly the columns in v, which are those that its join step
@@ -168,13 +171,13 @@ static enum kl_rc choose_outputs(
 /* Pushes the outer ORDER BY and LIMIT down into one operand of a UNION ALL, because each operand needs to return only
  * its own first rows. */
 static enum kl_rc push_limit(struct layout *l, const struct kl_relation *r, struct kl_select *inner) {
-    const struct kl_select *sel = &l->q->select;
-    struct kl_order_key *order = KL_ARENA_ARRAY(&l->m.p->scratch, struct kl_order_key, sel->n_order + 1);
+    const struct kl_select *sel = &l->block->select;
+    struct kl_order_key *order = KL_ARENA_ARRAY(&l->mapping.planner->scratch, struct kl_order_key, sel->n_order + 1);
     if (order == NULL) {
-        return kl_sql__no_memory(l->m.p->err);
+        return kl_sql__no_memory(l->mapping.planner->err);
     }
     if (sel->limit == NULL || sel->offset != NULL || sel->n_aggs > 0 || sel->stages != NULL ||
-        sel->limit->flags & KL_EXPR_VOLATILE || l->q->n_relations > 1 || l->on[0].n > 0 || l->q->left != 0) {
+        sel->limit->flags & KL_EXPR_VOLATILE || l->block->n_relations > 1 || l->on[0].n > 0 || l->block->left != 0) {
         return KL_OK;
     }
     for (size_t i = 0; i < sel->n_order; i++) {
@@ -194,8 +197,8 @@ static enum kl_rc push_limit(struct layout *l, const struct kl_relation *r, stru
 /* Converts the subqueries of join step i to steps of their own, and records the outer columns that they read, which
  * must be available to step i. */
 static enum kl_rc lay_out_queries(struct layout *l, size_t i, struct kl_query_block **inner) {
-    struct kl_planner *p = l->m.p;
-    const struct kl_relation *r = l->q->relations[i];
+    struct kl_planner *p = l->mapping.planner;
+    const struct kl_relation *r = l->block->relations[i];
     struct kl_step *step = &l->steps[i];
     struct variables outer_params = no_variables(p);
     const struct kl_select **selects = KL_ARENA_ARRAY(p->eb->arena, const struct kl_select *, r->n_more + 1);
@@ -238,15 +241,15 @@ static enum kl_rc lay_out_queries(struct layout *l, size_t i, struct kl_query_bl
 /* Stores copies of the subqueries of join step i in `ret`, and pushes the step's conditions down into them. If any
  * operand of a UNION cannot evaluate all of the conditions, the step evaluates them again. */
 static enum kl_rc push_conditions(struct layout *l, size_t i, kl_relation_set before, struct kl_query_block **ret) {
-    const struct kl_relation *r = l->q->relations[i];
+    const struct kl_relation *r = l->block->relations[i];
     struct kl_conditions all = l->on[i];
     size_t n_left = 0;
     for (size_t k = 0; k <= r->n_more; k++) {
-        KL_TRY(kl_planner__new_query(l->m.p, k == 0 ? r->query : r->more[k - 1], &ret[k]));
+        KL_TRY(kl_planner__new_query(l->mapping.planner, k == 0 ? r->query : r->more[k - 1], &ret[k]));
         struct kl_push to = {r, ret[k], before, i > 0 && may_repeat(l, i, ret[k], before)};
         l->on[i] = all;
         if (r->list == NULL && !r->is_recursive) {
-            KL_TRY(kl_sql__push_conditions(l->m.p, &to, &l->on[i]));
+            KL_TRY(kl_sql__push_conditions(l->mapping.planner, &to, &l->on[i]));
         }
         n_left += l->on[i].n;
     }
@@ -257,8 +260,8 @@ static enum kl_rc push_conditions(struct layout *l, size_t i, kl_relation_set be
 /* Determines the columns that join step i must deliver, with those that its own conditions read first. Also converts
  * the step's subqueries to steps. */
 static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set before) {
-    struct kl_planner *p = l->m.p;
-    const struct kl_relation *r = l->q->relations[i];
+    struct kl_planner *p = l->mapping.planner;
+    const struct kl_relation *r = l->block->relations[i];
     struct variables tested = no_variables(p);
     struct kl_query_block *inner[KL_ARMS_MAX];
     bool has_own_queries = r->query != NULL && r->shared == NULL;
@@ -285,7 +288,7 @@ static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set befor
 /* Rewrites conditions to read the slots of the executor's row, and combines them with AND. Conditions that run a
  * subquery come last, so that they are evaluated only for rows that pass the others. */
 static enum kl_rc map_conditions(struct layout *l, struct kl_conditions c, const struct kl_expr **ret) {
-    struct kl_planner *p = l->m.p;
+    struct kl_planner *p = l->mapping.planner;
     struct kl_expr **list = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, c.n + 1), *all;
     size_t n = 0;
     if (list == NULL) {
@@ -294,7 +297,7 @@ static enum kl_rc map_conditions(struct layout *l, struct kl_conditions c, const
     for (size_t i = 0; i < 2 * c.n; i++) {
         const struct kl_expr *e = c.list[i % c.n].expr;
         if (((e->flags & KL_EXPR_QUERY) != 0) == (i >= c.n)) {
-            KL_TRY(kl_mapping__expr(&l->m, &e));
+            KL_TRY(kl_mapping__expr(&l->mapping, &e));
             list[n++] = (struct kl_expr *)e;
         }
     }
@@ -306,8 +309,8 @@ static enum kl_rc map_conditions(struct layout *l, struct kl_conditions c, const
 /* Fills in join step i: assigns row slots to the columns that it delivers, and rewrites its outer parameters and
  * conditions to read slots. */
 static enum kl_rc fill_step(struct layout *l, size_t i) {
-    struct kl_planner *p = l->m.p;
-    const struct kl_relation *r = l->q->relations[i];
+    struct kl_planner *p = l->mapping.planner;
+    const struct kl_relation *r = l->block->relations[i];
     const struct variables *v = &l->delivers[i];
     struct kl_step *step = &l->steps[i];
     int16_t *slots = KL_ARENA_ARRAY(p->eb->arena, int16_t, v->n + 1);
@@ -319,7 +322,7 @@ static enum kl_rc fill_step(struct layout *l, size_t i) {
     step->shared = r->shared;
     step->query = r->shared != NULL ? r->shared->query : step->query;
     step->name = r->name;
-    step->left = kl_query__is_left(l->q, r);
+    step->left = kl_query__is_left(l->block, r);
     step->is_anti = step->left && kl_sql__is_anti_join(r, l->filter[i]);
     step->slots = slots;
     step->first = l->row.n;
@@ -331,7 +334,7 @@ static enum kl_rc fill_step(struct layout *l, size_t i) {
         KL_TRY(add_variable(&l->row, v->list[k]));
     }
     for (size_t k = 0; k < step->n_outer_params; k++) {
-        KL_TRY(kl_mapping__expr(&l->m, &step->outer_params[k]));
+        KL_TRY(kl_mapping__expr(&l->mapping, &step->outer_params[k]));
     }
     KL_TRY(map_conditions(l, l->on[i], &step->on));
     return map_conditions(l, l->filter[i], &step->filter);
@@ -388,15 +391,15 @@ static enum kl_rc make_select(
     if (l == NULL || sel == NULL || steps == NULL || cols == NULL) {
         return kl_sql__no_memory(p->err);
     }
-    *l = (struct layout){.m = {.p = p, .variable = to_slot, .in_plan_arena = true},
+    *l = (struct layout){.mapping = {.planner = p, .variable = to_slot, .in_plan_arena = true},
         .order = order,
-        .q = q,
+        .block = q,
         .steps = steps,
         .outer_params = outer_params};
     l->read = l->row = no_variables(p);
     *sel = q->select;
     KL_TRY(assign_conditions(l));
-    KL_TRY(kl_mapping__select(&l->read.m, sel));
+    KL_TRY(kl_mapping__select(&l->read.mapping, sel));
     kl_relation_set before = q->provides;
     for (size_t i = q->n_relations; i-- > 0;) {
         before &= ~q->relations[i]->provides;
@@ -405,7 +408,7 @@ static enum kl_rc make_select(
     for (size_t i = 0; i < q->n_relations; i++) {
         KL_TRY(fill_step(l, i));
     }
-    KL_TRY(kl_mapping__select(&l->m, sel));
+    KL_TRY(kl_mapping__select(&l->mapping, sel));
     if (q->n_relations == 0) {
         KL_TRY(map_conditions(l, q->where, &sel->filter));
     }

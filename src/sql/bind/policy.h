@@ -7,7 +7,7 @@
 /* A name scope in a policy condition. There is one scope for the policy's table, and a nested scope for each table of a
  * subquery. */
 struct kl_policy_scope {
-    struct kl_binder b;
+    struct kl_binder binder;
     struct kl_policy_scope *outer; /* the enclosing scope, or NULL in the scope of the policy's table */
     struct kl_expr **args; /* values from the enclosing scope that this scope refers to; parameter i is args[i] */
     size_t n_args;

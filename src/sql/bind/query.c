@@ -94,20 +94,20 @@ bool kl_query__has_one_row(const struct kl_query_block *q) {
 }
 
 struct reading {
-    struct kl_mapping m;
+    struct kl_mapping mapping;
     kl_relation_set reads;
 };
 
 static enum kl_rc note_relation(struct kl_mapping *m, const struct kl_expr *variable, const struct kl_expr **ret) {
-    KL_CONTAINER_OF(m, struct reading, m)->reads |= (kl_relation_set)1 << kl_variable_relation(variable->index);
+    KL_CONTAINER_OF(m, struct reading, mapping)->reads |= (kl_relation_set)1 << kl_variable_relation(variable->index);
     *ret = variable;
     return KL_OK;
 }
 
 enum kl_rc kl_query__needs(struct kl_planner *p, const struct kl_query_block *q, kl_relation_set *ret) {
-    struct reading r = {{.p = p, .variable = note_relation}, kl_conditions__reads(q->where)};
+    struct reading r = {{.planner = p, .variable = note_relation}, kl_conditions__reads(q->where)};
     struct kl_select select = q->select;
-    KL_TRY(kl_mapping__select(&r.m, &select));
+    KL_TRY(kl_mapping__select(&r.mapping, &select));
     for (size_t i = 0; i < q->n_relations; i++) {
         r.reads |= q->relations[i]->needs | kl_conditions__reads(q->relations[i]->on);
     }
@@ -191,7 +191,7 @@ enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **expr) {
     if (e == NULL || !(e->flags & KL_EXPR_ROW)) {
         return KL_OK;
     }
-    KL_TRY(kl_planner__charge(m->p, 1 + e->n_args));
+    KL_TRY(kl_planner__charge(m->planner, 1 + e->n_args));
     if (e->kind == KL_EXPR_KIND_SLOT) {
         return m->variable(m, e, expr);
     }
@@ -200,7 +200,7 @@ enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **expr) {
         KL_TRY(kl_mapping__expr(m, &arg));
         if (arg != e->args[i]) {
             if (copy == NULL) {
-                KL_TRY(copy_node(m->p, e, &copy));
+                KL_TRY(copy_node(m->planner, e, &copy));
             }
             copy->args[i] = (struct kl_expr *)arg;
         }
@@ -214,8 +214,9 @@ enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **expr) {
         copy->depth = KL_MAX(copy->depth, (uint16_t)(copy->args[i]->depth + (copy->kind != KL_EXPR_KIND_CAST)));
     }
     *expr = copy;
-    return copy->depth <= KL_EXPR_MAX_DEPTH ? KL_OK
-                                            : kl_planner__decline(m->p, "an expression that is nested this deeply");
+    return copy->depth <= KL_EXPR_MAX_DEPTH
+               ? KL_OK
+               : kl_planner__decline(m->planner, "an expression that is nested this deeply");
 }
 
 /* ---- all expressions of a select ---- */
@@ -223,14 +224,15 @@ enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **expr) {
 /* Copies an array into the plan's arena or the scratch arena, according to m->in_plan_arena. Returns NULL if that arena
  * is full. */
 static void *copy_array(struct kl_mapping *m, const void *from, size_t n, size_t size) {
-    void *to = kl_arena_calloc(m->in_plan_arena ? m->p->eb->arena : &m->p->scratch, KL_MAX(n, (size_t)1), size);
+    void *to =
+        kl_arena_calloc(m->in_plan_arena ? m->planner->eb->arena : &m->planner->scratch, KL_MAX(n, (size_t)1), size);
     return to != NULL && n > 0 ? memcpy(to, from, n * size) : to;
 }
 
 static enum kl_rc map_list(struct kl_mapping *m, const struct kl_expr ***list, size_t n) {
     *list = copy_array(m, *list, n, sizeof(**list));
     if (*list == NULL) {
-        return kl_sql__no_memory(m->p->err);
+        return kl_sql__no_memory(m->planner->err);
     }
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_mapping__expr(m, &(*list)[i]));
@@ -241,7 +243,7 @@ static enum kl_rc map_list(struct kl_mapping *m, const struct kl_expr ***list, s
 static enum kl_rc map_keys(struct kl_mapping *m, const struct kl_order_key **list, size_t n) {
     struct kl_order_key *keys = copy_array(m, *list, n, sizeof(*keys));
     if (keys == NULL) {
-        return kl_sql__no_memory(m->p->err);
+        return kl_sql__no_memory(m->planner->err);
     }
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_mapping__expr(m, &keys[i].expr));
@@ -263,7 +265,7 @@ static enum kl_rc map_stages(struct kl_mapping *m, const struct kl_stages **stag
     struct kl_stages *s = copy_array(m, *stages, 1, sizeof(*s));
     struct kl_window *windows = copy_array(m, (*stages)->windows, (*stages)->n_windows, sizeof(*windows));
     if (s == NULL || windows == NULL) {
-        return kl_sql__no_memory(m->p->err);
+        return kl_sql__no_memory(m->planner->err);
     }
     for (size_t i = 0; i < s->n_windows; i++) {
         KL_TRY(map_call(m, &windows[i].call));
@@ -280,7 +282,7 @@ static enum kl_rc map_stages(struct kl_mapping *m, const struct kl_stages **stag
 static enum kl_rc map_locks(struct kl_mapping *m, struct kl_select *s) {
     struct kl_row_lock *locks = copy_array(m, s->locks, s->n_locks, sizeof(*locks));
     if (locks == NULL) {
-        return kl_sql__no_memory(m->p->err);
+        return kl_sql__no_memory(m->planner->err);
     }
     for (size_t i = 0; i < s->n_locks; i++) {
         KL_TRY(kl_mapping__expr(m, &locks[i].seq));
@@ -296,7 +298,7 @@ enum kl_rc kl_mapping__select(struct kl_mapping *m, struct kl_select *s) {
     KL_TRY(map_list(m, &s->output, s->n_output));
     s->aggs = copy_array(m, s->aggs, s->n_aggs, sizeof(*s->aggs));
     if (s->aggs == NULL) {
-        return kl_sql__no_memory(m->p->err);
+        return kl_sql__no_memory(m->planner->err);
     }
     for (size_t i = 0; i < s->n_aggs; i++) {
         KL_TRY(map_call(m, &s->aggs[i]));

@@ -176,7 +176,7 @@ bool kl_sql__compares_exactly(struct kl_type a, struct kl_type b);
 /* A transformation that copies expressions and replaces each variable (column reference) with the result of the
  * `variable` callback. Unchanged subexpressions are shared with the original. */
 struct kl_mapping {
-    struct kl_planner *p;
+    struct kl_planner *planner;
     enum kl_rc (*variable)(struct kl_mapping *m, const struct kl_expr *variable, const struct kl_expr **ret);
     /* true if the arrays of a select are copied into the plan's arena instead of the scratch arena */
     bool in_plan_arena;
@@ -220,7 +220,7 @@ enum kl_rc kl_sql__simplify(struct kl_planner *p, struct kl_query_block *q);
  * relations that are read earlier. Conditions that read those relations make the query run once per outer row, so they
  * are pushed down only if `may_repeat` is set or the query already depends on those relations. */
 struct kl_push {
-    const struct kl_relation *r;
+    const struct kl_relation *relation;
     struct kl_query_block *inner;
     kl_relation_set before;
     bool may_repeat;

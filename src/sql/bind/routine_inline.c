@@ -58,16 +58,16 @@ static enum kl_rc convert(struct kl_compiler *c, struct kl_binder *b, size_t var
 /* Adds each argument to the scope, under both its number and its name. */
 static enum kl_rc add_arguments(struct kl_compiler *c, struct kl_select_scope *scope, struct kl_expr **args) {
     struct kl_scope_item item = {.name = c->name, .n_columns = 2 * c->header->n_arguments};
-    item.columns = KL_ARENA_ARRAY(&scope->p->scratch, struct kl_scope_column, item.n_columns + 1);
+    item.columns = KL_ARENA_ARRAY(&scope->planner->scratch, struct kl_scope_column, item.n_columns + 1);
     for (size_t i = 0; i < c->header->n_arguments; i++) {
         const char *names[] = {kl_arena_printf(c->arena, "$%zu", i + 1), c->header->names[i]};
         if (item.columns == NULL || names[0] == NULL) {
             return kl_sql__no_memory(c->err);
         }
-        if (!can_substitute(scope->p, args[i]) || c->routine->variables[i].column.declared.enum_type != NULL) {
-            return kl_planner__decline(scope->p, "this argument of an SQL function");
+        if (!can_substitute(scope->planner, args[i]) || c->routine->variables[i].column.declared.enum_type != NULL) {
+            return kl_planner__decline(scope->planner, "this argument of an SQL function");
         }
-        KL_TRY(convert(c, &scope->b, i, &args[i]));
+        KL_TRY(convert(c, &scope->binder, i, &args[i]));
         for (size_t k = 0; k < KL_LEN(names); k++) {
             item.columns[2 * i + k] = (struct kl_scope_column){
                 .result_col = {.name = kl_slice_str(names[k]), .type = args[i]->type}, .expr = args[i]};
@@ -91,26 +91,30 @@ static enum kl_rc bind_subquery(
         session.ns = kl_slice_str(c->header->search_path);
         session.in_view = true;
     }
-    struct kl_select_scope scope = {
-        .b = *b, .p = b->scope->p, .stmt = b->scope->stmt, .query = b->scope->query, .depth = b->scope->depth};
-    scope.b.scope = &scope;
-    scope.b.ctx = &ctx;
-    scope.b.narrow = true;
+    struct kl_select_scope scope = {.binder = *b,
+        .planner = b->scope->planner,
+        .stmt = b->scope->stmt,
+        .query = b->scope->query,
+        .depth = b->scope->depth};
+    scope.binder.scope = &scope;
+    scope.binder.ctx = &ctx;
+    scope.binder.narrow = true;
     KL_TRY(add_arguments(c, &scope, args));
 
     PgQuery__ParseResult *tree;
-    KL_TRY(kl_planner__charge(scope.p, strlen(sql)));
+    KL_TRY(kl_planner__charge(scope.planner, strlen(sql)));
     char *plain;
     KL_TRY(kl_sql__plain_text(kl_slice_str(sql), c->arena, &plain, c->err));
     KL_TRY(kl_pg__parse(plain, false, &tree, c->err));
     const PgQuery__Node *link = tree->stmts[0]->stmt->select_stmt->target_list[0]->res_target->val;
-    uint16_t outer_uses = scope.p->uses;
-    scope.p->uses &= (uint16_t)~KL_USES_RANDOM;
-    enum kl_rc rc = b->bind_link(&scope.b, link->sub_link, ret, c->err);
-    if (rc == KL_OK && scope.p->uses & KL_USES_RANDOM && c->header->volatility == 'v') {
-        rc = kl_planner__decline(scope.p, "a volatile SQL function"); /* a subquery may run only once for all rows */
+    uint16_t outer_uses = scope.planner->uses;
+    scope.planner->uses &= (uint16_t)~KL_USES_RANDOM;
+    enum kl_rc rc = b->bind_link(&scope.binder, link->sub_link, ret, c->err);
+    if (rc == KL_OK && scope.planner->uses & KL_USES_RANDOM && c->header->volatility == 'v') {
+        rc = kl_planner__decline(
+            scope.planner, "a volatile SQL function"); /* a subquery may run only once for all rows */
     }
-    scope.p->uses |= outer_uses;
+    scope.planner->uses |= outer_uses;
     pg_query__parse_result__free_unpacked(tree, NULL);
     KL_TRY(rc);
     KL_TRY(convert(c, b, c->routine->result, ret));

@@ -15,13 +15,13 @@ static bool is_named(const char *stored, const char *written) {
 /* Reallocates the scope's column list with space for `more` additional columns. */
 static enum kl_rc reserve_columns(struct kl_select_scope *s, size_t more) {
     size_t n = s->n_columns + more;
-    const struct kl_scope_column **list = KL_ARENA_ARRAY(&s->p->scratch, const struct kl_scope_column *, n + 1);
+    const struct kl_scope_column **list = KL_ARENA_ARRAY(&s->planner->scratch, const struct kl_scope_column *, n + 1);
     if (n > COLUMNS_MAX) {
-        return kl_planner__decline(s->p, "a query with this many columns");
+        return kl_planner__decline(s->planner, "a query with this many columns");
     }
-    KL_TRY(kl_planner__charge(s->p, n));
+    KL_TRY(kl_planner__charge(s->planner, n));
     if (list == NULL) {
-        return kl_sql__no_memory(s->p->err);
+        return kl_sql__no_memory(s->planner->err);
     }
     for (size_t i = 0; i < s->n_columns; i++) {
         list[i] = s->columns[i];
@@ -32,11 +32,11 @@ static enum kl_rc reserve_columns(struct kl_select_scope *s, size_t more) {
 
 enum kl_rc kl_scope__add(struct kl_select_scope *s, const struct kl_scope_item *item) {
     if (s->n_items >= KL_LEN(s->items)) {
-        return kl_planner__decline(s->p, "a query with this many joins");
+        return kl_planner__decline(s->planner, "a query with this many joins");
     }
     for (size_t i = 0; i < s->n_items; i++) {
         if (is_named(s->items[i].name, item->name)) {
-            return kl_planner__decline(s->p, "a duplicate name in FROM");
+            return kl_planner__decline(s->planner, "a duplicate name in FROM");
         }
     }
     KL_TRY(reserve_columns(s, item->n_columns));
@@ -53,7 +53,7 @@ enum kl_rc kl_scope__add(struct kl_select_scope *s, const struct kl_scope_item *
  * *ret. */
 static size_t count_named(const struct kl_select_scope *s, size_t from, size_t to, const char *name, size_t *ret) {
     size_t n = 0;
-    s->p->work += (to - from) / 8;
+    s->planner->work += (to - from) / 8;
     for (size_t i = from; i < to; i++) {
         if (s->columns[i] != NULL && is_named(s->columns[i]->result_col.name.ptr, name)) {
             *ret = i;
@@ -72,20 +72,20 @@ static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], bool
     struct kl_expr *equal;
     bool are_integers = kl_type_is_integer(a.id) && kl_type_is_integer(b.id);
     if ((!are_integers && (a.id != b.id || a.precision != b.precision || a.scale != b.scale)) || l->is_system) {
-        return kl_planner__decline(s->p, "USING over different types");
+        return kl_planner__decline(s->planner, "USING over different types");
     }
-    KL_TRY(kl_expr__compare(s->p->eb, KL_OP_EQ, l->expr, r->expr, 0, &equal, s->p->err));
+    KL_TRY(kl_expr__compare(s->planner->eb, KL_OP_EQ, l->expr, r->expr, 0, &equal, s->planner->err));
     *ret = is_right ? r : l;
     if (a.id != b.id) { /* if the USING columns have different integer types, the merged column gets the wider type */
-        struct kl_scope_column *wider = KL_ARENA_NEW(&s->p->scratch, struct kl_scope_column);
+        struct kl_scope_column *wider = KL_ARENA_NEW(&s->planner->scratch, struct kl_scope_column);
         if (wider == NULL || !kl_type_common(a, b, &a)) {
-            return kl_sql__no_memory(s->p->err);
+            return kl_sql__no_memory(s->planner->err);
         }
         wider->result_col = (struct kl_sink_col){.name = (*ret)->result_col.name, .type = a};
-        KL_TRY(kl_expr_cast(s->p->eb, (*ret)->expr, a, 0, &wider->expr, s->p->err));
+        KL_TRY(kl_expr_cast(s->planner->eb, (*ret)->expr, a, 0, &wider->expr, s->planner->err));
         *ret = wider;
     }
-    return kl_conditions__add(s->p, on, equal);
+    return kl_conditions__add(s->planner, on, equal);
 }
 
 /* A merged column takes the position of its left column. PostgreSQL moves it to the front, but views identify their
@@ -100,7 +100,7 @@ enum kl_rc kl_scope__merge_columns(
             continue;
         }
         if (n_left != 1 || n_right != 1) {
-            return kl_planner__decline(s->p, "this USING");
+            return kl_planner__decline(s->planner, "this USING");
         }
         KL_TRY(merge_pair(s, at, j->jointype == PG_QUERY__JOIN_TYPE__JOIN_RIGHT, on, &s->columns[at[0]]));
         s->columns[at[1]] = NULL;
@@ -124,8 +124,9 @@ static const struct kl_scope_item *find_item(const struct kl_select_scope *s, co
     for (; s != NULL && n <= 3; s = s->outer) {
         for (size_t i = s->visible.item; i < s->n_items; i++) {
             const struct kl_scope_item *item = &s->items[i];
-            bool is_it = is_named(item->name, name) &&
-                         (n == 1 || (item->table && kl_sql__is_in_namespace(s->b.ctx, item->table, kl_pg__slice(ns))));
+            bool is_it =
+                is_named(item->name, name) &&
+                (n == 1 || (item->table && kl_sql__is_in_namespace(s->binder.ctx, item->table, kl_pg__slice(ns))));
             if (is_it && strcmp(item->name, name) == 0) {
                 return item;
             }
@@ -148,7 +149,7 @@ static size_t find_column(
             n++;
         }
     }
-    s->p->work += item != NULL ? item->n_columns / 8 : 0;
+    s->planner->work += item != NULL ? item->n_columns / 8 : 0;
     for (const struct kl_select_scope *in = s; ref->n_fields == 1 && in != NULL && n == 0; in = in->outer) {
         n = count_named(in, in->visible.column, in->n_columns, name, &at);
         *ret = n > 0 ? in->columns[at] : NULL;
@@ -165,7 +166,7 @@ const struct kl_scope_column *kl_scope__column(const struct kl_select_scope *s, 
     if (find_column(s, ref, &c) != 1) {
         return NULL;
     }
-    kl_planner__count_repeated(s->p, c->expr);
+    kl_planner__count_repeated(s->planner, c->expr);
     return c;
 }
 
@@ -176,30 +177,31 @@ enum kl_rc kl_scope__bind_column(
         return kl_fail(err, KL_E_UNSUPPORTED, "an unknown or ambiguous column name needs the analytical executor");
     }
     *ret = c->expr;
-    return kl_planner__charge(b->scope->p, 1);
+    return kl_planner__charge(b->scope->planner, 1);
 }
 
 enum kl_rc kl_scope__star(
     struct kl_select_scope *s, const PgQuery__ColumnRef *ref, const struct kl_scope_column ***ret, size_t *ret_n) {
     const struct kl_scope_item *item = ref->n_fields > 1 ? find_item(s, ref, ref->n_fields - 1) : NULL;
     size_t n = item != NULL ? item->n_columns : s->n_columns;
-    bool is_wide = s->depth == 0 && !s->b.in->declared && s->stmt->n_distinct_clause + s->stmt->n_group_clause == 0;
+    bool is_wide =
+        s->depth == 0 && !s->binder.in->declared && s->stmt->n_distinct_clause + s->stmt->n_group_clause == 0;
     if (ref->n_fields > 1 ? item == NULL : s->n_items == 0) {
-        return kl_planner__decline(s->p, "this *");
+        return kl_planner__decline(s->planner, "this *");
     }
-    *ret = KL_ARENA_ARRAY(&s->p->scratch, const struct kl_scope_column *, n + 1);
+    *ret = KL_ARENA_ARRAY(&s->planner->scratch, const struct kl_scope_column *, n + 1);
     if (*ret == NULL) {
-        return kl_sql__no_memory(s->p->err);
+        return kl_sql__no_memory(s->planner->err);
     }
     *ret_n = 0;
     for (size_t i = 0; i < n; i++) {
         const struct kl_scope_column *c = item != NULL ? &item->columns[i] : s->columns[i];
         if (is_wide || !c->is_system) {
             (*ret)[(*ret_n)++] = c;
-            kl_planner__count_repeated(s->p, c->expr);
+            kl_planner__count_repeated(s->planner, c->expr);
         }
     }
-    return kl_planner__charge(s->p, n);
+    return kl_planner__charge(s->planner, n);
 }
 
 const struct kl_scope_item *kl_scope__row(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref) {
@@ -211,7 +213,7 @@ const struct kl_scope_item *kl_scope__row(const struct kl_select_scope *s, const
         item = ref->n_fields == 1 && find_column(s, ref, &c) == 0 ? find_item(s, ref, 1) : NULL;
     }
     for (size_t i = 0; item != NULL && i < item->n_columns; i++) {
-        kl_planner__count_repeated(s->p, item->columns[i].expr);
+        kl_planner__count_repeated(s->planner, item->columns[i].expr);
     }
     return item;
 }
@@ -222,7 +224,7 @@ const struct kl_table *kl_sql__slot_column(const struct kl_binder *b, unsigned s
         *ret_col = is_column ? b->slots[slot] : KL_COL_NONE;
         return is_column ? b->table : NULL;
     }
-    const struct kl_table *t = b->scope->p->relations[kl_variable_relation(slot)]->table;
+    const struct kl_table *t = b->scope->planner->relations[kl_variable_relation(slot)]->table;
     *ret_col = t != NULL ? kl_sql__nth_column(t, kl_variable_column(slot)) : KL_COL_NONE;
     return t;
 }

@@ -55,8 +55,8 @@ struct kl_scope_mark {
 };
 
 struct kl_select_scope {
-    struct kl_binder b;
-    struct kl_planner *p;
+    struct kl_binder binder;
+    struct kl_planner *planner;
     const struct kl_select_scope *outer;
     const struct kl_scope_with *withs;
     const PgQuery__SelectStmt *stmt;

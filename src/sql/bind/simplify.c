@@ -250,15 +250,15 @@ static bool is_same_in_groups(const struct kl_stages *stages, const struct kl_ex
 }
 
 struct pushing {
-    struct kl_mapping m;
+    struct kl_mapping mapping;
     const struct kl_push *to;
 };
 
 /* Maps a column of the relation that a condition is pushed into to the matching output expression of its subquery.
  * Returns KL_E_DECLINED if the condition cannot be evaluated inside that subquery. */
 static enum kl_rc to_output(struct kl_mapping *m, const struct kl_expr *variable, const struct kl_expr **ret) {
-    const struct kl_push *to = KL_CONTAINER_OF(m, struct pushing, m)->to;
-    const struct kl_relation *r = to->r;
+    const struct kl_push *to = KL_CONTAINER_OF(m, struct pushing, mapping)->to;
+    const struct kl_relation *r = to->relation;
     const struct kl_select *sel = &to->inner->select;
     size_t column = kl_variable_column(variable->index);
     *ret = variable;
@@ -269,17 +269,17 @@ static enum kl_rc to_output(struct kl_mapping *m, const struct kl_expr *variable
         return KL_E_DECLINED;
     }
     *ret = sel->output[column];
-    kl_planner__count_repeated(m->p, *ret);
-    return kl_planner__charge(m->p, 1);
+    kl_planner__count_repeated(m->planner, *ret);
+    return kl_planner__charge(m->planner, 1);
 }
 
 /* Rewrites a condition for evaluation inside the subquery that it is pushed into. Sets *ret to NULL if the condition
  * cannot be pushed down. */
 static enum kl_rc rewrite_for_inner(
     struct kl_planner *p, const struct kl_push *push, const struct kl_condition *c, const struct kl_expr **ret) {
-    struct pushing to = {{.p = p, .variable = to_output}, push};
+    struct pushing to = {{.planner = p, .variable = to_output}, push};
     *ret = c->expr;
-    enum kl_rc rc = c->expr->flags & KL_EXPR_VOLATILE ? KL_E_DECLINED : kl_mapping__expr(&to.m, ret);
+    enum kl_rc rc = c->expr->flags & KL_EXPR_VOLATILE ? KL_E_DECLINED : kl_mapping__expr(&to.mapping, ret);
     *ret = rc == KL_OK ? *ret : NULL;
     return rc == KL_E_DECLINED ? KL_OK : rc;
 }
@@ -288,7 +288,7 @@ enum kl_rc kl_sql__push_conditions(struct kl_planner *p, const struct kl_push *t
     const struct kl_query_block *q = to->inner;
     const struct kl_expr **inside = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, c->n + 1);
     struct kl_conditions all = *c;
-    bool repeats = (to->r->needs & to->before) != 0; /* true if the query runs once per outer row */
+    bool repeats = (to->relation->needs & to->before) != 0; /* true if the query runs once per outer row */
     if (q->select.limit != NULL || q->select.offset != NULL || q->is_volatile || kl_query__has_one_row(q)) {
         return KL_OK;
     }
@@ -298,8 +298,9 @@ enum kl_rc kl_sql__push_conditions(struct kl_planner *p, const struct kl_push *t
     for (size_t i = 0; i < all.n; i++) {
         const struct kl_condition *one = &all.list[i];
         KL_TRY(rewrite_for_inner(p, to, one, &inside[i]));
-        repeats |= inside[i] != NULL && to->may_repeat && one->reads & to->before && one->reads & to->r->provides &&
-                   one->expr->kind == KL_EXPR_KIND_CMP && one->expr->op == KL_OP_EQ;
+        repeats |= inside[i] != NULL && to->may_repeat && one->reads & to->before &&
+                   one->reads & to->relation->provides && one->expr->kind == KL_EXPR_KIND_CMP &&
+                   one->expr->op == KL_OP_EQ;
     }
     c->n = 0;
     for (size_t i = 0; i < all.n; i++) {

@@ -9,7 +9,7 @@
 #include "sql/command/parse.h"
 
 struct pieces {
-    struct kl_parser p;
+    struct kl_parser parser;
     struct kl_slice head; /* prefix of every resulting statement, such as "ALTER TABLE t " */
     struct kl_slice *all;
     size_t n;
@@ -53,7 +53,7 @@ static bool at_words(const struct kl_parser *p, const char *words) {
 static enum kl_rc add(struct pieces *x, const struct kl_slice *parts, size_t n) {
     struct kl_buf text = {0};
     if (x->n == KL_SQL_PIECES_MAX) {
-        return kl_fail(x->p.err, KL_E_INVALID_SQL, "a statement may list at most %d subcommands or object names",
+        return kl_fail(x->parser.err, KL_E_INVALID_SQL, "a statement may list at most %d subcommands or object names",
             KL_SQL_PIECES_MAX);
     }
     kl_buf_slice(&text, x->head);
@@ -61,16 +61,16 @@ static enum kl_rc add(struct pieces *x, const struct kl_slice *parts, size_t n) 
         kl_buf_slice(&text, parts[i]);
         kl_buf_puts(&text, i + 1 < n && parts[i].len > 0 ? "\n" : "");
     }
-    x->all[x->n] = text.failed ? KL_SLICE_NONE : kl_arena_dup(x->p.arena, kl_buf_view(&text));
+    x->all[x->n] = text.failed ? KL_SLICE_NONE : kl_arena_dup(x->parser.arena, kl_buf_view(&text));
     kl_buf_deinit(&text);
-    return x->all[x->n++].ptr != NULL ? KL_OK : kl_sql__no_memory(x->p.err);
+    return x->all[x->n++].ptr != NULL ? KL_OK : kl_sql__no_memory(x->parser.err);
 }
 #define ADD(x, ...) add(x, (const struct kl_slice[]){__VA_ARGS__}, KL_LEN(((const struct kl_slice[]){__VA_ARGS__})))
 
 /* ---- lists of names ---- */
 
 static enum kl_rc split_names(struct pieces *x) {
-    struct kl_parser *p = &x->p, end = *p;
+    struct kl_parser *p = &x->parser, end = *p;
     do {
         kl_sql__take(&end, "only");
         skip_name(&end);
@@ -110,7 +110,7 @@ static void skip_clause(struct kl_parser *p) {
 /* Consumes an inline constraint of `column`, and appends an ADD statement for the equivalent table constraint. `label`
  * is the text "CONSTRAINT name", or empty. */
 static enum kl_rc add_constraint(struct pieces *x, struct kl_slice label, struct kl_slice column) {
-    struct kl_parser *p = &x->p;
+    struct kl_parser *p = &x->parser;
     bool key = at_words(p, "primary key"), unique = at_words(p, "unique"), check = at_words(p, "check");
     const char *from = here(p);
     skip_clause(p);
@@ -127,7 +127,7 @@ static enum kl_rc add_constraint(struct pieces *x, struct kl_slice label, struct
 /* Splits the definition of a new column in two passes. The first appends ADD COLUMN with the clauses that belong to the
  * column itself, and the second appends one statement for each table constraint. */
 static enum kl_rc split_column(struct pieces *x) {
-    struct kl_parser *p = &x->p;
+    struct kl_parser *p = &x->parser;
     struct kl_slice column = p->tok.text, clauses[16] = {KL_S("ADD COLUMN")};
     const struct kl_parser start = *p;
     for (int constraints = 0; constraints < 2; constraints++) {
@@ -159,7 +159,7 @@ static enum kl_rc split_column(struct pieces *x) {
 }
 
 static enum kl_rc split_operation(struct pieces *x) {
-    struct kl_parser *p = &x->p;
+    struct kl_parser *p = &x->parser;
     const char *from = here(p);
     if (kl_sql__take(p, "add")) {
         bool is_column = kl_sql__take(p, "column") || !(at_constraint(p) || at_words(p, "constraint") ||
@@ -180,7 +180,7 @@ enum kl_rc kl_sql_split_compound(
     struct kl_slice stmt, struct kl_arena *arena, struct kl_slice **ret, size_t *ret_n, struct kl_err *err) {
     struct kl_slice all[KL_SQL_PIECES_MAX];
     struct pieces x = {.all = all};
-    struct kl_parser *p = &x.p;
+    struct kl_parser *p = &x.parser;
     kl_sql__parser_init(p, NULL, stmt, err);
     p->arena = arena;
     *ret_n = 0;
@@ -200,7 +200,7 @@ enum kl_rc kl_sql_split_compound(
     if (alters) {
         do {
             KL_TRY(split_operation(&x));
-        } while (kl_sql__take_punct(&x.p, ','));
+        } while (kl_sql__take_punct(&x.parser, ','));
     } else {
         KL_TRY(split_names(&x));
     }

@@ -12,7 +12,7 @@ enum { EXECUTE = 32, USAGE = 64, CREATE = 128, REFERENCES_OR_TRIGGER = 256 };
 #define USER_ROLES (KL_POLICY_TO_ANONYMOUS | KL_POLICY_TO_USER)
 
 struct grant {
-    struct kl_parser *p;
+    struct kl_parser *parser;
     struct kl_parser privileges; /* start of the list of privileges, which is parsed again for each object */
     bool revokes;
     uint8_t roles;
@@ -108,23 +108,23 @@ static enum kl_rc take_grantees(struct kl_parser *p, struct grant *g) {
 /* ---- objects ---- */
 
 static enum kl_rc add_entry(struct grant *g, struct kl_plan_grant entry) {
-    struct kl_plan_grant *copy = KL_ARENA_NEW(g->p->arena, struct kl_plan_grant);
-    entry.name.ns = kl_arena_dup(g->p->arena, kl_slice_str(entry.name.ns)).ptr;
-    entry.name.name = kl_arena_dup(g->p->arena, kl_slice_str(entry.name.name)).ptr;
+    struct kl_plan_grant *copy = KL_ARENA_NEW(g->parser->arena, struct kl_plan_grant);
+    entry.name.ns = kl_arena_dup(g->parser->arena, kl_slice_str(entry.name.ns)).ptr;
+    entry.name.name = kl_arena_dup(g->parser->arena, kl_slice_str(entry.name.name)).ptr;
     if (copy == NULL || entry.name.ns == NULL || entry.name.name == NULL) {
-        return kl_sql__no_memory(g->p->err);
+        return kl_sql__no_memory(g->parser->err);
     }
     entry.change.revokes = g->revokes;
     entry.change.roles = g->roles;
-    entry.next = g->p->plan->grant;
+    entry.next = g->parser->plan->grant;
     *copy = entry;
-    g->p->plan->grant = copy;
+    g->parser->plan->grant = copy;
     return KL_OK;
 }
 
 /* Checks that the caller may change the privileges of a table or view, and adds the change to the plan. */
 static enum kl_rc add_table(struct grant *g, const struct kl_table *t) {
-    struct kl_parser *p = g->p;
+    struct kl_parser *p = g->parser;
     KL_TRY(kl_sql__work(p->stmt.len + t->n_cols, p->err));
     KL_TRY(kl_sql__may_alter(p, t));
     uint8_t *on_columns = KL_ARENA_ARRAY(p->arena, uint8_t, t->n_cols);
@@ -172,16 +172,16 @@ static enum kl_rc take_namespace(struct kl_parser *p, const struct kl_namespace 
 static enum kl_rc take_table(struct grant *g) {
     struct kl_table_name name;
     struct kl_table *t;
-    KL_TRY(kl_sql__take_table(g->p, &name));
-    KL_TRY(kl_sql__lookup_table(g->p, &name, &t));
+    KL_TRY(kl_sql__take_table(g->parser, &name));
+    KL_TRY(kl_sql__lookup_table(g->parser, &name, &t));
     return add_table(g, t);
 }
 
 static enum kl_rc take_all_tables(struct grant *g) {
     const struct kl_namespace *ns;
-    KL_TRY(take_namespace(g->p, &ns));
-    for (size_t i = 0; i < kl_cat_n_tables(g->p->ctx->cat); i++) {
-        const struct kl_table *t = kl_cat_table_at(g->p->ctx->cat, i);
+    KL_TRY(take_namespace(g->parser, &ns));
+    for (size_t i = 0; i < kl_cat_n_tables(g->parser->ctx->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(g->parser->ctx->cat, i);
         if (strcmp(t->ns, ns->name) == 0 && t->type != KL_TABLE_VIEW && !kl_table_is_sequence(t)) {
             KL_TRY(add_table(g, t));
         }
@@ -191,9 +191,9 @@ static enum kl_rc take_all_tables(struct grant *g) {
 
 static enum kl_rc check_function_grant(const struct grant *g) {
     unsigned privileges;
-    if (!kl_role_is_admin(g->p->ctx->session->role)) {
-        return kl_fail(
-            g->p->err, KL_E_PERMISSION_DENIED, "changing the privileges of a function requires the dba or system role");
+    if (!kl_role_is_admin(g->parser->ctx->session->role)) {
+        return kl_fail(g->parser->err, KL_E_PERMISSION_DENIED,
+            "changing the privileges of a function requires the dba or system role");
     }
     return read_privileges(g, EXECUTE, NULL, NULL, &privileges);
 }
@@ -201,14 +201,14 @@ static enum kl_rc check_function_grant(const struct grant *g) {
 static enum kl_rc take_function(struct grant *g) {
     struct kl_plan_grant entry = {.is_function = true};
     KL_TRY(check_function_grant(g));
-    KL_TRY(kl_sql__take_existing_function(g->p, &entry.name));
+    KL_TRY(kl_sql__take_existing_function(g->parser, &entry.name));
     return add_entry(g, entry);
 }
 
 static enum kl_rc take_all_functions(struct grant *g) {
     const struct kl_namespace *ns;
     KL_TRY(check_function_grant(g));
-    KL_TRY(take_namespace(g->p, &ns));
+    KL_TRY(take_namespace(g->parser, &ns));
     for (size_t i = 0; ns->functions != NULL && i < ns->functions->n; i++) {
         KL_TRY(
             add_entry(g, (struct kl_plan_grant){.name = {ns->name, ns->functions->all[i].name}, .is_function = true}));
@@ -220,15 +220,15 @@ static enum kl_rc take_all_functions(struct grant *g) {
 static enum kl_rc take_schema(struct grant *g) {
     const struct kl_namespace *ns;
     unsigned privileges;
-    KL_TRY(take_namespace(g->p, &ns));
+    KL_TRY(take_namespace(g->parser, &ns));
     KL_TRY(read_privileges(g, USAGE | CREATE, NULL, NULL, &privileges));
     if (g->revokes && (privileges & USAGE || g->names_service)) {
-        enum kl_rc rc = kl_sql__unavailable(g->p->err, "REVOKE on a schema");
-        kl_err_hint(g->p->err, "Use REVOKE ... ON ALL TABLES IN SCHEMA.");
+        enum kl_rc rc = kl_sql__unavailable(g->parser->err, "REVOKE on a schema");
+        kl_err_hint(g->parser->err, "Use REVOKE ... ON ALL TABLES IN SCHEMA.");
         return rc;
     }
     if (!g->revokes && privileges & CREATE && g->roles & USER_ROLES) {
-        g->p->plan->notice = "CREATE has no effect, because users cannot run DDL";
+        g->parser->plan->notice = "CREATE has no effect, because users cannot run DDL";
     }
     return KL_OK;
 }
@@ -236,29 +236,29 @@ static enum kl_rc take_schema(struct grant *g) {
 static enum kl_rc check_sequence_grant(const struct grant *g) {
     unsigned privileges;
     KL_TRY(read_privileges(g, USAGE | KL_PRIVILEGE_SELECT | KL_PRIVILEGE_UPDATE, NULL, NULL, &privileges));
-    g->p->plan->notice = "privileges on sequences have no effect; the default of a column needs none";
-    return g->revokes ? kl_sql__unavailable(g->p->err, "REVOKE on a sequence") : KL_OK;
+    g->parser->plan->notice = "privileges on sequences have no effect; the default of a column needs none";
+    return g->revokes ? kl_sql__unavailable(g->parser->err, "REVOKE on a sequence") : KL_OK;
 }
 
 static enum kl_rc take_sequence(struct grant *g) {
     struct kl_table_name name;
     struct kl_table *t;
-    KL_TRY(kl_sql__take_table(g->p, &name));
-    if (kl_cat_sequence(g->p->ctx->cat, name.ns, name.name, &t) == NULL) {
-        return kl_fail_state(
-            g->p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, "sequence \"%.*s\" does not exist", KL_FMT(name.name));
+    KL_TRY(kl_sql__take_table(g->parser, &name));
+    if (kl_cat_sequence(g->parser->ctx->cat, name.ns, name.name, &t) == NULL) {
+        return kl_fail_state(g->parser->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE,
+            "sequence \"%.*s\" does not exist", KL_FMT(name.name));
     }
     return check_sequence_grant(g);
 }
 
 static enum kl_rc take_all_sequences(struct grant *g) {
     const struct kl_namespace *ns;
-    KL_TRY(take_namespace(g->p, &ns));
+    KL_TRY(take_namespace(g->parser, &ns));
     return check_sequence_grant(g);
 }
 
 static enum kl_rc reject_object(struct grant *g) {
-    return kl_sql__unavailable(g->p->err, "GRANT or REVOKE on this kind of object");
+    return kl_sql__unavailable(g->parser->err, "GRANT or REVOKE on this kind of object");
 }
 
 /* Consumes the kind of object and the list of names that follow ON. `end` is the keyword after the list. */
@@ -273,18 +273,18 @@ static enum kl_rc take_objects(struct grant *g, const char *end) {
         {"language", reject_object}, {"procedure", reject_object}};
     size_t kind = 0;
     for (size_t i = 0; i < KL_LEN(kinds); i++) {
-        struct kl_parser ahead = *g->p; /* a table may have the name of a kind */
+        struct kl_parser ahead = *g->parser; /* a table may have the name of a kind */
         if (kl_sql__take(&ahead, kinds[i].words) && ahead.tok.punct != '.' && ahead.tok.punct != ',' &&
             !kl_sql__at_word(&ahead, end)) {
-            *g->p = ahead;
+            *g->parser = ahead;
             kind = i;
             break;
         }
     }
     do {
         KL_TRY(kinds[kind].take(g));
-    } while (kl_sql__take_punct(g->p, ','));
-    return kl_sql__need(g->p, end);
+    } while (kl_sql__take_punct(g->parser, ','));
+    return kl_sql__need(g->parser, end);
 }
 
 /* ---- statements ---- */
@@ -302,7 +302,7 @@ static enum kl_rc parse(struct kl_parser *p, enum kl_plan_kind kind) {
         return kl_fail(p->err, KL_E_PERMISSION_DENIED,
             "%s requires the dba or system role, or a service account without FOR", kl_plan_kind_name(kind));
     }
-    struct grant g = {.p = p, .privileges = *p, .revokes = kind == KL_PLAN_REVOKE};
+    struct grant g = {.parser = p, .privileges = *p, .revokes = kind == KL_PLAN_REVOKE};
     skip_to(p, "on");
     if (!kl_sql__take(p, "on") || kl_sql__at_word(&g.privileges, "grant")) {
         return kl_sql__unavailable(p->err, "GRANT or REVOKE of a role or a grant option");

@@ -6,7 +6,7 @@
 #include "sql/command/parse.h"
 
 struct writer {
-    struct kl_binder b;
+    struct kl_binder binder;
     struct kl_slice text;
     size_t done; /* number of bytes of `text` that have been processed */
     struct kl_buf out;
@@ -66,7 +66,7 @@ static enum kl_rc write_select(
         if (star->location < 0 || (size_t)star->location < w->done) {
             return kl_fail(err, KL_E_UNSUPPORTED, "cannot expand * in this query; list the columns explicitly");
         }
-        KL_TRY(kl_sql__star_columns(&w->b, &withs, s, star, &cols, err));
+        KL_TRY(kl_sql__star_columns(&w->binder, &withs, s, star, &cols, err));
         size_t at = (size_t)star->location;
         kl_buf_slice(&w->out, kl_slice(w->text.ptr + w->done, at - w->done));
         for (size_t c = 0; c < cols.n; c++) {
@@ -121,7 +121,7 @@ static enum kl_rc rebind_query(struct kl_parser *p, struct kl_slice text) {
 enum kl_rc kl_sql__expand_stars(struct kl_parser *p, struct kl_slice *text) {
     PgQuery__ParseResult *tree;
     KL_TRY(kl_pg__parse(text->ptr, false, &tree, p->err));
-    struct writer w = {.b = {.ctx = p->ctx, .eb = {.arena = p->arena}}, .text = *text};
+    struct writer w = {.binder = {.ctx = p->ctx, .eb = {.arena = p->arena}}, .text = *text};
     const PgQuery__Node *n = tree->n_stmts == 1 ? tree->stmts[0]->stmt : NULL;
     kl_buf_init(&w.out, (size_t)1 << 20);
     enum kl_rc rc =

@@ -4,7 +4,7 @@
 #include "sql/expr/node.h"
 
 struct native_call {
-    const struct kl_func *f;
+    const struct kl_func *func;
     char letters[KL_DUCK_NATIVE_ARGS + 1]; /* one an argument */
 };
 
@@ -28,7 +28,7 @@ static bool resolve(const char *name, const struct kl_type *types, size_t n, str
             ok = could_fit(letter, types[a]) && ret->letters[a] && !(is_searched(letter) && types[a].id == KL_T_NULL);
         }
         if (ok) {
-            ret->f = f;
+            ret->func = f;
             ret->letters[n] = '\0';
             return true;
         }
@@ -102,13 +102,13 @@ enum kl_rc kl_dp__native(struct kl_dp *p, const char *name, PgQuery__Node **args
     }
     /* The name of a function with a repeated argument has that one once, however often it comes. */
     char letters[KL_DUCK_NATIVE_ARGS + 1], duck_name[160];
-    bool repeats = strchr(call.f->args, '*') != NULL;
-    size_t named = repeats ? strcspn(call.f->args, "*") - (strchr(call.f->args, '|') != NULL) : n;
+    bool repeats = strchr(call.func->args, '*') != NULL;
+    size_t named = repeats ? strcspn(call.func->args, "*") - (strchr(call.func->args, '|') != NULL) : n;
     for (size_t i = 0; i < named; i++) {
-        letters[i] = i < n ? call.letters[i] : kl_dp__choice(kl_func__letter(call.f->args, i), KL_TYPE(NULL));
+        letters[i] = i < n ? call.letters[i] : kl_dp__choice(kl_func__letter(call.func->args, i), KL_TYPE(NULL));
     }
     letters[named] = '\0';
-    kl_dp__duck_name(call.f, letters, duck_name, sizeof(duck_name));
+    kl_dp__duck_name(call.func, letters, duck_name, sizeof(duck_name));
     kl_buf_printf(p->out, "%s(", duck_name);
     for (size_t i = 0; i < n; i++) {
         kl_dp__puts(p, i ? ", " : "");

@@ -52,7 +52,7 @@ static bool bind_fixed(struct kl_binder *b, const PgQuery__Node *n, struct kl_ex
 
 /* Where a condition stands. It may leave out rows of the relations from `rels` to `end`. */
 struct place {
-    struct kl_binder b;
+    struct kl_binder binder;
     struct kl_dp *p;
     const struct kl_dp_rel *rels, *end;
     bool is_pushed;              /* push() reads it too */
@@ -62,7 +62,7 @@ struct place {
 
 static enum kl_rc bind_tested_column(
     struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err) {
-    struct place *at = KL_CONTAINER_OF(b, struct place, b);
+    struct place *at = KL_CONTAINER_OF(b, struct place, binder);
     PgQuery__Node n = PG_QUERY__NODE__INIT;
     n.node_case = PG_QUERY__NODE__NODE_COLUMN_REF;
     n.column_ref = (PgQuery__ColumnRef *)ref;
@@ -91,7 +91,7 @@ static void note_test(struct place *at, const PgQuery__Node *n) {
     struct kl_dp *p = at->p;
     struct kl_expr *e;
     at->origin = NULL;
-    struct kl_dp_test *t = p->n_tests < MAX_TESTS && bind_fixed(&at->b, n, &e) && is_test(e)
+    struct kl_dp_test *t = p->n_tests < MAX_TESTS && bind_fixed(&at->binder, n, &e) && is_test(e)
                                ? KL_ARENA_NEW(p->arena, struct kl_dp_test)
                                : NULL;
     if (t) {
@@ -127,7 +127,7 @@ static void note_parts(struct place *at, const PgQuery__Node *n) {
 
 static void note_condition(struct kl_dp *p, const PgQuery__Node *n, const struct kl_dp_rel *rels,
     const struct kl_dp_rel *end, bool is_pushed) {
-    struct place at = {.b = {.ctx = p->ctx,
+    struct place at = {.binder = {.ctx = p->ctx,
                            .plan = p->plan,
                            .types = p->param_types,
                            .n_types = (unsigned)p->n_params,

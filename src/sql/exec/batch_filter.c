@@ -146,14 +146,15 @@ enum kl_rc kl_batch_keep_until(struct kl_row_batch *b, size_t slot, const struct
 /* ---- compiling expressions into tests ---- */
 
 struct builder {
-    struct kl_batch_filter *f;
+    struct kl_batch_filter *filter;
     struct kl_eval ev; /* copy of the caller's context that allocates from the filter's arena */
     size_t first, n_tests;
     const struct kl_batch_test **end; /* tail of the list f->tests */
 };
 
 static struct kl_batch_test *new_test(struct builder *m, struct kl_batch_test t) {
-    struct kl_batch_test *test = m->n_tests++ < MAX_TESTS ? KL_ARENA_NEW(&m->f->arena, struct kl_batch_test) : NULL;
+    struct kl_batch_test *test =
+        m->n_tests++ < MAX_TESTS ? KL_ARENA_NEW(&m->filter->arena, struct kl_batch_test) : NULL;
     if (test != NULL) {
         *test = t;
     }
@@ -301,7 +302,7 @@ static struct kl_batch_test *test_of(struct builder *m, const struct kl_expr *e,
 /* Splits a condition at its ANDs, and adds each part to the filter either as a vectorized test or as a condition to
  * evaluate row by row. */
 static void add_condition(struct builder *m, const struct kl_expr *e) {
-    struct kl_batch_filter *f = m->f;
+    struct kl_batch_filter *f = m->filter;
     if (e->kind == KL_EXPR_KIND_LOGIC && e->op == KL_EXPR_AND) {
         for (uint32_t i = 0; i < e->n_args; i++) {
             add_condition(m, e->args[i]);
@@ -320,7 +321,7 @@ static void add_condition(struct builder *m, const struct kl_expr *e) {
 
 void kl_batch_filter_init(
     struct kl_batch_filter *f, const struct kl_expr *condition, size_t first, struct kl_eval *ev) {
-    struct builder m = {.f = f, .ev = *ev, .first = first, .end = &f->tests};
+    struct builder m = {.filter = f, .ev = *ev, .first = first, .end = &f->tests};
     *f = (struct kl_batch_filter){0};
     kl_arena_init(&f->arena, (size_t)1 << 20);
     m.ev.arena = &f->arena;

@@ -12,7 +12,7 @@
 #define FEW_ROWS 16 /* for a batch of at most this many rows, building column vectors is not worthwhile */
 
 struct kl_batch_reader {
-    struct kl_batch_reader_options o;
+    struct kl_batch_reader_options options;
     struct kl_batch_filter filter;
     struct kl_row_batch *batch; /* current batch, or NULL if the current row came from the source's next() */
     size_t i, at;               /* index of the next row in batch->rows; vector position of the current row */
@@ -26,7 +26,7 @@ struct kl_batch_reader {
 
 struct kl_batch_reader *kl_batch_reader_new(const struct kl_batch_reader_options *o) {
     struct kl_batch_reader *r = kl_xcalloc(1, sizeof(*r) + o->n_slots * sizeof(*r->vectors));
-    r->o = *o;
+    r->options = *o;
     kl_batch_filter_init(&r->filter, o->condition, o->first, o->ev);
     return r;
 }
@@ -44,7 +44,8 @@ void kl_batch_reader_stop_at(struct kl_batch_reader *r, const struct kl_order_ke
 }
 
 static enum kl_rc check_time(const struct kl_batch_reader *r, struct kl_err *err) {
-    return r->o.until != NULL ? kl_deadline_check(r->o.until, err) : kl_eval_charge(r->o.ev, BATCH_STEPS, err);
+    return r->options.until != NULL ? kl_deadline_check(r->options.until, err)
+                                    : kl_eval_charge(r->options.ev, BATCH_STEPS, err);
 }
 
 static bool has_rows_left(const struct kl_batch_reader *r) { return r->batch != NULL && r->i < r->batch->n; }
@@ -55,7 +56,7 @@ static enum kl_rc next_batch(struct kl_batch_reader *r, struct kl_err *err) {
     struct kl_row_batch *b;
     r->batch = NULL;
     KL_TRY(check_time(r, err));
-    enum kl_rc rc = r->o.source->batch(r->o.source, &b, err);
+    enum kl_rc rc = r->options.source->batch(r->options.source, &b, err);
     if (rc == KL_E_DECLINED) {
         r->n_single_rows = CHECK_EVERY;
         return KL_OK;
@@ -63,13 +64,13 @@ static enum kl_rc next_batch(struct kl_batch_reader *r, struct kl_err *err) {
     KL_TRY(rc);
     size_t n = b->n;
     if (r->key != NULL) {
-        KL_TRY(kl_batch_keep_until(b, r->key->expr->index - r->o.first, r->key, r->last, err));
+        KL_TRY(kl_batch_keep_until(b, r->key->expr->index - r->options.first, r->key, r->last, err));
     }
     KL_TRY(kl_batch_filter_apply(&r->filter, b, err));
-    if (r->o.n_filtered != NULL) {
-        *r->o.n_filtered += n - b->n;
+    if (r->options.n_filtered != NULL) {
+        *r->options.n_filtered += n - b->n;
     }
-    memset(r->vectors, 0, r->o.n_slots * sizeof(*r->vectors));
+    memset(r->vectors, 0, r->options.n_slots * sizeof(*r->vectors));
     r->batch = b;
     r->i = 0;
     return KL_OK;
@@ -77,11 +78,11 @@ static enum kl_rc next_batch(struct kl_batch_reader *r, struct kl_err *err) {
 
 enum kl_rc kl_batch_reader_fill(struct kl_batch_reader *r, size_t from, size_t to, struct kl_err *err) {
     struct kl_row_batch *b = r->batch;
-    struct kl_val *row = r->o.row + r->o.first;
+    struct kl_val *row = r->options.row + r->options.first;
     if (b == NULL) {
-        return r->o.source->fill(r->o.source, from, to, row, err);
+        return r->options.source->fill(r->options.source, from, to, row, err);
     }
-    for (size_t n_eager = b->n > FEW_ROWS ? KL_MIN(to, r->o.n_eager_slots) : 0; from < n_eager; from++) {
+    for (size_t n_eager = b->n > FEW_ROWS ? KL_MIN(to, r->options.n_eager_slots) : 0; from < n_eager; from++) {
         if (r->vectors[from] == NULL) {
             KL_TRY(b->vector(b, from, &r->vectors[from], err));
         }
@@ -91,7 +92,7 @@ enum kl_rc kl_batch_reader_fill(struct kl_batch_reader *r, size_t from, size_t t
 }
 
 static enum kl_rc next_row(struct kl_batch_reader *r, struct kl_err *err) {
-    struct kl_source *s = r->o.source;
+    struct kl_source *s = r->options.source;
     while (r->n_single_rows == 0 && !has_rows_left(r)) {
         KL_TRY(next_batch(r, err));
     }
@@ -100,7 +101,7 @@ static enum kl_rc next_row(struct kl_batch_reader *r, struct kl_err *err) {
     }
     if (r->batch == NULL) {
         r->n_single_rows--;
-        return s->next(s, r->o.row + r->o.first, err);
+        return s->next(s, r->options.row + r->options.first, err);
     }
     r->at = r->batch->rows[r->i++];
     return kl_batch_reader_fill(r, 0, s->n_first, err);
@@ -108,11 +109,11 @@ static enum kl_rc next_row(struct kl_batch_reader *r, struct kl_err *err) {
 
 static enum kl_rc test_row(const struct kl_batch_reader *r, bool *ret, struct kl_err *err) {
     if (r->batch == NULL) {
-        return kl_expr_test_row(r->o.condition, r->o.ev, ret, err);
+        return kl_expr_test_row(r->options.condition, r->options.ev, ret, err);
     }
     *ret = true;
     for (size_t i = 0; *ret && i < r->filter.n_rest; i++) {
-        KL_TRY(kl_expr_test_row(r->filter.rest[i], r->o.ev, ret, err));
+        KL_TRY(kl_expr_test_row(r->filter.rest[i], r->options.ev, ret, err));
     }
     return KL_OK;
 }
@@ -121,12 +122,12 @@ enum kl_rc kl_batch_reader_next(struct kl_batch_reader *r, struct kl_err *err) {
     for (;;) {
         bool passes;
         KL_TRY(next_row(r, err));
-        if (r->o.caller_rechecks || (r->batch != NULL && r->filter.n_rest == 0)) {
+        if (r->options.caller_rechecks || (r->batch != NULL && r->filter.n_rest == 0)) {
             return KL_OK;
         }
-        struct kl_arena_mark mark = kl_arena_mark(r->o.ev->arena);
+        struct kl_arena_mark mark = kl_arena_mark(r->options.ev->arena);
         KL_TRY(test_row(r, &passes, err));
-        kl_arena_rewind(r->o.ev->arena, mark);
+        kl_arena_rewind(r->options.ev->arena, mark);
         if (passes) {
             return KL_OK;
         }

@@ -109,7 +109,7 @@ enum kl_rc kl_joins__run_inner(const struct kl_select *query, struct kl_query_or
 /* The state of one evaluation of a subquery node. */
 struct evaluation {
     struct kl_sink sink;
-    const struct kl_expr_query *q;
+    const struct kl_expr_query *query;
     struct kl_query_run_state *state;
     struct kl_eval *ev;
     struct kl_val *pair; /* for ANY and ALL: the left values, followed by space for one row of the subquery */
@@ -137,13 +137,13 @@ static enum kl_rc compare_row(struct evaluation *a, const struct kl_val *vals, s
     struct kl_val holds;
     KL_TRY(kl_eval_spend(a->ev, KL_COST_ROW));
     KL_TRY(kl_eval_charge(a->ev, TEST_STEPS, err));
-    memcpy(a->pair + a->q->n_left, vals, a->q->n_left * sizeof(*vals));
+    memcpy(a->pair + a->query->n_left, vals, a->query->n_left * sizeof(*vals));
     a->ev->row = a->pair;
-    enum kl_rc rc = kl_expr_eval(a->q->test, a->ev, &holds, err);
+    enum kl_rc rc = kl_expr_eval(a->query->test, a->ev, &holds, err);
     a->ev->row = outer;
     KL_TRY(rc);
     kl_arena_rewind(a->ev->arena, mark);
-    bool decides = !holds.null && holds.b == (a->q->kind == KL_QUERY_ANY);
+    bool decides = !holds.null && holds.b == (a->query->kind == KL_QUERY_ANY);
     if (holds.null || decides) {
         a->result = holds;
     }
@@ -153,10 +153,10 @@ static enum kl_rc compare_row(struct evaluation *a, const struct kl_val *vals, s
 /* Consumes one row of a subquery. Returns KL_E_END as soon as the result is known. */
 static enum kl_rc process_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     struct evaluation *a = KL_CONTAINER_OF(sink, struct evaluation, sink);
-    if (compares(a->q)) {
+    if (compares(a->query)) {
         return compare_row(a, vals, err);
     }
-    if (a->q->kind == KL_QUERY_EXISTS) {
+    if (a->query->kind == KL_QUERY_EXISTS) {
         a->result = kl_val_bool(true);
         return KL_E_END;
     }
@@ -187,16 +187,17 @@ static bool hash_row(const struct kl_val *vals, size_t n, uint64_t *ret) {
 static enum kl_rc materialize_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     struct evaluation *a = KL_CONTAINER_OF(sink, struct evaluation, sink);
     uint64_t hash = 0;
-    if (a->q->is_set && !hash_row(vals, a->q->n_left, &hash)) {
-        if (a->state->has_null && a->q->n_left == 1) {
+    if (a->query->is_set && !hash_row(vals, a->query->n_left, &hash)) {
+        if (a->state->has_null && a->query->n_left == 1) {
             return KL_OK;
         }
         a->state->has_null = true;
         hash = 0;
     }
     KL_TRY(kl_eval_spend(a->ev, KL_COST_ROW));
-    return kl_materialized_add(&a->state->materialized, vals, a->q->n_left, hash) ? KL_OK
-                                                                                  : kl_joins__out_of_memory(a->ev, err);
+    return kl_materialized_add(&a->state->materialized, vals, a->query->n_left, hash)
+               ? KL_OK
+               : kl_joins__out_of_memory(a->ev, err);
 }
 
 static enum kl_rc materialize_rows(struct evaluation *a, struct kl_err *err) {
@@ -208,7 +209,7 @@ static enum kl_rc materialize_rows(struct evaluation *a, struct kl_err *err) {
     a->sink = kl_joins__sink(materialize_row);
     kl_materialized_clear(&s->materialized);
     s->has_null = false;
-    KL_TRY(kl_joins__run_inner(a->q->select, &s->order, NULL, a->ev, &a->sink, err));
+    KL_TRY(kl_joins__run_inner(a->query->select, &s->order, NULL, a->ev, &a->sink, err));
     kl_arena_rewind(a->ev->arena, mark);
     s->is_cached = kl_materialized_build_index(&s->materialized);
     return s->is_cached ? KL_OK : kl_joins__out_of_memory(a->ev, err);
@@ -231,12 +232,12 @@ static enum kl_rc compare_hashed(struct evaluation *a, uint64_t hash, struct kl_
 static enum kl_rc compare_materialized(struct evaluation *a, struct kl_err *err) {
     const struct kl_materialized *k = &a->state->materialized;
     uint64_t hash = 0;
-    if (!a->q->is_set || hash_row(a->pair, a->q->n_left, &hash)) {
+    if (!a->query->is_set || hash_row(a->pair, a->query->n_left, &hash)) {
         KL_TRY(compare_hashed(a, hash, err));
         return a->state->has_null ? compare_hashed(a, 0, err) : KL_OK;
     }
     /* If a left value is NULL, no row can be equal, but a comparison may still yield NULL. */
-    if (a->q->n_left == 1) {
+    if (a->query->n_left == 1) {
         a->result = k->n > 0 ? kl_val_null(KL_T_BOOLEAN) : a->result;
         return KL_OK;
     }
@@ -252,8 +253,8 @@ static int compare_values(const void *a, const void *b) { return kl_val_cmp(a, b
 
 enum kl_rc kl_query_keys(const struct kl_expr *e, struct kl_eval *ev, struct kl_type type, struct kl_arena *arena,
     struct kl_range_values *ret, struct kl_err *err) {
-    struct evaluation a = {.q = e->query, .state = state_of(e, ev->joins), .ev = ev};
-    KL_ASSERT(a.q->is_set && a.q->n_left == 1);
+    struct evaluation a = {.query = e->query, .state = state_of(e, ev->joins), .ev = ev};
+    KL_ASSERT(a.query->is_set && a.query->n_left == 1);
     if (a.state == NULL) {
         return kl_sql__no_memory(err);
     }
@@ -305,7 +306,8 @@ static enum kl_rc run_and_cache(
         }
     }
     a->sink = kl_joins__sink(process_row);
-    KL_TRY(kl_joins__run_inner(a->q->select, &s->order, a->q->n_outer_params > 0 ? args : NULL, a->ev, &a->sink, err));
+    KL_TRY(kl_joins__run_inner(
+        a->query->select, &s->order, a->query->n_outer_params > 0 ? args : NULL, a->ev, &a->sink, err));
     s->result = a->result;
     s->is_cached = true;
     return KL_OK;
@@ -316,7 +318,7 @@ enum kl_rc kl_query_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_
     if (ev->joins == NULL) {
         return kl_fail(err, KL_E_INTERNAL, "cannot evaluate a subquery without the execution state of its statement");
     }
-    struct evaluation a = {.q = q, .state = state_of(e, ev->joins), .ev = ev};
+    struct evaluation a = {.query = q, .state = state_of(e, ev->joins), .ev = ev};
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     struct kl_val *args = kl_arena_alloc(ev->arena, (e->n_args + q->n_left) * sizeof(*args));
     if (a.state == NULL || args == NULL) {

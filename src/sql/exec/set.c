@@ -85,7 +85,7 @@ static enum kl_rc add_row(struct kl_sets *s, struct kl_set *set, size_t *cap, co
  * KL_E_END on success, or KL_E_TOO_LARGE if a row or memory limit is reached. */
 static enum kl_rc read_rows(
     struct kl_sets *s, struct kl_set *set, const struct kl_set_input *in, struct kl_eval ev, struct kl_err *err) {
-    const struct kl_subquery *q = in->q;
+    const struct kl_subquery *q = in->subquery;
     struct kl_val *row = KL_ARENA_ARRAY(ev.arena, struct kl_val, q->n_slots);
     struct kl_arena_mark mark = kl_arena_mark(ev.arena);
     size_t cap = 0;
@@ -107,14 +107,14 @@ static enum kl_rc read_rows(
 
 enum kl_rc kl_sets_read(
     struct kl_sets *s, size_t index, const struct kl_set_input *in, struct kl_eval *ev, struct kl_err *err) {
-    struct kl_set set = {.is_loaded = true, .width = in->q->n_slots - 1};
+    struct kl_set set = {.is_loaded = true, .width = in->subquery->n_slots - 1};
     enum kl_rc rc = read_rows(s, &set, in, *ev, err);
     if (rc != KL_E_END) {
         free(set.rows);
         return rc;
     }
     if (set.n > 1 && set.width > 0) {
-        qsort_r(set.rows, set.n, set.width * sizeof(*set.rows), compare_rows, (void *)in->q);
+        qsort_r(set.rows, set.n, set.width * sizeof(*set.rows), compare_rows, (void *)in->subquery);
     }
     s->items[index] = set;
     return KL_OK;

@@ -40,13 +40,14 @@ static const struct kl_set *loaded_set(const struct kl_subqueries *s, unsigned i
 
 static enum kl_rc read_set(struct kl_eval *ev, unsigned index, uint64_t max_rows, struct kl_err *err) {
     struct kl_subqueries *s = ev->subqueries;
-    struct kl_set_input in = {.q = s->plan->subqueries[index], .max_rows = max_rows, .unseen_seq = unseen_seq(s)};
+    struct kl_set_input in = {
+        .subquery = s->plan->subqueries[index], .max_rows = max_rows, .unseen_seq = unseen_seq(s)};
     if (s->open == NULL) {
         return KL_E_AGAIN;
     }
     s->sets = s->sets != NULL ? s->sets : kl_sets_new(s->plan->n_subqueries);
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
-    KL_TRY(s->open(s, in.q, &in.q->all, false, ev, &in.source, err));
+    KL_TRY(s->open(s, in.subquery, &in.subquery->all, false, ev, &in.source, err));
     enum kl_rc rc = kl_sets_read(s->sets, index, &in, ev, err);
     in.source->close(in.source);
     kl_arena_rewind(ev->arena, mark);

@@ -38,7 +38,7 @@ void kl_sets_unref(struct kl_sets *s);
 bool kl_sets_equal(const struct kl_sets *a, const struct kl_sets *b);
 /* The input of kl_sets_read: a source that delivers q->slots, and the maximum number of rows to read from it. */
 struct kl_set_input {
-    const struct kl_subquery *q;
+    const struct kl_subquery *subquery;
     struct kl_source *source;
     uint64_t max_rows;
     int64_t unseen_seq; /* rows with this _seq or a higher one are ignored */

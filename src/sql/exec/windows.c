@@ -33,7 +33,7 @@ struct stage {
 /* The state of evaluating one window function over one partition. */
 struct pass {
     struct stage *s;
-    const struct kl_window *w;
+    const struct kl_window *window;
     /* the partition's rows in window order; each `number` is an index into stage.rows */
     const struct kl_order_item *rows;
     size_t n;
@@ -62,7 +62,7 @@ static size_t add_offset(size_t at, int64_t rows) { return rows < -(int64_t)at ?
 
 /* Computes the frame of the current row as the range [*ret_from, *ret_to). */
 static void find_frame(struct pass *p, size_t *ret_from, size_t *ret_to) {
-    const struct kl_frame_bound *start = &p->w->start, *end = &p->w->end;
+    const struct kl_frame_bound *start = &p->window->start, *end = &p->window->end;
     size_t from = 0, to = p->n;
     if (start->kind == KL_FRAME_ROWS) {
         from = add_offset(p->at, start->rows);
@@ -107,14 +107,15 @@ static enum kl_rc value_at(struct pass *p, const struct kl_expr *e, size_t i, st
 
 static enum kl_rc lag_or_lead(struct pass *p, struct kl_val *ret, struct kl_err *err) {
     struct kl_val distance = kl_val_i64(1);
-    KL_TRY(value_at(p, p->w->distance, p->at, &distance, err));
+    KL_TRY(value_at(p, p->window->distance, p->at, &distance, err));
     if (distance.null) {
         return KL_OK;
     }
-    __int128 i = p->w->kind == KL_WINDOW_LAG ? (__int128)p->at - distance.i : (__int128)p->at + distance.i;
+    __int128 i = p->window->kind == KL_WINDOW_LAG ? (__int128)p->at - distance.i : (__int128)p->at + distance.i;
     bool exists = i >= 0 && i < (__int128)p->n;
     depend_on(p, exists || i < 0 ? 0 : p->n);
-    return exists ? value_at(p, p->w->call.arg, (size_t)i, ret, err) : value_at(p, p->w->call.second, p->at, ret, err);
+    return exists ? value_at(p, p->window->call.arg, (size_t)i, ret, err)
+                  : value_at(p, p->window->call.second, p->at, ret, err);
 }
 
 /* Returns the 1-based ntile() bucket of row `at` out of n. If the rows do not divide evenly, the first buckets get one
@@ -126,10 +127,10 @@ static int64_t tile_of(size_t at, size_t n, uint64_t tiles) {
 
 /* Evaluates ntile() or nth_value(), whose numeric argument is the same for all rows. */
 static enum kl_rc ntile_or_nth_value(struct pass *p, struct kl_val *ret, struct kl_err *err) {
-    bool is_ntile = p->w->kind == KL_WINDOW_NTILE;
+    bool is_ntile = p->window->kind == KL_WINDOW_NTILE;
     struct kl_val n;
     size_t from, to;
-    KL_TRY(kl_expr_eval(p->w->distance, p->s->in.ev, &n, err));
+    KL_TRY(kl_expr_eval(p->window->distance, p->s->in.ev, &n, err));
     if (n.null) {
         return KL_OK;
     }
@@ -142,18 +143,18 @@ static enum kl_rc ntile_or_nth_value(struct pass *p, struct kl_val *ret, struct 
         return KL_OK;
     }
     find_frame(p, &from, &to);
-    return (uint64_t)n.i <= to - from ? value_at(p, p->w->call.arg, from + (size_t)n.i - 1, ret, err) : KL_OK;
+    return (uint64_t)n.i <= to - from ? value_at(p, p->window->call.arg, from + (size_t)n.i - 1, ret, err) : KL_OK;
 }
 
 /* Evaluates the window function for the current row. *ret must be NULL on entry. */
 static enum kl_rc result_of(struct pass *p, struct kl_val *ret, struct kl_err *err) {
     size_t from, to;
-    switch (p->w->kind) {
+    switch (p->window->kind) {
     case KL_WINDOW_AGGREGATE:
         return aggregate(p, ret, err);
     case KL_WINDOW_ROW_NUMBER:
     case KL_WINDOW_RANK:
-        *ret = kl_val_i64((int64_t)(p->w->kind == KL_WINDOW_RANK ? p->peers : p->at) + 1);
+        *ret = kl_val_i64((int64_t)(p->window->kind == KL_WINDOW_RANK ? p->peers : p->at) + 1);
         return KL_OK;
     case KL_WINDOW_DENSE_RANK:
         *ret = kl_val_i64(p->dense_rank);
@@ -178,7 +179,7 @@ static enum kl_rc result_of(struct pass *p, struct kl_val *ret, struct kl_err *e
         if (from >= to) {
             return KL_OK;
         }
-        return value_at(p, p->w->call.arg, p->w->kind == KL_WINDOW_FIRST_VALUE ? from : to - 1, ret, err);
+        return value_at(p, p->window->call.arg, p->window->kind == KL_WINDOW_FIRST_VALUE ? from : to - 1, ret, err);
     }
     KL_UNREACHABLE();
 }
@@ -202,15 +203,16 @@ static enum kl_rc run_partition(struct pass *p, struct kl_err *err) {
     p->state = (struct kl_agg_state){.buffer = p->state.buffer};
     for (p->at = 0; p->at < p->n; p->at++) {
         struct kl_arena_mark mark = kl_arena_mark(ev->arena);
-        struct kl_val v = kl_val_null(p->w->call.type.id);
+        struct kl_val v = kl_val_null(p->window->call.type.id);
         if (p->at == p->beyond) {
             p->peers = p->at;
-            p->beyond = end_of_equal(p->rows, p->n, p->at, p->w->n_keys);
+            p->beyond = end_of_equal(p->rows, p->n, p->at, p->window->n_keys);
             p->dense_rank++;
         }
         KL_TRY(kl_eval_charge(ev, ROW_STEPS, err));
         KL_TRY(result_of(p, &v, err));
-        if (!kl_val_dup(&s->memory.arena, &v, &s->rows[p->rows[p->at].number][s->in.sel->n_slots + p->w->result])) {
+        if (!kl_val_dup(
+                &s->memory.arena, &v, &s->rows[p->rows[p->at].number][s->in.sel->n_slots + p->window->result])) {
             return kl_agg__out_of_memory(&s->memory, err);
         }
         kl_arena_rewind(ev->arena, mark);
@@ -220,7 +222,7 @@ static enum kl_rc run_partition(struct pass *p, struct kl_err *err) {
 
 static enum kl_rc run_window(
     struct stage *s, const struct kl_window *w, const struct kl_order_item *sorted, struct kl_err *err) {
-    struct pass p = {.s = s, .w = w};
+    struct pass p = {.s = s, .window = w};
     enum kl_rc rc = KL_OK;
     kl_agg__init(&p.aggs, &w->call, 1, s->in.ev, s->in.max_bytes);
     for (size_t from = 0; rc == KL_OK && from < s->n_settled; from += p.n) {

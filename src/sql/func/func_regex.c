@@ -47,7 +47,7 @@ struct search {
     size_t at;
     bool done;
     size_t n; /* number of spans used in `m`: the whole match plus the capture groups */
-    struct kl_regex_span m[GROUPS];
+    struct kl_regex_span span[GROUPS];
 };
 
 static enum kl_rc begin_search(struct search *s, struct kl_eval *ev, const struct kl_val *args, unsigned flags,
@@ -72,13 +72,13 @@ static enum kl_rc next_match(struct search *s, bool *ret, struct kl_err *err) {
     if (s->done) {
         return KL_OK;
     }
-    KL_TRY(kl_regex_search(s->re, s->ev->steps, s->text, s->at, s->m, s->n, ret, err));
+    KL_TRY(kl_regex_search(s->re, s->ev->steps, s->text, s->at, s->span, s->n, ret, err));
     if (!*ret) {
         s->done = true;
         return KL_OK;
     }
-    s->at = (size_t)s->m[0].to;
-    if (s->m[0].to == s->m[0].from) {
+    s->at = (size_t)s->span[0].to;
+    if (s->span[0].to == s->span[0].from) {
         if (s->at >= s->text.len) {
             s->done = true;
         } else {
@@ -91,7 +91,7 @@ static enum kl_rc next_match(struct search *s, bool *ret, struct kl_err *err) {
 /* Returns the text of capture group i, where 0 is the whole match. The result has a NULL ptr if the group did not
  * participate in the match. */
 static struct kl_slice capture(const struct search *s, unsigned i) {
-    const struct kl_regex_span *m = &s->m[i];
+    const struct kl_regex_span *m = &s->span[i];
     if (i >= s->n || m->from < 0) {
         return KL_SLICE_NONE;
     }
@@ -237,9 +237,9 @@ static enum kl_rc replace(
         if (!all && i != nth) {
             continue;
         }
-        kl_buf_append(out, s->text.ptr + copied, (size_t)s->m[0].from - copied);
+        kl_buf_append(out, s->text.ptr + copied, (size_t)s->span[0].from - copied);
         KL_TRY(put_replacement(s, with, out, err));
-        copied = (size_t)s->m[0].to;
+        copied = (size_t)s->span[0].to;
         if (!all) {
             break;
         }
@@ -341,7 +341,7 @@ static enum kl_rc put_split(struct search *s, struct kl_buf *out, struct kl_err 
         if (!found) {
             break;
         }
-        size_t start = (size_t)s->m[0].from, end = (size_t)s->m[0].to;
+        size_t start = (size_t)s->span[0].from, end = (size_t)s->span[0].to;
         if (end == start && (start == from || start == s->text.len)) {
             continue;
         }

@@ -30,7 +30,7 @@ struct matcher {
 /* One run of the instructions [pc, end) over the input, starting at byte offset `from`. */
 struct run {
     struct matcher *m;
-    struct kl_regex__work *w;
+    struct kl_regex__work *work;
     uint32_t pc, end;
     size_t from;
     size_t min_end, max_end; /* inclusive range of offsets at which the match may end */
@@ -153,9 +153,9 @@ static void record_match(struct run *r, size_t start, size_t at) {
 }
 
 static void push_unvisited(struct run *r, uint32_t pc, size_t *depth) {
-    if (r->w->seen[pc] != r->w->generation) {
-        r->w->seen[pc] = r->w->generation;
-        r->w->stack[(*depth)++] = pc;
+    if (r->work->seen[pc] != r->work->generation) {
+        r->work->seen[pc] = r->work->generation;
+        r->work->stack[(*depth)++] = pc;
     }
 }
 
@@ -165,7 +165,7 @@ static void add_thread(struct run *r, uint32_t pc, size_t start, size_t at) {
     size_t depth = 0, visited = 0;
     push_unvisited(r, pc, &depth);
     while (depth > 0) {
-        pc = r->w->stack[--depth];
+        pc = r->work->stack[--depth];
         visited++;
         if (pc == r->end) {
             record_match(r, start, at);
@@ -174,7 +174,7 @@ static void add_thread(struct run *r, uint32_t pc, size_t start, size_t at) {
         const struct kl_regex__instr *in = &r->m->re->instrs[pc];
         switch (in->op) {
         case KL_REGEX__OP_SET:
-            r->w->pending[r->n++] = (struct kl_regex__thread){pc, start};
+            r->work->pending[r->n++] = (struct kl_regex__thread){pc, start};
             break;
         case KL_REGEX__OP_SPLIT:
             push_unvisited(r, in->b, &depth);
@@ -204,7 +204,7 @@ static void step(struct run *r, size_t n, uint32_t code, size_t to) {
     const struct kl_regex *re = r->m->re;
     uint64_t lookup_steps = 0; /* work to charge for looking up non-ASCII characters in character sets */
     for (size_t i = 0; i < n; i++) {
-        struct kl_regex__thread *t = &r->w->current[i];
+        struct kl_regex__thread *t = &r->work->current[i];
         if (r->found && (t->start > r->at || (t->start == r->at && r->shortest))) {
             break; /* automaton threads are sorted by start offset, so the remaining ones cannot match better */
         }
@@ -233,7 +233,7 @@ static size_t skip(const struct run *r, size_t at) {
 /* Runs the automaton as `r` describes. Sets r->found, and if there is a match, stores its span in `r`. */
 static void run_automaton(struct run *r) {
     struct matcher *m = r->m;
-    struct kl_regex__work *w = r->w = acquire_work(m);
+    struct kl_regex__work *w = r->work = acquire_work(m);
     size_t at = r->from;
     bool starts = true;
     w->generation++;

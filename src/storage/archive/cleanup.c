@@ -132,7 +132,7 @@ static enum kl_rc remove_keys(struct kl_engine *e, struct removal *r, struct kl_
     enum kl_rc rc = kl__walk_run(&r->walk, err);
     r->walk = (struct kl__walk){0};
     for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
-        kl_store_count_deleted(e->o.store, cf, r->deleted_bytes[cf]);
+        kl_store_count_deleted(e->options.store, cf, r->deleted_bytes[cf]);
     }
     return rc;
 }
@@ -145,7 +145,7 @@ static enum kl_rc run_cleanup(struct kl_engine *e, struct kl__job *job, struct k
     char key[KL_TABLE_KEY_BYTES];
     struct kl_pinned record;
     enum kl_rc rc =
-        kl_store_get(e->o.store, NULL, KL_CF_META, kl_table_key(KL_META_CLEANUP, r.table, key), &record, err);
+        kl_store_get(e->options.store, NULL, KL_CF_META, kl_table_key(KL_META_CLEANUP, r.table, key), &record, err);
     if (rc == KL_E_NOT_FOUND) {
         return KL_E_UNCHANGED;
     }
@@ -202,7 +202,7 @@ void kl__cleanup_start(struct kl_engine *e, uint32_t table, const struct kl_cat 
 /* Visits the id of each table or index that has a cleanup record. */
 static enum kl_rc each_record(struct kl_engine *e, struct kl_snapshot *snap,
     enum kl_rc (*visit)(void *ctx, uint32_t id, struct kl_err *err), void *ctx, struct kl_err *err) {
-    struct kl_iter *it = kl_record_iter(e->o.store, KL_META_CLEANUP, snap);
+    struct kl_iter *it = kl_record_iter(e->options.store, KL_META_CLEANUP, snap);
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_slice key = kl_iter_key(it);
@@ -257,7 +257,7 @@ static enum kl_rc visit_uploads(void *ctx, const struct kl_scope *scope, struct 
     enum kl_rc rc = KL_OK;
     kl_file_key(&files, scope, f->table, -1);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&files)};
-    struct kl_iter *it = kl_iter_new(f->engine->o.store, &o);
+    struct kl_iter *it = kl_iter_new(f->engine->options.store, &o);
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_file x;
         rc = kl_file_decode(kl_iter_value(it), kl_file_key_last(kl_iter_key(it)), &x, err);

@@ -18,7 +18,7 @@
 #define MARKS 1024 /* number of dead-row markers removed per commit */
 
 struct merging {
-    struct kl__segment_build m;
+    struct kl__segment_build build;
     const struct kl_segment *old; /* the segments to merge, oldest first */
     size_t n_old;
     int64_t swept;        /* tombstones at or below this _seq are dropped */
@@ -52,20 +52,20 @@ static void filtered_close(struct kl_source *source) { (void)source; }
 
 /* Replaces the records of the old segments with that of the merged one, and marks the old files as garbage. */
 static enum kl_rc apply_merge(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    struct merging *g = KL_CONTAINER_OF(KL__SEGMENT_BUILD_OF(c), struct merging, m);
+    struct merging *g = KL_CONTAINER_OF(KL__SEGMENT_BUILD_OF(c), struct merging, build);
     struct kl_key key;
-    KL_TRY(kl__segment_build_may_commit(&g->m, w, &c->err));
+    KL_TRY(kl__segment_build_may_commit(&g->build, w, &c->err));
     for (size_t i = 0; i < g->n_old; i++) {
-        kl_key_row(&key, &g->m.scope, g->m.table->id, g->old[i].last_seq);
+        kl_key_row(&key, &g->build.scope, g->build.table->id, g->old[i].last_seq);
         kl_batch_del(s->batch, KL_CF_SEG, kl_key_view(&key));
     }
     /* The merged segment's record reuses the key of the last old segment. */
-    kl__segment_build_put(&g->m, w, s, g->m.covers_to);
+    kl__segment_build_put(&g->build, w, s, g->build.covers_to);
     for (size_t i = 0; i < g->n_old; i++) {
         const struct kl_segment *old = &g->old[i];
-        const struct kl__garbage_segments one = {.scope = g->m.scope, .list = old, .n = 1};
-        if (old->rows > 0 && g->m.segment.path != NULL && old->header.len == g->m.segment.header.len &&
-            kl__segments_share_dir(old, &g->m.segment)) {
+        const struct kl__garbage_segments one = {.scope = g->build.scope, .list = old, .n = 1};
+        if (old->rows > 0 && g->build.segment.path != NULL && old->header.len == g->build.segment.header.len &&
+            kl__segments_share_dir(old, &g->build.segment)) {
             /* Remove only the old segment's file, because the new segment shares its directory and manifest. */
             kl__garbage_put(w, s, old->storage_id, old->path);
         } else {
@@ -76,21 +76,21 @@ static enum kl_rc apply_merge(struct kl__cmd *c, struct kl__writer *w, struct kl
 }
 
 static enum kl_rc commit_empty(struct merging *g, struct kl_err *err) {
-    kl_buf_clear(&g->m.record);
-    kl_buf_slice(&g->m.record, KL__NO_SEGMENT);
-    g->m.segment.path = NULL;
+    kl_buf_clear(&g->build.record);
+    kl_buf_slice(&g->build.record, KL__NO_SEGMENT);
+    g->build.segment.path = NULL;
     KL_TRY(kl_fault_check("compact.empty", err));
-    KL_TRY(kl__segment_build_step(&g->m, apply_merge, err));
-    kl__segment_build_manifest(&g->m);
+    KL_TRY(kl__segment_build_step(&g->build, apply_merge, err));
+    kl__segment_build_manifest(&g->build);
     return KL_OK;
 }
 
 static enum kl_rc apply_marks(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    const struct merging *g = KL_CONTAINER_OF(KL__SEGMENT_BUILD_OF(c), struct merging, m);
+    const struct merging *g = KL_CONTAINER_OF(KL__SEGMENT_BUILD_OF(c), struct merging, build);
     struct kl_key key;
     (void)w;
     for (size_t i = 0; i < g->n_marks; i++) {
-        kl_key_row(&key, &g->m.scope, g->m.table->id, g->marks[i]);
+        kl_key_row(&key, &g->build.scope, g->build.table->id, g->marks[i]);
         kl_batch_del(s->batch, KL_CF_DEAD, kl_key_view(&key));
     }
     return KL_OK;
@@ -98,7 +98,7 @@ static enum kl_rc apply_marks(struct kl__cmd *c, struct kl__writer *w, struct kl
 
 static enum kl_rc delete_marks(struct merging *g, struct kl_err *err) {
     KL_TRY(kl_fault_check("compact.marks", err));
-    enum kl_rc rc = kl__segment_build_step(&g->m, apply_marks, err);
+    enum kl_rc rc = kl__segment_build_step(&g->build, apply_marks, err);
     g->n_marks = 0;
     return rc;
 }
@@ -109,10 +109,10 @@ static enum kl_rc drop_marks(struct merging *g, const struct kl__partition *p, s
     struct kl_key from;
     enum kl_rc rc = KL_OK;
     struct kl_iter *it = kl__partition_iter(p, KL_CF_DEAD);
-    kl_key_row(&from, &p->scope, p->table->id, g->m.covers_from);
+    kl_key_row(&from, &p->scope, p->table->id, g->build.covers_from);
     for (kl_iter_seek(it, kl_key_view(&from)); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         int64_t seq = kl_key_row_seq(kl_iter_key(it));
-        if (seq > g->m.covers_to) {
+        if (seq > g->build.covers_to) {
             break;
         }
         g->marks[g->n_marks++] = seq;
@@ -126,12 +126,12 @@ static enum kl_rc merge_at(struct merging *g, struct kl_snapshot *snap, struct k
     struct kl_scan scan;
     struct filtered filtered = {
         .source = {.next = filtered_next, .close = filtered_close}, .swept = g->swept, .progress = g->progress};
-    KL_TRY(kl__segment_build_refresh(&g->m, err));
-    KL_TRY(kl__segment_build_scan(&g->m, snap, values, &scan, err));
-    scan.after_seq = g->m.covers_from - 1;
-    struct kl__partition p = kl__partition_of(g->m.engine, &scan);
-    filtered.from = kl__scan_archived(&p, &scan, g->m.covers_to);
-    enum kl_rc rc = kl__segment_build_write(&g->m, &filtered.source, err);
+    KL_TRY(kl__segment_build_refresh(&g->build, err));
+    KL_TRY(kl__segment_build_scan(&g->build, snap, values, &scan, err));
+    scan.after_seq = g->build.covers_from - 1;
+    struct kl__partition p = kl__partition_of(g->build.engine, &scan);
+    filtered.from = kl__scan_archived(&p, &scan, g->build.covers_to);
+    enum kl_rc rc = kl__segment_build_write(&g->build, &filtered.source, err);
     filtered.from->close(filtered.from);
     rc = rc == KL_E_END ? commit_empty(g, err) : rc;
     return rc == KL_OK ? drop_marks(g, &p, err) : rc;
@@ -139,15 +139,15 @@ static enum kl_rc merge_at(struct merging *g, struct kl_snapshot *snap, struct k
 
 static enum kl_rc merge_segments(struct merging *g, struct kl_err *err) {
     struct kl_arena values;
-    struct kl_snapshot *snap = kl_snapshot_take(g->m.engine->o.store);
+    struct kl_snapshot *snap = kl_snapshot_take(g->build.engine->options.store);
     kl_arena_init(&values, VALUES_BYTES);
-    g->m.commit = apply_merge;
-    g->m.covers_from = g->old[0].first_seq;
-    g->m.covers_to = g->old[g->n_old - 1].last_seq;
-    g->swept = kl__gc_swept(g->m.engine, g->m.table->id);
+    g->build.commit = apply_merge;
+    g->build.covers_from = g->old[0].first_seq;
+    g->build.covers_to = g->old[g->n_old - 1].last_seq;
+    g->swept = kl__gc_swept(g->build.engine, g->build.table->id);
     enum kl_rc rc = merge_at(g, snap, &values, err);
     kl_arena_deinit(&values);
-    kl_snapshot_release(g->m.engine->o.store, snap);
+    kl_snapshot_release(g->build.engine->options.store, snap);
     return rc;
 }
 
@@ -210,19 +210,19 @@ enum kl_rc kl__compact_partition(
     struct kl_arena arena;
     struct kl_segment *list;
     size_t n;
-    if (kl__segment_build_init(&g.m, like->engine, like->table->id, like->stop) != KL_OK) {
-        kl__segment_build_deinit(&g.m);
+    if (kl__segment_build_init(&g.build, like->engine, like->table->id, like->stop) != KL_OK) {
+        kl__segment_build_deinit(&g.build);
         return KL_OK; /* the table was dropped */
     }
-    g.m.scope = like->scope;
+    g.build.scope = like->scope;
     kl_arena_init(&arena, (size_t)64 << 20);
-    struct kl__partition p = {.engine = g.m.engine, .table = g.m.table, .scope = g.m.scope};
+    struct kl__partition p = {.engine = g.build.engine, .table = g.build.table, .scope = g.build.scope};
     const char *home = NULL;
     enum kl_rc rc = kl__segments(&p, &arena, &list, &n, err);
     if (rc == KL_OK && thorough) {
-        rc = kl__archive_storage(g.m.engine, g.m.table, g.m.scope.user, &arena, &home, err);
+        rc = kl__archive_storage(g.build.engine, g.build.table, g.build.scope.user, &arena, &home, err);
     }
-    size_t tier = rc == KL_OK ? newest_tier(list, n, kl__segment_max_bytes(g.m.engine)) : 0;
+    size_t tier = rc == KL_OK ? newest_tier(list, n, kl__segment_max_bytes(g.build.engine)) : 0;
     for (size_t at = thorough ? 0 : n - tier; rc == KL_OK && at < n;) {
         size_t run = 0;
         if (thorough) {
@@ -233,8 +233,8 @@ enum kl_rc kl__compact_partition(
         if (run > 0) {
             g.old = list + at;
             g.n_old = run;
-            kl_arena_reset(&g.m.arena);
-            rc = *g.m.stop ? kl_fail(err, KL_E_CANCELLED, "the compaction was stopped") : merge_segments(&g, err);
+            kl_arena_reset(&g.build.arena);
+            rc = *g.build.stop ? kl_fail(err, KL_E_CANCELLED, "the compaction was stopped") : merge_segments(&g, err);
             *merged += run;
         }
         at += thorough ? KL_MAX(run, (size_t)1) : n;
@@ -245,56 +245,56 @@ enum kl_rc kl__compact_partition(
         kl__job_rows(rows, done + count_rows(list, n) - rows->done);
     }
     kl_arena_deinit(&arena);
-    kl__segment_build_deinit(&g.m);
+    kl__segment_build_deinit(&g.build);
     return rc;
 }
 
 /* ---- the job ---- */
 
 struct compaction {
-    struct kl__segment_build m;
+    struct kl__segment_build build;
     struct kl__job_rows progress;
     uint64_t merged;
 };
 
 static enum kl_rc count_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct compaction *c = ctx;
-    struct kl__partition p = {.engine = c->m.engine, .table = c->m.table, .scope = *scope};
+    struct kl__partition p = {.engine = c->build.engine, .table = c->build.table, .scope = *scope};
     struct kl_segment *list;
     size_t n;
-    kl_arena_reset(&c->m.arena);
-    KL_TRY(kl__segments(&p, &c->m.arena, &list, &n, err));
+    kl_arena_reset(&c->build.arena);
+    KL_TRY(kl__segments(&p, &c->build.arena, &list, &n, err));
     c->progress.known += count_rows(list, n);
     return KL_OK;
 }
 
 static enum kl_rc compact_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct compaction *c = ctx;
-    c->m.scope = *scope;
-    if (*c->m.stop) {
+    c->build.scope = *scope;
+    if (*c->build.stop) {
         return kl_fail(err, KL_E_CANCELLED, "the compaction was stopped");
     }
-    kl__cold_lock_exclusive(c->m.engine, c->m.table->id);
-    enum kl_rc rc = kl__compact_partition(&c->m, true, &c->progress, &c->merged, err);
-    kl__cold_unlock(c->m.engine, c->m.table->id);
+    kl__cold_lock_exclusive(c->build.engine, c->build.table->id);
+    enum kl_rc rc = kl__compact_partition(&c->build, true, &c->progress, &c->merged, err);
+    kl__cold_unlock(c->build.engine, c->build.table->id);
     return rc;
 }
 
 /* Runs a compaction job, which thoroughly compacts every partition of its table. */
 static enum kl_rc run_compaction(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct compaction c = {0};
-    enum kl_rc rc = kl__segment_build_init(&c.m, e, kl__job_table(job), kl__job_stop(job));
+    enum kl_rc rc = kl__segment_build_init(&c.build, e, kl__job_table(job), kl__job_stop(job));
     if (rc == KL_OK) {
-        rc = kl__each_partition_in(e, KL_CF_SEG, c.m.table->id, count_partition, &c, err);
+        rc = kl__each_partition_in(e, KL_CF_SEG, c.build.table->id, count_partition, &c, err);
         c.progress.job = job;
         kl__job_set_message(
-            job, "Compacting %llu rows of %s", (unsigned long long)c.progress.known, c.m.table->qualified.ptr);
-        rc = rc == KL_OK ? kl__each_partition(e, c.m.table->id, compact_scope, &c, err) : rc;
-        kl__job_set_message(job, "Compaction completed: %s:%s (%llu files merged)", c.m.table->ns, c.m.table->name,
-            (unsigned long long)c.merged);
+            job, "Compacting %llu rows of %s", (unsigned long long)c.progress.known, c.build.table->qualified.ptr);
+        rc = rc == KL_OK ? kl__each_partition(e, c.build.table->id, compact_scope, &c, err) : rc;
+        kl__job_set_message(job, "Compaction completed: %s:%s (%llu files merged)", c.build.table->ns,
+            c.build.table->name, (unsigned long long)c.merged);
     }
-    rc = kl__segment_build_ended(&c.m, rc, err);
-    kl__segment_build_deinit(&c.m);
+    rc = kl__segment_build_ended(&c.build, rc, err);
+    kl__segment_build_deinit(&c.build);
     kl__garbage_sweep(e, 1000);
     return rc;
 }

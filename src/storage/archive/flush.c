@@ -34,7 +34,7 @@ struct listed {
 
 /* The state of a flush job, shared by the threads that flush its partitions. */
 struct flushes {
-    struct kl__segment_build m; /* used only by the job's own thread */
+    struct kl__segment_build build; /* used only by the job's own thread */
     struct kl__job *job;
     bool only_due;
     size_t partitions, listed;
@@ -49,7 +49,7 @@ struct flushes {
 
 /* The state of one thread of a flush job. */
 struct flush {
-    struct kl__segment_build m;
+    struct kl__segment_build build;
     struct flushes *all;
     int64_t watermark, upto;
     int64_t limit;      /* the flush policy keeps the rows above this _seq hot */
@@ -62,12 +62,14 @@ struct flush {
     uint64_t rows, files, merged, bytes;
 };
 
-static struct flush *flush_of(struct kl__cmd *c) { return KL_CONTAINER_OF(KL__SEGMENT_BUILD_OF(c), struct flush, m); }
+static struct flush *flush_of(struct kl__cmd *c) {
+    return KL_CONTAINER_OF(KL__SEGMENT_BUILD_OF(c), struct flush, build);
+}
 
 static enum kl_rc apply_begin(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct flush *f = flush_of(c);
     (void)w;
-    f->upto = kl__flushing_begin(s, f->m.table->id, f->m.scope.user);
+    f->upto = kl__flushing_begin(s, f->build.table->id, f->build.scope.user);
     f->upto = KL_MIN(f->upto, f->limit);
     return KL_OK;
 }
@@ -75,7 +77,7 @@ static enum kl_rc apply_begin(struct kl__cmd *c, struct kl__writer *w, struct kl
 static enum kl_rc apply_end(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct flush *f = flush_of(c);
     (void)w;
-    kl__flushing_end(s, f->m.table->id, f->m.scope.user);
+    kl__flushing_end(s, f->build.table->id, f->build.scope.user);
     return KL_OK;
 }
 
@@ -120,12 +122,12 @@ static void limited_close(struct kl_source *source) { (void)source; }
 static enum kl_rc write_rows(struct flush *f, struct kl_snapshot *snap, struct kl_arena *values, struct kl_err *err) {
     struct limited limited = {.source = {.next = limited_next, .close = limited_close}, .flush = f};
     struct kl_scan scan;
-    KL_TRY(kl__segment_build_refresh(&f->m, err));
-    KL_TRY(kl__segment_build_scan(&f->m, snap, values, &scan, err));
+    KL_TRY(kl__segment_build_refresh(&f->build, err));
+    KL_TRY(kl__segment_build_scan(&f->build, snap, values, &scan, err));
     scan.after_seq = f->watermark;
     scan.upto_seq = f->upto;
-    KL_TRY(kl__scan_rows(f->m.engine, &scan, &limited.from));
-    enum kl_rc rc = kl__segment_build_write(&f->m, &limited.source, err);
+    KL_TRY(kl__scan_rows(f->build.engine, &scan, &limited.from));
+    enum kl_rc rc = kl__segment_build_write(&f->build, &limited.source, err);
     limited.from->close(limited.from);
     return rc;
 }
@@ -133,7 +135,7 @@ static enum kl_rc write_rows(struct flush *f, struct kl_snapshot *snap, struct k
 /* ---- hot copies ---- */
 
 static struct kl_slice key_of(const struct flush *f, int64_t seq, struct kl_key *key) {
-    kl_key_row(key, &f->m.scope, f->m.table->id, seq);
+    kl_key_row(key, &f->build.scope, f->build.table->id, seq);
     return kl_key_view(key);
 }
 
@@ -154,7 +156,7 @@ static enum kl_rc delete_few(struct flush *f, const int64_t *seqs, size_t n, str
         f->few = seqs + at;
         f->n_few = KL_MIN(n - at, (size_t)COPIES);
         KL_TRY(kl_fault_check("flush.copies", err));
-        KL_TRY(kl__segment_build_step(&f->m, apply_few, err));
+        KL_TRY(kl__segment_build_step(&f->build, apply_few, err));
     }
     return KL_OK;
 }
@@ -175,7 +177,7 @@ static enum kl_rc apply_many(struct kl__cmd *c, struct kl__writer *w, struct kl_
 /* Deletes all hot rows up to the partition's last archived _seq. Every reader of the partition must check all of its
  * range deletions, so one is used only for many rows, where deleting each key would dominate the flush time. */
 static enum kl_rc delete_copies(struct flush *f, struct kl_err *err) {
-    struct kl__partition p = {.engine = f->m.engine, .table = f->m.table, .scope = f->m.scope};
+    struct kl__partition p = {.engine = f->build.engine, .table = f->build.table, .scope = f->build.scope};
     int64_t seqs[FEW];
     size_t n = 0;
     struct kl_iter *it = kl__partition_iter(&p, KL_CF_ROW);
@@ -190,15 +192,17 @@ static enum kl_rc delete_copies(struct flush *f, struct kl_err *err) {
     }
     f->first_copy = seqs[0];
     KL_TRY(kl_fault_check("flush.copies", err));
-    return kl__segment_build_step(&f->m, apply_many, err);
+    return kl__segment_build_step(&f->build, apply_many, err);
 }
 
 /* ---- flushing a partition ---- */
 
 static void notify_listener(const struct flush *f) {
-    const struct kl_engine_listener *l = &f->m.engine->o.listener;
-    const struct kl_flushed flushed = {
-        .table = f->m.table, .user = f->m.scope.user, .rows = f->m.segment.rows, .last_seq = f->m.segment.last_seq};
+    const struct kl_engine_listener *l = &f->build.engine->options.listener;
+    const struct kl_flushed flushed = {.table = f->build.table,
+        .user = f->build.scope.user,
+        .rows = f->build.segment.rows,
+        .last_seq = f->build.segment.last_seq};
     if (l->flushed != NULL) {
         l->flushed(l->ctx, &flushed);
     }
@@ -210,7 +214,8 @@ static enum kl_rc flush_segment(struct flush *f, struct kl_err *err) {
     struct kl_err ignored;
     struct kl_arena values;
     if (f->first == 0) { /* a crash or failure in the last flush may have left archived rows in the hot store */
-        KL_TRY(kl__watermark(&(struct kl__partition){.engine = f->m.engine, .table = f->m.table, .scope = f->m.scope},
+        KL_TRY(kl__watermark(
+            &(struct kl__partition){.engine = f->build.engine, .table = f->build.table, .scope = f->build.scope},
             &f->watermark, err));
         KL_TRY(delete_copies(f, err));
     }
@@ -218,46 +223,47 @@ static enum kl_rc flush_segment(struct flush *f, struct kl_err *err) {
         return KL_E_END;
     }
     KL_TRY(kl_fault_check("flush.begin", err));
-    KL_TRY(kl__segment_build_step(&f->m, apply_begin, err));
+    KL_TRY(kl__segment_build_step(&f->build, apply_begin, err));
     kl_arena_init(&values, VALUES_BYTES);
-    struct kl_snapshot *snap = kl_snapshot_take(f->m.engine->o.store);
+    struct kl_snapshot *snap = kl_snapshot_take(f->build.engine->options.store);
     enum kl_rc rc = write_rows(f, snap, &values, err);
-    kl_snapshot_release(f->m.engine->o.store, snap);
+    kl_snapshot_release(f->build.engine->options.store, snap);
     kl_arena_deinit(&values);
-    kl__segment_build_step(&f->m, apply_end, &ignored);
+    kl__segment_build_step(&f->build, apply_end, &ignored);
     if (rc == KL_OK) {
-        f->rows += f->m.segment.rows;
+        f->rows += f->build.segment.rows;
         f->files++;
-        f->bytes += f->m.segment.bytes;
+        f->bytes += f->build.segment.bytes;
         notify_listener(f);
-        f->watermark = f->m.segment.last_seq;
+        f->watermark = f->build.segment.last_seq;
         rc = delete_copies(f, err);
     }
-    return rc == KL_OK ? kl__compact_partition(&f->m, false, NULL, &f->merged, err) : rc;
+    return rc == KL_OK ? kl__compact_partition(&f->build, false, NULL, &f->merged, err) : rc;
 }
 
 /* Flushes the hot rows of a partition, or those that its policy selects, one segment at a time. */
 static enum kl_rc flush_partition(struct flush *f, const struct kl_scope *scope, struct kl_err *err) {
     enum kl_rc rc;
-    f->m.scope = *scope;
+    f->build.scope = *scope;
     f->first = 0;
     f->limit = KL_SEQ_MAX;
     if (f->all->only_due) {
-        KL_TRY(kl__flush_due(f->m.engine, f->m.table, scope, &f->limit, err));
+        KL_TRY(kl__flush_due(f->build.engine, f->build.table, scope, &f->limit, err));
     }
     if (f->limit == 0) {
         return KL_OK;
     }
     do {
-        kl_arena_reset(&f->m.arena);
+        kl_arena_reset(&f->build.arena);
         f->n = 0;
-        if (*f->m.stop) {
+        if (*f->build.stop) {
             return kl_fail(err, KL_E_CANCELLED, "the flush was stopped");
         }
-        kl__cold_lock_shared(f->m.engine, f->m.table->id);
+        kl__cold_lock_shared(f->build.engine, f->build.table->id);
         rc = flush_segment(f, err);
-        kl__cold_unlock(f->m.engine, f->m.table->id);
-    } while (rc == KL_OK && (f->n == KL__SEGMENT_ROWS || f->m.segment.bytes >= kl__segment_max_bytes(f->m.engine)));
+        kl__cold_unlock(f->build.engine, f->build.table->id);
+    } while (
+        rc == KL_OK && (f->n == KL__SEGMENT_ROWS || f->build.segment.bytes >= kl__segment_max_bytes(f->build.engine)));
     return rc == KL_E_END ? KL_OK : rc;
 }
 
@@ -290,14 +296,14 @@ static void *flush_thread(void *arg) {
     struct listed *l;
     struct kl_err err;
     kl_err_clear(&err);
-    enum kl_rc rc = kl__segment_build_init(&f.m, all->m.engine, all->m.table->id, all->m.stop);
-    f.m.commit = apply_commit;
+    enum kl_rc rc = kl__segment_build_init(&f.build, all->build.engine, all->build.table->id, all->build.stop);
+    f.build.commit = apply_commit;
     while ((l = take_listed(all)) != NULL) {
         rc = rc == KL_OK ? flush_partition(&f, &l->scope, &err) : rc;
         end_partition(all, rc, &err);
         free(l);
     }
-    kl__segment_build_deinit(&f.m);
+    kl__segment_build_deinit(&f.build);
     pthread_mutex_lock(&all->lock);
     all->rows += f.rows;
     all->files += f.files;
@@ -346,13 +352,13 @@ static void list_partition(struct flushes *all, const struct kl_scope *scope) {
 
 static enum kl_rc each_partition(struct flushes *all, kl__visit_partition *visit, struct kl_err *err) {
     if (all->only_due) {
-        return kl__flush_each_due(all->m.engine, all->m.table->id, visit, all, err);
+        return kl__flush_each_due(all->build.engine, all->build.table->id, visit, all, err);
     }
-    return kl__each_partition_in(all->m.engine, KL_CF_ROW, all->m.table->id, visit, all, err);
+    return kl__each_partition_in(all->build.engine, KL_CF_ROW, all->build.table->id, visit, all, err);
 }
 
 static enum kl_rc check_stop(const struct flushes *all, struct kl_err *err) {
-    return *all->m.stop ? kl_fail(err, KL_E_CANCELLED, "the flush was stopped") : KL_OK;
+    return *all->build.stop ? kl_fail(err, KL_E_CANCELLED, "the flush was stopped") : KL_OK;
 }
 
 static enum kl_rc find_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
@@ -390,30 +396,30 @@ static enum kl_rc flush_partitions(struct flushes *all, struct kl_err *err) {
 static enum kl_rc run_flush(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     struct flushes all = {.job = job, .lock = PTHREAD_MUTEX_INITIALIZER};
     int64_t start_ns = kl_clock_mono_ns();
-    if (kl__segment_build_init(&all.m, e, kl__job_table(job), kl__job_stop(job)) != KL_OK) {
-        enum kl_rc rc = kl__segment_build_ended(&all.m, KL_OK, err);
-        kl__segment_build_deinit(&all.m);
+    if (kl__segment_build_init(&all.build, e, kl__job_table(job), kl__job_stop(job)) != KL_OK) {
+        enum kl_rc rc = kl__segment_build_ended(&all.build, KL_OK, err);
+        kl__segment_build_deinit(&all.build);
         return rc;
     }
-    const struct kl_table *t = all.m.table;
+    const struct kl_table *t = all.build.table;
     all.only_due = kl_slice_eq(kl_slice_str(kl__job_subject(job)), KL__FLUSH_DUE);
     kl__cold_register_table(e, t->id);
     kl__job_set_message(job, "Moving rows of %s", t->qualified.ptr);
     enum kl_rc rc = flush_partitions(&all, err);
     kl__job_set_message(job, "Flushed %s:%s successfully (%llu rows, %llu files)", t->ns, t->name,
         (unsigned long long)all.rows, (unsigned long long)all.files);
-    rc = kl__segment_build_ended(&all.m, rc, err);
-    kl__segment_build_deinit(&all.m);
+    rc = kl__segment_build_ended(&all.build, rc, err);
+    kl__segment_build_deinit(&all.build);
     /* Reclaim twice the bytes written, because rows take at least twice as much space in the hot store as in a
      * segment. */
     if (rc == KL_OK) {
-        rc = kl_store_reclaim(e->o.store, KL_CF_ROW, 2 * all.bytes, err);
+        rc = kl_store_reclaim(e->options.store, KL_CF_ROW, 2 * all.bytes, err);
     }
     if (all.merged > 0 || rc != KL_OK) {
         kl__garbage_sweep(e, 0);
     }
     if (all.files > 0) {
-        kl_histogram_ns_shared(&e->flush_ns, kl_clock_mono_ns() - start_ns);
+        kl_histogram_ns_shared(&e->stats.flush_ns, kl_clock_mono_ns() - start_ns);
     }
     return rc == KL_OK && all.files == 0 ? KL_E_UNCHANGED : rc;
 }

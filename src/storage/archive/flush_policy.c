@@ -47,8 +47,9 @@ static struct policy find_policy(const struct kl_engine *e, const struct kl_tabl
         return (struct policy){.rows = o->flush_rows, .interval_s = o->flush_interval_s};
     }
     /* A partition that reaches the row limit must have a substantial number of rows to archive. */
-    uint32_t keep_rows = e->o.flush_rows > 0 ? KL_MIN(e->o.flush_keep_rows, e->o.flush_rows / 2) : e->o.flush_keep_rows;
-    return (struct policy){e->o.flush_rows, e->o.flush_interval_s, e->o.flush_min_bytes, keep_rows};
+    uint32_t keep_rows = e->options.flush_rows > 0 ? KL_MIN(e->options.flush_keep_rows, e->options.flush_rows / 2)
+                                                   : e->options.flush_keep_rows;
+    return (struct policy){e->options.flush_rows, e->options.flush_interval_s, e->options.flush_min_bytes, keep_rows};
 }
 
 void kl__table_options_json(const struct kl_engine *e, const struct kl_table *t, struct kl_buf *out) {
@@ -121,14 +122,14 @@ enum kl_rc kl__flush_due(
 /* ---- finding candidates ---- */
 
 static void add_candidate(struct kl_engine *e, struct kl_slice partition) {
-    pthread_mutex_lock(&e->flush_checks->lock);
-    kl_map_put(&e->flush_checks->candidates, partition, e);
-    pthread_mutex_unlock(&e->flush_checks->lock);
+    pthread_mutex_lock(&e->archive.flush_checks->lock);
+    kl_map_put(&e->archive.flush_checks->candidates, partition, e);
+    pthread_mutex_unlock(&e->archive.flush_checks->lock);
 }
 
 /* Makes a written partition a candidate for the row limit, and schedules the check of its age. */
 static void schedule_flush(const struct kl__due_record *record, struct kl__due_key *key) {
-    if (!record->is_first_row || record->engine->o.flush_check_ms == 0) {
+    if (!record->is_first_row || record->engine->options.flush_check_ms == 0) {
         return;
     }
     const struct kl_table *t = kl_cat_table_by_id(record->cat, record->id);
@@ -149,7 +150,7 @@ static void schedule_flush(const struct kl__due_record *record, struct kl__due_k
 static enum kl_rc nominate_partition(struct kl__due_work *work, struct kl_err *err) {
     struct kl_engine *e = work->engine;
     struct verdict verdict;
-    if (e->o.flush_check_ms == 0) {
+    if (e->options.flush_check_ms == 0) {
         return KL_OK;
     }
     KL_TRY(check_partition(e, work->table, &work->scope, &verdict, err));
@@ -158,7 +159,7 @@ static enum kl_rc nominate_partition(struct kl__due_work *work, struct kl_err *e
         struct kl_key partition;
         kl_key_partition(&partition, &work->scope, work->table->id);
         add_candidate(e, kl_key_view(&partition));
-        work->next_s = work->now_s + 2 * e->o.flush_check_ms / 1000;
+        work->next_s = work->now_s + 2 * e->options.flush_check_ms / 1000;
     }
     return KL_OK;
 }
@@ -183,7 +184,7 @@ static enum kl_rc apply_barrier(struct kl__cmd *c, struct kl__writer *w, struct 
 
 /* Returns the candidates and the partitions that were due at the last check. The caller frees the set. */
 static struct kl_map take_candidates(struct kl_engine *e) {
-    struct kl__flush_checks *checks = e->flush_checks;
+    struct kl__flush_checks *checks = e->archive.flush_checks;
     const struct kl_map_entry *en;
     pthread_mutex_lock(&checks->lock);
     struct kl_map taken = checks->candidates;
@@ -206,7 +207,7 @@ static struct kl_map take_candidates(struct kl_engine *e) {
 
 void kl__flush_check(struct kl_engine *e) {
     struct kl_map candidates = take_candidates(e), due = {0}, tables = {0};
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     const struct kl_map_entry *en;
     struct kl_err err = {0};
     for (size_t it = 0; !e->stopping && (en = kl_map_next(&candidates, &it)) != NULL;) {
@@ -219,10 +220,10 @@ void kl__flush_check(struct kl_engine *e) {
             kl_map_put(&tables, kl_slice(&t->id, sizeof(t->id)), t);
         }
     }
-    pthread_mutex_lock(&e->flush_checks->lock);
-    struct kl_map previous = e->flush_checks->due;
-    e->flush_checks->due = due;
-    pthread_mutex_unlock(&e->flush_checks->lock);
+    pthread_mutex_lock(&e->archive.flush_checks->lock);
+    struct kl_map previous = e->archive.flush_checks->due;
+    e->archive.flush_checks->due = due;
+    pthread_mutex_unlock(&e->archive.flush_checks->lock);
 
     for (size_t it = 0; !e->stopping && (en = kl_map_next(&tables, &it)) != NULL;) {
         char id[KL__JOB_ID_BYTES];
@@ -245,13 +246,13 @@ enum kl_rc kl__flush_each_due(
     const struct kl_map_entry *en;
     struct kl_scope scope;
     enum kl_rc rc = KL_OK;
-    pthread_mutex_lock(&e->flush_checks->lock);
-    for (size_t it = 0; (en = kl_map_next(&e->flush_checks->due, &it)) != NULL;) {
+    pthread_mutex_lock(&e->archive.flush_checks->lock);
+    for (size_t it = 0; (en = kl_map_next(&e->archive.flush_checks->due, &it)) != NULL;) {
         if (parse_partition(en, &scope) == table) {
             kl_map_put(&copy, kl_slice(en->key, en->key_len), e);
         }
     }
-    pthread_mutex_unlock(&e->flush_checks->lock);
+    pthread_mutex_unlock(&e->archive.flush_checks->lock);
 
     for (size_t it = 0; rc == KL_OK && (en = kl_map_next(&copy, &it)) != NULL;) {
         parse_partition(en, &scope);
@@ -262,13 +263,13 @@ enum kl_rc kl__flush_each_due(
 }
 
 void kl__flush_policy_init(struct kl_engine *e) {
-    e->flush_checks = kl_xcalloc(1, sizeof(*e->flush_checks));
-    pthread_mutex_init(&e->flush_checks->lock, NULL);
+    e->archive.flush_checks = kl_xcalloc(1, sizeof(*e->archive.flush_checks));
+    pthread_mutex_init(&e->archive.flush_checks->lock, NULL);
 }
 
 void kl__flush_policy_free(struct kl_engine *e) {
-    kl_map_deinit(&e->flush_checks->candidates);
-    kl_map_deinit(&e->flush_checks->due);
-    pthread_mutex_destroy(&e->flush_checks->lock);
-    free(e->flush_checks);
+    kl_map_deinit(&e->archive.flush_checks->candidates);
+    kl_map_deinit(&e->archive.flush_checks->due);
+    pthread_mutex_destroy(&e->archive.flush_checks->lock);
+    free(e->archive.flush_checks);
 }

@@ -13,6 +13,7 @@
 #include "storage/archive/archive.h"
 #include "storage/scan/scan.h"
 #include "storage/shard/due.h"
+#include "storage/shard/stream_rows.h"
 
 #include <stdlib.h>
 
@@ -36,10 +37,10 @@ struct step {
 static struct kl_slice map_key(const uint32_t *table) { return kl_slice(table, sizeof(*table)); }
 
 static struct horizon find_horizon(struct kl_engine *e, uint32_t table) {
-    pthread_mutex_lock(&e->gc_horizons_lock);
-    const struct horizon *h = kl_map_get(&e->gc_horizons, map_key(&table));
+    pthread_mutex_lock(&e->archive.gc_horizons_lock);
+    const struct horizon *h = kl_map_get(&e->archive.gc_horizons, map_key(&table));
     struct horizon found = h != NULL ? *h : (struct horizon){0};
-    pthread_mutex_unlock(&e->gc_horizons_lock);
+    pthread_mutex_unlock(&e->archive.gc_horizons_lock);
     return found;
 }
 
@@ -55,15 +56,15 @@ int64_t kl_engine_gc_horizon(struct kl_engine *e, struct kl_table *t, struct kl_
 }
 
 static void raise_horizon(struct kl_engine *e, uint32_t table, struct horizon to) {
-    pthread_mutex_lock(&e->gc_horizons_lock);
-    struct horizon *h = kl_map_get(&e->gc_horizons, map_key(&table));
+    pthread_mutex_lock(&e->archive.gc_horizons_lock);
+    struct horizon *h = kl_map_get(&e->archive.gc_horizons, map_key(&table));
     if (h == NULL) {
         h = kl_xcalloc(1, sizeof(*h));
-        kl_map_put(&e->gc_horizons, map_key(&table), h);
+        kl_map_put(&e->archive.gc_horizons, map_key(&table), h);
     }
     h->seq = KL_MAX(h->seq, to.seq);
     h->swept = KL_MAX(h->swept, to.swept);
-    pthread_mutex_unlock(&e->gc_horizons_lock);
+    pthread_mutex_unlock(&e->archive.gc_horizons_lock);
 }
 
 static struct kl_slice horizon_value(struct horizon h, char value[VALUE_BYTES]) {
@@ -96,7 +97,7 @@ enum kl_rc kl__gc_horizon_read(struct kl_engine *e, struct kl_slice key, struct 
 }
 
 enum kl_rc kl__retention_load(struct kl_engine *e, struct kl_err *err) {
-    struct kl_iter *it = kl_record_iter(e->o.store, KL_META_GC_HORIZON, NULL);
+    struct kl_iter *it = kl_record_iter(e->options.store, KL_META_GC_HORIZON, NULL);
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         rc = kl__gc_horizon_read(e, kl_iter_key(it), kl_iter_value(it), err);
@@ -106,10 +107,10 @@ enum kl_rc kl__retention_load(struct kl_engine *e, struct kl_err *err) {
 
 void kl__retention_free(struct kl_engine *e) {
     struct kl_map_entry *en;
-    for (size_t it = 0; (en = kl_map_next(&e->gc_horizons, &it)) != NULL;) {
+    for (size_t it = 0; (en = kl_map_next(&e->archive.gc_horizons, &it)) != NULL;) {
         free(en->value);
     }
-    kl_map_deinit(&e->gc_horizons);
+    kl_map_deinit(&e->archive.gc_horizons);
 }
 
 /* ---- commands for the writer threads ---- */
@@ -182,7 +183,7 @@ static enum kl_rc remove_tombstones(struct kl__due_work *work, struct kl_err *er
     size_t n = 0;
     kl_key_partition(&part, &work->scope, t->id);
     struct kl_iter_options o = {.cf = KL_CF_ROW, .prefix = kl_key_view(&part)};
-    struct kl_iter *it = kl_iter_new(work->engine->o.store, &o);
+    struct kl_iter *it = kl_iter_new(work->engine->options.store, &o);
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it) && !work->engine->stopping; kl_iter_next(it)) {
         int64_t seq = kl_key_row_seq(kl_iter_key(it));
         if (!is_tombstone(kl_iter_key(it), kl_iter_value(it))) {
@@ -213,7 +214,7 @@ const struct kl__due_task kl__tombstones_task = {.action = "remove old tombstone
     .run = remove_tombstones};
 
 void kl__retention_advance(struct kl_engine *e) {
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     struct kl_err err;
     enum kl_rc rc = KL_OK;
     kl_err_clear(&err);

@@ -14,7 +14,7 @@
 enum kl_rc kl__segment_build_init(
     struct kl__segment_build *m, struct kl_engine *e, uint32_t table, const _Atomic bool *stop) {
     *m = (struct kl__segment_build){
-        .engine = e, .stop = stop, .until = {.cancelled = stop}, .table = kl_catalog_table(e->o.catalog, table)};
+        .engine = e, .stop = stop, .until = {.cancelled = stop}, .table = kl_catalog_table(e->options.catalog, table)};
     kl_arena_init(&m->arena, ARENA_BYTES);
     return m->table != NULL ? KL_OK : KL_E_NOT_FOUND;
 }
@@ -26,14 +26,14 @@ void kl__segment_build_deinit(struct kl__segment_build *m) {
 }
 
 enum kl_rc kl__segment_build_ended(const struct kl__segment_build *m, enum kl_rc rc, struct kl_err *err) {
-    struct kl_cat *cat = kl_catalog_acquire(m->engine->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(m->engine->options.catalog);
     bool exists = m->table != NULL && kl_cat_table_by_id(cat, m->table->id) != NULL;
     kl_cat_release(cat);
     return exists ? rc : kl_fail(err, KL_E_CANCELLED, "the table was dropped");
 }
 
 enum kl_rc kl__segment_build_refresh(struct kl__segment_build *m, struct kl_err *err) {
-    struct kl_table *t = kl_catalog_table(m->engine->o.catalog, m->table->id);
+    struct kl_table *t = kl_catalog_table(m->engine->options.catalog, m->table->id);
     if (t == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "table \"%s\" was dropped concurrently", m->table->qualified.ptr);
     }
@@ -141,7 +141,7 @@ static enum kl_rc commit_file(
     size_t n;
     KL_TRY(kl__segments(&p, &m->arena, &list, &n, err));
     m->segment.number =
-        (uint64_t)(m->engine->cluster != NULL ? kl_snowflake_next(m->engine->o.ids) : kl_clock_wall_ms());
+        (uint64_t)(m->engine->cluster != NULL ? kl_snowflake_next(m->engine->options.ids) : kl_clock_wall_ms());
     for (size_t i = 0; i < n; i++) {
         m->segment.number = KL_MAX(m->segment.number, list[i].number + 1);
     }
@@ -160,7 +160,7 @@ static enum kl_rc archive_file(struct kl__segment_build *m, const char *file, st
     struct kl__open_storage *o;
     struct kl_buf dir = {0};
     KL_TRY(kl__archive_storage(m->engine, m->table, m->scope.user, &m->arena, &m->segment.storage_id, err));
-    struct kl_cat *cat = kl_catalog_acquire(m->engine->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(m->engine->options.catalog);
     const struct kl_storage *s = kl_cat_storage(cat, kl_slice_str(m->segment.storage_id));
     enum kl_rc rc = s != NULL ? kl__archive_partition_dir(m->engine, s, m->table, &m->scope, &dir, err)
                               : kl_fail(err, KL_E_NOT_FOUND, "Storage '%s' does not exist", m->segment.storage_id);
@@ -182,13 +182,13 @@ enum kl_rc kl__segment_build_write(struct kl__segment_build *m, struct kl_source
     struct kl_crypto_key key;
     struct kl_cold_write w = {
         .table = m->table, .rows = rows, .file = file, .cancelled = m->stop, .may_end_early = m->covers_to == 0};
-    if (m->engine->o.user_keys != NULL) {
+    if (m->engine->options.user_keys != NULL) {
         KL_TRY(kl__owner_key(m->engine, m->scope.user, &key, err));
         w.key = &key;
     }
-    snprintf(
-        file, sizeof(file), "%s/segment-%016llx.parquet", m->engine->o.temp_dir, (unsigned long long)kl_random_u64());
-    KL_TRY(kl_cold_write(m->engine->cold->files, &w, &m->arena, &m->segment, err));
+    snprintf(file, sizeof(file), "%s/segment-%016llx.parquet", m->engine->options.temp_dir,
+        (unsigned long long)kl_random_u64());
+    KL_TRY(kl_cold_write(m->engine->archive.cold->files, &w, &m->arena, &m->segment, err));
     if (m->covers_to != 0) {
         m->segment.first_seq = m->covers_from;
         m->segment.last_seq = m->covers_to;
@@ -246,7 +246,7 @@ static enum kl_rc put_manifest(
 void kl__manifest_write(const struct kl__partition *p, bool only_local, struct kl_arena *arena) {
     struct kl_buf json = {0};
     struct kl_err err;
-    if (p->engine->o.user_keys != NULL) {
+    if (p->engine->options.user_keys != NULL) {
         return; /* a manifest would reveal the user and the bounds of each column */
     }
     kl_err_clear(&err);

@@ -184,7 +184,7 @@ enum kl_rc kl__as_of_open(struct kl__as_of *a, const struct kl_scan *scan, const
     s->live_row = kl_xcalloc(s->scan.n_slots, sizeof(*s->live_row));
     kl__entries_key(&prefix, &scope, scan->table->id);
     kl__entry_key(&s->first, &scope, scan->table->id, s->upto + 1);
-    s->entries = kl_iter_new(a->engine->o.store,
+    s->entries = kl_iter_new(a->engine->options.store,
         &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(&prefix), .snap = scan->snap});
     struct kl_source *live;
     enum kl_rc rc = kl__open_path(a->engine, &s->scan, path, ev, NULL, &live, err);

@@ -51,7 +51,7 @@ enum kl_rc kl__indexed_from(struct kl_engine *e, struct kl_snapshot *snap, int64
     struct kl_key key;
     struct kl_pinned stored;
     kl__indexed_key(&key);
-    enum kl_rc rc = kl_store_get(e->o.store, snap, KL_CF_DEAD, kl_key_view(&key), &stored, err);
+    enum kl_rc rc = kl_store_get(e->options.store, snap, KL_CF_DEAD, kl_key_view(&key), &stored, err);
     if (rc != KL_OK) {
         *ret_id = INT64_MAX;
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
@@ -98,7 +98,7 @@ static enum kl_rc apply_backfill(struct kl__cmd *c, struct kl__writer *w, struct
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    struct kl_batch *keys = kl_batch_new(w->engine->o.store); /* a batch cannot be written while it is iterated */
+    struct kl_batch *keys = kl_batch_new(w->engine->options.store); /* a batch cannot be written while it is iterated */
     int64_t from = before;
     rc = collect_keys(s->batch, &from, keys, &c->err);
     if (rc == KL_OK && from < before) {

@@ -90,7 +90,7 @@ enum kl_rc kl__history_check_file_visible(
     struct kl_engine *e, const struct kl_scan *scan, int64_t id, struct kl_err *err) {
     const struct kl_scope scope = kl_table_scope(scan->table, scan->user, e->user_shards);
     struct kl_buf value = {0};
-    const struct hold_lookup h = {kl_batch_new(e->o.store), scan->table, &scope, scan->arena, &value};
+    const struct hold_lookup h = {kl_batch_new(e->options.store), scan->table, &scope, scan->arena, &value};
     struct kl__history_entry holder;
     struct kl__row_source rows = {0};
     struct kl_val none;

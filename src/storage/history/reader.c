@@ -5,7 +5,7 @@ static struct kl_iter *open_iter(const struct kl__history_reader *h, uint32_t id
     struct kl_key prefix;
     if (*cached == NULL) {
         kl_key_partition(&prefix, &h->scope, id);
-        *cached = kl_iter_new(h->engine->o.store,
+        *cached = kl_iter_new(h->engine->options.store,
             &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(&prefix), .snap = h->snap});
     }
     return *cached;
@@ -58,7 +58,7 @@ static enum kl_rc read_mark(struct kl__history_reader *h, int64_t id, int64_t *r
     struct kl_key key;
     struct kl_pinned mark;
     kl__mark_key(&key, &h->scope, id);
-    enum kl_rc rc = kl_store_get(h->engine->o.store, h->snap, KL_CF_DEAD, kl_key_view(&key), &mark, err);
+    enum kl_rc rc = kl_store_get(h->engine->options.store, h->snap, KL_CF_DEAD, kl_key_view(&key), &mark, err);
     *ret = 0;
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;

@@ -12,8 +12,8 @@ int64_t kl__history_time(struct kl_engine *e, struct kl__shard *s) {
     while (!atomic_compare_exchange_weak(&e->last_change_us, &last, KL_MAX(now, last + 1))) {
     }
     now = KL_MAX(now, last + 1);
-    kl_snowflake_observe(e->o.ids, kl_snowflake_floor(now / 1000));
-    s->last_seq = kl_snowflake_next_no_clock(e->o.ids);
+    kl_snowflake_observe(e->options.ids, kl_snowflake_floor(now / 1000));
+    s->last_seq = kl_snowflake_next_no_clock(e->options.ids);
     return now;
 }
 
@@ -63,7 +63,7 @@ enum kl_rc kl__history_start_decode(struct kl_slice value, int64_t *ret_us, stru
 static enum kl_rc read_time(
     struct kl_engine *e, struct kl_snapshot *snap, const struct kl_key *key, int64_t *ret_us, struct kl_err *err) {
     struct kl_pinned time;
-    KL_TRY(kl_store_get(e->o.store, snap, KL_CF_DEAD, kl_key_view(key), &time, err));
+    KL_TRY(kl_store_get(e->options.store, snap, KL_CF_DEAD, kl_key_view(key), &time, err));
     enum kl_rc rc = kl__history_start_decode(time.value, ret_us, err);
     kl_pinned_release(&time);
     return rc;

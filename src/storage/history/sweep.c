@@ -36,7 +36,7 @@ struct sweep {
 static void sweep_init(struct sweep *s, struct kl_engine *e, const _Atomic bool *stop) {
     *s = (struct sweep){.engine = e,
         .stop = stop,
-        .batch = kl_batch_new(e->o.store),
+        .batch = kl_batch_new(e->options.store),
         .shard = KL_SHARD_SHARED,
         .now_us = kl_clock_wall_us()};
     kl_arena_init(&s->arena, ARENA_BYTES);
@@ -101,7 +101,7 @@ static enum kl_rc remove_keys(
 
 static struct kl_iter *entries_iter(struct kl_engine *e, const struct kl_key *prefix, struct kl_snapshot *snap) {
     return kl_iter_new(
-        e->o.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(prefix), .snap = snap});
+        e->options.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(prefix), .snap = snap});
 }
 
 /* Deletes all of a table's history entries in one scope, and the records that retain the files of its old rows. */
@@ -188,8 +188,8 @@ static enum kl_rc find_expired(struct sweep *s, struct kl__history_reader *h, co
 static enum kl_rc find_cleanup(const struct kl__history_reader *h, uint32_t table, struct kl_err *err) {
     char key[KL_TABLE_KEY_BYTES];
     struct kl_pinned record;
-    KL_TRY(
-        kl_store_get(h->engine->o.store, h->snap, KL_CF_META, kl_table_key(KL_META_CLEANUP, table, key), &record, err));
+    KL_TRY(kl_store_get(
+        h->engine->options.store, h->snap, KL_CF_META, kl_table_key(KL_META_CLEANUP, table, key), &record, err));
     kl_pinned_release(&record);
     return KL_OK;
 }
@@ -288,17 +288,17 @@ static enum kl_rc sweep_scope(struct sweep *s, const struct kl_scope *scope, str
     struct kl_engine *e = s->engine;
     struct kl_key prefix;
     KL_TRY(prepare_batch(s, scope->shard, err));
-    struct kl__history_reader h = {.engine = e, .scope = *scope, .snap = kl_snapshot_take(e->o.store)};
+    struct kl__history_reader h = {.engine = e, .scope = *scope, .snap = kl_snapshot_take(e->options.store)};
     /* Acquire the catalog after taking the snapshot, so that a newly created table is never missing from it and
      * mistaken for a dropped one. */
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     h.cat = cat;
     kl_key_partition(&prefix, scope, KL_HISTORY_ID);
     h.entries = entries_iter(e, &prefix, h.snap);
     enum kl_rc rc = sweep_tables(s, &h, err);
     kl__history_reader_deinit(&h);
     kl_cat_release(cat);
-    kl_snapshot_release(e->o.store, h.snap);
+    kl_snapshot_release(e->options.store, h.snap);
     return rc;
 }
 
@@ -554,7 +554,7 @@ static enum kl_rc erase_versions(struct kl_engine *e, const struct noted *noted,
     struct kl_iter *it = entries_iter(e, &prefix, NULL);
     /* x.table is NULL if the table was dropped. Its entries are then skipped, because its whole history is removed
      * anyway. */
-    x.table = kl_catalog_table(e->o.catalog, noted->table);
+    x.table = kl_catalog_table(e->options.catalog, noted->table);
     for (kl_iter_seek(it, kl_key_view(&from)); rc == KL_OK && x.table != NULL && is_below(it, &to); kl_iter_next(it)) {
         rc = prepare_batch(&x.sweep, KL_SHARD_SHARED, err);
         rc = rc == KL_OK ? erase_if_noted(&x, noted, it, err) : rc;

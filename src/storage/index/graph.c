@@ -192,7 +192,7 @@ enum kl_rc kl__graph_add(struct kl__graph *g, int64_t seq, const struct kl_val *
 
 struct lookup {
     const struct kl__graph *graph;
-    const struct kl__graph_query *q;
+    const struct kl__graph_query *query;
     const float *vector;
     uint64_t *keys;
     float *distances;
@@ -201,9 +201,9 @@ struct lookup {
 
 /* Appends the accepted rows of a node to `ret`, up to the query's limit. Returns the new number of results. */
 static size_t collect_rows(const struct lookup *l, uint64_t node, size_t found, int64_t *ret) {
-    for (const struct row *row = &l->graph->rows[node]; row != NULL && found < l->q->limit;
+    for (const struct row *row = &l->graph->rows[node]; row != NULL && found < l->query->limit;
          row = next_row(l->graph, row)) {
-        if (l->q->accepts(l->q->ctx, row->seq)) {
+        if (l->query->accepts(l->query->ctx, row->seq)) {
             ret[found++] = row->seq;
         }
     }
@@ -215,7 +215,7 @@ static size_t collect_rows(const struct lookup *l, uint64_t node, size_t found, 
 static int node_passes(uint64_t node, void *state) {
     struct lookup *l = state;
     const struct row *row = &l->graph->rows[node];
-    while (row != NULL && ++l->n_tested <= l->max_tested && !l->q->accepts(l->q->ctx, row->seq)) {
+    while (row != NULL && ++l->n_tested <= l->max_tested && !l->query->accepts(l->query->ctx, row->seq)) {
         row = next_row(l->graph, row);
     }
     return row != NULL;
@@ -224,28 +224,28 @@ static int node_passes(uint64_t node, void *state) {
 static enum kl_rc find_selected(struct lookup *l, int64_t *ret) {
     const char *error = NULL;
     size_t n = kl_usearch.filtered_search(
-        l->graph->index, l->vector, KL_USEARCH_F32, l->q->limit, node_passes, l, l->keys, l->distances, &error);
-    if (error != NULL || n < l->q->limit || l->n_tested > l->max_tested) {
+        l->graph->index, l->vector, KL_USEARCH_F32, l->query->limit, node_passes, l, l->keys, l->distances, &error);
+    if (error != NULL || n < l->query->limit || l->n_tested > l->max_tested) {
         return KL_E_DECLINED;
     }
     size_t found = 0;
     for (size_t i = 0; i < n; i++) {
         found = collect_rows(l, l->keys[i], found, ret);
     }
-    return found == l->q->limit ? KL_OK : KL_E_DECLINED;
+    return found == l->query->limit ? KL_OK : KL_E_DECLINED;
 }
 
 /* Searches without a filter. Because some of the nearest rows may be dead, it repeats the search for more nodes, up to
  * `capacity`. */
 static enum kl_rc find_nearest(struct lookup *l, size_t capacity, int64_t *ret) {
     const char *error = NULL;
-    for (size_t want = KL_MIN(capacity, l->q->limit + 8);; want = KL_MIN(capacity, want * 4)) {
+    for (size_t want = KL_MIN(capacity, l->query->limit + 8);; want = KL_MIN(capacity, want * 4)) {
         size_t found = 0;
         size_t n = kl_usearch.search(l->graph->index, l->vector, KL_USEARCH_F32, want, l->keys, l->distances, &error);
         for (size_t i = 0; error == NULL && i < n; i++) {
             found = collect_rows(l, l->keys[i], found, ret);
         }
-        if (found == l->q->limit) {
+        if (found == l->query->limit) {
             return KL_OK;
         }
         if (error != NULL || n < want || want == capacity) {
@@ -262,7 +262,7 @@ enum kl_rc kl__graph_find(struct kl__graph *g, const struct kl__graph_query *q, 
     float *vector = kl_xmalloc(g->dim * sizeof(float));
     prepare_vector(g, &q->value, vector);
     struct lookup l = {.graph = g,
-        .q = q,
+        .query = q,
         .vector = vector,
         .keys = kl_xmalloc(capacity * sizeof(uint64_t)),
         .distances = kl_xmalloc(capacity * sizeof(float)),

@@ -19,7 +19,9 @@
  * its rows have been deleted. */
 #include "storage/index/text.h"
 #include "storage/scan/tiers.h"
+#include "storage/shard/erased.h"
 #include "storage/shard/peer_requests.h"
+#include "storage/shard/ranges.h"
 
 #include <stdlib.h>
 
@@ -167,7 +169,7 @@ static enum kl_rc add_rows_of(struct lookup *l, struct kl_slice stem, bool whole
     struct kl_key k;
     word_key(&k, &l->scope, l->index, WORD, stem, whole, 0);
     struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&k), .snap = l->snap};
-    struct kl_iter *it = kl_iter_new(l->engine->o.store, &o);
+    struct kl_iter *it = kl_iter_new(l->engine->options.store, &o);
     enum kl_rc rc = read_blocks(l, it, ids, err);
     kl_iter_free(it);
     return rc;
@@ -181,7 +183,7 @@ static enum kl_rc add_rows_written(struct lookup *l, struct kl_slice written, st
     enum kl_rc rc = KL_OK;
     word_key(&k, &l->scope, l->index, WRITTEN, written, false, 0);
     struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&k), .snap = l->snap};
-    struct kl_iter *it = kl_iter_new(l->engine->o.store, &o);
+    struct kl_iter *it = kl_iter_new(l->engine->options.store, &o);
     kl_map_init(&seen);
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_slice stem = kl_iter_value(it);
@@ -458,7 +460,7 @@ static enum kl_rc put_written(struct extension *x, struct kl_slice written, stru
     struct kl_key key;
     struct kl_pinned known;
     word_key(&key, &x->scope, x->index, WRITTEN, written, true, 0);
-    enum kl_rc rc = kl_store_get(x->engine->o.store, x->snap, KL_CF_IDX, kl_key_view(&key), &known, &x->err);
+    enum kl_rc rc = kl_store_get(x->engine->options.store, x->snap, KL_CF_IDX, kl_key_view(&key), &known, &x->err);
     if (rc == KL_OK) {
         kl_pinned_release(&known);
     }
@@ -487,7 +489,7 @@ static enum kl_rc put_all(struct extension *x) {
     enum kl_rc rc = KL_OK;
     kl_key_index(&prefix, &x->scope, x->index, kl_slice("\1", 1), 0);
     struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix), .snap = x->snap};
-    struct kl_iter *it = kl_iter_new(x->engine->o.store, &o);
+    struct kl_iter *it = kl_iter_new(x->engine->options.store, &o);
     for (size_t at = 0; rc == KL_OK && (e = kl_map_next(&x->by_stem, &at)) != NULL;) {
         struct word *w = &x->words[(uintptr_t)e->value - 1];
         w->stem = kl_slice(e->key, e->key_len);
@@ -508,7 +510,7 @@ static enum kl_rc put_all(struct extension *x) {
 /* Switches to the newest table definition, which can decode every row in the snapshot. Returns the index, or NULL if it
  * has been dropped. */
 static const struct kl_index *refresh_table(struct extension *x) {
-    struct kl_table *t = kl_catalog_table(x->engine->o.catalog, x->table->id);
+    struct kl_table *t = kl_catalog_table(x->engine->options.catalog, x->table->id);
     if (t) {
         kl_table_unref(x->table);
         x->table = t;
@@ -542,7 +544,7 @@ static enum kl_rc clear_if_mostly_dead(struct extension *x) {
 
 /* Unregisters the indexing task and frees it. */
 static void extension_free(struct extension *x) {
-    struct kl__text_indexing *all = x->engine->text_indexing;
+    struct kl__text_indexing *all = x->engine->indexes.text;
     pthread_mutex_lock(&all->lock);
     for (size_t i = 0; i < MAX_EXTENSIONS; i++) {
         all->running[i] = all->running[i] == x ? NULL : all->running[i];
@@ -562,7 +564,7 @@ static void extension_free(struct extension *x) {
  * frees it. */
 static void run(struct kl_task *t) {
     struct extension *x = KL_CONTAINER_OF(KL_CONTAINER_OF(t, struct kl_fair_task, task), struct extension, fair_task);
-    struct kl_store *store = x->engine->o.store;
+    struct kl_store *store = x->engine->options.store;
     bool more = false;
     x->snap = kl_snapshot_take(store);
     const struct kl_index *ix = refresh_table(x);
@@ -630,7 +632,7 @@ static void extend(struct kl_engine *e, struct kl_table *t, const struct kl_scop
     kl_arena_init(&x->arena, 0);
     kl_map_init(&x->by_stem);
     kl_map_init(&x->by_written);
-    if (!register_extension(e->text_indexing, x) || kl_pool_post_fair(e->pool, &x->fair_task) != KL_OK) {
+    if (!register_extension(e->indexes.text, x) || kl_pool_post_fair(e->pool, &x->fair_task) != KL_OK) {
         extension_free(x);
     }
 }
@@ -641,8 +643,8 @@ static void request_extension(struct kl_engine *e, const struct kl_table *t, str
     char request_buf[KL_USER_ID_MAX + 16];
     struct kl_buf b = kl_buf_on(request_buf, sizeof(request_buf));
     int64_t now_ms = kl_clock_mono_ms();
-    if (now_ms - e->text_indexing->requested_ms >= REQUEST_INTERVAL_MS) {
-        e->text_indexing->requested_ms = now_ms;
+    if (now_ms - e->indexes.text->requested_ms >= REQUEST_INTERVAL_MS) {
+        e->indexes.text->requested_ms = now_ms;
         kl_buf_le32(&b, t->id);
         kl_buf_le32(&b, index);
         kl_buf_lstr(&b, user);
@@ -661,7 +663,7 @@ static enum kl_rc handle_extension_request(
     struct kl_slice user = kl_read_lstr(&r);
     r.failed = r.failed || user.len > KL_USER_ID_MAX;
     KL_TRY(kl__check_read(&r, err));
-    struct kl_table *t = e->follows ? NULL : kl_catalog_table(e->o.catalog, table);
+    struct kl_table *t = e->follows ? NULL : kl_catalog_table(e->options.catalog, table);
     const struct kl_index *ix = t ? kl_table_index(t, index) : NULL;
     if (ix && ix->method == KL_INDEX_TEXT && (t->type == KL_TABLE_SHARED) == (user.len == 0)) {
         const struct kl_scope scope = kl_table_scope(t, user, e->user_shards);
@@ -707,7 +709,7 @@ enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const 
     if (scan->view) {
         KL_TRY(kl__index_still_ready(e, scan->table->id, l.index));
     }
-    KL_TRY(read_state(e->o.store, scan->snap, &l.scope, l.index, &state, err));
+    KL_TRY(read_state(e->options.store, scan->snap, &l.scope, l.index, &state, err));
     l.upto = state.upto;
     KL_TRY(find_candidates(&l, search, ev, &set, &any, err));
     const struct kl__partition p = {.engine = e, .table = scan->table, .scope = l.scope, .snap = l.snap};

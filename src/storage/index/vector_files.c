@@ -38,7 +38,8 @@ struct footer {
 };
 
 static bool vectors_dir(struct kl_engine *e, char out[PATH_BYTES]) {
-    return e->o.data_dir != NULL && snprintf(out, PATH_BYTES, "%s/vectors", e->o.data_dir) < PATH_BYTES - 64;
+    return e->options.data_dir != NULL &&
+           snprintf(out, PATH_BYTES, "%s/vectors", e->options.data_dir) < PATH_BYTES - 64;
 }
 
 static unsigned long long hash_of(struct kl_slice name) { return XXH3_64bits(name.len > 0 ? name.ptr : "", name.len); }
@@ -65,7 +66,7 @@ static bool locate_file(const struct kl__vector_file *f, char out[PATH_BYTES]) {
 }
 
 static enum kl_rc create_copy(struct kl_engine *e, uint64_t bytes, struct kl_memory_file *out, struct kl_err *err) {
-    kl_autofree char *prefix = kl_xprintf("%s/graph", e->o.temp_dir);
+    kl_autofree char *prefix = kl_xprintf("%s/graph", e->options.temp_dir);
     if (!kl_process_may_grow(bytes)) {
         return kl_fail(err, KL_E_MEMORY_LOW, "the server is low on memory");
     }
@@ -128,7 +129,7 @@ static bool write_file(const char *path, const struct kl__vector_file *f, const 
     __attribute__((cleanup(kl_memory_file_deinit))) struct kl_memory_file copy = {0};
     struct kl_crypto_key key;
     struct kl_crypto_stored stored;
-    if (kl_keyset_newest(kl_store_keys(f->engine->o.store), &key) == NULL) {
+    if (kl_keyset_newest(kl_store_keys(f->engine->options.store), &key) == NULL) {
         return kl__graph_save(g, path, err) == KL_OK && chmod(path, 0600) == 0 && write_footer(path, f, progress);
     }
     unlink(path); /* a crash may have left it */
@@ -181,7 +182,7 @@ static bool read_footer(int fd, const struct kl__vector_file *f, struct footer *
 static enum kl_rc decrypt_file(struct kl_engine *e, const char *path, struct kl_memory_file *out, struct kl_err *err) {
     struct kl_crypto_reader *reader;
     uint64_t bytes;
-    KL_TRY(kl_keyset_read_file(kl_store_keys(e->o.store), path, KL_CRYPTO_OBJECT, &reader, err));
+    KL_TRY(kl_keyset_read_file(kl_store_keys(e->options.store), path, KL_CRYPTO_OBJECT, &reader, err));
     enum kl_rc rc = kl_crypto_reader_size(reader, &bytes, err);
     if (rc == KL_OK) {
         rc = create_copy(e, 2 * bytes, out, err); /* the graph needs as much memory again */
@@ -203,7 +204,7 @@ enum kl_rc kl__vector_file_load(const struct kl__vector_file *f, struct kl__grap
         return KL_E_NOT_FOUND;
     }
     __attribute__((cleanup(kl_memory_file_deinit))) struct kl_memory_file copy = {0};
-    bool ok = kl_store_keys(f->engine->o.store) == NULL || decrypt_file(f->engine, path, &copy, &err) == KL_OK;
+    bool ok = kl_store_keys(f->engine->options.store) == NULL || decrypt_file(f->engine, path, &copy, &err) == KL_OK;
     ok = ok && read_footer(copy.path != NULL ? copy.fd : fd, f, &footer);
     close(fd);
     if (!ok || kl__graph_load(g, copy.path != NULL ? copy.path : path, footer.body, &err) != KL_OK) {
@@ -240,7 +241,7 @@ void kl__vector_files_erase(struct kl_engine *e, struct kl_slice user) {
     char text[24];
     snprintf(text, sizeof(text), "-%016llx", hash_of(user));
     remove_files(e, 8, text);
-    if (e->o.user_keys != NULL) {
+    if (e->options.user_keys != NULL) {
         snprintf(text, sizeof(text), "-%016llx", owner_hash(e, user));
         remove_files(e, 8, text);
     }

@@ -105,7 +105,7 @@ static struct kl__vector_part *insert_part(
     pthread_rwlockattr_setkind_np(&attr, PTHREAD_RWLOCK_PREFER_WRITER_NONRECURSIVE_NP);
     pthread_rwlock_init(&p->lock, &attr);
     pthread_rwlockattr_destroy(&attr);
-    kl_map_put(&e->vectors->parts, key_of(ix->id, scope->user, &key), p);
+    kl_map_put(&e->indexes.vectors->parts, key_of(ix->id, scope->user, &key), p);
     kl_buf_deinit(&key);
     return p;
 }
@@ -166,7 +166,7 @@ struct step {
 /* Looks up the newest table and index definitions for one time slice. Returns KL_E_NOT_FOUND if the index has been
  * dropped. */
 static enum kl_rc open_step(struct kl__vector_part *p, struct step *s) {
-    struct kl_table *t = kl_catalog_table(p->engine->o.catalog, p->table);
+    struct kl_table *t = kl_catalog_table(p->engine->options.catalog, p->table);
     *s = (struct step){.table = t, .ix = t != NULL ? kl_table_index(t, p->index) : NULL};
     if (s->ix == NULL) {
         kl_table_unref(t);
@@ -223,7 +223,7 @@ static enum kl_rc skip_deleted(struct kl__vector_part *p, const struct step *s, 
 static enum kl_rc add_batch(struct kl__vector_part *p, struct step *s, struct graph_state *to, struct kl_err *err) {
     const int16_t slots[] = {(int16_t)s->ix->cols[0], KL_COL_SEQ};
     struct kl_val row[2];
-    struct kl_snapshot *snap = kl_snapshot_take(p->engine->o.store);
+    struct kl_snapshot *snap = kl_snapshot_take(p->engine->options.store);
     int64_t since_ns = kl_clock_mono_ns();
     struct kl_scan scan = {.table = s->table,
         .bypass_policies = true,
@@ -246,7 +246,7 @@ static enum kl_rc add_batch(struct kl__vector_part *p, struct step *s, struct gr
         src->close(src);
     }
     rc = rc == KL_E_END ? skip_deleted(p, s, to, snap, since_ns, err) : rc;
-    kl_snapshot_release(p->engine->o.store, snap);
+    kl_snapshot_release(p->engine->options.store, snap);
     kl_arena_reset(&s->arena);
     return rc;
 }
@@ -314,7 +314,7 @@ static enum kl_rc extend(
         if (rc == KL_OK) {
             rc = add_batch(p, &s, p->next.graph != NULL ? &p->next : &p->current, err);
         }
-        if (rc == KL_OK && !account_memory(p->engine->vectors, p)) {
+        if (rc == KL_OK && !account_memory(p->engine->indexes.vectors, p)) {
             kl_log_warn(TARGET,
                 "index \"%s\" of table \"%s\" exceeds storage.vector_index_bytes; searches will scan the table instead",
                 s.ix->name, s.table->qualified.ptr);
@@ -325,7 +325,7 @@ static enum kl_rc extend(
         if (p->next.graph != NULL) {
             replace_graph(p);
         }
-        account_memory(p->engine->vectors, p);
+        account_memory(p->engine->indexes.vectors, p);
     }
     if (rc == KL_E_END || rc == KL_E_SHUTTING_DOWN) { /* save the graph, so that a restart can resume from it */
         save(p);
@@ -338,7 +338,7 @@ static enum kl_rc extend(
 /* Ends the task that adds rows to a partition's graph, and releases the task's reference. Removes the partition from
  * the registry if the task failed, unless the graph was too large. */
 static void end_task(struct kl__vector_part *p, enum kl_rc rc) {
-    struct kl__vectors *x = p->engine->vectors;
+    struct kl__vectors *x = p->engine->indexes.vectors;
     bool too_large = rc == KL_E_TOO_LARGE;
     if (too_large) { /* free the graphs, but keep the partition's registry entry so that they are not built again */
         pthread_rwlock_wrlock(&p->lock);
@@ -387,7 +387,7 @@ static void post_slice(struct kl__vector_part *p) {
  * registry entry. Returns NULL if another task is running or the graph is too large. */
 static struct kl__vector_part *begin_task(
     struct kl_engine *e, const struct kl_table *t, const struct kl_index *ix, const struct kl_scope *scope) {
-    struct kl__vectors *x = e->vectors;
+    struct kl__vectors *x = e->indexes.vectors;
     pthread_mutex_lock(&x->lock);
     struct kl__vector_part *p = find_part(x, ix->id, scope->user);
     p = p != NULL ? p : insert_part(e, t, ix, scope);
@@ -404,7 +404,8 @@ enum kl_rc kl__vector_build(struct kl_engine *e, struct kl_table *t, const struc
     const struct kl_scope *scope, const struct kl_deadline *until, struct kl_err *err) {
     const struct kl__partition_at at = {.table = t, .scope = scope};
     uint64_t rows = 0;
-    enum kl_rc rc = e->vectors->max_bytes > 0 ? kl__count_partition(e, &at, MIN_ROWS, until, &rows, err) : KL_OK;
+    enum kl_rc rc =
+        e->indexes.vectors->max_bytes > 0 ? kl__count_partition(e, &at, MIN_ROWS, until, &rows, err) : KL_OK;
     struct kl__vector_part *p = rc == KL_OK && rows == MIN_ROWS ? begin_task(e, t, ix, scope) : NULL;
     if (p != NULL) {
         rc = extend(p, until != NULL && until->deadline_ns != 0 ? until->deadline_ns - DEADLINE_MARGIN_NS : INT64_MAX,
@@ -421,7 +422,7 @@ enum kl_rc kl__vector_build(struct kl_engine *e, struct kl_table *t, const struc
 /* ---- searching ---- */
 
 struct kl__vector_part *kl__vector_acquire(struct kl_engine *e, const struct kl_index *ix, const struct kl_scan *scan) {
-    struct kl__vectors *x = e->vectors;
+    struct kl__vectors *x = e->indexes.vectors;
     struct kl_slice user = scan->table->type == KL_TABLE_USER ? scan->user : KL_SLICE_NONE;
     pthread_mutex_lock(&x->lock);
     struct kl__vector_part *p = find_part(x, ix->id, user);
@@ -443,10 +444,11 @@ struct kl__vector_part *kl__vector_acquire(struct kl_engine *e, const struct kl_
 }
 
 bool kl__vector_has_graph(struct kl_engine *e, const struct kl_table *t, uint32_t index, struct kl_slice user) {
-    pthread_mutex_lock(&e->vectors->lock);
-    const struct kl__vector_part *p = find_part(e->vectors, index, t->type == KL_TABLE_USER ? user : KL_SLICE_NONE);
+    pthread_mutex_lock(&e->indexes.vectors->lock);
+    const struct kl__vector_part *p =
+        find_part(e->indexes.vectors, index, t->type == KL_TABLE_USER ? user : KL_SLICE_NONE);
     bool has_graph = p != NULL && p->bytes > 0;
-    pthread_mutex_unlock(&e->vectors->lock);
+    pthread_mutex_unlock(&e->indexes.vectors->lock);
     return has_graph;
 }
 
@@ -466,12 +468,12 @@ void kl__vector_report_tail(
     struct kl_engine *e, const struct kl_table *t, uint32_t index, struct kl_slice user, size_t rows) {
     struct kl_scope scope = kl_table_scope(t, user, e->user_shards);
     const struct kl_index *ix = kl_table_index(t, index);
-    pthread_mutex_lock(&e->vectors->lock);
-    struct kl__vector_part *p = find_part(e->vectors, index, scope.user);
+    pthread_mutex_lock(&e->indexes.vectors->lock);
+    struct kl__vector_part *p = find_part(e->indexes.vectors, index, scope.user);
     bool rebuild = p != NULL && needs_rebuild(p);
-    pthread_mutex_unlock(&e->vectors->lock);
+    pthread_mutex_unlock(&e->indexes.vectors->lock);
     if (rebuild || rows >= (p != NULL ? TAIL_ROWS : MIN_ROWS)) {
-        struct kl__vector_part *extended = e->vectors->max_bytes > 0 ? begin_task(e, t, ix, &scope) : NULL;
+        struct kl__vector_part *extended = e->indexes.vectors->max_bytes > 0 ? begin_task(e, t, ix, &scope) : NULL;
         if (extended != NULL) {
             post_slice(extended);
         }
@@ -515,7 +517,7 @@ static void drop_where(struct kl__vectors *x, uint32_t index, const struct kl_sl
 }
 
 void kl__vector_drop(struct kl_engine *e, uint32_t index_id) {
-    drop_where(e->vectors, index_id, NULL);
+    drop_where(e->indexes.vectors, index_id, NULL);
     kl__vector_files_drop(e, index_id);
 }
 
@@ -523,7 +525,7 @@ void kl__vector_drop(struct kl_engine *e, uint32_t index_id) {
  * In the second pass, no file is left to load. */
 void kl__vector_erase(struct kl_engine *e, struct kl_slice user) {
     for (int i = 0; i < 2; i++) {
-        drop_where(e->vectors, 0, &user);
+        drop_where(e->indexes.vectors, 0, &user);
         kl__vector_files_erase(e, user);
     }
 }

@@ -108,14 +108,14 @@ enum kl_rc kl__all_users_save(struct kl_engine *e, int64_t number, const struct 
 enum kl_rc kl__all_users_load_statement(
     struct kl_engine *e, int64_t number, struct kl_pinned *ret, struct kl_err *err) {
     struct kl_key key;
-    return kl_store_get(e->o.store, NULL, KL_CF_META, record_key(STATEMENT, number, &key), ret, err);
+    return kl_store_get(e->options.store, NULL, KL_CF_META, record_key(STATEMENT, number, &key), ret, err);
 }
 
 enum kl_rc kl__all_users_load_progress(
     struct kl_engine *e, int64_t number, struct kl__all_users_progress *ret, struct kl_err *err) {
     struct kl_key key;
     struct kl_pinned record;
-    KL_TRY(kl_store_get(e->o.store, NULL, KL_CF_META, record_key(PROGRESS, number, &key), &record, err));
+    KL_TRY(kl_store_get(e->options.store, NULL, KL_CF_META, record_key(PROGRESS, number, &key), &record, err));
     enum kl_rc rc = decode_progress(record.value, ret, err);
     kl_pinned_release(&record);
     return rc;
@@ -140,7 +140,7 @@ enum kl_rc kl__all_users_advance(struct kl__writer *w, int64_t number, const str
 static struct kl_iter *open_progress(struct kl_engine *e, struct kl_key *prefix) {
     const struct kl_iter_options options = {
         .cf = KL_CF_META, .prefix = kl_slice_head(record_key(PROGRESS, 0, prefix), PREFIX_BYTES)};
-    return kl_iter_new(e->o.store, &options);
+    return kl_iter_new(e->options.store, &options);
 }
 
 static int64_t number_at(struct kl_iter *it) {
@@ -177,7 +177,7 @@ static enum kl_rc fail_in_use(const char *action, const char *table, struct kl_e
 static enum kl_rc check_unaltered(void *ctx, uint32_t id, struct kl_err *err) {
     const struct kl__writer *w = ctx;
     const struct kl_table *before = kl_cat_table_by_id(w->cat, id);
-    const struct kl_table *after = kl_cat_table_by_id(kl_catalog_draft(w->engine->o.catalog), id);
+    const struct kl_table *after = kl_cat_table_by_id(kl_catalog_draft(w->engine->options.catalog), id);
     if (before != NULL &&
         (after == NULL || after->version != before->version || !kl_slice_eq(after->qualified, before->qualified))) {
         return fail_in_use("alter or drop", before->qualified.ptr, err);

@@ -39,8 +39,8 @@ uint16_t kl_connection_node(int32_t id) { return (uint16_t)((uint32_t)id >> COUN
 static struct kl_slice key_of(const int32_t *id) { return kl_slice(id, sizeof *id); }
 
 enum kl_rc kl_engine_connect(struct kl_engine *e, struct kl_activity *a, uint32_t max_per_user, struct kl_err *err) {
-    struct kl__connections *c = e->connections;
-    uint32_t node = (uint32_t)(e->o.ids->node >> 12);
+    struct kl__connections *c = e->activity.connections;
+    uint32_t node = (uint32_t)(e->options.ids->node >> 12);
     kl_random_bytes(&a->cancel_key, sizeof a->cancel_key);
     a->connected_us = a->state_us = kl_clock_wall_us();
     pthread_mutex_lock(&c->lock);
@@ -64,7 +64,7 @@ enum kl_rc kl_engine_connect(struct kl_engine *e, struct kl_activity *a, uint32_
 }
 
 void kl_engine_disconnect(struct kl_engine *e, struct kl_activity *a) {
-    struct kl__connections *c = e->connections;
+    struct kl__connections *c = e->activity.connections;
     pthread_mutex_lock(&c->lock);
     KL_ASSERT(kl_map_del(&c->by_id, key_of(&a->connection->id)) == a);
     uintptr_t n = (uintptr_t)kl_map_del(&c->by_user, a->user);
@@ -76,7 +76,7 @@ void kl_engine_disconnect(struct kl_engine *e, struct kl_activity *a) {
 
 enum kl_rc kl_engine_each_connection(
     struct kl_engine *e, enum kl_rc (*visit)(void *ctx, const struct kl_activity *a), void *ctx) {
-    struct kl__connections *c = e->connections;
+    struct kl__connections *c = e->activity.connections;
     struct kl_map_entry *entry;
     enum kl_rc rc = KL_OK;
     pthread_mutex_lock(&c->lock);
@@ -91,7 +91,7 @@ enum kl_rc kl_engine_each_connection(
 }
 
 bool kl_engine_cancel(struct kl_engine *e, int32_t id, uint32_t key) {
-    struct kl__connections *c = e->connections;
+    struct kl__connections *c = e->activity.connections;
     pthread_mutex_lock(&c->lock);
     struct kl_activity *a = kl_map_get(&c->by_id, key_of(&id));
     bool matches = a != NULL && CRYPTO_memcmp(&a->cancel_key, &key, sizeof key) == 0;

@@ -51,7 +51,7 @@ static bool is_transient(enum kl_rc rc) {
 }
 
 int64_t kl__job_retry_delay_ms(const struct kl_engine *e, unsigned retries) {
-    int64_t ms = e->o.job_retry_delay_ms;
+    int64_t ms = e->options.job_retry_delay_ms;
     while (retries-- > 0 && ms < RETRY_DELAY_MAX_MS) {
         ms = KL_MIN(4 * ms, RETRY_DELAY_MAX_MS);
     }
@@ -79,7 +79,7 @@ static void update_status(
         job->status = KL__JOB_QUEUED;
         return;
     }
-    if (is_transient(rc) && k->retried && job->retries < j->engine->o.job_retries) {
+    if (is_transient(rc) && k->retried && job->retries < j->engine->options.job_retries) {
         job->status = KL__JOB_RETRYING;
         job->due_ns = kl_clock_mono_ns() + kl__job_retry_delay_ms(j->engine, job->retries++) * 1000000;
     } else {
@@ -131,7 +131,7 @@ static void run_job(struct kl__jobs *j, struct kl__job *job) {
     job->busy = true;
     job->is_deferred = false;
     job->status = KL__JOB_RUNNING;
-    job->node = j->engine->cluster != NULL ? (uint16_t)j->engine->o.server_info.node_id : 0;
+    job->node = j->engine->cluster != NULL ? (uint16_t)j->engine->options.server_info.node_id : 0;
     job->started_us = job->updated_us = kl_clock_wall_us();
     job->message[0] = '\0';
     job->permille = 0;

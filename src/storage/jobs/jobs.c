@@ -322,7 +322,7 @@ struct kl__jobs *kl__jobs_new(struct kl_engine *e) {
     struct kl__jobs *j = kl_xcalloc(1, sizeof(*j));
     pthread_condattr_t attr;
     j->engine = e;
-    j->n_runners = e->o.job_threads > 0 ? KL_MIN(e->o.job_threads, THREADS_MAX) : THREADS;
+    j->n_runners = e->options.job_threads > 0 ? KL_MIN(e->options.job_threads, THREADS_MAX) : THREADS;
     j->runners = kl_xcalloc(j->n_runners, sizeof(*j->runners));
     for (unsigned i = 0; i < j->n_runners; i++) {
         j->runners[i] = (struct kl__job_runner){.task = {.run = kl__job_runner_main}, .jobs = j};
@@ -378,7 +378,7 @@ static void resume_job(struct kl__job *job, const struct kl_cluster_state *s) {
 
 /* Adds the stored jobs to the list, and resumes them if `runs` is true. Corrupt records are logged and skipped. */
 static enum kl_rc load_jobs(struct kl__jobs *j, bool runs, const struct kl_cluster_state *s, struct kl_err *err) {
-    struct kl_iter *it = kl_record_iter(j->engine->o.store, KL_META_JOB, NULL);
+    struct kl_iter *it = kl_record_iter(j->engine->options.store, KL_META_JOB, NULL);
     uint64_t index = kl__stored_index(j->engine);
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         struct kl__job *job;
@@ -469,7 +469,7 @@ enum kl_rc kl__job_follow(struct kl__jobs *j, struct kl_slice key, struct kl_sli
     }
     struct kl_slice id = kl_slice_from(key, KL_MIN(key.len, (size_t)KL__JOB_KEY_BYTES - KL__JOB_ID_LEN));
     if (job != NULL) {
-        job->index = j->engine->applied.index + 1; /* index of the Raft log entry that is being applied */
+        job->index = j->engine->replication.applied.index + 1; /* index of the Raft log entry that is being applied */
     }
     pthread_mutex_lock(&j->lock);
     struct kl__job *old = find_job(j, id);
@@ -560,7 +560,7 @@ enum kl_rc kl__jobs_each(struct kl__jobs *j, kl__job_visit *visit, void *ctx) {
     pthread_mutex_lock(&j->lock);
     for (const struct kl__job *job = j->newest; rc == KL_OK && job != NULL; job = job->next) {
         const struct kl__known_kind *k = kind_of(j, job->type);
-        rc = visit_job(job, k != NULL && k->kind->retried ? j->engine->o.job_retries : 0, visit, ctx);
+        rc = visit_job(job, k != NULL && k->kind->retried ? j->engine->options.job_retries : 0, visit, ctx);
     }
     pthread_mutex_unlock(&j->lock);
     return rc;

@@ -108,7 +108,7 @@ struct kl__job_rows {
 void kl__job_rows(struct kl__job_rows *r, uint64_t more);
 
 /* ---- for the engine ---- */
-/* Creates the job manager and its thread pool, using the options in e->o. */
+/* Creates the job manager and its thread pool, using the options in e->options. */
 struct kl__jobs *kl__jobs_new(struct kl_engine *e);
 void kl__jobs_free(struct kl__jobs *j); /* Frees the job manager. Call after kl__jobs_stop. Accepts NULL. */
 /* Loads the stored jobs. If `runs` is true, jobs run on this node from now on, which requires running writer threads.

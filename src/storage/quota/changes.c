@@ -6,6 +6,7 @@
 #include "base/format.h"
 #include "storage/history/history.h"
 #include "storage/quota/ledger.h"
+#include "storage/shard/erased.h"
 
 /* number of recent usage deltas searched for one of the same table; cascades alternate between a few tables */
 #define MERGE_WINDOW 8
@@ -56,7 +57,7 @@ static void account_deinit(struct account *a) {
  * value that the slot holds if this user is cached. */
 static _Atomic uint64_t *untracked_slot(struct kl_engine *e, struct kl_slice user, uint64_t *ret_stamp) {
     uint64_t hash = kl_slice_hash(user);
-    *ret_stamp = hash + kl_tokens_changed_at(e->o.tokens, user);
+    *ret_stamp = hash + kl_tokens_changed_at(e->options.tokens, user);
     return &e->quotas->untracked[hash % KL__UNTRACKED_SLOTS];
 }
 

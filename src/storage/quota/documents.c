@@ -45,7 +45,7 @@ enum kl_rc kl__document_forget_versions(const struct kl__document *d, struct kl_
     prefix.len -= KL_DOCUMENT_VERSION_BYTES;
 
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix)};
-    struct kl_iter *it = kl_iter_new(d->writer->engine->o.store, &o);
+    struct kl_iter *it = kl_iter_new(d->writer->engine->options.store, &o);
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         version.id = kl_file_key_last(kl_iter_key(it));
         if (!kl__file_is_referenced(d->shard, d->scope, d->table, version.id)) {

@@ -104,7 +104,7 @@ enum kl_rc kl__files_forget_all(struct kl_engine *e, const struct kl_scope *scop
         struct kl_key k;
         kl_file_key(&k, f.scope, f.table, -1);
         struct kl_iter *it =
-            kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
+            kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
         f.n = 0;
         for (kl_iter_seek_first(it); kl_iter_valid(it) && f.n < FILES_PER_COMMIT; kl_iter_next(it)) {
             f.ids[f.n++] = kl_file_key_last(kl_iter_key(it));
@@ -166,7 +166,7 @@ static enum kl_rc commit_disown(struct kl_engine *e, struct forget *x, struct kl
 static enum kl_rc disown_below(
     struct kl_engine *e, struct forget *x, const struct kl_key *prefix, bool records, struct kl_err *err) {
     struct kl_iter *it =
-        kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(prefix)});
+        kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(prefix)});
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_file f = {.id = kl_file_key_last(kl_iter_key(it))};

@@ -229,7 +229,7 @@ struct kl_batch *kl__owned_batch(const struct kl__writer *w, uint16_t shard) {
     }
     /* Writer 0 owns all shards while the other writers are paused. Only writer 0 changes pause_wanted, so it can read
      * the flag without a lock. */
-    bool owns_all = w->index == 0 && w->engine->pause_wanted;
+    bool owns_all = w->index == 0 && w->engine->pause.wanted;
     return owns_all || kl_engine_writer_of(w->engine, shard) == w->index ? kl__shard(w->engine, shard)->batch : NULL;
 }
 
@@ -269,7 +269,7 @@ enum kl_rc kl__ledger_read(struct kl__ledger *l, const struct kl__writer *w, str
         kl_buf_deinit(&record);
     } else {
         struct kl_pinned record;
-        rc = kl_store_get(l->engine->o.store, l->snap, KL_CF_DEAD, kl_key_view(&key), &record, err);
+        rc = kl_store_get(l->engine->options.store, l->snap, KL_CF_DEAD, kl_key_view(&key), &record, err);
         if (rc == KL_OK) {
             rc = decode_ledger(l, record.value, err);
             kl_pinned_release(&record);

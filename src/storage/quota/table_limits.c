@@ -41,7 +41,7 @@ static bool is_exempt(const struct kl__ledger *l) {
     struct kl_err ignored;
     kl_arena_init(&arena, 0);
     bool exempt =
-        kl_user_get(l->engine->o.store, l->user, &arena, &user, &ignored) == KL_OK && user.role > KL_ROLE_USER;
+        kl_user_get(l->engine->options.store, l->user, &arena, &user, &ignored) == KL_OK && user.role > KL_ROLE_USER;
     kl_arena_deinit(&arena);
     return exempt;
 }

@@ -7,6 +7,7 @@
 #include "storage/history/history.h"
 #include "storage/quota/ledger.h"
 #include "storage/scan/user_records.h"
+#include "storage/shard/erased.h"
 
 #include <stdlib.h>
 
@@ -27,7 +28,7 @@ void kl__quotas_free(struct kl__quotas *q) { free(q); }
 /* ---- limits and totals ---- */
 
 uint64_t kl__quota_limit(const struct kl_engine *e, const struct kl_user *u) {
-    const struct kl_quota_options *o = &e->o.quotas;
+    const struct kl_quota_options *o = &e->options.quotas;
     if (kl_format() < KL_FORMAT_LIMITS || u->deleted_us != 0 || u->role == KL_ROLE_SYSTEM) {
         return 0;
     }
@@ -49,7 +50,7 @@ enum kl_rc kl__quota_limit_of(struct kl_engine *e, struct kl_slice user, uint64_
     struct kl_user u;
     struct kl_err get_err;
     kl_arena_init(&arena, 0);
-    enum kl_rc rc = kl_user_get(e->o.store, user, &arena, &u, &get_err);
+    enum kl_rc rc = kl_user_get(e->options.store, user, &arena, &u, &get_err);
     *ret = rc == KL_OK ? kl__quota_limit(e, &u) : 0;
     kl_arena_deinit(&arena);
     return rc == KL_OK || rc == KL_E_NOT_FOUND ? KL_OK : kl_fail(err, rc, "%s", get_err.msg);
@@ -109,7 +110,7 @@ static enum kl_rc measure_partition(struct kl__ledger *found, struct kl_table *t
     struct kl_key prefix;
     kl_file_key(&prefix, &scope, t->id, -1);
     struct kl_iter *it = kl_iter_new(
-        e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix), .snap = snap});
+        e->options.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix), .snap = snap});
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_file f;
         rc = kl_file_decode(kl_iter_value(it), kl_file_key_last(kl_iter_key(it)), &f, err);
@@ -121,7 +122,7 @@ static enum kl_rc measure_partition(struct kl__ledger *found, struct kl_table *t
 
     kl_file_key_document_size(&prefix, &scope, t->id, -1);
     it = kl_iter_new(
-        e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix), .snap = snap});
+        e->options.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix), .snap = snap});
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         int64_t bytes = 0;
         rc = kl_file_decode_document_size(kl_iter_value(it), &bytes, err);
@@ -136,7 +137,7 @@ static enum kl_rc measure_table(
     struct kl_engine *e = m->own.engine;
     struct kl__ledger stored;
     kl__ledger_init(&stored, e, m->cat, m->own.user, false);
-    stored.snap = kl_snapshot_take(e->o.store);
+    stored.snap = kl_snapshot_take(e->options.store);
     enum kl_rc rc = measure_partition(&m->found, t, stored.snap, until, err);
     if (rc == KL_OK && t->options.quotas.bytes > 0) {
         rc = kl__ledger_read(&stored, NULL, err);
@@ -145,7 +146,7 @@ static enum kl_rc measure_table(
         }
         kl__ledger_set(&m->found, t->id, KL__USAGE_MEASURED, (uint64_t)t->options.quotas.bytes_since + 1);
     }
-    kl_snapshot_release(e->o.store, stored.snap);
+    kl_snapshot_release(e->options.store, stored.snap);
     kl__ledger_deinit(&stored);
     return rc;
 }
@@ -197,8 +198,10 @@ static enum kl_rc measure_change(
 /* Adds the history of the user's USER tables to `found`. */
 static enum kl_rc measure_history(struct kl__ledger *found, const struct kl_deadline *until, struct kl_err *err) {
     struct kl_engine *e = found->engine;
-    struct kl__history_reader h = {
-        .engine = e, .cat = found->cat, .scope = kl__user_scope(e, found->user), .snap = kl_snapshot_take(e->o.store)};
+    struct kl__history_reader h = {.engine = e,
+        .cat = found->cat,
+        .scope = kl__user_scope(e, found->user),
+        .snap = kl_snapshot_take(e->options.store)};
     struct kl__usage live = {0};
     kl__ledger_sum(found, &live);
     struct history_sum sum = {.found = found, .until = until, .free_bytes = 2 * (int64_t)live.rows};
@@ -212,7 +215,7 @@ static enum kl_rc measure_history(struct kl__ledger *found, const struct kl_dead
     }
     kl_arena_deinit(&arena);
     kl__history_reader_deinit(&h);
-    kl_snapshot_release(e->o.store, h.snap);
+    kl_snapshot_release(e->options.store, h.snap);
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
@@ -280,7 +283,7 @@ static bool merge_measured(struct kl__ledger *own, const struct measurement *m) 
 static enum kl_rc measurement_init(struct measurement *m, struct kl_engine *e, struct kl_slice user,
     const struct kl_deadline *until, struct kl_err *err) {
     uint64_t limit;
-    *m = (struct measurement){.cat = kl_catalog_acquire(e->o.catalog), .begun_ns = kl_clock_mono_ns()};
+    *m = (struct measurement){.cat = kl_catalog_acquire(e->options.catalog), .begun_ns = kl_clock_mono_ns()};
     kl__ledger_init(&m->own, e, m->cat, user, false);
     kl__ledger_init(&m->found, e, m->cat, user, false);
     kl__ledger_init(&m->base, e, m->cat, user, false);

@@ -89,7 +89,7 @@ static bool narrow_to(struct kl__entries *x, struct kl__key_range range) {
             .prefix = kl_key_view(&x->from),
             .snap = p->snap,
             .max_deleted = x->max_deleted};
-        x->it = p->batch != NULL ? kl_batch_iter(p->batch, &o) : kl_iter_new(p->engine->o.store, &o);
+        x->it = p->batch != NULL ? kl_batch_iter(p->batch, &o) : kl_iter_new(p->engine->options.store, &o);
     }
     build_full_key(x, range.from, &x->from);
     build_full_key(x, range.to.ptr != NULL ? range.to : KL_SLICE_NONE, &x->to);
@@ -319,7 +319,7 @@ enum kl_rc kl__entries_find(struct kl__entries *x, struct kl_slice key, struct k
     x->cost += KL__COST_GET;
     enum kl_rc rc = p->batch != NULL
                         ? kl_batch_get(p->batch, cf, kl_key_view(&full_key), &copy, err)
-                        : kl_store_get(p->engine->o.store, p->snap, cf, kl_key_view(&full_key), &pinned, err);
+                        : kl_store_get(p->engine->options.store, p->snap, cf, kl_key_view(&full_key), &pinned, err);
     *ret = (struct kl__entry){.key = key};
     if (rc == KL_OK) {
         ret->seq = seq_in_value(x, p->batch != NULL ? kl_buf_view(&copy) : pinned.value);

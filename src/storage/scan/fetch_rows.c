@@ -24,7 +24,7 @@ enum kl_rc kl__fetch_open(struct kl__fetch *f, const struct kl_scan *scan, struc
     KL_ASSERT(f->partition.snap != NULL || f->partition.batch != NULL);
     bool archived = kl__may_have_segments(e, scan->table->id);
     if (f->partition.may_use_cache || (archived && scan->batch != NULL)) {
-        f->cached = kl__cached_partition_find(e->partition_cache, scan->table, scan->user);
+        f->cached = kl__cached_partition_find(e->cache.partitions, scan->table, scan->user);
         f->stamp = kl__cached_stamp(&f->partition, f->cached);
     }
     return archived && f->stamp == 0 ? kl__watermark(&f->partition, &f->watermark, err) : KL_OK;
@@ -74,7 +74,7 @@ static enum kl_rc fetch_by_iterator(
         kl_key_row(&from, &p->scope, p->table->id, f->watermark + 1);
         struct kl_iter_options o = {
             .cf = KL_CF_ROW, .prefix = kl_key_view(&partition), .from = kl_key_view(&from), .snap = p->snap};
-        f->rows = kl_iter_new(p->engine->o.store, &o);
+        f->rows = kl_iter_new(p->engine->options.store, &o);
     }
     if (!step_to(f, key)) {
         f->cost += KL__COST_SEEK;
@@ -102,7 +102,7 @@ static enum kl_rc fetch_hot(struct kl__fetch *f, int64_t seq, struct kl_slice *r
         return fetch_by_iterator(f, kl_key_view(&k), ret, err);
     }
     unpin(f);
-    KL_TRY(kl_store_get(p->engine->o.store, p->snap, KL_CF_ROW, kl_key_view(&k), &f->row, err));
+    KL_TRY(kl_store_get(p->engine->options.store, p->snap, KL_CF_ROW, kl_key_view(&k), &f->row, err));
     f->pinned = true;
     f->cost += KL__COST_GET;
     *ret = f->row.value;

@@ -56,8 +56,8 @@ struct kl__file_cache *kl__file_cache_new(const struct kl_engine *e) {
     pthread_cond_init(&c->fetched, &monotonic);
     pthread_condattr_destroy(&monotonic);
     kl_map_init(&c->verified);
-    if (e->o.cache_dir != NULL) {
-        c->dir = kl_xstrdup(e->o.cache_dir);
+    if (e->options.cache_dir != NULL) {
+        c->dir = kl_xstrdup(e->options.cache_dir);
         /* Remove partial downloads that were left by a crash. */
         DIR *dir = opendir(c->dir);
         const struct dirent *en;
@@ -209,7 +209,7 @@ static void mark_verified(struct kl__file_cache *c, const char *name) {
  * evicting files and updating the cache size. */
 static enum kl_rc check_or_download(struct kl_engine *e, const struct kl_segment *s, const struct kl_deadline *until,
     const char *path, struct kl_err *err) {
-    struct kl__file_cache *c = e->cold->file_cache;
+    struct kl__file_cache *c = e->archive.cold->file_cache;
     bool exists = kl_path_exists(path);
     if (exists && kl_cold_verify(s, path, NULL) == KL_OK) {
         return KL_OK;
@@ -219,7 +219,7 @@ static enum kl_rc check_or_download(struct kl_engine *e, const struct kl_segment
     if (exists && unlink(path) == 0) {
         c->bytes -= KL_MIN(c->bytes, s->bytes);
     }
-    make_space(c, s->bytes, e->o.cache_dir_bytes);
+    make_space(c, s->bytes, e->options.cache_dir_bytes);
     c->bytes += s->bytes;
     pthread_mutex_unlock(&c->lock);
     enum kl_rc rc = download_file(e, s, until, path, err);
@@ -235,7 +235,7 @@ static enum kl_rc check_or_download(struct kl_engine *e, const struct kl_segment
  * during the I/O. */
 static enum kl_rc fetch_copy(struct kl_engine *e, struct copy *u, const struct kl_segment *s,
     const struct kl_deadline *until, const char *path) {
-    struct kl__file_cache *c = e->cold->file_cache;
+    struct kl__file_cache *c = e->archive.cold->file_cache;
     struct kl_err err;
     kl_err_clear(&err);
     u->fetching = true;
@@ -278,7 +278,7 @@ static enum kl_rc wait_for_download(
  * thread's error, unless that error is a timeout or cancellation, in which case it retries. */
 static enum kl_rc get_copy(struct kl_engine *e, struct copy *u, const struct kl_segment *s,
     const struct kl_deadline *until, const char *path, struct kl_err *err) {
-    struct kl__file_cache *c = e->cold->file_cache;
+    struct kl__file_cache *c = e->archive.cold->file_cache;
     for (;;) {
         bool waited = u->fetching;
         if (waited) {
@@ -332,7 +332,7 @@ static void name_of(const struct kl_segment *s, char ret[NAME_BYTES]) {
 }
 
 void kl__archive_drop_copy(struct kl_engine *e, const char *storage_id, const char *path) {
-    struct kl__file_cache *c = e->cold->file_cache;
+    struct kl__file_cache *c = e->archive.cold->file_cache;
     char location_hash[LOCATION_HASH_LEN + 1];
     const struct dirent *en;
     struct stat st;
@@ -355,11 +355,11 @@ void kl__archive_drop_copy(struct kl_engine *e, const char *storage_id, const ch
 enum kl_rc kl__segment_file(struct kl_engine *e, const struct kl_segment *s, const struct kl_deadline *until,
     char path[KL__SEGMENT_PATH_BYTES], struct kl_err *err) {
     if (strcmp(s->storage_id, "local") == 0) {
-        snprintf(path, KL__SEGMENT_PATH_BYTES, "%s/%s", e->o.storage_dir, s->path);
+        snprintf(path, KL__SEGMENT_PATH_BYTES, "%s/%s", e->options.storage_dir, s->path);
         const struct kl__stored_file file = kl__file_of_segment(s);
         return e->cluster == NULL || kl_path_exists(path) ? KL_OK : kl__replica_ensure(e, &file, until, err);
     }
-    struct kl__file_cache *c = e->cold->file_cache;
+    struct kl__file_cache *c = e->archive.cold->file_cache;
     char name[NAME_BYTES];
     name_of(s, name);
     snprintf(path, KL__SEGMENT_PATH_BYTES, "%s/%s", c->dir, name);
@@ -384,7 +384,7 @@ enum kl_rc kl__segment_file(struct kl_engine *e, const struct kl_segment *s, con
 }
 
 void kl__segment_file_done(struct kl_engine *e, const char *path) {
-    struct kl__file_cache *c = e->cold->file_cache;
+    struct kl__file_cache *c = e->archive.cold->file_cache;
     size_t dir_len = c->dir != NULL ? strlen(c->dir) : 0;
     if (dir_len == 0 || strncmp(path, c->dir, dir_len) != 0 || path[dir_len] != '/') {
         return; /* files of the `local` storage are not cached */
@@ -402,7 +402,7 @@ enum kl_rc kl__segment_file_verified(struct kl_engine *e, const struct kl_segmen
     if (strcmp(s->storage_id, "local") != 0) {
         return KL_OK; /* cached copies have already been verified */
     }
-    struct kl__file_cache *c = e->cold->file_cache;
+    struct kl__file_cache *c = e->archive.cold->file_cache;
     char name[NAME_BYTES];
     name_of(s, name);
     pthread_mutex_lock(&c->lock);

@@ -10,6 +10,7 @@
  *   Key:    KL_META_GARBAGE u8 | shard u16 be | hash of the value u64
  *   Value:  version u8 (1) | storage id, 0 | path, 0 */
 #include "storage/scan/replicas.h"
+#include "storage/shard/replicate.h"
 
 #include <time.h>
 #include <xxhash.h>
@@ -46,7 +47,7 @@ static void forget_listing(struct kl__cold *c, struct kl_slice key) {
 void kl__garbage_put(struct kl__writer *w, struct kl__shard *s, const char *storage_id, const char *path) {
     struct record r;
     make_record(s, storage_id, path, &r);
-    forget_listing(w->engine->cold, kl_slice(r.key, sizeof(r.key)));
+    forget_listing(w->engine->archive.cold, kl_slice(r.key, sizeof(r.key)));
     kl_batch_put(s->batch, KL_CF_META, kl_slice(r.key, sizeof(r.key)), kl_buf_view(&r.value));
     kl_buf_deinit(&r.value);
 }
@@ -54,7 +55,7 @@ void kl__garbage_put(struct kl__writer *w, struct kl__shard *s, const char *stor
 void kl__garbage_drop(struct kl__writer *w, struct kl__shard *s, const char *storage_id, const char *path) {
     struct record r;
     make_record(s, storage_id, path, &r);
-    forget_listing(w->engine->cold, kl_slice(r.key, sizeof(r.key)));
+    forget_listing(w->engine->archive.cold, kl_slice(r.key, sizeof(r.key)));
     kl_batch_del(s->batch, KL_CF_META, kl_slice(r.key, sizeof(r.key)));
     kl_buf_deinit(&r.value);
 }
@@ -136,7 +137,7 @@ static bool read_value(struct kl_slice value, struct file *ret) {
 
 enum kl_rc kl__garbage_each_at(
     struct kl_engine *e, struct kl_snapshot *snap, kl__visit_file *visit, void *ctx, struct kl_err *err) {
-    struct kl_iter *it = kl_record_iter(e->o.store, KL_META_GARBAGE, snap);
+    struct kl_iter *it = kl_record_iter(e->options.store, KL_META_GARBAGE, snap);
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         struct file f;
         if (read_value(kl_iter_value(it), &f)) {
@@ -161,7 +162,7 @@ struct sweep {
 /* Returns true if all online nodes have removed the file, so that it only waits for offline nodes. The sweep skips such
  * files instead of removing them repeatedly. */
 static bool waits_for_offline_node(const struct sweep *s, struct kl_slice key) {
-    struct kl__cold *c = s->engine->cold;
+    struct kl__cold *c = s->engine->archive.cold;
     if (s->peers.all_present) {
         return false;
     }
@@ -173,7 +174,7 @@ static bool waits_for_offline_node(const struct sweep *s, struct kl_slice key) {
 
 /* Records the bitmask `done` of the nodes that have removed the file. Returns true if all nodes have removed it. */
 static bool record_removal(struct sweep *s, struct kl_slice key, uint64_t done) {
-    struct kl__cold *c = s->engine->cold;
+    struct kl__cold *c = s->engine->archive.cold;
     bool all = s->peers.all_present && done == s->peers.present;
     pthread_mutex_lock(&c->removed_lock);
     if (all) {
@@ -188,7 +189,7 @@ static bool record_removal(struct sweep *s, struct kl_slice key, uint64_t done) 
 
 /* Builds, in the arena, the list of garbage files that this sweep should remove. */
 static enum kl_rc list_files(struct sweep *s, struct kl_arena *arena, struct file **ret, struct kl_err *err) {
-    struct kl_iter *it = kl_record_iter(s->engine->o.store, KL_META_GARBAGE, NULL);
+    struct kl_iter *it = kl_record_iter(s->engine->options.store, KL_META_GARBAGE, NULL);
     *ret = NULL;
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         struct file seen;
@@ -219,7 +220,7 @@ struct delete_record {
 
 static enum kl_rc apply_delete_record(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct kl_slice key = KL_CONTAINER_OF(c, struct delete_record, awaited.cmd)->key;
-    forget_listing(w->engine->cold, key);
+    forget_listing(w->engine->archive.cold, key);
     kl_batch_del(s->batch, KL_CF_META, key);
     return KL_OK;
 }
@@ -238,12 +239,13 @@ static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct k
     if (e->follows) {
         KL_TRY(kl__fail_not_leader(e, err));
     }
-    enum kl_rc rc = kl_store_get(e->o.store, NULL, KL_CF_META, f->key, &record, err);
+    enum kl_rc rc = kl_store_get(e->options.store, NULL, KL_CF_META, f->key, &record, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
     kl_pinned_release(&record);
-    if (kl_store_failed(e->o.store)) { /* the outcome of the last commit is unknown, and it may reference the file */
+    if (kl_store_failed(
+            e->options.store)) { /* the outcome of the last commit is unknown, and it may reference the file */
         return kl_fail(err, KL_E_IO, "the database is read-only");
     }
     KL_TRY(kl_fault_check("garbage.remove", err));
@@ -308,8 +310,8 @@ static enum kl_rc remove_files(struct sweep *s, struct file *files, struct kl_er
  * was taken. Records the position `listed` for the new ones. Without this, overlapping long transactions would prevent
  * the removal of any file. */
 static struct file *select_unreadable(struct kl_engine *e, struct file *files, uint64_t listed) {
-    struct kl__cold *c = e->cold;
-    uint64_t oldest = kl_store_oldest_snapshot(e->o.store);
+    struct kl__cold *c = e->archive.cold;
+    uint64_t oldest = kl_store_oldest_snapshot(e->options.store);
     struct file *unreadable = NULL;
     pthread_mutex_lock(&c->removed_lock);
     if (c->listed_first_id != e->first_id) { /* another leader may have replaced the records */
@@ -342,15 +344,15 @@ static enum kl_rc clear_garbage(
     }
     kl_arena_init(&arena, LIST_BYTES);
     enum kl_rc rc = list_files(&s, &arena, &files, err);
-    uint64_t listed = kl_store_last_position(e->o.store), index = e->cluster != NULL ? kl__stored_index(e) : 0;
-    bool in_use = files != NULL && kl_store_oldest_snapshot(e->o.store) < listed;
+    uint64_t listed = kl_store_last_position(e->options.store), index = e->cluster != NULL ? kl__stored_index(e) : 0;
+    bool in_use = files != NULL && kl_store_oldest_snapshot(e->options.store) < listed;
     struct file *earlier = in_use && !wait ? select_unreadable(e, files, listed) : NULL;
     if (in_use && wait) {
-        kl_store_recall_snapshots(e->o.store);
+        kl_store_recall_snapshots(e->options.store);
     }
     for (int64_t waited = 0; in_use && earlier == NULL && waited < timeout_ms && !e->stopping; waited += POLL_MS) {
         nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
-        in_use = kl_store_oldest_snapshot(e->o.store) < listed;
+        in_use = kl_store_oldest_snapshot(e->options.store) < listed;
     }
     if (earlier != NULL) {
         files = earlier;

@@ -26,7 +26,7 @@
 #define SKIP_ROWS 32
 
 struct builder {
-    struct kl__path_entries *x;
+    struct kl__path_entries *entries;
     struct kl_eval *ev;
     struct kl_err *err;
     const struct kl_access_path *arm;
@@ -36,7 +36,7 @@ struct builder {
 };
 
 static struct kl_type col_type(const struct builder *b, size_t col) {
-    const struct kl_table *t = b->x->scan->table;
+    const struct kl_table *t = b->entries->scan->table;
     return t->cols[b->index ? b->index->cols[col] : t->pk[col]].type;
 }
 
@@ -46,7 +46,7 @@ static struct kl_type col_type(const struct builder *b, size_t col) {
 static enum kl_rc eval_value(struct builder *b, const struct kl_expr *e, struct kl_val *ret) {
     enum kl_rc rc = kl_expr_eval(e, b->ev, ret, b->err);
     if (e->flags & KL_EXPR_SUBQUERY) {
-        rc = kl_policy_filter_mask_error(rc, b->x->scan->table, b->err);
+        rc = kl_policy_filter_mask_error(rc, b->entries->scan->table, b->err);
     }
     KL_TRY(rc);
     return ret->null ? KL_E_END : KL_OK;
@@ -64,7 +64,7 @@ static enum kl_rc cast_value(struct builder *b, size_t col, struct kl_val *v, bo
     }
     kl_expr_cmp_fn *cmp = kl_expr__cmp_fn((struct kl_type){.id = original.type}, type);
     *ret_same = cmp != NULL && cmp(&original, v) == 0;
-    b->x->exact &= *ret_same;
+    b->entries->exact &= *ret_same;
     return KL_OK;
 }
 
@@ -193,7 +193,7 @@ static void add_range(struct kl__path_entries *x, struct kl__path_range r) {
  * Returns KL_E_END if no entry can match. */
 static enum kl_rc add_bounded(struct builder *b, size_t n_cols, size_t n_bounds) {
     struct kl__path_range r = {
-        .index = b->arm->index_id, .prefix = b->ends[KL_MIN(kl__order_column(b->x->path), n_cols)]};
+        .index = b->arm->index_id, .prefix = b->ends[KL_MIN(kl__order_column(b->entries->path), n_cols)]};
     bool narrowed = n_cols > 0;
     b->key.len = b->ends[n_cols];
     KL_TRY(copy_key(b, false, &r.keys.from));
@@ -207,11 +207,11 @@ static enum kl_rc add_bounded(struct builder *b, size_t n_cols, size_t n_bounds)
         if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
             return rc;
         }
-        b->x->exact &= rc == KL_OK;
+        b->entries->exact &= rc == KL_OK;
         narrowed |= rc == KL_OK && (x->op != KL_BOUND_NOT_NULL || b->index);
     }
-    b->x->unbounded |= !narrowed;
-    add_range(b->x, r);
+    b->entries->unbounded |= !narrowed;
+    add_range(b->entries, r);
     return KL_OK;
 }
 
@@ -270,7 +270,7 @@ static enum kl_rc add_set(struct builder *b) {
     enum kl_rc rc = kl_subquery_set(b->ev, e->index, &set, b->err);
     if (rc == KL_E_TOO_LARGE) {
         kl_err_clear(b->err);
-        b->x->unmerged |= b->x->path->n_merged > 0;
+        b->entries->unmerged |= b->entries->path->n_merged > 0;
         return add_bounded(b, b->arm->n_eq, 0);
     }
     KL_TRY(rc);
@@ -320,8 +320,8 @@ static enum kl_rc check_skips(struct builder *b, struct kl__entries *entries, si
 /* Adds a range for each distinct value of the index's first column, finding each value with a seek past the previous
  * one. Returns KL_E_DECLINED if there are too many values. */
 static enum kl_rc add_each_value(struct builder *b) {
-    struct kl__entries *entries = b->x->open[0].entries;
-    struct kl__cursor *cursor = &b->x->cursor;
+    struct kl__entries *entries = b->entries->open[0].entries;
+    struct kl__cursor *cursor = &b->entries->cursor;
     struct kl__key_range rest = {0};
     for (size_t n = 0; n == 0 || rest.from.ptr != NULL; n++) {
         const struct kl__entry *first;
@@ -350,7 +350,7 @@ static enum kl_rc add_skipping(struct builder *b) {
     if (rc != KL_E_DECLINED) {
         return rc;
     }
-    b->x->n_ranges = 0;
+    b->entries->n_ranges = 0;
     return add_bounded(b, 0, 0);
 }
 
@@ -361,7 +361,7 @@ static enum kl_rc add_skipping(struct builder *b) {
 static enum kl_rc add_arm(struct builder *b, const struct kl_access_path *arm) {
     bool applies;
     b->arm = arm;
-    b->index = arm->index_id ? kl_table_index(b->x->scan->table, arm->index_id) : NULL;
+    b->index = arm->index_id ? kl_table_index(b->entries->scan->table, arm->index_id) : NULL;
     if (arm->index_id && !b->index) {
         return KL_E_STALE_PLAN;
     }
@@ -404,7 +404,7 @@ static void merge_overlapping(struct kl__path_entries *x) {
 /* Splits each range at the point where the first sort column becomes NULL, and moves the NULL parts before all other
  * ranges. */
 static enum kl_rc move_nulls(struct builder *b) {
-    struct kl__path_entries *x = b->x;
+    struct kl__path_entries *x = b->entries;
     size_t n = x->n_ranges;
     for (size_t i = 0; i < 2 * n; i++) {
         struct kl__path_range r = x->ranges[i % n];
@@ -428,7 +428,7 @@ enum kl_rc kl__key_ranges(struct kl__path_entries *x, struct kl_eval *ev, struct
     /* The key buffer is large enough for the preceding columns plus the worst case, a string of zero bytes that all
      * need escaping. Such a key is rejected as too long after it has been encoded. */
     char key_buf[3 * KL_PK_MAX + 8];
-    struct builder b = {.x = x, .ev = ev, .err = err, .key = kl_buf_on(key_buf, sizeof(key_buf))};
+    struct builder b = {.entries = x, .ev = ev, .err = err, .key = kl_buf_on(key_buf, sizeof(key_buf))};
     x->n_ranges = 0;
     x->exact = p->exact;
     x->unbounded = x->unmerged = false;

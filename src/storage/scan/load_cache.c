@@ -25,7 +25,7 @@ static bool estimate_size(const struct kl__partition *p, uint64_t *ret_rows, uin
     bool ok = !kl__may_have_segments(p->engine, p->table->id) || kl__segments(p, &arena, &list, &n, &err) == KL_OK;
     kl_key_row(&from, &p->scope, p->table->id, ok && n > 0 ? list[n - 1].last_seq + 1 : 1);
     kl_key_row(&to, &p->scope, p->table->id, INT64_MAX);
-    *ret_bytes = kl_store_range_bytes(p->engine->o.store, KL_CF_ROW, kl_key_view(&from), kl_key_view(&to));
+    *ret_bytes = kl_store_range_bytes(p->engine->options.store, KL_CF_ROW, kl_key_view(&from), kl_key_view(&to));
     *ret_rows = *ret_bytes / HOT_ROW_BYTES;
     for (size_t i = 0; ok && i < n; i++) {
         uint64_t rows = list[i].rows - list[i].tombstones;
@@ -48,15 +48,15 @@ static void load_rows(struct kl__load *l, const struct kl__partition *of) {
     struct kl__partition p = *of;
     struct kl_err err = {0};
     int64_t last_seq = 0;
-    p.snap = kl_snapshot_take(e->o.store);
+    p.snap = kl_snapshot_take(e->options.store);
     /* Read the table definition after taking the snapshot, so that no row in the snapshot has a newer schema. */
-    p.table = kl_catalog_table(e->o.catalog, l->table);
+    p.table = kl_catalog_table(e->options.catalog, l->table);
     const struct kl__partition_at at = {.table = p.table, .scope = &p.scope, .snap = p.snap};
     bool ok = p.table != NULL && kl__last_seq_at(&p, &last_seq) && kl__each_row(e, &at, load_row, l, &err) == KL_OK;
-    kl_snapshot_release(e->o.store, p.snap);
+    kl_snapshot_release(e->options.store, p.snap);
     ok = kl__cache_load_end(l->partition, ok ? p.table : NULL, last_seq);
     if (ok) {
-        kl__partition_cache_reset_misses(e->partition_cache, l->table, l->user);
+        kl__partition_cache_reset_misses(e->cache.partitions, l->table, l->user);
         kl__index_cache_build(l->partition, p.table, 0, true);
     }
     for (size_t i = 0; ok && i < p.table->n_indexes && !e->stopping; i++) {
@@ -75,21 +75,21 @@ static void load_partition(struct kl__load *l, struct kl_table *t) {
     if (!estimate_size(&p, &rows, &bytes) || l->miss_cost < rows / LOAD_SHARE) {
         return;
     }
-    l->partition = kl__cache_load_begin(e->partition_cache, l->table, l->user, bytes);
+    l->partition = kl__cache_load_begin(e->cache.partitions, l->table, l->user, bytes);
     if (l->partition != NULL) {
         load_rows(l, &p);
     } else {
         /* The cache has no space. That is cheap to detect, so reset the partition's accumulated cost of uncached reads,
          * which allows another attempt soon. After a load that fails, in contrast, that cost must double before the
          * next attempt. */
-        kl__partition_cache_reset_misses(e->partition_cache, l->table, l->user);
+        kl__partition_cache_reset_misses(e->cache.partitions, l->table, l->user);
     }
 }
 
 void kl__load_cache(struct kl_task *task) {
     struct kl__load *l = KL_CONTAINER_OF(task, struct kl__load, task);
-    struct kl__partition_cache *cache = l->engine->partition_cache;
-    struct kl_table *t = l->engine->stopping ? NULL : kl_catalog_table(l->engine->o.catalog, l->table);
+    struct kl__partition_cache *cache = l->engine->cache.partitions;
+    struct kl_table *t = l->engine->stopping ? NULL : kl_catalog_table(l->engine->options.catalog, l->table);
     l->partition = t != NULL ? kl__cached_partition_find(cache, t, l->user) : NULL;
     if (t != NULL && l->partition == NULL && !l->is_index) {
         load_partition(l, t);

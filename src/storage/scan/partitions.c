@@ -3,6 +3,7 @@
  * All rows of one user form a contiguous key range, so a table's rows form one short subrange for each user. The
  * iteration seeks to the key prefix `scope | table`, and then seeks past that scope to find the next one. */
 #include "storage/scan/tiers.h"
+#include "storage/shard/stream_rows.h"
 
 #include <string.h>
 
@@ -33,7 +34,7 @@ struct walk {
 static enum kl_rc walk_shard(const struct walk *walk, uint16_t shard, struct kl_err *err) {
     char prefix[2] = {(char)(shard >> 8), (char)shard};
     struct kl_iter_options o = {.cf = walk->cf, .prefix = kl_slice(prefix, 2), .snap = walk->snap};
-    struct kl_iter *it = kl_iter_new(walk->engine->o.store, &o);
+    struct kl_iter *it = kl_iter_new(walk->engine->options.store, &o);
     enum kl_rc rc = KL_OK;
     kl_iter_seek_first(it);
     while (rc == KL_OK && kl_iter_valid(it)) {
@@ -92,7 +93,7 @@ static enum kl_rc visit_if_cold(void *ctx, const struct kl_scope *scope, struct 
     struct kl_key part;
     kl_key_partition(&part, scope, hot->id);
     struct kl_iter_options o = {.cf = KL_CF_ROW, .prefix = kl_key_view(&part), .snap = hot->snap};
-    enum kl_rc rc = kl_store_has(hot->engine->o.store, &o, err);
+    enum kl_rc rc = kl_store_has(hot->engine->options.store, &o, err);
     return rc == KL_E_NOT_FOUND ? hot->visit(hot->ctx, scope, err) : rc;
 }
 
@@ -100,8 +101,12 @@ static enum kl_rc visit_if_cold(void *ctx, const struct kl_scope *scope, struct 
  * lose its last one between them, and neither pass would visit it. */
 enum kl_rc kl__each_partition(
     struct kl_engine *e, uint32_t table, kl__visit_partition *visit, void *ctx, struct kl_err *err) {
-    struct walk hot = {
-        .engine = e, .cf = KL_CF_ROW, .id = table, .snap = kl_snapshot_take(e->o.store), .visit = visit, .ctx = ctx};
+    struct walk hot = {.engine = e,
+        .cf = KL_CF_ROW,
+        .id = table,
+        .snap = kl_snapshot_take(e->options.store),
+        .visit = visit,
+        .ctx = ctx};
     struct walk cold = hot;
     cold.cf = KL_CF_SEG;
     cold.visit = visit_if_cold;
@@ -110,7 +115,7 @@ enum kl_rc kl__each_partition(
     if (rc == KL_OK && kl__may_have_segments(e, table)) {
         rc = walk_shards(&cold, err);
     }
-    kl_snapshot_release(e->o.store, hot.snap);
+    kl_snapshot_release(e->options.store, hot.snap);
     return rc;
 }
 

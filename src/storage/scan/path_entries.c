@@ -49,7 +49,7 @@ void kl__heap_build(struct kl__heap *h, const struct kl_access_path *p) {
 /* An index's entries are deleted only after the index is removed from the catalog. If the index is still in the catalog
  * after the snapshot was taken, the snapshot therefore contains all of its entries. */
 enum kl_rc kl__index_still_ready(struct kl_engine *e, uint32_t table, uint32_t index) {
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     const struct kl_table *t = kl_cat_table_by_id(cat, table);
     const struct kl_index *ix = t ? kl_table_index(t, index) : NULL;
     bool ready = ix && ix->state == KL_INDEX_READY;

@@ -7,6 +7,7 @@
  *
  * A node claims the path while it fetches or removes a replica, so a removal never overtakes a fetch. */
 #include "storage/scan/replicas.h"
+#include "storage/shard/replicate.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -43,7 +44,7 @@ static bool is_missing(struct kl__open_storage *s, const char *path) {
 static enum kl_rc fetch_from(struct kl_engine *e, uint16_t node, struct kl__open_storage *s,
     const struct kl__stored_file *f, const struct kl_deadline *until, struct kl_err *err) {
     char name[NAME_BYTES];
-    kl_autofree char *file = kl_xprintf("%s/replica-%016llx", e->o.temp_dir, (unsigned long long)kl_random_u64());
+    kl_autofree char *file = kl_xprintf("%s/replica-%016llx", e->options.temp_dir, (unsigned long long)kl_random_u64());
     const struct kl_segment expected = {.path = f->path, .bytes = f->bytes, .checksum = f->checksum};
     format_resource_name(f->storage_id, f->path, name);
     KL_TRY(kl_peer_fetch(e->cluster, &(struct kl_peer_fetch){node, name, file, until, NULL}, err));
@@ -211,7 +212,7 @@ static enum kl_rc wait_for_node_readers(
 /* Returns true if the node may still be reading an old snapshot. A node that was disconnected only recently can
  * continue to run its queries. */
 static bool may_read(const struct kl_engine *e, const struct kl__peer *m) {
-    int64_t silent_ms = m->silent_ms >= 0 ? m->silent_ms : (kl_clock_mono_ns() - e->cold->started_ns) / 1000000;
+    int64_t silent_ms = m->silent_ms >= 0 ? m->silent_ms : (kl_clock_mono_ns() - e->archive.cold->started_ns) / 1000000;
     bool is_behind = m->reachable && !m->present && silent_ms < READERS_MIN_MS;
     return m->present || (!is_behind && silent_ms < UNRESPONSIVE_MS);
 }
@@ -285,8 +286,8 @@ static enum kl_rc receive_replica(
     const struct kl__stored_file f = {.storage_id = kl__archive_id(s), .path = path};
     const struct kl_deadline until = {.cancelled = &e->stopping};
     uint64_t bytes;
-    if (!kl_store_is_writable(e->o.store)) {
-        return kl_fail(err, KL_E_DISK_FULL, "the disk of node %u is full", e->o.server_info.node_id);
+    if (!kl_store_is_writable(e->options.store)) {
+        return kl_fail(err, KL_E_DISK_FULL, "the disk of node %u is full", e->options.server_info.node_id);
     }
     KL_TRY(fetch_missing(e, from, s, &f, &until, err));
     return kl_blob_size(kl__archive_blob(s), path, &bytes, NULL, err);
@@ -344,7 +345,8 @@ static enum kl_rc handle_readers_request(
          * starts no new reads and needs the files to be removed to free space. */
         KL_TRY(kl__wait_stored(e, index, timeout_ms, err));
     }
-    for (uint64_t position = kl_store_last_position(e->o.store); kl_store_oldest_snapshot(e->o.store) < position;) {
+    for (uint64_t position = kl_store_last_position(e->options.store);
+         kl_store_oldest_snapshot(e->options.store) < position;) {
         if (!kl__poll_again(e, deadline_ns)) {
             return kl_fail(err, KL_E_TIMEOUT, "timed out waiting for queries that still read an older snapshot");
         }

@@ -151,7 +151,7 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
     struct kl_eval *ev, struct kl__row_cache *cache, struct kl_source **ret, struct kl_err *err) {
     bool stored = kl_table_is_stored(scan->table);
     if (stored && path->pk && ev->joins != NULL && scan->snap != NULL &&
-        kl__cached_partition_size(e->partition_cache, scan->table, scan->user) > 0) {
+        kl__cached_partition_size(e->cache.partitions, scan->table, scan->user) > 0) {
         return open_cached_point(e, scan, path, ev, ret, err);
     }
     if (stored && path->pk) {

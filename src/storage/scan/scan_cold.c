@@ -227,7 +227,7 @@ static void tiers_close(struct kl_source *source) {
             t->parts[i]->close(t->parts[i]);
         }
     }
-    kl_snapshot_release(t->engine->o.store, t->snap);
+    kl_snapshot_release(t->engine->options.store, t->snap);
     free(t);
 }
 
@@ -273,7 +273,7 @@ static bool should_prune_segments(const struct kl__partition *p, const struct kl
         !kl__may_have_segments(p->engine, p->table->id)) {
         return false;
     }
-    size_t rows = kl__cached_partition_size(p->engine->partition_cache, p->table, p->scope.user), skipped = 0, n;
+    size_t rows = kl__cached_partition_size(p->engine->cache.partitions, p->table, p->scope.user), skipped = 0, n;
     struct kl_arena arena;
     struct kl_segment *list;
     struct kl_err ignored = {0};
@@ -304,7 +304,7 @@ enum kl_rc kl__scan_tiers(struct kl_engine *e, const struct kl_scan *scan, struc
     }
     struct tiers *t = new_tiers(e, scan->n_slots);
     if (p.snap == NULL && p.batch == NULL) {
-        p.snap = t->snap = kl_snapshot_take(e->o.store);
+        p.snap = t->snap = kl_snapshot_take(e->options.store);
     }
     enum kl_rc rc = kl__watermark(&p, &watermark, err);
     if (rc == KL_OK) {
@@ -361,7 +361,7 @@ enum kl_rc kl__visit_row_at(
     struct kl_slice bytes;
     struct kl_key key;
     kl_key_row(&key, &p->scope, p->table->id, seq);
-    enum kl_rc rc = kl_store_get(p->engine->o.store, p->snap, KL_CF_ROW, kl_key_view(&key), &hot, err);
+    enum kl_rc rc = kl_store_get(p->engine->options.store, p->snap, KL_CF_ROW, kl_key_view(&key), &hot, err);
     if (rc == KL_OK) {
         rc = visit(ctx, hot.value, seq, err);
         kl_pinned_release(&hot);

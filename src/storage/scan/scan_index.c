@@ -170,7 +170,7 @@ static void consider_partition_scan(struct range_scan *s, uint64_t share, struct
     }
     if (!kl__path_entries_in_memory(&s->planned)) {
         bool known = s->fetch.stamp != 0;
-        rows = known ? kl__cached_partition_size(s->engine->partition_cache, s->scan.table, s->scan.user) : 0;
+        rows = known ? kl__cached_partition_size(s->engine->cache.partitions, s->scan.table, s->scan.user) : 0;
     } else if (kl__entries_count(s->planned.open[0].entries, (struct kl__key_range){0}, best->cost * share, &rows,
                    &ignored) != KL_OK) {
         return;
@@ -618,7 +618,7 @@ static void range_close(struct kl_source *source) {
     }
     kl__path_entries_deinit(&s->planned);
     kl__fetch_close(&s->fetch);
-    kl_snapshot_release(s->engine->o.store, s->own_snap);
+    kl_snapshot_release(s->engine->options.store, s->own_snap);
     kl_expr__sets_free(s->sets);
     kl_arena_deinit(&s->arena);
     free(s->alternatives);
@@ -678,7 +678,7 @@ static enum kl_rc open_ranges(struct kl_engine *e, const struct kl_scan *scan, c
     s->scan.slots = s->slots;
     s->caller_ranges = scan->filter_ranges;
     if (!scan->batch && !scan->snap && !scan->view) {
-        s->scan.snap = s->own_snap = kl_snapshot_take(e->o.store);
+        s->scan.snap = s->own_snap = kl_snapshot_take(e->options.store);
     }
     /* A transaction has already validated the plans of its statements after taking its snapshot, so do not check again
      * that the indexes exist. A failed check could not be handled by retrying a read-only transaction, and an index may

@@ -93,7 +93,7 @@ static enum kl_rc fail_corrupt_entry(const struct kl_table *t, struct kl_err *er
 static bool get_cached(struct kl_engine *e, const struct kl_scan *scan, struct point_scan *s) {
     if (kl__may_have_segments(e, scan->table->id) &&
         (scan->view != NULL || scan->plan_checked || scan->nonblocking || scan->batch != NULL)) {
-        s->partition = kl__cached_partition_find(e->partition_cache, scan->table, scan->user);
+        s->partition = kl__cached_partition_find(e->cache.partitions, scan->table, scan->user);
     }
     s->found = s->partition != NULL && kl__cached_partition_row(s->partition, 0, s->seq, &s->row.value);
     if (!s->found) {
@@ -124,7 +124,7 @@ static enum kl_rc find_by_key(struct kl_engine *e, const struct kl_scan *scan, c
     for (int tries = 0; tries < 16; tries++) {
         /* The primary key entry holds the _seq of the live row version. */
         struct kl_pinned entry;
-        KL_TRY(kl_store_get(e->o.store, scan->snap, KL_CF_PK, kl_key_view(pk), &entry, err));
+        KL_TRY(kl_store_get(e->options.store, scan->snap, KL_CF_PK, kl_key_view(pk), &entry, err));
         bool ok = kl__pk_entry_decode(entry.value, &s->seq);
         kl_pinned_release(&entry);
         if (!ok) {
@@ -136,7 +136,7 @@ static enum kl_rc find_by_key(struct kl_engine *e, const struct kl_scan *scan, c
         }
         struct kl_key k;
         kl_key_row(&k, scope, scan->table->id, s->seq);
-        rc = kl_store_get(e->o.store, scan->snap, KL_CF_ROW, kl_key_view(&k), &s->row, err);
+        rc = kl_store_get(e->options.store, scan->snap, KL_CF_ROW, kl_key_view(&k), &s->row, err);
         s->found = s->pinned = rc == KL_OK;
         rc = rc == KL_E_NOT_FOUND ? get_cold(e, scan, s, err) : rc;
         if (rc != KL_E_NOT_FOUND || scan->snap) {
@@ -182,7 +182,7 @@ static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, cons
         return find_by_key(e, scan, &scope, &pk, s, err);
     }
     struct kl_slice name = kl_key_view(&pk);
-    uint64_t hash = kl_slice_hash(name), stamp = kl__key_stamp(e->key_stamps, hash);
+    uint64_t hash = kl_slice_hash(name), stamp = kl__key_stamp(e->cache.key_stamps, hash);
     if (kl__key_is_large(stamp) && scan->limit_reads) {
         return KL_E_COSTLY;
     }
@@ -192,7 +192,7 @@ static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, cons
     }
     KL_TRY(find_by_key(e, scan, &scope, &pk, s, err));
     if (s->row.value.len > KL__LOOP_BYTES_MAX) {
-        kl__key_mark_large(e->key_stamps, hash);
+        kl__key_mark_large(e->cache.key_stamps, hash);
     }
     kl__row_cache_put(cache, hash, name, stamp, s->seq, s->row.value);
     return KL_OK;

@@ -63,7 +63,7 @@ static void ends_close(struct kl_source *source) {
     for (size_t i = 0; i < s->n_open; i++) {
         s->ends[i]->close(s->ends[i]);
     }
-    kl_snapshot_release(s->engine->o.store, s->own_snap);
+    kl_snapshot_release(s->engine->options.store, s->own_snap);
     kl_expr__sets_free(s->sets);
     free(s);
 }
@@ -78,7 +78,7 @@ struct kl_source *kl__scan_ends(
     s->ev = *ev;
     if (!scan->batch && !scan->snap && !scan->view) {
         /* all paths share one snapshot; the caller checks afterwards that the plan is still valid */
-        scan->snap = s->own_snap = kl_snapshot_take(e->o.store);
+        scan->snap = s->own_snap = kl_snapshot_take(e->options.store);
     }
     return &s->source;
 }

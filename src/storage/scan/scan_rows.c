@@ -139,7 +139,7 @@ enum kl_rc kl__scan_rows(struct kl_engine *e, const struct kl_scan *scan, struct
         kl_key_row(&from, &s->partition.scope, scan->table->id, s->after + 1);
         o.from = kl_key_view(&from);
     }
-    s->it = scan->batch ? kl_batch_iter(scan->batch, &o) : kl_iter_new(e->o.store, &o);
+    s->it = scan->batch ? kl_batch_iter(scan->batch, &o) : kl_iter_new(e->options.store, &o);
     seek_start(s, kl_key_view(&partition));
     *ret = &s->base.source;
     return KL_OK;

@@ -83,7 +83,7 @@ static struct kl_iter *open_iterator(const struct users_scan *s, uint16_t shard,
         .snap = batch == NULL ? s->partition.snap : NULL,
         .reads_once = true};
     struct kl_iter *it =
-        batch != NULL ? kl_batch_iter(batch, &options) : kl_iter_new(s->partition.engine->o.store, &options);
+        batch != NULL ? kl_batch_iter(batch, &options) : kl_iter_new(s->partition.engine->options.store, &options);
     kl_iter_seek_first(it);
     return it;
 }
@@ -168,7 +168,7 @@ static enum kl_rc includes_user(const struct users_scan *s, struct kl_slice id, 
     }
 
     enum kl_role role;
-    enum kl_rc rc = kl_user_role_at(s->partition.engine->o.store, s->partition.snap, id, &role, err);
+    enum kl_rc rc = kl_user_role_at(s->partition.engine->options.store, s->partition.snap, id, &role, err);
     *ret = rc == KL_OK && kl_auth_may_act_as(reader->account, reader->role, reader->acts_for, id, role, NULL) == KL_OK;
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }

@@ -27,7 +27,7 @@ struct kl_iter *kl__partition_iter(const struct kl__partition *p, enum kl_cf cf)
     struct kl_key prefix;
     kl_key_partition(&prefix, &p->scope, p->table->id);
     struct kl_iter_options o = {.cf = cf, .prefix = kl_key_view(&prefix), .snap = p->snap};
-    return p->batch != NULL ? kl_batch_iter(p->batch, &o) : kl_iter_new(p->engine->o.store, &o);
+    return p->batch != NULL ? kl_batch_iter(p->batch, &o) : kl_iter_new(p->engine->options.store, &o);
 }
 
 enum kl_rc kl__segment_of(const struct kl__partition *p, struct kl_iter *it, struct kl_arena *arena,
@@ -156,7 +156,7 @@ static enum kl_rc read_block(const struct kl__partition *p, const struct kl_segm
         if (p->reads_once) {
             rc = kl_cold_read_block(p->table, s, path, group, ret, err);
         } else {
-            rc = kl_cold_block(p->engine->cold->files, p->table, s, path, group, ret, err);
+            rc = kl_cold_block(p->engine->archive.cold->files, p->table, s, path, group, ret, err);
         }
         kl__segment_file_done(p->engine, path);
     }
@@ -169,7 +169,7 @@ enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segm
     if (may_block && p->scanned != NULL) {
         kl_map_put(&p->scanned->files, kl_slice_str(s->path), p->scanned);
     }
-    *ret = kl_cold_cached(p->engine->cold->files, s, group);
+    *ret = kl_cold_cached(p->engine->archive.cold->files, s, group);
     if (*ret != NULL) {
         return KL_OK;
     }
@@ -252,8 +252,8 @@ enum kl_rc kl__cold_row(
         return find_row(p, seq, ret_block, ret, err);
     }
     struct kl__partition now = *p;
-    now.snap = kl_snapshot_take(p->engine->o.store);
+    now.snap = kl_snapshot_take(p->engine->options.store);
     enum kl_rc rc = find_row(&now, seq, ret_block, ret, err);
-    kl_snapshot_release(p->engine->o.store, now.snap);
+    kl_snapshot_release(p->engine->options.store, now.snap);
     return rc;
 }

@@ -111,8 +111,8 @@ static void record_failure(struct kl__storage_health *h, const char *id, const c
 }
 
 void kl__storage_health_check(struct kl_engine *e) {
-    struct kl__storage_health *h = e->storage_health;
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl__storage_health *h = e->archive.storage_health;
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     bool all = h->rounds++ % REMOTE_ROUNDS == 0;
     for (size_t i = 0; i < kl_cat_n_storages(cat) && !e->stopping; i++) {
         const struct kl_storage *s = kl_cat_storage_at(cat, i);
@@ -132,7 +132,7 @@ void kl__storage_health_check(struct kl_engine *e) {
 }
 
 void kl__storage_failures_each(struct kl_engine *e, kl__visit_storage_failure *visit, void *ctx) {
-    struct kl__storage_health *h = e->storage_health;
+    struct kl__storage_health *h = e->archive.storage_health;
     pthread_mutex_lock(&h->lock);
     for (const struct failing *s = h->first; s != NULL; s = s->next) {
         visit(ctx, &(struct kl__storage_failure){s->id, s->error, s->since_us});

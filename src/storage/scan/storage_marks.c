@@ -69,7 +69,7 @@ static enum kl_rc find_segment_file(void *ctx, const struct kl_scope *scope, str
 /* Verifies that the directory belongs to the storage. Succeeds if it contains one of the storage's segment files, or if
  * the storage has none. */
 static enum kl_rc verify_directory(struct kl_engine *e, struct kl_blob *blob, const char *id, struct kl_err *err) {
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     struct file_search l = {.partition.engine = e, .blob = blob, .id = id};
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < kl_cat_n_tables(cat); i++) {
@@ -115,7 +115,8 @@ static enum kl_rc mark_storage(struct kl_engine *e, const char *id, struct kl_er
 static bool was_marked(struct kl_engine *e, const char *id) {
     struct kl_pinned found;
     char key[KEY_BYTES];
-    bool marked = kl_store_get(e->o.store, NULL, KL_CF_META, record_key(kl_slice_str(id), key), &found, NULL) == KL_OK;
+    bool marked =
+        kl_store_get(e->options.store, NULL, KL_CF_META, record_key(kl_slice_str(id), key), &found, NULL) == KL_OK;
     if (marked) {
         kl_pinned_release(&found);
     }
@@ -123,7 +124,7 @@ static bool was_marked(struct kl_engine *e, const char *id) {
 }
 
 void kl__storages_mark(struct kl_engine *e) {
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     for (size_t i = 0; i < kl_cat_n_storages(cat) && !e->stopping; i++) {
         const struct kl_storage *s = kl_cat_storage_at(cat, i);
         struct kl_err err;

@@ -106,10 +106,10 @@ static const char *relative_path(const char *dir, const char *address) {
  * wherever the operator has put the data directory. */
 static bool is_protected(const struct kl_engine *e, const char *address) {
     static const char *const protected_dirs[] = {"/etc", "/root", "/proc", "/sys", "/dev", "/run", "/boot", "/var/log"};
-    if (e->o.storage_dir != NULL && relative_path(e->o.storage_dir, address) != NULL) {
+    if (e->options.storage_dir != NULL && relative_path(e->options.storage_dir, address) != NULL) {
         return false;
     }
-    char *data = e->o.data_dir != NULL ? realpath(e->o.data_dir, NULL) : NULL;
+    char *data = e->options.data_dir != NULL ? realpath(e->options.data_dir, NULL) : NULL;
     bool matches = data != NULL && relative_path(data, address) != NULL;
     free(data);
     for (size_t i = 0; i < KL_LEN(protected_dirs); i++) {

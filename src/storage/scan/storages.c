@@ -32,7 +32,7 @@ struct kl__archive {
 
 const char *kl__storage_base(const struct kl_engine *e, const struct kl_storage *s) {
     bool local = strcmp(s->id, "local") == 0 && (s->base_directory == NULL || s->base_directory[0] == '\0');
-    return local ? e->o.storage_dir : s->base_directory;
+    return local ? e->options.storage_dir : s->base_directory;
 }
 
 /* Decrypts the storage's credentials, parses its configuration, and opens an object store client for it. */
@@ -47,7 +47,8 @@ static enum kl_rc open_blob(struct kl_engine *e, const struct kl_storage *s, str
     enum kl_rc rc = KL_OK;
     kl_arena_init(&arena, (size_t)1 << 20);
     if (s->credentials != NULL && strcmp(s->type, "filesystem") != 0) {
-        struct kl_slice secret = kl_slice_str(e->o.credentials_secret != NULL ? e->o.credentials_secret : "");
+        struct kl_slice secret =
+            kl_slice_str(e->options.credentials_secret != NULL ? e->options.credentials_secret : "");
         rc = secret.len > 0 ? kl_blob_unseal(secret, s->id, s->credentials, &arena, &definition.credentials, err)
                             : kl_fail(err, KL_E_INVALID_CREDENTIALS,
                                   "cannot open storage \"%s\" without storage.credentials_secret", s->id);
@@ -56,8 +57,8 @@ static enum kl_rc open_blob(struct kl_engine *e, const struct kl_storage *s, str
         rc = kl_blob_read_config(&definition, &arena, &c, err);
     }
     if (rc == KL_OK) {
-        c.connect_timeout_ms = e->o.remote_connect_timeout_ms;
-        c.stall_timeout_ms = e->o.remote_stall_timeout_ms;
+        c.connect_timeout_ms = e->options.remote_connect_timeout_ms;
+        c.stall_timeout_ms = e->options.remote_stall_timeout_ms;
         c.attempts = ATTEMPTS;
         /* The --check mode, which runs without writer threads, must not modify anything, so it does not use the
          * storage's marker file. */
@@ -73,13 +74,13 @@ static enum kl_rc open_blob(struct kl_engine *e, const struct kl_storage *s, str
  * failure. */
 static bool mark_node_directory(struct kl_engine *e, const struct kl_storage *s, struct kl_blob *blob) {
     struct kl_err ignored;
-    if (e->o.data_dir == NULL || e->writers == NULL) {
+    if (e->options.data_dir == NULL || e->writers == NULL) {
         return false;
     }
     /* Ignore the creation time of the storage `local`, because a newly added node has a different creation time for
      * that storage until the node restarts. */
     int64_t created_us = strcmp(s->id, "local") == 0 ? 0 : s->created_us;
-    kl_autofree char *dir = kl_xprintf("%s/marks", e->o.data_dir);
+    kl_autofree char *dir = kl_xprintf("%s/marks", e->options.data_dir);
     kl_autofree char *record_path = kl_xprintf("%s/%s-%lld", dir, s->id, (long long)created_us);
     return kl_path_exists(record_path) ||
            (kl_blob_create_marker(blob, s->id, &ignored) == KL_OK && kl_dir_create(dir, 0700, &ignored) == KL_OK &&
@@ -120,8 +121,8 @@ static struct kl__open_storage *find_storage(struct kl__archive *a, const struct
 }
 
 enum kl_rc kl__archive_open(struct kl_engine *e, const char *id, struct kl__open_storage **ret, struct kl_err *err) {
-    struct kl__archive *a = e->cold->archive;
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl__archive *a = e->archive.cold->archive;
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     const struct kl_storage *s = kl_cat_storage(cat, kl_slice_str(id));
     enum kl_rc rc = s != NULL ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "Storage '%s' does not exist", id);
     pthread_mutex_lock(&a->lock);
@@ -136,7 +137,7 @@ enum kl_rc kl__archive_open(struct kl_engine *e, const char *id, struct kl__open
             a->open = o;
         }
     }
-    if (rc == KL_OK && o->is_filesystem && !o->marked && e->o.follows) {
+    if (rc == KL_OK && o->is_filesystem && !o->marked && e->options.follows) {
         o->marked = mark_node_directory(e, s, o->blob);
     }
     pthread_mutex_unlock(&a->lock);
@@ -153,7 +154,7 @@ const char *kl__archive_id(const struct kl__open_storage *s) { return s->id; }
 bool kl__archive_is_filesystem(const struct kl__open_storage *s) { return s->is_filesystem; }
 
 void kl__archive_close(struct kl_engine *e, struct kl__open_storage *s) {
-    struct kl__archive *a = e->cold->archive;
+    struct kl__archive *a = e->archive.cold->archive;
     if (s != NULL) {
         pthread_mutex_lock(&a->lock);
         release_storage(a, s);
@@ -192,7 +193,7 @@ static struct claim **find_claim(struct kl__archive *a, const char *storage_id, 
 }
 
 bool kl__archive_claim(struct kl_engine *e, const char *storage_id, const char *path, bool wait) {
-    struct kl__archive *a = e->cold->archive;
+    struct kl__archive *a = e->archive.cold->archive;
     pthread_mutex_lock(&a->lock);
     bool taken;
     while ((taken = *find_claim(a, storage_id, path) != NULL) && wait) {
@@ -208,7 +209,7 @@ bool kl__archive_claim(struct kl_engine *e, const char *storage_id, const char *
 }
 
 void kl__archive_release(struct kl_engine *e, const char *storage_id, const char *path) {
-    struct kl__archive *a = e->cold->archive;
+    struct kl__archive *a = e->archive.cold->archive;
     pthread_mutex_lock(&a->lock);
     struct claim **at = find_claim(a, storage_id, path), *c = *at;
     KL_ASSERT(c != NULL);
@@ -224,7 +225,7 @@ enum kl_rc kl__archive_storage(struct kl_engine *e, const struct kl_table *t, st
     struct kl_arena *arena, const char **ret, struct kl_err *err) {
     struct kl_user u = {.storage_id = KL_SLICE_NONE};
     if (t->options.use_user_storage) {
-        enum kl_rc rc = kl_user_get(e->o.store, user, arena, &u, err);
+        enum kl_rc rc = kl_user_get(e->options.store, user, arena, &u, err);
         if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
             return rc;
         }
@@ -280,7 +281,7 @@ enum kl_rc kl__archive_partition_dir(struct kl_engine *e, const struct kl_storag
     const struct kl_scope *scope, struct kl_buf *out, struct kl_err *err) {
     char alias[KL__OWNER_ALIAS_BYTES];
     struct kl_scope named = *scope;
-    if (e->o.user_keys != NULL && t->type == KL_TABLE_USER) {
+    if (e->options.user_keys != NULL && t->type == KL_TABLE_USER) {
         KL_TRY(kl__owner_key(e, scope->user, &(struct kl_crypto_key){0}, err));
         KL_TRY(kl__owner_alias(e, scope->user, alias, err));
         if (alias[0] == '\0') {
@@ -356,7 +357,7 @@ enum kl_rc kl__archive_remove_user(struct kl_engine *e, const struct kl_storage 
     const struct removal r = {e, s, user, until};
     char alias[KL__OWNER_ALIAS_BYTES];
     KL_TRY(kl__owner_alias(e, user->user, alias, err));
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     struct kl_storage effective = *s;
     char *template = user_template(s);
     enum kl_rc rc = KL_OK;

@@ -11,7 +11,7 @@ enum kl_rc kl__newest_seq(const struct kl__partition *p, int64_t *ret, struct kl
     kl_key_row(&from, &p->scope, p->table->id, *ret);
     struct kl_iter_options o = {
         .cf = KL_CF_ROW, .prefix = kl_key_view(&prefix), .from = kl_key_view(&from), .snap = p->snap};
-    struct kl_iter *it = p->batch != NULL ? kl_batch_iter(p->batch, &o) : kl_iter_new(p->engine->o.store, &o);
+    struct kl_iter *it = p->batch != NULL ? kl_batch_iter(p->batch, &o) : kl_iter_new(p->engine->options.store, &o);
     kl_iter_seek_last(it);
     *ret = kl_iter_valid(it) ? KL_MAX(*ret, kl_key_row_seq(kl_iter_key(it))) : *ret;
     return kl_iter_end(it, KL_OK, err);

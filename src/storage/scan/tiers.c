@@ -7,13 +7,14 @@
 /* ---- tables with segments ---- */
 
 bool kl__may_have_segments(const struct kl_engine *e, uint32_t table) {
-    uint64_t word = atomic_load_explicit(&e->cold->tables[table % KL__COLD_TABLE_BITS / 64], memory_order_acquire);
+    uint64_t word =
+        atomic_load_explicit(&e->archive.cold->tables[table % KL__COLD_TABLE_BITS / 64], memory_order_acquire);
     return word >> (table % 64) & 1;
 }
 
 void kl__cold_register_table(struct kl_engine *e, uint32_t table) {
     atomic_fetch_or_explicit(
-        &e->cold->tables[table % KL__COLD_TABLE_BITS / 64], UINT64_C(1) << (table % 64), memory_order_acq_rel);
+        &e->archive.cold->tables[table % KL__COLD_TABLE_BITS / 64], UINT64_C(1) << (table % 64), memory_order_acq_rel);
 }
 
 /* The key is KL_META_COLD u8 | table id u32 be | shard u16 be. It exists if the shard has segments of the table. */
@@ -26,29 +27,30 @@ struct kl_slice kl__cold_table_key(uint32_t table, uint16_t shard, char key[KL__
 
 enum kl_rc kl__cold_start(struct kl_engine *e, struct kl_err *err) {
     /* temp_dir is one of the readable directories, because new segment files are built there. */
-    const char *const dirs[] = {e->o.storage_dir, e->o.cache_dir, e->o.temp_dir};
-    e->cold = kl_xcalloc(1, sizeof(*e->cold));
+    const char *const dirs[] = {e->options.storage_dir, e->options.cache_dir, e->options.temp_dir};
+    e->archive.cold = kl_xcalloc(1, sizeof(*e->archive.cold));
     for (size_t i = 0; i < KL_LEN(dirs); i++) {
         if (dirs[i] != NULL) {
-            e->cold->dirs[e->cold->n_dirs++] = dirs[i];
+            e->archive.cold->dirs[e->archive.cold->n_dirs++] = dirs[i];
         }
     }
-    struct kl_cold_options o = {
-        .directories = e->cold->dirs, .n_directories = e->cold->n_dirs, .cache_bytes = e->o.cold_cache_bytes};
-    e->cold->files = kl_cold_new(&o);
-    e->cold->started_ns = kl_clock_mono_ns();
-    pthread_mutex_init(&e->cold->removed_lock, NULL);
-    e->cold->archive = kl__archive_new();
-    e->cold->file_cache = kl__file_cache_new(e);
+    struct kl_cold_options o = {.directories = e->archive.cold->dirs,
+        .n_directories = e->archive.cold->n_dirs,
+        .cache_bytes = e->options.cold_cache_bytes};
+    e->archive.cold->files = kl_cold_new(&o);
+    e->archive.cold->started_ns = kl_clock_mono_ns();
+    pthread_mutex_init(&e->archive.cold->removed_lock, NULL);
+    e->archive.cold->archive = kl__archive_new();
+    e->archive.cold->file_cache = kl__file_cache_new(e);
     pthread_rwlockattr_t attr;
     /* The locks prefer writers, because otherwise a flush of many partitions would starve the erasure of a user. */
     pthread_rwlockattr_init(&attr);
     pthread_rwlockattr_setkind_np(&attr, PTHREAD_RWLOCK_PREFER_WRITER_NONRECURSIVE_NP);
     for (size_t i = 0; i < KL__COLD_MOVE_LOCKS; i++) {
-        pthread_rwlock_init(&e->cold->move_locks[i], &attr);
+        pthread_rwlock_init(&e->archive.cold->move_locks[i], &attr);
     }
     pthread_rwlockattr_destroy(&attr);
-    struct kl_iter *it = kl_record_iter(e->o.store, KL_META_COLD, NULL);
+    struct kl_iter *it = kl_record_iter(e->options.store, KL_META_COLD, NULL);
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_reader r;
         kl_reader_init(&r, kl_slice_from(kl_iter_key(it), 1));
@@ -58,33 +60,33 @@ enum kl_rc kl__cold_start(struct kl_engine *e, struct kl_err *err) {
 }
 
 void kl__cold_free(struct kl_engine *e) {
-    if (e->cold != NULL) {
-        kl_cold_free(e->cold->files);
-        kl__archive_free(e->cold->archive);
-        kl__file_cache_free(e->cold->file_cache);
+    if (e->archive.cold != NULL) {
+        kl_cold_free(e->archive.cold->files);
+        kl__archive_free(e->archive.cold->archive);
+        kl__file_cache_free(e->archive.cold->file_cache);
         for (size_t i = 0; i < KL__COLD_MOVE_LOCKS; i++) {
-            pthread_rwlock_destroy(&e->cold->move_locks[i]);
+            pthread_rwlock_destroy(&e->archive.cold->move_locks[i]);
         }
-        kl_map_deinit(&e->cold->removed);
-        kl_map_deinit(&e->cold->listed);
-        pthread_mutex_destroy(&e->cold->removed_lock);
-        free(e->cold);
+        kl_map_deinit(&e->archive.cold->removed);
+        kl_map_deinit(&e->archive.cold->listed);
+        pthread_mutex_destroy(&e->archive.cold->removed_lock);
+        free(e->archive.cold);
     }
 }
 
 const char *const *kl__cold_dirs(const struct kl_engine *e, size_t *ret_n) {
-    *ret_n = e->cold->n_dirs;
-    return e->cold->dirs;
+    *ret_n = e->archive.cold->n_dirs;
+    return e->archive.cold->dirs;
 }
 
 void kl__cold_lock_exclusive(struct kl_engine *e, uint32_t table) {
-    pthread_rwlock_wrlock(&e->cold->move_locks[table % KL__COLD_MOVE_LOCKS]);
+    pthread_rwlock_wrlock(&e->archive.cold->move_locks[table % KL__COLD_MOVE_LOCKS]);
 }
 void kl__cold_lock_shared(struct kl_engine *e, uint32_t table) {
-    pthread_rwlock_rdlock(&e->cold->move_locks[table % KL__COLD_MOVE_LOCKS]);
+    pthread_rwlock_rdlock(&e->archive.cold->move_locks[table % KL__COLD_MOVE_LOCKS]);
 }
 void kl__cold_unlock(struct kl_engine *e, uint32_t table) {
-    pthread_rwlock_unlock(&e->cold->move_locks[table % KL__COLD_MOVE_LOCKS]);
+    pthread_rwlock_unlock(&e->archive.cold->move_locks[table % KL__COLD_MOVE_LOCKS]);
 }
 
 void kl__cold_lock_all(struct kl_engine *e) {

@@ -58,9 +58,9 @@ struct kl__cold {                      /* an engine's state for archived rows */
     struct kl_map listed;
     int64_t listed_first_id; /* the engine's first_id when `listed` was filled, which changes with each leadership */
 };
-/* Creates e->cold and loads the set of tables that have segments. Called when the engine starts. */
+/* Creates e->archive.cold and loads the set of tables that have segments. Called when the engine starts. */
 enum kl_rc kl__cold_start(struct kl_engine *e, struct kl_err *err);
-/* Frees e->cold, if it was created. */
+/* Frees e->archive.cold, if it was created. */
 void kl__cold_free(struct kl_engine *e);
 /* Returns true if the table may have segments. This is one atomic read, and may be called from any thread. */
 bool kl__may_have_segments(const struct kl_engine *e, uint32_t table);

@@ -10,9 +10,9 @@
 bool kl__last_seq_at(const struct kl__partition *p, int64_t *ret) {
     const struct kl_engine *e = p->engine;
     struct kl_err err;
-    return (e->cluster != NULL || e->o.follows
-                   ? kl_commit_log_applied_seq(e->o.store, p->snap, ret, &err)
-                   : kl_commit_log_last_seq(e->o.store, p->snap, p->scope.shard, ret, &err)) == KL_OK;
+    return (e->cluster != NULL || e->options.follows
+                   ? kl_commit_log_applied_seq(e->options.store, p->snap, ret, &err)
+                   : kl_commit_log_last_seq(e->options.store, p->snap, p->scope.shard, ret, &err)) == KL_OK;
 }
 
 int64_t kl__cached_stamp(const struct kl__partition *p, const struct kl__cached_partition *cached) {
@@ -24,7 +24,7 @@ int64_t kl__cached_stamp(const struct kl__partition *p, const struct kl__cached_
 
 struct kl__cached_partition *kl__cached_at(const struct kl__partition *p, int64_t *ret_stamp) {
     struct kl__cached_partition *cached =
-        p->may_use_cache ? kl__cached_partition_find(p->engine->partition_cache, p->table, p->scope.user) : NULL;
+        p->may_use_cache ? kl__cached_partition_find(p->engine->cache.partitions, p->table, p->scope.user) : NULL;
     *ret_stamp = kl__cached_stamp(p, cached);
     if (*ret_stamp == 0) {
         kl__cached_partition_release(cached);
@@ -46,12 +46,13 @@ static void record_miss(const struct kl__partition *p, bool is_index, uint32_t i
     struct kl_engine *e = p->engine;
     struct kl_slice user = p->scope.user;
     uint32_t id = kl__missed_id(p->table->id, is_index, index);
-    uint64_t missed = p->may_use_cache && cost > 0 ? kl__partition_cache_missed(e->partition_cache, id, user, cost) : 0;
+    uint64_t missed =
+        p->may_use_cache && cost > 0 ? kl__partition_cache_missed(e->cache.partitions, id, user, cost) : 0;
     if (missed == 0) {
         return;
     }
     struct kl__load *l = kl_xmalloc(sizeof(*l) + user.len);
-    *l = (struct kl__load){.task.run = e->load_cache,
+    *l = (struct kl__load){.task.run = e->cache.load,
         .engine = e,
         .table = p->table->id,
         .is_index = is_index,
@@ -61,7 +62,7 @@ static void record_miss(const struct kl__partition *p, bool is_index, uint32_t i
     if (user.len > 0) {
         memcpy(l + 1, user.ptr, user.len);
     }
-    if (kl_pool_post(e->loading, &l->task) != KL_OK) {
+    if (kl_pool_post(e->cache.loader, &l->task) != KL_OK) {
         free(l);
     }
 }

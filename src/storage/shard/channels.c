@@ -226,7 +226,7 @@ void kl__notifications_end(struct kl__writer *w, bool committed) {
     if (committed) {
         kl__notifications_deliver(w->engine, kl_buf_view(&w->notifications));
     }
-    if (committed && w->engine->relay_out != NULL) {
+    if (committed && w->engine->replication.relay_out != NULL) {
         w->engine->channels->relay(w->engine, &w->notifications);
     }
     kl_buf_deinit(&w->notifications);

@@ -59,11 +59,11 @@ void kl__duck_pool_free(struct kl__duck_pool *p) {
 }
 
 const char *kl__duck_spill_dir(const struct kl_engine *e) {
-    return e->o.user_keys != NULL ? e->o.spill_dir : e->o.temp_dir;
+    return e->options.user_keys != NULL ? e->options.spill_dir : e->options.temp_dir;
 }
 
 struct kl_duck_options kl__duck_options(const struct kl_engine *e, enum kl__duck_kind kind) {
-    struct kl_duck_options o = {.memory_bytes = e->o.query_memory_bytes,
+    struct kl_duck_options o = {.memory_bytes = e->options.query_memory_bytes,
         .temp_dir = kl__duck_spill_dir(e),
         .max_prepared = kind == KL__DUCK_FILES ? FILE_PLANS : 0,
         .joins_as_written = kind == KL__DUCK_JOINS,
@@ -74,7 +74,7 @@ struct kl_duck_options kl__duck_options(const struct kl_engine *e, enum kl__duck
 
 void kl__duck_pool_prepare(struct kl__duck_pool *p) {
     if (!p->is_prepared && !atomic_exchange(&p->is_prepared, true)) {
-        p->is_prepared = kl_pool_post(p->engine->background, &p->prepare) == KL_OK;
+        p->is_prepared = kl_pool_post(p->engine->background.thread, &p->prepare) == KL_OK;
     }
 }
 

@@ -1,5 +1,6 @@
 /* Encodes, writes and lists the keys of the due list; see due.h. */
 #include "storage/shard/due_internal.h"
+#include "storage/shard/erased.h"
 
 #include <stdlib.h>
 
@@ -12,19 +13,19 @@ struct kl__due_recent {
 };
 
 void kl__due_init(struct kl_engine *e, const struct kl__due_task *const *tasks) {
-    e->due = kl_xcalloc(1, sizeof(*e->due));
-    e->due->tasks = tasks;
-    e->due->shards = kl_xcalloc(KL_SHARD_USER0 + e->user_shards, sizeof(*e->due->shards));
-    pthread_mutex_init(&e->due->lock, NULL);
+    e->background.due = kl_xcalloc(1, sizeof(*e->background.due));
+    e->background.due->tasks = tasks;
+    e->background.due->shards = kl_xcalloc(KL_SHARD_USER0 + e->user_shards, sizeof(*e->background.due->shards));
+    pthread_mutex_init(&e->background.due->lock, NULL);
 }
 
 void kl__due_free(struct kl_engine *e) {
     for (unsigned i = 0; i < e->n_shards; i++) {
-        free(e->due->shards[i].recent);
+        free(e->background.due->shards[i].recent);
     }
-    pthread_mutex_destroy(&e->due->lock);
-    free(e->due->shards);
-    free(e->due);
+    pthread_mutex_destroy(&e->background.due->lock);
+    free(e->background.due->shards);
+    free(e->background.due);
 }
 
 /* ---- keys ---- */
@@ -55,7 +56,8 @@ bool kl__due_decode(struct kl_slice bytes, struct kl__due_key *ret) {
 struct kl_iter *kl__due_iter(struct kl_engine *e, uint16_t shard) {
     struct kl_key first;
     kl__due_encode(&(struct kl__due_key){.shard = shard}, &first);
-    return kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = {first.data, PREFIX_BYTES}});
+    return kl_iter_new(
+        e->options.store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = {first.data, PREFIX_BYTES}});
 }
 
 struct kl_scope kl__due_scope(const struct kl__due_key *key) {
@@ -96,7 +98,7 @@ void kl__due_derive(struct kl__due_deriver *d, enum kl_cf cf, struct kl_slice ke
     }
 
     for (unsigned kind = 1; kind < KL__DUE_KINDS; kind++) {
-        const struct kl__due_task *task = r->engine->due->tasks[kind];
+        const struct kl__due_task *task = r->engine->background.due->tasks[kind];
         if (task->cf != cf) {
             continue;
         }
@@ -110,7 +112,7 @@ void kl__due_derive(struct kl__due_deriver *d, enum kl_cf cf, struct kl_slice ke
 
 /* Moves a new key after the keys that the timer has claimed. Returns false if its user is being erased. */
 static bool admit_key(struct kl_engine *e, struct kl__due_key *key) {
-    key->at_s = KL_MAX(key->at_s, e->due->shards[key->shard].claimed_s + 1);
+    key->at_s = KL_MAX(key->at_s, e->background.due->shards[key->shard].claimed_s + 1);
     return !kl__is_erased(e, kl__due_user(key)) && !kl_fault("due.omit");
 }
 
@@ -133,7 +135,7 @@ void kl__due_put_partition(struct kl_engine *e, const struct kl_scope *scope, co
 
 /* Collects a key for the commit, unless the same work has a key that is due no later and has not been claimed. */
 static void collect_key(struct kl__due_deriver *d, const struct kl__due_key *key) {
-    struct kl__due_shard *shard = &d->record.engine->due->shards[key->shard];
+    struct kl__due_shard *shard = &d->record.engine->background.due->shards[key->shard];
     struct kl__due_key admitted = *key;
     struct kl_key bytes;
     if (!admit_key(d->record.engine, &admitted)) {
@@ -153,7 +155,7 @@ static void collect_key(struct kl__due_deriver *d, const struct kl__due_key *key
 void kl__due_before_commit(struct kl_engine *e, const struct kl_commit *commits, size_t n) {
     struct kl__due_deriver d = {.record = {.engine = e, .now_s = kl_clock_wall_ms() / 1000}, .emit = collect_key};
     for (const struct kl_commit *c = commits; c < commits + n; c++) {
-        struct kl__due_shard *shard = &e->due->shards[c->shard];
+        struct kl__due_shard *shard = &e->background.due->shards[c->shard];
         d.record.cat = e->writers[c->shard % e->n_writers].cat; /* that writer is this thread, or is paused */
         if (shard->is_recent_stale || shard->first_id != e->first_id) {
             free(shard->recent);
@@ -183,7 +185,7 @@ void kl__due_before_commit(struct kl_engine *e, const struct kl_commit *commits,
 
 void kl__due_after_commit(struct kl_engine *e, const struct kl_commit *commits, size_t n) {
     for (size_t i = 0; i < n; i++) {
-        e->due->shards[commits[i].shard].is_recent_stale = false;
+        e->background.due->shards[commits[i].shard].is_recent_stale = false;
     }
 }
 
@@ -197,7 +199,7 @@ enum kl_rc kl__due_each_listed(struct kl_engine *e, struct kl_snapshot *snap, st
         enum kl_rc rc = KL_OK;
         like.shard = (uint16_t)shard;
         const struct kl_iter_options o = {.cf = KL_CF_META, .prefix = kl__due_encode(&like, &prefix), .snap = snap};
-        struct kl_iter *it = kl_iter_new(e->o.store, &o);
+        struct kl_iter *it = kl_iter_new(e->options.store, &o);
         for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
             struct kl__due_key key;
             if (!kl__due_decode(kl_iter_key(it), &key)) {

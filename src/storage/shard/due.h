@@ -93,9 +93,9 @@ static inline void kl__due_again(struct kl__due_work *work, int64_t at_s) {
     }
 }
 
-/* Creates e->due. `tasks` is indexed by enum kl__due_kind, and must remain valid. */
+/* Creates e->background.due. `tasks` is indexed by enum kl__due_kind, and must remain valid. */
 void kl__due_init(struct kl_engine *e, const struct kl__due_task *const *tasks);
-/* Frees e->due. */
+/* Frees e->background.due. */
 void kl__due_free(struct kl_engine *e);
 
 /* ---- on a writer thread ---- */

@@ -6,6 +6,8 @@
  *
  * A crash before the last step repeats the group. */
 #include "storage/shard/due_internal.h"
+#include "storage/shard/pool.h"
+#include "storage/shard/replicate.h"
 
 #include <stdlib.h>
 
@@ -33,7 +35,7 @@ static enum kl_rc run_command(struct group *g,
 
 static enum kl_rc apply_claim(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct group *g = KL_CONTAINER_OF(c, struct group, awaited.cmd);
-    struct kl__due_shard *shard = &w->engine->due->shards[s->id];
+    struct kl__due_shard *shard = &w->engine->background.due->shards[s->id];
     shard->is_recent_stale |= g->now_s < shard->claimed_s;
     shard->claimed_s = g->now_s;
     return KL_OK;
@@ -41,7 +43,7 @@ static enum kl_rc apply_claim(struct kl__cmd *c, struct kl__writer *w, struct kl
 
 /* Reads up to `limit` keys that are due, starting at the shard's cursor. A malformed key gets the kind 0. */
 static enum kl_rc read_group(struct group *g, size_t limit, struct kl_err *err) {
-    struct kl_key *cursor = &g->engine->due->shards[g->shard].cursor;
+    struct kl_key *cursor = &g->engine->background.due->shards[g->shard].cursor;
     struct kl_key end;
     if (cursor->len == 0) {
         kl__due_encode(&(struct kl__due_key){.shard = g->shard}, cursor);
@@ -68,7 +70,7 @@ static enum kl_rc read_group(struct group *g, size_t limit, struct kl_err *err) 
  * and one commit replaces the former with the latter. */
 static enum kl_rc run_for_table(const struct kl__due_task *task, struct kl__due_work *work, struct kl_err *err) {
     struct kl_engine *e = work->engine;
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     enum kl_rc rc = KL_OK;
     work->table = kl_cat_table_by_id(cat, work->key.id);
     if (work->table != NULL) {
@@ -79,8 +81,8 @@ static enum kl_rc run_for_table(const struct kl__due_task *task, struct kl__due_
         for (size_t i = 0; i < KL_LEN(kinds) && work->next_s == 0; i++) {
             char key[KL_TABLE_KEY_BYTES];
             struct kl_pinned record = {0};
-            if (kl_store_get(e->o.store, NULL, KL_CF_META, kl_table_key(kinds[i], work->key.id, key), &record, err) !=
-                KL_E_NOT_FOUND) {
+            if (kl_store_get(e->options.store, NULL, KL_CF_META, kl_table_key(kinds[i], work->key.id, key), &record,
+                    err) != KL_E_NOT_FOUND) {
                 work->next_s = work->now_s + KL__DUE_RETRY_S;
             }
             kl_pinned_release(&record);
@@ -92,13 +94,13 @@ static enum kl_rc run_for_table(const struct kl__due_task *task, struct kl__due_
 
 static void retry_later(struct group *g, struct kl__due_work *work, const struct kl_err *cause) {
     work->next_s = g->now_s + KL__DUE_RETRY_S;
-    g->failed_action = g->engine->due->tasks[work->key.kind]->action;
+    g->failed_action = g->engine->background.due->tasks[work->key.kind]->action;
     g->failure = *cause;
 }
 
 /* Runs the group's keys of one kind. A key that fails does not affect the others. */
 static void run_kind(struct group *g, unsigned kind) {
-    const struct kl__due_task *task = g->engine->due->tasks[kind];
+    const struct kl__due_task *task = g->engine->background.due->tasks[kind];
     for (struct kl__due_work *work = g->work; work < g->work + g->n && !g->engine->stopping; work++) {
         if (work->key.kind != kind || task->run == NULL) {
             continue;
@@ -119,12 +121,12 @@ static void run_kind(struct group *g, unsigned kind) {
 /* Runs the tasks that work on the writer thread, and replaces each key with its successor, if it has one. */
 static enum kl_rc apply_finish(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct group *g = KL_CONTAINER_OF(c, struct group, awaited.cmd);
-    if (w->engine->first_id != w->engine->due->first_id) {
+    if (w->engine->first_id != w->engine->background.due->first_id) {
         return kl__fail_not_leader(w->engine, &c->err); /* another leader may have written the same keys again */
     }
     for (size_t i = 0; i < g->n; i++) {
         struct kl__due_work *work = &g->work[i];
-        const struct kl__due_task *task = w->engine->due->tasks[work->key.kind];
+        const struct kl__due_task *task = w->engine->background.due->tasks[work->key.kind];
         struct kl_err err = {0};
         if (task != NULL && task->apply != NULL && task->apply(work, s->batch, &err) != KL_OK) {
             retry_later(g, work, &err);
@@ -142,7 +144,7 @@ static enum kl_rc apply_finish(struct kl__cmd *c, struct kl__writer *w, struct k
 
 /* Runs the shard's next group of keys, and sets g->n to their number. */
 static enum kl_rc run_group(struct group *g, struct kl_err *err) {
-    struct kl__due_shard *shard = &g->engine->due->shards[g->shard];
+    struct kl__due_shard *shard = &g->engine->background.due->shards[g->shard];
     g->now_s = kl_clock_wall_ms() / 1000;
     if (g->now_s < shard->claimed_s) {
         shard->cursor.len = 0; /* the clock was set back, so the claim must be lowered even if no key is due */
@@ -173,8 +175,8 @@ static enum kl_rc run_group(struct group *g, struct kl_err *err) {
 
 /* Runs groups of all shards in turn, until no key is due or the monotonic clock reaches until_ms. */
 static void run_until(struct kl_engine *e, int64_t until_ms) {
-    struct kl__due *due = e->due;
-    if (kl_store_failed(e->o.store) || kl_store_is_full(e->o.store)) {
+    struct kl__due *due = e->background.due;
+    if (kl_store_failed(e->options.store) || kl_store_is_full(e->options.store)) {
         return;
     }
     struct group *g = kl_xcalloc(1, sizeof(*g));
@@ -226,7 +228,7 @@ static enum kl_rc apply_deletion(struct kl__cmd *c, struct kl__writer *w, struct
     while (r.ptr != r.end) {
         kl_batch_del(s->batch, KL_CF_META, kl_read_lstr(&r));
     }
-    w->engine->due->shards[s->id].is_recent_stale = true;
+    w->engine->background.due->shards[s->id].is_recent_stale = true;
     return KL_OK;
 }
 

@@ -10,6 +10,8 @@
  * restart. The scan of all records also covers keys outside partitions, and starts over. */
 #include "log/format_record.h"
 #include "storage/shard/due_internal.h"
+#include "storage/shard/erased.h"
+#include "storage/shard/pool.h"
 
 #define STEP_RECORDS 4096
 
@@ -38,8 +40,9 @@ static struct kl_slice mark_key(const char *name, struct kl_key *out) {
 
 /* Encodes the settings that due times depend on. The number of kinds is included, so that a new task causes a scan. */
 static struct kl_slice encode_settings(const struct kl_engine *e, struct kl_key *out) {
-    const uint32_t settings[] = {KL__DUE_KINDS, e->o.flush_check_ms > 0, e->o.flush_rows, e->o.flush_interval_s,
-        e->o.flush_min_bytes, e->o.flush_keep_rows, (uint32_t)e->o.deletion_grace_days};
+    const uint32_t settings[] = {KL__DUE_KINDS, e->options.flush_check_ms > 0, e->options.flush_rows,
+        e->options.flush_interval_s, e->options.flush_min_bytes, e->options.flush_keep_rows,
+        (uint32_t)e->options.deletion_grace_days};
     out->len = 0;
     for (size_t i = 0; i < KL_LEN(settings); i++) {
         kl_key_append_be32(out, settings[i]);
@@ -51,7 +54,7 @@ static struct kl_slice encode_settings(const struct kl_engine *e, struct kl_key 
 static bool was_scanned(struct kl_engine *e, struct kl_snapshot *snap, struct kl_slice settings) {
     struct kl_key key;
     struct kl_pinned record = {0};
-    bool found = kl_store_get(e->o.store, snap, KL_CF_META, mark_key("scanned", &key), &record, NULL) == KL_OK &&
+    bool found = kl_store_get(e->options.store, snap, KL_CF_META, mark_key("scanned", &key), &record, NULL) == KL_OK &&
                  (settings.len == 0 || kl_slice_eq(record.value, settings));
     kl_pinned_release(&record);
     return found;
@@ -84,7 +87,7 @@ void kl__due_on_catalog_change(struct kl_engine *e, const struct kl_cat *before,
             has_lost_file_column(d.old_table, d.new_table)) {
             struct kl_key key;
             mark_key("rescan ", &key);
-            kl_key_append_be64(&key, (uint64_t)kl_snowflake_next(e->o.ids));
+            kl_key_append_be64(&key, (uint64_t)kl_snowflake_next(e->options.ids));
             kl_key_append_be32(&key, d.new_table->id);
             kl_batch_put(kl__shard(e, KL_SHARD_META)->batch, KL_CF_META, kl_key_view(&key), KL_SLICE_NONE);
         }
@@ -115,7 +118,7 @@ static enum kl_rc begin_scan(struct kl_engine *e, struct kl__due_scan *scan, str
     if (scan->is_current) {
         struct kl_key prefix;
         struct kl_iter *it = kl_iter_new(
-            e->o.store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = mark_key("rescan ", &prefix)});
+            e->options.store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = mark_key("rescan ", &prefix)});
         kl_iter_seek_first(it);
         if (kl_iter_valid(it) && kl_iter_key(it).len <= sizeof(scan->request.data)) {
             kl_key_append(&scan->request, kl_iter_key(it));
@@ -140,7 +143,7 @@ static enum kl_rc begin_scan(struct kl_engine *e, struct kl__due_scan *scan, str
 
 /* Records that the scan has finished. */
 static enum kl_rc apply_end(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    const struct kl__due_scan *scan = &w->engine->due->scan;
+    const struct kl__due_scan *scan = &w->engine->background.due->scan;
     struct kl_key key, settings;
     if (scan->request.len > 0) {
         kl_batch_del(s->batch, KL_CF_META, kl_key_view(&scan->request));
@@ -240,7 +243,7 @@ static void read_records(const struct kl__due_scan *scan, struct step *step, str
 
 /* Commits the keys for the next records, and advances the scan if that succeeds. */
 static enum kl_rc scan_records(struct kl_engine *e, struct kl__due_scan *scan, struct kl_err *err) {
-    struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     struct step step = {.deriver.emit = collect_key, .begun_ns = kl_clock_mono_ns()};
     step.deriver.record =
         (struct kl__due_record){.engine = e, .cat = cat, .now_s = kl_clock_wall_ms() / 1000, .is_scan = true};
@@ -252,7 +255,7 @@ static enum kl_rc scan_records(struct kl_engine *e, struct kl__due_scan *scan, s
     }
 
     struct kl_key next = {0};
-    struct kl_iter *it = kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = families[scan->family]});
+    struct kl_iter *it = kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = families[scan->family]});
     kl_iter_seek(it, kl_key_view(&scan->cursor));
     read_records(scan, &step, it);
     if (kl_iter_valid(it)) {
@@ -287,10 +290,10 @@ static enum kl_rc advance_scan(struct kl_engine *e, struct kl__due_scan *scan, s
 }
 
 void kl__due_scan(struct kl_engine *e) {
-    struct kl__due_scan *scan = &e->due->scan;
+    struct kl__due_scan *scan = &e->background.due->scan;
     struct kl_err err = {0};
     enum kl_rc rc = KL_OK;
-    pthread_mutex_lock(&e->due->lock);
+    pthread_mutex_lock(&e->background.due->lock);
     if (scan->first_id != e->first_id || scan->format != kl_format()) {
         struct kl_key settings;
         *scan = (struct kl__due_scan){.first_id = e->first_id, .format = kl_format()};
@@ -305,7 +308,7 @@ void kl__due_scan(struct kl_engine *e) {
         kl_log_warn("due", "could not schedule the background work for stored data; will retry: %s", err.msg);
     }
     scan->has_failed = has_failed;
-    pthread_mutex_unlock(&e->due->lock);
+    pthread_mutex_unlock(&e->background.due->lock);
     if (rc == KL_OK && !e->stopping) {
         kl__timer_run_now(e, kl__due_scan);
     }

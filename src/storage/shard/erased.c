@@ -1,5 +1,6 @@
 /* The in-memory set of users who are being erased. Every write checks that its user is not in the set. The persistent
  * records are managed by users/erasure_record.c. */
+#include "storage/shard/erased.h"
 #include "storage/shard/writer.h"
 
 #include <stdlib.h>

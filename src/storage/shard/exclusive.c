@@ -1,4 +1,5 @@
 /* Closed partitions, to which only one transaction may commit rows, and the tasks that wait for them (txn/hold.c). */
+#include "storage/shard/exclusive.h"
 #include "storage/shard/writer.h"
 
 void kl__partition_close(struct kl__writer *w, struct kl__closed *c) {

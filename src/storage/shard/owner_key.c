@@ -1,4 +1,5 @@
 /* Implements owner_key.h. */
+#include "storage/shard/erased.h"
 #include "storage/shard/owner_key.h"
 
 #include <inttypes.h>
@@ -14,11 +15,11 @@ static enum kl_rc apply_assignment(struct kl__cmd *c, struct kl__writer *w, stru
     if (kl__is_erased(w->engine, user)) {
         return kl_fail(&c->err, KL_E_NOT_FOUND, "user \"%.*s\" is being erased", KL_FMT(user));
     }
-    return kl_user_key_assign(w->engine->o.user_keys, s->batch, user, &c->err);
+    return kl_user_key_assign(w->engine->options.user_keys, s->batch, user, &c->err);
 }
 
 enum kl_rc kl__owner_key(struct kl_engine *e, struct kl_slice user, struct kl_crypto_key *ret, struct kl_err *err) {
-    enum kl_rc rc = kl_user_key_get(e->o.user_keys, user, ret, err);
+    enum kl_rc rc = kl_user_key_get(e->options.user_keys, user, ret, err);
     if (rc != KL_E_NOT_FOUND) {
         return rc;
     }
@@ -26,26 +27,26 @@ enum kl_rc kl__owner_key(struct kl_engine *e, struct kl_slice user, struct kl_cr
     kl_err_clear(err);
     kl__awaited_init(&a.awaited, e, KL_SHARD_META, apply_assignment);
     KL_TRY(kl__awaited_end(&a.awaited, kl__cmd_post(&a.awaited.cmd), err));
-    return kl_user_key_get(e->o.user_keys, user, ret, err);
+    return kl_user_key_get(e->options.user_keys, user, ret, err);
 }
 
 enum kl_rc kl__header_key(struct kl_engine *e, struct kl_slice header, struct kl_crypto_key *ret, struct kl_err *err) {
     struct kl_crypto_header decoded;
-    if (e->o.user_keys == NULL) {
+    if (e->options.user_keys == NULL) {
         return kl_fail(err, KL_E_CORRUPT, "the file is encrypted, but encryption.master_key is not set");
     }
     KL_TRY(kl_crypto_header_decode(header, &decoded, err));
-    return kl_user_key_by_id(e->o.user_keys, decoded.key, ret, err);
+    return kl_user_key_by_id(e->options.user_keys, decoded.key, ret, err);
 }
 
 enum kl_rc kl__owner_alias(
     struct kl_engine *e, struct kl_slice user, char ret[KL__OWNER_ALIAS_BYTES], struct kl_err *err) {
     struct kl_crypto_key_id id;
     ret[0] = '\0';
-    if (e->o.user_keys == NULL) {
+    if (e->options.user_keys == NULL) {
         return KL_OK;
     }
-    enum kl_rc rc = kl_user_key_id(e->o.user_keys, user, &id, err);
+    enum kl_rc rc = kl_user_key_id(e->options.user_keys, user, &id, err);
     if (rc == KL_OK) {
         snprintf(ret, KL__OWNER_ALIAS_BYTES, "%016" PRIx64 "..%u", id.page, id.slot);
     }

@@ -5,9 +5,9 @@
 #include "auth/user_keys.h"
 #include "storage/shard/writer.h"
 
-/* Gets the user's key, or the database key if `user` is empty. e->o.user_keys must be set. If the account is older than
- * the master key, first commits a new key, which fails on a follower and during the user's erasure. Blocks, and must
- * not run on a writer thread. */
+/* Gets the user's key, or the database key if `user` is empty. e->options.user_keys must be set. If the account is
+ * older than the master key, first commits a new key, which fails on a follower and during the user's erasure. Blocks,
+ * and must not run on a writer thread. */
 enum kl_rc kl__owner_key(struct kl_engine *e, struct kl_slice user, struct kl_crypto_key *ret, struct kl_err *err);
 /* Gets the key that the header of an encrypted file names. */
 enum kl_rc kl__header_key(struct kl_engine *e, struct kl_slice header, struct kl_crypto_key *ret, struct kl_err *err);

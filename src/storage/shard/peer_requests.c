@@ -52,7 +52,8 @@ static int64_t limit_deadline(const struct kl__peer_pools *p, int64_t deadline_n
 static enum kl_rc send_request(struct kl_engine *e, const struct kl_peer_source *kind, struct kl_peer_request q,
     int64_t ms, struct kl_buf *response, struct kl_err *err) {
     char name[64];
-    const struct kl_deadline until = {.deadline_ns = limit_deadline(e->peer_pools, kl_clock_mono_ns() + ms * MS)};
+    const struct kl_deadline until = {
+        .deadline_ns = limit_deadline(e->replication.peer_pools, kl_clock_mono_ns() + ms * MS)};
     snprintf(name, sizeof(name), "%s/", kind->kind);
     q.name = name;
     q.until = &until;
@@ -83,7 +84,7 @@ static bool should_retry(enum kl_rc rc) {
 
 static enum kl_rc request_leader_until(struct kl_engine *e, const struct kl_peer_source *kind, struct kl_slice text,
     int64_t deadline_ns, struct kl_buf *response, struct kl_err *err) {
-    while (kl_clock_mono_ns() < limit_deadline(e->peer_pools, deadline_ns)) {
+    while (kl_clock_mono_ns() < limit_deadline(e->replication.peer_pools, deadline_ns)) {
         enum kl_rc rc = try_leader(e, kind, text, response, err);
         if (!should_retry(rc)) {
             return rc;
@@ -97,7 +98,8 @@ static enum kl_rc request_leader_until(struct kl_engine *e, const struct kl_peer
 
 enum kl_rc kl__request_from_leader(struct kl_engine *e, const struct kl_peer_source *kind, struct kl_slice text,
     struct kl_buf *response, struct kl_err *err) {
-    return request_leader_until(e, kind, text, kl_clock_mono_ns() + e->peer_pools->leader_ms * MS, response, err);
+    return request_leader_until(
+        e, kind, text, kl_clock_mono_ns() + e->replication.peer_pools->leader_ms * MS, response, err);
 }
 
 struct notification {
@@ -139,8 +141,10 @@ void kl__notify_leader(
         .failure_message = failure_message ? kl_xstrdup(failure_message) : NULL,
         .len = text.len};
     memcpy(n->text, text.ptr, text.len);
-    n->deadline_ns = e->peer_pools != NULL ? kl_clock_mono_ns() + 12 * e->peer_pools->leader_ms * MS : 0;
-    if (e->peer_pools == NULL || kl_pool_post(e->peer_pools->notifications, &n->task) != KL_OK) {
+    n->deadline_ns =
+        e->replication.peer_pools != NULL ? kl_clock_mono_ns() + 12 * e->replication.peer_pools->leader_ms * MS : 0;
+    if (e->replication.peer_pools == NULL ||
+        kl_pool_post(e->replication.peer_pools->notifications, &n->task) != KL_OK) {
         end_notification(n, "cannot forward the request to the leader right now");
     }
 }

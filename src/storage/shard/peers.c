@@ -1,5 +1,6 @@
 /* Status of and requests to the other cluster members. See peers.h. */
 #include "storage/shard/peers.h"
+#include "storage/shard/replicate.h"
 
 #include <stdlib.h>
 #include <time.h>
@@ -59,14 +60,14 @@ bool kl__poll_again(const struct kl_engine *e, int64_t deadline_ns) {
 uint64_t kl__stored_index(struct kl_engine *e) {
     struct kl_position at;
     struct kl_err ignored;
-    return kl_commit_log_applied(e->o.store, &at, &ignored) == KL_OK ? at.index : 0;
+    return kl_commit_log_applied(e->options.store, &at, &ignored) == KL_OK ? at.index : 0;
 }
 
 enum kl_rc kl__wait_stored(struct kl_engine *e, uint64_t index, int64_t timeout_ms, struct kl_err *err) {
     int64_t deadline_ns = kl__deadline_in(timeout_ms);
     while (kl__stored_index(e) < index) {
         if (!kl__poll_again(e, deadline_ns)) {
-            return kl_fail(err, KL_E_TIMEOUT, "node %u has not caught up yet", e->o.server_info.node_id);
+            return kl_fail(err, KL_E_TIMEOUT, "node %u has not caught up yet", e->options.server_info.node_id);
         }
     }
     return KL_OK;

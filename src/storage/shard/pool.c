@@ -1,6 +1,7 @@
 /* The engine's threads other than the writers: the query pool and the background thread with its timers. Also manages
  * the private state of each event loop and query thread. */
 #include "storage/shard/duck_pool.h"
+#include "storage/shard/pool.h"
 
 #include <stdlib.h>
 
@@ -9,8 +10,8 @@
 struct kl__worker *kl__worker_new(struct kl_engine *e) {
     struct kl__worker *w = kl_xcalloc(1, sizeof(*w));
     w->engine = e;
-    w->cache = kl_plan_cache_new(e->o.plan_cache_entries);
-    w->duck_plans = kl_plan_cache_new(e->o.plan_cache_entries);
+    w->cache = kl_plan_cache_new(e->options.plan_cache_entries);
+    w->duck_plans = kl_plan_cache_new(e->options.plan_cache_entries);
     kl_arena_init(&w->scratch, (size_t)1 << 30);
     return w;
 }
@@ -46,7 +47,7 @@ static void worker_deinit(void *state) { kl__worker_free(state); }
 
 void kl__pools_start(struct kl_engine *e) {
     e->duck_pool = kl__duck_pool_new(e);
-    unsigned threads = e->o.query_threads > 0 ? e->o.query_threads : kl_cpu_count();
+    unsigned threads = e->options.query_threads > 0 ? e->options.query_threads : kl_cpu_count();
     struct kl_pool_options query = {.name = "query",
         .threads = threads,
         .spare = KL__POOL_SPARE,
@@ -59,12 +60,10 @@ void kl__pools_start(struct kl_engine *e) {
     struct kl_pool_options background = {.name = "background", .threads = 1, .capacity = KL__POOL_BOX};
     e->pool = kl_pool_new(&query);
     struct kl_pool_options building = {.name = "indexes", .threads = 1, .capacity = KL__POOL_BOX};
-    e->background = kl_pool_new(&background);
-    e->building = kl_pool_new(&building);
-    struct kl_pool_options log_reader = {.name = "log-reader", .threads = 1, .capacity = KL__POOL_BOX};
-    e->log_reader = kl_pool_new(&log_reader);
+    e->background.thread = kl_pool_new(&background);
+    e->indexes.builder = kl_pool_new(&building);
     struct kl_pool_options loading = {.name = "cache", .threads = 1, .capacity = KL__POOL_BOX};
-    e->loading = kl_pool_new(&loading);
+    e->cache.loader = kl_pool_new(&loading);
 }
 
 enum kl_rc kl_engine_pool_post(struct kl_engine *e, struct kl_task *t) {
@@ -88,15 +87,15 @@ static void post_timer(struct kl__timer *t) {
     if (t->engine->follows && !t->everywhere) {
         return;
     }
-    if (!atomic_exchange(&t->posted, true) && kl_pool_post(t->engine->background, &t->task) != KL_OK) {
+    if (!atomic_exchange(&t->posted, true) && kl_pool_post(t->engine->background.thread, &t->task) != KL_OK) {
         t->posted = false;
     }
 }
 
 void kl__timer_add(
     struct kl_engine *e, void (*run)(struct kl_engine *e), int64_t first_ms, int64_t interval_ms, bool everywhere) {
-    KL_ASSERT(e->n_timers < KL_LEN(e->timers) && e->writers == NULL);
-    e->timers[e->n_timers++] = (struct kl__timer){.task.run = run_timer,
+    KL_ASSERT(e->background.n_timers < KL_LEN(e->background.timers) && e->writers == NULL);
+    e->background.timers[e->background.n_timers++] = (struct kl__timer){.task.run = run_timer,
         .engine = e,
         .run = run,
         .everywhere = everywhere,
@@ -105,17 +104,17 @@ void kl__timer_add(
 }
 
 void kl__timer_run_now(struct kl_engine *e, void (*run)(struct kl_engine *e)) {
-    for (size_t i = 0; i < e->n_timers; i++) {
-        if (e->timers[i].run == run) {
-            post_timer(&e->timers[i]);
+    for (size_t i = 0; i < e->background.n_timers; i++) {
+        if (e->background.timers[i].run == run) {
+            post_timer(&e->background.timers[i]);
         }
     }
 }
 
 int64_t kl__timers_tick(struct kl_engine *e, int64_t now_ns) {
     int64_t next = INT64_MAX;
-    for (size_t i = 0; i < e->n_timers; i++) {
-        struct kl__timer *t = &e->timers[i];
+    for (size_t i = 0; i < e->background.n_timers; i++) {
+        struct kl__timer *t = &e->background.timers[i];
         if (now_ns >= t->due_ns) {
             post_timer(t);
             t->due_ns = now_ns + t->interval_ns;
@@ -129,28 +128,28 @@ int64_t kl__timers_tick(struct kl_engine *e, int64_t now_ns) {
 
 static void remove_loop(struct kl_engine_loop *l) {
     struct kl_engine *e = l->engine;
-    pthread_mutex_lock(&e->loops_lock);
-    struct kl_engine_loop **at = &e->loops;
+    pthread_mutex_lock(&e->activity.loops_lock);
+    struct kl_engine_loop **at = &e->activity.loops;
     while (*at != NULL && *at != l) {
         at = &(*at)->next;
     }
     if (*at != NULL) {
         *at = l->next;
     }
-    pthread_mutex_unlock(&e->loops_lock);
+    pthread_mutex_unlock(&e->activity.loops_lock);
 }
 
 struct kl_engine_loop *kl_engine_loop_new(struct kl_engine *e, struct kl_loop *loop) {
     struct kl_engine_loop *l = kl_xcalloc(1, sizeof(*l));
     l->engine = e;
     l->loop = loop;
-    l->cache = kl_plan_cache_new(e->o.plan_cache_entries);
+    l->cache = kl_plan_cache_new(e->options.plan_cache_entries);
     kl_arena_init(&l->scratch, (size_t)64 << 20);
-    l->rows = kl__row_cache_new(e->o.row_cache_bytes / KL_MAX(1u, kl_cpu_count()));
-    pthread_mutex_lock(&e->loops_lock);
-    l->next = e->loops;
-    e->loops = l;
-    pthread_mutex_unlock(&e->loops_lock);
+    l->rows = kl__row_cache_new(e->options.row_cache_bytes / KL_MAX(1u, kl_cpu_count()));
+    pthread_mutex_lock(&e->activity.loops_lock);
+    l->next = e->activity.loops;
+    e->activity.loops = l;
+    pthread_mutex_unlock(&e->activity.loops_lock);
     return l;
 }
 
@@ -170,16 +169,16 @@ void kl_engine_loop_free(struct kl_engine_loop *l) {
 unsigned kl_engine_writers(struct kl_engine *e) { return e->n_writers; }
 unsigned kl_engine_writer_of(struct kl_engine *e, uint16_t shard) { return shard % e->n_writers; }
 struct kl_catalog *kl_engine_catalog(struct kl_engine *e) {
-    return e->o.catalog;
+    return e->options.catalog;
 }
 struct kl_store *kl_engine_store(struct kl_engine *e) {
-    return e->o.store;
+    return e->options.store;
 }
 struct kl_snowflake *kl_engine_ids(struct kl_engine *e) {
-    return e->o.ids;
+    return e->options.ids;
 }
 unsigned kl_engine_user_shards(struct kl_engine *e) { return e->user_shards; }
-const struct kl_file_rules *kl_engine_file_rules(const struct kl_engine *e) { return &e->o.files; }
+const struct kl_file_rules *kl_engine_file_rules(const struct kl_engine *e) { return &e->options.files; }
 size_t kl_engine_writer_queue(struct kl_engine *e, unsigned writer) {
     return kl_mailbox_count(&e->writers[writer].box);
 }

@@ -1,4 +1,5 @@
 /* Deletes unreachable key ranges in the next commit of their shard. */
+#include "storage/shard/ranges.h"
 #include "storage/shard/sequence.h"
 #include "storage/shard/writer.h"
 

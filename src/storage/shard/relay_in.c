@@ -5,6 +5,7 @@
 #include "cluster/bulk.h"
 #include "storage/shard/channels.h"
 #include "storage/shard/relay.h"
+#include "storage/shard/replicate.h"
 
 #include <stdlib.h>
 #include <unistd.h>
@@ -85,13 +86,13 @@ static void apply_bytes(struct session *s) {
     struct kl_engine *e = s->in->engine;
     struct kl_slice left = kl_buf_view(&s->bytes), rest = left;
     struct kl__relay_record r = {.clock_ns = s->clock_ns};
-    s->rc = s->restarts == s->in->restarts && !e->leads ? KL_OK : KL_E_CANCELLED;
+    s->rc = s->restarts == s->in->restarts && !e->replication.leads ? KL_OK : KL_E_CANCELLED;
     s->lacks_log = false;
     if (s->rc == KL_OK && !s->begun) {
         kl_topics_forget_leases(e->topics);
         s->begun = true;
     }
-    while (s->rc == KL_OK && next_record(&rest, &r) && !(s->lacks_log = r.index > e->applied.index)) {
+    while (s->rc == KL_OK && next_record(&rest, &r) && !(s->lacks_log = r.index > e->replication.applied.index)) {
         s->rc = apply_record(s, &r);
         left = rest;
         if (s->rc == KL_OK && s->copy_done) {
@@ -135,7 +136,7 @@ static bool is_in_contact(const struct kl_cluster_state *s, uint16_t node) {
 }
 
 void kl__relay_finish(struct kl_engine *e) {
-    struct kl__relay_in *in = e->relay_in;
+    struct kl__relay_in *in = e->replication.relay_in;
     struct kl_cluster_state state;
     int64_t end_ms = kl_clock_mono_ms() + FINISH_MS;
     kl_cluster_state(in->cluster, &state);
@@ -151,8 +152,8 @@ void kl__relay_finish(struct kl_engine *e) {
 }
 
 void kl__relay_restart(struct kl_engine *e) {
-    if (e->relay_in != NULL) {
-        e->relay_in->restarts++;
+    if (e->replication.relay_in != NULL) {
+        e->replication.relay_in->restarts++;
     }
 }
 
@@ -208,7 +209,7 @@ static enum kl_rc poll_leader(struct session *s, struct kl_buf *response) {
         stage = s->copy_done ? KL__RELAY_FOLLOWING : KL__RELAY_COPYING;
     }
     kl_buf_u8(&text, stage);
-    kl_buf_le64(&text, (uint64_t)s->in->engine->stream_seq);
+    kl_buf_le64(&text, (uint64_t)s->in->engine->streams.seq);
     const struct kl_deadline until = {kl_clock_mono_ns() + RESPONSE_MS * INT64_C(1000000), &s->in->stopped};
     const struct kl_peer_request q = {s->leader, KL__RELAY_NAME "/", kl_buf_view(&text), &until};
     KL_TRY(kl_fault_check("relay.receive", &s->err));
@@ -233,7 +234,7 @@ static uint16_t other_leader(struct kl__relay_in *in) {
 /* Runs one session with the leader, until an error occurs or the relay is stopped. */
 static enum kl_rc run_session(struct kl__relay_in *in, uint16_t leader, struct kl_err *err) {
     struct session s = {.in = in, .id = kl_random_u64() | 1, .restarts = in->restarts, .leader = leader};
-    size_t rows_max = in->engine->o.stream_max_bytes;
+    size_t rows_max = in->engine->options.stream_max_bytes;
     struct kl_buf response = {0};
     enum kl_rc rc = KL_OK;
     kl_buf_init(&s.bytes, rows_max > 0 ? KL__RELAY_BACKLOG + 2 * rows_max : SIZE_MAX / 2);
@@ -300,15 +301,15 @@ void kl__relay_in_free(struct kl__relay_in *in) {
 /* ---- reads ---- */
 
 static bool has_applied(const struct kl_engine *e, uint64_t number) {
-    return !e->follows || e->relay_in->number >= KL_MAX(number, 1u);
+    return !e->follows || e->replication.relay_in->number >= KL_MAX(number, 1u);
 }
 
 bool kl__relay_is_current(const struct kl_engine *e) {
-    return e->relay_in == NULL || has_applied(e, kl_cluster_leader_relay_seq(e->cluster));
+    return e->replication.relay_in == NULL || has_applied(e, kl_cluster_leader_relay_seq(e->cluster));
 }
 
 enum kl_rc kl__relay_wait(struct kl_engine *e, struct kl_err *err) {
-    struct kl__relay_in *in = e->relay_in;
+    struct kl__relay_in *in = e->replication.relay_in;
     uint64_t number = kl_cluster_leader_relay_seq(e->cluster);
     int64_t end_ms = kl_clock_mono_ms() + READ_MS;
     kl_pool_wait_begin();

@@ -72,7 +72,7 @@ void kl__relay_wait_ms(pthread_cond_t *cond, pthread_mutex_t *lock, int64_t ms) 
 
 static void add_record(
     struct kl__relay_out *o, struct session *s, enum kl__relay_kind kind, uint64_t index, const struct kl_buf *body) {
-    s->queue.limit = s->sent + KL__RELAY_BACKLOG + 2 * o->engine->stream_bytes;
+    s->queue.limit = s->sent + KL__RELAY_BACKLOG + 2 * o->engine->streams.bytes;
     s->queue.failed = body->failed || s->queue.len + KL__RELAY_HEAD + body->len > s->queue.limit;
     if (!s->queue.failed) {
         kl_buf_le64(&s->queue, body->len);
@@ -87,7 +87,7 @@ static void add_record(
 }
 
 void kl__relay_send(struct kl_engine *e, enum kl__relay_kind kind, uint16_t shard, const struct kl_buf *body) {
-    struct kl__relay_out *o = e->relay_out;
+    struct kl__relay_out *o = e->replication.relay_out;
     bool is_row_change = shard != KL_SHARD_META;
     pthread_mutex_lock(&o->lock);
     if (o->leads) {
@@ -96,7 +96,7 @@ void kl__relay_send(struct kl_engine *e, enum kl__relay_kind kind, uint16_t shar
     }
     for (struct session *s = o->sessions; s < o->sessions + SESSIONS; s++) {
         if (o->leads && s->id != 0 && (!is_row_change || shard < s->copied)) {
-            add_record(o, s, kind, is_row_change ? e->applied.index : 0, body);
+            add_record(o, s, kind, is_row_change ? e->replication.applied.index : 0, body);
         }
     }
     pthread_mutex_unlock(&o->lock);
@@ -130,10 +130,10 @@ static bool copy_shard(const struct copying *c, struct kl_buf *body) {
     kl__streams_copy(streams, known_seq, body);
     pthread_mutex_lock(&o->lock);
     if (s->id == c->id) {
-        add_record(o, s, KL__RELAY_SHARD, e->applied.index, body);
+        add_record(o, s, KL__RELAY_SHARD, e->replication.applied.index, body);
     }
     if (s->id == c->id && s->copied == e->n_shards) {
-        add_record(o, s, KL__RELAY_COPY_DONE, e->applied.index, &(struct kl_buf){0});
+        add_record(o, s, KL__RELAY_COPY_DONE, e->replication.applied.index, &(struct kl_buf){0});
     }
     return true;
 }
@@ -257,7 +257,7 @@ static enum kl_rc serve_follower(
 /* ---- leadership changes ---- */
 
 void kl__relay_set_term(struct kl_engine *e, uint64_t term) {
-    struct kl__relay_out *o = e->relay_out;
+    struct kl__relay_out *o = e->replication.relay_out;
     pthread_mutex_lock(&o->lock);
     o->leads = term != 0;
     o->number = KL_MAX(o->number + 1, term << TERM_SHIFT);
@@ -294,7 +294,7 @@ static bool find_lacking(struct kl__relay_out *o, uint16_t target, struct kl_clu
 }
 
 enum kl_rc kl__relay_await_copies(struct kl_engine *e, uint16_t target, struct kl_err *err) {
-    struct kl__relay_out *o = e->relay_out;
+    struct kl__relay_out *o = e->replication.relay_out;
     int64_t end_ms = kl_clock_mono_ms() + COPIES_MS;
     struct kl_cluster_member lacking;
     bool found;
@@ -314,7 +314,7 @@ enum kl_rc kl__relay_await_copies(struct kl_engine *e, uint16_t target, struct k
         usleep(COPIES_POLL_US);
     }
     kl_pool_wait_end();
-    if (!found || e->stream_rows == 0 || !lacking.reachable) {
+    if (!found || e->streams.rows == 0 || !lacking.reachable) {
         /* An unreachable target node is not an error here, because the leadership transfer itself rejects it. */
         return KL_OK;
     }
@@ -334,7 +334,7 @@ static bool is_drained(const struct kl__relay_out *o) {
 }
 
 void kl__relay_drain(struct kl_engine *e) {
-    struct kl__relay_out *o = e->relay_out;
+    struct kl__relay_out *o = e->replication.relay_out;
     int64_t end_ms = kl_clock_mono_ms() + DRAIN_MS;
     pthread_mutex_lock(&o->lock);
     while (!is_drained(o) && kl_clock_mono_ms() < end_ms) {

@@ -2,6 +2,7 @@
  * write-ahead log of its own. Runs on the writer thread; a cluster node has only one. */
 #include "auth/user_keys.h"
 #include "storage/shard/due.h"
+#include "storage/shard/replicate.h"
 #include "storage/shard/writer.h"
 
 #include <signal.h>
@@ -14,12 +15,12 @@
 
 enum kl_rc kl__check_disk_space(struct kl_engine *e, struct kl_err *err) {
     return e->cluster != NULL ? kl_cluster_check_disk_space(e->cluster, KL_SPACE_AMPLE, err)
-                              : kl_store_check_space(e->o.store, err);
+                              : kl_store_check_space(e->options.store, err);
 }
 
 void kl__release_disk_reserve(struct kl_engine *e) {
-    if (e->cluster != NULL && kl_cluster_disk_space(e->cluster) == KL_SPACE_NONE && kl_store_is_full(e->o.store) &&
-        kl_store_release_reserve(e->o.store)) {
+    if (e->cluster != NULL && kl_cluster_disk_space(e->cluster) == KL_SPACE_NONE &&
+        kl_store_is_full(e->options.store) && kl_store_release_reserve(e->options.store)) {
         kl_log_warn(
             "cluster", "no quorum has free disk space, so this node is releasing its reserved space for deletions");
     }
@@ -27,9 +28,9 @@ void kl__release_disk_reserve(struct kl_engine *e) {
 
 enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     struct kl_buf entry;
-    for (size_t i = 0; e->o.user_keys != NULL && i < n; i++) {
+    for (size_t i = 0; e->options.user_keys != NULL && i < n; i++) {
         if (commits[i].shard == KL_SHARD_META) {
-            KL_TRY(kl_user_keys_assign_written(e->o.user_keys, commits[i].batch, err));
+            KL_TRY(kl_user_keys_assign_written(e->options.user_keys, commits[i].batch, err));
         }
     }
     kl__due_before_commit(e, commits, n);
@@ -43,8 +44,8 @@ enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, s
         kl_fail(err, rc, "commit exceeds the cluster's limit of %zu MiB", ENTRY_MAX >> 20);
         kl_err_hint(err, "Write fewer rows at a time.");
     }
-    rc = rc == KL_OK && entry.len > SMALL_ENTRY ? kl_store_check_commit(e->o.store, entry.len, err) : rc;
-    rc = rc == KL_OK ? kl_cluster_commit(e->cluster, &entry, &e->applied, err) : rc;
+    rc = rc == KL_OK && entry.len > SMALL_ENTRY ? kl_store_check_commit(e->options.store, entry.len, err) : rc;
+    rc = rc == KL_OK ? kl_cluster_commit(e->cluster, &entry, &e->replication.applied, err) : rc;
     kl_buf_deinit(&entry);
     if (rc == KL_E_COMMIT_UNKNOWN) {
         /* The outcome of the commit is unknown, and later writes could depend on it. Reject writes, as a follower does,
@@ -57,12 +58,13 @@ enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, s
 /* An entry that the cluster has committed must reach the store, so this retries while the disk is full. */
 enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     enum kl_rc rc;
-    while ((rc = kl_commit_log_apply(e->log, &e->applied, commits, n, err)) == KL_E_DISK_FULL && !e->stopping) {
+    while ((rc = kl_commit_log_apply(e->log, &e->replication.applied, commits, n, err)) == KL_E_DISK_FULL &&
+           !e->stopping) {
         kl__release_disk_reserve(e); /* called here because timers cannot fire while this thread is blocked */
         nanosleep(&(struct timespec){.tv_nsec = FULL_DISK_MS * 1000000}, NULL);
     }
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
-        e->last_seq = KL_MAX(e->last_seq, commits[i].last_seq);
+        e->replication.last_seq = KL_MAX(e->replication.last_seq, commits[i].last_seq);
     }
     return rc;
 }
@@ -71,9 +73,9 @@ enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commit
  * table is at least 1, because a scan treats 0 as no bound. */
 int64_t kl_engine_cursor(struct kl_engine *e, enum kl_table_type type) {
     if (e->cluster == NULL) {
-        return kl_snowflake_next(e->o.ids);
+        return kl_snowflake_next(e->options.ids);
     }
-    return type == KL_TABLE_STREAM ? KL_MAX((int64_t)e->stream_seq, 1) : e->last_seq;
+    return type == KL_TABLE_STREAM ? KL_MAX((int64_t)e->streams.seq, 1) : e->replication.last_seq;
 }
 
 enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
@@ -86,13 +88,13 @@ enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size
                                               : kl__apply_commits(e, commits, n, err);
     if (rc == KL_OK) {
         kl__due_after_commit(e, commits, n);
-        kl_cluster_applied(e->cluster, e->applied);
+        kl_cluster_applied(e->cluster, e->replication.applied);
         return KL_OK;
     }
     /* The cluster has committed the log entry, but this node failed to store it and therefore must not apply any later
      * entry. A restart replays the entry from the Raft log. */
     const struct kl_err cause = *err;
-    e->broken = true;
+    e->replication.broken = true;
     e->follows = true;
     /* After KL_E_DISK_FULL the server is already stopping, so the node need not leave the cluster. */
     if (rc != KL_E_DISK_FULL) {
@@ -103,7 +105,7 @@ enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size
 }
 
 void kl__leave_cluster(struct kl_engine *e, const struct kl_err *cause) {
-    e->out_of_cluster = true;
+    e->replication.out_of_cluster = true;
     kl_log_error("cluster", "shutting down because this node is no longer part of the cluster: %s", cause->msg);
     kill(getpid(), SIGTERM);
 }

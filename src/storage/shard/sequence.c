@@ -1,4 +1,5 @@
 /* Counters for SERIAL and identity columns. See sequence.h. */
+#include "storage/shard/replicate.h"
 #include "storage/shard/sequence.h"
 
 #include <stdlib.h>
@@ -117,7 +118,7 @@ static bool read_own(const struct kl__counter *c, struct kl_batch *own, struct p
 static enum kl_rc load(struct kl_engine *e, struct kl__counter *c, const struct kl_sequence *s, struct kl_err *err) {
     struct kl_pinned record;
     int64_t first_id = e->first_id;
-    enum kl_rc rc = kl_store_get(e->o.store, NULL, KL_CF_IDX, key_of(c), &record, err);
+    enum kl_rc rc = kl_store_get(e->options.store, NULL, KL_CF_IDX, key_of(c), &record, err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }

@@ -19,6 +19,7 @@
  * In a cluster, only the leader expires and evicts rows, and the followers apply its changes (stream_relay.c). */
 #include "base/format.h"
 #include "storage/shard/stream_cursor.h"
+#include "storage/shard/stream_rows.h"
 
 #include <stdlib.h>
 
@@ -44,7 +45,7 @@ struct kl__streams *kl__streams_new(struct kl_engine *e, uint16_t shard) {
     pthread_rwlock_init(&s->lock, NULL);
     pthread_mutex_init(&s->cursors_lock, NULL);
     kl_map_init(&s->parts);
-    s->gc_horizon = kl_snowflake_next(e->o.ids); /* all rows from before this startup are lost */
+    s->gc_horizon = kl_snowflake_next(e->options.ids); /* all rows from before this startup are lost */
     return s;
 }
 
@@ -170,8 +171,8 @@ static void part_detach(struct kl__streams *s, struct kl__ring *p) {
     const struct kl_map_entry *en;
     s->gc_horizon = KL_MAX(s->gc_horizon, p->count > 0 ? kl__ring_at(p, p->count - 1)->seq : 0);
     s->gc_horizon = KL_MAX(s->gc_horizon, p->gc_horizon);
-    s->engine->stream_rows -= p->count - p->n_removed;
-    s->engine->stream_bytes -= p->bytes;
+    s->engine->streams.rows -= p->count - p->n_removed;
+    s->engine->streams.bytes -= p->bytes;
     if (p->user_len > 0 && p->bytes > 0) {
         count_held(s, kl_slice(p->user, p->user_len), -p->bytes);
     }
@@ -231,8 +232,8 @@ static void part_push(struct kl__ring *p, const struct kl__ring_row *row) {
 static void count_row(struct kl__streams *s, struct kl__ring *p, const struct kl__ring_row *r, int sign) {
     struct kl_engine *e = s->engine;
     uint64_t bytes = (uint64_t)((int64_t)sign * (int64_t)(r->len + r->key_len + r->author_len + sizeof(*r)));
-    e->stream_rows += (uint64_t)(int64_t)sign;
-    e->stream_bytes += bytes;
+    e->streams.rows += (uint64_t)(int64_t)sign;
+    e->streams.bytes += bytes;
     p->bytes += bytes;
     count_held(s, r->author_len > 0 ? kl__ring_author(r) : kl_slice(p->user, p->user_len), bytes);
     if (r->author_len == 0) {
@@ -275,7 +276,7 @@ static void record_eviction(
     const struct kl_change c = {.table = p->table,
         .shard = s->shard,
         .user = kl_arena_dup(&w->drain, kl_slice(p->user, p->user_len)),
-        .seq = kl_snowflake_next(s->engine->o.ids)};
+        .seq = kl_snowflake_next(s->engine->options.ids)};
     record_deletion(w, c, r);
     if (s->listener != NULL) {
         s->listener->removed(s, p, r->seq, c.seq);
@@ -403,7 +404,7 @@ struct bounds {
 };
 
 static uint64_t max_rows_of(const struct kl__streams *s, const struct kl__stream_rows *x) {
-    uint64_t rows = s->engine->o.stream_max_rows > 0 ? s->engine->o.stream_max_rows : UINT64_MAX;
+    uint64_t rows = s->engine->options.stream_max_rows > 0 ? s->engine->options.stream_max_rows : UINT64_MAX;
     rows = x->has_policy ? KL_MIN(rows, POLICY_USER_ROWS) : rows;
     return x->table->options.max_buffer > 0 ? x->table->options.max_buffer : rows;
 }
@@ -421,7 +422,7 @@ enum kl_rc kl__stream_check_count(const struct kl__streams *s, const struct kl__
 static struct bounds bounds_of(const struct kl__streams *s, const struct kl__stream_rows *x, uint64_t bytes) {
     const struct kl_engine *e = s->engine;
     struct kl_slice user = x->rows[0].author.len > 0 ? x->rows[0].author : x->scope.user;
-    uint64_t all = e->o.stream_max_bytes > 0 ? e->o.stream_max_bytes : UINT64_MAX;
+    uint64_t all = e->options.stream_max_bytes > 0 ? e->options.stream_max_bytes : UINT64_MAX;
     bool is_guaranteed = all != UINT64_MAX && kl__stream_held(s, user) + bytes <= all / GUARANTEED_PARTS;
     return (struct bounds){.rows = max_rows_of(s, x),
         .bytes = x->has_policy ? all / POLICY_USER_PARTS : all,
@@ -469,10 +470,10 @@ static enum kl_rc check_bounds(
             "%llu bytes",
             (unsigned long long)limits.bytes, x->table->qualified.ptr, POLICY_USER_PARTS, (unsigned long long)bytes);
     }
-    if (e->stream_bytes - own.bytes + bytes > limits.all_bytes) {
+    if (e->streams.bytes - own.bytes + bytes > limits.all_bytes) {
         return kl_fail(err, KL_E_OVERLOADED,
             "stream tables have reached their memory limit of %zu bytes; memory is freed as rows expire",
-            e->o.stream_max_bytes);
+            e->options.stream_max_bytes);
     }
     return KL_OK;
 }
@@ -480,7 +481,7 @@ static enum kl_rc check_bounds(
 static bool needs_eviction(
     const struct kl_engine *e, struct share own, struct bounds limits, size_t rows, uint64_t bytes) {
     return own.rows > 0 && (own.rows + rows > limits.rows || own.bytes + bytes > limits.bytes ||
-                               e->stream_bytes + bytes > limits.all_bytes);
+                               e->streams.bytes + bytes > limits.all_bytes);
 }
 
 /* Evicts the author's oldest row and records the deletion. The caller holds the write lock. */
@@ -569,7 +570,7 @@ void kl__stream_remove(struct kl__streams *s, uint32_t table, struct kl_slice us
     struct kl__ring *p = kl__ring_find(s, table, user);
     struct kl__ring_row *r = p != NULL ? find_row(p, seq) : NULL;
     if (r != NULL && s->listener != NULL) {
-        s->listener->removed(s, p, seq, kl_snowflake_next_no_clock(s->engine->o.ids));
+        s->listener->removed(s, p, seq, kl_snowflake_next_no_clock(s->engine->options.ids));
     }
     if (r != NULL) {
         drop_row(s, p, r);
@@ -599,7 +600,7 @@ size_t kl__stream_clear(struct kl__streams *s, struct kl__writer *w, struct kl_t
     if (n <= KL__STREAM_STEP_ROWS || (s->listener != NULL && kl_format() < KL_FORMAT_LIMITS)) {
         return 0;
     }
-    int64_t seq = kl_snowflake_next(s->engine->o.ids);
+    int64_t seq = kl_snowflake_next(s->engine->options.ids);
     const struct kl_change many = {
         .op = KL_CHANGE_MANY, .table = t, .shard = s->shard, .user = user, .seq = seq, .prev_seq = seq};
     kl__stream_apply_clear(s, w, &many);
@@ -700,13 +701,13 @@ void kl__streams_drop_author(struct kl__streams *s, struct kl__writer *w, struct
 
 /* The state of one call to kl__streams_evict. */
 struct eviction {
-    struct kl__writer *w;
+    struct kl__writer *writer;
     uint64_t above, target;
     size_t rows_left;
 };
 
 static bool wants_more(const struct kl__streams *s, const struct eviction *x) {
-    return x->rows_left > 0 && s->engine->stream_bytes > x->target;
+    return x->rows_left > 0 && s->engine->streams.bytes > x->target;
 }
 
 /* Evicts rows of one user from a partition. `name` is copied first, because evicting a row may free it. */
@@ -716,12 +717,12 @@ static void evict_user(struct kl__streams *s, struct eviction *x, struct kl__rin
     struct kl_slice user = kl_slice(memcpy(copy, name.ptr, name.len), name.len);
     struct kl_slice author = p->user_len == 0 ? user : KL_SLICE_NONE;
     for (; wants_more(s, x) && kl__stream_held(s, user) > x->above && share_of(p, author).rows > 0; x->rows_left--) {
-        evict_oldest(s, x->w, p, author);
+        evict_oldest(s, x->writer, p, author);
     }
 }
 
 void kl__streams_evict(struct kl__streams *s, struct kl__writer *w, uint64_t above, uint64_t target) {
-    struct eviction x = {.w = w, .above = above, .target = target, .rows_left = KL__STREAM_STEP_ROWS};
+    struct eviction x = {.writer = w, .above = above, .target = target, .rows_left = KL__STREAM_STEP_ROWS};
     const struct kl_map_entry *en, *share;
     pthread_rwlock_wrlock(&s->lock);
     for (size_t it = 0; wants_more(s, &x) && (en = kl_map_next(&s->parts, &it)) != NULL;) {

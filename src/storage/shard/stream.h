@@ -4,6 +4,7 @@
 #define KL_STORAGE_SHARD_STREAM_H
 
 #include "storage/shard/relay.h"
+#include "storage/shard/stream_rows.h"
 
 #include <sys/queue.h>
 

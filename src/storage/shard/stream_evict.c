@@ -23,13 +23,13 @@ static void run_round(struct kl_shard_call *call) {
     struct round *r = KL_CONTAINER_OF(call, struct round, call);
     struct kl__writer *w = kl__writer_current();
     struct kl_engine *e = w->engine;
-    uint64_t limit = e->o.stream_max_bytes;
+    uint64_t limit = e->options.stream_max_bytes;
     if (!e->follows) {
         kl__streams_evict(kl__shard(e, call->shard)->streams, w, r->largest * 3 / 4, limit - limit / SPARE_PARTS);
         kl__writer_flush(w);
     }
     free(r);
-    e->stream_evicting = false;
+    e->streams.evicting = false;
     kl__streams_start_eviction(e);
 }
 
@@ -51,8 +51,8 @@ static void find_largest(struct kl_engine *e, struct round *r) {
 }
 
 void kl__streams_start_eviction(struct kl_engine *e) {
-    bool is_exceeded = e->o.stream_max_bytes > 0 && e->stream_bytes > e->o.stream_max_bytes;
-    if (!is_exceeded || e->follows || atomic_exchange(&e->stream_evicting, true)) {
+    bool is_exceeded = e->options.stream_max_bytes > 0 && e->streams.bytes > e->options.stream_max_bytes;
+    if (!is_exceeded || e->follows || atomic_exchange(&e->streams.evicting, true)) {
         return;
     }
     struct round *r = kl_xcalloc(1, sizeof(*r));
@@ -60,6 +60,6 @@ void kl__streams_start_eviction(struct kl_engine *e) {
     find_largest(e, r);
     if (kl_engine_call(e, &r->call) != KL_OK) { /* if the eviction round cannot be posted, the next write tries again */
         free(r);
-        e->stream_evicting = false;
+        e->streams.evicting = false;
     }
 }

@@ -11,12 +11,13 @@
  *     rows        n varint | n times: _seq i64 | deadline i64 | s bytes | s primary key | [s author, if shared]
  *
  * A follower never makes changes or generates _seq values itself. Rows are invisible there after their deadline, but
- * are removed only when the leader sends a record. Therefore e->stream_seq, the highest _seq so far, is a valid cursor
+ * are removed only when the leader sends a record. Therefore e->streams.seq, the highest _seq so far, is a valid cursor
  * on every node. A shard copy gets a _seq above those of both nodes. If a copy changes a partition, its live queries
  * receive all rows again.
  *
  * The Raft log may be ahead of the records, so rows of a dropped table are skipped. */
 #include "storage/shard/stream.h"
+#include "storage/shard/stream_rows.h"
 
 #include <stdlib.h>
 
@@ -40,7 +41,7 @@ static void put_row(struct kl_buf *b, const struct kl__stream_row *r) {
 }
 
 static void send_record(struct kl__streams *s, enum kl__relay_kind kind, struct kl_buf *body, int64_t seq) {
-    s->engine->stream_seq = KL_MAX((int64_t)s->engine->stream_seq, seq);
+    s->engine->streams.seq = KL_MAX((int64_t)s->engine->streams.seq, seq);
     kl__relay_send(s->engine, kind, s->shard, body);
     kl_buf_deinit(body);
 }
@@ -87,10 +88,10 @@ void kl__streams_set_leader(struct kl_engine *e, bool leads) {
 void kl__streams_copy(struct kl__streams *s, int64_t known_seq, struct kl_buf *out) {
     struct kl_engine *e = s->engine;
     const struct kl_map_entry *en;
-    e->stream_seq = KL_MAX(kl_engine_cursor(e, KL_TABLE_STREAM), known_seq) + 1;
-    kl_snowflake_observe(e->o.ids, e->stream_seq);
+    e->streams.seq = KL_MAX(kl_engine_cursor(e, KL_TABLE_STREAM), known_seq) + 1;
+    kl_snowflake_observe(e->options.ids, e->streams.seq);
     kl_buf_le16(out, s->shard);
-    kl_buf_le64(out, (uint64_t)e->stream_seq);
+    kl_buf_le64(out, (uint64_t)e->streams.seq);
     for (size_t it = 0; (en = kl_map_next(&s->parts, &it)) != NULL;) {
         const struct kl__ring *p = en->value;
         put_partition(out, p->table_id, kl_slice(p->user, p->user_len));
@@ -108,9 +109,9 @@ void kl__streams_copy(struct kl__streams *s, int64_t known_seq, struct kl_buf *o
 /* ---- on a follower ---- */
 
 struct reading {
-    struct kl__writer *w;
+    struct kl__writer *writer;
     struct kl_engine *engine;
-    struct kl_reader r;
+    struct kl_reader reader;
     int64_t clock_ns;
     /* Identifies the partition whose rows are being read; its `table` is NULL if the table was dropped. */
     struct kl_change of;
@@ -121,9 +122,9 @@ struct reading {
 static struct kl__streams *streams_of(const struct reading *x) { return x->engine->shards[x->of.shard].streams; }
 
 static struct kl_slice read_name(struct reading *x, bool may_be_empty) {
-    struct kl_slice name = kl_read_lstr(&x->r);
-    x->r.failed = x->r.failed || (name.len == 0 && !may_be_empty) || name.len > KL_USER_ID_MAX;
-    return x->r.failed ? KL_SLICE_NONE : name;
+    struct kl_slice name = kl_read_lstr(&x->reader);
+    x->reader.failed = x->reader.failed || (name.len == 0 && !may_be_empty) || name.len > KL_USER_ID_MAX;
+    return x->reader.failed ? KL_SLICE_NONE : name;
 }
 
 static void read_user(struct reading *x, bool may_be_empty) {
@@ -132,73 +133,74 @@ static void read_user(struct reading *x, bool may_be_empty) {
 }
 
 static void read_partition(struct reading *x) {
-    x->of = (struct kl_change){.table = kl_cat_table_by_id(x->w->cat, kl_read_le32(&x->r))};
+    x->of = (struct kl_change){.table = kl_cat_table_by_id(x->writer->cat, kl_read_le32(&x->reader))};
     read_user(x, true);
     const struct kl_table *t = x->of.table;
-    x->r.failed =
-        x->r.failed || (t != NULL && (t->type != KL_TABLE_STREAM || kl_table_is_shared(t) != (x->of.user.len == 0)));
+    x->reader.failed = x->reader.failed ||
+                       (t != NULL && (t->type != KL_TABLE_STREAM || kl_table_is_shared(t) != (x->of.user.len == 0)));
 }
 
 static int64_t read_seq(struct reading *x, int64_t above) {
-    int64_t seq = (int64_t)kl_read_le64(&x->r);
-    x->r.failed = x->r.failed || seq <= above || seq >= KL_PROVISIONAL_SEQ;
+    int64_t seq = (int64_t)kl_read_le64(&x->reader);
+    x->reader.failed = x->reader.failed || seq <= above || seq >= KL_PROVISIONAL_SEQ;
     return seq;
 }
 
 /* Reads a list of rows into x->rows. Their _seq values must be ascending and above `seq`. Returns the last _seq. */
 static int64_t read_rows(struct reading *x, int64_t seq) {
-    uint64_t n = kl_read_varint(&x->r);
-    x->r.failed = x->r.failed || n > (size_t)(x->r.end - x->r.ptr) / ROW_MIN_BYTES;
-    for (x->n = 0; x->n < n && !x->r.failed; x->n++) {
+    uint64_t n = kl_read_varint(&x->reader);
+    x->reader.failed = x->reader.failed || n > (size_t)(x->reader.end - x->reader.ptr) / ROW_MIN_BYTES;
+    for (x->n = 0; x->n < n && !x->reader.failed; x->n++) {
         struct kl_row_head head;
         KL_GROW(x->rows, x->cap, x->n + 1);
         struct kl__stream_row *row = &x->rows[x->n];
         row->seq = seq = read_seq(x, seq);
-        row->deadline_ns = (int64_t)(kl_read_le64(&x->r) + (uint64_t)x->clock_ns);
-        row->bytes = kl_read_lstr(&x->r);
-        row->key = kl_read_lstr(&x->r);
+        row->deadline_ns = (int64_t)(kl_read_le64(&x->reader) + (uint64_t)x->clock_ns);
+        row->bytes = kl_read_lstr(&x->reader);
+        row->key = kl_read_lstr(&x->reader);
         row->author = x->of.user.len == 0 ? read_name(x, false) : KL_SLICE_NONE;
-        x->r.failed = x->r.failed || row->key.len > UINT16_MAX || kl_row_head(row->bytes, seq, &head) != KL_OK;
+        x->reader.failed =
+            x->reader.failed || row->key.len > UINT16_MAX || kl_row_head(row->bytes, seq, &head) != KL_OK;
     }
     return seq;
 }
 
 static void advance_seq(struct reading *x, int64_t seq) {
-    x->engine->stream_seq = seq;
-    kl_snowflake_observe(x->engine->o.ids, seq);
+    x->engine->streams.seq = seq;
+    kl_snowflake_observe(x->engine->options.ids, seq);
 }
 
 static enum kl_rc apply_rows(struct reading *x, struct kl_err *err) {
     read_partition(x);
-    int64_t seq = read_rows(x, x->engine->stream_seq);
-    if (x->r.failed) {
+    int64_t seq = read_rows(x, x->engine->streams.seq);
+    if (x->reader.failed) {
         return KL_OK;
     }
     advance_seq(x, seq);
-    return x->of.table != NULL ? kl__stream_apply_rows(streams_of(x), x->w, &x->of, x->rows, x->n, err) : KL_OK;
+    return x->of.table != NULL ? kl__stream_apply_rows(streams_of(x), x->writer, &x->of, x->rows, x->n, err) : KL_OK;
 }
 
 static void apply_removed(struct reading *x) {
     read_partition(x);
     x->of.prev_seq = read_seq(x, 0);
-    x->of.seq = read_seq(x, KL_MAX((int64_t)x->engine->stream_seq, x->of.prev_seq));
-    if (!x->r.failed) {
+    x->of.seq = read_seq(x, KL_MAX((int64_t)x->engine->streams.seq, x->of.prev_seq));
+    if (!x->reader.failed) {
         advance_seq(x, x->of.seq);
     }
-    if (!x->r.failed && x->of.table != NULL) {
-        kl__stream_apply_removal(streams_of(x), x->w, &x->of);
+    if (!x->reader.failed && x->of.table != NULL) {
+        kl__stream_apply_removal(streams_of(x), x->writer, &x->of);
     }
 }
 
 static void apply_clear(struct reading *x) {
     read_partition(x);
     x->of.op = KL_CHANGE_MANY;
-    x->of.prev_seq = x->of.seq = read_seq(x, x->engine->stream_seq);
-    if (!x->r.failed) {
+    x->of.prev_seq = x->of.seq = read_seq(x, x->engine->streams.seq);
+    if (!x->reader.failed) {
         advance_seq(x, x->of.seq);
     }
-    if (!x->r.failed && x->of.table != NULL) {
-        kl__stream_apply_clear(streams_of(x), x->w, &x->of);
+    if (!x->reader.failed && x->of.table != NULL) {
+        kl__stream_apply_clear(streams_of(x), x->writer, &x->of);
     }
 }
 
@@ -218,12 +220,12 @@ static bool has_same_rows(const struct kl__ring *p, const struct kl__stream_row 
 static void replace_rows(struct reading *x, struct kl_change change) {
     if (!has_same_rows(kl__ring_find(streams_of(x), x->of.table->id, x->of.user), x->rows, x->n)) {
         change.table = x->of.table;
-        change.user = kl_arena_dup(&x->w->drain, x->of.user);
+        change.user = kl_arena_dup(&x->writer->drain, x->of.user);
         /* The allocation cannot fail, because the copied rows are not stored in this arena and so cannot fill it. */
         KL_ASSERT(change.user.ptr != NULL);
         kl__stream_replace(streams_of(x), &change, x->rows, x->n);
         /* Recording the change cannot fail, because it has no row data to copy. */
-        (void)kl__writer_change(x->w, &change, NULL);
+        (void)kl__writer_change(x->writer, &change, NULL);
     }
 }
 
@@ -233,7 +235,7 @@ static void drop_others(struct reading *x, const struct kl_change *change, const
     x->n = 0;
     for (size_t it = 0; (en = kl_map_next(&x->engine->shards[change->shard].streams->parts, &it)) != NULL;) {
         const struct kl__ring *p = en->value;
-        x->of = (struct kl_change){.table = kl_cat_table_by_id(x->w->cat, p->table_id),
+        x->of = (struct kl_change){.table = kl_cat_table_by_id(x->writer->cat, p->table_id),
             .shard = change->shard,
             .user = kl_slice(p->user, p->user_len)};
         if (x->of.table != NULL && kl_map_get(named, kl_slice(&p, sizeof(p))) == NULL) {
@@ -244,35 +246,35 @@ static void drop_others(struct reading *x, const struct kl_change *change, const
 
 /* Applies a SHARD record, replacing the contents of all of the shard's partitions. */
 static void apply_shard(struct reading *x) {
-    struct kl_change change = {.op = KL_CHANGE_MANY, .shard = kl_read_le16(&x->r)};
+    struct kl_change change = {.op = KL_CHANGE_MANY, .shard = kl_read_le16(&x->reader)};
     change.prev_seq = kl_engine_cursor(x->engine, KL_TABLE_STREAM);
     struct kl_map named = {0};
     change.seq = read_seq(x, change.prev_seq);
-    if (x->r.failed || change.shard >= x->engine->n_shards) {
-        x->r.failed = true;
+    if (x->reader.failed || change.shard >= x->engine->n_shards) {
+        x->reader.failed = true;
         return;
     }
     advance_seq(x, change.seq);
-    while (x->r.ptr < x->r.end && !x->r.failed) {
+    while (x->reader.ptr < x->reader.end && !x->reader.failed) {
         read_partition(x);
-        x->r.failed = read_rows(x, 0) >= change.seq || x->r.failed || x->of.shard != change.shard;
-        if (!x->r.failed && x->of.table != NULL) {
+        x->reader.failed = read_rows(x, 0) >= change.seq || x->reader.failed || x->of.shard != change.shard;
+        if (!x->reader.failed && x->of.table != NULL) {
             replace_rows(x, change);
             const struct kl__ring *p = kl__ring_find(streams_of(x), x->of.table->id, x->of.user);
-            x->r.failed = p != NULL && kl_map_put(&named, kl_slice(&p, sizeof(p)), x) != NULL;
+            x->reader.failed = p != NULL && kl_map_put(&named, kl_slice(&p, sizeof(p)), x) != NULL;
         }
     }
-    if (!x->r.failed) {
+    if (!x->reader.failed) {
         drop_others(x, &change, &named);
     }
     kl_map_deinit(&named);
-    kl__writer_end_batch(x->w);
+    kl__writer_end_batch(x->writer);
 }
 
 enum kl_rc kl__streams_apply_record(struct kl__writer *w, const struct kl__relay_record *r, struct kl_err *err) {
-    struct reading x = {.w = w, .engine = w->engine, .clock_ns = r->clock_ns};
+    struct reading x = {.writer = w, .engine = w->engine, .clock_ns = r->clock_ns};
     enum kl_rc rc = KL_OK;
-    kl_reader_init(&x.r, r->body);
+    kl_reader_init(&x.reader, r->body);
     if (r->kind == KL__RELAY_ROWS) {
         rc = apply_rows(&x, err);
     } else if (r->kind == KL__RELAY_REMOVED) {
@@ -283,10 +285,10 @@ enum kl_rc kl__streams_apply_record(struct kl__writer *w, const struct kl__relay
         apply_shard(&x);
     } else if (r->kind == KL__RELAY_USER) {
         read_user(&x, false);
-        if (!x.r.failed) {
+        if (!x.reader.failed) {
             kl__streams_drop_user(streams_of(&x), x.of.user);
         }
     } /* unknown record kinds come from a newer version and can be ignored safely */
     free(x.rows);
-    return x.r.failed ? kl_fail(err, KL_E_CORRUPT, "malformed relay record of kind %u", r->kind) : rc;
+    return x.reader.failed ? kl_fail(err, KL_E_CORRUPT, "malformed relay record of kind %u", r->kind) : rc;
 }

@@ -35,7 +35,7 @@ static enum kl_rc load_position(struct kl__walk *walk, struct kl_err *err) {
     walk->phase = walk->cursor.len = 0;
     walk->shard = KL_SHARD_SHARED;
     enum kl_rc rc = kl_store_get(
-        walk->engine->o.store, NULL, KL_CF_META, position_key(walk->kind, walk->number, &key), &record, err);
+        walk->engine->options.store, NULL, KL_CF_META, position_key(walk->kind, walk->number, &key), &record, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
@@ -213,7 +213,7 @@ static enum kl_rc visit_keys(struct kl__walk *walk, const struct kl__walk_phase 
 
 /* Collects the work of one step. */
 static enum kl_rc read_step(struct kl__walk *walk, const struct kl__walk_phase *phase, struct kl_err *err) {
-    struct kl_store *store = walk->engine->o.store;
+    struct kl_store *store = walk->engine->options.store;
     const char shard[] = {(char)(walk->shard >> 8), (char)walk->shard};
     if (phase->visit_key == NULL && phase->visit_partition == NULL) {
         walk->cursor.len = 0;
@@ -258,7 +258,7 @@ static enum kl_rc run_step(struct kl__walk *walk, struct kl_err *err) {
 }
 
 enum kl_rc kl__walk_step(struct kl__walk *walk, struct kl_err *err) {
-    walk->batch = kl_batch_new(walk->engine->o.store);
+    walk->batch = kl_batch_new(walk->engine->options.store);
     walk->items = (struct kl_buf){0};
     walk->n_operations = 0;
     walk->has_committed = false;

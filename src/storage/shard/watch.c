@@ -2,6 +2,7 @@
  *
  * Each writer thread records the rows after its commit. Rows committed before the watch began are visible in every
  * snapshot taken after that point. */
+#include "storage/shard/watch.h"
 #include "storage/shard/writer.h"
 
 #include <stdlib.h>
@@ -10,11 +11,11 @@
 
 void kl__watch_begin(struct kl_engine *e, struct kl__watch *x, uint32_t table) {
     *x = (struct kl__watch){.table = table};
-    pthread_mutex_lock(&e->watches_lock);
-    x->next = e->watches;
-    e->watches = x;
-    e->n_watches++;
-    pthread_mutex_unlock(&e->watches_lock);
+    pthread_mutex_lock(&e->watches.lock);
+    x->next = e->watches.first;
+    e->watches.first = x;
+    e->watches.n++;
+    pthread_mutex_unlock(&e->watches.lock);
 }
 
 void kl__watched_free(struct kl__watched *w) {
@@ -27,14 +28,14 @@ void kl__watched_free(struct kl__watched *w) {
 }
 
 void kl__watch_end(struct kl_engine *e, struct kl__watch *x) {
-    pthread_mutex_lock(&e->watches_lock);
-    struct kl__watch **at = &e->watches;
+    pthread_mutex_lock(&e->watches.lock);
+    struct kl__watch **at = &e->watches.first;
     while (*at != x) {
         at = &(*at)->next;
     }
     *at = x->next;
-    e->n_watches--;
-    pthread_mutex_unlock(&e->watches_lock);
+    e->watches.n--;
+    pthread_mutex_unlock(&e->watches.lock);
     kl__watched_free(&x->recorded);
 }
 
@@ -62,8 +63,8 @@ static void record_row(struct kl__watched *w, const struct kl_change *c) {
 }
 
 void kl__watch_record(struct kl_engine *e, const struct kl_change *changes, size_t n) {
-    pthread_mutex_lock(&e->watches_lock);
-    for (struct kl__watch *x = e->watches; x != NULL; x = x->next) {
+    pthread_mutex_lock(&e->watches.lock);
+    for (struct kl__watch *x = e->watches.first; x != NULL; x = x->next) {
         for (size_t i = 0; i < n; i++) {
             if (changes[i].table->id != x->table) {
                 continue;
@@ -75,13 +76,13 @@ void kl__watch_record(struct kl_engine *e, const struct kl_change *changes, size
             }
         }
     }
-    pthread_mutex_unlock(&e->watches_lock);
+    pthread_mutex_unlock(&e->watches.lock);
 }
 
 struct kl__watched kl__watch_take(struct kl_engine *e, struct kl__watch *x) {
-    pthread_mutex_lock(&e->watches_lock);
+    pthread_mutex_lock(&e->watches.lock);
     struct kl__watched taken = x->recorded;
     x->recorded = (struct kl__watched){.too_many = taken.too_many};
-    pthread_mutex_unlock(&e->watches_lock);
+    pthread_mutex_unlock(&e->watches.lock);
     return taken;
 }

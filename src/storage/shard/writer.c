@@ -15,7 +15,12 @@
  * schema change before the first row written under it on every writer, and keeps a check such as "the table is empty"
  * valid while the change is made. */
 #include "storage/shard/channels.h"
+#include "storage/shard/exclusive.h"
+#include "storage/shard/pool.h"
+#include "storage/shard/replicate.h"
 #include "storage/shard/standing_ops.h"
+#include "storage/shard/stream_rows.h"
+#include "storage/shard/watch.h"
 #include "storage/shard/writer.h"
 
 #include <stdio.h>
@@ -178,8 +183,9 @@ enum kl_rc kl__awaited_end(struct kl__awaited *a, enum kl_rc posted, struct kl_e
 }
 
 enum kl_rc kl__writer_change(struct kl__writer *w, const struct kl_change *c, struct kl_err *err) {
-    if (w->kind == KL__ON_WRITER && w->engine->o.listener.committed == NULL && w->engine->o.resident_bytes == 0 &&
-        w->engine->n_watches == 0 && w->journal == NULL && !kl_publisher_wants(w->publisher, c->table->id) &&
+    if (w->kind == KL__ON_WRITER && w->engine->options.listener.committed == NULL &&
+        w->engine->options.resident_bytes == 0 && w->engine->watches.n == 0 && w->journal == NULL &&
+        !kl_publisher_wants(w->publisher, c->table->id) &&
         !w->engine->standing_ops->wants(w->engine, c->table->id, c->user)) {
         return KL_OK;
     }
@@ -206,13 +212,13 @@ int64_t kl__writer_seq(struct kl__writer *w, struct kl__shard *s) {
     if (w->kind == KL__PRIVATE) {
         return KL_PROVISIONAL_SEQ + w->n_seqs++;
     }
-    int64_t seq = kl_snowflake_next_no_clock(w->engine->o.ids);
+    int64_t seq = kl_snowflake_next_no_clock(w->engine->options.ids);
     s->last_seq = KL_MAX(s->last_seq, seq);
     return seq;
 }
 
 int64_t kl__writer_first_seq(struct kl__writer *w) {
-    return w->kind == KL__PRIVATE ? KL_PROVISIONAL_SEQ + w->n_seqs : kl_snowflake_next(w->engine->o.ids);
+    return w->kind == KL__PRIVATE ? KL_PROVISIONAL_SEQ + w->n_seqs : kl_snowflake_next(w->engine->options.ids);
 }
 
 enum kl_rc kl__writer_add_read(struct kl__writer *w, struct kl__shard *s, enum kl_cf cf, struct kl_slice key,
@@ -281,7 +287,7 @@ enum kl_rc kl__writer_take(
         w->changes[w->n_changes++] = c;
     }
     for (size_t i = 0; i < from->n_changing; i++) {
-        kl__key_change_begin(w->engine->key_stamps, from->changing[i]);
+        kl__key_change_begin(w->engine->cache.key_stamps, from->changing[i]);
         w->changing[w->n_changing++] = from->changing[i];
     }
     return KL_OK;
@@ -294,16 +300,16 @@ void kl__key_changing(struct kl__writer *w, struct kl_slice key) {
     KL_GROW(w->changing, w->cap_changing, w->n_changing + 1);
     w->changing[w->n_changing++] = hash;
     if (w->kind == KL__ON_WRITER) {
-        kl__key_change_begin(w->engine->key_stamps, hash);
+        kl__key_change_begin(w->engine->cache.key_stamps, hash);
     }
 }
 
 void kl__keys_changing(struct kl__writer *w, bool begin) {
     for (size_t i = 0; i < w->n_changing; i++) {
         if (begin) {
-            kl__key_change_begin(w->engine->key_stamps, w->changing[i]);
+            kl__key_change_begin(w->engine->cache.key_stamps, w->changing[i]);
         } else {
-            kl__key_change_end(w->engine->key_stamps, w->changing[i]);
+            kl__key_change_end(w->engine->cache.key_stamps, w->changing[i]);
         }
     }
 }
@@ -311,7 +317,7 @@ void kl__keys_changing(struct kl__writer *w, bool begin) {
 /* ---- commit ---- */
 
 static void count_commit(const struct kl__writer *w, int64_t ns) {
-    struct kl__commit_counts *counts = &w->engine->commit_counts[w->index];
+    struct kl__commit_counts *counts = &w->engine->stats.commit_counts[w->index];
     uint64_t n = 0;
     for (const struct kl__cmd *c = w->first; c != NULL; c = c->next) {
         n += c->durable;
@@ -443,7 +449,7 @@ static void finish_commands(struct kl__writer *w) {
 static void notify_committed(struct kl__writer *w, bool all) {
     struct kl_engine *e = w->engine;
     if (!all) {
-        e->o.listener.committed(e->o.listener.ctx, w->index, w->changes, w->n_changes);
+        e->options.listener.committed(e->options.listener.ctx, w->index, w->changes, w->n_changes);
         return;
     }
     struct kl_change *some = kl_xcalloc(w->n_changes, sizeof(*some));
@@ -455,7 +461,7 @@ static void notify_committed(struct kl__writer *w, bool all) {
             }
         }
         if (n > 0) {
-            e->o.listener.committed(e->o.listener.ctx, owner, some, n);
+            e->options.listener.committed(e->options.listener.ctx, owner, some, n);
         }
     }
     free(some);
@@ -479,14 +485,14 @@ static void shrink_change_lists(struct kl__writer *w) {
  * writer. */
 static void end_batch(struct kl__writer *w, bool all) {
     for (size_t i = 0; i < w->n_changing; i++) {
-        kl__key_change_end(w->engine->key_stamps, w->changing[i]);
+        kl__key_change_end(w->engine->cache.key_stamps, w->changing[i]);
     }
     w->n_changing = 0;
     kl__batch_unlock(&w->locks);
-    if (w->engine->n_watches > 0) {
+    if (w->engine->watches.n > 0) {
         kl__watch_record(w->engine, w->changes, w->n_changes);
     }
-    if (w->n_changes > 0 && w->engine->o.listener.committed != NULL) {
+    if (w->n_changes > 0 && w->engine->options.listener.committed != NULL) {
         notify_committed(w, all);
     }
     w->n_changes = 0;
@@ -510,20 +516,20 @@ static void flush_batch(struct kl__writer *w, bool all) {
     enum kl_rc rc = gather_commits(w, all, &n, &err);
     if (rc == KL_OK && w->first != NULL && w->first->committed != NULL) {
         /* the command's `committed` callback will publish or abort the catalog change */
-        kl_catalog_announce(w->engine->o.catalog);
+        kl_catalog_announce(w->engine->options.catalog);
     }
     struct kl__cache_commit cached = {.changes = w->changes, .n = rc == KL_OK ? w->n_changes : 0};
-    kl__cache_commit_begin(w->engine->partition_cache, &cached);
+    kl__cache_commit_begin(w->engine->cache.partitions, &cached);
     rc = commit_gathered(w, n, rc, &err);
     if (n > 0) {
         count_commit(w, kl_clock_mono_ns() - t0);
     }
-    kl__cache_commit_end(w->engine->partition_cache, &cached, rc == KL_OK);
+    kl__cache_commit_end(w->engine->cache.partitions, &cached, rc == KL_OK);
     if (rc != KL_OK) {
         /* Errors that go to the client unchanged are not logged; housekeeping.c logs a full disk once. */
         if (!is_reportable(rc)) {
             kl_log_error(TARGET, "commit failed%s: %s",
-                kl_store_failed(w->engine->o.store) ? ", the server no longer accepts writes" : "", err.msg);
+                kl_store_failed(w->engine->options.store) ? ", the server no longer accepts writes" : "", err.msg);
         }
         fail_durable(w, rc, &err);
     }
@@ -555,44 +561,44 @@ void kl__writer_commit_one(struct kl__writer *w, struct kl__cmd *c) {
 /* ---- catalog ---- */
 
 void kl__tables_changed(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after, int64_t seq) {
-    pthread_mutex_lock(&e->table_log_lock);
+    pthread_mutex_lock(&e->table_log.lock);
     for (struct kl_cat_diff d = {0}; kl_cat_diff(before, after, &d);) {
         if (d.old_table != NULL && (d.new_table == NULL || d.new_table->version != d.old_table->version)) {
-            KL_GROW(e->table_log, e->cap_table_log, e->n_table_log + 1);
-            e->table_log[e->n_table_log++] = (struct kl__table_change){d.old_table->id, d.new_table, seq};
+            KL_GROW(e->table_log.changes, e->table_log.cap, e->table_log.n + 1);
+            e->table_log.changes[e->table_log.n++] = (struct kl__table_change){d.old_table->id, d.new_table, seq};
             if (d.new_table != NULL) {
                 kl_table_ref(d.new_table);
             }
         }
     }
-    pthread_mutex_unlock(&e->table_log_lock);
+    pthread_mutex_unlock(&e->table_log.lock);
 }
 
-/* Returns the next table change (e->table_log) that this writer has not processed, or false if there is none. The
- * caller must release ret->table. Clears the log once every writer has processed all of it. */
+/* Returns the next table change (e->table_log.changes) that this writer has not processed, or false if there is none.
+ * The caller must release ret->table. Clears the log once every writer has processed all of it. */
 static bool next_table_change(struct kl__writer *w, struct kl__table_change *ret) {
     struct kl_engine *e = w->engine;
-    pthread_mutex_lock(&e->table_log_lock);
-    bool more = w->changes_seen < e->n_table_log;
+    pthread_mutex_lock(&e->table_log.lock);
+    bool more = w->changes_seen < e->table_log.n;
     if (more) {
-        *ret = e->table_log[w->changes_seen++];
+        *ret = e->table_log.changes[w->changes_seen++];
         if (ret->table != NULL) {
             kl_table_ref(ret->table);
         }
     } else {
-        bool all = e->n_table_log > 0;
+        bool all = e->table_log.n > 0;
         for (unsigned i = 0; i < e->n_writers; i++) {
-            all = all && e->writers[i].changes_seen == e->n_table_log;
+            all = all && e->writers[i].changes_seen == e->table_log.n;
         }
-        for (size_t i = 0; all && i < e->n_table_log; i++) {
-            kl_table_unref(e->table_log[i].table);
+        for (size_t i = 0; all && i < e->table_log.n; i++) {
+            kl_table_unref(e->table_log.changes[i].table);
         }
         for (unsigned i = 0; all && i < e->n_writers; i++) {
             e->writers[i].changes_seen = 0;
         }
-        e->n_table_log = all ? 0 : e->n_table_log;
+        e->table_log.n = all ? 0 : e->table_log.n;
     }
-    pthread_mutex_unlock(&e->table_log_lock);
+    pthread_mutex_unlock(&e->table_log.lock);
     return more;
 }
 
@@ -602,22 +608,22 @@ static void report_table_changes(struct kl__writer *w) {
     struct kl__table_change c;
     while (next_table_change(w, &c)) {
         if (c.table == NULL) {
-            kl__partition_cache_drop(e->partition_cache, c.table_id, NULL);
+            kl__partition_cache_drop(e->cache.partitions, c.table_id, NULL);
             for (unsigned i = w->index; i < e->n_shards; i += e->n_writers) {
                 kl__streams_drop_table(e->shards[i].streams, c.table_id);
             }
         }
-        if (e->o.listener.table_changed != NULL) {
-            e->o.listener.table_changed(e->o.listener.ctx, w->index, c.table_id, c.table, c.seq);
+        if (e->options.listener.table_changed != NULL) {
+            e->options.listener.table_changed(e->options.listener.ctx, w->index, c.table_id, c.table, c.seq);
         }
         kl_table_unref(c.table);
     }
 }
 
 void kl__writer_refresh(struct kl__writer *w) {
-    if (w->cat == NULL || kl_cat_version(w->cat) != kl_catalog_version(w->engine->o.catalog)) {
+    if (w->cat == NULL || kl_cat_version(w->cat) != kl_catalog_version(w->engine->options.catalog)) {
         kl_cat_release(w->cat);
-        w->cat = kl_catalog_acquire(w->engine->o.catalog);
+        w->cat = kl_catalog_acquire(w->engine->options.catalog);
         kl_publisher_refresh(w->publisher, w->cat);
         w->engine->standing_ops->refresh(w->engine, NULL);
         report_table_changes(w);
@@ -631,15 +637,15 @@ static void run_pause(struct kl_task *t) {
     struct kl__writer *w = current_writer;
     struct kl_engine *e = w->engine;
     kl__writer_flush(w);
-    pthread_mutex_lock(&e->pause_lock);
-    e->paused++;
-    pthread_cond_broadcast(&e->pause_cond);
-    while (e->pause_wanted) {
-        pthread_cond_wait(&e->pause_cond, &e->pause_lock);
+    pthread_mutex_lock(&e->pause.lock);
+    e->pause.n_paused++;
+    pthread_cond_broadcast(&e->pause.cond);
+    while (e->pause.wanted) {
+        pthread_cond_wait(&e->pause.cond, &e->pause.lock);
     }
-    e->paused--;
-    pthread_cond_broadcast(&e->pause_cond);
-    pthread_mutex_unlock(&e->pause_lock);
+    e->pause.n_paused--;
+    pthread_cond_broadcast(&e->pause.cond);
+    pthread_mutex_unlock(&e->pause.lock);
     free(t);
     kl__writer_refresh(w);
 }
@@ -647,30 +653,30 @@ static void run_pause(struct kl_task *t) {
 void kl__writers_pause(struct kl__writer *w) {
     struct kl_engine *e = w->engine;
     KL_ASSERT(w->index == 0);
-    pthread_mutex_lock(&e->pause_lock);
-    while (e->paused > 0) { /* wait until all writers have left the previous pause */
-        pthread_cond_wait(&e->pause_cond, &e->pause_lock);
+    pthread_mutex_lock(&e->pause.lock);
+    while (e->pause.n_paused > 0) { /* wait until all writers have left the previous pause */
+        pthread_cond_wait(&e->pause.cond, &e->pause.lock);
     }
-    e->pause_wanted = true;
-    pthread_mutex_unlock(&e->pause_lock);
+    e->pause.wanted = true;
+    pthread_mutex_unlock(&e->pause.lock);
     for (unsigned i = 1; i < e->n_writers; i++) {
         struct kl_task *t = kl_xcalloc(1, sizeof(*t));
         t->run = run_pause;
         kl_mailbox_post_always(&e->writers[i].box, t);
     }
-    pthread_mutex_lock(&e->pause_lock);
-    while (e->paused < e->n_writers - 1) {
-        pthread_cond_wait(&e->pause_cond, &e->pause_lock);
+    pthread_mutex_lock(&e->pause.lock);
+    while (e->pause.n_paused < e->n_writers - 1) {
+        pthread_cond_wait(&e->pause.cond, &e->pause.lock);
     }
-    pthread_mutex_unlock(&e->pause_lock);
+    pthread_mutex_unlock(&e->pause.lock);
 }
 
 void kl__writers_resume(struct kl__writer *w) {
     struct kl_engine *e = w->engine;
-    pthread_mutex_lock(&e->pause_lock);
-    e->pause_wanted = false;
-    pthread_cond_broadcast(&e->pause_cond);
-    pthread_mutex_unlock(&e->pause_lock);
+    pthread_mutex_lock(&e->pause.lock);
+    e->pause.wanted = false;
+    pthread_cond_broadcast(&e->pause.cond);
+    pthread_mutex_unlock(&e->pause.lock);
 }
 
 /* ---- barrier calls ---- */
@@ -746,8 +752,8 @@ static void *writer_main(void *arg) {
             next = list->next;
             list->run(list);
         }
-        if (n > w->engine->batch_max) {
-            w->engine->batch_max = n;
+        if (n > w->engine->stats.batch_max) {
+            w->engine->stats.batch_max = n;
         }
         kl__writer_flush(w);
     }
@@ -803,11 +809,11 @@ enum kl_rc kl__writers_start(struct kl_engine *e, struct kl_err *err) {
      * usually has to wait for another writer's sync first. */
     unsigned want = 1;
     if (!e->follows) {
-        want = e->o.writers > 0 ? e->o.writers : kl_cpu_count() / 4;
+        want = e->options.writers > 0 ? e->options.writers : kl_cpu_count() / 4;
     }
     want = KL_MAX(1, KL_MIN(want, KL_MIN(e->n_shards, 64)));
     e->writers = kl_xcalloc(want, sizeof(*e->writers));
-    e->commit_counts = kl_xcalloc(want, sizeof(*e->commit_counts));
+    e->stats.commit_counts = kl_xcalloc(want, sizeof(*e->stats.commit_counts));
     /* The number of writers determines which writer owns each shard, so it must be set before any of them starts. */
     e->n_writers = want;
     for (unsigned i = 0; i < want; i++) {

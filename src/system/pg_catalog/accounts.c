@@ -52,17 +52,17 @@ static uint32_t assign_oid(struct kl__pg_accounts *a, const struct kl__pg_catalo
 /* Appends an account's row, unless kl__pg_fill_roles has already done so. */
 static void put_account(struct kl__pg_rows *r, const struct kl_user *u) {
     struct kl__pg_accounts *a = r->accounts;
-    const struct kl__pg_object *listed = kl__pg_by_name(r->c, KL__PG_ROLE, NULL, u->id);
+    const struct kl__pg_object *listed = kl__pg_by_name(r->catalog, KL__PG_ROLE, NULL, u->id);
     if (listed == NULL) {
         snprintf(a->name, sizeof(a->name), "%.*s", KL_FMT(u->id));
-        const struct kl__pg_object role = {.oid = assign_oid(a, r->c, u->id),
+        const struct kl__pg_object role = {.oid = assign_oid(a, r->catalog, u->id),
             .kind = KL__PG_ROLE,
             .letter = 'a',
             .name = a->name,
             .account = {u->role, kl_user_acts_for_all(u), u->create_role}};
         r->failed |= role.oid == 0;
         a->put_row(r, &role);
-    } else if (listed->letter == 'a' && !kl_slice_eq(u->id, r->c->session->user)) {
+    } else if (listed->letter == 'a' && !kl_slice_eq(u->id, r->catalog->session->user)) {
         a->put_row(r, listed); /* a catalog function has listed all accounts since the scan started */
     }
 }
@@ -76,7 +76,7 @@ enum kl_rc kl__pg_accounts_next(struct kl__pg_rows *r, struct kl_err *err) {
             KL_TRY(kl_iter_status(it, err));
             return KL_E_END;
         }
-        KL_TRY(kl_deadline_check(r->c->until, err));
+        KL_TRY(kl_deadline_check(r->catalog->until, err));
         KL_TRY(kl_user_decode(kl_slice_from(kl_iter_key(it), 1), kl_iter_value(it), &u, err));
         if (u.deleted_us == 0) {
             put_account(r, &u);
@@ -89,13 +89,13 @@ enum kl_rc kl__pg_accounts_next(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 enum kl_rc kl__pg_fill_roles(struct kl__pg_rows *r, kl__pg_role_row *put_row) {
-    KL__PG_EACH(o, r->c, KL__PG_ROLE) { put_row(r, o); }
-    if (!r->c->has_accounts && kl_role_is_admin(r->c->session->role)) {
+    KL__PG_EACH(o, r->catalog, KL__PG_ROLE) { put_row(r, o); }
+    if (!r->catalog->has_accounts && kl_role_is_admin(r->catalog->session->role)) {
         struct kl__pg_accounts *a = kl_xcalloc(1, sizeof(*a));
         a->put_row = put_row;
         kl_arena_init(&a->arena, r->arena.limit);
         a->arena.charge = r->arena.charge;
-        a->it = kl_record_iter(r->c->engine->o.store, KL_META_USER, NULL);
+        a->it = kl_record_iter(r->catalog->engine->options.store, KL_META_USER, NULL);
         kl_iter_seek_first(a->it);
         r->accounts = a;
     }

@@ -29,12 +29,12 @@ static bool read_oid(struct kl_slice text, uint32_t *ret) {
 enum kl_rc kl__pg_argument(struct kl__pg_call *f, size_t i, enum kl__pg_kind kind, const struct kl__pg_object **ret) {
     uint32_t oid;
     if (!read_oid(text_at(f, i), &oid) && kind <= KL__PG_ROLE) {
-        return kl__pg_find(f->c, kind, text_at(f, i), f->arena, ret, f->err);
+        return kl__pg_find(f->catalog, kind, text_at(f, i), f->arena, ret, f->err);
     }
-    if (kind == KL__PG_ROLE && oid != 0 && kl__pg_by_oid(f->c, kind, oid) == NULL) {
-        KL_TRY(kl__pg_list_accounts(f->c, f->err));
+    if (kind == KL__PG_ROLE && oid != 0 && kl__pg_by_oid(f->catalog, kind, oid) == NULL) {
+        KL_TRY(kl__pg_list_accounts(f->catalog, f->err));
     }
-    *ret = kl__pg_by_oid(f->c, kind, oid);
+    *ret = kl__pg_by_oid(f->catalog, kind, oid);
     f->is_null |= *ret == NULL;
     return KL_OK;
 }
@@ -47,7 +47,7 @@ static enum kl_rc oid_of_name(struct kl__pg_call *f, enum kl__pg_kind kind, bool
     const struct kl__pg_object *o;
     uint32_t oid;
     if (missing_ok || !read_oid(text_at(f, 0), &oid)) {
-        enum kl_rc rc = kl__pg_find(f->c, kind, text_at(f, 0), f->arena, &o, f->err);
+        enum kl_rc rc = kl__pg_find(f->catalog, kind, text_at(f, 0), f->arena, &o, f->err);
         if (rc == KL_E_NOT_FOUND && missing_ok) {
             kl_err_clear(f->err);
             f->is_null = true;
@@ -64,7 +64,7 @@ static enum kl_rc oid_of_name(struct kl__pg_call *f, enum kl__pg_kind kind, bool
 static enum kl_rc name_of_oid(struct kl__pg_call *f, enum kl__pg_kind kind) {
     int64_t oid;
     KL_TRY(number_at(f, 0, &oid));
-    return kl__pg_write_oid(f->c, kind, oid, &f->out, f->err);
+    return kl__pg_write_oid(f->catalog, kind, oid, &f->out, f->err);
 }
 
 #define CASTS(type, kind)                                                                                              \
@@ -92,7 +92,7 @@ enum kl_rc kl__pg_call_format_type(struct kl__pg_call *f) {
     } else if (type->oid == kl_pg_types[KL_PG_BPCHAR].oid && !f->args[1].null && modifier < 0) {
         kl_buf_puts(&f->out, type->name); /* write "bpchar", because "character" would imply a length of 1 */
     } else {
-        kl__pg_write_type(f->c, type, modifier >= 0 && modifier <= INT32_MAX ? (int32_t)modifier : -1, &f->out);
+        kl__pg_write_type(f->catalog, type, modifier >= 0 && modifier <= INT32_MAX ? (int32_t)modifier : -1, &f->out);
     }
     return KL_OK;
 }
@@ -132,7 +132,7 @@ enum kl_rc kl__pg_call_indexdef(struct kl__pg_call *f) {
     }
     f->is_null = o == NULL || o->letter != 'i';
     if (!f->is_null && column == 0) {
-        kl__pg_write_index(f->c, o, is_true_at(f, 2), &f->out);
+        kl__pg_write_index(f->catalog, o, is_true_at(f, 2), &f->out);
     } else if (!f->is_null && column > 0 && (size_t)column <= o->n_cols) {
         kl__pg_write_ident(o->table->cols[o->cols[column - 1]].name, &f->out);
     }
@@ -143,7 +143,7 @@ enum kl_rc kl__pg_call_constraintdef(struct kl__pg_call *f) {
     const struct kl__pg_object *o;
     KL_TRY(kl__pg_argument(f, 0, KL__PG_CONSTRAINT, &o));
     if (o != NULL) {
-        kl__pg_write_constraint(f->c, o, is_true_at(f, 1), &f->out);
+        kl__pg_write_constraint(f->catalog, o, is_true_at(f, 1), &f->out);
     }
     return KL_OK;
 }
@@ -151,7 +151,7 @@ enum kl_rc kl__pg_call_constraintdef(struct kl__pg_call *f) {
 enum kl_rc kl__pg_call_viewdef(struct kl__pg_call *f) {
     const struct kl__pg_object *o;
     KL_TRY(kl__pg_argument(f, 0, KL__PG_CLASS, &o));
-    f->is_null = o == NULL || o->table->type != KL_TABLE_VIEW || !kl__pg_sees_views(f->c);
+    f->is_null = o == NULL || o->table->type != KL_TABLE_VIEW || !kl__pg_sees_views(f->catalog);
     if (!f->is_null) {
         kl__pg_write_view(o->table, &f->out);
     }
@@ -161,10 +161,10 @@ enum kl_rc kl__pg_call_viewdef(struct kl__pg_call *f) {
 enum kl_rc kl__pg_call_ruledef(struct kl__pg_call *f) {
     const struct kl__pg_object *o;
     KL_TRY(kl__pg_argument(f, 0, KL__PG_RULE, &o));
-    f->is_null = o == NULL || !kl__pg_sees_views(f->c);
+    f->is_null = o == NULL || !kl__pg_sees_views(f->catalog);
     if (!f->is_null) {
         kl_buf_puts(&f->out, "CREATE RULE \"_RETURN\" AS\n    ON SELECT TO ");
-        kl__pg_write_name(f->c, o->relation, !is_true_at(f, 1), &f->out);
+        kl__pg_write_name(f->catalog, o->relation, !is_true_at(f, 1), &f->out);
         kl_buf_puts(&f->out, " DO INSTEAD ");
         kl__pg_write_view(o->table, &f->out);
     }
@@ -176,12 +176,12 @@ enum kl_rc kl__pg_call_function_result(struct kl__pg_call *f) {
     KL_TRY(kl__pg_argument(f, 0, KL__PG_FUNCTION, &o));
     uint32_t oid = 0;
     if (o != NULL) {
-        oid = o->function != NULL ? kl__pg_type_named(f->c, o->function->result) : o->returns;
+        oid = o->function != NULL ? kl__pg_type_named(f->catalog, o->function->result) : o->returns;
     }
-    const struct kl__pg_object *type = kl__pg_by_oid(f->c, KL__PG_TYPE, oid);
+    const struct kl__pg_object *type = kl__pg_by_oid(f->catalog, KL__PG_TYPE, oid);
     f->is_null = type == NULL;
     if (type != NULL) {
-        kl__pg_write_type(f->c, type, -1, &f->out);
+        kl__pg_write_type(f->catalog, type, -1, &f->out);
     }
     return KL_OK;
 }
@@ -241,32 +241,32 @@ enum kl_rc kl__pg_call_parse_ident(struct kl__pg_call *f) {
 /* ---- the search path ---- */
 
 enum kl_rc kl__pg_call_current_schemas(struct kl__pg_call *f) {
-    const char *current = kl__pg_current_schema(f->c);
+    const char *current = kl__pg_current_schema(f->catalog);
     kl_buf_puts(&f->out, is_true_at(f, 0) ? "[\"pg_catalog\"" : "[");
     if (current != NULL) {
         kl_buf_puts(&f->out, f->out.len > 1 ? "," : "");
         kl_json_str(&f->out, kl_slice_str(current));
     }
     struct kl_search_path path;
-    kl_sql_search_path(f->c->cat, f->c->session, &path);
+    kl_sql_search_path(f->catalog->cat, f->catalog->session, &path);
     for (size_t i = 0; i < path.n; i++) {
         kl_buf_puts(&f->out, f->out.len > 1 ? "," : "");
-        kl_json_str(&f->out, kl_slice_str(kl_cat_schema_name(f->c->cat, path.names[i])));
+        kl_json_str(&f->out, kl_slice_str(kl_cat_schema_name(f->catalog->cat, path.names[i])));
     }
     kl_buf_putc(&f->out, ']');
     return KL_OK;
 }
 
 enum kl_rc kl__pg_call_temporary_schema(struct kl__pg_call *f) {
-    KL_TRY(kl__pg_list_objects(f->c, f->err));
-    kl_buf_u64(&f->out, kl__pg_oid(f->c->temporary));
+    KL_TRY(kl__pg_list_objects(f->catalog, f->err));
+    kl_buf_u64(&f->out, kl__pg_oid(f->catalog->temporary));
     return KL_OK;
 }
 
 static enum kl_rc is_visible(struct kl__pg_call *f, enum kl__pg_kind kind) {
     const struct kl__pg_object *o;
     KL_TRY(kl__pg_argument(f, 0, kind, &o));
-    return kl__pg_return_bool(f, o != NULL && kl__pg_is_visible(f->c, o));
+    return kl__pg_return_bool(f, o != NULL && kl__pg_is_visible(f->catalog, o));
 }
 
 enum kl_rc kl__pg_call_table_is_visible(struct kl__pg_call *f) { return is_visible(f, KL__PG_CLASS); }
@@ -278,7 +278,7 @@ enum kl_rc kl__pg_call_type_is_visible(struct kl__pg_call *f) { return is_visibl
 static enum kl_rc add_size(struct kl__pg_call *f, const struct kl__pg_object *o, int64_t *bytes) {
     struct kl__pg_size size = {0};
     if (o->letter == 'r') {
-        KL_TRY(kl__pg_measure(f->c, o->table, &size, f->err));
+        KL_TRY(kl__pg_measure(f->catalog, o->table, &size, f->err));
     }
     *bytes += KL_MAX(size.bytes, 0);
     return KL_OK;
@@ -297,7 +297,7 @@ enum kl_rc kl__pg_call_relation_size(struct kl__pg_call *f) {
 
 enum kl_rc kl__pg_call_database_size(struct kl__pg_call *f) {
     int64_t bytes = 0;
-    KL__PG_EACH(o, f->c, KL__PG_CLASS) { KL_TRY(add_size(f, o, &bytes)); }
+    KL__PG_EACH(o, f->catalog, KL__PG_CLASS) { KL_TRY(add_size(f, o, &bytes)); }
     kl_buf_i64(&f->out, bytes);
     return KL_OK;
 }
@@ -323,21 +323,21 @@ enum kl_rc kl__pg_call_size_pretty(struct kl__pg_call *f) {
 /* Implements version(). Clients of the PostgreSQL protocol get a PostgreSQL version string, from which drivers
  * determine the SQL features that they can use. */
 enum kl_rc kl__pg_call_version(struct kl__pg_call *f) {
-    bool postgres = f->c->session->connection != NULL;
+    bool postgres = f->catalog->session->connection != NULL;
     return return_text(f, postgres ? "PostgreSQL 15.0 (KalamDB " KL_VERSION "), 64-bit" : "KalamDB " KL_VERSION);
 }
 
-enum kl_rc kl__pg_call_current_database(struct kl__pg_call *f) { return return_text(f, f->c->database); }
+enum kl_rc kl__pg_call_current_database(struct kl__pg_call *f) { return return_text(f, f->catalog->database); }
 
 /* Implements txid_current(). KalamDB has no transaction numbers, so the result is derived from the catalog version.
  * Tools compare it with xmin to detect changed definitions. */
 enum kl_rc kl__pg_call_txid_current(struct kl__pg_call *f) {
-    kl_buf_u64(&f->out, kl_cat_version(f->c->cat) % INT32_MAX + 3);
+    kl_buf_u64(&f->out, kl_cat_version(f->catalog->cat) % INT32_MAX + 3);
     return KL_OK;
 }
 
 enum kl_rc kl__pg_call_start_time(struct kl__pg_call *f) {
-    const struct kl_server_info *facts = &f->c->engine->o.server_info;
+    const struct kl_server_info *facts = &f->catalog->engine->options.server_info;
     struct kl_engine_node node = {0};
     if (facts->node != NULL) {
         facts->node(facts->ctx, &node);
@@ -347,15 +347,15 @@ enum kl_rc kl__pg_call_start_time(struct kl__pg_call *f) {
 }
 
 enum kl_rc kl__pg_call_backend_pid(struct kl__pg_call *f) {
-    const struct kl_connection *connection = f->c->session->connection;
+    const struct kl_connection *connection = f->catalog->session->connection;
     f->is_null = connection == NULL;
     kl_buf_i64(&f->out, connection != NULL ? connection->id : 0);
     return KL_OK;
 }
 
 enum kl_rc kl__pg_call_client_address(struct kl__pg_call *f) {
-    f->is_null = f->c->session->client_ip.len == 0;
-    kl_buf_slice(&f->out, f->c->session->client_ip);
+    f->is_null = f->catalog->session->client_ip.len == 0;
+    kl_buf_slice(&f->out, f->catalog->session->client_ip);
     return KL_OK;
 }
 
@@ -379,9 +379,9 @@ static enum kl_rc cancel_if_match(void *ctx, const struct kl_activity *a) {
 /* Implements pg_cancel_backend(). Returns false both for a connection that does not exist and for one that the caller
  * may not see. */
 enum kl_rc kl__pg_call_cancel_backend(struct kl__pg_call *f) {
-    struct cancel_request x = {.by = f->c->session};
+    struct cancel_request x = {.by = f->catalog->session};
     KL_TRY(kl_agent_reject(x.by, "pg_cancel_backend()", f->err));
     KL_TRY(number_at(f, 0, &x.id));
-    KL_TRY(kl_engine_each_connection(f->c->engine, cancel_if_match, &x));
+    KL_TRY(kl_engine_each_connection(f->catalog->engine, cancel_if_match, &x));
     return kl__pg_return_bool(f, x.found);
 }

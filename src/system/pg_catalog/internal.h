@@ -226,7 +226,7 @@ enum kl_rc kl__pg_measure(struct kl__pg_catalog *c, struct kl_table *t, struct k
 /* ---- rows.c: the row builder ---- */
 struct kl__pg_rows {
     struct kl_source source;
-    struct kl__pg_catalog *c;
+    struct kl__pg_catalog *catalog;
     const struct kl_table *relation;
     const int16_t *slots; /* the columns that the statement reads; only these are stored */
     size_t n_slots;
@@ -322,7 +322,7 @@ uint32_t kl__pg_method_of(const struct kl__pg_object *index);
 
 /* ---- functions.c and privileges.c: SQL functions ---- */
 struct kl__pg_call {
-    struct kl__pg_catalog *c;
+    struct kl__pg_catalog *catalog;
     const struct kl_val *args; /* the arguments, all of type TEXT */
     size_t n;
     struct kl_arena *arena;

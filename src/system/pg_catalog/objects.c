@@ -208,7 +208,7 @@ static void add_roles(struct kl__pg_catalog *c) {
     struct kl_user self = {0};
     struct kl_err ignored = {0};
     if (s->user.len > 0 && in_schema(c, KL__PG_ROLE, NULL, s->user) == NULL) {
-        bool found = kl_user_get(c->engine->o.store, s->user, &c->arena, &self, &ignored) == KL_OK;
+        bool found = kl_user_get(c->engine->options.store, s->user, &c->arena, &self, &ignored) == KL_OK;
         ADD(c, ROLE, .letter = 'a', .name = checked_name(c, kl_arena_dup(&c->arena, s->user).ptr),
             .account = {s->role, s->acts_for_all, found && self.create_role});
     }
@@ -417,7 +417,7 @@ enum kl_rc kl__pg_list_accounts(struct kl__pg_catalog *c, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     if (!c->has_accounts && kl_role_is_admin(c->session->role)) {
         c->has_accounts = true;
-        rc = kl_user_each(c->engine->o.store, add_account, c, err);
+        rc = kl_user_each(c->engine->options.store, add_account, c, err);
     }
     KL_TRY(check_memory(c, err));
     return rc;

@@ -12,7 +12,7 @@ struct kl__pg_catalog *kl__pg_catalog_new(
     c->cat = kl_cat_without_temporary(kl_catalog_acquire(reader->catalog), kl_session_temporary(reader->session));
     c->session = reader->session;
     c->until = until;
-    kl_arena_init(&c->arena, reader->engine->o.query_memory_bytes);
+    kl_arena_init(&c->arena, reader->engine->options.query_memory_bytes);
     c->arena.charge = charge;
     c->database = connection != NULL ? kl_arena_dup(&c->arena, connection->database).ptr : "kalam";
     c->failed = c->database == NULL;
@@ -73,7 +73,7 @@ enum kl_rc kl__pg_catalog_call(struct kl__pg_catalog *c, const struct kl_val *ar
 #include "sql/func/pg_functions.def"
     };
     KL_ASSERT((size_t)args[0].i < KL_LEN(functions) && functions[args[0].i] != NULL);
-    struct kl__pg_call f = {.c = c, .args = args + 1, .n = n - 1, .arena = arena, .err = err};
+    struct kl__pg_call f = {.catalog = c, .args = args + 1, .n = n - 1, .arena = arena, .err = err};
     for (size_t i = 0; i < f.n; i++) {
         if (f.args[i].null && !(i == 1 && functions[args[0].i] == kl__pg_call_format_type)) {
             return KL_OK;

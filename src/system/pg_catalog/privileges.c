@@ -13,7 +13,7 @@ struct privilege {
  * the number of arguments of the form without a role. */
 static enum kl_rc resolve_role(struct kl__pg_call *f, size_t n, struct kl_session *ret) {
     const struct kl__pg_object *role = NULL;
-    *ret = *f->c->session;
+    *ret = *f->catalog->session;
     if (f->n > n && kl_slice_eq_str(kl_val_slice(&f->args[0]), "public")) {
         *ret = (struct kl_session){.role = KL_ROLE_ANONYMOUS};
     } else if (f->n > n) {
@@ -98,7 +98,7 @@ enum kl_rc kl__pg_call_function_privilege(struct kl__pg_call *f) {
     const char *arguments = name.len > 0 ? memchr(name.ptr, '(', name.len) : NULL;
     if (arguments != NULL) { /* names are not overloaded */
         KL_TRY(kl__pg_find(
-            f->c, KL__PG_FUNCTION, kl_slice_head(name, (size_t)(arguments - name.ptr)), f->arena, &o, f->err));
+            f->catalog, KL__PG_FUNCTION, kl_slice_head(name, (size_t)(arguments - name.ptr)), f->arena, &o, f->err));
     } else {
         KL_TRY(kl__pg_argument(f, f->n - 2, KL__PG_FUNCTION, &o));
     }
@@ -138,12 +138,13 @@ enum kl_rc kl__pg_call_database_privilege(struct kl__pg_call *f) {
 }
 
 enum kl_rc kl__pg_call_has_role(struct kl__pg_call *f) {
-    const struct kl__pg_object *role, *member = kl__pg_by_name(f->c, KL__PG_ROLE, NULL, f->c->session->user);
+    const struct kl__pg_object *role,
+        *member = kl__pg_by_name(f->catalog, KL__PG_ROLE, NULL, f->catalog->session->user);
     if (f->n == 3) {
         KL_TRY(kl__pg_argument(f, 0, KL__PG_ROLE, &member));
     }
     KL_TRY(kl__pg_argument(f, f->n - 2, KL__PG_ROLE, &role));
     bool is_member = member != NULL && (member == role || kl_role_is_admin(member->account.role) ||
-                                           kl__pg_group_of(f->c, member) == role);
+                                           kl__pg_group_of(f->catalog, member) == role);
     return holds_any(f, (struct privilege[]){{"member", is_member}, {"usage", is_member}, {NULL}});
 }

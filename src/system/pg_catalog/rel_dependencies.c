@@ -50,14 +50,14 @@ static void add_class_dependencies(struct kl__pg_rows *r, const struct kl__pg_ob
     for (size_t i = 0; kl__pg_is_table(o) && i < o->table->n_cols; i++) {
         const struct kl_column *col = &o->table->cols[i];
         if (col->declared.enum_type != NULL) {
-            add_dependency(r, o, kl__pg_type_of(r->c, col).type, 0, 'n');
+            add_dependency(r, o, kl__pg_type_of(r->catalog, col).type, 0, 'n');
             SET(r, COL(objsubid, kl__pg_attnum(o->table, col)));
         }
     }
     if (o->letter == 'S' && kl_table_is_sequence(o->table)) {
         struct kl_table *t;
-        const struct kl_column *column = kl_cat_sequence_owner(r->c->cat, o->table, &t);
-        const struct kl__pg_object *owner = column != NULL ? kl__pg_object_of(r->c, t) : NULL;
+        const struct kl_column *column = kl_cat_sequence_owner(r->catalog->cat, o->table, &t);
+        const struct kl__pg_object *owner = column != NULL ? kl__pg_object_of(r->catalog, t) : NULL;
         if (owner != NULL) {
             add_dependency(r, o, owner, kl__pg_attnum(t, column), 'a');
         }
@@ -72,9 +72,10 @@ static void add_default_dependencies(struct kl__pg_rows *r, const struct kl__pg_
     const struct kl_default *d = &o->column->def;
     add_dependency(r, o, o->relation, kl__pg_attnum(o->table, o->column), 'a');
     if (d->kind == KL_DEFAULT_SEQUENCE) {
-        add_dependency(r, o, kl__pg_by_name(r->c, KL__PG_CLASS, o->schema, kl_val_slice(&d->value)), 0, 'n');
+        add_dependency(r, o, kl__pg_by_name(r->catalog, KL__PG_CLASS, o->schema, kl_val_slice(&d->value)), 0, 'n');
     } else if (d->kind == KL_DEFAULT_NEXTVAL) {
-        const struct kl__pg_object *s = kl__pg_by_name(r->c, KL__PG_CLASS, o->schema, kl_default_sequence_name(d));
+        const struct kl__pg_object *s =
+            kl__pg_by_name(r->catalog, KL__PG_CLASS, o->schema, kl_default_sequence_name(d));
         if (s != NULL) {
             add_dependency(r, o, s, 0, 'n');
         }
@@ -88,10 +89,10 @@ struct view_walk {
 
 static void add_view_dependency(void *ctx, struct kl_slice ns, struct kl_slice name) {
     struct view_walk *w = ctx;
-    const struct kl_cat *cat = w->rows->c->cat;
+    const struct kl_cat *cat = w->rows->catalog->cat;
     ns = kl_cat_resolve_namespace(cat, ns.len > 0 ? ns : kl_slice_str(w->rule->table->view_ns));
     const struct kl_table *t = kl_cat_table(cat, ns, name);
-    const struct kl__pg_object *named = t != NULL ? kl__pg_object_of(w->rows->c, t) : NULL;
+    const struct kl__pg_object *named = t != NULL ? kl__pg_object_of(w->rows->catalog, t) : NULL;
     if (named != NULL) {
         add_dependency(w->rows, w->rule, named, 0, 'n');
     }
@@ -101,28 +102,28 @@ static void add_view_dependency(void *ctx, struct kl_slice ns, struct kl_slice n
  * columns. */
 static enum kl_rc add_rule_dependencies(struct kl__pg_rows *r, const struct kl__pg_object *o, struct kl_err *err) {
     add_dependency(r, o, o->relation, 0, 'i');
-    KL_TRY(kl_deadline_check(r->c->until, err));
-    if (!kl__pg_sees_views(r->c)) {
+    KL_TRY(kl_deadline_check(r->catalog->until, err));
+    if (!kl__pg_sees_views(r->catalog)) {
         return KL_OK;
     }
     return kl_sql_each_relation(o->table->view_sql, add_view_dependency, &(struct view_walk){r, o}, err);
 }
 
 enum kl_rc kl__pg_fill_depend(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         if (kl__pg_is_user_defined(o)) {
             add_class_dependencies(r, o);
         }
     }
-    KL__PG_EACH(o, r->c, KL__PG_TYPE) {
+    KL__PG_EACH(o, r->catalog, KL__PG_TYPE) {
         const struct kl__pg_object *owner = o->relation != NULL ? o->relation : o->element;
         if (kl__pg_is_user_defined(o)) {
             add_dependency(r, o, owner != NULL ? owner : o->schema, 0, owner != NULL ? 'i' : 'n');
         }
     }
-    KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) { add_constraint_dependencies(r, o); }
-    KL__PG_EACH(o, r->c, KL__PG_DEFAULT) { add_default_dependencies(r, o); }
-    KL__PG_EACH(o, r->c, KL__PG_POLICY) { add_dependency(r, o, o->relation, 0, 'a'); }
-    KL__PG_EACH(o, r->c, KL__PG_RULE) { KL_TRY(add_rule_dependencies(r, o, err)); }
+    KL__PG_EACH(o, r->catalog, KL__PG_CONSTRAINT) { add_constraint_dependencies(r, o); }
+    KL__PG_EACH(o, r->catalog, KL__PG_DEFAULT) { add_default_dependencies(r, o); }
+    KL__PG_EACH(o, r->catalog, KL__PG_POLICY) { add_dependency(r, o, o->relation, 0, 'a'); }
+    KL__PG_EACH(o, r->catalog, KL__PG_RULE) { KL_TRY(add_rule_dependencies(r, o, err)); }
     return KL_OK;
 }

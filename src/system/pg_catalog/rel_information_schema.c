@@ -7,7 +7,8 @@
 static const char *yes_or_no(bool yes) { return yes ? "YES" : "NO"; }
 
 static void set_table(struct kl__pg_rows *r, const struct kl__pg_object *table) {
-    SET(r, COL(table_catalog, r->c->database), COL(table_schema, table->schema->name), COL(table_name, table->name));
+    SET(r, COL(table_catalog, r->catalog->database), COL(table_schema, table->schema->name),
+        COL(table_name, table->name));
 }
 
 static void table_row(struct kl__pg_rows *r, const struct kl__pg_object *table) {
@@ -16,30 +17,30 @@ static void table_row(struct kl__pg_rows *r, const struct kl__pg_object *table) 
 }
 
 static void constraint_row(struct kl__pg_rows *r, const struct kl__pg_object *o) {
-    ROW(r, COL(constraint_catalog, r->c->database), COL(constraint_schema, o->schema->name),
+    ROW(r, COL(constraint_catalog, r->catalog->database), COL(constraint_schema, o->schema->name),
         COL(constraint_name, o->name));
 }
 
 static enum kl_rc fill_catalog_name(struct kl__pg_rows *r, struct kl_err *err) {
-    ROW(r, COL(catalog_name, r->c->database));
+    ROW(r, COL(catalog_name, r->catalog->database));
     return KL_OK;
 }
 
 static enum kl_rc fill_schemata(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_SCHEMA) {
-        ROW(r, COL(catalog_name, r->c->database), COL(schema_name, o->name), COL(schema_owner, KL__PG_OWNER));
+    KL__PG_EACH(o, r->catalog, KL__PG_SCHEMA) {
+        ROW(r, COL(catalog_name, r->catalog->database), COL(schema_name, o->name), COL(schema_owner, KL__PG_OWNER));
     }
     return KL_OK;
 }
 
 /* Fills information_schema.tables. */
 static enum kl_rc fill_tables(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         if (kl__pg_is_table(o)) {
             const char *type = "BASE TABLE";
             if (o->letter == 'v') {
                 type = "VIEW";
-            } else if (o->schema == r->c->temporary) {
+            } else if (o->schema == r->catalog->temporary) {
                 type = "LOCAL TEMPORARY";
             }
             table_row(r, o);
@@ -51,11 +52,11 @@ static enum kl_rc fill_tables(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 static enum kl_rc fill_views(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         if (o->letter != 'v') {
             continue;
         }
-        if (o->table->type == KL_TABLE_VIEW && kl__pg_sees_views(r->c)) {
+        if (o->table->type == KL_TABLE_VIEW && kl__pg_sees_views(r->catalog)) {
             kl__pg_write_view(o->table, &r->text);
         }
         table_row(r, o);
@@ -97,10 +98,10 @@ static void set_type(struct kl__pg_rows *r, struct kl__pg_column_type t) {
         kl_buf_puts(&r->text, t.type->element != NULL ? "ARRAY" : "USER-DEFINED");
     } else {
         set_precision(r, t);
-        kl__pg_write_type(r->c, t.type, -1, &r->text);
+        kl__pg_write_type(r->catalog, t.type, -1, &r->text);
     }
-    SET(r, COL(data_type, kl__pg_take_text(r)), COL(udt_catalog, r->c->database), COL(udt_schema, t.type->schema->name),
-        COL(udt_name, t.type->name));
+    SET(r, COL(data_type, kl__pg_take_text(r)), COL(udt_catalog, r->catalog->database),
+        COL(udt_schema, t.type->schema->name), COL(udt_name, t.type->name));
 }
 
 static struct kl_val digits_of(struct kl__pg_rows *r, int64_t i) {
@@ -113,11 +114,11 @@ static void column_row(struct kl__pg_rows *r, const struct kl__pg_object *table,
     int attnum = kl__pg_attnum(table->table, col);
     table_row(r, table);
     if (kl__pg_has_default(col)) {
-        kl__pg_write_default(r->c, &(struct kl__pg_object){.relation = table, .column = col}, &r->text);
+        kl__pg_write_default(r->catalog, &(struct kl__pg_object){.relation = table, .column = col}, &r->text);
     }
     SET(r, COL(column_name, col->name), COL(ordinal_position, attnum), COL(column_default, kl__pg_take_text(r)),
         COL(is_nullable, yes_or_no(table->letter == 'v' || (col->nullable && col->pk_pos == 0))));
-    set_type(r, kl__pg_type_of(r->c, col));
+    set_type(r, kl__pg_type_of(r->catalog, col));
     SET(r, COL(dtd_identifier, digits_of(r, attnum)), COL(is_self_referencing, "NO"), COL(is_identity, "NO"),
         COL(identity_cycle, "NO"), COL(is_generated, "NEVER"),
         COL(is_updatable, yes_or_no(table->letter == 'r' && kl__pg_is_user_defined(table))));
@@ -132,7 +133,7 @@ static void column_row(struct kl__pg_rows *r, const struct kl__pg_object *table,
 }
 
 static enum kl_rc fill_columns(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         for (size_t i = 0; kl__pg_is_table(o) && i < o->table->n_cols; i++) {
             column_row(r, o, &o->table->cols[i]);
         }
@@ -142,14 +143,14 @@ static enum kl_rc fill_columns(struct kl__pg_rows *r, struct kl_err *err) {
 
 /* Fills information_schema.sequences. The sequences of identity columns are not listed. */
 static enum kl_rc fill_sequences(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         if (o->letter != 'S' || kl__pg_is_identity(o->column)) {
             continue;
         }
         const struct kl_sequence *s = &o->column->def.sequence;
-        struct kl__pg_column_type t = kl__pg_type_of(r->c, o->column);
-        kl__pg_write_type(r->c, t.type, -1, &r->text);
-        ROW(r, COL(sequence_catalog, r->c->database), COL(sequence_schema, o->schema->name),
+        struct kl__pg_column_type t = kl__pg_type_of(r->catalog, o->column);
+        kl__pg_write_type(r->catalog, t.type, -1, &r->text);
+        ROW(r, COL(sequence_catalog, r->catalog->database), COL(sequence_schema, o->schema->name),
             COL(sequence_name, o->name), COL(data_type, kl__pg_take_text(r)));
         set_precision(r, t);
         SET(r, COL(start_value, digits_of(r, s->start)), COL(minimum_value, digits_of(r, s->min)),
@@ -163,7 +164,7 @@ static enum kl_rc fill_sequences(struct kl__pg_rows *r, struct kl_err *err) {
 
 /* Fills information_schema.table_constraints. */
 static enum kl_rc fill_constraints(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CONSTRAINT) {
         const char *type = "CHECK";
         if (o->letter == 'p') {
             type = "PRIMARY KEY";
@@ -183,7 +184,7 @@ static enum kl_rc fill_constraints(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 static enum kl_rc fill_key_columns(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CONSTRAINT) {
         for (size_t i = 0; o->letter != 'c' && i < o->n_cols; i++) {
             constraint_row(r, o);
             set_table(r, o->relation);
@@ -205,7 +206,7 @@ static const struct kl__pg_object *table_used_by(const struct kl__pg_object *o) 
 }
 
 static enum kl_rc fill_used_columns(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CONSTRAINT) {
         for (size_t i = 0; i < o->n_cols; i++) {
             constraint_row(r, o);
             set_table(r, table_used_by(o));
@@ -217,7 +218,7 @@ static enum kl_rc fill_used_columns(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 static enum kl_rc fill_used_tables(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CONSTRAINT) {
         if (o->letter != 'c') {
             constraint_row(r, o);
             set_table(r, table_used_by(o));
@@ -228,7 +229,7 @@ static enum kl_rc fill_used_tables(struct kl__pg_rows *r, struct kl_err *err) {
 
 /* Fills information_schema.referential_constraints with one row per foreign key. */
 static enum kl_rc fill_references(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CONSTRAINT) {
         if (o->letter != 'f') {
             continue;
         }
@@ -238,8 +239,8 @@ static enum kl_rc fill_references(struct kl__pg_rows *r, struct kl_err *err) {
         const struct kl__pg_object *unique = o->partner->partner;
         constraint_row(r, o);
         if (unique != NULL) {
-            SET(r, COL(unique_constraint_catalog, r->c->database), COL(unique_constraint_schema, unique->schema->name),
-                COL(unique_constraint_name, unique->name));
+            SET(r, COL(unique_constraint_catalog, r->catalog->database),
+                COL(unique_constraint_schema, unique->schema->name), COL(unique_constraint_name, unique->name));
         }
         SET(r, COL(match_option, rules->match_full ? "FULL" : "NONE"),
             COL(update_rule, kl_key_action_name(rules->on_update)),
@@ -249,7 +250,7 @@ static enum kl_rc fill_references(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 static enum kl_rc fill_checks(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CONSTRAINT) {
         if (o->letter == 'c') {
             kl_buf_printf(&r->text, "((%s))", o->check->expr);
             constraint_row(r, o);
@@ -264,16 +265,17 @@ static enum kl_rc fill_checks(struct kl__pg_rows *r, struct kl_err *err) {
 /* Fills `triggers` with one row for each event of each trigger. */
 static enum kl_rc fill_triggers(struct kl__pg_rows *r, struct kl_err *err) {
     static const char *const events[] = {"INSERT", "DELETE", "UPDATE"}; /* in the order of enum kl_trigger_type */
-    KL__PG_EACH(o, r->c, KL__PG_TRIGGER) {
+    KL__PG_EACH(o, r->catalog, KL__PG_TRIGGER) {
         const char *schema = o->relation->schema->name;
         const char *orientation = o->trigger->type & KL_TRIGGER_ROW ? "ROW" : "STATEMENT";
         const char *timing = o->trigger->type & KL_TRIGGER_BEFORE ? "BEFORE" : "AFTER";
         for (size_t i = 0; i < KL_LEN(events); i++) {
             if (o->trigger->type & KL_TRIGGER_INSERT << i) {
-                ROW(r, COL(trigger_catalog, r->c->database), COL(trigger_schema, schema), COL(trigger_name, o->name),
-                    COL(event_manipulation, events[i]), COL(event_object_catalog, r->c->database),
-                    COL(event_object_schema, schema), COL(event_object_table, o->relation->name),
-                    COL(action_orientation, orientation), COL(action_timing, timing));
+                ROW(r, COL(trigger_catalog, r->catalog->database), COL(trigger_schema, schema),
+                    COL(trigger_name, o->name), COL(event_manipulation, events[i]),
+                    COL(event_object_catalog, r->catalog->database), COL(event_object_schema, schema),
+                    COL(event_object_table, o->relation->name), COL(action_orientation, orientation),
+                    COL(action_timing, timing));
             }
         }
     }
@@ -281,11 +283,11 @@ static enum kl_rc fill_triggers(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 static enum kl_rc fill_routines(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_FUNCTION) {
+    KL__PG_EACH(o, r->catalog, KL__PG_FUNCTION) {
         if (o->function != NULL) {
-            ROW(r, COL(specific_catalog, r->c->database), COL(specific_schema, o->schema->name),
-                COL(specific_name, o->name), COL(routine_catalog, r->c->database), COL(routine_schema, o->schema->name),
-                COL(routine_name, o->name), COL(routine_type, "FUNCTION"));
+            ROW(r, COL(specific_catalog, r->catalog->database), COL(specific_schema, o->schema->name),
+                COL(specific_name, o->name), COL(routine_catalog, r->catalog->database),
+                COL(routine_schema, o->schema->name), COL(routine_name, o->name), COL(routine_type, "FUNCTION"));
         }
     }
     return KL_OK;
@@ -296,9 +298,9 @@ static enum kl_rc fill_routines(struct kl__pg_rows *r, struct kl_err *err) {
 /* Fills table_privileges and role_table_grants with the privileges that the caller has on each table. */
 static enum kl_rc fill_privileges(struct kl__pg_rows *r, struct kl_err *err) {
     static const char *const names[] = {"SELECT", "INSERT", "UPDATE", "DELETE", "TRUNCATE"};
-    const struct kl_session *s = r->c->session;
+    const struct kl_session *s = r->catalog->session;
     struct kl_val caller = kl__pg_copy(r, s->user);
-    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         for (unsigned privilege = 0; kl__pg_is_table(o) && privilege < KL_LEN(names); privilege++) {
             if (kl__pg_has_privilege(s, o->table, privilege)) {
                 table_row(r, o);
@@ -312,24 +314,24 @@ static enum kl_rc fill_privileges(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 static enum kl_rc fill_enabled_roles(struct kl__pg_rows *r, struct kl_err *err) {
-    const struct kl__pg_object *self = kl__pg_by_name(r->c, KL__PG_ROLE, NULL, r->c->session->user);
+    const struct kl__pg_object *self = kl__pg_by_name(r->catalog, KL__PG_ROLE, NULL, r->catalog->session->user);
     if (self != NULL) {
         ROW(r, COL(role_name, self->name));
-        ROW(r, COL(role_name, kl__pg_group_of(r->c, self)->name));
+        ROW(r, COL(role_name, kl__pg_group_of(r->catalog, self)->name));
     }
     return KL_OK;
 }
 
 static enum kl_rc fill_character_sets(struct kl__pg_rows *r, struct kl_err *err) {
     ROW(r, COL(character_set_name, "UTF8"), COL(character_repertoire, "UCS"), COL(form_of_use, "UTF8"),
-        COL(default_collate_catalog, r->c->database));
+        COL(default_collate_catalog, r->catalog->database));
     return KL_OK;
 }
 
 static enum kl_rc fill_collations(struct kl__pg_rows *r, struct kl_err *err) {
     static const char *const names[] = {"default", "C", "POSIX"};
     for (size_t i = 0; i < KL_LEN(names); i++) {
-        ROW(r, COL(collation_catalog, r->c->database), COL(collation_schema, "pg_catalog"),
+        ROW(r, COL(collation_catalog, r->catalog->database), COL(collation_schema, "pg_catalog"),
             COL(collation_name, names[i]), COL(pad_attribute, "NO PAD"));
     }
     return KL_OK;

@@ -5,14 +5,14 @@
 #include "system/pg_catalog/internal.h"
 
 static enum kl_rc fill_database(struct kl__pg_rows *r, struct kl_err *err) {
-    ROW(r, COL(oid, KL__OID_DATABASE), COL(datname, r->c->database), COL(datdba, KL__OID_OWNER),
+    ROW(r, COL(oid, KL__OID_DATABASE), COL(datname, r->catalog->database), COL(datdba, KL__OID_OWNER),
         COL(encoding, KL__PG_UTF8), COL(datlocprovider, 'c'), COL(datallowconn, true), COL(datconnlimit, -1),
         COL(dattablespace, KL__OID_TABLESPACE), COL(datcollate, "C"), COL(datctype, "C.UTF-8"));
     return KL_OK;
 }
 
 static enum kl_rc fill_database_stats(struct kl__pg_rows *r, struct kl_err *err) {
-    ROW(r, COL(datid, KL__OID_DATABASE), COL(datname, r->c->database));
+    ROW(r, COL(datid, KL__OID_DATABASE), COL(datname, r->catalog->database));
     return KL_OK;
 }
 
@@ -61,7 +61,7 @@ static enum kl_rc fill_user(struct kl__pg_rows *r, struct kl_err *err) { return 
 
 static void member_row(struct kl__pg_rows *r, const struct kl__pg_object *o) {
     if (o->letter == 'a') {
-        ROW(r, COL(roleid, kl__pg_group_of(r->c, o)->oid), COL(member, o->oid), COL(grantor, KL__OID_OWNER));
+        ROW(r, COL(roleid, kl__pg_group_of(r->catalog, o)->oid), COL(member, o->oid), COL(grantor, KL__OID_OWNER));
     }
 }
 
@@ -80,11 +80,11 @@ static enum kl_rc activity_row(void *ctx, const struct kl_activity *a) {
         [KL_ACTIVITY_IN_TRANSACTION] = "idle in transaction",
         [KL_ACTIVITY_FAILED] = "idle in transaction (aborted)"};
     struct kl__pg_rows *r = ctx;
-    const struct kl__pg_object *role = kl__pg_by_name(r->c, KL__PG_ROLE, NULL, a->user);
+    const struct kl__pg_object *role = kl__pg_by_name(r->catalog, KL__PG_ROLE, NULL, a->user);
     struct kl_slice query = kl_utf8_cut(kl_slice(a->query, a->query_len), a->query_len), application = KL_S("");
     struct kl_val address;
     struct kl_err ignored = {0};
-    if (!kl__pg_sees_connection(r->c->session, a->user)) {
+    if (!kl__pg_sees_connection(r->catalog->session, a->user)) {
         return KL_OK;
     }
     if (kl_val_parse(KL_TYPE(INET), a->client_ip, &r->arena, &address, &ignored) != KL_OK) {
@@ -93,7 +93,7 @@ static enum kl_rc activity_row(void *ctx, const struct kl_activity *a) {
     r->failed |=
         kl_settings_get(a->connection->settings, KL_S("application_name"), &r->arena, &application, &ignored) != KL_OK;
     /* As in system.queries, literals in other users' statements are redacted, even for an administrator. */
-    if (!kl_slice_eq(a->user, r->c->session->user) || kl_sql_has_secret(query) || !kl_utf8_valid(query)) {
+    if (!kl_slice_eq(a->user, r->catalog->session->user) || kl_sql_has_secret(query) || !kl_utf8_valid(query)) {
         kl_sql_redact(query, KL_ACTIVITY_QUERY_MAX, &r->text);
     } else {
         kl_buf_slice(&r->text, query);
@@ -110,13 +110,13 @@ static enum kl_rc activity_row(void *ctx, const struct kl_activity *a) {
 /* Fills pg_stat_activity with the connections of this node only. */
 static enum kl_rc fill_activity(struct kl__pg_rows *r, struct kl_err *err) {
     if (kl__pg_is_read(r, "usesysid")) {
-        KL_TRY(kl__pg_list_accounts(r->c, err));
+        KL_TRY(kl__pg_list_accounts(r->catalog, err));
     }
-    return kl_engine_each_connection(r->c->engine, activity_row, r);
+    return kl_engine_each_connection(r->catalog->engine, activity_row, r);
 }
 
 static enum kl_rc fill_gssapi(struct kl__pg_rows *r, struct kl_err *err) {
-    const struct kl_connection *own = r->c->session->connection;
+    const struct kl_connection *own = r->catalog->session->connection;
     if (own != NULL) {
         ROW(r, COL(pid, own->id), COL(gss_authenticated, false), COL(encrypted, false));
     }
@@ -139,7 +139,7 @@ static enum kl_rc fill_settings(struct kl__pg_rows *r, struct kl_err *err) {
         [KL_SETTING_ENUM] = "enum",
         [KL_SETTING_INTEGER] = "integer",
         [KL_SETTING_DURATION] = "integer"};
-    const struct kl_connection *own = r->c->session->connection;
+    const struct kl_connection *own = r->catalog->session->connection;
     for (const struct kl_setting_def *d = kl_setting_list; d < kl_setting_list + kl_setting_count; d++) {
         struct kl_slice value;
         KL_TRY(kl_settings_get(own != NULL ? own->settings : NULL, kl_slice_str(d->name), &r->arena, &value, err));

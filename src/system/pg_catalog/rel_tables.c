@@ -4,7 +4,7 @@
 #define PAGE_BYTES 8192
 
 static enum kl_rc fill_namespace(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_SCHEMA) {
+    KL__PG_EACH(o, r->catalog, KL__PG_SCHEMA) {
         ROW(r, COL(oid, o->oid), COL(nspname, o->name), COL(nspowner, KL__OID_OWNER));
     }
     return KL_OK;
@@ -23,7 +23,7 @@ static enum kl_rc set_table(struct kl__pg_rows *r, const struct kl__pg_object *o
     struct kl__pg_size size = {-1, -1};
     bool table = o->letter == 'r';
     if (kl__pg_is_read(r, "reltuples") || kl__pg_is_read(r, "relpages")) {
-        KL_TRY(kl__pg_measure(r->c, t, &size, err));
+        KL_TRY(kl__pg_measure(r->catalog, t, &size, err));
     }
     SET(r, COL(reltype, kl__pg_oid(o->partner)), COL(relam, table ? KL__OID_HEAP : 0),
         COL(relpages, KL_MIN((size.bytes + PAGE_BYTES - 1) / PAGE_BYTES, INT32_MAX)), COL(reltuples, size.rows),
@@ -36,10 +36,10 @@ static enum kl_rc set_table(struct kl__pg_rows *r, const struct kl__pg_object *o
 
 /* Fills pg_class with one row per table, view, index and sequence. */
 static enum kl_rc fill_class(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         ROW(r, COL(oid, o->oid), COL(relname, o->name), COL(relnamespace, o->schema->oid), COL(relowner, KL__OID_OWNER),
             COL(relfilenode, o->letter == 'v' ? 0 : o->oid),
-            COL(relpersistence, o->schema == r->c->temporary ? 't' : 'p'), COL(relkind, o->letter),
+            COL(relpersistence, o->schema == r->catalog->temporary ? 't' : 'p'), COL(relkind, o->letter),
             COL(relispopulated, true), COL(relreplident, 'n'));
         if (kl__pg_is_table(o)) {
             KL_TRY(set_table(r, o, err));
@@ -56,7 +56,7 @@ static enum kl_rc fill_class(struct kl__pg_rows *r, struct kl_err *err) {
 /* Appends the row of pg_attribute for one column of a table, view or index. */
 static void attribute_row(
     struct kl__pg_rows *r, const struct kl__pg_object *o, const struct kl_column *col, int64_t attnum) {
-    struct kl__pg_column_type t = kl__pg_type_of(r->c, col);
+    struct kl__pg_column_type t = kl__pg_type_of(r->catalog, col);
     struct kl__pg_storage s = kl__pg_storage_of(t.type);
     ROW(r, COL(attrelid, o->oid), COL(attname, col->name), COL(atttypid, t.type->oid), COL(attstattarget, -1),
         COL(attlen, s.length), COL(attnum, attnum), COL(attndims, t.type->element != NULL), COL(attcacheoff, -1),
@@ -73,7 +73,7 @@ static void attribute_row(
 }
 
 static enum kl_rc fill_attribute(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         const struct kl_table *t = o->table;
         for (size_t i = 0; kl__pg_is_table(o) && i < t->n_cols; i++) {
             attribute_row(r, o, &t->cols[i], kl__pg_attnum(t, &t->cols[i]));
@@ -86,8 +86,8 @@ static enum kl_rc fill_attribute(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 static enum kl_rc fill_attrdef(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_DEFAULT) {
-        kl__pg_write_default(r->c, o, &r->text);
+    KL__PG_EACH(o, r->catalog, KL__PG_DEFAULT) {
+        kl__pg_write_default(r->catalog, o, &r->text);
         ROW(r, COL(oid, o->oid), COL(adrelid, o->relation->oid), COL(adnum, kl__pg_attnum(o->table, o->column)),
             COL(adbin, kl__pg_take_text(r)));
     }
@@ -97,10 +97,10 @@ static enum kl_rc fill_attrdef(struct kl__pg_rows *r, struct kl_err *err) {
 /* ---- sequences ---- */
 
 static enum kl_rc fill_sequence(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         if (o->letter == 'S') {
             const struct kl_sequence *s = &o->column->def.sequence;
-            ROW(r, COL(seqrelid, o->oid), COL(seqtypid, kl__pg_type_of(r->c, o->column).type->oid),
+            ROW(r, COL(seqrelid, o->oid), COL(seqtypid, kl__pg_type_of(r->catalog, o->column).type->oid),
                 COL(seqstart, s->start), COL(seqincrement, s->step), COL(seqmax, kl_sequence_max(s, o->column->type)),
                 COL(seqmin, s->min), COL(seqcache, 1));
         }
@@ -109,11 +109,11 @@ static enum kl_rc fill_sequence(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 static enum kl_rc fill_sequences(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         if (o->letter == 'S') {
             const struct kl_sequence *s = &o->column->def.sequence;
             ROW(r, COL(schemaname, o->schema->name), COL(sequencename, o->name), COL(sequenceowner, KL__PG_OWNER),
-                COL(data_type, kl__pg_type_of(r->c, o->column).type->oid), COL(start_value, s->start),
+                COL(data_type, kl__pg_type_of(r->catalog, o->column).type->oid), COL(start_value, s->start),
                 COL(min_value, s->min), COL(max_value, kl_sequence_max(s, o->column->type)), COL(increment_by, s->step),
                 COL(cycle, false), COL(cache_size, 1));
         }
@@ -127,7 +127,7 @@ static enum kl_rc fill_sequences(struct kl__pg_rows *r, struct kl_err *err) {
 static void index_row(struct kl__pg_rows *r, const struct kl__pg_object *o) {
     int64_t collations[KL_INDEX_COLS_MAX], classes[KL_INDEX_COLS_MAX], options[KL_INDEX_COLS_MAX] = {0};
     for (size_t i = 0; i < o->n_cols; i++) {
-        const struct kl__pg_object *type = kl__pg_type_of(r->c, &o->table->cols[o->cols[i]]).type;
+        const struct kl__pg_object *type = kl__pg_type_of(r->catalog, &o->table->cols[o->cols[i]]).type;
         collations[i] = kl__pg_storage_of(type).collation;
         classes[i] = kl__pg_opclass_of(type);
     }
@@ -142,7 +142,7 @@ static void index_row(struct kl__pg_rows *r, const struct kl__pg_object *o) {
 }
 
 static enum kl_rc fill_index(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         if (o->letter == 'i') {
             index_row(r, o);
         }
@@ -166,7 +166,7 @@ static void set_reference(struct kl__pg_rows *r, const struct kl__pg_object *o) 
 }
 
 static enum kl_rc fill_constraint(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CONSTRAINT) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CONSTRAINT) {
         ROW(r, COL(oid, o->oid), COL(conname, o->name), COL(connamespace, o->schema->oid), COL(contype, o->letter),
             COL(convalidated, true), COL(conrelid, o->relation->oid), COL(conindid, kl__pg_oid(o->partner)),
             COL(confupdtype, ' '), COL(confdeltype, ' '), COL(confmatchtype, ' '), COL(conislocal, true),
@@ -184,7 +184,7 @@ static enum kl_rc fill_constraint(struct kl__pg_rows *r, struct kl_err *err) {
 /* ---- policies and views ---- */
 
 static struct kl_val condition_of(struct kl__pg_rows *r, const char *sql) {
-    kl__pg_write_condition(kl_auth_bypasses_policies(r->c->session) ? sql : "", &r->text);
+    kl__pg_write_condition(kl_auth_bypasses_policies(r->catalog->session) ? sql : "", &r->text);
     return kl__pg_take_text(r);
 }
 
@@ -193,7 +193,7 @@ static struct kl_val roles_of(struct kl__pg_rows *r, const struct kl_policy *p, 
     if (p->roles == KL_POLICY_TO_PUBLIC) {
         return kl__pg_string(names ? "[\"public\"]" : "[0]");
     }
-    KL__PG_EACH(o, r->c, KL__PG_ROLE) {
+    KL__PG_EACH(o, r->catalog, KL__PG_ROLE) {
         if (o->letter != 'g' || !(p->roles & 1u << o->account.role)) {
             continue;
         }
@@ -214,7 +214,7 @@ static enum kl_rc fill_policy(struct kl__pg_rows *r, struct kl_err *err) {
         [KL_POLICY_UPDATE] = 'w',
         [KL_POLICY_DELETE] = 'd',
         [KL_POLICY_ALL] = '*'};
-    KL__PG_EACH(o, r->c, KL__PG_POLICY) {
+    KL__PG_EACH(o, r->catalog, KL__PG_POLICY) {
         const struct kl_policy *p = o->policy;
         ROW(r, COL(oid, o->oid), COL(polname, o->name), COL(polrelid, o->relation->oid),
             COL(polcmd, letters[p->commands]), COL(polpermissive, !p->restrictive),
@@ -225,7 +225,7 @@ static enum kl_rc fill_policy(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 static enum kl_rc fill_policies(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_POLICY) {
+    KL__PG_EACH(o, r->catalog, KL__PG_POLICY) {
         const struct kl_policy *p = o->policy;
         ROW(r, COL(schemaname, o->schema->name), COL(tablename, o->relation->name), COL(policyname, o->name),
             COL(permissive, p->restrictive ? "RESTRICTIVE" : "PERMISSIVE"), COL(roles, roles_of(r, p, true)),
@@ -236,14 +236,14 @@ static enum kl_rc fill_policies(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 static struct kl_val query_of(struct kl__pg_rows *r, const struct kl_table *t) {
-    if (t->type == KL_TABLE_VIEW && kl__pg_sees_views(r->c)) {
+    if (t->type == KL_TABLE_VIEW && kl__pg_sees_views(r->catalog)) {
         kl__pg_write_view(t, &r->text);
     }
     return kl__pg_take_text(r);
 }
 
 static enum kl_rc fill_rewrite(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_RULE) {
+    KL__PG_EACH(o, r->catalog, KL__PG_RULE) {
         ROW(r, COL(oid, o->oid), COL(rulename, o->name), COL(ev_class, o->relation->oid), COL(ev_type, '1'),
             COL(ev_enabled, 'O'), COL(is_instead, true), COL(ev_qual, "<>"), COL(ev_action, query_of(r, o->table)));
     }
@@ -257,7 +257,7 @@ static enum kl_rc fill_description(struct kl__pg_rows *r, struct kl_err *err) {
     ROW(r, COL(objoid, KL__OID_PLPGSQL), COL(classoid, kl__pg_oid_of_relation("pg_language")),
         COL(description, "PL/pgSQL procedural language"));
     uint32_t pg_class = kl__pg_oid_of_relation("pg_class");
-    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         for (size_t i = 0; kl__pg_is_table(o) && i <= o->table->n_cols; i++) {
             const struct kl_column *col = i > 0 ? &o->table->cols[i - 1] : NULL;
             const char *comment = col != NULL ? col->comment : o->table->comment;
@@ -273,7 +273,7 @@ static enum kl_rc fill_description(struct kl__pg_rows *r, struct kl_err *err) {
 /* ---- the views pg_tables, pg_views and pg_indexes, and statistics ---- */
 
 static enum kl_rc fill_tables(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         if (o->letter == 'r') {
             ROW(r, COL(schemaname, o->schema->name), COL(tablename, o->name), COL(tableowner, KL__PG_OWNER),
                 COL(hasindexes, has_index(o->table)), COL(hasrules, false), COL(hastriggers, has_triggers(o->table)),
@@ -284,7 +284,7 @@ static enum kl_rc fill_tables(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 static enum kl_rc fill_views(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         if (o->letter == 'v') {
             ROW(r, COL(schemaname, o->schema->name), COL(viewname, o->name), COL(viewowner, KL__PG_OWNER),
                 COL(definition, query_of(r, o->table)));
@@ -294,9 +294,9 @@ static enum kl_rc fill_views(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 static enum kl_rc fill_indexes(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         if (o->letter == 'i') {
-            kl__pg_write_index(r->c, o, false, &r->text);
+            kl__pg_write_index(r->catalog, o, false, &r->text);
             ROW(r, COL(schemaname, o->schema->name), COL(tablename, o->relation->name), COL(indexname, o->name),
                 COL(indexdef, kl__pg_take_text(r)));
         }
@@ -308,12 +308,12 @@ static enum kl_rc fill_indexes(struct kl__pg_rows *r, struct kl_err *err) {
  * others are NULL. */
 static enum kl_rc fill_table_stats(struct kl__pg_rows *r, struct kl_err *err) {
     bool counts = kl_table_col(r->relation, KL_S("n_live_tup")) >= 0 && kl__pg_is_read(r, "n_live_tup");
-    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         struct kl__pg_size size = {-1, -1};
         if (o->letter == 'r' && kl__pg_is_user_defined(o)) {
             ROW(r, COL(relid, o->oid), COL(schemaname, o->schema->name), COL(relname, o->name));
             if (counts) {
-                KL_TRY(kl__pg_measure(r->c, o->table, &size, err));
+                KL_TRY(kl__pg_measure(r->catalog, o->table, &size, err));
             }
         }
         if (size.rows >= 0) {
@@ -324,7 +324,7 @@ static enum kl_rc fill_table_stats(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 static enum kl_rc fill_index_stats(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_CLASS) {
+    KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
         if (o->letter == 'i') {
             ROW(r, COL(relid, o->relation->oid), COL(indexrelid, o->oid), COL(schemaname, o->schema->name),
                 COL(relname, o->relation->name), COL(indexrelname, o->name));

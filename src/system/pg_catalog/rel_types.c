@@ -96,9 +96,9 @@ static uint32_t element_of(const struct kl__pg_object *type) {
 }
 
 static enum kl_rc fill_type(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_TYPE) {
+    KL__PG_EACH(o, r->catalog, KL__PG_TYPE) {
         struct kl__pg_storage s = kl__pg_storage_of(o);
-        uint32_t in = codec_of(r->c, o);
+        uint32_t in = codec_of(r->catalog, o);
         ROW(r, COL(oid, o->oid), COL(typname, o->name), COL(typnamespace, o->schema->oid), COL(typowner, KL__OID_OWNER),
             COL(typlen, s.length), COL(typbyval, s.by_value), COL(typtype, o->letter), COL(typcategory, category_of(o)),
             COL(typispreferred, is_preferred(o)), COL(typisdefined, true), COL(typdelim, ','),
@@ -110,7 +110,7 @@ static enum kl_rc fill_type(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 static enum kl_rc fill_enum(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_LABEL) {
+    KL__PG_EACH(o, r->catalog, KL__PG_LABEL) {
         ROW(r, COL(oid, o->oid), COL(enumtypid, o->partner->oid), COL(enumsortorder, o->position),
             COL(enumlabel, o->name));
     }
@@ -118,7 +118,7 @@ static enum kl_rc fill_enum(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 static enum kl_rc fill_proc(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->c, KL__PG_FUNCTION) {
+    KL__PG_EACH(o, r->catalog, KL__PG_FUNCTION) {
         ROW(r, COL(oid, o->oid), COL(proname, o->name), COL(pronamespace, o->schema->oid), COL(proowner, KL__OID_OWNER),
             COL(prolang, OID_INTERNAL), COL(procost, 1), COL(prokind, 'f'), COL(proisstrict, true),
             COL(provolatile, 'i'), COL(proparallel, 's'), COL(prorettype, o->returns), COL(proargtypes, "[]"),
@@ -147,7 +147,7 @@ static void opclass_row(struct kl__pg_rows *r, uint32_t oid, const char *name, u
 
 static enum kl_rc fill_opclass(struct kl__pg_rows *r, struct kl_err *err) {
     opclass_row(r, OID_FIRST_OPCLASS, "enum", 3500);
-    KL__PG_EACH(o, r->c, KL__PG_TYPE) {
+    KL__PG_EACH(o, r->catalog, KL__PG_TYPE) {
         if (is_builtin(o) && o->letter == 'b' && o->builtin != KL_PG_VARCHAR) {
             opclass_row(r, kl__pg_opclass_of(o), o->name, o->oid);
         }

@@ -37,7 +37,7 @@ struct kl__pg_rows *kl__pg_rows_new(
     struct kl__pg_catalog *c, const struct kl_table *relation, const int16_t *slots, size_t n_slots) {
     struct kl__pg_rows *r = kl_xcalloc(1, sizeof(*r));
     r->source = (struct kl_source){.next = next_row, .close = close_rows, .n_first = n_slots};
-    r->c = c;
+    r->catalog = c;
     r->relation = relation;
     r->slots = slots;
     r->n_slots = n_slots;

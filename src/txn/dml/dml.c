@@ -20,7 +20,7 @@
 
 static enum kl_rc count_bytes(struct kl__dml *d, size_t bytes) {
     d->bytes += bytes;
-    return kl__dml_check_work_limit(d->w, d->t, 0, d->bytes);
+    return kl__dml_check_work_limit(d->writer, d->table, 0, d->bytes);
 }
 
 /* Counts a change toward the quotas. A row of VALUES that names its _user counts like an ordinary write, because a
@@ -32,9 +32,9 @@ static enum kl_rc count_quota(struct kl__dml *d, const struct kl_change *c) {
         kl_insert_owners(b->plan)->rows != NULL) {
         struct kl_session ordinary = *session;
         ordinary.cause = KL_CAUSE_WRITE;
-        return kl__quota_count_row(d->w, &ordinary, c, d->err);
+        return kl__quota_count_row(d->writer, &ordinary, c, d->err);
     }
-    return kl__quota_count_row(d->w, session, c, d->err);
+    return kl__quota_count_row(d->writer, session, c, d->err);
 }
 
 enum kl_rc kl__dml_record_change(struct kl__dml *d, enum kl_change_op op, int64_t seq, int64_t prev,
@@ -44,7 +44,7 @@ enum kl_rc kl__dml_record_change(struct kl__dml *d, enum kl_change_op op, int64_
         .op = op,
         .cause = d->is_undo ? KL_CAUSE_UNDO : session->cause,
         .actor = kl_session_delegate(session),
-        .table = d->t,
+        .table = d->table,
         .shard = d->shard->id,
         .user = d->scope.user,
         .seq = seq,
@@ -52,27 +52,27 @@ enum kl_rc kl__dml_record_change(struct kl__dml *d, enum kl_change_op op, int64_
         .new_row = new_row,
         .old_row = old_row,
     };
-    if (kl__keeps_history(d->t, session) && !d->cmd->ctx->is_erasure) {
-        KL_TRY(kl__journal_begin(d->w, session, d->err));
+    if (kl__keeps_history(d->table, session) && !d->cmd->ctx->is_erasure) {
+        KL_TRY(kl__journal_begin(d->writer, session, d->err));
     }
     KL_TRY(count_quota(d, &c));
-    if (d->w->kind == KL__PRIVATE) {
-        kl_publisher_load(d->w->publisher, d->w->cat, d->t);
+    if (d->writer->kind == KL__PRIVATE) {
+        kl_publisher_load(d->writer->publisher, d->writer->cat, d->table);
     }
-    KL_TRY(kl_publisher_test(d->w->publisher, &c, &d->w->drain, &d->cmd->ctx->steps, d->err));
-    return kl__writer_change(d->w, &c, d->err);
+    KL_TRY(kl_publisher_test(d->writer->publisher, &c, &d->writer->drain, &d->cmd->ctx->steps, d->err));
+    return kl__writer_change(d->writer, &c, d->err);
 }
 
 /* ---- primary key entries ---- */
 
 enum kl_rc kl__dml_key(struct kl__dml *d, const struct kl_val *vals, struct kl_key *ret) {
     struct kl_val key[KL_PK_COLS_MAX];
-    for (size_t i = 0; i < d->t->n_pk; i++) {
-        key[i] = vals[d->t->pk[i]];
+    for (size_t i = 0; i < d->table->n_pk; i++) {
+        key[i] = vals[d->table->pk[i]];
     }
-    kl_buf_clear(&d->w->pk);
-    KL_TRY(kl_pk_encode(key, d->t->n_pk, &d->w->pk, d->err));
-    kl_key_pk(ret, &d->scope, d->t->id, kl_buf_view(&d->w->pk));
+    kl_buf_clear(&d->writer->pk);
+    KL_TRY(kl_pk_encode(key, d->table->n_pk, &d->writer->pk, d->err));
+    kl_key_pk(ret, &d->scope, d->table->id, kl_buf_view(&d->writer->pk));
     return KL_OK;
 }
 
@@ -86,7 +86,7 @@ void kl__key_put(struct kl_batch *b, struct kl_slice key, int64_t seq) {
 /* Writes a primary key entry. is_new means that no row had this key before, so no cache needs to be invalidated. */
 static void put_key(struct kl__dml *d, struct kl_slice key, int64_t seq, bool is_new) {
     if (!is_new) {
-        kl__key_changing(d->w, key);
+        kl__key_changing(d->writer, key);
     } else if (d->max_key != NULL) {
         kl__max_key_raise(d->max_key, key);
     }
@@ -96,7 +96,7 @@ static void put_key(struct kl__dml *d, struct kl_slice key, int64_t seq, bool is
 enum kl_rc kl__dml_drop_key(struct kl__dml *d, const struct kl_val *vals) {
     struct kl_key k;
     KL_TRY(kl__dml_key(d, vals, &k));
-    kl__key_changing(d->w, kl_key_view(&k));
+    kl__key_changing(d->writer, kl_key_view(&k));
     kl_batch_del(d->shard->batch, KL_CF_PK, kl_key_view(&k));
     return KL_OK;
 }
@@ -106,12 +106,12 @@ enum kl_rc kl__dml_find_key(struct kl__dml *d, const struct kl_key *key, int64_t
     if (d->max_key != NULL && kl__max_key_is_below(d->max_key, kl_key_view(key))) {
         return KL_E_NOT_FOUND;
     }
-    KL_TRY(kl_batch_get(d->shard->batch, KL_CF_PK, kl_key_view(key), &d->w->value, d->err));
-    kl_reader_init(&r, kl_buf_view(&d->w->value));
+    KL_TRY(kl_batch_get(d->shard->batch, KL_CF_PK, kl_key_view(key), &d->writer->value, d->err));
+    kl_reader_init(&r, kl_buf_view(&d->writer->value));
     uint8_t tag = kl_read_u8(&r);
     *ret_seq = (int64_t)kl_read_be64(&r);
     if (tag != 1 || r.failed) {
-        return kl_fail(d->err, KL_E_CORRUPT, "primary key entry of table \"%s\" is corrupt", d->t->qualified.ptr);
+        return kl_fail(d->err, KL_E_CORRUPT, "primary key entry of table \"%s\" is corrupt", d->table->qualified.ptr);
     }
     return KL_OK;
 }
@@ -119,8 +119,8 @@ enum kl_rc kl__dml_find_key(struct kl__dml *d, const struct kl_key *key, int64_t
 /* ---- rows ---- */
 
 static struct kl__partition partition_of(const struct kl__dml *d) {
-    return (struct kl__partition){.engine = d->w->engine,
-        .table = d->t,
+    return (struct kl__partition){.engine = d->writer->engine,
+        .table = d->table,
         .scope = d->scope,
         .batch = d->shard->batch,
         .until = &d->cmd->ctx->until};
@@ -130,15 +130,16 @@ static struct kl__partition partition_of(const struct kl__dml *d) {
  * cache, because it does not reflect the batch, which may have removed them. A removed archived row is marked as dead,
  * which the caller has checked. */
 static bool get_cached(struct kl__dml *d, const struct kl__partition *p, int64_t seq) {
-    struct kl__cached_partition *cached = kl__cached_partition_find(p->engine->partition_cache, d->t, d->scope.user);
+    struct kl__cached_partition *cached =
+        kl__cached_partition_find(p->engine->cache.partitions, d->table, d->scope.user);
     struct kl_slice bytes;
     struct kl_err ignored;
     int64_t watermark;
     bool found = cached != NULL && kl__cached_partition_row(cached, INT64_MAX, seq, &bytes) &&
                  kl__watermark(p, &watermark, &ignored) == KL_OK && seq <= watermark;
     if (found) {
-        kl_buf_clear(&d->w->old);
-        kl_buf_slice(&d->w->old, bytes);
+        kl_buf_clear(&d->writer->old);
+        kl_buf_slice(&d->writer->old, bytes);
     }
     kl__cached_partition_release(cached);
     return found;
@@ -156,35 +157,35 @@ static enum kl_rc get_archived(struct kl__dml *d, int64_t seq, struct kl_err *er
         return KL_OK;
     }
     KL_TRY(kl__cold_row(&p, seq, &block, &bytes, err));
-    kl_buf_clear(&d->w->old);
-    kl_buf_slice(&d->w->old, bytes);
+    kl_buf_clear(&d->writer->old);
+    kl_buf_slice(&d->writer->old, bytes);
     kl_block_release(block);
     return KL_OK;
 }
 
 enum kl_rc kl__dml_get_hot(struct kl__dml *d, int64_t seq, struct kl_slice *ret) {
     struct kl_key k;
-    kl_key_row(&k, &d->scope, d->t->id, seq);
-    enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_ROW, kl_key_view(&k), &d->w->old, d->err);
-    *ret = kl_buf_view(&d->w->old);
+    kl_key_row(&k, &d->scope, d->table->id, seq);
+    enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_ROW, kl_key_view(&k), &d->writer->old, d->err);
+    *ret = kl_buf_view(&d->writer->old);
     return rc;
 }
 
 enum kl_rc kl__dml_get_row(struct kl__dml *d, int64_t seq, struct kl_slice *ret) {
     enum kl_rc rc = kl__dml_get_hot(d, seq, ret);
-    if (rc == KL_E_NOT_FOUND && kl__may_have_segments(d->w->engine, d->t->id)) {
+    if (rc == KL_E_NOT_FOUND && kl__may_have_segments(d->writer->engine, d->table->id)) {
         rc = get_archived(d, seq, d->err);
     }
-    *ret = kl_buf_view(&d->w->old);
+    *ret = kl_buf_view(&d->writer->old);
     return rc == KL_OK ? count_bytes(d, ret->len) : rc;
 }
 
 enum kl_rc kl__dml_remove_version(struct kl__dml *d, int64_t seq) {
     struct kl__partition p = partition_of(d);
     struct kl_key k;
-    kl_key_row(&k, &d->scope, d->t->id, seq);
+    kl_key_row(&k, &d->scope, d->table->id, seq);
     kl_batch_del_seq(d->shard->batch, KL_CF_ROW, kl_key_view(&k));
-    if (!kl__may_have_segments(d->w->engine, d->t->id)) {
+    if (!kl__may_have_segments(d->writer->engine, d->table->id)) {
         return KL_OK;
     }
     if (!d->flush_watermark_known) {
@@ -199,14 +200,14 @@ enum kl_rc kl__dml_remove_version(struct kl__dml *d, int64_t seq) {
 
 enum kl_rc kl__dml_open_row(
     struct kl__dml *d, struct kl_slice bytes, int64_t seq, struct kl_row_view *view, struct kl_val *row) {
-    if (kl_table_open_row(d->t, bytes, seq, view) != KL_OK) {
+    if (kl_table_open_row(d->table, bytes, seq, view) != KL_OK) {
         return kl_fail(
-            d->err, KL_E_CORRUPT, "row %lld of table \"%s\" is corrupt", (long long)seq, d->t->qualified.ptr);
+            d->err, KL_E_CORRUPT, "row %lld of table \"%s\" is corrupt", (long long)seq, d->table->qualified.ptr);
     }
-    for (size_t i = 0; i < d->t->n_cols; i++) {
-        KL_TRY(kl_table_get(d->t, view, (unsigned)i, &d->w->scratch, &row[i]));
+    for (size_t i = 0; i < d->table->n_cols; i++) {
+        KL_TRY(kl_table_get(d->table, view, (unsigned)i, &d->writer->scratch, &row[i]));
     }
-    row[d->t->n_cols] = kl_val_i64(seq);
+    row[d->table->n_cols] = kl_val_i64(seq);
     return KL_OK;
 }
 
@@ -222,7 +223,7 @@ enum kl_rc kl__dml_check_row(
 }
 
 static enum kl_rc is_row_visible(struct kl__dml *d, size_t i, int64_t seq, bool *ret) {
-    struct kl_val *row = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, d->t->n_cols + 1);
+    struct kl_val *row = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, d->table->n_cols + 1);
     struct kl_row_view view;
     struct kl_slice bytes;
     struct kl_eval ev = d->ev;
@@ -239,7 +240,7 @@ static enum kl_rc is_row_visible(struct kl__dml *d, size_t i, int64_t seq, bool 
 enum kl_rc kl__dml_check_files(struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals) {
     const struct kl_plan_write *p = d->cmd->bound->plan->write;
     KL_TRY(kl__files_resolve(d, old_vals, vals, is_row_visible));
-    if (d->policy_state == NULL || !d->t->has_files) {
+    if (d->policy_state == NULL || !d->table->has_files) {
         return KL_OK;
     }
     /* Check the policy filter again, because a policy that tests a file's size or type has so far seen only the values
@@ -253,7 +254,7 @@ enum kl_rc kl__dml_return(struct kl__dml *d, const struct kl_val *vals) {
     if (p->n_returning == 0) {
         return KL_OK;
     }
-    struct kl_val *out = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, p->n_returning);
+    struct kl_val *out = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, p->n_returning);
     if (out == NULL) {
         return kl_fail(d->err, KL_E_NOMEM, "out of memory");
     }
@@ -263,7 +264,7 @@ enum kl_rc kl__dml_return(struct kl__dml *d, const struct kl_val *vals) {
     }
     /* The row itself has been counted as written or read, so only further copies in the RETURNING output count toward
      * the work limit. */
-    uint64_t steps = kl_row_steps(out, p->n_returning), counted = 2 * kl_row_steps(vals, d->t->n_cols + 1);
+    uint64_t steps = kl_row_steps(out, p->n_returning), counted = 2 * kl_row_steps(vals, d->table->n_cols + 1);
     KL_TRY(kl_eval_charge(&ev, steps - KL_MIN(steps, counted), d->err));
     struct kl_sink *to = &d->cmd->returning->sink;
     return to->row(to, out, d->err);
@@ -277,24 +278,24 @@ enum kl_rc kl__dml_put_row(
         kl_err_hint(d->err, "Write fewer rows at a time.");
         return KL_E_TOO_LARGE;
     }
-    if (d->t->n_pk > 0 && prev == 0) {
-        KL_TRY(kl__dml_lock(d, d->t, KL_CF_PK, key, KL_LOCK_UPDATE));
+    if (d->table->n_pk > 0 && prev == 0) {
+        KL_TRY(kl__dml_lock(d, d->table, KL_CF_PK, key, KL_LOCK_UPDATE));
     }
-    int64_t seq = kl__writer_seq(d->w, d->shard);
+    int64_t seq = kl__writer_seq(d->writer, d->shard);
     struct kl_row_head head = {
-        .schema_version = d->t->version, .seq = seq, .origin_seq = origin != 0 ? origin : seq, .prev_seq = prev};
-    kl_buf_clear(&d->w->row);
-    KL_TRY(kl_row_encode(d->t->layout, &head, vals, &d->w->row, d->err));
-    KL_TRY(count_bytes(d, d->w->row.len));
-    vals[d->t->n_cols] = kl_val_i64(seq);
-    kl_key_row(&k, &d->scope, d->t->id, seq);
+        .schema_version = d->table->version, .seq = seq, .origin_seq = origin != 0 ? origin : seq, .prev_seq = prev};
+    kl_buf_clear(&d->writer->row);
+    KL_TRY(kl_row_encode(d->table->layout, &head, vals, &d->writer->row, d->err));
+    KL_TRY(count_bytes(d, d->writer->row.len));
+    vals[d->table->n_cols] = kl_val_i64(seq);
+    kl_key_row(&k, &d->scope, d->table->id, seq);
     kl_batch_put_seq(
-        d->shard->batch, KL_CF_ROW, kl_key_view(&k), kl_buf_view(&d->w->row), KL_SEQ_IN_KEY | KL_SEQ_IN_ROW);
-    if (d->t->n_pk > 0) {
+        d->shard->batch, KL_CF_ROW, kl_key_view(&k), kl_buf_view(&d->writer->row), KL_SEQ_IN_KEY | KL_SEQ_IN_ROW);
+    if (d->table->n_pk > 0) {
         put_key(d, kl_key_view(key), seq, prev == 0);
     }
-    if (d->t->n_pk > 0 && d->w->row.len > KL__LOOP_BYTES_MAX) {
-        kl__key_mark_large(d->w->engine->key_stamps, kl_slice_hash(kl_key_view(key)));
+    if (d->table->n_pk > 0 && d->writer->row.len > KL__LOOP_BYTES_MAX) {
+        kl__key_mark_large(d->writer->engine->cache.key_stamps, kl_slice_hash(kl_key_view(key)));
     }
     return KL_OK;
 }
@@ -302,17 +303,18 @@ enum kl_rc kl__dml_put_row(
 enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const struct kl_row_view *old,
     const struct kl_val *old_vals, struct kl_val *vals) {
     struct kl_key k;
-    size_t seq_slot = d->t->n_cols;
+    size_t seq_slot = d->table->n_cols;
     int64_t old_seq = old_vals[seq_slot].i;
     KL_TRY(kl__dml_check_row(d, d->cmd->bound->plan->write->update_policy_filter, vals));
     KL_TRY(kl__dml_check_files(d, old_vals, vals));
     KL_TRY(kl__dml_remove_version(d, old_seq));
-    if (d->t->n_pk > 0) {
+    if (d->table->n_pk > 0) {
         KL_TRY(kl__dml_key(d, vals, &k));
     }
     KL_TRY(kl__dml_put_row(d, &k, vals, old->head.origin_seq, old_seq));
     KL_TRY(kl__index_row_changed(d, old_vals, old_seq, vals, vals[seq_slot].i));
-    KL_TRY(kl__dml_record_change(d, KL_CHANGE_UPDATE, vals[seq_slot].i, old_seq, kl_buf_view(&d->w->row), old_bytes));
+    KL_TRY(
+        kl__dml_record_change(d, KL_CHANGE_UPDATE, vals[seq_slot].i, old_seq, kl_buf_view(&d->writer->row), old_bytes));
     KL_TRY(kl__triggers_queue_row(d, old_vals, vals));
     d->cmd->affected++;
     return d->keys != NULL ? kl__keys_row(d, old_vals, vals) : KL_OK;

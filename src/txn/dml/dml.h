@@ -89,10 +89,10 @@ enum kl_rc kl__dml_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__sha
 /* The state of a running statement. */
 struct kl__dml {
     struct kl__write *cmd;
-    struct kl__writer *w;
+    struct kl__writer *writer;
     struct kl__shard *shard;
-    struct kl_table *t;   /* the table from the writer's catalog; same version as in the plan */
-    struct kl_slice user; /* the session's user */
+    struct kl_table *table; /* the table from the writer's catalog; same version as in the plan */
+    struct kl_slice user;   /* the session's user */
     struct kl_scope scope;
     bool is_undo;
     struct kl_eval ev;

@@ -2,6 +2,7 @@
 #include "sql/exec/routine.h"
 #include "sql/plan/insert_owners.h"
 #include "storage/history/history.h"
+#include "storage/shard/stream_rows.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
 
@@ -14,7 +15,7 @@
 #define MAX_KEY_OPS 8
 
 struct inserting {
-    struct kl__dml *d;
+    struct kl__dml *dml;
     const struct kl_plan_insert *plan;
     struct kl_val *vals; /* all columns of the current row, followed by _seq */
     struct kl_val *wide; /* for ON CONFLICT DO UPDATE: the old columns, their _seq, and the EXCLUDED columns */
@@ -34,9 +35,9 @@ static bool is_generated(const struct kl_column *c) {
 
 /* Returns the primary key column whose value the server generates for the current row, or -1. */
 static int generated_part(const struct inserting *in) {
-    const struct kl_table *t = in->d->t;
+    const struct kl_table *t = in->dml->table;
     for (size_t i = 0; i < t->n_pk; i++) {
-        if (is_generated(&t->cols[t->pk[i]]) && kl_sql_uses_default(in->d->cmd->bound, in->row, t->pk[i])) {
+        if (is_generated(&t->cols[t->pk[i]]) && kl_sql_uses_default(in->dml->cmd->bound, in->row, t->pk[i])) {
             return t->pk[i];
         }
     }
@@ -47,7 +48,7 @@ static int generated_part(const struct inserting *in) {
  * generated id can collide with one that a client inserted explicitly; in that case, ids are generated until one is
  * free. */
 static enum kl_rc find_key(struct inserting *in, int64_t *ret_seq) {
-    struct kl__dml *d = in->d;
+    struct kl__dml *d = in->dml;
     KL_TRY(kl__dml_key(d, in->vals, in->key));
     enum kl_rc rc = kl__dml_find_key(d, in->key, ret_seq);
     /* A trigger may have chosen the key or derived other values from it, so it cannot be generated again. */
@@ -57,7 +58,7 @@ static enum kl_rc find_key(struct inserting *in, int64_t *ret_seq) {
     }
     for (size_t i = 1; rc == KL_OK; i++) {
         KL_TRY(kl__dml_check_stop(d, i));
-        KL_TRY(kl_sql_eval_default(&d->t->cols[col], NULL, &d->ev, &in->vals[col], d->err));
+        KL_TRY(kl_sql_eval_default(&d->table->cols[col], NULL, &d->ev, &in->vals[col], d->err));
         KL_TRY(kl__dml_key(d, in->vals, in->key));
         rc = kl__dml_find_key(d, in->key, ret_seq);
     }
@@ -71,15 +72,15 @@ static enum kl_rc find_key(struct inserting *in, int64_t *ret_seq) {
 /* Finds the existing row that ON CONFLICT applies to, or returns KL_E_NOT_FOUND. by_key is the _seq of the row with the
  * same primary key, or 0. */
 static enum kl_rc find_conflict(const struct inserting *in, int64_t by_key, int64_t *ret_seq) {
-    struct kl__dml *d = in->d;
+    struct kl__dml *d = in->dml;
     const struct kl_plan_conflict *c = in->plan->conflict;
     enum kl_rc rc = KL_E_NOT_FOUND;
     if (by_key != 0 && (c->any || c->index_id == 0)) {
         *ret_seq = by_key;
         return KL_OK;
     }
-    for (size_t i = 0; rc == KL_E_NOT_FOUND && i < d->t->n_indexes; i++) {
-        const struct kl_index *ix = &d->t->indexes[i];
+    for (size_t i = 0; rc == KL_E_NOT_FOUND && i < d->table->n_indexes; i++) {
+        const struct kl_index *ix = &d->table->indexes[i];
         if (ix->unique && (c->any || c->index_id == ix->id)) {
             rc = kl__index_find(d, ix, in->vals, ret_seq);
         }
@@ -89,11 +90,11 @@ static enum kl_rc find_conflict(const struct inserting *in, int64_t by_key, int6
 
 /* Executes ON CONFLICT DO UPDATE on the existing row old_seq. */
 static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
-    struct kl__dml *d = in->d;
+    struct kl__dml *d = in->dml;
     struct kl_row_view view;
     struct kl_slice bytes;
     bool chosen, changed;
-    size_t n = d->t->n_cols;
+    size_t n = d->table->n_cols;
     if (old_seq >= d->first_seq) {
         kl_fail_state(d->err, KL_E_CONSTRAINT, KL_STATE_CARDINALITY_VIOLATION,
             "ON CONFLICT DO UPDATE command cannot affect row a second time");
@@ -103,10 +104,10 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
     enum kl_rc rc = kl__dml_get_row(d, old_seq, &bytes);
     if (rc == KL_E_NOT_FOUND) {
         return kl_fail(
-            d->err, KL_E_CORRUPT, "a unique key of table \"%s\" points to a missing row", d->t->qualified.ptr);
+            d->err, KL_E_CORRUPT, "a unique key of table \"%s\" points to a missing row", d->table->qualified.ptr);
     }
     KL_TRY(rc);
-    bytes = kl_arena_dup(&d->w->scratch, bytes);
+    bytes = kl_arena_dup(&d->writer->scratch, bytes);
     if (bytes.ptr == NULL) {
         return kl_fail(d->err, KL_E_NOMEM, "out of memory");
     }
@@ -122,7 +123,7 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
     const struct kl_bound_trigger *triggers = d->cmd->bound->plan->write->before_update;
     if (chosen && triggers != NULL) {
         struct kl_trigger_row fired = {.old_values = in->wide, .new_values = in->vals};
-        KL_TRY(kl_sql_fire_triggers(triggers, d->t, &ev, &fired, d->err));
+        KL_TRY(kl_sql_fire_triggers(triggers, d->table, &ev, &fired, d->err));
         chosen = !fired.is_skipped;
         changed = fired.is_changed;
     }
@@ -144,10 +145,10 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
 
 /* Checks the STREAM row that the new row would replace, if there is one. It must also pass the INSERT policy filter. */
 static enum kl_rc check_replaced(struct inserting *in, struct kl_slice key) {
-    struct kl__dml *d = in->d;
+    struct kl__dml *d = in->dml;
     struct kl__stream_row old;
     struct kl_row_view view;
-    if (d->policy_state == NULL || !kl__stream_find(d->shard->streams, d->t->id, d->scope.user, key, &old)) {
+    if (d->policy_state == NULL || !kl__stream_find(d->shard->streams, d->table->id, d->scope.user, key, &old)) {
         return KL_OK;
     }
     KL_TRY(kl__dml_open_row(d, old.bytes, old.seq, &view, in->wide));
@@ -156,7 +157,7 @@ static enum kl_rc check_replaced(struct inserting *in, struct kl_slice key) {
     enum kl_rc rc = kl_policy_filter_check(d->cmd->bound->plan->write->insert_policy_filter, false, &ev, d->err);
     if (rc == KL_E_PERMISSION_DENIED) {
         kl_fail(d->err, rc, "the existing row with this key violates row-level security policy for table \"%s\"",
-            d->t->name);
+            d->table->name);
         kl_err_hint(d->err, "A row of a STREAM table can be replaced only by a user who could have inserted it.");
     }
     return rc;
@@ -164,34 +165,34 @@ static enum kl_rc check_replaced(struct inserting *in, struct kl_slice key) {
 
 /* Encodes the current row and adds it to in->stream. The rows are appended together when the statement ends. */
 static enum kl_rc insert_stream_row(struct inserting *in) {
-    struct kl__dml *d = in->d;
+    struct kl__dml *d = in->dml;
     struct kl_slice key = KL_SLICE_NONE;
-    if (d->t->n_pk > 0) {
+    if (d->table->n_pk > 0) {
         KL_TRY(kl__dml_key(d, in->vals, in->key));
-        key = kl_arena_dup(&d->w->drain, kl_buf_view(&d->w->pk));
+        key = kl_arena_dup(&d->writer->drain, kl_buf_view(&d->writer->pk));
         KL_TRY(check_replaced(in, key));
     }
-    int64_t seq = kl__writer_seq(d->w, d->shard);
-    struct kl_row_head head = {.schema_version = d->t->version, .seq = seq, .origin_seq = seq};
-    kl_buf_clear(&d->w->row);
-    KL_TRY(kl_row_encode(d->t->layout, &head, in->vals, &d->w->row, d->err));
-    struct kl_slice bytes = kl_arena_dup(&d->w->drain, kl_buf_view(&d->w->row));
-    if (bytes.ptr == NULL || (d->t->n_pk > 0 && key.ptr == NULL)) {
+    int64_t seq = kl__writer_seq(d->writer, d->shard);
+    struct kl_row_head head = {.schema_version = d->table->version, .seq = seq, .origin_seq = seq};
+    kl_buf_clear(&d->writer->row);
+    KL_TRY(kl_row_encode(d->table->layout, &head, in->vals, &d->writer->row, d->err));
+    struct kl_slice bytes = kl_arena_dup(&d->writer->drain, kl_buf_view(&d->writer->row));
+    if (bytes.ptr == NULL || (d->table->n_pk > 0 && key.ptr == NULL)) {
         return kl_fail(d->err, KL_E_TOO_LARGE, "the inserted rows exceed the memory limit of a single write");
     }
-    struct kl_slice author = kl_table_is_shared(d->t) ? d->cmd->ctx->session->user : KL_SLICE_NONE;
+    struct kl_slice author = kl_table_is_shared(d->table) ? d->cmd->ctx->session->user : KL_SLICE_NONE;
     in->stream[in->n_stream++] = (struct kl__stream_row){seq, in->deadline_ns, bytes, key, author};
-    in->vals[d->t->n_cols] = kl_val_i64(seq);
+    in->vals[d->table->n_cols] = kl_val_i64(seq);
     d->cmd->affected++;
     return kl__dml_return(d, in->vals);
 }
 
 /* Inserts the current row into a stored table, or handles its conflict with an existing row. */
 static enum kl_rc insert_stored_row(struct inserting *in) {
-    struct kl__dml *d = in->d;
+    struct kl__dml *d = in->dml;
     const struct kl_plan_conflict *c = in->plan->conflict;
     int64_t seq, by_key = 0;
-    enum kl_rc rc = d->t->n_pk > 0 ? find_key(in, &by_key) : KL_E_NOT_FOUND;
+    enum kl_rc rc = d->table->n_pk > 0 ? find_key(in, &by_key) : KL_E_NOT_FOUND;
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
@@ -199,23 +200,23 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
         return rc == KL_OK && c->update ? update_on_conflict(in, seq) : rc;
     }
     if (by_key != 0) {
-        KL_TRY(kl__dml_lock(d, d->t, KL_CF_PK, in->key, KL_LOCK_KEY_SHARE)); /* waits for a pending deletion */
-        enum kl_rc violation = kl__dml_fail_unique(d, d->t->pk_name, d->t->pk, d->t->n_pk, in->vals);
+        KL_TRY(kl__dml_lock(d, d->table, KL_CF_PK, in->key, KL_LOCK_KEY_SHARE)); /* waits for a pending deletion */
+        enum kl_rc violation = kl__dml_fail_unique(d, d->table->pk_name, d->table->pk, d->table->n_pk, in->vals);
         kl_err_prefix(d->err, "Primary key violation"); /* clients recognize the error by this prefix */
         return violation;
     }
     KL_TRY(kl__dml_check_files(d, NULL, in->vals));
     const struct kl_row_head *restored = d->cmd->restored_heads != NULL ? &d->cmd->restored_heads[in->row] : NULL;
     KL_TRY(kl__dml_put_row(d, in->key, in->vals, restored != NULL ? restored->origin_seq : 0, 0));
-    seq = in->vals[d->t->n_cols].i;
-    if (restored != NULL && kl__keeps_history(d->t, d->cmd->ctx->session)) {
-        KL_TRY(kl__journal_mark_restored(d->w, d->cmd->ctx->session, seq, restored->seq, d->err));
+    seq = in->vals[d->table->n_cols].i;
+    if (restored != NULL && kl__keeps_history(d->table, d->cmd->ctx->session)) {
+        KL_TRY(kl__journal_mark_restored(d->writer, d->cmd->ctx->session, seq, restored->seq, d->err));
     }
     KL_TRY(kl__index_row_added(d, in->vals, seq));
     if (d->keys != NULL) {
         KL_TRY(kl__keys_row(d, NULL, in->vals));
     }
-    KL_TRY(kl__dml_record_change(d, KL_CHANGE_INSERT, seq, 0, kl_buf_view(&d->w->row), KL_SLICE_NONE));
+    KL_TRY(kl__dml_record_change(d, KL_CHANGE_INSERT, seq, 0, kl_buf_view(&d->writer->row), KL_SLICE_NONE));
     KL_TRY(kl__triggers_queue_row(d, NULL, in->vals));
     d->cmd->affected++;
     return kl__dml_return(d, in->vals);
@@ -223,17 +224,17 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
 
 /* Fires the triggers for row r, and checks and inserts it unless they skip it. */
 static enum kl_rc insert_row(struct inserting *in, size_t r) {
-    const struct kl_bound_trigger *triggers = in->d->cmd->bound->plan->write->before_insert;
+    const struct kl_bound_trigger *triggers = in->dml->cmd->bound->plan->write->before_insert;
     if (triggers != NULL) {
         struct kl_trigger_row fired = {.new_values = in->vals};
-        KL_TRY(kl_sql_fire_triggers(triggers, in->d->t, &in->d->ev, &fired, in->d->err));
+        KL_TRY(kl_sql_fire_triggers(triggers, in->dml->table, &in->dml->ev, &fired, in->dml->err));
         if (fired.is_skipped) {
             return KL_OK;
         }
     }
     in->row = r;
-    in->vals[in->d->t->n_cols] = kl_val_null(KL_T_BIGINT);
-    KL_TRY(kl__dml_check_row(in->d, in->d->cmd->bound->plan->write->insert_policy_filter, in->vals));
+    in->vals[in->dml->table->n_cols] = kl_val_null(KL_T_BIGINT);
+    KL_TRY(kl__dml_check_row(in->dml, in->dml->cmd->bound->plan->write->insert_policy_filter, in->vals));
     return in->stream != NULL ? insert_stream_row(in) : insert_stored_row(in);
 }
 
@@ -249,25 +250,26 @@ void kl__rejected_rows_clear(struct kl__rejected_rows *f) {
 
 /* Returns true if the statement allows skipping rows and the error was caused by the row itself. */
 static bool may_skip(const struct inserting *in, enum kl_rc rc) {
-    return in->d->cmd->rejected_rows != NULL && (rc == KL_E_CONSTRAINT || rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT ||
-                                                    rc == KL_E_EXEC || rc == KL_E_TOO_LARGE);
+    return in->dml->cmd->rejected_rows != NULL &&
+           (rc == KL_E_CONSTRAINT || rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT || rc == KL_E_EXEC ||
+               rc == KL_E_TOO_LARGE);
 }
 
 /* Records a skipped row with the current error message. Returns false if it exceeds the maximum. */
 static bool skip_row(struct inserting *in, size_t row) {
-    struct kl__rejected_rows *f = in->d->cmd->rejected_rows;
+    struct kl__rejected_rows *f = in->dml->cmd->rejected_rows;
     KL_GROW(f->all, f->cap, f->n + 1);
-    f->all[f->n++] = (struct kl__rejected_row){row, in->d->err->state, kl_xstrdup(in->d->err->msg)};
+    f->all[f->n++] = (struct kl__rejected_row){row, in->dml->err->state, kl_xstrdup(in->dml->err->msg)};
     f->ended = f->n > f->max;
-    kl_err_clear(in->d->err);
+    kl_err_clear(in->dml->err);
     return !f->ended;
 }
 
 /* Inserts one input row. If the row is invalid and may be skipped, rolls back only that row. Returns KL_E_END if too
  * many rows have been skipped. */
 static enum kl_rc try_input_row(struct inserting *in, const struct kl_val *input, size_t r) {
-    struct kl__dml *d = in->d;
-    size_t changes = d->w->n_changes, stream = in->n_stream;
+    struct kl__dml *d = in->dml;
+    size_t changes = d->writer->n_changes, stream = in->n_stream;
     kl_batch_save_point(d->shard->batch);
     /* If invalid rows may be skipped, pass the row number 0, which omits the number from error messages. The caller
      * numbers skipped rows differently. */
@@ -279,7 +281,7 @@ static enum kl_rc try_input_row(struct inserting *in, const struct kl_val *input
         return rc;
     }
     kl_batch_rollback(d->shard->batch);
-    d->w->n_changes = changes;
+    d->writer->n_changes = changes;
     in->n_stream = stream;
     return skip_row(in, r) ? KL_OK : KL_E_END;
 }
@@ -287,37 +289,37 @@ static enum kl_rc try_input_row(struct inserting *in, const struct kl_val *input
 /* ---- all rows ---- */
 
 static enum kl_rc insert_values(struct inserting *in) {
-    struct kl__dml *d = in->d;
+    struct kl__dml *d = in->dml;
     const struct kl_bound *b = d->cmd->bound;
     for (size_t r = 0; r < b->n_rows; r++) {
-        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
         KL_TRY(kl__dml_check_stop(d, r));
         if (kl_insert_owners(b->plan)->rows != NULL && !kl_slice_eq(kl_insert_owner_of(b, r), d->user)) {
             continue; /* the statement runs once for each user that its rows name */
         }
         KL_TRY(kl_sql_insert_row(b, r, &d->ev, in->vals, d->err));
         KL_TRY(insert_row(in, r));
-        kl_arena_rewind(&d->w->scratch, mark);
+        kl_arena_rewind(&d->writer->scratch, mark);
     }
     return KL_OK;
 }
 
 /* Inserts the input rows, stopping early if too many have been skipped. */
 static enum kl_rc insert_input_rows(struct inserting *in) {
-    struct kl__dml *d = in->d;
+    struct kl__dml *d = in->dml;
     struct kl__rows_pos pos = {0};
     const struct kl_val *input;
     if (d->cmd->rejected_rows != NULL) {
         kl__rejected_rows_clear(d->cmd->rejected_rows); /* may hold rows from an earlier attempt of this statement */
     }
     for (size_t r = 0; (input = kl__rows_next(d->cmd->input_rows, &pos)) != NULL; r++) {
-        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
         KL_TRY(kl__dml_check_stop(d, r));
         enum kl_rc rc = try_input_row(in, input, r);
         if (rc != KL_OK) {
             return rc == KL_E_END ? KL_OK : rc;
         }
-        kl_arena_rewind(&d->w->scratch, mark);
+        kl_arena_rewind(&d->writer->scratch, mark);
     }
     return KL_OK;
 }
@@ -325,34 +327,34 @@ static enum kl_rc insert_input_rows(struct inserting *in) {
 static struct kl__max_key *max_key_of(const struct kl__dml *d, size_t rows) {
     bool many = rows >= MAX_KEY_ROWS;
     struct kl_key partition;
-    if (d->t->n_pk == 0 || d->t->type == KL_TABLE_STREAM || (d->shard->max_keys == NULL && !many)) {
+    if (d->table->n_pk == 0 || d->table->type == KL_TABLE_STREAM || (d->shard->max_keys == NULL && !many)) {
         return NULL;
     }
-    kl_key_partition(&partition, &d->scope, d->t->id);
+    kl_key_partition(&partition, &d->scope, d->table->id);
     struct kl__max_key *c = kl__max_key_find(d->shard, kl_key_view(&partition));
     bool should_load = c == NULL && many && kl_batch_count(d->shard->batch) <= MAX_KEY_OPS * rows;
-    return should_load ? kl__max_key_load(d->w, d->shard, kl_key_view(&partition)) : c;
+    return should_load ? kl__max_key_load(d->writer, d->shard, kl_key_view(&partition)) : c;
 }
 
 enum kl_rc kl__dml_insert(struct kl__dml *d) {
-    struct kl_arena *a = &d->w->scratch;
+    struct kl_arena *a = &d->writer->scratch;
     struct kl_key key;
-    bool stream = d->t->type == KL_TABLE_STREAM;
-    size_t n = d->cmd->input_rows != NULL ? d->cmd->input_rows->n : d->cmd->bound->n_rows, cols = d->t->n_cols;
+    bool stream = d->table->type == KL_TABLE_STREAM;
+    size_t n = d->cmd->input_rows != NULL ? d->cmd->input_rows->n : d->cmd->bound->n_rows, cols = d->table->n_cols;
     struct inserting in = {
-        .d = d,
+        .dml = d,
         .plan = d->cmd->bound->plan->insert,
         .vals = KL_ARENA_ARRAY(a, struct kl_val, cols + 1),
         .wide = KL_ARENA_ARRAY(a, struct kl_val, 2 * cols + 1),
         .key = &key,
         .stream = stream ? KL_ARENA_ARRAY(a, struct kl__stream_row, n + 1) : NULL,
-        .deadline_ns = kl_clock_mono_ns() + (int64_t)d->t->options.ttl_seconds * 1000000000,
+        .deadline_ns = kl_clock_mono_ns() + (int64_t)d->table->options.ttl_seconds * 1000000000,
     };
     if (in.vals == NULL || in.wide == NULL || (stream && in.stream == NULL)) {
         return kl_fail(d->err, KL_E_TOO_LARGE, "the inserted rows exceed the memory limit of a single write");
     }
     struct kl__stream_rows rows = {
-        d->t, d->scope, in.stream, n, d->policy_state != NULL, &d->cmd->ctx->steps, d->cmd->ctx->session};
+        d->table, d->scope, in.stream, n, d->policy_state != NULL, &d->cmd->ctx->steps, d->cmd->ctx->session};
     if (stream) {
         KL_TRY(kl__stream_check_count(d->shard->streams, &rows, d->err));
     }
@@ -363,5 +365,5 @@ enum kl_rc kl__dml_insert(struct kl__dml *d) {
         KL_TRY(insert_values(&in));
     }
     rows.n = in.n_stream;
-    return in.n_stream > 0 ? kl__stream_append(d->shard->streams, d->w, &rows, d->err) : KL_OK;
+    return in.n_stream > 0 ? kl__stream_append(d->shard->streams, d->writer, &rows, d->err) : KL_OK;
 }

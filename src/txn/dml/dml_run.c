@@ -3,6 +3,8 @@
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
 #include "storage/scan/tiers.h"
+#include "storage/shard/erased.h"
+#include "storage/shard/replicate.h"
 #include "txn/dml/allowance.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
@@ -65,11 +67,11 @@ static enum kl_rc write_with_policies(struct kl__dml *d) {
     const struct kl_bound *b = d->cmd->bound;
     const struct kl_plan *p = b->plan;
     struct kl_policy_state g;
-    kl_policy_state_init(&g, d->w->engine, p, &d->ev);
-    g.writer = d->w;
-    g.uses_shared_batch = d->t->type == KL_TABLE_USER;
+    kl_policy_state_init(&g, d->writer->engine, p, &d->ev);
+    g.writer = d->writer;
+    g.uses_shared_batch = d->table->type == KL_TABLE_USER;
     g.base_scan = (struct kl_scan){
-        .batch = d->shard->batch, .plan_checked = d->w->kind == KL__PRIVATE, .until = &d->cmd->ctx->until};
+        .batch = d->shard->batch, .plan_checked = d->writer->kind == KL__PRIVATE, .until = &d->cmd->ctx->until};
     g.subqueries.unseen_seq = d->first_seq;
     g.subqueries.sets = kl_sets_ref(d->cmd->sets);
     d->policy_state = &g;
@@ -82,7 +84,7 @@ static enum kl_rc write_with_policies(struct kl__dml *d) {
         is_single_row = p->access.pk != NULL;
     }
     enum kl_rc rc =
-        p->write->update_policy_filter != NULL && !is_single_row ? kl_subqueries_read(&d->ev, d->t, d->err) : KL_OK;
+        p->write->update_policy_filter != NULL && !is_single_row ? kl_subqueries_read(&d->ev, d->table, d->err) : KL_OK;
     rc = rc == KL_OK ? write_rows(d) : rc;
     kl_policy_state_deinit(&g);
     return rc;
@@ -135,9 +137,9 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     struct kl_expr_set *sets = NULL;
     struct kl__dml d = {
         .cmd = x,
-        .w = w,
+        .writer = w,
         .shard = s,
-        .t = t,
+        .table = t,
         .err = err,
         .plan_bytes = plan->arena.used,
         .scope = kl_table_scope(t, x->ctx->session->user, w->engine->user_shards),
@@ -152,7 +154,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
             .session = x->ctx->session,
             .now_us = x->ctx->now_us,
             .statement_us = x->ctx->statement_us,
-            .ids = w->engine->o.ids,
+            .ids = w->engine->options.ids,
             .serials = &d.serials,
             .arena = &w->scratch,
             /* IN lists with parameters are sorted once per statement, except for INSERT, where each row has its own
@@ -164,7 +166,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
         KL_TRY(kl__dml_check_truncate(&d, t));
     }
     x->affected = x->unchanged = 0;
-    w->engine->writes++;
+    w->engine->stats.writes++;
     bool has_policy = plan->policy_filter != NULL || plan->write->insert_policy_filter != NULL ||
                       plan->write->file_policy_filter != NULL;
     KL_ASSERT(has_policy || !kl_auth_policies_restrict(x->ctx->session, t, policy_command(plan)));

@@ -11,6 +11,7 @@
 #include "storage/quota/quota.h"
 #include "storage/scan/tiers.h"
 #include "storage/shard/standing_ops.h"
+#include "storage/shard/stream_rows.h"
 #include "txn/dml/allowance.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
@@ -39,9 +40,9 @@ static enum kl_rc fail_too_large(struct kl__dml *d) {
 /* Appends a row to the matches, copying its bytes to the scratch arena. */
 static enum kl_rc add_match(
     struct kl__dml *d, struct kl_slice bytes, int64_t seq, const struct kl_val *input, struct matches *m) {
-    struct match *x = KL_ARENA_NEW(&d->w->scratch, struct match);
+    struct match *x = KL_ARENA_NEW(&d->writer->scratch, struct match);
     if (x != NULL) {
-        x->bytes = kl_arena_dup(&d->w->scratch, bytes);
+        x->bytes = kl_arena_dup(&d->writer->scratch, bytes);
     }
     if (x == NULL || x->bytes.ptr == NULL) {
         return fail_too_large(d);
@@ -64,13 +65,13 @@ static enum kl_rc consider_row(
     if (input != NULL && d->policy_state == NULL) {
         return add_match(d, bytes, seq, input, m);
     }
-    struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+    struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
     KL_TRY(kl__dml_open_row(d, bytes, seq, &view, row));
     KL_TRY(kl_policy_filter_test(d->cmd->bound->plan->policy_filter, &d->ev, &hit, d->err));
     if (hit && input == NULL) {
         KL_TRY(kl_expr_test_row(d->cmd->bound->plan->dml->filter, &d->ev, &hit, d->err));
     }
-    kl_arena_rewind(&d->w->scratch, mark);
+    kl_arena_rewind(&d->writer->scratch, mark);
     return hit ? add_match(d, bytes, seq, input, m) : KL_OK;
 }
 
@@ -82,14 +83,14 @@ static enum kl_rc collect_seqs(struct kl__dml *d, struct kl_source *src, struct 
     enum kl_rc rc = KL_OK;
     int64_t unseen = d->cmd->unseen_seq > 0 ? d->cmd->unseen_seq : INT64_MAX;
     for (size_t i = 0; rc == KL_OK; i++) {
-        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
         bool hit = false;
         rc = kl__dml_check_stop(d, i);
         rc = rc == KL_OK ? src->next(src, row, d->err) : rc;
         rc = rc == KL_OK ? kl_expr_test_row(filter, &d->ev, &hit, d->err) : rc;
-        kl_arena_rewind(&d->w->scratch, mark);
-        if (rc == KL_OK && hit && row[d->t->n_cols].i < unseen) {
-            rc = add_match(d, KL_SLICE_NONE, row[d->t->n_cols].i, NULL, m);
+        kl_arena_rewind(&d->writer->scratch, mark);
+        if (rc == KL_OK && hit && row[d->table->n_cols].i < unseen) {
+            rc = add_match(d, KL_SLICE_NONE, row[d->table->n_cols].i, NULL, m);
         }
     }
     return rc == KL_E_END ? KL_OK : rc;
@@ -97,28 +98,30 @@ static enum kl_rc collect_seqs(struct kl__dml *d, struct kl_source *src, struct 
 
 /* Returns true if a topic, standing query or live query needs the partition's changes. */
 static bool has_listeners(const struct kl__dml *d) {
-    const struct kl_engine_listener *l = &d->w->engine->o.listener;
-    return kl_publisher_wants(d->w->publisher, d->t->id) ||
-           d->w->engine->standing_ops->wants(d->w->engine, d->t->id, d->scope.user) ||
-           (l->committed != NULL && (l->listens == NULL || l->listens(l->ctx, d->t->id, d->shard->id, d->scope.user)));
+    const struct kl_engine_listener *l = &d->writer->engine->options.listener;
+    return kl_publisher_wants(d->writer->publisher, d->table->id) ||
+           d->writer->engine->standing_ops->wants(d->writer->engine, d->table->id, d->scope.user) ||
+           (l->committed != NULL &&
+               (l->listens == NULL || l->listens(l->ctx, d->table->id, d->shard->id, d->scope.user)));
 }
 
 /* Returns true if no RETURNING, index, listener, history or quota needs the values of deleted rows. */
 static bool can_delete_unread(const struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound->plan;
-    return d->w->kind == KL__ON_WRITER && p->kind == KL_PLAN_DELETE && p->access.key_only &&
-           p->write->before_delete == NULL && p->write->n_returning == 0 && d->t->n_indexes == 0 && !d->t->has_files &&
-           d->t->n_children == 0 && !d->w->quota.is_tracked && d->t->options.quotas.bytes == 0 && !has_listeners(d) &&
-           !kl__keeps_history(d->t, d->cmd->ctx->session);
+    return d->writer->kind == KL__ON_WRITER && p->kind == KL_PLAN_DELETE && p->access.key_only &&
+           p->write->before_delete == NULL && p->write->n_returning == 0 && d->table->n_indexes == 0 &&
+           !d->table->has_files && d->table->n_children == 0 && !d->writer->quota.is_tracked &&
+           d->table->options.quotas.bytes == 0 && !has_listeners(d) &&
+           !kl__keeps_history(d->table, d->cmd->ctx->session);
 }
 
 /* Tests the WHERE clause on an archived row without reading it. `row` holds the primary key; its other columns are set
  * to NULL. */
 static enum kl_rc consider_unread(struct kl__dml *d, int64_t seq, struct kl_val *row, struct matches *m) {
     bool hit;
-    for (size_t i = 0; i < d->t->n_cols; i++) {
-        if (d->t->cols[i].pk_pos == 0) {
-            row[i] = kl_val_null(d->t->cols[i].type.id);
+    for (size_t i = 0; i < d->table->n_cols; i++) {
+        if (d->table->cols[i].pk_pos == 0) {
+            row[i] = kl_val_null(d->table->cols[i].type.id);
         }
     }
     KL_TRY(kl_expr_test_row(d->cmd->bound->plan->dml->filter, &d->ev, &hit, d->err));
@@ -132,12 +135,12 @@ static enum kl_rc collect_point(struct kl__dml *d, struct kl_val *row, struct ma
     struct kl_slice bytes;
     bool none;
     int64_t seq;
-    KL_TRY(kl_sql_point_key(d->cmd->bound->plan->access.pk, d->t, &d->ev, key, &none, d->err));
+    KL_TRY(kl_sql_point_key(d->cmd->bound->plan->access.pk, d->table, &d->ev, key, &none, d->err));
     if (none) {
         return KL_OK;
     }
-    for (size_t i = 0; i < d->t->n_pk; i++) {
-        row[d->t->pk[i]] = key[i];
+    for (size_t i = 0; i < d->table->n_pk; i++) {
+        row[d->table->pk[i]] = key[i];
     }
     KL_TRY(kl__dml_key(d, row, &k));
     enum kl_rc rc = kl__dml_find_key(d, &k, &seq);
@@ -145,14 +148,14 @@ static enum kl_rc collect_point(struct kl__dml *d, struct kl_val *row, struct ma
         return KL_OK;
     }
     KL_TRY(rc);
-    bool skip_read = kl__may_have_segments(d->w->engine, d->t->id) && can_delete_unread(d);
+    bool skip_read = kl__may_have_segments(d->writer->engine, d->table->id) && can_delete_unread(d);
     rc = skip_read ? kl__dml_get_hot(d, seq, &bytes) : kl__dml_get_row(d, seq, &bytes);
     if (rc == KL_E_NOT_FOUND && skip_read) {
         return consider_unread(d, seq, row, m);
     }
     if (rc == KL_E_NOT_FOUND) {
         return kl_fail(
-            d->err, KL_E_CORRUPT, "primary key entry of table \"%s\" points to a missing row", d->t->qualified.ptr);
+            d->err, KL_E_CORRUPT, "primary key entry of table \"%s\" points to a missing row", d->table->qualified.ptr);
     }
     KL_TRY(rc);
     return consider_row(d, bytes, seq, NULL, m);
@@ -163,19 +166,19 @@ static enum kl_rc collect_stored(struct kl__dml *d, struct kl_val *row, struct m
     const struct kl_plan *p = d->cmd->bound->plan;
     struct kl_source *src;
     struct kl_scan scan = {
-        .table = d->t,
+        .table = d->table,
         .user = d->scope.user,
         .batch = d->shard->batch,
-        .plan_checked = d->w->kind == KL__PRIVATE,
+        .plan_checked = d->writer->kind == KL__PRIVATE,
         .slots = p->dml->slots,
         .n_slots = p->dml->n_slots,
-        .arena = &d->w->scratch,
+        .arena = &d->writer->scratch,
         .until = &d->cmd->ctx->until,
         .policy_filter = p->policy_filter,
         .bypass_policies = p->policy_filter == NULL,
         .policy_state = d->policy_state,
     };
-    KL_TRY(kl__open_path(d->w->engine, &scan, &p->access, &d->ev, NULL, &src, d->err));
+    KL_TRY(kl__open_path(d->writer->engine, &scan, &p->access, &d->ev, NULL, &src, d->err));
     enum kl_rc rc = collect_seqs(d, src, row, m);
     src->close(src);
     for (struct match *x = m->first; rc == KL_OK && x != NULL; x = x->next) {
@@ -183,9 +186,9 @@ static enum kl_rc collect_stored(struct kl__dml *d, struct kl_val *row, struct m
         rc = kl__dml_get_row(d, x->seq, &bytes);
         if (rc == KL_E_NOT_FOUND) {
             return kl_fail(
-                d->err, KL_E_CORRUPT, "an entry of table \"%s\" points to a missing row", d->t->qualified.ptr);
+                d->err, KL_E_CORRUPT, "an entry of table \"%s\" points to a missing row", d->table->qualified.ptr);
         }
-        x->bytes = rc == KL_OK ? kl_arena_dup(&d->w->scratch, bytes) : bytes;
+        x->bytes = rc == KL_OK ? kl_arena_dup(&d->writer->scratch, bytes) : bytes;
         if (rc == KL_OK && x->bytes.ptr == NULL) {
             return fail_too_large(d);
         }
@@ -194,7 +197,7 @@ static enum kl_rc collect_stored(struct kl__dml *d, struct kl_val *row, struct m
 }
 
 static enum kl_rc stream_rows(struct kl__dml *d, struct kl__stream_row **ret, size_t *ret_n) {
-    return kl__stream_read(d->shard->streams, d->t->id, d->scope.user, &d->w->scratch, ret, ret_n, d->err);
+    return kl__stream_read(d->shard->streams, d->table->id, d->scope.user, &d->writer->scratch, ret, ret_n, d->err);
 }
 
 static enum kl_rc collect_stream(struct kl__dml *d, struct matches *m) {
@@ -226,7 +229,7 @@ static int find_seq(const void *seq, const void *row) {
 static enum kl_rc collect_input_row(struct kl__dml *d, const struct kl_val *input, const struct kl__stream_row *stream,
     size_t n_stream, struct matches *m) {
     struct kl_slice bytes;
-    if (d->t->type == KL_TABLE_STREAM) {
+    if (d->table->type == KL_TABLE_STREAM) {
         const struct kl__stream_row *r = bsearch(&input->i, stream, n_stream, sizeof(*stream), find_seq);
         /* a row that has expired in the meantime is skipped */
         return r != NULL ? consider_row(d, r->bytes, r->seq, input, m) : KL_OK;
@@ -242,14 +245,14 @@ static enum kl_rc collect_input_row(struct kl__dml *d, const struct kl_val *inpu
  * occurrence is used. */
 static enum kl_rc collect_input_rows(struct kl__dml *d, struct matches *m) {
     const struct kl__rows *rows = d->cmd->input_rows;
-    const struct kl_val **list = KL_ARENA_ARRAY(&d->w->scratch, const struct kl_val *, rows->n + 1), *vals;
+    const struct kl_val **list = KL_ARENA_ARRAY(&d->writer->scratch, const struct kl_val *, rows->n + 1), *vals;
     struct kl__rows_pos pos = {0};
     struct kl__stream_row *stream = NULL;
     size_t n = 0, n_stream = 0;
     if (list == NULL) {
         return fail_too_large(d);
     }
-    if (d->t->type == KL_TABLE_STREAM) {
+    if (d->table->type == KL_TABLE_STREAM) {
         KL_TRY(stream_rows(d, &stream, &n_stream));
     }
     while ((vals = kl__rows_next(rows, &pos)) != NULL) {
@@ -273,7 +276,7 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
     bool changed;
     KL_TRY(kl__dml_open_row(d, x->bytes, x->seq, &view, row));
     KL_TRY(kl__dml_lock_row(d, &view.head, row, KL_LOCK_NO_KEY_UPDATE));
-    memcpy(vals, row, (d->t->n_cols + 1) * sizeof(*vals));
+    memcpy(vals, row, (d->table->n_cols + 1) * sizeof(*vals));
     if (x->input != NULL) {
         KL_TRY(kl_sql_update_query_row(d->cmd->bound, x->input + 1, &d->ev, vals, &changed, d->err));
     } else {
@@ -282,7 +285,7 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
     const struct kl_bound_trigger *triggers = d->cmd->bound->plan->write->before_update;
     if (triggers != NULL) {
         struct kl_trigger_row fired = {.old_values = row, .new_values = vals};
-        KL_TRY(kl_sql_fire_triggers(triggers, d->t, &d->ev, &fired, d->err));
+        KL_TRY(kl_sql_fire_triggers(triggers, d->table, &d->ev, &fired, d->err));
         if (fired.is_skipped) {
             return kl__dml_keep_row(d, &view.head);
         }
@@ -302,34 +305,34 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
 /* Re-encodes the tombstone in w->row into w->value, with NULL in place of long values. Deleted rows do not count toward
  * a quota in full, so a user could otherwise fill the disk by inserting and deleting. */
 static enum kl_rc shorten_tombstone(struct kl__dml *d, const struct kl_val *row, int64_t seq) {
-    struct kl_val *values = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, d->t->n_cols);
+    struct kl_val *values = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, d->table->n_cols);
     struct kl_row_head head;
     if (values == NULL) {
         return fail_too_large(d);
     }
-    KL_TRY(kl_row_head(kl_buf_view(&d->w->row), seq, &head));
-    head.schema_version = d->t->version;
-    for (size_t i = 0; i < d->t->n_cols; i++) {
-        bool is_long = !row[i].null && row[i].len > TOMBSTONE_VALUE_BYTES && d->t->cols[i].pk_pos == 0;
-        values[i] = is_long ? kl_val_null(d->t->cols[i].type.id) : row[i];
+    KL_TRY(kl_row_head(kl_buf_view(&d->writer->row), seq, &head));
+    head.schema_version = d->table->version;
+    for (size_t i = 0; i < d->table->n_cols; i++) {
+        bool is_long = !row[i].null && row[i].len > TOMBSTONE_VALUE_BYTES && d->table->cols[i].pk_pos == 0;
+        values[i] = is_long ? kl_val_null(d->table->cols[i].type.id) : row[i];
     }
-    kl_buf_clear(&d->w->value);
-    return kl_row_encode(d->t->layout, &head, values, &d->w->value, d->err);
+    kl_buf_clear(&d->writer->value);
+    return kl_row_encode(d->table->layout, &head, values, &d->writer->value, d->err);
 }
 
 /* Replaces a stored row by the tombstone in the writer's buffer `row`, and removes its key and index entries. */
 static enum kl_rc delete_stored(struct kl__dml *d, const struct match *x, const struct kl_val *row, int64_t seq) {
-    struct kl_slice tombstone = kl_buf_view(&d->w->row);
+    struct kl_slice tombstone = kl_buf_view(&d->writer->row);
     struct kl_key k;
     KL_TRY(kl__dml_remove_version(d, x->seq));
-    if (!kl__quota_keeps_tombstone(d->w, tombstone)) {
+    if (!kl__quota_keeps_tombstone(d->writer, tombstone)) {
         KL_TRY(shorten_tombstone(d, row, seq));
-        tombstone = kl_buf_view(&d->w->value);
+        tombstone = kl_buf_view(&d->writer->value);
     }
-    KL_TRY(kl__quota_count_tombstone(d->w, d->user, d->t, tombstone, d->err));
-    kl_key_row(&k, &d->scope, d->t->id, seq);
+    KL_TRY(kl__quota_count_tombstone(d->writer, d->user, d->table, tombstone, d->err));
+    kl_key_row(&k, &d->scope, d->table->id, seq);
     kl_batch_put_seq(d->shard->batch, KL_CF_ROW, kl_key_view(&k), tombstone, KL_SEQ_IN_KEY | KL_SEQ_IN_ROW);
-    if (d->t->n_pk > 0) {
+    if (d->table->n_pk > 0) {
         KL_TRY(kl__dml_drop_key(d, row));
     }
     if (d->keys != NULL) {
@@ -342,26 +345,26 @@ static enum kl_rc delete_stored(struct kl__dml *d, const struct match *x, const 
 /* Locks a matched row and encodes its tombstone into w->row. If the old row was read, also decodes it into `row`. */
 static enum kl_rc encode_tombstone(struct kl__dml *d, const struct match *x, struct kl_val *row, int64_t seq) {
     struct kl_row_view view;
-    kl_buf_clear(&d->w->row);
+    kl_buf_clear(&d->writer->row);
     if (x->bytes.len == 0) {
         const struct kl_row_head head = {
-            .schema_version = d->t->version, .tombstone = true, .seq = seq, .prev_seq = x->seq};
+            .schema_version = d->table->version, .tombstone = true, .seq = seq, .prev_seq = x->seq};
         KL_TRY(kl__dml_lock_row(d, &head, row, KL_LOCK_UPDATE));
-        return kl_row_encode(d->t->layout, &head, row, &d->w->row, d->err);
+        return kl_row_encode(d->table->layout, &head, row, &d->writer->row, d->err);
     }
     KL_TRY(kl__dml_open_row(d, x->bytes, x->seq, &view, row));
     KL_TRY(kl__dml_lock_row(d, &view.head, row, KL_LOCK_UPDATE));
-    return kl_row_to_tombstone(x->bytes, &view.head, seq, &d->w->row);
+    return kl_row_to_tombstone(x->bytes, &view.head, seq, &d->writer->row);
 }
 
 static enum kl_rc delete_one(struct kl__dml *d, const struct match *x, struct kl_val *row) {
-    int64_t seq = kl__writer_seq(d->w, d->shard);
+    int64_t seq = kl__writer_seq(d->writer, d->shard);
     KL_TRY(encode_tombstone(d, x, row, seq));
-    if (d->t->type != KL_TABLE_STREAM) {
+    if (d->table->type != KL_TABLE_STREAM) {
         KL_TRY(delete_stored(d, x, row, seq));
     }
     d->cmd->affected++;
-    return kl__dml_record_change(d, KL_CHANGE_DELETE, seq, x->seq, kl_buf_view(&d->w->row), x->bytes);
+    return kl__dml_record_change(d, KL_CHANGE_DELETE, seq, x->seq, kl_buf_view(&d->writer->row), x->bytes);
 }
 
 enum kl_rc kl__dml_delete(struct kl__dml *d, struct kl_slice bytes, int64_t seq, struct kl_val *row) {
@@ -373,13 +376,13 @@ static enum kl_rc fire_before_delete(struct kl__dml *d, struct matches *m, struc
     const struct kl_bound_trigger *triggers = d->cmd->bound->plan->write->before_delete;
     size_t i = 0;
     for (struct match **link = &m->first; triggers != NULL && *link != NULL;) {
-        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
         struct kl_trigger_row fired = {.old_values = row};
         struct kl_row_view view;
         KL_TRY(kl__dml_check_stop(d, i++));
         KL_TRY(kl__dml_open_row(d, (*link)->bytes, (*link)->seq, &view, row));
         KL_TRY(kl__dml_lock_row(d, &view.head, row, KL_LOCK_UPDATE));
-        KL_TRY(kl_sql_fire_triggers(triggers, d->t, &d->ev, &fired, d->err));
+        KL_TRY(kl_sql_fire_triggers(triggers, d->table, &d->ev, &fired, d->err));
         if (fired.is_skipped) {
             KL_TRY(kl__dml_keep_row(d, &view.head));
             *link = (*link)->next;
@@ -387,7 +390,7 @@ static enum kl_rc fire_before_delete(struct kl__dml *d, struct matches *m, struc
         } else {
             link = &(*link)->next;
         }
-        kl_arena_rewind(&d->w->scratch, mark);
+        kl_arena_rewind(&d->writer->scratch, mark);
     }
     return KL_OK;
 }
@@ -398,10 +401,10 @@ static enum kl_rc return_deleted(struct kl__dml *d, const struct matches *m, str
         return KL_OK;
     }
     for (const struct match *x = m->first; x != NULL; x = x->next) {
-        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
         KL_TRY(kl__dml_open_row(d, x->bytes, x->seq, &view, row));
         KL_TRY(kl__dml_return(d, row));
-        kl_arena_rewind(&d->w->scratch, mark);
+        kl_arena_rewind(&d->writer->scratch, mark);
     }
     return KL_OK;
 }
@@ -409,9 +412,9 @@ static enum kl_rc return_deleted(struct kl__dml *d, const struct matches *m, str
 /* Returns true if the statement deletes all rows of a STREAM partition, and nothing requires the individual rows. */
 static bool clears_stream(struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound->plan;
-    if (d->t->type != KL_TABLE_STREAM || p->kind != KL_PLAN_DELETE || d->cmd->input_rows != NULL ||
+    if (d->table->type != KL_TABLE_STREAM || p->kind != KL_PLAN_DELETE || d->cmd->input_rows != NULL ||
         d->policy_state != NULL || p->write->n_returning > 0 || d->cmd->ctx->session->allowance != NULL ||
-        kl_publisher_wants_op(d->w->publisher, d->t->id, KL_CHANGE_DELETE)) {
+        kl_publisher_wants_op(d->writer->publisher, d->table->id, KL_CHANGE_DELETE)) {
         return false;
     }
     const struct kl_expr *filter = p->dml->filter;
@@ -424,21 +427,21 @@ static bool clears_stream(struct kl__dml *d) {
 
 enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
     const struct kl_plan *plan = d->cmd->bound->plan;
-    size_t cleared = clears_stream(d) ? kl__stream_clear(d->shard->streams, d->w, d->t, d->scope.user) : 0;
+    size_t cleared = clears_stream(d) ? kl__stream_clear(d->shard->streams, d->writer, d->table, d->scope.user) : 0;
     if (cleared > 0) {
         d->cmd->affected += cleared;
         return KL_OK;
     }
     struct matches m = {.end = &m.first};
-    struct kl_val *row = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, d->t->n_cols + 1);
-    struct kl_val *vals = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, d->t->n_cols + 1);
+    struct kl_val *row = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, d->table->n_cols + 1);
+    struct kl_val *vals = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, d->table->n_cols + 1);
     if (row == NULL || vals == NULL) {
         return kl_fail(d->err, KL_E_NOMEM, "out of memory");
     }
     d->ev.row = row;
     if (d->cmd->input_rows != NULL) {
         KL_TRY(collect_input_rows(d, &m));
-    } else if (d->t->type == KL_TABLE_STREAM) {
+    } else if (d->table->type == KL_TABLE_STREAM) {
         KL_TRY(collect_stream(d, &m));
     } else if (plan->access.pk != NULL) {
         KL_TRY(collect_point(d, row, &m));
@@ -446,7 +449,7 @@ enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
         KL_TRY(collect_stored(d, row, &m));
     }
     size_t i = 0;
-    bool in_stream = d->t->type == KL_TABLE_STREAM, no_listeners = in_stream && !has_listeners(d);
+    bool in_stream = d->table->type == KL_TABLE_STREAM, no_listeners = in_stream && !has_listeners(d);
     if (in_stream) {
         KL_TRY(kl__allowance_reserve(d->cmd->ctx->session->allowance, m.n, d->err));
     }
@@ -456,18 +459,18 @@ enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
     }
     d->cmd->affected += no_listeners ? m.n : 0;
     for (const struct match *x = no_listeners ? NULL : m.first; x != NULL; x = x->next) {
-        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
         KL_TRY(kl__dml_check_stop(d, i++));
         if (plan->kind == KL_PLAN_UPDATE) {
             KL_TRY(update_one(d, x, row, vals));
         } else {
             KL_TRY(delete_one(d, x, row));
         }
-        kl_arena_rewind(&d->w->scratch, mark);
+        kl_arena_rewind(&d->writer->scratch, mark);
     }
     for (const struct match *x = in_stream ? m.first : NULL; x != NULL; x = x->next) {
         /* STREAM rows are removed last, because that cannot be rolled back */
-        kl__stream_remove(d->shard->streams, d->t->id, d->scope.user, x->seq);
+        kl__stream_remove(d->shard->streams, d->table->id, d->scope.user, x->seq);
     }
     return KL_OK;
 }

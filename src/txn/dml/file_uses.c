@@ -16,15 +16,15 @@
 /* Reads a file's record into the scratch arena, or returns KL_E_NOT_FOUND. */
 static enum kl_rc find_file(struct kl__dml *d, int64_t id, struct kl_file *ret) {
     struct kl_key k;
-    kl_file_key(&k, &d->scope, d->t->id, id);
-    enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_IDX, kl_key_view(&k), &d->w->idx, d->err);
+    kl_file_key(&k, &d->scope, d->table->id, id);
+    enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_IDX, kl_key_view(&k), &d->writer->idx, d->err);
     if (rc == KL_OK || rc == KL_E_NOT_FOUND) {
         /* add the file's record to the read set, because an unreferenced file may be deleted at any time */
-        KL_TRY(kl__writer_track_read(
-            d->w, d->shard, KL_CF_IDX, kl_key_view(&k), rc == KL_OK ? kl_buf_view(&d->w->idx) : KL_SLICE_NONE, d->err));
+        KL_TRY(kl__writer_track_read(d->writer, d->shard, KL_CF_IDX, kl_key_view(&k),
+            rc == KL_OK ? kl_buf_view(&d->writer->idx) : KL_SLICE_NONE, d->err));
     }
     KL_TRY(rc);
-    struct kl_slice record = kl_arena_dup(&d->w->scratch, kl_buf_view(&d->w->idx));
+    struct kl_slice record = kl_arena_dup(&d->writer->scratch, kl_buf_view(&d->writer->idx));
     if (record.ptr == NULL) {
         return kl_fail(d->err, KL_E_TOO_LARGE, "the statement references more files than fit in memory");
     }
@@ -37,7 +37,7 @@ static enum kl_rc reject_value(struct kl__dml *d, const struct kl_column *c, boo
     kl_fail(d->err, KL_E_CONSTRAINT,
         is_reference ? "the value of column \"%s\" references a file that is not stored in table \"%s\""
                      : "column \"%s\" of table \"%s\" accepts only files",
-        c->name, d->t->qualified.ptr);
+        c->name, d->table->qualified.ptr);
     kl_err_hint(d->err, KL_FILE_HINT);
     return KL_E_CONSTRAINT;
 }
@@ -45,7 +45,7 @@ static enum kl_rc reject_value(struct kl__dml *d, const struct kl_column *c, boo
 /* Advances *after to the next entry that records a row's use of the file. Returns KL_E_NOT_FOUND if there is none. */
 static enum kl_rc next_use(struct kl__dml *d, int64_t id, struct kl_key *after) {
     struct kl_key uses;
-    kl_file_key_uses(&uses, &d->scope, d->t->id, id);
+    kl_file_key_uses(&uses, &d->scope, d->table->id, id);
     struct kl_iter *it =
         kl_batch_iter(d->shard->batch, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&uses)});
     kl_iter_seek(it, kl_key_view(after));
@@ -70,10 +70,10 @@ static enum kl_rc check_file_access(struct kl__dml *d, const struct kl_file *f, 
     struct kl_key use;
     const struct kl_session *s = d->cmd->ctx->session;
     bool seen = sees_all_rows(d) ||
-                (f->uploader.len > 0 && kl_slice_eq(f->uploader, d->t->type == KL_TABLE_USER ? s->actor : s->user));
-    kl_file_key_uses(&use, &d->scope, d->t->id, f->id);
+                (f->uploader.len > 0 && kl_slice_eq(f->uploader, d->table->type == KL_TABLE_USER ? s->actor : s->user));
+    kl_file_key_uses(&use, &d->scope, d->table->id, f->id);
     for (size_t i = 1; !seen; i++) {
-        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
         KL_TRY(next_use(d, f->id, &use));
         enum kl_rc rc = is_visible(d, i, kl_file_key_last(kl_key_view(&use)), &seen);
         if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
@@ -81,7 +81,7 @@ static enum kl_rc check_file_access(struct kl__dml *d, const struct kl_file *f, 
              * outlive its row. */
             return rc;
         }
-        kl_arena_rewind(&d->w->scratch, mark);
+        kl_arena_rewind(&d->writer->scratch, mark);
     }
     return KL_OK;
 }
@@ -105,7 +105,7 @@ static enum kl_rc resolve_value(
     KL_TRY(rc);
     struct kl_buf text = {0};
     kl_file_put_reference(&f, &text);
-    struct kl_slice copy = text.failed ? KL_SLICE_NONE : kl_arena_dup(&d->w->scratch, kl_buf_view(&text));
+    struct kl_slice copy = text.failed ? KL_SLICE_NONE : kl_arena_dup(&d->writer->scratch, kl_buf_view(&text));
     kl_buf_deinit(&text);
     *v = kl_val_str(KL_T_FILE, copy);
     return copy.ptr != NULL ? KL_OK : kl_fail(d->err, KL_E_NOMEM, "out of memory");
@@ -121,24 +121,24 @@ static enum kl_rc check_document(struct kl__dml *d, const struct kl_column *c, c
         return KL_OK;
     }
     if (kl_document_id(kl_val_slice(v), &id) && (!replaces || d->cmd->ctx->has_uploads) &&
-        !kl__file_is_referenced(d->shard, &d->scope, d->t->id, id)) {
-        kl_file_key_document_size(&k, &d->scope, d->t->id, id);
-        enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_IDX, kl_key_view(&k), &d->w->idx, d->err);
+        !kl__file_is_referenced(d->shard, &d->scope, d->table->id, id)) {
+        kl_file_key_document_size(&k, &d->scope, d->table->id, id);
+        enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_IDX, kl_key_view(&k), &d->writer->idx, d->err);
         if (rc == KL_E_NOT_FOUND) {
-            return kl__writer_track_read(d->w, d->shard, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE, d->err);
+            return kl__writer_track_read(d->writer, d->shard, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE, d->err);
         }
         KL_TRY(rc);
     }
     kl_fail(d->err, KL_E_CONSTRAINT, "cannot assign another document to column \"%s\" of table \"%s\"", c->name,
-        d->t->qualified.ptr);
+        d->table->qualified.ptr);
     kl_err_hint(d->err, KL_DOCUMENT_HINT);
     return KL_E_CONSTRAINT;
 }
 
 enum kl_rc kl__files_resolve(
     struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals, kl__row_visible_fn *is_visible) {
-    for (size_t i = 0; d->t->has_files && i < d->t->n_cols; i++) {
-        const struct kl_column *c = &d->t->cols[i];
+    for (size_t i = 0; d->table->has_files && i < d->table->n_cols; i++) {
+        const struct kl_column *c = &d->table->cols[i];
         if (!kl_type_is_reference(c->type.id) || vals[i].null) {
             continue;
         }
@@ -162,7 +162,7 @@ enum kl_rc kl__files_resolve(
 static enum kl_rc share_content(struct kl__dml *d, struct kl_file *f) {
     struct kl_file other;
     struct kl_key prefix, own;
-    kl_file_key_content(&prefix, &d->scope, d->t->id, f->sha256, -1);
+    kl_file_key_content(&prefix, &d->scope, d->table->id, f->sha256, -1);
     struct kl_iter *it =
         kl_batch_iter(d->shard->batch, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix)});
     kl_iter_seek_first(it);
@@ -172,15 +172,15 @@ static enum kl_rc share_content(struct kl__dml *d, struct kl_file *f) {
     if (rc == KL_OK && id != 0 && id != f->id) {
         rc = find_file(d, id, &other);
         if (rc == KL_OK && !kl_slice_eq(other.path, f->path)) {
-            kl__garbage_put(d->w, d->shard, kl_arena_dup(&d->w->scratch, f->storage_id).ptr,
-                kl_arena_dup(&d->w->scratch, f->path).ptr);
+            kl__garbage_put(d->writer, d->shard, kl_arena_dup(&d->writer->scratch, f->storage_id).ptr,
+                kl_arena_dup(&d->writer->scratch, f->path).ptr);
             f->storage_id = other.storage_id;
             f->path = other.path;
             f->header = other.header;
             f->checksum = other.checksum;
         }
     }
-    kl_file_key_content(&own, &d->scope, d->t->id, f->sha256, f->id);
+    kl_file_key_content(&own, &d->scope, d->table->id, f->sha256, f->id);
     kl_batch_put(d->shard->batch, KL_CF_IDX, kl_key_view(&own), KL_SLICE_NONE);
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
@@ -195,30 +195,30 @@ static enum kl_rc mark_referenced(struct kl__dml *d, struct kl_file *f) {
     f->is_new = false;
     kl_buf_init(&record, RECORD_BYTES);
     kl_file_encode(f, &record);
-    kl_file_key(&k, &d->scope, d->t->id, f->id);
+    kl_file_key(&k, &d->scope, d->table->id, f->id);
     kl_batch_put(d->shard->batch, KL_CF_IDX, kl_key_view(&k), kl_buf_view(&record));
     kl_buf_deinit(&record);
-    kl_file_key_due(&k, &d->scope, d->t->id, KL_FILE_DUE_AT_START, f->id);
+    kl_file_key_due(&k, &d->scope, d->table->id, KL_FILE_DUE_AT_START, f->id);
     kl_batch_del(d->shard->batch, KL_CF_IDX, kl_key_view(&k));
     return KL_OK;
 }
 
 static bool references_file(const struct kl__dml *d, size_t col, const struct kl_val *vals, int64_t *ret_id) {
-    return kl_file_value_id(d->t->cols[col].type.id, &vals[col], ret_id);
+    return kl_file_value_id(d->table->cols[col].type.id, &vals[col], ret_id);
 }
 
 enum kl_rc kl__files_row_added(struct kl__dml *d, const struct kl_val *vals, int64_t seq) {
     struct kl_file f;
     struct kl_key k;
     int64_t id;
-    for (size_t i = 0; d->t->has_files && i < d->t->n_cols; i++) {
+    for (size_t i = 0; d->table->has_files && i < d->table->n_cols; i++) {
         if (!references_file(d, i, vals, &id)) {
             continue;
         }
-        bool is_file = d->t->cols[i].type.id == KL_T_FILE;
+        bool is_file = d->table->cols[i].type.id == KL_T_FILE;
         enum kl_rc rc = is_file ? find_file(d, id, &f) : KL_OK;
         if (rc == KL_OK) {
-            kl_file_key_use(&k, &d->scope, d->t->id, id, d->t->cols[i].id, seq);
+            kl_file_key_use(&k, &d->scope, d->table->id, id, d->table->cols[i].id, seq);
             kl_batch_put_seq(d->shard->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE, KL_SEQ_IN_KEY);
             rc = is_file && f.is_new ? mark_referenced(d, &f) : KL_OK;
         }
@@ -233,16 +233,16 @@ void kl__files_row_removed(
     struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq, const struct kl_val *vals) {
     struct kl_key k;
     int64_t id;
-    for (size_t i = 0; d->t->has_files && i < d->t->n_cols; i++) {
+    for (size_t i = 0; d->table->has_files && i < d->table->n_cols; i++) {
         if (!references_file(d, i, old_vals, &id)) {
             continue;
         }
-        kl_file_key_use(&k, &d->scope, d->t->id, id, d->t->cols[i].id, old_seq);
+        kl_file_key_use(&k, &d->scope, d->table->id, id, d->table->cols[i].id, old_seq);
         kl_batch_del_seq(d->shard->batch, KL_CF_IDX, kl_key_view(&k));
         if (vals == NULL || vals[i].null || !kl_slice_eq(kl_val_slice(&vals[i]), kl_val_slice(&old_vals[i]))) {
             int64_t due_ms =
-                d->cmd->ctx->is_erasure ? KL__FILE_DUE_ERASED : kl_clock_wall_ms() + kl_table_retention_ms(d->t);
-            kl_file_key_due(&k, &d->scope, d->t->id, due_ms, id);
+                d->cmd->ctx->is_erasure ? KL__FILE_DUE_ERASED : kl_clock_wall_ms() + kl_table_retention_ms(d->table);
+            kl_file_key_due(&k, &d->scope, d->table->id, due_ms, id);
             kl_batch_put(d->shard->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE);
         }
     }

@@ -3,6 +3,7 @@
  * Values are compared in their key encoding. A value of another type is cast first, and matches nothing if the cast
  * changes it. */
 #include "storage/scan/tiers.h"
+#include "storage/shard/watch.h"
 #include "txn/dml/foreign_keys.h"
 
 /* ---- encoding values ---- */
@@ -194,7 +195,7 @@ static bool choose_path(const struct kl_reference *r, struct path *ret) {
 static struct kl_iter *open_entries(struct kl__dml *d, const struct path *p, struct kl_slice prefix) {
     const struct kl_iter_options o = {.cf = p->index != NULL ? KL_CF_IDX : KL_CF_PK,
         .prefix = prefix,
-        .max_deleted = kl__writer_may_wait(d->w) ? 0 : KL__DELETED_MAX};
+        .max_deleted = kl__writer_may_wait(d->writer) ? 0 : KL__DELETED_MAX};
     return kl_batch_iter(d->shard->batch, &o);
 }
 
@@ -231,9 +232,9 @@ static enum kl_rc each_by_path(struct kl__dml *d, const struct kl__children *c, 
             kl_key_partition(&prefix, &d->scope, p->index != NULL ? p->index->id : p->table->id);
             all = open_entries(d, p, kl_key_view(&prefix));
         }
-        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
-        bool possible = encode_path(p, &d->scope, v->vals, &d->w->scratch, &prefix);
-        kl_arena_rewind(&d->w->scratch, mark);
+        struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
+        bool possible = encode_path(p, &d->scope, v->vals, &d->writer->scratch, &prefix);
+        kl_arena_rewind(&d->writer->scratch, mark);
         rc = kl__dml_check_stop(d, ++*c->rows);
         if (rc == KL_OK && possible) {
             struct kl_iter *it = all != NULL ? all : open_entries(d, p, kl_key_view(&prefix));
@@ -251,7 +252,7 @@ static bool encode_as_child(
     for (size_t i = 0; i < r->key->n_cols; i++) {
         struct kl_val v;
         if (vals[i].null ||
-            kl_val_cast(&vals[i], r->child->cols[r->cols[i]].type, KL_CAST_EXPLICIT, &d->w->scratch, &v, NULL) !=
+            kl_val_cast(&vals[i], r->child->cols[r->cols[i]].type, KL_CAST_EXPLICIT, &d->writer->scratch, &v, NULL) !=
                 KL_OK ||
             kl_val_cmp(&vals[i], &v) != 0 || kl_pk_encode(&v, 1, out, NULL) != KL_OK) {
             return false;
@@ -265,15 +266,15 @@ static enum kl_rc visit_rows(
     struct kl__dml *d, const struct kl__children *c, struct kl_source *rows, struct kl_map *wanted) {
     struct kl_val row[KL_FOREIGN_KEY_COLS_MAX + 1];
     while (c->all || wanted->count > 0) {
-        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
         KL_TRY(kl__dml_check_stop(d, ++*c->rows));
         KL_TRY(rows->next(rows, row, d->err));
         const struct kl__key_value *value = c->all ? c->values : NULL;
-        if (!c->all && encode_as_child(d, c->reference, row, &d->w->idx)) {
-            value =
-                c->one_each ? kl_map_del(wanted, kl_buf_view(&d->w->idx)) : kl_map_get(wanted, kl_buf_view(&d->w->idx));
+        if (!c->all && encode_as_child(d, c->reference, row, &d->writer->idx)) {
+            value = c->one_each ? kl_map_del(wanted, kl_buf_view(&d->writer->idx))
+                                : kl_map_get(wanted, kl_buf_view(&d->writer->idx));
         }
-        kl_arena_rewind(&d->w->scratch, mark);
+        kl_arena_rewind(&d->writer->scratch, mark);
         if (value != NULL) {
             KL_TRY(c->visit(c->ctx, value, row[c->reference->key->n_cols].i));
         }
@@ -294,17 +295,17 @@ static enum kl_rc each_by_scan(struct kl__dml *d, const struct kl__children *c) 
     const struct kl_scan scan = {.table = r->child,
         .user = d->scope.user,
         .batch = d->shard->batch,
-        .plan_checked = d->w->kind == KL__PRIVATE,
+        .plan_checked = d->writer->kind == KL__PRIVATE,
         .slots = slots,
         .n_slots = r->key->n_cols + 1,
-        .arena = &d->w->scratch,
+        .arena = &d->writer->scratch,
         .until = &d->cmd->ctx->until,
         .bypass_policies = true};
-    KL_TRY(kl_engine_scan(d->w->engine, &scan, &rows, d->err));
+    KL_TRY(kl_engine_scan(d->writer->engine, &scan, &rows, d->err));
     kl_map_init(&wanted);
     for (const struct kl__key_value *v = c->values; v != NULL && !c->all; v = v->next) {
-        if (encode_as_child(d, r, v->vals, &d->w->idx)) {
-            kl_map_put(&wanted, kl_buf_view(&d->w->idx), (void *)v);
+        if (encode_as_child(d, r, v->vals, &d->writer->idx)) {
+            kl_map_put(&wanted, kl_buf_view(&d->writer->idx), (void *)v);
         }
     }
     enum kl_rc rc = visit_rows(d, c, rows, &wanted);

@@ -5,6 +5,7 @@
  * rows count toward the statement's work limit, so on a writer thread it fails with KL_E_COSTLY if there are many. */
 #include "sql/bind/routine.h"
 #include "sql/exec/trigger_session.h"
+#include "storage/shard/exclusive.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
 
@@ -19,7 +20,7 @@ struct values {
 /* The statement's state for one foreign key. */
 struct link {
     struct link *next;
-    struct kl_reference r;
+    struct kl_reference reference;
     struct values removed; /* key values removed from parent rows since referential actions last ran */
     /* key values removed from parent rows under RESTRICT; no child row may have them, even if the statement writes them
      * to a parent row again */
@@ -93,7 +94,7 @@ static enum kl_rc find_link(
     struct kl__dml *d, struct kl_table *child, const struct kl_foreign_key *key, struct link **ret) {
     struct kl__keys *k = d->keys;
     for (*ret = k->links; *ret != NULL; *ret = (*ret)->next) {
-        if ((*ret)->r.key == key) {
+        if ((*ret)->reference.key == key) {
             return KL_OK;
         }
     }
@@ -101,7 +102,7 @@ static enum kl_rc find_link(
     if (l == NULL) {
         return fail_too_large(d);
     }
-    KL_TRY(kl_cat_reference(d->w->cat, child, key, &l->r, d->err));
+    KL_TRY(kl_cat_reference(d->writer->cat, child, key, &l->reference, d->err));
     *(k->last_link != NULL ? &k->last_link->next : &k->links) = l;
     k->last_link = l;
     return KL_OK;
@@ -116,7 +117,7 @@ static enum kl_rc find_links(struct kl__dml *d, struct kl_table *table, struct t
             return KL_OK;
         }
     }
-    for (struct kl_referencing r = {0}; kl_cat_next_referencing(d->w->cat, table, &r);) {
+    for (struct kl_referencing r = {0}; kl_cat_next_referencing(d->writer->cat, table, &r);) {
         n++;
     }
     struct table_links *t = *ret = KL_ARENA_NEW(&k->arena, struct table_links);
@@ -128,7 +129,7 @@ static enum kl_rc find_links(struct kl__dml *d, struct kl_table *table, struct t
     for (size_t i = 0; i < table->n_foreign_keys; i++) {
         KL_TRY(find_link(d, table, &table->foreign_keys[i], &t->parents[i]));
     }
-    for (struct kl_referencing r = {0}; kl_cat_next_referencing(d->w->cat, table, &r);) {
+    for (struct kl_referencing r = {0}; kl_cat_next_referencing(d->writer->cat, table, &r);) {
         KL_TRY(find_link(d, r.child, r.key, &t->children[t->n_children++]));
     }
     k->tables = t;
@@ -140,15 +141,16 @@ static enum kl_rc find_links(struct kl__dml *d, struct kl_table *table, struct t
 /* Under optimistic execution, makes the commit validate concurrent writes to the table. entry identifies a parent that
  * must still exist, or is NULL. */
 static enum kl_rc track_read(struct kl__dml *d, struct kl_table *t, const struct kl__parent_entry *entry) {
-    return d->w->kind == KL__PRIVATE ? d->w->record_foreign_key_read(d->w, t, d->user, entry, d->err) : KL_OK;
+    return d->writer->kind == KL__PRIVATE ? d->writer->record_foreign_key_read(d->writer, t, d->user, entry, d->err)
+                                          : KL_OK;
 }
 
 /* Locks the key of the parent with these values. Returns KL_E_NOT_FOUND if there is no such parent. */
 static enum kl_rc find_parent(struct kl__dml *d, const struct kl_reference *r, const struct kl_val *vals) {
     struct kl__parent_entry entry;
-    struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
-    bool possible = kl__parent_entry(r, &d->scope, vals, &d->w->scratch, &entry);
-    kl_arena_rewind(&d->w->scratch, mark);
+    struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
+    bool possible = kl__parent_entry(r, &d->scope, vals, &d->writer->scratch, &entry);
+    kl_arena_rewind(&d->writer->scratch, mark);
     if (!possible) {
         return KL_E_NOT_FOUND;
     }
@@ -185,8 +187,8 @@ static enum kl_rc record_value(
         return fail_too_large(d);
     }
     v->from_child = value.from_child;
-    v->vals = copy_values(arena, value.vals, l->r.key->n_cols);
-    v->new_vals = value.new_vals != NULL ? copy_values(arena, value.new_vals, l->r.key->n_cols) : NULL;
+    v->vals = copy_values(arena, value.vals, l->reference.key->n_cols);
+    v->new_vals = value.new_vals != NULL ? copy_values(arena, value.new_vals, l->reference.key->n_cols) : NULL;
     append(list, v);
     return v->vals != NULL && (v->new_vals != NULL) == (value.new_vals != NULL) ? KL_OK : fail_too_large(d);
 }
@@ -201,7 +203,7 @@ static bool is_deferred(const struct kl__writer *w, const struct kl_reference *r
 }
 
 static bool should_defer(const struct kl__dml *d, const struct kl_reference *r) {
-    return d->cmd->keys >= KL__KEYS_LATER || (d->cmd->keys == KL__KEYS_AS_DECLARED && is_deferred(d->w, r));
+    return d->cmd->keys >= KL__KEYS_LATER || (d->cmd->keys == KL__KEYS_AS_DECLARED && is_deferred(d->writer, r));
 }
 
 /* Looks up the parent of a written child row. If there is none yet, records the value to be checked when the statement
@@ -209,17 +211,19 @@ static bool should_defer(const struct kl__dml *d, const struct kl_reference *r) 
 static enum kl_rc child_written(struct kl__dml *d, struct link *l, const struct kl_val *row) {
     struct kl_val vals[KL_FOREIGN_KEY_COLS_MAX];
     const struct kl__key_value value = {.vals = vals, .from_child = true};
-    size_t nulls = kl__key_values(&l->r, l->r.cols, row, vals);
+    size_t nulls = kl__key_values(&l->reference, l->reference.cols, row, vals);
     if (nulls > 0) {
-        return l->r.key->rules.match_full && nulls < l->r.key->n_cols ? kl__fail_no_parent(&l->r, vals, d->err) : KL_OK;
+        return l->reference.key->rules.match_full && nulls < l->reference.key->n_cols
+                   ? kl__fail_no_parent(&l->reference, vals, d->err)
+                   : KL_OK;
     }
-    enum kl_rc rc = find_parent(d, &l->r, vals);
+    enum kl_rc rc = find_parent(d, &l->reference, vals);
     if (rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    if (d->cmd->rejected_rows != NULL && l->r.parent != l->r.child && !should_defer(d, &l->r)) {
+    if (d->cmd->rejected_rows != NULL && l->reference.parent != l->reference.child && !should_defer(d, &l->reference)) {
         /* report the missing parent now, so that COPY can report the line */
-        return fail_violation(&l->r, &value, hides_value(d, &l->r, &value), d->err);
+        return fail_violation(&l->reference, &value, hides_value(d, &l->reference, &value), d->err);
     }
     return record_value(d, l, value, &l->unchecked);
 }
@@ -227,11 +231,11 @@ static enum kl_rc child_written(struct kl__dml *d, struct link *l, const struct 
 static enum kl_rc parent_removed(
     struct kl__dml *d, struct link *l, const struct kl_val *old_row, const struct kl_val *row) {
     struct kl_val vals[KL_FOREIGN_KEY_COLS_MAX], new_vals[KL_FOREIGN_KEY_COLS_MAX];
-    if (kl__key_values(&l->r, l->r.parent_cols, old_row, vals) > 0) {
+    if (kl__key_values(&l->reference, l->reference.parent_cols, old_row, vals) > 0) {
         return KL_OK;
     }
     if (row != NULL) {
-        kl__key_values(&l->r, l->r.parent_cols, row, new_vals);
+        kl__key_values(&l->reference, l->reference.parent_cols, row, new_vals);
     }
     return record_value(
         d, l, (struct kl__key_value){.vals = vals, .new_vals = row != NULL ? new_vals : NULL}, &l->removed);
@@ -239,22 +243,22 @@ static enum kl_rc parent_removed(
 
 enum kl_rc kl__keys_row(struct kl__dml *d, const struct kl_val *old_vals, const struct kl_val *vals) {
     struct table_links *t;
-    if (d->t->n_foreign_keys == 0 && old_vals == NULL) {
+    if (d->table->n_foreign_keys == 0 && old_vals == NULL) {
         return KL_OK;
     }
-    if (d->w->cat_is_ahead) {
+    if (d->writer->cat_is_ahead) {
         return KL_E_STALE_PLAN;
     }
-    KL_TRY(find_links(d, d->t, &t));
-    for (size_t i = 0; vals != NULL && i < d->t->n_foreign_keys; i++) {
+    KL_TRY(find_links(d, d->table, &t));
+    for (size_t i = 0; vals != NULL && i < d->table->n_foreign_keys; i++) {
         struct link *l = t->parents[i];
-        if (old_vals == NULL || key_changes(&l->r, l->r.cols, old_vals, vals)) {
+        if (old_vals == NULL || key_changes(&l->reference, l->reference.cols, old_vals, vals)) {
             KL_TRY(child_written(d, l, vals));
         }
     }
     for (size_t i = 0; old_vals != NULL && i < t->n_children; i++) {
         struct link *l = t->children[i];
-        if (vals == NULL || key_changes(&l->r, l->r.parent_cols, old_vals, vals)) {
+        if (vals == NULL || key_changes(&l->reference, l->reference.parent_cols, old_vals, vals)) {
             KL_TRY(parent_removed(d, l, old_vals, vals));
         }
     }
@@ -287,8 +291,8 @@ static const struct kl__key_value every_row; /* sentinel value list that selects
 /* The child rows affected by one foreign key in one round of referential actions, and the synthetic statement that
  * writes them. */
 struct acting {
-    struct kl__dml *d;
-    const struct kl_reference *r;
+    struct kl__dml *dml;
+    const struct kl_reference *reference;
     struct child_row {
         struct child_row *next;
         const struct kl__key_value *value;
@@ -306,9 +310,9 @@ struct acting {
 
 static enum kl_rc record_child(void *ctx, const struct kl__key_value *value, int64_t seq) {
     struct acting *a = ctx;
-    struct child_row *row = KL_ARENA_NEW(&a->d->keys->arena, struct child_row);
+    struct child_row *row = KL_ARENA_NEW(&a->dml->keys->arena, struct child_row);
     if (row == NULL) {
-        return fail_too_large(a->d);
+        return fail_too_large(a->dml);
     }
     *row = (struct child_row){.value = value, .seq = seq};
     *a->end = row;
@@ -318,21 +322,21 @@ static enum kl_rc record_child(void *ctx, const struct kl__key_value *value, int
 
 /* Binds the child table's CHECK constraints and the default expressions of the foreign key columns. */
 static enum kl_rc bind_expressions(struct acting *a) {
-    const struct kl_table *t = a->r->child;
-    struct kl_arena *arena = &a->d->keys->arena;
+    const struct kl_table *t = a->reference->child;
+    struct kl_arena *arena = &a->dml->keys->arena;
     struct kl_expr *e = NULL;
     a->checks.checks = KL_ARENA_ARRAY(arena, const struct kl_expr *, t->n_checks + 1);
     if (a->checks.checks == NULL) {
-        return fail_too_large(a->d);
+        return fail_too_large(a->dml);
     }
     for (size_t i = 0; i < t->n_checks; i++) {
-        KL_TRY(kl_sql_bind_check(t, kl_slice_str(t->checks[i].expr), arena, &e, a->d->err));
+        KL_TRY(kl_sql_bind_check(t, kl_slice_str(t->checks[i].expr), arena, &e, a->dml->err));
         a->checks.checks[a->checks.n_checks++] = e;
     }
-    for (size_t i = 0; i < a->r->key->n_cols; i++) {
-        const struct kl_column *c = &t->cols[a->r->cols[i]];
+    for (size_t i = 0; i < a->reference->key->n_cols; i++) {
+        const struct kl_column *c = &t->cols[a->reference->cols[i]];
         if (c->def.kind == KL_DEFAULT_EXPR) {
-            KL_TRY(kl_sql_bind_default(c, arena, &e, a->d->err));
+            KL_TRY(kl_sql_bind_default(c, arena, &e, a->dml->err));
         }
         a->defaults[i] = e;
     }
@@ -345,18 +349,18 @@ static enum kl_rc bind_expressions(struct acting *a) {
 static enum kl_rc set_columns(
     struct acting *a, enum kl_key_action action, const struct kl__key_value *value, struct kl_val *vals) {
     struct kl__dml *d = &a->child;
-    for (size_t i = 0; i < a->r->key->n_cols; i++) {
-        const struct kl_column *c = &d->t->cols[a->r->cols[i]];
+    for (size_t i = 0; i < a->reference->key->n_cols; i++) {
+        const struct kl_column *c = &d->table->cols[a->reference->cols[i]];
         struct kl_val v = action == KL_KEY_CASCADE ? value->new_vals[i] : kl_val_null(c->type.id);
         bool changed = false;
         if (action == KL_KEY_SET_DEFAULT) {
             KL_TRY(kl_sql_eval_default(c, a->defaults[i], &d->ev, &v, d->err));
         }
-        KL_TRY(kl_sql_assign(c, &d->ev, v, &vals[a->r->cols[i]], &changed, d->err));
+        KL_TRY(kl_sql_assign(c, &d->ev, v, &vals[a->reference->cols[i]], &changed, d->err));
         if (changed && c->pk_pos != 0) {
             return kl_fail(d->err, KL_E_EXEC,
-                "foreign key \"%s\" cannot modify primary key column \"%s\" of table \"%s\"", a->r->key->name, c->name,
-                d->t->qualified.ptr);
+                "foreign key \"%s\" cannot modify primary key column \"%s\" of table \"%s\"", a->reference->key->name,
+                c->name, d->table->qualified.ptr);
         }
     }
     return KL_OK;
@@ -368,23 +372,24 @@ static enum kl_rc bind_triggers(struct acting *a, const struct kl__key_value *va
     struct kl__dml *d = &a->child;
     struct link *l;
     bool fires = false;
-    for (size_t i = 0; values != NULL && i < d->t->n_triggers; i++) {
-        fires |= a->first != NULL || !(d->t->triggers[i].type & KL_TRIGGER_ROW);
+    for (size_t i = 0; values != NULL && i < d->table->n_triggers; i++) {
+        fires |= a->first != NULL || !(d->table->triggers[i].type & KL_TRIGGER_ROW);
     }
-    if (!fires || !a->d->cmd->bound->plan->write->fires_triggers) {
+    if (!fires || !a->dml->cmd->bound->plan->write->fires_triggers) {
         return KL_OK;
     }
-    if (!kl__writer_may_wait(d->w)) {
+    if (!kl__writer_may_wait(d->writer)) {
         return KL_E_COSTLY; /* compiling functions can be too slow for a writer thread */
     }
-    KL_TRY(find_link(d, d->t, a->r->key, &l));
+    KL_TRY(find_link(d, d->table, a->reference->key, &l));
     if (!l->has_bound_triggers) {
         struct kl_arena *arena = d->cmd->triggers != NULL ? &d->cmd->triggers->arena : &d->keys->arena;
         struct kl_sql_budget budget = {.until = d->cmd->ctx->until};
         struct kl_session session;
-        const struct kl_sql_ctx ctx = {
-            .cat = d->w->cat, .session = kl_trigger_session(d->cmd->ctx->session, d->t, &session), .budget = &budget};
-        struct kl_trigger_event event = {d->t, KL_TRIGGER_UPDATE, a->r->cols, a->r->key->n_cols};
+        const struct kl_sql_ctx ctx = {.cat = d->writer->cat,
+            .session = kl_trigger_session(d->cmd->ctx->session, d->table, &session),
+            .budget = &budget};
+        struct kl_trigger_event event = {d->table, KL_TRIGGER_UPDATE, a->reference->cols, a->reference->key->n_cols};
         KL_TRY(kl_sql_bind_triggers(&ctx, &event, arena, &l->before_update, &l->after_update, d->err));
         event.type = KL_TRIGGER_DELETE;
         KL_TRY(kl_sql_bind_triggers(&ctx, &event, arena, &l->before_delete, &l->after_delete, d->err));
@@ -392,7 +397,7 @@ static enum kl_rc bind_triggers(struct acting *a, const struct kl__key_value *va
     }
     a->triggers = l;
     for (const struct kl__key_value *v = values; v != NULL; v = v->next) {
-        if (v->new_vals == NULL && action_of(a->d, a->r, v) == KL_KEY_CASCADE) {
+        if (v->new_vals == NULL && action_of(a->dml, a->reference, v) == KL_KEY_CASCADE) {
             d->after_delete = l->after_delete;
         } else {
             d->after_update = l->after_update;
@@ -410,9 +415,9 @@ static enum kl_rc fire_triggers(struct acting *a, const struct kl_val *row, stru
         return KL_OK;
     }
     struct kl_trigger_row fired = {.old_values = row, .new_values = vals};
-    KL_TRY(kl_sql_fire_triggers(vals != NULL ? l->before_update : l->before_delete, d->t, &d->ev, &fired, d->err));
-    if (fired.is_skipped || (vals != NULL && !key_changes(a->r, a->r->cols, row, vals))) {
-        return kl__fail_has_children(a->r, NULL, d->err);
+    KL_TRY(kl_sql_fire_triggers(vals != NULL ? l->before_update : l->before_delete, d->table, &d->ev, &fired, d->err));
+    if (fired.is_skipped || (vals != NULL && !key_changes(a->reference, a->reference->cols, row, vals))) {
+        return kl__fail_has_children(a->reference, NULL, d->err);
     }
     return KL_OK;
 }
@@ -420,22 +425,22 @@ static enum kl_rc fire_triggers(struct acting *a, const struct kl_val *row, stru
 /* Applies the referential action to one child row, by deleting or updating it. */
 static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     struct kl__dml *d = &a->child;
-    size_t width = d->t->n_cols + 1;
-    enum kl_key_action action = x->value == &every_row ? KL_KEY_CASCADE : action_of(a->d, a->r, x->value);
-    struct kl_val *row = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, 2 * width), *vals = row + width;
+    size_t width = d->table->n_cols + 1;
+    enum kl_key_action action = x->value == &every_row ? KL_KEY_CASCADE : action_of(a->dml, a->reference, x->value);
+    struct kl_val *row = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, 2 * width), *vals = row + width;
     struct kl_row_view view;
     struct kl_slice bytes;
     enum kl_rc rc = kl__dml_get_row(d, x->seq, &bytes);
     if (rc == KL_E_NOT_FOUND) {
-        return kl_fail(d->err, KL_E_CORRUPT, "an entry of table \"%s\" points to a missing row", d->t->name);
+        return kl_fail(d->err, KL_E_CORRUPT, "an entry of table \"%s\" points to a missing row", d->table->name);
     }
     KL_TRY(rc);
-    bytes = kl_arena_dup(&d->w->scratch, bytes);
+    bytes = kl_arena_dup(&d->writer->scratch, bytes);
     if (row == NULL || bytes.ptr == NULL) {
         return fail_too_large(d);
     }
     if (action == KL_KEY_CASCADE && (x->value->new_vals == NULL || d->cmd->ctx->is_erasure)) {
-        if (d->t->n_triggers > 0) {
+        if (d->table->n_triggers > 0) {
             KL_TRY(kl__dml_open_row(d, bytes, x->seq, &view, row));
             KL_TRY(fire_triggers(a, row, NULL));
         }
@@ -448,7 +453,7 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     KL_TRY(kl__dml_lock_row(d, &view.head, row, KL_LOCK_NO_KEY_UPDATE));
     memcpy(vals, row, width * sizeof(*row));
     KL_TRY(set_columns(a, action, x->value, vals));
-    if (!key_changes(a->r, a->r->cols, row, vals)) {
+    if (!key_changes(a->reference, a->reference->cols, row, vals)) {
         return kl__triggers_queue_row(d, row, vals);
     }
     KL_TRY(fire_triggers(a, row, vals));
@@ -457,11 +462,12 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
 
 /* Finds the child rows that have one of the values, and then applies the referential action to each. */
 static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *values) {
-    struct acting a = {.d = d, .r = r, .end = &a.first};
+    struct acting a = {.dml = d, .reference = r, .end = &a.first};
     KL_TRY(each_child(
         d, (struct kl__children){
                .reference = r, .values = values, .all = values == &every_row, .visit = record_child, .ctx = &a}));
-    if (a.first != NULL && d->w->kind == KL__ON_WRITER && kl__scope_is_closed(d->w->engine, &d->scope, r->child->id)) {
+    if (a.first != NULL && d->writer->kind == KL__ON_WRITER &&
+        kl__scope_is_closed(d->writer->engine, &d->scope, r->child->id)) {
         /* the child's partition is temporarily closed to writes, so retry with optimistic execution, which can wait for
          * it */
         return KL_E_COSTLY;
@@ -471,9 +477,9 @@ static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r
     a.write =
         (struct kl__write){.ctx = d->cmd->ctx, .bound = &a.bound, .keys = d->cmd->keys, .triggers = d->cmd->triggers};
     a.child = (struct kl__dml){.cmd = &a.write,
-        .w = d->w,
+        .writer = d->writer,
         .shard = d->shard,
-        .t = r->child,
+        .table = r->child,
         .scope = d->scope,
         .user = d->user,
         .ev = d->ev,
@@ -486,10 +492,10 @@ static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r
     a.child.ev.serials = &a.child.serials;
     KL_TRY(bind_triggers(&a, values));
     for (const struct child_row *x = a.first; x != NULL; x = x->next) {
-        struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
+        struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
         KL_TRY(kl__dml_check_stop(d, ++d->keys->rows));
         KL_TRY(write_child(&a, x));
-        kl_arena_rewind(&d->w->scratch, mark);
+        kl_arena_rewind(&d->writer->scratch, mark);
     }
     d->bytes = a.child.bytes;
     return kl__triggers_queue_statement(&a.child);
@@ -501,7 +507,7 @@ static enum kl_rc act_on_removed(struct kl__dml *d, struct link *l) {
     struct kl__key_value *v = l->removed.first;
     l->removed = (struct values){0};
     for (struct kl__key_value *next; v != NULL; v = next) {
-        enum kl_key_action action = action_of(d, &l->r, v);
+        enum kl_key_action action = action_of(d, &l->reference, v);
         next = v->next;
         /* With SET DEFAULT, the default may be the removed key value itself, so that value must still be checked. */
         if (action == KL_KEY_SET_DEFAULT) {
@@ -515,7 +521,7 @@ static enum kl_rc act_on_removed(struct kl__dml *d, struct link *l) {
             append(&acted, v);
         }
     }
-    return write_children(d, &l->r, acted.first);
+    return write_children(d, &l->reference, acted.first);
 }
 
 /* Executes TRUNCATE ... CASCADE by emptying every table that references an emptied table. The caller must be allowed to
@@ -523,25 +529,25 @@ static enum kl_rc act_on_removed(struct kl__dml *d, struct link *l) {
 static enum kl_rc empty_children(struct kl__dml *d) {
     const struct kl_session *s = d->cmd->ctx->session;
     struct table_links *t;
-    KL_TRY(find_links(d, d->t, &t));
+    KL_TRY(find_links(d, d->table, &t));
     for (bool more = true; more;) {
         more = false;
         for (struct link *l = d->keys->links; l != NULL; l = l->next) {
-            bool reached = l->r.parent == d->t;
+            bool reached = l->reference.parent == d->table;
             for (const struct link *other = d->keys->links; other != NULL; other = other->next) {
-                reached |= other->emptied && other->r.child == l->r.parent;
+                reached |= other->emptied && other->reference.child == l->reference.parent;
             }
             if (l->emptied || !reached) {
                 continue;
             }
-            if (!kl_auth_may_truncate(s, l->r.child)) {
+            if (!kl_auth_may_truncate(s, l->reference.child)) {
                 return kl_fail(d->err, KL_E_PERMISSION_DENIED, "permission denied to truncate table \"%s\"",
-                    l->r.child->qualified.ptr);
+                    l->reference.child->qualified.ptr);
             }
-            KL_TRY(kl__dml_check_truncate(d, l->r.child));
+            KL_TRY(kl__dml_check_truncate(d, l->reference.child));
             more = l->emptied = true;
-            KL_TRY(find_links(d, l->r.child, &t));
-            KL_TRY(write_children(d, &l->r, &every_row));
+            KL_TRY(find_links(d, l->reference.child, &t));
+            KL_TRY(write_children(d, &l->reference, &every_row));
         }
     }
     return KL_OK;
@@ -568,15 +574,15 @@ static enum kl_rc run_actions(struct kl__dml *d) {
 /* ---- checks ---- */
 
 struct checking {
-    struct kl__dml *d;
-    const struct kl_reference *r;
+    struct kl__dml *dml;
+    const struct kl_reference *reference;
     bool may_defer;
 };
 
 /* Defers the check of a value until the commit. Returns KL_E_COSTLY on a writer thread, because only an optimistic
  * transaction can store deferred checks. */
 static enum kl_rc defer_check(struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
-    struct kl__writer *w = d->w;
+    struct kl__writer *w = d->writer;
     if (w->kind != KL__PRIVATE) {
         return KL_E_COSTLY;
     }
@@ -602,8 +608,9 @@ static enum kl_rc defer_check(struct kl__dml *d, const struct kl_reference *r, c
 static enum kl_rc found_orphan(void *ctx, const struct kl__key_value *v, int64_t seq) {
     const struct checking *c = ctx;
     (void)seq;
-    return c->may_defer ? defer_check(c->d, c->r, v)
-                        : fail_violation(c->r, v, c->d->hides_values || hides_value(c->d, c->r, v), c->d->err);
+    return c->may_defer ? defer_check(c->dml, c->reference, v)
+                        : fail_violation(c->reference, v, c->dml->hides_values || hides_value(c->dml, c->reference, v),
+                              c->dml->err);
 }
 
 static enum kl_rc find_orphans(
@@ -618,26 +625,26 @@ static enum kl_rc find_orphans(
  * searching for that child. */
 static enum kl_rc check_link(struct kl__dml *d, struct link *l) {
     struct values missing = {0};
-    bool may_defer = should_defer(d, &l->r);
-    KL_TRY(find_orphans(d, &l->r, &l->restricts, false));
+    bool may_defer = should_defer(d, &l->reference);
+    KL_TRY(find_orphans(d, &l->reference, &l->restricts, false));
     for (struct kl__key_value *v = l->unchecked.first, *next; v != NULL; v = next) {
         next = v->next;
         KL_TRY(kl__dml_check_stop(d, ++d->keys->rows));
-        enum kl_rc rc = find_parent(d, &l->r, v->vals);
+        enum kl_rc rc = find_parent(d, &l->reference, v->vals);
         if (rc != KL_E_NOT_FOUND) {
             KL_TRY(rc);
         } else if (v->from_child && may_defer) {
-            KL_TRY(defer_check(d, &l->r, v));
+            KL_TRY(defer_check(d, &l->reference, v));
         } else if (v->from_child && d->cmd->bound != NULL && d->cmd->bound->plan->kind == KL_PLAN_INSERT &&
                    d->cmd->bound->plan->insert->conflict == NULL) {
             /* Report the violation without searching for the child row, which must still exist because a plain INSERT
              * removes no rows. */
-            return fail_violation(&l->r, v, hides_value(d, &l->r, v), d->err);
+            return fail_violation(&l->reference, v, hides_value(d, &l->reference, v), d->err);
         } else {
             append(&missing, v);
         }
     }
-    return find_orphans(d, &l->r, &missing, may_defer);
+    return find_orphans(d, &l->reference, &missing, may_defer);
 }
 
 /* ---- statements ---- */
@@ -645,11 +652,11 @@ static enum kl_rc check_link(struct kl__dml *d, struct link *l) {
 static void begin_keys(struct kl__dml *d) {
     d->keys = kl_xcalloc(1, sizeof(*d->keys));
     kl_arena_init(&d->keys->arena, ARENA_BYTES);
-    d->keys->arena.charge = d->w->scratch.charge;
+    d->keys->arena.charge = d->writer->scratch.charge;
 }
 
 void kl__keys_begin(struct kl__dml *d) {
-    if (d->t->n_foreign_keys > 0 || d->t->n_children > 0) {
+    if (d->table->n_foreign_keys > 0 || d->table->n_children > 0) {
         begin_keys(d);
     }
 }
@@ -677,17 +684,17 @@ static bool same_scope(const struct kl__deferred_check *a, const struct kl__defe
 /* Queues a deferred check to be run. Ignores it if its foreign key has been dropped, or if the key is still deferred
  * and `all` is false. */
 static enum kl_rc queue_deferred(struct kl__dml *d, const struct kl__deferred_check *c, bool all) {
-    struct kl_table *child = kl_cat_table_by_id(d->w->cat, c->child);
+    struct kl_table *child = kl_cat_table_by_id(d->writer->cat, c->child);
     const struct kl_foreign_key *key = child != NULL ? kl_table_foreign_key(child, kl_slice_str(c->key)) : NULL;
     struct link *l;
     if (key == NULL || key->n_cols != c->n_vals) {
         return KL_OK;
     }
-    d->t = child;
-    d->scope = kl_table_scope(child, c->user, d->w->engine->user_shards);
-    d->shard = kl__writer_shard(d->w, d->scope.shard);
+    d->table = child;
+    d->scope = kl_table_scope(child, c->user, d->writer->engine->user_shards);
+    d->shard = kl__writer_shard(d->writer, d->scope.shard);
     KL_TRY(find_link(d, child, key, &l));
-    if (!all && is_deferred(d->w, &l->r)) {
+    if (!all && is_deferred(d->writer, &l->reference)) {
         return KL_OK;
     }
     struct values one = {0};
@@ -703,7 +710,7 @@ enum kl_rc kl__keys_check_deferred(struct kl__writer *w, struct kl__context *ctx
         return KL_E_STALE_PLAN;
     }
     for (const struct kl__deferred_check *first = w->deferred.checks, *c; first != NULL; first = c) {
-        struct kl__dml d = {.cmd = &write, .w = w, .user = first->user, .hides_values = first->hidden, .err = err};
+        struct kl__dml d = {.cmd = &write, .writer = w, .user = first->user, .hides_values = first->hidden, .err = err};
         enum kl_rc rc = KL_OK;
         begin_keys(&d);
         for (c = first; rc == KL_OK && c != NULL && same_scope(c, first); c = c->next) {

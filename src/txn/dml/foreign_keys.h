@@ -13,6 +13,7 @@
 #ifndef KL_TXN_DML_FOREIGN_KEYS_H
 #define KL_TXN_DML_FOREIGN_KEYS_H
 
+#include "storage/shard/watch.h"
 #include "txn/dml/dml.h"
 
 /* ---- parent entries (foreign_key_lookup.c) ---- */

@@ -48,7 +48,7 @@ enum kl_rc kl__dml_fail_unique(
     struct kl__dml *d, const char *constraint, const uint16_t *cols, size_t n, const struct kl_val *vals) {
     struct kl_buf names, values;
     if (d->policy_state != NULL || d->hides_values || d->cmd->ctx->session->in_definer ||
-        !kl_auth_has_privilege(d->cmd->ctx->session, d->t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE)) {
+        !kl_auth_has_privilege(d->cmd->ctx->session, d->table, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE)) {
         /* Omit the key values from the error, because an UPDATE or a SECURITY DEFINER function may write values
          * that the caller is not allowed to read. */
         return kl_fail_state(d->err, KL_E_CONSTRAINT, KL_STATE_UNIQUE_VIOLATION,
@@ -58,7 +58,7 @@ enum kl_rc kl__dml_fail_unique(
     kl_buf_init(&values, 4096);
     for (size_t i = 0; i < n; i++) {
         kl_buf_puts(&names, i > 0 ? ", " : "");
-        kl_buf_puts(&names, d->t->cols[cols[i]].name);
+        kl_buf_puts(&names, d->table->cols[cols[i]].name);
         kl_buf_puts(&values, i > 0 ? ", " : "");
         kl_val_to_text(&vals[cols[i]], &values);
     }
@@ -73,17 +73,17 @@ enum kl_rc kl__dml_fail_unique(
 enum kl_rc kl__index_find(struct kl__dml *d, const struct kl_index *ix, const struct kl_val *vals, int64_t *ret_seq) {
     struct kl_key k;
     bool sole;
-    KL_TRY(kl__index_key(ix, &d->scope, vals, 0, &d->w->idx, &k, &sole, d->err));
-    return sole ? kl__index_owner(d->shard->batch, &k, &d->w->value, ret_seq, d->err) : KL_E_NOT_FOUND;
+    KL_TRY(kl__index_key(ix, &d->scope, vals, 0, &d->writer->idx, &k, &sole, d->err));
+    return sole ? kl__index_owner(d->shard->batch, &k, &d->writer->value, ret_seq, d->err) : KL_E_NOT_FOUND;
 }
 
 /* Returns the _seq of the row that a unique entry points to. While the index is being built, the entry is added to the
  * read set, because the builder may add it between the transaction's snapshot and its commit. */
 static enum kl_rc find_owner(struct kl__dml *d, const struct kl_index *ix, const struct kl_key *k, int64_t *ret_owner) {
-    enum kl_rc rc = kl__index_owner(d->shard->batch, k, &d->w->value, ret_owner, d->err);
+    enum kl_rc rc = kl__index_owner(d->shard->batch, k, &d->writer->value, ret_owner, d->err);
     if (ix->state == KL_INDEX_BUILDING && (rc == KL_OK || rc == KL_E_NOT_FOUND)) {
-        KL_TRY(kl__writer_track_read(d->w, d->shard, KL_CF_IDX, kl_key_view(k),
-            rc == KL_OK ? kl_buf_view(&d->w->value) : KL_SLICE_NONE, d->err));
+        KL_TRY(kl__writer_track_read(d->writer, d->shard, KL_CF_IDX, kl_key_view(k),
+            rc == KL_OK ? kl_buf_view(&d->writer->value) : KL_SLICE_NONE, d->err));
     }
     return rc;
 }
@@ -102,7 +102,7 @@ static enum kl_rc drop_entry(
         }
     }
     if (sole) {
-        KL_TRY(kl__dml_lock(d, d->t, KL_CF_IDX, k, KL_LOCK_UPDATE));
+        KL_TRY(kl__dml_lock(d, d->table, KL_CF_IDX, k, KL_LOCK_UPDATE));
         kl_batch_del(d->shard->batch, KL_CF_IDX, kl_key_view(k));
     } else {
         kl_batch_del_seq(d->shard->batch, KL_CF_IDX, kl_key_view(k));
@@ -117,9 +117,9 @@ static enum kl_rc move_entry(struct kl__dml *d, const struct kl_index *ix, const
     struct kl_key was, is;
     bool was_sole = false, sole, same = false;
     int64_t owner;
-    KL_TRY(kl__index_key(ix, &d->scope, vals, seq, &d->w->idx, &is, &sole, d->err));
+    KL_TRY(kl__index_key(ix, &d->scope, vals, seq, &d->writer->idx, &is, &sole, d->err));
     if (old_vals != NULL) {
-        KL_TRY(kl__index_key(ix, &d->scope, old_vals, old_seq, &d->w->idx, &was, &was_sole, d->err));
+        KL_TRY(kl__index_key(ix, &d->scope, old_vals, old_seq, &d->writer->idx, &was, &was_sole, d->err));
         same = sole && was_sole && kl_slice_eq(kl_key_view(&was), kl_key_view(&is));
         if (!same) {
             KL_TRY(drop_entry(d, ix, &was, was_sole, old_seq));
@@ -128,7 +128,7 @@ static enum kl_rc move_entry(struct kl__dml *d, const struct kl_index *ix, const
     if (sole && (!same || ix->state == KL_INDEX_BUILDING)) {
         enum kl_rc rc = find_owner(d, ix, &is, &owner);
         if (rc == KL_OK && !(same && owner == old_seq)) {
-            KL_TRY(kl__dml_lock(d, d->t, KL_CF_IDX, &is, KL_LOCK_KEY_SHARE)); /* waits for a pending removal */
+            KL_TRY(kl__dml_lock(d, d->table, KL_CF_IDX, &is, KL_LOCK_KEY_SHARE)); /* waits for a pending removal */
             return kl__dml_fail_unique(d, ix->name, ix->cols, ix->n_cols, vals);
         }
         if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
@@ -136,7 +136,7 @@ static enum kl_rc move_entry(struct kl__dml *d, const struct kl_index *ix, const
         }
     }
     if (sole && !same) {
-        KL_TRY(kl__dml_lock(d, d->t, KL_CF_IDX, &is, KL_LOCK_UPDATE));
+        KL_TRY(kl__dml_lock(d, d->table, KL_CF_IDX, &is, KL_LOCK_UPDATE));
     }
     kl__index_put(d->shard->batch, &is, sole, seq);
     return KL_OK;
@@ -146,9 +146,9 @@ static enum kl_rc move_entry(struct kl__dml *d, const struct kl_index *ix, const
 static bool has_entries(const struct kl_index *ix) { return ix->method == KL_INDEX_BTREE; }
 
 enum kl_rc kl__index_row_added(struct kl__dml *d, const struct kl_val *vals, int64_t seq) {
-    for (size_t i = 0; i < d->t->n_indexes; i++) {
-        if (has_entries(&d->t->indexes[i])) {
-            KL_TRY(move_entry(d, &d->t->indexes[i], NULL, 0, vals, seq));
+    for (size_t i = 0; i < d->table->n_indexes; i++) {
+        if (has_entries(&d->table->indexes[i])) {
+            KL_TRY(move_entry(d, &d->table->indexes[i], NULL, 0, vals, seq));
         }
     }
     return kl__files_row_added(d, vals, seq);
@@ -156,9 +156,9 @@ enum kl_rc kl__index_row_added(struct kl__dml *d, const struct kl_val *vals, int
 
 enum kl_rc kl__index_row_changed(
     struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq, const struct kl_val *vals, int64_t seq) {
-    for (size_t i = 0; i < d->t->n_indexes; i++) {
-        if (has_entries(&d->t->indexes[i])) {
-            KL_TRY(move_entry(d, &d->t->indexes[i], old_vals, old_seq, vals, seq));
+    for (size_t i = 0; i < d->table->n_indexes; i++) {
+        if (has_entries(&d->table->indexes[i])) {
+            KL_TRY(move_entry(d, &d->table->indexes[i], old_vals, old_seq, vals, seq));
         }
     }
     kl__files_row_removed(d, old_vals, old_seq, vals);
@@ -166,14 +166,14 @@ enum kl_rc kl__index_row_changed(
 }
 
 enum kl_rc kl__index_row_removed(struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq) {
-    for (size_t i = 0; i < d->t->n_indexes; i++) {
+    for (size_t i = 0; i < d->table->n_indexes; i++) {
         struct kl_key k;
         bool sole;
-        if (!has_entries(&d->t->indexes[i])) {
+        if (!has_entries(&d->table->indexes[i])) {
             continue;
         }
-        KL_TRY(kl__index_key(&d->t->indexes[i], &d->scope, old_vals, old_seq, &d->w->idx, &k, &sole, d->err));
-        KL_TRY(drop_entry(d, &d->t->indexes[i], &k, sole, old_seq));
+        KL_TRY(kl__index_key(&d->table->indexes[i], &d->scope, old_vals, old_seq, &d->writer->idx, &k, &sole, d->err));
+        KL_TRY(drop_entry(d, &d->table->indexes[i], &k, sole, old_seq));
     }
     kl__files_row_removed(d, old_vals, old_seq, NULL);
     return KL_OK;

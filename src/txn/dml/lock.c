@@ -28,12 +28,13 @@ static bool needs_locks(const struct kl__dml *d, const struct kl_table *t) {
     if (d->cmd->ctx->locker == NULL || t->type == KL_TABLE_STREAM) {
         return false;
     }
-    return d->w->kind == KL__PRIVATE || kl__batch_needs_locks(&d->w->locks, kl__lock_stripe(&d->scope, t->id));
+    return d->writer->kind == KL__PRIVATE ||
+           kl__batch_needs_locks(&d->writer->locks, kl__lock_stripe(&d->scope, t->id));
 }
 
 /* Adds a lock to those that the commit of the workspace must acquire. */
 static enum kl_rc defer_lock(struct kl__dml *d, struct kl__lock lock) {
-    struct kl__writer *w = d->w;
+    struct kl__writer *w = d->writer;
     if (w->n_commit_locks == w->cap_commit_locks) {
         size_t cap = 2 * w->cap_commit_locks + 16;
         struct kl__lock *locks = kl_arena_alloc(&w->drain, cap * sizeof(*locks));
@@ -52,7 +53,7 @@ static enum kl_rc defer_lock(struct kl__dml *d, struct kl__lock lock) {
 enum kl_rc kl__dml_lock(
     struct kl__dml *d, const struct kl_table *t, enum kl_cf cf, const struct kl_key *key, enum kl_lock_mode mode) {
     const struct kl__context *ctx = d->cmd->ctx;
-    struct kl__writer *w = d->w;
+    struct kl__writer *w = d->writer;
     if (!needs_locks(d, t)) {
         return KL_OK;
     }
@@ -70,16 +71,16 @@ enum kl_rc kl__dml_lock_row(
     struct kl__dml *d, const struct kl_row_head *head, const struct kl_val *row, enum kl_lock_mode mode) {
     struct kl_key key;
     enum kl_cf cf;
-    if (!needs_locks(d, d->t)) {
+    if (!needs_locks(d, d->table)) {
         return KL_OK;
     }
-    KL_TRY(kl__row_lock_key(d->t, &d->scope, head, row, &d->w->pk, &cf, &key, d->err));
-    return kl__row_is_private(d->t, head) ? KL_OK : kl__dml_lock(d, d->t, cf, &key, mode);
+    KL_TRY(kl__row_lock_key(d->table, &d->scope, head, row, &d->writer->pk, &cf, &key, d->err));
+    return kl__row_is_private(d->table, head) ? KL_OK : kl__dml_lock(d, d->table, cf, &key, mode);
 }
 
 enum kl_rc kl__dml_keep_row(struct kl__dml *d, const struct kl_row_head *head) {
     if (!d->cmd->ctx->holds_locks) {
         return KL_OK;
     }
-    return d->w->record_locked_row(d->w, d->t, d->user, head, KL_LOCK_NO_KEY_UPDATE, d->err);
+    return d->writer->record_locked_row(d->writer, d->table, d->user, head, KL_LOCK_NO_KEY_UPDATE, d->err);
 }

@@ -17,15 +17,15 @@ void kl__last_id_record(struct kl_last_ids *last, struct kl_last_id id) {
 
 enum kl_rc kl__dml_next_id(struct kl_serials *s, const struct kl_column *c, int64_t *ret, struct kl_err *err) {
     struct kl__dml *d = KL_CONTAINER_OF(s, struct kl__dml, serials);
-    struct kl__counter_ref ref = {d->t, c, d->scope};
+    struct kl__counter_ref ref = {d->table, c, d->scope};
     if (c->def.kind == KL_DEFAULT_NEXTVAL) {
         struct kl_table *sequence;
-        KL_TRY(kl_cat_default_sequence(d->w->cat, d->t, &c->def, &sequence, err));
+        KL_TRY(kl_cat_default_sequence(d->writer->cat, d->table, &c->def, &sequence, err));
         ref.table = sequence;
         ref.column = &sequence->cols[0];
     }
-    struct kl_batch *own = d->w->kind == KL__PRIVATE ? d->shard->batch : NULL;
-    KL_TRY(kl__counter_next(d->w->engine, &ref, own, &d->w->counters, ret, err));
+    struct kl_batch *own = d->writer->kind == KL__PRIVATE ? d->shard->batch : NULL;
+    KL_TRY(kl__counter_next(d->writer->engine, &ref, own, &d->writer->counters, ret, err));
     kl__last_id_record(d->cmd->ctx->last_ids, (struct kl_last_id){ref.table->id, ref.column->id, *ret});
 
     /* A standalone sequence can have a wider type than the column. */
@@ -41,28 +41,28 @@ enum kl_rc kl__dml_next_id(struct kl_serials *s, const struct kl_column *c, int6
 /* Returns KL_E_COSTLY on a writer thread, because only a transaction's private batch can roll back a restart. */
 static enum kl_rc restart_counter(struct kl__dml *d, const struct kl_table *t, const struct kl_column *c) {
     const struct kl__counter_ref ref = {t, c, d->scope};
-    if (d->w->kind != KL__PRIVATE) {
+    if (d->writer->kind != KL__PRIVATE) {
         return KL_E_COSTLY;
     }
-    return kl__counter_restart(d->w->engine, &ref, d->shard->batch, &d->w->counters, d->err);
+    return kl__counter_restart(d->writer->engine, &ref, d->shard->batch, &d->writer->counters, d->err);
 }
 
 /* Restarts the sequences that the table owns, for TRUNCATE ... RESTART IDENTITY. */
 static enum kl_rc restart_counters(struct kl__dml *d) {
-    for (const struct kl_column *c = d->t->cols; c < d->t->cols + d->t->n_cols; c++) {
+    for (const struct kl_column *c = d->table->cols; c < d->table->cols + d->table->n_cols; c++) {
         if (c->def.kind == KL_DEFAULT_SEQUENCE) {
-            KL_TRY(restart_counter(d, d->t, c));
+            KL_TRY(restart_counter(d, d->table, c));
         }
     }
     const struct kl_table *owned;
-    for (size_t i = 0; (owned = kl_cat_next_owned_sequence(d->w->cat, d->t, &i)) != NULL;) {
+    for (size_t i = 0; (owned = kl_cat_next_owned_sequence(d->writer->cat, d->table, &i)) != NULL;) {
         KL_TRY(restart_counter(d, owned, &owned->cols[0]));
     }
     return KL_OK;
 }
 
 enum kl_rc kl__dml_end_counters(struct kl__dml *d, enum kl_rc rc) {
-    struct kl__writer *w = d->w;
+    struct kl__writer *w = d->writer;
     rc = rc == KL_OK && d->cmd->bound->plan->restart ? restart_counters(d) : rc;
     if (w->kind == KL__ON_WRITER && w->counters.n > 0) {
         for (size_t i = 0; rc == KL_OK && i < w->counters.n; i++) {

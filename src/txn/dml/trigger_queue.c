@@ -21,8 +21,8 @@ enum kl_rc kl__triggers_begin(const struct kl__dml *d) {
     if (d->cmd->triggers != NULL || (d->after_insert == NULL && d->after_update == NULL && d->after_delete == NULL)) {
         return KL_OK;
     }
-    return kl_fail(d->err, kl__writer_may_wait(d->w) ? KL_E_UNSUPPORTED : KL_E_COSTLY,
-        "this statement cannot fire the AFTER triggers of table %s", d->t->qualified.ptr);
+    return kl_fail(d->err, kl__writer_may_wait(d->writer) ? KL_E_UNSUPPORTED : KL_E_COSTLY,
+        "this statement cannot fire the AFTER triggers of table %s", d->table->qualified.ptr);
 }
 
 static enum kl_rc fail_too_large(struct kl__dml *d) {
@@ -34,8 +34,8 @@ static enum kl_rc fail_too_large(struct kl__dml *d) {
 /* Copies a row, which may be NULL, into the queue. Returns false if the queue is full. */
 static bool copy_row(struct kl__dml *d, const struct kl_val *vals, struct kl_val **ret) {
     struct kl_arena *arena = &d->cmd->triggers->arena;
-    *ret = vals != NULL ? KL_ARENA_ARRAY(arena, struct kl_val, d->t->n_cols + 1) : NULL;
-    for (size_t i = 0; vals != NULL && i < d->t->n_cols; i++) {
+    *ret = vals != NULL ? KL_ARENA_ARRAY(arena, struct kl_val, d->table->n_cols + 1) : NULL;
+    for (size_t i = 0; vals != NULL && i < d->table->n_cols; i++) {
         if (*ret == NULL || !kl_val_dup(arena, &vals[i], &(*ret)[i])) {
             return false;
         }
@@ -48,7 +48,7 @@ static enum kl_rc add_event(struct kl__dml *d, struct kl__trigger_event event, b
     struct kl__trigger_queue *queue = d->cmd->triggers;
     struct kl_session session;
     struct kl_eval ev = d->ev;
-    ev.session = kl_trigger_session(ev.session, d->t, &session);
+    ev.session = kl_trigger_session(ev.session, d->table, &session);
     unsigned i = 0;
     for (const struct kl_bound_trigger *trigger = event.triggers; trigger != NULL; trigger = trigger->next, i++) {
         bool fires = false;
@@ -101,11 +101,11 @@ enum kl_rc kl__triggers_queue_row(struct kl__dml *d, const struct kl_val *old_va
 }
 
 static enum kl_rc add_statement(struct kl__dml *d, const struct kl_bound_trigger *triggers, enum kl_trigger_type type) {
-    return add_event(d, (struct kl__trigger_event){.triggers = triggers, .table = d->t->id, .type = type}, false);
+    return add_event(d, (struct kl__trigger_event){.triggers = triggers, .table = d->table->id, .type = type}, false);
 }
 
 enum kl_rc kl__triggers_queue_statement(struct kl__dml *d) {
-    if (d->t->n_triggers == 0) {
+    if (d->table->n_triggers == 0) {
         return KL_OK;
     }
     KL_TRY(add_statement(d, d->after_delete, KL_TRIGGER_DELETE));

@@ -20,6 +20,6 @@ enum kl_rc kl__dml_check_stop(struct kl__dml *d, size_t i) {
         return KL_OK;
     }
     size_t evaluated = (i + CHECK_EVERY) * (d->plan_bytes / PLAN_BYTES_PER_BYTE);
-    KL_TRY(kl__dml_check_work_limit(d->w, d->t, i, d->bytes + evaluated));
+    KL_TRY(kl__dml_check_work_limit(d->writer, d->table, i, d->bytes + evaluated));
     return kl_deadline_check(&d->cmd->ctx->until, d->err);
 }

@@ -118,9 +118,9 @@ static void assert_round_trip(const struct kl__message *m) {
     struct kl__frame f = {.type = (uint8_t)(KL__FRAME_RAFT + m->raft.type), .body = kl_buf_view(&body)};
     assert_int_equal(kl__arrival_begin(&a, &f, &err), KL_OK);
     assert_int_equal(a.wanted, 0);
-    assert_int_equal(a.m.raft.type, m->raft.type);
-    assert_int_equal(a.m.clock_ms, m->clock_ms);
-    kl__message_encode(&again, &a.m);
+    assert_int_equal(a.message.raft.type, m->raft.type);
+    assert_int_equal(a.message.clock_ms, m->clock_ms);
+    kl__message_encode(&again, &a.message);
     assert_int_equal(again.len, head);
     assert_memory_equal(again.data, body.data, head);
     f.body.len--; /* truncate the frame by one byte */

@@ -5,6 +5,7 @@
 #include <stdint.h>
 
 #include "admin/backup/schedule.h"
+#include "storage/shard/pool.h"
 #include "harness.h"
 #include "../wait.h"
 

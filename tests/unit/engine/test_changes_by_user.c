@@ -41,7 +41,7 @@ static void write_changes(const char *user, int n) {
 /* Returns how many change records of SHARED tables are read to list the user's changes. */
 static int count_read(const char *user) {
     const struct kl_session session = {.user = kl_slice_str(user), .role = KL_ROLE_USER};
-    struct kl_cat *cat = kl_catalog_acquire(h.engine->o.catalog);
+    struct kl_cat *cat = kl_catalog_acquire(h.engine->options.catalog);
     struct kl__history_reader r = {.engine = h.engine, .cat = cat, .scope = KL__SHARED_SCOPE, .viewer = &session};
     struct kl__change_record c = {0};
     struct kl_arena arena;

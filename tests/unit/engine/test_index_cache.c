@@ -321,7 +321,7 @@ static void test_concurrent_writer(void **state) {
         take_snapshot(&m);
         compare(&m);
         if (round % 2 == 0) {
-            kl__partition_cache_drop(H.engine->partition_cache, m.table->id, NULL);
+            kl__partition_cache_drop(H.engine->cache.partitions, m.table->id, NULL);
             WAIT_FOR(is_loaded());
         }
         release_snapshot(&m);

@@ -10,7 +10,9 @@
 #include "query/ddl/ddl.h"
 #include "storage/archive/archive.h"
 #include "storage/scan/storages.h"
+#include "storage/shard/pool.h"
 #include "txn/open.h"
+#include "txn/state.h"
 #include "harness.h"
 #include "../wait.h"
 #include "storage/shard/due.h"
@@ -285,8 +287,8 @@ static void abandoned_transactions_are_freed(void **state) {
 }
 
 static void reports_memory_limit(void **state) {
-    kl_budget_free(H.engine->long_writes);
-    H.engine->long_writes = kl_budget_new((size_t)4 << 20, (size_t)4 << 20);
+    kl_budget_free(H.engine->txn->long_writes);
+    H.engine->txn->long_writes = kl_budget_new((size_t)4 << 20, (size_t)4 << 20);
     H.keep_transaction = true;
     h_exec(&H, "root", KL_ROLE_SYSTEM, "BEGIN; INSERT INTO w.t SELECT n, n, n FROM generate_series(1, 100000) AS g(n)",
         &A);

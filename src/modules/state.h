@@ -1,0 +1,18 @@
+/* The state of this layer, which is engine->modules. */
+#ifndef KL_MODULES_STATE_H
+#define KL_MODULES_STATE_H
+
+#include "storage/shard/state.h"
+
+struct kl__modules_layer {
+    struct kl__standing *standing;           /* registry of standing queries (standing/standing.h) */
+    struct kl__erasure_queue *erasure_queue; /* used only by the running user_cleanup job */
+    struct kl__durable *durable;             /* readers of durable streams: durable/readers.c */
+    struct kl__hashing *hashing;             /* threads that hash passwords */
+    struct kl_throttle *login_throttle;      /* failed login attempts, by address and account */
+    pthread_mutex_t admins_lock;             /* held while lacks_admin is recomputed from the store */
+    _Atomic bool lacks_admin;    /* no administrator can log in with a password; see kl_engine_needs_setup */
+    struct kl__keyring *keyring; /* NULL without a master key (users/keyring.h) */
+};
+
+#endif

@@ -1,0 +1,18 @@
+/* The state of this layer, which is engine->system. */
+#ifndef KL_SYSTEM_STATE_H
+#define KL_SYSTEM_STATE_H
+
+#include "storage/shard/state.h"
+
+struct kl__system_layer {
+    pthread_mutex_t logged_lock;
+    /* maps each backup schedule to the time up to which the log has been archived with its backups; protected by
+     * logged_lock */
+    struct kl_map logged;
+    struct kl__stats_history *stats_history;
+    struct kl__request_log *requests;
+    struct kl__size_cache *sizes;
+    struct kl__digests *digests;
+};
+
+#endif

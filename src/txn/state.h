@@ -1,0 +1,14 @@
+/* The state of this layer, which is engine->txn. */
+#ifndef KL_TXN_STATE_H
+#define KL_TXN_STATE_H
+
+#include "storage/shard/state.h"
+
+struct kl__txn_layer {
+    /* rows written by running agent calls, counted against their token's MAX_WRITES (dml/allowance.h) */
+    struct kl__meters *meters;
+    struct kl__open_list *open;    /* transactions that span several requests (txn/open.h) */
+    struct kl_budget *long_writes; /* memory budget shared by all optimistic writes */
+};
+
+#endif
