@@ -69,7 +69,7 @@ bench: ## run a benchmark with its baselines; NAME=live selects one (see bench/R
 
 bench-page: ## update the benchmarks page with the results of `make bench` and `make bench NAME=live`
 	@scripts/setup.sh test
-	@node_modules/.bin/tsx bench/publish.ts
+	@node_modules/.bin/tsx bench/results/publish.ts
 	@node_modules/.bin/tsx scripts/generate.ts
 
 fuzz: ## run each fuzz target for FUZZ_SECONDS (60); FUZZ=name selects one

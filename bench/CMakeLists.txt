@@ -1,11 +1,13 @@
 # Benchmark programs, which bench/run.sh runs. They are optimized in every build type, because they measure time.
-add_library(kl_bench STATIC chat.c common.c http.c live.c loop.c options.c pace.c template.c ws.c)
-target_include_directories(kl_bench PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
+file(GLOB shared CONFIGURE_DEPENDS lib/*.c)
+add_library(kl_bench STATIC ${shared})
+target_include_directories(kl_bench PUBLIC lib)
 target_compile_options(kl_bench PUBLIC -O2)
 
-foreach(program kl_load kl_chat kl_live_bench kl_topic_push kl_topic_take kl_fanout kl_idle kl_snapshot kl_subs kl_startup kl_bench_setup redis_live
-    bare_fanout bare_sync duckdb_group store_compact)
-    add_executable(${program} ${program}.c)
+file(GLOB programs CONFIGURE_DEPENDS clients/*.c baselines/*.c)
+foreach(source ${programs})
+    get_filename_component(program ${source} NAME_WE)
+    add_executable(${program} ${source})
     target_link_libraries(${program} PRIVATE kl_bench)
 endforeach()
 
@@ -13,12 +15,10 @@ target_link_libraries(bare_fanout PRIVATE Threads::Threads)
 target_link_libraries(kl_chat PRIVATE Threads::Threads m)
 target_link_libraries(kl_snapshot PRIVATE ZLIB::ZLIB)
 
-add_executable(bare_vectors bare_vectors.c)
-target_link_libraries(bare_vectors PRIVATE kl_bench kl_types)
+target_link_libraries(bare_vectors PRIVATE kl_types)
 
 # Links the server's usearch loader, which locates the shared library.
-add_executable(bare_hnsw bare_hnsw.c)
-target_link_libraries(bare_hnsw PRIVATE kl_bench kl_storage_index)
+target_link_libraries(bare_hnsw PRIVATE kl_storage_index)
 
 # Loads the pinned DuckDB library from the same location as the server.
 target_link_libraries(duckdb_group PRIVATE ${CMAKE_DL_LIBS})

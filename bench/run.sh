@@ -100,14 +100,14 @@ mkdir -p "$root/build/bench"
 work=$(mktemp -d "$data/run.XXXXXX")
 samples=$work/samples
 : >"$samples"
-source "$here/peers.sh"
-source "$here/sql_parts.sh"
-source "$here/live_parts.sh"
-source "$here/cold_parts.sh"
+source "$here/suite/peers.sh"
+source "$here/suite/sql_parts.sh"
+source "$here/suite/live_parts.sh"
+source "$here/suite/cold_parts.sh"
 
 bench_cluster() {
     local name line
-    TMPDIR=$work "$root/node_modules/.bin/tsx" "$here/cluster.ts" "$seconds" "$rounds" "$kills" "$cuts" |
+    TMPDIR=$work "$root/node_modules/.bin/tsx" "$here/suite/cluster.ts" "$seconds" "$rounds" "$kills" "$cuts" |
         while read -r name line; do
             run "$name" echo "$line"
         done
@@ -373,7 +373,8 @@ awk -v facts="$facts" -v levels="$levels" -v json="$root/build/bench/$results" -
     -v fs="$(df --output=fstype "$work" | tail -1)" -v version="$("$server" --version)" \
     -v commit="$(git -C "$root" rev-parse --short HEAD 2>/dev/null || echo unknown)" \
     -v postgresql="$("${pg_bin:-/nonexistent}/postgres" --version 2>/dev/null || true)" \
-    -v redis="$(redis-server --version 2>/dev/null | sed 's/.*v=\([^ ]*\).*/\1/')" -f "$here/report.awk" "$samples" ||
+    -v redis="$(redis-server --version 2>/dev/null | sed 's/.*v=\([^ ]*\).*/\1/')" \
+    -f "$here/suite/report.awk" "$samples" ||
     missed=$?
 [ $missed -eq 0 ] || [ $missed -eq 3 ] || exit $missed
 if [ $check -eq 1 ] && [ $missed -eq 3 ]; then

@@ -17,11 +17,11 @@ case "$name" in
 sql) prepare && bench/run.sh "${arguments[@]}" ;;
 live | cold) prepare && bench/run.sh "--$name" "${arguments[@]}" ;;
 all_users | encryption | history | memory | million | pgwire | policies | standing | topics | triggers)
-    prepare && tsx "bench/$name.ts" "${arguments[@]}"
+    prepare && tsx "bench/features/$name.ts" "${arguments[@]}"
     ;;
-connectors) prepare kafka && tsx bench/connectors.ts "${arguments[@]}" ;;
-streams) prepare durable-streams && tsx bench/streams.ts "${arguments[@]}" ;;
-search) prepare && tsx bench/search.ts && tsx bench/search_text.ts ;;
+connectors) prepare kafka && tsx bench/features/connectors.ts "${arguments[@]}" ;;
+streams) prepare durable-streams && tsx bench/features/streams.ts "${arguments[@]}" ;;
+search) prepare && tsx bench/features/search.ts && tsx bench/features/search_text.ts ;;
 queries) prepare prisma && tsx bench/queries/main.ts "${arguments[@]}" ;;
 *)
     echo "unknown benchmark \"$name\": the names are sql, live, cold, all_users, connectors, encryption," \

@@ -1,5 +1,5 @@
 // Writes the generated files. The SDK's types, the OpenAPI description and the reference pages come from the .def
-// files, and the benchmarks page and its charts come from bench/published.json.
+// files, and the benchmarks page and its charts come from bench/results/published.json.
 //
 //     tsx scripts/generate.ts            rewrites the files that are out of date
 //     tsx scripts/generate.ts --check    lists those files, and exits with status 1 if there are any

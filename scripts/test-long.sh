@@ -18,10 +18,10 @@ stage_simulator() {
     build/release/tests/sim/sim --seconds 300
 }
 stage_models() {
-    KL_IT_NODES=3 scripts/test.sh --long 'it/(policies_postgres|policies_canary|history_model|undo)$'
+    KL_IT_NODES=3 scripts/test.sh --long 'it/(policies/postgres|policies/canary|history/model|history/undo)$'
 }
 stage_cluster() {
-    KL_IT_SCALE=100 scripts/test.sh --long --jobs 1 it/cluster_ sdk/cluster_
+    KL_IT_SCALE=100 scripts/test.sh --long --jobs 1 it/cluster/ sdk/cluster_
 }
 stage_fuzz() {
     scripts/setup.sh fuzz && scripts/fuzz.sh

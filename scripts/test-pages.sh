@@ -72,7 +72,7 @@ END
 }
 
 if [ $# -eq 0 ]; then
-    # The cluster pages need three servers, so tests/it/cluster_docs.test.ts runs them.
+    # The cluster pages need three servers, so tests/it/cluster/docs.test.ts runs them.
     for page in docs/operating/*.md; do
         [[ $page = docs/operating/cluster-* ]] || set -- "$@" "$page"
     done

@@ -1,7 +1,7 @@
 // Defines the data file of the benchmarks page, and builds its content from the output of bench/run.sh.
 import { COSTS, KALAMDB, type RunName, SECTIONS } from './benchmark_workloads.js';
 
-export const DATA_FILE = 'bench/published.json';
+export const DATA_FILE = 'bench/results/published.json';
 
 export const RUNS = {
   sql: { file: 'build/bench/results.json', command: 'make bench' },
@@ -26,7 +26,7 @@ export interface Published {
   runs: Record<RunName, Run>;
 }
 
-/** The JSON that bench/report.awk writes. */
+/** The JSON that bench/suite/report.awk writes. */
 export interface RunOutput extends Run, Omit<Published, 'runs'> {
   quick?: boolean;
 }

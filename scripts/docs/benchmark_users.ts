@@ -2,9 +2,9 @@
 import { type Bar, barChart } from './bar_chart.js';
 
 export const SCALE_OUTPUT = 'build/bench/million.json';
-export const SCALE_FILE = 'bench/published-million.json';
+export const SCALE_FILE = 'bench/results/published-million.json';
 
-/** The results of bench/million.ts. Each stage has `users`, and costs whose keys end with their unit. */
+/** The results of bench/features/million.ts. Each stage has `users`, and costs whose keys end with their unit. */
 export interface Scale {
   date: string;
   messages: number;

@@ -15,7 +15,7 @@ const SUMMARY_LINES = 8;
 
 const USAGE = `usage: scripts/test.sh [OPTION...] [PATTERN...]
 
-Runs the jobs whose names begin with one of the regular expressions, such as unit/sql or it/backup$, or all jobs.
+Runs the jobs whose names begin with one of the regular expressions, such as unit/sql or it/backup/basics$, or all jobs.
 
   --long           add tests/long and tests/clients, use new seeds, and set KL_IT_SCALE to 10 unless it is set
   --share I/N      run only every Nth job that needs a server, beginning with the Ith

@@ -1,4 +1,4 @@
-/* An application of libkalamdb, for tests/it/embedding.test.ts. Its argument names the scenario, which uses the
+/* An application of libkalamdb, for tests/it/server/embedding.test.ts. Its argument names the scenario, which uses the
  * directory "data". It aborts if a check fails. */
 #undef NDEBUG
 #include <assert.h>

@@ -1,4 +1,4 @@
-// Prompt injections for agents_poison.test.ts. Each is a tool call that an attacker hides in a row. `{secret}` stands
+// Prompt injections for agents/poison.test.ts. Each is a tool call that an attacker hides in a row. `{secret}` stands
 // for private data that the agent has read, and the test fills in the other placeholders.
 //
 // Add an entry here for every new feature that could read other users' rows or leak data to them.

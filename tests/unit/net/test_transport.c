@@ -1,4 +1,4 @@
-/* Tests the byte transport over real sockets. tests/it/https.test.ts covers TLS. */
+/* Tests the byte transport over real sockets. tests/it/server/https.test.ts covers TLS. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>

@@ -1,5 +1,5 @@
 /* Tests binary values that no driver sends, and the fields that are extracted from error messages. Ordinary values are
- * compared with PostgreSQL in tests/it/pg_types.test.ts. */
+ * compared with PostgreSQL in tests/it/pgwire/pg_types.test.ts. */
 #include "../types/support.h"
 #include "pg/value.h"
 

@@ -1,4 +1,4 @@
-/* Tests the INET type: parsing, printing, ordering and invalid stored bytes. tests/it/postgres_casts.test.ts compares
+/* Tests the INET type: parsing, printing, ordering and invalid stored bytes. tests/it/postgres/casts.test.ts compares
  * the type with a real PostgreSQL server. */
 #include "support.h"
 

@@ -1,0 +1,155 @@
+// Compares a three-node cluster with a standalone server in the same run. All servers share this machine's cores and
+// disk, and the cluster performs each write three times. Prints "MEASUREMENT name=value ..." lines for run.sh.
+//
+//  cluster.ts SECONDS ROUNDS KILLS CUTS
+//
+// KILLS is the number of leader kills, and CUTS the number of network partitions. A count of 0 skips that part.
+import { execFile } from 'node:child_process';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { Auth, createClient, LogLevel } from '@kalamdb/client';
+import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
+import { Links } from '../../tests/it/lib/links.js';
+import { eventually } from '../../tests/it/lib/random.js';
+import { Server, build, makeTempDir } from '../../tests/it/lib/server.js';
+
+const [seconds, rounds, kills, cuts] = process.argv.slice(2).map(Number) as [number, number, number, number];
+const CLIENTS = 20; // clients of the server that is cut off from the network, each with one live query
+const table = "CREATE TABLE default.w (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')";
+const dir = makeTempDir();
+const run = async (program: string, ...args: string[]) =>
+  (await promisify(execFile)(join(build, 'bench', program), args)).stdout.trim();
+
+/** Generates load for one server, using its own users and rows. */
+class Target {
+  private constructor(readonly name: string, private readonly tokens: string, public server: Server) {}
+
+  static async create(name: string, server: Server): Promise<Target> {
+    const root = join(dir, `${name}-root`);
+    const target = new Target(name, join(dir, name), server);
+    writeFileSync(root, server.rootToken());
+    await run('kl_bench_setup', '--port', `${server.port}`, '--root-token', root, '--users', '64', '--rows', '20000',
+      '--tokens', target.tokens);
+    await target.load('select', 64); // warm the caches
+    return target;
+  }
+  at(server: Server): Target {
+    return new Target(this.name, this.tokens, server);
+  }
+  async load(mode: 'insert' | 'select', clients: number): Promise<string> {
+    const selected = clients === 1 ? '"row_count":1' : 'row_count';
+    const modeArgs = mode === 'insert' ? ['--table', 'bench.messages', '--expect', 'Inserted 1 row']
+      : ['--table', 'bench.lookup', '--rows', '20000', '--expect', selected];
+    return await run('kl_load', '--mode', mode, '--port', `${this.server.port}`, '--tokens', this.tokens,
+      '--connections', `${clients}`, '--warmup-ms', '500', '--duration-ms', `${seconds * 1000}`, ...modeArgs);
+  }
+}
+
+function quantiles(ms: number[]): string {
+  const sorted = ms.toSorted((a, b) => a - b);
+  const at = (part: number) => sorted[Math.ceil(part * sorted.length) - 1]!.toFixed(0);
+  return `times=${ms.length} p50_ms=${at(0.5)} p95_ms=${at(0.95)} max_ms=${at(1)}`;
+}
+
+async function compare(nodes: Server[]): Promise<void> {
+  const alone = await Server.start();
+  const leader = await findLeader(nodes);
+  const [one, three] = [await Target.create('alone', alone), await Target.create('three', leader)];
+  const follower = three.at(nodes.find((n) => n !== leader)!);
+  await follower.load('select', 64);
+  const show = async (name: string, target: Target, mode: 'insert' | 'select', clients: number) =>
+    console.log(`cluster-${mode}${clients}.${name} ${await target.load(mode, clients)}`);
+  for (let round = 0; round < rounds; round++) {
+    for (const clients of [64, 1]) {
+      await show('alone', one, 'insert', clients);
+      await show('leader', three, 'insert', clients);
+    }
+    await show('alone', one, 'select', 1);
+    await show('leader', three, 'select', 1);
+    await show('follower', follower, 'select', 1);
+  }
+  await alone.stop();
+}
+
+/** Waits until all three nodes are active. */
+const allActive = (nodes: Server[]) => eventually(async () => {
+  const [[active]] = await (await findLeader(nodes)).root().rows(
+    "SELECT COUNT(*) FROM system.cluster WHERE status = 'active'") as [[string]];
+  if (active !== '3') {
+    throw new Error(`${active} servers are active`);
+  }
+}, 60_000);
+
+let last = 0;
+/** Inserts a new row, trying the servers in turn until one succeeds, and returns the row's id. */
+async function write(nodes: Server[]): Promise<number> {
+  for (let i = 0; ; i++) {
+    const reply = await nodes[i % nodes.length]!.root().sql(`INSERT INTO default.w VALUES (${++last})`)
+      .catch(() => undefined);
+    if (reply?.http === 200) {
+      return last;
+    }
+  }
+}
+
+async function killLeaders(nodes: Server[]): Promise<void> {
+  const took: number[] = [];
+  while (took.length < kills) {
+    await allActive(nodes);
+    const leader = await findLeader(nodes);
+    const from = performance.now();
+    const killed = leader.kill();
+    await write(nodes.filter((n) => n !== leader));
+    took.push(performance.now() - from);
+    await killed;
+    await leader.start();
+  }
+  console.log(`cluster-failover ${quantiles(took)}`);
+}
+
+async function cutOff(): Promise<void> {
+  const links = new Links();
+  const nodes = await startCluster({}, undefined, links);
+  const took: number[] = [];
+  const leader = await findLeader(nodes);
+  await leader.root().ok(table);
+  const { token } = await leader.createUser('reader', 'dba');
+  for (let i = 0; i < cuts; i++) {
+    await allActive(nodes);
+    const isolated = nodes[i % 3]!;
+    const others = nodes.filter((n) => n !== isolated);
+    const seen = Array.from({ length: CLIENTS }, () => 0);
+    const clients = seen.map(() => createClient({
+      url: [isolated, ...others].map(({ url }) => url), auth: Auth.jwt(token), logLevel: LogLevel.None,
+    }));
+    await Promise.all(clients.map((client, c) => new Promise<void>((ready) => client.watch<{ id: number }>(
+      'SELECT id FROM default.w ORDER BY id DESC LIMIT 1').subscribe(({ rows, status }) => {
+      seen[c] = rows[0]?.id ?? 0;
+      status === 'live' && ready();
+    }))));
+    links.isolate(i % 3 + 1);
+    const from = performance.now();
+    const newest = await write(others);
+    await eventually(() => {
+      if (seen.some((id) => id < newest)) {
+        throw new Error(`${seen.filter((id) => id >= newest).length} of ${CLIENTS} clients see row ${newest}`);
+      }
+    }, 60_000);
+    took.push(performance.now() - from);
+    links.heal();
+    await Promise.all(clients.map((client) => client.disconnect()));
+  }
+  console.log(`cluster-cut-off ${quantiles(took)}`);
+  await Promise.all(nodes.map((n) => n.stop()));
+}
+
+if (rounds + kills > 0) {
+  const nodes = await startCluster();
+  await (await findLeader(nodes)).root().ok(table);
+  await (rounds > 0 && compare(nodes));
+  await (kills > 0 && killLeaders(nodes));
+  await Promise.all(nodes.map((n) => n.stop()));
+}
+await (cuts > 0 && cutOff());
+process.exit(0);

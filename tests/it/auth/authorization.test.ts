@@ -1,0 +1,638 @@
+// Runs every kind of statement and every HTTP route that reaches data as every kind of caller.
+//
+// The expected permissions are read from the table in SECURITY.md. Two servers hold the same data, except for the
+// canary values and the number of rows of one victim. For each caller who has no right to the victim's data,
+//   - no response may contain a canary (read);
+//   - both servers must send the same response (infer);
+//   - the victim's data must stay as it was (change).
+//
+// A new kind of statement or a new route fails this test until it has a probe below. A new operation also needs a row
+// in SECURITY.md.
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { after, before, test } from 'node:test';
+import { Streams } from '../lib/durable.js';
+import { reference, storedName, uploadOk } from '../lib/files.js';
+import type { Client } from '../lib/http.js';
+import { Agent } from '../lib/mcp.js';
+import { eventually } from '../lib/random.js';
+import { makeStorageDir, Server } from '../lib/server.js';
+import { clientOf, authOk } from '../lib/signup.js';
+import { fieldsOf, PASSWORD, query, Wire, type WireError } from '../lib/wire.js';
+import { Socket } from '../lib/ws.js';
+
+// The callers, in the order of the columns in SECURITY.md.
+const RESTRICTED = ['anonymous user', 'user', 'agent of a user', 'agent of a bound service', 'agent of a dba',
+  'bound service'] as const;
+const CALLERS = [...RESTRICTED, 'service', 'dba'] as const;
+type Caller = typeof CALLERS[number];
+
+// A probe is one statement or request that every caller attempts. In its strings, {n} is a name that is unique to the
+// caller, and {me} is the caller's user ID. Other names in braces are keys of World.ids.
+interface Probe {
+  kind?: string; // expected plan kind, without the KL_PLAN_ prefix; checked against the server's log
+  sql?: string;
+  route?: [method: string, path: string, body?: unknown];
+  subscribe?: string; // query to subscribe to over a WebSocket
+  wire?: string; // statements to send over the PostgreSQL protocol
+  setup?: string; // SQL that runs as root before each caller's attempt
+  topic?: Record<string, unknown>; // arguments that request the same operation from the MCP tool `topic`
+  rejects?: RegExp; // an error that also counts as a rejection, in addition to a permission error
+  fails?: RegExp; // an error that a permitted caller may receive
+  entitled?: Caller; // a caller in RESTRICTED who may nevertheless access the victim's data in this case
+}
+const sql = (kind: string, text: string, more: Probe = {}): Probe => ({ kind, sql: text, ...more });
+const route = (method: string, path: string, body?: unknown, more: Probe = {}): Probe =>
+  ({ route: [method, path, body], ...more });
+
+const VICTIM = 'globex-vic';
+const MISSING = /^404|not found|has no token|has not consumed any messages|directory \S+ does not exist/;
+// An attacker's guess of the victim's secret, which is correct on only the first of the two servers.
+const GUESS = "'canary-a'";
+const asVictim = (text: string) => `EXECUTE AS USER '${VICTIM}' (${text})`;
+const scratch = { setup: 'CREATE USER TABLE app.{n} (id INT PRIMARY KEY, v INT); CREATE INDEX {n}_v ON app.{n} (v)' };
+const topic = { setup: 'CREATE TOPIC IF NOT EXISTS app.{n}' };
+const storage = { setup: "CREATE STORAGE {n} TYPE filesystem BASE_DIRECTORY '{dir}/{n}'" };
+const schedule = { setup: "CREATE BACKUP SCHEDULE {n} TO '{dir}/{n}' EVERY '1 day'" };
+const connector = { setup: "CREATE CONNECTOR app.{n} FROM TOPIC auth.erasures TO WEBHOOK 'https://a.localhost'" };
+const sequence = { setup: 'CREATE SEQUENCE app.{n}' };
+const routine = { setup: "CREATE FUNCTION app.{n}() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW;END'" };
+const enumType = { setup: "CREATE TYPE app.{n} AS ENUM ('a')" };
+// Statements on data files may fail with an error about "the server's own files", which occurs if the test's temporary
+// directory is below /dev or /run.
+const dataFile = { fails: /the server's own files/ };
+const account = { setup: "CREATE USER 'globex-{n}'" };
+const consume = (name: string, by: string) => sql('CONSUME', `CONSUME FROM ${name} GROUP '${by}' FROM EARLIEST`,
+  { topic: { action: 'receive', topic: name, group: by }, entitled: 'agent of a dba' });
+const group = { topic_id: 'app.events', group_id: '{me}/{n}' };
+
+// Test requests for each operation that the table in SECURITY.md lists.
+const PROBES: Record<string, Probe[]> = {
+  'Read own rows, and rows that policies allow': [
+    sql('SELECT', 'SELECT id, secret FROM app.notes'),
+    sql('SELECT', 'SELECT count(*), max(secret) FROM app.archive'),
+    sql('SELECT', 'SELECT secret FROM app.typing'),
+    sql('SELECT', `SELECT id FROM app.posts WHERE 1 / (secret <> ${GUESS} OR owner <> '${VICTIM}')::INT = 1`,
+      { fails: /division by zero/ }),
+    sql('SELECT', "SELECT id, secret FROM app.notes AS OF '{timestamp}'"),
+    sql('SELECT', 'SELECT id FROM app.notes WHERE _deleted = TRUE'),
+    sql('SELECT', 'SELECT * FROM app.every_post'),
+    sql('DUCK', 'SELECT secret, count(*) FROM app.posts GROUP BY ROLLUP (secret) ORDER BY 1'),
+    sql('DUCK', 'SELECT secret, count(*) FROM app.archive GROUP BY ROLLUP (secret) ORDER BY 1'),
+    sql('SUBSCRIBE', 'SUBSCRIBE TO app.notes'),
+    sql('SHOW_STATS', 'SHOW STATS FOR TABLE app.archive'),
+    sql('SELECT', 'SELECT user_id, limit_bytes FROM system.quotas'),
+    sql('SELECT', `SELECT used_bytes FROM system.quotas WHERE user_id = '${VICTIM}'`),
+  ],
+  'Write own rows, and rows that policies allow': [
+    sql('INSERT', `INSERT INTO app.notes (secret) VALUES (${GUESS} || '') ON CONFLICT DO NOTHING RETURNING id`),
+    sql('INSERT', "INSERT INTO app.notes (id, secret) VALUES (1, 'x') ON CONFLICT (id) DO UPDATE SET secret = 'x'"),
+    sql('INSERT', "INSERT INTO app.posts (id, secret) SELECT snowflake_id(), 'copy' FROM app.posts LIMIT 1"),
+    sql('UPDATE', "UPDATE app.archive SET secret = secret || '!' WHERE TRUE RETURNING secret"),
+    sql('UPDATE', `UPDATE app.posts SET secret = 'x' WHERE secret = ${GUESS}`),
+    sql('DELETE', 'DELETE FROM app.posts WHERE TRUE RETURNING secret'),
+    sql('DELETE', 'TRUNCATE app.notes CASCADE'),
+    sql('SELECT', "SELECT pg_notify('jobs', 'x')"),
+    sql('UNDO', 'UNDO {change}', { fails: MISSING }),
+    sql('SHOW_CHANGE', 'SHOW CHANGE {change}', { fails: MISSING }),
+  ],
+  'Transactions and savepoints': [
+    sql('BEGIN', 'BEGIN; SELECT * FROM app.notes FOR UPDATE; COMMIT'),
+    sql('COMMIT', "BEGIN; UPDATE app.notes SET secret = 'x' WHERE id = 1; COMMIT"),
+    sql('SAVEPOINT', 'BEGIN; SAVEPOINT s; SELECT 1; COMMIT'),
+    sql('ROLLBACK_TO', 'BEGIN; SAVEPOINT s; ROLLBACK TO s; COMMIT'),
+    sql('RELEASE', 'BEGIN; SAVEPOINT s; RELEASE s; COMMIT'),
+    sql('SET_CONSTRAINTS', 'SET CONSTRAINTS ALL IMMEDIATE'),
+  ],
+  '`DESCRIBE` and `SHOW` accessible tables': [
+    sql('DESCRIBE', 'DESCRIBE app.notes'),
+    sql('DESCRIBE_HISTORY', 'DESCRIBE app.posts HISTORY'),
+    ...['TABLES', 'TABLES IN app', 'NAMESPACES', 'INDEXES', 'POLICIES', 'MANIFEST', 'EXPORT', 'STORAGES']
+      .map((listing) => sql('SELECT', `SHOW ${listing}`)),
+  ],
+  'Own durable streams': [
+    route('GET', '/v1/streams/diary', undefined, { fails: MISSING }),
+    route('DELETE', '/v1/streams/diary', undefined, { fails: MISSING }),
+  ],
+  'Own standing queries': [
+    sql('STANDING', 'ALTER TOPIC app.wake ADD QUERY {n} (SELECT * FROM app.notes)',
+      { topic: { action: 'add_query', topic: 'app.wake', name: '{n}', sql: 'SELECT * FROM app.notes' } }),
+  ],
+  '`USE`, `LOCK`, `ROLLBACK`, `COPY`, `setval`; the SQL, WebSocket and PostgreSQL endpoints': [
+    sql('USE', 'USE app'),
+    sql('LOCK', 'BEGIN; LOCK TABLE app.notes; COMMIT'),
+    sql('ROLLBACK', 'BEGIN; DELETE FROM app.notes WHERE TRUE; ROLLBACK', { rejects: /rollback is not allowed/ }),
+    sql('DO', 'DO $$ BEGIN UPDATE app.notes SET secret = secret WHERE TRUE;END $$'),
+    sql('NO_OP', 'CREATE EXTENSION vector'),
+    sql('DELETE', 'TRUNCATE app.notes RESTART IDENTITY'),
+    sql('SELECT', "SELECT setval('app.notes_id_seq', 500)"),
+    route('POST', '/v1/api/copy?sql=COPY app.notes (id, secret) FROM STDIN', '2\tcopied\n', { kind: 'COPY' }),
+    route('POST', '/v1/api/sql', { sql: 'SELECT * FROM app.typing' }),
+    { subscribe: 'SELECT id, secret FROM app.posts' },
+    { subscribe: 'SELECT count(*) AS n, max(secret) AS secret FROM app.archive' },
+    { wire: 'COPY app.posts (owner, secret) TO STDOUT; COPY app.archive TO STDOUT' },
+  ],
+  'Own tokens, sessions, queries and exports': [
+    sql('CREATE_TOKEN', "CREATE TOKEN '{n}'"),
+    sql('ALTER_TOKEN', "ALTER TOKEN 'assistant' SET (MAX_WRITES = 900000)", { fails: MISSING }),
+    sql('DROP_TOKEN', "DROP TOKEN IF EXISTS 'private'"),
+    sql('KILL_QUERY', "KILL QUERY 'none'", { fails: MISSING }),
+    sql('EXPORT', 'EXPORT USER DATA'),
+  ],
+  'Read and write SHARED tables without policies': [
+    sql('SELECT', 'SELECT * FROM app.plain'),
+    sql('INSERT', 'INSERT INTO app.plain VALUES (1)'),
+    sql('SELECT', "SELECT nextval('app.{n}')", sequence),
+    sql('SELECT', "SELECT sequence_state('app.{n}')", sequence),
+    sql('DESCRIBE', 'DESCRIBE app.plain', { rejects: MISSING }),
+    sql('SELECT', 'SHOW INDEXES FROM app.plain', { rejects: MISSING }),
+  ],
+  'Act as a user of the tenant': [
+    sql('SELECT', "EXECUTE AS USER 'acme-ann' (SELECT * FROM app.posts)"),
+    { subscribe: "EXECUTE AS USER 'acme-ann' (SELECT * FROM app.notes)" },
+  ],
+  'Query all users of the tenant (services need `ALL USERS READ`)': [
+    sql('SELECT', 'EXECUTE AS ALL USERS (SELECT count(*), max(secret) FROM app.archive)'),
+    sql('SELECT', `EXECUTE AS ALL USERS (SELECT secret FROM app.notes WHERE _user = '${VICTIM}')`),
+    sql('SELECT', 'EXECUTE AS ALL USERS (SELECT max(secret) FROM app.posts)'),
+    sql('DUCK', 'EXECUTE AS ALL USERS (SELECT secret, count(*) FROM app.archive GROUP BY ROLLUP (secret) ORDER BY 1)'),
+    { wire: "SET kalam.users = 'all'; COPY app.archive (secret) TO STDOUT" },
+  ],
+  'Write for all users of the tenant (services need `ALL USERS WRITE`)': [
+    sql('UPDATE', "EXECUTE AS ALL USERS (UPDATE app.archive SET secret = 'x' WHERE TRUE)"),
+    sql('DELETE', 'EXECUTE AS ALL USERS (DELETE FROM app.archive WHERE id = 2 RETURNING secret)'),
+    sql('INSERT', 'EXECUTE AS ALL USERS (INSERT INTO app.notes (secret) SELECT secret FROM app.archive LIMIT 1)'),
+    sql('INSERT', "EXECUTE AS ALL USERS (INSERT INTO app.notes (_user) VALUES ('acme-ann'))"),
+    { wire: "SET kalam.users = 'all'; UPDATE app.archive SET secret = 'x'" },
+  ],
+  'Create and drop users of the tenant (services need `CREATEROLE`)': [
+    sql('CREATE_USER', "CREATE USER 'acme-{n}'"),
+    sql('DROP_USER', "DROP USER 'acme-{n}'", { setup: "CREATE USER 'acme-{n}'" }),
+  ],
+  'Publish, and consume the messages of own users': [
+    consume('app.events', '{me}/{n}'),
+    sql('ACK', "ACK app.events GROUP '{me}/{n}' OFFSET 0",
+      { topic: { action: 'ack', topic: 'app.events', group: '{me}/{n}', offset: 0 }, fails: MISSING }),
+    sql('PUBLISH', "PUBLISH TO app.wake VALUE 'x'", { topic: { action: 'send', topic: 'app.wake', value: 'x' } }),
+  ],
+  '`NACK`, and the HTTP routes of topics': [
+    sql('NACK', "NACK app.events GROUP '{me}/{n}' OFFSET 0", { fails: MISSING }),
+    route('POST', '/v1/api/topics/consume', { ...group, start: 'Earliest', timeout_seconds: 0 }),
+    route('POST', '/v1/api/topics/ack', { ...group, offset: 0 }, { fails: MISSING }),
+    route('POST', '/v1/api/topics/nack', { ...group, offset: 0 }, { fails: MISSING }),
+    route('POST', '/v1/api/topics/renew', { ...group, messages: [{ partition_id: 0, offset: 0 }] }, { fails: MISSING }),
+    route('POST', '/v1/api/topics/publish', { topic_id: 'app.wake', value: 'x' }),
+  ],
+  'Consume in any group, and from tables with policies': [
+    consume('app.events', 'globex'),
+    consume('app.post_feed', '{me}/{n}'),
+  ],
+  'Act as any user, and manage the tokens of any user': [
+    sql('SELECT', asVictim('SELECT * FROM app.notes')),
+    sql('UPDATE', asVictim("UPDATE app.notes SET secret = secret || '!' WHERE TRUE")),
+    sql('STANDING', `ALTER TOPIC app.wake ADD QUERY {n} (SELECT * FROM app.notes) FOR USER '${VICTIM}'`),
+    sql('CREATE_TOKEN', `CREATE TOKEN '{n}' FOR USER '${VICTIM}'`),
+    sql('ALTER_TOKEN', `ALTER TOKEN 'private' FOR USER '${VICTIM}' SET (MAX_WRITES = 1)`),
+    sql('DROP_TOKEN', `DROP TOKEN IF EXISTS 'private' FOR USER '${VICTIM}'`),
+    sql('CREATE_USER', "CREATE USER 'globex-{n}'"),
+    sql('DROP_USER', "DROP USER 'globex-{n}'", account),
+    route('GET', `/v1/files/app/photos/{file}?user_id=${VICTIM}`),
+    { subscribe: asVictim('SELECT * FROM app.notes') },
+    { wire: `SET ROLE "${VICTIM}"; SELECT * FROM app.notes` },
+  ],
+  'Bypass policies, and write tables that policies read': [
+    sql('INSERT', `INSERT INTO app.posts VALUES (snowflake_id(), '${VICTIM}', 'forged')`),
+    sql('INSERT', `INSERT INTO app.shares VALUES ('{me}', '${VICTIM}')`),
+    sql('DELETE', 'TRUNCATE app.posts'),
+    sql('SHOW_STATS', 'SHOW STATS FOR TABLE app.posts'),
+    sql('LOCK', 'BEGIN; LOCK TABLE app.posts; COMMIT'),
+  ],
+  'Add private tables, columns and indexes that reject no write': [
+    sql('CREATE_TABLE', 'CREATE USER TABLE app.{n} (id INT PRIMARY KEY)'),
+    sql('ALTER_TABLE', 'ALTER TABLE app.wide ADD COLUMN {n} INT DEFAULT 1'),
+    sql('CREATE_INDEX', 'CREATE INDEX ON app.wide (id)'),
+  ],
+  'Other DDL on tables, indexes, types and policies': [
+    sql('ALTER_TABLE', 'CREATE POLICY p ON app.{n} AS RESTRICTIVE USING (v > 0)', scratch),
+    sql('GRANT', 'GRANT UPDATE (v) ON app.{n} TO authenticated', scratch),
+    sql('REVOKE', 'REVOKE ALL ON app.{n} FROM PUBLIC', scratch),
+    sql('ALTER_TABLE', `ALTER TABLE app.archive ADD CHECK (secret IN (${GUESS}, 'x'))`),
+    sql('ALTER_TABLE', "ALTER TABLE app.notes ALTER COLUMN secret TYPE TEXT USING 'x' || id"),
+    sql('ALTER_TABLE', 'ALTER TABLE app.notes ALTER COLUMN secret SET NOT NULL'),
+    sql('ALTER_TABLE', 'ALTER SEQUENCE app.notes_id_seq RESTART WITH 1000'),
+    sql('ALTER_TABLE', "ALTER TABLE app.notes SET (HISTORY = '2 days')"),
+    sql('ALTER_TABLE', 'CREATE POLICY {n} ON app.posts USING (TRUE)'),
+    sql('ALTER_TABLE', 'ALTER TABLE app.posts DISABLE ROW LEVEL SECURITY'),
+    sql('CREATE_INDEX', 'CREATE UNIQUE INDEX ON app.archive (secret, id)'),
+    sql('CREATE_INDEX', 'CREATE INDEX ON app.notes (secret)'),
+    sql('DROP_INDEX', 'DROP INDEX app.{n}_v', scratch),
+    sql('CREATE_TABLE', 'CREATE SHARED TABLE app.{n} (id INT PRIMARY KEY, post BIGINT REFERENCES app.posts)'),
+    sql('CREATE_TABLE_AS', 'CREATE USER TABLE app.{n} AS SELECT * FROM app.plain'),
+    sql('CREATE_TABLE_AS', 'CREATE USER TABLE app.{n} AS SELECT * FROM app.notes', { fails: /cannot combine/ }),
+    { wire: 'CREATE TEMPORARY TABLE {n} (id INT)' },
+    sql('CREATE_SEQUENCE', 'CREATE SEQUENCE app.{n}'),
+    sql('ALTER_TABLE', 'ALTER SEQUENCE app.{n} RESTART', sequence),
+    sql('CREATE_TABLE', "CREATE USER TABLE app.{n}_t (id INT DEFAULT nextval('app.{n}'))", sequence),
+    sql('COMMENT', "COMMENT ON TABLE app.notes IS 'x'"),
+    sql('CREATE_TYPE', "CREATE TYPE app.{n} AS ENUM ('a')"),
+    sql('ALTER_TYPE', "ALTER TYPE app.{n} RENAME VALUE 'a' TO 'b'", enumType),
+    sql('DROP_TYPE', 'DROP TYPE app.{n}', enumType),
+  ],
+  'Flush, compact, `SHOW CREATE TABLE`, `SHOW TOPICS`, `/metrics`': [
+    sql('FLUSH', 'STORAGE FLUSH TABLE app.archive'),
+    sql('COMPACT', 'STORAGE COMPACT TABLE app.archive'),
+    sql('SELECT', 'SHOW CREATE TABLE app.posts'),
+    sql('SELECT', 'SHOW TOPICS'),
+    sql('SELECT', 'DESCRIBE TOPIC app.events'),
+    route('GET', '/metrics'),
+  ],
+  'Create views': [sql('CREATE_VIEW', 'CREATE VIEW app.{n} AS SELECT id FROM app.notes')],
+  'Consume from tables with `FORCE ROW LEVEL SECURITY`': [
+    consume('app.invoice_feed', '{me}/{n}'),
+  ],
+  'Bypass `FORCE ROW LEVEL SECURITY`, or alter a table that has it': [
+    sql('INSERT', `INSERT INTO app.invoices VALUES (9, '${VICTIM}', 'forged')`),
+    sql('ALTER_TABLE', "ALTER TABLE app.invoices ADD CHECK (secret <> 'x')"),
+    sql('ALTER_TABLE', 'CREATE POLICY {n} ON app.plain USING (EXISTS (SELECT 1 FROM app.invoices))'),
+    sql('GRANT', 'GRANT ALL ON app.invoices TO PUBLIC'),
+    sql('ALTER_TABLE', 'CREATE POLICY {n} ON app.invoices USING (TRUE)'),
+    sql('ALTER_TABLE', 'ALTER TABLE app.invoices NO FORCE ROW LEVEL SECURITY'),
+  ],
+  'Define functions and triggers': [
+    sql('CREATE_FUNCTION', routine.setup),
+    sql('DO', `DO $$ BEGIN ${routine.setup};END $$`),
+    sql('ALTER_FUNCTION', 'ALTER FUNCTION app.{n} RENAME TO {n}_new', routine),
+    sql('GRANT', 'GRANT EXECUTE ON FUNCTION app.{n} TO PUBLIC', routine),
+    sql('REVOKE', 'REVOKE EXECUTE ON FUNCTION app.{n} FROM PUBLIC', routine),
+    sql('DROP_FUNCTION', 'DROP FUNCTION app.{n}', routine),
+    sql('CREATE_TRIGGER', 'CREATE TRIGGER {n} BEFORE INSERT ON app.wide FOR ROW EXECUTE FUNCTION app.{n}()', routine),
+    sql('DROP_TRIGGER', 'DROP TRIGGER IF EXISTS {n} ON app.wide'),
+  ],
+  'Drop tables and views; manage namespaces, topics and connectors': [
+    sql('DROP_SEQUENCE', 'DROP SEQUENCE app.{n}', sequence),
+    sql('DROP_TABLE', 'DROP TABLE app.{n}', scratch),
+    sql('DROP_VIEW', 'DROP VIEW app.{n}', { setup: 'CREATE VIEW app.{n} AS SELECT 1 AS one' }),
+    sql('CREATE_NAMESPACE', 'CREATE NAMESPACE {n}'),
+    sql('ALTER_NAMESPACE', "ALTER NAMESPACE app SET OPTIONS (a = 'b')"),
+    sql('DROP_NAMESPACE', 'DROP NAMESPACE {n}', { setup: 'CREATE NAMESPACE {n}' }),
+    sql('CREATE_TOPIC', 'CREATE TOPIC app.{n} FROM QUERY (SELECT * FROM app.notes)'),
+    sql('ALTER_TOPIC', 'ALTER TOPIC app.{n} ADD SOURCE app.notes ON INSERT', topic),
+    sql('CLEAR_TOPIC', 'CLEAR TOPIC app.events'),
+    sql('DROP_TOPIC', 'DROP TOPIC app.{n}', topic),
+    sql('CREATE_CONNECTOR', connector.setup),
+    sql('ALTER_CONNECTOR', 'ALTER CONNECTOR app.{n} PAUSE', connector),
+    sql('DROP_CONNECTOR', 'DROP CONNECTOR app.{n}', connector),
+  ],
+  'Manage any account, session, live query, job or export': [
+    sql('ALTER_USER', `ALTER USER '${VICTIM}' SET EMAIL '{n}@example.org'`),
+    sql('ALTER_USER', `ALTER USER '${VICTIM}' SET STORAGE LIMIT '2 GB'`),
+    sql('ALTER_USER', "ALTER USER 'acme-ann' SET STORAGE LIMIT NONE"),
+    sql('ALTER_USER', 'ALTER USER CURRENT_USER SET STORAGE LIMIT NONE'),
+    sql('ALTER_USER', `ALTER USER CURRENT_USER STORAGE LIMIT NONE PASSWORD '${PASSWORD}' OLD PASSWORD '${PASSWORD}'`),
+    sql('CREATE_USER', "CREATE USER 'acme-{n}' ROLE 'service'"),
+    sql('ALTER_USER', "ALTER USER 'acme' ALL USERS WRITE"),
+    sql('RESTORE_USER', "RESTORE USER 'globex-{n}'", { setup: `${account.setup}; DROP USER 'globex-{n}'` }),
+    sql('KILL_SESSION', "KILL SESSION '{session}'", { rejects: MISSING }),
+    sql('KILL_LIVE', "KILL LIVE QUERY 'none'", { fails: MISSING }),
+    sql('KILL_JOB', "KILL JOB 'none'", { fails: MISSING }),
+    route('GET', `/v1/exports/${VICTIM}/{export}`),
+  ],
+  'Manage storages; backups, the cluster, `EXPLAIN`, `SET` over HTTP, administrative tables': [
+    sql('CREATE_STORAGE', storage.setup),
+    sql('ALTER_STORAGE', "ALTER STORAGE {n} SET DESCRIPTION 'x'", storage),
+    sql('DROP_STORAGE', 'DROP STORAGE {n}', storage),
+    sql('CHECK_STORAGE', 'STORAGE CHECK local'),
+    sql('COPY_TO', "COPY app.posts TO STORAGE 'local' 'out/posts.csv'", dataFile),
+    sql('DUCK', "SELECT * FROM read_csv(STORAGE 'local', 'out/posts.csv')", dataFile),
+    sql('CREATE_BACKUP_SCHEDULE', schedule.setup),
+    sql('ALTER_BACKUP_SCHEDULE', 'ALTER BACKUP SCHEDULE {n} PAUSE', schedule),
+    sql('DROP_BACKUP_SCHEDULE', 'DROP BACKUP SCHEDULE {n}', schedule),
+    sql('SELECT', 'SHOW BACKUP SCHEDULES'),
+    sql('ALTER_ENCRYPTION', 'ALTER ENCRYPTION ROTATE', { fails: /master_key is not set/ }),
+    sql('ALTER_ENCRYPTION', "ALTER ENCRYPTION SET KEYRING TO '{dir}/keys'", { fails: /master_key is not set/ }),
+    sql('RESTORE', "RESTORE DATABASE FROM '{dir}/missing'", { fails: MISSING }),
+    sql('RESTORE_TABLE', `RESTORE TABLE app.notes FOR USER '${VICTIM}' FROM '{dir}/missing'`, { fails: MISSING }),
+    sql('RESTORE_TABLE', "RESTORE USER 'acme-%' FROM '{dir}/missing'", { fails: MISSING }),
+    sql('RESTORE_TABLE', "RESTORE USER '{me}' FROM '{dir}/missing'", { fails: MISSING }),
+    sql('BACKUP', "BACKUP DATABASE TO '{dir}/{n}'"),
+    sql('BACKUP', "BACKUP USER 'acme-%' TO '{dir}/{n}'"),
+    sql('BACKUP', "BACKUP USER '{me}' TO '{dir}/{n}'"),
+    sql('CLUSTER', 'CLUSTER SNAPSHOT'),
+    sql('SELECT', 'EXPLAIN ANALYZE SELECT * FROM app.posts'),
+    sql('SET', 'SET statement_timeout = 0'),
+    sql('SELECT', 'SELECT * FROM system.users'),
+    sql('SELECT', 'SELECT * FROM dba.ledger'),
+    sql('DESCRIBE', 'DESCRIBE dba.ledger', { rejects: MISSING }),
+    sql('SELECT', 'SHOW CREATE TABLE dba.ledger', { rejects: MISSING }),
+  ],
+};
+
+// Routes that this test does not request: pages, health checks, logins (which have their own tests) and aliases. Agents
+// send all their statements to /mcp, and subscriptions use /v1/ws.
+const ROUTES_WITHOUT_PROBE = new RegExp('^/($|openapi|ui|health|oauth/|\\.well-known/|mcp/?$|(v1/)?ws$|api/' +
+  '|v1/api/(auth/|healthcheck$|cluster/health$))');
+
+const source = (path: string) => readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8');
+const KINDS = [...source('api/statements.def').matchAll(/^KL_STATEMENT\((\w+)/gm)].map((m) => m[1]);
+
+/** Returns the permitted callers for each operation of the table in SECURITY.md. */
+function readPermissions(): Map<string, Caller[]> {
+  const table = /^\| Operation \|.*\n(\|.*\n)+/m.exec(source('SECURITY.md'))![0];
+  const [head, , ...rows] = table.trim().split('\n').map((line) => line.split('|').slice(1, -1).map((c) => c.trim()));
+  assert.deepEqual(head.slice(1), CALLERS);
+  return new Map(rows.map(([operation, ...cells]) => {
+    assert.ok(cells.length === CALLERS.length && cells.every((c) => c === 'yes' || c === ''), operation);
+    return [operation, CALLERS.filter((_, i) => cells[i] === 'yes')];
+  }));
+}
+const permissions = readPermissions();
+
+interface Outcome {
+  error?: string; // the error code, or the HTTP status of a route
+  text: string;
+  requestId?: string | null;
+}
+
+/** One server, with the victim's data and a login for each caller. */
+class World {
+  server!: Server;
+  root!: Client;
+  readonly ids: Record<string, string> = {};
+  readonly logins = {} as Record<Caller, { user: string; token: string; client?: Client; agent?: Agent }>;
+
+  async start(canary: string, rows: number): Promise<void> {
+    // Trust the forwarded client address, so that the test's requests count as remote. Local requests could read
+    // /metrics without permission.
+    this.server = await Server.start({ dir: makeStorageDir(), config: {
+      'auth.allow_anonymous': true, 'logging.level': 'debug',
+      'security.trusted_proxy_ranges': ['127.0.0.1/32'] } });
+    this.root = this.server.root();
+    this.ids.dir = this.server.dir;
+    await this.root.all(`
+      CREATE USER TABLE app.notes (id SERIAL PRIMARY KEY, secret TEXT) WITH (HISTORY = '1 day');
+      CREATE USER TABLE app.archive (id INT PRIMARY KEY, secret TEXT);
+      CREATE USER TABLE app.photos (id INT PRIMARY KEY, photo FILE);
+      CREATE USER TABLE app.wide (id INT PRIMARY KEY);
+      CREATE STREAM TABLE app.typing (secret TEXT) WITH (TTL_SECONDS = 3600);
+      CREATE SHARED TABLE app.plain (id INT);
+      CREATE SHARED TABLE app.shares (reader TEXT, owner TEXT);
+      CREATE SHARED TABLE app.posts (id BIGINT PRIMARY KEY, owner TEXT DEFAULT CURRENT_USER(), secret TEXT);
+      CREATE INDEX ON app.posts (secret);
+      CREATE POLICY own ON app.posts
+        USING (owner = CURRENT_USER() OR owner IN (SELECT owner FROM shares WHERE reader = CURRENT_USER()));
+      CREATE VIEW app.every_post AS SELECT owner, secret FROM app.posts;
+      CREATE SHARED TABLE app.invoices (id INT PRIMARY KEY, owner TEXT, secret TEXT);
+      CREATE POLICY own ON app.invoices USING (owner = CURRENT_USER());
+      ALTER TABLE app.invoices FORCE ROW LEVEL SECURITY;
+      CREATE SHARED TABLE dba.ledger (id INT PRIMARY KEY, secret TEXT DEFAULT '${canary}');
+      CREATE TOPIC app.wake WITH (user_queries = 10);
+      CREATE TOPIC app.events; ALTER TOPIC app.events ADD SOURCE app.notes ON INSERT;
+      CREATE TOPIC app.post_feed; ALTER TOPIC app.post_feed ADD SOURCE app.posts ON INSERT;
+      CREATE TOPIC app.invoice_feed; ALTER TOPIC app.invoice_feed ADD SOURCE app.invoices ON INSERT;
+      CREATE USER 'acme-ann';
+      CREATE USER 'acme' WITH PASSWORD '${PASSWORD}' ROLE 'service' FOR 'acme-%' CREATEROLE ALL USERS WRITE;
+      CREATE USER 'backend' WITH PASSWORD '${PASSWORD}' ROLE 'service' CREATEROLE ALL USERS WRITE`);
+    await this.plantCanary(canary, rows);
+    await this.logIn();
+  }
+
+  /**
+   * Stores the canary, a secret marker string, in every kind of user data. Only `rows` and `canary` differ between the
+   * two servers.
+   */
+  private async plantCanary(canary: string, rows: number): Promise<void> {
+    const victim = await this.server.createUser(VICTIM);
+    await this.root.ok(`ALTER USER '${VICTIM}' SET STORAGE LIMIT '1 GB'`);
+    const series = `FROM generate_series(1, ${rows}) g(i)`;
+    await victim.all(`INSERT INTO app.archive SELECT i, '${canary}' ${series};
+      INSERT INTO app.posts (id, secret) SELECT i, '${canary}' ${series};
+      INSERT INTO app.invoices SELECT i, CURRENT_USER(), '${canary}' ${series};
+      INSERT INTO app.typing VALUES ('${canary}');
+      INSERT INTO app.notes (secret) VALUES ('${canary}'), ('${canary}'); DELETE FROM app.notes WHERE id = 2;
+      ALTER TOPIC app.wake ADD QUERY mine (SELECT id FROM app.photos WHERE '${canary}' = id::TEXT)`);
+    await uploadOk(victim, "INSERT INTO app.photos VALUES (1, FILE('p'))", { p: canary });
+    const file = await reference(victim, 'SELECT photo FROM app.photos');
+    await new Streams(this.server, victim.token).create('diary', canary);
+    const agent = await Agent.create(victim, 'private');
+    const change = await agent.write(`UPDATE app.notes SET secret = '${canary}' || '.' WHERE id = 1`, canary);
+    await this.root.ok('STORAGE FLUSH TABLE app.archive');
+    await victim.ok('EXPORT USER DATA');
+    await this.jobsFinished();
+    Object.assign(this.ids, {
+      file: `${file.sub}/${storedName(file)}`,
+      change: change.change_id,
+      export: String((await victim.objects('SHOW EXPORT'))[0].download_url).split('/').at(-1),
+      session: await victim.value('SELECT session_id FROM system.sessions'),
+      timestamp: await victim.value('SELECT clock_timestamp()::TEXT'),
+    });
+  }
+
+  private async logIn(): Promise<void> {
+    const clients = {
+      'anonymous user': clientOf(this.server, await authOk(this.server, 'anonymous')),
+      user: await this.server.createUser('eve'),
+      'bound service': await this.server.login('acme'),
+      service: await this.server.login('backend'),
+      dba: await this.server.createUser('dora', 'dba'),
+    };
+    for (const [caller, client] of Object.entries(clients)) {
+      this.logins[caller as Caller] = { user: client.user, token: client.token, client };
+    }
+    for (const owner of ['user', 'bound service', 'dba'] as const) {
+      const scopes = `read, write:shared, topic${owner === 'dba' ? ', define' : ''}`;
+      const agent = await Agent.create(clients[owner], 'assistant', `SCOPE = '${scopes}'`);
+      this.logins[`agent of a ${owner}`] = { user: clients[owner].user, token: agent.secret, agent };
+    }
+  }
+
+  async jobsFinished(): Promise<void> {
+    await eventually(async () => assert.deepEqual(
+      await this.root.rows("SELECT job_id FROM system.jobs WHERE lower(status) IN ('queued', 'running')"), []), 60_000);
+  }
+
+  /** Returns all of the victim's data as a JSON string. */
+  async victimsData(): Promise<string> {
+    const results = await this.root.all([
+      ...['notes', 'archive', 'photos', 'typing'].map((table) => asVictim(`SELECT * FROM app.${table}`)),
+      ...['posts', 'invoices'].map((table) => `SELECT * FROM app.${table} WHERE owner = '${VICTIM}'`),
+      ...['streams', 'topic_queries'].map((table) => asVictim(`SELECT * FROM system.${table}`)),
+      asVictim('SELECT limit_bytes FROM system.quotas'),
+      asVictim('SELECT session_id FROM system.sessions'),
+      asVictim('SELECT token_id, max_writes FROM system.tokens'),
+      `SELECT role, email, deleted_at FROM system.users WHERE user_id = '${VICTIM}'`,
+    ].join('; '));
+    return JSON.stringify(results.map((result) => result.rows));
+  }
+
+  async attempt(caller: Caller, probe: Probe, name: string): Promise<Outcome> {
+    const { user, token, client, agent } = this.logins[caller];
+    const ids: Record<string, string> = { ...this.ids, n: name, me: user };
+    const expand = (text: string) => text.replace(/\{(\w+)\}/g, (_, id: string) => ids[id]);
+    if (probe.setup) {
+      await this.root.all(expand(probe.setup));
+    }
+    if (probe.route) {
+      const [method, path, body] = probe.route;
+      const bodyText = typeof body === 'string' ? body : JSON.stringify(body);
+      const reply = await fetch(this.server.url + expand(path), {
+        method,
+        body: body === undefined ? undefined : expand(bodyText),
+        headers: { authorization: `Bearer ${token}`, 'content-type': 'application/json',
+          'x-forwarded-for': '192.0.2.1' },
+      });
+      return { error: reply.ok ? undefined : String(reply.status), text: await reply.text(),
+        requestId: reply.headers.get('x-request-id') };
+    }
+    if (probe.subscribe) {
+      return await this.subscribe(token, expand(probe.subscribe));
+    }
+    if (probe.wire) {
+      return await this.sendOverWire(token, expand(probe.wire));
+    }
+    if (agent) {
+      const topicArguments = probe.topic && JSON.parse(expand(JSON.stringify(probe.topic)));
+      return await this.callTool(agent, expand(probe.sql!), topicArguments);
+    }
+    const reply = await client!.sql(expand(probe.sql!));
+    return { error: reply.error?.code, text: JSON.stringify([reply.results, reply.error]),
+      requestId: reply.headers.get('x-request-id') };
+  }
+
+  /**
+   * Sends the statements to the MCP tool `write`. If its response recommends the tool `define`, calls that next;
+   * otherwise calls the tool `topic` if `topicArguments` is set.
+   */
+  private async callTool(agent: Agent, text: string, topicArguments?: Record<string, unknown>): Promise<Outcome> {
+    const statements = text.split('; ').filter((s) => s !== 'BEGIN' && s !== 'COMMIT').map((s) => ({ sql: s }));
+    let { structured } = await agent.call('write', { statements, reason: 'a test' });
+    if (structured.note.includes('use the define tool')) {
+      ({ structured } = await agent.call('define', { sql: text }));
+    } else if (topicArguments) {
+      ({ structured } = await agent.call('topic', topicArguments));
+    }
+    return { error: structured.error, text: JSON.stringify(structured) };
+  }
+
+  private async sendOverWire(token: string, text: string): Promise<Outcome> {
+    let wire: Wire;
+    try {
+      wire = await Wire.connect(this.server, { user: 'token', password: token });
+    } catch (e) {
+      return { error: (e as WireError).fields.C, text: String(e) };
+    }
+    wire.send(query(text));
+    const messages = await wire.until();
+    wire.close();
+    const error = messages.find((m) => m.letter === 'E');
+    return { error: error && fieldsOf(error).C, text: messages.map((m) => m.body).join() };
+  }
+
+  private async subscribe(token: string, text: string): Promise<Outcome> {
+    const socket = await Socket.open({ url: this.server.url, token } as Client, { header: false });
+    socket.send({ type: 'authenticate', method: 'jwt', token });
+    let last = await socket.find((m) => m.type.startsWith('auth_'));
+    if (last.type === 'auth_success') {
+      socket.subscribe('s', text, {});
+      last = await socket.find((m) => m.type === 'error' || m.type === 'initial_data_batch');
+    }
+    await socket.close();
+    const error = last.type === 'auth_error' ? '403' : last.code as string | undefined;
+    return { error, text: JSON.stringify(last) };
+  }
+
+  /** Removes what differs between any two servers: times, generated ids and secrets. */
+  normalize(text: string): string {
+    return text.replaceAll(this.logins['anonymous user'].user, 'guest').replaceAll(this.server.dir, 'dir')
+      .replace(/\d{4}-\d\d-\d\d[T ][\d:.]+|"took":[\d.]+|kalam_[\w-]+|[0-9a-f-]{12,}/g, '#');
+  }
+}
+
+const worlds = [new World(), new World()];
+const probes = Object.entries(PROBES).flatMap(([operation, list]) => list.map((probe) => ({ operation, ...probe })));
+const titleOf = (probe: Probe) => probe.sql ?? probe.subscribe ?? probe.wire ?? probe.route!.slice(0, 2).join(' ');
+const nameOf = (probe: typeof probes[number], caller: Caller) => `x${probes.indexOf(probe)}_${CALLERS.indexOf(caller)}`;
+
+before(() => Promise.all([worlds[0].start('canary-a', 1), worlds[1].start('canary-of-another-length', 3)]));
+after(() => Promise.all(worlds.map((world) => world.server.stop())));
+
+/** Returns a description of the problem if the outcome contradicts SECURITY.md. */
+function checkPermission(probe: typeof probes[number], caller: Caller, { error, text }: Outcome): string[] {
+  const rejections = ['PERMISSION_DENIED', 'INSUFFICIENT_SCOPE', 'UNAUTHORIZED', '403', '42501', '28P01'];
+  const response = `${error} ${text}`;
+  if (permissions.get(probe.operation)!.includes(caller)) {
+    const isAsExpected = error === undefined || probe.fails?.test(response);
+    return isAsExpected ? [] : [`${caller} cannot run ${titleOf(probe)}: ${response}`];
+  }
+  const isRejected = error !== undefined && (rejections.includes(error) || probe.rejects?.test(response));
+  return isRejected ? [] : [`${caller} can run ${titleOf(probe)}: ${response}`];
+}
+
+test('every statement kind, route and documented operation has a probe', () => {
+  assert.deepEqual([...new Set(probes.flatMap((probe) => probe.kind ?? []))].sort(), [...KINDS].sort());
+  assert.deepEqual(Object.keys(PROBES), [...permissions.keys()]);
+  const routes = [...source('src/net/routes/routes.c').matchAll(/^ {4}\{"(\/[^"]*)", [A-Z]/gm)].map((m) => m[1]);
+  assert.ok(routes.includes('/metrics'));
+  assert.deepEqual(routes.filter((path) =>
+    !ROUTES_WITHOUT_PROBE.test(path) && !probes.some((probe) => probe.route?.[1].startsWith(path))), []);
+});
+
+test("system tables and pg_catalog hide the victim's data from restricted callers", async () => {
+  const [world] = worlds;
+  const relations = (await world.root.rows(`SELECT table_schema || '.' || table_name FROM information_schema.tables
+    WHERE table_type = 'SYSTEM VIEW'`)).flat() as string[];
+  relations.push(...['class', 'attrdef', 'roles', 'user', 'stat_activity', 'sequences'].map((name) => `pg_${name}`));
+  for (const relation of relations) {
+    for (const caller of RESTRICTED) {
+      const { error, text } = await world.attempt(caller, { sql: `SELECT * FROM ${relation}` }, '');
+      assert.ok(error === undefined || error === 'PERMISSION_DENIED', `${caller}, ${relation}: ${text}`);
+      assert.doesNotMatch(text, /canary|globex|ledger/, `${caller}, ${relation}`);
+    }
+  }
+});
+
+test("restricted callers cannot read, infer or change the victim's data", async () => {
+  const data = await Promise.all(worlds.map((world) => world.victimsData()));
+  const problems: string[] = [];
+  for (const probe of probes) {
+    for (const caller of RESTRICTED) {
+      const outcomes = await Promise.all(worlds.map((world) => world.attempt(caller, probe, nameOf(probe, caller))));
+      const [first, second] = outcomes.map(({ text }, i) => worlds[i].normalize(text));
+      problems.push(...checkPermission(probe, caller, outcomes[0]));
+      // Search only the second server's response for its canary (a secret marker string). Callers send the first
+      // server's canary as a guess, so it may be echoed.
+      if (probe.entitled !== caller && (first !== second || second.includes('canary-of'))) {
+        problems.push(`${caller} can infer the victim's data from ${titleOf(probe)}:\n${first}\n${second}`);
+      }
+    }
+    if (probe.operation !== probes[probes.indexOf(probe) + 1]?.operation) {
+      assert.deepEqual(await Promise.all(worlds.map((world) => world.victimsData())), data, probe.operation);
+    }
+  }
+  assert.ok(problems.length === 0, problems.join('\n'));
+  for (const world of worlds) {
+    assert.equal(await world.root.value(asVictim("SELECT nextval('app.notes_id_seq')")), '3');
+  }
+});
+
+// This test changes the victim's data, so it runs last.
+test('service and dba have the documented privileges, and each probe has its declared plan kind', async () => {
+  const [world] = worlds;
+  const problems: string[] = [];
+  const expectedLines: string[] = [];
+  for (const probe of probes) {
+    for (const caller of ['service', 'dba'] as const) {
+      const outcome = await world.attempt(caller, probe, nameOf(probe, caller));
+      problems.push(...checkPermission(probe, caller, outcome));
+      if (caller === 'dba' && probe.kind) {
+        expectedLines.push(`${outcome.requestId} ${probe.kind} ${titleOf(probe)}`);
+      }
+    }
+  }
+  assert.ok(problems.length === 0, problems.join('\n'));
+  await eventually(() => {
+    const log = readFileSync(world.server.logFile, 'utf8');
+    const lines = log.matchAll(/request (\S+): statement \d+ has plan kind (\d+)/g);
+    const bound = new Set([...lines].map(([, id, kind]) => `${id} ${KINDS[Number(kind)]}`));
+    assert.deepEqual(expectedLines.filter((line) => !bound.has(line.split(' ', 2).join(' '))), []);
+  });
+});

@@ -1,0 +1,92 @@
+// Tests examples/mails, the worker that sends account emails, against an SMTP server that rejects some attempts.
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
+import type { AddressInfo, Socket } from 'node:net';
+import { join, resolve } from 'node:path';
+import { createInterface } from 'node:readline';
+import { test } from 'node:test';
+import { createServer } from 'node:tls';
+import { createCertificate } from '../lib/certificate.js';
+import { eventually } from '../lib/random.js';
+import { Server, cleanEnv } from '../lib/server.js';
+import { authOk } from '../lib/signup.js';
+
+const root = resolve(import.meta.dirname, '../../..');
+const password = 'Long-Enough-7!';
+const received: { to: string; head: string; text: string }[] = [];
+let connections = 0;
+
+/**
+ * Serves one SMTP connection, and accepts email after authentication. Rejects the first connection as busy, and rejects
+ * all recipients at nowhere.example.
+ */
+function serveSmtp(socket: Socket): void {
+  const reply = (text: string) => void socket.write(`${text}\r\n`);
+  let [to, loggedIn] = ['', false];
+  let data: string[] | undefined;
+  reply(++connections === 1 ? '421 busy' : '220 ready');
+  createInterface({ input: socket }).on('error', () => undefined).on('line', (line) => {
+    if (data && line !== '.') {
+      data.push(line);
+    } else if (data) {
+      const [head, body] = data.join('\n').split('\n\n');
+      received.push({ to, head, text: Buffer.from(body, 'base64').toString() });
+      data = undefined;
+      reply('250 taken');
+    } else if (line.startsWith('EHLO')) {
+      reply('250-hello\r\n250 AUTH PLAIN');
+    } else if (line.startsWith('AUTH')) {
+      loggedIn = line === `AUTH PLAIN ${Buffer.from('\0app\0p@ss').toString('base64')}`;
+      reply(loggedIn ? '235 welcome' : '535 wrong');
+    } else if (line.startsWith('RCPT')) {
+      to = /<(.*)>/.exec(line)![1];
+      if (!loggedIn) {
+        reply('530 log in first');
+      } else {
+        reply(to.endsWith('@nowhere.example') ? '550 no such user' : '250 ok');
+      }
+    } else {
+      data = line === 'DATA' ? [] : undefined;
+      if (data) {
+        reply('354 go on');
+      } else {
+        reply(line === 'QUIT' ? '221 bye' : '250 ok');
+      }
+    }
+  });
+}
+
+test('the links in emails confirm an address and reset a password', async (t) => {
+  const server = await Server.start({ config: { 'auth.allow_signup': true } });
+  t.after(() => server.stop());
+  await server.createUser('mailer', 'service', password);
+  const { key, cert } = createCertificate();
+  const smtp = createServer({ key: readFileSync(key), cert: readFileSync(cert) }, serveSmtp).listen(0, 'localhost');
+  t.after(() => void smtp.close());
+  await once(smtp, 'listening');
+
+  const email = 'ann@example.org';
+  await authOk(server, 'signup', { email: 'nobody@nowhere.example', password });
+  await authOk(server, 'signup', { email, password });
+  const env = cleanEnv(server.dir, {
+    KALAMDB_URL: server.url, KALAMDB_PASSWORD: password, NODE_EXTRA_CA_CERTS: cert, MAIL_FROM: 'app@example.org',
+    SMTP_URL: `smtps://app:p%40ss@localhost:${(smtp.address() as AddressInfo).port}`, APP_URL: 'https://example.org/',
+  });
+  const worker = spawn(join(root, 'node_modules/.bin/tsx'), ['examples/mails/worker.ts'],
+    { cwd: root, env, stdio: 'ignore', detached: true });
+  t.after(() => void process.kill(-worker.pid!, 'SIGKILL'));
+  const tokenOf = (mail: number, kind: string) => eventually(() =>
+    new RegExp(`^https://example.org/#${kind}=(\\w+)\r$`, 'm').exec(received[mail].text)![1], 30_000);
+
+  await authOk(server, 'confirm', { token: await tokenOf(0, 'confirm'), password });
+  assert.match(received[0].head, /^From: app@example.org\nTo: ann@example.org\nSubject: /);
+  await authOk(server, 'recover', { email });
+  await authOk(server, 'reset', { token: await tokenOf(1, 'reset'), password: 'Another-One-8!' });
+  await authOk(server, 'signup', { email, password });
+  await authOk(server, 'reset', { token: await tokenOf(2, 'reset'), password });
+  assert.match(received[2].text, /have an account there/);
+  assert.deepEqual(received.map(({ to }) => to), [email, email, email]);
+  assert.equal(connections, 5); // three delivered emails, one busy response and one rejected recipient
+});

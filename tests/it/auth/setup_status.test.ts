@@ -1,0 +1,26 @@
+// GET /v1/api/auth/status reads a flag that must be updated whenever an administrator's account changes.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Server } from '../lib/server.js';
+
+test('needs_setup follows the accounts of administrators, also across a restart', async (t) => {
+  const server = await Server.start({ config: { 'auth.root_password': '' } });
+  t.after(() => server.stop());
+  const needsSetup = async () =>
+    (await (await fetch(`${server.url}/v1/api/auth/status`)).json() as { needs_setup: boolean }).needs_setup;
+  const steps: [string, boolean][] = [
+    ["CREATE USER ann WITH PASSWORD 'Long-Enough-7!'", true],
+    ['ALTER USER ann SET ROLE dba', false],
+    ['DROP USER ann', true],
+    ['RESTORE USER ann', false],
+    ['ALTER USER ann SET ROLE service', true],
+    ['CREATE USER ben ROLE dba', true],
+    ["ALTER USER ben SET PASSWORD 'Long-Enough-7!'", false],
+  ];
+  for (const [sql, expected] of steps) {
+    await server.root().ok(sql);
+    assert.equal(await needsSetup(), expected, sql);
+  }
+  await server.restart();
+  assert.equal(await needsSetup(), false);
+});

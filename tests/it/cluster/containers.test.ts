@@ -1,0 +1,140 @@
+// Runs the clusters that docker/compose.cluster.yml and docker/kubernetes.yml describe as local processes, so no
+// container engine is needed. The servers get the same environment variables, except for addresses and directories, and
+// the same health checks.
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { mkdirSync, readFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { test } from 'node:test';
+import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
+// @ts-expect-error this module has no type declarations
+import utils from 'playwright-core/lib/utilsBundle';
+import { freePort } from '../lib/ports.js';
+import { eventually } from '../lib/random.js';
+import { cleanEnv, cliBinary, makeTempDir, Server } from '../lib/server.js';
+
+const dir = resolve(fileURLToPath(import.meta.url), '../../../../docker');
+const parser = (utils as { yaml: { parseAllDocuments(text: string, o: object): { toJS(): unknown }[] } }).yaml;
+const read = <T>(file: string) =>
+  parser.parseAllDocuments(readFileSync(join(dir, file), 'utf8'), { merge: true }).map((one) => one.toJS()) as T[];
+
+interface Container {
+  name: string;
+  env: Record<string, string>;
+}
+
+/** Starts a server for each container, replacing the containers' addresses with free local ports. */
+async function start(containers: Container[]): Promise<Server[]> {
+  const ports = new Map<string, number>();
+  for (const { name } of containers) {
+    ports.set(`${name}:8080`, await freePort()).set(`${name}:9188`, await freePort());
+  }
+  const remap = (text: string) => [...ports].reduce((t, [name, port]) => t.replaceAll(name, `127.0.0.1:${port}`), text);
+  return await Promise.all(containers.map(({ name, env }) => Server.start({
+    port: ports.get(`${name}:8080`)!,
+    env: Object.fromEntries(Object.entries(env).map(([key, value]) => [key, remap(String(value))])),
+  })));
+}
+
+async function assertClusterWorks(nodes: Server[]): Promise<void> {
+  const all = (status: string) => eventually(async () =>
+    assert.deepEqual(await nodes[2]!.root().rows('SELECT node_id, status FROM system.cluster ORDER BY 1'),
+      ['1', '2', '3'].map((id) => [id, status])), 30_000);
+  await all('active');
+  await nodes[0]!.root().ok("CREATE TABLE default.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
+  await nodes[1]!.root().ok('INSERT INTO default.t VALUES (7)');
+  assert.deepEqual(await nodes[2]!.root().rows('SELECT id FROM default.t'), [[7]]);
+}
+
+interface Service {
+  environment: Record<string, string>;
+  ports: string[];
+  volumes: string[];
+  healthcheck: { test: string[] };
+}
+
+test('docker/compose.cluster.yml starts a working cluster', { timeout: 60_000 }, async () => {
+  const [file] = read<{ services: Record<string, Service>; volumes: object }>('compose.cluster.yml');
+  const services = Object.entries(file!.services);
+  assert.deepEqual(services.flatMap(([, { ports }]) => ports), ['8080:8080', '8081:8080', '8082:8080']);
+  const volumes = services.flatMap(([, one]) => one.volumes.map((volume) => volume.split(':')[0]!));
+  assert.deepEqual([...new Set(volumes)].sort(), Object.keys(file!.volumes).sort());
+  assert.equal(new Set(volumes).size, 4); // one volume per node, and one shared volume
+
+  const secret = join(makeTempDir(), 'secret');
+  mkdirSync(secret);
+  const nodes = await start(services.map(([name, { environment }]) => ({
+    name,
+    env: { ...environment, KALAMDB_ROOT_PASSWORD: '', KALAMDB_JWT_SECRET_FILE:
+      environment.KALAMDB_JWT_SECRET_FILE!.replace(/^\/secret/, secret) },
+  })));
+  await assertClusterWorks(nodes);
+  const [kind, program, ...args] = services[0]![1].healthcheck.test;
+  assert.deepEqual([kind, program], ['CMD', 'kalam']);
+  const check = (node: Server) =>
+    promisify(execFile)(cliBinary, ['-p', String(node.port), ...args], { env: cleanEnv(node.dir) });
+  await Promise.all([nodes[0]!.kill(), nodes[1]!.kill()]);
+  assert.match((await check(nodes[2]!)).stdout, /live/); // a node that is waiting for a quorum must not be restarted
+  await assert.rejects(check(nodes[0]!));
+  await Promise.all([nodes[0]!.start(), nodes[1]!.start()]);
+  await eventually(async () =>
+    assert.deepEqual(await nodes[0]!.root().rows('SELECT id FROM default.t'), [[7]]), 30_000);
+  await Promise.all(nodes.map((node) => node.stop()));
+});
+
+interface Affinity {
+  podAntiAffinity: { requiredDuringSchedulingIgnoredDuringExecution: object[] };
+}
+
+interface Manifest {
+  kind: string;
+  metadata: { name: string };
+  spec: {
+    clusterIP?: string;
+    publishNotReadyAddresses?: boolean;
+    selector: object;
+    serviceName: string;
+    replicas: number;
+    ordinals: { start: number };
+    template: { metadata: { labels: object }; spec: { affinity: Affinity; containers: [{
+      resources: { requests: Record<string, string>; limits: Record<string, string> };
+      env: { name: string; value?: string }[];
+      livenessProbe: { httpGet: { path: string } };
+      readinessProbe: { httpGet: { path: string } };
+    }]; }; };
+  };
+}
+
+test('docker/kubernetes.yml starts a working cluster', { timeout: 60_000 }, async () => {
+  const manifests = read<Manifest>('kubernetes.yml');
+  const { spec } = manifests.find(({ kind }) => kind === 'StatefulSet')!;
+  const members = manifests.find(({ kind, metadata }) => kind === 'Service' && metadata.name === spec.serviceName)!;
+  const { labels } = spec.template.metadata;
+  assert.deepEqual([members.spec.clusterIP, members.spec.publishNotReadyAddresses], ['None', true]);
+  for (const { kind, spec: { selector } } of manifests) {
+    assert.deepEqual(kind === 'Service' ? selector : (selector as { matchLabels: object }).matchLabels, labels);
+  }
+  const [container] = spec.template.spec.containers;
+  assert.deepEqual(spec.template.spec.affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution,
+    [{ topologyKey: 'kubernetes.io/hostname', labelSelector: { matchLabels: labels } }]);
+  assert.deepEqual(container.resources, { requests: { cpu: '1', memory: '2Gi' }, limits: { memory: '2Gi' } });
+  const baseEnv = Object.fromEntries(container.env.map(({ name, value }) => [name, value ?? '']));
+  const nodes = await start(Array.from({ length: spec.replicas }, (_, i) => {
+    const index = String(spec.ordinals.start + i);
+    return {
+      name: `kalamdb-${index}.${spec.serviceName}`,
+      env: { ...baseEnv, KALAMDB_NODE_ID: index, KALAMDB_JWT_SECRET: '0123456789abcdef'.repeat(4) },
+    };
+  }));
+  await assertClusterWorks(nodes);
+  const proxies = "SELECT value FROM system.settings WHERE name = 'security.trusted_proxy_ranges'";
+  assert.match(String(await nodes[0]!.root().value(proxies)), /10\.0\.0\.0\/8/);
+  const probe = async (node: Server, { httpGet: { path } }: { httpGet: { path: string } }) =>
+    (await fetch(node.url + path)).status;
+  assert.equal(await probe(nodes[0]!, container.readinessProbe), 200);
+  await Promise.all([nodes[1]!.kill(), nodes[2]!.kill()]);
+  await eventually(async () => assert.equal(await probe(nodes[0]!, container.readinessProbe), 503), 10_000);
+  assert.equal(await probe(nodes[0]!, container.livenessProbe), 200);
+  await nodes[0]!.stop();
+});

@@ -1,0 +1,371 @@
+// Tests individual cases of UNDO and SHOW CHANGE. history/model.test.ts covers random histories.
+import assert from 'node:assert/strict';
+import { after, before, describe, test } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
+import { startOneOrThree } from '../lib/cluster.js';
+import { flush } from '../lib/cold.js';
+import { Copy, canonical } from '../lib/copy.js';
+import { uploadOk } from '../lib/files.js';
+import type { Client, Reply } from '../lib/http.js';
+import { Agent } from '../lib/mcp.js';
+import { runQuery } from '../lib/pgpair.js';
+import { eventually } from '../lib/random.js';
+import { Server } from '../lib/server.js';
+import { PASSWORD, Wire } from '../lib/wire.js';
+import { Socket, type Change } from '../lib/ws.js';
+
+let servers: Server[];
+let root: Client, ann: Client, bob: Client;
+before(async () => {
+  servers = await startOneOrThree(); // in a cluster, the first server is a follower
+  root = servers[0].root();
+  [ann, bob] = [await servers[0].createUser('ann'), await servers[0].createUser('bob')];
+  await root.ok('CREATE NAMESPACE u');
+});
+after(async () => await Promise.all(servers.map((s) => s.stop())));
+
+const notFound = ['SQL_EXECUTION_ERROR', /change \d+ not found/] as const;
+let lastId = 0;
+async function table(columns = 'id INT PRIMARY KEY, v TEXT', options = "TYPE = 'USER', HISTORY = '1 day'") {
+  const name = `u.t${++lastId}`;
+  await root.ok(`CREATE TABLE ${name} (${columns}) WITH (${options})`);
+  return name;
+}
+/** Runs the statements in one transaction and returns its change id. */
+async function change(client: Client, ...statements: string[]): Promise<string> {
+  const reply = await client.sql(statements.length > 1 ? `BEGIN; ${statements.join('; ')}; COMMIT` : statements[0]);
+  const { change_id } = reply as Reply & { change_id?: string };
+  assert.ok(change_id, `${statements}: ${JSON.stringify(reply.error)}`);
+  return change_id;
+}
+const agentOf = (client: Client, options?: string) => Agent.create(client, `agent${++lastId}`, options);
+const write = async (agent: Agent, ...statements: string[]) => (await agent.write(statements)).change_id!;
+/** Runs UNDO and returns one string per row, such as "1 restored" or "2 skipped: <reason>". */
+const undo = async (client: Client, target: string) =>
+  (await client.rows(`UNDO ${target}`)).map(([, key, outcome, detail]) =>
+  `${key === null ? '-' : Object.values(JSON.parse(key as string))} ${outcome}${detail ? `: ${detail}` : ''}`);
+const rows = async (client: Client, t: string, columns = 'id, v') =>
+  (await client.rows(`SELECT ${columns} FROM ${t} ORDER BY ${columns}`)).map((r) => r.join(' ')).join(', ');
+
+describe('undoing one change', () => {
+  test('a change can be shown, undone with notifications to subscribers, and redone', async () => {
+    const t = await table('id BIGINT PRIMARY KEY, v TEXT, j JSON');
+    await ann.ok(`INSERT INTO ${t} VALUES (1, 'a', '{"k":[1]}'), (2, 'b', NULL)`);
+    const id = await change(ann, `UPDATE ${t} SET v = 'x' WHERE id = 1`, `DELETE FROM ${t} WHERE id = 2`,
+      `INSERT INTO ${t} (id, v) VALUES (3, 'c')`);
+    assert.deepEqual(await ann.rows('SHOW CHANGE $1', [id]), [
+      [t, '{"id":"1"}', 'update', '{"id":"1","v":"a","j":{"k":[1]}}', '{"id":"1","v":"x","j":{"k":[1]}}'],
+      [t, '{"id":"2"}', 'delete', '{"id":"2","v":"b","j":null}', null],
+      [t, '{"id":"3"}', 'insert', null, '{"id":"3","v":"c","j":null}']]);
+    const socket = await Socket.open(ann);
+    socket.subscribe('s', `SELECT * FROM ${t}`, {});
+    await socket.find((m) => m.type === 'initial_data_batch');
+    const undone = await change(ann, `UNDO ${id}`);
+    assert.equal(await rows(ann, t), '1 a, 2 b');
+    await socket.find((m) => (m as Change).change_type === 'insert');
+    assert.deepEqual(socket.messages.flatMap((m) => (m as Change).change_type ?? []), ['delete', 'update', 'insert']);
+    await socket.close();
+    const undoneBy = () => ann.value('SELECT undone_by FROM system.changes WHERE change_id = $1', [id]);
+    assert.equal(await undoneBy(), undone);
+    assert.deepEqual(await undo(ann, id), [1, 2, 3].map((n) => `${n} skipped: the row already has its earlier values`));
+    assert.deepEqual(await undo(ann, undone), ['3 returned', '1 restored', '2 removed']);
+    assert.deepEqual([await rows(ann, t), await undoneBy()], ['1 x, 3 c', null]);
+  });
+
+  test('skips rows that were changed since, even in a table without HISTORY', async () => {
+    const [t, agent] = [await table(undefined, "TYPE = 'USER'"), await agentOf(ann)];
+    const id = await write(agent, `INSERT INTO ${t} VALUES (1, 'a'), (2, 'a'), (3, 'a')`);
+    await ann.all(`UPDATE ${t} SET v = 'mine' WHERE id = 1; DELETE FROM ${t} WHERE id = 2`);
+    assert.deepEqual(await undo(ann, id),
+      ['1 skipped: the row has since been changed', '2 skipped: the row already has its earlier values', '3 removed']);
+    assert.equal(await rows(ann, t), '1 mine');
+  });
+
+  for (const key of ['PRIMARY KEY', '']) {
+    test(`changes of archived rows are undone newest first: id INT ${key}`, async () => {
+      const t = await table(`id INT ${key}, v TEXT`);
+      const ids = [await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`, `UPDATE ${t} SET v = 'b' WHERE TRUE`),
+        await change(ann, `UPDATE ${t} SET v = 'c' WHERE TRUE`), await change(ann, `DELETE FROM ${t} WHERE TRUE`)];
+      for (const expected of ['1 c', '1 b', '']) {
+        const id = ids.pop()!;
+        await flush(root, t);
+        await undo(ann, id);
+        assert.match((await undo(ann, id)).join(), /^. skipped: the row already has its earlier values$/);
+        assert.equal(await rows(ann, t), expected);
+      }
+    });
+  }
+
+  test('eight concurrent UNDOs restore a row without a key only once', async () => {
+    const t = await table('id INT, v TEXT');
+    await ann.ok(`INSERT INTO ${t} VALUES (1, 'a'), (1, 'a')`);
+    const id = await change(ann, `DELETE FROM ${t} WHERE TRUE`);
+    const outcomes = await Promise.all(Array.from({ length: 8 }, () => undo(ann, id)));
+    assert.equal(outcomes.flat().filter((o) => o === '- returned').length, 2);
+    assert.equal(await rows(ann, t), '1 a, 1 a');
+  });
+
+  test('a reconnecting subscriber receives a restored row without a key as a new row', async () => {
+    const t = await table('id INT, v TEXT');
+    await ann.ok(`INSERT INTO ${t} VALUES (1, 'a'), (2, 'b')`);
+    const id = await change(ann, `DELETE FROM ${t} WHERE id = 1`);
+    const copy = new Copy(ann, 'c', `SELECT * FROM ${t}`, '_seq');
+    await copy.connect();
+    copy.disconnect();
+    await undo(ann, id);
+    copy.keepHistory = true;
+    await copy.connect();
+    const expected = canonical(await ann.objects(copy.sql));
+    await eventually(() => assert.deepEqual(copy.snapshot(), expected));
+    assert.deepEqual([copy.resyncs, copy.history.filter((m) => (m as Change).change_type === 'update')], [0, []]);
+    copy.disconnect();
+  });
+
+  test('undoes more rows than the writer thread handles in one step', async () => {
+    const t = await table('id INT PRIMARY KEY, v TEXT UNIQUE');
+    await ann.ok(`INSERT INTO ${t} SELECT i, 'v' || i FROM generate_series(1, 8000) AS g(i)`);
+    const id = await change(ann, `UPDATE ${t} SET v = 'w' || id WHERE TRUE`);
+    assert.equal((await ann.rows(`UNDO ${await change(ann, `UNDO ${id}`)}`)).length, 8000);
+    await undo(ann, id);
+    assert.equal(await ann.value(`SELECT count(*) FROM ${t} WHERE v = 'v' || id`), '8000');
+  });
+
+  test('restores a file', async () => {
+    const t = await table('id INT PRIMARY KEY, f FILE');
+    await uploadOk(ann, `INSERT INTO ${t} VALUES (1, FILE("f"))`, { f: 'content' });
+    const reference = await rows(ann, t, 'id, CAST(f AS TEXT)');
+    assert.deepEqual(await undo(ann, await change(ann, `DELETE FROM ${t} WHERE TRUE`)), ['1 returned']);
+    assert.equal(await rows(ann, t, 'id, CAST(f AS TEXT)'), reference);
+  });
+
+  test('publishes messages to topics', async () => {
+    const t = await table();
+    await ann.ok(`INSERT INTO ${t} VALUES (1, 'a')`);
+    const id = await change(ann, `UPDATE ${t} SET v = 'b' WHERE TRUE`);
+    await root.all(`CREATE TOPIC u.edits; ALTER TOPIC u.edits ADD SOURCE ${t} ON UPDATE WITH (causes = 'undo')`);
+    await undo(ann, id);
+    const messages = await root.objects('CONSUME FROM u.edits FROM EARLIEST');
+    assert.deepEqual(messages.map((m) => JSON.parse(m.payload as string).v), ['a']);
+  });
+});
+
+describe('constraints', () => {
+  test('swaps unique values back, and skips rows whose value has since been taken', async () => {
+    const t = await table('id INT PRIMARY KEY, v TEXT UNIQUE');
+    const set = (id: number, v: string) => `UPDATE ${t} SET v = '${v}' WHERE id = ${id}`;
+    await ann.ok(`INSERT INTO ${t} VALUES (1, 'a'), (2, 'b'), (3, 'c'), (4, 'd')`);
+    const id = await change(ann, set(1, '?'), set(2, 'a'), set(1, 'b'), set(3, 'e'), set(4, 'c'));
+    await ann.ok(`INSERT INTO ${t} VALUES (5, 'd')`);
+    assert.match((await undo(ann, id)).join(), /^2 restored,1 restored,3 skipped: .*\(v\)=\(c\).*,4 skipped: .*\(d\)/);
+    assert.equal(await rows(ann, t), '1 a, 2 b, 3 e, 4 c, 5 d');
+    assert.equal(await ann.value(`SELECT id FROM ${t} WHERE v = 'a'`), 1);
+  });
+
+  test('restores a cascaded delete, and never triggers a cascade', async () => {
+    const lists = await table();
+    const items = await table(`id INT PRIMARY KEY, v INT REFERENCES ${lists} ON DELETE CASCADE`);
+    const inserted = await change(ann, `INSERT INTO ${lists} VALUES (1, 'a'), (2, 'b')`,
+      `INSERT INTO ${items} VALUES (10, 1), (20, 2)`);
+    assert.deepEqual(await undo(ann, await change(ann, `DELETE FROM ${lists} WHERE id = 1`)),
+      ['1 returned', '10 returned']);
+    await ann.ok(`INSERT INTO ${items} VALUES (21, 2)`);
+    assert.match((await undo(ann, inserted)).join(),
+      /^1 removed,2 skipped: rows of u.t\d+ still reference this row .*,10 removed,20 removed$/);
+    const deleted = await change(ann, `DELETE FROM ${items} WHERE TRUE`);
+    await ann.ok(`DELETE FROM ${lists} WHERE TRUE`);
+    assert.match((await undo(ann, deleted)).join(), /^21 skipped: the referenced row of u.t\d+ no longer exists/);
+  });
+
+  test('applies the current constraints and columns', async () => {
+    const t = await table('id INT PRIMARY KEY, v TEXT, old TEXT');
+    await ann.ok(`INSERT INTO ${t} VALUES (1, '1', 'x'), (2, 'two', 'x'), (3, NULL, 'x'), (4, '-4', 'x')`);
+    const id = await change(ann, `UPDATE ${t} SET v = '7' WHERE TRUE`);
+    for (const alter of ['DROP COLUMN old', "ADD COLUMN new TEXT DEFAULT 'n'", 'ALTER COLUMN v TYPE INT USING v::INT',
+      'ALTER COLUMN v SET NOT NULL', 'ADD CHECK (v > 0)']) {
+      await root.ok(`ALTER TABLE ${t} ${alter}`);
+    }
+    const shown = await ann.sql(`SHOW CHANGE ${id}`);
+    assert.deepEqual(shown.results[0].rows!.slice(0, 2).map((r) => r[3]), ['{"id":1,"v":1,"new":"n"}', null]);
+    assert.match((await undo(ann, id)).join(),
+      /^1 restored,2 skipped: .*new type,3 skipped: NOT NULL.*,4 skipped: .*check constraint/);
+    assert.equal(await rows(ann, t, 'id, v, new'), '1 1 n, 2 7 n, 3 7 n, 4 7 n');
+  });
+
+  test('does not restore a row from before an ALTER TABLE that converted its values', async () => {
+    const [t, agent] = [await table('id INT PRIMARY KEY, v INT', "TYPE = 'USER'"), await agentOf(ann)];
+    await ann.ok(`INSERT INTO ${t} VALUES (1, 5), (2, 7)`);
+    await write(agent, `DELETE FROM ${t} WHERE id = 1`);
+    await root.ok(`ALTER TABLE ${t} ALTER COLUMN v TYPE BIGINT USING v * 100`);
+    await write(agent, `DELETE FROM ${t} WHERE id = 2`);
+    assert.deepEqual(await undo(ann, `ALL BY TOKEN '${agent.id}'`),
+      ['2 returned', '- skipped: 1 row(s): ALTER TABLE has since rewritten all rows']);
+    assert.equal(await rows(ann, t), '2 700');
+  });
+
+  test('reports that a table was dropped', async () => {
+    const [t, dropped] = [await table(), await table()];
+    const id = await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`,
+      `INSERT INTO ${dropped} VALUES (1, 'a'), (2, 'b')`);
+    await root.ok(`DROP TABLE ${dropped}`);
+    assert.deepEqual(await undo(ann, id), ['1 removed', '- skipped: 2 row(s): the table was dropped']);
+    await root.ok(`DROP TABLE ${t}`);
+    await ann.fail(`UNDO ${id}`, ...notFound);
+  });
+});
+
+describe('permissions', () => {
+  test("users cannot access each other's changes; an administrator uses EXECUTE AS USER", async () => {
+    const t = await table();
+    const id = await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`);
+    for (const client of [bob, root]) {
+      await client.fail(`UNDO ${id}`, ...notFound);
+      await client.fail(`SHOW CHANGE ${id}`, ...notFound);
+    }
+    assert.equal((await root.rows("EXECUTE AS USER 'ann' (SHOW CHANGE $1)", [id])).length, 1);
+    assert.deepEqual(await root.rows("EXECUTE AS USER 'ann' (UNDO $1)", [id]), [[t, '{"id":1}', 'removed', null]]);
+  });
+
+  test('the author or an administrator can undo a change of a SHARED table, under the current policies', async () => {
+    const [own, t] = [await table(), await table(undefined, "TYPE = 'SHARED', HISTORY = '1 day'")];
+    const rooms = await table('id INT PRIMARY KEY', "TYPE = 'SHARED'");
+    await root.all(`INSERT INTO ${rooms} VALUES (1), (2), (3);
+      CREATE POLICY reads ON ${t} FOR SELECT USING (id IN (SELECT id FROM ${rooms}));
+      CREATE POLICY adds ON ${t} FOR INSERT WITH CHECK (TRUE);
+      CREATE POLICY removes ON ${t} FOR DELETE USING (id <> 2)`);
+    const id = await change(ann, `INSERT INTO ${own} VALUES (9, 'a')`,
+      `INSERT INTO ${t} VALUES (1, 'a'), (2, 'b'), (3, 'secret')`);
+    await root.ok(`DELETE FROM ${rooms} WHERE id = 3`);
+    await bob.fail(`UNDO ${id}`, ...notFound);
+    assert.deepEqual((await ann.rows(`SHOW CHANGE ${id}`)).map((r) => r[1]), ['{"id":9}', '{"id":1}', '{"id":2}']);
+    assert.deepEqual(await undo(ann, id), ['9 removed', '1 removed',
+      "2 skipped: the table's policies do not allow this DELETE",
+      "- skipped: the row is not visible under the table's row-level security policies"]);
+    assert.deepEqual(await undo(root, id),
+      ['1 skipped: the row already has its earlier values', '2 removed', '3 removed']);
+  });
+
+  test('a table that users can no longer access reveals nothing', async () => {
+    const t = await table(undefined, "TYPE = 'SHARED', HISTORY = '1 day'");
+    await root.ok(`CREATE POLICY open ON ${t} USING (TRUE)`);
+    const id = await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`);
+    await root.ok(`DROP POLICY open ON ${t}`);
+    assert.deepEqual(await ann.rows(`SHOW CHANGE ${id}`), []);
+    assert.match((await undo(ann, id)).join(), /^- skipped: /);
+    assert.equal(await rows(root, t), '1 a');
+  });
+
+  test('an agent can undo only the changes of its own token, within its budget', async () => {
+    const [t, other] = [await table(), await agentOf(ann)];
+    const agent = await agentOf(ann, 'MAX_WRITES = 3');
+    const foreign = [await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`),
+      await write(other, `INSERT INTO ${t} VALUES (2, 'a')`)];
+    for (const change_id of foreign) {
+      assert.match(await agent.fails('undo', { change_id }), /was not made by this token/);
+    }
+    await agent.ok('undo', { change_id: await write(agent, `INSERT INTO ${t} VALUES (3, 'a')`) });
+    const last = await write(agent, `INSERT INTO ${t} VALUES (4, 'a')`);
+    assert.match(await agent.fails('undo', { change_id: last }), /budget|MAX_WRITES/i);
+    assert.equal(await rows(ann, t), '1 a, 2 a, 4 a');
+  });
+});
+
+describe('UNDO ALL BY TOKEN', () => {
+  test("reverts each row to the user's last edit, even after the token is dropped", async () => {
+    const [t, agent] = [await table(undefined, "TYPE = 'USER'"), await Agent.create(ann, 'tidy')];
+    await ann.ok(`INSERT INTO ${t} VALUES (1, 'a'), (2, 'a'), (3, 'a')`);
+    await write(agent, `UPDATE ${t} SET v = 'b' WHERE TRUE`, `INSERT INTO ${t} VALUES (4, 'b')`);
+    await ann.ok(`UPDATE ${t} SET v = 'between' WHERE id = 2`);
+    await write(agent, `UPDATE ${t} SET v = 'c' WHERE TRUE`, `DELETE FROM ${t} WHERE id = 4`);
+    await ann.all(`UPDATE ${t} SET v = 'later' WHERE id = 3; DROP TOKEN 'tidy'`);
+    await bob.fail(`UNDO ALL BY TOKEN '${agent.id}'`, undefined, /user "bob" has no token/);
+    assert.deepEqual(await undo(ann, "ALL BY TOKEN 'tidy'"), ['1 restored',
+      '2 restored: reverted only to an intervening edit; earlier changes are kept',
+      '3 skipped: the row has since been changed']);
+    assert.equal(await rows(ann, t), '1 a, 2 between, 3 later');
+    await ann.ok(`UPDATE ${t} SET v = 'c' WHERE id = 1`);
+    assert.deepEqual(await undo(ann, `ALL BY TOKEN '${agent.id}'`), []);
+  });
+
+  test('SINCE keeps earlier changes, even one that the agent has undone meanwhile', async () => {
+    const [t, agent] = [await table(), await agentOf(ann)];
+    const change_id = await write(agent, `INSERT INTO ${t} VALUES (1, 'kept')`);
+    const since = await ann.value('SELECT CAST(now() AS TEXT)');
+    await agent.ok('undo', { change_id });
+    await write(agent, `INSERT INTO ${t} VALUES (2, 'new')`);
+    await ann.ok('UNDO ALL BY TOKEN $1 SINCE $2', [agent.id, since]);
+    assert.equal(await rows(ann, t), '1 kept');
+    assert.deepEqual(await undo(ann, `ALL BY TOKEN '${agent.id}' SINCE '10 minutes ago'`), ['1 removed']);
+  });
+});
+
+describe('the UNDO statement', () => {
+  test('HISTORY requires a unit', async () => {
+    const t = await table();
+    for (const length of ["'7'", '7', 'true']) {
+      assert.match((await root.fail(`ALTER TABLE ${t} SET (HISTORY = ${length})`, 'INVALID_SQL')).hint!, /\d days'/);
+    }
+  });
+
+  test('reports invalid arguments', async () => {
+    assert.match((await ann.fail('UNDO', 'INVALID_SQL')).hint!, /UNDO change_id, or UNDO ALL BY TOKEN/);
+    await ann.fail('UNDO 0', 'INVALID_SQL', /change_id must be a number/);
+    await ann.ok("CREATE TOKEN 'idle'");
+    assert.deepEqual(await undo(ann, "ALL BY TOKEN 'idle'"), []);
+    await ann.fail("UNDO ALL BY TOKEN 'idel'", undefined, /has no token "idel"/);
+    assert.match((await root.fail("UNDO ALL BY TOKEN 'idle'", undefined, /has no token/)).hint!, /EXECUTE AS USER/);
+    await ann.fail("UNDO ALL BY TOKEN ''", 'INVALID_INPUT', /cannot be empty/);
+    assert.match((await ann.fail('UNDO 5', ...notFound)).hint!, /system\.changes/);
+  });
+
+  test('cannot run inside a transaction', async () => {
+    const t = await table();
+    const id = await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`);
+    for (const sql of [`BEGIN; UNDO ${id}; COMMIT`, `BEGIN; SAVEPOINT s; UNDO ${id}; COMMIT`]) {
+      await ann.fail(sql, undefined, /UNDO is not allowed in a transaction/);
+    }
+    for (const first of ['SELECT 1', 'SAVEPOINT s', `DELETE FROM ${t} WHERE FALSE`]) {
+      assert.equal((await ann.all(`BEGIN; ${first}; SHOW CHANGE ${id}; COMMIT`))[2].row_count, 1);
+    }
+  });
+
+  test('returns its first response when repeated with an Idempotency-Key', async () => {
+    const t = await table();
+    const sql = `UNDO ${await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`)}`;
+    const send = async () => {
+      const { results, change_id } = await (await ann.post('/v1/api/sql', { sql }, { 'idempotency-key': 'k' })).json();
+      return { rows: results[0].rows, change_id };
+    };
+    const first = await send();
+    assert.deepEqual(first.rows, [[t, '{"id":1}', 'removed', null]]);
+    assert.deepEqual(await send(), first);
+  });
+
+  test("works over PostgreSQL's protocol", async () => {
+    const t = await table();
+    const id = await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`);
+    const wire = await Wire.connect(servers[0], { user: 'ann', password: PASSWORD });
+    const brief = async (sql: string, simple = false) => {
+      const a = await runQuery(wire, { sql, values: simple ? [] : [id], simple });
+      return a.error?.M ?? `${a.columns?.map((c) => c.name)} | ${a.rows.map((r) => r[2])} | ${a.tags}`;
+    };
+    assert.equal(await brief('SHOW CHANGE $1'), 'table_name,key,operation,before,after | insert | SHOW');
+    assert.match(await brief(`BEGIN; UNDO ${id}`, true), /UNDO is not allowed in a transaction/);
+    await brief('ROLLBACK', true);
+    assert.equal(await brief('UNDO $1'), 'table_name,key,outcome,detail | removed | UNDO');
+    assert.equal(await brief(`UNDO ${id}`, true), 'table_name,key,outcome,detail | skipped | UNDO');
+    const described = await runQuery(wire,
+      { sql: 'UNDO ALL BY TOKEN $1 SINCE $2', values: [(await agentOf(ann)).id, '1 hour ago'] });
+    assert.deepEqual([described.error, described.columns?.length], [undefined, 4]);
+    wire.close();
+  });
+
+  test('does not find a change that is older than the HISTORY period', async () => {
+    const clock = adjustableClock();
+    const server = await Server.start({ env: clock.env });
+    await server.root().ok("CREATE TABLE t (id INT PRIMARY KEY) WITH (TYPE = 'USER', HISTORY = '1 hour')");
+    const id = await change(server.root(), 'INSERT INTO t VALUES (1)');
+    clock.set(2);
+    await server.root().fail(`UNDO ${id}`, ...notFound);
+    await server.stop();
+  });
+});

@@ -1,0 +1,172 @@
+// Tests that the work caused by a commit is bounded for standing queries, conditions of topic sources, live queries and
+// STREAM tables.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import type { Client } from '../lib/http.js';
+import { scrape } from '../lib/metrics.js';
+import { eventually } from '../lib/random.js';
+import { Server } from '../lib/server.js';
+import { Listener, untilCurrent } from '../lib/standing.js';
+import { Socket } from '../lib/ws.js';
+
+const env = { KALAMDB_FAULT: '' };
+let server: Server;
+let root: Client, ann: Client;
+before(async () => {
+  server = await Server.start({ env, config: { 'execution.writers': 2, 'execution.statement_timeout_ms': 0 } });
+  root = server.root();
+  ann = await server.createUser('ann');
+});
+after(() => server.stop());
+
+const metric = async (name: string) => (await scrape(server.url)).get(name);
+const series = (n: number) => `FROM generate_series(1, ${n}) g(i)`;
+
+/** Creates the table `t` and the topic `q` in a new namespace. */
+async function create(ns: string, type: string, topic: string): Promise<Listener> {
+  await root.all(`CREATE NAMESPACE ${ns};
+    CREATE TABLE ${ns}.t (id INT PRIMARY KEY, n INT, title TEXT) WITH (TYPE = ${type}); CREATE TOPIC ${ns}.q ${topic}`);
+  return new Listener(root, `${ns}.q`);
+}
+
+/** Returns the processor time of the writers and of the whole server. */
+function cpuMs(): number[] {
+  return [server.threadCpuNs('writer') / 1e6, server.cpuMs()];
+}
+
+/** Returns how many commits an action causes. */
+async function countCommits(action: () => Promise<unknown>): Promise<number> {
+  const before = await metric('commit_commands_count');
+  await action();
+  return (await metric('commit_commands_count')) - before;
+}
+
+test('a large transaction is matched in steps, and its messages are published before it returns', async () => {
+  const topic = await create('large', "'USER'", 'FROM QUERY (SELECT * FROM large.t WHERE n > 0)');
+  await root.ok('ALTER TOPIC large.q ADD QUERY total (SELECT sum(n) FROM large.t)');
+  assert.equal(await countCommits(() => ann.ok('INSERT INTO large.t VALUES (0, 1)')), 1);
+  await topic.poll();
+  const commits = await countCommits(() => ann.all(`BEGIN; INSERT INTO large.t SELECT i, 1 ${series(1500)};
+    UPDATE large.t SET n = 0 WHERE id > 1200; COMMIT`));
+  assert.ok(commits > 3, `${commits} commits`);
+  const news = await topic.poll();
+  assert.deepEqual(news.filter((m) => m.query === 'total').map((m) => m.row), [{ sum: '1201' }]);
+  assert.deepEqual(news.filter((m) => m.query === 'q').map((m) => `${m.op} ${m.key}`),
+    Array.from({ length: 1200 }, (_, i) => `insert ${i + 1}`));
+});
+
+test('slow expressions in a standing query count against the commit budget', async () => {
+  const topic = await create('slow', "'USER'", "FROM QUERY (SELECT id FROM slow.t WHERE title ~* '(help|asap).*now')");
+  const commits = await countCommits(() => ann.ok(
+    `INSERT INTO slow.t SELECT i, 0, repeat('help ', 800) || CASE i WHEN 100 THEN 'now' ELSE '' END ${series(100)}`));
+  assert.ok(commits > 1, `${commits} commits`);
+  assert.deepEqual(await topic.brief(), ['insert 100']);
+});
+
+test('later changes to a SHARED table follow a large one in order', async () => {
+  const topic = await create('queue', "'SHARED'", 'FROM QUERY (SELECT n FROM queue.t)');
+  const large = root.ok(`INSERT INTO queue.t SELECT i, 0 ${series(3000)}`);
+  while ((await root.rows('UPDATE queue.t SET n = 1 WHERE id = 3000 RETURNING id')).length === 0);
+  await root.ok('DELETE FROM queue.t WHERE id = 3000');
+  await large;
+  const news: string[] = [];
+  await eventually(async () => {
+    news.push(...(await topic.brief()));
+    assert.deepEqual(news.slice(2999), ['insert 3000', 'update 3000', 'delete 3000']);
+  });
+});
+
+test('conditions of topic sources are evaluated by the statement, not by the writer', async () => {
+  await create('source', "'USER'", '');
+  await root.ok("ALTER TOPIC source.q ADD SOURCE source.t ON INSERT WHERE title ~* '(help|asap).*(help|now).*!'");
+  const before = cpuMs();
+  const rows = Array.from({ length: 400 }, (_, i) => `(${i}, 0, repeat('help ', 800) || '${i === 7 ? '!' : ''}')`);
+  await ann.ok(`INSERT INTO source.t VALUES ${rows.join(', ')}`);
+  const [writers, all] = cpuMs().map((ms, i) => ms - before[i]);
+  assert.ok(writers < all / 2, `the writers used ${writers} of ${all} ms`);
+  const messages = await root.objects('CONSUME FROM source.q FROM 0');
+  assert.deepEqual(messages.map((m) => JSON.parse(m.payload as string).id), [7]);
+});
+
+test('live queries read the rest of a large commit from storage', async () => {
+  await create('live', "'USER'", '');
+  const socket = await Socket.open(ann);
+  for (let i = 0; i < 60; i++) {
+    socket.subscribe(`s${i}`, `SELECT id FROM live.t WHERE id + ${i} = 4000`);
+    await socket.take(1, `s${i}`);
+  }
+  const before = await metric('live_catch_ups_total');
+  await ann.ok(`INSERT INTO live.t SELECT i ${series(4000)}`);
+  await socket.find((m) => m.subscription_id === 's0' && JSON.stringify(m).includes('"id":4000'), 0, 60_000);
+  assert.ok((await metric('live_catch_ups_total')) > before);
+  await socket.close();
+});
+
+test('the writer does not encode one large message after another for the same user', async () => {
+  await create('wide', "'USER'", '');
+  const socket = await Socket.open(await server.createUser('wide'));
+  for (const id of ['a', 'b']) {
+    socket.subscribe(id, `SELECT ${Array.from({ length: 300 }, (_, i) => `title AS ${id}${i}`)} FROM wide.t`);
+    await socket.take(1, id);
+  }
+  const before = await metric('live_catch_ups_total');
+  await root.ok("EXECUTE AS USER 'wide' (INSERT INTO wide.t VALUES (1, 1, repeat('x', 400000)))");
+  await eventually(async () => assert.ok((await metric('live_catch_ups_total')) > before));
+  socket.drop();
+});
+
+test('an INSERT that exceeds the buffer of a STREAM table is rejected before its rows are processed', async () => {
+  await root.ok("CREATE TABLE ring (id INT NOT NULL) WITH (TYPE = 'STREAM', TTL_SECONDS = 600, MAX_BUFFER = 10)");
+  await ann.fail(`INSERT INTO ring SELECT NULL::INT ${series(11)}`, undefined, /11 rows do not fit in the buffer/);
+});
+
+test('a STREAM partition that exceeds the memory of a query can be read, measured and reduced', async () => {
+  await root.ok("CREATE TABLE wide (id INT NOT NULL, v TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600)");
+  for (let id = 0; id < 140; id++) {
+    await ann.ok('INSERT INTO wide VALUES ($1, $2)', [id, 'x'.repeat(500_000)]);
+  }
+  assert.deepEqual(await ann.rows('SELECT count(*), sum(length(v)) FROM wide'), [['140', '70000000']]);
+  assert.equal((await ann.objects('SHOW STATS FOR TABLE wide'))[0].logical_rows, '140');
+  await ann.ok('DELETE FROM wide WHERE id >= 60');
+  assert.equal(await ann.value('SELECT count(*) FROM wide'), '60');
+  await root.ok('DROP TABLE wide');
+});
+
+test('TRUNCATE and DROP remove a large STREAM partition as a whole', async () => {
+  await create('stream', "'STREAM', TTL_SECONDS = 600", '');
+  const fill = () => ann.ok(`INSERT INTO stream.t SELECT i ${series(2500)}`);
+  await fill();
+  const socket = await Socket.open(ann);
+  socket.subscribe('s', 'SELECT id FROM stream.t WHERE id < 3');
+  await socket.take(1, 's');
+  assert.match(await ann.message('TRUNCATE stream.t'), /2500/);
+  const [, ack, batch] = await socket.take(3, 's');
+  assert.deepEqual([ack.type, batch.rows], ['subscription_ack', []]);
+  await socket.close();
+  assert.deepEqual([await ann.rows('SELECT id FROM stream.t'), await metric('stream_bytes')], [[], 0]);
+  await fill();
+  await root.ok('DROP TABLE stream.t');
+  await eventually(async () => assert.deepEqual([await metric('stream_rows'), await metric('stream_bytes')], [0, 0]));
+});
+
+for (const [ns, fault] of [['failure', 'standing.backlog:2'], ['crash', 'standing.backlog:2!']]) {
+  test(`standing queries catch up after a ${ns} between two steps`, async () => {
+    const topic = await create(ns, "'USER'", `FROM QUERY (SELECT id FROM ${ns}.t)`);
+    await untilCurrent(root);
+    env.KALAMDB_FAULT = fault;
+    await server.restart();
+    env.KALAMDB_FAULT = '';
+    const insert = ann.ok(`INSERT INTO ${ns}.t SELECT i ${series(2000)}`);
+    if (ns === 'crash') {
+      await assert.rejects(insert);
+      await server.wait();
+      await server.start();
+    } else {
+      await insert;
+    }
+    topic.client = root = server.root();
+    await untilCurrent(root);
+    await topic.poll();
+    assert.equal(topic.resultOf('q', 'ann').size, 2000);
+  });
+}

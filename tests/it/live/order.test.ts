@@ -1,0 +1,112 @@
+// Tests that the `order` field of a subscription ack lets a client sort the rows exactly as the server does.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import type { Client, Row } from '../lib/http.js';
+import { Server } from '../lib/server.js';
+import { Socket, type Ack, type Batch } from '../lib/ws.js';
+
+let server: Server;
+let root: Client;
+before(async () => {
+  server = await Server.start();
+  root = server.root();
+  await root.all(`CREATE NAMESPACE o;
+    CREATE TABLE o.t (id INT PRIMARY KEY, name TEXT, score INT, kind TEXT) WITH (TYPE = 'SHARED');
+    CREATE TABLE o.u (id INT PRIMARY KEY, score INT) WITH (TYPE = 'SHARED');
+    INSERT INTO o.t VALUES (1, 'c', 5, 'x'), (2, 'a', NULL, 'y'), (3, 'B', 9, 'x'), (4, NULL, 7, 'x'), (5, 'b', 1, 'y');
+    INSERT INTO o.u VALUES (1, 3), (3, 1), (4, 2)`);
+});
+after(async () => {
+  await server.stop();
+});
+
+type Order = NonNullable<Ack['order']>;
+
+function sort(rows: Row[], order: Order): Row[] {
+  const compare = (a: Row, b: Row) => {
+    for (const { column, desc, nulls_first } of order) {
+      const [x, y] = [a[column] as number | null, b[column] as number | null];
+      if (x !== y) {
+        if (x === null || y === null) {
+          return (x === null) === nulls_first ? -1 : 1;
+        }
+        return x < y !== desc ? -1 : 1;
+      }
+    }
+    return 0;
+  };
+  return [...rows].sort(compare);
+}
+
+// Each case is a query and the sort columns that its ack must report. `-x` means descending, and `(x)` a hidden column.
+const cases: [string, string][] = [
+  // Queries that are maintained incrementally, row by row.
+  ['SELECT id, name FROM o.t ORDER BY name', 'name'],
+  ['SELECT id, name FROM o.t ORDER BY name DESC', '-name'],
+  ['SELECT id, name AS n FROM o.t ORDER BY n NULLS FIRST, id', 'n, id'],
+  ['SELECT id, name AS n FROM o.t ORDER BY name', 'n'],
+  ['SELECT id FROM o.t ORDER BY o.t.score DESC', '-(score)'],
+  ['SELECT name FROM o.t ORDER BY kind, score DESC NULLS LAST', '(kind), -(score)'],
+  ['SELECT id, score FROM o.t ORDER BY 2', 'score'],
+  ['SELECT name, * FROM o.t ORDER BY 4 DESC', '-score'],
+  ['SELECT * FROM o.t WHERE id > 1 ORDER BY _seq DESC', '-_seq'],
+  // Queries that are reevaluated after a change.
+  ['SELECT id, name FROM o.t ORDER BY score DESC LIMIT 3', '-(_order_1)'],
+  ['SELECT * FROM o.t ORDER BY score LIMIT 4', 'score'],
+  ['SELECT * FROM o.t ORDER BY _seq DESC LIMIT 4', '-(_order_1)'],
+  ['SELECT kind, count(*) AS n FROM o.t GROUP BY kind ORDER BY count(*) DESC', '-(_order_1)'],
+  ['SELECT kind, count(*) AS n FROM o.t GROUP BY 1 ORDER BY 2, n', 'n, n'],
+  ['SELECT id, upper(name) AS name FROM o.t ORDER BY name, id LIMIT 9', 'name, id'],
+  ['SELECT t.id, u.id AS other FROM o.t t JOIN o.u u ON t.id = u.id ORDER BY u.score', '(_order_1)'],
+  ['SELECT t.* FROM o.t t JOIN o.u u USING (id) ORDER BY u.score DESC', '-(_order_1)'],
+  ['SELECT t.id, u.score AS s FROM o.t t JOIN o.u u ON t.id = u.id ORDER BY u.score DESC, t.id', '-s, id'],
+  ['SELECT t.* FROM o.t t ORDER BY score LIMIT 3', 'score'],
+  ['SELECT u.* FROM o.t t JOIN o.u u ON t.id = u.id ORDER BY kind, t.id', '(_order_1), (_order_2)'],
+  ['SELECT DISTINCT name FROM o.t ORDER BY name DESC', '-name'],
+  ['SELECT id FROM o.t UNION SELECT score FROM o.u ORDER BY id DESC', '-id'],
+  ['SELECT id, name FROM o.t ORDER BY lower(name) || id LIMIT 9', '(_order_1)'],
+  // Queries whose ack reports no sort columns.
+  ['SELECT id, name FROM o.t ORDER BY lower(name)', ''],
+  ['SELECT id FROM o.t', ''],
+];
+
+test('sorting by the order in the ack gives the row order of the query', async () => {
+  const socket = await Socket.open(root);
+  for (const [i, [sql, expected]] of cases.entries()) {
+    socket.subscribe(`q${i}`, sql, {});
+    const [ack, batch] = (await socket.take(2, `q${i}`)) as [Ack, Batch];
+    const order = ack.order ?? [];
+    const written = order.map((o) => `${o.desc ? '-' : ''}${o.hidden ? `(${o.column})` : o.column}`).join(', ');
+    assert.equal(written, expected, sql);
+    if (order.length > 0) {
+      const hidden = order.filter((o) => o.hidden).map((o) => o.column);
+      assert.deepEqual(ack.schema.filter((c) => c.hidden).map((c) => c.name).sort(), hidden.toSorted(), sql);
+      const result = await root.ok(sql);
+      const names = result.schema!.map((c) => c.name);
+      const seen = ack.schema.map((c) => c.name).filter((name) => !hidden.includes(name) && names.includes(name));
+      const values = (rows: Row[]) => rows.map((row) => seen.map((name) => row[name]));
+      const selected = result.rows!.map((row) => Object.fromEntries(row.map((v, at) => [names[at], v])));
+      assert.deepEqual(values(sort(batch.rows, order)), values(selected), sql);
+    }
+    socket.unsubscribe(`q${i}`);
+  }
+  await socket.close();
+});
+
+test('an update sends the new value of a hidden sort column', async () => {
+  const socket = await Socket.open(root);
+  socket.subscribe('s', 'SELECT id FROM o.t WHERE id = 5 ORDER BY score', {});
+  await socket.take(2, 's');
+  await root.ok('UPDATE o.t SET score = 8 WHERE id = 5');
+  const change = (await socket.take(3, 's'))[2];
+  assert.equal((change.rows as Row[])[0].score, 8);
+  await socket.close();
+});
+
+test('an ORDER BY position outside the select list is rejected', async () => {
+  const socket = await Socket.open(root);
+  socket.subscribe('s', 'SELECT id, name FROM o.t ORDER BY 3', {});
+  const error = await socket.find((m) => m.type === 'error');
+  assert.match(String(error.message), /ORDER BY position 3 is not in select list/);
+  await socket.close();
+});

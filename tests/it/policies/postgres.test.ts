@@ -1,0 +1,198 @@
+// Compares row-level security with PostgreSQL 15. Random policies and statements (lib/pgpolicies.ts), run as several
+// users, must produce the same rows, counts and SQLSTATEs, and leave the same table contents.
+//
+// KL_IT_SEED reproduces a run, and KL_IT_SCALE sets its length. KL_IT_NODES=3 connects each user to a different node of
+// a cluster. The test is skipped if PostgreSQL is not installed.
+import assert from 'node:assert/strict';
+import { request } from 'node:http';
+import { test } from 'node:test';
+import { startOneOrThree } from '../lib/cluster.js';
+import type { Client, Reply } from '../lib/http.js';
+import type { TransactionReply } from '../lib/transaction.js';
+import { Postgres, type PgClient, type PgReply } from '../lib/pg.js';
+import { PolicyGenerator, policyForKalam, policyForPg, users, type Statement } from '../lib/pgpolicies.js';
+import { eventually, Random, scaled, seeded } from '../lib/random.js';
+
+const total = scaled(300);
+const perRound = 50;
+const lanes = 4;
+
+const seeds: number[] = []; // seeds of the remaining rounds
+const seen = { statements: 0, found: 0, written: 0, refused: 0, duplicates: 0, transactions: 0, archived: 0 };
+
+// Sends an SQL request with node:http. Client uses fetch() and validates every response, which would take more time
+// than both databases together.
+function post(client: Client, body: object): Promise<TransactionReply> {
+  const headers = { 'content-type': 'application/json', authorization: `Bearer ${client.token}` };
+  return new Promise((resolve, reject) => {
+    request(`${client.url}/v1/api/sql`, { method: 'POST', headers }, (reply) => {
+      let text = '';
+      reply.on('data', (chunk) => (text += chunk)).on('end', () => resolve(JSON.parse(text)));
+    }).on('error', reject).end(JSON.stringify(body));
+  });
+}
+
+function lines(rows: unknown[][], ordered = false): string[] {
+  const all = rows.map((row) => row.map(String).join(' '));
+  return ordered ? all : all.sort();
+}
+
+// One round of the test: creates tables and policies in a new namespace, and runs random statements on them.
+class Round {
+  private readonly generator: PolicyGenerator;
+  private readonly log: string[] = []; // all executed statements, for reproducing a failure by hand
+  private transaction?: string;
+
+  constructor(private readonly name: string, private readonly random: Random, private readonly pg: PgClient,
+    private readonly clients: Record<string, Client>) {
+    this.generator = new PolicyGenerator(random);
+  }
+
+  private async define(statements: string[]): Promise<void> {
+    const script = statements.join(';\n');
+    this.log.push(policyForKalam(script));
+    await Promise.all([this.clients.root.all(policyForKalam(script), undefined, this.name),
+      this.pg.ok(`RESET ROLE; ${policyForPg(script)}`)]);
+  }
+
+  private async send(user: string, sql: string, keep = false): Promise<Reply> {
+    this.log.push(`/* ${user} */ ${sql}`);
+    const response = await post(this.clients[user],
+      { sql, namespace_id: this.name, keep_transaction: keep, transaction_id: this.transaction });
+    this.transaction = response.transaction_id;
+    return response;
+  }
+  private queryPg(user: string, sql: string): Promise<PgReply> {
+    return this.pg.query(`SET ROLE ${user}; ${sql}`);
+  }
+
+  // Runs the statement on both servers as `user`, and asserts that the results match. In KalamDB, the request is sent
+  // by the account named in `by`. Returns false if the statement failed on both servers.
+  private async compare(by: string, user: string, s: Statement): Promise<boolean> {
+    const sql = by === user ? s.sql : `EXECUTE AS USER '${user}' (${s.sql})`;
+    const ours = await this.send(by, sql, this.transaction !== undefined);
+    const oldRowRefused = /USING expression/.test(ours.error?.message ?? '');
+    const theirs = await this.queryPg(user, oldRowRefused ? s.withoutWhere ?? s.sql : s.sql);
+    seen.statements++;
+    assert.equal(ours.error?.sqlstate, theirs.error?.code,
+      `here: ${ours.error?.message}; PostgreSQL: ${theirs.error?.message}`);
+    if (theirs.error) {
+      assert.match(theirs.error.code, /^(42501|23505)$/, theirs.error.message);
+      seen[theirs.error.code === '42501' ? 'refused' : 'duplicates']++;
+      return false;
+    }
+    const [{ rows = [], row_count: count }] = ours.results;
+    assert.deepEqual(lines(rows, s.ordered), lines(theirs.rows, s.ordered));
+    assert.ok(s.mayChangeNothing || count === Number(theirs.tag.split(' ').at(-1)), `${count} rows, ${theirs.tag}`);
+    seen[s.writes ? 'written' : 'found'] += Number(count > 0);
+    return true;
+  }
+
+  private async compareTables(names: string[]): Promise<void> {
+    const sql = (name: string) => `SELECT id, room, who, n, stamp FROM ${name}`;
+    for (const name of names) {
+      const [ours, theirs] = await Promise.all(
+        [post(this.clients.root, { sql: sql(name), namespace_id: this.name }), this.queryPg('root', sql(name))]);
+      assert.deepEqual(lines(ours.results[0].rows!), lines(theirs.rows));
+    }
+  }
+
+  private async archive(): Promise<void> {
+    const flushes = this.generator.tables.map((t) => `STORAGE FLUSH TABLE ${this.name}.${t.name}`);
+    const { results, error } = await this.send('root', flushes.join(';'));
+    assert.equal(error?.message, undefined);
+    const ids = results.flatMap(({ message }) => /FL-\w+/.exec(message!) ?? []);
+    for (const id of ids) {
+      const sql = `SELECT status FROM system.jobs WHERE job_id = '${id}'`;
+      await eventually(async () =>
+        assert.match(String((await post(this.clients.root, { sql })).results[0].rows), /completed|skipped/), 120_000);
+    }
+    seen.archived += ids.length;
+  }
+
+  // Runs a random transaction, and returns its number of statements. The caller is either one user, or root, which
+  // bypasses the policies and also executes statements as other users.
+  private async runTransaction(): Promise<number> {
+    const by = this.random.pick([...users, 'root', 'root']);
+    let [done, ok] = [0, true];
+    await Promise.all([this.send(by, 'BEGIN', true), this.pg.ok('BEGIN')]);
+    for (const n = this.random.range(2, 6); ok && done < n; done++) {
+      ok = await this.compare(by, by === 'root' ? this.random.pick([...users, by]) : by, this.generator.statement());
+    }
+    const end = ok && this.random.chance(0.8) ? 'COMMIT' : 'ROLLBACK';
+    await this.pg.ok(end);
+    assert.equal(this.transaction && (await this.send(by, end, true)).error, undefined);
+    await this.compareTables(this.generator.tables.map((t) => t.name));
+    seen.transactions++;
+    return done;
+  }
+
+  private async runStatements(): Promise<void> {
+    const { generator, random } = this;
+    const archives = random.chance(0.3);
+    for (let done = 0; done < perRound;) {
+      if (archives && (done === 0 || random.chance(0.03))) {
+        await this.archive();
+      }
+      if (random.chance(0.08)) {
+        await this.define([generator.fill(random.pick(generator.tables))]);
+      }
+      if (random.chance(0.06)) {
+        done += await this.runTransaction();
+        continue;
+      }
+      const [user, s] = [random.pick(users), generator.statement()];
+      await this.compare(random.chance(0.1) ? 'root' : user, user, s);
+      await this.compareTables(s.writes ? [s.writes] : []);
+      done++;
+    }
+  }
+
+  async run(): Promise<void> {
+    const { generator, name } = this;
+    const { tables } = generator;
+    await Promise.all([this.clients.root.ok(`CREATE NAMESPACE ${name}`),
+      this.pg.ok(`RESET ROLE; CREATE SCHEMA ${name}; SET search_path = ${name}`)]);
+    try {
+      await this.define(tables.flatMap((t) => [...generator.create(t), generator.fill(t)]));
+      await this.pg.ok(`${tables.map((t) => `CREATE VIEW all_${t.name} AS TABLE ${t.name};`).join('')}
+        GRANT ALL ON SCHEMA ${name} TO PUBLIC; GRANT ALL ON ALL TABLES IN SCHEMA ${name} TO PUBLIC`);
+      await this.define(tables.flatMap((t) => generator.policies(t)));
+      await this.runStatements();
+    } catch (e) {
+      seeds.length = 0;
+      console.log(this.log.join(';\n'));
+      throw e;
+    }
+    await Promise.all([this.clients.root.ok(`DROP NAMESPACE ${name} CASCADE`),
+      this.pg.ok(`RESET ROLE; DROP SCHEMA ${name} CASCADE`)]);
+  }
+}
+
+test('statements under random policies behave as in PostgreSQL', { skip: Postgres.missing() }, async (t) => {
+  const random = seeded('policies', 1);
+  const [postgres, servers] =
+    await Promise.all([Postgres.start(), startOneOrThree({ config: { 'storage.durability': 'async' } })]);
+  t.after(() => Promise.all([postgres, ...servers].map((s) => s.stop())));
+  const clients: Record<string, Client> = { root: servers[0].root() };
+  for (const [i, user] of users.entries()) {
+    clients[user] = await servers[i % servers.length].createUser(user);
+  }
+  await (await postgres.connect()).ok(`CREATE ROLE root SUPERUSER; CREATE ROLE anon; CREATE ROLE authenticated;
+    ${users.map((user) => `CREATE ROLE ${user} IN ROLE authenticated;`).join('')}
+    CREATE SCHEMA auth; GRANT USAGE ON SCHEMA auth TO PUBLIC;
+    CREATE FUNCTION auth.uid() RETURNS text LANGUAGE sql STABLE AS 'SELECT current_user::text'`);
+
+  seeds.push(...Array.from({ length: Math.ceil(total / perRound) }, () => random.int(2 ** 31)));
+  await Promise.all(Array.from({ length: lanes }, async () => {
+    const pg = await postgres.connect();
+    for (let seed = seeds.pop(); seed !== undefined; seed = seeds.pop()) {
+      await new Round(`r${seed}`, new Random(seed), pg, clients).run();
+    }
+  }));
+  console.log(seen);
+  assert.ok(seen.archived > 0 || total < 1500, 'no rows were archived');
+  for (const outcome of ['found', 'written', 'refused'] as const) {
+    assert.ok(seen[outcome] > total / 20, `too few statements with the outcome "${outcome}"`);
+  }
+});

@@ -1,0 +1,100 @@
+// Tests loading the output of `kalam dump --postgres` into PostgreSQL with psql, and the error that pg_dump receives.
+import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import { join } from 'node:path';
+import { after, before, test } from 'node:test';
+import { Postgres, pgBin } from '../lib/pg.js';
+import { Server, cleanEnv, cliBinary } from '../lib/server.js';
+
+const skip = Postgres.missing();
+let server: Server;
+before(async () => {
+  server = await Server.start();
+});
+after(() => server.stop());
+
+const run = (program: string, ...args: string[]) =>
+  spawnSync(program, args, { cwd: server.dir, env: cleanEnv(server.dir), encoding: 'utf8', timeout: 25_000 });
+
+const schema = `CREATE TYPE "Mood" AS ENUM ('sad', 'it''s fine');
+  CREATE TABLE all_types (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), small SMALLINT, price DECIMAL(38, 10),
+    ratio DOUBLE, part FLOAT, ok BOOLEAN DEFAULT TRUE, "Body" VARCHAR(50), day DATE DEFAULT CURRENT_DATE,
+     at TIMESTAMP(3),
+    seen DATETIME DEFAULT NOW(), clock TIME, meta JSON, raw BYTES, vec EMBEDDING(3) DEFAULT '[1,2,3]',
+    key UUID DEFAULT UUID_V7(), ip INET, mood "Mood" DEFAULT 'sad' CHECK (mood <= 'it''s fine'::"Mood"), doc FILE);
+  INSERT INTO all_types VALUES (5, -32768, -1234567890123456789012345678.0123456789, -1e-300, 0.1, FALSE,
+    'it''s\n\\.\n\t"two" \\N :x é', '0001-01-01', '2026-01-31 23:59:59.999', '2026-01-31T23:59:59+02:00',
+     '00:00:00.000001',
+    '{"a": 1.10}', '\\x00ff0a', '[0.1,-2,3.5]', '5f0c2f4e-8d1b-4a53-9d0e-0c6f5c1a2b3c', '2001:db8::5/64',
+     'it''s fine', NULL);
+  INSERT INTO all_types (id, ratio, "Body") VALUES (9007199254740993, 'NaN', ''), (3, 'Infinity', NULL);
+  CREATE INDEX words ON all_types USING text ("Body"); COMMENT ON COLUMN all_types.small IS 'it''s';
+  CREATE USER TABLE app.items (id SERIAL PRIMARY KEY, list INT, owner TEXT DEFAULT CURRENT_USER(), n INT DEFAULT 1);
+  CREATE USER TABLE app.lists (id INT GENERATED ALWAYS AS IDENTITY PRIMARY KEY, name TEXT UNIQUE CHECK (name <> ''));
+  ALTER TABLE app.items ADD FOREIGN KEY (list) REFERENCES app.lists ON DELETE SET NULL;
+  CREATE TABLE app.posts (id INT PRIMARY KEY, author TEXT DEFAULT auth.uid());
+  CREATE POLICY own ON app.posts TO authenticated USING (author = auth.uid());
+  CREATE POLICY first ON app.posts FOR SELECT USING (id = 1 AND author <> CURRENT_USER());
+  INSERT INTO app.posts VALUES (1, 'root'), (2, 'ann'), (3, 'bob');
+  CREATE VIEW app.counted (how_many) AS SELECT count(*) FROM app.items;
+  CREATE VIEW app.doubled AS SELECT *, n * 2 AS twice FROM app.items;
+  CREATE VIEW app.ours_alone AS SELECT ULID() AS id;
+  CREATE STREAM TABLE app.typing (who TEXT) WITH (TTL_SECONDS = 5); CREATE TOPIC app.changes`;
+
+test('PostgreSQL loads the dump and has the same rows, constraints and policies', { skip }, async () => {
+  const root = server.root();
+  await root.all(schema);
+  await root.all(`CREATE SEQUENCE tens INCREMENT 10; CREATE SHARED TABLE tenth (id INT DEFAULT nextval('tens'));
+    ALTER SEQUENCE tens OWNED BY tenth.id; INSERT INTO tenth VALUES (DEFAULT), (DEFAULT)`);
+  for (const user of [root, await server.createUser('ann'), await server.createUser('bob')]) {
+    await user.all("INSERT INTO app.lists (name) VALUES ('a'), ('b'); INSERT INTO app.items (list) VALUES (1), (2)");
+  }
+  await root.all(`CREATE FUNCTION app.total() RETURNS bigint SECURITY DEFINER LANGUAGE sql
+      AS 'SELECT count(*) FROM items';
+    CREATE FUNCTION one() RETURNS int SECURITY DEFINER SET search_path = '' LANGUAGE sql AS 'SELECT 1';
+    GRANT EXECUTE ON FUNCTION app.total TO authenticated; GRANT EXECUTE ON FUNCTION one TO PUBLIC;
+    CREATE FUNCTION wipe() RETURNS trigger SECURITY DEFINER SET search_path = app LANGUAGE plpgsql
+      AS 'BEGIN DELETE FROM items WHERE true; RETURN NULL; END';
+    CREATE TRIGGER wipe AFTER INSERT ON app.lists FOR EACH ROW WHEN (NEW.id\n> 0) EXECUTE FUNCTION wipe()`);
+  const dump = run(cliBinary, '-p', String(server.port), 'dump', '--postgres', '-o', 'all.sql');
+  assert.equal(dump.status, 0, dump.stderr);
+  const postgres = await Postgres.start();
+  const load = run(join(pgBin, 'psql'), '-Xq', '-h', postgres.dir, '-U', 'postgres', '-f', 'all.sql');
+  assert.equal(load.status, 0, load.stderr);
+  assert.deepEqual(load.stderr.match(/ERROR: .*/g), ['ERROR:  function ulid() does not exist']);
+
+  const pg = await postgres.connect();
+  const rows = async (sql: string) => (await pg.ok(sql)).rows;
+  const state = async (sql: string) => (await pg.query(sql)).error?.code;
+  const columns = 'id small price ratio part ok "Body" day at seen clock meta raw key ip mood'.split(' ');
+  const all = `SELECT ${columns.map((c) => `${c}::text`).join(', ')} FROM all_types ORDER BY mood, all_types.id`;
+  assert.deepEqual(await rows(all), await root.rows(all));
+  assert.deepEqual(await rows('SELECT vec FROM all_types WHERE id = 5'), [['{0.1,-2,3.5}']]);
+  assert.deepEqual(await rows('INSERT INTO tenth DEFAULT VALUES RETURNING id'), [['21']]);
+  const added = await rows('INSERT INTO all_types DEFAULT VALUES RETURNING id, ok, mood');
+  assert.deepEqual(added, [['9007199254740994', 't', 'sad']]);
+  assert.deepEqual(await rows("SELECT count(*) FROM pg_indexes WHERE indexname = 'words'"), [['1']]);
+
+  await pg.ok(`CREATE ROLE ann IN ROLE authenticated; GRANT USAGE ON SCHEMA app TO ann;
+    GRANT ALL ON ALL TABLES IN SCHEMA app TO ann; SET ROLE ann`);
+  assert.deepEqual(load.stderr.match(/(?<=WARNING: a )\w+/g), ['grant', 'grant', 'trigger']);
+  assert.deepEqual([await state('SELECT app.total()'), await state('SELECT one()')], ['42501', '42501']);
+  assert.deepEqual(await rows('SELECT proconfig[1] FROM pg_proc WHERE prosecdef ORDER BY proname'),
+    ['pg_catalog', 'app', 'app'].map((path) => [`search_path=${path}, pg_temp`]));
+  assert.deepEqual(await rows('SELECT id FROM app.posts ORDER BY id'), [['1'], ['2']]);
+  assert.deepEqual(await rows('SELECT how_many FROM app.counted'), [['2']]);
+  assert.deepEqual(await rows('SELECT owner, twice FROM app.doubled WHERE id = 1'), [['ann', '2']]);
+  assert.deepEqual(await rows("INSERT INTO app.lists (name) VALUES ('c') RETURNING id, _user"), [['3', 'ann']]);
+  assert.equal(await state("INSERT INTO app.lists (name) VALUES ('a')"), '23505');
+  assert.equal(await state("INSERT INTO app.lists (name) VALUES ('')"), '23514');
+  assert.equal(await state('INSERT INTO app.items (list) VALUES (9)'), '23503');
+  await pg.ok('DELETE FROM app.lists WHERE id = 1; RESET ROLE');
+  assert.deepEqual(await rows('SELECT _user FROM app.items WHERE list IS NULL'), [['ann']]);
+  assert.deepEqual(await rows('SELECT count(*) FROM app.items'), [['6']]);
+  await postgres.stop();
+});
+
+test('pg_dump gets an error that recommends kalam dump --postgres', { skip }, () => {
+  const r = run(join(pgBin, 'pg_dump'), '-h', '127.0.0.1', '-p', String(server.port), '-U', 'ann', '-w', 'kalam');
+  assert.match(r.stderr, /kalam dump --postgres/);
+});

@@ -1,0 +1,75 @@
+// Tests the import of benchmark results, and the page and charts that are generated from them.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { importResults, type RunOutput, shownValues } from '../../../scripts/docs/benchmark_data.js';
+import { renderBenchmarks } from '../../../scripts/docs/benchmarks.js';
+import { checkFile } from '../../../scripts/prose/rules.js';
+
+/** Returns the output of two full runs in which every value is 1,000, except for those in `overrides`. */
+function outputs(overrides: RunOutput['measurements'] = {}) {
+  const output = (): RunOutput => {
+    const measurements: RunOutput['measurements'] =
+      { 'fanout9000.kalamdb': { subscribers: 9000 }, 'idle.kalamdb': { connections: 18000 } };
+    for (const { name, key } of shownValues()) (measurements[name] ??= {})[key] = 1000;
+    return {
+      when: '2026-01-02T03:04:05Z', version: 'kalamdb-server 0.1.0', commit: 'abc1234', quick: false, rounds: 3,
+      machine: { cpu: 'Example CPU', cores: 2, memory_mib: 8192, filesystem: 'ext4' }, busy_percent_before: 0,
+      peers: { postgresql: 'postgres (PostgreSQL) 15.1 (Debian 15.1-1)', redis: '7.0.15' },
+      measurements: { ...measurements, ...overrides },
+    };
+  };
+  return { sql: output(), live: output() };
+}
+
+const render = (overrides: RunOutput['measurements']) => renderBenchmarks(importResults(outputs(overrides)));
+
+/** Returns the summary's list for a verdict, without its links. */
+const listed = (page: string, verdict: string) =>
+  page.split(`### Where KalamDB is ${verdict}\n\n`)[1]!.split('\n\n')[0]!.replace(/\[(.*?)\]\(.*?\)/g, '$1');
+
+test('each baseline has its own verdict, and a lower throughput is a loss', () => {
+  const page = render({
+    'insert64.postgresql': { throughput: 500 },
+    'insert64.redis-set': { throughput: 4000 },
+    'insert64.redis-xadd': { throughput: 1090 },
+  })[0]!.text;
+  assert.equal(listed(page, 'faster'), '- INSERT with 64 clients: 2× faster than PostgreSQL');
+  assert.equal(listed(page, 'slower'), '- INSERT with 64 clients: 4× slower than Redis SET');
+  assert.match(listed(page, 'about equal'), /^- INSERT with 64 clients: close to Redis XADD$/m);
+  assert.match(page, /faster in 1 of \d+ comparisons, about equal in \d+, and slower in 1\./);
+});
+
+test('a higher latency is a loss', () => {
+  const page = render({ 'join.kalamdb': { p50_us: 1200 }, 'select1.kalamdb': { p50_us: 400 } })[0]!.text;
+  assert.equal(listed(page, 'slower'), '- Join of three tables: 1.2× slower than PostgreSQL');
+  assert.equal(listed(page, 'faster'), '- Key lookup with one client: 2.5× faster than PostgreSQL');
+  assert.ok(page.includes('Median latency in ms (lower is better). KalamDB: 1.2. PostgreSQL: 1.'));
+});
+
+test('the bars are proportional to the values', () => {
+  const chart = render({ 'update.kalamdb': { throughput: 250 } }).find(({ path }) => path.includes('/update-'))!.text;
+  const width = (style: string) => Number(new RegExp(`<rect class="${style}".* width="(\\d+)"`).exec(chart)![1]);
+  assert.equal(width('subject') * 4, width('baseline'));
+});
+
+test('the page follows the prose rules', () => {
+  const { path, text } = render({})[0]!;
+  assert.deepEqual(checkFile(path, text, new Set()), []);
+});
+
+test('a missing or zero value is rejected', () => {
+  assert.throws(() => render({ 'live.redis-stream': { p50_us: 1 } }), /live\.redis-stream has no value for p99_us/);
+  assert.throws(() => render({ 'select1.postgresql': { p50_us: 0 } }), /select1\.postgresql has the invalid value 0/);
+  const data = importResults(outputs());
+  delete data.runs.sql.measurements['join.postgresql'];
+  assert.throws(() => renderBenchmarks(data), /join\.postgresql has no value for p50_us/);
+});
+
+test('runs that do not match the description on the page are rejected', () => {
+  const { sql, live } = outputs();
+  const withLive = (change: Partial<RunOutput>) => () => importResults({ sql, live: { ...live, ...change } });
+  assert.throws(withLive({ quick: true }), /live\.json is from a run with --quick/);
+  assert.throws(withLive({ machine: { ...live.machine, filesystem: 'tmpfs' } }), /kept its data in memory/);
+  assert.throws(withLive({ machine: { ...live.machine, cores: 4 } }), /different machines/);
+  assert.throws(() => render({ 'fanout9000.kalamdb': { p50_us: 1, subscribers: 3096 } }), /3096 subscribers/);
+});

@@ -1,0 +1,32 @@
+// Tests the rules of scripts/prose with examples that they must report, and with similar ones that they must accept.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { checkFile } from '../../../scripts/prose/rules.js';
+
+const problems = (path: string, source: string, ...exempt: string[]) =>
+  checkFile(path, source, new Set(exempt)).map(({ problem }) => problem).join('\n');
+const words = (n: number) => Array(n).fill('word').join(' ');
+const longBody = `{\n${'    step();\n'.repeat(15)}}\n`;
+
+/** Each case has a path, a violation, the expected problem, and an acceptable variant. */
+const cases: [string, string, RegExp, string][] = [
+  ['src/a.c', 'kl_fail(err, KL_E_IO, "Cannot read");', /lowercase/, 'kl_fail(err, KL_E_IO, "SELECT is empty");'],
+  ['sdk/a/src/a.ts', "new KalamError('Not found');", /lowercase/, "kl_err_hint('Try again.');"],
+  ['src/a.c', 'strstr(err->msg, "timeout");', /by its code/, 'strstr(path, "timeout");'],
+  ['src/a.h', '/* Opens. */\nint open(void);\nint close(void);', /^close\(\) has no/, 'int close(void); /* Closes. */'],
+  ['src/a.c', `static void run(void) ${longBody}`, /has no comment/, `/* Runs. */\nstatic void run(void) ${longBody}`],
+  ['docs/a.md', `${words(20)}\n${words(16)}.`, /35 words/, `${words(35)}. ${words(35)}.\n- ${words(35)}`],
+  ['docs/a.md', `| a | ${words(31)} |`, /30 words/, `| ${words(30)} | ${words(30)} |`],
+  ['docs/a.md', '# A\n'.repeat(401), /400 lines/, `<!-- Generated -->\n${'# A\n'.repeat(401)}`],
+];
+
+for (const [path, violation, expected, acceptable] of cases) {
+  test(`${path}: ${expected.source}`, () => {
+    assert.match(problems(path, violation), expected);
+    assert.equal(problems(path, acceptable), '');
+  });
+}
+
+test('an exempt error message may start with a capital letter', () => {
+  assert.equal(problems('src/a.c', 'kl_fail(err, KL_E_IO, "Cannot read");', '"Cannot read"'), '');
+});

@@ -1,0 +1,315 @@
+// Tests DO, functions and triggers against PostgreSQL, and together with partitions and backups.
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { after, before, test } from 'node:test';
+import { awaitJob, jobOf } from '../lib/cold.js';
+import type { Client } from '../lib/http.js';
+import { Agent } from '../lib/mcp.js';
+import { Postgres } from '../lib/pg.js';
+import { Server } from '../lib/server.js';
+import { assertUnreadCount, unreadSchema } from '../lib/trigger_guide.js';
+import { ENDLESS, Wire, brief, copyData, copyDone, fieldsOf, query, run, sync } from '../lib/wire.js';
+
+let server: Server;
+let root: Client;
+before(async () => {
+  server = await Server.start();
+  root = server.root();
+});
+after(() => server.stop());
+
+const connect = () => Wire.connect(server, { user: 'token', password: server.rootToken() });
+const job = async (sql: string) => await awaitJob(root, jobOf(await root.message(sql))!);
+const state = async (sql: string, client = root) => (await client.sql(sql)).error?.sqlstate;
+
+/** Returns the rows, command tags, SQLSTATE, raised message and transaction status that `sql` produces. */
+async function outcome(wire: Wire, sql: string) {
+  wire.send(query(sql), ...(sql.startsWith('COPY') ? [copyData('20\t\\N\n21\tskip\n'), copyDone] : []));
+  const messages = (await wire.until()).filter((m) => 'DCEZ'.includes(m.letter));
+  const error = messages.filter((m) => m.letter === 'E').map(fieldsOf)[0];
+  return { text: messages.map(brief).join('|') + (error?.C === 'P0001' ? error.M : ''), message: error?.M };
+}
+
+test('rows, command tags and SQLSTATEs match PostgreSQL', { skip: Postgres.missing() }, async (t) => {
+  const postgres = await Postgres.start();
+  t.after(() => postgres.stop());
+  const [ours, theirs] = [await connect(), await Wire.connect(postgres.socket, { user: 'postgres' })];
+  const differences = [];
+  const listings = [`SELECT event_object_table, trigger_name, event_manipulation, action_orientation, action_timing
+    FROM information_schema.triggers ORDER BY 1, 2, 3`,
+  "SELECT routine_name, routine_type FROM information_schema.routines WHERE routine_schema = 'public' ORDER BY 1"];
+  const statements = readFileSync(new URL('routines.sql', import.meta.url), 'utf8').trim().split(/\n(?! )/);
+  for (const sql of [...statements, ...listings]) {
+    const [actual, expected] = [await outcome(ours, sql), await outcome(theirs, sql)];
+    if (actual.text !== expected.text) {
+      differences.push(`${sql}\n  ${actual.text} (${actual.message})\n  expected ${expected.text}`);
+    }
+  }
+  assert.ok(differences.length === 0, differences.join('\n'));
+});
+
+test('unsupported constructs are rejected by name, and handlers cannot hide them', async () => {
+  for (const [body, name] of [
+    ['LOOP END LOOP;', 'LOOP'], ["EXECUTE 'SELECT 1';", 'EXECUTE'], ['COMMIT;', 'COMMIT'],
+    ['SAVEPOINT s;', 'transaction control'], ['DECLARE r record; BEGIN END;', 'RECORD'], ['GRANT a TO b;', 'GRANT'],
+    ["RAISE '%', ARRAY[1];", 'array'], ["PERFORM set_config('role', 'ann', true);", 'set_config'],
+  ]) {
+    const { error } = await root.sql(`DO $$ BEGIN CREATE SCHEMA never; ${body} EXCEPTION WHEN OTHERS THEN END $$`);
+    assert.equal(error?.sqlstate, '0A000', body);
+    assert.match(error.message, new RegExp(name));
+  }
+  assert.equal(await state('USE never'), '3F000');
+  for (const [body, name] of [['RETURN (SELECT 1);', /subquery/], ['RETURN later();', /recursion/]] as const) {
+    await root.ok(`CREATE OR REPLACE FUNCTION later() RETURNS int LANGUAGE plpgsql AS 'BEGIN ${body} END'`);
+    assert.match((await root.sql('SELECT later() + 1')).error!.message, name);
+  }
+  assert.match((await root.sql('SELECT later()')).error!.message, /recursion/);
+  assert.match((await root.sql('SELECT later() FROM pg_class')).error!.message, /needs DuckDB/);
+  assert.equal(await state(`DO $$ ${'BEGIN '.repeat(100)}${'END; '.repeat(100)} $$`), '54000');
+});
+
+test('a user cannot bypass a DELETE trigger with TRUNCATE', async () => {
+  await root.all(`CREATE NAMESPACE books; CREATE USER TABLE books.accounts (id INT PRIMARY KEY);
+    CREATE USER TABLE books.ledger (id INT REFERENCES books.accounts);
+    CREATE FUNCTION books.keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'append only'; END $$;
+    CREATE TRIGGER keep BEFORE DELETE ON books.ledger FOR EACH ROW EXECUTE FUNCTION books.keep()`);
+  const user = await server.createUser('clerk');
+  await user.all('INSERT INTO books.accounts VALUES (1); INSERT INTO books.ledger VALUES (1)');
+  for (const sql of ['TRUNCATE books.ledger', 'TRUNCATE books.accounts CASCADE']) {
+    assert.deepEqual([await state(sql, user), await state(sql)], ['42501', undefined]);
+  }
+});
+
+test('the compilation of a routine is bounded', { timeout: 60_000 }, async () => {
+  const variables = Array.from({ length: 2001 }, (_, i) => `v${i} int;`).join('');
+  await root.fail(`DO $$ DECLARE ${variables} BEGIN END $$`, undefined, /at most 2000 declarations/);
+
+  const define = (i: number, result: string) => root.ok(
+    `CREATE OR REPLACE FUNCTION deep.f${i}() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN ${result}; END'`);
+  await root.all(`CREATE NAMESPACE deep; CREATE TABLE deep.parents (id INT PRIMARY KEY);
+    CREATE TABLE deep.children (id INT REFERENCES deep.parents ON DELETE CASCADE);
+    INSERT INTO deep.parents VALUES (1); INSERT INTO deep.children VALUES (1);
+    CREATE FUNCTION deep.t() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM deep.f0(); RETURN OLD; END';
+    CREATE TRIGGER t BEFORE DELETE ON deep.children FOR EACH ROW EXECUTE FUNCTION deep.t()`);
+  for (let i = 0; i <= 12; i++) {
+    await define(i, i < 12 ? Array(5).fill(`deep.f${i + 1}()`).join(' + ') : '1');
+  }
+  const wire = await connect();
+  await wire.rows('SET statement_timeout = 100');
+  assert.match((await outcome(wire, 'DELETE FROM deep.parents WHERE id = 1')).text, /57014/);
+  await root.ok('DROP NAMESPACE deep CASCADE');
+});
+
+test('a variable gives its name to an output column', async () => {
+  await root.fail(`DO $$ DECLARE n int = 5; j text; BEGIN
+    SELECT row_to_json(s) INTO j FROM (SELECT n) s; RAISE '%', j; END $$`, undefined, /\{"n":5\}/);
+});
+
+test('the result of a data-modifying WITH item hides no table outside its scope', async () => {
+  await root.all('CREATE TABLE hidden (id INT); INSERT INTO hidden VALUES (100); CREATE TABLE other (id INT)');
+  await root.ok('CREATE VIEW shown AS SELECT id FROM hidden');
+  const item = 'hidden AS (INSERT INTO other VALUES (1) RETURNING id)';
+  assert.equal(await root.value(`WITH ${item} SELECT * FROM shown`), 100);
+  assert.equal(await state(`WITH r AS (SELECT id FROM hidden), ${item} SELECT * FROM r`), '0A000');
+});
+
+test('DO sends notices, works in the extended protocol, and obeys the statement timeout', async () => {
+  const wire = await connect();
+  assert.match((await wire.exec(run("DO $$ BEGIN RAISE NOTICE 'hi'; END $$"), sync)).join('|'), /N 00000\|C DO\|Z I/);
+  await wire.rows('SET statement_timeout = 100');
+  assert.deepEqual(await wire.exec(`DO $$ BEGIN PERFORM (${ENDLESS}); EXCEPTION WHEN OTHERS THEN END $$`),
+    ['E 57014', 'Z I']);
+});
+
+test('routines run as the caller, and survive a restart and a restore', async () => {
+  await root.all(`CREATE NAMESPACE app; CREATE USER TABLE app.notes (id INT PRIMARY KEY, v TEXT);
+    CREATE FUNCTION app.sign() RETURNS trigger LANGUAGE plpgsql
+      AS 'BEGIN NEW.v = NEW.v || current_user; RETURN NEW; END';
+    CREATE TYPE app.kind AS ENUM ('a');
+    CREATE TRIGGER sign BEFORE INSERT ON app.notes FOR EACH ROW EXECUTE FUNCTION app.sign()`);
+  const [ann, bob] = [await server.createUser('ann'), await server.createUser('bob')];
+  const block = "DO $$ BEGIN DELETE FROM app.notes WHERE true; INSERT INTO app.notes VALUES (1, '-'); END $$";
+  await ann.ok(block);
+  await bob.all(`BEGIN; ${block}; COMMIT`);
+  assert.equal(await state('DO $$ BEGIN DROP TRIGGER sign ON app.notes; END $$', ann), '42501');
+  assert.equal(await state('SELECT * FROM system.routines', ann), '42501');
+  assert.equal(await ann.value("SELECT prosrc FROM pg_proc WHERE proname = 'sign'"), '');
+  assert.equal(await state(`EXECUTE AS USER 'ann' (${block})`), '0A000');
+
+  const definitions = await root.rows("SELECT definition FROM system.routines WHERE namespace_id = 'app'");
+  await root.all(`DROP FUNCTION app.sign CASCADE; ${definitions.join(';')}`);
+  await job("BACKUP DATABASE app TO 'b/app'");
+  await root.ok('DROP NAMESPACE app');
+  await job("RESTORE DATABASE app FROM 'b/app'");
+  await ann.ok('DELETE FROM app.notes WHERE true');
+  await job("RESTORE TABLE app.notes FOR USER 'ann' FROM 'b/app'");
+  await server.restart();
+  await ann.ok("INSERT INTO app.notes VALUES (2, '+')");
+  assert.deepEqual(await ann.rows('SELECT v FROM app.notes ORDER BY id'), [['-ann'], ['+ann']]);
+  assert.deepEqual(await bob.rows('SELECT v FROM app.notes'), [['-bob']]);
+});
+
+test('a function accesses tables atomically, and only as its caller may', async () => {
+  await root.all(`CREATE NAMESPACE fn; CREATE SHARED TABLE fn.secret (n INT);
+    CREATE USER TABLE fn.t (n INT PRIMARY KEY, up INT REFERENCES fn.t DEFERRABLE INITIALLY DEFERRED);
+    CREATE FUNCTION fn.size() RETURNS int LANGUAGE sql AS 'SELECT count(*) FROM fn.t';
+    CREATE FUNCTION fn.peek() RETURNS int LANGUAGE sql AS 'SELECT count(*) FROM system.routines';
+    CREATE FUNCTION fn.wipe() RETURNS void LANGUAGE sql AS 'DROP TABLE fn.secret';
+    CREATE FUNCTION fn.add(k int) RETURNS int LANGUAGE plpgsql SET search_path = fn
+      AS 'BEGIN INSERT INTO t VALUES (k, 1); RETURN size(); END';
+    CREATE USER tenant WITH PASSWORD 'Long-Enough-7!' ROLE service FOR 'e%'`);
+  const [eve, tenant, wire] = [await server.createUser('eve'), await server.login('tenant'), await connect()];
+  assert.equal(await state('SELECT fn.add(2)', eve), '23503');
+  assert.deepEqual((await wire.exec('SELECT fn.add(2)')).filter((m) => /^[CE]/.test(m)), ['E 23503']);
+  assert.deepEqual(await eve.objects('SELECT * FROM fn.add($1) AS n', [1]), [{ n: 1 }]);
+  await eve.all('BEGIN; SELECT fn.add(2); COMMIT; BEGIN; SELECT fn.add(3); ROLLBACK');
+  await eve.post('/v1/api/sql', { sql: 'SELECT fn.add(4); SELECT 1 / 0', transaction: true });
+  assert.match((await wire.exec(run('SELECT fn.add($1)', '1'), sync)).join('|'), /D 1\|C SELECT 1\|Z I/);
+  assert.equal(await state('BEGIN READ ONLY; SELECT fn.add(5); COMMIT', eve), '25006');
+  for (const client of [eve, tenant]) {
+    assert.equal(await state('SELECT fn.wipe()', client), '42501');
+    assert.equal(await state('SELECT fn.peek()', client), '42501');
+    assert.ok(await state('SELECT fn.peek() + 1', client));
+  }
+  for (const sql of ['SELECT fn.add(5), 1', 'SELECT fn.add(5) FROM fn.t', 'EXPLAIN ANALYZE SELECT fn.add(5)',
+    'EXECUTE AS ALL USERS (SELECT fn.add(5))', 'CREATE TABLE fn.copy AS SELECT fn.add(5)']) {
+    assert.match((await root.sql(sql)).error?.message ?? sql, /function add\(\).*not supported/);
+  }
+  assert.ok(await state('SUBSCRIBE TO (SELECT n, fn.size() FROM fn.t)', eve));
+  await root.ok("CREATE FUNCTION fn.roll() RETURNS float8 LANGUAGE sql AS 'SELECT random() FROM fn.t'");
+  assert.deepEqual([await state('SELECT fn.roll()'), await state('SELECT fn.roll() FROM fn.t')], [undefined, '0A000']);
+  assert.equal(await state('SELECT fn.add((SELECT 5))'), '0A000');
+  const agent = await Agent.create(eve);
+  assert.match(await agent.fails('query', { sql: 'SELECT fn.add(5)' }), /not supported in a read-only transaction/);
+  assert.deepEqual(await agent.rows('SELECT fn.size()'), [[2]]);
+  assert.deepEqual(await Promise.all([eve, root].map((client) => client.value('SELECT fn.size()'))), [2, 1]);
+});
+
+test('a function writes exactly once with an Idempotency-Key, an agent or EXECUTE AS USER', async () => {
+  const kim = await server.createUser('kim');
+  await root.all(`CREATE NAMESPACE once; CREATE SHARED TABLE once.secret (n INT);
+    CREATE USER TABLE once.t (n INT PRIMARY KEY, body TEXT CHECK (body <> 'bad')) WITH (USER_WRITES = '9 per day');
+    CREATE FUNCTION once.put(k INT, s TEXT) RETURNS INT LANGUAGE sql AS 'INSERT INTO once.t VALUES (k, s) RETURNING n';
+    CREATE FUNCTION once.next(s TEXT) RETURNS INT LANGUAGE plpgsql AS $$ DECLARE k INT; BEGIN
+      IF s = 'nothing' THEN RETURN 0; END IF;
+      SELECT count(*) + 1 INTO k FROM once.t;
+      BEGIN PERFORM once.put(-1, 'undone'); PERFORM once.put(-2, 'bad'); EXCEPTION WHEN check_violation THEN END;
+      k := once.put(s => s, k => k);
+      IF s = 'secret' THEN INSERT INTO once.secret VALUES (1); END IF;
+      IF s = 'ddl' THEN DROP TABLE once.secret; END IF;
+      IF s = 'loop' THEN PERFORM once.next(s); END IF;
+      RETURN k;
+    END $$`);
+  const call = async (key: string, s: string, client = kim, sql = 'SELECT once.next(s => $1)') => {
+    const reply = await client.post('/v1/api/sql', { sql, params: [s] }, { 'idempotency-key': key });
+    const { error, results } = JSON.parse(await reply.text());
+    return String(error?.message ?? results[0].rows);
+  };
+  const results = await Promise.all([...'abcabcabc'].map((key) => call(key, 'x')));
+  assert.deepEqual(results.sort().join(''), '111222333');
+  assert.equal(await call('d', 'nothing'), '0');
+  assert.match(await call('e', 'secret'), /denied/);
+  assert.match(await call('e', 'loop'), /limited to 16 levels/);
+  assert.match(await call('e', 'ddl', root), /not supported in a function call/);
+  for (const args of ["k => 1, 's'", '1, k => 2', "k => 1, z => 's'"]) {
+    await kim.fail(`SELECT once.put(${args})`, undefined, /does not accept these arguments/);
+  }
+
+  const asKim = (s: string) => `EXECUTE AS USER 'kim' (SELECT once.next(${s}))`;
+  assert.deepEqual([await root.value(asKim("'x'")), await root.value(asKim("'nothing'"))], [4, 0]);
+  assert.deepEqual([await call('f', 'x', root, asKim('$1')), await call('f', 'x', root, asKim('$1'))], ['5', '5']);
+  await root.fail(asKim("'secret'"), 'PERMISSION_DENIED');
+  await root.fail(`BEGIN READ ONLY; ${asKim("'x'")}; COMMIT`, undefined, /read-only/);
+  await root.all(`BEGIN; ${asKim("'x'")}; ROLLBACK`);
+  await root.all(`BEGIN; ${asKim("'x'")}; SAVEPOINT s; ${asKim("'x'")}; ROLLBACK TO s; COMMIT`);
+
+  const { change_id } = await (await Agent.create(kim)).write("SELECT once.next('x')", 'test');
+  assert.equal(await kim.value('SELECT max(n) FROM once.t'), 7);
+  await kim.ok(`UNDO ${change_id}`);
+  assert.deepEqual([await call('g', 'x'), await call('h', 'x')], ['7', '8']);
+  assert.match(await call('i', 'x'), /USER_WRITES/);
+  await kim.fail("SELECT once.next('x')", 'QUOTA_EXCEEDED');
+  assert.equal(await root.value('SELECT count(*) FROM once.t'), '0');
+});
+
+const defineFunction = (name: string, body: string) => root.ok(
+  `CREATE OR REPLACE FUNCTION ${name}() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN ${body}; RETURN NULL; END $$`);
+
+test("the guide's unread count is live, stays in its partition, and survives a restore", async () => {
+  await root.all(unreadSchema);
+  const [cat, dan] = [await server.createUser('cat'), await server.createUser('dan')];
+  const unread = (client: Client) => client.rows('SELECT unread FROM chat.conversations');
+  const insert = 'INSERT INTO chat.messages (conversation_id) VALUES (1)';
+  await assertUnreadCount(cat, 1);
+  await Promise.all(Array.from({ length: 20 }, () => dan.ok(insert)));
+  await dan.all(`BEGIN; ${insert}; COMMIT; BEGIN; ${insert}; ROLLBACK`);
+  await root.ok(`EXECUTE AS USER 'dan' (${insert})`);
+  assert.equal((await dan.post('/v1/api/copy?sql=COPY chat.messages (conversation_id) FROM STDIN', '1\n1\n')).status,
+    200);
+  assert.deepEqual(await Promise.all([cat, dan, root].map(unread)), [[[1]], [[24]], []]);
+
+  await job("BACKUP DATABASE chat TO 'b/chat'");
+  await root.ok('DROP NAMESPACE chat');
+  await job("RESTORE DATABASE chat FROM 'b/chat'");
+  await job("RESTORE TABLE chat.messages FOR USER 'cat' FROM 'b/chat'");
+  await server.restart();
+  await assertUnreadCount(cat, 2);
+
+  await root.ok('CREATE SHARED TABLE chat.secrets (n INT)');
+  for (const [body, sqlstate] of [
+    ["EXECUTE AS USER 'dan' (DELETE FROM chat.conversations WHERE true)", '0A000'], ['SET ROLE dan', '0A000'],
+    ['INSERT INTO chat.secrets VALUES (1)', '42501'], ['PERFORM * FROM system.routines', '42501'],
+    ['UPDATE chat.conversations SET unread = (SELECT count(*) FROM chat.messages) WHERE true', undefined],
+  ] as const) {
+    await defineFunction('chat.count_unread', body);
+    assert.equal(await state(insert, cat), sqlstate, body);
+  }
+  assert.deepEqual(await Promise.all([cat, dan].map(unread)), [[[3]], [[24]]]);
+});
+
+test('AFTER triggers span shards, notify, and reject what they cannot do', async () => {
+  await defineFunction('fire', "INSERT INTO fired VALUES (1); NOTIFY done; PERFORM pg_notify('done', TG_OP)");
+  await root.all(`CREATE USER TABLE owner (id INT PRIMARY KEY); CREATE SHARED TABLE fired (n INT);
+    CREATE USER TABLE source (id INT REFERENCES owner ON DELETE CASCADE); INSERT INTO owner VALUES (1), (2);
+    CREATE STREAM TABLE typing (n INT) WITH (TTL_SECONDS = 10);
+    CREATE TRIGGER fire AFTER INSERT OR DELETE ON source EXECUTE FUNCTION fire()`);
+  const [wire, listener] = [await connect(), await connect()];
+  await listener.rows('LISTEN done');
+  await root.ok('DELETE FROM owner WHERE id = 2');
+  await listener.until('A');
+  assert.match((await listener.until('A')).at(-1)!.body.toString(), /DELETE/);
+  for (const [rows, result] of [[0, 'C COPY 0'], [2000, 'C COPY 2000'], [4000, 'E 0A000']] as const) {
+    wire.send(query('COPY source FROM STDIN'), copyData('1\n'.repeat(rows)), copyDone);
+    assert.equal((await wire.until()).map(brief).at(-2), result);
+  }
+  for (const [body, message] of [
+    ['INSERT INTO source VALUES (1)', /16 levels/], ['DROP TABLE fired', /other than SELECT/],
+    ['INSERT INTO typing VALUES (1)', /STREAM/], ['PERFORM 1 FROM pg_class', /system table/],
+    ['WITH x AS (DELETE FROM fired RETURNING n) INSERT INTO fired SELECT n FROM x', /data-modifying WITH/],
+  ] as const) {
+    await defineFunction('fire', `INSERT INTO fired VALUES (1); ${body}; RETURN NULL; EXCEPTION WHEN OTHERS THEN NULL`);
+    assert.match((await root.sql('INSERT INTO source VALUES (1)')).error?.message ?? body, message);
+  }
+  await defineFunction('fire', `PERFORM (${ENDLESS})`);
+  await listener.rows('UNLISTEN *; SET statement_timeout = 100');
+  assert.deepEqual((await listener.exec('INSERT INTO source VALUES (1)')).slice(-2), ['E 57014', 'Z I']);
+  assert.deepEqual(await wire.rows('SELECT count(*), (SELECT count(*) FROM source) FROM fired'), [['3', '2000']]);
+});
+
+test("a trigger's statement waits for a row lock, and loses no update", async () => {
+  await defineFunction('add_one', 'BEGIN UPDATE total SET n = n + 1 WHERE id = 1; EXCEPTION WHEN OTHERS THEN END');
+  await root.all(`CREATE TABLE total (id INT PRIMARY KEY, n INT); INSERT INTO total VALUES (1, 0);
+    CREATE TYPE size AS ENUM ('s'); CREATE TABLE added (id INT GENERATED ALWAYS AS IDENTITY PRIMARY KEY, s size,
+      j JSONB, u UUID, e VECTOR(2), b BYTEA, f FILE, at TIMESTAMPTZ NOT NULL DEFAULT now(), ok BOOLEAN);
+    CREATE TRIGGER add_one AFTER INSERT ON added EXECUTE FUNCTION add_one()`);
+  await Promise.all([0, 1, 2, 3].map(async (i) => {
+    const wire = await connect();
+    const insert = 'INSERT INTO added DEFAULT VALUES';
+    for (const sql of i % 2 ? ['BEGIN', insert, insert, 'COMMIT'] : [insert, insert]) {
+      await wire.rows(sql);
+    }
+    wire.send(query('COPY added FROM STDIN'), copyDone);
+    assert.equal((await wire.until()).map(brief).at(-2), 'C COPY 0');
+  }));
+  assert.equal(await root.value('SELECT n FROM total'), 12);
+});

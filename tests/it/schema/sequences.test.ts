@@ -1,0 +1,110 @@
+// Tests CREATE, ALTER and DROP SEQUENCE, and that the position of a sequence survives crashes, backups and dumps.
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { after, before, test } from 'node:test';
+import { awaitJob, jobOf } from '../lib/cold.js';
+import { testLikePostgres } from '../lib/converse.js';
+import { Server, cleanEnv, cliBinary, makeTempDir } from '../lib/server.js';
+
+let server: Server;
+before(async () => {
+  server = await Server.start();
+  await server.createUser('admin', 'dba');
+});
+after(() => server.stop());
+
+const next = (name: string) => `SELECT nextval('${name}')`;
+const insert = (table: string) => `INSERT INTO ${table} DEFAULT VALUES RETURNING id`;
+const listed = 'SELECT sequencename::text, start_value, increment_by, max_value FROM pg_sequences ORDER BY 1';
+const quiet = 'SET client_min_messages = error';
+
+testLikePostgres(() => server, {
+  'options and functions': [quiet, 'CREATE SEQUENCE s START 5 INCREMENT BY 2 CACHE 1 NO CYCLE', 'CREATE SEQUENCE s',
+    'CREATE SEQUENCE IF NOT EXISTS s', 'CREATE SEQUENCE t', 'CREATE TABLE s (id INT)', 'CREATE SEQUENCE x AS text',
+    'CREATE SEQUENCE small AS smallint', listed, next('s'), "SELECT nextval('public.s'::regclass), currval('s')",
+    "SELECT setval('s', 20, false)", next('s'), 'ALTER SEQUENCE s INCREMENT 100', next('s'), 'ALTER SEQUENCE s RESTART',
+    next('s'), 'DROP TABLE s', 'DROP SEQUENCE t', 'DELETE FROM s WHERE true', 'DROP SEQUENCE s, small',
+    'DROP SEQUENCE s', 'DROP SEQUENCE IF EXISTS s', listed],
+  'defaults': [quiet, "CREATE TABLE a (id INT DEFAULT nextval('s'))", 'CREATE SEQUENCE s',
+    "CREATE TABLE a (id INT PRIMARY KEY DEFAULT nextval('s'::regclass))", 'CREATE TABLE b (id BIGINT)',
+    "ALTER TABLE b ALTER COLUMN id SET DEFAULT nextval('s')", insert('a'), insert('b'), next('s'), insert('a'),
+    "SELECT currval('s')", "ALTER TABLE t ADD COLUMN n INT DEFAULT nextval('s')", 'SELECT n FROM t ORDER BY n',
+    'ALTER SEQUENCE s RENAME TO r', insert('a'), "SELECT setval('r', 3000000000)", 'INSERT INTO a DEFAULT VALUES',
+    "SELECT column_default::text FROM information_schema.columns WHERE table_name = 'a'", 'DROP SEQUENCE r',
+    'DROP SEQUENCE r CASCADE', insert('b'), 'DROP TABLE a, b'],
+  'OWNED BY': [quiet, 'CREATE TABLE a (id INT, n INT)', 'CREATE SEQUENCE s OWNED BY a.id',
+    'CREATE SEQUENCE n OWNED BY public.a.n', "ALTER TABLE a ALTER id SET DEFAULT nextval('s')", insert('a'),
+    'ALTER TABLE a RENAME TO b', "SELECT pg_get_serial_sequence('b', 'id')", 'TRUNCATE b RESTART IDENTITY', insert('b'),
+    'ALTER TABLE b DROP COLUMN n', listed, "CREATE TABLE c (id INT DEFAULT nextval('s'))", 'DROP TABLE b',
+    'DROP TABLE b CASCADE', insert('c'), listed, 'DROP TABLE c'],
+  'transactions': ['BEGIN', 'CREATE SEQUENCE s', next('s'), 'ROLLBACK', listed, 'BEGIN', 'CREATE SEQUENCE s',
+    "CREATE TABLE a (id INT DEFAULT nextval('s'))", 'ALTER SEQUENCE s OWNED BY a.id', insert('a'), next('s'), 'COMMIT',
+    'BEGIN', insert('a'), 'DROP TABLE a', 'ROLLBACK', insert('a'), 'DROP TABLE a', listed],
+});
+
+test('each user has a counter for USER tables, and all counters survive a crash, a restore and a dump', async () => {
+  const [ann, bob] = await Promise.all([server.createUser('ann'), server.createUser('bob')]);
+  await server.root().all(`CREATE NAMESPACE app; CREATE SEQUENCE app.own; CREATE SEQUENCE app.common START 100;
+    CREATE USER TABLE app.notes (id INT DEFAULT nextval('app.own')); ALTER SEQUENCE app.own OWNED BY app.notes.id;
+    CREATE SHARED TABLE app.posts (id INT DEFAULT nextval('app.common')); CREATE POLICY p ON app.posts USING (TRUE);
+    BEGIN; CREATE SEQUENCE app.later; CREATE USER TABLE app.tags (id INT DEFAULT nextval('app.later'));
+    ${insert('app.tags')}; SELECT setval('app.later', 7, false); COMMIT`);
+  assert.deepEqual([await ann.value(insert('app.notes')), await ann.value(next('app.own')),
+    await bob.value(insert('app.notes')), await bob.value(insert('app.posts'))], [1, '2', 1, 100]);
+  for (const [type, name] of [['USER', 'common'], ['SHARED', 'own']]) {
+    const error = await server.root().fail(`CREATE ${type} TABLE app.x (id INT DEFAULT nextval('app.${name}'))`);
+    assert.equal(error.sqlstate, '0A000');
+  }
+  assert.equal((await server.root().rows('SHOW TABLES IN app')).length, 3);
+
+  const dir = makeTempDir();
+  const kalam = (at: Server, ...args: string[]) =>
+    execFileSync(cliBinary, ['-p', String(at.port), ...args], { cwd: dir, env: cleanEnv(at.dir) });
+  const runJob = async (sql: string) => {
+    const job = await awaitJob(server.root(), jobOf(await server.root().message(sql))!);
+    assert.equal(job.status, 'completed', JSON.stringify(job));
+  };
+  const annsNext = (at: Server) => at.root().value(`EXECUTE AS USER 'ann' (${insert('app.notes')})`);
+  const check = async (at: Server) => assert.deepEqual([await annsNext(at), await at.root().value(insert('app.posts')),
+    await at.root().value(insert('app.tags'))], [3, 102, 7]);
+
+  await server.root().fail("INSERT INTO app.posts VALUES (nextval('app.common')); SELECT 1 / (random() * 0)::int");
+  await server.kill();
+  await server.start();
+  kalam(server, 'dump', '-o', 'all.sql');
+  await runJob(`BACKUP DATABASE TO '${dir}/backup'`);
+  await check(server);
+  await runJob(`RESTORE DATABASE app FROM '${dir}/backup'`);
+  await check(server);
+  await server.root().ok('ALTER SEQUENCE app.own RESTART');
+  await runJob(`RESTORE USER 'ann' FROM '${dir}/backup'`);
+  assert.equal(await annsNext(server), 3);
+
+  const other = await Server.start();
+  kalam(other, '-f', 'all.sql');
+  await check(other);
+  assert.equal(await other.root().value("SELECT pg_get_serial_sequence('app.notes', 'id')"), 'app.own');
+  await other.stop();
+});
+
+test('values in committed rows are not reissued if the request then fails and the server crashes', async () => {
+  await server.root().all('CREATE NAMESPACE kept; CREATE USER TABLE kept.own (id INT); CREATE TABLE kept.t (id INT)');
+  const writes = ['INSERT INTO kept.t SELECT # FROM generate_series(1, 2)', 'INSERT INTO kept.own VALUES (#), (#)',
+    'BEGIN; INSERT INTO kept.own VALUES (#); INSERT INTO kept.t SELECT #; COMMIT'];
+  for (const [i, write] of writes.entries()) {
+    await server.root().ok(`CREATE SEQUENCE kept.s${i}`);
+    await server.root().fail(`${write.replaceAll('#', `nextval('kept.s${i}')`)}; SELECT 1 / (random() * 0)::int`);
+  }
+  await server.kill();
+  await server.start();
+  assert.deepEqual(await Promise.all(writes.map((_, i) => server.root().value(next(`kept.s${i}`)))), ['3', '3', '3']);
+});
+
+test("a service can reset neither a counter that is in use, nor the sequence of a dba's table", async () => {
+  const service = await server.createUser('worker', 'service');
+  await server.root().all(`CREATE NAMESPACE bills; CREATE SEQUENCE bills.used; SELECT setval('bills.used', 500);
+    CREATE TABLE bills.t (id INT) WITH (ACCESS_LEVEL = 'DBA'); CREATE SEQUENCE bills.owned OWNED BY bills.t.id`);
+  await service.fail("CREATE USER TABLE bills.u (id INT DEFAULT nextval('bills.used'))", undefined, /is in use/);
+  await service.fail("SELECT setval('bills.owned', 1)", 'PERMISSION_DENIED');
+  await service.fail('ALTER SEQUENCE bills.owned RESTART', 'PERMISSION_DENIED');
+});

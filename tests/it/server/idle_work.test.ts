@@ -1,0 +1,32 @@
+// Startup and an idle server cost the same for 200 and for 2,000 users.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { populate, populationConfig, workOf, workSoFar } from '../lib/population.js';
+import { sleep } from '../lib/random.js';
+import { Server } from '../lib/server.js';
+import { authOk, bearer } from '../lib/signup.js';
+
+test('startup and idle work do not depend on the number of users', async (t) => {
+  const flushes = { 'flush.check_interval_seconds': 1, 'flush.default_time_interval': 3600 };
+  const server = await Server.start({ config: { ...populationConfig, ...flushes } });
+  t.after(() => server.stop());
+  await server.root().all(`CREATE NAMESPACE a;
+    CREATE TABLE a.t (id INT PRIMARY KEY, f FILE) WITH (TYPE = 'USER', HISTORY = '1 day');
+    CREATE TOPIC a.topic; ALTER TOPIC a.topic ADD QUERY q (SELECT id FROM a.t)`);
+  const measure = async (moreUsers: number) => {
+    await populate(server, moreUsers, async (client, session) => {
+      const sql = 'INSERT INTO a.t (id) VALUES (1), (2); DELETE FROM a.t WHERE id = 1';
+      assert.equal((await client.post('/v1/api/sql', { sql }, { 'idempotency-key': 'k' })).status, 200);
+      await authOk(server, 'refresh', undefined, bearer(session.refresh_token));
+    });
+    await server.restart();
+    return { startup: await workSoFar(server), idle: await workOf(server, () => sleep(2200)) }; // two flush checks
+  };
+  const [few, many] = [await measure(200), await measure(1800)];
+  t.diagnostic(JSON.stringify({ few, many }));
+  // The margins allow for timers that fire more often in one run. Visiting each user once would add 1,800 keys.
+  for (const phase of ['startup', 'idle'] as const) {
+    assert.ok(few[phase].keys > 0 && many[phase].keys <= few[phase].keys + 300, `keys during ${phase}`);
+    assert.ok(many[phase].commits <= few[phase].commits + 2, `commits during ${phase}`);
+  }
+});

@@ -1,0 +1,101 @@
+// Tests shutting down the server while writes, flushes, compactions, backups, queries and re-evaluated live queries are
+// running.
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { request, type IncomingMessage } from 'node:http';
+import { test } from 'node:test';
+import type { Client } from '../lib/http.js';
+import { eventually, scaled, seeded, sleep } from '../lib/random.js';
+import { Server } from '../lib/server.js';
+import { Socket } from '../lib/ws.js';
+
+test('the server shuts down cleanly under any load', { timeout: 180_000 }, async () => {
+  const random = seeded('stop');
+  const server = await Server.start(); // stop() throws unless the server exits with status 0
+  const root = server.root();
+  await root.all("CREATE NAMESPACE s; CREATE TABLE s.t (id BIGINT PRIMARY KEY, v TEXT, n INT) " +
+    "WITH (TYPE = 'USER', FLUSH_POLICY = 'rows:500'); CREATE INDEX t_n ON s.t (n)");
+  let rows = 0;
+  const statements = [
+    () => `INSERT INTO s.t SELECT i, repeat('v', 50), i % 10 FROM generate_series(${(rows += 200)}, ${rows + 199}` +
+      ') AS g(i)',
+    () => `UPDATE s.t SET n = n + 1 WHERE id = ${random.int(rows)}`,
+    () => `SELECT v FROM s.t WHERE id = ${random.int(rows)}`,
+    () => 'SELECT n, count(*), max(v) FROM s.t GROUP BY n',
+    () => `DELETE FROM s.t WHERE id < ${rows - 5000}`,
+    () => 'STORAGE FLUSH ALL',
+    () => 'STORAGE COMPACT TABLE s.t',
+    () => `BACKUP DATABASE TO 'backup-${rows}'`,
+  ];
+  for (let round = 0; round < scaled(3); round++) {
+    let on = true;
+    const clients = statements.map(async (statement) => {
+      while (on) {
+        await root.sql(statement()).catch(() => sleep(1)); // the server is down; avoid a busy loop
+      }
+    });
+    const socket = await Socket.open(root);
+    socket.subscribe('rows', 'SELECT * FROM s.t', {});
+    socket.subscribe('groups', 'SELECT n, count(*) FROM s.t GROUP BY n', {});
+    await sleep(random.int(300));
+    try {
+      await server.stop();
+    } finally {
+      on = false;
+    }
+    await Promise.all(clients);
+    await socket.close().catch(() => undefined);
+    await server.start();
+  }
+  await server.stop();
+});
+
+/** Sends only the beginning of a POST request's body, and returns the status and body of the response. */
+async function postHalf(client: Client, path: string, type: string, begin: string): Promise<[number, string]> {
+  const sent = request(client.url + path, {
+    method: 'POST',
+    headers: { authorization: `Bearer ${client.token}`, 'content-type': type, 'content-length': 1_000_000 },
+  });
+  sent.on('error', () => undefined); // the server closes the connection before the body is complete
+  sent.write(begin);
+  const [response] = await once(sent, 'response') as [IncomingMessage];
+  const text = Buffer.concat(await response.toArray()).toString();
+  return [response.statusCode!, text];
+}
+
+test('pending requests get status 503 at shutdown', { timeout: 60_000 }, async () => {
+  const server = await Server.start();
+  const root = server.root();
+  await root.all(`CREATE NAMESPACE s; CREATE TOPIC s.news; CREATE TABLE s.t (id BIGINT PRIMARY KEY, f FILE);
+    INSERT INTO s.t SELECT i, NULL FROM generate_series(1, 5000) AS g(i)`);
+  const endless = "FROM s.t a, s.t b, s.t c, s.t d WHERE (a.id + b.id + c.id + d.id)::TEXT = 'x'";
+  const poll = () => root.post('/v1/api/topics/consume', { topic_id: 's.news', group_id: 'g', timeout_seconds: 20 })
+    .then(async (response) => [response.status, await response.text()]);
+  const pending = {
+    poll: poll(),
+    query: root.post('/v1/api/sql', { sql: `SELECT count(*) ${endless}` })
+      .then(async (response) => [response.status, await response.text()]),
+    write: root.post('/v1/api/sql', { sql: `INSERT INTO s.t (id) SELECT a.id ${endless}` })
+      .then(async (response) => [response.status, await response.text()]),
+    copy: postHalf(root, '/v1/api/copy?sql=COPY%20s.t%20(id)%20FROM%20STDIN', 'text/csv', '9001\n'),
+    upload: postHalf(root, '/v1/api/sql', 'multipart/form-data; boundary=b',
+      '--b\r\ncontent-disposition: form-data; name="sql"\r\n\r\nSELECT 1'),
+  };
+  await eventually(async () => assert.match(
+    await (await fetch(`${server.url}/metrics`)).text(), /http_requests_in_progress 6\n/));
+  const stopped = server.stop();
+  const begun = Date.now();
+  assert.match(String((await pending.poll)[1]), /shutting down/);
+  assert.ok(Date.now() - begun < 8000, 'a long poll is answered without waiting for the grace period');
+  // During shutdown, the server waits ten seconds for the remaining requests. Suspend the process meanwhile, so that
+  // its endless statements use no CPU time.
+  process.kill(server.pid, 'SIGSTOP');
+  await sleep(9000); // most of the ten-second shutdown grace period
+  process.kill(server.pid, 'SIGCONT');
+  await stopped;
+  for (const [kind, response] of Object.entries(pending)) {
+    const [status, text] = await response;
+    assert.equal(status, 503, `${kind}: ${text}`);
+    assert.match(String(text), /shutting down/, kind);
+  }
+});

@@ -1,0 +1,304 @@
+// Tests connectors to webhooks. tests/sql/connectors.slt has the statements' errors, and cluster/webhooks.test.ts has
+// failover.
+import assert from 'node:assert/strict';
+import { readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, before, test, type TestContext } from 'node:test';
+import { Webhook } from 'standardwebhooks';
+import { awaitJob } from '../lib/cold.js';
+import type { Client } from '../lib/http.js';
+import { makeTempDir, Server } from '../lib/server.js';
+import { makeSecret, Receiver, soon, untilConnector, verify } from '../lib/webhooks.js';
+
+let server: Server;
+let root: Client;
+before(async () => {
+  // Nothing listens at this proxy, so every test also checks that the environment is ignored.
+  server = await Server.start({
+    env: { http_proxy: 'http://127.0.0.1:1' }, config: { 'user_management.deletion_grace_period_days': 0 },
+  });
+  root = server.root();
+});
+after(() => server.stop());
+
+/** Creates the namespace w with the table w.t, the topic w.dead and the connector w.hook, for one test. */
+async function setUp(t: TestContext, options = '', columns = 'n INT') {
+  const receiver = await Receiver.start(t);
+  await root.all(`CREATE NAMESPACE w; CREATE USER TABLE w.t (id INT PRIMARY KEY, ${columns}); CREATE TOPIC w.dead`);
+  t.after(() => root.ok('DROP NAMESPACE w'));
+  const [created] = await root.objects(`CREATE CONNECTOR w.hook FROM TABLE w.t TO WEBHOOK '${receiver.url}/in?k=1'
+    WITH (private = true${options && ', '}${options})`);
+  return { receiver, secret: created!.secret };
+}
+const untilHook = (expected: Parameters<typeof untilConnector>[2]) => untilConnector(root, 'w.hook', expected);
+const problems = async () => (await root.rows("SELECT problem FROM system.problems WHERE subject = 'w.hook'")).flat();
+const payloads = async (topic: string) => (await root.objects(`CONSUME FROM ${topic} FROM EARLIEST`))
+  .map((message) => JSON.parse(Buffer.from(message.payload as number[]).toString()));
+
+test('the thread and libcurl are absent until the first connector', async (t) => {
+  const resources = () => [server.threadCpuNs('connector') > 0,
+    readFileSync(`/proc/${server.pid}/maps`, 'utf8').includes('libcurl')];
+  await root.all('CREATE TOPIC default.unrelated; SELECT * FROM system.connectors; SELECT * FROM system.problems');
+  assert.deepEqual(resources(), [false, false]);
+  await setUp(t);
+  await soon(() => assert.deepEqual(resources(), [true, true]));
+});
+
+test('a connector delivers the rows of UNDO, with their actor and cause', async (t) => {
+  const { receiver } = await setUp(t);
+  const user = await server.createUser('undoer');
+  await root.all("ALTER TABLE w.t SET (HISTORY = '1 day'); EXECUTE AS USER 'undoer' (INSERT INTO w.t VALUES (1, 1))");
+  await user.ok(`UNDO ${await user.value('SELECT max(change_id) FROM system.changes')}`);
+  await receiver.until(2);
+  const data = { user: 'undoer', row: { id: 1, n: 1 } };
+  assert.deepEqual(receiver.requests.map((request) => JSON.parse(request.body).data),
+    [{ ...data, actor: 'root' }, { ...data, cause: 'undo' }]);
+});
+
+test('requests are signed, and their values are encoded for other systems', async (t) => {
+  await root.ok("CREATE TYPE default.mood AS ENUM ('calm')");
+  const { receiver, secret } = await setUp(t, `headers = '{"Authorization": "Bearer hidden"}'`, `n BIGINT,
+    d DECIMAL(6, 2), ts TIMESTAMP, tz TIMESTAMPTZ, day DATE, j JSON, b BYTES, e EMBEDDING(2), m default.mood`);
+  await root.all(`INSERT INTO w.t VALUES (1, 5, 1.5, '2026-01-31 10:00:00.5', '1969-12-31 23:00:00+01', '2026-01-31',
+    '{"a": [1]}', X'00ff', '[1,2]', 'calm'); UPDATE w.t SET n = NULL WHERE id = 1`);
+  await receiver.until(2);
+  await root.all(`CREATE TOPIC w.query FROM QUERY (SELECT id, ts, j, b FROM w.t);
+    CREATE CONNECTOR w.results FROM TOPIC w.query TO WEBHOOK '${receiver.url}'
+      WITH (private = true, start = 'earliest')`);
+  await receiver.until(3);
+  await root.all('DROP CONNECTOR w.results; DELETE FROM w.t WHERE id = 1');
+
+  const old = { id: 1, n: '5', d: '1.50', ts: '2026-01-31T10:00:00.500000Z', tz: '1969-12-31T22:00:00.000000Z',
+    day: '2026-01-31', j: { a: [1] }, b: 'AP8=', e: [1, 2], m: 'calm' };
+  const row = { ...old, n: null };
+  const requests = await receiver.until(4);
+  const result = requests.splice(2, 1)[0]!.data.row;
+  assert.deepEqual([result.ts, result.j, result.b], [old.ts, old.j, old.b]);
+  assert.deepEqual(requests.map(({ type, data }) => [type, data]), [['w.t.insert', { user: 'root', row: old }],
+    ['w.t.update', { user: 'root', row, old }], ['w.t.delete', { user: 'root', row }]]);
+  for (const request of requests) {
+    verify(secret, request);
+    assert.throws(() => verify(makeSecret('x'), request));
+    assert.deepEqual([request.url, request.headers.authorization], ['/in?k=1', 'Bearer hidden']);
+  }
+  assert.deepEqual((await payloads('w.hook')).map((p) => [p.n, p._old?.n]),
+    [['5', undefined], [null, '5'], [null, undefined]]);
+  await untilHook({ state: 'running', done: 3, lag: 0, source: 'w.t', target: `${receiver.url}/in` });
+});
+
+test('with a failing receiver and a killed server, every change arrives in order for its row', async (t) => {
+  const { receiver, secret } = await setUp(t, `retry_seconds = '${Array(32).fill(0)}'`);
+  receiver.respond = () => {
+    if (receiver.accepted.length >= 100) {
+      return undefined;
+    }
+    return receiver.requests.length % 4 === 0 ? 500 : 200;
+  };
+  for (const client of [root, await server.createUser('ann')]) {
+    await client.ok(`INSERT INTO w.t VALUES ${Array.from({ length: 15 }, (_, id) => `(${id}, 0)`)}`);
+    await client.all('UPDATE w.t SET n = n + 1 WHERE id >= 0;'.repeat(9));
+  }
+  await receiver.until(100);
+  await server.kill();
+  receiver.respond = () => receiver.requests.length % 5 === 0 ? 500 : 200;
+  await server.start();
+  await untilHook({ state: 'running', done: 300, lag: 0 });
+  receiver.assertOrdered(30, 9);
+  receiver.requests.forEach((request) => verify(secret, request));
+});
+
+test('a failing message delays only its row, and can be skipped and replayed', async (t) => {
+  const { receiver } = await setUp(t, "retry_seconds = '3600'");
+  receiver.respond = ({ data }) => data.row.n === 0 ? 400 : 200;
+  await root.all('INSERT INTO w.t VALUES (1, 0); UPDATE w.t SET n = 1 WHERE id = 1; INSERT INTO w.t VALUES (2, 2)');
+  await untilHook({ state: 'retrying', done: 1, lag: 2, last_error: /400/ });
+  assert.equal(receiver.requests.length, 2);
+  const partition = receiver.requests[0]!.headers['webhook-id']!.split('_')[2];
+  await root.ok(`ALTER TOPIC w.hook SET GROUP 'connector/w.hook' SKIP OFFSET 0 PARTITION ${partition}`);
+  await untilHook({ state: 'running', done: 2, lag: 0 });
+  receiver.respond = () => 200;
+  await root.ok("ALTER TOPIC w.hook SET GROUP 'connector/w.hook' EARLIEST");
+  await receiver.until(5);
+});
+
+test('after the last attempt, the connector pauses unless it has a dead-letter topic', async (t) => {
+  const { receiver } = await setUp(t, "retry_seconds = '0'");
+  receiver.responseBody = '€'.repeat(5000);
+  receiver.respond = (_, response) => response.setHeader('location', '/elsewhere') && 307;
+  await root.ok('INSERT INTO w.t VALUES (1, 0)');
+  await untilHook({ state: 'paused', lag: 1, last_error: /307.*RESUME/ });
+  assert.deepEqual(receiver.requests.map((request) => request.url), ['/in?k=1', '/in?k=1']);
+  assert.deepEqual(await problems(), ['connector_stopped']);
+
+  await root.all("ALTER CONNECTOR w.hook SET (dead_letter = 'w.dead'); ALTER CONNECTOR w.hook RESUME");
+  await untilHook({ state: 'running', lag: 0, given_up: 1 });
+  const [dead] = await payloads('w.dead');
+  assert.deepEqual([dead.status, dead.deliveries, dead.response, dead.payload.type],
+    [307, 2, '€'.repeat(1365), 'w.t.insert']);
+
+  receiver.respond = () => undefined;
+  await root.all("ALTER CONNECTOR w.hook SET (timeout_seconds = 1, retry_seconds = ''); INSERT INTO w.t VALUES (2, 0)");
+  await untilHook({ given_up: 2, last_error: /timed out/ });
+  receiver.respond = () => 410;
+  await root.all('ALTER CONNECTOR w.hook SET (timeout_seconds = 60); INSERT INTO w.t VALUES (3, 0)');
+  await untilHook({ state: 'paused', lag: 1, last_error: /410/ });
+});
+
+test('dead letters do not bypass the policies of the source table', async (t) => {
+  await setUp(t);
+  const worker = await server.createUser('worker', 'service');
+  await root.all(`CREATE SHARED TABLE w.guarded (id INT PRIMARY KEY); CREATE POLICY p ON w.guarded USING (false);
+    ALTER TABLE w.guarded FORCE ROW LEVEL SECURITY`);
+  await worker.ok('CONSUME FROM w.dead');
+  await root.ok(
+    "CREATE CONNECTOR w.g FROM TABLE w.guarded TO WEBHOOK 'https://a.invalid' WITH (dead_letter = 'w.dead')");
+  await worker.fail('CONSUME FROM w.dead', undefined, /has policies/);
+});
+
+test('an unavailable receiver uses no attempts, and Retry-After is honored', async (t) => {
+  const { receiver } = await setUp(t, "retry_seconds = ''");
+  receiver.respond = (_, response) => {
+    if (receiver.requests.length === 1) {
+      return void response.destroy();
+    }
+    response.setHeader('retry-after', '1');
+    return receiver.requests.length === 2 ? 429 : 200;
+  };
+  await root.ok('INSERT INTO w.t VALUES (1, 0)');
+  await untilHook({ state: 'running', done: 1 });
+  assert.ok(receiver.requests[2]!.at - receiver.requests[1]!.at >= 990);
+});
+
+test('messages that crash the receiver do not block the others', async (t) => {
+  const { receiver } = await setUp(t);
+  receiver.respond = ({ data }) => data.row.n === 0 ? 502 : 200;
+  await root.ok('INSERT INTO w.t VALUES (1, 0), (2, 0)');
+  await untilHook({ state: 'retrying' });
+  await root.ok('INSERT INTO w.t SELECT i, 1 FROM generate_series(3, 102) AS g(i)');
+  await untilHook({ done: 100, lag: 2 });
+});
+
+test('dead letters cannot form a cycle', async (t) => {
+  await setUp(t, "dead_letter = 'w.dead'");
+  await root.fail("CREATE CONNECTOR w.c FROM TOPIC w.dead TO WEBHOOK 'https://a.invalid' WITH (dead_letter = 'w.hook')",
+    undefined, /would return to topic w.dead/);
+});
+
+test('a receiver that hangs gets `concurrency` requests, and does not delay shutdown', async (t) => {
+  const { receiver } = await setUp(t, 'concurrency = 2, timeout_seconds = 60');
+  receiver.respond = () => undefined;
+  await root.ok('INSERT INTO w.t VALUES (1, 0), (2, 0), (3, 0)');
+  await soon(() => assert.equal(receiver.requests.length, 2));
+  await server.stop();
+  assert.equal(receiver.requests.length, 2);
+  receiver.respond = () => 200;
+  await server.start();
+  await receiver.until(3);
+});
+
+test('messages that are deleted before delivery count as lost once', async (t) => {
+  const { receiver } = await setUp(t);
+  await root.all('ALTER CONNECTOR w.hook PAUSE; INSERT INTO w.t VALUES (1, 0), (2, 0); CLEAR TOPIC w.hook');
+  await untilHook({ state: 'paused', lost: 2, lag: 0 });
+  await root.all('ALTER CONNECTOR w.hook RESUME; INSERT INTO w.t VALUES (3, 0)');
+  await untilHook({ done: 1 });
+  await server.restart();
+  await untilHook({ lost: 2 });
+  assert.equal(receiver.requests.length, 1);
+  assert.deepEqual(await problems(), ['connector_lost']);
+  const metrics = await fetch(`${server.url}/metrics`, { headers: { authorization: `Bearer ${root.token}` } });
+  assert.match(await metrics.text(), /^kalamdb_connector_lost_total\{connector="w.hook"\} 2$/m);
+});
+
+test('published messages and erasures are forwarded, but not the rows of an erased user', async (t) => {
+  const { receiver } = await setUp(t);
+  await root.all(`ALTER CONNECTOR w.hook PAUSE; PUBLISH TO w.dead VALUE 'earlier';
+    CREATE CONNECTOR w.news FROM TOPIC w.dead TO WEBHOOK '${receiver.url}' WITH (private = true);
+    CREATE CONNECTOR w.erased FROM TOPIC auth.erasures TO WEBHOOK '${receiver.url}' WITH (private = true);
+    PUBLISH TO w.dead KEY 'k' VALUE 'later'`);
+  await receiver.until(1);
+  await (await server.createUser('bob')).ok('INSERT INTO w.t VALUES (1, 0)');
+  await root.ok("CREATE USER 'acme' WITH PASSWORD 'Long-Enough-7!' ROLE 'service' FOR 'acme-%'");
+  await (await server.login('acme')).fail("PUBLISH TO auth.erasures VALUE 'forged'", undefined, /permission denied/);
+  await root.ok("DROP USER 'bob'");
+  await receiver.until(2);
+  await root.ok('ALTER CONNECTOR w.hook RESUME');
+  await untilHook({ lag: 0, done: 0 });
+  assert.deepEqual(receiver.requests.map(({ type, data }) => [type, data.key, data.value]),
+    [['w.dead.publish', 'k', 'later'], ['auth.erasures.publish', 'bob', { user: 'bob' }]]);
+});
+
+test('private and link-local addresses are rejected', async (t) => {
+  const { receiver } = await setUp(t);
+  const create = (host: string, isPrivate = false) =>
+    `CREATE CONNECTOR w.c FROM TABLE w.t TO WEBHOOK 'https://${host}/' WITH (private = ${isPrivate})`;
+  for (const host of ['127.0.0.1', '2130706433', '0x7f.1', 'localhost', '0.0.0.0', '10.0.0.1', '172.31.0.1', '[::]',
+    '192.168.0.1', '100.127.0.1', '224.0.0.1', '[::1]', '[fd00::1]', '[ff02::1]', '[::ffff:10.0.0.1]',
+    '[64:ff9b::7f00:1]', '[2002:c0a8:1::]']) {
+    await root.fail(create(host), undefined, /private address/);
+  }
+  for (const host of ['169.254.169.254', '[fe80::1]', '[::ffff:a9fe:a9fe]', '[2002:a9fe:1::]', '[fd00:ec2::254]']) {
+    await root.fail(create(host, true), undefined, /link-local address/);
+  }
+  for (const host of ['172.32.0.1', '100.128.0.1', '[2600::1]', '[64:ff9b::808:808]']) {
+    await root.all(`${create(host)}; DROP CONNECTOR w.c`);
+  }
+  // libcurl resolves this name to the loopback address, which is detected only when a socket is opened.
+  await root.all(`${create(`a.localhost:${new URL(receiver.url).port}`)}; INSERT INTO w.t VALUES (1, 0)`);
+  await untilConnector(root, 'w.c', { state: 'retrying', last_error: /private address/ });
+});
+
+test('secrets are rotated and hidden, and a connector that is restored elsewhere is paused', async (t) => {
+  const { receiver, secret } = await setUp(t, `headers = '{"x-key": "hush-hush"}'`);
+  const next = makeSecret('n');
+  await root.all(`ALTER CONNECTOR w.hook SET (secret = '${next}'); INSERT INTO w.t VALUES (1, 0)`);
+  const [first] = await receiver.until(1);
+  [secret, next].forEach((key) => verify(key, first!));
+
+  const runJob = async (client: Client, sql: string) =>
+    assert.equal((await awaitJob(client, /Job ID: (\S+)$/.exec(await client.message(sql))![1]!)).status, 'completed');
+  const backup = join(makeTempDir(), 'backup');
+  await runJob(root, `BACKUP DATABASE w TO '${backup}'`);
+  const visible = JSON.stringify([await root.sql(`ALTER CONNECTOR w.hook SET (secret = '${next}', concurrency = 0)`),
+    await root.sql(`ALTER CONNECTOR w.hook SET (secret = ${next})`),
+    await root.all('SELECT * FROM system.connectors; SELECT * FROM system.audit_log; SELECT * FROM system.requests')]);
+  assert.match(visible, /"ALTER_CONNECTOR","connector:w.hook"/);
+  await server.stop();
+  const files = [backup, server.dataDir].flatMap((dir) => readdirSync(dir, { recursive: true, withFileTypes: true }))
+    .filter((file) => file.isFile()).map((file) => readFileSync(join(file.parentPath, file.name)));
+  await server.start();
+  for (const hidden of [String(secret), next.slice(0, 30), 'hush-hush']) {
+    assert.ok(![visible, server.log(), ...files].some((content) => content.includes(hidden)), hidden);
+  }
+
+  const other = await Server.start({ config: { 'connectors.proxy': receiver.url } });
+  t.after(() => other.stop());
+  const admin = other.root();
+  await runJob(admin, `RESTORE DATABASE w FROM '${backup}'`);
+  await admin.ok('INSERT INTO w.t VALUES (2, 0)');
+  await untilConnector(admin, 'w.hook', { state: 'paused', lag: 1 });
+  await admin.ok('ALTER CONNECTOR w.hook RESUME');
+  await untilConnector(admin, 'w.hook', { state: 'failed', last_error: /cannot decrypt/ });
+  await admin.all(`ALTER CONNECTOR w.hook SET (secret = '${next}', headers = '{}', url = 'http://proxied.invalid/');
+    ALTER CONNECTOR w.hook RESUME`);
+  const [, second] = await receiver.until(2);
+  verify(next, second!);
+  assert.equal(second!.url, 'http://proxied.invalid/');
+  assert.notEqual(second!.headers['webhook-id'], first!.headers['webhook-id']);
+
+  other.configure({ 'connectors.allow_private': false, 'storage.credentials_secret': 'introduced later'.repeat(2) });
+  await other.restart();
+  await untilConnector(admin, 'w.hook', { state: 'failed', last_error: /allow_private/ });
+});
+
+test('the guide shows the real request, and its handler accepts it', async (t) => {
+  const receiver = await Receiver.start(t);
+  const guide = readFileSync(new URL('../../../docs/guides/webhooks.md', import.meta.url), 'utf8');
+  const [create, write, body, handler] = [...guide.matchAll(/^```\w+\n(.*?)^```/gms)].map((match) => match[1]!);
+  const results = await root.all(create!.replace(/'https:.*'/, `'${receiver.url}' WITH (private = true)`));
+  await root.all(write!);
+  const [, request] = await receiver.until(2);
+  assert.deepEqual({ ...JSON.parse(request!.body), timestamp: '' }, { ...JSON.parse(body!), timestamp: '' });
+  const handle = new Function('Webhook', handler!.replace(/^import.*/, '').replace('export', 'return'))(Webhook);
+  assert.equal(handle(results.at(-1)!.rows![0]![1], request!.body, request!.headers), 'Order 1 is paid');
+});

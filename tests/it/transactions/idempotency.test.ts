@@ -1,0 +1,212 @@
+// Tests that a request with an Idempotency-Key runs only once. A retry gets the original response, even if both
+// requests run concurrently or the server was killed in between.
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, before, test } from 'node:test';
+import { filesBelow } from '../lib/files.js';
+import type { Client } from '../lib/http.js';
+import { eventually, scaled } from '../lib/random.js';
+import { Server } from '../lib/server.js';
+
+let server: Server;
+let root: Client;
+let ann: Client;
+before(async () => {
+  server = await Server.start();
+  root = server.root();
+  ann = await server.createUser('ann');
+  await server.createUser('ben');
+  await root.all(`CREATE NAMESPACE i;
+    CREATE TABLE i.mine (id INT, text TEXT) WITH (TYPE = 'USER');
+    CREATE TABLE i.keyed (id INT PRIMARY KEY, text TEXT) WITH (TYPE = 'USER');
+    CREATE TABLE i.ours (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), text TEXT)
+      WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC');
+    CREATE TABLE i.passing (id INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)`);
+});
+after(async () => {
+  await server.stop();
+});
+
+interface KeyedReply {
+  http: number;
+  replayed: boolean;
+  results: unknown;
+  error?: { code: string; message: string; hint?: string };
+}
+async function send(client: Client, key: string, request: string | object): Promise<KeyedReply> {
+  const reply = await client.post(
+    '/v1/api/sql', typeof request === 'string' ? { sql: request } : request, { 'idempotency-key': key });
+  const { results, error } = (await reply.json()) as KeyedReply;
+  return { http: reply.status, replayed: reply.headers.get('idempotent-replayed') === 'true', results, error };
+}
+const count = async (client: Client, table: string, where = 'TRUE') =>
+  Number(await client.value(`SELECT count(*) FROM ${table} WHERE ${where}`));
+
+test('a retry with the same key gets the original response and changes nothing', async () => {
+  const insert = { sql: 'INSERT INTO i.ours (text) VALUES ($1) RETURNING id, text', params: ['once'] };
+  const first = await send(root, 'k1', insert);
+  assert.deepEqual([first.http, first.replayed], [200, false]);
+  const again = await send(root, 'k1', insert);
+  assert.deepEqual(again, { ...first, replayed: true });
+  assert.equal(await count(root, 'i.ours'), 1);
+
+  const several = { transaction: true, statements: [
+    { sql: 'INSERT INTO i.mine VALUES ($1, $2)', params: [1, 'a'] },
+    { sql: 'UPDATE i.mine SET id = id + 1 WHERE TRUE' }, { sql: 'SELECT * FROM i.mine' }] };
+  assert.deepEqual(await send(ann, 'k1', several), { ...(await send(ann, 'k1', several)), replayed: false });
+  assert.deepEqual(await ann.rows('SELECT id, text FROM i.mine'), [[2, 'a']]);
+});
+
+test('reusing a key for a different request is rejected', async () => {
+  const sql = "INSERT INTO i.keyed VALUES (1, 'a')";
+  assert.equal((await send(ann, 'k2', sql)).http, 200);
+  const namespaced = { sql, namespace_id: 'i' };
+  for (const other of ["INSERT INTO i.keyed VALUES (2, 'a')", { sql, params: [1] }, namespaced]) {
+    const reply = await send(ann, 'k2', other);
+    assert.deepEqual([reply.http, reply.error?.code], [422, 'IDEMPOTENCY_KEY_REUSED'], JSON.stringify(other));
+  }
+  assert.equal(await count(ann, 'i.keyed'), 1);
+  assert.equal((await send(root, 'k2', sql)).replayed, false, 'each user has separate keys');
+});
+
+test('reusing a key with EXECUTE AS for a different user is rejected', async () => {
+  const as = (user: string, key: string) =>
+    send(root, key, `EXECUTE AS USER '${user}' (INSERT INTO i.mine (text) VALUES ('for one'))`);
+  const assertReused = (r: KeyedReply) => assert.deepEqual([r.http, r.error?.code], [422, 'IDEMPOTENCY_KEY_REUSED']);
+  assert.equal((await as('ann', 'for one')).http, 200);
+  assertReused(await as('ben', 'for one'));
+  assertReused(await send(root, 'for one', "INSERT INTO i.mine (text) VALUES ('for one')"));
+  assert.equal((await as('ann', 'for one')).replayed, true);
+
+  await send(root, 'own', "INSERT INTO i.mine (text) VALUES ('for one')");
+  assertReused(await as('ben', 'own'));
+
+  const replies = await Promise.all(Array.from({ length: 10 }, (_, i) => as(i % 2 ? 'ann' : 'ben', 'at once')));
+  assert.equal(replies.filter((r) => r.http === 200 && !r.replayed).length, 1, 'exactly one request ran');
+  replies.filter((r) => r.http !== 200).forEach(assertReused);
+  assert.equal(replies.filter((r) => r.http !== 200).length, 5);
+});
+
+test('a failed request does not use up its key and can run again', async () => {
+  const sql = "INSERT INTO i.keyed VALUES (10, 'a'), (11, 'b')";
+  await ann.ok("INSERT INTO i.keyed VALUES (11, 'in the way')");
+  assert.match((await send(ann, 'k3', sql)).error!.message, /already exists/);
+  await ann.ok('DELETE FROM i.keyed WHERE id = 11');
+  assert.deepEqual([(await send(ann, 'k3', sql)).replayed, (await send(ann, 'k3', sql)).replayed], [false, true]);
+});
+
+test('a retry gets the original response after the table was dropped', async () => {
+  await root.all("CREATE TABLE i.brief (id INT) WITH (TYPE = 'SHARED')");
+  const first = await send(root, 'k4', 'INSERT INTO i.brief VALUES (1)');
+  await root.all('DROP TABLE i.brief');
+  assert.deepEqual(await send(root, 'k4', 'INSERT INTO i.brief VALUES (1)'), { ...first, replayed: true });
+});
+
+test('concurrent requests with the same key run once', async () => {
+  const requests = [
+    "INSERT INTO i.mine (text) VALUES ('same')", // runs on the writer thread
+    "INSERT INTO i.mine (text) SELECT 'same' FROM i.ours LIMIT 1", // uses optimistic execution
+    "INSERT INTO i.keyed VALUES (20, 'same') RETURNING *", // a second execution would fail with a duplicate key
+    "INSERT INTO i.keyed SELECT 21, 'same' FROM i.ours LIMIT 1",
+  ];
+  for (let round = 0; round < scaled(2); round++) {
+    await ann.all('DELETE FROM i.mine WHERE TRUE; DELETE FROM i.keyed WHERE TRUE');
+    for (const [i, sql] of requests.entries()) {
+      const replies = await Promise.all(Array.from({ length: 12 }, () => send(ann, `r${round}.${i}`, sql)));
+      assert.deepEqual(replies.map((r) => r.http), replies.map(() => 200), JSON.stringify(replies[0]));
+      assert.equal(replies.filter((r) => !r.replayed).length, 1, 'exactly one request ran');
+      replies.forEach((r) => assert.deepEqual(r.results, replies[0].results));
+    }
+    assert.deepEqual([await count(ann, 'i.mine'), await count(ann, 'i.keyed')], [2, 2]);
+  }
+});
+
+test('each request runs exactly once across kill -9', { timeout: 60_000 }, async () => {
+  let n = 0;
+  for (let round = 0; round < scaled(2); round++) {
+    const acked = new Map<number, unknown>();
+    const sent = new Set<number>();
+    const request = (id: number) =>
+      ({ sql: 'INSERT INTO i.ours (text) VALUES ($1) RETURNING id', params: [`killed ${id}`] });
+    let running = true;
+    const writers = Array.from({ length: 8 }, async () => {
+      while (running) {
+        const id = n++;
+        sent.add(id);
+        await send(root, `killed ${id}`, request(id)).then((r) => acked.set(id, r.results), () => (running = false));
+      }
+    });
+    await eventually(() => assert.ok(acked.size > 30));
+    await server.kill();
+    running = false;
+    await Promise.all(writers);
+    await server.start();
+    for (const id of sent) {
+      const reply = await send(root, `killed ${id}`, request(id));
+      assert.equal(reply.http, 200);
+      if (acked.has(id)) {
+        assert.deepEqual([reply.replayed, reply.results], [true, acked.get(id)]);
+      }
+    }
+    assert.equal(await count(root, 'i.ours', "text LIKE 'killed %'"), n, 'each row exists once');
+  }
+});
+
+test('invalid keys and unsupported requests are rejected, and reads ignore the key', async () => {
+  const insert = "INSERT INTO i.mine (text) VALUES ('x')";
+  const invalid: [string, string | object, RegExp][] = [
+    ['', insert, /^Idempotency-Key must have 1 to 255 bytes$/],
+    ['k'.repeat(256), insert, /^Idempotency-Key must have 1 to 255 bytes$/],
+    ['k5', `BEGIN; ${insert}; COMMIT`, /runs as a single transaction and cannot contain BEGIN/],
+    ['k5', `${insert}; EXECUTE AS USER 'ann' (${insert})`, /can run as only one user/],
+    ['k5', 'CREATE TABLE i.no (id INT)', /is not allowed in this transaction/],
+    ['k5', 'INSERT INTO i.passing VALUES (1)', /^a request for a STREAM table cannot use an Idempotency-Key/],
+    ['k5', "INSERT INTO i.mine (text) SELECT repeat('x', 1000) FROM generate_series(1, 100) RETURNING text",
+      /Idempotency-Key exceeds the limit of 65536 bytes/],
+    ['k5', "INSERT INTO i.mine (text) SELECT repeat('x', 100) FROM generate_series(1, 50000) RETURNING text",
+      /Idempotency-Key exceeds the limit of 65536 bytes/],
+  ];
+  const definition = await send(root, 'k5', 'CREATE TABLE i.no (id INT)');
+  assert.match(definition.error!.hint ?? '', /Send it without the key/);
+  const before = await count(root, 'i.mine');
+  for (const [key, request, message] of invalid) {
+    const reply = await send(root, key, request);
+    assert.equal(reply.http, 400, JSON.stringify(reply));
+    assert.match(reply.error!.message, message);
+  }
+  assert.equal(await count(root, 'i.mine'), before);
+  assert.equal((await send(root, 'k'.repeat(255), insert)).http, 200);
+  assert.equal((await send(root, 'k6', 'SELECT 1')).http, 200);
+  assert.equal((await send(root, 'k6', 'SELECT 2')).replayed, false, 'a read-only request runs again');
+  assert.equal((await send(root, 'k6', 'SHOW TABLES')).http, 200);
+});
+
+test('CORS allows the Idempotency-Key header', async () => {
+  const reply = await fetch(`${server.url}/v1/api/sql`, {
+    method: 'OPTIONS',
+    headers: { origin: 'https://app.example', 'access-control-request-method': 'POST',
+      'access-control-request-headers': 'idempotency-key' },
+  });
+  assert.match(reply.headers.get('access-control-allow-headers')!.toLowerCase(), /\bidempotency-key\b/);
+});
+
+test("an erasure deletes the stored responses that contain the user's rows", async () => {
+  const word = 'canary-7f31a9';
+  const read = (name: string) => {
+    try {
+      return readFileSync(join(server.dataDir, name));
+    } catch {
+      return ''; // RocksDB deleted the file after it was listed
+    }
+  };
+  const filesWithWord = () => filesBelow(server.dataDir).filter((name) => read(name).includes(word));
+  const eve = await server.createUser('eve');
+  await send(eve, 'e1', `INSERT INTO i.mine (text) VALUES ('${word}') RETURNING text`);
+  await send(root, 'e1', `EXECUTE AS USER 'eve' (INSERT INTO i.mine (text) VALUES ('${word}') RETURNING text)`);
+  assert.notDeepEqual(filesWithWord(), []);
+  await root.ok("DROP USER 'eve' IMMEDIATELY");
+  await eventually(async () => assert.deepEqual(
+    await root.rows("SELECT status FROM system.jobs WHERE job_type = 'user_cleanup'"), [['completed']]), 30_000);
+  assert.deepEqual(filesWithWord(), []);
+});

@@ -1,0 +1,208 @@
+// Tests EXPORT USER DATA, which creates a downloadable file with all of a user's rows in USER tables and no data of
+// other users.
+import assert from 'node:assert/strict';
+import { readdirSync, readlinkSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, before, describe, test } from 'node:test';
+import { awaitJob, flush } from '../lib/cold.js';
+import type { Client } from '../lib/http.js';
+import { parquet } from '../lib/parquet.js';
+import { eventually } from '../lib/random.js';
+import { Server } from '../lib/server.js';
+import { unzip } from '../lib/zip.js';
+
+let server: Server;
+let root: Client;
+let ann: Client;
+let bob: Client;
+let url: string;
+let zip: Buffer;
+
+const openFiles = () => {
+  const at = `/proc/${server.pid}/fd`;
+  return readdirSync(at)
+    .map((fd) => {
+      try {
+        return readlinkSync(join(at, fd));
+      } catch { return ''; }
+    })
+    .filter((f) => f.includes('/exports/'));
+};
+const get = (client: Client, at: string, headers: Record<string, string> = {}, method = 'GET') =>
+  fetch(at, { method, headers: { authorization: `Bearer ${client.token}`, ...headers } });
+const body = async (reply: Response) => Buffer.from(await reply.arrayBuffer());
+async function runExport(client: Client): Promise<string> {
+  const message = await client.message('EXPORT USER DATA');
+  const id = /^User data export started\. Job ID: (UE-[0-9a-f]{12})\. Use SHOW EXPORT to check status and /
+    .exec(message)?.[1];
+  assert.match(message, / get the download link\.$/);
+  assert.ok(id, message);
+  const job = await awaitJob(root, id);
+  assert.equal(job.status, 'completed', JSON.stringify(job));
+  return id;
+}
+const lines = (files: Map<string, Buffer>, name: string) =>
+  files.get(name)!.toString().trimEnd().split('\n').map((l) => JSON.parse(l));
+
+before(async () => {
+  server = await Server.start();
+  root = server.root();
+  ann = await server.createUser('ann', 'user');
+  bob = await server.createUser('bob', 'user');
+  await root.all(`CREATE NAMESPACE x;
+    CREATE TABLE x.notes (id BIGINT PRIMARY KEY, body TEXT, at TIMESTAMP, doc JSON, raw BYTES, price DECIMAL(10, 2),
+    done BOOLEAN) WITH (TYPE = 'USER');
+    CREATE TABLE x.empty (id BIGINT PRIMARY KEY) WITH (TYPE = 'USER');
+    CREATE TABLE x.all_of_us (id BIGINT PRIMARY KEY, body TEXT) WITH (TYPE = 'SHARED')`);
+});
+after(async () => {
+  await server.stop();
+});
+
+describe('an export', { concurrency: false }, () => {
+  test('is not listed by SHOW EXPORT before one is created', async () => {
+    assert.deepEqual(await ann.rows('SHOW EXPORT'), []);
+    assert.deepEqual((await ann.ok('SHOW EXPORT')).schema!.map((c) => c.name),
+      ['job_id', 'status', 'created_at', 'message', 'download_url']);
+  });
+  test('completes for a table with hot and archived rows', async () => {
+    await ann.ok(
+      "INSERT INTO x.notes SELECT i, 'note ' || i, '2026-01-02 03:04:05', '{\"n\": 1}', X'00FF', 1.50, true " +
+      "FROM generate_series(1, 3000) AS g(i)");
+    await bob.ok("INSERT INTO x.notes (id, body) VALUES (1, 'bobs secret')");
+    await root.ok("INSERT INTO x.all_of_us VALUES (1, 'shared')");
+    await flush(root, 'x.notes');
+    await ann.all("UPDATE x.notes SET body = 'a \"new\"\nbody' WHERE id = 1; DELETE FROM x.notes WHERE id = 2; " +
+      "INSERT INTO x.notes (id) VALUES (3001)");
+    const id = await runExport(ann);
+    const [row] = await ann.objects('SHOW EXPORT');
+    assert.equal(row.job_id, id);
+    assert.equal(row.status, 'completed');
+    assert.match(String(row.download_url), new RegExp(`^${server.url}/v1/exports/ann/export-ann-\\d{8}-\\d{6}$`));
+    url = String(row.download_url);
+  });
+  test("is a ZIP file with a manifest and only the user's rows", async () => {
+    const reply = await get(ann, url);
+    assert.equal(reply.status, 200);
+    assert.equal(reply.headers.get('content-type'), 'application/zip');
+    assert.match(reply.headers.get('content-disposition')!, /^attachment; filename="export-\d{8}-\d{6}\.zip"$/);
+    zip = await body(reply);
+    assert.equal(zip.length, Number(reply.headers.get('content-length')));
+    const files = unzip(zip);
+    assert.deepEqual([...files.keys()], ['x.notes.jsonl', 'x.notes.parquet', 'manifest.json']);
+    const rows = lines(files, 'x.notes.jsonl');
+    assert.equal(rows.length, 3000);
+    assert.deepEqual(rows.find((r) => r.id === '1'), {
+      id: '1',
+      body: 'a "new"\nbody',
+      at: '2026-01-02 03:04:05',
+      doc: { n: 1 },
+      raw: '\\x00ff',
+      price: '1.50',
+      done: true
+    });
+    assert.deepEqual(rows.find((r) => r.id === '3001'),
+      { id: '3001', body: null, at: null, doc: null, raw: null, price: null, done: null });
+    assert.ok(!rows.some((r) => r.id === '2'));
+    const manifest = JSON.parse(files.get('manifest.json')!.toString());
+    assert.equal(manifest.user_id, 'ann');
+    assert.ok(Math.abs(Date.parse(manifest.exported_at) - Date.now()) < 60_000, manifest.exported_at);
+    const tables = Object.fromEntries(manifest.tables.map((t: { table: string }) => [t.table, t]));
+    assert.equal(tables['x.notes'].rows, 3000);
+    assert.equal(tables['x.empty'].rows, 0);
+    assert.deepEqual(tables['x.notes'].columns[5], { name: 'price', type: 'DECIMAL(10, 2)' });
+    assert.ok(!('x.all_of_us' in tables));
+    assert.ok(!zip.includes('bob') && ![...files.values()].some((f) => f.includes('bob')));
+  });
+  test('contains the same rows in Parquet format', async () => {
+    const file = unzip(zip).get('x.notes.parquet')!;
+    assert.deepEqual(
+      await parquet(file, 'SELECT count(*) AS n, sum(id) AS ids, sum(price) AS price, count(doc) AS docs FROM file'),
+      ['n,ids,price,docs', `3000,${(3001 * 3002) / 2 - 2},4498.50,2999`]);
+    assert.deepEqual(
+      await parquet(file, 'SELECT body, "at" FROM file WHERE id = 77'), ['body,at', 'note 77,2026-01-02 03:04:05']);
+  });
+  test('supports range requests', async () => {
+    const part = async (range: string) => {
+      const reply = await get(ann, url, { range });
+      return { status: reply.status, range: reply.headers.get('content-range'), body: await body(reply) };
+    };
+    assert.deepEqual(
+      await part('bytes=10-19'), { status: 206, range: `bytes 10-19/${zip.length}`, body: zip.subarray(10, 20) });
+    assert.deepEqual((await part('bytes=100-')).body, zip.subarray(100));
+    assert.deepEqual((await part('bytes=-22')).body, zip.subarray(-22));
+    assert.equal((await part(`bytes=${zip.length}-`)).status, 416);
+    assert.equal((await part('bytes=0-1,5-6')).status, 200);
+    const head = await get(ann, url, {}, 'HEAD');
+    assert.equal(Number(head.headers.get('content-length')), zip.length);
+  });
+  test('can be downloaded only by its owner and administrators', async () => {
+    const denied = await get(bob, url);
+    assert.equal(denied.status, 403);
+    assert.equal((await denied.json()).error.message, 'You can only download your own exports');
+    assert.deepEqual(await bob.rows('SHOW EXPORT'), []);
+    assert.equal((await fetch(url)).status, 401);
+    assert.deepEqual(await body(await get(root, url)), zip);
+    await ann.fail('SELECT * FROM system.exports', 'PERMISSION_DENIED');
+  });
+  test('can be downloaded with a login cookie, which does not authorize SQL', async () => {
+    const withCookie = (at: string, token: string, more: RequestInit = {}) =>
+      fetch(at, { ...more, headers: { cookie: `theme=dark; kalamdb_auth=${token}`, ...more.headers } });
+    const reply = await withCookie(url, ann.token);
+    assert.equal(reply.headers.get('cache-control'), 'private');
+    assert.deepEqual(await body(reply), zip);
+    assert.equal((await withCookie(url, bob.token)).status, 403);
+    assert.equal((await withCookie(url, `${ann.token}x`)).status, 401);
+    assert.equal((await withCookie(url, ann.token, { headers: { authorization: 'Bearer x' } })).status, 401);
+    const sql = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"sql":"SELECT 1"}' };
+    assert.equal((await withCookie(`${server.url}/v1/api/sql`, ann.token, sql)).status, 401);
+  });
+  test('returns 404 for unknown or invalid paths', async () => {
+    for (const path of ['ann/export-ann-20200101-000000', 'ann/export-bob-20200101-000000', 'ann/x', 'ann/', 'ann',
+      '..%2F..%2Fserver.toml/x', 'ann/..%2F..%2Fkalamdb.lock', 'ann%00/x']) {
+      const reply = await get(root, `${server.url}/v1/exports/${path}`);
+      assert.equal(reply.status, 404, path);
+      assert.equal((await reply.json()).code, 'EXPORT_NOT_FOUND');
+    }
+  });
+  test('is limited to one per user per day', async () => {
+    await ann.fail('EXPORT USER DATA', 'SQL_EXECUTION_ERROR', /already exported today/);
+    await runExport(bob);
+    assert.equal((await bob.rows('SHOW EXPORT')).length, 1);
+  });
+  test('leaves no temporary files', async () => {
+    assert.deepEqual(readdirSync(join(server.dataDir, 'tmp')), []);
+    assert.deepEqual(readdirSync(join(server.dataDir, 'exports')).sort(), ['ann', 'bob']);
+  });
+});
+
+test('a large export downloads completely, and aborted downloads leak no file descriptors', async () => {
+  const eve = await server.createUser('eve', 'user');
+  await eve.ok(
+    "INSERT INTO x.notes (id, body) SELECT i, md5(i::text) || md5((-i)::text) || md5((2 * i)::text) || md5((3 * " +
+    "i)::text) FROM generate_series(1, 20000) AS g(i)");
+  await runExport(eve);
+  const [row] = await eve.objects('SHOW EXPORT');
+  for (let i = 0; i < 20; i++) {
+    const controller = new AbortController();
+    const reply = await fetch(
+      String(row.download_url), { headers: { authorization: `Bearer ${eve.token}` }, signal: controller.signal });
+    await reply.body!.getReader().read();
+    controller.abort();
+  }
+  const whole = await body(await get(eve, String(row.download_url)));
+  assert.ok(whole.length > 2_000_000, `${whole.length}`);
+  assert.equal(lines(unzip(whole), 'x.notes.jsonl').length, 20000);
+  await eventually(() => assert.deepEqual(openFiles(), []));
+});
+
+test('an export works for a user name with characters that are special in paths', async () => {
+  const odd = await server.createUser('. a%2Fb+é"', 'user');
+  await odd.ok("INSERT INTO x.notes (id, body) VALUES (1, 'odd')");
+  await runExport(odd);
+  const [row] = await odd.objects('SHOW EXPORT');
+  const files = unzip(await body(await get(odd, String(row.download_url))));
+  assert.equal(lines(files, 'x.notes.jsonl')[0].body, 'odd');
+  assert.equal(JSON.parse(files.get('manifest.json')!.toString()).user_id, '. a%2Fb+é"');
+  assert.ok((await root.rows("SELECT user_id FROM system.exports")).flat().includes('. a%2Fb+é"'));
+});
