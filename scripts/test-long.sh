@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.." || exit
 stages=(suite clients scenarios simulator models cluster fuzz fresh)
 
 stage_suite() {
-    scripts/test.sh --long sql/ it/ sdk/ ui/ unit/
+    scripts/test.sh --long sql/ it/ encrypted/ sdk/ ui/ unit/
 }
 stage_clients() {
     scripts/setup-clients.sh && scripts/test.sh --long clients/

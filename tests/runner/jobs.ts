@@ -82,6 +82,16 @@ function nodeJobs(bundles: string, suite: string, directory: string, long: boole
   });
 }
 
+/** Returns jobs such as `encrypted/backup/verify`, which repeat the crash and backup tests with a master key. */
+function encryptedJobs(bundles: string, long: boolean): Job[] {
+  const repeated = long
+    ? /\/(backup\/|durability\/(basics|sql|full_disk)|cluster\/(backups|checkpoint|disks|recover)|\w+\/crash)/
+    : /\/(backup\/(user_data|verify)|durability\/(basics|full_disk)|live\/crash)/;
+  return nodeJobs(bundles, 'encrypted', 'tests/it', long)
+    .filter((job) => repeated.test(job.name))
+    .map((job) => ({ ...job, command: ['env', 'KL_IT_ENCRYPT=1', ...job.command] }));
+}
+
 /** Returns the jobs of `make test`, or with `long` those of `make test-long`. `bundles` is the output of compile(). */
 export function findJobs(build: string, bundles: string, long: boolean): Job[] {
   const suites = { it: 'tests/it', sdk: 'sdk/test', ui: 'ui/test' };
@@ -90,6 +100,7 @@ export function findJobs(build: string, bundles: string, long: boolean): Job[] {
     { name: 'check', command: ['node_modules/.bin/tsx', 'scripts/check.ts'], count: countSummaryLine },
     ...nativeJobs(build),
     ...sqlJobs(bundles),
+    ...encryptedJobs(bundles, long),
     ...Object.entries({ ...suites, ...longSuites }).flatMap(([suite, path]) => nodeJobs(bundles, suite, path, long)),
   ];
 }
